@@ -110,8 +110,14 @@ func TestConsoleChangesStacks(t *testing.T) {
 	c.expect("actions/deploy", second, `"Status":409`, `"From":"api:2@`, "is at revision 2")
 
 	c.apply("rotate-secret", &wire.Input{Target: "shop_key", Data: "three"}, "shop_key.v2", "shop_api")
+	c.expect("actions/deploy/preview", shopStack("image: 'api:2'", key), "'secret rotate' has replaced")
 	c.apply("rollback-stack", &wire.Input{Target: "shop", Revision: 1}, `"To":"api:1@`)
 	c.expect("views/stack/shop", nil, `"Number":3,"Summary":"shop_api to api:1"`, `"Secrets":["shop_key"]`)
+
+	// The editor's checkbox reaches the client.
+	misread := shopStack("image: 'api:1', user: '${U:?a-b}'", wire.File{Name: ".env", Text: "U=u"})
+	misread.AcceptCorrections = true
+	c.expect("actions/deploy/preview", misread, `"To":"u"`)
 
 	c.apply("remove-stack", &wire.Input{Target: "shop"}, `"Action":"remove","Name":"shop_api"`)
 	c.expect("views/service/shop_api", nil, "not found")

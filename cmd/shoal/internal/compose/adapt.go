@@ -225,6 +225,7 @@ func (a *adapter) readDependencies(name string) {
 					dep.required = r
 				}
 
+				a.checkDependencyKeys(long, "services", name, "depends_on", target)
 				if !slices.Contains(conditions, dep.condition) {
 					msg := fmt.Sprintf("services.%s.depends_on.%s.condition %q is not one of %s",
 						name, target, dep.condition, strings.Join(conditions, ", "))

@@ -202,6 +202,10 @@ func TestValidate(t *testing.T) {
 				":13: warning: volumes.unused.labels is ignored",
 			},
 		},
+		"options of a short mount": {
+			text: "services:\n  a:\n    image: x\n    volumes:\n      - /a:/a:ro,rslave\n      - /b:/b:readonly\n      - /c\n",
+			want: []string{":6: warning: services.a.volumes.1: readonly is ignored"},
+		},
 		"a variable": {
 			text: "services:\n  a:\n    image: ${IMAGE:?is wanted}\n",
 			want: []string{":3: error: "},

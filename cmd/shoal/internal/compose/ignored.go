@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/docker/cli/cli/compose/loader"
 	"github.com/docker/cli/cli/compose/types"
 )
 
@@ -23,6 +24,12 @@ var mountOptions = map[string][]string{
 	"bind":   {"propagation"},
 	"volume": {"nocopy", "subpath"},
 	"tmpfs":  {"size"},
+}
+
+// shortMountOptions lists what may follow SOURCE:TARGET. The last three mean nothing on Linux.
+var shortMountOptions = []string{
+	"", "ro", "rw", "nocopy", "private", "rprivate", "shared", "rshared", "slave", "rslave",
+	"cached", "consistent", "delegated",
 }
 
 // checkKeys reports the remaining keys of a service that a deploy rejects or ignores.
@@ -49,7 +56,7 @@ func (a *adapter) checkKeys(name string) {
 			}
 		}
 
-		for i, mount := range mappings(s["volumes"]) {
+		for i, mount := range asList(s["volumes"]) {
 			a.checkMountOptions(mount, "services", name, "volumes", strconv.Itoa(i))
 		}
 
@@ -58,7 +65,20 @@ func (a *adapter) checkKeys(name string) {
 }
 
 // checkMountOptions warns about the options of the mount at path that have no effect, or not the one expected.
-func (a *adapter) checkMountOptions(mount map[string]any, path ...string) {
+func (a *adapter) checkMountOptions(entry any, path ...string) {
+	if short, ok := entry.(string); ok {
+		volume, _ := loader.ParseVolume(short) // the loader reports the error
+		_, options, _ := strings.Cut(short, ":"+volume.Target+":")
+		for option := range strings.SplitSeq(options, ",") {
+			if !slices.Contains(shortMountOptions, option) {
+				msg := fmt.Sprintf("%s: %s is ignored: the options are ro, nocopy and propagations such as rslave",
+					strings.Join(path, "."), option)
+				a.record(finding{text: msg}, a.sources, path...)
+			}
+		}
+	}
+
+	mount := mappingOf(entry)
 	for kind, known := range mountOptions {
 		options := mappingAt(mount, kind)
 		for _, key := range slices.Sorted(maps.Keys(options)) {
@@ -74,8 +94,28 @@ func (a *adapter) checkMountOptions(mount map[string]any, path ...string) {
 	}
 }
 
-// checkObjectKeys warns about the keys of volumes and secrets that have no effect.
+// checkDependencyKeys warns about the keys of the dependency at path that have no effect.
+func (a *adapter) checkDependencyKeys(dependency map[string]any, path ...string) {
+	for key, v := range dependency {
+		if key != "condition" && key != "required" && v != false {
+			a.warnIgnored("a dependency only delays the first start", append(slices.Clip(path), key)...)
+		}
+	}
+}
+
+// checkObjectKeys warns about the keys of networks, volumes, secrets and configs that have no effect.
 func (a *adapter) checkObjectKeys(f map[string]any) {
+	for _, section := range []string{"networks", "secrets", "configs"} { // the loader refuses such keys of a volume
+		for name := range mappingAt(f, section) {
+			object := mappingAt(f, section, name)
+			for key := range object {
+				if object["external"] == true && key != "external" && key != "name" && !strings.HasPrefix(key, "x-") {
+					a.warnIgnored("what is external is used as it is", section, name, key)
+				}
+			}
+		}
+	}
+
 	for name := range mappingAt(f, "volumes") {
 		if mappingAt(f, "volumes", name)["x-cluster-spec"] != nil {
 			a.warnIgnored("there are no cluster volumes", "volumes", name, "x-cluster-spec")

@@ -67,6 +67,21 @@ func TestVariablesFollowTheSpecification(t *testing.T) {
 	}
 }
 
+// compose-go's loader is no oracle for these.
+func TestDefaultsWithBracesOrLines(t *testing.T) {
+	for text, want := range map[string]string{
+		"${SET:-web-{{.Task.Slot}}}":        "set",
+		"${UNSET:-web-{{.Task.Slot}}}-$SET": "web-{{.Task.Slot}}-set",
+		`${SET:-{"a":{"b":1}}}`:             "set",
+		"${UNSET:-a\nb}\n${SET:-c\nd}":      "a\nb\nset",
+		"{{.Node.ID}} ${SET}":               "{{.Node.ID}} set",
+	} {
+		if got, found := (&adapter{Options: Options{Env: variables}}).substitute(text); got != want || len(found) > 0 {
+			t.Errorf("%q: got %q, %v; want %q", text, got, found, want)
+		}
+	}
+}
+
 func TestOnlyVariablesThatCountAreReported(t *testing.T) {
 	for text, want := range map[string]string{
 		"${UNSET:?set it}":           "error: variable UNSET is required: set it",
@@ -79,6 +94,7 @@ func TestOnlyVariablesThatCountAreReported(t *testing.T) {
 		"${UNSET:+$UNSET}":           "",
 		"${EMPTY:-x${UNSET}}":        "warning: variable UNSET is not set and becomes empty",
 		"$UNSET-x":                   "warning: variable UNSET is not set and becomes empty",
+		"${{ secrets.X }}":           "error: invalid ${...}: write",
 		"hunter2${":                  "error: invalid ${...}: write",
 	} {
 		_, found := (&adapter{Options: Options{Env: variables}}).substitute(text)

@@ -50,6 +50,8 @@ var (
 	referenceForm = regexp.MustCompile(`(?i)\$(?:\$|([_a-z]\w*)|\{([_a-z]\w*)(?:(:?\?)([^{}$]*))?\})`)
 	// mark stands for a reference without a value, by its number.
 	mark = regexp.MustCompile("\x00[0-9]+\x00")
+	// multiLine also matches a reference whose default has several lines, as the Docker CLI does.
+	multiLine = regexp.MustCompile("(?s)" + template.DefaultPattern.String())
 )
 
 // substitute replaces the variables in text. A reference without a value is reported only if the result depends on
@@ -76,7 +78,7 @@ func (a *adapter) substitute(text string) (string, []finding) {
 		return id
 	})
 
-	out, err := template.SubstituteWithOptions(marked, a.lookup, template.WithoutLogging)
+	out, err := applyTemplate(marked, a.lookup)
 	if required, ok := errors.AsType[*template.MissingRequiredError](err); ok {
 		return "", []finding{requiredVariable(required.Variable, mark.ReplaceAllString(required.Reason, ""))}
 	}
@@ -96,6 +98,20 @@ func (a *adapter) substitute(text string) (string, []finding) {
 		return ""
 	})
 	return out, found
+}
+
+// applyTemplate substitutes with compose-go, and mends where that loses the end of a reference.
+func applyTemplate(text string, lookup template.Mapping) (string, error) {
+	// It misses the second of two opening braces, as in ${NAME:-web-{{.Task.Slot}}}.
+	const gap = "\x00_\x00"
+	text = strings.ReplaceAll(text, "{{", "{"+gap+"{")
+
+	out, err := template.SubstituteWithOptions(text, lookup, template.WithoutLogging)
+	if _, invalid := errors.AsType[*template.InvalidTemplateError](err); invalid {
+		out, err = template.SubstituteWithOptions(text, lookup, template.WithoutLogging, template.WithPattern(multiLine))
+	}
+
+	return strings.ReplaceAll(out, gap, ""), err
 }
 
 func (a *adapter) unsetVariable(name string) finding {
