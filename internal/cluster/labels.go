@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"shoal.dev/shoal/internal/lib/text"
@@ -19,9 +21,12 @@ const (
 	OnContainer LabelPlace = "a container"
 	OnService   LabelPlace = "the service (deploy.labels, or --label)"
 	OnVolume    LabelPlace = "the volume"
-	onSwarm     LabelPlace = "the swarm"
-	onNode      LabelPlace = "a node's engine"
-	onConfig    LabelPlace = "a config"
+	OnSwarm     LabelPlace = "the swarm"
+	OnNode      LabelPlace = "a node"
+	OnEngine    LabelPlace = "a node's engine"
+	OnNetwork   LabelPlace = "a network"
+	OnSecret    LabelPlace = "a secret"
+	OnConfig    LabelPlace = "a config"
 )
 
 // knownLabels holds Shoal's labels without [labelPrefix], by the place on which they have an effect.
@@ -37,23 +42,39 @@ var knownLabels = map[LabelPlace][]string{
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "recover-after", "shared",
 	},
-	onSwarm:  {"allow-privileged", "data", "floating-address", "max-replicas"},
-	onNode:   {"ending", "instance"},
-	onConfig: {"keeps", "stack.revision"},
+	OnSwarm:   {"allow-privileged", "data", "floating-address", "max-replicas"},
+	OnNode:    {"alert"},
+	OnEngine:  {"ending", "instance"},
+	OnNetwork: {"shared"},
+	OnSecret:  {"shared"},
+	OnConfig:  {"keeps", "shared", "stack.revision"},
 }
 
 // labelPlaces lists the keys of knownLabels, the likeliest first.
-var labelPlaces = []LabelPlace{OnService, OnVolume, onSwarm, onNode, onConfig}
+var labelPlaces = []LabelPlace{OnService, OnVolume, OnSwarm, OnNode, OnEngine, OnNetwork, OnSecret, OnConfig}
 
 // LabelWarnings names the labels below "shoal." that have no effect in their place, each with the nearest known label
 // or with where it belongs. object names what carries them.
 func LabelWarnings(labels map[string]string, place LabelPlace, object string) (warnings []string) {
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		if advice := adviseOnLabel(key, place); advice != "" {
+		if advice := cmp.Or(adviseOnLabel(key, place), adviseOnValue(key, labels[key])); advice != "" {
 			warnings = append(warnings, fmt.Sprintf("label %q has no effect on %s: %s", key, object, advice))
 		}
 	}
 	return warnings
+}
+
+// adviseOnValue returns what a label takes whose wrong values are not refused, or "" if this value is read.
+func adviseOnValue(key, value string) string {
+	_, err := strconv.ParseBool(value)
+	isSwitch := slices.Contains([]string{"on", "off", "true", "false"}, strings.ToLower(value))
+	switch {
+	case key == LabelAlert && !isSwitch:
+		return "it takes on or off"
+	case key == labelPrefix+"shared" && value != "" && err != nil, key == LabelAllowPrivileged && err != nil:
+		return "it takes true or false"
+	}
+	return ""
 }
 
 // adviseOnLabel returns what to do about a label of Shoal's that is not read in this place, or "".
@@ -79,11 +100,30 @@ func adviseOnLabel(key string, place LabelPlace) string {
 		return "the nearest known label is " + labelPrefix + name
 	}
 
-	right := labelPlaces[slices.IndexFunc(labelPlaces, func(p LabelPlace) bool {
-		return slices.Contains(knownLabels[p], name)
-	})]
+	places := labelPlaces
+	if place == OnEngine { // the two kinds of a node's labels are easily confused
+		places = slices.Concat([]LabelPlace{OnNode}, places)
+	}
+
+	right := places[slices.IndexFunc(places, func(p LabelPlace) bool { return slices.Contains(knownLabels[p], name) })]
 	if isKnown {
 		return "put it on " + string(right)
 	}
 	return fmt.Sprintf("the nearest known label is %s%s, on %s", labelPrefix, name, right)
+}
+
+// OverlayWarnings names the options of an overlay network that have no effect.
+func OverlayWarnings(name string, options, ipamOptions map[string]string) (warnings []string) {
+	known := []string{optionEncrypted, optionMTU, OptionVNI}
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		if !slices.Contains(known, key) {
+			warnings = append(warnings, fmt.Sprintf("option %q has no effect on network %s: "+
+				"the nearest known option is %s", key, name, text.Nearest(strings.ToLower(key), known)))
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(ipamOptions)) {
+		warnings = append(warnings, fmt.Sprintf("IPAM option %q has no effect on network %s: remove it", key, name))
+	}
+	return warnings
 }

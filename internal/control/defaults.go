@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -49,7 +50,7 @@ func showDefaults(s *swarm.Service) {
 }
 
 // withStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the
-// update failure action and order, the endpoint mode, and each port's protocol and publish mode.
+// update failure action and order, the endpoint mode, each port's protocol and publish mode, and each mount's type.
 func withStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	s.Mode = modeWithDefaults(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
@@ -70,6 +71,16 @@ func withStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 		}
 
 		s.EndpointSpec = &e
+	}
+
+	if s.TaskTemplate.ContainerSpec != nil {
+		c := *s.TaskTemplate.ContainerSpec
+		c.Mounts = slices.Clone(c.Mounts)
+		for i := range c.Mounts {
+			c.Mounts[i].Type = cmp.Or(c.Mounts[i].Type, mount.TypeBind)
+		}
+
+		s.TaskTemplate.ContainerSpec = &c
 	}
 
 	return s

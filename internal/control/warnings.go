@@ -12,8 +12,9 @@ import (
 // serviceWarnings tells the user which settings of a service that was just created or updated do less than they say,
 // or put its data at risk. old is nil for a new service.
 func serviceWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
-	return slices.Concat(edgeWarnings(snap, s), labelWarnings(s), dataWarnings(snap, s, old == nil),
-		homes.Warnings(snap, s), riskWarnings(snap, s, old), dnsWarnings(snap, s), addressWarnings(snap, s))
+	return slices.Concat(edgeWarnings(snap, s), labelWarnings(s), fieldWarnings(s),
+		dataWarnings(snap, s, old == nil), homes.Warnings(snap, s), riskWarnings(snap, s, old), dnsWarnings(snap, s),
+		addressWarnings(snap, s))
 }
 
 // riskWarnings tells what the service's update order and a change of its replicas mean for its data.
