@@ -49,7 +49,8 @@ func applyTags(node *yaml.Node, own any, base map[string]any) any {
 			}
 
 			seen[k.Value] = true
-			switch v = resolveNode(v); {
+			v = resolveNode(v)
+			switch {
 			case isReset(v):
 				delete(base, k.Value)
 				delete(own, k.Value)

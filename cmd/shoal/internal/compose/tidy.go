@@ -66,7 +66,8 @@ func tidy(v any, path string) any {
 	switch v := v.(type) {
 	case map[string]any:
 		for key, e := range v {
-			if v[key] = tidy(e, path+"/"+key); e == nil && optionalPath.MatchString(path+"/"+key) {
+			v[key] = tidy(e, path+"/"+key)
+			if e == nil && optionalPath.MatchString(path+"/"+key) {
 				delete(v, key)
 			}
 		}

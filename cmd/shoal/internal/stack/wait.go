@@ -125,7 +125,9 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 		}
 
 		seen := map[string]bool{}
-		failed := slices.ContainsFunc(list.Items, func(t swarm.Task) bool { return t.Status.Err != "" })
+		failed := slices.ContainsFunc(list.Items, func(t swarm.Task) bool {
+			return t.Status.Err != "" || hasExited(&s.Service, t)
+		})
 		slices.SortFunc(list.Items, func(a, b swarm.Task) int { return b.Status.Timestamp.Compare(a.Status.Timestamp) })
 		for _, t := range list.Items {
 			text := cmp.Or(t.Status.Err, t.Status.Message)
