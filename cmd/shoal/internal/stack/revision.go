@@ -292,13 +292,9 @@ func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r r
 			continue
 		}
 
-		if s, ok := services[name]; ok {
-			fmt.Fprintf(dockerCLI.Out(), "Updating service %s (id: %s)\n", name, s.ID)
-			spec.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
-			_, err = api.ServiceUpdate(ctx, s.ID, client.ServiceUpdateOptions{Version: s.Version, Spec: spec})
-		} else {
-			fmt.Fprintln(dockerCLI.Out(), "Creating service", name)
-			_, err = api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+		warnings, err := restoreService(ctx, dockerCLI, spec, services[name])
+		for _, warning := range warnings {
+			fmt.Fprintln(dockerCLI.Err(), warning)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
@@ -315,4 +311,24 @@ func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r r
 	}
 
 	return errors.Join(errs...)
+}
+
+// restoreService updates old to spec, or creates the service if old is zero. It returns the daemon's warnings.
+func restoreService(
+	ctx context.Context,
+	dockerCLI command.Cli,
+	spec swarm.ServiceSpec,
+	old swarm.Service,
+) ([]string, error) {
+	if old.ID == "" {
+		fmt.Fprintln(dockerCLI.Out(), "Creating service", spec.Name)
+		created, err := dockerCLI.Client().ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+		return created.Warnings, err
+	}
+
+	fmt.Fprintf(dockerCLI.Out(), "Updating service %s (id: %s)\n", spec.Name, old.ID)
+	spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
+	options := client.ServiceUpdateOptions{Version: old.Version, Spec: spec}
+	updated, err := dockerCLI.Client().ServiceUpdate(ctx, old.ID, options)
+	return updated.Warnings, err
 }
