@@ -178,7 +178,7 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 				"node " + n.ID + " is a cluster manager and is a member of the raft cluster. " +
 					"It must be demoted to worker before removal")
 		}
-		if !force && n.Status.State == swarm.NodeStateReady {
+		if !force && (n.Status.State == swarm.NodeStateReady || n.IsStopped()) {
 			return errdefs.ErrFailedPrecondition.WithMessage("node " + n.ID + " is not down and can't be removed")
 		}
 		if err := checkHoldsNoData(tx.Snapshot, n); err != nil && !force {

@@ -74,7 +74,7 @@ func describeLaterHome(snap *store.Snapshot, v *cluster.Volume) string {
 // the data's move there, or the machine has become a new node.
 func Predecessor(snap *store.Snapshot, n *cluster.Node, name string) *cluster.Volume {
 	for v := range snap.VolumesByName(name) {
-		if laterHome(v) == n.ID || !IsUp(snap, v.Home) && Hostname(snap, v.Home) == n.Description.Hostname {
+		if laterHome(v) == n.ID || !IsUpFor(snap, v.Home, v.ID) && Hostname(snap, v.Home) == n.Description.Hostname {
 			return v
 		}
 	}

@@ -110,7 +110,7 @@ func IsUp(snap *store.Snapshot, nodeID string) bool {
 
 // IsLost reports whether the home cannot provide the volume's data.
 func IsLost(snap *store.Snapshot, v *cluster.Volume) bool {
-	return !IsUp(snap, v.Home) || v.HomeReport().Missing
+	return !IsUpFor(snap, v.Home, v.ID) || v.HomeReport().Missing
 }
 
 // EnforcesLease reports whether the home stops writing when its lease runs out. One that was downgraded starts

@@ -98,7 +98,7 @@ func Load(snap *store.Snapshot) *Map {
 			m.Want(t)
 		}
 
-		switch present := t.OccupiesNode() && IsUp(snap, t.NodeID); {
+		switch present := t.OccupiesNode() && IsUpFor(snap, t.NodeID, t.ID); {
 		case present && t.WantsToRun():
 			m.Place(t, t.NodeID)
 		case !isMarked(t) && (present || HasRun(t)):

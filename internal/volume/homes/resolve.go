@@ -247,7 +247,7 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	wayOut, home := describeWayOut(snap, v), Hostname(snap, v.Home)
 	namesake := findNamesake(snap, home)
 	switch _, member := store.Get[*cluster.Node](snap, v.Home); {
-	case !IsUp(snap, v.Home) && namesake != "":
+	case !IsUpFor(snap, v.Home, v.ID) && namesake != "":
 		return fmt.Sprintf("was on an earlier node named %s. If it is still there: shoal volume adopt %s %s. Or %s",
 			home, namesake, v.Name, wayOut)
 	case !member:

@@ -60,7 +60,7 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		Size:     v.HomeReport().Size,
 		Settings: v.Settings,
 		Lost:     IsLost(snap, v),
-		MayWrite: !IsUp(snap, v.Home) && !EnforcesLease(snap, v),
+		MayWrite: !IsUpFor(snap, v.Home, v.ID) && !EnforcesLease(snap, v),
 		UsedBy:   []string{},
 		Copies:   []cluster.CopyStatus{},
 		Aside:    describeAside(snap, v),

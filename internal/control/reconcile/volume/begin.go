@@ -109,7 +109,10 @@ func (b *planBuilder) countBusyMoves() map[string]int {
 		if m == nil || m.Source != cluster.SourceHome || counted[m.ID] {
 			continue
 		}
-		if r := v.Reports[m.To]; m.Step == cluster.StepCopying && r.Move == m.ID && r.Done != "" {
+
+		r := v.Reports[m.To]
+		caughtUp := m.Step == cluster.StepCopying && r.Move == m.ID && r.Done != ""
+		if caughtUp && !b.written[v.ID] { // otherwise this plan takes it to its next step
 			continue
 		}
 
@@ -235,7 +238,7 @@ func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
 	}
 
 	due := v.LostAt.Add(v.Settings.RecoverAfter)
-	if homes.IsUp(b.snap, v.Home) { // it confirms that its tasks have stopped, so no lease has to run out
+	if homes.IsUpFor(b.snap, v.Home, v.ID) { // it confirms that its tasks have stopped, so no lease has to run out
 		return b.hasPassed(due) && b.mayRetry(v)
 	}
 	return homes.EnforcesLease(b.snap, v) && b.hasPassed(due.Add(-leaseWait)) && b.mayRetry(v)

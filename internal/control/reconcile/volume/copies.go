@@ -90,7 +90,9 @@ func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []strin
 	var nodes []string
 	keys := map[string][]int{}
 	for n := range store.List[*cluster.Node](b.snap) {
-		usable := n.Status.State == swarm.NodeStateReady && n.Spec.Availability != swarm.NodeAvailabilityDrain
+		waitedFor := n.IsStopped() && slices.Contains(g.Volumes[0].CopyOn, n.ID)
+		present := n.Status.State == swarm.NodeStateReady || waitedFor
+		usable := present && n.Spec.Availability != swarm.NodeAvailabilityDrain
 		if n == home || !usable || n.DiskFull > 0 || homes.CheckVersion(n) != nil {
 			continue
 		}

@@ -187,26 +187,54 @@ func TestADrainMovesAFewVolumesAtATime(t *testing.T) {
 	f.join("b", "c")
 	f.setAvailability("a", swarm.NodeAvailabilityDrain)
 
-	for left := services; left > 0; left -= atOnce {
+	wantMoves := func(want int) {
+		t.Helper()
 		moves := map[string]bool{}
 		for _, v := range f.volumes() {
 			if v.Moving != nil {
 				moves[v.Moving.ID] = true
 			}
 		}
-		if want := min(left, atOnce); len(moves) != want {
-			t.Fatalf("with %d services left there are %d moves, want %d", left, len(moves), want)
+		if len(moves) != want {
+			t.Fatalf("there are %d moves, want %d", len(moves), want)
 		}
+	}
 
+	for left := services; left > 0; left -= atOnce {
+		wantMoves(min(left, atOnce))
 		for task := range store.List[*cluster.Task](f.Store.Snapshot()) {
 			if task.WantsToRun() && task.NodeID == "" {
 				t.Fatalf("%s has stopped before its turn", task.Name())
 			}
 		}
-		f.finish(copying, last)
+
+		f.finish(copying)
+		wantMoves(min(left, atOnce))
+		f.finish(last)
 	}
 
 	if left := slices.Collect(f.Store.Snapshot().VolumesByHome("a")); len(left) > 0 {
 		t.Errorf("%d volumes are still on a", len(left))
+	}
+}
+
+func TestAStoppedDaemonLosesOnlyWhatIsUnderALease(t *testing.T) {
+	f := newDatabase(t, protected("1", "1m"))
+	stop := func(node string, lost ...string) {
+		plantest.Change(f.Swarm, node, func(n *cluster.Node) {
+			n.Status.State, n.Stop.Lost = swarm.NodeStateDisconnected, lost
+		})
+		f.run()
+	}
+
+	stop("b")
+	stop("a")
+	if v := f.volume(); !v.LostAt.IsZero() || !slices.Equal(v.CopyOn, []string{"b"}) {
+		t.Errorf("LostAt is %v and CopyOn %q, want zero and b", v.LostAt, v.CopyOn)
+	}
+
+	stop("a", f.volume().ID)
+	if f.volume().LostAt.IsZero() {
+		t.Error("--recover-after has not begun to count")
 	}
 }

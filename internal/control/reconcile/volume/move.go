@@ -126,7 +126,7 @@ func (b *planBuilder) checkVolume(m *move, v *cluster.Volume, target *cluster.No
 
 // checkPlannedMove repeats the checks with which a move began, so that no task stops for a node that cannot run it.
 func (b *planBuilder) checkPlannedMove(m *move, g *homes.Group, target *cluster.Node) error {
-	if !homes.IsUp(b.snap, g.Home()) {
+	if !homes.IsUpFor(b.snap, g.Home(), g.Volumes[0].ID) {
 		return fmt.Errorf("%s is down", homes.Hostname(b.snap, g.Home()))
 	}
 	if err := g.CheckSource(); err != nil || m.Step != cluster.StepCopying {
@@ -142,7 +142,7 @@ func (b *planBuilder) checkPlannedMove(m *move, g *homes.Group, target *cluster.
 	if err := g.CheckTarget(target); err != nil {
 		return err
 	}
-	if !slices.Contains(placement.NodesFor(b.snap, g.Tasks, b.env.Now), target) {
+	if !target.IsStopped() && !slices.Contains(placement.NodesFor(b.snap, g.Tasks, b.env.Now), target) {
 		return fmt.Errorf("%s cannot run the tasks that use it: see shoal service explain %s",
 			target.Description.Hostname, g.Tasks[0].ServiceName)
 	}
@@ -178,7 +178,7 @@ func (b *planBuilder) tasksAtHome(m *move) []*cluster.Task {
 // haveTasksStopped reports whether the home has confirmed the end of every task or, if it is down, will be told to
 // end them. No timeout stands in for that.
 func (b *planBuilder) haveTasksStopped(m *move) bool {
-	if homes.IsUp(b.snap, m.volumes[0].Home) {
+	if homes.IsUpFor(b.snap, m.volumes[0].Home, m.volumes[0].ID) {
 		return !slices.ContainsFunc(b.tasksAtHome(m), (*cluster.Task).OccupiesNode)
 	}
 	return !slices.ContainsFunc(b.tasksAtHome(m), homes.IsLive)
@@ -187,7 +187,7 @@ func (b *planBuilder) haveTasksStopped(m *move) bool {
 // hasLeaseExpired reports whether a home that is down can no longer hold a lease on the volumes.
 func (b *planBuilder) hasLeaseExpired(m *move) bool {
 	leased := slices.ContainsFunc(m.volumes, func(v *cluster.Volume) bool { return v.Lease != "" })
-	if !leased || homes.IsUp(b.snap, m.volumes[0].Home) {
+	if !leased || homes.IsUpFor(b.snap, m.volumes[0].Home, m.volumes[0].ID) {
 		return true
 	}
 
@@ -233,7 +233,7 @@ func (b *planBuilder) commitMove(m *move) {
 			Epoch:      v.Epoch,
 			HandedOver: m.Source == cluster.SourceHome,
 			StoppedAt:  m.Since,
-			Lost:       !homes.IsUp(b.snap, v.Home) || m.Source == cluster.SourceCopy && !m.Requested,
+			Lost:       !homes.IsUpFor(b.snap, v.Home, v.ID) || m.Source == cluster.SourceCopy && !m.Requested,
 		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {
 			v.CopyOn[i] = v.Home // it has most of the data already

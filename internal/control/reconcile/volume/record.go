@@ -74,7 +74,7 @@ func (b *planBuilder) hasLeft(nodeID string) bool {
 
 // isBeingFilled reports whether the home lacks the volume only because a restore has yet to create it.
 func (b *planBuilder) isBeingFilled(v *cluster.Volume) bool {
-	return v.Epoch == 1 && v.Moving != nil && v.Moving.To == v.Home && homes.IsUp(b.snap, v.Home)
+	return v.Epoch == 1 && v.Moving != nil && v.Moving.To == v.Home && homes.IsUpFor(b.snap, v.Home, v.ID)
 }
 
 // unaskedHolders returns the nodes that may have a copy under an earlier ID. They report it once they are in CopyOn.
