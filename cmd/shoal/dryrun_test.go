@@ -1,15 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net/http"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/network"
 	"github.com/rogpeppe/go-internal/testscript"
 
@@ -101,32 +98,4 @@ func (n *swarmNetworks) Network(ctx context.Context, ref, scope string, _ bool) 
 
 func (n *swarmNetworks) RemoveNetwork(ctx context.Context, ref string) error {
 	return n.control.RemoveNetwork(ctx, ref, false)
-}
-
-// TestDryRunCommands fails if an upgrade of docker/cli moves a command that should have --dry-run.
-func TestDryRunCommands(t *testing.T) {
-	prepareEnvironment()
-	dc, err := command.NewDockerCli(command.WithCombinedStreams(&bytes.Buffer{}))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	root, _, _ := newRoot(dc)
-	for _, name := range []string{
-		"service create", "service update", "service scale", "service rollback", "service rm",
-		"stack deploy", "stack rm", "stack rollback", "network create", "network rm",
-		"secret create", "secret rotate", "secret rm", "config create", "config rotate", "config rm",
-		"node update", "node promote", "node demote", "node rm", "swarm update", "swarm import",
-	} {
-		cmd := root
-		for word := range strings.FieldsSeq(name) {
-			if cmd != nil {
-				cmd = findSubcommand(cmd, word)
-			}
-		}
-
-		if cmd == nil || cmd.Flags().Lookup("dry-run") == nil {
-			t.Errorf("command %q is missing or has no --dry-run flag", name)
-		}
-	}
 }

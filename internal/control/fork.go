@@ -1,6 +1,15 @@
 package control
 
-import "context"
+import (
+	"context"
+	"fmt"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
 
 // Fork returns a Control that works on a copy of the swarm's records, including every acknowledged write. It
 // validates and applies requests as c does, without affecting c.
@@ -10,14 +19,49 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 		return nil, err
 	}
 
+	records := m.Store.Fork()
 	f := New(c.images)
 	f.Activate(&Manager{
-		NodeID:       m.NodeID,
-		Store:        m.Store.Fork(),
-		ReadBarrier:  func(context.Context) error { return nil },
-		Leader:       m.Leader,
-		CheckDemote:  m.CheckDemote,
-		HostPrefixes: m.HostPrefixes,
+		NodeID:        m.NodeID,
+		Store:         records,
+		ReadBarrier:   func(context.Context) error { return nil },
+		Leader:        m.Leader,
+		CheckDemote:   func(id string) error { return checkDemoteByRecords(records.Snapshot(), id) },
+		HostPrefixes:  m.HostPrefixes,
+		CheckFloating: m.CheckFloating,
+		DNS:           m.DNS,
 	})
 	return f, nil
+}
+
+// checkDemoteByRecords stands in for [Manager.CheckDemote], which works only on the leader and knows nothing of a
+// copy's earlier demotions.
+func checkDemoteByRecords(snap *store.Snapshot, id string) error {
+	remaining, reachable := 0, 0
+	for n := range store.List[*cluster.Node](snap) {
+		if n.ID == id || n.Spec.Role != swarm.NodeRoleManager || n.ManagerStatus == nil {
+			continue
+		}
+
+		remaining++
+		if n.Status.State == swarm.NodeStateReady {
+			reachable++
+		}
+	}
+
+	return CheckRemainingManagers(id, remaining, reachable)
+}
+
+// CheckRemainingManagers refuses the demotion of the manager id unless a majority of the others can be reached.
+func CheckRemainingManagers(id string, remaining, reachable int) error {
+	if remaining == 0 {
+		return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
+	}
+	if need := remaining/2 + 1; reachable < need {
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+			"can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, "+
+				"and a majority of %d is needed: bring managers back first", id, remaining, reachable, need))
+	}
+
+	return nil
 }

@@ -302,16 +302,8 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	return nil
 }
 
-// leaveSuspended removes a locked or damaged manager's swarm state, if forced. n.mu must be held.
-func (n *localNode) leaveSuspended(ctx context.Context, st *state, force bool) error {
-	if !force && st.damage != "" {
-		return errdefs.ErrUnavailable.WithMessage(st.damage)
-	}
-	if !force {
-		return errdefs.ErrUnavailable.WithMessage(
-			"Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")
-	}
-
+// leaveSuspended removes a locked or damaged manager's swarm state. n.mu must be held.
+func (n *localNode) leaveSuspended(ctx context.Context) error {
 	n.control.Deactivate(control.NotInSwarm)
 	n.suspended.Store(nil)
 	return n.removeSwarmState(ctx)

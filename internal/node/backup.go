@@ -33,24 +33,9 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	if err := n.checkNotInSwarm(); err != nil {
-		return "", err
-	}
-
-	st, err := n.initState(&swarm.InitRequest{
-		ListenAddr:    r.ListenAddr,
-		AdvertiseAddr: r.AdvertiseAddr,
-		DataPathAddr:  r.DataPathAddr,
-	})
+	st, records, err := n.planRestore(r, backup)
 	if err != nil {
 		return "", err
-	}
-
-	records, err := store.ReadBackup(backup)
-	if errors.Is(err, store.ErrInvalidBackup) {
-		return "", errdefs.ErrInvalidArgument.WithMessage(err.Error())
-	} else if err != nil {
-		return "", fmt.Errorf("reading the backup: %w", err)
 	}
 
 	id, err := identityFromBackup(st, records.Snapshot())
@@ -71,6 +56,31 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 
 	n.log.Warn("the swarm was restored from a backup", "node", st.NodeID, "version", records.Index())
 	return st.NodeID, nil
+}
+
+// planRestore checks a request, and returns the manager's state and the records of the backup.
+func (n *localNode) planRestore(r httpapi.RestoreRequest, backup io.Reader) (*state, *store.Store, error) {
+	if err := n.checkNotInSwarm(); err != nil {
+		return nil, nil, err
+	}
+
+	st, err := n.initState(&swarm.InitRequest{
+		ListenAddr:    r.ListenAddr,
+		AdvertiseAddr: r.AdvertiseAddr,
+		DataPathAddr:  r.DataPathAddr,
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	records, err := store.ReadBackup(backup)
+	if errors.Is(err, store.ErrInvalidBackup) {
+		return nil, nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())
+	} else if err != nil {
+		return nil, nil, fmt.Errorf("reading the backup: %w", err)
+	}
+
+	return st, records, nil
 }
 
 // identityFromBackup copies the swarm's ID, unlock key and data path port from a backup into st, and issues the node

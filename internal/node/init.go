@@ -33,19 +33,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 	ctx, cancel := context.WithTimeout(ctx, initTimeout)
 	defer cancel()
 
-	if err := n.checkNotInSwarm(); err != nil {
-		return "", err
-	}
-	if r.ListenAddr == "" {
-		return "", errEmptyListenAddr
-	}
-
-	st, err := n.initState(&r)
-	if err != nil {
-		return "", err
-	}
-
-	ingress, err := n.initPools(&r)
+	st, ingress, err := n.planInit(&r)
 	if err != nil {
 		return "", err
 	}
@@ -103,6 +91,24 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 	}
 
 	return st.NodeID, nil
+}
+
+// planInit checks and completes a request. It returns the first manager's state and the routing mesh's subnet.
+func (n *localNode) planInit(r *swarm.InitRequest) (st *state, ingress netip.Prefix, err error) {
+	if err := n.checkNotInSwarm(); err != nil {
+		return nil, ingress, err
+	}
+	if r.ListenAddr == "" {
+		return nil, ingress, errEmptyListenAddr
+	}
+
+	st, err = n.initState(r)
+	if err != nil {
+		return nil, ingress, err
+	}
+
+	ingress, err = n.initPools(r)
+	return st, ingress, err
 }
 
 // commitInit records that the swarm exists.

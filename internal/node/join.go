@@ -44,23 +44,9 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	if err := n.checkNotInSwarm(); err != nil {
-		return err
-	}
-
-	remotes, err := parseRemoteAddrs(r.RemoteAddrs)
+	remotes, token, err := n.checkJoin(r)
 	if err != nil {
 		return err
-	}
-
-	if r.JoinToken == "" {
-		return errdefs.ErrInvalidArgument.WithMessage("A valid join token is necessary to join this cluster: " +
-			"give one with --token; see 'swarm join-token' on a manager")
-	}
-
-	token, err := pki.ParseToken(r.JoinToken)
-	if err != nil {
-		return errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
 
 	req, listen, err := n.newJoinRequest(r)
@@ -81,6 +67,28 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 	}
 
 	return n.becomeMember(ctx, key, root, listen, remotes, req, resp)
+}
+
+// checkJoin returns the managers' addresses and the token of a request that this node may send.
+func (n *localNode) checkJoin(r swarm.JoinRequest) (remotes []string, token pki.Token, err error) {
+	if err := n.checkNotInSwarm(); err != nil {
+		return nil, token, err
+	}
+
+	remotes, err = parseRemoteAddrs(r.RemoteAddrs)
+	if err != nil {
+		return nil, token, err
+	}
+	if r.JoinToken == "" {
+		return nil, token, errdefs.ErrInvalidArgument.WithMessage("A valid join token is necessary to join this " +
+			"cluster: give one with --token; see 'swarm join-token' on a manager")
+	}
+
+	token, err = pki.ParseToken(r.JoinToken)
+	if err != nil {
+		return nil, token, errdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+	return remotes, token, nil
 }
 
 // parseRemoteAddrs returns the managers' addresses as HOST:PORT.

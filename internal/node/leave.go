@@ -31,16 +31,14 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
+	if err := n.checkLeave(force); err != nil {
+		return err
+	}
+	if n.suspended.Load() != nil {
+		return n.leaveSuspended(ctx)
+	}
+
 	m := n.member.Load()
-	if st := n.suspended.Load(); st != nil {
-		return n.leaveSuspended(ctx, st, force)
-	}
-	if m == nil {
-		return errdefs.ErrUnavailable.WithMessage("This node is not part of a swarm")
-	}
-	if m.manager != nil && !force {
-		return errdefs.ErrUnavailable.WithMessage(leaveWarning(m.manager))
-	}
 
 	// Finish even if the client disconnects: a node that stopped halfway would be neither in the swarm nor out.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
@@ -74,6 +72,23 @@ func (n *localNode) Leave(ctx context.Context, force bool) error {
 	}
 
 	return n.removeSwarmState(ctx)
+}
+
+// checkLeave returns an error unless this node may leave its swarm. n.mu must be held.
+func (n *localNode) checkLeave(force bool) error {
+	switch m, st := n.member.Load(), n.suspended.Load(); {
+	case st == nil && m == nil:
+		return errdefs.ErrUnavailable.WithMessage("This node is not part of a swarm")
+	case force:
+	case st != nil && st.damage != "":
+		return errdefs.ErrUnavailable.WithMessage(st.damage)
+	case st != nil:
+		return errdefs.ErrUnavailable.WithMessage(
+			"Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.")
+	case m.manager != nil:
+		return errdefs.ErrUnavailable.WithMessage(leaveWarning(m.manager))
+	}
+	return nil
 }
 
 // removeSwarmState removes the task containers, the swarm's networks and the swarm directory's contents.

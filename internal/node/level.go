@@ -22,6 +22,9 @@ func (n *localNode) takeLevelOnUse(next http.Handler) http.Handler {
 }
 
 func usesDefaultFeature(r *http.Request) bool {
+	if r.Header.Get(shoalapi.HeaderDryRun) != "" {
+		return false
+	}
 	if page, ok := strings.CutPrefix(r.URL.Path, shoalapi.PathConsole+"/"); ok {
 		// The console of one swarm asks all other contexts for their status.
 		return r.Method == http.MethodGet && page != "api/views/status"

@@ -15,3 +15,15 @@ func TestCardOfAnotherSwarmIsNoUseOfItsConsole(t *testing.T) {
 		}
 	}
 }
+
+func TestADryRunTakesNoLevel(t *testing.T) {
+	r := httptest.NewRequest(http.MethodGet, "/v1.56"+shoalapi.PathRules, nil)
+	if !usesDefaultFeature(r) {
+		t.Error("a list of rules does not count as use")
+	}
+
+	r.Header.Set(shoalapi.HeaderDryRun, "id")
+	if usesDefaultFeature(r) {
+		t.Error("it counts as use in a dry run")
+	}
+}

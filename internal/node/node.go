@@ -291,7 +291,14 @@ func (n *localNode) wireAPI(m Machine) {
 	n.planners = planners.All()
 
 	n.console = n.newConsole()
-	n.dryRuns = dryrun.New(dryrun.Config{Control: n.control, Host: eng.LocalNetworks, Log: n.log})
+	backups := newBackupBackend(n.control, n.cfg.DataRoot)
+	n.dryRuns = dryrun.New(dryrun.Config{
+		Control:    n.control,
+		Host:       eng.LocalNetworks,
+		Node:       n,
+		ProbePlace: backups.probePlace,
+		Log:        n.log,
+	})
 	n.api = httpapi.New(httpapi.Config{
 		Version:     n.version,
 		Containers:  taskGuard{eng, func() bool { return n.member.Load() != nil }},
@@ -311,7 +318,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Control:     n.control,
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},
-		Backups:     newBackupBackend(n.control, n.cfg.DataRoot),
+		Backups:     backups,
 		Homes:       n.control,
 		Upgrades:    n.control,
 		DNS:         n.control,

@@ -24,22 +24,14 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	m := n.member.Load()
-	switch {
-	case n.suspended.Load() != nil:
-		return errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
-	case m == nil:
-		return errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
-	case m.manager == nil:
-		return errdefs.ErrUnavailable.WithMessage(control.NotManager)
-	case addr == "":
-		return hostaddr.InvalidAdvertise(addr)
+	m, advertise, err := n.checkReaddress(addr)
+	if err != nil {
+		return err
 	}
 
 	next := m.copyState()
-	advertise, err := hostaddr.ResolveAdvertise(addr, next.ListenAddr)
-	if err != nil || advertise == next.AdvertiseAddr {
-		return err
+	if advertise == next.AdvertiseAddr {
+		return nil
 	}
 
 	oldListenAddr := next.ListenAddr
@@ -81,6 +73,24 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 
 	n.log.Info("this manager changed its address", "node", next.NodeID, "addr", advertise)
 	return restarted.manager.WaitAddressKnown(ctx)
+}
+
+// checkReaddress returns this manager's membership and addr as IP:PORT.
+func (n *localNode) checkReaddress(addr string) (m *member, advertise string, err error) {
+	m = n.member.Load()
+	switch {
+	case n.suspended.Load() != nil:
+		return nil, "", errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
+	case m == nil:
+		return nil, "", errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
+	case m.manager == nil:
+		return nil, "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	case addr == "":
+		return nil, "", hostaddr.InvalidAdvertise(addr)
+	}
+
+	advertise, err = hostaddr.ResolveAdvertise(addr, m.copyState().ListenAddr)
+	return m, advertise, err
 }
 
 // setAdvertiseAddr updates the advertise address and the addresses that depend on it. A manager that listened on the

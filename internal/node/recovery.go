@@ -25,16 +25,8 @@ const (
 // forceNewCluster makes this the only manager of a swarm that has permanently lost its quorum. All records are kept
 // and tasks are not affected. n.mu must be held.
 func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.InitRequest) (string, error) {
-	if m.manager == nil {
-		return "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
-	}
-
 	old := m.copyState()
-	if err := m.manager.CheckQuorumLost(ctx); err != nil {
-		return "", err
-	}
-
-	next, err := soleManagerState(old, &r)
+	next, err := m.planNewCluster(ctx, r)
 	if err != nil {
 		return "", err
 	}
@@ -72,6 +64,18 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 	}
 
 	return next.NodeID, nil
+}
+
+// planNewCluster returns the state with which this manager would go on alone, if it may.
+func (m *member) planNewCluster(ctx context.Context, r swarm.InitRequest) (state, error) {
+	if m.manager == nil {
+		return state{}, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	}
+	if err := m.manager.CheckQuorumLost(ctx); err != nil {
+		return state{}, err
+	}
+
+	return soleManagerState(m.copyState(), &r)
 }
 
 // soleManagerState returns the state after --force-new-cluster. Addresses change only if the request sets them.

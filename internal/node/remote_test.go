@@ -393,6 +393,12 @@ func TestAnyManagerReachesTheContainersOfAnyNode(t *testing.T) {
 		}
 	})
 
+	t.Run("reads of the leader with an API version", func(t *testing.T) {
+		for _, m := range []*testDaemon{m1, m2} {
+			m.mustRequest("GET", "/v1.56"+shoalapi.PathDNS, nil)
+		}
+	})
+
 	t.Run("dry runs", func(t *testing.T) {
 		var tried struct{ ID string }
 		_, out := m1.request("POST", "/shoal/v1/dryruns", nil, m2.id)

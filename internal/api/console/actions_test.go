@@ -32,9 +32,9 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 		want   string // From shows that the step before has been applied
 	}{
 		{"scale", wire.Input{Target: "shop_api", Replicas: new(uint64(5))},
-			"service update shop_api [{Mode.Replicated.Replicas 2 5}] 3 tasks started"},
+			"service update shop_api [{Replicas 2 5}] 3 tasks started"},
 		{"rollback", wire.Input{Target: "shop_api"},
-			"service update shop_api [{Mode.Replicated.Replicas 5 2}] no task is touched"},
+			"service update shop_api [{Replicas 5 2}] no task is touched"},
 		{"image", wire.Input{Target: "shop_api", Image: " api:2\n"},
 			"service update shop_api [{Image api:1 api:2}] 2 tasks replaced, 1 at a time"},
 		{"restart", wire.Input{Target: "bank_api"},
@@ -44,7 +44,7 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 			"node update node1 [{Availability active drain}] 4 tasks stopped, and no other node is active"},
 		{"activate", wire.Input{Target: "node1id"}, "node update node1 [{Availability drain active}] "},
 		{"label", wire.Input{Target: "node1", Labels: map[string]string{"zone": "a"}},
-			"node update node1 [{Labels.zone  a}] "},
+			"node update node1 [{Labels[zone]  a}] "},
 	} {
 		index := f.store.Index()
 		p := f.preview(step.action, step.in)

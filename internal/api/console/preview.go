@@ -54,7 +54,7 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		return nil, err
 	}
 
-	changes, err := c.server.cfg.DryRuns.Changes(ctx, id)
+	changes, err := c.server.cfg.DryRuns.Plan(ctx, id)
 	if err != nil {
 		return nil, err
 	}

@@ -1,23 +1,40 @@
 package dryrun
 
 import (
+	"bytes"
 	"cmp"
+	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/volume/homes"
+	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
-// diffSnapshots returns the changes from before to after, grouped by kind and sorted by name.
-func diffSnapshots(before, after *store.Snapshot) ([]shoalapi.DryRunChange, error) {
+// The kinds of change that get notes from the stand-ins.
+const (
+	kindVolume   = "volume"
+	kindPlace    = "backup place"
+	kindZone     = "DNS zone"
+	kindEdge     = "edge"
+	kindConsole  = "console"
+	kindReceiver = "alert receiver"
+)
+
+// comparison finds the changes from before to after.
+type comparison struct {
+	before, after *store.Snapshot
+	readable      bool // whether fields are worded for people
+}
+
+// listChanges returns the changes, grouped by kind and sorted by name.
+func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 	var out []shoalapi.DryRunChange
 	add := func(changes []shoalapi.DryRunChange, err error) error {
-		slices.SortFunc(changes, func(a, b shoalapi.DryRunChange) int {
+		slices.SortStableFunc(changes, func(a, b shoalapi.DryRunChange) int {
 			return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 		})
 		out = append(out, changes...)
@@ -25,98 +42,194 @@ func diffSnapshots(before, after *store.Snapshot) ([]shoalapi.DryRunChange, erro
 	}
 
 	err := cmp.Or(
-		add(diffRecords(before, after, "network", func(n *cluster.Network) (string, any) {
-			return n.Spec.Name, n.Spec
-		})),
-		add(diffRecords(before, after, "secret", func(s *cluster.Secret) (string, any) {
-			spec := s.Spec
-			spec.Data = nil
-			return spec.Name, spec
-		})),
-		add(diffRecords(before, after, "config", func(c *cluster.Config) (string, any) {
-			return c.Spec.Name, summarizeConfig(c)
-		})),
-		add(diffServices(before, after)),
-		add(diffVolumes(before, after), nil),
-		add(diffRecords(before, after, "node", func(n *cluster.Node) (string, any) {
-			return n.Description.Hostname, n.Spec
-		})),
-		add(diffRecords(before, after, "swarm", func(s *cluster.Swarm) (string, any) {
-			spec := s.Spec
-			spec.CAConfig.SigningCAKey = ""
-			return spec.Name, spec
-		})),
+		add(diffRecords(c, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
+		add(diffRecords(c, "secret", summarizeSecret)),
+		add(diffRecords(c, "config", summarizeConfig)),
+		add(c.diffServices()),
+		add(c.diffVolumes()),
+		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
+		add(diffRecords(c, kindPlace, func(p *cluster.BackupPlace) (string, any) { return p.Spec.Name, p.Spec })),
+		add(diffRecords(c, kindEdge, summarizeEdge)),
+		add(diffRecords(c, kindZone, func(z *cluster.DNSZone) (string, any) { return z.Spec.Name, z.Spec })),
+		add(c.diffAlertRules()),
+		add(diffRecords(c, kindReceiver, func(r *cluster.Receiver) (string, any) { return r.Spec.Name, r.Spec })),
+		add(diffRecords(c, "alert silence", func(s *cluster.Silence) (string, any) { return s.Spec.Covered(), s.Spec })),
+		add(diffRecords(c, kindConsole, summarizeConsole)),
+		add(diffRecords(c, "user", c.summarizeAccount)),
+		add(c.listEndedSessions(), nil),
+		add(diffRecords(c, "swarm", c.summarizeSwarm)),
 	)
-	return out, err
+	return c.addLevel(out), err
 }
 
-// diffServices returns the service changes with their effect on tasks. It includes jobs whose spec is unchanged but
-// which would run again, since updating a job starts a run.
-func diffServices(before, after *store.Snapshot) ([]shoalapi.DryRunChange, error) {
-	out, err := diffRecords(before, after, "service", func(s *cluster.Service) (string, any) {
-		spec := s.Spec
-		if _, existed := store.Get[*cluster.Service](before, s.ID); existed { // clients send the defaults back
-			spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
-		}
-		return spec.Name, spec
-	})
-	for s := range store.List[*cluster.Service](after) {
-		if startsJobRun(before, s) &&
-			!slices.ContainsFunc(out, func(c shoalapi.DryRunChange) bool { return c.ID == s.ID }) {
-			out = append(out, shoalapi.DryRunChange{
-				Kind:   "service",
-				Action: "update",
-				ID:     s.ID,
-				Name:   s.Spec.Name,
-			})
-		}
-	}
-
-	for i := range out {
-		out[i].Tasks = countTaskChanges(before, after, out[i].ID)
-	}
-
-	return out, err
-}
-
-// diffVolumes returns the volumes whose homes the change would rule out. The planner chooses their new ones later.
-func diffVolumes(before, after *store.Snapshot) []shoalapi.DryRunChange {
-	var out []shoalapi.DryRunChange
-	for v := range store.List[*cluster.Volume](after) {
-		if !homes.MustMove(after, v) || homes.MustMove(before, v) {
+// diffServices returns the service changes with their effect on tasks. It includes services whose spec is unchanged
+// but which would be rebalanced, or run again: updating a job starts a run.
+func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
+	out, err := diffRecords(c, "service", c.summarizeService)
+	for s := range store.List[*cluster.Service](c.after) {
+		if slices.ContainsFunc(out, func(change shoalapi.DryRunChange) bool { return change.ID == s.ID }) {
 			continue
 		}
 
-		out = append(out, shoalapi.DryRunChange{
-			Kind:   "volume",
-			Action: "move",
-			ID:     v.ID,
-			Name:   v.Name,
-			Fields: []shoalapi.DryRunField{
-				{Path: "Home", From: homes.Hostname(after, v.Home), To: describeTargets(after, v)},
-			},
-		})
+		change := shoalapi.DryRunChange{Kind: "service", ID: s.ID, Name: s.Spec.Name}
+		switch old, existed := store.Get[*cluster.Service](c.before, s.ID); {
+		case startsJobRun(c.before, s):
+			change.Action = "update"
+		case existed && s.Rebalancing && !old.Rebalancing:
+			change.Action = "rebalance"
+			change.Notes = []string{
+				"Its tasks would move until they are spread as new ones would be.",
+				"Not checked: which tasks that are, if any.",
+			}
+		default:
+			continue
+		}
+		out = append(out, change)
 	}
 
+	for i := range out {
+		out[i].Tasks = countTaskChanges(c.before, c.after, out[i].ID)
+	}
+
+	return out, err
+}
+
+func (c comparison) summarizeService(s *cluster.Service) (name string, summary any) {
+	spec := s.Spec
+	if _, existed := store.Get[*cluster.Service](c.before, s.ID); existed { // clients send the defaults back
+		spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
+	} else if c.readable {
+		spec.TaskTemplate.Networks = withoutOwnAlias(&spec)
+	}
+	return spec.Name, spec
+}
+
+// withoutOwnAlias returns a service's networks without the alias that a stack gives it on each: its name in the file.
+func withoutOwnAlias(spec *swarm.ServiceSpec) []swarm.NetworkAttachmentConfig {
+	isOwn := func(alias string) bool { return spec.Labels[cluster.LabelStack]+"_"+alias == spec.Name }
+	networks := slices.Clone(spec.TaskTemplate.Networks)
+	for i, n := range networks {
+		networks[i].Aliases = slices.DeleteFunc(slices.Clone(n.Aliases), isOwn)
+	}
+	return networks
+}
+
+// diffAlertRules shows a built-in rule as updated. Its record exists only while it differs from the default.
+func (c comparison) diffAlertRules() ([]shoalapi.DryRunChange, error) {
+	out, err := diffRecords(c, "alert rule", func(r *cluster.AlertRule) (string, any) { return r.Spec.Name, r.Spec })
+	for i, change := range out {
+		from, existed := alertrules.Find(c.before, change.Name)
+		if to, exists := alertrules.Find(c.after, change.Name); existed && exists && err == nil {
+			out[i].Action = "update"
+			out[i].Fields, err = c.diffSummaries(from.Spec, to.Spec)
+		}
+	}
+	return out, err
+}
+
+func summarizeSecret(s *cluster.Secret) (name string, summary any) {
+	spec := s.Spec
+	spec.Data = nil
+	return spec.Name, spec
+}
+
+// configSummary has the size of a config's contents, which can be long, in their place. `config inspect` shows them.
+type configSummary struct {
+	swarm.ConfigSpec
+	Bytes int
+}
+
+func summarizeConfig(c *cluster.Config) (name string, summary any) {
+	spec := c.Spec
+	spec.Data = nil
+	return spec.Name, configSummary{spec, len(c.Spec.Data)}
+}
+
+func summarizeEdge(e *cluster.Edge) (name string, summary any) {
+	return "", struct {
+		Enabled bool
+		cluster.EdgeSpec
+	}{e.Enabled, e.Spec}
+}
+
+func summarizeConsole(c *cluster.Console) (name string, summary any) {
+	return "", struct {
+		Enabled bool
+		cluster.ConsoleSpec
+	}{c.Enabled, c.Spec}
+}
+
+// markNew stands for a secret value in a summary. It says only whether that has been replaced.
+func markNew(isNew bool) string {
+	if isNew {
+		return "(new)"
+	}
+	return ""
+}
+
+func (c comparison) summarizeAccount(a *cluster.Account) (name string, summary any) {
+	old, existed := store.Get[*cluster.Account](c.before, a.ID)
+	out := struct{ Roles, Password, Invitation string }{
+		Roles:      cluster.FormatGrants(a.Grants),
+		Invitation: markNew(a.Invitation != "" && (!existed || a.Invitation != old.Invitation)),
+	}
+	if a.PasswordHash != "" {
+		out.Password = "(set)"
+	}
+	return a.ID, out
+}
+
+// listEndedSessions leaves out the IDs, which are derived from the sessions' keys.
+func (c comparison) listEndedSessions() (out []shoalapi.DryRunChange) {
+	for s := range store.List[*cluster.Session](c.before) {
+		if _, ok := store.Get[*cluster.Session](c.after, s.ID); !ok {
+			out = append(out, shoalapi.DryRunChange{Kind: "session", Action: "remove", Name: s.Name})
+		}
+	}
 	return out
 }
 
-// describeTargets names the nodes that a volume could move to.
-func describeTargets(snap *store.Snapshot, v *cluster.Volume) string {
-	g := homes.Load(snap).GroupOf(v)
-	if err := g.CheckSource(); err != nil {
-		return "(none: " + err.Error() + ")"
+func (c comparison) summarizeSwarm(s *cluster.Swarm) (name string, summary any) {
+	old := c.before.Swarm()
+	out := struct {
+		swarm.Spec
+		WorkerToken, ManagerToken, UnlockKey, RootCA string
+	}{
+		Spec:         s.Spec,
+		WorkerToken:  markNew(s.JoinTokens.Worker != old.JoinTokens.Worker),
+		ManagerToken: markNew(s.JoinTokens.Manager != old.JoinTokens.Manager),
+		RootCA:       markNew(s.RootRotationInProgress && !old.RootRotationInProgress),
+	}
+	out.CAConfig.SigningCAKey = ""
+
+	if key := findUnlockKey(c.after); s != old && len(key) > 0 {
+		out.UnlockKey = markNew(!bytes.Equal(key, findUnlockKey(c.before)))
+	}
+	return s.Spec.Name, out
+}
+
+func findUnlockKey(snap *store.Snapshot) []byte {
+	if k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID); ok {
+		return k.Bytes
+	}
+	return nil
+}
+
+// addLevel adds a rise of the feature level that would end the way back from an upgrade, or is the only change.
+func (c comparison) addLevel(changes []shoalapi.DryRunChange) []shoalapi.DryRunChange {
+	from, to := c.before.Swarm().FeatureLevel(), c.after.Swarm().FeatureLevel()
+	if from == to || to <= c.before.Swarm().FounderLevel && len(changes) > 0 {
+		return changes
 	}
 
-	var names []string
-	for n := range store.List[*cluster.Node](snap) {
-		if g.CheckTarget(n) == nil {
-			names = append(names, n.Description.Hostname)
-		}
-	}
-
-	slices.Sort(names)
-	return cmp.Or(strings.Join(names, " or "), "(no node can take it)")
+	return append(changes, shoalapi.DryRunChange{
+		Kind:   "swarm",
+		Action: "update",
+		ID:     c.after.Swarm().ID,
+		Name:   c.after.Swarm().Spec.Name,
+		Fields: []shoalapi.DryRunField{{Path: "FeatureLevel", From: fmt.Sprint(from), To: fmt.Sprint(to)}},
+		Notes:  []string{"Managers could no longer be downgraded to a version of a lower level."},
+	})
 }
 
 // startsJobRun reports whether s is a job that has started a run since before. A scheduled job does not start one
@@ -132,51 +245,64 @@ func startsJobRun(before *store.Snapshot, s *cluster.Service) bool {
 	return s.JobStatus.JobIteration != old.JobStatus.JobIteration
 }
 
-// summarizeConfig replaces a config's contents, which can be long, with their size. `config inspect` shows them.
-func summarizeConfig(c *cluster.Config) any {
-	spec := c.Spec
-	spec.Data = nil
-	return struct {
-		swarm.ConfigSpec
-		Bytes int
-	}{spec, len(c.Spec.Data)}
+// diffSummaries returns the fields that differ. from is nil for a new record.
+func (c comparison) diffSummaries(from, to any) ([]shoalapi.DryRunField, error) {
+	exact, err := diffFields(from, to)
+	if err != nil || !c.readable || len(exact) == 0 {
+		return exact, err
+	}
+
+	d := describer{[]*store.Snapshot{c.after, c.before}}
+	if from == nil {
+		return listNew(d.describe(to)), nil
+	}
+	if fields := compareParts(d.describe(from), d.describe(to), "", ""); len(fields) > 0 {
+		return fields, nil
+	}
+
+	// What the wording leaves out is all that differs, and may be why tasks are replaced.
+	for i, f := range exact {
+		exact[i].From, exact[i].To = d.findName(f.From), d.findName(f.To)
+	}
+	return exact, nil
 }
 
-// diffRecords returns the changes to records of type T. describe returns a record's name and the part to compare.
+// diffRecords returns the changes to records of type T. summarize returns a record's name and the part to compare,
+// which must hold no secret.
 func diffRecords[T cluster.Object](
-	before, after *store.Snapshot,
+	c comparison,
 	kind string,
-	describe func(T) (name string, spec any),
+	summarize func(T) (name string, summary any),
 ) ([]shoalapi.DryRunChange, error) {
 	var out []shoalapi.DryRunChange
-	for o := range store.List[T](after) {
-		name, spec := describe(o)
-		c := shoalapi.DryRunChange{
+	for o := range store.List[T](c.after) {
+		name, to := summarize(o)
+		change := shoalapi.DryRunChange{
 			Kind:   kind,
 			Action: "create",
 			ID:     o.Key(),
 			Name:   name,
 		}
 		var from any
-		if old, ok := store.Get[T](before, o.Key()); ok {
-			c.Action = "update"
-			_, from = describe(old)
+		if old, ok := store.Get[T](c.before, o.Key()); ok {
+			change.Action = "update"
+			_, from = summarize(old)
 		}
 
 		var err error
-		c.Fields, err = DiffFields(from, spec)
+		change.Fields, err = c.diffSummaries(from, to)
 		if err != nil {
 			return nil, err
 		}
 
-		if c.Action == "create" || len(c.Fields) > 0 {
-			out = append(out, c)
+		if change.Action == "create" || len(change.Fields) > 0 {
+			out = append(out, change)
 		}
 	}
 
-	for o := range store.List[T](before) {
-		if _, ok := store.Get[T](after, o.Key()); !ok {
-			name, _ := describe(o)
+	for o := range store.List[T](c.before) {
+		if _, ok := store.Get[T](c.after, o.Key()); !ok {
+			name, _ := summarize(o)
 			out = append(out, shoalapi.DryRunChange{
 				Kind:   kind,
 				Action: "remove",

@@ -1,9 +1,14 @@
 // Package dryrun previews changes to a swarm. It serves the Engine API on an in-memory copy of the swarm's records
 // and reports how the copy changed.
 //
-// It decides how long a dry run is kept and how differences are shown. The routes of package httpapi say whether they
-// can be previewed. Package control handles the requests, as it does for the real swarm, so a dry run fails where the
-// real change would. A dry run never writes to the swarm or contacts a node, and expires after [idleTimeout].
+// The routes of package httpapi say whether they can be previewed; any other write is refused. Package control handles
+// the requests, as it does for the real swarm, so a dry run fails where the real change would. A dry run may read from
+// a registry, a DNS zone or a backup place, but changes nothing outside its copy. It expires after [idleTimeout].
+//
+//	standins.go  replaces the backends that act outside the records, and says in words what they would do
+//	diff.go      compares the records, kind by kind, and volumes.go the volumes
+//	fields.go    lists a record's changed fields by JSON path, for programs
+//	settings.go  words them for people, and plan.go compares and lists the result
 package dryrun
 
 import (
@@ -12,7 +17,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"regexp"
 	"sync"
 	"time"
 
@@ -39,7 +43,12 @@ type Config struct {
 	Control *control.Control
 	// Host returns the host's local networks.
 	Host func() []network.Inspect
-	Log  *slog.Logger
+	// Node and ProbePlace are needed only for requests about membership and backup places.
+	Node Node
+	// ProbePlace checks a place as the creation or update of its record would, but makes no repository.
+	ProbePlace func(ctx context.Context, name string, access cluster.BackupAccess, create bool) (
+		cluster.BackupPlaceResult, error)
+	Log *slog.Logger
 }
 
 // Runs tracks a manager's dry runs. It is safe for concurrent use.
@@ -53,9 +62,10 @@ type Runs struct {
 // run is one dry run.
 type run struct {
 	lastUsed time.Time
-	base     *store.Snapshot
+	base     *store.Snapshot // nil in a dry run without records
 	forked   *control.Control
 	api      http.Handler
+	outside  journal
 }
 
 // New returns an empty set of dry runs.
@@ -84,17 +94,19 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 		return "", err
 	}
 
-	dryRun := &run{
-		lastUsed: time.Now(),
-		base:     base,
-		forked:   forked,
-		api: httpapi.New(httpapi.Config{
-			Control:  forked,
-			Jobs:     forked,
-			Networks: networkBackend{forked, r.cfg.Host},
-			Log:      r.cfg.Log,
-		}),
-	}
+	return r.start(forked, base)
+}
+
+// OpenOnNode implements httpapi.DryRuns.
+func (r *Runs) OpenOnNode(context.Context) (id string, err error) {
+	noRecords := control.New(nil)
+	noRecords.Deactivate("this dry run has no copy of the swarm's records")
+	return r.start(noRecords, nil)
+}
+
+func (r *Runs) start(forked *control.Control, base *store.Snapshot) (id string, err error) {
+	dryRun := &run{lastUsed: time.Now(), base: base, forked: forked}
+	dryRun.api = newAPI(r.cfg, forked, &dryRun.outside)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,9 +124,22 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 
 // Changes implements httpapi.DryRuns.
 func (r *Runs) Changes(ctx context.Context, id string) ([]shoalapi.DryRunChange, error) {
+	return r.listChanges(ctx, id, false)
+}
+
+// Plan implements httpapi.DryRuns. The fields name none of the IDs that the dry run made up, so equal runs have equal
+// fields.
+func (r *Runs) Plan(ctx context.Context, id string) ([]shoalapi.DryRunChange, error) {
+	return r.listChanges(ctx, id, true)
+}
+
+func (r *Runs) listChanges(ctx context.Context, id string, readable bool) ([]shoalapi.DryRunChange, error) {
 	dryRun, err := r.lookupRun(id)
 	if err != nil {
 		return nil, err
+	}
+	if dryRun.base == nil {
+		return dryRun.outside.mergeInto(nil), nil
 	}
 
 	after, err := dryRun.forked.Snapshot(ctx)
@@ -122,7 +147,8 @@ func (r *Runs) Changes(ctx context.Context, id string) ([]shoalapi.DryRunChange,
 		return nil, err
 	}
 
-	return diffSnapshots(dryRun.base, after)
+	changes, err := comparison{dryRun.base, after, readable}.listChanges()
+	return dryRun.outside.mergeInto(changes), err
 }
 
 // Snapshot returns the current records of a dry run.
@@ -168,8 +194,6 @@ func (r *Runs) lookupRun(id string) (*run, error) {
 	return dryRun, nil
 }
 
-var versionPrefix = regexp.MustCompile(`^/v[0-9]+\.[0-9]+`)
-
 // serveDryRun serves a request that belongs to the dry run id.
 func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, req *http.Request) {
 	dryRun, err := r.lookupRun(id)
@@ -179,12 +203,13 @@ func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, 
 	case httpapi.NeedsOf(req).Previewable:
 		dryRun.api.ServeHTTP(w, req)
 	case readOnly:
-		next.ServeHTTP(w, req) // for example the daemon's version or a registry lookup
+		// For example the daemon's version or a registry lookup. The leader may answer, who does not know the run.
+		req = req.Clone(req.Context())
+		req.Header.Del(shoalapi.HeaderDryRun)
+		next.ServeHTTP(w, req)
 	default:
-		writeError(w, http.StatusNotImplemented, fmt.Errorf(
-			"%s %s cannot be previewed: a dry run covers only the swarm's services, nodes, networks, secrets, "+
-				"configs and settings",
-			req.Method, versionPrefix.ReplaceAllString(req.URL.Path, "")))
+		writeError(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be previewed: a dry run covers only the swarm",
+			req.Method, httpapi.WithoutVersion(req.URL.Path)))
 	}
 }
 

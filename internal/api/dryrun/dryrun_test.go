@@ -131,8 +131,9 @@ func TestRefusals(t *testing.T) {
 		{"POST", "/services/create", webSpec, http.StatusConflict, "name conflicts with an existing object"},
 		{"DELETE", "/services/nothing", "", http.StatusNotFound, "service nothing not found"},
 		{"POST", "/containers/create", "{}", http.StatusNotImplemented, "POST /containers/create cannot be previewed"},
-		{"POST", "/swarm/leave", "", http.StatusNotImplemented, "cannot be previewed"},
-		{"POST", "/v1.50/networks/prune", "", http.StatusNotImplemented, "cannot be previewed"},
+		{"POST", "/swarm/unlock", "", http.StatusNotImplemented, "cannot be previewed"},
+		{"POST", "/v1.50/volumes/prune", "", http.StatusNotImplemented, "POST /volumes/prune cannot be previewed"},
+		{"POST", "/shoal/v1/of-a-later-version", "", http.StatusNotImplemented, "cannot be previewed"},
 		{"POST", "/networks/create", `{"Name":"x","Driver":"bridge"}`, http.StatusNotImplemented,
 			"changes to a host's own networks cannot be previewed"},
 		{"GET", "/_ping", "", http.StatusOK, "OK"},
@@ -222,7 +223,7 @@ func TestFields(t *testing.T) {
 		"nothing before": {nil, map[string]any{"A": true, "B": "", "C": nil},
 			[]shoalapi.DryRunField{{Path: "A", To: "true"}}},
 	} {
-		got, err := DiffFields(c.from, c.to)
+		got, err := diffFields(c.from, c.to)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// DiffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
+// diffFields returns the JSON paths at which two specs differ, sorted. Empty and absent values are equal, as they are
 // in every spec.
-func DiffFields(from, to any) ([]shoalapi.DryRunField, error) {
+func diffFields(from, to any) ([]shoalapi.DryRunField, error) {
 	a, err := flattenJSON(from)
 	if err != nil {
 		return nil, err

@@ -7,7 +7,9 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/network/local"
 )
 
@@ -15,6 +17,7 @@ import (
 type networkBackend struct {
 	control *control.Control
 	host    func() []network.Inspect
+	outside *journal
 }
 
 var _ httpapi.Networks = networkBackend{}
@@ -84,8 +87,28 @@ func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {
 	return b.control.RemoveNetwork(ctx, nw.ID, true)
 }
 
-func (networkBackend) PruneNetworks(context.Context, map[string][]string) (*network.PruneReport, error) {
-	return nil, errHostNetwork()
+func (b networkBackend) PruneNetworks(ctx context.Context, filters map[string][]string) (*network.PruneReport, error) {
+	all, err := b.listAll(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	unused, err := ledger.PrunableNetworks(all, filters)
+	if err != nil {
+		return nil, err
+	}
+
+	report := &network.PruneReport{}
+	for _, nw := range unused {
+		if nw.Scope != "swarm" {
+			b.outside.add(shoalapi.DryRunChange{Kind: "local network", Action: "remove", Name: nw.Name})
+		} else if b.control.RemoveNetwork(ctx, nw.ID, true) != nil {
+			continue // it is in use
+		}
+		report.NetworksDeleted = append(report.NetworksDeleted, nw.Name)
+	}
+
+	return report, ctx.Err()
 }
 
 func (networkBackend) Connect(context.Context, string, string, *network.EndpointSettings) error {

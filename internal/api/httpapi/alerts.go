@@ -45,19 +45,19 @@ func (a *api) alertRoutes() []route {
 		get(shoalapi.PathAlerts, with(a.listAlerts)).showsDefaultFeatures(),
 
 		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).showsDefaultFeatures(),
-		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader(),
-		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))).onLeader(),
-		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader(),
+		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader().previewable(),
+		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))).onLeader().previewable(),
+		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader().previewable(),
 
 		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).showsDefaultFeatures(),
-		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader(),
-		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader(),
-		post(shoalapi.PathReceiverTest, with(a.testReceiver)).onLeader(),
-		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader(),
+		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader().previewable(),
+		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader().previewable(),
+		post(shoalapi.PathReceiverTest, with(a.testReceiver)).onLeader().previewable(),
+		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader().previewable(),
 
 		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).showsDefaultFeatures(),
-		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader(),
-		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))).onLeader(),
+		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader().previewable(),
+		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))).onLeader().previewable(),
 	}
 }
 

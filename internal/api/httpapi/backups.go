@@ -29,13 +29,13 @@ func (a *api) backupRoutes() []route {
 	with := requireBackend(a.Backups != nil, "backup places")
 	return []route{
 		get(shoalapi.PathPlaces, with(a.listBackupPlaces)),
-		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader(),
-		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader(),
-		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader(),
+		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader().previewable(),
+		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader().previewable(),
+		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader().previewable(),
 
 		get(shoalapi.PathPlaceBackups, with(a.listBackups)),
 		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)).onThisNode(),
-		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode(),
+		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode().previewable(),
 	}
 }
 

@@ -21,8 +21,8 @@ func (a *api) dnsRoutes() []route {
 	with := requireBackend(a.DNS != nil, "DNS zones")
 	return []route{
 		get(shoalapi.PathDNS, with(a.inspectDNS)).onLeader(),
-		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader(),
-		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader(),
+		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader().previewable(),
+		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader().previewable(),
 	}
 }
 

@@ -13,9 +13,12 @@ type DryRuns interface {
 	// Open starts a dry run on a copy of the current records. It returns Unavailable if the node is not a manager or
 	// too many dry runs are open.
 	Open(ctx context.Context) (id string, err error)
-	// Changes returns the changes made to the copy: networks, secrets, configs, services, nodes and the swarm, each
-	// sorted by name. It returns NotFound for a discarded or expired dry run.
+	// OpenOnNode starts a dry run without records, which needs neither a swarm nor a leader.
+	OpenOnNode(ctx context.Context) (id string, err error)
+	// Changes returns the changes made to the copy, grouped by kind and sorted by name. It returns NotFound for a
+	// discarded or expired dry run. Plan does the same with fields that are worded for people.
 	Changes(ctx context.Context, id string) ([]shoalapi.DryRunChange, error)
+	Plan(ctx context.Context, id string) ([]shoalapi.DryRunChange, error)
 	// End discards a dry run.
 	End(id string)
 }
@@ -23,25 +26,35 @@ type DryRuns interface {
 func (a *api) dryRunRoutes() []route {
 	with := requireBackend(a.DryRuns != nil, "dry runs")
 	return []route{
-		post(shoalapi.PathDryRuns, with(func(c *call) error {
-			id, err := a.DryRuns.Open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
-		})).onThisNode(),
-		get(shoalapi.PathDryRun, with(func(c *call) error {
-			changes, err := a.DryRuns.Changes(c.Context(), c.pathParam)
-			if err != nil {
-				return err
-			}
-
-			return c.writeJSONList(elements(changes))
-		})),
+		post(shoalapi.PathDryRuns, with(a.openDryRun(DryRuns.Open))).onThisNode(),
+		post(shoalapi.PathNodeDryRuns, with(a.openDryRun(DryRuns.OpenOnNode))).onThisNode(),
+		get(shoalapi.PathDryRun, with(a.listDryRunChanges)),
 		del(shoalapi.PathDryRun, with(func(c *call) error {
 			a.DryRuns.End(c.pathParam)
 			return c.writeJSON(http.StatusOK, struct{}{})
 		})).onThisNode(),
 	}
+}
+
+func (a *api) openDryRun(open func(DryRuns, context.Context) (string, error)) handlerFunc {
+	return func(c *call) error {
+		id, err := open(a.DryRuns, c.Context())
+		if err != nil {
+			return err
+		}
+		return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
+	}
+}
+
+func (a *api) listDryRunChanges(c *call) error {
+	list := a.DryRuns.Changes
+	if c.queryBool("readable") {
+		list = a.DryRuns.Plan
+	}
+
+	changes, err := list(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSONList(elements(changes))
 }

@@ -21,9 +21,9 @@ type Edge interface {
 func (a *api) edgeRoutes() []route {
 	with := requireBackend(a.Edge != nil, "edge routes")
 	return []route{
-		get(shoalapi.PathEdge, with(a.inspectEdge)),
-		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader(),
-		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader(),
+		get(shoalapi.PathEdge, with(a.inspectEdge)).previewable(),
+		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader().previewable(),
+		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable(),
 	}
 }
 

@@ -24,7 +24,7 @@ func (a *api) logSearchRoutes() []route {
 	with := requireBackend(a.LogSearch != nil, "log search")
 	return []route{
 		get(shoalapi.PathLogs, with(a.searchLogs)).noTimeout(),
-		del(shoalapi.PathLogs, with(a.forgetLogs)).onThisNode(),
+		del(shoalapi.PathLogs, with(a.forgetLogs)).onThisNode().previewable(),
 	}
 }
 

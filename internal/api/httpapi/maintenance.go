@@ -45,10 +45,12 @@ func (a *api) maintenanceRoutes() []route {
 	return []route{
 		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)),
 		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)),
-		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().noTimeout(),
+		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().previewable().noTimeout(),
 		get(shoalapi.PathSwarmBackup, refuseBackupByGet),
-		post(shoalapi.PathSwarmAddress, with(a.readdress)).onThisNode().withTimeout(membershipTimeout),
-		post(shoalapi.PathSwarmRestore, with(a.restoreSwarm)).onThisNode().withTimeout(membershipTimeout),
+		post(shoalapi.PathSwarmAddress, with(a.readdress)).onThisNode().previewable().
+			withTimeout(membershipTimeout),
+		post(shoalapi.PathSwarmRestore, with(a.restoreSwarm)).onThisNode().previewable().
+			withTimeout(membershipTimeout),
 	}
 }
 

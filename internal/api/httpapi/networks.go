@@ -12,7 +12,7 @@ func (a *api) networkRoutes() []route {
 	return []route{
 		get("/networks", with(a.listNetworks)).previewable(),
 		post("/networks/create", with(a.createNetwork)).onThisNode().previewable(),
-		post("/networks/prune", with(a.pruneNetworks)).onThisNode().noTimeout(),
+		post("/networks/prune", with(a.pruneNetworks)).onThisNode().previewable().noTimeout(),
 		get("/networks/{id}", with(a.inspectNetwork)).previewable(),
 		post("/networks/{id}/connect", with(a.connectNetwork)).onThisNode(),
 		post("/networks/{id}/disconnect", with(a.disconnectNetwork)).onThisNode(),

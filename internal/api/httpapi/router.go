@@ -11,20 +11,17 @@ var routeTable = sync.OnceValue(func() *router { return newRouter(new(api).route
 
 // NeedsOf returns what the route of a request has declared. A request without a route needs nothing.
 func NeedsOf(r *http.Request) Needs {
-	version, path := splitVersion(r.URL.Path)
-	rt, _ := routeTable().match(r.Method, path)
+	rt, _ := routeTable().match(r.Method, WithoutVersion(r.URL.Path))
 	if rt == nil {
 		return Needs{}
 	}
+	return rt.needs
+}
 
-	needs := rt.needs
-	if r.Method == http.MethodGet && version != "" {
-		// Only reads below shoalapi.Prefix have these needs, and no client puts Docker's version before that. A leader
-		// of an earlier release would refuse such a path.
-		needs.Leader, needs.DefaultFeatures = false, false
-	}
-
-	return needs
+// WithoutVersion returns a path without the API version that may begin it.
+func WithoutVersion(path string) string {
+	_, rest := splitVersion(path)
+	return rest
 }
 
 // Patterns returns the path patterns of all routes with this method, for checks that must cover the whole API.

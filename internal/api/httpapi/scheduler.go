@@ -24,7 +24,7 @@ func (a *api) schedulerRoutes() []route {
 	with := requireBackend(a.Scheduler != nil, "services")
 	return []route{
 		get(shoalapi.PathServiceExplain, with(a.explainService)),
-		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader(),
+		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader().previewable(),
 		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)).onLeader(),
 	}
 }

@@ -9,11 +9,11 @@ import (
 func (a *api) swarmRoutes() []route {
 	with := requireBackend(a.Swarm != nil, "swarms")
 	return []route{
-		post("/swarm/init", with(a.initSwarm)).onThisNode().withTimeout(membershipTimeout),
-		post("/swarm/join", with(a.joinSwarm)).onThisNode().withTimeout(membershipTimeout),
-		post("/swarm/leave", with(a.leaveSwarm)).onThisNode().withTimeout(membershipTimeout),
+		post("/swarm/init", with(a.initSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
+		post("/swarm/join", with(a.joinSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
+		post("/swarm/leave", with(a.leaveSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
 		post("/swarm/unlock", with(a.unlockSwarm)).onThisNode().withTimeout(membershipTimeout),
-		get("/swarm/unlockkey", a.withControl(a.unlockKey)),
+		get("/swarm/unlockkey", a.withControl(a.unlockKey)).previewable(),
 		get("/swarm", a.withControl(a.inspectSwarm)).previewable(),
 		post("/swarm/update", a.withControl(a.updateSwarm)).onLeader().previewable(),
 	}

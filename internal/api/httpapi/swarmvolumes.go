@@ -37,14 +37,14 @@ func (a *api) swarmVolumeRoutes() []route {
 	with := requireBackend(a.Homes != nil, "the swarm's volumes")
 	return []route{
 		get(shoalapi.PathVolumes, with(a.listSwarmVolumes)),
-		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader(),
-		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))).onLeader(),
-		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader(),
-		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader(),
-		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader(),
-		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))).onLeader(),
-		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))).onLeader(),
-		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)).onLeader(),
+		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader().previewable(),
+		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))).onLeader().previewable(),
+		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader().previewable(),
+		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader().previewable(),
+		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader().previewable(),
+		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))).onLeader().previewable(),
+		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))).onLeader().previewable(),
+		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)).onLeader().previewable(),
 	}
 }
 

@@ -43,14 +43,14 @@ type teamSessions interface {
 func (a *api) teamRoutes() []route {
 	with := requireBackend(a.Team != nil, "team routes")
 	return []route{
-		get(shoalapi.PathTeam, with(a.inspectTeam)),
-		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))).onLeader(),
-		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader(),
-		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader(),
-		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))).onLeader(),
-		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))).onLeader(),
-		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))).onLeader(),
-		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))).onLeader(),
+		get(shoalapi.PathTeam, with(a.inspectTeam)).previewable(),
+		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))).onLeader().previewable(),
+		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader().previewable(),
+		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader().previewable(),
+		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))).onLeader().previewable(),
+		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))).onLeader().previewable(),
+		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))).onLeader().previewable(),
+		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))).onLeader().previewable(),
 		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader(),
 		get(shoalapi.PathActivity, with(a.listActivity)).showsDefaultFeatures(),
 	}

@@ -1,16 +1,19 @@
 package shoalapi
 
-// DryRunChange describes an object that would be created, updated or removed.
+// DryRunChange describes what would happen to an object.
 type DryRunChange struct {
-	Kind   string // network, secret, config, service, volume, node or swarm
-	Action string // create, update, remove or, for a volume, move
+	Kind   string // such as service, network, volume, alert rule or swarm
+	Action string // create, update, remove, or a verb of the kind's own, such as move
 	ID     string
 	Name   string
 	// Fields holds the spec fields that differ, by JSON path: all of them for a created object, and none for a
-	// removed one. It never includes a secret's payload.
+	// removed one. It never includes a secret's payload. With the query readable=1, paths and values are worded for
+	// people, and defaults are left out.
 	Fields []DryRunField `json:",omitempty"`
 	// Tasks is set only for services.
 	Tasks *DryRunTasks `json:",omitempty"`
+	// Notes are sentences on what the fields do not show, and on what the dry run did not check.
+	Notes []string `json:",omitempty"`
 }
 
 // DryRunField is a changed spec field. An empty From or To means that the field is unset.

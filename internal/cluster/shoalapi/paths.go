@@ -51,6 +51,8 @@ const (
 // Dry runs.
 const (
 	PathDryRuns = Prefix + "/dryruns"
+	// PathNodeDryRuns opens a dry run without records, for changes of a node's membership.
+	PathNodeDryRuns = Prefix + "/dryruns/node"
 
 	PathDryRun Pattern = Prefix + "/dryruns/{id}"
 )

@@ -41,7 +41,9 @@ func TestMessagesKeepTheirFields(t *testing.T) {
 		new(FileVersion): `{"ID":"a","Name":"n","Version":2,"Current":true,"CreatedAt":` + at + `,"UpdatedAt":` + at +
 			`,"Services":["s"]}`,
 		new(DryRunChange): `{"Kind":"service","Action":"update","ID":"a","Name":"n",
-			"Fields":[{"Path":"p","From":"1","To":"2"}],"Tasks":{"Replaced":1,"Started":2,"Stopped":3,"Runs":true}}`,
+			"Fields":[{"Path":"p","From":"1","To":"2"}],"Tasks":{"Replaced":1,"Started":2,"Stopped":3,"Runs":true},
+			"Notes":["n"]}`,
+		new(FinishedUpgrade): `{"From":3,"To":4}`,
 		new(ServiceScale): `{"ServiceID":"a","ServiceName":"n","Min":1,"Max":5,"CPU":50,"Memory":60,"Connections":7,
 			"UpWindow":"1m","DownWindow":"5m","Tolerance":0.1,"Replicas":2,"Wanted":3,"Why":"w","ChangedAt":` + at + `,
 			"Decisions":[{"At":` + at + `,"From":1,"To":2,"Reason":"r"}]}`,

@@ -76,13 +76,9 @@ func lineMessages(lines []logquery.Line) []logquery.Message {
 // ForgetLogs deletes the kept logs that a query names, on all nodes.
 func (s *Searcher) ForgetLogs(ctx context.Context, query []string) (logquery.Forgotten, error) {
 	var total logquery.Forgotten
-	q, err := logquery.Parse(query...)
+	q, err := ParseWholeLogs(query)
 	if err != nil {
 		return total, err
-	}
-	if !q.NamesWholeLogs() {
-		return total, errdefs.ErrInvalidArgument.WithMessage("only whole logs can be forgotten: " +
-			"give service:NAME, stack:NAME, task:NAME or node:NAME, and no text, stream or time")
 	}
 
 	missing, err := s.askAll(ctx, q, forgetPath, logquery.Request{Query: query}, func(_ swarm.Node, r searchResponse) {
@@ -212,4 +208,14 @@ func (s *Searcher) post(ctx context.Context, nodeID, path string, req searchRequ
 	}
 
 	return body, err
+}
+
+// ParseWholeLogs parses the query of a request to forget logs.
+func ParseWholeLogs(query []string) (*logquery.Query, error) {
+	q, err := logquery.Parse(query...)
+	if err == nil && !q.NamesWholeLogs() {
+		err = errdefs.ErrInvalidArgument.WithMessage("only whole logs can be forgotten: " +
+			"give service:NAME, stack:NAME, task:NAME or node:NAME, and no text, stream or time")
+	}
+	return q, err
 }

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 )
 
 const (
@@ -47,16 +48,7 @@ func (m *Manager) checkDemotion(id string) error {
 		}
 	}
 
-	if remaining == 0 {
-		return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
-	}
-	if need := remaining/2 + 1; reachable < need {
-		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-			"can't remove manager %s from the swarm: of the %d managers that would be left %d can be reached, "+
-				"and a majority of %d is needed: bring managers back first", id, remaining, reachable, need))
-	}
-
-	return nil
+	return control.CheckRemainingManagers(id, remaining, reachable)
 }
 
 // waitDemoted waits until a demoted node has left the Raft group. If this manager loses leadership first, the error

@@ -48,7 +48,7 @@ func (m *Manager) leaderProxy() http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "leader"
-			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+p.In.URL.Path, ""
+			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+pathForLeader(p.In), ""
 			p.Out.Host = "leader"
 			once.SetHeader(p.Out)
 			roles.SetHeader(p.Out)
@@ -59,6 +59,15 @@ func (m *Manager) leaderProxy() http.Handler {
 			rpc.RespondUnavailable(w, err.Error())
 		},
 	}
+}
+
+// pathForLeader returns the path under which leaders of all versions accept r. Those of 0.2.0 refuse a read with an
+// API version, which means nothing to the reads that are forwarded: they are all Shoal's own.
+func pathForLeader(r *http.Request) string {
+	if r.Method == http.MethodGet {
+		return httpapi.WithoutVersion(r.URL.Path)
+	}
+	return r.URL.Path
 }
 
 // A leader refuses a write that it does not know with one of these texts, depending on its version.

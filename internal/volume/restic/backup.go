@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path"
 	"strings"
 	"time"
 
@@ -63,31 +62,18 @@ func (r *Repository) Close() {
 // Prepare makes a place ready for the nodes. With create, it makes the repository if there is none. Nothing else
 // does, so that a share that is not mounted fails a backup instead of sending it to the node's own disk.
 func Prepare(ctx context.Context, access cluster.BackupAccess, create bool) (cluster.BackupPlaceResult, error) {
-	var result cluster.BackupPlaceResult
 	r, err := Open(access, "")
 	if err != nil {
-		return result, err
+		return cluster.BackupPlaceResult{}, err
 	}
 	defer r.Close()
 
-	err = r.probe(ctx)
-	switch {
-	case create && errors.Is(err, errNoRepository):
-		result.Created = true
+	result, err := r.inspect(ctx, create)
+	if err == nil && result.Created {
 		err = r.initialize(ctx)
-	case create && errors.Is(err, errWrongPassword):
-		err = fmt.Errorf("%w: give that with --password-file, or choose an empty place", err)
 	}
 	if err != nil {
 		return result, err
-	}
-
-	if r.knownHosts != "" {
-		line, err := os.ReadFile(r.knownHosts)
-		result.HostKey = string(bytes.TrimSpace(line))
-		if result.HostKey == "" {
-			return result, errors.Join(errors.New("ssh did not record the server's host key"), err)
-		}
 	}
 
 	access.HostKey = result.HostKey
@@ -100,11 +86,6 @@ func (r *Repository) probe(ctx context.Context) error {
 
 // initialize creates the repository. restic refuses to overwrite one.
 func (r *Repository) initialize(ctx context.Context) error {
-	if path.IsAbs(r.access.Address) {
-		if _, err := os.Stat(path.Dir(path.Clean(r.access.Address))); err != nil {
-			return fmt.Errorf("%w: create or mount that folder on every node", err)
-		}
-	}
 	return r.run(ctx, command{args: []string{"init", "--repository-version=2"}})
 }
 

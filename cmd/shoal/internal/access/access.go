@@ -1,6 +1,6 @@
 // Package access adds flags for host access that Docker denies to services: --privileged and --device on `service
 // create` and `service update`. It also adds `swarm update --allow-privileged`, without which the daemon refuses
-// both, and the swarm's other settings that Docker lacks: --max-replicas and --floating-address.
+// both, and the swarm's other settings that Docker lacks: --max-replicas, --floating-address and --data.
 //
 // The flags only set labels on the service or the swarm, which any client can do; see ADR 4. The daemon
 // enforces the policy.
@@ -26,6 +26,7 @@ const (
 	labelMaxReplicas = "shoal.max-replicas"
 	labelAllow       = "shoal.allow-privileged"
 	labelFloating    = "shoal.floating-address"
+	labelData        = "shoal.data"
 )
 
 const (
@@ -36,6 +37,7 @@ const (
 	flagMaxReplicas = "max-replicas"
 	flagAllow       = "allow-privileged"
 	flagFloating    = "floating-address"
+	flagData        = "data"
 )
 
 // AddFlags adds the package's flags to the commands under root.
@@ -144,6 +146,8 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 		"Maximum number of tasks of one service (0 for the default: 10000, or 500 per node if that is more)")
 	floating := c.Flags().StringSlice(flagFloating, nil,
 		"Keep this `list` of unused addresses of the managers' subnet on a live manager; \"\" unsets it")
+	data := c.Flags().String(flagData, "",
+		`By default, keep tasks with their volumes' data, or use any node ("follow", "any"); "" unsets it`)
 
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -158,6 +162,10 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 
 		if c.Flags().Changed(flagFloating) {
 			labels[labelFloating] = strings.Join(*floating, ",")
+		}
+
+		if c.Flags().Changed(flagData) {
+			labels[labelData] = *data
 		}
 
 		if len(labels) == 0 {
@@ -175,6 +183,10 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 		}
 
 		maps.Copy(sw.Swarm.Spec.Labels, labels)
+		if sw.Swarm.Spec.Labels[labelData] == "" {
+			delete(sw.Swarm.Spec.Labels, labelData)
+		}
+
 		if _, err := api.SwarmUpdate(c.Context(), client.SwarmUpdateOptions{
 			Version: sw.Swarm.Version,
 			Spec:    sw.Swarm.Spec,

@@ -40,8 +40,13 @@ func Do(
 		return nil, err
 	}
 
-	if h, ok := cli.(interface{ Header() http.Header }); ok { // implemented by dryrun.Cli
+	if h, ok := cli.(interface{ Header() http.Header }); ok {
 		req.Header = h.Header()
+	}
+
+	// The API client knows of a dry run, since it alone passes through every wrapper of a Cli.
+	if run, ok := api.(interface{ DryRunID() string }); ok {
+		req.Header.Set(shoalapi.HeaderDryRun, run.DryRunID())
 	}
 
 	if contentType != "" {

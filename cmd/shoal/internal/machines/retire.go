@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/cmd/internal/retire"
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -61,6 +62,10 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	}
 
 	steps := r.steps()
+	if dryrun.IsActive(r.cli) {
+		return r.preview(ctx, steps)
+	}
+
 	var p progress
 	for _, s := range steps {
 		p.pending = append(p.pending, s.Name)

@@ -36,6 +36,7 @@ type upRun struct {
 	isNew   bool
 	yes     bool
 	force   bool
+	dryRun  bool
 	prompts prompter
 
 	source   *source
@@ -67,6 +68,7 @@ A machine needs Linux with systemd, and root or sudo. Settings follow its name:
 	f.StringVar(&u.name, "name", "", "Name of the context (default: the first manager's host)")
 	f.BoolVar(&u.isNew, "new", false, "Create a swarm even if the current context has one")
 	f.BoolVarP(&u.yes, "yes", "y", false, "Join an existing swarm without confirmation")
+	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
 	f.BoolVar(&u.force, "force", false, forceUsage)
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
 	return cmd
@@ -82,6 +84,11 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 		if err := step(ctx); err != nil {
 			return new(progress).explain(ctx, err, nothingChanged)
 		}
+	}
+
+	if u.dryRun {
+		u.printPreview()
+		return nil
 	}
 
 	for _, step := range []func(context.Context) error{u.install, u.formSwarm, u.finish} {
@@ -155,6 +162,10 @@ func (u *upRun) connect(ctx context.Context) error {
 
 // lock takes the machines' locks in an order that all clients share, so that two runs never wait for each other.
 func (u *upRun) lock(ctx context.Context) error {
+	if u.dryRun {
+		return nil
+	}
+
 	ordered := slices.SortedFunc(slices.Values(u.machines), func(a, b *machine) int {
 		return cmp.Or(cmp.Compare(a.hostname, b.hostname), a.sshAddr.Compare(b.sshAddr))
 	})
@@ -204,7 +215,7 @@ func (u *upRun) plan(ctx context.Context) error {
 	}
 
 	u.printWarnings()
-	if err := errors.Join(errs...); err != nil || !p.needsConfirmation || u.yes {
+	if err := errors.Join(errs...); err != nil || !p.needsConfirmation || u.yes || u.dryRun {
 		return err
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -73,7 +74,7 @@ func invite(ctx context.Context, dockerCLI command.Cli, path string, request clu
 
 	key := rand.Text()
 	request.Invitation = cluster.HashToken(key)
-	if err := changeTeam(ctx, dockerCLI, path, request); err != nil {
+	if err := changeTeam(ctx, dockerCLI, path, request); err != nil || dryrun.IsActive(dockerCLI) {
 		return err
 	}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -88,6 +89,9 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING:", warning)
 	}
 
+	if dryrun.IsActive(dockerCLI) {
+		return nil
+	}
 	if file == "-" {
 		return checkBackup(io.TeeReader(resp.Body, dockerCLI.Out()))
 	}

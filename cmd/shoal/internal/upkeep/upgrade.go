@@ -1,7 +1,10 @@
 package upkeep
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 
 	"github.com/docker/cli/cli"
@@ -9,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -17,20 +21,45 @@ func newFinishUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "finish-upgrade",
 		Short: "Turn on the defaults of a new version, and give up the way back",
 		Long: `After an upgrade the swarm stores nothing that the previous version could not
-read, so managers can be downgraded. Features that are on by default, such as
-new services following their volumes' data, wait for this command or for the
-first use of another new feature. Existing services do not change.`,
+read, so managers can be downgraded. This raises the swarm's feature level to
+that of its managers, as the first use of a new feature also does. Defaults
+that wait for a level then apply. Existing services do not change.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathFinishUpgrade, "", nil)
 			if err != nil {
 				return err
 			}
+			defer resp.Body.Close()
 
-			fmt.Fprintln(dockerCLI.Out(), "The upgrade is finished. Managers can no longer be downgraded.")
-			return resp.Body.Close()
+			var levels shoalapi.FinishedUpgrade
+			err = json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&levels)
+			if err != nil && !errors.Is(err, io.EOF) { // daemons up to 0.2.0 send no body
+				return fmt.Errorf("reading the daemon's response: %w", err)
+			}
+
+			fmt.Fprintln(dockerCLI.Out(), describeFinish(levels))
+			return nil
 		},
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
+}
+
+func describeFinish(levels shoalapi.FinishedUpgrade) string {
+	switch {
+	case levels.To == 0:
+		return "The swarm has the feature level of its leader's version."
+	case levels.From >= levels.To:
+		return fmt.Sprintf("The swarm has feature level %d already. Nothing was changed.", levels.From)
+	}
+
+	text := fmt.Sprintf("The upgrade is finished: the swarm's feature level rose from %d to %d.\n", levels.From, levels.To)
+	if levels.From < cluster.Level3 {
+		text += "Alerts and activity are recorded. New services follow their volumes' data and\nspread over zones.\n"
+	}
+	if levels.To == cluster.Level4 {
+		return text + "Managers can no longer be downgraded to 0.2.0 or earlier."
+	}
+	return text + "Managers can no longer be downgraded to a version of a lower level."
 }

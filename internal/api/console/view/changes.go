@@ -2,14 +2,9 @@ package view
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
-	"time"
 
-	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/api/console/wire"
@@ -19,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// DescribeChanges words the changes of a dry run. The result has none of the IDs that the run made up, so that equal
-// runs have equal descriptions. It leaves out the configs that hold revisions.
+// DescribeChanges adds to the plan of a dry run its effects on tasks. The result has none of the IDs that the run made
+// up, so that equal runs have equal descriptions. It leaves out the configs that hold revisions.
 func DescribeChanges(changes []shoalapi.DryRunChange, before, after *store.Snapshot) []wire.Change {
 	out := []wire.Change{}
 	for _, c := range changes {
@@ -35,8 +30,10 @@ func DescribeChanges(changes []shoalapi.DryRunChange, before, after *store.Snaps
 			Kind:   c.Kind,
 			Action: c.Action,
 			Name:   c.Name,
-			Fields: describeFields(c.Fields, after, before),
 			Effect: describeEffect(c, after),
+		}
+		for _, f := range c.Fields {
+			change.Fields = append(change.Fields, wire.Field(f))
 		}
 
 		// A rotation renames the old version and creates the new one.
@@ -134,97 +131,5 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 	return effect + ", and no other node is active"
 }
 
-// describeFields shortens paths, adds units, and replaces IDs by their names in the first snapshot that has them.
-func describeFields(fields []shoalapi.DryRunField, snaps ...*store.Snapshot) (out []wire.Field) {
-	var pairs []string
-	for _, f := range fields {
-		for _, id := range []string{f.From, f.To} {
-			if name := findName(id, snaps); name != "" {
-				pairs = append(pairs, id, name)
-			}
-		}
-	}
-
-	names := strings.NewReplacer(pairs...)
-	for _, f := range fields {
-		if isNoise(f) {
-			continue
-		}
-
-		path := shortenPath(f.Path)
-		out = append(out, wire.Field{
-			Path: names.Replace(path),
-			From: formatValue(path, names.Replace(f.From)),
-			To:   formatValue(path, names.Replace(f.To)),
-		})
-	}
-
-	slices.SortStableFunc(out, func(a, b wire.Field) int { return strings.Compare(a.Path, b.Path) })
-	return out
-}
-
-// isNoise reports whether a field only repeats another one, or is set on everything that a stack creates.
-func isNoise(f shoalapi.DryRunField) bool {
-	switch shortenPath(f.Path) {
-	case "Labels." + LabelImage:
-		return true
-	case "Name", "Labels." + cluster.LabelStack, "ContainerLabels." + cluster.LabelStack, "ForceUpdate":
-		return f.From == ""
-	case "Privileges.NoNewPrivileges":
-		return f.From == "" && f.To == "false"
-	}
-	return false
-}
-
-func shortenPath(path string) string {
-	path = strings.TrimPrefix(path, "TaskTemplate.")
-	if key, ok := strings.CutPrefix(path, "ContainerSpec.Labels."); ok {
-		return "ContainerLabels." + key
-	}
-	return strings.TrimPrefix(path, "ContainerSpec.")
-}
-
 // LabelImage is the service label in which a deploy records the image as its file has it.
 const LabelImage = "com.docker.stack.image"
-
-func findName(id string, snaps []*store.Snapshot) string {
-	for _, snap := range snaps {
-		if n, ok := store.Get[*cluster.Network](snap, id); ok {
-			return n.Spec.Name
-		}
-		if s, ok := store.Get[*cluster.Secret](snap, id); ok {
-			return s.Spec.Name
-		}
-		if c, ok := store.Get[*cluster.Config](snap, id); ok {
-			return c.Spec.Name
-		}
-	}
-	return ""
-}
-
-var durationPath = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(
-		`^(StopGrace|(Healthcheck|RestartPolicy|\w+Config)\.(Start)?)(Period|Interval|Timeout|Delay|Window|Monitor)$`)
-})
-
-// shortDigest is the length at which digests are cut, as in Docker's lists.
-const shortDigest = len("sha256:") + 12
-
-func formatValue(path, value string) string {
-	if name, digest, ok := strings.Cut(value, "@"); ok && path == "Image" && len(digest) > shortDigest {
-		return name + "@" + digest[:shortDigest] + "…"
-	}
-
-	n, err := strconv.ParseInt(value, 10, 64)
-	isResource := strings.HasPrefix(path, "Resources.")
-	switch {
-	case err != nil:
-	case isResource && strings.HasSuffix(path, "Bytes"):
-		return units.BytesSize(float64(n))
-	case isResource && strings.HasSuffix(path, "NanoCPUs"):
-		return fmt.Sprint(float64(n)/1e9, " cores")
-	case durationPath().MatchString(path):
-		return time.Duration(n).String()
-	}
-	return value
-}

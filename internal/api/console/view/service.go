@@ -39,8 +39,8 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 		out.Update = cmp.Or(u.Message, string(u.State))
 	}
 
-	out.Settings, err = r.listSettings(svc)
-	return out, err
+	out.Settings = r.listSettings(svc)
+	return out, nil
 }
 
 // serviceActions returns the actions that make sense for a service.
@@ -79,19 +79,19 @@ func (r Reader) deployTimes(svc *cluster.Service) []time.Time {
 
 // publicSettings lists the prefixes of the settings that cannot hold a password. A viewer sees no others.
 var publicSettings = []string{
-	"Image", "Mode.", "UpdateConfig.", "RollbackConfig.", "EndpointSpec.", "Resources.", "RestartPolicy.", "Placement.",
+	"Image", "Mode", "Replicas", "UpdateConfig.", "RollbackConfig.", "EndpointMode", "Ports[", "Limits.",
+	"Reservations.", "RestartPolicy.", "Placement.",
 }
 
-func (r Reader) listSettings(svc *cluster.Service) (settings []wire.Setting, err error) {
-	fields, err := dryrun.DiffFields(nil, svc.Spec)
+func (r Reader) listSettings(svc *cluster.Service) (settings []wire.Setting) {
 	seesValues := r.Person.May(roles.SeeValues, stackOf(svc))
-	for _, f := range describeFields(fields, r.Records) {
+	for _, f := range dryrun.ListSettings(svc.Spec, r.Records) {
 		isPublic := slices.ContainsFunc(publicSettings, func(p string) bool { return strings.HasPrefix(f.Path, p) })
 		if seesValues || isPublic {
 			settings = append(settings, wire.Setting{Path: f.Path, Value: f.To})
 		}
 	}
-	return settings, err
+	return settings
 }
 
 // Explain returns the scheduler's view of a service.

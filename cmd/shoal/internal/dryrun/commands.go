@@ -1,0 +1,116 @@
+package dryrun
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// options holds what the dry run of one command needs. Most need nothing.
+type options struct {
+	// needs is the flag without which the command changes nothing.
+	needs string
+	// confirms means that the command asks a question that it has no --yes for.
+	confirms bool
+	// onNode means that the command changes a node's membership, and so may have no records to copy.
+	onNode bool
+	// flags are set while the command runs.
+	flags map[string]string
+	// exact asks for fields by their JSON paths.
+	exact bool
+}
+
+// changingCommands lists the commands that change the swarm. `up` and `upgrade`, which work on machines, have a
+// --dry-run of their own. A test of package main requires every other command to be classed.
+var changingCommands = []struct {
+	group, names string
+	options      options
+}{
+	{group: "service", names: "create update scale rollback rm run rebalance"},
+	{group: "stack", names: "deploy rm rollback"},
+	{group: "secret", names: "create rotate rm"},
+	{group: "config", names: "create rotate rm"},
+	{group: "node", names: "update promote demote rm retire"},
+	{group: "network", names: "create"},
+	{group: "network", names: "rm prune", options: options{confirms: true}},
+	{group: "system", names: "prune", options: options{confirms: true}},
+	{group: "swarm", names: "update import finish-upgrade backup"},
+	{group: "swarm", names: "ca join-token unlock-key", options: options{needs: "rotate"}},
+	{group: "swarm", names: "init join leave restore", options: options{onNode: true}},
+	{group: "volume", names: "update adopt forget move recover restore backup"},
+	{group: "backup", names: "create update rm"},
+	{group: "edge", names: "enable disable"},
+	{group: "dns", names: "add rm"},
+	{group: "alert", names: "test"},
+	{group: "alert rule", names: "create update rm"},
+	{group: "alert receiver", names: "create update rm"},
+	{group: "alert silence", names: "create rm"},
+	{group: "console", names: "serve stop grant logout"},
+	{group: "console user", names: "create reset rm"},
+	{group: "", names: "logs", options: options{needs: "forget"}},
+	{group: "container", names: "logs", options: options{needs: "forget"}},
+}
+
+// AddCommands adds --dry-run, `stack deploy --plan` and `stack plan` under root. No command may be wrapped afterwards:
+// the wrapper would run outside the dry run.
+func (c *Cli) AddCommands(root *cobra.Command) {
+	if deploy := findCommand(root, "stack deploy"); deploy != nil {
+		deploy.Parent().AddCommand(c.newPlanCommand(deploy))
+		c.addPlanFlag(deploy)
+	}
+
+	for _, row := range changingCommands {
+		for name := range strings.FieldsSeq(row.names) {
+			if cmd := findCommand(root, row.group+" "+name); cmd != nil {
+				c.addDryRunFlag(cmd, row.options)
+			}
+		}
+	}
+}
+
+func findCommand(c *cobra.Command, path string) *cobra.Command {
+	for name := range strings.FieldsSeq(path) {
+		i := slices.IndexFunc(c.Commands(), func(x *cobra.Command) bool { return x.Name() == name })
+		if i < 0 {
+			return nil
+		}
+		c = c.Commands()[i]
+	}
+	return c
+}
+
+func (c *Cli) addDryRunFlag(cmd *cobra.Command, o options) {
+	usage := "Show what would change in the swarm without changing it"
+	if o.needs != "" {
+		usage = "With --" + o.needs + ", show what would change without changing it"
+	}
+
+	run := cmd.RunE
+	dry := cmd.Flags().Bool("dry-run", false, usage)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*dry {
+			return run(cmd, args)
+		}
+		if changes, _ := cmd.Flags().GetBool(o.needs); o.needs != "" && !changes {
+			return fmt.Errorf("--dry-run needs --%s, without which this command changes nothing", o.needs)
+		}
+
+		changes, err := c.preview(cmd, args, run, o)
+		if err != nil {
+			return err
+		}
+		if len(changes) == 0 && o.needs != "" { // daemons up to 0.2.0 do not compare tokens and keys
+			return errOldDaemon
+		}
+
+		if len(changes) > 0 || len(c.notes) == 0 {
+			PrintChanges(c.Out(), changes, planned)
+		}
+		for _, note := range c.notes {
+			printWrapped(c.Out(), note, "", "")
+		}
+		return nil
+	}
+}

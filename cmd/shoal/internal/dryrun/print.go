@@ -1,0 +1,145 @@
+package dryrun
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+const (
+	// lineWidth is the number of characters at which lines are wrapped.
+	lineWidth = 80
+	// maxValueLength is the number of characters after which a printed value is cut.
+	maxValueLength = 2000
+	// fieldIndent begins the lines below an object's, and wrapIndent their continuations.
+	fieldIndent = "    "
+	wrapIndent  = "        "
+)
+
+// actionSigns has the actions that a sign says. Others get ">" and are spelled out.
+var actionSigns = map[string]string{"create": "+", "update": "~", "remove": "-", "move": ">"}
+
+// Tense selects the wording of the summary line of [PrintChanges].
+type Tense struct{ noChanges, countFormat string }
+
+// The wordings for future changes ("2 to create") and for past ones ("2 created").
+var (
+	planned = Tense{"Nothing would change.", "%d to %s"}
+	Applied = Tense{"Nothing has changed.", "%d %sd"}
+)
+
+// PrintChanges prints changes in human-readable form, followed by a summary line.
+func PrintChanges(w io.Writer, changes []shoalapi.DryRunChange, t Tense) {
+	counts := map[string]int{}
+	for _, c := range changes {
+		counts[c.Action]++
+		fmt.Fprintln(w, describeObject(c)+describeTaskChanges(c))
+		for _, f := range c.Fields {
+			printWrapped(w, describeField(f), fieldIndent, wrapIndent)
+		}
+		for _, note := range c.Notes {
+			printWrapped(w, note, fieldIndent, fieldIndent)
+		}
+	}
+
+	if len(changes) == 0 {
+		fmt.Fprintln(w, t.noChanges)
+		return
+	}
+
+	var parts []string
+	for _, a := range slices.Sorted(maps.Keys(counts)) {
+		parts = append(parts, fmt.Sprintf(t.countFormat, counts[a], a))
+	}
+
+	fmt.Fprintf(w, "\n%s.\n", strings.Join(parts, ", "))
+}
+
+// describeTaskChanges returns a suffix such as " (2 tasks replaced)", or "".
+func describeTaskChanges(c shoalapi.DryRunChange) string {
+	if c.Tasks == nil {
+		return ""
+	}
+
+	var parts []string
+	if c.Tasks.Runs {
+		parts = append(parts, "the job runs")
+	}
+
+	for _, x := range []struct {
+		n    int
+		what string
+	}{{c.Tasks.Replaced, "replaced"}, {c.Tasks.Started, "started"}, {c.Tasks.Stopped, "stopped"}} {
+		switch x.n {
+		case 0:
+		case 1:
+			parts = append(parts, "1 task "+x.what)
+		default:
+			parts = append(parts, fmt.Sprintf("%d tasks %s", x.n, x.what))
+		}
+	}
+
+	if len(parts) == 0 {
+		if c.Action == "update" {
+			return " (no task is touched)"
+		}
+
+		return ""
+	}
+
+	return " (" + strings.Join(parts, ", ") + ")"
+}
+
+func describeObject(c shoalapi.DryRunChange) string {
+	object := daemon.Printable(strings.TrimSpace(c.Kind + " " + c.Name))
+	if sign, ok := actionSigns[c.Action]; ok {
+		return sign + " " + object
+	}
+	return "> " + object + ": " + c.Action
+}
+
+func describeField(f shoalapi.DryRunField) string {
+	if f.From == "" {
+		return f.Path + ": " + shorten(f.To)
+	}
+	return f.Path + ": " + shorten(f.From) + " → " + cmp.Or(shorten(f.To), "(none)")
+}
+
+func shorten(value string) string {
+	r := []rune(strings.ReplaceAll(value, "\n", `\n`))
+	if len(r) > maxValueLength {
+		return string(r[:maxValueLength]) + "…"
+	}
+	return string(r)
+}
+
+// printWrapped breaks text at spaces, and a field between the items of its list if it can.
+func printWrapped(w io.Writer, text, indent, nextIndent string) {
+	fits := func(line string) bool { return utf8.RuneCountInString(strings.TrimRight(line, " ")) <= lineWidth }
+
+	var pieces []string
+	for item := range strings.SplitAfterSeq(daemon.Printable(text), ", ") {
+		if indent != nextIndent && fits(nextIndent+item) { // sentences have no indent of their own
+			pieces = append(pieces, item)
+		} else {
+			pieces = append(pieces, strings.SplitAfter(item, " ")...)
+		}
+	}
+
+	line := indent
+	for i, piece := range pieces {
+		if i > 0 && !fits(line+piece) {
+			fmt.Fprintln(w, strings.TrimRight(line, " "))
+			line = nextIndent
+		}
+		line += piece
+	}
+	fmt.Fprintln(w, line)
+}

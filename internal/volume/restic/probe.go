@@ -1,0 +1,56 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Probe reports what [Prepare] would find at a place, and writes nothing there.
+func Probe(ctx context.Context, access cluster.BackupAccess, create bool) (cluster.BackupPlaceResult, error) {
+	r, err := Open(access, "")
+	if err != nil {
+		return cluster.BackupPlaceResult{}, err
+	}
+	defer r.Close()
+
+	return r.inspect(ctx, create)
+}
+
+// inspect opens the repository. With create, it reports one that is missing and can be made as created.
+func (r *Repository) inspect(ctx context.Context, create bool) (result cluster.BackupPlaceResult, err error) {
+	err = r.probe(ctx)
+	switch {
+	case create && errors.Is(err, errNoRepository):
+		result.Created = true
+		err = r.checkFolder()
+	case create && errors.Is(err, errWrongPassword):
+		err = fmt.Errorf("%w: give that with --password-file, or choose an empty place", err)
+	}
+	if err != nil || r.knownHosts == "" {
+		return result, err
+	}
+
+	line, err := os.ReadFile(r.knownHosts)
+	result.HostKey = string(bytes.TrimSpace(line))
+	if result.HostKey == "" {
+		return result, errors.Join(errors.New("ssh did not record the server's host key"), err)
+	}
+	return result, nil
+}
+
+// checkFolder returns an error if the repository's address is a path in a folder that does not exist.
+func (r *Repository) checkFolder() error {
+	if !path.IsAbs(r.access.Address) {
+		return nil
+	}
+	if _, err := os.Stat(path.Dir(path.Clean(r.access.Address))); err != nil {
+		return fmt.Errorf("%w: create or mount that folder on every node", err)
+	}
+	return nil
+}
