@@ -110,7 +110,7 @@ func SpellingLevel(spec *swarm.ServiceSpec) int {
 		}
 	}
 
-	if !cron.IsPlain(spec.Labels[LabelSchedule]) {
+	if !cron.IsPlain(spec.Labels[LabelSchedule]) || hasNewSpelling(spec) {
 		return Level4
 	}
 	return Level1

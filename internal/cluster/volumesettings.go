@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/lib/cron"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
@@ -129,7 +130,7 @@ func (s *VolumeSettings) Apply(labels map[string]string) error {
 	return nil
 }
 
-// hasNewSpelling reports whether a mount of the spec has a duration that managers below [Level4] cannot read. They
+// hasNewSpelling reports whether a mount of the spec has a time that managers below [Level4] cannot read. They
 // would apply none of that volume's settings.
 func hasNewSpelling(spec *swarm.ServiceSpec) bool {
 	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
@@ -138,6 +139,10 @@ func hasNewSpelling(spec *swarm.ServiceSpec) bool {
 			if _, err := time.ParseDuration(cmp.Or(strings.TrimSpace(labels[key]), "0")); err != nil {
 				return true
 			}
+		}
+
+		if words := strings.Fields(labels[LabelBackup]); len(words) > 1 && !cron.IsPlain(strings.Join(words[1:], " ")) {
+			return true
 		}
 	}
 	return false

@@ -143,7 +143,7 @@ func inspectSchedule(s *cluster.Service) *shoalapi.JobSchedule {
 // checkSpelling refuses a time in a label that an older manager could not read, and would ignore when it leads.
 func checkSpelling(snap *store.Snapshot, s *cluster.Service) error {
 	if level := cluster.SpellingLevel(&s.Spec); level > cluster.Level1 {
-		return snap.CheckLevel(level, "Sunday as 7, CRON_TZ or a duration in days")
+		return snap.CheckLevel(level, "Sunday as 7, CRON_TZ, or a duration in days or as 'never'")
 	}
 	return nil
 }
