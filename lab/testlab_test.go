@@ -81,6 +81,13 @@ func (tl *testLab) forSubtest(t *testing.T) *testLab {
 	return &testLab{Lab: tl.Lab, t: t, ipv6: tl.ipv6}
 }
 
+func (tl *testLab) check(err error) {
+	tl.t.Helper()
+	if err != nil {
+		tl.t.Fatal(err)
+	}
+}
+
 func (tl *testLab) showLogs() {
 	hosts, err := tl.Hosts()
 	if err != nil {

@@ -99,13 +99,6 @@ func newBank(t *testing.T) *bank {
 	return b
 }
 
-func (b *bank) check(err error) {
-	b.t.Helper()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-}
-
 func (b *bank) other() int { return 5 - b.home }
 
 func (b *bank) updateVolumes(flags ...string) {
@@ -145,7 +138,7 @@ func (tl *testLab) closeCopyPort(n int) (reopen func()) {
 }
 
 func (b *bank) loseNode() {
-	lost, copied := b.home, b.waitForCopies()
+	lost, copied := b.home, b.waitForCopies(1, bankVolumes...)
 	b.check(b.Kill(b.t.Context(), lost))
 	b.waitNodeStatus(1, lost, "Down", time.Minute)
 
@@ -158,7 +151,7 @@ func (b *bank) loseNode() {
 
 // partition cuts off the home, whose container keeps confirming commits until its shim freezes it.
 func (b *bank) partition(killDaemon bool) {
-	lost, copied := b.home, b.waitForCopies()
+	lost, copied := b.home, b.waitForCopies(1, bankVolumes...)
 	b.check(b.Cut(b.t.Context(), lost))
 	if killDaemon {
 		b.check(b.KillDaemon(b.t.Context(), lost))
@@ -173,24 +166,27 @@ func (b *bank) partition(killDaemon bool) {
 	b.waitForAside(lost)
 }
 
-// waitForCopies waits until every volume has a copy that is newer than the time it returns.
-func (b *bank) waitForCopies() time.Time {
+// waitForCopies waits until each of the volumes has a copy that is newer than the time it returns.
+func (tl *testLab) waitForCopies(via int, names ...string) time.Time {
 	since := time.Now()
-	b.waitFor(3*time.Minute, "all volumes are copied", func(context.Context) error {
-		_, body := b.callAPI(1, "GET", "/shoal/v1/volumes", "")
-		var volumes []struct{ Copies []struct{ At time.Time } }
-		b.check(json.Unmarshal([]byte(body), &volumes))
+	tl.waitFor(3*time.Minute, "all volumes are copied", func(context.Context) error {
+		_, body := tl.callAPI(via, "GET", "/shoal/v1/volumes", "")
+		var volumes []struct {
+			Name   string
+			Copies []struct{ At time.Time }
+		}
+		tl.check(json.Unmarshal([]byte(body), &volumes))
 
-		fresh := 0
+		stale := slices.Clone(names)
 		for _, v := range volumes {
 			for _, c := range v.Copies {
 				if c.At.After(since) {
-					fresh++
+					stale = slices.DeleteFunc(stale, func(name string) bool { return name == v.Name })
 				}
 			}
 		}
-		if fresh < len(bankVolumes) {
-			return fmt.Errorf("volumes: %s", body)
+		if len(stale) > 0 {
+			return fmt.Errorf("%v are not, of %s", stale, body)
 		}
 
 		return nil

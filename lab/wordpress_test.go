@@ -1,0 +1,274 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// TestWordPress lives with examples/wordpress on three managers, while a writer posts to it and counts the posts that
+// were confirmed. SHOAL_WORDPRESS is the number of times that the events repeat.
+func TestWordPress(t *testing.T) {
+	rounds, err := strconv.Atoi(os.Getenv("SHOAL_WORDPRESS"))
+	if err != nil {
+		rounds = 1
+	}
+
+	b := newBlog(t)
+	for b.round = range rounds {
+		for _, event := range []struct {
+			name   string
+			happen func()
+		}{
+			{"update", b.update},
+			{"failed update", b.failToUpdate},
+			{"rotation", b.rotatePassword},
+			{"scaling", b.scaleUpAndDown},
+			{"drain", b.drain},
+			{"power cut", b.cutPower},
+			{"restore", b.restore},
+		} {
+			begin := time.Now()
+			event.happen()
+			b.checkData(event.name, begin)
+		}
+	}
+}
+
+// blog is the stack of examples/wordpress.
+type blog struct {
+	edgeLab
+	*author
+	dir   string // a copy of the example
+	via   int    // the manager that gets the commands and the requests
+	round int
+}
+
+// blogOverride is the test's second Compose file. Its start-first is the order that destroys a database in Swarm.
+const blogOverride = `
+x-deploy: &deploy
+  update_config: {order: start-first, monitor: 2s}
+  restart_policy: {delay: 0s}
+services:
+  web: {deploy: *deploy, environment: {VERSION: "%[1]d"}}
+  db: {deploy: *deploy, environment: {VERSION: "%[1]d"}, command: [%[2]s]}
+volumes:
+  html: {labels: {shoal.every: 10s}}
+  data: {labels: {shoal.every: 5s}}
+  dump: {labels: {shoal.every: 5s}}
+`
+
+func newBlog(t *testing.T) *blog {
+	tl := newTestLab(t, 3)
+	tl.needSoftware()
+	tl.createSwarm(3, 3)
+
+	b := &blog{edgeLab: tl.enableEdge(1), dir: t.TempDir(), via: 1}
+	b.check(os.CopyFS(b.dir, os.DirFS(filepath.Join(b.Root, "examples/wordpress"))))
+	b.write(".env", "SITE="+edgeSite)
+	b.write("db_password.txt", "first")
+	b.write("db_root_password.txt", "root")
+	b.write("override.yaml", fmt.Sprintf(blogOverride, 0, "mariadbd"))
+	t.Cleanup(b.explainFailure)
+
+	b.run("backup", "create", "offsite", filepath.Join(b.dir, "backups"))
+	b.check(b.deploy())
+	b.author = startAuthor(b.edgeLab)
+	return b
+}
+
+func (b *blog) explainFailure() {
+	if !b.t.Failed() {
+		return
+	}
+
+	for _, command := range []string{"volume ls --swarm", "stack ps --no-trunc blog", "stack logs --tail 15 blog"} {
+		b.t.Log(b.Shoal(context.Background(), b.via, strings.Fields(command)...))
+	}
+}
+
+func (b *blog) write(file, text string) {
+	b.check(os.WriteFile(filepath.Join(b.dir, file), []byte(text+"\n"), 0o600))
+}
+
+// try runs a command that may wait for a database's start.
+func (b *blog) try(args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(b.t.Context(), 5*time.Minute)
+	defer cancel()
+	return b.Shoal(ctx, b.via, args...)
+}
+
+func (b *blog) run(args ...string) string {
+	b.t.Helper()
+	out, err := b.try(args...)
+	b.check(err)
+	return out
+}
+
+func (b *blog) deploy() error {
+	_, err := b.try("stack", "deploy", "--wait", "-c", filepath.Join(b.dir, "compose.yaml"),
+		"-c", filepath.Join(b.dir, "override.yaml"), "blog")
+	return err
+}
+
+func (b *blog) query(sql string) string {
+	b.t.Helper()
+	return b.run("exec", "blog_db.1", "mariadb", "-proot", "-Ne", sql, "wordpress")
+}
+
+// task returns the only task of a service, and the number of its host.
+func (b *blog) task(service string) (task lab.Task, host int) {
+	b.t.Helper()
+	task = b.waitRunning(b.via, service, 1, 3*time.Minute)[0]
+	_, err := fmt.Sscanf(task.Node, "node%d", &host)
+	b.check(err)
+	return task, host
+}
+
+// checkData waits until the site takes posts again. It must then have the upload and every confirmed post.
+func (b *blog) checkData(event string, begin time.Time) {
+	b.t.Helper()
+	confirmed := b.waitForPosts()
+	stored := map[string]bool{}
+	for title := range strings.FieldsSeq(b.query("select post_title from wp_posts")) {
+		stored[title] = true
+	}
+
+	lost := 0
+	for _, p := range confirmed {
+		if stored[p.title] {
+			continue
+		}
+		if !b.forget(p) {
+			b.t.Fatalf("the %s has lost %s, which was confirmed at %s", event, p.title, p.at.Format(time.StampMilli))
+		}
+		lost++
+	}
+
+	b.checkUpload()
+	b.t.Logf("%s: took %s; %d of %d posts lost; the longest pause was %s", event,
+		time.Since(begin).Round(time.Second), lost, len(confirmed), longestPause(confirmed, begin))
+}
+
+func (b *blog) update() {
+	old, _ := b.task("blog_db")
+	b.write("override.yaml", fmt.Sprintf(blogOverride, b.round+1, "mariadbd"))
+	b.check(b.deploy())
+
+	if now, _ := b.task("blog_db"); now.ID == old.ID {
+		b.t.Fatalf("the update has left the task %s", old.ID)
+	}
+
+	// A second MariaDB on the volume would have said so.
+	if log := b.readLog(b.via, "blog_db"); strings.Contains(log, "Can't lock") {
+		b.t.Fatalf("two databases have met on one volume:\n%s", log)
+	}
+}
+
+func (b *blog) failToUpdate() {
+	b.write("override.yaml", fmt.Sprintf(blogOverride, b.round+1, "--no-such-option"))
+	if err := b.deploy(); !strings.Contains(fmt.Sprint(err), "roll") {
+		b.t.Fatalf("the deploy of a database that cannot start returned %v, want a rollback", err)
+	}
+
+	b.write("override.yaml", fmt.Sprintf(blogOverride, b.round+1, "mariadbd"))
+	b.check(b.deploy())
+}
+
+func (b *blog) rotatePassword() {
+	password := fmt.Sprint("rotated-", b.round)
+	b.write("new.txt", password)
+	b.query("alter user wordpress identified by '" + password + "'")
+	b.run("secret", "rotate", "blog_db_password", filepath.Join(b.dir, "new.txt"))
+
+	if err := b.deploy(); !strings.Contains(fmt.Sprint(err), "blog_db_password") {
+		b.t.Fatalf("the deploy of a file with the retired password returned %v, want a refusal", err)
+	}
+
+	b.write("db_password.txt", password)
+	b.check(b.deploy())
+}
+
+// scaleUpAndDown scales down while the replica that has the upload is restarting.
+func (b *blog) scaleUpAndDown() {
+	b.run("service", "scale", "blog_web=3")
+	b.run("exec", "--detach", "blog_web.1", "bash", "-c", "kill 1")
+	b.run("service", "scale", "blog_web=1")
+
+	if task, _ := b.task("blog_web"); task.Name != "blog_web.1" {
+		b.t.Fatalf("%s is left, want blog_web.1", task.Name)
+	}
+}
+
+func (b *blog) drain() {
+	task, host := b.task("blog_db")
+	b.run("node", "update", "--availability", "drain", task.Node)
+	b.useOtherThan(host)
+
+	for _, service := range []string{"blog_db", "blog_web"} {
+		b.waitRunning(b.via, service, 1, 3*time.Minute, host)
+	}
+	b.run("node", "update", "--availability", "active", task.Node)
+}
+
+func (b *blog) useOtherThan(host int) {
+	b.via = host%3 + 1
+	b.enterAt(b.via)
+}
+
+func (b *blog) cutPower() {
+	_, host := b.task("blog_db")
+	_, webHost := b.task("blog_web")
+	b.useOtherThan(host)
+
+	copied := b.waitForCopies(b.via, "blog_data", "blog_dump", "blog_html")
+	b.check(b.Kill(b.t.Context(), host))
+	b.waitNodeStatus(b.via, host, "Down", time.Minute)
+	b.mayLose(copied, time.Now())
+
+	b.run("volume", "recover", "--yes", "blog_db")
+	if webHost == host {
+		b.run("volume", "recover", "--yes", "blog_web")
+	}
+
+	b.waitForPosts()
+	b.check(b.Start(b.t.Context(), host))
+	b.waitNodeStatus(b.via, host, "Ready", time.Minute)
+}
+
+var backupID = regexp.MustCompile(`Backup ([0-9a-f]{8,}) `)
+
+// restore loses the posts and the upload by a slip, and gets them back as the example's README says.
+func (b *blog) restore() {
+	b.run("volume", "backup", "blog_html")
+	dumped := time.Now()
+	id := backupID.FindStringSubmatch(b.run("volume", "backup", "blog_dump"))
+	if id == nil {
+		b.t.Fatal("volume backup has named no backup")
+	}
+
+	b.query("drop table wp_posts")
+	b.run("exec", "blog_web.1", "rm", "-r", "wp-content/uploads")
+	b.mayLose(dumped, time.Now())
+
+	task, host := b.task("blog_db")
+	old := fmt.Sprint("old-dump-", b.round)
+	b.run("volume", "restore", "--yes", "--id", id[1], "--to", task.Node, old)
+
+	load := b.Command(b.t.Context(), host, "bash", "-o", "pipefail", "-c", "bin/shoal run --rm -v "+old+
+		":/dump busybox cat /dump/wordpress.sql | bin/shoal exec -i blog_db.1 mariadb -proot")
+	load.Env = append(os.Environ(), "DOCKER_HOST=unix://"+b.Host(host).Socket)
+	if out, err := load.CombinedOutput(); err != nil {
+		b.t.Fatalf("loading the dump: %v: %s", err, out)
+	}
+
+	b.run("volume", "restore", "--yes", "blog_html")
+}
