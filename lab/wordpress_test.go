@@ -197,6 +197,8 @@ func (b *blog) rotatePassword() {
 	b.check(b.deploy())
 }
 
+var unusedUploads = regexp.MustCompile(`(?m)^blog_html +\S+ +(node\d) +- `)
+
 // scaleUpAndDown scales down while the replica that has the upload is restarting.
 func (b *blog) scaleUpAndDown() {
 	b.run("service", "scale", "blog_web=3")
@@ -205,6 +207,11 @@ func (b *blog) scaleUpAndDown() {
 
 	if task, _ := b.task("blog_web"); task.Name != "blog_web.1" {
 		b.t.Fatalf("%s is left, want blog_web.1", task.Name)
+	}
+
+	// What the other replicas have left would be in the way of the first one's moves and recoveries.
+	for _, left := range unusedUploads.FindAllStringSubmatch(b.run("volume", "ls", "--swarm"), -1) {
+		b.run("volume", "forget", "--yes", left[1]+":blog_html")
 	}
 }
 
@@ -234,9 +241,9 @@ func (b *blog) cutPower() {
 	b.waitNodeStatus(b.via, host, "Down", time.Minute)
 	b.mayLose(copied, time.Now())
 
-	b.run("volume", "recover", "--yes", "blog_db")
+	b.run("volume", "recover", "--yes", "blog_data")
 	if webHost == host {
-		b.run("volume", "recover", "--yes", "blog_web")
+		b.run("volume", "recover", "--yes", "blog_html")
 	}
 
 	b.waitForPosts()
@@ -246,14 +253,20 @@ func (b *blog) cutPower() {
 
 var backupID = regexp.MustCompile(`Backup ([0-9a-f]{8,}) `)
 
+// backUp makes a backup and returns its ID.
+func (b *blog) backUp(volume string) string {
+	out := b.run("volume", "backup", volume)
+	id := backupID.FindStringSubmatch(out)
+	if id == nil {
+		b.t.Fatalf("volume backup has named no backup: %s", out)
+	}
+	return id[1]
+}
+
 // restore loses the posts and the upload by a slip, and gets them back as the example's README says.
 func (b *blog) restore() {
-	b.run("volume", "backup", "blog_html")
 	dumped := time.Now()
-	id := backupID.FindStringSubmatch(b.run("volume", "backup", "blog_dump"))
-	if id == nil {
-		b.t.Fatal("volume backup has named no backup")
-	}
+	dump, html := b.backUp("blog_dump"), b.backUp("blog_html")
 
 	b.query("drop table wp_posts")
 	b.run("exec", "blog_web.1", "rm", "-r", "wp-content/uploads")
@@ -261,7 +274,7 @@ func (b *blog) restore() {
 
 	task, host := b.task("blog_db")
 	old := fmt.Sprint("old-dump-", b.round)
-	b.run("volume", "restore", "--yes", "--id", id[1], "--to", task.Node, old)
+	b.run("volume", "restore", "--yes", "--id", dump, "--to", task.Node, old)
 
 	load := b.Command(b.t.Context(), host, "bash", "-o", "pipefail", "-c", "bin/shoal run --rm -v "+old+
 		":/dump busybox cat /dump/wordpress.sql | bin/shoal exec -i blog_db.1 mariadb -proot")
@@ -270,5 +283,5 @@ func (b *blog) restore() {
 		b.t.Fatalf("loading the dump: %v: %s", err, out)
 	}
 
-	b.run("volume", "restore", "--yes", "blog_html")
+	b.run("volume", "restore", "--yes", "--id", html, "blog_html")
 }

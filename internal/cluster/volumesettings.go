@@ -136,7 +136,8 @@ func hasNewSpelling(spec *swarm.ServiceSpec) bool {
 	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
 		labels := SettingLabels(m)
 		for _, key := range []string{LabelEvery, LabelFreeze, LabelRecoverAfter} {
-			if _, err := time.ParseDuration(cmp.Or(strings.TrimSpace(labels[key]), "0")); err != nil {
+			value := strings.TrimSpace(labels[key])
+			if timespec.Plain(value) != value || strings.EqualFold(value, "never") {
 				return true
 			}
 		}

@@ -83,7 +83,7 @@ func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView 
 
 // volumeFor returns a volume as the node sees it.
 func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Volume {
-	out := protocol.Volume{Volume: *v, InUse: homes.IsInUse(snap, v)}
+	out := protocol.Volume{Volume: *v, InUse: homes.IsInUse(snap, v), ScaledAway: homes.IsScaledAway(snap, v)}
 	out.Meta, out.StateVersion = swarm.Meta{}, 0
 
 	// The record of a lost volume keeps holders that have left. A home that returns must not admit them.

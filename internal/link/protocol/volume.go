@@ -25,6 +25,8 @@ type Volume struct {
 	HomeAddr string `json:",omitempty"`
 	// InUse means that a service mounts the volume, even if none of its tasks runs.
 	InUse bool `json:",omitempty"`
+	// ScaledAway means that the service runs with fewer replicas than it did, and no longer with this one.
+	ScaledAway bool `json:",omitempty"`
 	// Images is set for the target of a planned move, which fetches them before any task stops.
 	Images []Image `json:",omitempty"`
 	// Place is set for a home that makes backups and for the target of a restore.

@@ -159,7 +159,7 @@ func (g *Group) CheckVacancy(n *cluster.Node) error {
 
 	for _, v := range g.Volumes {
 		other := g.homes.At(n.ID, v.Name)
-		if other != nil && other != v && len(Uses(g.homes.snap, other)) == 0 {
+		if other != nil && other != v && isLeftOver(g.homes.snap, other) {
 			return fmt.Errorf("%s has another volume named %s, which no task uses: shoal volume forget %s",
 				name, v.Name, Ref(g.homes.snap, other))
 		}

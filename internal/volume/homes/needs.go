@@ -64,6 +64,23 @@ func IsInUse(snap *store.Snapshot, v *cluster.Volume) bool {
 	})
 }
 
+// IsScaledAway reports whether the volume is bound only to slots above their services' number of replicas. A task may
+// still run in such a slot, if a lower one is empty.
+func IsScaledAway(snap *store.Snapshot, v *cluster.Volume) bool {
+	remains := func(t *cluster.Task) bool {
+		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		return svc.Spec.Mode.Replicated == nil || svc.Replicas() == 0 || uint64(t.Slot) <= svc.Replicas()
+	}
+
+	uses := Uses(snap, v)
+	return len(uses) > 0 && !slices.ContainsFunc(uses, remains)
+}
+
+// isLeftOver reports whether a user may be advised to forget the volume. That of a service scaled to 0 is not.
+func isLeftOver(snap *store.Snapshot, v *cluster.Volume) bool {
+	return len(Uses(snap, v)) == 0 || IsScaledAway(snap, v) && len(Needs(snap, v)) == 0
+}
+
 // MountsVolume reports whether the service mounts the volume's name, and has run with the data or is among its owners.
 func MountsVolume(svc *cluster.Service, v *cluster.Volume) bool {
 	if !HasVolumes(&svc.Spec.TaskTemplate) {

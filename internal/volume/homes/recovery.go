@@ -160,7 +160,7 @@ func describeWayOut(snap *store.Snapshot, v *cluster.Volume) string {
 
 // describeClearing returns the command that frees the volume's name on its home.
 func describeClearing(snap *store.Snapshot, v *cluster.Volume) string {
-	if len(Uses(snap, v)) == 0 {
+	if isLeftOver(snap, v) {
 		return "shoal volume forget " + Ref(snap, v)
 	}
 	return "shoal volume move " + Ref(snap, v) + " NODE"

@@ -97,7 +97,7 @@ func describeStraying(snap *store.Snapshot, v *cluster.Volume) string {
 // describeFutileCopies returns why no copy could take over from the home without force, or "".
 func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 	const verdict = "is not ready for a recovery: "
-	if v.Settings.Copies == 0 || len(v.CopyOn) == 0 {
+	if v.Settings.Copies == 0 || len(v.CopyOn) == 0 || IsScaledAway(snap, v) && isLeftOver(snap, v) {
 		return ""
 	}
 
@@ -126,7 +126,7 @@ func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 	}
 
 	wayOut := "Add a node that can keep the copy"
-	if len(Uses(snap, obstacle)) == 0 {
+	if isLeftOver(snap, obstacle) {
 		wayOut = "No task uses that: " + describeClearing(snap, obstacle)
 	}
 	return fmt.Sprintf(verdict+"its copy is on %s, which has another volume named %s. %s",

@@ -75,6 +75,9 @@ func TestProtectionThatWouldFailIsAProblem(t *testing.T) {
 		"on purpose":              {func(w world) { withDump(w, declined) }, ""},
 		"a leftover on the copy's node": {
 			func(w world) { copied(w); w.record("b", "data") }, "No task uses that: shoal volume forget b:data"},
+		"a former replica's data there": {
+			func(w world) { copied(w); w.run("db", 1, "a"); w.record("b", "data", usedBy("db", 2)) },
+			"shoal volume forget b:data"},
 		"another of the task's names there": {
 			func(w world) { withDump(w, copiedTo("b", w.Now)); w.record("b", "dump") }, "another volume named dump"},
 		"a second copy that can take over": {

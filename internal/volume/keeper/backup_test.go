@@ -272,6 +272,16 @@ func TestABackupThatIsSlowToEndCostsNoLease(t *testing.T) {
 
 const year = 365 * 24 * time.Hour
 
+func TestBackupsWithADumpPauseForAReplicaThatIsScaledAway(t *testing.T) {
+	p := newPlace(t)
+	must(t, p.a.run("pg", "db"))
+	p.backUp(cluster.BackupSettings{Before: "dump"})
+
+	must(t, p.a.Stop(t.Context(), "pg", engine.StopOptions{}))
+	p.change(func() { p.scaledAway = true })
+	p.a.waitReport("they pause", func(r report) bool { return r.Backup.Paused && r.Backup.Saved.Err == "" })
+}
+
 func TestAFailedDumpIsNotBackedUpAfterStackRm(t *testing.T) {
 	p, settings := newPlace(t), cluster.BackupSettings{Before: "dump"}
 	must(t, p.a.run("pg", "db"))

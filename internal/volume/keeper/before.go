@@ -35,7 +35,7 @@ const (
 )
 
 var (
-	errPaused = errors.New("backups are paused: no service uses the volume, so its --before command cannot run")
+	errPaused = errors.New("backups are paused: no task uses the volume, so its --before command cannot run")
 	errBefore = errors.New("the --before command failed")
 	// errPutOff ends an attempt that does not count, because the task may only need a moment.
 	errPutOff   = errors.New("the backup is put off")
@@ -45,7 +45,7 @@ var (
 // isPaused reports whether the volume has a --before command and nothing that could run it. What the last command has
 // left may be half a dump, so it must not be saved.
 func (b *backupMaker) isPaused(ctx context.Context) bool {
-	if b.orders.Settings.Backup.Before == "" || b.orders.InUse {
+	if b.orders.Settings.Backup.Before == "" || !b.orders.Idle {
 		return false
 	}
 

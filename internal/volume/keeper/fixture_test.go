@@ -61,10 +61,11 @@ type testSwarm struct {
 	jump    atomic.Int64 // by which swarm time is wrong
 	noLease atomic.Bool
 
-	mu      sync.Mutex
-	unused  bool                       // no service mounts the volumes
-	images  []protocol.Image           // which no node can pull
-	records map[string]*cluster.Volume // by ID, which is also the name
+	mu         sync.Mutex
+	unused     bool // no service mounts the volumes
+	scaledAway bool
+	images     []protocol.Image           // which no node can pull
+	records    map[string]*cluster.Volume // by ID, which is also the name
 }
 
 type testNode struct {
@@ -175,10 +176,11 @@ func (s *testSwarm) change(f func()) {
 		for _, v := range s.records {
 			if slices.Contains(v.Nodes(), n.cfg.NodeID) {
 				list = append(list, protocol.Volume{
-					Volume:   *v.Clone().(*cluster.Volume),
-					HomeAddr: v.Home,
-					InUse:    !s.unused,
-					Images:   s.images,
+					Volume:     *v.Clone().(*cluster.Volume),
+					HomeAddr:   v.Home,
+					InUse:      !s.unused,
+					ScaledAway: s.scaledAway,
+					Images:     s.images,
 				})
 				list[len(list)-1].Place.Name = "offsite"
 			}

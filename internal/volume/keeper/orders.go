@@ -25,6 +25,8 @@ type orders struct {
 	LostAt   time.Time
 	Lease    string
 	InUse    bool
+	// Idle means that no task is to run with the volume.
+	Idle     bool
 	Settings cluster.VolumeSettings
 	CopyOn   []string
 	Moving   *moveOrders // nil if there is no move
@@ -55,6 +57,7 @@ func ordersFor(node string, record protocol.Volume) orders {
 		LostAt:   record.LostAt.UTC(),
 		Lease:    record.Lease,
 		InUse:    record.InUse,
+		Idle:     !record.InUse || record.ScaledAway,
 		Settings: record.Settings,
 		CopyOn:   append([]string(nil), record.CopyOn...),
 		Closed:   record.Closed(),
