@@ -232,8 +232,10 @@ func (ck *checker) checkNodeEvent(e store.Event) {
 	}
 
 	ck.world.stats.Downs++
-	silent := time.Since(a.lastContact)
-	if silent < liveness.HeartbeatTimeout(liveness.DefaultPeriod) && !ck.world.opts.Late {
+	silent := ck.world.leader.store.Now().Sub(a.lastContact)
+	_, heard := ck.world.leader.LastHeard(n.ID)
+	excused := ck.world.opts.Late || ck.world.opts.ClockJump && !heard // a new node's time counts from a date
+	if silent < liveness.HeartbeatTimeout(liveness.DefaultPeriod) && !excused {
 		ck.world.failf("node %s was declared down after %v", n.ID, silent)
 	}
 }

@@ -27,6 +27,8 @@ type Options struct {
 	Late bool
 	// Volumes replaces the random services with a stack whose volumes are moved, lost and recovered.
 	Volumes bool
+	// ClockJump sets the managers' clocks a year ahead for the middle third of the steps.
+	ClockJump bool
 	// Planners replaces the real ones, in tests of the simulator.
 	Planners []reconcile.Planner
 }
@@ -149,7 +151,10 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 	}
 
 	w.faults = true
-	for range opts.Steps {
+	for i := range opts.Steps {
+		if opts.ClockJump {
+			w.jumpClocks(i)
+		}
 		w.step()
 	}
 

@@ -292,7 +292,7 @@ func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 func (ck *checker) checkServiceEvent(before *store.Snapshot, e store.Event) {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
-	if s != nil {
+	if s != nil && !ck.world.opts.ClockJump { // these rules compare dates
 		ck.checkSchedule(before, old, s)
 		ck.checkScaling(old, s)
 	}

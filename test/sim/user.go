@@ -67,7 +67,7 @@ func (w *world) addNode() {
 			id:          n.ID,
 			alive:       true,
 			connected:   true,
-			lastContact: time.Now(),
+			lastContact: w.leader.store.Now(),
 			tasks:       map[string]*localTask{},
 		}
 	}

@@ -206,11 +206,11 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		r.startWatch()
 	}
 
+	events, _ := r.watcher.Take()
 	if err := r.followClock(ctx, now); err != nil {
 		return time.Time{}, err
 	}
 
-	events, _ := r.watcher.Take()
 	snap := r.cfg.Store.Snapshot()
 	r.collectDirty(snap, r.burst.admit(events, now))
 
