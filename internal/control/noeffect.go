@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // SettingsWithoutEffect names the stored labels, options and fields that do nothing. Docker's API has no room for a
@@ -57,7 +58,7 @@ func fieldWarnings(s *cluster.Service) (warnings []string) {
 	spec := &s.Spec
 	for _, idle := range slices.Concat(
 		idlePlacement(spec), idlePolicies(spec), idleContainerFields(&spec.TaskTemplate),
-		idleAttachments(spec.TaskTemplate.Networks), idlePortLabels(s),
+		idleAttachments(spec.TaskTemplate.Networks), idlePortLabels(s), idleDataLabels(spec),
 	) {
 		warnings = append(warnings,
 			fmt.Sprintf("%s has no effect on service %s: %s", idle.setting, spec.Name, idle.reason))
@@ -145,6 +146,13 @@ func idleAttachments(networks []swarm.NetworkAttachmentConfig) (idle []idleSetti
 		}
 	}
 	return idle
+}
+
+func idleDataLabels(spec *swarm.ServiceSpec) []idleSetting {
+	if _, ok := spec.Labels[homes.LabelOverlap]; ok && len(spec.TaskTemplate.ContainerSpec.Mounts) == 0 {
+		return []idleSetting{{"label " + homes.LabelOverlap, "it mounts nothing"}}
+	}
+	return nil
 }
 
 // idlePortLabels returns the labels about connections to a service that gets none of that kind.
