@@ -88,7 +88,8 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 	}
 
 	report := doctor.ThisHost().Examine(ctx, facts)
-	report.Findings = slices.Concat([]doctor.Finding{n.daemonFinding()}, n.damageFindings(), report.Findings)
+	report.Findings = slices.Concat([]doctor.Finding{n.daemonFinding()}, n.damageFindings(), n.configFindings(),
+		report.Findings)
 	if m := n.manager(); m != nil {
 		report.Findings = append(report.Findings, swarmFindings(m.Store().Snapshot(), m.Store().Now())...)
 	}
@@ -97,7 +98,10 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 	return report
 }
 
-// swarmFindings returns warnings about an unfinished upgrade and about data at risk.
+// maxIdleSettings limits the settings without effect that a report names.
+const maxIdleSettings = 20
+
+// swarmFindings returns warnings about an unfinished upgrade, data at risk and settings without effect.
 func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 	var findings []doctor.Finding
 	warn := func(check, found, remedy string) {
@@ -111,14 +115,18 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 
 	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level
 	if upgraded && !snap.HasLevel(cluster.Level) && snap.ManagersSupport(cluster.Level) {
-		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
-			"shoal swarm finish-upgrade")
+		found := "the upgrade can still be undone"
+		if !snap.HasLevel(cluster.Level3) { // later levels turn no default on
+			found += ", so this version's new defaults are off"
+		}
+		warn("upgrade", found, "shoal swarm finish-upgrade")
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
 		if n.IsStopped() {
-			warn("nodes", "the daemon of "+n.Description.Hostname+" is stopped",
-				"start it within two minutes, or its tasks are replaced")
+			warn("nodes",
+				"the daemon of "+n.Description.Hostname+" is stopped, and its tasks are replaced after two minutes",
+				"systemctl start shoal, on that node")
 		}
 	}
 
@@ -149,6 +157,14 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 		}
 	}
 
+	idle := control.SettingsWithoutEffect(snap)
+	for _, found := range idle[:min(len(idle), maxIdleSettings)] {
+		warn("settings", found, "")
+	}
+	if more := len(idle) - maxIdleSettings; more > 0 {
+		warn("settings", fmt.Sprintf("and %d more", more), "")
+	}
+
 	return findings
 }
 
@@ -173,6 +189,15 @@ func (n *localNode) damageFindings() []doctor.Finding {
 	return findings
 }
 
+// configFindings returns a warning for each key of daemon.json that was ignored or corrected.
+func (n *localNode) configFindings() (findings []doctor.Finding) {
+	config := n.currentConfig()
+	for _, found := range config.Warnings() {
+		findings = append(findings, doctor.Finding{Check: "settings", Level: doctor.Warning, Found: found})
+	}
+	return findings
+}
+
 // daemonFinding reports the daemon's version and swarm status.
 func (n *localNode) daemonFinding() doctor.Finding {
 	finding := doctor.Finding{Check: "daemon", Level: doctor.OK, Found: "shoald " + n.version + " runs"}
@@ -189,6 +214,12 @@ func (n *localNode) daemonFinding() doctor.Finding {
 		finding.Remedy = "shoal swarm unlock"
 	case m == nil:
 		finding.Found += ", in no swarm"
+	case m.refusalMessage() != "":
+		finding.Level = doctor.Failure
+		finding.Found += ". " + m.refusalMessage()
+	case m.manager == nil && m.roleErrorMessage() != "":
+		finding.Level = doctor.Warning
+		finding.Found += ", a worker: " + m.roleErrorMessage()
 	case m.manager == nil:
 		finding.Found += ", a worker"
 	default:

@@ -130,7 +130,7 @@ func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateReque
 		return nil, err
 	}
 
-	return &network.CreateResponse{ID: nw.ID}, nil
+	return &network.CreateResponse{ID: nw.ID, Warning: local.OptionWarning(r.Name, r.Options)}, nil
 }
 
 func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {

@@ -119,7 +119,8 @@ func (m *Manager) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
 	wg.Wait()
 
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
-	h.Warnings = append(AddressWarnings(m.store.Snapshot()), m.historyWarnings()...)
+	h.Warnings = slices.Concat(AddressWarnings(m.store.Snapshot()), m.historyWarnings(),
+		troubleBeyondManagers(m.store.Snapshot(), m.store.Now()))
 	for _, r := range reports {
 		if r != nil {
 			h.Warnings = append(h.Warnings, r.Warnings...)
