@@ -56,6 +56,9 @@ func (c *Cli) Wrap(root *cobra.Command) {
 				c.checkRemovals(cmd)
 			case "node ps":
 				c.listTasksOnce(cmd)
+				c.annotateList(cmd)
+			case "service ls", "service ps", "stack ls", "stack services", "stack ps":
+				c.annotateList(cmd)
 			case "swarm init", "swarm update":
 				cmd.Flags().Lookup("dispatcher-heartbeat").DefValue = defaultHeartbeat
 			}
@@ -67,7 +70,7 @@ func (c *Cli) Wrap(root *cobra.Command) {
 func (c *Cli) listTasksOnce(ps *cobra.Command) {
 	run := ps.RunE
 	ps.RunE = func(cmd *cobra.Command, args []string) error {
-		c.api = uniqueTaskClient{c.Cli.Client(), map[string]bool{}}
+		c.api = uniqueTaskClient{c.Client(), map[string]bool{}}
 		return run(cmd, args)
 	}
 }

@@ -43,6 +43,10 @@ func (c *Cli) wrapServiceChange(change *cobra.Command) {
 		err := run(cmd, args)
 		signal.Stop(interrupts) // waits for a signal that is being delivered
 
+		if err == nil && len(interrupts) == 0 {
+			c.warnOfOutcome(cmd, api.changed)
+		}
+
 		requested := 1
 		if cmd.Name() == "scale" {
 			requested = len(args)

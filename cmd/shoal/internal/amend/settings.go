@@ -105,6 +105,6 @@ func (c settingsClient) NetworkCreate(
 	}
 
 	result, err := c.APIClient.NetworkCreate(ctx, name, o)
-	c.warnIfStored(err, warnings)
+	c.warnIfStored(err, append(warnings, result.Warning...)) // docker/cli drops the daemon's
 	return result, err
 }

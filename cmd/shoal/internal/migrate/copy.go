@@ -28,6 +28,8 @@ type copier struct {
 	ids map[string]string
 	// skipped lists the objects that already existed, such as "network shop_default".
 	skipped []string
+	// warnings holds what the destination has said of the new services.
+	warnings []string
 }
 
 // copyTo creates the objects that the destination lacks. auth returns the encoded registry credentials for an image.
@@ -229,12 +231,16 @@ func (c *copier) copyServices(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
-		if _, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{
+
+		created, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{
 			Spec:                c.translateIDs(s.Spec),
 			EncodedRegistryAuth: auth,
-		}); err != nil {
+		})
+		if err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
 		}
+
+		c.warnings = append(c.warnings, created.Warnings...)
 	}
 
 	return nil

@@ -5,6 +5,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -82,6 +83,12 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 			})
 			return err
 		}
+
+		defer func() {
+			for _, warning := range cmp.Or(result, &copier{}).warnings {
+				fmt.Fprintln(dockerCLI.Err(), daemon.Printable(warning))
+			}
+		}()
 
 		if dockerCLI.InDryRun() {
 			return run(cmd, nil)

@@ -1,17 +1,22 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -85,6 +90,10 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 			fmt.Fprintf(dockerCLI.Err(), "%s: waiting for %s: %s\n", name, text.Count(len(w.Tasks), "task"), w.Reason)
 		}
 
+		if err := checkNotPaused(ctx, dockerCLI.Client(), name); err != nil {
+			return err
+		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -97,6 +106,9 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 		}
 	}
 
+	if err := checkSpread(e); err != nil {
+		return err
+	}
 	if quiet {
 		fmt.Fprintln(dockerCLI.Out(), name)
 		return nil
@@ -104,4 +116,34 @@ func runRebalance(ctx context.Context, dockerCLI command.Cli, name string, detac
 
 	fmt.Fprintf(dockerCLI.Out(), "%s balanced\n", name)
 	return nil
+}
+
+// checkNotPaused returns an error if a paused update holds up the rebalance until a person acts.
+func checkNotPaused(ctx context.Context, api client.APIClient, name string) error {
+	found, err := api.ServiceInspect(ctx, name, client.ServiceInspectOptions{})
+	u := cmp.Or(found.Service.UpdateStatus, &swarm.UpdateStatus{})
+	if u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused {
+		return fmt.Errorf("%s is not balanced until you update it or roll it back:\n%s", name, u.Message)
+	}
+	return err
+}
+
+// checkSpread returns an error if a rebalance has ended with tasks that would be better off elsewhere. Placement
+// preferences can make an uneven spread the right one.
+func checkSpread(e *cluster.Explanation) error {
+	nodes := slices.DeleteFunc(slices.Clone(e.Nodes), func(n cluster.NodeVerdict) bool {
+		return n.Filter != "" && n.Filter != "data" || n.Score.Avoided || len(n.Score.Spread) > 0
+	})
+	slices.SortStableFunc(nodes, func(a, b cluster.NodeVerdict) int { return cmp.Compare(a.Score.Own, b.Score.Own) })
+	if len(nodes) == 0 {
+		return nil
+	}
+
+	least, most := nodes[0], nodes[len(nodes)-1]
+	if most.Score.Own-least.Score.Own <= 1 {
+		return nil
+	}
+	return fmt.Errorf("%s is not balanced: %s has %d of its tasks and %s has %d\n"+
+		"tasks do not move if they follow their data or are never restarted",
+		e.ServiceName, most.Hostname, most.Score.Own, least.Hostname, least.Score.Own)
 }

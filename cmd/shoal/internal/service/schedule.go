@@ -152,7 +152,7 @@ func newRunCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "Run a job now",
 		Long: `Run a job now, regardless of its schedule, and print the run's number. The
 command fails if a run is in progress and the job's schedule forbids
-concurrent runs.`,
+concurrent runs. It does not wait: 'service ps' shows how the run ends.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r shoalapi.RunStarted

@@ -58,6 +58,7 @@ value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
+	addDeployWait(cmd, dockerCLI)
 	return cmd
 }
 

@@ -45,15 +45,17 @@ func prepareWait(cmd *cobra.Command, timeout time.Duration) (context.Context, co
 	if timeout <= 0 {
 		return nil, nil, errors.New("--timeout must be more than 0")
 	}
-	if err := cmd.Flags().Set("detach", "true"); err != nil {
-		return nil, nil, err
+	if cmd.Flags().Lookup("detach") != nil {
+		if err := cmd.Flags().Set("detach", "true"); err != nil {
+			return nil, nil, err
+		}
 	}
 
 	ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 	return ctx, cancel, nil
 }
 
-// addDeployWait adds --wait to `stack deploy`.
+// addDeployWait adds --wait to `stack deploy` or `stack rollback`.
 func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
 	run := deploy.RunE
 	wait, timeout := addWaitFlags(deploy, "Wait for the stack to converge, and explain why if it does not")

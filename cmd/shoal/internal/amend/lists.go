@@ -1,0 +1,81 @@
+package amend
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+)
+
+// annotateList makes a list of services or tasks say what Docker's table hides: a paused update, whose image the
+// tasks do not run, and tasks whose state is only the last that their node has reported.
+func (c *Cli) annotateList(list *cobra.Command) {
+	run := list.RunE
+	list.RunE = func(cmd *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") { // for scripts
+			return run(cmd, args)
+		}
+
+		api := &listClient{APIClient: c.Client(), busy: map[string]bool{}, down: map[string]string{}}
+		c.api = api
+		err := run(cmd, args)
+		warn(c.Cli, api.warnings())
+		return err
+	}
+}
+
+// listClient notes what a command reads. docker/cli inspects each task's node for its name.
+type listClient struct {
+	client.APIClient
+	paused []string          // as warnings
+	busy   map[string]bool   // the IDs of nodes with a task that is listed as running
+	down   map[string]string // names by ID
+}
+
+func (c *listClient) ServiceList(ctx context.Context, o client.ServiceListOptions) (client.ServiceListResult, error) {
+	list, err := c.APIClient.ServiceList(ctx, o)
+	for _, s := range list.Items {
+		u := s.UpdateStatus
+		if u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused) {
+			c.paused = append(c.paused, fmt.Sprintf("service %s: %s", s.Spec.Name, u.Message))
+		}
+	}
+	return list, err
+}
+
+func (c *listClient) TaskList(ctx context.Context, o client.TaskListOptions) (client.TaskListResult, error) {
+	list, err := c.APIClient.TaskList(ctx, o)
+	for _, t := range list.Items {
+		if t.Status.State == swarm.TaskStateRunning {
+			c.busy[t.NodeID] = true
+		}
+	}
+	return list, err
+}
+
+func (c *listClient) NodeInspect(
+	ctx context.Context,
+	id string,
+	o client.NodeInspectOptions,
+) (client.NodeInspectResult, error) {
+	found, err := c.APIClient.NodeInspect(ctx, id, o)
+	if n := found.Node; n.Status.State == swarm.NodeStateDown {
+		c.down[n.ID] = n.Description.Hostname
+	}
+	return found, err
+}
+
+func (c *listClient) warnings() []string {
+	warnings := slices.Compact(slices.Sorted(slices.Values(c.paused)))
+	maps.DeleteFunc(c.down, func(id, _ string) bool { return !c.busy[id] })
+	if len(c.down) > 0 {
+		warnings = append(warnings, `"Running" is only the last report of a node that is down: `+
+			strings.Join(slices.Sorted(maps.Values(c.down)), ", "))
+	}
+	return warnings
+}
