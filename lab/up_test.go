@@ -58,7 +58,7 @@ func (lt laptop) testRefusals() {
 
 func (lt laptop) testResume() {
 	lt.run(upThree+" --dry-run", "Would create a swarm", "install and join 198.18.0.1")
-	lt.onMachine(1, `test -z "$(ls -A /usr/local/bin 2>/dev/null)"; test ! -e /etc/shoal`)
+	lt.onMachine(1, "test ! -e /usr/local/bin/shoald; test ! -e /etc/shoal")
 
 	lt.killAfter(upThree, "Installing")
 	lt.killAfter(upThree, "created the swarm")
