@@ -13,6 +13,8 @@ if [ -e /root/been-here ]; then
 	check "a swarm of one is back" "Ready Leader" shoal node ls --format '{{.Status}} {{.ManagerStatus}}'
 	check "its service too" 1/1 shoal service ls --format '{{.Replicas}}'
 	check "and the edge" hostname: curl -sm 3 -H 'Host: web.test' 127.0.0.1
+	check "only the shutdown was taken for one" "times: 1." sh -c \
+		'echo "times: $(journalctl -b -1 -u shoal | grep -c "the machine is shutting down")."'
 	check "the history" "eater.1 on debian was killed" shoal top --since 1d
 	check "and the kept logs" "last words" shoal logs --swarm --since 1d service:busy
 
@@ -82,6 +84,8 @@ shoal service create --quiet --detach --name web -p 8000:80 --mount \
 	hello:1 2>/dev/null >/dev/null
 check "a service runs" 1/1 shoal service ls --format '{{.Replicas}}'
 check "with a volume of its own on the server" "1 mounted" mounts
+must systemctl restart shoal # which is no shutdown: see the second boot
+check "and goes on through a restart of the daemon" 1/1 shoal service ls --format '{{.Replicas}}'
 . /share/upgrade.sh
 . /share/firewalls.sh
 
