@@ -33,7 +33,7 @@ type diskNote struct {
 	Born int64 `json:",omitempty"`
 	// Apart means that it is a mount point, or on another file system than the volume's directory.
 	Apart bool `json:",omitempty"`
-	// Filled means that it has had files.
+	// Filled means that it has files.
 	Filled bool `json:",omitempty"`
 }
 
@@ -90,6 +90,21 @@ func (s *Store) CheckDisk(v Info) error {
 	return err
 }
 
+// ExpectFiles notes that v has had files, unless its disk is noted already. An empty directory then counts as a
+// missing disk.
+func (s *Store) ExpectFiles(v Info) error {
+	e, err := s.lockUnchanged(v)
+	if err != nil {
+		return err
+	}
+	defer e.mu.Unlock()
+
+	if s.dir == "" || v.External || s.readDiskNote(v.Name).ID == v.ID {
+		return nil
+	}
+	return diskFormat.Write(s.diskFile(v.Name), diskNote{ID: v.ID, Filled: true})
+}
+
 // ForgetDisk lets containers start with whatever is in the volume's directory.
 func (s *Store) ForgetDisk(v Info) error {
 	if _, err := os.Lstat(s.diskFile(v.Name)); s.dir == "" || err != nil {
@@ -126,7 +141,7 @@ func (s *Store) compareDisk(name, id string) (noted, now diskNote, err error) {
 		noted = diskNote{}
 	}
 
-	now, err = describeDisk(dir, noted)
+	now, err = describeDisk(dir)
 	if err != nil {
 		return noted, now, ledger.Errorf(errdefs.ErrUnavailable,
 			"the data of volume %s cannot be read (%v): mount its disk", name, err)
@@ -142,8 +157,8 @@ func (s *Store) compareDisk(name, id string) (noted, now diskNote, err error) {
 	return noted, now, nil
 }
 
-// describeDisk returns the note for dir, without an ID. The noted directory stays filled when a task empties it.
-func describeDisk(dir string, noted diskNote) (n diskNote, err error) {
+// describeDisk returns the note for dir, without an ID.
+func describeDisk(dir string) (n diskNote, err error) {
 	var st, parent unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_INO|unix.STATX_BTIME, &st); err != nil {
 		return n, &fs.PathError{Op: "stat", Path: dir, Err: err}
@@ -159,12 +174,7 @@ func describeDisk(dir string, noted diskNote) (n diskNote, err error) {
 
 	otherDevice := st.Dev_major != parent.Dev_major || st.Dev_minor != parent.Dev_minor
 	n.Apart = otherDevice || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
-
-	n.Filled = noted.Filled && noted.isSameDir(n)
-	if !n.Filled {
-		n.Filled, err = hasFiles(dir)
-	}
-
+	n.Filled, err = hasFiles(dir)
 	return n, err
 }
 

@@ -93,8 +93,8 @@ func (s *Store) seed(ctx context.Context, name, subpath, src string) error {
 	if empty, err := isEmpty(data); err != nil || !empty {
 		return err
 	}
-	if e.hasBacking() { // cannot rename across file systems
-		return copyTree(data, src)
+	if e.hasBacking() || !isPlainDir(data) { // cannot rename across file systems
+		return copyTree(data+"/", src) // with the slash, a link's target gets the owner
 	}
 
 	tmp, err := os.MkdirTemp(s.dir, ".copy-")
@@ -108,6 +108,11 @@ func (s *Store) seed(ctx context.Context, name, subpath, src string) error {
 		return err
 	}
 	if err := copyTree(staged, src); err != nil {
+		return err
+	}
+
+	// The new directory may be empty, and must not pass for a missing disk.
+	if err := s.ForgetDisk(Info{Name: name}); err != nil {
 		return err
 	}
 
