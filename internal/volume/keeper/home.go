@@ -20,6 +20,9 @@ const (
 	maxSizeAge      = 10 * time.Minute
 )
 
+// maxEmptySize is what a volume without files may measure, since its directory takes room too.
+const maxEmptySize = 1 << 20
+
 var (
 	errMissing  = errors.New(`this node no longer has it: see "shoal volume ls --swarm"`)
 	errVanished = fmt.Errorf("%w; no user removed it", errMissing)
@@ -70,6 +73,7 @@ func (h *volumeHome) claimData(ctx context.Context) (volume.Info, error) {
 	}
 	if err == nil {
 		local.Stamp = stamp
+		h.expectFiles(ctx, local)
 		err = h.keeper.checkDisk(local)
 	}
 	if err != nil || h.epochNoted {
@@ -77,12 +81,32 @@ func (h *volumeHome) claimData(ctx context.Context) (volume.Info, error) {
 	}
 
 	err = h.state.updateNotes(func(n *notes) bool {
-		changed := n.Held != h.orders.Epoch
-		n.Held, n.Left = h.orders.Epoch, 0
+		changed := n.Held != h.orders.Epoch || !n.DiskNoted
+		n.Held, n.Left, n.DiskNoted = h.orders.Epoch, 0, true
 		return changed
 	})
 	h.epochNoted = err == nil
 	return local, err
+}
+
+// expectFiles lets the size that version 0.2.0 has reported stand in for a note on the disk, once. That size may be
+// old, so it counts only if no container runs, and if an empty directory would displace copies or backups.
+func (h *volumeHome) expectFiles(ctx context.Context, local volume.Info) {
+	last := h.state.currentReport()
+	isProtected := len(h.orders.CopyOn) > 0 || h.orders.Settings.Backup.Place != ""
+	if h.epochNoted || !isProtected || last.Epoch != h.orders.Epoch || last.Size <= maxEmptySize {
+		return
+	}
+
+	isRunning := h.keeper.findRunning(ctx, local, false) != ""
+	_ = h.state.updateNotes(func(n *notes) bool { // a full disk must not stop the volume
+		if n.DiskNoted || n.Held != h.orders.Epoch {
+			return false
+		}
+
+		n.DiskNoted = isRunning || h.keeper.store.ExpectFiles(local) == nil
+		return n.DiskNoted
+	})
 }
 
 // restamp lifts a lease before it records that, so that no crash leaves containers frozen for good.

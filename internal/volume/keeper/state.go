@@ -36,6 +36,8 @@ type notes struct {
 	Left uint64 `json:",omitempty"`
 	// LeftFor is the node that was the home when the data was put aside.
 	LeftFor string `json:",omitempty"`
+	// DiskNoted means that the engine has been told which directory holds the data. Version 0.2.0 did not do that.
+	DiskNoted bool `json:",omitempty"`
 	// Settings are those of the home's volume.
 	volume.Settings
 }
@@ -61,6 +63,9 @@ type volumeState struct {
 	received atomic.Int64 // bytes, since the last move began
 	reserved atomic.Int64 // bytes that are still to be written; see reserveRoom
 	lastExec string       // the latest command before a backup
+
+	// settingsUnread means that the latest restore could not read the backup's labels and quota.
+	settingsUnread atomic.Bool
 
 	// keepUntil holds the uptime at which each handed-over volume may go, by name. Only [oldData] uses it.
 	keepUntil map[string]time.Duration
