@@ -110,6 +110,28 @@ func TestAListingReadsEachSnapshotOnce(t *testing.T) {
 	}
 }
 
+func TestTheCacheLosesWhatIsGone(t *testing.T) {
+	folder, cache := openFolder(t), t.TempDir()
+	save(t, folder, sampleTree(t), "v", 0, true)
+	list := func() {
+		r, err := Open(folder.access, cache)
+		must(t, err)
+		defer r.Close()
+
+		if found, err := r.List(t.Context(), cluster.BackupQuery{}); len(found) != 1 || err != nil {
+			t.Fatalf("got %+v, %v", found, err)
+		}
+	}
+
+	list()
+	shell(t, cache, `for place in */snapshots; do mkdir -p $place/00; touch -d '31 days ago' $place/00/00forgotten; done
+		removed=$(printf %064d 0); mkdir $removed; touch $removed/forgotten; touch -d '31 days ago' $removed`)
+	list()
+	if left := shell(t, cache, "find . -name '*forgotten'"); left != "" {
+		t.Errorf("the cache still has %s", left)
+	}
+}
+
 func TestAPlaceIsPrunedOnceForAllVolumes(t *testing.T) {
 	r, keep := openFolder(t), cluster.Retention{Days: 1}
 	must(t, r.Prune(t.Context(), "v", keep))

@@ -266,12 +266,13 @@ func (r *Repository) configure(b backend, cacheDir string) error {
 		return err
 	}
 
-	cache := "--no-cache"
+	cache := []string{"--no-cache"}
 	if cacheDir != "" {
-		cache = "--cache-dir=" + cacheDir
+		trimCache(cacheDir)
+		cache = []string{"--cache-dir=" + cacheDir, "--cleanup-cache"}
 	}
 
-	r.options = []string{"--quiet", "--repo=" + r.access.Address, "--password-file=" + password, cache}
+	r.options = append([]string{"--quiet", "--repo=" + r.access.Address, "--password-file=" + password}, cache...)
 	r.env = append(b.env, "TZ=UTC")
 	for _, entry := range os.Environ() {
 		switch name, _, _ := strings.Cut(entry, "="); strings.ToUpper(name) {
