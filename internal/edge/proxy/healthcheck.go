@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -64,7 +65,7 @@ func (b *backend) startChecks(checker healthChecker) {
 				b.unhealthy.Store(nil)
 			}
 
-			if !pauseFor(ctx, max(pause, minCheckInterval)) {
+			if wait.Sleep(ctx, max(pause, minCheckInterval)) != nil {
 				return
 			}
 		}

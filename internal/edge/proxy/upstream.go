@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -20,6 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -148,7 +148,7 @@ func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
 	retries := min(u.retry.Attempts-1, maxRetries)
 	for i := 0; i < retries && errors.Is(err, errNotConnected); i++ {
 		first := min(time.Duration(u.retry.InitialInterval), maxRetryPause/2)
-		if !pauseFor(r.Context(), first+first*time.Duration(i)/time.Duration(retries)) {
+		if wait.Sleep(r.Context(), first+first*time.Duration(i)/time.Duration(retries)) != nil {
 			break
 		}
 		resp, err = u.tryTasks(r)
@@ -165,16 +165,6 @@ func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	return resp, nil
-}
-
-// pauseFor waits for d, and reports false if ctx is done first.
-func pauseFor(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // tryTasks sends r to a task. It tries another if the first cannot have acted on it: because no connection was
