@@ -170,6 +170,8 @@ type VolumeProgress struct {
 	Size int64 `json:",omitempty"`
 	// Received counts the bytes that the target of a move has received for it.
 	Received int64 `json:",omitempty"`
+	// SettingsUnread means that the node's latest restore went on without the backup's labels and size limit.
+	SettingsUnread bool `json:",omitempty"`
 }
 
 // LeaseDuration is how long a home may write after it sent a request for a lease that was then granted.

@@ -62,6 +62,7 @@ func (t *moveTarget) reserveRoom(size int64) error {
 
 // restoreSettings notes the labels and the quota for a restored volume: the present ones, or else the backup's.
 func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupRef) error {
+	t.state.settingsUnread.Store(false)
 	if local, err := t.keeper.findStamped(t.orders); err == nil {
 		return t.state.saveSettings(local.Settings)
 	}
@@ -78,6 +79,7 @@ func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupR
 	var saved volume.Settings
 	if err := repo.ReadSettings(ctx, backup.ID, &saved); err != nil { // the data matters more
 		t.state.log.Warn("cannot read the labels and the size limit of a backup", "error", err)
+		t.state.settingsUnread.Store(true)
 		return nil
 	}
 

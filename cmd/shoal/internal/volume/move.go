@@ -129,6 +129,7 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 			names, first.Home, daemon.Printable(first.LastMove.Err))
 	case isThis(first.LastMove) && first.LastMove.Source == cluster.SourceBackup:
 		fmt.Fprintf(w.cli.Out(), "%s is restored on %s.\n", names, first.LastMove.Node)
+		w.warnOfUnreadSettings(ctx, first)
 		return true, nil
 	case isThis(first.LastMove):
 		fmt.Fprintf(w.cli.Out(), "The data of %s is on %s now.\n", names, first.LastMove.Node)
@@ -141,6 +142,15 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 	}
 
 	return false, nil
+}
+
+func (w *moveWatcher) warnOfUnreadSettings(ctx context.Context, v cluster.VolumeStatus) {
+	for _, p := range fetchProgress(ctx, w.cli, v.HomeID, "") {
+		if p.ID == v.ID && p.SettingsUnread {
+			fmt.Fprintf(w.cli.Err(), "WARNING: the backup's labels and size limit could not be read, so the volume\n"+
+				"may lack them. To see, run on %s: shoal volume inspect %s\n", v.Home, v.Name)
+		}
+	}
 }
 
 func (w *moveWatcher) printReceived(ctx context.Context, volumes []cluster.VolumeStatus) {
