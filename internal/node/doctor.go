@@ -113,13 +113,10 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 		})
 	}
 
-	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level
-	if upgraded && !snap.HasLevel(cluster.Level) && snap.ManagersSupport(cluster.Level) {
-		found := "the upgrade can still be undone"
-		if !snap.HasLevel(cluster.Level3) { // later levels turn no default on
-			found += ", so this version's new defaults are off"
-		}
-		warn("upgrade", found, "shoal swarm finish-upgrade")
+	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level3 // no default waits for a later one
+	if upgraded && !snap.HasLevel(cluster.Level3) && snap.ManagersSupport(cluster.Level) {
+		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
+			"shoal swarm finish-upgrade")
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
