@@ -71,6 +71,7 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 		p.pending = append(p.pending, s.Name)
 	}
 
+	warnOfLosses := watchForLosses(ctx, r.swarm.api)
 	out, name := r.cli.Out(), nodeName(r.node)
 	for i, s := range steps {
 		fmt.Fprintf(out, "[%d/%d] %s\n", i+1, len(steps), s.Name)
@@ -93,8 +94,11 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	fmt.Fprintf(out, "Retired %s. Its volumes stay on the machine.\n", name)
 	if left := len(r.swarm.managers()) - 1; isManager(r.node) {
 		fmt.Fprintf(out, "The swarm has %s. %s\n", text.Count(left, "manager"), describeTolerance(left))
+		others := slices.DeleteFunc(r.swarm.managers(), func(n swarm.Node) bool { return n.ID == r.node.ID })
+		warnOfAbsent(r.cli.Err(), others)
 	}
 
+	warnOfLosses(r.cli.Err())
 	return nil
 }
 

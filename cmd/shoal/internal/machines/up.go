@@ -345,6 +345,7 @@ func (u *upRun) finish(context.Context) error {
 	managers := len(u.swarm.managers())
 	fmt.Fprintf(out, "The swarm has %s and %s. %s\n",
 		text.Count(managers, "manager"), text.Count(len(u.swarm.nodes)-managers, "worker"), describeTolerance(managers))
+	warnOfAbsent(u.cli.Err(), u.swarm.nodes)
 
 	isOlder := func(n swarm.Node) bool { return isDowngrade(u.source.version, nodeVersion(n)) }
 	if slices.ContainsFunc(u.swarm.nodes, isOlder) {
