@@ -37,6 +37,7 @@ type fixture struct {
 	stubs   *http.ServeMux // its routes replace those of api
 
 	reports           map[string]*usage.Report
+	ahead             time.Duration // how far the views' clock is ahead
 	noLeader, noSwarm atomic.Bool
 }
 
@@ -72,7 +73,7 @@ func (f *fixture) observe() (*view.Swarm, error) {
 		return nil, errors.New("no swarm")
 	}
 
-	s := &view.Swarm{Records: f.store.Snapshot(), Now: time.Now(), Leader: "node1id", Reports: f.reports}
+	s := &view.Swarm{Records: f.store.Snapshot(), Now: time.Now().Add(f.ahead), Leader: "node1id", Reports: f.reports}
 	if f.noLeader.Load() {
 		s.Leader, s.NoLeaderSince = "", time.Unix(0, 0).UTC()
 	}

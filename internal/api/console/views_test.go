@@ -27,6 +27,32 @@ func (f *fixture) fireAlert(service, rule string) {
 	f.write(store.Create(a))
 }
 
+func (f *fixture) openAlert(service, rule string) {
+	f.fireAlert(service, rule)
+	edit(f, service+rule, func(a *cluster.Alert) { a.FiredAt = time.Time{} })
+}
+
+// restartTask makes a task a restart that has failed, and adds its running successor.
+func (f *fixture) restartTask(id string) {
+	f.failTask(id)
+	edit(f, id, func(t *cluster.Task) { t.Attempt, t.DesiredState = 1, swarm.TaskStateShutdown })
+
+	last, _ := store.Get[*cluster.Task](f.store.Snapshot(), id)
+	next := cluster.ShallowCopy(last)
+	next.ID, next.Attempt, next.EndedAt = id+"-next", 2, time.Time{}
+	next.DesiredState, next.Status = swarm.TaskStateRunning, swarm.TaskStatus{State: swarm.TaskStateRunning}
+	f.write(store.Create(next))
+}
+
+func TestFullDiskIsAProblem(t *testing.T) {
+	f := newFixture(t)
+	edit(f, "node1id", func(n *cluster.Node) { n.DiskFull = 95 })
+
+	overview := decode[wire.Overview](t, f.get("viewer", "views/overview"), http.StatusOK)
+	status := decode[wire.Status](t, f.get("viewer", "views/status"), http.StatusOK)
+	wantText(t, []any{overview.Problems[0].What, status.Problems}, "[node1 has a full disk and takes no new tasks 1]")
+}
+
 func TestStatesAndProblems(t *testing.T) {
 	setStatus := func(state swarm.TaskState, err string) func(*fixture) {
 		return func(f *fixture) {
@@ -53,6 +79,35 @@ func TestStatesAndProblems(t *testing.T) {
 			f.failTask("shop_api-1")
 			f.fireAlert("shop_api", "task-restarts")
 		}, "short; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3"},
+		"between two crashes": {
+			func(f *fixture) { f.restartTask("shop_api-1") },
+			"restarting; shop_api keeps restarting: shop_api.1 failed on node1: exit 3",
+		},
+		"long after the crashes": {func(f *fixture) {
+			f.restartTask("shop_api-1")
+			f.ahead = time.Minute
+		}, "ok"},
+		"paused": {func(f *fixture) {
+			edit(f, f.service("shop_api").ID, func(s *cluster.Service) {
+				s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: "a task failed"}
+			})
+		}, "update paused; the update of shop_api is paused: a task failed"},
+		"an alert": {func(f *fixture) { f.fireAlert("shop_api", "task-killed") }, "warning; task-killed: "},
+		"a pending alert of a fact": {
+			func(f *fixture) { f.openAlert("shop_api", "dns-lease") }, "warning; dns-lease: ",
+		},
+		"a pending alert of a figure": {func(f *fixture) { f.openAlert("shop_api", "task-memory") }, "ok"},
+		"a volume without its copy": {func(f *fixture) {
+			v := &cluster.Volume{Name: "data", Home: "node1id", Epoch: 1}
+			v.ID, v.Settings.Copies, v.Users = "v", 1, []cluster.VolumeUser{{Service: "shop_api", Slot: 1}}
+			f.write(store.Create(v))
+		}, "warning; volume data has 0 of 1 copies: no other node can keep one: "},
+		"a job that cannot start": {func(f *fixture) {
+			edit(f, f.service("shop_api").ID, func(s *cluster.Service) { s.JobStatus = &swarm.JobStatus{} })
+			edit(f, "shop_api-1", func(t *cluster.Task) {
+				t.JobIteration, t.Status = &swarm.Version{}, swarm.TaskStatus{State: "pending", Err: "no room"}
+			})
+		}, "stuck; the run of shop_api makes no progress: no room"},
 		"an alert replaces its own problem only": {func(f *fixture) {
 			f.failTask("shop_api-1")
 			f.fireAlert("shop_api", "service-short")

@@ -17,19 +17,29 @@ import (
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
-// startTime is how long a task may take to start before that counts as a problem. It leaves time to pull an image.
-const startTime = 2 * time.Minute
+const (
+	// startTime is how long a task may take to start before that counts as a problem. It leaves time to pull an image.
+	startTime = 2 * time.Minute
+	// A slot keeps restarting if a restarted task has ended within shortLife, until the next outlives it by proofTime.
+	shortLife = 10 * time.Minute
+	proofTime = 30 * time.Second
+)
 
 // census holds the rows of all services and nodes, by ID. It takes a pass over all tasks, which all readers share.
 type census struct {
 	services map[string]serviceSummary
 	nodes    map[string]*wire.NodeRow
 	usage    map[string]usage.Row
+
+	volumeProblems []cluster.AlertInfo
+	// concerns holds, by a service's name, the IDs of the records whose problems are its own too.
+	concerns map[string][]string
 }
 
 type serviceSummary struct {
 	wire.ServiceRow
-	trouble trouble
+	trouble    trouble
+	restarting trouble // of a slot whose task runs for the moment
 }
 
 // trouble explains why a service lacks a task. It is zero while tasks are merely starting.
@@ -46,7 +56,14 @@ type slot struct {
 
 func (s *Swarm) counted() *census {
 	s.countOnce.Do(func() {
-		s.census = census{map[string]serviceSummary{}, map[string]*wire.NodeRow{}, s.sumUsage()}
+		s.census = census{
+			services: map[string]serviceSummary{},
+			nodes:    map[string]*wire.NodeRow{},
+			usage:    s.sumUsage(),
+			concerns: map[string][]string{},
+		}
+		s.findConcerns()
+
 		for n := range store.List[*cluster.Node](s.Records) {
 			s.census.nodes[n.ID] = s.newNodeRow(n)
 		}
@@ -105,6 +122,10 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		} else if sum.trouble.why == "" {
 			sum.trouble = s.troubleOf(sl)
 		}
+
+		if s.keepsRestarting(sl) {
+			sum.restarting = trouble{s.describeEnd(sl.ended), sl.ended.EndedAt}
+		}
 	}
 
 	if unmet := svc.UnmetDependencies(); len(unmet) > 0 && s.Now.Sub(svc.UpdatedAt) > startTime {
@@ -112,9 +133,12 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 	}
 
 	if svc.JobStatus != nil {
-		sum.State = s.jobState(svc)
+		sum.State = s.jobState(svc, &sum)
 	} else {
 		sum.State = serviceState(svc, &sum, completed)
+	}
+	if sum.State == "ok" && len(s.census.concerns[sum.Name]) > 0 {
+		sum.State = "warning"
 	}
 	return sum
 }
@@ -227,6 +251,17 @@ func (s *Swarm) troubleOf(sl *slot) trouble {
 	return trouble{}
 }
 
+// keepsRestarting reports whether a slot's task runs, but its predecessors give no reason to trust it.
+func (s *Swarm) keepsRestarting(sl *slot) bool {
+	last := sl.ended
+	if !isRunning(sl.current) || last == nil || last.Attempt == 0 || sl.current.Attempt <= last.Attempt {
+		return false
+	}
+
+	life := last.EndedAt.Sub(last.CreatedAt)
+	return life < shortLife && s.Now.Sub(sl.current.CreatedAt) < life+proofTime
+}
+
 // taskName names a global service's task after its node's name rather than its ID.
 func (s *Swarm) taskName(t *cluster.Task) string {
 	if t.Slot == 0 && t.NodeID != "" {
@@ -251,6 +286,10 @@ func serviceState(svc *cluster.Service, sum *serviceSummary, completed int) stri
 		return "down"
 	case short && sum.trouble.why != "":
 		return "short"
+	case sum.restarting.why != "":
+		return "restarting"
+	case updateIs(svc, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
+		return "update paused"
 	case updateIs(svc, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted):
 		return "updating"
 	case short:
@@ -265,14 +304,21 @@ func updateIs(svc *cluster.Service, states ...swarm.UpdateState) bool {
 	return svc.UpdateStatus != nil && slices.Contains(states, svc.UpdateStatus.State)
 }
 
-func (s *Swarm) jobState(svc *cluster.Service) string {
+func (s *Swarm) jobState(svc *cluster.Service, sum *serviceSummary) string {
 	done, failed, active, total := cluster.JobProgress(svc, s.Records.TasksByService(svc.ID))
+	schedule, _ := cluster.ScheduleOf(&svc.Spec) // validated with the spec
 	switch {
+	case active > 0 && sum.restarting.why != "":
+		return "restarting"
+	case active > 0 && sum.Running == 0 && sum.trouble.why != "":
+		return "stuck"
 	case active > 0:
 		return "running"
 	case failed > 0:
 		return "failed"
-	case cluster.Scheduled(&svc.Spec):
+	case schedule != nil && schedule.Suspended:
+		return "suspended"
+	case schedule != nil:
 		return "scheduled"
 	case done < total:
 		return "running"

@@ -44,6 +44,9 @@ func (r Reader) CountInto(status *wire.Status) {
 			status.Alerts++
 		}
 	}
+
+	problems, more := r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
+	status.Problems = len(problems) + more
 }
 
 // Overview returns all problems, nodes and services.
@@ -97,7 +100,7 @@ func keyOf(a *cluster.AlertInfo) problemKey {
 }
 
 // listProblems returns the worst problems of some subjects, and the number of further ones. Problems are the firing
-// alerts and what the rows show as broken. An alert waits before it fires, but a person who is looking should not.
+// alerts and what the records show as broken. An alert waits before it fires, but a person who looks should not.
 func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems []wire.Problem, more int) {
 	var alerts, restarts []cluster.AlertInfo
 	began := map[problemKey]time.Time{} // a row knows only the latest failure
@@ -112,13 +115,13 @@ func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems
 		switch {
 		case a.Firing() && a.Rule == "task-restarts":
 			restarts = append(restarts, a.AlertInfo)
-		case a.Firing():
+		case isProblem(&a.AlertInfo):
 			alerts = append(alerts, a.AlertInfo)
 		}
 	}
 
 	listed := map[problemKey]bool{}
-	for _, a := range slices.Concat(alerts, r.brokenNodes(), r.brokenServices(), restarts) {
+	for _, a := range slices.Concat(alerts, r.brokenNodes(), r.brokenServices(), r.counted().volumeProblems, restarts) {
 		if key := keyOf(&a); !listed[key] && includes(a.Subject) {
 			listed[key] = true
 			a.Since = earliest(a.Since, began[key])
@@ -168,13 +171,22 @@ func (s *Swarm) brokenNodes() (broken []cluster.AlertInfo) {
 		}
 
 		watched := n.Spec.Availability != swarm.NodeAvailabilityDrain && !cluster.AlertsOff(n.Spec.Labels)
-		if watched && (isDown(row) || n.IsStopped()) {
+		switch {
+		case !watched:
+		case isDown(row) || n.IsStopped():
 			broken = append(broken, cluster.AlertInfo{
 				Rule:    "node-down",
 				Subject: cluster.AlertSubject{Kind: cluster.KindNode, ID: n.ID},
 				Level:   cluster.AlertCritical,
 				What:    row.Name + what,
 				Why:     n.Status.Message,
+			})
+		case row.DiskFull:
+			broken = append(broken, cluster.AlertInfo{
+				Rule:    "node-disk",
+				Subject: cluster.AlertSubject{Kind: cluster.KindNode, ID: n.ID},
+				Level:   cluster.AlertCritical,
+				What:    row.Name + " has a full disk and takes no new tasks",
 			})
 		}
 	}
@@ -197,6 +209,11 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 		case sum.State == "down", sum.State == "short":
 			a.Rule = "service-short"
 			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, text.Count(sum.Desired, "task"))
+		case sum.State == "restarting":
+			a.Rule, a.What = "service-short", sum.Name+" keeps restarting"
+			a.Why, a.Since = sum.restarting.why, sum.restarting.since
+		case sum.State == "stuck":
+			a.Rule, a.What = "service-short", "the run of "+sum.Name+" makes no progress"
 		case sum.State == "failed":
 			a.Rule = "job-failed"
 			a.What = "the last run of " + sum.Name + " failed"

@@ -34,7 +34,9 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 		Can:        r.Allowed(stackOf(svc), serviceActions(svc)...),
 	}
 	out.CPULimit, out.MemoryLimit = limitsOf(&svc.Spec.TaskTemplate)
-	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.ID == svc.ID })
+	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool {
+		return s.ID == svc.ID || r.sees(s.Stack) && slices.Contains(r.counted().concerns[svc.Spec.Name], s.ID)
+	})
 	if u := svc.UpdateStatus; u != nil {
 		out.Update = cmp.Or(u.Message, string(u.State))
 	}

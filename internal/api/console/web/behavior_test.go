@@ -56,7 +56,7 @@ func wantApplied(t *testing.T, s *fakeServer, want ...wire.Input) {
 func testPatches(_ *testing.T, s *fakeServer, p *browser.Page) {
 	patch := `{"Problems": null, "Services": {"` + id(0) + `": {"Running": 1}, "` + id(1) + `": null}}`
 	s.update(func(st *state) { st.views["overview"] = json.RawMessage(patch) })
-	p.See("All is well", "shop_api ok 1/3")
+	p.See("Nothing needs you", "shop_api ok 1/3") // a node is still down
 	p.SeeNo("shop_db")
 }
 

@@ -27,6 +27,7 @@ type Status struct {
 	Managers, Nodes, NodesDown int
 	Services, ServicesShort    int
 	Alerts                     int // firing and not silenced
+	Problems                   int // as on the overview
 }
 
 // Overview is the view "overview", which also serves the lists of stacks and nodes.
@@ -78,7 +79,8 @@ type ServiceRow struct {
 	ID, Name string
 	Stack    string
 	Mode     string // replicated, global, replicated-job or global-job
-	// State is ok, starting, updating, short, down or stopped; of a job it is running, done, failed or scheduled.
+	// State is ok, starting, updating, warning, update paused, restarting, short, down or stopped. Of a job it is
+	// running, restarting, stuck, done, failed, scheduled or suspended.
 	State            string
 	Running, Desired int
 	Image            string   // without the digest

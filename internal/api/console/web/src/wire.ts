@@ -423,6 +423,7 @@ export interface Status {
   Services: number;
   ServicesShort: number;
   Alerts: number;
+  Problems: number;
 }
 
 export interface SwarmCard {

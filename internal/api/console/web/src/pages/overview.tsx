@@ -1,6 +1,6 @@
 import { bytes, cores, count, integer, sortedByName, sum } from "../format";
 import { live, useObstacle, useView } from "../live";
-import { Badge, type Children, Loaded, Meter, Page, Section } from "../parts/basics";
+import { Badge, type Children, Loaded, Meter, Page, Section, toneOf } from "../parts/basics";
 import { Problems } from "../parts/problems";
 import { Services } from "../parts/services";
 import { link } from "../router";
@@ -126,20 +126,23 @@ export function NewStackButton({ overview }: { overview: Overview }) {
   ) : null;
 }
 
-function headline(problems: number, outdated: boolean): string {
-  if (problems === 0) return outdated ? "Last known state" : "All is well";
-  return `${count(problems, "thing")} ${problems === 1 ? "needs" : "need"} you`;
+/** Says "All is well" only if no row is in trouble: one that is drained or exempt from alerts is no problem. */
+function headline(problems: number, outdated: boolean, states: string[]): string {
+  if (problems > 0) return `${count(problems, "thing")} ${problems === 1 ? "needs" : "need"} you`;
+  if (outdated) return "Last known state";
+  return states.some((state) => ["warning", "critical"].includes(toneOf(state))) ? "Nothing needs you" : "All is well";
 }
 
 function Content({ overview }: { overview: Overview }) {
   const nodes = sortedByName(overview.Nodes);
   const services = Object.values(overview.Services ?? {});
   const outdated = Boolean(useObstacle() || live.value.errors?.overview);
+  const states = [...nodes.map(nodeState), ...services.map((service) => service.State)];
 
   return (
     <Page
       tab="Overview"
-      title={headline((overview.Problems?.length ?? 0) + overview.MoreProblems, outdated)}
+      title={headline((overview.Problems?.length ?? 0) + overview.MoreProblems, outdated, states)}
       actions={<NewStackButton overview={overview} />}
     >
       <Problems list={overview.Problems} omitted={overview.MoreProblems} />

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
-import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section } from "../parts/basics";
+import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section, toneOf } from "../parts/basics";
 import { Diff } from "../parts/diff";
 import { TextField } from "../parts/form";
 import { Problems } from "../parts/problems";
@@ -28,17 +28,23 @@ function groupByStack(overview: Overview): StackRow[] {
   return [...stacks.values()].sort((a, b) => compareText(a.name, b.name));
 }
 
+const worstFirst = [
+  "down",
+  "failed",
+  "short",
+  "restarting",
+  "stuck",
+  "update paused",
+  "warning",
+  "updating",
+  "starting",
+];
+
 /** Shows the worst state of a stack's services, and how many are in it. */
 function StackState({ services }: { services: ServiceRow[] }) {
-  for (const [state, tone] of Object.entries({
-    down: "critical",
-    failed: "critical",
-    short: "warning",
-    updating: "busy",
-    starting: "busy",
-  })) {
+  for (const state of worstFirst) {
     const affected = services.filter((s) => s.State === state).length;
-    if (affected > 0) return <Badge state={`${affected} ${state}`} tone={tone} />;
+    if (affected > 0) return <Badge state={`${affected} ${state}`} tone={toneOf(state)} />;
   }
 
   return <Badge state={services.every((s) => s.State === "stopped") ? "stopped" : "ok"} />;

@@ -36,7 +36,8 @@ function Health({ card: { Status, Error } }: { card: SwarmCard }) {
   if (!Status) return <Badge state="asking" />;
   if (Status.Unavailable) return <Badge state="nothing to show" tone="idle" />;
   if (Status.NoLeaderSince) return <Badge state="no leader" tone="critical" />;
-  if (Status.Alerts + Status.NodesDown + Status.ServicesShort > 0) return <Badge state="needs you" tone="warning" />;
+  const { Problems, Alerts, NodesDown, ServicesShort } = Status; // an older swarm counts no problems
+  if (Problems || Alerts || NodesDown || ServicesShort) return <Badge state="needs you" tone="warning" />;
   return <Badge state="ok" />;
 }
 

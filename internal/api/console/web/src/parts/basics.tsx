@@ -174,12 +174,22 @@ export function Command({ text }: { text: string }) {
 
 const statesByTone = {
   good: ["ok", "running", "ready", "done", "complete"],
-  warning: ["warning", "short", "unknown", "pending", "disconnected", "disk full"],
+  warning: [
+    "warning",
+    "short",
+    "restarting",
+    "update paused",
+    "stuck",
+    "unknown",
+    "pending",
+    "disconnected",
+    "disk full",
+  ],
   critical: ["critical", "down", "failed", "rejected", "orphaned"],
-  idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "drained", "paused"],
+  idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "suspended", "drained", "paused"],
 };
 
-function toneOf(state: string): string {
+export function toneOf(state: string): string {
   return Object.entries(statesByTone).find(([, states]) => states.includes(state))?.[0] ?? "busy";
 }
 
