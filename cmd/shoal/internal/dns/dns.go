@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const maxStatusBytes = 16 << 20
@@ -141,7 +142,7 @@ func applyFlags(spec *cluster.DNSZoneSpec, flags *pflag.FlagSet) (err error) {
 
 // parseTTL reads a duration or, as in a zone file, a number of seconds. It returns 0, the default, only for "".
 func parseTTL(text string) (time.Duration, error) {
-	ttl, _ := time.ParseDuration(text)
+	ttl, _ := timespec.Duration(text)
 	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
 		ttl = time.Duration(seconds) * time.Second
 	}
