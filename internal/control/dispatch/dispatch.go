@@ -120,6 +120,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("POST "+protocol.PathGoodbye, s.serveFarewell(farewellLeft))
 	mux.HandleFunc("POST "+protocol.PathStopped, s.serveFarewell(farewellStopped))
 	mux.HandleFunc("POST "+protocol.PathLease, s.serveLease)
+	mux.HandleFunc("POST "+protocol.PathSweep, s.serveSweep)
 	return mux
 }
 

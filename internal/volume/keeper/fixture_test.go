@@ -82,7 +82,7 @@ type testNode struct {
 	running sync.Map // container name to its mount points
 
 	starting atomic.Bool  // containers have not passed their health check
-	refusing atomic.Bool  // the managers take no reports
+	refusing atomic.Bool  // the managers take no reports, and allow no sweep
 	readTime atomic.Int64 // how long a freeze has to last
 	onFreeze atomic.Pointer[func(names []string) error]
 }
@@ -335,7 +335,8 @@ func (n *testNode) LeaseVolume(_ context.Context, name string, end time.Time) er
 // RoundTrip answers as a manager that relays nothing.
 func (n *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	if r.URL.Path == protocol.PathLease && !n.swarm.noLease.Load() {
+	if r.URL.Path == protocol.PathLease && !n.swarm.noLease.Load() ||
+		r.URL.Path == protocol.PathSweep && !n.refusing.Load() {
 		return w.Result(), nil
 	}
 

@@ -163,7 +163,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		// None of these three depends on another.
 		listenErr := server.update(ctx)
 		releaseErr := k.releaseOthers(ctx, assigned)
-		sweepErr := k.sweep(assigned, unused)
+		sweepErr := k.sweep(ctx, assigned, unused)
 		if err := errors.Join(listenErr, releaseErr, sweepErr); err != nil {
 			k.cfg.Log.Warn("cannot look after the node's volumes", "error", err)
 			again = time.After(callTimeout)

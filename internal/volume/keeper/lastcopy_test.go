@@ -141,7 +141,7 @@ func TestACopyMadeAsAnotherNodeIsNotSwept(t *testing.T) {
 		cfg.NodeID = nodeID
 		k := New(cfg)
 		for range 2 {
-			must(t, k.sweep(nil, unused))
+			must(t, k.sweep(t.Context(), nil, unused))
 			s.ahead.Add(int64(2 * keepTime))
 		}
 		return k
@@ -152,6 +152,11 @@ func TestACopyMadeAsAnotherNodeIsNotSwept(t *testing.T) {
 	}
 	s.b.wantContent("_copies/db/copy", "1")
 
+	s.b.refusing.Store(true) // as for a volume that is lost
+	sweepAs("b")
+	s.b.wantContent("_copies/db/copy", "1")
+
+	s.b.refusing.Store(false)
 	sweepAs("b")
 	s.b.wantContent("_copies/db/copy", "")
 }

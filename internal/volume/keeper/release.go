@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
@@ -36,7 +37,10 @@ func (k *Keeper) releaseOthers(ctx context.Context, assigned map[string]*volumeS
 
 // sweep removes the copies and indexes of volumes in which the node has had no part for keepTime. It records in unused
 // the uptime at which each may go.
-func (k *Keeper) sweep(assigned map[string]*volumeState, unused map[string]time.Duration) error {
+func (k *Keeper) sweep(ctx context.Context, assigned map[string]*volumeState, unused map[string]time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout) // new records wait meanwhile
+	defer cancel()
+
 	maps.DeleteFunc(unused, func(id string, _ time.Duration) bool { return assigned[id] != nil })
 
 	var errs []error
@@ -46,7 +50,10 @@ func (k *Keeper) sweep(assigned map[string]*volumeState, unused map[string]time.
 		case assigned[id] != nil, id == cacheDirName && len(assigned) > 0:
 		case unused[id] == 0:
 			unused[id] = k.cfg.Uptime() + keepTime
-		case k.cfg.Uptime() > unused[id] && k.strandedCopy(id) == nil:
+		case k.cfg.Uptime() <= unused[id], k.strandedCopy(id) != nil:
+		case k.mayBeLastCopy(ctx, id):
+			unused[id] = k.cfg.Uptime() + keepTime
+		default:
 			delete(unused, id)
 			state := volumeState{dir: filepath.Join(k.store.CopiesDir(), id)}
 			errs = append(errs, state.removeFiles())
@@ -56,11 +63,25 @@ func (k *Keeper) sweep(assigned map[string]*volumeState, unused map[string]time.
 	return errors.Join(errs...)
 }
 
+// mayBeLastCopy reports whether the node has a complete copy, and no manager confirms that the volume is safe without.
+func (k *Keeper) mayBeLastCopy(ctx context.Context, id string) bool {
+	return k.completeCopy(id) != nil && k.post(ctx, protocol.PathSweep, protocol.SweepRequest{VolumeID: id}) != nil
+}
+
+// completeCopy returns the version of the node's copy of a volume, or nil if it has no complete one.
+func (k *Keeper) completeCopy(id string) *treecopy.Version {
+	v := treecopy.ReadVersion(filepath.Join(k.store.CopiesDir(), id, copyDirName))
+	if v == nil || v.Epoch == 0 {
+		return nil
+	}
+	return v
+}
+
 // strandedCopy returns the version of a complete copy that the machine has made as another node, or nil. No manager has
 // decided that such a copy can go: it may be the last of a lost volume. One that names no node may be of that kind.
 func (k *Keeper) strandedCopy(id string) *treecopy.Version {
-	v := treecopy.ReadVersion(filepath.Join(k.store.CopiesDir(), id, copyDirName))
-	if v == nil || v.Epoch == 0 || v.Node == k.cfg.NodeID {
+	v := k.completeCopy(id)
+	if v == nil || v.Node == k.cfg.NodeID {
 		return nil
 	}
 	return v

@@ -1,0 +1,10 @@
+package protocol
+
+// PathSweep takes a POST of a [SweepRequest]. Only success lets the node delete its copy, so none goes while the
+// managers are out of reach or too old to know this path.
+const PathSweep = "/dispatch/v1/sweep"
+
+// SweepRequest asks whether the node may delete a copy that it is no longer asked to keep.
+type SweepRequest struct {
+	VolumeID string
+}
