@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 
@@ -290,11 +291,24 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 		}
 		if old := homes.Predecessor(tx.Snapshot, n, v.Name); old != nil { // its copies and backups must go on
 			v.Settings, v.Declared = old.Settings, old.Declared
+			if restore == nil {
+				v.Users = inheritUsers(old)
+			}
 		}
 
 		tx.Write(store.Create(v))
 		return nil
 	})
+}
+
+// inheritUsers returns the volume's slots for its successor, so that no other replica takes that. They are dated just
+// before their own, so they stay with the volume until it is forgotten.
+func inheritUsers(v *cluster.Volume) []cluster.VolumeUser {
+	users := slices.Clone(v.Users)
+	for i := range users {
+		users[i].At = users[i].At.Add(-time.Nanosecond)
+	}
+	return users
 }
 
 // ForgetVolume deletes a volume's record, so that tasks no longer wait for its data. The home keeps its files.

@@ -32,13 +32,20 @@ func listCopies(v *cluster.Volume, handedOver bool) []Copy {
 
 	for _, f := range v.Former {
 		listed := f.Node == v.Home || slices.Contains(v.CopyOn, f.Node)
-		if handedOver && f.HandedOver && !listed {
+		present := KeepsOldData(v, f) || v.Reports[f.Node].CopyEpoch != 0 // a recovery turns it into a copy
+		if handedOver && f.HandedOver && !listed && present {
 			all = append(all, Copy{f.Node, f.Epoch, f.StoppedAt})
 		}
 	}
 
 	slices.SortStableFunc(all, func(a, b Copy) int { return cmp.Or(cmp.Compare(b.Epoch, a.Epoch), b.At.Compare(a.At)) })
 	return all
+}
+
+// KeepsOldData reports whether a former home has the data of that epoch, or has yet to say.
+func KeepsOldData(v *cluster.Volume, f cluster.FormerHome) bool {
+	r := v.Reports[f.Node]
+	return r.Epoch <= f.Epoch || slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
 }
 
 // CopyNodes returns the nodes that keep a complete copy of the volume, the newest first.

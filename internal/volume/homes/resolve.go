@@ -246,10 +246,15 @@ func Whereabouts(snap *store.Snapshot, v *cluster.Volume) string {
 func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	wayOut, home := describeWayOut(snap, v), Hostname(snap, v.Home)
 	namesake := findNamesake(snap, home)
+	rejoined := namesake != "" && !IsUp(snap, v.Home)
+
 	switch _, member := store.Get[*cluster.Node](snap, v.Home); {
-	case !IsUpFor(snap, v.Home, v.ID) && namesake != "":
-		return fmt.Sprintf("was on an earlier node named %s. If it is still there: shoal volume adopt %s %s. Or %s",
-			home, namesake, v.Name, wayOut)
+	case rejoined && isAdopted(snap, namesake, v.Name):
+		return fmt.Sprintf("was on an earlier node named %s. To go on with what was adopted there: "+
+			"shoal volume forget %s", home, v.ID)
+	case rejoined:
+		return fmt.Sprintf("was on an earlier node named %s. If it is still there: shoal volume adopt %s %s, "+
+			"then shoal volume forget %s. Or %s", home, namesake, v.Name, v.ID, wayOut)
 	case !member:
 		return fmt.Sprintf("was on %s, which has left the swarm. To %s", home, wayOut)
 	case v.HomeReport().Missing && awaitsRestore(v):
@@ -262,6 +267,12 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	}
 
 	return fmt.Sprintf("is on %s, which is down. Wait for it, or %s", home, wayOut)
+}
+
+// isAdopted reports whether the node has confirmed an adopted volume of that name, which no task has taken yet.
+func isAdopted(snap *store.Snapshot, nodeID, name string) bool {
+	v, ok := snap.VolumeAt(nodeID, name)
+	return ok && len(v.Owners) == 0 && v.HomeReport().Epoch != 0 && !v.HomeReport().Missing
 }
 
 // findNamesake returns the ID of a node that is up and has the hostname, or "". A machine is a new node after it has

@@ -16,6 +16,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -141,7 +142,8 @@ func taskKey(t *cluster.Task) reconcile.Key {
 // removedPrefix starts the ID of a tombstone, the claim that marks a node as removed. The ID is also its key.
 var removedPrefix = cluster.ClaimRemoved("")
 
-// planTombstone deletes a removed node's tombstone once all of its certificates must have expired.
+// planTombstone deletes a removed node's tombstone once all of its certificates must have expired. It stays while
+// a volume names the node, since it holds the hostname by which the machine is known if it joins again.
 func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	c, ok := store.Get[*cluster.Claim](snap, id)
 	s := snap.Swarm()
@@ -150,6 +152,12 @@ func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile
 	}
 	if expiry := env.DeletionTime(s.CertsExpiredAt(c.CreatedAt)); env.Now.Before(expiry) {
 		return reconcile.Plan{ReplanAt: expiry}
+	}
+
+	for v := range store.List[*cluster.Volume](snap) {
+		if slices.Contains(v.Nodes(), c.Owner) {
+			return reconcile.Plan{ReplanAt: env.Now.Add(24 * time.Hour)}
+		}
 	}
 
 	return reconcile.Plan{Groups: []store.Group{{

@@ -44,3 +44,15 @@ func TestAMarkStaysAsLongAsACertificateOfTheRemovedNodeMayBeValid(t *testing.T) 
 		})
 	}
 }
+
+func TestAMarkStaysWhileAVolumeNamesTheRemovedNode(t *testing.T) {
+	s := plantest.New(t)
+	s.Put(&cluster.Swarm{})
+	s.Put(&cluster.Claim{ID: cluster.ClaimRemoved("n1"), Owner: "n1"})
+	s.Put(&cluster.Volume{ID: "v", Name: "data", Home: "n1"})
+	s.Now = s.Now.AddDate(2, 0, 0)
+	s.Settle(reap.Planner{})
+	if _, stays := store.Get[*cluster.Claim](s.Store.Snapshot(), cluster.ClaimRemoved("n1")); !stays {
+		t.Error("the tombstone was deleted, and with it the hostname of the volume's home")
+	}
+}

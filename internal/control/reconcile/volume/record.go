@@ -173,13 +173,11 @@ func (b *planBuilder) isObsolete(v *cluster.Volume, used bool) bool {
 	})
 }
 
-// isSettled reports whether a former home has no data of that epoch left, or has left with data that is not needed.
+// isSettled reports whether a former home has left, or has no data of that epoch. One that has handed a lost volume
+// over stays in any case: its machine may join again, and a disk that is missing may return.
 func (b *planBuilder) isSettled(v *cluster.Volume, f cluster.FormerHome) bool {
-	if b.hasLeft(f.Node) {
-		return !f.HandedOver || !homes.IsLost(b.snap, v)
+	if f.HandedOver && homes.IsLost(b.snap, v) {
+		return false
 	}
-
-	r := v.Reports[f.Node]
-	kept := slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
-	return r.Epoch > f.Epoch && !kept
+	return b.hasLeft(f.Node) || !homes.KeepsOldData(v, f)
 }

@@ -1,0 +1,33 @@
+package control_test
+
+import (
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// Otherwise another replica takes the adopted data, and the first starts empty.
+func TestAnAdoptedVolumeKeepsItsSlots(t *testing.T) {
+	c, s := newVolumeControl(t)
+	user := cluster.VolumeUser{Service: "web", Slot: 1, At: time.Now()}
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		again := &cluster.Node{Level: cluster.Level}
+		again.ID, again.Description.Hostname = "again", "dead"
+		tx.Write(store.Create(again))
+		tx.Write(store.Create(&cluster.Volume{ID: "v4", Name: "files", Home: "dead", Users: []cluster.VolumeUser{user}}))
+		return nil
+	})
+	if err == nil {
+		err = c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: "again"})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	v, _ := s.Snapshot().VolumeAt("again", "files")
+	if len(v.Users) != 1 || v.Users[0].Slot != 1 || !v.Users[0].At.Before(user.At) {
+		t.Errorf("got the users %+v, want %+v but earlier, so that the slot waits for volume forget", v.Users, user)
+	}
+}
