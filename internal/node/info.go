@@ -200,7 +200,7 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	}
 
 	return swarm.NodeDescription{
-		Hostname:  hostname(),
+		Hostname:  cmp.Or(n.machine.Hostname, hostname()),
 		Platform:  swarm.Platform{Architecture: architecture(uts), OS: runtime.GOOS},
 		Resources: swarm.Resources{NanoCPUs: int64(cpus) * 1e9, MemoryBytes: mem, GenericResources: generic},
 		Engine: swarm.EngineDescription{

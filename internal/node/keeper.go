@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/volume/keeper"
 )
 
-// newKeeper returns the keeper of a member's volumes, or nil on a simulated machine.
+// newKeeper returns the keeper of a member's volumes, or nil on a simulated machine without volumes.
 func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 	if n.machine.Volumes == nil {
 		return nil
@@ -27,9 +27,11 @@ func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 		Identity:    m.identity,
 		Engine:      n.machine.Volumes,
 		Manager:     agentLink{m},
-		Listen:      func() (net.Listener, error) { return net.Listen("tcp", ":"+strconv.Itoa(n.cfg.EncryptedPort)) },
+		Listen:      n.listenForPullers,
+		Dial:        n.machine.Dial,
 		FullPercent: n.cfg.DiskFull,
 		Now:         func() time.Time { return m.agent.Load().SwarmTime() },
+		Uptime:      n.machine.Uptime,
 		Log:         n.log,
 
 		FetchImage: func(ctx context.Context, image protocol.Image) error {
@@ -37,6 +39,15 @@ func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 		},
 		OpenRepository: openRepository,
 	})
+}
+
+// listenForPullers opens the port on which other nodes pull the data of volumes.
+func (n *localNode) listenForPullers() (net.Listener, error) {
+	addr := ":" + strconv.Itoa(n.cfg.EncryptedPort)
+	if n.machine.Listen != nil {
+		return n.machine.Listen(addr)
+	}
+	return net.Listen("tcp", addr)
 }
 
 // keeper returns the keeper of the node's volumes, or nil if there is none.

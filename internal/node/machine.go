@@ -58,6 +58,10 @@ type Machine struct {
 	Listen func(addr string) (net.Listener, error)
 	// Clock replaces time.Now for the timestamps of log entries and for certificate renewal. It may jump.
 	Clock func() time.Time
+	// Uptime replaces the clock by which old data expires.
+	Uptime func() time.Duration
+	// Hostname replaces the kernel's in the node's description.
+	Hostname string
 	// ShuttingDown replaces asking the init system whether the machine is going down.
 	ShuttingDown func() bool
 	// Probe observes a manager's Raft log.

@@ -98,7 +98,8 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 
 	// A late entry may take a task back although its node has become ready.
 	n, exists := store.Get[*cluster.Node](before, t.NodeID)
-	wasDown := exists && n.Status.State == swarm.NodeStateDown || w.opts.Late
+	away := []swarm.NodeState{swarm.NodeStateDown, swarm.NodeStateDisconnected} // under a lease, both count as down
+	wasDown := exists && slices.Contains(away, n.Status.State) || w.opts.Late
 	takenBack := wasDown && old.DesiredState == swarm.TaskStateShutdown && t.WantsToRun()
 	if cluster.StateBefore(t.DesiredState, old.DesiredState) && !takenBack {
 		w.failf("the desired state of task %s went back from %s to %s", t.ID, old.DesiredState, t.DesiredState)

@@ -4,7 +4,21 @@ import (
 	"context"
 
 	volumetypes "github.com/moby/moby/api/types/volume"
+
+	"shoal.dev/shoal/internal/engine/volume"
 )
+
+// OpenVolumes makes the engine keep its volumes in dir, as the real one does. Call it before any other method.
+func (e *Engine) OpenVolumes(dir string) error {
+	store, err := volume.Open(dir, e.ledger.ReportVolume, nil)
+	if err == nil {
+		e.volumes = store
+	}
+	return err
+}
+
+// VolumeStore returns the store of the engine's volumes.
+func (e *Engine) VolumeStore() *volume.Store { return e.volumes }
 
 // CreateVolume implements engine.Volumes.
 func (e *Engine) CreateVolume(ctx context.Context, r volumetypes.CreateRequest) (*volumetypes.Volume, error) {

@@ -53,6 +53,8 @@ type host struct {
 	diskFull     atomic.Bool  // entries cannot be written
 	clockOffset  atomic.Int64 // nanoseconds that the host's clock is ahead
 	shuttingDown atomic.Bool  // a daemon that stops is told that the machine goes down too
+	uptimeOffset atomic.Int64 // nanoseconds that have passed for old data on top of the real ones
+	freezes      atomic.Int32 // while it is positive, no container writes
 }
 
 // process is one run of a daemon.
@@ -94,6 +96,7 @@ func (h *host) powerOn() {
 	h.engine.PullTime = 50 * time.Millisecond
 	h.engine.StartTime = 20 * time.Millisecond
 	h.engine.Sandboxes = h.kernel
+	h.openVolumes()
 	h.mu.Unlock()
 	h.world.net.update(func() { h.world.net.up[h.ip] = true })
 }
@@ -148,12 +151,12 @@ func (h *host) start() {
 		ShuttingDown: h.shuttingDown.Load,
 	}
 
-	disk := h.disk
+	cfg := config.Config{DataRoot: h.disk, HistorySize: h.world.opts.HistorySize}
+	h.addKeeper(&machine, &cfg)
 	h.mu.Unlock()
 	go func() {
 		defer close(proc.done)
 
-		cfg := config.Config{DataRoot: disk, HistorySize: h.world.opts.HistorySize}
 		proc.err = node.RunOn(ctx, machine, cfg, h.world.logger(h), func(api http.Handler) {
 			proc.api = api
 			close(proc.ready)

@@ -37,6 +37,8 @@ type runOptions struct {
 	CertValidity time.Duration
 	// HistorySize is the daemons' history-size. By default they report their usage but keep none.
 	HistorySize string
+	// Volumes gives each host a folder of volumes, a keeper and a hostname of its own.
+	Volumes bool
 	// Log receives the daemons' logs. It may be nil.
 	Log *slog.Logger
 	// OnLogWrite, if set, is called after each write to a host's Raft log.

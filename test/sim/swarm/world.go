@@ -34,6 +34,7 @@ type world struct {
 	joinToken  swarm.JoinTokens
 	forcing    *host // the host that is running --force-new-cluster
 	stats      runStats
+	onCommit   func(*store.Snapshot) // called with mu held
 	closed     atomic.Bool
 	close      func()
 }
@@ -92,6 +93,9 @@ func (w *world) onApplied(proc *process, index uint64, entry []byte) {
 	w.log[index] = sum
 	w.stats.Entries++
 	w.audit.Apply(index, entry)
+	if w.onCommit != nil {
+		w.onCommit(w.audit.Snapshot())
+	}
 }
 
 // onRestored restarts the audit from the survivor's snapshot after --force-new-cluster.
