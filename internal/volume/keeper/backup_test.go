@@ -29,6 +29,7 @@ type testPlace struct {
 
 	saved, unconfirmed, pruned, readBack  atomic.Int32
 	down, rotten, noRoom, hanging, ending atomic.Bool
+	noReceipts                            atomic.Bool
 	exitCode                              atomic.Int32
 	settings, date                        atomic.Value // of the latest backup
 }
@@ -61,6 +62,10 @@ func (p *testPlace) Save(_ context.Context, dir string, b cluster.Backup, settin
 }
 
 func (p *testPlace) ReadSettings(_ context.Context, _ string, into any) error {
+	if p.noReceipts.Load() {
+		return errors.New("no snapshot found")
+	}
+
 	*into.(*volume.Settings) = p.settings.Load().(volume.Settings)
 	return nil
 }
@@ -221,19 +226,27 @@ func TestRestoreKeepsThePresentData(t *testing.T) {
 	p.a.wantContent("db@1", "written meanwhile")
 }
 
-func TestRestoreOnAnotherNodeBringsTheSettings(t *testing.T) {
-	p := newPlace(t)
-	made := p.backUp(cluster.BackupSettings{})
-	p.a.stop()
-	p.b.stop()
-	p.b.cfg.OpenRepository = p.a.cfg.OpenRepository
-	p.b.start()
+func TestRestoreOnAnotherNodeBringsTheSettingsOrSaysSo(t *testing.T) {
+	for name, unread := range map[string]bool{"with a receipt": false, "without": true} {
+		t.Run(name, func(t *testing.T) {
+			p := newPlace(t)
+			made := p.backUp(cluster.BackupSettings{})
+			p.noReceipts.Store(unread)
+			p.a.stop()
+			p.b.stop()
+			p.b.cfg.OpenRepository = p.a.cfg.OpenRepository
+			p.b.start()
 
-	p.beginRestore("b", made.ID)
-	p.lastStep(p.b)
-	p.commit(p.b)
-	if local, err := p.b.store.Describe("db"); local.Labels["from"] != "a" {
-		t.Errorf("got %+v, %v", local, err)
+			p.beginRestore("b", made.ID)
+			p.lastStep(p.b)
+			p.commit(p.b)
+			if local, err := p.b.store.Describe("db"); (local.Labels["from"] != "a") != unread {
+				t.Errorf("got %+v, %v", local, err)
+			}
+			if got := p.b.keeper.Progress(t.Context(), false); got[0].SettingsUnread != unread {
+				t.Errorf("got %+v", got)
+			}
+		})
 	}
 }
 

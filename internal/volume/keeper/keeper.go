@@ -278,13 +278,19 @@ func (k *Keeper) findRunning(ctx context.Context, local volume.Info, plainOnly b
 func (k *Keeper) Progress(ctx context.Context, sizes bool) []cluster.VolumeProgress {
 	list := []cluster.VolumeProgress{}
 	for _, id := range slices.Sorted(maps.Keys(k.latestRecords())) {
-		a, _ := k.currentAssignment(id)
-		if a == nil {
+		k.mu.Lock()
+		state := k.volumes[id]
+		k.mu.Unlock()
+		if state == nil {
 			continue
 		}
 
-		p := cluster.VolumeProgress{ID: id, Received: a.state.received.Load()}
-		if sizes && a.home != nil {
+		p := cluster.VolumeProgress{
+			ID:             id,
+			Received:       state.received.Load(),
+			SettingsUnread: state.settingsUnread.Load(),
+		}
+		if a, _ := k.currentAssignment(id); sizes && a != nil && a.home != nil {
 			p.Size = a.home.measure(ctx)
 		}
 
