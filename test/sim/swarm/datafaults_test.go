@@ -61,7 +61,7 @@ func (r *dataRun) setCut(h *host, cut int) {
 // bootWithoutDisk reboots the host without a volume's disk. Unless that is dead, bringBack mounts it again.
 func (r *dataRun) bootWithoutDisk(h *host, volume string, at mountPoint, dead bool) {
 	r.powerOff(h)
-	time.Sleep(time.Second) // what the host has sent still arrives
+	advanceTime(time.Second) // what the host has sent still arrives
 
 	// A rename cannot make _data a disk of its own, so the engine must have seen files to tell the difference.
 	note, _ := os.ReadFile(filepath.Join(h.volumesDir(), volume, "disk.json"))
@@ -103,7 +103,7 @@ func (r *dataRun) mountDisks(h *host) {
 		}
 
 		r.powerOff(h)
-		time.Sleep(time.Second)
+		advanceTime(time.Second)
 		r.awayDisks = slices.Delete(r.awayDisks, i, i+1)
 		if files, err := os.ReadDir(disk.dir); errors.Is(err, fs.ErrNotExist) || len(files) > 0 && disk.at != atVolumes {
 			continue
@@ -144,7 +144,7 @@ func (r *dataRun) setAvailability(h *host, to swarm.NodeAvailability) {
 // is no excuse for losing a volume in which the node has had a part; of other leftovers, the managers cannot know.
 func (r *dataRun) scrap(h *host) {
 	r.powerOff(h)
-	time.Sleep(downTime)
+	advanceTime(downTime)
 
 	var known []string
 	for v := range store.List[*cluster.Volume](r.snapshot()) {
@@ -167,7 +167,7 @@ func (r *dataRun) removeNode(h *host) {
 		return
 	}
 
-	time.Sleep(time.Second)
+	advanceTime(time.Second)
 	if r.command(http.MethodDelete, "/nodes/"+id, nil) {
 		return
 	}
@@ -185,18 +185,18 @@ const downTime = 12 * time.Second
 
 // passADay lets old data expire. Only the keepers' uptime leaps, once the news of the latest faults has spread.
 func (r *dataRun) passADay() {
-	time.Sleep(downTime)
+	advanceTime(downTime)
 	for _, h := range r.hosts {
 		h.uptimeOffset.Add(int64(25 * time.Hour))
 	}
-	time.Sleep(2 * time.Second)
+	advanceTime(2 * time.Second)
 
 	for _, h := range r.hosts { // a keeper sweeps after it has connected, and else only once an hour
 		for _, m := range r.managers {
 			r.net.reset(h.ip, m.ip)
 		}
 	}
-	time.Sleep(3 * time.Second)
+	advanceTime(3 * time.Second)
 }
 
 // jumpClock puts the leader's clock a year ahead, until bringBack, or for d if that is not 0.
@@ -208,7 +208,7 @@ func (r *dataRun) jumpClock(d time.Duration) {
 
 	leader.clockOffset.Store(int64(year))
 	if d > 0 {
-		time.Sleep(d)
+		advanceTime(d)
 		leader.clockOffset.Store(0)
 	}
 }
@@ -221,7 +221,7 @@ func (r *dataRun) endFaults() {
 			r.bringBack(h)
 		}
 
-		time.Sleep(2 * time.Second)
+		advanceTime(2 * time.Second)
 		if !slices.ContainsFunc(r.hosts, func(h *host) bool { return !r.isReady(h) }) {
 			return
 		}

@@ -20,7 +20,7 @@ func (r *dataRun) holderOf(volume string) *host {
 func (r *dataRun) moveAway(volume string) *host {
 	former := r.homeOf(volume)
 	r.move(volume, r.workers[(slices.Index(r.workers, former)+1)%len(r.workers)])
-	time.Sleep(5 * time.Second)
+	advanceTime(5 * time.Second)
 	if r.homeOf(volume) == former {
 		r.failf("%s has not moved", volume)
 	}
@@ -49,7 +49,7 @@ var dataStories = map[string]func(*dataRun){
 	"the former home misses its disk meanwhile": func(r *dataRun) {
 		former := r.moveAway("files1")
 		r.bootWithoutDisk(r.homeOf("files1"), "files1", atVolumes, true)
-		time.Sleep(downTime)
+		advanceTime(downTime)
 		r.bootWithoutDisk(former, "files1", atVolumes, false)
 		r.passADay()
 	},
@@ -60,7 +60,7 @@ var dataStories = map[string]func(*dataRun){
 	"the last copy's node joins again": func(r *dataRun) {
 		holder := r.holderOf("db")
 		r.bootWithoutDisk(r.homeOf("db"), "db", atData, true)
-		time.Sleep(downTime)
+		advanceTime(downTime)
 		r.removeNode(holder)
 		r.bringBack(holder)
 		r.passADay()
@@ -68,7 +68,7 @@ var dataStories = map[string]func(*dataRun){
 	"a copy from an earlier membership is the last": func(r *dataRun) {
 		former := r.holderOf("db")
 		r.removeNode(former)
-		time.Sleep(downTime)
+		advanceTime(downTime)
 		r.bringBack(former)
 
 		holder := r.holderOf("db")
@@ -79,9 +79,9 @@ var dataStories = map[string]func(*dataRun){
 	"a former holder's copy is the last": func(r *dataRun) {
 		former := r.holderOf("db")
 		r.powerOff(former)
-		time.Sleep(downTime)
+		advanceTime(downTime)
 		r.bringBack(former)
-		time.Sleep(downTime)
+		advanceTime(downTime)
 
 		holder := r.holderOf("db")
 		r.bootWithoutDisk(r.homeOf("db"), "db", atData, true)
@@ -97,9 +97,9 @@ var dataStories = map[string]func(*dataRun){
 		r.scale(dbService, 2)
 		r.expectTasks()
 		r.powerOff(r.homeOf("db"))
-		time.Sleep(downTime)
+		advanceTime(downTime)
 		r.scale(dbService, 1)
-		time.Sleep(downTime)
+		advanceTime(downTime)
 	},
 	"a removed stack outlasts a wrong clock": func(r *dataRun) {
 		r.moveAway("files1")

@@ -193,7 +193,7 @@ func (r *dataRun) recoverVolume(v cluster.VolumeStatus) bool {
 func (r *dataRun) expectTasks() {
 	var missing string
 	for began := time.Now(); time.Since(began) < adviceTimeout && !r.hasFailed(); r.followAdvice() {
-		time.Sleep(4 * time.Second)
+		advanceTime(4 * time.Second)
 		if missing = r.findIdleSlot(); missing == "" {
 			return
 		}

@@ -65,7 +65,7 @@ func runWithData(t *testing.T, setup dataSetup, do func(*dataRun)) *dataOracle {
 
 		r.deployStack()
 		r.expectTasks()
-		time.Sleep(10 * time.Second) // for a copy with data
+		advanceTime(10 * time.Second) // for a copy with data
 
 		do(r)
 		r.expectRecovery()
@@ -168,7 +168,7 @@ func (r *dataRun) randomStep(rng *rand.Rand) dataStep {
 		{8, "volume move " + name + " " + other.name, func() { r.move(v.ID, other) }},
 		{2, fmt.Sprintf("volume move %s %s, and the home's disk dies after %v", name, other.name, lag), func() {
 			if home := r.hostOf(v.Home); r.move(v.ID, other) {
-				time.Sleep(lag)
+				advanceTime(lag)
 				r.bootWithoutDisk(home, name, at, true)
 			}
 		}},
@@ -221,7 +221,7 @@ func (r *dataRun) runRandomSteps(rng *rand.Rand) {
 
 			r.tracef("> %s", step.name)
 			step.do()
-			time.Sleep(pause)
+			advanceTime(pause)
 		}
 	}
 }
@@ -254,4 +254,7 @@ func TestTheLastCopyIsNeverLost(t *testing.T) {
 	}
 
 	t.Logf("%d writes, %d volumes moved, %d recovered", writes, moves, recoveries)
+	if n >= 10 && (moves == 0 || recoveries == 0) {
+		t.Error("the runs exercised too little to be meaningful")
+	}
 }

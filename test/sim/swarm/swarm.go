@@ -7,6 +7,8 @@
 // porcupine), and that the swarm converges after the last fault. It never steers a daemon from the inside, and no
 // daemon code imports it.
 //
+// With runOptions.Volumes, the hosts also run keepers on real folders, to test that no last copy of data is lost.
+//
 // A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
 // one instant varies, so a failure may take several runs to reproduce.
 //
