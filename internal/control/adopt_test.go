@@ -16,7 +16,9 @@ func TestAnAdoptedVolumeKeepsItsSlots(t *testing.T) {
 		again := &cluster.Node{Level: cluster.Level}
 		again.ID, again.Description.Hostname = "again", "dead"
 		tx.Write(store.Create(again))
-		tx.Write(store.Create(&cluster.Volume{ID: "v4", Name: "files", Home: "dead", Users: []cluster.VolumeUser{user}}))
+
+		lost := &cluster.Volume{ID: "v4", Name: "files", Home: "dead", Users: []cluster.VolumeUser{user}}
+		tx.Write(store.Create(lost))
 		return nil
 	})
 	if err == nil {

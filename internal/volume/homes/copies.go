@@ -45,7 +45,8 @@ func listCopies(v *cluster.Volume, handedOver bool) []Copy {
 // KeepsOldData reports whether a former home has the data of that epoch, or has yet to say.
 func KeepsOldData(v *cluster.Volume, f cluster.FormerHome) bool {
 	r := v.Reports[f.Node]
-	return r.Epoch <= f.Epoch || slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
+	kept := slices.ContainsFunc(r.Aside, func(a cluster.AsideData) bool { return a.Epoch == f.Epoch })
+	return kept || r.Epoch <= f.Epoch
 }
 
 // CopyNodes returns the nodes that keep a complete copy of the volume, the newest first.

@@ -105,7 +105,8 @@ func (r *dataRun) mountDisks(h *host) {
 		r.powerOff(h)
 		advanceTime(time.Second)
 		r.awayDisks = slices.Delete(r.awayDisks, i, i+1)
-		if files, err := os.ReadDir(disk.dir); errors.Is(err, fs.ErrNotExist) || len(files) > 0 && disk.at != atVolumes {
+		files, err := os.ReadDir(disk.dir)
+		if errors.Is(err, fs.ErrNotExist) || len(files) > 0 && disk.at != atVolumes {
 			continue
 		}
 

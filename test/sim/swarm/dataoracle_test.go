@@ -147,7 +147,8 @@ func (o *dataOracle) confirmWrite(h *host, slot, volume string, found write) wri
 // noteRecords notes the moves and recoveries that a log entry has completed. The nodes have not heard of it yet.
 func (o *dataOracle) noteRecords(snap *store.Snapshot) {
 	for n := range store.List[*cluster.Node](snap) {
-		if i := slices.IndexFunc(o.world.hosts, func(h *host) bool { return h.name == n.Description.Hostname }); i >= 0 {
+		i := slices.IndexFunc(o.world.hosts, func(h *host) bool { return h.name == n.Description.Hostname })
+		if i >= 0 {
 			o.hosts[n.ID] = o.world.hosts[i]
 		}
 	}
