@@ -218,15 +218,30 @@ func ParseRules(labels map[string]string) *Definitions {
 	return out
 }
 
-// widenRule replaces each unsupported matcher of a rule with one for all requests. It reports false if the rule is
-// malformed, or would then take the requests of every site.
+// ruleParts matches the matchers and parentheses of a rule, each with the negations before it.
+var ruleParts = regexp.MustCompile("[!\\s]*(\\w+\\s*\\((`[^`]*`|\"[^\"]*\"|[\\s,])*\\)|\\()|\\)")
+
+// widenRule replaces each unsupported matcher of a rule with one for all requests or, in a negated group, for none. It
+// reports false if the rule is malformed, or would then take the requests of every site.
 func widenRule(text string) (string, bool) {
-	matcher := regexp.MustCompile("[!\\s]*\\w+\\s*\\((`[^`]*`|\"[^\"]*\"|[\\s,])*\\)")
-	wide := matcher.ReplaceAllStringFunc(text, func(m string) string {
-		if _, err := httproute.ParseRule(m); err != nil {
-			return "PathPrefix(`/`)"
+	var open []string // the groups around a part, such as "!("
+	wide := ruleParts.ReplaceAllStringFunc(text, func(part string) string {
+		if part == ")" {
+			open = open[:max(len(open)-1, 0)]
+			return part
 		}
-		return m
+		if strings.HasSuffix(part, "(") {
+			open = append(open, part)
+			return part
+		}
+		if _, err := httproute.ParseRule(part); err == nil {
+			return part
+		}
+
+		if strings.Count(strings.Join(open, ""), "!")%2 == 1 {
+			return "!PathPrefix(`/`)"
+		}
+		return "PathPrefix(`/`)"
 	})
 
 	rule, err := httproute.ParseRule(wide)

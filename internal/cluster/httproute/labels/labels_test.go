@@ -133,6 +133,25 @@ func TestAnUnsupportedRuleKeepsItsRequests(t *testing.T) {
 	}
 }
 
+func TestAnUnknownMatcherNeverNarrowsARule(t *testing.T) {
+	for text, want := range map[string]bool{
+		"!(Cookie(`b`))":                      true,
+		"!(Cookie(`b`) || Path(`/open`))":     true,
+		"! ( !Cookie(`(`) && Path(`/x`) )":    true,
+		"!(!(Cookie(`b`)))":                   true,
+		"!!(Cookie(`b`))":                     true,
+		"!(Path(`/open`)) && Cookie(`b`)":     true,
+		"!((Path(`/open`)) || (Cookie(`b`)))": true,
+		"!(Cookie(`b`) || PathPrefix(`/x`))":  false,
+	} {
+		wide, _ := widenRule("Host(`a.test`) && " + text)
+		rule, err := httproute.ParseRule(wide)
+		if err != nil || rule.Match(&httproute.Request{Host: "a.test", Path: "/x"}) != want {
+			t.Errorf("%s became %s (%v), want a match of /x to be %t", text, wide, err, want)
+		}
+	}
+}
+
 func TestLimitsOfAService(t *testing.T) {
 	routers, hosts := "", rule+".routers.r.tls.domains[0].sans="
 	for i := range maxHosts {
