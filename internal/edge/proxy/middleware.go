@@ -3,6 +3,7 @@ package proxy
 import (
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -41,11 +42,15 @@ func redirectRegex(spec *httproute.RedirectRegex, next http.Handler) (http.Handl
 	}
 
 	return func(w http.ResponseWriter, r *http.Request) {
+		origin := exchangeOf(r).scheme() + "://" + r.Host
 		for _, uri := range requestURIs(r) {
-			from := exchangeOf(r).scheme() + "://" + r.Host + uri
-			if to := re.ReplaceAllString(from, spec.Replacement); to != from {
-				redirect(w, r, to, spec.Permanent)
-				return
+			// A pattern for /admin must not be avoided by /%61dmin, nor one for a.org by A.ORG.
+			normal := strings.ToLower(origin) + normalizeEscapes(uri)
+			for _, from := range slices.Compact([]string{origin + uri, normal}) {
+				if to := re.ReplaceAllString(from, spec.Replacement); to != from {
+					redirect(w, r, to, spec.Permanent)
+					return
+				}
 			}
 		}
 		next.ServeHTTP(w, r)

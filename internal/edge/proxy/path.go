@@ -46,6 +46,20 @@ func escapeForbidden(p string) string {
 
 func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
+var percentEscape = regexp.MustCompile(`%[[:xdigit:]]{2}`)
+
+// normalizeEscapes decodes the bytes that never need an escape, and writes the other escapes in upper case. That keeps
+// the meaning of a URI; see RFC 3986, 6.2.2.
+func normalizeEscapes(uri string) string {
+	return percentEscape.ReplaceAllStringFunc(uri, func(escape string) string {
+		decoded, _ := url.PathUnescape(escape) // the pattern matches only valid ones
+		if url.QueryEscape(decoded) == decoded {
+			return decoded
+		}
+		return strings.ToUpper(escape)
+	})
+}
+
 // cleanPath resolves dot segments and repeated slashes. It reports false if encoded dot segments remain.
 func cleanPath(u *url.URL) bool {
 	escaped := sentPath(u)

@@ -87,6 +87,23 @@ func TestLoginsAndRedirectsSeeBothReadings(t *testing.T) {
 	e.expect("GET /a//b", "> GET /a//b\n")
 }
 
+func TestNeedlessEscapesAvoidNoRedirect(t *testing.T) {
+	spec := &httproute.RedirectRegex{Regex: `^http://[^/A-Z]+/(admin/|%C3%BC|\?old=)(.*)`, Replacement: "/new/$2"}
+	e := startEdge(t, echo, httproute.Middleware{RedirectRegex: spec})
+	e.config.Routes[0].RawPath = true
+	e.apply()
+
+	for sent, want := range map[string]string{
+		"/%61dmin/x": "x", "//ad%6din/a%2Fb%20c": "a%2Fb%20c", "/%c3%bcx": "x", "/?%6Fld=x": "x", "/admin/%78": "%78",
+	} {
+		e.expect("GET "+sent, "Location: /new/"+want+"\n")
+	}
+	e.expect("GET http://A.test/admin/x", "Location: /new/x\n")
+	for _, sent := range []string{"/%2561dmin/x", "/%61dmit/x", "/admin%2Fx"} {
+		e.expect("GET "+sent, "> GET "+sent+"\n")
+	}
+}
+
 // newPathChecker returns a function that sends a target to an open route beside a protected one. It fails the test if
 // the open route passes on a path that a task could read as a protected one.
 func newPathChecker(t *testing.T, raw bool) func(target string) {
