@@ -20,7 +20,10 @@ func TestHints(t *testing.T) {
 		"service:shop_*":  "",
 		"http://a.test/x": "",
 		"12:30":           "",
-		`"a OR b" /x.*/`:  "",
+		`"a or b" /x.*/`:  "",
+		`"error OR warn"`: "'/one|other/'", // as one argument
+		`"a AND b"`:       "an argument of its own",
+		"error|warn":      "'/error|warn/'",
 	} {
 		got := strings.Join(Hints(query), "\n")
 		if !strings.Contains(got, want) || (got == "") != (want == "") {
