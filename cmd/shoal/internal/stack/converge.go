@@ -141,6 +141,8 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 	case isJob(s):
 		unfinished := mode.GlobalJob != nil && st.DesiredTasks > 0
 		return st.RunningTasks == 0 && st.CompletedTasks > 0 && !unfinished, 0
+	case mode.Global != nil && slices.ContainsFunc(tasks, awaitsStart): // DesiredTasks leaves such a task out
+		return false, 0
 	case mode.Global != nil && st.DesiredTasks == 0: // its tasks may not have been created yet
 		return w.now().Sub(s.CreatedAt) >= defaultMonitor, 0
 	}
@@ -216,6 +218,9 @@ func (w *watch) findFailure(s *swarm.Service, tasks []swarm.Task) error {
 func hasExited(s *swarm.Service, t swarm.Task) bool {
 	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateComplete && restartsAlways(s)
 }
+
+// awaitsStart reports whether a task is held back, as during the delay of a restart.
+func awaitsStart(t swarm.Task) bool { return t.DesiredState == swarm.TaskStateReady }
 
 func describeExit(t swarm.Task) string {
 	return cmp.Or(t.Status.Err, `exit 0; if it is to run once, set restart: "no"`)

@@ -139,6 +139,22 @@ func TestPausedUpdateEndsTheWait(t *testing.T) {
 	expect("web", "service web: paused: a reason")
 }
 
+func TestGlobalServiceHasNotConvergedWhileATaskWaitsToRestart(t *testing.T) {
+	for _, healthyNodes := range []int{0, 2} {
+		f, expect := startWatch(t)
+		s := f.addService("a", "")
+		s.Spec.Mode.Global, s.ServiceStatus.DesiredTasks = &swarm.GlobalService{}, uint64(healthyNodes)
+		for node := range healthyNodes {
+			task := f.addTask("a", swarm.TaskStateRunning, time.Hour)
+			task.Slot, task.NodeID = 0, fmt.Sprint(node)
+		}
+
+		f.addTask("a", swarm.TaskStateFailed, 0).DesiredState = swarm.TaskStateShutdown
+		f.addTask("a", swarm.TaskStateReady, 0).DesiredState = swarm.TaskStateReady
+		expect("a", "")
+	}
+}
+
 func TestCompletedGlobalServiceHasConverged(t *testing.T) {
 	f, expect := startWatch(t)
 	s := f.addService("a", swarm.RestartPolicyConditionNone)
