@@ -114,16 +114,13 @@ func awaitStack(ctx context.Context, cli command.Cli, stack string) error {
 func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pending map[string]pendingService) {
 	for _, name := range slices.Sorted(maps.Keys(pending)) {
 		s := pending[name]
+		list, _ := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
 		if st := s.ServiceStatus; st != nil {
-			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, st.DesiredTasks)
+			wanted := countWanted(&s.Service, list.Items)
+			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, wanted)
 		}
 		if s.young > 0 {
 			fmt.Fprintf(w, "  %d of them for less than the monitor period of %s\n", s.young, monitorPeriod(&s.Service))
-		}
-
-		list, err := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
-		if err != nil {
-			continue
 		}
 
 		seen := map[string]bool{}
@@ -144,12 +141,34 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 			}
 
 			seen[text] = true
-			fmt.Fprintf(w, "  %s.%d is %s: %s\n", name, t.Slot, t.Status.State, text)
+			fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, text)
 			for line := range strings.Lines(taskLogTail(ctx, api, t.ID)) {
 				fmt.Fprintf(w, "    | %s\n", strings.TrimRight(line, "\r\n"))
 			}
 		}
 	}
+}
+
+// countWanted returns how many tasks of a service should run. Unlike DesiredTasks, it includes those of a global
+// service that wait for a restart.
+func countWanted(s *swarm.Service, tasks []swarm.Task) uint64 {
+	wanted := s.ServiceStatus.DesiredTasks
+	for _, t := range tasks {
+		if s.Spec.Mode.Global != nil && awaitsStart(t) {
+			wanted++
+		}
+	}
+	return wanted
+}
+
+// describeTask names a task by its slot or, in a global service, by its node.
+func describeTask(ctx context.Context, api client.APIClient, service string, t swarm.Task) string {
+	if t.Slot != 0 || t.NodeID == "" {
+		return fmt.Sprintf("%s.%d", service, t.Slot)
+	}
+
+	found, _ := api.NodeInspect(ctx, t.NodeID, client.NodeInspectOptions{}) // the ID will do
+	return service + " on " + cmp.Or(found.Node.Description.Hostname, t.NodeID)
 }
 
 // taskLogTail returns the last lines of a task's log, or "" if it cannot be read.

@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -26,6 +27,34 @@ func (c leftoverClient) NodeList(context.Context, client.NodeListOptions) (clien
 
 func (leftoverClient) NetworkList(context.Context, client.NetworkListOptions) (client.NetworkListResult, error) {
 	return client.NetworkListResult{}, nil
+}
+
+func (c leftoverClient) NodeInspect(
+	context.Context, string, client.NodeInspectOptions,
+) (client.NodeInspectResult, error) {
+	return client.NodeInspectResult{Node: c.nodes[0]}, nil
+}
+
+func (leftoverClient) TaskLogs(context.Context, string, client.TaskLogsOptions) (client.TaskLogsResult, error) {
+	return nil, errors.New("no logs")
+}
+
+func TestFailedWaitNamesTheNodeOfAGlobalTask(t *testing.T) {
+	s := swarm.Service{ServiceStatus: &swarm.ServiceStatus{RunningTasks: 2, DesiredTasks: 2}}
+	s.Spec.Mode.Global = &swarm.GlobalService{}
+	api := leftoverClient{
+		nodes: []swarm.Node{{Description: swarm.NodeDescription{Hostname: "node2"}}},
+		tasks: []swarm.Task{
+			{NodeID: "n", Status: swarm.TaskStatus{State: swarm.TaskStateFailed, Err: "exit 1"}},
+			{NodeID: "n", DesiredState: swarm.TaskStateReady},
+		},
+	}
+
+	var got strings.Builder
+	explainPending(t.Context(), &got, api, map[string]pendingService{"a": {Service: s}})
+	if want := "service a: 2 of 3 tasks run\n  a on node2 is failed: exit 1\n"; got.String() != want {
+		t.Errorf("got %q, want %q", got.String(), want)
+	}
 }
 
 // A down node never reports that its tasks have stopped, so a removal must not wait for it.
