@@ -45,7 +45,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 		}
 
 		api := s.Service // a shallow copy suffices: the list is only encoded
-		showDefaults(&api)
+		showDefaults(snap, &api)
 		showEffectiveReplicas(&api, s)
 		showFinalStatus(&api, snap, s)
 		if status {
@@ -71,11 +71,11 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	}
 
 	out := s.Clone().(*cluster.Service).Service
-	showDefaults(&out)
+	showDefaults(snap, &out)
 	showEffectiveReplicas(&out, s)
 	showFinalStatus(&out, snap, s)
 	if insertDefaults {
-		setAllDefaults(&out.Spec)
+		showAllDefaults(snap, &out.Spec)
 	}
 
 	return &out, nil
