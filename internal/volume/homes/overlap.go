@@ -125,7 +125,7 @@ func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	var shared []string
 	for _, m := range writableMounts(&t.Spec) {
 		isOwn := m.Source == "" || strings.Contains(m.Source, ".Task.ID") || strings.Contains(m.Source, ".Task.Name")
-		if !isOwn && !strings.HasSuffix(m.Source, ".sock") {
+		if !isOwn && !strings.HasSuffix(m.Source, ".sock") && !slices.Contains(shared, m.Source) {
 			shared = append(shared, m.Source)
 		}
 	}
