@@ -49,7 +49,8 @@ that wait for a level then apply. Existing services do not change.`,
 func describeFinish(levels shoalapi.FinishedUpgrade) string {
 	switch {
 	case levels.To == 0:
-		return "The swarm has the feature level of its leader's version."
+		return "The swarm has the feature level of 0.2.0, which a manager still runs.\n" +
+			"For a higher one, upgrade every manager and run this again."
 	case levels.From >= levels.To:
 		return fmt.Sprintf("The swarm has feature level %d already. Nothing was changed.", levels.From)
 	}
