@@ -1,0 +1,136 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+var (
+	deployShop = []string{"stack", "deploy", "--detach", "-c", "lab/testdata/upgrade/compose.yaml",
+		"-c", "lab/testdata/upgrade/override.yaml", "shop"}
+	deployMisread = []string{"stack", "deploy", "--detach", "-c", "lab/testdata/upgrade/misread.yaml", "misread"}
+)
+
+// TestUpgradeKeepsStacks takes three managers from 0.2.0, which SHOAL_OLD has built, to this version and back. Neither
+// that nor a deploy of unchanged files may replace a task, save a revision or raise the level.
+func TestUpgradeKeepsStacks(t *testing.T) {
+	old := os.Getenv("SHOAL_OLD")
+	if old == "" {
+		t.Skip("make test-long runs this")
+	}
+
+	tl := openTestLab(t)
+	tl.Shoald = filepath.Join(old, "bin", "shoald")
+	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3}))
+	tl.createSwarm(3, 3)
+	tl.enableEdge(1)
+
+	m := mixedSwarm{testLab: tl, old: filepath.Join(old, "bin"), current: filepath.Join(tl.Root, "bin")}
+	m.runClient(m.old, 1, deployShop...)
+	m.runClient(m.old, 1, deployMisread...)
+	for service, replicas := range map[string]int{"shop_web": 3, "shop_db": 1, "misread_db": 1} {
+		tl.waitRunning(1, service, replicas, time.Minute)
+	}
+	m.want = m.describe()
+
+	leader := tl.waitLeader(1, 10*time.Second)
+	order := []int{leader%3 + 1, (leader+1)%3 + 1, leader}
+	for _, n := range order {
+		m.install(n, m.current)
+		m.checkDeploys(n)
+	}
+	for _, n := range order {
+		m.install(n, m.old)
+		m.checkDeploys(n)
+	}
+
+	for _, n := range order {
+		m.install(n, m.current)
+	}
+	m.checkCorrection()
+}
+
+// mixedSwarm is a swarm whose managers and clients are of two versions.
+type mixedSwarm struct {
+	*testLab
+	old, current string // the folders with each version's programs
+	want         string // what describe returned before the upgrade
+}
+
+func (m mixedSwarm) runClient(programs string, via int, args ...string) {
+	m.t.Helper()
+	client := []string{filepath.Join(programs, "shoal"), "-H", "unix://" + m.Host(via).Socket}
+	cmd := m.Command(m.t.Context(), via, slices.Concat(client, args)...)
+	cmd.Env = append(os.Environ(), "DOCKER_CONFIG="+m.t.TempDir())
+	if out, err := cmd.CombinedOutput(); err != nil {
+		m.t.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+}
+
+// describe returns the swarm's level, the stacks' revisions, and all of their tasks.
+func (m mixedSwarm) describe() string {
+	m.t.Helper()
+	level, err := m.featureLevel(1)
+	m.check(err)
+
+	lines := strings.Fields(m.shoal(1, "config", "ls", "--format", "{{.Name}}"))
+	for _, stack := range []string{"shop", "misread"} {
+		tasks := m.shoal(1, "stack", "ps", "--format", "{{.Name}}/{{.ID}}/{{.DesiredState}}", stack)
+		lines = append(lines, strings.Fields(tasks)...)
+	}
+
+	slices.Sort(lines)
+	return fmt.Sprintf("level %d\n%s", level, strings.Join(lines, "\n"))
+}
+
+func (m mixedSwarm) checkUnchanged(event string) {
+	m.t.Helper()
+	if got := m.describe(); got != m.want {
+		m.t.Fatalf("after %s the swarm has\n%s\nand it had\n%s", event, got, m.want)
+	}
+}
+
+func (m mixedSwarm) install(n int, programs string) {
+	m.t.Helper()
+	m.check(m.replaceDaemon(n, filepath.Join(programs, "shoald")))
+	m.waitVersionReported(n)
+	m.waitFor(time.Minute, "the swarm is healthy", func(ctx context.Context) error {
+		_, err := m.Shoal(ctx, n, "swarm", "health")
+		return err
+	})
+
+	m.checkUnchanged(fmt.Sprintf("node%d got %s", n, programs))
+}
+
+// checkDeploys sends what is deployed through host n again, with both clients.
+func (m mixedSwarm) checkDeploys(n int) {
+	m.t.Helper()
+	for _, programs := range []string{m.current, m.old} {
+		m.runClient(programs, n, deployShop...)
+		m.runClient(programs, n, "service", "scale", "--detach", "shop_web=3") // sends back the spec that it was shown
+		m.checkUnchanged(fmt.Sprintf("a deploy by %s through node%d", programs, n))
+	}
+
+	m.wantRefusal(n, []string{"Env[PASSWORD]", "--accept-corrections"}, deployMisread...)
+	m.checkUnchanged(fmt.Sprintf("a refused deploy through node%d", n))
+}
+
+// checkCorrection accepts the right reading of the misread variable, after which deploys do not ask.
+func (m mixedSwarm) checkCorrection() {
+	m.t.Helper()
+	m.shoal(1, slices.Concat(deployMisread, []string{"--accept-corrections"})...)
+	m.shoal(1, deployMisread...)
+
+	env := m.shoal(1, "service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "misread_db")
+	if env != "[PASSWORD=right]" {
+		m.t.Errorf("the corrected environment is %s", env)
+	}
+}
