@@ -209,13 +209,13 @@ func (v *Volume) Nodes() []string {
 	return slices.Compact(nodes)
 }
 
-// FallbackNodes returns the nodes, other than the home, that have a complete copy or data that they have handed over.
-// If the volume is lost, they have all that is left of it.
+// FallbackNodes returns the nodes, other than the home, that have a complete copy or data that a move or a recovery
+// has left behind. If the volume is lost, they have all that is left of it.
 func (v *Volume) FallbackNodes() []string {
 	return slices.DeleteFunc(v.Nodes(), func(node string) bool {
-		handedOver := slices.ContainsFunc(v.Former, func(f FormerHome) bool { return f.Node == node && f.HandedOver })
+		wasHome := slices.ContainsFunc(v.Former, func(f FormerHome) bool { return f.Node == node })
 		hasCopy := slices.Contains(v.CopyOn, node) && v.Reports[node].CopyEpoch != 0
-		return node == v.Home || !hasCopy && !handedOver
+		return node == v.Home || !hasCopy && !wasHome
 	})
 }
 

@@ -161,6 +161,18 @@ func TestACopyMadeAsAnotherNodeIsNotSwept(t *testing.T) {
 	s.b.wantContent("_copies/db/copy", "")
 }
 
+func TestATargetThatLosesItsFinalCopyEndsTheMove(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	s.beginMove(s.b, cluster.SourceCopy)
+	s.lastStep(s.b)
+
+	s.b.stop()
+	must(t, os.RemoveAll(s.b.store.CopiesDir()))
+	s.b.start()
+	s.b.waitReport("the move fails", func(r report) bool { return r.MoveErr != "" })
+}
+
 func TestACopyIsRecoveredAfterARejoin(t *testing.T) {
 	s := newSwarm(t)
 	s.copyToB(time.Hour)

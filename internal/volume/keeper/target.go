@@ -49,6 +49,11 @@ func (t *moveTarget) receiveStep(ctx context.Context) error {
 	if err := t.checkNameFree(ctx); err != nil {
 		return err
 	}
+	if done == cluster.StepLast {
+		if err := t.checkFinalCopy(ctx); err != nil {
+			return err
+		}
+	}
 	if move.Step == cluster.StepStopping || move.Step == done {
 		return nil
 	}
@@ -71,6 +76,20 @@ func (t *moveTarget) receiveStep(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// checkFinalCopy returns an error if the data that the target has reported as final is gone, as after a boot without
+// its disk. A recovery waits for a lease to run out, so there is time for that.
+func (t *moveTarget) checkFinalCopy(ctx context.Context) error {
+	if err := t.state.lockCopy(ctx); err != nil {
+		return err
+	}
+	defer t.state.unlockCopy(t.orders)
+
+	if !t.puller.hasFinalCopy() {
+		return fmt.Errorf("the target has lost its copy of volume %s: see whether its disk is mounted", t.orders.Name)
+	}
+	return nil
 }
 
 // checkNameFree returns an error if the target has a volume of the same name that cannot be put aside.

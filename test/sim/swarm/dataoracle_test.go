@@ -213,6 +213,23 @@ func (h *host) listWrites() (all []write) {
 		all = append(all, readWrite(h.dataDir(d.Name())))
 	}
 
+	return append(all, h.listCopies()...)
+}
+
+// hasFallback reports whether the host has a complete copy of the volume, or data that it has handed over.
+func (h *host) hasFallback(volume string) bool {
+	all := h.listCopies()
+	oldData, _ := filepath.Glob(filepath.Join(h.volumesDir(), volume+"@*")) // the pattern is valid
+	for _, dir := range oldData {
+		if record, _ := os.ReadFile(filepath.Join(dir, "volume.json")); strings.Contains(string(record), "HandedOver") {
+			all = append(all, readWrite(filepath.Join(dir, "_data")))
+		}
+	}
+	return newestOf(all, volume) > 0
+}
+
+// listCopies returns what the host's complete copies hold.
+func (h *host) listCopies() (all []write) {
 	copies, _ := os.ReadDir(filepath.Join(h.volumesDir(), "_copies"))
 	for _, d := range copies {
 		dir := filepath.Join(h.volumesDir(), "_copies", d.Name(), "copy")
@@ -286,7 +303,7 @@ func (o *dataOracle) isRecoverable(volume string) bool {
 
 	s := o.sets[volume]
 	return s != nil && slices.ContainsFunc(o.world.hosts, func(h *host) bool {
-		isFallback := slices.Contains(s.fallbacks, h) && newestOf(h.listWrites(), volume) > 0
+		isFallback := slices.Contains(s.fallbacks, h) && h.hasFallback(volume)
 		return isFallback || s.recovered == nil && readWrite(h.dataDir(volume)) == write{volume, s.last}
 	})
 }

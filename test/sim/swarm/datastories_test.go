@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -14,6 +15,11 @@ func (r *dataRun) homeOf(volume string) *host { return r.oracle.hosts[r.record(v
 
 func (r *dataRun) holderOf(volume string) *host {
 	return r.oracle.hosts[homes.CopyNodes(r.record(volume))[0]]
+}
+
+func (r *dataRun) statusOf(volume string) cluster.VolumeStatus {
+	all := r.listVolumes()
+	return all[slices.IndexFunc(all, func(v cluster.VolumeStatus) bool { return v.Name == volume })]
 }
 
 // moveAway moves a volume to another worker, and returns the host that it has left.
@@ -56,6 +62,20 @@ var dataStories = map[string]func(*dataRun){
 	"the last copy's node is to be scrapped": func(r *dataRun) {
 		r.bootWithoutDisk(r.homeOf("db"), "db", atData, true)
 		r.scrap(r.holderOf("db"))
+	},
+	"the home from before a recovery is to be scrapped": func(r *dataRun) {
+		former := r.homeOf("db")
+		r.powerOff(former)
+		advanceTime(downTime)
+		r.recoverVolume(r.statusOf("db"))
+		advanceTime(time.Second)
+
+		for _, h := range r.workers {
+			if h != former {
+				r.bootWithoutDisk(h, "db", atVolumes, true)
+			}
+		}
+		r.scrap(former)
 	},
 	"the last copy's node joins again": func(r *dataRun) {
 		holder := r.holderOf("db")
