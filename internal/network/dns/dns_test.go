@@ -241,20 +241,32 @@ func TestTable(t *testing.T) {
 	})
 }
 
+// listenOnOnePort listens on a port that is free for both UDP and TCP, which the kernel hands out separately.
+func listenOnOnePort(t *testing.T) (net.PacketConn, net.Listener) {
+	t.Helper()
+	for attempt := 1; ; attempt++ {
+		tcp, err := net.Listen("tcp4", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		udp, err := net.ListenPacket("udp4", tcp.Addr().String())
+		if err == nil {
+			return udp, tcp
+		}
+
+		tcp.Close()
+		if attempt == 100 {
+			t.Fatal(err)
+		}
+	}
+}
+
 // upstream starts a name server on the loopback interface and returns its address.
 func upstream(t *testing.T, h dns.HandlerFunc) netip.AddrPort {
 	t.Helper()
-	udp, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-
+	udp, tcp := listenOnOnePort(t)
 	addrPort := netip.MustParseAddrPort(udp.LocalAddr().String())
-	tcp, err := net.Listen("tcp4", addrPort.String())
-	if err != nil {
-		t.Fatal(err)
-	}
-
 	for _, s := range []*dns.Server{{PacketConn: udp, Handler: h}, {Listener: tcp, Handler: h}} {
 		go func() { _ = s.ActivateAndServe() }()
 	}
