@@ -113,8 +113,8 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 		})
 	}
 
-	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level3 // no default waits for a later one
-	if upgraded && !snap.HasLevel(cluster.Level3) && snap.ManagersSupport(cluster.Level) {
+	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level
+	if upgraded && !snap.HasLevel(cluster.Level) && snap.ManagersSupport(cluster.Level) {
 		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
 			"shoal swarm finish-upgrade")
 	}
