@@ -55,7 +55,8 @@ func (b *planBuilder) advanceMoves(needs []need) {
 		case err != nil:
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
-			if m.isDone(cluster.StepCopying, cluster.StepLast) && !b.waitsForRollout(m) && m.takeTurn(interrupted) {
+			caughtUp := m.isDone(cluster.StepCopying, cluster.StepLast)
+			if caughtUp && !b.waitsForRollout(m) && (m.takeTurn(interrupted) || b.stopsNoTask(m)) {
 				b.setStep(m, cluster.StepStopping)
 			}
 		case !b.haveTasksStopped(m):
@@ -175,13 +176,19 @@ func (b *planBuilder) tasksAtHome(m *move) []*cluster.Task {
 	return tasks
 }
 
+// stopsNoTask reports whether no task at the home uses the volumes. Such a move need not wait for its turn: the task
+// whose absence holds it up may be waiting for this very move.
+func (b *planBuilder) stopsNoTask(m *move) bool {
+	return !slices.ContainsFunc(b.tasksAtHome(m), homes.IsLive)
+}
+
 // haveTasksStopped reports whether the home has confirmed the end of every task or, if it is down, will be told to
 // end them. No timeout stands in for that.
 func (b *planBuilder) haveTasksStopped(m *move) bool {
 	if homes.IsUpFor(b.snap, m.volumes[0].Home, m.volumes[0].ID) {
 		return !slices.ContainsFunc(b.tasksAtHome(m), (*cluster.Task).OccupiesNode)
 	}
-	return !slices.ContainsFunc(b.tasksAtHome(m), homes.IsLive)
+	return b.stopsNoTask(m)
 }
 
 // hasLeaseExpired reports whether a home that is down can no longer hold a lease on the volumes.

@@ -189,6 +189,22 @@ func TestVolumesOfOneTaskAreBroughtTogether(t *testing.T) {
 	f.wantOn("dump", "c")
 }
 
+func TestVolumesRecoveredOnTwoNodesAreBroughtTogetherAtOnce(t *testing.T) {
+	f := newDatabase(t, mounts("data", "dump"))
+	f.setState("a", swarm.NodeStateDown)
+	for i, v := range f.volumes() {
+		plantest.Change(f.Swarm, v.ID, func(v *cluster.Volume) {
+			v.Home, v.LostAt = []string{"b", "c"}[i], time.Time{}
+			v.LastMove = &cluster.VolumeMove{To: v.Home, Source: cluster.SourceCopy, Since: f.Now}
+		})
+	}
+	f.run()
+	f.wantWaiting("db", 1, "its data is on two nodes")
+
+	f.finish(copying, last)
+	f.wantOn("db", f.volume().Home)
+}
+
 func TestARestoreAtHome(t *testing.T) {
 	f := newDatabase(t)
 	f.request(cluster.SourceBackup, "a")
