@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -99,6 +100,9 @@ func watchVolumes(
 	}
 }
 
+// errNotOnRecord means that a later move has taken the place of the watched one, or that its volumes are gone.
+var errNotOnRecord = errors.New("no longer on record")
+
 // moveWatcher prints the steps of one move.
 type moveWatcher struct {
 	cli       command.Cli
@@ -114,7 +118,7 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 		return !isThis(v.Moving) && !isThis(v.LastMove)
 	})
 	if len(volumes) == 0 {
-		return true, fmt.Errorf("move %s is no longer on record: see shoal volume ls --swarm", w.id)
+		return true, fmt.Errorf("move %s is %w: see shoal volume ls --swarm", w.id, errNotOnRecord)
 	}
 
 	var list []string

@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -49,7 +50,15 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 			}
 
 			req := cluster.VolumeRequest{Volume: v.Ref, Node: source.NodeID, Force: force}
-			if err := runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeRecover, req, detach); err != nil {
+			err = runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeRecover, req, detach)
+			if errors.Is(err, errNotOnRecord) {
+				all, _ := fetchVolumes(cmd.Context(), dockerCLI, "") // otherwise err stands
+				if home := findRecoveredHome(all, v); home != "" {
+					fmt.Fprintf(dockerCLI.Out(), "The data of %s is on %s now.\n", v.Name, home)
+					err = nil
+				}
+			}
+			if err != nil {
 				return err
 			}
 
@@ -145,6 +154,17 @@ func findSharedSlot(a, b *cluster.VolumeStatus) string {
 	for _, slot := range a.UsedBy {
 		if slices.Contains(b.UsedBy, slot) {
 			return slot
+		}
+	}
+	return ""
+}
+
+// findRecoveredHome returns the new home of a volume that was lost, or "". It may have moved on at once, to the other
+// volumes of its task.
+func findRecoveredHome(all []cluster.VolumeStatus, lost *cluster.VolumeStatus) string {
+	for _, v := range all {
+		if v.ID == lost.ID && v.Epoch > lost.Epoch && !v.Lost {
+			return v.Home
 		}
 	}
 	return ""
