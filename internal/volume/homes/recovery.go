@@ -112,10 +112,10 @@ func (g *Group) describeCopy(nodeID string, now time.Time) string {
 }
 
 // Rejoined returns the nodes that may have a copy of the volume from an earlier membership: they are up, and have the
-// hostname of a node with a copy that is not.
+// hostname of a node that is not, and had a copy or was its home.
 func Rejoined(snap *store.Snapshot, v *cluster.Volume) (nodes []string) {
-	for _, c := range Recoverable(v) {
-		if id := findSuccessor(snap, c.Node); id != "" && id != v.Home && !slices.Contains(nodes, id) {
+	for _, former := range v.FallbackNodes() {
+		if id := findSuccessor(snap, former); id != "" && id != v.Home && !slices.Contains(nodes, id) {
 			nodes = append(nodes, id)
 		}
 	}
