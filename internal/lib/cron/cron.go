@@ -68,6 +68,9 @@ func Parse(text, zone string) (*Schedule, error) {
 
 	s := &Schedule{zone: loc}
 	s.spec, err = robfig.ParseStandard(strings.Join(fields, " "))
+	if err != nil && len(fields) == 5 && (fields[4] == "8" || strings.HasSuffix(fields[4], "-8")) {
+		return nil, errors.New("the days of the week are 0 to 7; both of these are Sunday")
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -98,6 +98,7 @@ func TestParseRefuses(t *testing.T) {
 		{"0 0 31 2 *", "", "it never fires"},
 		{"@yesterday", "", "unrecognized descriptor"},
 		{"@every 10ms", "", "too short"},
+		{"0 2 * * 8", "", "0 to 7"},
 		{"TZ=UTC", "", "is empty"},
 		{"0 3 * * * TZ=UTC", "", "must stand first"},
 		{"CRON_TZ=UTC 0 3 * * *", "UTC", "given twice"},

@@ -105,6 +105,8 @@ func explainFailure(ctx context.Context, err error) error {
 	case errors.As(err, new(noGreetingError)):
 		return errors.New("the mail server has not greeted: if it expects TLS from the start, " +
 			"put smtps:// before its address")
+	case errors.As(err, new(tls.RecordHeaderError)):
+		return errors.New("the server does not speak TLS on that port: check the scheme and the port")
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("no response within %s", sendTimeout)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
