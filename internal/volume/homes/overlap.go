@@ -27,7 +27,7 @@ func allowsOverlap(svc *cluster.Service) bool {
 }
 
 // Contested returns the volumes that keep two tasks of one slot from running at once: those to which both would
-// write, on the node to which both are bound. See ADR 31.
+// write, on the node to which both are bound. See ADR 30.
 func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) []string {
 	if !HasVolumes(&a.Spec) || !HasVolumes(&b.Spec) || allowsOverlap(svc) || !staysWithData(snap, svc) {
 		return nil

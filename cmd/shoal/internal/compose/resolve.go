@@ -10,7 +10,7 @@ import (
 
 // resolve makes one document of the sources, by the rules of the Compose specification. File by file, it substitutes
 // the variables (variables.go), obeys the tags !reset and !override, and merges the rest into the files before it
-// (merge.go). See ADR 36.
+// (merge.go). See ADR 34.
 func (a *adapter) resolve() {
 	merged := map[string]any{}
 	for i := range a.sources {

@@ -19,7 +19,7 @@ const acceptFlag = "accept-corrections"
 
 // checkCorrections refuses a deploy that would change a deployed value because the Compose specification reads the
 // files otherwise than the client that deployed them. A database may have been made with the misread password. See
-// ADR 36.
+// ADR 34.
 func (d *deployment) checkCorrections(ctx context.Context) error {
 	if len(d.current) == 0 || isSet(d.flags, acceptFlag) {
 		return nil

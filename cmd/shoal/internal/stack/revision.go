@@ -41,7 +41,7 @@ const (
 type revision struct {
 	Files    []compose.File `json:",omitempty"`
 	Services map[string]swarm.ServiceSpec
-	// Corrected names the services whose files were read by the Compose specification; see ADR 36.
+	// Corrected names the services whose files were read by the Compose specification; see ADR 34.
 	Corrected []string `json:",omitempty"`
 
 	number  int
