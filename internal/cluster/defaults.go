@@ -9,7 +9,7 @@ import (
 )
 
 // WithShownDefaults fills in the fields of a template that Docker never shows empty, and on which clients therefore
-// rely. They are not stored: a template that differs from its tasks' would restart them.
+// rely. They are stored only with a change: a template that differs from its tasks' would restart them.
 func WithShownDefaults(t swarm.TaskSpec) swarm.TaskSpec {
 	if t.RestartPolicy != nil {
 		r := *t.RestartPolicy

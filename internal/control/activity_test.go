@@ -33,7 +33,7 @@ func TestActivityNamesEachChangeButNoValues(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_web", threeReplicas), "")
 	w.want(w.deploy(w.root, "shop_web", threeReplicas, nextImage, onContainer(`"Env":["PASSWORD=x"]`)), "")
 	w.want(w.rollBack(w.anna, "shop_web"), "")
-	w.want(w.deploy(w.anna, "shop_web", threeReplicas, onTask(`"ForceUpdate":1`)), "")
+	w.want(w.deploy(w.anna, "shop_web", threeReplicas, onTask(`"ForceUpdate":1,"Runtime":"container"`)), "")
 	w.want(errorOf(w.RotateSecret(w.anna, "shop_own", []byte("x"))), "")
 	w.want(w.RemoveService(w.anna, "shop_web"), "")
 

@@ -61,8 +61,20 @@ func describeCreation(o cluster.Object) (action, detail string) {
 	return "create", detail
 }
 
+// asShown returns a record with the defaults that clients see and send back, which are no change.
+func asShown(o cluster.Object) cluster.Object {
+	s, ok := o.(*cluster.Service)
+	if !ok {
+		return o
+	}
+
+	shown := *s
+	shown.Spec.TaskTemplate = cluster.WithShownDefaults(s.Spec.TaskTemplate)
+	return &shown
+}
+
 func describeUpdate(old, o cluster.Object) (action, detail string) {
-	fields := changedFields("", reflect.ValueOf(old), reflect.ValueOf(o))
+	fields := changedFields("", reflect.ValueOf(asShown(old)), reflect.ValueOf(asShown(o)))
 	if slices.Contains(fields, "Versioned") {
 		return "", "" // the new version has the entry
 	}
