@@ -65,6 +65,7 @@ func startEdge(t testing.TB, task http.HandlerFunc, middlewares ...httproute.Mid
 	context.AfterFunc(t.Context(), func() { udp.Close() })
 
 	e := &testEdge{Proxy: New(slog.New(slog.DiscardHandler)), t: t}
+	e.bodies.dir = t.TempDir()
 	e.plain, e.secure, e.quic = plain.Addr().String(), secure.Addr().String(), udp.LocalAddr().String()
 	e.config.Backends = map[string][]netip.Addr{"web": {loopback}}
 	e.config.Routes = []httproute.Route{{

@@ -116,7 +116,6 @@ func TestBufferingOfRequests(t *testing.T) {
 		calls.Add(1)
 		echo(w, r)
 	}, httproute.Middleware{Buffering: &httproute.Buffering{MaxRequestBodyBytes: 10, MemRequestBodyBytes: 4}})
-	e.bodies.dir = t.TempDir()
 
 	post := func(body string, want ...string) {
 		t.Helper()

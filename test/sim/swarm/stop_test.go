@@ -78,9 +78,9 @@ func TestAClockJumpsByAYearAndBack(t *testing.T) {
 				job := serviceSpec("job", "job", 1)
 				job.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}}
 				job.Labels[cluster.LabelSchedule] = "@every 1h"
-				w.retryRequest(t, http.MethodGet, shoalapi.PathAlerts, nil) // turns alerts on
 				w.createService(t, "web", 2)
-				w.mustSettle(t)
+				w.mustSettle(t)                                             // first, since the rules are checked less often than it looks for writes
+				w.retryRequest(t, http.MethodGet, shoalapi.PathAlerts, nil) // turns alerts on
 
 				leader.clockOffset.Store(int64(year))
 				w.retryRequest(t, http.MethodPost, "/services/create", job)
