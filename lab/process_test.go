@@ -17,7 +17,7 @@ import (
 const helperEnv = "SHOAL_LAB_STRAY"
 
 // unshareOnOtherThread moves a thread other than the main one into a new network namespace, prints the namespace's
-// inode and blocks forever.
+// inode and waits for input.
 func unshareOnOtherThread() {
 	runtime.LockOSThread()
 	if syscall.Gettid() == os.Getpid() {
@@ -32,7 +32,8 @@ func unshareOnOtherThread() {
 	}
 
 	fmt.Println(st.Ino, err)
-	select {}
+	_, _ = os.Stdin.Read(make([]byte, 1)) // with every goroutine blocked, the runtime would end the process
+	os.Exit(0)
 }
 
 // startAndReadLine starts a command, which gets no input and is killed when the test ends, and returns its first line.
