@@ -241,7 +241,7 @@ type AlertRuleStatus struct {
 	BuiltIn bool
 	// Condition says in words when the rule holds.
 	Condition string
-	// Warning says that the rule names nothing that exists.
+	// Warning is set if the rule's service or node does not exist.
 	Warning string `json:",omitempty"`
 }
 
@@ -252,7 +252,7 @@ type ReceiverStatus struct {
 	Delivery Delivery
 	// Queued counts the notices that have yet to reach it.
 	Queued int
-	// Warning says that its stack does not exist.
+	// Warning is set if the receiver's stack does not exist.
 	Warning string `json:",omitempty"`
 }
 

@@ -35,7 +35,7 @@ type Volume struct {
 	// Declared holds the mounts' labels as last applied to Settings. A label overrides `volume update` only when it
 	// changes.
 	Declared map[string]string `json:",omitempty"`
-	// CopyOn lists the nodes that should keep a copy. While the volume is lost, it keeps those that have left the swarm.
+	// CopyOn lists the nodes that should keep a copy. While the volume is lost, it keeps those that have left.
 	CopyOn []string `json:",omitempty"`
 	// Lease is set if the home may write only while it holds a lease. It is a new ID each time that begins.
 	Lease string `json:",omitempty"`

@@ -182,7 +182,8 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 
 			m.stop()
 			if err := m.announceStop(n); err != nil {
-				n.log.Warn("no manager was told that this daemon stops: its tasks are replaced in seconds", "error", err)
+				n.log.Warn("no manager was told that this daemon stops: its tasks are replaced in seconds",
+					"error", err)
 			}
 
 			return nil

@@ -53,7 +53,9 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, kindZone, func(z *cluster.DNSZone) (string, any) { return z.Spec.Name, z.Spec })),
 		add(c.diffAlertRules()),
 		add(diffRecords(c, kindReceiver, func(r *cluster.Receiver) (string, any) { return r.Spec.Name, r.Spec })),
-		add(diffRecords(c, "alert silence", func(s *cluster.Silence) (string, any) { return s.Spec.Covered(), s.Spec })),
+		add(diffRecords(c, "alert silence", func(s *cluster.Silence) (string, any) {
+			return s.Spec.Covered(), s.Spec
+		})),
 		add(diffRecords(c, kindConsole, summarizeConsole)),
 		add(diffRecords(c, "user", c.summarizeAccount)),
 		add(c.listEndedSessions(), nil),

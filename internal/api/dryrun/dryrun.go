@@ -208,7 +208,8 @@ func (r *Runs) serveDryRun(id string, next http.Handler, w http.ResponseWriter, 
 		req.Header.Del(shoalapi.HeaderDryRun)
 		next.ServeHTTP(w, req)
 	default:
-		writeError(w, http.StatusNotImplemented, fmt.Errorf("%s %s cannot be previewed: a dry run covers only the swarm",
+		writeError(w, http.StatusNotImplemented, fmt.Errorf(
+			"%s %s cannot be previewed: a dry run covers only the swarm",
 			req.Method, httpapi.WithoutVersion(req.URL.Path)))
 	}
 }

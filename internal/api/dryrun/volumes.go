@@ -80,7 +80,9 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 		work.Notes = []string{"Writes since the copy would be missing."}
 	case cluster.SourceBackup:
 		work.Action = "restore"
-		work.Fields = []shoalapi.DryRunField{{Path: "Backup", To: fmt.Sprintf("%.8s in %s", m.Backup.ID, m.Backup.Place)}}
+		work.Fields = []shoalapi.DryRunField{
+			{Path: "Backup", To: fmt.Sprintf("%.8s in %s", m.Backup.ID, m.Backup.Place)},
+		}
 		if hasData {
 			work.Notes = []string{"Its tasks would restart with the backup's data."}
 		}

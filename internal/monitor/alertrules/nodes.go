@@ -117,7 +117,8 @@ func clockJumped(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
 	case jump.By > 0:
 		verdict = problem("jumped ahead by %s", by).because("if the date is wrong, set the leader's clock by NTP")
 	default:
-		verdict = problem("was set back by %s", by).because("check the leader's clock, and what was scheduled meanwhile")
+		verdict = problem("was set back by %s", by).
+			because("check the leader's clock, and what was scheduled meanwhile")
 	}
 
 	return func(yield func(cluster.AlertSubject, Verdict) bool) {

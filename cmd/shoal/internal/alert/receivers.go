@@ -36,7 +36,8 @@ func (c commands) newReceiverGroup() *cobra.Command {
 		cmd.Args = cli.ExactArgs(1)
 		cmd.Flags().StringSlice("mail", nil, "Send mail to these `addresses`")
 		addFlag(cmd, "url-secret", "The `secret` that holds the URL")
-		addFlag(cmd, "smtp", "The mail server, as `host:port`; after smtps:// with TLS from the start, after plain:// without")
+		addFlag(cmd, "smtp", "The mail server, as `host:port`; "+
+			"after smtps:// with TLS from the start, after plain:// without")
 		addFlag(cmd, "from", "The sender's `address` (default: the first of --mail)")
 		addFlag(cmd, "user", "The mail account's `name` (default: the sender)")
 		addFlag(cmd, "password-secret", "The `secret` that holds its password")

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// warnOfOutcome says what is wrong with the changed services after a wait that has succeeded. Docker's wait also
+// warnOfOutcome prints a warning for each changed service that is in trouble after its wait. Docker's wait also
 // succeeds for an update that was rolled back or went on despite failures, and scripts count on its exit code.
 func (c *Cli) warnOfOutcome(cmd *cobra.Command, serviceIDs []string) {
 	if detach, _ := cmd.Flags().GetBool("detach"); detach {

@@ -106,7 +106,9 @@ func (a *adapter) noteOrder(base, file map[string]any) {
 
 func (o listOrder) sortMounts(mounts []types.ServiceVolumeConfig) {
 	if o.mountsSorted {
-		slices.SortStableFunc(mounts, func(x, y types.ServiceVolumeConfig) int { return cmp.Compare(x.Target, y.Target) })
+		slices.SortStableFunc(mounts, func(x, y types.ServiceVolumeConfig) int {
+			return cmp.Compare(x.Target, y.Target)
+		})
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 )
 
-// ignoredKeys says what follows from ignoring a key of a service, where that is more than nothing.
+// ignoredKeys holds the consequence of ignoring a service's key, for those keys that have one.
 var ignoredKeys = map[string]string{
 	"container_name": "that name will not resolve: use the service's name, or give it `aliases` on a network",
 	"links":          "services reach each other by their names, and a link's alias will not resolve",
@@ -38,7 +38,8 @@ func (a *adapter) checkKeys(name string) {
 		for key := range s {
 			switch {
 			case types.ForbiddenProperties[key] != "":
-				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, types.ForbiddenProperties[key]), name, key)
+				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, types.ForbiddenProperties[key]),
+					name, key)
 				delete(s, key)
 			case ignoredKeys[key] != "":
 				a.warnIgnored(ignoredKeys[key], "services", name, key)

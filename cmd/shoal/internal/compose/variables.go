@@ -108,7 +108,8 @@ func applyTemplate(text string, lookup template.Mapping) (string, error) {
 
 	out, err := template.SubstituteWithOptions(text, lookup, template.WithoutLogging)
 	if _, invalid := errors.AsType[*template.InvalidTemplateError](err); invalid {
-		out, err = template.SubstituteWithOptions(text, lookup, template.WithoutLogging, template.WithPattern(multiLine))
+		out, err = template.SubstituteWithOptions(text, lookup,
+			template.WithoutLogging, template.WithPattern(multiLine))
 	}
 
 	return strings.ReplaceAll(out, gap, ""), err

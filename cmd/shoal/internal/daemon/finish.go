@@ -15,7 +15,7 @@ import (
 const finishTimeout = time.Minute
 
 // Finish calls send, which makes changes that belong together, and lets it go on if ctx ends or the terminal is lost.
-// It then says whether all was sent, and returns the cause of ctx's end. send must be safe to repeat.
+// It then prints whether all was sent, and returns the cause of ctx's end. send must be safe to repeat.
 func Finish(ctx context.Context, cli command.Cli, send func(context.Context) error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -54,7 +54,8 @@ func (r *retirement) preview(ctx context.Context, steps []retire.Step) error {
 
 	dryrun.Note(r.cli, fmt.Sprintf("Retiring %s would take these steps: %s.", name, strings.Join(names, ", ")))
 	if left := len(r.swarm.managers()) - 1; isManager(r.node) {
-		dryrun.Note(r.cli, fmt.Sprintf("The swarm would have %s. %s", text.Count(left, "manager"), describeTolerance(left)))
+		dryrun.Note(r.cli, fmt.Sprintf("The swarm would have %s. %s",
+			text.Count(left, "manager"), describeTolerance(left)))
 	}
 	dryrun.Note(r.cli, "Not checked: whether its tasks can run elsewhere.")
 	return nil

@@ -87,7 +87,8 @@ func existingVersions(cli command.Cli) versionChoice {
 
 		found, err = inspectID(ctx, cli.Client(), kind, name)
 		if err == nil {
-			fmt.Fprintf(cli.Err(), "WARNING: %s %s: the revision's version is gone, using the current one\n", kind, name)
+			fmt.Fprintf(cli.Err(), "WARNING: %s %s: the revision's version is gone, using the current one\n",
+				kind, name)
 		}
 		return found, err
 	}
@@ -131,8 +132,9 @@ func unretiredVersions(cli command.Cli) versionChoice {
 		case i < 0, all[i].Current:
 		case all[i].Retired && all[0].Current:
 			chosen[id] = all[0].ID
-			fmt.Fprintf(cli.Err(), "WARNING: %[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the "+
-				"revision's version %[4]d: to go back, rotate it to the old value\n",
+			fmt.Fprintf(cli.Err(),
+				"WARNING: %[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the "+
+					"revision's version %[4]d: to go back, rotate it to the old value\n",
 				kind, all[0].Name, all[0].Version, all[i].Version)
 		default:
 			fmt.Fprintf(cli.Out(), "Restoring version %d of %s %s\n", all[i].Version, kind, name)

@@ -174,7 +174,7 @@ func equalSpecs(a, b map[string]swarm.ServiceSpec) bool {
 	})
 }
 
-// comparableForm returns a spec as decoded JSON, with the defaults that a daemon shows but files and revisions may lack.
+// comparableForm returns a spec as decoded JSON, with the defaults that a daemon shows and a file may lack.
 func comparableForm(spec swarm.ServiceSpec) (out any, err error) {
 	spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
 	text, err := json.Marshal(spec)

@@ -55,7 +55,8 @@ func describeFinish(levels shoalapi.FinishedUpgrade) string {
 		return fmt.Sprintf("The swarm has feature level %d already. Nothing was changed.", levels.From)
 	}
 
-	text := fmt.Sprintf("The upgrade is finished: the swarm's feature level rose from %d to %d.\n", levels.From, levels.To)
+	text := fmt.Sprintf("The upgrade is finished: the swarm's feature level rose from %d to %d.\n",
+		levels.From, levels.To)
 	if levels.From < cluster.Level3 {
 		text += "Alerts and activity are recorded. New services follow their volumes' data and\nspread over zones.\n"
 	}

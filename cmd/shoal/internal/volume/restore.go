@@ -112,7 +112,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	return awaitTasks(ctx, dockerCLI, v.ID)
 }
 
-// describeUnchecked says what is unknown of a backup that was taken from a large place without listing it.
+// describeUnchecked returns a caveat for a backup that was chosen without listing its large place.
 func describeUnchecked(b cluster.Backup, v *cluster.VolumeStatus, place string) string {
 	if isRecorded(b, v) {
 		return "It is the volume's last on record. For others: shoal backup ls " + place

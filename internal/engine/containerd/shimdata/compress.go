@@ -61,8 +61,8 @@ func compressFile(path string) error {
 // BlockSize is the most text that one member of a compressed log holds.
 const BlockSize = 256 << 10
 
-// ReadBlocks reads r to its end through buf, and passes everything to each. A block ends as [EndOfLines] says, unless it
-// is the last one or has no newline at all.
+// ReadBlocks reads r to its end through buf, and passes everything to each. A block ends as [EndOfLines] says, unless
+// it is the last one or has no newline at all.
 func ReadBlocks(r io.Reader, buf []byte, each func(block []byte) error) error {
 	for filled := 0; ; {
 		n, readErr := r.Read(buf[filled:])
