@@ -42,6 +42,11 @@ type adapter struct {
 	extras map[string]*extras       // by service
 	ipv6   map[string]bool          // by network
 	inline map[string]inlineContent // by "secret/NAME" or "config/NAME"
+
+	// A deploy acts on these before it sends the stack.
+	builds   []Build
+	binds    []Bind
+	commands []SecretCommand
 }
 
 // dependency is one entry of depends_on.
@@ -73,7 +78,8 @@ func (a *adapter) adapt() {
 
 	a.convertComposeSpec()
 	for _, name := range a.serviceNames() {
-		a.dropBuild(name)
+		a.takeBuild(name)
+		a.noteBinds(name)
 		a.readDependencies(name)
 		a.convertHostAccess(name)
 		a.convertRestart(name)
@@ -177,25 +183,6 @@ func (a *adapter) applyProfiles() {
 				delete(services, name)
 			}
 		}
-	}
-}
-
-// dropBuild removes build, which is an error only if the service has no image.
-func (a *adapter) dropBuild(name string) {
-	if len(a.takeKey(name, "build")) == 0 {
-		return
-	}
-
-	if a.hasKey(name, "image") {
-		a.warn(fmt.Sprintf("services.%s.build is ignored: `image` is deployed as it is", name), name, "build")
-		return
-	}
-
-	msg := fmt.Sprintf("services.%s.build: a swarm does not build images: "+
-		"build it, push it to a registry that every node can reach, and set `image`", name)
-	a.refuse(msg, name, "build")
-	for s := range a.definitions(name) {
-		s["image"] = "unbuilt" // avoids a second error
 	}
 }
 

@@ -63,14 +63,3 @@ func (a *adapter) takeContent(kind, name string, o *types.FileObjectConfig) (dat
 	}
 	return data, ok
 }
-
-// checkBindSources refuses a bundle's relative bind mounts, since it has no directory.
-func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
-	for _, v := range svc.Volumes {
-		if a.bundle != nil && v.Type == "bind" && !filepath.IsAbs(v.Source) {
-			return fmt.Errorf("service %s: the source %q of a bind mount is relative: give its full path on the nodes",
-				svc.Name, v.Source)
-		}
-	}
-	return nil
-}

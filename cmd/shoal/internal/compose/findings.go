@@ -74,13 +74,20 @@ func (a *adapter) warn(text string, path ...string) {
 	a.record(finding{text: text}, a.sources, append([]string{"services"}, path...)...)
 }
 
-// record adds f at the longest prefix of path that exists in one of the files. On a tie, the later file wins.
+// record adds f at the place of path in the files.
 func (a *adapter) record(f finding, files []sourceFile, path ...string) {
+	at := a.locate(files, path)
+	f.file, f.line = at.File, at.Line
+	a.findings = append(a.findings, f)
+}
+
+// locate returns the longest prefix of path that exists in one of the files. On a tie, the later file wins.
+func (a *adapter) locate(files []sourceFile, path []string) Position {
 	if len(files) > 1 {
 		files, path = a.traceElement(files, path)
 	}
 
-	f.file = files[0].name
+	at := Position{File: files[0].name}
 	depth := 0
 	for _, s := range files {
 		node := s.root
@@ -92,12 +99,12 @@ func (a *adapter) record(f finding, files []sourceFile, path ...string) {
 
 			node = v
 			if i >= depth {
-				f.file, f.line, depth = s.name, k.Line, i
+				at, depth = Position{s.name, k.Line}, i
 			}
 		}
 	}
 
-	a.findings = append(a.findings, f)
+	return at
 }
 
 // traceElement translates a path through a merged list to the file, and the path there, that its element comes from.

@@ -26,6 +26,8 @@ type Options struct {
 	Profiles          []string          // active profiles, in addition to COMPOSE_PROFILES
 	Env               map[string]string // variables, which override those of the .env file
 	SkipInterpolation bool
+	Reading           Reading
+	Build             bool // also build the services that name an image
 	// Edge, if set, returns the settings by which the edge reads labels, or nil while it is disabled.
 	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.

@@ -36,6 +36,7 @@ type Stack struct {
 	config    *types.Config
 	namespace convert.Namespace
 	ports     map[string]string // service by claim
+	edits     map[string][]func(*swarm.ServiceSpec)
 }
 
 var (
@@ -51,7 +52,29 @@ func (a *adapter) newStack(name string, cfg *types.Config) *Stack {
 		config:    cfg,
 		namespace: convert.NewNamespace(name),
 		ports:     map[string]string{},
+		edits:     map[string][]func(*swarm.ServiceSpec){},
 	}
+}
+
+// Edit changes the spec of a service, named as in the file, in s.Services and in what [Stack.ResolveServices] returns.
+func (s *Stack) Edit(service string, edit func(*swarm.ServiceSpec)) {
+	s.edits[service] = append(s.edits[service], edit)
+	for i := range s.Services {
+		if s.Services[i].Name == s.namespace.Scope(service) {
+			edit(&s.Services[i])
+		}
+	}
+}
+
+// Files returns the Compose files as they were read: those of the options but standard input, and those that they
+// include or extend.
+func (s *Stack) Files() (given, referenced []File) {
+	for _, file := range s.adapter.sources {
+		if file.name != "-" {
+			given = append(given, File{file.name, file.text})
+		}
+	}
+	return given, nil
 }
 
 // convertObjects fills s from its config. It checks each object with the functions that a manager uses.
@@ -319,6 +342,11 @@ func (s *Stack) convertService(
 	slices.SortFunc(c.Configs, func(a, b *swarm.ConfigReference) int {
 		return cmp.Or(cmp.Compare(a.ConfigName, b.ConfigName), cmp.Compare(fmt.Sprint(a.File), fmt.Sprint(b.File)))
 	})
+
+	for _, edit := range s.edits[svc.Name] {
+		edit(&spec)
+	}
+
 	return spec, nil
 }
 

@@ -137,7 +137,8 @@ func (a *adapter) reportVariables() (ok bool) {
 	for _, f := range a.variableFindings {
 		if len(f.path) > 2 && f.path[0] == "services" {
 			_, disabled := a.disabled[f.path[1]]
-			if disabled || f.path[2] == "build" || slices.Contains(composeOnlyKeys, f.path[2]) {
+			unbuilt := f.path[2] == "build" && !a.isBuilt(f.path[1])
+			if disabled || unbuilt || slices.Contains(composeOnlyKeys, f.path[2]) {
 				continue
 			}
 		}

@@ -15,6 +15,7 @@ import (
 // sourceFile is a parsed Compose file.
 type sourceFile struct {
 	name string
+	text string
 	root *yaml.Node // syntax tree, for line numbers and tags
 	// written is the decoded content. dict starts as a copy, in which variables are then substituted.
 	written, dict map[string]any
@@ -33,7 +34,7 @@ var (
 
 // parseFile parses a Compose file. If it is not a YAML mapping, the finding has the place and the cause.
 func parseFile(name string, text []byte) (sourceFile, *finding) {
-	s := sourceFile{name: name, root: &yaml.Node{}, respelled: map[string]string{}}
+	s := sourceFile{name: name, text: string(text), root: &yaml.Node{}, respelled: map[string]string{}}
 	lines := strings.SplitAfter(lineEnds.Replace(string(text)), "\n")
 	fail := func(line int, msg string) (sourceFile, *finding) {
 		f := explainSyntax(lines, line, msg)
