@@ -47,6 +47,8 @@ const (
 	KindEdge Kind = "edge"
 	// KindCertificate is a host name's certificate. Its key is sent only to nodes with the edge.
 	KindCertificate Kind = "certificate"
+	// KindImage is an image that is in no registry, and that nodes keep for the swarm.
+	KindImage Kind = "image"
 )
 
 // The kinds of record for alerts.

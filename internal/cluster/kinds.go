@@ -32,6 +32,7 @@ var kindTable = []struct {
 	{KindReceiver, func() Object { return &Receiver{} }, Level3},
 	{KindSilence, func() Object { return &Silence{} }, Level3},
 	{KindNotice, func() Object { return &Notice{} }, Level3},
+	{KindImage, func() Object { return &Image{} }, Level4},
 }
 
 // Kinds lists every kind of record.

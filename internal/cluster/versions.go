@@ -10,9 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// labelKeeps is a config label with the comma-separated IDs of secrets and configs to retain even after newer
-// versions have replaced them. A stack revision uses it to keep the versions needed for a rollback.
-const labelKeeps = "shoal.keeps"
+// LabelKeeps is a config label with the comma-separated IDs of secrets, configs and images to retain even after newer
+// versions have replaced them. A stack revision uses it to keep what a rollback needs.
+const LabelKeeps = "shoal.keeps"
 
 // LabelRevision marks a config as a revision of its stack, and holds the revision's number.
 const LabelRevision = "shoal.stack.revision"
@@ -82,10 +82,10 @@ func SecretAndConfigIDs(t *swarm.TaskSpec) iter.Seq[string] {
 	}
 }
 
-// KeptIDs yields the IDs in the config's [labelKeeps] label.
+// KeptIDs yields the IDs in the config's [LabelKeeps] label.
 func (c *Config) KeptIDs() iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for id := range strings.SplitSeq(c.Spec.Labels[labelKeeps], ",") {
+		for id := range strings.SplitSeq(c.Spec.Labels[LabelKeeps], ",") {
 			if id != "" && !yield(id) {
 				return
 			}

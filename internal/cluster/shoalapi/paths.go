@@ -48,6 +48,9 @@ const (
 	PathConfigVersions Pattern = Prefix + "/configs/{id}/versions"
 )
 
+// PathImages lists the images that the swarm keeps, those of one stack with the parameter "stack", and adds one.
+const PathImages = Prefix + "/images"
+
 // Dry runs.
 const (
 	PathDryRuns = Prefix + "/dryruns"

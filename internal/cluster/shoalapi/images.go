@@ -1,0 +1,39 @@
+package shoalapi
+
+import "shoal.dev/shoal/internal/cluster"
+
+// AddImage is the body of a POST to [PathImages], which makes an image that nodes have just built or loaded the
+// swarm's. To add an archive, send it to Docker's POST /images/load, and then name its digest in a part without a node.
+type AddImage struct {
+	// Names holds repositories below [cluster.SwarmImageHost], such as swarm.alt/shop/web, or tags, which move to this
+	// image. The first gives the reference in the answer.
+	Names []string
+	// Stack, Source and Builder are optional; see [cluster.Image].
+	Stack   string `json:",omitempty"`
+	Source  string `json:",omitempty"`
+	Builder string `json:",omitempty"`
+	// Parts has one image, which is taken as it is, or one for each platform, which are joined in an index.
+	Parts []AddImagePart
+}
+
+// AddImagePart names an image on a node.
+type AddImagePart struct {
+	// Node is the node's ID, or "" for the manager that is called.
+	Node string `json:",omitempty"`
+	// Digest is the image's ID on that node.
+	Digest string
+	// Platform, such as linux/arm64, is refused if the image lacks it. If it is empty, the image's own are taken.
+	Platform string `json:",omitempty"`
+}
+
+// SwarmImage describes an image of the swarm. A POST to [PathImages] returns one, and a GET a list, the newest first.
+type SwarmImage struct {
+	cluster.Image
+	// Reference is what a spec names it by: swarm.alt/REPOSITORY@DIGEST.
+	Reference string
+	// Copies counts the holders that are up, and WantedCopies the nodes that could keep one, up to three.
+	Copies       int
+	WantedCopies int
+	// Users lists the names of the services and revisions that use the image, sorted.
+	Users []string `json:",omitempty"`
+}
