@@ -193,7 +193,7 @@ func validateFileReferences(s *swarm.ServiceSpec) error {
 		}
 	}
 
-	return nil
+	return validateSecretVariables(c)
 }
 
 // validateFileTarget checks a file's owner and that no other file has its path, which it adds to taken. given is the

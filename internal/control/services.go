@@ -158,6 +158,9 @@ func (c *Control) CreateService(
 		if err := requireEdgeLevel(tx, s); err != nil {
 			return err
 		}
+		if err := requireTemplateLevel(tx, s); err != nil {
+			return err
+		}
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
 		}
@@ -436,6 +439,9 @@ func (c *Control) UpdateService(
 			return err
 		}
 		if err := requireEdgeLevel(tx, s); err != nil {
+			return err
+		}
+		if err := requireTemplateLevel(tx, s); err != nil {
 			return err
 		}
 		if err := checkSpelling(tx.Snapshot, s); err != nil {

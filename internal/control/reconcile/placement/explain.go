@@ -22,6 +22,7 @@ var filterNames = [numFilters]string{
 	filterDisk:        "disk",
 	filterResources:   "resources",
 	filterAccess:      "privileges",
+	filterVersion:     "version",
 	filterPlugins:     "plugins",
 	filterEncryption:  "encryption",
 	filterConstraints: "constraints",
@@ -154,6 +155,8 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 		return fmt.Sprintf("the disk was found %d%% full", cand.DiskFull)
 	case filterResources:
 		return strings.Join(pl.shortages(cand), "; ")
+	case filterVersion:
+		return cluster.FindLevel4Feature(&pl.task.Spec) + " needs a newer version of Shoal: upgrade the node"
 	case filterPlugins:
 		var missing []string
 		for _, p := range missingPlugins(pl.plugins, cand.Node) {

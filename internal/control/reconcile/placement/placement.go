@@ -64,6 +64,7 @@ func affectsPlacement(e store.Event) bool {
 		return old == nil || n == nil ||
 			old.Status != n.Status ||
 			old.DiskFull != n.DiskFull ||
+			old.Level != n.Level ||
 			old.Encryption != n.Encryption ||
 			!reflect.DeepEqual(old.Spec, n.Spec) ||
 			!reflect.DeepEqual(old.Description, n.Description)
@@ -196,6 +197,7 @@ func sameRequirements(a, b *cluster.Task) bool {
 	return slices.Equal(a.HostPorts, b.HostPorts) &&
 		(a.Access == nil) == (b.Access == nil) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(requiredPlugins(x), requiredPlugins(y))) &&
+		(x.ContainerSpec == y.ContainerSpec || cluster.FindLevel4Feature(x) == cluster.FindLevel4Feature(y)) &&
 		(x.Placement == y.Placement || reflect.DeepEqual(x.Placement, y.Placement)) &&
 		(x.Resources == y.Resources || reflect.DeepEqual(cluster.Reservations(x), cluster.Reservations(y)))
 }

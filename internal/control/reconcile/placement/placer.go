@@ -20,6 +20,7 @@ const (
 	filterDisk
 	filterResources
 	filterAccess
+	filterVersion
 	filterPlugins
 	filterEncryption
 	filterConstraints
@@ -52,6 +53,7 @@ func filterMessage(filter, nodes int) string {
 	what := [...]string{
 		filterDisk:        "disk nearly full",
 		filterResources:   "insufficient resources",
+		filterVersion:     "version of Shoal too old",
 		filterPlugins:     "missing plugin",
 		filterEncryption:  "encrypted networks not possible",
 		filterConstraints: "scheduling constraints not satisfied",
@@ -146,6 +148,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	seed := h.Sum64() | 1
 
 	denied := accessDenied(set.snap, t)
+	needsLevel4 := cluster.FindLevel4Feature(&t.Spec) != ""
 	candidates := make([]candidate, len(set.nodes))
 	pl.candidates = make([]*candidate, 0, len(set.nodes))
 	for i := range set.nodes {
@@ -165,6 +168,8 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 			cand.blocked = filterDisk
 		case denied:
 			cand.blocked = filterAccess
+		case needsLevel4 && info.FeatureLevel() < cluster.Level4:
+			cand.blocked = filterVersion
 		case len(missingPlugins(pl.plugins, info.Node)) > 0:
 			cand.blocked = filterPlugins
 		case pl.encrypted && !info.Encryption.Available():

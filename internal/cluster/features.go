@@ -1,0 +1,28 @@
+package cluster
+
+import "github.com/moby/moby/api/types/swarm"
+
+// level4Features lists the settings of a task that a version below [Level4] would store or run without understanding
+// them. Each name fits in front of "needs a newer version".
+var level4Features = []struct {
+	name   string
+	usedBy func(*swarm.ContainerSpec) bool
+}{
+	{"a secret as a variable", hasSecretVariables},
+}
+
+// FindLevel4Feature names a setting of the template that needs [Level4], or returns "". Writing such a template raises
+// the swarm's level, and older nodes get none of its tasks.
+func FindLevel4Feature(t *swarm.TaskSpec) string {
+	if t.ContainerSpec == nil {
+		return ""
+	}
+
+	for _, f := range level4Features {
+		if f.usedBy(t.ContainerSpec) {
+			return f.name
+		}
+	}
+
+	return ""
+}
