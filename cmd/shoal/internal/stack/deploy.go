@@ -25,6 +25,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // addFileOptions adds --profile to cmd. The function it returns reads the flags that select Compose files.
@@ -39,6 +41,7 @@ func addFileOptions(cmd *cobra.Command, cli command.Cli) func() compose.Options 
 			Profiles:          *profiles,
 			Env:               compose.Environment(),
 			SkipInterpolation: isSet(cmd.Flags(), "skip-interpolation"),
+			Build:             isSet(cmd.Flags(), "build"),
 		}
 		if b := bundleOf(cmd); b != nil {
 			opts = b.Options()
@@ -69,6 +72,10 @@ func replaceConfig(config *cobra.Command, cli command.Cli) {
 func replaceDeploy(deploy *cobra.Command, cli *dryrun.Cli) {
 	options := addFileOptions(deploy, cli)
 	deploy.Flags().Bool(acceptFlag, false, "Also change values that an older client misread")
+	deploy.Flags().Bool("build", false, "Also build the services that name an image")
+	deploy.Flags().Bool("no-cache", false, "Build anew, without the cache")
+	deploy.Flags().Bool("pull", false, "Take newer images, also as the base of builds")
+	addCommandFlags(deploy.Flags())
 	deploy.RunE = func(cmd *cobra.Command, args []string) error {
 		if strings.Trim(args[0], " \t\r\n\"'") == "" {
 			return fmt.Errorf("invalid stack name: %q", args[0])
@@ -85,11 +92,19 @@ func replaceDeploy(deploy *cobra.Command, cli *dryrun.Cli) {
 		}
 
 		d := &deployment{
-			cli:    cli,
-			flags:  cmd.Flags(),
-			stack:  stack,
-			former: sync.OnceValue(stack.Former),
+			cli:      cli,
+			flags:    cmd.Flags(),
+			stack:    stack,
+			progress: progress.New(cli.Out(), cli.Err()),
+			isDryRun: cli.InDryRun(),
+			isBundle: bundleOf(cmd) != nil,
+			notes:    map[string][]string{},
+			former:   sync.OnceValue(stack.Former),
 		}
+		if err := d.prepare(cmd.Context()); err != nil {
+			return err
+		}
+
 		apply := func(cmd *cobra.Command, _ []string) error { return d.apply(cmd.Context()) }
 		if !cli.InDryRun() {
 			if err := cli.Preflight(cmd, args, apply); err != nil {
@@ -119,12 +134,40 @@ func replaceDeploy(deploy *cobra.Command, cli *dryrun.Cli) {
 
 // deployment applies a stack to the swarm, or to a dry run's copy.
 type deployment struct {
-	cli     command.Cli
-	flags   *pflag.FlagSet
-	stack   *compose.Stack
+	cli      command.Cli
+	flags    *pflag.FlagSet
+	stack    *compose.Stack
+	progress *progress.Printer
+
+	isDryRun       bool // nothing may be built or sent
+	isBundle       bool // the files come from the console: this host's disk and programs are out of bounds
+	changesReading bool // the stack exists, and --reading gives it another
+
+	notes  map[string][]string // see note
+	inputs []func() []string   // each lists files and folders whose change makes --watch deploy again
+
 	former  func() *compose.Stack
 	current map[string]swarm.Service // the stack's services before the deploy, by name
 	ids     []string                 // of the services that the deploy has created or updated
+}
+
+// note adds a sentence to the plan, below the service with the given full name, if that is created or updated.
+func (d *deployment) note(service, format string, args ...any) {
+	d.notes[service] = append(d.notes[service], fmt.Sprintf(format, args...))
+}
+
+// prepare checks the stack against what is deployed, and then completes it with what only the client can make. It
+// changes no service.
+func (d *deployment) prepare(ctx context.Context) error {
+	for _, step := range []func(context.Context) error{
+		d.checkDeployed, d.planCopies, d.runSecretCommands, d.buildImages, d.sendCopies,
+	} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // applyAndRecord applies the stack and saves a revision. If the stack exists but has no revisions, its state before
@@ -173,7 +216,8 @@ func (d *deployment) wait(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (d *deployment) apply(ctx context.Context) error {
+// checkDeployed reads the stack's services, and refuses changes that would harm their data.
+func (d *deployment) checkDeployed(ctx context.Context) error {
 	info, err := d.cli.Client().Info(ctx, client.InfoOptions{})
 	if err != nil {
 		return err
@@ -190,10 +234,11 @@ func (d *deployment) apply(ctx context.Context) error {
 	if err := d.checkCorrections(ctx); err != nil {
 		return err
 	}
-	if err := checkVolumes(d.current, d.stack.Services); err != nil {
-		return err
-	}
 
+	return checkVolumes(d.current, d.stack.Services)
+}
+
+func (d *deployment) apply(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
 		d.checkExternalNetworks, d.pruneServices, d.createNetworks, d.storeSecrets, d.storeConfigs, d.deployServices,
 	} {
@@ -416,6 +461,8 @@ func (d *deployment) deployService(ctx context.Context, spec swarm.ServiceSpec) 
 func (d *deployment) chooseImage(ctx context.Context, spec *swarm.ServiceSpec, auth string) (query bool) {
 	c, old := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec
 	switch resolve, _ := d.flags.GetString("resolve-image"); {
+	case cluster.IsSwarmImage(c.Image): // no registry knows it
+		return false
 	case resolve != "always" && old.Labels[convert.LabelImage] == c.Image:
 		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
 		placement, deployed := spec.TaskTemplate.Placement, old.TaskTemplate.Placement

@@ -1,0 +1,264 @@
+// Package progress shows what a long command is doing.
+//
+// On a terminal, each step under way has a line at the bottom that is redrawn, and leaves one line when it ends. In a
+// log nothing is redrawn: it gets a line when a step starts, its output, and its status now and then.
+package progress
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/docker/cli/cli/streams"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+)
+
+const (
+	// redrawInterval is how often a terminal's lines are redrawn.
+	redrawInterval = 100 * time.Millisecond
+	// logInterval is the least time between two lines about the status of one step in a log.
+	logInterval = 5 * time.Second
+	// keptLines is the number of a step's last lines of output that a terminal shows if it fails.
+	keptLines = 20
+	// maxLineSize is the number of bytes after which a line of output is broken.
+	maxLineSize = 4 << 10
+	// defaultWidth and defaultHeight stand in for the size of a terminal that tells none.
+	defaultWidth, defaultHeight = 80, 24
+	// outputPrefix begins the lines that quote a program.
+	outputPrefix = "    | "
+)
+
+// Printer prints steps. It and its steps are safe for concurrent use. While a step is under way, all output must go
+// through the printer.
+type Printer struct {
+	out, err io.Writer
+	size     func() (height, width uint) // nil for a log
+	now      func() time.Time
+
+	mu     sync.Mutex
+	steps  []*Step // under way
+	drawn  int     // lines at the bottom of the terminal
+	redraw *time.Timer
+}
+
+// New returns a printer that writes to out, and warnings to err.
+func New(out *streams.Out, err io.Writer) *Printer {
+	p := &Printer{out: out, err: err, now: time.Now}
+	if out.IsTerminal() {
+		p.size = out.GetTtySize
+	}
+	return p
+}
+
+// Printf prints a line that stays.
+func (p *Printer) Printf(format string, args ...any) { p.print(p.out, fmt.Sprintf(format, args...)) }
+
+// Warnf prints a warning, wrapped at 80 columns.
+func (p *Printer) Warnf(format string, args ...any) {
+	p.print(p.err, Wrap("WARNING: "+fmt.Sprintf(format, args...), "  "))
+}
+
+func (p *Printer) print(w io.Writer, text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.erase()
+	fmt.Fprintln(w, text)
+	p.draw()
+}
+
+// Step is one piece of work. End it with [Step.Done], [Step.Fail] or [Step.End]; calls after the first do nothing.
+type Step struct {
+	p        *Printer
+	title    string
+	started  time.Time
+	status   string
+	loggedAt time.Time
+	partial  string   // output after the last newline
+	lines    []string // the last lines of output
+}
+
+// Start begins a step with a title such as "Building web on node2 (linux/amd64)".
+func (p *Printer) Start(title string) *Step {
+	s := p.StartQuietly(title)
+	if p.size == nil {
+		p.Printf("%s", s.title)
+	}
+	return s
+}
+
+// StartQuietly begins a step that a log mentions only when it ends or takes long.
+func (p *Printer) StartQuietly(title string) *Step {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	s := &Step{p: p, title: daemon.Printable(title), started: p.now()}
+	s.loggedAt = s.started
+	p.steps = append(p.steps, s)
+	p.erase()
+	p.draw()
+	return s
+}
+
+// Status says where the step is, as in "sent 12MB". It may be called often.
+func (s *Step) Status(format string, args ...any) {
+	p := s.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	s.status = daemon.Printable(fmt.Sprintf(format, args...))
+	if p.size == nil && p.now().Sub(s.loggedAt) >= logInterval && slices.Contains(p.steps, s) {
+		s.loggedAt = p.now()
+		fmt.Fprintln(p.out, cut(s.describe(), defaultWidth))
+	}
+}
+
+// Write takes the output of a program. A log gets all of it. A terminal shows the last line, and more at a failure.
+func (s *Step) Write(data []byte) (int, error) {
+	s.p.mu.Lock()
+	defer s.p.mu.Unlock()
+
+	lines := strings.Split(s.partial+string(data), "\n")
+	s.partial = ""
+	if last := lines[len(lines)-1]; len(last) < maxLineSize {
+		s.partial, lines = last, lines[:len(lines)-1]
+	}
+
+	for _, line := range lines {
+		s.addLine(line)
+	}
+	return len(data), nil
+}
+
+func (s *Step) addLine(line string) {
+	line = Quote(line)
+	if s.p.size == nil {
+		fmt.Fprintln(s.p.out, line)
+		return
+	}
+
+	s.lines = append(s.lines, line)
+	s.lines = s.lines[max(0, len(s.lines)-keptLines):]
+}
+
+// Quote returns a line of a program's output as it is shown: indented, and without control characters.
+func Quote(line string) string {
+	line = strings.TrimRight(line, "\r\n")
+	line = line[strings.LastIndexByte(line, '\r')+1:] // as a terminal shows it
+	return strings.TrimRight(outputPrefix+daemon.Printable(line), " ")
+}
+
+// Done ends the step with its title and the time that it took.
+func (s *Step) Done() { s.end(s.title+": "+Seconds(s.p.now().Sub(s.started)), false) }
+
+// Fail ends the step with its last lines of output. The caller reports the error.
+func (s *Step) Fail() { s.end(s.title+": failed after "+Seconds(s.p.now().Sub(s.started)), true) }
+
+// End ends the step with a line of the caller's, or with none if that is empty.
+func (s *Step) End(line string) { s.end(line, false) }
+
+func (s *Step) end(line string, showOutput bool) {
+	p := s.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	i := slices.Index(p.steps, s)
+	if i < 0 {
+		return
+	}
+
+	p.steps = slices.Delete(p.steps, i, i+1)
+	if s.partial != "" {
+		s.addLine(s.partial)
+	}
+
+	p.erase()
+	if line != "" {
+		fmt.Fprintln(p.out, line)
+	}
+	if showOutput && len(s.lines) > 0 {
+		fmt.Fprintln(p.out, strings.Join(s.lines, "\n"))
+	}
+	p.draw()
+}
+
+func (s *Step) describe() string {
+	text := s.title
+	if s.status != "" && !strings.HasSuffix(text, " ") { // a title that ends with a space is a table's column
+		text += ": "
+	}
+	return text + s.status
+}
+
+// erase removes the lines of the steps from a terminal.
+func (p *Printer) erase() {
+	if p.drawn > 0 {
+		fmt.Fprintf(p.out, "\x1b[%dA\x1b[J", p.drawn)
+		p.drawn = 0
+	}
+}
+
+// draw prints the lines of the steps on a terminal, and plans the next time. No line wraps or scrolls out of sight,
+// since erase could not reach it.
+func (p *Printer) draw() {
+	if p.redraw != nil {
+		p.redraw.Stop()
+	}
+	if p.size == nil || len(p.steps) == 0 {
+		return
+	}
+
+	height, width := p.size()
+	if height < 2 || width < 20 {
+		height, width = defaultHeight, defaultWidth
+	}
+
+	var lines []string
+	for _, s := range p.steps {
+		clock := " (" + Seconds(p.now().Sub(s.started)) + ")"
+		lines = append(lines, cut(s.describe(), int(width)-1-len(clock))+clock)
+		if n := len(s.lines); n > 0 {
+			lines = append(lines, cut(s.lines[n-1], int(width)-1))
+		}
+	}
+
+	lines = lines[:min(len(lines), int(height)-1)]
+	fmt.Fprintln(p.out, strings.Join(lines, "\n"))
+	p.drawn = len(lines)
+	p.redraw = time.AfterFunc(redrawInterval, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+
+		p.erase()
+		p.draw()
+	})
+}
+
+// cut shortens text to width characters.
+func cut(text string, width int) string {
+	if r := []rune(text); len(r) > width {
+		return string(r[:width-1]) + "…"
+	}
+	return text
+}
+
+// Seconds words a duration in whole seconds, as "41 s".
+func Seconds(d time.Duration) string { return fmt.Sprintf("%d s", d.Round(time.Second)/time.Second) }
+
+// Wrap breaks text at spaces into lines of 80 columns. All but the first begin with indent.
+func Wrap(text, indent string) string {
+	var lines []string
+	line := ""
+	for word := range strings.SplitAfterSeq(daemon.Printable(text), " ") {
+		if len([]rune(strings.TrimRight(line+word, " "))) > defaultWidth && strings.TrimSpace(line) != "" {
+			lines = append(lines, strings.TrimRight(line, " "))
+			line = indent
+		}
+		line += word
+	}
+	return strings.Join(append(lines, line), "\n")
+}
