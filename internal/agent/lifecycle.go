@@ -123,6 +123,9 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	if err := r.ensureImage(taskCtx, t); err != nil {
 		return err
 	}
+	if err := r.fetchMountedImages(taskCtx, t); err != nil {
+		return err
+	}
 	if err := r.waitForVolumes(taskCtx); err != nil {
 		return err
 	}

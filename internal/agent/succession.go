@@ -72,7 +72,8 @@ func sharesStorage(a, b *cluster.Task) bool {
 	}
 
 	for _, m := range a.Spec.ContainerSpec.Mounts {
-		if m.ReadOnly || m.Source == "" || m.Type != mount.TypeVolume && a.ServiceName != b.ServiceName {
+		private := m.Source == "" || m.Type == mount.TypeImage
+		if m.ReadOnly || private || m.Type != mount.TypeVolume && a.ServiceName != b.ServiceName {
 			continue
 		}
 

@@ -64,6 +64,12 @@ func unsupportedContainerFeatures(c *swarm.ContainerSpec) []unsupportedFeature {
 	requested := c.Privileges != nil && !privilegesSupported(*c.Privileges)
 	out := []unsupportedFeature{{requested, "credential specs and SELinux labels", "ContainerSpec.Privileges"}}
 	for _, m := range c.Mounts {
+		if m.Type == mount.TypeImage {
+			what := "mounts of images other than " + SwarmImageHost + "/NAME@DIGEST"
+			out = append(out, unsupportedFeature{SwarmImageID(m.Source) == "", what, "ContainerSpec.Mounts"})
+			continue
+		}
+
 		out = append(out, unsupportedFeature{
 			m.Type != mount.TypeBind && m.Type != mount.TypeTmpfs && m.Type != mount.TypeVolume,
 			fmt.Sprintf("mounts of type %q", string(m.Type)), "ContainerSpec.Mounts",

@@ -257,7 +257,11 @@ func TestUnsupported(t *testing.T) {
 		{"global job", func(s *S) { s.Mode = swarm.ServiceMode{GlobalJob: &swarm.GlobalJob{}} }, ""},
 		{"image mount", cs(func(c *swarm.ContainerSpec) {
 			c.Mounts = []mount.Mount{{Type: "image", Source: "a", Target: "/a"}}
-		}), `mounts of type "image"`},
+		}), "mounts of images other than swarm.alt/NAME@DIGEST"},
+		{"mount of the swarm's image", cs(func(c *swarm.ContainerSpec) {
+			source := "swarm.alt/a@sha256:" + strings.Repeat("a", 64)
+			c.Mounts = []mount.Mount{{Type: "image", Source: source, Target: "/a"}}
+		}), ""},
 		{"cluster volume", cs(func(c *swarm.ContainerSpec) {
 			c.Mounts = []mount.Mount{{Type: "cluster", Source: "a", Target: "/a"}}
 		}), `mounts of type "cluster"`},

@@ -56,7 +56,9 @@ var (
 		"swarm.ConfigReferenceFileTarget": "Name UID GID Mode",
 		"v1.HealthcheckConfig":            "Test Interval Timeout StartPeriod StartInterval Retries",
 		"units.Ulimit":                    "Name Hard Soft",
-		"mount.Mount":                     "Type Source Target ReadOnly BindOptions VolumeOptions TmpfsOptions",
+		"mount.Mount": "Type Source Target ReadOnly BindOptions VolumeOptions TmpfsOptions " +
+			"ImageOptions",
+		"mount.ImageOptions": "Subpath",
 		"mount.BindOptions": "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive " +
 			"ReadOnlyForceRecursive",
 		"mount.VolumeOptions": "NoCopy Labels Subpath DriverConfig",
@@ -84,7 +86,6 @@ var (
 		"swarm.ContainerSpec":   "Isolation",
 		"swarm.Privileges":      "CredentialSpec SELinuxContext",
 		"swarm.ConfigReference": "Runtime",
-		"mount.Mount":           "ImageOptions",
 		"network.CreateRequest": "EnableIPv4 ConfigOnly ConfigFrom",
 		"network.IPAM":          "Driver Options",
 		"swarm.CAConfig":        "ExternalCAs",

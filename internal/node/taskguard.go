@@ -70,4 +70,6 @@ func (g taskGuard) checkStart(ctx context.Context, name string) (runsOnce bool, 
 }
 
 // outlastsTask reports whether a task can write to the mount what its successor sees.
-func outlastsTask(m container.MountPoint) bool { return m.RW && m.Type != mount.TypeTmpfs }
+func outlastsTask(m container.MountPoint) bool {
+	return m.RW && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage
+}

@@ -22,7 +22,7 @@ func (f fence) checkConfined(spec *swarm.ServiceSpec) error {
 
 	c := containerOf(spec)
 	for _, m := range c.Mounts {
-		if err := f.checkVolume(m); err != nil {
+		if err := f.checkMount(m); err != nil {
 			return err
 		}
 	}
@@ -40,7 +40,7 @@ func checkHostAccess(spec *swarm.ServiceSpec) error {
 		return fmt.Errorf("an empty reference in service %q", spec.Name)
 	}
 	for _, m := range c.Mounts {
-		if m.Type != mount.TypeVolume && m.Type != mount.TypeTmpfs {
+		if m.Type != mount.TypeVolume && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage {
 			return fmt.Errorf("the %s mount of %q", cmp.Or(m.Type, mount.TypeBind), m.Source)
 		}
 	}
@@ -105,6 +105,18 @@ func (f fence) mayUse(labels map[string]string) bool { return f.owns(labels) || 
 
 func notShared(kind, name string) error {
 	return fmt.Errorf("%s %q is not the stack's, and lacks the label %s", kind, name, labelShared)
+}
+
+func (f fence) checkMount(m mount.Mount) error {
+	if m.Type != mount.TypeImage {
+		return f.checkVolume(m)
+	}
+
+	image, ok := store.Get[*cluster.Image](f.snap, cluster.SwarmImageID(m.Source))
+	if !ok || f.stack == "" || image.Stack != f.stack {
+		return fmt.Errorf("the mounted image %q is not the stack's", m.Source)
+	}
+	return nil
 }
 
 // checkVolume trusts the label shoal.shared, since [checkVolumeLabels] lets no operator add or move it.
