@@ -1,6 +1,11 @@
 package cluster
 
-import "github.com/moby/moby/api/types/swarm"
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
 
 // level4Features lists the settings of a task that a version below [Level4] would store or run without understanding
 // them. Each name fits in front of "needs a newer version".
@@ -9,6 +14,7 @@ var level4Features = []struct {
 	usedBy func(*swarm.ContainerSpec) bool
 }{
 	{"a secret as a variable", hasSecretVariables},
+	{"a mount of an image", hasImageMounts},
 }
 
 // FindLevel4Feature names a setting of the template that needs [Level4], or returns "". Writing such a template raises
@@ -25,4 +31,8 @@ func FindLevel4Feature(t *swarm.TaskSpec) string {
 	}
 
 	return ""
+}
+
+func hasImageMounts(c *swarm.ContainerSpec) bool {
+	return slices.ContainsFunc(c.Mounts, func(m mount.Mount) bool { return m.Type == mount.TypeImage })
 }
