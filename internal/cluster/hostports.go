@@ -52,9 +52,12 @@ func (t *Task) NodePorts() []HostPort {
 }
 
 // MatchesService reports whether the task is up to date with the service's task template, host-mode ports and [Access].
-// The settings of its volumes do not count.
+// The settings of its volumes do not count. A side task matches nothing.
 func (t *Task) MatchesService(s *Service) bool {
-	if t.SpecVersion == s.Version.Index {
+	if t.IsSide() {
+		return false
+	}
+	if t.SpecVersion == s.Version.Index && t.SpecVersion != 0 {
 		return true
 	}
 

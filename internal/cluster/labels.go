@@ -16,9 +16,9 @@ const labelPrefix = "shoal."
 // LabelPlace is what carries a label, as messages name it.
 type LabelPlace string
 
-// The places of labels. None has an effect on a container.
+// The places of labels.
 const (
-	OnContainer LabelPlace = "a container"
+	OnContainer LabelPlace = "the service's containers (labels, or --container-label)"
 	OnService   LabelPlace = "the service (deploy.labels, or --label)"
 	OnVolume    LabelPlace = "the volume"
 	OnSwarm     LabelPlace = "the swarm"
@@ -42,16 +42,19 @@ var knownLabels = map[LabelPlace][]string{
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "recover-after", "shared",
 	},
-	OnSwarm:   {"allow-privileged", "data", "floating-address", "max-replicas"},
-	OnNode:    {"alert"},
-	OnEngine:  {"ending", "instance"},
-	OnNetwork: {"shared"},
-	OnSecret:  {"shared"},
-	OnConfig:  {"keeps", "shared", "stack.revision"},
+	OnContainer: {"post-start", "pre-start", "pre-stop"},
+	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas"},
+	OnNode:      {"alert"},
+	OnEngine:    {"ending", "instance"},
+	OnNetwork:   {"shared"},
+	OnSecret:    {"shared"},
+	OnConfig:    {"keeps", "shared", "stack.revision"},
 }
 
 // labelPlaces lists the keys of knownLabels, the likeliest first.
-var labelPlaces = []LabelPlace{OnService, OnVolume, OnSwarm, OnNode, OnEngine, OnNetwork, OnSecret, OnConfig}
+var labelPlaces = []LabelPlace{
+	OnService, OnVolume, OnSwarm, OnNode, OnEngine, OnNetwork, OnSecret, OnConfig, OnContainer,
+}
 
 // LabelWarnings names the labels below "shoal." that have no effect in their place, each with the nearest known label
 // or with where it belongs. object names what carries them.

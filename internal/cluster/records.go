@@ -67,6 +67,8 @@ type Service struct {
 	// Met lists the dependencies that have been met once and are never waited for again; see
 	// [Service.UnmetDependencies].
 	Met []string `json:",omitempty"`
+	// Held is set while the template waits for its steps or its dependencies.
+	Held *Hold `json:",omitempty"`
 	// DefaultData applies where no [LabelData] is set. It is empty for a service that predates [Level3], whose failover
 	// must not change by an upgrade. No client sends it, and every update keeps it.
 	DefaultData string `json:",omitempty"`
@@ -109,6 +111,8 @@ type Task struct {
 	ExposedPort uint16 `json:",omitempty"`
 	// Data is empty until the task has run with volumes that it follows. It needs [Level3].
 	Data TaskData `json:",omitempty"`
+	// Side is set for a task that is no replica of its service.
+	Side *Side `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.
@@ -207,6 +211,7 @@ func (s *Service) MergeState(from Object) {
 	s.Rebalancing = f.Rebalancing
 	s.Scale = f.Scale
 	s.Met = f.Met
+	s.Held = f.Held
 }
 
 // MergeState implements [Object].
@@ -271,10 +276,13 @@ func (t *Task) Address6(networkID string) netip.Addr {
 }
 
 // Name returns the task's display name without its ID: SERVICE.SLOT or, as in Docker, SERVICE.NODE for slot 0. An
-// attachment has its container's name.
+// attachment has its container's name, and a side task has [Side.String] in place of the slot.
 func (t *Task) Name() string {
 	if t.IsAttachment() {
 		return t.ServiceName
+	}
+	if t.IsSide() {
+		return t.ServiceName + "." + t.Side.String()
 	}
 	if t.Slot == 0 {
 		return t.ServiceName + "." + t.NodeID
@@ -282,8 +290,11 @@ func (t *Task) Name() string {
 	return t.ServiceName + "." + strconv.Itoa(t.Slot)
 }
 
-// SlotClaim returns the ID of the claim on the task's slot.
+// SlotClaim returns the ID of the claim on the task's slot. A side task's is its own, and names no record.
 func (t *Task) SlotClaim() string {
+	if t.IsSide() {
+		return ClaimSlotPrefix(t.ServiceID) + t.ID
+	}
 	if t.Global {
 		return ClaimSlotNode(t.ServiceID, t.NodeID)
 	}

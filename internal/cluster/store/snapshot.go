@@ -56,9 +56,27 @@ func (s *Snapshot) Swarm() *cluster.Swarm {
 	return o
 }
 
-// TasksByService returns the tasks of a service, ordered by slot.
+// TasksByService returns the tasks of a service's slots, ordered by slot. Its side tasks are not among them.
 func (s *Snapshot) TasksByService(id string) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byService, id)
+}
+
+// SideTasks returns the side tasks of a service, ordered by ID.
+func (s *Snapshot) SideTasks(serviceID string) iter.Seq[*cluster.Task] {
+	return listByIndex[*cluster.Task](s, bySide, serviceID)
+}
+
+// AllTasksOf returns the tasks of a service's slots, and then its side tasks.
+func (s *Snapshot) AllTasksOf(serviceID string) iter.Seq[*cluster.Task] {
+	return func(yield func(*cluster.Task) bool) {
+		for _, index := range []string{byService, bySide} {
+			for t := range listByIndex[*cluster.Task](s, index, serviceID) {
+				if !yield(t) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // TasksByNode returns the tasks that are or were assigned to a node.
@@ -72,7 +90,7 @@ func (s *Snapshot) WaitingTasks(state swarm.TaskState) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byWaiting, string(state))
 }
 
-// WaitingServices returns the services with unmet dependencies.
+// WaitingServices returns the services that are held or have unmet dependencies.
 func (s *Snapshot) WaitingServices() iter.Seq[*cluster.Service] {
 	return listByIndex[*cluster.Service](s, byWaiting, byWaiting)
 }

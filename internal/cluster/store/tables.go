@@ -56,7 +56,20 @@ type tableSet struct {
 func newSchema() (s tableSet) {
 	indexes := map[cluster.Kind][]index{
 		cluster.KindTask: {
-			{name: byService, value: func(o cluster.Object) string { return o.(*cluster.Task).ServiceID }},
+			{name: byService, value: func(o cluster.Object) string {
+				if t := o.(*cluster.Task); !t.IsSide() {
+					return t.ServiceID
+				}
+
+				return ""
+			}},
+			{name: bySide, value: func(o cluster.Object) string {
+				if t := o.(*cluster.Task); t.IsSide() {
+					return t.ServiceID
+				}
+
+				return ""
+			}},
 			{name: byNode, value: func(o cluster.Object) string { return o.(*cluster.Task).NodeID }},
 			{name: byWaiting, value: waitingState},
 			{name: byAttached, value: func(o cluster.Object) string {
@@ -77,7 +90,7 @@ func newSchema() (s tableSet) {
 		cluster.KindService: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Service).Spec.Name }},
 			{name: byWaiting, value: func(o cluster.Object) string {
-				if len(o.(*cluster.Service).UnmetDependencies()) > 0 {
+				if s := o.(*cluster.Service); s.Held != nil || len(s.UnmetDependencies()) > 0 {
 					return byWaiting
 				}
 
@@ -121,6 +134,7 @@ func newSchema() (s tableSet) {
 const (
 	byName     = "name"
 	byService  = "service"
+	bySide     = "side"
 	byNode     = "node"
 	byWaiting  = "waiting"
 	byAttached = "attached"

@@ -1,0 +1,114 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// LabelSide marks a side task and its container in the API, with the value of [Side.String].
+const LabelSide = "shoal.side"
+
+// SideKind says why a side task runs.
+type SideKind string
+
+// The kinds of side task.
+const (
+	SidePreStart SideKind = "pre-start" // a step of [LabelPreStart]
+	SideRun      SideKind = "run"       // a user's one-off command
+)
+
+// Side marks a side task: a task of a service that runs one command once, beside the replicas and with their secrets,
+// networks, volumes and placement. It has no slot, published port, DNS entry, health check, hook or restart. Its
+// desired state is complete until it is told to stop. It needs [Level4].
+type Side struct {
+	Kind SideKind
+	// Step is a step's place in its list, from 1.
+	Step int `json:",omitempty"`
+}
+
+// String returns what follows the service's name in the task's: "pre-start.2" or "run".
+func (s *Side) String() string {
+	if s.Step == 0 {
+		return string(s.Kind)
+	}
+	return string(s.Kind) + "." + strconv.Itoa(s.Step)
+}
+
+// IsSide reports whether the task is a side task, and so no replica.
+func (t *Task) IsSide() bool { return t.Side != nil }
+
+// NewSideTask returns a side task with the template of svc. The planners give it addresses and a node. The task's
+// ContainerSpec is its own, so the caller may assign to its fields.
+func NewSideTask(svc *Service, side Side, id string, now time.Time) *Task {
+	t := &Task{
+		ServiceName: svc.Spec.Name,
+		SpecVersion: svc.Version.Index,
+		Access:      AccessOf(svc),
+		Side:        &side,
+	}
+	t.ID = id
+	t.ServiceID = svc.ID
+	t.DesiredState = swarm.TaskStateComplete
+	t.Labels = map[string]string{}
+	maps.Copy(t.Labels, svc.Spec.Labels)
+	t.Labels[LabelSide] = side.String()
+
+	t.Spec = deepCopy(svc.Spec.TaskTemplate)
+	t.Spec.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+	for i := range t.Spec.Networks {
+		t.Spec.Networks[i].Aliases = nil
+	}
+	if p := t.Spec.Placement; p != nil {
+		p.MaxReplicas = 0
+	}
+
+	c := t.Spec.ContainerSpec
+	c.Healthcheck = &container.HealthConfig{Test: []string{"NONE"}}
+	maps.DeleteFunc(c.Labels, func(key, _ string) bool { return slices.Contains(HookLabels, key) })
+
+	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: now}
+	if len(SwarmNetworkIDs(&t.Spec)) == 0 { // no address to allocate: go straight to placement
+		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
+	}
+	return t
+}
+
+// NewStepTask returns the side task for a step of the service's own template, which is numbered from 1.
+func NewStepTask(svc *Service, number int, id string, now time.Time) *Task {
+	step := HooksOf(&svc.Spec.TaskTemplate, LabelPreStart)[number-1]
+	t := NewSideTask(svc, Side{Kind: SidePreStart, Step: number}, id, now)
+
+	// The service's entrypoint would start its server.
+	c := t.Spec.ContainerSpec
+	c.Command, c.Args = nil, step.Command
+	c.OpenStdin = false
+
+	for _, variable := range step.Environment {
+		name, _, _ := strings.Cut(variable, "=")
+		c.Env = slices.DeleteFunc(c.Env, func(v string) bool { return strings.HasPrefix(v+"=", name+"=") })
+		c.Env = append(c.Env, variable)
+	}
+
+	if step.Image != "" {
+		c.Image = step.Image
+	}
+	if step.User != "" {
+		c.User = step.User
+	}
+	if step.WorkingDir != "" {
+		c.Dir = step.WorkingDir
+	}
+	if step.Privileged {
+		if t.Access == nil {
+			t.Access = &Access{}
+		}
+		t.Access.Privileged = true
+	}
+	return t
+}
