@@ -50,6 +50,10 @@ func TestExitCode(t *testing.T) {
 		{"not there by its path", []string{"--", dir + "/nothing"}, "", 127, "failed: no such file or directory\n"},
 		{"no program", []string{"--", file}, "", 126, "failed: permission denied\n"},
 		{"no program in the path", []string{"--", "text"}, dir, 126, "failed: permission denied\n"},
+		{"a variable", []string{"--env", dir, "text", "--", "sh", "-c", "echo $text; exit 3"}, "", 3, "no program\n"},
+		{"a variable without a file", []string{"--env", dir, "A", "--", "true"}, "", 126, "no such file or directory\n"},
+		{"a variable without a command", []string{"--env", dir, "text", "--"}, "", 1, "-- COMMAND [ARG...]\n"},
+		{"a variable for nothing", []string{"--env", dir, "text", "--", "nothing"}, "", 127, "or directory\n"},
 		{"a directory", []string{"--", dir}, "", 126, "failed: permission denied\n"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -237,10 +237,25 @@ func (s *fileStore) containerFiles(t *cluster.Task, c *swarm.ContainerSpec) ([]e
 			continue
 		}
 
+		variable, isVariable := cluster.SecretVariable(ref)
+		if isVariable && cluster.SetsVariable(c.Env, variable) { // only a side task has both, and its own value wins
+			continue
+		}
+
 		f := engine.File{Target: cluster.SecretTarget(ref.File.Name), Mode: ref.File.Mode.Perm()}
 		err := add("secret", ref.SecretName, ref.SecretID, f, ref.File.UID, ref.File.GID, template.Secret)
 		if err != nil {
 			return nil, err
+		}
+
+		if isVariable {
+			last := &out[len(out)-1]
+			value, err := cluster.VariableValue(variable, last.Data)
+			if err != nil {
+				return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("secret %s: %s", ref.SecretName, err))
+			}
+
+			*last = engine.VariableFile(variable, value)
 		}
 	}
 

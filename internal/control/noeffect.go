@@ -115,6 +115,12 @@ func idleContainerFields(t *swarm.TaskSpec) (idle []idleSetting) {
 		}
 	}
 
+	for _, ref := range c.Secrets {
+		if _, ok := cluster.SecretVariable(ref); ok && ref.File.Mode != 0 && ref.File.Mode&0o444 != 0o444 {
+			idle = append(idle, idleSetting{"the mode of secret " + ref.SecretName, "every process gets a variable"})
+		}
+	}
+
 	for _, ref := range c.Configs {
 		if ref.File == nil {
 			idle = append(idle, idleSetting{"config " + ref.ConfigName, "give it a file as its target"})

@@ -181,6 +181,9 @@ func (e *Engine) launchExec(
 	if err != nil {
 		return nil, err
 	}
+	if err := ocispec.CheckHiddenCommand(c.State.Pid, proc); err != nil {
+		return nil, fmt.Errorf("OCI runtime exec failed: exec failed: %w", err)
+	}
 
 	if size := o.ConsoleSize; size != nil && ex.Request.Tty {
 		proc.ConsoleSize = &specs.Box{Height: size[0], Width: size[1]}

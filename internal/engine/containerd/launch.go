@@ -29,6 +29,9 @@ func (e *Engine) launchTask(ctx context.Context, c *ledger.Container, req shims.
 	if err := e.createTask(ctx, c, req); err != nil {
 		return err
 	}
+	if err := e.checkCreatedCommand(ctx, c.ID, req.Spec.Process); err != nil {
+		return err
+	}
 	if err := e.sendLeases(ctx, c); err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateR
 	}
 
 	p.Terminal = r.Tty
-	p.Args = r.Cmd
+	p.Args = withVariables(c, r.Cmd, r.Env)
 	p.ConsoleSize = nil
 	p.CommandLine = ""
 	if r.Tty && r.ConsoleSize != nil {

@@ -26,19 +26,23 @@ func (b *Builder) addInit(c *ledger.Container, s *specs.Spec) error {
 		return nil
 	}
 
+	s.Process.Args = slices.Concat([]string{containerInitPath, "--"}, s.Process.Args)
+	return b.mountInit(s, containerInitPath, "--init")
+}
+
+// mountInit mounts shoal-init at target. feature names what needs it.
+func (b *Builder) mountInit(s *specs.Spec, target, feature string) error {
 	st, err := os.Stat(b.InitPath)
 	if !filepath.IsAbs(b.InitPath) || err != nil || !st.Mode().IsRegular() || st.Mode()&0o111 == 0 {
 		return ledger.Errorf(errdefs.ErrInternal,
-			"the init process %q, which --init needs, is not an executable file on this host: "+
+			"the init process %q, which %s needs, is not an executable file on this host: "+
 				"install shoal-init there or set \"init-path\"",
-			b.InitPath)
+			b.InitPath, feature)
 	}
-
-	s.Process.Args = slices.Concat([]string{containerInitPath, "--"}, s.Process.Args)
 
 	// Mount it last, so that a volume at /sbin cannot hide it.
 	s.Mounts = append(s.Mounts, specs.Mount{
-		Destination: containerInitPath,
+		Destination: target,
 		Type:        "bind",
 		Source:      b.InitPath,
 		Options:     []string{"bind", "rprivate", "ro"},

@@ -128,6 +128,9 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 	if err := b.addInit(c, s); err != nil {
 		return nil, err
 	}
+	if err := b.addVariables(c, s); err != nil {
+		return nil, err
+	}
 
 	if h.NetworkMode.IsPrivate() {
 		// As in Docker, any user may bind low ports and ping.
