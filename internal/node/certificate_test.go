@@ -1,8 +1,12 @@
 package node
 
 import (
+	"context"
+	"errors"
 	"log/slog"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -106,4 +110,26 @@ func TestAManagerThatWasOffForLongCertifiesItself(t *testing.T) {
 	if h.Get() != worker {
 		t.Error("a worker signed its own manager certificate")
 	}
+}
+
+// A simulated swarm would hang if the second renewal kept the clock from ending the first.
+func TestARenewalWaitsForAnotherWithoutStoppingTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent := func(ctx context.Context, _ string, _, _ any) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+
+		var m member
+		var wg sync.WaitGroup
+		for range 2 {
+			wg.Go(func() {
+				if _, err := m.renewCertificate(t.Context(), silent); !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("the renewal ended with %v, want a timeout", err)
+				}
+			})
+		}
+
+		wg.Wait()
+	})
 }

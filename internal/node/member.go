@@ -58,7 +58,7 @@ type member struct {
 	roleError    atomic.Pointer[string] // why the change is stuck, or nil
 
 	// Certificate renewal.
-	renewMu  sync.Mutex    // held during a renewal
+	renewMu  yieldingMutex // held during a renewal
 	renewNow chan struct{} // capacity 1; triggers an early renewal
 	certs    certState
 
