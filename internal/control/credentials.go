@@ -1,6 +1,9 @@
 package control
 
 import (
+	"fmt"
+	"maps"
+
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
 
@@ -63,7 +66,7 @@ func storeCredentials(tx *store.Tx, s, old *cluster.Service, encoded string) {
 
 	repository := cluster.Repository(image)
 	switch {
-	case encoded == emptyAuth:
+	case encoded != "" && !cluster.HasLogin(encoded):
 		delete(newAuth, repository)
 	case encoded != "":
 		newAuth[repository] = encoded
@@ -74,15 +77,28 @@ func storeCredentials(tx *store.Tx, s, old *cluster.Service, encoded string) {
 	}
 
 	switch {
+	case maps.Equal(newAuth, oldAuth):
 	case exists && len(newAuth) == 0:
 		tx.Write(store.Delete(stored))
 	case exists:
 		c := stored.Clone().(*cluster.Credentials)
 		c.Auth = newAuth
 		tx.Write(store.PutSpec(c))
-	case len(newAuth) > 0:
+	default:
 		tx.Write(store.Create(&cluster.Credentials{ID: s.ID, Auth: newAuth}))
 	}
+}
+
+// warnOfErasedLogin returns a warning if the request's empty login replaces one that is stored for the image.
+func warnOfErasedLogin(snap *store.Snapshot, s *cluster.Service, encoded string) []string {
+	stored, ok := store.Get[*cluster.Credentials](snap, s.ID)
+	repository := cluster.Repository(currentImage(s))
+	if encoded == "" || cluster.HasLogin(encoded) || !ok || !cluster.HasLogin(stored.Auth[repository]) {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("service %s loses its stored login for %s, since --with-registry-auth found none: "+
+		"if nodes need one, log in and repeat the command", s.Spec.Name, repository)}
 }
 
 func currentImage(s *cluster.Service) string {

@@ -73,7 +73,22 @@ func TestCredentialsOfAService(t *testing.T) {
 	})
 	update("", control.UpdateOptions{Rollback: "previous"})
 	check("rollback", map[string]string{"a.example/x": encodedAuth("four"), "b.example/y": encodedAuth("three")})
-	update("b.example/y:2", control.UpdateOptions{EncodedAuth: "e30="})
+
+	unchangedAt := s.Index()
+	update("b.example/y:2", control.UpdateOptions{EncodedAuth: encodedAuth("three"), IfChanged: true})
+	if s.Index() != unchangedAt {
+		t.Error("an update to the same spec and login has written")
+	}
+
+	// A credential helper that has no login still names the registry.
+	noLogin := base64.URLEncoding.EncodeToString([]byte(`{"serveraddress":"b.example"}`))
+	stored, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
+	erased, err := c.UpdateService(t.Context(), r.ID, stored.Version.Index, withImage("b.example/y:2"),
+		control.UpdateOptions{EncodedAuth: noLogin, IfChanged: true})
+	if err != nil || !strings.Contains(strings.Join(erased.Warnings, ""), "loses its stored login for b.example/y") {
+		t.Errorf("got %v and %v, want a warning of the erased login", erased, err)
+	}
+
 	check("cleared, except for the previous image", map[string]string{"a.example/x": encodedAuth("four")})
 
 	// Malformed credentials are rejected and nothing is written.

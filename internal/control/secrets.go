@@ -213,7 +213,9 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 		s := old.Clone().(*cluster.Secret)
 		s.Spec.Labels = spec.Labels
 		confirmByDeploy(&s.Lineage, spec.Labels, spec.Data)
-		tx.Write(store.PutSpec(s))
+		if !maps.Equal(s.Spec.Labels, old.Spec.Labels) || s.Lineage.MadeBy != old.Lineage.MadeBy {
+			tx.Write(store.PutSpec(s))
+		}
 		return nil
 	})
 }
@@ -249,7 +251,9 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 		n := old.Clone().(*cluster.Config)
 		n.Spec.Labels = spec.Labels
 		confirmByDeploy(&n.Lineage, spec.Labels, spec.Data)
-		tx.Write(store.PutSpec(n))
+		if !maps.Equal(n.Spec.Labels, old.Spec.Labels) || n.Lineage.MadeBy != old.Lineage.MadeBy {
+			tx.Write(store.PutSpec(n))
+		}
 		return nil
 	})
 }

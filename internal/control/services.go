@@ -210,9 +210,6 @@ func checkServiceSpec(spec swarm.ServiceSpec, auth string) error {
 	return cluster.CheckServiceSupported(spec)
 }
 
-// emptyAuth is the header of a client without credentials: {} in base64.
-const emptyAuth = "e30="
-
 func endpointSpec(spec swarm.ServiceSpec) swarm.EndpointSpec {
 	if spec.EndpointSpec == nil {
 		return swarm.EndpointSpec{Mode: swarm.ResolutionModeVIP}
@@ -324,6 +321,8 @@ type UpdateOptions struct {
 	RegistryAuthFrom swarm.RegistryAuthSource
 	Rollback         string // "previous" ignores the spec and restores PreviousSpec; otherwise "" or "none"
 	QueryRegistry    bool
+	// IfChanged leaves a service that has the spec already as it is: no job runs, and no paused update resumes.
+	IfChanged bool
 }
 
 // UpdateService replaces a service's spec if version is current.
@@ -455,6 +454,13 @@ func (c *Control) UpdateService(
 		}
 
 		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
+		warnings = append(warnings, warnOfErasedLogin(tx.Snapshot, s, opts.EncodedAuth)...)
+		if opts.IfChanged && !rollback && sameSpec(s.Spec, prev) {
+			storeCredentials(tx, old, old, opts.EncodedAuth)
+			warnings = append(warnings, serviceWarnings(tx.Snapshot, s, old)...)
+			return nil
+		}
+
 		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
 
 		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.

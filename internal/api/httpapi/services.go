@@ -5,6 +5,8 @@ import (
 
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func (a *api) serviceRoutes() []route {
@@ -92,6 +94,7 @@ func (a *api) updateService(c *call) error {
 		RegistryAuthFrom: swarm.RegistryAuthSource(c.query.Get("registryAuthFrom")),
 		Rollback:         c.query.Get("rollback"),
 		QueryRegistry:    c.shouldPinImage(),
+		IfChanged:        c.Header.Get(shoalapi.HeaderIfChanged) == "true",
 	}
 	switch o.Rollback {
 	case "", "none", "previous":

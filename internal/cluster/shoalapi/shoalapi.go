@@ -14,6 +14,9 @@ const (
 	HeaderNode = "Shoal-Node"
 	// HeaderDryRun names the dry run that a request belongs to; see [PathDryRuns].
 	HeaderDryRun = "Shoal-Dry-Run"
+	// HeaderIfChanged, if "true", makes an update leave a service alone that has the spec already. A new login is
+	// still stored.
+	HeaderIfChanged = "Shoal-If-Changed"
 	// HeaderStale marks a response that a manager served from its own replica while the swarm had no leader. Its value
 	// is a warning for the user.
 	HeaderStale = "Shoal-Stale"

@@ -26,5 +26,6 @@ func NewClient(base client.APIClient, header, value string) (*client.Client, err
 		client.WithDialContext(func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }),
 		client.WithAPIVersion(base.ClientVersion()),
 		client.WithHTTPHeaders(headers),
+		client.WithHTTPRequestHook(AddSwitch),
 	)
 }
