@@ -21,9 +21,19 @@ var conditions = []string{"service_started", "service_healthy", "service_complet
 // adapter holds a set of Compose files while they are rewritten for docker/cli's loader.
 type adapter struct {
 	Options
-	dir     string            // base directory of relative paths
-	dotEnv  map[string]string // variables of the .env file
+	dir    string            // base directory of relative paths
+	dotEnv map[string]string // variables of the .env file
+
+	given, referenced []sourceFile // the files of the options, and those that are included or extended
+	// sources lists where values come from, in merge order: the given and included files, and extended services.
 	sources []sourceFile
+
+	// These serve include and extends.
+	scope              scope                        // of the file that is being resolved
+	ownVariables       map[string]map[string]string // of the included project that defines "services/NAME"
+	layers, layersSize int                          // count towards their limits
+	unresolved         bool                         // one of them has failed
+
 	// files is what gets rewritten: the one document that resolve makes, or one for each source in the former reading.
 	// It is empty if a source is malformed.
 	files    []map[string]any
@@ -57,21 +67,22 @@ type dependency struct {
 
 func newAdapter(opts Options, dir string) *adapter {
 	return &adapter{
-		Options:  opts,
-		dir:      dir,
-		order:    map[string]listOrder{},
-		disabled: map[string][]string{},
-		deps:     map[string][]dependency{},
-		extras:   map[string]*extras{},
-		ipv6:     map[string]bool{},
-		inline:   map[string]inlineContent{},
+		Options:      opts,
+		dir:          dir,
+		ownVariables: map[string]map[string]string{},
+		order:        map[string]listOrder{},
+		disabled:     map[string][]string{},
+		deps:         map[string][]dependency{},
+		extras:       map[string]*extras{},
+		ipv6:         map[string]bool{},
+		inline:       map[string]inlineContent{},
 	}
 }
 
 // adapt rewrites a.files in place. It converts the keys that docker/cli ignores or rejects but a swarm supports.
 func (a *adapter) adapt() {
 	a.applyProfiles()
-	if !a.reportVariables() {
+	if !a.reportVariables() || a.unresolved {
 		a.files = nil // further errors would only follow from the missing values
 		return
 	}

@@ -23,8 +23,11 @@ func TestBundleReadsNothingOfTheHost(t *testing.T) {
 		{"env_file: FILE", "", "attach it"},
 		{"env_file: [{path: .env, format: raw}]", "", "attach it"},
 		{"Env_File: [FILE]", "", "not allowed"},
-		{"extends: {file: FILE, service: a}", "", "extends is refused"},
-		{"", "include: [FILE]", "not allowed"},
+		{"extends: {file: FILE, service: a}", "", "attach it"},
+		{"", "include: [FILE]", "attach it"},
+		{"", "include: [{path: conf/c.yaml, env_file: FILE}]", "attach it"},
+		{"", "include: [{path: conf/c.yaml, project_directory: .}]", "set it in .env"},
+		{"", "include: [{path: conf/c.yaml, env_file: conf/a.env}]", `"User":"attached"`},
 		{"", "secrets: {s: {file: FILE}}", "secret s must exist and keeps its content"},
 		{"", "secrets: {s: {file: FILE, driver: d}}", "conflict"},
 		{"", "secrets: {s: {environment: LOCAL}}", "secret s must exist"},
@@ -36,7 +39,7 @@ func TestBundleReadsNothingOfTheHost(t *testing.T) {
 		text := fmt.Sprintf("services:\n  web:\n    image: web\n    %s\n%s\n", c.service, c.rest)
 		bundle := Bundle{
 			Files:       []File{{"shop.yaml", strings.ReplaceAll(text, "FILE", dir+"/.env")}},
-			Attachments: []File{{"conf/a.env", "A=attached"}},
+			Attachments: []File{{"conf/a.env", "A=attached"}, {"conf/c.yaml", "services: {c: {image: x, user: '${A:-$LOCAL}'}}"}},
 		}
 
 		var out strings.Builder

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,12 +28,15 @@ func Environment() map[string]string {
 	return env
 }
 
-// lookup returns a variable from the environment or else from the .env file.
+// lookup returns a variable from the environment, or else from the .env file, or else from the current scope.
 func (a *adapter) lookup(name string) (string, bool) {
 	if value, ok := a.Env[name]; ok {
 		return value, true
 	}
-	value, ok := a.dotEnv[name]
+	if value, ok := a.dotEnv[name]; ok {
+		return value, true
+	}
+	value, ok := a.scope.vars[name]
 	return value, ok
 }
 
@@ -61,10 +63,7 @@ func (a *adapter) readDotEnv() {
 
 // readEnvFile returns the text of an environment file.
 func (a *adapter) readEnvFile(path string) (string, error) {
-	if !filepath.IsAbs(path) {
-		path = filepath.Join(a.dir, path)
-	}
-
+	path = a.hostPath(path)
 	data, err := a.readFile(path)
 	if err != nil {
 		return "", err

@@ -59,7 +59,7 @@ func report(found []finding, w io.Writer) error {
 func (a *adapter) sortedFindings() []finding {
 	slices.SortFunc(a.findings, func(x, y finding) int {
 		byFile := cmp.Compare(slices.Index(a.Files, x.file), slices.Index(a.Files, y.file))
-		return cmp.Or(byFile, cmp.Compare(x.line, y.line), cmp.Compare(x.text, y.text))
+		return cmp.Or(byFile, cmp.Compare(x.file, y.file), cmp.Compare(x.line, y.line), cmp.Compare(x.text, y.text))
 	})
 	return slices.Compact(a.findings)
 }
@@ -81,13 +81,14 @@ func (a *adapter) record(f finding, files []sourceFile, path ...string) {
 	a.findings = append(a.findings, f)
 }
 
-// locate returns the longest prefix of path that exists in one of the files. On a tie, the later file wins.
+// locate returns the longest prefix of path that exists in one of the files. On a tie, the later file wins,
+// unless its key is empty.
 func (a *adapter) locate(files []sourceFile, path []string) Position {
 	if len(files) > 1 {
 		files, path = a.traceElement(files, path)
 	}
 
-	at := Position{File: files[0].name}
+	at := Position{File: files[len(files)-1].name}
 	depth := 0
 	for _, s := range files {
 		node := s.root
@@ -98,7 +99,7 @@ func (a *adapter) locate(files []sourceFile, path []string) Position {
 			}
 
 			node = v
-			if i >= depth {
+			if i > depth || i == depth && (at.Line == 0 || resolveNode(v).Tag != "!!null") {
 				at, depth = Position{s.name, k.Line}, i
 			}
 		}
@@ -120,7 +121,7 @@ func (a *adapter) traceElement(files []sourceFile, path []string) ([]sourceFile,
 
 		key, _, _ := strings.Cut(fmt.Sprint(list[index]), "=") // the merge turns mappings into such lines
 		for j, s := range slices.Backward(files) {
-			own := listIn(tidy(cloneValue(s.dict), "").(map[string]any))
+			own := tidy(cloneValue(listIn(s.dict)), "/"+strings.Join(path[:i], "/"))
 			at := slices.IndexFunc(asList(own), func(e any) bool { return reflect.DeepEqual(e, list[index]) })
 			if at >= 0 {
 				return files[j : j+1], slices.Concat(path[:i], []string{strconv.Itoa(at)}, path[i+1:])

@@ -18,12 +18,11 @@ func (s *Stack) Former() *Stack {
 	a.former = true
 	a.Edge = nil
 	a.dotEnv = s.adapter.dotEnv
-	for _, file := range s.adapter.sources {
+	a.given, a.referenced = s.adapter.given, s.adapter.referenced
+	for _, file := range a.given {
+		// That reading has no include or extends. They are resolved as in the other, so that they make no difference.
 		file.dict = cloneValue(file.written)
-		a.prepare(&file, a.substituteFormerly)
-		tidy(file.dict, "")
-		a.sources = append(a.sources, file)
-		a.files = append(a.files, file.dict)
+		a.files = append(a.files, tidy(a.expandFile(file, nil), "").(map[string]any))
 	}
 
 	a.adapt()

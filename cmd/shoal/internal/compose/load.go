@@ -91,14 +91,14 @@ func readFiles(opts Options) (*adapter, error) {
 			a.findings = append(a.findings, *malformed)
 		}
 
-		a.sources = append(a.sources, s)
+		a.given = append(a.given, s)
 	}
 
 	if len(a.findings) > 0 {
 		return a, nil
 	}
 
-	for _, s := range a.sources {
+	for _, s := range a.given {
 		a.warnRespelled(s)
 	}
 
@@ -169,7 +169,7 @@ func (a *adapter) loadConfig() (*types.Config, error) {
 	for _, s := range cfg.Services {
 		a.order[s.Name].sortMounts(s.Volumes)
 		for name := range s.Environment {
-			if value, ok := a.lookup(name); ok && s.Environment[name] == nil {
+			if value, ok := a.lookupFor("services", s.Name, name); ok && s.Environment[name] == nil {
 				s.Environment[name] = &value
 			}
 		}

@@ -13,9 +13,10 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 )
 
-// mergeFile merges a file into base. It goes key by key, so that a value which does not fit is found.
-func (a *adapter) mergeFile(base map[string]any, file sourceFile) {
-	for section, v := range cloneValue(file.dict) {
+// mergeFile merges doc, which comes from the last of a.sources, into base. It goes key by key, so that a value which
+// does not fit is found.
+func (a *adapter) mergeFile(base, doc map[string]any) {
+	for section, v := range cloneValue(doc) {
 		objects, later := mappingAt(base, section), mappingOf(v)
 		if objects == nil || later == nil || section != "services" && !slices.Contains(objectSections, section) {
 			replaceUnlessEmpty(base, section, v)
@@ -34,7 +35,7 @@ func (a *adapter) mergeFile(base map[string]any, file sourceFile) {
 				if !mergeKey(section, object, key, v) {
 					msg := fmt.Sprintf("%s.%s.%s does not fit its value in an earlier file: "+
 						"write both in one form, or replace it with !override", section, name, key)
-					a.record(finding{text: msg, fatal: true}, []sourceFile{file}, section, name, key)
+					a.record(finding{text: msg, fatal: true}, a.sources, section, name, key)
 				}
 			}
 		}

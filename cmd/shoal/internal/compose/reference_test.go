@@ -80,10 +80,12 @@ func readExamples(t *testing.T) (all []example) {
 func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 	examples := readExamples(t)
 	t.Chdir(filepath.Dir(writeFiles(t, map[string]string{
-		"app.env":      `GREETING=hello`,
-		"quoted.env":   `GREETING="hello"`,
-		"app.conf":     "workers = 4",
-		"password.txt": "hunter2",
+		"db/compose.yaml": "services: {cache: {image: redis, user: '${GREETING:-}', env_file: [{path: e, required: false}]}}",
+		"db/e":            "A=1",
+		"app.env":         `GREETING=hello`,
+		"quoted.env":      `GREETING="hello"`,
+		"app.conf":        "workers = 4",
+		"password.txt":    "hunter2",
 	}, "")[0]))
 
 	for _, e := range examples {
@@ -269,6 +271,7 @@ func findAdaptedKeys(t *testing.T, parent, words []string) []string {
 	for _, word := range words {
 		offered[word] = "x"
 	}
+	dropKeys(offered, "include", "extends") // with them nothing is adapted; the page has both
 
 	a, err := readFiles(optionsFor(t, nest(parent, offered)))
 	if err != nil {

@@ -8,33 +8,58 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// resolve makes one document of the sources, by the rules of the Compose specification. File by file, it substitutes
-// the variables (variables.go), obeys the tags !reset and !override, and merges the rest into the files before it
-// (merge.go). See ADR 34.
+// resolve makes one document of the given files, by the rules of the Compose specification. See ADRs 34 and 40.
 func (a *adapter) resolve() {
-	merged := map[string]any{}
-	for i := range a.sources {
-		file := &a.sources[i]
-		a.noteOrder(merged, file.dict)
-		applyTags(file.root, file.dict, merged)
-		a.prepare(file, a.substitute)
-		a.mergeFile(merged, *file)
-	}
-
+	merged := a.mergeFiles(a.given, nil)
 	tidy(merged, "")
 	a.files = []map[string]any{merged}
 	a.resolved = cloneValue(merged)
 }
 
+// mergeFiles returns one document of a project's files. File by file, it obeys the tags !reset and !override, expands
+// the rest, and merges it into the files before it (merge.go). chain holds the files that include the project.
+func (a *adapter) mergeFiles(files []sourceFile, chain []string) map[string]any {
+	merged := map[string]any{}
+	for _, file := range files {
+		a.scope = file.scope
+		file.dict = cloneValue(file.written)
+		a.noteOrder(merged, file.dict)
+		applyTags(file.root, file.dict, merged)
+		a.mergeFile(merged, a.expandFile(file, chain))
+	}
+
+	return merged
+}
+
+// expandFile returns the content of a file with its variables substituted (variables.go), merged into the projects
+// that it includes (include.go) and the services that it extends (extends.go). It adds all of them to a.sources.
+func (a *adapter) expandFile(file sourceFile, chain []string) map[string]any {
+	a.prepare(&file)
+	doc := a.readIncludes(file, append(slices.Clip(chain), file.name))
+	applyTags(file.root, cloneValue(file.written), doc)
+
+	own := cloneValue(file.dict)
+	delete(own, "include")
+	a.applyExtends(file, own)
+	a.sources = append(a.sources, file)
+	a.mergeFile(doc, own)
+	return doc
+}
+
 // prepare does to a file what depends on no other file.
-func (a *adapter) prepare(file *sourceFile, substitute substitution) {
+func (a *adapter) prepare(file *sourceFile) {
 	delete(file.dict, "version") // Compose ignores it too; the loader's newest schema is a superset
 	dropProjectName(file.dict)
-	if !a.SkipInterpolation {
-		a.substituteAll(*file, file.dict, substitute)
+	switch {
+	case a.SkipInterpolation:
+	case a.former:
+		a.substituteAll(*file, file.dict, a.substituteFormerly)
+	default:
+		a.substituteAll(*file, file.dict, a.substitute)
 	}
 
 	convertSections(file.dict)
+	a.rebasePaths(file.dict, file.scope.dir)
 }
 
 // applyTags removes from base what the node tags with !reset or !override. own is the node's value, and is returned

@@ -99,7 +99,7 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 		o := mappingAt(f, kind+"s", name)
 		if v, ok := o["environment"]; ok {
 			variable := a.text(v)
-			data, found := a.lookup(variable)
+			data, found := a.lookupFor(kind+"s", name, variable)
 			if !found && a.bundle == nil {
 				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", variable, kind, name)
 				a.record(finding{text: msg, fatal: true}, a.sources, kind+"s", name, "environment")
@@ -109,6 +109,10 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 			a.inline[kind+"/"+name] = inlineContent{"environment", variable, data, !found && a.bundle != nil}
 		} else if v, ok := o["content"]; ok && kind == "config" {
 			written := mappingAt(a.lastWritten(kind+"s", name, "content"), kind+"s", name)["content"]
+			if len(a.ownVariables[kind+"s/"+name]) > 0 && !a.SkipInterpolation { // what is printed lacks them
+				written = strings.ReplaceAll(a.text(v), "$", "$$")
+			}
+
 			a.inline[kind+"/"+name] = inlineContent{"content", fmt.Sprint(written), a.text(v), false}
 		} else {
 			continue

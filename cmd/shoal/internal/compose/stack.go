@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/distribution/reference"
@@ -67,14 +68,19 @@ func (s *Stack) Edit(service string, edit func(*swarm.ServiceSpec)) {
 }
 
 // Files returns the Compose files as they were read: those of the options but standard input, and those that they
-// include or extend.
+// include or extend, which are named from the first file's folder like the attachments of a [Bundle].
 func (s *Stack) Files() (given, referenced []File) {
-	for _, file := range s.adapter.sources {
+	for _, file := range s.adapter.given {
 		if file.name != "-" {
 			given = append(given, File{file.name, file.text})
 		}
 	}
-	return given, nil
+
+	for _, file := range s.adapter.referenced {
+		referenced = append(referenced, File{filepath.ToSlash(file.path), file.text})
+	}
+
+	return given, referenced
 }
 
 // convertObjects fills s from its config. It checks each object with the functions that a manager uses.

@@ -14,11 +14,13 @@ import (
 
 // sourceFile is a parsed Compose file.
 type sourceFile struct {
-	name string
+	name string // as the user can open it
+	path string // from the first file's folder, if the file is included or extended
 	text string
 	root *yaml.Node // syntax tree, for line numbers and tags
 	// written is the decoded content. dict starts as a copy, in which variables are then substituted.
 	written, dict map[string]any
+	scope         scope
 
 	// respelled holds what the Docker CLI makes of numbers such as 1.10 or 022, by their path joined with slashes.
 	respelled map[string]string
