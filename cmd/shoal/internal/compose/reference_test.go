@@ -261,6 +261,8 @@ func findWords(t *testing.T) []string {
 		}
 	}
 
+	// Nothing is adapted once one of these has failed.
+	words = slices.DeleteFunc(words, func(w string) bool { return w == "include" || w == "extends" })
 	return slices.Compact(slices.Sorted(slices.Values(words)))
 }
 
@@ -271,7 +273,6 @@ func findAdaptedKeys(t *testing.T, parent, words []string) []string {
 	for _, word := range words {
 		offered[word] = "x"
 	}
-	dropKeys(offered, "include", "extends") // with them nothing is adapted; the page has both
 
 	a, err := readFiles(optionsFor(t, nest(parent, offered)))
 	if err != nil {
