@@ -21,6 +21,7 @@ func TestTaskWaitsForItsMountedImage(t *testing.T) {
 		f.eng.images[image] = true
 		task.Spec.ContainerSpec.Image = image
 		files := "swarm.alt/shop/files@sha256:" + strings.Repeat("a", 64)
+		f.eng.remote[files] = true
 		task.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeImage, Source: files, Target: "/html"}}
 		f.createTasks(task)
 

@@ -119,6 +119,24 @@ func withVolume(name, options string) string {
 		`"Mounts":[{"Type":"volume","Target":"/v","Source":%q,"VolumeOptions":{%s}}]`, name, options))
 }
 
+// mountingImage mounts the image whose digest repeats a digit.
+func mountingImage(digit string) string {
+	return onContainer(`"Mounts":[{"Type":"image","Target":"/f","ImageOptions":{"Subpath":"f"},` +
+		`"Source":"swarm.alt/shop/files@sha256:` + strings.Repeat(digit, 64) + `"}]`)
+}
+
+func TestFenceAroundImageMounts(t *testing.T) {
+	w := newTwoStacks(t)
+	for digit, stack := range map[string]string{"1": "shop", "2": "bank", "3": ""} {
+		w.put(store.Create(&cluster.Image{ID: "sha256:" + strings.Repeat(digit, 64), Stack: stack}))
+	}
+
+	w.want(w.deploy(w.root, "shop_first", mountingImage("1")), "") // raises the level
+	w.want(w.deploy(w.anna, "shop_web", mountingImage("1")), "")
+	w.want(w.deploy(w.anna, "shop_web", mountingImage("2")), "is not the stack's")
+	w.want(w.deploy(w.anna, "shop_web", mountingImage("3")), "is not the stack's")
+}
+
 func mountingSecret(name string) string {
 	return onContainer(fmt.Sprintf(`"Secrets":[{"SecretID":%q,"SecretName":%[1]q,"File":{"Name":"s"}}]`, name))
 }

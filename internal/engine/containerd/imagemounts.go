@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
 	mounttypes "github.com/moby/moby/api/types/mount"
+	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/rootfs"
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
@@ -104,4 +107,51 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 	}
 
 	return func() error { return errors.Join(unmountSubpath(), unmount()) }, nil
+}
+
+// createMountPoints creates the mount points that lie below c's read-only image mounts, which the runtime cannot do.
+// They go into the container's own snapshots. If one cannot be created, the runtime fails and names it.
+func (e *Engine) createMountPoints(c *ledger.Container, all []specs.Mount) {
+	for i, image := range c.Mounts {
+		if image.Type != mounttypes.TypeImage || image.RW {
+			continue
+		}
+
+		for _, m := range all {
+			below, isBelow := strings.CutPrefix(m.Destination, image.Destination+"/")
+			if !isBelow {
+				continue
+			}
+
+			if err := createMountPoint(e.volumeSource(c, i), below, m); err != nil {
+				e.cfg.Log.Warn("cannot create a mount point", "container", c.ID, "path", m.Destination, "error", err)
+			}
+		}
+	}
+}
+
+// createMountPoint creates a file or directory for m at a path below dir. No symlink leads it out of dir.
+func createMountPoint(dir, below string, m specs.Mount) error {
+	isDir := true
+	if m.Type == "bind" {
+		info, err := os.Stat(m.Source)
+		if err != nil {
+			return err
+		}
+		isDir = info.IsDir()
+	}
+
+	top, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+
+	root := rootfs.New(top)
+	defer root.Close()
+
+	point, err := root.OpenMountpoint(below, isDir)
+	if err != nil {
+		return err
+	}
+	return point.Close()
 }

@@ -32,7 +32,12 @@ func TestMountedImages(t *testing.T) {
 	}
 
 	h := container.HostConfig{
-		Mounts: []mount.Mount{image("/img", "", false), image("/part", "data", true), image("/file", "etc/mark", true)},
+		Mounts: []mount.Mount{
+			image("/img", "", false), image("/part", "data", true), image("/file", "etc/mark", true),
+			// A read-only image lacks these mount points.
+			image("/etc/all", "", true), image("/etc/all/new/file", "etc/mark", true),
+			{Type: mount.TypeTmpfs, Target: "/etc/all/new/dir"},
+		},
 	}
 	id, out, code := fx.runShell(t, "busybox:test",
 		"ls /img/data /part; cat /file; touch /part/x; ls /img/new; echo > /img/new", &h)

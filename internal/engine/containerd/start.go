@@ -196,6 +196,8 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		return err
 	}
 
+	e.createMountPoints(c, spec.Mounts)
+
 	target, err := opts.log.Target(c)
 	if err != nil {
 		return err
