@@ -249,7 +249,7 @@ bin/images/.made: lab/images/images.go $(wildcard lab/images/hello/*.go) /bin/bu
 	@CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab images
 	@touch $@
 
-software: bin/software/.made ## nginx, Redis, PostgreSQL, MariaDB, WordPress: the lab's
+software: bin/software/.made ## real servers and Python, as images for the lab
 
 bin/software/.made: $(filter-out %_test.go,$(wildcard lab/images/*.go)) $(shell find lab/images/software -type f)
 	@build='env CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab software'; \

@@ -72,6 +72,12 @@ var recipes = []recipe{
 		},
 	},
 	{
+		name:     "python:3.11",
+		packages: []string{"python3-pip", "python3-flask", "python3-gunicorn", "python3-psycopg", "curl"},
+		extra:    []entry{link("usr/bin/python", "python3")},
+		config:   v1.Config{Cmd: []string{"python3"}, Env: []string{"LANG=C.UTF-8"}},
+	},
+	{
 		name:     "mariadb:10.11",
 		packages: []string{"mariadb-server-core", "mariadb-client"},
 		config: v1.Config{
@@ -100,8 +106,8 @@ var recipes = []recipe{
 
 func setOf(name string) map[string]struct{} { return map[string]struct{}{name: {}} }
 
-// WriteSoftware builds nginx, Redis, PostgreSQL, MariaDB and WordPress on one base layer, and writes them to dir like
-// [Write]. It downloads their packages with apt-get, and installs nothing.
+// WriteSoftware builds nginx, Redis, PostgreSQL, Python, MariaDB and WordPress on one base layer, and writes them to
+// dir like [Write]. It downloads their packages with apt-get, and installs nothing.
 func WriteSoftware(ctx context.Context, dir string, progress func(image string)) error {
 	inBase, err := resolvePackages(ctx, base.packages)
 	if err != nil {
