@@ -98,7 +98,7 @@ E=1
 -- db/p.txt --
 password
 -- db/cache/compose.yaml --
-services: {cache: {extends: {file: ../../base.yaml, service: base}, user: "$OWN-$INNER", configs: [c]}}
+services: {cache: {extends: {file: ../../base.yaml, service: base}, user: "$OWN.$INNER", configs: [c]}}
 -- db/cache/.env --
 OWN=loses
 INNER=cache-$OWN
