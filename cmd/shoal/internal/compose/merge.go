@@ -87,7 +87,7 @@ func mergeKey(section string, object map[string]any, key string, later any) (ok 
 }
 
 // contentKeys are the keys that say where a secret or config comes from.
-var contentKeys = []string{"file", "environment", "content", "driver", "external"}
+var contentKeys = []string{"file", "environment", "content", "driver", "external", commandKey}
 
 // dropReplaced removes from an object what a later file's keys replace under another key or in another spelling.
 func dropReplaced(section string, object, later map[string]any) {

@@ -87,6 +87,9 @@ func (a *adapter) restoreExtras(cfg *types.Config) {
 	}
 
 	for name, o := range cfg.Secrets {
+		if a.hasCommand(name) {
+			o.File = ""
+		}
 		cfg.Secrets[name] = types.SecretConfig(a.restoreInline("secret/"+name, types.FileObjectConfig(o)))
 	}
 	for name, o := range cfg.Configs {

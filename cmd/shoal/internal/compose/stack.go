@@ -210,7 +210,7 @@ func (s *Stack) addNetwork(name string) error {
 
 func (s *Stack) addSecret(name string) error {
 	secret := s.config.Secrets[name]
-	data, ok := s.adapter.takeContent("secret", name, (*types.FileObjectConfig)(&secret))
+	data, ok := s.adapter.takeSecretContent(name, &secret)
 	if !ok {
 		return nil
 	}
