@@ -65,6 +65,11 @@ type ImageBlob struct {
 	Size      int64
 }
 
+// NewImageBlob is the reverse of [ImageBlob.Descriptor].
+func NewImageBlob(d ocispec.Descriptor) ImageBlob {
+	return ImageBlob{MediaType: d.MediaType, Digest: d.Digest.String(), Size: d.Size}
+}
+
 // Descriptor returns the blob in the form that content stores take.
 func (b ImageBlob) Descriptor() ocispec.Descriptor {
 	return ocispec.Descriptor{MediaType: b.MediaType, Digest: digest.Digest(b.Digest), Size: b.Size}
@@ -75,8 +80,9 @@ type ImagePart struct {
 	ImageBlob
 	// Platform is empty for files that fit any node.
 	Platform swarm.Platform `json:"Platform,omitzero"`
-	// Node is the ID of the node that the part came from. Until the image has a holder, it is the only source.
-	Node string
+	// Node is the ID of the node that the part came from, and is its only source. It is cleared once the image has a
+	// holder.
+	Node string `json:",omitempty"`
 }
 
 func (*Image) Kind() Kind                 { return KindImage }
@@ -108,6 +114,31 @@ func (i *Image) Ref() string {
 		return SwarmImageRef("", i.ID)
 	}
 	return SwarmImageRef(i.Names[0], i.ID)
+}
+
+// DisplayName returns the image's first name for a message. One without a tag gets the start of the digest.
+func (i *Image) DisplayName() string {
+	if len(i.Names) > 0 && ImageName(i.Names[0]) == i.Names[0] {
+		return i.Names[0]
+	}
+
+	const shortLength = len("@sha256:") + 12
+	ref := i.Ref()
+	return ref[:min(len(ref), strings.Index(ref, "@")+shortLength)]
+}
+
+// BelongsTo reports whether the image was made for the stack. Equal builds of two stacks belong to both.
+func (i *Image) BelongsTo(stack string) bool {
+	isOfStack := func(name string) bool { return strings.HasPrefix(name, SwarmImageHost+"/"+stack+"/") }
+	return stack != "" && (i.Stack == stack || slices.ContainsFunc(i.Names, isOfStack))
+}
+
+// CanKeep reports whether the node is fit to be a keeper of the image now. A drained worker is on its way out, while a
+// drained manager often stays for good.
+func (n *Node) CanKeep(img *Image) bool {
+	isLeaving := n.Spec.Availability == swarm.NodeAvailabilityDrain && n.Spec.Role != swarm.NodeRoleManager
+	hasRoom := n.DiskFull == 0 || slices.Contains(img.Holders, n.ID)
+	return n.FeatureLevel() >= Level4 && n.Status.State == swarm.NodeStateReady && hasRoom && !isLeaving
 }
 
 // IsSwarmImage reports whether a reference is below [SwarmImageHost].
@@ -145,7 +176,8 @@ func ImageName(ref string) string {
 	return reference.FamiliarString(reference.TagNameOnly(named))
 }
 
-// ImageRefs yields the references of all images that a task spec names: its container's first, then its mounts'.
+// ImageRefs yields the references of all images that a task spec names: its container's first, then those of its
+// mounts and steps.
 func ImageRefs(t *swarm.TaskSpec) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		if t.ContainerSpec == nil || !yield(t.ContainerSpec.Image) {
@@ -157,8 +189,16 @@ func ImageRefs(t *swarm.TaskSpec) iter.Seq[string] {
 				return
 			}
 		}
+
+		for _, ref := range StepImages(t) {
+			if !yield(ref) {
+				return
+			}
+		}
 	}
 }
+
+func hasSwarmImage(c *swarm.ContainerSpec) bool { return IsSwarmImage(c.Image) }
 
 // SwarmImageIDs yields the IDs of the swarm's images that a task spec pins, as [LabelKeeps] lists them.
 func SwarmImageIDs(t *swarm.TaskSpec) iter.Seq[string] {

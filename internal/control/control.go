@@ -5,8 +5,8 @@
 // records. It owns the spec part of Service and Swarm records, the user's part of Node records, and the claims on
 // names and user-chosen ports.
 //
-// It never contacts another node. Reads are as fresh as [Manager.ReadBarrier] makes them. Writes run on the leader,
-// to which the daemon forwards them.
+// It contacts other nodes only through [Manager.DescribeImage]. Reads are as fresh as [Manager.ReadBarrier] makes them.
+// Writes run on the leader, to which the daemon forwards them.
 package control
 
 import (
@@ -48,8 +48,11 @@ type Manager struct {
 	CheckFloating func(netip.Addr) error
 	// DNS is needed only for requests about zones.
 	DNS DNSPublisher
+	// DescribeImage may be nil: the swarm then takes no image.
+	DescribeImage DescribeImageFunc
 
-	gate once.Gate
+	gate   once.Gate
+	isFork bool
 }
 
 // Distribution looks up an image's digest in its registry. The engine implements it.

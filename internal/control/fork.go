@@ -30,6 +30,8 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 		HostPrefixes:  m.HostPrefixes,
 		CheckFloating: m.CheckFloating,
 		DNS:           m.DNS,
+		DescribeImage: m.DescribeImage,
+		isFork:        true,
 	})
 	return f, nil
 }

@@ -184,6 +184,9 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 		if err := checkHoldsNoData(tx.Snapshot, n); err != nil && !force {
 			return err
 		}
+		if err := checkHoldsNoLastImage(tx.Snapshot, n); err != nil && !force {
+			return err
+		}
 
 		tx.Write(store.Delete(n))
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimRemoved(n.ID), Owner: n.ID, OwnerName: nodeName(n)}))

@@ -96,6 +96,7 @@ func (n *localNode) removeSwarmState(ctx context.Context) error {
 	return errors.Join(
 		n.removeTasks(ctx),
 		n.releaseVolumes(ctx),
+		n.adoptImages(ctx),
 		hostNetwork{n}.Apply(ctx, network.Desired{}),
 		clearSwarmDir(n.swarmDir()),
 		os.RemoveAll(n.historyDir()),

@@ -52,6 +52,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Cloud:         n.cloud,
 		Floating:      n.machine.Floating,
 		Probe:         n.machine.Probe,
+		DescribeImage: n.describeImage,
 	}
 }
 

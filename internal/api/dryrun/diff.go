@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -45,6 +46,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
 		add(diffRecords(c, "secret", summarizeSecret)),
 		add(diffRecords(c, "config", summarizeConfig)),
+		add(diffRecords(c, "image", summarizeImage)),
 		add(c.diffServices()),
 		add(c.diffVolumes()),
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
@@ -145,6 +147,10 @@ func summarizeConfig(c *cluster.Config) (name string, summary any) {
 	spec := c.Spec
 	spec.Data = nil
 	return spec.Name, configSummary{spec, len(c.Spec.Data)}
+}
+
+func summarizeImage(i *cluster.Image) (name string, summary any) {
+	return i.DisplayName(), struct{ Names string }{strings.Join(i.Names, ", ")}
 }
 
 func summarizeEdge(e *cluster.Edge) (name string, summary any) {

@@ -40,6 +40,7 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 		Control:     forked,
 		Jobs:        forked,
 		Upgrades:    forked,
+		SwarmImages: forked,
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,

@@ -70,6 +70,7 @@ type Config struct {
 	Upgrades    Upgrades
 	DNS         DNS
 	Team        Team
+	SwarmImages SwarmImages
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
 	// Stopping is closed when the daemon stops. That cancels the operations that outlive their clients.
@@ -112,6 +113,7 @@ func (a *api) routes() []route {
 	all = append(all, a.volumeRoutes()...)
 
 	all = append(all, a.swarmVolumeRoutes()...)
+	all = append(all, a.swarmImageRoutes()...)
 	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)
 	all = append(all, a.maintenanceRoutes()...)

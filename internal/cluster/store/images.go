@@ -1,6 +1,12 @@
 package store
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
 
 // ImageByRef returns the swarm's image that a reference means: by its digest if it is below [cluster.SwarmImageHost],
 // else by its tag.
@@ -18,4 +24,87 @@ func (s *Snapshot) ImageByRef(ref string) (*cluster.Image, bool) {
 		return nil, false
 	}
 	return Get[*cluster.Image](s, claim.Owner)
+}
+
+// ImageUsers returns the sorted names of the services and revisions that use each of the swarm's images, by its ID. It
+// reads every service and config, and every task if these leave an image unused.
+func (s *Snapshot) ImageUsers() map[string][]string {
+	if s.Count(cluster.KindImage) == 0 {
+		return nil
+	}
+
+	users := map[string][]string{}
+	add := func(id, user string) {
+		if _, ok := Get[*cluster.Image](s, id); ok && !slices.Contains(users[id], user) {
+			users[id] = append(users[id], user)
+		}
+	}
+
+	found := map[string]*cluster.Image{} // by reference, which is slow to parse
+	addAll := func(t *swarm.TaskSpec, user string) {
+		for ref := range cluster.ImageRefs(t) {
+			if _, known := found[ref]; !known {
+				found[ref], _ = s.ImageByRef(ref)
+			}
+			if img := found[ref]; img != nil {
+				add(img.ID, user)
+			}
+		}
+	}
+
+	for svc := range List[*cluster.Service](s) {
+		addAll(&svc.Spec.TaskTemplate, svc.Spec.Name)
+		if svc.PreviousSpec != nil { // also the spec in force during a hold
+			addAll(&svc.PreviousSpec.TaskTemplate, svc.Spec.Name)
+		}
+	}
+
+	for c := range List[*cluster.Config](s) {
+		for id := range c.KeptIDs() {
+			add(id, c.Spec.Name)
+		}
+	}
+
+	if len(users) < s.Count(cluster.KindImage) {
+		for t := range List[*cluster.Task](s) {
+			if !t.Ended() {
+				addAll(&t.Spec, t.ServiceName)
+			}
+		}
+	}
+
+	for _, names := range users {
+		slices.Sort(names)
+	}
+	return users
+}
+
+// ReadyHolders returns the IDs of an image's holders that are up.
+func (s *Snapshot) ReadyHolders(img *cluster.Image) []string {
+	return slices.DeleteFunc(slices.Clone(img.Holders), func(id string) bool { return !s.isReady(id) })
+}
+
+func (s *Snapshot) isReady(nodeID string) bool {
+	n, ok := Get[*cluster.Node](s, nodeID)
+	return ok && n.Status.State == swarm.NodeStateReady
+}
+
+// IsSought reports whether the records know no way to get an image, so that every node is asked for it.
+func (s *Snapshot) IsSought(img *cluster.Image) bool {
+	lacksSource := func(p cluster.ImagePart) bool { return !s.isReady(p.Node) }
+	return !slices.ContainsFunc(img.Holders, s.isReady) && slices.ContainsFunc(img.Parts, lacksSource)
+}
+
+// WantedCopies returns how many copies of an image the swarm could have now, from 1 to [cluster.ImageCopies].
+func (s *Snapshot) WantedCopies(img *cluster.Image) int {
+	count := 0
+	for n := range List[*cluster.Node](s) {
+		if n.CanKeep(img) {
+			count++
+		}
+		if count == cluster.ImageCopies {
+			break
+		}
+	}
+	return max(count, 1)
 }

@@ -61,6 +61,7 @@ type Engine struct {
 	files     map[string][]engine.File
 	local     map[string]string // canonical name -> image ID
 	remote    map[string]string // the same for images that can be pulled
+	kept      map[string]string // image ID -> reference
 	meta      map[string]*imageMeta
 	pullErr   error
 	startErr  error

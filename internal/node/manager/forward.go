@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -114,5 +115,6 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 	}
 
 	m.ensureEvents(r.Context())
+	r = r.WithContext(control.WithCalledManager(r.Context(), p.NodeID))
 	m.cfg.API.ServeHTTP(w, roles.AdoptHeader(once.AdoptHeader(r)))
 }

@@ -83,6 +83,8 @@ type Config struct {
 	History *history.Store
 	// Cloud leads to Route 53, and knows the problems of the outer load balancer. It may be nil.
 	Cloud *cloud.Connector
+	// DescribeImage returns what this node has stored of an image.
+	DescribeImage func(ctx context.Context, ref string) (*engine.StoredImage, error)
 	// OnEvent receives a Docker event for each change of the swarm's records.
 	OnEvent func(engine.Event)
 	Log     *slog.Logger
@@ -162,6 +164,7 @@ func Open(cfg Config) (*Manager, error) {
 		WaitDemoted:   m.waitDemoted,
 		HostPrefixes:  cfg.Routed,
 		DNS:           m.dns,
+		DescribeImage: m.describeImage,
 		CheckFloating: m.checkFloatingAddress,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()

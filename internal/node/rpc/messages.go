@@ -35,6 +35,9 @@ const PathNetworkReport = shoalapi.Prefix + "/network"
 // PathEdgeHealth is served by nodes from feature level 2 on, to managers only. A POST returns an edge.Health.
 const PathEdgeHealth = shoalapi.Prefix + "/edge-health"
 
+// PathDescribeImage asks a node what it has of the image with the given reference: an [engine.StoredImage].
+const PathDescribeImage = shoalapi.Prefix + "/describe-image"
+
 // JoinRequest asks to join the swarm. The token authorizes the request and determines the role.
 type JoinRequest struct {
 	Token        string

@@ -1,0 +1,151 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+// localImage is an image of the called manager that a spec names, and that no registry has under that name.
+type localImage struct {
+	record *cluster.Image
+	node   string // the manager's name
+}
+
+// findLocalImages returns the images of spec that are to become the swarm's, and pins its image if that is a tag below
+// [cluster.SwarmImageHost]. Only admins share a manager's images: an operator could name those of any stack.
+func (m *Manager) findLocalImages(ctx context.Context, spec *swarm.ServiceSpec) (found []localImage) {
+	snap := m.Store.Snapshot()
+	node, ok := store.Get[*cluster.Node](snap, m.calledManager(ctx))
+	if who, known := roles.PersonFrom(ctx); known && !who.May(roles.Administer, "") {
+		ok = false
+	}
+
+	for ref := range cluster.ImageRefs(&spec.TaskTemplate) {
+		if !ok || !mayBeLocal(snap, ref) {
+			continue
+		}
+
+		// Without an answer, nodes look for the image as they would for any other.
+		stored, err := m.findImageOn(ctx, node, ref)
+		if err != nil || !cluster.IsSwarmImage(ref) && slices.Contains(stored.Repositories, withoutPort(ref)) {
+			continue
+		}
+
+		img := newImage(stored, node.ID)
+		name, _, pinned := strings.Cut(ref, "@")
+		if !pinned {
+			name = cluster.ImageName(name)
+		}
+		img.Names = []string{name}
+		found = append(found, localImage{img, nodeName(node)})
+	}
+
+	pinSwarmTag(snap, spec, found)
+	return found
+}
+
+// mayBeLocal reports whether the called manager is to be asked for the image.
+func mayBeLocal(snap *store.Snapshot, ref string) bool {
+	if cluster.SwarmImageID(ref) != "" {
+		img, ok := snap.ImageByRef(ref)
+		return !ok || snap.IsSought(img)
+	}
+	if cluster.ImageName(ref) == "" || strings.HasPrefix(ref, "sha256:") {
+		return false
+	}
+
+	return cluster.IsSwarmImage(ref) || snap.ManagersSupport(cluster.Level4)
+}
+
+// withoutPort returns the repository of a reference as [engine.StoredImage] lists it.
+func withoutPort(ref string) string {
+	host, path, _ := strings.Cut(cluster.Repository(ref), "/")
+	if i := strings.LastIndex(host, ":"); i > strings.LastIndex(host, "]") {
+		host = host[:i]
+	}
+	return strings.Trim(host, "[]") + "/" + path
+}
+
+// pinSwarmTag adds the digest to the spec's image if that is a tag of the swarm, so that a new build replaces tasks and
+// a rollback returns to the old one.
+func pinSwarmTag(snap *store.Snapshot, spec *swarm.ServiceSpec, found []localImage) {
+	c := *spec.TaskTemplate.ContainerSpec
+	tag := cluster.ImageName(c.Image)
+	if !cluster.IsSwarmImage(tag) {
+		return
+	}
+
+	img, ok := snap.ImageByRef(tag)
+	if len(found) > 0 && found[0].record.Names[0] == tag {
+		img, ok = found[0].record, true
+	}
+	if ok {
+		c.Image = tag + "@" + img.ID
+		spec.TaskTemplate.ContainerSpec = &c
+	}
+}
+
+// useImages writes the records of the local images, and marks the swarm's images that s names as used. It returns an
+// error if one that old, which may be nil, did not name is unknown.
+func (m *Manager) useImages(tx *store.Tx, s, old *cluster.Service, local []localImage) (notices []string, err error) {
+	for _, l := range local {
+		notice, err := shareLocalImage(tx, l, old == nil)
+		if err != nil {
+			return nil, err
+		}
+		if notice != "" && tx.Count(cluster.KindNode) > 1 {
+			notices = append(notices, notice)
+		}
+	}
+
+	for ref := range cluster.ImageRefs(&s.Spec.TaskTemplate) {
+		img, ok := tx.ImageByRef(ref)
+		switch {
+		case ok && !img.UnusedAt.IsZero(): // this write also conflicts with the image's deletion
+			img = img.Clone().(*cluster.Image)
+			img.UnusedAt = time.Time{}
+			tx.Write(store.PutSpec(img))
+		case ok, !cluster.IsSwarmImage(ref):
+		case old != nil && slices.Contains(slices.Collect(cluster.ImageRefs(&old.Spec.TaskTemplate)), ref):
+		case m.isFork && cluster.SwarmImageID(ref) != "": // a plan builds nothing
+		default:
+			return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("No such image: %s: "+
+				"build or load it on this manager, or see 'shoal image ls --swarm'", ref))
+		}
+	}
+
+	return notices, nil
+}
+
+// shareLocalImage writes the record of a local image, and returns what to tell the user of a plain tag. That is nothing
+// for an update that leaves the tag where it is.
+func shareLocalImage(tx *store.Tx, l localImage, isNewService bool) (notice string, err error) {
+	name := l.record.Names[0]
+	if cluster.IsSwarmImage(name) {
+		if err := tx.RequireLevel(cluster.Level4, imageFeature); err != nil {
+			return "", err
+		}
+		return "", putImage(tx, l.record, time.Time{})
+	}
+
+	tx.TakeLevel(cluster.Level4)
+	if !tx.HasLevel(cluster.Level4) {
+		return fmt.Sprintf("%s is in no registry: nodes that lack it get the one of %s "+
+			"only after 'shoal swarm finish-upgrade'.", name, l.node), nil
+	}
+
+	if had, ok := tx.ImageByRef(name); isNewService || !ok || had.ID != l.record.ID {
+		notice = fmt.Sprintf("%s is in no registry: nodes that lack it get the one of %s.", name, l.node)
+	}
+	return notice, putImage(tx, l.record, time.Time{})
+}

@@ -1,0 +1,49 @@
+package engine
+
+import (
+	"context"
+	"io"
+
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+// KeptImages protects the blobs of images from every removal and prune, without giving them a name. What is kept stays
+// so across restarts.
+type KeptImages interface {
+	// DescribeImage returns what is stored of an image. A digest also finds one that has no name.
+	DescribeImage(ctx context.Context, ref string) (*StoredImage, error)
+	// KeepImage keeps what is stored of an image, and calls fetch if blobs are missing. All that fetch stores with the
+	// context it is given is kept too. If fetch is nil, an image that is not whole yields NotFound and is left alone.
+	KeepImage(ctx context.Context, img ImageContent, fetch FetchFunc) error
+	// KeptImageIDs lists the images that are kept, whole or not.
+	KeptImageIDs(ctx context.Context) ([]string, error)
+	// ReleaseImage stops keeping an image, if it is kept. Its blobs are freed unless a name or another image has them.
+	ReleaseImage(ctx context.Context, id string) error
+	// AdoptImage is like ReleaseImage, but first gives the image its [ImageContent.Ref], so that it stays.
+	AdoptImage(ctx context.Context, id string) error
+	// SaveContent writes images as an archive for [ImageArchives.Load], under their Ref, which needs a tag. It calls
+	// fetch for those that lack blobs, and writes nothing until all are whole.
+	SaveContent(ctx context.Context, images []ImageContent, fetch FetchFunc, w io.Writer) error
+}
+
+// FetchFunc stores the missing blobs of an image.
+type FetchFunc func(ctx context.Context, img ImageContent) error
+
+// ImageContent says which blobs make an image whole: Root, and Manifests with their configs and layers.
+type ImageContent struct {
+	Ref  string // in the form REPOSITORY@DIGEST
+	Root ocispec.Descriptor
+	// Index is the content of Root, if the caller has made it.
+	Index []byte `json:",omitempty"`
+	// Manifests has a nil Platform for an image that names none.
+	Manifests []ocispec.Descriptor
+}
+
+// StoredImage describes the platforms of an image that are whole on a host. It has no Ref.
+type StoredImage struct {
+	ImageContent
+	// Sizes has the bytes of each manifest with its blobs.
+	Sizes []int64
+	// Repositories lists where the image was pulled from or pushed to, without ports, as in docker.io/library/nginx.
+	Repositories []string `json:",omitempty"`
+}
