@@ -2,11 +2,15 @@ package compose
 
 import (
 	"fmt"
+	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 
 	"github.com/docker/cli/cli/compose/loader"
 	"github.com/docker/cli/cli/compose/types"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 )
 
 // Bind is a bind mount whose source is relative to the Compose file. In the service's spec it is a bind of Path.
@@ -16,7 +20,9 @@ type Bind struct {
 	Path     string // the source on this host; in a bundle it stays relative
 	Target   string
 	ReadOnly bool
-	Position Position
+	// MustExist is set by `create_host_path: false`.
+	MustExist bool
+	Position  Position
 }
 
 // noteBinds adds the service's relative binds to a.binds.
@@ -28,13 +34,20 @@ func (a *adapter) noteBinds(name string) {
 				continue
 			}
 
+			at := []string{name, "volumes", strconv.Itoa(i)}
+			if a.Reading != ReadingCompose && a.bundle == nil {
+				a.warn(fmt.Sprintf("services.%s.volumes: %s is not copied, so every node that runs the service needs "+
+					"%s; or deploy with --reading compose", name, v.Source, filepath.Join(a.dir, v.Source)), at...)
+			}
+
 			a.binds = append(a.binds, Bind{
-				Service:  name,
-				Source:   filepath.ToSlash(filepath.Clean(v.Source)),
-				Path:     filepath.Join(a.dir, v.Source),
-				Target:   v.Target,
-				ReadOnly: v.ReadOnly,
-				Position: a.positionOf("services", name, "volumes", strconv.Itoa(i)),
+				Service:   name,
+				Source:    filepath.ToSlash(filepath.Clean(v.Source)),
+				Path:      filepath.Join(a.dir, v.Source),
+				Target:    v.Target,
+				ReadOnly:  v.ReadOnly,
+				MustExist: mappingAt(mappingOf(entry), "bind")["create_host_path"] == false,
+				Position:  a.positionOf(append([]string{"services"}, at...)...),
 			})
 		}
 	}
@@ -55,10 +68,27 @@ func parseMount(entry any) (v types.ServiceVolumeConfig) {
 	return v
 }
 
-// checkBindSources refuses a bundle's relative bind mounts, since it has no directory.
+// isCopied reports whether a deploy replaces an entry of volumes, so that no node needs its source.
+func (a *adapter) isCopied(entry any) bool {
+	v := parseMount(entry)
+	return a.Reading == ReadingCompose && v.Type == "bind" && isRelative(v.Source)
+}
+
+// rootBindSources gives the binds that a deploy replaces a source that passes for a node's. Those of a bundle or of
+// Windows would not.
+func (a *adapter) rootBindSources(service string, c *swarm.ContainerSpec) {
+	for i, m := range c.Mounts {
+		isNoted := func(b Bind) bool { return b.Service == service && b.Target == m.Target }
+		if a.Reading == ReadingCompose && m.Type == mount.TypeBind && slices.ContainsFunc(a.binds, isNoted) {
+			c.Mounts[i].Source = path.Join("/", filepath.ToSlash(m.Source))
+		}
+	}
+}
+
+// checkBindSources refuses a bundle's relative bind mounts where they mean the client's directory, as it has none.
 func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
 	for _, v := range svc.Volumes {
-		if a.bundle != nil && v.Type == "bind" && !filepath.IsAbs(v.Source) {
+		if a.bundle != nil && a.Reading != ReadingCompose && v.Type == "bind" && !filepath.IsAbs(v.Source) {
 			return fmt.Errorf("service %s: the source %q of a bind mount is relative: give its full path on the nodes",
 				svc.Name, v.Source)
 		}
@@ -68,3 +98,6 @@ func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
 
 // Binds returns the relative binds of the stack's services, by service name and then as written.
 func (s *Stack) Binds() []Bind { return s.adapter.binds }
+
+// Reading returns the reading by which the stack was loaded.
+func (s *Stack) Reading() Reading { return s.adapter.Reading }

@@ -339,6 +339,7 @@ func (s *Stack) convertService(
 
 	spec := specs[svc.Name]
 	s.adapter.extrasOf(svc.Name).apply(&spec.TaskTemplate)
+	s.adapter.rootBindSources(svc.Name, spec.TaskTemplate.ContainerSpec)
 
 	// docker/cli orders the targets of one source at random, which would replace the tasks at every deploy.
 	c := spec.TaskTemplate.ContainerSpec

@@ -1,9 +1,105 @@
 package stack
 
-import "context"
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
 
-// planCopies turns the relative binds of the services into image mounts and volumes. It sends nothing.
-func (*deployment) planCopies(context.Context) error { return nil }
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
-// sendCopies gives the swarm the copies that it lacks.
-func (*deployment) sendCopies(context.Context) error { return nil }
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/files"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// maxVolumeListSize is the read limit for the list of the swarm's volumes, in bytes.
+const maxVolumeListSize = 64 << 20
+
+// bindChoices holds a choice for each relative bind of a stack.
+type bindChoices = []files.Choice
+
+// planCopies chooses what becomes of the relative binds of the services. It sends nothing.
+func (d *deployment) planCopies(ctx context.Context) (err error) {
+	stack := d.describeBinds()
+	if len(stack.Binds) == 0 {
+		return nil
+	}
+	if d.stack.Reading() != compose.ReadingCompose {
+		return files.CheckBindsKept(stack)
+	}
+
+	var volumes []cluster.VolumeStatus
+	_, err = daemon.DoJSON(ctx, d.cli, http.MethodGet, shoalapi.PathVolumes, maxVolumeListSize, &volumes)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		stack.Volumes = append(stack.Volumes, v.Name)
+	}
+
+	d.binds, err = files.Plan(ctx, stack)
+	for _, c := range d.binds {
+		d.inputs = append(d.inputs, func() []string { return c.Inputs(ctx) })
+		for _, warning := range c.Warnings {
+			fmt.Fprintln(d.cli.Err(), progress.Wrap(warning, "  "))
+		}
+
+		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
+	}
+
+	return err
+}
+
+func (d *deployment) describeBinds() files.Stack {
+	stack := files.Stack{
+		Name:        d.stack.Name,
+		Binds:       d.stack.Binds(),
+		Users:       map[string]string{},
+		Deployed:    map[string][]mount.Mount{},
+		HasNoFolder: d.isBundle,
+	}
+
+	prefix := d.stack.Name + "_"
+	for _, spec := range d.stack.Services {
+		stack.Users[strings.TrimPrefix(spec.Name, prefix)] = spec.TaskTemplate.ContainerSpec.User
+	}
+	for name, s := range d.current {
+		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+		stack.Deployed[strings.TrimPrefix(name, prefix)] = c.Mounts
+	}
+
+	return stack
+}
+
+// sendCopies gives the swarm the copies that it lacks, and replaces the binds in the services.
+func (d *deployment) sendCopies(ctx context.Context) error {
+	sender := files.Sender{
+		Cli:      d.cli,
+		Stack:    d.describeBinds(),
+		Progress: d.progress,
+		IsDryRun: d.isDryRun,
+	}
+	if err := sender.Complete(ctx, d.binds); err != nil {
+		return err
+	}
+
+	for _, c := range d.binds {
+		d.stack.Edit(c.Bind.Service, func(spec *swarm.ServiceSpec) {
+			mounts := spec.TaskTemplate.ContainerSpec.Mounts
+			isTarget := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(c.Mount.Target) }
+			if i := slices.IndexFunc(mounts, isTarget); i >= 0 {
+				mounts[i] = c.Mount
+			}
+		})
+	}
+
+	return nil
+}

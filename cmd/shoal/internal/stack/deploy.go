@@ -145,6 +145,7 @@ type deployment struct {
 
 	notes  map[string][]string // see note
 	inputs []func() []string   // each lists files and folders whose change makes --watch deploy again
+	binds  bindChoices         // what becomes of the relative binds
 
 	former  func() *compose.Stack
 	current map[string]swarm.Service // the stack's services before the deploy, by name

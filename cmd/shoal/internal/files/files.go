@@ -1,0 +1,76 @@
+// Package files gives services the files and folders beside their Compose file, which no node has.
+//
+// A relative bind becomes one of three mounts (ADR 41):
+//
+//   - a copy: an image of the swarm with the source's content, mounted read-only or with writes that end with the task;
+//   - a volume named after the source, if that holds nothing yet and is therefore a place for data;
+//   - an empty read-only tmpfs, if it holds nothing and nobody writes to it.
+//
+// [Plan] chooses (plan.go) from what is on the disk (disk.go), what Git knows of it (git.go) and what is deployed.
+// A [Copy] lists its files (copy.go) and packs them (pack.go), and a [Sender] gives them to the swarm (send.go).
+package files
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Repository returns the name that all copies of a stack share.
+func Repository(stack string) string { return cluster.SwarmImageHost + "/" + stack + "/files" }
+
+// unusualInName matches what a volume's name cannot show of a source. Dots stand for its slashes.
+var unusualInName = regexp.MustCompile(`[^a-zA-Z0-9_/-]+`)
+
+// volumeName returns the name of the volume for a source, such as shop_bind-data.db for data/db. No two sources share
+// one. Deployed stacks find their data by it, so it must never change.
+func volumeName(stack, source string) string {
+	const maxLength = 100
+
+	name := strings.ReplaceAll(unusualInName.ReplaceAllString(source, "_"), "/", ".")
+	if unusualInName.MatchString(source) || len(name) > maxLength {
+		sum := sha256.Sum256([]byte(source))
+		name = fmt.Sprintf("%.*s..%x", maxLength, name, sum[:4])
+	}
+
+	return stack + "_bind-" + name
+}
+
+// subpathOf returns where a source lies in its image. By this, a deployed mount tells what it is a copy of.
+func subpathOf(source string) string {
+	parts := strings.Split(source, "/")
+	for i, part := range parts {
+		if part == "." || part == ".." {
+			parts[i] = strings.Repeat("_", len(part))
+		}
+	}
+	return strings.Join(parts, "/")
+}
+
+// isCopyOf reports whether a mount shows a copy of the source.
+func isCopyOf(m mount.Mount, source string) bool {
+	return m.Type == mount.TypeImage && m.ImageOptions != nil && m.ImageOptions.Subpath == subpathOf(source)
+}
+
+// displayName returns a source as people write it, such as ./data.
+func displayName(source string) string {
+	if source == "." || source == ".." || strings.HasPrefix(source, "../") {
+		return source
+	}
+	return "./" + source
+}
+
+// listSome joins the first few names, and counts the others.
+func listSome(names []string) string {
+	const shown = 3
+
+	if len(names) <= shown {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+}

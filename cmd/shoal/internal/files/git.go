@@ -1,0 +1,112 @@
+package files
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// gitTimeout bounds one call of git.
+const gitTimeout = time.Minute
+
+var (
+	errNoRepository = errors.New("it is in no Git repository")
+	errNoGit        = errors.New("no git program is installed to tell whether Git tracks it")
+	errUntracked    = errors.New("it is not tracked by Git")
+)
+
+// checkTracked returns nil if Git tracks the file, or in the folder something that [isContent]. A tracked placeholder
+// marks a folder for data. Any error is the reason not to take the source for code.
+func checkTracked(ctx context.Context, source string, kind sourceKind) error {
+	source, err := filepath.EvalSymlinks(source)
+	if err != nil {
+		return err
+	}
+
+	dir, name := source, "."
+	if kind == regularFile {
+		dir, name = filepath.Split(source)
+	}
+
+	tracked, err := listGitFiles(ctx, dir, "--cached", "--", name)
+	if err != nil {
+		return err
+	}
+
+	counts := func(file string) bool { return kind == regularFile || isContent(path.Base(file)) }
+	if !slices.ContainsFunc(tracked, counts) {
+		return errUntracked
+	}
+	return nil
+}
+
+// listIgnored returns the untracked files below dir that Git ignores. A folder, with a slash at its end, stands for
+// all that is in it.
+func listIgnored(ctx context.Context, dir string) ([]string, error) {
+	return listGitFiles(ctx, dir, "--others", "--ignored", "--exclude-standard", "--directory")
+}
+
+// listGitFiles returns the answer of `git ls-files`: paths with slashes, relative to dir.
+func listGitFiles(ctx context.Context, dir string, args ...string) ([]string, error) {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return nil, err
+	}
+	if !isInRepository(dir) {
+		return nil, errNoRepository
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, gitTimeout)
+	defer cancel()
+
+	// The settings of a downloaded repository could name a program as its fsmonitor.
+	options := []string{"-c", "core.fsmonitor=", "--literal-pathspecs", "ls-files", "-z"}
+	cmd := exec.CommandContext(ctx, "git", append(options, args...)...)
+	cmd.Dir = dir
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), selectsRepository)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+
+	out, err := cmd.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return nil, errNoGit
+	}
+	if err != nil {
+		reason, _, _ := strings.Cut(strings.TrimSpace(stderr.String()), "\n")
+		return nil, fmt.Errorf("git ls-files failed (%w): %s", err, reason)
+	}
+
+	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), nil
+}
+
+// selectsRepository reports whether a variable is one that Git sets for its hooks. With these, git would take any
+// folder that it runs in for the top of the work tree.
+func selectsRepository(variable string) bool {
+	name, _, _ := strings.Cut(variable, "=")
+	return name == "GIT_DIR" || name == "GIT_WORK_TREE" || name == "GIT_INDEX_FILE"
+}
+
+func isInRepository(dir string) bool {
+	for !isRepository(dir) {
+		parent := filepath.Dir(dir)
+		if parent == dir {
+			return false
+		}
+		dir = parent
+	}
+	return true
+}
+
+// isRepository reports whether dir is the top of a work tree, which may be a submodule's.
+func isRepository(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, ".git"))
+	return err == nil
+}

@@ -1,0 +1,361 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Stack is what [Plan] needs to know of a stack. Services are named as in the file.
+type Stack struct {
+	Name  string
+	Binds []compose.Bind
+	Users map[string]string // by service
+	// Deployed has the mounts of the services that exist.
+	Deployed map[string][]mount.Mount
+	// Volumes lists the swarm's volumes, which outlast their services.
+	Volumes []string
+	// HasNoFolder is set for files from the console. No path of this host may be read for them.
+	HasNoFolder bool
+}
+
+// Choice is what becomes of one bind.
+type Choice struct {
+	Bind compose.Bind
+	// Mount replaces the bind. It has no Source yet if Copy is set.
+	Mount mount.Mount
+	// Copy, if set, is to be mounted from an image with the Source hash Hash.
+	Copy *Copy
+	Hash string
+	// Note is a line for the plan.
+	Note     string
+	Warnings []string
+}
+
+// origin is what the binds of one file or folder have in common.
+type origin struct {
+	name     string // for messages
+	kind     sourceKind
+	dotFiles []string
+	// volume is set if it is a volume. Then it is one for all its binds, so that a reader sees what a writer wrote.
+	volume       string
+	deployedCopy mount.Mount // zero if there is none
+	err          error
+}
+
+// planner holds what Plan has read, since several binds may have one source.
+type planner struct {
+	stack    Stack
+	origins  map[string]origin
+	listings map[Copy]hashedListing
+}
+
+type hashedListing struct {
+	*listing
+	sourceHash string
+}
+
+// Plan returns a choice for each bind. The error names every bind that is refused, and the choices then still tell
+// which files were read.
+func Plan(ctx context.Context, stack Stack) ([]Choice, error) {
+	p := &planner{stack: stack, origins: map[string]origin{}, listings: map[Copy]hashedListing{}}
+	for _, b := range stack.Binds {
+		if _, ok := p.origins[b.Source]; !ok {
+			p.origins[b.Source] = p.readOrigin(b)
+		}
+	}
+
+	var errs []error
+	choices := make([]Choice, len(stack.Binds))
+	for i, b := range stack.Binds {
+		c := &choices[i]
+		c.Bind = b
+		if err := p.choose(ctx, c); err != nil {
+			errs = append(errs, b.Position.Errorf("service %s: %s %w", b.Service, displayName(b.Source), err))
+		}
+	}
+
+	return choices, errors.Join(errs...)
+}
+
+func (p *planner) readOrigin(b compose.Bind) origin {
+	s := origin{name: displayName(b.Source)}
+	if !p.stack.HasNoFolder {
+		s.kind, s.dotFiles, s.err = inspectSource(b.Path)
+	}
+
+	volume := volumeName(p.stack.Name, b.Source)
+	isMounted := false
+	for _, service := range slices.Sorted(maps.Keys(p.stack.Deployed)) {
+		for _, m := range p.stack.Deployed[service] {
+			isMounted = isMounted || m.Type == mount.TypeVolume && m.Source == volume
+			if isCopyOf(m, b.Source) && (s.deployedCopy.Type == "" || !m.ReadOnly) {
+				s.deployedCopy = m
+			}
+		}
+	}
+
+	hasCopy := s.deployedCopy.Type != ""
+	hasVolume := isMounted || !hasCopy && slices.Contains(p.stack.Volumes, volume)
+	writes := func(other compose.Bind) bool { return other.Source == b.Source && !other.ReadOnly }
+	hasWriter := slices.ContainsFunc(p.stack.Binds, writes)
+
+	isVolume := false
+	switch s.kind {
+	case missing:
+		isVolume = hasVolume || hasWriter && !hasCopy && !p.stack.HasNoFolder
+	case emptyFolder, blankFolder:
+		isVolume = hasVolume && len(s.dotFiles) == 0 || hasWriter && (hasVolume || !hasCopy || s.deployedCopy.ReadOnly)
+	case fullFolder:
+		isVolume = hasVolume && hasWriter
+	}
+
+	if isVolume {
+		s.volume = volume
+	}
+	return s
+}
+
+// choose fills in c. Its error is worded to follow the source's name.
+func (p *planner) choose(ctx context.Context, c *Choice) error {
+	b := c.Bind
+	s, deployed := p.origins[b.Source], p.stack.findDeployed(b)
+	isVacant := s.kind == missing || s.kind == emptyFolder || s.kind == blankFolder && !b.ReadOnly
+
+	var err error
+	switch {
+	case s.err != nil:
+		return s.err
+	case s.volume != "":
+		p.chooseVolume(c, s)
+	case s.deployedCopy.Type != "" && (s.kind == missing || isVacant && !b.ReadOnly):
+		p.keepCopy(c, s, deployed)
+	case p.stack.HasNoFolder && (deployed.Type != mount.TypeTmpfs || !b.ReadOnly):
+		return errors.New("is not deployed yet, and the console has no folder to take it from: " +
+			"use shoal deploy, or name a volume")
+	case isVacant:
+		p.chooseEmpty(c, s)
+	default:
+		err = p.chooseCopy(ctx, c, s, deployed)
+	}
+	if err != nil {
+		return err
+	}
+
+	isNew := c.Mount.Type != deployed.Type
+	if b.MustExist && s.kind == missing && isNew && !p.stack.HasNoFolder {
+		return errors.New("does not exist, and create_host_path is false")
+	}
+
+	p.warnAboutNesting(c, s)
+	return checkReplacement(c, deployed)
+}
+
+// findDeployed returns the mount that the bind's service has at its target, or a zero value.
+func (s Stack) findDeployed(b compose.Bind) mount.Mount {
+	for _, m := range s.Deployed[b.Service] {
+		if path.Clean(m.Target) == path.Clean(b.Target) {
+			return m
+		}
+	}
+	return mount.Mount{}
+}
+
+func (c *Choice) warn(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	c.Warnings = append(c.Warnings, c.Bind.Position.Warningf("service %s: %s", c.Bind.Service, text))
+}
+
+func (p *planner) chooseVolume(c *Choice, s origin) {
+	c.Mount = mount.Mount{
+		Type:          mount.TypeVolume,
+		Source:        s.volume,
+		Target:        c.Bind.Target,
+		ReadOnly:      c.Bind.ReadOnly,
+		VolumeOptions: &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: p.stack.Name}},
+	}
+
+	switch {
+	case p.stack.HasNoFolder:
+		c.Note = s.name + " stays the volume " + s.volume
+	case s.kind == missing:
+		c.Note = s.name + " is missing: volume " + s.volume
+		if isNamedLikeFile(c.Bind.Source) {
+			c.warn("%s is missing and becomes a folder, in a volume: if it is meant to be a file, create it", s.name)
+		}
+	case s.kind == fullFolder:
+		c.Note = s.name + " stays the volume " + s.volume
+		c.warn("%s is not copied, since it is deployed as the volume %s: add :ro to copy it, or name a volume",
+			s.name, s.volume)
+	default:
+		c.Note = s.name + " is empty: volume " + s.volume
+		if len(s.dotFiles) > 0 {
+			c.warn("%s becomes a volume without its %s: add :ro to copy it", s.name, listSome(s.dotFiles))
+		}
+	}
+}
+
+// keepCopy mounts the deployed copy of a source that is not at hand. It never makes that writable.
+func (p *planner) keepCopy(c *Choice, s origin, deployed mount.Mount) {
+	c.Mount = s.deployedCopy
+	if isCopyOf(deployed, c.Bind.Source) {
+		c.Mount = deployed
+	}
+
+	c.Mount.Target = c.Bind.Target
+	c.Mount.ReadOnly = c.Mount.ReadOnly || c.Bind.ReadOnly
+	c.Note = s.name + " keeps its deployed copy" + describeAccess(c.Mount)
+	if !p.stack.HasNoFolder {
+		c.warn("%s is missing or empty, so its deployed copy is kept", s.name)
+	}
+}
+
+func (p *planner) chooseEmpty(c *Choice, s origin) {
+	c.Mount = mount.Mount{Type: mount.TypeTmpfs, Target: c.Bind.Target, ReadOnly: true}
+	c.Note = s.name + " is an empty folder, read-only"
+	if !p.stack.HasNoFolder {
+		c.warn("%s is missing or empty, so %s is an empty folder", s.name, c.Bind.Target)
+	}
+}
+
+func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed mount.Mount) error {
+	b := c.Bind
+	writable := false
+	if !b.ReadOnly {
+		err := checkTracked(ctx, b.Path, s.kind)
+		if err != nil && s.kind != regularFile {
+			return fmt.Errorf("may be data, as %w: add :ro to copy it, or name a volume to keep what is written", err)
+		}
+
+		// Where Git cannot be asked, as in a CI job without the repository, a file stays what it is.
+		wasWritable := isCopyOf(deployed, b.Source) && !deployed.ReadOnly
+		writable = err == nil || wasWritable && !errors.Is(err, errUntracked)
+	}
+
+	c.Mount = mount.Mount{
+		Type:         mount.TypeImage,
+		Target:       b.Target,
+		ReadOnly:     !writable,
+		ImageOptions: &mount.ImageOptions{Subpath: subpathOf(b.Source)},
+	}
+	c.Copy = &Copy{Source: b.Source, Path: b.Path, isFile: s.kind == regularFile}
+	c.Copy.omitsIgnored = writable && !c.Copy.isFile
+	c.Copy.uid, c.Copy.gid = ownerOf(p.stack.Users[b.Service])
+
+	l, err := p.readCopy(ctx, *c.Copy)
+	if err != nil {
+		return err
+	}
+
+	c.Hash = l.sourceHash
+	describeCopy(c, l.listing)
+	return nil
+}
+
+func (p *planner) readCopy(ctx context.Context, c Copy) (hashedListing, error) {
+	if known, ok := p.listings[c]; ok {
+		return known, nil
+	}
+
+	l, err := c.list(ctx)
+	if err != nil {
+		return hashedListing{}, err
+	}
+
+	hash, err := l.hash(ctx)
+	if err != nil {
+		return hashedListing{}, err
+	}
+
+	p.listings[c] = hashedListing{l, hash}
+	return p.listings[c], nil
+}
+
+// describeCopy says what the copy lacks, and what becomes of writes to it.
+func describeCopy(c *Choice, l *listing) {
+	name := displayName(l.Source)
+	c.Note = name + " is copied"
+	if len(l.ignored) > 0 {
+		c.Note += " without what Git ignores (" + listSome(l.ignored) + ")"
+	}
+	c.Note += describeAccess(c.Mount)
+
+	if special := l.findSpecial(); len(special) > 0 {
+		c.warn("%s is copied without its sockets, pipes and devices: %s", name, listSome(special))
+	}
+
+	if databases := l.findDatabases(); len(databases) > 0 && !c.Bind.ReadOnly {
+		fate := "are lost when a task ends"
+		if c.Mount.ReadOnly {
+			fate = "fail"
+		}
+		c.warn("%s looks like data, and writes to a copy %s: keep it in a volume, or add :ro", listSome(databases), fate)
+	}
+}
+
+func describeAccess(m mount.Mount) string {
+	if m.ReadOnly {
+		return ", read-only"
+	}
+	return "; writes end with the task"
+}
+
+// warnAboutNesting warns if the bind's source contains one that is a volume, or lies in one. On one disk they would
+// share files. The project's whole folder is bound for its code, and so does not count.
+func (p *planner) warnAboutNesting(c *Choice, s origin) {
+	b := c.Bind
+	for _, name := range slices.Sorted(maps.Keys(p.origins)) {
+		other := p.origins[name]
+		below, contains := strings.CutPrefix(name, b.Source+"/")
+		isThere := slices.ContainsFunc(p.stack.Binds, func(o compose.Bind) bool {
+			return o.Service == b.Service && o.Source == name && path.Clean(o.Target) == path.Join(b.Target, below)
+		})
+
+		liesIn := strings.HasPrefix(b.Source, name+"/") && s.volume == "" // of two volumes, the outer one warns
+		if other.volume != "" && (contains && !isThere || liesIn) {
+			c.warn("%s shares no files with %s, which is the volume %s: mount that where it is needed",
+				s.name, other.name, other.volume)
+		}
+	}
+}
+
+// checkReplacement refuses or warns if the choice takes data from a deployed service.
+func checkReplacement(c *Choice, deployed mount.Mount) error {
+	name := displayName(c.Bind.Source)
+	switch {
+	case deployed.Type == mount.TypeBind && c.Mount.Type != mount.TypeImage:
+		return fmt.Errorf("would replace the deployed bind of %s, without the files that the nodes have there: "+
+			"write that path to keep it, or remove the service first to start empty", deployed.Source)
+	case deployed.Type == mount.TypeBind && !deployed.ReadOnly && !c.Bind.ReadOnly:
+		c.warn("%s becomes a copy, so writes are not kept in %s on the nodes any more: write that path to keep the bind",
+			name, deployed.Source)
+	case deployed.Type == mount.TypeVolume && deployed.Source != c.Mount.Source:
+		c.warn("%s takes the place of the volume %s, whose data is kept but not mounted there",
+			name, cmp.Or(deployed.Source, "without a name"))
+	}
+
+	return nil
+}
+
+// CheckBindsKept refuses to deploy relative binds as they are, by the reading swarm, where they have become volumes.
+func CheckBindsKept(stack Stack) error {
+	var errs []error
+	for _, b := range stack.Binds {
+		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && m.Source == volumeName(stack.Name, b.Source) {
+			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, which a bind would "+
+				"not show: name that volume, or keep the reading %s", b.Service, displayName(b.Source), m.Source,
+				compose.ReadingCompose))
+		}
+	}
+	return errors.Join(errs...)
+}

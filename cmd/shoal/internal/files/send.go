@@ -1,0 +1,191 @@
+package files
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+const (
+	// sendTimeout bounds the sending of one copy. The largest takes this long at about 1 Mbit/s.
+	sendTimeout = time.Hour
+	// sendBufferSize keeps small files from being sent one by one, in bytes.
+	sendBufferSize = 256 << 10
+)
+
+// Sender finds the images for a stack's copies, and sends those that the swarm lacks.
+type Sender struct {
+	Cli      command.Cli
+	Stack    Stack
+	Progress *progress.Printer
+	// IsDryRun makes up a reference for a copy that would be sent.
+	IsDryRun bool
+}
+
+// Complete sets the Source of each mount that shows a copy.
+func (s Sender) Complete(ctx context.Context, choices []Choice) error {
+	if !slices.ContainsFunc(choices, func(c Choice) bool { return c.Copy != nil }) {
+		return nil
+	}
+
+	var images []shoalapi.SwarmImage
+	if _, err := daemon.DoJSON(ctx, s.Cli, http.MethodGet, shoalapi.PathImages, 64<<20, &images); err != nil {
+		return err
+	}
+
+	sent := map[string]string{} // references by Source hash
+	for i := range choices {
+		c := &choices[i]
+		if c.Copy == nil {
+			continue
+		}
+
+		c.Mount.Source = cmp.Or(s.Stack.findImage(c, images), sent[c.Hash])
+		if c.Mount.Source != "" {
+			continue
+		}
+
+		ref, err := s.send(ctx, c)
+		if err != nil {
+			return c.Bind.Position.Errorf("service %s: copy %s: %w", c.Bind.Service, displayName(c.Bind.Source), err)
+		}
+		c.Mount.Source, sent[c.Hash] = ref, ref
+	}
+
+	return nil
+}
+
+// findImage returns the reference of a deployed image with the copy's content, or "". The bind's own comes first. An
+// image that is not deployed does not count: its files are older than those that caches have seen since.
+func (s Stack) findImage(c *Choice, images []shoalapi.SwarmImage) string {
+	mounts := []mount.Mount{s.findDeployed(c.Bind)}
+	for _, service := range slices.Sorted(maps.Keys(s.Deployed)) {
+		mounts = append(mounts, s.Deployed[service]...)
+	}
+
+	for _, m := range mounts {
+		fits := func(img shoalapi.SwarmImage) bool {
+			return img.ID == cluster.SwarmImageID(m.Source) && img.HasSource(c.Hash)
+		}
+		if slices.ContainsFunc(images, fits) {
+			return m.Source
+		}
+	}
+
+	return ""
+}
+
+// send packs the copy as it is at this moment, makes it an image of the swarm, and returns its reference.
+func (s Sender) send(ctx context.Context, c *Choice) (string, error) {
+	if s.IsDryRun {
+		return Repository(s.Stack.Name) + "@" + c.Hash, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
+	defer cancel()
+
+	step := s.Progress.StartQuietly("Sending " + displayName(c.Copy.Source))
+	defer step.End("")
+
+	l, err := c.Copy.list(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	img, err := newImage(ctx, l, s.Stack.Name, time.Now())
+	if err != nil {
+		return "", err
+	}
+
+	onProgress := func(sent int64) error {
+		step.Status("%s of %s", source.FormatSize(min(sent, img.layer.Size)), source.FormatSize(img.layer.Size))
+		return nil
+	}
+	if err := load(ctx, s.Cli, img, onProgress); err != nil {
+		return "", err
+	}
+
+	return register(ctx, s.Cli, s.Stack.Name, img)
+}
+
+// load streams the image into the manager's engine.
+func load(ctx context.Context, cli command.Cli, img *image, onProgress func(int64) error) error {
+	isLocal := strings.HasPrefix(cli.Client().DaemonHost(), "unix:")
+	r, w := io.Pipe()
+	packed := make(chan error, 1)
+	go func() {
+		err := writeStream(w, img, !isLocal, onProgress)
+		w.CloseWithError(err)
+		packed <- err
+	}()
+
+	answer, err := cli.Client().ImageLoad(ctx, r)
+	if err == nil {
+		_, err = io.Copy(io.Discard, answer)
+		answer.Close()
+	}
+
+	r.Close()
+	if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
+		return packErr
+	}
+	return err
+}
+
+// writeStream writes the image's archive. Compression pays only on a network.
+func writeStream(w io.Writer, img *image, compress bool, onProgress func(int64) error) error {
+	buffer := bufio.NewWriterSize(w, sendBufferSize)
+	counter := &countingWriter{w: buffer, onWrite: onProgress}
+	finish := func() error { return nil }
+	if compress {
+		zip, _ := gzip.NewWriterLevel(buffer, gzip.BestSpeed) // the level is valid
+		counter.w, finish = zip, zip.Close
+	}
+
+	if err := img.writeArchive(counter); err != nil {
+		return err
+	}
+	if err := finish(); err != nil {
+		return err
+	}
+	return buffer.Flush()
+}
+
+// register makes the loaded image the swarm's, and returns its reference.
+func register(ctx context.Context, cli command.Cli, stack string, img *image) (string, error) {
+	body := encode(shoalapi.AddImage{
+		Names:  []string{Repository(stack)},
+		Stack:  stack,
+		Source: img.sourceHash,
+		Parts:  []shoalapi.AddImagePart{{Digest: img.manifest.Digest.String()}},
+	})
+
+	resp, err := daemon.Do(ctx, cli, http.MethodPost, shoalapi.PathImages, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+
+	var added shoalapi.SwarmImage
+	err = json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&added)
+	return added.Reference, err
+}
