@@ -150,6 +150,10 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 		h.Privileged, h.Devices = a.Privileged, a.Devices
 	}
 
+	if gpus := cluster.GPUsOf(&t.Spec); len(gpus) > 0 {
+		h.DeviceRequests = []container.DeviceRequest{{Driver: "cdi", DeviceIDs: gpus}}
+	}
+
 	return h, nil
 }
 

@@ -10,8 +10,13 @@ import (
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
-// factsInterval is how often the node's facts are checked for changes.
-const factsInterval = 5 * time.Second
+const (
+	// factsInterval is how often the node's facts are checked for changes.
+	factsInterval = 5 * time.Second
+	// gpusEvery is the number of those checks after which its GPUs are, too. That takes reading their specs, which a
+	// driver may write well after the daemon has started.
+	gpusEvery = 6
+)
 
 // Facts returns the properties that the node reports to the managers, except for its description.
 func (a *Agent) Facts() protocol.Facts {
@@ -24,13 +29,13 @@ func (a *Agent) Facts() protocol.Facts {
 	}
 }
 
-// reportFacts notifies the manager of changes to the node's disk-full state, encryption settings and addresses until
-// ctx is done. reported holds the facts that the manager already has.
+// reportFacts notifies the manager of changes to the node's disk-full state, encryption settings, addresses and GPUs
+// until ctx is done. reported holds the facts that the manager already has.
 func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported protocol.Facts) {
 	tick := time.NewTicker(factsInterval)
 	defer tick.Stop()
 
-	for {
+	for n := 1; ; n++ {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -38,13 +43,18 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 		}
 
 		facts := a.Facts()
+		facts.Description = reported.Description
+		if n%gpusEvery == 0 {
+			facts.Description.Engine.Plugins = a.cfg.Host.Describe(ctx).Engine.Plugins
+		}
+
 		if facts.DiskFull == reported.DiskFull &&
 			facts.Encryption == reported.Encryption &&
+			slices.Equal(facts.Description.Engine.Plugins, reported.Description.Engine.Plugins) &&
 			slices.Equal(facts.Addrs, reported.Addrs) {
 			continue
 		}
 
-		facts.Description = reported.Description
 		report := protocol.NodeReport{NodeID: a.cfg.NodeID, Facts: &facts}
 		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
 		err := postWithTimeout(ctx, rt, statusTimeout, protocol.PathStatus, req)

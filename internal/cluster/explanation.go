@@ -25,8 +25,9 @@ type Explanation struct {
 type NodeVerdict struct {
 	ID       string
 	Hostname string
-	// Filter names the first filter that rejects the node: "ready", "disk", "resources", "privileges", "plugins",
-	// "encryption", "constraints", "platform", "ports", "max replicas" or "data". It is "" if the node passes all.
+	// Filter names the first filter that rejects the node: "ready", "disk", "resources", "privileges", "version",
+	// "gpus", "plugins", "encryption", "constraints", "platform", "ports", "max replicas" or "data". It is "" if the
+	// node passes all.
 	Filter string `json:",omitempty"`
 	// Refusal explains the rejection: what the task requires and what the node has.
 	Refusal string `json:",omitempty"`

@@ -15,6 +15,7 @@ var level4Features = []struct {
 }{
 	{"a secret as a variable", hasSecretVariables},
 	{"a mount of an image", hasImageMounts},
+	{"a GPU", hasGPUs},
 }
 
 // FindLevel4Feature names a setting of the template that needs [Level4], or returns "". Writing such a template raises

@@ -198,6 +198,11 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	for _, name := range logship.Drivers() {
 		plugins = append(plugins, swarm.PluginDescription{Type: "Log", Name: name})
 	}
+	for _, device := range containerd.ListCDIDevices(n.cfg.CDISpecDirs) {
+		if cluster.IsGPU(device.ID) {
+			plugins = append(plugins, swarm.PluginDescription{Type: cluster.PluginGPU, Name: device.ID})
+		}
+	}
 
 	return swarm.NodeDescription{
 		Hostname:  cmp.Or(n.machine.Hostname, hostname()),

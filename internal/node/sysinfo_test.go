@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/network/local"
@@ -23,7 +24,7 @@ func TestProxiesKeepTheirPasswords(t *testing.T) {
 
 func TestInfoDescribesTheHost(t *testing.T) {
 	dir := t.TempDir()
-	spec := `{"cdiVersion":"0.5.0","kind":"example.com/card","devices":[{"name":"a","containerEdits":{"env":["A=1"]}}]}`
+	spec := `{"cdiVersion":"0.5.0","kind":"example.com/gpu","devices":[{"name":"a","containerEdits":{"env":["A=1"]}}]}`
 	if err := os.WriteFile(filepath.Join(dir, "card.json"), []byte(spec), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -40,8 +41,12 @@ func TestInfoDescribesTheHost(t *testing.T) {
 
 	got := fmt.Sprintln(info.DiscoveredDevices, info.DefaultAddressPools, len(info.GenericResources),
 		info.DriverStatus, info.FirewallBackend.Driver)
-	want := "[{cdi example.com/card=a}] [{10.9.0.0/16 24}] 1 [[driver-type io.containerd.snapshotter.v1]] nftables\n"
+	want := "[{cdi example.com/gpu=a}] [{10.9.0.0/16 24}] 1 [[driver-type io.containerd.snapshotter.v1]] nftables\n"
 	if got != want {
 		t.Errorf("got %swant %s", got, want)
+	}
+
+	if got := fmt.Sprint(n.describe(t.Context()).Engine.Plugins); !strings.Contains(got, "{GPU example.com/gpu=a}") {
+		t.Errorf("the node's description lacks the GPU: %s", got)
 	}
 }

@@ -36,6 +36,9 @@ func checkHostAccess(spec *swarm.ServiceSpec) error {
 	}
 
 	c := containerOf(spec)
+	if c.Labels[cluster.LabelGPUs] != "" { // their specs mount the host's devices and run its programs
+		return fmt.Errorf("GPUs (%s)", cluster.LabelGPUs)
+	}
 	if slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil) || slices.Contains(c.Ulimits, nil) {
 		return fmt.Errorf("an empty reference in service %q", spec.Name)
 	}

@@ -1,6 +1,10 @@
 package roles
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+)
 
 func TestOperatorsMayOnlyOptOutOfTheBalancer(t *testing.T) {
 	closed, open := map[string]string{"shoal.balancer": "false"}, map[string]string{"shoal.balancer": "true"}
@@ -9,5 +13,13 @@ func TestOperatorsMayOnlyOptOutOfTheBalancer(t *testing.T) {
 	}
 	if checkLabels(closed, nil) == nil || checkLabels(closed, open) == nil {
 		t.Error("an operator can make closed ports public")
+	}
+}
+
+func TestGPUsAreOutsideTheFence(t *testing.T) {
+	var spec swarm.ServiceSpec
+	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Labels: map[string]string{"shoal.gpus": "all"}}
+	if checkHostAccess(&spec) == nil {
+		t.Error("a service with GPUs counts as confined")
 	}
 }

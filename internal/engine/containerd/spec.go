@@ -83,6 +83,9 @@ func layerDirs(rootfs []mount.Mount) []string {
 // own profile, or is empty.
 func SecurityOptions(seccompProfile string) []string { return ocispec.SecurityFeatures(seccompProfile) }
 
+// ListCDIDevices returns the devices that the CDI specs in dirs describe, sorted by name.
+func ListCDIDevices(dirs []string) []system.DeviceInfo { return ocispec.ListCDIDevices(dirs) }
+
 // DescribeHost adds the image store, the supported limits and the devices in info.CDISpecDirs to info. namespace is
 // that of [Config].
 func DescribeHost(info *system.Info, namespace string) {

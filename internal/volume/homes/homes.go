@@ -143,8 +143,12 @@ func Hostname(snap *store.Snapshot, nodeID string) string {
 	return nodeID
 }
 
-// suits reports whether the node meets the service's constraints and has one of its platforms.
+// suits reports whether the node meets the service's constraints, and has its GPUs and one of its platforms.
 func suits(n *cluster.Node, svc *cluster.Service) bool {
+	if len(n.MissingGPUs(cluster.GPUsOf(&svc.Spec.TaskTemplate))) > 0 {
+		return false
+	}
+
 	p := svc.Spec.TaskTemplate.Placement
 	if p == nil {
 		return true

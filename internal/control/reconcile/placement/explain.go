@@ -23,6 +23,7 @@ var filterNames = [numFilters]string{
 	filterResources:   "resources",
 	filterAccess:      "privileges",
 	filterVersion:     "version",
+	filterGPUs:        "gpus",
 	filterPlugins:     "plugins",
 	filterEncryption:  "encryption",
 	filterConstraints: "constraints",
@@ -157,6 +158,8 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 		return strings.Join(pl.shortages(cand), "; ")
 	case filterVersion:
 		return cluster.FindLevel4Feature(&pl.task.Spec) + " needs a newer version of Shoal: upgrade the node"
+	case filterGPUs:
+		return "missing GPU: no CDI spec there has " + strings.Join(cand.MissingGPUs(pl.gpus), ", ")
 	case filterPlugins:
 		var missing []string
 		for _, p := range missingPlugins(pl.plugins, cand.Node) {

@@ -21,6 +21,7 @@ const (
 	filterResources
 	filterAccess
 	filterVersion
+	filterGPUs
 	filterPlugins
 	filterEncryption
 	filterConstraints
@@ -54,6 +55,7 @@ func filterMessage(filter, nodes int) string {
 		filterDisk:        "disk nearly full",
 		filterResources:   "insufficient resources",
 		filterVersion:     "version of Shoal too old",
+		filterGPUs:        "missing GPU",
 		filterPlugins:     "missing plugin",
 		filterEncryption:  "encrypted networks not possible",
 		filterConstraints: "scheduling constraints not satisfied",
@@ -75,6 +77,7 @@ type placer struct {
 	generic     map[string]int64 // by kind
 	ports       []cluster.HostPort
 	plugins     []swarm.PluginDescription
+	gpus        []string
 	encrypted   bool // the tasks use an encrypted network
 	maxReplicas int
 	spread      []string // the labels of the spread preferences
@@ -105,6 +108,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	}
 	pl.ports = cluster.FixedHostPorts(t.HostPorts)
 	pl.plugins = requiredPlugins(&t.Spec)
+	pl.gpus = cluster.GPUsOf(&t.Spec)
 
 	networks := cluster.SwarmNetworkIDs(&t.Spec)
 	for _, a := range t.NetworksAttachments { // includes the routing mesh
@@ -170,6 +174,8 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 			cand.blocked = filterAccess
 		case needsLevel4 && info.FeatureLevel() < cluster.Level4:
 			cand.blocked = filterVersion
+		case len(info.MissingGPUs(pl.gpus)) > 0:
+			cand.blocked = filterGPUs
 		case len(missingPlugins(pl.plugins, info.Node)) > 0:
 			cand.blocked = filterPlugins
 		case pl.encrypted && !info.Encryption.Available():
