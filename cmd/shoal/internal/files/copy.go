@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"path"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -168,14 +167,4 @@ func (l *listing) findSpecial() (names []string) {
 		}
 	}
 	return names
-}
-
-// findDatabases returns the files, copied or ignored, that look like a database.
-func (l *listing) findDatabases() (found []string) {
-	for _, name := range slices.Concat([]string{"."}, l.taken, l.ignored) {
-		if isDatabase(path.Join(l.Source, name)) {
-			found = append(found, displayName(path.Join(l.Source, name)))
-		}
-	}
-	return found
 }

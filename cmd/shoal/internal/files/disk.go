@@ -76,10 +76,3 @@ func isNamedLikeFile(source string) bool {
 	ext := path.Ext(name)
 	return name == ".env" || name == "Caddyfile" || len(ext) > 1 && ext != name && ext != ".d"
 }
-
-// isDatabase reports whether a file is named like those that well-known programs keep their data in.
-func isDatabase(file string) bool {
-	name := path.Base(file)
-	return slices.Contains([]string{"PG_VERSION", "ibdata1", "WiredTiger", "acme.json"}, name) ||
-		slices.Contains([]string{".db", ".sqlite", ".sqlite3", ".rdb", ".aof"}, path.Ext(name)) && name != "Thumbs.db"
-}

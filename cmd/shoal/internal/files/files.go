@@ -7,6 +7,7 @@
 //   - an empty read-only tmpfs, if it holds nothing and nobody writes to it.
 //
 // [Plan] chooses (plan.go) from what is on the disk (disk.go), what Git knows of it (git.go) and what is deployed.
+// It warns where data seems to be at stake (data.go).
 // A [Copy] lists its files (copy.go) and packs them (pack.go), and a [Sender] gives them to the swarm (send.go).
 package files
 

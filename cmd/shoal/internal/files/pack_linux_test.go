@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
@@ -98,7 +99,7 @@ func TestPackFolder(t *testing.T) {
 	writeFile(t, filepath.Join(dir, "x/sub/.git/info/exclude"), "built\n")
 
 	s := stackOf(dir, "via")
-	s.Users = map[string]string{"a": "33:44"}
+	s.Containers = map[string]swarm.ContainerSpec{"a": {User: "33:44"}}
 	c := planOne(t, s)
 	want := []string{
 		"drwxr-xr-x 33:44 via ",
@@ -126,7 +127,7 @@ func TestPackFolder(t *testing.T) {
 func TestPackFile(t *testing.T) {
 	dir := writeProject(t, "conf/a.conf", "project/")
 	s := stackOf(filepath.Join(dir, "project"), "../conf/a.conf")
-	s.Users = map[string]string{"a": "nginx"}
+	s.Containers = map[string]swarm.ContainerSpec{"a": {User: "nginx"}}
 
 	want := []string{"-rw-r--r-- 0:0 __/conf/a.conf conf/a.conf"}
 	if got := listPacked(t, planOne(t, s)); !slices.Equal(got, want) {

@@ -1,16 +1,15 @@
 package files
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/internal/cluster"
@@ -20,7 +19,8 @@ import (
 type Stack struct {
 	Name  string
 	Binds []compose.Bind
-	Users map[string]string // by service
+	// Containers has the services as the file describes them.
+	Containers map[string]swarm.ContainerSpec
 	// Deployed has the mounts of the services that exist.
 	Deployed map[string][]mount.Mount
 	// Volumes lists the swarm's volumes, which outlast their services.
@@ -250,7 +250,7 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 	}
 	c.Copy = &Copy{Source: b.Source, Path: b.Path, isFile: s.kind == regularFile}
 	c.Copy.omitsIgnored = writable && !c.Copy.isFile
-	c.Copy.uid, c.Copy.gid = ownerOf(p.stack.Users[b.Service])
+	c.Copy.uid, c.Copy.gid = ownerOf(p.stack.Containers[b.Service].User)
 
 	l, err := p.readCopy(ctx, *c.Copy)
 	if err != nil {
@@ -259,6 +259,7 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 
 	c.Hash = l.sourceHash
 	describeCopy(c, l.listing)
+	p.warnAboutData(c, l.listing)
 	return nil
 }
 
@@ -293,14 +294,6 @@ func describeCopy(c *Choice, l *listing) {
 	if special := l.findSpecial(); len(special) > 0 {
 		c.warn("%s is copied without its sockets, pipes and devices: %s", name, listSome(special))
 	}
-
-	if databases := l.findDatabases(); len(databases) > 0 && !c.Bind.ReadOnly {
-		fate := "are lost when a task ends"
-		if c.Mount.ReadOnly {
-			fate = "fail"
-		}
-		c.warn("%s looks like data, and writes to a copy %s: keep it in a volume, or add :ro", listSome(databases), fate)
-	}
 }
 
 func describeAccess(m mount.Mount) string {
@@ -308,54 +301,4 @@ func describeAccess(m mount.Mount) string {
 		return ", read-only"
 	}
 	return "; writes end with the task"
-}
-
-// warnAboutNesting warns if the bind's source contains one that is a volume, or lies in one. On one disk they would
-// share files. The project's whole folder is bound for its code, and so does not count.
-func (p *planner) warnAboutNesting(c *Choice, s origin) {
-	b := c.Bind
-	for _, name := range slices.Sorted(maps.Keys(p.origins)) {
-		other := p.origins[name]
-		below, contains := strings.CutPrefix(name, b.Source+"/")
-		isThere := slices.ContainsFunc(p.stack.Binds, func(o compose.Bind) bool {
-			return o.Service == b.Service && o.Source == name && path.Clean(o.Target) == path.Join(b.Target, below)
-		})
-
-		liesIn := strings.HasPrefix(b.Source, name+"/") && s.volume == "" // of two volumes, the outer one warns
-		if other.volume != "" && (contains && !isThere || liesIn) {
-			c.warn("%s shares no files with %s, which is the volume %s: mount that where it is needed",
-				s.name, other.name, other.volume)
-		}
-	}
-}
-
-// checkReplacement refuses or warns if the choice takes data from a deployed service.
-func checkReplacement(c *Choice, deployed mount.Mount) error {
-	name := displayName(c.Bind.Source)
-	switch {
-	case deployed.Type == mount.TypeBind && c.Mount.Type != mount.TypeImage:
-		return fmt.Errorf("would replace the deployed bind of %s, without the files that the nodes have there: "+
-			"write that path to keep it, or remove the service first to start empty", deployed.Source)
-	case deployed.Type == mount.TypeBind && !deployed.ReadOnly && !c.Bind.ReadOnly:
-		c.warn("%s becomes a copy, so writes are not kept in %s on the nodes any more: write that path to keep the bind",
-			name, deployed.Source)
-	case deployed.Type == mount.TypeVolume && deployed.Source != c.Mount.Source:
-		c.warn("%s takes the place of the volume %s, whose data is kept but not mounted there",
-			name, cmp.Or(deployed.Source, "without a name"))
-	}
-
-	return nil
-}
-
-// CheckBindsKept refuses to deploy relative binds as they are, by the reading swarm, where they have become volumes.
-func CheckBindsKept(stack Stack) error {
-	var errs []error
-	for _, b := range stack.Binds {
-		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && m.Source == volumeName(stack.Name, b.Source) {
-			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, which a bind would "+
-				"not show: name that volume, or keep the reading %s", b.Service, displayName(b.Source), m.Source,
-				compose.ReadingCompose))
-		}
-	}
-	return errors.Join(errs...)
 }

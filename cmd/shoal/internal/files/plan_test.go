@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 )
@@ -118,6 +119,10 @@ func TestPlan(t *testing.T) {
 	inConsole := func(m mount.Mount) func(*Stack) {
 		return func(s *Stack) { deployed(m)(s); s.HasNoFolder = true }
 	}
+	withVolumeAt := func(target string) func(*Stack) {
+		mounts := []mount.Mount{{Target: "/t"}, {Type: mount.TypeVolume, Target: target}}
+		return func(s *Stack) { s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: mounts}} }
+	}
 	leftBehind := func(s *Stack) { s.Volumes = []string{"shop_bind-x"} }
 
 	for _, c := range []struct {
@@ -140,6 +145,9 @@ func TestPlan(t *testing.T) {
 		{"tracked dot file", "+.x", ".x", nil, "a=image rw", ""},
 		{"tracked database", "+x.db", "x.db", nil, "a=image rw", "./x.db looks like data, and writes to a copy are lost"},
 		{"ignored database", "+f app.db", ".", nil, "a=image rw", "./app.db looks like data"},
+		{"a place for uploads", "+f +uploads/.gitkeep +src/storage/f", ".", nil, "a=image rw", "a: ./uploads looks like"},
+		{"uploads in a volume", "+f +uploads/.gitkeep", ".", withVolumeAt("/t/uploads"), "a=image rw", ""},
+		{"a database's place", "+x/f", "x", func(s *Stack) { s.Binds[0].Target = "/var/lib/x" }, "a=image rw", "like data"},
 		{"untracked file", "+f x", "x", nil, "a=image ro", ""},
 		{"a name is no pattern", "+xy x*", "x*", nil, "a=image ro", ""},
 		{"untracked folder", "+f x/f", "x", nil,

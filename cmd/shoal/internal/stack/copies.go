@@ -62,14 +62,14 @@ func (d *deployment) describeBinds() files.Stack {
 	stack := files.Stack{
 		Name:        d.stack.Name,
 		Binds:       d.stack.Binds(),
-		Users:       map[string]string{},
+		Containers:  map[string]swarm.ContainerSpec{},
 		Deployed:    map[string][]mount.Mount{},
 		HasNoFolder: d.isBundle,
 	}
 
 	prefix := d.stack.Name + "_"
 	for _, spec := range d.stack.Services {
-		stack.Users[strings.TrimPrefix(spec.Name, prefix)] = spec.TaskTemplate.ContainerSpec.User
+		stack.Containers[strings.TrimPrefix(spec.Name, prefix)] = *spec.TaskTemplate.ContainerSpec
 	}
 	for name, s := range d.current {
 		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})

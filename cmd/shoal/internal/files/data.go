@@ -1,0 +1,134 @@
+package files
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
+)
+
+// The usual names of what programs keep their data in. They only ever cause a warning.
+var (
+	dataFiles      = []string{"PG_VERSION", "ibdata1", "WiredTiger", "acme.json"}
+	dataExtensions = []string{".db", ".sqlite", ".sqlite3", ".rdb", ".aof"}
+	dataFolders    = []string{"data", "uploads", "upload", "storage", "media", "backups", "wp-content"}
+)
+
+// warnAboutData warns if a bind without :ro becomes a copy, and has parts that its user may expect to be kept.
+func (p *planner) warnAboutData(c *Choice, l *listing) {
+	b := c.Bind
+	if b.ReadOnly {
+		return
+	}
+
+	var found []string
+	for _, name := range findData(l, b.Target) {
+		target := path.Join(b.Target, name)
+		covers := func(m mount.Mount) bool { return isWithin(target, m.Target) && !isWithin(b.Target, m.Target) }
+		if !slices.ContainsFunc(p.stack.Containers[b.Service].Mounts, covers) {
+			found = append(found, displayName(path.Join(b.Source, name)))
+		}
+	}
+
+	fate := "are lost when a task ends"
+	if c.Mount.ReadOnly {
+		fate = "fail"
+	}
+	if len(found) > 0 {
+		c.warn("%s looks like data, and writes to a copy %s: mount a volume there, or add :ro", listSome(found), fate)
+	}
+}
+
+// findData returns the names in a copy at target that look like a place for data; "." is the whole copy. A folder
+// inside counts only if Git ignores it or keeps it by a placeholder, since code has such names too.
+func findData(l *listing, target string) (names []string) {
+	isDataFolder := func(name string) bool { return slices.Contains(dataFolders, path.Base(name)) }
+	isDataPlace := isDataFolder(l.Source) || isDataFolder(target) || isWithin(target, "/var/lib")
+	if isDataFile(l.Source) || isDataPlace && !l.isFile {
+		return []string{"."}
+	}
+
+	for _, name := range l.ignored {
+		if isDataFile(name) || isDataFolder(name) {
+			names = append(names, name)
+		}
+	}
+
+	for _, name := range l.taken {
+		if isDataFile(name) {
+			names = append(names, name)
+		} else if slices.Contains(placeholders, path.Base(name)) && isDataFolder(path.Dir(name)) {
+			names = append(names, path.Dir(name))
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func isDataFile(file string) bool {
+	name := path.Base(file)
+	return slices.Contains(dataFiles, name) || slices.Contains(dataExtensions, path.Ext(name)) && name != "Thumbs.db"
+}
+
+// isWithin reports whether a path in a container is dir or lies below it.
+func isWithin(name, dir string) bool {
+	return strings.HasPrefix(path.Clean(name)+"/", path.Clean(dir)+"/")
+}
+
+// warnAboutNesting warns if the bind's source contains one that is a volume, or lies in one. On one disk they would
+// share files. The project's whole folder is bound for its code, and so does not count.
+func (p *planner) warnAboutNesting(c *Choice, s origin) {
+	b := c.Bind
+	for _, name := range slices.Sorted(maps.Keys(p.origins)) {
+		other := p.origins[name]
+		below, contains := strings.CutPrefix(name, b.Source+"/")
+		isThere := slices.ContainsFunc(p.stack.Binds, func(o compose.Bind) bool {
+			return o.Service == b.Service && o.Source == name && path.Clean(o.Target) == path.Join(b.Target, below)
+		})
+
+		liesIn := strings.HasPrefix(b.Source, name+"/") && s.volume == "" // of two volumes, the outer one warns
+		if other.volume != "" && (contains && !isThere || liesIn) {
+			c.warn("%s shares no files with %s, which is the volume %s: mount that where it is needed",
+				s.name, other.name, other.volume)
+		}
+	}
+}
+
+// checkReplacement refuses or warns if the choice takes data from a deployed service.
+func checkReplacement(c *Choice, deployed mount.Mount) error {
+	name := displayName(c.Bind.Source)
+	switch {
+	case deployed.Type == mount.TypeBind && c.Mount.Type != mount.TypeImage:
+		return fmt.Errorf("would replace the deployed bind of %s, without the files that the nodes have there: "+
+			"write that path to keep it, or remove the service first to start empty", deployed.Source)
+	case deployed.Type == mount.TypeBind && !deployed.ReadOnly && !c.Bind.ReadOnly:
+		c.warn("%s becomes a copy, so writes are not kept in %s on the nodes any more: write that path to keep the bind",
+			name, deployed.Source)
+	case deployed.Type == mount.TypeVolume && deployed.Source != c.Mount.Source:
+		c.warn("%s takes the place of the volume %s, whose data is kept but not mounted there",
+			name, cmp.Or(deployed.Source, "without a name"))
+	}
+
+	return nil
+}
+
+// CheckBindsKept refuses to deploy relative binds as they are, by the reading swarm, where they have become volumes.
+func CheckBindsKept(stack Stack) error {
+	var errs []error
+	for _, b := range stack.Binds {
+		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && m.Source == volumeName(stack.Name, b.Source) {
+			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, which a bind would "+
+				"not show: name that volume, or keep the reading %s", b.Service, displayName(b.Source), m.Source,
+				compose.ReadingCompose))
+		}
+	}
+	return errors.Join(errs...)
+}
