@@ -66,22 +66,26 @@ func validateDependencies(s *swarm.ServiceSpec) error {
 	return err
 }
 
-// UnmetDependencies returns the dependencies whose condition has never been met. An invalid label, which package
-// control rejects, yields nil.
-func (s *Service) UnmetDependencies() []Dependency {
-	if s.Spec.Labels[labelDependsOn] == "" {
-		return nil
-	}
+// MustComplete reports whether the dependency is met only by tasks that have exited.
+func (d Dependency) MustComplete() bool { return d.Condition == ServiceCompleted }
+
+// Dependencies returns the service's dependencies. An invalid label, which package control rejects, yields nil.
+func (s *Service) Dependencies() []Dependency {
 	all, err := ParseDependencies(s.Spec.Labels)
 	if err != nil {
 		return nil
 	}
-	return slices.DeleteFunc(all, func(d Dependency) bool { return slices.Contains(s.Met, d.String()) })
+	return all
 }
 
-// WaitsFor reports whether s has an unmet dependency on the named service.
-func (s *Service) WaitsFor(name string) bool {
-	return slices.ContainsFunc(s.UnmetDependencies(), func(d Dependency) bool {
+// UnmetDependencies returns the dependencies whose condition has never been met.
+func (s *Service) UnmetDependencies() []Dependency {
+	return slices.DeleteFunc(s.Dependencies(), func(d Dependency) bool { return slices.Contains(s.Met, d.String()) })
+}
+
+// DependsOn reports whether s has a dependency that may refer to the named service.
+func (s *Service) DependsOn(name string) bool {
+	return slices.ContainsFunc(s.Dependencies(), func(d Dependency) bool {
 		return slices.Contains(d.CandidateNames(s.Spec.Labels), name)
 	})
 }

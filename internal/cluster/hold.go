@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"maps"
+	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -9,8 +11,6 @@ import (
 // Hold keeps a service's new template from its tasks until its dependencies are ready for it and its steps
 // ([LabelPreStart]) have succeeded. Meanwhile the service's PreviousSpec does not change, and new tasks are made from
 // it; see [Service.InForce]. It needs [Level4].
-//
-// A hold whose step has failed stays, with the UpdateStatus paused, until the next update or a rollback.
 type Hold struct {
 	// Started counts the steps of the new template that have been given a task.
 	Started int `json:",omitempty"`
@@ -18,6 +18,11 @@ type Hold struct {
 	Task string `json:",omitempty"`
 	// Run is the run of a scheduled job that the held update began, or 0. It waits, unlike those of the schedule.
 	Run uint64 `json:",omitempty"`
+	// Failed is set if a step has failed, or a dependency was rolled back. The hold then stays, with the update paused,
+	// until the next update or a rollback.
+	Failed bool `json:",omitempty"`
+	// Abandoned is set by a rollback, until the planner has told the step to stop and ended the hold.
+	Abandoned bool `json:",omitempty"`
 }
 
 // InForce returns the service as far as its tasks are concerned. That is s, unless it is held: then it is a shallow
@@ -62,7 +67,39 @@ func (s *Service) Templates() []*swarm.TaskSpec {
 	return []*swarm.TaskSpec{&s.Spec.TaskTemplate}
 }
 
-// StepFailed reports whether the service is held, and stays so until a user acts.
-func (s *Service) StepFailed() bool {
-	return s.Held != nil && s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStatePaused
+// RunWaits reports whether the service is a job whose current run gets no task before its hold has ended. Only a
+// schedule starts runs with the template in force.
+func (s *Service) RunWaits() bool {
+	if s.Held == nil || s.JobStatus == nil {
+		return false
+	}
+	return !Scheduled(&s.Spec) || s.PreviousSpec == nil || s.Held.Run == s.JobStatus.JobIteration.Index
+}
+
+// RolledBack returns a copy of the service that has returned to its PreviousSpec, which must exist, after a failed
+// update. It keeps the current ports: another service may have claimed the previous ones in the meantime.
+func (s *Service) RolledBack(message string, now time.Time) *Service {
+	c := deepCopy(s)
+	endpoint := c.Spec.EndpointSpec
+	c.Spec, c.PreviousSpec = *c.PreviousSpec, nil
+	c.Spec.EndpointSpec = endpoint
+	c.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, Message: message, StartedAt: &now}
+	return c
+}
+
+// Networks returns the network attachments of [Service.Templates]. Where both have one, the template in force counts.
+func (s *Service) Networks() []swarm.NetworkAttachmentConfig {
+	inForce, _ := s.InForce()
+	networks := inForce.Spec.TaskTemplate.Networks
+	for _, n := range s.Spec.TaskTemplate.Networks {
+		if !UsesNetwork(&inForce.Spec.TaskTemplate, n.Target) {
+			networks = append(slices.Clip(networks), n)
+		}
+	}
+	return networks
+}
+
+// NetworkIDs returns the IDs of the swarm's networks among [Service.Networks].
+func (s *Service) NetworkIDs() []string {
+	return SwarmNetworkIDs(&swarm.TaskSpec{Networks: s.Networks()})
 }

@@ -158,12 +158,18 @@ func HooksOf(template *swarm.TaskSpec, label string) []Hook {
 	return hooks
 }
 
-// AllHooksOf returns a template's hooks of every kind.
-func AllHooksOf(template *swarm.TaskSpec) (hooks []Hook) {
+// FindPrivilegedHook returns the label in which a template lists a privileged hook, or "".
+func FindPrivilegedHook(template *swarm.TaskSpec) string {
 	for _, label := range HookLabels {
-		hooks = append(hooks, HooksOf(template, label)...)
+		if slices.ContainsFunc(HooksOf(template, label), func(h Hook) bool { return h.Privileged }) {
+			return label
+		}
 	}
-	return hooks
+	return ""
+}
+
+func hasHooks(c *swarm.ContainerSpec) bool {
+	return slices.ContainsFunc(HookLabels, func(label string) bool { return c.Labels[label] != "" })
 }
 
 // StepImages returns the images that a template's steps name. They are in use like its own.

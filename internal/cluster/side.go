@@ -24,12 +24,14 @@ const (
 )
 
 // Side marks a side task: a task of a service that runs one command once, beside the replicas and with their secrets,
-// networks, volumes and placement. It has no slot, published port, DNS entry, health check, hook or restart. Its
-// desired state is complete until it is told to stop. It needs [Level4].
+// networks, volumes and placement. It has no slot, published port, DNS entry, reservation, health check, hook or
+// restart. Its desired state is complete while it may run. It needs [Level4].
 type Side struct {
 	Kind SideKind
 	// Step is a step's place in its list, from 1.
 	Step int `json:",omitempty"`
+	// Slot is the replica whose volumes the task uses; see [Task.DataSlot].
+	Slot int `json:",omitempty"`
 }
 
 // String returns what follows the service's name in the task's: "pre-start.2" or "run".
@@ -43,9 +45,30 @@ func (s *Side) String() string {
 // IsSide reports whether the task is a side task, and so no replica.
 func (t *Task) IsSide() bool { return t.Side != nil }
 
+// IsStep reports whether the task runs a step of [LabelPreStart].
+func (t *Task) IsStep() bool { return t.IsSide() && t.Side.Kind == SidePreStart }
+
+// DataSlot returns the slot whose volumes the task uses, and that templates expand to. A side task borrows the first.
+func (t *Task) DataSlot() int {
+	if t.IsSide() {
+		return t.Side.Slot
+	}
+	return t.Slot
+}
+
+// SideCommand returns what a side task runs, on one short line.
+func (t *Task) SideCommand() string {
+	c := t.Spec.ContainerSpec
+	return Hook{Command: slices.Concat(c.Command, c.Args), Image: c.Image}.String()
+}
+
 // NewSideTask returns a side task with the template of svc. The planners give it addresses and a node. The task's
 // ContainerSpec is its own, so the caller may assign to its fields.
 func NewSideTask(svc *Service, side Side, id string, now time.Time) *Task {
+	if svc.Spec.Mode.Replicated != nil {
+		side.Slot = 1
+	}
+
 	t := &Task{
 		ServiceName: svc.Spec.Name,
 		SpecVersion: svc.Version.Index,
@@ -66,6 +89,9 @@ func NewSideTask(svc *Service, side Side, id string, now time.Time) *Task {
 	}
 	if p := t.Spec.Placement; p != nil {
 		p.MaxReplicas = 0
+	}
+	if r := t.Spec.Resources; r != nil {
+		r.Reservations = nil // the replicas may have taken all room
 	}
 
 	c := t.Spec.ContainerSpec
@@ -109,6 +135,7 @@ func NewStepTask(svc *Service, number int, id string, now time.Time) *Task {
 			t.Access = &Access{}
 		}
 		t.Access.Privileged = true
+		t.Labels[LabelPrivileged] = "true"
 	}
 	return t
 }

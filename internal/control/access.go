@@ -15,16 +15,21 @@ import (
 // pending. old is nil for a new service.
 func checkAccess(snap *store.Snapshot, s, old *cluster.Service) error {
 	want, err := cluster.ParseAccess(s.Spec.Labels)
-	if err != nil || want == nil || cluster.AllowsAccess(snap.Swarm()) {
+	if err != nil || cluster.AllowsAccess(snap.Swarm()) {
 		return err
 	}
-	if old != nil && reflect.DeepEqual(want, cluster.AccessOf(old)) {
-		return nil
-	}
 
-	what, label := "devices of its nodes", cluster.LabelDevices
-	if want.Privileged {
+	var what, label string
+	hook := cluster.FindPrivilegedHook(&s.Spec.TaskTemplate)
+	switch {
+	case hook != "" && (old == nil || cluster.FindPrivilegedHook(&old.Spec.TaskTemplate) == ""):
+		what, label = "a privileged hook", hook
+	case want == nil, old != nil && reflect.DeepEqual(want, cluster.AccessOf(old)):
+		return nil
+	case want.Privileged:
 		what, label = "privileged containers", cluster.LabelPrivileged
+	default:
+		what, label = "devices of its nodes", cluster.LabelDevices
 	}
 
 	return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(

@@ -6,6 +6,7 @@ import (
 
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -76,6 +77,10 @@ func storeCredentials(tx *store.Tx, s, old *cluster.Service, encoded string) {
 		}
 	}
 
+	for _, t := range s.Templates() {
+		addStepLogins(newAuth, t)
+	}
+
 	switch {
 	case maps.Equal(newAuth, oldAuth):
 	case exists && len(newAuth) == 0:
@@ -86,6 +91,17 @@ func storeCredentials(tx *store.Tx, s, old *cluster.Service, encoded string) {
 		tx.Write(store.PutSpec(c))
 	default:
 		tx.Write(store.Create(&cluster.Credentials{ID: s.ID, Auth: newAuth}))
+	}
+}
+
+// addStepLogins lends the login for a template's image to those images of its steps that are in the same registry.
+func addStepLogins(auth map[string]string, t *swarm.TaskSpec) {
+	for _, image := range cluster.StepImages(t) {
+		own := t.ContainerSpec.Image
+		login := auth[cluster.Repository(own)]
+		if login != "" && cluster.Registry(image) == cluster.Registry(own) && auth[cluster.Repository(image)] == "" {
+			auth[cluster.Repository(image)] = login
+		}
 	}
 }
 

@@ -51,7 +51,7 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 			out.Peers = append(out.Peers, p)
 		}
 
-		if info, ok := out.Services[t.ServiceName]; ok && t.Status.State == swarm.TaskStateRunning {
+		if info, ok := out.Services[t.ServiceName]; ok && t.Status.State == swarm.TaskStateRunning && !t.IsSide() {
 			info.Tasks = append(info.Tasks, apinetwork.Task{
 				Name:       taskName(t),
 				EndpointID: t.ID,
@@ -69,7 +69,7 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 // networkServiceInfo returns a service's VIP and ports on a network, or nil if it is not attached. The caller adds
 // the tasks.
 func networkServiceInfo(s *cluster.Service, networkID string) *apinetwork.ServiceInfo {
-	if !slices.Contains(cluster.SwarmNetworkIDs(&s.Spec.TaskTemplate), networkID) {
+	if !slices.Contains(s.NetworkIDs(), networkID) {
 		return nil
 	}
 

@@ -48,7 +48,7 @@ func TestUnknownAndMisplacedLabelsAreNamed(t *testing.T) {
 	}
 }
 
-// No label works on a container, so each gets a warning there, which for a known one names its place.
+// Only hooks work on a container, so every other label gets a warning there, which for a known one names its place.
 func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 	page, err := os.ReadFile("../../docs/reference/labels.md")
 	if err != nil {
@@ -58,8 +58,9 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 	web := spec("web", 1)
 	web.TaskTemplate.ContainerSpec.Labels = map[string]string{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `(shoal\\.[^`]+)`").FindAllStringSubmatch(string(page), -1) {
-		web.TaskTemplate.ContainerSpec.Labels[row[1]] = "x"
+		web.TaskTemplate.ContainerSpec.Labels[row[1]] = ""
 	}
+	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelSide) // a task's
 
 	c, _ := newControl(t, nil)
 	created, err := c.CreateService(t.Context(), web, "", false)

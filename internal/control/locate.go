@@ -106,8 +106,9 @@ func findContainer(snap *store.Snapshot, ref string, byTask bool) (*cluster.Task
 		}
 
 		var best *cluster.Task
-		if s, ok := snap.ServiceByName(ref[:dot]); ok {
-			for t := range snap.TasksByService(s.ID) {
+		service := strings.TrimSuffix(ref[:dot], "."+string(cluster.SidePreStart))
+		if s, ok := snap.ServiceByName(service); ok {
+			for t := range snap.AllTasksOf(s.ID) {
 				if t.Name() == ref && (best == nil || isBetterMatch(t, best)) {
 					best = t
 				}

@@ -70,6 +70,10 @@ func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatu
 // exited tasks that will not be restarted. Docker reports nothing in these cases, so its client waits forever for the
 // service to converge. With this status the client exits, with an error if tasks failed.
 func showFinalStatus(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
+	if s.Held != nil {
+		return
+	}
+
 	if s.JobStatus == nil {
 		if s.UpdateStatus == nil && hasLimitedRestarts(s) {
 			out.UpdateStatus = finalUpdateStatus(snap, s)

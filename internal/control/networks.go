@@ -240,7 +240,7 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 					"ingress network cannot be removed because service %s depends on it", s.Spec.Name))
 			}
 
-			if slices.Contains(cluster.SwarmNetworkIDs(&s.Spec.TaskTemplate), n.ID) {
+			if slices.Contains(s.NetworkIDs(), n.ID) {
 				users = append(users, s.Spec.Name)
 			}
 		}

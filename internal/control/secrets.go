@@ -336,7 +336,8 @@ func releaseClaim(tx *store.Tx, id, owner string) {
 func checkUnused(snap *store.Snapshot, kind, name string, uses func(*swarm.ContainerSpec) bool) error {
 	var users []string
 	for s := range store.List[*cluster.Service](snap) {
-		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && uses(c) {
+		isUser := func(t *swarm.TaskSpec) bool { return t.ContainerSpec != nil && uses(t.ContainerSpec) }
+		if slices.ContainsFunc(s.Templates(), isUser) {
 			users = append(users, s.Spec.Name)
 		}
 	}

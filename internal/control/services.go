@@ -104,6 +104,7 @@ func (c *Control) CreateService(
 	}
 
 	out := &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: []string{}}
+	local := m.findLocalImages(ctx, &spec)
 	if queryRegistry {
 		if err := c.pinImage(ctx, &spec, registryAuthFor(m.Store.Snapshot(), "", "", auth)); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
@@ -121,7 +122,8 @@ func (c *Control) CreateService(
 		}
 	}
 
-	err = m.Update(ctx, func(tx *store.Tx) error {
+	var notices []string // from the last attempt
+	err = m.Update(ctx, func(tx *store.Tx) (err error) {
 		if _, taken := tx.ServiceByName(spec.Name); taken && unnamed {
 			spec.Name += "_" + s.ID[len(s.ID)-6:]
 			s.Spec.Name = spec.Name
@@ -161,6 +163,9 @@ func (c *Control) CreateService(
 		if err := requireTemplateLevel(tx, s); err != nil {
 			return err
 		}
+		if notices, err = m.useImages(tx, s, nil, local); err != nil {
+			return err
+		}
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
 		}
@@ -176,6 +181,8 @@ func (c *Control) CreateService(
 		}
 
 		s.SpreadZones = tx.HasLevel(cluster.Level3)
+		s.Held, s.UpdateStatus = nil, nil // an earlier attempt may have set them
+		holdTemplate(ctx, tx, s, nil, m.Store.Now())
 		tx.Write(store.Create(s.Clone()))
 		tx.Write(store.Create(&cluster.Claim{
 			ID:        cluster.ClaimName(cluster.KindService, spec.Name),
@@ -189,7 +196,7 @@ func (c *Control) CreateService(
 		return out, err
 	}
 
-	out.Warnings = append(out.Warnings, serviceWarnings(m.Store.Snapshot(), s, nil)...)
+	out.Warnings = append(out.Warnings, slices.Concat(notices, serviceWarnings(m.Store.Snapshot(), s, nil))...)
 	return out, nil
 }
 
@@ -339,6 +346,9 @@ func (c *Control) UpdateService(
 	}
 
 	rollback := opts.Rollback == "previous"
+	if rollback {
+		ctx = AsRollback(ctx)
+	}
 	if rollback && opts.EncodedAuth != "" {
 		if err := checkAuth(opts.EncodedAuth); err != nil {
 			return nil, err
@@ -346,12 +356,14 @@ func (c *Control) UpdateService(
 	}
 
 	out := &swarm.ServiceUpdateResponse{Warnings: []string{}}
+	var local []localImage
 	if !rollback {
 		spec = withStoredDefaults(spec)
 		if err := checkServiceSpec(spec, opts.EncodedAuth); err != nil {
 			return nil, err
 		}
 
+		local = m.findLocalImages(ctx, &spec)
 		if err := c.pinChangedImage(ctx, m, ref, &spec, opts); err != nil {
 			out.Warnings = append(out.Warnings, err.Error())
 		}
@@ -378,17 +390,16 @@ func (c *Control) UpdateService(
 		s := old.Clone().(*cluster.Service)
 		prev := s.Spec
 		if rollback {
+			if old.PreviousSpec == nil && old.Held != nil {
+				stopFirstSteps(tx, old, m.Store.Now())
+				return nil
+			}
 			if old.PreviousSpec == nil {
 				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
 			}
 
-			now := m.Store.Now()
 			s.Spec = *s.PreviousSpec
-			s.UpdateStatus = &swarm.UpdateStatus{
-				State:     swarm.UpdateStateRollbackStarted,
-				Message:   "manually requested rollback",
-				StartedAt: &now,
-			}
+			s.UpdateStatus = manualRollbackStatus(m.Store.Now())
 		} else {
 			s.Spec = spec
 			s.UpdateStatus = initialUpdateStatus(prev, spec, m.Store.Now())
@@ -443,6 +454,13 @@ func (c *Control) UpdateService(
 		if err := requireTemplateLevel(tx, s); err != nil {
 			return err
 		}
+
+		notices, err := m.useImages(tx, s, old, local)
+		if err != nil {
+			return err
+		}
+		warnings = append(warnings, notices...)
+
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
 		}
@@ -468,6 +486,7 @@ func (c *Control) UpdateService(
 			s.PreviousSpec = &prev
 		}
 
+		holdTemplate(ctx, tx, s, old, m.Store.Now())
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
 		warnings = append(warnings, serviceWarnings(tx.Snapshot, s, old)...)

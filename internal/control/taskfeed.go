@@ -86,7 +86,7 @@ func (f *taskFeed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, 
 		return []*cluster.Task{t}, t.Ended(), nil
 	}
 
-	for t := range f.snap.TasksByService(f.serviceID) {
+	for t := range f.snap.AllTasksOf(f.serviceID) {
 		tasks = append(tasks, t)
 	}
 

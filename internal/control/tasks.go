@@ -88,7 +88,7 @@ func candidateTasks(snap *store.Snapshot, services, nodes map[string]bool) (task
 		return slices.Collect(store.List[*cluster.Task](snap))
 	}
 
-	ids, tasksOf := services, snap.TasksByService
+	ids, tasksOf := services, snap.AllTasksOf
 	if len(services) == 0 {
 		ids, tasksOf = nodes, snap.TasksByNode
 	}
@@ -128,12 +128,13 @@ func resolveIDs[T cluster.Object](
 }
 
 // desiredStateForFilter returns the value that the desired-state filter compares. A task waiting out its restart
-// delay counts as running. As in Swarm, a job's task counts as neither running nor shutdown.
+// delay counts as running. As in Swarm, a job's task counts as neither running nor shutdown. Nor does a side
+// task, so that proxies which list the running tasks do not take it for a backend.
 func desiredStateForFilter(t *cluster.Task) string {
 	switch {
 	case !t.WantsToRun():
 		return "shutdown"
-	case t.DesiredState == swarm.TaskStateComplete:
+	case t.DesiredState == swarm.TaskStateComplete, t.IsSide():
 		return string(swarm.TaskStateComplete)
 	}
 	return "running"

@@ -231,18 +231,27 @@ func transferName(tx *store.Tx, kind cluster.Kind, name, newID, versionedName, o
 }
 
 // updateReferences calls rewrite on each service's container spec, stores the services for which it returns true and
-// returns their IDs. It does not rerun jobs; they pick up the change on their next run.
+// returns their IDs. It does not rerun jobs; they pick up the change on their next run. Nor does it run steps: a held
+// service stays as it is, with both its templates rewritten.
 func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []string {
 	var ids []string
 	for old := range store.List[*cluster.Service](tx.Snapshot) {
 		s := old.Clone().(*cluster.Service)
-		if c := s.Spec.TaskTemplate.ContainerSpec; c == nil || !rewrite(c) {
+		changed := false
+		for _, t := range s.Templates() {
+			if t.ContainerSpec != nil && rewrite(t.ContainerSpec) {
+				changed = true
+			}
+		}
+		if !changed {
 			continue
 		}
 
-		prev := old.Clone().(*cluster.Service).Spec
-		s.PreviousSpec = &prev
-		s.UpdateStatus = nil // the planner starts the update
+		if s.Held == nil {
+			s.PreviousSpec = &old.Clone().(*cluster.Service).Spec
+			s.UpdateStatus = nil // the planner starts the update
+		}
+
 		tx.Write(store.PutBoth(s))
 		ids = append(ids, s.ID)
 	}

@@ -186,7 +186,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	}
 
 	for _, s := range slices.SortedFunc(slices.Values(in.Services), compareServices) {
-		for _, n := range s.Spec.TaskTemplate.Networks {
+		for _, n := range s.Networks() {
 			if ob := d.networks[n.Target]; ob != nil {
 				ob.addService(s, n.Aliases)
 			}
@@ -279,7 +279,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 			Lost:   lost,
 		})
 		ob.peers[t.NodeID] = peer
-		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || lost {
+		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || lost || t.IsSide() {
 			continue
 		}
 

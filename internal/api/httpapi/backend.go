@@ -129,6 +129,8 @@ type Control interface {
 		o UpdateOptions,
 	) (*swarm.ServiceUpdateResponse, error)
 	RemoveService(ctx context.Context, id string) error
+	// ServiceSteps returns what stands between a service's template and its tasks.
+	ServiceSteps(ctx context.Context, id string) (*shoalapi.Steps, error)
 
 	// Tasks takes the filters id, name, service, node, label, desired-state, runtime.
 	Tasks(ctx context.Context, filters map[string][]string) ([]swarm.Task, error)

@@ -1,12 +1,14 @@
 package httpapi
 
 import (
+	"context"
 	"net/http"
 
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control"
 )
 
 func (a *api) serviceRoutes() []route {
@@ -17,6 +19,7 @@ func (a *api) serviceRoutes() []route {
 		del("/services/{id}", a.withControl(a.removeService)).onLeader().previewable(),
 		post("/services/{id}/update", a.withControl(a.updateService)).onLeader().previewable(),
 		get("/services/{id}/logs", a.serviceLogs).noTimeout(),
+		get(shoalapi.PathServiceSteps, a.withControl(a.inspectSteps)).previewable(),
 	}
 }
 
@@ -64,13 +67,29 @@ func (a *api) inspectService(c *call) error {
 // shouldPinImage reports whether the manager must resolve the image's digest. Since API 1.30 the client does.
 func (c *call) shouldPinImage() bool { return !c.versionAtLeast(30) }
 
+// specContext returns the context for writing a service's spec, which says whether that is a rollback.
+func (c *call) specContext() context.Context {
+	if c.Header.Get(shoalapi.HeaderRollback) == "true" {
+		return control.AsRollback(c.Context())
+	}
+	return c.Context()
+}
+
+func (a *api) inspectSteps(c *call) error {
+	steps, err := a.Control.ServiceSteps(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, steps)
+}
+
 func (a *api) createService(c *call) error {
 	var spec swarm.ServiceSpec
 	if err := c.readJSON(&spec); err != nil {
 		return err
 	}
 
-	r, err := a.Control.CreateService(c.Context(), spec, c.Header.Get(registry.AuthHeader), c.shouldPinImage())
+	r, err := a.Control.CreateService(c.specContext(), spec, c.Header.Get(registry.AuthHeader), c.shouldPinImage())
 	if err != nil {
 		return err
 	}
@@ -108,7 +127,7 @@ func (a *api) updateService(c *call) error {
 		return invalidArgument("unsupported registryAuthFrom value: %s", o.RegistryAuthFrom)
 	}
 
-	r, err := a.Control.UpdateService(c.Context(), c.pathParam, version, spec, o)
+	r, err := a.Control.UpdateService(c.specContext(), c.pathParam, version, spec, o)
 	if err != nil {
 		return err
 	}

@@ -27,3 +27,14 @@ func (s *Snapshot) IsStranded(t *cluster.Task) bool {
 	owner, ok := Get[*cluster.Task](s, claim.Owner)
 	return ok && (owner.ID == t.ID || owner.NodeID == "" && owner.WantsToRun())
 }
+
+// MayBeRunning reports whether it is worth waiting for the task to stop: it has not terminated, and is assigned to a
+// node that is not down.
+func (s *Snapshot) MayBeRunning(t *cluster.Task) bool {
+	if !t.OccupiesNode() {
+		return false
+	}
+
+	n, ok := Get[*cluster.Node](s, t.NodeID)
+	return ok && !n.IsDownFor(t.ID)
+}

@@ -57,8 +57,8 @@ func factsOf(t *cluster.Task, n Node) *facts {
 	f.Node.ID, f.Node.Hostname = n.ID, n.Hostname
 	f.Node.Platform.Architecture, f.Node.Platform.OS = n.Architecture, n.OS
 	f.Task.ID, f.Task.Slot = t.ID, n.ID // a global task's slot is its node ID
-	if t.Slot != 0 {
-		f.Task.Slot = strconv.Itoa(t.Slot)
+	if slot := t.DataSlot(); slot != 0 {
+		f.Task.Slot = strconv.Itoa(slot)
 	}
 
 	f.Task.Name = t.ServiceName + "." + f.Task.Slot + "." + t.ID

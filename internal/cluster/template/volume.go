@@ -12,8 +12,8 @@ import (
 func SlotName(t *cluster.Task, source string) (name string, ok bool) {
 	// Planners call this for every task, so spare the usual templates the parser.
 	name = strings.ReplaceAll(source, "{{.Service.Name}}", t.ServiceName)
-	if t.Slot != 0 {
-		name = strings.ReplaceAll(name, "{{.Task.Slot}}", strconv.Itoa(t.Slot))
+	if slot := t.DataSlot(); slot != 0 {
+		name = strings.ReplaceAll(name, "{{.Task.Slot}}", strconv.Itoa(slot))
 	}
 	if !hasTemplate(name) {
 		return name, true

@@ -85,7 +85,7 @@ func (d *dirtyNetworks) addService(s *cluster.Service) {
 		d.networks[v.NetworkID] = true
 	}
 
-	for _, n := range s.Spec.TaskTemplate.Networks {
+	for _, n := range s.Networks() {
 		d.networks[n.Target] = true
 	}
 

@@ -275,7 +275,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 				}
 			}
 		case cluster.KindCredentials:
-			for t := range v.snap.TasksByService(e.ID) {
+			for t := range v.snap.AllTasksOf(e.ID) {
 				if sess := s.sessions[t.NodeID]; sess != nil && usesFiles(t) {
 					sess.markDirtyLocked(t.ID)
 				}

@@ -127,6 +127,7 @@ func imagesFor(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image
 		}
 
 		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+		svc, _ = svc.InForce()
 		image := protocol.Image{Ref: svc.Spec.TaskTemplate.ContainerSpec.Image}
 		if c, ok := store.Get[*cluster.Credentials](snap, svc.ID); ok {
 			image.Auth = c.Auth[cluster.Repository(image.Ref)]

@@ -45,7 +45,7 @@ type binding struct {
 	at     time.Time
 }
 
-func slotOf(t *cluster.Task) slot          { return slot{t.ServiceName, t.Slot} }
+func slotOf(t *cluster.Task) slot          { return slot{t.ServiceName, t.DataSlot()} }
 func slotOfUser(u cluster.VolumeUser) slot { return slot{u.Service, u.Slot} }
 
 func newMap(snap *store.Snapshot) *Map {
@@ -69,7 +69,7 @@ func newMap(snap *store.Snapshot) *Map {
 			continue
 		}
 
-		for t := range snap.TasksByService(svc.ID) {
+		for t := range snap.AllTasksOf(svc.ID) {
 			if HasVolumes(&t.Spec) {
 				m.tasks = append(m.tasks, t)
 			}
@@ -210,7 +210,7 @@ func (m *Map) bind(t *cluster.Task, nodeID string) {
 			m.amended[v] = true
 		}
 
-		m.bindSlot(v, cluster.VolumeUser{Service: t.ServiceName, Slot: t.Slot, At: t.CreatedAt})
+		m.bindSlot(v, cluster.VolumeUser{Service: t.ServiceName, Slot: t.DataSlot(), At: t.CreatedAt})
 	}
 }
 

@@ -37,6 +37,13 @@ func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) [
 	return slices.DeleteFunc(writtenNames(a), func(name string) bool { return !slices.Contains(others, name) })
 }
 
+// ContestsStep reports whether a replica and a step must not run at once: they are or may get on one node, and are
+// [Contested] there.
+func ContestsStep(snap *store.Snapshot, svc *cluster.Service, replica, step *cluster.Task) bool {
+	mayMeet := replica.NodeID == step.NodeID || replica.NodeID == "" || step.NodeID == ""
+	return mayMeet && !replica.IsSide() && len(Contested(snap, svc, replica, step)) > 0
+}
+
 // staysWithData reports whether a slot's next task comes to the volumes of its last. A global one has no other node.
 func staysWithData(snap *store.Snapshot, svc *cluster.Service) bool {
 	sw := cmp.Or(snap.Swarm(), &cluster.Swarm{})

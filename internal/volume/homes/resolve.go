@@ -41,7 +41,7 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 		m.chooseVolume(t, name, &verdict)
 	}
 
-	verdict.Shared = len(verdict.Volumes) > 0
+	verdict.Shared = len(verdict.Volumes) > 0 && !t.IsSide()
 	for _, v := range verdict.Volumes {
 		verdict.Shared = verdict.Shared && m.hasLiveSibling(t, v)
 		verdict.Wait = cmp.Or(verdict.Wait, m.waitReason(t, v))
@@ -133,7 +133,7 @@ func (m *Map) otherVolumes(t *cluster.Task, name string, own *cluster.Volume) (f
 // free one. That is how a slot that doubled up with another while its node was down returns to the data that it left.
 // A task with several volumes stays, since they belong together.
 func (m *Map) shouldStopSharing(t *cluster.Task, own *cluster.Volume, free []*cluster.Volume) bool {
-	return len(Names(t)) == 1 && m.hasLiveSibling(t, own) && len(free) > 0 && m.isInReach(t, free[0])
+	return !t.IsSide() && len(Names(t)) == 1 && m.hasLiveSibling(t, own) && len(free) > 0 && m.isInReach(t, free[0])
 }
 
 // isInReach reports whether the task could go to the volume's home now.
@@ -178,7 +178,7 @@ func (m *Map) canMeet(a, b *cluster.Service) bool {
 // hasSibling reports whether another slot of the task's service is bound to the volume and matches.
 func hasSibling(v *cluster.Volume, t *cluster.Task, match func(slot) bool) bool {
 	return slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool {
-		return u.Service == t.ServiceName && u.Slot != t.Slot && match(slotOfUser(u))
+		return u.Service == t.ServiceName && u.Slot != t.DataSlot() && match(slotOfUser(u))
 	})
 }
 

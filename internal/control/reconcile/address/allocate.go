@@ -105,7 +105,7 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 
 // requiredNetworks returns the networks on which the task needs an address, the routing mesh first.
 func (a *allocator) requiredNetworks(t *cluster.Task) (list []*cluster.Network, problem string) {
-	if a.needsMesh(t.ServiceID) {
+	if !t.IsSide() && a.needsMesh(t.ServiceID) {
 		n, ok := a.snap.IngressNetwork()
 		if !ok {
 			return nil, "service needs ingress network, but no ingress network is present"

@@ -127,7 +127,7 @@ func allocateVIPs(
 		return nil, nil, nil
 	}
 
-	networks := cluster.SwarmNetworkIDs(&svc.Spec.TaskTemplate)
+	networks := svc.NetworkIDs()
 	if ingress, ok := snap.IngressNetwork(); ok && len(ingressPorts(svc.Spec.EndpointSpec)) > 0 {
 		networks = append([]string{ingress.ID}, networks...)
 	}

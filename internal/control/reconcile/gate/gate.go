@@ -1,21 +1,30 @@
-// Package gate is the planner that tracks startup dependencies between services.
+// Package gate is the planner that decides when a service's tasks may start, and when they may get a new template.
 //
-// It records satisfied dependencies in Service.Met. They are never checked again, so restarts and new replicas do not
-// wait. The gate is enforced by package placement, which assigns no task of a service with unmet dependencies and
-// reports what it is waiting for.
+// The first start waits for the service's dependencies. The planner records those that are satisfied in Service.Met,
+// and package placement assigns no task until all are. They are never checked again for a restart or a new replica.
+//
+// A new template waits in a hold ([cluster.Hold]), during which package service makes tasks from the earlier one:
+//
+//  1. Package control begins the hold, together with the update ([HoldUpdate], [HoldRollback]).
+//  2. The planner waits for the dependencies, and for any step of an earlier update.
+//  3. It creates the task of a step with the desired state ready. Once the task is prepared, and no replica writes to
+//     its volumes, it lets the task start.
+//  4. After the last step it ends the hold, and package service rolls the template out. After a failed one it pauses
+//     the update or rolls it back.
+//
+// Each of these is one group that also writes the service, so a new leader neither skips nor repeats a step.
 package gate
 
 import (
+	"cmp"
 	"slices"
-
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 )
 
-// Planner records met dependencies. Its keys are the IDs of waiting services.
+// Planner records met dependencies and takes holds to their end. Its keys are the IDs of waiting services.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
@@ -23,48 +32,49 @@ var _ reconcile.Planner = Planner{}
 // Name implements [reconcile.Planner].
 func (Planner) Name() string { return "gate" }
 
-// Keys returns the waiting services affected by a change to themselves, to a dependency or to one of its tasks.
+// Keys returns the waiting services that an event may affect. A hold also depends on its dependencies' dependencies,
+// so a change to any service affects it.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
-	var keys []reconcile.Key
-	addDependents := func(name string) {
-		for s := range snap.WaitingServices() {
-			if s.WaitsFor(name) {
-				keys = append(keys, reconcile.Key(s.ID))
-			}
-		}
-	}
-
 	switch e.Kind {
 	case cluster.KindService:
-		if s, _ := e.New.(*cluster.Service); s != nil {
-			if len(s.UnmetDependencies()) > 0 {
-				keys = append(keys, reconcile.Key(s.ID))
-			}
-
-			addDependents(s.Spec.Name)
-		}
+		s, _ := cmp.Or(e.New, e.Old).(*cluster.Service)
+		return waitingKeys(snap, func(w *cluster.Service) bool {
+			return w.ID == s.ID || w.Held != nil || w.DependsOn(s.Spec.Name)
+		})
 	case cluster.KindTask:
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
-		if t != nil && (old == nil || old.Status.State != t.Status.State || old.DesiredState != t.DesiredState) {
-			addDependents(t.ServiceName)
+		if old != nil && t != nil && old.Status.State == t.Status.State && old.DesiredState == t.DesiredState {
+			return nil
+		}
+
+		t = cmp.Or(t, old)
+		return waitingKeys(snap, func(w *cluster.Service) bool {
+			return w.ID == t.ServiceID && w.Held != nil || w.DependsOn(t.ServiceName)
+		})
+	case cluster.KindNode:
+		return waitingKeys(snap, func(w *cluster.Service) bool { return w.Held != nil })
+	}
+
+	return nil
+}
+
+// AllKeys returns every service that is held or has unmet dependencies.
+func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
+	return waitingKeys(snap, func(*cluster.Service) bool { return true })
+}
+
+func waitingKeys(snap *store.Snapshot, matches func(*cluster.Service) bool) (keys []reconcile.Key) {
+	for s := range snap.WaitingServices() {
+		if matches(s) {
+			keys = append(keys, reconcile.Key(s.ID))
 		}
 	}
-
 	return keys
 }
 
-// AllKeys returns every service with unmet dependencies.
-func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
-	var keys []reconcile.Key
-	for s := range snap.WaitingServices() {
-		keys = append(keys, reconcile.Key(s.ID))
-	}
-	return keys
-}
-
-// Plan records the service's newly met dependencies.
-func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) reconcile.Plan {
+// Plan records the service's newly met dependencies, or else advances its hold.
+func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	s, ok := store.Get[*cluster.Service](snap, string(key))
 	if !ok {
 		return reconcile.Plan{}
@@ -72,65 +82,24 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, _ reconcile.Env) re
 
 	met := slices.Clone(s.Met)
 	for _, d := range s.UnmetDependencies() {
-		if target, ok := snap.ResolveDependency(s, d); ok && serviceSatisfies(snap, target, d.Condition) {
+		target, ok := snap.ResolveDependency(s, d)
+		if ok && !holdsDependents(target) && serviceSatisfies(snap, target, d.Condition, d.MustComplete()) {
 			met = append(met, d.String())
 		}
 	}
 
-	if len(met) == len(s.Met) {
-		return reconcile.Plan{}
+	switch {
+	case len(met) > len(s.Met):
+		c := cluster.ShallowCopy(s)
+		c.Met = met
+		return planGroup("a dependency is met", store.PutState(c))
+	case s.Held != nil:
+		return hold{snap, env, s}.advance()
 	}
 
-	c := cluster.ShallowCopy(s)
-	c.Met = met
-	return reconcile.Plan{Groups: []store.Group{{
-		Why:     "a dependency is met",
-		Changes: []store.Change{store.PutState(c)},
-	}}}
+	return reconcile.Plan{}
 }
 
-// serviceSatisfies reports whether enough slots of the service satisfy the condition: the desired number, or all
-// existing ones for a global service. For a job, only the current run counts.
-func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string) bool {
-	satisfied, all := map[string]bool{}, map[string]bool{}
-	for t := range snap.TasksByService(s.ID) {
-		if s.JobStatus != nil && (t.JobIteration == nil || t.JobIteration.Index != s.JobStatus.JobIteration.Index) {
-			continue
-		}
-
-		slot := t.SlotClaim()
-		if t.WantsToRun() {
-			all[slot] = true
-		}
-
-		if taskSatisfies(t, condition) {
-			all[slot], satisfied[slot] = true, true
-		}
-	}
-
-	want := max(len(all), 1)
-	switch m := s.Spec.Mode; {
-	case m.ReplicatedJob != nil && condition != cluster.ServiceCompleted:
-		want = 1 // a job may limit its concurrency, so one task is enough
-	case m.ReplicatedJob != nil && m.ReplicatedJob.TotalCompletions != nil:
-		want = int(*m.ReplicatedJob.TotalCompletions)
-	case m.Replicated != nil:
-		want = int(s.Replicas())
-	}
-
-	return len(satisfied) >= want
-}
-
-// taskSatisfies reports whether the task satisfies the condition.
-func taskSatisfies(t *cluster.Task, condition string) bool {
-	switch t.Status.State {
-	case swarm.TaskStateComplete:
-		return true
-	case swarm.TaskStateRunning:
-		return condition != cluster.ServiceCompleted && t.WantsToRun()
-	case swarm.TaskStateStarting:
-		return condition == cluster.ServiceStarted && t.WantsToRun()
-	}
-
-	return false
+func planGroup(why string, changes ...store.Change) reconcile.Plan {
+	return reconcile.Plan{Groups: []store.Group{{Why: why, Changes: changes}}}
 }

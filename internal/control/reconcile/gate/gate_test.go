@@ -81,6 +81,7 @@ func TestConditions(t *testing.T) {
 				x := &cluster.Task{ServiceName: "shop_db"}
 				x.ID = s.NewID()
 				x.ServiceID = "db"
+				x.Spec = plantest.Get[*cluster.Service](s, "db").Spec.TaskTemplate
 				x.Slot = k.slot
 				x.Status.State = k.state
 				x.DesiredState = k.desired

@@ -10,7 +10,7 @@ const accessDeniedMessage = "devices and privileges are not allowed in this swar
 
 // accessDenied reports whether the task requests devices or privileges although the swarm does not allow them.
 func accessDenied(snap *store.Snapshot, t *cluster.Task) bool {
-	return t.Access != nil && !cluster.AllowsAccess(snap.Swarm())
+	return (t.Access != nil || cluster.FindPrivilegedHook(&t.Spec) != "") && !cluster.AllowsAccess(snap.Swarm())
 }
 
 // accessPolicyChanged reports whether a swarm event toggles whether devices and privileges are allowed.

@@ -232,6 +232,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		r.reapSlot(slots[s], c)
 	}
 
+	r.reapSideTasks(id)
+
 	for c := range store.ListPrefix[*cluster.Claim](snap, slotPrefix(id)) {
 		if slots[c.ID] == nil {
 			r.addGroup("the slot has no task", store.Delete(c))
@@ -297,6 +299,23 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 	}
 
 	r.addGroup("the slot is obsolete", changes...)
+}
+
+// reapSideTasks plans a service's side tasks, with those of one name as one slot's history. The latest stays whatever
+// the limit, since the hold or a client is to read its result.
+func (r *reaper) reapSideTasks(serviceID string) {
+	if r.keep == 0 {
+		r.keep = 1
+	}
+
+	byName := map[string][]*cluster.Task{}
+	for t := range r.snap.SideTasks(serviceID) {
+		byName[t.Name()] = append(byName[t.Name()], t)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		r.reapSlot(byName[name], nil)
+	}
 }
 
 // reapAttachments deletes the attachments of a deleted node, which can no longer release them itself.

@@ -179,7 +179,7 @@ func (b *planBuilder) appendRun(r cluster.JobRun) { b.status.Runs = append(b.sta
 // recordResult records the result of the active run if it has finished.
 func (b *planBuilder) recordResult() {
 	last := b.status.LastRun()
-	if last == nil || last.Result != cluster.RunRunning {
+	if last == nil || last.Result != cluster.RunRunning || b.svc.RunWaits() {
 		return
 	}
 

@@ -15,7 +15,7 @@ import (
 type planBuilder struct {
 	snap *store.Snapshot
 	env  reconcile.Env
-	svc  *cluster.Service
+	svc  *cluster.Service // as it is in force, so a copy that must not be stored while it is held
 	plan reconcile.Plan
 	// usesMesh is set if the service's tasks need an address on the routing mesh.
 	usesMesh bool
@@ -24,10 +24,24 @@ type planBuilder struct {
 	retiring map[slotID]time.Time
 	// noted is set once the plan has added a note to the rollout's status.
 	noted bool
+	// writingSteps holds the steps with which no replica may share a volume.
+	writingSteps []*cluster.Task
 	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim
 	// constraints caches parsed placement constraints by their text.
 	constraints map[string][]cluster.Constraint
+}
+
+// newPlanBuilder returns the builder for a service. hasTemplate is false if it has been held since its creation.
+func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.Env) (b *planBuilder, hasTemplate bool) {
+	inForce, hasTemplate := svc.InForce()
+	return &planBuilder{
+		snap:         snap,
+		env:          env,
+		svc:          inForce,
+		usesMesh:     snap.NeedsMesh(svc),
+		writingSteps: findWritingSteps(snap, svc),
+	}, hasTemplate
 }
 
 // addGroup adds changes that commit atomically. The reason is for diagnostics.

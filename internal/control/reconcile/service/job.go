@@ -92,7 +92,7 @@ func (b *planBuilder) retireEarlierRuns(isSurplus func(*cluster.Task) bool) (inP
 		}
 
 		deadline := stopDeadline(t, t.UpdatedAt) // UpdatedAt is when its desired state changed
-		mayRun := b.mayBeRunning(t) && b.env.Now.Before(deadline)
+		mayRun := b.snap.MayBeRunning(t) && b.env.Now.Before(deadline)
 		if t.WantsToRun() && !t.Ended() { // it keeps running until the change below commits
 			deadline = stopDeadline(t, b.env.Now)
 			mayRun = true

@@ -146,6 +146,9 @@ func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
 
 // evictionReason returns why the task must leave its node, or "" if it may stay.
 func (b *planBuilder) evictionReason(t *cluster.Task) string {
+	if t.DesiredState != swarm.TaskStateReady && b.yieldsToStep(t) {
+		return "a step writes to its volume"
+	}
 	if t.NodeID == "" {
 		return ""
 	}
@@ -158,7 +161,7 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 		return "its node is down"
 	case homes.StopsForMove(b.snap, t):
 		return "its data moves"
-	case homes.StaysForCopy(b.snap, b.svc, t):
+	case t.IsStep(), homes.StaysForCopy(b.snap, b.svc, t): // a migration is better finished than interrupted
 		return ""
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return "its node is drained"
@@ -254,7 +257,7 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 		t.Attempt = cur.Attempt
 	}
 
-	if b.mayBeRunning(cur) || b.hasStoppingTask(s) {
+	if b.snap.MayBeRunning(cur) || b.hasStoppingTask(s) {
 		b.deferStart(t)
 	}
 
@@ -277,7 +280,7 @@ func stopDeadline(t *cluster.Task, since time.Time) time.Time {
 func (b *planBuilder) hasStoppingTask(s *slot) bool {
 	_, retiring := b.retiring[s.slotID]
 	return retiring || slices.ContainsFunc(s.tasks, func(t *cluster.Task) bool {
-		return !t.WantsToRun() && b.mayBeRunning(t)
+		return !t.WantsToRun() && b.snap.MayBeRunning(t)
 	})
 }
 
@@ -299,7 +302,7 @@ func (b *planBuilder) promoteTask(s *slot) {
 
 	for _, t := range s.tasks {
 		deadline := stopDeadline(t, cur.CreatedAt)
-		if !t.WantsToRun() && b.mayBeRunning(t) && b.env.Now.Before(deadline) {
+		if !t.WantsToRun() && b.snap.MayBeRunning(t) && b.env.Now.Before(deadline) {
 			b.replanAt(deadline)
 			return
 		}
@@ -310,18 +313,14 @@ func (b *planBuilder) promoteTask(s *slot) {
 		return
 	}
 
-	b.addGroup(s.String()+" may start", desiredStateChange(cur, b.targetState()))
-}
-
-// mayBeRunning reports whether it is worth waiting for the task to stop: it has not terminated, and is assigned to a
-// node that is not down.
-func (b *planBuilder) mayBeRunning(t *cluster.Task) bool {
-	if t.Ended() || t.NodeID == "" || cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned) {
-		return false
+	if b.yieldsToStep(cur) {
+		if cur.NodeID == "" {
+			b.replanAt(b.env.Now.Add(stepPollInterval))
+		}
+		return
 	}
 
-	n, ok := store.Get[*cluster.Node](b.snap, t.NodeID)
-	return ok && !n.IsDownFor(t.ID)
+	b.addGroup(s.String()+" may start", desiredStateChange(cur, b.targetState()))
 }
 
 func restartCondition(t *cluster.Task) swarm.RestartPolicyCondition {

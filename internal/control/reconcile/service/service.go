@@ -24,6 +24,8 @@
 //     serving if it is also running and may stay on its node.
 //   - An eviction replaces a task whose node can no longer host it. A relocation replaces a healthy task to even out
 //     the spread across nodes.
+//   - A held service ([cluster.Hold]) has no outdated task and no rollout. Its new tasks get the template in force.
+//   - A side task has no slot and is never replaced. Package gate creates those of steps.
 //   - A run is one execution of a job (Docker's JobIteration).
 //
 // # Reading order
@@ -31,7 +33,7 @@
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
 // (replace.go) on them. update.go paces rollouts; writers.go keeps two tasks of a slot off one volume; relocate.go,
-// room.go and takeback.go cover special cases.
+// room.go, side.go and takeback.go cover special cases.
 package service
 
 import (
@@ -130,6 +132,7 @@ func serviceChanged(old, svc *cluster.Service) bool {
 	return old.Version != svc.Version ||
 		!reflect.DeepEqual(old.UpdateStatus, svc.UpdateStatus) ||
 		!reflect.DeepEqual(old.JobStatus, svc.JobStatus) ||
+		!reflect.DeepEqual(old.Held, svc.Held) ||
 		old.Replicas() != svc.Replicas()
 }
 
@@ -138,6 +141,7 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 	refused := t.Status.State == swarm.TaskStatePending && old.Status.Err != t.Status.Err // see makeRoom
 	return old.DesiredState != t.DesiredState ||
 		old.Moving != t.Moving ||
+		t.IsStep() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||
 		old.Ended() != t.Ended() ||
 		((old.RunningAt != t.RunningAt || refused) && awaitsRunningTasks(snap, t))
 }
@@ -192,20 +196,26 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return reconcile.Plan{} // tasks without a service are network attachments
 	}
 
-	b := &planBuilder{snap: snap, env: env}
 	svc, ok := store.Get[*cluster.Service](snap, id)
 	if !ok {
-		for t := range snap.TasksByService(id) {
+		b := &planBuilder{snap: snap, env: env}
+		for t := range snap.AllTasksOf(id) {
 			b.removeTask(t, "the service is gone")
 		}
 
 		return b.plan
 	}
 
-	b.svc = svc
-	b.usesMesh = snap.NeedsMesh(svc)
+	b, hasTemplate := newPlanBuilder(snap, svc, env)
+	b.reconcileSideTasks()
 
 	switch m := svc.Spec.Mode; {
+	case !hasTemplate:
+		for t := range snap.TasksByService(id) {
+			b.removeTask(t, "it waits with an earlier template")
+		}
+	case svc.RunWaits():
+		b.retireEarlierRuns(nil)
 	case b.isIdleJob():
 		b.reconcileIdleJob()
 	case m.Global != nil, m.GlobalJob != nil:

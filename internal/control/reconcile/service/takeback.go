@@ -30,12 +30,7 @@ func TakeBackTasks(snap *store.Snapshot, n *cluster.Node, env reconcile.Env) []s
 		}
 
 		seen[svc.ID] = true
-		b := &planBuilder{
-			snap:     snap,
-			env:      env,
-			svc:      svc,
-			usesMesh: snap.NeedsMesh(svc),
-		}
+		b, _ := newPlanBuilder(snap, svc, env)
 		active, _ := b.loadSlots()
 		for _, s := range active {
 			b.takeBackSlot(s, n)
@@ -67,7 +62,7 @@ func (b *planBuilder) takeBackSlot(s *slot, n *cluster.Node) {
 		t.Released = false
 		t.Moving = false
 		t.StartAt = b.env.Now // see endedWhileStranded
-		if b.isOutdated(t) || !b.meetsConstraints(t.Spec.Placement, n) {
+		if b.isOutdated(t) || b.yieldsToStep(t) || !b.meetsConstraints(t.Spec.Placement, n) {
 			continue
 		}
 

@@ -54,8 +54,13 @@ func (b *planBuilder) isRollback() bool {
 
 // isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
 // [cluster.Access] differ, or it predates the service's first published port or route and so has no address on the
-// routing mesh. Changes to the replica count or to other labels do not make a task outdated.
+// routing mesh. Changes to the replica count or to other labels do not make a task outdated, and nothing does
+// while the service is held.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
+	if b.svc.Held != nil {
+		return false
+	}
+
 	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew &&
 		len(t.NetworksAttachments) <= len(cluster.SwarmNetworkIDs(&t.Spec))
 	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
@@ -71,6 +76,8 @@ func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	status := b.svc.UpdateStatus
 	switch {
+	case b.svc.Held != nil: // the status is package gate's
+		return false, true
 	case status == nil, status.State == swarm.UpdateStateCompleted, status.State == swarm.UpdateStateRollbackCompleted:
 		if b.needsRollout(active) {
 			b.setUpdateStatus("the template has changed", swarm.UpdateStatus{
@@ -121,16 +128,7 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 			status.Message = "rollback paused " + reason // a rollback cannot itself be rolled back
 		}
 	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
-		svc := b.svc.Clone().(*cluster.Service)
-		// Keep the current ports: another service may have claimed the previous ones in the meantime.
-		endpoint := svc.Spec.EndpointSpec
-		svc.Spec, svc.PreviousSpec = *svc.PreviousSpec, nil
-		svc.Spec.EndpointSpec = endpoint
-		svc.UpdateStatus = &swarm.UpdateStatus{
-			State:     swarm.UpdateStateRollbackStarted,
-			Message:   "update rolled back " + reason,
-			StartedAt: &b.env.Now,
-		}
+		svc := b.svc.RolledBack("update rolled back "+reason, b.env.Now)
 		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
 		return
 	default:
@@ -328,7 +326,7 @@ func (b *planBuilder) updateSlot(s *slot) {
 		return
 	}
 
-	if b.mayBeRunning(cur) || b.hasStoppingTask(s) {
+	if b.snap.MayBeRunning(cur) || b.hasStoppingTask(s) {
 		b.deferStart(t)
 	}
 

@@ -16,10 +16,10 @@ func (b *planBuilder) excludes(t, other *cluster.Task) bool {
 }
 
 // deferToWriters holds back a new task while any other of its slot may still write to one of its volumes. That need
-// not be the task that it replaces: an older one may be a stand-in, or still be stopping.
+// not be the task that it replaces: an older one may be a stand-in, or still be stopping. Nor may a step.
 func (b *planBuilder) deferToWriters(s *slot, t *cluster.Task) {
-	mayWrite := func(other *cluster.Task) bool { return b.mayBeRunning(other) && b.excludes(t, other) }
-	if t.DesiredState == b.targetState() && slices.ContainsFunc(s.tasks, mayWrite) {
+	mayWrite := func(other *cluster.Task) bool { return b.snap.MayBeRunning(other) && b.excludes(t, other) }
+	if t.DesiredState == b.targetState() && (slices.ContainsFunc(s.tasks, mayWrite) || b.yieldsToStep(t)) {
 		b.deferStart(t)
 	}
 }

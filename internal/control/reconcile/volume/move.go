@@ -56,7 +56,7 @@ func (b *planBuilder) advanceMoves(needs []need) {
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
 			caughtUp := m.isDone(cluster.StepCopying, cluster.StepLast)
-			if caughtUp && !b.waitsForRollout(m) && (m.takeTurn(interrupted) || b.stopsNoTask(m)) {
+			if caughtUp && !b.waitsForRollout(m) && !b.waitsForStep(m) && (m.takeTurn(interrupted) || b.stopsNoTask(m)) {
 				b.setStep(m, cluster.StepStopping)
 			}
 		case !b.haveTasksStopped(m):
@@ -174,6 +174,12 @@ func (b *planBuilder) tasksAtHome(m *move) []*cluster.Task {
 		}
 	}
 	return tasks
+}
+
+// waitsForStep reports whether a pre_start step uses the volumes. It would not run again after the move.
+func (b *planBuilder) waitsForStep(m *move) bool {
+	return m.Source == cluster.SourceHome &&
+		slices.ContainsFunc(b.tasksAtHome(m), func(t *cluster.Task) bool { return t.IsStep() && homes.IsLive(t) })
 }
 
 // stopsNoTask reports whether no task at the home uses the volumes. Such a move need not wait for its turn: the task

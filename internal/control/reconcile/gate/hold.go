@@ -1,0 +1,257 @@
+package gate
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// The beginnings of the messages in a service's UpdateStatus, which are Docker's.
+const (
+	inProgress = "update in progress"
+	paused     = "update paused"
+	rolledBack = "update rolled back"
+)
+
+// hold plans the next change of one held service.
+type hold struct {
+	snap *store.Snapshot
+	env  reconcile.Env
+	svc  *cluster.Service
+}
+
+func (h hold) advance() reconcile.Plan {
+	switch held := h.svc.Held; {
+	case held.Abandoned:
+		return h.abandon()
+	case held.Failed:
+		return reconcile.Plan{}
+	case held.Started > 0:
+		return h.followStep()
+	}
+
+	if plan, waits := h.awaitEarlierSteps(); waits {
+		return plan
+	}
+	if prev := h.svc.PreviousSpec; prev != nil && sameTemplate(prev, &h.svc.Spec) {
+		return h.abandon() // the user has deployed the template that is in force
+	}
+	if isIdle(h.svc) {
+		return h.setStatus(nil)
+	}
+
+	switch w := FindWait(h.snap, h.svc); {
+	case w.BlockedBy != "":
+		return h.setStatus(h.pausedStatus(h.svc, "it waits for "+w.BlockedBy+", which has failed"))
+	case len(w.For) > 0:
+		return h.note("waits for " + strings.Join(w.For, ", "))
+	case len(stepsOf(h.svc)) > 0 && len(h.svc.UnmetDependencies()) > 0:
+		return reconcile.Plan{} // placement would hold the step back
+	}
+
+	return h.startNextStep()
+}
+
+// awaitEarlierSteps reports whether a step of an earlier update may still run. One that has not been let start is
+// canceled; a migration that has begun is not interrupted.
+func (h hold) awaitEarlierSteps() (plan reconcile.Plan, waits bool) {
+	for t := range h.snap.SideTasks(h.svc.ID) {
+		switch {
+		case !t.IsStep() || t.Ended():
+		case t.DesiredState == swarm.TaskStateReady:
+			return planGroup("the step is outdated", setDesiredState(t, swarm.TaskStateShutdown)), true
+		case h.snap.MayBeRunning(t):
+			return h.note("waits for " + describeStep(t) + " of an earlier update to end"), true
+		}
+	}
+
+	return reconcile.Plan{}, false
+}
+
+// startNextStep creates the task of the next step, or ends the hold if there is none.
+func (h hold) startNextStep() reconcile.Plan {
+	number := h.svc.Held.Started + 1
+	if number > len(stepsOf(h.svc)) {
+		return planGroup("the hold has ended", store.PutState(h.released()))
+	}
+
+	t := cluster.NewStepTask(h.svc, number, h.env.NewID(), h.env.Now)
+	t.DesiredState = swarm.TaskStateReady
+
+	s := cluster.ShallowCopy(h.svc)
+	s.Held = &cluster.Hold{Started: number, Task: t.ID, Run: s.Held.Run}
+	s.UpdateStatus = h.progressStatus(describeStep(t))
+	return planGroup(fmt.Sprintf("step %d begins", number), store.Create(t), store.PutState(s))
+}
+
+// followStep lets the current step start, and acts on its result.
+func (h hold) followStep() reconcile.Plan {
+	t, exists := store.Get[*cluster.Task](h.snap, h.svc.Held.Task)
+	if !exists {
+		return h.fail(fmt.Sprintf("pre_start step %d failed: its task is gone", h.svc.Held.Started))
+	}
+
+	where := ""
+	if t.NodeID != "" {
+		where = " on " + homes.Hostname(h.snap, t.NodeID)
+	}
+
+	switch failure := StepFailure(h.snap, t); {
+	case failure != "":
+		return h.fail(describeStep(t) + " failed" + where + ": " + failure)
+	case t.Status.State == swarm.TaskStateComplete:
+		return h.startNextStep()
+	case t.DesiredState == swarm.TaskStateReady && t.Status.State == swarm.TaskStateReady && !h.hasWriter(t):
+		// Writing the service makes this conflict with an update that has just outdated the step.
+		s := cluster.ShallowCopy(h.svc)
+		s.UpdateStatus = h.progressStatus(describeStep(t) + where)
+		return planGroup("the step may start", setDesiredState(t, swarm.TaskStateComplete), store.PutState(s))
+	}
+
+	return reconcile.Plan{}
+}
+
+// hasWriter reports whether a replica may write to one of the step's volumes. Package service stops it.
+func (h hold) hasWriter(step *cluster.Task) bool {
+	for t := range h.snap.TasksByService(h.svc.ID) {
+		mayWrite := h.snap.MayBeRunning(t) || t.WantsToRun() && !t.Ended()
+		if mayWrite && t.DesiredState != swarm.TaskStateReady && homes.ContestsStep(h.snap, h.svc, t, step) {
+			return true
+		}
+	}
+	return false
+}
+
+// StepFailure returns why the task of a step has failed, or "" if it has succeeded or still may.
+func StepFailure(snap *store.Snapshot, t *cluster.Task) string {
+	status := t.Status
+	switch {
+	case status.State == swarm.TaskStateComplete, t.WantsToRun() && !t.Ended():
+		return ""
+	case status.State == swarm.TaskStateFailed && status.ContainerStatus != nil && status.ContainerStatus.ExitCode != 0:
+		_, reason, _ := strings.Cut(status.Err, ")") // as in "task: non-zero exit (137): OOM killed"
+		return fmt.Sprintf("exit %d%s", status.ContainerStatus.ExitCode, reason)
+	case status.State == swarm.TaskStateFailed, status.State == swarm.TaskStateRejected:
+		return cmp.Or(status.Err, string(status.State))
+	case t.NodeID != "" && !t.Ended() && !homes.IsUpFor(snap, t.NodeID, t.ID), status.State == swarm.TaskStateOrphaned:
+		return "its node was lost"
+	}
+
+	return "it was stopped"
+}
+
+// fail applies the update's failure action. No template may go on without its steps, so "continue" pauses too.
+func (h hold) fail(reason string) reconcile.Plan {
+	s := cluster.ShallowCopy(h.svc)
+	cfg := s.Spec.UpdateConfig
+	if cfg == nil || cfg.FailureAction != swarm.UpdateFailureActionRollback || s.PreviousSpec == nil {
+		return planGroup("a step has failed", store.PutState(h.failed(s, reason)))
+	}
+
+	s = s.RolledBack(rolledBack+": "+reason, h.env.Now)
+	s.Held = nil
+	return planGroup("a step has failed: rolling back", append(h.failDependents(), store.PutBoth(s))...)
+}
+
+// abandon ends a hold whose template is no longer wanted, and stops its step.
+func (h hold) abandon() reconcile.Plan {
+	var changes []store.Change
+	for t := range h.snap.SideTasks(h.svc.ID) {
+		if t.IsStep() && t.WantsToRun() {
+			changes = append(changes, setDesiredState(t, swarm.TaskStateShutdown))
+		}
+	}
+
+	if h.svc.PreviousSpec == nil && hasState(h.svc, swarm.UpdateStateRollbackStarted) {
+		s := h.failed(h.svc, "it was stopped by a rollback, and has no earlier version")
+		return planGroup("the hold is stopped", append(changes, store.PutState(s))...)
+	}
+
+	changes = append(changes, store.PutState(h.released()))
+	return planGroup("the hold is abandoned", slices.Concat(changes, h.failDependents())...)
+}
+
+// failDependents returns the changes that keep the services which wait for this one from going on without its steps.
+func (h hold) failDependents() (changes []store.Change) {
+	for s := range h.snap.WaitingServices() {
+		isWaiting := s.Held != nil && s.Held.Started == 0 && !s.Held.Failed && !s.Held.Abandoned && !isIdle(s)
+		if !isWaiting || s.PreviousSpec != nil && sameTemplate(s.PreviousSpec, &s.Spec) {
+			continue
+		}
+
+		if slices.Contains(FindWait(h.snap, s).For, h.svc.Spec.Name) {
+			reason := "it waited for " + h.svc.Spec.Name + ", which was rolled back"
+			changes = append(changes, store.PutState(h.failed(s, reason)))
+		}
+	}
+
+	return changes
+}
+
+// failed returns a copy of a held service that stays held until a user acts.
+func (h hold) failed(s *cluster.Service, reason string) *cluster.Service {
+	held := *s.Held
+	held.Failed, held.Abandoned = true, false
+
+	c := cluster.ShallowCopy(s)
+	c.Held = &held
+	c.UpdateStatus = h.pausedStatus(s, reason)
+	return c
+}
+
+// released returns a copy of the service without its hold. A job has no rollout, and nor has a first start.
+func (h hold) released() *cluster.Service {
+	s := cluster.ShallowCopy(h.svc)
+	s.Held = nil
+	switch {
+	case s.JobStatus != nil, s.PreviousSpec == nil:
+		s.UpdateStatus = nil
+	case !hasState(s, swarm.UpdateStateRollbackStarted):
+		s.UpdateStatus = h.status(s, swarm.UpdateStateUpdating, inProgress)
+	}
+	return s
+}
+
+// note says in the service's status what the update is doing.
+func (h hold) note(activity string) reconcile.Plan { return h.setStatus(h.progressStatus(activity)) }
+
+func (h hold) setStatus(status *swarm.UpdateStatus) reconcile.Plan {
+	if reflect.DeepEqual(status, h.svc.UpdateStatus) {
+		return reconcile.Plan{}
+	}
+
+	s := cluster.ShallowCopy(h.svc)
+	s.UpdateStatus = status
+	return planGroup("the hold's status has changed", store.PutState(s))
+}
+
+func (h hold) progressStatus(activity string) *swarm.UpdateStatus {
+	return h.status(h.svc, swarm.UpdateStateUpdating, inProgress+": "+activity)
+}
+
+func (h hold) pausedStatus(s *cluster.Service, reason string) *swarm.UpdateStatus {
+	return h.status(s, swarm.UpdateStatePaused, paused+": "+reason)
+}
+
+// status returns a status that keeps the start of the service's present one.
+func (h hold) status(s *cluster.Service, state swarm.UpdateState, message string) *swarm.UpdateStatus {
+	startedAt := cmp.Or(cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{}).StartedAt, &h.env.Now)
+	return &swarm.UpdateStatus{State: state, Message: message, StartedAt: startedAt}
+}
+
+func describeStep(t *cluster.Task) string { return "pre_start " + t.SideCommand() }
+
+func setDesiredState(t *cluster.Task, state swarm.TaskState) store.Change {
+	c := cluster.ShallowCopy(t)
+	c.DesiredState = state
+	return store.PutSpec(c)
+}

@@ -1,0 +1,61 @@
+package service
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// stepPollInterval is how often a task that waits for a step's volumes is replanned until it has a node.
+const stepPollInterval = time.Second
+
+// reconcileSideTasks shuts down the side tasks that have ended or must leave their node. None is replaced.
+func (b *planBuilder) reconcileSideTasks() {
+	for t := range b.snap.SideTasks(b.svc.ID) {
+		if !t.WantsToRun() {
+			continue
+		}
+
+		reason := b.evictionReason(t)
+		if t.Ended() {
+			reason = "it has ended"
+		}
+
+		if reason != "" {
+			b.addGroup("side task "+t.Name()+": "+reason, desiredStateChange(t, swarm.TaskStateShutdown))
+		}
+	}
+}
+
+// findWritingSteps returns the steps that have their volumes to themselves. That lasts from when the first is
+// prepared, so that its image is pulled while the replica serves, until the hold has ended or failed and the last has
+// stopped.
+func findWritingSteps(snap *store.Snapshot, svc *cluster.Service) (steps []*cluster.Task) {
+	for t := range snap.SideTasks(svc.ID) {
+		if !t.IsStep() || !homes.HasVolumes(&t.Spec) {
+			continue
+		}
+
+		isPrepared := !cluster.StateBefore(t.Status.State, swarm.TaskStateReady)
+		isCurrent := svc.Held != nil && !svc.Held.Failed && svc.Held.Task == t.ID
+		if isPrepared && snap.MayBeRunning(t) || isCurrent && (isPrepared || t.Side.Step > 1) {
+			steps = append(steps, t)
+		}
+	}
+
+	return steps
+}
+
+// yieldsToStep reports whether a replica must not run now, because a step writes to one of its volumes.
+func (b *planBuilder) yieldsToStep(t *cluster.Task) bool {
+	for _, step := range b.writingSteps {
+		if homes.ContestsStep(b.snap, b.svc, t, step) {
+			return true
+		}
+	}
+	return false
+}
