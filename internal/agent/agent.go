@@ -95,6 +95,9 @@ type Config struct {
 	Membership Membership
 	// Volumes may be nil: tasks then take whatever the node has under a volume's name.
 	Volumes Volumes
+	// KeptImages may be nil: the node then keeps none of the swarm's images. FetchBlobs gets them from other nodes.
+	KeptImages engine.KeptImages
+	FetchBlobs engine.FetchFunc
 	// OnUsage receives each round of measurements, and must return when ctx is done. It may be nil.
 	OnUsage func(ctx context.Context, r usage.Round)
 	// StateDir is the directory in which the agent persists its watermark.
@@ -117,6 +120,7 @@ type Agent struct {
 	applier networkApplier
 	files   fileStore
 	meter   usageMeter
+	keeper  *imageKeeper
 
 	clockSkewed        atomic.Bool               // the local clock is too far from the manager's
 	leaderTrustedUntil atomic.Pointer[time.Time] // until then, the leader is relied on to detect dead nodes
@@ -152,6 +156,7 @@ func New(cfg Config) *Agent {
 		outbox:  newOutbox(),
 		applier: newNetworkApplier(cfg.Network),
 		meter:   usageMeter{forAutoscale: make(chan []protocol.TaskUsage)},
+		keeper:  newImageKeeper(cfg),
 		runners: map[string]*runner{},
 		pulls:   map[string]*imagePull{},
 	}
@@ -176,6 +181,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.watchFirewall(ctx) })
 	g.Go(func() error { return a.watchPeers(ctx) })
 	g.Go(func() error { return a.measureTasks(ctx) })
+	g.Go(func() error { return a.keeper.run(ctx) })
 	g.Go(func() error { return a.watchContainerStarts(ctx) })
 
 	err = g.Wait()

@@ -168,6 +168,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 			a.log.Info("opened a session with a manager", "version", f.Version, "tasks", len(f.Tasks))
 			senders.Go(func() { a.outbox.sendLoop(ctx, s.RoundTripper, a.cfg.NodeID, a.log) })
 			senders.Go(func() { a.reportUsage(ctx, s.RoundTripper) })
+			senders.Go(func() { a.keeper.sendReports(ctx, s.RoundTripper, a.cfg.NodeID) })
 			firstPeriod := period // later frames write period
 			senders.Go(func() { a.sendHeartbeats(ctx, s.RoundTripper, firstPeriod, periodChanges, endSession) })
 			senders.Go(func() { a.reportFacts(ctx, s.RoundTripper, facts) })
@@ -331,6 +332,7 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 
 	a.files.add(f)
 	a.assignVolumes(f)
+	a.keeper.assign(f)
 	a.assignTasks(f, existing)
 	a.files.remove(f.DroppedFiles)
 	return nil

@@ -105,6 +105,11 @@ func (i *Image) Platforms() (all []swarm.Platform) {
 	return all
 }
 
+// Nodes returns the sorted IDs of the keepers and holders.
+func (i *Image) Nodes() []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(i.Keepers, i.Holders))))
+}
+
 // HasSource reports whether inputs with this hash have led to the image.
 func (i *Image) HasSource(hash string) bool { return slices.Contains(i.Sources, hash) }
 

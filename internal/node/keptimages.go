@@ -34,6 +34,11 @@ func (n *localNode) handleDescribeImage(w http.ResponseWriter, r *http.Request) 
 	}
 }
 
+// fetchBlobs is the [engine.FetchFunc] that asks other nodes.
+func (n *localNode) fetchBlobs(ctx context.Context, img engine.ImageContent) error {
+	return errdefs.ErrNotImplemented.WithMessage("this node cannot fetch " + img.Ref)
+}
+
 // adoptImages turns the images that the node has kept for a swarm into ordinary ones.
 func (n *localNode) adoptImages(ctx context.Context) error {
 	if n.machine.Kept == nil {

@@ -244,6 +244,8 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Host:       agentHost{node: n, member: m, disk: disk},
 		Membership: agentMembership{node: n, member: m},
 		Volumes:    volumes,
+		KeptImages: n.machine.Kept,
+		FetchBlobs: n.fetchBlobs,
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,
 		StateDir:   m.dir,
 		Log:        n.log,

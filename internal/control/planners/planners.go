@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/clock"
 	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/images"
 	"shoal.dev/shoal/internal/control/reconcile/level"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
@@ -33,6 +34,7 @@ func All() []reconcile.Planner {
 		placement.Planner{},
 		rebalance.Planner{},
 		volume.Planner{},
+		images.Planner{},
 		reap.Planner{},
 		authority.Planner{},
 		level.Planner{},

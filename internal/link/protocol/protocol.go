@@ -102,6 +102,8 @@ type Frame struct {
 
 	// Volumes replaces the node's volumes, and applies before Tasks. A complete frame without it means none.
 	Volumes *Volumes `json:",omitempty"`
+	// Images replaces the swarm's images that concern the node, from level 4. A complete frame without it means none.
+	Images *KeptImages `json:",omitempty"`
 }
 
 // File is the payload of a secret or config, or a service's credentials (see [CredentialsFile]). It has the ID of the
@@ -208,6 +210,8 @@ type NodeReport struct {
 	Facts *Facts `json:",omitempty"`
 	// Volumes holds reports by volume ID.
 	Volumes map[string]cluster.VolumeReport `json:",omitempty"`
+	// Images tells, by ID, whether the node has a whole copy of the swarm's images.
+	Images map[string]bool `json:",omitempty"`
 }
 
 // Facts is a node's description of itself.
