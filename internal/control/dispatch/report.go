@@ -44,7 +44,7 @@ func (r *report) size() int {
 	if r.Facts != nil {
 		return len(r.Statuses) + 10
 	}
-	return len(r.Statuses) + len(r.Volumes) + 1
+	return len(r.Statuses) + len(r.Volumes) + len(r.Images) + 1
 }
 
 func newReportQueue() reportQueue { return reportQueue{wake: make(chan struct{}, 1)} }
@@ -295,7 +295,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
-	changes := planVolumeReports(snap, batch)
+	changes := slices.Concat(planVolumeReports(snap, batch), planImageReports(snap, batch))
 	for _, r := range batch {
 		for _, st := range r.Statuses {
 			t := tasks[st.TaskID]

@@ -53,6 +53,7 @@ type session struct {
 	overlays map[string]uint64 // serial of each network as it was sent
 	edge     *httproute.Config
 	volumes  *protocol.Volumes
+	images   *protocol.KeptImages
 	managers []swarm.Peer
 	period   time.Duration
 }
@@ -301,6 +302,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 
 	sess.addEdgeChange(v, f)
 	sess.addVolumeChange(v, f)
+	sess.addImageChange(v, f)
 	return f, sess.addOverlayChanges(v, f)
 }
 
@@ -366,6 +368,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	sess.mesh = v.mesh
 	sess.addEdgeChange(v, f)
 	sess.addVolumeChange(v, f)
+	sess.addImageChange(v, f)
 	if err := sess.addOverlayChanges(v, f); err != nil {
 		return nil, false, err
 	}
@@ -383,7 +386,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	changed := len(f.Tasks)+len(f.Removed) > 0 ||
 		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
 		len(f.Files)+len(f.DroppedFiles) > 0 ||
-		f.Edge != nil || f.EdgeGone || f.Volumes != nil ||
+		f.Edge != nil || f.EdgeGone || f.Volumes != nil || f.Images != nil ||
 		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }

@@ -35,6 +35,7 @@ type view struct {
 	mesh          meshView
 	edge          edgeView
 	volumes       volumeView
+	images        imageView
 	overlays      overlaySet
 	overlaySerial uint64        // changes with the overlays
 	logDriver     *swarm.Driver // the swarm's default, or nil
@@ -139,11 +140,13 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 		v.mesh = old.mesh
 		v.edge = old.edge
 		v.volumes = old.volumes
+		v.images = old.images
 		v.overlays = old.overlays
 		v.overlaySerial = old.overlaySerial
 	}
 
 	v.volumes = nextVolumes(v.volumes, snap, changed.all || changed.volumes)
+	v.images = nextImages(v.images, snap)
 
 	edgeChanged := (changed.routes || changed.edge) && (v.edge.config != nil || snap.Edge() != nil)
 	if changed.empty() && !edgeChanged {
@@ -302,6 +305,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 	} else {
 		s.notifyEdgesLocked(old.edge, v.edge)
 		s.notifyVolumesLocked(old.volumes, v.volumes)
+		s.notifyImagesLocked(old.images, v.images)
 	}
 	s.mu.Unlock()
 
