@@ -15,6 +15,7 @@ var level4Features = []struct {
 }{
 	{"a secret as a variable", hasSecretVariables},
 	{"a mount of an image", hasImageMounts},
+	{"an image that only the swarm has", hasSwarmImage},
 	{"a GPU", hasGPUs},
 }
 

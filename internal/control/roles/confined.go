@@ -116,7 +116,7 @@ func (f fence) checkMount(m mount.Mount) error {
 	}
 
 	image, ok := store.Get[*cluster.Image](f.snap, cluster.SwarmImageID(m.Source))
-	if !ok || f.stack == "" || image.Stack != f.stack {
+	if !ok || !image.BelongsTo(f.stack) {
 		return fmt.Errorf("the mounted image %q is not the stack's", m.Source)
 	}
 	return nil

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
@@ -16,7 +17,9 @@ const (
 )
 
 // conditions lists the valid conditions of depends_on. The first is the default.
-var conditions = []string{"service_started", "service_healthy", "service_completed_successfully"}
+var conditions = []string{"service_started", "service_healthy", conditionCompleted}
+
+const conditionCompleted = "service_completed_successfully"
 
 // adapter holds a set of Compose files while they are rewritten for docker/cli's loader.
 type adapter struct {
@@ -92,6 +95,8 @@ func (a *adapter) adapt() {
 		a.takeBuild(name)
 		a.noteBinds(name)
 		a.readDependencies(name)
+		a.convertHooks(name)
+		a.convertGPUs(name)
 		a.convertHostAccess(name)
 		a.convertRestart(name)
 		a.convertNetworkMode(name)
@@ -100,12 +105,13 @@ func (a *adapter) adapt() {
 		a.checkKeys(name)
 	}
 
+	a.applyReading()
 	a.refuseCycles()
 	a.labelDependencies()
 }
 
 // definitions yields the service's definition from each file that has one.
-func (a *adapter) definitions(name string) func(func(map[string]any) bool) {
+func (a *adapter) definitions(name string) iter.Seq[map[string]any] {
 	return func(yield func(map[string]any) bool) {
 		for _, f := range a.files {
 			services, _ := f["services"].(map[string]any)
@@ -238,24 +244,39 @@ func (a *adapter) readDependencies(name string) {
 		}
 	}
 
-	known := a.serviceNames()
 	for _, dep := range all {
-		profiles, disabled := a.disabled[dep.service]
-		switch {
-		case slices.Contains(known, dep.service):
-			// A later file overrides an earlier one.
+		if dep.required {
+			a.checkDefined(name, dep.service, name, "depends_on", dep.service)
+		}
+
+		if a.isDefined(dep.service) { // a later file overrides an earlier one
 			others := slices.DeleteFunc(a.deps[name], func(o dependency) bool { return o.service == dep.service })
 			a.deps[name] = append(others, dep)
-		case !dep.required:
-		case disabled:
-			msg := fmt.Sprintf("service %q depends on service %q, whose profiles are not active: use --profile %s",
-				name, dep.service, profiles[0])
-			a.refuse(msg, name, "depends_on", dep.service)
-		default:
-			msg := fmt.Sprintf("service %q depends on undefined service %q", name, dep.service)
-			a.refuse(msg, name, "depends_on", dep.service)
 		}
 	}
+}
+
+// isDefined reports whether the service is deployed.
+func (a *adapter) isDefined(name string) bool {
+	return slices.ContainsFunc(a.files, func(f map[string]any) bool {
+		_, ok := mappingAt(f, "services")[name]
+		return ok
+	})
+}
+
+// checkDefined reports whether target is deployed. If not, it refuses the key at path, by which the service needs it.
+func (a *adapter) checkDefined(name, target string, path ...string) bool {
+	switch profiles, disabled := a.disabled[target]; {
+	case a.isDefined(target):
+		return true
+	case disabled:
+		a.refuse(fmt.Sprintf("service %q depends on service %q, whose profiles are not active: use --profile %s",
+			name, target, profiles[0]), path...)
+	default:
+		a.refuse(fmt.Sprintf("service %q depends on undefined service %q", name, target), path...)
+	}
+
+	return false
 }
 
 // refuseCycles records a problem for each dependency cycle it finds.
@@ -391,6 +412,12 @@ func (a *adapter) setLabel(name, label, value string) {
 	if deploy := ensureDeploy(last); deploy != nil {
 		setEntry(deploy, "labels", label, value)
 	}
+}
+
+// setContainerLabel adds a label of the service's containers in the last file that defines it.
+func (a *adapter) setContainerLabel(name, label, value string) {
+	all := slices.Collect(a.definitions(name))
+	setEntry(all[len(all)-1], "labels", label, value)
 }
 
 // setEntry adds an entry to parent[section], which is a mapping, a list of KEY=VALUE, or missing.

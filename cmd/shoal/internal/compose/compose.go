@@ -33,6 +33,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	}
 
 	var files, profiles []string
+	var readingName string
 	check := &cobra.Command{
 		Use:   "validate [OPTIONS] [FILE...]",
 		Short: "Check Compose files for errors and ignored keys",
@@ -46,7 +47,13 @@ only warnings.`,
 		},
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			reading, err := ParseReading(readingName)
+			if err != nil {
+				return err
+			}
+
 			_, found, err := validate(anyStack, Options{
+				Reading:  reading,
 				Files:    slices.Concat(files, args),
 				Stdin:    dockerCLI.In(),
 				Profiles: profiles,
@@ -78,6 +85,7 @@ only warnings.`,
 
 	check.Flags().StringSliceVarP(&files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin`)
 	check.Flags().StringArrayVar(&profiles, "profile", nil, `Also check the services of this profile ("*" for all)`)
+	check.Flags().StringVar(&readingName, "reading", string(ReadingSwarm), `How to read the files ("compose", "swarm")`)
 	parent.AddCommand(check)
 	root.AddCommand(parent)
 }

@@ -16,18 +16,26 @@ import (
 type extras struct {
 	groups     []string
 	platform   *swarm.Platform
-	tmpfsModes map[string]int // by target; 0 is the default
+	tmpfsModes map[string]int      // by target; 0 is the default
+	aliases    map[string][]string // by network, in addition to those of the files
+	privileges *swarm.Privileges
 }
 
 func (a *adapter) extrasOf(name string) *extras {
 	if a.extras[name] == nil {
-		a.extras[name] = &extras{tmpfsModes: map[string]int{}}
+		a.extras[name] = &extras{tmpfsModes: map[string]int{}, aliases: map[string][]string{}}
 	}
 	return a.extras[name]
 }
 
 func (e *extras) apply(task *swarm.TaskSpec) {
 	task.ContainerSpec.Groups = e.groups
+	if e.privileges != nil {
+		p := *e.privileges
+		p.CredentialSpec = task.ContainerSpec.Privileges.CredentialSpec
+		task.ContainerSpec.Privileges = &p
+	}
+
 	if e.platform != nil {
 		p := *e.platform
 		if p.Architecture == "arm" {

@@ -3,6 +3,7 @@ package compose
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,11 +14,12 @@ import (
 
 // ignoredKeys holds the consequence of ignoring a service's key, for those keys that have one.
 var ignoredKeys = map[string]string{
-	"container_name": "that name will not resolve: use the service's name, or give it `aliases` on a network",
-	"links":          "services reach each other by their names, and a link's alias will not resolve",
 	"external_links": "services reach each other by their names, and a link's alias will not resolve",
 	"oom_score_adj":  "the tasks keep the default score",
 }
+
+// followsTag matches the pull policies that look for a newer image from time to time.
+var followsTag = regexp.MustCompile(`^(daily|weekly|refresh|every_.*)$`)
 
 // mountOptions lists the options of a mount that have an effect, by the key that holds them.
 var mountOptions = map[string][]string{
@@ -41,6 +43,10 @@ func (a *adapter) checkKeys(name string) {
 				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, types.ForbiddenProperties[key]),
 					name, key)
 				delete(s, key)
+			case key == "links", key == "security_opt": // see applyReading
+			case key == "pull_policy" && followsTag.MatchString(a.text(s[key])):
+				a.warnIgnored("a service does not follow its tag: deploy with --pull for a newer image",
+					"services", name, key)
 			case ignoredKeys[key] != "":
 				a.warnIgnored(ignoredKeys[key], "services", name, key)
 			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):

@@ -166,7 +166,9 @@ func (a *adapter) loadConfig() (*types.Config, error) {
 	}
 
 	slices.SortFunc(cfg.Services, func(a, b types.ServiceConfig) int { return cmp.Compare(a.Name, b.Name) })
-	for _, s := range cfg.Services {
+	for i := range cfg.Services {
+		s := &cfg.Services[i]
+		a.extrasOf(s.Name).applyAliases(s)
 		a.order[s.Name].sortMounts(s.Volumes)
 		for name := range s.Environment {
 			if value, ok := a.lookupFor("services", s.Name, name); ok && s.Environment[name] == nil {

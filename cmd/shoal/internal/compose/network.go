@@ -1,6 +1,9 @@
 package compose
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // hostNetworkKey is the key under which the host's network is declared for network_mode.
 const hostNetworkKey = "shoal-host"
@@ -37,6 +40,24 @@ func (a *adapter) takeIPv6(f map[string]any) {
 		if v, ok := network["enable_ipv6"]; ok {
 			a.ipv6[name] = a.parseBool(v, "networks", name, "enable_ipv6")
 			delete(network, "enable_ipv6")
+		}
+	}
+}
+
+// convertBridges makes overlays of a file's bridge networks: those are what connects services across nodes.
+func (a *adapter) convertBridges(f map[string]any) {
+	for name := range mappingAt(f, "networks") {
+		network := mappingAt(f, "networks", name)
+		if network["external"] == true || a.text(network["driver"]) != "bridge" {
+			continue
+		}
+
+		network["driver"] = "overlay"
+		for option := range mappingAt(network, "driver_opts") {
+			if strings.HasPrefix(option, "com.docker.network.bridge.") {
+				a.warnIgnored("the network is an overlay", "networks", name, "driver_opts", option)
+				delete(mappingAt(network, "driver_opts"), option)
+			}
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package compose
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Reading decides the keys that `docker stack deploy` and Compose treat differently. Obeying them would restart the
 // tasks of a stack that was deployed without, so a stack keeps its reading. The zero value is [ReadingSwarm].
@@ -18,4 +21,45 @@ func ParseReading(name string) (Reading, error) {
 		return r, nil
 	}
 	return "", fmt.Errorf("invalid reading %q: use %s or %s", name, ReadingCompose, ReadingSwarm)
+}
+
+// switchReading ends the warnings about what only the other reading does.
+const switchReading = "deploy with --reading compose"
+
+// applyReading converts the keys on which the readings differ, or warns about them. Binds are in binds.go.
+func (a *adapter) applyReading() {
+	for _, name := range a.serviceNames() {
+		a.readContainerName(name)
+		a.readSecurityOptions(name)
+	}
+	for _, name := range a.serviceNames() {
+		a.readLinks(name) // after the names that its aliases must not take
+	}
+
+	for _, name := range a.serviceNames() {
+		for _, dep := range a.deps[name] {
+			if dep.condition == conditionCompleted {
+				a.runOnce(dep.service, name)
+			}
+		}
+	}
+}
+
+// runOnce keeps a service that waiter waits to complete from being restarted, unless the files say how it restarts.
+func (a *adapter) runOnce(name, waiter string) {
+	for s := range a.definitions(name) {
+		deploy := mappingAt(s, "deploy")
+		if mode, _ := deploy["mode"].(string); deploy["restart_policy"] != nil || strings.HasSuffix(mode, "-job") {
+			return
+		}
+	}
+
+	if a.Reading == ReadingCompose {
+		a.setDeployDefault(name, "none", "restart_policy", "condition")
+		return
+	}
+
+	msg := fmt.Sprintf("service %s runs again whenever it has completed: give it `restart: \"no\"`, or %s",
+		name, switchReading)
+	a.warn(msg, waiter, "depends_on", name)
 }

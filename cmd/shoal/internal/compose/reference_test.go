@@ -3,6 +3,7 @@ package compose
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -51,13 +52,14 @@ const (
 var opaqueKeys = []string{"build", "credential_spec", "x-cluster-spec"}
 
 // harmlessKeys may go without both an effect and a warning. They describe, or ask for what a swarm does anyway.
-var harmlessKeys = []string{"version", "name", "expose", "app_protocol"}
+var harmlessKeys = []string{"version", "name", "expose", "app_protocol", "driver"}
 
 // example is a row of the page.
 type example struct {
 	text, support string
 	place         []string
 	keys          map[string]any
+	reading       Reading
 }
 
 var exampleRow = regexp.MustCompile("^\\| `([^`]+)` \\| ([a-z ]+) \\|")
@@ -70,7 +72,7 @@ func readExamples(t *testing.T) (all []example) {
 			place = places[strings.TrimSpace(heading)]
 		}
 		if m := exampleRow.FindStringSubmatch(line); m != nil && place != nil {
-			all = append(all, example{m[1], m[2], place, parseMapping(t, "{"+m[1]+"}")})
+			all = append(all, example{m[1], m[2], place, parseMapping(t, "{"+m[1]+"}"), ReadingSwarm})
 		}
 	}
 
@@ -90,6 +92,14 @@ func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 
 	for _, e := range examples {
 		want := strings.Replace(e.support, "extension", "yes", 1)
+		if e.support == "reading" {
+			if _, found := e.load(t); !strings.Contains(fmt.Sprint(found), switchReading) {
+				t.Errorf("%s: the reading swarm does not name the other; findings: %v", e.text, found)
+			}
+
+			want, e.reading = "yes", ReadingCompose
+		}
+
 		if got, found := e.findSupport(t); got != want {
 			t.Errorf("%s: the support is %q, and the page says %q; findings: %v", e.text, got, e.support, found)
 		}
@@ -169,7 +179,9 @@ func (e example) load(t *testing.T) (string, []finding) {
 	}
 	maps.Copy(parent, e.keys)
 
-	stack, found, err := validate(anyStack, optionsFor(t, file))
+	opts := optionsFor(t, file)
+	opts.Reading = e.reading
+	stack, found, err := validate(anyStack, opts)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -158,6 +158,7 @@ var (
 	// textPath matches the values that are text even if they look like a number or a boolean, such as 1.10 or 022.
 	textPath = regexp.MustCompile(`^/[^/]+/[^/]+/(` +
 		`(environment|labels|deploy/labels|driver_opts|logging/options|command|entrypoint|healthcheck/test)/.*|` +
+		`(pre_start|post_start|pre_stop)/\d+/(user|(command|environment)/.*)|` +
 		`user|hostname|content|(secrets|configs)/\d+/[ug]id)$`)
 	octalNumber = regexp.MustCompile(`^0o?[0-7]+$`)
 )

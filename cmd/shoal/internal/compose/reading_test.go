@@ -1,0 +1,165 @@
+package compose
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// loadServices validates a file with the services, a line each, and returns the stack and its findings.
+func loadServices(t *testing.T, reading Reading, services string) (*Stack, string) {
+	t.Helper()
+	text := "services:\n  " + strings.ReplaceAll(services, "\n", "\n  ") + "\nnetworks: {n: , m: }\n"
+	files := writeProject(t, "-- 1.yaml --\n"+text+"-- p.json --\n{ \"defaultAction\": \"SCMP_ACT_ALLOW\" }\n")
+	stack, found, err := validate("s", Options{Files: files, Env: variables, Reading: reading})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var lines []string
+	for _, f := range found {
+		lines = append(lines, strings.TrimPrefix(f.String(), "1.yaml:"))
+	}
+	return stack, strings.Join(lines, "\n")
+}
+
+// In the reading compose the keys mean what is spelled out; in the reading swarm nothing, with a warning.
+func TestReadings(t *testing.T) {
+	const waits = "b: {image: x, depends_on: {a: {condition: service_completed_successfully}}}"
+	for _, c := range []struct{ keys, compose, swarm string }{
+		{"a: {image: x, container_name: c}", "a: {image: x, networks: {default: {aliases: [c]}}}", "a: {image: x}"},
+		{
+			"a: {image: x, container_name: c, networks: {n: {aliases: [d]}, m: {aliases: [c]}}}",
+			"a: {image: x, networks: {n: {aliases: [d, c]}, m: {aliases: [c]}}}",
+			"a: {image: x, networks: {n: {aliases: [d]}, m: {aliases: [c]}}}",
+		},
+		{"a: {image: x, container_name: c, network_mode: host}", "a: {image: x, network_mode: host}", ""},
+		{
+			"a: {image: x, networks: [n], links: ['b:db', 'b:b']}\nb: {image: x, networks: [n, m]}",
+			"a: {image: x, networks: [n], depends_on: [b]}\nb: {image: x, networks: {n: {aliases: [db]}, m: }}",
+			"a: {image: x, networks: [n]}\nb: {image: x, networks: [n, m]}",
+		},
+		{
+			"a: {image: x, links: [b], depends_on: {b: {condition: service_healthy}}}\nb: {image: x}",
+			"a: {image: x, depends_on: {b: {condition: service_healthy}}}\nb: {image: x}", "",
+		},
+		{"a: {image: x}\n" + waits, "a: {image: x, restart: 'no'}\n" + waits, "a: {image: x}\n" + waits},
+	} {
+		if c.swarm == "" {
+			c.swarm = c.compose
+		}
+
+		for reading, spelled := range map[Reading]string{ReadingCompose: c.compose, ReadingSwarm: c.swarm} {
+			want, _ := loadServices(t, ReadingSwarm, spelled)
+			got, found := loadServices(t, reading, c.keys)
+			if d := cmp.Diff(unspell(t, want), unspell(t, got)) + cmp.Diff(unspell(t, want), unspell(t, got.Former())); d != "" {
+				t.Errorf("%s in the reading %s:\n%s", c.keys, reading, d)
+			}
+			if reading == ReadingSwarm && !strings.HasSuffix(found, switchReading) || reading == ReadingCompose && found != "" {
+				t.Errorf("%s in the reading %s has the findings %q", c.keys, reading, found)
+			}
+
+			var printed strings.Builder
+			opts := Options{Files: []string{"1.yaml"}, Reading: reading}
+			if err := PrintConfig(opts, &printed, io.Discard); err != nil {
+				t.Fatal(err)
+			}
+
+			opts.Files = writeFiles(t, nil, printed.String())
+			if again, err := Load("s", opts, io.Discard); err != nil || !cmp.Equal(unspell(t, again), unspell(t, got)) {
+				t.Errorf("%s in the reading %s is printed as another stack, %v:\n%s", c.keys, reading, err, &printed)
+			}
+		}
+	}
+}
+
+func TestNoWarningWhereTheReadingsAgree(t *testing.T) {
+	const waits = "\nb: {image: x, depends_on: {a: {condition: service_completed_successfully}}}"
+	for _, keys := range []string{
+		"a: {image: x, container_name: a}",
+		"a: {image: x, restart: on-failure}" + waits,
+		"a: {image: x, deploy: {mode: replicated-job}}" + waits,
+	} {
+		one, found := loadServices(t, ReadingSwarm, keys)
+		other, _ := loadServices(t, ReadingCompose, keys)
+		if found != "" || !cmp.Equal(unspell(t, one), unspell(t, other)) {
+			t.Errorf("%s: the readings differ; findings: %s", keys, found)
+		}
+	}
+}
+
+func TestKeysBecomeSettingsOfTheContainer(t *testing.T) {
+	reserve := func(devices string) string { return "deploy: {resources: {reservations: {devices: " + devices + "}}}" }
+	for keys, want := range map[string]string{
+		"security_opt: ['no-new-privileges:true']":                      `"NoNewPrivileges":true`,
+		"security_opt: [no-new-privileges, no-new-privileges=false]":    `"NoNewPrivileges":false`,
+		"security_opt: ['seccomp:unconfined', apparmor=unconfined]":     `{"Mode":"unconfined"},"AppArmor":{"Mode":"disabled"}`,
+		"security_opt: [label=disable]":                                 `"Disable":true`,
+		"security_opt: [seccomp=./p.json]":                              `custom {"defaultAction":"SCMP_ACT_ALLOW"}`,
+		"gpus: all":                                                     "shoal.gpus:all]",
+		"gpus: [{count: $TWO}], labels: [a=b]":                          "shoal.gpus:2]",
+		"gpus: [{driver: amd}]":                                         "shoal.gpus:device=amd.com/gpu=all]",
+		"devices: [nvidia.com/gpu=1]":                                   "shoal.gpus:device=nvidia.com/gpu=1]",
+		reserve("[{driver: nvidia, capabilities: [compute, utility]}]"): "shoal.gpus:all]",
+		reserve("[{capabilities: [gpu], device_ids: [3, GPU-a]}]"):      "shoal.gpus:device=3,GPU-a]",
+		reserve("[{capabilities: [gpu], count: 0}]"):                    "namespace:s]",
+
+		`pre_start: [{command: "./migrate 'a b' $SET"}, {image: y, per_replica: false}]`://
+		`shoal.pre-start:[{"command":["./migrate","a b","set"]},{"image":"y"}]`,
+		"post_start: [{command: [sleep, 1], user: 0, privileged: 'true', environment: [B=1, SET, UNSET]}]"://
+		`shoal.post-start:[{"command":["sleep","1"],"user":"0","environment":["B=1","SET=set"],"privileged":true}]`,
+		"pre_stop: [{command: x, working_dir: /w, environment: {A: true}}]"://
+		`shoal.pre-stop:[{"command":["x"],"working_dir":"/w","environment":["A=true"]}]`,
+	} {
+		stack, found := loadServices(t, ReadingCompose, "a: {image: x, "+keys+"}")
+		c := stack.Services[0].TaskTemplate.ContainerSpec
+		got := fmt.Sprintf("%v %s", c.Labels, toJSON(t, c.Privileges))
+		if s := c.Privileges.Seccomp; s != nil {
+			got += fmt.Sprintf(" %s %s", s.Mode, s.Profile)
+		}
+		if found != "" || !strings.Contains(got, want) {
+			t.Errorf("%s: got %s and %q, want %s", keys, got, found, want)
+		}
+	}
+}
+
+func TestFindingsOfTheReadingCompose(t *testing.T) {
+	const others = "\nb: {image: x}\nc: {image: x, container_name: www}\nd: {image: x, networks: [n]}"
+	for keys, want := range map[string]string{
+		"links:\n  - b\n  - e":           `6: error: service "a" depends on undefined service "e"`,
+		"links: [a]":                     "error: dependency cycle: a -> a",
+		"links: ['b:c']":                 "4: error: services.a.links: c is already a name of service c on network default",
+		"links: ['b:www']":               "4: error: services.a.links: www is already a name of service c",
+		"links: ['b:x', 'c:x']":          "4: error: services.a.links: x is already a name of service b",
+		"links: ['d:x']":                 "4: warning: services.a.links: x will not resolve: put a and d on one network",
+		"security_opt: [apparmor=own]":   "4: error: services.a.security_opt: apparmor=own: a service has the default",
+		"security_opt: [seccomp=1.yaml]": "4: error: services.a.security_opt: seccomp=1.yaml: the file is not JSON",
+		"security_opt: [seccomp=none]":   "no such file",
+		"security_opt: [no-privileges]":  "4: error: services.a.security_opt: no-privileges: the options are",
+		"security_opt: ['label:type:t']": "4: warning: services.a.security_opt: label:type:t is ignored",
+		"pull_policy: every_12h":         "4: warning: services.a.pull_policy is ignored: a service does not follow its tag",
+
+		"pre_start: ./migrate":                              "4: error: services.a.pre_start must be a list",
+		"pre_start: [./migrate]":                            "4: error: services.a.pre_start: write each entry like",
+		"pre_start:\n  - command: x\n    volumes: []":       "6: error: services.a.pre_start: volumes is refused",
+		"pre_start:\n  - command: x\n    per_replica: true": "6: error: services.a.pre_start: per_replica is refused",
+		"pre_stop:\n  - command: x\n  - user: u":            "6: error: services.a.pre_stop: it has no command",
+		"post_start: [{command: x, image: y}]":              "4: error: services.a.post_start: it runs in the task's",
+		`post_start: [{command: "a 'b"}]`:                   "4: error: services.a.post_start: command must be",
+		"post_start: [{command: x, environment: A=1}]":      "4: error: services.a.post_start: environment must be",
+		"gpus: many":                          `4: error: services.a.gpus: "many" is not all, or a number`,
+		"gpus: [{count: 1, device_ids: [a]}]": "4: error: services.a.gpus: count and device_ids exclude",
+		"gpus: [{device_ids: ['a b']}]":       `4: error: services.a.gpus: device "a b" is not an index`,
+		"gpus: [{options: {a: b}}]":           "4: error: services.a.gpus: options is refused",
+		"gpus: [{driver: intel}]":             "4: error: services.a.gpus: driver intel is not one of",
+		"deploy: {resources: {reservations: {devices: [{capabilities: [tpu]}]}}}": "devices: only GPUs can be reserved",
+	} {
+		_, found := loadServices(t, ReadingCompose, "a:\n  image: x\n  "+strings.ReplaceAll(keys, "\n", "\n  ")+others)
+		if !strings.Contains(found, want) || strings.Contains(found, "\n") {
+			t.Errorf("%s: got %q, want %q", keys, found, want)
+		}
+	}
+}
