@@ -42,7 +42,7 @@ var knownLabels = map[LabelPlace][]string{
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "recover-after", "shared",
 	},
-	OnContainer: {"post-start", "pre-start", "pre-stop"},
+	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
 	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas"},
 	OnNode:      {"alert"},
 	OnEngine:    {"ending", "instance"},
