@@ -13,6 +13,9 @@ import (
 
 const labelPrefix = "shoal."
 
+// LabelBuilder says whether a node builds the images of stacks: if true before all others, and if false never.
+const LabelBuilder = "shoal.builder"
+
 // LabelPlace is what carries a label, as messages name it.
 type LabelPlace string
 
@@ -44,7 +47,7 @@ var knownLabels = map[LabelPlace][]string{
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
 	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas"},
-	OnNode:      {"alert"},
+	OnNode:      {"alert", "builder"},
 	OnEngine:    {"ending", "instance"},
 	OnNetwork:   {"shared"},
 	OnSecret:    {"shared"},
@@ -74,7 +77,8 @@ func adviseOnValue(key, value string) string {
 	switch {
 	case key == LabelAlert && !isSwitch:
 		return "it takes on or off"
-	case key == labelPrefix+"shared" && value != "" && err != nil, key == LabelAllowPrivileged && err != nil:
+	case key == labelPrefix+"shared" && value != "" && err != nil,
+		(key == LabelAllowPrivileged || key == LabelBuilder) && err != nil:
 		return "it takes true or false"
 	}
 	return ""

@@ -58,6 +58,44 @@ type BuildOptions struct {
 	Output *BuildOutput
 	// Trace, if set, receives the progress as BuildKit's encoded StatusResponse, and report receives nothing.
 	Trace func(status []byte)
+
+	// DockerfileText, if set, takes the place of the file that Dockerfile names. Secrets holds the values for
+	// RUN --mount=type=secret, by ID. Neither can be used with a Session.
+	DockerfileText string
+	Secrets        map[string][]byte
+	// Capped, if set, takes the place of Names, Output, Trace and report.
+	Capped *CappedBuild
+}
+
+// CappedBuild makes a build one that must not disturb the host's other work. Such builds run one at a time, within the
+// host's [BuildCap]. The result gets no name: its content is kept for an hour.
+type CappedBuild struct {
+	Title      string              // names the build to those that wait for it
+	OnProgress func(BuildProgress) // is not called concurrently
+}
+
+// BuildProgress is news of a [CappedBuild]. One field is set.
+type BuildProgress struct {
+	WaitsFor string // the title of the build that has the turn
+	Step     string // a step that has begun, or was found in the cache
+	Status   string // what the build is doing
+	Output   string // what a step has printed
+}
+
+// BuildError is the failure of a [CappedBuild] that has begun.
+type BuildError struct {
+	Message string
+	Line    int    // of the Dockerfile, or 0
+	Step    string // that failed, or ""
+	Output  string // the end of that step's
+}
+
+func (e *BuildError) Error() string { return e.Message }
+
+// BuildCap limits the steps of a [CappedBuild], taken together.
+type BuildCap struct {
+	Memory int64   // in bytes; 0 for half of the host's, or less if that is not available
+	CPUs   float64 // 0 for all that nothing else wants
 }
 
 // RemoteSession is the BuildOptions.Remote of a context that the client's session serves.

@@ -47,6 +47,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 	}
 
 	buildCache, _ := cfg.BuildCachePolicy() // Run logs the warnings
+	buildCap, _ := cfg.BuildCap()
 
 	return containerd.Config{
 		Root:               filepath.Join(cfg.DataRoot, "engine"),
@@ -66,6 +67,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		Mirrors:            cfg.RegistryMirrors,
 		CertsDirs:          certsDirs(),
 		BuildCache:         buildCache,
+		BuildCap:           buildCap,
 		Runtimes:           runtimes,
 		DefaultRuntime:     cfg.DefaultRuntime,
 		Defaults:           defaults,

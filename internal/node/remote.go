@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -77,6 +78,12 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 		}
 		proxy.ModifyResponse = dest.modifyResponse
 		roles.SetHeader(routed)
+
+		// A build answers while its context still arrives. HTTP/2 allows that anyway.
+		if strings.HasSuffix(dest.path, "/build") {
+			_ = http.NewResponseController(w).EnableFullDuplex()
+		}
+
 		proxy.ServeHTTP(w, routed)
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -27,6 +28,7 @@ func (a *api) buildRoutes() []route {
 	with := requireBackend(a.Builder != nil, "builds")
 	return []route{
 		post("/build", with(a.buildImage)).onThisNode().upload(),
+		post(shoalapi.PathBuild, with(a.buildForSwarm)).onThisNode().upload(),
 		post("/build/cancel", with(a.cancelBuild)).onThisNode(),
 		post("/build/prune", with(a.pruneBuilds)).onThisNode().noTimeout(),
 		post("/session", with(func(c *call) error {

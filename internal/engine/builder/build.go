@@ -23,8 +23,12 @@ import (
 	"github.com/moby/buildkit/identity"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/session/auth/authprovider"
+	"github.com/moby/buildkit/session/filesync"
+	"github.com/moby/buildkit/session/secrets/secretsprovider"
 	"github.com/moby/buildkit/util/entitlements"
 	"github.com/moby/buildkit/util/grpcerrors"
+	"github.com/moby/buildkit/util/staticfs"
+	fstypes "github.com/tonistiigi/fsutil/types"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -76,13 +80,17 @@ func (b *Builder) Build(
 	}
 
 	if request.Session == "" {
-		s, err := bk.startAuthSession(ctx, &o)
+		s, err := bk.startSession(ctx, &o)
 		if err != nil {
 			return "", err
 		}
 		defer s.Close()
 
 		request.Session = s.ID()
+	}
+
+	if o.Capped != nil {
+		return b.solveCapped(ctx, bk, request, o.Capped)
 	}
 
 	onStatus, finish, err := newStatusWriter(ctx, o.Trace, report)
@@ -121,8 +129,11 @@ func exporters(output *engine.BuildOutput, names []string) []*controlapi.Exporte
 	return []*controlapi.Exporter{{Type: output.Type, Attrs: attrs}}
 }
 
-// startAuthSession starts a session that serves the credentials of o. The caller must close it.
-func (bk *instance) startAuthSession(ctx context.Context, o *engine.BuildOptions) (*session.Session, error) {
+// ownDockerfile is the name under which a session serves BuildOptions.DockerfileText, and that of its folder.
+const ownDockerfile = "Dockerfile"
+
+// startSession starts a session that serves the credentials, secrets and Dockerfile of o. The caller must close it.
+func (bk *instance) startSession(ctx context.Context, o *engine.BuildOptions) (*session.Session, error) {
 	s, err := session.NewSession(ctx, "")
 	if err != nil {
 		return nil, err
@@ -130,6 +141,12 @@ func (bk *instance) startAuthSession(ctx context.Context, o *engine.BuildOptions
 
 	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: newAuthProvider(o)}
 	s.Allow(authprovider.NewDockerAuthProvider(auth))
+	s.Allow(secretsprovider.FromMap(o.Secrets))
+
+	folder := staticfs.NewFS()
+	folder.Add(ownDockerfile, &fstypes.Stat{Mode: 0o644}, []byte(o.DockerfileText))
+	s.Allow(filesync.NewFSSyncProvider(filesync.StaticDirSource{ownDockerfile: folder}))
+
 	go func() { _ = s.Run(ctx, bk.dialSession) }() // until Close; a build that misses it fails by itself
 	return s, nil
 }
@@ -196,6 +213,10 @@ func frontendAttrs(o *engine.BuildOptions, hostGateways []string) (map[string]st
 		if value != "" {
 			attrs[key] = value
 		}
+	}
+
+	if o.DockerfileText != "" {
+		attrs["dockerfilekey"], attrs["filename"] = ownDockerfile, ownDockerfile
 	}
 
 	for name, value := range o.Args {

@@ -3,6 +3,9 @@
 // BuildKit shares the engine's images and snapshots, runs build steps with runc on the default bridge network, and
 // hands each result to the engine to name. The package owns the build cache in its directory. It starts BuildKit on
 // first use and leaves all interpretation of Dockerfiles to it.
+//
+// A build for the swarm is capped (capped.go): it waits for its turn, its steps share one limited cgroup (cgroup.go),
+// it ends before the disk is full, and its result is kept by a lease instead of a name.
 package builder
 
 import (
@@ -34,6 +37,7 @@ import (
 type Config struct {
 	Root  string // persistent directory for the build cache
 	Cache engine.BuildCachePolicy
+	Cap   engine.BuildCap
 	// Containerd stores the images and snapshots, in Namespace.
 	Containerd  *client.Client
 	Namespace   string
@@ -56,6 +60,7 @@ type Builder struct {
 	cfg       Config
 	contexts  contextTransport
 	sandboxes *sandboxPool
+	turn      *turn // of capped builds
 
 	mu      sync.Mutex
 	closed  bool
@@ -81,6 +86,7 @@ func New(ctx context.Context, cfg Config) *Builder {
 		cfg:       cfg,
 		contexts:  contextTransport{uploads: map[string]*upload{}},
 		sandboxes: newSandboxPool(cfg.Sandboxes),
+		turn:      newTurn(),
 	}
 	if err := errors.Join(cfg.killOrphanedSteps(ctx), b.sandboxes.detachAll(ctx)); err != nil {
 		cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)

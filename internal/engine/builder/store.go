@@ -2,19 +2,31 @@ package builder
 
 import (
 	"context"
+	"strings"
+	"time"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/diff"
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
+	"github.com/moby/buildkit/identity"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+const (
+	// leasedPrefix, with a digest, is what BuildKit calls the result of a capped build. No image gets such a name.
+	leasedPrefix = "shoal-build"
+	// resultLease is how long that result is kept.
+	resultLease = time.Hour
 )
 
 // imageStore exposes the engine's images to BuildKit. Naming goes through the engine, so that an image that loses its
 // name is kept as a dangling image.
 type imageStore struct {
 	images    images.Store
+	leases    leases.Manager
 	namespace string
 	setName   func(ctx context.Context, name string, target ocispec.Descriptor) error
 }
@@ -35,7 +47,21 @@ func (s *imageStore) List(ctx context.Context, filters ...string) ([]images.Imag
 
 // Create implements images.Store.
 func (s *imageStore) Create(ctx context.Context, img images.Image) (images.Image, error) {
+	if strings.HasPrefix(img.Name, leasedPrefix+"@") {
+		return img, s.lease(ctx, img.Target)
+	}
 	return img, s.setName(ctx, img.Name, img.Target)
+}
+
+// lease keeps an image's content for resultLease.
+func (s *imageStore) lease(ctx context.Context, target ocispec.Descriptor) error {
+	id := leases.WithID(leasedPrefix + "-" + identity.NewID())
+	l, err := s.leases.Create(ctx, id, leases.WithExpiration(resultLease))
+	if err != nil {
+		return err
+	}
+
+	return s.leases.AddResource(ctx, l, leases.Resource{ID: target.Digest.String(), Type: "content"})
 }
 
 // Update implements images.Store.

@@ -53,6 +53,9 @@ import (
 // labelHostGateway is the worker label from which buildx resolves --add-host NAME:host-gateway.
 const labelHostGateway = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
 
+// stepOOMScore makes build steps the first to be killed when the host lacks memory. They would inherit the daemon's.
+const stepOOMScore = 1000
+
 // newController assembles BuildKit. Closing the controller and canceling ctx release its resources. On error it
 // closes the databases itself, or a retry would block forever on their file locks.
 func (b *Builder) newController(ctx context.Context, sessions *session.Manager) (_ *control.Controller, err error) {
@@ -184,6 +187,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		DefaultCgroupParent: b.cfg.CgroupParent,
 		ProcessMode:         oci.ProcessSandbox,
 		ApparmorProfile:     profile,
+		OOMScoreAdj:         new(stepOOMScore),
 		ResourceMonitor:     &resources.Monitor{}, // the zero value measures nothing
 	}, networks)
 	if err != nil {
@@ -225,7 +229,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		ContentStore:     content,
 		Applier:          differ,
 		Differ:           differ,
-		ImageStore:       &imageStore{c.ImageService(), b.cfg.Namespace, b.cfg.Name},
+		ImageStore:       &imageStore{c.ImageService(), lm, b.cfg.Namespace, b.cfg.Name},
 		RegistryHosts:    b.cfg.Registries,
 		LeaseManager:     lm,
 		GarbageCollect: func(ctx context.Context) (gc.Stats, error) {

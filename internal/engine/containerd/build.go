@@ -14,6 +14,7 @@ func (e *Engine) builderConfig(root string) builder.Config {
 	return builder.Config{
 		Root:         root,
 		Cache:        e.cfg.BuildCache,
+		Cap:          e.cfg.BuildCap,
 		Containerd:   e.client,
 		Namespace:    e.cfg.Namespace,
 		Snapshotter:  images.Snapshotter,

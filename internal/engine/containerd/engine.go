@@ -96,6 +96,7 @@ type Config struct {
 	CertsDirs []string
 
 	BuildCache engine.BuildCachePolicy
+	BuildCap   engine.BuildCap
 
 	// CDISpecDirs lists the directories of Container Device Interface specs. Nil means /etc/cdi and /var/run/cdi.
 	CDISpecDirs []string

@@ -3,7 +3,10 @@ package config
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"runtime"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,6 +25,10 @@ type builderConfig struct {
 		MaxUsedSpace  string   `json:"defaultMaxUsedSpace"`
 		MinFreeSpace  string   `json:"defaultMinFreeSpace"`
 	} `json:"gc"`
+
+	// These are numbers or strings.
+	Memory json.RawMessage `json:"memory"`
+	CPUs   json.RawMessage `json:"cpus"`
 
 	// These are read only to warn that they have no effect.
 	Entitlements map[string]any `json:"entitlements"`
@@ -60,6 +67,41 @@ func (c *Config) BuildCachePolicy() (policy engine.BuildCachePolicy, warnings []
 	}
 
 	return policy, warnings
+}
+
+// The smallest cap within which a step can start.
+const (
+	minBuildMemory = 16 << 20
+	minBuildCPUs   = 0.01
+)
+
+// BuildCap returns the limits of the builds of stacks. One that is invalid gets its default, and an error that is meant
+// as a warning.
+func (c *Config) BuildCap() (limits engine.BuildCap, warning error) {
+	var b builderConfig
+	_ = json.Unmarshal(c.Builder, &b) // BuildCachePolicy reports it
+
+	const invalid = `"builder.%s" in the configuration is %s, so builds have the default limit: give %s`
+	var memoryErr, cpusErr error
+	if b.Memory != nil {
+		size, err := units.RAMInBytes(strings.Trim(string(b.Memory), `"`))
+		if err == nil && size >= minBuildMemory {
+			limits.Memory = size
+		} else {
+			memoryErr = fmt.Errorf(invalid, "memory", b.Memory, `a size of at least 16MB, such as "2GB"`)
+		}
+	}
+
+	if b.CPUs != nil {
+		cpus, err := strconv.ParseFloat(strings.Trim(string(b.CPUs), `"`), 64)
+		if err == nil && cpus >= minBuildCPUs {
+			limits.CPUs = min(cpus, float64(runtime.NumCPU()))
+		} else {
+			cpusErr = fmt.Errorf(invalid, "cpus", b.CPUs, "a number of at least 0.01, such as 1.5")
+		}
+	}
+
+	return limits, errors.Join(memoryErr, cpusErr)
 }
 
 func (b *builderConfig) cachePolicy() (engine.BuildCachePolicy, error) {

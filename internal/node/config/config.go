@@ -68,7 +68,7 @@ type Config struct {
 		NoProxy string `json:"no-proxy"`
 	} `json:"proxies"`
 
-	// Builder limits the build cache; see [Config.BuildCachePolicy].
+	// Builder limits builds and their cache; see [Config.BuildCap] and [Config.BuildCachePolicy].
 	Builder json.RawMessage `json:"builder"`
 
 	// CgroupParent is the parent of containers' cgroups: a path, managed by runc, or a slice, managed by systemd. The

@@ -118,6 +118,10 @@ func ignoredKeyReasons() map[string]string {
 // Warnings returns a warning for each setting that was ignored or corrected.
 func (c *Config) Warnings() []string {
 	_, list := c.BuildCachePolicy()
+	if _, err := c.BuildCap(); err != nil {
+		list = append(list, err.Error())
+	}
+
 	list = append(list, c.warnings...)
 	for _, key := range c.ignoredKeys {
 		list = append(list, fmt.Sprintf("%q in the configuration is not needed: %s", key, ignoredKeyReasons()[key]))

@@ -57,7 +57,7 @@ type adapter struct {
 	inline map[string]inlineContent // by "secret/NAME" or "config/NAME"
 
 	// A deploy acts on these before it sends the stack.
-	builds   []Build
+	builds   []*Build
 	binds    []Bind
 	commands []SecretCommand
 }

@@ -77,9 +77,9 @@ func TestValidate(t *testing.T) {
 				"    privileged: true\n    restart: always\n    init: true\n  b: {image: x, profiles: [on]}\n",
 			want: nil,
 		},
-		"build without an image": {
-			text: "services:\n  a:\n    build: {context: .}\n",
-			want: []string{":3: error: services.a.build: "},
+		"build with an SSH agent": {
+			text: "services:\n  a:\n    build: {ssh: [default]}\n",
+			want: []string{":3: error: services.a.build.ssh is not supported"},
 		},
 		"order of nothing": {
 			text: "services:\n  a:\n    image: x\n    depends_on:\n      - b\n",

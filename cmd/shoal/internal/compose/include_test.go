@@ -227,7 +227,7 @@ services:
 
 	var got []string
 	for _, b := range a.builds {
-		got = append(got, fmt.Sprint(b.Position, " ", strings.TrimPrefix(b.Context, a.dir)))
+		got = append(got, fmt.Sprint(b.Position(), " ", strings.TrimPrefix(b.Context, a.dir)))
 	}
 	for _, b := range a.binds {
 		got = append(got, fmt.Sprint(b.Position, " ", b.Source))

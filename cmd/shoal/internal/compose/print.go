@@ -32,10 +32,15 @@ func PrintConfig(opts Options, out, warnings io.Writer) error {
 	}
 
 	a.restoreExtras(cfg)
+	doc, err := a.withBuilds(cfg)
+	if err != nil {
+		return err
+	}
+
 	var buf bytes.Buffer
 	enc := yaml.NewEncoder(&buf)
 	enc.SetIndent(2)
-	if err := cmp.Or(enc.Encode(cfg), enc.Close()); err != nil {
+	if err := cmp.Or(enc.Encode(doc), enc.Close()); err != nil {
 		return err
 	}
 

@@ -1,0 +1,302 @@
+// Package build turns the `build` sections of a stack into images of the swarm. It needs no Docker and links no
+// BuildKit: nodes build.
+//
+//  1. [Prepare] reads each Dockerfile, lists the files that it can use (dockerfile.go, context.go), and hashes them
+//     into a Source. Sections with one Source are one [Job], which is done if an image of the stack has that Source
+//     and the platforms of the services' nodes. Otherwise it gets its builders (nodes.go).
+//  2. [Plan.Run] sends each job to a node of each platform (request.go). Only when all have succeeded does it make
+//     the results images of the swarm, so that a failure changes nothing.
+package build
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Options holds what a deploy knows about its builds.
+type Options struct {
+	Stack    *compose.Stack
+	Deployed map[string]swarm.Service // by full name
+	Secrets  map[string][]byte        // by key
+	// NoCache and Pull are as in a build section, for all. Either makes a job run although an image has its Source.
+	NoCache, Pull bool
+}
+
+// Plan is the builds of one deploy.
+type Plan struct {
+	Jobs []*Job
+
+	cli     command.Cli
+	options Options
+	nodes   []swarm.Node
+	images  source.Images
+}
+
+// Job is the making of one image.
+type Job struct {
+	// Services lists those that run the image, named as in the file. The first has the section.
+	Services []string
+	Source   string
+	// Image is nil while the job has yet to run.
+	Image *shoalapi.SwarmImage
+
+	section *compose.Build
+	recipe  shoalapi.BuildRecipe
+	folder  *folder // nil for a remote context, like tree
+	tree    *source.Tree
+	noCache bool
+	pull    bool
+	// platforms gives the line that asks for each, and builders its nodes, the best first.
+	platforms map[string]compose.Position
+	builders  map[string][]swarm.Node
+}
+
+// IsRemote reports whether the job's context is a URL. Its content is unknown, so the job runs at every deploy.
+func (j *Job) IsRemote() bool { return j.folder == nil }
+
+// Prepare finds out what must be built, and where. It sends nothing, and refuses all that can be known without that.
+func Prepare(ctx context.Context, cli command.Cli, o Options) (*Plan, error) {
+	p := &Plan{cli: cli, options: o}
+	nodes, err := cli.Client().NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return nil, err
+	}
+
+	p.nodes = nodes.Items
+	p.images, err = source.ListImages(ctx, cli, o.Stack.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	var errs []error
+	for _, section := range o.Stack.Builds() {
+		if !section.IsIgnored {
+			errs = append(errs, p.addSection(ctx, section))
+		}
+	}
+
+	for _, j := range p.Jobs {
+		j.Image = p.findImage(j)
+		if j.Image == nil {
+			errs = append(errs, p.chooseBuilders(j))
+		}
+	}
+
+	return p, errors.Join(errs...)
+}
+
+// addSection gives the services that run a section's image to a new job, or to one with the same Source.
+func (p *Plan) addSection(ctx context.Context, section *compose.Build) (err error) {
+	j := &Job{section: section, recipe: section.Recipe, platforms: map[string]compose.Position{}}
+	if section.Context != "" {
+		j.folder, err = openFolder(section, composeFiles(p.options.Stack))
+		if err != nil {
+			return err
+		}
+
+		j.recipe.Dockerfile, j.recipe.DockerfilePath = j.folder.dockerfile, ""
+	}
+
+	if err := j.readContext(ctx); err != nil {
+		return err
+	}
+
+	if i := slices.IndexFunc(p.Jobs, func(other *Job) bool { return other.Source == j.Source }); i >= 0 {
+		j = p.Jobs[i]
+	} else {
+		p.Jobs = append(p.Jobs, j)
+	}
+
+	j.noCache = j.noCache || section.NoCache || p.options.NoCache
+	j.pull = j.pull || section.Pull || p.options.Pull
+	for _, service := range Users(p.options.Stack, section) {
+		j.Services = append(j.Services, service)
+		p.addPlatforms(j, section, service)
+	}
+
+	return nil
+}
+
+func composeFiles(stack *compose.Stack) (names []string) {
+	given, referenced := stack.Files()
+	for _, file := range slices.Concat(given, referenced) {
+		names = append(names, file.Name)
+	}
+	return names
+}
+
+// readContext sets the job's tree and Source.
+func (j *Job) readContext(ctx context.Context) (err error) {
+	hash := ""
+	if !j.IsRemote() {
+		j.tree, err = j.folder.scan(ctx)
+		if err == nil {
+			hash, err = j.tree.Hash(ctx)
+		}
+	}
+
+	at := j.section.Position("context")
+	if tooLarge, ok := errors.AsType[*source.TooLargeError](err); ok {
+		return errorAt(at, j.section, "the context %v: add what the image does not need to %s",
+			tooLarge, display(j.folder.ignorePath))
+	}
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), errorAt(at, j.section, "%v: if the image does not need it, add it to %s",
+			err, display(j.folder.ignorePath)))
+	}
+
+	j.Source, err = j.sourceOf(hash)
+	return err
+}
+
+// sourceOf returns the job's Source for a hash of its tree. Like BuildKit's cache, it does not cover the values of
+// secrets: a new token is no reason for a new image, and a hash would let a weak one be guessed.
+func (j *Job) sourceOf(treeHash string) (string, error) {
+	return source.Of(treeHash, struct {
+		shoalapi.BuildRecipe
+		Secrets map[string]string `json:",omitempty"`
+	}{j.recipe, j.section.Secrets})
+}
+
+// Users returns the services that run the image of a section: its own, then those without a section that name the
+// same `image`. Where several sections name it, those go with the first.
+func Users(stack *compose.Stack, section *compose.Build) []string {
+	users := []string{section.Service}
+	image := cluster.ImageName(section.Image)
+	first := slices.IndexFunc(stack.Builds(), func(b *compose.Build) bool { return cluster.ImageName(b.Image) == image })
+	if image == "" || stack.Builds()[first] != section {
+		return users
+	}
+
+	for _, spec := range stack.Services {
+		service := strings.TrimPrefix(spec.Name, stack.Name+"_")
+		hasSection := slices.ContainsFunc(stack.Builds(), func(b *compose.Build) bool { return b.Service == service })
+		if !hasSection && cluster.ImageName(spec.TaskTemplate.ContainerSpec.Image) == image {
+			users = append(users, service)
+		}
+	}
+
+	return users
+}
+
+// addPlatforms adds to a job the platforms that a service needs.
+func (p *Plan) addPlatforms(j *Job, section *compose.Build, service string) {
+	stack := p.options.Stack
+	if own, at := stack.Platform(service); own != nil && own.Architecture != "" {
+		j.platforms[platformName(*own)] = at
+		return
+	}
+
+	for i, platform := range section.Platforms {
+		parts := strings.Split(platform, "/")
+		name := platformName(swarm.Platform{OS: parts[0], Architecture: parts[1]})
+		j.platforms[name] = section.Position("platforms", strconv.Itoa(i))
+	}
+	if len(section.Platforms) > 0 {
+		return
+	}
+
+	i := slices.IndexFunc(stack.Services, func(s swarm.ServiceSpec) bool { return s.Name == stack.Name+"_"+service })
+	for _, name := range allowedPlatforms(p.nodes, stack.Services[i].TaskTemplate.Placement) {
+		j.platforms[name] = section.Position()
+	}
+}
+
+// findImage returns the image that makes a job needless, or nil. One with more platforms will do, so that the loss of
+// a node restarts nothing.
+func (p *Plan) findImage(j *Job) *shoalapi.SwarmImage {
+	if j.noCache || j.pull || j.IsRemote() {
+		return nil
+	}
+
+	deployed := ""
+	for _, service := range j.Services {
+		if c := p.options.Deployed[p.options.Stack.Name+"_"+service].Spec.TaskTemplate.ContainerSpec; c != nil {
+			deployed = cmp.Or(deployed, c.Image)
+		}
+	}
+
+	return p.images.Find(j.Source, deployed, func(image *shoalapi.SwarmImage) bool {
+		missing := maps.Clone(j.platforms)
+		for _, platform := range image.Platforms() {
+			delete(missing, platformName(platform))
+		}
+		return len(missing) == 0
+	})
+}
+
+func (p *Plan) chooseBuilders(j *Job) error {
+	j.builders = map[string][]swarm.Node{}
+	for _, platform := range slices.Sorted(maps.Keys(j.platforms)) {
+		builders, err := rankBuilders(p.nodes, platform, p.lastBuilder(platform))
+		if err != nil {
+			return errorAt(j.platforms[platform], j.section, "%v", err)
+		}
+
+		j.builders[platform] = builders
+	}
+
+	return nil
+}
+
+// lastBuilder returns the ID of the node that last built an image of the stack for a platform, or "".
+func (p *Plan) lastBuilder(platform string) string {
+	for _, image := range p.images {
+		for _, part := range image.Parts {
+			if image.Builder != "" && platformName(part.Platform) == platform {
+				return part.Node
+			}
+		}
+	}
+	return ""
+}
+
+// errorAt returns an error about a section that names a line, wrapped for a terminal.
+func errorAt(at compose.Position, section *compose.Build, format string, args ...any) error {
+	err := at.Errorf("service %s: %s", section.Service, fmt.Sprintf(format, args...))
+	return errors.New(progress.Wrap(err.Error(), "  "))
+}
+
+// Inputs returns the files and folders on this machine whose change may change a stack's images.
+func Inputs(ctx context.Context, stack *compose.Stack) (paths []string) {
+	for _, section := range stack.Builds() {
+		if section.Context == "" {
+			continue
+		}
+
+		dockerfile := dockerfilePath(section.Context, section.Recipe.DockerfilePath)
+		paths = append(paths, section.Context, filepath.Join(section.Context, ".dockerignore"),
+			dockerfile, dockerfile+".dockerignore")
+
+		// The deploy reports the errors.
+		f, err := openFolder(section, composeFiles(stack))
+		if err != nil {
+			continue
+		}
+
+		if tree, err := f.scan(ctx); err == nil {
+			for _, e := range tree.Entries {
+				paths = append(paths, filepath.Join(tree.Root, e.Path))
+			}
+		}
+	}
+
+	return paths
+}

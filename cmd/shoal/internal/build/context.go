@@ -1,0 +1,264 @@
+package build
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/patternmatcher"
+	"github.com/moby/patternmatcher/ignorefile"
+
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/source"
+)
+
+const (
+	// maxContextSize limits the files that are sent for one build, in bytes.
+	maxContextSize = 1_000_000_000
+	// maxTextSize limits a Dockerfile and a .dockerignore, in bytes.
+	maxTextSize = 1 << 20
+)
+
+// folder is a build's context on this machine, with the rules that say which of its files are sent.
+type folder struct {
+	dir        string
+	dockerfile string // its text
+	// These are the files that were read, or "".
+	dockerfilePath, ignorePath string
+
+	needs  *needs
+	ignore *patternmatcher.PatternMatcher
+	// composeFiles holds the paths of the stack's own files, relative to dir. They describe how the image runs, so a
+	// change of them is no reason for another image.
+	composeFiles []string
+}
+
+// openFolder reads the Dockerfile and the .dockerignore of a build.
+func openFolder(b *compose.Build, composeFiles []string) (*folder, error) {
+	if info, err := os.Stat(b.Context); err != nil || !info.IsDir() {
+		return nil, errorAt(b.Position("context"), b, "the context %s is not a folder", display(b.Context))
+	}
+
+	f := &folder{dir: b.Context, dockerfile: b.Recipe.Dockerfile}
+	if f.dockerfile == "" {
+		if err := f.readDockerfile(b.Recipe.DockerfilePath); err != nil {
+			return nil, errorAt(b.Position("dockerfile"), b, "%v", err)
+		}
+	}
+
+	if err := f.readIgnoreFile(); err != nil {
+		return nil, errorAt(b.Position("context"), b, "%s: %v", display(f.ignorePath), err)
+	}
+
+	f.needs = readNeeds(f.dockerfile, b.Recipe.Args)
+	for _, file := range composeFiles {
+		f.composeFiles = append(f.composeFiles, f.relative(file))
+	}
+
+	return f, nil
+}
+
+// dockerfilePath returns where a build's Dockerfile is, given its `dockerfile`.
+func dockerfilePath(dir, name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join(dir, cmp.Or(name, "Dockerfile"))
+}
+
+func (f *folder) readDockerfile(name string) (err error) {
+	f.dockerfilePath = dockerfilePath(f.dir, name)
+	if lower := filepath.Join(f.dir, "dockerfile"); name == "" && !isFile(f.dockerfilePath) && isFile(lower) {
+		f.dockerfilePath = lower // as in Docker
+	}
+
+	text, err := readText(f.dockerfilePath)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%s does not exist: write it, or name another file in build.dockerfile",
+			display(f.dockerfilePath))
+	case err == nil && len(text) == 0:
+		return fmt.Errorf("%s is empty", display(f.dockerfilePath))
+	case bytes.IndexByte(text, 0) >= 0:
+		return fmt.Errorf("%s is not text in UTF-8: save it as that", display(f.dockerfilePath))
+	}
+
+	f.dockerfile = string(text)
+	return err
+}
+
+// readIgnoreFile reads the Dockerfile's own list of ignored files or, without one, that of the context.
+func (f *folder) readIgnoreFile() error {
+	f.ignorePath = f.dockerfilePath + ".dockerignore"
+	if f.dockerfilePath == "" || !isFile(f.ignorePath) {
+		f.ignorePath = filepath.Join(f.dir, ".dockerignore")
+	}
+
+	text, err := readText(f.ignorePath)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+
+	patterns, err := ignorefile.ReadAll(bytes.NewReader(text))
+	if err != nil {
+		return err
+	}
+
+	for _, pattern := range patterns {
+		if _, err := patternmatcher.MatchesOrParentMatches("x", []string{strings.TrimPrefix(pattern, "!")}); err != nil {
+			return fmt.Errorf("%q: %w", pattern, err)
+		}
+	}
+
+	f.ignore, err = patternmatcher.New(patterns)
+	return err
+}
+
+func isFile(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && !info.IsDir()
+}
+
+func readText(name string) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+
+	text, err := io.ReadAll(io.LimitReader(f, maxTextSize+1))
+	if len(text) > maxTextSize {
+		return nil, fmt.Errorf("%s has more than %d bytes", display(name), maxTextSize)
+	}
+
+	return text, err
+}
+
+// relative returns the path that a local file would have in the context.
+func (f *folder) relative(name string) string {
+	name, _ = filepath.Abs(name)
+	name, _ = filepath.Rel(f.dir, name) // "" on another drive
+	return filepath.ToSlash(name)
+}
+
+// scan lists the files that are sent.
+func (f *folder) scan(ctx context.Context) (*source.Tree, error) {
+	tree, err := source.Scan(ctx, f.dir, f.newFilter(), maxContextSize)
+	if err != nil || f.needs.allPaths || !slices.ContainsFunc(tree.Entries, f.isFollowed) {
+		return tree, err
+	}
+
+	f.needs.allPaths = true
+	return f.scan(ctx)
+}
+
+// isFollowed reports whether an entry is a link that the Dockerfile names, or goes through. It can lead anywhere.
+func (f *folder) isFollowed(e source.Entry) bool {
+	if e.Link == "" {
+		return false
+	}
+
+	parts := strings.Split(e.Path, "/")
+	return slices.ContainsFunc(f.needs.paths, func(p pathPattern) bool {
+		return len(p) >= len(parts) && p.overlaps(parts)
+	})
+}
+
+func (f *folder) newFilter() source.Filter {
+	var exceptions []pathPattern
+	for _, p := range f.ignore.Patterns() {
+		if p.Exclusion() {
+			exceptions = append(exceptions, strings.Split(filepath.ToSlash(p.String()), "/"))
+		}
+	}
+
+	matches := map[string]patternmatcher.MatchInfo{} // by folder
+	return func(name string, isDir bool) source.Choice {
+		parts := strings.Split(name, "/")
+		overlaps := func(p pathPattern) bool { return p.overlaps(parts) }
+		names := func(p pathPattern) bool { return len(p) == len(parts) && p.overlaps(parts) }
+		if !f.needs.allPaths && !slices.ContainsFunc(f.needs.paths, overlaps) {
+			return source.Skip
+		}
+
+		isNamed := slices.ContainsFunc(f.needs.paths, names) || slices.ContainsFunc(exceptions, names)
+		if !isNamed && slices.Contains(f.composeFiles, name) {
+			return source.Skip
+		}
+
+		isIgnored, match, _ := f.ignore.MatchesUsingParentResults(name, matches[path.Dir(name)]) // all have compiled
+		if isDir {
+			matches[name] = match
+		}
+
+		switch {
+		case !isIgnored:
+			return source.Take
+		case slices.ContainsFunc(exceptions, overlaps):
+			return source.Search
+		}
+		return source.Skip
+	}
+}
+
+// findRisks returns warnings about the files of the tree that are unlikely to be meant for an image as they are.
+func (f *folder) findRisks(tree *source.Tree, secretFiles []string) (warnings []string) {
+	private := []string{".env"}
+	for _, file := range secretFiles {
+		private = append(private, f.relative(file))
+	}
+
+	var secrets, scripts []string
+	for _, e := range tree.Entries {
+		isScript := path.Ext(e.Path) == ".sh" || strings.Contains(path.Base(e.Path), "entrypoint")
+		switch local := filepath.Join(f.dir, e.Path); {
+		case !e.Mode.IsRegular():
+		case slices.Contains(private, e.Path):
+			secrets = append(secrets, display(local))
+		case isScript && len(scripts) < 3 && hasWindowsShebang(local):
+			scripts = append(scripts, display(local))
+		}
+	}
+
+	if len(secrets) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the Dockerfile can copy %s into the image, which lies on the nodes' "+
+			"disks: list files with secrets in %s", strings.Join(secrets, ", "), display(f.ignorePath)))
+	}
+	if len(scripts) > 0 {
+		warnings = append(warnings, fmt.Sprintf("Linux cannot start a script with the line ends of Windows: "+
+			"save %s with LF", strings.Join(scripts, ", ")))
+	}
+
+	return warnings
+}
+
+// hasWindowsShebang reports whether a file names its interpreter in a line that ends with CR LF.
+func hasWindowsShebang(name string) bool {
+	f, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+
+	head, _ := io.ReadAll(io.LimitReader(f, 256))
+	line, _, _ := bytes.Cut(head, []byte("\n"))
+	return bytes.HasPrefix(line, []byte("#!")) && bytes.HasSuffix(line, []byte("\r"))
+}
+
+// display returns a local path as short as the working directory allows.
+func display(name string) string {
+	dir, _ := os.Getwd()
+	if relative, err := filepath.Rel(dir, name); err == nil && len(relative) < len(name) {
+		return relative
+	}
+	return name
+}

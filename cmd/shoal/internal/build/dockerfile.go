@@ -1,0 +1,202 @@
+package build
+
+import (
+	"cmp"
+	"encoding/json"
+	"os"
+	"path"
+	"regexp"
+	"strings"
+)
+
+// needs is what a Dockerfile takes from outside. It may hold too much, and never too little: what is not understood
+// here makes the build get everything.
+type needs struct {
+	paths    []pathPattern // of the context
+	allPaths bool
+	images   []string // also the names of stages
+	anyImage bool
+}
+
+var (
+	directive        = regexp.MustCompile(`^\s*#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*$`)
+	standardFrontend = regexp.MustCompile(`^(docker\.io/)?docker/dockerfile([:@].*)?$`)
+	// otherLanguage matches the other beginnings after which BuildKit looks for a frontend.
+	otherLanguage = regexp.MustCompile(`^\s*(#!|//|\{)`)
+)
+
+// readNeeds finds the needs of a Dockerfile that is built with args. The lines of here-documents are read as
+// instructions, which can only add needs.
+func readNeeds(dockerfile string, args map[string]string) *needs {
+	n := &needs{}
+	lines := strings.Split(strings.TrimPrefix(dockerfile, "\uFEFF"), "\n")
+
+	escape, frontend := `\`, args["BUILDKIT_SYNTAX"]
+	n.allPaths = otherLanguage.MatchString(dockerfile)
+	for _, line := range lines {
+		m := directive.FindStringSubmatch(line)
+		if m == nil {
+			break
+		}
+
+		switch strings.ToLower(m[1]) {
+		case "escape":
+			escape = m[2]
+		case "syntax":
+			frontend = cmp.Or(frontend, m[2])
+		}
+	}
+
+	if frontend != "" {
+		n.images = append(n.images, frontend)
+		n.allPaths = n.allPaths || !standardFrontend.MatchString(frontend)
+	}
+
+	n.anyImage = n.allPaths
+	defaults := map[string]string{}
+	for _, instruction := range joinLines(lines, escape) {
+		n.addInstruction(instruction, defaults)
+	}
+
+	n.expandImages(args, defaults)
+	return n
+}
+
+// joinLines returns the instructions, each on one line.
+func joinLines(lines []string, escape string) (instructions []string) {
+	var joined strings.Builder
+	for _, line := range lines {
+		if trimmed := strings.TrimSpace(line); trimmed == "" || trimmed[0] == '#' {
+			continue
+		}
+
+		line, continues := strings.CutSuffix(strings.TrimRight(line, " \t\r"), escape)
+		continues = continues && !strings.HasSuffix(line, escape) // two stand for themselves
+		joined.WriteString(line)
+		if !continues {
+			instructions = append(instructions, joined.String())
+			joined.Reset()
+		}
+	}
+
+	return append(instructions, joined.String())
+}
+
+// addInstruction adds the needs of one instruction, or the defaults of its arguments.
+func (n *needs) addInstruction(instruction string, defaults map[string]string) {
+	words := strings.Fields(instruction)
+	if len(words) > 0 && strings.EqualFold(words[0], "ONBUILD") {
+		words = words[1:]
+	}
+	if len(words) < 2 {
+		return
+	}
+
+	name, flags, operands := strings.ToUpper(words[0]), words[1:], words[1:]
+	for len(operands) > 0 && strings.HasPrefix(operands[0], "--") {
+		operands = operands[1:]
+	}
+	flags = flags[:len(flags)-len(operands)]
+
+	switch name {
+	case "ARG":
+		for _, operand := range operands {
+			if arg, value, ok := strings.Cut(operand, "="); ok && defaults[arg] == "" {
+				defaults[arg] = strings.Trim(value, `"'`)
+			}
+		}
+	case "FROM":
+		n.images = append(n.images, operands[:min(1, len(operands))]...)
+	case "COPY", "ADD":
+		n.addCopy(instruction, flags, operands)
+	case "RUN":
+		for _, flag := range flags {
+			n.addRunFlag(flag)
+		}
+	}
+}
+
+// special holds the characters by which a word may stand for another.
+const special = "$\"'\\`"
+
+func (n *needs) addCopy(instruction string, flags, operands []string) {
+	for _, flag := range flags {
+		if image, ok := strings.CutPrefix(flag, "--from="); ok && image != "" {
+			n.images = append(n.images, image)
+			return
+		}
+	}
+
+	if len(operands) > 0 && strings.HasPrefix(operands[0], "[") {
+		var list []string
+		err := json.Unmarshal([]byte(instruction[strings.Index(instruction, "["):]), &list)
+		n.allPaths = n.allPaths || err != nil
+		operands = list
+	}
+
+	for _, operand := range operands[:max(0, len(operands)-1)] {
+		if !strings.HasPrefix(operand, "<<") {
+			n.addPath(operand)
+		}
+	}
+}
+
+// addRunFlag adds the needs of a --mount, which by default binds the whole context.
+func (n *needs) addRunFlag(flag string) {
+	if strings.ContainsAny(flag, `"'`) || flag == "--mount" {
+		n.allPaths, n.anyImage = true, true
+	}
+
+	mount, ok := strings.CutPrefix(flag, "--mount=")
+	if !ok {
+		return
+	}
+
+	fields := map[string]string{}
+	for field := range strings.SplitSeq(mount, ",") {
+		key, value, _ := strings.Cut(field, "=")
+		fields[strings.ToLower(key)] = value
+	}
+
+	switch kind := strings.ToLower(fields["type"]); {
+	case fields["from"] != "":
+		n.images = append(n.images, fields["from"])
+	case kind != "cache" && kind != "tmpfs" && kind != "secret" && kind != "ssh":
+		n.addPath(cmp.Or(fields["source"], fields["src"]))
+	}
+}
+
+func (n *needs) addPath(word string) {
+	clean := path.Clean("/" + word)[1:]
+	if clean == "" || strings.ContainsAny(word, special) {
+		n.allPaths = true
+		return
+	}
+
+	n.paths = append(n.paths, strings.Split(clean, "/"))
+}
+
+// expandImages puts the values of arguments into the names of the images.
+func (n *needs) expandImages(args, defaults map[string]string) {
+	for i, image := range n.images {
+		n.images[i] = os.Expand(image, func(name string) string { return cmp.Or(args[name], defaults[name], "$") })
+		n.anyImage = n.anyImage || strings.ContainsAny(n.images[i], special)
+	}
+}
+
+// pathPattern is a path with wildcards, split at its slashes.
+type pathPattern []string
+
+// overlaps reports whether the pattern could match a path, one of its folders, or something below it.
+func (p pathPattern) overlaps(parts []string) bool {
+	for i, part := range parts[:min(len(parts), len(p))] {
+		if strings.Contains(p[i], "**") {
+			return true
+		}
+		if ok, err := path.Match(p[i], part); !ok && err == nil && p[i] != part {
+			return false
+		}
+	}
+
+	return true
+}

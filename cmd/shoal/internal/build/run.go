@@ -1,0 +1,262 @@
+package build
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// shownLines is the number of a failed step's last lines of output that its error has.
+const shownLines = 20
+
+// Run gives every job its image.
+func (p *Plan) Run(ctx context.Context, out *progress.Printer) error {
+	results := map[*Job]*shoalapi.AddImage{}
+	for _, j := range p.Jobs {
+		if j.Image != nil {
+			continue
+		}
+
+		result, err := p.runJob(ctx, j, out)
+		if errors.Is(err, errNeedsAll) {
+			result, err = p.runWithAllFiles(ctx, j, out)
+		}
+		if err != nil {
+			return err
+		}
+
+		results[j] = result
+	}
+
+	for _, j := range p.Jobs {
+		if j.Image != nil {
+			continue
+		}
+
+		var err error
+		j.Image, err = source.AddImage(ctx, p.cli, *results[j])
+		if err != nil {
+			return fmt.Errorf("failed to keep the image of service %s: %w", j.section.Service, err)
+		}
+	}
+
+	return nil
+}
+
+// runWithAllFiles starts a job over with its whole context. It returns nil if an image has the Source of that.
+func (p *Plan) runWithAllFiles(ctx context.Context, j *Job, out *progress.Printer) (*shoalapi.AddImage, error) {
+	j.folder.needs.allPaths = true
+	if err := j.readContext(ctx); err != nil {
+		return nil, err
+	}
+
+	j.Image = p.findImage(j)
+	if j.Image != nil {
+		return nil, nil
+	}
+	return p.runJob(ctx, j, out)
+}
+
+// runJob builds for all platforms at once, and returns the request that makes the results one image.
+func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoalapi.AddImage, error) {
+	build := p.describe(j, out)
+	if !j.IsRemote() {
+		for _, warning := range j.folder.findRisks(j.tree, p.options.Stack.SecretFiles()) {
+			out.Warnf("%s", warning)
+		}
+	}
+
+	platforms := slices.Sorted(maps.Keys(j.builders))
+	parts, hashes := make([]shoalapi.AddImagePart, len(platforms)), make([]string, len(platforms))
+	group, ctx := errgroup.WithContext(ctx)
+	for i, platform := range platforms {
+		group.Go(func() (err error) {
+			parts[i], hashes[i], err = p.runPart(ctx, j, build, platform, out)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+
+	result := &shoalapi.AddImage{Stack: p.options.Stack.Name, Builder: parts[0].Node, Parts: parts}
+	for _, service := range j.Services {
+		result.Names = append(result.Names, source.Repository(result.Stack, service))
+	}
+
+	// A file may have changed since the hash. The Source must be that of what was built, or none.
+	var err error
+	if !j.IsRemote() && len(slices.Compact(hashes)) == 1 {
+		result.Source, err = j.sourceOf(hashes[0])
+	}
+
+	return result, err
+}
+
+// describe returns the request of a job, without a platform.
+func (p *Plan) describe(j *Job, out *progress.Printer) shoalapi.Build {
+	build := shoalapi.Build{
+		BuildRecipe: j.recipe,
+		Title:       p.options.Stack.Name + "_" + j.section.Service,
+		NoCache:     j.noCache,
+		Pull:        j.pull,
+		CacheFrom:   j.section.CacheFrom,
+		Secrets:     map[string][]byte{},
+	}
+	for id, key := range j.section.Secrets {
+		build.Secrets[id] = p.options.Secrets[key]
+	}
+
+	// As in `shoal build`. BuildKit keeps these out of the image, so they are no part of the Source.
+	build.Args = map[string]string{}
+	for name, value := range p.cli.ConfigFile().ParseProxyConfig(p.cli.DockerEndpoint().Host, nil) {
+		build.Args[name] = *value
+	}
+	maps.Copy(build.Args, j.recipe.Args)
+
+	var err error
+	build.Logins, err = p.findLogins(j)
+	if err != nil {
+		out.Warnf("service %s is built without some of your logins: %v", j.section.Service, err)
+	}
+
+	return build
+}
+
+// findLogins returns the client's logins for the registries that a job may ask.
+func (p *Plan) findLogins(j *Job) (map[string]registry.AuthConfig, error) {
+	config := p.cli.ConfigFile()
+	var hosts []string
+	var errs []error
+	if j.IsRemote() || j.folder.needs.anyImage {
+		all, err := config.GetAllCredentials()
+		hosts, errs = slices.Collect(maps.Keys(all)), []error{err}
+	} else {
+		hosts = registriesOf(slices.Concat(j.folder.needs.images, j.section.CacheFrom))
+	}
+
+	logins := map[string]registry.AuthConfig{}
+	for _, host := range hosts {
+		login, err := config.GetAuthConfig(host)
+		errs = append(errs, err)
+		if cmp.Or(login.Password, login.IdentityToken, login.RegistryToken) != "" {
+			logins[host] = registry.AuthConfig(login)
+		}
+	}
+
+	return logins, errors.Join(errs...)
+}
+
+// registriesOf returns the keys under which a client stores the logins for images.
+func registriesOf(images []string) (hosts []string) {
+	for _, image := range images {
+		named, err := reference.ParseNormalizedNamed(image)
+		if err != nil {
+			continue
+		}
+
+		host := reference.Domain(named)
+		if host == "docker.io" {
+			host = "https://index.docker.io/v1/"
+		}
+		hosts = append(hosts, host)
+	}
+
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// runPart builds a job for one platform, on the first of its builders that begins. It also returns the hash of the
+// files that were sent.
+func (p *Plan) runPart(
+	ctx context.Context,
+	j *Job,
+	build shoalapi.Build,
+	platform string,
+	out *progress.Printer,
+) (part shoalapi.AddImagePart, treeHash string, err error) {
+	for i, node := range j.builders[platform] {
+		title := fmt.Sprintf("Building %s on %s (%s)", strings.Join(j.Services, ", "), nameOf(node), platform)
+		r := request{
+			nodeID:    node.ID,
+			build:     build,
+			tree:      j.tree,
+			isPartial: !j.IsRemote() && !j.folder.needs.allPaths,
+			step:      out.Start(title),
+		}
+
+		part = shoalapi.AddImagePart{Node: node.ID}
+		part.Digest, treeHash, err = r.run(ctx, p.cli)
+		if err == nil {
+			r.step.Done()
+			return part, treeHash, nil
+		}
+
+		r.step.End("") // the error has the output that counts
+		if ctx.Err() != nil || errors.Is(err, errNeedsAll) {
+			return part, "", cmp.Or(context.Cause(ctx), err)
+		}
+
+		_, isRefusal := errors.AsType[refusedError](err)
+		if !isRefusal || i == len(j.builders[platform])-1 {
+			return part, "", j.explain(err, node)
+		}
+
+		out.Warnf("%s cannot build: %s", nameOf(node), wordRefusal(err))
+	}
+
+	return part, "", err
+}
+
+func wordRefusal(err error) string {
+	if errdefs.IsNotFound(err) {
+		return "its version of Shoal is too old: upgrade it"
+	}
+	return strings.TrimPrefix(err.Error(), "Error response from daemon: ")
+}
+
+// explain words the error of a job on a node, with the line at fault and the end of the failed step's output.
+func (j *Job) explain(err error, node swarm.Node) error {
+	failure, ok := errors.AsType[failedError](err)
+	if !ok {
+		return errorAt(j.section.Position(), j.section, "cannot build on %s: %s", nameOf(node), wordRefusal(err))
+	}
+
+	at, where := j.section.Position(), ""
+	switch {
+	case failure.Line == 0:
+	case j.section.Recipe.Dockerfile != "":
+		at, where = j.section.Position("dockerfile_inline"), fmt.Sprintf(" at line %d of its Dockerfile", failure.Line)
+	case j.IsRemote():
+		where = fmt.Sprintf(" at line %d of its Dockerfile", failure.Line)
+	default:
+		at = compose.Position{File: display(j.folder.dockerfilePath), Line: failure.Line}
+	}
+
+	lines := []string{errorAt(at, j.section, "the build failed on %s%s: %s", nameOf(node), where, failure.Message).Error()}
+	if failure.Step != "" {
+		lines = append(lines, progress.Wrap("  "+failure.Step, "    "))
+	}
+
+	output := slices.Collect(strings.Lines(failure.Output))
+	for _, line := range output[max(0, len(output)-shownLines):] {
+		lines = append(lines, progress.Quote(line))
+	}
+
+	return errors.New(strings.Join(lines, "\n"))
+}

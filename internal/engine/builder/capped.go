@@ -1,0 +1,182 @@
+package builder
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/go-units"
+	controlapi "github.com/moby/buildkit/api/services/control"
+	buildkit "github.com/moby/buildkit/client"
+	"github.com/moby/buildkit/exporter/containerimage/exptypes"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+const (
+	// cappedTimeout limits a capped build, since others wait for it.
+	cappedTimeout = 3 * time.Hour
+	// maxWaiting limits the capped builds that wait for their turn.
+	maxWaiting = 16
+	// turnInterval is how often a waiting build looks who has the turn.
+	turnInterval = time.Second
+
+	// A capped build leaves a twentieth of the disk free, within these bounds in bytes, and looks every diskInterval.
+	minDiskReserve = 256 << 20
+	maxDiskReserve = 2 << 30
+	diskInterval   = 50 * time.Millisecond
+)
+
+// elsewhere is the way out that every limit has.
+const elsewhere = "build on another node by giving that the label shoal.builder=true"
+
+// solveCapped runs a request as an [engine.CappedBuild], and returns the digest of its result.
+func (b *Builder) solveCapped(
+	ctx context.Context,
+	bk *instance,
+	request *controlapi.SolveRequest,
+	build *engine.CappedBuild,
+) (string, error) {
+	if err := b.turn.take(ctx, build); err != nil {
+		return "", err
+	}
+	defer b.turn.release()
+
+	if err := checkDisk(b.cfg.Root); err != nil {
+		return "", err
+	}
+
+	group, err := limitCgroup(b.cfg.CgroupParent, b.cfg.Cap)
+	if err != nil {
+		return "", fmt.Errorf("the node cannot limit a build: %w; %s", err, elsewhere)
+	}
+	defer group.close()
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go watchLimits(ctx, b.cfg.Root, cancel) // until cancel
+
+	// Unpacking is left to the nodes that run the image, so that they do it at the same time.
+	request.FrontendAttrs["cgroup-parent"] = group.path
+	request.Exporters = []*controlapi.Exporter{{Type: buildkit.ExporterImage, Attrs: map[string]string{
+		string(exptypes.OptKeyUnpack):         "false",
+		string(exptypes.OptKeyDanglingPrefix): leasedPrefix,
+	}}}
+
+	steps := newStepTracker(build.OnProgress)
+	result, err := bk.solve(ctx, request, steps.update)
+	if err == nil {
+		return result.ExporterResponse[exptypes.ExporterImageDigestKey], nil
+	}
+
+	failure := steps.describeFailure(err)
+	switch {
+	case ctx.Err() != nil:
+		failure.Message = context.Cause(ctx).Error()
+	case group.ranOutOfMemory():
+		failure.Message = fmt.Sprintf("the build needs more memory than the node's cap of %s: "+
+			"raise builder.memory in its daemon.json, or %s", units.BytesSize(float64(group.memory)), elsewhere)
+	}
+
+	return "", failure
+}
+
+// watchLimits cancels a build when its time is over, or when the disk of dir is nearly full.
+func watchLimits(ctx context.Context, dir string, cancel context.CancelCauseFunc) {
+	deadline, look := time.After(cappedTimeout), time.Tick(diskInterval)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-deadline:
+			cancel(fmt.Errorf("the build took more than %d hours: make an image of its slow steps with "+
+				"'shoal build', and start from that", cappedTimeout/time.Hour))
+		case <-look:
+			if err := checkDisk(dir); errdefs.IsResourceExhausted(err) {
+				cancel(err)
+			}
+		}
+	}
+}
+
+// checkDisk returns ResourceExhausted if what is free on the disk of dir belongs to the records and the containers.
+func checkDisk(dir string) error {
+	var disk unix.Statfs_t
+	if err := unix.Statfs(dir, &disk); err != nil {
+		return fmt.Errorf("measure the disk of %s: %w", dir, err)
+	}
+
+	size, free := int64(disk.Blocks)*int64(disk.Bsize), int64(disk.Bavail)*int64(disk.Bsize)
+	reserve := min(max(size/20, minDiskReserve), maxDiskReserve)
+	if free >= reserve {
+		return nil
+	}
+
+	return ledger.Errorf(errdefs.ErrResourceExhausted, "the node's disk is nearly full, and a build must leave %s "+
+		"free: make room with 'shoal builder prune' there, or %s", units.BytesSize(float64(reserve)), elsewhere)
+}
+
+// turn lets one capped build run at a time. BuildKit unpacks and compresses inside the daemon, where no cgroup limits
+// it.
+type turn struct {
+	taken   chan struct{}
+	holder  atomic.Pointer[string] // the title of the build that has it
+	waiting atomic.Int32
+}
+
+func newTurn() *turn { return &turn{taken: make(chan struct{}, 1)} }
+
+// take waits until the build has the turn, and tells it for whom. Unless it fails, the caller must call release.
+func (t *turn) take(ctx context.Context, build *engine.CappedBuild) error {
+	defer t.waiting.Add(-1)
+	if t.waiting.Add(1) > maxWaiting {
+		return ledger.Errorf(errdefs.ErrUnavailable,
+			"%d builds are waiting on the node already: try again later, or %s", maxWaiting, elsewhere)
+	}
+
+	// One send for the whole wait keeps the builds in the order of their arrival.
+	ctx, cancel := context.WithCancel(ctx)
+	told := make(chan struct{})
+	go func() {
+		defer close(told)
+		t.tellHolders(ctx, build)
+	}()
+	defer func() {
+		cancel()
+		<-told
+	}()
+
+	select {
+	case t.taken <- struct{}{}:
+		t.holder.Store(&build.Title)
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// tellHolders tells a build of each other one that has the turn, until ctx ends.
+func (t *turn) tellHolders(ctx context.Context, build *engine.CappedBuild) {
+	last := &build.Title
+	for look := time.Tick(turnInterval); ; {
+		if holder := t.holder.Load(); holder != nil && holder != last && holder != &build.Title {
+			last = holder
+			build.OnProgress(engine.BuildProgress{WaitsFor: *holder})
+		}
+
+		select {
+		case <-look:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (t *turn) release() {
+	t.holder.Store(nil)
+	<-t.taken
+}

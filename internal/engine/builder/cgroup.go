@@ -1,0 +1,202 @@
+package builder
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/containerd/cgroups/v3"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine"
+)
+
+const (
+	cgroupMount = "/sys/fs/cgroup"
+	// By default a build leaves spareMemory of what is available, but gets at least minMemory. Both are in bytes.
+	spareMemory = 512 << 20
+	minMemory   = 256 << 20
+	// cpuPeriod is the kernel's default period of a CPU quota, in microseconds.
+	cpuPeriod = 100_000
+	// maxProcesses keeps a build from taking all of the host's process IDs.
+	maxProcesses = 8192
+)
+
+// cappedCgroup is the parent cgroup of a capped build's steps. The daemon writes its files itself, also below a slice
+// of systemd's, since that is how BuildKit has runc make the steps' cgroups.
+type cappedCgroup struct {
+	path   string // below the hierarchies' roots
+	memory int64  // the limit, in bytes
+	// ranOutOfMemory reports whether the kernel has killed a step's process for the limit.
+	ranOutOfMemory func() bool
+	close          func()
+}
+
+// cgroupSetting is a value for a cgroup's file. Kernels may lack an optional one.
+type cgroupSetting struct {
+	file     string
+	value    any
+	optional bool
+}
+
+// limitCgroup creates the cgroup below parent if it is missing, and sets its limits. The caller must call its close.
+func limitCgroup(parent string, limits engine.BuildCap) (*cappedCgroup, error) {
+	g := &cappedCgroup{path: path.Join("/", parent, "build"), memory: limits.Memory, close: func() {}}
+	if g.memory == 0 {
+		info, err := readCounters("/proc/meminfo")
+		if err != nil {
+			return nil, err
+		}
+
+		g.memory = defaultMemory(info["MemTotal:"]<<10, info["MemAvailable:"]<<10)
+	}
+
+	quota := int64(limits.CPUs * cpuPeriod)
+	if cgroups.Mode() == cgroups.Unified {
+		return g, g.limitV2(cgroupMount, quota)
+	}
+	return g, g.limitV1(cgroupMount, quota)
+}
+
+// defaultMemory returns the memory of a build on a host that has total bytes, in whole MiB.
+func defaultMemory(total, available int64) int64 {
+	return min(total/2, max(available-spareMemory, minMemory)) &^ (1<<20 - 1)
+}
+
+// limitV2 sets the limits in the unified hierarchy. A quota of 0 is none.
+func (g *cappedCgroup) limitV2(mount string, quota int64) error {
+	dir := mount
+	for name := range strings.SplitSeq(g.path[1:], "/") {
+		for _, controller := range []string{"+memory", "+cpu", "+io", "+pids"} {
+			// A controller that stays off shows below, as a missing file.
+			_ = writeSetting(dir, cgroupSetting{"cgroup.subtree_control", controller, true})
+		}
+
+		dir = filepath.Join(dir, name)
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return err
+		}
+	}
+
+	cpuMax := "max"
+	if quota > 0 {
+		cpuMax = strconv.FormatInt(quota, 10)
+	}
+
+	for _, s := range []cgroupSetting{
+		{"memory.max", g.memory, false},
+		{"memory.swap.max", 0, true},
+		{"cpu.weight", 10, true},
+		{"cpu.max", fmt.Sprint(cpuMax, " ", cpuPeriod), quota == 0},
+		{"io.weight", 10, true},
+		{"io.bfq.weight", 10, true},
+		{"pids.max", maxProcesses, true},
+	} {
+		if err := writeSetting(dir, s); err != nil {
+			return err
+		}
+	}
+
+	countKills := func() int64 {
+		events, _ := readCounters(filepath.Join(dir, "memory.events")) // without it, the step's own error is shown
+		return events["oom_kill"]
+	}
+	before := countKills()
+	g.ranOutOfMemory = func() bool { return countKills() > before }
+	return nil
+}
+
+// limitV1 sets the limits in the hierarchy of each controller. A quota of 0 is none.
+func (g *cappedCgroup) limitV1(mount string, quota int64) error {
+	for _, s := range []cgroupSetting{
+		{"memory.use_hierarchy", 1, true},
+		{"memory.memsw.limit_in_bytes", -1, true}, // it may never be below the next
+		{"memory.limit_in_bytes", g.memory, false},
+		{"memory.memsw.limit_in_bytes", g.memory, true},
+		{"memory.swappiness", 0, true},
+		{"cpu.shares", 102, true},
+		{"cpu.cfs_quota_us", cmp.Or(quota, -1), quota == 0},
+		{"blkio.weight", 50, true},
+		{"blkio.bfq.weight", 10, true},
+		{"pids.max", maxProcesses, true},
+	} {
+		controller, _, _ := strings.Cut(s.file, ".")
+		dir := filepath.Join(mount, controller, g.path)
+		if exists(filepath.Join(mount, controller)) {
+			if err := os.MkdirAll(dir, 0o755); err != nil {
+				return err
+			}
+		}
+
+		if err := writeSetting(dir, s); err != nil {
+			return err
+		}
+	}
+
+	return g.watchMemoryV1(filepath.Join(mount, "memory", g.path))
+}
+
+// watchMemoryV1 subscribes to the cgroup's lack of memory. Kills are counted only in a step's own cgroup, which ends
+// with the step.
+func (g *cappedCgroup) watchMemoryV1(dir string) error {
+	control, err := os.Open(filepath.Join(dir, "memory.oom_control"))
+	if err != nil {
+		return err
+	}
+	defer control.Close()
+
+	events, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	if err != nil {
+		return fmt.Errorf("create an eventfd: %w", err)
+	}
+
+	g.close = func() { _ = unix.Close(events) }
+	g.ranOutOfMemory = func() bool {
+		n, _ := unix.Read(events, make([]byte, 8)) // fails if there was no event
+		return n > 0
+	}
+
+	return writeSetting(dir, cgroupSetting{"cgroup.event_control", fmt.Sprint(events, " ", control.Fd()), true})
+}
+
+func writeSetting(dir string, s cgroupSetting) error {
+	f, err := os.OpenFile(filepath.Join(dir, s.file), os.O_WRONLY|os.O_TRUNC, 0)
+	if err == nil {
+		defer f.Close()
+		_, err = fmt.Fprint(f, s.value)
+	}
+
+	switch {
+	case s.optional:
+		return nil
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("its kernel has no %s (see 'shoal doctor')", s.file)
+	}
+	return err
+}
+
+// readCounters reads a file whose lines begin with a name and a number.
+func readCounters(name string) (map[string]int64, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+
+	counters := map[string]int64{}
+	lines := bufio.NewScanner(f)
+	for lines.Scan() {
+		if fields := strings.Fields(lines.Text()); len(fields) >= 2 {
+			counters[fields[0]], _ = strconv.ParseInt(fields[1], 10, 64)
+		}
+	}
+
+	return counters, lines.Err()
+}
