@@ -45,6 +45,7 @@ type localTask struct {
 	exitAt   time.Time // zero: never
 	volumes  []string
 	slot     string // the ID of its claim
+	writesAs string // the claim of the slot whose volumes it has
 }
 
 // running reports whether the task's container is running.
@@ -143,12 +144,16 @@ func (a *agent) fetchAssignments() {
 
 			task = &localTask{
 				id:       id,
-				job:      t.JobIteration != nil,
+				job:      t.JobIteration != nil || t.IsSide(),
 				badImage: t.Spec.ContainerSpec.Image == badImage,
 				state:    swarm.TaskStateAssigned,
 				reported: swarm.TaskStateAssigned,
 				volumes:  homes.Names(t),
 				slot:     t.SlotClaim(),
+				writesAs: t.SlotClaim(),
+			}
+			if t.IsStep() && len(task.volumes) > 0 {
+				task.writesAs = cluster.ClaimSlot(t.ServiceID, 1)
 			}
 			a.tasks[id] = task
 		}

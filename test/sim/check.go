@@ -25,10 +25,13 @@ type checker struct {
 	roundIndex uint64
 	// refusingSince holds when each move began to refuse leases, by move ID.
 	refusingSince map[string]time.Time
+	// succeeded and attempted hold the steps that have completed, and that were given a task.
+	succeeded, attempted map[string]bool
 }
 
 func newChecker(w *world) *checker {
 	c := &checker{world: w, store: store.New(), refusingSince: map[string]time.Time{}}
+	c.succeeded, c.attempted = map[string]bool{}, map[string]bool{}
 	c.watcher, _ = c.store.Watch()
 	return c
 }
@@ -82,7 +85,13 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 		return
 	}
 
+	if t.IsSide() {
+		ck.checkSideEvent(before, after, old, t)
+		return
+	}
+
 	if old == nil {
+		ck.checkStepsHaveRun(t)
 		w.tracef("  + task %s of %s.%s, desired %s, %s",
 			t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
 		if svc, ok := store.Get[*cluster.Service](after, t.ServiceID); ok {
@@ -161,7 +170,7 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 
 	var replicas uint64
 	for o := range snap.TasksByNode(n.ID) {
-		if o.ServiceID == t.ServiceID && isPlaced(o) && o.WantsToRun() && !o.Ended() {
+		if o.ServiceID == t.ServiceID && !o.IsSide() && isPlaced(o) && o.WantsToRun() && !o.Ended() {
 			replicas++
 		}
 	}
@@ -175,6 +184,11 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok || ck.changedSinceRound(svc) || ck.world.opts.Late || homes.StopsForMove(snap, t) {
+		return
+	}
+
+	svc, hasTemplate := svc.InForce()
+	if !hasTemplate || stoppedByStep(snap, t) {
 		return
 	}
 

@@ -38,8 +38,16 @@ func (w *world) unsettledReason() string {
 	}
 
 	for s := range store.List[*cluster.Service](snap) {
-		if reason := unsettledUpdate(snap, s); reason != "" {
+		reason := unsettledUpdate(snap, s)
+		if s.Held != nil {
+			reason = unsettledHold(s)
+		}
+		if reason != "" {
 			return reason
+		}
+
+		if _, hasTemplate := s.InForce(); !hasTemplate || s.RunWaits() {
+			continue
 		}
 		if reason := unsettledMode(snap, s); reason != "" {
 			return reason

@@ -27,6 +27,9 @@ type Options struct {
 	Late bool
 	// Volumes replaces the random services with a stack whose volumes are moved, lost and recovered.
 	Volumes bool
+	// Hooks replaces the random services with a stack that has steps and dependencies. With Volumes, it gives steps to
+	// that stack instead.
+	Hooks bool
 	// ClockJump sets the managers' clocks a year ahead for the middle third of the steps.
 	ClockJump bool
 	// Planners replaces the real ones, in tests of the simulator.
@@ -79,6 +82,7 @@ type Stats struct {
 	Writes    int    // writes to volumes
 	Rehomed   int    // volumes moved
 	Recovered int    // volumes recovered from a copy
+	Steps     int    // tasks of pre_start steps
 	Modes     [4]int // services created: replicated, global, replicated job, global job
 }
 
@@ -102,6 +106,7 @@ func (s *Stats) Add(o Stats) {
 	s.Drained += o.Drained
 	s.Relabeled += o.Relabeled
 	s.Writes += o.Writes
+	s.Steps += o.Steps
 	s.Rehomed += o.Rehomed
 	s.Recovered += o.Recovered
 	for i, n := range o.Modes {
@@ -159,8 +164,8 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 	}
 
 	w.healFaults()
-	if opts.Volumes {
-		w.runDataCommand()
+	if opts.Volumes || opts.Hooks {
+		w.runUserCommand()
 	}
 
 	w.settle()
@@ -169,6 +174,7 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 		w.settle()
 	}
 
+	w.checkReleased()
 	return w.stats, nil
 }
 

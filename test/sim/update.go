@@ -178,7 +178,7 @@ func (ck *checker) lacksRoom(snap *store.Snapshot, svc *cluster.Service, t *clus
 // new task is running and the update delay has passed.
 func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	rules := updateRules(svc)
-	if rules.Parallelism == 0 || !isUpdating(svc) || !sameTemplate(svc, t) {
+	if rules.Parallelism == 0 || svc.Held != nil || !isUpdating(svc) || !sameTemplate(svc, t) {
 		return
 	}
 	if ck.changedSinceRound(svc) || ck.world.opts.Late {

@@ -99,6 +99,10 @@ func (w *world) runUserCommand() {
 		w.runDataCommand()
 		return
 	}
+	if w.opts.Hooks {
+		w.runHookCommand()
+		return
+	}
 
 	var services []*cluster.Service
 	for s := range store.List[*cluster.Service](w.snapshot()) {

@@ -57,6 +57,12 @@ func (w *world) deployDataService(d dataService, constraint string) {
 	}
 
 	w.update(fmt.Sprintf("deploy %s %q", d.name, constraint), func(tx *store.Tx) error {
+		if w.opts.Hooks {
+			spec.TaskTemplate.ContainerSpec.Labels = stepLabels(2)
+			w.writeSpec(tx, spec, false)
+			return nil
+		}
+
 		s := &cluster.Service{DefaultData: cluster.DataFollow}
 		s.ID = w.newID()
 		if old, ok := tx.ServiceByName(d.name); ok {

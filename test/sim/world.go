@@ -31,6 +31,7 @@ type world struct {
 	faults      bool             // fault injection is enabled
 	loads       map[string]int64 // total CPU usage in billionths, by service ID
 	lastWrites  map[string]int   // by volume name; see disk
+	release     int              // the latest of a run with hooks
 	idCount     int
 	trace       []string
 	stats       Stats
