@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -65,6 +66,14 @@ func (s *Service) Templates() []*swarm.TaskSpec {
 		return []*swarm.TaskSpec{&s.Spec.TaskTemplate, &s.PreviousSpec.TaskTemplate}
 	}
 	return []*swarm.TaskSpec{&s.Spec.TaskTemplate}
+}
+
+// IsReverted reports whether a held service has been given its template in force again.
+func (s *Service) IsReverted() bool { return s.PreviousSpec != nil && SameTemplate(s.PreviousSpec, &s.Spec) }
+
+// SameTemplate reports whether the tasks of two specs have the same template. The settings of volumes do not count.
+func SameTemplate(a, b *swarm.ServiceSpec) bool {
+	return reflect.DeepEqual(WithoutVolumeSettings(a.TaskTemplate), WithoutVolumeSettings(b.TaskTemplate))
 }
 
 // RunWaits reports whether the service is a job whose current run gets no task before its hold has ended. Only a

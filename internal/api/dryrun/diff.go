@@ -93,6 +93,7 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 
 	for i := range out {
 		out[i].Tasks = countTaskChanges(c.before, c.after, out[i].ID)
+		out[i].Notes = append(out[i].Notes, describeHold(c.after, out[i].ID)...)
 	}
 
 	return out, err

@@ -68,6 +68,9 @@ func (w *World) describeShortage(s *service) Verdict {
 	if unmet := s.UnmetDependencies(); len(unmet) > 0 {
 		return v.because("it waits for " + unmet[0].String())
 	}
+	if s.Held != nil && s.PreviousSpec == nil && s.UpdateStatus != nil {
+		return v.because(s.UpdateStatus.Message)
+	}
 	if i := slices.IndexFunc(s.troubled, w.lacksTask); i >= 0 {
 		return v.because(w.explainSlot(s.troubled[i]))
 	}

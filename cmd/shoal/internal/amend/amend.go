@@ -23,6 +23,7 @@ type Cli struct {
 	// These override the wrapped Cli when they are not nil.
 	api client.APIClient
 	out *streams.Out
+	err *streams.Out
 }
 
 // NewCli wraps c.
@@ -44,6 +45,14 @@ func (c *Cli) Out() *streams.Out {
 	return c.Cli.Out()
 }
 
+// Err returns the standard error stream for the running command.
+func (c *Cli) Err() *streams.Out {
+	if c.err != nil {
+		return c.err
+	}
+	return c.Cli.Err()
+}
+
 // Wrap applies the corrections to the commands under root.
 func (c *Cli) Wrap(root *cobra.Command) {
 	for _, group := range root.Commands() {
@@ -55,10 +64,16 @@ func (c *Cli) Wrap(root *cobra.Command) {
 				c.wrapServiceChange(cmd)
 				c.checkRemovals(cmd)
 			case "node ps":
+				c.nameSideTasks(cmd)
 				c.listTasksOnce(cmd)
 				c.annotateList(cmd)
-			case "service ls", "service ps", "stack ls", "stack services", "stack ps":
+			case "service ps", "stack ps":
+				c.nameSideTasks(cmd)
 				c.annotateList(cmd)
+			case "service ls", "stack ls", "stack services":
+				c.annotateList(cmd)
+			case "service logs":
+				c.nameSideLogs(cmd)
 			case "swarm init", "swarm update":
 				cmd.Flags().Lookup("dispatcher-heartbeat").DefValue = defaultHeartbeat
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -49,6 +50,7 @@ func describeOutcome(s *swarm.Service, tasks []swarm.Task, askedForRollback bool
 	for _, t := range tasks {
 		isNew := s.UpdateStatus.StartedAt != nil && !t.CreatedAt.Before(*s.UpdateStatus.StartedAt)
 		switch state := t.Status.State; {
+		case t.Labels[cluster.LabelSide] != "":
 		case state == swarm.TaskStateFailed, state == swarm.TaskStateRejected:
 			if isNew {
 				failed = append(failed, t)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/docker/cli/templates"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/logquery"
 )
 
@@ -37,7 +38,8 @@ func newFormatter(format string) (formatter, error) {
 
 func formatText(l *logquery.Line) (string, error) {
 	task := l.Service
-	if _, err := strconv.Atoi(l.Slot); err == nil { // otherwise it is the node
+	isSide := l.Slot == string(cluster.SideRun) || strings.HasPrefix(l.Slot, string(cluster.SidePreStart))
+	if _, err := strconv.Atoi(l.Slot); err == nil || isSide { // otherwise it is the node
 		task += "." + l.Slot
 	}
 

@@ -63,7 +63,7 @@ func (s *Swarm) serviceEvents() (events []wire.ActivityEntry) {
 			events = append(events, e)
 		}
 
-		for t := range s.Records.TasksByService(svc.ID) {
+		for t := range s.Records.AllTasksOf(svc.ID) {
 			if hasFailed(t) {
 				e.At, e.What = t.EndedAt, s.describeEnd(t)
 				events = append(events, e)

@@ -101,6 +101,7 @@ func isDown(n *wire.NodeRow) bool { return n == nil || n.State == string(swarm.N
 // summarize returns a service's row, and adds its tasks to the rows of their nodes.
 func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 	status := control.ServiceStatus(s.Records, svc)
+	inForce, _ := svc.InForce()
 	sum := serviceSummary{ServiceRow: wire.ServiceRow{
 		ID:      svc.ID,
 		Name:    svc.Spec.Name,
@@ -108,7 +109,7 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		Mode:    control.ModeName(svc.Spec.Mode),
 		Running: int(status.RunningTasks),
 		Desired: int(status.DesiredTasks),
-		Image:   imageOf(&svc.Spec.TaskTemplate),
+		Image:   imageOf(&inForce.Spec.TaskTemplate),
 		Ports:   publishedPorts(svc),
 		URLs:    siteURLs(svc),
 		Load:    s.census.loadOf(svc.ID),
@@ -264,7 +265,7 @@ func (s *Swarm) keepsRestarting(sl *slot) bool {
 
 // taskName names a global service's task after its node's name rather than its ID.
 func (s *Swarm) taskName(t *cluster.Task) string {
-	if t.Slot == 0 && t.NodeID != "" {
+	if t.Slot == 0 && t.NodeID != "" && !t.IsSide() {
 		return t.ServiceName + "." + control.NodeDisplayName(s.Records, t.NodeID)
 	}
 	return t.Name()
@@ -308,6 +309,10 @@ func (s *Swarm) jobState(svc *cluster.Service, sum *serviceSummary) string {
 	done, failed, active, total := cluster.JobProgress(svc, s.Records.TasksByService(svc.ID))
 	schedule, _ := cluster.ScheduleOf(&svc.Spec) // validated with the spec
 	switch {
+	case updateIs(svc, swarm.UpdateStatePaused): // it is held
+		return "update paused"
+	case svc.RunWaits():
+		return "updating"
 	case active > 0 && sum.restarting.why != "":
 		return "restarting"
 	case active > 0 && sum.Running == 0 && sum.trouble.why != "":

@@ -87,6 +87,9 @@ func describeEffect(c shoalapi.DryRunChange, after *store.Snapshot) string {
 	if len(parts) == 0 && c.Action == "update" {
 		return "no task is touched"
 	}
+	if svc, ok := store.Get[*cluster.Service](after, c.ID); ok && svc.Held != nil && !svc.Held.Abandoned {
+		parts = append(parts, "once its pre_start steps and dependencies allow")
+	}
 	return strings.Join(parts, ", ")
 }
 

@@ -28,7 +28,7 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 
 	out := &wire.Service{
 		ServiceRow: r.counted().services[svc.ID].ServiceRow,
-		TaskList:   r.listTasks(r.Records.TasksByService(svc.ID)),
+		TaskList:   r.listTasks(r.Records.AllTasksOf(svc.ID)),
 		UpdatedAt:  svc.UpdatedAt,
 		Deploys:    r.deployTimes(svc),
 		Can:        r.Allowed(stackOf(svc), serviceActions(svc)...),
@@ -55,7 +55,7 @@ func serviceActions(svc *cluster.Service) []string {
 	if svc.Spec.Mode.Replicated != nil {
 		actions = append(actions, "scale")
 	}
-	if svc.PreviousSpec != nil {
+	if svc.PreviousSpec != nil || svc.Held != nil {
 		actions = append(actions, "rollback")
 	}
 	return append(actions, "restart")
@@ -72,7 +72,7 @@ func limitsOf(spec *swarm.TaskSpec) (cores float64, bytes int64) {
 func (r Reader) deployTimes(svc *cluster.Service) []time.Time {
 	first := map[uint64]time.Time{}
 	for t := range r.Records.TasksByService(svc.ID) {
-		if at, ok := first[t.SpecVersion]; t.Attempt == 0 && (!ok || t.CreatedAt.Before(at)) {
+		if at, ok := first[t.SpecVersion]; t.Attempt == 0 && t.SpecVersion != 0 && (!ok || t.CreatedAt.Before(at)) {
 			first[t.SpecVersion] = t.CreatedAt
 		}
 	}

@@ -28,7 +28,7 @@ func HoldUpdate(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
 	}
 
 	s.PreviousSpec = old.PreviousSpec
-	changed := !sameTemplate(&s.Spec, &old.Spec)
+	changed := !cluster.SameTemplate(&s.Spec, &old.Spec)
 	retried := old.Held.Failed && !isOnlyScaled(s, old)
 	if changed || retried {
 		beginHold(s, old, now)
@@ -59,7 +59,7 @@ func HoldRollback(s, old *cluster.Service) {
 // needsHold reports whether a service that is not held has to be.
 func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
 	switch {
-	case old != nil && sameTemplate(&s.Spec, &old.Spec):
+	case old != nil && cluster.SameTemplate(&s.Spec, &old.Spec):
 		return false
 	case len(stepsOf(s)) > 0:
 		return true
@@ -118,12 +118,6 @@ func startsRun(s, old *cluster.Service) bool {
 // trouble does not ask for its migration to run again.
 func isOnlyScaled(s, old *cluster.Service) bool {
 	return !reflect.DeepEqual(s.Spec.Mode, old.Spec.Mode) && maps.Equal(s.Spec.Labels, old.Spec.Labels)
-}
-
-// sameTemplate reports whether tasks of both specs have the same containers.
-func sameTemplate(a, b *swarm.ServiceSpec) bool {
-	x, y := cluster.WithoutVolumeSettings(a.TaskTemplate), cluster.WithoutVolumeSettings(b.TaskTemplate)
-	return reflect.DeepEqual(x, y)
 }
 
 func stepsOf(s *cluster.Service) []cluster.Hook {

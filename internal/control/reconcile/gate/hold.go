@@ -42,8 +42,8 @@ func (h hold) advance() reconcile.Plan {
 	if plan, waits := h.awaitEarlierSteps(); waits {
 		return plan
 	}
-	if prev := h.svc.PreviousSpec; prev != nil && sameTemplate(prev, &h.svc.Spec) {
-		return h.abandon() // the user has deployed the template that is in force
+	if h.svc.IsReverted() {
+		return h.abandon()
 	}
 	if isIdle(h.svc) {
 		return h.setStatus(nil)
@@ -110,7 +110,7 @@ func (h hold) followStep() reconcile.Plan {
 		return h.fail(describeStep(t) + " failed" + where + ": " + failure)
 	case t.Status.State == swarm.TaskStateComplete:
 		return h.startNextStep()
-	case t.DesiredState == swarm.TaskStateReady && t.Status.State == swarm.TaskStateReady && !h.hasWriter(t):
+	case t.DesiredState == swarm.TaskStateReady && t.Status.State == swarm.TaskStateReady && !h.hasRival(t):
 		// Writing the service makes this conflict with an update that has just outdated the step.
 		s := cluster.ShallowCopy(h.svc)
 		s.UpdateStatus = h.progressStatus(describeStep(t) + where)
@@ -120,8 +120,15 @@ func (h hold) followStep() reconcile.Plan {
 	return reconcile.Plan{}
 }
 
-// hasWriter reports whether a replica may write to one of the step's volumes. Package service stops it.
-func (h hold) hasWriter(step *cluster.Task) bool {
+// hasRival reports whether a task has to stop before the step starts: a replica that may write to one of its volumes,
+// or an earlier step whose node has returned. Package service stops both.
+func (h hold) hasRival(step *cluster.Task) bool {
+	for t := range h.snap.SideTasks(h.svc.ID) {
+		if t.IsStep() && t.ID != step.ID && h.snap.MayBeRunning(t) {
+			return true
+		}
+	}
+
 	for t := range h.snap.TasksByService(h.svc.ID) {
 		mayWrite := h.snap.MayBeRunning(t) || t.WantsToRun() && !t.Ended()
 		if mayWrite && t.DesiredState != swarm.TaskStateReady && homes.ContestsStep(h.snap, h.svc, t, step) {
@@ -184,7 +191,7 @@ func (h hold) abandon() reconcile.Plan {
 func (h hold) failDependents() (changes []store.Change) {
 	for s := range h.snap.WaitingServices() {
 		isWaiting := s.Held != nil && s.Held.Started == 0 && !s.Held.Failed && !s.Held.Abandoned && !isIdle(s)
-		if !isWaiting || s.PreviousSpec != nil && sameTemplate(s.PreviousSpec, &s.Spec) {
+		if !isWaiting || s.IsReverted() {
 			continue
 		}
 

@@ -76,6 +76,8 @@ func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 		return "its node does not meet the constraints"
 	case p != nil && !cluster.SupportsPlatform(p.Platforms, n.Description.Platform):
 		return "its node has a different platform"
+	case len(n.MissingGPUs(cluster.GPUsOf(&b.svc.Spec.TaskTemplate))) > 0:
+		return "its node lacks a GPU"
 	}
 
 	return ""

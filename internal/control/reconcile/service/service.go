@@ -40,6 +40,7 @@ import (
 	"cmp"
 	"maps"
 	"reflect"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -152,6 +153,7 @@ func nodeChanged(a, b *cluster.Node) bool {
 		!reflect.DeepEqual(a.Spec, b.Spec) ||
 		a.Description.Hostname != b.Description.Hostname ||
 		a.Description.Platform != b.Description.Platform ||
+		!slices.Equal(a.Description.Engine.Plugins, b.Description.Engine.Plugins) ||
 		!maps.Equal(a.Description.Engine.Labels, b.Description.Engine.Labels)
 }
 

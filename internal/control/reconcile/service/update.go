@@ -2,6 +2,7 @@ package service
 
 import (
 	"reflect"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -310,6 +311,11 @@ func (b *planBuilder) completeRollout() {
 	status.State, status.Message = swarm.UpdateStateCompleted, "update completed"
 	if b.isRollback() {
 		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
+	}
+
+	// A rollback after a failed step has nothing to replace, and is over before any client has read its reason.
+	if reason, ok := strings.CutPrefix(b.svc.UpdateStatus.Message, "update rolled back: "); ok {
+		status.Message += ": " + reason
 	}
 
 	b.setUpdateStatus("all tasks are up to date", status)

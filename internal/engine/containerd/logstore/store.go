@@ -97,7 +97,9 @@ func (s *Store) logOf(c *ledger.Container) (liveLog, bool) {
 
 	labels := c.Config.Labels
 	source := logquery.Source{Stack: labels[labelStack], Service: labels[labelService]}
-	source.Slot, source.TaskID, _ = strings.Cut(strings.TrimPrefix(labels[labelTaskName], source.Service+"."), ".")
+	name := strings.TrimPrefix(labels[labelTaskName], source.Service+".")
+	name = strings.Replace(name, "pre-start.", "pre-start-", 1) // a step's number is part of its slot
+	source.Slot, source.TaskID, _ = strings.Cut(name, ".")
 	if source.TaskID == "" || strings.ContainsAny(source.Slot+source.TaskID, "./") { // anyone can set labels
 		return liveLog{}, false
 	}

@@ -1,0 +1,44 @@
+package dryrun
+
+import (
+	"fmt"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// describeHold says what would come before the service's tasks are started or replaced, or what a rollback would stop.
+func describeHold(after *store.Snapshot, id string) (notes []string) {
+	svc, exists := store.Get[*cluster.Service](after, id)
+	if !exists || svc.Held == nil {
+		return nil
+	}
+
+	steps := cluster.HooksOf(&svc.Spec.TaskTemplate, cluster.LabelPreStart)
+	switch held := svc.Held; {
+	case held.Abandoned, svc.IsReverted():
+		return []string{"Its held update would end, and no pre_start step run."}
+	case held.Failed:
+		return []string{"Its update would stay paused."}
+	case held.Started > 0:
+		return nil
+	case svc.UpdateStatus == nil:
+		return []string{"Its update would wait until it has replicas."}
+	}
+
+	if wait := gate.FindWait(after, svc); len(wait.For) > 0 {
+		notes = append(notes, "It would wait for "+strings.Join(wait.For, ", ")+".")
+	}
+	for _, step := range steps {
+		notes = append(notes, fmt.Sprintf("pre_start %s would run first.", step))
+	}
+
+	next := homes.NextTask(svc, 1)
+	if names := homes.Contested(after, svc, next, next); len(names) > 0 && len(steps) > 0 && svc.PreviousSpec != nil {
+		notes = append(notes, "The task with "+homes.NameVolumes(names)+" would stop for that.")
+	}
+	return notes
+}
