@@ -119,6 +119,7 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	}
 
 	addNetworks(t, &spec, r.agent.currentOverlays())
+	fitToClient(t, &spec)
 
 	if err := r.ensureImage(taskCtx, t); err != nil {
 		return err
@@ -174,6 +175,9 @@ func (r *runner) mayHaveRun(ctx context.Context) bool {
 // startWhenDue starts the container once the task is due and its predecessors have exited.
 func (r *runner) startWhenDue(ctx, taskCtx context.Context) error {
 	r.report(swarm.TaskStateReady, "prepared", "", &swarm.ContainerStatus{ContainerID: r.containerID})
+	if err := r.waitForClient(taskCtx); err != nil {
+		return err
+	}
 	if err := r.waitUntilDue(taskCtx); err != nil {
 		return err
 	}

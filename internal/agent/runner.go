@@ -25,6 +25,8 @@ type runner struct {
 	id    string
 	log   *slog.Logger
 
+	client *commandClient // nil unless the task is a one-off command
+
 	mu         sync.Mutex // guards the fields down to status
 	task       *cluster.Task
 	version    uint64                  // version of the frame that assigned the task
@@ -47,6 +49,7 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 		agent:       a,
 		id:          t.ID,
 		log:         a.log.With("task", t.ID, "service", t.ServiceName),
+		client:      newCommandClient(t),
 		task:        t,
 		version:     version,
 		status:      t.Status,
@@ -170,7 +173,8 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 
 func (r *runner) queueStatusLocked() {
 	status := protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed}
-	r.agent.outbox.put(status, isUrgent(r.status.State, r.task.DesiredState, r.agent.limiter.isBusy()))
+	urgent := r.client != nil || isUrgent(r.status.State, r.task.DesiredState, r.agent.limiter.isBusy())
+	r.agent.outbox.put(status, urgent)
 }
 
 // isUrgent reports whether the managers need a state at once. busy is true while the engine has no capacity left.
@@ -219,7 +223,7 @@ func (r *runner) run(ctx context.Context) {
 		}
 		r.mu.Unlock()
 
-		err := r.execute(ctx, taskCtx)
+		err := r.executeForClient(ctx, taskCtx)
 
 		r.mu.Lock()
 		r.cancelTask = nil

@@ -32,6 +32,8 @@ type Side struct {
 	Step int `json:",omitempty"`
 	// Slot is the replica whose volumes the task uses; see [Task.DataSlot].
 	Slot int `json:",omitempty"`
+	// ConsoleSize is the height and width with which the terminal of a one-off command begins.
+	ConsoleSize [2]uint16 `json:",omitzero"`
 }
 
 // String returns what follows the service's name in the task's: "pre-start.2" or "run".

@@ -44,6 +44,11 @@ func (c *Control) Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluste
 
 // AllowShell checks that the person in ctx may open a shell in the task, and records that they did.
 func (c *Control) AllowShell(ctx context.Context, ref string) error {
+	return c.allowInside(ctx, ref, "shell", "")
+}
+
+// allowInside checks the right to a shell in the task, and records the action for which it is used.
+func (c *Control) allowInside(ctx context.Context, ref, action, detail string) error {
 	who, _ := roles.PersonFrom(ctx)
 	return c.write(ctx, func(tx *store.Tx) error {
 		t, err := findRecord(tx.Snapshot, "task", ref, taskName)
@@ -55,10 +60,11 @@ func (c *Control) AllowShell(ctx context.Context, ref string) error {
 		}
 
 		audit.Write(tx, who, cluster.Audit{
-			Action: "shell",
+			Action: action,
 			Object: cluster.KindTask,
 			Name:   t.Name(),
 			Stack:  t.Labels[cluster.LabelStack],
+			Detail: detail,
 		})
 		return nil
 	})

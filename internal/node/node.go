@@ -316,6 +316,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Scheduler:   n,
 		Alerts:      alertBackend{n.control, n},
 		Jobs:        n.control,
+		OneOff:      oneOffBackend{n.control, n},
 		Control:     n.control,
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"net/url"
+	"regexp"
 	"strings"
 	"time"
 
@@ -19,12 +21,20 @@ const (
 	maxExecRequest    = 1 << 20 // bytes
 )
 
-// auditShells records each exec with a terminal in a task. The execs of scripts would crowd out all other entries.
+// tunnelPath captures the container.
+var tunnelPath = regexp.MustCompile(strings.Replace(string(shoalapi.PathContainerTunnel), "{id}", "([^/]+)", 1) + "$")
+
+// auditShells records each exec with a terminal in a task, and each tunnel to a task's port. The execs of scripts would
+// crowd out all other entries.
 func (n *localNode) auditShells(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if m := n.manager(); m != nil && m.Store().Snapshot().HasLevel(cluster.Level3) {
 			if container := shellTarget(r); container != "" && m.HasLeader() {
-				n.auditShell(r.Context(), container)
+				n.auditShell(r.Context(), container, shoalapi.PathTaskShell)
+			}
+			if p := tunnelPath.FindStringSubmatch(r.URL.Path); p != nil && m.HasLeader() {
+				port := url.Values{"port": {r.URL.Query().Get("port")}}
+				n.auditShell(r.Context(), p[1], shoalapi.PathTaskForward+"?"+shoalapi.Pattern(port.Encode()))
 			}
 		}
 
@@ -33,7 +43,7 @@ func (n *localNode) auditShells(next http.Handler) http.Handler {
 }
 
 // auditShell only logs a failure, since an admin needs a shell most when the swarm is broken.
-func (n *localNode) auditShell(ctx context.Context, container string) {
+func (n *localNode) auditShell(ctx context.Context, container string, announcement shoalapi.Pattern) {
 	ctx, cancel := context.WithTimeout(ctx, shellAuditTimeout)
 	defer cancel()
 
@@ -41,7 +51,7 @@ func (n *localNode) auditShell(ctx context.Context, container string) {
 	if err != nil {
 		return // a plain container, or the exec fails too
 	}
-	if err := console.AnnounceShell(ctx, n.localAPI(), task.TaskID); err != nil {
+	if err := console.Announce(ctx, n.localAPI(), announcement.For(task.TaskID)); err != nil {
 		n.log.Warn("cannot record a shell in the activity", "task", task.TaskID, "error", err)
 	}
 }

@@ -163,12 +163,13 @@ func (s *Server) authorizeShell(ctx context.Context, taskID string) (string, err
 		return task.ID, nil // there is no audit yet, and an older leader would refuse the request
 	}
 
-	return task.ID, AnnounceShell(ctx, s.cfg.API, task.ID)
+	return task.ID, Announce(ctx, s.cfg.API, shoalapi.PathTaskShell.For(task.ID))
 }
 
-// AnnounceShell has the leader check the fence for ctx's person, and write the audit entry of a shell in the task.
-func AnnounceShell(ctx context.Context, api http.Handler, taskID string) error {
-	return engineClient{api}.do(ctx, http.MethodPost, shoalapi.PathTaskShell.For(taskID), nil, nil)
+// Announce has the leader check the fence for ctx's person and write an audit entry, at a path such as
+// [shoalapi.PathTaskShell].
+func Announce(ctx context.Context, api http.Handler, path string) error {
+	return engineClient{api}.do(ctx, http.MethodPost, path, nil, nil)
 }
 
 // forwardInput passes on keys and size changes until the page is gone.

@@ -55,6 +55,7 @@ type Config struct {
 	Control     Control
 	Maintenance Maintenance
 	Jobs        Jobs
+	OneOff      OneOff
 	Metrics     Metrics
 	Scheduler   Scheduler
 	TaskLogs    TaskLogs
@@ -124,6 +125,7 @@ func (a *api) routes() []route {
 	all = append(all, a.nodeRoutes()...)
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)
+	all = append(all, a.oneOffRoutes()...)
 	all = append(all, a.metricsRoutes()...)
 	all = append(all, a.logSearchRoutes()...)
 	all = append(all, a.schedulerRoutes()...)

@@ -35,6 +35,10 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 	switch e.Kind {
 	case cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindAudit:
 		return nil // written along with something that is checked
+	case cluster.KindTask:
+		if t := cmp.Or(e.New, e.Old).(*cluster.Task); t.IsOneOff() {
+			return p.CheckShell(snap, t)
+		}
 	case cluster.KindSilence:
 		_, stack := cluster.SubjectOf(cmp.Or(e.Old, e.New))
 		return p.Check(Operate, stack)

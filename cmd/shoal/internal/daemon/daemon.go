@@ -53,16 +53,13 @@ func Do(
 		req.Header.Set("Content-Type", contentType)
 	}
 
-	if node := os.Getenv(EnvNode); node != "" {
+	if node := os.Getenv(EnvNode); node != "" && req.Header.Get(shoalapi.HeaderNode) == "" {
 		req.Header.Set(shoalapi.HeaderNode, node)
 	}
 
-	dial := api.Dialer()
-	c := http.Client{Transport: &http.Transport{
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		DisableKeepAlives: true,
-	}}
-	resp, err := c.Do(req)
+	transport := newTransport(api)
+	transport.DisableKeepAlives = true
+	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		// Prefer the API client's error for an unreachable daemon, which is more helpful.
 		if _, perr := api.Ping(ctx, client.PingOptions{}); perr != nil {
@@ -75,15 +72,26 @@ func Do(
 	if resp.StatusCode == http.StatusOK {
 		return resp, nil
 	}
+	return nil, readRefusal(resp)
+}
+
+// newTransport returns a transport that connects like api.
+func newTransport(api client.APIClient) *http.Transport {
+	dial := api.Dialer()
+	return &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}
+}
+
+// readRefusal returns the error that a response holds, and closes it.
+func readRefusal(resp *http.Response) error {
 	defer resp.Body.Close()
 
 	var apiErr struct{ Message string }
-	err = json.NewDecoder(io.LimitReader(resp.Body, MaxShortResponse)).Decode(&apiErr)
+	err := json.NewDecoder(io.LimitReader(resp.Body, MaxShortResponse)).Decode(&apiErr)
 	if err != nil || apiErr.Message == "" {
 		apiErr.Message = resp.Status
 	}
 
-	return nil, responseError{apiErr.Message, resp.StatusCode}
+	return responseError{apiErr.Message, resp.StatusCode}
 }
 
 // responseError is a daemon's refusal. It matches the errdefs error of its status.

@@ -1,0 +1,71 @@
+package oneoff
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/command/commands"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func newDebugCommand(dockerCLI command.Cli) *cobra.Command {
+	var image string
+	cmd := &cobra.Command{
+		Use:   "debug [OPTIONS] SERVICE|TASK [COMMAND] [ARG...]",
+		Short: "Open a shell with tools beside a task",
+		Long: `Run a container with tools on a task's node. It shares the task's processes and
+network, and has the task's files under /proc/1/root. This also works for an
+image without a shell. The container is removed when its command ends.`,
+		Example: `  shoal debug shop_web.2
+  shoal debug --image nicolaka/netshoot shop_web tcpdump -n port 80`,
+		Annotations:           daemon.ManagerAnnotations(),
+		DisableFlagsInUseLine: true,
+	}
+
+	cmd.Flags().StringVar(&image, "image", "busybox", "Image with the tools")
+	arguments := parseFlagsAroundFirst(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return runDebug(cmd.Context(), dockerCLI, args[0], image, *arguments)
+	}
+	return cmd
+}
+
+// runDebug is docker/cli's `run` on the task's node.
+func runDebug(ctx context.Context, dockerCLI command.Cli, ref, image string, arguments []string) error {
+	targets, err := findTargets(ctx, dockerCLI.Client(), ref)
+	if err != nil {
+		return err
+	}
+
+	task := targets[0]
+	api, err := daemon.NewClient(dockerCLI.Client(), shoalapi.HeaderNode, task.nodeID)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+
+	shared := "container:" + task.container
+	args := []string{"run", "--rm", "--interactive", "--pid", shared, "--network", shared, "--cap-add", "SYS_PTRACE"}
+	if dockerCLI.In().IsTerminal() && dockerCLI.Out().IsTerminal() {
+		args = append(args, "--tty")
+		fmt.Fprintf(dockerCLI.Err(), "Beside %s on %s. Its files are under /proc/1/root.\n",
+			task.name, findNodeName(ctx, dockerCLI.Client(), task.nodeID))
+	}
+
+	docker := &cobra.Command{Use: "shoal", SilenceUsage: true, SilenceErrors: true}
+	commands.AddCommands(docker, nodeCli{dockerCLI, api})
+	docker.SetArgs(append(append(args, "--", image), arguments...))
+	err = docker.ExecuteContext(ctx)
+
+	if status, ok := err.(cli.StatusError); ok {
+		status.Status = strings.Replace(status.Status, "run --help", "debug --help", 1)
+		return status
+	}
+	return err
+}

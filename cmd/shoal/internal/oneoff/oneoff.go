@@ -1,0 +1,119 @@
+// Package oneoff holds the commands with which a person steps into a running application: `service run` with a
+// command, `port-forward` and `debug`.
+//
+// Each finds a task through the manager, and then talks to that task's node, to which the manager relays.
+package oneoff
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	// requestTimeout bounds one short request.
+	requestTimeout = 10 * time.Second
+	// retryInterval is the pause before a failed request is repeated.
+	retryInterval = 250 * time.Millisecond
+)
+
+// AddCommands adds `debug` and `port-forward` to root, and lets `service run` take a command.
+func AddCommands(root *cobra.Command, cli command.Cli) {
+	root.AddCommand(newDebugCommand(cli), newForwardCommand(cli))
+	if run, _, err := root.Find([]string{"service", "run"}); err == nil && run.Name() == "run" {
+		extendRun(run, cli)
+	}
+}
+
+// target is a running task.
+type target struct {
+	name      string // SERVICE.SLOT
+	nodeID    string
+	container string
+}
+
+// findTargets returns the running tasks that ref names, by slot: those of a service, or one by its name or ID. It
+// returns at least one, or an error.
+func findTargets(ctx context.Context, api client.APIClient, ref string) ([]target, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	service, tasks, err := listTasks(ctx, api, ref)
+	if errdefs.IsNotFound(err) {
+		return nil, errdefs.ErrNotFound.WithMessage("no such service or task: " + ref)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	slices.SortFunc(tasks, func(a, b swarm.Task) int { return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.ID, b.ID)) })
+	var targets []target
+	for _, t := range tasks {
+		// A task that has yet to pass its health check may be the very one to look into.
+		status := t.Status.ContainerStatus
+		if status == nil || status.PID == 0 || cluster.Terminal(t.Status.State) {
+			continue
+		}
+
+		name := (&cluster.Task{Task: t, ServiceName: service}).Name()
+		if side := t.Labels[cluster.LabelSide]; side != "" {
+			name = service + "." + side
+		}
+		targets = append(targets, target{name, t.NodeID, status.ContainerID})
+	}
+
+	if len(targets) == 0 {
+		return nil, fmt.Errorf("%s has no running task: see 'shoal service ps %s'", ref, service)
+	}
+	return targets, nil
+}
+
+// listTasks returns the task that ref names, or the tasks that its service wants to run, and that service's name.
+func listTasks(ctx context.Context, api client.APIClient, ref string) (service string, _ []swarm.Task, _ error) {
+	found, err := api.ServiceInspect(ctx, ref, client.ServiceInspectOptions{})
+	if err == nil {
+		list, err := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", found.Service.ID)})
+		isOther := func(t swarm.Task) bool {
+			return t.Labels[cluster.LabelSide] != "" || !(&cluster.Task{Task: t}).WantsToRun()
+		}
+		return found.Service.Spec.Name, slices.DeleteFunc(list.Items, isOther), err
+	}
+	if !errdefs.IsNotFound(err) {
+		return "", nil, err
+	}
+
+	task, err := api.TaskInspect(ctx, ref, client.TaskInspectOptions{})
+	if err != nil {
+		return "", nil, err
+	}
+
+	found, err = api.ServiceInspect(ctx, task.Task.ServiceID, client.ServiceInspectOptions{})
+	return found.Service.Spec.Name, []swarm.Task{task.Task}, err
+}
+
+// findNodeName returns a node's host name, or else its ID.
+func findNodeName(ctx context.Context, api client.APIClient, id string) string {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	found, _ := api.NodeInspect(ctx, id, client.NodeInspectOptions{}) // only for a message
+	return cmp.Or(found.Node.Description.Hostname, id)
+}
+
+// nodeCli is a Cli with another API client.
+type nodeCli struct {
+	command.Cli
+	api client.APIClient
+}
+
+func (c nodeCli) Client() client.APIClient { return c.api }

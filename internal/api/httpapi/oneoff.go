@@ -1,0 +1,96 @@
+package httpapi
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strconv"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/tunnel"
+)
+
+// OneOff runs one-off commands, and reaches the ports of containers. Errors are as for [Control].
+type OneOff interface {
+	StartCommand(ctx context.Context, service string, command shoalapi.Command) (task string, err error)
+	StopCommand(ctx context.Context, task string) error
+	// KeepCommand returns NotFound unless the task is on this node.
+	KeepCommand(task string, attached bool) error
+	// AllowForward checks and records that the caller reaches a port of a task.
+	AllowForward(ctx context.Context, task string, port uint16) error
+	// DialContainer connects to a port inside a container of this node. It returns [tunnel.ErrGone] if that does not run.
+	DialContainer(ctx context.Context, container string, port uint16) (tunnel.Conn, error)
+}
+
+func (a *api) oneOffRoutes() []route {
+	with := requireBackend(a.OneOff != nil, "one-off commands")
+	return []route{
+		post(shoalapi.PathServiceCommands, with(a.startCommand)).onLeader(),
+		del(shoalapi.PathCommand, with(a.stopCommand)).onLeader(),
+		post(shoalapi.PathCommandKeep, with(a.keepCommand)).onThisNode(),
+		post(shoalapi.PathTaskForward, with(a.allowForward)).onLeader(),
+		post(shoalapi.PathContainerTunnel, with(a.withContainers(a.serveTunnel))).onThisNode().noTimeout(),
+	}
+}
+
+func (a *api) startCommand(c *call) error {
+	var command shoalapi.Command
+	if err := c.readJSON(&command); err != nil {
+		return err
+	}
+
+	task, err := a.OneOff.StartCommand(c.Context(), c.pathParam, command)
+	if err != nil {
+		return err
+	}
+
+	return c.writeJSON(http.StatusOK, shoalapi.CommandStarted{Task: task})
+}
+
+func (a *api) stopCommand(c *call) error { return a.OneOff.StopCommand(c.Context(), c.pathParam) }
+
+func (a *api) keepCommand(c *call) error {
+	return a.OneOff.KeepCommand(c.pathParam, c.queryBool("attached"))
+}
+
+func (a *api) allowForward(c *call) error {
+	port, err := c.queryPort()
+	if err != nil {
+		return err
+	}
+	return a.OneOff.AllowForward(c.Context(), c.pathParam, port)
+}
+
+func (a *api) serveTunnel(c *call) error {
+	port, err := c.queryPort()
+	if err != nil {
+		return err
+	}
+
+	info, err := a.Containers.Inspect(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+
+	h, err := c.hijack(false)
+	if err != nil {
+		return err
+	}
+
+	conn := struct {
+		io.Reader
+		io.WriteCloser
+	}{h.in, h.conn}
+	tunnel.Serve(c.Context(), conn, func(ctx context.Context) (tunnel.Conn, error) {
+		return a.OneOff.DialContainer(ctx, info.ID, port)
+	})
+	return nil
+}
+
+func (c *call) queryPort() (uint16, error) {
+	port, err := strconv.ParseUint(c.query.Get("port"), 10, 16)
+	if err != nil || port == 0 {
+		return 0, invalidArgument("invalid port %q: it must be a number from 1 to 65535", c.query.Get("port"))
+	}
+	return uint16(port), nil
+}

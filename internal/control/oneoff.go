@@ -1,0 +1,162 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+const (
+	// maxCommands is how many one-off commands a service may have at a time.
+	maxCommands = 64
+	// maxCommandSize limits a command's words and variables, in bytes, since they go into a record.
+	maxCommandSize = 128 << 10
+)
+
+// StartCommand creates the side task of a one-off command, from the service's template in force, and returns its ID.
+func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi.Command) (task string, err error) {
+	m, err := c.activeManager()
+	if err != nil {
+		return "", err
+	}
+	if err := checkCommand(command); err != nil {
+		return "", err
+	}
+
+	id := once.RecordID(ctx)
+	who, _ := roles.PersonFrom(ctx)
+	return id, m.Update(ctx, func(tx *store.Tx) error {
+		s, err := findRecord(tx.Snapshot, "service", ref, serviceName)
+		if err != nil {
+			return err
+		}
+
+		inForce, ok := s.InForce()
+		if !ok {
+			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("service %s has never run: it is held for its pre_start "+
+				"steps or its dependencies; see 'shoal service ps %[1]s'", s.Spec.Name))
+		}
+		if countCommands(tx.Snapshot, s.ID) >= maxCommands {
+			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+				"service %s has %d one-off commands, and may have no more: wait for one to end", s.Spec.Name, maxCommands))
+		}
+
+		side := cluster.Side{Kind: cluster.SideRun, ConsoleSize: command.ConsoleSize}
+		t := cluster.NewSideTask(inForce, side, id, m.Store.Now())
+		applyCommand(t.Spec.ContainerSpec, command)
+		if err := template.Check(&swarm.ServiceSpec{Annotations: s.Spec.Annotations, TaskTemplate: t.Spec}); err != nil {
+			return invalidArgument("%s", err)
+		}
+		if err := tx.RequireLevel(cluster.Level4, "a one-off command"); err != nil {
+			return err
+		}
+
+		tx.Write(store.Create(t))
+		audit.Write(tx, who, cluster.Audit{
+			Action: "run",
+			Object: cluster.KindService,
+			Name:   s.Spec.Name,
+			Stack:  s.Spec.Labels[cluster.LabelStack],
+			Detail: "command " + programOf(command), // its arguments may hold a password
+		})
+		return nil
+	})
+}
+
+func checkCommand(c shoalapi.Command) error {
+	all := strings.Join(slices.Concat(c.Entrypoint, c.Args, c.Env, []string{c.User, c.WorkingDir}), " ")
+	switch {
+	case len(all) > maxCommandSize:
+		return invalidArgument("the command has %d bytes, and may have %d: pass long texts on standard input",
+			len(all), maxCommandSize)
+	case strings.ContainsRune(all, 0):
+		return invalidArgument("the command contains a NUL character")
+	case c.WorkingDir != "" && !path.IsAbs(c.WorkingDir):
+		return invalidArgument("the working directory '%s' is invalid, it needs to be an absolute path", c.WorkingDir)
+	}
+
+	for _, variable := range c.Env {
+		if name, _, ok := strings.Cut(variable, "="); !ok || name == "" {
+			return invalidArgument("invalid environment variable %q: it must be NAME=VALUE", variable)
+		}
+	}
+
+	return nil
+}
+
+func countCommands(snap *store.Snapshot, service string) (n int) {
+	for t := range snap.SideTasks(service) {
+		if t.IsOneOff() && t.WantsToRun() && !t.Ended() {
+			n++
+		}
+	}
+	return n
+}
+
+func applyCommand(c *swarm.ContainerSpec, command shoalapi.Command) {
+	if len(command.Entrypoint) > 0 {
+		c.Command = command.Entrypoint
+	}
+	if len(command.Entrypoint)+len(command.Args) > 0 {
+		c.Args = command.Args
+	}
+
+	for _, variable := range command.Env {
+		name, _, _ := strings.Cut(variable, "=")
+		c.Env = slices.DeleteFunc(c.Env, func(v string) bool { return strings.HasPrefix(v+"=", name+"=") })
+		c.Env = append(c.Env, variable)
+	}
+
+	c.User = cmp.Or(command.User, c.User)
+	c.Dir = cmp.Or(command.WorkingDir, c.Dir)
+	c.Init = cmp.Or(command.Init, c.Init, new(true))
+	c.TTY, c.OpenStdin = command.TTY, command.Stdin
+
+	if c.Labels == nil {
+		c.Labels = map[string]string{}
+	}
+	c.Labels[cluster.LabelSide] = string(cluster.SideRun)
+}
+
+func programOf(command shoalapi.Command) string {
+	return cmp.Or(slices.Concat(command.Entrypoint, command.Args, []string{"of the service"})...)
+}
+
+// StopCommand stops the task of a one-off command, unless that has ended.
+func (c *Control) StopCommand(ctx context.Context, task string) error {
+	return c.write(ctx, func(tx *store.Tx) error {
+		old, err := findRecord(tx.Snapshot, "task", task, taskName)
+		switch {
+		case err != nil:
+			return err
+		case !old.IsOneOff():
+			return invalidArgument("task %s is no one-off command", old.Name())
+		case old.Ended() || !old.WantsToRun():
+			return nil
+		}
+
+		t := old.Clone().(*cluster.Task)
+		t.DesiredState = swarm.TaskStateShutdown
+		tx.Write(store.PutSpec(t))
+		return nil
+	})
+}
+
+// AllowForward checks that the person in ctx may reach a port of the task, as with a shell, and records that they did.
+func (c *Control) AllowForward(ctx context.Context, task string, port uint16) error {
+	return c.allowInside(ctx, task, "port-forward", fmt.Sprint("port ", port))
+}

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"syscall"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/tunnel"
+	"shoal.dev/shoal/internal/network/netns"
+)
+
+// oneOffBackend implements [httpapi.OneOff].
+type oneOffBackend struct {
+	*control.Control
+	node *localNode
+}
+
+func (b oneOffBackend) KeepCommand(task string, attached bool) error {
+	if m := b.node.member.Load(); m != nil && m.agent.Load() != nil {
+		return m.agent.Load().KeepCommand(task, attached)
+	}
+	return errdefs.ErrUnavailable.WithMessage("this node runs no tasks")
+}
+
+func (b oneOffBackend) DialContainer(ctx context.Context, id string, port uint16) (tunnel.Conn, error) {
+	info, err := b.node.engine.Inspect(ctx, id)
+	if errdefs.IsNotFound(err) || err == nil && !info.State.Running {
+		return nil, tunnel.ErrGone
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	ns, err := netns.Open(fmt.Sprintf("/proc/%d/ns/net", info.State.Pid))
+	if err != nil {
+		return nil, tunnel.ErrGone // it has just exited
+	}
+	defer ns.Close()
+
+	var conn *net.TCPConn
+	err = ns.Do(func() (err error) {
+		conn, err = dialInside(ctx, ownAddresses(info), port)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return conn, nil
+}
+
+// ownAddresses returns the addresses at which a program in the container may listen, the most likely first.
+func ownAddresses(info *container.InspectResponse) []netip.Addr {
+	addrs := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
+	if info.NetworkSettings == nil {
+		return addrs
+	}
+
+	networks := info.NetworkSettings.Networks
+	for _, name := range slices.Sorted(maps.Keys(networks)) {
+		if n := networks[name]; n != nil && n.IPAddress.IsValid() {
+			addrs = append(addrs, n.IPAddress)
+		}
+	}
+	return addrs
+}
+
+// dialInside connects to the first address that accepts, from the calling thread and so from its namespace.
+func dialInside(ctx context.Context, addrs []netip.Addr, port uint16) (*net.TCPConn, error) {
+	var first error
+	for _, addr := range addrs {
+		conn, err := new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, netip.AddrPortFrom(addr, port))
+		if err == nil {
+			return conn, nil
+		}
+		if first == nil {
+			first = err
+		}
+	}
+
+	if errors.Is(first, syscall.ECONNREFUSED) {
+		return nil, fmt.Errorf("nothing listens on port %d", port)
+	}
+	return nil, first
+}
