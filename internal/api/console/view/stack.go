@@ -168,11 +168,17 @@ func (r Reader) Source(ref string) (*wire.Source, error) {
 			continue
 		}
 
-		var stored struct{ Files []wire.File }
+		var stored struct{ Files, Attachments []wire.File }
 		if err := json.Unmarshal(c.Spec.Data, &stored); err != nil {
 			return nil, fmt.Errorf("reading config %s, a revision of stack %s: %w", c.Spec.Name, stack, err)
 		}
-		return &wire.Source{Revision: revisionNumber(c), Latest: r.LatestRevision(stack), Files: stored.Files}, nil
+
+		return &wire.Source{
+			Revision:    revisionNumber(c),
+			Latest:      r.LatestRevision(stack),
+			Files:       stored.Files,
+			Attachments: stored.Attachments,
+		}, nil
 	}
 
 	if number != "" {

@@ -177,6 +177,8 @@ type Source struct {
 	Revision int
 	Latest   int // the stack's newest revision
 	Files    []File
+	// Attachments are the Compose files that Files include or extend.
+	Attachments []File `json:",omitempty"`
 }
 
 // Activity is the view "activity" or "activity/STACK".

@@ -62,7 +62,8 @@ type Input struct {
 	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).
 	Revision int    `json:",omitempty"`
 	Files    []File `json:",omitempty"` // deploy: the Compose files, in merge order
-	// Attachments are the files that Files refer to, such as ".env" for variables. They are not stored (deploy).
+	// Attachments are the files that Files refer to, such as ".env" for variables. Of them, only Compose files are
+	// stored (deploy).
 	Attachments []File `json:",omitempty"`
 	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
 	// AcceptCorrections is --accept-corrections (deploy).

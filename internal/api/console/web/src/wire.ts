@@ -389,6 +389,7 @@ export interface Source {
   Revision: number;
   Latest: number;
   Files?: File[] | null;
+  Attachments?: File[];
 }
 
 export interface SpreadGroup {

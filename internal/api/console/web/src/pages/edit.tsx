@@ -44,7 +44,8 @@ const baseName = (path: string) => path.split(/[/\\]/).at(-1)!;
 
 function newDraft(name: string, base: Source): Draft {
   const files = base.Files?.length ? filesOf(base) : [{ Name: "compose.yaml", Text: name ? "" : example }];
-  return { base, name, files, variables: "", attachments: [], prune: false, acceptCorrections: false };
+  const attachments = base.Attachments ?? [];
+  return { base, name, files, variables: "", attachments, prune: false, acceptCorrections: false };
 }
 
 function toInput({ base, name, files, variables, attachments, prune, acceptCorrections }: Draft): Input {
