@@ -96,6 +96,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/compose", client("internal/control/runnable", "internal/cluster/template")},
 	{"cmd/shoal/internal/console", client("internal/api/console/wire")},
 	{"cmd/shoal/...", client()},
+	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi"}},
 	{"cmd/internal/*", []string{"cmd/internal/setup", "internal/monitor/doctor"}},
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},

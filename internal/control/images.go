@@ -60,10 +60,10 @@ func (c *Control) SwarmImages(ctx context.Context, stack string) ([]shoalapi.Swa
 	}
 
 	out := []shoalapi.SwarmImage{}
-	users := snap.ImageUsers()
+	describe := describeImages(snap)
 	for img := range store.List[*cluster.Image](snap) {
 		if stack == "" || img.BelongsTo(stack) {
-			out = append(out, describeImage(snap, img, users[img.ID]))
+			out = append(out, describe(img))
 		}
 	}
 
@@ -71,13 +71,22 @@ func (c *Control) SwarmImages(ctx context.Context, stack string) ([]shoalapi.Swa
 	return out, nil
 }
 
-func describeImage(snap *store.Snapshot, img *cluster.Image, users []string) shoalapi.SwarmImage {
-	return shoalapi.SwarmImage{
-		Image:        *img,
-		Reference:    img.Ref(),
-		Copies:       len(snap.ReadyHolders(img)),
-		WantedCopies: snap.WantedCopies(img),
-		Users:        users,
+// describeImages returns a function that gives the API's representation of the images of snap.
+func describeImages(snap *store.Snapshot) func(*cluster.Image) shoalapi.SwarmImage {
+	users, current := snap.ImageUsers(), snap.CurrentImages()
+	return func(img *cluster.Image) shoalapi.SwarmImage {
+		out := shoalapi.SwarmImage{
+			Image:        *img,
+			Reference:    img.Ref(),
+			Copies:       len(snap.ReadyHolders(img)),
+			WantedCopies: snap.WantedCopies(img),
+			Users:        users[img.ID],
+			Current:      current[img.ID],
+		}
+		if what, why := snap.ImageProblem(img); what != "" && len(out.Users) > 0 {
+			out.Problem = fmt.Sprintf("%s %s: %s", img.DisplayName(), what, why)
+		}
+		return out
 	}
 }
 
@@ -118,7 +127,7 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 
 	snap = m.Store.Snapshot()
 	stored, _ := store.Get[*cluster.Image](snap, img.ID)
-	out := describeImage(snap, cmp.Or(stored, img), snap.ImageUsers()[img.ID])
+	out := describeImages(snap)(cmp.Or(stored, img))
 	out.Reference = img.Ref()
 	return &out, nil
 }

@@ -99,7 +99,7 @@ func pinSwarmTag(snap *store.Snapshot, spec *swarm.ServiceSpec, found []localIma
 // error if one that old, which may be nil, did not name is unknown.
 func (m *Manager) useImages(tx *store.Tx, s, old *cluster.Service, local []localImage) (notices []string, err error) {
 	for _, l := range local {
-		notice, err := shareLocalImage(tx, l, old == nil)
+		notice, err := shareLocalImage(tx, l, old == nil || currentImage(old) != currentImage(s))
 		if err != nil {
 			return nil, err
 		}
@@ -128,8 +128,8 @@ func (m *Manager) useImages(tx *store.Tx, s, old *cluster.Service, local []local
 }
 
 // shareLocalImage writes the record of a local image, and returns what to tell the user of a plain tag. That is nothing
-// for an update that leaves the tag where it is.
-func shareLocalImage(tx *store.Tx, l localImage, isNewService bool) (notice string, err error) {
+// for an update that leaves the service and the tag with their images.
+func shareLocalImage(tx *store.Tx, l localImage, isNewToService bool) (notice string, err error) {
 	name := l.record.Names[0]
 	if cluster.IsSwarmImage(name) {
 		if err := tx.RequireLevel(cluster.Level4, imageFeature); err != nil {
@@ -144,7 +144,7 @@ func shareLocalImage(tx *store.Tx, l localImage, isNewService bool) (notice stri
 			"only after 'shoal swarm finish-upgrade'.", name, l.node), nil
 	}
 
-	if had, ok := tx.ImageByRef(name); isNewService || !ok || had.ID != l.record.ID {
+	if had, ok := tx.ImageByRef(name); isNewToService || !ok || had.ID != l.record.ID {
 		notice = fmt.Sprintf("%s is in no registry: nodes that lack it get the one of %s.", name, l.node)
 	}
 	return notice, putImage(tx, l.record, time.Time{})

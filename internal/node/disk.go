@@ -14,6 +14,7 @@ import (
 	imagetypes "github.com/moby/moby/api/types/image"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
@@ -183,7 +184,7 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 		if !due && !m.isFull(used) {
 			return nil
 		}
-		if !m.isInRegistry(ctx, img.ID) {
+		if !isSwarmsCopy(img) && !m.isInRegistry(ctx, img.ID) {
 			continue
 		}
 
@@ -202,6 +203,13 @@ func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
 	}
 
 	return nil
+}
+
+// isSwarmsCopy reports whether an image is only known as one that was fetched from the swarm. If the node is one of
+// its keepers, its blobs stay.
+func isSwarmsCopy(img imagetypes.Summary) bool {
+	isOwn := func(ref string) bool { return !cluster.IsSwarmImage(ref) }
+	return len(img.RepoTags) == 0 && len(img.RepoDigests) > 0 && !slices.ContainsFunc(img.RepoDigests, isOwn)
 }
 
 // isInRegistry reports whether an image is known to have been pulled or pushed. Any other may be the only copy.

@@ -28,9 +28,12 @@ type Retirement struct {
 	API      client.APIClient
 	DialNode func(id string) (*client.Client, error)
 	Node     swarm.Node
-	// Timeout bounds the wait for the node's tasks. With Force they need only stop, and not run elsewhere.
+	// Timeout bounds the wait for the node's tasks, and that for its images. With Force tasks need only stop, and not
+	// run elsewhere, and images are not waited for.
 	Timeout time.Duration
 	Force   bool
+
+	holdsImages bool
 }
 
 // Step is one part of a retirement.
@@ -41,8 +44,9 @@ type Step struct {
 
 // The names of the steps that callers treat specially.
 const (
-	MoveTasks = "move tasks"
-	Leave     = "leave"
+	MoveTasks  = "move tasks"
+	MoveImages = "move images"
+	Leave      = "leave"
 )
 
 // Steps returns the steps that the node needs, in order. Each has a deadline.
@@ -60,6 +64,9 @@ func (r *Retirement) Steps() (steps []Step) {
 	add(MoveTasks, r.waitForTasks)
 	if r.Node.Spec.Role == swarm.NodeRoleManager {
 		add("demote", r.demote)
+	}
+	if r.holdsImages && !r.Force {
+		add(MoveImages, r.waitForImages)
 	}
 	if !isDown(r.Node) {
 		add(Leave, r.leave)

@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxBackupSize limits an uploaded backup, in bytes. A swarm with 100,000 tasks needs about 200 MB.
 const maxBackupSize = 2 << 30
+
+// imageBackupTimeout bounds a backup of images, which may have to be fetched first.
+const imageBackupTimeout = 6 * time.Hour
 
 // Maintenance provides a swarm's health checks, backups and recovery.
 type Maintenance interface {
@@ -21,6 +25,10 @@ type Maintenance interface {
 	// Backup writes all records, including keys and secrets, from this manager's replica. Errors before the first
 	// write are as for [Control]. A later error leaves a truncated backup, which Restore rejects.
 	Backup(ctx context.Context, w io.Writer) error
+	// BackupImages writes an archive with the images of the services' current specs that only the swarm has, and of
+	// which a copy is up. It returns NotFound if there are none. BackupImagesTo stores that archive in a backup place.
+	BackupImages(ctx context.Context, w io.Writer) error
+	BackupImagesTo(ctx context.Context, place string) (id string, err error)
 	// Restore creates a single-node swarm from a backup. It returns Unavailable if the node is in a swarm, and
 	// InvalidArgument for an invalid backup or address. In those cases nothing changes.
 	Restore(ctx context.Context, r RestoreRequest, backup io.Reader) (nodeID string, err error)
@@ -46,6 +54,8 @@ func (a *api) maintenanceRoutes() []route {
 		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)),
 		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)),
 		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().previewable().noTimeout(),
+		post(shoalapi.PathBackupImages, with(a.backupImages)).onThisNode().readOnly().withTimeout(imageBackupTimeout),
+		post(shoalapi.PathPlaceImages, with(a.backupImagesTo)).onThisNode().withTimeout(imageBackupTimeout),
 		get(shoalapi.PathSwarmBackup, refuseBackupByGet),
 		post(shoalapi.PathSwarmAddress, with(a.readdress)).onThisNode().previewable().
 			withTimeout(membershipTimeout),
@@ -87,6 +97,19 @@ func refuseBackupByGet(c *call) error {
 func (a *api) backupSwarm(c *call) error {
 	c.w.Header().Set("Content-Type", shoalapi.MediaTypeBackup)
 	return a.Maintenance.Backup(c.Context(), c.w)
+}
+
+func (a *api) backupImages(c *call) error {
+	c.w.Header().Set("Content-Type", "application/x-tar")
+	return a.Maintenance.BackupImages(c.Context(), c.w)
+}
+
+func (a *api) backupImagesTo(c *call) error {
+	id, err := a.Maintenance.BackupImagesTo(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
 }
 
 func (a *api) restoreSwarm(c *call) error {

@@ -36,4 +36,8 @@ type SwarmImage struct {
 	WantedCopies int
 	// Users lists the names of the services and revisions that use the image, sorted.
 	Users []string `json:",omitempty"`
+	// Current means that a service makes its tasks from the image, and does not just keep it for a rollback.
+	Current bool `json:",omitempty"`
+	// Problem is a sentence about the copies that an image in use lacks.
+	Problem string `json:",omitempty"`
 }

@@ -22,6 +22,7 @@ const (
 	// PathSwarmBackup changes nothing but takes a POST, because proxies that offer a read-only view of the socket let
 	// every GET pass.
 	PathSwarmBackup   = Prefix + "/swarm/backup"
+	PathBackupImages  = Prefix + "/swarm/backup/images"
 	PathSwarmRestore  = Prefix + "/swarm/restore"
 	PathSwarmAddress  = Prefix + "/swarm/address"
 	PathFinishUpgrade = Prefix + "/swarm/finish-upgrade"
@@ -85,6 +86,7 @@ const (
 	// PathPlacePassword takes a POST for the same reason as [PathSwarmBackup].
 	PathPlacePassword Pattern = Prefix + "/backups/{id}/password"
 	PathPlaceSwarm    Pattern = Prefix + "/backups/{id}/swarm"
+	PathPlaceImages   Pattern = Prefix + "/backups/{id}/images"
 )
 
 // The edge and DNS zones.

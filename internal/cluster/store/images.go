@@ -1,7 +1,9 @@
 package store
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -107,4 +109,57 @@ func (s *Snapshot) WantedCopies(img *cluster.Image) int {
 		}
 	}
 	return max(count, 1)
+}
+
+// ImageProblem words a lack of copies: what continues a sentence that begins with the image, and why gives the cause
+// or the way out. Both are "" if the image has the copies that it could have.
+func (s *Snapshot) ImageProblem(img *cluster.Image) (what, why string) {
+	var down, fetching []string
+	for _, id := range img.Nodes() {
+		switch n, ok := Get[*cluster.Node](s, id); {
+		case !ok:
+		case slices.Contains(img.Holders, id) && !s.isReady(id):
+			down = append(down, n.Description.Hostname)
+		case !slices.Contains(img.Holders, id):
+			fetching = append(fetching, n.Description.Hostname)
+		}
+	}
+
+	slices.Sort(down)
+	slices.Sort(fetching)
+	copies, wanted := len(s.ReadyHolders(img)), s.WantedCopies(img)
+	what = fmt.Sprintf("has %d of %d copies", copies, wanted)
+	switch {
+	case copies >= wanted:
+		return "", ""
+	case copies == 0 && len(down) > 0:
+		return "is only on nodes that are down", "bring back " + strings.Join(down, " or ") + ", or build it again"
+	case s.IsSought(img):
+		return "is on no node", "load it from a backup, or build it again"
+	case len(fetching) > 0:
+		return what, "not yet on " + strings.Join(fetching, ", ")
+	case len(down) > 0:
+		return what, "waiting for " + strings.Join(down, ", ")
+	}
+
+	return what, "the swarm is picking a node"
+}
+
+// CurrentImages returns the IDs of the swarm's images from which services make their tasks.
+func (s *Snapshot) CurrentImages() map[string]bool {
+	ids := map[string]bool{}
+	if s.Count(cluster.KindImage) == 0 {
+		return ids
+	}
+
+	for svc := range List[*cluster.Service](s) {
+		for _, template := range svc.Templates() {
+			for ref := range cluster.ImageRefs(template) {
+				if img, ok := s.ImageByRef(ref); ok {
+					ids[img.ID] = true
+				}
+			}
+		}
+	}
+	return ids
 }

@@ -36,6 +36,7 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		checkVolumeLabels(was.Mounts, c.Mounts),
 		checkVolumeLabelsKept(was.Mounts, c.Mounts),
 		f.checkBackupsFollowed(old, spec),
+		f.checkImages(old, spec),
 		f.checkPorts(old, spec),
 		f.checkAliases(old, spec),
 		f.checkRoutes(old, spec),

@@ -55,6 +55,7 @@ func builtIns() []Rule {
 			volumeProblem(cluster.VolumeUnsaved, "has no backup problem any more")),
 		builtIn("volume-diverged", warning, atOnce, "a lost node returned with data",
 			volumeProblem(cluster.VolumeDiverged, "has no old data left")),
+		builtIn("image-copies", warning, minute, "an image in use lacks copies", eachRecord(imageCopies)),
 		builtIn("receiver-failed", warning, minute, "a receiver cannot be reached", eachRecord(receiverFailed)),
 	}
 }

@@ -8,8 +8,10 @@ package restic
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strings"
@@ -21,6 +23,7 @@ import (
 const (
 	swarmRepository = "swarm"
 	swarmFileName   = "swarm.backup"
+	imagesFileName  = "swarm.images"
 )
 
 // Repository is an opened place. It is safe for concurrent use.
@@ -112,6 +115,20 @@ func (r *Repository) admit(ctx context.Context, access cluster.BackupAccess) err
 
 // SaveSwarm stores a backup of the swarm's records, reads it back, and returns its ID.
 func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string, records []byte) (string, error) {
+	return saveSwarmFile(ctx, access, swarmID, swarmFileName, bytes.NewReader(records))
+}
+
+// SaveImages is like [SaveSwarm] for an archive of the swarm's images.
+func SaveImages(ctx context.Context, access cluster.BackupAccess, swarmID string, tar io.ReadSeeker) (string, error) {
+	return saveSwarmFile(ctx, access, swarmID, imagesFileName, tar)
+}
+
+func saveSwarmFile(
+	ctx context.Context,
+	access cluster.BackupAccess,
+	swarmID, name string,
+	content io.ReadSeeker,
+) (string, error) {
 	inner := access
 	inner.Address = strings.TrimRight(access.Address, "/") + "/" + swarmRepository
 	r, err := Open(inner, "")
@@ -132,17 +149,24 @@ func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string,
 	}
 
 	made, err := r.writeSnapshot(ctx, command{
-		args:     []string{"--host=" + swarmID, "--stdin", "--stdin-filename=" + swarmFileName},
-		stdin:    bytes.NewReader(records),
+		args:     []string{"--host=" + swarmID, "--stdin", "--stdin-filename=" + name},
+		stdin:    content,
 		lockWait: time.Minute,
 	})
 	if err != nil {
 		return "", err
 	}
 
-	id, stored := made.ID, &Tail{Limit: len(records) + 1}
-	err = r.run(ctx, command{args: []string{"dump", "--no-lock", id, "/" + swarmFileName}, stdout: stored})
-	if err == nil && !bytes.Equal(stored.kept, records) {
+	id, sent, stored := made.ID, sha256.New(), sha256.New()
+	if _, err := content.Seek(0, io.SeekStart); err != nil {
+		return id, err
+	}
+	if _, err := io.Copy(sent, content); err != nil {
+		return id, err
+	}
+
+	err = r.run(ctx, command{args: []string{"dump", "--no-lock", id, "/" + name}, stdout: stored})
+	if err == nil && !bytes.Equal(stored.Sum(nil), sent.Sum(nil)) {
 		err = fmt.Errorf("backup %s differs from what was sent", id)
 	}
 

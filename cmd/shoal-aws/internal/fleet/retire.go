@@ -139,15 +139,21 @@ func (r *retirer) runSteps(ctx context.Context, id string) error {
 		Node:     result.Node,
 		Timeout:  moveTime(result.Node),
 	}
+	if err := plan.FindImages(inspectCtx); err != nil {
+		r.Log.Warn("cannot tell whether a node keeps images", "node", id, "error", err)
+	}
+
 	for _, step := range plan.Steps() {
-		if step.Name == retire.MoveTasks && plan.Timeout <= 0 {
+		isMove := step.Name == retire.MoveTasks || step.Name == retire.MoveImages
+		plan.Timeout = moveTime(plan.Node)
+		if isMove && plan.Timeout <= 0 {
 			continue
 		}
 
 		switch err := step.Do(ctx); {
 		case err == nil:
-		case step.Name == retire.MoveTasks && ctx.Err() == nil: // the machine ends all the same
-			r.Log.Warn("a node's tasks have not moved in time", "node", id, "error", err)
+		case isMove && ctx.Err() == nil: // the machine ends all the same
+			r.Log.Warn("a node's tasks or images have not moved in time", "node", id, "error", err)
 		default:
 			return fmt.Errorf("%s: %w", step.Name, err)
 		}

@@ -61,7 +61,10 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 		return err
 	}
 
-	steps := r.steps()
+	steps, err := r.steps(ctx)
+	if err != nil {
+		return err
+	}
 	if dryrun.IsActive(r.cli) {
 		return r.preview(ctx, steps)
 	}
@@ -102,7 +105,7 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	return nil
 }
 
-func (r *retirement) steps() []retire.Step {
+func (r *retirement) steps(ctx context.Context) ([]retire.Step, error) {
 	api := r.swarm.api
 	plan := retire.Retirement{
 		API:      api,
@@ -111,7 +114,10 @@ func (r *retirement) steps() []retire.Step {
 		Timeout:  r.timeout,
 		Force:    r.force,
 	}
-	return plan.Steps()
+	if err := plan.FindImages(ctx); err != nil {
+		return nil, err
+	}
+	return plan.Steps(), nil
 }
 
 // findNode resolves ref, and refuses a node whose retirement could not be completed.

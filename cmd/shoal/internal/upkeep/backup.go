@@ -30,6 +30,7 @@ const backupMagic = "SHOALBK1"
 
 func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 	var place string
+	var withImages bool
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-|--to PLACE",
 		Short: "Save the swarm's state to a file or a backup place",
@@ -39,7 +40,10 @@ and interrupts nothing. Both the daemon and the client verify the backup by
 reading it back.
 
 The file is not encrypted and holds the swarm's private keys and every secret.
-Only its owner can read it. In a backup place it is encrypted.`,
+Only its owner can read it. In a backup place it is encrypted.
+
+The services' images that only the swarm has go to FILE.images with
+--with-images, and always to a backup place.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if place != "" {
 				return cli.NoArgs(cmd, args)
@@ -50,12 +54,13 @@ Only its owner can read it. In a backup place it is encrypted.`,
 			if place != "" {
 				return runBackupTo(cmd.Context(), dockerCLI, place)
 			}
-			return runBackup(cmd.Context(), dockerCLI, args[0])
+			return runBackup(cmd.Context(), dockerCLI, args[0], withImages)
 		},
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 	cmd.Flags().StringVar(&place, "to", "", "Save it in this backup `place`")
+	cmd.Flags().BoolVar(&withImages, "with-images", false, "Also save the swarm's images, to FILE.images")
 	return cmd
 }
 
@@ -68,10 +73,13 @@ func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error
 
 	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s. To fetch the file, with the place's address:\n"+
 		"restic -r ADDRESS/swarm dump %.8s swarm.backup >swarm.backup\n", place, out.ID)
-	return nil
+	return backUpImagesTo(ctx, dockerCLI, place)
 }
 
-func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
+func runBackup(ctx context.Context, dockerCLI command.Cli, file string, withImages bool) error {
+	if file == "-" && withImages {
+		return errors.New("--with-images writes a second file, FILE.images: name a file instead of -")
+	}
 	if file == "-" && dockerCLI.Out().IsTerminal() {
 		return errors.New("cowardly refusing to save to a terminal. Name a file or redirect")
 	}
@@ -90,24 +98,37 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string) error {
 	}
 
 	if dryrun.IsActive(dockerCLI) {
+		if withImages {
+			dryrun.Note(dockerCLI, "The images that only the swarm has would be saved to "+file+".images.")
+		}
 		return nil
 	}
 	if file == "-" {
-		return checkBackup(io.TeeReader(resp.Body, dockerCLI.Out()))
+		if err := checkBackup(io.TeeReader(resp.Body, dockerCLI.Out())); err != nil {
+			return err
+		}
+
+		warnOfImagesLeftOut(ctx, dockerCLI)
+		return nil
 	}
 
-	size, err := writeBackup(file, resp.Body)
+	size, err := writeBackup(file, resp.Body, checkBackup)
 	if err != nil {
 		return err
 	}
 
 	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s (%s)\n", file, units.HumanSize(float64(size)))
 	fmt.Fprintln(dockerCLI.Err(), "WARNING: the file holds the swarm's private keys and secrets and is not encrypted")
+	if withImages {
+		return backUpImages(ctx, dockerCLI, file+".images")
+	}
+
+	warnOfImagesLeftOut(ctx, dockerCLI)
 	return nil
 }
 
 // writeBackup writes a backup to a temporary file, verifies it by reading it back, and only then renames it to file.
-func writeBackup(file string, from io.Reader) (size int64, err error) {
+func writeBackup(file string, from io.Reader, check func(io.Reader) error) (size int64, err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+".*") // 0600
 	if err != nil {
 		return 0, err
@@ -129,7 +150,7 @@ func writeBackup(file string, from io.Reader) (size int64, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return 0, err
 	}
-	if err := checkBackup(f); err != nil {
+	if err := check(f); err != nil {
 		return 0, err
 	}
 	if err := f.Close(); err != nil { // Windows cannot rename an open file

@@ -39,6 +39,7 @@ func Config(e engine.Engine, s *Swarm) httpapi.Config {
 		Scheduler:   s,
 		TaskLogs:    s,
 		Jobs:        s.Control,
+		SwarmImages: s.Control,
 		Control:     s.Control,
 		Version:     "0.1.0",
 	}

@@ -1,6 +1,7 @@
 package apitest
 
 import (
+	"archive/tar"
 	"bytes"
 	"context"
 	"errors"
@@ -209,6 +210,25 @@ func (s *Swarm) Backup(ctx context.Context, w io.Writer) error {
 	}
 
 	return snap.Backup(w)
+}
+
+// BackupImages implements [httpapi.Maintenance]. It writes an archive that has an empty index.
+func (s *Swarm) BackupImages(ctx context.Context, w io.Writer) error {
+	if _, err := s.Control.Snapshot(ctx); err != nil {
+		return err
+	}
+
+	archive := tar.NewWriter(w)
+	if err := archive.WriteHeader(&tar.Header{Name: "index.json"}); err != nil {
+		return err
+	}
+	return archive.Close()
+}
+
+// BackupImagesTo implements [httpapi.Maintenance]. It checks the place's name, and stores nothing.
+func (s *Swarm) BackupImagesTo(ctx context.Context, place string) (string, error) {
+	_, err := s.Control.BackupAccess(ctx, place)
+	return "0123456789abcdef", err
 }
 
 // Restore implements [httpapi.Maintenance]. It checks the backup, but keeps the records that it has.

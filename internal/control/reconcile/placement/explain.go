@@ -181,7 +181,7 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 		}
 	case filterPlatform:
 		var want []string
-		for _, p := range pl.task.Spec.Placement.Platforms {
+		for _, p := range pl.platforms {
 			want = append(want, p.OS+"/"+p.Architecture)
 		}
 

@@ -199,6 +199,7 @@ func sameRequirements(a, b *cluster.Task) bool {
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(requiredPlugins(x), requiredPlugins(y))) &&
 		(x.ContainerSpec == y.ContainerSpec || cluster.FindLevel4Feature(x) == cluster.FindLevel4Feature(y)) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(cluster.GPUsOf(x), cluster.GPUsOf(y))) &&
+		swarmImageID(x) == swarmImageID(y) &&
 		(x.Placement == y.Placement || reflect.DeepEqual(x.Placement, y.Placement)) &&
 		(x.Resources == y.Resources || reflect.DeepEqual(cluster.Reservations(x), cluster.Reservations(y)))
 }

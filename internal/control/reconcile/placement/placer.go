@@ -78,6 +78,7 @@ type placer struct {
 	ports       []cluster.HostPort
 	plugins     []swarm.PluginDescription
 	gpus        []string
+	platforms   []swarm.Platform
 	encrypted   bool // the tasks use an encrypted network
 	maxReplicas int
 	spread      []string // the labels of the spread preferences
@@ -109,6 +110,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl.ports = cluster.FixedHostPorts(t.HostPorts)
 	pl.plugins = requiredPlugins(&t.Spec)
 	pl.gpus = cluster.GPUsOf(&t.Spec)
+	pl.platforms = findPlatforms(set.snap, &t.Spec)
 
 	networks := cluster.SwarmNetworkIDs(&t.Spec)
 	for _, a := range t.NetworksAttachments { // includes the routing mesh
@@ -122,11 +124,9 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl.generic = requestedAmounts(pl.reserve.GenericResources)
 
 	var constraints []cluster.Constraint
-	var platforms []swarm.Platform
 	valid := true
 	if p := t.Spec.Placement; p != nil {
 		pl.maxReplicas = int(min(p.MaxReplicas, 1<<31-1))
-		platforms = p.Platforms
 		for _, e := range p.Constraints {
 			c, err := cluster.ParseConstraint(e)
 			valid = valid && err == nil
@@ -182,7 +182,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 			cand.blocked = filterEncryption
 		case !valid || slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(info.Node) }):
 			cand.blocked = filterConstraints
-		case !cluster.SupportsPlatform(platforms, info.Description.Platform):
+		case !cluster.SupportsPlatform(pl.platforms, info.Description.Platform):
 			cand.blocked = filterPlatform
 		}
 

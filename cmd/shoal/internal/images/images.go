@@ -1,0 +1,131 @@
+// Package images adds the images that the swarm keeps to `image ls`.
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// maxListSize is the read limit for the list of images, in bytes.
+const maxListSize = 64 << 20
+
+// AddFlags adds --swarm to `image ls` and `images`.
+func AddFlags(root *cobra.Command, cli command.Cli) {
+	for _, path := range [][]string{{"image", "ls"}, {"images"}} {
+		if ls, _, err := root.Find(path); err == nil {
+			addSwarmFlag(ls, cli)
+		}
+	}
+}
+
+func addSwarmFlag(ls *cobra.Command, cli command.Cli) {
+	run := ls.RunE
+	swarm := ls.Flags().Bool("swarm", false, "List the images that the swarm keeps")
+	ls.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*swarm {
+			return run(cmd, args)
+		}
+
+		format, err := chooseFormat(cmd.Flags(), args)
+		if err != nil {
+			return err
+		}
+		return runList(cmd.Context(), cli, format)
+	}
+}
+
+// chooseFormat returns the format for [daemon.Print], or an error for what selects among a node's images.
+func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error) {
+	if len(args) > 0 {
+		return "", errors.New("--swarm lists all images, and takes no name")
+	}
+	for _, name := range []string{"all", "digests", "filter", "no-trunc", "tree"} {
+		if flags.Changed(name) {
+			return "", errors.New("--swarm cannot be combined with --" + name)
+		}
+	}
+
+	if quiet, _ := flags.GetBool("quiet"); quiet {
+		return "{{.Reference}}", nil
+	}
+	if format = flags.Lookup("format").Value.String(); format == "table" {
+		return "", nil
+	}
+	return format, nil
+}
+
+// List returns the images that the swarm keeps. The swarm of an older daemon has none.
+func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err error) {
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, maxListSize, &all)
+	if errdefs.IsNotFound(err) {
+		return nil, nil
+	}
+	return all, err
+}
+
+func runList(ctx context.Context, cli command.Cli, format string) error {
+	var all []shoalapi.SwarmImage
+	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, maxListSize, &all)
+	if err != nil {
+		return err
+	}
+
+	values := make([]any, len(all))
+	for i := range all {
+		values[i] = all[i]
+	}
+	return daemon.Print(cli, format, body, func(w io.Writer) { printImages(w, all) }, values...)
+}
+
+func printImages(w io.Writer, all []shoalapi.SwarmImage) {
+	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
+	fmt.Fprintln(t, "IMAGE\tID\tSIZE\tCOPIES\tUSED BY")
+	for _, img := range all {
+		name, _, _ := strings.Cut(img.DisplayName(), "@")
+		fmt.Fprintf(t, "%s\t%.12s\t%s\t%d/%d\t%s\n", name, strings.TrimPrefix(img.ID, "sha256:"),
+			units.HumanSizeWithPrecision(float64(img.Size), 3), img.Copies, img.WantedCopies, formatUsers(img.Users))
+	}
+	_ = t.Flush() // w is a buffer
+
+	heading := "\nProblems:\n"
+	for _, img := range all {
+		if img.Problem != "" {
+			fmt.Fprintf(w, "%s  %s\n", heading, daemon.Printable(img.Problem))
+			heading = ""
+		}
+	}
+}
+
+// formatUsers names the first user, a service if there is one, and counts the rest.
+func formatUsers(users []string) string {
+	if len(users) == 0 {
+		return "-"
+	}
+
+	first := users[len(users)-1]
+	for _, name := range users {
+		if !strings.Contains(name, ".revision.") {
+			first = name
+			break
+		}
+	}
+
+	if len(users) == 1 {
+		return first
+	}
+	return fmt.Sprintf("%s +%d", first, len(users)-1)
+}
