@@ -95,6 +95,8 @@ type Config struct {
 	Membership Membership
 	// Volumes may be nil: tasks then take whatever the node has under a volume's name.
 	Volumes Volumes
+	// Peers may be nil: a tag then means the registry's image or the node's own.
+	Peers Peers
 	// KeptImages may be nil: the node then keeps none of the swarm's images. FetchBlobs gets them from other nodes.
 	KeptImages engine.KeptImages
 	FetchBlobs engine.FetchFunc

@@ -10,7 +10,7 @@ import (
 
 // imageOf returns the task's image with its current credentials.
 func (s *fileStore) imageOf(t *cluster.Task) protocol.Image {
-	image := protocol.Image{Ref: t.Spec.ContainerSpec.Image}
+	image := protocol.Image{Ref: t.Spec.ContainerSpec.Image, Service: t.ServiceID}
 	if f, ok := s.get(t.ServiceID); ok {
 		byRepository, _ := f.Credentials() // see decodeAuth
 		image.Auth = byRepository[cluster.Repository(image.Ref)]

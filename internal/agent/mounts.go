@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // maxMountFetches is the number of mounted images that a task fetches at a time.
@@ -24,7 +23,7 @@ func (r *runner) fetchMountedImages(taskCtx context.Context, t *cluster.Task) er
 		}
 
 		group.Go(func() error {
-			if err := r.agent.FetchImage(ctx, protocol.Image{Ref: m.Source}); err != nil {
+			if err := r.waitForSwarmImage(ctx, m.Source); err != nil {
 				return fmt.Errorf("get the files to mount at %s: %w", m.Target, err)
 			}
 			return nil

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -9,9 +10,12 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/jsonstream"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -20,6 +24,9 @@ const (
 	pullTimeout = time.Hour
 	// registryTimeout is how long a task waits for the registry's first response if the node has a copy of the image.
 	registryTimeout = 1500 * time.Millisecond
+	// minFetchBackoff and maxFetchBackoff bound the delay before a task asks again for one of the swarm's images.
+	minFetchBackoff = 250 * time.Millisecond
+	maxFetchBackoff = 5 * time.Second
 )
 
 var errRegistrySilent = fmt.Errorf("the registry did not respond within %s", registryTimeout)
@@ -32,23 +39,111 @@ type imagePull struct {
 	err       error
 }
 
-// ensureImage pulls the task's image, unless it is pinned by digest and already present. As in Docker, a failed pull
-// is an error only if the node has no copy of the image.
+// Peers knows the images of other nodes; see [engine.Peers].
+type Peers interface {
+	Find(ctx context.Context, ref, service string) (engine.ImageContent, error)
+	// Prove shows in the background that the service may pull a pinned image, unless the leader knows that.
+	Prove(ref, service string, auth *registry.AuthConfig)
+}
+
+// ensureImage gets the task's image.
 func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) error {
-	ref := t.Spec.ContainerSpec.Image
-	if strings.Contains(ref, "@sha256:") && r.agent.checkImage(taskCtx, ref) == nil {
-		return nil
+	_, err := r.getImage(taskCtx, t)
+	return err
+}
+
+// getImage gets the task's image, and returns the name under which the node has it.
+//
+// A pinned image that is present needs nothing. A tag is tried at the registry, then among the node's own images, and
+// then in the swarm. So, as in Docker, a failed pull is an error only if there is no copy.
+func (r *runner) getImage(taskCtx context.Context, t *cluster.Task) (string, error) {
+	a, image := r.agent, r.agent.files.imageOf(t)
+	ref, isPinned := image.Ref, strings.Contains(image.Ref, "@sha256:")
+	if cluster.IsSwarmImage(ref) {
+		return ref, r.waitForSwarmImage(taskCtx, ref)
 	}
 
-	r.pullErr = r.agent.waitForPull(taskCtx, r.agent.startPull(r.agent.files.imageOf(t)))
+	if isPinned && a.checkImage(taskCtx, ref) == nil {
+		if a.cfg.Peers != nil {
+			a.cfg.Peers.Prove(ref, image.Service, decodeAuth(image.Auth))
+		}
+		return ref, nil
+	}
+
+	hasCopy := func() bool {
+		return a.checkImage(taskCtx, ref) == nil || !isPinned && a.findSwarmCopy(taskCtx, image, errRegistrySilent) != ""
+	}
+	r.pullErr = a.waitForPull(taskCtx, a.startPull(image), hasCopy)
 
 	// An engine that fails to respond may still have a copy. Creating the container will show.
-	missing := r.pullErr != nil && errdefs.IsNotFound(r.agent.checkImage(taskCtx, ref))
+	missing := r.pullErr != nil && errdefs.IsNotFound(a.checkImage(taskCtx, ref))
 	if err := context.Cause(taskCtx); err != nil || !missing {
-		return err
+		return ref, err
+	}
+	if isPinned {
+		return ref, r.pullErr
 	}
 
-	return r.pullErr
+	return r.fetchSwarmCopy(taskCtx, image)
+}
+
+// fetchSwarmCopy gets what the swarm has for a tag whose pull has failed. It returns a pinned name, so that the copy
+// never passes for the node's own tag.
+func (r *runner) fetchSwarmCopy(taskCtx context.Context, image protocol.Image) (string, error) {
+	image.Ref = r.agent.findSwarmCopy(taskCtx, image, r.pullErr)
+	switch {
+	case image.Ref == "":
+		return "", cmp.Or(context.Cause(taskCtx), r.pullErr)
+	case cluster.IsSwarmImage(image.Ref):
+		r.pullErr = nil // it is in no registry
+		return image.Ref, r.waitForSwarmImage(taskCtx, image.Ref)
+	}
+
+	return image.Ref, r.agent.FetchImage(taskCtx, image)
+}
+
+// findSwarmCopy returns the pinned name of the image that stands in for a tag after pullErr, or "". What the registry
+// said earlier counts only if it cannot be reached, not if it refuses or is slow.
+func (a *Agent) findSwarmCopy(ctx context.Context, image protocol.Image, pullErr error) string {
+	if a.cfg.Peers == nil {
+		return ""
+	}
+
+	found, err := a.cfg.Peers.Find(ctx, image.Ref, image.Service)
+	if err != nil || !cluster.IsSwarmImage(found.Ref) && !errdefs.IsUnavailable(pullErr) {
+		return ""
+	}
+	return found.Ref
+}
+
+// waitForSwarmImage gets an image below [cluster.SwarmImageHost]. While no node can give it, the task waits and its
+// status says why: a task on another node would fare no better.
+func (r *runner) waitForSwarmImage(ctx context.Context, ref string) error {
+	image := protocol.Image{Ref: ref}
+	reported := ""
+	for backoff := minFetchBackoff; ; backoff = min(2*backoff, maxFetchBackoff) {
+		var err error
+		if cluster.SwarmImageID(ref) != "" {
+			err = r.agent.FetchImage(ctx, image)
+		} else { // the tag may have moved
+			err = r.agent.waitForPull(ctx, r.agent.startPull(image), nil)
+		}
+
+		switch {
+		case errdefs.IsNotFound(err) && r.agent.checkImage(ctx, ref) == nil:
+			return nil // the node's own tag
+		case !errdefs.IsUnavailable(err):
+			return err
+		case err.Error() != reported:
+			reported = err.Error()
+			name, _, _ := strings.Cut(ref, "@")
+			r.report(swarm.TaskStatePreparing, "preparing", "waiting for image "+name+": "+reported, nil)
+		}
+
+		if err := wait.Sleep(ctx, backoff); err != nil {
+			return err
+		}
+	}
 }
 
 // FetchImage pulls an image for a task that is yet to come, unless the node has it.
@@ -56,7 +151,7 @@ func (a *Agent) FetchImage(ctx context.Context, image protocol.Image) error {
 	if a.checkImage(ctx, image.Ref) == nil {
 		return nil
 	}
-	return a.waitForPull(ctx, a.startPull(image))
+	return a.waitForPull(ctx, a.startPull(image), nil)
 }
 
 // checkImage returns nil if the node has the image.
@@ -88,7 +183,8 @@ func (a *Agent) startPull(image protocol.Image) *imagePull {
 		defer cancel()
 
 		onProgress := func(jsonstream.Message) { pull.responded.Store(true) }
-		pull.err = a.cfg.Engine.Pull(ctx, ref, engine.PullOptions{Auth: decodeAuth(image.Auth)}, onProgress)
+		options := engine.PullOptions{Auth: decodeAuth(image.Auth), Service: image.Service}
+		pull.err = a.cfg.Engine.Pull(ctx, ref, options, onProgress)
 		if pull.err != nil && a.runCtx.Err() == nil {
 			a.log.Warn("cannot pull the image", "image", ref, "error", pull.err)
 		}
@@ -117,12 +213,12 @@ func (a *Agent) isDownloading(ref string) bool {
 	return false
 }
 
-// waitForPull returns the pull's result. It gives up early on a silent registry if the node has a copy of the image.
-// The download of a newer image is always waited for.
-func (a *Agent) waitForPull(ctx context.Context, p *imagePull) error {
+// waitForPull returns the pull's result. It gives up early on a silent registry if hasCopy, which may be nil, reports
+// true. The download of a newer image is always waited for.
+func (a *Agent) waitForPull(ctx context.Context, p *imagePull, hasCopy func() bool) error {
 	select {
 	case <-time.After(registryTimeout):
-		if !a.isDownloading(p.ref) && a.checkImage(ctx, p.ref) == nil {
+		if hasCopy != nil && !a.isDownloading(p.ref) && hasCopy() {
 			return errRegistrySilent
 		}
 	case <-p.done:

@@ -69,6 +69,9 @@ type Service struct {
 	Met []string `json:",omitempty"`
 	// Held is set while the template waits for its steps or its dependencies.
 	Held *Hold `json:",omitempty"`
+	// Pulled holds the digest that a registry has given for each image reference, with the service's own login. It
+	// lets nodes get the image from each other. It is a hint of [Level4].
+	Pulled map[string]string `json:",omitempty"`
 	// DefaultData applies where no [LabelData] is set. It is empty for a service that predates [Level3], whose failover
 	// must not change by an upgrade. No client sends it, and every update keeps it.
 	DefaultData string `json:",omitempty"`
@@ -212,6 +215,7 @@ func (s *Service) MergeState(from Object) {
 	s.Scale = f.Scale
 	s.Met = f.Met
 	s.Held = f.Held
+	s.Pulled = f.Pulled
 }
 
 // MergeState implements [Object].

@@ -78,6 +78,8 @@ type PullOptions struct {
 	Auth     *registry.AuthConfig // nil for anonymous access
 	Platform *ocispec.Platform    // defaults to the host's
 	AllTags  bool                 // pull every tag of the repository, ignoring the tag in ref
+	// Service is the ID of the service whose task needs the image, or "". With one, [Peers] come before the registry.
+	Service string
 }
 
 // PushOptions holds the parameters of a push.

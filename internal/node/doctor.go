@@ -95,6 +95,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 	}
 
 	report.Findings = append(report.Findings, n.copyFindings()...)
+	report.Findings = append(report.Findings, n.imageShareFindings()...)
 	return report
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // newKeeper returns the keeper of a member's volumes, or nil on a simulated machine without volumes.
-func (n *localNode) newKeeper(m *member) *keeper.Keeper {
+func (n *localNode) newKeeper(m *member, port *link.Port) *keeper.Keeper {
 	if n.machine.Volumes == nil {
 		return nil
 	}
@@ -27,7 +27,7 @@ func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 		Identity:    m.identity,
 		Engine:      n.machine.Volumes,
 		Manager:     agentLink{m},
-		Listen:      n.listenForPullers,
+		Port:        port,
 		Dial:        n.machine.Dial,
 		FullPercent: n.cfg.DiskFull,
 		Now:         func() time.Time { return m.agent.Load().SwarmTime() },
@@ -41,8 +41,8 @@ func (n *localNode) newKeeper(m *member) *keeper.Keeper {
 	})
 }
 
-// listenForPullers opens the port on which other nodes pull the data of volumes.
-func (n *localNode) listenForPullers() (net.Listener, error) {
+// listenForPeers opens the port on which other nodes get volumes and images.
+func (n *localNode) listenForPeers() (net.Listener, error) {
 	addr := ":" + strconv.Itoa(n.cfg.EncryptedPort)
 	if n.machine.Listen != nil {
 		return n.machine.Listen(addr)

@@ -36,7 +36,10 @@ func (n *localNode) handleDescribeImage(w http.ResponseWriter, r *http.Request) 
 
 // fetchBlobs is the [engine.FetchFunc] that asks other nodes.
 func (n *localNode) fetchBlobs(ctx context.Context, img engine.ImageContent) error {
-	return errdefs.ErrNotImplemented.WithMessage("this node cannot fetch " + img.Ref)
+	if n.machine.Sharing == nil {
+		return errdefs.ErrNotImplemented.WithMessage("this node cannot fetch " + img.Ref)
+	}
+	return n.machine.Sharing.FetchBlobs(ctx, img)
 }
 
 // adoptImages turns the images that the node has kept for a swarm into ordinary ones.

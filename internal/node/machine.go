@@ -38,6 +38,7 @@ type Machine struct {
 	Logs    LogStore
 	Volumes keeper.Engine
 	Kept    engine.KeptImages
+	Sharing engine.Sharing
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
 	// Routed returns the prefixes covered by the host's addresses and routes.

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/history"
+	"shoal.dev/shoal/internal/node/imageshare"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -36,6 +37,8 @@ type member struct {
 	agent    atomic.Pointer[agent.Agent]
 	keeper   *keeper.Keeper // nil on a simulated machine
 	history  *history.Store
+
+	imageShare *imageshare.Node // nil on a simulated machine
 
 	mu    sync.Mutex // guards state's Managers, Nodes, Lock, HasLog and Creating; its other fields never change
 	state state
@@ -153,7 +156,9 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		}
 	}
 
-	m.keeper = n.newKeeper(m)
+	port := link.NewPort(n.listenForPeers, m.identity, n.log)
+	m.keeper = n.newKeeper(m, port)
+	m.imageShare = n.newImageShare(m, port)
 	n.member.Store(m)
 	if m.manager == nil {
 		n.control.Deactivate(control.NotManager)
@@ -236,6 +241,12 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		group.Go(func() error { return m.keeper.Run(ctx) })
 	}
 
+	var peers agent.Peers
+	if m.imageShare != nil {
+		peers = m.imageShare
+		defer m.imageShare.Close()
+	}
+
 	a := agent.New(agent.Config{
 		NodeID:     m.state.NodeID,
 		Addr:       host,
@@ -244,6 +255,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Host:       agentHost{node: n, member: m, disk: disk},
 		Membership: agentMembership{node: n, member: m},
 		Volumes:    volumes,
+		Peers:      peers,
 		KeptImages: n.machine.Kept,
 		FetchBlobs: n.fetchBlobs,
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,

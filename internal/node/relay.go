@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/monitor/tasklog"
+	"shoal.dev/shoal/internal/node/imageshare"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -24,6 +25,9 @@ func (n *localNode) linkHandler() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
 	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
 	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)
+	mux.HandleFunc("POST "+rpc.PathDescribeImage, n.handleDescribeImage)
+	mux.HandleFunc("POST "+imageshare.PathGrant, n.handleImageShare)
+	mux.HandleFunc("GET "+imageshare.PathBlobs, n.handleImageShare)
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		if path, ok := strings.CutPrefix(r.URL.Path, enginePrefix+"/"); ok {
 			n.serveEngine(w, r, "/"+path)

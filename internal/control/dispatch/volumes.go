@@ -5,11 +5,9 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"net/http"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -24,8 +22,6 @@ import (
 )
 
 const (
-	// defaultCopyPort is where a node that reports no port for encrypted networks serves its volumes.
-	defaultCopyPort = 7946
 	// maxVolumeReportBytes limits what one node can add to a volume's record.
 	maxVolumeReportBytes = 64 << 10
 	// asideNameCharacters are those of a volume's name, and the one before the epoch.
@@ -98,11 +94,7 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 	}
 
 	if home, ok := store.Get[*cluster.Node](snap, v.Home); ok {
-		host := home.Status.Addr
-		if home.DataPathAddr.IsValid() {
-			host = home.DataPathAddr.String()
-		}
-		out.HomeAddr = net.JoinHostPort(host, strconv.Itoa(cmp.Or(int(home.Encryption.Port), defaultCopyPort)))
+		out.HomeAddr = home.PeerAddr()
 	}
 
 	if m := v.Moving; m != nil && m.To == node && m.Source == cluster.SourceHome {
@@ -128,7 +120,7 @@ func imagesFor(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image
 
 		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
 		svc, _ = svc.InForce()
-		image := protocol.Image{Ref: svc.Spec.TaskTemplate.ContainerSpec.Image}
+		image := protocol.Image{Ref: svc.Spec.TaskTemplate.ContainerSpec.Image, Service: svc.ID}
 		if c, ok := store.Get[*cluster.Credentials](snap, svc.ID); ok {
 			image.Auth = c.Auth[cluster.Repository(image.Ref)]
 		}

@@ -194,7 +194,8 @@ func TestOnlyTheTargetOfAMoveGetsTheRegistryLogin(t *testing.T) {
 		w.updateVolume(func(v *cluster.Volume) { v.Moving = &cluster.VolumeMove{To: "n3", Source: cluster.SourceHome} })
 
 		leader := w.startLeader()
-		for node, want := range map[string][]protocol.Image{"n2": nil, "n3": {{Ref: "pg", Auth: "login"}}} {
+		image := protocol.Image{Ref: "pg", Auth: "login", Service: "svc"}
+		for node, want := range map[string][]protocol.Image{"n2": nil, "n3": {image}} {
 			if got := mustOpen(t, w.dial(leader, node)).next().Volumes.All[0].Images; !slices.Equal(got, want) {
 				t.Errorf("%s got %v, want %v", node, got, want)
 			}

@@ -39,4 +39,6 @@ type Volume struct {
 type Image struct {
 	Ref  string
 	Auth string `json:",omitempty"`
+	// Service is the ID of the service that Auth belongs to. Managers below level 4 leave it empty.
+	Service string `json:",omitempty"`
 }

@@ -6,10 +6,12 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/time/rate"
 
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/imageshare"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -29,7 +31,11 @@ func (m *Manager) routes() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathRenew, m.handleRenew)
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
 	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
-	mux.Handle("POST "+keeper.PathData+"{id}", m.volumeRelay())
+
+	relayed := rate.NewLimiter(dataRelayRate, dataRelayBurst)
+	mux.Handle("POST "+keeper.PathData+"{id}", m.volumeRelay(relayed))
+	mux.Handle("GET "+imageshare.PathRelay+"{node}/{image}/{blob}", m.imageRelay(relayed))
+	mux.Handle("POST "+imageshare.PathLeader, m.imageLeader())
 
 	mux.Handle("POST "+pathReadIndex, m.managersOnly(m.handleReadIndex))
 	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"net/http/httputil"
 	"slices"
 
 	"golang.org/x/time/rate"
@@ -15,16 +16,15 @@ import (
 	"shoal.dev/shoal/internal/volume/keeper"
 )
 
-// All volumes that a manager relays share volumeRelayRate, in bytes a second, which leaves its links to heartbeats.
+// All volumes and images that a manager relays share dataRelayRate, in bytes a second, which leaves its links to
+// heartbeats.
 const (
-	volumeRelayRate  = 10e6
-	volumeRelayBurst = 256 << 10
+	dataRelayRate  = 10e6
+	dataRelayBurst = 256 << 10
 )
 
 // volumeRelay returns the handler that passes requests for a volume's data to its home, for nodes that cannot reach it.
-func (m *Manager) volumeRelay() http.Handler {
-	limiter := rate.NewLimiter(volumeRelayRate, volumeRelayBurst)
-
+func (m *Manager) volumeRelay(limiter *rate.Limiter) http.Handler {
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
 		peer, _ := link.PeerFrom(r.Context())
 		v, ok := store.Get[*cluster.Volume](m.store.Snapshot(), r.PathValue("id"))
@@ -40,13 +40,17 @@ func (m *Manager) volumeRelay() http.Handler {
 		}
 
 		r.Header.Set(keeper.HeaderPuller, peer.NodeID)
-		proxy := rpc.NewProxy(home, keeper.PathData+v.ID)
-		proxy.ModifyResponse = func(resp *http.Response) error {
-			resp.Body = throttledBody{resp.Body, r.Context(), limiter}
-			return nil
-		}
-		proxy.ServeHTTP(w, r)
+		relayData(w, r, rpc.NewProxy(home, keeper.PathData+v.ID), limiter)
 	})
+}
+
+// relayData serves a request by proxy, at the limiter's rate.
+func relayData(w http.ResponseWriter, r *http.Request, proxy *httputil.ReverseProxy, limiter *rate.Limiter) {
+	proxy.ModifyResponse = func(resp *http.Response) error {
+		resp.Body = throttledBody{resp.Body, r.Context(), limiter}
+		return nil
+	}
+	proxy.ServeHTTP(w, r)
 }
 
 type throttledBody struct {
@@ -56,7 +60,7 @@ type throttledBody struct {
 }
 
 func (b throttledBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p[:min(len(p), volumeRelayBurst)])
+	n, err := b.ReadCloser.Read(p[:min(len(p), dataRelayBurst)])
 	if err == nil {
 		err = b.limiter.WaitN(b.ctx, n)
 	}

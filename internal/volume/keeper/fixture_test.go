@@ -26,6 +26,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -121,18 +122,19 @@ func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 
 	n, began := &testNode{swarm: s, dir: dir}, time.Now()
 	s.addrs.Store(id, "")
+	listen := func() (net.Listener, error) {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err == nil {
+			s.addrs.Store(id, l.Addr().String())
+		}
+		return l, err
+	}
 	n.cfg = Config{
 		NodeID:   id,
 		Identity: pki.NewHolder(identity),
 		Engine:   n,
 		Manager:  n,
-		Listen: func() (net.Listener, error) {
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err == nil {
-				s.addrs.Store(id, l.Addr().String())
-			}
-			return l, err
-		},
+		Port:     link.NewPort(listen, pki.NewHolder(identity), slog.New(slog.DiscardHandler)),
 		Dial: func(_ context.Context, node string) (net.Conn, error) {
 			addr, _ := s.addrs.Load(node)
 			return net.Dial("tcp", addr.(string))

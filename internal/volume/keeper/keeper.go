@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -52,9 +51,9 @@ type Config struct {
 	Engine   Engine
 	// Manager sends requests to the manager that the node is connected to.
 	Manager http.RoundTripper
-	// Listen opens the port on which other nodes pull data, and Dial connects to theirs.
-	Listen func() (net.Listener, error)
-	Dial   link.Dialer
+	// Port is where other nodes pull data, and Dial connects to theirs.
+	Port *link.Port
+	Dial link.Dialer
 	// FetchImage makes sure that the node has an image.
 	FetchImage func(context.Context, protocol.Image) error
 	// FullPercent is the disk usage that copies must not exceed; 0 means 100.
@@ -72,6 +71,7 @@ type Config struct {
 type Keeper struct {
 	cfg       Config
 	store     *volume.Store
+	port      *link.PortUse
 	freezes   pendingFreezes
 	copying   semaphore // bounds the memory and the load of periodic copies
 	backingUp semaphore
@@ -93,7 +93,7 @@ func New(cfg Config) *Keeper {
 		cfg.Uptime = func() time.Duration { return time.Since(began) }
 	}
 
-	return &Keeper{
+	k := &Keeper{
 		cfg:        cfg,
 		store:      cfg.Engine.VolumeStore(),
 		freezes:    pendingFreezes{byRound: map[string]*sharedFreeze{}},
@@ -105,6 +105,8 @@ func New(cfg Config) *Keeper {
 		volumes:    map[string]*volumeState{},
 		blocked:    map[string]error{},
 	}
+	k.port = cfg.Port.Use(PathData, k.ServeData)
+	return k
 }
 
 // Assign replaces the records of the volumes in which the node has a part, and cancels the assignments whose orders
@@ -134,8 +136,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	defer workers.Wait()
 
 	workers.Go(func() { k.sendReports(ctx) })
-	server := server{keeper: k}
-	defer server.stop()
+	defer k.port.AdmitNobody()
 
 	unused := map[string]time.Duration{}
 	var again <-chan time.Time
@@ -161,7 +162,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		again = time.After(sweepInterval)
 
 		// None of these three depends on another.
-		listenErr := server.update(ctx)
+		listenErr := k.updatePort()
 		releaseErr := k.releaseOthers(ctx, assigned)
 		sweepErr := k.sweep(ctx, assigned, unused)
 		if err := errors.Join(listenErr, releaseErr, sweepErr); err != nil {

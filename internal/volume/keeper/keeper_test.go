@@ -166,7 +166,7 @@ func TestBothEndsCheckTheNode(t *testing.T) {
 	}
 
 	dial(s.b, "c", "node a has answered instead")
-	dial(s.a, "a", "no volume of this node is copied to node a")
+	dial(s.a, "a", "no volume or image of this node is copied to node a")
 }
 
 func TestALinkEndsWithItsNodesPart(t *testing.T) {

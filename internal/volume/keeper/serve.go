@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/wait"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
@@ -65,68 +64,10 @@ type description struct {
 	Companions []string
 }
 
-// server listens while another node has reason to pull from this one.
-type server struct {
-	keeper *Keeper
-	links  *link.Server
-	cancel context.CancelFunc // nil unless it listens
-	done   chan struct{}
-}
-
-func (s *server) update(ctx context.Context) error {
-	k := s.keeper
-	if len(k.allPullers()) == 0 {
-		s.stop()
-		return nil
-	}
-	if s.cancel != nil {
-		s.links.Recheck()
-		return nil
-	}
-
-	listener, err := k.cfg.Listen()
-	if err != nil {
+// updatePort lets those nodes connect that have reason to pull from this one.
+func (k *Keeper) updatePort() error {
+	if err := k.port.Admit(k.allPullers()); err != nil {
 		return fmt.Errorf("data takes the slow way through the managers: %w", err)
-	}
-
-	srv, err := link.NewServer(link.ServerConfig{
-		Listener: listener,
-		Identity: k.cfg.Identity,
-		Handler: link.LongLived(func(w http.ResponseWriter, r *http.Request) {
-			peer, _ := link.PeerFrom(r.Context())
-			k.ServeData(w, r, peer.NodeID)
-		}),
-		Admit:       k.admit,
-		AdmitRaft:   func(link.Peer) error { return errors.New("this port serves volumes") },
-		DeadTimeout: deadTimeout,
-		Log:         k.cfg.Log,
-	})
-	if err != nil {
-		return err
-	}
-
-	ctx, s.cancel = context.WithCancel(ctx)
-	s.links = srv
-	s.done = make(chan struct{})
-	go func() {
-		defer close(s.done)
-		_ = srv.Run(ctx) // fails only if something else closes the listener
-	}()
-
-	return nil
-}
-
-func (s *server) stop() {
-	if s.cancel != nil {
-		s.cancel()
-		<-s.done
-		s.cancel = nil
-	}
-}
-
-func (k *Keeper) admit(p link.Peer) error {
-	if !slices.Contains(k.allPullers(), p.NodeID) {
-		return errors.New("no volume of this node is copied to node " + p.NodeID)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 // Package access adds flags for host access that Docker denies to services: --privileged and --device on `service
 // create` and `service update`. It also adds `swarm update --allow-privileged`, without which the daemon refuses
-// both, and the swarm's other settings that Docker lacks: --max-replicas, --floating-address and --data.
+// both, and the swarm's other settings that Docker lacks: --max-replicas, --floating-address, --data and
+// --share-images.
 //
 // The flags only set labels on the service or the swarm, which any client can do; see ADR 4. The daemon
 // enforces the policy.
@@ -27,6 +28,7 @@ const (
 	labelAllow       = "shoal.allow-privileged"
 	labelFloating    = "shoal.floating-address"
 	labelData        = "shoal.data"
+	labelShareImages = "shoal.share-images"
 )
 
 const (
@@ -38,6 +40,7 @@ const (
 	flagAllow       = "allow-privileged"
 	flagFloating    = "floating-address"
 	flagData        = "data"
+	flagShareImages = "share-images"
 )
 
 // AddFlags adds the package's flags to the commands under root.
@@ -148,6 +151,8 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 		"Keep this `list` of unused addresses of the managers' subnet on a live manager; \"\" unsets it")
 	data := c.Flags().String(flagData, "",
 		`By default, keep tasks with their volumes' data, or use any node ("follow", "any"); "" unsets it`)
+	share := c.Flags().Bool(flagShareImages, true,
+		"Let nodes get plain tags and the images of registries from each other (true|false)")
 
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -166,6 +171,10 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 
 		if c.Flags().Changed(flagData) {
 			labels[labelData] = *data
+		}
+
+		if c.Flags().Changed(flagShareImages) {
+			labels[labelShareImages] = strconv.FormatBool(*share)
 		}
 
 		if len(labels) == 0 {

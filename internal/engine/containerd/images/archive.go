@@ -115,6 +115,9 @@ func (s *Service) loadImage(ctx context.Context, d ocispec.Descriptor) (display 
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
 
+	if err := s.leaseFresh(ctx, name, target); err != nil {
+		return "", err
+	}
 	if err := s.setName(ctx, name, target, ""); err != nil {
 		return "", err
 	}

@@ -24,6 +24,9 @@ func (s *Service) Distribution(
 	if err != nil {
 		return nil, err
 	}
+	if isSwarmImage(name) {
+		return s.swarmDistribution(ctx, name)
+	}
 
 	resolver := s.registries.resolver(auth, nil)
 	resolved, target, err := resolver.Resolve(ctx, name.String())

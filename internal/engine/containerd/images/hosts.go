@@ -96,6 +96,10 @@ func (r *registries) hubMirrors() []docker.RegistryHost {
 // configuredHosts returns the endpoints in a registry's hosts.toml, or else its default endpoint. Only those with
 // connection settings of their own have a Client.
 func (r *registries) configuredHosts(host string) ([]docker.RegistryHost, error) {
+	if isSwarmHost(host) {
+		return nil, errNoRegistry
+	}
+
 	dir := r.findHostsDir(host)
 	if dir == "" {
 		return []docker.RegistryHost{defaultHost(host)}, nil

@@ -275,7 +275,7 @@ func (s *Service) SaveContent(
 
 // leaseFresh protects an image that has got a name in the swarm's repository for [freshTime].
 func (s *Service) leaseFresh(ctx context.Context, name string, root ocispec.Descriptor) error {
-	if !strings.HasPrefix(name, "swarm.alt/") {
+	if !strings.HasPrefix(name, engine.SwarmHost+"/") {
 		return nil
 	}
 

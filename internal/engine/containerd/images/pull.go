@@ -3,7 +3,6 @@ package images
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strconv"
 	"strings"
@@ -70,7 +69,7 @@ func (s *Service) pullImage(
 	name reference.Named,
 	o *engine.PullOptions,
 	report func(jsonstream.Message),
-) error {
+) (err error) {
 	familiar := reference.FamiliarString(name)
 	if d, ok := name.(reference.Digested); ok {
 		// A digest is immutable, so a complete local copy needs no registry.
@@ -88,15 +87,13 @@ func (s *Service) pullImage(
 	}
 	defer release()
 
-	resolver := s.registries.resolver(o.Auth, nil)
-	_, target, err := resolver.Resolve(ctx, name.String())
-	if err == nil && !c8dimages.IsManifestType(target.MediaType) && !c8dimages.IsIndexType(target.MediaType) {
-		err = fmt.Errorf("the registry sent %s instead of a manifest", target.MediaType)
-	}
+	from, err := s.findOrigin(ctx, name, o)
 	if err != nil {
-		return pullError(name, o.Platform, err)
+		return err
 	}
+	defer func() { from.end(err == nil) }()
 
+	target := from.target
 	tag := target.Digest.String()
 	if t, ok := name.(reference.Tagged); ok {
 		tag = t.Tag()
@@ -106,7 +103,11 @@ func (s *Service) pullImage(
 	old, err := s.records.Get(ctx, name.String())
 	same := err == nil && old.Target.Digest == target.Digest
 	if !same || !s.isComplete(ctx, target, o.Platform) {
-		if err := s.fetchImage(ctx, name, target, o.Platform, resolver, report); err != nil {
+		err := s.fetchImage(ctx, name, from, o.Platform, report)
+		if err != nil && from.registry == nil {
+			return swarmPullError(name, err)
+		}
+		if err != nil {
 			return pullError(name, o.Platform, err)
 		}
 	}
@@ -148,9 +149,8 @@ const (
 func (s *Service) fetchImage(
 	ctx context.Context,
 	name reference.Named,
-	target ocispec.Descriptor,
+	from *origin,
 	want *ocispec.Platform,
-	resolver remotes.Resolver,
 	report func(jsonstream.Message),
 ) error {
 	// One lease covers all attempts, so partial downloads survive between them.
@@ -163,12 +163,19 @@ func (s *Service) fetchImage(
 			s.log.Warn("cannot release the lease of a pull", "image", name.String(), "error", err)
 		}
 	}()
-	defer s.cache.invalidate(target.Digest)
+	defer s.cache.invalidate(from.target.Digest)
 
 	p := &pullProgress{store: s.client.ContentStore(), report: report, layers: map[digest.Digest]*layerDownload{}}
+	if from.peers != nil {
+		p.report = func(m jsonstream.Message) {
+			from.peers.transfer.Progress()
+			report(m)
+		}
+	}
+
 	backoff := s.registries.backoff
 	for attempt := 1; ; attempt++ {
-		err := s.fetchOnce(ctx, name, target, want, resolver, p)
+		err := s.fetchOnce(ctx, name, from, want, p)
 		if err == nil {
 			break
 		}
@@ -192,15 +199,14 @@ func (s *Service) fetchImage(
 
 	s.namesMu.Lock()
 	defer s.namesMu.Unlock()
-	return s.setName(ctx, name.String(), target, "")
+	return s.setName(ctx, name.String(), from.target, "")
 }
 
 func (s *Service) fetchOnce(
 	ctx context.Context,
 	name reference.Named,
-	target ocispec.Descriptor,
+	from *origin,
 	want *ocispec.Platform,
-	resolver remotes.Resolver,
 	p *pullProgress,
 ) error {
 	match := platforms.Default()
@@ -213,12 +219,13 @@ func (s *Service) fetchOnce(
 	go func() { defer close(watchDone); p.watch(watchCtx) }()
 	defer func() { stop(); <-watchDone }()
 
+	wrap := func(h c8dimages.Handler) c8dimages.Handler { return p.trackLayers(from.wrap(h)) }
 	_, err := s.client.Pull(ctx, name.String(),
-		client.WithResolver(pinnedResolver{resolver, name.String(), target}),
+		client.WithResolver(pinnedResolver{from.registry, name.String(), from.target}),
 		client.WithPlatformMatcher(match),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(Snapshotter),
-		client.WithImageHandlerWrapper(p.trackLayers))
+		client.WithImageHandlerWrapper(wrap))
 	return err
 }
 
@@ -262,7 +269,8 @@ func (s *Service) abortCorruptIngest(ctx context.Context, pullErr error) {
 // pinnedResolver always resolves to target, so a tag that moves during a pull has no effect on it. It makes
 // containerd store the image as dangling; setName then moves the real name without losing the image that had it.
 type pinnedResolver struct {
-	remotes.Resolver
+	remotes.Resolver // nil if there is no registry
+
 	name   string
 	target ocispec.Descriptor
 }
@@ -272,5 +280,11 @@ func (p pinnedResolver) Resolve(context.Context, string) (string, ocispec.Descri
 }
 
 func (p pinnedResolver) Fetcher(ctx context.Context, _ string) (remotes.Fetcher, error) {
+	if p.Resolver == nil {
+		return remotes.FetcherFunc(func(context.Context, ocispec.Descriptor) (io.ReadCloser, error) {
+			return nil, errNoRegistry
+		}), nil
+	}
+
 	return p.Resolver.Fetcher(ctx, p.name)
 }

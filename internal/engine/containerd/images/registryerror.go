@@ -61,6 +61,14 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
 }
 
+// swarmPullError returns the failure of a pull from the swarm, without containerd's words around that of the peers.
+func swarmPullError(name reference.Named, err error) error {
+	if ofPeers, ok := errors.AsType[noPeerError](err); ok {
+		return ofPeers.error
+	}
+	return fmt.Errorf("cannot pull %s: %w", name, err)
+}
+
 // pushError translates a push failure into Docker's error.
 func pushError(name reference.Named, err error) error {
 	switch {

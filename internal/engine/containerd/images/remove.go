@@ -140,6 +140,9 @@ func (s *Service) removeManifests(
 	if err := s.checkManifestsUnused(img.Target.Digest, selected); err != nil {
 		return nil, false, err
 	}
+	if err := s.checkNotKept(ctx, img.Target.Digest, selected); err != nil {
+		return nil, false, err
+	}
 
 	defer s.cache.invalidateAll() // other indexes may list the same manifests
 	for _, d := range slices.Sorted(maps.Keys(selected)) {

@@ -12,6 +12,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/containerd/containerd/v2/client"
 	c8dimages "github.com/containerd/containerd/v2/core/images"
@@ -56,6 +57,8 @@ type Service struct {
 	ledger     Ledger
 	registries *registries
 	log        *slog.Logger
+
+	peers atomic.Pointer[engine.Peers]
 
 	cache   variantCache
 	pulls   keyedLock  // by image name

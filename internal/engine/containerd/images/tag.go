@@ -127,5 +127,9 @@ func (s *Service) TagBuilt(ctx context.Context, name string, target ocispec.Desc
 		s.ledger.ReportImage(target.Digest.String(), target.Digest.String(), "create", s.imageLabels(ctx, target))
 	}
 
+	if err := s.leaseFresh(ctx, name, target); err != nil {
+		return err
+	}
+
 	return s.setName(ctx, name, target, "tag")
 }

@@ -1,0 +1,6 @@
+package containerd
+
+import "shoal.dev/shoal/internal/engine"
+
+// Sharing returns the engine's part in passing images between nodes.
+func (e *Engine) Sharing() engine.Sharing { return e.images }
