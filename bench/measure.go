@@ -64,6 +64,8 @@ func measurements() []measurement {
 		{"update", 3, 3, prepareUpdate, measureUpdate},
 		{"stack", 3, 3, nil, measureStack},
 		{"empty stack", 3, 3, nil, measureEmptyStack},
+		{"deploy", 3, 3, prepareDeploy, measureChange},
+		{"fan-out", 5, 3, nil, measureFanOut},
 		{"service logs", 3, 3, prepareServiceLogs, measureServiceLogs},
 		{"creations", 3, 3, nil, measureCreations},
 		{"leader", 3, 3, createSurvivor, measureLeaderLoss},

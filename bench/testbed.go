@@ -21,6 +21,7 @@ import (
 // testbed holds one side's lab hosts and an Engine API client for each. Each side numbers its hosts from 1.
 type testbed struct {
 	lab     *lab.Lab
+	side    Side
 	base    int              // number of lab hosts before this side's first
 	clients []*client.Client // clients[0] is for host 1
 	others  []*testbed       // the other sides in the same lab
@@ -47,7 +48,7 @@ func newTestbeds(ctx context.Context, l *lab.Lab, sides []Side, m measurement) (
 
 	var testbeds []*testbed
 	for i, s := range sides {
-		tb := &testbed{lab: l, base: i * m.nodes}
+		tb := &testbed{lab: l, side: s, base: i * m.nodes}
 		testbeds = append(testbeds, tb)
 		if err := tb.setUp(ctx, m); err != nil {
 			return testbeds, fmt.Errorf("%s: %w", s.Name, err)

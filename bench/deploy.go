@@ -1,0 +1,283 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/lab"
+)
+
+// The application of the deploy measurements: a few files on a large base image.
+const (
+	baseLayers    = 5
+	baseLayerSize = 20_000_000
+	appBase       = lab.Registry + "/bench/base:1"
+	appReplicas   = 3
+	appService    = "app_web"
+)
+
+// pushLargeImage pushes the hello image with 100 MB of incompressible layers, which the seed determines.
+func pushLargeImage(ctx context.Context, image string, seed int64) error {
+	transport := lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport
+	options := []remote.Option{remote.WithContext(ctx), remote.WithTransport(transport)}
+	from, errFrom := name.ParseReference(lab.Registry+"/"+helloImage, name.Insecure)
+	to, errTo := name.ParseReference(image, name.Insecure)
+	if err := errors.Join(errFrom, errTo); err != nil {
+		return err
+	}
+
+	img, err := remote.Image(from, options...)
+	if err != nil {
+		return err
+	}
+
+	manifest, err := img.Manifest()
+	if err != nil {
+		return err
+	}
+
+	source := random.WithSource(rand.NewSource(seed))
+	for range baseLayers {
+		layer, err := random.Layer(baseLayerSize, manifest.Layers[0].MediaType, source)
+		if err != nil {
+			return err
+		}
+
+		img, err = mutate.AppendLayers(img, layer)
+		if err != nil {
+			return err
+		}
+	}
+
+	return remote.Write(to, img, options...)
+}
+
+// prepareDeploy writes the application's folder and deploys it once, so that every node has the base image.
+func prepareDeploy(ctx context.Context, tb *testbed, _ *Report) error {
+	if err := pushLargeImage(ctx, appBase, 1); err != nil {
+		return err
+	}
+
+	source := "build: ."
+	if !tb.buildsInSwarm() {
+		source = "image: " + tb.appImage()
+	}
+
+	files := map[string]string{
+		"Dockerfile":   "FROM " + appBase + "\nCOPY . /app\n",
+		"compose.yaml": fmt.Sprintf("services:\n  web:\n    %s\n    deploy: {replicas: %d}\n", source, appReplicas),
+		"version.txt":  "first",
+	}
+	for file, text := range files {
+		if err := tb.writeAppFile(file, text); err != nil {
+			return err
+		}
+	}
+
+	if err := tb.deployApp(ctx); err != nil {
+		return err
+	}
+
+	return tb.waitRunning(ctx, 1, appService, appReplicas, nil)
+}
+
+// measureChange measures the time from the first command after a file has changed until all new tasks run. It then
+// measures the same commands without a change.
+func measureChange(ctx context.Context, tb *testbed, r *Report, run int) error {
+	old, err := tb.listRunning(ctx, appService)
+	if err != nil {
+		return err
+	}
+	if err := tb.writeAppFile("version.txt", strconv.Itoa(run)); err != nil {
+		return err
+	}
+
+	var deploying errgroup.Group
+	changed, err := tb.measureCost(func() error {
+		waiting, cancel := context.WithCancel(ctx)
+		deploying.Go(func() error {
+			err := tb.deployApp(ctx)
+			if err != nil {
+				cancel()
+			}
+
+			return err
+		})
+
+		defer cancel()
+		return tb.waitReplaced(waiting, appService, old)
+	})
+	if err := errors.Join(deploying.Wait(), err); err != nil {
+		return err
+	}
+
+	r.record(fmt.Sprintf("one changed file, until %d new tasks run", appReplicas), "s", changed.wall.Seconds())
+	r.recordCPU("deploy of a changed file", changed, 1)
+	if err := tb.waitUpdated(ctx, appService); err != nil {
+		return err
+	}
+
+	begin := time.Now()
+	if err := tb.deployApp(ctx); err != nil {
+		return err
+	}
+
+	r.record("deploy without a change", "s", time.Since(begin).Seconds())
+	return nil
+}
+
+// buildsInSwarm reports whether the side is this build of Shoal. The others need a registry for what they build.
+func (tb *testbed) buildsInSwarm() bool { return tb.side.Daemon == "" }
+
+func (tb *testbed) appImage() string { return fmt.Sprintf("%s/bench/app%d:latest", lab.Registry, tb.base) }
+
+func (tb *testbed) appDir() string { return filepath.Join(tb.lab.Dir(), fmt.Sprintf("bench%d", tb.base), "app") }
+
+func (tb *testbed) writeAppFile(file, text string) error {
+	if err := os.MkdirAll(tb.appDir(), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(tb.appDir(), file), []byte(text), 0o644)
+}
+
+// deployApp runs what a user of the side types to deploy the application's folder.
+func (tb *testbed) deployApp(ctx context.Context) error {
+	commands := [][]string{{"shoal", "deploy"}}
+	if !tb.buildsInSwarm() {
+		commands = [][]string{
+			{"clients/docker", "build", "--tag", tb.appImage(), "."},
+			{"clients/docker", "push", tb.appImage()},
+			{"clients/docker", "stack", "deploy", "--detach", "--compose-file", "compose.yaml", "app"},
+		}
+	}
+
+	for _, args := range commands {
+		cmd := exec.CommandContext(ctx, filepath.Join(tb.lab.Root, "bin", args[0]), args[1:]...)
+		cmd.Dir = tb.appDir()
+		cmd.Env = append(os.Environ(),
+			"DOCKER_HOST=unix://"+tb.host(1).Socket,
+			"DOCKER_CONFIG="+filepath.Dir(tb.appDir()),
+			"DOCKER_BUILDKIT=0") // the default of the peer's version
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
+		}
+	}
+
+	return nil
+}
+
+// listRunning returns the IDs of a service's running tasks.
+func (tb *testbed) listRunning(ctx context.Context, service string) ([]string, error) {
+	res, err := tb.clients[0].TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", service)})
+	var ids []string
+	for _, t := range res.Items {
+		if t.Status.State == swarm.TaskStateRunning {
+			ids = append(ids, t.ID)
+		}
+	}
+
+	return ids, err
+}
+
+// waitReplaced waits until a service has a new running task for each of the old ones.
+func (tb *testbed) waitReplaced(ctx context.Context, service string, old []string) error {
+	return poll(ctx, 2*pollInterval(len(old)), func() error {
+		ids, err := tb.listRunning(ctx, service)
+		ids = slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(old, id) })
+		if err == nil && len(ids) < len(old) {
+			err = fmt.Errorf("%d of %d new tasks run", len(ids), len(old))
+		}
+
+		return err
+	})
+}
+
+// waitUpdated waits until a service's update is complete.
+func (tb *testbed) waitUpdated(ctx context.Context, service string) error {
+	return poll(ctx, 100*time.Millisecond, func() error {
+		s, err := tb.clients[0].ServiceInspect(ctx, service, client.ServiceInspectOptions{})
+		if st := s.Service.UpdateStatus; err == nil && (st == nil || st.State != swarm.UpdateStateCompleted) {
+			err = fmt.Errorf("the update is %+v", st)
+		}
+
+		return err
+	})
+}
+
+// measureFanOut measures a global service of an image that no node has: the time until it runs everywhere, and what
+// the registry has sent by then.
+func measureFanOut(ctx context.Context, tb *testbed, r *Report, run int) error {
+	image := fmt.Sprintf("%s/bench/fan:%d", lab.Registry, run)
+	if err := pushLargeImage(ctx, image, int64(run)); err != nil {
+		return err
+	}
+
+	before, err := readRegistrySent()
+	if err != nil {
+		return err
+	}
+
+	spec := replicatedSpec(fmt.Sprintf("fan-%d", run), 0)
+	spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
+	spec.TaskTemplate.ContainerSpec.Image = image
+	nodes := len(tb.clients)
+	spent, err := tb.measureCost(func() error {
+		_, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec, QueryRegistry: true})
+		if err != nil {
+			return err
+		}
+
+		return tb.waitRunning(ctx, 1, spec.Name, nodes, nil)
+	})
+	if err != nil {
+		return err
+	}
+
+	after, err := readRegistrySent()
+	if err != nil {
+		return err
+	}
+
+	label := fmt.Sprintf("new image of 100 MB on %d nodes", nodes)
+	r.record(label+", until it runs", "s", spent.wall.Seconds())
+	r.record(label+", sent by the registry", "images", (after-before)/(baseLayers*baseLayerSize))
+	return nil
+}
+
+// readRegistrySent returns how many bytes the registry's namespace has sent to the hosts.
+func readRegistrySent() (float64, error) {
+	var table []byte
+	err := lab.Within("/run/netns/"+lab.RegistryNamespace, func() (err error) {
+		table, err = os.ReadFile("/proc/thread-self/net/dev")
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	for line := range strings.Lines(string(table)) {
+		device, counters, _ := strings.Cut(line, ":")
+		if f := strings.Fields(counters); strings.TrimSpace(device) == "eth0" && len(f) > 8 {
+			return strconv.ParseFloat(f[8], 64) // eight columns count what was received
+		}
+	}
+
+	return 0, errors.New("the registry's namespace has no eth0")
+}
