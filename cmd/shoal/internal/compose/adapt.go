@@ -53,6 +53,7 @@ type adapter struct {
 
 	// These settings bypass the loader.
 	extras map[string]*extras       // by service
+	pools  map[string][]pool        // by network
 	ipv6   map[string]bool          // by network
 	inline map[string]inlineContent // by "secret/NAME" or "config/NAME"
 
@@ -77,6 +78,7 @@ func newAdapter(opts Options, dir string) *adapter {
 		disabled:     map[string][]string{},
 		deps:         map[string][]dependency{},
 		extras:       map[string]*extras{},
+		pools:        map[string][]pool{},
 		ipv6:         map[string]bool{},
 		inline:       map[string]inlineContent{},
 	}
@@ -95,6 +97,7 @@ func (a *adapter) adapt() {
 		a.takeBuild(name)
 		a.noteBinds(name)
 		a.readDependencies(name)
+		a.convertContainerKeys(name)
 		a.convertHooks(name)
 		a.convertGPUs(name)
 		a.convertHostAccess(name)
@@ -312,7 +315,7 @@ func (a *adapter) findCycle(name string, path []string, visited map[string]bool)
 func (a *adapter) convertHostAccess(name string) {
 	var devices []string
 	for _, d := range a.takeList(name, "devices") {
-		if text, ok := d.(string); ok {
+		if text := spellDevice(d); text != "" {
 			devices = append(devices, text)
 			continue
 		}

@@ -210,14 +210,19 @@ func (a *adapter) convertEnvFiles(name string, s map[string]any) {
 	}
 
 	delete(s, "env_file")
+	a.addDefaults(s, "environment", vars)
+}
+
+// addDefaults adds the values from a file to a section of a service, unless it has their keys.
+func (a *adapter) addDefaults(s map[string]any, section string, vars map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
 		value := vars[key]
 		if a.SkipInterpolation {
 			value = strings.ReplaceAll(value, "$", "$$") // as the file's other values are written
 		}
 
-		if !hasEntry(s["environment"], key) {
-			setEntry(s, "environment", key, value)
+		if !hasEntry(s[section], key) {
+			setEntry(s, section, key, value)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
@@ -14,11 +15,14 @@ import (
 
 // extras holds the settings of a service for which docker/cli's loader has no field.
 type extras struct {
-	groups     []string
-	platform   *swarm.Platform
-	tmpfsModes map[string]int      // by target; 0 is the default
-	aliases    map[string][]string // by network, in addition to those of the files
-	privileges *swarm.Privileges
+	groups           []string
+	platform         *swarm.Platform
+	tmpfsModes       map[string]int      // by target; 0 is the default
+	aliases          map[string][]string // by network, in addition to those of the files
+	dnsOptions       []string
+	swap, swappiness *int64
+	memswapLimit     string // from which swap comes
+	privileges       *swarm.Privileges
 }
 
 func (a *adapter) extrasOf(name string) *extras {
@@ -30,6 +34,12 @@ func (a *adapter) extrasOf(name string) *extras {
 
 func (e *extras) apply(task *swarm.TaskSpec) {
 	task.ContainerSpec.Groups = e.groups
+	task.Resources.SwapBytes, task.Resources.MemorySwappiness = e.swap, e.swappiness
+	if len(e.dnsOptions) > 0 {
+		task.ContainerSpec.DNSConfig = cmp.Or(task.ContainerSpec.DNSConfig, &swarm.DNSConfig{})
+		task.ContainerSpec.DNSConfig.Options = e.dnsOptions
+	}
+
 	if e.privileges != nil {
 		p := *e.privileges
 		p.CredentialSpec = task.ContainerSpec.Privileges.CredentialSpec

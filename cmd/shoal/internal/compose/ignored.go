@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -16,6 +17,31 @@ import (
 var ignoredKeys = map[string]string{
 	"external_links": "services reach each other by their names, and a link's alias will not resolve",
 	"oom_score_adj":  "the tasks keep the default score",
+}
+
+const (
+	useResources  = "set limits under deploy.resources"
+	noSuchSetting = "a service has no such setting"
+)
+
+// refusedKeys holds the way out for the keys of the Compose specification that docker/cli would call unknown.
+var refusedKeys = map[string]string{
+	"annotations":         "use labels",
+	"blkio_config":        noSuchSetting,
+	"cgroup":              noSuchSetting,
+	"cpu_count":           useResources,
+	"cpu_percent":         useResources,
+	"cpu_period":          useResources,
+	"cpu_rt_period":       useResources,
+	"cpu_rt_runtime":      useResources,
+	"device_cgroup_rules": "list the devices in `devices`",
+	"models":              "run the model's server as a service",
+	"oom_kill_disable":    noSuchSetting,
+	"provider":            "every service needs an image",
+	"runtime":             "tasks run with their node's default runtime; for GPUs, write `gpus: all`",
+	"storage_opt":         noSuchSetting,
+	"use_api_socket":      "mount the socket under `volumes`",
+	"uts":                 noSuchSetting,
 }
 
 // followsTag matches the pull policies that look for a newer image from time to time.
@@ -38,10 +64,9 @@ var shortMountOptions = []string{
 func (a *adapter) checkKeys(name string) {
 	for s := range a.definitions(name) {
 		for key := range s {
-			switch {
-			case types.ForbiddenProperties[key] != "":
-				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, types.ForbiddenProperties[key]),
-					name, key)
+			switch reason := cmp.Or(types.ForbiddenProperties[key], refusedKeys[key]); {
+			case reason != "":
+				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, reason), name, key)
 				delete(s, key)
 			case key == "links", key == "security_opt": // see applyReading
 			case key == "pull_policy" && followsTag.MatchString(a.text(s[key])):
@@ -50,7 +75,7 @@ func (a *adapter) checkKeys(name string) {
 			case ignoredKeys[key] != "":
 				a.warnIgnored(ignoredKeys[key], "services", name, key)
 			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):
-				a.warnIgnored("a service has no such setting", "services", name, key)
+				a.warnIgnored(noSuchSetting, "services", name, key)
 			}
 		}
 
@@ -126,6 +151,12 @@ func (a *adapter) checkObjectKeys(f map[string]any) {
 	for name := range mappingAt(f, "volumes") {
 		if mappingAt(f, "volumes", name)["x-cluster-spec"] != nil {
 			a.warnIgnored("there are no cluster volumes", "volumes", name, "x-cluster-spec")
+		}
+
+		options := mappingAt(f, "volumes", name, "driver_opts")
+		if device, _ := options["device"].(string); options["o"] == "bind" && isRelative(a.text(device)) {
+			msg := fmt.Sprintf("volumes.%s: the nodes will not find the device %s: give its full path there", name, device)
+			a.record(finding{text: msg}, a.sources, "volumes", name, "driver_opts", "device")
 		}
 	}
 

@@ -41,6 +41,9 @@ func (a *adapter) takeIPv6(f map[string]any) {
 			a.ipv6[name] = a.parseBool(v, "networks", name, "enable_ipv6")
 			delete(network, "enable_ipv6")
 		}
+		if castValue(network["enable_ipv4"], asBool) == true { // as on every overlay
+			delete(network, "enable_ipv4")
+		}
 	}
 }
 

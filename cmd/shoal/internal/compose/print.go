@@ -33,6 +33,9 @@ func PrintConfig(opts Options, out, warnings io.Writer) error {
 
 	a.restoreExtras(cfg)
 	doc, err := a.withBuilds(cfg)
+	if err == nil {
+		doc, err = a.withPools(doc)
+	}
 	if err != nil {
 		return err
 	}
@@ -63,6 +66,15 @@ func (a *adapter) restoreExtras(cfg *types.Config) {
 		extra := a.extrasOf(s.Name)
 		if len(extra.groups) > 0 {
 			s.Extras = withEntry(s.Extras, "group_add", extra.groups)
+		}
+		if len(extra.dnsOptions) > 0 {
+			s.Extras = withEntry(s.Extras, "dns_opt", extra.dnsOptions)
+		}
+		if extra.swap != nil {
+			s.Extras = withEntry(s.Extras, "memswap_limit", extra.memswapLimit)
+		}
+		if extra.swappiness != nil {
+			s.Extras = withEntry(s.Extras, "mem_swappiness", *extra.swappiness)
 		}
 		if p := extra.platform; p != nil {
 			s.Extras = withEntry(s.Extras, "platform", path.Join(p.OS, p.Architecture))

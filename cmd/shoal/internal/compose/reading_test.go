@@ -129,18 +129,24 @@ func TestKeysBecomeSettingsOfTheContainer(t *testing.T) {
 func TestFindingsOfTheReadingCompose(t *testing.T) {
 	const others = "\nb: {image: x}\nc: {image: x, container_name: www}\nd: {image: x, networks: [n]}"
 	for keys, want := range map[string]string{
-		"links:\n  - b\n  - e":           `6: error: service "a" depends on undefined service "e"`,
-		"links: [a]":                     "error: dependency cycle: a -> a",
-		"links: ['b:c']":                 "4: error: services.a.links: c is already a name of service c on network default",
-		"links: ['b:www']":               "4: error: services.a.links: www is already a name of service c",
-		"links: ['b:x', 'c:x']":          "4: error: services.a.links: x is already a name of service b",
-		"links: ['d:x']":                 "4: warning: services.a.links: x will not resolve: put a and d on one network",
-		"security_opt: [apparmor=own]":   "4: error: services.a.security_opt: apparmor=own: a service has the default",
-		"security_opt: [seccomp=1.yaml]": "4: error: services.a.security_opt: seccomp=1.yaml: the file is not JSON",
-		"security_opt: [seccomp=none]":   "no such file",
-		"security_opt: [no-privileges]":  "4: error: services.a.security_opt: no-privileges: the options are",
-		"security_opt: ['label:type:t']": "4: warning: services.a.security_opt: label:type:t is ignored",
-		"pull_policy: every_12h":         "4: warning: services.a.pull_policy is ignored: a service does not follow its tag",
+		"links:\n  - b\n  - e":             `6: error: service "a" depends on undefined service "e"`,
+		"links: [a]":                       "error: dependency cycle: a -> a",
+		"links: ['b:c']":                   "4: error: services.a.links: c is already a name of service c on network default",
+		"links: ['b:www']":                 "4: error: services.a.links: www is already a name of service c",
+		"links: ['b:x', 'c:x']":            "4: error: services.a.links: x is already a name of service b",
+		"links: ['d:x']":                   "4: warning: services.a.links: x will not resolve: put a and d on one network",
+		"security_opt: [apparmor=own]":     "4: error: services.a.security_opt: apparmor=own: a service has the default",
+		"security_opt: [seccomp=1.yaml]":   "4: error: services.a.security_opt: seccomp=1.yaml: the file is not JSON",
+		"security_opt: [seccomp=none]":     "no such file",
+		"security_opt: [no-privileges]":    "4: error: services.a.security_opt: no-privileges: the options are",
+		"security_opt: ['label:type:t']":   "4: warning: services.a.security_opt: label:type:t is ignored",
+		"runtime: nvidia":                  "4: error: services.a.runtime is refused: tasks run with",
+		"memswap_limit: 1g":                `4: error: services.a.memswap_limit: "1g" needs a memory limit`,
+		"mem_limit: 2g\nmemswap_limit: 1g": `5: error: services.a.memswap_limit: "1g" needs a memory limit`,
+		"mem_swappiness: 101":              "4: error: services.a.mem_swappiness: ",
+		"label_file: none":                 "4: error: services.a.label_file: open",
+		"devices: [{target: /dev/a}]":      "4: error: services.a.devices: ",
+		"pull_policy: every_12h":           "4: warning: services.a.pull_policy is ignored: a service does not follow its tag",
 
 		"pre_start: ./migrate":                              "4: error: services.a.pre_start must be a list",
 		"pre_start: [./migrate]":                            "4: error: services.a.pre_start: write each entry like",
@@ -160,6 +166,36 @@ func TestFindingsOfTheReadingCompose(t *testing.T) {
 		_, found := loadServices(t, ReadingCompose, "a:\n  image: x\n  "+strings.ReplaceAll(keys, "\n", "\n  ")+others)
 		if !strings.Contains(found, want) || strings.Contains(found, "\n") {
 			t.Errorf("%s: got %q, want %q", keys, found, want)
+		}
+	}
+}
+
+// Each case also loads what PrintConfig prints for it.
+func TestKeysThatTheDockerCLILacks(t *testing.T) {
+	const pool = "{subnet: 10.1.0.0/24, gateway: 10.1.0.9, ip_range: 10.1.0.128/25, aux_addresses: {p: 10.1.0.7}}"
+	for keys, want := range map[string]string{
+		"dns_opt: [use-vc]": `"DNSConfig":{"Options":["use-vc"]}`,
+		"mem_limit: 8m, memswap_limit: 9m, mem_swappiness: 0": `"SwapBytes":1048576,"MemorySwappiness":0`,
+		"mem_limit: 8m, memswap_limit: -1":                    `"SwapBytes":-1`,
+		"label_file: a.labels, labels: [a=own]":               `"Labels":{"a":"own","b":"file",`,
+		"extra_hosts: {h: [192.0.2.1, '::1']}":                `"Hosts":["192.0.2.1 h","::1 h"]`,
+		"devices: [{source: /dev/a, permissions: r}]":         `"shoal.devices":"/dev/a:r"`,
+		"deploy: {restart_policy: {condition: always}}":       `"Condition":"any"`,
+		"networks: {n: {interface_name: lan0}}":               `"com.docker.network.endpoint.ifname":"lan0"`,
+		"networks: [n]":                                       `"IPRange":"10.1.0.128/25","Gateway":"10.1.0.9","AuxiliaryAddresses":{"p":"10.1.0.7"}`,
+	} {
+		files := writeFiles(t, map[string]string{"a.labels": "a=file\nb=file"},
+			"services: {a: {image: x, "+keys+"}}\nnetworks: {n: {driver: bridge, ipam: {config: ["+pool+"]}}}")
+
+		var printed strings.Builder
+		if err := PrintConfig(Options{Files: files}, &printed, io.Discard); err != nil {
+			t.Fatal(err)
+		}
+
+		for _, file := range append(files, writeFiles(t, nil, printed.String())...) {
+			if got := string(toJSON(t, mustLoad(t, file))); !strings.Contains(got, want) {
+				t.Errorf("%s: got %s, want %s", readText(t, file), got, want)
+			}
 		}
 	}
 }

@@ -52,7 +52,7 @@ const (
 var opaqueKeys = []string{"build", "credential_spec", "x-cluster-spec"}
 
 // harmlessKeys may go without both an effect and a warning. They describe, or ask for what a swarm does anyway.
-var harmlessKeys = []string{"version", "name", "expose", "app_protocol", "driver"}
+var harmlessKeys = []string{"version", "name", "expose", "app_protocol", "driver", "enable_ipv4"}
 
 // example is a row of the page.
 type example struct {
@@ -83,6 +83,7 @@ func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 	examples := readExamples(t)
 	t.Chdir(filepath.Dir(writeFiles(t, map[string]string{
 		"db/compose.yaml": "services: {cache: {image: redis, user: '${GREETING:-}', env_file: [{path: e, required: false}]}}",
+		"app.labels":      "tier=front",
 		"db/e":            "A=1",
 		"app.env":         `GREETING=hello`,
 		"quoted.env":      `GREETING="hello"`,

@@ -29,6 +29,7 @@ func (a *adapter) convertComposeSpec() {
 	for _, f := range a.files {
 		a.checkObjectKeys(f)
 		a.takeIPv6(f)
+		a.takePools(f)
 		a.convertBridges(f)
 		a.takeSecretCommands(f)
 		a.takeInlineContents(f, "secret")

@@ -187,6 +187,7 @@ func (s *Stack) addNetwork(name string) error {
 	s.ExternalNetworks = append(s.ExternalNetworks, external...)
 	for fullName, o := range networks {
 		o.Driver = cmp.Or(o.Driver, "overlay")
+		s.adapter.applyPools(name, o.IPAM)
 		if on, ok := s.adapter.ipv6[name]; ok {
 			o.EnableIPv6 = &on
 		}
