@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -55,6 +56,11 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 				"service %s has %d one-off commands, and may have no more: wait for one to end", s.Spec.Name, maxCommands))
 		}
 
+		if len(command.Entrypoint)+len(command.Args) == 0 && hasWritableData(&inForce.Spec.TaskTemplate) {
+			return invalidArgument("service %s has a volume, which a second copy of its program could damage: "+
+				"name a command", s.Spec.Name)
+		}
+
 		side := cluster.Side{Kind: cluster.SideRun, ConsoleSize: command.ConsoleSize}
 		t := cluster.NewSideTask(inForce, side, id, m.Store.Now())
 		applyCommand(t.Spec.ContainerSpec, command)
@@ -96,6 +102,12 @@ func checkCommand(c shoalapi.Command) error {
 	}
 
 	return nil
+}
+
+func hasWritableData(t *swarm.TaskSpec) bool {
+	return slices.ContainsFunc(t.ContainerSpec.Mounts, func(m mount.Mount) bool {
+		return !m.ReadOnly && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage
+	})
 }
 
 func countCommands(snap *store.Snapshot, service string) (n int) {

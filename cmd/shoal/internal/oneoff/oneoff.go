@@ -42,8 +42,8 @@ type target struct {
 	container string
 }
 
-// findTargets returns the running tasks that ref names, by slot: those of a service, or one by its name or ID. It
-// returns at least one, or an error.
+// findTargets returns the running tasks that ref names: those of a service, the healthy ones first and then by slot, or
+// one by its name or ID. It returns at least one, or an error.
 func findTargets(ctx context.Context, api client.APIClient, ref string) ([]target, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -56,7 +56,11 @@ func findTargets(ctx context.Context, api client.APIClient, ref string) ([]targe
 		return nil, err
 	}
 
-	slices.SortFunc(tasks, func(a, b swarm.Task) int { return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(tasks, func(a, b swarm.Task) int {
+		// "running" sorts before "starting".
+		return cmp.Or(cmp.Compare(a.Status.State, b.Status.State), cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.ID, b.ID))
+	})
+
 	var targets []target
 	for _, t := range tasks {
 		// A task that has yet to pass its health check may be the very one to look into.
