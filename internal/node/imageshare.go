@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 
-	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/node/imageshare"
@@ -12,7 +11,6 @@ import (
 
 // newImageShare returns a member's part in passing images between nodes, or nil on a simulated machine.
 func (n *localNode) newImageShare(m *member, port *link.Port) *imageshare.Node {
-	n.machine.Sharing, _ = n.machine.Kept.(engine.Sharing)
 	if n.machine.Sharing == nil {
 		return nil
 	}

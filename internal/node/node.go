@@ -267,6 +267,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Logs:      eng.LogStore(),
 		Volumes:   eng,
 		Kept:      eng.KeptImages(),
+		Sharing:   eng.Sharing(),
 		Kernel:    kernel,
 		Attach:    sandboxes,
 		Listens:   sockets.Listens,

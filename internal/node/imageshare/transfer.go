@@ -117,6 +117,12 @@ func (t *transfer) Open(ctx context.Context, blob digest.Digest, offset int64, l
 		}
 	}
 
+	if lastResort { // the next transfer is to get other sources
+		for s := range lacking {
+			t.node.noteFailure(s.info.NodeID, failure{})
+		}
+	}
+
 	return nil, cmp.Or(context.Cause(ctx), t.explainFailure())
 }
 
