@@ -28,7 +28,7 @@ import (
 // Each testdata/format-N holds a manager's files as some version wrote them, and must never change. A version with a
 // new format adds a directory:
 //
-//	go test ./internal/node -run TestEveryFormatLoads -format.write format-3
+//	go test ./internal/node -run TestEveryFormatLoads -format.write format-4
 var writeFormat = flag.String("format.write", "", "write a manager's files to this new directory in testdata")
 
 // sampleRecords returns a record of every kind that a new swarm lacks, with values that encodings tend to lose.
@@ -114,7 +114,24 @@ func sampleRecords() []cluster.Object {
 		&cluster.Session{ID: "hash", Accounts: []string{"anna"}, EndsAt: at}, &cluster.Audit{ID: "1", Who: "anna"},
 		sampleEdge(), sampleCertificate(at),
 		&cluster.Volume{ID: "volume1", Name: "data", Home: "w1"},
-		&cluster.UnlockKey{ID: cluster.SingletonID}}
+		sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
+}
+
+func sampleImage(at time.Time) *cluster.Image {
+	root := cluster.ImageBlob{MediaType: "application/vnd.oci.image.index.v1+json", Digest: "sha256:01", Size: 2}
+	part := cluster.ImagePart{ImageBlob: root, Platform: swarm.Platform{OS: "linux", Architecture: "arm64"}, Node: "w1"}
+	return &cluster.Image{
+		ID:       root.Digest,
+		Names:    []string{"app:1", "swarm.alt/shop/web"},
+		Stack:    "shop",
+		Sources:  []string{"one", "two"},
+		Root:     root,
+		Index:    "{}",
+		Parts:    []cluster.ImagePart{part},
+		Keepers:  []string{"w1", "w2"},
+		UnusedAt: at,
+		Holders:  []string{"w1"},
+	}
 }
 
 func sampleEdge() *cluster.Edge {
@@ -283,6 +300,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Account](snap, add)
 	addAll[*cluster.Session](snap, add)
 	addAll[*cluster.Audit](snap, add)
+	addAll[*cluster.Image](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {

@@ -31,9 +31,10 @@ import (
 
 // host is a machine: its disk, its containers and, while it runs, its daemon.
 type host struct {
-	world *world
-	name  string
-	ip    string
+	world  *world
+	name   string
+	ip     string
+	images imageDisk
 
 	mu         sync.Mutex
 	disk       string // data directory; replaced by a copy at each crash
@@ -83,6 +84,7 @@ func (proc *process) isDead() bool {
 func newHost(w *world, i int) *host {
 	h := &host{world: w, name: fmt.Sprintf("h%d", i), ip: fmt.Sprintf("10.1.0.%d", i)}
 	h.disk = filepath.Join(w.opts.Dir, h.name+"-0")
+	h.images = imageDisk{enginefake.New(), h}
 	h.powerOn()
 	return h
 }
@@ -143,6 +145,7 @@ func (h *host) start() {
 	machine := node.Machine{
 		Engine: machineEngine{h.engine},
 		Kernel: machineKernel{h.kernel},
+		Kept:   h.images,
 		Probe:  logProbe{proc},
 		Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return h.world.net.dial(ctx, proc, addr) },
 		Listen: func(addr string) (net.Listener, error) { return h.world.net.listen(proc, addr) },
