@@ -60,11 +60,15 @@ func (b *Builder) solveCapped(
 	defer cancel(nil)
 	go watchLimits(ctx, b.cfg.Root, cancel) // until cancel
 
-	// Unpacking is left to the nodes that run the image, so that they do it at the same time.
 	request.FrontendAttrs["cgroup-parent"] = group.path
+
+	// Unpacking is left to the nodes that run the image, so that they do it at the same time. zstd costs them and the
+	// daemon a fraction of gzip's time. The layers of the base image stay as they are.
 	request.Exporters = []*controlapi.Exporter{{Type: buildkit.ExporterImage, Attrs: map[string]string{
-		string(exptypes.OptKeyUnpack):         "false",
-		string(exptypes.OptKeyDanglingPrefix): leasedPrefix,
+		string(exptypes.OptKeyUnpack):           "false",
+		string(exptypes.OptKeyDanglingPrefix):   leasedPrefix,
+		string(exptypes.OptKeyLayerCompression): "zstd",
+		string(exptypes.OptKeyOCITypes):         "true",
 	}}}
 
 	steps := newStepTracker(build.OnProgress)
