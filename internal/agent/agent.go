@@ -56,6 +56,7 @@ import (
 
 // Engine is the subset of [engine.Engine] that the agent uses.
 type Engine interface {
+	engine.Execs
 	Create(ctx context.Context, s engine.Spec) (id string, warnings []string, err error)
 	Start(ctx context.Context, name string) error
 	Stop(ctx context.Context, name string, o engine.StopOptions) error

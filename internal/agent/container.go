@@ -83,6 +83,10 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 		out[cluster.LabelKeepLogs] = keep // the engine sees only the container
 	}
 
+	if t.IsSide() {
+		out[cluster.LabelSide] = t.Side.String()
+	}
+
 	out[labelTask] = ""
 	out[labelTaskID] = t.ID
 	out[labelTaskName] = taskName(t)

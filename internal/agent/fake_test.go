@@ -27,6 +27,8 @@ var (
 
 // fakeEngine keeps containers in memory and lets tests inject faults.
 type fakeEngine struct {
+	engine.Execs // nil; see hookEngine
+
 	mu         sync.Mutex
 	containers map[string]*fakeContainer // by ID
 	images     map[string]bool

@@ -72,7 +72,7 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 			// slot, ports and volumes free.
 			result.unhealthy.Store(true)
 			r.log.Warn("stopping the unhealthy container", "container", r.containerID)
-			r.stopContainer(ctx)
+			r.stopContainer(ctx, r.gracePeriod())
 			return
 		}
 	}

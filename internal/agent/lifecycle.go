@@ -64,7 +64,9 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 
 		containerState = info.State.Status
 		if info.State.Running && (taskState != swarm.TaskStateRunning || !r.alreadyReported(info)) {
-			r.reportStarted(info)
+			if err := r.finishStart(ctx, taskCtx, info); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -193,7 +195,23 @@ func (r *runner) startWhenDue(ctx, taskCtx context.Context) error {
 		return err
 	}
 
-	r.waitUntilListening(taskCtx, info)
+	return r.finishStart(ctx, taskCtx, info)
+}
+
+// finishStart runs the hooks of a container that has been started, and reports it.
+func (r *runner) finishStart(ctx, taskCtx context.Context, info *container.InspectResponse) error {
+	wasReported := r.isPastPostStart()
+	err := r.runPostStart(ctx, taskCtx, info)
+	if errors.Is(err, errExitedInHook) {
+		return nil // its exit says more than the hook's
+	}
+	if err != nil {
+		return err
+	}
+
+	if !wasReported {
+		r.waitUntilListening(taskCtx, info)
+	}
 	r.reportStarted(info)
 	return nil
 }
@@ -438,8 +456,11 @@ func (r *runner) shutDown(ctx context.Context) bool {
 		}
 	}
 
+	hookFailure := ""
 	if r.containerID != "" {
-		if !r.stopContainer(ctx) {
+		var grace *time.Duration
+		grace, hookFailure = r.runPreStop(ctx)
+		if ctx.Err() != nil || !r.stopContainer(ctx, grace) {
 			return false
 		}
 
@@ -449,7 +470,7 @@ func (r *runner) shutDown(ctx context.Context) bool {
 	}
 
 	if !terminal {
-		r.report(swarm.TaskStateShutdown, "shutdown", "", c)
+		r.report(swarm.TaskStateShutdown, "shutdown", hookFailure, c)
 	}
 
 	return ctx.Err() == nil
@@ -472,9 +493,9 @@ func (r *runner) gracePeriod() *time.Duration {
 	return new(t.StopGracePeriod())
 }
 
-// stopContainer stops the container within its grace period. It returns false if ctx is done first.
-func (r *runner) stopContainer(ctx context.Context) bool {
-	opts := engine.StopOptions{Timeout: r.gracePeriod()}
+// stopContainer stops the container, and kills it after the timeout. It returns false if ctx is done first.
+func (r *runner) stopContainer(ctx context.Context, timeout *time.Duration) bool {
+	opts := engine.StopOptions{Timeout: timeout}
 	grace := r.currentTask().StopGracePeriod()
 
 	return r.retryUntilDone(ctx, "stop", func() error {

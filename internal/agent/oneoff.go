@@ -70,7 +70,7 @@ func (r *runner) executeForClient(ctx, taskCtx context.Context) error {
 
 	err := r.execute(ctx, taskCtx)
 	if errors.Is(err, errClientGone) && r.containerID != "" {
-		r.stopContainer(ctx)
+		r.stopContainer(ctx, r.gracePeriod())
 	}
 	return err
 }

@@ -136,5 +136,5 @@ func (r *runner) killRestartedContainer(ctx context.Context) {
 	}
 
 	r.log.Warn("killing the restarted container of a task that has ended", "container", r.containerID)
-	r.stopContainer(ctx)
+	r.stopContainer(ctx, r.gracePeriod())
 }
