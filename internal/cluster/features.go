@@ -17,6 +17,7 @@ var level4Features = []struct {
 	{"a mount of an image", hasImageMounts},
 	{"an image that only the swarm has", hasSwarmImage},
 	{"a GPU", hasGPUs},
+	{"a hook (pre_start, post_start or pre_stop)", hasHooks},
 }
 
 // FindLevel4Feature names a setting of the template that needs [Level4], or returns "". Writing such a template raises

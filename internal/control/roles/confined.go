@@ -35,6 +35,10 @@ func checkHostAccess(spec *swarm.ServiceSpec) error {
 		return fmt.Errorf("privileges or devices (%s, %s)", cluster.LabelPrivileged, cluster.LabelDevices)
 	}
 
+	if label := cluster.FindPrivilegedHook(&spec.TaskTemplate); label != "" {
+		return fmt.Errorf("a privileged hook (%s)", label)
+	}
+
 	c := containerOf(spec)
 	if c.Labels[cluster.LabelGPUs] != "" { // their specs mount the host's devices and run its programs
 		return fmt.Errorf("GPUs (%s)", cluster.LabelGPUs)

@@ -39,6 +39,10 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		if t := cmp.Or(e.New, e.Old).(*cluster.Task); t.IsOneOff() {
 			return p.CheckShell(snap, t)
 		}
+	case cluster.KindSwarm:
+		if isHarmlessRise(e) {
+			return nil // written along with what needs the level
+		}
 	case cluster.KindSilence:
 		_, stack := cluster.SubjectOf(cmp.Or(e.Old, e.New))
 		return p.Check(Operate, stack)
@@ -47,6 +51,19 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 	}
 
 	return p.Check(Administer, "")
+}
+
+// isHarmlessRise reports whether a change to the swarm only raises its level, and ends no upgrade's way back.
+func isHarmlessRise(e store.Event) bool {
+	old, _ := e.Old.(*cluster.Swarm)
+	raised, _ := e.New.(*cluster.Swarm)
+	if old == nil || raised == nil || raised.Level <= old.Level || raised.Level > old.FounderLevel {
+		return false
+	}
+
+	rest := *raised
+	rest.Level = old.Level
+	return sameEncoding(&rest, old)
 }
 
 func (p Person) checkStackChange(snap *store.Snapshot, e store.Event) error {

@@ -233,7 +233,7 @@ func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.Wait
 	byReason := map[string][]string{}
 	var pl *placer
 	deps := dependencyCache{snap: set.snap}
-	for t := range set.snap.TasksByService(service) {
+	for t := range set.snap.AllTasksOf(service) {
 		if !t.WantsToRun() || t.Ended() || isPlaced(t) {
 			continue
 		}
@@ -281,7 +281,7 @@ func summarizeFailures(snap *store.Snapshot, service string) []cluster.TaskFailu
 	}
 
 	byKind := map[kind]*cluster.TaskFailures{}
-	for t := range snap.TasksByService(service) {
+	for t := range snap.AllTasksOf(service) {
 		if t.Status.State != swarm.TaskStateFailed && t.Status.State != swarm.TaskStateRejected {
 			continue
 		}

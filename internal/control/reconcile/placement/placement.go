@@ -194,7 +194,8 @@ func sameRequirements(a, b *cluster.Task) bool {
 
 	// Tasks of one spec usually share pointers, which saves the deep comparisons.
 	x, y := &a.Spec, &b.Spec
-	return slices.Equal(a.HostPorts, b.HostPorts) &&
+	return a.IsSide() == b.IsSide() &&
+		slices.Equal(a.HostPorts, b.HostPorts) &&
 		(a.Access == nil) == (b.Access == nil) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(requiredPlugins(x), requiredPlugins(y))) &&
 		(x.ContainerSpec == y.ContainerSpec || cluster.FindLevel4Feature(x) == cluster.FindLevel4Feature(y)) &&

@@ -152,7 +152,7 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	seed := h.Sum64() | 1
 
 	denied := accessDenied(set.snap, t)
-	needsLevel4 := cluster.FindLevel4Feature(&t.Spec) != ""
+	needsLevel4 := t.IsSide() || cluster.FindLevel4Feature(&t.Spec) != ""
 	candidates := make([]candidate, len(set.nodes))
 	pl.candidates = make([]*candidate, 0, len(set.nodes))
 	for i := range set.nodes {
@@ -244,7 +244,9 @@ func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericReso
 // reserveOn reserves room for the task on a node, and returns the generic resources granted there.
 func (pl *placer) reserveOn(cand *candidate, t *cluster.Task) []swarm.GenericResource {
 	pl.nodes.reserveTask(cand.nodeInfo, t)
-	pl.adjustCount(cand, 1)
+	if !t.IsSide() {
+		pl.adjustCount(cand, 1)
+	}
 	if len(pl.generic) == 0 {
 		return nil
 	}
