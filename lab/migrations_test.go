@@ -1,0 +1,150 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/lab"
+)
+
+// TestMigrations releases a service whose steps change a PostgreSQL database, in each way that a release can go.
+func TestMigrations(t *testing.T) {
+	tl := newTestLab(t, 3)
+	tl.needSoftware()
+	tl.createSwarm(3, 3)
+	tl.shoal(1, "network", "create", "--driver", "overlay", "shop")
+	tl.shoal(1, "service", "create", "-d", "--name", "db", "--network", "shop", "--constraint", "node.hostname==node3",
+		"--env", "POSTGRES_HOST_AUTH_METHOD=trust", "--health-cmd", "pg_isready -h 127.0.0.1",
+		"--health-interval", "500ms", "--health-start-period", "2m", "--health-start-interval", "500ms", "postgres:15")
+	tl.shoal(1, "service", "create", "-d", "--name", "web", "--network", "shop", "--replicas", "2", "-p", "8080:80",
+		"--label", "shoal.depends-on=db:service_healthy", "--update-monitor", "1s", "--update-order", "start-first",
+		"--container-label", stepLabel("create table done (name text)"), "hello:1")
+	tl.waitRunning(1, "web", 2, 3*time.Minute)
+
+	// The old tasks serve during a migration, and a deploy that comes meanwhile waits for it.
+	tl.underTraffic("a migration", func() {
+		tl.startMigration("first", "hello:2")
+		tl.shoal(1, "service", "update", "-d", "--container-label-add", stepLabel(recordSQL("second")), "web")
+		tl.waitUpdate(1, "of an earlier update to end")
+		tl.wantImage(1, "hello:1")
+
+		tl.sql("insert into done values ('go first')")
+		tl.waitUpdate(1, "update completed")
+		tl.wantImage(1, "hello:2")
+	})
+
+	tl.wantRefusal(1, []string{"update paused: pre_start psql", "exit 1"},
+		"service", "update", "-q", "--image", "hello:1", "--container-label-add", stepLabel("select nonsense"), "web")
+	if log := tl.readLog(1, "web"); !strings.Contains(log, `column "nonsense" does not exist`) {
+		t.Errorf("the log lacks the step's error:\n%s", log)
+	}
+
+	tl.startMigration("hanging", "hello:1")
+	tl.shoal(1, "service", "rollback", "-q", "web")
+	tl.waitFor(time.Minute, "the step has stopped", func(ctx context.Context) error {
+		if step, err := tl.findRunningStep(ctx); err == nil {
+			return fmt.Errorf("it runs as %+v", step)
+		}
+		return nil
+	})
+	tl.wantImage(1, "hello:2")
+
+	// The step runs on, once, when the leader dies. When its own node does, it has failed.
+	leader := tl.waitLeader(1, 20*time.Second)
+	if leader == 3 {
+		t.Skip("the database's node has become the leader")
+	}
+
+	other := 3 - leader
+	tl.startMigration("third", "hello:1", "--constraint-add", fmt.Sprint("node.hostname==node", other))
+	tl.check(tl.Kill(t.Context(), leader))
+	tl.waitLeader(3, time.Minute)
+	tl.sql("insert into done values ('go third')")
+	tl.waitUpdate(3, "update completed")
+	tl.wantImage(3, "hello:1")
+	tl.check(tl.Start(t.Context(), leader))
+	tl.waitNodeStatus(3, leader, "Ready", time.Minute)
+
+	tl.startMigration("lost", "hello:2")
+	tl.check(tl.Kill(t.Context(), other))
+	tl.waitUpdate(3, "its node was lost")
+	tl.sql("insert into done values ('go lost')")
+	tl.check(tl.Start(t.Context(), other))
+	tl.waitNodeStatus(3, other, "Ready", time.Minute)
+	tl.wantImage(3, "hello:1")
+
+	const want = "first,second,third"
+	if got := tl.sql("select string_agg(name, ',') from done where name not like 'go %'"); got != want {
+		t.Errorf("the migrations %s have run, want %s", got, want)
+	}
+}
+
+// stepLabel returns the container label for a step that runs statements. A shell script comes before them.
+func stepLabel(statements string, script ...string) string {
+	command := strings.Join(append(script, fmt.Sprintf("psql -c %q", statements)), "; ")
+	step := cluster.Hook{
+		Image:       "postgres:15",
+		Command:     []string{"sh", "-c", command},
+		Environment: []string{"PGHOST=db", "PGUSER=postgres"},
+	}
+	if len(script) == 0 {
+		step.Command = []string{"psql", "-c", statements}
+	}
+	return cluster.LabelPreStart + "=" + cluster.FormatHooks([]cluster.Hook{step})
+}
+
+func recordSQL(name string) string { return fmt.Sprintf("insert into done values ('%s')", name) }
+
+// startMigration updates web and waits until its step runs. The step records its name once the row "go NAME" exists.
+func (tl *testLab) startMigration(name, image string, flags ...string) {
+	tl.t.Helper()
+	wait := fmt.Sprintf(`until psql -Atc 'select name from done' | grep -q 'go %s'; do sleep 0.2; done`, name)
+	args := []string{"service", "update", "-d", "--image", image, "--stop-grace-period", "1s",
+		"--container-label-add", stepLabel(recordSQL(name), wait), "web"}
+	tl.shoal(3, append(args, flags...)...)
+	tl.waitFor(2*time.Minute, "the step runs", func(ctx context.Context) error {
+		_, err := tl.findRunningStep(ctx)
+		return err
+	})
+}
+
+func (tl *testLab) findRunningStep(ctx context.Context) (lab.Task, error) {
+	tasks, err := tl.Tasks(ctx, 3, "web")
+	for _, task := range tasks {
+		if task.Name == "web.pre-start.1" && strings.HasPrefix(task.State, "Running") {
+			return task, nil
+		}
+	}
+	return lab.Task{}, fmt.Errorf("no step runs among %+v (%v)", tasks, err)
+}
+
+func (tl *testLab) sql(statement string) string {
+	tl.t.Helper()
+	return tl.shoal(3, "exec", "db.1", "psql", "-U", "postgres", "-qAtc", statement)
+}
+
+// waitUpdate waits until the message of web's update contains the text.
+func (tl *testLab) waitUpdate(via int, text string) {
+	tl.t.Helper()
+	tl.waitFor(2*time.Minute, "the update says "+text, func(context.Context) error {
+		message, err := tl.tryShoal(via, "service", "inspect", "--format", "{{.UpdateStatus.Message}}", "web")
+		if err == nil && !strings.Contains(message, text) {
+			return fmt.Errorf("it says %q", message)
+		}
+		return err
+	})
+}
+
+// wantImage checks the image of both replicas of web.
+func (tl *testLab) wantImage(via int, image string) {
+	tl.t.Helper()
+	for _, task := range tl.waitRunning(via, "web", 2, time.Minute) {
+		if !strings.HasPrefix(task.Image, image) {
+			tl.t.Errorf("%s runs %s, want %s", task.Name, task.Image, image)
+		}
+	}
+}
