@@ -65,6 +65,12 @@ func TestContainerSpec(t *testing.T) {
 		{"the host's network", func(t *cluster.Task, _ *swarm.ContainerSpec) {
 			t.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: cluster.HostNetwork}}
 		}, func(s *engine.Spec) { s.HostConfig.NetworkMode = "host" }},
+		{"GPUs", func(_ *cluster.Task, c *swarm.ContainerSpec) {
+			c.Labels = map[string]string{cluster.LabelGPUs: "1"}
+		}, func(s *engine.Spec) {
+			s.Config.Labels[cluster.LabelGPUs] = "1"
+			s.HostConfig.DeviceRequests = []container.DeviceRequest{{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=0"}}}
+		}},
 		{"grace period", func(_ *cluster.Task, c *swarm.ContainerSpec) {
 			c.StopGracePeriod = &grace
 		}, func(s *engine.Spec) {

@@ -41,3 +41,18 @@ func TestAFullDiskIsReported(t *testing.T) {
 		expectDiskFull(0)
 	})
 }
+
+func TestGPUsAreReportedWhileTheAgentRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.startAgent()
+		for _, want := range []bool{false, true, false} {
+			f.hasGPU.Store(want)
+			settle(35 * time.Second)
+			n, _ := store.Get[*cluster.Node](f.store.Snapshot(), "n1")
+			if got := n.MissingGPUs([]string{"nvidia.com/gpu=0"}) == nil; got != want {
+				t.Errorf("the node's record has the GPU: %v, want %v", got, want)
+			}
+		}
+	})
+}

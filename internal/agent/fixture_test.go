@@ -34,6 +34,7 @@ type fixture struct {
 	dir          string
 	customEngine agent.Engine  // replaces eng if not nil
 	diskFull     atomic.Int64  // result of Host.DiskFull
+	hasGPU       atomic.Bool   // whether Host.Describe lists one
 	counterReads atomic.Uint64 // number of Host.Connections calls
 	// firewallWarning holds the result of Host.FirewallWarning.
 	firewallWarning atomic.Value
@@ -134,6 +135,14 @@ type fixtureHost struct {
 }
 
 func (h fixtureHost) DiskFull() int { return int(h.fixture.diskFull.Load()) }
+
+func (h fixtureHost) Describe(ctx context.Context) swarm.NodeDescription {
+	d := h.Host.Describe(ctx)
+	if h.fixture.hasGPU.Load() {
+		d.Engine.Plugins = []swarm.PluginDescription{{Type: cluster.PluginGPU, Name: "nvidia.com/gpu=0"}}
+	}
+	return d
+}
 
 func (h fixtureHost) Listens(pid int) (bool, error) {
 	if h.fixture.listens == nil {

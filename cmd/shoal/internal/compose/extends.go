@@ -12,7 +12,9 @@ import (
 )
 
 // applyExtends replaces each service of doc, which is a file's content, by its merge with those that it extends.
-func (a *adapter) applyExtends(file sourceFile, doc map[string]any) {
+// included is the document of the projects that the file includes.
+func (a *adapter) applyExtends(file sourceFile, doc, included map[string]any) {
+	file.included = mappingAt(included, "services")
 	services := mappingAt(doc, "services")
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		if mappingAt(services, name)["extends"] != nil {
@@ -43,11 +45,15 @@ func (a *adapter) extendService(file sourceFile, service, heir string, chain []s
 		switch {
 		case err != nil:
 			a.fail(r, fmt.Sprintf("services.%s.extends: %v", service, err))
-		case a.admit(r, mappingAt(baseFile.written, "services")[base]):
+		case a.admit(r, []any{mappingAt(baseFile.written, "services")[base], baseFile.included[base]}):
 			doc = a.extendService(baseFile, base, heir, chain)
 		}
 
 		delete(own, "extends")
+	}
+
+	if base := mappingOf(file.included[service]); base != nil && service != heir { // expandFile merges the heir's own
+		a.mergeFile(doc, map[string]any{"services": map[string]any{heir: base}})
 	}
 
 	applyTags(layer.root, cloneValue(layer.written), doc)
@@ -73,7 +79,7 @@ func cutService(file sourceFile, service, heir string) sourceFile {
 
 		return &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{k, value}}
 	}
-	if definition == nil { // under a key that is an alias
+	if definition == nil { // the file only includes the service
 		definition = &yaml.Node{}
 	}
 
@@ -114,7 +120,7 @@ func (a *adapter) findBase(file sourceFile, extends any) (baseFile sourceFile, b
 
 	definition, ok := mappingAt(baseFile.written, "services")[base]
 	switch {
-	case !ok:
+	case !ok && baseFile.included[base] == nil:
 		return file, "", fmt.Errorf("%s has no service %q", baseFile.name, base)
 	case definition != nil && mappingOf(definition) == nil:
 		return file, "", fmt.Errorf("service %q of %s is not a mapping", base, baseFile.name)

@@ -8,15 +8,23 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// writeProject writes the files of a text archive, enters their folder, and returns those whose names begin with a digit.
+// splitArchive returns the files of a text in which a line "-- NAME --" begins each.
+func splitArchive(archive string) (files []File) {
+	for _, part := range strings.Split("\n"+archive, "\n-- ")[1:] {
+		name, text, _ := strings.Cut(part+"\n", " --\n")
+		files = append(files, File{name, text})
+	}
+	return files
+}
+
+// writeProject writes the files of an archive, enters their folder, and returns those whose names begin with a digit.
 func writeProject(t *testing.T, archive string) (given []string) {
 	t.Helper()
 	files := map[string]string{}
-	for _, f := range txtar.Parse([]byte(archive)).Files {
-		files[f.Name] = string(f.Data)
+	for _, f := range splitArchive(archive) {
+		files[f.Name] = f.Text
 		if strings.ContainsAny(f.Name[:1], "0123456789") {
 			given = append(given, f.Name)
 		}
@@ -171,15 +179,16 @@ func TestIncludeAndExtendsFollowTheSpecification(t *testing.T) {
 }
 
 // Compose has allowed this since a later version than that of our oracle.
-func TestFileOverridesWhatItIncludes(t *testing.T) {
+func TestFileOverridesAndExtendsWhatItIncludes(t *testing.T) {
 	stack := mustLoad(t, writeProject(t, `
 -- 1.yaml --
 include: [lib/a.yaml]
-services: {a: {user: own, dns: !reset []}, b: !reset null}
+services: {a: {user: own, dns: !reset []}, b: !reset null, c: {extends: a}, d: {extends: e, tty: true}}
 -- lib/a.yaml --
-services: {a: {image: x, user: lib, hostname: lib, dns: [192.0.2.1]}, b: {image: x}}
+services: {a: {image: x, user: lib, hostname: lib, dns: [192.0.2.1]}, b: {image: x}, e: {image: y}}
 `)...)
-	want := mustLoad(t, writeFiles(t, nil, "services: {a: {image: x, user: own, hostname: lib}}")...)
+	want := mustLoad(t, writeFiles(t, nil,
+		"services: {a: &a {image: x, user: own, hostname: lib}, c: *a, d: {image: y, tty: true}, e: {image: y}}")...)
 	if d := cmp.Diff(unspell(t, want), unspell(t, stack)); d != "" {
 		t.Error(d)
 	}
@@ -324,12 +333,14 @@ func FuzzProject(f *testing.F) {
 	for _, archive := range projects {
 		f.Add(archive)
 	}
+	f.Add(`-- a --
+services:
+  a: {image: x, links: ["b:c"], container_name: n, security_opt: [seccomp=a], gpus: [{count: 1, driver: amd}]}
+  b: {image: x, pre_start: [{command: a b, environment: [A]}], mem_limit: 8m, memswap_limit: 9m, label_file: a}
+networks: {default: {driver: bridge, ipam: {config: [{subnet: 10.1.0.0/24, aux_addresses: {a: 10.1.0.2}}]}}}`)
 
 	f.Fuzz(func(t *testing.T, archive string) {
-		var bundle Bundle
-		for _, file := range txtar.Parse([]byte(archive)).Files {
-			bundle.Attachments = append(bundle.Attachments, File{file.Name, string(file.Data)})
-		}
+		bundle := Bundle{Attachments: splitArchive(archive)}
 		if len(bundle.Attachments) == 0 {
 			return
 		}

@@ -40,7 +40,7 @@ func (a *adapter) expandFile(file sourceFile, chain []string) map[string]any {
 
 	own := cloneValue(file.dict)
 	delete(own, "include")
-	a.applyExtends(file, own)
+	a.applyExtends(file, own, doc)
 	a.sources = append(a.sources, file)
 	a.mergeFile(doc, own)
 	return doc

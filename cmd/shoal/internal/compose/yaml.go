@@ -21,6 +21,7 @@ type sourceFile struct {
 	// written is the decoded content. dict starts as a copy, in which variables are then substituted.
 	written, dict map[string]any
 	scope         scope
+	included      map[string]any // the services that it includes, while its own are extended
 
 	// respelled holds what the Docker CLI makes of numbers such as 1.10 or 022, by their path joined with slashes.
 	respelled map[string]string
