@@ -216,7 +216,9 @@ func newTooLargeError(t *Tree, limit int64) *TooLargeError {
 
 	err := &TooLargeError{excess: excess}
 	for _, name := range names[:min(3, len(names))] {
-		err.largest = append(err.largest, fmt.Sprintf("%s (%s)", name, format(weights[name])))
+		if weights[name]*100 > weights[names[0]] {
+			err.largest = append(err.largest, fmt.Sprintf("%s (%s)", name, format(weights[name])))
+		}
 	}
 
 	return err

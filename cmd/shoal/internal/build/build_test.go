@@ -1,0 +1,279 @@
+package build
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/config/configfile"
+	"github.com/docker/cli/cli/config/types"
+	"github.com/docker/cli/cli/context/docker"
+	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// fakeSwarm is a manager that builds nothing, and the client of it.
+type fakeSwarm struct {
+	command.Cli // nil
+	api         *client.Client
+	nodes       []swarm.Node
+	events      []shoalapi.BuildEvent // the answer to a build, before its digest
+	refusals    map[string]int        // the status of a node that does not build
+
+	mu       sync.Mutex
+	images   []shoalapi.SwarmImage
+	builders []string
+	last     shoalapi.Build
+}
+
+func newFakeSwarm(t *testing.T, nodes string, files map[string]string) *fakeSwarm {
+	t.Helper()
+	t.Chdir(t.TempDir())
+	writeFiles(t, map[string]string{
+		"compose.yaml": "services:\n  web:\n    build: .\n",
+		"Dockerfile":   "FROM corp.example/base\nCOPY app /\n",
+		"app":          "1",
+	})
+	writeFiles(t, files)
+
+	s := &fakeSwarm{nodes: parseNodes(nodes)}
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+
+	var err error
+	s.api, err = client.New(client.WithHost("tcp://"+server.Listener.Addr().String()), client.WithAPIVersion("1.50"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (s *fakeSwarm) Client() client.APIClient      { return s.api }
+func (*fakeSwarm) DockerEndpoint() docker.Endpoint { return docker.Endpoint{} }
+
+func (*fakeSwarm) ConfigFile() *configfile.ConfigFile {
+	logins := map[string]types.AuthConfig{"corp.example": {Password: "a"}, "other.example": {Password: "b"}}
+	return &configfile.ConfigFile{AuthConfigs: logins}
+}
+
+func (s *fakeSwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	var answers []any
+	switch node := r.Header.Get(shoalapi.HeaderNode); {
+	case strings.HasSuffix(r.URL.Path, "/nodes"):
+		answers = append(answers, s.nodes)
+	case r.Method == http.MethodGet:
+		answers = append(answers, s.images)
+	case r.URL.Path == shoalapi.PathImages:
+		answers = append(answers, s.addImage(r.Body))
+	case s.refusals[node] != 0:
+		w.WriteHeader(s.refusals[node])
+	default:
+		s.builders, s.last = append(s.builders, node), shoalapi.Build{}
+		_ = json.NewDecoder(r.Body).Decode(&s.last)
+		_, _ = io.Copy(io.Discard, r.Body)
+		for _, e := range append(s.events, shoalapi.BuildEvent{Digest: "sha256:" + node}) {
+			answers = append(answers, e)
+		}
+	}
+
+	for _, answer := range answers {
+		_ = json.NewEncoder(w).Encode(answer)
+	}
+}
+
+func (s *fakeSwarm) addImage(body io.Reader) shoalapi.SwarmImage {
+	var add shoalapi.AddImage
+	_ = json.NewDecoder(body).Decode(&add)
+
+	image := shoalapi.SwarmImage{Copies: 1}
+	image.ID, image.Builder = fmt.Sprint(len(s.images)), add.Builder
+	image.Names, image.Sources = add.Names, []string{add.Source}
+	for _, part := range add.Parts {
+		node := s.nodes[slices.IndexFunc(s.nodes, func(n swarm.Node) bool { return n.ID == part.Node })]
+		image.Parts = append(image.Parts, cluster.ImagePart{Node: node.ID, Platform: node.Description.Platform})
+	}
+
+	s.images = slices.Insert(s.images, 0, image)
+	return image
+}
+
+// deploy returns the nodes that were asked to build, and what was printed with the error.
+func (s *fakeSwarm) deploy(t *testing.T) (builders, printed string) {
+	t.Helper()
+	s.builders = nil
+	stack := loadStack(t)
+
+	var out strings.Builder
+	plan, err := Prepare(t.Context(), s, Options{Stack: stack, Secrets: stack.TakeBuildSecrets()})
+	if err == nil {
+		err = plan.Run(t.Context(), progress.New(streams.NewOut(&out), &out))
+	}
+
+	slices.Sort(s.builders)
+	return strings.Join(s.builders, " "), strings.Join(strings.Fields(fmt.Sprint(&out, err)), " ")
+}
+
+func (s *fakeSwarm) wantBuilders(t *testing.T, when, want string) {
+	t.Helper()
+	if got, printed := s.deploy(t); got != want || !strings.HasSuffix(printed, "<nil>") {
+		t.Errorf("%s: got builds on %q, want %q; printed: %s", when, got, want, printed)
+	}
+}
+
+func TestOnlyAChangeBuilds(t *testing.T) {
+	s := newFakeSwarm(t, "a leader, b manager", nil)
+	s.wantBuilders(t, "at first", "b")
+	s.wantBuilders(t, "again", "")
+
+	writeFiles(t, map[string]string{"notes": "", "compose.yaml": "services: {web: {build: ., ports: [80]}}"})
+	s.wantBuilders(t, "with files that the Dockerfile does not use", "")
+
+	writeFiles(t, map[string]string{"app": "2"})
+	s.wantBuilders(t, "with a changed file", "b")
+	writeFiles(t, map[string]string{"app": "1"})
+	s.wantBuilders(t, "with the former file", "")
+
+	s.images[1].Copies = 0
+	s.wantBuilders(t, "when every copy is lost", "b")
+
+	s.nodes = parseNodes("a leader, b manager, c aarch64")
+	s.wantBuilders(t, "with another platform", "b c")
+	s.nodes = s.nodes[:2]
+	s.wantBuilders(t, "without it again", "")
+
+	for _, key := range []string{"args: [A=1]", "target: x", "no_cache: true", "pull: true", "labels: [a]"} {
+		writeFiles(t, map[string]string{"compose.yaml": "services: {web: {build: {" + key + "}}}"})
+		s.wantBuilders(t, "with "+key, "b")
+	}
+}
+
+func TestServicesShareABuild(t *testing.T) {
+	s := newFakeSwarm(t, "a leader, b aarch64", map[string]string{"compose.yaml": `
+services:
+  cron: {image: "app:latest", platform: linux/arm64}
+  db: {image: postgres}
+  web: {build: ., image: app, platform: linux/amd64}
+  worker: {build: {context: ./, dockerfile: Dockerfile}, platform: linux/amd64}
+`})
+	s.wantBuilders(t, "at first", "a b")
+
+	want := []string{"swarm.alt/shop/web", "swarm.alt/shop/cron", "swarm.alt/shop/worker"}
+	if len(s.images) != 1 || !slices.Equal(s.images[0].Names, want) {
+		t.Errorf("got %+v, want one image named %q", s.images, want)
+	}
+}
+
+func TestANodeGetsOnlyTheSecretsAndLoginsOfItsBuild(t *testing.T) {
+	s := newFakeSwarm(t, "a leader", map[string]string{"compose.yaml": `
+services: {web: {build: {secrets: [{source: token, target: npm}]}, secrets: [db]}}
+secrets: {token: {environment: TOKEN}, db: {environment: TOKEN}}
+`})
+	s.wantBuilders(t, "at first", "a")
+
+	if b := s.last; len(b.Secrets) != 1 || string(b.Secrets["npm"]) != "hunter2" ||
+		len(b.Logins) != 1 || b.Logins["corp.example"].Password != "a" {
+		t.Errorf("got %+v, want the secret npm and the login for corp.example", b)
+	}
+
+	stack := loadStack(t)
+	stack.TakeBuildSecrets()
+	if len(stack.Secrets) != 1 || stack.Secrets[0].Name != "shop_db" {
+		t.Errorf("the swarm would store %+v, want shop_db alone", stack.Secrets)
+	}
+}
+
+func TestTheNextNodeBuildsAfterARefusal(t *testing.T) {
+	s := newFakeSwarm(t, "a leader, b manager, c", nil)
+	s.refusals = map[string]int{"a": http.StatusNotFound, "b": http.StatusTooManyRequests}
+	const want = "compose.yaml:3: error: service web: cannot build on a: its version of Shoal is too old"
+	if got, printed := s.deploy(t); got != "" || !strings.Contains(printed, want) {
+		t.Errorf("got builds on %q and %s, want none and %s", got, printed, want)
+	}
+
+	delete(s.refusals, "a")
+	s.wantBuilders(t, "when the follower refuses", "a")
+}
+
+func TestABaseImageThatReadsTheContextGetsAllOfIt(t *testing.T) {
+	s := newFakeSwarm(t, "a leader", nil)
+	s.events = []shoalapi.BuildEvent{{Step: "[2/3] ONBUILD COPY . /src"}}
+	s.wantBuilders(t, "at first", "a a")
+	s.wantBuilders(t, "again", "a")
+
+	writeFiles(t, map[string]string{"notes": ""})
+	s.wantBuilders(t, "with another file", "a a")
+	if len(s.images) != 2 {
+		t.Errorf("got %d images, want 2", len(s.images))
+	}
+}
+
+func TestBadInputChangesNothingAndNamesItsLine(t *testing.T) {
+	const section = "services:\n  api:\n    build: .\n  web:\n    build:\n      target: x\n      "
+	failure := &shoalapi.BuildFailure{
+		Message: "exit code 2",
+		Line:    2,
+		Step:    "[2/2] RUN make",
+		Output:  strings.Repeat("early\n", 30) + "no rule\x1b\n",
+	}
+	for key, want := range map[string]string{
+		"context: nowhere":           "compose.yaml:7: error: service web: the context nowhere is not a folder",
+		"dockerfile: Other":          "compose.yaml:7: error: service web: Other does not exist",
+		"dockerfile: utf16":          "utf16 is not text in UTF-8",
+		"context: bad":               `bad/.dockerignore: "[": syntax error in pattern`,
+		"context: big":               "compose.yaml:7: error: service web: the context has 2GB, more than the limit of 1GB",
+		"platforms: [linux/riscv64]": "compose.yaml:7: error: service web: no node can build for linux/riscv64",
+		"network: none":              "Dockerfile:2: error: service api: the build failed on a: exit code 2 [2/2] RUN make",
+		"network: host":              "| early | no rule",
+	} {
+		s := newFakeSwarm(t, "a leader", map[string]string{
+			"compose.yaml":      section + key,
+			"utf16":             "F\x00",
+			"bad/Dockerfile":    "FROM a",
+			"bad/.dockerignore": "[",
+			"big/Dockerfile":    "COPY . .",
+			"big/data/db":       "",
+		})
+		if err := os.Truncate("big/data/db", 2e9); err != nil {
+			t.Fatal(err)
+		}
+
+		s.events = []shoalapi.BuildEvent{{Failure: failure}}
+		builders, printed := s.deploy(t)
+		if !strings.Contains(printed, want) || len(s.images) > 0 || builders != "" && !strings.HasPrefix(key, "network") {
+			t.Errorf("%s: got builds on %q, %d images and %s; want %s", key, builders, len(s.images), printed, want)
+		}
+	}
+}
+
+func TestWarningsAboutFiles(t *testing.T) {
+	s := newFakeSwarm(t, "a leader", map[string]string{
+		"compose.yaml": "services: {web: {build: .}}\nsecrets: {db: {file: keys/db}}",
+		"Dockerfile":   "FROM a\nCOPY . .",
+		".env":         "A=1",
+		"keys/db":      "hunter2",
+		"start.sh":     "#!/bin/sh\r\n",
+	})
+
+	_, printed := s.deploy(t)
+	for _, want := range []string{"can copy .env, keys/db into the image", "save start.sh with LF"} {
+		if !strings.Contains(printed, want) {
+			t.Errorf("got %s, want %s", printed, want)
+		}
+	}
+}
