@@ -34,7 +34,7 @@ func TestKeysOfBuildWithAnEffect(t *testing.T) {
 		"dockerfile: a/b":                        `"DockerfilePath":"a/b"`,
 		"dockerfile_inline: FROM $$B":            `"Dockerfile":"FROM $B"`,
 		"args: [A, UNSET, B=, C=c=d]":            `"Args":{"A":"a","B":"","C":"c=d"}`,
-		"args: {A: , UNSET: , B: 1.10, C: true}": `"Args":{"A":"a","B":"1.10","C":"true"}`,
+		"args: {A: , UNSET: , B: 1.25, C: true}": `"Args":{"A":"a","B":"1.25","C":"true"}`,
 		"labels: [a, b=$A]":                      `"Labels":{"a":"","b":"a"}`,
 		"network: host":                          `"Network":"host"`,
 		"shm_size: 1kb":                          `"ShmSize":1024`,
@@ -80,6 +80,7 @@ func TestKeysOfBuildWithAFinding(t *testing.T) {
 		"secrets: [{source: token, uid: '1'}]":  "warning: secrets.0.uid is ignored",
 		"cache_from: ['type=gha']":              "warning: cache_from.0 is ignored",
 		"cache_to: [a]":                         "warning: cache_to is ignored",
+		"args: {PYTHON: 3.10}":                  "warning: args.PYTHON is passed as written",
 		"tags: [a]":                             "warning: tags is ignored",
 		"sbom: true":                            "warning: sbom is ignored",
 	} {

@@ -160,7 +160,7 @@ var (
 	textPath = regexp.MustCompile(`^/[^/]+/[^/]+/(` +
 		`(environment|labels|deploy/labels|driver_opts|logging/options|command|entrypoint|healthcheck/test)/.*|` +
 		`(pre_start|post_start|pre_stop)/\d+/(user|(command|environment)/.*)|` +
-		`user|hostname|content|(secrets|configs)/\d+/[ug]id)$`)
+		`build/(args|labels)/.*|user|hostname|content|(secrets|configs)/\d+/[ug]id)$`)
 	octalNumber = regexp.MustCompile(`^0o?[0-7]+$`)
 )
 
