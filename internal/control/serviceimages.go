@@ -64,7 +64,7 @@ func mayBeLocal(snap *store.Snapshot, ref string) bool {
 		return false
 	}
 
-	return cluster.IsSwarmImage(ref) || snap.ManagersSupport(cluster.Level4)
+	return cluster.IsSwarmImage(ref) || snap.Swarm().SharesImages() && snap.ManagersSupport(cluster.Level4)
 }
 
 // withoutPort returns the repository of a reference as [engine.StoredImage] lists it.
