@@ -224,6 +224,8 @@ func (s *Service) fetchOnce(
 		client.WithResolver(pinnedResolver{from.registry, name.String(), from.target}),
 		client.WithPlatformMatcher(match),
 		client.WithPullUnpack,
+		// Otherwise containerd skips a layer that it has unpacked from a blob of another compression.
+		client.WithUnpackOpts([]client.UnpackOpt{client.WithUnpackFetchAllContent()}),
 		client.WithPullSnapshotter(Snapshotter),
 		client.WithImageHandlerWrapper(wrap))
 	return err
