@@ -2,6 +2,7 @@ package manager
 
 import (
 	"context"
+	"maps"
 	"strconv"
 	"time"
 
@@ -109,6 +110,10 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 		e.Type = string(events.ServiceEventType)
 		a["name"] = record.Spec.Name
 		if old, _ := c.Old.(*cluster.Service); old != nil && c.New != nil {
+			if !maps.Equal(old.Pulled, record.Pulled) { // a proof is written alone, and no client sees it
+				return e, false
+			}
+
 			a.addServiceChanges(old, record)
 		}
 	case *cluster.Network:
