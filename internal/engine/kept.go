@@ -2,7 +2,9 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"strings"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
@@ -19,11 +21,18 @@ type KeptImages interface {
 	KeptImageIDs(ctx context.Context) ([]string, error)
 	// ReleaseImage stops keeping an image, if it is kept. Its blobs are freed unless a name or another image has them.
 	ReleaseImage(ctx context.Context, id string) error
-	// AdoptImage is like ReleaseImage, but first gives the image its [ImageContent.Ref], so that it stays.
+	// AdoptImage is like ReleaseImage, but first tags the image by [TagForDigest], so that it stays.
 	AdoptImage(ctx context.Context, id string) error
-	// SaveContent writes images as an archive for [ImageArchives.Load], under their Ref, which needs a tag. It calls
+	// SaveContent writes images as an archive for [ImageArchives.Load], tagged by [TagForDigest]. It calls
 	// fetch for those that lack blobs, and writes nothing until all are whole.
 	SaveContent(ctx context.Context, images []ImageContent, fetch FetchFunc, w io.Writer) error
+}
+
+// TagForDigest turns REPOSITORY@DIGEST into a name whose tag is the start of the digest. Unlike the first, it can be
+// saved and shows in lists, and it moves no tag that a user has chosen.
+func TagForDigest(ref string) string {
+	repository, id, _ := strings.Cut(ref, "@")
+	return fmt.Sprintf("%s:%.12s", repository, strings.TrimPrefix(id, "sha256:"))
 }
 
 // FetchFunc stores the missing blobs of an image.

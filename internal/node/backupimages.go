@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -27,7 +26,7 @@ func (n *localNode) BackupImages(ctx context.Context, w io.Writer) error {
 	current := snap.CurrentImages()
 	for img := range store.List[*cluster.Image](snap) {
 		if current[img.ID] && len(snap.ReadyHolders(img)) > 0 {
-			all = append(all, agent.ImageContent(archiveName(img), img.Root, img.Index, img.Parts))
+			all = append(all, agent.ImageContent(img.Ref(), img.Root, img.Index, img.Parts))
 		}
 	}
 	if len(all) == 0 || n.machine.Kept == nil {
@@ -35,13 +34,6 @@ func (n *localNode) BackupImages(ctx context.Context, w io.Writer) error {
 	}
 
 	return n.machine.Kept.SaveContent(ctx, all, n.fetchBlobs, w)
-}
-
-// archiveName returns an image's reference with a tag, which an archive needs. The tag is the start of the digest, so
-// that a load moves none of the user's.
-func archiveName(img *cluster.Image) string {
-	repository, _, _ := strings.Cut(img.Ref(), "@")
-	return fmt.Sprintf("%s:%.12s@%s", repository, strings.TrimPrefix(img.ID, "sha256:"), img.ID)
 }
 
 // BackupImagesTo implements [httpapi.Maintenance].

@@ -101,7 +101,7 @@ func (e *Engine) AdoptImage(_ context.Context, id string) error {
 	defer e.mu.Unlock()
 
 	if ref := e.kept[id]; ref != "" {
-		e.setImageName(ref, id)
+		e.setImageName(engine.TagForDigest(ref), id)
 	}
 	delete(e.kept, id)
 	return nil

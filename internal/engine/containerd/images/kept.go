@@ -125,7 +125,25 @@ func (s *Service) KeepImage(ctx context.Context, img engine.ImageContent, fetch 
 		return err
 	}
 
-	return s.leaseWhole(leases.WithLease(ctx, id), img, fetch)
+	if err := s.leaseWhole(leases.WithLease(ctx, id), img, fetch); err != nil {
+		return err
+	}
+	return s.nameIfDangling(ctx, img)
+}
+
+// nameIfDangling gives a dangling image its Ref, by which the disk cleanup knows that it is the swarm's to keep.
+func (s *Service) nameIfDangling(ctx context.Context, img engine.ImageContent) error {
+	s.namesMu.Lock()
+	defer s.namesMu.Unlock()
+
+	_, err := s.records.Get(ctx, ledger.DanglingPrefix+img.Root.Digest.String())
+	if errdefs.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return s.setName(ctx, img.Ref, img.Root, "")
 }
 
 // leaseWhole adds every blob of an image to the lease in ctx, and calls fetch, which may be nil, for missing ones.
@@ -233,7 +251,7 @@ func (s *Service) AdoptImage(ctx context.Context, id string) error {
 	stored, err := s.DescribeImage(ctx, id)
 	if err == nil {
 		s.namesMu.Lock()
-		err = s.setName(ctx, found[0].Labels[refLabel], stored.Root, "tag")
+		err = s.setName(ctx, engine.TagForDigest(found[0].Labels[refLabel]), stored.Root, "tag")
 		s.namesMu.Unlock()
 	}
 	if err != nil && !errdefs.IsNotFound(err) { // a fragment is of no use
@@ -266,8 +284,7 @@ func (s *Service) SaveContent(
 			return err
 		}
 
-		name, _, _ := strings.Cut(img.Ref, "@")
-		opts = append(opts, archive.WithManifest(img.Root, name))
+		opts = append(opts, archive.WithManifest(img.Root, engine.TagForDigest(img.Ref)))
 	}
 
 	return s.client.Export(ctx, w, opts...)
