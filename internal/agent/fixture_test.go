@@ -26,6 +26,8 @@ const pinnedImage = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7
 
 // fixture is a swarm of one leader and one worker, "n1".
 type fixture struct {
+	agent *agent.Agent // the latest of startAgent
+
 	t            *testing.T
 	store        *store.Store
 	srv          *dispatch.Server
@@ -125,6 +127,7 @@ func (f *fixture) startAgent() (stop func()) {
 		Membership: agenttest.ConnectFunc(f.connect),
 		Parallel:   4,
 	})
+	f.agent = a
 	return runInBackground(f.t, a.Run)
 }
 

@@ -17,6 +17,7 @@ var level4Features = []struct {
 	{"a mount of an image", hasImageMounts},
 	{"an image that only the swarm has", hasSwarmImage},
 	{"a GPU", hasGPUs},
+	{"a one-off command", isOneOffContainer},
 	{"a hook (pre_start, post_start or pre_stop)", hasHooks},
 }
 

@@ -121,6 +121,12 @@ func TestFilters(t *testing.T) {
 			s.Node("b", func(n *cluster.Node) { n.DiskFull = 95 })
 			s.Node("c", state("down", "active"))
 		}, reserve(100e9, 0), "", "no suitable node (disk nearly full on 2 nodes; 1 node not available for new tasks)"},
+		{"a setting that is too new", func(s *plantest.Swarm) {
+			s.Node("a", gpus(cluster.Level3))
+		}, func(t *cluster.Task) {
+			secret := &swarm.SecretReference{File: &swarm.SecretReferenceFileTarget{Name: "env:KEY"}}
+			t.Spec.ContainerSpec = &swarm.ContainerSpec{Secrets: []*swarm.SecretReference{secret}}
+		}, "", "no suitable node (version of Shoal too old on 1 node)"},
 		{"a driver that no node has", func(s *plantest.Swarm) { s.Node("a") }, func(t *cluster.Task) {
 			t.Spec.LogDriver = &swarm.Driver{Name: "fluentd"}
 		}, "", "no suitable node (missing plugin on 1 node)"},

@@ -1,0 +1,86 @@
+package control_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// newUpgradedStacks is newTwoStacks with a manager of this version.
+func newUpgradedStacks(t *testing.T) *twoStacks {
+	w := newTwoStacks(t)
+	for n := range store.List[*cluster.Node](w.store.Snapshot()) {
+		n = n.Clone().(*cluster.Node)
+		n.Level = cluster.Level
+		w.put(store.PutBoth(n))
+	}
+	return w
+}
+
+func TestOneOffCommandNeedsTheRightToAShell(t *testing.T) {
+	w := newUpgradedStacks(t)
+	w.want(w.deploy(w.root, "shop_web", onContainer(`"Command":["entry"],"Args":["serve"],"Env":["A=1","AB=2"]`)), "")
+	w.want(w.deploy(w.root, "shop_host", bindMount), "")
+	command := shoalapi.Command{Args: []string{"psql", "--password=x"}, Env: []string{"A=3"}, TTY: true}
+
+	w.want(errorOf(w.StartCommand(w.root, "shop_host", command)), "")
+	w.want(errorOf(w.StartCommand(w.anna, "shop_host", command)), "bind mount")
+	w.want(errorOf(w.StartCommand(w.anna, "bank_db", command)), "operator:bank")
+	id, err := w.StartCommand(w.anna, "shop_web", command)
+	w.want(err, "")
+	w.want(w.AllowForward(w.anna, id, 5432), "")
+	w.want(w.StopCommand(w.anna, id), "")
+
+	task, _ := store.Get[*cluster.Task](w.store.Snapshot(), id)
+	c := task.Spec.ContainerSpec
+	got := fmt.Sprint(c.Command, c.Args, c.Env, c.TTY, *c.Init, task.DesiredState == swarm.TaskStateShutdown)
+	if want := "[entry] [psql --password=x] [AB=2 A=3] true true true"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if cluster.FindLevel4Feature(&task.Spec) == "" || !w.store.Snapshot().HasLevel(cluster.Level4) {
+		t.Error("older versions could get the task")
+	}
+
+	w.wantActivity(w.anna, cluster.AuditQuery{Who: "anna"},
+		"anna run service shop_web command psql", "anna port-forward task shop_web.run port 5432")
+}
+
+func TestRefusedOneOffCommands(t *testing.T) {
+	w := newUpgradedStacks(t)
+	w.want(w.deploy(w.root, "shop_db", onContainer(`"Mounts":[{"Type":"volume","Source":"data","Target":"/d"}]`)), "")
+	w.want(w.deploy(w.root, "shop_new", onContainer(`"Labels":{"shoal.pre-start":"[{\"command\":[\"x\"]}]"}`)), "")
+	for range 64 {
+		w.want(errorOf(w.StartCommand(w.root, "bank_web", shoalapi.Command{})), "")
+	}
+
+	for _, tc := range []struct {
+		service string
+		command shoalapi.Command
+		want    string
+	}{
+		{"nothing", shoalapi.Command{}, "service nothing not found"},
+		{"shop_db", shoalapi.Command{TTY: true}, "name a command"},
+		{"shop_new", shoalapi.Command{}, "has never run"},
+		{"bank_web", shoalapi.Command{}, "has 64 one-off commands"},
+		{"bank_db", shoalapi.Command{WorkingDir: "app"}, "absolute path"},
+		{"bank_db", shoalapi.Command{Env: []string{"=1"}}, "NAME=VALUE"},
+		{"bank_db", shoalapi.Command{Env: []string{"A={{.Nothing}}"}}, "a template can use"},
+		{"bank_db", shoalapi.Command{Args: []string{"\x00"}}, "NUL"},
+		{"bank_db", shoalapi.Command{Args: []string{strings.Repeat("x", 200_000)}}, "on standard input"},
+	} {
+		if _, err := w.StartCommand(w.root, tc.service, tc.command); !strings.Contains(fmt.Sprint(err), tc.want) {
+			t.Errorf("got %v, want %q", err, tc.want)
+		}
+	}
+
+	w.put(store.Create(&cluster.Task{ServiceName: "bank_db", Task: swarm.Task{ID: "replica", Slot: 1}}))
+	if err := w.StopCommand(w.root, "replica"); !strings.Contains(fmt.Sprint(err), "is no one-off command") {
+		t.Errorf("stopping a replica: got %v, want a refusal", err)
+	}
+}
