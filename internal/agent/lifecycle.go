@@ -123,7 +123,8 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	addNetworks(t, &spec, r.agent.currentOverlays())
 	fitToClient(t, &spec)
 
-	if err := r.ensureImage(taskCtx, t); err != nil {
+	spec.Config.Image, err = r.ensureImage(taskCtx, t)
+	if err != nil {
 		return err
 	}
 	if err := r.fetchMountedImages(taskCtx, t); err != nil {

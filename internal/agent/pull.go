@@ -46,17 +46,11 @@ type Peers interface {
 	Prove(ref, service string, auth *registry.AuthConfig)
 }
 
-// ensureImage gets the task's image.
-func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) error {
-	_, err := r.getImage(taskCtx, t)
-	return err
-}
-
-// getImage gets the task's image, and returns the name under which the node has it.
+// ensureImage gets the task's image, and returns the name under which the node has it.
 //
 // A pinned image that is present needs nothing. A tag is tried at the registry, then among the node's own images, and
 // then in the swarm. So, as in Docker, a failed pull is an error only if there is no copy.
-func (r *runner) getImage(taskCtx context.Context, t *cluster.Task) (string, error) {
+func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) (string, error) {
 	a, image := r.agent, r.agent.files.imageOf(t)
 	ref, isPinned := image.Ref, strings.Contains(image.Ref, "@sha256:")
 	if cluster.IsSwarmImage(ref) {
