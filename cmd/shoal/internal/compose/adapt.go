@@ -382,10 +382,10 @@ func (a *adapter) convertRestart(name string) {
 	}
 }
 
-// ensureDeploy returns the service's deploy section, creating it if needed. It returns nil if the section is not a
-// mapping, which the loader rejects later.
+// ensureDeploy returns the service's deploy section, creating it if needed. It returns nil if the service or the
+// section is not a mapping, which the loader rejects later.
 func ensureDeploy(s map[string]any) map[string]any {
-	if s["deploy"] == nil {
+	if s != nil && s["deploy"] == nil {
 		s["deploy"] = map[string]any{}
 	}
 	deploy, _ := s["deploy"].(map[string]any)

@@ -74,12 +74,12 @@ func (a *adapter) parseHook(entry any, name, key, index string) (hook cluster.Ho
 				refuse("command must be a list of strings, or a string whose quotes are closed", field)
 			}
 		case field == "environment":
-			var env types.MappingWithEquals
-			if _, isList := v.([]any); !isList && mappingOf(v) == nil || loader.Transform(v, &env) != nil {
-				refuse("environment must be a mapping or a list", field)
+			lines, valid := a.listVariables(name, v)
+			if !valid {
+				refuse("environment must be a mapping of strings, or a list of NAME=VALUE", field)
 			}
 
-			hook.Environment = a.listVariables(name, env)
+			hook.Environment = lines
 		case field == "privileged":
 			hook.Privileged = a.parseBool(castValue(v, asBool), at...)
 		case field == "per_replica" && key == "pre_start":
@@ -98,14 +98,35 @@ func (a *adapter) parseHook(entry any, name, key, index string) (hook cluster.Ho
 	return hook, ok
 }
 
-// listVariables returns sorted lines of NAME=VALUE. A name without a value gets that of the variable, if it is set.
-func (a *adapter) listVariables(service string, env types.MappingWithEquals) (lines []string) {
+// listVariables returns an environment as sorted lines of NAME=VALUE. A name without a value gets that of the variable,
+// if it is set.
+func (a *adapter) listVariables(service string, environment any) (lines []string, ok bool) {
+	env := maps.Clone(mappingOf(environment))
+	if list, isList := environment.([]any); isList {
+		env = map[string]any{}
+		for _, entry := range list {
+			line, _ := entry.(string)
+			name, value, hasValue := strings.Cut(line, "=")
+			env[name] = nil
+			if hasValue {
+				env[name] = value
+			}
+		}
+	}
+
 	for _, name := range slices.Sorted(maps.Keys(env)) {
-		if env[name] != nil {
-			lines = append(lines, name+"="+*env[name])
-		} else if value, ok := a.lookupFor("services", service, name); ok {
+		value, isSet := env[name].(string)
+		if name == "" || !isSet && env[name] != nil {
+			return nil, false
+		}
+
+		if !isSet {
+			value, isSet = a.lookupFor("services", service, name)
+		}
+		if isSet {
 			lines = append(lines, name+"="+value)
 		}
 	}
-	return lines
+
+	return lines, env != nil
 }
