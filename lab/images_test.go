@@ -78,9 +78,12 @@ func TestImagesWithoutARegistry(t *testing.T) {
 	tl.shoal(1, "service", "update", "--detach", "--replicas", "1", "--constraint-add", "node.role==worker", "web")
 	tl.waitRunning(1, "web", 1, time.Minute)
 	tl.waitOutput(1, "first", "exec", "web.1", "cat", "/version")
+	tl.shoal(1, "service", "update", "--detach", "--constraint-rm", "node.role==worker", "web")
 
 	// A node that leaves has ordinary images.
-	tl.shoal(3, "swarm", "leave")
+	if out := tl.shoal(1, "node", "retire", "--timeout", "30s", "node3"); !strings.Contains(out, "move images") {
+		t.Errorf("the retirement printed:\n%s", out)
+	}
 	if out := tl.shoal(3, "image", "ls", "--format", "{{.Repository}}"); strings.Count(out, "swarm.alt/") != 3 {
 		t.Errorf("after leaving, the node has the images:\n%s", out)
 	}

@@ -132,6 +132,9 @@ func (i *Image) DisplayName() string {
 	return ref[:min(len(ref), strings.Index(ref, "@")+shortLength)]
 }
 
+// Subject is described at [SubjectOf].
+func (i *Image) Subject() (name, stack string) { return i.DisplayName(), i.Stack }
+
 // BelongsTo reports whether the image was made for the stack. Equal builds of two stacks belong to both.
 func (i *Image) BelongsTo(stack string) bool {
 	isOfStack := func(name string) bool { return strings.HasPrefix(name, SwarmImageHost+"/"+stack+"/") }

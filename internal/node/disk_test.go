@@ -184,3 +184,17 @@ func TestKeptLogsMakeRoom(t *testing.T) {
 		t.Errorf("%d%% used, full at %d, %v", disk.other, m.diskFull(), err)
 	}
 }
+
+func TestDiskCleanupTakesOnlyFetchedCopiesOfTheSwarm(t *testing.T) {
+	const fetched = "swarm.alt/app@sha256:1"
+	for want, img := range map[string]imagetypes.Summary{
+		"fetched":  {RepoDigests: []string{fetched}},
+		"tagged":   {RepoDigests: []string{fetched}, RepoTags: []string{"swarm.alt/app:1"}},
+		"own too":  {RepoDigests: []string{fetched, "app@sha256:1"}},
+		"dangling": {},
+	} {
+		if got := isSwarmsCopy(img); got != (want == "fetched") {
+			t.Errorf("%s: got %t", want, got)
+		}
+	}
+}

@@ -10,7 +10,8 @@ import (
 const imageRepairTime = 15 * time.Minute
 
 func imageCopies(w *World, img *cluster.Image) (cluster.AlertSubject, Verdict) {
-	subject := cluster.AlertSubject{Kind: cluster.KindImage, ID: img.ID, Name: img.DisplayName(), Stack: img.Stack}
+	subject := cluster.AlertSubject{Kind: cluster.KindImage, ID: img.ID}
+	subject.Name, subject.Stack = img.Subject()
 	if !img.UnusedAt.IsZero() {
 		return subject, fine("is no longer used")
 	}

@@ -184,3 +184,23 @@ func TestNoUsedImageIsCollected(t *testing.T) {
 		})
 	}
 }
+
+func TestAReturningNodeKeepsItsOldCopyForAnHour(t *testing.T) {
+	runScenario(t, 1, 3, func(t *testing.T, w *world) {
+		w.slowHeartbeats(t)
+		id := w.deployBuild(t, w.hosts[0], "app")
+		replaced := w.wantCopies(t, id, 3)[1]
+		replaced.crash(true)
+		advanceTime(12 * time.Minute)
+		w.wantCopies(t, id, 3)
+
+		replaced.start()
+		advanceTime(cluster.ImageGrace - time.Minute)
+		if !slices.Contains(w.hostsKeeping(id), replaced) {
+			t.Error("the copy went before the hour was over")
+		}
+
+		advanceTime(2 * time.Minute)
+		w.wantCopies(t, id, 3)
+	})
+}

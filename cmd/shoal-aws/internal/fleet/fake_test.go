@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"testing"
@@ -272,4 +273,9 @@ func (w *world) dialNode(id string) (*client.Client, error) {
 	defer w.lock()()
 	w.machines[id].node.Status.State = swarm.NodeStateDown
 	return nil, errors.New("the connection was cut")
+}
+
+// Dialer leads nowhere, so a retirement finds no images.
+func (m *machine) Dialer() func(context.Context) (net.Conn, error) {
+	return func(context.Context) (net.Conn, error) { return nil, errors.ErrUnsupported }
 }

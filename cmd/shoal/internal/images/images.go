@@ -62,7 +62,9 @@ func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error
 	if quiet, _ := flags.GetBool("quiet"); quiet {
 		return "{{.Reference}}", nil
 	}
-	if format = flags.Lookup("format").Value.String(); format == "table" {
+
+	format = flags.Lookup("format").Value.String()
+	if format == "table" {
 		return "", nil
 	}
 	return format, nil
@@ -71,7 +73,7 @@ func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error
 // List returns the images that the swarm keeps. The swarm of an older daemon has none.
 func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err error) {
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, maxListSize, &all)
-	if errdefs.IsNotFound(err) {
+	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
 		return nil, nil
 	}
 	return all, err
