@@ -112,6 +112,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 			n.Status.State = swarm.NodeStateReady
 			n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}
 			n.Description.Resources = swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30}
+			n.Level = cluster.Level4
 			tx.Write(store.Create(n))
 		}
 

@@ -439,12 +439,17 @@ func (c *Control) UpdateService(
 		if err := checkDependencies(tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := checkFileReferences(tx, &s.Spec); err != nil {
-			return err
-		}
 		if err := resolveNetworks(tx.Snapshot, &s.Spec); err != nil {
 			return err
 		}
+
+		isUnchanged := opts.IfChanged && !rollback && sameSpec(s.Spec, prev)
+		if !isUnchanged { // this check writes
+			if err := checkFileReferences(tx, &s.Spec); err != nil {
+				return err
+			}
+		}
+
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
@@ -473,12 +478,15 @@ func (c *Control) UpdateService(
 
 		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
 		warnings = append(warnings, warnOfErasedLogin(tx.Snapshot, s, opts.EncodedAuth)...)
-		if opts.IfChanged && !rollback && sameSpec(s.Spec, prev) {
+		if isUnchanged {
 			storeCredentials(tx, old, old, opts.EncodedAuth)
 			warnings = append(warnings, serviceWarnings(tx.Snapshot, s, old)...)
 			return nil
 		}
 
+		if old.Held != nil && old.PreviousSpec != nil { // the tasks have that template
+			s.Spec.TaskTemplate = keepTemplate(old.PreviousSpec.TaskTemplate, s.Spec.TaskTemplate)
+		}
 		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
 
 		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.

@@ -48,7 +48,10 @@ func (a *adapter) takeContent(kind, name string, o *types.FileObjectConfig) (dat
 	case o.File == os.DevNull:
 		inline := a.inline[kind+"/"+name]
 		data, ok = []byte(inline.data), !inline.missing
-	case a.bundle == nil, o.External.External, o.File == "":
+	case o.External.External, o.File == "":
+		return nil, true
+	case a.bundle == nil:
+		a.noteRead(o.File)
 		return nil, true
 	default:
 		text, err := a.bundle.readFile(o.File)

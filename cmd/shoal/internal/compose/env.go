@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,6 +44,11 @@ func (a *adapter) lookup(name string) (string, bool) {
 // readDotEnv reads the .env file beside the first Compose file. It may belong to another program, so a bad one is
 // only a warning.
 func (a *adapter) readDotEnv() {
+	if a.EnvFiles != nil {
+		a.readGivenEnvFiles()
+		return
+	}
+
 	vars := map[string]string{}
 	warning := ""
 	text, err := a.readEnvFile(".env")
@@ -59,6 +65,27 @@ func (a *adapter) readDotEnv() {
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EISDIR):
 		a.findings = append(a.findings, finding{file: ".env", text: "the file is ignored: " + err.Error()})
 	}
+}
+
+// readGivenEnvFiles reads the files that replace .env. The user has named them, so a bad one is an error.
+func (a *adapter) readGivenEnvFiles() {
+	vars := map[string]string{}
+	for _, name := range a.EnvFiles {
+		path, _ := filepath.Abs(name) // without a working directory, reading it fails
+		warning := ""
+		text, err := a.readEnvFile(path)
+		if err == nil {
+			warning, err = a.parseEnv(name, text, vars)
+		}
+
+		if err != nil {
+			a.findings = append(a.findings, finding{file: name, text: err.Error(), fatal: true})
+		} else if warning != "" {
+			a.findings = append(a.findings, finding{file: name, text: warning})
+		}
+	}
+
+	a.dotEnv = vars
 }
 
 // readEnvFile returns the text of an environment file.

@@ -32,6 +32,10 @@ type Options struct {
 	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.
 	IsDeployed func(service string) bool
+	// EnvFiles, if not nil, replaces the .env file. Later files override earlier ones.
+	EnvFiles []string
+	// OnRead, if set, is told each path of this host that the result depends on, whether or not it exists.
+	OnRead func(path string)
 
 	bundle *Bundle // if set, the only source of files
 }
@@ -114,6 +118,7 @@ func (a *adapter) readFile(name string) ([]byte, error) {
 		return a.bundle.readFile(name)
 	}
 
+	a.noteRead(name)
 	r := a.Stdin
 	if name != "-" {
 		f, err := os.Open(name)

@@ -16,8 +16,6 @@ type options struct {
 	confirms bool
 	// onNode means that the command changes a node's membership, and so may have no records to copy.
 	onNode bool
-	// flags are set while the command runs.
-	flags map[string]string
 	// exact asks for fields by their JSON paths.
 	exact bool
 }
@@ -29,6 +27,7 @@ var changingCommands = []struct {
 	options      options
 }{
 	{group: "service", names: "create update scale rollback rm run rebalance"},
+	{group: "", names: "deploy"},
 	{group: "stack", names: "deploy rm rollback"},
 	{group: "secret", names: "create rotate rm"},
 	{group: "config", names: "create rotate rm"},
@@ -53,12 +52,11 @@ var changingCommands = []struct {
 	{group: "container", names: "logs", options: options{needs: "forget"}},
 }
 
-// AddCommands adds --dry-run, `stack deploy --plan` and `stack plan` under root. No command may be wrapped afterwards:
+// AddCommands adds --dry-run and `stack plan` under root. No command may be wrapped afterwards:
 // the wrapper would run outside the dry run.
 func (c *Cli) AddCommands(root *cobra.Command) {
 	if deploy := findCommand(root, "stack deploy"); deploy != nil {
 		deploy.Parent().AddCommand(c.newPlanCommand(deploy))
-		c.addPlanFlag(deploy)
 	}
 
 	for _, row := range changingCommands {
@@ -106,7 +104,7 @@ func (c *Cli) addDryRunFlag(cmd *cobra.Command, o options) {
 		}
 
 		if len(changes) > 0 || len(c.notes) == 0 {
-			PrintChanges(c.Out(), changes, planned)
+			PrintChanges(c.Out(), changes, Planned)
 		}
 		for _, note := range c.notes {
 			printWrapped(c.Out(), note, "", "")

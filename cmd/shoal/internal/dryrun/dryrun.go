@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"strings"
 	"time"
@@ -45,7 +44,8 @@ type Cli struct {
 	out *streams.Out
 	err *streams.Out
 
-	notes []string // see [Note]
+	notes        []string            // see [Note]
+	serviceNotes map[string][]string // see [Cli.NoteOnServices]
 }
 
 // NewCli wraps c.
@@ -99,6 +99,9 @@ func Note(c command.Cli, sentence string) {
 	}
 }
 
+// NoteOnServices gives the plans that follow sentences for the services that they create or update, by name.
+func (c *Cli) NoteOnServices(notes map[string][]string) { c.serviceNotes = notes }
+
 // runFunc is the body of a command.
 type runFunc = func(*cobra.Command, []string) error
 
@@ -118,9 +121,17 @@ func (c *Cli) preview(cmd *cobra.Command, args []string, run runFunc, o options)
 		return nil, explainOldDaemon(err)
 	}
 
-	var changes []shoalapi.DryRunChange
+	return c.fetchChanges(cmd.Context(), id, o)
+}
+
+func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes []shoalapi.DryRunChange, err error) {
 	path := fmt.Sprintf("%s?readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
-	_, err = daemon.DoJSON(cmd.Context(), c.Cli, http.MethodGet, path, maxChangesSize, &changes)
+	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxChangesSize, &changes)
+	for i, change := range changes {
+		if change.Kind == "service" && change.Action != "remove" {
+			changes[i].Notes = append(change.Notes, c.serviceNotes[change.Name]...)
+		}
+	}
 	return changes, err
 }
 
@@ -137,24 +148,27 @@ func explainOldDaemon(err error) error {
 }
 
 // Preflight silently dry-runs a command and returns its error, so that a command with several steps can fail before
-// it changes anything. It returns nil if the daemon does not support dry runs, like Docker's. It skips image
-// resolution, which cannot fail a deploy.
-func (c *Cli) Preflight(cmd *cobra.Command, args []string, run runFunc) error {
+// it changes anything. ok is false if the daemon does not support dry runs, like Docker's; that is no error.
+func (c *Cli) Preflight(cmd *cobra.Command, run func() error) (changes []shoalapi.DryRunChange, ok bool, err error) {
 	id, discard, err := c.createCopy(cmd.Context(), options{})
 	if err != nil {
-		return nil // the real run reports any connection error
+		return nil, false, nil // the real run reports any connection error
 	}
 	defer discard()
 
 	c.err = streams.NewOut(io.Discard)
 	defer func() { c.err = nil }()
 
-	err = c.runOnCopy(cmd, args, run, id, options{flags: map[string]string{"resolve-image": "never"}})
-	if !errdefs.IsNotImplemented(err) {
-		return err
+	err = c.runOnCopy(cmd, nil, func(*cobra.Command, []string) error { return run() }, id, options{})
+	if errdefs.IsNotImplemented(err) {
+		return nil, false, nil
+	}
+	if err != nil {
+		return nil, false, err
 	}
 
-	return nil
+	changes, err = c.fetchChanges(cmd.Context(), id, options{})
+	return changes, err == nil, nil
 }
 
 // createCopy makes the daemon copy the swarm's records. It returns the copy's ID and a function that deletes it.
@@ -192,16 +206,14 @@ func (c *Cli) runOnCopy(cmd *cobra.Command, args []string, run runFunc, id strin
 	defer api.Close()
 
 	// A copy starts no tasks to wait for, and there is nothing to confirm.
-	overrides := map[string]string{"detach": "true", "yes": "true"}
-	maps.Copy(overrides, o.flags)
-	for name, value := range overrides {
+	for _, name := range []string{"detach", "yes"} {
 		f := cmd.Flags().Lookup(name)
 		if f == nil {
 			continue
 		}
 
 		oldValue, changed := f.Value.String(), f.Changed
-		if err := f.Value.Set(value); err != nil {
+		if err := f.Value.Set("true"); err != nil {
 			return err
 		}
 

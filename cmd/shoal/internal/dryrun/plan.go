@@ -1,13 +1,9 @@
 package dryrun
 
 import (
-	"bufio"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/spf13/cobra"
@@ -16,45 +12,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
-// addPlanFlag adds --plan to `stack deploy`.
-func (c *Cli) addPlanFlag(deploy *cobra.Command) {
-	run := deploy.RunE
-	ask := deploy.Flags().Bool("plan", false, "Show what would change and ask for confirmation")
-	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if !*ask || c.InDryRun() { // with --dry-run there is nothing to confirm
-			return run(cmd, args)
-		}
-		if files, err := cmd.Flags().GetStringSlice("compose-file"); err != nil || slices.Contains(files, "-") {
-			const msg = "--plan cannot read the Compose file from standard input, which it needs for the confirmation"
-			return errors.Join(errors.New(msg), err)
-		}
-
-		changes, err := c.DryRun(cmd, args, run)
-		if err != nil {
-			return err
-		}
-
-		PrintChanges(c.Out(), changes, planned)
-		if len(changes) == 0 {
-			return nil
-		}
-
-		fmt.Fprint(c.Out(), "\nDeploy? [y/N] ")
-		answer, err := bufio.NewReader(c.In()).ReadString('\n')
-		if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
-			if errors.Is(err, io.EOF) {
-				err = nil
-			}
-
-			return errors.Join(errors.New("not deployed"), err)
-		}
-
-		return run(cmd, args)
-	}
-}
-
-// waitFlags lists the flags of `stack deploy` that control waiting and so do not apply to `stack plan`.
-var waitFlags = []string{"detach", "quiet", "timeout", "wait"}
+// waitFlags lists the flags of `stack deploy` that ask or wait, and so do not apply to `stack plan`.
+var waitFlags = []string{"detach", "plan", "quiet", "timeout", "wait"}
 
 // newPlanCommand returns `stack plan`, a dry run of deploy that shares its flags.
 func (c *Cli) newPlanCommand(deploy *cobra.Command) *cobra.Command {
@@ -87,7 +46,7 @@ the deploy would be refused.`,
 				values[i] = changes[i]
 			}
 
-			printText := func(w io.Writer) { PrintChanges(w, changes, planned) }
+			printText := func(w io.Writer) { PrintChanges(w, changes, Planned) }
 			if err := daemon.Print(c, format, body, printText, values...); err != nil {
 				return err
 			}

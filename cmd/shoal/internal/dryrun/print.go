@@ -31,7 +31,7 @@ type Tense struct{ noChanges, countFormat string }
 
 // The wordings for future changes ("2 to create") and for past ones ("2 created").
 var (
-	planned = Tense{"Nothing would change.", "%d to %s"}
+	Planned = Tense{"Nothing would change.", "%d to %s"}
 	Applied = Tense{"Nothing has changed.", "%d %sd"}
 )
 
@@ -60,6 +60,24 @@ func PrintChanges(w io.Writer, changes []shoalapi.DryRunChange, t Tense) {
 	}
 
 	fmt.Fprintf(w, "\n%s.\n", strings.Join(parts, ", "))
+}
+
+// PrintOutline prints changes without values, which may be passwords that should not reach the log of a deploy. It
+// names the changed fields of what is updated.
+func PrintOutline(w io.Writer, changes []shoalapi.DryRunChange) {
+	for _, c := range changes {
+		fmt.Fprintln(w, describeObject(c)+describeTaskChanges(c))
+		var paths []string
+		for _, f := range c.Fields {
+			paths = append(paths, f.Path)
+		}
+		if c.Action == "update" && len(paths) > 0 {
+			printWrapped(w, strings.Join(slices.Compact(paths), ", "), fieldIndent, wrapIndent)
+		}
+		for _, note := range c.Notes {
+			printWrapped(w, note, fieldIndent, fieldIndent)
+		}
+	}
 }
 
 // describeTaskChanges returns a suffix such as " (2 tasks replaced)", or "".

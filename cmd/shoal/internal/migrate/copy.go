@@ -14,6 +14,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // optionVNI is the network option that holds the VXLAN ID. It is not copied: the destination assigns its own.
@@ -28,6 +30,8 @@ type copier struct {
 	ids map[string]string
 	// skipped lists the objects that already existed, such as "network shop_default".
 	skipped []string
+	// withoutLogin lists the registries of the new services for which the client has no login.
+	withoutLogin []string
 	// warnings holds what the destination has said of the new services.
 	warnings []string
 }
@@ -230,6 +234,11 @@ func (c *copier) copyServices(ctx context.Context) error {
 		auth, err := c.auth(s.Spec.TaskTemplate.ContainerSpec.Image)
 		if err != nil {
 			return fmt.Errorf("service %s: %w", name, err)
+		}
+
+		registry := cluster.Registry(s.Spec.TaskTemplate.ContainerSpec.Image)
+		if !cluster.HasLogin(auth) && !slices.Contains(c.withoutLogin, registry) {
+			c.withoutLogin = append(c.withoutLogin, registry)
 		}
 
 		created, err := c.api.ServiceCreate(ctx, client.ServiceCreateOptions{

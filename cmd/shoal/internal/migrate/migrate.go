@@ -112,6 +112,8 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 			{"Volumes are created empty. Copy their content from the old nodes", strings.Join(src.volumes(), ", ")},
 			{"These wait for their data's node if it is down, unless you set --data any",
 				strings.Join(src.unpinnedWithVolumes(), ", ")},
+			{"This client has no login for these registries. If an image there is private, log in and run " +
+				"'shoal service update --with-registry-auth'", strings.Join(result.withoutLogin, ", ")},
 			{"Labels not copied, because these nodes are not in this swarm", strings.Join(src.missingNodes, ", ")},
 		} {
 			if n.names != "" {

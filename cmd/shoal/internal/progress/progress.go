@@ -20,8 +20,10 @@ import (
 const (
 	// redrawInterval is how often a terminal's lines are redrawn.
 	redrawInterval = 100 * time.Millisecond
-	// logInterval is the least time between two lines about the status of one step in a log.
-	logInterval = 5 * time.Second
+	// logInterval is the least time between two lines about the status of one step in a log, and repeatInterval that
+	// between two equal ones. They tell a CI system that the job is alive.
+	logInterval    = 2 * time.Second
+	repeatInterval = time.Minute
 	// keptLines is the number of a step's last lines of output that a terminal shows if it fails.
 	keptLines = 20
 	// maxLineSize is the number of bytes after which a line of output is broken.
@@ -77,6 +79,7 @@ type Step struct {
 	title    string
 	started  time.Time
 	status   string
+	logged   string // the status that a log has last got
 	loggedAt time.Time
 	partial  string   // output after the last newline
 	lines    []string // the last lines of output
@@ -111,8 +114,10 @@ func (s *Step) Status(format string, args ...any) {
 	defer p.mu.Unlock()
 
 	s.status = daemon.Printable(fmt.Sprintf(format, args...))
-	if p.size == nil && p.now().Sub(s.loggedAt) >= logInterval && slices.Contains(p.steps, s) {
-		s.loggedAt = p.now()
+	age := p.now().Sub(s.loggedAt)
+	isDue := age >= repeatInterval || age >= logInterval && s.status != s.logged
+	if p.size == nil && isDue && slices.Contains(p.steps, s) {
+		s.logged, s.loggedAt = s.status, p.now()
 		fmt.Fprintln(p.out, cut(s.describe(), defaultWidth))
 	}
 }

@@ -31,6 +31,10 @@ type watch struct {
 	stack string
 	now   func() time.Time // by the daemon's clock
 
+	// services and tasks are what the last look has seen; see listTasks.
+	services []swarm.Service
+	tasks    map[string][]swarm.Task
+
 	upSince map[string]time.Time // by task
 	exited  map[string]bool      // by task
 	// exits counts the recent exits by slot, since the swarm keeps only a few tasks. It is nil before the first look.
@@ -62,7 +66,7 @@ func newWatch(ctx context.Context, api client.APIClient, stack string) *watch {
 }
 
 // look returns the services that have not converged, by name. If one never will, it also returns an error, and omits
-// services that are merely on their way with all their tasks running.
+// services that are merely on their way with all their tasks running. The map is nil if the daemon did not answer.
 func (w *watch) look(ctx context.Context) (map[string]pendingService, error) {
 	list, err := w.api.ServiceList(ctx, client.ServiceListOptions{Filters: stackFilter(w.stack), Status: true})
 	if err != nil {
@@ -74,6 +78,7 @@ func (w *watch) look(ctx context.Context) (map[string]pendingService, error) {
 		return nil, err
 	}
 
+	w.services, w.tasks = list.Items, tasks
 	pending := map[string]pendingService{}
 	starting := w.exits == nil
 	for _, s := range list.Items {
@@ -242,6 +247,12 @@ func isJob(s *swarm.Service) bool {
 func restartsAlways(s *swarm.Service) bool {
 	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
 	return !isJob(s) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
+}
+
+// runsOnce reports whether a task of the service is not replaced even after it has failed.
+func runsOnce(s *swarm.Service) bool {
+	policy := s.Spec.TaskTemplate.RestartPolicy
+	return policy != nil && policy.Condition == swarm.RestartPolicyConditionNone
 }
 
 func monitorPeriod(s *swarm.Service) time.Duration {

@@ -12,14 +12,15 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxVersionsSize is the read limit for a list of versions, in bytes.
 const maxVersionsSize = 16 << 20
 
-// secretAndConfigIDs returns the sorted IDs of the secrets and configs that the services use.
-func secretAndConfigIDs(specs map[string]swarm.ServiceSpec) []string {
+// keptIDs returns the sorted IDs of the secrets, configs and swarm's images that the services use.
+func keptIDs(specs map[string]swarm.ServiceSpec) []string {
 	var ids []string
 	for _, s := range specs {
 		c := s.TaskTemplate.ContainerSpec
@@ -27,6 +28,7 @@ func secretAndConfigIDs(specs map[string]swarm.ServiceSpec) []string {
 			continue
 		}
 
+		ids = slices.AppendSeq(ids, cluster.SwarmImageIDs(&s.TaskTemplate))
 		for _, r := range c.Secrets {
 			ids = append(ids, r.SecretID)
 		}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"reflect"
 	"slices"
 	"strconv"
@@ -24,14 +23,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 const (
 	// labelRevision marks a config as a stack revision and holds its number.
 	labelRevision = "shoal.stack.revision"
-	// labelKeeps lists secret and config versions to retain even after they are rotated out; see internal/cluster.
-	labelKeeps = "shoal.keeps"
 	// maxRevisions is the number of revisions kept per stack, the same as in Helm and Kubernetes deployments.
 	maxRevisions = 10
 )
@@ -39,8 +38,10 @@ const (
 // revision is a snapshot of a deployed stack, stored as JSON in a config. Its services refer to networks by name,
 // because a recreated network has a new ID.
 type revision struct {
-	Files    []compose.File `json:",omitempty"`
-	Services map[string]swarm.ServiceSpec
+	Files []compose.File `json:",omitempty"`
+	// Attachments holds the Compose files that those include or extend.
+	Attachments []compose.File `json:",omitempty"`
+	Services    map[string]swarm.ServiceSpec
 	// Corrected names the services whose files were read by the Compose specification; see ADR 34.
 	Corrected []string `json:",omitempty"`
 
@@ -82,14 +83,9 @@ func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[
 		return nil, err
 	}
 
-	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	names, err := listNetworkNames(ctx, api)
 	if err != nil {
 		return nil, err
-	}
-
-	names := map[string]string{}
-	for _, n := range networks.Items {
-		names[n.ID] = n.Name
 	}
 
 	out := map[string]swarm.ServiceSpec{}
@@ -98,6 +94,37 @@ func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[
 	}
 
 	return out, nil
+}
+
+// listNetworkNames returns the names of all networks by their IDs.
+func listNetworkNames(ctx context.Context, api client.APIClient) (map[string]string, error) {
+	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	names := map[string]string{}
+	for _, n := range networks.Items {
+		names[n.ID] = n.Name
+	}
+	return names, err
+}
+
+// findRevisionOf returns the number of the newest revision that has the task templates of these specs, or 0.
+func findRevisionOf(ctx context.Context, api client.APIClient, all []revision, specs []swarm.ServiceSpec) (int, error) {
+	names, err := listNetworkNames(ctx, api)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, r := range slices.Backward(all) {
+		running, saved := map[string]swarm.ServiceSpec{}, map[string]swarm.ServiceSpec{}
+		for _, spec := range specs {
+			running[spec.Name] = swarm.ServiceSpec{TaskTemplate: portableSpec(spec, names).TaskTemplate}
+			saved[spec.Name] = swarm.ServiceSpec{TaskTemplate: r.Services[spec.Name].TaskTemplate}
+		}
+		if equalSpecs(running, saved) {
+			return r.number, nil
+		}
+	}
+
+	return 0, nil
 }
 
 // portableSpec returns s with network IDs replaced by names. It clears the ForceUpdate counter, which is not
@@ -112,23 +139,23 @@ func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpe
 }
 
 // saveRevision stores the stack's current services in r as a new revision, unless they equal the latest one's. It
-// then removes the oldest revisions beyond maxRevisions.
-func saveRevision(ctx context.Context, api client.APIClient, stack string, r revision) error {
+// then removes the oldest revisions beyond maxRevisions, and returns the number of the latest.
+func saveRevision(ctx context.Context, api client.APIClient, stack string, r revision) (int, error) {
 	all, err := listRevisions(ctx, api, stack)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	specs, err := currentSpecs(ctx, api, stack)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	next := 1
 	if len(all) > 0 {
 		last := all[len(all)-1]
 		if equalSpecs(last.Services, specs) {
-			return nil
+			return last.number, nil
 		}
 
 		next = last.number + 1
@@ -140,7 +167,7 @@ func saveRevision(ctx context.Context, api client.APIClient, stack string, r rev
 	})
 	data, err := json.Marshal(r)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	spec := swarm.ConfigSpec{Data: data}
@@ -148,21 +175,21 @@ func saveRevision(ctx context.Context, api client.APIClient, stack string, r rev
 	spec.Labels = map[string]string{
 		convert.LabelNamespace: stack,
 		labelRevision:          strconv.Itoa(next),
-		labelKeeps:             strings.Join(secretAndConfigIDs(specs), ","),
+		cluster.LabelKeeps:     strings.Join(keptIDs(specs), ","),
 	}
 	if _, err := api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: spec}); err != nil {
-		return fmt.Errorf("saving revision %d of stack %s: %w", next, stack, err)
+		return 0, fmt.Errorf("saving revision %d of stack %s: %w", next, stack, err)
 	}
 
 	for len(all) >= maxRevisions {
 		if _, err := api.ConfigRemove(ctx, all[0].id, client.ConfigRemoveOptions{}); err != nil {
-			return fmt.Errorf("removing revision %d of stack %s: %w", all[0].number, stack, err)
+			return 0, fmt.Errorf("removing revision %d of stack %s: %w", all[0].number, stack, err)
 		}
 
 		all = all[1:]
 	}
 
-	return nil
+	return next, nil
 }
 
 // equalSpecs compares specs by their JSON form, in which omitted and empty fields are equal.
@@ -182,26 +209,6 @@ func comparableForm(spec swarm.ServiceSpec) (out any, err error) {
 		err = json.Unmarshal(text, &out)
 	}
 	return out, err
-}
-
-// readDeployedFiles rereads the deploy's Compose files. It skips standard input, which is already consumed.
-func readDeployedFiles(deploy *cobra.Command) (files []compose.File) {
-	if b := bundleOf(deploy); b != nil {
-		return b.Files
-	}
-
-	names, err := deploy.Flags().GetStringSlice("compose-file")
-	if err != nil {
-		return nil
-	}
-
-	for _, name := range names {
-		if text, err := os.ReadFile(name); err == nil && name != "-" {
-			files = append(files, compose.File{Name: name, Text: string(text)})
-		}
-	}
-
-	return files
 }
 
 func newHistoryCommand(dockerCLI command.Cli) *cobra.Command {
@@ -249,7 +256,7 @@ func showFiles(dockerCLI command.Cli, stack string, all []revision, number int) 
 		return fmt.Errorf("revision %d of stack %s was not made from files", number, stack)
 	}
 
-	for _, f := range r.Files {
+	for _, f := range slices.Concat(r.Files, r.Attachments) {
 		fmt.Fprintf(dockerCLI.Out(), "# %s\n%s", f.Name, f.Text)
 	}
 
@@ -276,8 +283,9 @@ func findRevision(stack string, all []revision, number int) (revision, error) {
 }
 
 // applyRevision updates, creates and removes services until the stack matches r. The networks, secrets and configs
-// they use must exist. choose picks their versions.
+// they use must exist. choose picks their versions. No pre_start step runs.
 func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision, choose versionChoice) error {
+	ctx = daemon.WithSwitch(ctx, shoalapi.HeaderRollback)
 	api := dockerCLI.Client()
 	services, err := listServices(ctx, api, stack)
 	if err != nil {

@@ -3,9 +3,12 @@ package stack
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -20,46 +23,107 @@ func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Short: "Revert a stack to a previous revision",
 		Long: `Revert a stack to a previous revision. Services are created, removed or updated,
 each by its own update policy. The result is a new revision, so a rollback can
-itself be rolled back.
+itself be rolled back. No pre_start step runs. While services wait for theirs,
+the default is the revision that they still run.
 
 The networks, secrets and configs that the revision uses must still exist. A
 value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx := cmd.Context()
-			stack := args[0]
-			all, err := listRevisions(ctx, dockerCLI.Client(), stack)
+			wait := isSet(cmd.Flags(), "wait") && !dockerCLI.InDryRun()
+			if wait && timeoutOf(cmd.Flags()) <= 0 {
+				return errNoTimeout
+			}
+
+			before, err := listServices(cmd.Context(), dockerCLI.Client(), args[0])
 			if err != nil {
 				return err
 			}
-
-			switch {
-			case len(all) == 0:
-				return errNoRevisions(stack)
-			case to == 0 && len(all) == 1:
-				return fmt.Errorf("stack %s has one revision only: there is nothing to go back to", stack)
-			case to == 0:
-				to = all[len(all)-2].number
-			}
-
-			r, err := findRevision(stack, all, to)
-			if err != nil {
+			if err := rollBack(cmd.Context(), dockerCLI, args[0], before, to); err != nil || !wait {
 				return err
 			}
 
-			return daemon.Finish(ctx, dockerCLI, func(ctx context.Context) error {
-				err := applyRevision(ctx, dockerCLI, stack, r, unretiredVersions(dockerCLI))
-				if err != nil || dockerCLI.InDryRun() {
-					return err
-				}
-
-				return saveRevision(ctx, dockerCLI.Client(), stack, r)
-			})
+			r := &rollout{cli: dockerCLI, stack: args[0], before: before}
+			return r.await(cmd.Context(), timeoutOf(cmd.Flags()))
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
-	addDeployWait(cmd, dockerCLI)
+	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not")
 	return cmd
+}
+
+// rollBack applies a revision and saves it as a new one. The number 0 stands for the default.
+func rollBack(ctx context.Context, dockerCLI *dryrun.Cli, stack string, now map[string]swarm.Service, to int) error {
+	all, err := listRevisions(ctx, dockerCLI.Client(), stack)
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case len(all) == 0:
+		return errNoRevisions(stack)
+	case to == 0 && len(all) == 1:
+		return fmt.Errorf("stack %s has one revision only: there is nothing to go back to", stack)
+	case to == 0:
+		to, err = chooseRevision(ctx, dockerCLI, all, now)
+		if err != nil {
+			return err
+		}
+	}
+
+	r, err := findRevision(stack, all, to)
+	if err != nil {
+		return err
+	}
+
+	return daemon.Finish(ctx, dockerCLI, func(ctx context.Context) error {
+		err := applyRevision(ctx, dockerCLI, stack, r, unretiredVersions(dockerCLI))
+		if err != nil || dockerCLI.InDryRun() {
+			return err
+		}
+
+		_, err = saveRevision(ctx, dockerCLI.Client(), stack, r)
+		return err
+	})
+}
+
+// chooseRevision returns the previous of at least two revisions or, while services are held, the one that they run.
+// After two failed migrations, the previous one has code whose steps never succeeded.
+func chooseRevision(
+	ctx context.Context,
+	dockerCLI command.Cli,
+	all []revision,
+	services map[string]swarm.Service,
+) (int, error) {
+	var held []string
+	var running []swarm.ServiceSpec
+	for _, name := range slices.Sorted(maps.Keys(services)) {
+		s := services[name]
+		steps, err := fetchSteps(ctx, dockerCLI, &s)
+		if err != nil {
+			return 0, err
+		}
+		if steps.Held {
+			held = append(held, name)
+		}
+		if steps.Held && s.PreviousSpec != nil {
+			running = append(running, *s.PreviousSpec)
+		}
+	}
+
+	// A service that has been held since its creation ran in no revision.
+	earlier := slices.DeleteFunc(slices.Clone(all[:len(all)-1]), func(r revision) bool {
+		return slices.ContainsFunc(held, func(name string) bool {
+			return services[name].PreviousSpec == nil && r.Services[name].Name != ""
+		})
+	})
+
+	number, err := findRevisionOf(ctx, dockerCLI.Client(), earlier, running)
+	if number == 0 && err == nil {
+		return 0, fmt.Errorf("no revision has what %s ran before the update that is held: "+
+			"choose one with --to, or use 'shoal service rollback'", listNames(held))
+	}
+	return number, err
 }
 
 // inverseActions maps each action to the one that undoes it.

@@ -1,4 +1,12 @@
-// Package stack implements `stack deploy`, adds history, rollback, diff and logs, and --wait for deploy and rm.
+// Package stack implements `shoal deploy` and `stack deploy`, and adds history, rollback, diff, logs and `rm --wait`.
+//
+// The two deploys differ only in their defaults (command.go). Both take these steps (deploy.go):
+//
+//  1. Load the files, in the reading that the stack has (reading.go), and check them against what is deployed.
+//  2. Make what only the client can: secrets from commands, built images, and copies of the files beside them.
+//  3. Apply the stack to a copy of the swarm, which gives the plan or a refusal (plan.go).
+//  4. Apply it to the swarm (apply.go, services.go), and save a revision (revision.go).
+//  5. Wait (rollout.go) until it has converged (converge.go), and show each service with its addresses (board.go).
 //
 // It defines stack revisions and when a stack has converged. A revision is stored as an ordinary config, so it is
 // replicated to every manager and removed by any client's `stack rm`. Converting a Compose file to services is left
@@ -8,6 +16,7 @@ package stack
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -23,8 +32,9 @@ import (
 // defaultTimeout is the default limit of --wait. It leaves time to pull images.
 const defaultTimeout = 5 * time.Minute
 
-// AddCommands extends `stack` under root.
+// AddCommands adds `deploy` and extends `stack` under root.
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
+	root.AddCommand(newDeployCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() != "stack" {
 			continue
@@ -35,8 +45,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 			case "config":
 				replaceConfig(sub, cli)
 			case "deploy":
-				replaceDeploy(sub, cli)
-				addDeployWait(sub, cli)
+				setUpDeploy(sub, cli, false)
 			case "rm":
 				finishRemove(sub, cli)
 				addRemoveWait(sub, cli)
@@ -81,6 +90,14 @@ func listServices(ctx context.Context, api client.APIClient, stack string) (map[
 	return out, nil
 }
 
+// listNames returns "a, b and c".
+func listNames(names []string) string {
+	if n := len(names); n > 1 {
+		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
+	}
+	return strings.Join(names, "")
+}
+
 func errEmptyStack(stack string) error { return fmt.Errorf("nothing found in stack: %s", stack) }
 
 // managerCommand gives c the settings of docker/cli's other stack commands and returns it.
@@ -90,11 +107,12 @@ func managerCommand(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// poll calls done at every interval until it returns true or an error, or ctx is canceled.
+// poll calls done after every interval until it returns true or an error, or ctx is canceled. If the calls are slow,
+// it pauses longer, so that they take a quarter of the time at most.
 func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	const longestPause = time.Second
 	for {
+		start := time.Now()
 		if ok, err := done(); ok || err != nil {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
@@ -104,7 +122,7 @@ func poll(ctx context.Context, interval time.Duration, done func() (bool, error)
 		}
 
 		select {
-		case <-tick.C:
+		case <-time.After(max(interval, min(3*time.Since(start), longestPause))):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -12,19 +12,21 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const (
-	// pollInterval is how often --wait lists the stack's services or tasks.
-	pollInterval = 250 * time.Millisecond
+	// pollInterval is how often --wait lists the stack's services or tasks, if that is quick.
+	pollInterval = 100 * time.Millisecond
 	// reportTimeout limits the time spent explaining a failed wait.
 	reportTimeout = 10 * time.Second
 	// logTailLines and maxLogTailSize (in bytes) limit the log excerpt shown for a failed task.
@@ -32,81 +34,23 @@ const (
 	maxLogTailSize = 16 << 10
 )
 
+var errNoTimeout = errors.New("--timeout must be more than 0")
+
 // addWaitFlags adds --wait and --timeout to cmd.
-func addWaitFlags(cmd *cobra.Command, usage string) (wait *bool, timeout *time.Duration) {
-	wait = cmd.Flags().Bool("wait", false, usage)
-	timeout = new(time.Duration)
-	cmd.Flags().Var(timespec.NewFlag(timeout, defaultTimeout), "timeout", "Maximum time to wait with --wait")
-	return wait, timeout
+func addWaitFlags(cmd *cobra.Command, byDefault bool, usage string) {
+	cmd.Flags().Bool("wait", byDefault, usage)
+	cmd.Flags().Var(timespec.NewFlag(new(time.Duration), defaultTimeout), "timeout", "Maximum time to wait with --wait")
 }
 
-// prepareWait turns off docker/cli's own waiting and returns a context that expires after timeout.
-func prepareWait(cmd *cobra.Command, timeout time.Duration) (context.Context, context.CancelFunc, error) {
-	if timeout <= 0 {
-		return nil, nil, errors.New("--timeout must be more than 0")
-	}
-	if cmd.Flags().Lookup("detach") != nil {
-		if err := cmd.Flags().Set("detach", "true"); err != nil {
-			return nil, nil, err
-		}
-	}
-
-	ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
-	return ctx, cancel, nil
+// timeoutOf returns the value of --timeout.
+func timeoutOf(flags *pflag.FlagSet) time.Duration {
+	timeout, _ := timespec.Duration(flags.Lookup("timeout").Value.String()) // the flag has parsed it before
+	return timeout
 }
 
-// addDeployWait adds --wait to `stack deploy` or `stack rollback`.
-func addDeployWait(deploy *cobra.Command, cli *dryrun.Cli) {
-	run := deploy.RunE
-	wait, timeout := addWaitFlags(deploy, "Wait for the stack to converge, and explain why if it does not")
-	deploy.RunE = func(cmd *cobra.Command, args []string) error {
-		if !*wait || cli.InDryRun() {
-			return run(cmd, args)
-		}
-
-		ctx, cancel, err := prepareWait(cmd, *timeout)
-		if err != nil {
-			return err
-		}
-		defer cancel()
-
-		if err := run(cmd, args); err != nil {
-			return err
-		}
-
-		if err := awaitStack(ctx, cli, args[0]); err != nil {
-			return fmt.Errorf("stack %s did not converge: %w", args[0], err)
-		}
-
-		return nil
-	}
-}
-
-// awaitStack waits until the services of a stack have converged, and explains why if they do not.
-func awaitStack(ctx context.Context, cli command.Cli, stack string) error {
-	w := newWatch(ctx, cli.Client(), stack)
-	var pending map[string]pendingService
-	err := poll(ctx, pollInterval, func() (bool, error) {
-		found, err := w.look(ctx)
-		if found != nil { // the last look may be cut short
-			pending = found
-		}
-
-		return len(found) == 0, err
-	})
-
-	switch {
-	case err == nil:
-	case errors.Is(ctx.Err(), context.Canceled):
-		fmt.Fprintln(cli.Err(), "Interrupted: the swarm has all changes, and goes on rolling them out.")
-	default:
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
-		defer cancel()
-
-		explainPending(ctx, cli.Err(), cli.Client(), pending)
-	}
-
-	return err
+// withTimeout returns a context that expires with a cause for people.
+func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
 }
 
 // explainPending prints the task errors and last log lines of services that have not converged. It skips whatever it
@@ -115,6 +59,7 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 	for _, name := range slices.Sorted(maps.Keys(pending)) {
 		s := pending[name]
 		list, _ := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
+		list.Items = slices.DeleteFunc(list.Items, isSideTask)
 		if st := s.ServiceStatus; st != nil {
 			wanted := countWanted(&s.Service, list.Items)
 			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, wanted)
@@ -142,9 +87,7 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 
 			seen[text] = true
 			fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, text)
-			for line := range strings.Lines(taskLogTail(ctx, api, t.ID)) {
-				fmt.Fprintf(w, "    | %s\n", strings.TrimRight(line, "\r\n"))
-			}
+			printLogTail(ctx, w, api, t.ID)
 		}
 	}
 }
@@ -171,37 +114,45 @@ func describeTask(ctx context.Context, api client.APIClient, service string, t s
 	return service + " on " + cmp.Or(found.Node.Description.Hostname, t.NodeID)
 }
 
-// taskLogTail returns the last lines of a task's log, or "" if it cannot be read.
-func taskLogTail(ctx context.Context, api client.APIClient, task string) string {
+func isSideTask(t swarm.Task) bool { return t.Labels[cluster.LabelSide] != "" }
+
+// printLogTail prints the last lines of a task's log, if it can be read.
+func printLogTail(ctx context.Context, w io.Writer, api client.APIClient, task string) {
 	logs, err := api.TaskLogs(ctx, task, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: logTailLines})
 	if err != nil {
-		return ""
+		return
 	}
 	defer logs.Close()
 
 	var out bytes.Buffer
 	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLogTailSize)) // partial output is fine
-	return out.String()
+	for line := range strings.Lines(out.String()) {
+		fmt.Fprintln(w, progress.Quote(line))
+	}
 }
 
 // addRemoveWait adds --wait to `stack rm`. It also replaces docker/cli's --detach=false, which returns before the
 // tasks have stopped.
 func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 	run := rm.RunE
-	wait, timeout := addWaitFlags(rm, "Wait until the stack's tasks have stopped and its networks are gone")
+	addWaitFlags(rm, false, "Wait until the stack's tasks have stopped and its networks are gone")
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
 		detach, err := cmd.Flags().GetBool("detach")
 		if err != nil {
 			return err
 		}
-		if detach && !*wait || cli.InDryRun() {
+		if detach && !isSet(cmd.Flags(), "wait") || cli.InDryRun() {
 			return run(cmd, args)
 		}
 
-		ctx, cancel, err := prepareWait(cmd, *timeout)
-		if err != nil {
+		if timeoutOf(cmd.Flags()) <= 0 {
+			return errNoTimeout
+		}
+		if err := cmd.Flags().Set("detach", "true"); err != nil { // turns off docker/cli's own wait
 			return err
 		}
+
+		ctx, cancel := withTimeout(cmd.Context(), timeoutOf(cmd.Flags()))
 		defer cancel()
 
 		// Tasks outlive their service, so collect the service IDs before removing the stack.

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"cmp"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/moby/moby/api/pkg/authconfig"
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+)
+
+// deploySwarm is a toy swarm whose API can fail as it does during an election.
+type deploySwarm struct {
+	control *control.Control
+	api     http.Handler
+	// failures is the number of lists of tasks that are yet to fail.
+	failures atomic.Int32
+}
+
+func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if strings.HasSuffix(r.URL.Path, "/tasks") && s.failures.Add(-1) >= 0 {
+		http.Error(w, "The swarm does not have a leader.", http.StatusServiceUnavailable)
+		return
+	}
+	s.api.ServeHTTP(w, r)
+}
+
+// TestDeploy runs the scripts in testdata/deploy. They have these commands:
+//
+//	unwritten ARG...      runs shoal, and fails if the swarm's records are written meanwhile
+//	login SERVICE USER    checks whose login is stored for a service
+//	elect                 makes the next requests of a wait fail
+func TestDeploy(t *testing.T) {
+	swarmOf := func(ts *testscript.TestScript) *deploySwarm { return ts.Value("swarm").(*deploySwarm) }
+	snapshot := func(ts *testscript.TestScript) *store.Snapshot {
+		snap, err := swarmOf(ts).control.Snapshot(t.Context())
+		ts.Check(err)
+		return snap
+	}
+
+	cmds := map[string]func(*testscript.TestScript, bool, []string){
+		"until": cmdUntil,
+		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
+		"unwritten": func(ts *testscript.TestScript, fails bool, args []string) {
+			before := snapshot(ts).Index()
+			if err := ts.Exec("shoal", args...); (err != nil) != fails {
+				ts.Fatalf("got the error %v, want one: %t", err, fails)
+			}
+			if after := snapshot(ts).Index(); after != before {
+				ts.Fatalf("got %d writes, want none", after-before)
+			}
+		},
+		"login": func(ts *testscript.TestScript, _ bool, args []string) {
+			if got := findStoredUser(snapshot(ts), args[0]); got != args[1] {
+				ts.Fatalf("service %s has the login of %s, want %s", args[0], got, args[1])
+			}
+		},
+	}
+
+	testscript.Run(t, testscript.Params{Dir: "testdata/deploy", Cmds: cmds, Setup: func(e *testscript.Env) error {
+		ctl, stop, err := startToySwarm()
+		if err != nil {
+			return err
+		}
+
+		e.Defer(stop)
+		s := &deploySwarm{control: ctl}
+		s.api, _ = newToyAPI(ctl)
+		e.Values["swarm"] = s
+
+		sock, err := serveSocket(e, s)
+		e.Vars = append(e.Vars, "GORACE=atexit_sleep_ms=0", "HOME="+e.WorkDir, "DOCKER_HOST=unix://"+sock)
+		return err
+	}})
+}
+
+// findStoredUser returns the user of the login for a service's image, or "nobody".
+func findStoredUser(snap *store.Snapshot, service string) string {
+	s, ok := snap.ServiceByName(service)
+	if !ok {
+		return "nobody"
+	}
+
+	stored, ok := store.Get[*cluster.Credentials](snap, s.ID)
+	if !ok {
+		return "nobody"
+	}
+
+	login, _ := authconfig.Decode(stored.Auth[cluster.Repository(s.Spec.TaskTemplate.ContainerSpec.Image)])
+	return cmp.Or(login.Username, "nobody")
+}

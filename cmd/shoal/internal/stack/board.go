@@ -1,0 +1,201 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// columnGap separates the columns of a board.
+const columnGap = "   "
+
+// board shows a rollout: a row for each service on its way, and a lasting line for each step and each service that is
+// done. A nil board shows nothing.
+type board struct {
+	printer   *progress.Printer
+	addresses *addressBook
+
+	rows    map[string]*progress.Step // by service name
+	printed map[string]bool           // by service name, and by a step's task
+	copying *progress.Step
+}
+
+func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *board {
+	return &board{
+		printer:   printer,
+		addresses: readAddressBook(ctx, cli),
+		rows:      map[string]*progress.Step{},
+		printed:   map[string]bool{},
+	}
+}
+
+// titleOf returns a service's name, padded to be the first column among all.
+func titleOf(name string, all []swarm.Service) string {
+	width := 0
+	for _, s := range all {
+		width = max(width, len(s.Spec.Name))
+	}
+	return fmt.Sprintf("%-*s%s", width, name, columnGap)
+}
+
+// show updates the lines of a service that w has just seen.
+func (b *board) show(ctx context.Context, w *watch, s swarm.Service, steps shoalapi.Steps, converged bool) {
+	name := s.Spec.Name
+	if b == nil || b.printed[name] {
+		return
+	}
+
+	title := titleOf(name, w.services)
+	for _, step := range steps.Steps {
+		if !step.Ended.IsZero() && step.Failure == "" && !b.printed[step.Task] {
+			b.printed[step.Task] = true
+			b.printer.Printf("%spre_start %s: %s", title, step.Command, progress.Seconds(step.Ended.Sub(step.Started)))
+		}
+	}
+
+	tasks := w.tasks[s.ID]
+	if converged {
+		b.printed[name] = true
+		if row := b.rows[name]; row != nil {
+			row.End("")
+		}
+
+		b.printer.Printf("%s", listBeside(title+describeResult(&s, tasks), b.addresses.find(ctx, &s, tasks)))
+		return
+	}
+
+	if b.rows[name] == nil {
+		b.rows[name] = b.printer.StartQuietly(title)
+	}
+	if steps.Held {
+		b.rows[name].Status("%s", describeHold(steps))
+		return
+	}
+	b.rows[name].Status("%s", describeProgress(&s, tasks))
+}
+
+// listBeside returns the line with the items in a further column, one below the other.
+func listBeside(line string, items []string) string {
+	if len(items) == 0 {
+		return line
+	}
+
+	line += columnGap
+	return line + strings.Join(items, "\n"+strings.Repeat(" ", len(line)))
+}
+
+func (b *board) showSilence() {
+	if b == nil {
+		return
+	}
+	for _, row := range b.rows {
+		row.Status("the manager does not answer; trying again")
+	}
+}
+
+// showCopying names the images that lack a second copy.
+func (b *board) showCopying(images []string) {
+	if b == nil || len(images) == 0 {
+		return
+	}
+	if b.copying == nil {
+		b.copying = b.printer.StartQuietly("Copying to a second node")
+	}
+	b.copying.Status("%s", listNames(images))
+}
+
+// close removes the rows that are left.
+func (b *board) close() {
+	if b == nil {
+		return
+	}
+	for _, row := range b.rows {
+		row.End("")
+	}
+	if b.copying != nil {
+		b.copying.End("")
+	}
+}
+
+// describeHold says what a held service waits for, or how its step has failed.
+func describeHold(steps shoalapi.Steps) string {
+	if len(steps.Steps) == 0 {
+		return "waits for " + cmp.Or(listNames(steps.WaitsFor), "its pre_start steps")
+	}
+
+	step := steps.Steps[len(steps.Steps)-1]
+	where := ""
+	if step.Node != "" {
+		where = " on " + step.Node
+	}
+
+	switch {
+	case step.Failure != "":
+		return fmt.Sprintf("pre_start %s failed%s: %s", step.Command, where, step.Failure)
+	case step.Waiting != "":
+		return fmt.Sprintf("pre_start %s waits: %s", step.Command, step.Waiting)
+	}
+	return fmt.Sprintf("pre_start %s is %s%s", step.Command, step.State, where)
+}
+
+// countTasks returns "2/3" for a service that should have three tasks, of which two with its spec are in this state.
+func countTasks(s *swarm.Service, tasks []swarm.Task, state swarm.TaskState) (count string, all bool) {
+	slots := map[string]bool{}
+	for _, t := range tasks {
+		if t.Status.State == state && (state != swarm.TaskStateRunning || t.DesiredState == state) {
+			slots[slotOf(t)] = true
+		}
+	}
+
+	wanted := cmp.Or(s.ServiceStatus, &swarm.ServiceStatus{}).DesiredTasks
+	return fmt.Sprintf("%d/%d", len(slots), wanted), uint64(len(slots)) >= wanted
+}
+
+// describeResult describes a service that has converged.
+func describeResult(s *swarm.Service, tasks []swarm.Task) string {
+	count, all := countTasks(s, tasks, swarm.TaskStateRunning)
+	if isJob(s) || !all && !restartsAlways(s) && strings.HasPrefix(count, "0/") {
+		return "completed"
+	}
+	return count
+}
+
+// describeProgress describes a service on its way, by the task that has changed last among those that do not run.
+func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
+	count, all := countTasks(s, tasks, swarm.TaskStateRunning)
+	switch {
+	case hasUpdateState(s, swarm.UpdateStateRollbackStarted):
+		return count + columnGap + "rolling back"
+	case all && isJob(s):
+		return count
+	case all:
+		return count + columnGap + "must stay up for " + progress.Seconds(monitorPeriod(s))
+	}
+
+	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool {
+		return t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateShutdown
+	})
+	if len(tasks) == 0 {
+		return count
+	}
+
+	// An exit says more than the state of the task that waits to replace it.
+	failed := slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return t.Status.Err == "" })
+	if len(failed) > 0 {
+		tasks = failed
+	}
+
+	t := slices.MaxFunc(tasks, func(a, b swarm.Task) int { return a.Status.Timestamp.Compare(b.Status.Timestamp) })
+	if t.Status.Err == "" && t.Status.State == swarm.TaskStateReady {
+		return count + columnGap + "stopping an old task"
+	}
+	return count + columnGap + cmp.Or(t.Status.Err, t.Status.Message, string(t.Status.State))
+}

@@ -1,0 +1,67 @@
+package stack
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+)
+
+// errNothingToConfirm ends a deploy with --plan whose plan is empty. It is no failure.
+var errNothingToConfirm = errors.New("nothing would change")
+
+// checkPlan applies the stack to a copy of the swarm, and shows the changes if the command calls for that.
+func (d *deployment) checkPlan() error {
+	d.cli.NoteOnServices(d.notes)
+	if isSet(d.flags, "plan") {
+		return d.confirmPlan()
+	}
+
+	// Only a tag that has moved makes a change that the plan cannot show without the registry.
+	d.skipsRegistry = !d.isShort || d.resolve != resolveAlways
+	changes, ok, err := d.cli.Preflight(d.cmd, func() error { return d.apply(d.cmd.Context()) })
+	d.skipsRegistry = false
+	if err != nil || !ok || !d.isShort {
+		return err
+	}
+
+	d.hasShownPlan, d.isUnchanged = true, len(changes) == 0
+	if !isSet(d.flags, "quiet") {
+		dryrun.PrintOutline(d.cli.Out(), changes)
+	}
+	if left := d.leftovers(); len(left) > 0 && !isSet(d.flags, "prune") {
+		d.progress.Printf("%s", progress.Wrap("Not part of this deploy, and kept without --prune: "+listNames(left), "  "))
+	}
+	return nil
+}
+
+// confirmPlan shows the whole plan, and returns an error unless the user agrees.
+func (d *deployment) confirmPlan() error {
+	changes, err := d.cli.DryRun(d.cmd, nil, func(cmd *cobra.Command, _ []string) error { return d.apply(cmd.Context()) })
+	if err != nil {
+		return err
+	}
+
+	dryrun.PrintChanges(d.cli.Out(), changes, dryrun.Planned)
+	if len(changes) == 0 {
+		return errNothingToConfirm
+	}
+
+	d.hasShownPlan = d.isShort
+	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
+	answer, err := bufio.NewReader(d.cli.In()).ReadString('\n')
+	if a := strings.ToLower(strings.TrimSpace(answer)); a == "y" || a == "yes" {
+		return nil
+	}
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+
+	return errors.Join(errors.New("not deployed"), err)
+}
