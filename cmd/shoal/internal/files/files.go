@@ -18,12 +18,7 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
-
-	"shoal.dev/shoal/internal/cluster"
 )
-
-// Repository returns the name that all copies of a stack share.
-func Repository(stack string) string { return cluster.SwarmImageHost + "/" + stack + "/files" }
 
 // unusualInName matches what a volume's name cannot show of a source. Dots stand for its slashes.
 var unusualInName = regexp.MustCompile(`[^a-zA-Z0-9_/-]+`)

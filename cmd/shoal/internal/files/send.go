@@ -2,15 +2,12 @@ package files
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"compress/gzip"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -18,7 +15,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/mount"
 
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/cluster"
@@ -47,8 +43,8 @@ func (s Sender) Complete(ctx context.Context, choices []Choice) error {
 		return nil
 	}
 
-	var images []shoalapi.SwarmImage
-	if _, err := daemon.DoJSON(ctx, s.Cli, http.MethodGet, shoalapi.PathImages, 64<<20, &images); err != nil {
+	images, err := source.ListImages(ctx, s.Cli, s.Stack.Name)
+	if err != nil {
 		return err
 	}
 
@@ -76,28 +72,26 @@ func (s Sender) Complete(ctx context.Context, choices []Choice) error {
 
 // findImage returns the reference of a deployed image with the copy's content, or "". The bind's own comes first. An
 // image that is not deployed does not count: its files are older than those that caches have seen since.
-func (s Stack) findImage(c *Choice, images []shoalapi.SwarmImage) string {
-	mounts := []mount.Mount{s.findDeployed(c.Bind)}
-	for _, service := range slices.Sorted(maps.Keys(s.Deployed)) {
-		mounts = append(mounts, s.Deployed[service]...)
+func (s Stack) findImage(c *Choice, images source.Images) string {
+	mounts := slices.Concat(slices.Collect(maps.Values(s.Deployed))...)
+	isDeployed := func(img *shoalapi.SwarmImage) bool {
+		return slices.ContainsFunc(mounts, func(m mount.Mount) bool { return cluster.SwarmImageID(m.Source) == img.ID })
 	}
 
-	for _, m := range mounts {
-		fits := func(img shoalapi.SwarmImage) bool {
-			return img.ID == cluster.SwarmImageID(m.Source) && img.HasSource(c.Hash)
-		}
-		if slices.ContainsFunc(images, fits) {
-			return m.Source
-		}
+	found := images.Find(c.Hash, s.findDeployed(c.Bind).Source, isDeployed)
+	if found == nil {
+		return ""
 	}
-
-	return ""
+	return s.repository() + "@" + found.ID
 }
+
+// repository returns the name that all copies of the stack share.
+func (s Stack) repository() string { return source.Repository(s.Name, "files") }
 
 // send packs the copy as it is at this moment, makes it an image of the swarm, and returns its reference.
 func (s Sender) send(ctx context.Context, c *Choice) (string, error) {
 	if s.IsDryRun {
-		return Repository(s.Stack.Name) + "@" + c.Hash, nil
+		return s.Stack.repository() + "@" + c.Hash, nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
@@ -124,7 +118,17 @@ func (s Sender) send(ctx context.Context, c *Choice) (string, error) {
 		return "", err
 	}
 
-	return register(ctx, s.Cli, s.Stack.Name, img)
+	added, err := source.AddImage(ctx, s.Cli, shoalapi.AddImage{
+		Names:  []string{s.Stack.repository()},
+		Stack:  s.Stack.Name,
+		Source: img.sourceHash,
+		Parts:  []shoalapi.AddImagePart{{Digest: img.manifest.Digest.String()}},
+	})
+	if err != nil {
+		return "", err
+	}
+
+	return s.Stack.repository() + "@" + added.ID, nil
 }
 
 // load streams the image into the manager's engine.
@@ -168,24 +172,4 @@ func writeStream(w io.Writer, img *image, compress bool, onProgress func(int64) 
 		return err
 	}
 	return buffer.Flush()
-}
-
-// register makes the loaded image the swarm's, and returns its reference.
-func register(ctx context.Context, cli command.Cli, stack string, img *image) (string, error) {
-	body := encode(shoalapi.AddImage{
-		Names:  []string{Repository(stack)},
-		Stack:  stack,
-		Source: img.sourceHash,
-		Parts:  []shoalapi.AddImagePart{{Digest: img.manifest.Digest.String()}},
-	})
-
-	resp, err := daemon.Do(ctx, cli, http.MethodPost, shoalapi.PathImages, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-
-	var added shoalapi.SwarmImage
-	err = json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&added)
-	return added.Reference, err
 }

@@ -92,6 +92,10 @@ func (d *deployment) sendCopies(ctx context.Context) error {
 	}
 
 	for _, c := range d.binds {
+		if isPlanHidden := !d.isShort && !d.isDryRun; isPlanHidden && sender.Stack.IsNewWritableCopy(c) {
+			d.progress.Warnf("service %s: %s", c.Bind.Service, c.Note)
+		}
+
 		d.stack.Edit(c.Bind.Service, func(spec *swarm.ServiceSpec) {
 			mounts := spec.TaskTemplate.ContainerSpec.Mounts
 			isTarget := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(c.Mount.Target) }

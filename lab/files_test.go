@@ -1,0 +1,165 @@
+package lab_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// filesProject is a folder with testdata/files.yaml, which is deployed as the stack s.
+type filesProject struct {
+	*testLab
+	dir string
+}
+
+// TestFilesBesideComposeFile deploys each form of a relative bind with real software, under runc and crun.
+func TestFilesBesideComposeFile(t *testing.T) {
+	tl := newTestLabWith(t, lab.Options{Nodes: 3, Runtimes: map[int]string{1: "runc", 2: "crun", 3: "crun"}})
+	tl.needSoftware()
+	tl.createSwarm(3, 1)
+
+	p := newFilesProject(tl)
+	p.deploy()
+	p.waitForPage("/", "one")
+	p.waitForPage("/below/robots.txt", "robots")
+	p.waitForRows("1")
+	p.checkCopies()
+
+	before := p.listTasks()
+	p.deploy()
+	p.wantReplaced(before)
+
+	// The folder of a volume appears, a copy's goes, and one file changes.
+	p.write("data/PG_VERSION", "local")
+	p.check(os.RemoveAll(filepath.Join(p.dir, "init")))
+	p.write("html/index.html", "two")
+	p.deploy()
+	p.waitForPage("/", "two")
+	p.wantReplaced(before, "web")
+
+	before = p.listTasks()
+	p.check(errors.Join(p.StopDaemon(t.Context(), 2), p.Start(t.Context(), 2)))
+	p.waitNodeStatus(1, 2, "Ready", time.Minute)
+	p.wantReplaced(before)
+
+	for n := 1; n <= 3; n++ {
+		p.shoal(n, "system", "prune", "--all", "--force")
+	}
+	p.shoal(1, "stack", "rollback", "s")
+	p.waitForPage("/", "one")
+
+	// New tasks start from the copy again, and find the volume as it was.
+	p.shoal(1, "exec", "s_db.1", "psql", "-U", "postgres", "-c", "insert into t default values")
+	p.shoal(1, "service", "update", "--quiet", "--force", "s_db")
+	p.shoal(1, "service", "update", "--quiet", "--force", "s_app")
+	p.waitForRows("2")
+	p.checkCopies()
+}
+
+func newFilesProject(tl *testLab) filesProject {
+	p := filesProject{tl, tl.t.TempDir()}
+	file, err := os.ReadFile(filepath.Join(tl.Root, "lab/testdata/files.yaml"))
+	tl.check(err)
+
+	p.write("compose.yaml", string(file))
+	p.write("nginx.conf", "events {} http { server { root /www; } }")
+	p.write("html/index.html", "one")
+	p.write("robots.txt", "robots")
+	p.write("init/1.sql", "create table t(); insert into t default values;")
+	p.write("src/run", "#!/bin/sh\necho runs")
+	p.write("src/\xff", "")
+	p.write("src/debug.log", "")
+	p.write(".gitignore", "*.log")
+	tl.check(os.Chmod(filepath.Join(p.dir, "src/run"), 0o700))
+
+	git := exec.Command("sh", "-c", "git init --quiet && git add init src")
+	git.Dir = p.dir
+	tl.check(git.Run())
+	return p
+}
+
+func (p filesProject) write(name, text string) {
+	file := filepath.Join(p.dir, name)
+	p.check(os.MkdirAll(filepath.Dir(file), 0o700))
+	p.check(os.WriteFile(file, []byte(text), 0o600))
+}
+
+func (p filesProject) deploy() {
+	p.t.Log(p.shoal(1, "deploy", "-p", "s", "-f", filepath.Join(p.dir, "compose.yaml")))
+}
+
+// listTasks returns the sorted IDs of each service's running tasks.
+func (p filesProject) listTasks() map[string][]string {
+	all := map[string][]string{}
+	for service, count := range map[string]int{"web": 3, "db": 1, "app": 3} {
+		for _, task := range p.waitRunning(1, "s_"+service, count, time.Minute) {
+			all[service] = append(all[service], task.ID)
+		}
+		slices.Sort(all[service])
+	}
+	return all
+}
+
+func (p filesProject) wantReplaced(before map[string][]string, services ...string) {
+	p.t.Helper()
+	for service, ids := range p.listTasks() {
+		if want := slices.Contains(services, service); slices.Equal(ids, before[service]) == want {
+			p.t.Errorf("%s had the tasks %v and has %v; want new ones: %t", service, before[service], ids, want)
+		}
+	}
+}
+
+func (p filesProject) waitForPage(path, want string) {
+	p.waitFor(time.Minute, "nginx serves "+want, func(context.Context) error {
+		resp, err := lab.HTTPClient(lab.ClientNamespace, 3*time.Second).Get("http://" + p.Host(1).Addr + ":8080" + path)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+
+		if page, _ := io.ReadAll(resp.Body); string(page) != want {
+			return fmt.Errorf("the page is %.80q", page)
+		}
+		return nil
+	})
+}
+
+// waitForRows asks over TCP, which PostgreSQL serves only after its scripts have run.
+func (p filesProject) waitForRows(want string) {
+	p.waitFor(time.Minute, "the table has "+want+" rows", func(context.Context) error {
+		got, err := p.tryShoal(1, "exec", "-e", "PGPASSWORD=test", "s_db.1",
+			"psql", "-h", "127.0.0.1", "-U", "postgres", "-qAtc", "select count(*) from t")
+		if err == nil && got != want {
+			err = fmt.Errorf("it has %s", got)
+		}
+		return err
+	})
+}
+
+// checkCopies looks at the mounts of a new task on each node, and writes to them.
+func (p filesProject) checkCopies() {
+	p.t.Helper()
+	const script = `exec 2>&1; stat -c '%n %a %u:%g' /home /home/*; /plugins/run; touch /home/new /plugins/new; true`
+	want := "/home 755 7:8\n/home/run 755 7:8\n/home/\xff 644 7:8\nruns\ntouch: /plugins/new: Read-only file system"
+
+	for n := 1; n <= 3; n++ {
+		if got := p.shoal(n, "exec", p.shoal(n, "ps", "-qf", "name=s_app"), "sh", "-c", script); got != want {
+			p.t.Errorf("on node%d:\n%s\nwant:\n%s", n, got, want)
+		}
+
+		_, err := p.tryShoal(n, "exec", p.shoal(n, "ps", "-qf", "name=s_web"), "sh", "-c", "echo >>/etc/nginx/nginx.conf")
+		if err == nil || !strings.Contains(err.Error(), "Read-only file system") {
+			p.t.Errorf("on node%d, a write to an untracked file: got %v, want it to fail", n, err)
+		}
+	}
+}
