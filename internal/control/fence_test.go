@@ -131,7 +131,10 @@ func TestFenceAroundImageMounts(t *testing.T) {
 		w.put(store.Create(&cluster.Image{ID: "sha256:" + strings.Repeat(digit, 64), Stack: stack}))
 	}
 
-	w.want(w.deploy(w.root, "shop_first", mountingImage("1")), "") // raises the level
+	sw := *w.store.Snapshot().Swarm()
+	sw.Level = cluster.Level4
+	w.put(store.PutBoth(&sw))
+
 	w.want(w.deploy(w.anna, "shop_web", mountingImage("1")), "")
 	w.want(w.deploy(w.anna, "shop_web", mountingImage("2")), "is not the stack's")
 	w.want(w.deploy(w.anna, "shop_web", mountingImage("3")), "is not the stack's")
