@@ -127,7 +127,7 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.fetchMountedImages(taskCtx, t); err != nil {
+	if err := r.waitForMountedImages(taskCtx, t); err != nil {
 		return err
 	}
 	if err := r.waitForVolumes(taskCtx); err != nil {
