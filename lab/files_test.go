@@ -32,7 +32,10 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.deploy()
 	p.waitForPage("/", "one")
 	p.waitForPage("/below/robots.txt", "robots")
-	p.waitForRows("1")
+	p.wantQueryResult("-f/docker-entrypoint-initdb.d/1.sql", "1")
+	if got := p.shoal(1, "exec", "s_empty.1", "ls", "/plugins"); got != "run" {
+		t.Errorf("the empty folder has %q, want only the file that is mounted in it", got)
+	}
 	p.checkCopies()
 
 	before := p.listTasks()
@@ -59,10 +62,9 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.waitForPage("/", "one")
 
 	// New tasks start from the copy again, and find the volume as it was.
-	p.shoal(1, "exec", "s_db.1", "psql", "-U", "postgres", "-c", "insert into t default values")
 	p.shoal(1, "service", "update", "--quiet", "--force", "s_db")
 	p.shoal(1, "service", "update", "--quiet", "--force", "s_app")
-	p.waitForRows("2")
+	p.wantQueryResult("-cselect count(*) from t", "1")
 	p.checkCopies()
 }
 
@@ -74,8 +76,9 @@ func newFilesProject(tl *testLab) filesProject {
 	p.write("compose.yaml", string(file))
 	p.write("nginx.conf", "events {} http { server { root /www; } }")
 	p.write("html/index.html", "one")
+	p.write("conf/app.conf", "")
 	p.write("robots.txt", "robots")
-	p.write("init/1.sql", "create table t(); insert into t default values;")
+	p.write("init/1.sql", "create table t(); insert into t default values; select count(*) from t;")
 	p.write("src/run", "#!/bin/sh\necho runs")
 	p.write("src/\xff", "")
 	p.write("src/debug.log", "")
@@ -134,23 +137,24 @@ func (p filesProject) waitForPage(path, want string) {
 	})
 }
 
-// waitForRows asks over TCP, which PostgreSQL serves only after its scripts have run.
-func (p filesProject) waitForRows(want string) {
-	p.waitFor(time.Minute, "the table has "+want+" rows", func(context.Context) error {
-		got, err := p.tryShoal(1, "exec", "-e", "PGPASSWORD=test", "s_db.1",
-			"psql", "-h", "127.0.0.1", "-U", "postgres", "-qAtc", "select count(*) from t")
-		if err == nil && got != want {
-			err = fmt.Errorf("it has %s", got)
-		}
+// wantQueryResult runs psql as the database's user, once the server is up.
+func (p filesProject) wantQueryResult(option, want string) {
+	p.t.Helper()
+	p.waitFor(time.Minute, "PostgreSQL is up", func(context.Context) error {
+		_, err := p.tryShoal(1, "exec", "s_db.1", "pg_isready")
 		return err
 	})
+
+	if got := p.shoal(1, "exec", "--user", "postgres", "s_db.1", "psql", "-qAt", option); got != want {
+		p.t.Errorf("psql %s: got %q, want %q", option, got, want)
+	}
 }
 
 // checkCopies looks at the mounts of a new task on each node, and writes to them.
 func (p filesProject) checkCopies() {
 	p.t.Helper()
-	const script = `exec 2>&1; stat -c '%n %a %u:%g' /home /home/*; /plugins/run; touch /home/new /plugins/new; true`
-	want := "/home 755 7:8\n/home/run 755 7:8\n/home/\xff 644 7:8\nruns\ntouch: /plugins/new: Read-only file system"
+	const script = `exec 2>&1; stat -c '%n %a %u:%g' /home /home/*; /conf/run; touch /home/new /conf/new; true`
+	want := "/home 755 7:8\n/home/run 755 7:8\n/home/\xff 644 7:8\nruns\ntouch: /conf/new: Read-only file system"
 
 	for n := 1; n <= 3; n++ {
 		if got := p.shoal(n, "exec", p.shoal(n, "ps", "-qf", "name=s_app"), "sh", "-c", script); got != want {

@@ -11,7 +11,6 @@ services:
       - ./nginx.conf:/etc/nginx/nginx.conf
       - ./html:/www:ro
       - ./robots.txt:/www/below/robots.txt:ro
-      - ./themes:/www/themes:ro
     deploy: *quick
 
   db:
@@ -30,6 +29,15 @@ services:
     command: sleep 1000
     volumes:
       - ./src:/home
+      - ./conf:/conf:ro
+      - ./src/run:/conf/run:ro
+    deploy: *quick
+
+  # An empty folder is a tmpfs, which always runs under runc.
+  empty:
+    image: busybox
+    init: true
+    command: sleep 1000
+    volumes:
       - ./plugins:/plugins:ro
       - ./src/run:/plugins/run:ro
-    deploy: *quick
