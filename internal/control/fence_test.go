@@ -131,9 +131,11 @@ func TestFenceAroundImageMounts(t *testing.T) {
 		w.put(store.Create(&cluster.Image{ID: "sha256:" + strings.Repeat(digit, 64), Stack: stack}))
 	}
 
-	sw := *w.store.Snapshot().Swarm()
-	sw.Level = cluster.Level4
-	w.put(store.PutBoth(&sw))
+	node, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
+	node, sw := cluster.ShallowCopy(node), cluster.ShallowCopy(w.store.Snapshot().Swarm())
+	node.Level, sw.Level = cluster.Level, cluster.Level4
+	w.put(store.PutBoth(node))
+	w.put(store.PutBoth(sw))
 
 	w.want(w.deploy(w.anna, "shop_web", mountingImage("1")), "")
 	w.want(w.deploy(w.anna, "shop_web", mountingImage("2")), "is not the stack's")

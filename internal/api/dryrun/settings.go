@@ -47,6 +47,7 @@ var renamed = map[string]string{
 	"Mount.BindOptions":               "",
 	"Mount.VolumeOptions":             "",
 	"Mount.TmpfsOptions":              "",
+	"Mount.ImageOptions":              "",
 	"TmpfsOptions.SizeBytes":          "Size",
 	"NetworkSpec.DriverConfiguration": "Driver",
 	"NetworkSpec.IPAMOptions":         "IPAM",
@@ -274,6 +275,10 @@ func (d describer) describePort(p swarm.PortConfig) setting {
 }
 
 func (d describer) describeMount(m mount.Mount) setting {
+	if m.Type == mount.TypeImage {
+		m.Source = d.describeString("Image", m.Source)
+	}
+
 	target, value := m.Target, strings.TrimPrefix(m.Source+":"+m.Target, ":")
 	if m.ReadOnly {
 		value += ":ro"

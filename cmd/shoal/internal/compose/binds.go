@@ -36,8 +36,8 @@ func (a *adapter) noteBinds(name string) {
 
 			at := []string{name, "volumes", strconv.Itoa(i)}
 			if a.Reading != ReadingCompose && a.bundle == nil {
-				a.warn(fmt.Sprintf("services.%s.volumes: %s is not copied, so every node that runs the service needs "+
-					"%s; or deploy with --reading compose", name, v.Source, filepath.Join(a.dir, v.Source)), at...)
+				a.warn(fmt.Sprintf("services.%s.volumes: %s means %s on each node: to copy it from here, %s",
+					name, v.Source, filepath.Join(a.dir, v.Source), switchReading), at...)
 			}
 
 			a.binds = append(a.binds, Bind{

@@ -125,7 +125,7 @@ func (c Copy) nameInImage(name string) string {
 }
 
 // Inputs returns the paths whose change may change the choice, also after a refusal.
-func (c Choice) Inputs(ctx context.Context) []string {
+func (c *Choice) Inputs(ctx context.Context) []string {
 	if c.Mount.Type == mount.TypeVolume && !isNamedLikeFile(c.Bind.Source) {
 		return nil // a program on this machine may be writing its own data there
 	}

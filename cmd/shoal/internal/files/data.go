@@ -133,8 +133,5 @@ func CheckBindsKept(stack Stack) error {
 	return errors.Join(errs...)
 }
 
-// IsNewWritableCopy reports whether a choice begins to let a service write what will not be kept.
-func (s Stack) IsNewWritableCopy(c Choice) bool {
-	deployed := s.findDeployed(c.Bind)
-	return c.Mount.Type == mount.TypeImage && !c.Mount.ReadOnly && (deployed.Type != mount.TypeImage || deployed.ReadOnly)
-}
+// LosesWrites reports whether the service can write to the mount what is not kept.
+func (c *Choice) LosesWrites() bool { return c.Mount.Type == mount.TypeImage && !c.Mount.ReadOnly }

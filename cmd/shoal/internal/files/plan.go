@@ -171,6 +171,12 @@ func (s Stack) findDeployed(b compose.Bind) mount.Mount {
 	return mount.Mount{}
 }
 
+// IsNew reports whether a completed choice differs from what is deployed.
+func (s Stack) IsNew(c Choice) bool {
+	deployed := s.findDeployed(c.Bind)
+	return deployed.Type != c.Mount.Type || deployed.Source != c.Mount.Source || deployed.ReadOnly != c.Mount.ReadOnly
+}
+
 func (c *Choice) warn(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	c.Warnings = append(c.Warnings, c.Bind.Position.Warningf("service %s: %s", c.Bind.Service, text))

@@ -47,12 +47,10 @@ func (d *deployment) planCopies(ctx context.Context) (err error) {
 
 	d.binds, err = files.Plan(ctx, stack)
 	for _, c := range d.binds {
-		d.inputs = append(d.inputs, func() []string { return c.Inputs(ctx) })
+		d.inputs = append(d.inputs, func() []string { return c.Inputs(context.WithoutCancel(ctx)) })
 		for _, warning := range c.Warnings {
 			fmt.Fprintln(d.cli.Err(), progress.Wrap(warning, "  "))
 		}
-
-		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
 	}
 
 	return err
@@ -92,10 +90,7 @@ func (d *deployment) sendCopies(ctx context.Context) error {
 	}
 
 	for _, c := range d.binds {
-		if isPlanHidden := !d.isShort && !d.isDryRun; isPlanHidden && sender.Stack.IsNewWritableCopy(c) {
-			d.progress.Warnf("service %s: %s", c.Bind.Service, c.Note)
-		}
-
+		d.explainBind(c, sender.Stack.IsNew(c))
 		d.stack.Edit(c.Bind.Service, func(spec *swarm.ServiceSpec) {
 			mounts := spec.TaskTemplate.ContainerSpec.Mounts
 			isTarget := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(c.Mount.Target) }
@@ -106,4 +101,11 @@ func (d *deployment) sendCopies(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// explainBind says what becomes of a bind if that is new, and whenever tasks that may have written to a copy end.
+func (d *deployment) explainBind(c files.Choice, isNew bool) {
+	if isNew || c.LosesWrites() {
+		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
+	}
 }
