@@ -3,6 +3,7 @@ package files
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -165,5 +166,20 @@ func TestHashIsStable(t *testing.T) {
 	const want = "sha256:0e65e0b30bae05c699868f672b38a9236e573c06bc7198a714fd50aebd663fe3"
 	if got := planOne(t, stackOf(dir, "x:ro")).Hash; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestCompressedStream(t *testing.T) {
+	img := imageOf(t, planOne(t, stackOf(writeProject(t, "x"), "x")))
+	ignore := func(int64) error { return nil }
+
+	var plain, compressed bytes.Buffer
+	check(t, writeStream(&plain, img, false, ignore))
+	check(t, writeStream(&compressed, img, true, ignore))
+
+	r, err := gzip.NewReader(&compressed)
+	check(t, err)
+	if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, plain.Bytes()) {
+		t.Errorf("got %d bytes and %v, want the %d of the archive", len(got), err, plain.Len())
 	}
 }
