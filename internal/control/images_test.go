@@ -111,7 +111,12 @@ func TestAPlainTagOfTheCalledManagerIsShared(t *testing.T) {
 	w.wantTag("docker.io/library/app:1", first)
 
 	second := w.build("node2id", "app:1", "second", "amd64")
-	w.want(w.deploy(viaNode2, "shop_web", withImage("app:1")), "")
+	svc, _ := w.store.Snapshot().ServiceByName("shop_web")
+	resp, err := w.UpdateService(viaNode2, svc.ID, svc.Version.Index, svc.Spec, control.UpdateOptions{})
+	w.want(err, "")
+	if len(resp.Warnings) != 2 || resp.Warnings[0] != notice || !strings.HasSuffix(resp.Warnings[1], "--force shop_web") {
+		t.Errorf("after a new build, got the warnings %q", resp.Warnings)
+	}
 	w.wantTag("app:1", second)
 	if old, _ := store.Get[*cluster.Image](w.store.Snapshot(), first); !slices.Equal(old.Names, []string{"swarm.alt/app"}) {
 		t.Errorf("the first image is still called %v", old.Names)

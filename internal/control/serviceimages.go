@@ -99,12 +99,18 @@ func pinSwarmTag(snap *store.Snapshot, spec *swarm.ServiceSpec, found []localIma
 // error if one that old, which may be nil, did not name is unknown.
 func (m *Manager) useImages(tx *store.Tx, s, old *cluster.Service, local []localImage) (notices []string, err error) {
 	for _, l := range local {
+		had, wasKept := tx.ImageByRef(l.record.Names[0])
 		notice, err := shareLocalImage(tx, l, old == nil || currentImage(old) != currentImage(s))
 		if err != nil {
 			return nil, err
 		}
-		if notice != "" && tx.Count(cluster.KindNode) > 1 {
-			notices = append(notices, notice)
+		if notice == "" || tx.Count(cluster.KindNode) == 1 {
+			continue
+		}
+
+		notices = append(notices, notice)
+		if wasKept && had.ID != l.record.ID && old != nil && sameTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate) {
+			notices = append(notices, "Running tasks keep the old one until: shoal service update --force "+s.Spec.Name)
 		}
 	}
 
