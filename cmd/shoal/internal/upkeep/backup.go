@@ -65,6 +65,9 @@ The services' images that only the swarm has go to FILE.images with
 }
 
 func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error {
+	// The images go first, so that restic's "latest" is the records. These are saved whatever becomes of the images.
+	howToLoad, imagesErr := backUpImagesTo(ctx, dockerCLI, place)
+
 	var out shoalapi.Created
 	path := shoalapi.PathPlaceSwarm.For(place)
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodPost, path, daemon.MaxShortResponse, &out); err != nil {
@@ -73,7 +76,8 @@ func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error
 
 	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s. To fetch the file, with the place's address:\n"+
 		"restic -r ADDRESS/swarm dump %.8s swarm.backup >swarm.backup\n", place, out.ID)
-	return backUpImagesTo(ctx, dockerCLI, place)
+	fmt.Fprint(dockerCLI.Out(), howToLoad)
+	return imagesErr
 }
 
 func runBackup(ctx context.Context, dockerCLI command.Cli, file string, withImages bool) error {
