@@ -61,11 +61,14 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.shoal(1, "stack", "rollback", "s")
 	p.waitForPage("/", "one")
 
-	// New tasks start from the copy again, and find the volume as it was.
-	p.shoal(1, "service", "update", "--quiet", "--force", "s_db")
+	// New tasks start from the copy again.
 	p.shoal(1, "service", "update", "--quiet", "--force", "s_app")
-	p.wantQueryResult("-cselect count(*) from t", "1")
 	p.checkCopies()
+
+	// The volume outlasts the stack, although its folder has files on the client.
+	p.shoal(1, "stack", "rm", "--detach=false", "s")
+	p.deploy()
+	p.wantQueryResult("-cselect count(*) from t", "1")
 }
 
 func newFilesProject(tl *testLab) filesProject {
@@ -161,7 +164,8 @@ func (p filesProject) checkCopies() {
 			p.t.Errorf("on node%d:\n%s\nwant:\n%s", n, got, want)
 		}
 
-		_, err := p.tryShoal(n, "exec", p.shoal(n, "ps", "-qf", "name=s_web"), "sh", "-c", "echo >>/etc/nginx/nginx.conf")
+		web := p.shoal(n, "ps", "-qf", "name=s_web")
+		_, err := p.tryShoal(n, "exec", web, "sh", "-c", "echo >>/etc/nginx/nginx.conf")
 		if err == nil || !strings.Contains(err.Error(), "Read-only file system") {
 			p.t.Errorf("on node%d, a write to an untracked file: got %v, want it to fail", n, err)
 		}

@@ -41,3 +41,5 @@ services:
     volumes:
       - ./plugins:/plugins:ro
       - ./src/run:/plugins/run:ro
+    deploy:
+      update_config: {monitor: 1s}

@@ -110,8 +110,8 @@ func checkReplacement(c *Choice, deployed mount.Mount) error {
 		return fmt.Errorf("would replace the deployed bind of %s, without the files that the nodes have there: "+
 			"write that path to keep it, or remove the service first to start empty", deployed.Source)
 	case deployed.Type == mount.TypeBind && !deployed.ReadOnly && !c.Bind.ReadOnly:
-		c.warn("%s becomes a copy, so writes are not kept in %s on the nodes any more: write that path to keep the bind",
-			name, deployed.Source)
+		c.warn("%s becomes a copy, so writes are not kept in %s on the nodes any more: "+
+			"write that path to keep the bind", name, deployed.Source)
 	case deployed.Type == mount.TypeVolume && deployed.Source != c.Mount.Source:
 		c.warn("%s takes the place of the volume %s, whose data is kept but not mounted there",
 			name, cmp.Or(deployed.Source, "without a name"))

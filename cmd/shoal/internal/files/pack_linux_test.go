@@ -82,7 +82,8 @@ func listPacked(t *testing.T, c Choice) (lines []string) {
 	blob(manifest.Config)
 
 	readTar(t, blob(manifest.Layers[0]), func(h *tar.Header, content []byte) {
-		lines = append(lines, fmt.Sprintf("%s %d:%d %s %s%s", h.FileInfo().Mode(), h.Uid, h.Gid, h.Name, h.Linkname, content))
+		mode := h.FileInfo().Mode()
+		lines = append(lines, fmt.Sprintf("%s %d:%d %s %s%s", mode, h.Uid, h.Gid, h.Name, h.Linkname, content))
 		if !h.ModTime.Equal(packedAt) {
 			t.Errorf("%s has the time %s, want %s", h.Name, h.ModTime, packedAt)
 		}
@@ -91,7 +92,8 @@ func listPacked(t *testing.T, c Choice) (lines []string) {
 }
 
 func TestPackFolder(t *testing.T) {
-	dir := writeProject(t, "+x/run", "+x/kept.log", "x/a.log", "x/cache/f", "x/empty/", "x/\xff", "x/sub/f", "x/sub/built")
+	dir := writeProject(t, "+x/run", "+x/kept.log", "x/a.log", "x/cache/f", "x/empty/",
+		"x/\xff", "x/sub/f", "x/sub/built")
 	check(t, os.Chmod(filepath.Join(dir, "x/run"), 0o700|os.ModeSetuid))
 	check(t, os.Symlink("/etc/passwd", filepath.Join(dir, "x/link")))
 	check(t, os.Symlink("x", filepath.Join(dir, "via")))
@@ -120,7 +122,8 @@ func TestPackFolder(t *testing.T) {
 	}
 
 	inputs := c.Inputs(t.Context())
-	if !slices.Contains(inputs, filepath.Join(dir, "via/run")) || slices.Contains(inputs, filepath.Join(dir, "via/a.log")) {
+	isInput := func(name string) bool { return slices.Contains(inputs, filepath.Join(dir, name)) }
+	if !isInput("via/run") || isInput("via/a.log") {
 		t.Errorf("inputs %q, want those that are copied", inputs)
 	}
 }

@@ -143,11 +143,14 @@ func TestPlan(t *testing.T) {
 			"a=image rw : ./x is copied without what Git ignores (a.log); writes end with the task", ""},
 		{"tracked file", "+x", "x", nil, "a=image rw", ""},
 		{"tracked dot file", "+.x", ".x", nil, "a=image rw", ""},
-		{"tracked database", "+x.db", "x.db", nil, "a=image rw", "./x.db looks like data, and writes to a copy are lost"},
+		{"tracked database", "+x.db", "x.db", nil, "a=image rw",
+			"./x.db looks like data, and writes to a copy are lost"},
 		{"ignored database", "+f app.db", ".", nil, "a=image rw", "./app.db looks like data"},
-		{"a place for uploads", "+f +uploads/.gitkeep +src/storage/f", ".", nil, "a=image rw", "a: ./uploads looks like"},
+		{"a place for uploads", "+f +uploads/.gitkeep +src/storage/f", ".", nil, "a=image rw",
+			"a: ./uploads looks like"},
 		{"uploads in a volume", "+f +uploads/.gitkeep", ".", withVolumeAt("/t/uploads"), "a=image rw", ""},
-		{"a database's place", "+x/f", "x", func(s *Stack) { s.Binds[0].Target = "/var/lib/x" }, "a=image rw", "like data"},
+		{"a database's place", "+x/f", "x", func(s *Stack) { s.Binds[0].Target = "/var/lib/x" },
+			"a=image rw", "like data"},
 		{"untracked file", "+f x", "x", nil, "a=image ro", ""},
 		{"a name is no pattern", "+xy x*", "x*", nil, "a=image ro", ""},
 		{"untracked folder", "+f x/f", "x", nil,
@@ -158,7 +161,8 @@ func TestPlan(t *testing.T) {
 		{"required", "", "x", func(s *Stack) { s.Binds[0].MustExist = true }, "create_host_path is false", ""},
 
 		{"a reader sees the writer's volume", "", "x:ro x", nil, "a=volume ro shop_bind-x", ""},
-		{"a reader of the parent", "", "x:ro x/db", nil, "b=volume rw shop_bind-x.db", "./x shares no files with ./x/db"},
+		{"a reader of the parent", "", "x:ro x/db", nil, "b=volume rw shop_bind-x.db",
+			"./x shares no files with ./x/db"},
 		{"a reader of a part", "", "x/db:ro x", nil, "a=tmpfs", "./x/db shares no files with ./x,"},
 
 		{"a volume stays", "+x/f", "x", deployed(volume), "a=volume rw shop_bind-x", "./x is not copied"},
@@ -201,7 +205,8 @@ func TestPlanWithoutGitProgram(t *testing.T) {
 	dir := writeProject(t, "+x/f")
 	t.Setenv("PATH", t.TempDir())
 
-	for bind, want := range map[string]string{"x": "no git program is installed", "x/f": "a=image ro", "x:ro": "a=image ro"} {
+	wanted := map[string]string{"x": "no git program is installed", "x/f": "a=image ro", "x:ro": "a=image ro"}
+	for bind, want := range wanted {
 		if got := describePlan(t, stackOf(dir, bind)); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q", bind, got, want)
 		}
@@ -232,7 +237,7 @@ func TestVolumeDoesNotBecomeBind(t *testing.T) {
 	check(t, CheckBindsKept(s))
 
 	s.Deployed = map[string][]mount.Mount{"a": {{Type: mount.TypeVolume, Source: "shop_bind-x", Target: "/t"}}}
-	if err := CheckBindsKept(s); err == nil || !strings.Contains(err.Error(), "has its data in the volume shop_bind-x") {
+	if err := CheckBindsKept(s); err == nil || !strings.Contains(err.Error(), "data in the volume shop_bind-x") {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }
