@@ -16,6 +16,8 @@ import (
 var (
 	deployShop = []string{"stack", "deploy", "--detach", "-c", "lab/testdata/upgrade/compose.yaml",
 		"-c", "lab/testdata/upgrade/override.yaml", "shop"}
+	deployShopShort = []string{"deploy", "-f", "lab/testdata/upgrade/compose.yaml",
+		"-f", "lab/testdata/upgrade/override.yaml", "-p", "shop", "--detach"}
 	deployMisread = []string{"stack", "deploy", "--detach", "-c", "lab/testdata/upgrade/misread.yaml", "misread"}
 )
 
@@ -110,7 +112,7 @@ func (m mixedSwarm) install(n int, programs string) {
 	m.checkUnchanged(fmt.Sprintf("node%d got %s", n, programs))
 }
 
-// checkDeploys sends what is deployed through host n again, with both clients.
+// checkDeploys sends what is deployed through host n again, with both clients and both commands.
 func (m mixedSwarm) checkDeploys(n int) {
 	m.t.Helper()
 	for _, programs := range []string{m.current, m.old} {
@@ -119,7 +121,11 @@ func (m mixedSwarm) checkDeploys(n int) {
 		m.checkUnchanged(fmt.Sprintf("a deploy by %s through node%d", programs, n))
 	}
 
+	m.runClient(m.current, n, deployShopShort...)
+	m.checkUnchanged(fmt.Sprintf("`shoal deploy` through node%d", n))
+
 	m.wantRefusal(n, []string{"Env[PASSWORD]", "--accept-corrections"}, deployMisread...)
+	m.wantRefusal(n, []string{"Env[PASSWORD]"}, "deploy", "-f", "lab/testdata/upgrade/misread.yaml", "-p", "misread")
 	m.checkUnchanged(fmt.Sprintf("a refused deploy through node%d", n))
 }
 

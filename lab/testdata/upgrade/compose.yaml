@@ -6,6 +6,12 @@ x-common: &common
 services:
   web:
     <<: *common
+    build: .
+    container_name: front
+    links: ["db:database"]
+    security_opt: ["no-new-privileges:true"]
+    pull_policy: daily
+    hostname: web${COMPOSE_PROJECT_NAME}
     env_file: [web.env]
     environment:
       UNSET: ${UNSET:-fallback}
@@ -38,6 +44,15 @@ services:
     deploy:
       restart_policy: {condition: on-failure, max_attempts: 3}
       update_config: {order: start-first}
+
+  setup:
+    <<: *common
+    networks: [back]
+
+  waiting:
+    <<: *common
+    networks: [back]
+    depends_on: {setup: {condition: service_completed_successfully}}
 
   nightly:
     image: busybox

@@ -47,6 +47,7 @@ type deployment struct {
 	logins  map[string]string // by registry
 
 	skipsRegistry bool // the preflight runs, and needs no digests
+	isIncomplete  bool // that preflight precedes the builds and copies
 	hasShownPlan  bool
 	isUnchanged   bool // by that plan
 	revision      int  // the stack's after the deploy
@@ -107,7 +108,8 @@ func (d *deployment) explainNoManager(ctx context.Context, err error) error {
 // changes no service.
 func (d *deployment) prepare(ctx context.Context) error {
 	return runSteps(ctx,
-		d.checkDeployed, d.recordReading, d.planCopies, d.runSecretCommands, d.buildImages, d.sendCopies)
+		d.checkDeployed, d.recordReading, d.planCopies, d.runSecretCommands, d.checkBeforeBuilds, d.buildImages,
+		d.sendCopies)
 }
 
 // checkDeployed refuses changes that would harm the data of the stack's services.

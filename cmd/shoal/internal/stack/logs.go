@@ -19,6 +19,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // colors lists the ANSI foreground colors for service names. It omits black, white and red, which suggests an error.
@@ -283,10 +285,14 @@ type logPrinter struct {
 func (p *logPrinter) print(ctx context.Context, l logLine) error {
 	name, ok := p.tasks[l.task]
 	if !ok {
-		name = l.service
-		if t, err := p.api.TaskInspect(ctx, l.task, client.TaskInspectOptions{}); err == nil && t.Task.Slot > 0 {
+		switch t, err := p.api.TaskInspect(ctx, l.task, client.TaskInspectOptions{}); {
+		case err != nil:
+			name = l.service
+		case isSideTask(t.Task):
+			name = l.service + "." + t.Task.Labels[cluster.LabelSide]
+		case t.Task.Slot > 0:
 			name = fmt.Sprintf("%s.%d", l.service, t.Task.Slot)
-		} else if err == nil {
+		default:
 			name = l.service + "." + t.Task.NodeID
 		}
 

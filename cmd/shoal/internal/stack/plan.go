@@ -2,19 +2,47 @@ package stack
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // errNothingToConfirm ends a deploy with --plan whose plan is empty. It is no failure.
 var errNothingToConfirm = errors.New("nothing would change")
+
+// checkBeforeBuilds finds the swarm's refusals, as of a port that is taken, before the user has waited for a build.
+func (d *deployment) checkBeforeBuilds(ctx context.Context) error {
+	builds := slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored })
+	if !builds || d.isDryRun || d.isBundle {
+		return nil
+	}
+
+	d.skipsRegistry, d.isIncomplete = true, true
+	_, _, err := d.cli.Preflight(d.cmd, func() error { return d.apply(ctx) })
+	d.skipsRegistry, d.isIncomplete = false, false
+	return err
+}
+
+// fillInUnmade gives a container a stand-in for an image that is yet to be built, and leaves out its binds, which may
+// yet become copies. A dry run accepts any digest.
+func fillInUnmade(c *swarm.ContainerSpec) {
+	if cluster.IsSwarmImage(c.Image) && cluster.SwarmImageID(c.Image) == "" {
+		c.Image += "@sha256:" + strings.Repeat("0", 64)
+	}
+	c.Mounts = slices.DeleteFunc(c.Mounts, func(m mount.Mount) bool { return m.Type == mount.TypeBind })
+}
 
 // checkPlan applies the stack to a copy of the swarm, and shows the changes if the command calls for that.
 func (d *deployment) checkPlan() error {

@@ -77,12 +77,16 @@ func dependenciesOf(spec swarm.ServiceSpec) []cluster.Dependency {
 // deployService updates old, or creates the service if old is zero. It returns the service's ID.
 func (d *deployment) deployService(ctx context.Context, spec swarm.ServiceSpec, old swarm.Service) (string, error) {
 	daemon.AddProxies(d.cli, spec.TaskTemplate.ContainerSpec)
+	if d.isIncomplete {
+		fillInUnmade(spec.TaskTemplate.ContainerSpec)
+	}
+
 	auth, err := d.findLogin(spec.TaskTemplate.ContainerSpec.Image)
 	if err != nil {
 		return "", err
 	}
 
-	query := d.chooseImage(ctx, &spec, old.Spec, auth)
+	query := d.chooseImage(ctx, &spec, &old.Spec, auth)
 	if old.ID == "" {
 		fmt.Fprintln(d.actions(), "Creating service", spec.Name)
 		create := client.ServiceCreateOptions{Spec: spec, EncodedRegistryAuth: auth, QueryRegistry: query}
@@ -165,7 +169,7 @@ func (d *deployment) findLogin(image string) (string, error) {
 }
 
 // chooseImage applies --resolve-image to spec. It reports whether the API client should still query the registry.
-func (d *deployment) chooseImage(ctx context.Context, spec *swarm.ServiceSpec, old swarm.ServiceSpec, auth string) bool {
+func (d *deployment) chooseImage(ctx context.Context, spec, old *swarm.ServiceSpec, auth string) bool {
 	c := spec.TaskTemplate.ContainerSpec
 	isSame := old.Labels[convert.LabelImage] == c.Image
 	switch {
@@ -174,7 +178,8 @@ func (d *deployment) chooseImage(ctx context.Context, spec *swarm.ServiceSpec, o
 	case isSame && (d.resolve != resolveAlways || d.skipsRegistry):
 		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
 		placement, deployed := spec.TaskTemplate.Placement, old.TaskTemplate.Placement
-		if d.resolve != resolveNever && len(placement.Platforms) == 0 && deployed != nil && strings.Contains(c.Image, "@") {
+		isPinned := strings.Contains(c.Image, "@")
+		if d.resolve != resolveNever && len(placement.Platforms) == 0 && deployed != nil && isPinned {
 			placement.Platforms = deployed.Platforms // they came with the digest; losing them would replace the tasks
 		}
 		return false
