@@ -163,7 +163,9 @@ func (c *Control) CreateService(
 		if err := requireTemplateLevel(tx, s); err != nil {
 			return err
 		}
-		if notices, err = m.useImages(tx, s, nil, local); err != nil {
+
+		notices, err = m.useImages(tx, s, nil, local)
+		if err != nil {
 			return err
 		}
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
