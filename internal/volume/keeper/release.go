@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -19,7 +20,8 @@ const sweepInterval = time.Hour
 
 // Release lifts the limits that a swarm has put on the engine's volumes, after the node has left it.
 func Release(ctx context.Context, e Engine) error {
-	return New(Config{Engine: e}).releaseOthers(ctx, nil)
+	unused := link.NewPort(nil, nil, nil) // this keeper never runs
+	return New(Config{Engine: e, Port: unused}).releaseOthers(ctx, nil)
 }
 
 // releaseOthers lifts the limits on volumes whose records are gone. They keep their ID and epoch, which matter again
