@@ -38,8 +38,11 @@ func TestBundleReadsNothingOfTheHost(t *testing.T) {
 	} {
 		text := fmt.Sprintf("services:\n  web:\n    image: web\n    %s\n%s\n", c.service, c.rest)
 		bundle := Bundle{
-			Files:       []File{{"shop.yaml", strings.ReplaceAll(text, "FILE", dir+"/.env")}},
-			Attachments: []File{{"conf/a.env", "A=attached"}, {"conf/c.yaml", "services: {c: {image: x, user: '${A:-$LOCAL}'}}"}},
+			Files: []File{{"shop.yaml", strings.ReplaceAll(text, "FILE", dir+"/.env")}},
+			Attachments: []File{
+				{"conf/a.env", "A=attached"},
+				{"conf/c.yaml", "services: {c: {image: x, user: '${A:-$LOCAL}'}}"},
+			},
 		}
 
 		var out strings.Builder

@@ -1,12 +1,15 @@
 // Package compose reads Compose files into swarm objects (see [Load]) and adds `compose validate`. Every command that
 // takes such files reads them here, so all report the same errors and warnings, with line numbers.
 //
-// Files are parsed once (yaml.go), resolved into one document by the Compose specification (resolve.go), adapted in
-// memory to docker/cli's schema (adapt.go), loaded and converted by docker/cli (load.go, stack.go), and checked with
-// the managers' own validation. None of this needs a daemon.
+// Files are parsed once (yaml.go), resolved into one document by the Compose specification (resolve.go, with
+// include.go and extends.go), adapted in memory to docker/cli's schema (adapt.go) and to the stack's reading
+// (reading.go), loaded and converted by docker/cli (load.go, stack.go), and checked with the managers' own validation.
+// None of this needs a daemon.
 package compose
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -38,22 +41,14 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 		Use:   "validate [OPTIONS] [FILE...]",
 		Short: "Check Compose files for errors and ignored keys",
 		Long: `Check Compose files as 'stack deploy' reads them, and report errors and ignored
-keys with their line numbers.
+keys with their line numbers. Without a file, check what 'shoal deploy' would
+find and read in this folder.
 
 The exit code is 1 if a deploy of the files would be refused. Ignored keys are
 only warnings.`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			return cli.RequiresMinArgs(1)(cmd, slices.Concat(files, args))
-		},
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			reading, err := ParseReading(readingName)
-			if err != nil {
-				return err
-			}
-
-			_, found, err := validate(anyStack, Options{
-				Reading:  reading,
+			found, err := validateProject(readingName, Options{
 				Files:    slices.Concat(files, args),
 				Stdin:    dockerCLI.In(),
 				Profiles: profiles,
@@ -85,7 +80,32 @@ only warnings.`,
 
 	check.Flags().StringSliceVarP(&files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin`)
 	check.Flags().StringArrayVar(&profiles, "profile", nil, `Also check the services of this profile ("*" for all)`)
-	check.Flags().StringVar(&readingName, "reading", string(ReadingSwarm), `How to read the files ("compose", "swarm")`)
+	check.Flags().StringVar(&readingName, "reading", "", `Read the files as "compose" or as "swarm" does`)
 	parent.AddCommand(check)
 	root.AddCommand(parent)
+}
+
+// validateProject returns the findings that the deploy of a new stack would have: `stack deploy` if opts names files,
+// and otherwise `shoal deploy`. readingName, unless it is empty, replaces that command's reading.
+func validateProject(readingName string, opts Options) (found []finding, err error) {
+	name, usual := anyStack, ReadingSwarm
+	if len(opts.Files) == 0 {
+		usual = ReadingCompose
+		name, err = FindProject(&opts, "")
+		if errors.Is(err, ErrNoProject) {
+			return nil, errors.New("there is no compose.yaml in this folder or above it: name a file")
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	opts.Reading, err = ParseReading(cmp.Or(readingName, string(usual)))
+	if err != nil {
+		return nil, err
+	}
+
+	opts.Build = opts.Reading == ReadingCompose
+	_, found, err = validate(name, opts)
+	return found, err
 }

@@ -155,7 +155,8 @@ func (a *adapter) checkObjectKeys(f map[string]any) {
 
 		options := mappingAt(f, "volumes", name, "driver_opts")
 		if device, _ := options["device"].(string); options["o"] == "bind" && isRelative(a.text(device)) {
-			msg := fmt.Sprintf("volumes.%s: the nodes will not find the device %s: give its full path there", name, device)
+			msg := fmt.Sprintf("volumes.%s: the nodes will not find the device %s: give its full path there",
+				name, device)
 			a.record(finding{text: msg}, a.sources, "volumes", name, "driver_opts", "device")
 		}
 	}

@@ -262,16 +262,20 @@ func TestFindingsInIncludedAndExtendedFiles(t *testing.T) {
 		{extends + "    ports:\n      - x\n", head + "    ports:\n      - 80\n      - 81\n", "1.yaml:5: error"},
 		{extends + "    pid: host\n", head + "    pid: host\n", "1.yaml:4: warning: services.a.pid is ignored"},
 		{extends + "    pid:\n", head + "    pid: host\n", "lib/b.yaml:5: warning: services.a.pid is ignored"},
-		{extends + "    env_file: 1.env\n", head + "    env_file:\n      - b.env\n      - no.env\n", "lib/b.yaml:7: error"},
+		{extends + "    env_file: 1.env\n", head + "    env_file:\n      - b.env\n      - no.env\n",
+			"lib/b.yaml:7: error"},
 		{extends, head + "    user: ${U:?}\n  c: {user: '${C:?}'}", "lib/b.yaml:5: error: variable U is required"},
-		{extends + "    logging: none\n", head + "    logging: {}\n", "1.yaml:4: error: services.a.logging does not fit"},
+		{extends + "    logging: none\n", head + "    logging: {}\n",
+			"1.yaml:4: error: services.a.logging does not fit"},
 		{includes, head + "secrets:\n  s:\n    file: none\n", "lib/b.yaml:7: error: secret s: open"},
 		{includes, head + "netwrks: {}\n", "lib/b.yaml:5: error: (root): additional"},
-		{includes, head + "\tuser: u\n", "lib/b.yaml:5:1: error: a tab\n1.yaml:2: error: include: lib/b.yaml is malformed"},
+		{includes, head + "\tuser: u\n",
+			"lib/b.yaml:5:1: error: a tab\n1.yaml:2: error: include: lib/b.yaml is malformed"},
 
 		{extends, head + "    extends: {file: ../1.yaml, service: a}\n",
 			"lib/b.yaml:5: error: services.b.extends: cycle: a in 1.yaml -> b in lib/b.yaml -> a in 1.yaml"},
-		{"services:\n  a:\n    extends: a\n", "", "1.yaml:3: error: services.a.extends: cycle: a in 1.yaml -> a in 1.yaml"},
+		{"services:\n  a:\n    extends: a\n", "",
+			"1.yaml:3: error: services.a.extends: cycle: a in 1.yaml -> a in 1.yaml"},
 		{includes, "include:\n  - ../1.yaml\n", "lib/b.yaml:2: error: include: cycle: 1.yaml -> lib/b.yaml -> 1.yaml"},
 		{extends, "services: {c: }", `1.yaml:3: error: services.a.extends: lib/b.yaml has no service "b"`},
 		{extends, "services: {b: [x]}", `1.yaml:3: error: services.a.extends: service "b" of lib/b.yaml is not a`},
@@ -279,7 +283,8 @@ func TestFindingsInIncludedAndExtendedFiles(t *testing.T) {
 		{"services: {a: {extends: {servce: b}}}", "", "1.yaml:1: error: services.a.extends: servce is not one of"},
 		{"services: {a: {extends: {service: b, file: 'oci://b'}}}", "", "1.yaml:1: error: services.a.extends: a URL"},
 		{"include:\n  - git@example.org:a/b.git\n", "", "1.yaml:2: error: include: a URL is not read"},
-		{"include:\n  - path:\n    - lib/b.yaml\n    - no.yaml\n", head, "1.yaml:4: error: include: no.yaml: no such file"},
+		{"include:\n  - path:\n    - lib/b.yaml\n    - no.yaml\n", head,
+			"1.yaml:4: error: include: no.yaml: no such file"},
 		{"include:\n  - lib\n", "", "1.yaml:2: error: include: lib: is a directory"},
 		{"include:\n  - '-'\n", "", "1.yaml:2: error: include: -: no such file"},
 		{"include:\n  - path: lib/b.yaml\n    env_file: no.env\n", head, "1.yaml:3: error: include: open"},
@@ -311,13 +316,16 @@ func TestIncludeAndExtendsAreBounded(t *testing.T) {
 	}{
 		{maxDepth, "include: [NEXT]", "services: {a: {image: x}}", ""},
 		{maxDepth + 1, "include: [NEXT]", "services: {a: {image: x}}", "20.yaml:1: error: include: 21.yaml is nested"},
-		{maxDepth + 1, "services: {a: {extends: {file: NEXT, service: a}}}", "services: {a: {image: x}}", "more than 20 deep"},
+		{maxDepth + 1, "services: {a: {extends: {file: NEXT, service: a}}}", "services: {a: {image: x}}",
+			"more than 20 deep"},
 		{maxDepth, "include: [NEXT, NEXT]", "x-a: b", ":1: error: include and extends are used more than 2000 times"},
-		{8, "include: [NEXT, NEXT]", "x-a: " + strings.Repeat("a", 100<<10), ":1: error: include and extends add more than"},
+		{8, "include: [NEXT, NEXT]", "x-a: " + strings.Repeat("a", 100<<10),
+			":1: error: include and extends add more than"},
 	} {
 		var all []File
 		for i := range c.files {
-			all = append(all, File{fmt.Sprint(i, ".yaml"), strings.ReplaceAll(c.each, "NEXT", fmt.Sprint(i+1, ".yaml"))})
+			text := strings.ReplaceAll(c.each, "NEXT", fmt.Sprint(i+1, ".yaml"))
+			all = append(all, File{fmt.Sprint(i, ".yaml"), text})
 		}
 
 		bundle := Bundle{all[:1], append(all[1:], File{fmt.Sprint(c.files, ".yaml"), c.last})}

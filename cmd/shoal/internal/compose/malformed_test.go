@@ -15,10 +15,12 @@ func TestValuesOfAnyTypeCauseNoPanic(t *testing.T) {
 			a: {extends: {file: d/other, service: b}, links: ["c:x"], container_name: n, security_opt: [seccomp=e],
 				gpus: [{count: 1, driver: amd}, {device_ids: [a]}], networks: {n: {aliases: [x], interface_name: a}},
 				depends_on: {c: {condition: service_completed_successfully}}},
-			c: {labels: {a: b}, networks: [n], pre_start: [{command: [a], environment: [A=b], privileged: true, user: u}],
-				mem_limit: 8m, memswap_limit: 9m, label_file: e, dns_opt: [a], extra_hosts: {a: [b]}, devices: [{source: /a}],
+			c: {labels: {a: b}, networks: [n], extra_hosts: {a: [b]},
+				pre_start: [{command: [a], environment: [A=b], privileged: true, user: u}],
+				mem_limit: 8m, memswap_limit: 9m, label_file: e, dns_opt: [a], devices: [{source: /a}],
 				deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}}},
-		networks: {n: {driver: bridge, driver_opts: {a: b}, ipam: {config: [{gateway: 10.1.0.1, aux_addresses: {a: b}}]}}}
+		networks: {n: {driver: bridge, driver_opts: {a: b},
+			ipam: {config: [{gateway: 10.1.0.1, aux_addresses: {a: b}}]}}}
 	}`), parseMapping(t, other)
 
 	read := func() {

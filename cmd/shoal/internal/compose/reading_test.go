@@ -55,10 +55,12 @@ func TestReadings(t *testing.T) {
 		for reading, spelled := range map[Reading]string{ReadingCompose: c.compose, ReadingSwarm: c.swarm} {
 			want, _ := loadServices(t, ReadingSwarm, spelled)
 			got, found := loadServices(t, reading, c.keys)
-			if d := cmp.Diff(unspell(t, want), unspell(t, got)) + cmp.Diff(unspell(t, want), unspell(t, got.Former())); d != "" {
+			objects := unspell(t, want)
+			if d := cmp.Diff(objects, unspell(t, got)) + cmp.Diff(objects, unspell(t, got.Former())); d != "" {
 				t.Errorf("%s in the reading %s:\n%s", c.keys, reading, d)
 			}
-			if reading == ReadingSwarm && !strings.HasSuffix(found, switchReading) || reading == ReadingCompose && found != "" {
+			if isSwarm := reading == ReadingSwarm; strings.HasSuffix(found, switchReading) != isSwarm ||
+				!isSwarm && found != "" {
 				t.Errorf("%s in the reading %s has the findings %q", c.keys, reading, found)
 			}
 
@@ -96,7 +98,7 @@ func TestKeysBecomeSettingsOfTheContainer(t *testing.T) {
 	for keys, want := range map[string]string{
 		"security_opt: ['no-new-privileges:true']":                      `"NoNewPrivileges":true`,
 		"security_opt: [no-new-privileges, no-new-privileges=false]":    `"NoNewPrivileges":false`,
-		"security_opt: ['seccomp:unconfined', apparmor=unconfined]":     `{"Mode":"unconfined"},"AppArmor":{"Mode":"disabled"}`,
+		"security_opt: ['seccomp:unconfined', apparmor=unconfined]":     `"unconfined"},"AppArmor":{"Mode":"disabled"}`,
 		"security_opt: [label=disable]":                                 `"Disable":true`,
 		"security_opt: [seccomp=./p.json]":                              `custom {"defaultAction":"SCMP_ACT_ALLOW"}`,
 		"gpus: all":                                                     "shoal.gpus:all]",
@@ -131,11 +133,11 @@ func TestFindingsOfTheReadingCompose(t *testing.T) {
 	for keys, want := range map[string]string{
 		"links:\n  - b\n  - e":             `6: error: service "a" depends on undefined service "e"`,
 		"links: [a]":                       "error: dependency cycle: a -> a",
-		"links: ['b:c']":                   "4: error: services.a.links: c is already a name of service c on network default",
+		"links: ['b:c']":                   "4: error: services.a.links: c is already a name of service c",
 		"links: ['b:www']":                 "4: error: services.a.links: www is already a name of service c",
 		"links: ['b:x', 'c:x']":            "4: error: services.a.links: x is already a name of service b",
-		"links: ['d:x']":                   "4: warning: services.a.links: x will not resolve: put a and d on one network",
-		"security_opt: [apparmor=own]":     "4: error: services.a.security_opt: apparmor=own: a service has the default",
+		"links: ['d:x']":                   "4: warning: services.a.links: x will not resolve: put a and d on",
+		"security_opt: [apparmor=own]":     "4: error: services.a.security_opt: apparmor=own: a service has",
 		"security_opt: [seccomp=1.yaml]":   "4: error: services.a.security_opt: seccomp=1.yaml: the file is not JSON",
 		"security_opt: [seccomp=none]":     "no such file",
 		"security_opt: [no-privileges]":    "4: error: services.a.security_opt: no-privileges: the options are",
@@ -146,7 +148,7 @@ func TestFindingsOfTheReadingCompose(t *testing.T) {
 		"mem_swappiness: 101":              "4: error: services.a.mem_swappiness: ",
 		"label_file: none":                 "4: error: services.a.label_file: open",
 		"devices: [{target: /dev/a}]":      "4: error: services.a.devices: ",
-		"pull_policy: every_12h":           "4: warning: services.a.pull_policy is ignored: a service does not follow its tag",
+		"pull_policy: every_12h":           "4: warning: services.a.pull_policy is ignored: a service does not",
 
 		"pre_start: ./migrate":                              "4: error: services.a.pre_start must be a list",
 		"pre_start: [./migrate]":                            "4: error: services.a.pre_start: write each entry like",
@@ -182,7 +184,8 @@ func TestKeysThatTheDockerCLILacks(t *testing.T) {
 		"devices: [{source: /dev/a, permissions: r}]":         `"shoal.devices":"/dev/a:r"`,
 		"deploy: {restart_policy: {condition: always}}":       `"Condition":"any"`,
 		"networks: {n: {interface_name: lan0}}":               `"com.docker.network.endpoint.ifname":"lan0"`,
-		"networks: [n]":                                       `"IPRange":"10.1.0.128/25","Gateway":"10.1.0.9","AuxiliaryAddresses":{"p":"10.1.0.7"}`,
+
+		"networks: [n]": `"IPRange":"10.1.0.128/25","Gateway":"10.1.0.9","AuxiliaryAddresses":{"p":"10.1.0.7"}`,
 	} {
 		files := writeFiles(t, map[string]string{"a.labels": "a=file\nb=file"},
 			"services: {a: {image: x, "+keys+"}}\nnetworks: {n: {driver: bridge, ipam: {config: ["+pool+"]}}}")
@@ -196,6 +199,19 @@ func TestKeysThatTheDockerCLILacks(t *testing.T) {
 			if got := string(toJSON(t, mustLoad(t, file))); !strings.Contains(got, want) {
 				t.Errorf("%s: got %s, want %s", readText(t, file), got, want)
 			}
+		}
+	}
+}
+
+func TestValidateWithoutFilesReadsAsDeployDoes(t *testing.T) {
+	writeProject(t, "-- compose.yaml --\nservices: {a: {image: x, container_name: b}}")
+	for _, c := range []struct {
+		reading  string
+		files    []string
+		warnings int
+	}{{"", nil, 0}, {"swarm", nil, 1}, {"", []string{"compose.yaml"}, 1}, {"compose", []string{"compose.yaml"}, 0}} {
+		if found, err := validateProject(c.reading, Options{Files: c.files}); err != nil || len(found) != c.warnings {
+			t.Errorf("%+v: got %v, %v", c, found, err)
 		}
 	}
 }

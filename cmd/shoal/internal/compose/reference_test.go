@@ -82,13 +82,14 @@ func readExamples(t *testing.T) (all []example) {
 func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 	examples := readExamples(t)
 	t.Chdir(filepath.Dir(writeFiles(t, map[string]string{
-		"db/compose.yaml": "services: {cache: {image: redis, user: '${GREETING:-}', env_file: [{path: e, required: false}]}}",
-		"app.labels":      "tier=front",
-		"db/e":            "A=1",
-		"app.env":         `GREETING=hello`,
-		"quoted.env":      `GREETING="hello"`,
-		"app.conf":        "workers = 4",
-		"password.txt":    "hunter2",
+		"db/compose.yaml": "services: {cache: {image: redis, user: '${GREETING:-}', " +
+			"env_file: [{path: e, required: false}]}}",
+		"app.labels":   "tier=front",
+		"db/e":         "A=1",
+		"app.env":      `GREETING=hello`,
+		"quoted.env":   `GREETING="hello"`,
+		"app.conf":     "workers = 4",
+		"password.txt": "hunter2",
 	}, "")[0]))
 
 	for _, e := range examples {

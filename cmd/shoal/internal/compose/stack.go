@@ -272,7 +272,8 @@ func (s *Stack) addService(name string) error {
 	s.Services = append(s.Services, spec)
 	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
 	_, accessErr := cluster.ParseAccess(spec.Labels)
-	return objectError("service", name, cmp.Or(err, accessErr, portErr, s.checkRunnable(&spec), s.checkEdgeLabels(&spec)))
+	err = cmp.Or(err, accessErr, portErr, s.checkRunnable(&spec), s.checkEdgeLabels(&spec))
+	return objectError("service", name, err)
 }
 
 // checkRunnable leaves an existing service to the manager, which lets it keep settings that predate their check.

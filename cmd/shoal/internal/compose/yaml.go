@@ -37,7 +37,12 @@ var (
 
 // parseFile parses a Compose file. If it is not a YAML mapping, the finding has the place and the cause.
 func parseFile(name string, text []byte) (sourceFile, *finding) {
-	s := sourceFile{name: name, text: string(text), root: &yaml.Node{}, respelled: map[string]string{}}
+	s := sourceFile{
+		name:      name,
+		text:      string(text),
+		root:      &yaml.Node{},
+		respelled: map[string]string{},
+	}
 	lines := strings.SplitAfter(lineEnds.Replace(string(text)), "\n")
 	fail := func(line int, msg string) (sourceFile, *finding) {
 		f := explainSyntax(lines, line, msg)

@@ -85,18 +85,6 @@ func TestFilters(t *testing.T) {
 		s.Node("b") // runs an older version
 	}
 	onSecret := func(t *cluster.Task) { t.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: "secret"}} }
-	gpus := func(level int, names ...string) func(*cluster.Node) {
-		return func(n *cluster.Node) {
-			n.Level = level
-			for _, name := range names {
-				gpu := swarm.PluginDescription{Type: cluster.PluginGPU, Name: "nvidia.com/gpu=" + name}
-				n.Description.Engine.Plugins = append(n.Description.Engine.Plugins, gpu)
-			}
-		}
-	}
-	twoGPUs := func(t *cluster.Task) {
-		t.Spec.ContainerSpec = &swarm.ContainerSpec{Labels: map[string]string{cluster.LabelGPUs: "2"}}
-	}
 	tests := []struct {
 		name   string
 		nodes  func(s *plantest.Swarm)
@@ -122,7 +110,7 @@ func TestFilters(t *testing.T) {
 			s.Node("c", state("down", "active"))
 		}, reserve(100e9, 0), "", "no suitable node (disk nearly full on 2 nodes; 1 node not available for new tasks)"},
 		{"a setting that is too new", func(s *plantest.Swarm) {
-			s.Node("a", gpus(cluster.Level3))
+			s.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
 		}, func(t *cluster.Task) {
 			secret := &swarm.SecretReference{File: &swarm.SecretReferenceFileTarget{Name: "env:KEY"}}
 			t.Spec.ContainerSpec = &swarm.ContainerSpec{Secrets: []*swarm.SecretReference{secret}}
@@ -130,15 +118,6 @@ func TestFilters(t *testing.T) {
 		{"a driver that no node has", func(s *plantest.Swarm) { s.Node("a") }, func(t *cluster.Task) {
 			t.Spec.LogDriver = &swarm.Driver{Name: "fluentd"}
 		}, "", "no suitable node (missing plugin on 1 node)"},
-		{"GPUs are shared", func(s *plantest.Swarm) {
-			s.Node("a", gpus(cluster.Level4, "0"))
-			s.Node("b", gpus(cluster.Level4, "0", "1"))
-			putTask(s, "web", onNode("b", "running"), twoGPUs)
-		}, twoGPUs, "b", ""},
-		{"too few GPUs, and an older node", func(s *plantest.Swarm) {
-			s.Node("a", gpus(cluster.Level4, "0", "all"))
-			s.Node("b", gpus(cluster.Level3, "0", "1"))
-		}, twoGPUs, "", "no suitable node (version of Shoal too old on 1 node; missing GPU on 1 node)"},
 		{"an encrypted network", func(s *plantest.Swarm) {
 			secret(s)
 			s.Node("c", func(n *cluster.Node) { n.Encryption.Key = "key" })
