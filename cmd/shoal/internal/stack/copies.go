@@ -108,4 +108,9 @@ func (d *deployment) explainBind(c files.Choice, isNew bool) {
 	if isNew || c.LosesWrites() {
 		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
 	}
+
+	showsPlan := d.isDryRun || isSet(d.flags, "plan") || d.isShort && !isSet(d.flags, "quiet")
+	if isNew && c.LosesWrites() && !showsPlan {
+		d.progress.Warnf("service %s: %s", c.Bind.Service, c.Note)
+	}
 }
