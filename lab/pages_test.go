@@ -19,6 +19,7 @@ import (
 var (
 	assignment = regexp.MustCompile(`^(?:export )?([A-Z][A-Z0-9_]*)=(.*)$`)
 	plainHosts = regexp.MustCompile(`<!-- hosts: ([0-9]+)(?:, ([0-9]+) in a swarm)? -->`)
+	inExample  = regexp.MustCompile(`<!-- in a copy of (examples/[a-z]+) -->`)
 	machines   = regexp.MustCompile(`<!-- machines: ([0-9]+)(, each a swarm)?(?:, ([0-9]+) with SSH)?`)
 )
 
@@ -58,6 +59,10 @@ const (
 //
 // The lab has N hosts instead of three. With the second part, node1 is already the manager of a swarm of the first M.
 //
+//	<!-- in a copy of examples/NAME -->
+//
+// The working directory holds that example, and nothing else.
+//
 //	<!-- machines: N -->
 //
 // The page starts with N powered-off machines and a fake cloud with the commands "boot ZONES FILE" and "terminate
@@ -81,6 +86,13 @@ func TestPages(t *testing.T) {
 			}
 
 			session := newPageSession(t, newPageLab(t, page.Text).Lab)
+			if m := inExample.FindStringSubmatch(page.Text); m != nil {
+				session.dir = t.TempDir()
+				if err := os.CopyFS(session.dir, os.DirFS(filepath.Join("..", m[1]))); err != nil {
+					t.Fatal(err)
+				}
+			}
+
 			for _, step := range steps {
 				began := time.Now()
 				err := session.follow(t.Context(), step)

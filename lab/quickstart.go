@@ -43,7 +43,7 @@ func (l *Lab) Quickstart(ctx context.Context) (Addresses, error) {
 			return l.Up(ctx, Options{Nodes: quickstartHosts})
 		}},
 		{"One command makes a swarm, and one on each other host joins it", s.createSwarm},
-		{"A Compose file becomes a stack", s.deploy},
+		{"A folder with a Dockerfile and a Compose file becomes a stack", s.deploy},
 		{"The site and the console get addresses on this machine", s.open},
 	}
 
@@ -72,17 +72,12 @@ Open in your browser:
 	return s.addresses, nil
 }
 
-// progressLine matches the progress lines that a terminal would overwrite.
-var progressLine = regexp.MustCompile(`^(overall progress: |verify: Waiting |\d+/\d+: )`)
-
 // shoal prints a client command, runs it against host n, and prints its output.
 func (s *session) shoal(ctx context.Context, n int, args ...string) error {
 	s.lab.logf("%s$ shoal %s", s.lab.Host(n).Name, strings.Join(args, " "))
 	out, err := s.lab.Shoal(ctx, n, args...)
 	for line := range strings.Lines(out) {
-		if !progressLine.MatchString(line) {
-			s.lab.logf("  %s", strings.TrimRight(line, " \n"))
-		}
+		s.lab.logf("  %s", strings.TrimRight(line, " \n"))
 	}
 
 	return err
@@ -118,10 +113,7 @@ func (s *session) createSwarm(ctx context.Context) error {
 }
 
 func (s *session) deploy(ctx context.Context) error {
-	if err := s.shoal(ctx, 1, "stack", "deploy", "--detach=false", "-c", quickstartFile, quickstartStack); err != nil {
-		return err
-	}
-	return s.shoal(ctx, 1, "stack", "services", quickstartStack)
+	return s.shoal(ctx, 1, "deploy", "-f", quickstartFile)
 }
 
 // publishedPort matches a TCP port in the PORTS column of a service.

@@ -39,7 +39,7 @@ func TestQuickstart(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 
-	tl.shoal(1, "stack", "deploy", "-c", filepath.Join(dir, "compose.yaml"), "demo")
+	tl.shoal(1, "deploy", "-f", filepath.Join(dir, "compose.yaml"))
 	tl.waitForSite(links.Site, "Changed: Hello from Shoal", 3)
 
 	if err := tl.Down(t.Context()); err != nil {

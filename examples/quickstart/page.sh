@@ -15,5 +15,6 @@ Cache-Control: no-store
 <p>This page comes from the container <b>$(hostname)</b>. Reload it to reach another one.</p>
 <p>To change it, edit the files in <code>examples/quickstart</code>, and run:</p>
 <pre style="overflow: auto">sudo make shell
-shoal stack deploy --wait -c examples/quickstart/compose.yaml demo</pre>
+cd examples/quickstart
+shoal deploy</pre>
 PAGE

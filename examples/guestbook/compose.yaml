@@ -1,0 +1,43 @@
+name: cafe
+
+services:
+  web:
+    build: .
+    ports: ["8080:8000"]
+    environment:
+      PGHOST: db
+      PGUSER: postgres
+    secrets:
+      - {source: db_password, target: "env:PGPASSWORD"}
+    depends_on:
+      db: {condition: service_healthy}
+    pre_start:
+      - command: python migrate.py
+    healthcheck:
+      test: curl -fsS http://localhost:8000/health
+      start_period: 1m
+      start_interval: 500ms
+    deploy:
+      replicas: 2
+      update_config:
+        order: start-first
+      labels:
+        shoal.http: ${SITE:-www.example.test}
+
+  db:
+    image: postgres:15
+    secrets:
+      - {source: db_password, target: "env:POSTGRES_PASSWORD"}
+    volumes:
+      - data:/var/lib/postgresql/data
+    healthcheck:
+      test: pg_isready -h localhost
+      start_period: 1m
+      start_interval: 500ms
+
+secrets:
+  db_password:
+    file: db_password.txt
+
+volumes:
+  data:

@@ -1,0 +1,18 @@
+"""Applies the files of migrations/ that the database has not seen: all of them, or none."""
+
+from pathlib import Path
+
+import psycopg
+
+with psycopg.connect(connect_timeout=5) as db:
+    db.execute("create table if not exists migrations (name text primary key)")
+    applied = {name for (name,) in db.execute("select name from migrations")}
+
+    for file in sorted(Path("migrations").glob("*.sql")):
+        if file.name not in applied:
+            print("Applying", file.name, flush=True)
+            try:
+                db.execute(file.read_text())
+            except psycopg.Error as error:
+                raise SystemExit(error)
+            db.execute("insert into migrations values (%s)", [file.name])

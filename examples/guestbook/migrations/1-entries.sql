@@ -1,0 +1,4 @@
+create table entries (
+  id serial primary key,
+  text text not null
+);
