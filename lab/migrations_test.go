@@ -18,12 +18,12 @@ func TestMigrations(t *testing.T) {
 	tl.createSwarm(3, 3)
 	tl.shoal(1, "network", "create", "--driver", "overlay", "shop")
 	tl.shoal(1, "service", "create", "-d", "--name", "db", "--network", "shop", "--constraint", "node.hostname==node3",
-		"--env", "POSTGRES_HOST_AUTH_METHOD=trust", "--health-cmd", "pg_isready -h 127.0.0.1",
+		"--env", "POSTGRES_PASSWORD=x", "--health-cmd", "pg_isready -h 127.0.0.1",
 		"--health-interval", "500ms", "--health-start-period", "2m", "--health-start-interval", "500ms", "postgres:15")
 	tl.shoal(1, "service", "create", "-d", "--name", "web", "--network", "shop", "--replicas", "2", "-p", "8080:80",
 		"--label", "shoal.depends-on=db:service_healthy", "--update-monitor", "1s", "--update-order", "start-first",
 		"--container-label", stepLabel("create table done (name text)"), "hello:1")
-	tl.waitRunning(1, "web", 2, 3*time.Minute)
+	tl.waitRunning(1, "web", 2, 90*time.Second)
 
 	// The old tasks serve during a migration, and a deploy that comes meanwhile waits for it.
 	tl.underTraffic("a migration", func() {
@@ -54,12 +54,11 @@ func TestMigrations(t *testing.T) {
 	tl.wantImage(1, "hello:2")
 
 	// The step runs on, once, when the leader dies. When its own node does, it has failed.
-	leader := tl.waitLeader(1, 20*time.Second)
-	if leader == 3 {
-		t.Skip("the database's node has become the leader")
+	const leader, other = 1, 2
+	if got := tl.waitLeader(1, 20*time.Second); got != leader {
+		t.Logf("node%d has become the leader, so a follower dies instead", got)
 	}
 
-	other := 3 - leader
 	tl.startMigration("third", "hello:1", "--constraint-add", fmt.Sprint("node.hostname==node", other))
 	tl.check(tl.Kill(t.Context(), leader))
 	tl.waitLeader(3, time.Minute)
@@ -89,7 +88,7 @@ func stepLabel(statements string, script ...string) string {
 	step := cluster.Hook{
 		Image:       "postgres:15",
 		Command:     []string{"sh", "-c", command},
-		Environment: []string{"PGHOST=db", "PGUSER=postgres"},
+		Environment: []string{"PGHOST=db", "PGUSER=postgres", "PGPASSWORD=x"},
 	}
 	if len(script) == 0 {
 		step.Command = []string{"psql", "-c", statements}

@@ -29,6 +29,7 @@ import (
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/gate"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
@@ -183,7 +184,9 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 		Observed: toyObserved{as.store},
 		NewID:    cluster.NewID,
 		Log:      log,
-		Planners: []reconcile.Planner{service.Planner{}, address.Planner{}, placement.Planner{}, reap.Planner{}},
+		Planners: []reconcile.Planner{
+			service.Planner{}, address.Planner{}, gate.Planner{}, placement.Planner{}, reap.Planner{},
+		},
 	})
 	run(runner.Run)
 	as.stop = sync.OnceFunc(func() {

@@ -364,6 +364,16 @@ func TestHolds(t *testing.T) {
 				r.Errorf("got task %s, want the job's", t.Name())
 			}
 		},
+		"a schedule runs the old template": func(r *releases) {
+			r.startWeb(asJob, func(s *swarm.ServiceSpec) { s.Labels[cluster.LabelSchedule] = "@daily" })
+			if _, err := r.control.RunService(r.Context(), "web"); err != nil {
+				r.Fatal(err)
+			}
+			r.settle()
+			if tasks := r.Tasks(r.service("web").ID); len(tasks) != 1 || tasks[0].Spec.ContainerSpec.Image != "v:1" {
+				r.Errorf("got the tasks %+v, want one of version 1", tasks)
+			}
+		},
 		"the writer of a step's volume stops for it": func(r *releases) {
 			r.deploy("web", 1, migrating, writingData, withReplicas(2))
 			home := r.task("web.pre-start.1").NodeID

@@ -77,8 +77,9 @@ func (f noticeFilter) Write(b []byte) (int, error) {
 // serviceClient gives new services the configured proxies, and records which changes the daemon has accepted.
 type serviceClient struct {
 	client.APIClient
-	cli     command.Cli
-	changed []string // service IDs
+	cli      command.Cli
+	changed  []string // service IDs
+	activity string   // of the service that was inspected last, if it is held
 }
 
 func (c *serviceClient) ServiceCreate(

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
@@ -106,4 +107,28 @@ func (f sideLogFilter) Write(line []byte) (int, error) {
 		return 0, err
 	}
 	return len(line), nil
+}
+
+// ServiceInspect notes what a held service with replicas is doing.
+func (c *serviceClient) ServiceInspect(
+	ctx context.Context,
+	id string,
+	o client.ServiceInspectOptions,
+) (client.ServiceInspectResult, error) {
+	found, err := c.APIClient.ServiceInspect(ctx, id, o)
+	c.activity = ""
+	if s := &found.Service; s.UpdateStatus != nil && s.Spec.Mode.Replicated != nil {
+		_, c.activity, _ = strings.Cut(s.UpdateStatus.Message, "update in progress: ")
+	}
+	return found, err
+}
+
+// TaskList gives the wait for a held service a pending task, in whose progress bar docker/cli shows the activity.
+func (c *serviceClient) TaskList(ctx context.Context, o client.TaskListOptions) (client.TaskListResult, error) {
+	list, err := c.APIClient.TaskList(ctx, o)
+	if c.activity != "" && len(list.Items) == 0 {
+		status := swarm.TaskStatus{State: swarm.TaskStatePending, Err: c.activity}
+		list.Items = []swarm.Task{{Slot: 1, DesiredState: swarm.TaskStateRunning, Status: status}}
+	}
+	return list, err
 }
