@@ -27,7 +27,7 @@ func (tl *testLab) startClient(args ...string) *runningClient {
 	cmd.Env = []string{"HOME=" + tl.t.TempDir(), "SHOAL_HOST=unix://" + tl.Host(1).Socket}
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
-	tl.check(errors.Join(inErr, outErr, out.(*os.File).SetDeadline(time.Now().Add(2*time.Minute))))
+	tl.check(errors.Join(inErr, outErr, out.(*os.File).SetDeadline(time.Now().Add(time.Minute))))
 
 	cmd.Stderr = cmd.Stdout
 	tl.check(cmd.Start())
@@ -50,7 +50,10 @@ func (c *runningClient) readUntil(text string) string {
 
 func (c *runningClient) wantExit(code int) {
 	c.tl.t.Helper()
-	rest, _ := io.ReadAll(c.out)
+	rest, err := io.ReadAll(c.out)
+	if err != nil {
+		c.tl.t.Fatalf("%v: got %q and %v, want its exit", c.cmd.Args, rest, err)
+	}
 	if err := c.cmd.Wait(); c.cmd.ProcessState.ExitCode() != code {
 		c.tl.t.Errorf("%v: got %v after %q, want the exit code %d", c.cmd.Args, err, rest, code)
 	}
@@ -61,7 +64,7 @@ func TestOneOff(t *testing.T) {
 	tl := newTestLab(t, 2)
 	tl.createSwarm(2, 1)
 	tl.shoal(1, "service", "create", "--quiet", "--name", "web", "--constraint", "node.role==worker",
-		"--user", "7", "--stop-grace-period", "0s", "--env", "WHO=web",
+		"--user", "7", "--stop-grace-period", "0s", "--update-monitor", "1ms", "--env", "WHO=web",
 		"busybox", "nc", "-ll", "-p", "7000", "-e", "sh", "-c", "tr a-z A-Z; hostname")
 
 	piped := tl.startClient("service", "run", "-i", "web", "sh", "-c", "echo first of $WHO; wc -c; exit 7")
@@ -92,7 +95,7 @@ func TestOneOff(t *testing.T) {
 		t.Errorf("after a restart of the daemon: got task %s, want %s", again, first)
 	}
 
-	tl.shoal(1, "service", "update", "--quiet", "--force", "--update-monitor", "1ms", "web")
+	tl.shoal(1, "service", "update", "--quiet", "--force", "web")
 	if second := tl.askHostname(address); second == first {
 		t.Errorf("after an update: got task %s, want another", second)
 	}

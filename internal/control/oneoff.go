@@ -135,7 +135,7 @@ func applyCommand(c *swarm.ContainerSpec, command shoalapi.Command) {
 
 	c.User = cmp.Or(command.User, c.User)
 	c.Dir = cmp.Or(command.WorkingDir, c.Dir)
-	c.Init = cmp.Or(command.Init, c.Init, new(true))
+	c.Init = &command.Init
 	c.TTY, c.OpenStdin = command.TTY, command.Stdin
 
 	if c.Labels == nil {

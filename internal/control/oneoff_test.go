@@ -27,7 +27,7 @@ func TestOneOffCommandNeedsTheRightToAShell(t *testing.T) {
 	w := newUpgradedStacks(t)
 	w.want(w.deploy(w.root, "shop_web", onContainer(`"Command":["entry"],"Args":["serve"],"Env":["A=1","AB=2"]`)), "")
 	w.want(w.deploy(w.root, "shop_host", bindMount), "")
-	command := shoalapi.Command{Args: []string{"psql", "--password=x"}, Env: []string{"A=3"}, TTY: true}
+	command := shoalapi.Command{Args: []string{"psql", "--password=x"}, Env: []string{"A=3"}, TTY: true, Init: true}
 
 	w.want(errorOf(w.StartCommand(w.root, "shop_host", command)), "")
 	w.want(errorOf(w.StartCommand(w.anna, "shop_host", command)), "bind mount")

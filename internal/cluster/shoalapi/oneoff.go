@@ -27,10 +27,10 @@ type Command struct {
 	Env        []string `json:",omitempty"`
 	User       string   `json:",omitempty"`
 	WorkingDir string   `json:",omitempty"`
-	// Init, if nil, is the service's setting, or else true: as PID 1, most programs would ignore Ctrl-C.
-	Init  *bool `json:",omitempty"`
-	Stdin bool  `json:",omitempty"`
-	TTY   bool  `json:",omitempty"`
+	// Init replaces the service's setting. As PID 1, most programs would ignore Ctrl-C.
+	Init  bool `json:",omitempty"`
+	Stdin bool `json:",omitempty"`
+	TTY   bool `json:",omitempty"`
 	// ConsoleSize is the terminal's height and width.
 	ConsoleSize [2]uint16 `json:",omitzero"`
 }

@@ -59,7 +59,7 @@ Without a command or an option:
 	own.StringVarP(&c.User, "user", "u", "", `Username or UID (format: "<name|uid>[:<group|gid>]")`)
 	own.StringVarP(&c.WorkingDir, "workdir", "w", "", "Working directory inside the container")
 	entrypoint := own.String("entrypoint", "", "Overwrite the entrypoint of the service and its image")
-	useInit := own.Bool("init", true, "Run an init that forwards signals, unless the service says otherwise")
+	own.BoolVar(&c.Init, "init", true, "Run an init inside the container that forwards signals")
 	run.Flags().AddFlagSet(own)
 
 	runJob := run.RunE
@@ -78,9 +78,6 @@ Without a command or an option:
 		c.Env = slices.DeleteFunc(env.GetSlice(), func(v string) bool { return !strings.Contains(v, "=") })
 		if own.Changed("entrypoint") {
 			c.Entrypoint = []string{*entrypoint}
-		}
-		if own.Changed("init") {
-			c.Init = useInit
 		}
 
 		return asExitStatus(cmd.Context(), runCommand(cmd.Context(), dockerCLI, args[0], c))

@@ -121,6 +121,7 @@ func (s *session) run(id string) error {
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	go s.forwardSignals(api, id, signals)
+	go s.watchStart(api, id)
 
 	restore, err := s.prepareTerminal(api, id)
 	if err != nil {
@@ -155,6 +156,20 @@ func (s *session) forwardSignals(api client.APIClient, id string, signals <-chan
 			}
 		case <-s.ctx.Done():
 			return
+		}
+	}
+}
+
+// watchStart ends the session if the task ends before its container has started. The streams would not notice.
+func (s *session) watchStart(api client.APIClient, id string) {
+	for wait.Sleep(s.ctx, exitDelay) == nil {
+		t, taskErr := inspectTask(s.ctx, s.cli.Client(), s.task)
+		state, err := s.inspect(api, id)
+		switch {
+		case err != nil || state.Status != container.StateCreated || state.Error != "":
+			return
+		case taskErr == nil && cluster.Terminal(t.Status.State):
+			s.cancel(fmt.Errorf("the command did not start: its task is %s", describeStatus(t)))
 		}
 	}
 }
@@ -209,37 +224,48 @@ func (s *session) followToEnd(api client.APIClient, id string) (code int, isWhol
 			return code, isWhole, nil
 		}
 
+		if wait.Sleep(s.ctx, retryInterval) != nil {
+			return 0, false, context.Cause(s.ctx)
+		}
+
 		state, err := s.inspect(api, id)
 		switch {
 		case err != nil:
 			return 0, false, err
 		case state.Status == container.StateCreated && state.Error != "":
 			return 0, false, cli.StatusError{StatusCode: state.ExitCode, Status: state.Error}
-		case state.Status != container.StateCreated && !state.Running:
+		case hasExited(state):
 			return state.ExitCode, false, nil
 		case state.Running:
 			until = container.WaitConditionNotRunning
 		}
 
-		select {
-		case <-s.attached:
+		if s.hasAttached() {
 			isWhole = false
 			fmt.Fprint(s.cli.Err(), "shoal: attaching again; 'shoal service logs' has what was printed meanwhile\r\n")
 			if !s.command.TTY {
 				input = nil // it has a gap
 			}
-		default:
 		}
+	}
+}
+
+func hasExited(state *container.State) bool {
+	return state.Status != container.StateCreated && !state.Running
+}
+
+func (s *session) hasAttached() bool {
+	select {
+	case <-s.attached:
+		return true
+	default:
+		return false
 	}
 }
 
 // inspect returns the container's state, as soon as its node answers.
 func (s *session) inspect(api client.APIClient, id string) (*container.State, error) {
 	for {
-		if err := wait.Sleep(s.ctx, retryInterval); err != nil {
-			return nil, context.Cause(s.ctx)
-		}
-
 		ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)
 		found, err := api.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
 		cancel()
@@ -248,6 +274,9 @@ func (s *session) inspect(api client.APIClient, id string) (*container.State, er
 		}
 		if err == nil && found.Container.State != nil {
 			return found.Container.State, nil
+		}
+		if wait.Sleep(s.ctx, retryInterval) != nil {
+			return nil, context.Cause(s.ctx)
 		}
 	}
 }
@@ -283,6 +312,13 @@ func (s *session) follow(
 		return 0, err
 	}
 	context.AfterFunc(ctx, streams.Close)
+
+	// The streams of a container that has just exited would wait for its next start.
+	if s.hasAttached() {
+		if state, err := s.inspect(api, id); err != nil || hasExited(state) {
+			return 0, errBroken
+		}
+	}
 
 	s.markAttached()
 	go sendInput(ctx, &streams.HijackedResponse, input)
