@@ -169,7 +169,7 @@ func TestReadsKeepToRoles(t *testing.T) {
 	f.failTask("bank_api-1")
 	f.fireAlert("bank_api", "task-killed")
 	revision := swarm.ConfigSpec{Annotations: newSpec("bank_1").Annotations}
-	revision.Data = []byte(`{"Files": [{"Text": "hunter2"}]}`)
+	revision.Data = []byte(`{"Files": [{"Text": "hunter2"}], "Attachments": [{"Text": "included"}]}`)
 	revision.Labels["shoal.stack.revision"] = "1"
 	must(f.control.CreateConfig(f.as("admin"), revision))
 
@@ -190,6 +190,7 @@ func TestReadsKeepToRoles(t *testing.T) {
 		{"views/service/bank_api", "api:1", "viewer:bank", "operator:shop"},
 		{"views/service/bank_api", "hunter2", "operator:bank", "viewer"},
 		{"views/service/bank_api", "restart", "operator:bank", "viewer"},
+		{"views/source/bank", "included", "operator:bank", "viewer,operator:shop"},
 		{"views/source/bank", "hunter2", "operator:bank", "viewer,operator:shop"},
 		{"views/config/bank_1", "hunter2", "operator:bank", "viewer,operator:shop"},
 		{"views/explain/bank_api", "exit 3", "viewer:bank", "operator:shop"},

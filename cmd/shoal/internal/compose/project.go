@@ -42,7 +42,8 @@ func FindProject(opts *Options, name string) (string, error) {
 	if opts.EnvFiles == nil {
 		disabled, _ := strconv.ParseBool(opts.Env["COMPOSE_DISABLE_ENV_FILE"])
 		if list := opts.Env["COMPOSE_ENV_FILES"]; list != "" || disabled {
-			opts.EnvFiles = slices.AppendSeq([]string{}, strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' }))
+			isComma := func(r rune) bool { return r == ',' }
+			opts.EnvFiles = slices.AppendSeq([]string{}, strings.FieldsFuncSeq(list, isComma))
 		}
 	}
 
@@ -59,7 +60,8 @@ func FindProject(opts *Options, name string) (string, error) {
 
 	a := newAdapter(*opts, dir)
 	a.readDotEnv() // Load reports what is wrong with it
-	if name = cmp.Or(name, a.Env[envProjectName], a.dotEnv[envProjectName]); name != "" {
+	name = cmp.Or(name, a.Env[envProjectName], a.dotEnv[envProjectName])
+	if name != "" {
 		return name, checkStackName(name, name)
 	}
 
