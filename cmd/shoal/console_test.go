@@ -93,7 +93,7 @@ func TestConsoleChangesStacks(t *testing.T) {
 	c.expect("actions/deploy/preview", shopStack("imag: a", key), `"Status":400`, "shop.yaml:3")
 	c.expect("actions/deploy/preview", shopStack("image: a, volumes: ['/srv:/srv']", key), `"Status":400`, "bind")
 	onHost := shopStack("image: a", key) // roles do not cover a host's own networks
-	onHost.Files[0].Text += "networks: {default: {driver: bridge}}\n"
+	onHost.Files[0].Text += "networks: {default: {external: true, name: bridge}}\n"
 	c.expect("actions/deploy/preview", onHost, `"Status":400`, "network")
 	c.expect("views/stack/shop", nil, "not found")
 
