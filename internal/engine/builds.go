@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
 	"time"
@@ -59,19 +60,42 @@ type BuildOptions struct {
 	// Trace, if set, receives the progress as BuildKit's encoded StatusResponse, and report receives nothing.
 	Trace func(status []byte)
 
-	// DockerfileText, if set, takes the place of the file that Dockerfile names. Secrets holds the values for
-	// RUN --mount=type=secret, by ID. Neither can be used with a Session.
-	DockerfileText string
-	Secrets        map[string][]byte
-	// Capped, if set, takes the place of Names, Output, Trace and report.
+	// Capped, if set, takes the place of the archive, Names, Session, Output, Trace and report.
 	Capped *CappedBuild
 }
 
-// CappedBuild makes a build one that must not disturb the host's other work. Such builds run one at a time, within the
-// host's [BuildCap]. The result gets no name: its content is kept for an hour.
+// CappedBuild is a build that must not disturb the host's other work. Such builds run one at a time, within the host's
+// [BuildCap]. The result gets no name: its content is kept for an hour.
 type CappedBuild struct {
-	Title      string              // names the build to those that wait for it
+	// Title names the build to those that wait for it. Builds with one title share their context in the cache.
+	Title string
+	// Dockerfile is its text. If it is empty, BuildOptions.Dockerfile names one in the remote context.
+	Dockerfile string
+	Context    BuildContext
+	// Secrets holds the values for RUN --mount=type=secret, by ID.
+	Secrets    map[string][]byte
 	OnProgress func(BuildProgress) // is not called concurrently
+}
+
+// BuildContext is a client's folder, of which a build fetches what its cache lacks. Ask may be called during Receive,
+// and both may still be called after the build has ended.
+type BuildContext interface {
+	// List returns the entries, each folder's by name and right after it. It may be called again.
+	List() ([]BuildFile, error)
+	// Ask requests the content of the file at an index of the list.
+	Ask(index int)
+	// Receive writes the content of a file to w. It is called in the order of Ask.
+	Receive(index int, w io.Writer) error
+}
+
+// BuildFile is a file, a folder or a link in a [BuildContext].
+type BuildFile struct {
+	Path string
+	Mode fs.FileMode
+	Time int64 // of its last change, in seconds since 1970
+	Size int64
+	Sum  []byte // changes with the content
+	Link string
 }
 
 // BuildProgress is news of a [CappedBuild]. One field is set.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httputil"
 	"regexp"
 	"strings"
 
@@ -79,13 +80,24 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 		proxy.ModifyResponse = dest.modifyResponse
 		roles.SetHeader(routed)
 
-		// A build answers while its context still arrives. HTTP/2 allows that anyway.
 		if strings.HasSuffix(dest.path, "/build") {
-			_ = http.NewResponseController(w).EnableFullDuplex()
+			allowEarlyAnswer(w, proxy)
 		}
 
 		proxy.ServeHTTP(w, routed)
 	})
+}
+
+// allowEarlyAnswer lets a node answer while the request's body still arrives, as a build does. One that refuses the
+// request would first wait for the body's end, unless it is told that no other request follows.
+func allowEarlyAnswer(w http.ResponseWriter, proxy *httputil.ReverseProxy) {
+	_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/2 allows it anyway
+
+	rewrite := proxy.Rewrite
+	proxy.Rewrite = func(p *httputil.ProxyRequest) {
+		rewrite(p)
+		p.Out.Close = true
+	}
 }
 
 func (d *destination) unavailableMessage(err error) string {

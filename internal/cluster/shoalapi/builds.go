@@ -1,23 +1,52 @@
 package shoalapi
 
 import (
+	"io/fs"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/registry"
 )
 
-// PathBuild builds an image for the swarm, within the node's cap. The request's body is a [Build], followed at once by
-// the context as a tar archive. The response is a stream of [BuildEvent], and begins before the body has ended.
+// PathBuild builds an image for the swarm, within the node's cap. Both sides write until the build ends. The response
+// has a [BuildEvent] a line. The request's body, which may have the Content-Encoding gzip, has:
+//
+//  1. a line with a [Build];
+//  2. a line for each [BuildFile];
+//  3. for each event that needs a file, in their order: its content between [BuildFileStart] and [BuildFileEnd].
+//
+// Before a file's start, the client may send newlines to show that it is still there.
 const PathBuild = Prefix + "/build"
 
-// BuildHeartbeat is the longest time between two events of a build.
-const BuildHeartbeat = 5 * time.Second
+// The bytes around a file's content. A client that finds the content changed ends its request instead.
+const (
+	BuildFileStart = '<'
+	BuildFileEnd   = '>'
+)
+
+const (
+	// BuildHeartbeat is the longest time for which either side of a build is silent.
+	BuildHeartbeat = time.Second
+	// MaxBuildFiles limits Build.Files.
+	MaxBuildFiles = 300_000
+)
+
+// BuildFile is a file, a folder or a link in a build's context. A folder is followed by its content, sorted by name.
+type BuildFile struct {
+	Path string
+	Mode fs.FileMode
+	Time int64  // of its last change, in seconds since 1970
+	Size int64  `json:",omitempty"`
+	Sum  []byte `json:",omitempty"` // the first 8 bytes of a hash of the content
+	Link string `json:",omitempty"`
+}
 
 // Build asks a node for an image.
 type Build struct {
 	BuildRecipe
-	// Title names the build to those that wait for it.
+	// Files is the number of entries in the context.
+	Files int `json:",omitempty"`
+	// Title names the build to those that wait for it, and its context in the node's cache.
 	Title    string `json:",omitempty"`
 	Platform string `json:",omitempty"`
 	NoCache  bool   `json:",omitempty"`
@@ -35,7 +64,7 @@ type BuildRecipe struct {
 	// Dockerfile is its text. Only with Remote may it be empty: then DockerfilePath names one in the context.
 	Dockerfile     string `json:",omitempty"`
 	DockerfilePath string `json:",omitempty"`
-	// Remote is the URL of a context that takes the place of the archive.
+	// Remote is the URL of a context that takes the place of the files.
 	Remote  string              `json:",omitempty"`
 	Target  string              `json:",omitempty"`
 	Args    map[string]string   `json:",omitempty"`
@@ -50,6 +79,8 @@ type BuildRecipe struct {
 type BuildEvent struct {
 	// WaitsFor is the title of the build that has the node's turn.
 	WaitsFor string `json:",omitempty"`
+	// Needs is the index of a file that the node lacks.
+	Needs *int `json:",omitempty"`
 	// Step names a step that has begun, or was found in the cache.
 	Step string `json:",omitempty"`
 	// Status says what the build is doing, and replaces the one before.

@@ -23,12 +23,9 @@ import (
 	"github.com/moby/buildkit/identity"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/session/auth/authprovider"
-	"github.com/moby/buildkit/session/filesync"
 	"github.com/moby/buildkit/session/secrets/secretsprovider"
 	"github.com/moby/buildkit/util/entitlements"
 	"github.com/moby/buildkit/util/grpcerrors"
-	"github.com/moby/buildkit/util/staticfs"
-	fstypes "github.com/tonistiigi/fsutil/types"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -61,7 +58,7 @@ func (b *Builder) Build(
 		return "", err
 	}
 
-	if o.Remote == "" {
+	if o.Remote == "" && o.Capped == nil {
 		var done func()
 		attrs["context"], done = b.contexts.register(archive)
 		defer done()
@@ -129,23 +126,25 @@ func exporters(output *engine.BuildOutput, names []string) []*controlapi.Exporte
 	return []*controlapi.Exporter{{Type: output.Type, Attrs: attrs}}
 }
 
-// ownDockerfile is the name under which a session serves BuildOptions.DockerfileText, and that of its folder.
-const ownDockerfile = "Dockerfile"
-
-// startSession starts a session that serves the credentials, secrets and Dockerfile of o. The caller must close it.
+// startSession starts a session that serves the credentials of o, and the secrets and files of a capped build. The
+// caller must close it.
 func (bk *instance) startSession(ctx context.Context, o *engine.BuildOptions) (*session.Session, error) {
-	s, err := session.NewSession(ctx, "")
+	cacheKey := ""
+	if o.Capped != nil {
+		cacheKey = o.Capped.Title
+	}
+
+	s, err := session.NewSession(ctx, cacheKey)
 	if err != nil {
 		return nil, err
 	}
 
 	auth := authprovider.DockerAuthProviderConfig{AuthConfigProvider: newAuthProvider(o)}
 	s.Allow(authprovider.NewDockerAuthProvider(auth))
-	s.Allow(secretsprovider.FromMap(o.Secrets))
-
-	folder := staticfs.NewFS()
-	folder.Add(ownDockerfile, &fstypes.Stat{Mode: 0o644}, []byte(o.DockerfileText))
-	s.Allow(filesync.NewFSSyncProvider(filesync.StaticDirSource{ownDockerfile: folder}))
+	if o.Capped != nil {
+		s.Allow(secretsprovider.FromMap(o.Capped.Secrets))
+		s.Allow(&fileServer{build: o.Capped})
+	}
 
 	go func() { _ = s.Run(ctx, bk.dialSession) }() // until Close; a build that misses it fails by itself
 	return s, nil
@@ -215,7 +214,7 @@ func frontendAttrs(o *engine.BuildOptions, hostGateways []string) (map[string]st
 		}
 	}
 
-	if o.DockerfileText != "" {
+	if o.Capped != nil && o.Capped.Dockerfile != "" {
 		attrs["dockerfilekey"], attrs["filename"] = ownDockerfile, ownDockerfile
 	}
 

@@ -5,7 +5,8 @@
 // first use and leaves all interpretation of Dockerfiles to it.
 //
 // A build for the swarm is capped (capped.go): it waits for its turn, its steps share one limited cgroup (cgroup.go),
-// it ends before the disk is full, and its result is kept by a lease instead of a name.
+// it ends before the disk is full, and its result is kept by a lease instead of a name. It fetches only the files
+// that have changed since the last one (files.go).
 package builder
 
 import (

@@ -4,8 +4,9 @@
 //  1. [Prepare] reads each Dockerfile, lists the files that it can use (dockerfile.go, context.go), and hashes them
 //     into a Source. Sections with one Source are one [Job], which is done if an image of the stack has that Source
 //     and the platforms of the services' nodes. Otherwise it gets its builders (nodes.go).
-//  2. [Plan.Run] sends each job to a node of each platform (request.go). Only when all have succeeded does it make
-//     the results images of the swarm, so that a failure changes nothing.
+//  2. [Plan.Run] sends each job to a node of each platform (request.go), with the files that the node lacks
+//     (upload.go). Only when all have succeeded do the results become images of the swarm, so that a failure changes
+//     nothing.
 package build
 
 import (
@@ -59,8 +60,8 @@ type Job struct {
 
 	section *compose.Build
 	recipe  shoalapi.BuildRecipe
-	folder  *folder // nil for a remote context, like tree
-	tree    *source.Tree
+	folder  *folder      // nil for a remote context
+	tree    *source.Tree // empty for one
 	noCache bool
 	pull    bool
 	// platforms gives the line that asks for each, and builders its nodes, the best first.
@@ -145,6 +146,7 @@ func composeFiles(stack *compose.Stack) (names []string) {
 // readContext sets the job's tree and Source.
 func (j *Job) readContext(ctx context.Context) (err error) {
 	hash := ""
+	j.tree = &source.Tree{}
 	if !j.IsRemote() {
 		j.tree, err = j.folder.scan(ctx)
 		if err == nil {
@@ -162,17 +164,13 @@ func (j *Job) readContext(ctx context.Context) (err error) {
 			err, display(j.folder.ignorePath)))
 	}
 
-	j.Source, err = j.sourceOf(hash)
-	return err
-}
-
-// sourceOf returns the job's Source for a hash of its tree. Like BuildKit's cache, it does not cover the values of
-// secrets: a new token is no reason for a new image, and a hash would let a weak one be guessed.
-func (j *Job) sourceOf(treeHash string) (string, error) {
-	return source.Of(treeHash, struct {
+	// Like BuildKit's cache, the Source does not cover the values of secrets: a new token is no reason for a new image,
+	// and a hash would let a weak one be guessed.
+	j.Source, err = source.Of(hash, struct {
 		shoalapi.BuildRecipe
 		Secrets map[string]string `json:",omitempty"`
 	}{j.recipe, j.section.Secrets})
+	return err
 }
 
 // Users returns the services that run the image of a section: its own, then those without a section that name the

@@ -1,6 +1,7 @@
 package build
 
 import (
+	"compress/gzip"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -85,8 +86,8 @@ func (s *fakeSwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(s.refusals[node])
 	default:
 		s.builders, s.last = append(s.builders, node), shoalapi.Build{}
-		_ = json.NewDecoder(r.Body).Decode(&s.last)
-		_, _ = io.Copy(io.Discard, r.Body)
+		body, _ := gzip.NewReader(r.Body)
+		_ = json.NewDecoder(body).Decode(&s.last)
 		for _, e := range append(s.events, shoalapi.BuildEvent{Digest: "sha256:" + node}) {
 			answers = append(answers, e)
 		}

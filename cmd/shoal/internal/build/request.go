@@ -1,9 +1,8 @@
 package build
 
 import (
-	"archive/tar"
 	"bufio"
-	"compress/gzip"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +11,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -24,18 +24,16 @@ import (
 
 const (
 	// maxSilence is how long a node that builds may send nothing.
-	maxSilence = 12 * shoalapi.BuildHeartbeat
+	maxSilence = time.Minute
 	// maxEventSize limits a line of a build's response, in bytes.
 	maxEventSize = 16 << 20
-	// sendBufferSize is the size of the pieces in which a context is sent, in bytes.
-	sendBufferSize = 256 << 10
 )
 
 // request is one build on one node.
 type request struct {
 	nodeID string
 	build  shoalapi.Build
-	tree   *source.Tree // nil for a remote context
+	tree   *source.Tree // empty for a remote context
 	// isPartial means that the tree has only what the Dockerfile names.
 	isPartial bool
 	step      *progress.Step
@@ -60,13 +58,13 @@ var inheritedRead = regexp.MustCompile(`(?i)^\[[^\]]*\] ONBUILD (COPY|ADD|RUN --
 // nodeCli sends the requests of package daemon to one node.
 type nodeCli struct {
 	command.Cli
-	nodeID string
+	header http.Header
 }
 
-func (c nodeCli) Header() http.Header { return http.Header{shoalapi.HeaderNode: {c.nodeID}} }
+func (c nodeCli) Header() http.Header { return c.header }
 
-// run builds, and returns the digest of the image and the hash of the files as they were sent.
-func (r *request) run(ctx context.Context, cli command.Cli) (digest, treeHash string, err error) {
+// run builds, and returns the digest of the image.
+func (r *request) run(ctx context.Context, cli command.Cli) (digest string, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -76,92 +74,40 @@ func (r *request) run(ctx context.Context, cli command.Cli) (digest, treeHash st
 	defer silence.Stop()
 
 	// Compressing takes longer than sending to this machine.
-	host := cli.DockerEndpoint().Host
-	compress := !strings.HasPrefix(host, "unix:")
+	header := http.Header{shoalapi.HeaderNode: {r.nodeID}}
+	compress := !strings.HasPrefix(cli.DockerEndpoint().Host, "unix:")
+	if compress {
+		header.Set("Content-Encoding", "gzip")
+	}
 
 	body, pipe := io.Pipe()
-	sent := make(chan string, 1)
-	go func() {
-		hash, err := r.writeBody(pipe, compress)
-		if err != nil && !errors.Is(err, io.ErrClosedPipe) {
-			cancel(err) // a local file is at fault
+	up := newUpload(pipe, compress, r.tree, r.step)
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		err := up.send(ctx, r.build)
+		if !errors.Is(err, io.ErrClosedPipe) {
+			cancel(err) // a local file is at fault, unless the build has ended
 		}
-
 		pipe.CloseWithError(err)
-		sent <- hash
-	}()
+	})
 
-	resp, err := daemon.Do(ctx, nodeCli{cli, r.nodeID}, http.MethodPost, shoalapi.PathBuild, "", body)
+	resp, err := daemon.Do(ctx, nodeCli{cli, header}, http.MethodPost, shoalapi.PathBuild, "", body)
 	if err == nil {
-		digest, err = r.follow(resp.Body, func() { silence.Reset(maxSilence) })
+		digest, err = r.follow(resp.Body, up, func() { silence.Reset(maxSilence) })
 		resp.Body.Close()
 	} else {
 		err = refusedError{err}
 	}
 
+	err = cmp.Or(context.Cause(ctx), err)
+	cancel(nil)
 	body.Close()
-	treeHash = <-sent
-	if ctx.Err() != nil {
-		return "", "", context.Cause(ctx)
-	}
-
-	return digest, treeHash, err
-}
-
-// writeBody writes the request and the context, and returns the hash of that.
-func (r *request) writeBody(w io.Writer, compress bool) (treeHash string, err error) {
-	head, err := json.Marshal(r.build)
-	if err != nil {
-		return "", err
-	}
-	if _, err := w.Write(head); err != nil || r.tree == nil {
-		return "", err
-	}
-
-	buffered := bufio.NewWriterSize(w, sendBufferSize)
-	counter := &sendCounter{w: buffered, step: r.step, total: r.tree.Size}
-	archive := tar.NewWriter(counter)
-	finish := []func() error{archive.Close, buffered.Flush}
-	if compress {
-		zipped, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
-		counter.w, finish = zipped, []func() error{archive.Close, zipped.Close, buffered.Flush}
-	}
-
-	// BuildKit knows an archive by a short first entry.
-	if err := archive.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "./", Mode: 0o755}); err != nil {
-		return "", err
-	}
-
-	treeHash, err = r.tree.Pack(archive, nil)
-	for _, step := range finish {
-		if err == nil {
-			err = step()
-		}
-	}
-
-	return treeHash, err
-}
-
-// sendCounter shows how much of a context has been sent.
-type sendCounter struct {
-	w                  io.Writer
-	step               *progress.Step
-	sent, shown, total int64
-}
-
-func (c *sendCounter) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
-	c.sent += int64(n)
-	if c.sent-c.shown > sendBufferSize {
-		c.shown = c.sent
-		c.step.Status("sent %s of %s", source.FormatSize(min(c.sent, c.total)), source.FormatSize(c.total))
-	}
-
-	return n, err
+	sender.Wait()
+	return digest, err
 }
 
 // follow shows the events of a build until the last, and returns its digest. It calls onEvent for each.
-func (r *request) follow(events io.Reader, onEvent func()) (digest string, err error) {
+func (r *request) follow(events io.Reader, up *upload, onEvent func()) (digest string, err error) {
 	lines := bufio.NewScanner(events)
 	lines.Buffer(nil, maxEventSize)
 	for lines.Scan() {
@@ -177,6 +123,10 @@ func (r *request) follow(events io.Reader, onEvent func()) (digest string, err e
 			return e.Digest, nil
 		case e.Failure != nil:
 			return "", failedError{e.Failure}
+		case e.Needs != nil:
+			if err := up.ask(*e.Needs); err != nil {
+				return "", err
+			}
 		case r.isPartial && inheritedRead.MatchString(e.Step):
 			return "", errNeedsAll
 		case e.WaitsFor != "":

@@ -82,11 +82,11 @@ func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoa
 	}
 
 	platforms := slices.Sorted(maps.Keys(j.builders))
-	parts, hashes := make([]shoalapi.AddImagePart, len(platforms)), make([]string, len(platforms))
+	parts := make([]shoalapi.AddImagePart, len(platforms))
 	group, ctx := errgroup.WithContext(ctx)
 	for i, platform := range platforms {
 		group.Go(func() (err error) {
-			parts[i], hashes[i], err = p.runPart(ctx, j, build, platform, out)
+			parts[i], err = p.runPart(ctx, j, build, platform, out)
 			return err
 		})
 	}
@@ -99,13 +99,11 @@ func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoa
 		result.Names = append(result.Names, source.Repository(result.Stack, service))
 	}
 
-	// A file may have changed since the hash. The Source must be that of what was built, or none.
-	var err error
-	if !j.IsRemote() && len(slices.Compact(hashes)) == 1 {
-		result.Source, err = j.sourceOf(hashes[0])
+	if !j.IsRemote() {
+		result.Source = j.Source
 	}
 
-	return result, err
+	return result, nil
 }
 
 // describe returns the request of a job, without a platform.
@@ -181,15 +179,14 @@ func registriesOf(images []string) (hosts []string) {
 	return slices.Compact(hosts)
 }
 
-// runPart builds a job for one platform, on the first of its builders that begins. It also returns the hash of the
-// files that were sent.
+// runPart builds a job for one platform, on the first of its builders that begins.
 func (p *Plan) runPart(
 	ctx context.Context,
 	j *Job,
 	build shoalapi.Build,
 	platform string,
 	out *progress.Printer,
-) (part shoalapi.AddImagePart, treeHash string, err error) {
+) (part shoalapi.AddImagePart, err error) {
 	for i, node := range j.builders[platform] {
 		title := fmt.Sprintf("Building %s on %s (%s)", strings.Join(j.Services, ", "), nameOf(node), platform)
 		r := request{
@@ -201,26 +198,26 @@ func (p *Plan) runPart(
 		}
 
 		part = shoalapi.AddImagePart{Node: node.ID}
-		part.Digest, treeHash, err = r.run(ctx, p.cli)
+		part.Digest, err = r.run(ctx, p.cli)
 		if err == nil {
 			r.step.Done()
-			return part, treeHash, nil
+			return part, nil
 		}
 
 		r.step.End("") // the error has the output that counts
 		if ctx.Err() != nil || errors.Is(err, errNeedsAll) {
-			return part, "", cmp.Or(context.Cause(ctx), err)
+			return part, cmp.Or(context.Cause(ctx), err)
 		}
 
 		_, isRefusal := errors.AsType[refusedError](err)
 		if !isRefusal || i == len(j.builders[platform])-1 {
-			return part, "", j.explain(err, node)
+			return part, j.explain(err, node)
 		}
 
 		out.Warnf("%s cannot build: %s", nameOf(node), wordRefusal(err))
 	}
 
-	return part, "", err
+	return part, err
 }
 
 func wordRefusal(err error) string {

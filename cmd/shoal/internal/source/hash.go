@@ -64,7 +64,27 @@ func (t *Tree) Hash(ctx context.Context) (string, error) {
 	}
 
 	known.save(t, sums)
+	t.sums = sums
 	return t.combine(sums), nil
+}
+
+// Sum returns the hash of the content of the entry at an index. [Tree.Hash] must have been called.
+func (t *Tree) Sum(index int) []byte { return t.sums[index][:] }
+
+// WriteFile writes the content of the entry at an index to w. It fails if that is not what [Tree.Hash] has covered.
+func (t *Tree) WriteFile(w io.Writer, index int) error {
+	e := t.Entries[index]
+	written, err := t.copyFile(w, e, make([]byte, min(e.Size+1, bufferSize)))
+	if err == nil && written != t.sums[index] {
+		loadMemo(t).remove() // it may be what is wrong
+		return t.changedError(e)
+	}
+
+	return err
+}
+
+func (t *Tree) changedError(e Entry) error {
+	return errors.New(t.localPath(e.Path) + " changed while it was read: try again")
 }
 
 // sumOf returns the sum of an entry's content, which is zero unless it is a file.
@@ -90,7 +110,7 @@ func (t *Tree) copyFile(w io.Writer, e Entry, buffer []byte) (sum, error) {
 	h := sha256.New()
 	n, err := io.CopyBuffer(io.MultiWriter(w, h), io.LimitReader(f, e.Size), buffer)
 	if err == nil && n < e.Size {
-		err = errors.New(f.Name() + " changed while it was read: try again")
+		err = t.changedError(e)
 	}
 
 	return sum(h.Sum(nil)), err

@@ -80,6 +80,12 @@ func (m *memo) find(e Entry) (sum, bool) {
 	return s, ok
 }
 
+func (m *memo) remove() {
+	if m != nil {
+		_ = os.Remove(m.file)
+	}
+}
+
 // save replaces the memo's file if it lacks one of the sums of the tree's entries.
 func (m *memo) save(t *Tree, sums []sum) {
 	if m == nil {

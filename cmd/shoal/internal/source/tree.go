@@ -4,7 +4,7 @@
 //  1. [Scan] lists a folder, or one file, as a [Tree], and refuses one that is too large.
 //  2. [Tree.Hash] covers paths, modes, link targets and content, but neither times nor owners.
 //  3. [Of] adds the options by which the image is made, and gives the Source.
-//  4. If no image has it, [Tree.Pack] writes the files as a tar archive.
+//  4. If no image has it, [Tree.Pack] writes the files as a tar archive, or [Tree.WriteFile] one of them.
 //
 // Content is never converted, so a checkout with other line ends is another Source.
 package source
@@ -24,10 +24,12 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxEntries limits the files and folders of a [Tree].
-const maxEntries = 1_000_000
+const maxEntries = shoalapi.MaxBuildFiles
 
 // Tree is a list of files on this machine.
 type Tree struct {
@@ -36,6 +38,7 @@ type Tree struct {
 	Size    int64   // of all files, in bytes
 
 	scannedAt time.Time
+	sums      []sum // of the entries, once they are hashed
 }
 
 // Entry is a file, a folder or a symbolic link.
