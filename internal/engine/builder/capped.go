@@ -3,6 +3,7 @@ package builder
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	controlapi "github.com/moby/buildkit/api/services/control"
 	buildkit "github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/exporter/containerimage/exptypes"
+	"github.com/moby/moby/api/types/build"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
@@ -29,6 +31,9 @@ const (
 	minDiskReserve = 256 << 20
 	maxDiskReserve = 2 << 30
 	diskInterval   = 50 * time.Millisecond
+	// Clearing the cache may take dropTimeout, of which releaseTimeout go to waiting for records that are in use.
+	dropTimeout    = time.Minute
+	releaseTimeout = 5 * time.Second
 )
 
 // elsewhere is the way out that every limit has.
@@ -39,13 +44,16 @@ func (b *Builder) solveCapped(
 	ctx context.Context,
 	bk *instance,
 	request *controlapi.SolveRequest,
-	build *engine.CappedBuild,
+	capped *engine.CappedBuild,
 ) (string, error) {
-	if err := b.turn.take(ctx, build); err != nil {
+	if err := b.turn.take(ctx, capped); err != nil {
 		return "", err
 	}
 	defer b.turn.release()
 
+	if checkDisk(b.cfg.Root) != nil {
+		b.dropCache(ctx)
+	}
 	if err := checkDisk(b.cfg.Root); err != nil {
 		return "", err
 	}
@@ -71,7 +79,7 @@ func (b *Builder) solveCapped(
 		string(exptypes.OptKeyOCITypes):         "true",
 	}}}
 
-	steps := newStepTracker(build.OnProgress)
+	steps := newStepTracker(capped.OnProgress)
 	result, err := bk.solve(ctx, request, steps.update)
 	if err == nil {
 		return result.ExporterResponse[exptypes.ExporterImageDigestKey], nil
@@ -86,7 +94,29 @@ func (b *Builder) solveCapped(
 			"raise builder.memory in its daemon.json, or %s", units.BytesSize(float64(group.memory)), elsewhere)
 	}
 
+	if errdefs.IsResourceExhausted(context.Cause(ctx)) {
+		b.dropCache(ctx)
+	}
+
 	return "", failure
+}
+
+// dropCache gives the build cache's space back to a full disk. That includes what a failed step has written, which
+// BuildKit releases only some time after the build's end.
+func (b *Builder) dropCache(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
+	defer cancel()
+
+	for deadline := time.Now().Add(releaseTimeout); time.Now().Before(deadline); time.Sleep(diskInterval) {
+		records, _ := b.BuildCache(ctx) // the prune fails too
+		if !slices.ContainsFunc(records, func(r build.CacheRecord) bool { return r.InUse }) {
+			break
+		}
+	}
+
+	if _, err := b.PruneBuildCache(ctx, engine.PruneBuildOptions{}); err != nil {
+		b.cfg.Log.Warn("cannot clear the build cache from a full disk", "error", err)
+	}
 }
 
 // watchLimits cancels a build when its time is over, or when the disk of dir is nearly full.
@@ -121,7 +151,7 @@ func checkDisk(dir string) error {
 	}
 
 	return ledger.Errorf(errdefs.ErrResourceExhausted, "the node's disk is nearly full, and a build must leave %s "+
-		"free: make room with 'shoal builder prune' there, or %s", units.BytesSize(float64(reserve)), elsewhere)
+		"free: make room there, or %s", units.BytesSize(float64(reserve)), elsewhere)
 }
 
 // turn lets one capped build run at a time. BuildKit unpacks and compresses inside the daemon, where no cgroup limits
@@ -135,7 +165,7 @@ type turn struct {
 func newTurn() *turn { return &turn{taken: make(chan struct{}, 1)} }
 
 // take waits until the build has the turn, and tells it for whom. Unless it fails, the caller must call release.
-func (t *turn) take(ctx context.Context, build *engine.CappedBuild) error {
+func (t *turn) take(ctx context.Context, capped *engine.CappedBuild) error {
 	defer t.waiting.Add(-1)
 	if t.waiting.Add(1) > maxWaiting {
 		return ledger.Errorf(errdefs.ErrUnavailable,
@@ -147,7 +177,7 @@ func (t *turn) take(ctx context.Context, build *engine.CappedBuild) error {
 	told := make(chan struct{})
 	go func() {
 		defer close(told)
-		t.tellHolders(ctx, build)
+		t.tellHolders(ctx, capped)
 	}()
 	defer func() {
 		cancel()
@@ -156,7 +186,7 @@ func (t *turn) take(ctx context.Context, build *engine.CappedBuild) error {
 
 	select {
 	case t.taken <- struct{}{}:
-		t.holder.Store(&build.Title)
+		t.holder.Store(&capped.Title)
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -164,12 +194,12 @@ func (t *turn) take(ctx context.Context, build *engine.CappedBuild) error {
 }
 
 // tellHolders tells a build of each other one that has the turn, until ctx ends.
-func (t *turn) tellHolders(ctx context.Context, build *engine.CappedBuild) {
-	last := &build.Title
+func (t *turn) tellHolders(ctx context.Context, capped *engine.CappedBuild) {
+	last := &capped.Title
 	for look := time.Tick(turnInterval); ; {
-		if holder := t.holder.Load(); holder != nil && holder != last && holder != &build.Title {
+		if holder := t.holder.Load(); holder != nil && holder != last && holder != &capped.Title {
 			last = holder
-			build.OnProgress(engine.BuildProgress{WaitsFor: *holder})
+			capped.OnProgress(engine.BuildProgress{WaitsFor: *holder})
 		}
 
 		select {

@@ -1,0 +1,90 @@
+package httpapi
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/engine"
+)
+
+// echoBuilder asks for the last file of a context, and returns its content as the digest.
+type echoBuilder struct{ engine.Builder }
+
+func (echoBuilder) Build(_ context.Context, _ io.Reader, o engine.BuildOptions, _ io.Writer) (string, error) {
+	files, err := o.Capped.Context.List()
+	if err != nil {
+		return "", err
+	}
+	if len(files) == 0 {
+		return "", &engine.BuildError{Message: o.Capped.Dockerfile, Line: 2}
+	}
+
+	var content strings.Builder
+	o.Capped.Context.Ask(len(files) - 1)
+	err = o.Capped.Context.Receive(len(files)-1, &content)
+	return content.String(), err
+}
+
+func TestBuildForSwarm(t *testing.T) {
+	const list = `{"Dockerfile":"x","Files":2}` + "\n" + `{"Path":"a"}` + "\n" + `{"Path":"b","Size":3}` + "\n"
+	server := httptest.NewServer(New(Config{Builder: echoBuilder{}}))
+	defer server.Close()
+
+	for _, tc := range []struct {
+		body   string
+		status int
+		want   string
+	}{
+		{list + "\n\n<\n>c>", 200, `{"Digest":"\n\u003ec"}`},
+		{list + "<abc", 200, `{"Failure":{"Message":"EOF"}}`},
+		{list + "<abcd>", 200, `got 'd' instead of`},
+		{`{"Dockerfile":"x"}` + "\n", 200, `{"Failure":{"Message":"x","Line":2}}`},
+		{`{"Dockerfile":"x","Files":1}` + "\n", 500, "read the list of files"},
+		{`{"Dockerfile":"x","Files":300001}` + "\n", 400, "the maximum is 300000"},
+		{`{"Dockerfile":"x","Platform":"a/b/c/d"}` + "\n", 400, "a/b/c/d"},
+		{"{}\n", 400, "the Dockerfile cannot be empty"},
+		{"tar\n", 400, "invalid build request"},
+	} {
+		var body bytes.Buffer
+		zipped := gzip.NewWriter(&body)
+		_, _ = io.WriteString(zipped, tc.body)
+		_ = zipped.Close()
+
+		req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL+"/shoal/v1/build", &body)
+		req.Header.Set("Content-Encoding", "gzip")
+		resp, err := server.Client().Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got, _ := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		if resp.StatusCode != tc.status || !strings.Contains(string(got), tc.want) {
+			t.Errorf("%q: got %d %s, want %d %s", tc.body, resp.StatusCode, got, tc.status, tc.want)
+		}
+	}
+}
+
+func FuzzClientContext(f *testing.F) {
+	f.Add(`{"Size":2}` + "\n\n<ab>")
+	f.Fuzz(func(t *testing.T, body string) {
+		c := newClientContext(bufio.NewReader(strings.NewReader(body)), 1, nil)
+		files, err := c.List()
+
+		var content bytes.Buffer
+		if err == nil && c.Receive(0, &content) == nil {
+			whole := string(shoalapi.BuildFileStart) + content.String()
+			if int64(content.Len()) != max(files[0].Size, 0) || !strings.Contains(body, whole) {
+				t.Errorf("got %q for %+v", &content, files)
+			}
+		}
+	})
+}
