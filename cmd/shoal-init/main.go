@@ -26,8 +26,6 @@ import (
 const foregroundFlag = "--foreground"
 
 func main() {
-	runtime.LockOSThread() // children.Reap must run on the thread that starts the command
-
 	argv := os.Args[1:]
 	if len(argv) > 0 && argv[0] == variablesFlag {
 		execWithVariables(argv[1:])
@@ -35,6 +33,8 @@ func main() {
 	if len(argv) > 2 && argv[0] == foregroundFlag {
 		execInForeground(argv[1], argv[2:])
 	}
+
+	runtime.LockOSThread() // children.Reap must run on the thread that starts the command
 
 	// Subscribe first, so that no signal gets the Go runtime's default handling and the command's exit is not missed.
 	signals := make(chan os.Signal, 128)

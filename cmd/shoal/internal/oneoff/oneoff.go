@@ -29,9 +29,21 @@ const (
 
 // AddCommands adds `debug` and `port-forward` to root, and lets `service run` take a command.
 func AddCommands(root *cobra.Command, cli command.Cli) {
-	root.AddCommand(newDebugCommand(cli), newForwardCommand(cli))
-	if run, _, err := root.Find([]string{"service", "run"}); err == nil && run.Name() == "run" {
-		extendRun(run, cli)
+	run, _, _ := root.Find([]string{"service", "run"}) // both exist
+	inspect, _, _ := root.Find([]string{"service", "inspect"})
+	extendRun(run, cli)
+
+	debug, forward := newDebugCommand(cli), newForwardCommand(cli)
+	root.AddCommand(debug, forward)
+
+	completeService := func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		return inspect.ValidArgsFunction(cmd, args, prefix)
+	}
+	for _, cmd := range []*cobra.Command{run, debug, forward} {
+		cmd.ValidArgsFunction = completeService
 	}
 }
 
