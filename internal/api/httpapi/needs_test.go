@@ -84,8 +84,9 @@ func TestDockersReadsNeedNoLeader(t *testing.T) {
 
 func TestEveryWriteOfRecordsCanBePreviewed(t *testing.T) {
 	for _, r := range new(api).routes() {
-		onlyAudits := strings.HasSuffix(r.pattern, "/shell")
-		if r.needs.Leader && !r.needs.ReadOnly && !r.needs.Previewable && !onlyAudits {
+		onlyAudits := strings.HasSuffix(r.pattern, "/shell") || strings.HasSuffix(r.pattern, "/forward")
+		runsProgram := strings.Contains(r.pattern, "/commands") // as with an exec, no record shows what it would do
+		if r.needs.Leader && !r.needs.ReadOnly && !r.needs.Previewable && !onlyAudits && !runsProgram {
 			t.Errorf("%s is not previewable", r.key())
 		}
 	}

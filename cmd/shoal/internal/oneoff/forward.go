@@ -73,7 +73,12 @@ func runForward(ctx context.Context, dockerCLI command.Cli, ref string, ports []
 		}
 		defer l.Close()
 
-		forwarders = append(forwarders, &forwarder{cli: dockerCLI, ref: ref, listener: l, port: remote})
+		forwarders = append(forwarders, &forwarder{
+			cli:      dockerCLI,
+			ref:      ref,
+			listener: l,
+			port:     remote,
+		})
 	}
 
 	group, groupCtx := errgroup.WithContext(ctx)
