@@ -55,7 +55,14 @@ func TestUsualProjectsDeploy(t *testing.T) {
 
 	wantOutput("built for production", "exec", "usual_app.1", "wget", "-qO-", address+"/app/")
 	wantOutput("from the folder", "exec", "usual_app.1", "wget", "-qO-", address+"/code/")
-	wantOutput("seeded", "exec", "usual_db.1", "psql", "-At", "postgres://postgres:hunter2@db", "-c", "TABLE notes")
+
+	// The lab's image does not run its init scripts.
+	wantOutput("seeded", "exec", "usual_db.1", "psql", "-At", "postgres://postgres:hunter2@db",
+		"-f", "/docker-entrypoint-initdb.d/seed.sql")
+
+	if out := tl.shoal(via, "stack", "services", "usual"); strings.Contains(out, "sha256:") {
+		t.Errorf("got a table with whole digests:\n%s", out)
+	}
 
 	tasks := listTasks()
 	if out := deploy(); !strings.Contains(out, "Nothing has changed") || !slices.Equal(listTasks(), tasks) {

@@ -30,10 +30,10 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 	}
 
 	if wait := gate.FindWait(after, svc); len(wait.For) > 0 {
-		notes = append(notes, "It would wait for "+strings.Join(wait.For, ", ")+".")
+		notes = append(notes, "waits for "+strings.Join(wait.For, ", "))
 	}
 	for _, step := range steps {
-		notes = append(notes, fmt.Sprintf("pre_start %s would run first.", step))
+		notes = append(notes, fmt.Sprintf("pre_start %s runs first", step))
 	}
 
 	next := homes.NextTask(svc, 1)

@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // annotateList makes a list of services or tasks say what Docker's table hides: a paused update, whose image the
@@ -22,6 +24,7 @@ func (c *Cli) annotateList(list *cobra.Command) {
 		}
 
 		api := &listClient{APIClient: c.Client(), busy: map[string]bool{}, down: map[string]string{}}
+		api.isWide, _ = cmd.Flags().GetBool("no-trunc")
 		c.api = api
 		err := run(cmd, args)
 		warn(c.Cli, api.warnings())
@@ -32,6 +35,7 @@ func (c *Cli) annotateList(list *cobra.Command) {
 // listClient notes what a command reads. docker/cli inspects each task's node for its name.
 type listClient struct {
 	client.APIClient
+	isWide bool              // --no-trunc is set
 	paused []string          // as warnings
 	busy   map[string]bool   // the IDs of nodes with a task that is listed as running
 	down   map[string]string // names by ID
@@ -40,6 +44,7 @@ type listClient struct {
 func (c *listClient) ServiceList(ctx context.Context, o client.ServiceListOptions) (client.ServiceListResult, error) {
 	list, err := c.APIClient.ServiceList(ctx, o)
 	for _, s := range list.Items {
+		c.shortenImage(s.Spec.TaskTemplate.ContainerSpec)
 		u := s.UpdateStatus
 		if u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused) {
 			c.paused = append(c.paused, fmt.Sprintf("service %s: %s", s.Spec.Name, u.Message))
@@ -51,11 +56,23 @@ func (c *listClient) ServiceList(ctx context.Context, o client.ServiceListOption
 func (c *listClient) TaskList(ctx context.Context, o client.TaskListOptions) (client.TaskListResult, error) {
 	list, err := c.APIClient.TaskList(ctx, o)
 	for _, t := range list.Items {
+		c.shortenImage(t.Spec.ContainerSpec)
 		if t.Status.State == swarm.TaskStateRunning {
 			c.busy[t.NodeID] = true
 		}
 	}
 	return list, err
+}
+
+// shortenImage cuts the digest of one of the swarm's images. Docker's table hides a digest only behind a tag.
+func (c *listClient) shortenImage(spec *swarm.ContainerSpec) {
+	const digits = 12
+	if spec == nil || c.isWide || !cluster.IsSwarmImage(spec.Image) {
+		return
+	}
+	if name, hex, _ := strings.Cut(spec.Image, "@sha256:"); len(hex) > digits {
+		spec.Image = name + "@" + hex[:digits]
+	}
 }
 
 func (c *listClient) NodeInspect(

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -63,15 +64,23 @@ func PrintChanges(w io.Writer, changes []shoalapi.DryRunChange, t Tense) {
 }
 
 // PrintOutline prints changes without values, which may be passwords that should not reach the log of a deploy. It
-// names the changed fields of what is updated.
+// names the changed fields of what is updated, and shows only images and numbers of replicas.
 func PrintOutline(w io.Writer, changes []shoalapi.DryRunChange) {
 	for _, c := range changes {
 		fmt.Fprintln(w, describeObject(c)+describeTaskChanges(c))
 		var paths []string
 		for _, f := range c.Fields {
-			paths = append(paths, f.Path)
+			switch {
+			case c.Action != "update":
+			case f.Path == "Image" && cluster.IsSwarmImage(f.To):
+				fmt.Fprintln(w, fieldIndent+"Image: new build")
+			case f.Path == "Image", f.Path == "Replicas":
+				printWrapped(w, describeField(f), fieldIndent, wrapIndent)
+			default:
+				paths = append(paths, f.Path)
+			}
 		}
-		if c.Action == "update" && len(paths) > 0 {
+		if len(paths) > 0 {
 			printWrapped(w, strings.Join(slices.Compact(paths), ", "), fieldIndent, wrapIndent)
 		}
 		for _, note := range c.Notes {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -224,7 +225,7 @@ func (p *Printer) draw() {
 
 	var lines []string
 	for _, s := range p.steps {
-		clock := " (" + Seconds(p.now().Sub(s.started)) + ")"
+		clock := " (" + Seconds(p.now().Sub(s.started).Truncate(time.Second)) + ")"
 		lines = append(lines, cut(s.describe(), int(width)-1-len(clock))+clock)
 		if n := len(s.lines); n > 0 {
 			lines = append(lines, cut(s.lines[n-1], int(width)-1))
@@ -251,8 +252,14 @@ func cut(text string, width int) string {
 	return text
 }
 
-// Seconds words a duration in whole seconds, as "41 s".
-func Seconds(d time.Duration) string { return fmt.Sprintf("%d s", d.Round(time.Second)/time.Second) }
+// Seconds words a duration as "41 s" or, below ten seconds, as "0.4 s".
+func Seconds(d time.Duration) string {
+	unit := time.Second
+	if d < 10*time.Second {
+		unit /= 10
+	}
+	return strconv.FormatFloat(float64(d.Round(unit).Milliseconds())/1000, 'f', -1, 64) + " s"
+}
 
 // Wrap breaks text at spaces into lines of 80 columns. All but the first begin with indent.
 func Wrap(text, indent string) string {

@@ -264,7 +264,8 @@ func showFiles(dockerCLI command.Cli, stack string, all []revision, number int) 
 }
 
 func errNoRevisions(stack string) error {
-	return fmt.Errorf("stack %s has no revision: revisions are made by `shoal stack deploy`", stack)
+	return fmt.Errorf("stack %s has no revision: revisions are made by `shoal deploy` and `shoal stack deploy`",
+		stack)
 }
 
 // findRevision returns the revision with the given number.
