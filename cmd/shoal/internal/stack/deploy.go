@@ -49,7 +49,7 @@ type deployment struct {
 	skipsRegistry bool // the preflight runs, and needs no digests
 	isIncomplete  bool // that preflight precedes the builds and copies
 	hasShownPlan  bool
-	isUnchanged   bool // by that plan
+	isUnchanged   bool // that plan is empty, and no earlier rollout is left to finish
 	revision      int  // the stack's after the deploy
 }
 

@@ -60,6 +60,10 @@ func (d *deployment) checkPlan() error {
 	}
 
 	d.hasShownPlan, d.isUnchanged = true, len(changes) == 0
+	for _, s := range d.current {
+		d.isUnchanged = d.isUnchanged && !isUpdating(&s) && !updateFailed(&s)
+	}
+
 	if !isSet(d.flags, "quiet") {
 		dryrun.PrintOutline(d.cli.Out(), changes)
 	}
