@@ -131,7 +131,7 @@ func describeHold(steps shoalapi.Steps) string {
 		return "waits for " + cmp.Or(listNames(steps.WaitsFor), "its pre_start steps")
 	}
 
-	step := steps.Steps[len(steps.Steps)-1]
+	step := lastStep(steps)
 	where := ""
 	if step.Node != "" {
 		where = " on " + step.Node
@@ -146,11 +146,11 @@ func describeHold(steps shoalapi.Steps) string {
 	return fmt.Sprintf("pre_start %s is %s%s", step.Command, step.State, where)
 }
 
-// countTasks returns "2/3" for a service that should have three tasks, of which two with its spec are in this state.
-func countTasks(s *swarm.Service, tasks []swarm.Task, state swarm.TaskState) (count string, all bool) {
+// countRunning returns "2/3" for a service that should have three tasks, of which two run with its spec.
+func countRunning(s *swarm.Service, tasks []swarm.Task) (count string, all bool) {
 	slots := map[string]bool{}
 	for _, t := range tasks {
-		if t.Status.State == state && (state != swarm.TaskStateRunning || t.DesiredState == state) {
+		if t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning {
 			slots[slotOf(t)] = true
 		}
 	}
@@ -161,16 +161,23 @@ func countTasks(s *swarm.Service, tasks []swarm.Task, state swarm.TaskState) (co
 
 // describeResult describes a service that has converged.
 func describeResult(s *swarm.Service, tasks []swarm.Task) string {
-	count, all := countTasks(s, tasks, swarm.TaskStateRunning)
-	if isJob(s) || !all && !restartsAlways(s) && strings.HasPrefix(count, "0/") {
+	count, _ := countRunning(s, tasks)
+	hasCompleted := slices.ContainsFunc(tasks, func(t swarm.Task) bool {
+		return t.Status.State == swarm.TaskStateComplete
+	})
+
+	switch {
+	case isJob(s), hasCompleted && !restartsAlways(s) && strings.HasPrefix(count, "0/"):
 		return "completed"
+	case s.Spec.Mode.Global != nil && count == "0/0":
+		return count + columnGap + "no node suits it"
 	}
 	return count
 }
 
 // describeProgress describes a service on its way, by the task that has changed last among those that do not run.
 func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
-	count, all := countTasks(s, tasks, swarm.TaskStateRunning)
+	count, all := countRunning(s, tasks)
 	switch {
 	case hasUpdateState(s, swarm.UpdateStateRollbackStarted):
 		return count + columnGap + "rolling back"

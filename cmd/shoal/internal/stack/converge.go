@@ -78,6 +78,7 @@ func (w *watch) look(ctx context.Context) (map[string]pendingService, error) {
 		return nil, err
 	}
 
+	slices.SortFunc(list.Items, func(a, b swarm.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	w.services, w.tasks = list.Items, tasks
 	pending := map[string]pendingService{}
 	starting := w.exits == nil

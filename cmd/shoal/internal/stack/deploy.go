@@ -155,8 +155,12 @@ func (d *deployment) applyAndRecord(ctx context.Context) (err error) {
 	var r revision
 	if all, err := listRevisions(ctx, api, name); len(all) > 0 {
 		r.Corrected = all[len(all)-1].Corrected
+		r.FollowsHeld, err = isStillHeld(ctx, d.cli, all[len(all)-1], d.current)
+		if err != nil {
+			return err
+		}
 	} else if err == nil && len(d.current) > 0 {
-		if _, err := saveRevision(ctx, api, name, revision{}); err != nil {
+		if _, err := saveRevision(ctx, d.cli, name, revision{}); err != nil {
 			return err
 		}
 	}
@@ -170,7 +174,7 @@ func (d *deployment) applyAndRecord(ctx context.Context) (err error) {
 	}
 
 	r.Files, r.Attachments = d.stack.Files()
-	d.revision, err = saveRevision(ctx, api, name, r)
+	d.revision, err = saveRevision(ctx, d.cli, name, r)
 	return err
 }
 

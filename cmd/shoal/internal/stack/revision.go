@@ -33,6 +33,8 @@ const (
 	labelRevision = "shoal.stack.revision"
 	// maxRevisions is the number of revisions kept per stack, the same as in Helm and Kubernetes deployments.
 	maxRevisions = 10
+	// maxRevisionSize is the limit of a config, in bytes.
+	maxRevisionSize = 1000 << 10
 )
 
 // revision is a snapshot of a deployed stack, stored as JSON in a config. Its services refer to networks by name,
@@ -44,6 +46,9 @@ type revision struct {
 	Services    map[string]swarm.ServiceSpec
 	// Corrected names the services whose files were read by the Compose specification; see ADR 34.
 	Corrected []string `json:",omitempty"`
+	// FollowsHeld means that the revision before this one never ran; see [isStillHeld]. A config cannot be changed, and
+	// the client that saved that one may not have waited.
+	FollowsHeld bool `json:",omitempty"`
 
 	number  int
 	id      string // ID of the config
@@ -114,17 +119,47 @@ func findRevisionOf(ctx context.Context, api client.APIClient, all []revision, s
 	}
 
 	for _, r := range slices.Backward(all) {
-		running, saved := map[string]swarm.ServiceSpec{}, map[string]swarm.ServiceSpec{}
-		for _, spec := range specs {
-			running[spec.Name] = swarm.ServiceSpec{TaskTemplate: portableSpec(spec, names).TaskTemplate}
-			saved[spec.Name] = swarm.ServiceSpec{TaskTemplate: r.Services[spec.Name].TaskTemplate}
-		}
-		if equalSpecs(running, saved) {
+		if !slices.ContainsFunc(specs, func(s swarm.ServiceSpec) bool { return !r.hasTemplateOf(s, names) }) {
 			return r.number, nil
 		}
 	}
 
 	return 0, nil
+}
+
+// hasTemplateOf reports whether r gives the service the task template that spec has.
+func (r revision) hasTemplateOf(spec swarm.ServiceSpec, networkNames map[string]string) bool {
+	return equalSpecs(
+		map[string]swarm.ServiceSpec{"": {TaskTemplate: portableSpec(spec, networkNames).TaskTemplate}},
+		map[string]swarm.ServiceSpec{"": {TaskTemplate: r.Services[spec.Name].TaskTemplate}})
+}
+
+// isStillHeld reports whether the tasks of a service have yet to get their template of the latest revision, because its
+// steps or dependencies have not succeeded. Nobody should roll back to such a revision, which would skip those steps.
+func isStillHeld(ctx context.Context, cli command.Cli, latest revision, now map[string]swarm.Service) (bool, error) {
+	for _, s := range now {
+		if !isUpdating(&s) && !updateFailed(&s) {
+			continue
+		}
+
+		steps, err := fetchSteps(ctx, cli, &s)
+		if err != nil {
+			return false, err
+		}
+
+		if !steps.Held && lastStep(steps).Failure == "" {
+			continue
+		}
+
+		// A held service has the revision's template, and one that was rolled back has another. Otherwise the trouble
+		// comes from a later update by hand.
+		names, err := listNetworkNames(ctx, cli.Client())
+		if err != nil || latest.hasTemplateOf(s.Spec, names) == steps.Held {
+			return err == nil, err
+		}
+	}
+
+	return false, nil
 }
 
 // portableSpec returns s with network IDs replaced by names. It clears the ForceUpdate counter, which is not
@@ -140,7 +175,8 @@ func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpe
 
 // saveRevision stores the stack's current services in r as a new revision, unless they equal the latest one's. It
 // then removes the oldest revisions beyond maxRevisions, and returns the number of the latest.
-func saveRevision(ctx context.Context, api client.APIClient, stack string, r revision) (int, error) {
+func saveRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision) (int, error) {
+	api := dockerCLI.Client()
 	all, err := listRevisions(ctx, api, stack)
 	if err != nil {
 		return 0, err
@@ -166,6 +202,11 @@ func saveRevision(ctx context.Context, api client.APIClient, stack string, r rev
 		return !slices.Contains(r.Corrected, name)
 	})
 	data, err := json.Marshal(r)
+	if len(data) >= maxRevisionSize && len(r.Files) > 0 {
+		fmt.Fprintf(dockerCLI.Err(), "WARNING: revision %d is saved without its files, which are too large\n", next)
+		r.Files, r.Attachments = nil, nil
+		data, err = json.Marshal(r)
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -233,18 +274,38 @@ are kept.`,
 				return showFiles(dockerCLI, args[0], all, show)
 			}
 
-			w := tabwriter.NewWriter(dockerCLI.Out(), 10, 1, 3, ' ', 0)
-			fmt.Fprintln(w, "REVISION\tCREATED\tSERVICES\tFILES")
-			for _, r := range slices.Backward(all) {
-				fmt.Fprintf(w, "%d\t%s ago\t%d\t%d\n",
-					r.number, units.HumanDuration(time.Since(r.created)), len(r.Services), len(r.Files))
-			}
-
-			return w.Flush()
+			return printHistory(cmd.Context(), dockerCLI, args[0], all)
 		},
 	})
 	cmd.Flags().IntVar(&show, "show", 0, "Print the Compose files of a revision")
 	return cmd
+}
+
+func printHistory(ctx context.Context, dockerCLI command.Cli, stack string, all []revision) error {
+	services, err := listServices(ctx, dockerCLI.Client(), stack)
+	if err != nil {
+		return err
+	}
+
+	isHeld, err := isStillHeld(ctx, dockerCLI, all[len(all)-1], services)
+	if err != nil {
+		return err
+	}
+
+	w := tabwriter.NewWriter(dockerCLI.Out(), 10, 1, 3, ' ', 0)
+	fmt.Fprintln(w, "REVISION\tCREATED\tSERVICES\tFILES")
+	for _, r := range slices.Backward(all) {
+		age := units.HumanDuration(time.Since(r.created))
+		fmt.Fprintf(w, "%d\t%s ago\t%d\t%d", r.number, age, len(r.Services), len(r.Files))
+		if isHeld {
+			fmt.Fprint(w, "\t(did not go live)")
+		}
+
+		fmt.Fprintln(w)
+		isHeld = r.FollowsHeld
+	}
+
+	return w.Flush()
 }
 
 func showFiles(dockerCLI command.Cli, stack string, all []revision, number int) error {

@@ -3,11 +3,9 @@ package stack
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/docker/cli/cli"
-	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 
@@ -23,8 +21,8 @@ func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Short: "Revert a stack to a previous revision",
 		Long: `Revert a stack to a previous revision. Services are created, removed or updated,
 each by its own update policy. The result is a new revision, so a rollback can
-itself be rolled back. No pre_start step runs. While services wait for theirs,
-the default is the revision that they still run.
+itself be rolled back. No pre_start step runs, so the default skips a revision
+whose steps never succeeded.
 
 The networks, secrets and configs that the revision uses must still exist. A
 value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
@@ -64,11 +62,10 @@ func rollBack(ctx context.Context, dockerCLI *dryrun.Cli, stack string, now map[
 		return errNoRevisions(stack)
 	case to == 0 && len(all) == 1:
 		return fmt.Errorf("stack %s has one revision only: there is nothing to go back to", stack)
+	case to == 0 && findLastLive(all) == 0:
+		return fmt.Errorf("no earlier revision of stack %s went live: deploy again, or choose one with --to", stack)
 	case to == 0:
-		to, err = chooseRevision(ctx, dockerCLI, all, now)
-		if err != nil {
-			return err
-		}
+		to = findLastLive(all)
 	}
 
 	r, err := findRevision(stack, all, to)
@@ -76,54 +73,31 @@ func rollBack(ctx context.Context, dockerCLI *dryrun.Cli, stack string, now map[
 		return err
 	}
 
+	r.FollowsHeld, err = isStillHeld(ctx, dockerCLI, all[len(all)-1], now)
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintln(dockerCLI.Out(), "Rolling back to revision", to)
 	return daemon.Finish(ctx, dockerCLI, func(ctx context.Context) error {
 		err := applyRevision(ctx, dockerCLI, stack, r, unretiredVersions(dockerCLI))
 		if err != nil || dockerCLI.InDryRun() {
 			return err
 		}
 
-		_, err = saveRevision(ctx, dockerCLI.Client(), stack, r)
+		_, err = saveRevision(ctx, dockerCLI, stack, r)
 		return err
 	})
 }
 
-// chooseRevision returns the previous of at least two revisions or, while services are held, the one that they run.
-// After two failed migrations, the previous one has code whose steps never succeeded.
-func chooseRevision(
-	ctx context.Context,
-	dockerCLI command.Cli,
-	all []revision,
-	services map[string]swarm.Service,
-) (int, error) {
-	var held []string
-	var running []swarm.ServiceSpec
-	for _, name := range slices.Sorted(maps.Keys(services)) {
-		s := services[name]
-		steps, err := fetchSteps(ctx, dockerCLI, &s)
-		if err != nil {
-			return 0, err
-		}
-		if steps.Held {
-			held = append(held, name)
-		}
-		if steps.Held && s.PreviousSpec != nil {
-			running = append(running, *s.PreviousSpec)
+// findLastLive returns the number of the newest revision before the latest that has not stayed held, or 0.
+func findLastLive(all []revision) int {
+	for i := len(all) - 1; i > 0; i-- {
+		if !all[i].FollowsHeld {
+			return all[i-1].number
 		}
 	}
-
-	// A service that has been held since its creation ran in no revision.
-	earlier := slices.DeleteFunc(slices.Clone(all[:len(all)-1]), func(r revision) bool {
-		return slices.ContainsFunc(held, func(name string) bool {
-			return services[name].PreviousSpec == nil && r.Services[name].Name != ""
-		})
-	})
-
-	number, err := findRevisionOf(ctx, dockerCLI.Client(), earlier, running)
-	if number == 0 && err == nil {
-		return 0, fmt.Errorf("no revision has what %s ran before the update that is held: "+
-			"choose one with --to, or use 'shoal service rollback'", listNames(held))
-	}
-	return number, err
+	return 0
 }
 
 // inverseActions maps each action to the one that undoes it.

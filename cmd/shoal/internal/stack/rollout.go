@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -87,7 +88,7 @@ func (r *rollout) checkServices(ctx context.Context) (done bool, err error) {
 	for _, s := range r.watch.services {
 		_, isPending := pending[s.Spec.Name]
 		steps := r.steps[s.Spec.Name]
-		if steps.Held {
+		if steps.Held || failure != nil && lastStep(steps).Failure != "" {
 			pending[s.Spec.Name] = pendingService{Service: s}
 		}
 
@@ -155,6 +156,14 @@ func fetchSteps(ctx context.Context, cli command.Cli, s *swarm.Service) (steps s
 	return steps, err
 }
 
+// lastStep returns the step that was started last, or a zero one.
+func lastStep(steps shoalapi.Steps) (last shoalapi.Step) {
+	if n := len(steps.Steps); n > 0 {
+		return steps.Steps[n-1]
+	}
+	return last
+}
+
 // awaitCopies waits until each of the swarm's images that the services run is on a second node, if one can keep it.
 func (r *rollout) awaitCopies(ctx context.Context) error {
 	used := map[string]bool{}
@@ -177,7 +186,8 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 		single, r.silentSince = nil, time.Time{}
 		for _, image := range images {
 			if used[image.ID] && image.Copies < min(safeCopies, image.WantedCopies) {
-				single = append(single, cluster.Repository(image.Reference))
+				repository, _, _ := strings.Cut(image.Reference, "@")
+				single = append(single, repository)
 			}
 		}
 
@@ -201,18 +211,16 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 	others, stepFailed := maps.Clone(r.pending), false
 	for _, name := range slices.Sorted(maps.Keys(r.pending)) {
 		steps := r.steps[name]
-		var last shoalapi.Step
-		if n := len(steps.Steps); n > 0 {
-			last = steps.Steps[n-1]
-		}
+		last := lastStep(steps)
 		if !steps.Held && last.Failure == "" {
 			continue
 		}
 
-		stuck = append(stuck, r.pending[name].Service)
+		s := r.pending[name].Service
+		stuck = append(stuck, s)
 		delete(others, name)
 		stepFailed = stepFailed || last.Failure != ""
-		if last.Task != "" || steps.BlockedBy == "" {
+		if last.Task != "" || !updateFailed(&s) { // otherwise its dependency has failed, and is named
 			fmt.Fprintln(stderr, progress.Wrap(titleOf(name, r.watch.services)+describeHold(steps), "    "))
 		}
 		if last.Task != "" {
@@ -273,7 +281,7 @@ func (r *rollout) advise(ctx context.Context, stuck []swarm.Service) (advice str
 		advice += progress.Wrap(subjectWithVerb(old, "still runs", "still run")+" "+what+".", "") + "\n"
 	}
 
-	if len(all) < 2 || len(old) == 0 && len(unstarted) > 0 {
+	if findLastLive(all) == 0 || len(old) == 0 && len(unstarted) > 0 {
 		return advice + "Deploy again once that is mended."
 	}
 	return advice + "Deploy again, or: shoal stack rollback " + r.stack
