@@ -82,6 +82,40 @@ func TestMigrations(t *testing.T) {
 	}
 }
 
+// TestHooksOutlastTheDaemon kills a daemon during a step, which runs on, and during post_start, which runs again.
+func TestHooksOutlastTheDaemon(t *testing.T) {
+	tl := newTestLab(t, 1)
+	tl.createSwarm(1, 1)
+
+	// Each hook signs in, and waits for a second signature.
+	hook := func(label, file string) string {
+		script := "f=/d/" + file + "; echo x >>$f; echo begun; until [ $(wc -l <$f) = 2 ]; do sleep 0.1; done"
+		return label + "=" + cluster.FormatHooks([]cluster.Hook{{Command: []string{"sh", "-c", script}}})
+	}
+	tl.shoal(1, "service", "create", "-d", "--name", "web", "--init", "--mount", "src=data,dst=/d",
+		"--container-label", hook(cluster.LabelPreStart, "step"),
+		"--container-label", hook(cluster.LabelPostStart, "hook"), "busybox", "sleep", "1000")
+
+	restartAfter := func(task, file string) {
+		tl.waitFor(time.Minute, file+" has begun", func(context.Context) error {
+			_, err := tl.tryShoal(1, "exec", task, "cat", "/d/"+file)
+			return err
+		})
+		tl.check(tl.KillDaemon(t.Context(), 1))
+		tl.check(tl.Start(t.Context(), 1))
+		tl.waitLeader(1, time.Minute)
+	}
+
+	restartAfter("web.pre-start.1", "step")
+	tl.shoal(1, "exec", "-d", "web.pre-start.1", "sh", "-c", "echo x >>/d/step")
+	restartAfter("web.1", "hook")
+	tl.waitRunning(1, "web", 1, time.Minute)
+
+	if log := tl.shoal(1, "logs", "--swarm", "begun"); strings.Count(log, "web.pre-start-1@node1") != 1 {
+		t.Errorf("got the log %q, want one line of the step", log)
+	}
+}
+
 // stepLabel returns the container label for a step that runs statements. A shell script comes before them.
 func stepLabel(statements string, script ...string) string {
 	command := strings.Join(append(script, fmt.Sprintf("psql -c %q", statements)), "; ")

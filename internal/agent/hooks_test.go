@@ -61,7 +61,12 @@ func (e *hookEngine) wantStarted(t *testing.T, want ...string) {
 }
 
 // startHookedTask starts an agent, and gives it the task with hooks under a label.
-func startHookedTask(t *testing.T, task *cluster.Task, label string, commands ...string) (*fixture, *hookEngine, func()) {
+func startHookedTask(
+	t *testing.T,
+	task *cluster.Task,
+	label string,
+	commands ...string,
+) (*fixture, *hookEngine, func()) {
 	var hooks []cluster.Hook
 	for _, c := range commands {
 		hooks = append(hooks, cluster.Hook{Command: strings.Fields(c)})

@@ -43,7 +43,7 @@ func TestAStepOverridesItsService(t *testing.T) {
 	c := task.Spec.ContainerSpec
 	if task.Name() != "web.pre-start.1" || task.SideCommand() != "up" || c.Image != "app:1" || c.User != "root" ||
 		!slices.Equal(c.Env, []string{"AB=2", "A=3"}) || len(c.Labels) > 0 || task.Spec.Networks[0].Aliases != nil {
-		t.Errorf("got task %s with %+v, want the step's command, user and variable, and no hook or alias", task.Name(), c)
+		t.Errorf("got %s with %+v, want the step's settings, and no hook or alias", task.Name(), c)
 	}
 	if own := svc.Spec.TaskTemplate.ContainerSpec; own.Env[0] != "A=1" || len(own.Labels) != 1 {
 		t.Errorf("the service has changed to %+v", own)

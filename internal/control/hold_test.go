@@ -72,7 +72,8 @@ func onFailure(action swarm.FailureAction) specOption {
 func asJob(s *swarm.ServiceSpec) { s.Mode = swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{}} }
 
 func writingData(s *swarm.ServiceSpec) {
-	s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "d{{.Task.Slot}}", Target: "/d"}}
+	data := mount.Mount{Type: mount.TypeVolume, Source: "d{{.Task.Slot}}", Target: "/d"}
+	s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{data}
 }
 
 var migrating = withSteps("migrate")
@@ -107,8 +108,8 @@ func (r *releases) deploy(name string, version int, options ...specOption) {
 func (r *releases) rollBack(name string) {
 	r.Helper()
 	s := r.service(name)
-	_, err := r.control.UpdateService(r.Context(), name, s.Version.Index, s.Spec, control.UpdateOptions{Rollback: "previous"})
-	if err != nil {
+	options := control.UpdateOptions{Rollback: "previous"}
+	if _, err := r.control.UpdateService(r.Context(), name, s.Version.Index, s.Spec, options); err != nil {
 		r.Fatal(err)
 	}
 	r.settle()
@@ -169,7 +170,8 @@ func (r *releases) service(name string) *cluster.Service {
 
 // running returns the tasks that run and are meant to, sorted by name.
 func (r *releases) running() []*cluster.Task {
-	tasks := slices.DeleteFunc(slices.Collect(store.List[*cluster.Task](r.Store.Snapshot())), func(t *cluster.Task) bool {
+	tasks := slices.Collect(store.List[*cluster.Task](r.Store.Snapshot()))
+	tasks = slices.DeleteFunc(tasks, func(t *cluster.Task) bool {
 		return t.Status.State != swarm.TaskStateRunning || !t.WantsToRun()
 	})
 	slices.SortFunc(tasks, func(a, b *cluster.Task) int { return strings.Compare(a.Name(), b.Name()) })
@@ -417,7 +419,8 @@ func TestHolds(t *testing.T) {
 			r.wantStatus("worker", "update paused: it waited for web, which was rolled back")
 		},
 		"a dependency must complete with its new template": func(r *releases) {
-			once := func(s *swarm.ServiceSpec) { s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: "none"} }
+			never := &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+			once := func(s *swarm.ServiceSpec) { s.TaskTemplate.RestartPolicy = never }
 			after := dependingOn("migrate:service_completed_successfully")
 			for version, code := range []int{1, 0, 1, 0} {
 				r.send(r.Context(), "migrate", version, once)

@@ -96,7 +96,7 @@ func (w *world) deployRelease(release int) {
 				Networks:      []swarm.NetworkAttachmentConfig{{Target: overlayID}},
 			}
 			if h.name == "web" {
-				port := swarm.PortConfig{Protocol: "tcp", TargetPort: 80, PublishMode: swarm.PortConfigPublishModeIngress}
+				port := swarm.PortConfig{Protocol: "tcp", TargetPort: 80, PublishMode: "ingress"}
 				spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{port}}
 			}
 
