@@ -70,7 +70,7 @@ type Facts struct {
 	Port uint16
 	// TunnelPort is the UDP port for VXLAN.
 	TunnelPort uint16
-	// EncryptedPort is the UDP port for encrypted networks, and the TCP port for copies of volumes.
+	// EncryptedPort is the UDP port for encrypted networks, and the TCP port for volumes and images.
 	EncryptedPort uint16
 	// EncryptionProblem, if set, explains why the daemon cannot join encrypted networks.
 	EncryptionProblem string
@@ -219,7 +219,7 @@ func (h *Host) FirewallQuery(f *Facts) firewall.Traffic {
 			{Purpose: "the swarm's port", Number: f.Port, Proto: "tcp"},
 			{Purpose: "tunnels, port", Number: f.TunnelPort, Proto: "udp"},
 			{
-				Purpose:  "direct copies of volumes, port",
+				Purpose:  "direct copies of images and volumes, port",
 				Number:   f.EncryptedPort,
 				Proto:    "tcp",
 				Optional: true,

@@ -65,11 +65,11 @@ func (h *Host) checkCopyPort(f *Facts) []Finding {
 	owner, held := h.PortOwner("tcp", netip.IPv4Unspecified(), f.EncryptedPort)
 	if held && owner != "" && !strings.HasPrefix(owner, "process shoald ") {
 		return finding(check, Warning, fmt.Sprintf("ss -ltnp 'sport = :%d'", f.EncryptedPort),
-			`%d/tcp is held by %s: volumes leave this node through the managers, which is slow. `+
+			`%d/tcp is held by %s: volumes and images leave this node through the managers, which is slow. `+
 				`Free it, or set "encrypted-port" in daemon.json`, f.EncryptedPort, owner)
 	}
 
-	return okFinding(check, "of volumes: other nodes fetch them on port %d/tcp", f.EncryptedPort)
+	return okFinding(check, "of volumes and images: other nodes fetch them on port %d/tcp", f.EncryptedPort)
 }
 
 // checkEncryption reports which WireGuard implementation serves encrypted networks, or why none can.
