@@ -85,6 +85,13 @@ func (s *sharingLab) runOwnImages() {
 	s.waitRunning(1, "own", 5, time.Minute)
 	s.wantRefusal(1, []string{"swarm.alt is no registry"}, "push", "swarm.alt/own:1")
 	s.wantRefusal(2, []string{"No such image"}, "pull", "swarm.alt/missing")
+
+	child := s.t.TempDir()
+	s.check(os.WriteFile(filepath.Join(child, "Dockerfile"), []byte("FROM swarm.alt/own:1\nCOPY . /\n"), 0o644))
+	s.wantRefusal(5, []string{"swarm.alt is no registry", "shoal pull"}, "build", "-q", child)
+	s.shoal(5, "pull", "swarm.alt/own:1")
+	s.shoal(5, "build", "-q", child)
+
 	for n := 1; n <= 5; n++ {
 		if hasAsked(n) {
 			s.t.Errorf("node%d has sent a DNS query", n)

@@ -130,8 +130,7 @@ func (r *runner) waitForSwarmImage(ctx context.Context, ref string) error {
 			return err
 		case err.Error() != reported:
 			reported = err.Error()
-			name, _, _ := strings.Cut(ref, "@")
-			r.report(swarm.TaskStatePreparing, "preparing", "waiting for image "+name+": "+reported, nil)
+			r.report(swarm.TaskStatePreparing, "preparing", "waiting: "+reported, nil)
 		}
 
 		if err := wait.Sleep(ctx, backoff); err != nil {

@@ -106,7 +106,7 @@ func TestATaskWaitsForTheHoldersOfItsImage(t *testing.T) {
 		f.createTasks(task)
 
 		settle(time.Minute)
-		const want = "waiting for image swarm.alt/app: node2 (down)"
+		const want = "waiting: node2 (down)"
 		if st := f.status("a"); st.State != swarm.TaskStatePreparing || st.Err != want {
 			t.Errorf("got %s and %q, want preparing and %q", st.State, st.Err, want)
 		}

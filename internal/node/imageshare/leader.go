@@ -176,7 +176,7 @@ func (l *Leader) findSources(ctx context.Context, node *cluster.Node, req source
 
 	if len(sources) == 0 && w.record != nil {
 		l.withLine(req.Ref, func(known *line) { known.end(node.ID, false) })
-		return nil, explainNoSource(snap, w.record)
+		return nil, explainNoSource(snap, w.record, cluster.Repository(req.Ref))
 	}
 
 	return sourcesResponse{sources}, nil
@@ -354,8 +354,9 @@ func (l *Leader) grant(
 	return n, answer, err
 }
 
-// explainNoSource returns the error for a record's image that no node gives. It names the nodes that should.
-func explainNoSource(snap *store.Snapshot, record *cluster.Image) error {
+// explainNoSource returns the error for a record's image that no node gives. It begins with the nodes that
+// should, since `service ps` shows little of it.
+func explainNoSource(snap *store.Snapshot, record *cluster.Image, name string) error {
 	ids := record.Holders
 	if len(ids) == 0 {
 		ids = partNodes(record)
@@ -373,9 +374,9 @@ func explainNoSource(snap *store.Snapshot, record *cluster.Image) error {
 	}
 
 	if len(down)+len(others) == 0 {
-		return errdefs.ErrUnavailable.WithMessage("no node has a copy of it: build or load it again")
+		return errdefs.ErrUnavailable.WithMessage("no node has image " + name + ": build or load it again")
 	}
 
 	names := slices.Compact(slices.Sorted(slices.Values(slices.Concat(down, others))))
-	return errdefs.ErrUnavailable.WithMessage("none of its holders gives it: " + strings.Join(names, ", "))
+	return errdefs.ErrUnavailable.WithMessage(strings.Join(names, ", ") + " cannot give image " + name)
 }

@@ -50,7 +50,6 @@ type source struct {
 	link   *link.Link
 
 	// These are guarded by the transfer's mu.
-	mayWait             bool
 	turns               int   // the blobs that have asked it first
 	directErr, relayErr error // why that way is closed
 }
@@ -61,7 +60,6 @@ func newSource(t *transfer, info sourceInfo, isAvoided bool) *source {
 		info:      info,
 		isAvoided: isAvoided,
 		dialed:    make(chan struct{}),
-		mayWait:   info.Fetching,
 	}
 }
 
@@ -181,21 +179,12 @@ func (s *source) openBlob(ctx context.Context, by way, blob digest.Digest, offse
 
 // waitForBlob waits while a source that stands earlier in the line is fetching the blob.
 func (s *source) waitForBlob(ctx context.Context, by way, blob digest.Digest) error {
-	t := s.transfer
-	for {
-		t.mu.Lock()
-		mayWait := s.mayWait
-		t.mu.Unlock()
-		if !mayWait {
-			return nil
-		}
+	if !s.info.Fetching {
+		return nil
+	}
 
+	for {
 		resp, err := s.send(ctx, by, http.MethodHead, blob, 0)
-		if errors.Is(err, errLacksBlob) { // its fetch is over, and its next would stand later in the line
-			t.mu.Lock()
-			s.mayWait = false
-			t.mu.Unlock()
-		}
 		if err != nil {
 			return err
 		}
@@ -211,7 +200,7 @@ func (s *source) waitForBlob(ctx context.Context, by way, blob digest.Digest) er
 			return errIdle
 		}
 
-		t.noteProgress(time.Now().Add(-idle))
+		s.transfer.noteProgress(time.Now().Add(-idle))
 	}
 }
 

@@ -3,7 +3,9 @@ package imageshare
 import (
 	"context"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -41,13 +43,21 @@ type grantKey struct {
 }
 
 type grant struct {
-	image  engine.ImageContent
+	scope
 	usedAt time.Time
 	expiry *time.Timer
 }
 
+// scope is what a grant is for.
+type scope struct {
+	image engine.ImageContent
+	// transfers holds this node's own fetches of the image at the time of the grant. Only these are waited for: a
+	// later one may stand behind the grant's node in the line.
+	transfers []*transfer
+}
+
 // add adds or renews a grant. It counts even if the port does not open, since a manager can relay.
-func (g *grants) add(nodeID string, img engine.ImageContent) error {
+func (g *grants) add(nodeID string, s scope) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -55,12 +65,12 @@ func (g *grants) add(nodeID string, img engine.ImageContent) error {
 		return nil
 	}
 
-	key := grantKey{nodeID, img.Root.Digest}
+	key := grantKey{nodeID, s.image.Root.Digest}
 	if old := g.all[key]; old != nil {
 		old.expiry.Stop()
 	}
 
-	g.all[key] = &grant{image: img, usedAt: time.Now(), expiry: time.AfterFunc(grantLifetime, func() { g.expire(key) })}
+	g.all[key] = &grant{scope: s, usedAt: time.Now(), expiry: time.AfterFunc(grantLifetime, func() { g.expire(key) })}
 	return g.admitLocked()
 }
 
@@ -72,18 +82,18 @@ func (g *grants) admitLocked() error {
 	return g.port.Admit(nodes)
 }
 
-// use returns the image of a grant, and renews it.
-func (g *grants) use(key grantKey) (engine.ImageContent, bool) {
+// use returns the scope of a grant, and renews it.
+func (g *grants) use(key grantKey) (scope, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	found := g.all[key]
 	if found == nil {
-		return engine.ImageContent{}, false
+		return scope{}, false
 	}
 
 	found.usedAt = time.Now()
-	return found.image, true
+	return found.scope, true
 }
 
 func (g *grants) expire(key grantKey) {
@@ -125,13 +135,14 @@ func (n *Node) ServeGrant(w http.ResponseWriter, r *http.Request) {
 	}
 
 	// A transfer ends after the image is stored, so this order misses none.
-	_, fetching, _ := n.watchTransfers(req.Image)
+	transfers := n.transfersOf(req.Image)
+	fetching := len(transfers) > 0
 	if !fetching && !n.cfg.Engine.HasImage(r.Context(), req.Image) {
 		rpc.Respond(w, nil, errdefs.ErrNotFound.WithMessage("this node does not have "+req.Image.Ref))
 		return
 	}
 
-	if err := n.grants.add(req.NodeID, req.Image); err != nil {
+	if err := n.grants.add(req.NodeID, scope{req.Image, transfers}); err != nil {
 		n.cfg.Log.Warn("other nodes cannot fetch images from this one directly", "error", err)
 	}
 
@@ -148,18 +159,18 @@ func (n *Node) ServeBlob(w http.ResponseWriter, r *http.Request, nodeID string) 
 		return
 	}
 
-	img, ok := n.grants.use(grantKey{nodeID, digest.Digest(imageText)})
+	granted, ok := n.grants.use(grantKey{nodeID, digest.Digest(imageText)})
 	if !ok {
 		http.Error(w, "node "+nodeID+" has no grant for that image", http.StatusForbidden)
 		return
 	}
 
 	if r.Method == http.MethodHead {
-		n.holdForBlob(r.Context(), w, img, blob)
+		n.holdForBlob(r.Context(), w, granted, blob)
 		return
 	}
 
-	content, err := n.cfg.Engine.OpenBlob(r.Context(), img, blob)
+	content, err := n.cfg.Engine.OpenBlob(r.Context(), granted.image, blob)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
@@ -198,13 +209,13 @@ func sendBlob(w http.ResponseWriter, content io.ReadSeeker, offset int64) {
 }
 
 // holdForBlob responds with 200 once the blob is here, with 404 if it will not come, and else after holdTime with 202.
-func (n *Node) holdForBlob(ctx context.Context, w http.ResponseWriter, img engine.ImageContent, blob digest.Digest) {
+func (n *Node) holdForBlob(ctx context.Context, w http.ResponseWriter, granted scope, blob digest.Digest) {
 	timeout := time.NewTimer(holdTime)
 	defer timeout.Stop()
 
 	for {
-		_, fetching, changed := n.watchTransfers(img)
-		if content, err := n.cfg.Engine.OpenBlob(ctx, img, blob); err == nil {
+		fetching, changed := n.watchTransfers(granted.transfers)
+		if content, err := n.cfg.Engine.OpenBlob(ctx, granted.image, blob); err == nil {
 			_ = content.Close() // it was not even read
 			return
 		}
@@ -218,37 +229,33 @@ func (n *Node) holdForBlob(ctx context.Context, w http.ResponseWriter, img engin
 		case <-ctx.Done():
 			return
 		case <-timeout.C:
-			progressAt, _, _ := n.watchTransfers(img)
-			w.Header().Set(headerIdle, strconv.FormatInt(time.Since(progressAt).Milliseconds(), 10))
+			latest := slices.MaxFunc(granted.transfers, func(a, b *transfer) int {
+				return a.lastProgress().Compare(b.lastProgress())
+			})
+			w.Header().Set(headerIdle, strconv.FormatInt(time.Since(latest.lastProgress()).Milliseconds(), 10))
 			w.WriteHeader(http.StatusAccepted)
 			return
 		}
 	}
 }
 
-// watchTransfers reports whether this node is fetching the image, and when that last made progress. changed is
-// closed when any transfer stores a blob, or ends.
-func (n *Node) watchTransfers(img engine.ImageContent) (progressAt time.Time, fetching bool, changed <-chan struct{}) {
+// transfersOf returns the node's running fetches of an image.
+func (n *Node) transfersOf(img engine.ImageContent) []*transfer {
 	key := lineKey(img.Ref)
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	for t := range n.transfers {
-		if t.key != key {
-			continue
-		}
+	return slices.DeleteFunc(slices.Collect(maps.Keys(n.transfers)), func(t *transfer) bool { return t.key != key })
+}
 
-		fetching = true
-		if at := t.lastProgress(); at.After(progressAt) {
-			progressAt = at
-		}
-	}
+// watchTransfers reports whether one of the transfers is running. changed is closed when any of the node's stores a
+// blob, or ends.
+func (n *Node) watchTransfers(transfers []*transfer) (running bool, changed <-chan struct{}) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 
-	if !fetching {
-		progressAt = time.Now()
-	}
-	return progressAt, fetching, n.changed
+	return slices.ContainsFunc(transfers, func(t *transfer) bool { return n.transfers[t] }), n.changed
 }
 
 func (n *Node) signalChange() {

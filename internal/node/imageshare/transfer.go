@@ -14,6 +14,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -117,8 +118,8 @@ func (t *transfer) Open(ctx context.Context, blob digest.Digest, offset int64, l
 		}
 	}
 
-	if lastResort { // the next transfer is to get other sources
-		for s := range lacking {
+	for s := range lacking {
+		if lastResort && !s.info.Fetching { // it was said to have the image, so the next transfer is to get others
 			t.node.noteFailure(s.info.NodeID, failure{})
 		}
 	}
@@ -152,7 +153,9 @@ func (t *transfer) explainFailure() error {
 	for _, s := range t.sources {
 		reasons = append(reasons, fmt.Sprintf("%s: %v", s.info.Hostname, cmp.Or(s.relayErr, s.directErr, errLacksBlob)))
 	}
-	return errdefs.ErrUnavailable.WithMessage("no node gives it (" + strings.Join(reasons, "; ") + ")")
+
+	return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
+		"no node gives image %s (%s)", cluster.Repository(t.fetch.Image.Ref), strings.Join(reasons, "; ")))
 }
 
 // Progress implements [engine.Transfer].

@@ -61,6 +61,43 @@ func TestASourceWithoutProgressIsLeft(t *testing.T) {
 	})
 }
 
+// A source that fails and begins anew stands behind its readers, who must not wait for it.
+func TestAFetchThatBeginsAnewIsNotWaitedFor(t *testing.T) {
+	inSwarm(t, func(s *testSwarm) {
+		s.addService("web", pinnedApp, workers...)
+		ctx, f := s.t.Context(), engine.Fetch{Image: describePulled("corp/app", appDigest), Service: "web", Proved: true}
+		first := s.nodes["a"].Begin(ctx, f)
+		_, _ = first.Open(ctx, appDigest, 0, false) // it gets no source
+
+		began := time.Now()
+		results := s.fetchInTurn(pinnedApp, "b")
+		defer s.nodes["a"].Begin(ctx, f).End(false)
+		first.End(false)
+
+		s.wantText(results(), "from the registry")
+		s.wantText(fmt.Sprint(time.Since(began)-time.Minute), "100ms")
+	})
+}
+
+func TestAJoinedImageComesFromItsParts(t *testing.T) {
+	inSwarm(t, func(s *testSwarm) {
+		s.addImage()
+		change(s.records, appDigest, func(img *cluster.Image) {
+			img.Parts = []cluster.ImagePart{{Node: "a"}, {Node: "b"}, {Node: "c"}, {Node: "d"}}
+		})
+		for _, id := range workers {
+			s.nodes[id].has.Store(true)
+		}
+
+		var got sourcesResponse
+		req := sourcesRequest{Ref: swarmApp, Whole: true}
+		must(s.t, s.nodes["m"].askLeader(s.t.Context(), swarmApp, pathSources, req, &got))
+		if len(got.Sources) != 4 {
+			t.Errorf("got %v, want the node of each part", got.Sources)
+		}
+	})
+}
+
 func TestAClosedPortCostsOneSecondOnce(t *testing.T) {
 	inSwarm(t, func(s *testSwarm) {
 		s.addService("web", pinnedApp, workers...)
@@ -95,10 +132,10 @@ func TestTheSwarmsImageComesByRelayOrIsWaitedFor(t *testing.T) {
 		for _, id := range []string{"a", "b"} {
 			change(s.records, id, func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 		}
-		s.wantText(s.nodes["d"].fetch(swarmApp), "none of its holders gives it: a (down), b (down)")
+		s.wantText(s.nodes["d"].fetch(swarmApp), "a (down), b (down) cannot give image swarm.alt/app")
 
 		change(s.records, appDigest, func(img *cluster.Image) { img.Holders = nil })
-		s.wantText(s.nodes["d"].fetch(swarmApp), "no node has a copy of it: build or load it again")
+		s.wantText(s.nodes["d"].fetch(swarmApp), "no node has image swarm.alt/app: build or load it again")
 	})
 }
 
@@ -147,7 +184,7 @@ func TestARejectedSourceIsReplacedAndAvoided(t *testing.T) {
 		}
 
 		_, err := transfer.Open(s.t.Context(), appDigest, 2, true)
-		s.wantText(fmt.Sprint(err), "no node gives it (a: wrong bytes; b: wrong bytes)")
+		s.wantText(fmt.Sprint(err), "no node gives image swarm.alt/app (a: wrong bytes; b: wrong bytes)")
 		transfer.End(false)
 
 		s.wantText(s.nodes["d"].fetch(swarmApp), "from a")

@@ -111,6 +111,12 @@ func (s *Service) SetRegistries(insecure, mirrors []string) error {
 
 // RegistryHosts returns the endpoints from which to pull host's images, mirrors first, without credentials.
 func (s *Service) RegistryHosts(host string) ([]docker.RegistryHost, error) {
+	if isSwarmHost(host) { // BuildKit wants endpoints even for an image that this host has
+		h := defaultHost(host)
+		h.Client = &http.Client{Transport: noRegistryTransport{}}
+		return []docker.RegistryHost{h}, nil
+	}
+
 	return s.registries.pullHosts(host, nil)
 }
 

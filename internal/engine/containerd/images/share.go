@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -23,8 +24,15 @@ var _ engine.Sharing = (*Service)(nil)
 
 // errNoRegistry stands in for every request to a registry named [engine.SwarmHost].
 var errNoRegistry = ledger.Errorf(errdefs.ErrInvalidArgument,
-	"%s is no registry, its images are on the swarm's nodes: 'shoal pull' gets one, also for a FROM",
+	"%s is no registry, its images are on the swarm's nodes: 'shoal pull' gets one by its name",
 	engine.SwarmHost)
+
+// noRegistryTransport fails every request with errNoRegistry.
+type noRegistryTransport struct{}
+
+func (noRegistryTransport) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, errNoRegistry
+}
 
 // isSwarmHost reports whether HOST[:PORT] is [engine.SwarmHost] in any spelling.
 func isSwarmHost(host string) bool {

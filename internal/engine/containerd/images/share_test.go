@@ -198,7 +198,11 @@ func TestSwarmImagesThatCannotBeHad(t *testing.T) {
 	}
 
 	for _, host := range []string{"swarm.alt", "swarm.alt:443", "SWARM.ALT", "swarm.alt."} {
-		_, err := s.RegistryHosts(host)
+		hosts, _ := s.RegistryHosts(host)
+		_, err := hosts[0].Client.Transport.RoundTrip(nil)
+		want(err, "is no registry")
+
+		_, err = s.registries.pullHosts(host, nil)
 		want(err, "is no registry")
 	}
 
