@@ -121,7 +121,8 @@ func (s *sharingLab) refuseWorker(own, other string) {
 
 	identity, err := pki.LoadIdentity(filepath.Join(s.Host(worker).Data, "swarm"), nil)
 	s.check(err)
-	cfg := link.DialConfig{Identity: pki.NewHolder(identity), Dial: s.dialerOf(worker), Log: slog.New(slog.DiscardHandler)}
+	log := slog.New(slog.DiscardHandler)
+	cfg := link.DialConfig{Identity: pki.NewHolder(identity), Dial: s.dialerOf(worker), Log: log}
 	manager, err := link.Dial(s.t.Context(), s.Host(1).Addr+":2377", cfg)
 	s.check(err)
 	defer manager.Close()
@@ -230,8 +231,7 @@ func (s *sharingLab) loseFirstInLine() {
 	}
 
 	s.shoal(1, "service", "rm", "first")
-	s.check(s.Start(s.t.Context(), lost))
-	s.waitNodeStatus(1, lost, "Ready", time.Minute)
+	s.switchOn(lost)
 }
 
 // loseSources switches off a source in the middle of a layer, for which the other resumes. The registry is down.
@@ -267,14 +267,17 @@ func (s *sharingLab) loseSources() {
 		s.t.Errorf("node4 has received %d bytes for an image of %d, want it to resume", got, img.size)
 	}
 
-	s.check(s.Start(s.t.Context(), lost))
-	s.waitNodeStatus(1, lost, "Ready", time.Minute)
+	s.switchOn(lost)
 }
 
 func (s *sharingLab) loseLeader() {
 	img := s.registry.add("alone", 1<<20)
 	var once sync.Once
-	s.registry.setHook(func(*http.Request, int) { once.Do(func() { _ = s.Freeze(1) }) })
+	s.registry.setHook(func(_ *http.Request, node int) {
+		if node == 5 { // it has its task
+			once.Do(func() { _ = s.Freeze(1) })
+		}
+	})
 	defer s.registry.setHook(nil)
 
 	s.create("alone", img.pinned, "--constraint", "node.hostname==node5", "--with-registry-auth", "--no-resolve-image")

@@ -54,6 +54,13 @@ func (s *sharingLab) on(n int, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
+// switchOn starts a host that was killed. Its network namespace is new, so the registry must listen again.
+func (s *sharingLab) switchOn(n int) {
+	s.check(s.Start(s.t.Context(), n))
+	s.registry.listenOn(n)
+	s.waitNodeStatus(1, n, "Ready", time.Minute)
+}
+
 func (s *sharingLab) create(name, image string, options ...string) {
 	args := append([]string{"service", "create", "--detach", "--stop-signal", "KILL", "--name", name}, options...)
 	s.shoal(1, append(args, image, "/bin/sleep", "3600")...)
@@ -260,8 +267,8 @@ func (c *countingRegistry) add(repository string, sizes ...int64) (img countedIm
 
 	layers := []ocispec.Descriptor{store(ocispec.MediaTypeImageLayer, c.writeBusybox)}
 	for i, size := range sizes {
-		name := fmt.Sprint(repository, i)
-		layers = append(layers, store(ocispec.MediaTypeImageLayer, func(w io.Writer) error { return writeTar(w, name, size) }))
+		write := func(w io.Writer) error { return writeTar(w, fmt.Sprint(repository, i), size) }
+		layers = append(layers, store(ocispec.MediaTypeImageLayer, write))
 	}
 
 	config := ocispec.Image{Platform: ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH}}

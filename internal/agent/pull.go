@@ -65,7 +65,8 @@ func (r *runner) ensureImage(taskCtx context.Context, t *cluster.Task) (string, 
 	}
 
 	hasCopy := func() bool {
-		return a.checkImage(taskCtx, ref) == nil || !isPinned && a.findSwarmCopy(taskCtx, image, errRegistrySilent) != ""
+		return a.checkImage(taskCtx, ref) == nil ||
+			!isPinned && a.findSwarmCopy(taskCtx, image, errRegistrySilent) != ""
 	}
 	r.pullErr = a.waitForPull(taskCtx, a.startPull(image), hasCopy)
 

@@ -118,7 +118,8 @@ func TestNoGrantWithoutAProof(t *testing.T) {
 	r := newRecords(t)
 	r.addService("login", "corp/app:1@"+appDigest, "a", "b")
 	r.addService("none", "corp/app:1@"+appDigest, "c", "m")
-	asLogin, asNone := sourcesRequest{Ref: pinnedApp, Service: "login"}, sourcesRequest{Ref: pinnedApp, Service: "none"}
+	asLogin := sourcesRequest{Ref: pinnedApp, Service: "login"}
+	asNone := sourcesRequest{Ref: pinnedApp, Service: "none"}
 
 	r.want("before any proof", false, "a", asLogin)
 	r.want("a fresh proof", true, "a", sourcesRequest{Ref: pinnedApp, Service: "login", Proved: true})
@@ -172,7 +173,8 @@ func TestProofsGoWithTheirSpecs(t *testing.T) {
 
 	change(r, "web", func(s *cluster.Service) { s.Spec.TaskTemplate.ContainerSpec.Image = "corp/app:2" })
 	change(r, "web.m", func(t *cluster.Task) { t.Spec.ContainerSpec.Image = "corp/app:2" })
-	if got, want := fmt.Sprint(r.prove("m", "web", "corp/app:2", otherDigest)), "map[corp/app:2:"+otherDigest+"]"; got != want {
+	got := fmt.Sprint(r.prove("m", "web", "corp/app:2", otherDigest))
+	if want := "map[corp/app:2:" + otherDigest + "]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -52,7 +52,8 @@ func inSwarm(t *testing.T, f func(*testSwarm)) {
 		for _, id := range strings.Split("mabcdef", "") {
 			key, csr, err := pki.NewRequest()
 			must(t, err)
-			cert, err := pki.Sign(ca, csr, pki.Peer{SwarmID: "sw", NodeID: id, Role: swarm.NodeRoleWorker}, 9*time.Hour, time.Now())
+			peer := pki.Peer{SwarmID: "sw", NodeID: id, Role: swarm.NodeRoleWorker}
+			cert, err := pki.Sign(ca, csr, peer, 9*time.Hour, time.Now())
 			must(t, err)
 			identity, err := pki.NewIdentity(key, cert, ca.Cert)
 			must(t, err)

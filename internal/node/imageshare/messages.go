@@ -80,5 +80,6 @@ type grantResponse struct {
 // BlobPath returns the path of a blob below [PathBlobs], and false unless both arguments are digests. A relay must not
 // let a worker choose any other path: the source takes the request for a manager's.
 func BlobPath(image, blob string) (string, bool) {
-	return PathBlobs + image + "/" + blob, digest.Digest(image).Validate() == nil && digest.Digest(blob).Validate() == nil
+	isValid := digest.Digest(image).Validate() == nil && digest.Digest(blob).Validate() == nil
+	return PathBlobs + image + "/" + blob, isValid
 }

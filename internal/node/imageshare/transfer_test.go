@@ -65,7 +65,8 @@ func TestASourceWithoutProgressIsLeft(t *testing.T) {
 func TestAFetchThatBeginsAnewIsNotWaitedFor(t *testing.T) {
 	inSwarm(t, func(s *testSwarm) {
 		s.addService("web", pinnedApp, workers...)
-		ctx, f := s.t.Context(), engine.Fetch{Image: describePulled("corp/app", appDigest), Service: "web", Proved: true}
+		ctx := s.t.Context()
+		f := engine.Fetch{Image: describePulled("corp/app", appDigest), Service: "web", Proved: true}
 		first := s.nodes["a"].Begin(ctx, f)
 		_, _ = first.Open(ctx, appDigest, 0, false) // it gets no source
 

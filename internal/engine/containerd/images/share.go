@@ -158,7 +158,11 @@ func (s *Service) HasImage(ctx context.Context, img engine.ImageContent) bool {
 }
 
 // OpenBlob implements engine.Sharing.
-func (s *Service) OpenBlob(ctx context.Context, img engine.ImageContent, blob digest.Digest) (io.ReadSeekCloser, error) {
+func (s *Service) OpenBlob(
+	ctx context.Context,
+	img engine.ImageContent,
+	blob digest.Digest,
+) (io.ReadSeekCloser, error) {
 	ctx = s.withNamespace(ctx)
 	tops := img.Manifests
 	if len(tops) == 0 {

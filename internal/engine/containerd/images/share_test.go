@@ -41,8 +41,9 @@ func newScriptedPeers(t *testing.T, s *Service, img v1.Image, sources ...string)
 	}
 
 	add(img.RawManifest())
-	root := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: p.top, Size: int64(len(p.blobs[p.top]))}
-	p.image = engine.ImageContent{Ref: "swarm.alt/app@" + p.top.String(), Root: root, Manifests: []ocispec.Descriptor{root}}
+	ref, size := "swarm.alt/app@"+p.top.String(), int64(len(p.blobs[p.top]))
+	root := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: p.top, Size: size}
+	p.image = engine.ImageContent{Ref: ref, Root: root, Manifests: []ocispec.Descriptor{root}}
 
 	add(partial.RawConfigFile(img))
 	layers, _ := img.Layers()
