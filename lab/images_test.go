@@ -38,7 +38,8 @@ func (tl *testLab) waitOutput(n int, want string, args ...string) {
 // waitCopies waits until the swarm's images have these numbers of copies, the newest first.
 func (tl *testLab) waitCopies(n int, want string) {
 	tl.t.Helper()
-	tl.waitOutput(n, "["+strings.ReplaceAll(want, " ", "]\n[")+"]", "image", "ls", "--swarm", "--format", "[{{.Copies}}]")
+	lines := "[" + strings.ReplaceAll(want, " ", "]\n[") + "]"
+	tl.waitOutput(n, lines, "image", "ls", "--swarm", "--format", "[{{.Copies}}]")
 }
 
 // pruneAll removes from a host all that a user can remove.

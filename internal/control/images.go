@@ -222,7 +222,8 @@ func (m *Manager) findImageOn(ctx context.Context, node *cluster.Node, ref strin
 		return nil, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("No such image on node %s: %s", nodeName(node), ref))
 	case err != nil: // not Unavailable, which would make a follower try again
 		return nil, refusal("cannot read image %s on node %s: %s", ref, nodeName(node), err)
-	case len(stored.Manifests) == 0 || len(stored.Manifests) > maxImageParts || len(stored.Sizes) != len(stored.Manifests):
+	case len(stored.Manifests) == 0 || len(stored.Manifests) > maxImageParts,
+		len(stored.Sizes) != len(stored.Manifests):
 		return nil, refusal("image %s on node %s has %s: it may have 1 to %d",
 			ref, nodeName(node), text.Count(len(stored.Manifests), "platform"), maxImageParts)
 	}

@@ -114,11 +114,12 @@ func TestAPlainTagOfTheCalledManagerIsShared(t *testing.T) {
 	svc, _ := w.store.Snapshot().ServiceByName("shop_web")
 	resp, err := w.UpdateService(viaNode2, svc.ID, svc.Version.Index, svc.Spec, control.UpdateOptions{})
 	w.want(err, "")
-	if len(resp.Warnings) != 2 || resp.Warnings[0] != notice || !strings.HasSuffix(resp.Warnings[1], "--force shop_web") {
+	if got := resp.Warnings; len(got) != 2 || got[0] != notice || !strings.HasSuffix(got[1], "--force shop_web") {
 		t.Errorf("after a new build, got the warnings %q", resp.Warnings)
 	}
 	w.wantTag("app:1", second)
-	if old, _ := store.Get[*cluster.Image](w.store.Snapshot(), first); !slices.Equal(old.Names, []string{"swarm.alt/app"}) {
+	old, _ := store.Get[*cluster.Image](w.store.Snapshot(), first)
+	if !slices.Equal(old.Names, []string{"swarm.alt/app"}) {
 		t.Errorf("the first image is still called %v", old.Names)
 	}
 
@@ -140,7 +141,8 @@ func TestATagOfTheSwarmIsPinned(t *testing.T) {
 	for _, content := range []string{"first", "second"} {
 		id := w.build("node1id", tag, content, "amd64")
 		w.want(w.deploy(w.root, "shop_web", withImage(tag)), "")
-		if svc, _ := w.store.Snapshot().ServiceByName("shop_web"); svc.Spec.TaskTemplate.ContainerSpec.Image != tag+"@"+id {
+		svc, _ := w.store.Snapshot().ServiceByName("shop_web")
+		if svc.Spec.TaskTemplate.ContainerSpec.Image != tag+"@"+id {
 			t.Errorf("got the image %s, want %s@%s", svc.Spec.TaskTemplate.ContainerSpec.Image, tag, id)
 		}
 	}
@@ -161,11 +163,12 @@ func TestATagOfTheSwarmIsPinned(t *testing.T) {
 }
 
 func TestAddImage(t *testing.T) {
+	type part = shoalapi.AddImagePart
 	w := newImageSwarm(t)
-	amd := shoalapi.AddImagePart{Digest: w.build("node1id", "", "amd", "amd64"), Platform: "linux/amd64"}
-	arm := shoalapi.AddImagePart{Node: "node2id", Digest: w.build("node2id", "", "arm", "arm64")}
-	files := shoalapi.AddImagePart{Digest: w.build("node1id", "", "files", "")}
-	add := func(ctx context.Context, name, source string, parts ...shoalapi.AddImagePart) (*shoalapi.SwarmImage, error) {
+	amd := part{Digest: w.build("node1id", "", "amd", "amd64"), Platform: "linux/amd64"}
+	arm := part{Node: "node2id", Digest: w.build("node2id", "", "arm", "arm64")}
+	files := part{Digest: w.build("node1id", "", "files", "")}
+	add := func(ctx context.Context, name, source string, parts ...part) (*shoalapi.SwarmImage, error) {
 		return w.AddImage(ctx, shoalapi.AddImage{Names: []string{name}, Source: source, Parts: parts})
 	}
 
@@ -173,13 +176,13 @@ func TestAddImage(t *testing.T) {
 	for want, err := range map[string]error{
 		"1 to 16 parts":                errorOf(add(w.root, name, "")),
 		"invalid image name":           errorOf(add(w.root, "swarm.alt/Shop", "", amd)),
-		"invalid digest":               errorOf(add(w.root, name, "", shoalapi.AddImagePart{Digest: "abc"})),
-		"No such image on node node1":  errorOf(add(w.root, name, "", shoalapi.AddImagePart{Digest: arm.Digest})),
-		"node gone not found":          errorOf(add(w.root, name, "", shoalapi.AddImagePart{Node: "gone", Digest: arm.Digest})),
+		"invalid digest":               errorOf(add(w.root, name, "", part{Digest: "abc"})),
+		"No such image on node node1":  errorOf(add(w.root, name, "", part{Digest: arm.Digest})),
+		"node gone not found":          errorOf(add(w.root, name, "", part{Node: "gone", Digest: arm.Digest})),
 		"are for linux/amd64":          errorOf(add(w.root, name, "", amd, amd)),
 		"cannot be joined":             errorOf(add(w.root, name, "", amd, files)),
 		"that takes the role admin":    errorOf(add(w.anna, name, "", amd)),
-		"linux/amd64, not for s390x": errorOf(add(w.root, name, "", shoalapi.AddImagePart{Digest: amd.Digest, Platform: "s390x"})),
+		"linux/amd64, not for s390x": errorOf(add(w.root, name, "", part{Digest: amd.Digest, Platform: "s390x"})),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)
@@ -201,7 +204,8 @@ func TestAddImage(t *testing.T) {
 
 	anywhere, err := add(w.root, "swarm.alt/bank/files", "", files)
 	w.want(err, "")
-	if anywhere.ID != files.Digest || anywhere.Platforms() != nil || anywhere.Copies != 1 || anywhere.WantedCopies != 2 {
+	if anywhere.ID != files.Digest || anywhere.Platforms() != nil || anywhere.Copies != 1 ||
+		anywhere.WantedCopies != 2 {
 		t.Errorf("got the files %+v", anywhere)
 	}
 

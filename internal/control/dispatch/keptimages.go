@@ -68,8 +68,10 @@ func nextImages(old imageView, snap *store.Snapshot) imageView {
 
 // listImages returns the list with the first entry of each image. That is old if they are equal, and nil for none.
 func listImages(old *protocol.KeptImages, all []protocol.KeptImage) *protocol.KeptImages {
-	slices.SortStableFunc(all, func(a, b protocol.KeptImage) int { return strings.Compare(a.Root.Digest, b.Root.Digest) })
-	all = slices.CompactFunc(all, func(a, b protocol.KeptImage) bool { return a.Root.Digest == b.Root.Digest })
+	byID := func(a, b protocol.KeptImage) int { return strings.Compare(a.Root.Digest, b.Root.Digest) }
+	slices.SortStableFunc(all, byID)
+	all = slices.CompactFunc(all, func(a, b protocol.KeptImage) bool { return byID(a, b) == 0 })
+
 	switch {
 	case len(all) == 0:
 		return nil

@@ -126,7 +126,9 @@ func TestACopyThatTheRecordsLackIsFound(t *testing.T) {
 		if _, ok := store.Get[*cluster.Image](w.snapshot(), id); !ok {
 			t.Fatal("the record of the lost image is gone")
 		}
-		if alerts := slices.Collect(store.List[*cluster.Alert](w.snapshot())); !slices.ContainsFunc(alerts, isLostImage) {
+
+		alerts := slices.Collect(store.List[*cluster.Alert](w.snapshot()))
+		if !slices.ContainsFunc(alerts, isLostImage) {
 			t.Errorf("no critical alert about the image fires among %+v", alerts)
 		}
 

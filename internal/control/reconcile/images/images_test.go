@@ -225,7 +225,8 @@ func TestOnlyAnUnusedImageGoes(t *testing.T) {
 			w.Now = w.Now.Add(time.Second)
 			w.Settle(images.Planner{})
 			snap := w.Store.Snapshot()
-			if left := snap.Count(cluster.KindImage) + snap.Count(cluster.KindClaim); (left == 2) != tt.stays || left == 1 {
+			left := snap.Count(cluster.KindImage) + snap.Count(cluster.KindClaim)
+			if (left == 2) != tt.stays || left == 1 {
 				t.Errorf("%d of the record and its claim are left", left)
 			}
 		})

@@ -23,7 +23,9 @@ func TestTheSwarmsImageNeedsItsPlatformAndANewNode(t *testing.T) {
 		})
 	}
 
-	svc := s.Service("web", 3, func(s *cluster.Service) { s.Spec.TaskTemplate.ContainerSpec.Image = "swarm.alt/web@sha256:1" })
+	svc := s.Service("web", 3, func(s *cluster.Service) {
+		s.Spec.TaskTemplate.ContainerSpec.Image = "swarm.alt/web@sha256:1"
+	})
 	for slot := 1; slot <= 3; slot++ {
 		task := &cluster.Task{}
 		task.ID, task.ServiceID, task.Slot, task.Spec = s.NewID(), svc.ID, slot, svc.Spec.TaskTemplate

@@ -79,7 +79,8 @@ func (s *Service) findRoot(ctx context.Context, ref string) (ocispec.Descriptor,
 	id, err := digest.Parse(ref[strings.LastIndex(ref, "@")+1:])
 	if err != nil {
 		img, err := s.findRecord(ctx, ref)
-		return ocispec.Descriptor{MediaType: img.Target.MediaType, Digest: img.Target.Digest, Size: img.Target.Size}, err
+		target := img.Target
+		return ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}, err
 	}
 
 	info, err := s.client.ContentStore().Info(ctx, id)

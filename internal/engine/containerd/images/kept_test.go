@@ -64,7 +64,8 @@ func TestAKeptImageOutlastsItsNames(t *testing.T) {
 	}
 
 	refused := errors.New("no source")
-	if err := s.KeepImage(ctx, img, func(context.Context, engine.ImageContent) error { return refused }); !errors.Is(err, refused) {
+	refuse := func(context.Context, engine.ImageContent) error { return refused }
+	if err := s.KeepImage(ctx, img, refuse); !errors.Is(err, refused) {
 		t.Errorf("got %v, want the error of the fetch", err)
 	}
 	noError(t, s.AdoptImage(ctx, id)) // there is nothing to adopt
@@ -110,7 +111,8 @@ func TestAKeptIndexGetsItsBlobsAndKeepsThem(t *testing.T) {
 	noError(t, s.AdoptImage(ctx, id.String())) // from here on only the name protects the parts
 
 	noError(t, s.KeepImage(ctx, joined, nil))
-	if _, err := s.RemovePlatforms(ctx, joined.Ref, []ocispec.Platform{*joined.Manifests[1].Platform}); !errdefs.IsConflict(err) {
+	arm := []ocispec.Platform{*joined.Manifests[1].Platform}
+	if _, err := s.RemovePlatforms(ctx, joined.Ref, arm); !errdefs.IsConflict(err) {
 		t.Errorf("removing a kept platform: got %v", err)
 	}
 	noError(t, s.ReleaseImage(ctx, id.String()))
