@@ -3,10 +3,15 @@
 package containerd
 
 import (
+	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/build"
 
 	"shoal.dev/shoal/internal/engine"
 )
@@ -59,5 +64,43 @@ RUN --mount=type=secret,id=key cat /a /b /run/secrets/key /proc/self/oom_score_a
 
 	if files.fetched != "3" {
 		t.Errorf("the second build fetched %q, want only the changed file", files.fetched)
+	}
+}
+
+func TestACanceledCappedBuildLeavesNothingInUse(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	_, err := fx.engine.Builder().Build(ctx, nil, engine.BuildOptions{Capped: &engine.CappedBuild{
+		Dockerfile: "FROM busybox:test\nRUN echo begun | tee /file; sleep 100",
+		OnProgress: func(p engine.BuildProgress) {
+			if p.Output != "" {
+				cancel()
+			}
+		},
+	}}, io.Discard)
+	if err == nil || err.Error() != context.Canceled.Error() {
+		t.Fatalf("got %v, want the build canceled", err)
+	}
+
+	// The records of other tests' plain builds may be in use.
+	isLeft := func(r build.CacheRecord) bool { return r.InUse && strings.Contains(r.Description, "echo begun") }
+	deadline, look := time.After(30*time.Second), time.Tick(10*time.Millisecond)
+	for {
+		records, err := fx.engine.Builder().BuildCache(t.Context())
+		if err == nil && !slices.ContainsFunc(records, isLeft) {
+			break
+		}
+
+		select {
+		case <-look:
+		case <-deadline:
+			t.Fatalf("got %+v, %v; want the step's record released", records, err)
+		}
+	}
+
+	if _, err := fx.engine.Builder().PruneBuildCache(t.Context(), engine.PruneBuildOptions{All: true}); err != nil {
+		t.Error(err)
 	}
 }
