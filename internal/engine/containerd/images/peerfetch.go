@@ -19,6 +19,9 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
+// maxBlobRounds bounds the attempts at one blob. Each source can cause two.
+const maxBlobRounds = 20
+
 // peerFetch stores the blobs of one image from other nodes.
 //
 // It runs before containerd's handler, not as its fetcher. That would lock a blob while it waits for a node that is
@@ -69,7 +72,7 @@ func (f *peerFetch) storeBlob(ctx context.Context, d ocispec.Descriptor, lastRes
 		return content.WriteBlob(ctx, f.store, ref, bytes.NewReader(f.rootText), d)
 	}
 
-	for isTouched := false; ; isTouched = true {
+	for round := range maxBlobRounds {
 		if _, err := f.store.Info(ctx, d.Digest); err == nil {
 			return f.addToLease(ctx, ref, d)
 		}
@@ -77,7 +80,7 @@ func (f *peerFetch) storeBlob(ctx context.Context, d ocispec.Descriptor, lastRes
 		status, _ := f.store.Status(ctx, ref) // the offset is 0 if nothing has been written
 		blob, err := f.transfer.Open(ctx, d.Digest, status.Offset, lastResort)
 		if err != nil {
-			if isTouched && !f.isOnlyWay { // the registry must not be blamed for a node's bytes
+			if round > 0 && !f.isOnlyWay { // the registry must not be blamed for a node's bytes
 				_ = f.store.Abort(ctx, ref) // there may be nothing to discard
 			}
 			return noPeerError{err}
@@ -89,6 +92,8 @@ func (f *peerFetch) storeBlob(ctx context.Context, d ocispec.Descriptor, lastRes
 			return err
 		}
 	}
+
+	return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("cannot store %s in %d attempts", d.Digest, maxBlobRounds))
 }
 
 // noPeerError says why no other node gives a blob.
@@ -134,7 +139,12 @@ func (f *peerFetch) copyBlob(
 	if err != nil {
 		return err
 	}
-	if status.Offset != offset { // another pull has written meanwhile
+
+	switch status.Offset {
+	case offset:
+	case d.Size: // containerd has found the blob on the disk, where it awaited its collection
+		offset = d.Size
+	default: // another pull has written meanwhile
 		return errAskAgain
 	}
 

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/partial"
@@ -129,6 +131,27 @@ func TestPullTurnsFromSourceToSource(t *testing.T) {
 		if got != want || err != nil && !errdefs.IsUnavailable(err) {
 			t.Errorf("%s: got %q, want %q", sources, got, want)
 		}
+	}
+}
+
+// containerd offers a blob that only its disk has as a writer that is complete.
+func TestPullOfABlobThatIsStillOnTheDisk(t *testing.T) {
+	fx := sharedFixture(t)
+	p := newScriptedPeers(t, fx.service, mustTestImage(t, t.Name()), "good")
+
+	ctx, release, err := fx.service.client.WithLease(namespaces.WithNamespace(t.Context(), "elsewhere"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release(ctx)
+
+	top := ocispec.Descriptor{Digest: p.top, Size: int64(len(p.blobs[p.top]))}
+	err = content.WriteBlob(ctx, fx.service.client.ContentStore(), "top", bytes.NewReader(p.blobs[p.top]), top)
+	if err == nil {
+		err = fx.service.Pull(t.Context(), p.image.Ref, engine.PullOptions{}, nil)
+	}
+	if err != nil || len(p.log) != 1 {
+		t.Errorf("got %v after the attempts %v, want one that succeeds", err, p.log)
 	}
 }
 
