@@ -432,6 +432,10 @@ func (w *world) checkHistory(snap *store.Snapshot, s *cluster.Service) {
 		limit = max(limit, *rp.MaxAttempts+1)
 	}
 
+	if s.RunWaits() {
+		limit++ // a task that completed late is kept until the next run takes its slot
+	}
+
 	ended := map[string]uint64{}
 	for t := range snap.TasksByService(s.ID) {
 		if t.Ended() {
