@@ -236,6 +236,9 @@ func (s *sharingLab) loseFirstInLine() {
 
 // loseSources switches off a source in the middle of a layer, for which the other resumes. The registry is down.
 func (s *sharingLab) loseSources() {
+	s.check(s.KillDaemon(s.t.Context(), 4)) // it forgets which nodes it avoids
+	s.check(s.Start(s.t.Context(), 4))
+
 	img := s.registry.add("dies", 16<<20)
 	s.create("dies", img.ref, "--constraint", "node.hostname==node2", "--with-registry-auth")
 	s.waitRunning(1, "dies", 1, time.Minute)

@@ -46,7 +46,7 @@ var knownLabels = map[LabelPlace][]string{
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "recover-after", "shared",
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
-	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas"},
+	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas", "share-images"},
 	OnNode:      {"alert", "builder"},
 	OnEngine:    {"ending", "instance"},
 	OnNetwork:   {"shared"},
@@ -78,7 +78,8 @@ func adviseOnValue(key, value string) string {
 	case key == LabelAlert && !isSwitch:
 		return "it takes on or off"
 	case key == labelPrefix+"shared" && value != "" && err != nil,
-		(key == LabelAllowPrivileged || key == LabelBuilder) && err != nil:
+		(key == LabelShareImages && err != nil,
+		key == LabelAllowPrivileged || key == LabelBuilder) && err != nil:
 		return "it takes true or false"
 	}
 	return ""
