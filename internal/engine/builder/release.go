@@ -31,8 +31,8 @@ func (w *engineWorker) ResolveOp(
 type releasingOp struct{ solver.Op }
 
 // Exec implements solver.Op.
-func (op releasingOp) Exec(ctx context.Context, job solver.JobContext, inputs []solver.Result) ([]solver.Result, error) {
-	results, err := op.Op.Exec(ctx, job, inputs)
+func (op releasingOp) Exec(ctx context.Context, job solver.JobContext, in []solver.Result) ([]solver.Result, error) {
+	results, err := op.Op.Exec(ctx, job, in)
 	if err == nil {
 		return results, nil
 	}

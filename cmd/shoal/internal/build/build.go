@@ -178,14 +178,15 @@ func (j *Job) readContext(ctx context.Context) (err error) {
 func Users(stack *compose.Stack, section *compose.Build) []string {
 	users := []string{section.Service}
 	image := cluster.ImageName(section.Image)
-	first := slices.IndexFunc(stack.Builds(), func(b *compose.Build) bool { return cluster.ImageName(b.Image) == image })
-	if image == "" || stack.Builds()[first] != section {
+	all := stack.Builds()
+	first := slices.IndexFunc(all, func(b *compose.Build) bool { return cluster.ImageName(b.Image) == image })
+	if image == "" || all[first] != section {
 		return users
 	}
 
 	for _, spec := range stack.Services {
 		service := strings.TrimPrefix(spec.Name, stack.Name+"_")
-		hasSection := slices.ContainsFunc(stack.Builds(), func(b *compose.Build) bool { return b.Service == service })
+		hasSection := slices.ContainsFunc(all, func(b *compose.Build) bool { return b.Service == service })
 		if !hasSection && cluster.ImageName(spec.TaskTemplate.ContainerSpec.Image) == image {
 			users = append(users, service)
 		}

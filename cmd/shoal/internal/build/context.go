@@ -113,8 +113,10 @@ func (f *folder) readIgnoreFile() error {
 		return err
 	}
 
+	// A pattern is compiled only at its first use.
 	for _, pattern := range patterns {
-		if _, err := patternmatcher.MatchesOrParentMatches("x", []string{strings.TrimPrefix(pattern, "!")}); err != nil {
+		alone := []string{strings.TrimPrefix(pattern, "!")}
+		if _, err := patternmatcher.MatchesOrParentMatches("x", alone); err != nil {
 			return fmt.Errorf("%q: %w", pattern, err)
 		}
 	}

@@ -118,7 +118,8 @@ func listSent(t *testing.T, stack *compose.Stack) string {
 func TestRegistriesThatADockerfileAsks(t *testing.T) {
 	n := readNeeds("ARG HOST=a.example\nFROM --platform=$BUILDPLATFORM ${HOST}/x:$TAG AS one\n"+
 		"COPY --from=b.example:5000/y / /", map[string]string{"TAG": "1"})
-	if got, want := registriesOf(n.images), []string{"a.example", "b.example:5000"}; !slices.Equal(got, want) || n.anyImage {
+	want := []string{"a.example", "b.example:5000"}
+	if got := registriesOf(n.images); !slices.Equal(got, want) || n.anyImage {
 		t.Errorf("got %q and any: %t, want %q", got, n.anyImage, want)
 	}
 

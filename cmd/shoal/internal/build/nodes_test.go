@@ -72,7 +72,8 @@ func TestAllowedPlatforms(t *testing.T) {
 		"node.id==c":        {"linux/arm"},
 		"node.id==x":        {"linux/amd64", "linux/arm64"},
 	} {
-		if got := allowedPlatforms(nodes, &swarm.Placement{Constraints: []string{constraint}}); !slices.Equal(got, want) {
+		got := allowedPlatforms(nodes, &swarm.Placement{Constraints: []string{constraint}})
+		if !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", constraint, got, want)
 		}
 	}

@@ -245,7 +245,8 @@ func (j *Job) explain(err error, node swarm.Node) error {
 		at = compose.Position{File: display(j.folder.dockerfilePath), Line: failure.Line}
 	}
 
-	lines := []string{errorAt(at, j.section, "the build failed on %s%s: %s", nameOf(node), where, failure.Message).Error()}
+	headline := errorAt(at, j.section, "the build failed on %s%s: %s", nameOf(node), where, failure.Message)
+	lines := []string{headline.Error()}
 	if failure.Step != "" {
 		lines = append(lines, progress.Wrap("  "+failure.Step, "    "))
 	}
