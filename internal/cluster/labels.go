@@ -78,8 +78,7 @@ func adviseOnValue(key, value string) string {
 	case key == LabelAlert && !isSwitch:
 		return "it takes on or off"
 	case key == labelPrefix+"shared" && value != "" && err != nil,
-		(key == LabelShareImages && err != nil,
-		key == LabelAllowPrivileged || key == LabelBuilder) && err != nil:
+		(key == LabelShareImages || key == LabelAllowPrivileged || key == LabelBuilder) && err != nil:
 		return "it takes true or false"
 	}
 	return ""
