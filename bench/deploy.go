@@ -109,25 +109,25 @@ func measureChange(ctx context.Context, tb *testbed, r *Report, run int) error {
 		return err
 	}
 
-	var deploying errgroup.Group
-	changed, err := tb.measureCost(func() error {
-		waiting, cancel := context.WithCancel(ctx)
-		deploying.Go(func() error {
-			err := tb.deployApp(ctx)
-			if err != nil {
-				cancel()
-			}
-
+	// Docker's last command returns before its tasks run, and Shoal's after their monitor period.
+	var first, rest cost
+	group, measuring := errgroup.WithContext(ctx)
+	group.Go(func() error { return tb.deployApp(ctx) })
+	group.Go(func() (err error) {
+		first, err = tb.measureCost(func() error { return tb.waitNewTasks(measuring, appService, old, 1) })
+		if err != nil {
 			return err
-		})
+		}
 
-		defer cancel()
-		return tb.waitReplaced(waiting, appService, old)
+		rest, err = tb.measureCost(func() error { return tb.waitNewTasks(measuring, appService, old, appReplicas) })
+		return err
 	})
-	if err := errors.Join(deploying.Wait(), err); err != nil {
+	if err := group.Wait(); err != nil {
 		return err
 	}
 
+	changed := first.plus(rest)
+	r.record("one changed file, until the first new task runs", "s", first.wall.Seconds())
 	r.record(fmt.Sprintf("one changed file, until %d new tasks run", appReplicas), "s", changed.wall.Seconds())
 	r.recordCPU("deploy of a changed file", changed, 1)
 	if err := tb.waitUpdated(ctx, appService); err != nil {
@@ -196,13 +196,13 @@ func (tb *testbed) listRunning(ctx context.Context, service string) ([]string, e
 	return ids, err
 }
 
-// waitReplaced waits until a service has a new running task for each of the old ones.
-func (tb *testbed) waitReplaced(ctx context.Context, service string, old []string) error {
+// waitNewTasks waits until count tasks of a service run that are not among the old ones.
+func (tb *testbed) waitNewTasks(ctx context.Context, service string, old []string, count int) error {
 	return poll(ctx, 2*pollInterval(len(old)), func() error {
 		ids, err := tb.listRunning(ctx, service)
 		ids = slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(old, id) })
-		if err == nil && len(ids) < len(old) {
-			err = fmt.Errorf("%d of %d new tasks run", len(ids), len(old))
+		if err == nil && len(ids) < count {
+			err = fmt.Errorf("%d of %d new tasks run", len(ids), count)
 		}
 
 		return err
