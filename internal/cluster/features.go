@@ -37,6 +37,15 @@ func FindLevel4Feature(t *swarm.TaskSpec) string {
 	return ""
 }
 
+// FindAddedFeature is [FindLevel4Feature] for a template that replaces old, which is zero for a new service. It
+// returns "" if old has such a setting already.
+func FindAddedFeature(old, t *swarm.TaskSpec) string {
+	if FindLevel4Feature(old) != "" {
+		return ""
+	}
+	return FindLevel4Feature(t)
+}
+
 func hasImageMounts(c *swarm.ContainerSpec) bool {
 	return slices.ContainsFunc(c.Mounts, func(m mount.Mount) bool { return m.Type == mount.TypeImage })
 }

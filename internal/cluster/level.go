@@ -1,5 +1,12 @@
 package cluster
 
+import (
+	"fmt"
+	"strings"
+
+	"github.com/containerd/errdefs"
+)
+
 // Feature levels let nodes of different versions share a swarm. Every new record kind, record field and message
 // between nodes belongs to a level, and [Level] is the highest that this version supports. Nodes report their level.
 //
@@ -32,3 +39,12 @@ func (s *Swarm) FeatureLevel() int { return max(s.Level, Level1) }
 
 // NeedsNewerVersion reports whether the swarm's records may use features that this version of Shoal does not support.
 func (s *Swarm) NeedsNewerVersion() bool { return s.FeatureLevel() > Level }
+
+// CheckManagers returns the refusal of a feature, unless the list of the managers that are too old for it is empty.
+func CheckManagers(feature string, old []string) error {
+	if len(old) == 0 {
+		return nil
+	}
+	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+		"%s needs a newer version of Shoal on every manager: upgrade or demote %s", feature, strings.Join(old, ", ")))
+}

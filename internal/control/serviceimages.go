@@ -146,6 +146,9 @@ func shareLocalImage(tx *store.Tx, l localImage, isNewToService bool) (notice st
 
 	tx.TakeLevel(cluster.Level4)
 	if !tx.HasLevel(cluster.Level4) {
+		if !isNewToService {
+			return "", nil
+		}
 		return fmt.Sprintf("%s is in no registry: nodes that lack it get the one of %s "+
 			"only after 'shoal swarm finish-upgrade'.", name, l.node), nil
 	}

@@ -160,7 +160,7 @@ func (c *Control) CreateService(
 		if err := requireEdgeLevel(tx, s); err != nil {
 			return err
 		}
-		if err := requireTemplateLevel(tx, s); err != nil {
+		if err := requireTemplateLevel(tx, s, nil); err != nil {
 			return err
 		}
 
@@ -458,7 +458,13 @@ func (c *Control) UpdateService(
 		if err := requireEdgeLevel(tx, s); err != nil {
 			return err
 		}
-		if err := requireTemplateLevel(tx, s); err != nil {
+		if err := requireTemplateLevel(tx, s, old); err != nil {
+			return err
+		}
+		if err := checkOlderNodes(tx.Snapshot, s, old); err != nil && !rollback {
+			return err
+		}
+		if err := checkReadingKept(s, old); err != nil && !rollback {
 			return err
 		}
 

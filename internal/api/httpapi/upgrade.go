@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"strconv"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -11,13 +13,31 @@ import (
 // Upgrades ends the period in which an upgrade can be undone.
 type Upgrades interface {
 	FeatureLevel(ctx context.Context) (int, error)
+	CheckLevel(ctx context.Context, level int) (*shoalapi.LevelCheck, error)
 	// FinishUpgrade returns FailedPrecondition while a manager has an older version.
 	FinishUpgrade(ctx context.Context) error
 }
 
 func (a *api) upgradeRoutes() []route {
 	with := requireBackend(a.Upgrades != nil, "upgrades")
-	return []route{post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable()}
+	return []route{
+		get(shoalapi.PathLevel, with(a.checkLevel)).previewable(),
+		post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable(),
+	}
+}
+
+func (a *api) checkLevel(c *call) error {
+	needs := c.query.Get("needs")
+	level, err := strconv.Atoi(cmp.Or(needs, strconv.Itoa(cluster.Level)))
+	if err != nil || level < cluster.Level1 {
+		return invalidArgument("invalid feature level %q: it must be a number from 1", needs)
+	}
+
+	check, err := a.Upgrades.CheckLevel(c.Context(), level)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, check)
 }
 
 func (a *api) finishUpgrade(c *call) error {

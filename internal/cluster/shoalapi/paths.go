@@ -26,8 +26,10 @@ const (
 	PathSwarmRestore  = Prefix + "/swarm/restore"
 	PathSwarmAddress  = Prefix + "/swarm/address"
 	PathFinishUpgrade = Prefix + "/swarm/finish-upgrade"
-	PathNetworkCheck  = Prefix + "/networks/check"
-	PathDoctor        = Prefix + "/doctor"
+	// PathLevel returns a [LevelCheck] for a feature of the level in the parameter "needs".
+	PathLevel        = Prefix + "/swarm/level"
+	PathNetworkCheck = Prefix + "/networks/check"
+	PathDoctor       = Prefix + "/doctor"
 )
 
 // Services and jobs.

@@ -5,3 +5,13 @@ type FinishedUpgrade struct {
 	From int
 	To   int
 }
+
+// LevelCheck says what the use of a feature would mean for the swarm; see [PathLevel].
+type LevelCheck struct {
+	// Level is the swarm's.
+	Level int
+	// OldManagers names the managers that do not support the feature's level, sorted.
+	OldManagers []string `json:",omitempty"`
+	// EndsUpgrade means that the level would rise, and so close the way back to the version before an upgrade.
+	EndsUpgrade bool `json:",omitempty"`
+}

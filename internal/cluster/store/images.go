@@ -81,14 +81,14 @@ func (s *Snapshot) ImageUsers() map[string][]string {
 	return users
 }
 
-// ReadyHolders returns the IDs of an image's holders that are up.
+// ReadyHolders returns the IDs of an image's holders that are up, and whose version can give it to others.
 func (s *Snapshot) ReadyHolders(img *cluster.Image) []string {
 	return slices.DeleteFunc(slices.Clone(img.Holders), func(id string) bool { return !s.isReady(id) })
 }
 
 func (s *Snapshot) isReady(nodeID string) bool {
 	n, ok := Get[*cluster.Node](s, nodeID)
-	return ok && n.Status.State == swarm.NodeStateReady
+	return ok && n.Status.State == swarm.NodeStateReady && n.FeatureLevel() >= cluster.Level4
 }
 
 // IsSought reports whether the records know no way to get an image, so that every node is asked for it.

@@ -1,37 +1,34 @@
 package store
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// CheckLevel returns an error that names the managers whose version is too old for a feature of the given level, if
-// there are any. Managers that are down or being demoted count, since they may read the records again.
-func (s *Snapshot) CheckLevel(level int, feature string) error {
-	var old []string
+// OldManagers returns the sorted names of the managers whose version does not support a feature level. Managers that
+// are down or being demoted count, since they may read the records again.
+func (s *Snapshot) OldManagers(level int) (names []string) {
 	for n := range List[*cluster.Node](s) {
 		isManager := n.Spec.Role == swarm.NodeRoleManager || n.ManagerStatus != nil
 		if isManager && n.FeatureLevel() < level {
-			old = append(old, n.Description.Hostname)
+			names = append(names, n.Description.Hostname)
 		}
 	}
-	if len(old) == 0 {
-		return nil
-	}
 
-	slices.Sort(old)
-	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-		"%s needs a newer version of Shoal on every manager: upgrade or demote %s", feature, strings.Join(old, ", ")))
+	slices.Sort(names)
+	return names
+}
+
+// CheckLevel returns an error that names the [Snapshot.OldManagers] for a feature of the given level, if there are any.
+func (s *Snapshot) CheckLevel(level int, feature string) error {
+	return cluster.CheckManagers(feature, s.OldManagers(level))
 }
 
 // ManagersSupport reports whether every manager's version supports a feature level, whatever the swarm's own is.
-func (s *Snapshot) ManagersSupport(level int) bool { return s.CheckLevel(level, "") == nil }
+func (s *Snapshot) ManagersSupport(level int) bool { return len(s.OldManagers(level)) == 0 }
 
 // HasLevel reports whether the swarm's records may use a feature level already. A write that no user asked for is
 // skipped until then: it must neither fail a request nor close the way back from an upgrade.

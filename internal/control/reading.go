@@ -1,0 +1,51 @@
+package control
+
+import (
+	"fmt"
+	"path"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Docker's client and that of 0.2.0 know no readings. Their deploy drops [cluster.LabelReading], and turns what has
+// become of a relative bind into a bind of a path on their own machine.
+
+func losesReading(s, old *cluster.Service) bool {
+	return old != nil && old.Spec.Labels[cluster.LabelReading] != "" && s.Spec.Labels[cluster.LabelReading] == ""
+}
+
+// checkReadingKept refuses such a deploy if it would hide the data of a relative bind that has become a volume.
+func checkReadingKept(s, old *cluster.Service) error {
+	if !losesReading(s, old) {
+		return nil
+	}
+
+	prefix := old.Spec.Labels[cluster.LabelStack] + "_bind-"
+	for _, was := range old.Spec.TaskTemplate.ContainerSpec.Mounts {
+		if was.Type != mount.TypeVolume || !strings.HasPrefix(was.Source, prefix) {
+			continue
+		}
+
+		for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+			if m.Type == mount.TypeBind && path.Clean(m.Target) == path.Clean(was.Target) {
+				return refusal("%s has its data in the volume %s, which a bind of %s would not show: "+
+					"deploy with 'shoal deploy' of version 0.3 or later, or name that volume",
+					s.Spec.Name, was.Source, m.Source)
+			}
+		}
+	}
+
+	return nil
+}
+
+// readingWarnings says that a service has lost the reading "compose". old may be nil.
+func readingWarnings(s, old *cluster.Service) []string {
+	if !losesReading(s, old) {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s loses the reading compose: ./ files are not copied, and container_name, links "+
+		"and security_opt are ignored; to undo that: shoal deploy --reading compose", s.Spec.Name)}
+}
