@@ -7,6 +7,8 @@ import (
 	"net/http/httputil"
 	"strings"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control"
@@ -38,6 +40,11 @@ func (m *Manager) serveWriteAttempt(local http.Handler, w http.ResponseWriter, r
 	m.ensureEvents(r.Context())
 	if m.raft.IsLeader() {
 		local.ServeHTTP(w, r)
+		return
+	}
+
+	if err := checkServiceLevel(m.store.Snapshot(), r); err != nil {
+		rpc.Respond(w, nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())) // the status that a leader gives
 		return
 	}
 
