@@ -15,10 +15,12 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/streams"
 	"github.com/docker/cli/opts"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // These are parts of the notice that Docker prints when the wait for a service is interrupted.
@@ -86,6 +88,10 @@ func (c *serviceClient) ServiceCreate(
 	ctx context.Context,
 	o client.ServiceCreateOptions,
 ) (client.ServiceCreateResult, error) {
+	if err := c.checkLevel(ctx, &swarm.TaskSpec{}, &o.Spec.TaskTemplate); err != nil {
+		return client.ServiceCreateResult{}, err
+	}
+
 	daemon.AddProxies(c.cli, o.Spec.TaskTemplate.ContainerSpec)
 	created, err := c.APIClient.ServiceCreate(ctx, o)
 	if err == nil {
@@ -99,11 +105,26 @@ func (c *serviceClient) ServiceUpdate(
 	id string,
 	o client.ServiceUpdateOptions,
 ) (client.ServiceUpdateResult, error) {
+	if cluster.FindLevel4Feature(&o.Spec.TaskTemplate) != "" {
+		old, _ := c.APIClient.ServiceInspect(ctx, id, client.ServiceInspectOptions{}) // the update reports an error
+		if err := c.checkLevel(ctx, &old.Service.Spec.TaskTemplate, &o.Spec.TaskTemplate); err != nil {
+			return client.ServiceUpdateResult{}, err
+		}
+	}
+
 	updated, err := c.APIClient.ServiceUpdate(ctx, id, o)
 	if err == nil {
 		c.changed = append(c.changed, id)
 	}
 	return updated, err
+}
+
+// checkLevel refuses a template that adds a setting for which a manager is too old.
+func (c *serviceClient) checkLevel(ctx context.Context, old, template *swarm.TaskSpec) (err error) {
+	if feature := cluster.FindAddedFeature(old, template); feature != "" {
+		_, err = daemon.CheckLevel4(ctx, c.cli, feature)
+	}
+	return err
 }
 
 // checkRemovals makes --secret-rm and --config-rm accept IDs and reject what the service does not use. docker/cli

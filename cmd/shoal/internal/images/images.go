@@ -82,6 +82,9 @@ func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err 
 func runList(ctx context.Context, cli command.Cli, format string) error {
 	var all []shoalapi.SwarmImage
 	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, maxListSize, &all)
+	if errdefs.IsNotFound(err) {
+		return errors.New("the daemon's version keeps no images for the swarm: run 'shoal upgrade'")
+	}
 	if err != nil {
 		return err
 	}
