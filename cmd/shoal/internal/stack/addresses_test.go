@@ -38,7 +38,10 @@ func TestAddressesOfAService(t *testing.T) {
 	s := &swarm.Service{}
 	s.Spec.Name = "web"
 	s.Spec.Labels = map[string]string{cluster.LabelPublishAddress + ".5432": "10.0.0.1"}
-	s.Endpoint.Ports = []swarm.PortConfig{{TargetPort: 80, PublishedPort: 8080}, {TargetPort: 5432, PublishedPort: 5432}}
+	s.Endpoint.Ports = []swarm.PortConfig{
+		{TargetPort: 80, PublishedPort: 8080},
+		{TargetPort: 5432, PublishedPort: 5432},
+	}
 
 	task := swarm.Task{NodeID: "n"}
 	task.Status.State = swarm.TaskStateRunning

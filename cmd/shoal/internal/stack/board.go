@@ -101,15 +101,15 @@ func (b *board) showSilence() {
 	}
 }
 
-// showCopying names the images that lack a second copy.
-func (b *board) showCopying(images []string) {
-	if b == nil || len(images) == 0 {
+// showCopying says which images lack a second copy, if any do.
+func (b *board) showCopying(status string) {
+	if b == nil || status == "" {
 		return
 	}
 	if b.copying == nil {
-		b.copying = b.printer.StartQuietly("Copying to a second node")
+		b.copying = b.printer.StartQuietly("Second copy")
 	}
-	b.copying.Status("%s", listNames(images))
+	b.copying.Status("%s", status)
 }
 
 // close removes the rows that are left.

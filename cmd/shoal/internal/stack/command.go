@@ -32,8 +32,8 @@ func newDeployCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "deploy [OPTIONS]",
 		Short: "Build and deploy the Compose file of this folder",
-		Long: `Deploy the Compose file of this folder as a stack: build its images on the swarm,
-show the plan, wait until all services run, and print their addresses.
+		Long: `Deploy the Compose file of this folder as a stack: build its images on the
+swarm, show the plan, wait until all services run, and print their addresses.
 
 Files and name are found as Compose finds them. The exit code is 0 only if all
 services have converged.`,
@@ -47,7 +47,7 @@ services have converged.`,
 	flags.StringP("project-name", "p", "", "Name of the stack (default the file's name key, or the folder's name)")
 	flags.Bool("with-registry-auth", true, "Send the logins that this client has to the nodes")
 	flags.Bool("prune", false, "Remove the services that are not in the files")
-	flags.String("resolve-image", resolveChanged, `When to ask the registry for a digest ("always", "changed", "never")`)
+	flags.String("resolve-image", resolveChanged, `When to query the registry ("always", "changed", "never")`)
 	flags.BoolP("detach", "d", false, "Exit without waiting for the stack to converge")
 	flags.BoolP("quiet", "q", false, "Print only warnings and errors")
 
@@ -98,7 +98,8 @@ func checkDeployFlags(flags *pflag.FlagSet) error {
 	case isSet(flags, "wait") && timeoutOf(flags) <= 0:
 		return errNoTimeout
 	case isSet(flags, "plan") && readsStdin && !isSet(flags, "dry-run"):
-		return errors.New("--plan cannot read the Compose file from standard input, which it needs for the confirmation")
+		return errors.New("--plan cannot read the Compose file from standard input, " +
+			"which it needs for the confirmation")
 	case isSet(flags, "watch") && (readsStdin || isSet(flags, "plan")):
 		return errors.New("--watch deploys without you, so it takes neither --plan nor a file from standard input")
 	}

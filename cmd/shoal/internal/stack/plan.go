@@ -68,14 +68,16 @@ func (d *deployment) checkPlan() error {
 		dryrun.PrintOutline(d.cli.Out(), changes)
 	}
 	if left := d.leftovers(); len(left) > 0 && !isSet(d.flags, "prune") {
-		d.progress.Printf("%s", progress.Wrap("Not part of this deploy, and kept without --prune: "+listNames(left), "  "))
+		line := "Not part of this deploy, and kept without --prune: " + listNames(left)
+		d.progress.Printf("%s", progress.Wrap(line, "  "))
 	}
 	return nil
 }
 
 // confirmPlan shows the whole plan, and returns an error unless the user agrees.
 func (d *deployment) confirmPlan() error {
-	changes, err := d.cli.DryRun(d.cmd, nil, func(cmd *cobra.Command, _ []string) error { return d.apply(cmd.Context()) })
+	apply := func(cmd *cobra.Command, _ []string) error { return d.apply(cmd.Context()) }
+	changes, err := d.cli.DryRun(d.cmd, nil, apply)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,7 +65,8 @@ func (r *rollout) await(ctx context.Context, timeout time.Duration) error {
 		fmt.Fprintln(r.cli.Err(), "Interrupted: the swarm has all changes, and goes on rolling them out.")
 		return err
 	case !r.silentSince.IsZero():
-		return fmt.Errorf("lost sight of stack %[1]s: %[2]w\nThe swarm has all changes, and goes on rolling them out.\n"+
+		return fmt.Errorf("lost sight of stack %[1]s: %[2]w\n"+
+			"The swarm has all changes, and goes on rolling them out.\n"+
 			"To follow it, deploy again, or: shoal stack ps %[1]s", r.stack, err)
 	}
 
@@ -177,26 +179,30 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 	}
 
 	var single []string
+	var problem string // the daemon's words on the first of them
 	err := poll(ctx, pollInterval, func() (bool, error) {
 		var images []shoalapi.SwarmImage
 		if _, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, maxListSize, &images); err != nil {
 			return false, r.bearSilence(ctx, err)
 		}
 
-		single, r.silentSince = nil, time.Time{}
+		single, problem, r.silentSince = nil, "", time.Time{}
 		for _, image := range images {
 			if used[image.ID] && image.Copies < min(safeCopies, image.WantedCopies) {
 				repository, _, _ := strings.Cut(image.Reference, "@")
 				single = append(single, repository)
+				problem = cmp.Or(problem, image.Problem)
 			}
 		}
 
-		r.board.showCopying(single)
+		r.board.showCopying(cmp.Or(problem, listNames(single)))
 		return len(single) == 0, nil
 	})
 	if err != nil && ctx.Err() != nil && len(single) > 0 {
-		return fmt.Errorf("its services run, but no second node has %s: %w; see: shoal image ls --swarm",
-			listNames(single), err)
+		if problem != "" {
+			fmt.Fprintln(r.cli.Err(), progress.Wrap(problem, "  "))
+		}
+		return fmt.Errorf("its services run, but no second node has %s: %w", listNames(single), err)
 	}
 	return err
 }
