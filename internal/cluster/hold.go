@@ -69,7 +69,9 @@ func (s *Service) Templates() []*swarm.TaskSpec {
 }
 
 // IsReverted reports whether a held service has been given its template in force again.
-func (s *Service) IsReverted() bool { return s.PreviousSpec != nil && SameTemplate(s.PreviousSpec, &s.Spec) }
+func (s *Service) IsReverted() bool {
+	return s.PreviousSpec != nil && SameTemplate(s.PreviousSpec, &s.Spec)
+}
 
 // SameTemplate reports whether the tasks of two specs have the same template. The settings of volumes do not count.
 func SameTemplate(a, b *swarm.ServiceSpec) bool {

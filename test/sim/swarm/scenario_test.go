@@ -8,14 +8,29 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 )
+
+// inBubble runs fn in a new synctest bubble. yamux keeps timers in a global sync.Pool; two garbage collections empty
+// it, so that no timer from an earlier bubble is reused.
+func inBubble(t *testing.T, fn func(*testing.T)) {
+	runtime.GC()
+	runtime.GC()
+
+	done := make(chan struct{})
+	defer close(done)
+	go watchForStoppedClock(done)
+
+	synctest.Test(t, fn)
+}
 
 // advanceTime advances the bubble's clock.
 func advanceTime(d time.Duration) { time.Sleep(d) }

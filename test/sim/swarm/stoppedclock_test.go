@@ -5,23 +5,8 @@ package swarm
 import (
 	"regexp"
 	"runtime"
-	"testing"
-	"testing/synctest"
 	"time"
 )
-
-// inBubble runs fn in a new synctest bubble. yamux keeps timers in a global sync.Pool; two garbage collections empty
-// it, so that no timer from an earlier bubble is reused.
-func inBubble(t *testing.T, fn func(*testing.T)) {
-	runtime.GC()
-	runtime.GC()
-
-	done := make(chan struct{})
-	defer close(done)
-	go watchForStoppedClock(done)
-
-	synctest.Test(t, fn)
-}
 
 // watchForStoppedClock panics if the bubble hangs, until done is closed. Its clock stands still while a goroutine waits
 // for a sync.Mutex, and so for ever if the mutex's holder waits for time to pass.
