@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httputil"
+	"strings"
 
 	"github.com/moby/moby/api/types"
 )
@@ -16,6 +17,13 @@ func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "node", "node"
 			p.Out.URL.Path, p.Out.URL.RawPath = path, ""
+
+			// The proxy has dropped those that the caller names in Connection. Ours may say who that caller is.
+			for name, values := range p.In.Header {
+				if strings.HasPrefix(name, "Shoal-") {
+					p.Out.Header[name] = values
+				}
+			}
 		},
 		Transport:      transport,
 		FlushInterval:  -1,

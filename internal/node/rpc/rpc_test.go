@@ -30,3 +30,19 @@ func (t redirectTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.URL.Host = strings.TrimPrefix(t.to, "http://")
 	return http.DefaultTransport.RoundTrip(r)
 }
+
+// A manager tells the leader by a header for which worker it asks. Without it, the request passes for its own.
+func TestAProxysCallerCannotHaveHeadersDropped(t *testing.T) {
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = w.Write([]byte(r.Header.Get("Shoal-Fetcher")))
+	}))
+	defer srv.Close()
+
+	r, w := httptest.NewRequest(http.MethodPost, "/x", nil), httptest.NewRecorder()
+	r.Header.Set("Connection", "shoal-fetcher")
+	r.Header.Set("Shoal-Fetcher", "worker")
+	NewProxy(redirectTransport{srv.URL}, "/x").ServeHTTP(w, r)
+	if got := w.Body.String(); got != "worker" {
+		t.Errorf("the header arrived as %q, want worker", got)
+	}
+}
