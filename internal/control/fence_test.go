@@ -131,15 +131,51 @@ func TestFenceAroundImageMounts(t *testing.T) {
 		w.put(store.Create(&cluster.Image{ID: "sha256:" + strings.Repeat(digit, 64), Stack: stack}))
 	}
 
+	w.finishUpgrade()
+	w.want(w.deploy(w.anna, "shop_web", mountingImage("1")), "")
+	w.want(w.deploy(w.anna, "shop_web", mountingImage("2")), "is not the stack's")
+	w.want(w.deploy(w.anna, "shop_web", mountingImage("3")), "is not the stack's")
+}
+
+func (w *twoStacks) finishUpgrade() {
 	node, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
 	node, sw := cluster.ShallowCopy(node), cluster.ShallowCopy(w.store.Snapshot().Swarm())
 	node.Level, sw.Level = cluster.Level, cluster.Level4
 	w.put(store.PutBoth(node))
 	w.put(store.PutBoth(sw))
+}
 
-	w.want(w.deploy(w.anna, "shop_web", mountingImage("1")), "")
-	w.want(w.deploy(w.anna, "shop_web", mountingImage("2")), "is not the stack's")
-	w.want(w.deploy(w.anna, "shop_web", mountingImage("3")), "is not the stack's")
+func TestOperatorCannotNameAnotherStacksImageByItsID(t *testing.T) {
+	w := newTwoStacks(t)
+	w.finishUpgrade()
+	own, other := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
+	w.put(store.Create(&cluster.Image{ID: own, Stack: "shop"}))
+	w.put(store.Create(&cluster.Image{ID: other, Stack: "bank"}))
+
+	running := func(image string) string { return onContainer(fmt.Sprintf(`"Image":%q`, image)) }
+	for _, image := range []string{other, "sha256:22", "222", "app@" + other} {
+		step := label(cluster.LabelPreStart, fmt.Sprintf(`[{"image":%q}]`, image))
+		w.want(w.deploy(w.anna, "shop_web", running(image)), "is not the stack's")
+		w.want(w.deploy(w.anna, "shop_web", onContainer(step)), "is not the stack's")
+	}
+	for _, image := range []string{own, "db", "222:1"} {
+		w.want(w.deploy(w.anna, "shop_web", running(image)), "")
+	}
+}
+
+// An admin takes a service's privileges away, but a step holds the update. Its tasks still get the earlier template.
+func TestTheFenceCoversTheTemplateInForce(t *testing.T) {
+	w := newTwoStacks(t)
+	w.finishUpgrade()
+	step := onContainer(label(cluster.LabelPreStart, `[{"command":["migrate"]}]`))
+	w.want(w.deploy(w.root, "shop_agent", label(cluster.LabelPrivileged, "true"), mountingSecret("shop_own"),
+		withVolume("shop_data", "")), "")
+	w.want(w.deploy(w.root, "shop_agent", step), "")
+
+	w.want(errorOf(w.RotateSecret(w.anna, "shop_own", []byte("script"))), "privileges")
+	w.want(w.deploy(w.anna, "shop_agent", step, `"UpdateConfig":{"FailureAction":"rollback"}`), "privileges")
+	w.want(w.deploy(w.anna, "shop_web", withVolume("shop_data", "")), "shop_data")
+	w.want(w.deploy(w.anna, "shop_agent", step, `"Mode":{"Replicated":{"Replicas":2}}`), "")
 }
 
 func mountingSecret(name string) string {

@@ -178,17 +178,25 @@ func hasDriver(m mount.Mount) bool {
 // its options are, and a privileged service may run what it finds there.
 func (f fence) checkOtherUsers(volume string) error {
 	for s := range store.List[*cluster.Service](f.snap) {
-		for _, m := range containerOf(&s.Spec).Mounts {
-			if m.Type != mount.TypeVolume || !mayBeSameVolume(m.Source, volume) || isShared(volumeOptionsOf(m).Labels) {
-				continue
-			}
+		inForce, _ := s.InForce()
+		if err := cmp.Or(f.checkOtherUser(s, volume), f.checkOtherUser(inForce, volume)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
-			if hasDriver(m) || f.owns(s.Spec.Labels) && checkHostAccess(&s.Spec) != nil {
-				return fmt.Errorf("volume %q is also mounted by a service with access to its node", volume)
-			}
-			if _, stack := s.Subject(); stack != "" && stack != f.stack && strings.HasPrefix(m.Source, stack+"_") {
-				return fmt.Errorf("volume %q belongs to another stack", volume)
-			}
+func (f fence) checkOtherUser(s *cluster.Service, volume string) error {
+	for _, m := range containerOf(&s.Spec).Mounts {
+		if m.Type != mount.TypeVolume || !mayBeSameVolume(m.Source, volume) || isShared(volumeOptionsOf(m).Labels) {
+			continue
+		}
+
+		if hasDriver(m) || f.owns(s.Spec.Labels) && checkHostAccess(&s.Spec) != nil {
+			return fmt.Errorf("volume %q is also mounted by a service with access to its node", volume)
+		}
+		if _, stack := s.Subject(); stack != "" && stack != f.stack && strings.HasPrefix(m.Source, stack+"_") {
+			return fmt.Errorf("volume %q belongs to another stack", volume)
 		}
 	}
 	return nil

@@ -110,7 +110,7 @@ func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
 func (f fence) checkRecord(e store.Event) error {
 	switch o := cmp.Or(e.New, e.Old).(type) {
 	case *cluster.Service:
-		return f.checkService(specOf(e.Old), specOf(e.New))
+		return cmp.Or(f.checkService(specOf(e.Old), specOf(e.New)), f.checkHeld(e))
 	case *cluster.Network:
 		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels), checkNetworkOptions(o))
 	case *cluster.Secret:
@@ -159,6 +159,21 @@ func (f fence) checkService(old, spec *swarm.ServiceSpec) error {
 	}
 
 	return f.checkAdditions(cmp.Or(old, &swarm.ServiceSpec{}), spec)
+}
+
+// checkHeld keeps a service outside the fence while a hold keeps such a spec in force. A rotation rewrites that spec,
+// and a failed step rolls back to it.
+func (f fence) checkHeld(e store.Event) error {
+	old, _ := e.Old.(*cluster.Service)
+	s, _ := e.New.(*cluster.Service)
+	if old == nil || old.Held == nil || old.PreviousSpec == nil {
+		return nil
+	}
+	if s != nil && sameButForScale(old.Spec, s.Spec) && sameEncoding(old.PreviousSpec, s.PreviousSpec) {
+		return nil
+	}
+
+	return f.checkConfined(old.PreviousSpec)
 }
 
 func sameButForScale(a, b swarm.ServiceSpec) bool {
