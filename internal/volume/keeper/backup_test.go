@@ -190,6 +190,8 @@ func TestNoBackupWithoutItsDump(t *testing.T) {
 	}
 
 	wantFailure("", "no task runs")
+	must(t, p.a.run("pg.run", "db"))
+	wantFailure("pg", "no task of service pg runs") // a one-off command is not the database
 	must(t, p.a.run("pg", "db"), p.a.run("web", "db"), p.a.run("plain", "db"))
 	wantFailure("", "pg and web share")
 	p.exitCode.Store(2)

@@ -95,6 +95,9 @@ func (b *backupMaker) findBeforeContainer(ctx context.Context, local volume.Info
 		if err != nil || !c.State.Running || c.Config.Labels[labelTaskID] == "" {
 			continue
 		}
+		if c.Config.Labels[cluster.LabelSide] != "" { // it has the service's name, but does not run its program
+			continue
+		}
 
 		service, stack := c.Config.Labels[labelServiceName], c.Config.Labels[cluster.LabelStack]
 		if wanted == "" || service == wanted || service == stack+"_"+wanted {

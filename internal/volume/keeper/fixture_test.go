@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -312,7 +313,8 @@ func (n *testNode) Inspect(_ context.Context, name string) (*container.InspectRe
 
 	c.Config = &container.Config{}
 	if name != "plain" {
-		c.Config.Labels = map[string]string{labelTaskID: name, labelServiceName: name}
+		service, side, _ := strings.Cut(name, ".")
+		c.Config.Labels = map[string]string{labelTaskID: name, labelServiceName: service, cluster.LabelSide: side}
 	}
 	return c, nil
 }
