@@ -45,13 +45,19 @@ func (g *Group) Add(t *cluster.Task) {
 		g.services = append(g.services, svc)
 	}
 
-	next := NextTask(svc, t.Slot)
+	inForce, _ := svc.InForce()
+	next := NextTask(inForce, t.DataSlot())
 	known := slices.ContainsFunc(g.Tasks, func(other *cluster.Task) bool { return slotOf(other) == slotOf(t) })
 	if !known && g.homes.wanted[slotOf(t)] {
 		g.Tasks = append(g.Tasks, next)
 	}
 
-	for _, name := range Names(next) {
+	names := Names(next)
+	if inForce != svc {
+		names = slices.Concat(names, Names(NextTask(svc, t.DataSlot())))
+	}
+
+	for _, name := range names {
 		if v := g.homes.At(g.Home(), name); v != nil && HoldsData(v) {
 			g.addVolume(v)
 		}

@@ -213,10 +213,24 @@ func Uses(snap *store.Snapshot, v *cluster.Volume) []*cluster.Task {
 			continue
 		}
 
-		if t := NextTask(svc, u.Slot); slices.Contains(Names(t), v.Name) {
+		if t := nextTaskWith(svc, u.Slot, v.Name); t != nil {
 			tasks = append(tasks, t)
 		}
 	}
 
 	return tasks
+}
+
+// nextTaskWith returns the slot's next task if that mounts the named volume, or nil. A held service needs the volumes
+// of both its templates.
+func nextTaskWith(svc *cluster.Service, slot int, name string) *cluster.Task {
+	if t := NextTask(svc, slot); slices.Contains(Names(t), name) {
+		return t
+	}
+
+	inForce, _ := svc.InForce()
+	if t := NextTask(inForce, slot); inForce != svc && slices.Contains(Names(t), name) {
+		return t
+	}
+	return nil
 }

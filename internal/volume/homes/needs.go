@@ -60,7 +60,7 @@ func isAwaited(snap *store.Snapshot, v *cluster.Volume) bool {
 func IsInUse(snap *store.Snapshot, v *cluster.Volume) bool {
 	return slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool {
 		svc, ok := snap.ServiceByName(u.Service)
-		return ok && slices.Contains(Names(NextTask(svc, u.Slot)), v.Name)
+		return ok && nextTaskWith(svc, u.Slot, v.Name) != nil
 	})
 }
 
