@@ -143,7 +143,11 @@ func workOf(snap *store.Snapshot, nodeID string) iter.Seq2[string, *swarm.TaskSp
 
 			for _, t := range homes.TasksWith(snap, v.Home, v.Name) {
 				svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-				if ok && homes.IsLive(t) && !yield(svc.ID, &svc.Spec.TaskTemplate) {
+				if !ok || !homes.IsLive(t) {
+					continue
+				}
+
+				if svc, _ = svc.InForce(); !yield(svc.ID, &svc.Spec.TaskTemplate) {
 					return
 				}
 			}

@@ -208,3 +208,32 @@ func TestAnUpgradedSwarmSharesNothing(t *testing.T) {
 		t.Errorf("it has written %v", got)
 	}
 }
+
+func TestTheTargetOfAMoveGetsTheImageInForce(t *testing.T) {
+	r := newRecords(t)
+	r.addImage("a")
+	r.addService("db", swarmApp, "a")
+	r.create(&cluster.Volume{ID: "v", Name: "data", Home: "a", Moving: &cluster.VolumeMove{To: "b"}})
+	change(r, "db.a", func(t *cluster.Task) {
+		t.DesiredState = swarm.TaskStateRunning
+		t.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
+	})
+	r.want("the target", true, "b", sourcesRequest{Ref: swarmApp})
+
+	change(r, "db", func(s *cluster.Service) {
+		s.Held, s.PreviousSpec = &cluster.Hold{Failed: true}, new(s.Spec)
+		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "db:2"}
+	})
+	r.want("the target, while the service is held", true, "b", sourcesRequest{Ref: swarmApp})
+}
+
+// A worker may ask for any digest of its task's repository.
+func TestTheLeadersLinesAreBounded(t *testing.T) {
+	l := NewLeader(nil, nil)
+	for i := range maxLines + 10 {
+		l.withLine(fmt.Sprint("app@", i), func(*line) {})
+	}
+	if len(l.lines) != maxLines || len(l.usedAt) != maxLines {
+		t.Errorf("got %d lines and %d times, want %d", len(l.lines), len(l.usedAt), maxLines)
+	}
+}

@@ -24,6 +24,8 @@ const (
 	grantsTimeout = 1500 * time.Millisecond
 	// lineLifetime is how long the leader remembers a line that nobody has joined or left.
 	lineLifetime = time.Hour
+	// maxLines bounds their number. A line that is dropped costs a search of the records, or a pull from the registry.
+	maxLines = 10_000
 	// proofTimeout bounds the write of a proof.
 	proofTimeout = 10 * time.Second
 )
@@ -131,11 +133,24 @@ func (l *Leader) withLine(ref string, f func(*line)) {
 
 	key := lineKey(ref)
 	if l.lines[key] == nil {
+		l.makeRoom()
 		l.lines[key] = newLine()
 	}
 
 	l.usedAt[key] = time.Now()
 	f(l.lines[key])
+}
+
+// makeRoom drops any line if there are maxLines. The caller must hold l.mu.
+func (l *Leader) makeRoom() {
+	for key := range l.lines {
+		if len(l.lines) < maxLines {
+			return
+		}
+
+		delete(l.lines, key)
+		delete(l.usedAt, key)
+	}
 }
 
 // wish is a node's request for sources, which has been allowed.
