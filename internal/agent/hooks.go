@@ -153,10 +153,11 @@ func (o *outputTail) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// lastLine returns the last line, fit for a terminal.
 func (o *outputTail) lastLine() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	text := strings.TrimSpace(strings.ToValidUTF8(string(o.tail), ""))
-	return text[strings.LastIndexByte(text, '\n')+1:]
+	return cluster.AlertText(text[strings.LastIndexByte(text, '\n')+1:])
 }

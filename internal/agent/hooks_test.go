@@ -34,7 +34,7 @@ func (e *hookEngine) StartExec(ctx context.Context, id string, o engine.ExecStar
 	e.startedMu.Unlock()
 
 	streams, _ := o.Open()
-	fmt.Fprint(streams.Stderr, "first\nlast\n")
+	fmt.Fprint(streams.Stderr, "first\nlast\x1b\a\n")
 
 	duration, _ := time.ParseDuration(strings.Fields(id)[0])
 	select {

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -27,12 +28,15 @@ const (
 	maxKeepRetry = time.Minute
 	// imageReportTimeout bounds one report.
 	imageReportTimeout = 10 * time.Second
+	// releaseTimeout bounds the release of one image, during which no assignment is followed.
+	releaseTimeout = time.Minute
 )
 
 // imageKeeper keeps the swarm's images that are assigned to the node, and reports which of them are whole.
 //
-// An image that a manager withdraws is released at once. One that a new session merely leaves out is kept for
-// [cluster.ImageGrace]: the swarm may have been restored from a backup, and may yet ask for it.
+// An image that a manager withdraws from a keeper is released at once. Any other is kept for [cluster.ImageGrace]. If a
+// new session leaves it out, the swarm may have been restored from a backup, and may yet ask for it. If it was only
+// sought, the swarm has no more than another node's word for one copy.
 type imageKeeper struct {
 	engine  engine.KeptImages
 	fetch   engine.FetchFunc
@@ -121,28 +125,31 @@ func (k *imageKeeper) run(ctx context.Context) error {
 		k.newSession = false
 		k.mu.Unlock()
 
-		withdrawn := k.startAndStop(ctx, running, assigned)
-		graceEnd := time.Now()
-		if newSession {
-			withdrawn, graceEnd = k.listKept(ctx), graceEnd.Add(cluster.ImageGrace)
-		}
-
-		for _, id := range withdrawn {
-			if _, known := releaseAt[id]; !known {
-				releaseAt[id] = graceEnd
+		graceEnd := time.Now().Add(cluster.ImageGrace)
+		for _, img := range k.startAndStop(ctx, running, assigned) {
+			releaseAt[img.Root.Digest] = graceEnd
+			if img.Keep && !newSession {
+				releaseAt[img.Root.Digest] = time.Now()
 			}
 		}
+
+		if newSession {
+			for _, id := range k.listKept(ctx) {
+				releaseAt[id] = cmp.Or(releaseAt[id], graceEnd)
+			}
+		}
+
 		maps.DeleteFunc(releaseAt, func(id string, _ time.Time) bool { return running[id] != nil })
 		releaseDue = k.releaseDue(ctx, releaseAt)
 	}
 }
 
-// startAndStop makes running match assigned, and returns the IDs of the images that it has stopped for.
+// startAndStop makes running match assigned, and returns the images that it has stopped for.
 func (k *imageKeeper) startAndStop(
 	ctx context.Context,
 	running map[string]*keptImage,
 	assigned map[string]protocol.KeptImage,
-) (stopped []string) {
+) (stopped []protocol.KeptImage) {
 	for id, img := range running {
 		next, ok := assigned[id]
 		if ok && next.Keep == img.Keep && slices.EqualFunc(next.Parts, img.Parts, sameBlob) {
@@ -156,7 +163,7 @@ func (k *imageKeeper) startAndStop(
 		img.cancel()
 		<-img.done
 		delete(running, id)
-		stopped = append(stopped, id)
+		stopped = append(stopped, img.KeptImage)
 
 		k.mu.Lock()
 		delete(k.whole, id)
@@ -269,7 +276,10 @@ func (k *imageKeeper) releaseDue(ctx context.Context, releaseAt map[string]time.
 		}
 
 		delete(releaseAt, id)
-		if err := k.engine.ReleaseImage(ctx, id); err != nil && ctx.Err() == nil {
+		releaseCtx, cancel := context.WithTimeout(ctx, releaseTimeout)
+		err := k.engine.ReleaseImage(releaseCtx, id)
+		cancel()
+		if err != nil && ctx.Err() == nil {
 			k.log.Warn("cannot release an image that the swarm has given up", "image", id, "error", err)
 			releaseAt[id] = time.Now().Add(maxKeepRetry)
 		}

@@ -50,7 +50,7 @@ type Hook struct {
 // String returns the hook's command, or else its image, on one short line.
 func (h Hook) String() string {
 	const longest = 40
-	words := strings.Fields(strings.Join(h.Command, " "))
+	words := strings.Fields(AlertText(strings.Join(h.Command, " ")))
 	if len(words) == 0 {
 		image, _, _ := strings.Cut(h.Image, "@")
 		return image
