@@ -18,6 +18,7 @@ type dirtyNetworks struct {
 	edge     bool            // its certificates or nodes
 	// volumes is set if a record changed that the nodes' volumes are derived from.
 	volumes bool
+	images  bool // likewise
 }
 
 func networksDirtiedBy(events []store.Event) dirtyNetworks {
@@ -46,6 +47,7 @@ func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cl
 func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.routes = d.routes || routes.Outdates(e)
 	d.volumes = d.volumes || e.Kind == cluster.KindService || e.Kind == cluster.KindNode || e.Kind == cluster.KindSwarm
+	d.images = d.images || e.Kind == cluster.KindImage || e.Kind == cluster.KindNode
 	d.edge = d.edge || e.Kind == cluster.KindCertificate || e.Kind == cluster.KindNode
 
 	switch e.Kind {

@@ -146,7 +146,9 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 	}
 
 	v.volumes = nextVolumes(v.volumes, snap, changed.all || changed.volumes)
-	v.images = nextImages(v.images, snap)
+	if changed.all || changed.images {
+		v.images = nextImages(v.images, snap)
+	}
 
 	edgeChanged := (changed.routes || changed.edge) && (v.edge.config != nil || snap.Edge() != nil)
 	if changed.empty() && !edgeChanged {

@@ -40,14 +40,27 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 
 func affectsImages(snap *store.Snapshot, e store.Event) bool {
 	switch e.Kind {
-	case cluster.KindImage, cluster.KindNode, cluster.KindConfig:
+	case cluster.KindImage, cluster.KindNode:
 		return true
-	case cluster.KindService:
-		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
+	case cluster.KindConfig, cluster.KindService:
+		specChanged := e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
+		return specChanged && (mayUseImages(snap, e.Old) || mayUseImages(snap, e.New))
 	case cluster.KindTask: // a new task uses what its service does
 		old, _ := e.Old.(*cluster.Task)
 		t, _ := e.New.(*cluster.Task)
 		return old != nil && !old.Ended() && (t == nil || t.Ended()) && usesSwarmImage(snap, &old.Spec)
+	}
+	return false
+}
+
+// mayUseImages spares the changes of other services and configs a plan, which reads them all. o may be nil.
+func mayUseImages(snap *store.Snapshot, o cluster.Object) bool {
+	switch o := o.(type) {
+	case *cluster.Config:
+		return o.Spec.Labels[cluster.LabelKeeps] != ""
+	case *cluster.Service:
+		return usesSwarmImage(snap, &o.Spec.TaskTemplate) ||
+			o.PreviousSpec != nil && usesSwarmImage(snap, &o.PreviousSpec.TaskTemplate)
 	}
 	return false
 }

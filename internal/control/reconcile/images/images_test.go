@@ -301,3 +301,20 @@ func (w world) planSafely() error {
 	}
 	return nil
 }
+
+func TestOnlyTheUsersOfImagesCauseAPlan(t *testing.T) {
+	w := newWorld(t, "a")
+	user, other := w.use(), w.Service("other", 1)
+	former := cluster.ShallowCopy(other)
+	former.PreviousSpec = &user.Spec
+	revision := &cluster.Config{}
+	revision.Spec.Labels = map[string]string{cluster.LabelKeeps: imageID}
+
+	for o, want := range map[cluster.Object]int{user: 1, former: 1, revision: 1, other: 0, &cluster.Config{}: 0} {
+		for _, e := range []store.Event{{Kind: o.Kind(), New: o}, {Kind: o.Kind(), Old: o}} {
+			if got := (images.Planner{}).Keys(w.Store.Snapshot(), e); len(got) != want {
+				t.Errorf("%+v: got the keys %v, want %d", o, got, want)
+			}
+		}
+	}
+}
