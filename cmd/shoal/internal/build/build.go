@@ -258,10 +258,9 @@ func (p *Plan) chooseBuilders(j *Job) error {
 // lastBuilder returns the ID of the node that last built an image of the stack for a platform, or "".
 func (p *Plan) lastBuilder(platform string) string {
 	for _, image := range p.images {
-		for _, part := range image.Parts {
-			if image.Builder != "" && platformName(part.Platform) == platform {
-				return part.Node
-			}
+		isBuilder := func(n swarm.Node) bool { return n.ID == image.Builder && platformOf(n) == platform }
+		if slices.ContainsFunc(p.nodes, isBuilder) {
+			return image.Builder
 		}
 	}
 	return ""

@@ -107,7 +107,7 @@ func (s *fakeSwarm) addImage(body io.Reader) shoalapi.SwarmImage {
 	image.Names, image.Sources = add.Names, []string{add.Source}
 	for _, part := range add.Parts {
 		node := s.nodes[slices.IndexFunc(s.nodes, func(n swarm.Node) bool { return n.ID == part.Node })]
-		image.Parts = append(image.Parts, cluster.ImagePart{Node: node.ID, Platform: node.Description.Platform})
+		image.Parts = append(image.Parts, cluster.ImagePart{Platform: node.Description.Platform})
 	}
 
 	s.images = slices.Insert(s.images, 0, image)
@@ -278,4 +278,14 @@ func TestWarningsAboutFiles(t *testing.T) {
 			t.Errorf("got %s, want %s", printed, want)
 		}
 	}
+}
+
+func TestTheNodeWithTheCacheBuildsAgain(t *testing.T) {
+	s := newFakeSwarm(t, "a leader, b manager, c manager", nil)
+	s.refusals = map[string]int{"b": http.StatusTooManyRequests}
+	s.wantBuilders(t, "when the first refuses", "c")
+
+	s.refusals = nil
+	writeFiles(t, map[string]string{"app": "2"})
+	s.wantBuilders(t, "with a changed file", "c")
 }
