@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -43,6 +44,23 @@ func (p *planner) warnAboutData(c *Choice, l *listing) {
 	}
 	if len(found) > 0 {
 		c.warn("%s looks like data, and writes to a copy %s: mount a volume there, or add :ro", listSome(found), fate)
+	}
+}
+
+// warnAboutSecrets warns if a folder's copy would put the file of a secret on the nodes' disks.
+func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
+	var found []string
+	for _, file := range p.stack.SecretFiles {
+		name, err := filepath.Rel(l.Path, file)
+		if name = filepath.ToSlash(name); err == nil && slices.Contains(l.taken, name) {
+			found = append(found, displayName(path.Join(l.Source, name)))
+		}
+	}
+
+	if len(found) > 0 {
+		slices.Sort(found)
+		c.warn("the copy of %s lies unencrypted on the nodes, and holds the secret %s: move that out of the folder",
+			displayName(l.Source), listSome(slices.Compact(found)))
 	}
 }
 

@@ -25,6 +25,8 @@ type Stack struct {
 	Deployed map[string][]mount.Mount
 	// Volumes lists the swarm's volumes, which outlast their services.
 	Volumes []string
+	// SecretFiles has the paths of the files that its secrets are read from.
+	SecretFiles []string
 	// HasNoFolder is set for files from the console. No path of this host may be read for them.
 	HasNoFolder bool
 }
@@ -266,6 +268,7 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 	c.Hash = l.sourceHash
 	describeCopy(c, l.listing)
 	p.warnAboutData(c, l.listing)
+	p.warnAboutSecrets(c, l.listing)
 	return nil
 }
 

@@ -123,6 +123,9 @@ func TestPlan(t *testing.T) {
 		mounts := []mount.Mount{{Target: "/t"}, {Type: mount.TypeVolume, Target: target}}
 		return func(s *Stack) { s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: mounts}} }
 	}
+	withSecret := func(name string) func(*Stack) {
+		return func(s *Stack) { s.SecretFiles = []string{filepath.Join(s.Binds[0].Path, name)} }
+	}
 	leftBehind := func(s *Stack) { s.Volumes = []string{"shop_bind-x"} }
 
 	for _, c := range []struct {
@@ -151,6 +154,8 @@ func TestPlan(t *testing.T) {
 		{"uploads in a volume", "+f +uploads/.gitkeep", ".", withVolumeAt("/t/uploads"), "a=image rw", ""},
 		{"a database's place", "+x/f", "x", func(s *Stack) { s.Binds[0].Target = "/var/lib/x" },
 			"a=image rw", "like data"},
+		{"a secret's file", "x/f x/keys/db", "x:ro", withSecret("keys/db"), "a=image ro", "the secret ./x/keys/db"},
+		{"an ignored secret's file", "+x/f x/a.log", "x", withSecret("a.log"), "a=image rw", ""},
 		{"untracked file", "+f x", "x", nil, "a=image ro", ""},
 		{"a name is no pattern", "+xy x*", "x*", nil, "a=image ro", ""},
 		{"untracked folder", "+f x/f", "x", nil,

@@ -62,6 +62,7 @@ func (d *deployment) describeBinds() files.Stack {
 		Binds:       d.stack.Binds(),
 		Containers:  map[string]swarm.ContainerSpec{},
 		Deployed:    map[string][]mount.Mount{},
+		SecretFiles: d.stack.SecretFiles(),
 		HasNoFolder: d.isBundle,
 	}
 
