@@ -1,4 +1,5 @@
-// Package wait lets time pass for as long as a context allows. It decides no delay and retries nothing.
+// Package wait lets time pass for as long as a context allows, and wakes a loop that waits for work. It decides no
+// delay and retries nothing.
 package wait
 
 import (
@@ -30,5 +31,14 @@ func WithGrace(ctx context.Context, grace time.Duration) (context.Context, conte
 	return longer, func() {
 		stop()
 		cancel()
+	}
+}
+
+// Wake tells a loop that there is work, through a channel of capacity 1. It does not block: wakes that the loop has yet
+// to see count as one.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

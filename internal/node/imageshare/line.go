@@ -3,6 +3,8 @@ package imageshare
 import (
 	"cmp"
 	"slices"
+
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -109,27 +111,17 @@ func (l *line) choose(nodeID, platform string, without, avoid []string) []choice
 
 // compareSources orders two sources for asker, the better first.
 func compareSources(asker, a, b *member, avoid []string) int {
-	order := cmp.Or(
-		falseFirst(slices.Contains(avoid, a.nodeID), slices.Contains(avoid, b.nodeID)),
-		falseFirst(a.readers >= maxReaders, b.readers >= maxReaders),
-		falseFirst(a.zone != asker.zone, b.zone != asker.zone),
-		falseFirst(a.fetches > 0, b.fetches > 0),
+	rank := cmp.Or(
+		order.FalseFirst(slices.Contains(avoid, a.nodeID), slices.Contains(avoid, b.nodeID)),
+		order.FalseFirst(a.readers >= maxReaders, b.readers >= maxReaders),
+		order.FalseFirst(a.zone != asker.zone, b.zone != asker.zone),
+		order.FalseFirst(a.fetches > 0, b.fetches > 0),
 	)
-	if order == 0 && a.fetches == 0 {
-		order = cmp.Compare(a.readers, b.readers)
+	if rank == 0 && a.fetches == 0 {
+		rank = cmp.Compare(a.readers, b.readers)
 	}
 
-	return cmp.Or(order, cmp.Compare(a.position, b.position))
-}
-
-func falseFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case b:
-		return -1
-	}
-	return 1
+	return cmp.Or(rank, cmp.Compare(a.position, b.position))
 }
 
 // end notes that a fetch of the node has ended, with the image or without.

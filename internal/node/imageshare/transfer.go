@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // maxParallelBlobs is the number of blobs that a transfer reads at a time.
@@ -135,7 +136,7 @@ func (t *transfer) rankSources() []*source {
 
 	ranked := slices.Clone(t.sources)
 	slices.SortStableFunc(ranked, func(a, b *source) int {
-		return cmp.Or(falseFirst(a.info.Spare, b.info.Spare), cmp.Compare(a.turns, b.turns))
+		return cmp.Or(order.FalseFirst(a.info.Spare, b.info.Spare), cmp.Compare(a.turns, b.turns))
 	})
 
 	if len(ranked) > 0 && !ranked[0].info.Spare {

@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // Verdict holds the limits that a task's data sets on its placement. The zero value allows any node.
@@ -93,7 +94,7 @@ func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 	own := m.boundVolume(slotOf(t), name)
 	free, taken := m.otherVolumes(t, name, own)
 	slices.SortStableFunc(free, func(a, b *cluster.Volume) int {
-		return cmp.Or(trueFirst(a.Home == near, b.Home == near), b.UsedAt.Compare(a.UsedAt))
+		return cmp.Or(order.TrueFirst(a.Home == near, b.Home == near), b.UsedAt.Compare(a.UsedAt))
 	})
 
 	if own != nil && HoldsData(own) && !m.shouldStopSharing(t, own, free) {
@@ -138,16 +139,6 @@ func (m *Map) shouldStopSharing(t *cluster.Task, own *cluster.Volume, free []*cl
 
 // isInReach reports whether the task could go to the volume's home now.
 func (m *Map) isInReach(t *cluster.Task, v *cluster.Volume) bool { return m.waitReason(t, v) == "" }
-
-func trueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
-}
 
 // belongsTo reports whether the volume holds the service's data. Two services of a stack whose constraints keep them
 // apart cannot have meant to share.

@@ -8,7 +8,6 @@ package authority
 import (
 	"bytes"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -16,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -108,9 +108,6 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 }
 
 func waitingReason(names []string) string {
-	text := fmt.Sprintf("%d nodes have no certificate of the new root yet: ", len(names))
-	if more := len(names) - maxListedNodes; more > 0 {
-		return text + strings.Join(names[:maxListedNodes], ", ") + fmt.Sprintf(" and %d more", more)
-	}
-	return text + strings.Join(names, ", ")
+	return fmt.Sprintf("%d nodes have no certificate of the new root yet: %s",
+		len(names), text.ListSome(names, maxListedNodes))
 }

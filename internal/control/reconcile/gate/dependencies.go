@@ -22,10 +22,11 @@ type Wait struct {
 // must complete and have not. A step also needs the others to meet their conditions with their own new templates: it
 // has one try, and must not meet a database that is being restarted.
 func FindWait(snap *store.Snapshot, s *cluster.Service) Wait {
-	return findWait(snap, s, map[string]bool{})
+	return findWaitOnce(snap, s, map[string]bool{})
 }
 
-func findWait(snap *store.Snapshot, s *cluster.Service, seen map[string]bool) (w Wait) {
+// findWaitOnce notes the services that it visits in seen, so that a cycle of dependencies ends.
+func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool) (w Wait) {
 	seen[s.ID] = true
 	hasSteps := len(stepsOf(s)) > 0
 	for _, d := range s.Dependencies() {
@@ -40,7 +41,7 @@ func findWait(snap *store.Snapshot, s *cluster.Service, seen map[string]bool) (w
 			if target.Held.Failed {
 				w.BlockedBy = cmp.Or(w.BlockedBy, target.Spec.Name)
 			} else if !seen[target.ID] {
-				w.BlockedBy = cmp.Or(w.BlockedBy, findWait(snap, target, seen).BlockedBy)
+				w.BlockedBy = cmp.Or(w.BlockedBy, findWaitOnce(snap, target, seen).BlockedBy)
 			}
 		case (hasSteps || d.MustComplete()) && !serviceSatisfies(snap, target, d.Condition, true):
 			w.For = append(w.For, target.Spec.Name)

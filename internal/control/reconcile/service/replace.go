@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -138,7 +139,7 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 // betterStandIn reports whether t is preferable to other as a stand-in: an up-to-date task wins, then the newer one.
 func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
 	return cmp.Or(
-		compareBool(!b.isOutdated(t), !b.isOutdated(other)),
+		order.FalseFirst(!b.isOutdated(t), !b.isOutdated(other)),
 		t.CreatedAt.Compare(other.CreatedAt),
 		cmp.Compare(t.ID, other.ID),
 	) > 0

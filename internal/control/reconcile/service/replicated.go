@@ -7,6 +7,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -77,12 +78,16 @@ func sortForScaleDown(slots []*slot) []*slot {
 		ranking[i] = ranked{slot: s, running: running}
 	}
 
-	order := func(a, b ranked) int {
-		return cmp.Or(-compareBool(a.running, b.running), cmp.Compare(a.nth, b.nth), cmp.Compare(a.number, b.number))
+	compare := func(a, b ranked) int {
+		return cmp.Or(
+			order.TrueFirst(a.running, b.running),
+			cmp.Compare(a.nth, b.nth),
+			cmp.Compare(a.number, b.number),
+		)
 	}
 
 	// Sort twice: first so that running tasks get the lowest nth on their node, then to take nth into account.
-	slices.SortFunc(ranking, order)
+	slices.SortFunc(ranking, compare)
 
 	onNode := map[string]int{}
 	for i := range ranking {
@@ -94,7 +99,7 @@ func sortForScaleDown(slots []*slot) []*slot {
 		}
 	}
 
-	slices.SortFunc(ranking, order)
+	slices.SortFunc(ranking, compare)
 	out := make([]*slot, len(ranking))
 	for i := range ranking {
 		out[i] = ranking[i].slot

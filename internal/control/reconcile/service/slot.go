@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // slotID identifies a slot within a service: by number, or by node ID if the service is global.
@@ -119,21 +120,10 @@ func (s *slot) findCurrent() *cluster.Task {
 // wins, then the newer one.
 func outranks(a, b *cluster.Task) bool {
 	return cmp.Or(
-		compareBool(a.WantsToRun(), b.WantsToRun()),
+		order.FalseFirst(a.WantsToRun(), b.WantsToRun()),
 		a.CreatedAt.Compare(b.CreatedAt),
 		cmp.Compare(a.ID, b.ID),
 	) > 0
-}
-
-// compareBool orders false before true.
-func compareBool(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
 }
 
 // claimChange returns the change that makes t the slot's current task.
