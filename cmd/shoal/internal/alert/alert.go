@@ -4,9 +4,8 @@
 package alert
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -100,26 +99,17 @@ func (c commands) get(ctx context.Context, path string, out any) (body []byte, e
 
 // change sends spec, then prints name or, if that is empty, the ID in the response.
 func (c commands) change(ctx context.Context, method, path string, spec any, name string) error {
-	body, err := json.Marshal(spec)
-	if err != nil {
-		return err
-	}
-
-	resp, err := daemon.Do(ctx, c.Cli, method, path, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
+	var created shoalapi.Created
+	var out any
 	if name == "" {
-		var created shoalapi.Created
-		if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&created); err != nil {
-			return fmt.Errorf("reading the daemon's response: %w", err)
-		}
-		name = created.ID
+		out = &created
 	}
 
-	_, err = fmt.Fprintln(c.Out(), name)
+	if err := daemon.SendJSON(ctx, c.Cli, method, path, spec, out); err != nil {
+		return err
+	}
+
+	_, err := fmt.Fprintln(c.Out(), cmp.Or(name, created.ID))
 	return err
 }
 

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // sendBufferSize is the size of the pieces in which a context is sent, in bytes.
@@ -125,7 +126,7 @@ func (u *upload) Write(p []byte) (int, error) {
 	u.sent += int64(n)
 	if u.sent-u.shown > sendBufferSize {
 		u.shown = u.sent
-		u.step.Status("sent %s of at most %s", source.FormatSize(u.sent), source.FormatSize(u.tree.Size))
+		u.step.Status("sent %s of at most %s", text.Size(u.sent), text.Size(u.tree.Size))
 	}
 
 	return n, err

@@ -10,7 +10,9 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errhttp"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -23,8 +25,11 @@ func ManagerAnnotations() map[string]string {
 	return map[string]string{"version": "1.24", "swarm": "manager"}
 }
 
-// MaxShortResponse is the read limit, in bytes, for errors and other short responses.
-const MaxShortResponse = 64 << 10
+// The read limits of responses, in bytes.
+const (
+	MaxShortResponse = 64 << 10 // an error, or another whose size does not depend on the swarm's
+	MaxLongResponse  = 64 << 20 // a list
+)
 
 // Do sends a request to the daemon of the current context. Any status other than 200 becomes an error worded like
 // Docker's. On success the caller must close the response body.
@@ -102,3 +107,9 @@ type responseError struct {
 
 func (e responseError) Error() string { return "Error response from daemon: " + e.message }
 func (e responseError) Unwrap() error { return errhttp.ToNative(e.status) }
+
+// LacksRoute reports whether err is the answer of a daemon that is too old to know the request's path. Only the words
+// tell that from a missing object.
+func LacksRoute(err error) bool {
+	return errdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "page not found")
+}

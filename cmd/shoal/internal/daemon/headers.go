@@ -3,6 +3,8 @@ package daemon
 import (
 	"context"
 	"net/http"
+
+	"github.com/docker/cli/cli/command"
 )
 
 type switchKey struct{}
@@ -19,3 +21,13 @@ func AddSwitch(r *http.Request) error {
 	}
 	return nil
 }
+
+// WithHeader returns a Cli whose requests through [Do] have these headers.
+func WithHeader(cli command.Cli, header http.Header) command.Cli { return headerCli{cli, header} }
+
+type headerCli struct {
+	command.Cli
+	header http.Header
+}
+
+func (c headerCli) Header() http.Header { return c.header.Clone() }

@@ -22,7 +22,7 @@ func (c NodeCalls) Close() { c.transport.CloseIdleConnections() }
 
 // Post sends a request without a body, and expects a response without one.
 func (c NodeCalls) Post(ctx context.Context, node, path string) error {
-	resp, err := c.post(ctx, path, http.Header{shoalapi.HeaderNode: {node}}, http.StatusOK)
+	resp, err := c.send(ctx, path, http.Header{shoalapi.HeaderNode: {node}}, http.StatusOK)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (c NodeCalls) Post(ctx context.Context, node, path string) error {
 // Upgrade returns the connection that the route takes over. ctx bounds only the wait for it.
 func (c NodeCalls) Upgrade(ctx context.Context, node, path string) (io.ReadWriteCloser, error) {
 	header := http.Header{shoalapi.HeaderNode: {node}, "Connection": {"Upgrade"}, "Upgrade": {"tcp"}}
-	resp, err := c.post(ctx, path, header, http.StatusSwitchingProtocols)
+	resp, err := c.send(ctx, path, header, http.StatusSwitchingProtocols)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (c NodeCalls) Upgrade(ctx context.Context, node, path string) (io.ReadWrite
 	return conn, nil
 }
 
-func (c NodeCalls) post(ctx context.Context, path string, header http.Header, status int) (*http.Response, error) {
+func (c NodeCalls) send(ctx context.Context, path string, header http.Header, status int) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://shoald"+path, nil)
 	if err != nil {
 		return nil, err

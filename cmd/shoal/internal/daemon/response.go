@@ -86,3 +86,25 @@ func Printable(text string) string {
 		return r
 	}, text)
 }
+
+// SendJSON sends in as JSON, like [Do], and decodes the response into out unless that is nil.
+func SendJSON(ctx context.Context, cli command.Cli, method, path string, in, out any) error {
+	body, err := json.Marshal(in)
+	if err != nil {
+		return err
+	}
+
+	resp, err := Do(ctx, cli, method, path, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+
+	if out == nil {
+		return nil
+	}
+	if err := json.NewDecoder(io.LimitReader(resp.Body, MaxLongResponse)).Decode(out); err != nil {
+		return fmt.Errorf("reading the daemon's response: %w", err)
+	}
+	return nil
+}

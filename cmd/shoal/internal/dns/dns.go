@@ -3,9 +3,7 @@
 package dns
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -90,19 +88,12 @@ func runAdd(ctx context.Context, dockerCLI command.Cli, zone string, flags *pfla
 		return err
 	}
 
-	body, err := json.Marshal(spec)
-	if err != nil {
-		return err
-	}
-
-	const path = shoalapi.PathDNSZones
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
-	if err != nil {
+	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathDNSZones, spec, nil); err != nil {
 		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), spec.Name)
-	return resp.Body.Close()
+	return nil
 }
 
 // fetchSpec returns a zone's settings, which have only a name if the zone is new.

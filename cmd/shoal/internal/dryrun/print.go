@@ -7,16 +7,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
-	// lineWidth is the number of characters at which lines are wrapped.
-	lineWidth = 80
 	// maxValueLength is the number of characters after which a printed value is cut.
 	maxValueLength = 2000
 	// fieldIndent begins the lines below an object's, and wrapIndent their continuations.
@@ -147,26 +145,16 @@ func shorten(value string) string {
 	return string(r)
 }
 
-// printWrapped breaks text at spaces, and a field between the items of its list if it can.
-func printWrapped(w io.Writer, text, indent, nextIndent string) {
-	fits := func(line string) bool { return utf8.RuneCountInString(strings.TrimRight(line, " ")) <= lineWidth }
-
+// printWrapped breaks a message at spaces, and a field between the items of its list if it can.
+func printWrapped(w io.Writer, message, indent, nextIndent string) {
 	var pieces []string
-	for item := range strings.SplitAfterSeq(daemon.Printable(text), ", ") {
-		if indent != nextIndent && fits(nextIndent+item) { // sentences have no indent of their own
+	for item := range strings.SplitAfterSeq(daemon.Printable(message), ", ") {
+		if indent != nextIndent && text.Fits(nextIndent+item) { // sentences have no indent of their own
 			pieces = append(pieces, item)
 		} else {
 			pieces = append(pieces, strings.SplitAfter(item, " ")...)
 		}
 	}
 
-	line := indent
-	for i, piece := range pieces {
-		if i > 0 && !fits(line+piece) {
-			fmt.Fprintln(w, strings.TrimRight(line, " "))
-			line = nextIndent
-		}
-		line += piece
-	}
-	fmt.Fprintln(w, line)
+	fmt.Fprintln(w, text.Fill(pieces, indent, nextIndent))
 }

@@ -1,10 +1,8 @@
 package edge
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -74,17 +72,9 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
-	body, err := json.Marshal(spec)
-	if err != nil {
+	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathEdgeEnable, spec, nil); err != nil {
 		return err
 	}
-
-	const path = shoalapi.PathEdgeEnable
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	resp.Body.Close()
 
 	return reportStart(ctx, dockerCLI, spec)
 }

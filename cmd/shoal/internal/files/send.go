@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -111,7 +112,7 @@ func (s Sender) send(ctx context.Context, c *Choice) (string, error) {
 	}
 
 	onProgress := func(sent int64) error {
-		step.Status("%s of %s", source.FormatSize(min(sent, img.layer.Size)), source.FormatSize(img.layer.Size))
+		step.Status("%s of %s", text.Size(min(sent, img.layer.Size)), text.Size(img.layer.Size))
 		return nil
 	}
 	if err := load(ctx, s.Cli, img, onProgress); err != nil {

@@ -176,7 +176,7 @@ func (s *section) fetch(ctx context.Context, cli command.Cli, name string, from,
 	}
 
 	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathMetrics+"?"+query.Encode(), maxResponse, &s.Result)
-	if err != nil && strings.HasSuffix(err.Error(), "page not found") {
+	if daemon.LacksRoute(err) {
 		return errors.New("this daemon keeps no metrics history: upgrade it, or ask a manager with a newer Shoal")
 	}
 

@@ -10,6 +10,8 @@ import (
 
 	"github.com/docker/cli/cli/command"
 	"golang.org/x/term"
+
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 )
 
 const (
@@ -59,7 +61,7 @@ func (p *prompter) confirm(ctx context.Context, question string) error {
 		fmt.Fprintln(p.streams.Out())
 	}
 
-	if answer := strings.ToLower(strings.TrimSpace(answer)); err != nil || answer == "y" || answer == "yes" {
+	if err != nil || prompt.IsYes(answer) {
 		return err
 	}
 
@@ -72,7 +74,7 @@ func (p *prompter) readLine(ctx context.Context) (string, error) {
 		p.lines = bufio.NewScanner(io.LimitReader(p.streams.In(), maxAnswerSize))
 	}
 
-	return awaitInput(ctx, func() (string, error) {
+	return prompt.Await(ctx, func() (string, error) {
 		p.lines.Scan()
 		return strings.TrimPrefix(p.lines.Text(), "\ufeff"), p.lines.Err()
 	})
@@ -86,27 +88,8 @@ func (p *prompter) readHidden(ctx context.Context) (string, error) {
 	}
 	defer term.Restore(fd, state) // ReadPassword does not return on Ctrl-C
 
-	return awaitInput(ctx, func() (string, error) {
+	return prompt.Await(ctx, func() (string, error) {
 		password, err := term.ReadPassword(fd)
 		return string(password), err
 	})
-}
-
-// awaitInput returns the result of read. If ctx ends first, read is abandoned: standard input cannot be interrupted,
-// and the process is about to exit.
-func awaitInput(ctx context.Context, read func() (string, error)) (string, error) {
-	var text string
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		text, err = read()
-		done <- err
-	}()
-
-	select {
-	case err := <-done:
-		return text, err
-	case <-ctx.Done():
-		return "", ctx.Err()
-	}
 }

@@ -5,9 +5,7 @@
 package rotate
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -131,20 +129,10 @@ func labelsOf(ctx context.Context, api client.APIClient, kind, id string) map[st
 }
 
 func requestRotation(ctx context.Context, dockerCLI command.Cli, path string, data []byte) (*shoalapi.Rotation, error) {
-	body, err := json.Marshal(shoalapi.RotateRequest{Data: data})
-	if err != nil {
-		return nil, err
-	}
-
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-
 	var r shoalapi.Rotation
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseSize)).Decode(&r); err != nil {
-		return nil, fmt.Errorf("reading the daemon's response: %w", err)
+	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, shoalapi.RotateRequest{Data: data}, &r)
+	if err != nil {
+		return nil, err
 	}
 
 	return &r, nil

@@ -5,7 +5,6 @@
 package secretcommand
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -20,6 +19,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -40,7 +40,7 @@ type Runner struct {
 	AllowAll   bool      // ask nothing, and remember nothing
 	AllowedDir string    // holds the remembered answers
 	Terminal   io.Reader // the input of questions and commands; nil if no person is there
-	Stderr     io.Writer // takes questions, and what commands have to say
+	Stderr     io.Writer // takes questions, and the commands' own messages
 }
 
 // Run returns the output of each command, by secret.
@@ -83,11 +83,11 @@ func (r Runner) checkAllowed(ctx context.Context, c compose.SecretCommand) error
 	fmt.Fprintf(r.Stderr, "%s: secret %s comes from a command:\n    %s\n",
 		c.Position, quote(c.Secret), quote(c.Args...))
 	fmt.Fprintf(r.Stderr, "Run it in %s, now and at later deploys? [y/N] ", quote(c.Dir))
-	if !r.readYes(ctx) {
-		return errors.Join(context.Cause(ctx), errors.New("the command was not allowed; nothing has changed"))
+	if yes, err := prompt.ReadYes(ctx, r.Terminal); !yes {
+		return errors.Join(err, errors.New("the command was not allowed; nothing has changed"))
 	}
 
-	// The command's words may hold a token, so the file says only what it is for.
+	// The command's words may hold a token, so the file names only the secret and the folder.
 	err := os.MkdirAll(r.AllowedDir, 0o700)
 	if err == nil {
 		err = os.WriteFile(answerFile, fmt.Appendf(nil, "secret %s in %s\n", c.Secret, c.Dir), 0o600)
@@ -97,22 +97,6 @@ func (r Runner) checkAllowed(ctx context.Context, c compose.SecretCommand) error
 	}
 
 	return nil
-}
-
-// readYes reads an answer. If ctx ends first, the read is abandoned, since the process is about to exit.
-func (r Runner) readYes(ctx context.Context) bool {
-	answer := make(chan string, 1)
-	go func() {
-		line, _ := bufio.NewReader(r.Terminal).ReadString('\n') // a terminal gives one line at a time
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-
-	select {
-	case line := <-answer:
-		return line == "y" || line == "yes"
-	case <-ctx.Done():
-		return false
-	}
 }
 
 func (r Runner) readOutput(ctx context.Context, c compose.SecretCommand) ([]byte, error) {

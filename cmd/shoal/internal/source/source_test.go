@@ -37,7 +37,7 @@ func newFolder(t *testing.T) string {
 	return dir
 }
 
-func scan(t *testing.T, dir string) *Tree {
+func mustScan(t *testing.T, dir string) *Tree {
 	t.Helper()
 	tree, err := Scan(t.Context(), dir, nil, 1<<30)
 	check(t, err)
@@ -52,7 +52,7 @@ func hashOf(t *testing.T, tree *Tree) string {
 }
 
 func TestHashCoversAllButTimesAndThePlace(t *testing.T) {
-	before := hashOf(t, scan(t, newFolder(t)))
+	before := hashOf(t, mustScan(t, newFolder(t)))
 	for name, change := range map[string]func() error{
 		"time":      func() error { return os.Chtimes("app", time.Unix(1, 0), time.Unix(1, 0)) },
 		"content":   func() error { return os.WriteFile("app", []byte("two\n"), 0) },
@@ -64,7 +64,7 @@ func TestHashCoversAllButTimesAndThePlace(t *testing.T) {
 	} {
 		t.Chdir(newFolder(t))
 		check(t, change())
-		if got, want := hashOf(t, scan(t, ".")) == before, name == "time"; got != want {
+		if got, want := hashOf(t, mustScan(t, ".")) == before, name == "time"; got != want {
 			t.Errorf("after a change of the %s, the hash is the same: got %t, want %t", name, got, want)
 		}
 	}
@@ -72,7 +72,7 @@ func TestHashCoversAllButTimesAndThePlace(t *testing.T) {
 
 // Another hash would restart every service that is built.
 func TestTheSourceIsTheSameInEveryVersion(t *testing.T) {
-	tree := scan(t, newFolder(t))
+	tree := mustScan(t, newFolder(t))
 	for i := range tree.Entries {
 		tree.Entries[i].Mode = portableMode(tree.Entries[i].Mode, "windows") // whatever the umask
 	}
@@ -87,12 +87,12 @@ func TestTheSourceIsTheSameInEveryVersion(t *testing.T) {
 func TestPackReturnsTheHashOfWhatItWrote(t *testing.T) {
 	dir := newFolder(t)
 	check(t, os.Chmod(filepath.Join(dir, "app"), 0o755|fs.ModeSetuid))
-	tree := scan(t, dir)
+	tree := mustScan(t, dir)
 	check(t, os.WriteFile(filepath.Join(dir, "lib", "a"), []byte("changed\n"), 0))
 
 	var archive bytes.Buffer
 	got, err := tree.Pack(tar.NewWriter(&archive), nil)
-	if want := hashOf(t, scan(t, dir)); got != want || err != nil {
+	if want := hashOf(t, mustScan(t, dir)); got != want || err != nil {
 		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 
@@ -137,7 +137,7 @@ func TestMemoSparesOnlySettledFiles(t *testing.T) {
 	app, old := filepath.Join(dir, "app"), time.Unix(1, 0)
 	check(t, os.Chtimes(app, old, old))
 
-	tree := scan(t, dir)
+	tree := mustScan(t, dir)
 	tree.Size = minMemoSize
 	want := hashOf(t, tree)
 

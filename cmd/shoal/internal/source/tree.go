@@ -23,9 +23,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/go-units"
-
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // maxEntries limits the files and folders of a [Tree].
@@ -197,8 +196,8 @@ func (e *TooLargeError) Error() string {
 }
 
 func newTooLargeError(t *Tree, limit int64) *TooLargeError {
-	weigh, format := func(e Entry) int64 { return e.Size }, FormatSize
-	excess := fmt.Sprintf("%s, more than the limit of %s", FormatSize(t.Size), FormatSize(limit))
+	weigh, format := func(e Entry) int64 { return e.Size }, text.Size
+	excess := fmt.Sprintf("%s, more than the limit of %s", text.Size(t.Size), text.Size(limit))
 	if t.Size <= limit {
 		weigh, format = func(Entry) int64 { return 1 }, func(n int64) string { return fmt.Sprint(n, " files") }
 		excess = fmt.Sprintf("more than the limit of %d files", maxEntries)
@@ -227,5 +226,11 @@ func newTooLargeError(t *Tree, limit int64) *TooLargeError {
 	return err
 }
 
-// FormatSize returns a number of bytes as Docker prints it, such as "1.5MB".
-func FormatSize(size int64) string { return units.HumanSizeWithPrecision(float64(size), 3) }
+// ShortPath returns a local path as short as the working directory allows.
+func ShortPath(name string) string {
+	dir, _ := os.Getwd() // without one, the path stays as it is
+	if relative, err := filepath.Rel(dir, name); err == nil && len(relative) < len(name) {
+		return relative
+	}
+	return name
+}

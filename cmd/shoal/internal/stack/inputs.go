@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -60,7 +60,7 @@ func deployAtEachChange(ctx context.Context, start func() *deployment) error {
 		}
 
 		last = d.stampInputs()
-		d.progress.Printf("\n%s has changed.", daemon.Printable(shortenPath(path)))
+		d.progress.Printf("\n%s has changed.", daemon.Printable(source.ShortPath(path)))
 	}
 }
 
@@ -147,15 +147,6 @@ func (d *deployment) awaitChange(ctx context.Context, known stamps) (path string
 		if maps.Equal(previous, latest) {
 			break
 		}
-	}
-	return path
-}
-
-// shortenPath returns path relative to the working directory, if it is below that.
-func shortenPath(path string) string {
-	dir, _ := os.Getwd()
-	if short, err := filepath.Rel(dir, path); err == nil && filepath.IsLocal(short) {
-		return short
 	}
 	return path
 }

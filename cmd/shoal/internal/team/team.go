@@ -2,9 +2,7 @@
 package team
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"net/http"
 
 	"github.com/docker/cli/cli/command"
@@ -39,15 +37,5 @@ func fetchTeam(ctx context.Context, dockerCLI command.Cli, query string) (*clust
 }
 
 func changeTeam(ctx context.Context, dockerCLI command.Cli, path string, request any) error {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-
-	return resp.Body.Close()
+	return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, request, nil)
 }

@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -89,7 +88,7 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string, withImag
 	}
 
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, shoalapi.PathSwarmBackup, "", nil)
-	if err != nil && strings.HasSuffix(err.Error(), "page not found") { // an older daemon serves it by GET
+	if daemon.LacksRoute(err) { // an older daemon serves it by GET
 		resp, err = daemon.Do(ctx, dockerCLI, http.MethodGet, shoalapi.PathSwarmBackup, "", nil)
 	}
 	if err != nil {

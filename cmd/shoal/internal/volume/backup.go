@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"text/tabwriter"
 	"time"
 
@@ -48,7 +49,7 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeReq
 	}
 
 	var out shoalapi.BackupRequested
-	if err := postJSON(ctx, dockerCLI, shoalapi.PathVolumeBackup, req, &out); err != nil {
+	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathVolumeBackup, req, &out); err != nil {
 		return err
 	}
 

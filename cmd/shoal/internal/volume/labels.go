@@ -127,7 +127,7 @@ func warnOfLabelsAtHomes(ctx context.Context, cli command.Cli, all []cluster.Vol
 	group.SetLimit(maxParallelNodes)
 	for home, indexes := range byHome {
 		group.Go(func() error {
-			labeled := fetchLabeled(ctx, nodeCli{cli, home})
+			labeled := fetchLabeled(ctx, onNode(cli, home))
 			for _, i := range indexes {
 				warnings[i] = describeIdleLabels(all[i].Ref, labeled[all[i].Name], all[i].Settings)
 			}

@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // maxParallelNodes limits how many nodes are asked for sizes at a time.
@@ -133,7 +134,7 @@ func formatSize(bytes int64) string {
 	if bytes == 0 {
 		return "-"
 	}
-	return units.HumanSizeWithPrecision(float64(bytes), 3)
+	return text.Size(bytes)
 }
 
 func formatHome(v cluster.VolumeStatus) string {

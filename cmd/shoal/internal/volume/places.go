@@ -120,7 +120,7 @@ func choosePassword(in io.Reader, file string) (string, error) {
 
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
 	var result cluster.BackupPlaceResult
-	if err := postJSON(ctx, dockerCLI, path, req, &result); err != nil {
+	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, req, &result); err != nil {
 		return err
 	}
 
@@ -243,7 +243,7 @@ func newPasswordCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var out shoalapi.PlacePassword
-			err := postJSON(cmd.Context(), dockerCLI, shoalapi.PathPlacePassword.For(args[0]), nil, &out)
+			err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathPlacePassword.For(args[0]), nil, &out)
 			if err == nil {
 				_, err = fmt.Fprintln(dockerCLI.Out(), out.Password)
 			}
@@ -262,7 +262,7 @@ func newPlaceRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
 			if err == nil && !yes {
-				err = confirm(dockerCLI, "The swarm will forget the password, without which no backup can be read.\n"+
+				err = confirm(cmd.Context(), dockerCLI, "The swarm will forget the password, without which no backup can be read.\n"+
 					"To see it: shoal backup password "+args[0]+"\nGo on?")
 			}
 			if err != nil {

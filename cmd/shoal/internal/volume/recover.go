@@ -44,7 +44,7 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 			fmt.Fprintf(dockerCLI.Out(), "%s has a copy of %s (%s).\n",
 				source.Node, source.At.Local().Format(time.DateTime), formatAge(source.At, time.Now()))
 			if !yes {
-				if err := confirm(dockerCLI, recoveryQuestion(v)); err != nil {
+				if err := confirm(cmd.Context(), dockerCLI, recoveryQuestion(v)); err != nil {
 					return err
 				}
 			}

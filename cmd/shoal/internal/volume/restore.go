@@ -94,7 +94,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 		fmt.Fprintln(dockerCLI.Err(), "New backups need the label shoal.backup, or shoal volume update --backup.")
 	}
 	if !o.yes && !isNew {
-		if err := confirm(dockerCLI, restoreQuestion(v)); err != nil {
+		if err := confirm(ctx, dockerCLI, restoreQuestion(v)); err != nil {
 			return err
 		}
 	}

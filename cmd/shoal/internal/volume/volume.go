@@ -5,22 +5,18 @@
 package volume
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -83,32 +79,14 @@ func fetchVolume(ctx context.Context, cli command.Cli, ref string) (*cluster.Vol
 // post sends a request, and returns the ID of the move that it started, if any.
 func post(ctx context.Context, cli command.Cli, path string, req cluster.VolumeRequest) (string, error) {
 	var out shoalapi.MoveStarted
-	err := postJSON(ctx, cli, path, req, &out)
+	err := daemon.SendJSON(ctx, cli, http.MethodPost, path, req, &out)
 	return out.Move, err
 }
 
-func postJSON(ctx context.Context, cli command.Cli, path string, in, out any) error {
-	body, err := json.Marshal(in)
-	if err != nil {
-		return err
-	}
-
-	resp, err := daemon.Do(ctx, cli, http.MethodPost, path, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
-	return json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(out)
+// onNode directs the requests of package daemon to one node.
+func onNode(cli command.Cli, node string) command.Cli {
+	return daemon.WithHeader(cli, http.Header{shoalapi.HeaderNode: {node}})
 }
-
-// nodeCli directs the requests of package daemon to one node.
-type nodeCli struct {
-	command.Cli
-	node string
-}
-
-func (c nodeCli) Header() http.Header { return http.Header{shoalapi.HeaderNode: {c.node}} }
 
 // fetchProgress returns a node's current figures, or nothing if it does not give them in time.
 func fetchProgress(ctx context.Context, cli command.Cli, nodeID, query string) []cluster.VolumeProgress {
@@ -117,20 +95,20 @@ func fetchProgress(ctx context.Context, cli command.Cli, nodeID, query string) [
 
 	var all []cluster.VolumeProgress
 	path := shoalapi.PathVolumeProgress + query
-	_, _ = daemon.DoJSON(ctx, nodeCli{cli, nodeID}, http.MethodGet, path, maxListSize, &all)
+	_, _ = daemon.DoJSON(ctx, onNode(cli, nodeID), http.MethodGet, path, maxListSize, &all)
 	return all
 }
 
 // confirm asks a question, and returns an error unless the answer is yes.
-func confirm(cli command.Cli, question string) error {
+func confirm(ctx context.Context, cli command.Cli, question string) error {
 	fmt.Fprint(cli.Out(), question, " [y/N] ")
-	answer, err := bufio.NewReader(cli.In()).ReadString('\n')
+	yes, err := prompt.ReadYes(ctx, cli.In())
 	if err != nil || !cli.In().IsTerminal() {
 		fmt.Fprintln(cli.Out())
 	}
 
-	if a := strings.ToLower(strings.TrimSpace(answer)); a != "y" && a != "yes" {
-		return errors.New("nothing was changed; --yes skips the question")
+	if yes || err != nil {
+		return err
 	}
-	return nil
+	return errors.New("nothing was changed; --yes skips the question")
 }
