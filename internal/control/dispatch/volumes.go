@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -125,8 +126,17 @@ func imagesFor(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image
 			image.Auth = c.Auth[cluster.Repository(image.Ref)]
 		}
 
-		if !slices.Contains(images, image) {
-			images = append(images, image)
+		needed := []protocol.Image{image}
+		for _, m := range svc.Spec.TaskTemplate.ContainerSpec.Mounts {
+			if m.Type == mount.TypeImage {
+				needed = append(needed, protocol.Image{Ref: m.Source})
+			}
+		}
+
+		for _, image := range needed {
+			if !slices.Contains(images, image) {
+				images = append(images, image)
+			}
 		}
 	}
 

@@ -180,7 +180,7 @@ func TestOnlyTheTargetOfAMoveGetsTheRegistryLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newVolumeWorld(t)
 		task := newTask("a", "n1", 0)
-		mounts := []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
+		mounts := []mount.Mount{{Type: mount.TypeVolume, Source: "data"}, {Type: mount.TypeImage, Source: "files"}}
 		task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "pg", Mounts: mounts}
 		svc := &cluster.Service{DefaultData: cluster.DataFollow}
 		svc.ID, svc.Spec.TaskTemplate = task.ServiceID, task.Spec
@@ -195,7 +195,7 @@ func TestOnlyTheTargetOfAMoveGetsTheRegistryLogin(t *testing.T) {
 
 		leader := w.startLeader()
 		image := protocol.Image{Ref: "pg", Auth: "login", Service: "svc"}
-		for node, want := range map[string][]protocol.Image{"n2": nil, "n3": {image}} {
+		for node, want := range map[string][]protocol.Image{"n2": nil, "n3": {image, {Ref: "files"}}} {
 			if got := mustOpen(t, w.dial(leader, node)).next().Volumes.All[0].Images; !slices.Equal(got, want) {
 				t.Errorf("%s got %v, want %v", node, got, want)
 			}
