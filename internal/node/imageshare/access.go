@@ -147,7 +147,8 @@ func workOf(snap *store.Snapshot, nodeID string) iter.Seq2[string, *swarm.TaskSp
 					continue
 				}
 
-				if svc, _ = svc.InForce(); !yield(svc.ID, &svc.Spec.TaskTemplate) {
+				svc, _ = svc.InForce()
+				if !yield(svc.ID, &svc.Spec.TaskTemplate) {
 					return
 				}
 			}

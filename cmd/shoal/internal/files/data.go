@@ -52,7 +52,8 @@ func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
 	var found []string
 	for _, file := range p.stack.SecretFiles {
 		name, err := filepath.Rel(l.Path, file)
-		if name = filepath.ToSlash(name); err == nil && slices.Contains(l.taken, name) {
+		name = filepath.ToSlash(name)
+		if err == nil && slices.Contains(l.taken, name) {
 			found = append(found, displayName(path.Join(l.Source, name)))
 		}
 	}
