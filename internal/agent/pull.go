@@ -140,12 +140,23 @@ func (r *runner) waitForSwarmImage(ctx context.Context, ref string) error {
 	}
 }
 
-// FetchImage pulls an image for a task that is yet to come, unless the node has it.
+// FetchImage pulls an image for a task that is yet to come, unless the node has it. Like that task, it takes the
+// swarm's copy of a tag that cannot be pulled.
 func (a *Agent) FetchImage(ctx context.Context, image protocol.Image) error {
 	if a.checkImage(ctx, image.Ref) == nil {
 		return nil
 	}
-	return a.waitForPull(ctx, a.startPull(image), nil)
+
+	err := a.waitForPull(ctx, a.startPull(image), nil)
+	if err == nil || strings.Contains(image.Ref, "@") {
+		return err
+	}
+
+	image.Ref = a.findSwarmCopy(ctx, image, err)
+	if image.Ref == "" {
+		return err
+	}
+	return a.FetchImage(ctx, image)
 }
 
 // checkImage returns nil if the node has the image.

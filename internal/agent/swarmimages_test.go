@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/agent/agenttest"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // fakePeers has one copy, for every tag.
@@ -29,8 +30,8 @@ func (p *fakePeers) Find(context.Context, string, string) (engine.ImageContent, 
 
 func (p *fakePeers) Prove(string, string, *registry.AuthConfig) { p.proofs.Add(1) }
 
-func (f *fixture) startAgentWithPeers(peers agent.Peers) {
-	runInBackground(f.t, agent.New(agent.Config{
+func (f *fixture) startAgentWithPeers(peers agent.Peers) *agent.Agent {
+	a := agent.New(agent.Config{
 		NodeID:     "n1",
 		Engine:     f.eng,
 		Network:    f.net,
@@ -38,7 +39,23 @@ func (f *fixture) startAgentWithPeers(peers agent.Peers) {
 		Host:       agenttest.NamedHost("host1"),
 		Membership: agenttest.ConnectFunc(f.connect),
 		Peers:      peers,
-	}).Run)
+	})
+	runInBackground(f.t, a.Run)
+	return a
+}
+
+// A move ends if its target cannot get the image.
+func TestAMovesTargetTakesTheSwarmsCopyOfATag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, peers := newFixture(t), &fakePeers{ref: "swarm.alt/app@sha256:" + strings.Repeat("a", 64)}
+		f.eng.remote[peers.ref] = true
+		a := f.startAgentWithPeers(peers)
+		synctest.Wait()
+
+		if err := a.FetchImage(t.Context(), protocol.Image{Ref: "app:1"}); err != nil {
+			t.Errorf("got %v, want the swarm's copy", err)
+		}
+	})
 }
 
 func TestTheOrderForATag(t *testing.T) {
