@@ -52,6 +52,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Host:       apitest.Host{},
 		Swarm:      sw,
 		Control:    ctl,
+		Upgrades:   ctl,
 		Networks:   &swarmNetworks{control: ctl},
 		Alerts:     alertSettings{ctl},
 		DryRuns:    runs,

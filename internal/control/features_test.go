@@ -104,7 +104,7 @@ func TestAClientWithoutReadingsHidesNoData(t *testing.T) {
 	}
 
 	w.want(w.deploy(w.root, "shop_db", reading, mounts("volume", "shop_bind-data")), "")
-	if _, err := w.update("shop_db", mounts("bind", "/home/anna/data")); !errdefs.IsFailedPrecondition(err) {
+	if _, err := w.update("shop_db", mounts("bind", "/srv/shop/data")); !errdefs.IsFailedPrecondition(err) {
 		t.Errorf("for a bind in place of the volume, got %v, want a refusal", err)
 	}
 

@@ -40,6 +40,7 @@ func Config(e engine.Engine, s *Swarm) httpapi.Config {
 		TaskLogs:    s,
 		Jobs:        s.Control,
 		SwarmImages: s.Control,
+		Upgrades:    s.Control,
 		Control:     s.Control,
 		Version:     "0.1.0",
 	}
