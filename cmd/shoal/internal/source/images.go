@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -14,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -39,10 +37,6 @@ func ListImages(ctx context.Context, cli command.Cli, stack string) (images Imag
 
 	path := shoalapi.PathImages + "?stack=" + url.QueryEscape(stack)
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, maxResponseSize, &images)
-	if errdefs.IsNotFound(err) {
-		return nil, errors.New("the manager is too old to keep the images of a stack: upgrade the swarm")
-	}
-
 	return images, err
 }
 

@@ -108,8 +108,8 @@ func (d *deployment) explainNoManager(ctx context.Context, err error) error {
 // changes no service.
 func (d *deployment) prepare(ctx context.Context) error {
 	return runSteps(ctx,
-		d.checkDeployed, d.recordReading, d.planCopies, d.runSecretCommands, d.checkBeforeBuilds, d.buildImages,
-		d.sendCopies)
+		d.checkDeployed, d.recordReading, d.planCopies, d.checkLevel, d.runSecretCommands, d.checkBeforeBuilds,
+		d.buildImages, d.sendCopies)
 }
 
 // checkDeployed refuses changes that would harm the data of the stack's services.

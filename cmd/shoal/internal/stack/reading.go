@@ -12,14 +12,10 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// labelReading is "compose" on the services of a stack with that reading. With the reading "swarm" they have no such
-// label, like those that Docker's client or Shoal 0.2 has deployed.
-const labelReading = "shoal.reading"
-
 // readingOf returns the reading of a stack that has these services.
 func readingOf(services map[string]swarm.Service) compose.Reading {
 	for _, s := range services {
-		if s.Spec.Labels[labelReading] == string(compose.ReadingCompose) {
+		if s.Spec.Labels[cluster.LabelReading] == string(compose.ReadingCompose) {
 			return compose.ReadingCompose
 		}
 	}
@@ -65,9 +61,9 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 func (d *deployment) recordReading(context.Context) error {
 	for _, spec := range d.stack.Services {
 		d.stack.Edit(strings.TrimPrefix(spec.Name, d.stack.Name+"_"), func(s *swarm.ServiceSpec) {
-			delete(s.Labels, labelReading)
+			delete(s.Labels, cluster.LabelReading)
 			if d.reading == compose.ReadingCompose {
-				s.Labels[labelReading] = string(d.reading)
+				s.Labels[cluster.LabelReading] = string(d.reading)
 			}
 		})
 	}
@@ -87,11 +83,11 @@ func (d *deployment) unlabelLeftovers(ctx context.Context) error {
 	}
 
 	for name, s := range services {
-		if s.Spec.Labels[labelReading] == "" {
+		if s.Spec.Labels[cluster.LabelReading] == "" {
 			continue
 		}
 
-		delete(s.Spec.Labels, labelReading)
+		delete(s.Spec.Labels, cluster.LabelReading)
 		update := client.ServiceUpdateOptions{Version: s.Version, Spec: s.Spec}
 		if _, err := d.cli.Client().ServiceUpdate(ctx, s.ID, update); err != nil {
 			return failedTo("update service", name, err)
