@@ -22,7 +22,8 @@ var (
 )
 
 // TestUpgradeKeepsStacks takes three managers from 0.2.0, which SHOAL_OLD has built, to this version and back. Neither
-// that nor a deploy of unchanged files may replace a task, save a revision or raise the level.
+// that nor a deploy of unchanged files may replace a task, save a revision or raise the level. New features are
+// refused while a manager is old, and pass an old worker by.
 func TestUpgradeKeepsStacks(t *testing.T) {
 	old := os.Getenv("SHOAL_OLD")
 	if old == "" {
@@ -41,13 +42,19 @@ func TestUpgradeKeepsStacks(t *testing.T) {
 	for service, replicas := range map[string]int{"shop_web": 3, "shop_db": 1, "misread_db": 1} {
 		tl.waitRunning(1, service, replicas, time.Minute)
 	}
+	m.runLocalTag()
 	m.want = m.describe()
 
 	leader := tl.waitLeader(1, 10*time.Second)
 	order := []int{leader%3 + 1, (leader+1)%3 + 1, leader}
 	for _, n := range order {
+		m.checkNewFeaturesRefused(n)
 		m.install(n, m.current)
 		m.checkDeploys(n)
+		if n != leader { // the follower stands in for the old leader, whatever the client
+			m.checkNewFeaturesRefused(n)
+			m.checkOldClientRefused(n)
+		}
 	}
 	for _, n := range order {
 		m.install(n, m.old)
@@ -58,6 +65,7 @@ func TestUpgradeKeepsStacks(t *testing.T) {
 		m.install(n, m.current)
 	}
 	m.checkCorrection()
+	m.checkOldWorker()
 }
 
 // mixedSwarm is a swarm whose managers and clients are of two versions.
@@ -67,14 +75,22 @@ type mixedSwarm struct {
 	want         string // what describe returned before the upgrade
 }
 
-func (m mixedSwarm) runClient(programs string, via int, args ...string) {
+// runClient runs one version's client, which must succeed, and returns all that it has printed.
+func (m mixedSwarm) runClient(programs string, via int, args ...string) string {
 	m.t.Helper()
+	out, err := m.tryClient(programs, via, args...)
+	if err != nil {
+		m.t.Fatalf("%s through node%d: %v: %v\n%s", programs, via, args, err, out)
+	}
+	return out
+}
+
+func (m mixedSwarm) tryClient(programs string, via int, args ...string) (string, error) {
 	client := []string{filepath.Join(programs, "shoal"), "-H", "unix://" + m.Host(via).Socket}
 	cmd := m.Command(m.t.Context(), via, slices.Concat(client, args)...)
 	cmd.Env = append(os.Environ(), "DOCKER_CONFIG="+m.t.TempDir())
-	if out, err := cmd.CombinedOutput(); err != nil {
-		m.t.Fatalf("%s: %v\n%s", cmd, err, out)
-	}
+	out, err := cmd.CombinedOutput()
+	return string(out), err
 }
 
 // describe returns the swarm's level, the stacks' revisions, and all of their tasks.
@@ -118,6 +134,7 @@ func (m mixedSwarm) checkDeploys(n int) {
 	for _, programs := range []string{m.current, m.old} {
 		m.runClient(programs, n, deployShop...)
 		m.runClient(programs, n, "service", "scale", "--detach", "shop_web=3") // sends back the spec that it was shown
+		m.runClient(programs, n, "service", "scale", "--detach", "local=3")
 		m.checkUnchanged(fmt.Sprintf("a deploy by %s through node%d", programs, n))
 	}
 
