@@ -3,13 +3,10 @@ package control
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/distribution/reference"
-	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -286,42 +283,6 @@ func portProtocol(p swarm.PortConfig) string {
 	return string(p.Protocol)
 }
 
-// pinImage appends the digest from the registry to the spec's image. On failure it returns Docker's warning as the
-// error.
-func (c *Control) pinImage(ctx context.Context, spec *swarm.ServiceSpec, auth *registry.AuthConfig) error {
-	image := spec.TaskTemplate.ContainerSpec.Image
-	named, err := reference.ParseNormalizedNamed(image)
-	if err != nil {
-		return fmt.Errorf("image %s could not be parsed: %w", image, err)
-	}
-	if _, ok := named.(reference.Digested); ok {
-		return nil
-	}
-
-	tagged := reference.TagNameOnly(named)
-	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
-	defer cancel()
-
-	di, err := c.images.Distribution(ctx, tagged.String(), auth)
-	if err != nil {
-		return fmt.Errorf(
-			"image %s could not be accessed on a registry to record its digest. "+
-				"Each node will access %s independently, "+
-				"possibly leading to different nodes running different versions of the image",
-			image, image)
-	}
-
-	pinned, err := reference.WithDigest(tagged, di.Descriptor.Digest)
-	if err != nil {
-		return err
-	}
-
-	cs := *spec.TaskTemplate.ContainerSpec
-	cs.Image = reference.FamiliarString(pinned)
-	spec.TaskTemplate.ContainerSpec = &cs
-	return nil
-}
-
 // UpdateOptions holds the options of [Control.UpdateService].
 type UpdateOptions struct {
 	EncodedAuth string // the X-Registry-Auth header
@@ -519,40 +480,6 @@ func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.Updat
 	}
 
 	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &now}
-}
-
-// pinChangedImage pins the image of an update that changes it, if the client requests that or the service would
-// otherwise lose its digest. docker/cli 29 resolves the image on create but, regardless of its flags, not on update.
-// A service created with --no-resolve-image has no digest to lose.
-func (c *Control) pinChangedImage(
-	ctx context.Context,
-	m *Manager,
-	ref string,
-	spec *swarm.ServiceSpec,
-	opts UpdateOptions,
-) error {
-	snap := m.Store.Snapshot()
-	old, err := findRecord(snap, "service", ref, serviceName)
-	if err != nil || currentImage(old) == spec.TaskTemplate.ContainerSpec.Image {
-		return nil // the caller reports a bad reference
-	}
-	if !opts.QueryRegistry && !wasPinned(old) {
-		return nil
-	}
-
-	return c.pinImage(ctx, spec, registryAuthFor(snap, old.ID, spec.TaskTemplate.ContainerSpec.Image, opts.EncodedAuth))
-}
-
-// wasPinned reports whether the service's current or previous image has a digest. The previous one matters after an
-// update to an image that was not found.
-func wasPinned(s *cluster.Service) bool {
-	return hasDigest(previousImage(s)) || hasDigest(currentImage(s))
-}
-
-func hasDigest(image string) bool {
-	named, err := reference.ParseNormalizedNamed(image)
-	_, ok := named.(reference.Digested)
-	return err == nil && ok
 }
 
 // sameTemplate reports whether two task templates are equal once defaults are filled in.
