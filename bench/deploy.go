@@ -146,9 +146,13 @@ func measureChange(ctx context.Context, tb *testbed, r *Report, run int) error {
 // buildsInSwarm reports whether the side is this build of Shoal. The others need a registry for what they build.
 func (tb *testbed) buildsInSwarm() bool { return tb.side.Daemon == "" }
 
-func (tb *testbed) appImage() string { return fmt.Sprintf("%s/bench/app%d:latest", lab.Registry, tb.base) }
+func (tb *testbed) appImage() string {
+	return fmt.Sprintf("%s/bench/app%d:latest", lab.Registry, tb.base)
+}
 
-func (tb *testbed) appDir() string { return filepath.Join(tb.lab.Dir(), fmt.Sprintf("bench%d", tb.base), "app") }
+func (tb *testbed) appDir() string {
+	return filepath.Join(tb.lab.Dir(), fmt.Sprintf("bench%d", tb.base), "app")
+}
 
 func (tb *testbed) writeAppFile(file, text string) error {
 	if err := os.MkdirAll(tb.appDir(), 0o755); err != nil {
