@@ -40,7 +40,8 @@ RUN --mount=type=tmpfs,target=/memory head -c 200000000 /dev/zero >/memory/taken
 	if err != nil || !strings.Contains(out, "on "+tl.Host(leader).Name) {
 		t.Fatalf("got %v and %s, want a build on the leader", err, out)
 	}
-	t.Logf("the deploy took %s; the daemon's peak: %s", time.Since(began).Round(time.Second), tl.peakMemory(leader))
+	t.Logf("the deploy took %s; the daemon's peak: %d kB",
+		time.Since(began).Round(time.Second), tl.daemonMemory(leader, "VmHWM"))
 
 	_, err = tl.deployDockerfile(1, "FROM busybox\nRUN tail /dev/zero\n")
 	for _, want := range []string{"Dockerfile:2:", "cap of 256MiB", "shoal.builder=true"} {
@@ -88,16 +89,4 @@ func (tl *testLab) countElections() (count int) {
 	}
 
 	return count
-}
-
-// peakMemory returns the most memory that the daemon of host n has had.
-func (tl *testLab) peakMemory(n int) string {
-	pid, err := tl.DaemonPID(n)
-	tl.check(err)
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	tl.check(err)
-
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
-	peak, _, _ := strings.Cut(rest, "\n")
-	return strings.TrimSpace(peak)
 }

@@ -35,8 +35,8 @@ func (tl *testLab) waitOutput(n int, want string, args ...string) {
 	})
 }
 
-// waitCopies waits until the swarm's images have these numbers of copies, the newest first.
-func (tl *testLab) waitCopies(n int, want string) {
+// waitImageCopies waits until the swarm's images have these numbers of copies, the newest first.
+func (tl *testLab) waitImageCopies(n int, want string) {
 	tl.t.Helper()
 	lines := "[" + strings.ReplaceAll(want, " ", "]\n[") + "]"
 	tl.waitOutput(n, lines, "image", "ls", "--swarm", "--format", "[{{.Copies}}]")
@@ -70,7 +70,7 @@ func TestImagesWithoutARegistry(t *testing.T) {
 	tl.shoal(1, "service", "create", "--detach", "--name", "web", "--replicas", "0", "swarm.alt/web:1")
 	tl.buildVersion(1, "swarm.alt/web:1", "second")
 	tl.shoal(1, "service", "update", "--detach", "--image", "swarm.alt/web:1", "--replicas", "0", "web")
-	tl.waitCopies(1, "3 3 3")
+	tl.waitImageCopies(1, "3 3 3")
 	for n := 1; n <= 3; n++ {
 		tl.pruneAll(n)
 	}
@@ -113,6 +113,6 @@ func TestImagesAfterARestore(t *testing.T) {
 	tl.wantRefusal(2, []string{"the backup lacks app:1"}, "swarm", "backup", "--with-images", backup+"2")
 
 	tl.shoal(2, "load", "-i", backup+".images")
-	tl.waitCopies(2, "1")
+	tl.waitImageCopies(2, "1")
 	tl.waitOutput(2, "saved", "exec", "app.1", "cat", "/version")
 }

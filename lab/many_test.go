@@ -137,21 +137,7 @@ func TestManyNetworks(t *testing.T) {
 func (tl *testLab) daemonRSS() string {
 	var all []string
 	for n := 1; n <= 3; n++ {
-		pid, err := tl.DaemonPID(n)
-		if err != nil {
-			return err.Error()
-		}
-
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		if err != nil {
-			return err.Error()
-		}
-
-		for line := range strings.Lines(string(text)) {
-			if v, ok := strings.CutPrefix(line, "VmRSS:"); ok {
-				all = append(all, strings.TrimSpace(v))
-			}
-		}
+		all = append(all, fmt.Sprint(tl.daemonMemory(n, "VmRSS"), " kB"))
 	}
 
 	return strings.Join(all, ", ")

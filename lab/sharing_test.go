@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -347,7 +346,7 @@ func (s *sharingLab) fetchLargeImage() {
 	img := s.registry.add("large", 1<<30, 512<<20, 512<<20)
 	s.create("warm", "busybox:latest", "--mode", "global")
 	s.waitRunning(1, "warm", 3, time.Minute)
-	idle := map[int]int{2: s.readMemory(2), 3: s.readMemory(3)}
+	idle := map[int]int{2: s.daemonMemory(2, "RssAnon"), 3: s.daemonMemory(3, "RssAnon")}
 
 	s.create("large", img.ref, "--constraint", "node.hostname==node2", "--with-registry-auth")
 	s.waitRunning(1, "large", 1, 5*time.Minute)
@@ -359,7 +358,7 @@ func (s *sharingLab) fetchLargeImage() {
 		"--constraint-rm", "node.hostname==node2", "--constraint-add", "node.hostname==node3")
 	s.waitFor(5*time.Minute, "node3 has the image", func(context.Context) error {
 		for n := range idle {
-			peak[n] = max(peak[n], s.readMemory(n))
+			peak[n] = max(peak[n], s.daemonMemory(n, "RssAnon"))
 		}
 
 		_, err := s.tryShoal(3, "image", "inspect", img.pinned)
@@ -373,17 +372,4 @@ func (s *sharingLab) fetchLargeImage() {
 			s.t.Errorf("the %s has taken %.1f MB, want at most 30", role, more)
 		}
 	}
-}
-
-// readMemory returns the anonymous memory of a host's daemon, in kB.
-func (s *sharingLab) readMemory(n int) (kB int) {
-	pid, err := s.DaemonPID(n)
-	s.check(err)
-	status, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
-	s.check(err)
-
-	_, rest, _ := strings.Cut(string(status), "RssAnon:")
-	_, err = fmt.Sscan(rest, &kB)
-	s.check(err)
-	return kB
 }

@@ -416,3 +416,17 @@ func (tl *testLab) docker(n int, args ...string) (out string, ok bool) {
 
 	return strings.TrimSpace(string(data)), true
 }
+
+// daemonMemory returns a figure of /proc/PID/status, such as VmRSS, for the daemon of host n.
+func (tl *testLab) daemonMemory(n int, figure string) (kB int) {
+	tl.t.Helper()
+	pid, err := tl.DaemonPID(n)
+	tl.check(err)
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	tl.check(err)
+
+	_, rest, _ := strings.Cut(string(status), figure+":")
+	_, err = fmt.Sscan(rest, &kB)
+	tl.check(err)
+	return kB
+}
