@@ -3,7 +3,6 @@ package images
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -83,31 +82,22 @@ func (s *Service) findRoot(ctx context.Context, ref string) (ocispec.Descriptor,
 		return ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}, err
 	}
 
-	info, err := s.client.ContentStore().Info(ctx, id)
-	if errdefs.IsNotFound(err) {
-		return ocispec.Descriptor{}, noSuchImage(ref)
-	}
-	if err != nil {
+	store := s.client.ContentStore()
+	if _, err := store.Info(ctx, id); err != nil && !errdefs.IsNotFound(err) {
 		return ocispec.Descriptor{}, err
 	}
 
-	root := ocispec.Descriptor{Digest: id, Size: info.Size}
-	var head struct {
-		MediaType         string
-		Manifests, Layers json.RawMessage
-	}
-	switch err := s.readJSON(ctx, root, &head); {
-	case err != nil, head.Manifests == nil && head.Layers == nil:
-		return root, noSuchImage(ref) // a layer or a config
-	case head.MediaType != "":
-		root.MediaType = head.MediaType
-	case head.Manifests != nil:
-		root.MediaType = ocispec.MediaTypeImageIndex
-	default:
-		root.MediaType = ocispec.MediaTypeImageManifest
+	text, err := readStoredManifest(ctx, store, id)
+	if err != nil {
+		return ocispec.Descriptor{}, noSuchImage(ref) // it is missing, or a large layer
 	}
 
-	return root, nil
+	mediaType, err := detectMediaType(text)
+	if err != nil {
+		return ocispec.Descriptor{}, noSuchImage(ref) // a layer or a config
+	}
+
+	return ocispec.Descriptor{MediaType: mediaType, Digest: id, Size: int64(len(text))}, nil
 }
 
 // KeepImage implements engine.KeptImages.

@@ -96,7 +96,7 @@ func (f *peerFetch) storeBlob(ctx context.Context, d ocispec.Descriptor, lastRes
 	return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf("cannot store %s in %d attempts", d.Digest, maxBlobRounds))
 }
 
-// noPeerError says why no other node gives a blob.
+// noPeerError explains why no other node gives a blob.
 type noPeerError struct{ error }
 
 func (e noPeerError) Unwrap() error { return e.error }
@@ -243,6 +243,7 @@ func detectMediaType(text []byte) (string, error) {
 	var m struct {
 		MediaType string
 		Manifests []json.RawMessage
+		Layers    json.RawMessage
 	}
 	if err := json.Unmarshal(text, &m); err != nil {
 		return "", fmt.Errorf("read a manifest: %w", err)
@@ -255,6 +256,8 @@ func detectMediaType(text []byte) (string, error) {
 		return "", fmt.Errorf("%q is no type of manifest", m.MediaType)
 	case m.Manifests != nil:
 		return ocispec.MediaTypeImageIndex, nil
+	case m.Layers == nil:
+		return "", errors.New("a manifest lists neither layers nor other manifests")
 	}
 
 	return ocispec.MediaTypeImageManifest, nil
