@@ -69,7 +69,9 @@ func TestContainerSpec(t *testing.T) {
 			c.Labels = map[string]string{cluster.LabelGPUs: "1"}
 		}, func(s *engine.Spec) {
 			s.Config.Labels[cluster.LabelGPUs] = "1"
-			s.HostConfig.DeviceRequests = []container.DeviceRequest{{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=0"}}}
+			s.HostConfig.DeviceRequests = []container.DeviceRequest{
+				{Driver: "cdi", DeviceIDs: []string{"nvidia.com/gpu=0"}},
+			}
 		}},
 		{"grace period", func(_ *cluster.Task, c *swarm.ContainerSpec) {
 			c.StopGracePeriod = &grace

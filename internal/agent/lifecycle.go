@@ -204,7 +204,7 @@ func (r *runner) finishStart(ctx, taskCtx context.Context, info *container.Inspe
 	wasReported := r.isPastPostStart()
 	err := r.runPostStart(ctx, taskCtx, info)
 	if errors.Is(err, errExitedInHook) {
-		return nil // its exit says more than the hook's
+		return nil // its exit explains more than the hook's
 	}
 	if err != nil {
 		return err

@@ -112,7 +112,7 @@ func (a *Agent) findSwarmCopy(ctx context.Context, image protocol.Image, pullErr
 }
 
 // waitForSwarmImage gets an image below [cluster.SwarmImageHost]. While no node can give it, the task waits and its
-// status says why: a task on another node would fare no better.
+// status shows why: a task on another node would fare no better.
 func (r *runner) waitForSwarmImage(ctx context.Context, ref string) error {
 	image := protocol.Image{Ref: ref}
 	reported := ""

@@ -13,7 +13,7 @@ import (
 
 const labelPrefix = "shoal."
 
-// LabelBuilder says whether a node builds the images of stacks: if true before all others, and if false never.
+// LabelBuilder sets whether a node builds the images of stacks: if true before all others, and if false never.
 const LabelBuilder = "shoal.builder"
 
 // LabelPlace is what carries a label, as messages name it.

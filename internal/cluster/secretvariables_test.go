@@ -22,7 +22,8 @@ func TestTargetsOfSecretVariables(t *testing.T) {
 		c := &swarm.ContainerSpec{Env: strings.Fields(tc.env)}
 		for i, target := range strings.Fields(tc.targets) {
 			file := &swarm.SecretReferenceFileTarget{Name: target}
-			c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretID: "id", SecretName: fmt.Sprint("s", i), File: file})
+			ref := &swarm.SecretReference{SecretID: "id", SecretName: fmt.Sprint("s", i), File: file}
+			c.Secrets = append(c.Secrets, ref)
 		}
 
 		spec := &swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: c}}
@@ -47,7 +48,8 @@ func TestVariableValue(t *testing.T) {
 		{"a\x00", "", "NUL"},
 	} {
 		got, err := VariableValue("A", []byte(tc.payload))
-		if string(got) != tc.want || (err == nil) != (tc.wantErr == "") || !strings.Contains(fmt.Sprint(err), tc.wantErr) {
+		isWantedErr := (err == nil) == (tc.wantErr == "") && strings.Contains(fmt.Sprint(err), tc.wantErr)
+		if string(got) != tc.want || !isWantedErr {
 			t.Errorf("%.20q: got %.20q, %v; want %.20q, %q", tc.payload, got, err, tc.want, tc.wantErr)
 		}
 	}

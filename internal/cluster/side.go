@@ -14,7 +14,7 @@ import (
 // LabelSide marks a side task and its container in the API, with the value of [Side.String].
 const LabelSide = "shoal.side"
 
-// SideKind says why a side task runs.
+// SideKind is why a side task runs.
 type SideKind string
 
 // The kinds of side task.

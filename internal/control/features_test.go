@@ -32,7 +32,8 @@ func newSwarmWithOldNode(t *testing.T, role swarm.NodeRole) *imageSwarm {
 // update returns the warnings of an update that gives the service these settings.
 func (w *imageSwarm) update(name string, settings ...string) (warnings string, err error) {
 	old, _ := w.store.Snapshot().ServiceByName(name)
-	resp, err := w.UpdateService(w.root, name, old.Version.Index, w.specWith(name, settings...), control.UpdateOptions{})
+	next := w.specWith(name, settings...)
+	resp, err := w.UpdateService(w.root, name, old.Version.Index, next, control.UpdateOptions{})
 	if err != nil {
 		return "", err
 	}
@@ -45,11 +46,12 @@ func TestAnUpdateStrandsNoTaskOnAnOldWorker(t *testing.T) {
 		want          string // in the refusal, or else in the warnings
 		isRefused     bool
 	}{
-		"movable":   {label("a", "b"), label("a", "b"), "gets no task on node2, since a GPU", false},
-		"volume":    {withVolume("shop_data", ""), label("a", "b"), "on node2, where shop_web would stop", true},
-		"global":    {`"Mode":{"Replicated":null,"Global":{}}`, label("a", "b"), "on node2, where", true},
-		"pinned":    {onTask(`"Placement":{"Constraints":["node.hostname==node2"]}`), label("a", "b"), "node2", true},
-		"sent away": {withVolume("shop_data", ""), onTask(`"Placement":{"Constraints":["node.id==node1id"]}`), "", false},
+		"movable": {label("a", "b"), label("a", "b"), "gets no task on node2, since a GPU", false},
+		"volume":  {withVolume("shop_data", ""), label("a", "b"), "on node2, where shop_web would stop", true},
+		"global":  {`"Mode":{"Replicated":null,"Global":{}}`, label("a", "b"), "on node2, where", true},
+		"pinned":  {onTask(`"Placement":{"Constraints":["node.hostname==node2"]}`), label("a", "b"), "node2", true},
+		"sent away": {withVolume("shop_data", ""), onTask(`"Placement":{"Constraints":["node.id==node1id"]}`),
+			"", false},
 	} {
 		w := newSwarmWithOldNode(t, swarm.NodeRoleWorker)
 		w.want(w.deploy(w.root, "shop_web", tc.before), "")
@@ -66,7 +68,8 @@ func TestAnUpdateStrandsNoTaskOnAnOldWorker(t *testing.T) {
 		}
 
 		hasRisen := w.store.Snapshot().HasLevel(cluster.Level4)
-		if !strings.Contains(got, tc.want) || errdefs.IsFailedPrecondition(err) != tc.isRefused || hasRisen == tc.isRefused {
+		if !strings.Contains(got, tc.want) || errdefs.IsFailedPrecondition(err) != tc.isRefused ||
+			hasRisen == tc.isRefused {
 			t.Errorf("%s: got %q, %v, a rise of the level %t, want %q", name, got, err, hasRisen, tc.want)
 		}
 	}

@@ -15,7 +15,7 @@ func (c *Control) FeatureLevel(ctx context.Context) (int, error) {
 	return snap.Swarm().FeatureLevel(), nil
 }
 
-// CheckLevel says what the use of a feature of the given level would mean for the swarm.
+// CheckLevel returns what the use of a feature of the given level would mean for the swarm.
 func (c *Control) CheckLevel(ctx context.Context, level int) (*shoalapi.LevelCheck, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {

@@ -48,12 +48,14 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 
 		inForce, ok := s.InForce()
 		if !ok {
-			return errdefs.ErrConflict.WithMessage(fmt.Sprintf("service %s has never run: it is held for its pre_start "+
-				"steps or its dependencies; see 'shoal service ps %[1]s'", s.Spec.Name))
+			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+				"service %s has never run: it is held for its pre_start "+
+					"steps or its dependencies; see 'shoal service ps %[1]s'", s.Spec.Name))
 		}
 		if countCommands(tx.Snapshot, s.ID) >= maxCommands {
 			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
-				"service %s has %d one-off commands, and may have no more: wait for one to end", s.Spec.Name, maxCommands))
+				"service %s has %d one-off commands, and may have no more: wait for one to end",
+				s.Spec.Name, maxCommands))
 		}
 
 		if len(command.Entrypoint)+len(command.Args) == 0 && hasWritableData(&inForce.Spec.TaskTemplate) {
@@ -64,7 +66,8 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		side := cluster.Side{Kind: cluster.SideRun, ConsoleSize: command.ConsoleSize}
 		t := cluster.NewSideTask(inForce, side, id, m.Store.Now())
 		applyCommand(t.Spec.ContainerSpec, command)
-		if err := template.Check(&swarm.ServiceSpec{Annotations: s.Spec.Annotations, TaskTemplate: t.Spec}); err != nil {
+		spec := &swarm.ServiceSpec{Annotations: s.Spec.Annotations, TaskTemplate: t.Spec}
+		if err := template.Check(spec); err != nil {
 			return invalidArgument("%s", err)
 		}
 		if err := tx.RequireLevel(cluster.Level4, "a one-off command"); err != nil {

@@ -41,7 +41,7 @@ func checkReadingKept(s, old *cluster.Service) error {
 	return nil
 }
 
-// readingWarnings says that a service has lost the reading "compose". old may be nil.
+// readingWarnings warns if a service has lost the reading "compose". old may be nil.
 func readingWarnings(s, old *cluster.Service) []string {
 	if !losesReading(s, old) {
 		return nil

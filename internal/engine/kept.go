@@ -38,7 +38,7 @@ func TagForDigest(ref string) string {
 // FetchFunc stores the missing blobs of an image.
 type FetchFunc func(ctx context.Context, img ImageContent) error
 
-// ImageContent says which blobs make an image whole: Root, and Manifests with their configs and layers.
+// ImageContent lists the blobs that make an image whole: Root, and Manifests with their configs and layers.
 type ImageContent struct {
 	Ref  string // in the form REPOSITORY@DIGEST
 	Root ocispec.Descriptor

@@ -35,7 +35,7 @@ type Peers interface {
 	Begin(ctx context.Context, f Fetch) Transfer
 }
 
-// Fetch says what a [Transfer] is for.
+// Fetch describes what a [Transfer] is for.
 type Fetch struct {
 	Image   ImageContent
 	Service string

@@ -131,7 +131,8 @@ func (a *agent) writeVolumes(task *localTask) {
 			}
 		}
 		for _, other := range a.tasks {
-			if other != task && other.writesAs == task.writesAs && other.running() && slices.Contains(other.volumes, name) {
+			if other != task && other.writesAs == task.writesAs && other.running() &&
+				slices.Contains(other.volumes, name) {
 				w.failf("task %s and another of its slot both write to volume %s on %s", task.id, name, a.id)
 			}
 		}

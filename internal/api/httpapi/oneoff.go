@@ -18,7 +18,8 @@ type OneOff interface {
 	KeepCommand(task string, attached bool) error
 	// AllowForward checks and records that the caller reaches a port of a task.
 	AllowForward(ctx context.Context, task string, port uint16) error
-	// DialContainer connects to a port inside a container of this node. It returns [tunnel.ErrGone] if that does not run.
+	// DialContainer connects to a port inside a container of this node. It returns [tunnel.ErrGone] if that does not
+	// run.
 	DialContainer(ctx context.Context, container string, port uint16) (tunnel.Conn, error)
 }
 

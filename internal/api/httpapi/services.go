@@ -67,7 +67,7 @@ func (a *api) inspectService(c *call) error {
 // shouldPinImage reports whether the manager must resolve the image's digest. Since API 1.30 the client does.
 func (c *call) shouldPinImage() bool { return !c.versionAtLeast(30) }
 
-// specContext returns the context for writing a service's spec, which says whether that is a rollback.
+// specContext returns the context for writing a service's spec, which marks a rollback as one.
 func (c *call) specContext() context.Context {
 	if c.Header.Get(shoalapi.HeaderRollback) == "true" {
 		return control.AsRollback(c.Context())

@@ -83,7 +83,7 @@ type BuildEvent struct {
 	Needs *int `json:",omitempty"`
 	// Step names a step that has begun, or was found in the cache.
 	Step string `json:",omitempty"`
-	// Status says what the build is doing, and replaces the one before.
+	// Status is what the build is doing, and replaces the one before.
 	Status string `json:",omitempty"`
 	// Output is what a step has printed.
 	Output string `json:",omitempty"`
@@ -92,7 +92,7 @@ type BuildEvent struct {
 	Failure *BuildFailure `json:",omitempty"`
 }
 
-// BuildFailure says why a build failed.
+// BuildFailure describes why a build failed.
 type BuildFailure struct {
 	Message string
 	// Line is the Dockerfile's line at fault, or 0.

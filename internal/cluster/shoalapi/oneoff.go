@@ -17,7 +17,7 @@ const (
 // KeepInterval is how often a client posts to [PathCommandKeep].
 const KeepInterval = 2 * time.Second
 
-// Command says how a one-off command differs from its service's tasks.
+// Command describes how a one-off command differs from its service's tasks.
 type Command struct {
 	// Args replace the service's, unless they and Entrypoint are empty.
 	Args []string `json:",omitempty"`

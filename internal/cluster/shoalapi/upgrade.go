@@ -6,7 +6,7 @@ type FinishedUpgrade struct {
 	To   int
 }
 
-// LevelCheck says what the use of a feature would mean for the swarm; see [PathLevel].
+// LevelCheck describes what the use of a feature would mean for the swarm; see [PathLevel].
 type LevelCheck struct {
 	// Level is the swarm's.
 	Level int

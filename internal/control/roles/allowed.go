@@ -46,11 +46,12 @@ var allowedFields = map[string]string{
 	"swarm.ConfigReferenceFileTarget": "Name UID GID Mode",
 	"v1.HealthcheckConfig":            "Test Interval Timeout StartPeriod StartInterval Retries",
 	"units.Ulimit":                    "Name Hard Soft",
-	"mount.Mount":                     "Type Source Target ReadOnly Consistency VolumeOptions TmpfsOptions ImageOptions",
-	"mount.ImageOptions":              "Subpath",
-	"mount.VolumeOptions":             "NoCopy Labels Subpath DriverConfig",
-	"mount.Driver":                    "Name Options",
-	"mount.TmpfsOptions":              "SizeBytes Mode",
+	"mount.Mount": "Type Source Target ReadOnly Consistency " +
+		"VolumeOptions TmpfsOptions ImageOptions",
+	"mount.ImageOptions":  "Subpath",
+	"mount.VolumeOptions": "NoCopy Labels Subpath DriverConfig",
+	"mount.Driver":        "Name Options",
+	"mount.TmpfsOptions":  "SizeBytes Mode",
 
 	"swarm.NetworkSpec": "Annotations DriverConfiguration IPv6Enabled Internal Attachable IPAMOptions Scope",
 	"swarm.IPAMOptions": "Driver",

@@ -19,7 +19,7 @@ import (
 // maxKeptOutput is how much of the end of each step's output is kept for its failure, in bytes.
 const maxKeptOutput = 4 << 10
 
-// cacheKeyPrefix matches what BuildKit says before it names a file that COPY does not find.
+// cacheKeyPrefix matches what BuildKit prints before it names a file that COPY does not find.
 var cacheKeyPrefix = regexp.MustCompile(`^failed to compute cache key: (failed to calculate checksum of ref \S+ )?`)
 
 // stepTracker turns BuildKit's statuses into the progress of a capped build, and remembers what a failure shows.

@@ -21,7 +21,8 @@ func (e *Engine) checkCreatedCommand(ctx context.Context, id string, p *specs.Pr
 		return err
 	}
 	if err := ocispec.CheckHiddenCommand(int(state.GetPid()), p); err != nil {
-		return startError(fmt.Errorf("failed to create shim task: OCI runtime create failed: runc create failed: %w", err))
+		return startError(
+			fmt.Errorf("failed to create shim task: OCI runtime create failed: runc create failed: %w", err))
 	}
 
 	return nil

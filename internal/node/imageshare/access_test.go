@@ -123,7 +123,8 @@ func TestNoGrantWithoutAProof(t *testing.T) {
 
 	r.want("before any proof", false, "a", asLogin)
 	r.want("a fresh proof", true, "a", sourcesRequest{Ref: pinnedApp, Service: "login", Proved: true})
-	for _, ref := range []string{"docker.io/corp/app@" + otherDigest, "docker.io/corp/db@" + appDigest, "corp/app", ""} {
+	refs := []string{"docker.io/corp/app@" + otherDigest, "docker.io/corp/db@" + appDigest, "corp/app", ""}
+	for _, ref := range refs {
 		r.want("a fresh proof of "+ref, false, "a", sourcesRequest{Ref: ref, Service: "login", Proved: true})
 	}
 

@@ -242,7 +242,7 @@ func (s *source) send(
 		return resp, nil
 	}
 
-	_ = resp.Body.Close() // the status says enough
+	_ = resp.Body.Close() // only the status counts
 	if resp.StatusCode == http.StatusNotFound {
 		return nil, errLacksBlob
 	}

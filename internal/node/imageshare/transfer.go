@@ -145,7 +145,7 @@ func (t *transfer) rankSources() []*source {
 	return ranked
 }
 
-// explainFailure says what became of each source.
+// explainFailure returns what became of each source.
 func (t *transfer) explainFailure() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -18,7 +18,7 @@ func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "node", "node"
 			p.Out.URL.Path, p.Out.URL.RawPath = path, ""
 
-			// The proxy has dropped those that the caller names in Connection. Ours may say who that caller is.
+			// The proxy has dropped those that the caller names in Connection. Ours may name that caller.
 			for name, values := range p.In.Header {
 				if strings.HasPrefix(name, "Shoal-") {
 					p.Out.Header[name] = values

@@ -77,7 +77,7 @@ func (k *Keeper) nextAssignment(ctx context.Context, state *volumeState) *assign
 	record, ok := k.records[state.id]
 	if !ok || ctx.Err() != nil {
 		delete(k.volumes, state.id)
-		signal(k.reassigned)
+		wait.Wake(k.reassigned)
 		return nil
 	}
 

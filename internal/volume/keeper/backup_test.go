@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/restic"
 )
@@ -270,7 +271,7 @@ func TestABackupThatIsSlowToEndCostsNoLease(t *testing.T) {
 	s, entered := newSwarm(t), make(chan struct{}, 1)
 	s.a.stop()
 	s.a.cfg.OpenRepository = func(cluster.BackupAccess, string) (Repository, error) {
-		signal(entered)
+		wait.Wake(entered)
 		<-t.Context().Done()
 		return nil, context.Canceled
 	}

@@ -126,8 +126,8 @@ func (k *Keeper) Assign(records []protocol.Volume) {
 		}
 	}
 
-	signal(k.reassigned)
-	signal(k.reportDue)
+	wait.Wake(k.reassigned)
+	wait.Wake(k.reportDue)
 }
 
 // Run works until ctx is done. It changes nothing before the first call of Assign.
@@ -299,13 +299,6 @@ func (k *Keeper) Progress(ctx context.Context, sizes bool) []cluster.VolumeProgr
 	}
 
 	return list
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // semaphore is a lock for as many goroutines as its capacity. A wait for it can be canceled.

@@ -20,7 +20,7 @@ func (s *volumeState) updateReport(change func(*cluster.VolumeReport)) {
 	before := s.report
 	change(&s.report)
 	if !sameReport(before, s.report) {
-		signal(s.keeper.reportDue)
+		wait.Wake(s.keeper.reportDue)
 	}
 }
 
@@ -58,7 +58,7 @@ func (k *Keeper) sendReports(ctx context.Context) {
 		if err := k.postReports(ctx, reports); err != nil {
 			k.cfg.Log.Debug("cannot report on volumes", "error", err)
 			_ = wait.Sleep(ctx, checkInterval) // the loop ends with ctx
-			signal(k.reportDue)
+			wait.Wake(k.reportDue)
 		}
 	}
 }

@@ -28,7 +28,7 @@ const (
 	maxTextSize = 1 << 20
 )
 
-// folder is a build's context on this machine, with the rules that say which of its files are sent.
+// folder is a build's context on this machine, with the rules that choose the files to send.
 type folder struct {
 	dir        string
 	dockerfile string // its text

@@ -69,7 +69,7 @@ func keepUnlessNone(nodes []swarm.Node, fits func(swarm.Node) bool) []swarm.Node
 	return nodes
 }
 
-// isLabeled reports whether a node's label says that it builds, or that it does not.
+// isLabeled reports whether a node's label makes it a builder, or rules that out.
 func isLabeled(n swarm.Node, builds bool) bool {
 	value, err := strconv.ParseBool(n.Spec.Labels[cluster.LabelBuilder])
 	return err == nil && value == builds

@@ -60,7 +60,7 @@ func (a *adapter) convertGPUs(name string) {
 	}
 }
 
-// parseGPURequest returns the indexes or names of the GPUs that an entry asks for. isGPU says that it needs no
+// parseGPURequest returns the indexes or names of the GPUs that an entry asks for. isGPU means that it needs no
 // capabilities for that.
 func (a *adapter) parseGPURequest(request any, isGPU bool) (ids []string, err error) {
 	long := mappingOf(request)

@@ -63,7 +63,7 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 			return v
 		}
 
-		path = spellPath(filepath.Join(dir, a.text(path)))
+		path = SpellPath(filepath.Join(dir, a.text(path)))
 		if long == nil {
 			return path
 		}
@@ -97,7 +97,7 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 				return v
 			}
 
-			return spellPath(filepath.Join(dir, mount.Source)) + rest
+			return SpellPath(filepath.Join(dir, mount.Source)) + rest
 		})
 	}
 }
@@ -113,8 +113,8 @@ func replaceEach(m map[string]any, key string, replace func(any) any) {
 	}
 }
 
-// spellPath returns a clean path in a form that is not taken for the name of a volume.
-func spellPath(path string) string {
+// SpellPath returns a clean path as a file writes it, such as ./data, which is not taken for the name of a volume.
+func SpellPath(path string) string {
 	path = filepath.ToSlash(path)
 	if filepath.IsAbs(path) || path == "." || path == ".." || strings.HasPrefix(path, "../") {
 		return path
@@ -126,7 +126,7 @@ func spellPath(path string) string {
 func defaultContexts(doc map[string]any, dir string) {
 	for name := range mappingAt(doc, "services") {
 		if build := mappingAt(doc, "services", name, "build"); build != nil && build["context"] == nil {
-			build["context"] = spellPath(dir)
+			build["context"] = SpellPath(dir)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (a *adapter) applyReading() {
 	}
 }
 
-// runOnce keeps a service that waiter waits to complete from being restarted, unless the files say how it restarts.
+// runOnce keeps a service that waiter waits to complete from being restarted, unless the files set how it restarts.
 func (a *adapter) runOnce(name, waiter string) {
 	for s := range a.definitions(name) {
 		deploy := mappingAt(s, "deploy")

@@ -23,7 +23,7 @@ const (
 	whiteoutPrefix = ".wh."
 )
 
-// Copy says what goes into the image of one source. Equal values give equal content.
+// Copy describes what goes into the image of one source. Equal values give equal content.
 type Copy struct {
 	Source string // as in [compose.Bind]
 	Path   string

@@ -34,7 +34,7 @@ func (p *planner) warnAboutData(c *Choice, l *listing) {
 		target := path.Join(b.Target, name)
 		covers := func(m mount.Mount) bool { return isWithin(target, m.Target) && !isWithin(b.Target, m.Target) }
 		if !slices.ContainsFunc(p.stack.Containers[b.Service].Mounts, covers) {
-			found = append(found, displayName(path.Join(b.Source, name)))
+			found = append(found, compose.SpellPath(path.Join(b.Source, name)))
 		}
 	}
 
@@ -54,14 +54,14 @@ func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
 		name, err := filepath.Rel(l.Path, file)
 		name = filepath.ToSlash(name)
 		if err == nil && slices.Contains(l.taken, name) {
-			found = append(found, displayName(path.Join(l.Source, name)))
+			found = append(found, compose.SpellPath(path.Join(l.Source, name)))
 		}
 	}
 
 	if len(found) > 0 {
 		slices.Sort(found)
 		c.warn("the copy of %s lies unencrypted on the nodes, and holds the secret %s: move that out of the folder",
-			displayName(l.Source), listSome(slices.Compact(found)))
+			compose.SpellPath(l.Source), listSome(slices.Compact(found)))
 	}
 }
 
@@ -123,7 +123,7 @@ func (p *planner) warnAboutNesting(c *Choice, s origin) {
 
 // checkReplacement refuses or warns if the choice takes data from a deployed service.
 func checkReplacement(c *Choice, deployed mount.Mount) error {
-	name := displayName(c.Bind.Source)
+	name := compose.SpellPath(c.Bind.Source)
 	switch {
 	case deployed.Type == mount.TypeBind && c.Mount.Type != mount.TypeImage:
 		return fmt.Errorf("would replace the deployed bind of %s, without the files that the nodes have there: "+
@@ -145,7 +145,7 @@ func CheckBindsKept(stack Stack) error {
 	for _, b := range stack.Binds {
 		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && m.Source == volumeName(stack.Name, b.Source) {
 			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, which a bind would "+
-				"not show: name that volume, or keep the reading %s", b.Service, displayName(b.Source), m.Source,
+				"not show: name that volume, or keep the reading %s", b.Service, compose.SpellPath(b.Source), m.Source,
 				compose.ReadingCompose))
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// sourceKind says what the disk has at a bind's source.
+// sourceKind is what the disk has at a bind's source.
 type sourceKind int
 
 const (

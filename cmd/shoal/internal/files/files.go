@@ -18,6 +18,8 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // unusualInName matches what a volume's name cannot show of a source. Dots stand for its slashes.
@@ -53,20 +55,5 @@ func isCopyOf(m mount.Mount, source string) bool {
 	return m.Type == mount.TypeImage && m.ImageOptions != nil && m.ImageOptions.Subpath == subpathOf(source)
 }
 
-// displayName returns a source as people write it, such as ./data.
-func displayName(source string) string {
-	if source == "." || source == ".." || strings.HasPrefix(source, "../") {
-		return source
-	}
-	return "./" + source
-}
-
 // listSome joins the first few names, and counts the others.
-func listSome(names []string) string {
-	const shown = 3
-
-	if len(names) <= shown {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
-}
+func listSome(names []string) string { return text.ListSome(names, 3) }

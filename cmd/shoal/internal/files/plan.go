@@ -83,7 +83,7 @@ func Plan(ctx context.Context, stack Stack) ([]Choice, error) {
 		c := &choices[i]
 		c.Bind = b
 		if err := p.choose(ctx, c); err != nil {
-			errs = append(errs, b.Position.Errorf("service %s: %s %w", b.Service, displayName(b.Source), err))
+			errs = append(errs, b.Position.Errorf("service %s: %s %w", b.Service, compose.SpellPath(b.Source), err))
 		}
 	}
 
@@ -91,7 +91,7 @@ func Plan(ctx context.Context, stack Stack) ([]Choice, error) {
 }
 
 func (p *planner) readOrigin(b compose.Bind) origin {
-	s := origin{name: displayName(b.Source)}
+	s := origin{name: compose.SpellPath(b.Source)}
 	if !p.stack.HasNoFolder {
 		s.kind, s.dotFiles, s.err = inspectSource(b.Path)
 	}
@@ -291,9 +291,9 @@ func (p *planner) readCopy(ctx context.Context, c Copy) (hashedListing, error) {
 	return p.listings[c], nil
 }
 
-// describeCopy says what the copy lacks, and what becomes of writes to it.
+// describeCopy notes what the copy lacks, and what becomes of writes to it.
 func describeCopy(c *Choice, l *listing) {
-	name := displayName(l.Source)
+	name := compose.SpellPath(l.Source)
 	c.Note = name + " is copied"
 	if len(l.ignored) > 0 {
 		c.Note += " without what Git ignores (" + listSome(l.ignored) + ")"

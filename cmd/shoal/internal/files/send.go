@@ -15,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/mount"
 
+	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/cluster"
@@ -63,7 +64,8 @@ func (s Sender) Complete(ctx context.Context, choices []Choice) error {
 
 		ref, err := s.send(ctx, c)
 		if err != nil {
-			return c.Bind.Position.Errorf("service %s: copy %s: %w", c.Bind.Service, displayName(c.Bind.Source), err)
+			b := c.Bind
+			return b.Position.Errorf("service %s: copy %s: %w", b.Service, compose.SpellPath(b.Source), err)
 		}
 		c.Mount.Source, sent[c.Hash] = ref, ref
 	}
@@ -98,7 +100,7 @@ func (s Sender) send(ctx context.Context, c *Choice) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 
-	step := s.Progress.StartQuietly("Sending " + displayName(c.Copy.Source))
+	step := s.Progress.StartQuietly("Sending " + compose.SpellPath(c.Copy.Source))
 	defer step.End("")
 
 	l, err := c.Copy.list(ctx)

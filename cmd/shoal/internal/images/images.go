@@ -12,16 +12,13 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
-
-// maxListSize is the read limit for the list of images, in bytes.
-const maxListSize = 64 << 20
 
 // AddFlags adds --swarm to `image ls` and `images`.
 func AddFlags(root *cobra.Command, cli command.Cli) {
@@ -72,7 +69,7 @@ func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error
 
 // List returns the images that the swarm keeps. The swarm of an older daemon has none.
 func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err error) {
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, maxListSize, &all)
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &all)
 	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
 		return nil, nil
 	}
@@ -81,7 +78,7 @@ func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err 
 
 func runList(ctx context.Context, cli command.Cli, format string) error {
 	var all []shoalapi.SwarmImage
-	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, maxListSize, &all)
+	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &all)
 	if errdefs.IsNotFound(err) {
 		return errors.New("the daemon's version keeps no images for the swarm: run 'shoal upgrade'")
 	}
@@ -102,7 +99,7 @@ func printImages(w io.Writer, all []shoalapi.SwarmImage) {
 	for _, img := range all {
 		name, _, _ := strings.Cut(img.DisplayName(), "@")
 		fmt.Fprintf(t, "%s\t%.12s\t%s\t%d/%d\t%s\n", name, strings.TrimPrefix(img.ID, "sha256:"),
-			units.HumanSizeWithPrecision(float64(img.Size), 3), img.Copies, img.WantedCopies, formatUsers(img.Users))
+			text.Size(img.Size), img.Copies, img.WantedCopies, formatUsers(img.Users))
 	}
 	_ = t.Flush() // w is a buffer
 

@@ -133,7 +133,8 @@ func (f *forwarder) serve(ctx context.Context) error {
 
 		connections.Go(func() {
 			if err := f.forward(ctx, conn); err != nil && ctx.Err() == nil {
-				fmt.Fprintf(f.cli.Err(), "A connection to %s failed: %s\n", f.listener.Addr(), daemon.Printable(err.Error()))
+				fmt.Fprintf(f.cli.Err(), "A connection to %s failed: %s\n",
+					f.listener.Addr(), daemon.Printable(err.Error()))
 			}
 			_ = conn.SetLinger(0) // its client must not take a failure for an empty answer
 			conn.Close()

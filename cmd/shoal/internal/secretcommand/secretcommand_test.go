@@ -17,7 +17,8 @@ import (
 )
 
 func command(dir string, args ...string) compose.SecretCommand {
-	return compose.SecretCommand{Secret: "db", Args: args, Dir: dir, Position: compose.Position{File: "c.yaml", Line: 3}}
+	at := compose.Position{File: "c.yaml", Line: 3}
+	return compose.SecretCommand{Secret: "db", Args: args, Dir: dir, Position: at}
 }
 
 func TestOutputIsTheValue(t *testing.T) {
@@ -83,7 +84,8 @@ func TestAnswerIsForOneFolderAndCommand(t *testing.T) {
 		_, err := r.Run(t.Context(), step.commands)
 		ran := os.Remove(filepath.Join(here, "ran")) == nil
 		if got := said.String() + fmt.Sprint(err); !strings.Contains(got, step.want) || ran != step.runs {
-			t.Errorf("%q for %v: got %q, ran: %t; want %q, %t", step.typed, step.commands, got, ran, step.want, step.runs)
+			t.Errorf("%q for %v: got %q, ran: %t; want %q, %t",
+				step.typed, step.commands, got, ran, step.want, step.runs)
 		}
 	}
 }

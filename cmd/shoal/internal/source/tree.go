@@ -51,7 +51,7 @@ type Entry struct {
 	changed int64 // see changeTime
 }
 
-// Choice is what a [Filter] says about a path.
+// Choice is a [Filter]'s decision on a path.
 type Choice int
 
 // The choices of a [Filter].

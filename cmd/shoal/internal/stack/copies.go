@@ -20,9 +20,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// maxVolumeListSize is the read limit for the list of the swarm's volumes, in bytes.
-const maxVolumeListSize = 64 << 20
-
 // bindChoices holds a choice for each relative bind of a stack.
 type bindChoices = []files.Choice
 
@@ -37,7 +34,7 @@ func (d *deployment) planCopies(ctx context.Context) (err error) {
 	}
 
 	var volumes []cluster.VolumeStatus
-	_, err = daemon.DoJSON(ctx, d.cli, http.MethodGet, shoalapi.PathVolumes, maxVolumeListSize, &volumes)
+	_, err = daemon.DoJSON(ctx, d.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &volumes)
 	if err != nil {
 		return err
 	}
@@ -104,7 +101,7 @@ func (d *deployment) sendCopies(ctx context.Context) error {
 	return nil
 }
 
-// explainBind says what becomes of a bind if that is new, and whenever tasks that may have written to a copy end.
+// explainBind prints what becomes of a bind if that is new, and whenever tasks that may have written to a copy end.
 func (d *deployment) explainBind(c files.Choice, isNew bool) {
 	if isNew || c.LosesWrites() {
 		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)

@@ -53,7 +53,7 @@ func (n neededImages) checkNoneMissing() error {
 		strings.Join(n.missing, ", "))
 }
 
-// warnOfImagesLeftOut says how many images a backup of the records alone lacks.
+// warnOfImagesLeftOut prints how many images a backup of the records alone lacks.
 func warnOfImagesLeftOut(ctx context.Context, dockerCLI command.Cli) {
 	needed, _ := findNeededImages(ctx, dockerCLI) // the backup is good all the same
 	if count := needed.available + len(needed.missing); count > 0 {

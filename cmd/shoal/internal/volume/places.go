@@ -243,7 +243,8 @@ func newPasswordCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var out shoalapi.PlacePassword
-			err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathPlacePassword.For(args[0]), nil, &out)
+			path := shoalapi.PathPlacePassword.For(args[0])
+			err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, nil, &out)
 			if err == nil {
 				_, err = fmt.Fprintln(dockerCLI.Out(), out.Password)
 			}
@@ -262,8 +263,9 @@ func newPlaceRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
 			if err == nil && !yes {
-				err = confirm(cmd.Context(), dockerCLI, "The swarm will forget the password, without which no backup can be read.\n"+
-					"To see it: shoal backup password "+args[0]+"\nGo on?")
+				err = confirm(cmd.Context(), dockerCLI,
+					"The swarm will forget the password, without which no backup can be read.\n"+
+						"To see it: shoal backup password "+args[0]+"\nGo on?")
 			}
 			if err != nil {
 				return err

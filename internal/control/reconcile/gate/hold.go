@@ -169,7 +169,7 @@ func (h hold) fail(reason string) reconcile.Plan {
 	return planGroup("a step has failed: rolling back", append(h.failDependents(), store.PutBoth(s))...)
 }
 
-// abandon ends a hold whose template is no longer wanted, and stops its step.
+// abandon ends a hold whose template was taken back, and stops its step.
 func (h hold) abandon() reconcile.Plan {
 	var changes []store.Change
 	for t := range h.snap.SideTasks(h.svc.ID) {
@@ -228,7 +228,7 @@ func (h hold) released() *cluster.Service {
 	return s
 }
 
-// note says in the service's status what the update is doing.
+// note writes into the service's status what the update is doing.
 func (h hold) note(activity string) reconcile.Plan { return h.setStatus(h.progressStatus(activity)) }
 
 func (h hold) setStatus(status *swarm.UpdateStatus) reconcile.Plan {

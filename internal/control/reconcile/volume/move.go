@@ -56,7 +56,8 @@ func (b *planBuilder) advanceMoves(needs []need) {
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
 			caughtUp := m.isDone(cluster.StepCopying, cluster.StepLast)
-			if caughtUp && !b.waitsForRollout(m) && !b.waitsForStep(m) && (m.takeTurn(interrupted) || b.stopsNoTask(m)) {
+			if caughtUp && !b.waitsForRollout(m) && !b.waitsForStep(m) &&
+				(m.takeTurn(interrupted) || b.stopsNoTask(m)) {
 				b.setStep(m, cluster.StepStopping)
 			}
 		case !b.haveTasksStopped(m):
