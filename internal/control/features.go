@@ -64,12 +64,14 @@ func olderNodeWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 		return nil
 	}
 
-	nodes := nodeName(older[0])
-	if len(older) > 1 {
-		nodes += " and " + text.Count(len(older)-1, "other node")
+	var names []string
+	for _, n := range older {
+		names = append(names, nodeName(n))
 	}
+
+	slices.Sort(names)
 	return []string{fmt.Sprintf("%s gets no task on %s, since %s needs a newer version of Shoal: run 'shoal upgrade'",
-		s.Spec.Name, nodes, feature)}
+		s.Spec.Name, text.ListSome(names, 3), feature)}
 }
 
 // splitNodesByVersion looks at the active nodes that meet a template's constraints. It returns those below

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -17,7 +16,7 @@ import (
 func CheckLevel4(ctx context.Context, cli command.Cli, feature string) (check shoalapi.LevelCheck, err error) {
 	path := fmt.Sprint(shoalapi.PathLevel, "?needs=", cluster.Level4)
 	_, err = DoJSON(ctx, cli, http.MethodGet, path, MaxShortResponse, &check)
-	if errdefs.IsNotFound(err) {
+	if LacksRoute(err) {
 		return check, fmt.Errorf("%s needs a newer version of Shoal on every manager: run 'shoal upgrade'", feature)
 	}
 	if err != nil {
