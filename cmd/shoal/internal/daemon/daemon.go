@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errhttp"
@@ -30,6 +31,9 @@ const (
 	MaxShortResponse = 64 << 10 // an error, or another whose size does not depend on the swarm's
 	MaxLongResponse  = 64 << 20 // a list
 )
+
+// maxIdleTime ends a kept connection before a router may forget it. The API client has the same.
+const maxIdleTime = 30 * time.Second
 
 // Do sends a request to the daemon of the current context. Any status other than 200 becomes an error worded like
 // Docker's. On success the caller must close the response body.
@@ -62,8 +66,12 @@ func Do(
 		req.Header.Set(shoalapi.HeaderNode, node)
 	}
 
-	transport := newTransport(api)
-	transport.DisableKeepAlives = true
+	transport, isKept := ctx.Value(keptTransportKey{}).(*http.Transport)
+	if !isKept {
+		transport = newTransport(api)
+		transport.DisableKeepAlives = true
+	}
+
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		// Prefer the API client's error for an unreachable daemon, which is more helpful.
@@ -78,6 +86,16 @@ func Do(
 		return resp, nil
 	}
 	return nil, readRefusal(resp)
+}
+
+type keptTransportKey struct{}
+
+// KeepConnections returns a context in which [Do] reuses its connections, and a function that closes them. Over SSH
+// each costs a login. All requests in that context go to api's daemon.
+func KeepConnections(ctx context.Context, api client.APIClient) (_ context.Context, closeAll func()) {
+	transport := newTransport(api)
+	transport.IdleConnTimeout = maxIdleTime
+	return context.WithValue(ctx, keptTransportKey{}, transport), transport.CloseIdleConnections
 }
 
 // newTransport returns a transport that connects like api.

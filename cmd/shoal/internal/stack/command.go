@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 )
@@ -37,7 +38,7 @@ swarm, show the plan, wait until all services run, and print their addresses.
 
 Files and name are found as Compose finds them. The exit code is 0 only if all
 services have converged.`,
-		Args: cli.NoArgs,
+		Args: refuseArguments,
 	})
 	cmd.Annotations["category-top"] = "1"
 
@@ -75,18 +76,47 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, isShort bool) {
 			return err
 		}
 
+		ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
+		defer closeConnections()
+		cmd.SetContext(ctx)
+
 		start := func() *deployment { return newDeployment(cmd, args, dockerCLI) }
 		if isSet(flags, "watch") && !dockerCLI.InDryRun() {
-			return deployAtEachChange(cmd.Context(), start)
+			return deployAtEachChange(ctx, start)
 		}
 
 		d := start()
-		err := runSteps(cmd.Context(), d.release, d.wait)
-		if errors.Is(err, errNothingToConfirm) {
+		switch err := d.release(ctx); {
+		case errors.Is(err, errNothingToConfirm):
 			return nil
+		case err != nil:
+			return d.suggestPrune(err)
 		}
+		return d.wait(ctx)
+	}
+}
+
+// suggestPrune adds the way out to a refusal that names a service which has left the files. A renamed service meets
+// one, for its port.
+func (d *deployment) suggestPrune(err error) error {
+	if d.stack == nil || !d.isShort || isSet(d.flags, "prune") {
 		return err
 	}
+
+	for _, name := range d.leftovers() {
+		if strings.Contains(err.Error(), d.current[name].ID) {
+			return fmt.Errorf("%w\n%s is not part of this deploy: --prune removes it", err, name)
+		}
+	}
+	return err
+}
+
+// refuseArguments explains why `shoal deploy` takes neither the name of a stack nor those of services.
+func refuseArguments(cmd *cobra.Command, args []string) error {
+	if err := cli.NoArgs(cmd, args); err != nil {
+		return fmt.Errorf("%w\n\nIt deploys each service that has changed. -p names the stack, and -f a file", err)
+	}
+	return nil
 }
 
 func checkDeployFlags(flags *pflag.FlagSet) error {
