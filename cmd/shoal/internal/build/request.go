@@ -132,8 +132,8 @@ func (r *request) follow(events io.Reader, up *upload, onEvent func()) (digest s
 		case e.WaitsFor != "":
 			fmt.Fprintf(r.step, "Waiting for %s: a node builds one image at a time\n", e.WaitsFor)
 		case e.Step != "":
-			r.step.Status("%s", e.Step)
 			fmt.Fprintln(r.step, e.Step)
+			r.step.Status("%s", e.Step)
 		case e.Status != "":
 			r.step.Status("%s", e.Status)
 		default:

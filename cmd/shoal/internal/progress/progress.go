@@ -119,7 +119,7 @@ func (s *Step) Status(format string, args ...any) {
 	isDue := age >= repeatInterval || age >= logInterval && s.status != s.logged
 	if p.size == nil && isDue && slices.Contains(p.steps, s) {
 		s.logged, s.loggedAt = s.status, p.now()
-		fmt.Fprintln(p.out, cut(s.describe(), defaultWidth))
+		fmt.Fprintln(p.out, s.describe())
 	}
 }
 
@@ -144,6 +144,7 @@ func (s *Step) addLine(line string) {
 	line = Quote(line)
 	if s.p.size == nil {
 		fmt.Fprintln(s.p.out, line)
+		s.loggedAt = s.p.now() // output shows as well as a status that the step is alive
 		return
 	}
 
@@ -159,15 +160,15 @@ func Quote(line string) string {
 }
 
 // Done ends the step with its title and the time that it took.
-func (s *Step) Done() { s.end(s.title+": "+Seconds(s.p.now().Sub(s.started)), false) }
+func (s *Step) Done() { s.finish(s.title+": "+Seconds(s.p.now().Sub(s.started)), false) }
 
 // Fail ends the step with its last lines of output. The caller reports the error.
-func (s *Step) Fail() { s.end(s.title+": failed after "+Seconds(s.p.now().Sub(s.started)), true) }
+func (s *Step) Fail() { s.finish(s.title+": failed after "+Seconds(s.p.now().Sub(s.started)), true) }
 
 // End ends the step with a line of the caller's, or with none if that is empty.
-func (s *Step) End(line string) { s.end(line, false) }
+func (s *Step) End(line string) { s.finish(line, false) }
 
-func (s *Step) end(line string, showOutput bool) {
+func (s *Step) finish(line string, showOutput bool) {
 	p := s.p
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -203,7 +204,7 @@ func (s *Step) describe() string {
 // erase removes the lines of the steps from a terminal.
 func (p *Printer) erase() {
 	if p.drawn > 0 {
-		fmt.Fprintf(p.out, "\x1b[%dA\x1b[J", p.drawn)
+		fmt.Fprintf(p.out, "\r\x1b[%dA\x1b[J", p.drawn) // an echo such as ^C has moved the cursor
 		p.drawn = 0
 	}
 }

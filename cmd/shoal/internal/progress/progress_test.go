@@ -36,7 +36,7 @@ func TestLogGetsAllOutputAndFewStatuses(t *testing.T) {
 	}
 }
 
-var eraseLines = regexp.MustCompile(`\x1b\[(\d+)A\x1b\[J`)
+var eraseLines = regexp.MustCompile(`\r\x1b\[(\d+)A\x1b\[J`)
 
 // render returns the lines that a terminal shows after the output.
 func render(output string) (lines []string) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -75,11 +76,13 @@ func (b *board) show(ctx context.Context, w *watch, s swarm.Service, steps shoal
 	if b.rows[name] == nil {
 		b.rows[name] = b.printer.StartQuietly(title)
 	}
-	if steps.Held {
+	switch {
+	case lastStep(steps).Failure != "": // the explanation of the failure has it
+	case steps.Held:
 		b.rows[name].Status("%s", describeHold(steps))
-		return
+	default:
+		b.rows[name].Status("%s", describeProgress(&s, tasks))
 	}
-	b.rows[name].Status("%s", describeProgress(&s, tasks))
 }
 
 // listBeside returns the line with the items in a further column, one below the other.
@@ -195,14 +198,30 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 	}
 
 	// An exit says more than the state of the task that waits to replace it.
-	failed := slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return t.Status.Err == "" })
+	failed := slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool {
+		return t.Status.Err == "" && !hasExited(s, t)
+	})
 	if len(failed) > 0 {
 		tasks = failed
 	}
 
 	t := slices.MaxFunc(tasks, func(a, b swarm.Task) int { return a.Status.Timestamp.Compare(b.Status.Timestamp) })
-	if t.Status.Err == "" && t.Status.State == swarm.TaskStateReady {
-		return count + columnGap + "stopping an old task"
+	return count + columnGap + describeState(s, t)
+}
+
+// runtimePreamble matches what containerd and runc put before the reason why a container did not start. It is longer
+// than a row.
+var runtimePreamble = regexp.MustCompile(`^failed to create task for .*unable to start container process: `)
+
+// describeState says why a task does not run.
+func describeState(s *swarm.Service, t swarm.Task) string {
+	switch {
+	case t.Status.Err != "", hasExited(s, t):
+		return runtimePreamble.ReplaceAllString(describeExit(t), "")
+	case t.Status.State == swarm.TaskStateReady:
+		return "stopping an old task"
+	case t.Status.State == swarm.TaskStateStarting && hasHealthCheck(s):
+		return "has yet to pass its health check"
 	}
-	return count + columnGap + cmp.Or(t.Status.Err, t.Status.Message, string(t.Status.State))
+	return cmp.Or(t.Status.Message, string(t.Status.State))
 }

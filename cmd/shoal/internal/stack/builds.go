@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/docker/cli/cli/compose/convert"
@@ -33,6 +34,9 @@ func (d *deployment) buildImages(ctx context.Context) error {
 	})
 	if err == nil && !d.isDryRun {
 		err = plan.Run(ctx, d.progress)
+	}
+	if err != nil && ctx.Err() != nil {
+		fmt.Fprintln(d.cli.Err(), "Interrupted: no service has been changed.")
 	}
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,9 +19,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
@@ -30,8 +33,10 @@ const (
 	// reportTimeout limits the time spent explaining a failed wait.
 	reportTimeout = 10 * time.Second
 	// logTailLines and maxLogTailSize (in bytes) limit the log excerpt shown for a failed task.
-	logTailLines   = "5"
+	logTailLines   = 5
 	maxLogTailSize = 16 << 10
+	// unhealthyContainer ends the error of a task that has failed its health check, as in Docker.
+	unhealthyContainer = "unhealthy container"
 )
 
 var errNoTimeout = errors.New("--timeout must be more than 0")
@@ -88,7 +93,40 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 			seen[text] = true
 			fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, text)
 			printLogTail(ctx, w, api, t.ID)
+			printFailedCheck(ctx, w, api, t)
 		}
+	}
+}
+
+// printFailedCheck prints the last result of the health check that has ended a task or keeps it from running, if that
+// can be read. Its output is in no log.
+func printFailedCheck(ctx context.Context, w io.Writer, api client.APIClient, t swarm.Task) {
+	isUnhealthy := strings.HasSuffix(t.Status.Err, unhealthyContainer)
+	if t.Status.ContainerStatus == nil || !isUnhealthy && t.Status.State != swarm.TaskStateStarting {
+		return
+	}
+
+	node, err := daemon.NewClient(api, shoalapi.HeaderNode, t.NodeID)
+	if err != nil {
+		return
+	}
+	defer node.Close()
+
+	found, err := node.ContainerInspect(ctx, t.Status.ContainerStatus.ContainerID, client.ContainerInspectOptions{})
+	state := found.Container.State
+	if err != nil || state == nil || state.Health == nil || len(state.Health.Log) == 0 {
+		return
+	}
+
+	last := state.Health.Log[len(state.Health.Log)-1]
+	if last.ExitCode == 0 {
+		return
+	}
+
+	fmt.Fprintf(w, "  its health check has failed: exit %d\n", last.ExitCode)
+	lines := slices.Collect(strings.Lines(last.Output))
+	for _, line := range lines[max(0, len(lines)-logTailLines):] {
+		fmt.Fprintln(w, progress.Quote(line))
 	}
 }
 
@@ -118,7 +156,8 @@ func isSideTask(t swarm.Task) bool { return t.Labels[cluster.LabelSide] != "" }
 
 // printLogTail prints the last lines of a task's log, if it can be read.
 func printLogTail(ctx context.Context, w io.Writer, api client.APIClient, task string) {
-	logs, err := api.TaskLogs(ctx, task, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: logTailLines})
+	options := client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: strconv.Itoa(logTailLines)}
+	logs, err := api.TaskLogs(ctx, task, options)
 	if err != nil {
 		return
 	}
