@@ -73,6 +73,11 @@ func (c *Control) ServiceSteps(ctx context.Context, ref string) (*shoalapi.Steps
 	if s.Held != nil && s.Held.Started == 0 {
 		wait := gate.FindWait(snap, s)
 		out.WaitsFor, out.BlockedBy = wait.For, wait.BlockedBy
+		for t := range snap.SideTasks(s.ID) {
+			if t.IsStep() && !t.Ended() && snap.MayBeRunning(t) {
+				out.WaitsFor = append(out.WaitsFor, "an earlier update's pre_start "+t.SideCommand())
+			}
+		}
 		return out, nil
 	}
 

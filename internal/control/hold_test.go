@@ -463,6 +463,22 @@ func TestTheAPIShowsStepsButNoReplicas(t *testing.T) {
 	}
 }
 
+func TestTheAPINamesTheStepOfAnEarlierUpdate(t *testing.T) {
+	r := newReleases(t)
+	r.startWeb()
+	r.deploy("web", 3, migrating)
+
+	got, err := r.control.ServiceSteps(t.Context(), "web")
+	if want := "an earlier update's pre_start migrate"; err != nil || strings.Join(got.WaitsFor, ", ") != want {
+		t.Errorf("got %+v, %v; want a wait for %s", got, err, want)
+	}
+
+	waiting := placement.Explain(r.Store.Snapshot(), r.service("web"), time.Time{}).Waiting
+	if len(waiting) != 1 || len(waiting[0].Tasks) != 1 || !strings.Contains(waiting[0].Reason, "an earlier update") {
+		t.Errorf("the explanation has %+v, want one task that waits for that step", waiting)
+	}
+}
+
 func TestWhatTheTemplateInForceNamesIsInUse(t *testing.T) {
 	r := newReleases(t)
 	overlay, err := r.control.CreateNetwork(t.Context(), network.CreateRequest{Name: "net", Driver: "overlay"})

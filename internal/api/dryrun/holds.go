@@ -38,7 +38,8 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 
 	next := homes.NextTask(svc, 1)
 	if names := homes.Contested(after, svc, next, next); len(names) > 0 && len(steps) > 0 && svc.PreviousSpec != nil {
-		notes = append(notes, "The task with "+homes.NameVolumes(names)+" would stop for that.")
+		notes = append(notes, "the task with "+homes.NameVolumes(names)+" stops meanwhile; if both may write there "+
+			"at once, set shoal.data.overlap=true under deploy.labels")
 	}
 	return notes
 }

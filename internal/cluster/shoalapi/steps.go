@@ -17,7 +17,7 @@ const HeaderRollback = "Shoal-Rollback"
 type Steps struct {
 	// Held is true while the service's tasks keep their earlier template.
 	Held bool
-	// WaitsFor names the services that the hold waits for, before any step.
+	// WaitsFor names what the hold waits for before any step: services, and the step of an earlier update.
 	WaitsFor []string `json:",omitempty"`
 	// BlockedBy names the service, among those and their own dependencies, that has failed. The hold then lasts until
 	// that one is updated or this one is rolled back.

@@ -109,8 +109,26 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		return cmp.Or(cmp.Compare(x.Hostname, y.Hostname), cmp.Compare(x.ID, y.ID))
 	})
 	e.Nodes = append(e.Nodes, refused...)
+	e.Waiting = append(e.Waiting, explainHold(snap, svc)...)
 	e.Waiting = append(e.Waiting, set.explainWaiting(svc.ID, now)...)
 	return e
+}
+
+// explainHold returns the tasks that keep their earlier template because the service is held, if it is.
+func explainHold(snap *store.Snapshot, svc *cluster.Service) []cluster.WaitingTasks {
+	if svc.Held == nil || svc.UpdateStatus == nil {
+		return nil
+	}
+
+	held := cluster.WaitingTasks{Reason: svc.UpdateStatus.Message, Tasks: []string{}}
+	for t := range snap.TasksByService(svc.ID) {
+		if t.WantsToRun() {
+			held.Tasks = append(held.Tasks, t.ID)
+		}
+	}
+
+	slices.Sort(held.Tasks)
+	return []cluster.WaitingTasks{held}
 }
 
 func (pl *placer) verdict(cand *candidate) cluster.NodeVerdict {
