@@ -30,11 +30,16 @@ func (a *adapter) noteBinds(name string) {
 	for s := range a.definitions(name) {
 		for i, entry := range asList(s["volumes"]) {
 			v := parseMount(entry)
-			if v.Type != "bind" || !isRelative(v.Source) {
+			if v.Type != "bind" {
 				continue
 			}
 
 			at := []string{name, "volumes", strconv.Itoa(i)}
+			if !isRelative(v.Source) {
+				a.warnOfProjectPath(name, v.Source, at)
+				continue
+			}
+
 			if a.Reading != ReadingCompose && a.bundle == nil {
 				a.warn(fmt.Sprintf("services.%s.volumes: %s means %s on each node: to copy it from here, %s",
 					name, v.Source, filepath.Join(a.dir, v.Source), switchReading), at...)
@@ -50,6 +55,18 @@ func (a *adapter) noteBinds(name string) {
 				Position:  a.positionOf(append([]string{"services"}, at...)...),
 			})
 		}
+	}
+}
+
+// warnOfProjectPath warns about an absolute source in the project's folder, as from ${PWD}/conf. It is not copied.
+func (a *adapter) warnOfProjectPath(service, source string, at []string) {
+	if a.Reading != ReadingCompose || a.bundle != nil || filepath.Dir(a.dir) == a.dir {
+		return
+	}
+
+	if inside, err := filepath.Rel(a.dir, source); err == nil && filepath.IsLocal(inside) {
+		a.warn(fmt.Sprintf("services.%s.volumes: %s must exist on each node: only a relative source is copied",
+			service, source), at...)
 	}
 }
 

@@ -30,7 +30,8 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:                   "compose",
 		Short:                 "Check Compose files",
-		Args:                  cli.NoArgs,
+		Args:                  refuseOtherCommands,
+		FParseErrWhitelist:    cobra.FParseErrWhitelist{UnknownFlags: true}, // as in `compose up -d`
 		RunE:                  command.ShowHelp(dockerCLI.Err()),
 		DisableFlagsInUseLine: true,
 	}
@@ -83,6 +84,23 @@ only warnings.`,
 	check.Flags().StringVar(&readingName, "reading", "", `Read the files as "compose" or as "swarm" does`)
 	parent.AddCommand(check)
 	root.AddCommand(parent)
+}
+
+// counterparts holds what to use in place of Docker Compose's commands.
+var counterparts = map[string]string{
+	"up":   "shoal deploy",
+	"down": "shoal stack rm STACK",
+	"ps":   "shoal stack ps STACK",
+	"logs": "shoal stack logs STACK",
+	"run":  "shoal service run STACK_SERVICE COMMAND",
+	"exec": "shoal exec STACK_SERVICE.1 COMMAND",
+}
+
+func refuseOtherCommands(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 && counterparts[args[0]] != "" {
+		return fmt.Errorf("shoal: unknown command: shoal compose %s\n\nUse '%s'", args[0], counterparts[args[0]])
+	}
+	return cli.NoArgs(cmd, args)
 }
 
 // validateProject returns the findings that the deploy of a new stack would have: `stack deploy` if opts names files,

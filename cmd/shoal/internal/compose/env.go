@@ -200,6 +200,9 @@ func (a *adapter) loadEnvFile(path string, raw bool, environment any, vars map[s
 
 	var changed []string
 	for _, name := range slices.Sorted(maps.Keys(literal)) {
+		if a.Reading == ReadingCompose && !strings.Contains(literal[name], "$") {
+			continue // whoever writes for Compose means the quotes, but a password's $ is still a surprise
+		}
 		if value, ok := vars[name]; (!ok || value != literal[name]) && !hasEntry(environment, name) {
 			changed = append(changed, name)
 		}

@@ -3,6 +3,7 @@ package compose
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"testing"
 
@@ -213,5 +214,14 @@ func TestValidateWithoutFilesReadsAsDeployDoes(t *testing.T) {
 		if found, err := validateProject(c.reading, Options{Files: c.files}); err != nil || len(found) != c.warnings {
 			t.Errorf("%+v: got %v, %v", c, found, err)
 		}
+	}
+}
+
+func TestAbsoluteSourceInTheProjectGetsAWarning(t *testing.T) {
+	files := writeProject(t, "-- 1.yaml --\nservices: {a: {image: x, volumes: ['${PWD}/conf:/a', '/srv:/b']}}\n")
+	dir, _ := os.Getwd()
+	_, found, err := validate("s", Options{Files: files, Env: map[string]string{"PWD": dir}, Reading: ReadingCompose})
+	if err != nil || len(found) != 1 || !strings.Contains(found[0].String(), "conf must exist on each node") {
+		t.Errorf("got %v and %v, want a warning about conf", err, found)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -20,6 +21,7 @@ const gitTimeout = time.Minute
 var (
 	errNoRepository = errors.New("it is in no Git repository")
 	errNoGit        = errors.New("no git program is installed to tell whether Git tracks it")
+	errUnreadable   = errors.New("you may not read it")
 	errUntracked    = errors.New("it is not tracked by Git")
 )
 
@@ -78,6 +80,9 @@ func listGitFiles(ctx context.Context, dir string, args ...string) ([]string, er
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, errNoGit
+	}
+	if errors.Is(err, fs.ErrPermission) { // as for the data that a container has written there
+		return nil, errUnreadable
 	}
 	if err != nil {
 		reason, _, _ := strings.Cut(strings.TrimSpace(stderr.String()), "\n")

@@ -9,10 +9,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
@@ -62,7 +64,7 @@ func findTargets(ctx context.Context, api client.APIClient, ref string) ([]targe
 
 	service, tasks, err := listTasks(ctx, api, ref)
 	if errdefs.IsNotFound(err) {
-		return nil, errdefs.ErrNotFound.WithMessage("no such service or task: " + ref)
+		return nil, errdefs.ErrNotFound.WithMessage("no such service or task: " + ref + suggestFullNames(ctx, api, ref))
 	}
 	if err != nil {
 		return nil, err
@@ -92,6 +94,26 @@ func findTargets(ctx context.Context, api client.APIClient, ref string) ([]targe
 		return nil, fmt.Errorf("%s has no running task: see 'shoal service ps %s'", ref, service)
 	}
 	return targets, nil
+}
+
+// suggestFullNames returns a further line for an error about ref, if that is a service's name in a Compose file.
+func suggestFullNames(ctx context.Context, api client.APIClient, ref string) string {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	list, _ := api.ServiceList(ctx, client.ServiceListOptions{}) // only for a message
+	var names []string
+	for _, s := range list.Items {
+		if s.Spec.Name == s.Spec.Labels[convert.LabelNamespace]+"_"+ref {
+			names = append(names, s.Spec.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+
+	slices.Sort(names)
+	return "\nA stack's services have its name in front: " + strings.Join(names, ", ")
 }
 
 // listTasks returns the task that ref names, or the tasks that its service wants to run, and that service's name.

@@ -47,7 +47,7 @@ and ends 30 seconds after this client is gone.
 Without a command or an option:
 ` + run.Long
 	run.Example = `  shoal service run -it shop_web rails console
-  shoal service run -i shop_db psql -h db <dump.sql
+  shoal service run -i shop_web python - <fix.py
   shoal service run nightly-report`
 
 	var c shoalapi.Command
@@ -68,7 +68,7 @@ Without a command or an option:
 		isOneOff := len(*arguments) > 0
 		own.VisitAll(func(f *pflag.Flag) { isOneOff = isOneOff || f.Changed })
 		if !isOneOff {
-			return runJob(cmd, args[:1])
+			return explainNoJob(runJob(cmd, args[:1]))
 		}
 		if dry, _ := cmd.Flags().GetBool("dry-run"); dry {
 			return errors.New("--dry-run shows the run of a job, but not what a command would do")
@@ -82,6 +82,14 @@ Without a command or an option:
 
 		return asExitStatus(cmd.Context(), runCommand(cmd.Context(), dockerCLI, args[0], c))
 	}
+}
+
+// explainNoJob adds the way out to the daemon's refusal to run a service that is no job.
+func explainNoJob(err error) error {
+	if errdefs.IsInvalidArgument(err) {
+		return fmt.Errorf("%w\nTo run a command in a task of this service, write it after the name", err)
+	}
+	return err
 }
 
 // parseFlagsAroundFirst lets cmd take flags before and right after its first argument. It returns where the remaining
@@ -128,6 +136,9 @@ func runCommand(ctx context.Context, dockerCLI command.Cli, service string, c sh
 	}
 
 	task, err := startCommand(ctx, dockerCLI, service, c)
+	if errdefs.IsNotFound(err) {
+		return fmt.Errorf("%w%s", err, suggestFullNames(ctx, dockerCLI.Client(), service))
+	}
 	if err != nil {
 		return err
 	}
