@@ -49,6 +49,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 	return runs.Wrap(httpapi.New(httpapi.Config{
 		Containers: eng,
 		Images:     eng,
+		Volumes:    eng,
 		Host:       apitest.Host{},
 		Swarm:      sw,
 		Control:    ctl,

@@ -41,6 +41,11 @@ func addLabelWarnings(root *cobra.Command, cli command.Cli) {
 			return s.Spec.Name == args[0] || strings.HasPrefix(s.ID, args[0])
 		})
 	})
+	after("deploy", func(cmd *cobra.Command, _ []string) { // its arguments do not name the stack
+		warnOfMountedLabels(cmd.Context(), cli, func(s swarm.Service) bool {
+			return s.Spec.Labels[cluster.LabelStack] != ""
+		})
+	})
 	after("stack deploy", func(cmd *cobra.Command, args []string) {
 		warnOfMountedLabels(cmd.Context(), cli, func(s swarm.Service) bool {
 			return slices.Contains(args, s.Spec.Labels[cluster.LabelStack])
