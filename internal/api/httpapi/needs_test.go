@@ -3,6 +3,7 @@ package httpapi
 import (
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -83,10 +84,15 @@ func TestDockersReadsNeedNoLeader(t *testing.T) {
 }
 
 func TestEveryWriteOfRecordsCanBePreviewed(t *testing.T) {
+	exempt := []string{
+		// These write only an audit entry.
+		"POST /shoal/v1/tasks/{id}/shell", "POST /shoal/v1/tasks/{id}/forward",
+		// As with an exec, no record shows what a command would do.
+		"POST /shoal/v1/services/{id}/commands", "DELETE /shoal/v1/commands/{id}",
+	}
+
 	for _, r := range new(api).routes() {
-		onlyAudits := strings.HasSuffix(r.pattern, "/shell") || strings.HasSuffix(r.pattern, "/forward")
-		runsProgram := strings.Contains(r.pattern, "/commands") // as with an exec, no record shows what it would do
-		if r.needs.Leader && !r.needs.ReadOnly && !r.needs.Previewable && !onlyAudits && !runsProgram {
+		if r.needs.Leader && !r.needs.ReadOnly && !r.needs.Previewable && !slices.Contains(exempt, r.key()) {
 			t.Errorf("%s is not previewable", r.key())
 		}
 	}
