@@ -66,7 +66,7 @@ export function StacksPage() {
   const empty = filter ? (
     <Empty title={`No stack matches "${filter}"`} />
   ) : (
-    <Empty title="No stacks yet" command="shoal stack deploy -c compose.yaml NAME">
+    <Empty title="No stacks yet" command="shoal deploy">
       A stack is the services of one Compose file.
     </Empty>
   );

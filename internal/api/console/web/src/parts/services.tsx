@@ -134,7 +134,7 @@ export function Services({ services, stack }: { services: ServiceRow[]; stack?: 
           filter ? (
             <Empty title={`No service matches "${filter}"`} />
           ) : (
-            <Empty title="No services yet" command="shoal stack deploy -c compose.yaml NAME">
+            <Empty title="No services yet" command="shoal deploy">
               Deploy a Compose file, and its services appear here.
             </Empty>
           )
