@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -81,9 +82,14 @@ func AddImage(ctx context.Context, cli command.Cli, request shoalapi.AddImage) (
 	return &image, nil
 }
 
-// Repository returns the repository of a stack's images with this name, such as swarm.alt/shop/web.
+// Repository returns the repository of a stack's images with this name, such as swarm.alt/shop/web. The fence takes
+// swarm.alt/STACK/ for that stack's, so a stack whose name has to be changed, such as Shop, gets a hash too.
 func Repository(stack, name string) string {
-	return cluster.SwarmImageHost + "/" + pathComponent(stack) + "/" + pathComponent(name)
+	owner := pathComponent(stack)
+	if owner != stack {
+		owner = fmt.Sprintf("%s--%.3x", owner, sha256.Sum256([]byte(stack)))
+	}
+	return cluster.SwarmImageHost + "/" + owner + "/" + pathComponent(name)
 }
 
 var separators = regexp.MustCompile(`[^a-z0-9]+`)
