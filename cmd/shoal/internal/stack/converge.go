@@ -35,8 +35,9 @@ type watch struct {
 	services []swarm.Service
 	tasks    map[string][]swarm.Task
 
-	upSince map[string]time.Time // by task
-	exited  map[string]bool      // by task
+	updatingAt map[string]time.Time // when each service was last seen in an update or a hold
+	upSince    map[string]time.Time // by task
+	exited     map[string]bool      // by task
 	// exits counts the recent exits by slot, since the swarm keeps only a few tasks. It is nil before the first look.
 	exits map[string]int
 }
@@ -49,11 +50,12 @@ type pendingService struct {
 
 func newWatch(ctx context.Context, api client.APIClient, stack string) *watch {
 	w := &watch{
-		api:     api,
-		stack:   stack,
-		now:     time.Now,
-		upSince: map[string]time.Time{},
-		exited:  map[string]bool{},
+		api:        api,
+		stack:      stack,
+		now:        time.Now,
+		updatingAt: map[string]time.Time{},
+		upSince:    map[string]time.Time{},
+		exited:     map[string]bool{},
 	}
 
 	info, _ := api.Info(ctx, client.InfoOptions{}) // the first look reports the error
@@ -141,6 +143,7 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 	st := s.ServiceStatus
 	switch mode := s.Spec.Mode; {
 	case st == nil, isUpdating(s):
+		w.updatingAt[s.ID] = w.now()
 		return false, 0
 	case mode.ReplicatedJob != nil && mode.ReplicatedJob.TotalCompletions != nil:
 		return st.CompletedTasks >= *mode.ReplicatedJob.TotalCompletions, 0
@@ -150,7 +153,7 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 	case mode.Global != nil && slices.ContainsFunc(tasks, awaitsStart): // DesiredTasks leaves such a task out
 		return false, 0
 	case mode.Global != nil && st.DesiredTasks == 0: // its tasks may not have been created yet
-		return w.now().Sub(s.CreatedAt) >= defaultMonitor, 0
+		return w.now().Sub(cmp.Or(w.updatingAt[s.ID], s.CreatedAt)) >= defaultMonitor, 0
 	}
 
 	// A task with a health check runs only once it has passed. That says little after others have passed and exited.

@@ -177,3 +177,18 @@ func TestGlobalServiceWithoutTasksMayStillGetThem(t *testing.T) {
 	f.now = f.now.Add(defaultMonitor)
 	expect("", "")
 }
+
+func TestAGlobalServiceGetsTimeForItsTasksAfterItsSteps(t *testing.T) {
+	f, expect := startWatch(t)
+	s := f.addService("agent", "")
+	s.CreatedAt, s.Spec.Mode.Global, s.ServiceStatus.DesiredTasks = f.now, &swarm.GlobalService{}, 0
+	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateUpdating}
+	f.now = f.now.Add(time.Minute)
+	expect("agent", "")
+
+	s.UpdateStatus = nil
+	expect("agent", "")
+
+	f.now = f.now.Add(defaultMonitor)
+	expect("", "")
+}
