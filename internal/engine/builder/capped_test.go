@@ -29,7 +29,20 @@ func TestDefaultMemory(t *testing.T) {
 	}
 }
 
-// The lab shows the limits only for the machine's own version of cgroups.
+func TestExpandSlice(t *testing.T) {
+	for parent, want := range map[string]string{
+		"/my-shoal":   "/my-shoal",
+		"shoal.slice": "shoal.slice",
+		"a-b-c.slice": "a.slice/a-b.slice/a-b-c.slice",
+		"-.slice":     "/",
+	} {
+		if got := expandSlice(parent); got != want {
+			t.Errorf("%s: got %q, want %q", parent, got, want)
+		}
+	}
+}
+
+// The lab shows the limits only for the machine's own version of cgroups, and `make debian` those below systemd.
 func TestLimitsOfCgroupV2(t *testing.T) {
 	mount := t.TempDir()
 	g := &cappedCgroup{path: "/shoal.slice/build", memory: 1000}
@@ -62,7 +75,12 @@ func TestLimitsOfCgroupV2(t *testing.T) {
 		}
 	}
 
-	write("memory.events", "oom 3\noom_kill 3\n")
+	write("memory.events", "oom 2\noom_kill 3\n")
+	if g.ranOutOfMemory() {
+		t.Error("a kill for the host's lack of memory was taken for the cap's")
+	}
+
+	write("memory.events", "oom 3\noom_kill 4\n")
 	if !g.ranOutOfMemory() {
 		t.Error("a kill went unnoticed")
 	}

@@ -34,7 +34,7 @@ const (
 type cappedCgroup struct {
 	path   string // below the hierarchies' roots
 	memory int64  // the limit, in bytes
-	// ranOutOfMemory reports whether the kernel has killed a step's process for the limit.
+	// ranOutOfMemory reports whether the steps have needed more than the limit.
 	ranOutOfMemory func() bool
 	close          func()
 }
@@ -48,7 +48,7 @@ type cgroupSetting struct {
 
 // limitCgroup creates the cgroup below parent if it is missing, and sets its limits. The caller must call its close.
 func limitCgroup(parent string, limits engine.BuildCap) (*cappedCgroup, error) {
-	g := &cappedCgroup{path: path.Join("/", parent, "build"), memory: limits.Memory, close: func() {}}
+	g := &cappedCgroup{path: path.Join("/", expandSlice(parent), "build"), memory: limits.Memory, close: func() {}}
 	if g.memory == 0 {
 		info, err := readCounters("/proc/meminfo")
 		if err != nil {
@@ -65,6 +65,23 @@ func limitCgroup(parent string, limits engine.BuildCap) (*cappedCgroup, error) {
 	return g, g.limitV1(cgroupMount, quota)
 }
 
+// expandSlice returns the path of a cgroup parent. The name of a slice says where it is: a-b.slice is in a.slice, and
+// -.slice is the root.
+func expandSlice(parent string) string {
+	name, isSlice := strings.CutSuffix(parent, ".slice")
+	if !isSlice {
+		return parent
+	}
+	if name == "-" {
+		return "/"
+	}
+
+	if i := strings.LastIndex(name, "-"); i > 0 {
+		return path.Join(expandSlice(name[:i]+".slice"), parent)
+	}
+	return parent
+}
+
 // defaultMemory returns the memory of a build on a host that has total bytes, in whole MiB.
 func defaultMemory(total, available int64) int64 {
 	return min(total/2, max(available-spareMemory, minMemory)) &^ (1<<20 - 1)
@@ -72,16 +89,19 @@ func defaultMemory(total, available int64) int64 {
 
 // limitV2 sets the limits in the unified hierarchy. A quota of 0 is none.
 func (g *cappedCgroup) limitV2(mount string, quota int64) error {
-	dir := mount
-	for name := range strings.SplitSeq(g.path[1:], "/") {
+	dir := filepath.Join(mount, g.path)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+
+	// Every level passes the controllers on, the last one too. Otherwise systemd could turn off those that the slice's
+	// units do not need, and the limits would go with them.
+	level := mount
+	for name := range strings.SplitSeq(g.path, "/") {
+		level = filepath.Join(level, name)
 		for _, controller := range []string{"+memory", "+cpu", "+io", "+pids"} {
 			// A controller that stays off shows below, as a missing file.
-			_ = writeSetting(dir, cgroupSetting{"cgroup.subtree_control", controller, true})
-		}
-
-		dir = filepath.Join(dir, name)
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return err
+			_ = writeSetting(level, cgroupSetting{"cgroup.subtree_control", controller, true})
 		}
 	}
 
@@ -104,12 +124,13 @@ func (g *cappedCgroup) limitV2(mount string, quota int64) error {
 		}
 	}
 
-	countKills := func() int64 {
+	// Not oom_kill, which also counts the kills for the host's lack of memory. A higher cap would not help with those.
+	countShortages := func() int64 {
 		events, _ := readCounters(filepath.Join(dir, "memory.events")) // without it, the step's own error is shown
-		return events["oom_kill"]
+		return events["oom"]
 	}
-	before := countKills()
-	g.ranOutOfMemory = func() bool { return countKills() > before }
+	before := countShortages()
+	g.ranOutOfMemory = func() bool { return countShortages() > before }
 	return nil
 }
 

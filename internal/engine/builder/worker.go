@@ -184,7 +184,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 	executor, err := runcexecutor.New(runcexecutor.Opt{
 		Root:                b.cfg.stepsDir(),
 		CommandCandidates:   []string{b.cfg.Runtime},
-		DefaultCgroupParent: b.cfg.CgroupParent,
+		DefaultCgroupParent: expandSlice(b.cfg.CgroupParent),
 		ProcessMode:         oci.ProcessSandbox,
 		ApparmorProfile:     profile,
 		OOMScoreAdj:         new(stepOOMScore),
