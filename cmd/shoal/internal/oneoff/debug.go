@@ -8,6 +8,7 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/command/commands"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -50,8 +51,12 @@ func runDebug(ctx context.Context, dockerCLI command.Cli, ref, image string, arg
 	}
 	defer api.Close()
 
-	shared := "container:" + task.container
-	args := []string{"run", "--rm", "--interactive", "--pid", shared, "--network", shared, "--cap-add", "SYS_PTRACE"}
+	flags, err := buildSharingFlags(ctx, api, task)
+	if err != nil {
+		return err
+	}
+
+	args := append([]string{"run", "--rm", "--interactive"}, flags...)
 	if dockerCLI.In().IsTerminal() && dockerCLI.Out().IsTerminal() {
 		args = append(args, "--tty")
 		fmt.Fprintf(dockerCLI.Err(), "Beside %s on %s. Its files are under /proc/1/root.\n",
@@ -68,4 +73,23 @@ func runDebug(ctx context.Context, dockerCLI command.Cli, ref, image string, arg
 		return status
 	}
 	return err
+}
+
+// buildSharingFlags returns the flags of `run` that let a container see and trace a task. api is that of its node.
+func buildSharingFlags(ctx context.Context, api client.APIClient, task target) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	found, err := api.ContainerInspect(ctx, task.container, client.ContainerInspectOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("inspect task %s: %w", task.name, err)
+	}
+
+	shared := "container:" + task.container
+	flags := []string{"--pid", shared, "--network", shared, "--cap-add", "SYS_PTRACE"}
+	// AppArmor's default profile opens /proc/1/root only for a process with the same profile.
+	if profile := found.Container.AppArmorProfile; profile != "" {
+		flags = append(flags, "--security-opt", "apparmor="+profile)
+	}
+	return flags, nil
 }
