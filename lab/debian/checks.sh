@@ -21,6 +21,7 @@ if [ -e /root/been-here ]; then
 	cd /root/shoal || exit 1
 	packages=/share/packages
 	. /share/package.sh
+	. /share/deploy.sh
 	exit 0
 fi
 touch /root/been-here
