@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// describeHold says what would come before the service's tasks are started or replaced, or what a rollback would stop.
+// describeHold returns what would precede the start of the service's new tasks, or what a rollback would stop.
 func describeHold(after *store.Snapshot, id string) (notes []string) {
 	svc, exists := store.Get[*cluster.Service](after, id)
 	if !exists || svc.Held == nil {

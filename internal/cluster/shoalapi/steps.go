@@ -13,7 +13,7 @@ const PathServiceSteps Pattern = Prefix + "/services/{id}/steps"
 // ends a hold and runs no step.
 const HeaderRollback = "Shoal-Rollback"
 
-// Steps says what stands between a service's template and its tasks.
+// Steps describes what stands between a service's template and its tasks.
 type Steps struct {
 	// Held is true while the service's tasks keep their earlier template.
 	Held bool
@@ -43,9 +43,9 @@ type Step struct {
 	// Started is when the task was created. Ended is zero until it has ended.
 	Started time.Time
 	Ended   time.Time `json:",omitzero"`
-	// Waiting says why the task has not started, if something is in its way.
+	// Waiting is why the task has not started, if something is in its way.
 	Waiting string `json:",omitempty"`
-	// Failure says why the step has failed, as "exit 1" or "its node is down". It is empty otherwise.
+	// Failure is why the step has failed, as "exit 1" or "its node is down". It is empty otherwise.
 	Failure  string `json:",omitempty"`
 	ExitCode int    `json:",omitempty"`
 }

@@ -55,14 +55,6 @@ var errNeedsAll = errors.New("the base image reads the context")
 // inheritedRead matches the name of such a step.
 var inheritedRead = regexp.MustCompile(`(?i)^\[[^\]]*\] ONBUILD (COPY|ADD|RUN --)`)
 
-// nodeCli sends the requests of package daemon to one node.
-type nodeCli struct {
-	command.Cli
-	header http.Header
-}
-
-func (c nodeCli) Header() http.Header { return c.header }
-
 // run builds, and returns the digest of the image.
 func (r *request) run(ctx context.Context, cli command.Cli) (digest string, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -91,7 +83,7 @@ func (r *request) run(ctx context.Context, cli command.Cli) (digest string, err 
 		pipe.CloseWithError(err)
 	})
 
-	resp, err := daemon.Do(ctx, nodeCli{cli, header}, http.MethodPost, shoalapi.PathBuild, "", body)
+	resp, err := daemon.Do(ctx, daemon.WithHeader(cli, header), http.MethodPost, shoalapi.PathBuild, "", body)
 	if err == nil {
 		digest, err = r.follow(resp.Body, up, func() { silence.Reset(maxSilence) })
 		resp.Body.Close()

@@ -74,7 +74,8 @@ func TestEnvErrorsShowNoValue(t *testing.T) {
 
 func TestQuotesInAnEnvFileAreMeantInTheReadingCompose(t *testing.T) {
 	var out strings.Builder
-	files := writeFiles(t, map[string]string{"app.env": "P=a$b\nQ='a b'"}, "services: {a: {image: x, env_file: app.env}}")
+	files := writeFiles(t, map[string]string{"app.env": "P=a$b\nQ='a b'"},
+		"services: {a: {image: x, env_file: app.env}}")
 	_, err := Load("s", Options{Files: files, Reading: ReadingCompose}, &out)
 	if err != nil || !strings.Contains(out.String(), " changes P: ") {
 		t.Errorf("got %v and the warnings %q, want one about P alone", err, out.String())

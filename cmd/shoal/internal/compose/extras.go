@@ -47,12 +47,7 @@ func (e *extras) apply(task *swarm.TaskSpec) {
 	}
 
 	if e.platform != nil {
-		p := *e.platform
-		if p.Architecture == "arm" {
-			p.Architecture = "" // as in Docker: such nodes report names like armv7l
-		}
-
-		task.Placement.Platforms = []swarm.Platform{p}
+		task.Placement.Platforms = PlacementPlatforms(*e.platform)
 	}
 
 	for _, m := range task.ContainerSpec.Mounts {
@@ -136,4 +131,15 @@ func (a *adapter) convertFileModes(name string, s map[string]any, key string) {
 
 		ref["mode"] = mode
 	}
+}
+
+// PlacementPlatforms returns the platforms of an image as a service's placement lists them.
+func PlacementPlatforms(platforms ...swarm.Platform) []swarm.Platform {
+	platforms = slices.Clone(platforms)
+	for i := range platforms {
+		if platforms[i].Architecture == "arm" {
+			platforms[i].Architecture = "" // as in Docker: such nodes report names like armv7l
+		}
+	}
+	return platforms
 }

@@ -120,7 +120,8 @@ func suggestFullNames(ctx context.Context, api client.APIClient, ref string) str
 func listTasks(ctx context.Context, api client.APIClient, ref string) (service string, _ []swarm.Task, _ error) {
 	found, err := api.ServiceInspect(ctx, ref, client.ServiceInspectOptions{})
 	if err == nil {
-		list, err := api.TaskList(ctx, client.TaskListOptions{Filters: client.Filters{}.Add("service", found.Service.ID)})
+		filters := client.Filters{}.Add("service", found.Service.ID)
+		list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
 		isOther := func(t swarm.Task) bool {
 			return t.Labels[cluster.LabelSide] != "" || !(&cluster.Task{Task: t}).WantsToRun()
 		}

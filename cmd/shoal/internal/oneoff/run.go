@@ -1,9 +1,7 @@
 package oneoff
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -32,7 +30,7 @@ const (
 	exitFailure = 125
 	// placementTimeout is how long a command's task may wait for a node.
 	placementTimeout = 30 * time.Second
-	// quietWait is how long the client waits for a task before it says why.
+	// quietWait is how long the client waits for a task before it prints why.
 	quietWait = 2 * time.Second
 )
 
@@ -160,22 +158,14 @@ func runCommand(ctx context.Context, dockerCLI command.Cli, service string, c sh
 }
 
 func startCommand(ctx context.Context, dockerCLI command.Cli, service string, c shoalapi.Command) (string, error) {
-	body, _ := json.Marshal(c) // strings and numbers cannot fail
-	path := shoalapi.PathServiceCommands.For(service)
-	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, path, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return "", explainOlder(err, "a one-off command needs a newer version of Shoal on every manager")
-	}
-	defer resp.Body.Close()
-
 	var started shoalapi.CommandStarted
-	err = json.NewDecoder(resp.Body).Decode(&started)
-	return started.Task, err
+	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathServiceCommands.For(service), c, &started)
+	return started.Task, explainOlder(err, "a one-off command needs a newer version of Shoal on every manager")
 }
 
-// explainOlder returns text in place of the error of a daemon that lacks a route, which has no type of its own.
+// explainOlder returns text in place of the error of a daemon that lacks a route.
 func explainOlder(err error, text string) error {
-	if errdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "page not found") {
+	if daemon.LacksRoute(err) {
 		return errdefs.ErrNotImplemented.WithMessage(text)
 	}
 	return err

@@ -16,6 +16,7 @@ import (
 	"github.com/docker/cli/cli/streams"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -65,12 +66,12 @@ func (p *Printer) Warnf(format string, args ...any) {
 	p.print(p.err, Wrap("WARNING: "+fmt.Sprintf(format, args...), "  "))
 }
 
-func (p *Printer) print(w io.Writer, text string) {
+func (p *Printer) print(w io.Writer, message string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	p.erase()
-	fmt.Fprintln(w, text)
+	fmt.Fprintln(w, message)
 	p.draw()
 }
 
@@ -108,7 +109,7 @@ func (p *Printer) StartQuietly(title string) *Step {
 	return s
 }
 
-// Status says where the step is, as in "sent 12MB". It may be called often.
+// Status shows where the step is, as in "sent 12MB". It may be called often.
 func (s *Step) Status(format string, args ...any) {
 	p := s.p
 	p.mu.Lock()
@@ -194,11 +195,11 @@ func (s *Step) finish(line string, showOutput bool) {
 }
 
 func (s *Step) describe() string {
-	text := s.title
-	if s.status != "" && !strings.HasSuffix(text, " ") { // a title that ends with a space is a table's column
-		text += ": "
+	message := s.title
+	if s.status != "" && !strings.HasSuffix(message, " ") { // a title that ends with a space is a table's column
+		message += ": "
 	}
-	return text + s.status
+	return message + s.status
 }
 
 // erase removes the lines of the steps from a terminal.
@@ -245,12 +246,12 @@ func (p *Printer) draw() {
 	})
 }
 
-// cut shortens text to width characters.
-func cut(text string, width int) string {
-	if r := []rune(text); len(r) > width {
+// cut shortens a message to width characters.
+func cut(message string, width int) string {
+	if r := []rune(message); len(r) > width {
 		return string(r[:width-1]) + "…"
 	}
-	return text
+	return message
 }
 
 // Seconds words a duration as "41 s" or, below ten seconds, as "0.4 s".
@@ -262,16 +263,7 @@ func Seconds(d time.Duration) string {
 	return strconv.FormatFloat(float64(d.Round(unit).Milliseconds())/1000, 'f', -1, 64) + " s"
 }
 
-// Wrap breaks text at spaces into lines of 80 columns. All but the first begin with indent.
-func Wrap(text, indent string) string {
-	var lines []string
-	line := ""
-	for word := range strings.SplitAfterSeq(daemon.Printable(text), " ") {
-		if len([]rune(strings.TrimRight(line+word, " "))) > defaultWidth && strings.TrimSpace(line) != "" {
-			lines = append(lines, strings.TrimRight(line, " "))
-			line = indent
-		}
-		line += word
-	}
-	return strings.Join(append(lines, line), "\n")
+// Wrap breaks a message at spaces into lines of 80 columns. All but the first begin with indent.
+func Wrap(message, indent string) string {
+	return text.Fill(strings.SplitAfter(daemon.Printable(message), " "), "", indent)
 }

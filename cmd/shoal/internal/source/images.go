@@ -1,13 +1,10 @@
 package source
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -22,8 +19,6 @@ import (
 )
 
 const (
-	// maxResponseSize limits a list of images, in bytes.
-	maxResponseSize = 64 << 20
 	// requestTimeout limits a request about images. It is longer than the manager's own limit.
 	requestTimeout = 3 * time.Minute
 )
@@ -37,7 +32,7 @@ func ListImages(ctx context.Context, cli command.Cli, stack string) (images Imag
 	defer cancel()
 
 	path := shoalapi.PathImages + "?stack=" + url.QueryEscape(stack)
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, maxResponseSize, &images)
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &images)
 	return images, err
 }
 
@@ -63,20 +58,9 @@ func AddImage(ctx context.Context, cli command.Cli, request shoalapi.AddImage) (
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	body, err := json.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
-
-	resp, err := daemon.Do(ctx, cli, http.MethodPost, shoalapi.PathImages, "application/json", bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-
 	var image shoalapi.SwarmImage
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxResponseSize)).Decode(&image); err != nil {
-		return nil, fmt.Errorf("reading the daemon's response: %w", err)
+	if err := daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathImages, request, &image); err != nil {
+		return nil, err
 	}
 
 	return &image, nil

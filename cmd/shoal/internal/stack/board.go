@@ -104,7 +104,7 @@ func (b *board) showSilence() {
 	}
 }
 
-// showCopying says which images lack a second copy, if any do.
+// showCopying shows which images lack a second copy, if any do.
 func (b *board) showCopying(status string) {
 	if b == nil || status == "" {
 		return
@@ -128,7 +128,7 @@ func (b *board) close() {
 	}
 }
 
-// describeHold says what a held service waits for, or how its step has failed.
+// describeHold returns what a held service waits for, or how its step has failed.
 func describeHold(steps shoalapi.Steps) string {
 	if len(steps.Steps) == 0 {
 		return "waits for " + cmp.Or(listNames(steps.WaitsFor), "its pre_start steps")
@@ -197,7 +197,7 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 		return count
 	}
 
-	// An exit says more than the state of the task that waits to replace it.
+	// An exit explains more than the state of the task that waits to replace it.
 	failed := slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool {
 		return t.Status.Err == "" && !hasExited(s, t)
 	})

@@ -18,8 +18,10 @@ func TestRowSaysWhyATaskDoesNotRun(t *testing.T) {
 	for want, tasks := range map[string][]swarm.Task{
 		"stopping an old task":             {ready},
 		"has yet to pass its health check": {{Status: swarm.TaskStatus{State: swarm.TaskStateStarting}}},
-		"no such program":                  {ready, {Status: swarm.TaskStatus{State: swarm.TaskStateFailed, Err: notFound}}},
-		describeExit(swarm.Task{}):         {ready, {Status: swarm.TaskStatus{State: swarm.TaskStateComplete}}},
+		"no such program": {
+			ready, {Status: swarm.TaskStatus{State: swarm.TaskStateFailed, Err: notFound}},
+		},
+		describeExit(swarm.Task{}): {ready, {Status: swarm.TaskStatus{State: swarm.TaskStateComplete}}},
 	} {
 		if got := describeProgress(s, tasks); got != "0/1"+columnGap+want {
 			t.Errorf("got %q, want %q", got, want)

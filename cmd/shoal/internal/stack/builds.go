@@ -99,13 +99,6 @@ func (d *deployment) deployedBuild(service string) (image string, platforms []sw
 
 // useBuild makes a service run an image of the swarm, on the nodes of its platforms.
 func (d *deployment) useBuild(service, image string, platforms []swarm.Platform) {
-	platforms = slices.Clone(platforms)
-	for i := range platforms {
-		if platforms[i].Architecture == "arm" {
-			platforms[i].Architecture = "" // as in Docker: such nodes report names like armv7l
-		}
-	}
-
 	d.stack.Edit(service, func(spec *swarm.ServiceSpec) {
 		task := &spec.TaskTemplate
 		if cluster.IsSwarmImage(task.ContainerSpec.Image) { // the file names none
@@ -114,7 +107,7 @@ func (d *deployment) useBuild(service, image string, platforms []swarm.Platform)
 
 		task.ContainerSpec.Image = image
 		if len(task.Placement.Platforms) == 0 {
-			task.Placement.Platforms = platforms
+			task.Placement.Platforms = compose.PlacementPlatforms(platforms...)
 		}
 	})
 }

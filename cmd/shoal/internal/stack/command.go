@@ -188,11 +188,11 @@ func (d *deployment) findFiles() (name string, opts compose.Options, err error) 
 	return name, opts, err
 }
 
-// addFileFlags adds the flags that say how Compose files are read.
+// addFileFlags adds the flags that set how Compose files are read.
 func addFileFlags(cmd *cobra.Command, dockerCLI command.Cli) {
 	cmd.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
 	cmd.Flags().StringArray("env-file", nil, "Take variables from this file instead of .env")
-	cmd.Flags().String("reading", "", `Read the files as "compose" or as "swarm" does (default as before)`)
+	cmd.Flags().String("reading", "", `Read the files as "compose" or as "swarm" does (default the stack's)`)
 	addBundleFlag(cmd, dockerCLI.In())
 }
 

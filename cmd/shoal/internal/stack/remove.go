@@ -1,0 +1,121 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// addRemoveWait adds --wait to `stack rm`. It also replaces docker/cli's --detach=false, which returns before the
+// tasks have stopped.
+func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
+	run := rm.RunE
+	addWaitFlags(rm, false, "Wait until the stack's tasks have stopped and its networks are gone")
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		detach, err := cmd.Flags().GetBool("detach")
+		if err != nil {
+			return err
+		}
+		if detach && !isSet(cmd.Flags(), "wait") || cli.InDryRun() {
+			return run(cmd, args)
+		}
+
+		if timeoutOf(cmd.Flags()) <= 0 {
+			return errNoTimeout
+		}
+		if err := cmd.Flags().Set("detach", "true"); err != nil { // turns off docker/cli's own wait
+			return err
+		}
+
+		ctx, cancel := withTimeout(cmd.Context(), timeoutOf(cmd.Flags()))
+		defer cancel()
+
+		// Tasks outlive their service, so collect the service IDs before removing the stack.
+		var ids []string
+		for _, stack := range args {
+			services, err := listServices(ctx, cli.Client(), stack)
+			if err != nil {
+				return err
+			}
+
+			for _, s := range services {
+				ids = append(ids, s.ID)
+			}
+		}
+
+		if err := run(cmd, args); err != nil {
+			return err
+		}
+
+		var left string
+		var down []string
+		err = poll(ctx, pollInterval, func() (bool, error) {
+			left, down, err = findLeftover(ctx, cli.Client(), args, ids)
+			return left == "", err
+		})
+		if err != nil && left != "" {
+			return fmt.Errorf("%s: %w", left, err)
+		}
+
+		if err == nil && len(down) > 0 {
+			fmt.Fprintf(cli.Err(), "WARNING: did not wait for tasks on nodes that are down; "+
+				"they will stop when their node is back: %s\n", strings.Join(down, ", "))
+		}
+
+		return err
+	}
+}
+
+// findLeftover describes a task or network that remains of the removed stacks, or returns "" if there is none. Tasks
+// on down nodes do not count, because their state is never updated; those nodes are returned in down.
+func findLeftover(
+	ctx context.Context,
+	api client.APIClient,
+	stacks, serviceIDs []string,
+) (left string, down []string, err error) {
+	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
+	if err != nil {
+		return "", nil, err
+	}
+
+	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return "", nil, err
+	}
+
+	for _, t := range tasks.Items {
+		if !slices.Contains(serviceIDs, t.ServiceID) || cluster.Terminal(t.Status.State) {
+			continue
+		}
+
+		i := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ID == t.NodeID })
+		if i < 0 || nodes.Items[i].Status.State != swarm.NodeStateDown {
+			return fmt.Sprintf("task %s is %s", t.ID, t.Status.State), nil, nil
+		}
+
+		if name := nodes.Items[i].Description.Hostname; !slices.Contains(down, name) {
+			down = append(down, name)
+		}
+	}
+
+	for _, stack := range stacks {
+		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: stackFilter(stack)})
+		if err != nil {
+			return "", nil, err
+		}
+
+		for _, n := range networks.Items {
+			return fmt.Sprintf("network %s still exists", n.Name), nil, nil
+		}
+	}
+
+	return "", down, nil
+}
