@@ -26,6 +26,8 @@ const (
 	// The pause after a failed attempt to keep an image doubles from minKeepRetry to maxKeepRetry.
 	minKeepRetry = time.Second
 	maxKeepRetry = time.Minute
+	// maxQuietAttempts is how often a keeper fails before it reports that. Their pauses outlast an election.
+	maxQuietAttempts = 3
 	// imageReportTimeout bounds one report.
 	imageReportTimeout = 10 * time.Second
 	// releaseTimeout bounds the release of one image, during which no assignment is followed.
@@ -50,6 +52,7 @@ type imageKeeper struct {
 	assigned   map[string]protocol.KeptImage // by ID; replaced, never changed
 	newSession bool                          // a complete frame has come since run last looked
 	whole      map[string]bool               // by ID, once it is known
+	failures   map[string]string             // by ID, of those that keep failing
 }
 
 // keptImage is the goroutine that makes one image whole.
@@ -69,6 +72,7 @@ func newImageKeeper(cfg Config) *imageKeeper {
 		assignedDue: make(chan struct{}, 1),
 		reportDue:   make(chan struct{}, 1),
 		whole:       map[string]bool{},
+		failures:    map[string]string{},
 	}
 }
 
@@ -167,6 +171,7 @@ func (k *imageKeeper) startAndStop(
 
 		k.mu.Lock()
 		delete(k.whole, id)
+		delete(k.failures, id)
 		k.mu.Unlock()
 	}
 
@@ -198,7 +203,7 @@ func (k *imageKeeper) keep(ctx context.Context, img protocol.KeptImage, changed 
 	}
 
 	content := ImageContent(img.Ref, img.Root, img.Index, img.Parts)
-	for pause := minKeepRetry; ; pause = min(2*pause, maxKeepRetry) {
+	for attempt, pause := 1, minKeepRetry; ; attempt, pause = attempt+1, min(2*pause, maxKeepRetry) {
 		err := k.engine.KeepImage(ctx, content, fetch)
 		switch {
 		case err == nil:
@@ -206,7 +211,9 @@ func (k *imageKeeper) keep(ctx context.Context, img protocol.KeptImage, changed 
 			return
 		case ctx.Err() != nil:
 			return
-		case pause == minKeepRetry && (img.Keep || !errdefs.IsNotFound(err)):
+		case attempt > maxQuietAttempts && img.Keep:
+			k.setFailure(img.Root.Digest, err)
+		case attempt == 1 && (img.Keep || !errdefs.IsNotFound(err)):
 			k.log.Warn("cannot keep a copy of the swarm's image; trying again", "image", img.Ref, "error", err)
 		}
 
@@ -254,6 +261,17 @@ func (k *imageKeeper) setWhole(id string, whole bool) {
 	defer k.mu.Unlock()
 
 	k.whole[id] = whole
+	if whole {
+		delete(k.failures, id)
+	}
+	poke(k.reportDue)
+}
+
+func (k *imageKeeper) setFailure(id string, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.failures[id] = err.Error()
 	poke(k.reportDue)
 }
 
@@ -296,11 +314,11 @@ func (k *imageKeeper) releaseDue(ctx context.Context, releaseAt map[string]time.
 func (k *imageKeeper) sendReports(ctx context.Context, rt http.RoundTripper, nodeID string) {
 	var again <-chan time.Time
 	for {
-		reports := k.unrecordedReports()
+		report := k.unrecordedReport(nodeID)
 		again = nil
-		if len(reports) > 0 {
+		if len(report.Images)+len(report.ImageFailures) > 0 {
 			again = time.After(maxKeepRetry)
-			if err := postImageReports(ctx, rt, nodeID, reports); err != nil {
+			if err := postImageReport(ctx, rt, report); err != nil {
 				k.log.Debug("cannot report on images", "error", err)
 				_ = wait.Sleep(ctx, minKeepRetry) // the loop ends with ctx
 				poke(k.reportDue)
@@ -316,23 +334,30 @@ func (k *imageKeeper) sendReports(ctx context.Context, rt http.RoundTripper, nod
 	}
 }
 
-func (k *imageKeeper) unrecordedReports() map[string]bool {
+func (k *imageKeeper) unrecordedReport(nodeID string) protocol.NodeReport {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	reports := map[string]bool{}
+	report := protocol.NodeReport{NodeID: nodeID, Images: map[string]bool{}, ImageFailures: map[string]string{}}
 	for id, whole := range k.whole {
 		if img, ok := k.assigned[id]; ok && img.Held != whole {
-			reports[id] = whole
+			report.Images[id] = whole
 		}
 	}
-	return reports
+
+	for id, reason := range k.failures {
+		if img := k.assigned[id]; img.Keep && !img.Held && !img.Failed {
+			report.ImageFailures[id] = reason
+		}
+	}
+
+	return report
 }
 
-func postImageReports(ctx context.Context, rt http.RoundTripper, nodeID string, reports map[string]bool) error {
+func postImageReport(ctx context.Context, rt http.RoundTripper, report protocol.NodeReport) error {
 	ctx, cancel := context.WithTimeout(ctx, imageReportTimeout)
 	defer cancel()
 
-	req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: nodeID, Images: reports}}}
+	req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
 	return protocol.Post(ctx, rt, protocol.PathStatus, req)
 }

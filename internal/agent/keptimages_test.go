@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"testing"
@@ -80,4 +81,37 @@ func TestWhenAnImageIsReleased(t *testing.T) {
 			})
 		})
 	}
+}
+
+// failingImage is an engine that cannot keep an image until it is set.
+type failingImage struct{ oneImage }
+
+func (e *failingImage) KeepImage(ctx context.Context, _ engine.ImageContent, _ engine.FetchFunc) error {
+	if ids, _ := e.KeptImageIDs(ctx); len(ids) == 0 {
+		return errors.New("no space left")
+	}
+	return nil
+}
+
+func TestAKeeperReportsALastingFailureOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := &failingImage{}
+		k := newImageKeeper(Config{KeptImages: e, Log: slog.New(slog.DiscardHandler)})
+		go func() { _ = k.run(t.Context()) }()
+		want := func(isRecorded bool, after time.Duration, want string) {
+			t.Helper()
+			image := protocol.KeptImage{Root: cluster.ImageBlob{Digest: "id"}, Keep: true, Failed: isRecorded}
+			k.assign(&protocol.Frame{Images: &protocol.KeptImages{All: []protocol.KeptImage{image}}})
+			<-time.After(after)
+			if got := k.unrecordedReport("node").ImageFailures["id"]; got != want {
+				t.Errorf("got the failure %q, want %q", got, want)
+			}
+		}
+
+		want(false, 5*time.Second, "")
+		want(false, 5*time.Second, "no space left")
+		want(true, time.Hour, "")
+		_ = e.set(true)
+		want(false, time.Second, "")
+	})
 }

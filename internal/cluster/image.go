@@ -25,7 +25,7 @@ const (
 )
 
 // Image is an image that is in no registry, and that the swarm therefore keeps. Its ID is the digest of its manifest
-// or index, and Holders its state part. It needs [Level4].
+// or index, and Holders and Failures are its state part. It needs [Level4].
 type Image struct {
 	ID string
 	swarm.Meta
@@ -56,6 +56,8 @@ type Image struct {
 
 	// Holders lists the IDs of the nodes that have reported a whole copy, sorted.
 	Holders []string `json:",omitempty"`
+	// Failures tells, by node ID, why a keeper cannot get its copy. It goes on trying, and does not count meanwhile.
+	Failures map[string]string `json:",omitempty"`
 }
 
 // ImageBlob describes a manifest or an index.
@@ -92,7 +94,10 @@ func (i *Image) GetStateVersion() *uint64 { return &i.StateVersion }
 func (i *Image) Clone() Object            { return deepCopy(i) }
 
 // MergeState implements [Object].
-func (i *Image) MergeState(from Object) { i.Holders = from.(*Image).Holders }
+func (i *Image) MergeState(from Object) {
+	state := from.(*Image)
+	i.Holders, i.Failures = state.Holders, state.Failures
+}
 
 // Platforms returns the platforms on which the image runs, or nil if it fits any.
 func (i *Image) Platforms() (all []swarm.Platform) {
@@ -141,12 +146,23 @@ func (i *Image) BelongsTo(stack string) bool {
 	return stack != "" && (i.Stack == stack || slices.ContainsFunc(i.Names, isOfStack))
 }
 
-// CanKeep reports whether the node is fit to be a keeper of the image now. A drained worker is on its way out, while a
-// drained manager often stays for good.
-func (n *Node) CanKeep(img *Image) bool {
-	isLeaving := n.Spec.Availability == swarm.NodeAvailabilityDrain && n.Spec.Role != swarm.NodeRoleManager
-	hasRoom := n.DiskFull == 0 || slices.Contains(img.Holders, n.ID)
-	return n.FeatureLevel() >= Level4 && n.Status.State == swarm.NodeStateReady && hasRoom && !isLeaving
+// CanKeep reports whether the node is fit to be a keeper of the image now.
+func (n *Node) CanKeep(img *Image) bool { return n.WhyCannotKeep(img) == "" }
+
+// WhyCannotKeep returns what makes the node unfit to be a keeper of the image, as the rest of a sentence, or "". A
+// drained worker is on its way out, while a drained manager often stays for good.
+func (n *Node) WhyCannotKeep(img *Image) string {
+	switch {
+	case n.Status.State != swarm.NodeStateReady:
+		return "is down"
+	case n.FeatureLevel() < Level4:
+		return "needs a newer version of Shoal"
+	case n.Spec.Availability == swarm.NodeAvailabilityDrain && n.Spec.Role != swarm.NodeRoleManager:
+		return "is drained"
+	case n.DiskFull != 0 && !slices.Contains(img.Holders, n.ID):
+		return "has a full disk"
+	}
+	return ""
 }
 
 // IsSwarmImage reports whether a reference is below [SwarmImageHost].

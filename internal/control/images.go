@@ -82,6 +82,7 @@ func describeImages(snap *store.Snapshot) func(*cluster.Image) shoalapi.SwarmIma
 			WantedCopies: snap.WantedCopies(img),
 			Users:        users[img.ID],
 			Current:      current[img.ID],
+			Stalled:      snap.IsStalled(img),
 		}
 		if what, why := snap.ImageProblem(img); what != "" && len(out.Users) > 0 {
 			out.Problem = fmt.Sprintf("%s %s: %s", img.DisplayName(), what, why)

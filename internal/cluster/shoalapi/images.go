@@ -38,6 +38,8 @@ type SwarmImage struct {
 	Users []string `json:",omitempty"`
 	// Current means that a service makes its tasks from the image, and does not just keep it for a rollback.
 	Current bool `json:",omitempty"`
+	// Stalled means that no further copy is on its way: every node without one is unfit, or fails to fetch it.
+	Stalled bool `json:",omitempty"`
 	// Problem is a sentence about the copies that an image in use lacks.
 	Problem string `json:",omitempty"`
 }

@@ -112,7 +112,8 @@ func (s *Snapshot) WantedCopies(img *cluster.Image) int {
 }
 
 // ImageProblem words a lack of copies: what continues a sentence that begins with the image, and why gives the cause
-// or the way out. Both are "" if the image has the copies that it could have.
+// or the way out. Both are "" if the image has the copies that it could have, and a second unless the swarm has one
+// node.
 func (s *Snapshot) ImageProblem(img *cluster.Image) (what, why string) {
 	var down, fetching []string
 	for _, id := range img.Nodes() {
@@ -120,7 +121,7 @@ func (s *Snapshot) ImageProblem(img *cluster.Image) (what, why string) {
 		case !ok:
 		case slices.Contains(img.Holders, id) && !s.isReady(id):
 			down = append(down, n.Description.Hostname)
-		case !slices.Contains(img.Holders, id):
+		case !slices.Contains(img.Holders, id) && n.CanKeep(img):
 			fetching = append(fetching, n.Description.Hostname)
 		}
 	}
@@ -130,12 +131,16 @@ func (s *Snapshot) ImageProblem(img *cluster.Image) (what, why string) {
 	copies, wanted := len(s.ReadyHolders(img)), s.WantedCopies(img)
 	what = fmt.Sprintf("has %d of %d copies", copies, wanted)
 	switch {
+	case copies == 1 && wanted == 1 && s.Count(cluster.KindNode) > 1 && s.IsStalled(img):
+		return "has only one copy", s.describeObstacles(img)
 	case copies >= wanted:
 		return "", ""
 	case copies == 0 && len(down) > 0:
 		return "is only on nodes that are down", "bring back " + strings.Join(down, " or ") + ", or build it again"
 	case s.IsSought(img):
 		return "is on no node", "load it from a backup, or build it again"
+	case len(img.Failures) > 0:
+		return what, s.describeObstacles(img)
 	case len(fetching) > 0:
 		return what, "not yet on " + strings.Join(fetching, ", ")
 	case len(down) > 0:

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -51,7 +52,7 @@ func nextImages(old imageView, snap *store.Snapshot) imageView {
 			own := base
 			own.Keep, own.Held = true, slices.Contains(img.Holders, node)
 			if !own.Held {
-				own.Sources = max(next.copies[i], 0)
+				own.Sources, own.Failed = max(next.copies[i], 0), img.Failures[node] != ""
 			}
 			kept[node] = append(kept[node], own)
 		}
@@ -105,8 +106,11 @@ func (s *Server) notifyImagesLocked(old, next imageView) {
 	}
 }
 
-// planImageReports returns the changes of holders that a batch reports. A node that is no keeper counts only while the
-// image is sought, so that a record's holders stay few.
+// maxImageFailure limits a keeper's reason in a record, in characters.
+const maxImageFailure = 300
+
+// planImageReports returns the changes of holders and failures that a batch reports. A node that is no keeper counts
+// only while the image is sought, so that a record's holders stay few.
 func planImageReports(snap *store.Snapshot, batch []*report) []store.Change {
 	changed := map[string]*cluster.Image{}
 	for _, r := range batch {
@@ -130,13 +134,31 @@ func planImageReports(snap *store.Snapshot, batch []*report) []store.Change {
 			}
 			changed[id] = img
 		}
+
+		for id, reason := range r.ImageFailures {
+			stored, _ := store.Get[*cluster.Image](snap, id)
+			if img := cmp.Or(changed[id], stored); img != nil && reason != "" && isNewFailure(snap, img, r.NodeID) {
+				img = cluster.ShallowCopy(img)
+				img.Failures = maps.Collect(maps.All(img.Failures))
+				img.Failures[r.NodeID] = fmt.Sprintf("%.*s", maxImageFailure, strings.Join(strings.Fields(reason), " "))
+				changed[id] = img
+			}
+		}
 	}
 
 	var changes []store.Change
 	for _, id := range slices.Sorted(maps.Keys(changed)) {
 		// Only the state part is written, so the rest need not travel through the log.
-		state := &cluster.Image{ID: id, StateVersion: changed[id].StateVersion, Holders: changed[id].Holders}
+		state := &cluster.Image{ID: id, StateVersion: changed[id].StateVersion}
+		state.MergeState(changed[id])
 		changes = append(changes, store.PutState(state))
 	}
 	return changes
+}
+
+// isNewFailure reports whether a node's failure to fetch an image belongs in the record. Only a keeper's first does,
+// and none while there is no source, which is not the keeper's fault.
+func isNewFailure(snap *store.Snapshot, img *cluster.Image, node string) bool {
+	lacksCopy := slices.Contains(img.Keepers, node) && !slices.Contains(img.Holders, node)
+	return lacksCopy && img.Failures[node] == "" && !snap.IsSought(img)
 }

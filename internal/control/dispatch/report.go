@@ -44,7 +44,7 @@ func (r *report) size() int {
 	if r.Facts != nil {
 		return len(r.Statuses) + 10
 	}
-	return len(r.Statuses) + len(r.Volumes) + len(r.Images) + 1
+	return len(r.Statuses) + len(r.Volumes) + len(r.Images) + len(r.ImageFailures) + 1
 }
 
 func newReportQueue() reportQueue { return reportQueue{wake: make(chan struct{}, 1)} }

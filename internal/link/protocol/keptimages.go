@@ -16,6 +16,8 @@ type KeptImage struct {
 	Keep bool `json:",omitempty"`
 	// Held means that the record has the node as a holder.
 	Held bool `json:",omitempty"`
+	// Failed means that the record has a failure of the node.
+	Failed bool `json:",omitempty"`
 	// Sources counts the holders that are up, for a keeper that is none. A change is a reason to try again.
 	Sources int `json:",omitempty"`
 }

@@ -212,6 +212,8 @@ type NodeReport struct {
 	Volumes map[string]cluster.VolumeReport `json:",omitempty"`
 	// Images tells, by ID, whether the node has a whole copy of the swarm's images.
 	Images map[string]bool `json:",omitempty"`
+	// ImageFailures tells, by ID, why the node keeps failing to get such a copy.
+	ImageFailures map[string]string `json:",omitempty"`
 }
 
 // Facts is a node's description of itself.

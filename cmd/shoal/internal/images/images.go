@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -106,7 +107,7 @@ func printImages(w io.Writer, all []shoalapi.SwarmImage) {
 	heading := "\nProblems:\n"
 	for _, img := range all {
 		if img.Problem != "" {
-			fmt.Fprintf(w, "%s  %s\n", heading, daemon.Printable(img.Problem))
+			fmt.Fprintf(w, "%s%s\n", heading, progress.Wrap("  "+daemon.Printable(img.Problem), "    "))
 			heading = ""
 		}
 	}

@@ -166,7 +166,8 @@ func lastStep(steps shoalapi.Steps) (last shoalapi.Step) {
 	return last
 }
 
-// awaitCopies waits until each of the swarm's images that the services run is on a second node, if one can keep it.
+// awaitCopies waits until each of the swarm's images that the services run is on a second node. Where none can keep it,
+// it warns instead.
 func (r *rollout) awaitCopies(ctx context.Context) error {
 	used := map[string]bool{}
 	for _, s := range r.watch.services {
@@ -179,28 +180,38 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 	}
 
 	var single []string
-	var problem string // the daemon's words on the first of them
+	var problem, obstacle string // the daemon's words on the first of them, and on the first that is stalled
 	err := poll(ctx, pollInterval, func() (bool, error) {
 		var images []shoalapi.SwarmImage
 		if _, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, maxListSize, &images); err != nil {
 			return false, r.bearSilence(ctx, err)
 		}
 
-		single, problem, r.silentSince = nil, "", time.Time{}
+		single, problem, obstacle, r.silentSince = nil, "", "", time.Time{}
 		for _, image := range images {
-			if used[image.ID] && image.Copies < min(safeCopies, image.WantedCopies) {
+			switch {
+			case !used[image.ID] || image.Copies >= safeCopies:
+			case image.Stalled:
+				obstacle = cmp.Or(obstacle, image.Problem)
+			default:
 				repository, _, _ := strings.Cut(image.Reference, "@")
 				single = append(single, repository)
 				problem = cmp.Or(problem, image.Problem)
 			}
 		}
 
-		r.board.showCopying(cmp.Or(problem, listNames(single)))
+		r.board.showCopying(cmp.Or(daemon.Printable(problem), listNames(single)))
 		return len(single) == 0, nil
 	})
+	r.board.close()
+	if err == nil && obstacle != "" {
+		warning := "WARNING: no second node can keep a copy. " + daemon.Printable(obstacle)
+		fmt.Fprintln(r.cli.Err(), progress.Wrap(warning, "  "))
+	}
+
 	if err != nil && ctx.Err() != nil && len(single) > 0 {
 		if problem != "" {
-			fmt.Fprintln(r.cli.Err(), progress.Wrap(problem, "  "))
+			fmt.Fprintln(r.cli.Err(), progress.Wrap(daemon.Printable(problem), "  "))
 		}
 		return fmt.Errorf("its services run, but no second node has %s: %w", listNames(single), err)
 	}

@@ -24,8 +24,8 @@ func newCopyingRollout(t *testing.T, wanted int, copies func() int) *rollout {
 	const ref = "swarm.alt/shop/web@sha256:1"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode([]shoalapi.SwarmImage{
-			{Image: cluster.Image{ID: "sha256:1"}, Reference: ref, Copies: copies(), WantedCopies: wanted},
-			{Image: cluster.Image{ID: "sha256:other"}, WantedCopies: wanted},
+			{Image: cluster.Image{ID: "sha256:1"}, Reference: ref, Copies: copies(), Stalled: wanted == 1},
+			{Image: cluster.Image{ID: "sha256:other"}},
 		})
 	}))
 	t.Cleanup(server.Close)

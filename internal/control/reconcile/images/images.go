@@ -1,5 +1,5 @@
 // Package images is the planner for the images that exist only in the swarm. It picks each one's keepers, replaces
-// those that are lost, and deletes the record of an image that nothing has used for [cluster.ImageGrace].
+// those that are lost or fail, and deletes the record of an image that nothing has used for [cluster.ImageGrace].
 //
 // A keeper is a node that is to have a whole copy, and a holder one that has reported it. The planner takes a copy
 // from a node only when [cluster.ImageCopies] others, all up, have reported theirs. See ADR 37.
@@ -119,7 +119,7 @@ func describeChange(old, img *cluster.Image) string {
 	switch {
 	case !slices.Equal(old.Keepers, img.Keepers) || !slices.Equal(old.Holders, img.Holders):
 		return "gets other keepers"
-	case !slices.Equal(old.Parts, img.Parts):
+	case !slices.Equal(old.Parts, img.Parts) || len(old.Failures) != len(img.Failures):
 		return "has a whole copy"
 	case old.UnusedAt.Equal(img.UnusedAt):
 		return ""

@@ -58,6 +58,16 @@ func (w world) hold(ids ...string) {
 	w.change(func(i *cluster.Image) { i.Keepers, i.Holders = ids, ids })
 }
 
+// fail adds keepers that cannot fetch the image.
+func (w world) fail(ids ...string) {
+	w.change(func(i *cluster.Image) {
+		i.Keepers, i.Failures = slices.Sorted(slices.Values(slices.Concat(i.Keepers, ids))), map[string]string{}
+		for _, id := range ids {
+			i.Failures[id] = "no space left"
+		}
+	})
+}
+
 func (w world) takeDown(since time.Duration, ids ...string) {
 	for _, id := range ids {
 		w.Heard[id] = w.Now.Add(-since)
@@ -139,6 +149,17 @@ func TestKeepers(t *testing.T) {
 			w.hold("a", "b", "c")
 			w.remove(plantest.Get[*cluster.Node](w.Swarm, "a"))
 		}, "b c d"},
+		{"and one that fails to fetch, which goes on trying", "a b c d", func(w world) {
+			w.hold("a", "b")
+			w.fail("c")
+		}, "a b c d"},
+		{"until it is needless", "a b c d", func(w world) {
+			w.hold("a", "b", "d")
+			w.fail("c")
+		}, "a b d"},
+		{"when many fail, no more are asked", "a b c d e f g h i j", func(w world) {
+			w.fail(strings.Fields("b c d e f g h i")...)
+		}, "a b c d e f g h i"},
 		{"of too many, the managers stay", "a m1 m2 m3", func(w world) { w.hold("a", "m1", "m2", "m3") }, "m1 m2 m3"},
 		{"none is added without a source", "a b c", func(w world) { w.takeDown(time.Hour, "a") }, "a"},
 		{"a node that was found is a source", "a b c d", func(w world) {
@@ -161,6 +182,34 @@ func TestKeepers(t *testing.T) {
 				t.Errorf("got the keepers %s, want %s", got, tt.want)
 			}
 		})
+	}
+}
+
+func TestWhyAnImageLacksCopies(t *testing.T) {
+	w := newWorld(t, "a b c")
+	w.use()
+	want := func(want string) {
+		t.Helper()
+		w.Settle(images.Planner{})
+		snap := w.Store.Snapshot()
+		what, why := snap.ImageProblem(w.image())
+		if got := fmt.Sprintf("%s: %s; stalled: %t", what, why, snap.IsStalled(w.image())); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+
+	w.fail("b")
+	want("has 1 of 3 copies: host-b cannot fetch it: no space left; stalled: false")
+	w.changeNode("c", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	want("has 1 of 2 copies: host-b cannot fetch it: no space left; host-c needs a newer version of Shoal; " +
+		"stalled: true")
+	w.changeNode("b", func(n *cluster.Node) { n.DiskFull = 95 })
+	want("has only one copy: host-b has a full disk; host-c needs a newer version of Shoal; stalled: true")
+
+	w.fetchOn("b")
+	want(": ; stalled: true")
+	if failures := w.image().Failures; len(failures) > 0 {
+		t.Errorf("got the failures %v of a holder, want none", failures)
 	}
 }
 

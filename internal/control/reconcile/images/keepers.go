@@ -3,6 +3,7 @@ package images
 import (
 	"cmp"
 	"hash/fnv"
+	"maps"
 	"slices"
 	"time"
 
@@ -24,6 +25,7 @@ func placeCopies(snap *store.Snapshot, img *cluster.Image, users []string, env r
 	}
 	img.Keepers = slices.DeleteFunc(img.Nodes(), hasLeft)
 	img.Holders = slices.DeleteFunc(img.Holders, hasLeft)
+	maps.DeleteFunc(img.Failures, func(id, _ string) bool { return hasLeft(id) || slices.Contains(img.Holders, id) })
 
 	for i := range img.Parts {
 		if len(img.Holders) > 0 || hasLeft(img.Parts[i].Node) {
@@ -40,6 +42,8 @@ func placeCopies(snap *store.Snapshot, img *cluster.Image, users []string, env r
 		switch {
 		case n.CanKeep(img) && slices.Contains(img.Holders, id):
 			complete = append(complete, id)
+		case img.Failures[id] != "":
+			continue
 		case n.CanKeep(img):
 		case n.Status.State == swarm.NodeStateReady || !mayWait || !env.Now.Before(giveUpAt):
 			continue
@@ -51,12 +55,12 @@ func placeCopies(snap *store.Snapshot, img *cluster.Image, users []string, env r
 
 	if len(complete) >= cluster.ImageCopies {
 		img.Keepers = pickBest(snap, img, users, complete)
-		img.Holders = img.Keepers
+		img.Holders, img.Failures = img.Keepers, nil
 		return time.Time{}
 	}
 
 	// Without a source, new keepers would wait in vain.
-	if len(counted) < cluster.ImageCopies && !snap.IsSought(img) {
+	if len(counted) < cluster.ImageCopies && !snap.IsSought(img) && snap.MayAddKeepers(img) {
 		addKeepers(snap, img, users, counted)
 	}
 	return again
