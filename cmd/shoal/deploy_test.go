@@ -6,13 +6,16 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // deploySwarm is a toy swarm whose API can fail as it does during an election.
@@ -21,6 +24,8 @@ type deploySwarm struct {
 	api     http.Handler
 	// failures is the number of lists of tasks that are yet to fail.
 	failures atomic.Int32
+	// slowFor names a service. The answer to its next update waits until it has rolled itself back.
+	slowFor atomic.Pointer[string]
 }
 
 func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -28,7 +33,15 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "The swarm does not have a leader.", http.StatusServiceUnavailable)
 		return
 	}
+
 	s.api.ServeHTTP(w, r)
+	isUpdate := strings.HasSuffix(r.URL.Path, "/update") && r.Header.Get(shoalapi.HeaderDryRun) == ""
+	for name := s.slowFor.Load(); isUpdate && name != nil; name = s.slowFor.Load() {
+		if svc, err := s.control.Service(r.Context(), *name, false); err != nil || svc.PreviousSpec == nil {
+			s.slowFor.Store(nil)
+		}
+		_ = wait.Sleep(r.Context(), 10*time.Millisecond) // the next look fails too
+	}
 }
 
 // TestDeploy runs the scripts in testdata/deploy. They have these commands:
@@ -36,6 +49,7 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 //	unwritten ARG...      runs shoal, and fails if the swarm's records are written meanwhile
 //	login SERVICE USER    checks whose login is stored for a service
 //	elect                 makes the next requests of a wait fail
+//	delay-revision NAME   holds the answer to a service's next update until the service has rolled itself back
 func TestDeploy(t *testing.T) {
 	swarmOf := func(ts *testscript.TestScript) *deploySwarm { return ts.Value("swarm").(*deploySwarm) }
 	snapshot := func(ts *testscript.TestScript) *store.Snapshot {
@@ -45,8 +59,9 @@ func TestDeploy(t *testing.T) {
 	}
 
 	cmds := map[string]func(*testscript.TestScript, bool, []string){
-		"until": cmdUntil,
-		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
+		"until":          cmdUntil,
+		"elect":          func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
+		"delay-revision": func(ts *testscript.TestScript, _ bool, args []string) { swarmOf(ts).slowFor.Store(&args[0]) },
 		"unwritten": func(ts *testscript.TestScript, fails bool, args []string) {
 			before := snapshot(ts).Index()
 			if err := ts.Exec("shoal", args...); (err != nil) != fails {

@@ -18,7 +18,7 @@ import (
 // apply sends the stack to the swarm, or to a dry run's copy.
 func (d *deployment) apply(ctx context.Context) error {
 	return runSteps(ctx, d.checkExternalNetworks, d.pruneServices, d.createNetworks, d.storeSecrets, d.storeConfigs,
-		d.deployServices, d.unlabelLeftovers)
+		d.deployServices, d.unlabelLeftovers, d.checkRevisionSize)
 }
 
 // actions returns where Docker's lines such as "Creating service" go.

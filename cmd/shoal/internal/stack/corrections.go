@@ -27,7 +27,7 @@ func (d *deployment) checkCorrections(ctx context.Context) error {
 
 	c := comparison{next: d.stack, former: d.former(), prune: isSet(d.flags, "prune")}
 	var err error
-	c.deployed, err = currentSpecs(ctx, d.cli.Client(), d.stack.Name)
+	c.deployed, err = currentSpecs(ctx, d.cli.Client(), d.stack.Name, nil)
 	if err != nil {
 		return err
 	}

@@ -35,8 +35,9 @@ type deployment struct {
 	binds  bindChoices         // what becomes of the relative binds
 
 	former  func() *compose.Stack
-	current map[string]swarm.Service // the stack's services before the deploy, by name
-	ids     []string                 // of the services that the deploy has created or updated
+	current map[string]swarm.Service     // the stack's services before the deploy, by name
+	ids     []string                     // of the services that the deploy has created or updated
+	sent    map[string]swarm.ServiceSpec // the specs of its updates, by name
 
 	cmd     *cobra.Command
 	args    []string
@@ -155,7 +156,7 @@ func (d *deployment) applyAndRecord(ctx context.Context) (err error) {
 	var r revision
 	if all, err := listRevisions(ctx, api, name); len(all) > 0 {
 		r.Corrected = all[len(all)-1].Corrected
-		r.FollowsHeld, err = isStillHeld(ctx, d.cli, all[len(all)-1], d.current)
+		r.FollowsFailure, err = latestHasFailed(ctx, d.cli, all, d.current)
 		if err != nil {
 			return err
 		}
@@ -173,6 +174,7 @@ func (d *deployment) applyAndRecord(ctx context.Context) (err error) {
 		r.Corrected = append(r.Corrected, spec.Name)
 	}
 
+	r.Services = d.sent
 	r.Files, r.Attachments = d.stack.Files()
 	d.revision, err = saveRevision(ctx, d.cli, name, r)
 	return err

@@ -14,6 +14,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/compose/convert"
@@ -35,6 +36,8 @@ const (
 	maxRevisions = 10
 	// maxRevisionSize is the limit of a config, in bytes.
 	maxRevisionSize = 1000 << 10
+	// digestRoom is what a service's spec may grow by when it gets the digest and platforms of its image, in bytes.
+	digestRoom = 512
 )
 
 // revision is a snapshot of a deployed stack, stored as JSON in a config. Its services refer to networks by name,
@@ -46,9 +49,9 @@ type revision struct {
 	Services    map[string]swarm.ServiceSpec
 	// Corrected names the services whose files were read by the Compose specification; see ADR 34.
 	Corrected []string `json:",omitempty"`
-	// FollowsHeld means that the revision before this one never ran; see [isStillHeld]. A config cannot be changed, and
-	// the client that saved that one may not have waited.
-	FollowsHeld bool `json:",omitempty"`
+	// FollowsFailure means that the revision before this one did not go live; see [latestHasFailed]. A config cannot be
+	// changed, and the client that saved that one may not have waited.
+	FollowsFailure bool `json:",omitempty"`
 
 	number  int
 	id      string // ID of the config
@@ -81,8 +84,14 @@ func listRevisions(ctx context.Context, api client.APIClient, stack string) ([]r
 	return out, nil
 }
 
-// currentSpecs returns the portable specs of the stack's services, by name.
-func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.ServiceSpec, error) {
+// currentSpecs returns the portable specs of the stack's services, by name. A service whose failure_action has undone
+// its update already has lost that spec, and gets the one in sent.
+func currentSpecs(
+	ctx context.Context,
+	api client.APIClient,
+	stack string,
+	sent map[string]swarm.ServiceSpec,
+) (map[string]swarm.ServiceSpec, error) {
 	services, err := listServices(ctx, api, stack)
 	if err != nil {
 		return nil, err
@@ -95,7 +104,11 @@ func currentSpecs(ctx context.Context, api client.APIClient, stack string) (map[
 
 	out := map[string]swarm.ServiceSpec{}
 	for name, s := range services {
-		out[name] = portableSpec(s.Spec, names)
+		spec, wasSent := sent[name]
+		if !wasSent || !rolledItselfBack(&s) {
+			spec = s.Spec
+		}
+		out[name] = portableSpec(spec, names)
 	}
 
 	return out, nil
@@ -134,34 +147,6 @@ func (r revision) hasTemplateOf(spec swarm.ServiceSpec, networkNames map[string]
 		map[string]swarm.ServiceSpec{"": {TaskTemplate: r.Services[spec.Name].TaskTemplate}})
 }
 
-// isStillHeld reports whether the tasks of a service have yet to get their template of the latest revision, because its
-// steps or dependencies have not succeeded. Nobody should roll back to such a revision, which would skip those steps.
-func isStillHeld(ctx context.Context, cli command.Cli, latest revision, now map[string]swarm.Service) (bool, error) {
-	for _, s := range now {
-		if !isUpdating(&s) && !updateFailed(&s) {
-			continue
-		}
-
-		steps, err := fetchSteps(ctx, cli, &s)
-		if err != nil {
-			return false, err
-		}
-
-		if !steps.Held && lastStep(steps).Failure == "" {
-			continue
-		}
-
-		// A held service has the revision's template, and one that was rolled back has another. Otherwise the trouble
-		// comes from a later update by hand.
-		names, err := listNetworkNames(ctx, cli.Client())
-		if err != nil || latest.hasTemplateOf(s.Spec, names) == steps.Held {
-			return err == nil, err
-		}
-	}
-
-	return false, nil
-}
-
 // portableSpec returns s with network IDs replaced by names. It clears the ForceUpdate counter, which is not
 // configuration.
 func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpec {
@@ -173,8 +158,29 @@ func portableSpec(s swarm.ServiceSpec, names map[string]string) swarm.ServiceSpe
 	return s
 }
 
-// saveRevision stores the stack's current services in r as a new revision, unless they equal the latest one's. It
-// then removes the oldest revisions beyond maxRevisions, and returns the number of the latest.
+// checkRevisionSize refuses a stack whose services would not fit into a revision. It looks at a dry run's copy, so that
+// the refusal comes before any change.
+func (d *deployment) checkRevisionSize(ctx context.Context) error {
+	if !d.cli.InDryRun() {
+		return nil
+	}
+
+	specs, err := currentSpecs(ctx, d.cli.Client(), d.stack.Name, nil)
+	if err != nil {
+		return err
+	}
+
+	data, err := json.Marshal(revision{Services: specs, Corrected: slices.Collect(maps.Keys(specs))})
+	if size := len(data) + len(specs)*digestRoom; size >= maxRevisionSize {
+		return fmt.Errorf("the services of stack %s take %d KB, and a revision may have %d KB:\n"+
+			"move long values into configs, or split the stack", d.stack.Name, size>>10, maxRevisionSize>>10)
+	}
+	return err
+}
+
+// saveRevision stores the stack's current services in r as a new revision, unless they equal the latest one's. At
+// first r has those that were just sent. It removes the oldest revisions beyond maxRevisions, and returns the number of
+// the latest.
 func saveRevision(ctx context.Context, dockerCLI command.Cli, stack string, r revision) (int, error) {
 	api := dockerCLI.Client()
 	all, err := listRevisions(ctx, api, stack)
@@ -182,7 +188,7 @@ func saveRevision(ctx context.Context, dockerCLI command.Cli, stack string, r re
 		return 0, err
 	}
 
-	specs, err := currentSpecs(ctx, api, stack)
+	specs, err := currentSpecs(ctx, api, stack, r.Services)
 	if err != nil {
 		return 0, err
 	}
@@ -219,11 +225,15 @@ func saveRevision(ctx context.Context, dockerCLI command.Cli, stack string, r re
 		cluster.LabelKeeps:     strings.Join(keptIDs(specs), ","),
 	}
 	if _, err := api.ConfigCreate(ctx, client.ConfigCreateOptions{Spec: spec}); err != nil {
+		if now, _ := listRevisions(ctx, api, stack); len(now) > 0 && now[len(now)-1].number >= next {
+			return saveRevision(ctx, dockerCLI, stack, r) // another deploy has taken the number
+		}
 		return 0, fmt.Errorf("saving revision %d of stack %s: %w", next, stack, err)
 	}
 
 	for len(all) >= maxRevisions {
-		if _, err := api.ConfigRemove(ctx, all[0].id, client.ConfigRemoveOptions{}); err != nil {
+		_, err := api.ConfigRemove(ctx, all[0].id, client.ConfigRemoveOptions{})
+		if err != nil && !errdefs.IsNotFound(err) {
 			return 0, fmt.Errorf("removing revision %d of stack %s: %w", all[0].number, stack, err)
 		}
 
@@ -287,7 +297,7 @@ func printHistory(ctx context.Context, dockerCLI command.Cli, stack string, all 
 		return err
 	}
 
-	isHeld, err := isStillHeld(ctx, dockerCLI, all[len(all)-1], services)
+	hasFailed, err := latestHasFailed(ctx, dockerCLI, all, services)
 	if err != nil {
 		return err
 	}
@@ -297,12 +307,12 @@ func printHistory(ctx context.Context, dockerCLI command.Cli, stack string, all 
 	for _, r := range slices.Backward(all) {
 		age := units.HumanDuration(time.Since(r.created))
 		fmt.Fprintf(w, "%d\t%s ago\t%d\t%d", r.number, age, len(r.Services), len(r.Files))
-		if isHeld {
+		if hasFailed {
 			fmt.Fprint(w, "\t(did not go live)")
 		}
 
 		fmt.Fprintln(w)
-		isHeld = r.FollowsHeld
+		hasFailed = r.FollowsFailure
 	}
 
 	return w.Flush()

@@ -21,8 +21,8 @@ func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Short: "Revert a stack to a previous revision",
 		Long: `Revert a stack to a previous revision. Services are created, removed or updated,
 each by its own update policy. The result is a new revision, so a rollback can
-itself be rolled back. No pre_start step runs, so the default skips a revision
-whose steps never succeeded.
+itself be rolled back. No pre_start step runs. The default skips a revision that
+did not go live, because its steps or its update failed.
 
 The networks, secrets and configs that the revision uses must still exist. A
 value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
@@ -33,16 +33,19 @@ value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 				return errNoTimeout
 			}
 
-			before, err := listServices(cmd.Context(), dockerCLI.Client(), args[0])
+			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
+			defer closeConnections()
+
+			before, err := listServices(ctx, dockerCLI.Client(), args[0])
 			if err != nil {
 				return err
 			}
-			if err := rollBack(cmd.Context(), dockerCLI, args[0], before, to); err != nil || !wait {
+			if err := rollBack(ctx, dockerCLI, args[0], before, to); err != nil || !wait {
 				return err
 			}
 
 			r := &rollout{cli: dockerCLI, stack: args[0], before: before}
-			return r.await(cmd.Context(), timeoutOf(cmd.Flags()))
+			return r.await(ctx, timeoutOf(cmd.Flags()))
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
@@ -73,7 +76,7 @@ func rollBack(ctx context.Context, dockerCLI *dryrun.Cli, stack string, now map[
 		return err
 	}
 
-	r.FollowsHeld, err = isStillHeld(ctx, dockerCLI, all[len(all)-1], now)
+	r.FollowsFailure, err = latestHasFailed(ctx, dockerCLI, all, now)
 	if err != nil {
 		return err
 	}
@@ -90,10 +93,10 @@ func rollBack(ctx context.Context, dockerCLI *dryrun.Cli, stack string, now map[
 	})
 }
 
-// findLastLive returns the number of the newest revision before the latest that has not stayed held, or 0.
+// findLastLive returns the number of the newest revision before the latest that went live, or 0.
 func findLastLive(all []revision) int {
 	for i := len(all) - 1; i > 0; i-- {
-		if !all[i].FollowsHeld {
+		if !all[i].FollowsFailure {
 			return all[i-1].number
 		}
 	}

@@ -30,7 +30,7 @@ func (d *deployment) deployServices(ctx context.Context) error {
 		return err
 	}
 
-	d.ids = make([]string, len(specs))
+	d.ids, d.sent = make([]string, len(specs)), map[string]swarm.ServiceSpec{}
 	for i, spec := range dependenciesFirst(specs) {
 		d.ids[i], err = d.deployService(ctx, spec, deployed[spec.Name])
 		if err != nil {
@@ -114,6 +114,7 @@ func (d *deployment) deployService(ctx context.Context, spec swarm.ServiceSpec, 
 		EncodedRegistryAuth: auth,
 		QueryRegistry:       query,
 	})
+	d.sent[spec.Name] = spec
 	d.printWarnings(updated.Warnings)
 	return old.ID, failedTo("update service", spec.Name, err)
 }

@@ -1,0 +1,94 @@
+package stack
+
+import (
+	"context"
+	"slices"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+// latestHasFailed reports whether a service has not come to run its template of the latest revision. Nobody should roll
+// back to such a revision, which would skip its steps or fail again. Trouble from a later update by hand does not count.
+func latestHasFailed(ctx context.Context, dockerCLI command.Cli, all []revision, now map[string]swarm.Service) (
+	failed bool,
+	err error,
+) {
+	var names map[string]string
+	for _, s := range now {
+		if !isUpdating(&s) && !updateFailed(&s) {
+			continue
+		}
+
+		if names == nil {
+			names, err = listNetworkNames(ctx, dockerCLI.Client())
+		}
+		if err == nil {
+			failed, err = hasFailedWithLatest(ctx, dockerCLI, all, &s, names)
+		}
+		if failed || err != nil {
+			return failed, err
+		}
+	}
+
+	return false, nil
+}
+
+// hasFailedWithLatest is [latestHasFailed] for one service.
+func hasFailedWithLatest(
+	ctx context.Context,
+	dockerCLI command.Cli,
+	all []revision,
+	s *swarm.Service,
+	networkNames map[string]string,
+) (bool, error) {
+	steps, err := fetchSteps(ctx, dockerCLI, s)
+	if err != nil {
+		return false, err
+	}
+
+	hasTemplate := func(r revision) bool { return r.hasTemplateOf(s.Spec, networkNames) }
+	latest := all[len(all)-1]
+	switch {
+	case steps.Held:
+		return hasTemplate(latest), nil
+	case lastStep(steps).Failure != "":
+		return !hasTemplate(latest), nil
+	case rolledItselfBack(s):
+		return !hasTemplate(latest) && slices.ContainsFunc(all, hasTemplate), nil
+	case !hasUpdateState(s, swarm.UpdateStatePaused) || !hasTemplate(latest):
+		return false, nil
+	case s.PreviousSpec != nil && latest.hasTemplateOf(*s.PreviousSpec, networkNames): // a forced update has paused
+		return false, nil
+	}
+
+	return lacksNewTasks(ctx, dockerCLI.Client(), s)
+}
+
+// rolledItselfBack reports whether the service's failure_action has undone its update. Unlike a user's rollback, that
+// leaves no previous spec.
+func rolledItselfBack(s *swarm.Service) bool {
+	return s.PreviousSpec == nil && hasUpdateState(s,
+		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}
+
+// lacksNewTasks reports whether fewer tasks with the service's template run, or have completed, than it has replicas.
+// An update stays paused after a single crash, also if the service has run well ever since.
+func lacksNewTasks(ctx context.Context, api client.APIClient, s *swarm.Service) (bool, error) {
+	filters := client.Filters{}.Add("service", s.ID).Add("_up-to-date", "true")
+	tasks, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
+	if err != nil {
+		return false, err
+	}
+
+	good := slices.DeleteFunc(tasks.Items, func(t swarm.Task) bool {
+		return t.Status.State != swarm.TaskStateRunning && (t.Status.State != swarm.TaskStateComplete || restartsAlways(s))
+	})
+
+	wanted := uint64(1)
+	if r := s.Spec.Mode.Replicated; r != nil && r.Replicas != nil {
+		wanted = *r.Replicas
+	}
+	return uint64(len(good)) < wanted, nil
+}
