@@ -111,6 +111,9 @@ func (p *Plan) addSection(ctx context.Context, section *compose.Build) (err erro
 		if err != nil {
 			return err
 		}
+		if err := checkBases(p.options.Stack, section, j.folder.needs); err != nil {
+			return err
+		}
 
 		j.recipe.Dockerfile, j.recipe.DockerfilePath = j.folder.dockerfile, ""
 	}

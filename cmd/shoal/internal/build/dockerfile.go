@@ -6,6 +6,7 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -16,6 +17,8 @@ type needs struct {
 	allPaths bool
 	images   []string // also the names of stages
 	anyImage bool
+	// bases holds what FROM surely names, and stages the names that it gives, in lower case.
+	bases, stages []string
 }
 
 var (
@@ -107,12 +110,24 @@ func (n *needs) addInstruction(instruction string, defaults map[string]string) {
 		}
 	case "FROM":
 		n.images = append(n.images, operands[:min(1, len(operands))]...)
+		n.addStage(operands)
 	case "COPY", "ADD":
 		n.addCopy(instruction, flags, operands)
 	case "RUN":
 		for _, flag := range flags {
 			n.addRunFlag(flag)
 		}
+	}
+}
+
+// addStage notes a FROM. A line of a here-document, as of Python or SQL, may begin with that word too.
+func (n *needs) addStage(operands []string) {
+	switch {
+	case len(operands) == 1 && !slices.Contains(n.stages, strings.ToLower(operands[0])):
+		n.bases = append(n.bases, operands[0])
+	case len(operands) == 3 && strings.EqualFold(operands[1], "AS"):
+		n.addStage(operands[:1])
+		n.stages = append(n.stages, strings.ToLower(operands[2]))
 	}
 }
 
@@ -178,8 +193,13 @@ func (n *needs) addPath(word string) {
 
 // expandImages puts the values of arguments into the names of the images.
 func (n *needs) expandImages(args, defaults map[string]string) {
+	valueOf := func(name string) string { return cmp.Or(args[name], defaults[name], "$") }
+	for i, base := range n.bases {
+		n.bases[i] = os.Expand(base, valueOf)
+	}
+
 	for i, image := range n.images {
-		n.images[i] = os.Expand(image, func(name string) string { return cmp.Or(args[name], defaults[name], "$") })
+		n.images[i] = os.Expand(image, valueOf)
 		n.anyImage = n.anyImage || strings.ContainsAny(n.images[i], special)
 	}
 }

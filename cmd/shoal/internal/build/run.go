@@ -245,7 +245,8 @@ func (j *Job) explain(err error, node swarm.Node) error {
 		at = compose.Position{File: display(j.folder.dockerfilePath), Line: failure.Line}
 	}
 
-	headline := errorAt(at, j.section, "the build failed on %s%s: %s", nameOf(node), where, failure.Message)
+	message := cmp.Or(j.adviseOnSwarmImage(failure.Message, nameOf(node)), failure.Message)
+	headline := errorAt(at, j.section, "the build failed on %s%s: %s", nameOf(node), where, message)
 	lines := []string{headline.Error()}
 	if failure.Step != "" {
 		lines = append(lines, progress.Wrap("  "+failure.Step, "    "))
