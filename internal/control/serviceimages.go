@@ -130,7 +130,24 @@ func (m *Manager) useImages(tx *store.Tx, s, old *cluster.Service, local []local
 		}
 	}
 
-	return notices, nil
+	return append(notices, warnOfRebuiltTag(tx.Snapshot, s, old)...), nil
+}
+
+// warnOfRebuiltTag returns a warning if a service is rolled back within a plain tag that has meant another image.
+func warnOfRebuiltTag(snap *store.Snapshot, s, old *cluster.Service) []string {
+	isRollback := old != nil && s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackStarted
+	if !isRollback || currentImage(s) != currentImage(old) {
+		return nil
+	}
+
+	tag := cluster.ImageName(currentImage(s))
+	claim, ok := store.Get[*cluster.Claim](snap, cluster.ClaimName(cluster.KindImage, tag))
+	if !ok || claim.UpdatedAt.Equal(claim.CreatedAt) {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("%s still means its latest build: a rollback brings back no earlier one.\n"+
+		"To roll builds back, give each its own tag, or use one below %s/.", tag, cluster.SwarmImageHost)}
 }
 
 // shareLocalImage writes the record of a local image, and returns what to tell the user of a plain tag. That is nothing

@@ -13,7 +13,11 @@ import (
 // stepPollInterval is how often a task that waits for a step's volumes is replanned until it has a node.
 const stepPollInterval = time.Second
 
-// reconcileSideTasks shuts down the side tasks that have ended or must leave their node. None is replaced.
+// maxPlacementWait is how long a one-off command may lack a node. Its client gives up after half of that.
+const maxPlacementWait = time.Minute
+
+// reconcileSideTasks shuts down the side tasks that have ended, must leave their node, or have lost their client.
+// None is replaced.
 func (b *planBuilder) reconcileSideTasks() {
 	for t := range b.snap.SideTasks(b.svc.ID) {
 		if !t.WantsToRun() {
@@ -21,14 +25,37 @@ func (b *planBuilder) reconcileSideTasks() {
 		}
 
 		reason := b.evictionReason(t)
-		if t.Ended() {
+		switch {
+		case t.Ended():
 			reason = "it has ended"
+		case b.isForsaken(t):
+			reason = "its client has stopped waiting for a node"
 		}
 
 		if reason != "" {
 			b.addGroup("side task "+t.Name()+": "+reason, desiredStateChange(t, swarm.TaskStateShutdown))
 		}
 	}
+}
+
+// isForsaken reports whether t is a one-off command that has lacked a node for longer than any client waits. One that
+// has a node is ended by that.
+func (b *planBuilder) isForsaken(t *cluster.Task) bool {
+	if !t.IsOneOff() || !cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned) {
+		return false
+	}
+
+	since := t.CreatedAt
+	if t.Status.Timestamp.Before(since) { // the clock was set back, and only the status is corrected
+		since = t.Status.Timestamp
+	}
+
+	deadline := since.Add(maxPlacementWait)
+	if b.env.Now.Before(deadline) {
+		b.replanAt(deadline)
+		return false
+	}
+	return true
 }
 
 // findWritingSteps returns the steps that have their volumes to themselves. That lasts from when the first is
