@@ -5,10 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 	"github.com/opencontainers/image-spec/specs-go"
@@ -84,6 +87,34 @@ func TestAKeptImageOutlastsItsNames(t *testing.T) {
 	if found, err := s.InspectImage(ctx, tag, nil); err != nil || found.ID != id {
 		t.Errorf("after the adoption, got %v", err)
 	}
+}
+
+func TestAnImageThatTheSwarmNeverKeepsGoesAfterItsHour(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, s := fx.service.withNamespace(t.Context()), fx.service
+	img := fx.loadToKeep(t, "swarm.alt/fresh:1")
+	_, err := s.RemoveImage(ctx, img.Root.Digest.String(), true)
+	noError(t, err)
+	fx.wantBlobs(t, img, true)
+
+	manager := s.client.LeasesService()
+	found, err := manager.List(ctx, fmt.Sprintf("id==%q", freshPrefix+img.Root.Digest.String()))
+	if err != nil || len(found) != 1 {
+		t.Fatalf("got the leases %v, %v; want one", found, err)
+	}
+
+	lease := found[0]
+	expiry, err := time.Parse(time.RFC3339, lease.Labels["containerd.io/gc.expire"])
+	if lifetime := expiry.Sub(lease.CreatedAt).Round(time.Minute); err != nil || lifetime != time.Hour {
+		t.Fatalf("the lease lasts %s, %v; want an hour", lifetime, err)
+	}
+
+	// containerd has its own clock, and a lease cannot be changed, so an expired one takes its place.
+	noError(t, manager.Delete(ctx, lease))
+	_, err = manager.Create(ctx, leases.WithID(lease.ID), leases.WithExpiration(-time.Minute))
+	noError(t, err)
+	_ = s.leaseContent(leases.WithLease(ctx, lease.ID), img.Root) // a collection may have come first
+	fx.wantBlobs(t, img, false)
 }
 
 func TestAKeptIndexGetsItsBlobsAndKeepsThem(t *testing.T) {
