@@ -16,6 +16,9 @@ const labelPrefix = "shoal."
 // LabelBuilder sets whether a node builds the images of stacks: if true before all others, and if false never.
 const LabelBuilder = "shoal.builder"
 
+// LabelOwner on a mount's volume is the "UID:GID" that gets the volume's top folder while that is empty.
+const LabelOwner = "shoal.owner"
+
 // LabelPlace is what carries a label, as messages name it.
 type LabelPlace string
 
@@ -43,7 +46,7 @@ var knownLabels = map[LabelPlace][]string{
 		"autoscale.tolerance",
 	},
 	OnVolume: {
-		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "recover-after", "shared",
+		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after", "shared",
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
 	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas", "share-images"},

@@ -11,13 +11,18 @@ import (
 	"syscall"
 
 	"github.com/containerd/continuity/fs"
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/rootfs"
 	"shoal.dev/shoal/internal/lib/durable"
 )
+
+// labelOwner names the user who gets an empty volume; see internal/cluster.
+const labelOwner = "shoal.owner"
 
 // Populate seeds empty volumes and subpaths with the image's content at their destinations, preserving owners, modes
 // and links. It calls withRootfs at most once to get access to the image's files.
@@ -34,11 +39,18 @@ func (s *Store) Populate(
 
 	subpaths := Subpaths(mounts)
 	var todo []container.MountPoint
+	owners := map[string]string{} // by volume
 	for i, m := range mounts {
-		if m.Type == mount.TypeVolume && !m.nocopy {
-			if empty, err := isEmpty(s.dataDir(points[i].Name)); err != nil || empty || subpaths[m.Destination] != "" {
-				todo = append(todo, points[i])
-			}
+		if m.Type != mount.TypeVolume || m.nocopy {
+			continue
+		}
+
+		empty, err := isEmpty(s.dataDir(points[i].Name))
+		if err != nil || empty || subpaths[m.Destination] != "" {
+			todo = append(todo, points[i])
+		}
+		if err == nil && empty && m.Options != nil && m.Options.Labels[labelOwner] != "" {
+			owners[points[i].Name] = m.Options.Labels[labelOwner]
 		}
 	}
 
@@ -46,7 +58,7 @@ func (s *Store) Populate(
 		return nil
 	}
 
-	return withRootfs(func(root string) error {
+	err := withRootfs(func(root string) error {
 		for _, p := range todo {
 			src, err := fs.RootPath(root, p.Destination)
 			if err != nil {
@@ -68,6 +80,25 @@ func (s *Store) Populate(
 
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+
+	for name, owner := range owners {
+		if err := s.setOwner(name, owner); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setOwner gives a volume's top folder to the owner, which is "UID:GID".
+func (s *Store) setOwner(name, owner string) error {
+	var uid, gid uint32
+	if _, err := fmt.Sscanf(owner, "%d:%d", &uid, &gid); err != nil {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: label %s is %q, not UID:GID", name, labelOwner, owner)
+	}
+	return os.Lchown(s.dataDir(name), int(uid), int(gid))
 }
 
 // seed copies src into the volume if it is empty and no other container has it mounted. It stages the copy and

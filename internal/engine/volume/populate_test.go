@@ -4,36 +4,41 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/test/need"
 )
 
-func TestSeedSubpath(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
+func TestOnlyAnEmptyVolumeGetsItsOwner(t *testing.T) {
+	need.Root(t)
+	s := openTestStore(t, t.TempDir())
+	for _, owner := range []string{"1000:100", "2000:200"} {
+		options := &mount.VolumeOptions{Labels: map[string]string{labelOwner: owner}}
+		asked := []mount.Mount{{Type: mount.TypeVolume, Source: "media", Target: "/m", VolumeOptions: options}}
+		mounts, err := PlanMounts(&container.Config{}, &container.HostConfig{Mounts: asked}, Host{})
 		if err != nil {
 			t.Fatal(err)
 		}
-	}
 
-	image, data, outside := t.TempDir(), t.TempDir(), t.TempDir()
-	must(os.MkdirAll(image+"/conf.d", 0o755))
-	must(os.WriteFile(image+"/conf.d/site", []byte("from the image"), 0o644))
-	must(os.Chmod(image, 0o750))
-
-	must(os.MkdirAll(data+"/deep/empty", 0o700))
-	must(os.MkdirAll(data+"/full/own", 0o700))
-	must(os.WriteFile(data+"/file", nil, 0o600))
-	must(os.Symlink(outside, data+"/out"))
-
-	for subpath, want := range map[string]bool{
-		"deep/empty": true, "full": false, "file": false, "out": false, "missing": false,
-	} {
-		must(seedSubpath(t.Context(), data, subpath, image))
-		if _, err := os.Stat(filepath.Join(data, subpath, "conf.d/site")); (err == nil) != want {
-			t.Errorf("%s: %v, want seeded: %t", subpath, err, want)
+		points, err := s.Claim(t.Context(), owner, mounts)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
 
-	if st, err := os.Stat(data + "/deep/empty"); err != nil || st.Mode().Perm() != 0o750 {
-		t.Errorf("got %v, %v; want the mode of the image's directory", st, err)
+		withEmptyImage := func(f func(string) error) error { return f(t.TempDir()) }
+		if err := s.Populate(t.Context(), owner, mounts, points, withEmptyImage); err != nil {
+			t.Fatal(err)
+		}
+
+		var st unix.Stat_t
+		if err := unix.Stat(s.dataDir("media"), &st); err != nil || st.Uid != 1000 || st.Gid != 100 {
+			t.Errorf("label %s: got %d:%d, %v; want 1000:100", owner, st.Uid, st.Gid, err)
+		}
+		if err := os.WriteFile(filepath.Join(s.dataDir("media"), "f"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

@@ -193,6 +193,11 @@ func (p *planner) chooseVolume(c *Choice, s origin) {
 		VolumeOptions: &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: p.stack.Name}},
 	}
 
+	// On the client the folder is the user's own, which is why the service has that user.
+	if uid, gid := ownerOf(p.stack.Containers[c.Bind.Service].User); uid != 0 && !c.Bind.ReadOnly {
+		c.Mount.VolumeOptions.Labels[cluster.LabelOwner] = fmt.Sprintf("%d:%d", uid, gid)
+	}
+
 	switch {
 	case p.stack.HasNoFolder:
 		c.Note = s.name + " stays the volume " + s.volume
