@@ -89,6 +89,8 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, isShort bool) {
 		switch err := d.release(ctx); {
 		case errors.Is(err, errNothingToConfirm):
 			return nil
+		case err != nil && d.hasShownPlan && !isSet(flags, "plan") && ctx.Err() == nil:
+			return fmt.Errorf("%w\nNot all changes may have arrived, as when two deploys meet: deploy again", err)
 		case err != nil:
 			return d.suggestPrune(err)
 		}
