@@ -110,7 +110,7 @@ func (d *deployment) explainNoManager(ctx context.Context, err error) error {
 func (d *deployment) prepare(ctx context.Context) error {
 	return runSteps(ctx,
 		d.checkDeployed, d.recordReading, d.planCopies, d.checkLevel, d.runSecretCommands, d.checkBeforeBuilds,
-		d.buildImages, d.sendCopies)
+		d.buildImages, d.sendCopies, d.checkRenames)
 }
 
 // checkDeployed refuses changes that would harm the data of the stack's services.

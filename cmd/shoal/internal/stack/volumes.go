@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -87,6 +88,46 @@ func checkVolumes(current map[string]swarm.Service, specs []swarm.ServiceSpec) e
 	}
 
 	return errors.Join(errs...)
+}
+
+// checkRenames refuses a new service that takes over the volume of one that has left the files and would run on. Both
+// would write to it, which ruins a database.
+func (d *deployment) checkRenames(context.Context) error {
+	if !d.isShort || isSet(d.flags, "prune") {
+		return nil
+	}
+
+	for _, name := range d.leftovers() {
+		old := d.current[name]
+		if old.ServiceStatus != nil && old.ServiceStatus.DesiredTasks == 0 {
+			continue
+		}
+
+		for _, spec := range d.stack.Services {
+			_, exists := d.current[spec.Name]
+			if volume := findCommonVolume(old.Spec, spec); volume != "" && !exists {
+				return errors.New(progress.Wrap(fmt.Sprintf("the new service %s would write to volume %s beside %s, "+
+					"which is not part of this deploy: if it replaces that one, add --prune; otherwise deploy both",
+					spec.Name, volume, name), "  "))
+			}
+		}
+	}
+
+	return nil
+}
+
+// findCommonVolume returns a volume to which both services write at the same path, or "".
+func findCommonVolume(a, b swarm.ServiceSpec) string {
+	for _, m := range cmp.Or(a.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		isSame := func(other mount.Mount) bool {
+			return other.Source == m.Source && other.Target == m.Target && !other.ReadOnly
+		}
+		isWritten := m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly
+		if isWritten && slices.ContainsFunc(b.TaskTemplate.ContainerSpec.Mounts, isSame) {
+			return m.Source
+		}
+	}
+	return ""
 }
 
 // warnAboutOldVolumes names the nodes that have one of the stack's volumes with other options, as after `stack rm`.
