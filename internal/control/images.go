@@ -281,7 +281,11 @@ func setIndex(img *cluster.Image, manifests []ocispec.Descriptor) error {
 		return invalidArgument("an image that names no platform cannot be joined with others")
 	}
 
-	platformOf := func(d ocispec.Descriptor) string { return platforms.FormatAll(*d.Platform) }
+	// A builder names its part's platform. By another spelling or a variant, its part could win on others' nodes.
+	platformOf := func(d ocispec.Descriptor) string {
+		p := platforms.Normalize(*d.Platform)
+		return p.OS + "/" + p.Architecture
+	}
 	slices.SortFunc(manifests, func(a, b ocispec.Descriptor) int { return cmp.Compare(platformOf(a), platformOf(b)) })
 	for i := 1; i < len(manifests); i++ {
 		if p := platformOf(manifests[i]); p == platformOf(manifests[i-1]) {
