@@ -59,9 +59,11 @@ func TestDeploy(t *testing.T) {
 	}
 
 	cmds := map[string]func(*testscript.TestScript, bool, []string){
-		"until":          cmdUntil,
-		"elect":          func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
-		"delay-revision": func(ts *testscript.TestScript, _ bool, args []string) { swarmOf(ts).slowFor.Store(&args[0]) },
+		"until": cmdUntil,
+		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
+		"delay-revision": func(ts *testscript.TestScript, _ bool, args []string) {
+			swarmOf(ts).slowFor.Store(&args[0])
+		},
 		"unwritten": func(ts *testscript.TestScript, fails bool, args []string) {
 			before := snapshot(ts).Index()
 			if err := ts.Exec("shoal", args...); (err != nil) != fails {

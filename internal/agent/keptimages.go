@@ -76,13 +76,6 @@ func newImageKeeper(cfg Config) *imageKeeper {
 	}
 }
 
-func poke(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // assign takes the images of a frame. It does not block.
 func (k *imageKeeper) assign(f *protocol.Frame) {
 	if k.engine == nil || f.Images == nil && !f.Complete {
@@ -101,8 +94,8 @@ func (k *imageKeeper) assign(f *protocol.Frame) {
 
 	k.assigned = assigned
 	k.newSession = k.newSession || f.Complete
-	poke(k.assignedDue)
-	poke(k.reportDue)
+	wait.Wake(k.assignedDue)
+	wait.Wake(k.reportDue)
 }
 
 // run follows the assignments until ctx is done.
@@ -159,7 +152,7 @@ func (k *imageKeeper) startAndStop(
 		if ok && next.Keep == img.Keep && slices.EqualFunc(next.Parts, img.Parts, sameBlob) {
 			if !reflect.DeepEqual(next, img.KeptImage) {
 				img.KeptImage = next
-				poke(img.changed)
+				wait.Wake(img.changed)
 			}
 			continue
 		}
@@ -264,7 +257,7 @@ func (k *imageKeeper) setWhole(id string, whole bool) {
 	if whole {
 		delete(k.failures, id)
 	}
-	poke(k.reportDue)
+	wait.Wake(k.reportDue)
 }
 
 func (k *imageKeeper) setFailure(id string, err error) {
@@ -272,7 +265,7 @@ func (k *imageKeeper) setFailure(id string, err error) {
 	defer k.mu.Unlock()
 
 	k.failures[id] = err.Error()
-	poke(k.reportDue)
+	wait.Wake(k.reportDue)
 }
 
 func (k *imageKeeper) listKept(ctx context.Context) []string {
@@ -321,7 +314,7 @@ func (k *imageKeeper) sendReports(ctx context.Context, rt http.RoundTripper, nod
 			if err := postImageReport(ctx, rt, report); err != nil {
 				k.log.Debug("cannot report on images", "error", err)
 				_ = wait.Sleep(ctx, minKeepRetry) // the loop ends with ctx
-				poke(k.reportDue)
+				wait.Wake(k.reportDue)
 			}
 		}
 

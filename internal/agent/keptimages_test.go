@@ -68,7 +68,8 @@ func TestWhenAnImageIsReleased(t *testing.T) {
 				}
 
 				image := protocol.KeptImage{Root: cluster.ImageBlob{Digest: "id"}, Keep: tc.isKeeper}
-				k.assign(&protocol.Frame{Complete: true, Images: &protocol.KeptImages{All: []protocol.KeptImage{image}}})
+				images := &protocol.KeptImages{All: []protocol.KeptImage{image}}
+				k.assign(&protocol.Frame{Complete: true, Images: images})
 				want("at first", 1)
 
 				k.assign(&protocol.Frame{Complete: tc.newSession, Images: &protocol.KeptImages{}})

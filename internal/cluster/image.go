@@ -146,7 +146,7 @@ func (i *Image) BelongsTo(stack string) bool {
 	return stack != "" && (i.Stack == stack || slices.ContainsFunc(i.Names, isOfStack))
 }
 
-// CanKeep reports whether the node is fit to be a keeper of the image now.
+// CanKeep reports whether the node is fit to be a keeper of the image.
 func (n *Node) CanKeep(img *Image) bool { return n.WhyCannotKeep(img) == "" }
 
 // WhyCannotKeep returns what makes the node unfit to be a keeper of the image, as the rest of a sentence, or "". A

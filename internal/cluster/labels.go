@@ -46,7 +46,8 @@ var knownLabels = map[LabelPlace][]string{
 		"autoscale.tolerance",
 	},
 	OnVolume: {
-		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after", "shared",
+		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",
+		"shared",
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
 	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas", "share-images"},

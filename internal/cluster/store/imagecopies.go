@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxFailingKeepers ends the replacement of keepers that fail. If so many do, the fault is their source's, and every
-	// node of the swarm would be asked in vain.
+	// maxFailingKeepers ends the replacement of keepers that fail. If so many do, the fault is their source's, and
+	// every node of the swarm would be asked in vain.
 	maxFailingKeepers = 8
 	// maxObstacles is the number of nodes that a message explains.
 	maxObstacles = 3
@@ -39,8 +39,8 @@ func (s *Snapshot) IsStalled(img *cluster.Image) bool {
 	return !s.IsSought(img)
 }
 
-// describeObstacles says why nodes have no copy of an image that others can get, those that fail to fetch it first. It
-// returns "" if nothing is in their way.
+// describeObstacles returns why nodes have no copy of an image that others can get, those that fail to fetch it first.
+// It returns "" if nothing is in their way.
 func (s *Snapshot) describeObstacles(img *cluster.Image) string {
 	var failing, unfit []string
 	ready := s.ReadyHolders(img)

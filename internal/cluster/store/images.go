@@ -97,7 +97,7 @@ func (s *Snapshot) IsSought(img *cluster.Image) bool {
 	return !slices.ContainsFunc(img.Holders, s.isReady) && slices.ContainsFunc(img.Parts, lacksSource)
 }
 
-// WantedCopies returns how many copies of an image the swarm could have now, from 1 to [cluster.ImageCopies].
+// WantedCopies returns how many copies of an image the swarm can have, from 1 to [cluster.ImageCopies].
 func (s *Snapshot) WantedCopies(img *cluster.Image) int {
 	count := 0
 	for n := range List[*cluster.Node](s) {

@@ -96,7 +96,8 @@ func (s *Store) Populate(
 func (s *Store) setOwner(name, owner string) error {
 	var uid, gid uint32
 	if _, err := fmt.Sscanf(owner, "%d:%d", &uid, &gid); err != nil {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: label %s is %q, not UID:GID", name, labelOwner, owner)
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: label %s is %q, not UID:GID",
+			name, labelOwner, owner)
 	}
 	return os.Lchown(s.dataDir(name), int(uid), int(gid))
 }

@@ -26,7 +26,8 @@ func checkBases(stack *compose.Stack, section *compose.Build, n *needs) error {
 
 			if other != section && !other.IsIgnored && cluster.ImageName(image) == name {
 				return errorAt(section.Position(), section, "FROM %s names the image of service %s, which a build "+
-					"cannot use: make the two stages of one Dockerfile, and choose with build.target", base, other.Service)
+					"cannot use: make the two stages of one Dockerfile, and choose with build.target",
+					base, other.Service)
 			}
 		}
 	}

@@ -18,7 +18,8 @@ func TestFromAnotherServiceIsRefused(t *testing.T) {
   tools: {build: .}
 `
 	for dockerfile, want := range map[string]string{
-		"FROM base:latest":         "compose.yaml:2: error: service web: FROM base:latest names the image of service base",
+		"FROM base:latest": "compose.yaml:2: error: service web: " +
+			"FROM base:latest names the image of service base",
 		"ARG B=base\nFROM $B AS x": "FROM base names the image of service base",
 		"FROM shop-tools":          "FROM shop-tools names the image of service tools",
 		"FROM base:1":              "<nil>",

@@ -160,11 +160,11 @@ func (j *Job) readContext(ctx context.Context) (err error) {
 	at := j.section.Position("context")
 	if tooLarge, ok := errors.AsType[*source.TooLargeError](err); ok {
 		return errorAt(at, j.section, "the context %v: add what the image does not need to %s",
-			tooLarge, display(j.folder.ignorePath))
+			tooLarge, source.ShortPath(j.folder.ignorePath))
 	}
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), errorAt(at, j.section, "%v: if the image does not need it, add it to %s",
-			err, display(j.folder.ignorePath)))
+			err, source.ShortPath(j.folder.ignorePath)))
 	}
 
 	// Like BuildKit's cache, the Source does not cover the values of secrets: a new token is no reason for a new image,

@@ -45,7 +45,7 @@ type folder struct {
 // openFolder reads the Dockerfile and the .dockerignore of a build.
 func openFolder(b *compose.Build, composeFiles []string) (*folder, error) {
 	if info, err := os.Stat(b.Context); err != nil || !info.IsDir() {
-		return nil, errorAt(b.Position("context"), b, "the context %s is not a folder", display(b.Context))
+		return nil, errorAt(b.Position("context"), b, "the context %s is not a folder", source.ShortPath(b.Context))
 	}
 
 	f := &folder{dir: b.Context, dockerfile: b.Recipe.Dockerfile}
@@ -56,7 +56,7 @@ func openFolder(b *compose.Build, composeFiles []string) (*folder, error) {
 	}
 
 	if err := f.readIgnoreFile(); err != nil {
-		return nil, errorAt(b.Position("context"), b, "%s: %v", display(f.ignorePath), err)
+		return nil, errorAt(b.Position("context"), b, "%s: %v", source.ShortPath(f.ignorePath), err)
 	}
 
 	f.needs = readNeeds(f.dockerfile, b.Recipe.Args)
@@ -85,11 +85,11 @@ func (f *folder) readDockerfile(name string) (err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s does not exist: write it, or name another file in build.dockerfile",
-			display(f.dockerfilePath))
+			source.ShortPath(f.dockerfilePath))
 	case err == nil && len(text) == 0:
-		return fmt.Errorf("%s is empty", display(f.dockerfilePath))
+		return fmt.Errorf("%s is empty", source.ShortPath(f.dockerfilePath))
 	case bytes.IndexByte(text, 0) >= 0:
-		return fmt.Errorf("%s is not text in UTF-8: save it as that", display(f.dockerfilePath))
+		return fmt.Errorf("%s is not text in UTF-8: save it as that", source.ShortPath(f.dockerfilePath))
 	}
 
 	f.dockerfile = string(text)
@@ -139,7 +139,7 @@ func readText(name string) ([]byte, error) {
 
 	text, err := io.ReadAll(io.LimitReader(f, maxTextSize+1))
 	if len(text) > maxTextSize {
-		return nil, fmt.Errorf("%s has more than %d bytes", display(name), maxTextSize)
+		return nil, fmt.Errorf("%s has more than %d bytes", source.ShortPath(name), maxTextSize)
 	}
 
 	return text, err
@@ -225,15 +225,15 @@ func (f *folder) findRisks(tree *source.Tree, secretFiles []string) (warnings []
 		switch local := filepath.Join(f.dir, e.Path); {
 		case !e.Mode.IsRegular():
 		case slices.Contains(private, e.Path):
-			secrets = append(secrets, display(local))
+			secrets = append(secrets, source.ShortPath(local))
 		case isScript && len(scripts) < 3 && hasWindowsShebang(local):
-			scripts = append(scripts, display(local))
+			scripts = append(scripts, source.ShortPath(local))
 		}
 	}
 
 	if len(secrets) > 0 {
 		warnings = append(warnings, fmt.Sprintf("the Dockerfile can copy %s into the image, which lies on the nodes' "+
-			"disks: list files with secrets in %s", strings.Join(secrets, ", "), display(f.ignorePath)))
+			"disks: list files with secrets in %s", strings.Join(secrets, ", "), source.ShortPath(f.ignorePath)))
 	}
 	if len(scripts) > 0 {
 		warnings = append(warnings, fmt.Sprintf("Linux cannot start a script with the line ends of Windows: "+
@@ -254,13 +254,4 @@ func hasWindowsShebang(name string) bool {
 	head, _ := io.ReadAll(io.LimitReader(f, 256))
 	line, _, _ := bytes.Cut(head, []byte("\n"))
 	return bytes.HasPrefix(line, []byte("#!")) && bytes.HasSuffix(line, []byte("\r"))
-}
-
-// display returns a local path as short as the working directory allows.
-func display(name string) string {
-	dir, _ := os.Getwd()
-	if relative, err := filepath.Rel(dir, name); err == nil && len(relative) < len(name) {
-		return relative
-	}
-	return name
 }

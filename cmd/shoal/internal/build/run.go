@@ -242,7 +242,7 @@ func (j *Job) explain(err error, node swarm.Node) error {
 	case j.IsRemote():
 		where = fmt.Sprintf(" at line %d of its Dockerfile", failure.Line)
 	default:
-		at = compose.Position{File: display(j.folder.dockerfilePath), Line: failure.Line}
+		at = compose.Position{File: source.ShortPath(j.folder.dockerfilePath), Line: failure.Line}
 	}
 
 	message := cmp.Or(j.adviseOnSwarmImage(failure.Message, nameOf(node)), failure.Message)

@@ -47,7 +47,7 @@ func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
 	}
 
 	var edge cluster.EdgeStatus
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathEdge, maxListSize, &edge)
+	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathEdge, daemon.MaxLongResponse, &edge)
 	if err == nil && edge.Enabled {
 		book.routes = edge.Routes
 	}

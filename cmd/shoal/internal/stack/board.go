@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // columnGap separates the columns of a board.
@@ -131,7 +132,7 @@ func (b *board) close() {
 // describeHold returns what a held service waits for, or how its step has failed.
 func describeHold(steps shoalapi.Steps) string {
 	if len(steps.Steps) == 0 {
-		return "waits for " + cmp.Or(listNames(steps.WaitsFor), "its pre_start steps")
+		return "waits for " + cmp.Or(text.List(steps.WaitsFor), "its pre_start steps")
 	}
 
 	step := lastStep(steps)
@@ -213,7 +214,7 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 // than a row.
 var runtimePreamble = regexp.MustCompile(`^failed to create task for .*unable to start container process: `)
 
-// describeState says why a task does not run.
+// describeState returns why a task does not run.
 func describeState(s *swarm.Service, t swarm.Task) string {
 	switch {
 	case t.Status.Err != "", hasExited(s, t):

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // The values of --resolve-image.
@@ -185,7 +186,7 @@ func (d *deployment) findFiles() (name string, opts compose.Options, err error) 
 	given, _ := d.flags.GetString("project-name")
 	name, err = compose.FindProject(&opts, given)
 	if err == nil {
-		d.progress.Printf("%s", progress.Wrap("Stack "+name+", from "+listNames(opts.Files), "  "))
+		d.progress.Printf("%s", progress.Wrap("Stack "+name+", from "+text.List(opts.Files), "  "))
 	}
 	return name, opts, err
 }

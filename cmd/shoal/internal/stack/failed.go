@@ -10,7 +10,8 @@ import (
 )
 
 // latestHasFailed reports whether a service has not come to run its template of the latest revision. Nobody should roll
-// back to such a revision, which would skip its steps or fail again. Trouble from a later update by hand does not count.
+// back to such a revision, which would skip its steps or fail again. Trouble from a later update by hand does not
+// count.
 func latestHasFailed(ctx context.Context, dockerCLI command.Cli, all []revision, now map[string]swarm.Service) (
 	failed bool,
 	err error,
@@ -83,7 +84,8 @@ func lacksNewTasks(ctx context.Context, api client.APIClient, s *swarm.Service) 
 	}
 
 	good := slices.DeleteFunc(tasks.Items, func(t swarm.Task) bool {
-		return t.Status.State != swarm.TaskStateRunning && (t.Status.State != swarm.TaskStateComplete || restartsAlways(s))
+		return t.Status.State != swarm.TaskStateRunning &&
+			(t.Status.State != swarm.TaskStateComplete || restartsAlways(s))
 	})
 
 	wanted := uint64(1)

@@ -1,11 +1,9 @@
 package stack
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -16,7 +14,9 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // errNothingToConfirm ends a deploy with --plan whose plan is empty. It is no failure.
@@ -68,7 +68,7 @@ func (d *deployment) checkPlan() error {
 		dryrun.PrintOutline(d.cli.Out(), changes)
 	}
 	if left := d.leftovers(); len(left) > 0 && !isSet(d.flags, "prune") {
-		line := "Not part of this deploy, and kept without --prune: " + listNames(left)
+		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
 		d.progress.Printf("%s", progress.Wrap(line, "  "))
 	}
 	return nil
@@ -89,13 +89,9 @@ func (d *deployment) confirmPlan() error {
 
 	d.hasShownPlan = d.isShort
 	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
-	answer, err := bufio.NewReader(d.cli.In()).ReadString('\n')
-	if a := strings.ToLower(strings.TrimSpace(answer)); a == "y" || a == "yes" {
-		return nil
-	}
-	if errors.Is(err, io.EOF) {
-		err = nil
+	if yes, err := prompt.ReadYes(d.cmd.Context(), d.cli.In()); yes || err != nil {
+		return err
 	}
 
-	return errors.Join(errors.New("not deployed"), err)
+	return errors.New("not deployed")
 }

@@ -19,13 +19,12 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
 	// maxSilence is how long a wait goes on without an answer. That covers an election, and a daemon's restart.
 	maxSilence = 30 * time.Second
-	// maxListSize is the read limit for a list of steps, images or routes, in bytes.
-	maxListSize = 64 << 20
 	// safeCopies is the number of copies that an image needs to outlast a node.
 	safeCopies = 2
 )
@@ -149,7 +148,8 @@ func fetchSteps(ctx context.Context, cli command.Cli, s *swarm.Service) (steps s
 		return steps, nil
 	}
 
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathServiceSteps.For(s.ID), maxListSize, &steps)
+	path := shoalapi.PathServiceSteps.For(s.ID)
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &steps)
 	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) { // an older daemon holds nothing
 		return steps, nil
 	}
@@ -183,7 +183,8 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 	var problem, obstacle string // the daemon's words on the first of them, and on the first that is stalled
 	err := poll(ctx, pollInterval, func() (bool, error) {
 		var images []shoalapi.SwarmImage
-		if _, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, maxListSize, &images); err != nil {
+		_, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &images)
+		if err != nil {
 			return false, r.bearSilence(ctx, err)
 		}
 
@@ -200,7 +201,7 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 			}
 		}
 
-		r.board.showCopying(cmp.Or(daemon.Printable(problem), listNames(single)))
+		r.board.showCopying(cmp.Or(daemon.Printable(problem), text.List(single)))
 		return len(single) == 0, nil
 	})
 	r.board.close()
@@ -213,7 +214,7 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 		if problem != "" {
 			fmt.Fprintln(r.cli.Err(), progress.Wrap(daemon.Printable(problem), "  "))
 		}
-		return fmt.Errorf("its services run, but no second node has %s: %w", listNames(single), err)
+		return fmt.Errorf("its services run, but no second node has %s: %w", text.List(single), err)
 	}
 	return err
 }
@@ -265,7 +266,7 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 	return fmt.Errorf("%w\n%s", cause, advice)
 }
 
-// advise says what the stuck services run, and names the ways out. Without a board it does so only if there are any.
+// advise returns what the stuck services run, and the ways out. Without a board it does so only if there are any.
 func (r *rollout) advise(ctx context.Context, stuck []swarm.Service) (advice string) {
 	if len(stuck) == 0 && r.board == nil {
 		return ""
@@ -308,5 +309,5 @@ func subjectWithVerb(names []string, singular, plural string) string {
 	if len(names) == 1 {
 		return names[0] + " " + singular
 	}
-	return listNames(names) + " " + plural
+	return text.List(names) + " " + plural
 }

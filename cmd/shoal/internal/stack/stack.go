@@ -16,7 +16,6 @@ package stack
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -88,14 +87,6 @@ func listServices(ctx context.Context, api client.APIClient, stack string) (map[
 	}
 
 	return out, nil
-}
-
-// listNames returns "a, b and c".
-func listNames(names []string) string {
-	if n := len(names); n > 1 {
-		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
-	}
-	return strings.Join(names, "")
 }
 
 func errEmptyStack(stack string) error { return fmt.Errorf("nothing found in stack: %s", stack) }

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // patience is how long a keeper may be down before another takes its place, unless only one copy is left.
@@ -130,9 +131,9 @@ func (r ranking) pick(candidates, chosen []*cluster.Node) (ids []string) {
 		}
 		best := slices.MinFunc(candidates, func(a, b *cluster.Node) int {
 			return cmp.Or(
-				trueFirst(!sharesZone(a), !sharesZone(b)),
-				trueFirst(a.Spec.Role == swarm.NodeRoleManager, b.Spec.Role == swarm.NodeRoleManager),
-				trueFirst(r.runsIt[a.ID], r.runsIt[b.ID]),
+				order.FalseFirst(sharesZone(a), sharesZone(b)),
+				order.TrueFirst(a.Spec.Role == swarm.NodeRoleManager, b.Spec.Role == swarm.NodeRoleManager),
+				order.TrueFirst(r.runsIt[a.ID], r.runsIt[b.ID]),
 				cmp.Compare(r.hash(a), r.hash(b)),
 			)
 		})
@@ -148,14 +149,4 @@ func (r ranking) hash(n *cluster.Node) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(n.ID + r.imageID))
 	return h.Sum64()
-}
-
-func trueFirst(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
 }

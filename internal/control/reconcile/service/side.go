@@ -77,7 +77,7 @@ func findWritingSteps(snap *store.Snapshot, svc *cluster.Service) (steps []*clus
 	return steps
 }
 
-// yieldsToStep reports whether a replica must not run now, because a step writes to one of its volumes.
+// yieldsToStep reports whether a replica must stay stopped, because a step writes to one of its volumes.
 func (b *planBuilder) yieldsToStep(t *cluster.Task) bool {
 	for _, step := range b.writingSteps {
 		if homes.ContestsStep(b.snap, b.svc, t, step) {
