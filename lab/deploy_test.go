@@ -56,9 +56,7 @@ func TestUsualProjectsDeploy(t *testing.T) {
 	wantOutput("built for production", "exec", "usual_app.1", "wget", "-qO-", address+"/app/")
 	wantOutput("from the folder", "exec", "usual_app.1", "wget", "-qO-", address+"/code/")
 
-	// The lab's image does not run its init scripts.
-	wantOutput("seeded", "exec", "usual_db.1", "psql", "-At", "postgres://postgres:hunter2@db",
-		"-f", "/docker-entrypoint-initdb.d/seed.sql")
+	wantOutput("seeded", "exec", "usual_db.1", "psql", "-At", "postgres://app:hunter2@db/shop", "-c", "TABLE seed")
 
 	if out := tl.shoal(via, "stack", "services", "usual"); strings.Contains(out, "sha256:") {
 		t.Errorf("got a table with whole digests:\n%s", out)

@@ -32,7 +32,7 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.deploy()
 	p.waitForPage("/", "one")
 	p.waitForPage("/below/robots.txt", "robots")
-	p.wantQueryResult("-f/docker-entrypoint-initdb.d/1.sql", "1")
+	p.wantQueryResult("-cselect count(*) from t", "1")
 	if got := p.shoal(1, "exec", "s_empty.1", "ls", "/plugins"); got != "run" {
 		t.Errorf("the empty folder has %q, want only the file that is mounted in it", got)
 	}
@@ -81,7 +81,7 @@ func newFilesProject(tl *testLab) filesProject {
 	p.write("html/index.html", "one")
 	p.write("conf/app.conf", "")
 	p.write("robots.txt", "robots")
-	p.write("init/1.sql", "create table t(); insert into t default values; select count(*) from t;")
+	p.write("init/1.sql", "create table t(); insert into t default values;")
 	p.write("src/run", "#!/bin/sh\necho runs")
 	p.write("src/\xff", "")
 	p.write("src/debug.log", "")
@@ -144,7 +144,7 @@ func (p filesProject) waitForPage(path, want string) {
 func (p filesProject) wantQueryResult(option, want string) {
 	p.t.Helper()
 	p.waitFor(time.Minute, "PostgreSQL is up", func(context.Context) error {
-		_, err := p.tryShoal(1, "exec", "s_db.1", "pg_isready")
+		_, err := p.tryShoal(1, "exec", "s_db.1", "pg_isready", "-h", "127.0.0.1")
 		return err
 	})
 
