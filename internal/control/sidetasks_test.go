@@ -24,8 +24,8 @@ func TestAOneOffCommandWithoutANodeEnds(t *testing.T) {
 		s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==none"}}
 	})
 
-	start := func(service string) string {
-		id, err := r.control.StartCommand(t.Context(), service, shoalapi.Command{})
+	start := func(name string) string {
+		id, err := r.control.StartCommand(t.Context(), name, shoalapi.Command{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -134,12 +134,12 @@ func (a *adapter) convertFileModes(name string, s map[string]any, key string) {
 }
 
 // PlacementPlatforms returns the platforms of an image as a service's placement lists them.
-func PlacementPlatforms(platforms ...swarm.Platform) []swarm.Platform {
-	platforms = slices.Clone(platforms)
-	for i := range platforms {
-		if platforms[i].Architecture == "arm" {
-			platforms[i].Architecture = "" // as in Docker: such nodes report names like armv7l
+func PlacementPlatforms(all ...swarm.Platform) []swarm.Platform {
+	all = slices.Clone(all)
+	for i := range all {
+		if all[i].Architecture == "arm" {
+			all[i].Architecture = "" // as in Docker: such nodes report names like armv7l
 		}
 	}
-	return platforms
+	return all
 }
