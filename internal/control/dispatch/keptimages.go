@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -106,9 +105,6 @@ func (s *Server) notifyImagesLocked(old, next imageView) {
 	}
 }
 
-// maxImageFailure limits a keeper's reason in a record, in characters.
-const maxImageFailure = 300
-
 // planImageReports returns the changes of holders and failures that a batch reports. A node that is no keeper counts
 // only while the image is sought, so that a record's holders stay few.
 func planImageReports(snap *store.Snapshot, batch []*report) []store.Change {
@@ -140,7 +136,7 @@ func planImageReports(snap *store.Snapshot, batch []*report) []store.Change {
 			if img := cmp.Or(changed[id], stored); img != nil && reason != "" && isNewFailure(snap, img, r.NodeID) {
 				img = cluster.ShallowCopy(img)
 				img.Failures = maps.Collect(maps.All(img.Failures))
-				img.Failures[r.NodeID] = fmt.Sprintf("%.*s", maxImageFailure, strings.Join(strings.Fields(reason), " "))
+				img.Failures[r.NodeID] = cluster.AlertText(reason)
 				changed[id] = img
 			}
 		}
