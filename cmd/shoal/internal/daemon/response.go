@@ -53,7 +53,7 @@ func AddFormatFlag(cmd *cobra.Command, format *string) {
 
 // Print prints a response according to --format. An empty format calls printText, "json" prints body, and anything
 // else is a Go template executed for each of values. Nothing is printed if the template fails.
-func Print(cli command.Cli, format string, body []byte, printText func(io.Writer), values ...any) error {
+func Print[T any](cli command.Cli, format string, body []byte, printText func(io.Writer), values ...T) error {
 	var out bytes.Buffer
 	switch format {
 	case "":

@@ -90,13 +90,8 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 		}
 	}
 
-	values := make([]any, len(report.Findings))
-	for i, f := range report.Findings {
-		values[i] = f
-	}
-
 	printText := func(w io.Writer) { printReport(w, &report) }
-	if err := daemon.Print(dockerCLI, o.format, body, printText, values...); err != nil {
+	if err := daemon.Print(dockerCLI, o.format, body, printText, report.Findings...); err != nil {
 		return err
 	}
 	if report.Failed() {

@@ -41,13 +41,8 @@ the deploy would be refused.`,
 				return err
 			}
 
-			values := make([]any, len(changes))
-			for i := range changes {
-				values[i] = changes[i]
-			}
-
 			printText := func(w io.Writer) { PrintChanges(w, changes, Planned) }
-			if err := daemon.Print(c, format, body, printText, values...); err != nil {
+			if err := daemon.Print(c, format, body, printText, changes...); err != nil {
 				return err
 			}
 			if len(changes) > 0 {

@@ -87,11 +87,7 @@ func runList(ctx context.Context, cli command.Cli, format string) error {
 		return err
 	}
 
-	values := make([]any, len(all))
-	for i := range all {
-		values[i] = all[i]
-	}
-	return daemon.Print(cli, format, body, func(w io.Writer) { printImages(w, all) }, values...)
+	return daemon.Print(cli, format, body, func(w io.Writer) { printImages(w, all) }, all...)
 }
 
 func printImages(w io.Writer, all []shoalapi.SwarmImage) {

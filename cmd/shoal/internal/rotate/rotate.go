@@ -174,11 +174,6 @@ func newVersionsCommand(dockerCLI command.Cli, kind string, pattern shoalapi.Pat
 				return err
 			}
 
-			values := make([]any, len(all))
-			for i := range all {
-				values[i] = all[i]
-			}
-
 			return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 				tw := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
 				fmt.Fprintln(tw, "VERSION\tNAME\tID\tCREATED\tSERVICES")
@@ -189,7 +184,7 @@ func newVersionsCommand(dockerCLI command.Cli, kind string, pattern shoalapi.Pat
 				}
 
 				_ = tw.Flush() // w is a buffer
-			}, values...)
+			}, all...)
 		},
 	}
 	daemon.AddFormatFlag(cmd, &format)

@@ -58,18 +58,13 @@ func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string
 		return err
 	}
 
-	values := make([]any, len(all))
-	for i := range all {
-		values[i] = all[i]
-	}
-
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 		if name != "" {
 			printSchedule(w, &all[0], time.Now())
 		} else {
 			printSchedules(w, all, time.Now())
 		}
-	}, values...)
+	}, all...)
 }
 
 func printSchedules(w io.Writer, all []shoalapi.JobSchedule, now time.Time) {

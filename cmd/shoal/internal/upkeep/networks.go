@@ -59,13 +59,8 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 		return err
 	}
 
-	values := make([]any, len(n.Networks))
-	for i := range n.Networks {
-		values[i] = n.Networks[i]
-	}
-
 	printText := func(w io.Writer) { printCheck(w, &n) }
-	if err := daemon.Print(dockerCLI, format, body, printText, values...); err != nil {
+	if err := daemon.Print(dockerCLI, format, body, printText, n.Networks...); err != nil {
 		return err
 	}
 

@@ -62,13 +62,8 @@ func runList(ctx context.Context, cli command.Cli, format string) error {
 		return err
 	}
 
-	values := make([]any, len(all))
-	for i := range all {
-		values[i] = all[i]
-	}
-
 	table := func(w io.Writer) { printVolumes(w, all, time.Now()) }
-	if err := daemon.Print(cli, format, body, table, values...); err != nil {
+	if err := daemon.Print(cli, format, body, table, all...); err != nil {
 		return err
 	}
 

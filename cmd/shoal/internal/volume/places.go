@@ -220,11 +220,7 @@ func printList[T any](
 		return err
 	}
 
-	values := make([]any, len(all))
-	for i := range all {
-		values[i] = all[i]
-	}
-	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { table(w, all) }, values...)
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { table(w, all) }, all...)
 }
 
 func printPlaces(w io.Writer, all []cluster.BackupPlaceSpec) {
