@@ -54,7 +54,7 @@ func (m *Manager) findLocalImages(ctx context.Context, spec *swarm.ServiceSpec) 
 	return found
 }
 
-// mayBeLocal reports whether the called manager is to be asked for the image.
+// mayBeLocal reports whether ref may name an image in the called manager's own engine.
 func mayBeLocal(snap *store.Snapshot, ref string) bool {
 	if cluster.SwarmImageID(ref) != "" {
 		img, ok := snap.ImageByRef(ref)

@@ -18,8 +18,8 @@ import (
 // portDeadTimeout is how long a node may be silent on a [Port]. It is generous, since data fills those links.
 const portDeadTimeout = 20 * time.Second
 
-// Port is where a node serves data to other nodes: volumes and images. It listens only while one of its uses admits
-// somebody. It is safe for concurrent use.
+// Port is where a node serves data to other nodes: volumes and images. It listens only while a node may fetch
+// either. It is safe for concurrent use.
 type Port struct {
 	listen   func() (net.Listener, error)
 	identity *pki.Holder

@@ -36,8 +36,9 @@ type Choice struct {
 	Bind compose.Bind
 	// Mount replaces the bind. It has no Source yet if Copy is set.
 	Mount mount.Mount
-	// Copy, if set, is to be mounted from an image with the Source hash Hash.
+	// Copy holds the files to pack into an image. It is nil if the bind needs none.
 	Copy *Copy
+	// Hash is that image's Source hash.
 	Hash string
 	// Note is a line for the plan.
 	Note     string
