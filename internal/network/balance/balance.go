@@ -32,6 +32,11 @@ const (
 	MarkMask = 0xffff0000
 )
 
+// ErrNoEgressHook means that the kernel cannot run rules on packets that leave an interface. The routing mesh needs
+// that to send a reply to the right node.
+var ErrNoEgressHook = errors.New("the kernel lacks the egress hook of nftables (CONFIG_NETFILTER_EGRESS): " +
+	"boot Linux 5.16 or later")
+
 // anycast is locally administered and spells "shoal".
 var anycast = [6]byte{0x02, 's', 'h', 'o', 'a', 'l'}
 
