@@ -127,7 +127,7 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 		return Facts{}, err
 	}
 
-	facts := Facts{System: m.systemName(), Format: m.format()}
+	facts := Facts{System: m.system().String(), Format: m.format()}
 	addFailure := func(check, found, remedy string) {
 		facts.Problems = append(facts.Problems, doctor.Finding{
 			Check:  check,
@@ -190,17 +190,7 @@ func (m *Machine) format() release.Format {
 	return release.RPM
 }
 
-// systemName returns a short name from os-release(5), such as "debian 12".
-func (m *Machine) systemName() string {
-	data, _ := os.ReadFile(m.path("/etc/os-release")) // optional
-	values := map[string]string{"ID": "linux"}
-	for line := range strings.Lines(string(data)) {
-		key, value, _ := strings.Cut(line, "=")
-		values[key] = strings.Trim(value, "\"'\n")
-	}
-
-	return strings.TrimSpace(values["ID"] + " " + values["VERSION_ID"])
-}
+func (m *Machine) system() doctor.System { return doctor.ReadSystem(os.DirFS(m.root)) }
 
 func (m *Machine) dialDaemon(ctx context.Context, _, _ string) (net.Conn, error) {
 	cfg, err := m.readConfig()
