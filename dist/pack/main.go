@@ -51,6 +51,7 @@ func parseCommandLine(args []string) (*packer, error) {
 	flags.StringVar(&p.binDir, "bin", "bin", "`directory` with nfpm, this machine's programs, and others' in OS_ARCH")
 	flags.StringVar(&p.outDir, "out", "dist/out", "`directory` to write to")
 	flags.StringVar(&p.version, "version", release.Version(), "version of the programs")
+	flags.StringVar(&p.key, "key", "", "`file` of the SSH key that signs the checksums; without it they are not signed")
 	flags.BoolVar(&p.fast, "fast", false, "compress less, for tests")
 	formats := flags.String("formats", "tar.zst,deb,rpm,client", "kinds of file to write")
 	if err := flags.Parse(args); err != nil {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io/fs"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/release/publisher"
 )
 
 // packer writes the files of one release.
@@ -22,6 +24,7 @@ type packer struct {
 	modTime time.Time // of every packed file
 	binDir  string
 	outDir  string
+	key     string // for ssh-keygen, or ""
 	fast    bool
 
 	// run sets these.
@@ -66,7 +69,26 @@ func (p *packer) run() error {
 		return err
 	}
 
-	return writeChecksums(filepath.Join(p.outDir, release.ChecksumFile), slices.Concat(machineFiles, clientFiles))
+	_, err = p.listFiles(p.outDir, slices.Concat(machineFiles, clientFiles))
+	return err
+}
+
+// listFiles writes the checksums of files into dir, signs them if there is a key, and returns the paths that it wrote.
+func (p *packer) listFiles(dir string, files []string) ([]string, error) {
+	list, signature := filepath.Join(dir, release.ChecksumFile), filepath.Join(dir, release.SignatureFile)
+	if err := writeChecksums(list, files); err != nil {
+		return nil, err
+	}
+	if p.key == "" {
+		return []string{list}, os.RemoveAll(signature) // an earlier one would not match
+	}
+
+	signer, err := publisher.Load()
+	if err != nil {
+		return nil, err
+	}
+
+	return []string{list, signature}, signer.Sign(context.Background(), list, p.key)
 }
 
 // generateManuals lets this machine's client describe itself.
@@ -178,25 +200,25 @@ func (p *packer) packClients(machineFiles []string) ([]string, error) {
 		return nil, nil
 	}
 
-	checksums := filepath.Join(p.tempDir, release.ChecksumFile)
-	if err := writeChecksums(checksums, machineFiles); err != nil {
+	// The release's list names the bundles, so they need a list of their own.
+	lists, err := p.listFiles(p.tempDir, machineFiles)
+	if err != nil {
 		return nil, err
 	}
 
 	shared := []entry{dataEntry("shoal/LICENSE", "LICENSE")}
-	for _, file := range append([]string{checksums}, machineFiles...) {
+	for _, file := range slices.Concat(lists, machineFiles) {
 		shared = append(shared, dataEntry("shoal/"+release.MachinesDir+"/"+filepath.Base(file), file))
 	}
 
 	var files []string
 	for _, t := range p.targets {
-		// Each system gets a format that it unpacks without further tools.
-		program, extension := "shoal", "tar.gz"
+		program := "shoal"
 		if t.os == "windows" {
-			program, extension = "shoal.exe", "zip"
+			program = "shoal.exe"
 		}
 
-		file := filepath.Join(p.outDir, fmt.Sprintf("shoal-client_%s_%s_%s.%s", p.version, t.os, t.arch, extension))
+		file := filepath.Join(p.outDir, release.ClientFileName(p.version, t.os, t.arch))
 		client := programEntry("shoal/"+program, p.programPath(t, program))
 		if err := p.writeArchive(file, append([]entry{client}, shared...)); err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)

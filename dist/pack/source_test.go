@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -12,33 +13,69 @@ import (
 	"golang.org/x/mod/zip"
 )
 
-func TestVersionFollowsTags(t *testing.T) {
-	script, err := filepath.Abs("../version.sh")
+// newCheckout returns a function that runs a script, and then version.sh, in a directory that starts empty.
+// The script may call `write VERSION` and `commit`.
+func newCheckout(t *testing.T) (versionAfter func(script string) string) {
+	t.Helper()
+	versionScript, err := filepath.Abs("../version.sh")
 	must(t, err)
 
 	dir := t.TempDir()
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	t.Setenv("GIT_CEILING_DIRECTORIES", filepath.Dir(dir))
 
-	const commit = "git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m x"
-	previous := ""
+	const helpers = `write() { mkdir -p internal/lib/release; echo $1 >internal/lib/release/VERSION; }
+		commit() { git add -A; git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m x; }
+		`
+	return func(script string) string {
+		t.Helper()
+		return shell(t, dir, helpers+script+"; sh '"+versionScript+"'")
+	}
+}
+
+func withoutHashes(version string) string {
+	return regexp.MustCompile(`[0-9a-f]{8}`).ReplaceAllString(version, "HASH")
+}
+
+func TestLaterCommitsHaveHigherVersions(t *testing.T) {
+	versionAfter := newCheckout(t)
+	previous := "0.1.0-dev.1650+732bc501" // as builds without the file call themselves
 	for _, step := range []struct{ script, want string }{
-		{"true", "0.0.0-dev"},
-		{"git init -q -b main; " + commit, "0.1.0-dev.1"},
-		{"git tag v0.1.9", "0.1.9"},
-		{commit + "; git tag verified", "0.1.10-dev.1"},
-		{"git tag v0.2.0-rc.1", "0.2.0-rc.1"},
-		{commit, "0.2.0-rc.1.dev.1"},
-		{"git tag v0.2.0-rc.2", "0.2.0-rc.2"},
-		{"git tag v0.2.0", "0.2.0"}, // on the candidate's commit
-		{"git tag v0.3.0-rc.1; git tag v0.3.0-rc.2", "0.3.0-rc.2"},
+		{"write 0.3.0-dev", "0.3.0-dev+source"},
+		{"git init -q -b main; commit", "0.3.0-dev.0+HASH"},
+		{"commit; git tag v9.0.0", "0.3.0-dev.1+HASH"},
+		{"write 0.3.0-rc.1; commit", "0.3.0-rc.1"},
+		{"commit", "0.3.0-rc.1.dev.1+HASH"},
+		{"write 0.3.0; commit", "0.3.0"},
+		{"commit", "0.3.1-0.dev.1+HASH"},
+		{"write 0.3.1-dev; commit", "0.3.1-dev.0+HASH"},
 	} {
-		got := shell(t, dir, step.script+"; sh '"+script+"'")
-		if version, _, _ := strings.Cut(got, "+"); version != step.want || semver.Compare("v"+got, "v"+previous) <= 0 {
+		got := versionAfter(step.script)
+		if withoutHashes(got) != step.want || semver.Compare("v"+got, "v"+previous) <= 0 {
 			t.Errorf("after %s: %s, want %s and more than %s", step.script, got, step.want, previous)
 		}
 
 		previous = got
+	}
+}
+
+func TestOnlyTheCleanCommitIsARelease(t *testing.T) {
+	versionAfter := newCheckout(t)
+	seen := map[string]bool{}
+	for _, step := range []struct{ script, want string }{
+		{"git init -q -b main; write 0.3.0-dev; commit; write 0.3.0", "0.3.0+HASH.dirty.HASH"},
+		{"commit", "0.3.0"},
+		{"echo 1 >new.go", "0.3.0+HASH.dirty.HASH"},
+		{"echo 2 >new.go", "0.3.0+HASH.dirty.HASH"},
+		{"commit; git clone -q --depth 1 file://$PWD .git/copy; cd .git/copy", "0.3.0+HASH"},
+		{"mkdir unpacked; cd unpacked; write 0.3.0", "0.3.0+source"},
+	} {
+		got := versionAfter(step.script)
+		if withoutHashes(got) != step.want || seen[got] {
+			t.Errorf("after %s: %s, want %s and none of %v", step.script, got, step.want, seen)
+		}
+
+		seen[got] = true
 	}
 }
 
@@ -61,8 +98,8 @@ func TestModuleIsInstallable(t *testing.T) {
 	}
 }
 
-// TestInstallFromSource tags a clone of the last commit and builds the client from it without the Makefile: in the
-// clone, and through a module proxy on disk.
+// TestInstallFromSource makes a release in a clone of the last commit and builds the client from it without the
+// Makefile: in the clone, and through a module proxy on disk.
 func TestInstallFromSource(t *testing.T) {
 	if os.Getenv("SHOAL_FROM_SOURCE") == "" {
 		t.Skip("it compiles the client twice: run make from-source")
@@ -70,7 +107,9 @@ func TestInstallFromSource(t *testing.T) {
 
 	dir := t.TempDir()
 	shell(t, "../..", "git clone -q . "+dir+"/clone")
-	shell(t, dir, `git -C clone tag v0.999.0
+	shell(t, dir, `echo 0.999.0 >clone/internal/lib/release/VERSION
+		git -C clone -c user.name=a -c user.email=a@example.com commit -qam release
+		git -C clone tag v0.999.0
 		mkdir -p proxy/shoal.dev/shoal/@v
 		cp clone/go.mod proxy/shoal.dev/shoal/@v/v0.999.0.mod
 		cd proxy/shoal.dev/shoal/@v
