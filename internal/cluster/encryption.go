@@ -2,8 +2,66 @@ package cluster
 
 import (
 	"maps"
+	"net/netip"
+	"slices"
 	"strconv"
 )
+
+// LabelEncrypt on the swarm is "true" if all its networks are encrypted, [EncryptPreparing] on the way there, and
+// otherwise "false" or absent. Any value but "false" needs [Level4].
+const LabelEncrypt = "shoal.encrypt"
+
+// EncryptPreparing is the value of [LabelEncrypt] from the request for a switch until the networks are marked.
+const EncryptPreparing = "preparing"
+
+// SwitchStep is a step of the switch to encryption. The zero value means that no switch is under way.
+type SwitchStep int
+
+// The steps of a switch, in order. There is a way back from all but the last.
+const (
+	// SwitchTesting has the nodes start WireGuard, and send test packets through it.
+	SwitchTesting SwitchStep = iota + 1
+	// SwitchShrinking has them lower the MTUs of their containers to what WireGuard leaves.
+	SwitchShrinking
+	// SwitchReplacing waits for them to replace their tunnels. The networks are marked as encrypted.
+	SwitchReplacing
+)
+
+// Prepares reports whether the step comes before the networks are marked.
+func (s SwitchStep) Prepares() bool { return s == SwitchTesting || s == SwitchShrinking }
+
+// Switch is the progress of a swarm from plain networks to encrypted ones.
+type Switch struct {
+	Step SwitchStep `json:",omitempty"`
+	// Before is the value that [LabelEncrypt] gets back if the switch fails.
+	Before string `json:",omitempty"`
+	// Failures tells why the last switch ended early, one line for each node.
+	Failures []string `json:",omitempty"`
+}
+
+// Encrypts reports whether the swarm's new networks are encrypted.
+func (s *Swarm) Encrypts() bool { return s != nil && s.Spec.Labels[LabelEncrypt] == "true" }
+
+// sharedRanges are not routed on the internet, though not private either: those of carriers' NAT (RFC 6598), which
+// VPNs use too, and of benchmarks (RFC 2544).
+var sharedRanges = []netip.Prefix{netip.MustParsePrefix("100.64.0.0/10"), netip.MustParsePrefix("198.18.0.0/15")}
+
+// IsPublic reports whether traffic to an address may cross the internet.
+func IsPublic(a netip.Addr) bool {
+	a = a.Unmap()
+	isShared := slices.ContainsFunc(sharedRanges, func(p netip.Prefix) bool { return p.Contains(a) })
+	return a.IsGlobalUnicast() && !a.IsPrivate() && !isShared
+}
+
+// TunnelAddr returns the address for tunnels to the node: its data path address, or else the one that its manager
+// sees. It is zero if there is neither.
+func (n *Node) TunnelAddr() netip.Addr {
+	if n.DataPathAddr.IsValid() {
+		return n.DataPathAddr
+	}
+	a, _ := netip.ParseAddr(n.Status.Addr)
+	return a.Unmap()
+}
 
 // Encryption holds a node's WireGuard parameters for encrypted networks. The zero value means that the node has not
 // reported them yet or that its version lacks support; it then gets no tasks on encrypted networks.
@@ -29,6 +87,14 @@ func (e Encryption) UnavailableReason() string {
 
 // Encrypted reports whether the network's traffic is encrypted between nodes.
 func (n *Network) Encrypted() bool { return hasEncryptedOption(n.DriverState.Options) }
+
+// Encrypt marks the network as encrypted, in the way that every version reads.
+func (n *Network) Encrypt() {
+	if !n.Encrypted() {
+		n.DriverState.Options = EffectiveOptions(n.DriverState.Options)
+		n.DriverState.Options[optionEncrypted] = "true"
+	}
+}
 
 // hasEncryptedOption reports whether a stored network's options enable encryption. Older versions stored false values
 // for unencrypted networks; see [EffectiveOptions].

@@ -50,7 +50,7 @@ var knownLabels = map[LabelPlace][]string{
 		"shared",
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
-	OnSwarm:     {"allow-privileged", "data", "floating-address", "max-replicas", "share-images"},
+	OnSwarm:     {"allow-privileged", "data", "encrypt", "floating-address", "max-replicas", "share-images"},
 	OnNode:      {"alert", "builder"},
 	OnEngine:    {"ending", "instance"},
 	OnNetwork:   {"shared"},

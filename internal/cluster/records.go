@@ -8,8 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Swarm holds the swarm's settings, join tokens and public CA certificate. The epoch, level, TLSInfo and rotation
-// flag are its state part.
+// Swarm holds the swarm's settings, join tokens and public CA certificate. The epoch, level, switch, TLSInfo and
+// rotation flag are its state part.
 type Swarm struct {
 	swarm.Swarm
 	StateVersion uint64 `json:",omitempty"`
@@ -24,6 +24,8 @@ type Swarm struct {
 	// FounderLevel is the level of the version that created the swarm, so using it undoes no upgrade. If an older
 	// manager drops the field, the swarm counts as upgraded.
 	FounderLevel int `json:",omitempty"`
+	// Switch tells how far the switch to encryption is, or how the last one failed. It needs [Level4].
+	Switch Switch `json:"Switch,omitzero"`
 	next
 }
 
@@ -185,6 +187,7 @@ func (a *Authority) Clone() Object { return deepCopy(a) }
 func (s *Swarm) MergeState(from Object) {
 	f := from.(*Swarm)
 	s.Level = f.Level
+	s.Switch = f.Switch
 	s.next = f.next
 	s.Epoch = f.Epoch
 	s.TLSInfo = f.TLSInfo
