@@ -51,7 +51,8 @@ PREFIX  ?= /usr/local
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
 
 help:
-	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' \
+		$(MAKEFILE_LIST)
 
 root:
 	@[ "$$(id -u)" = 0 ] || { echo "This needs root, for namespaces and containers: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
@@ -169,7 +170,7 @@ browser: prereqs web-tools build images ## the console on every screen, by mouse
 soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
-debian: prereqs build bin/nfpm images ## systemd, cgroup v2, AppArmor and a reboot, in an emulator
+debian: prereqs build host-programs bin/nfpm images ## systemd, cgroup v2, AppArmor and a reboot, in an emulator
 	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null
 	@sh lab/debian/run.sh
 
@@ -202,7 +203,7 @@ build: toolchain ## the programs and the lab's, into bin/
 	@echo "Building the programs into bin/; the first time, that takes some minutes."
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
 
-packages: build bin/nfpm ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
+packages: build programs bin/nfpm ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
 	@set -e; for target in $(filter-out $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH),$(TARGETS)); do \
 		echo "Building $$target"; \
 		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
@@ -220,7 +221,8 @@ install: ## programs, manuals and the systemd unit, onto this machine
 	@[ -x bin/shoald ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
 	@[ ! -e $(DESTDIR)/usr/lib/systemd/system/shoal.service ] || { echo "Shoal is installed as a package. Upgrade that (make packages), or remove it" >&2; \
 		echo "first (apt remove shoal, dnf remove shoal), which keeps containers and data." >&2; exit 1; }
-	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%)
+	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%) $(wildcard $(CARRIED:%=bin/%))
+	[ ! -e bin/shoal-runc ] || install -D -m 0644 -t $(DESTDIR)$(PREFIX)/share/doc/shoal/licenses dist/licenses/*
 	umask 022 && bin/shoal manuals $(DESTDIR)$(PREFIX)/share
 	sed 's|@PREFIX@|$(PREFIX)|g' dist/shoal.service | install -D -m 0644 /dev/stdin $(DESTDIR)/etc/systemd/system/shoal.service
 	[ -e $(DESTDIR)/etc/shoal/daemon.json ] || install -D -m 0644 dist/daemon.json $(DESTDIR)/etc/shoal/daemon.json
@@ -238,7 +240,7 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build bin/nfpm images software clients
+test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build host-programs bin/nfpm images software clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -309,3 +311,5 @@ bin/released:
 		go work edit -replace "$$module=$$(go list -m -f '{{.Path}}@{{.Version}}' $$module)" $@.tmp/go.work || exit; done
 	$(MAKE) -C $@.tmp build
 	mv $@.tmp $@
+
+include dist/programs.mk
