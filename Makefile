@@ -203,7 +203,7 @@ build: toolchain ## the programs and the lab's, into bin/
 	@echo "Building the programs into bin/; the first time, that takes some minutes."
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
 
-packages: build programs bin/nfpm ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
+packages: build programs bin/shoal-runc-sources.tar bin/nfpm ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
 	@set -e; for target in $(filter-out $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH),$(TARGETS)); do \
 		echo "Building $$target"; \
 		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
