@@ -14,6 +14,9 @@ PROGRAMS = $(filter-out internal,$(notdir $(wildcard cmd/*)))
 # What make packages builds.
 TARGETS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
+# The SSH key with which it signs them, if any: docs/internals/releasing.md.
+SIGNING_KEY ?=
+
 # The tools are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 REVIVE      = github.com/mgechev/revive@v1.17.1
@@ -32,8 +35,8 @@ NEED = sh lab/install-missing.sh
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
-	-X shoal.dev/shoal/internal/lib/release.commit=$(shell git rev-parse --short HEAD 2>/dev/null) \
-	-X shoal.dev/shoal/internal/lib/release.commitTime=$(shell git log -1 --format=%cI 2>/dev/null)
+	-X shoal.dev/shoal/internal/lib/release.commit=$(shell git rev-parse HEAD 2>/dev/null | cut -c1-8) \
+	-X shoal.dev/shoal/internal/lib/release.commitTime=$(shell TZ=UTC0 git log -1 --format=%cd --date=format-local:%FT%TZ 2>/dev/null)
 LAB     = bin/lab
 CRUN    = sh lab/with-crun.sh
 
@@ -211,7 +214,7 @@ packages: build programs bin/shoal-runc-sources.tar bin/nfpm ## .deb, .rpm and a
 		$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/$${GOOS}_$$GOARCH/ $$programs; \
 	done
 	rm -rf dist/out
-	bin/pack $(TARGETS)
+	bin/pack -key '$(SIGNING_KEY)' $(TARGETS)
 	@ls -1sh dist/out
 
 cross: ## build and vet the client for macOS and Windows
