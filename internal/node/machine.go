@@ -25,6 +25,7 @@ import (
 	"shoal.dev/shoal/internal/monitor/tasklog"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/attach"
+	"shoal.dev/shoal/internal/network/probe"
 	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -47,6 +48,8 @@ type Machine struct {
 	Addrs func() []netip.Addr
 	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.
 	Reachable func(context.Context, netip.AddrPort) bool
+	// TunnelTo returns the host's end of the tunnel to a node, for test packets.
+	TunnelTo func(nodeID string, wireGuard bool) (*probe.Tunnel, error)
 	// Measure reads the counters of the whole machine.
 	Measure func() usage.Counters
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.

@@ -274,6 +274,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Routed:    kernel.HostPrefixes,
 		Addrs:     kernel.Addrs,
 		Reachable: probeTCP,
+		TunnelTo:  kernel.TunnelTo,
 		Floating:  floating.Kernel{},
 		Measure:   func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
 		Edge:      process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log),

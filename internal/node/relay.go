@@ -22,6 +22,8 @@ func (n *localNode) linkHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", n.serveTaskLog)
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
+	mux.HandleFunc("POST "+rpc.PathTunnelWatch, n.withTunnel(watchTunnel))
+	mux.HandleFunc("POST "+rpc.PathTunnelSend, n.withTunnel(sendIntoTunnel))
 	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
 	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
 	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)

@@ -21,6 +21,8 @@ func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
 		rpc.PathTaskHistory:                 http.StatusForbidden,
 		rpc.PathEdgeHealth:                  http.StatusForbidden,
 		rpc.PathNetworkReport:               http.StatusForbidden,
+		rpc.PathTunnelWatch:                 http.StatusForbidden,
+		rpc.PathTunnelSend:                  http.StatusForbidden,
 		"/tasklog/v1/read":                  http.StatusServiceUnavailable,
 	} {
 		w := httptest.NewRecorder()

@@ -18,10 +18,16 @@ type Doctor interface {
 	// Examine checks the host. It also probes the given peers, each HOST or HOST:PORT, and the swarm nodes that this
 	// node knows.
 	Examine(ctx context.Context, peers []string) *doctor.Report
+	// CheckTunnels sends test packets between each named node, or else every node, and up to ten others: through the
+	// routing mesh or, with wireGuard, through WireGuard alone. It needs a manager, and returns NotFound for a name.
+	CheckTunnels(ctx context.Context, nodes []string, wireGuard bool) ([]shoalapi.Tunnel, error)
 }
 
 func (a *api) doctorRoutes() []route {
-	return []route{get(shoalapi.PathDoctor, a.examineHost)}
+	return []route{
+		get(shoalapi.PathDoctor, a.examineHost),
+		post(shoalapi.PathTunnels, a.checkTunnels).onThisNode().readOnly().endsWithClient(),
+	}
 }
 
 func (a *api) examineHost(c *call) error {
@@ -46,4 +52,17 @@ func (a *api) examineHost(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusOK, a.Doctor.Examine(c.Context(), peers))
+}
+
+func (a *api) checkTunnels(c *call) error {
+	if err := checkBackend(a.Doctor != nil, "host checks"); err != nil {
+		return err
+	}
+
+	tunnels, err := a.Doctor.CheckTunnels(c.Context(), c.query["node"], c.queryBool("wireguard"))
+	if err != nil {
+		return err
+	}
+
+	return c.writeJSON(http.StatusOK, tunnels)
 }

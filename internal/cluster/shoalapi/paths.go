@@ -30,6 +30,8 @@ const (
 	PathLevel        = Prefix + "/swarm/level"
 	PathNetworkCheck = Prefix + "/networks/check"
 	PathDoctor       = Prefix + "/doctor"
+	// PathTunnels returns a list of [Tunnel].
+	PathTunnels = Prefix + "/tunnels"
 )
 
 // Services and jobs.

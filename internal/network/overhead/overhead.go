@@ -25,3 +25,11 @@ func Of(from netip.Addr, encrypted bool) int {
 	}
 	return VXLAN
 }
+
+// OfWireGuard returns what WireGuard alone adds to a packet from the given address. [Of] reserves the worst case.
+func OfWireGuard(from netip.Addr) int {
+	if from.Is6() {
+		return wireGuard
+	}
+	return wireGuard - ipv6
+}

@@ -31,6 +31,7 @@ func (m *Manager) routes() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathRenew, m.handleRenew)
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
 	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
+	mux.Handle("POST "+rpc.PathOwnTunnels, m.ownTunnelsHandler())
 
 	relayed := rate.NewLimiter(dataRelayRate, dataRelayBurst)
 	mux.Handle("POST "+keeper.PathData+"{id}", m.volumeRelay(relayed))

@@ -2,8 +2,10 @@ package apitest
 
 import (
 	"context"
+	"slices"
 
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -11,11 +13,25 @@ import (
 type Doctor struct {
 	Report doctor.Report
 	Peers  []string
+	// Tunnels are those of the whole swarm.
+	Tunnels []shoalapi.Tunnel
 }
 
 func (d *Doctor) Examine(_ context.Context, peers []string) *doctor.Report {
 	d.Peers = peers
 	return &d.Report
+}
+
+// CheckTunnels returns the fixed tunnels that begin at one of the nodes, or all without nodes.
+func (d *Doctor) CheckTunnels(_ context.Context, nodes []string, _ bool) ([]shoalapi.Tunnel, error) {
+	tunnels := []shoalapi.Tunnel{}
+	for _, t := range d.Tunnels {
+		if len(nodes) == 0 || slices.Contains(nodes, t.From) {
+			tunnels = append(tunnels, t)
+		}
+	}
+
+	return tunnels, nil
 }
 
 var _ httpapi.Doctor = (*Doctor)(nil)

@@ -1,0 +1,25 @@
+package shoalapi
+
+// TunnelStatus is the verdict on the tunnel between two nodes.
+type TunnelStatus string
+
+// The verdicts.
+const (
+	TunnelOK TunnelStatus = "ok"
+	// TunnelUneven means that the tunnel works, except for packets that exceed the smaller of its nodes' MTUs.
+	TunnelUneven TunnelStatus = "uneven"
+	// TunnelUntested means that a node could not take part.
+	TunnelUntested TunnelStatus = "untested"
+	TunnelBroken   TunnelStatus = "broken"
+)
+
+// Tunnel is the result of sending test packets both ways between two nodes.
+type Tunnel struct {
+	// From and To are the nodes' names.
+	From, To string
+	Status   TunnelStatus
+	// Found describes the result, with the way out of a fault.
+	Found string
+	// Remedy is a shell command, if one helps. Found says on which nodes it is to be run.
+	Remedy string `json:",omitempty"`
+}

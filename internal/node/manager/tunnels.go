@@ -1,0 +1,144 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/time/rate"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/monitor/tunnelcheck"
+	"shoal.dev/shoal/internal/node/rpc"
+)
+
+// All workers of a manager share these limits on the checks of tunnels that they ask for.
+const (
+	tunnelCheckRate  = 2 // per second
+	tunnelCheckBurst = 20
+)
+
+// tunnelCallTimeout is how long a node may take to begin a watch, or to send.
+const tunnelCallTimeout = 4 * time.Second
+
+// TunnelCheck selects the tunnels for [Manager.CheckTunnels].
+type TunnelCheck struct {
+	// NodeIDs are the nodes whose tunnels are checked. Empty means all.
+	NodeIDs []string
+	// Preferred is as in [tunnelcheck.ChoosePairs].
+	Preferred []string
+	// WireGuard selects the nodes' WireGuard interfaces, which must have each other as peers, instead of the mesh.
+	WireGuard bool
+}
+
+// CheckTunnels sends test packets between each selected node and up to ten others, and returns a verdict on each pair.
+// It needs no leader, and takes seconds only if something is wrong.
+func (m *Manager) CheckTunnels(ctx context.Context, c TunnelCheck) []shoalapi.Tunnel {
+	snap := m.store.Snapshot()
+	_, hasMesh := snap.IngressNetwork()
+
+	var all []tunnelcheck.Node
+	chosen := c.NodeIDs
+	for n := range store.List[*cluster.Node](snap) {
+		all = append(all, tunnelcheck.Node{
+			ID:       n.ID,
+			Name:     control.NodeDisplayName(snap, n.ID),
+			Addr:     dataPathAddr(n),
+			Obstacle: tunnelObstacle(n, hasMesh || c.WireGuard),
+		})
+		if len(c.NodeIDs) == 0 {
+			chosen = append(chosen, n.ID)
+		}
+	}
+
+	return tunnelcheck.Check(ctx, tunnelNodes{m}, tunnelcheck.ChoosePairs(all, chosen, c.Preferred), c.WireGuard)
+}
+
+// dataPathAddr returns the address of a node's tunnels, or the zero address.
+func dataPathAddr(n *cluster.Node) netip.Addr {
+	addr, _ := netip.ParseAddrPort(n.PeerAddr())
+	return addr.Addr().Unmap()
+}
+
+// tunnelObstacle returns a node's [tunnelcheck.Node.Obstacle]. A drained node has none, since it stays on the mesh.
+func tunnelObstacle(n *cluster.Node, hasTunnels bool) string {
+	switch {
+	case !hasTunnels:
+		return "has no tunnel to try, since the swarm has no ingress network"
+	case n.Status.State == swarm.NodeStateDown, n.IsStopped():
+		return fmt.Sprintf("is %s", n.Status.State)
+	case n.FeatureLevel() < cluster.Level4:
+		return "runs an older version of Shoal"
+	case !dataPathAddr(n).IsValid():
+		return "has no data path address yet"
+	}
+
+	return ""
+}
+
+// ownTunnelsHandler serves [rpc.PathOwnTunnels].
+func (m *Manager) ownTunnelsHandler() http.Handler {
+	limiter := rate.NewLimiter(tunnelCheckRate, tunnelCheckBurst)
+	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
+		peer, ok := link.PeerFrom(r.Context())
+		if !ok {
+			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only nodes may ask this"))
+			return
+		}
+		if !limiter.Allow() {
+			rpc.RespondUnavailable(w, "many nodes are checking their tunnels; try again in a few seconds")
+			return
+		}
+
+		var req rpc.OwnTunnelsRequest
+		if rpc.ReadRequest(w, r, &req) {
+			check := TunnelCheck{NodeIDs: []string{peer.NodeID}, Preferred: req.Preferred}
+			rpc.Respond(w, m.CheckTunnels(r.Context(), check), nil)
+		}
+	})
+}
+
+// tunnelNodes implements [tunnelcheck.Nodes] over the nodes' links.
+type tunnelNodes struct{ m *Manager }
+
+func (t tunnelNodes) Watch(ctx context.Context, nodeID string, r tunnelcheck.Request) (io.ReadCloser, error) {
+	return t.call(ctx, nodeID, rpc.PathTunnelWatch, r)
+}
+
+func (t tunnelNodes) Send(ctx context.Context, nodeID string, r tunnelcheck.Request) error {
+	body, err := t.call(ctx, nodeID, rpc.PathTunnelSend, r)
+	if err != nil {
+		return err
+	}
+
+	return body.Close()
+}
+
+// call returns the body of a node's response, which must begin within tunnelCallTimeout and may last as long as ctx.
+func (t tunnelNodes) call(ctx context.Context, nodeID, path string, r tunnelcheck.Request) (io.ReadCloser, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(tunnelCallTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer timer.Stop()
+
+	transport, err := t.m.Reach(ctx, nodeID)
+	if err != nil {
+		return nil, err
+	}
+
+	body, err := rpc.PostStream(ctx, &http.Client{Transport: transport}, path, r)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+
+	return body, nil
+}

@@ -1,0 +1,184 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/monitor/tunnelcheck"
+	"shoal.dev/shoal/internal/network/probe"
+	"shoal.dev/shoal/internal/node/manager"
+	"shoal.dev/shoal/internal/node/rpc"
+)
+
+const (
+	// tunnelSetupTimeout is how long a request waits for a tunnel, which may lead to a node that has just joined.
+	tunnelSetupTimeout = 3 * time.Second
+	// tunnelSetupInterval is how often it looks meanwhile.
+	tunnelSetupInterval = 50 * time.Millisecond
+	// ownTunnelsTimeout limits a worker's wait for its manager's check.
+	ownTunnelsTimeout = tunnelcheck.PairTimeout + 2*time.Second
+)
+
+// CheckTunnels implements [httpapi.Doctor].
+func (n *localNode) CheckTunnels(ctx context.Context, refs []string, wireGuard bool) ([]shoalapi.Tunnel, error) {
+	m := n.manager()
+	if m == nil {
+		_, err := n.control.Networks(ctx) // says why this node is no manager
+		return nil, cmp.Or(err, errdefs.ErrUnavailable.WithMessage(control.NotManager))
+	}
+
+	check := manager.TunnelCheck{WireGuard: wireGuard}
+	for _, ref := range refs {
+		id, _, err := n.control.LocateNode(ctx, ref)
+		if err != nil {
+			return nil, err
+		}
+
+		check.NodeIDs = append(check.NodeIDs, id)
+	}
+
+	return m.CheckTunnels(ctx, check), nil
+}
+
+// tunnelFindings checks this node's tunnels for `shoal doctor`. Members among peers, each HOST[:PORT], come first.
+func (n *localNode) tunnelFindings(ctx context.Context, peers []string) []doctor.Finding {
+	m := n.member.Load()
+	if m == nil {
+		return nil
+	}
+
+	tunnels, err := m.checkOwnTunnels(ctx, peers)
+	if err != nil {
+		reason := err.Error()
+		if errdefs.IsNotFound(err) {
+			reason = "this node's manager runs an older version of Shoal"
+		}
+
+		return []doctor.Finding{{Check: "tunnel", Level: doctor.Warning, Found: "not tested: " + reason}}
+	}
+
+	var findings []doctor.Finding
+	for _, t := range tunnels {
+		level := doctor.Warning
+		switch t.Status {
+		case shoalapi.TunnelOK:
+			level = doctor.OK
+		case shoalapi.TunnelBroken:
+			level = doctor.Failure
+		}
+
+		findings = append(findings, doctor.Finding{
+			Check:  "tunnel " + t.To,
+			Level:  level,
+			Found:  t.Found,
+			Remedy: t.Remedy,
+		})
+	}
+
+	return findings
+}
+
+// checkOwnTunnels has a manager check this node's tunnels, since only managers reach other nodes.
+func (m *member) checkOwnTunnels(ctx context.Context, peers []string) (tunnels []shoalapi.Tunnel, err error) {
+	var hosts []string
+	for _, p := range peers {
+		host, _, _ := net.SplitHostPort(p) // empty without a port
+		hosts = append(hosts, cmp.Or(host, p))
+	}
+
+	if m.manager != nil {
+		check := manager.TunnelCheck{NodeIDs: []string{m.state.NodeID}, Preferred: hosts}
+		return m.manager.CheckTunnels(ctx, check), nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, ownTunnelsTimeout)
+	defer cancel()
+
+	err = m.callAnyManager(ctx, rpc.PathOwnTunnels, rpc.OwnTunnelsRequest{Preferred: hosts}, &tunnels)
+	return tunnels, err
+}
+
+// tunnelHandler serves a manager's request about one of this node's tunnels.
+type tunnelHandler func(context.Context, http.ResponseWriter, *probe.Tunnel, tunnelcheck.Request)
+
+// withTunnel returns a handler that admits only managers, and finds the tunnel that their request names.
+func (n *localNode) withTunnel(serve tunnelHandler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
+			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
+			return
+		}
+
+		var req tunnelcheck.Request
+		if !rpc.ReadRequest(w, r, &req) {
+			return
+		}
+
+		tunnel, err := n.awaitTunnel(r.Context(), req)
+		if err != nil {
+			rpc.RespondUnavailable(w, err.Error())
+			return
+		}
+
+		serve(r.Context(), w, tunnel, req)
+	}
+}
+
+func (n *localNode) awaitTunnel(ctx context.Context, req tunnelcheck.Request) (*probe.Tunnel, error) {
+	if n.machine.TunnelTo == nil {
+		return nil, errors.New("its machine has no tunnels")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, tunnelSetupTimeout)
+	defer cancel()
+
+	for {
+		tunnel, err := n.machine.TunnelTo(req.Peer, req.WireGuard)
+		if err == nil || wait.Sleep(ctx, tunnelSetupInterval) != nil {
+			return tunnel, err
+		}
+	}
+}
+
+// sendIntoTunnel serves [rpc.PathTunnelSend].
+func sendIntoTunnel(ctx context.Context, w http.ResponseWriter, tunnel *probe.Tunnel, req tunnelcheck.Request) {
+	rpc.Respond(w, nil, tunnel.Send(ctx, req.Token, req.Packets))
+}
+
+// watchTunnel serves [rpc.PathTunnelWatch].
+func watchTunnel(ctx context.Context, w http.ResponseWriter, tunnel *probe.Tunnel, req tunnelcheck.Request) {
+	watcher, err := tunnel.Watch(req.Token)
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, tunnelcheck.PairTimeout)
+	defer cancel()
+	context.AfterFunc(ctx, func() { watcher.Close() })
+
+	report := func(v any) bool {
+		return json.NewEncoder(w).Encode(v) == nil && http.NewResponseController(w).Flush() == nil
+	}
+	if !report(tunnel.End) {
+		return
+	}
+
+	for range tunnelcheck.MaxArrivals {
+		if arrival, err := watcher.Next(); err != nil || !report(arrival) {
+			return
+		}
+	}
+}
