@@ -316,3 +316,4 @@ bin/released:
 	mv $@.tmp $@
 
 include dist/programs.mk
+include dist/site.mk

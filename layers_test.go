@@ -105,6 +105,8 @@ var limits = []limit{
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/crun",
 		"internal/engine/containerd/mountns", "internal/engine/containerd/shimdata"}},
+	{"dist/site/sitetest", []string{"dist/site", "test/need"}},
+	{"dist/site/mksite", []string{"dist/site"}},
 	{"dist/*", nil},
 	{"test/need", nil},
 

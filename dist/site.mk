@@ -1,0 +1,16 @@
+# The download site. docs/internals/releasing.md says what to give.
+
+SITE_DIR     ?=
+SITE_FROM    ?= dist/out
+OPENPGP_KEYS ?=
+
+SITE_NEEDS  = ssh-keygen:openssh-client gpg:gnupg apt-ftparchive:apt-utils createrepo_c:createrepo-c rpmsign:rpm
+TEST_NEEDS += $(SITE_NEEDS) dnf:dnf wget:wget shellcheck:shellcheck
+
+.PHONY: site
+
+site: toolchain ## add dist/out to a download site: SITE_DIR=DIR SIGNING_KEY=FILE OPENPGP_KEYS=ID
+	@$(GOBUILD) -o bin/ ./dist/site/mksite
+	@[ -z '$(SITE_DIR)' ] || $(NEED) $(SITE_NEEDS)
+	@umask 022 && bin/mksite -dir '$(SITE_DIR)' -from '$(SITE_FROM)' -key '$(SIGNING_KEY)' \
+		-openpgp-keys '$(OPENPGP_KEYS)' $(if $(PARTIAL),-partial)
