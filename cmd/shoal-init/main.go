@@ -8,7 +8,8 @@
 // It does not forward SIGURG, which the Go runtime sends to itself, or signals 32 to 34, which C libraries reserve
 // and Go does not deliver.
 //
-// With --env it does none of this: it sets a container's secret variables and becomes the command.
+// With --env it does none of this: it sets a container's secret variables and becomes the command. With --idle
+// it only sleeps.
 package main
 
 import (
@@ -29,6 +30,9 @@ func main() {
 	argv := os.Args[1:]
 	if len(argv) > 0 && argv[0] == variablesFlag {
 		execWithVariables(argv[1:])
+	}
+	if len(argv) == 2 && argv[0] == idleFlag {
+		idle(argv[1])
 	}
 	if len(argv) > 2 && argv[0] == foregroundFlag {
 		execInForeground(argv[1], argv[2:])

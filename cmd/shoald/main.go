@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -30,6 +31,11 @@ func run(args []string) error {
 	// The daemon re-executes itself to mount volumes from network servers.
 	if len(args) == 1 && args[0] == volume.MountHelperArg {
 		return volume.RunMountHelper(os.Stdin)
+	}
+
+	// An installation, or a doctor without a daemon, asks whether this very program's rules load.
+	if len(args) == 1 && args[0] == node.KernelTrialArg {
+		return json.NewEncoder(os.Stdout).Encode(node.TryKernel(context.Background()))
 	}
 
 	cmd, err := config.ParseCommandLine(args)

@@ -53,8 +53,8 @@ func (n *localNode) hasIPv6() bool {
 	})
 }
 
-// Examine runs the checks of `shoal doctor` on this host.
-func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report {
+// Examine runs the checks of `shoal doctor` on this host. Without trials it only reads.
+func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *doctor.Report {
 	facts := doctor.DefaultFacts()
 	facts.Running = true
 	facts.Runtime = n.cfg.Runtime
@@ -82,16 +82,27 @@ func (n *localNode) Examine(ctx context.Context, peers []string) *doctor.Report 
 			desired, _ := a.DesiredNetwork()
 			if i := desired.SelfIndex(); i >= 0 {
 				facts.TunnelAddr = desired.Ingress.Nodes[i].Underlay
-				facts.MeshEncrypted = desired.Ingress.Encrypted
 			}
 		}
 	}
 
+	if trials {
+		facts.Trial = TryKernel(ctx)
+	}
+
 	report := doctor.ThisHost().Examine(ctx, facts)
+	if trials {
+		report.Findings = append(report.Findings, n.tryContainer(ctx)...)
+	}
+
 	report.Findings = slices.Concat([]doctor.Finding{n.daemonFinding()}, n.damageFindings(), n.configFindings(),
 		report.Findings)
 	if m := n.manager(); m != nil {
 		report.Findings = append(report.Findings, swarmFindings(m.Store().Snapshot(), m.Store().Now())...)
+	}
+
+	if trials {
+		report.Findings = append(report.Findings, n.tunnelFindings(ctx, peers)...)
 	}
 
 	report.Findings = append(report.Findings, n.copyFindings()...)

@@ -80,6 +80,9 @@ type localNode struct {
 	// stopping is closed when the daemon begins to stop.
 	stopping chan struct{}
 
+	// trialMu is held while the doctor runs its container.
+	trialMu yieldingMutex
+
 	mu        yieldingMutex          // held while the membership changes
 	member    atomic.Pointer[member] // nil outside a swarm and while suspended
 	suspended atomic.Pointer[state]  // set while the node is locked or its swarm files are damaged

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 // The protocol is HTTP over yamux. Other paths than these belong to the machine's Engine API.
@@ -82,13 +84,14 @@ func (c *Client) Inspect(ctx context.Context, port uint16) (Facts, error) {
 }
 
 // Install brings the machine to the requested state. file has the format that its facts name.
-func (c *Client) Install(ctx context.Context, r Request, file io.Reader) error {
+func (c *Client) Install(ctx context.Context, r Request, file io.Reader) (warnings []doctor.Finding, err error) {
 	header, err := json.Marshal(r)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	return c.call(ctx, InstallTimeout, installPath, io.MultiReader(bytes.NewReader(header), file), new(any))
+	err = c.call(ctx, InstallTimeout, installPath, io.MultiReader(bytes.NewReader(header), file), &warnings)
+	return warnings, err
 }
 
 func (c *Client) call(ctx context.Context, timeout time.Duration, path string, body io.Reader, out any) error {

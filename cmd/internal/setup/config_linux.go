@@ -28,6 +28,7 @@ type daemonConfig struct {
 	DiskFull int      `json:"disk-full"`
 	Group    string   `json:"group"`
 	Labels   []string `json:"labels"`
+	Runtime  string   `json:"runtime"`
 
 	all map[string]json.RawMessage
 }

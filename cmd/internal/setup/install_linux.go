@@ -10,8 +10,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/system"
+
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 const (
@@ -30,26 +34,22 @@ type installation struct {
 	prefix   string
 	incoming string // directory of the received files
 	previous string // directory of hard links to the replaced programs
+	trials   trials
 }
 
-// Install brings the machine to the requested state. If the new daemon does not come up, it restores the one that was
-// running. It ignores the cancellation of ctx, so that a lost client never leaves a machine between two versions.
+// Install brings the machine to the requested state. It changes nothing if the new version's rules do not load. If the
+// new daemon does not come up, or runs no container where the old one did, it restores the old one. It ignores the
+// cancellation of ctx, so that a lost client never leaves a machine between two versions.
 func (m *Machine) Install(ctx context.Context, r Request, file io.Reader) error {
 	ctx = context.WithoutCancel(ctx)
-	if r.Version == "" {
-		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-		defer cancel()
-
-		if err := m.configure(ctx, r); err != nil {
-			return err
-		}
-
-		return m.reloadLabels(ctx, r.Labels)
-	}
-
+	m.warnings = nil
 	prefix := m.path(packagePrefix)
 	if m.format() == release.Archive {
 		prefix = m.path(archivePrefix)
+	}
+
+	if r.Version == "" {
+		return m.reconfigure(ctx, r, filepath.Join(prefix, "bin"))
 	}
 
 	in := installation{
@@ -62,6 +62,31 @@ func (m *Machine) Install(ctx context.Context, r Request, file io.Reader) error 
 	defer in.removeWorkDirs()
 
 	return in.apply(ctx, file)
+}
+
+// reconfigure changes the settings of the installation whose programs are in dir. Outside a swarm it first repeats the
+// checks, whose failure may have ended the run that installed it.
+func (m *Machine) reconfigure(ctx context.Context, r Request, dir string) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	if info, err := m.daemonInfo(ctx); err == nil && !isMember(info) {
+		t := m.startTrials(ctx, dir)
+		if err := m.judge(append(m.checkRules(ctx, t), m.checkContainer(ctx, t)...), r.Force); err != nil {
+			return err
+		}
+	}
+
+	if err := m.configure(ctx, r); err != nil {
+		return err
+	}
+
+	return m.reloadLabels(ctx, r.Labels)
+}
+
+// isMember reports whether a daemon is in a swarm. A locked manager does not know its ID.
+func isMember(info system.Info) bool {
+	return info.Swarm.NodeID != "" || info.Swarm.LocalNodeState == swarm.LocalNodeStateLocked
 }
 
 func (m *Machine) configure(ctx context.Context, r Request) error {
@@ -98,17 +123,68 @@ func (in *installation) apply(ctx context.Context, file io.Reader) error {
 		return err
 	}
 
+	return in.switchVersion(ctx, activate)
+}
+
+// switchVersion activates the new version, and keeps it unless it does worse than the one that was running.
+func (in *installation) switchVersion(ctx context.Context, activate func(context.Context) error) error {
 	old, _ := in.daemonInfo(ctx) // zero if none is running
-	began := time.Now()
-	if err := activate(ctx); err != nil {
-		err = fmt.Errorf("version %s did not come up\n%w", in.request.Version, in.withJournal(ctx, began, err))
+	ranContainers := old.ServerVersion != "" && !hasFailure(in.checkContainer(ctx, in.trials))
+	undo := func(format string, cause error) error {
+		err := fmt.Errorf(format, in.request.Version, cause)
 		return errors.Join(err, in.rollBack(context.WithoutCancel(ctx), old.ServerVersion))
 	}
-	if in.format() != release.Archive {
-		return nil
+
+	began := time.Now()
+	if err := activate(ctx); err != nil {
+		return undo("version %s did not come up\n%w", in.withJournal(ctx, began, err))
 	}
 
-	return in.installSharedFiles(ctx)
+	// An upgrade goes on where containers failed before. Only a machine that has yet to join a swarm is stopped.
+	const noContainer = "version %s cannot run a container\n%w"
+	current, _ := in.daemonInfo(ctx) // it has just answered
+	tolerate := in.request.Force || !ranContainers && isMember(current)
+	failure := in.judge(in.checkContainer(ctx, in.trials), tolerate)
+	if failure != nil && ranContainers {
+		return undo(noContainer, failure)
+	}
+
+	if in.format() == release.Archive {
+		if err := in.installSharedFiles(ctx); err != nil {
+			return err
+		}
+	}
+	if failure != nil {
+		return fmt.Errorf(noContainer, in.request.Version, failure)
+	}
+
+	in.checkHostPrograms(ctx, filepath.Join(in.prefix, "bin"))
+	return nil
+}
+
+// admit tries the kernel with the received programs, and then installs what they need of the distribution.
+func (in *installation) admit(ctx context.Context) error {
+	in.trials = in.startTrials(ctx, in.incomingPrograms())
+	if err := in.judge(in.checkRules(ctx, in.trials), in.request.Force); err != nil {
+		return fmt.Errorf("version %s cannot work here, so it was not installed\n%w", in.request.Version, err)
+	}
+
+	needs := map[string]string{}
+	if !in.carries(release.Runc) {
+		needs["runc"] = "runc"
+	}
+	if in.trials.kernel == nil { // so old a version writes its rules with nft
+		needs["nftables"] = "nft"
+	}
+
+	return in.installPrerequisites(ctx, needs)
+}
+
+func (in *installation) incomingPrograms() string { return filepath.Join(in.incoming, "bin") }
+
+func (in *installation) carries(program release.Carried) bool {
+	_, isCarried := program.FindIn(in.incomingPrograms())
+	return isCarried
 }
 
 // replacePrograms installs the programs in dir. After a power cut, each is whole: old or new.
@@ -146,13 +222,13 @@ func (in *installation) prepareArchive(ctx context.Context, file io.Reader) erro
 	if err := unpackArchive(file, in.incoming); err != nil {
 		return fmt.Errorf("unpacking the archive: %w", err)
 	}
-	if err := in.installPrerequisites(ctx); err != nil {
+	if err := in.admit(ctx); err != nil {
 		return err
 	}
-	if !in.hasProgram("shoald") && !in.hasProgram("restic") {
+	if !in.carries(release.Restic) && !in.hasProgram("shoald") && !in.hasProgram("restic") {
 		_ = in.installPackages(ctx, "restic") // optional: not every distribution has it
 	}
-	if _, err := in.run(ctx, filepath.Join(in.incoming, "bin/shoald"), "--validate"); err != nil {
+	if _, err := in.run(ctx, filepath.Join(in.incomingPrograms(), "shoald"), "--validate"); err != nil {
 		return fmt.Errorf("version %s would not start, so it was not installed\n%w", in.request.Version, err)
 	}
 
@@ -178,7 +254,7 @@ func (in *installation) copyTemplate(template, path string) error {
 }
 
 func (in *installation) activateArchive(ctx context.Context) error {
-	if err := in.replacePrograms(filepath.Join(in.incoming, "bin")); err != nil {
+	if err := in.replacePrograms(in.incomingPrograms()); err != nil {
 		return err
 	}
 	if in.hasProgram("restorecon") { // a moved file keeps the SELinux label of its first directory
@@ -212,12 +288,25 @@ func (in *installation) packageFile() string {
 	return filepath.Join(in.incoming, "shoal."+string(in.format()))
 }
 
-func (in *installation) preparePackage(_ context.Context, file io.Reader) error {
+func (in *installation) preparePackage(ctx context.Context, file io.Reader) error {
 	if err := createFile(in.packageFile(), 0o644, io.LimitReader(file, maxReleaseSize)); err != nil {
 		return fmt.Errorf("receiving the package: %w", err)
 	}
 
-	return nil
+	if _, err := os.Stat(in.incomingPrograms()); err == nil { // the package was made from an archive
+		return in.admit(ctx)
+	}
+
+	err := extractPrograms(ctx, in.packageFile(), in.format(), in.incomingPrograms(),
+		"shoald", "shoal-init", release.Runc.FileName())
+	if err != nil { // the package manager will judge the file, and the way back remains
+		return in.judge([]doctor.Finding{{
+			Check: doctor.CheckRules + ", " + doctor.CheckContainer,
+			Found: "not tried, since the package cannot be unpacked: " + err.Error(),
+		}}, true)
+	}
+
+	return in.admit(ctx)
 }
 
 func (in *installation) activatePackage(ctx context.Context) error {

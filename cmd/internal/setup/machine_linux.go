@@ -43,12 +43,14 @@ const (
 
 // Machine is the host that this process runs on. Its methods need root and must not be called concurrently.
 type Machine struct {
-	root      string
-	user      string // is given access to the daemon, unless empty
-	confirmed <-chan os.Signal
-	run       func(ctx context.Context, args ...string) (string, error)
-	examine   func(context.Context, doctor.Facts) *doctor.Report
-	lock      *os.File
+	root         string
+	user         string // is given access to the daemon, unless empty
+	confirmed    <-chan os.Signal
+	run          func(ctx context.Context, args ...string) (string, error)
+	examine      func(context.Context, doctor.Facts) *doctor.Report
+	tryContainer func(context.Context, doctor.ContainerTrial) []doctor.Finding
+	lock         *os.File
+	warnings     []doctor.Finding
 }
 
 // ThisMachine returns the real machine, and sets the process's PATH to the system's. confirmed receives
@@ -56,11 +58,12 @@ type Machine struct {
 func ThisMachine(confirmed <-chan os.Signal) *Machine {
 	os.Setenv("PATH", systemPath)
 	return &Machine{
-		root:      "/",
-		user:      os.Getenv("SUDO_USER"),
-		confirmed: confirmed,
-		run:       runCommand,
-		examine:   doctor.ThisHost().Examine,
+		root:         "/",
+		user:         os.Getenv("SUDO_USER"),
+		confirmed:    confirmed,
+		run:          runCommand,
+		examine:      doctor.ThisHost().Examine,
+		tryContainer: doctor.TryContainer,
 	}
 }
 
@@ -89,8 +92,12 @@ func (m *Machine) exists(elem ...string) bool {
 	return err == nil
 }
 
+// hasProgram does not count the link from runc to shoal-runc, which a daemon keeps for containers of an older one.
 func (m *Machine) hasProgram(name string) bool {
-	return slices.ContainsFunc(filepath.SplitList(systemPath), func(dir string) bool { return m.exists(dir, name) })
+	return slices.ContainsFunc(filepath.SplitList(systemPath), func(dir string) bool {
+		target, _ := os.Readlink(m.path(dir, name)) // most are no links
+		return m.exists(dir, name) && filepath.Base(target) != release.Runc.FileName()
+	})
 }
 
 // Lock waits until no other process is setting the machine up, and holds the lock until this one exits. It fails at
@@ -157,8 +164,8 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 	expected := doctor.DefaultFacts()
 	expected.Port, expected.DataRoot, expected.FullPercent = port, cfg.DataRoot, cfg.DiskFull
 	for _, f := range m.examine(ctx, expected).Findings {
-		willInstall := prerequisites[f.Check] != "" && !m.hasProgram(f.Check) && m.packageManager() != nil
-		if f.Level == doctor.OK || willInstall {
+		dependsOnRelease := f.Check == doctor.CheckRunc || f.Check == doctor.CheckRestic // see checkHostPrograms
+		if f.Level == doctor.OK || dependsOnRelease {
 			continue
 		}
 

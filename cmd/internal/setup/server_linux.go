@@ -112,5 +112,5 @@ func (s *server) install(r *http.Request) (any, error) {
 		s.session.Close()
 	}
 
-	return nil, s.installErr
+	return s.machine.Warnings(), s.installErr
 }

@@ -44,6 +44,18 @@ type Request struct {
 	// HangUp makes the machine end the session instead of responding. It is for connections that run through the
 	// daemon, which do not survive its restart.
 	HangUp bool
+	// Force makes warnings of the failures of the checks "rules" and "container".
+	Force bool
+}
+
+// Describe returns a problem with its remedy, for a person who may be at another machine.
+func Describe(p doctor.Finding) string {
+	text := p.Check + ": " + p.Found
+	if p.Remedy != "" {
+		text += "\nrun there: " + p.Remedy
+	}
+
+	return text
 }
 
 const (
@@ -53,6 +65,8 @@ const (
 	HostMount = "/host"
 	// ErrorFile is where that container leaves its error, since the daemon's restart ends the client's connection.
 	ErrorFile = "/error"
+	// WarningsFile is where it leaves the installation's warnings, as JSON.
+	WarningsFile = "/warnings"
 
 	// CheckDaemon names the problem of a machine that is in a swarm and runs no daemon.
 	CheckDaemon = "daemon"

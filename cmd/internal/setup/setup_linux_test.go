@@ -25,14 +25,18 @@ import (
 )
 
 // fakeMachine is a directory with a daemon whose program is a file that holds its version. The version "crashes" does
-// not start, "hangs" never reports that it has, and "invalid" rejects the configuration.
+// not start, "hangs" never reports that it has, and "invalid" rejects the configuration. "old" cannot try
+// the kernel.
 type fakeMachine struct {
 	*Machine
-	t         *testing.T
-	running   atomic.Value // the version, or ""
-	commands  []string
-	findings  []doctor.Finding
-	onRestart func()
+	t            *testing.T
+	running      atomic.Value // the version, or ""
+	commands     []string
+	findings     []doctor.Finding
+	onRestart    func()
+	kernel       doctor.KernelTrial
+	noContainers []string // the versions that run none
+	nodeID       string
 }
 
 func newFakeMachine(t *testing.T) *fakeMachine {
@@ -40,7 +44,7 @@ func newFakeMachine(t *testing.T) *fakeMachine {
 	m := &fakeMachine{t: t, onRestart: func() {}}
 	m.running.Store("")
 	m.Machine = &Machine{root: ".", run: m.runCommand}
-	m.examine = func(context.Context, doctor.Facts) *doctor.Report { return &doctor.Report{Findings: m.findings} }
+	m.examine, m.tryContainer = m.examineFake, m.tryFakeContainer
 	for _, name := range []string{"/usr/sbin/runc", "/usr/sbin/nft", "/run/systemd/system/x"} {
 		m.write(name, "")
 	}
@@ -53,7 +57,10 @@ func newFakeMachine(t *testing.T) *fakeMachine {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 
-		json.NewEncoder(w).Encode(map[string]any{"ServerVersion": m.running.Load()})
+		json.NewEncoder(w).Encode(map[string]any{
+			"ServerVersion": m.running.Load(),
+			"Swarm":         map[string]string{"NodeID": m.nodeID},
+		})
 	}))
 	return m
 }
@@ -64,6 +71,11 @@ func (m *fakeMachine) runCommand(ctx context.Context, args ...string) (string, e
 	switch last := args[len(args)-1]; {
 	case last == "--validate" && m.read(args[0]) == "invalid":
 		return "", errors.New("unknown key")
+	case last == doctor.KernelTrialArg && m.read(args[0]) == "old":
+		return "", errors.New("flag provided but not defined")
+	case last == doctor.KernelTrialArg:
+		output, err := json.Marshal(m.kernel)
+		return string(output), err
 	case args[0] == "dpkg", args[0] == "rpm":
 		m.write("/usr/bin/shoald", m.read(last))
 	case args[0] == "dnf":
@@ -243,7 +255,7 @@ func TestInspect(t *testing.T) {
 	m.write("/usr/bin/dnf", "")
 	m.write(configFile, `{"data-root": "/data"}`)
 	m.write("/data/swarm/state.json", "")
-	for _, name := range []string{"runc", "nft", "firewall"} {
+	for _, name := range []string{"runc", "clock", "firewall"} {
 		m.findings = append(m.findings, doctor.Finding{Check: name, Level: doctor.Failure})
 	}
 
@@ -255,7 +267,7 @@ func TestInspect(t *testing.T) {
 		got = append(got, p.Check+" "+string(p.Level))
 	}
 
-	want := []string{"daemon failure", "systemd failure", "nft failure", "firewall warning"}
+	want := []string{"daemon failure", "systemd failure", "clock failure", "firewall warning"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -298,7 +310,7 @@ func TestRollbackOutlivesTheClient(t *testing.T) {
 	c, err := NewClient(near)
 	check(t, err)
 
-	err = c.Install(t.Context(), Request{Version: "2", Timeout: time.Minute}, bytes.NewReader(newArchive(t, "crashes")))
+	_, err = c.Install(t.Context(), Request{Version: "2", Timeout: time.Minute}, bytes.NewReader(newArchive(t, "crashes")))
 	if !errors.Is(err, ErrDisconnected) {
 		t.Errorf("the client got %v", err)
 	}

@@ -13,9 +13,6 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// prerequisites maps the programs that shoald needs to their packages.
-var prerequisites = map[string]string{"runc": "runc", "nft": "nftables"}
-
 // packageManager returns the command that installs the packages appended to it, or nil if none is known. It
 // removes no package, so a conflict with Docker's fails.
 func (m *Machine) packageManager() []string {
@@ -32,25 +29,19 @@ func (m *Machine) packageManager() []string {
 	return nil
 }
 
-func (m *Machine) missingPackages() []string {
-	var missing []string
-	for _, program := range slices.Sorted(maps.Keys(prerequisites)) {
-		if !m.hasProgram(program) {
-			missing = append(missing, prerequisites[program])
-		}
+// installPrerequisites installs the packages that a release needs, which it maps to their programs.
+func (m *Machine) installPrerequisites(ctx context.Context, needs map[string]string) error {
+	findMissing := func() []string {
+		return slices.DeleteFunc(slices.Sorted(maps.Keys(needs)), func(pkg string) bool { return m.hasProgram(needs[pkg]) })
 	}
 
-	return missing
-}
-
-func (m *Machine) installPrerequisites(ctx context.Context) error {
-	missing := m.missingPackages()
+	missing := findMissing()
 	if len(missing) == 0 {
 		return nil
 	}
 
 	err := m.installPackages(ctx, missing...)
-	if err == nil && len(m.missingPackages()) > 0 {
+	if err == nil && len(findMissing()) > 0 {
 		err = errors.New("the package is installed, but its program is missing")
 	}
 	if err != nil {

@@ -10,14 +10,18 @@ import (
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
-// maxPeers limits the peers that one doctor request may probe.
-const maxPeers = 64
+const (
+	// maxPeers limits the peers that one doctor request may probe.
+	maxPeers = 64
+	// trialsTimeout covers a container that hangs, its removal, and the other checks.
+	trialsTimeout = 3 * doctor.ContainerTrialTimeout
+)
 
 // Doctor examines the host on which the daemon runs.
 type Doctor interface {
 	// Examine checks the host. It also probes the given peers, each HOST or HOST:PORT, and the swarm nodes that this
-	// node knows.
-	Examine(ctx context.Context, peers []string) *doctor.Report
+	// node knows. With trials it also loads the rules, runs a container and tries the tunnels.
+	Examine(ctx context.Context, peers []string, trials bool) *doctor.Report
 	// CheckTunnels sends test packets between each named node, or else every node, and up to ten others: through the
 	// routing mesh or, with wireGuard, through WireGuard alone. It needs a manager, and returns NotFound for a name.
 	CheckTunnels(ctx context.Context, nodes []string, wireGuard bool) ([]shoalapi.Tunnel, error)
@@ -26,6 +30,8 @@ type Doctor interface {
 func (a *api) doctorRoutes() []route {
 	return []route{
 		get(shoalapi.PathDoctor, a.examineHost),
+		// A POST, so that a proxy that lets a monitor only read keeps it from starting containers.
+		post(shoalapi.PathDoctor, a.examineHost).onThisNode().endsWithClient().withTimeout(trialsTimeout),
 		post(shoalapi.PathTunnels, a.checkTunnels).onThisNode().readOnly().endsWithClient(),
 	}
 }
@@ -51,7 +57,7 @@ func (a *api) examineHost(c *call) error {
 		}
 	}
 
-	return c.writeJSON(http.StatusOK, a.Doctor.Examine(c.Context(), peers))
+	return c.writeJSON(http.StatusOK, a.Doctor.Examine(c.Context(), peers, c.Method == http.MethodPost))
 }
 
 func (a *api) checkTunnels(c *call) error {

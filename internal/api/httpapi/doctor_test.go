@@ -31,6 +31,13 @@ func TestDoctor(t *testing.T) {
 		t.Errorf("peers %q, want %q", d.Peers, want)
 	}
 
+	if d.Trials {
+		t.Error("a GET has made trials")
+	}
+	if w := request(t, h, "POST", "/shoal/v1/doctor", "", ""); w.Code != http.StatusOK || !d.Trials {
+		t.Errorf("a POST: status %d, trials %v", w.Code, d.Trials)
+	}
+
 	for name, query := range map[string]string{
 		"no host": "?peer=:2377", "no port": "?peer=a:", "a port that is none": "?peer=a:b", "port 0": "?peer=a:0", "too large a port": "?peer=a:70000",
 		"nothing": "?peer=", "too many": "?peer=a" + strings.Repeat("&peer=a", 64),

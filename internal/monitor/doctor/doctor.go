@@ -1,8 +1,9 @@
 // Package doctor checks that a host meets Shoal's needs: its kernel, cgroups, programs, ports, firewall, clock and
 // disk.
 //
-// It rates each finding and suggests a command to fix it. It works with or without a daemon; [Facts] supplies what
-// only a running daemon knows. It never changes the host.
+// It rates each finding and suggests a command to fix it, in the words of the host's [System]. It works with or without
+// a daemon; [Facts] supplies what only a running daemon knows. [Host.Examine] only reads. Trials do the real thing and
+// undo it: a [KernelTrial] loads the rules, and a [ContainerTrial] runs a container.
 package doctor
 
 import (
@@ -17,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/network/firewall"
 )
 
@@ -28,6 +30,14 @@ const (
 	OK      Level = "ok"
 	Warning Level = "warning" // works, but deserves attention
 	Failure Level = "failure" // some feature of Shoal does not work
+)
+
+// The checks that an installation makes itself, with the programs that it brings.
+const (
+	CheckRules     = "rules"
+	CheckContainer = "container"
+	CheckRunc      = "runc"
+	CheckRestic    = "restic"
 )
 
 // Finding is one line of a report.
@@ -76,10 +86,12 @@ type Facts struct {
 	EncryptionProblem string
 	// TunnelAddr is the local address of the tunnels to other nodes, or zero if there are none.
 	TunnelAddr netip.Addr
-	// MeshEncrypted means that the routing mesh is encrypted.
-	MeshEncrypted bool
 	// Runtime is the OCI runtime's executable.
 	Runtime string
+	// Restic is restic's executable.
+	Restic string
+	// Trial is the outcome of trying the kernel, or nil if it was not tried.
+	Trial *KernelTrial
 	// DataRoot is the daemon's data directory.
 	DataRoot string
 	// CleanupPercent is daemon.json's disk-cleanup, in percent of DataRoot's disk. 0 disables it.
@@ -103,11 +115,14 @@ type Facts struct {
 
 // DefaultFacts returns the facts of a host with the default configuration and no running daemon.
 func DefaultFacts() Facts {
+	runc, _ := release.Runc.Find()
+	restic, _ := release.Restic.Find()
 	return Facts{
 		Port:           2377,
 		TunnelPort:     4789,
 		EncryptedPort:  7946,
-		Runtime:        "runc",
+		Runtime:        runc,
+		Restic:         restic,
 		DataRoot:       "/var/lib/shoal",
 		CleanupPercent: 80,
 		FullPercent:    90,
@@ -154,7 +169,7 @@ const commandTimeout = 20 * time.Second
 // Examine runs all checks. That normally takes a few seconds at most.
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
-		h.checkKernel, h.checkDevNull, h.checkCgroups, h.checkPrograms,
+		h.checkKernel, h.checkRules, h.checkDevNull, h.checkCgroups, h.checkRunc, h.checkRestic, h.checkNft,
 		h.checkPorts, h.checkEncryption, h.checkFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
 		h.checkClock, h.checkDisk, h.checkPeers,
 	}

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-const release = "6.1.0-42"
+const kernelRelease = "6.1.0-42"
 
 // healthyHost returns a fake host that passes every check.
 func healthyHost() *Host {
@@ -31,8 +31,9 @@ func healthyHost() *Host {
 		"eth0\t00000000\t0100A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0\n"
 
 	return &Host{
-		Release: release, Superuser: true,
+		Release: kernelRelease, Superuser: true,
 		Root: fstest.MapFS{
+			"etc/os-release":                            {Data: []byte("ID=debian\nVERSION_ID=\"12\"\n")},
 			"dev/null":                                  {Mode: fs.ModeDevice | fs.ModeCharDevice},
 			"proc/config.gz":                            {Data: zipped(config.String())},
 			"sys/fs/cgroup/cgroup.controllers":          {Data: []byte("cpuset cpu io memory hugetlb pids\n")},
@@ -45,7 +46,7 @@ func healthyHost() *Host {
 		Run: func(_ context.Context, _, name string, args ...string) ([]byte, error) {
 			switch name + " " + strings.Join(args, " ") {
 			case "runc --version":
-				return []byte("runc version 1.1.5+ds1\ncommit: 1.1.5\n"), nil
+				return []byte("runc version 1.3.3+ds1\ncommit: 1.3.3\n"), nil
 			case "nft --version":
 				return []byte("nftables v1.0.6 (Lester Gooch #5)\n"), nil
 			case "nft -j -t list ruleset":
@@ -111,7 +112,7 @@ func TestAllIsWell(t *testing.T) {
 	}
 
 	want := []string{
-		"kernel", "cgroups", "runc", "nft", "port 2377/tcp", "port 4789/udp", "copies", "encryption",
+		"kernel", "cgroups", "runc", "restic", "nft", "port 2377/tcp", "port 4789/udp", "copies", "encryption",
 		"firewall", "ip_forward", "bridge-nf-call", "conntrack", "MTU", "clock", "disk",
 	}
 	if !slices.Equal(checks, want) || r.Failed() {
@@ -135,7 +136,7 @@ func TestFindings(t *testing.T) {
 		"a kernel without VXLAN": {host: func(h *Host) {
 			h.putFile("proc/config.gz", string(zipped("CONFIG_OVERLAY_FS=y\n# CONFIG_VXLAN is not set\n")))
 		},
-			want: Finding{"kernel", Failure, "CONFIG_VXLAN (overlay networks)", "apt-get install linux-image-"}},
+			want: Finding{"kernel", Warning, "CONFIG_VXLAN (overlay networks)", "apt-get install linux-image-"}},
 		"a kernel without seccomp": {host: func(h *Host) {
 			var b strings.Builder
 			for _, f := range kernelFeatures() {
@@ -153,11 +154,11 @@ func TestFindings(t *testing.T) {
 			}
 
 			h.putFile("proc/config.gz", string(zipped(b.String())))
-			h.putFile("lib/modules/"+release+"/modules.dep",
+			h.putFile("lib/modules/"+kernelRelease+"/modules.dep",
 				"kernel/drivers/net/veth.ko.xz:\nkernel/net/bridge/bridge.ko: kernel/net/llc/llc.ko\n")
 			h.putFile("sys/module/overlay/refcnt", "1")
-		}, want: Finding{"kernel", Failure, "CONFIG_VXLAN (overlay networks), CONFIG_NF_TABLES",
-			"depmod -a " + release}},
+		}, want: Finding{"kernel", Warning, "CONFIG_VXLAN (overlay networks), CONFIG_NF_TABLES",
+			"depmod -a " + kernelRelease}},
 		"a kernel that says nothing": {host: func(h *Host) { delete(h.Root.(fstest.MapFS), "proc/config.gz") },
 			want: Finding{"kernel", Warning, "has an unknown configuration", "modprobe configs"}},
 		"a configuration that is none": {
@@ -171,7 +172,11 @@ func TestFindings(t *testing.T) {
 		"cgroups without memory": {host: func(h *Host) {
 			h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids")
 		},
-			want: Finding{"cgroups", Failure, "version 2, without memory", "cgroup_enable=memory"}},
+			want: Finding{"cgroups", Warning, "version 2, without memory", "apt-get install linux-image-"}},
+		"cgroups without pids": {
+			host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io") },
+			want: Finding{"cgroups", Failure, "without memory, pids", "apt-get install linux-image-"},
+		},
 		"cgroups that are not delegated": {host: func(h *Host) {
 			h.putFile("sys/fs/cgroup/cgroup.subtree_control", "memory pids")
 		},
@@ -188,7 +193,7 @@ func TestFindings(t *testing.T) {
 		"version 1 without memory": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
 			h.putFile("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t0\t1\t0\npids\t5\t1\t1\n")
-		}, want: Finding{"cgroups", Failure, "version 1, without memory", "update-grub"}},
+		}, want: Finding{"cgroups", Warning, "version 1, without memory", "apt-get install linux-image-"}},
 		"version 1 that is not mounted": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
 			h.putFile("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
@@ -203,7 +208,7 @@ func TestFindings(t *testing.T) {
 		},
 		"an old runc": {
 			host: func(h *Host) { h.stubCommand("runc --version", "runc version 1.0.0~rc93", nil) },
-			want: Finding{"runc", Warning, "older than 1.1", "apt-get install runc"},
+			want: Finding{"runc", Warning, "unless the distribution has patched it", "apt-get install runc"},
 		},
 		"a runc without a version": {
 			host: func(h *Host) { h.stubCommand("runc --version", "hello", nil) },
@@ -211,7 +216,7 @@ func TestFindings(t *testing.T) {
 		},
 		"an nft that fails": {
 			host: func(h *Host) { h.stubCommand("nft --version", "", errors.New("exit status 1")) },
-			want: Finding{"nft", Failure, "does not work: exit status 1", "apt-get install nftables"},
+			want: Finding{"nft", Warning, "does not work: exit status 1", "apt-get install nftables"},
 		},
 		"another one's port": {host: func(h *Host) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process dockerd (7)", true }
@@ -249,7 +254,7 @@ func TestFindings(t *testing.T) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process shoal-wireguard (7)", true }
 		}, want: Finding{"encryption", OK, "by WireGuard in user space", ""}},
 		"encryption in the kernel": {host: func(h *Host) {
-			h.putFile("lib/modules/"+release+"/modules.dep", "kernel/drivers/net/wireguard/wireguard.ko.xz:\n")
+			h.putFile("lib/modules/"+kernelRelease+"/modules.dep", "kernel/drivers/net/wireguard/wireguard.ko.xz:\n")
 		},
 			want: Finding{"encryption", OK, "by the kernel's WireGuard", ""}},
 		"a worker": {
@@ -322,17 +327,6 @@ func TestFindings(t *testing.T) {
 			host:  func(h *Host) { h.InterfaceWithAddr = func(netip.Addr) string { return "eth0" } },
 			facts: func(f *Facts) { f.TunnelAddr = netip.MustParseAddr("2001:db8::1") },
 			want:  Finding{"MTU", OK, "leaves 1430 for overlay networks, and 1370 for encrypted ones", ""},
-		},
-		"too wide an encrypted tunnel": {
-			host: func(h *Host) {
-				h.MTU = func(name string) (int, error) {
-					return map[string]int{"eth1": 1500, "shoal-vx": 1450}[name], nil
-				}
-				h.InterfaceWithAddr = func(netip.Addr) string { return "eth1" }
-			},
-			facts: func(f *Facts) { f.TunnelAddr, f.MeshEncrypted = netip.MustParseAddr("192.0.2.1"), true },
-			want: Finding{"MTU", Failure, "leaves 1370 for tunnels, but shoal-vx has 1450",
-				"ip link set shoal-vx mtu 1370"},
 		},
 		"a way out over IPv6 only": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "proc/net/route")

@@ -4,16 +4,11 @@ import (
 	"bufio"
 	"compress/gzip"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"os/exec"
 	"path"
-	"regexp"
-	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -22,24 +17,25 @@ type kernelFeature struct {
 	option    string
 	module    string
 	neededFor string
-	level     Level // if it is missing
+	isTried   bool // by a [KernelTrial]
 }
 
 // kernelFeatures lists what the engine and the network need. The option names are those of Linux 6.x.
 func kernelFeatures() []kernelFeature {
 	return []kernelFeature{
-		{"CONFIG_OVERLAY_FS", "overlay", "images", Failure},
-		{"CONFIG_VETH", "veth", "containers' interfaces", Failure},
-		{"CONFIG_BRIDGE", "bridge", "networks", Failure},
-		{"CONFIG_VXLAN", "vxlan", "overlay networks", Failure},
-		{"CONFIG_NF_TABLES", "nf_tables", "published ports", Failure},
-		{"CONFIG_NFT_NAT", "nft_chain_nat", "published ports", Failure},
-		{"CONFIG_NFT_MASQ", "nft_masq", "outbound container traffic", Failure},
-		{"CONFIG_NFT_FIB_IPV4", "nft_fib_ipv4", "published ports", Failure},
-		{"CONFIG_NF_TABLES_NETDEV", "nf_tables", "the routing mesh", Failure},
-		{"CONFIG_NF_CONNTRACK_ZONES", "nf_conntrack", "the routing mesh", Failure},
-		{"CONFIG_SECCOMP_FILTER", "", "seccomp profiles", Warning},
-		{"CONFIG_POSIX_MQUEUE", "", "containers' message queues", Warning},
+		{"CONFIG_OVERLAY_FS", "overlay", "images", false},
+		{"CONFIG_VETH", "veth", "containers' interfaces", true},
+		{"CONFIG_BRIDGE", "bridge", "networks", true},
+		{"CONFIG_VXLAN", "vxlan", "overlay networks", true},
+		{"CONFIG_NF_TABLES", "nf_tables", "published ports", true},
+		{"CONFIG_NFT_NAT", "nft_chain_nat", "published ports", true},
+		{"CONFIG_NFT_MASQ", "nft_masq", "outbound container traffic", true},
+		{"CONFIG_NFT_FIB_IPV4", "nft_fib_ipv4", "published ports", true},
+		{"CONFIG_NF_TABLES_NETDEV", "nf_tables", "the routing mesh", true},
+		{"CONFIG_NETFILTER_EGRESS", "", "the routing mesh", true},
+		{"CONFIG_NF_CONNTRACK_ZONES", "nf_conntrack", "the routing mesh", true},
+		{"CONFIG_SECCOMP_FILTER", "", "seccomp profiles", false},
+		{"CONFIG_POSIX_MQUEUE", "", "containers' message queues", false},
 	}
 }
 
@@ -54,52 +50,68 @@ func (h *Host) checkDevNull(context.Context, *Facts) []Finding {
 		"it is not a device: containers read what other programs wrote to it")
 }
 
-func (h *Host) checkKernel(context.Context, *Facts) []Finding {
+// checkKernel reads the kernel's configuration for what no trial has covered. It never fails: only a trial can tell.
+func (h *Host) checkKernel(_ context.Context, f *Facts) []Finding {
+	const check = "kernel"
+	gaps := h.findKernelGaps(func(feature kernelFeature) bool { return f.Trial == nil || !feature.isTried })
+	switch {
+	case len(gaps.missing) > 0:
+		advice, command := h.remedyGaps(gaps)
+		return finding(check, Warning, command, "Linux %s has no %s%s",
+			h.Release, strings.Join(gaps.missing, ", "), advice)
+	case f.Trial != nil:
+		return okFinding(check, "Linux %s on %s", h.Release, h.System())
+	case len(gaps.unknown) > 0:
+		return finding(check, Warning, "modprobe configs", "Linux %s has an unknown configuration: "+
+			"neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
+			h.Release, h.Release, strings.Join(gaps.unknown, ", "))
+	}
+
+	return okFinding(check, "Linux %s has all required features, according to %s", h.Release, gaps.source)
+}
+
+// kernelGaps lists the features that a kernel does not show.
+type kernelGaps struct {
+	missing      []string
+	unknown      []string // there is no configuration to tell
+	lacksModules bool     // a missing feature was built as a module that is not installed
+	source       string
+}
+
+func (h *Host) findKernelGaps(matters func(kernelFeature) bool) kernelGaps {
 	options, source := h.kernelConfig()
 	modules := h.kernelModules()
-	var missing, unknown []string
-	level := OK
-	modulesHint := ""
+	gaps := kernelGaps{source: source}
 	for _, f := range kernelFeatures() {
-		value, known := options[f.option]
+		value := options[f.option]
 		_, loaded := modules[f.module]
 		switch {
-		case value == "y", f.module != "" && loaded:
-			continue
+		case !matters(f), value == "y", f.module != "" && loaded:
 		case value == "m" && f.module == "": // there is no module to look for
-			continue
-		case known && value == "m":
-			// Built as a module that is not installed.
-			modulesHint = " Its modules are missing below /lib/modules/" + h.Release
 		case options == nil:
-			unknown = append(unknown, f.option)
-			continue
-		}
-
-		missing = append(missing, fmt.Sprintf("%s (%s)", f.option, f.neededFor))
-		if f.level == Failure {
-			level = Failure
-		} else if level == OK {
-			level = f.level
+			gaps.unknown = append(gaps.unknown, f.option)
+		default:
+			gaps.missing = append(gaps.missing, fmt.Sprintf("%s (%s)", f.option, f.neededFor))
+			gaps.lacksModules = gaps.lacksModules || value == "m"
 		}
 	}
 
-	switch {
-	case len(missing) > 0:
-		remedy := "apt-get install linux-image-" + runtime.GOARCH
-		if modulesHint != "" {
-			remedy = "depmod -a " + h.Release
-		}
+	return gaps
+}
 
-		return finding("kernel", level, remedy,
-			"Linux %s has no %s.%s", h.Release, strings.Join(missing, ", "), modulesHint)
-	case len(unknown) > 0:
-		return finding("kernel", Warning, "modprobe configs", "Linux %s has an unknown configuration: "+
-			"neither /proc/config.gz nor /boot/config-%s is there, and %s is not loaded",
-			h.Release, h.Release, strings.Join(unknown, ", "))
+// remedyGaps is like kernelRemedy, and knows that a kernel may only lack its modules.
+func (h *Host) remedyGaps(gaps kernelGaps) (advice, command string) {
+	system := h.System()
+	if !gaps.lacksModules {
+		return system.kernelRemedy()
 	}
 
-	return okFinding("kernel", "Linux %s has all required features, according to %s", h.Release, source)
+	advice = "; its modules are missing below /lib/modules/" + h.Release
+	if system.ID == "ubuntu" {
+		return advice, system.InstallCommand("linux-modules-extra-" + h.Release)
+	}
+
+	return advice, "depmod -a " + h.Release
 }
 
 // maxKernelConfigBytes limits how much of the kernel's configuration is read. It is typically 300 KB.
@@ -174,8 +186,7 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	if text, ok := h.readFile("sys/fs/cgroup/cgroup.controllers"); ok {
 		have := strings.Fields(text)
 		if missing := missingFrom(have); len(missing) > 0 {
-			return finding(check, Failure, enableControllersCommand(missing),
-				"version 2, without %s: container limits that need them are refused", strings.Join(missing, ", "))
+			return h.missingControllersFinding(2, missing)
 		}
 
 		delegated, _ := h.readFile("sys/fs/cgroup/cgroup.subtree_control")
@@ -203,8 +214,7 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	}
 
 	if missing := missingFrom(have); len(missing) > 0 {
-		return finding(check, Failure, enableControllersCommand(missing),
-			"version 1, without %s: container limits that need them are refused", strings.Join(missing, ", "))
+		return h.missingControllersFinding(1, missing)
 	}
 
 	for _, c := range requiredControllers() {
@@ -219,59 +229,14 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 	return okFinding(check, "version 1, with %s", strings.Join(have, " "))
 }
 
-// enableControllersCommand returns a command that enables cgroup controllers on the kernel command line and reboots.
-func enableControllersCommand(names []string) string {
-	args := "cgroup_enable=" + strings.Join(names, " cgroup_enable=")
-	return `sed -i 's/^GRUB_CMDLINE_LINUX="/&` + args + ` /' /etc/default/grub && update-grub && reboot`
-}
-
-// program is an executable that Shoal needs from the distribution.
-type program struct {
-	check      string
-	name       string
-	pkg        string // Debian package
-	minVersion [2]int // oldest tested major and minor version
-}
-
-var versionPattern = regexp.MustCompile(`v?(\d+)\.(\d+)(\.\d+)?\S*`)
-
-func (h *Host) checkPrograms(ctx context.Context, f *Facts) []Finding {
-	runc := program{
-		check:      "runc",
-		name:       f.Runtime,
-		pkg:        "runc",
-		minVersion: [2]int{1, 1},
-	}
-	nft := program{
-		check:      "nft",
-		name:       "nft",
-		pkg:        "nftables",
-		minVersion: [2]int{1, 0},
+// missingControllersFinding only warns of a host without the memory controller, which is how a Raspberry Pi comes.
+func (h *Host) missingControllersFinding(cgroupVersion int, missing []string) []Finding {
+	level := Failure
+	if slices.Equal(missing, []string{"memory"}) {
+		level = Warning
 	}
 
-	return append(h.checkProgram(ctx, runc), h.checkProgram(ctx, nft)...)
-}
-
-func (h *Host) checkProgram(ctx context.Context, p program) []Finding {
-	install := "apt-get install " + p.pkg
-	out, err := h.Run(ctx, "", p.name, "--version")
-	match := versionPattern.FindStringSubmatch(string(out))
-	switch {
-	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
-		return finding(p.check, Failure, install, "the program %s is not installed", p.name)
-	case err != nil:
-		return finding(p.check, Failure, install, "%s --version does not work: %s", p.name, err)
-	case match == nil:
-		return finding(p.check, Warning, install, "%s does not report its version", p.name)
-	}
-
-	installed := strings.TrimPrefix(match[0], "v")
-	major, _ := strconv.Atoi(match[1])
-	minor, _ := strconv.Atoi(match[2])
-	if major < p.minVersion[0] || major == p.minVersion[0] && minor < p.minVersion[1] {
-		return finding(p.check, Warning, install,
-			"version %s is older than %d.%d, the oldest tested version", installed, p.minVersion[0], p.minVersion[1])
-	}
-
-	return okFinding(p.check, "version %s", installed)
+	advice, command := h.controllerRemedy(missing)
+	return finding("cgroups", level, command, "version %d, without %s: container limits that need them are refused%s",
+		cgroupVersion, strings.Join(missing, ", "), advice)
 }

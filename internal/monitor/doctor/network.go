@@ -76,7 +76,12 @@ func (h *Host) checkCopyPort(f *Facts) []Finding {
 func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 	const check = "encryption"
 	options, _ := h.kernelConfig()
-	_, loaded := h.kernelModules()["wireguard"]
+	_, inKernel := h.kernelModules()["wireguard"]
+	inKernel = inKernel || options["CONFIG_WIREGUARD"] == "y"
+	if f.Trial != nil && f.Trial.Step == "" {
+		inKernel = f.Trial.WireGuard
+	}
+
 	owner, held := h.PortOwner("udp", netip.IPv4Unspecified(), f.EncryptedPort)
 	switch {
 	case held && owner != "" && !strings.HasPrefix(owner, "process shoal-wireguard "):
@@ -86,7 +91,7 @@ func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 	case f.EncryptionProblem != "":
 		return finding(check, Warning, "modprobe wireguard",
 			"tasks on encrypted networks go to other nodes: %s", f.EncryptionProblem)
-	case loaded || options["CONFIG_WIREGUARD"] == "y":
+	case inKernel:
 		return okFinding(check, "of encrypted networks: by the kernel's WireGuard, port %d/udp", f.EncryptedPort)
 	}
 
@@ -267,15 +272,10 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 			"%s has %d bytes and leaves %d for overlay networks, fewer than %d", name, underlay, plain, minMTU)
 	}
 
-	mesh := plain
-	if f.MeshEncrypted {
-		mesh = encrypted
-	}
-
-	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > mesh {
-		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", mesh),
+	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > plain {
+		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", plain),
 			"%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost",
-			name, underlay, mesh, tunnel)
+			name, underlay, plain, tunnel)
 	}
 
 	return okFinding(check, "%s has %d bytes, which leaves %d for overlay networks, and %d for encrypted ones",
@@ -334,10 +334,14 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 
 	took := time.Since(began).Round(100 * time.Microsecond)
 	_ = c.Close()
+	if f.Member { // the check of tunnels covers UDP
+		return okFinding(check, "%s/tcp: connected within %s", port, took)
+	}
+
 	tunnels := strconv.Itoa(int(f.TunnelPort))
 	if h.udpRefused(ctx, net.JoinHostPort(host, tunnels)) {
 		return finding(check, Warning, fmt.Sprintf("ssh %s shoal doctor", host),
-			"%s/tcp: connected within %s; %s/udp: refused: the node is in no swarm, or has no overlay network yet",
+			"%s/tcp: connected within %s; %s/udp: refused: a firewall rejects it, or the node is in no swarm",
 			port, took, tunnels)
 	}
 

@@ -8,15 +8,15 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -42,6 +42,7 @@ type options struct {
 	peers    []string
 	dataRoot string
 	format   string
+	readOnly bool
 }
 
 func newCommand(dockerCLI command.Cli, host func() *doctor.Host) *cobra.Command {
@@ -49,13 +50,16 @@ func newCommand(dockerCLI command.Cli, host func() *doctor.Host) *cobra.Command 
 	cmd := &cobra.Command{
 		Use:   "doctor [OPTIONS]",
 		Short: "Check that the host meets Shoal's requirements",
-		Long: `Check that the daemon's host meets Shoal's requirements: kernel, cgroups, runc
-and nft, swarm ports, other programs' firewalls, IP forwarding, conntrack
+		Long: `Check that the daemon's host meets Shoal's requirements: kernel, cgroups,
+programs, swarm ports, other programs' firewalls, IP forwarding, conntrack
 table, MTU, clock, disk, and connectivity to the managers and to each --peer.
 Each check prints its status, what was found and, if needed, a command to run.
 
+Trials load Shoal's rules in a namespace of their own, run a container, and
+send full-sized packets through the tunnels to up to ten other nodes. They
+leave nothing behind.
+
 If no daemon is running on this host, the client runs the checks itself.
-Nothing is changed.
 
 The exit code is 1 if a check fails. Warnings do not affect it.`,
 		Args: cli.NoArgs,
@@ -70,27 +74,29 @@ The exit code is 1 if a check fails. Warnings do not affect it.`,
 	f.StringArrayVar(&o.peers, "peer", nil,
 		`Host that must be reachable on the swarm's ports (format: "HOST[:PORT]")`)
 	f.StringVar(&o.dataRoot, "data-root", defaults.DataRoot, "Data directory to check if no daemon is running")
+	f.BoolVar(&o.readOnly, "read-only", false, "Leave out the trials")
 	daemon.AddFormatFlag(cmd, &o.format)
 	return cmd
 }
 
 func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.Host, o options) error {
-	var report doctor.Report
-	path := shoalapi.PathDoctor + "?" + url.Values{"peer": o.peers}.Encode()
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxReportSize, &report)
+	report, err := askDaemon(ctx, dockerCLI, o)
 	if err != nil {
 		socket := dockerCLI.DockerEndpoint().Host
 		if !client.IsErrConnectionFailed(err) || !strings.HasPrefix(socket, "unix://") || host() == nil {
 			return err
 		}
 
-		report, body, err = examineLocally(ctx, host(), o, socket, err)
-		if err != nil {
-			return err
-		}
+		report = examineLocally(ctx, host(), o, socket, err)
 	}
 
-	printText := func(w io.Writer) { printReport(w, &report) }
+	body, err := json.Marshal(report)
+	if err != nil {
+		return err
+	}
+
+	_, width := dockerCLI.Out().GetTtySize()
+	printText := func(w io.Writer) { printReport(w, report, int(width)) }
 	if err := daemon.Print(dockerCLI, o.format, body, printText, report.Findings...); err != nil {
 		return err
 	}
@@ -101,15 +107,37 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 	return nil
 }
 
-// examineLocally runs the checks in the client, after connecting to socket failed with connErr. It returns the report
-// and its JSON encoding.
-func examineLocally(
-	ctx context.Context,
-	h *doctor.Host,
-	o options,
-	socket string,
-	connErr error,
-) (doctor.Report, []byte, error) {
+// askDaemon has the daemon examine its host. If it refuses the trials, being older or behind a proxy that allows only
+// reading, the report says so.
+func askDaemon(ctx context.Context, dockerCLI command.Cli, o options) (*doctor.Report, error) {
+	var report doctor.Report
+	ask := func(method string) error {
+		path := shoalapi.PathDoctor + "?" + url.Values{"peer": o.peers}.Encode()
+		_, err := daemon.DoJSON(ctx, dockerCLI, method, path, maxReportSize, &report)
+		return err
+	}
+
+	if o.readOnly {
+		return &report, ask(http.MethodGet)
+	}
+
+	skipped := doctor.Finding{Check: "trials", Level: doctor.Warning}
+	switch err := ask(http.MethodPost); {
+	case daemon.LacksRoute(err):
+		skipped.Found, skipped.Remedy = "not made: this daemon is too old for them", "shoal upgrade"
+	case errdefs.IsPermissionDenied(err):
+		skipped.Found = "not made: this connection may only read"
+	default:
+		return &report, err
+	}
+
+	err := ask(http.MethodGet)
+	report.Findings = append(report.Findings, skipped)
+	return &report, err
+}
+
+// examineLocally runs the checks in the client, after connecting to socket failed with connErr.
+func examineLocally(ctx context.Context, h *doctor.Host, o options, socket string, connErr error) *doctor.Report {
 	facts := doctor.DefaultFacts()
 	facts.DataRoot, facts.Peers = o.dataRoot, o.peers
 	finding := doctor.Finding{
@@ -122,24 +150,12 @@ func examineLocally(
 		finding.Found, finding.Remedy = "this user may not use "+socket, "sudo shoal doctor"
 	}
 
-	report := h.Examine(ctx, facts)
-	report.Findings = slices.Insert(report.Findings, 0, finding)
-	body, err := json.Marshal(report)
-	return *report, body, err
-}
-
-// printReport prints a table with one line per finding.
-func printReport(w io.Writer, r *doctor.Report) {
-	t := tabwriter.NewWriter(w, 8, 1, 2, ' ', 0)
-	fmt.Fprintln(t, "CHECK\tSTATUS\tFOUND")
-	for _, f := range r.Findings {
-		found := strings.Join(strings.Fields(f.Found), " ")
-		if f.Remedy != "" {
-			found += "; run: " + f.Remedy
-		}
-
-		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Check, f.Level, found)
+	if self, err := os.Executable(); err == nil && h.Superuser && !o.readOnly {
+		output, _ := h.Run(ctx, "", filepath.Join(filepath.Dir(self), "shoald"), doctor.KernelTrialArg) // may be absent
+		facts.Trial = doctor.ParseKernelTrial(string(output))
 	}
 
-	_ = t.Flush() // w is a buffer
+	report := h.Examine(ctx, facts)
+	report.Findings = slices.Insert(report.Findings, 0, finding)
+	return report
 }

@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -23,6 +24,7 @@ import (
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 const (
@@ -141,7 +143,7 @@ func (in *installer) install(ctx context.Context, src *source, r setup.Request) 
 	defer file.Close()
 
 	r.HangUp = true
-	if err := machine.Install(ctx, r, file); !errors.Is(err, setup.ErrDisconnected) {
+	if _, err := machine.Install(ctx, r, file); !errors.Is(err, setup.ErrDisconnected) {
 		return err
 	}
 
@@ -244,24 +246,35 @@ func (in *installer) awaitOutcome(ctx context.Context, r setup.Request) error {
 	case err != nil:
 		return fmt.Errorf("the outcome is unknown: %w\nrun there: journalctl -u shoal", err)
 	case exitCode != 0:
-		return errors.New(cmp.Or(in.readErrorFile(ctx), fmt.Sprint("the installer exited with code ", exitCode)))
+		reason := string(in.readFile(ctx, setup.ErrorFile))
+		return errors.New(cmp.Or(reason, fmt.Sprint("the installer exited with code ", exitCode)))
 	}
 
 	return nil
 }
 
-// readErrorFile returns the error that the container has left, or "" if it cannot be read.
-func (in *installer) readErrorFile(ctx context.Context) string {
-	result, err := in.api.CopyFromContainer(ctx, in.id, client.CopyFromContainerOptions{SourcePath: setup.ErrorFile})
+// printWarnings prints what the installation has found without being stopped by it.
+func (in *installer) printWarnings(ctx context.Context, w io.Writer) {
+	var problems []doctor.Finding
+	_ = json.Unmarshal(in.readFile(ctx, setup.WarningsFile), &problems) // an older version leaves none
+	warnings, _ := splitProblems(problems, true)
+	for _, warning := range warnings {
+		fmt.Fprintf(w, "WARNING for %s:\n    %s\n", nodeName(in.node), warning)
+	}
+}
+
+// readFile returns a file that the container has left, or nil if it cannot be read.
+func (in *installer) readFile(ctx context.Context, path string) []byte {
+	result, err := in.api.CopyFromContainer(ctx, in.id, client.CopyFromContainerOptions{SourcePath: path})
 	if err != nil {
-		return ""
+		return nil
 	}
 	defer result.Content.Close()
 
 	archive := tar.NewReader(io.LimitReader(result.Content, daemon.MaxShortResponse))
 	_, _ = archive.Next()
 	text, _ := io.ReadAll(archive)
-	return string(text)
+	return text
 }
 
 // checkNode returns nil if the managers see the node ready and with this version.

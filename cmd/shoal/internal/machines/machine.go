@@ -35,6 +35,7 @@ type machine struct {
 	membership swarm.Info
 
 	joinsAs swarm.NodeRole // empty if it was in the swarm already
+	force   bool           // failed checks are only warnings
 }
 
 func (m *machine) isBare() bool { return m.facts.NodeID == "" }
@@ -147,10 +148,13 @@ func portCheck(port uint16) string { return fmt.Sprintf("port %d/tcp", port) }
 // needsInstall reports whether `up` installs version here. It leaves members to `upgrade`, which takes one at a time.
 func (m *machine) needsInstall(version string) bool { return m.isBare() && m.facts.Version != version }
 
-func (m *machine) install(ctx context.Context, src *source) error {
-	r := setup.Request{Labels: zoneLabels(m.zone), Timeout: defaultStartTimeout}
+// install replaces the machine's problems with the warnings of the installation's own checks.
+func (m *machine) install(ctx context.Context, src *source) (err error) {
+	m.facts.Problems = nil
+	r := setup.Request{Labels: zoneLabels(m.zone), Timeout: defaultStartTimeout, Force: m.force}
 	if !m.needsInstall(src.version) {
-		return m.setup.Install(ctx, r, http.NoBody)
+		m.facts.Problems, err = m.setup.Install(ctx, r, http.NoBody)
+		return err
 	}
 
 	file, err := src.open(m.arch, m.facts.Format)
@@ -160,7 +164,8 @@ func (m *machine) install(ctx context.Context, src *source) error {
 	defer file.Close()
 
 	r.Version = src.version
-	if err := m.setup.Install(ctx, r, file); err != nil {
+	m.facts.Problems, err = m.setup.Install(ctx, r, file)
+	if err != nil {
 		return err
 	}
 

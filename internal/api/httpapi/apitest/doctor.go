@@ -9,16 +9,17 @@ import (
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
-// Doctor returns a fixed report and records the requested peers.
+// Doctor returns a fixed report and records the request.
 type Doctor struct {
 	Report doctor.Report
 	Peers  []string
+	Trials bool
 	// Tunnels are those of the whole swarm.
 	Tunnels []shoalapi.Tunnel
 }
 
-func (d *Doctor) Examine(_ context.Context, peers []string) *doctor.Report {
-	d.Peers = peers
+func (d *Doctor) Examine(_ context.Context, peers []string, trials bool) *doctor.Report {
+	d.Peers, d.Trials = peers, trials
 	return &d.Report
 }
 

@@ -1,0 +1,26 @@
+package doctor
+
+import (
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/monitor/doctor"
+)
+
+func TestReportFitsATerminal(t *testing.T) {
+	report := &doctor.Report{Findings: []doctor.Finding{{
+		Check:  "container",
+		Level:  doctor.Failure,
+		Found:  "with crun, none starts: the runtime has failed",
+		Remedy: "journalctl -u shoal",
+	}}}
+	const want = `CHECK      STATUS   FOUND
+container  failure  with crun, none starts: the
+                    runtime has failed
+                    run: journalctl -u shoal
+`
+	var got strings.Builder
+	if printReport(&got, report, 50); got.String() != want {
+		t.Errorf("got\n%swant\n%s", &got, want)
+	}
+}

@@ -1,0 +1,150 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os/exec"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"shoal.dev/shoal/internal/lib/release"
+)
+
+var (
+	versionPattern = regexp.MustCompile(`(\d+)\.(\d+)(?:\.(\d+))?\S*`)
+
+	errNotInstalled = errors.New("is not installed")
+	errNoVersion    = errors.New("does not report its version")
+)
+
+// version is what a program says of itself.
+type version struct {
+	text    string // with any suffix, such as "1.1.5+ds1"
+	numbers [3]int
+}
+
+func (v version) isBefore(major, minor, patch int) bool {
+	return slices.Compare(v.numbers[:], []int{major, minor, patch}) < 0
+}
+
+// parseVersion returns the first version in output.
+func parseVersion(output string) (version, error) {
+	match := versionPattern.FindStringSubmatch(output)
+	if match == nil {
+		return version{}, errNoVersion
+	}
+
+	v := version{text: match[0]}
+	for i := range v.numbers {
+		v.numbers[i], _ = strconv.Atoi(match[i+1]) // a missing number is 0
+	}
+
+	return v, nil
+}
+
+// askVersion runs a program for its version. An error reads as a sentence after the program's name.
+func (h *Host) askVersion(ctx context.Context, program, arg string) (v version, output string, err error) {
+	out, err := h.Run(ctx, "", program, arg)
+	switch {
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		return version{}, "", errNotInstalled
+	case err != nil:
+		return version{}, "", fmt.Errorf("%s does not work: %w", arg, err)
+	}
+
+	v, err = parseVersion(string(out))
+	return v, string(out), err
+}
+
+func isCarried(program string, c release.Carried) bool { return path.Base(program) == c.FileName() }
+
+// installRemedy is like kernelRemedy, for a program that is missing or broken.
+func (h *Host) installRemedy(program string, c release.Carried) (advice, command string) {
+	system := h.System()
+	isRHEL := system.Family == RHEL && system.ID != "fedora"
+	switch {
+	case isCarried(program, c):
+		return "; install Shoal again", ""
+	case system.Family == "", isRHEL && c == release.Restic, isRHEL && system.ID != "amzn" && !system.isBefore(10):
+		return "; install a release of Shoal, which carries " + c.FileName(), "" // the distribution has no package
+	}
+
+	return "", system.InstallCommand(string(c))
+}
+
+func (h *Host) checkRunc(ctx context.Context, f *Facts) []Finding {
+	v, output, err := h.askVersion(ctx, f.Runtime, "--version")
+	if err != nil {
+		level := Failure
+		if errors.Is(err, errNoVersion) {
+			level = Warning
+		}
+
+		advice, command := h.installRemedy(f.Runtime, release.Runc)
+		return finding(CheckRunc, level, command, "the program %s %s%s", f.Runtime, err, advice)
+	}
+
+	switch {
+	case isCarried(f.Runtime, release.Runc):
+		return okFinding(CheckRunc, "version %s, Shoal's own", v.text)
+	case strings.HasPrefix(output, "runc ") && hasKnownEscapes(v): // "runtime" may name another program
+		return finding(CheckRunc, Warning, h.System().upgradeCommand("runc"),
+			"version %s lets a container escape (CVE-2025-31133, -52565, -52881), unless the distribution has "+
+				"patched it, which the version does not show; a release of Shoal carries a fixed runc", v.text)
+	}
+
+	return okFinding(CheckRunc, "version %s", v.text)
+}
+
+// hasKnownEscapes reports whether a runc predates the fixes in 1.2.8, 1.3.3 and 1.4.0-rc.3; see its changelog. The
+// flaws that were fixed up to 1.5.4 after those are minor, or need checkpoints or tmpcopyup, which Shoal does not use.
+func hasKnownEscapes(v version) bool {
+	isEarlyCandidate, _ := regexp.MatchString(`^1\.4\.0[-~]rc\.?[12]\b`, v.text)
+	return v.isBefore(1, 2, 8) || !v.isBefore(1, 3, 0) && v.isBefore(1, 3, 3) || isEarlyCandidate
+}
+
+// checkRestic never fails, since a host may make no backups.
+func (h *Host) checkRestic(ctx context.Context, f *Facts) []Finding {
+	oldest, _ := parseVersion(release.MinRestic) // a constant
+	program := f.Restic
+	v, _, err := h.askVersion(ctx, program, "version")
+	if err != nil && isCarried(program, release.Restic) { // it needs a recent glibc; the daemon falls back too
+		program = string(release.Restic)
+		v, _, err = h.askVersion(ctx, program, "version")
+	}
+
+	switch {
+	case errors.Is(err, errNotInstalled):
+		return okFinding(CheckRestic, "not installed; only backups need it")
+	case err != nil:
+		advice, command := h.installRemedy(program, release.Restic)
+		return finding(CheckRestic, Warning, command, "the program %s %s%s", program, err, advice)
+	case isCarried(program, release.Restic):
+		return okFinding(CheckRestic, "version %s, Shoal's own", v.text)
+	case v.isBefore(oldest.numbers[0], oldest.numbers[1], oldest.numbers[2]):
+		return finding(CheckRestic, Warning, "",
+			"version %s is too old for backups, which need %s; a release of Shoal carries a newer one",
+			v.text, oldest.text)
+	}
+
+	return okFinding(CheckRestic, "version %s", v.text)
+}
+
+// checkNft never fails, since Shoal writes its own rules through netlink.
+func (h *Host) checkNft(ctx context.Context, _ *Facts) []Finding {
+	const check = "nft"
+	v, _, err := h.askVersion(ctx, "nft", "--version")
+	switch {
+	case errors.Is(err, errNotInstalled):
+		return okFinding(check, "not installed; only other programs' firewalls need it")
+	case err != nil:
+		return finding(check, Warning, h.System().InstallCommand("nftables"), "the program nft %s", err)
+	}
+
+	return okFinding(check, "version %s", v.text)
+}

@@ -1,0 +1,105 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/network/balance"
+	"shoal.dev/shoal/internal/network/overlay"
+)
+
+const (
+	// KernelTrialArg asks shoald for the result of [TryKernel].
+	KernelTrialArg = doctor.KernelTrialArg
+
+	// kernelTrialTimeout leaves time to load the kernel's modules.
+	kernelTrialTimeout = 30 * time.Second
+)
+
+// TryKernel makes the trial behind the check "rules". It needs root, and no daemon.
+func TryKernel(ctx context.Context) *doctor.KernelTrial {
+	ctx, cancel := context.WithTimeout(ctx, kernelTrialTimeout)
+	defer cancel()
+
+	var failure *overlay.TrialError
+	switch {
+	case !errors.As(overlay.TryKernel(ctx), &failure):
+		return &doctor.KernelTrial{WireGuard: true}
+	case failure.Step == overlay.StepWireGuard: // the last step; shoal-wireguard stands in
+		return &doctor.KernelTrial{}
+	}
+
+	return &doctor.KernelTrial{
+		Step:         string(failure.Step),
+		Error:        failure.Err.Error(),
+		NoEgressHook: errors.Is(failure, balance.ErrNoEgressHook),
+	}
+}
+
+// tryContainer makes the check "container". Callers take turns, and one who has left by then is skipped.
+func (n *localNode) tryContainer(ctx context.Context) []doctor.Finding {
+	program, err := n.readOwnInit()
+	if err != nil {
+		return []doctor.Finding{{
+			Check: doctor.CheckContainer,
+			Level: doctor.Warning,
+			Found: "not tried: " + err.Error(),
+		}}
+	}
+
+	n.trialMu.Lock()
+	defer n.trialMu.Unlock()
+	if ctx.Err() != nil {
+		return nil
+	}
+
+	transport := &http.Transport{DialContext: n.dialOwnAPI, DisableKeepAlives: true}
+	return doctor.TryContainer(ctx, doctor.ContainerTrial{Name: "shoal-doctor-trial", Engine: transport, Init: program})
+}
+
+// readOwnInit returns shoal-init, which "init-path" need not name.
+func (n *localNode) readOwnInit() ([]byte, error) {
+	const name = "shoal-init"
+	if filepath.Base(n.cfg.InitPath) == name {
+		return os.ReadFile(n.cfg.InitPath)
+	}
+
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+
+	return os.ReadFile(filepath.Join(filepath.Dir(self), name))
+}
+
+// dialOwnAPI connects to this node's Engine API, which may have no socket that the daemon can use.
+func (n *localNode) dialOwnAPI(context.Context, string, string) (net.Conn, error) {
+	near, far := net.Pipe()
+	server := &http.Server{Handler: n.api, ReadHeaderTimeout: headerTimeout}
+	_ = server.Serve(&oneConnListener{conn: far}) // returns at once; the connection is served until near is closed
+	return near, nil
+}
+
+// oneConnListener accepts one connection, and then fails.
+type oneConnListener struct {
+	conn     net.Conn
+	accepted bool
+}
+
+func (l *oneConnListener) Accept() (net.Conn, error) {
+	if l.accepted {
+		return nil, net.ErrClosed
+	}
+
+	l.accepted = true
+	return l.conn, nil
+}
+
+func (l *oneConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
+func (l *oneConnListener) Close() error   { return nil }
