@@ -14,6 +14,10 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
+// zstdWindow lets a program refer to what it shares with those before it. Unpacking takes as much memory, and the zstd
+// command refuses more than 128 MiB.
+const zstdWindow = 128 << 20
+
 // writeArchive writes entries to file, which is a .zip, .tar.gz or .tar.zst. It leaves no partial file.
 func (p *packer) writeArchive(file string, entries []entry) (err error) {
 	f, err := os.Create(file)
@@ -34,7 +38,7 @@ func (p *packer) writeArchive(file string, entries []entry) (err error) {
 	case ".gz":
 		compressor = gzip.NewWriter(f)
 	default:
-		compressor, err = zstd.NewWriter(f, zstd.WithEncoderLevel(p.zstdLevel()))
+		compressor, err = zstd.NewWriter(f, p.zstdOptions()...)
 		if err != nil {
 			return err
 		}
@@ -43,11 +47,12 @@ func (p *packer) writeArchive(file string, entries []entry) (err error) {
 	return errors.Join(p.writeTar(compressor, entries), compressor.Close())
 }
 
-func (p *packer) zstdLevel() zstd.EncoderLevel {
+func (p *packer) zstdOptions() []zstd.EOption {
 	if p.fast {
-		return zstd.SpeedFastest
+		return []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedFastest)}
 	}
-	return zstd.SpeedBetterCompression
+
+	return []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithWindowSize(zstdWindow)}
 }
 
 // writeTar writes no directories, so unpacking into a prefix changes the mode of none.

@@ -21,7 +21,11 @@ func (p *packer) listCarried(t target) ([]entry, error) {
 	var entries []entry
 	for _, c := range []release.Carried{release.Runc, release.Restic} {
 		path := p.programPath(t, c.FileName())
-		if _, err := os.Stat(path); err != nil {
+		_, err := os.Stat(path)
+		if err != nil && p.fast {
+			return nil, nil // as after a plain `make build`
+		}
+		if err != nil {
 			return nil, fmt.Errorf("%w; run: make programs TARGETS=%s/%s", err, t.os, t.arch)
 		}
 

@@ -4,27 +4,31 @@
 //	pack [flags] OS/ARCH...
 //
 // A Linux target gets an archive, a .deb and an .rpm for machines. Every target gets a bundle of the client with all
-// of those files. Times and modes are fixed, for reproducible builds.
+// archives, from which a machine can make its package. Times and modes are fixed, for reproducible builds.
 package main
 
 import (
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/mod/semver"
-
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/release/publisher"
 )
 
 // clientFormat stands for the client's bundle in -formats.
 const clientFormat release.Format = "client"
 
+// maxBundleSize limits what a user downloads to begin with, in bytes.
+const maxBundleSize = 135_000_000
+
 var (
+	packageFormats = []release.Format{release.Deb, release.RPM}
 	machineFormats = []release.Format{release.Archive, release.Deb, release.RPM}
 	systems        = []string{"linux", "darwin", "windows"}
 	architectures  = []string{"amd64", "arm64"}
@@ -46,19 +50,22 @@ func main() {
 }
 
 func parseCommandLine(args []string) (*packer, error) {
-	p := &packer{modTime: commitTime()}
+	p := &packer{modTime: commitTime(), maxBundleSize: maxBundleSize}
 	flags := flag.NewFlagSet("pack", flag.ExitOnError)
 	flags.StringVar(&p.binDir, "bin", "bin", "`directory` with nfpm, this machine's programs, and others' in OS_ARCH")
 	flags.StringVar(&p.outDir, "out", "dist/out", "`directory` to write to")
 	flags.StringVar(&p.version, "version", release.Version(), "version of the programs")
 	flags.StringVar(&p.key, "key", "", "`file` of the SSH key that signs the checksums; without it they are not signed")
-	flags.BoolVar(&p.fast, "fast", false, "compress less, for tests")
+	flags.BoolVar(&p.fast, "fast", false, "for tests: compress less, and do without shoal-runc and shoal-restic if missing")
 	formats := flags.String("formats", "tar.zst,deb,rpm,client", "kinds of file to write")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}
 
-	if v := "v" + p.version; semver.Canonical(v)+semver.Build(v) != v {
+	if p.fast {
+		p.maxBundleSize = math.MaxInt64
+	}
+	if !publisher.IsVersion(p.version) {
 		return nil, fmt.Errorf("version %q is not of the form 1.2.3 or 1.2.3-rc.1", p.version)
 	}
 

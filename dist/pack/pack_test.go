@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
+
+	"shoal.dev/shoal/internal/lib/release/publisher"
 )
 
 // fakeProgram stands in for every program. As the client, it writes one man page.
@@ -43,7 +45,7 @@ func shell(t *testing.T, dir, script string) string {
 func newFakePacker(t *testing.T) *packer {
 	t.Helper()
 	p, err := parseCommandLine([]string{"-bin", t.TempDir(), "-out", t.TempDir(),
-		"-version", "1.2.3", "-formats", "tar.zst,client",
+		"-fast", "-version", "1.2.3", "-formats", "tar.zst,client",
 		"linux/amd64", "linux/arm64", "darwin/arm64", "windows/amd64"})
 	must(t, err)
 
@@ -150,6 +152,54 @@ func TestMissingProgramLeavesNoFile(t *testing.T) {
 	if left := shell(t, p.outDir, "ls"); left != "" {
 		t.Errorf("left behind: %s", left)
 	}
+}
+
+func TestReleaseNeedsCarriedPrograms(t *testing.T) {
+	t.Chdir("../..")
+	p := newFakePacker(t)
+	p.fast = false
+	if err := p.run(); err == nil || !strings.Contains(err.Error(), "make programs") {
+		t.Errorf("got %v, want the advice to make them", err)
+	}
+}
+
+func TestBundleHasALimit(t *testing.T) {
+	t.Chdir("../..")
+	p := newFakePacker(t)
+	p.maxBundleSize = 1000
+	if err := p.run(); err == nil || !strings.Contains(err.Error(), "may have 1000") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
+
+func TestSignaturesPassSSHKeygen(t *testing.T) {
+	if _, err := exec.LookPath("ssh-keygen"); err != nil {
+		t.Skip(err)
+	}
+
+	t.Chdir("../..")
+	keys := t.TempDir()
+	shell(t, keys, `for key in key other; do ssh-keygen -q -t ed25519 -N '' -f $key; done
+		echo "key $(cat key.pub)" >publisher.conf
+		echo "shoal $(cat key.pub)" >signers`)
+	t.Setenv(publisher.Variable, keys+"/publisher.conf")
+
+	p := newFakePacker(t)
+	p.key = keys + "/key"
+	must(t, p.run())
+	shell(t, p.outDir, `tar -xf shoal-client_1.2.3_linux_arm64.tar.gz
+		for list in SHA256SUMS shoal/machines/SHA256SUMS; do
+			ssh-keygen -Y verify -f `+keys+`/signers -I shoal -n shoal-release -s $list.sig <$list
+		done`)
+
+	p.key = keys + "/other"
+	if err := p.run(); err == nil || !strings.Contains(err.Error(), "clients would not trust") {
+		t.Errorf("with a key that clients lack: got %v, want a refusal", err)
+	}
+
+	p.key = ""
+	must(t, p.run())
+	shell(t, p.outDir, "test ! -e SHA256SUMS.sig")
 }
 
 func TestBadCommandLine(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
@@ -26,6 +27,8 @@ type packer struct {
 	outDir  string
 	key     string // for ssh-keygen, or ""
 	fast    bool
+
+	maxBundleSize int64 // in bytes
 
 	// run sets these.
 	tempDir string
@@ -69,7 +72,12 @@ func (p *packer) run() error {
 		return err
 	}
 
-	_, err = p.listFiles(p.outDir, slices.Concat(machineFiles, clientFiles))
+	sources, err := p.packSources()
+	if err != nil {
+		return err
+	}
+
+	_, err = p.listFiles(p.outDir, slices.Concat(machineFiles, clientFiles, sources))
 	return err
 }
 
@@ -131,25 +139,52 @@ func (p *packer) packMachines() ([]string, error) {
 }
 
 func (p *packer) packMachine(file string, t target, format release.Format) error {
-	entries, err := p.listPrograms(t)
+	entries, err := p.listContents(t, format)
 	if err != nil {
 		return err
+	}
+	if format != release.Archive {
+		return p.writePackage(file, t, format, entries, p.packageCompression(format))
+	}
+
+	for _, other := range packageFormats {
+		if !slices.Contains(p.formats, other) {
+			continue
+		}
+
+		e, err := p.generateRecipe(t, other)
+		if err != nil {
+			return fmt.Errorf("the recipe for its .%s: %w", other, err)
+		}
+
+		entries = append(entries, e)
+	}
+
+	return p.writeArchive(file, entries)
+}
+
+// listContents returns what a format installs.
+func (p *packer) listContents(t target, format release.Format) ([]entry, error) {
+	entries, err := p.listPrograms(t)
+	if err != nil {
+		return nil, err
 	}
 
 	unit, err := p.generateUnit(format)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
+	carried, err := p.listCarried(t)
+	if err != nil {
+		return nil, err
+	}
+
+	entries = append(entries, carried...)
 	entries = append(entries, unit,
 		dataEntry("share/shoal/daemon.json", "dist/daemon.json"),
 		dataEntry("share/doc/shoal/copyright", "LICENSE"))
-	entries = append(entries, p.manuals...)
-	if format == release.Archive {
-		return p.writeArchive(file, entries)
-	}
-
-	return p.writePackage(file, t, format, entries)
+	return append(entries, p.manuals...), nil
 }
 
 // listPrograms returns an entry for each program in cmd. The client is first, so that `shoal up` finds it without
@@ -190,24 +225,27 @@ func (p *packer) generateUnit(format release.Format) (entry, error) {
 		return entry{}, err
 	}
 
-	unit := dataEntry(name, filepath.Join(p.tempDir, "shoal.service"))
+	unit := dataEntry(name, filepath.Join(p.tempDir, string(format)+".service"))
 	return unit, os.WriteFile(unit.source, bytes.ReplaceAll(template, []byte("@PREFIX@"), []byte(prefix)), unit.mode)
 }
 
-// packClients bundles each target's client with machineFiles and returns the bundles' paths.
+// packClients bundles each target's client with the archives among machineFiles, and returns the bundles' paths.
 func (p *packer) packClients(machineFiles []string) ([]string, error) {
 	if !slices.Contains(p.formats, clientFormat) {
 		return nil, nil
 	}
 
+	isPackage := func(file string) bool { return !strings.HasSuffix(file, string(release.Archive)) }
+	archives := slices.DeleteFunc(slices.Clone(machineFiles), isPackage)
+
 	// The release's list names the bundles, so they need a list of their own.
-	lists, err := p.listFiles(p.tempDir, machineFiles)
+	lists, err := p.listFiles(p.tempDir, archives)
 	if err != nil {
 		return nil, err
 	}
 
 	shared := []entry{dataEntry("shoal/LICENSE", "LICENSE")}
-	for _, file := range slices.Concat(lists, machineFiles) {
+	for _, file := range slices.Concat(lists, archives) {
 		shared = append(shared, dataEntry("shoal/"+release.MachinesDir+"/"+filepath.Base(file), file))
 	}
 
@@ -223,9 +261,21 @@ func (p *packer) packClients(machineFiles []string) ([]string, error) {
 		if err := p.writeArchive(file, append([]entry{client}, shared...)); err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
+		if err := checkSize(file, p.maxBundleSize); err != nil {
+			return nil, err
+		}
 
 		files = append(files, file)
 	}
 
 	return files, nil
+}
+
+func checkSize(file string, limit int64) error {
+	info, err := os.Stat(file)
+	if err == nil && info.Size() > limit {
+		return fmt.Errorf("%s has %d bytes, and may have %d: find what has grown", file, info.Size(), limit)
+	}
+
+	return err
 }
