@@ -3,6 +3,7 @@ package machines
 import (
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -193,7 +194,7 @@ func TestSource(t *testing.T) {
 	expect := func(from, arch, want string) {
 		t.Helper()
 		version := ""
-		src, err := openSource(filepath.Join(dir, from))
+		src, err := openSource(filepath.Join(dir, from), io.Discard)
 		if err == nil {
 			version = "version " + src.version
 			_, err = src.locate(arch, release.Archive)

@@ -83,7 +83,7 @@ func serveInContainer(ctx context.Context) error {
 }
 
 func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) error {
-	src, err := openSource(o.from)
+	src, err := openSource(o.from, streams.Err())
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,6 @@ import (
 	"archive/tar"
 	"bytes"
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -20,10 +18,15 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/release/publisher"
 )
 
-// maxProgramSize limits the client in an archive, in bytes. It takes about 35 MB.
-const maxProgramSize = 256 << 20
+const (
+	// maxProgramSize limits the client in an archive, in bytes. It takes about 35 MB.
+	maxProgramSize = 256 << 20
+	// firstWithRecipes is the first version that makes its packages from its archive.
+	firstWithRecipes = "0.3.0-dev"
+)
 
 // fileName captures the version in a [release.FileName].
 var fileName = regexp.MustCompile(`^shoal_([^_]+)_\w+\.(tar\.zst|deb|rpm)$`)
@@ -32,6 +35,9 @@ var fileName = regexp.MustCompile(`^shoal_([^_]+)_\w+\.(tar\.zst|deb|rpm)$`)
 type source struct {
 	dir     string
 	version string
+
+	// checksums returns the list that files must match, or nil if there is none.
+	checksums func() (publisher.Checksums, error)
 
 	verified   memo[string] // paths by file name
 	compressed memo[[]byte] // by architecture
@@ -46,17 +52,24 @@ func (m *memo[V]) get(key string, compute func() (V, error)) (V, error) {
 	return result.(func() (V, error))()
 }
 
-// openSource interprets --from. A directory stands for the client's version or else for the only one in it. Missing
-// files are reported when they are needed, since adopting a swarm needs none.
-func openSource(from string) (*source, error) {
-	if from == "" {
-		self, err := os.Executable()
-		if err != nil {
-			return nil, err
-		}
+// openSource interprets --from. Missing files and a wrong signature are reported when a file is needed, since adopting
+// a swarm needs none. Files that nobody vouches for then cause one line on notices.
+func openSource(from string, notices io.Writer) (*source, error) {
+	s, err := findSource(from)
+	if err != nil {
+		return nil, err
+	}
 
-		self, err = filepath.EvalSymlinks(self)
-		return &source{dir: filepath.Join(filepath.Dir(self), release.MachinesDir), version: release.Version()}, err
+	s.checksums = sync.OnceValues(func() (publisher.Checksums, error) { return readChecksums(s.dir, notices) })
+	return s, nil
+}
+
+// findSource returns the directory and the version. A directory stands for the client's version or else for the only
+// one in it.
+func findSource(from string) (*source, error) {
+	if from == "" {
+		dir, err := clientDir()
+		return &source{dir: filepath.Join(dir, release.MachinesDir), version: release.Version()}, err
 	}
 
 	if match := fileName.FindStringSubmatch(filepath.Base(from)); match != nil {
@@ -88,14 +101,64 @@ func openSource(from string) (*source, error) {
 	return nil, fmt.Errorf("%s has the versions %s; name one archive with --from", from, strings.Join(versions, ", "))
 }
 
+// clientDir returns the directory of this program, behind any links.
+func clientDir() (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+
+	self, err = filepath.EvalSymlinks(self)
+	return filepath.Dir(self), err
+}
+
+// readChecksums returns the list in dir, after checking its signature. It returns nil if dir has neither.
+func readChecksums(dir string, notices io.Writer) (publisher.Checksums, error) {
+	list, listErr := os.ReadFile(filepath.Join(dir, release.ChecksumFile))
+	signature, err := os.ReadFile(filepath.Join(dir, release.SignatureFile))
+	if errors.Is(err, os.ErrNotExist) {
+		fmt.Fprintln(notices, "Note: the release's files are not signed.")
+		if errors.Is(listErr, os.ErrNotExist) {
+			return nil, nil
+		}
+
+		return publisher.ParseChecksums(list), listErr
+	}
+	if err := cmp.Or(err, listErr); err != nil {
+		return nil, err
+	}
+
+	signer, err := publisher.Load()
+	if err != nil {
+		return nil, err
+	}
+
+	if len(signer.Keys) == 0 {
+		fmt.Fprintln(notices, "Note: this client has no key with which to check the release's signature.")
+	} else if err := signer.Verify(list, signature); err != nil {
+		return nil, fmt.Errorf("%w\nfetch the files in %s again", err, dir)
+	}
+
+	return publisher.ParseChecksums(list), nil
+}
+
 // goArch converts the output of uname -m to a GOARCH.
 func goArch(machine string) string {
 	return cmp.Or(map[string]string{"x86_64": "amd64", "aarch64": "arm64"}[machine], machine)
 }
 
-// locate returns the path of a file, after checking it against the directory's checksums, if there are any.
+func (s *source) fileName(arch string, format release.Format) string {
+	return filepath.Base(release.FileName(s.version, arch, format))
+}
+
+// locate returns the path of the file for a machine that needs a format, after checking it against the checksums, if
+// there are any. The archive stands in for a missing package, which the machine then makes from it.
 func (s *source) locate(arch string, format release.Format) (string, error) {
-	name := filepath.Base(release.FileName(s.version, arch, format))
+	name := s.fileName(arch, format)
+	if _, err := os.Stat(filepath.Join(s.dir, name)); err != nil && !isDowngrade(firstWithRecipes, s.version) {
+		name = s.fileName(arch, release.Archive)
+	}
+
 	return s.verified.get(name, func() (string, error) {
 		f, err := os.Open(filepath.Join(s.dir, name))
 		if errors.Is(err, os.ErrNotExist) {
@@ -112,24 +175,13 @@ func (s *source) locate(arch string, format release.Format) (string, error) {
 }
 
 func (s *source) verify(name string, content io.Reader) error {
-	sums, err := os.ReadFile(filepath.Join(s.dir, release.ChecksumFile))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
+	sums, err := s.checksums()
+	if err != nil || sums == nil {
 		return err
 	}
 
-	hash := sha256.New()
-	if _, err := io.Copy(hash, content); err != nil {
+	if matches, err := sums.Match(name, content); err != nil || matches {
 		return err
-	}
-
-	sum := hex.EncodeToString(hash.Sum(nil))
-	for line := range strings.Lines(string(sums)) {
-		if strings.HasSuffix(strings.TrimSpace(line), name) && strings.Contains(strings.ToLower(line), sum) {
-			return nil
-		}
 	}
 
 	return fmt.Errorf("%s does not match %s in %s; fetch or build both again", name, release.ChecksumFile, s.dir)

@@ -118,7 +118,7 @@ func (u *upRun) parse(args []string) error {
 	}
 
 	var err error
-	u.source, err = openSource(u.from)
+	u.source, err = openSource(u.from, u.cli.Err())
 	return err
 }
 

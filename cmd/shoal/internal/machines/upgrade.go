@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -29,11 +30,13 @@ import (
 type upgradeRun struct {
 	cli       command.Cli
 	from      string
+	to        string
 	timeout   time.Duration
 	downgrade bool
 	dryRun    bool
 
 	source    *source
+	download  *download // fills source, with --to
 	swarm     *swarmView
 	unlockKey string
 }
@@ -44,8 +47,8 @@ func newUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "upgrade [OPTIONS] [NODE...]",
 		Short: "Bring the swarm's nodes to this client's version",
 		Long: `Bring all nodes, or the named ones, to this client's version or to that in
---from: one at a time, workers first and the leader last. Containers keep
-running. The files travel through the manager, so nodes need no SSH access.
+--to or --from: one at a time, workers first and the leader last. Containers
+keep running. The files travel through the manager, so nodes need no SSH access.
 
 A node that does not come up returns to its previous version, and the upgrade
 stops there. Running the command again continues it.`,
@@ -56,6 +59,7 @@ stops there. Running the command again continues it.`,
 
 	f := cmd.Flags()
 	f.StringVar(&u.from, "from", "", fromUsage)
+	f.StringVar(&u.to, "to", "", `Download this version, or "latest", and check its signature`)
 	f.Var(timespec.NewFlag(&u.timeout, defaultStartTimeout), "timeout", "Time for each node to come up")
 	f.BoolVar(&u.downgrade, "downgrade", false, "Allow a version older than a node's")
 	f.BoolVar(&u.dryRun, "dry-run", false, "List the nodes in their order without changing them")
@@ -66,6 +70,10 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 	if err := checkTimeout(u.timeout); err != nil {
 		return err
 	}
+	if u.to != "" && u.from != "" {
+		return errors.New("conflicting options: --to downloads a release, and --from names one that you have")
+	}
+	defer func() { u.download.removeFiles() }()
 
 	nodes, err := u.plan(ctx, names)
 	if client.IsErrConnectionFailed(err) {
@@ -78,6 +86,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 	out := u.cli.Out()
 	if len(nodes) == 0 {
 		fmt.Fprintf(out, "Nothing to upgrade: already at %s.\n", u.source.version)
+		u.download.adviseOnClient(out)
 		return nil
 	}
 
@@ -100,6 +109,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 
 	if !u.dryRun {
 		fmt.Fprintf(out, "Upgraded %s to %s.\n", text.Count(len(nodes), "node"), u.source.version)
+		u.download.adviseOnClient(out)
 	}
 
 	return nil
@@ -107,12 +117,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 
 // plan returns the nodes to upgrade, in order, after the checks that need no change to any.
 func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
-	var err error
-	u.source, err = openSource(u.from)
-	if err != nil {
+	if err := u.chooseRelease(ctx); err != nil {
 		return nil, err
 	}
 
@@ -120,6 +125,11 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 	nodes, err := u.selectNodes(ctx, names)
 	if err != nil {
 		return nil, err
+	}
+	if u.to == latest {
+		if err := checkLatest(u.source.version, u.swarm.nodes); err != nil {
+			return nil, err
+		}
 	}
 
 	nodes = upgradeOrder(nodes, u.source.version)
@@ -129,20 +139,65 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 		}
 	}
 
+	for _, n := range nodes {
+		if err := u.provideArchive(ctx, goArch(n.Description.Platform.Architecture)); err != nil {
+			return nil, errorOn(nodeName(n), err)
+		}
+	}
+
+	return nodes, u.prepareSwarm(ctx)
+}
+
+// chooseRelease sets the source, by --to or --from.
+func (u *upgradeRun) chooseRelease(ctx context.Context) (err error) {
+	if u.to == "" {
+		u.source, err = openSource(u.from, u.cli.Err())
+		return err
+	}
+
+	u.download, err = startDownload(ctx, u.to)
+	if err == nil {
+		u.source = u.download.source
+	}
+
+	return err
+}
+
+// provideArchive makes sure that the source has a sound archive for an architecture. A dry run downloads none.
+func (u *upgradeRun) provideArchive(ctx context.Context, arch string) error {
+	switch {
+	case u.download == nil:
+		_, err := u.source.locate(arch, release.Archive)
+		return err
+	case u.dryRun:
+		return u.download.checkOffered(arch)
+	}
+
+	return u.download.fetchArchive(ctx, arch, u.cli.Out())
+}
+
+// prepareSwarm checks the swarm's health and, unless this is a dry run, clears the way for the installers.
+func (u *upgradeRun) prepareSwarm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
 	if err := setup.Poll(ctx, settleTimeout, u.checkHealth); err != nil || u.dryRun {
-		return nodes, err
+		return err
 	}
 	if err := removeOldInstallers(ctx, u.swarm); err != nil {
-		return nil, err
+		return err
 	}
 
 	key, err := u.swarm.api.SwarmGetUnlockKey(ctx)
 	u.unlockKey = key.Key
-	return nodes, err
+	return err
 }
 
 // selectNodes returns the named nodes, or all without names.
 func (u *upgradeRun) selectNodes(ctx context.Context, names []string) ([]swarm.Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
 	if err := u.swarm.refresh(ctx); err != nil || len(names) == 0 {
 		return u.swarm.nodes, err
 	}
@@ -188,8 +243,7 @@ func (u *upgradeRun) checkNode(n swarm.Node) error {
 			nodeName(n), n.Status.State)
 	}
 
-	_, err := u.source.locate(goArch(n.Description.Platform.Architecture), release.Archive)
-	return errorOn(nodeName(n), err)
+	return nil
 }
 
 func isDowngrade(from, to string) bool { return semver.Compare("v"+to, "v"+from) < 0 }
