@@ -262,16 +262,9 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 func (b *backupMaker) testRestore(ctx context.Context, made madeBackup) (lacked int64, err error) {
 	err = b.withRepository(ctx, "", func(ctx context.Context, repo Repository) error {
 		defer b.state.releaseRoom()
-		reserve := func(size int64) error {
-			if !b.state.reserveRoom(size) {
-				lacked = max(size, 1)
-				return errNoRoom
-			}
-			return nil
-		}
 
 		err := b.state.withRestoreDir(func(dir string) error {
-			if err := repo.Restore(ctx, made.ID, dir, restic.RestoreOptions{Reserve: reserve}); err != nil {
+			if err := repo.Restore(ctx, made.ID, dir, restic.RestoreOptions{Disk: restoreDisk{b.state}}); err != nil {
 				return err
 			}
 			if made.manifest == nil {
@@ -279,7 +272,8 @@ func (b *backupMaker) testRestore(ctx context.Context, made madeBackup) (lacked 
 			}
 			return made.manifest.Compare(ctx, dir)
 		})
-		if lacked > 0 {
+		if noRoom, ok := errors.AsType[*restic.RoomError](err); ok {
+			lacked = max(noRoom.Needs, 1)
 			return repo.ReadBack(ctx, made.ID)
 		}
 

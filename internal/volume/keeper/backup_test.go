@@ -72,8 +72,8 @@ func (p *testPlace) ReadSettings(_ context.Context, _ string, into any) error {
 }
 
 func (p *testPlace) Restore(_ context.Context, id, dir string, o restic.RestoreOptions) error {
-	if p.noRoom.Load() {
-		return o.Reserve(1 << 60)
+	if p.noRoom.Load() && !o.Disk.Reserve(1<<60) {
+		return &restic.RoomError{Needs: 1 << 60}
 	}
 
 	err := exec.Command("cp", "-aT", p.dir+"/"+id, dir).Run()

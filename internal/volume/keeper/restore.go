@@ -2,12 +2,11 @@ package keeper
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/docker/go-units"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
@@ -40,8 +39,11 @@ func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) 
 	return t.state.withRestoreDir(func(restored string) error {
 		_ = t.state.prepareQuota(restored) // see installCopy
 
-		options := restic.RestoreOptions{Reserve: t.reserveRoom, NoLock: true}
-		if err := repo.Restore(ctx, backup.ID, restored, options); err != nil {
+		err := repo.Restore(ctx, backup.ID, restored, restic.RestoreOptions{Disk: restoreDisk{t.state}, NoLock: true})
+		if _, ok := errors.AsType[*restic.RoomError](err); ok {
+			return fmt.Errorf(`the node's disk would be fuller than "disk-full" in its daemon.json allows: %w`, err)
+		}
+		if err != nil {
 			return err
 		}
 
@@ -51,14 +53,11 @@ func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) 
 	})
 }
 
-// reserveRoom reserves the room for a backup of that size, until the copy is unlocked.
-func (t *moveTarget) reserveRoom(size int64) error {
-	if !t.state.reserveRoom(size) {
-		return fmt.Errorf(`the node's disk would be fuller than "disk-full" in its daemon.json allows: `+
-			"the backup takes %s", units.HumanSize(float64(size)))
-	}
-	return nil
-}
+// restoreDisk is the disk of a volume, as a restore sees it. A reservation lasts until the room is released.
+type restoreDisk struct{ state *volumeState }
+
+func (d restoreDisk) Reserve(bytes int64) bool { return d.state.reserveRoom(bytes) }
+func (d restoreDisk) IsFull() bool             { return d.state.room() <= 0 }
 
 // restoreSettings notes the labels and the quota for a restored volume: the present ones, or else the backup's.
 func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupRef) error {

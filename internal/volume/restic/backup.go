@@ -1,4 +1,4 @@
-// Package restic keeps backups in restic repositories. It runs the machine's restic, 0.14 or later, and knows its
+// Package restic keeps backups in restic repositories. It runs shoal-restic or the machine's restic, and knows its
 // arguments and answers. When to back up, and what, is up to its callers.
 //
 // A place has the volumes' repository at its address, and a second one below that for the swarm's records. The user's
@@ -13,11 +13,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 const (
@@ -28,6 +28,7 @@ const (
 
 // Repository is an opened place. It is safe for concurrent use.
 type Repository struct {
+	program    program
 	access     cluster.BackupAccess
 	options    []string
 	env        []string
@@ -42,11 +43,14 @@ func Open(access cluster.BackupAccess, cacheDir string) (*Repository, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := exec.LookPath("restic"); err != nil {
-		return nil, errors.New("restic is not installed: install the package restic (0.14 or later) on every node")
+
+	carried, _ := release.Restic.Find()
+	found, err := findProgram(carried)
+	if err != nil {
+		return nil, err
 	}
 
-	r := &Repository{access: access}
+	r := &Repository{program: found, access: access}
 	if err := r.configure(b, cacheDir); err != nil {
 		r.Close()
 		return nil, err

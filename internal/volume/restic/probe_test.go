@@ -7,7 +7,7 @@ import (
 )
 
 func TestProbeMakesNoRepository(t *testing.T) {
-	requireProgram(t, "restic")
+	requireRestic(t)
 	dir := t.TempDir()
 	result, err := Probe(t.Context(), accessTo(filepath.Join(dir, "new"), ""), true)
 	if entries, _ := os.ReadDir(dir); err != nil || !result.Created || len(entries) > 0 {

@@ -95,7 +95,7 @@ func lockAge(message string) (age time.Duration) {
 }
 
 func (r *Repository) runOnce(ctx context.Context, c command) error {
-	cmd := exec.CommandContext(ctx, "restic", slices.Concat(r.options, c.args)...)
+	cmd := exec.CommandContext(ctx, r.program.path, slices.Concat(r.options, c.args)...)
 	cmd.Dir, cmd.Env = c.dir, r.env
 	cmd.Stdout = c.stdout
 	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGINT}

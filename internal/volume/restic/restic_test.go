@@ -17,6 +17,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/test/need"
 )
 
@@ -41,6 +42,12 @@ func requireProgram(t *testing.T, name string) {
 	if _, err := exec.LookPath(name); err != nil {
 		need.Missing(t, "run make prereqs: %v", err)
 	}
+}
+
+func requireRestic(t *testing.T) {
+	t.Helper()
+	program, _ := release.Restic.Find()
+	requireProgram(t, program)
 }
 
 func accessTo(address, key string) cluster.BackupAccess {
@@ -85,7 +92,7 @@ func sampleTree(t *testing.T) string {
 }
 
 func mustOpen(t *testing.T, access cluster.BackupAccess) *Repository {
-	requireProgram(t, "restic")
+	requireRestic(t)
 	r, err := Open(access, "")
 	must(t, err)
 	t.Cleanup(r.Close)
@@ -118,7 +125,7 @@ func save(t *testing.T, r *Repository, dir, volumeID string, daysAgo float64, co
 // TestS3 backs up with the nodes' password, and restores with the user's. The lab tests SFTP.
 func TestS3(t *testing.T) {
 	t.Parallel()
-	requireProgram(t, "restic")
+	requireRestic(t)
 	access := startS3(t)
 	_, err := Prepare(t.Context(), access, true)
 	must(t, err)
@@ -172,8 +179,7 @@ func TestFaultsOfAPlace(t *testing.T) {
 	id := save(t, r, sampleTree(t), "v", 0, true)
 	must(t, r.ReadBack(ctx, id))
 
-	noRoom := RestoreOptions{Reserve: func(int64) error { return errors.New("no room") }}
-	wantError(t, r.Restore(ctx, id, emptyTree(t), noRoom), "no room")
+	wantError(t, r.Restore(ctx, id, emptyTree(t), RestoreOptions{Disk: testDisk{room: -1}}), "the backup takes up to")
 	wantError(t, r.Restore(ctx, "deadbeef", emptyTree(t), roomy), "deadbeef")
 
 	_, err := Prepare(ctx, r.access.ForNodes(), true)

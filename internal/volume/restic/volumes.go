@@ -6,11 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -84,70 +81,20 @@ func (r *Repository) writeSnapshot(ctx context.Context, c command) (summary, err
 	return summary{}, errors.New("restic has reported no snapshot")
 }
 
-// query decodes the output of a command.
+// query decodes the output of a command that prints JSON.
 func (r *Repository) query(ctx context.Context, into any, args ...string) error {
 	out := &Tail{Limit: maxOutputBytes}
 	if err := r.run(ctx, command{args: append(args, "--json"), stdout: out, lockWait: lockWait}); err != nil {
 		return err
 	}
-	if err := json.Unmarshal(out.kept, into); err != nil {
+	if err := json.Unmarshal([]byte(lastLine(out.String())), into); err != nil {
 		return fmt.Errorf("reading the output of restic %s: %w", args[0], err)
 	}
 	return nil
 }
 
-// RestoreOptions holds the parameters of a restore.
-type RestoreOptions struct {
-	// Reserve, if set, is told how many bytes will be written, and its error ends the restore. Holes in files count,
-	// since restic fills them.
-	Reserve func(size int64) error
-	// NoLock works on a place that is full, read-only or locked by a dead node. A prune can then make the restore fail,
-	// but not return wrong data.
-	NoLock bool
-}
-
-// Restore writes a backup to dir, which must be empty and alone in its parent, and verifies the files.
-func (r *Repository) Restore(ctx context.Context, id, dir string, o RestoreOptions) error {
-	var stats struct {
-		Size int64 `json:"total_size"`
-	}
-	locking := "--no-lock=" + strconv.FormatBool(o.NoLock)
-	if err := r.query(ctx, &stats, "stats", locking, "--mode=restore-size", id); err != nil {
-		return err
-	}
-	if o.Reserve != nil {
-		if err := o.Reserve(stats.Size); err != nil {
-			return err
-		}
-	}
-
-	args := []string{"restore", locking, "--verify", "--target=" + filepath.Dir(dir), id}
-	if err := r.run(ctx, command{args: args, lockWait: lockWait}); err != nil {
-		return err
-	}
-
-	return claimRestored(id, dir)
-}
-
-// claimRestored makes dir the one directory that a restore has written into its parent, under whatever name.
-func claimRestored(id, dir string) error {
-	entries, err := os.ReadDir(filepath.Dir(dir))
-	if err != nil {
-		return err
-	}
-
-	if len(entries) == 2 && os.Remove(dir) == nil { // it is still empty
-		entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Name() == filepath.Base(dir) })
-	}
-	if len(entries) != 1 || !entries[0].IsDir() {
-		return fmt.Errorf("%.8s is no backup of a volume", id)
-	}
-	if name := entries[0].Name(); name != filepath.Base(dir) {
-		return os.Rename(filepath.Join(filepath.Dir(dir), name), dir)
-	}
-
-	return nil
-}
+// lastLine drops the progress that restic 0.19.0 prints before its answer, even with --quiet.
+func lastLine(text string) string { return text[strings.LastIndexAny(text, "\r\n")+1:] }
 
 // ReadBack fetches all of a backup and checks it against its hashes, without writing it anywhere.
 func (r *Repository) ReadBack(ctx context.Context, id string) error {

@@ -100,7 +100,7 @@ func printBackups(w io.Writer, all []cluster.Backup) {
 		case b.Incomplete:
 			size = "incomplete"
 		case b.Needs > b.Size+b.Size/5: // sparse files
-			size += " (restoring needs " + formatSize(b.Needs) + ")"
+			size += " (restoring needs up to " + formatSize(b.Needs) + ")"
 		}
 
 		fmt.Fprintf(t, "%.8s\t%s\t%s\t%s\t%s\n", b.ID, b.At.Local().Format(time.DateTime),

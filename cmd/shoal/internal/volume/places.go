@@ -53,7 +53,7 @@ func newPlaceCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] PLACE ADDRESS",
 		Short: "Add a place for backups",
-		Long: `Add a place for backups. It is a restic repository; every node needs restic.
+		Long: `Add a place for backups. It is a restic repository.
 
   ADDRESS                         The secret of --key-secret holds
   s3:https://HOST/BUCKET[/PATH]   ID:SECRET

@@ -1,0 +1,79 @@
+package restic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/lib/release"
+)
+
+const (
+	// sparseVersion is the first restic that can restore a file with its holes.
+	sparseVersion  = "0.15"
+	versionTimeout = 30 * time.Second
+)
+
+// program is a restic that runs on this machine.
+type program struct {
+	path    string
+	version string // such as "0.18.0"
+}
+
+// findProgram returns the preferred restic or, if that cannot run, the host's. shoal-restic needs glibc 2.34.
+func findProgram(preferred string) (program, error) {
+	const wayOut = "install Shoal from a release, which has shoal-restic, or install restic " + release.MinRestic +
+		" or later"
+
+	p, err := probeProgram(preferred)
+	if err != nil && preferred != string(release.Restic) {
+		hosts, hostsErr := probeProgram(string(release.Restic))
+		if hostsErr != nil {
+			return program{}, fmt.Errorf("%w, and %w: install restic %s or later", err, hostsErr, release.MinRestic)
+		}
+		return hosts, nil
+	}
+	if err != nil {
+		return program{}, fmt.Errorf("%w: on every node, %s", err, wayOut)
+	}
+
+	return p, nil
+}
+
+// probeProgram asks a restic for its version, and refuses one that is too old.
+func probeProgram(path string) (program, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), versionTimeout)
+	defer cancel()
+
+	out, err := exec.CommandContext(ctx, path, "version").Output()
+	switch {
+	case errors.Is(err, exec.ErrNotFound):
+		return program{}, fmt.Errorf("%s is not installed", path)
+	case err != nil:
+		return program{}, fmt.Errorf("%s does not run (%w)", path, err)
+	}
+
+	p := program{path: path}
+	if _, err := fmt.Sscanf(string(out), "restic %s", &p.version); err != nil {
+		return program{}, fmt.Errorf("%s does not report its version", path)
+	}
+	if !p.isAtLeast(release.MinRestic) {
+		return program{}, fmt.Errorf("%s %s is too old", path, p.version)
+	}
+
+	return p, nil
+}
+
+// isAtLeast reports whether p is of the given version, MAJOR.MINOR, or later.
+func (p program) isAtLeast(version string) bool {
+	return slices.Compare(parseVersion(p.version), parseVersion(version)) >= 0
+}
+
+func parseVersion(text string) []int {
+	var major, minor int
+	_, _ = fmt.Sscanf(text, "%d.%d", &major, &minor) // what is no version counts as the oldest
+	return []int{major, minor}
+}
