@@ -180,12 +180,19 @@ func isOrdinary(spec *specs.Spec) bool {
 	case slices.ContainsFunc(spec.Linux.ReadonlyPaths, func(p string) bool { return !isBelow(p, "/proc") }):
 	case !slices.Contains(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.PIDNamespace}):
 	case spec.Linux.RootfsPropagation != "", slices.ContainsFunc(spec.Mounts, needsRunc):
+	case isStackedOnCrun(spec.Process):
 	case spec.Linux.Seccomp != nil && !isAllowList(spec.Linux.Seccomp):
 	default:
 		return true
 	}
 
 	return false
+}
+
+// isStackedOnCrun reports whether crun 1.14 or later would add the process's AppArmor profile to its own, which it has
+// with AppArmor 4. The container's processes could then not signal each other.
+func isStackedOnCrun(p *specs.Process) bool {
+	return p != nil && p.NoNewPrivileges && p.ApparmorProfile != "" && p.ApparmorProfile != "unconfined"
 }
 
 func hasLimits(r *specs.LinuxResources) bool {

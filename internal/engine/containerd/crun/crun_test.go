@@ -46,6 +46,10 @@ func TestAdapt(t *testing.T) {
 		"device rule": {change: func(s *specs.Spec) {
 			s.Linux.Resources.Devices = []specs.LinuxDeviceCgroup{{}, tun}
 		}},
+		"no new privileges": {func(s *specs.Spec) { s.Process = &specs.Process{NoNewPrivileges: true} }, true, true},
+		"no new privileges under AppArmor": {change: func(s *specs.Spec) {
+			s.Process = &specs.Process{NoNewPrivileges: true, ApparmorProfile: "docker-default"}
+		}},
 		"host's PIDs": {change: func(s *specs.Spec) { s.Linux.Namespaces = nil }},
 		"deny list":   {change: func(s *specs.Spec) { s.Linux.Seccomp.DefaultAction = specs.ActAllow }},
 	} {

@@ -16,7 +16,6 @@ import (
 	"github.com/containerd/containerd/v2/pkg/oci"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/profiles/apparmor"
 	"github.com/moby/profiles/seccomp"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
@@ -25,9 +24,6 @@ import (
 
 // unconfined is the profile name that disables seccomp or AppArmor.
 const unconfined = "unconfined"
-
-// defaultAppArmor names the default AppArmor profile. The profile is identical to Docker's, so it shares the name.
-const defaultAppArmor = "docker-default"
 
 // maxSeccompProfileSize limits a seccomp profile, in bytes. Docker's default profile is 16 KiB.
 const maxSeccompProfileSize = 1 << 20
@@ -209,29 +205,6 @@ func (b *Builder) applyPrivileges(
 	}
 
 	return loadAppArmor()
-}
-
-// loadAppArmor loads the default profile unless the kernel has it. It checks every time, because an upgrade of the
-// host's profiles may unload it.
-func loadAppArmor() error {
-	loaded, err := apparmor.IsLoaded(defaultAppArmor)
-	if err == nil && !loaded {
-		err = apparmor.InstallDefault(defaultAppArmor)
-	}
-	if err != nil {
-		return ledger.Errorf(errdefs.ErrInternal,
-			"AppArmor enabled on system but the %s profile could not be loaded: %s", defaultAppArmor, err)
-	}
-	return nil
-}
-
-// LoadDefaultAppArmor loads the default AppArmor profile and returns its name, or "" if the host has no AppArmor.
-func (host *Host) LoadDefaultAppArmor() (string, error) {
-	if !host.apparmor {
-		return "", nil
-	}
-
-	return defaultAppArmor, loadAppArmor()
 }
 
 // AppArmorProfile returns the profile of a container with these settings. It returns "" if the host has no AppArmor

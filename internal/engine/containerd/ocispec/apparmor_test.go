@@ -1,0 +1,39 @@
+package ocispec
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestTheParserGetsTheDefaultProfile(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\n{ echo \"$@\"; cat; } >" + dir + "/got\n[ ! -e " + dir + "/broken ] || { echo no; exit 1; }\n"
+	if err := os.WriteFile(filepath.Join(dir, "apparmor_parser"), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+
+	if err := replaceAppArmor(); err != nil {
+		t.Fatal(err)
+	}
+
+	data, _ := os.ReadFile(filepath.Join(dir, "got"))
+	got := string(data)
+	for _, want := range []string{"--replace", "\nprofile docker-default ", "deny mount,", ",\n  deny network alg,\n}\n"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the parser got no %q:\n%s", want, got)
+		}
+	}
+	if _, err := os.Stat("/etc/apparmor.d/abi/3.0"); (err == nil) != strings.Contains(got, "abi <abi/3.0>,") {
+		t.Errorf("the host's ABI 3.0: %v; the parser got:\n%s", err, got)
+	}
+
+	if err := os.WriteFile(filepath.Join(dir, "broken"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := replaceAppArmor(); err == nil || !strings.HasSuffix(err.Error(), "exit status 1: no") {
+		t.Errorf("got %v, want the parser's words", err)
+	}
+}
