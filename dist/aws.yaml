@@ -301,7 +301,7 @@ Resources:
           Fn::Base64: !Sub |
             ## template: jinja
             #cloud-config
-            packages: [ca-certificates, crun, curl, nftables, restic, runc, zstd]
+            packages: [ca-certificates, crun, curl, zstd]
             write_files:
               - path: /etc/shoal/daemon.json
                 content: |
@@ -343,7 +343,7 @@ Resources:
           Fn::Base64: !Sub |
             ## template: jinja
             #cloud-config
-            packages: [ca-certificates, crun, curl, nftables, restic, runc, zstd]
+            packages: [ca-certificates, crun, curl, zstd]
             write_files:
               - path: /etc/shoal/daemon.json
                 content: |

@@ -8,8 +8,9 @@ section: admin
 maintainer: The Shoal authors
 license: Apache-2.0
 
-depends: [runc, nftables]
-recommends: [crun, ca-certificates, restic]
+recommends: [crun, ca-certificates]
+# Older versions brought these. A suggestion keeps apt autoremove from taking them, and runc from running containers.
+suggests: [runc, nftables, restic]
 
 # dpkg passes these scripts an action, and rpm the number of versions that will be installed.
 scripts:

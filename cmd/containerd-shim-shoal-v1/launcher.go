@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -18,8 +17,9 @@ import (
 // launcher runs OCI runtimes. Package os/exec cannot, because the reaper takes every exit. It is safe for concurrent
 // use.
 type launcher struct {
-	reaper *reaper
-	crun   sealedProgram
+	reaper   *reaper
+	programs keptPrograms
+	crun     sealedProgram
 }
 
 // command is one run of an OCI runtime.
@@ -56,7 +56,7 @@ func (l *launcher) run(ctx context.Context, program string, cmd command) (int, e
 }
 
 func (l *launcher) start(program string, cmd command) (*child, error) {
-	path, err := exec.LookPath(program)
+	path, err := l.programs.find(program)
 	if err != nil {
 		return nil, err
 	}

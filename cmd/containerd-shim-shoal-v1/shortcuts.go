@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd/crun"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // runtimeState holds the parts of a runtime's record of a container with which the shim does the work of `start` and
@@ -23,7 +24,7 @@ type runtimeState struct {
 // readState returns the record of a created container, or nil if only the runtime can handle it.
 func (r *ociRuntime) readState() *runtimeState {
 	switch filepath.Base(r.program) {
-	case "runc":
+	case string(release.Runc), release.Runc.FileName():
 		return readRuncState(r.stateDir())
 	case crun.Name:
 		return readCrunState(r.stateDir(), cgroupRoot)

@@ -18,6 +18,7 @@ func TestDeleteDirectly(t *testing.T) {
 		systemd, want  bool
 	}{
 		"plain":           {program: "runc", state: exited, want: true},
+		"the release's":   {program: "/usr/bin/shoal-runc", state: exited, want: true},
 		"no hooks":        {program: "runc", state: exited + `, "config": {"Hooks": {"poststop": null}}`, want: true},
 		"hooks":           {program: "runc", state: exited + `, "config": {"Hooks": {"poststop": [{}]}}`},
 		"systemd":         {program: "runc", state: exited, systemd: true},

@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/logship"
+	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/node/hostaddr"
 )
 
@@ -33,6 +34,11 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	var uts unix.Utsname
 	if err := unix.Uname(&uts); err != nil {
 		return system.Info{}, err
+	}
+
+	runcName := n.cfg.Runtime
+	if filepath.Base(runcName) == release.Runc.FileName() {
+		runcName = string(release.Runc) // as --runtime takes it
 	}
 
 	cpus, mem := hostResources()
@@ -51,7 +57,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		NCPU:               cpus,
 		MemTotal:           mem,
 		DockerRootDir:      n.cfg.DataRoot,
-		DefaultRuntime:     cmp.Or(n.runtime, n.cfg.Runtime),
+		DefaultRuntime:     cmp.Or(n.runtime, runcName),
 		InitBinary:         filepath.Base(n.cfg.InitPath),
 		Labels:             n.currentConfig().Labels,
 		IPv4Forwarding:     forwardsIPv4(),
@@ -106,7 +112,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.CDISpecDirs = n.cfg.CDISpecDirs
 	containerd.DescribeHost(&info, containerdNamespace)
 
-	info.Runtimes = map[string]system.RuntimeWithStatus{n.cfg.Runtime: {Runtime: system.Runtime{Path: n.cfg.Runtime}}}
+	info.Runtimes = map[string]system.RuntimeWithStatus{runcName: {Runtime: system.Runtime{Path: n.cfg.Runtime}}}
 	if path, err := exec.LookPath("crun"); err == nil {
 		info.Runtimes["crun"] = system.RuntimeWithStatus{Runtime: system.Runtime{Path: path}}
 	}

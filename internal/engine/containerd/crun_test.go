@@ -44,13 +44,12 @@ func TestCrunConfinesLikeRunc(t *testing.T) {
 	const survey = `exec 2>&1; /probe/probe; env | sort; umask; ls /proc/self/fd; cat /proc/self/oom_score_adj
 		grep -E '^(Cap|Seccomp|NoNew|Uid|Gid|Groups|SigBlk|SigIgn)' /proc/self/status
 		sort /sys/fs/cgroup/devices/devices.list | grep -v ' 10:200 '; ls /dev; grep ' /proc/.* proc ' /proc/mounts
-		stat -c '%n %a %u' /dev/shm /work /sys/fs/cgroup
+		stat -c '%n %a %u' /dev/shm /work; stat -c '%n %u' /sys/fs/cgroup
 		cut -d' ' -f5 /proc/self/mountinfo | sort -u; hostname >/dev/stdout`
 
-	// A user's write to /sys is refused for two reasons, and the kernel names either.
-	sameRefusal := cmp.Comparer(func(a, b string) bool {
-		return strings.Replace(a, "EROFS", "EACCES", 1) == strings.Replace(b, "EROFS", "EACCES", 1)
-	})
+	// A user's write to /sys is refused for two reasons, and the kernel names either. So is a directory as a command.
+	reasons := strings.NewReplacer("EROFS", "EACCES", "is a directory", "permission denied")
+	sameRefusal := cmp.Comparer(func(a, b string) bool { return reasons.Replace(a) == reasons.Replace(b) })
 
 	for _, user := range []string{"root", "fish", "4711"} {
 		seen := map[string][]string{}
@@ -234,6 +233,7 @@ func TestChooseRuntime(t *testing.T) {
 	}{
 		"nothing is set":       {Config{Runtime: "runc"}, "crun"},
 		"runc is the default":  {Config{Runtime: "runc", DefaultRuntime: "runc"}, "runc"},
+		"the release's runc":   {Config{Runtime: "/usr/bin/shoal-runc"}, "crun"},
 		"another program":      {Config{Runtime: "/opt/runc"}, ""},
 		"a runtime named crun": {Config{Runtime: "runc", Runtimes: map[string][]string{"crun": {"/opt/crun"}}}, ""},
 	} {

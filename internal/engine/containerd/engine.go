@@ -165,12 +165,13 @@ func (c *Config) registryConfig() images.RegistryConfig {
 
 func (c *Config) shimConfig() shims.Config {
 	return shims.Config{
-		Program:   c.ShimPath,
-		State:     c.State,
-		Namespace: c.Namespace,
-		Events:    inprocess.EventSocket(c.State),
-		Capacity:  c.ContainersPerShim,
-		Log:       c.Log,
+		Program:     c.ShimPath,
+		State:       c.State,
+		Namespace:   c.Namespace,
+		Events:      inprocess.EventSocket(c.State),
+		Capacity:    c.ContainersPerShim,
+		CarriedRunc: c.carriedRunc(),
+		Log:         c.Log,
 	}
 }
 
@@ -275,6 +276,10 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	e.runCtx, e.cancelRun = context.WithCancel(context.WithoutCancel(ctx))
 	e.shipper = logs.NewShipper(e.ledger, cfg.Log)
 	e.kept = logstore.New(filepath.Join(cfg.Root, "logs"), cfg.KeptLogs, e.ledger.All, cfg.Log)
+
+	if err := e.host.RefreshAppArmor(); err != nil {
+		cfg.Log.Warn("cannot update the default AppArmor profile; the loaded one stays", "error", err)
+	}
 
 	if err := e.restore(ctx); err != nil {
 		e.cancelRun()

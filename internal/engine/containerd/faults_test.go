@@ -76,7 +76,7 @@ func TestKilledRuntime(t *testing.T) {
 	for name, script := range map[string]string{
 		"at once": "kill -9 $$",
 		// Kill runc as soon as its state directory exists.
-		"half way": `runc "$@" & until ls %s/st/runc/*/* >/dev/null 2>&1; do :; done; kill -9 $! $$`,
+		"half way": testRunc + ` "$@" & until ls %s/st/runc/*/* >/dev/null 2>&1; do :; done; kill -9 $! $$`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			fx.checkLeaks(t)
@@ -87,7 +87,7 @@ func TestKilledRuntime(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "runc")
 			mark := filepath.Join(filepath.Dir(path), "killed")
 			text := "#!/bin/sh\ncase \" $* \" in *\" create \"*) [ -e " + mark + " ] || { touch " + mark + "; " +
-				script + "; };; esac\nexec runc \"$@\"\n"
+				script + "; };; esac\nexec " + testRunc + " \"$@\"\n"
 			if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
 				t.Fatal(err)
 			}
@@ -97,7 +97,7 @@ func TestKilledRuntime(t *testing.T) {
 				Config:     &container.Config{Cmd: []string{"true"}},
 				HostConfig: &container.HostConfig{NetworkMode: "bridge", Runtime: "runc"},
 			})
-			fx.engine.cfg.Runtime = "runc"
+			fx.engine.cfg.Runtime = testRunc
 			err := fx.engine.Start(t.Context(), id)
 			if err == nil || !strings.Contains(err.Error(), "runc did not terminate successfully: exit status 137") {
 				t.Errorf("start: %v; want who was killed", err)

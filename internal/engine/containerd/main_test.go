@@ -34,6 +34,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/enginetest"
+	"shoal.dev/shoal/internal/lib/release"
 	netfake "shoal.dev/shoal/internal/network/fake"
 	"shoal.dev/shoal/test/need"
 )
@@ -82,9 +83,16 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
+// testRunc is the release's runc if `make programs` has built it, and otherwise the host's.
+var testRunc = func() string {
+	bin, _ := filepath.Abs("../../../bin")
+	program, _ := release.Runc.FindIn(bin)
+	return program
+}()
+
 // skipReason returns why real containers cannot run here, or "".
 func skipReason() string {
-	for _, p := range []string{"runc", "/bin/busybox"} {
+	for _, p := range []string{testRunc, "/bin/busybox"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return p + " is not installed"
 		}
@@ -122,7 +130,7 @@ func testConfig(dir string) Config {
 		ShimPath:          filepath.Join(dir, "shim"),
 		InitPath:          filepath.Join(dir, "init"),
 		ContainersPerShim: maxContainersPerShim,
-		Runtime:           "runc",
+		Runtime:           testRunc,
 		DefaultRuntime:    os.Getenv("SHOAL_TEST_RUNTIME"),
 		CgroupParent:      cgroupParent(dir),
 		Socket:            filepath.Join(dir, "api.sock"),

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // runtimePath returns the executable of the named OCI runtime: an entry of c.Runtimes or one of Docker's names for
@@ -35,10 +36,18 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 
 // ChooseRuntime makes crun the default where it suits the host, unless c names a default or another program for runc.
 func (c *Config) ChooseRuntime() {
-	if c.DefaultRuntime == "" && c.Runtime == ocispec.DefaultRuntime && c.Runtimes[crun.Name] == nil &&
-		crun.Suits(c.SystemdCgroup) {
+	usesRunc := c.Runtime == string(release.Runc) || c.carriedRunc() != ""
+	if c.DefaultRuntime == "" && usesRunc && c.Runtimes[crun.Name] == nil && crun.Suits(c.SystemdCgroup) {
 		c.DefaultRuntime = crun.Name
 	}
+}
+
+// carriedRunc returns c.Runtime if that is the path of shoal-runc, and otherwise "".
+func (c *Config) carriedRunc() string {
+	if filepath.IsAbs(c.Runtime) && filepath.Base(c.Runtime) == release.Runc.FileName() {
+		return c.Runtime
+	}
+	return ""
 }
 
 // prefersCrun reports whether containers with this runtime setting run with crun where they can. An entry "crun" in

@@ -16,7 +16,7 @@ import (
 // The daemon's default runtime and settings apply unless a container overrides them.
 func TestDefaults(t *testing.T) {
 	fx := sharedFixture(t)
-	own, err := exec.LookPath("runc")
+	own, err := exec.LookPath(testRunc)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -179,7 +179,7 @@ func (fx *fixture) taskRequest(t *testing.T) shims.Request {
 		ID:      c.ID,
 		Spec:    must(e.buildSpec(ctx, c, must(e.loadOptions(c)).spec, rootfs)),
 		Rootfs:  rootfs,
-		Runtime: e.cfg.runtimeOptions("runc"),
+		Runtime: e.cfg.runtimeOptions(testRunc),
 		Output:  shimdata.Target{Log: c.LogPath(), Exit: e.exitPath(c.ID)},
 	}
 }

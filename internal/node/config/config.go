@@ -74,7 +74,7 @@ type Config struct {
 	// CgroupParent is the parent of containers' cgroups: a path, managed by runc, or a slice, managed by systemd. The
 	// default is shoal.slice under systemd and /shoal otherwise.
 	CgroupParent string `json:"cgroup-parent"`
-	// Runtime is the OCI runtime binary.
+	// Runtime is the OCI runtime binary. The default is shoal-runc beside the daemon, or else the host's runc.
 	Runtime string `json:"runtime"`
 	// Shim is the path of containerd-shim-shoal-v1, by default next to shoald.
 	Shim string `json:"shim"`
@@ -167,7 +167,7 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 
 	fs.StringVar(&c.CgroupParent, "cgroup-parent", c.CgroupParent,
 		"parent `cgroup` or systemd slice of containers (default shoal.slice with systemd, else /shoal)")
-	fs.StringVar(&c.Runtime, "runtime", c.Runtime, "OCI runtime `program`")
+	fs.StringVar(&c.Runtime, "runtime", c.Runtime, "OCI runtime `program` (default: shoal-runc beside shoald, else runc)")
 	fs.StringVar(&c.LogDriver, "log-driver", c.LogDriver,
 		"default log `driver` of containers: json-file, local, none, syslog, journald, gelf or fluentd "+
 			"(default json-file)")
@@ -196,7 +196,6 @@ func Default() Config {
 		ExecRoot:          "/run/shoal",
 		Pidfile:           "/run/shoal.pid",
 		LogLevel:          "info",
-		Runtime:           "runc",
 		ContainersPerShim: 10,
 		SocketGroup:       "shoal",
 		HistorySize:       "1GB",

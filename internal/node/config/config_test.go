@@ -123,7 +123,7 @@ func TestDaemonJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if c.DataRoot != "/data" || c.Runtime != "runc" || c.LabelMap()["zone"] != "a" {
+	if c.DataRoot != "/data" || c.ExecRoot != "/run/shoal" || c.LabelMap()["zone"] != "a" {
 		t.Errorf("%+v", c)
 	}
 

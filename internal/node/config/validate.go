@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // maxSocketPathLen is the kernel's limit for the path of a Unix socket.
@@ -181,6 +182,10 @@ func (c *Config) setHostDefaults() error {
 		if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
 			c.CgroupParent = "shoal.slice"
 		}
+	}
+
+	if c.Runtime == "" {
+		c.Runtime, _ = release.Runc.Find()
 	}
 
 	binaries := map[*string]string{

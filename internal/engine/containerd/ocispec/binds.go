@@ -33,7 +33,7 @@ func (b *Builder) bindOptions(m container.MountPoint, o mounttypes.BindOptions) 
 	}
 
 	if m.RW {
-		return append(list, "rw"), nil
+		return list, nil // see privateBind
 	}
 	if o.ReadOnlyNonRecursive && o.ReadOnlyForceRecursive {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument,

@@ -76,7 +76,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 			Destination: "/dev/shm",
 			Type:        "bind",
 			Source:      paths.Shm,
-			Options:     []string{"rbind", "rprivate", "rw"},
+			Options:     privateBind(true),
 		})
 	case !h.IpcMode.IsNone() && !ownDev:
 		list = append(list, specs.Mount{
@@ -92,7 +92,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 			Destination: "/etc/" + name,
 			Type:        "bind",
 			Source:      filepath.Join(paths.Etc, name),
-			Options:     []string{"rbind", "rprivate", accessOption(!h.ReadonlyRootfs)},
+			Options:     privateBind(!h.ReadonlyRootfs),
 		})
 	}
 
@@ -125,7 +125,7 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 				Destination: m.Destination,
 				Type:        "bind",
 				Source:      paths.Volume(i),
-				Options:     []string{"rbind", "rprivate", accessOption(m.RW)},
+				Options:     privateBind(m.RW),
 			})
 			continue
 		}
@@ -190,6 +190,15 @@ func dropReplacedMounts(list []specs.Mount) (kept []specs.Mount) {
 	}
 
 	return kept
+}
+
+// privateBind returns the options of a bind that does not propagate. A writable one has no "rw", for which runc 1.2 and
+// later would drop the restrictions of its source: ro, nosuid, nodev and noexec.
+func privateBind(writable bool) []string {
+	if writable {
+		return []string{"rbind", "rprivate"}
+	}
+	return []string{"rbind", "rprivate", "ro"}
 }
 
 func accessOption(writable bool) string {
