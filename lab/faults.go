@@ -60,13 +60,31 @@ func (l *Lab) signalAndWait(ctx context.Context, n int, s syscall.Signal) error 
 	return err
 }
 
-// Impairment describes a lossy or slow link.
+// Impairment describes a lossy, slow, filtered or narrow link.
 type Impairment struct {
 	// Loss is the percentage of packets dropped at random in each direction.
 	Loss int
 	// Rate limits traffic to the host, in tc's syntax ("4mbit"). Packets that would queue for over 300 ms are
 	// dropped. Empty means unlimited.
 	Rate string
+	// ClosedPort, unless 0, is a UDP port to which nothing reaches the host, as behind a provider's firewall.
+	ClosedPort int
+	// MTU, unless 0, is the size in bytes above which UDP packets vanish in both directions. TCP passes, as on a path
+	// that clamps its MSS.
+	MTU int
+}
+
+// dropMatches returns the nftables matches of the packets that are dropped as they arrive at one end of the link.
+func (imp Impairment) dropMatches(end linkEnd) []string {
+	matches := []string{fmt.Sprintf("numgen random mod 100 < %d", imp.Loss)}
+	if imp.ClosedPort != 0 && end.namespace != fabricNamespace {
+		matches = append(matches, fmt.Sprintf("udp dport %d", imp.ClosedPort))
+	}
+	if imp.MTU != 0 {
+		matches = append(matches, fmt.Sprintf("meta l4proto udp meta length > %d", imp.MTU))
+	}
+
+	return matches
 }
 
 const impairmentTable = "lab_weather"
@@ -76,6 +94,14 @@ type linkEnd struct{ namespace, dev string }
 
 func (h Host) linkEnds() []linkEnd {
 	return []linkEnd{{fabricNamespace, portName(h.Namespace)}, {h.Namespace, "eth0"}}
+}
+
+// maxSegments is the kernel's default for [linkEnd.limitSegments].
+const maxSegments = 65535
+
+// limitSegments sets how many packets this end may pass on as one.
+func (end linkEnd) limitSegments(ctx context.Context, count int) error {
+	return ip(ctx, fmt.Sprintf("-n %s link set %s gso_max_segs %d", end.namespace, end.dev, count))
 }
 
 // ImpairLink degrades the link of host n until [Lab.ClearImpairment] or [Lab.Kill].
@@ -88,10 +114,19 @@ func (l *Lab) ImpairLink(ctx context.Context, n int, imp Impairment) error {
 	for _, end := range h.linkEnds() {
 		table := impairmentTable + "_" + end.dev
 		rules := fmt.Sprintf("add table netdev %[1]s; "+
-			"add chain netdev %[1]s in { type filter hook ingress device %[2]s priority 0; }; "+
-			"add rule netdev %[1]s in numgen random mod 100 < %[3]d drop", table, end.dev, imp.Loss)
+			"add chain netdev %[1]s in { type filter hook ingress device %[2]s priority 0; }", table, end.dev)
+		for _, match := range imp.dropMatches(end) {
+			rules += fmt.Sprintf("; add rule netdev %s in %s drop", table, match)
+		}
+
 		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
 			return err
+		}
+
+		if imp.MTU != 0 { // so that the rule sees packets as they would be on a wire
+			if err := end.limitSegments(ctx, 1); err != nil {
+				return err
+			}
 		}
 	}
 
@@ -115,6 +150,9 @@ func (l *Lab) ClearImpairment(ctx context.Context, n int) error {
 		// Add the table first, because deleting a missing table fails.
 		rules := fmt.Sprintf("add table netdev %[1]s; delete table netdev %[1]s", table)
 		if err := run(ctx, "ip", "netns", "exec", end.namespace, "nft", rules); err != nil {
+			return err
+		}
+		if err := end.limitSegments(ctx, maxSegments); err != nil {
 			return err
 		}
 	}

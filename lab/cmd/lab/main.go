@@ -97,6 +97,7 @@ func commands() []command {
 		{"start", "boot a host with its data, or restart its dead shoald", hostCmd((*lab.Lab).Start, "is up")},
 		{"cut", "cut a host's link", hostCmd((*lab.Lab).Cut, "has no link")},
 		{"heal", "restore a host's link", hostCmd((*lab.Lab).Heal, "has its link")},
+		{"impair", "make a host's link lossy, slow, filtered or narrow; without a flag, whole again", impairCmd},
 		{"shell", "open a shell on a host; 0 is the outside client", shellCmd},
 		{"status", "list the hosts and their state", statusCmd},
 		{"env", "print shell commands that point shoal and docker at a host", envCmd},
@@ -149,6 +150,16 @@ func hostCmd(do func(*lab.Lab, context.Context, int) error, done string) func(*f
 			return nil
 		}
 	}
+}
+
+func impairCmd(fs *flag.FlagSet) action {
+	var imp lab.Impairment
+	fs.IntVar(&imp.Loss, "loss", 0, "percentage of packets to drop")
+	fs.StringVar(&imp.Rate, "rate", "", "limit of the traffic to the host, as in 4mbit")
+	fs.IntVar(&imp.ClosedPort, "close", 0, "UDP port to which nothing reaches the host, as in 4789")
+	fs.IntVar(&imp.MTU, "mtu", 0, "size above which UDP packets vanish, as in 1400")
+	n := fs.Int("node", 1, "number of the host")
+	return func(ctx context.Context, l *lab.Lab) error { return l.ImpairLink(ctx, *n, imp) }
 }
 
 func shellCmd(fs *flag.FlagSet) action {
