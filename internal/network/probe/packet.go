@@ -6,12 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A test packet is IPv4 without options, and UDP. Its payload is the token, the round and padding. Sizes are in bytes,
-// and include the headers, as an MTU does.
+// A test packet is IPv4 without options, and UDP. Its payload is the token, the round, the size and padding. Sizes are
+// in bytes, and include the headers, as an MTU does.
 const (
 	ipSize      = 20
 	headersSize = ipSize + 8
 	roundOffset = headersSize + len(Token{})
+	sizeOffset  = roundOffset + 1
 	// MinSize is the size of the smallest test packet.
 	MinSize = 64
 	maxSize = 65535
@@ -36,30 +37,30 @@ type Arrival struct {
 }
 
 func (p Packet) payload(token Token) []byte {
-	data := make([]byte, p.Size-headersSize)
-	n := copy(data, token[:])
-	data[n] = p.Round
-	return data
+	data := make([]byte, p.Size)
+	copy(data[headersSize:], token[:])
+	data[roundOffset] = p.Round
+	binary.BigEndian.PutUint16(data[sizeOffset:], uint16(p.Size))
+	return data[headersSize:]
 }
 
 // parseArrival reads an IP packet, and reports whether it is a whole test packet with this token. It verifies the
-// checksum unless the packet is trusted.
-func parseArrival(data []byte, token Token, trusted bool) (Arrival, bool) {
+// checksum unless that is unfinished.
+func parseArrival(data []byte, token Token, unfinished bool) (Arrival, bool) {
 	const version4NoOptions = 0x45
 	if len(data) < MinSize || data[0] != version4NoOptions || data[9] != unix.IPPROTO_UDP ||
 		Token(data[headersSize:]) != token {
 		return Arrival{}, false
 	}
 
-	udpSize := int(binary.BigEndian.Uint16(data[ipSize+4:]))
-	if ipSize+udpSize != len(data) {
+	if int(binary.BigEndian.Uint16(data[sizeOffset:])) != len(data) { // cut, or merged with another
 		return Arrival{}, false
 	}
 
 	bare := binary.BigEndian.Uint16(data[ipSize+6:]) == 0
 	return Arrival{
 		Packet:  Packet{Size: len(data), Round: data[roundOffset], Bare: bare},
-		Corrupt: !bare && !trusted && sumUDP(data) != 0xffff,
+		Corrupt: !bare && !unfinished && sumUDP(data) != 0xffff,
 	}, true
 }
 

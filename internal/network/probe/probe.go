@@ -30,6 +30,7 @@ const (
 	MaxPackets = 24
 	// discardPort is the packets' destination (RFC 863). Nothing needs to listen there.
 	discardPort = 9
+	firstTTL    = 64
 	// sendTimeout limits the wait for room in the socket's buffer.
 	sendTimeout = time.Second
 	// watchBuffer, in bytes, holds MaxPackets of any size.
@@ -89,8 +90,9 @@ func (t *Tunnel) Send(ctx context.Context, token Token, packets []Packet) error 
 		return err
 	}
 
-	for _, p := range packets {
-		if err := t.sendPacket(conn, token, p); err != nil {
+	// Each packet gets another TTL, or the receiver's offloads would merge packets of one size.
+	for i, p := range packets {
+		if err := t.sendPacket(conn, token, p, firstTTL+i); err != nil {
 			return fmt.Errorf("sending %d bytes: %w", p.Size, err)
 		}
 	}
@@ -120,7 +122,7 @@ func (t *Tunnel) openSender(ctx context.Context) (*net.UDPConn, error) {
 	return conn.(*net.UDPConn), nil
 }
 
-func (t *Tunnel) sendPacket(conn *net.UDPConn, token Token, p Packet) error {
+func (t *Tunnel) sendPacket(conn *net.UDPConn, token Token, p Packet, ttl int) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return err
@@ -131,7 +133,7 @@ func (t *Tunnel) sendPacket(conn *net.UDPConn, token Token, p Packet) error {
 		noChecksum.value = 1
 	}
 
-	if err := setOptions(raw, noChecksum); err != nil {
+	if err := setOptions(raw, noChecksum, option{unix.IPPROTO_IP, unix.IP_TTL, ttl}); err != nil {
 		return err
 	}
 
@@ -233,7 +235,7 @@ func (w *Watcher) Next() (Arrival, error) {
 			return Arrival{}, errors.Join(err, failed)
 		}
 
-		if a, ok := parseArrival(data[:n], w.token, kernelTrusts(control[:controlSize])); ok {
+		if a, ok := parseArrival(data[:n], w.token, isUnfinished(control[:controlSize])); ok {
 			return a, nil
 		}
 	}
@@ -242,17 +244,18 @@ func (w *Watcher) Next() (Arrival, error) {
 // Close ends the watch, and a call of Next that waits.
 func (w *Watcher) Close() error { return w.socket.Close() }
 
-// kernelTrusts reports whether the kernel accepts a packet without reading its checksum: the network card has verified
-// it, or the packet has never left memory, as on veth and virtio, and its checksum is unfinished. control holds the
-// packet's tpacket_auxdata, which begins with its status; see packet(7).
-func kernelTrusts(control []byte) bool {
+// isUnfinished reports whether a packet has never left memory, as on veth and virtio, so that nobody has filled in its
+// checksum or will read it. control holds its tpacket_auxdata, which begins with its status; see packet(7).
+//
+// TP_STATUS_CSUM_VALID proves nothing here: it is left over from the tunnel's outer packet.
+func isUnfinished(control []byte) bool {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil || len(messages) == 0 || len(messages[0].Data) < 4 {
 		return false
 	}
 
 	status := binary.NativeEndian.Uint32(messages[0].Data)
-	return status&(unix.TP_STATUS_CSUMNOTREADY|unix.TP_STATUS_CSUM_VALID) != 0
+	return status&unix.TP_STATUS_CSUMNOTREADY != 0
 }
 
 // DriverOf returns the driver of an interface in the calling thread's namespace, or "" if it is unknown.

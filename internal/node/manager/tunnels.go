@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/netip"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -17,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/monitor/tunnelcheck"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -28,8 +28,12 @@ const (
 	tunnelCheckBurst = 20
 )
 
-// tunnelCallTimeout is how long a node may take to begin a watch, or to send.
-const tunnelCallTimeout = 4 * time.Second
+const (
+	// tunnelCallTimeout is how long a node may take to begin a watch, or to send.
+	tunnelCallTimeout = 4 * time.Second
+	// tunnelLinkInterval is how often a node without a link is looked for meanwhile.
+	tunnelLinkInterval = 250 * time.Millisecond
+)
 
 // TunnelCheck selects the tunnels for [Manager.CheckTunnels].
 type TunnelCheck struct {
@@ -53,7 +57,7 @@ func (m *Manager) CheckTunnels(ctx context.Context, c TunnelCheck) []shoalapi.Tu
 		all = append(all, tunnelcheck.Node{
 			ID:       n.ID,
 			Name:     control.NodeDisplayName(snap, n.ID),
-			Addr:     dataPathAddr(n),
+			Addr:     n.TunnelAddr(),
 			Obstacle: tunnelObstacle(n, hasMesh || c.WireGuard),
 		})
 		if len(c.NodeIDs) == 0 {
@@ -62,12 +66,6 @@ func (m *Manager) CheckTunnels(ctx context.Context, c TunnelCheck) []shoalapi.Tu
 	}
 
 	return tunnelcheck.Check(ctx, tunnelNodes{m}, tunnelcheck.ChoosePairs(all, chosen, c.Preferred), c.WireGuard)
-}
-
-// dataPathAddr returns the address of a node's tunnels, or the zero address.
-func dataPathAddr(n *cluster.Node) netip.Addr {
-	addr, _ := netip.ParseAddrPort(n.PeerAddr())
-	return addr.Addr().Unmap()
 }
 
 // tunnelObstacle returns a node's [tunnelcheck.Node.Obstacle]. A drained node has none, since it stays on the mesh.
@@ -79,7 +77,7 @@ func tunnelObstacle(n *cluster.Node, hasTunnels bool) string {
 		return fmt.Sprintf("is %s", n.Status.State)
 	case n.FeatureLevel() < cluster.Level4:
 		return "runs an older version of Shoal"
-	case !dataPathAddr(n).IsValid():
+	case !n.TunnelAddr().IsValid():
 		return "has no data path address yet"
 	}
 
@@ -130,7 +128,7 @@ func (t tunnelNodes) call(ctx context.Context, nodeID, path string, r tunnelchec
 	timer := time.AfterFunc(tunnelCallTimeout, func() { cancel(context.DeadlineExceeded) })
 	defer timer.Stop()
 
-	transport, err := t.m.Reach(ctx, nodeID)
+	transport, err := t.awaitLink(ctx, nodeID)
 	if err != nil {
 		return nil, err
 	}
@@ -141,4 +139,14 @@ func (t tunnelNodes) call(ctx context.Context, nodeID, path string, r tunnelchec
 	}
 
 	return body, nil
+}
+
+// awaitLink returns a transport to a node, which may be changing managers, as at the end of an upgrade.
+func (t tunnelNodes) awaitLink(ctx context.Context, nodeID string) (http.RoundTripper, error) {
+	for {
+		transport, err := t.m.Reach(ctx, nodeID)
+		if err == nil || wait.Sleep(ctx, tunnelLinkInterval) != nil {
+			return transport, err
+		}
+	}
 }
