@@ -69,7 +69,7 @@ A machine needs Linux with systemd, and root or sudo. Settings follow its name:
 	f.BoolVar(&u.isNew, "new", false, "Create a swarm even if the current context has one")
 	f.BoolVarP(&u.yes, "yes", "y", false, "Join an existing swarm without confirmation")
 	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
-	f.BoolVar(&u.force, "force", false, forceUsage)
+	f.BoolVar(&u.force, "force", false, "Go on even if checks of the machines or of their tunnels fail")
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
 	return cmd
 }
@@ -91,7 +91,7 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 		return nil
 	}
 
-	for _, step := range []func(context.Context) error{u.install, u.formSwarm, u.finish} {
+	for _, step := range []func(context.Context) error{u.install, u.formSwarm, u.finish, u.checkTunnels} {
 		if err := step(ctx); err != nil {
 			return u.progress().explain(ctx, err, runAgain)
 		}

@@ -90,6 +90,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 		return nil
 	}
 
+	recheckTunnels := u.watchTunnels(ctx, nodes)
 	p := progress{pending: nodeNames(nodes)}
 	for i, n := range nodes {
 		fmt.Fprintf(out, "[%d/%d] %s, %s: %s -> %s\n",
@@ -112,7 +113,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 		u.download.adviseOnClient(out)
 	}
 
-	return nil
+	return recheckTunnels()
 }
 
 // plan returns the nodes to upgrade, in order, after the checks that need no change to any.
