@@ -289,7 +289,7 @@ func (in *installation) packageFile() string {
 }
 
 func (in *installation) preparePackage(ctx context.Context, file io.Reader) error {
-	if err := createFile(in.packageFile(), 0o644, io.LimitReader(file, maxReleaseSize)); err != nil {
+	if err := in.receivePackage(file); err != nil {
 		return fmt.Errorf("receiving the package: %w", err)
 	}
 
