@@ -177,7 +177,7 @@ debian: prereqs build host-programs bin/nfpm images ## systemd, cgroup v2, AppAr
 	@command -v qemu-system-x86_64 >/dev/null && command -v debootstrap >/dev/null || apt-get install -qq --no-install-recommends qemu-system-x86 debootstrap >/dev/null
 	@sh lab/debian/run.sh
 
-from-source: ## go install of a tagged version, and go build in a clone
+from-source: ## go install of a release, and go build in a clone
 	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m
 
 ##@ Measure and record
@@ -216,6 +216,9 @@ packages: build programs bin/shoal-runc-sources.tar bin/nfpm ## .deb, .rpm and a
 	rm -rf dist/out
 	bin/pack -key '$(SIGNING_KEY)' $(TARGETS)
 	@ls -1sh dist/out
+
+reproduce: toolchain ## build the packages twice, in two clones, and compare them
+	@sh dist/reproduce.sh
 
 cross: ## build and vet the client for macOS and Windows
 	@sh dist/cross.sh darwin/arm64 windows/amd64
