@@ -109,11 +109,14 @@ func (lt laptop) killAfter(script, text string) {
 }
 
 func (lt laptop) testGrow() {
-	lt.onMachine(4, `for p in /usr/*bin/runc /usr/local/*bin/runc; do [ ! -e $p ] || mv $p /etc/runc; done`)
-	lt.expect(1, "shoal up -y root@198.18.0.4", "cannot install runc", "Not done: install and join 198.18.0.4")
+	lt.onMachine(4, `printf '#!/bin/sh\necho it is broken >&2; exit 1\n' >/etc/broken; chmod +x /etc/broken
+		mkdir /etc/shoal; echo '{"runtime": "/etc/broken"}' >/etc/shoal/daemon.json`)
+	for range 2 { // the second run has nothing to install
+		lt.expect(1, "shoal up -y root@198.18.0.4", "container: with runc, none starts", "join 198.18.0.4")
+	}
+	lt.onMachine(4, `test -z "$(shoal ps -aq; shoal images -q)"; echo {} >/etc/shoal/daemon.json; systemctl stop shoal`)
 
-	lt.onMachine(4, "mv /etc/runc /usr/sbin; "+laptopDir(lt.Lab)+
-		"/shoal setup --zone d; shoal swarm init --advertise-addr eth0", "is running")
+	lt.onMachine(4, laptopDir(lt.Lab)+"/shoal setup --zone d; shoal swarm init --advertise-addr eth0", "is running")
 	lt.expect(1, "shoal up root@198.18.0.1 root@198.18.0.4", "managed by 198.18.0.4:2377", nothingChanged)
 
 	lt.onMachine(4, "shoal swarm leave --force")
@@ -128,7 +131,17 @@ func (lt laptop) testUpgrade() {
 		lt.version()+" is running again", "Not done: node4, ")
 	lt.waitNodeStatus(1, 4, "Ready", time.Minute)
 
+	const noEgress = `{"Step": "nftables", "NoEgressHook": true}`
+	lt.packNewer("picky", "#!/bin/sh\necho '"+noEgress+"'\n")
+	lt.expect(1, "shoal upgrade --from picky node4", "was not installed", "lacks the egress hook")
+
 	newer := lt.packNewer("newer", "")
+	lt.writeFile("newer-bin/containerd-shim-shoal-v1", []byte("#!/bin/sh\nexit 1\n"))
+	lt.pack(laptopDir(lt.Lab)+"/newer-bin", newer, "shimless")
+	lt.waitHealthy()
+	lt.expect(1, "shoal upgrade --from shimless node4", "cannot run a container", lt.version()+" is running again")
+	lt.waitNodeStatus(1, 4, "Ready", time.Minute)
+
 	lt.run("shoal swarm update --autolock >/dev/null")
 	lt.upgradeUnderLoad(4, 1, 10*requestInterval, "shoal upgrade --from newer", newer)
 	lt.expect(1, "shoal upgrade", "--downgrade", nothingChanged)

@@ -81,12 +81,13 @@ func (t ContainerTrial) tryRuntimes(ctx context.Context) []Finding {
 		case err == nil && slices.Contains(worked, program(used)): // crun leaves some containers to runc
 		case err == nil:
 			worked = append(worked, program(used))
+		case errors.Is(err, errCreate) && isStatus(err, http.StatusBadRequest) && isAlias(info, runtime):
 		case runtime == "crun" && slices.Contains(needed, runtime):
 			problems = append(problems, finding(CheckContainer, Failure, readLog,
 				`with crun, %s; "default-runtime": "runc" in daemon.json does without crun`, err)...)
 		case slices.Contains(needed, runtime):
 			problems = append(problems, finding(CheckContainer, Failure, readLog, "with %s, %s", program(runtime), err)...)
-		case !isStatus(err, http.StatusBadRequest) || !errors.Is(err, errCreate): // else it is only runc's path
+		default:
 			problems = append(problems, finding(CheckContainer, Warning, readLog, "with %s, %s", runtime, err)...)
 		}
 
@@ -112,6 +113,12 @@ func runtimesToTry(info system.Info) (needed, optional []string) {
 	}
 
 	return needed, optional
+}
+
+// isAlias reports whether a runtime may be only the value of "runtime" in daemon.json. That is listed under its own
+// name, but runs as "runc".
+func isAlias(info system.Info, runtime string) bool {
+	return runtime != "runc" && info.Runtimes[runtime].Path == runtime
 }
 
 func (t ContainerTrial) importImage(ctx context.Context) error {

@@ -84,7 +84,7 @@ func TestTryContainer(t *testing.T) {
 	}{
 		{`{"DefaultRuntime": "crun", "Runtimes": {"runc": {"path": "/usr/bin/shoal-runc"}}}`,
 			OK, "ran with shoal-runc and crun;"},
-		{`{"DefaultRuntime": "runc", "Runtimes": {"crun": {}, "/opt/runc": {}}}`, OK, "ran with runc;"},
+		{`{"DefaultRuntime": "/r", "Runtimes": {"crun": {}, "/r": {"path": "/r"}}}`, OK, "ran with runc;"},
 		{`{"DefaultRuntime": "refuses"}`, Failure, "with refuses, none starts: OCI runtime create failed"},
 		{`{"DefaultRuntime": "kills"}`, Failure, "exits at once, with code 159"},
 		{`{"DefaultRuntime": "denies"}`, Failure, "exec fails: exit code 126"},

@@ -3,6 +3,7 @@ package machines
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -39,14 +40,16 @@ func runSetup(ctx context.Context, dockerCLI command.Cli, o setupOptions) error 
 		return setUpLocally(ctx, dockerCLI, o)
 	case o.inContainer:
 		return serveInContainer(ctx)
-	case serveStdio(ctx) != nil:
+	}
+
+	if _, err := serveStdio(ctx); err != nil {
 		return cli.StatusError{StatusCode: 1} // the client has printed it
 	}
 
 	return nil
 }
 
-func serveStdio(ctx context.Context) error {
+func serveStdio(ctx context.Context) (warnings []doctor.Finding, err error) {
 	confirmed := make(chan os.Signal, 1)
 	signal.Notify(confirmed, unix.SignalNum(setup.ConfirmSignal))
 
@@ -57,7 +60,9 @@ func serveStdio(ctx context.Context) error {
 		w.CloseWithError(err)
 	}()
 
-	return setup.ThisMachine(confirmed).Serve(ctx, stream{r, os.Stdout, r.Close})
+	m := setup.ThisMachine(confirmed)
+	err = m.Serve(ctx, stream{r, os.Stdout, r.Close})
+	return m.Warnings(), err
 }
 
 func serveInContainer(ctx context.Context) error {
@@ -71,14 +76,23 @@ func serveInContainer(ctx context.Context) error {
 	}
 	defer errorFile.Close()
 
+	warningsFile, err := os.Create(setup.WarningsFile)
+	if err != nil {
+		return err
+	}
+	defer warningsFile.Close()
+
 	if err := unix.Chroot("."); err != nil {
 		return err
 	}
-	if err := serveStdio(ctx); err != nil {
+
+	warnings, err := serveStdio(ctx)
+	if err != nil {
 		fmt.Fprint(errorFile, err)
 		return cli.StatusError{StatusCode: 1}
 	}
 
+	_ = json.NewEncoder(warningsFile).Encode(warnings) // the installation has succeeded
 	return nil
 }
 
@@ -116,7 +130,7 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 		return downgradeError("this machine", facts.Version, src.version)
 	}
 
-	r := setup.Request{Labels: zoneLabels(o.zone), Timeout: o.timeout}
+	r := setup.Request{Labels: zoneLabels(o.zone), Timeout: o.timeout, Force: o.force}
 	var file io.ReadCloser = http.NoBody
 	if facts.Version != src.version {
 		file, err = src.open(runtime.GOARCH, facts.Format)
@@ -131,6 +145,11 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 
 	if err := m.Install(ctx, r, file); err != nil {
 		return err
+	}
+
+	warnings, _ = splitProblems(m.Warnings(), true)
+	for _, text := range warnings {
+		fmt.Fprintln(streams.Err(), "WARNING:", text)
 	}
 
 	fmt.Fprintf(streams.Out(), "Shoal %s is running.\n", src.version)

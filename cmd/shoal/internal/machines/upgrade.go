@@ -291,5 +291,6 @@ func (u *upgradeRun) upgradeNode(ctx context.Context, n swarm.Node) error {
 		return err
 	}
 
+	in.printWarnings(ctx, u.cli.Err())
 	return setup.Poll(ctx, u.timeout, func(ctx context.Context) error { return in.checkNode(ctx, r.Version) })
 }
