@@ -12,13 +12,13 @@ HOST        = linux/$(shell uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
 CROSS_DIRS  = $(subst /,_,$(filter-out $(HOST),$(filter linux/%,$(TARGETS))))
 CROSS_BUILT = $(foreach dir,$(CROSS_DIRS),$(CARRIED:%=bin/$(dir)/%))
 
-##@ The programs that a release carries
+##@ Releases
 
 .PHONY: programs host-programs licenses
 
-programs: host-programs $(CROSS_BUILT) ## shoal-runc and shoal-restic, for the Linux TARGETS
+programs: host-programs $(CROSS_BUILT) ## shoal-runc and shoal-restic; host-programs for this machine alone
 
-host-programs: toolchain $(CARRIED:%=bin/%) ## only this machine's
+host-programs: toolchain $(CARRIED:%=bin/%)
 
 $(CARRIED:%=bin/%): dist/programs.mk dist/programs.sh
 	@$(CARRY) $(@F) $(notdir $(HOST)) $@

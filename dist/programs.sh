@@ -2,7 +2,7 @@
 # Makes what dist/programs.mk asks for: programs.sh shoal-runc|shoal-restic|licenses|sources GOARCH OUTPUT.
 #
 # Debian's packages come from the machine's own mirror, or from DEBIAN_MIRROR, and are verified by Debian's archive
-# key. They are unpacked, not installed: apt gets a state of its own, and the machine's is not changed.
+# key. They are unpacked, not installed, by an apt with a state of its own, so the machine needs no other architecture.
 set -eu
 what=$1 arch=$2 out=$PWD/$3
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
@@ -152,7 +152,8 @@ make_licenses() {
 	unpack restic
 	unpack_sources_of $(field restic Built-Using | sed 's/([^)]*),*//g')
 	{
-		echo "shoal-restic is Debian's build of restic $RESTIC. These are its licenses, and those of what is linked into it."
+		echo "shoal-restic is Debian's build of restic $(field restic Version). It has these source packages in it:"
+		field restic Built-Using | tr , '\n' | sed 's/^ *\(.*\) (= \(.*\))/\t\1 \2/'
 		section Go "$(go env GOROOT)/LICENSE"
 		copyrights Apache-2.0 MPL-2.0
 	} >"$out/shoal-restic.txt"
@@ -160,7 +161,11 @@ make_licenses() {
 
 # make_sources packs all that it takes to link shoal-runc anew, as the LGPL asks.
 make_sources() {
-	open_archive deb-src
+	open_archive deb deb-src
+	unpack restic
+	grep -qF "restic $(field restic Version)." dist/licenses/shoal-restic.txt ||
+		fail "Debian has built restic anew. Remove bin/shoal-restic and bin/*/shoal-restic, and run: make licenses"
+
 	dir=$work/shoal-runc-sources
 	mkdir "$dir"
 
