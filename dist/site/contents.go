@@ -102,13 +102,17 @@ func readPrograms(archive, platform string) ([]program, error) {
 			return err
 		}
 
-		programs = append(programs, program{
-			name:       path.Base(name),
-			platform:   platform,
-			sha256:     fmt.Sprintf("%x", sha256.Sum256(content)),
-			built:      info.ModTime(),
-			components: listModules(content),
-		})
+		p := program{
+			name:     path.Base(name),
+			platform: platform,
+			sha256:   fmt.Sprintf("%x", sha256.Sum256(content)),
+			built:    info.ModTime(),
+		}
+		if data, err := buildinfo.Read(bytes.NewReader(content)); err == nil { // or else it is not written in Go
+			p.components = listModules(data)
+		}
+
+		programs = append(programs, p)
 		return nil
 	})
 
@@ -187,13 +191,8 @@ func walkZip(archive string, visit func(string, fs.FileInfo, io.Reader) error) e
 	return nil
 }
 
-// listModules returns Go's library and the modules that the linker recorded in a program, if it is one of Go's.
-func listModules(executable []byte) []component {
-	info, err := buildinfo.Read(bytes.NewReader(executable))
-	if err != nil {
-		return nil
-	}
-
+// listModules returns Go's library and the modules that the linker recorded in a program.
+func listModules(info *buildinfo.BuildInfo) []component {
 	goVersion, _, _ := strings.Cut(strings.TrimPrefix(info.GoVersion, "go"), " ")
 	modules := []component{goModule("stdlib", goVersion)}
 	modules[0].license = "BSD-3-Clause"
@@ -202,7 +201,7 @@ func listModules(executable []byte) []component {
 		if m.Replace != nil {
 			m = m.Replace
 		}
-		if m.Sum != "" { // the others are directories of this repository
+		if strings.HasPrefix(m.Version, "v") { // the others are directories of this repository
 			modules = append(modules, goModule(m.Path, m.Version))
 		}
 	}

@@ -40,13 +40,21 @@ fail_writing() {
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
+# clean_up removes whichever of the new and the earlier installation the link does not point to.
 clean_up() {
 	[ -z "$temp" ] || rm -rf "$temp"
 	[ -n "$fresh" ] || return 0
 
 	rm -f "$link.$$"
-	[ "$(readlink "$link")" = "$fresh/shoal/shoal" ] || rm -rf "$fresh"
-	rmdir "$store" 2>/dev/null || true
+	if [ "$(readlink "$link")" != "$fresh/shoal/shoal" ]; then
+		rm -rf "$fresh"
+		rmdir "$store" 2>/dev/null || true
+		return 0
+	fi
+
+	# What is over a day old was left by a run that was killed. What is younger may belong to one that goes on.
+	[ -z "$previous" ] || rm -rf "$previous"
+	find "$store" -mindepth 1 -maxdepth 1 -mtime +0 ! -name "${fresh##*/}" -exec rm -rf {} +
 }
 
 find_system() {
@@ -87,8 +95,9 @@ find_installation() {
 
 	target=$(readlink "$link") || true
 	name=$(basename "${target%/shoal/shoal}")
-	[ "$target" = "$store/$name/shoal/shoal" ] ||
+	if [ "$target" != "$store/$name/shoal/shoal" ] || ! is_version "${name%.*}"; then
 		fail "$link was not installed by this script." 'Remove it, or name another place in SHOAL_PREFIX.'
+	fi
 
 	previous=$store/$name
 	installed=$("$link" --version 2>/dev/null | awk '{ print $3; exit }')
@@ -103,8 +112,10 @@ download() (
 	url=$site/$(printf '%s\n' "$1" | awk '{ gsub(/\+/, "%2B"); print }')
 	if has curl; then
 		curl -fsSL --proto-redir "=https,${site%%:*}" --connect-timeout 60 --speed-time 60 -o "$temp/$2" "$url"
-	else
+	elif wget --version >/dev/null 2>&1; then
 		wget -q -T 60 -t 2 -O "$temp/$2" "$url"
+	else
+		wget -q -O "$temp/$2" "$url" # BusyBox's, of which some builds crash on -T
 	fi
 )
 
@@ -125,7 +136,7 @@ is_version() {
 # find_latest sets version. The file is not signed, so it may not lead back to a release with known faults.
 find_latest() {
 	download @LATEST@ latest $max_list || fail_writing "$temp" "cannot download $site/@LATEST@." \
-		'A site that has only pre-releases needs a version: sh -s -- VERSION'
+		'Check the network. A site with only pre-releases needs: sh -s -- VERSION'
 
 	version=$(cat "$temp/latest")
 	if ! is_version "$version" || [ "${version#*[-+]}" != "$version" ]; then
@@ -178,10 +189,6 @@ install_bundle() {
 
 	{ ln -sf "$fresh/shoal/shoal" "$link.$$" && mv -f "$link.$$" "$link"; } ||
 		fail_writing "$prefix/bin" "cannot write $link." 'Name a place of your own in SHOAL_PREFIX.'
-
-	# What is over a day old was left by a run that was killed. What is younger may belong to one that goes on.
-	[ -z "$previous" ] || rm -rf "$previous" || true
-	find "$store" -mindepth 1 -maxdepth 1 -mtime +0 ! -name "${fresh##*/}" -exec rm -rf {} + || true
 }
 
 explain_path() {

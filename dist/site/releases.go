@@ -79,6 +79,15 @@ func (s Site) readPublished() (map[string]releaseDir, error) {
 		all[r.version] = r
 	}
 
+	// Without this, an incomplete copy of the site would take every user back.
+	latestFile := filepath.Join(s.Dir, release.LatestFile)
+	if text, err := os.ReadFile(latestFile); err == nil {
+		if latest := strings.TrimSpace(string(text)); all[latest].version == "" {
+			return nil, fmt.Errorf("the latest release, %s, is not in %s\nRestore it or, to withdraw it, remove %s too",
+				latest, dir, latestFile)
+		}
+	}
+
 	return all, nil
 }
 

@@ -181,10 +181,11 @@ func (s Site) indexApt(ctx context.Context, dir string, c channel) error {
 	return s.signIndex(ctx, "--clearsign", filepath.Join(suite, "InRelease"), unsigned)
 }
 
+// dnfConfig names a key on the machine. Given an address, `dnf -y` would trust whatever key it finds there one day.
 const dnfConfig = `[%s]
 name=Shoal (%s)
 baseurl=%[3]s/%[2]s
-gpgkey=%[3]s/%[4]s
+gpgkey=file:///etc/pki/rpm-gpg/RPM-GPG-KEY-shoal
 gpgcheck=1
 repo_gpgcheck=1
 metadata_expire=6h
@@ -217,7 +218,7 @@ func (s Site) stageRPM(ctx context.Context, staging string, all map[string]relea
 			return err
 		}
 
-		config := fmt.Sprintf(dnfConfig, c.id, c.name, s.Publisher.Site+"/"+rpmDir, publicKeyFile)
+		config := fmt.Sprintf(dnfConfig, c.id, c.name, s.Publisher.Site+"/"+rpmDir)
 		if err := writeFile(filepath.Join(staging, rpmDir, c.id+".repo"), config); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -67,8 +68,11 @@ func (s Site) describeRelease(r releaseDir) ([]byte, error) {
 	for _, p := range programs {
 		described := describeProgram(p, r.version)
 		doc.add(root.PackageSPDXIdentifier, spdx.RelationshipContains, described)
-		for _, c := range p.components {
-			doc.add(described.PackageSPDXIdentifier, spdx.RelationshipContains, describeComponent(c))
+		for i, c := range p.components {
+			// carried.txt and the build data may name the same one, and only the first knows its license.
+			if !slices.ContainsFunc(p.components[:i], func(other component) bool { return other.purl == c.purl }) {
+				doc.add(described.PackageSPDXIdentifier, spdx.RelationshipContains, describeComponent(c))
+			}
 		}
 	}
 

@@ -43,7 +43,13 @@ func New(t testing.TB) *Server {
 	s.ConsoleLockFile = filepath.Join(temp, "package-lock.json")
 	must(t, os.WriteFile(s.ConsoleLockFile, []byte("{}"), 0o644))
 
-	server := httptest.NewServer(http.FileServer(http.Dir(s.Dir)))
+	files := http.FileServer(http.Dir(s.Dir))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// Clients tell a file's versions apart by whole seconds, and a test publishes faster.
+		r.Header.Del("If-Modified-Since")
+		r.Header.Del("Range")
+		files.ServeHTTP(w, r)
+	}))
 	t.Cleanup(server.Close)
 	s.Publisher.Site = server.URL
 
@@ -84,6 +90,7 @@ func (s *Server) AddOpenPGPKey(t testing.TB) {
 		s.GnuPGHome = home
 		t.Cleanup(func() {
 			_ = exec.Command("gpgconf", "--homedir", home, "--kill", "gpg-agent").Run()
+			_ = exec.Command("gpgconf", "--homedir", home, "--remove-socketdir").Run()
 			_ = os.RemoveAll(home)
 		})
 	}
