@@ -14,9 +14,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// zstdWindow lets a program refer to what it shares with those before it. Unpacking takes as much memory, and the zstd
-// command refuses more than 128 MiB.
-const zstdWindow = 128 << 20
+// zstdWindow lets a program refer to what it shares with those before it. Unpacking takes as much memory, on machines
+// that may have little; twice the window would save only 3%.
+const zstdWindow = 64 << 20
 
 // writeArchive writes entries to file, which is a .zip, .tar.gz or .tar.zst. It leaves no partial file.
 func (p *packer) writeArchive(file string, entries []entry) (err error) {

@@ -41,7 +41,7 @@ func shell(t *testing.T, dir, script string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// newFakePacker returns a packer of fake programs. The lab tests the formats that need nfpm.
+// newFakePacker returns a packer of fake programs, for the formats that need no nfpm.
 func newFakePacker(t *testing.T) *packer {
 	t.Helper()
 	p, err := parseCommandLine([]string{"-bin", t.TempDir(), "-out", t.TempDir(),
