@@ -175,11 +175,12 @@ func (d *download) adviseOnClient(out io.Writer) {
 	fmt.Fprintf(out, "This client is still %s, and so is what `shoal up` installs.\n", release.Version())
 	if runtime.GOOS == "windows" {
 		bundle := release.ClientFileName(d.source.version, runtime.GOOS, runtime.GOARCH)
-		fmt.Fprintf(out, "Unpack this over it: %s\n", d.publisher.FileURL(d.source.version, bundle))
+		fmt.Fprintf(out, "To replace it, unpack:\n    %s\n", d.publisher.FileURL(d.source.version, bundle))
 		return
 	}
 
-	fmt.Fprintf(out, "Update it: curl -fsSL %s/install.sh | sh\n", d.publisher.Site)
+	fmt.Fprintf(out, "To replace it, run:\n    curl -fsSL %s/install.sh | sh -s -- %s\n",
+		d.publisher.Site, d.source.version)
 }
 
 // isNodesClient reports whether this client came with a daemon, and so is replaced together with that.

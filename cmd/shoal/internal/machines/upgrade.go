@@ -110,7 +110,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 
 	if !u.dryRun {
 		fmt.Fprintf(out, "Upgraded %s to %s.\n", text.Count(len(nodes), "node"), u.source.version)
-		u.download.adviseOnClient(out)
+		defer u.download.adviseOnClient(out) // after the line about the tunnels
 	}
 
 	return recheckTunnels()
@@ -141,8 +141,8 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 	}
 
 	for _, n := range nodes {
-		if err := u.provideArchive(ctx, goArch(n.Description.Platform.Architecture)); err != nil {
-			return nil, errorOn(nodeName(n), err)
+		if err := u.provideArchive(ctx, n); err != nil {
+			return nil, err
 		}
 	}
 
@@ -164,12 +164,13 @@ func (u *upgradeRun) chooseRelease(ctx context.Context) (err error) {
 	return err
 }
 
-// provideArchive makes sure that the source has a sound archive for an architecture. A dry run downloads none.
-func (u *upgradeRun) provideArchive(ctx context.Context, arch string) error {
+// provideArchive makes sure that the source has a sound archive for a node. A dry run downloads none.
+func (u *upgradeRun) provideArchive(ctx context.Context, n swarm.Node) error {
+	arch := goArch(n.Description.Platform.Architecture)
 	switch {
 	case u.download == nil:
 		_, err := u.source.locate(arch, release.Archive)
-		return err
+		return errorOn(nodeName(n), err)
 	case u.dryRun:
 		return u.download.checkOffered(arch)
 	}
