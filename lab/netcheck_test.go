@@ -63,8 +63,8 @@ func (tl *testLab) checkNetworks() {
 // errCannotCheck means that a host is not a manager or has no quorum.
 var errCannotCheck = errors.New("it cannot say")
 
-// TestNetworkCheck checks that outside damage to a host's network is reported and repaired, and that an unresponsive
-// host is reported.
+// TestNetworkCheck checks that outside damage to a host's network is reported and repaired, and that a broken
+// tunnel and an unresponsive host are reported.
 func TestNetworkCheck(t *testing.T) {
 	tl := newTestLab(t, 2)
 	tl.createSwarm(2, 1)
@@ -88,6 +88,7 @@ func TestNetworkCheck(t *testing.T) {
 	}
 
 	tl.wantRefusal(1, []string{"network gone not found"}, "network", "check", "gone")
+	tl.checkTunnelFaults()
 
 	// Retry, because the daemon's own repair, every 5 s, may come first.
 	tl.waitFor(30*time.Second, "a ruleset that was flushed is named", func(ctx context.Context) error {

@@ -1,0 +1,61 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// checkTunnelFaults checks that `shoal doctor` finds a closed port and a narrow path between the manager on host 1
+// and the worker on host 2.
+func (tl *testLab) checkTunnelFaults() {
+	wantFinding := func(n int, want string) {
+		tl.t.Helper()
+		tl.waitFor(time.Minute, want, func(context.Context) error {
+			// Other checks decide the exit code too.
+			out, _ := tl.tryShoal(n, "doctor", "--format", "{{.Check}} {{.Level}}: {{.Found}}; {{.Remedy}}")
+			if !strings.Contains(out, want) {
+				return fmt.Errorf("doctor says:\n%s", out)
+			}
+
+			return nil
+		})
+	}
+
+	wantFinding(2, "tunnel node1 ok: 1450 bytes arrive both ways")
+
+	tl.check(tl.ImpairLink(tl.t.Context(), 2, lab.Impairment{ClosedPort: 4789}))
+	wantFinding(1, "tunnel node2 failure: no packet arrives from node1 to node2; open 4789/udp")
+
+	tl.check(tl.ImpairLink(tl.t.Context(), 2, lab.Impairment{MTU: 1400}))
+	wantFinding(1, "the path carries 1400 with the tunnel's headers; lower the MTU on both; ip link set eth0 mtu 1400")
+
+	tl.check(tl.ClearImpairment(tl.t.Context(), 2))
+}
+
+// TestUpTriesTheTunnels checks that `shoal up` fails while traffic between the machines is lost, and that the command
+// which it prints mends a narrow path.
+func TestUpTriesTheTunnels(t *testing.T) {
+	const up = "shoal up root@198.18.0.1 root@198.18.0.2"
+	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootBare(2)
+
+	lt.check(lt.ImpairLink(t.Context(), 2, lab.Impairment{ClosedPort: 4789}))
+	lt.expect(1, up, `context "198.18.0.1"`, "no packet arrives from node1 to node2", "run the same command again")
+	lt.run(up+" --force", "WARNING for the tunnels")
+
+	// The upgrade has not closed the port.
+	lt.packNewer("newer", "")
+	lt.run("shoal upgrade --from newer", "Upgraded 2 nodes", "WARNING for the tunnels")
+
+	const remedy = "ip link set eth0 mtu 1400"
+	lt.check(lt.ImpairLink(t.Context(), 2, lab.Impairment{MTU: 1400}))
+	lt.expect(1, up, "run: "+remedy)
+
+	lt.onMachine(1, remedy)
+	lt.onMachine(2, remedy)
+	lt.run(up, "Full-sized packets pass both ways through 1 tunnel.")
+}
