@@ -3,7 +3,9 @@ package firewall
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os/exec"
 	"regexp"
 )
 
@@ -35,10 +37,13 @@ type ownRule struct {
 	handle int
 }
 
-// Read lists the host's rules with nft.
+// Read lists the host's rules with nft. A host without that program has none, or the error is a [*NoNftError].
 func Read(ctx context.Context, nft Nft) (*Ruleset, error) {
 	// -t omits the elements of named sets, which may hold millions of addresses.
 	out, err := nft(ctx, "", "-j", "-t", "list", "ruleset")
+	if errors.Is(err, exec.ErrNotFound) {
+		return &Ruleset{}, checkUnfiltered()
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list the host's packet filter: %w", err)
 	}

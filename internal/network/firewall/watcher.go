@@ -2,6 +2,7 @@ package firewall
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -35,6 +36,7 @@ type Watcher struct {
 	upToDate  bool // obstacles was computed at gen, in the current mode
 	gen       uint32
 	obstacles []Obstacle
+	unread    *NoNftError // why the last scan saw nothing, or nil
 }
 
 // NewWatcher returns a [Watcher] that does nothing until [Watcher.Run] is called.
@@ -72,9 +74,28 @@ func (w *Watcher) lastObstacles() []Obstacle {
 	return slices.Clone(w.obstacles)
 }
 
+// suspicion returns why the rules are unknown, if they drop by default or the user has asked to open them.
+func (w *Watcher) suspicion() *NoNftError {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if w.unread != nil && (w.manage || w.unread.DropsForwarded) {
+		return w.unread
+	}
+	return nil
+}
+
 // Warning describes the obstacle that drops the most kinds of traffic, with its remedy. It ignores obstacles that are
-// only [Obstacle.Possible], and returns "" if there is no other.
+// only [Obstacle.Possible], and returns "" if there is no other. Without nft, it asks for that if an obstacle is
+// likely.
 func (w *Watcher) Warning() string {
+	if unread := w.suspicion(); unread != nil {
+		return unread.Error() + "; install the package nftables"
+	}
+
 	var worst Obstacle
 	for _, o := range w.lastObstacles() {
 		if !o.Possible && len(o.What) > len(worst.What) {
@@ -132,6 +153,9 @@ func (w *Watcher) refresh(ctx context.Context) error {
 
 	traffic := w.cfg.Traffic()
 	rules, err := Read(ctx, w.cfg.Nft)
+	w.mu.Lock()
+	w.unread, _ = errors.AsType[*NoNftError](err)
+	w.mu.Unlock()
 	if err != nil {
 		return err
 	}
