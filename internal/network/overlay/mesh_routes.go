@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -86,20 +87,17 @@ func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
 		return err
 	}
 
-	found := false
-	for _, r := range rules {
-		if !found && k.isReplyRule(r) {
-			found = true
-		} else if err := k.nl.RuleDel(&r); err != nil {
-			return fmt.Errorf("remove rule %v: %w", r, err)
-		}
+	// The right rule comes before the others go, so that replies always have one.
+	if i := slices.IndexFunc(rules, k.isReplyRule); i >= 0 {
+		rules = slices.Delete(rules, i, i+1)
+	} else if err := k.nl.RuleAdd(k.replyRule(f)); err != nil {
+		return fmt.Errorf("add routing rule for replies: %w", err)
 	}
 
-	if found {
-		return nil
-	}
-	if err := k.nl.RuleAdd(k.replyRule(f)); err != nil {
-		return fmt.Errorf("add routing rule for replies: %w", err)
+	for _, r := range rules {
+		if err := k.nl.RuleDel(&r); err != nil {
+			return fmt.Errorf("remove rule %v: %w", r, err)
+		}
 	}
 
 	return nil
@@ -256,12 +254,13 @@ func (k *Kernel) replyRule(f network.Family) *netlink.Rule {
 	r.Mark = balance.MarkBase
 	r.Mask = &mask
 	r.IifName = k.cfg.BridgeName
+	r.Protocol = unix.RTPROT_KERNEL // systemd-networkd deletes all other rules that are not its own
 	return r
 }
 
 func (k *Kernel) isReplyRule(r netlink.Rule) bool {
 	w := k.replyRule(network.Family(r.Family))
-	return r.Priority == w.Priority && r.Table == w.Table &&
+	return r.Priority == w.Priority && r.Table == w.Table && r.Protocol == w.Protocol &&
 		r.Mark == w.Mark && r.Mask != nil && *r.Mask == *w.Mask && r.IifName == w.IifName
 }
 
