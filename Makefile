@@ -128,7 +128,7 @@ FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
 
-test-long: test-tools bin/released ## every test at its full size; RUN=TestChurn picks one
+test-long: test-tools bin/released bin/old-nft ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -run '$(value RUN)'
 
@@ -306,6 +306,17 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus:
 	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
 	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
 	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql -exec rm -r {} +
+	mv $@.tmp $@
+
+# Debian 11's nft, the oldest that must be able to list Shoal's rules.
+OLD_APT = apt-get -qq -o Dir::Etc::SourceList=$$PWD/list -o Dir::Etc::SourceParts=- -o Dir::State::Lists=$$PWD/lists \
+	-o Dir::State::Status=/dev/null -o Dir::Cache=$$PWD/lists -o APT::Sandbox::User=$$(id -un)
+OLD_MIRROR = http://deb.debian.org/debian
+bin/old-nft:
+	rm -rf $@.tmp && mkdir -p $@.tmp/lists/partial
+	echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(OLD_MIRROR) bullseye main' >$@.tmp/list
+	cd $@.tmp && $(OLD_APT) update && $(OLD_APT) download nftables libnftables1 libnftnl11
+	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm -r *.deb list lists
 	mv $@.tmp $@
 
 # The last release, from which the long tests upgrade. It gets today's versions of the modules that a proxy may refuse.

@@ -5,20 +5,21 @@
 // The package owns the tables "ip shoal", "ip6 shoal" and "netdev shoal", and the conntrack entries of UDP flows to
 // published ports. It never touches other tables. Links and routes belong to package overlay.
 //
-// The full ruleset is rendered as text and loaded with nft. Later changes go over netlink. Each is one transaction,
-// so no packet sees a partial update. Established connections live in conntrack and are unaffected.
+// The full ruleset, and each later difference, goes to the kernel through netlink as one transaction, so no packet sees
+// a partial update. Established connections live in conntrack and are unaffected.
+//
+// Read sets.go for the data that the rules look up, host.go for the rules of every host, and mesh.go and chains.go for
+// those of the routing mesh. elements.go derives the data from a [State], and write.go assembles the transactions.
 package balance
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"sync"
 
-	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
@@ -72,6 +73,8 @@ type State struct {
 	Mesh *network.Ingress
 	// Mesh6 is its IPv6 side, or nil; see [network.Ingress.IPv6].
 	Mesh6 *network.Ingress
+	// Self is this node's address on Mesh.
+	Self netip.Addr
 }
 
 // Bridge describes the bridge of a local network.
@@ -129,10 +132,10 @@ type Config struct {
 // Table is the ruleset of one network namespace. Its methods are safe for concurrent use.
 type Table struct {
 	cfg  Config
-	conn *nftables.Conn
 	ipv6 bool // whether the kernel has IPv6
 
-	mu sync.Mutex
+	mu   sync.Mutex
+	conn *ruleset.Conn
 	// have is the last applied state, or nil if the kernel's state is unknown.
 	have *State
 	// baseline detects foreign changes to our tables since have was applied.
@@ -141,33 +144,31 @@ type Table struct {
 
 // Open connects to the kernel and changes nothing.
 func Open(cfg Config) (*Table, error) {
-	conn, err := ruleset.Connect(cfg.NetNS)
+	t := &Table{cfg: cfg}
+	err := cfg.NetNS.Do(func() (err error) { t.ipv6, err = hasIPv6(); return err })
 	if err != nil {
-		return nil, fmt.Errorf("open nftables: %w", err)
+		return nil, err
 	}
 
-	t := &Table{cfg: cfg, conn: conn}
-	if err := cfg.NetNS.Do(func() (err error) { t.ipv6, err = hasIPv6(); return err }); err != nil {
-		return nil, errors.Join(err, t.Close())
+	t.conn, err = ruleset.Connect(cfg.NetNS)
+	if err != nil {
+		return nil, err
 	}
 
 	return t, nil
 }
 
 // Close closes the netlink connection and leaves the ruleset in place.
-func (t *Table) Close() error { return t.conn.CloseLasting() }
+func (t *Table) Close() error {
+	t.conn.Close()
+	return nil
+}
 
 // HasMesh reports whether the kernel has our ruleset with a routing mesh, for example from before a restart.
-func (t *Table) HasMesh() (bool, error) { return t.hasChain(ip4, "mesh-in") }
-
-func (t *Table) hasChain(f family, name string) (bool, error) {
-	chains, err := t.conn.ListChainsOfTableFamily(f.nft)
-	if err != nil {
-		return false, fmt.Errorf("list nftables: %w", err)
-	}
-	return slices.ContainsFunc(chains, func(c *nftables.Chain) bool {
-		return c.Table.Name == tableName && c.Name == name
-	}), nil
+func (t *Table) HasMesh() (bool, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conn.HasChain(ip4.table(), "mesh-in")
 }
 
 // ApplyHostRules replaces the bridges and published ports in the previous daemon's ruleset, and leaves its routing
@@ -177,16 +178,11 @@ func (t *Table) ApplyHostRules(ctx context.Context, s State) error {
 	defer t.mu.Unlock()
 
 	t.have = nil
-	ipv6 := false
-	if t.ipv6 {
-		var err error
-		ipv6, err = t.hasChain(ip6, "networks-in")
-		if err != nil {
-			return err
-		}
+	b, err := t.hostUpdate(s)
+	if err != nil {
+		return err
 	}
-
-	if err := t.runNft(ctx, renderHostUpdate(s, ipv6)); err != nil {
+	if err := t.commit(ctx, b); err != nil {
 		return err
 	}
 
@@ -263,13 +259,36 @@ func (t *Table) Remove(ctx context.Context) error {
 	defer t.mu.Unlock()
 
 	t.have = nil
-	return t.runNft(ctx, renderDelete(t.ipv6))
+	return t.commit(ctx, t.removal())
+}
+
+// commit applies a batch unless ctx is done. The kernel cannot be interrupted once it has begun.
+func (t *Table) commit(ctx context.Context, b *ruleset.Batch) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+
+	err := t.conn.Commit(b)
+	refused, ok := errors.AsType[*ruleset.RefusedError](err)
+	if ok && refused.Verb == ruleset.AddChain && refused.Family == tunnelTable.Family && refused.Err == unix.EOPNOTSUPP {
+		return ErrNoEgressHook
+	}
+
+	return err
+}
+
+// tables lists the tables that we may have. It omits IPv6 on a kernel that may not know that family.
+func (t *Table) tables() []ruleset.Table {
+	if t.ipv6 {
+		return []ruleset.Table{ip4.table(), tunnelTable, ip6.table()}
+	}
+	return []ruleset.Table{ip4.table(), tunnelTable}
 }
 
 // replace rewrites the whole ruleset in one transaction.
 func (t *Table) replace(ctx context.Context, want State) error {
 	t.have = nil
-	if err := t.runNft(ctx, render(want, t.ipv6)); err != nil {
+	if err := t.commit(ctx, t.replacement(want)); err != nil {
 		return err
 	}
 	if err := t.cfg.NetNS.Do(func() error { return t.baseline.RecordWithDigest(t.tables()) }); err != nil {
@@ -291,15 +310,13 @@ func (t *Table) update(old, want State) error {
 		return err
 	})
 	if err == nil && ok {
-		var changed bool
-		changed, err = t.writeDiff(old, want)
-		if err != nil {
-			return err
-		}
-
-		if !changed { // the difference does not affect the ruleset
+		b := difference(old, want)
+		if b.IsEmpty() { // the difference does not affect the ruleset
 			t.have = &want
 			return nil
+		}
+		if err := t.conn.Commit(b); err != nil {
+			return err
 		}
 
 		err = t.cfg.NetNS.Do(func() (err error) {

@@ -85,6 +85,7 @@ func joined(s State, subnet, subnet6, underlay string, encrypted bool) State {
 	}
 
 	s.MTU, s.TunnelPort, s.Mesh, s.Mesh6 = 1450, 4790, m, m.IPv6()
+	s.Self = m.Nodes[1].Addr
 	return s
 }
 
@@ -126,6 +127,7 @@ func TestRulesAreTheOracles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			oracle, h := newHost(t), newHost(t)
 			oracle.load(render(s))
+			oracle.load(renderChanges(s))
 			h.apply(s)
 			compare(t, oracle.list(), h.list())
 		})
@@ -193,6 +195,7 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 		h := newHost(t)
 		h.load(render(before))
 		h.must(h.ApplyHostRules(t.Context(), starting))
+		h.load(renderChanges(after))
 		compare(t, want, h.list())
 
 		h.apply(after)

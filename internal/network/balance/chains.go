@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/rule"
 )
 
 // portChain balances the published ports of one service and protocol. They share it because the kernel's time to load
@@ -83,16 +84,61 @@ func (c *portChain) slots() []netip.Addr {
 }
 
 // listenAddrs reports whether the ports are restricted to specific host addresses, and returns the ones in family f.
-func (c *portChain) listenAddrs(f network.Family) (addrs []string, restricted bool) {
+func (c *portChain) listenAddrs(f network.Family) (addrs []netip.Prefix, restricted bool) {
 	if !c.Publishing.IsRestricted() {
 		return nil, false
 	}
 
 	for _, p := range c.Publishing.At {
 		if network.FamilyOf(p.Addr()) == f {
-			addrs = append(addrs, p.String())
+			addrs = append(addrs, p)
 		}
 	}
 
 	return addrs, true
+}
+
+// portRules returns the rules of a chain of published ports. They pick a task at random, or by a hash of the source.
+func (w writer) portRules(c *portChain) (rules []rule.Rule) {
+	switch addrs, restricted := c.listenAddrs(w.IP); {
+	case len(addrs) > 0:
+		rules = append(rules, rule.Rule{w.Dest().NotIn(w.Subnets(w.Family, addrs...)), rule.Return})
+	case restricted: // to addresses of the other family
+		rules = append(rules, rule.Rule{rule.Return})
+	}
+
+	return append(rules,
+		rule.Rule{rule.Protocol.Is([]byte{protocols[c.Protocol]}), w.DNAT(rule.Join(w.pickTask(c), w.targetPort(c)))},
+		// This catches a packet that is in the chain during an update, when the kernel may already have emptied the
+		// old map. The client retransmits it. Otherwise it would reach a closed port of the host and be refused.
+		rule.Rule{rule.Drop})
+}
+
+// pickTask returns the address of the task that gets a new connection.
+func (w writer) pickTask(c *portChain) rule.Field {
+	var slots []rule.Element
+	for i, addr := range c.slots() {
+		slots = append(slots, rule.Element{Key: rule.Number(uint32(i)), Value: addr.AsSlice()})
+	}
+
+	slot := rule.Random(len(slots))
+	if c.isSticky() {
+		slot = w.StickySlot()
+	}
+
+	return slot.Map(w.Literal(rule.Set{Key: rule.TypeNumber, Value: w.Addr}, slots))
+}
+
+// targetPort returns the port in the task.
+func (w writer) targetPort(c *portChain) rule.Field {
+	if len(c.ports) == 1 {
+		return rule.Constant(rule.Port(c.ports[0].target))
+	}
+
+	targets := make([]rule.Element, len(c.ports))
+	for i, p := range c.ports {
+		targets[i] = rule.Element{Key: rule.Port(p.published), Value: rule.Port(p.target)}
+	}
+
+	return rule.DestPort.Map(w.Literal(rule.Set{Key: rule.TypePort, Value: rule.TypePort}, targets))
 }

@@ -1,19 +1,15 @@
 package balance
 
 import (
-	"fmt"
 	"net/netip"
-
-	"github.com/google/nftables"
+	"slices"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/rule"
 )
 
-// connectionsSet counts new mesh connections per local task address.
-const connectionsSet = "connections"
-
 // Connections returns the number of connections that the routing mesh has opened to each local task, by mesh address.
-// A counter restarts when the ruleset is rewritten and after ten idle minutes. The map is nil outside a swarm.
+// A counter restarts after ten idle minutes. The map is nil outside a swarm.
 func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -24,22 +20,34 @@ func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 
 	out := map[netip.Addr]uint64{}
 	for _, f := range t.have.families() {
-		m := t.have.mesh(f.Family)
+		m := t.have.mesh(f.IP)
 		if m == nil {
 			continue
 		}
 
-		all, err := t.conn.GetSetElements(&nftables.Set{Table: f.table(), Name: connectionsSet, KeyType: f.addrType})
+		all, err := t.conn.Elements(f.table(), f.connections)
 		if err != nil {
-			return nil, fmt.Errorf("read the counters of nftables: %w", err)
+			return nil, err
 		}
 
 		for _, e := range all {
-			if addr, ok := netip.AddrFromSlice(e.Key); ok && e.Counter != nil {
-				out[network.MapToSubnet(addr, m.Subnet, t.have.Mesh.Subnet)] += e.Counter.Packets
+			if addr, ok := netip.AddrFromSlice(e.Key); ok {
+				out[network.MapToSubnet(addr, m.Subnet, t.have.Mesh.Subnet)] += e.Packets
 			}
 		}
 	}
 
 	return out, nil
+}
+
+// countersToKeep returns the kernel's counters of connections, for the ruleset that replaces its present one. They
+// must never keep that from loading, so it leaves out what it cannot read and what the new set would refuse.
+func (t *Table) countersToKeep(f *family) []rule.Element {
+	set := f.connections
+	all, _ := t.conn.Elements(f.table(), set) // the first ruleset has no predecessor
+
+	all = slices.DeleteFunc(all, func(e rule.Element) bool {
+		return len(e.Key) != int(set.Key.Size) || e.Packets == 0 || e.Expires == 0 || e.Expires > set.Timeout
+	})
+	return all[:min(len(all), int(set.Dynamic))]
 }

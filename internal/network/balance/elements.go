@@ -166,7 +166,7 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 func sameRules(a, b State) bool {
 	for _, f := range network.Families {
 		m, n := a.mesh(f), b.mesh(f)
-		if (m == nil) != (n == nil) || m != nil && (m.Subnet != n.Subnet || a.MTU != b.MTU) {
+		if (m == nil) != (n == nil) || m != nil && (m.Subnet != n.Subnet || a.MTU != b.MTU || a.Self != b.Self) {
 			return false
 		}
 	}

@@ -3,75 +3,66 @@ package balance
 import (
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
 	"slices"
-	"strings"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/rule"
+	"shoal.dev/shoal/internal/network/ruleset"
 )
+
+// tableName is the name of all our tables.
+const tableName = "shoal"
 
 // family holds the parts of the ruleset that differ between IPv4 and IPv6.
 type family struct {
-	network.Family
-	nft          nftables.TableFamily
-	ip           string // nft keyword: ip or ip6
-	addrTypeName string
-	loopback     string
-	// matchLocal matches the host's connections to itself. It excludes ::1, because the kernel would drop a
+	rule.Family
+	sets
+
+	loopback netip.Prefix
+	// toItself holds for the host's connections to itself. It excludes ::1, because the kernel would drop a
 	// container's reply. The connection is refused at once instead, and clients of localhost fall back to 127.0.0.1.
-	matchLocal string
-	linkScope  string // multicast, which neighbor discovery needs, and link-local addresses
+	toItself  rule.Part
+	linkScope []netip.Prefix // multicast, which neighbor discovery needs, and link-local addresses
 	// tcpOverhead is the size of the IP and TCP headers in bytes: the MTU minus the MSS.
 	tcpOverhead int
-	addrType    nftables.SetDatatype
-	dstOffset   uint32 // byte offset of the destination address (RFC 791, RFC 8200)
-	natFamily   uint32
 }
 
 var (
-	ip4 = family{
-		Family:       network.IPv4,
-		nft:          nftables.TableFamilyIPv4,
-		ip:           "ip",
-		addrTypeName: "ipv4_addr",
-		loopback:     "127.0.0.0/8",
-		matchLocal:   "fib daddr type local",
-		linkScope:    "{ 224.0.0.0/4, 255.255.255.255, 169.254.0.0/16 }",
-		tcpOverhead:  40,
-		addrType:     nftables.TypeIPAddr,
-		dstOffset:    16,
-		natFamily:    unix.NFPROTO_IPV4,
+	ip4 = &family{
+		Family:      rule.IPv4,
+		sets:        setsOf(rule.IPv4),
+		loopback:    prefix("127.0.0.0/8"),
+		toItself:    rule.ToHost,
+		linkScope:   []netip.Prefix{prefix("224.0.0.0/4"), prefix("255.255.255.255/32"), prefix("169.254.0.0/16")},
+		tcpOverhead: 40,
 	}
-	ip6 = family{
-		Family:       network.IPv6,
-		nft:          nftables.TableFamilyIPv6,
-		ip:           "ip6",
-		addrTypeName: "ipv6_addr",
-		loopback:     "::1/128",
-		matchLocal:   "ip6 daddr != ::1 fib daddr type local",
-		linkScope:    "{ ff00::/8, fe80::/10 }",
-		tcpOverhead:  60,
-		addrType:     nftables.TypeIP6Addr,
-		dstOffset:    24,
-		natFamily:    unix.NFPROTO_IPV6,
+	ip6 = &family{
+		Family:      rule.IPv6,
+		sets:        setsOf(rule.IPv6),
+		loopback:    prefix("::1/128"),
+		toItself:    rule.All(rule.IPv6.Dest().IsNot(netip.IPv6Loopback().AsSlice()), rule.ToHost),
+		linkScope:   []netip.Prefix{prefix("ff00::/8"), prefix("fe80::/10")},
+		tcpOverhead: 60,
 	}
 )
 
-func (f family) table() *nftables.Table { return &nftables.Table{Family: f.nft, Name: tableName} }
+func prefix(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 
-// expand replaces the family's placeholders in a ruleset template.
-func (f family) expand(text string) string {
-	return strings.NewReplacer(
-		"$IP", f.ip,
-		"$ADDR", f.addrTypeName,
-		"$LOOPBACK", f.loopback,
-		"$HERE", f.matchLocal,
-		"$LINK", f.linkScope,
-	).Replace(text)
+// table returns the family's table, with the sets whose elements are checked for drift.
+func (f *family) table() ruleset.Table {
+	t := ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: []string{f.connections.Name}}
+	for _, s := range slices.Concat(f.ofContainers(), f.ofTunnels(), f.ofMesh()) {
+		t.Sets = append(t.Sets, s.Name)
+	}
+	return t
 }
+
+// tunnelTable holds the rule on the mesh's tunnel device, for both families.
+var tunnelTable = ruleset.Table{Family: unix.NFPROTO_NETDEV, Name: tableName, Sets: []string{peers.Name}}
 
 // mesh returns the routing mesh of family f, or nil.
 func (s State) mesh(f network.Family) *network.Ingress {
@@ -81,14 +72,22 @@ func (s State) mesh(f network.Family) *network.Ingress {
 	return s.Mesh
 }
 
+// self returns this node's address on the routing mesh of family f.
+func (s State) self(f network.Family) netip.Addr {
+	if f == network.IPv6 && s.Self.IsValid() {
+		return network.MapToSubnet(s.Self, s.Mesh.Subnet, s.Mesh6.Subnet)
+	}
+	return s.Self
+}
+
 // families returns the families that need rules: IPv4, plus IPv6 if a bridge, the mesh or a tunnel uses it. So a
 // kernel without IPv6 never gets IPv6 rules.
-func (s State) families() []family {
+func (s State) families() []*family {
 	if s.Mesh6 != nil || slices.ContainsFunc(s.Tunnels, func(t Tunnel) bool { return t.From.Is6() }) ||
 		slices.ContainsFunc(s.Bridges, func(b Bridge) bool { return b.hasFamily(network.IPv6) }) {
-		return []family{ip4, ip6}
+		return []*family{ip4, ip6}
 	}
-	return []family{ip4}
+	return []*family{ip4}
 }
 
 // hasFamily reports whether the bridge has a subnet in family f.

@@ -17,7 +17,7 @@ import (
 // differ between the two states, or all ports if old is nil.
 func (t *Table) flushStaleFlows(old *State, want State) error {
 	for _, f := range want.families() {
-		if err := t.flushFamilyFlows(f.Family, old, want); err != nil {
+		if err := t.flushFamilyFlows(f.IP, old, want); err != nil {
 			return err
 		}
 	}

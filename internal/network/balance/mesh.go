@@ -45,7 +45,7 @@ func (w writer) addMeshRules(s State) {
 		{w.toItself, packetPort.Dispatch(w.ports)},
 	})
 
-	w.masqueradeSwarm(subnet, bridge, tunnel)
+	w.masqueradeSwarm(subnet, s.self(w.IP), bridge, tunnel)
 	w.AddBaseChain("mss", ruleset.Filter(ruleset.Postrouting, ruleset.Mangle), []rule.Rule{
 		{rule.OutName.Is(tunnel), clampMSS},
 	})
@@ -62,15 +62,23 @@ func (w writer) addMeshRules(s State) {
 
 // masqueradeSwarm masquerades only clients inside the swarm. A task's reply would go astray if a container on the
 // task's node had the client's address, or if the client were that node itself.
-func (w writer) masqueradeSwarm(subnet netip.Prefix, bridge, tunnel []byte) {
+func (w writer) masqueradeSwarm(subnet netip.Prefix, self netip.Addr, bridge, tunnel []byte) {
+	w.AddChain("hide-source", nil)
+	if self.IsValid() {
+		// The kernel ends what was masqueraded on a device when that is replaced, as the tunnel is for encryption.
+		w.AddRules("hide-source", []rule.Rule{{rule.OutName.Is(tunnel), w.SNAT(rule.Constant(self.AsSlice()))}})
+	}
+	w.AddRules("hide-source", []rule.Rule{{rule.Masquerade}})
+
+	hide := rule.Goto("hide-source")
 	w.AddChain("own-sources", []rule.Rule{
-		{w.Dest().In(w.masked), rule.Masquerade},
-		{w.Source().In(w.Subnets(w.Family, w.loopback, subnet)), rule.Masquerade},
-		{w.Source().In(w.subnets), rule.Masquerade},
+		{w.Dest().In(w.masked), hide},
+		{w.Source().In(w.Subnets(w.Family, w.loopback, subnet)), hide},
+		{w.Source().In(w.subnets), hide},
 		// A local task can reply to this node directly, which keeps the source address and is cheaper.
 		{rule.OutName.Is(bridge), rule.FromHost, rule.Return},
-		{w.Source().In(w.nodes), rule.Masquerade},
-		{rule.FromHost, rule.Masquerade},
+		{w.Source().In(w.nodes), hide},
+		{rule.FromHost, hide},
 	})
 
 	toMesh := rule.OutName.In(w.List(rule.TypeName, bridge, tunnel))

@@ -1,6 +1,7 @@
 package balance
 
-// The oracle is the ruleset in nft's language, as 0.2.0 loads it. A new rule is added both here and in the product.
+// The oracle is the ruleset in nft's language, as 0.2.0 loads it. A later change of a rule is also written into
+// testdata/changes.nft.
 
 import (
 	"cmp"
@@ -23,6 +24,8 @@ var (
 	meshText string
 	//go:embed testdata/peers.nft
 	peersText string
+	//go:embed testdata/changes.nft
+	changesText string
 )
 
 func (a hwAddr) String() string   { return net.HardwareAddr(a[:]).String() }
@@ -66,6 +69,20 @@ func render(s State) string {
 	if s.Mesh != nil {
 		fmt.Fprintf(&b, "define ANYCAST = %s\n%s", hwAddr(anycast), peersText)
 		writeElements(&b, "netdev shoal peers", e.peers, func(a hwAddr) string { return " : " + a.String() })
+	}
+
+	return b.String()
+}
+
+// renderChanges returns the script that turns the ruleset of render into today's.
+func renderChanges(s State) string {
+	var b strings.Builder
+	writeDefines(&b, s)
+	for _, f := range s.families() {
+		if m := s.mesh(f.IP); m != nil {
+			placeholders := strings.NewReplacer("$MESH", m.Subnet.String(), "$SELF", s.self(f.IP).String())
+			b.WriteString(placeholders.Replace(f.expand(changesText)))
+		}
 	}
 
 	return b.String()

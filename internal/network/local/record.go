@@ -124,7 +124,7 @@ func defaultGateway(c network.IPAMConfig) (netip.Addr, error) {
 	return netip.Addr{}, invalid("no available addresses on this pool")
 }
 
-// validInterfaceName matches names that the kernel accepts and that are safe to put into an nft rule.
+// validInterfaceName matches names that the kernel accepts and that nft can list and load again.
 var validInterfaceName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,14}$`)
 
 // parseRequest converts a request to a Network, with all the validation that does not depend on other networks.

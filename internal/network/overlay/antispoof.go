@@ -1,18 +1,15 @@
 package overlay
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/network/rule"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
@@ -20,7 +17,7 @@ import (
 const antiSpoofTable = "shoal"
 
 func antiSpoofTables() []ruleset.Table {
-	return []ruleset.Table{{Family: byte(nftables.TableFamilyBridge), Name: antiSpoofTable}}
+	return []ruleset.Table{{Family: unix.NFPROTO_BRIDGE, Name: antiSpoofTable}}
 }
 
 // allowedSource holds the source addresses that the container behind a bridge port may use.
@@ -39,18 +36,8 @@ func (s allowedSource) linkLocalAddr() netip.Addr {
 	})
 }
 
-// Byte offsets of the source addresses in the headers of Ethernet (IEEE 802.3), IPv4 (RFC 791), IPv6 (RFC 8200)
-// and ARP (RFC 826).
-const (
-	etherSourceOffset  = 6
-	ipSourceOffset     = 12
-	ip6SourceOffset    = 8
-	arpSourceMACOffset = 8
-	arpSourceIPOffset  = 14
-)
-
-// reg1 is NFT_REG_1, the first data register of nftables.
-const reg1 = 1
+// The sender's addresses in an ARP packet (RFC 826).
+var arpSourceMAC, arpSourceIP = rule.Network(8, 6), rule.Network(14, 4)
 
 // ICMPv6 types of the Neighbor Discovery Protocol, and the offset of an advertisement's target address (RFC 4861).
 const (
@@ -103,9 +90,7 @@ func (seg *segment) appendAntiSpoofRules(port string) error {
 		return err
 	}
 
-	return seg.changeAntiSpoofRules(func(conn *nftables.Conn, in *nftables.Chain) {
-		addPortRules(conn, in, port, seg.sources[port])
-	})
+	return seg.changeAntiSpoofRules(func(w ruleset.Writer) { addPortRules(w, port, seg.sources[port]) })
 }
 
 // repairAntiSpoofRules rewrites the rules if another program has changed them.
@@ -158,113 +143,65 @@ func (seg *segment) writeAntiSpoofRules() error {
 	})
 
 	seg.pruneAbove = 2 * len(seg.sources)
-	return seg.changeAntiSpoofRules(func(conn *nftables.Conn, in *nftables.Chain) {
-		conn.AddTable(in.Table) // deleting a missing table would fail
-		conn.DelTable(in.Table)
-		conn.AddTable(in.Table)
-		conn.AddChain(in)
+	return seg.changeAntiSpoofRules(func(w ruleset.Writer) {
+		w.DeleteTable()
+		w.AddTable()
+		w.AddBaseChain("in", ruleset.Filter(ruleset.Prerouting, ruleset.Filtering), nil)
 
 		for _, port := range slices.Sorted(maps.Keys(seg.sources)) {
-			addPortRules(conn, in, port, seg.sources[port])
+			addPortRules(w, port, seg.sources[port])
 		}
 	})
 }
 
-// changeAntiSpoofRules commits the messages of queue and records the result as the baseline. in is the base chain.
-func (seg *segment) changeAntiSpoofRules(queue func(conn *nftables.Conn, in *nftables.Chain)) error {
-	conn, err := nftables.New(nftables.WithNetNSFd(seg.ns.FD()), nftables.WithSockOptions(ruleset.LargeBuffers))
-	if err != nil {
-		return fmt.Errorf("open nftables: %w", err)
-	}
-
-	queue(conn, &nftables.Chain{
-		Table:    &nftables.Table{Family: nftables.TableFamilyBridge, Name: antiSpoofTable},
-		Name:     "in",
-		Type:     nftables.ChainTypeFilter,
-		Hooknum:  nftables.ChainHookPrerouting,
-		Priority: nftables.ChainPriorityFilter,
-	})
+// changeAntiSpoofRules commits what write queues, and records the result as the baseline.
+func (seg *segment) changeAntiSpoofRules(write func(ruleset.Writer)) error {
+	var b ruleset.Batch
+	write(b.In(antiSpoofTables()[0]))
 
 	seg.rulesBaseline.Invalidate()
-	if err := conn.Flush(); err != nil {
-		return fmt.Errorf("change nftables: %w", err)
+	if err := ruleset.Commit(seg.ns, &b); err != nil {
+		return err
 	}
 
 	return seg.ns.Do(seg.rulesBaseline.Record)
 }
 
-// addPortRules queues a bridge port's chain, and the rule that leads to it from the base chain in.
-func addPortRules(conn *nftables.Conn, in *nftables.Chain, port string, src allowedSource) {
-	chain := conn.AddChain(&nftables.Chain{Table: in.Table, Name: port})
-	paddedName := append([]byte(port), make([]byte, unix.IFNAMSIZ-len(port))...)
-	exprs := append(matchMeta(expr.MetaKeyIIFNAME, paddedName), &expr.Verdict{Kind: expr.VerdictGoto, Chain: port})
-	conn.AddRule(&nftables.Rule{Table: in.Table, Chain: in, Exprs: exprs})
-	addSourceRules(conn, chain, src)
+// addPortRules queues a bridge port's chain, and the rule that leads to it from the base chain.
+func addPortRules(w ruleset.Writer, port string, src allowedSource) {
+	w.AddChain(port, src.rules())
+	w.AddRules("in", []rule.Rule{{rule.InName.Is(rule.Name(port)), rule.Goto(port)}})
 }
 
-// addSourceRules queues the rules of one bridge port's chain: accept frames from src and drop all others.
-func addSourceRules(conn *nftables.Conn, chain *nftables.Chain, src allowedSource) {
-	rule := func(verdict expr.VerdictKind, matches ...[]expr.Any) {
-		exprs := append(slices.Concat(matches...), &expr.Verdict{Kind: verdict})
-		conn.AddRule(&nftables.Rule{Table: chain.Table, Chain: chain, Exprs: exprs})
+// rules returns the rules that accept frames from s and drop all others.
+func (s allowedSource) rules() []rule.Rule {
+	carries := func(etherType uint16) rule.Part { return rule.EtherType.Is(rule.Port(etherType)) }
+	ownMAC, addr := rule.SourceMAC.Is(s.mac[:]), s.addr.AsSlice()
+	rules := []rule.Rule{
+		{ownMAC, carries(unix.ETH_P_IP), rule.IPv4.Source().Is(addr), rule.Accept},
+		{ownMAC, carries(unix.ETH_P_ARP), arpSourceMAC.Is(s.mac[:]), arpSourceIP.Is(addr), rule.Accept},
+	}
+	if !s.addr6.IsValid() {
+		return append(rules, rule.Rule{rule.Drop})
 	}
 
-	ownMAC := matchPayload(expr.PayloadBaseLLHeader, etherSourceOffset, src.mac[:])
-	rule(expr.VerdictAccept, ownMAC, matchEtherType(unix.ETH_P_IP),
-		matchPayload(expr.PayloadBaseNetworkHeader, ipSourceOffset, src.addr.AsSlice()))
-	rule(expr.VerdictAccept, ownMAC, matchEtherType(unix.ETH_P_ARP),
-		matchPayload(expr.PayloadBaseNetworkHeader, arpSourceMACOffset, src.mac[:]),
-		matchPayload(expr.PayloadBaseNetworkHeader, arpSourceIPOffset, src.addr.AsSlice()))
+	ipv6 := carries(unix.ETH_P_IPV6)
+	announces := func(icmpType byte) rule.Part {
+		return rule.All(ipv6, rule.Protocol.Is([]byte{unix.IPPROTO_ICMPV6}), rule.Transport(0, 1).Is([]byte{icmpType}))
+	}
 
-	if src.addr6.IsValid() {
-		ipv6 := matchEtherType(unix.ETH_P_IPV6)
-		ownAddrs := []netip.Addr{src.addr6, src.linkLocalAddr()}
-
+	global, local := s.addr6.AsSlice(), s.linkLocalAddr().AsSlice()
+	source, target := rule.IPv6.Source(), rule.Transport(ndpTargetOffset, rule.IPv6.Addr.Size)
+	return append(rules, []rule.Rule{
 		// A container must not act as a router, and may advertise only its own addresses.
-		rule(expr.VerdictDrop, ipv6, matchICMPv6Type(ndpRouterAdvert))
-		rule(expr.VerdictDrop, ipv6, matchICMPv6Type(ndpRedirect))
-		for _, a := range ownAddrs {
-			rule(expr.VerdictAccept, ownMAC, ipv6, matchICMPv6Type(ndpNeighborAdvert),
-				matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()),
-				matchPayload(expr.PayloadBaseTransportHeader, ndpTargetOffset, a.AsSlice()))
-		}
-		rule(expr.VerdictDrop, ipv6, matchICMPv6Type(ndpNeighborAdvert))
+		{announces(ndpRouterAdvert), rule.Drop},
+		{announces(ndpRedirect), rule.Drop},
+		{ownMAC, announces(ndpNeighborAdvert), source.Is(global), target.Is(global), rule.Accept},
+		{ownMAC, announces(ndpNeighborAdvert), source.Is(local), target.Is(local), rule.Accept},
+		{announces(ndpNeighborAdvert), rule.Drop},
 
-		for _, a := range ownAddrs {
-			rule(expr.VerdictAccept, ownMAC, ipv6,
-				matchPayload(expr.PayloadBaseNetworkHeader, ip6SourceOffset, a.AsSlice()))
-		}
-	}
-
-	rule(expr.VerdictDrop)
-}
-
-func matchICMPv6Type(kind byte) []expr.Any {
-	return slices.Concat(
-		matchMeta(expr.MetaKeyL4PROTO, []byte{unix.IPPROTO_ICMPV6}),
-		matchPayload(expr.PayloadBaseTransportHeader, 0, []byte{kind}),
-	)
-}
-
-func matchMeta(key expr.MetaKey, value []byte) []expr.Any {
-	return []expr.Any{
-		&expr.Meta{Key: key, Register: reg1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: value},
-	}
-}
-
-func matchEtherType(etherType uint16) []expr.Any {
-	return matchMeta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, etherType))
-}
-
-func matchPayload(base expr.PayloadBase, offset uint32, value []byte) []expr.Any {
-	return []expr.Any{
-		&expr.Payload{
-			DestRegister: reg1,
-			Base:         base,
-			Offset:       offset,
-			Len:          uint32(len(value)),
-		},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: bytes.Clone(value)},
-	}
+		{ownMAC, ipv6, source.Is(global), rule.Accept},
+		{ownMAC, ipv6, source.Is(local), rule.Accept},
+		{rule.Drop},
+	}...)
 }

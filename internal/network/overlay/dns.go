@@ -3,23 +3,22 @@ package overlay
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/rule"
+	"shoal.dev/shoal/internal/network/ruleset"
 )
 
-// dnsTable is the name of the nftables table that redirects DNS queries in a sandbox.
-const dnsTable = "shoal-names"
+// dnsTable is the nftables table that redirects DNS queries in a sandbox.
+var dnsTable = ruleset.Table{Family: unix.NFPROTO_IPV4, Name: "shoal-names"}
 
 const dnsPort = 53
 
@@ -164,56 +163,21 @@ func portOf(a net.Addr) uint16 {
 
 // redirectDNS replaces the DNAT rules that send 127.0.0.11:53 to the given ports.
 func redirectDNS(ns *netns.Namespace, udp, tcp uint16) error {
-	c, err := nftables.New(nftables.WithNetNSFd(ns.FD()))
-	if err != nil {
-		return fmt.Errorf("open nftables: %w", err)
-	}
-
-	t := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: dnsTable})
-	c.FlushTable(t)
-	chain := c.AddChain(&nftables.Chain{
-		Table:    t,
-		Name:     "output",
-		Type:     nftables.ChainTypeNAT,
-		Hooknum:  nftables.ChainHookOutput,
-		Priority: nftables.ChainPriorityNATDest,
-	})
-
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
-	for proto, port := range map[byte]uint16{unix.IPPROTO_UDP: udp, unix.IPPROTO_TCP: tcp} {
-		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
-			&expr.Payload{ // destination address
-				DestRegister: 1,
-				Base:         expr.PayloadBaseNetworkHeader,
-				Offset:       16,
-				Len:          4,
-			},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: addr},
-			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{proto}},
-			&expr.Payload{ // destination port
-				DestRegister: 1,
-				Base:         expr.PayloadBaseTransportHeader,
-				Offset:       2,
-				Len:          2,
-			},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, dnsPort)},
-			&expr.Immediate{Register: 1, Data: addr},
-			&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, port)},
-			&expr.NAT{
-				Type:        expr.NATTypeDestNAT,
-				Family:      unix.NFPROTO_IPV4,
-				RegAddrMin:  1,
-				RegProtoMin: 2,
-			},
-		}})
+	toServer, toPort := rule.IPv4.Dest().Is(addr), rule.DestPort.Is(rule.Port(dnsPort))
+	redirect := func(port uint16) rule.Part {
+		return rule.IPv4.DNAT(rule.Join(rule.Constant(addr), rule.Constant(rule.Port(port))))
 	}
 
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("change nftables: %w", err)
-	}
-
-	return nil
+	var b ruleset.Batch
+	w := b.In(dnsTable)
+	w.DeleteTable()
+	w.AddTable()
+	w.AddBaseChain("output", ruleset.NAT(ruleset.Output, ruleset.DestNAT), []rule.Rule{
+		{toServer, rule.UDP, toPort, redirect(udp)},
+		{toServer, rule.TCP, toPort, redirect(tcp)},
+	})
+	return ruleset.Commit(ns, &b)
 }
 
 // stopDNS stops the sandbox's DNS server. The caller must hold sb.mu.

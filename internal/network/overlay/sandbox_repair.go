@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -21,7 +20,7 @@ import (
 // sandboxTables lists our nftables tables in a sandbox. Set elements are not checked for drift: there can be a
 // thousand per container, and only the container itself would change them.
 func sandboxTables() []ruleset.Table {
-	return append(virtual.Tables(), ruleset.Table{Family: byte(nftables.TableFamilyIPv4), Name: dnsTable})
+	return append(virtual.Tables(), dnsTable)
 }
 
 // writeRules calls write and records the result as the new baseline. If the rules had drifted before, the baseline

@@ -148,5 +148,6 @@ func (k *Kernel) trialRules() balance.State {
 		Tunnels: []balance.Tunnel{{VNI: trialVNI, From: node.Underlay}},
 		Mesh:    mesh,
 		Mesh6:   mesh.IPv6(),
+		Self:    node.Addr,
 	}
 }

@@ -1,4 +1,7 @@
-// Package ruleset detects drift in nftables tables, and has helpers for building large nftables transactions.
+// Package ruleset changes nftables tables through netlink, and detects drift in them.
+//
+// A [Batch] collects changes, whose rules are written in the words of package rule. [Conn.Commit] applies it as one
+// transaction, of any size, and names the change that the kernel refuses.
 //
 // Drift is any change to a table, chain, rule or set, or to the elements of selected sets. Detection only reads, and
 // always in the calling thread's network namespace. The package owns nothing in the kernel.
@@ -19,9 +22,9 @@ import (
 	"shoal.dev/shoal/internal/network/netns"
 )
 
-// Table names a table to check for drift.
+// Table names a table, and says what of it is checked for drift.
 type Table struct {
-	Family byte // a nftables.TableFamily
+	Family byte // an NFPROTO constant
 	Name   string
 	// Sets lists the named sets and maps whose elements are checked.
 	Sets []string

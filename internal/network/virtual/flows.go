@@ -7,14 +7,12 @@ import (
 	"os"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
-	"shoal.dev/shoal/internal/network/ruleset"
+	"shoal.dev/shoal/internal/network/rule"
 )
 
 // datagramsSet records the VIPs to which the container has sent UDP, so that most changes can skip the conntrack
@@ -22,27 +20,11 @@ import (
 // conntrack table.
 const datagramsSet = "datagrams"
 
-func (w *writer) datagrams() *nftables.Set {
-	return &nftables.Set{
-		Table:   w.table,
-		ID:      w.newSetID(),
-		Name:    datagramsSet,
-		Dynamic: true,
-		Size:    maxServices,
-		KeyType: w.addrType,
-	}
+func (f family) datagrams() rule.Set {
+	return rule.Set{Name: datagramsSet, Key: f.Addr, Dynamic: maxServices}
 }
 
 const maxServices = 1 << 16 // on the networks of one container
-
-// addUDPTrackingRule queues the rule that adds the VIP of each new UDP flow to datagramsSet.
-func (w *writer) addUDPTrackingRule(chain *nftables.Chain) {
-	w.addRule(chain,
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_UDP}},
-		w.loadDestination(),
-		&expr.Dynset{SrcRegKey: reg1, SetName: datagramsSet, Operation: unix.NFT_DYNSET_OP_UPDATE})
-}
 
 // flushStaleFlows deletes the conntrack entries of UDP flows to vips that do not end at a current backend. newTable
 // means that the table was just recreated, so its dynamic sets miss older flows and must be refilled.
@@ -56,13 +38,13 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 			return err
 		}
 	} else {
-		sent, err := w.conn.GetSetElements(&nftables.Set{Table: w.table, Name: datagramsSet, KeyType: w.addrType})
+		sent, err := w.conn.Elements(w.table(), w.datagrams())
 		if err != nil {
-			return fmt.Errorf("read nftables: %w", err)
+			return err
 		}
 
 		vips = slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool {
-			return !slices.ContainsFunc(sent, func(e nftables.SetElement) bool {
+			return !slices.ContainsFunc(sent, func(e rule.Element) bool {
 				return slices.Equal(e.Key, v.Addr.AsSlice())
 			})
 		})
@@ -75,7 +57,7 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
-	defer func() { go h.Close() }() // see writer.close
+	defer func() { go h.Close() }() // see ruleset.Conn.Close
 
 	f := staleFlowFilter{
 		backends:  map[netip.Addr][]netip.Addr{},
@@ -86,27 +68,26 @@ func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTab
 		f.backends[v.Addr] = v.Backends
 	}
 
-	if _, err := h.DeleteFlows(int(w.Family), f); err != nil {
+	if _, err := h.DeleteFlows(int(w.IP), f); err != nil {
 		return fmt.Errorf("move UDP flows: %w", err)
 	}
 	if !newTable || len(f.active)+len(f.contacted) == 0 {
 		return nil
 	}
 
-	w.fillSet(datagramsSet, f.active)
-	w.fillSet(contactedSet, f.contacted)
+	w.fillSet(w.datagrams(), f.active)
+	w.fillSet(w.contacted(), f.contacted)
 	return w.flush()
 }
 
-// fillSet queues the addition of addresses to the named set.
-func (w *writer) fillSet(name string, addrs map[netip.Addr]bool) {
-	var elements []nftables.SetElement
+// fillSet queues the addition of addresses to a set.
+func (w *writer) fillSet(set rule.Set, addrs map[netip.Addr]bool) {
+	var elements []rule.Element
 	for a := range addrs {
-		elements = append(elements, nftables.SetElement{Key: a.AsSlice()})
+		elements = append(elements, rule.Element{Key: a.AsSlice()})
 	}
 
-	set := &nftables.Set{Table: w.table, Name: name, KeyType: w.addrType}
-	w.keepErr(ruleset.AddElements(w.conn, set, elements))
+	w.AddElements(set, elements)
 }
 
 // staleFlowFilter matches UDP flows to a VIP that do not end at one of its backends.

@@ -7,59 +7,32 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/rule"
+	"shoal.dev/shoal/internal/network/ruleset"
 )
 
 // contactedSet records the backends to which the container has opened a TCP connection through a VIP. Like
 // datagramsSet, it saves most scans of conntrack.
 const contactedSet = "contacted"
 
-const (
-	maxContacted = 1 << 16
-	// statusDestinationNAT is IPS_DST_NAT of uapi/linux/netfilter/nf_conntrack_common.h.
-	statusDestinationNAT = 1 << 5
-)
+const maxContacted = 1 << 16
+
+func (f family) contacted() rule.Set {
+	return rule.Set{Name: contactedSet, Key: f.Addr, Dynamic: maxContacted}
+}
 
 // addContactTracking queues contactedSet and the rule that fills it. A NAT chain sees only a connection's first packet.
 func (w *writer) addContactTracking() {
-	w.keepErr(w.conn.AddSet(&nftables.Set{
-		Table:   w.table,
-		ID:      w.newSetID(),
-		Name:    contactedSet,
-		Dynamic: true,
-		Size:    maxContacted,
-		KeyType: w.addrType,
-	}, nil))
-
-	chain := w.chain("contact")
-	chain.Type = nftables.ChainTypeNAT
-	chain.Hooknum = nftables.ChainHookPostrouting
-	chain.Priority = nftables.ChainPriorityNATSource
-	w.conn.AddChain(chain)
-
-	zero := make([]byte, 4)
-	w.addRule(chain,
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_TCP}},
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg1},
-		&expr.Bitwise{
-			SourceRegister: reg1,
-			DestRegister:   reg1,
-			Len:            4,
-			Mask:           binaryutil.NativeEndian.PutUint32(statusDestinationNAT),
-			Xor:            zero,
-		},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: reg1, Data: zero},
-		w.loadDestination(),
-		&expr.Dynset{SrcRegKey: reg1, SetName: contactedSet, Operation: unix.NFT_DYNSET_OP_UPDATE})
+	w.AddSet(w.contacted())
+	w.AddBaseChain("contact", ruleset.NAT(ruleset.Postrouting, ruleset.SourceNAT), []rule.Rule{
+		{rule.TCP, rule.Redirected, w.Dest().AddTo(w.contacted())},
+	})
 }
 
 // ResetConnections ends the TCP connections that the namespace has opened to the given addresses. Unless thorough is
@@ -75,7 +48,7 @@ func ResetConnections(ns *netns.Namespace, gone []netip.Addr, thorough bool) err
 	for _, f := range families {
 		filter := &goneFilter{gone: map[netip.Addr]bool{}}
 		for _, a := range gone {
-			if network.FamilyOf(a) == f.Family {
+			if network.FamilyOf(a) == f.IP {
 				filter.gone[a] = true
 			}
 		}
@@ -92,17 +65,17 @@ func ResetConnections(ns *netns.Namespace, gone []netip.Addr, thorough bool) err
 
 // mayHaveContacted reports whether contactedSet has one of the addresses, or cannot be read although it exists.
 func (f family) mayHaveContacted(ns *netns.Namespace, addrs map[netip.Addr]bool) bool {
-	w, err := newWriter(f, ns)
+	conn, err := ruleset.Connect(ns)
 	if err != nil {
 		return true
 	}
-	defer w.close()
+	defer conn.Close()
 
-	contacted, err := w.conn.GetSetElements(&nftables.Set{Table: w.table, Name: contactedSet, KeyType: w.addrType})
+	contacted, err := conn.Elements(f.table(), f.contacted())
 	if err != nil {
 		return !errors.Is(err, unix.ENOENT)
 	}
-	return slices.ContainsFunc(contacted, func(e nftables.SetElement) bool { return addrs[addrOf(e.Key)] })
+	return slices.ContainsFunc(contacted, func(e rule.Element) bool { return addrs[addrOf(e.Key)] })
 }
 
 func (f family) resetFlows(ns *netns.Namespace, filter *goneFilter) error {
@@ -110,9 +83,9 @@ func (f family) resetFlows(ns *netns.Namespace, filter *goneFilter) error {
 	if err != nil {
 		return fmt.Errorf("open conntrack: %w", err)
 	}
-	defer func() { go h.Close() }() // see writer.close
+	defer func() { go h.Close() }() // see ruleset.Conn.Close
 
-	if _, err := h.DeleteFlows(int(f.Family), filter); err != nil {
+	if _, err := h.DeleteFlows(int(f.IP), filter); err != nil {
 		return fmt.Errorf("delete TCP flows: %w", err)
 	}
 

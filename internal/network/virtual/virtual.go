@@ -10,18 +10,15 @@
 package virtual
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
-	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/rule"
 	"shoal.dev/shoal/internal/network/ruleset"
 )
 
@@ -32,36 +29,26 @@ const tableName = "shoal_vip"
 func Tables() []ruleset.Table {
 	var out []ruleset.Table
 	for _, f := range families {
-		dynamic := []string{datagramsSet, contactedSet}
-		out = append(out, ruleset.Table{Family: byte(f.nft), Name: tableName, DynamicSets: dynamic})
+		out = append(out, f.table())
 	}
 	return out
 }
 
 // family holds the parts of the rules that differ between IPv4 and IPv6.
-type family struct {
-	network.Family
-	nft         nftables.TableFamily
-	dstOffset   uint32 // byte offset of the destination address (RFC 791, RFC 8200)
-	addrType    nftables.SetDatatype
-	natFamily   uint32
-	unreachable uint8 // ICMP code for "port unreachable" (RFC 792, RFC 4443)
-}
+type family struct{ rule.Family }
 
-var families = []family{
-	{network.IPv4, nftables.TableFamilyIPv4, 16, nftables.TypeIPAddr, unix.NFPROTO_IPV4, 3},
-	{network.IPv6, nftables.TableFamilyIPv6, 24, nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 4},
+var families = []family{{rule.IPv4}, {rule.IPv6}}
+
+func (f family) table() ruleset.Table {
+	return ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: []string{datagramsSet, contactedSet}}
 }
 
 // filter returns the VIPs in family f.
 func (f family) filter(vips []network.VIP) []network.VIP {
 	return slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool {
-		return network.FamilyOf(v.Addr) != f.Family
+		return network.FamilyOf(v.Addr) != f.IP
 	})
 }
-
-// reg1 is NFT_REG_1, the first register of nftables expressions (uapi/linux/netfilter/nf_tables.h).
-const reg1 = 1
 
 // Apply replaces the namespace's VIPs, in one transaction per family, and flushes UDP flows to removed backends. A
 // family without VIPs gets no table.
@@ -79,20 +66,17 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	if err != nil {
 		return err
 	}
-	defer w.close()
+	defer w.conn.Close()
 
-	if f.Family == network.IPv6 && len(vips) == 0 { // the common case; the kernel may even lack IPv6
-		tables, err := w.conn.ListTablesOfFamily(f.nft)
-		if err != nil || !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == tableName }) {
+	if f.IP == network.IPv6 && len(vips) == 0 { // the common case; the kernel may even lack IPv6
+		if exists, err := w.conn.HasTable(f.table()); err != nil || !exists {
 			return nil
 		}
 	}
 
-	// Add the table first, because deleting a missing table would fail.
-	w.conn.AddTable(w.table)
-	w.conn.DelTable(w.table)
+	w.DeleteTable()
 	if len(vips) > 0 {
-		w.conn.AddTable(w.table)
+		w.AddTable()
 		w.addRuleset(vips)
 	}
 
@@ -138,9 +122,12 @@ func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 	if err != nil {
 		return err
 	}
-	defer w.close()
+	defer w.conn.Close()
 
-	w.removeServices(gone)
+	if err := w.removeServices(gone); err != nil {
+		return f.apply(ns, vips)
+	}
+
 	var stale []network.VIP // services that may have flows to a removed backend
 	for _, v := range vips {
 		prev, ok := before[v.Addr]
@@ -166,42 +153,30 @@ func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 	return w.flushStaleFlows(ns, stale, false)
 }
 
-// writer queues the messages of the transaction and keeps the first error.
+// writer queues the changes to one family's table.
 type writer struct {
 	family
-	conn   *nftables.Conn
-	table  *nftables.Table
-	nextID uint32
-	err    error
+	ruleset.Writer
+	conn  *ruleset.Conn
+	batch ruleset.Batch
 }
 
 func newWriter(f family, ns *netns.Namespace) (*writer, error) {
 	conn, err := ruleset.Connect(ns)
 	if err != nil {
-		return nil, fmt.Errorf("open nftables: %w", err)
+		return nil, err
 	}
-	return &writer{family: f, conn: conn, table: &nftables.Table{Family: f.nft, Name: tableName}}, nil
+
+	w := &writer{family: f, conn: conn}
+	w.Writer = w.batch.In(f.table())
+	return w, nil
 }
 
-// close closes the connection in the background. The kernel's grace period takes 15 ms, twenty times the change
-// itself.
-func (w *writer) close() { go w.conn.CloseLasting() }
-
-// flush commits the queued messages.
+// flush commits the queued changes and forgets them.
 func (w *writer) flush() error {
-	if w.err != nil {
-		return w.err
-	}
-	if err := w.conn.Flush(); err != nil {
-		return fmt.Errorf("change nftables: %w", err)
-	}
-	return nil
-}
-
-func (w *writer) keepErr(err error) {
-	if w.err == nil {
-		w.err = err
-	}
+	err := w.conn.Commit(&w.batch)
+	w.batch = ruleset.Batch{}
+	return err
 }
 
 // addRuleset queues the base chains, the sets and all services.
@@ -210,97 +185,62 @@ func (w *writer) keepErr(err error) {
 // old rules, but the kernel may already have emptied the old sets. For the same reason each service chain ends in a
 // drop, so that the client retransmits a packet that found no backend.
 func (w *writer) addRuleset(vips []network.VIP) {
-	out, refuse := w.chain("out"), w.chain("refuse")
-	out.Type = nftables.ChainTypeNAT
-	out.Hooknum = nftables.ChainHookOutput
-	out.Priority = nftables.ChainPriorityNATDest
-	refuse.Type = nftables.ChainTypeFilter
-	refuse.Hooknum = nftables.ChainHookOutput
-	refuse.Priority = nftables.ChainPriorityFilter
-
-	w.conn.AddChain(out)
-	w.conn.AddChain(refuse)
-	w.keepErr(w.conn.AddSet(w.datagrams(), nil))
-	w.keepErr(w.conn.AddSet(w.idle(), nil))
+	w.AddSet(w.datagrams())
+	w.AddSet(w.idle())
+	w.AddBaseChain("out", ruleset.NAT(ruleset.Output, ruleset.DestNAT), nil)
+	w.AddBaseChain("refuse", ruleset.Filter(ruleset.Output, ruleset.Filtering), []rule.Rule{
+		{w.Dest().NotIn(w.idle()), rule.Accept},
+		{rule.TCP, rule.Reset},
+		{w.Refuse},
+	})
 	w.addContactTracking()
-
-	w.addRule(refuse,
-		w.loadDestination(),
-		&expr.Lookup{SourceRegister: reg1, SetName: idleSet, Invert: true},
-		&expr.Verdict{Kind: expr.VerdictAccept})
-	w.addRule(refuse,
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: []byte{unix.IPPROTO_TCP}},
-		&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
-	w.addRule(refuse, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: w.unreachable})
 
 	for _, v := range vips {
 		w.addService(v)
 	}
 }
 
-// idleSet holds the VIPs without backends.
-const idleSet = "idle"
-
-func (w *writer) idle() *nftables.Set {
-	return &nftables.Set{
-		Table:   w.table,
-		ID:      w.newSetID(),
-		Name:    idleSet,
-		KeyType: w.addrType,
-	}
-}
+// idle returns the set of the VIPs without backends.
+func (f family) idle() rule.Set { return rule.Set{Name: "idle", Key: f.Addr} }
 
 func (w *writer) setIdle(v network.VIP, idle bool) {
-	change := w.conn.SetDeleteElements
+	change := w.DeleteElements
 	if idle {
-		change = w.conn.SetAddElements
+		change = w.AddElements
 	}
-	w.keepErr(change(w.idle(), []nftables.SetElement{{Key: v.Addr.AsSlice()}}))
+	change(w.idle(), []rule.Element{{Key: v.Addr.AsSlice()}})
 }
 
-// chain returns a reference to a chain without creating it.
-func (w *writer) chain(name string) *nftables.Chain {
-	return &nftables.Chain{Table: w.table, Name: name}
-}
-
-func (w *writer) chainOf(v network.VIP) *nftables.Chain { return w.chain("vip-" + v.Addr.String()) }
+func chainOf(v network.VIP) string { return "vip-" + v.Addr.String() }
 
 // backendsOf returns the map from positions to a service's backends.
-func (w *writer) backendsOf(v network.VIP) *nftables.Set {
-	return &nftables.Set{
-		Table:    w.table,
-		ID:       w.newSetID(),
-		Name:     "backends-" + v.Addr.String(),
-		IsMap:    true,
-		KeyType:  nftables.TypeInteger,
-		DataType: w.addrType,
-	}
+func (f family) backendsOf(v network.VIP) rule.Set {
+	return rule.Set{Name: "backends-" + v.Addr.String(), Key: rule.TypeNumber, Value: f.Addr}
 }
 
 // addService queues a service's chain, its backend map and the rule that leads to the chain.
 func (w *writer) addService(v network.VIP) {
-	w.conn.AddChain(w.chainOf(v))
-	w.keepErr(w.conn.AddSet(w.backendsOf(v), nil))
+	w.AddChain(chainOf(v), nil)
+	w.AddSet(w.backendsOf(v))
 	w.updateService(network.VIP{Addr: v.Addr}, v)
 	if len(v.Backends) == 0 {
 		w.setIdle(v, true)
 	}
 
-	w.addRule(w.chain("out"),
-		w.loadDestination(),
-		&expr.Cmp{Op: expr.CmpOpEq, Register: reg1, Data: v.Addr.AsSlice()},
-		&expr.Verdict{Kind: expr.VerdictGoto, Chain: w.chainOf(v).Name})
+	w.AddRules("out", []rule.Rule{{w.Dest().Is(v.Addr.AsSlice()), rule.Goto(chainOf(v))}})
 }
 
 // removeServices undoes addService for each service in gone.
-func (w *writer) removeServices(gone map[netip.Addr]network.VIP) {
+func (w *writer) removeServices(gone map[netip.Addr]network.VIP) error {
 	if len(gone) == 0 {
-		return
+		return nil
 	}
 
-	rules, err := w.conn.GetRules(w.table, w.chain("out"))
-	w.keepErr(err)
+	rules, err := w.conn.Rules(w.table(), "out")
+	if err != nil {
+		return err
+	}
+
 	for _, r := range rules {
 		for _, e := range r.Exprs {
 			to, ok := e.(*expr.Cmp)
@@ -310,46 +250,47 @@ func (w *writer) removeServices(gone map[netip.Addr]network.VIP) {
 
 			a, _ := netip.AddrFromSlice(to.Data)
 			if v, ok := gone[a]; ok {
-				w.keepErr(w.conn.DelRule(&nftables.Rule{Table: w.table, Chain: w.chain("out"), Handle: r.Handle}))
-				w.conn.FlushChain(w.chainOf(v))
-				w.conn.DelChain(w.chainOf(v))
-				w.conn.DelSet(w.backendsOf(v))
+				w.DeleteRule("out", r.Handle)
+				w.DeleteChain(chainOf(v))
+				w.DeleteSet(w.backendsOf(v))
 				if len(v.Backends) == 0 {
 					w.setIdle(v, false)
 				}
 			}
 		}
 	}
+
+	return nil
 }
 
 // updateService queues the difference between two states of a service. It reports whether flows may be stale.
 func (w *writer) updateService(old, next network.VIP) (stale bool) {
 	a, b := backendTable(old), backendTable(next)
-	var del, add []nftables.SetElement
+	var del, add []rule.Element
 	var removed, added []netip.Addr
 	for i := range max(len(a), len(b)) {
 		if i < len(a) && i < len(b) && a[i] == b[i] {
 			continue
 		}
 
-		key := binaryutil.NativeEndian.PutUint32(uint32(i))
+		key := rule.Number(uint32(i))
 		if i < len(a) {
-			del = append(del, nftables.SetElement{Key: key, Val: a[i].AsSlice()})
+			del = append(del, rule.Element{Key: key, Value: a[i].AsSlice()})
 			removed = append(removed, a[i])
 		}
 
 		if i < len(b) {
-			add = append(add, nftables.SetElement{Key: key, Val: b[i].AsSlice()})
+			add = append(add, rule.Element{Key: key, Value: b[i].AsSlice()})
 			added = append(added, b[i])
 		}
 	}
 
 	m := w.backendsOf(next)
-	w.keepErr(ruleset.DeleteElements(w.conn, m, del))
-	w.keepErr(ruleset.AddElements(w.conn, m, add))
+	w.DeleteElements(m, del)
+	w.AddElements(m, add)
 	if old.Sticky != next.Sticky || len(a) != len(b) {
 		if len(a) > 0 {
-			w.conn.FlushChain(w.chainOf(next))
+			w.FlushChain(chainOf(next))
 		}
 
 		if len(b) > 0 {
@@ -384,51 +325,19 @@ func backendTable(v network.VIP) []netip.Addr {
 	return out
 }
 
-func (w *writer) addRule(chain *nftables.Chain, exprs ...expr.Any) {
-	w.conn.AddRule(&nftables.Rule{Table: w.table, Chain: chain, Exprs: exprs})
-}
-
-// loadDestination returns an expression that loads the packet's destination address into register 1.
-func (f family) loadDestination() *expr.Payload {
-	return &expr.Payload{
-		DestRegister: reg1,
-		Base:         expr.PayloadBaseNetworkHeader,
-		Offset:       f.dstOffset,
-		Len:          f.addrType.Bytes,
-	}
-}
-
-// newSetID returns an ID that is unique in the transaction. The library's own counter is global and has no lock.
-func (w *writer) newSetID() uint32 {
-	w.nextID++
-	return w.nextID
-}
-
-// addBalanceRules queues the rules that pick one of n backends. A packet in flight while n changes may draw an empty
-// position, so a second rule falls back to position 0.
+// addBalanceRules queues the rules that pick one of n backends.
 func (w *writer) addBalanceRules(v network.VIP, n int) {
-	chain, m := w.chainOf(v), w.backendsOf(v)
-	w.addUDPTrackingRule(chain)
-	choice := []expr.Any{&expr.Numgen{Register: reg1, Modulus: uint32(n), Type: unix.NFT_NG_RANDOM}}
+	position := rule.Random(n)
 	if v.Sticky {
-		choice = ruleset.HashSourceAddr(w.Family)
+		position = w.StickySlot()
 	}
 
-	for _, number := range [][]expr.Any{choice, {&expr.Immediate{Register: reg1, Data: make([]byte, 4)}}} {
-		w.addRule(chain, append(number,
-			&expr.Lookup{
-				SourceRegister: reg1,
-				DestRegister:   reg1,
-				IsDestRegSet:   true,
-				SetName:        m.Name,
-			},
-			&expr.NAT{
-				Type:       expr.NATTypeDestNAT,
-				Family:     w.natFamily,
-				RegAddrMin: reg1,
-				RegAddrMax: reg1,
-			})...)
-	}
-
-	w.addRule(chain, &expr.Verdict{Kind: expr.VerdictDrop})
+	backends := w.backendsOf(v)
+	w.AddRules(chainOf(v), []rule.Rule{
+		{rule.UDP, w.Dest().AddTo(w.datagrams())},
+		{w.DNAT(position.Map(backends))},
+		// A packet in flight while n changes may draw an empty position.
+		{w.DNAT(rule.Constant(rule.Number(0)).Map(backends))},
+		{rule.Drop},
+	})
 }
