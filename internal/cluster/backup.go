@@ -104,7 +104,7 @@ type Backup struct {
 	Incomplete bool
 	// Unconfirmed means that no manager confirmed that the node was still the volume's home.
 	Unconfirmed bool
-	// Needs is the room that a restore takes, which fills the holes of sparse files. It is 0 if that is unknown.
+	// Needs is the most room that a restore takes, if it fills all holes of sparse files. It is 0 if that is unknown.
 	Needs int64 `json:",omitempty"`
 	// Unchecked means that the backup was read by its ID alone, so it may be incomplete without saying so.
 	Unchecked bool `json:",omitempty"`

@@ -103,7 +103,7 @@ func TestOnlyARestoredBackupIsCalledTested(t *testing.T) {
 	for got, want := range map[string]string{
 		report.String(): "read, not restored: needs 629MB",
 		table.String():  "read, not restored: needs 629MB",
-		list.String():   "needs 629MB",
+		list.String():   "needs up to 629MB",
 	} {
 		if !strings.Contains(got, want) || strings.Contains(got, "passed") {
 			t.Errorf("got %q, want %q", got, want)
