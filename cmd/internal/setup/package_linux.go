@@ -42,13 +42,7 @@ func extractPrograms(ctx context.Context, file string, format release.Format, di
 		return err
 	}
 
-	var content io.Reader = output
-	if format == release.RPM {
-		content, err = gzip.NewReader(output)
-	}
-	if err == nil {
-		err = copyPrograms(io.LimitReader(content, maxReleaseSize), dir, names)
-	}
+	err = copyPrograms(io.LimitReader(output, maxReleaseSize), format, dir, names)
 	if err != nil {
 		cancel()
 	}
@@ -60,13 +54,24 @@ func extractPrograms(ctx context.Context, file string, format release.Format, di
 	return nil
 }
 
-// copyPrograms reads a package's files, as a tar, to their end.
-func copyPrograms(content io.Reader, dir string, names []string) error {
+// copyPrograms reads a package's files to their end: a tar, which for an .rpm is compressed and then padded.
+func copyPrograms(output io.Reader, format release.Format, dir string, names []string) error {
+	content := output
+	if format == release.RPM {
+		decoder, err := gzip.NewReader(output)
+		if err != nil {
+			return err
+		}
+
+		decoder.Multistream(false)
+		content = decoder
+	}
+
 	archive := tar.NewReader(content)
 	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			_, err := io.Copy(io.Discard, content)
+			_, err := io.Copy(io.Discard, io.MultiReader(content, output))
 			return err
 		}
 		if err != nil {

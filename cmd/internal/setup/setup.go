@@ -8,9 +8,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -48,14 +50,21 @@ type Request struct {
 	Force bool
 }
 
-// Describe returns a problem with its remedy, for a person who may be at another machine.
+// Describe returns a problem with its remedy, for a person who may be at another machine. Its lines still fit a
+// terminal when they are indented, except for a long remedy, which stays whole to be copied.
 func Describe(p doctor.Finding) string {
-	text := p.Check + ": " + p.Found
-	if p.Remedy != "" {
-		text += "\nrun there: " + p.Remedy
+	const indent = "    "
+	var lines []string
+	for line := range strings.SplitSeq(p.Check+": "+p.Found, "\n") {
+		filled := text.Fill(strings.SplitAfter(line, " "), indent, indent)
+		lines = append(lines, strings.ReplaceAll(filled[len(indent):], "\n"+indent, "\n"))
 	}
 
-	return text
+	if p.Remedy != "" {
+		lines = append(lines, "run there: "+p.Remedy)
+	}
+
+	return strings.Join(lines, "\n")
 }
 
 const (

@@ -3,6 +3,7 @@ package setup
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -133,14 +135,17 @@ func TestOlderVersionIsNotTried(t *testing.T) {
 
 func TestCopyPrograms(t *testing.T) {
 	var content bytes.Buffer
-	archive := tar.NewWriter(&content)
+	compressor := gzip.NewWriter(&content)
+	archive := tar.NewWriter(compressor)
 	for _, name := range []string{"./usr/bin/shoal", "./usr/share/shoald", "./usr/bin/shoald", "/usr/bin/shoal-init"} {
 		check(t, archive.WriteHeader(&tar.Header{Name: name}))
 	}
 	check(t, archive.Close())
+	check(t, compressor.Close())
+	content.Write(make([]byte, 100)) // as rpm2archive does
 
 	dir := t.TempDir()
-	check(t, copyPrograms(&content, dir, []string{"shoald", "shoal-init", "shoal-runc"}))
+	check(t, copyPrograms(&content, release.RPM, dir, []string{"shoald", "shoal-init", "shoal-runc"}))
 	if got, _ := os.ReadDir(dir); len(got) != 2 {
 		t.Errorf("got %v, want shoal-init and shoald", got)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/system"
 
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -73,34 +74,40 @@ func (t ContainerTrial) tryRuntimes(ctx context.Context) []Finding {
 
 	program := func(runtime string) string { return path.Base(cmp.Or(info.Runtimes[runtime].Path, runtime)) }
 	var worked []string
-	var problems []Finding
+	var note string
+	var warnings []Finding
 	needed, optional := runtimesToTry(info)
 	for _, runtime := range slices.Concat(needed, optional) {
 		used, err := t.tryRuntime(ctx, runtime)
+		if removeErr := t.removeContainer(ctx); err == nil && removeErr != nil {
+			err = fmt.Errorf("it cannot be removed: %w", removeErr)
+		}
+
 		switch {
-		case err == nil && slices.Contains(worked, program(used)): // crun leaves some containers to runc
+		case err == nil && runtime == "crun" && used != runtime: // runc runs whatever crun refuses
+			note = ", which also stood in for crun"
 		case err == nil:
-			worked = append(worked, program(used))
+			worked = append(worked, program(runtime))
 		case errors.Is(err, errCreate) && isStatus(err, http.StatusBadRequest) && isAlias(info, runtime):
-		case runtime == "crun" && slices.Contains(needed, runtime):
-			problems = append(problems, finding(CheckContainer, Failure, readLog,
-				`with crun, %s; "default-runtime": "runc" in daemon.json does without crun`, err)...)
-		case slices.Contains(needed, runtime):
-			problems = append(problems, finding(CheckContainer, Failure, readLog, "with %s, %s", program(runtime), err)...)
+		case !slices.Contains(needed, runtime):
+			warnings = append(warnings, finding(CheckContainer, Warning, readLog, "with %s, %s", runtime, err)...)
+		case runtime == "crun":
+			return finding(CheckContainer, Failure, readLog,
+				`with crun, %s; runc works, and "default-runtime": "runc" in daemon.json selects it`, err)
 		default:
-			problems = append(problems, finding(CheckContainer, Warning, readLog, "with %s, %s", runtime, err)...)
+			return finding(CheckContainer, Failure, readLog, "with %s, %s", program(runtime), err)
 		}
 
-		if ctx.Err() != nil || t.removeContainer(ctx) != nil {
-			break // the cleanup tries again, and reports it
+		if ctx.Err() != nil {
+			break // a runtime that hung has used up the time
 		}
 	}
 
-	if len(problems) > 0 {
-		return problems
+	if len(warnings) > 0 {
+		return warnings
 	}
 
-	return okFinding(CheckContainer, "ran with %s", strings.Join(worked, " and "))
+	return okFinding(CheckContainer, "ran with %s%s", text.List(worked), note)
 }
 
 // runtimesToTry returns the runtimes that run containers which name none, and those that daemon.json adds.

@@ -18,6 +18,7 @@ type fakeEngine struct {
 	hasImage bool
 	runtime  string // of the container, if there is one
 	onStart  func()
+	noCrun   bool // runc stands in
 }
 
 func (e *fakeEngine) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -61,6 +62,8 @@ func (e *fakeEngine) answer(r *http.Request) (status int, body string) {
 		body = `{"ExitCode": 0}`
 	case route == "GET /containers/t/json" && e.runtime == "kills":
 		body = `{"State": {"ExitCode": 159}}`
+	case route == "GET /containers/t/json" && e.noCrun:
+		body = `{"HostConfig": {"Runtime": "runc"}}`
 	case route == "GET /containers/t/json":
 		body = `{"State": {"Running": true}, "HostConfig": {}}`
 	case route == "DELETE /containers/t" && e.runtime == "sticks":
@@ -108,8 +111,15 @@ func TestTryContainer(t *testing.T) {
 	}
 }
 
+func TestCrunGetsNoCreditForRunc(t *testing.T) {
+	e := &fakeEngine{info: `{"DefaultRuntime": "crun"}`, noCrun: true, onStart: func() {}}
+	findings := TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
+	wantFinding(t, findings, CheckContainer, OK, "ran with runc, which also stood in for crun")
+}
+
 func TestContainerThatStaysIsNamed(t *testing.T) {
 	e := &fakeEngine{info: `{"DefaultRuntime": "sticks"}`, onStart: func() {}}
 	findings := TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
+	wantFinding(t, findings, CheckContainer, Failure, "cannot be removed: busy")
 	wantFinding(t, findings[len(findings)-1:], CheckContainer, Warning, "busy; run: shoal rm --force t")
 }

@@ -110,6 +110,9 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	}
 
 	rules, err := firewall.Read(ctx, nft)
+	if _, lacksNft := errors.AsType[*firewall.NoNftError](err); lacksNft {
+		return finding(check, Warning, h.System().InstallCommand("nftables"), "%s", err)
+	}
 	if err != nil {
 		return finding(check, Warning, "nft list ruleset", "%s", err)
 	}

@@ -70,6 +70,8 @@ func (h *Host) installRemedy(program string, c release.Carried) (advice, command
 	switch {
 	case isCarried(program, c):
 		return "; install Shoal again", ""
+	case program != string(c):
+		return `; check "runtime" in daemon.json`, ""
 	case system.Family == "", isRHEL && c == release.Restic, isRHEL && system.ID != "amzn" && !system.isBefore(10):
 		return "; install a release of Shoal, which carries " + c.FileName(), "" // the distribution has no package
 	}
