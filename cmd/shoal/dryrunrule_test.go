@@ -45,7 +45,7 @@ const (
 		attach, build, commit, cp, create, diff, exec, export, history, images, import, kill, load, login, logout,
 		pause, port, pull, push, rename, restart, rm, rmi, run, save, start, stop, tag, unpause, update, wait,
 		network connect, network disconnect, volume create, volume prune, volume rm, system dial-stdio, setup,
-		swarm unlock, debug, port-forward`
+		uninstall, swarm unlock, debug, port-forward`
 	// These need machines, so the lab tries their dry runs.
 	machineCommands = `up, upgrade`
 )

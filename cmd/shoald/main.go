@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/teardown"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
 )
@@ -36,6 +37,10 @@ func run(args []string) error {
 	// An installation, or a doctor without a daemon, asks whether this very program's rules load.
 	if len(args) == 1 && args[0] == node.KernelTrialArg {
 		return json.NewEncoder(os.Stdout).Encode(node.TryKernel(context.Background()))
+	}
+
+	if len(args) > 0 && args[0] == teardown.Command {
+		return runTeardown(args[1:])
 	}
 
 	cmd, err := config.ParseCommandLine(args)

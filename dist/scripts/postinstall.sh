@@ -12,6 +12,14 @@ getent group shoal >/dev/null || groupadd --system shoal
 # The package does not own this file, so that an upgrade never asks about the administrator's changes.
 [ -e /etc/shoal/daemon.json ] || install -D -m 0644 /usr/share/shoal/daemon.json /etc/shoal/daemon.json
 
+# What preremove.sh kept for a purge.
+rm -f /usr/lib/shoal/shoald
+rmdir /usr/lib/shoal 2>/dev/null || true
+
+if [ -e /sys/fs/selinux/enforce ]; then
+	/usr/bin/shoal setup --selinux load || echo "Shoal's files have no SELinux labels. See: shoal doctor" >&2
+fi
+
 action=try-restart
 if [ -e /run/shoal.installing ]; then
 	action=restart

@@ -14,6 +14,10 @@ done
 mkdir -p /var/lib/shoal
 mount --bind @DATA@ /var/lib/shoal
 mount --bind @RUN@ /run
+# The cgroups are the real machine's. Hide those of its own Shoal from an uninstallation.
+for d in /sys/fs/cgroup/shoal /sys/fs/cgroup/shoal.slice /sys/fs/cgroup/*/shoal /sys/fs/cgroup/*/shoal.slice; do
+	[ ! -d $d ] || mount -t tmpfs tmpfs $d
+done
 # Start without Shoal installed, and without a source of packages.
 rm -rf /etc/shoal /usr/local/bin/*shoal* /usr/bin/*shoal* /etc/systemd/system/shoal.service /usr/lib/systemd/system/shoal.service
 rm -rf /etc/apt/sources.list* /var/lib/apt/lists/* /usr/sbin/policy-rc.d
@@ -65,6 +69,7 @@ case "$*" in
 "reload shoal") kill -HUP $pid ;;
 *is-enabled*) [ -e $wanted ] && echo enabled ;;
 "show --property=MainPID --value shoal") echo $pid ;;
+"show --property=ExecStart --value shoal") echo "{ argv[]=shoald --pidfile @PIDFILE@ --cgroup-parent @CGROUP@/@NAME@ ; }" ;;
 *is-active*) running ;;
 daemon-reload | "reset-failed shoal") ;;
 *)

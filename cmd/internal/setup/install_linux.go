@@ -119,6 +119,8 @@ func (in *installation) apply(ctx context.Context, file io.Reader) error {
 	if err := in.configure(ctx, in.request); err != nil {
 		return err
 	}
+
+	in.prepareSELinux(ctx)
 	if err := linkPrograms(filepath.Join(in.prefix, "bin"), in.previous); err != nil {
 		return err
 	}
@@ -257,9 +259,9 @@ func (in *installation) activateArchive(ctx context.Context) error {
 	if err := in.replacePrograms(in.incomingPrograms()); err != nil {
 		return err
 	}
-	if in.hasProgram("restorecon") { // a moved file keeps the SELinux label of its first directory
-		_, _ = in.run(ctx, "restorecon", "-R", filepath.Join(in.prefix, "bin"))
-	}
+
+	_ = in.relabelPrograms(ctx) // `shoal doctor` reports a daemon without its label
+
 	if _, err := in.run(ctx, "systemctl", "enable", "shoal"); err != nil { // also loads the unit
 		return err
 	}

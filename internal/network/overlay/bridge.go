@@ -210,7 +210,8 @@ func (k *Kernel) ensureHost() error {
 	}
 
 	return k.host.Do(func() error {
-		changed, err := setSysctl("net/ipv4/ip_forward", "1")
+		k.noteForwarding(network.IPv4)
+		changed, err := setSysctl(forwardingSwitches[network.IPv4], "1")
 		if err != nil {
 			return fmt.Errorf("containers need the host to forward packets: %w", err)
 		}

@@ -60,7 +60,7 @@
 //
 // The package owns the interfaces that it creates, the routes of protocol 83, routing table 200 with its rules, and the
 // contents of [Config].NetnsDir and [Config].StateDir. Beyond that, it only turns on IP forwarding, and for IPv6 raises
-// accept_ra so that the host keeps its routes.
+// accept_ra so that the host keeps its routes. [Dismantle] takes all that back.
 //
 // It delegates the host's nftables rules to package balance, VIPs to package virtual, address and port allocation to
 // packages local and ports, and name resolution to package dns.

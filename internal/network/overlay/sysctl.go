@@ -10,6 +10,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
 )
 
@@ -31,7 +32,7 @@ func setSysctl(name, value string) (bool, error) {
 // ensureIPv6Forwarding enables IPv6 forwarding. A forwarding host ignores router advertisements unless accept_ra is
 // 2, so interfaces that accept them are switched to 2 first. Otherwise the host could lose its default route.
 func (k *Kernel) ensureIPv6Forwarding() error {
-	const all = "net/ipv6/conf/all/forwarding"
+	all := forwardingSwitches[network.IPv6]
 	return k.host.Do(func() error {
 		forwarding, err := os.ReadFile(filepath.Join("/proc/sys", all))
 		if errors.Is(err, fs.ErrNotExist) {
@@ -43,6 +44,7 @@ func (k *Kernel) ensureIPv6Forwarding() error {
 			return err
 		}
 
+		k.noteForwarding(network.IPv6)
 		acceptRAFiles, err := filepath.Glob("/proc/sys/net/ipv6/conf/*/accept_ra")
 		if err != nil {
 			return err

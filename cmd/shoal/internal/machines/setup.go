@@ -18,6 +18,7 @@ type setupOptions struct {
 	force       bool
 	serve       bool
 	inContainer bool
+	selinux     string
 }
 
 func newSetupCommand(dockerCLI command.Cli) *cobra.Command {
@@ -30,6 +31,10 @@ does over SSH. Run it as root; the user who calls sudo gets access to the
 daemon. If a new version does not come up, the previous one is restored.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.selinux != "" {
+				return runSELinux(cmd.Context(), o.selinux)
+			}
+
 			return runSetup(cmd.Context(), dockerCLI, o)
 		},
 		DisableFlagsInUseLine: true,
@@ -41,6 +46,7 @@ daemon. If a new version does not come up, the previous one is restored.`,
 	f.Var(timespec.NewFlag(&o.timeout, defaultStartTimeout), "timeout", "Time for the daemon to come up")
 	f.BoolVar(&o.force, "force", false, forceUsage)
 	f.BoolVar(&o.downgrade, "downgrade", false, "Allow a version older than the running one")
+	f.StringVar(&o.selinux, "selinux", "", `Only "load" or "remove" the SELinux labels of Shoal's files`)
 
 	// `up` and `upgrade` use these.
 	f.BoolVar(&o.serve, "serve", false, "Serve a client on standard input and output")
