@@ -147,7 +147,12 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 	if info, err := m.daemonInfo(ctx); err == nil {
 		facts.Version, facts.NodeID = info.ServerVersion, info.Swarm.NodeID
 	} else if m.exists(cfg.DataRoot, "swarm", "state.json") {
-		addFailure(CheckDaemon, "the machine is in a swarm, but shoald is not running", "systemctl start shoal")
+		remedy := "systemctl start shoal"
+		if !m.hasProgram("shoald") { // `shoal uninstall` has kept the data
+			remedy = "shoal setup"
+		}
+
+		addFailure(CheckDaemon, "the machine is in a swarm, but shoald is not running", remedy)
 	}
 	if facts.NodeID != "" {
 		return facts, nil // only its daemon knows the swarm's ports; see `shoal doctor`

@@ -112,8 +112,11 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 		return err
 	}
 
+	isMember := facts.NodeID != ""
+
 	// The machine may become a worker, and setup is the way to repair a node whose daemon does not start.
 	for i, p := range facts.Problems {
+		isMember = isMember || p.Check == setup.CheckDaemon
 		if p.Check == portCheck(defaultPort) || p.Check == setup.CheckDaemon {
 			facts.Problems[i].Level = doctor.Warning
 		}
@@ -156,7 +159,7 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 	switch {
 	case m.IsLocked(ctx):
 		fmt.Fprintln(streams.Out(), "This manager is locked and has no vote. Run: sudo shoal swarm unlock")
-	case facts.NodeID == "":
+	case !isMember:
 		fmt.Fprintln(streams.Out(), "To start a swarm, run: sudo shoal swarm init")
 	}
 
