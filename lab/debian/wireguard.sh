@@ -1,0 +1,42 @@
+# What the kernel's WireGuard costs, and the switch to it under a live connection. machines.sh sources this.
+must shoal network create -d overlay sealed
+must shoal swarm update --encrypt=false
+must shoal network create -d overlay plain
+for net in plain sealed; do
+	must shoal service create -q --name $net-from --network $net --constraint node.hostname==node1 hello:1
+	must shoal service create -q --name $net-to --network $net --constraint node.hostname==node2 --stop-signal KILL \
+		busybox sleep 100000
+done
+
+# wire NETWORK prints the UDP ports that a request on it uses.
+wire() {
+	python3 lab/debian/wire.py 2>&1 &
+	shoal exec "$1-to.1" wget -q -O /dev/null "http://$1-from/in-the-clear" 2>/dev/null
+	wait $!
+}
+check "a plain network can be read on the wire" "in the clear" wire plain
+check "an encrypted one cannot" "[7946]" wire sealed
+
+# fetch NETWORK prints the seconds that 100 MB take.
+fetch() { shoal exec "$1-to.1" time -f %e wget -q -O /dev/null "http://$1-from/zeros?bytes=100000000" 2>&1; }
+for _ in 1 2 3 4 5; do
+	for net in plain sealed; do
+		must fetch $net
+		echo "$out" >>"$work/$net.seconds"
+	done
+done
+for net in plain sealed; do
+	sort -n "$work/$net.seconds" | xargs |
+		awk -v name="$net (${accel%,*})" '{ printf "figure: %s: %.1f MB/s (%.1f to %.1f)\n", name, 100/$3, 100/$5, 100/$1 }'
+done
+
+# The download would never end. It is read slowly, since the machines have other work.
+must shoal exec -d plain-to.1 sh -c 'wget -q -O - "http://plain-from/zeros?bytes=16000000000" |
+	while [ "$(head -c 100000 | wc -c)" = 100000 ]; do echo >>/parts; sleep 0.1; done'
+parts() { shoal exec plain-to.1 sh -c 'cat /parts | wc -l'; }
+show shoal swarm update --encrypt
+goal=$(($(parts) + 200)) # more than the sockets hold
+reached() { holds test "$(parts)" -gt $goal; }
+check "a connection goes on through the switch" yes reached
+check "after which that network is encrypted" "[7946]" wire plain
+must shoal service rm plain-from plain-to sealed-from sealed-to
