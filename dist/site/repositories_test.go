@@ -190,8 +190,15 @@ func TestRepositoryRefusals(t *testing.T) {
 
 		t.Log("a changed file")
 		publishPackages(t, s, m.format, "1.2.0")
-		damage(t, filepath.Join(s.Dir, m.dir, m.packagePath(release.FileName("1.2.0", "amd64", m.format))))
+		changed := filepath.Join(s.Dir, m.dir, m.packagePath(release.FileName("1.2.0", "amd64", m.format)))
+		damage(t, changed)
 		h.update("1.1.0", m.badFile)
+
+		planted := read(t, changed)
+		s.Add(t, "")
+		if read(t, changed) == planted {
+			t.Error("the next run signed an index with the changed file")
+		}
 
 		t.Log("a wrong key")
 		right := s.OpenPGPKeys
