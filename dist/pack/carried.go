@@ -16,6 +16,9 @@ import (
 // licensesDir has the licenses of the carried programs. `make licenses` writes it.
 const licensesDir = "dist/licenses"
 
+// resticHeading matches the beginning of restic's licenses: its version, and a line for each package that is in it.
+const resticHeading = `build of restic (\S+)\. .*\n((?:\t.*\n)+)`
+
 // listCarried returns entries for shoal-runc and shoal-restic, their licenses, and the list of their parts.
 func (p *packer) listCarried(t target) ([]entry, error) {
 	var entries []entry
@@ -63,16 +66,23 @@ func describeCarried(runcPath string) (string, error) {
 		return "", err
 	}
 
-	restic, err := findInFile(filepath.Join(licensesDir, "shoal-restic.txt"), `build of restic ([\d.]+\d)`)
+	restic, err := findInFile(filepath.Join(licensesDir, "shoal-restic.txt"), resticHeading)
 	if err != nil {
 		return "", err
 	}
 
-	return fmt.Sprintf(`shoal-runc runc %[1]s Apache-2.0 pkg:golang/%[2]s@v%[1]s
+	parts := fmt.Sprintf(`shoal-runc runc %[1]s Apache-2.0 pkg:golang/%[2]s@v%[1]s
 shoal-runc glibc %[3]s LGPL-2.1-or-later pkg:deb/debian/glibc@%[3]s
 shoal-runc libseccomp %[4]s LGPL-2.1-only pkg:deb/debian/libseccomp@%[4]s
 shoal-restic restic %[5]s BSD-2-Clause pkg:deb/debian/restic@%[5]s
-`, strings.TrimPrefix(runc.Main.Version, "v"), runc.Main.Path, libraries[0], libraries[1], restic[0]), nil
+`, strings.TrimPrefix(runc.Main.Version, "v"), runc.Main.Path, libraries[0], libraries[1], restic[0])
+
+	for line := range strings.Lines(string(restic[1])) {
+		name, version, _ := strings.Cut(strings.TrimSpace(line), " ")
+		parts += fmt.Sprintf("shoal-restic %[1]s %[2]s NOASSERTION pkg:deb/debian/%[1]s@%[2]s\n", name, version)
+	}
+
+	return parts, nil
 }
 
 // findInFile returns the groups of the first match of a regular expression.
