@@ -241,6 +241,7 @@ func (e *Engine) rootfsMounts(ctx context.Context, c *ledger.Container) ([]mount
 // startError wraps runc's error as Docker does.
 func startError(err error) error {
 	text := strings.TrimSuffix(err.Error(), ": unknown")
+	text = strings.Replace(text, "error during container init: exec: ", "exec: ", 1) // the same words with every runc
 	class := error(errdefs.ErrInternal)
 	if code := exitCodeForError(text); code == 126 || code == 127 {
 		class = errdefs.ErrInvalidArgument
