@@ -25,6 +25,11 @@ func (m *Machine) startTrials(ctx context.Context, dir string) trials {
 	output, _ := m.run(ctx, filepath.Join(dir, "shoald"), doctor.KernelTrialArg) // an older one refuses the argument
 	kernel := doctor.ParseKernelTrial(output)
 	if kernel == nil {
+		m.warnings = append(m.warnings, doctor.Finding{
+			Check: doctor.CheckRules + ", " + doctor.CheckContainer,
+			Level: doctor.Warning,
+			Found: "not tried, since this version's shoald makes no trials",
+		})
 		return trials{}
 	}
 

@@ -130,7 +130,7 @@ func TestOlderVersionIsNotTried(t *testing.T) {
 	m.noContainers = []string{"old"}
 	m.findings = []doctor.Finding{{Check: doctor.CheckRunc, Level: doctor.Warning}}
 	check(t, m.install("old"))
-	m.wantWarnings(doctor.CheckRunc)
+	m.wantWarnings("rules, container", doctor.CheckRunc)
 }
 
 func TestCopyPrograms(t *testing.T) {

@@ -138,6 +138,18 @@ func TestPrograms(t *testing.T) {
 	wantFinding(t, examine(h, "runc", "restic"), CheckRunc, Failure, "carries shoal-runc")
 }
 
+func TestParseKernelTrial(t *testing.T) {
+	if got := ParseKernelTrial("a warning\n{\"Step\": \"veth\"}\n"); got == nil || got.Step != "veth" {
+		t.Errorf("got %+v, want the step veth", got)
+	}
+
+	for _, output := range []string{"", "null", "shoald: flag provided but not defined"} {
+		if got := ParseKernelTrial(output); got != nil {
+			t.Errorf("%q became %+v", output, got)
+		}
+	}
+}
+
 func FuzzReadSystem(f *testing.F) {
 	f.Add(rocky9)
 	f.Fuzz(func(t *testing.T, text string) {

@@ -23,11 +23,14 @@ type KernelTrial struct {
 	WireGuard bool
 }
 
-// ParseKernelTrial reads the output of shoald with [KernelTrialArg]. It returns nil for any other, such as that of a
-// version without the argument.
+// ParseKernelTrial reads the last line that shoald prints with [KernelTrialArg]. It returns nil for any other output,
+// such as that of a version without the argument.
 func ParseKernelTrial(output string) *KernelTrial {
+	output = strings.TrimSpace(output)
+	last := output[strings.LastIndexByte(output, '\n')+1:]
+
 	var trial *KernelTrial
-	if json.Unmarshal([]byte(output), &trial) != nil {
+	if json.Unmarshal([]byte(last), &trial) != nil {
 		return nil
 	}
 
