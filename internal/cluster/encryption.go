@@ -43,8 +43,12 @@ type Switch struct {
 func (s *Swarm) Encrypts() bool { return s != nil && s.Spec.Labels[LabelEncrypt] == "true" }
 
 // sharedRanges are not routed on the internet, though not private either: those of carriers' NAT (RFC 6598), which
-// VPNs use too, and of benchmarks (RFC 2544).
-var sharedRanges = []netip.Prefix{netip.MustParsePrefix("100.64.0.0/10"), netip.MustParsePrefix("198.18.0.0/15")}
+// VPNs use too, and of benchmarks (RFC 2544, RFC 5180).
+var sharedRanges = []netip.Prefix{
+	netip.MustParsePrefix("100.64.0.0/10"),
+	netip.MustParsePrefix("198.18.0.0/15"),
+	netip.MustParsePrefix("2001:2::/48"),
+}
 
 // IsPublic reports whether traffic to an address may cross the internet.
 func IsPublic(a netip.Addr) bool {

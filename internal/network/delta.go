@@ -35,6 +35,8 @@ type Head struct {
 	Port    uint16
 	// Encrypted means that the tunnels go through WireGuard.
 	Encrypted bool `json:",omitempty"`
+	// Switch is described at [Ingress].
+	Switch cluster.SwitchStep `json:",omitempty"`
 }
 
 // PortDelta holds the changes to one published port. An unknown port is added.
@@ -103,6 +105,7 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 		out.VNI = h.VNI
 		out.Port = h.Port
 		out.Encrypted = h.Encrypted
+		out.Switch = h.Switch
 	}
 
 	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
@@ -144,7 +147,9 @@ func (i *Ingress) Equal(o *Ingress) bool {
 		slices.EqualFunc(i.Ports, o.Ports, Port.Equal)
 }
 
-func (i *Ingress) head() *Head { return &Head{i.Subnet, i.Subnet6, i.VNI, i.Port, i.Encrypted} }
+func (i *Ingress) head() *Head {
+	return &Head{i.Subnet, i.Subnet6, i.VNI, i.Port, i.Encrypted, i.Switch}
+}
 
 // diffByKey returns the removed keys and the new or changed values, in slice order.
 func diffByKey[K, V comparable](old, next []V, key func(V) K) (drop []K, put []V) {

@@ -20,6 +20,8 @@ type Input struct {
 	Network *cluster.Network
 	// Port is the UDP port of the tunnels.
 	Port uint16
+	// Switch is the step of the swarm's switch to encryption, if any.
+	Switch cluster.SwitchStep
 }
 
 // Derive computes the routing mesh. It returns nil until there is an ingress network with a subnet and a VNI.
@@ -57,13 +59,14 @@ func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
 		VNI:       vni,
 		Port:      in.Port,
 		Encrypted: in.Network.Encrypted(),
+		Switch:    in.preparation(in.Network),
 	}
 
 	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: has working tunnels
 	nodes := make(map[string]*cluster.Node, len(in.Nodes))
 	for _, n := range in.Nodes {
 		nodes[n.ID] = n
-		underlay := underlayAddr(n)
+		underlay := n.TunnelAddr()
 		if n.Index == 0 || !subnet.Contains(n.IngressAddr) || !underlay.IsValid() {
 			continue
 		}
@@ -75,11 +78,11 @@ func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
 			Addr:     n.IngressAddr,
 			HasIPv6:  slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
 		}
-		if ing.Encrypted {
+		if ing.NeedsWireGuard() {
 			node.WireGuard = wireGuardIdentityOf(n)
-			if node.WireGuard == (WireGuardIdentity{}) {
-				continue
-			}
+		}
+		if ing.Encrypted && node.WireGuard == (WireGuardIdentity{}) {
+			continue
 		}
 
 		ing.Nodes = append(ing.Nodes, node)
@@ -181,16 +184,4 @@ func subnetAndVNI(n *cluster.Network) (netip.Prefix, uint32, bool) {
 	subnet, _, ok := n.Subnet()
 	vni := n.VNI()
 	return subnet, vni, ok && vni != 0
-}
-
-// underlayAddr returns the address for tunnels to n: its data path address, or else the one that its manager sees.
-func underlayAddr(n *cluster.Node) netip.Addr {
-	if n.DataPathAddr.IsValid() {
-		return n.DataPathAddr
-	}
-	a, err := netip.ParseAddr(n.Status.Addr)
-	if err != nil {
-		return netip.Addr{}
-	}
-	return a.Unmap()
 }

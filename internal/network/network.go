@@ -49,6 +49,8 @@ type Ingress struct {
 	Port uint16
 	// Encrypted means that the tunnels go through WireGuard.
 	Encrypted bool `json:",omitempty"`
+	// Switch is the step of a switch to encryption that the network is prepared for, while it is still plain.
+	Switch cluster.SwitchStep `json:",omitempty"`
 	// Nodes are all nodes on the mesh, including the local one, sorted by ID.
 	Nodes []Node
 	// HostAddrs lists, sorted, the nodes' host addresses other than Underlay. A node may connect from any of them.
@@ -66,7 +68,7 @@ type Node struct {
 	Underlay netip.Addr // destination of tunnels to the node
 	Addr     netip.Addr // its address on the mesh
 	HasIPv6  bool       `json:"Six,omitempty"`
-	// WireGuard is the node's WireGuard identity. It is zero unless the mesh is encrypted.
+	// WireGuard is the node's WireGuard identity. It is zero unless [Ingress.NeedsWireGuard].
 	WireGuard WireGuardIdentity `json:"Seal,omitzero"`
 }
 

@@ -27,6 +27,8 @@ type Overlay struct {
 	Internal bool `json:",omitempty"`
 	// Encrypted means that the tunnels go through WireGuard.
 	Encrypted bool `json:",omitempty"`
+	// Switch is the step of a switch to encryption that the network is prepared for, while it is still plain.
+	Switch cluster.SwitchStep `json:",omitempty"`
 	// Peers are the nodes with a task on the network, sorted by ID.
 	Peers []Peer
 	// Endpoints are the addresses of all assigned tasks that have not exited, sorted by address.
@@ -47,7 +49,7 @@ type Subnet struct {
 type Peer struct {
 	NodeID   string
 	Underlay netip.Addr // destination of tunnels to the node
-	// WireGuard is the node's WireGuard identity. It is zero unless the network is encrypted.
+	// WireGuard is the node's WireGuard identity. It is zero unless [Overlay.NeedsWireGuard].
 	WireGuard WireGuardIdentity `json:"Seal,omitzero"`
 }
 
@@ -163,6 +165,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 				MTU:       n.MTU(),
 				Internal:  n.Spec.Internal,
 				Encrypted: n.Encrypted(),
+				Switch:    in.preparation(n),
 			},
 		}
 	}
@@ -172,7 +175,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	}
 
 	for _, n := range in.Nodes {
-		if u := underlayAddr(n); u.IsValid() {
+		if u := n.TunnelAddr(); u.IsValid() {
 			d.nodes[n.ID] = peerState{
 				peer:      Peer{NodeID: n.ID, Underlay: u},
 				wireGuard: wireGuardIdentityOf(n),
@@ -227,11 +230,10 @@ func wireGuardIdentityOf(n *cluster.Node) WireGuardIdentity {
 // peerFor returns the node as a peer of o. It returns false if o is encrypted and the node has no key, so that it is
 // never sent plaintext.
 func (s peerState) peerFor(o *Overlay) (Peer, bool) {
-	if !o.Encrypted {
-		return s.peer, true
+	if o.NeedsWireGuard() {
+		s.peer.WireGuard = s.wireGuard
 	}
-	s.peer.WireGuard = s.wireGuard
-	return s.peer, s.wireGuard != WireGuardIdentity{}
+	return s.peer, !o.Encrypted || s.wireGuard != WireGuardIdentity{}
 }
 
 // overlayBuilder collects the unsorted parts of an Overlay.

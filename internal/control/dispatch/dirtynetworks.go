@@ -51,6 +51,10 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.edge = d.edge || e.Kind == cluster.KindCertificate || e.Kind == cluster.KindNode
 
 	switch e.Kind {
+	case cluster.KindSwarm:
+		before, existed := e.Old.(*cluster.Swarm)
+		after, exists := e.New.(*cluster.Swarm)
+		d.all = d.all || existed && exists && before.Switch.Step != after.Switch.Step
 	case cluster.KindNetwork:
 		d.networks[e.ID] = true
 	case cluster.KindService:

@@ -162,6 +162,10 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 		Port:     s.cfg.DataPathPort,
 	}
 	in.Network, _ = snap.IngressNetwork()
+	if sw := snap.Swarm(); sw != nil {
+		in.Switch = sw.Switch.Step
+	}
+
 	v.edge = nextEdge(v.edge, snap, in, changed.all || changed.routes)
 
 	next, err := nextMesh(v.mesh, network.Derive(in))

@@ -66,6 +66,17 @@ func (n *Network) WireGuardIdentity() (network.WireGuardIdentity, error) {
 // RenewKey does nothing.
 func (n *Network) RenewKey() error { return nil }
 
+// CheckSwitch returns Unavailable until the applied state has reached a step of the switch to encryption.
+func (n *Network) CheckSwitch(step network.SwitchStep) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	if !n.desired.HasReached(step) {
+		return errdefs.ErrUnavailable.WithMessage("it has not applied the change")
+	}
+	return nil
+}
+
 // Attach implements engine.Sandboxes. The returned namespace path does not exist.
 func (n *Network) Attach(ctx context.Context, id string, want engine.Attachment) (engine.Sandbox, error) {
 	n.mu.Lock()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"net"
 	"net/netip"
@@ -28,7 +27,7 @@ import (
 )
 
 // encryption holds the WireGuard namespace, whose only exit is a WireGuard interface. It exists while the host is on
-// an encrypted overlay network or an encrypted routing mesh.
+// an encrypted overlay network or an encrypted routing mesh, or one that is about to be.
 //
 // The VXLAN devices of those networks are created in this namespace, so their packets leave the host encrypted or not
 // at all, whatever happens to rules, routes or processes. Plaintext that the host receives cannot get in.
@@ -72,10 +71,8 @@ func (k *Kernel) initEncryption() (err error) {
 		return k.host.Do(func() error { _, err := netlink.GenlFamilyGet("wireguard"); return err }) == nil
 	})
 
-	h := fnv.New32a()
-	h.Write([]byte(k.cfg.NetnsDir)) // a hash.Hash never fails
 	k.enc.path = filepath.Join(k.cfg.NetnsDir, "encrypted")
-	k.enc.link.Name = fmt.Sprintf("shoal-%08x", h.Sum32()) // unique, because tests run several hosts on one machine
+	k.enc.link.Name = wireguard.NameFor(k.cfg.NetnsDir)
 
 	k.enc.keys, err = wireguard.LoadKeys(k.cfg.StateDir, k.cfg.OnDamage)
 	return err
@@ -154,17 +151,17 @@ func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 	return err
 }
 
-// encryptedNetworks returns the peers, including this host, of each desired encrypted network, by network ID.
+// encryptedNetworks returns the peers, including this host, of each network that needs WireGuard, by network ID.
 func (k *Kernel) encryptedNetworks() map[string][]network.Peer {
 	all := map[string][]network.Peer{}
-	if k.want.SelfIndex() >= 0 && k.want.Ingress.Encrypted {
+	if k.want.SelfIndex() >= 0 && k.want.Ingress.NeedsWireGuard() {
 		for _, n := range k.want.Ingress.Nodes {
 			all[network.MeshNetwork] = append(all[network.MeshNetwork], n.Peer())
 		}
 	}
 
 	for _, o := range k.want.Overlays {
-		if o.Encrypted {
+		if o.NeedsWireGuard() {
 			all[o.ID] = o.Peers
 		}
 	}
@@ -177,7 +174,9 @@ func (k *Kernel) wireGuardPeers() []network.Peer {
 	all := map[string]network.Peer{}
 	for _, peers := range k.encryptedNetworks() {
 		for _, p := range peers {
-			all[p.NodeID] = p
+			if p.WireGuard.Key != "" { // a network that is still plain may have nodes without one
+				all[p.NodeID] = p
+			}
 		}
 	}
 

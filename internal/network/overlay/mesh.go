@@ -54,9 +54,11 @@ type mesh struct {
 	fallback  map[netip.Prefix]bool
 	replyPath bool            // whether the rule, route and neighbor for replies exist
 	stray     []netlink.Route // routes with our protocol number that must be deleted
+	held      []netlink.Route // see holdMeshTraffic
 }
 
-// meshLinks holds the interface indexes of the default bridge and the mesh tunnel, and the tunnel's MTU.
+// meshLinks holds the interface indexes of the default bridge and the mesh tunnel, and the size of the largest
+// packet that the tunnel carries in one piece.
 type meshLinks struct{ bridge, tunnel, mtu int }
 
 // families returns the address families of the mesh.
@@ -180,12 +182,7 @@ func (m *mesh) sameTunnel(want *mesh) bool {
 
 // withoutTunnel returns the part of m that survives the loss of its tunnel device.
 func (m *mesh) withoutTunnel() *mesh {
-	left := &mesh{
-		ingress:  m.ingress,
-		routes:   map[netip.Addr]netip.Addr{},
-		fallback: m.fallback,
-		stray:    m.stray,
-	}
+	left := &mesh{ingress: m.ingress, routes: map[netip.Addr]netip.Addr{}, stray: m.stray}
 	for a, hop := range m.routes {
 		if !hop.IsValid() {
 			left.routes[a] = hop
@@ -209,10 +206,17 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		return false, err
 	}
 
+	// The device has the plain MTU even if it encrypts. TCP is clamped to tr.mtu, but a connection from before a switch
+	// is not, and would stall if its client ignored ICMP. Over IPv4, such packets travel as fragments inside WireGuard.
+	plain, err := k.transportFor(false, want.self.Peer())
+	if err != nil {
+		return false, err
+	}
+
 	dev := &netlink.Vxlan{
 		LinkAttrs: netlink.LinkAttrs{
 			Name:         k.cfg.TunnelName,
-			MTU:          tr.mtu,
+			MTU:          plain.mtu,
 			HardwareAddr: network.MAC(want.self.Addr),
 			TxQLen:       -1,
 		},
@@ -229,7 +233,7 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		v, isVXLAN := old.(*netlink.Vxlan)
 		sameTransport := true
 		if isVXLAN {
-			sameTransport, err = k.usesTransport(v, tr)
+			sameTransport, err = tr.carries(v, k.nl)
 			if err != nil {
 				return false, err
 			}
@@ -238,6 +242,9 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		outdated := isVXLAN &&
 			(v.VxlanId != dev.VxlanId || v.Port != dev.Port || !hasSourceAddr(v, tr.source) || v.Learning)
 		if outdated || !sameTransport {
+			if err := k.holdMeshTraffic(want); err != nil {
+				return false, err
+			}
 			if err := k.removeLink(k.cfg.TunnelName); err != nil {
 				return false, fmt.Errorf("replace interface %s: %w", k.cfg.TunnelName, err)
 			}

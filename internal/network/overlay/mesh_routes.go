@@ -123,7 +123,7 @@ func (k *Kernel) pruneMeshRoutes(have, want *mesh) error {
 		}
 	}
 
-	for _, r := range have.stray {
+	for _, r := range append(have.stray, want.held...) {
 		k.recordChange("route %s", r.Dst)
 		if err := k.nl.RouteDel(&r); err != nil && !isGone(err) {
 			return fmt.Errorf("remove route to %s: %w", r.Dst, err)

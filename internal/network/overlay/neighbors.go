@@ -20,15 +20,17 @@ type neighbor struct {
 
 func macArray(a netip.Addr) [6]byte { return [6]byte(network.MAC(a)) }
 
+// minMTU6 is the smallest MTU of an interface with IPv6 (RFC 8200).
+const minMTU6 = 1280
+
 // enableNDPProxy lets the VXLAN device answer neighbor solicitations for remote addresses. For that the device needs
 // IPv6 enabled, but no address.
 func (seg *segment) enableNDPProxy(mtu int) error {
-	const minMTU = 1280 // RFC 8200
-	if mtu < minMTU {
+	if mtu < minMTU6 {
 		return fmt.Errorf(
 			"IPv6 needs an MTU of %d, and a tunnel from this host has %d: "+
 				"create the network without IPv6, or raise the MTU of the host's interface",
-			minMTU, mtu)
+			minMTU6, mtu)
 	}
 
 	return seg.ns.Do(func() error {

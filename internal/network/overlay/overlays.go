@@ -51,7 +51,7 @@ func (k *Kernel) attemptOverlay(o *network.Overlay, full bool) {
 			// Without WireGuard the network gets no segment and rejects containers.
 			k.segments.setEncryptErr(o.ID, k.encryptErr)
 			if k.encryptErr != nil {
-				return k.sandboxes.registerOverlay(o)
+				return errors.Join(k.removePlainTunnel(o.ID), k.sandboxes.registerOverlay(o))
 			}
 		}
 
@@ -135,7 +135,8 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 		return err
 	}
 
-	if reset {
+	if _, oldMTU := seg.lastApplied(); reset || mtu != oldMTU && !reread {
+		reread = true
 		links, err = seg.readLinks(true)
 		if err != nil {
 			return err
@@ -143,7 +144,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	}
 
 	tunnel := links[segmentTunnel].Attrs().Index
-	if reread || reset {
+	if reread {
 		have, err = seg.readNeighbors(tunnel)
 		if err != nil {
 			return err
@@ -160,7 +161,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	seg.mu.Lock()
 	same := seg.overlay == o
 	seg.mtu = mtu
-	postponed := !reread && !reset && o.KeepsBackendsOf(seg.overlay) && k.sandboxes.batcher.postpone()
+	postponed := !reread && o.KeepsBackendsOf(seg.overlay) && k.sandboxes.batcher.postpone()
 	lostNow := false
 	if !same {
 		lostNow = seg.noteDepartures(o, k.want.Self)
@@ -175,7 +176,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	}
 
 	if !postponed {
-		k.sandboxes.updateAttached(o.ID, links, k.recordChange)
+		k.sandboxes.updateAttached(o.ID, links, mtu, k.recordChange)
 	}
 
 	if full || lostNow {
@@ -299,9 +300,9 @@ func (set *sandboxSet) overlayNetworks() []local.Network {
 }
 
 // updateAttached updates the VIPs of all sandboxes on an overlay network. If links lists the segment's interfaces, it
-// also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated. Failures go to
-// set.failures.
-func (set *sandboxSet) updateAttached(networkID string, links linkMap, record recordFunc) {
+// also reattaches the sandboxes whose veth is missing, as happens when a segment is recreated, and gives them
+// the MTU. Failures go to set.failures.
+func (set *sandboxSet) updateAttached(networkID string, links linkMap, mtu int, record recordFunc) {
 	var recordMu sync.Mutex
 	recordSafely := func(format string, args ...any) {
 		recordMu.Lock()
@@ -314,7 +315,7 @@ func (set *sandboxSet) updateAttached(networkID string, links linkMap, record re
 	for _, sb := range set.attachedTo(networkID) {
 		group.Go(func() error {
 			key := failureKey{overlay: networkID, object: sb.ID}
-			update := func(record recordFunc) error { return set.updateSandbox(sb, networkID, links, record) }
+			update := func(record recordFunc) error { return set.updateSandbox(sb, networkID, links, mtu, record) }
 			set.failures.attempt(key, "update container "+sb.ID, recordSafely, update)
 			return nil
 		})
@@ -340,7 +341,7 @@ func (set *sandboxSet) attachedTo(networkID string) (attached []*sandbox) {
 const maxParallelUpdates = 32
 
 // updateSandbox does the work of updateAttached for one sandbox.
-func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, record recordFunc) error {
+func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMap, mtu int, record recordFunc) error {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
 
@@ -348,7 +349,7 @@ func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMa
 	if ep == nil || !netns.Exists(set.netnsPath(sb)) {
 		return nil
 	}
-	if links == nil || links.isAttached(ep) {
+	if links == nil || links.isAttached(ep, mtu) {
 		return set.applyVIPs(sb)
 	}
 
@@ -405,6 +406,15 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := seg.nl.LinkSetMaster(port, bridge); err != nil {
 			return err
+		}
+	}
+
+	if port.Attrs().MTU != mtu { // the port comes last, since it tells that both ends are done
+		if err := nl.LinkSetMTU(iface, mtu); err != nil {
+			return fmt.Errorf("set MTU of %s to %d: %w", ep.Interface, mtu, err)
+		}
+		if err := seg.nl.LinkSetMTU(port, mtu); err != nil {
+			return fmt.Errorf("set MTU of %s to %d: %w", ep.BridgePort, mtu, err)
 		}
 	}
 

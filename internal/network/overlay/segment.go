@@ -191,15 +191,15 @@ func (seg *segment) readLinks(all bool) (linkMap, error) {
 	return out, nil
 }
 
-// isAttached reports whether ep's veth is up and on the segment's bridge.
-func (l linkMap) isAttached(ep *endpoint) bool {
+// isAttached reports whether ep's veth is up, on the segment's bridge, and has this MTU.
+func (l linkMap) isAttached(ep *endpoint, mtu int) bool {
 	bridge, port := l[segmentBridge], l[ep.BridgePort]
-	return bridge != nil && port != nil &&
+	return bridge != nil && port != nil && port.Attrs().MTU == mtu &&
 		port.Attrs().MasterIndex == bridge.Attrs().Index && port.Attrs().Flags&net.FlagUp != 0
 }
 
 // ensureSegmentLinks creates or repairs the segment's bridge and tunnel; links holds the existing interfaces. It
-// returns the network's MTU and whether the tunnel may have lost its neighbors.
+// returns the MTU of the network's containers, and whether the tunnel may have lost its neighbors.
 func (k *Kernel) ensureSegmentLinks(
 	seg *segment,
 	o *network.Overlay,
@@ -211,11 +211,7 @@ func (k *Kernel) ensureSegmentLinks(
 		return 0, false, err
 	}
 
-	mtu = tr.mtu
-	if o.MTU != 0 {
-		mtu = min(mtu, o.MTU)
-	}
-
+	mtu = tr.mtuOf(o)
 	bridge, tunnel := links[segmentBridge], links[segmentTunnel]
 	if bridge == nil {
 		k.recordChange("bridge of network %s", o.Name)
@@ -249,6 +245,13 @@ func (k *Kernel) ensureSegmentLinks(
 		v, ok := tunnel.(*netlink.Vxlan)
 		current := ok && v.VxlanId == int(o.VNI) && v.Port == int(o.Port) &&
 			hasSourceAddr(v, tr.source) && v.Proxy && v.Attrs().MTU == mtu
+		if current { // the source proves nothing: a host may have the address that it has inside WireGuard
+			current, err = tr.carries(v, seg.nl)
+			if err != nil {
+				return 0, false, err
+			}
+		}
+
 		if !current {
 			if err := seg.nl.LinkDel(tunnel); err != nil {
 				return 0, false, err
@@ -288,7 +291,7 @@ func (k *Kernel) ensureSegmentLinks(
 		}
 	}
 
-	if slices.ContainsFunc(o.Subnets, func(s network.Subnet) bool { return s.Prefix.Addr().Is6() }) {
+	if hasIPv6Subnet(o) {
 		if err := seg.enableNDPProxy(mtu); err != nil {
 			return 0, false, err
 		}
@@ -302,7 +305,15 @@ func (k *Kernel) ensureSegmentLinks(
 		}
 	}
 
-	return mtu, reset, nil
+	if o.Switch == network.SwitchShrinking { // the tunnel keeps its MTU until it is replaced
+		mtu, err = k.encryptedMTU(o, self)
+	}
+
+	return mtu, reset, err
+}
+
+func hasIPv6Subnet(o *network.Overlay) bool {
+	return slices.ContainsFunc(o.Subnets, func(s network.Subnet) bool { return s.Prefix.Addr().Is6() })
 }
 
 // currentMTU returns the MTU of the segment's tunnel in the kernel, or a default if there is no tunnel.

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -16,16 +17,17 @@ import (
 
 // transport describes how VXLAN packets reach other nodes: directly over the underlay, or through WireGuard.
 type transport struct {
-	nl     *netns.Handle // for the namespace that sends the packets
-	mtu    int           // MTU left for containers
-	source net.IP        // outer source address; nil lets the kernel choose
+	ns     *netns.Namespace // sends the packets
+	nl     *netns.Handle    // for that namespace
+	mtu    int              // MTU left for containers
+	source net.IP           // outer source address; nil lets the kernel choose
 }
 
 // transportFor returns this node's transport for encrypted or unencrypted networks.
 func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, err error) {
 	tr, known := k.transports[self.Underlay]
 	if !known {
-		tr.nl = k.nl
+		tr.ns, tr.nl = k.host, k.nl
 		tr.mtu, tr.source, err = k.inspectUnderlay(self.Underlay)
 		if err != nil {
 			return tr, err
@@ -35,13 +37,16 @@ func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, 
 	}
 
 	if encrypted {
-		tr.nl = k.enc.nl
+		tr.ns, tr.nl = k.enc.ns, k.enc.nl
 		tr.source = wireGuardAddr(self).AsSlice()
 	}
 
 	tr.mtu -= overhead.Of(self.Underlay, encrypted)
 	return tr, nil
 }
+
+// mtuOf returns the MTU of an overlay network that uses the transport.
+func (tr transport) mtuOf(o *network.Overlay) int { return min(tr.mtu, cmp.Or(o.MTU, tr.mtu)) }
 
 // tunnelAddr returns the outer destination address of VXLAN packets to p.
 func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
@@ -51,16 +56,16 @@ func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
 	return p.Underlay
 }
 
-// usesTransport reports whether the host's VXLAN device v sends its packets from tr's namespace. The kernel uses the
-// namespace ID -1 both for the host itself and for a namespace that no device refers to yet.
-func (k *Kernel) usesTransport(v *netlink.Vxlan, tr transport) (bool, error) {
-	if tr.nl == k.nl {
+// carries reports whether the VXLAN device v, which was read through nl, sends its packets from tr's namespace. The
+// kernel uses the namespace ID -1 both for nl's own namespace and for one that no device refers to yet.
+func (tr transport) carries(v *netlink.Vxlan, nl *netns.Handle) (bool, error) {
+	if tr.nl == nl {
 		return v.NetNsID == -1, nil
 	}
 
-	n, err := k.nl.GetNetNsIdByFd(k.enc.ns.FD())
+	n, err := nl.GetNetNsIdByFd(tr.ns.FD())
 	if err != nil {
-		return false, fmt.Errorf("get ID of the WireGuard namespace: %w", err)
+		return false, fmt.Errorf("get ID of the tunnel's namespace: %w", err)
 	}
 	return n != -1 && v.NetNsID == n, nil
 }
