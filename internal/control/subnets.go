@@ -39,6 +39,10 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Pref
 	}
 
 	n.DriverState = swarm.Driver{Name: "overlay", Options: options}
+	if tx.Swarm().Encrypts() {
+		n.Encrypt()
+	}
+
 	if c, taken := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimVNI(n.VNI())); taken {
 		return invalidArgument(
 			"VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out",

@@ -69,6 +69,10 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		s.Spec = spec
 		SetSwarmDefaults(&s.Spec)
 
+		if err := updateEncryption(tx, old, s); err != nil {
+			return err
+		}
+
 		if len(floating) > 0 { // not RequireLevel, which would write this record too
 			if err := tx.CheckLevel(cluster.Level3, "a floating address"); err != nil {
 				return err
@@ -117,6 +121,9 @@ func checkSwarmSettings(spec swarm.Spec) error {
 func CheckInitialSwarmSpec(spec swarm.Spec) error {
 	if addrs, err := cluster.ParseFloatingAddresses(spec.Labels); err != nil || len(addrs) > 0 {
 		return invalidArgument("a new swarm cannot have a floating address: set it with 'swarm update' afterwards")
+	}
+	if _, _, err := parseEncryptLabel(spec.Labels); err != nil {
+		return err
 	}
 	if err := checkInitialAuthority(spec.CAConfig); err != nil {
 		return err

@@ -127,7 +127,8 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	return info, nil
 }
 
-// addressWarnings returns a warning for each address that this node advertises but does not have.
+// addressWarnings returns a warning for each address that this node advertises but does not have, and one if
+// plain text is sent to public addresses.
 func (n *localNode) addressWarnings() []string {
 	m := n.member.Load()
 	if m == nil || n.machine.Addrs == nil {
@@ -135,7 +136,8 @@ func (n *localNode) addressWarnings() []string {
 	}
 
 	st := m.copyState()
-	return hostaddr.UnassignedWarnings(hostname(), n.machine.Addrs(), st.AdvertiseAddr, st.DataPathAddr.String())
+	unassigned := hostaddr.UnassignedWarnings(hostname(), n.machine.Addrs(), st.AdvertiseAddr, st.DataPathAddr.String())
+	return append(unassigned, n.knownEncryption().Warnings()...)
 }
 
 func hostname() string {

@@ -81,6 +81,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 		IngressSubnet: ingress,
 		UnlockKey:     st.UnlockKey,
 		Description:   n.describe(ctx),
+		Encryption:    n.encryption(),
 	}
 	err = m.manager.Bootstrap(ctx, seed)
 	if err == nil {
@@ -104,6 +105,10 @@ func (n *localNode) planInit(r *swarm.InitRequest) (st *state, ingress netip.Pre
 
 	st, err = n.initState(r)
 	if err != nil {
+		return nil, ingress, err
+	}
+
+	if err := n.initEncryption(&r.Spec, st); err != nil {
 		return nil, ingress, err
 	}
 

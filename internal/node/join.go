@@ -66,7 +66,12 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 		return err
 	}
 
-	return n.becomeMember(ctx, key, root, listen, remotes, req, resp)
+	if err := n.becomeMember(ctx, key, root, listen, remotes, req, resp); err != nil {
+		return err
+	}
+
+	n.awaitNetworksIfPublic(ctx)
+	return nil
 }
 
 // checkJoin returns the managers' addresses and the token of a request that this node may send.

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/usage"
@@ -135,6 +136,8 @@ type Kernel interface {
 	// WireGuardIdentity returns this host's public key and port for encrypted networks. RenewKey replaces the key.
 	WireGuardIdentity() (network.WireGuardIdentity, error)
 	RenewKey() error
+	// CheckSwitch returns nil if a step of the switch to encryption is applied, and Unavailable while it is to come.
+	CheckSwitch(step cluster.SwitchStep) error
 	// Run repairs drift periodically until ctx is done.
 	Run(ctx context.Context) error
 	// Check repairs drift now and returns what it found.

@@ -47,6 +47,9 @@ func (n *localNode) PreviewInit(ctx context.Context, r swarm.InitRequest) (none 
 	change := describeFounding("create", st, "This node would be its only manager.", portNotChecked)
 	pools := fmt.Sprintf("%s, in subnets of /%d", strings.Trim(fmt.Sprint(r.DefaultAddrPool), "[]"), r.SubnetSize)
 	change.Fields = append(change.Fields, shoalapi.DryRunField{Path: "DefaultAddrPool", To: pools})
+	if value, ok := r.Spec.Labels[cluster.LabelEncrypt]; ok {
+		change.Fields = append(change.Fields, shoalapi.DryRunField{Path: "Labels." + cluster.LabelEncrypt, To: value})
+	}
 	if st.UnlockKey != nil {
 		change.Fields = append(change.Fields, shoalapi.DryRunField{Path: "UnlockKey", To: "(new)"})
 	}

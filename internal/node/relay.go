@@ -24,6 +24,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
 	mux.HandleFunc("POST "+rpc.PathTunnelWatch, n.withTunnel(watchTunnel))
 	mux.HandleFunc("POST "+rpc.PathTunnelSend, n.withTunnel(sendIntoTunnel))
+	mux.HandleFunc("POST "+rpc.PathSwitchCheck, n.handleSwitchCheck)
 	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
 	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
 	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)

@@ -10,12 +10,13 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// Upgrades ends the period in which an upgrade can be undone.
+// Upgrades ends the period in which an upgrade can be undone, and follows the switch to encryption.
 type Upgrades interface {
 	FeatureLevel(ctx context.Context) (int, error)
 	CheckLevel(ctx context.Context, level int) (*shoalapi.LevelCheck, error)
 	// FinishUpgrade returns FailedPrecondition while a manager has an older version.
 	FinishUpgrade(ctx context.Context) error
+	Encryption(ctx context.Context) (*shoalapi.SwarmEncryption, error)
 }
 
 func (a *api) upgradeRoutes() []route {
@@ -23,6 +24,7 @@ func (a *api) upgradeRoutes() []route {
 	return []route{
 		get(shoalapi.PathLevel, with(a.checkLevel)).previewable(),
 		post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable(),
+		get(shoalapi.PathSwarmEncryption, with(a.swarmEncryption)).previewable(),
 	}
 }
 
@@ -50,4 +52,12 @@ func (a *api) finishUpgrade(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusOK, shoalapi.FinishedUpgrade{From: from, To: cluster.Level})
+}
+
+func (a *api) swarmEncryption(c *call) error {
+	e, err := a.Upgrades.Encryption(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, e)
 }

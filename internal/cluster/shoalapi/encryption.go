@@ -1,6 +1,11 @@
 package shoalapi
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"fmt"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/text"
+)
 
 // PathSwarmEncryption responds to a GET with a [SwarmEncryption].
 const PathSwarmEncryption = Prefix + "/swarm/encryption"
@@ -13,8 +18,39 @@ type SwarmEncryption struct {
 	Plain []string
 	// Public names the nodes whose tunnels end at a public address, sorted.
 	Public []string
+	// Ports are the UDP ports on which nodes receive encrypted traffic, sorted.
+	Ports []uint16
 	// Step is that of the switch under way, from 1 to 3, or 0.
 	Step cluster.SwitchStep
 	// Failures tells why the last switch ended early, one line for each node.
 	Failures []string
+}
+
+// PlainTextWarning begins the text of [SwarmEncryption.Exposure], by which clients find it among a daemon's warnings.
+const PlainTextWarning = "traffic between nodes is plain text"
+
+// EncryptCommand is the way out of [SwarmEncryption.Exposure].
+const EncryptCommand = "shoal swarm update --encrypt"
+
+// Exposure names the networks whose plain text may cross the internet, or returns "".
+func (e *SwarmEncryption) Exposure() string {
+	if len(e.Plain) == 0 || len(e.Public) == 0 {
+		return ""
+	}
+
+	const shown = 10
+	has := "has a public address"
+	if len(e.Public) > 1 {
+		has = "have public addresses"
+	}
+	return fmt.Sprintf("%s on %s %s, though %s %s", PlainTextWarning,
+		text.Plural(len(e.Plain), "network"), text.ListSome(e.Plain, shown), text.ListSome(e.Public, shown), has)
+}
+
+// Warnings returns [SwarmEncryption.Exposure] with its way out, or nil.
+func (e *SwarmEncryption) Warnings() []string {
+	if found := e.Exposure(); found != "" {
+		return []string{found + "; run: " + EncryptCommand}
+	}
+	return nil
 }

@@ -22,6 +22,7 @@ type SwarmSeed struct {
 	IngressSubnet netip.Prefix
 	UnlockKey     []byte                // nil without autolock
 	Description   swarm.NodeDescription // of this node
+	Encryption    cluster.Encryption    // likewise
 }
 
 // Bootstrap makes this manager the only voter of a new Raft group and writes the swarm's first records.
@@ -52,6 +53,12 @@ func (m *Manager) Bootstrap(ctx context.Context, seed SwarmSeed) error {
 	}
 
 	ingress := control.NewIngress(seed.IngressSubnet, s.ID)
+	if s.Encrypts() {
+		s.Level = cluster.Level4 // an older manager would create plain networks
+		self.Encryption = seed.Encryption
+		ingress.Encrypt()
+	}
+
 	_, err = m.store.Update(ctx, func(tx *store.Tx) error {
 		for _, o := range []cluster.Object{
 			s, seed.Authority, self, ingress,

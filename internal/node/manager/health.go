@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -120,7 +121,8 @@ func (m *Manager) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
 
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
 	h.Warnings = slices.Concat(AddressWarnings(m.store.Snapshot()), m.historyWarnings(),
-		troubleBeyondManagers(m.store.Snapshot(), m.store.Now()))
+		troubleBeyondManagers(m.store.Snapshot(), m.store.Now()),
+		control.DescribeEncryption(m.store.Snapshot()).Warnings())
 	for _, r := range reports {
 		if r != nil {
 			h.Warnings = append(h.Warnings, r.Warnings...)

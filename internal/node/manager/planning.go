@@ -67,6 +67,7 @@ func (m *Manager) leaderJobs() []leaderJob {
 		m.dns.Run,
 		m.Sender().Run,
 		m.issueCertificates,
+		m.runSwitches,
 	}
 }
 

@@ -74,7 +74,10 @@ func (c *Cli) Wrap(root *cobra.Command) {
 				c.annotateList(cmd)
 			case "service logs":
 				c.nameSideLogs(cmd)
-			case "swarm init", "swarm update":
+			case "swarm init":
+				c.sendEncryptFlag(cmd)
+				fallthrough
+			case "swarm update":
 				cmd.Flags().Lookup("dispatcher-heartbeat").DefValue = defaultHeartbeat
 			}
 		}

@@ -176,7 +176,7 @@ func (m *machine) install(ctx context.Context, src *source) (err error) {
 func (m *machine) listenAddr() string { return net.JoinHostPort("0.0.0.0", strconv.Itoa(int(m.port))) }
 
 // createSwarm makes the machine the first manager. By default it advertises the address at which ssh reached it.
-func (m *machine) createSwarm(ctx context.Context) error {
+func (m *machine) createSwarm(ctx context.Context, spec swarm.Spec) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -185,7 +185,7 @@ func (m *machine) createSwarm(ctx context.Context) error {
 		addr = cmp.Or(addr, m.sshAddr.String())
 	}
 
-	_, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: m.listenAddr(), AdvertiseAddr: addr})
+	_, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: m.listenAddr(), AdvertiseAddr: addr, Spec: spec})
 	if err != nil {
 		return fmt.Errorf("%w\nto choose the machine's address, add ,addr=IP to it", err)
 	}

@@ -19,6 +19,7 @@ func (u *upRun) printPreview() {
 	switch {
 	case len(steps) == 0:
 		fmt.Fprintln(out, "Nothing would change on the machines.")
+		u.previewEncryption()
 		return
 	case u.swarm == nil:
 		fmt.Fprintf(out, "\nWould create a swarm, with Shoal %s:\n", u.source.version)
@@ -29,6 +30,7 @@ func (u *upRun) printPreview() {
 	for _, step := range steps {
 		fmt.Fprintln(out, "    "+step)
 	}
+	u.previewEncryption()
 	fmt.Fprintln(out, "Not checked: whether the installation works, and the machines reach each other.")
 }
 

@@ -37,11 +37,13 @@ type upRun struct {
 	yes     bool
 	force   bool
 	dryRun  bool
+	encrypt *bool // nil without the flag
 	prompts prompter
 
 	source   *source
 	machines []*machine
 	swarm    *swarmView // nil until one is found or created
+	created  bool       // this run has created it
 }
 
 func newUpCommand(dockerCLI command.Cli) *cobra.Command {
@@ -70,6 +72,7 @@ A machine needs Linux with systemd, and root or sudo. Settings follow its name:
 	f.BoolVarP(&u.yes, "yes", "y", false, "Join an existing swarm without confirmation")
 	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
 	f.BoolVar(&u.force, "force", false, "Go on even if checks of the machines or of their tunnels fail")
+	u.addEncryptFlag(f)
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
 	return cmd
 }
@@ -91,7 +94,8 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 		return nil
 	}
 
-	for _, step := range []func(context.Context) error{u.install, u.formSwarm, u.finish, u.checkTunnels} {
+	steps := []func(context.Context) error{u.install, u.formSwarm, u.finish, u.settleEncryption, u.checkTunnels}
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return u.progress().explain(ctx, err, runAgain)
 		}
@@ -110,7 +114,7 @@ func (u *upRun) parse(args []string) error {
 			return fmt.Errorf("machine %s is in the list twice", t.name())
 		}
 
-		u.machines = append(u.machines, &machine{target: t})
+		u.machines = append(u.machines, &machine{target: t, force: u.force})
 	}
 
 	if err := u.checkContextName(); err != nil {
@@ -292,6 +296,7 @@ func (u *upRun) install(ctx context.Context) error {
 		fmt.Fprintln(u.cli.Out(), "Installing Shoal", u.source.version)
 	}
 
+	defer u.printWarnings() // those of the installation's own checks
 	return u.forEach(func(m *machine) error { return m.install(ctx, u.source) })
 }
 
@@ -299,11 +304,11 @@ func (u *upRun) install(ctx context.Context) error {
 func (u *upRun) formSwarm(ctx context.Context) error {
 	if u.swarm == nil {
 		m := founder(u.machines)
-		if err := m.createSwarm(ctx); err != nil {
+		if err := m.createSwarm(ctx, u.newSwarmSpec()); err != nil {
 			return errorOn(m.name(), err)
 		}
 
-		u.swarm = &swarmView{api: m.api}
+		u.swarm, u.created = &swarmView{api: m.api}, true
 		if err := u.waitReady(ctx, m); err != nil {
 			return err
 		}

@@ -7,6 +7,8 @@ package upkeep
 import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 )
 
 // AddCommands extends `swarm` and `network` under root.
@@ -22,9 +24,14 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 			for _, u := range c.Commands() {
 				switch u.Name() {
 				case "update":
+					encrypt.AddUpdateFlag(u, cli)
 					addAdvertiseFlag(u, cli)
 					addAddressWarning(u, cli)
-				case "init", "join", "restore":
+				case "join", "restore":
+					encrypt.AddWarning(u, cli)
+					addAddressWarning(u, cli)
+				case "init":
+					encrypt.AddInitFlag(u, cli)
 					addAddressWarning(u, cli)
 				}
 			}

@@ -1,0 +1,85 @@
+package machines
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func (u *upRun) addEncryptFlag(f *pflag.FlagSet) {
+	f.BoolFunc(encrypt.Flag, encrypt.NewSwarmUsage, func(value string) error {
+		on, err := strconv.ParseBool(value)
+		u.encrypt = &on
+		return err
+	})
+}
+
+// newSwarmSpec returns the settings of a swarm that `up` creates. Without the label, the founder's address decides.
+func (u *upRun) newSwarmSpec() (spec swarm.Spec) {
+	isGivenPublicAddr := func(m *machine) bool {
+		a, _ := netip.ParseAddr(m.addr)
+		return cluster.IsPublic(a)
+	}
+
+	switch {
+	case u.encrypt != nil:
+		spec.Labels = map[string]string{cluster.LabelEncrypt: strconv.FormatBool(*u.encrypt)}
+	case slices.ContainsFunc(u.machines, isGivenPublicAddr):
+		spec.Labels = map[string]string{cluster.LabelEncrypt: "true"}
+	}
+	return spec
+}
+
+// settleEncryption says whether a new swarm is encrypted, and warns of plain text in an existing one. Which address a
+// machine uses shows only once it has joined, so a new swarm may have to be switched here.
+func (u *upRun) settleEncryption(ctx context.Context) error {
+	manager := managerCli{u.cli, u.swarm.api}
+	isAsked := u.encrypt != nil && *u.encrypt
+	e, err := encrypt.Describe(ctx, manager)
+	switch {
+	case daemon.LacksRoute(err) && !isAsked:
+		return nil
+	case isAsked && (err != nil || len(e.Plain) > 0 || !e.Encrypts):
+		return encrypt.Switch(ctx, manager)
+	case err != nil:
+		return err
+	case u.created && e.Encrypts:
+		encrypt.Announce(u.cli.Out(), e)
+	case u.created && u.encrypt == nil && len(e.Public) > 0:
+		fmt.Fprintln(u.cli.Out(), "Some addresses are public.")
+		if err := encrypt.Switch(ctx, manager); err != nil {
+			return fmt.Errorf("%w\nthe swarm is not encrypted until you run the command with --encrypt", err)
+		}
+	case !u.created:
+		for _, warning := range e.Warnings() {
+			encrypt.Warn(u.cli, warning)
+		}
+		if u.encrypt != nil && !isAsked && e.Encrypts {
+			encrypt.Warn(u.cli, "--encrypt=false is unused: the swarm exists, and is encrypted")
+		}
+	}
+
+	return nil
+}
+
+// previewEncryption tells in a dry run what would be encrypted.
+func (u *upRun) previewEncryption() {
+	isOn := u.newSwarmSpec().Labels[cluster.LabelEncrypt] == "true"
+	switch {
+	case u.encrypt != nil && isOn, u.swarm == nil && isOn:
+		fmt.Fprintln(u.cli.Out(), "Traffic between nodes would be encrypted.")
+	case u.swarm == nil && u.encrypt == nil && slices.ContainsFunc(u.machines, (*machine).mayBePublic):
+		fmt.Fprintln(u.cli.Out(), "Traffic between nodes would be encrypted if they use their public addresses.")
+	}
+}
+
+func (m *machine) mayBePublic() bool { return cluster.IsPublic(m.sshAddr) }

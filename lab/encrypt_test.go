@@ -1,0 +1,228 @@
+package lab_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+const (
+	// secretText fills the connections of a test, so that a tap finds it in any plain packet.
+	secretText = "nobody-may-read-this"
+	// maxSwitchPause is the longest that the switch to encryption may hold up a connection.
+	maxSwitchPause = 2 * time.Second
+)
+
+// TestSwitchToEncryption switches a swarm on public addresses while connections of every kind carry full-sized
+// segments. A first attempt meets a closed port and is taken back. The client ignores IPv4's ICMP, as many do.
+func TestSwitchToEncryption(t *testing.T) {
+	tl := newTestLab(t, 3)
+	tl.createPublicSwarm("--encrypt=false")
+
+	tl.shoal(1, "network", "create", "--driver", "overlay", "--attachable", "--ipv6", "app")
+	tl.shoal(1, "network", "create", "--driver", "overlay", "--opt", "com.docker.network.driver.mtu=1300", "small")
+	for name, node := range map[string]string{"server": "node2", "user": "node3"} {
+		args := []string{"service", "create", "--detach", "--name", name, "--constraint", "node.hostname==" + node,
+			"--network", "app", "--network", "small"}
+		if name == "server" {
+			args = append(args, "--publish", "9000:9000", "--replicas", "2") // one resets what strays to it
+		}
+		tl.shoal(1, append(args, "hello:1")...)
+	}
+
+	tl.shoal(1, "run", "--detach", "--name", "plain", "--network", "app", "hello:1")
+	tl.waitRunning(1, "server", 2, time.Minute)
+	tl.waitRunning(1, "user", 1, time.Minute)
+	tasks := tl.shoal(1, "service", "ps", "--quiet", "server", "user")
+
+	inspect := func(n int, name, format string) string {
+		return tl.shoal(n, "inspect", "--format", format, tl.shoal(n, "ps", "--quiet", "--filter", "name="+name))
+	}
+	const namespace = "/proc/{{.State.Pid}}/ns/net"
+	serverAt := func(field string) string {
+		return net.JoinHostPort(inspect(2, "server.1", "{{.NetworkSettings.Networks."+field+"}}"), "9000")
+	}
+	meshAt := func(addr string) string { return net.JoinHostPort(addr, "9000") }
+
+	tl.serveEcho(inspect(2, "server.1", namespace), ":9000")
+	tl.inNamespace(lab.ClientNamespace, "nft", "add table inet deaf; "+
+		"add chain inet deaf in { type filter hook input priority 0; }; "+
+		"add rule inet deaf in icmp type destination-unreachable drop")
+
+	client, host := "/run/netns/"+lab.ClientNamespace, "/run/netns/"+tl.Host(3).Namespace
+	user, plain := inspect(3, "user", namespace), inspect(1, "plain", namespace)
+	wire := tl.startTap(2, secretText) // all of it passes node2's link inside a tunnel
+	streams := map[string]func() (time.Duration, error){
+		"client to mesh":              tl.startStream(client, meshAt(tl.Host(1).Addr)),
+		"client to mesh, IPv6":        tl.startStream(client, meshAt(tl.Host(1).Addr6)),
+		"host to mesh":                tl.startStream(host, meshAt("127.0.0.1")),
+		"task to mesh":                tl.startStream(user, meshAt(tl.Host(3).Addr)),
+		"task to task":                tl.startStream(user, serverAt("app.IPAddress")),
+		"task to task, IPv6":          tl.startStream(user, serverAt("app.GlobalIPv6Address")),
+		"task to task, MTU of 1300":   tl.startStream(user, serverAt("small.IPAddress")),
+		"plain container to the task": tl.startStream(plain, serverAt("app.IPAddress")),
+	}
+
+	const exposed = "plain text on networks app, ingress, small, though node1, node2, node3 have public addresses"
+	if health := tl.shoal(1, "swarm", "health"); !strings.Contains(health, exposed) {
+		t.Errorf("swarm health lacks %q:\n%s", exposed, health)
+	}
+
+	tl.inNamespace(tl.Host(3).Namespace, "nft", "add table inet closed; "+
+		"add chain inet closed in { type filter hook input priority 0; }; add rule inet closed in udp dport 7946 drop")
+	tl.wantRefusal(1, []string{"taken back", "node3", "7946/udp"}, "swarm", "update", "--encrypt")
+	tl.inNamespace(tl.Host(3).Namespace, "nft", "delete table inet closed")
+	if wire.count(secretText) == 0 {
+		t.Fatal("the tap sees no plain text before the switch")
+	}
+
+	t.Log(tl.shoal(1, "swarm", "update", "--encrypt"))
+	wire = tl.startTap(2, secretText)
+	tl.shoal(1, "network", "create", "--driver", "overlay", "later")
+	for name, stop := range streams {
+		pause, err := stop()
+		t.Logf("%s: longest pause %s", name, pause.Round(time.Millisecond))
+		if err != nil || pause > maxSwitchPause {
+			t.Errorf("%s: paused for %s, and ended with %v", name, pause, err)
+		}
+	}
+
+	if n := wire.count(secretText); n > 0 {
+		t.Errorf("%d packets contain plain text after the switch", n)
+	}
+	if after := tl.shoal(1, "service", "ps", "--quiet", "server", "user"); after != tasks {
+		t.Errorf("the tasks are %q, and were %q", after, tasks)
+	}
+	if got := tl.shoal(1, "network", "inspect", "--format", "{{.Options.encrypted}}", "later"); got != "true" {
+		t.Errorf("a new network has encrypted=%s", got)
+	}
+
+	tl.checkNetworks()
+}
+
+// createPublicSwarm makes host 1 the manager of all hosts, with tunnels between addresses that count as public.
+func (tl *testLab) createPublicSwarm(initFlags ...string) {
+	tl.t.Helper()
+	hosts, err := tl.Hosts()
+	tl.check(err)
+
+	for i, h := range hosts {
+		public := fmt.Sprint("203.0.113.", i+1)
+		tl.inNamespace(h.Namespace, "ip", "address", "add", public+"/24", "dev", "eth0")
+		addrs := []string{"--advertise-addr", h.Addr, "--data-path-addr", public}
+		if i == 0 {
+			tl.shoal(1, append(append([]string{"swarm", "init"}, addrs...), initFlags...)...)
+			continue
+		}
+
+		token := tl.shoal(1, "swarm", "join-token", "--quiet", "worker")
+		tl.shoal(i+1, append([]string{"swarm", "join", "--token", token, hosts[0].Addr}, addrs...)...)
+		tl.waitNodeStatus(1, i+1, "Ready", 20*time.Second)
+	}
+}
+
+// inNamespace runs a command in a named network namespace of the lab.
+func (tl *testLab) inNamespace(namespace string, command ...string) {
+	tl.t.Helper()
+	cmd := exec.CommandContext(tl.t.Context(), "ip", append([]string{"netns", "exec", namespace}, command...)...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		tl.t.Fatalf("%s: %v: %s", command, err, out)
+	}
+}
+
+// serveEcho returns what it receives at addr, in the network namespace at file, until the test finishes.
+func (tl *testLab) serveEcho(file, addr string) {
+	tl.t.Helper()
+	var l net.Listener
+	tl.check(lab.Within(file, func() (err error) {
+		l, err = net.Listen("tcp", addr)
+		return err
+	}))
+	tl.t.Cleanup(func() { _ = l.Close() })
+
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go func() {
+				defer c.Close()
+				_, _ = io.Copy(c, struct{ io.Reader }{c}) // the client notices a failure
+			}()
+		}
+	}()
+}
+
+// startStream keeps one connection to an echo server busy. stop lets it carry some more, and returns its longest pause.
+func (tl *testLab) startStream(file, addr string) (stop func() (time.Duration, error)) {
+	tl.t.Helper()
+	var c net.Conn
+	tl.waitFor(20*time.Second, "a connection to "+addr, func(context.Context) error {
+		return lab.Within(file, func() (err error) {
+			c, err = net.DialTimeout("tcp", addr, time.Second)
+			return err
+		})
+	})
+	tl.t.Cleanup(func() { _ = c.Close() })
+
+	var longest time.Duration
+	stopping, done := make(chan struct{}), make(chan error, 1)
+	go func() {
+		tick := time.NewTicker(20 * time.Millisecond)
+		defer tick.Stop()
+
+		for left := 10; left > 0; <-tick.C {
+			// One segment that only a plain tunnel carries in one piece, and a batch that the kernel divides late.
+			for _, size := range []int{1360, 32 << 10} {
+				began := time.Now()
+				if err := echo(c, size); err != nil {
+					done <- err
+					return
+				}
+				longest = max(longest, time.Since(began))
+			}
+
+			select {
+			case <-stopping:
+				left--
+			default:
+			}
+		}
+		done <- nil
+	}()
+
+	return func() (time.Duration, error) {
+		close(stopping)
+		err := <-done
+		return longest, err
+	}
+}
+
+// echo sends size bytes of secretText, and reads them back.
+func echo(c net.Conn, size int) error {
+	sent := bytes.Repeat([]byte(secretText), size/len(secretText))
+	got := make([]byte, len(sent))
+	if err := c.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
+		return err
+	}
+	if _, err := c.Write(sent); err != nil {
+		return err
+	}
+	if _, err := io.ReadFull(c, got); err != nil {
+		return err
+	}
+	if !bytes.Equal(got, sent) {
+		return errors.New("the echo differs")
+	}
+	return nil
+}
