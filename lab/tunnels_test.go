@@ -32,7 +32,7 @@ func (tl *testLab) checkTunnelFaults() {
 	wantFinding(1, "tunnel node2 failure: no packet arrives from node1 to node2; open 4789/udp")
 
 	tl.check(tl.ImpairLink(tl.t.Context(), 2, lab.Impairment{MTU: 1400}))
-	wantFinding(1, "the path carries 1400 with the tunnel's headers; lower the MTU on both; ip link set eth0 mtu 1400")
+	wantFinding(1, "1450 bytes do not; the path carries 1400 ")
 
 	tl.check(tl.ClearImpairment(tl.t.Context(), 2))
 }

@@ -21,6 +21,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -175,8 +176,11 @@ func (s *side) send(ctx context.Context, packets []probe.Packet) error {
 
 // explain returns err with the node's name.
 func (s *side) explain(err error) error {
-	if errors.Is(err, context.DeadlineExceeded) {
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%s did not answer in time", s.Name)
+	case errdefs.IsNotFound(err):
+		return fmt.Errorf("%s runs an older version of Shoal", s.Name)
 	}
 
 	return fmt.Errorf("%s: %w", s.Name, err)

@@ -131,7 +131,7 @@ func TestVerdicts(t *testing.T) {
 		}, "broken", "from a to b arrive with wrong checksums", offloadOff, 2 * time.Second},
 		"offload drops": {func(a, _ *fakeNode) {
 			a.fate = func(p probe.Packet) (bool, bool) { return p.Bare, false }
-		}, "broken", "--data-path-port 7789'; turn the offload off on b", offloadOff, 2 * time.Second},
+		}, "broken", "turn that off on b,", offloadOff, 2 * time.Second},
 		"path dies": {func(_, b *fakeNode) {
 			b.fate = func(p probe.Packet) (bool, bool) { return p.Round == 0 && p.Size < 500, false }
 		}, "untested", "too many packets from a to b are lost", "", PairTimeout},

@@ -116,8 +116,8 @@ func (d *direction) describeBadChecksums(bothWays bool) (found, remedy string) {
 		fate = "arrive only if they have no checksum"
 	}
 
-	found = fmt.Sprintf("packets %s %s, a fault of checksum offload that VMware's %s has; if the command does not "+
-		"help, create the swarm with 'swarm init --data-path-port 7789'; turn the offload off %s",
+	found = fmt.Sprintf("packets %s %s, as with the checksum offload of VMware's %s; turn that off %s, and in the "+
+		"settings for the next boot, or else create the swarm with 'swarm init --data-path-port 7789'",
 		d.describeWay(bothWays), fate, vmwareDriver, d.describeSenders(bothWays))
 	return found, d.from.offloadCommand()
 }
@@ -125,7 +125,8 @@ func (d *direction) describeBadChecksums(bothWays bool) (found, remedy string) {
 func (d *direction) describeSmallPath(bothWays bool) (found, remedy string) {
 	path := d.largest + d.from.end.Overhead
 	found = fmt.Sprintf("small packets arrive %s, %d bytes do not; the path carries %d with the tunnel's headers; "+
-		"lower the MTU %s", d.describeWay(bothWays), d.from.end.MTU, path, d.describeSenders(true))
+		"lower the MTU %s, and in the settings for the next boot",
+		d.describeWay(bothWays), d.from.end.MTU, path, d.describeSenders(true))
 	return found, d.from.mtuCommand(path)
 }
 
