@@ -14,7 +14,7 @@ func TestListModules(t *testing.T) {
 		Main:      debug.Module{Path: "example.com/main", Version: "v1.5.4"},
 		Deps: []*debug.Module{
 			{Path: "example.com/a", Version: "v2.0.0+incompatible"},
-			{Path: "example.com/b", Version: "v1.0.0", Replace: &debug.Module{Path: "example.com/c", Version: "v1.1.0"}},
+			{Path: "example.com/b", Replace: &debug.Module{Path: "example.com/c", Version: "v1.1.0"}},
 			{Path: "example.com/d", Version: "v1.0.0", Replace: &debug.Module{Path: "./d", Version: "(devel)"}},
 		},
 	})

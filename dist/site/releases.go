@@ -164,7 +164,7 @@ func (s Site) stageRelease(ctx context.Context, staging, from string, published 
 		return earlier, checkSame(built, earlier)
 	}
 	if missing := built.listMissing(); len(missing) > 0 && isStable(built.version) && !s.AllowPartial {
-		return releaseDir{}, fmt.Errorf("%s lacks these files, and nothing can be added to a published version:\n  %s\n"+
+		return releaseDir{}, fmt.Errorf("%s lacks these files, and a published version cannot get more:\n  %s\n"+
 			"Build it for all TARGETS, or publish it as it is with PARTIAL=1", from, strings.Join(missing, "\n  "))
 	}
 

@@ -31,7 +31,7 @@ func run() error {
 	flag.StringVar(&s.Dir, "dir", "", "the site's `directory`, with all earlier releases")
 	flag.StringVar(&s.SigningKey, "key", "", "`file` of the SSH key that signs the checksums")
 	flag.BoolVar(&s.AllowPartial, "partial", false, "accept a release that lacks some systems or formats")
-	openPGPKeys := flag.String("openpgp-keys", "", "`fingerprints` of the key that signs the repositories, and of spares")
+	openPGPKeys := flag.String("openpgp-keys", "", "`fingerprints` of the key for apt and dnf, and of its spares")
 	from := flag.String("from", "dist/out", "`directory` of the release to add; empty for none")
 	flag.Parse()
 	s.OpenPGPKeys = strings.Fields(*openPGPKeys)
