@@ -357,6 +357,11 @@ func (u *upRun) finish(context.Context) error {
 		fmt.Fprintf(out, "Some nodes are older than %s. Run: shoal upgrade\n", u.source.version)
 	}
 
+	isNewer := func(n swarm.Node) bool { return isDowngrade(nodeVersion(n), u.source.version) }
+	if slices.ContainsFunc(u.swarm.nodes, isNewer) {
+		fmt.Fprintf(out, "Some nodes are newer than %s.\nGet a newer client, and run: shoal upgrade\n", u.source.version)
+	}
+
 	if u.swarm.context != "" {
 		if u.name != "" && u.name != u.swarm.context {
 			fmt.Fprintf(u.cli.Err(), "WARNING: --name is unused: the swarm has the context %q\n", u.swarm.context)
