@@ -74,7 +74,7 @@ func (s State) mesh(f network.Family) *network.Ingress {
 
 // self returns this node's address on the routing mesh of family f.
 func (s State) self(f network.Family) netip.Addr {
-	if f == network.IPv6 && s.Self.IsValid() {
+	if f == network.IPv6 {
 		return network.MapToSubnet(s.Self, s.Mesh.Subnet, s.Mesh6.Subnet)
 	}
 	return s.Self

@@ -63,12 +63,11 @@ func (w writer) addMeshRules(s State) {
 // masqueradeSwarm masquerades only clients inside the swarm. A task's reply would go astray if a container on the
 // task's node had the client's address, or if the client were that node itself.
 func (w writer) masqueradeSwarm(subnet netip.Prefix, self netip.Addr, bridge, tunnel []byte) {
-	w.AddChain("hide-source", nil)
-	if self.IsValid() {
+	w.AddChain("hide-source", []rule.Rule{
 		// The kernel ends what was masqueraded on a device when that is replaced, as the tunnel is for encryption.
-		w.AddRules("hide-source", []rule.Rule{{rule.OutName.Is(tunnel), w.SNAT(rule.Constant(self.AsSlice()))}})
-	}
-	w.AddRules("hide-source", []rule.Rule{{rule.Masquerade}})
+		{rule.OutName.Is(tunnel), w.SNAT(rule.Constant(self.AsSlice()))},
+		{rule.Masquerade},
+	})
 
 	hide := rule.Goto("hide-source")
 	w.AddChain("own-sources", []rule.Rule{

@@ -171,8 +171,8 @@ func redirectDNS(ns *netns.Namespace, udp, tcp uint16) error {
 
 	var b ruleset.Batch
 	w := b.In(dnsTable)
-	w.DeleteTable()
 	w.AddTable()
+	w.FlushTable() // a deletion would make the container's start wait 15 ms for the kernel
 	w.AddBaseChain("output", ruleset.NAT(ruleset.Output, ruleset.DestNAT), []rule.Rule{
 		{toServer, rule.UDP, toPort, redirect(udp)},
 		{toServer, rule.TCP, toPort, redirect(tcp)},

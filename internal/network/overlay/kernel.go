@@ -469,6 +469,7 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 		MTU:       m.links.mtu,
 		Mesh:      m.ingress,
 		Mesh6:     m.ingress6,
+		Self:      m.self.Addr,
 		Published: k.sandboxes.publishedPorts(),
 		Direct:    k.sandboxes.directPorts(),
 	}

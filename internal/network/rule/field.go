@@ -86,7 +86,12 @@ func (f Field) In(s Set) Part {
 
 // NotIn holds if the field's value is not in the set.
 func (f Field) NotIn(s Set) Part {
-	return All(f.load(first), encode(&expr.Lookup{SourceRegister: first, SetName: s.Name, SetID: s.ID, Invert: true}))
+	return All(f.load(first), encode(&expr.Lookup{
+		SourceRegister: first,
+		SetName:        s.Name,
+		SetID:          s.ID,
+		Invert:         true,
+	}))
 }
 
 // Map returns what the map has for the field's value. If it has nothing, the rule does not match.

@@ -70,6 +70,9 @@ func (w Writer) DeleteTable() {
 // AddTable adds the table, unless it exists.
 func (w Writer) AddTable() { w.queue(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, "add table", "") }
 
+// FlushTable deletes the rules of all chains in the table.
+func (w Writer) FlushTable() { w.queue(unix.NFT_MSG_DELRULE, 0, "flush table", "") }
+
 // Hook says where the kernel hands packets to a base chain. What its rules do not decide, the chain accepts.
 type Hook struct {
 	// Type is "filter", or "nat" for a chain that sees only a connection's first packet and may translate it.

@@ -64,3 +64,13 @@ func TestAHostWithoutNft(t *testing.T) {
 		})
 	}
 }
+
+func FuzzChainMessage(f *testing.F) {
+	f.Add([]byte("\x02\x00\x00\x00\x06\x00\x01\x00t\x00\x00\x00\x0c\x00\x04\x00\x08\x00\x01\x00\x00\x00\x00\x02"))
+	f.Fuzz(func(t *testing.T, message []byte) {
+		found := &NoNftError{}
+		if err := found.add(message); err == nil && found.DropsForwarded && len(found.Tables) != 1 {
+			t.Errorf("got %+v, want the table that drops", found)
+		}
+	})
+}
