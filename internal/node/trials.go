@@ -60,7 +60,8 @@ func (n *localNode) tryContainer(ctx context.Context) []doctor.Finding {
 	}
 
 	transport := &http.Transport{DialContext: n.dialOwnAPI, DisableKeepAlives: true}
-	return doctor.TryContainer(ctx, doctor.ContainerTrial{Name: "shoal-doctor-trial", Engine: transport, Init: program})
+	trial := doctor.ContainerTrial{Name: "shoal-doctor-trial", Engine: transport, Init: program}
+	return doctor.ThisHost().TryContainer(ctx, trial)
 }
 
 // readOwnInit returns shoal-init, which "init-path" need not name.

@@ -63,7 +63,7 @@ func ThisMachine(confirmed <-chan os.Signal) *Machine {
 		confirmed:    confirmed,
 		run:          runCommand,
 		examine:      doctor.ThisHost().Examine,
-		tryContainer: doctor.TryContainer,
+		tryContainer: doctor.ThisHost().TryContainer,
 	}
 }
 

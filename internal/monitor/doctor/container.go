@@ -47,12 +47,19 @@ type ContainerTrial struct {
 
 // TryContainer starts a container with each of the daemon's runtimes, executes a command in it, and removes all again.
 // It ignores the cancellation of ctx, since the daemon might complete an abandoned request after the cleanup.
-func TryContainer(ctx context.Context, t ContainerTrial) []Finding {
+func (h *Host) TryContainer(ctx context.Context, t ContainerTrial) []Finding {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ContainerTrialTimeout)
 	defer cancel()
 
 	_ = t.cleanUp(ctx) // whatever stays makes the trial fail
+	began := time.Now()
 	findings := t.tryRuntimes(ctx)
+	if findings[0].Level != OK {
+		if denials := h.selinuxDenials(context.WithoutCancel(ctx), began); denials != "" {
+			findings[0].Found += "; " + denials
+		}
+	}
+
 	if err := t.cleanUp(ctx); err != nil {
 		remedy := fmt.Sprintf("shoal rm --force %s; shoal rmi %[1]s", t.Name)
 		findings = append(findings, finding(CheckContainer, Warning, remedy, "cleaning up: %s", err)...)

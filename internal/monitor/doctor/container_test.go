@@ -102,7 +102,7 @@ func TestTryContainer(t *testing.T) {
 
 			e := &fakeEngine{info: tt.info, hasImage: true, onStart: cancel}
 			e.runtime = "runc"
-			findings := TryContainer(ctx, ContainerTrial{Name: "t", Engine: e})
+			findings := healthyHost().TryContainer(ctx, ContainerTrial{Name: "t", Engine: e})
 			wantFinding(t, findings, CheckContainer, tt.level, tt.want)
 			if e.hasImage || e.runtime != "" || len(findings) != 1 {
 				t.Errorf("%s leaves %+v, and finds %+v", tt.info, e, findings)
@@ -113,13 +113,24 @@ func TestTryContainer(t *testing.T) {
 
 func TestCrunGetsNoCreditForRunc(t *testing.T) {
 	e := &fakeEngine{info: `{"DefaultRuntime": "crun"}`, noCrun: true, onStart: func() {}}
-	findings := TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
+	findings := healthyHost().TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
 	wantFinding(t, findings, CheckContainer, OK, "ran with runc, which also stood in for crun")
+}
+
+func TestFailedContainerQuotesSELinux(t *testing.T) {
+	h := healthyHost()
+	h.putFile("sys/fs/selinux/enforce", "1")
+	h.stubCommand("dmesg ", `audit(9999999999.1:1): avc:  denied  { entrypoint } for pid=1 comm="shoal-runc" `+
+		`scontext=system_u:system_r:init_t:s0 tcontext=system_u:object_r:bin_t:s0 tclass=file permissive=0`, nil)
+
+	e := &fakeEngine{info: `{"DefaultRuntime": "refuses"}`, onStart: func() {}}
+	findings := h.TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
+	wantFinding(t, findings, CheckContainer, Failure, "create failed; SELinux denied shoal-runc")
 }
 
 func TestContainerThatStaysIsNamed(t *testing.T) {
 	e := &fakeEngine{info: `{"DefaultRuntime": "sticks"}`, onStart: func() {}}
-	findings := TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
+	findings := healthyHost().TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
 	wantFinding(t, findings, CheckContainer, Failure, "cannot be removed: busy")
 	wantFinding(t, findings[len(findings)-1:], CheckContainer, Warning, "busy; run: shoal rm --force t")
 }

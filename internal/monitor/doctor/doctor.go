@@ -169,7 +169,8 @@ const commandTimeout = 20 * time.Second
 // Examine runs all checks. That normally takes a few seconds at most.
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
-		h.checkKernel, h.checkRules, h.checkDevNull, h.checkCgroups, h.checkRunc, h.checkRestic, h.checkNft,
+		h.checkKernel, h.checkRules, h.checkDevNull, h.checkCgroups, h.checkSELinux,
+		h.checkRunc, h.checkRestic, h.checkNft,
 		h.checkPorts, h.checkEncryption, h.checkFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
 		h.checkClock, h.checkDisk, h.checkPeers,
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -102,11 +103,7 @@ func printable(text string) string {
 func splitProblems(problems []doctor.Finding, force bool) (warnings []string, err error) {
 	var failures []error
 	for _, p := range problems {
-		text := p.Check + ": " + p.Found
-		if p.Remedy != "" {
-			text += "\nrun there: " + p.Remedy
-		}
-
+		text := setup.Describe(p)
 		if p.Level == doctor.Failure && !force {
 			failures = append(failures, errors.New(text))
 		} else {
