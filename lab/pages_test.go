@@ -240,8 +240,8 @@ func newPageDir(t *testing.T, root string) string {
 
 	link("LICENSE")
 	link("Makefile")
-	for _, sub := range []string{"bin", "cmd", "dist"} {
-		if err := os.Mkdir(filepath.Join(dir, sub), 0o755); err != nil {
+	for _, sub := range []string{"bin", "cmd", "dist", "dist/licenses"} {
+		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
 			t.Fatal(err)
 		}
 
