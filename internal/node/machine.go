@@ -50,7 +50,7 @@ type Machine struct {
 	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.
 	Reachable func(context.Context, netip.AddrPort) bool
 	// TunnelTo returns the host's end of the tunnel to a node, for test packets.
-	TunnelTo func(nodeID string, wireGuard bool) (*probe.Tunnel, error)
+	TunnelTo func(ctx context.Context, nodeID string, wireGuard bool) (*probe.Tunnel, error)
 	// Measure reads the counters of the whole machine.
 	Measure func() usage.Counters
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.

@@ -145,7 +145,7 @@ func (n *localNode) awaitTunnel(ctx context.Context, req tunnelcheck.Request) (*
 	defer cancel()
 
 	for {
-		tunnel, err := n.machine.TunnelTo(req.Peer, req.WireGuard)
+		tunnel, err := n.machine.TunnelTo(ctx, req.Peer, req.WireGuard)
 		if err == nil || wait.Sleep(ctx, tunnelSetupInterval) != nil {
 			return tunnel, err
 		}

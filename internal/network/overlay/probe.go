@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -13,18 +14,38 @@ import (
 
 // TunnelTo returns this host's end of the routing mesh's tunnel to a node, for test packets. With wireGuard it returns
 // the WireGuard interface itself, which no network needs to use yet. It fails unless the node is a peer there.
-func (k *Kernel) TunnelTo(nodeID string, wireGuard bool) (*probe.Tunnel, error) {
+func (k *Kernel) TunnelTo(ctx context.Context, nodeID string, wireGuard bool) (*probe.Tunnel, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	if k.want == nil {
 		return nil, errors.New("it has not received the swarm's networks yet")
 	}
+	if err := k.followLowerMTU(ctx); err != nil {
+		return nil, err
+	}
+
 	if wireGuard {
 		return k.wireGuardTunnelTo(nodeID)
 	}
 
 	return k.meshTunnelTo(nodeID)
+}
+
+// followLowerMTU does the next repair at once if the underlay's MTU has been lowered, so that a check that comes right
+// after that remedy shows its effect.
+func (k *Kernel) followLowerMTU(ctx context.Context) error {
+	m := k.appliedMesh
+	if m == nil || m.ingress == nil {
+		return nil
+	}
+
+	mtu, _, err := k.inspectUnderlay(m.self.Underlay)
+	if err != nil || m.links.mtu <= mtu-overhead.Of(m.self.Underlay, m.ingress.Encrypted) {
+		return err
+	}
+
+	return k.reconcile(ctx)
 }
 
 var errNoTunnel = errors.New("it has no tunnel to the other node yet")
