@@ -109,6 +109,32 @@ func TestSwitchToEncryption(t *testing.T) {
 	tl.checkNetworks()
 }
 
+// TestUpOnPublicAddresses checks the three ways in which `up` meets a public address.
+func TestUpOnPublicAddresses(t *testing.T) {
+	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootBare(2)
+	lt.onMachine(1, "ip route add 203.0.113.2 via 198.18.0.2")
+	lt.onMachine(2, "ip link add public type bridge; ip address add 203.0.113.2 dev public; ip link set public up")
+	const (
+		up        = "shoal up -y --new root@198.18.0.1 root@198.18.0.2,addr="
+		encrypted = "shoal network inspect ingress --format 'encrypted={{.Options.encrypted}}'"
+	)
+	dissolve := func() {
+		lt.onMachine(2, "shoal swarm leave")
+		lt.onMachine(1, "shoal swarm leave --force")
+	}
+
+	lt.run(up+"203.0.113.2", "The addresses are public: traffic between nodes is encrypted (7946/udp).")
+	dissolve()
+
+	lt.run(up+"public", "Some addresses are public", "Traffic between nodes is encrypted")
+	lt.run(encrypted, "encrypted=true")
+	dissolve()
+
+	lt.run(up + "public --encrypt=false")
+	lt.run("shoal up root@198.18.0.2", "plain text on network ingress")
+	lt.run("shoal up --encrypt root@198.18.0.2; "+encrypted, "encrypted=true")
+}
+
 // createPublicSwarm makes host 1 the manager of all hosts, with tunnels between addresses that count as public.
 func (tl *testLab) createPublicSwarm(initFlags ...string) {
 	tl.t.Helper()

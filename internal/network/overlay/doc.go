@@ -50,7 +50,7 @@
 //  3. networks.go, bridge.go, macvlan.go, publish.go, dns.go: local networks, host ports and names.
 //  4. mesh.go, mesh_routes.go, mesh_read.go: the routing mesh.
 //  5. overlays.go, segment.go, neighbors.go, antispoof.go, reset.go: overlay networks.
-//  6. transport.go, encryption.go: how tunnels reach other nodes.
+//  6. transport.go, encryption.go, switch.go: how tunnels reach other nodes, and how they move into WireGuard.
 //
 // Functions named ensureX are idempotent and serve for both setup and repair. Variables named want and have hold
 // desired and observed state. Changes are ordered so that a path exists before traffic is sent to it and is removed
