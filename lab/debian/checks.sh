@@ -68,6 +68,7 @@ shoal run -d --name stopped --restart unless-stopped busybox:latest sleep 100000
 shoal stop -t 0 stopped >/dev/null
 
 . /share/runtimes.sh
+. /share/apparmor.sh
 . /share/volumes.sh
 
 # Networks on host interfaces, which a developer's kernel may not support. Tests skipped there must run here.

@@ -11,7 +11,7 @@ mke2fs -q -t ext4 -I 256 -O quota,project $dir/share/quota.img 64M
 mkdir $dir/share/shoal
 cp -r Makefile go.mod dist $dir/share/shoal/
 mkdir $dir/share/shoal/bin
-cp -r bin/images bin/lab $(ls -I internal cmd | sed 's|^|bin/|') $dir/share/shoal/bin/
+cp -r bin/images bin/lab bin/*shoal* $dir/share/shoal/bin/
 for version in 1.0.0-rc.1 1.0.0; do
 	bin/pack -fast -formats deb -version $version -out $dir/share/packages linux/amd64
 done

@@ -10,7 +10,7 @@ must publish bin "$current"
 for n in 1 2; do
 	check "node$n has booted" running on $n systemctl is-system-running --wait
 	check "node$n has none of runc, crun, nft and restic" "[]" on $n 'echo "[$(which runc crun nft restic)]"'
-	on $n sh -c '. /dev/stdin; machine_state >/root/before' <lab/debian/uninstall.sh
+	must on $n 'cat >uninstall.sh && . ./uninstall.sh && machine_state >before' <lab/debian/uninstall.sh
 	echo '{"registry-mirrors": ["http://203.0.113.254:5000"]}' | on $n install -D /dev/stdin /etc/shoal/daemon.json
 done
 
@@ -68,8 +68,4 @@ check "which answer" in-the-clear entries 2
 
 # Uninstalling
 check "a member of a swarm is not uninstalled" "node retire" on 2 shoal uninstall
-for n in 2 1; do show on $n shoal uninstall --force --purge --yes; done
-must on 2 'rm -r /etc/apt/sources.list.d/shoal.sources /tmp/backups'
-for n in 1 2; do
-	cat lab/debian/check.sh lab/debian/uninstall.sh | on $n sh -c '. /dev/stdin; check_uninstalled /root/before' || exit 1
-done
+for n in 2 1; do show on $n '. ./uninstall.sh && check_uninstall before --force'; done
