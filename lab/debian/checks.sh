@@ -69,6 +69,7 @@ shoal stop -t 0 stopped >/dev/null
 
 . /share/runtimes.sh
 . /share/apparmor.sh
+. /share/doctor.sh
 . /share/volumes.sh
 
 # Networks on host interfaces, which a developer's kernel may not support. Tests skipped there must run here.

@@ -36,7 +36,7 @@ for unit in firewalld ufw nfs-server; do
 done
 
 ssh-keygen -q -t ed25519 -N '' -f "$dir/key"
-install -D -m 600 "$dir/key.pub" "$root/root/.ssh/authorized_keys"
+chroot "$root" sh -c 'mkdir -p ~root/.ssh && cat >~root/.ssh/authorized_keys' <"$dir/key.pub"
 cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$dir/host-key.pub"
 
 # With systemd.wants=checks.service, the machine runs checks.sh from a shared folder and powers off.
