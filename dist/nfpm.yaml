@@ -22,3 +22,7 @@ scripts:
 rpm:
   compression: zstd
   buildhost: localhost # for reproducible builds
+
+overrides:
+  rpm:
+    recommends: [crun, ca-certificates, "(container-selinux if selinux-policy-targeted)"]

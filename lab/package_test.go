@@ -11,6 +11,17 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
+// uninstallPackage fails unless `shoal uninstall` removes the package with its containers, and leaves the swarm's data.
+const uninstallPackage = `
+. lab/debian/check.sh
+container=$(pid_of "$(shoal ps -q)")
+must shoal uninstall
+check "the container has ended" no holds alive "$container"
+check "the package is removed" config-files dpkg --status shoal
+must dpkg --install "$packages"/shoal_1.0.0_*.deb
+check "the service is back" hostname: curl -sm 2 127.0.0.1:8000
+check "and nothing waits for a purge" no holds test -e /usr/lib/shoal`
+
 // purgeBesideOthers fails if a purge takes an administrator's program, table or files for Shoal's.
 const purgeBesideOthers = `
 cp /usr/bin/sleep /usr/local/bin/shoal-backup
@@ -24,7 +35,9 @@ dpkg --purge shoal
 grep '^State:.[^ZT]' /proc/$!/status
 kill $!
 nft list table inet shoal_firewall
-test -e /var/lib/precious/file`
+test -e /var/lib/precious/file
+test ! -e /usr/lib/shoal
+test -z "$(ip link show type bridge)"`
 
 // TestPackage installs, upgrades, removes and purges the .deb with apt. The steps are in debian/package.sh.
 func TestPackage(t *testing.T) {
@@ -65,6 +78,11 @@ func TestPackage(t *testing.T) {
 	out, err = run("make", "install")
 	if err == nil || !strings.Contains(out, "installed as a package") {
 		t.Errorf("make install beside the package: %v\n%s", err, out)
+	}
+
+	out, err = run("env", "PATH=/usr/sbin:/usr/bin", "packages="+packages, "sh", "-uc", uninstallPackage)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
 	}
 
 	if out, err := run("env", "PATH=/usr/sbin:/usr/bin", "sh", "-exc", purgeBesideOthers); err != nil {

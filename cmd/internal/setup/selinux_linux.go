@@ -25,9 +25,9 @@ const (
 	runType     = "container_var_run_t"
 )
 
-// labeledPrograms start containers, and so run as the container engine. The package's policy labels the shim already,
-// as it does every containerd*.
-var labeledPrograms = []string{"shoald", "shoal-runc"}
+// labeledPrograms start containers, and so run as the container engine. The package has a pattern for containerd*,
+// but whether that wins over the one for all of /usr/bin depends on the policy.
+var labeledPrograms = []string{"containerd-shim-shoal-v1", "shoald", "shoal-runc"}
 
 // hasSELinux reports whether SELinux is on, be it enforcing or permissive.
 func (m *Machine) hasSELinux() bool { return m.exists("/sys/fs/selinux/enforce") }

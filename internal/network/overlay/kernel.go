@@ -326,6 +326,10 @@ func (k *Kernel) Down(ctx context.Context) error {
 		errs = append(errs, os.RemoveAll(path))
 	}
 
+	for _, f := range network.Families {
+		errs = append(errs, os.RemoveAll(k.forwardingFile(f)))
+	}
+
 	k.bridgeSubnet = netip.Prefix{}
 	return errors.Join(errs...)
 }
