@@ -92,7 +92,8 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 
 	report := doctor.ThisHost().Examine(ctx, facts)
 	if trials {
-		report.Findings = append(report.Findings, n.tryContainer(ctx)...)
+		rules := slices.IndexFunc(report.Findings, func(f doctor.Finding) bool { return f.Check == doctor.CheckRules })
+		report.Findings = slices.Insert(report.Findings, rules+1, n.tryContainer(ctx)...)
 	}
 
 	report.Findings = slices.Concat([]doctor.Finding{n.daemonFinding()}, n.damageFindings(), n.configFindings(),

@@ -182,6 +182,10 @@ func TestFindings(t *testing.T) {
 		},
 			want: Finding{"cgroups", Warning, "cpu, cpuset, io is not delegated",
 				"echo '+cpu +cpuset +io' > /sys/fs/cgroup/cgroup.subtree_control"}},
+		"cgroups that systemd delegates on demand": {host: func(h *Host) {
+			h.putFile("sys/fs/cgroup/cgroup.subtree_control", "memory pids")
+			h.putFile("run/systemd/system/x", "")
+		}, want: Finding{"cgroups", OK, "managed by systemd", ""}},
 		"version 1": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
 			h.putFile("proc/cgroups",

@@ -189,6 +189,10 @@ func (h *Host) checkCgroups(context.Context, *Facts) []Finding {
 			return h.missingControllersFinding(2, missing)
 		}
 
+		if _, err := fs.Stat(h.Root, "run/systemd/system"); err == nil { // it turns on what a container's unit asks for
+			return okFinding(check, "version 2, with %s, managed by systemd", strings.Join(have, " "))
+		}
+
 		delegated, _ := h.readFile("sys/fs/cgroup/cgroup.subtree_control")
 		if missing := missingFrom(strings.Fields(delegated)); len(missing) > 0 {
 			return finding(check, Warning, "echo '+"+strings.Join(missing, " +")+
