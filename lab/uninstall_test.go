@@ -69,6 +69,8 @@ func TestUninstall(t *testing.T) {
 	on(1, workload)
 
 	lt.expect(1, "ssh root@198.18.0.1 shoal uninstall", "shoal node retire", nothingChanged)
+	lt.expect(1, "ssh root@198.18.0.1 shoal run --rm --privileged --pid host --network host busybox "+
+		"nsenter -t $(cat "+lt.Host(1).PIDFile+") -m /usr/local/bin/shoal uninstall -f", "would end with it")
 	lt.expect(1, "ssh admin@198.18.0.1 shoal uninstall -f", "needs root")
 	lt.expect(1, "ssh root@198.18.0.1 shoal uninstall -f --purge", "1 volume:\n  data\n", "link:\n  disk\n  precious\n",
 		"add --yes", nothingChanged)

@@ -41,12 +41,29 @@ const (
 	appArmorProfile = "docker-default"
 )
 
-// helperPrograms outlive the daemon that starts them.
-var helperPrograms = []string{"containerd-shim-shoal-v1", "shoal-edge", "shoal-wireguard", "shoal-aws"}
+// findHelpers returns the processes that outlive the daemon that starts them, with their descendants.
+func findHelpers(cfg *config.Config) []sweep.Process {
+	names := []string{"containerd-shim-shoal-v1", "shoal-edge", "shoal-wireguard", "shoal-aws"}
+	for _, path := range []string{cfg.Shim, cfg.EdgePath, cfg.Encrypter} {
+		if path != "" {
+			names = append(names, filepath.Base(path))
+		}
+	}
+
+	return sweep.WithDescendants(sweep.FindPrograms(names...))
+}
+
+func runsInContainer(cfg *config.Config) bool { return sweep.IncludesSelf(findHelpers(cfg)) }
 
 // SurveyHost describes what a daemon with this configuration keeps on the disk. It changes nothing.
 func SurveyHost(cfg *config.Config) (teardown.Survey, error) {
-	s := teardown.Survey{Membership: teardown.Alone, DataRoot: cfg.DataRoot, KeptBecause: whyDataIsKept(cfg)}
+	s := teardown.Survey{
+		InContainer: runsInContainer(cfg),
+		Membership:  teardown.Alone,
+		DataRoot:    cfg.DataRoot,
+		KeptBecause: whyDataIsKept(cfg),
+	}
+
 	switch st, err := loadState(filepath.Join(cfg.DataRoot, "swarm")); {
 	case err != nil:
 		s.Membership = teardown.Unknown
@@ -99,16 +116,8 @@ func whyDataIsKept(cfg *config.Config) string {
 // would remove. It stops the daemon if that runs, and the containers, each with its own signal and time. With purge it
 // also deletes the data and configFile. It tells out what stays, and can be repeated after an error.
 func TearDown(ctx context.Context, cfg *config.Config, configFile string, purge bool, out io.Writer) error {
-	helpers := slices.Clone(helperPrograms)
-	for _, path := range []string{cfg.Shim, cfg.EdgePath, cfg.Encrypter} {
-		if path != "" {
-			helpers = append(helpers, filepath.Base(path))
-		}
-	}
-
-	if sweep.IncludesSelf(sweep.WithDescendants(sweep.FindPrograms(helpers...))) {
-		return errors.New("this command was started from one of Shoal's containers, and would end with it: " +
-			"log in to the machine and run it there")
+	if runsInContainer(cfg) {
+		return teardown.ErrInContainer
 	}
 
 	unlock, err := takeOverRoots(ctx, cfg)
@@ -117,7 +126,7 @@ func TearDown(ctx context.Context, cfg *config.Config, configFile string, purge 
 	}
 	defer unlock()
 
-	if err := endProcesses(ctx, cfg, helpers, out); err != nil {
+	if err := endProcesses(ctx, cfg, out); err != nil {
 		return err
 	}
 	if err := dismantleNetwork(ctx, cfg, out); err != nil {
@@ -156,7 +165,7 @@ func takeOverRoots(ctx context.Context, cfg *config.Config) (unlock func(), err 
 }
 
 // endProcesses stops the containers, kills the helpers, and removes the cgroups.
-func endProcesses(ctx context.Context, cfg *config.Config, helpers []string, out io.Writer) error {
+func endProcesses(ctx context.Context, cfg *config.Config, out io.Writer) error {
 	remnants := enginePlaces(cfg).Remnants(ctx)
 	cgroups := sweep.ListCgroups()
 	running := slices.DeleteFunc(slices.Clone(remnants), func(r containerd.Remnant) bool {
@@ -167,7 +176,7 @@ func endProcesses(ctx context.Context, cfg *config.Config, helpers []string, out
 	}
 
 	// Any descendants are containers of which nothing is known any more.
-	if err := sweep.Kill(ctx, sweep.WithDescendants(sweep.FindPrograms(helpers...))); err != nil {
+	if err := sweep.Kill(ctx, findHelpers(cfg)); err != nil {
 		return err
 	}
 

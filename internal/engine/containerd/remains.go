@@ -65,6 +65,10 @@ func (c *Config) Remnants(ctx context.Context) []Remnant {
 			ExitFile: filepath.Join(c.containerDir(id), exitFile),
 		}
 		r.Signal, r.Grace = record.StopRule()
+		if exists(filepath.Join(c.StepsDir(), id)) { // its build is lost anyway
+			r.Grace = 0
+		}
+
 		all = append(all, r)
 	}
 

@@ -27,13 +27,14 @@ func Inventory(dir string) ([]Stored, error) {
 	s := &Store{dir: dir, byName: map[string]*entry{}}
 	var all []Stored
 	for _, d := range list {
-		if strings.HasPrefix(d.Name(), ".") || d.Type().IsRegular() {
+		if strings.HasPrefix(d.Name(), ".") {
 			continue
 		}
 
 		s.loadVolume(d.Name(), nil)
-		e := s.byName[d.Name()]
-		all = append(all, Stored{Name: d.Name(), DataDir: s.dataDir(d.Name()), Backed: e != nil && e.mayHaveBacking()})
+		if e := s.byName[d.Name()]; e != nil {
+			all = append(all, Stored{Name: d.Name(), DataDir: s.dataDir(d.Name()), Backed: e.mayHaveBacking()})
+		}
 	}
 
 	return all, nil

@@ -2,6 +2,12 @@
 // daemon has made on its host, since its packages know what that is; the client removes what an installation has made.
 package teardown
 
+import "errors"
+
+// ErrInContainer refuses a teardown that would kill itself.
+var ErrInContainer = errors.New("this was started from one of Shoal's containers, and would end with it:\n" +
+	"log in to the machine and run it there")
+
 // The arguments of shoald are Command, at most one of the options, and then any of the daemon's flags.
 const (
 	Command = "teardown"
@@ -21,9 +27,11 @@ const (
 	Unknown Membership = "unknown" // its record of the swarm is unreadable
 )
 
-// Survey describes what a host's disk holds.
+// Survey describes a host before its teardown.
 type Survey struct {
-	Membership Membership
+	// InContainer means that a teardown would fail with [ErrInContainer].
+	InContainer bool
+	Membership  Membership
 	// NodeID is empty outside a swarm.
 	NodeID   string
 	DataRoot string

@@ -51,6 +51,10 @@ func runUninstall(cmd *cobra.Command, streams command.Streams, o uninstallOption
 
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGPIPE) // outlive a lost connection
 	if err := removal.Run(ctx, o.purge, streams.Out()); err != nil {
+		if ctx.Err() != nil {
+			err = errors.New("interrupted")
+		}
+
 		return fmt.Errorf("%w\n%s", err, runAgain)
 	}
 
@@ -65,6 +69,8 @@ func runUninstall(cmd *cobra.Command, streams command.Streams, o uninstallOption
 // approveRemoval returns nil if other machines do not depend on this one, and the user agrees to lose the data.
 func approveRemoval(ctx context.Context, streams command.Streams, s teardown.Survey, o uninstallOptions) error {
 	switch {
+	case s.InContainer:
+		return teardown.ErrInContainer
 	case o.force:
 	case s.Membership == teardown.Shared:
 		return fmt.Errorf("this machine is in a swarm with others, which may need its vote and its data.\n"+
