@@ -132,12 +132,7 @@ func (s *testSite) readLocally() (string, error) {
 }
 
 func readSource(src *source, arch string, format release.Format) (string, error) {
-	path, err := src.locate(arch, format)
-	if err != nil {
-		return "", err
-	}
-
-	content, err := os.ReadFile(path)
+	content, err := src.read(arch, format)
 	return "got " + string(content), err
 }
 
@@ -168,6 +163,14 @@ func TestReleaseIsVerified(t *testing.T) {
 		{"no signature", func(s *testSite) { s.remove(testDir + release.SignatureFile) },
 			"a download must be signed", unsigned},
 		{"no list", func(s *testSite) { s.remove(testDir + release.ChecksumFile) }, "no such file", "SHA256SUMS: no"},
+		{"an emptied list", func(s *testSite) { s.write(testDir+release.ChecksumFile, "") },
+			"does not match its signature", "does not match its signature"},
+		{"an emptied list and no signature",
+			func(s *testSite) {
+				s.write(testDir+release.ChecksumFile, "")
+				s.remove(testDir + release.SignatureFile)
+			},
+			"a download must be signed", "does not match SHA256SUMS"},
 		{"an old release under a new name",
 			func(s *testSite) { s.list("8.0.0", "programs"); s.sign(mainKey, release.SignatureNamespace) },
 			"signed, but for another version", "does not match SHA256SUMS"},
@@ -186,6 +189,22 @@ func TestReleaseIsVerified(t *testing.T) {
 			wantResult(t, "--from", got, err, tt.local)
 		})
 	}
+}
+
+func TestFileIsNotReplacedAfterItsCheck(t *testing.T) {
+	s := newTestSite(t)
+	src, err := openSource(filepath.Join(s.dir, testDir), io.Discard)
+	s.must(err)
+
+	for _, use := range []string{"the check", "the installation"} {
+		got, err := readSource(src, "amd64", release.Deb)
+		wantResult(t, use, got, err, "got programs")
+		s.write(testArchive, "changed")
+	}
+
+	s.write(testDir+"shoal_9.0.0_amd64.deb", "planted")
+	got, err := readSource(src, "amd64", release.Deb)
+	wantResult(t, "a package that is not in the list", got, err, "amd64.deb does not match")
 }
 
 func TestDownloadTakesOnlyWhatIsNeeded(t *testing.T) {
@@ -252,7 +271,7 @@ func TestOldArchiveCannotStandInForAPackage(t *testing.T) {
 
 	src, err := openSource(archive, io.Discard)
 	if err == nil {
-		_, err = src.locate("amd64", release.Deb)
+		_, err = src.read("amd64", release.Deb)
 	}
 
 	wantResult(t, "a package", "", err, "amd64.deb is not in")

@@ -136,14 +136,13 @@ func (in *installer) install(ctx context.Context, src *source, r setup.Request) 
 		return errors.New("its shoald is not the one that /etc/shoal/daemon.json describes; replace it by hand")
 	}
 
-	file, err := src.open(arch, facts.Format)
+	file, err := src.read(arch, facts.Format)
 	if err != nil {
 		return err
 	}
-	defer file.Close()
 
 	r.HangUp = true
-	if _, err := machine.Install(ctx, r, file); !errors.Is(err, setup.ErrDisconnected) {
+	if _, err := machine.Install(ctx, r, bytes.NewReader(file)); !errors.Is(err, setup.ErrDisconnected) {
 		return err
 	}
 

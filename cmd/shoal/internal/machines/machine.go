@@ -1,6 +1,7 @@
 package machines
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -157,14 +158,13 @@ func (m *machine) install(ctx context.Context, src *source) (err error) {
 		return err
 	}
 
-	file, err := src.open(m.arch, m.facts.Format)
+	file, err := src.read(m.arch, m.facts.Format)
 	if err != nil {
 		return err
 	}
-	defer file.Close()
 
 	r.Version = src.version
-	m.facts.Problems, err = m.setup.Install(ctx, r, file)
+	m.facts.Problems, err = m.setup.Install(ctx, r, bytes.NewReader(file))
 	if err != nil {
 		return err
 	}

@@ -197,7 +197,7 @@ func TestSource(t *testing.T) {
 		src, err := openSource(filepath.Join(dir, from), io.Discard)
 		if err == nil {
 			version = "version " + src.version
-			_, err = src.locate(arch, release.Archive)
+			_, err = src.read(arch, release.Archive)
 		}
 
 		wantResult(t, from, version, err, want)

@@ -1,13 +1,13 @@
 package machines
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/signal"
 	"runtime"
@@ -134,19 +134,18 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 	}
 
 	r := setup.Request{Labels: zoneLabels(o.zone), Timeout: o.timeout, Force: o.force}
-	var file io.ReadCloser = http.NoBody
+	var file []byte
 	if facts.Version != src.version {
-		file, err = src.open(runtime.GOARCH, facts.Format)
+		file, err = src.read(runtime.GOARCH, facts.Format)
 		if err != nil {
 			return err
 		}
-		defer file.Close()
 
 		r.Version = src.version
 		fmt.Fprintln(streams.Out(), "Installing Shoal", src.version)
 	}
 
-	if err := m.Install(ctx, r, file); err != nil {
+	if err := m.Install(ctx, r, bytes.NewReader(file)); err != nil {
 		return err
 	}
 

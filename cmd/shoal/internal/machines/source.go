@@ -39,7 +39,7 @@ type source struct {
 	// checksums returns the list that files must match, or nil if there is none.
 	checksums func() (publisher.Checksums, error)
 
-	verified   memo[string] // paths by file name
+	verified   memo[[]byte] // by file name
 	compressed memo[[]byte] // by architecture
 	images     memo[[]byte] // by architecture
 }
@@ -151,26 +151,30 @@ func (s *source) fileName(arch string, format release.Format) string {
 	return filepath.Base(release.FileName(s.version, arch, format))
 }
 
-// locate returns the path of the file for a machine that needs a format, after checking it against the checksums, if
-// there are any. The archive stands in for a missing package, which the machine then makes from it.
-func (s *source) locate(arch string, format release.Format) (string, error) {
+// read returns the file for a machine that needs a format, after checking it against the checksums, if there are any.
+// The archive stands in for a missing package, which the machine then makes from it.
+//
+// The file is read only once, since whoever can write to the directory could replace it between its check and its use.
+func (s *source) read(arch string, format release.Format) ([]byte, error) {
 	name := s.fileName(arch, format)
 	if _, err := os.Stat(filepath.Join(s.dir, name)); err != nil && !isDowngrade(firstWithRecipes, s.version) {
 		name = s.fileName(arch, release.Archive)
 	}
 
-	return s.verified.get(name, func() (string, error) {
-		f, err := os.Open(filepath.Join(s.dir, name))
+	return s.verified.get(name, func() ([]byte, error) {
+		content, err := os.ReadFile(filepath.Join(s.dir, name))
 		if errors.Is(err, os.ErrNotExist) {
-			return "", fmt.Errorf("%s is not in %s\n"+
+			return nil, fmt.Errorf("%s is not in %s\n"+
 				"name its directory with --from; make packages builds it into dist/out", name, s.dir)
 		}
-		if err != nil {
-			return "", err
+		if err == nil {
+			err = s.verify(name, bytes.NewReader(content))
 		}
-		defer f.Close()
+		if err != nil {
+			return nil, err
+		}
 
-		return f.Name(), s.verify(name, f)
+		return content, nil
 	})
 }
 
@@ -185,15 +189,6 @@ func (s *source) verify(name string, content io.Reader) error {
 	}
 
 	return fmt.Errorf("%s does not match %s in %s; fetch or build both again", name, release.ChecksumFile, s.dir)
-}
-
-func (s *source) open(arch string, format release.Format) (*os.File, error) {
-	path, err := s.locate(arch, format)
-	if err != nil {
-		return nil, err
-	}
-
-	return os.Open(path)
 }
 
 // compressedProgram returns the client for Linux, compressed with gzip, which every machine has.
@@ -223,13 +218,12 @@ func (s *source) image(arch string) ([]byte, error) {
 
 // repackProgram passes the client in an archive to write, and returns its output compressed with gzip.
 func (s *source) repackProgram(arch string, write func(io.Writer, *tar.Header, io.Reader) error) ([]byte, error) {
-	f, err := s.open(arch, release.Archive)
+	content, err := s.read(arch, release.Archive)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
 
-	decoder, err := zstd.NewReader(f)
+	decoder, err := zstd.NewReader(bytes.NewReader(content))
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +241,8 @@ func (s *source) repackProgram(arch string, write func(io.Writer, *tar.Header, i
 		err = cmp.Or(write(w, h, archive), w.Close())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading bin/shoal in %s: %w; fetch or build it again", f.Name(), err)
+		path := filepath.Join(s.dir, s.fileName(arch, release.Archive))
+		return nil, fmt.Errorf("reading bin/shoal in %s: %w; fetch or build it again", path, err)
 	}
 
 	return out.Bytes(), nil

@@ -272,7 +272,7 @@ func (u *upRun) review(m *machine) error {
 		return fmt.Errorf("it runs %s, which is newer than %s; use a newer client", m.facts.Version, u.source.version)
 	}
 
-	_, err := u.source.locate(m.arch, m.facts.Format)
+	_, err := u.source.read(m.arch, m.facts.Format)
 	return err
 }
 

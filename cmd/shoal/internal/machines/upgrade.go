@@ -169,7 +169,7 @@ func (u *upgradeRun) provideArchive(ctx context.Context, n swarm.Node) error {
 	arch := goArch(n.Description.Platform.Architecture)
 	switch {
 	case u.download == nil:
-		_, err := u.source.locate(arch, release.Archive)
+		_, err := u.source.read(arch, release.Archive)
 		return errorOn(nodeName(n), err)
 	case u.dryRun:
 		return u.download.checkOffered(arch)
