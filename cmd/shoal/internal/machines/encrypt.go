@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func (u *upRun) addEncryptFlag(f *pflag.FlagSet) {
@@ -48,7 +49,7 @@ func (u *upRun) settleEncryption(ctx context.Context) error {
 	switch {
 	case daemon.LacksRoute(err) && !isAsked:
 		return nil
-	case isAsked && (err != nil || len(e.Plain) > 0 || !e.Encrypts):
+	case isAsked && (err != nil || !isEncrypted(e)):
 		return encrypt.Switch(ctx, manager)
 	case err != nil:
 		return err
@@ -69,6 +70,11 @@ func (u *upRun) settleEncryption(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// isEncrypted reports whether a swarm needs no switch: every network is encrypted, and every node has confirmed it.
+func isEncrypted(e *shoalapi.SwarmEncryption) bool {
+	return e.Encrypts && len(e.Plain) == 0 && e.Step == 0 && len(e.Failures) == 0
 }
 
 // previewEncryption tells in a dry run what would be encrypted.
