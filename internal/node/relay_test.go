@@ -23,6 +23,7 @@ func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
 		rpc.PathNetworkReport:               http.StatusForbidden,
 		rpc.PathTunnelWatch:                 http.StatusForbidden,
 		rpc.PathTunnelSend:                  http.StatusForbidden,
+		rpc.PathSwitchCheck:                 http.StatusForbidden,
 		"/tasklog/v1/read":                  http.StatusServiceUnavailable,
 	} {
 		w := httptest.NewRecorder()

@@ -36,9 +36,13 @@ func ChoosePairs(all []Node, chosen, preferred []string) []Pair {
 	ring := slices.SortedFunc(slices.Values(all), func(a, b Node) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
-	isPreferred := func(n Node) bool {
-		return slices.ContainsFunc(preferred, func(p string) bool { return p == n.Name || p == n.Addr.String() })
+
+	// A worker chooses preferred, which may have thousands of entries, so the sort must not search it.
+	named := map[string]bool{}
+	for _, p := range preferred {
+		named[p] = true
 	}
+	isPreferred := func(n Node) bool { return named[n.Name] || named[n.Addr.String()] }
 
 	var pairs []Pair
 	taken := map[[2]string]bool{}

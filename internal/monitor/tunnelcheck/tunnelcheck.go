@@ -35,6 +35,8 @@ const (
 	MaxArrivals = 2 * maxRounds * probe.MaxPackets
 	// maxWatchBytes limits what is read of a watch.
 	maxWatchBytes = 128 * MaxArrivals
+	// maxErrorLength limits a node's own words in a verdict, which a switch to encryption may store.
+	maxErrorLength = 300
 	// maxParallel limits the pairs that are checked at a time.
 	maxParallel = 32
 	// totalTimeout limits the check of all pairs. It is less than the API gives a request.
@@ -183,5 +185,5 @@ func (s *side) explain(err error) error {
 		return fmt.Errorf("%s runs an older version of Shoal", s.Name)
 	}
 
-	return fmt.Errorf("%s: %w", s.Name, err)
+	return fmt.Errorf("%s: %.*s", s.Name, maxErrorLength, err)
 }

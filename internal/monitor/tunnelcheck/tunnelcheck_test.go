@@ -14,6 +14,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode/utf8"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/network/probe"
@@ -139,6 +140,9 @@ func TestVerdicts(t *testing.T) {
 		"node hangs":   {func(_, b *fakeNode) { b.hangs = true }, "untested", "b did not answer", "", PairTimeout},
 		"odd interface": {func(_, b *fakeNode) { b.end.Uplink.Name = "a b" },
 			"untested", `on the interface "a b"`, "", 0},
+		"odd zone": {func(_, b *fakeNode) { b.end.Addr = netip.MustParseAddrPort("[fe80::1%a b]:1") },
+			"untested", `has the zone "a b"`, "", 0},
+		"odd MTU":   {func(_, b *fakeNode) { b.end.MTU = 1 << 40 }, "untested", "has the MTU", "", 0},
 		"switching": {func(_, b *fakeNode) { b.end.Encrypted = true }, "untested", "switching", "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -178,6 +182,29 @@ func TestLossChangesNoVerdict(t *testing.T) {
 		}
 	})
 }
+
+// FuzzWatch lets a node stream anything. The check must end, with a verdict of bounded length.
+func FuzzWatch(f *testing.F) {
+	f.Add(`{"MTU":1450,"Addr":"192.0.2.2:4789"} {"Size":1450} {"Size":-1,"Corrupt":true}`)
+	f.Add(`{"MTU":1450,"Uplink":{"Name":"` + strings.Repeat("a", 5000) + `"}}`)
+	f.Fuzz(func(t *testing.T, stream string) {
+		synctest.Test(t, func(t *testing.T) {
+			got := Check(t.Context(), streamingNodes(stream), []Pair{{nodeA, nodeB}}, false)[0]
+			if length := utf8.RuneCountInString(got.Found); length == 0 || length > 1000 {
+				t.Errorf("the verdict has %d characters: %.100q", length, got.Found)
+			}
+		})
+	})
+}
+
+// streamingNodes implements [Nodes] with the same text for every watch.
+type streamingNodes string
+
+func (s streamingNodes) Watch(context.Context, string, Request) (io.ReadCloser, error) {
+	return io.NopCloser(strings.NewReader(string(s))), nil
+}
+
+func (streamingNodes) Send(context.Context, string, Request) error { return nil }
 
 func TestRecordsThatDecide(t *testing.T) {
 	down, ipv6 := nodeB, nodeB

@@ -22,6 +22,9 @@ func checkEnd(e probe.End) error {
 	if e.MTU <= probe.MinSize || e.MTU > 65535 || !interfaceName.MatchString(e.Uplink.Name) {
 		return fmt.Errorf("its tunnel has the MTU %d on the interface %q", e.MTU, e.Uplink.Name)
 	}
+	if zone := e.Addr.Addr().Zone(); !interfaceName.MatchString(zone) {
+		return fmt.Errorf("its tunnel's address has the zone %q", zone)
+	}
 
 	return nil
 }
