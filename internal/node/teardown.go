@@ -41,16 +41,22 @@ const (
 	appArmorProfile = "docker-default"
 )
 
-// findHelpers returns the processes that outlive the daemon that starts them, with their descendants.
-func findHelpers(cfg *config.Config) []sweep.Process {
+// helperNames returns the programs that outlive the daemon that starts them. A configured one that is not named after
+// Shoal is left out: as wireguard-go or containerd's shim, it may also serve others.
+func helperNames(cfg *config.Config) []string {
 	names := []string{"containerd-shim-shoal-v1", "shoal-edge", "shoal-wireguard", "shoal-aws"}
 	for _, path := range []string{cfg.Shim, cfg.EdgePath, cfg.Encrypter} {
-		if path != "" {
-			names = append(names, filepath.Base(path))
+		if name := filepath.Base(path); strings.Contains(name, "shoal") {
+			names = append(names, name)
 		}
 	}
 
-	return sweep.WithDescendants(sweep.FindPrograms(names...))
+	return names
+}
+
+// findHelpers returns the processes of helperNames, with their descendants.
+func findHelpers(cfg *config.Config) []sweep.Process {
+	return sweep.WithDescendants(sweep.FindPrograms(helperNames(cfg)...))
 }
 
 func runsInContainer(cfg *config.Config) bool { return sweep.IncludesSelf(findHelpers(cfg)) }
@@ -76,10 +82,21 @@ func SurveyHost(cfg *config.Config) (teardown.Survey, error) {
 
 	volumes, err := volume.Inventory(enginePlaces(cfg).VolumesDir())
 	for _, v := range volumes {
-		s.Volumes = append(s.Volumes, teardown.Volume{Name: v.Name, Elsewhere: v.Backed || isElsewhere(v.DataDir, cfg)})
+		s.Volumes = append(s.Volumes, teardown.Volume{Name: v.Name, Elsewhere: survivesPurge(v, cfg)})
 	}
 
 	return s, err
+}
+
+// survivesPurge reports whether a volume's files are outside the data root. In doubt they are not, since the user
+// relies on it.
+func survivesPurge(v volume.Stored, cfg *config.Config) bool {
+	if v.Device == "" {
+		return isElsewhere(v.DataDir, cfg)
+	}
+
+	device := filepath.Clean(v.Device)
+	return !strings.HasPrefix(device+"/", cfg.DataRoot+"/") || isElsewhere(device, cfg)
 }
 
 // isElsewhere reports whether the way from the data root to dir leads through a mount or a link.
@@ -103,10 +120,10 @@ func isLink(path string) bool {
 // nothing else: a daemon.json that was Docker's may even name Docker's own.
 func whyDataIsKept(cfg *config.Config) string {
 	switch {
-	case cfg.DataRoot != config.Default().DataRoot:
-		return "a data-root of your own may hold other files"
 	case isLink(cfg.DataRoot):
 		return "it is a link, and its target may hold other files"
+	case cfg.DataRoot != config.Default().DataRoot:
+		return "a data-root of your own may hold other files"
 	}
 
 	return ""
@@ -350,13 +367,16 @@ func deleteData(cfg *config.Config, configFile string, out io.Writer) error {
 		return err
 	}
 
+	dir := filepath.Dir(configFile)
+	if filepath.Base(dir) != "shoal" || isLink(dir) {
+		fmt.Fprintf(out, "%s is kept: it may be Docker's too.\n", configFile)
+		return nil
+	}
 	if err := os.Remove(configFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	if dir := filepath.Dir(configFile); filepath.Base(dir) == "shoal" && !isLink(dir) {
-		_ = os.Remove(dir) // it may hold an administrator's files
-	}
+	_ = os.Remove(dir) // it may hold an administrator's files
 	return nil
 }
 

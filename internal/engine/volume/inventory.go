@@ -14,6 +14,8 @@ type Stored struct {
 	// Backed means that the store mounts a file system at DataDir, as the volume's options say. Any other mount there is
 	// an administrator's.
 	Backed bool
+	// Device is the source of that file system. It is empty if there is none, or the volume's record is damaged.
+	Device string
 }
 
 // Inventory lists the volumes in a store's directory, damaged ones too. Unlike [Open] it changes nothing, so a daemon
@@ -33,7 +35,12 @@ func Inventory(dir string) ([]Stored, error) {
 
 		s.loadVolume(d.Name(), nil)
 		if e := s.byName[d.Name()]; e != nil {
-			all = append(all, Stored{Name: d.Name(), DataDir: s.dataDir(d.Name()), Backed: e.mayHaveBacking()})
+			all = append(all, Stored{
+				Name:    d.Name(),
+				DataDir: s.dataDir(d.Name()),
+				Backed:  e.mayHaveBacking(),
+				Device:  e.Options["device"],
+			})
 		}
 	}
 

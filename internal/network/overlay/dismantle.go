@@ -29,6 +29,10 @@ var generatedNames = map[string]*regexp.Regexp{
 	"bridge": regexp.MustCompile(`^shoal-[0-9a-f]{9}$`),
 }
 
+// ownFiles matches what we keep in NetnsDir: the namespaces of sandboxes, segments and WireGuard, and notes on
+// forwarding. With an exec-root of /run or of Docker's, the directory also holds the namespaces of others.
+var ownFiles = regexp.MustCompile(`^([0-9a-f]{64}|(net-)?[0-9a-z]{25}|encrypted|forwarding-\d+\.json)$`)
+
 // Dismantle removes from the kernel all that a [Kernel] with this configuration has put there, as a reboot would, and
 // keeps the saved state. No Kernel may be open, and the containers must have ended. It returns a sentence for each
 // setting that it leaves as it is.
@@ -175,7 +179,8 @@ func (k *Kernel) removeTables(ctx context.Context) (err error) {
 	return err
 }
 
-// removeNamespaces empties and removes NetnsDir. The interfaces in the namespaces end with them.
+// removeNamespaces removes our files in NetnsDir, and that if it is then empty. The interfaces in the namespaces end
+// with them.
 func (k *Kernel) removeNamespaces() error {
 	link := wireguard.Link{Name: wireguard.NameFor(k.cfg.NetnsDir)}
 	link.RemoveSocket()
@@ -186,11 +191,11 @@ func (k *Kernel) removeNamespaces() error {
 	}
 
 	for _, e := range entries {
-		err = errors.Join(err, netns.Remove(filepath.Join(k.cfg.NetnsDir, e.Name())))
-	}
-	if err != nil {
-		return err
+		if ownFiles.MatchString(e.Name()) {
+			err = errors.Join(err, netns.Remove(filepath.Join(k.cfg.NetnsDir, e.Name())))
+		}
 	}
 
-	return os.Remove(k.cfg.NetnsDir)
+	_ = os.Remove(k.cfg.NetnsDir) // it may hold those of others
+	return err
 }

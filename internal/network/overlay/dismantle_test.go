@@ -1,12 +1,16 @@
 package overlay
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	apinetwork "github.com/moby/moby/api/types/network"
+
+	"shoal.dev/shoal/internal/network"
 )
 
 func TestDismantleSparesOthers(t *testing.T) {
@@ -45,6 +49,24 @@ func TestDismantleSparesOthers(t *testing.T) {
 	l.open(h)
 	if _, err := h.kernel.FindNetwork("ours"); err != nil {
 		t.Errorf("the saved networks did not survive: %v", err)
+	}
+}
+
+func TestDismantleSparesOthersNamespaces(t *testing.T) {
+	k := &Kernel{cfg: Config{NetnsDir: t.TempDir()}}
+	task := strings.Repeat("t", 25)
+	others := []string{"0123456789ab", "1-abcdefghij", "ingress_sbox", "net-office"}
+	notes := filepath.Base(k.forwardingFile(network.IPv6))
+	ours := []string{strings.Repeat("c", 64), task, "net-" + task, "encrypted", notes}
+	for _, name := range slices.Concat(others, ours) {
+		if err := os.WriteFile(filepath.Join(k.cfg.NetnsDir, name), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	err := k.removeNamespaces()
+	if left, _ := fs.Glob(os.DirFS(k.cfg.NetnsDir), "*"); err != nil || !slices.Equal(left, others) {
+		t.Errorf("got %q and %v, want %q", left, err, others)
 	}
 }
 
