@@ -15,10 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/usage"

@@ -257,7 +257,7 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 
 	if old == nil {
 		k.recordChange("interface %s", k.cfg.TunnelName)
-		if _, err := tr.createTunnel(dev, k.nl, k.host, k.cfg.TunnelName); err != nil {
+		if _, err := tr.createTunnel(*dev, k.nl, k.host); err != nil {
 			return false, fmt.Errorf("create interface %s: %w", k.cfg.TunnelName, err)
 		}
 	}

@@ -10,7 +10,9 @@ import (
 	"sync"
 
 	"github.com/containerd/errdefs"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
@@ -23,6 +25,8 @@ import (
 // the kernel instead of with the last applied state. It fails only if ctx is done; see [failureSet]. The caller must
 // hold k.mu.
 func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
+	k.removePlainTunnels()
+
 	wanted := map[string]bool{}
 	for _, o := range k.want.Overlays {
 		if err := ctx.Err(); err != nil {
@@ -349,12 +353,49 @@ func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMa
 	if ep == nil || !netns.Exists(set.netnsPath(sb)) {
 		return nil
 	}
-	if links == nil || links.isAttached(ep, mtu) {
+	if links == nil {
+		return set.applyVIPs(sb)
+	}
+
+	if port := links[ep.BridgePort]; port != nil && port.Attrs().MTU != mtu {
+		record("MTU of container %s", sb.ID)
+		if err := set.setEndpointMTU(sb, ep, port, mtu); err != nil {
+			return fmt.Errorf("set MTU of %s to %d: %w", ep.Interface, mtu, err)
+		}
+	}
+
+	if links.isAttached(ep) {
 		return set.applyVIPs(sb)
 	}
 
 	record("network of container %s", sb.ID)
 	return set.ensureSandbox(sb)
+}
+
+// setEndpointMTU sets the MTU of both ends of an overlay endpoint's veth. The segment's port comes last, since it
+// tells that both are done. The caller must hold sb.mu.
+func (set *sandboxSet) setEndpointMTU(sb *sandbox, ep *endpoint, port netlink.Link, mtu int) error {
+	ns, err := netns.Open(set.netnsPath(sb))
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+
+	nl, err := ns.Netlink(unix.NETLINK_ROUTE)
+	if err != nil {
+		return err
+	}
+	defer nl.Close()
+
+	iface, err := nl.LinkByName(ep.Interface)
+	if err != nil {
+		return err
+	}
+	if err := nl.LinkSetMTU(iface, mtu); err != nil {
+		return err
+	}
+
+	return set.segments.get(ep.NetworkID).nl.LinkSetMTU(port, mtu)
 }
 
 // ensureOverlayEndpoint creates or repairs the veth between a sandbox and a segment. The caller must hold sb.mu.
@@ -406,15 +447,6 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := seg.nl.LinkSetMaster(port, bridge); err != nil {
 			return err
-		}
-	}
-
-	if port.Attrs().MTU != mtu { // the port comes last, since it tells that both ends are done
-		if err := nl.LinkSetMTU(iface, mtu); err != nil {
-			return fmt.Errorf("set MTU of %s to %d: %w", ep.Interface, mtu, err)
-		}
-		if err := seg.nl.LinkSetMTU(port, mtu); err != nil {
-			return fmt.Errorf("set MTU of %s to %d: %w", ep.BridgePort, mtu, err)
 		}
 	}
 

@@ -191,10 +191,10 @@ func (seg *segment) readLinks(all bool) (linkMap, error) {
 	return out, nil
 }
 
-// isAttached reports whether ep's veth is up, on the segment's bridge, and has this MTU.
-func (l linkMap) isAttached(ep *endpoint, mtu int) bool {
+// isAttached reports whether ep's veth is up and on the segment's bridge.
+func (l linkMap) isAttached(ep *endpoint) bool {
 	bridge, port := l[segmentBridge], l[ep.BridgePort]
-	return bridge != nil && port != nil && port.Attrs().MTU == mtu &&
+	return bridge != nil && port != nil &&
 		port.Attrs().MasterIndex == bridge.Attrs().Index && port.Attrs().Flags&net.FlagUp != 0
 }
 
@@ -264,9 +264,9 @@ func (k *Kernel) ensureSegmentLinks(
 	if tunnel == nil {
 		k.recordChange("tunnel of network %s", o.Name)
 		reset = true
-		tunnel, err = tr.createTunnel(&netlink.Vxlan{
+		tunnel, err = tr.createTunnel(netlink.Vxlan{
 			LinkAttrs: netlink.LinkAttrs{
-				Name:   "shoal-" + o.ID[:min(9, len(o.ID))], // interface names are limited to 15 bytes
+				Name:   segmentTunnel,
 				MTU:    mtu,
 				TxQLen: -1,
 			},
@@ -275,7 +275,7 @@ func (k *Kernel) ensureSegmentLinks(
 			SrcAddr: tr.source,
 			UDPCSum: true,
 			Proxy:   true, // answer ARP and NDP from the static neighbors
-		}, seg.nl, seg.ns, segmentTunnel)
+		}, seg.nl, seg.ns)
 	}
 	if err != nil {
 		return 0, false, fmt.Errorf("tunnel: %w", err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
@@ -59,6 +60,25 @@ func (k *Kernel) encryptedMTU(o *network.Overlay, self network.Peer) (int, error
 			"raise the MTU of the host's interface", o.Name, minMTU6, mtu)
 	}
 	return mtu, nil
+}
+
+// removePlainTunnels removes the tunnels of the networks that have just been marked as encrypted, all at once. Each
+// removal mostly waits for the kernel, and one by one they would keep a node with many networks behind the others.
+func (k *Kernel) removePlainTunnels() {
+	var group errgroup.Group
+	group.SetLimit(maxParallelUpdates)
+	for _, o := range k.want.Overlays {
+		seg := k.segments.get(o.ID)
+		if seg == nil || !o.Encrypted {
+			continue
+		}
+
+		if old, _ := seg.lastApplied(); old != nil && !old.Encrypted {
+			group.Go(func() error { return k.removePlainTunnel(o.ID) })
+		}
+	}
+
+	_ = group.Wait() // attemptOverlay tries again, and reports a failure
 }
 
 // removePlainTunnel removes a segment's tunnel if it sends from the host, as it did before its network was encrypted.

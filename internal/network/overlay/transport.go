@@ -103,46 +103,20 @@ func (k *Kernel) inspectUnderlay(addr netip.Addr) (mtu int, source net.IP, err e
 	return maxMTU, source, nil
 }
 
-// createTunnel creates dev in the transport's namespace, where its UDP socket stays. It then moves the device to ns
-// and renames it. nl is a netlink handle in ns.
-func (tr transport) createTunnel(
-	dev *netlink.Vxlan,
-	nl *netns.Handle,
-	ns *netns.Namespace,
-	name string,
-) (netlink.Link, error) {
-	if old, err := tr.nl.LinkByName(dev.Name); err == nil {
-		if err := tr.nl.LinkDel(old); err != nil {
-			return nil, err
-		}
+// createTunnel creates dev in ns, with its UDP socket in the transport's namespace. nl is a netlink handle in ns.
+// Moving the device there afterwards would take the kernel tens of milliseconds.
+func (tr transport) createTunnel(dev netlink.Vxlan, nl *netns.Handle, ns *netns.Namespace) (netlink.Link, error) {
+	dev.Namespace = netlink.NsFd(ns.FD())
+	err := tr.nl.LinkAdd(&dev)
+	if errors.Is(err, unix.EEXIST) {
+		return nil, fmt.Errorf(
+			"the host has another tunnel with the VXLAN identifier %d on port %d: "+
+				"remove it, or give the network another identifier: %w",
+			dev.VxlanId, dev.Port, err)
 	}
-
-	if err := tr.nl.LinkAdd(dev); err != nil {
-		if errors.Is(err, unix.EEXIST) {
-			return nil, fmt.Errorf(
-				"the host has another tunnel with the VXLAN identifier %d on port %d: "+
-					"remove it, or give the network another identifier: %w",
-				dev.VxlanId, dev.Port, err)
-		}
-
-		return nil, err
-	}
-
-	created, err := tr.nl.LinkByName(dev.Name)
 	if err != nil {
 		return nil, err
 	}
-	if err := tr.nl.LinkSetNsFd(created, ns.FD()); err != nil {
-		return nil, errors.Join(err, tr.nl.LinkDel(created))
-	}
 
-	moved, err := nl.LinkByName(dev.Name)
-	if err != nil {
-		return nil, err
-	}
-	if err := nl.LinkSetName(moved, name); err != nil {
-		return nil, err
-	}
-
-	return nl.LinkByName(name)
+	return nl.LinkByName(dev.Name)
 }
