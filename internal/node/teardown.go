@@ -270,7 +270,7 @@ func removeCgroupParent(ctx context.Context, configured string, out io.Writer) {
 			fmt.Fprintf(out, "The cgroup %s stays: %v.\n", name, err)
 		} else if strings.HasSuffix(name, ".slice") {
 			ctx, cancel := context.WithTimeout(ctx, daemonGrace)
-			_ = exec.CommandContext(ctx, "systemctl", "stop", name).Run() // or else an empty unit is listed until a reboot
+			_ = exec.CommandContext(ctx, "systemctl", "stop", name).Run() // or it stays, empty, until a reboot
 			cancel()
 		}
 	}

@@ -73,7 +73,7 @@ func (m *Machine) PlanRemoval(ctx context.Context) (*Removal, error) {
 		err = json.Unmarshal([]byte(out), &r.Survey)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w\nIf shoald is damaged or older than this client, run this first: sudo shoal setup", err)
+		return nil, fmt.Errorf("%w\nIf shoald is damaged or older than this client, first run: sudo shoal setup", err)
 	}
 
 	// A manager that runs knows better than its files, which list only the nodes on the routing mesh.

@@ -69,7 +69,8 @@ func TestUninstallRemovesOnlyShoalsFiles(t *testing.T) {
 		return err
 	}))
 
-	want := []string{".", "bin", "bin/shoal-tool", "share", "share/man", "share/man/man1", "share/man/man1/shoal-tool.1.gz"}
+	want := []string{".", "bin", "bin/shoal-tool", "share", "share/man", "share/man/man1",
+		"share/man/man1/shoal-tool.1.gz"}
 	if !slices.Equal(got, want) || m.exists(unitFile) {
 		t.Errorf("got %q, want %q and no unit", got, want)
 	}

@@ -11,8 +11,8 @@ import (
 type Stored struct {
 	Name    string
 	DataDir string
-	// Backed means that the store mounts a file system at DataDir, as the volume's options say. Any other mount there is
-	// an administrator's.
+	// Backed means that the store mounts a file system at DataDir, as the volume's options say. Any other mount there
+	// is an administrator's.
 	Backed bool
 	// Device is the source of that file system. It is empty if there is none, or the volume's record is damaged.
 	Device string

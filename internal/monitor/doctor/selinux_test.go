@@ -38,10 +38,11 @@ const auditLog = `type=AVC msg=audit(99.100:1): avc:  denied  { read } for  pid=
 type=AVC msg=audit(100.100:2): avc:  denied  { read } for  pid=2 comm="httpd" ` + contexts + `0
 type=AVC msg=audit(100.100:3): avc:  denied  { write } for  pid=3 comm="shoald" ` + contexts + `1
 type=AVC msg=audit(100.100:4): avc:  denied  { read execute } for  pid=4 comm="runc:[2:INIT]" name="x" ` + contexts + `0
-[ 5.5] audit: type=1400 audit(101.100:5): avc:  denied  { read execute } for  pid=5 comm="runc:[2:INIT]" ` + contexts + `0
+audit: type=1400 audit(101.100:5): avc:  denied  { read execute } for  pid=5 comm="runc:[2:INIT]" ` + contexts + `0
 `
 
-const contexts = "scontext=system_u:system_r:init_t:s0 tcontext=system_u:object_r:var_t:s0:c1,c2 tclass=file permissive="
+const contexts = "scontext=system_u:system_r:init_t:s0 " +
+	"tcontext=system_u:object_r:var_t:s0:c1,c2 tclass=file permissive="
 
 func TestSELinuxDenials(t *testing.T) {
 	h := hostWithSELinux("1", engineDomain)

@@ -26,7 +26,8 @@ func (c CommandLine) LoadPlaces() (Config, error) {
 	var settings map[string]json.RawMessage
 	err = json.Unmarshal(data, &settings)
 	if err != nil && bytes.Contains(data, []byte("-root")) {
-		return Config{}, fmt.Errorf("%s is invalid, so the place of the data is unknown: %w; correct the file", c.file, err)
+		return Config{}, fmt.Errorf("%s is invalid, so the place of the data is unknown: %w; correct the file",
+			c.file, err)
 	}
 
 	for key, value := range settings {

@@ -16,7 +16,8 @@ func UnloadProfile(root, profile string) (kept string, err error) {
 		return "", nil
 	}
 
-	for _, pattern := range []string{"usr/*bin/dockerd", "usr/local/*bin/dockerd", "snap/bin/docker", "run/docker.pid"} {
+	signsOfDocker := []string{"usr/*bin/dockerd", "usr/local/*bin/dockerd", "snap/bin/docker", "run/docker.pid"}
+	for _, pattern := range signsOfDocker {
 		if found, _ := filepath.Glob(filepath.Join(root, pattern)); len(found) > 0 {
 			return fmt.Sprintf("The AppArmor profile %s stays: Docker uses it.", profile), nil
 		}

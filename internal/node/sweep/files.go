@@ -52,7 +52,7 @@ func unmountAll(list func() ([]string, error)) error {
 
 		before = len(points)
 		for _, point := range points {
-			// Private first, or unmounting a recursive bind would spread to its source. Those below go with their parent.
+			// Private first, or unmounting a recursive bind would spread to its source.
 			if unix.Mount("", point, "", unix.MS_PRIVATE|unix.MS_REC, "") == nil {
 				_ = unix.Unmount(point, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // the next round shows a failure
 			}

@@ -155,7 +155,7 @@ func killAll(ctx context.Context, list func() []Process) error {
 		return len(left) == 0
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("process %d does not end, and may be waiting for a disk or a file server: reboot", left[0].pid)
+		return fmt.Errorf("process %d does not end, and may wait for a disk or a file server: reboot", left[0].pid)
 	}
 
 	return err
