@@ -177,11 +177,15 @@ func SwitchObstacles(snap *store.Snapshot) (lines []string) {
 	return lines
 }
 
-func limitFailures(lines []string) []string {
-	if more := len(lines) - maxSwitchFailures; more > 0 {
-		return append(slices.Clone(lines[:maxSwitchFailures]), fmt.Sprintf("and %d more", more))
+// limitFailures bounds the number and the length of lines, which hold what nodes have answered.
+func limitFailures(lines []string) (limited []string) {
+	for _, line := range lines[:min(len(lines), maxSwitchFailures)] {
+		limited = append(limited, fmt.Sprintf("%.500s", line))
 	}
-	return lines
+	if more := len(lines) - len(limited); more > 0 {
+		limited = append(limited, fmt.Sprintf("and %d more", more))
+	}
+	return limited
 }
 
 // EndSwitchStep ends the current step of a switch. Without failures the next step begins. With any, the switch is

@@ -116,7 +116,7 @@ func TestStatesOfASwitch(t *testing.T) {
 		if raised := snap.HasLevel(cluster.Level4); raised != (len(tt.actions) > len("=0")) {
 			t.Errorf("%s: the level is %d", tt.actions, snap.Swarm().Level)
 		}
-		if warned := len(e.Warnings()) > 0; warned != (tt.plain != "") {
+		if warned := len(e.Warnings()) > 0; warned != (tt.plain != "" || len(e.Failures) > 0) {
 			t.Errorf("%s: the warnings are %q", tt.actions, e.Warnings())
 		}
 	}

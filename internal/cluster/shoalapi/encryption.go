@@ -47,10 +47,14 @@ func (e *SwarmEncryption) Exposure() string {
 		text.Plural(len(e.Plain), "network"), text.ListSome(e.Plain, shown), text.ListSome(e.Public, shown), has)
 }
 
-// Warnings returns [SwarmEncryption.Exposure] with its way out, or nil.
+// Warnings returns [SwarmEncryption.Exposure], or a switch that ended unconfirmed, with the way out, or nil.
 func (e *SwarmEncryption) Warnings() []string {
 	if found := e.Exposure(); found != "" {
 		return []string{found + "; run: " + EncryptCommand}
+	}
+	if len(e.Plain) == 0 && len(e.Failures) > 0 {
+		return []string{"not every node has confirmed the switch to encryption, so one may still send plain text; " +
+			"run: " + EncryptCommand}
 	}
 	return nil
 }

@@ -14,6 +14,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
+var errNotApplied = errdefs.ErrUnavailable.WithMessage("it has not applied the change")
+
 // CheckSwitch returns nil if the host has applied a step of the switch to encryption, and nothing on it speaks against
 // the next. It returns Unavailable while the step is still to come.
 func (k *Kernel) CheckSwitch(step network.SwitchStep) error {
@@ -21,7 +23,7 @@ func (k *Kernel) CheckSwitch(step network.SwitchStep) error {
 	defer k.mu.Unlock()
 
 	if k.want == nil || k.appliedMesh == nil || !k.want.HasReached(step) {
-		return errdefs.ErrUnavailable.WithMessage("it has not applied the change")
+		return errNotApplied
 	}
 	if k.encryptErr != nil {
 		return k.encryptErr
@@ -31,6 +33,10 @@ func (k *Kernel) CheckSwitch(step network.SwitchStep) error {
 		if slices.ContainsFunc(k.want.Overlays, func(o *network.Overlay) bool { return o.ID == f.Network }) {
 			return errors.New(f.What)
 		}
+	}
+
+	if !k.hasAppliedEncryption() {
+		return errNotApplied
 	}
 
 	for _, o := range k.want.Overlays {
@@ -44,6 +50,25 @@ func (k *Kernel) CheckSwitch(step network.SwitchStep) error {
 	}
 
 	return nil
+}
+
+// hasAppliedEncryption reports whether the mesh and each segment are as encrypted and prepared as desired. A pass that
+// was interrupted leaves some behind without recording a failure.
+func (k *Kernel) hasAppliedEncryption() bool {
+	have, want := k.appliedMesh.ingress, k.want.Ingress
+	if have != nil && want != nil && have.Encrypted != want.Encrypted {
+		return false
+	}
+
+	return !slices.ContainsFunc(k.want.Overlays, func(want *network.Overlay) bool {
+		seg := k.segments.get(want.ID)
+		if seg == nil {
+			return false
+		}
+
+		have, _ := seg.lastApplied()
+		return have == nil || have.Encrypted != want.Encrypted || have.Switch != want.Switch
+	})
 }
 
 // encryptedMTU returns the MTU that a network has once it is encrypted. It fails if containers would lose their IPv6

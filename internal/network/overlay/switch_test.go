@@ -46,6 +46,13 @@ func TestSwitchOfAnOverlay(t *testing.T) {
 		t.Errorf("a step that is to come: %v", err)
 	}
 
+	next := *l.nets[id]
+	next.Switch = network.SwitchShrinking
+	kernel.want.Overlays = []*network.Overlay{&next} // as after an interrupted Apply
+	if err := kernel.CheckSwitch(network.SwitchShrinking); !errdefs.IsUnavailable(err) {
+		t.Errorf("a step that is received, but not applied: %v", err)
+	}
+
 	l.prepare(id, network.SwitchShrinking)
 	wantMTU("1370")
 	l.must(kernel.CheckSwitch(network.SwitchShrinking))
