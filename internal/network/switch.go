@@ -26,6 +26,11 @@ func (i *Ingress) NeedsWireGuard() bool { return i.Encrypted || i.Switch != 0 }
 // NeedsWireGuard reports whether the network is encrypted, or about to be.
 func (o *Overlay) NeedsWireGuard() bool { return o.Encrypted || o.Switch != 0 }
 
+// NeedsWireGuard reports whether one of the node's networks is encrypted, or about to be.
+func (d Desired) NeedsWireGuard() bool {
+	return d.Ingress != nil && d.Ingress.NeedsWireGuard() || slices.ContainsFunc(d.Overlays, (*Overlay).NeedsWireGuard)
+}
+
 // HasReached reports whether all of the node's networks are at this step of a switch, or beyond it.
 func (d Desired) HasReached(step cluster.SwitchStep) bool {
 	if mesh := d.Ingress; mesh != nil && !mesh.Encrypted && mesh.Switch < step {

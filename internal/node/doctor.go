@@ -80,6 +80,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 		facts.Clocks = n.clockOffsets(ctx, m)
 		if a := m.agent.Load(); a != nil {
 			desired, _ := a.DesiredNetwork()
+			facts.UsesEncryption = desired.NeedsWireGuard()
 			if i := desired.SelfIndex(); i >= 0 {
 				facts.TunnelAddr = desired.Ingress.Nodes[i].Underlay
 			}

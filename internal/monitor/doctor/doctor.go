@@ -84,6 +84,8 @@ type Facts struct {
 	EncryptedPort uint16
 	// EncryptionProblem, if set, explains why the daemon cannot join encrypted networks.
 	EncryptionProblem string
+	// UsesEncryption means that the node is on an encrypted network.
+	UsesEncryption bool
 	// TunnelAddr is the local address of the tunnels to other nodes, or zero if there are none.
 	TunnelAddr netip.Addr
 	// Runtime is the OCI runtime's executable.
@@ -227,7 +229,7 @@ func RunNft(ctx context.Context, input string, args ...string) ([]byte, error) {
 // FirewallQuery returns the traffic that the host's firewall must let through.
 func (h *Host) FirewallQuery(f *Facts) firewall.Traffic {
 	bridged, _ := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables")
-	return firewall.Traffic{
+	traffic := firewall.Traffic{
 		Uplink:  h.uplink(),
 		Bridged: bridged == "1",
 		IPv6:    f.IPv6,
@@ -242,4 +244,15 @@ func (h *Host) FirewallQuery(f *Facts) firewall.Traffic {
 			},
 		},
 	}
+
+	if f.UsesEncryption || !f.Member { // the swarm that it will join may encrypt
+		traffic.Ports = append(traffic.Ports, firewall.Port{
+			Purpose:  "encrypted tunnels, port",
+			Number:   f.EncryptedPort,
+			Proto:    "udp",
+			Optional: !f.Member,
+		})
+	}
+
+	return traffic
 }

@@ -168,3 +168,23 @@ func FuzzParseVersion(f *testing.F) {
 		}
 	})
 }
+
+func TestFirewallMustPassWireGuardWhereItMayBeUsed(t *testing.T) {
+	for want, f := range map[string]Facts{
+		"unchecked": {Member: true},
+		"optional":  {},
+		"needed":    {Member: true, UsesEncryption: true},
+	} {
+		f.EncryptedPort = 7946
+		got := "unchecked"
+		for _, p := range healthyHost().FirewallQuery(&f).Ports {
+			if p.Number == 7946 && p.Proto == "udp" {
+				got = map[bool]string{true: "optional", false: "needed"}[p.Optional]
+			}
+		}
+
+		if got != want {
+			t.Errorf("member %v, encrypted %v: the port is %s, want %s", f.Member, f.UsesEncryption, got, want)
+		}
+	}
+}
