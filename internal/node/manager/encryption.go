@@ -222,7 +222,7 @@ func (r *switchRunner) testTunnels(ctx context.Context) (failures []string) {
 	_, hasMesh := snap.IngressNetwork() // without one, only nodes that share a network are peers
 	for _, t := range r.checkTunnels(ctx, ids) {
 		if t.Status == shoalapi.TunnelBroken || t.Status == shoalapi.TunnelUntested && hasMesh {
-			failures = append(failures, fmt.Sprintf("between %s and %s: %s", t.From, t.To, t.Found))
+			failures = append(failures, fmt.Sprintf("%s, %s: %s", t.From, t.To, t.Found))
 		}
 	}
 

@@ -47,7 +47,7 @@ func TestSwitchRunner(t *testing.T) {
 		failure string
 	}{
 		"all is well":    {label: "true"},
-		"a port is shut": {closed: "b", failure: "between a and b: shut"},
+		"a port is shut": {closed: "b", failure: "a, b: shut"},
 		"a node refuses": {
 			at:      cluster.SwitchShrinking,
 			act:     func(switchScene) error { return errdefs.ErrFailedPrecondition.WithMessage("no room") },
@@ -83,7 +83,7 @@ func TestSwitchRunner(t *testing.T) {
 			at:      cluster.SwitchShrinking,
 			act:     func(s switchScene) error { return s.addNode("c") },
 			closed:  "c",
-			failure: "between a and c: shut",
+			failure: "a, c: shut",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
