@@ -80,8 +80,8 @@ func TestUninstall(t *testing.T) {
 		test -z "$(set +e; machine_state | diff /run/before - | grep '^[<>]' | grep -v '/var/lib/shoal\|/etc/shoal')"
 		cat /var/lib/shoal/engine/volumes/disk/_data/file`,
 		"Stopped 4 containers; 1 had to be killed", "stay, for a later installation", "kept")
-	on(1, bundledClient+` setup
-		check "db is back" clean shoal exec db cat /data/ends
+	lt.run("shoal up root@198.18.0.1", "has kept its data and its swarm", "already a manager")
+	on(1, `check "db is back" clean shoal exec db cat /data/ends
 		check "and the service" hostname: curl -sm 2 198.18.0.1:8000`)
 
 	// The other machine loses its daemon, its shims, its records and a valid configuration.

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -113,7 +114,12 @@ func (in *installation) apply(ctx context.Context, file io.Reader) error {
 	if err := in.removeWorkDirs(); err != nil { // left by a power cut
 		return err
 	}
-	if err := prepare(ctx, file); err != nil {
+
+	err := prepare(ctx, file)
+	if errors.Is(err, syscall.ENOSPC) {
+		return fmt.Errorf("the disk is full: make room in %s\n%w", in.prefix, err)
+	}
+	if err != nil {
 		return err
 	}
 	if err := in.configure(ctx, in.request); err != nil {

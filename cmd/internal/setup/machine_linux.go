@@ -147,12 +147,10 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 	if info, err := m.daemonInfo(ctx); err == nil {
 		facts.Version, facts.NodeID = info.ServerVersion, info.Swarm.NodeID
 	} else if m.exists(cfg.DataRoot, "swarm", "state.json") {
-		remedy := "systemctl start shoal"
-		if !m.hasProgram("shoald") { // `shoal uninstall` has kept the data
-			remedy = "shoal setup"
+		facts.Dormant = !m.hasProgram("shoald")
+		if !facts.Dormant {
+			addFailure(CheckDaemon, "the machine is in a swarm, but shoald is not running", "systemctl start shoal")
 		}
-
-		addFailure(CheckDaemon, "the machine is in a swarm, but shoald is not running", remedy)
 	}
 	if facts.NodeID != "" {
 		return facts, nil // only its daemon knows the swarm's ports; see `shoal doctor`

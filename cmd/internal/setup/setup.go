@@ -26,6 +26,8 @@ type Facts struct {
 	Version string
 	// NodeID is the running daemon's ID in its swarm, if it has one.
 	NodeID string
+	// Dormant means that Shoal was uninstalled, and that its data would put a new daemon back into a swarm.
+	Dormant bool `json:",omitempty"`
 	// Problems lists the failures and warnings that an installation would not resolve.
 	Problems []doctor.Finding
 }

@@ -255,6 +255,7 @@ func TestInspect(t *testing.T) {
 	m.write("/usr/bin/dnf", "")
 	m.write(configFile, `{"data-root": "/data"}`)
 	m.write("/data/swarm/state.json", "")
+	m.write("/usr/local/bin/shoald", "")
 	for _, name := range []string{"runc", "clock", "firewall"} {
 		m.findings = append(m.findings, doctor.Finding{Check: name, Level: doctor.Failure})
 	}
@@ -270,6 +271,13 @@ func TestInspect(t *testing.T) {
 	want := []string{"daemon failure", "systemd failure", "clock failure", "firewall warning"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+
+	check(t, os.Remove(m.path("/usr/local/bin/shoald")))
+	facts, err = m.Inspect(t.Context(), 2377)
+	check(t, err)
+	if !facts.Dormant || facts.Problems[0].Check == CheckDaemon {
+		t.Errorf("after an uninstallation: got %+v, want it dormant and no problem of the daemon", facts)
 	}
 }
 

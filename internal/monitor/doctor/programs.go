@@ -69,7 +69,7 @@ func (h *Host) installRemedy(program string, c release.Carried) (advice, command
 	isRHEL := system.Family == RHEL && system.ID != "fedora"
 	switch {
 	case isCarried(program, c):
-		return "; install Shoal again", ""
+		return "; install Shoal again, with a client unpacked on this machine", "shoal setup --force"
 	case program != string(c):
 		return `; check "runtime" in daemon.json`, ""
 	case system.Family == "", isRHEL && c == release.Restic, isRHEL && system.ID != "amzn" && !system.isBefore(10):

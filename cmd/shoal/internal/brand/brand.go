@@ -22,6 +22,7 @@ var phrases = strings.NewReplacer(
 	"trying to connect to the docker API at", "trying to connect to the Shoal API at",
 	"Cannot connect to the Docker daemon. Is the docker daemon running on this host?",
 	"Cannot connect to the Shoal daemon. Is shoald running on this host?",
+	"Docker 18.09 or later is installed on the remote host", "Shoal is installed on the remote host",
 	"the Docker host's", "the host's",
 	"Docker daemon", "Shoal daemon",
 	"docker daemon", "Shoal daemon",

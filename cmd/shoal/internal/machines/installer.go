@@ -120,7 +120,8 @@ func (in *installer) install(ctx context.Context, src *source, r setup.Request) 
 
 	machine, err := in.start(ctx)
 	if err != nil {
-		return fmt.Errorf("starting the installer: %w", err)
+		return fmt.Errorf("starting the installer: %w\n"+
+			"if the node runs no container, unpack the client there and run: sudo shoal setup", err)
 	}
 	defer machine.Close()
 

@@ -41,6 +41,14 @@ type machine struct {
 
 func (m *machine) isBare() bool { return m.facts.NodeID == "" }
 
+func (m *machine) isDormant() bool { return m.facts.Dormant }
+
+// wantsOtherAddr reports whether addr= names another IP address than the one that the machine has in its swarm.
+func (m *machine) wantsOtherAddr() bool {
+	wanted, err := netip.ParseAddr(m.addr)
+	return err == nil && wanted.String() != m.membership.NodeAddr
+}
+
 func (m *machine) close() {
 	if m.setup != nil {
 		m.setup.Close()

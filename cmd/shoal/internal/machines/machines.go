@@ -31,8 +31,7 @@ const (
 	// defaultPort is the managers' TCP port.
 	defaultPort = 2377
 
-	fromUsage  = `Directory or archive of a release (default: "machines" beside this program)`
-	forceUsage = "Install even if checks of the machine fail"
+	fromUsage = `Directory or archive of a release (default: "machines" beside this program)`
 
 	// A failed command ends with one of these.
 	nothingChanged = "Nothing was changed. When ready, run the same command again."

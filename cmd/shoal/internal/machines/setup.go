@@ -44,7 +44,7 @@ daemon. If a new version does not come up, the previous one is restored.`,
 	f.StringVar(&o.from, "from", "", fromUsage)
 	f.StringVar(&o.zone, "zone", "", `Value of the engine label "zone"`)
 	f.Var(timespec.NewFlag(&o.timeout, defaultStartTimeout), "timeout", "Time for the daemon to come up")
-	f.BoolVar(&o.force, "force", false, forceUsage)
+	f.BoolVar(&o.force, "force", false, "Install even if checks fail, or this version is running")
 	f.BoolVar(&o.downgrade, "downgrade", false, "Allow a version older than the running one")
 	f.StringVar(&o.selinux, "selinux", "", `Only "load" or "remove" the SELinux labels of Shoal's files`)
 

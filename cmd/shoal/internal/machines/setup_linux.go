@@ -112,7 +112,7 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 		return err
 	}
 
-	isMember := facts.NodeID != ""
+	isMember := facts.NodeID != "" || facts.Dormant
 
 	// The machine may become a worker, and setup is the way to repair a node whose daemon does not start.
 	for i, p := range facts.Problems {
@@ -135,7 +135,7 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 
 	r := setup.Request{Labels: zoneLabels(o.zone), Timeout: o.timeout, Force: o.force}
 	var file []byte
-	if facts.Version != src.version {
+	if facts.Version != src.version || o.force {
 		file, err = src.read(runtime.GOARCH, facts.Format)
 		if err != nil {
 			return err

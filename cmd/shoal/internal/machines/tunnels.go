@@ -49,7 +49,7 @@ func (u *upRun) checkTunnels(ctx context.Context) error {
 		return nil
 	}
 
-	return fmt.Errorf("the swarm is formed, but traffic between its nodes is lost (--force accepts that):\n%s",
+	return fmt.Errorf("the swarm is formed, but its tunnels lose packets (--force accepts that):\n%s",
 		describeTunnels(broken))
 }
 

@@ -83,10 +83,23 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 	}
 	defer u.forEach(func(m *machine) error { m.close(); return nil })
 
-	for _, step := range []func(context.Context) error{u.connect, u.lock, u.plan} {
+	for _, step := range []func(context.Context) error{u.connect, u.lock, u.inspect} {
 		if err := step(ctx); err != nil {
 			return new(progress).explain(ctx, err, nothingChanged)
 		}
+	}
+
+	next := nothingChanged
+	if slices.ContainsFunc(u.machines, (*machine).isDormant) {
+		if err := u.reinstall(ctx); err != nil || u.dryRun {
+			return err
+		}
+
+		next = runAgain
+	}
+
+	if err := u.plan(ctx); err != nil {
+		return new(progress).explain(ctx, err, next)
 	}
 
 	if u.dryRun {
@@ -106,6 +119,10 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 
 func (u *upRun) parse(args []string) error {
 	for _, arg := range args {
+		if arg == "true" || arg == "false" {
+			return fmt.Errorf("invalid machine %q: join an option and its value, as in --encrypt=%[1]s", arg)
+		}
+
 		t, err := parseTarget(arg)
 		if err != nil {
 			return fmt.Errorf("invalid machine %q: %w", arg, err)
@@ -187,12 +204,12 @@ func (u *upRun) lock(ctx context.Context) error {
 	return nil
 }
 
-// plan inspects the machines, chooses the swarm and the roles, and asks for any confirmation.
-func (u *upRun) plan(ctx context.Context) error {
-	if err := u.forEach(func(m *machine) error { return m.inspect(ctx) }); err != nil {
-		return err
-	}
+func (u *upRun) inspect(ctx context.Context) error {
+	return u.forEach(func(m *machine) error { return m.inspect(ctx) })
+}
 
+// plan chooses the swarm and the roles, and asks for any confirmation.
+func (u *upRun) plan(ctx context.Context) error {
 	named, current, err := u.findSwarms(ctx)
 	if err != nil {
 		return err
@@ -260,6 +277,9 @@ func (u *upRun) review(m *machine) error {
 		if m.role != "" && m.role != n.Spec.Role {
 			return fmt.Errorf("up changes no node's role; run: shoal node update --role %s %s", m.role, nodeName(n))
 		}
+		if m.wantsOtherAddr() {
+			u.report(m, "keeps its address %s; for another, it must leave the swarm", m.membership.NodeAddr)
+		}
 
 		return nil
 	}
@@ -319,7 +339,7 @@ func (u *upRun) formSwarm(ctx context.Context) error {
 	for _, m := range u.machines {
 		if m.isBare() {
 			if err := m.join(ctx, u.swarm); err != nil {
-				return errorOn(m.name(), err)
+				return errorOn(m.name(), u.adviseOnJoin(err))
 			}
 
 			u.report(m, "joined as a %s", m.joinsAs)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -207,6 +208,9 @@ func (u *upgradeRun) selectNodes(ctx context.Context, names []string) ([]swarm.N
 	selected := map[string]bool{}
 	for _, name := range names {
 		result, err := u.swarm.api.NodeInspect(ctx, name, client.NodeInspectOptions{})
+		if errdefs.IsNotFound(err) && (name == latest || semver.IsValid("v"+strings.TrimPrefix(name, "v"))) {
+			return nil, fmt.Errorf("there is no node %s; for that release, write: --to %[1]s", name)
+		}
 		if err != nil {
 			return nil, err
 		}
