@@ -182,9 +182,15 @@ func (r *Removal) removePrograms(ctx context.Context, purge bool, out io.Writer)
 		return err
 	}
 
-	if command := m.packageRemoval(ctx, purge); command != nil {
+	if command := m.packageRemoval(ctx); command != nil {
 		fmt.Fprintln(out, "Removing the package")
 		if _, err := m.run(ctx, command...); err != nil {
+			return err
+		}
+	}
+
+	if purge && m.debStatus(ctx) != "" {
+		if err := m.purgeDeb(ctx); err != nil {
 			return err
 		}
 	}
@@ -197,16 +203,9 @@ func (r *Removal) removePrograms(ctx context.Context, purge bool, out io.Writer)
 
 // packageRemoval returns the command that removes the package, or nil if none is installed. Unlike apt and dnf, these
 // commands never remove another package with it.
-func (m *Machine) packageRemoval(ctx context.Context, purge bool) []string {
-	if m.hasProgram("dpkg-query") {
-		status, _ := m.run(ctx, "dpkg-query", "--show", "--showformat=${db:Status-Status}", "shoal")
-		switch {
-		case status == "" || status == "not-installed":
-		case purge:
-			return []string{"dpkg", "--purge", "shoal"}
-		case status != "config-files":
-			return []string{"dpkg", "--remove", "shoal"}
-		}
+func (m *Machine) packageRemoval(ctx context.Context) []string {
+	if status := m.debStatus(ctx); status != "" && status != "config-files" {
+		return []string{"dpkg", "--remove", "shoal"}
 	}
 
 	if m.hasProgram("rpm") && m.exists(packagePrefix, "bin/shoald") {
@@ -216,6 +215,31 @@ func (m *Machine) packageRemoval(ctx context.Context, purge bool) []string {
 	}
 
 	return nil
+}
+
+// debStatus returns dpkg's word for the state of the package, or "" if dpkg knows none.
+func (m *Machine) debStatus(ctx context.Context) string {
+	if !m.hasProgram("dpkg-query") {
+		return ""
+	}
+
+	status, _ := m.run(ctx, "dpkg-query", "--show", "--showformat=${db:Status-Status}", "shoal")
+	if status == "not-installed" {
+		return ""
+	}
+	return status
+}
+
+// purgeDeb makes dpkg forget a removed package. Its script must not purge a second time: daemon.json is gone, so it
+// would delete the default data root, also if the user was told that the data stays.
+func (m *Machine) purgeDeb(ctx context.Context) error {
+	if err := removeIfExists(m.path(purgeProgram)); err != nil {
+		return err
+	}
+
+	_ = os.Remove(filepath.Dir(m.path(purgeProgram))) // it may be gone
+	_, err := m.run(ctx, "dpkg", "--purge", "shoal")
+	return err
 }
 
 // removeFiles removes Shoal's files below a prefix, and the directories in share that are empty without them.

@@ -107,7 +107,7 @@ func TestUninstallRemovesThePackage(t *testing.T) {
 		want            []string
 	}{
 		{"dpkg-query", "installed", false, []string{"dpkg --remove shoal"}},
-		{"dpkg-query", "half-configured", true, []string{"dpkg --purge shoal"}},
+		{"dpkg-query", "half-configured", true, []string{"dpkg --remove shoal", "dpkg --purge shoal"}},
 		{"dpkg-query", "config-files", true, []string{"dpkg --purge shoal"}},
 		{"dpkg-query", "config-files", false, nil},
 		{"dpkg-query", "fail", true, nil},
@@ -124,6 +124,32 @@ func TestUninstallRemovesThePackage(t *testing.T) {
 		check(t, m.uninstall(tt.purge))
 		m.wantCommands("^(dpkg|rpm) ", tt.want...)
 	}
+}
+
+func TestPackageDoesNotPurgeAgain(t *testing.T) {
+	m := newFakeMachine(t)
+	m.write("/usr/bin/shoald", "")
+	m.write("/usr/bin/dpkg-query", "")
+	m.answer("--survey", "{}")
+	m.answer("query", "installed")
+
+	next := m.run
+	m.run = func(ctx context.Context, args ...string) (string, error) {
+		if args[0] != "dpkg" {
+			return next(ctx, args...)
+		}
+
+		if m.exists("/usr/bin/shoald") { // as preremove.sh
+			m.write(purgeProgram, "")
+			check(t, os.Remove(m.path("/usr/bin/shoald")))
+		}
+		if args[1] == "--purge" && m.exists(purgeProgram) {
+			t.Error("postremove.sh would delete the default data root")
+		}
+		return "", nil
+	}
+
+	check(t, m.uninstall(true))
 }
 
 func TestUninstallNamesTheWayOutOfAnOldDaemon(t *testing.T) {
