@@ -6,6 +6,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -28,16 +29,16 @@ func printReport(w io.Writer, r *doctor.Report, width int) {
 	t := tabwriter.NewWriter(w, minCellWidth, 1, cellPadding, ' ', 0)
 	fmt.Fprintln(t, "CHECK\tSTATUS\tFOUND")
 	for _, f := range r.Findings {
-		words := strings.Fields(f.Found)
+		words := strings.Fields(daemon.Printable(f.Found)) // it may quote another node
 		lines, separator := []string{strings.Join(words, " ")}, "; "
 		if room >= minFoundWidth {
 			lines, separator = wrap(words, room), "\n\t\t"
 		}
 		if f.Remedy != "" {
-			lines = append(lines, "run: "+f.Remedy)
+			lines = append(lines, "run: "+daemon.Printable(f.Remedy))
 		}
 
-		fmt.Fprintf(t, "%s\t%s\t%s\n", f.Check, f.Level, strings.Join(lines, separator))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", daemon.Printable(f.Check), f.Level, strings.Join(lines, separator))
 	}
 
 	_ = t.Flush() // w is a buffer

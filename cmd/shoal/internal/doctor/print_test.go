@@ -24,3 +24,12 @@ container  failure  with crun, none starts: the
 		t.Errorf("got\n%swant\n%s", &got, want)
 	}
 }
+
+func TestOtherNodesCannotControlTheTerminal(t *testing.T) {
+	const text = "b\x1b[2J"
+	var got strings.Builder
+	printReport(&got, &doctor.Report{Findings: []doctor.Finding{{Check: text, Found: text, Remedy: text}}}, 80)
+	if strings.Contains(got.String(), "\x1b") {
+		t.Errorf("got %q", &got)
+	}
+}
