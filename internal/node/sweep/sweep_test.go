@@ -57,6 +57,29 @@ func TestEndKillsWhatIgnoresTheSignal(t *testing.T) {
 	}
 }
 
+func TestProgramsOfContainersAreNotFound(t *testing.T) {
+	need.Root(t)
+	name := filepath.Base(filepath.Dir(t.TempDir())) // unique
+	for _, namespace := range []uintptr{0, unix.CLONE_NEWNET} {
+		cmd := exec.Command("/bin/sh", "-c", "echo ready; read line")
+		cmd.Args[0] = name
+		cmd.SysProcAttr = &unix.SysProcAttr{Cloneflags: namespace}
+		_, err := cmd.StdinPipe()
+		check(t, err)
+		stdout, err := cmd.StdoutPipe()
+		check(t, err)
+
+		check(t, cmd.Start())
+		t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+		_, err = bufio.NewReader(stdout).ReadString('\n')
+		check(t, err)
+	}
+
+	if found := FindPrograms(name); len(found) != 1 {
+		t.Errorf("got %v, want only the process in this network namespace", found)
+	}
+}
+
 func TestDeleteTreeSparesMountsAndLinks(t *testing.T) {
 	need.Root(t)
 	top := t.TempDir()
