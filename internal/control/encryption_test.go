@@ -158,6 +158,18 @@ func TestNoNewNetworkOfAnEncryptedSwarmIsPlain(t *testing.T) {
 	}
 }
 
+// A network that is being created while the others are marked must conflict with that write, or it would stay plain.
+func TestMarkingWritesTheClaimOfNewNetworks(t *testing.T) {
+	r := newSwitchRig(t)
+	r.play("=true ok")
+	before, _ := store.Get[*cluster.Claim](r.store.Snapshot(), cluster.ClaimPools)
+
+	r.play("ok")
+	if after, _ := store.Get[*cluster.Claim](r.store.Snapshot(), cluster.ClaimPools); after == before {
+		t.Errorf("the claim is still %+v", after)
+	}
+}
+
 func TestDecideEncryption(t *testing.T) {
 	for _, tt := range []struct {
 		label    string

@@ -16,6 +16,18 @@ import (
 	"shoal.dev/shoal/internal/lib/release/recipe"
 )
 
+func TestArchiveHoldsNoLinks(t *testing.T) {
+	var file bytes.Buffer
+	compressor, err := zstd.NewWriter(&file, zstd.WithEncoderConcurrency(1))
+	check(t, err)
+
+	archive := tar.NewWriter(compressor)
+	check(t, archive.WriteHeader(&tar.Header{Name: "bin", Typeflag: tar.TypeSymlink, Linkname: ".."}))
+	check(t, errors.Join(archive.Close(), compressor.Close()))
+
+	wantError(t, unpackArchive(&file, t.TempDir()), "does not belong")
+}
+
 func TestPackageIsMadeFromArchive(t *testing.T) {
 	m := newFakeMachine(t)
 	m.write("/etc/debian_version", "")

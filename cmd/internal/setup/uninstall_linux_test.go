@@ -152,6 +152,16 @@ func TestPackageDoesNotPurgeAgain(t *testing.T) {
 	check(t, m.uninstall(true))
 }
 
+func TestNoPurgeWithoutTheDaemonsProgram(t *testing.T) {
+	m := newFakeMachine(t)
+	m.write("/var/lib/shoal/file", "")
+
+	r, err := m.PlanRemoval(t.Context())
+	if err != nil || r.CanPurge() {
+		t.Errorf("got %+v and %v, want a plan that cannot purge", r, err)
+	}
+}
+
 func TestUninstallNamesTheWayOutOfAnOldDaemon(t *testing.T) {
 	m := newFakeMachine(t)
 	check(t, m.install("1"))

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/link/pki"
 )
 
 // switchScene is what the nodes of a test do when they are asked about a step.
@@ -121,6 +122,36 @@ func TestSwitchRunner(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestUntestedTunnelStopsASwitch(t *testing.T) {
+	r := &switchRunner{store: newSwitchingStore(t), tested: map[string]bool{}}
+	r.checkTunnels = func(context.Context, []string) []shoalapi.Tunnel {
+		return []shoalapi.Tunnel{{From: "a", To: "b", Status: shoalapi.TunnelUntested}}
+	}
+
+	if failures := r.testTunnels(t.Context()); len(failures) != 1 || r.tested["a"] {
+		t.Errorf("got %q and the tested nodes %v, want a failure and none", failures, r.tested)
+	}
+}
+
+func TestNewEncryptedSwarmHasNoPlainNetwork(t *testing.T) {
+	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	m := startManager(t, newConfig(t, ca, "m1", freeAddr(t, "127.0.0.1")))
+	seed := SwarmSeed{Authority: ca, IngressSubnet: netip.MustParsePrefix("10.255.0.0/16")}
+	control.DecideEncryption(&seed.Request.Spec, true)
+	if err := m.Bootstrap(t.Context(), seed); err != nil {
+		t.Fatal(err)
+	}
+
+	snap := m.store.Snapshot()
+	if e := control.DescribeEncryption(snap); !e.Encrypts || len(e.Plain) > 0 || !snap.HasLevel(cluster.Level4) {
+		t.Errorf("got %+v at level %d, want no plain network at level 4", e, snap.Swarm().Level)
 	}
 }
 

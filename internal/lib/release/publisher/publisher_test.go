@@ -97,6 +97,21 @@ func TestDownloadEnds(t *testing.T) {
 	}
 }
 
+func TestDownloadOfUnknownLengthIsBounded(t *testing.T) {
+	defer func() { httpClient.Transport = nil }()
+
+	synctest.Test(t, func(t *testing.T) {
+		httpClient.Transport = slowSite{pause: time.Microsecond}
+		err := fetch(t.Context(), "http://a.test", 100, func(b *body) error {
+			_, err := io.CopyN(io.Discard, b, 200)
+			return err
+		})
+		if err == nil || !strings.Contains(err.Error(), "larger than 100") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	})
+}
+
 func TestRedirectStaysOnHTTPS(t *testing.T) {
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer plain.Close()
