@@ -227,4 +227,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 	}
 
 	lt.run("shoal service update -q --update-monitor 100ms --image hello:2 web")
+
+	lt.run("shoal swarm finish-upgrade; mkdir old; touch old/shoal_0.2.0_amd64.tar.zst")
+	lt.expect(1, "shoal upgrade --downgrade --from old", "Only workers can go back", nothingChanged)
 }

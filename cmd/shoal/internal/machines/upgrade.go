@@ -141,6 +141,10 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 		}
 	}
 
+	if err := u.checkWayBack(ctx, nodes); err != nil {
+		return nil, err
+	}
+
 	for _, n := range nodes {
 		if err := u.provideArchive(ctx, n); err != nil {
 			return nil, err

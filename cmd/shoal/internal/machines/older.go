@@ -1,0 +1,46 @@
+package machines
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// firstWithLevel4 is the first version that supports [cluster.Level4].
+const firstWithLevel4 = "0.3.0-dev"
+
+func (s *source) supportsLevel4() bool { return !isDowngrade(firstWithLevel4, s.version) }
+
+// checkWayBack refuses to give a manager a version that cannot read the swarm's records. The installer would not undo
+// that: such a daemon responds at first, and exits when it has read them.
+func (u *upgradeRun) checkWayBack(ctx context.Context, nodes []swarm.Node) error {
+	managers := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool { return !isManager(n) })
+	if len(managers) == 0 || u.source.supportsLevel4() {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	var check shoalapi.LevelCheck
+	path := fmt.Sprint(shoalapi.PathLevel, "?needs=", cluster.Level4)
+	_, err := daemon.DoJSON(ctx, u.cli, http.MethodGet, path, daemon.MaxShortResponse, &check)
+	if daemon.LacksRoute(err) { // a manager that old runs in no swarm of level 4
+		return nil
+	}
+	if err != nil || check.Level < cluster.Level4 {
+		return err
+	}
+
+	return fmt.Errorf("version %s cannot manage a swarm of feature level %d\n"+
+		"Only workers can go back: name them, and leave out %s",
+		u.source.version, check.Level, strings.Join(nodeNames(managers), ", "))
+}

@@ -1,0 +1,64 @@
+package machines
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+// version020 is what 0.2.0 calls itself.
+const version020 = "0.1.0-dev.1310+c7b18bf9"
+
+// cliOfLevel returns a CLI that prints to out, and whose manager reports a feature level. With 0 it is one of 0.2.0,
+// which lacks the route.
+func cliOfLevel(t *testing.T, level int, out *strings.Builder) managerCli {
+	t.Helper()
+	manager := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if level == 0 {
+			http.Error(w, `{"message": "page not found"}`, http.StatusNotFound)
+			return
+		}
+
+		fmt.Fprintf(w, `{"Level": %d}`, level)
+	}))
+	t.Cleanup(manager.Close)
+
+	api, err := client.New(client.WithHost("tcp://" + manager.Listener.Addr().String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cli, err := command.NewDockerCli(command.WithCombinedStreams(out))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return managerCli{cli, api}
+}
+
+func TestManagerGoesBackOnlyToAVersionOfTheSwarmsLevel(t *testing.T) {
+	for _, tc := range []struct {
+		role      swarm.NodeRole
+		level     int
+		version   string
+		isRefused bool
+	}{
+		{swarm.NodeRoleManager, 4, version020, true},
+		{swarm.NodeRoleManager, 4, "0.3.0-dev.7+abc", false},
+		{swarm.NodeRoleManager, 3, version020, false},
+		{swarm.NodeRoleManager, 0, version020, false},
+		{swarm.NodeRoleWorker, 4, version020, false},
+	} {
+		n := swarm.Node{Spec: swarm.NodeSpec{Role: tc.role}}
+		u := &upgradeRun{cli: cliOfLevel(t, tc.level, new(strings.Builder)), source: &source{version: tc.version}}
+		if err := u.checkWayBack(t.Context(), []swarm.Node{n}); (err != nil) != tc.isRefused {
+			t.Errorf("%+v: got %v", tc, err)
+		}
+	}
+}
