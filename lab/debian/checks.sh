@@ -103,10 +103,8 @@ on 1 service create --quiet --detach --name asks --network safe --constraint nod
 check "tasks on both hosts" 2/2 on 1 service ls --filter name=web --format '{{.Replicas}}'
 check "a name on the encrypted network" "Name:" on 1 exec asks.1 nslookup tasks.web
 away=$(on 1 inspect "$(on 1 ps -q --filter name=web)" --format '{{.NetworkSettings.Networks.safe.IPAddress}}')
-nsenter --net=/run/netns/shoal-node2 python3 /share/wire.py >/tmp/wire &
-check "a request to the other host" 404 on 1 exec asks.1 sh -c "printf 'GET /in-the-clear HTTP/1.0\r\n\r\n' | nc -w 5 $away 80"
-wait
-check "only WireGuard is on the wire" "[7946]" cat /tmp/wire
+check "only WireGuard carries a request to the other host" "sealed [7946]" nsenter --net=/run/netns/shoal-node2 \
+	python3 /share/wire.py shoal -H unix:///root/shoal/.lab/node1/shoal.sock exec asks.1 wget -qO- "http://$away/?in-the-clear"
 for n in 1 2; do
 	pid=$(on $n inspect "$(on $n ps -q --filter name=web)" --format '{{.State.Pid}}')
 	nsenter --net="/proc/$pid/ns/net" python3 /share/sctp.py serve &

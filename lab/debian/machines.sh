@@ -8,7 +8,8 @@ set +e
 
 must publish bin "$current"
 for n in 1 2; do
-	check "node$n has booted" running on $n systemctl is-system-running --wait
+	check "node$n has booted" running \
+		ssh -o ConnectionAttempts=100 root@203.0.113.$n systemctl is-system-running --wait
 	check "node$n has none of runc, crun, nft and restic" "[]" on $n 'echo "[$(which runc crun nft restic)]"'
 	must on $n 'cat >uninstall.sh && . ./uninstall.sh && machine_state >before' <lab/debian/uninstall.sh
 	echo '{"registry-mirrors": ["http://203.0.113.254:5000"]}' | on $n install -D /dev/stdin /etc/shoal/daemon.json

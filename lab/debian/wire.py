@@ -1,18 +1,25 @@
-"""Sniffs all interfaces for 15 s and prints the UDP ports seen. Exits with 1 if a packet holds a plaintext request."""
+"""Runs a command that sends "in-the-clear", and prints whether any interface saw that, and the UDP ports in use."""
 import socket
-import time
+import subprocess
+import sys
 
 ALL = 3  # ETH_P_ALL
 s = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.ntohs(ALL))
-s.settimeout(1)
-ports, end = set(), time.monotonic() + 15
-while time.monotonic() < end:
+command = subprocess.Popen(sys.argv[1:], stdout=subprocess.DEVNULL)
+ports, readable = set(), False
+while True:
+    ended = command.poll() is not None
+    s.settimeout(0 if ended else 1)
     try:
         p = s.recv(65535)
-    except TimeoutError:
+    except (TimeoutError, BlockingIOError):
+        if ended:
+            break
         continue
-    if b"in-the-clear" in p:
-        raise SystemExit("in the clear")
+    readable |= b"in-the-clear" in p
     if p[12:14] == b"\x08\x00" and p[23] == socket.IPPROTO_UDP:
         ports.add(int.from_bytes(p[36:38], "big"))
-print(sorted(ports))
+
+if command.returncode:
+    sys.exit(command.returncode)
+print("readable" if readable else "sealed", sorted(ports))

@@ -8,14 +8,9 @@ for net in plain sealed; do
 		busybox sleep 100000
 done
 
-# wire NETWORK prints the UDP ports that a request on it uses.
-wire() {
-	python3 lab/debian/wire.py 2>&1 &
-	shoal exec "$1-to.1" wget -q -O /dev/null "http://$1-from/in-the-clear" 2>/dev/null
-	wait $!
-}
-check "a plain network can be read on the wire" "in the clear" wire plain
-check "an encrypted one cannot" "[7946]" wire sealed
+wire() { python3 lab/debian/wire.py shoal exec "$1-to.1" wget -q -O - "http://$1-from/?in-the-clear"; }
+check "a plain network on the wire" "readable [4789" wire plain
+check "an encrypted one" "sealed [7946]" wire sealed
 
 # fetch NETWORK prints the seconds that 100 MB take.
 fetch() { shoal exec "$1-to.1" time -f %e wget -q -O /dev/null "http://$1-from/zeros?bytes=100000000" 2>&1; }
@@ -38,5 +33,5 @@ show shoal swarm update --encrypt
 goal=$(($(parts) + 200)) # more than the sockets hold
 reached() { holds test "$(parts)" -gt $goal; }
 check "a connection goes on through the switch" yes reached
-check "after which that network is encrypted" "[7946]" wire plain
+check "after which that network is encrypted" "sealed [7946]" wire plain
 must shoal service rm plain-from plain-to sealed-from sealed-to
