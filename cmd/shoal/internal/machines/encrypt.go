@@ -32,6 +32,7 @@ func (u *upRun) newSwarmSpec() (spec swarm.Spec) {
 	}
 
 	switch {
+	case !u.source.supportsLevel4(): // it would store the label, and send plain text
 	case u.encrypt != nil:
 		spec.Labels = map[string]string{cluster.LabelEncrypt: strconv.FormatBool(*u.encrypt)}
 	case slices.ContainsFunc(u.machines, isGivenPublicAddr):
@@ -48,7 +49,7 @@ func (u *upRun) settleEncryption(ctx context.Context) error {
 	e, err := encrypt.Describe(ctx, manager)
 	switch {
 	case daemon.LacksRoute(err) && !isAsked:
-		return nil
+		u.warnOfOlderPlainText()
 	case isAsked && (err != nil || !isEncrypted(e)):
 		return encrypt.Switch(ctx, manager)
 	case err != nil:
@@ -81,6 +82,7 @@ func isEncrypted(e *shoalapi.SwarmEncryption) bool {
 func (u *upRun) previewEncryption() {
 	isOn := u.newSwarmSpec().Labels[cluster.LabelEncrypt] == "true"
 	switch {
+	case u.swarm == nil && !u.source.supportsLevel4():
 	case u.encrypt != nil && isOn, u.swarm == nil && isOn:
 		fmt.Fprintln(u.cli.Out(), "Traffic between nodes would be encrypted.")
 	case u.swarm == nil && u.encrypt == nil && slices.ContainsFunc(u.machines, (*machine).mayBePublic):

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -43,4 +45,17 @@ func (u *upgradeRun) checkWayBack(ctx context.Context, nodes []swarm.Node) error
 	return fmt.Errorf("version %s cannot manage a swarm of feature level %d\n"+
 		"Only workers can go back: name them, and leave out %s",
 		u.source.version, check.Level, strings.Join(nodeNames(managers), ", "))
+}
+
+// warnOfOlderPlainText warns of public addresses in a swarm whose manager is too old to encrypt it, or to say so.
+func (u *upRun) warnOfOlderPlainText() {
+	isPublic := func(n swarm.Node) bool {
+		a, _ := netip.ParseAddr(n.Status.Addr)
+		return cluster.IsPublic(a)
+	}
+
+	if u.encrypt == nil && slices.ContainsFunc(u.swarm.nodes, isPublic) {
+		encrypt.Warn(u.cli, "some addresses are public, and the manager's version encrypts only networks that ask "+
+			"for it: the others send plain text. After 'shoal upgrade', run '"+shoalapi.EncryptCommand+"'.")
+	}
 }

@@ -62,3 +62,27 @@ func TestManagerGoesBackOnlyToAVersionOfTheSwarmsLevel(t *testing.T) {
 		}
 	}
 }
+
+func TestNewSwarmOfAnOlderVersionIsNotCalledEncrypted(t *testing.T) {
+	var out strings.Builder
+	cli := cliOfLevel(t, 0, &out)
+	u := &upRun{
+		cli:      cli,
+		source:   &source{version: version020},
+		machines: []*machine{{target: target{addr: "203.0.113.1"}}},
+	}
+	if labels := u.newSwarmSpec().Labels; len(labels) > 0 {
+		t.Errorf("the swarm gets the labels %v, which that version would store and ignore", labels)
+	}
+
+	u.previewEncryption()
+	if out.Len() > 0 {
+		t.Errorf("a dry run prints %q", &out)
+	}
+
+	node := swarm.Node{Status: swarm.NodeStatus{Addr: "203.0.113.1"}}
+	u.swarm, u.created = &swarmView{api: cli.api, nodes: []swarm.Node{node}}, true
+	if err := u.settleEncryption(t.Context()); err != nil || !strings.Contains(out.String(), "plain text") {
+		t.Errorf("got %q and %v, want a warning of plain text", &out, err)
+	}
+}
