@@ -10,7 +10,7 @@ machine_state() {
 	! command -v nft >/dev/null || nft --stateless list ruleset 2>/dev/null
 	(cd /proc/sys/net && grep -rs . ipv4/ip_forward ipv4/conf ipv6/conf | grep -v '/mtu:' | sort)
 	cut -d' ' -f5 /proc/self/mountinfo | grep -v '^/run/user/\|^/run/credentials/\|binfmt_misc' | sort
-	for process in $(grep -ls '^Name:.*\(shoal\|runc\|containerd-shim\)' /proc/[0-9]*/status | cut -d/ -f3); do
+	for process in $(grep -ls '^Name:.\(shoal\|runc\|containerd-shim\)' /proc/[0-9]*/status | cut -d/ -f3); do
 		[ "$(readlink "/proc/$process/ns/net")" != "$(readlink /proc/self/ns/net)" ] || cat "/proc/$process/comm"
 	done
 	find /usr/local /var/lib/shoal/ -mindepth 1 2>/dev/null | sort
