@@ -3,12 +3,12 @@ package node
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/httppipe"
 	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/overlay"
@@ -59,7 +59,8 @@ func (n *localNode) tryContainer(ctx context.Context) []doctor.Finding {
 		return nil
 	}
 
-	transport := &http.Transport{DialContext: n.dialOwnAPI, DisableKeepAlives: true}
+	// The daemon may have no socket that it can use itself.
+	transport := httppipe.NewTransport(&http.Server{Handler: n.api, ReadHeaderTimeout: headerTimeout})
 	trial := doctor.ContainerTrial{Name: "shoal-doctor-trial", Engine: transport, Init: program}
 	return doctor.ThisHost().TryContainer(ctx, trial)
 }
@@ -78,29 +79,3 @@ func (n *localNode) readOwnInit() ([]byte, error) {
 
 	return os.ReadFile(filepath.Join(filepath.Dir(self), name))
 }
-
-// dialOwnAPI connects to this node's Engine API, which may have no socket that the daemon can use.
-func (n *localNode) dialOwnAPI(context.Context, string, string) (net.Conn, error) {
-	near, far := net.Pipe()
-	server := &http.Server{Handler: n.api, ReadHeaderTimeout: headerTimeout}
-	_ = server.Serve(&oneConnListener{conn: far}) // returns at once; the connection is served until near is closed
-	return near, nil
-}
-
-// oneConnListener accepts one connection, and then fails.
-type oneConnListener struct {
-	conn     net.Conn
-	accepted bool
-}
-
-func (l *oneConnListener) Accept() (net.Conn, error) {
-	if l.accepted {
-		return nil, net.ErrClosed
-	}
-
-	l.accepted = true
-	return l.conn, nil
-}
-
-func (l *oneConnListener) Addr() net.Addr { return l.conn.LocalAddr() }
-func (l *oneConnListener) Close() error   { return nil }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/lib/httppipe"
 )
 
 // engineClient calls the Engine API within the process. The handler sees the caller's context, and so its person.
@@ -47,7 +48,7 @@ func (c engineClient) open(ctx context.Context, method, path string, in any, h h
 	}
 	req.Header = h
 
-	resp, err := c.newTransport(ctx).RoundTrip(req)
+	resp, err := httppipe.NewTransport(c.newServer(ctx)).RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
@@ -61,15 +62,6 @@ func (c engineClient) open(ctx context.Context, method, path string, in any, h h
 	return nil, failure
 }
 
-func (c engineClient) newTransport(ctx context.Context) *http.Transport {
-	dial := func(context.Context, string, string) (net.Conn, error) {
-		ours, theirs := net.Pipe()
-		_ = c.newServer(ctx).Serve(&singleListener{Conn: theirs}) // returns at once, and goes on serving the pipe
-		return ours, nil
-	}
-	return &http.Transport{DialContext: dial, DisableKeepAlives: true, DisableCompression: true}
-}
-
 func (c engineClient) newServer(ctx context.Context) *http.Server {
 	return &http.Server{
 		Handler:           c.handler,
@@ -77,20 +69,3 @@ func (c engineClient) newServer(ctx context.Context) *http.Server {
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 	}
 }
-
-// singleListener accepts one connection.
-type singleListener struct {
-	net.Conn
-	accepted bool
-}
-
-func (l *singleListener) Accept() (net.Conn, error) {
-	if l.accepted {
-		return nil, net.ErrClosed
-	}
-	l.accepted = true
-	return l.Conn, nil
-}
-
-func (l *singleListener) Addr() net.Addr { return l.LocalAddr() }
-func (l *singleListener) Close() error   { return nil }

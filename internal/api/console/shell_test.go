@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/websocket"
 
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/lib/httppipe"
 )
 
 // stubExec serves an exec that prints greeting, echoes three bytes and exits with 7. It reports commands and sizes.
@@ -47,7 +48,7 @@ func (f *fixture) stubExec(greeting string) <-chan string {
 func (f *fixture) openShell(ctx context.Context, task string) *websocket.Conn {
 	config := must(websocket.NewConfig("ws://console/api/shell?task="+task, "http://console"))
 	config.Protocol = []string{wire.ShellProtocol}
-	conn := must(engineClient{f.server}.newTransport(ctx).DialContext(ctx, "", ""))
+	conn := must(httppipe.NewTransport(engineClient{f.server}.newServer(ctx)).DialContext(ctx, "", ""))
 	f.t.Cleanup(func() { conn.Close() })
 	return must(websocket.NewClient(config, conn))
 }
