@@ -23,6 +23,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/logship"
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/node/hostaddr"
 )
 
@@ -42,6 +43,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	}
 
 	cpus, mem := hostResources()
+	distribution := doctor.ReadSystem(os.DirFS("/"))
 	info := system.Info{
 		ID:                 n.id,
 		Name:               hostname(),
@@ -50,8 +52,8 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		CgroupDriver:       "cgroupfs",
 		CgroupVersion:      cgroupVersion(),
 		KernelVersion:      unix.ByteSliceToString(uts.Release[:]),
-		OperatingSystem:    cmp.Or(osRelease("PRETTY_NAME"), "Linux"),
-		OSVersion:          osRelease("VERSION_ID"),
+		OperatingSystem:    distribution.Name,
+		OSVersion:          distribution.Version,
 		OSType:             runtime.GOOS,
 		Architecture:       architecture(uts),
 		NCPU:               cpus,
@@ -172,24 +174,6 @@ func cgroupVersion() string {
 func forwardsIPv4() bool {
 	value, err := os.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	return err == nil && strings.TrimSpace(string(value)) == "1"
-}
-
-// osRelease returns a value from os-release(5), or "".
-func osRelease(key string) string {
-	for _, p := range []string{"/etc/os-release", "/usr/lib/os-release"} {
-		data, err := os.ReadFile(p)
-		if err != nil {
-			continue
-		}
-
-		for line := range strings.Lines(string(data)) {
-			if v, ok := strings.CutPrefix(strings.TrimSpace(line), key+"="); ok {
-				return strings.Trim(v, `"'`)
-			}
-		}
-	}
-
-	return ""
 }
 
 // describe returns the node description, without its TLS info.

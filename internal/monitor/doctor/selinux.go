@@ -40,7 +40,7 @@ func (h *Host) checkSELinux(_ context.Context, f *Facts) []Finding {
 
 	if domain := h.daemonDomain(); f.Running && domain != "" && domain != engineDomain {
 		remedy := "shoal setup --selinux load && systemctl restart shoal"
-		if install := ReadSystem(h.Root).InstallCommand("container-selinux"); install != "" {
+		if install := h.System().InstallCommand("container-selinux"); install != "" {
 			remedy = install + " && " + remedy
 		}
 

@@ -20,7 +20,9 @@ const (
 type System struct {
 	// ID and Version are ID and VERSION_ID of os-release(5), such as "ubuntu" and "22.04".
 	ID, Version string
-	Family      Family
+	// Name is its PRETTY_NAME.
+	Name   string
+	Family Family
 	// Pi means that the machine is a Raspberry Pi. Its 64-bit system calls itself Debian.
 	Pi bool
 }
@@ -38,7 +40,11 @@ func ReadSystem(root fs.FS) System {
 		values[key] = strings.Trim(value, `"'`)
 	}
 
-	s := System{ID: cmp.Or(values["ID"], "linux"), Version: values["VERSION_ID"]}
+	s := System{
+		ID:      cmp.Or(values["ID"], "linux"),
+		Version: values["VERSION_ID"],
+		Name:    cmp.Or(values["PRETTY_NAME"], "Linux"),
+	}
 	for id := range strings.FieldsSeq(s.ID + " " + values["ID_LIKE"]) {
 		s.Family = cmp.Or(s.Family, familyOf(id))
 	}
@@ -66,9 +72,6 @@ func (s System) String() string { return strings.TrimSpace(s.ID + " " + s.Versio
 
 // InstallCommand returns the command with which a person installs a package, or "" on an unknown system.
 func (s System) InstallCommand(pkg string) string { return s.packageCommand("install", pkg) }
-
-// RemoveCommand returns the command with which a person removes a package, or "" on an unknown system.
-func (s System) RemoveCommand(pkg string) string { return s.packageCommand("remove", pkg) }
 
 // upgradeCommand returns the command that brings an installed package to the distribution's latest version.
 func (s System) upgradeCommand(pkg string) string {
