@@ -12,7 +12,6 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
@@ -375,23 +374,10 @@ func (set *sandboxSet) updateSandbox(sb *sandbox, networkID string, links linkMa
 // setEndpointMTU sets the MTU of both ends of an overlay endpoint's veth. The segment's port comes last, since it
 // tells that both are done. The caller must hold sb.mu.
 func (set *sandboxSet) setEndpointMTU(sb *sandbox, ep *endpoint, port netlink.Link, mtu int) error {
-	ns, err := netns.Open(set.netnsPath(sb))
+	err := set.changeInterface(sb, ep, func(nl *netns.Handle, iface netlink.Link) error {
+		return nl.LinkSetMTU(iface, mtu)
+	})
 	if err != nil {
-		return err
-	}
-	defer ns.Close()
-
-	nl, err := ns.Netlink(unix.NETLINK_ROUTE)
-	if err != nil {
-		return err
-	}
-	defer nl.Close()
-
-	iface, err := nl.LinkByName(ep.Interface)
-	if err != nil {
-		return err
-	}
-	if err := nl.LinkSetMTU(iface, mtu); err != nil {
 		return err
 	}
 

@@ -473,6 +473,11 @@ func (set *sandboxSet) unplug(sb *sandbox, ep *endpoint) error {
 		return set.nl.LinkSetDown(port) // much faster than deleting it
 	}
 
+	return set.changeInterface(sb, ep, (*netns.Handle).LinkDel)
+}
+
+// changeInterface calls do with an endpoint's interface in the sandbox, and a handle in that namespace.
+func (set *sandboxSet) changeInterface(sb *sandbox, ep *endpoint, do func(*netns.Handle, netlink.Link) error) error {
 	ns, err := netns.Open(set.netnsPath(sb))
 	if err != nil {
 		return err
@@ -490,7 +495,7 @@ func (set *sandboxSet) unplug(sb *sandbox, ep *endpoint) error {
 		return err
 	}
 
-	return nl.LinkDel(iface)
+	return do(nl, iface)
 }
 
 // removeAll removes all sandboxes with their interfaces, and rejects new ones.
