@@ -30,7 +30,7 @@ TEST_NEEDS  = crun:crun curl:curl iptables-nft:iptables ssh:openssh-client dig:b
 TEST_NEEDS += /usr/include/stdlib.h:libc6-dev docker-compose:docker-compose /usr/bin/xmllint:libxml2-utils
 TEST_NEEDS += /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker
 TEST_NEEDS += /usr/lib/python3/dist-packages/botocore:python3-botocore
-TEST_NEEDS += restic:restic sqlite3:sqlite3 psql:postgresql-client
+TEST_NEEDS += restic:restic sqlite3:sqlite3 psql:postgresql-client shasum:perl
 NEED = sh lab/install-missing.sh
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
@@ -128,7 +128,7 @@ FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
 
-test-long: test-tools bin/released bin/old-nft ## every test at its full size; RUN=TestChurn picks one
+test-long: test-tools bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -run '$(value RUN)'
 
@@ -247,7 +247,7 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres bin/selinux build host-programs bin/nfpm images software clients
+test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build host-programs bin/nfpm images software clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -311,15 +311,8 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus bin/selinux:
 	mv $@.tmp $@
 
 # Debian 11's nft, the oldest that must be able to list Shoal's rules.
-OLD_APT = apt-get -qq -o Dir::Etc::SourceList=$$PWD/list -o Dir::Etc::SourceParts=- -o Dir::State::Lists=$$PWD/lists \
-	-o Dir::State::Status=/dev/null -o Dir::Cache=$$PWD/lists -o APT::Sandbox::User=$$(id -un)
-OLD_MIRROR = http://deb.debian.org/debian
 bin/old-nft:
-	rm -rf $@.tmp && mkdir -p $@.tmp/lists/partial
-	echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(OLD_MIRROR) bullseye main' >$@.tmp/list
-	cd $@.tmp && $(OLD_APT) update && $(OLD_APT) download nftables libnftables1 libnftnl11
-	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm -r *.deb list lists
-	mv $@.tmp $@
+	@DEBIAN_SUITE=bullseye sh dist/programs.sh packages $(notdir $(HOST)) $@ nftables libnftables1 libnftnl11
 
 # The last release, from which the long tests upgrade. It gets today's versions of the modules that a proxy may refuse.
 RELEASED = c7b18bf9

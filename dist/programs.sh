@@ -1,5 +1,6 @@
 #!/bin/sh
 # Makes what dist/programs.mk asks for: programs.sh shoal-runc|shoal-restic|licenses|sources GOARCH OUTPUT.
+# For the tests, programs.sh packages GOARCH OUTPUT PACKAGE... unpacks any packages of DEBIAN_SUITE.
 #
 # Debian's packages come from the machine's own mirror, or from DEBIAN_MIRROR, and are verified by Debian's archive
 # key. They are unpacked, not installed, by an apt with a state of its own, so the machine needs no other architecture.
@@ -184,5 +185,11 @@ licenses) make_licenses ;;
 sources) make_sources ;;
 shoal-runc) make_runc ;;
 shoal-restic) make_restic ;;
+packages)
+	shift 3
+	open_archive deb
+	unpack "$@"
+	mv "$work/root" "$out"
+	;;
 *) fail "programs.sh cannot make $what" ;;
 esac

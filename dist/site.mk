@@ -1,10 +1,11 @@
-# The download site. docs/internals/releasing.md says what to give.
+# The download site. docs/internals/releasing.md describes these variables.
 
 SITE_DIR     ?=
 SITE_FROM    ?= dist/out
 OPENPGP_KEYS ?=
 
-SITE_NEEDS  = ssh-keygen:openssh-client gpg:gnupg apt-ftparchive:apt-utils createrepo_c:createrepo-c rpmsign:rpm
+SITE_NEEDS  = ssh-keygen:openssh-client gpg:gnupg gpg-agent:gpg-agent apt-ftparchive:apt-utils
+SITE_NEEDS += createrepo_c:createrepo-c rpmsign:rpm
 TEST_NEEDS += $(SITE_NEEDS) dnf:dnf wget:wget shellcheck:shellcheck
 
 .PHONY: site
