@@ -41,9 +41,7 @@ func runShell(t *testing.T, l *lab.Lab, s *lab.Solo, line string) (string, error
 func TestBesideDockerd(t *testing.T) {
 	t.Parallel()
 	l := openLab(t)
-	if _, err := exec.LookPath("iptables-nft"); err != nil {
-		need.Missing(t, "%v (make prereqs installs iptables)", err)
-	}
+	need.Programs(t, "iptables-nft")
 
 	s := startSolo(t, l, nil)
 	sh := func(line string) string {

@@ -3,7 +3,6 @@ package lab_test
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -17,9 +16,7 @@ import (
 // new swarm after both nodes are lost.
 func TestBackupsOutliveTheSwarm(t *testing.T) {
 	const server, manager, worker, fresh = 1, 2, 3, 4
-	if _, err := exec.LookPath("restic"); err != nil {
-		need.Missing(t, "no restic: run make prereqs")
-	}
+	need.Programs(t, "restic")
 
 	lt := newTestLabWith(t, lab.Options{Nodes: 4, Off: true}).bootSSH(server)
 	dir, address := laptopDir(lt.Lab), "sftp:root@"+lt.Host(server).Addr+":"+filepath.Join(lt.Host(server).Data, "repo")

@@ -2,13 +2,13 @@ package lab_test
 
 import (
 	"context"
-	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
 )
 
 // uninstallPackage fails unless `shoal uninstall` removes the package with its containers, and leaves the swarm's data.
@@ -41,9 +41,7 @@ test -z "$(ip link show type bridge)"`
 
 // TestPackage installs, upgrades, removes and purges the .deb with apt. The steps are in debian/package.sh.
 func TestPackage(t *testing.T) {
-	if exec.Command("dpkg", "--status", "runc", "nftables").Run() != nil {
-		t.Skip("runc and nftables are not installed as Debian packages")
-	}
+	need.Programs(t, "dpkg")
 
 	tl := newTestLabWith(t, lab.Options{Nodes: 1, Off: true})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

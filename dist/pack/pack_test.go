@@ -16,6 +16,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"shoal.dev/shoal/internal/lib/release/publisher"
+	"shoal.dev/shoal/test/need"
 )
 
 // fakeProgram stands in for every program. As the client, it writes one man page.
@@ -173,9 +174,7 @@ func TestBundleHasALimit(t *testing.T) {
 }
 
 func TestSignaturesPassSSHKeygen(t *testing.T) {
-	if _, err := exec.LookPath("ssh-keygen"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "ssh-keygen")
 
 	t.Chdir("../..")
 	keys := t.TempDir()

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/rand"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -19,11 +18,7 @@ func TestRecipes(t *testing.T) {
 	t.Chdir("../..")
 	nfpm, err := filepath.Abs("bin/nfpm")
 	must(t, err)
-	for _, program := range []string{nfpm, "zstd", "dpkg-deb", "rpm"} {
-		if _, err := exec.LookPath(program); err != nil {
-			need.Missing(t, "make bin/nfpm prereqs: %v", err)
-		}
-	}
+	need.Programs(t, nfpm, "zstd", "dpkg-deb", "rpm")
 
 	machine := target{"linux", "arm64"}
 	p := newFakePacker(t)

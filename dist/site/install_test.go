@@ -45,7 +45,7 @@ func newComputer(t *testing.T, s *sitetest.Server) *computer {
 
 func (c *computer) addTools(names ...string) {
 	c.t.Helper()
-	sitetest.Need(c.t, names...)
+	need.Programs(c.t, names...)
 	for _, name := range names {
 		path, _ := exec.LookPath(name)
 		must(c.t, os.Symlink(path, filepath.Join(c.tools, name)))
@@ -153,7 +153,7 @@ func TestInstallOnEverySystem(t *testing.T) {
 			return "darwin/arm64"
 		},
 		"BusyBox": func(c *computer) string {
-			sitetest.Need(c.t, "busybox")
+			need.Programs(c.t, "busybox")
 			c.shell = []string{"busybox", "sh"}
 			c.removeTool("curl")
 			return "linux/" + runtime.GOARCH // its uname is built in
@@ -329,7 +329,7 @@ func TestInstallOnAFullDisk(t *testing.T) {
 
 // checkCuts runs the script up to each offset that isCut accepts. No prefix may ask the site, or write anything.
 func checkCuts(t *testing.T, shell []string, isCut func(script string, offset int) bool) {
-	sitetest.Need(t, shell[0])
+	need.Programs(t, shell[0])
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		t.Errorf("a cut script asked for %s", r.URL)
 	}))

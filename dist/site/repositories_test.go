@@ -93,10 +93,8 @@ func (m packageManager) newSite(t *testing.T) *sitetest.Server {
 	if m.format == release.RPM {
 		need.Root(t) // dnf insists
 	}
-	if _, err := os.Stat(nfpm); err != nil {
-		need.Missing(t, "%v: run make bin/nfpm", err)
-	}
-	sitetest.Need(t, m.tools...)
+	need.Programs(t, nfpm)
+	need.Programs(t, m.tools...)
 
 	s := sitetest.New(t)
 	s.AddOpenPGPKey(t)

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/dist/site"
 	"shoal.dev/shoal/dist/site/sitetest"
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/test/need"
 )
 
 func must(t *testing.T, err error) {
@@ -198,7 +199,7 @@ func TestPublishRefuses(t *testing.T) {
 			rebuild(t, s, from, map[string][]byte{"shoal_1.1.0_amd64.deb": nil})
 		},
 		`gpg has no key "nobody"`: func(t *testing.T, s *sitetest.Server, from *string) {
-			sitetest.Need(t, "gpg")
+			need.Programs(t, "gpg")
 			s.GnuPGHome, s.OpenPGPKeys = t.TempDir(), []string{"nobody"}
 			rebuild(t, s, from, map[string][]byte{"shoal_1.1.0_amd64.deb": nil})
 		},

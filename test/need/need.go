@@ -4,6 +4,7 @@ package need
 
 import (
 	"os"
+	"os/exec"
 	"testing"
 )
 
@@ -16,6 +17,16 @@ func Root(t testing.TB) {
 	}
 	if os.Geteuid() != 0 {
 		Missing(t, "needs root")
+	}
+}
+
+// Programs ends the test unless the programs are installed.
+func Programs(t testing.TB, names ...string) {
+	t.Helper()
+	for _, name := range names {
+		if _, err := exec.LookPath(name); err != nil {
+			Missing(t, "%s is not installed: run make test-tools", name)
+		}
 	}
 }
 

@@ -149,20 +149,10 @@ func Bundle(t testing.TB, files map[string][]byte) []byte {
 	return out.Bytes()
 }
 
-// Need ends the test unless the programs are installed.
-func Need(t testing.TB, programs ...string) {
-	t.Helper()
-	for _, program := range programs {
-		if _, err := exec.LookPath(program); err != nil {
-			need.Missing(t, "%s is not installed: run make prereqs", program)
-		}
-	}
-}
-
 // Run returns the output of a program that must succeed.
 func Run(t testing.TB, program string, args ...string) string {
 	t.Helper()
-	Need(t, program)
+	need.Programs(t, program)
 
 	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
 	if err != nil {

@@ -18,14 +18,13 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network/overlay"
+	"shoal.dev/shoal/test/need"
 )
 
 // useRealNetwork gives the engine a real network, in a separate netns, for the rest of the test.
 func (fx *fixture) useRealNetwork(t *testing.T) {
 	t.Helper()
-	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip("needs the program nft")
-	}
+	need.Programs(t, "nft")
 
 	name := fmt.Sprintf("shoalt-engine-%d", os.Getpid())
 	for _, argv := range [][]string{{"netns", "add", name}, {"-n", name, "link", "set", "lo", "up"}} {

@@ -26,9 +26,7 @@ type testHost struct {
 func newHost(t testing.TB) *testHost {
 	t.Helper()
 	need.Root(t)
-	if _, err := exec.LookPath("nft"); err != nil {
-		need.Missing(t, "needs the program nft")
-	}
+	need.Programs(t, "nft")
 
 	h := &testHost{t: t}
 	ns, err := netns.Scratch()

@@ -27,11 +27,7 @@ func newHost(t *testing.T, needs ...string) *host {
 	t.Helper()
 	need.Root(t)
 
-	for _, p := range append(needs, "nft", "ip", "nsenter") {
-		if _, err := exec.LookPath(p); err != nil {
-			t.Skipf("needs the program %s", p)
-		}
-	}
+	need.Programs(t, append(needs, "nft", "ip", "nsenter")...)
 
 	h := &host{t, fmt.Sprintf("shoalt-fw-%d-%d", os.Getpid(), hosts.Add(1))}
 	if out, err := exec.Command("ip", "netns", "add", h.name).CombinedOutput(); err != nil {

@@ -12,6 +12,7 @@ import (
 
 func TestAHostWithoutNft(t *testing.T) {
 	need.Root(t)
+	need.Programs(t, "nft")
 	const (
 		own      = "table ip shoal { chain forward { type filter hook forward priority 0; policy drop; }; }\n"
 		harmless = "table ip empty { chain unused { drop; }; }\n" +

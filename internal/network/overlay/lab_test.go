@@ -92,9 +92,7 @@ func newLab(t testing.TB, hosts int) *lab {
 	t.Helper()
 	need.Root(t)
 
-	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip("needs the program nft")
-	}
+	need.Programs(t, "nft")
 
 	l := &lab{t: t}
 	prefix := fmt.Sprintf("shoalt-net-%d-%d-", os.Getpid(), labCount.Add(1))
