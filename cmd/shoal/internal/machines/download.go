@@ -64,8 +64,8 @@ func startDownload(ctx context.Context, to string) (*download, error) {
 
 // loadDownloadSite returns the publisher, if it has all that a download needs.
 func loadDownloadSite() (publisher.Publisher, error) {
-	const wayOut = "Use --from with a release's files, or name a site and its keys in the file\n" +
-		"that " + publisher.Variable + " points to."
+	const wayOut = "use --from with a release's files, or name a site and its keys in the file\n" +
+		"that " + publisher.Variable + " points to"
 
 	p, err := publisher.Load()
 	switch {
