@@ -153,7 +153,7 @@ func (w Writer) DeleteChain(name string) {
 }
 
 // AddSet adds an empty set or map.
-func (w Writer) AddSet(s rule.Set) { w.addSet(s, 0, s.Dynamic) }
+func (w Writer) AddSet(s rule.Set) { w.declareSet(s, 0, s.Dynamic) }
 
 // Literal adds a constant set or map without a name, and returns it. Exactly one rule of the batch must use it, and it
 // goes with that rule.
@@ -163,7 +163,7 @@ func (w Writer) Literal(s rule.Set, elements []rule.Element) rule.Set {
 		s.Name = "__map%d"
 	}
 
-	s.ID = w.addSet(s, unix.NFT_SET_ANONYMOUS|unix.NFT_SET_CONSTANT, uint32(len(elements)))
+	s.ID = w.declareSet(s, unix.NFT_SET_ANONYMOUS|unix.NFT_SET_CONSTANT, uint32(len(elements)))
 	w.AddElements(s, elements)
 	return s
 }
@@ -186,8 +186,8 @@ func (w Writer) Subnets(f rule.Family, subnets ...netip.Prefix) rule.Set {
 	return w.Literal(rule.Set{Key: f.Addr, Ranges: true}, rule.Ranges(all))
 }
 
-// addSet adds a set with room for size elements, or for any number if that is 0, and returns its ID.
-func (w Writer) addSet(s rule.Set, flags, size uint32) uint32 {
+// declareSet adds a set with room for size elements, or for any number if that is 0, and returns its ID.
+func (w Writer) declareSet(s rule.Set, flags, size uint32) uint32 {
 	w.batch.sets++
 	attrs := [][]byte{
 		text(unix.NFTA_SET_NAME, s.Name),

@@ -27,7 +27,7 @@ const maxAdoptions = 32
 //
 // Adopted shims get no new tasks, because they may be of another version.
 func (m *Manager) Adopt(ctx context.Context) (map[string]*taskapi.StateResponse, error) {
-	bundles, err := os.ReadDir(m.cfg.bundlesDir())
+	bundles, err := os.ReadDir(m.cfg.BundlesDir())
 	if err != nil {
 		return nil, err
 	}

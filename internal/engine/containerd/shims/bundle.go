@@ -33,7 +33,8 @@ type bootstrap struct {
 	Protocol string `json:"protocol"`
 }
 
-func (c *Config) bundlesDir() string {
+// BundlesDir returns the directory that has an entry for each task, named by its container's ID.
+func (c *Config) BundlesDir() string {
 	return filepath.Join(c.State, "containerd", "io.containerd.runtime.v2.task", c.Namespace)
 }
 
@@ -43,7 +44,7 @@ func (c *Config) socketsDir() string { return filepath.Join(c.State, "s") }
 func (c *Config) logPath() string { return filepath.Join(c.socketsDir(), logFile) }
 
 func (c *Config) bundle(id string) bundle {
-	return bundle{id: id, dir: filepath.Join(c.bundlesDir(), id), socket: filepath.Join(c.socketsDir(), id)}
+	return bundle{id: id, dir: filepath.Join(c.BundlesDir(), id), socket: filepath.Join(c.socketsDir(), id)}
 }
 
 // bundle locates the files of a task. They do not outlive a reboot, so they are not synced.

@@ -84,7 +84,7 @@ type task struct {
 
 // Open returns a Manager without tasks. Call [Manager.Adopt] before creating any.
 func Open(ctx context.Context, cfg Config) (*Manager, error) {
-	for _, dir := range []string{cfg.bundlesDir(), cfg.socketsDir()} {
+	for _, dir := range []string{cfg.BundlesDir(), cfg.socketsDir()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
