@@ -36,6 +36,10 @@ func TestARefusedBatch(t *testing.T) {
 			w.DeleteElements(rule.Set{Name: "missing"}, []rule.Element{{Key: rule.Number(uint32(i))}})
 		}
 
+		if refusals > 0 {
+			w.DeleteChain("later")
+		}
+
 		err := conn.Commit(&b)
 		const want = "change nftables: delete element ip test missing: no such file or directory"
 		if refusals == 0 && err != nil {
