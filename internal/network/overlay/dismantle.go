@@ -145,7 +145,6 @@ func (k *Kernel) ownsLink(l netlink.Link, saved []local.Network) bool {
 	})
 }
 
-// removeOwnRoutingRules spares other rules for replyTable, which a host without a mesh may use for itself.
 func (k *Kernel) removeOwnRoutingRules() error {
 	for _, f := range k.families() {
 		rules, err := k.listReplyRules(f)
@@ -154,9 +153,6 @@ func (k *Kernel) removeOwnRoutingRules() error {
 		}
 
 		for _, r := range rules {
-			if r.IifName != k.cfg.BridgeName {
-				continue
-			}
 			if err := k.nl.RuleDel(&r); err != nil {
 				return fmt.Errorf("remove rule %v: %w", r, err)
 			}

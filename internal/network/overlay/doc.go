@@ -41,7 +41,7 @@
 // The routing mesh is routed. A task's mesh address is a second address on its interface to the default bridge, and
 // every node has a route to it, over the bridge or through shoal-vx. The node that a client connects to rewrites only
 // the destination, so the task sees the client's address. The reply must return through that node: nftables marks it,
-// and routing table 200 sends it back into the tunnel.
+// and routing table 8383 sends it back into the tunnel.
 //
 // # Reading order
 //
@@ -58,7 +58,7 @@
 //
 // # Ownership
 //
-// The package owns the interfaces that it creates, the routes of protocol 83, routing table 200 with its rules, and the
+// The package owns the interfaces that it creates, the routes of protocol 83, table 8383 with its rule, and the
 // contents of [Config].NetnsDir and [Config].StateDir. Beyond that, it only turns on IP forwarding, and for IPv6 raises
 // accept_ra so that the host keeps its routes. [Dismantle] takes all that back.
 //

@@ -114,7 +114,7 @@ func TestDrift(t *testing.T) {
 		{"host", "nft flush map ip shoal zones", ""},
 		{"host", "ip route del 10.77.0.13", ""},
 		{"host", "ip route del 10.77.0.11", ""},
-		{"host", "ip route flush table 200", ""},
+		{"host", "ip route flush table 8383", ""},
 		{"host", "ip rule del priority 200", ""},
 		{"host", "ip route del $SUBNET", ""},
 		{"host", "ip neigh flush nud permanent dev shoal-vx", ""},

@@ -201,7 +201,7 @@ func TestDriftIsRepaired(t *testing.T) {
 		return !strings.Contains(l.dumpHost(h), "tentative")
 	})
 	for _, damage := range []string{
-		"ip route del 10.77.0.11", "ip route del 10.77.0.12", "ip route flush table 200", "ip rule del pref 200",
+		"ip route del 10.77.0.11", "ip route del 10.77.0.12", "ip route flush table 8383", "ip rule del pref 200",
 		"ip link del shoal-vx", "ip link del shoal-gw", "ip link del " + outside,
 		"ip link set shoal-vx down", "ip link set shoal-gw down",
 		"ip addr flush dev shoal-vx", "ip addr flush dev shoal-gw", "ip link set shoal-vx mtu 1400",

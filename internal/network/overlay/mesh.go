@@ -13,9 +13,11 @@ import (
 // These numbers identify our entries in the host's routing. They are free only by convention, so we use them
 // narrowly: the rule matches only our bridge and marks, and the table has a single route.
 const (
-	routeProtocol = 83  // tags our routes; see /etc/iproute2/rt_protos
-	replyTable    = 200 // routes replies back through the node that the client connected to
-	rulePriority  = 200 // of the rule for replyTable; the main table's rule has 32766
+	routeProtocol = 83   // tags our routes; see /etc/iproute2/rt_protos
+	replyTable    = 8383 // routes replies back through the node that the client connected to
+	rulePriority  = 200  // of the rule for replyTable; the main table's rule has 32766
+	// oldReplyTable is the replyTable of 0.2.0 and earlier. Many hosts use that number for a second interface.
+	oldReplyTable = 200
 	// fallbackMetric lets any other route to the mesh subnet win over our fallback route.
 	fallbackMetric = 1 << 30
 )

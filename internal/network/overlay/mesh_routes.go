@@ -94,6 +94,12 @@ func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
 		return fmt.Errorf("add routing rule for replies: %w", err)
 	}
 
+	old := replyRoute(f, links.tunnel)
+	old.Table = oldReplyTable
+	if err := k.nl.RouteDel(old); err != nil && !isGone(err) {
+		return fmt.Errorf("remove our route from table %d: %w", oldReplyTable, err)
+	}
+
 	for _, r := range rules {
 		if err := k.nl.RuleDel(&r); err != nil {
 			return fmt.Errorf("remove rule %v: %w", r, err)
@@ -264,15 +270,20 @@ func (k *Kernel) isReplyRule(r netlink.Rule) bool {
 		r.Mark == w.Mark && r.Mask != nil && *r.Mask == *w.Mask && r.IifName == w.IifName
 }
 
-// listReplyRules returns the routing rules that point to replyTable.
+// listReplyRules returns the routing rules that lead from our bridge to replyTable or oldReplyTable.
 func (k *Kernel) listReplyRules(f network.Family) ([]netlink.Rule, error) {
-	all, err := k.nl.RuleListFiltered(int(f), &netlink.Rule{Table: replyTable}, netlink.RT_FILTER_TABLE)
+	all, err := k.nl.RuleList(int(f))
 	if err != nil {
 		return nil, fmt.Errorf("list routing rules: %w", err)
 	}
 
-	for i := range all {
-		all[i].Family = int(f)
+	var ours []netlink.Rule
+	for _, r := range all {
+		if r.IifName == k.cfg.BridgeName && (r.Table == replyTable || r.Table == oldReplyTable) {
+			r.Family = int(f)
+			ours = append(ours, r)
+		}
 	}
-	return all, nil
+
+	return ours, nil
 }
