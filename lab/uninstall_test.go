@@ -97,5 +97,5 @@ func TestUninstall(t *testing.T) {
 	on(1, `shoal node rm --force node2
 		check_uninstall /run/before
 		cat /var/lib/precious/file /var/lib/disk/file
-		`+bundledClient+` uninstall --purge --yes`, "The swarm ends with it", "kept\nkept")
+		`+bundledClient+` uninstall --purge --yes`, "The swarm ends with it", "kept\nkept", "This machine has no daemon")
 }

@@ -175,12 +175,18 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 		if f.Check == "firewall" { // it can be opened afterwards, and dockerd's rules always cause this finding
 			f.Level = doctor.Warning
 		}
+		if f.Check == "disk" && facts.Version == "" { // there is no daemon that could prune
+			f.Remedy = "df -h"
+		}
 
 		facts.Problems = append(facts.Problems, f)
 	}
 
 	return facts, nil
 }
+
+// HasDaemon reports whether shoald is installed, or kept by a removed package.
+func (m *Machine) HasDaemon() bool { return m.hasProgram("shoald") || m.exists(purgeProgram) }
 
 // IsLocked reports whether the daemon is a manager that waits for its unlock key.
 func (m *Machine) IsLocked(ctx context.Context) bool {

@@ -281,6 +281,17 @@ func TestInspect(t *testing.T) {
 	}
 }
 
+func TestFullDiskOfABareMachineIsNotPruned(t *testing.T) {
+	m := newFakeMachine(t)
+	m.findings = []doctor.Finding{{Check: "disk", Level: doctor.Failure, Remedy: "shoal system prune --all"}}
+
+	facts, err := m.Inspect(t.Context(), 2377)
+	check(t, err)
+	if len(facts.Problems) != 1 || facts.Problems[0].Remedy != "df -h" {
+		t.Errorf("got %+v, want one problem with the remedy df -h", facts.Problems)
+	}
+}
+
 func TestSetLabels(t *testing.T) {
 	const onlyZone = `{"labels":["zone=b"]}`
 	m := newFakeMachine(t)

@@ -49,6 +49,7 @@ func runUninstall(cmd *cobra.Command, streams command.Streams, o uninstallOption
 		return fmt.Errorf("%w\n%s", err, nothingChanged)
 	}
 
+	hadDaemon := m.HasDaemon()
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGPIPE) // outlive a lost connection
 	if err := removal.Run(ctx, o.purge, streams.Out()); err != nil {
 		if ctx.Err() != nil {
@@ -60,6 +61,11 @@ func runUninstall(cmd *cobra.Command, streams command.Streams, o uninstallOption
 
 	if _, err := os.Stat(removal.DataRoot); err == nil && !o.purge {
 		fmt.Fprintf(streams.Out(), "%s and /etc/shoal stay, for a later installation.\n", removal.DataRoot)
+	}
+
+	if !hadDaemon {
+		fmt.Fprintln(streams.Out(), "This machine has no daemon. To uninstall a node, run the command there.")
+		return nil
 	}
 
 	fmt.Fprintln(streams.Out(), "Shoal is uninstalled.")
