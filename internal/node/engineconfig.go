@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -48,13 +47,14 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 
 	buildCache, _ := cfg.BuildCachePolicy() // Run logs the warnings
 	buildCap, _ := cfg.BuildCap()
+	places := enginePlaces(cfg)
 
 	return containerd.Config{
-		Root:               filepath.Join(cfg.DataRoot, "engine"),
-		State:              filepath.Join(cfg.ExecRoot, "c"),
+		Root:               places.Root,
+		State:              places.State,
 		DataRoot:           cfg.DataRoot,
 		HostGateways:       hostGateways,
-		Namespace:          containerdNamespace,
+		Namespace:          places.Namespace,
 		ShimPath:           cfg.Shim,
 		ContainersPerShim:  cfg.ContainersPerShim,
 		Init:               cfg.Init,

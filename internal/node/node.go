@@ -239,9 +239,10 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return err
 	}
 
+	places := networkPlaces(&n.cfg)
 	kernel, err := overlay.Open(ctx, overlay.Config{
-		StateDir:      filepath.Join(n.cfg.DataRoot, "network"),
-		NetnsDir:      filepath.Join(n.cfg.ExecRoot, "netns"),
+		StateDir:      places.StateDir,
+		NetnsDir:      places.NetnsDir,
 		HostID:        n.id,
 		Log:           n.log,
 		Pools:         n.cfg.AddressPools,
