@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -127,11 +126,7 @@ func (b *bank) moveThroughManager() {
 
 // closeCopyPort makes other nodes pull the volumes of host n through the managers.
 func (tl *testLab) closeCopyPort(n int) (reopen func()) {
-	nft := func(rules string) {
-		if err := exec.Command("ip", "netns", "exec", tl.Host(n).Namespace, "nft", rules).Run(); err != nil {
-			tl.t.Fatal(err)
-		}
-	}
+	nft := func(rules string) { tl.inNamespace(tl.Host(n).Namespace, "nft", rules) }
 
 	nft("table inet closed { chain in { type filter hook input priority 0; tcp dport 7946 drop; }; }")
 	return func() { nft("delete table inet closed") }

@@ -42,6 +42,18 @@ func stopSettings(c *Container, o engine.StopOptions) (unix.Signal, time.Duratio
 	return s, grace, err
 }
 
+// StopRule returns the signal that asks c to stop, and how long it may take; a negative time is unlimited. A container
+// whose settings are unknown or invalid gets Docker's defaults.
+func (c *Container) StopRule() (unix.Signal, time.Duration) {
+	if c.Config != nil {
+		if signal, grace, err := stopSettings(c, engine.StopOptions{}); err == nil {
+			return signal, grace
+		}
+	}
+
+	return unix.SIGTERM, defaultGracePeriod
+}
+
 // IsStopSignal reports whether s counts as a request to stop c: it is SIGKILL or c's stop signal.
 func IsStopSignal(c *Container, s unix.Signal) bool {
 	stop, _, err := stopSettings(c, engine.StopOptions{})

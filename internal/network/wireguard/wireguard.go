@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"maps"
 	"net"
 	"net/netip"
@@ -335,4 +336,18 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	}
 
 	return nil
+}
+
+// NameFor returns the name of the interface of the daemon that keeps its namespaces in dir. It depends on dir because
+// tests run several hosts on one machine.
+func NameFor(dir string) string {
+	h := fnv.New32a()
+	h.Write([]byte(dir)) // a hash.Hash never fails
+	return fmt.Sprintf("shoal-%08x", h.Sum32())
+}
+
+// RemoveSocket removes the socket of a shoal-wireguard that has ended, and its directory unless others use that.
+func (l *Link) RemoveSocket() {
+	_ = os.Remove(l.socket()) // there may be none
+	_ = os.Remove(socketDir)
 }
