@@ -3,12 +3,14 @@ package node
 import (
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/containerd/logstore"
+	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/node/config"
 )
 
@@ -76,6 +78,23 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		LogOpts:            cfg.LogOpts,
 		Log:                log,
 	}, nil
+}
+
+// enginePlaces returns the part of the engine's configuration that locates its files. [TearDown] needs no more.
+func enginePlaces(cfg *config.Config) *containerd.Config {
+	return &containerd.Config{
+		Root:      filepath.Join(cfg.DataRoot, "engine"),
+		State:     filepath.Join(cfg.ExecRoot, "c"),
+		Namespace: containerdNamespace,
+	}
+}
+
+// networkPlaces is like enginePlaces, for the network.
+func networkPlaces(cfg *config.Config) overlay.Config {
+	return overlay.Config{
+		StateDir: filepath.Join(cfg.DataRoot, "network"),
+		NetnsDir: filepath.Join(cfg.ExecRoot, "netns"),
+	}
 }
 
 // keptLogLimits returns the limits of kept logs. DataRoot must exist.

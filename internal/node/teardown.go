@@ -192,7 +192,7 @@ func endProcesses(ctx context.Context, cfg *config.Config, out io.Writer) error 
 		return err
 	}
 
-	// Any descendants are containers of which nothing is known any more.
+	// Any descendants are containers without a record.
 	if err := sweep.Kill(ctx, findHelpers(cfg)); err != nil {
 		return err
 	}
@@ -359,7 +359,7 @@ func isDeadPidfile(path string) bool {
 	return err != nil
 }
 
-// deleteData deletes the data root, and then the configuration, which says where that is.
+// deleteData deletes the data root, and then the configuration, by which a second run would find it.
 func deleteData(cfg *config.Config, configFile string, out io.Writer) error {
 	if reason := whyDataIsKept(cfg); reason != "" {
 		fmt.Fprintf(out, "%s is kept: %s.\n", cfg.DataRoot, reason)
@@ -378,21 +378,4 @@ func deleteData(cfg *config.Config, configFile string, out io.Writer) error {
 
 	_ = os.Remove(dir) // it may hold an administrator's files
 	return nil
-}
-
-// enginePlaces returns the part of the engine's configuration that says where its files are.
-func enginePlaces(cfg *config.Config) *containerd.Config {
-	return &containerd.Config{
-		Root:      filepath.Join(cfg.DataRoot, "engine"),
-		State:     filepath.Join(cfg.ExecRoot, "c"),
-		Namespace: containerdNamespace,
-	}
-}
-
-// networkPlaces does the same for the network.
-func networkPlaces(cfg *config.Config) overlay.Config {
-	return overlay.Config{
-		StateDir: filepath.Join(cfg.DataRoot, "network"),
-		NetnsDir: filepath.Join(cfg.ExecRoot, "netns"),
-	}
 }

@@ -43,19 +43,8 @@ func Dismantle(ctx context.Context, cfg Config) (kept []string, err error) {
 	k := &Kernel{cfg: cfg}
 	defer k.Close()
 
-	k.host, err = netns.Open(cfg.NetNS)
-	if err != nil {
+	if err := k.openHost(unix.NETLINK_ROUTE); err != nil {
 		return nil, err
-	}
-
-	k.ipv6, err = k.hasIPv6()
-	if err != nil {
-		return nil, err
-	}
-
-	k.nl, err = k.host.Netlink(unix.NETLINK_ROUTE)
-	if err != nil {
-		return nil, fmt.Errorf("open netlink: %w", err)
 	}
 
 	// The interfaces go first, with their routes: without the rules they would expose the host's loopback addresses.

@@ -94,19 +94,8 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 		}
 	}()
 
-	k.host, err = netns.Open(cfg.NetNS)
-	if err != nil {
+	if err := k.openHost(netlinkFamilies...); err != nil {
 		return nil, err
-	}
-
-	k.ipv6, err = k.hasIPv6()
-	if err != nil {
-		return nil, err
-	}
-
-	k.nl, err = k.host.Netlink(netlinkFamilies...)
-	if err != nil {
-		return nil, fmt.Errorf("open netlink: %w", err)
 	}
 
 	k.rules, err = balance.Open(balance.Config{NetNS: k.host, Netlink: k.nl, Log: cfg.Log})
@@ -137,6 +126,26 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k, k.reconcile(ctx)
+}
+
+// openHost opens the host's namespace, and netlink sockets of the given families in it. It changes nothing there.
+func (k *Kernel) openHost(families ...int) (err error) {
+	k.host, err = netns.Open(k.cfg.NetNS)
+	if err != nil {
+		return err
+	}
+
+	k.ipv6, err = k.hasIPv6()
+	if err != nil {
+		return err
+	}
+
+	k.nl, err = k.host.Netlink(families...)
+	if err != nil {
+		return fmt.Errorf("open netlink: %w", err)
+	}
+
+	return nil
 }
 
 func setDefaults(cfg *Config) {
