@@ -150,7 +150,7 @@ func parseChecksums(list string) (releaseDir, error) {
 	return r, nil
 }
 
-// stageRelease returns the release in from as the site is to have it. Unless it is among published, it is copied into
+// stageRelease returns the site's form of the release in from. Unless it is among published, it is copied into
 // staging, with its SPDX list and a signature that covers that too.
 func (s Site) stageRelease(ctx context.Context, staging, from string, published map[string]releaseDir) (
 	releaseDir, error) {

@@ -241,7 +241,7 @@ func (t ContainerTrial) remove(ctx context.Context, object string) error {
 	return nil
 }
 
-// call sends in, unless it is nil, to a route such as "GET /info", and decodes the response into out, unless that is.
+// call sends in, unless it is nil, to a route such as "GET /info", and decodes the response into any out.
 func (t ContainerTrial) call(ctx context.Context, route string, in, out any) error {
 	var body []byte
 	if in != nil {

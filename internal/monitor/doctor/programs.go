@@ -22,7 +22,7 @@ var (
 	errNoVersion    = errors.New("does not report its version")
 )
 
-// version is what a program says of itself.
+// version is the version that a program reports.
 type version struct {
 	text    string // with any suffix, such as "1.1.5+ds1"
 	numbers [3]int

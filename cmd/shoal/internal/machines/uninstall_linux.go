@@ -21,7 +21,7 @@ import (
 )
 
 func runUninstall(cmd *cobra.Command, streams command.Streams, o uninstallOptions) error {
-	// Whoever names a daemon means another machine than this one.
+	// Naming a daemon suggests another machine, and only this one can be uninstalled.
 	for _, name := range []string{"host", "context"} {
 		if f := cmd.Root().Flags().Lookup(name); f != nil && f.Changed {
 			return fmt.Errorf("shoal uninstall takes no --%s: run it on the machine itself", name)
