@@ -6,7 +6,7 @@
 //	apt/, rpm/         the repositories, each with the channels "stable" and "prerelease"
 //
 // The releases are the site's only state. A run adds one and never changes another. It verifies them all, and derives
-// the rest from them anew, so it signs nothing that somebody else has put into the directory.
+// the rest from them anew, so it never signs a file that was added to the directory by other means.
 package site
 
 import (

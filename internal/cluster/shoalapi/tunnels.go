@@ -20,6 +20,6 @@ type Tunnel struct {
 	Status   TunnelStatus
 	// Found describes the result, with the way out of a fault.
 	Found string
-	// Remedy is a shell command, if one helps. Found says on which nodes it is to be run.
+	// Remedy is a shell command, if one helps. Found names the nodes to run it on.
 	Remedy string `json:",omitempty"`
 }

@@ -55,7 +55,7 @@ func Describe(ctx context.Context, cli command.Cli) (*shoalapi.SwarmEncryption, 
 	return &e, err
 }
 
-// Announce says that a new swarm is encrypted, and which port that needs.
+// Announce prints that a new swarm is encrypted, with the port to open.
 func Announce(w io.Writer, e *shoalapi.SwarmEncryption) {
 	subject := "Traffic"
 	if len(e.Public) > 0 {

@@ -41,8 +41,8 @@ func (u *upRun) newSwarmSpec() (spec swarm.Spec) {
 	return spec
 }
 
-// settleEncryption says whether a new swarm is encrypted, and warns of plain text in an existing one. Which address a
-// machine uses shows only once it has joined, so a new swarm may have to be switched here.
+// settleEncryption reports a new swarm's encryption, and warns of plain text in an existing one. A machine's address
+// is known only after it has joined, so a new swarm may have to be switched here.
 func (u *upRun) settleEncryption(ctx context.Context) error {
 	manager := managerCli{u.cli, u.swarm.api}
 	isAsked := u.encrypt != nil && *u.encrypt

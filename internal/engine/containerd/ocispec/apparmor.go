@@ -61,7 +61,7 @@ func loadAppArmor() error {
 }
 
 func isAppArmorLoaded() bool {
-	list, _ := os.ReadFile(loadedProfilesFile) // if that fails, so does the parser, which says why
+	list, _ := os.ReadFile(loadedProfilesFile) // on failure the parser runs, and reports the cause
 	return strings.Contains("\n"+string(list), "\n"+defaultAppArmor+" (")
 }
 
