@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -95,6 +96,15 @@ func TestRatioOfEachSubject(t *testing.T) {
 		if got := r.formatRatios(r.Figures[i]); got != want {
 			t.Errorf("ratios to %s: %q, want %q", r.Figures[i].Of, got, want)
 		}
+	}
+}
+
+func TestTrafficComparesBuildsButNotDocker(t *testing.T) {
+	crun, runc := Side{Runtime: "crun"}, Side{Runtime: "runc"}
+	base, docker := Side{Daemon: "/base/shoald"}, Side{Daemon: "/peer/dockerd"}
+	got := measurement{name: "traffic"}.selectSides([]Side{crun, runc, base, docker})
+	if want := []Side{crun, base}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

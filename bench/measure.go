@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
@@ -90,7 +91,7 @@ func Names() []string {
 func (m measurement) selectSides(all []Side) []Side {
 	switch m.name {
 	case "traffic": // Docker's routing mesh needs IPVS, which some kernels lack
-		return all[:1]
+		all = slices.DeleteFunc(slices.Clone(all), func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
 	case "containers", "phases", "probe", "start 1", "start 10", "start 100", "update", "anywhere":
 		return all
 	}
