@@ -27,7 +27,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/schedule"
@@ -130,7 +130,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		CheckDemote: func(string) error { return nil },
 	})
 	return ctl, runToySwarm(s, schedule.Planner{}, service.Planner{}, address.Planner{},
-		gate.Planner{}, placement.Planner{}, reap.Planner{}), nil
+		hold.Planner{}, placement.Planner{}, reap.Planner{}), nil
 }
 
 // runToySwarm runs planners and [runToyNodes] on a store until stop is called.

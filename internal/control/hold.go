@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -28,14 +28,14 @@ func AsRollback(ctx context.Context) context.Context {
 // it. old is nil for a new service. Hooks have raised the swarm's level; a hold for dependencies alone waits for that.
 func holdTemplate(ctx context.Context, tx *store.Tx, s, old *cluster.Service, now time.Time) {
 	if ctx.Value(rollbackKey{}) != nil {
-		gate.HoldRollback(s, old)
+		hold.OnRollback(s, old)
 		return
 	}
 	if !tx.HasLevel(cluster.Level4) && !tx.MayTakeLevel(cluster.Level4) {
 		return
 	}
 
-	gate.HoldUpdate(tx.Snapshot, s, old, now)
+	hold.OnUpdate(tx.Snapshot, s, old, now)
 	if s.Held != nil {
 		tx.TakeLevel(cluster.Level4)
 	}
@@ -46,7 +46,7 @@ func holdTemplate(ctx context.Context, tx *store.Tx, s, old *cluster.Service, no
 func stopFirstSteps(tx *store.Tx, old *cluster.Service, now time.Time) {
 	s := cluster.ShallowCopy(old)
 	s.UpdateStatus = manualRollbackStatus(now)
-	gate.HoldRollback(s, old)
+	hold.OnRollback(s, old)
 	tx.Write(store.PutState(s))
 }
 
@@ -74,7 +74,7 @@ func (c *Control) ServiceSteps(ctx context.Context, ref string) (*shoalapi.Steps
 	_, stack := s.Subject()
 	out := shoalapi.Steps{Held: s.Held != nil}
 	if s.Held != nil && s.Held.Started == 0 {
-		wait := gate.FindWait(snap, s)
+		wait := hold.FindWait(snap, s)
 		out.WaitsFor, out.BlockedBy = wait.For, wait.BlockedBy
 		for t := range snap.SideTasks(s.ID) {
 			if t.IsStep() && !t.Ended() && snap.MayBeRunning(t) {
@@ -115,7 +115,7 @@ func inspectStep(snap *store.Snapshot, t *cluster.Task) shoalapi.Step {
 		State:       t.Status.State,
 		Started:     t.CreatedAt,
 		Ended:       t.EndedAt,
-		Failure:     gate.StepFailure(snap, t),
+		Failure:     hold.StepFailure(snap, t),
 	}
 	if t.NodeID != "" {
 		step.Node = homes.Hostname(snap, t.NodeID)

@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
@@ -119,7 +119,7 @@ func (r *releases) rollBack(name string) {
 func (r *releases) settle() {
 	r.Helper()
 	planners := []reconcile.Planner{
-		service.Planner{}, address.Planner{}, gate.Planner{}, placement.Planner{}, volume.Planner{}, reap.Planner{},
+		service.Planner{}, address.Planner{}, hold.Planner{}, placement.Planner{}, volume.Planner{}, reap.Planner{},
 	}
 	for range 100 {
 		before := r.Store.Index()

@@ -9,7 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 )
 
 // hookedService is a service of the stack in a run with [Options.Hooks].
@@ -150,9 +150,9 @@ func (w *world) writeSpec(tx *store.Tx, spec swarm.ServiceSpec, rollback bool) {
 	}
 
 	if rollback {
-		gate.HoldRollback(s, old)
+		hold.OnRollback(s, old)
 	} else {
-		gate.HoldUpdate(tx.Snapshot, s, old, now)
+		hold.OnUpdate(tx.Snapshot, s, old, now)
 	}
 	tx.Write(store.PutBoth(s.Clone()))
 }

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/test/sim"
 )
 
@@ -47,10 +47,10 @@ func TestSimulatorWithStepsOnVolumes(t *testing.T) {
 	})
 }
 
-// carelessGate ends a hold when its step fails.
-type carelessGate struct{ gate.Planner }
+// carelessHold ends a hold when its step fails.
+type carelessHold struct{ hold.Planner }
 
-func (p carelessGate) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
+func (p carelessHold) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	plan := p.Planner.Plan(snap, key, env)
 	for _, g := range plan.Groups {
 		if s, ok := g.Changes[0].Value.(*cluster.Service); ok && s.Held != nil && s.Held.Failed {
@@ -62,7 +62,7 @@ func (p carelessGate) Plan(snap *store.Snapshot, key reconcile.Key, env reconcil
 
 func TestASkippedStepIsCaught(t *testing.T) {
 	all := planners.All()
-	all[slices.Index(all, reconcile.Planner(gate.Planner{}))] = carelessGate{}
+	all[slices.Index(all, reconcile.Planner(hold.Planner{}))] = carelessHold{}
 
 	for s := range uint64(20) {
 		_, err := runSeed(t, s, sim.Options{Hooks: true, Planners: all})

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/authority"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/clock"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/reconcile/images"
 	"shoal.dev/shoal/internal/control/reconcile/level"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
@@ -30,7 +30,7 @@ func All() []reconcile.Planner {
 		autoscale.Planner{},
 		service.Planner{},
 		address.Planner{},
-		gate.Planner{},
+		hold.Planner{},
 		placement.Planner{},
 		rebalance.Planner{},
 		volume.Planner{},

@@ -25,7 +25,7 @@
 //   - An eviction replaces a task whose node can no longer host it. A relocation replaces a healthy task to even out
 //     the spread across nodes.
 //   - A held service ([cluster.Hold]) has no outdated task and no rollout. Its new tasks get the template in force.
-//   - A side task has no slot and is never replaced. Package gate creates those of steps.
+//   - A side task has no slot and is never replaced. Package hold creates those of steps.
 //   - A run is one execution of a job (Docker's JobIteration).
 //
 // # Reading order

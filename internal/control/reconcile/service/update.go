@@ -77,7 +77,7 @@ func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	status := b.svc.UpdateStatus
 	switch {
-	case b.svc.Held != nil: // the status is package gate's
+	case b.svc.Held != nil: // the status is package hold's
 		return false, true
 	case status == nil, status.State == swarm.UpdateStateCompleted, status.State == swarm.UpdateStateRollbackCompleted:
 		if b.needsRollout(active) {

@@ -1,4 +1,4 @@
-package gate
+package hold
 
 import (
 	"maps"
@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// HoldUpdate begins, restarts or keeps the hold of a service that a user creates or updates. s is the record as it
+// OnUpdate begins, restarts or keeps the hold of a service that a user creates or updates. s is the record as it
 // would be stored without holds, and old is nil for a creation. It sets Held, PreviousSpec and UpdateStatus.
-func HoldUpdate(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
+func OnUpdate(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
 	if old == nil || old.Held == nil {
 		if !needsHold(snap, s, old) {
 			return
@@ -45,9 +45,9 @@ func HoldUpdate(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
 	}
 }
 
-// HoldRollback is [HoldUpdate] for a return to an earlier spec, which runs no step. The planner ends a hold that the
+// OnRollback is [OnUpdate] for a return to an earlier spec, which runs no step. The planner ends a hold that the
 // service is in. The template that was held never becomes the PreviousSpec, so no rollback leads to it.
-func HoldRollback(s, old *cluster.Service) {
+func OnRollback(s, old *cluster.Service) {
 	if old == nil || old.Held == nil {
 		return
 	}

@@ -1,4 +1,4 @@
-package gate_test
+package hold_test
 
 import (
 	"slices"
@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/reconcile/gate"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -66,7 +66,7 @@ func TestConditions(t *testing.T) {
 				v.Spec.Name = "shop_web"
 				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": "db:" + c.condition}
 			})
-			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Met) > 0 {
+			if s.Settle(hold.Planner{}); len(plantest.Get[*cluster.Service](s, "web").Met) > 0 {
 				t.Fatal("a dependency on a missing service was met")
 			}
 
@@ -103,7 +103,7 @@ func TestConditions(t *testing.T) {
 			}
 
 			if len(c.tasks) > 0 { // a task event triggers the plan
-				keys := (gate.Planner{}).Keys(s.Store.Snapshot(), store.Event{
+				keys := (hold.Planner{}).Keys(s.Store.Snapshot(), store.Event{
 					Kind: cluster.KindTask,
 					ID:   last.ID,
 					New:  last,
@@ -113,7 +113,7 @@ func TestConditions(t *testing.T) {
 				}
 			}
 
-			s.Settle(gate.Planner{})
+			s.Settle(hold.Planner{})
 			if met := len(plantest.Get[*cluster.Service](s, "web").UnmetDependencies()) == 0; met != c.met {
 				t.Fatalf("met is %t", met)
 			}
@@ -127,7 +127,7 @@ func TestConditions(t *testing.T) {
 				plantest.Change(s, k.ID, func(x *cluster.Task) { x.Status.State = "failed" })
 			}
 
-			if s.Settle(gate.Planner{}); len(plantest.Get[*cluster.Service](s, "web").UnmetDependencies()) > 0 {
+			if s.Settle(hold.Planner{}); len(plantest.Get[*cluster.Service](s, "web").UnmetDependencies()) > 0 {
 				t.Error("it waits again")
 			}
 

@@ -1,11 +1,11 @@
-// Package gate is the planner that decides when a service's tasks may start, and when they may get a new template.
+// Package hold is the planner that decides when a service's tasks may start, and when they may get a new template.
 //
 // The first start waits for the service's dependencies. The planner records those that are satisfied in Service.Met,
 // and package placement assigns no task until all are. They are never checked again for a restart or a new replica.
 //
 // A new template waits in a hold ([cluster.Hold]), during which package service makes tasks from the earlier one:
 //
-//  1. Package control begins the hold, together with the update ([HoldUpdate], [HoldRollback]).
+//  1. Package control begins the hold, together with the update ([OnUpdate], [OnRollback]).
 //  2. The planner waits for the dependencies, and for any step of an earlier update.
 //  3. It creates the task of a step with the desired state ready. Once the task is prepared, and no replica writes to
 //     its volumes, it lets the task start.
@@ -13,7 +13,7 @@
 //     the update or rolls it back.
 //
 // Each of these is one group that also writes the service, so a new leader neither skips nor repeats a step.
-package gate
+package hold
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ type Planner struct{}
 var _ reconcile.Planner = Planner{}
 
 // Name implements [reconcile.Planner].
-func (Planner) Name() string { return "gate" }
+func (Planner) Name() string { return "hold" }
 
 // Keys returns the waiting services that an event may affect. A hold also depends on its dependencies' dependencies,
 // so a change to any service affects it.
