@@ -2,50 +2,54 @@ package bench
 
 import (
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 const (
-	// edgeClients send edgeRequests each, for a response of edgeBodyBytes.
-	edgeClients   = 64
-	edgeRequests  = 200
-	edgeBodyBytes = 1 << 10
-
-	edgePlainAddr  = "127.0.0.1:9080"
-	edgeSecureAddr = "127.0.0.1:9443"
-	edgeRunTimeout = 5 * time.Minute
+	edgeStartTimeout = 20 * time.Second
+	edgeRunTimeout   = 10 * time.Minute
 	// edgeSettleTime lets a proxy finish its start after it has opened its port.
 	edgeSettleTime = time.Second
 )
 
-// httpProxy is one process that ends TLS and forwards to a server. Its configuration is the file "conf" and its stdin.
+// EdgeOptions says what [MeasureEdge] measures.
+type EdgeOptions struct {
+	Bin     string // directory of this build's programs
+	Base    string // directory of another build's, or empty
+	Runs    int
+	Proxies *regexp.Regexp // selects proxies by name
+	Loads   *regexp.Regexp // selects loads by name
+}
+
+// httpProxy is one process that ends TLS and forwards to a server. Its configuration is the file NAME.conf and its
+// stdin. Both its fields are templates with NAME, PLAIN, SECURE and SERVER_PORT.
 type httpProxy struct {
 	name    string
 	command string // runs in bin/httpproxies
-	config  string // template with PLAIN, SECURE and SERVER_PORT
+	config  string
 }
 
-var httpProxies = []httpProxy{
-	{"shoal-edge", "../shoal-edge -control edge.sock -http PLAIN -https SECURE", `{
+const edgeConfig = `{
   "Backends": {"web": ["127.0.0.1"]},
   "Routes": [{"Rule": "Host(\"127.0.0.1\")", "HTTP": true, "HTTPS": true,
     "Upstream": {"Services": ["web"], "Port": SERVER_PORT, "Scheme": "http"}}]
-}`},
-	{"Caddy", "root/usr/bin/caddy run --adapter caddyfile --config conf", `{
+}`
+
+var otherHTTPProxies = []httpProxy{
+	{"Caddy", "root/usr/bin/caddy run --adapter caddyfile --config NAME.conf", `{
   admin off
   auto_https off
   default_bind 127.0.0.1
@@ -65,10 +69,10 @@ https://SECURE {
   import forward
 }
 `},
-	{"nginx", "root/usr/sbin/nginx -e stderr -p . -c conf", `daemon off; master_process off; pid nginx.pid;
+	{"nginx", "root/usr/sbin/nginx -e stderr -p . -c NAME.conf", `daemon off; master_process off; pid nginx.pid;
 events { worker_connections 1024; }
 http {
-  access_log off; keepalive_requests 1000000;
+  access_log off; keepalive_requests 1000000; proxy_request_buffering off;
   client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
   upstream web { server 127.0.0.1:SERVER_PORT; keepalive 128; }
   server {
@@ -78,7 +82,7 @@ http {
   }
 }
 `},
-	{"HAProxy", "root/usr/sbin/haproxy -db -f conf", `global
+	{"HAProxy", "root/usr/sbin/haproxy -db -f NAME.conf", `global
   maxconn 1024
 listen web
   mode http
@@ -91,9 +95,22 @@ listen web
 `},
 }
 
-// MeasureEdge measures bin/shoal-edge and Debian's HTTP proxies in turn, on loopback.
-func MeasureEdge(ctx context.Context, bin string, runs int, r *Report) error {
-	dir := filepath.Join(bin, "httpproxies")
+// proxies returns the selected proxies, this build's first.
+func (o EdgeOptions) proxies() []httpProxy {
+	const args = "/shoal-edge -control NAME.sock -http PLAIN -https SECURE"
+	all := []httpProxy{{"shoal-edge", o.Bin + args, edgeConfig}}
+	if o.Base != "" {
+		all = append(all, httpProxy{"base", o.Base + args, edgeConfig})
+	}
+
+	all = append(all, otherHTTPProxies...)
+	return slices.DeleteFunc(all, func(p httpProxy) bool { return !o.Proxies.MatchString(p.name) })
+}
+
+// MeasureEdge measures shoal-edge and Debian's HTTP proxies on loopback. Each run starts all of them anew, and gives
+// each load to one after the other, so that the values of a ratio are seconds apart.
+func MeasureEdge(ctx context.Context, o EdgeOptions, r *Report) error {
+	dir := filepath.Join(o.Bin, "httpproxies")
 	if _, err := fetchProxies(ctx, dir, "caddy"); err != nil {
 		return err
 	}
@@ -101,22 +118,59 @@ func MeasureEdge(ctx context.Context, bin string, runs int, r *Report) error {
 		return err
 	}
 
-	body := make([]byte, edgeBodyBytes)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(body) }))
+	server := httptest.NewServer(http.HandlerFunc(answerLoad))
 	defer server.Close()
 
-	port := fmt.Sprint(server.Listener.Addr().(*net.TCPAddr).Port)
-	fill := strings.NewReplacer("PLAIN", edgePlainAddr, "SECURE", edgeSecureAddr, "SERVER_PORT", port).Replace
-	for range runs {
-		for _, p := range httpProxies {
-			p.command, p.config = fill(p.command), fill(p.config)
-			if err := p.run(ctx, dir, r); err != nil {
-				return fmt.Errorf("%s: %w", p.name, err)
-			}
+	for run := range o.Runs {
+		if err := o.measureRun(ctx, dir, server.Listener.Addr().(*net.TCPAddr).Port, run, r); err != nil {
+			return err
 		}
 	}
 
 	return nil
+}
+
+func (o EdgeOptions) measureRun(ctx context.Context, dir string, serverPort, run int, r *Report) error {
+	ctx, cancel := context.WithTimeout(ctx, edgeRunTimeout)
+	defer cancel()
+
+	var started []*runningProxy
+	for _, spec := range o.proxies() {
+		p, err := spec.start(ctx, dir, serverPort)
+		if err != nil {
+			return fmt.Errorf("%s: %w", spec.name, err)
+		}
+		defer p.stop()
+
+		started = append(started, p)
+	}
+
+	// Each run begins with another proxy, so that none always follows the same.
+	forEach := func(do func(*runningProxy) error) error {
+		for i := range started {
+			p := started[(run+i)%len(started)]
+			if err := do(p); err != nil {
+				return fmt.Errorf("%s: %w", p.name, err)
+			}
+		}
+		return nil
+	}
+
+	time.Sleep(edgeSettleTime)
+	if err := forEach(func(p *runningProxy) error { return p.addMemory(r, "before any request") }); err != nil {
+		return err
+	}
+
+	for _, load := range edgeLoads {
+		if !o.Loads.MatchString(load.name()) {
+			continue
+		}
+		if err := forEach(func(p *runningProxy) error { return load.measure(ctx, p, r) }); err != nil {
+			return err
+		}
+	}
+
+	return forEach(func(p *runningProxy) error { return p.addMemory(r, "after the loads") })
 }
 
 // writeKeyPair saves the certificate of package httptest with its key.
@@ -134,127 +188,89 @@ func writeKeyPair(file string) error {
 	return os.WriteFile(file, append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600)
 }
 
-func (p httpProxy) run(ctx context.Context, dir string, r *Report) error {
-	if err := os.WriteFile(filepath.Join(dir, "conf"), []byte(p.config), 0o644); err != nil {
-		return err
+// runningProxy is the process of an [httpProxy].
+type runningProxy struct {
+	name          string
+	plain, secure string // addresses
+	pid           int
+	stop          func()
+}
+
+// start starts the proxy on free ports, and waits until it accepts connections.
+func (p httpProxy) start(ctx context.Context, dir string, serverPort int) (*runningProxy, error) {
+	plain, secure, err := findFreeAddrs()
+	if err != nil {
+		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, edgeRunTimeout)
-	defer cancel()
+	file := strings.ReplaceAll(p.name, " ", "-")
+	fill := strings.NewReplacer("NAME", file, "PLAIN", plain, "SECURE", secure, "SERVER_PORT", fmt.Sprint(serverPort))
+	config := fill.Replace(p.config)
+	if err := os.WriteFile(filepath.Join(dir, file+".conf"), []byte(config), 0o644); err != nil {
+		return nil, err
+	}
 
+	ctx, cancel := context.WithCancel(ctx)
 	libs, _ := filepath.Glob(filepath.Join(dir, "root/usr/lib/*-linux-gnu"))
-	args := strings.Fields(p.command)
-	cmd := exec.CommandContext(ctx, filepath.Join(dir, args[0]), args[1:]...)
+	args := strings.Fields(fill.Replace(p.command))
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Dir = dir
 	cmd.Env = []string{"HOME=" + dir, "LD_LIBRARY_PATH=" + strings.Join(libs, ":")}
-	cmd.Stdin = strings.NewReader(p.config)
+	cmd.Stdin = strings.NewReader(config)
 
 	var output strings.Builder
 	cmd.Stdout, cmd.Stderr = &output, &output
 	if err := cmd.Start(); err != nil {
-		return err
+		cancel()
+		return nil, err
 	}
 
-	err := p.measure(ctx, cmd.Process.Pid, r)
-	cancel()
-	_ = cmd.Wait() // killed
-	if err != nil {
-		return fmt.Errorf("%w\n%s", err, &output)
+	running := &runningProxy{name: p.name, plain: plain, secure: secure}
+	running.pid = cmd.Process.Pid
+	running.stop = func() {
+		cancel()
+		_ = cmd.Wait() // killed
 	}
 
-	return nil
+	if err := running.waitForPorts(ctx); err != nil {
+		running.stop()
+		return nil, fmt.Errorf("%w\n%s", err, &output)
+	}
+
+	return running, nil
 }
 
-func (p httpProxy) measure(ctx context.Context, pid int, r *Report) error {
-	client := &http.Client{Transport: &http.Transport{
-		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true},
-		ForceAttemptHTTP2:   true,
-		MaxIdleConnsPerHost: edgeClients,
-	}}
-	defer client.CloseIdleConnections()
+func findFreeAddrs() (plain, secure string, err error) {
+	var addrs [2]string
+	for i := range addrs {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return "", "", err
+		}
+		defer l.Close()
 
-	startCtx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		addrs[i] = l.Addr().String()
+	}
+	return addrs[0], addrs[1], nil
+}
+
+func (p *runningProxy) waitForPorts(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, edgeStartTimeout)
 	defer cancel()
 
-	if err := poll(startCtx, 50*time.Millisecond, connectToProxy); err != nil {
-		return err
-	}
-
-	time.Sleep(edgeSettleTime)
-	idle, err := PSS(pid)
-	if err != nil {
-		return err
-	}
-
-	urls := []string{"http://" + edgePlainAddr, "https://" + edgeSecureAddr}
-	for _, url := range urls {
-		if err := poll(startCtx, 50*time.Millisecond, func() error { return getBody(client, url) }); err != nil {
-			return err
-		}
-	}
-
-	warm, err := PSS(pid)
-	if err != nil {
-		return err
-	}
-
-	for i, version := range []string{"HTTP/1.1", "HTTP/2 over TLS"} {
-		cost, err := cpuPerRequest(client, urls[i], pid)
-		if err != nil {
-			return err
-		}
-		r.Add(p.name, "CPU per request, "+version, "µs", cost.Seconds()*1e6)
-	}
-
-	loaded, err := PSS(pid)
-	r.Add(p.name, "memory before any request", "MB", idle)
-	r.Add(p.name, "memory after the first requests", "MB", warm)
-	r.Add(p.name, "memory after the load", "MB", loaded)
-	return err
+	return poll(ctx, 20*time.Millisecond, func() error { return errors.Join(tryDial(p.plain), tryDial(p.secure)) })
 }
 
-func connectToProxy() error {
-	conn, err := net.DialTimeout("tcp", edgePlainAddr, time.Second)
+func tryDial(addr string) error {
+	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
 		return err
 	}
 	return conn.Close()
 }
 
-func cpuPerRequest(client *http.Client, url string, pid int) (time.Duration, error) {
-	before, err := CPUTime(pid)
-	if err != nil {
-		return 0, err
-	}
-
-	var clients errgroup.Group
-	for range edgeClients {
-		clients.Go(func() (err error) {
-			for i := 0; i < edgeRequests && err == nil; i++ {
-				err = getBody(client, url)
-			}
-			return err
-		})
-	}
-	if err := clients.Wait(); err != nil {
-		return 0, err
-	}
-
-	after, err := CPUTime(pid)
-	return (after - before) / (edgeClients * edgeRequests), err
-}
-
-func getBody(client *http.Client, url string) error {
-	resp, err := client.Get(url)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
-	n, err := io.Copy(io.Discard, resp.Body)
-	if n != edgeBodyBytes || resp.TLS != nil && resp.ProtoMajor != 2 {
-		return fmt.Errorf("%s: %s %s with %d bytes", url, resp.Proto, resp.Status, n)
-	}
-
+func (p *runningProxy) addMemory(r *Report, when string) error {
+	mb, err := PSS(p.pid)
+	r.Add(p.name, "memory "+when, "MB", mb)
 	return err
 }

@@ -1,5 +1,5 @@
-// Command edge measures the CPU time and memory of shoal-edge beside Caddy, nginx and HAProxy. It runs from the root
-// of the repository, after `make build`.
+// Command edge measures the CPU time and memory of shoal-edge beside another build of it, Caddy, nginx and HAProxy. It
+// runs from the root of the repository, after `make build`.
 package main
 
 import (
@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"syscall"
 	"time"
 
@@ -16,26 +18,37 @@ import (
 )
 
 func main() {
-	runs := flag.Int("runs", 3, "number of runs per proxy")
+	o := bench.EdgeOptions{Proxies: new(regexp.Regexp), Loads: new(regexp.Regexp)}
+	all := regexp.MustCompile("")
+	flag.IntVar(&o.Runs, "runs", 3, "number of runs")
+	flag.StringVar(&o.Base, "base", "", "also measure the shoal-edge in this `directory`, such as bin/released/bin")
+	flag.TextVar(o.Proxies, "proxies", all, "measure only the proxies whose names match this `regexp`")
+	flag.TextVar(o.Loads, "loads", all, "send only the loads whose names match this `regexp`")
 	flag.Parse()
 
-	if err := run(*runs); err != nil {
+	if err := run(o); err != nil {
 		fmt.Fprintln(os.Stderr, "edge:", err)
 		os.Exit(1)
 	}
 }
 
-func run(runs int) error {
+func run(o bench.EdgeOptions) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	bin, err := filepath.Abs("bin")
+	root, err := os.Getwd()
 	if err != nil {
 		return err
 	}
 
-	r := &bench.Report{Command: fmt.Sprint("edge -runs ", runs), When: time.Now(), Machine: bench.ThisMachine()}
-	if err := bench.MeasureEdge(ctx, bin, runs, r); err != nil {
+	o.Bin = filepath.Join(root, "bin")
+	if o.Base != "" && !filepath.IsAbs(o.Base) {
+		o.Base = filepath.Join(root, o.Base)
+	}
+
+	command := strings.Join(append([]string{"edge"}, os.Args[1:]...), " ")
+	r := &bench.Report{Command: command, When: time.Now(), Machine: bench.ThisMachine()}
+	if err := bench.MeasureEdge(ctx, o, r); err != nil {
 		return err
 	}
 
