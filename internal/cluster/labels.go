@@ -43,7 +43,7 @@ var knownLabels = map[LabelPlace][]string{
 		"schedule", "schedule.concurrency", "schedule.deadline", "schedule.suspend", "schedule.timezone",
 		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
 		"autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
-		"autoscale.tolerance", "image.check", "image.action",
+		"autoscale.tolerance", "http.log", "image.check", "image.action",
 	},
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",
