@@ -56,6 +56,7 @@ func (f *fixture) web(change func(*cluster.Service)) { plantest.Change(f.Swarm, 
 func (f *fixture) end(id string, state swarm.TaskState, err string) {
 	plantest.Change(f.Swarm, id, func(t *cluster.Task) {
 		t.DesiredState, t.Status.State, t.Status.Err = swarm.TaskStateShutdown, state, err
+		t.EndedAt = f.Now
 	})
 }
 

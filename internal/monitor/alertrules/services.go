@@ -18,8 +18,6 @@ const (
 	// rollbackMemory is how long an automatic rollback counts as a problem.
 	rollbackMemory = time.Hour
 
-	maxRestarts   = 5
-	restartWindow = 10 * time.Minute
 	maxLimitShare = 0.95
 )
 
@@ -101,28 +99,6 @@ func (w *World) explainSlot(tasks slot) string {
 		return name + ": its node is down"
 	}
 	return name + " is " + string(t.Status.State)
-}
-
-func taskRestarts(w *World, s *service) Verdict {
-	v := fine("has stopped restarting")
-	for _, tasks := range s.troubled {
-		newest := tasks[0]
-		if newest.Attempt < maxRestarts || tasks.lastExitWasClean() {
-			continue
-		}
-
-		if len(tasks) >= maxRestarts && w.now.Sub(tasks[maxRestarts-1].CreatedAt) < restartWindow {
-			return problem("keeps restarting").because(w.explainSlot(tasks))
-		}
-
-		// The task history may be too short to count. A slot whose task is always this young restarts as often.
-		if len(tasks) < maxRestarts && w.now.Sub(newest.CreatedAt) < restartWindow/maxRestarts {
-			v = problem("keeps restarting").because(w.explainSlot(tasks))
-			v.Wait = restartWindow
-		}
-	}
-
-	return v
 }
 
 func taskMemory(_ *World, s *service) Verdict {

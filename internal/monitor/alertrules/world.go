@@ -134,7 +134,7 @@ func (w *World) listSlots(s *cluster.Service) (slots []slot) {
 	tasks := slices.Collect(w.snap.TasksByService(s.ID))
 	tasks = slices.DeleteFunc(tasks, func(t *cluster.Task) bool { return t.DesiredState == swarm.TaskStateRemove })
 	slices.SortFunc(tasks, func(a, b *cluster.Task) int {
-		return cmp.Or(bySlot(a, b), b.CreatedAt.Compare(a.CreatedAt), cmp.Compare(b.Attempt, a.Attempt))
+		return cmp.Or(bySlot(a, b), newestFirst(a, b))
 	})
 
 	start := 0
