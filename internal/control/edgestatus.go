@@ -31,13 +31,18 @@ func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
 		return nil, err
 	}
 
-	view, out := visible.To(ctx), &cluster.EdgeStatus{Nodes: []cluster.EdgeNode{}, Routes: []cluster.EdgeRoute{}}
+	return DescribeEdge(visible.To(ctx), snap, m.Store.Now()), nil
+}
+
+// DescribeEdge returns what a person gets of the edge's settings, nodes and routes.
+func DescribeEdge(view visible.View, snap *store.Snapshot, now time.Time) *cluster.EdgeStatus {
+	out := &cluster.EdgeStatus{Nodes: []cluster.EdgeNode{}, Routes: []cluster.EdgeRoute{}}
 	if e, ok := store.Get[*cluster.Edge](snap, cluster.SingletonID); ok {
 		out.Enabled = e.Enabled
 		out.Spec = e.Spec
 	}
 	if !out.Enabled {
-		return visible.Public(view, out), nil
+		return visible.Public(view, out)
 	}
 
 	var older []string
@@ -67,7 +72,7 @@ func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
 		if len(older) > 0 && e.Problem == "" && e.Route.IsExtended() {
 			e.Problem = "responds with 503 on " + strings.Join(older, ", ") + ": upgrade Shoal there"
 		}
-		for _, row := range describeRoute(snap, e, m.Store.Now()) {
+		for _, row := range describeRoute(snap, e, now) {
 			out.Routes = append(out.Routes, view.EdgeRoute(snap, stack, row))
 		}
 	}
@@ -76,7 +81,7 @@ func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
 	slices.SortStableFunc(out.Routes, func(a, b cluster.EdgeRoute) int {
 		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path))
 	})
-	return out, nil
+	return out
 }
 
 // describeProblem returns why a route does not serve, or "". It names no service that the person does not see.

@@ -60,6 +60,11 @@ func (c *Control) SwarmImages(ctx context.Context, stack string) ([]shoalapi.Swa
 		return nil, err
 	}
 
+	return ListImages(ctx, snap, stack), nil
+}
+
+// ListImages returns what the person in ctx gets of the images of snap, as [Control.SwarmImages] does.
+func ListImages(ctx context.Context, snap *store.Snapshot, stack string) []shoalapi.SwarmImage {
 	out := []shoalapi.SwarmImage{}
 	describe := describeImages(snap)
 	who, isFenced := fencedPerson(ctx)
@@ -74,7 +79,7 @@ func (c *Control) SwarmImages(ctx context.Context, stack string) ([]shoalapi.Swa
 	}
 
 	slices.SortStableFunc(out, func(a, b shoalapi.SwarmImage) int { return b.CreatedAt.Compare(a.CreatedAt) })
-	return out, nil
+	return out
 }
 
 // describeImages returns a function that gives the API's representation of the images of snap.

@@ -1,6 +1,10 @@
 package shoalapi
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+)
 
 // PathFiles makes an image of a tar archive, which may have the Content-Encoding gzip, for the parameter "stack". The
 // image fits any platform, has no name, and is kept for an hour. The answer is its [AddImagePart].
@@ -49,4 +53,18 @@ type SwarmImage struct {
 	Stalled bool `json:",omitempty"`
 	// Problem is a sentence about the copies that an image in use lacks.
 	Problem string `json:",omitempty"`
+}
+
+// WithoutPlatforms returns the images without those that were pushed only as a platform of another.
+func WithoutPlatforms(all []SwarmImage) []SwarmImage {
+	isPart := map[string]bool{}
+	for _, img := range all {
+		for _, part := range img.Parts {
+			isPart[part.Digest] = isPart[part.Digest] || part.Digest != img.ID
+		}
+	}
+
+	return slices.DeleteFunc(slices.Clone(all), func(img SwarmImage) bool {
+		return img.Pushed && isPart[img.ID] && len(img.Users) == 0 && !slices.ContainsFunc(img.Names, cluster.IsSwarmTag)
+	})
 }

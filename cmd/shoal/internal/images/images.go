@@ -95,7 +95,7 @@ func runList(ctx context.Context, cli command.Cli, format string) error {
 func printImages(w io.Writer, all []shoalapi.SwarmImage) {
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "IMAGE\tID\tSIZE\tCOPIES\tUSED BY")
-	for _, img := range withoutPlatforms(all) {
+	for _, img := range shoalapi.WithoutPlatforms(all) {
 		for _, name := range listNames(img) {
 			fmt.Fprintf(t, "%s\t%.12s\t%s\t%d/%d\t%s\n", name, strings.TrimPrefix(img.ID, "sha256:"),
 				text.Size(img.Size), img.Copies, img.WantedCopies, formatUsers(img.Users))
@@ -122,20 +122,6 @@ func listNames(img shoalapi.SwarmImage) []string {
 
 	name, _, _ := strings.Cut(img.DisplayName(), "@")
 	return []string{name}
-}
-
-// withoutPlatforms leaves out the images that were pushed only as a platform of another.
-func withoutPlatforms(all []shoalapi.SwarmImage) []shoalapi.SwarmImage {
-	isPart := map[string]bool{}
-	for _, img := range all {
-		for _, part := range img.Parts {
-			isPart[part.Digest] = isPart[part.Digest] || part.Digest != img.ID
-		}
-	}
-
-	return slices.DeleteFunc(slices.Clone(all), func(img shoalapi.SwarmImage) bool {
-		return img.Pushed && isPart[img.ID] && len(img.Users) == 0 && !slices.ContainsFunc(img.Names, cluster.IsSwarmTag)
-	})
 }
 
 // formatUsers names the first user, a service if there is one, and counts the rest.
