@@ -28,12 +28,37 @@ type Config struct {
 	Backends map[string][]netip.Addr
 	// ExposedPorts holds the only exposed port of the backends that have one.
 	ExposedPorts map[netip.Addr]uint16 `json:",omitempty"`
+	// Services describes the keys of Backends, and Tasks the addresses. A manager below feature level 4 sends neither.
+	Services map[string]Service  `json:",omitempty"`
+	Tasks    map[netip.Addr]Task `json:",omitempty"`
+	// Canaries holds, by service name, the backends that are on trial.
+	Canaries map[string]Canaries `json:",omitempty"`
 	// Certificates and Challenges are keyed by host name.
 	Certificates map[string]KeyPair
 	Challenges   map[string]Challenge
 	// TrustedProxies may name the client, in forwarding headers or with the PROXY protocol.
 	TrustedProxies []netip.Prefix
 	Token          string
+}
+
+// Service identifies a service in counts and logs.
+type Service struct {
+	ID    string
+	Stack string `json:",omitempty"`
+}
+
+// Task identifies a backend in counts and logs.
+type Task struct {
+	ID   string
+	Name string // SERVICE.SLOT
+	// Version is a hash of the task's template.
+	Version string
+}
+
+// Canaries names the backends of a service that are on trial, and the share of the requests that they get.
+type Canaries struct {
+	Share float64
+	Addrs []netip.Addr
 }
 
 // Targets returns the ports of the tasks behind all routes. c may be nil.

@@ -35,6 +35,7 @@ func nextEdge(old edgeView, snap *store.Snapshot, in network.Input, rebuild bool
 	}
 
 	next.config = next.table.Config(snap, network.DeriveBackends(in))
+	routes.DescribeBackends(next.config, old.config, snap)
 	next.older = sync.OnceValue(next.config.WithoutExtensions)
 	if reflect.DeepEqual(next.config, old.config) {
 		next.config, next.older = old.config, old.older

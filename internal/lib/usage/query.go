@@ -2,6 +2,7 @@ package usage
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -14,6 +15,8 @@ const (
 	Tasks    Kind = "tasks"
 	Services Kind = "services"
 	Nodes    Kind = "nodes"
+	// Canaries are the canary tasks of a service, under the service's name. They have only the [RequestMeasures].
+	Canaries Kind = "canaries"
 )
 
 // measuresByKind is also the order of the values in history files. A change needs a new version of their format.
@@ -32,13 +35,21 @@ var measuresByKind = map[Kind][]Measure{
 	},
 }
 
-// Measures returns what is kept of this kind, or nil if there is no such kind. The caller must not modify it.
+// Measures returns what the nodes measure of this kind. The caller must not modify it.
 func (k Kind) Measures() []Measure { return measuresByKind[k] }
+
+// AllMeasures returns what can be asked of this kind: its [Kind.Measures], and any [RequestMeasures].
+func (k Kind) AllMeasures() []Measure {
+	if k == Services || k == Canaries {
+		return slices.Concat(k.Measures(), RequestMeasures())
+	}
+	return k.Measures()
+}
 
 // ParseMeasure returns this kind's measure of the given name.
 func (k Kind) ParseMeasure(name string) (Measure, error) {
 	var names []string
-	for _, m := range k.Measures() {
+	for _, m := range k.AllMeasures() {
 		if strings.EqualFold(strings.ReplaceAll(strings.TrimSpace(name), "-", "_"), m.String()) {
 			return m, nil
 		}

@@ -24,7 +24,8 @@ func NextRound(now time.Time) time.Time {
 // Measure is an index into a [Row]. Only its name is stable across versions.
 type Measure int
 
-// Over a span of time, the measures before CPUPeak are means and the others are maxima.
+// Over a span of time, the measures before CPUPeak are means and the others are maxima. The [RequestMeasures] are
+// neither: they follow from the sum of the counts.
 const (
 	CPU            Measure = iota // cores
 	Memory                        // bytes, without reclaimable cache
@@ -43,6 +44,11 @@ const (
 	Disk                          // bytes in use on the data root's file system
 	Inodes                        // in use on it
 	Pressure                      // share of time in which a process waited for memory
+	RequestRate                   // responses of the edge per second
+	ErrorShare                    // of those responses
+	P50                           // seconds within which half of the requests got their response's header
+	P95                           // the same for 95 %
+	P99                           // the same for 99 %
 	CPUPeak                       // of CPU
 	MemoryPeak                    // of Memory
 	TaskCPUPeak                   // of a service's busiest task
@@ -53,7 +59,7 @@ const (
 
 var measureNames = [numMeasures]string{
 	"cpu", "memory", "cache", "swap", "throttled", "processes", "received", "sent", "read", "written", "connections",
-	"tasks", "iowait", "steal", "disk", "inodes", "pressure",
+	"tasks", "iowait", "steal", "disk", "inodes", "pressure", "requests", "error_share", "p50", "p95", "p99",
 	"cpu_peak", "memory_peak", "task_cpu_peak", "task_memory_peak", "limit_peak",
 }
 

@@ -1,0 +1,17 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// TemplateVersion returns the version of a task template, such as "3f9a1c". Tasks whose templates are the same by
+// [SameTemplate] have the same version, which Task.SpecVersion is not after scaling.
+func TemplateVersion(template *swarm.TaskSpec) string {
+	encoded, _ := json.Marshal(WithoutVolumeSettings(*template)) // plain data
+	sum := sha256.Sum256(encoded)
+	return hex.EncodeToString(sum[:3])
+}
