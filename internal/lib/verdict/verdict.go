@@ -1,0 +1,218 @@
+// Package verdict decides whether canaries are worse than the tasks that they would replace. It is pure.
+//
+// The edge draws each request's side at random, the canaries' with probability p. If both versions are equally good, a
+// bad request is therefore the canaries' with probability p, whatever the traffic does, and even while a database that
+// both use is down. If the canaries are four times as bad, it is theirs with probability 4p/d, where d = 1 + 3p.
+//
+// A score is the logarithm of how much better the second assumption explains the bad requests so far: each of the
+// canaries adds ln(4/d), and each of the old tasks subtracts ln d. Under the first assumption, the chance that it ever
+// reaches ln 1000 is at most 1 in 1,000, however often one looks (Ville's inequality). There is one score for errors,
+// and one for slow requests.
+package verdict
+
+import (
+	"fmt"
+	"math"
+	"time"
+)
+
+const (
+	// worse is the factor by which a score assumes bad canaries to be worse, and odds those that condemn them.
+	worse = 4
+	odds  = 1000
+
+	// The canaries fail only if these shares of their requests were bad. Heavy traffic proves any small difference.
+	errorFloor = 0.01
+	slowFloor  = 0.05
+	// slowRounds is in how many rounds the canaries must have been slow. One pause of a task, as for a garbage
+	// collection, delays many requests at once, which the score would take for as many pieces of evidence.
+	slowRounds = 3
+
+	// WarmUp is how long a new task may be slow, or not listen yet.
+	WarmUp = 30 * time.Second
+	// minBaseline is how many of the old tasks' requests it takes to tell their 95th percentile.
+	minBaseline = 20
+	// minSlowBucket is the bucket from 128 ms.
+	minSlowBucket = 8
+
+	// minRequests is how many requests the canaries must have had for a promotion to rest on them.
+	minRequests = 30
+)
+
+// Buckets is the length of [Counts.Latency].
+const Buckets = 16
+
+// Counts holds the requests that were drawn for one side in one round.
+type Counts struct {
+	Requests uint64
+	Errors   uint64
+	// Unreached are the errors that no task saw: it accepted no connection, or failed the edge's health check.
+	Unreached uint64
+	// Latency counts requests by the time to their response's header. Bucket i ends at 2^i ms, and the last never.
+	Latency [Buckets]uint64
+}
+
+// Round holds what happened in one round of measuring.
+type Round struct {
+	Canary, Old Counts
+	Length      time.Duration
+	// Starting means that a canary had run for less than [WarmUp] when the round began.
+	Starting bool
+	// Obstacle says why the round does not count towards the promotion, or is "". Its requests are still scored.
+	Obstacle string
+}
+
+// Side sums up the scored requests of the canaries, or of the old tasks.
+type Side struct {
+	Requests uint64
+	Errors   uint64
+	// Timed are the requests that were also judged by their latency, and Slow those of them that took too long.
+	Timed uint64
+	Slow  uint64
+}
+
+// Standing is the state of a [Trial], as planners and people see it.
+type Standing struct {
+	Canary, Old Side
+	// SlowAbove is the latency above which a request is slow, or 0 until that is known.
+	SlowAbove time.Duration `json:",omitempty"`
+	// Failure says how the canaries are worse, or is "". It is final.
+	Failure string `json:",omitempty"`
+
+	// Watched is the time that counts towards the promotion, and Stopped the time that did not.
+	Watched time.Duration
+	Stopped time.Duration `json:",omitempty"`
+	// Why says why the latest round did not count, or is "".
+	Why string `json:",omitempty"`
+	// NoEdge means that no edge draws requests for the service.
+	NoEdge bool `json:",omitempty"`
+}
+
+// Judged reports whether the canaries had enough requests to say that those speak for them.
+func (s Standing) Judged() bool { return s.Canary.Requests >= minRequests }
+
+// Counts describes the errors of both sides.
+func (s Standing) Counts() string {
+	return fmt.Sprintf("canaries failed %d of %d requests, old tasks %d of %d",
+		s.Canary.Errors, s.Canary.Requests, s.Old.Errors, s.Old.Requests)
+}
+
+func (s Standing) slowCounts() string {
+	return fmt.Sprintf("canaries took over %v for %d of %d requests, old tasks %d of %d",
+		s.SlowAbove, s.Canary.Slow, s.Canary.Timed, s.Old.Slow, s.Old.Timed)
+}
+
+// Trial holds the sums of all rounds so far. It starts with only its Share set.
+type Trial struct {
+	// Share is the probability with which the edge draws the canaries.
+	Share float64
+	Standing
+
+	baseline   [Buckets]uint64 // the old tasks' latency, until slowBucket is set
+	slowBucket int             // the first bucket that is slow, or 0
+	slowRounds int
+}
+
+// After returns the trial after one more round.
+func (t Trial) After(r Round) Trial {
+	if t.Failure != "" {
+		return t
+	}
+
+	t.Why = r.Obstacle
+	t.addErrors(r)
+	slowNow := t.addLatency(r)
+	looksSlow := t.condemns(t.Canary.Slow, t.Old.Slow) && atLeast(slowFloor, t.Canary.Slow, t.Canary.Timed)
+
+	switch {
+	case t.condemns(t.Canary.Errors, t.Old.Errors) && atLeast(errorFloor, t.Canary.Errors, t.Canary.Requests):
+		t.Failure = t.Counts()
+	case looksSlow && t.slowRounds >= slowRounds:
+		t.Failure = t.slowCounts()
+	case t.Why != "":
+	case looksSlow && slowNow:
+		t.Why = "the canaries look slow"
+	case r.Starting && r.Canary.Unreached > 0:
+		t.Why = "the edge cannot reach a canary yet"
+	}
+
+	if t.Why == "" {
+		t.Watched += r.Length
+	} else {
+		t.Stopped += r.Length
+	}
+	return t
+}
+
+// addErrors adds a round's requests. A canary without a health check runs before it listens, and the edge passes its
+// requests to other tasks meanwhile, so those do not count while one is starting.
+func (t *Trial) addErrors(r Round) {
+	add := func(s *Side, c Counts) {
+		var excused uint64
+		if r.Starting {
+			excused = min(c.Unreached, c.Errors, c.Requests)
+		}
+		s.Requests += c.Requests - excused
+		s.Errors += c.Errors - excused
+	}
+
+	add(&t.Canary, r.Canary)
+	add(&t.Old, r.Old)
+}
+
+// addLatency adds a round's slow requests, and reports whether the canaries had too many in it. The limit comes from
+// rounds that are not scored, since a limit fitted to the scored requests would void the score's guarantee.
+func (t *Trial) addLatency(r Round) bool {
+	if t.slowBucket == 0 && (r.Starting || sum(t.baseline[:]) < minBaseline) {
+		for i, n := range r.Old.Latency {
+			t.baseline[i] += n
+		}
+		return false
+	}
+
+	if t.slowBucket == 0 {
+		t.slowBucket = min(max(bucketOfP95(t.baseline)+2, minSlowBucket), Buckets-1)
+		t.SlowAbove = time.Millisecond << (t.slowBucket - 1)
+	}
+	if r.Starting {
+		return false
+	}
+
+	slow, timed := sum(r.Canary.Latency[t.slowBucket:]), sum(r.Canary.Latency[:])
+	t.Canary.Slow += slow
+	t.Canary.Timed += timed
+	t.Old.Slow += sum(r.Old.Latency[t.slowBucket:])
+	t.Old.Timed += sum(r.Old.Latency[:])
+
+	if !atLeast(slowFloor, slow, timed) {
+		return false
+	}
+	t.slowRounds++
+	return true
+}
+
+// condemns reports whether the score of so many bad requests has reached its limit.
+func (t *Trial) condemns(ofCanaries, ofOld uint64) bool {
+	d := 1 + (worse-1)*t.Share
+	return float64(ofCanaries)*math.Log(worse/d)-float64(ofOld)*math.Log(d) >= math.Log(odds)
+}
+
+func atLeast(share float64, part, whole uint64) bool {
+	return part > 0 && float64(part) >= share*float64(whole)
+}
+
+func bucketOfP95(latency [Buckets]uint64) int {
+	for i := range latency {
+		if atLeast(0.95, sum(latency[:i+1]), sum(latency[:])) {
+			return i
+		}
+	}
+	return Buckets - 1
+}
+
+func sum(counts []uint64) (total uint64) {
+	for _, n := range counts {
+		total += n
+	}
+	return total
+}
