@@ -34,7 +34,7 @@ func TestUpgradeKeepsStacks(t *testing.T) {
 	tl.Shoald = filepath.Join(old, "bin", "shoald")
 	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3}))
 	tl.createSwarm(3, 3)
-	tl.enableEdge(1)
+	el := tl.enableEdge(1)
 
 	m := mixedSwarm{testLab: tl, old: filepath.Join(old, "bin"), current: filepath.Join(tl.Root, "bin")}
 	m.runClient(m.old, 1, deployShop...)
@@ -43,6 +43,7 @@ func TestUpgradeKeepsStacks(t *testing.T) {
 		tl.waitRunning(1, service, replicas, time.Minute)
 	}
 	m.runLocalTag()
+	anna := m.signInToOldConsole(el)
 	m.want = m.describe()
 
 	leader := tl.waitLeader(1, 10*time.Second)
@@ -56,6 +57,8 @@ func TestUpgradeKeepsStacks(t *testing.T) {
 			m.checkOldClientRefused(n)
 		}
 	}
+	m.checkConsoleOpensAPI(anna)
+
 	for _, n := range order {
 		m.install(n, m.old)
 		m.checkDeploys(n)
