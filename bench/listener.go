@@ -81,7 +81,7 @@ func measureListener(ctx context.Context, tb *testbed, r *Report, run int) error
 	return nil
 }
 
-// openWays connects to the first host: through its socket, and through its listener as docker and as shoal do.
+// openWays connects to the first host: through its socket, and through its listener by both versions of HTTP.
 func (tb *testbed) openWays(ctx context.Context, run int) ([]way, error) {
 	host := tb.host(1)
 	ca, err := tb.lab.Shoal(ctx, tb.base+1, "console", "ca")
