@@ -7,6 +7,11 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
+// isSimple reports whether r can take the direct path.
+func isSimple(r *http.Request) bool {
+	return r.ContentLength == 0 && isSafe(r.Method) && r.Header["Upgrade"] == nil
+}
+
 // forwardSimple forwards a GET or HEAD without a body or an upgrade, as [httputil.ReverseProxy] would. Nothing refers
 // to such a request once it has its response, so neither needs to be copied.
 func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError errorHandler) {

@@ -94,7 +94,7 @@ func (u *upstream) handler(onError errorHandler) http.Handler {
 	}
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.ContentLength == 0 && isSafe(r.Method) && r.Header["Upgrade"] == nil {
+		if isSimple(r) {
 			u.forwardSimple(w, r, onError)
 			return
 		}
