@@ -21,14 +21,17 @@ const labelDNS = "shoal.dns"
 
 // The providers of a [DNSZone].
 const (
-	ProviderRFC2136 = "rfc2136"
-	ProviderRoute53 = "route53"
-	ProviderWebhook = "webhook"
+	ProviderCloudflare = "cloudflare" // needs Level4
+	ProviderRFC2136    = "rfc2136"
+	ProviderRoute53    = "route53"
+	ProviderWebhook    = "webhook"
 )
 
 const (
 	defaultDNSTTL = time.Minute
 	minDNSTTL     = 4 * time.Second
+	// minCloudflareTTL is the least that Cloudflare takes in all its plans.
+	minCloudflareTTL = time.Minute
 	// MaxDNSTTL is the highest TTL of a zone.
 	MaxDNSTTL = time.Hour
 	// MaxSiteAddresses is the most addresses that a swarm publishes under one name.
@@ -44,9 +47,10 @@ const (
 type DNSZoneSpec struct {
 	Name     string
 	Provider string
-	// Server is HOST:PORT for rfc2136, a URL for webhook, and the optional ID of the hosted zone for route53.
+	// Server is HOST:PORT for rfc2136, a URL for webhook, and the optional ID of the hosted zone for route53. For
+	// cloudflare it optionally replaces the URL of the API.
 	Server string `json:",omitempty"`
-	// Secret names the secret with the TSIG key. Its latest version is used.
+	// Secret names the secret with the TSIG key or the API token. Its latest version is used.
 	Secret string `json:",omitempty"`
 	// Site is this swarm's name among those that share the zone.
 	Site string
@@ -105,22 +109,42 @@ func (s *DNSZoneSpec) normalizeProvider() error {
 				"and --secret with a secret that holds the output of tsig-keygen")
 		}
 		return s.normalizeServer()
+	case ProviderCloudflare:
+		return s.checkCloudflare()
 	case ProviderWebhook:
-		u, err := url.Parse(s.Server)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" ||
-			strings.ContainsAny(s.Server, "@?#") {
+		if !isPlainURL(s.Server) {
 			return invalidArgument("provider webhook needs --server with a URL such as http://127.0.0.1:8888, " +
 				"without a password or a query")
 		}
 	case ProviderRoute53:
 	default:
-		return invalidArgument("invalid provider %q: use --provider rfc2136, route53 or webhook", s.Provider)
+		return invalidArgument("invalid provider %q: use --provider cloudflare, rfc2136, route53 or webhook", s.Provider)
 	}
 
 	if s.Secret != "" {
 		return invalidArgument(`provider %s has its own credentials and takes no secret: use --secret ""`, s.Provider)
 	}
 	return nil
+}
+
+func (s *DNSZoneSpec) checkCloudflare() error {
+	switch {
+	case s.Secret == "":
+		return invalidArgument("provider cloudflare needs --secret with a secret that holds an API token")
+	case s.Server != "" && !isPlainURL(s.Server):
+		return invalidArgument(`invalid server %q for provider cloudflare: use --server "", or the URL of its API`,
+			s.Server)
+	case s.TTL < minCloudflareTTL:
+		return invalidArgument("invalid TTL %s: provider cloudflare needs at least %s", s.TTL, minCloudflareTTL)
+	}
+	return nil
+}
+
+// isPlainURL reports whether text is a URL for HTTP or HTTPS, without a password or a query.
+func isPlainURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
+		!strings.ContainsAny(text, "@?#")
 }
 
 func (s *DNSZoneSpec) normalizeServer() error {

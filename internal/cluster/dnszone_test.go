@@ -25,8 +25,13 @@ func TestNormalizeDNSZone(t *testing.T) {
 		`"Addresses": ["192.0.2.300"]`:              "invalid address",
 		`"Addresses": ["0.0.0.0"]`:                  "invalid address",
 		`"Provider": "route53"`:                     "takes no secret",
-		`"Provider": "cloudflare"`:                  "invalid provider",
+		`"Provider": "gandi"`:                       "invalid provider",
 		`"Provider": "webhook", "Server": "a:8888"`: "with a URL",
+
+		`"Provider": "cloudflare", "Server": ""`:                     "<nil>",
+		`"Provider": "cloudflare"`:                                   "or the URL of its API",
+		`"Provider": "cloudflare", "Secret": ""`:                     "holds an API token",
+		`"Provider": "cloudflare", "Server": "", "TTL": 30000000000`: "at least 1m0s",
 	} {
 		spec := DNSZoneSpec{Name: "a.test", Provider: ProviderRFC2136, Server: "ns.test"}
 		if err := json.Unmarshal([]byte(`{"Secret": "key", `+fields+"}"), &spec); err != nil {

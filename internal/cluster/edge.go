@@ -38,6 +38,12 @@ type EdgeSpec struct {
 	// TraefikConfig names the config with the middlewares of Traefik's file provider. It and EntryPoints need Level4.
 	TraefikConfig string             `json:",omitempty"`
 	EntryPoints   labels.EntryPoints `json:",omitzero"`
+
+	// EABKeyID and the secret named EABSecret bind the ACME account to a customer of the authority. They need Level4.
+	EABKeyID  string `json:",omitempty"`
+	EABSecret string `json:",omitempty"`
+	// TrustCloudflare lets [httproute.CloudflareSubnets] name the client. It needs Level4.
+	TrustCloudflare bool `json:",omitempty"`
 }
 
 // Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so
@@ -134,6 +140,10 @@ func (s *EdgeSpec) Validate() error {
 	if s.CACert != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.CACert)) {
 		return invalidArgument("invalid CA certificate: give a PEM file with a line -----BEGIN CERTIFICATE-----")
 	}
+	if (s.EABKeyID == "") != (s.EABSecret == "") {
+		return invalidArgument("an external account needs both --eab-kid, with the key's ID, " +
+			"and --eab-secret, with a secret that holds the HMAC key")
+	}
 	if max(len(s.Constraints), len(s.TrustedProxies)) > maxEdgeListLen {
 		return invalidArgument("the edge has %d constraints and %d trusted proxies: give at most %d of each",
 			len(s.Constraints), len(s.TrustedProxies), maxEdgeListLen)
@@ -229,7 +239,22 @@ type EdgeRoute struct {
 	// Certificate is one of the constants below.
 	Certificate string
 	NotAfter    time.Time `json:",omitzero"`
+	// CertificateSource is [CertificateOrdered], [CertificateOwn], or "" if the host gets no certificate.
+	CertificateSource string `json:",omitempty"`
+	// CertificateProblem is the start of one of Problems, or "".
+	CertificateProblem string `json:",omitempty"`
+	// NextOrder is when a certificate is renewed, or a failed order is tried again.
+	NextOrder time.Time `json:",omitzero"`
+	// Issuer and CertificateSecret describe an own certificate.
+	Issuer            string `json:",omitempty"`
+	CertificateSecret string `json:",omitempty"`
 }
+
+// The sources of a route's certificate.
+const (
+	CertificateOrdered = "ordered"
+	CertificateOwn     = "own"
+)
 
 // The states of a route's certificate.
 const (

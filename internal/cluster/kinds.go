@@ -35,6 +35,7 @@ var kindTable = []struct {
 	{KindImage, func() Object { return &Image{} }, Level4},
 	{KindFollow, func() Object { return &Follow{} }, Level4},
 	{KindRegistryLogin, func() Object { return &RegistryLogin{} }, Level4},
+	{KindOwnCertificate, func() Object { return &OwnCertificate{} }, Level4},
 }
 
 // Kinds lists every kind of record.

@@ -115,6 +115,10 @@ func sampleRecords() []cluster.Object {
 		sampleEdge(), sampleCertificate(at),
 		&cluster.Volume{ID: "volume1", Name: "data", Home: "w1"},
 		&cluster.RegistryLogin{Spec: cluster.RegistryLoginSpec{Prefix: "registry.example.test/acme"}, Password: "none"},
+		&cluster.OwnCertificate{
+			OwnCertificateInfo: cluster.OwnCertificateInfo{Secret: "tls", Names: []string{"*.a.test"}, NotAfter: at},
+			Pair:               httproute.KeyPair{Chain: "chain\n", Key: "key\n"},
+		},
 		sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 
@@ -158,6 +162,10 @@ func sampleEdge() *cluster.Edge {
 			TrustedProxies: []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")},
 			SkipDNSCheck:   true,
 			DNSServer:      netip.MustParseAddrPort("192.0.2.1:53"),
+
+			EABKeyID:        "kid",
+			EABSecret:       "removed",
+			TrustCloudflare: true,
 		},
 	}
 }
@@ -314,6 +322,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Image](snap, add)
 	addAll[*cluster.RegistryLogin](snap, add)
 	addAll[*cluster.Follow](snap, add)
+	addAll[*cluster.OwnCertificate](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {

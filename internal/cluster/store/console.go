@@ -55,10 +55,16 @@ func (s *Snapshot) ConsolePin() string {
 
 // ConsoleKeyPair returns the console's certificate chain and key in PEM, or nothing if there are none yet.
 func (s *Snapshot) ConsoleKeyPair(spec cluster.ConsoleSpec) []byte {
-	if cert, ok := Get[*cluster.Certificate](s, spec.Host); ok && cert.Issued() && spec.CertSecret == "" {
+	if spec.CertSecret != "" {
+		return []byte(s.SecretText(spec.CertSecret))
+	}
+	if cert := s.OwnCertificates().For(spec.Host); cert != nil {
 		return []byte(cert.Pair.Chain + "\n" + cert.Pair.Key)
 	}
-	return []byte(s.SecretText(spec.CertSecret))
+	if cert, ok := Get[*cluster.Certificate](s, spec.Host); ok && cert.Issued() {
+		return []byte(cert.Pair.Chain + "\n" + cert.Pair.Key)
+	}
+	return nil
 }
 
 // SecretText returns the data of the secret with the name, without what editors add around a text, or "".
