@@ -1,6 +1,10 @@
 package cluster
 
-import "time"
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/lib/verdict"
+)
 
 // Explanation is the scheduler's current view of a service: where its next task would go, why other nodes are
 // rejected, why tasks are pending and how tasks failed. It is computed on request and never stored.
@@ -23,6 +27,22 @@ type Explanation struct {
 	Image []string `json:",omitempty"`
 	// RolledBack lists the digests of that tag that no check takes again.
 	RolledBack []string `json:",omitempty"`
+	// Canary is set while an update with canaries is under way.
+	Canary *CanaryProgress `json:",omitempty"`
+}
+
+// CanaryProgress tells how far an update with canaries is. The leader computes it on request.
+type CanaryProgress struct {
+	// Canary is the service's record of the update. Its StartedAt is zero while the service is held or has no replicas.
+	Canary
+	// Standing holds the counts and the time since the trial began or the leader changed. It is zero after a promotion.
+	Standing verdict.Standing
+	// Running counts the canaries that run.
+	Running int
+	// PromoteAfter is the value of Standing.Watched at which the canaries are promoted, or 0 if only a user does that.
+	PromoteAfter time.Duration
+	// Message is that of the service's UpdateStatus.
+	Message string `json:",omitempty"`
 }
 
 // NodeVerdict is the scheduler's assessment of a node for a service's next task.

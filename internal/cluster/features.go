@@ -51,6 +51,9 @@ func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) string {
 	if FollowsTag(spec) && !FollowsTag(old) {
 		return "the label " + LabelImageCheck
 	}
+	if WantsCanaries(spec) && (!WantsCanaries(old) || !SameTasks(old, spec)) { // an older leader may have stored it
+		return "the label " + LabelCanary
+	}
 	return FindAddedFeature(&old.TaskTemplate, &spec.TaskTemplate)
 }
 

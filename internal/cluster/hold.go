@@ -26,11 +26,14 @@ type Hold struct {
 	Abandoned bool `json:",omitempty"`
 }
 
-// InForce returns the service as far as its tasks are concerned. That is s, unless it is held: then it is a shallow
-// copy with the template, host ports and [Access] of the PreviousSpec, and without a version. A service that has been
-// held since its creation has no template in force, and ok is false.
+// KeepsPrevious reports whether the service's template is kept from its replicas: it is held, or awaits promotion.
+func (s *Service) KeepsPrevious() bool { return s.Held != nil || s.AwaitsPromotion() }
+
+// InForce returns the service as far as its replicas are concerned. That is s, unless [Service.KeepsPrevious]: then it
+// is a shallow copy with the template, host ports and [Access] of the PreviousSpec, and without a version. A service
+// that has been held since its creation has no template in force, and ok is false.
 func (s *Service) InForce() (inForce *Service, ok bool) {
-	if s.Held == nil {
+	if !s.KeepsPrevious() {
 		return s, true
 	}
 	if s.PreviousSpec == nil {
@@ -59,10 +62,10 @@ func withAccessLabels(labels, from map[string]string) map[string]string {
 	return out
 }
 
-// Templates returns the templates from which the service may get tasks: its own and, while it is held, the one in
+// Templates returns the templates from which the service may get tasks: its own and, if that is another, the one in
 // force. What they name is in use.
 func (s *Service) Templates() []*swarm.TaskSpec {
-	if s.Held != nil && s.PreviousSpec != nil {
+	if s.KeepsPrevious() && s.PreviousSpec != nil {
 		return []*swarm.TaskSpec{&s.Spec.TaskTemplate, &s.PreviousSpec.TaskTemplate}
 	}
 	return []*swarm.TaskSpec{&s.Spec.TaskTemplate}
@@ -88,12 +91,17 @@ func (s *Service) RunWaits() bool {
 }
 
 // RolledBack returns a copy of the service that has returned to its PreviousSpec, which must exist, after a failed
-// update. It keeps the current ports: another service may have claimed the previous ones in the meantime.
+// update. It keeps the current ports: another service may have claimed the previous ones in the meantime. If
+// the template has reached only canaries, it keeps its number of replicas too, so that no other task stops.
 func (s *Service) RolledBack(message string, now time.Time) *Service {
 	c := deepCopy(s)
 	endpoint := c.Spec.EndpointSpec
 	c.Spec, c.PreviousSpec = *c.PreviousSpec, nil
 	c.Spec.EndpointSpec = endpoint
+	if s.OnTrial() {
+		c.Spec.Mode = deepCopy(s.Spec.Mode)
+	}
+	c.Canary = nil
 	if s.hasCheckedImage() {
 		c.NoteRollback(&s.Spec)
 	}

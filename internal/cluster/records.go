@@ -71,6 +71,8 @@ type Service struct {
 	Met []string `json:",omitempty"`
 	// Held is set while the template waits for its steps or its dependencies.
 	Held *Hold `json:",omitempty"`
+	// Canary is set while an update with canaries is under way.
+	Canary *Canary `json:",omitempty"`
 	// Pulled holds the digest that a registry has given for each image reference, with the service's own login. It
 	// lets nodes get the image from each other. It is a hint of [Level4].
 	Pulled map[string]string `json:",omitempty"`
@@ -120,6 +122,8 @@ type Task struct {
 	Data TaskData `json:",omitempty"`
 	// Side is set for a task that is no replica of its service.
 	Side *Side `json:",omitempty"`
+	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].
+	Canary bool `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.
@@ -220,6 +224,7 @@ func (s *Service) MergeState(from Object) {
 	s.Scale = f.Scale
 	s.Met = f.Met
 	s.Held = f.Held
+	s.Canary = f.Canary
 	s.Pulled = f.Pulled
 	s.Tag = f.Tag
 }

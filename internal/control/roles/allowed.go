@@ -69,6 +69,7 @@ var allowedLabels = []string{
 	"shoal.stack.revision", "shoal.sticky", "shoal.data", "shoal.copies", "shoal.every", "shoal.recover-after",
 	"shoal.pre-start", "shoal.post-start", "shoal.pre-stop", "shoal.owner", "shoal.http.log",
 	"shoal.data.overlap", "shoal.http.raw-path", "shoal.reading", "shoal.image.check", "shoal.image.action",
+	"shoal.canary", "shoal.canary.share", "shoal.canary.promote",
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.
