@@ -183,14 +183,14 @@ from-source: ## go install of a release, and go build in a clone
 
 ##@ Measure and record
 
-bench: prereqs build images clients ## the figures of bench/README.md, on the lab
+bench: prereqs bin/docker build images clients ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
-cost: prereqs build images clients ## what containers and tasks cost, beside a build: BASE=DIR
+cost: prereqs bin/docker build images clients ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
@@ -247,7 +247,7 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres build host-programs bin/nfpm images software clients
+test-tools: root prereqs web-tools bin/docker bin/sshd bin/bind9 bin/postgres build host-programs bin/nfpm images software clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -302,8 +302,9 @@ bin/sshd: DEBS = openssh-server libwrap0 sudo
 bin/bind9: DEBS = bind9 bind9-libs
 bin/postgres: DEBS = postgresql-$(shell ls /usr/lib/postgresql | sort -n | tail -1)
 bin/prometheus: DEBS = prometheus
+bin/docker: DEBS = docker.io containerd libdevmapper1.02.1
 bin/selinux: DEBS = policycoreutils selinux-utils selinux-policy-default
-bin/sshd bin/bind9 bin/postgres bin/prometheus bin/selinux:
+bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/selinux:
 	rm -rf $@.tmp && mkdir -p $@.tmp
 	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
 	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .

@@ -39,14 +39,20 @@ func (l *Lab) signalAndWait(ctx context.Context, n int, s syscall.Signal) error 
 	if err != nil {
 		return err
 	}
-	if err := syscall.Kill(pid, s); err != nil {
-		return err
-	}
 
 	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 
-	err = Wait(ctx, fmt.Sprintf("the daemon of host %d ends", n), func(context.Context) error {
+	return endProcess(ctx, fmt.Sprintf("the daemon of host %d", n), pid, s)
+}
+
+// endProcess sends a signal to the Go program called name, and waits until it has ended.
+func endProcess(ctx context.Context, name string, pid int, s syscall.Signal) error {
+	if err := syscall.Kill(pid, s); err != nil {
+		return err
+	}
+
+	err := Wait(ctx, name+" ends", func(context.Context) error {
 		if isAlive(pid) {
 			return fmt.Errorf("process %d is still running", pid)
 		}

@@ -96,7 +96,12 @@ func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Conte
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 
-	err = Wait(ctx, filepath.Base(daemon)+" on "+h.Name+" answers", func(ctx context.Context) error {
+	return waitStarted(ctx, filepath.Base(daemon)+" on "+h.Name, h.Log, exited, ready)
+}
+
+// waitStarted waits until ready returns nil for the program called name. An error quotes the end of its log.
+func waitStarted(ctx context.Context, name, log string, exited <-chan error, ready func(context.Context) error) error {
+	err := Wait(ctx, name+" answers", func(ctx context.Context) error {
 		select {
 		case err := <-exited:
 			return GiveUp(fmt.Errorf("process exited: %v", err))
@@ -105,7 +110,7 @@ func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Conte
 		}
 	})
 	if err != nil {
-		return fmt.Errorf("%w\nThe end of %s:\n%s", err, h.Log, tail(h.Log, 30))
+		return fmt.Errorf("%w\nThe end of %s:\n%s", err, log, tail(log, 30))
 	}
 
 	return nil
@@ -294,10 +299,16 @@ func (h Host) powerOff(ctx context.Context) error {
 	if err := killAll(ctx, s); err != nil {
 		return err
 	}
+	if err := killAll(ctx, processScope{cgroup: h.dockerCgroup()}); err != nil {
+		return err
+	}
 	if err := unmountBelow(h.Run, h.Data); err != nil {
 		return err
 	}
 	if err := removeCgroups(ctx, h.cgroup()); err != nil {
+		return err
+	}
+	if err := removeCgroups(ctx, h.dockerCgroup()); err != nil {
 		return err
 	}
 
@@ -340,6 +351,9 @@ func (l *Lab) Boot(ctx context.Context, n int, program string, ready func(contex
 		return fmt.Errorf("host %d has power", n)
 	}
 	if err := os.RemoveAll(h.Data); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(h.dockerDir()); err != nil {
 		return err
 	}
 	if err := os.Mkdir(h.Data, 0o711); err != nil {

@@ -14,6 +14,8 @@ done
 mkdir -p /var/lib/shoal
 mount --bind @DATA@ /var/lib/shoal
 mount --bind @RUN@ /run
+# lab/dockerd joins this namespace.
+echo $$ >/run/mounts.pid
 # The cgroups are the real machine's. Hide those of its own Shoal from an uninstallation.
 for d in /sys/fs/cgroup/shoal /sys/fs/cgroup/shoal.slice /sys/fs/cgroup/*/shoal /sys/fs/cgroup/*/shoal.slice; do
 	[ ! -d $d ] || mount -t tmpfs tmpfs $d

@@ -2,7 +2,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -34,7 +33,7 @@ func run(ctx context.Context) (err error) {
 		strings.Join(bench.Names(), ", "))
 	runtimes := flag.String("runtimes", "", "measure Shoal once with each of these comma-separated OCI `runtimes`")
 	bases := flag.String("base", "", "also measure the builds of Shoal in these comma-separated `directories`")
-	peer := flag.Bool("peer", true, "also measure Debian's Docker, downloaded to bin/peer")
+	peer := flag.Bool("peer", true, "also measure Debian's Docker, from bin/docker")
 	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report")
 	keep := flag.Bool("keep", false, "leave the last lab up")
 	flag.Parse()
@@ -66,19 +65,18 @@ func run(ctx context.Context) (err error) {
 	}
 
 	if *peer {
-		docker, err := bench.Docker(ctx, filepath.Join(root, "bin", "peer"))
+		version, err := l.DockerVersion(ctx)
 		if err != nil {
 			return fmt.Errorf("%w (with -peer=false Shoal is measured alone)", err)
 		}
 
-		o.Sides = append(o.Sides, docker)
+		o.Sides = append(o.Sides, bench.Side{Name: "Docker " + version, Daemon: l.Dockerd()})
 	}
 
 	if !*keep {
-		cleanUp := bench.PeerCleanup()
 		defer func() {
 			if derr := l.Down(context.WithoutCancel(ctx)); err == nil {
-				err = cmp.Or(derr, cleanUp())
+				err = derr
 			}
 		}()
 	}

@@ -98,6 +98,8 @@ func commands() []command {
 		{"cut", "cut a host's link", hostCmd((*lab.Lab).Cut, "has no link")},
 		{"heal", "restore a host's link", hostCmd((*lab.Lab).Heal, "has its link")},
 		{"impair", "make a host's link lossy, slow, filtered or narrow; without a flag, whole again", impairCmd},
+		{"dockers", "start Debian's dockerd beside each shoald, as one swarm; print their sockets", dockerSwarmCmd},
+		{"dockerd", "start dockerd on one host", hostCmd((*lab.Lab).StartDocker, "runs dockerd")},
 		{"shell", "open a shell on a host; 0 is the outside client", shellCmd},
 		{"status", "list the hosts and their state", statusCmd},
 		{"env", "print shell commands that point shoal and docker at a host", envCmd},
