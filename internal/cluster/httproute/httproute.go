@@ -38,7 +38,10 @@ type Config struct {
 	Challenges   map[string]Challenge
 	// TrustedProxies may name the client, in forwarding headers or with the PROXY protocol.
 	TrustedProxies []netip.Prefix
-	Token          string
+	// Cloudflare holds the subnets of proxies that pass clients' headers on. Only what they add themselves counts.
+	Cloudflare []netip.Prefix `json:",omitempty"`
+	AccessLog  AccessLog      `json:",omitzero"`
+	Token      string
 }
 
 // Service identifies a service in counts and logs.

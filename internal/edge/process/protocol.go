@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 const (
@@ -36,6 +37,7 @@ const (
 // The operations of a request.
 const (
 	opSync    = "sync" // applies Config, if there is one
+	opCounts  = "counts"
 	opSockets = "sockets"
 	opRetire  = "retire"
 	opStop    = "stop"
@@ -52,6 +54,8 @@ type response struct {
 	Health  httproute.Health
 	// Extended means that the edge knows extended routes; see [httproute.Route.IsExtended].
 	Extended bool `json:",omitempty"`
+	// Counts is the response to opCounts.
+	Counts *usage.EdgeCounts `json:",omitempty"`
 }
 
 func (r *response) err() error {

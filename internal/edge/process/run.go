@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 const (
@@ -31,6 +32,8 @@ const (
 type Proxy interface {
 	Configure(*httproute.Config) error
 	Health() httproute.Health
+	KeepCountsIn(path string) error
+	Counts() *usage.EdgeCounts
 	ServeTCP(ctx context.Context, plain, secure net.Listener) error
 	ServeQUIC(ctx context.Context, conn *net.UDPConn) error
 }
@@ -107,6 +110,10 @@ func (in *instance) start(o Options) (err error) {
 	in.program, err = identifyProgram("/proc/self/exe")
 	if err != nil {
 		return err
+	}
+
+	if err := in.proxy.KeepCountsIn(countsPath(o.Control)); err != nil {
+		fmt.Fprintln(os.Stderr, "shoal-edge will lose its latest counts when it ends:", err)
 	}
 
 	var config httproute.Config
@@ -212,6 +219,9 @@ func (in *instance) serveRequests(conn *net.UnixConn) (retired bool) {
 			if req.Config != nil {
 				err = in.proxy.Configure(req.Config)
 			}
+		case opCounts:
+			_ = writeMessage(conn, response{Counts: in.proxy.Counts()}) // the next call makes up for a failure
+			return false
 		case opStop:
 			in.sockets.control.Close()
 		case opRetire:

@@ -160,6 +160,8 @@ func (s *Supervisor) stopEdge() error {
 	if _, err := s.call(request{Op: opStop}); err != nil && !errors.Is(err, errNotRunning) {
 		return err
 	}
+
+	_ = os.Remove(countsPath(s.control)) // the edge of version 0.2.0 has none
 	return os.Remove(s.control)
 }
 

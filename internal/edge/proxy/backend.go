@@ -47,7 +47,8 @@ type backend struct {
 	scheme    string
 	id        string // the value of a sticky cookie, the same on every node
 	transport *http.Transport
-	upgrades  *http.Transport // always HTTP/1.1
+	upgrades  *http.Transport       // always HTTP/1.1
+	tally     atomic.Pointer[tally] // that of the task's version
 
 	connected  atomic.Bool               // a connection has succeeded at some time
 	failedAt   atomic.Pointer[time.Time] // nil unless the last connection failed
@@ -110,6 +111,13 @@ func (b *backend) suspect() bool {
 
 // roundTrip sends r to the task. It leaves r intact and an unread body open, for another attempt.
 func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := b.chooseAndSend(r)
+	noteAttempt(r, b, resp, err)
+	return resp, err
+}
+
+// chooseAndSend sends r by the kind of connection that suits it.
+func (b *backend) chooseAndSend(r *http.Request) (*http.Response, error) {
 	out := new(*r)
 	out.URL = new(*r.URL)
 	out.URL.Host = b.addr

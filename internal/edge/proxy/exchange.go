@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -23,6 +24,8 @@ const (
 // exchange holds the state of one request and is its [http.ResponseWriter].
 type exchange struct {
 	http.ResponseWriter
+	outcome
+	ctx     context.Context // done when the client has left
 	proxy   *Proxy
 	table   *table
 	route   *route // nil if none matches
@@ -51,6 +54,8 @@ func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKe
 func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, *http.Request) {
 	x := &exchange{
 		ResponseWriter: w,
+		outcome:        outcome{start: time.Now()},
+		ctx:            r.Context(),
 		proxy:          p,
 		table:          p.table.Load(),
 		version:        r.ProtoMajor,
@@ -65,14 +70,17 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 
 	if r.ContentLength != 0 {
 		x.body = &timedBody{ReadCloser: r.Body, control: http.NewResponseController(w), multiplexed: x.version > 1}
-		x.body.setDeadline(time.Now().Add(stallTimeout)) // the server drains an unread body
+		x.body.setDeadline(x.start.Add(stallTimeout)) // the server drains an unread body
 		r.Body = x.body
 	}
 
 	return x, r
 }
 
+// finish ends a request, however it went.
 func (x *exchange) finish() {
+	x.count(0)
+
 	if x.body != nil {
 		x.body.detach()
 	}
@@ -94,6 +102,7 @@ func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 func (x *exchange) WriteHeader(status int) {
 	if status >= http.StatusOK && !x.responded {
 		x.responded = true
+		x.count(status)
 		x.completeHeader(x.Header())
 	}
 	x.ResponseWriter.WriteHeader(status)
@@ -146,7 +155,8 @@ func (x *exchange) setWriteDeadline(t time.Time) {
 // timedBody is a request body whose reads fail after stallTimeout.
 type timedBody struct {
 	io.ReadCloser
-	multiplexed bool // a deadline resets the stream even between reads
+	multiplexed bool        // a deadline resets the stream even between reads
+	broken      atomic.Bool // a read has failed
 
 	mu      sync.Mutex
 	control *http.ResponseController // nil once detached; a transport may read after the handler has returned
@@ -155,6 +165,9 @@ type timedBody struct {
 func (b *timedBody) Read(p []byte) (int, error) {
 	b.setDeadline(time.Now().Add(stallTimeout))
 	n, err := b.ReadCloser.Read(p)
+	if err != nil && err != io.EOF && err != http.ErrBodyReadAfterClose {
+		b.broken.Store(true)
+	}
 	if b.multiplexed || err == io.EOF {
 		b.setDeadline(time.Time{})
 	}

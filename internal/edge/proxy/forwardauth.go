@@ -84,6 +84,7 @@ func (s authServer) check(w http.ResponseWriter, r *http.Request, uri string) (h
 
 	req.Header = s.describeRequest(r, uri)
 	resp, err := s.transport.RoundTrip(req)
+	exchangeOf(r).backend = nil // the request does not count as the server's
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,8 @@
 // It owns the connections to clients and tasks, and keeps nothing beyond a request. That passes server.go (sockets and
 // TLS), request.go (what the client may claim), path.go (how its path is read), proxy.go (routing), the middlewares,
 // upstream.go (which task) and backend.go (connections to it). healthcheck.go finds the tasks to leave out, and shed.go
-// chooses which clients to drop when memory or connections run out.
+// chooses which clients to drop when memory or connections run out. count.go counts each request, in the memory
+// that tally.go keeps.
 //
 // # The direct path
 //
@@ -19,7 +20,7 @@
 // Clients must not be able to tell the two ways apart, which a test compares: change one, and change the other.
 //
 // socket.go serves the same end. It makes the reads and writes of every client's TCP connection, whichever way its
-// requests take, and those of direct.go, as raw system calls. It is the package's only use of unsafe.
+// requests take, and those of direct.go, as raw system calls. Only it and tally.go use unsafe.
 package proxy
 
 import (
@@ -45,6 +46,7 @@ type Proxy struct {
 	conns    connSet
 	memory   memoryGuard
 	bodies   bodySpace
+	tallies  tallies
 	retiring atomic.Bool // responses ask clients to reconnect
 	hasQUIC  atomic.Bool // responses advertise HTTP/3
 
@@ -66,7 +68,8 @@ type route struct {
 	spec      httproute.Route
 	rule      httproute.Rule
 	handler   http.Handler
-	upstreams []*upstream // the route's own, then those of its middlewares
+	upstreams []*upstream           // the route's own, then those of its middlewares
+	tally     atomic.Pointer[tally] // for the requests that try no task
 }
 
 // New returns a proxy without routes.
@@ -101,6 +104,7 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	}
 
 	t.assignBackends(old.backends)
+	p.tallies.assignTallies(t)
 	p.table.Store(t)
 
 	for key, b := range old.backends {

@@ -145,9 +145,6 @@ func RequestMeasures() []Measure { return []Measure{RequestRate, ErrorShare, P50
 // OfRequests reports whether m is one of the [RequestMeasures].
 func (m Measure) OfRequests() bool { return m >= RequestRate && m <= P99 }
 
-// OtherVersions stands for the versions of a service beyond those that an edge counts apart.
-const OtherVersions = "other"
-
 // EdgeCounts holds all that a node's edge has counted. The counts only grow, so a report that is lost or repeated
 // changes no sum.
 type EdgeCounts struct {
