@@ -4,7 +4,7 @@
 // TLS), request.go (what the client may claim), path.go (how its path is read), proxy.go (routing), the middlewares,
 // upstream.go (which task) and backend.go (connections to it). healthcheck.go finds the tasks to leave out, and shed.go
 // chooses which clients to drop when memory or connections run out. count.go counts each request, in the memory
-// that tally.go keeps.
+// that tally.go keeps. canary.go draws between a service's canaries and its old tasks.
 //
 // # The direct path
 //
@@ -214,6 +214,7 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 				list = append(list, b)
 			}
 
+			u.assignTrials(t)
 			u.backends.Store(&list)
 		}
 	}

@@ -44,6 +44,7 @@ var quietLog = log.New(io.Discard, "", 0)
 type upstream struct {
 	spec     httproute.Upstream
 	backends atomic.Pointer[[]*backend]
+	trials   atomic.Pointer[trials]
 	turn     atomic.Uint64
 
 	// These are set by the route's middlewares.
@@ -144,14 +145,14 @@ func respellUpgradeResponse(resp *http.Response) error {
 // RoundTrip sends r to a task. While none accepts a connection, it tries again as the middleware retry asks. Such a
 // request's body is unread, so nothing needs to be kept for that.
 func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := u.tryTasks(r)
+	resp, err := u.tryTasks(r, true)
 	retries := min(u.retry.Attempts-1, maxRetries)
 	for i := 0; i < retries && errors.Is(err, errNotConnected); i++ {
 		first := min(time.Duration(u.retry.InitialInterval), maxRetryPause/2)
 		if wait.Sleep(r.Context(), first+first*time.Duration(i)/time.Duration(retries)) != nil {
 			break
 		}
-		resp, err = u.tryTasks(r)
+		resp, err = u.tryTasks(r, false)
 	}
 	if err != nil {
 		return nil, err
@@ -168,8 +169,8 @@ func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // tryTasks sends r to a task. It tries another if the first cannot have acted on it: because no connection was
-// established, or because the request is safe and got no response.
-func (u *upstream) tryTasks(r *http.Request) (*http.Response, error) {
+// established, or because the request is safe and got no response. first is false for a retry.
+func (u *upstream) tryTasks(r *http.Request, first bool) (*http.Response, error) {
 	preferred := ""
 	if u.spec.Sticky != nil {
 		if cookie, err := r.Cookie(u.spec.Sticky.Name); err == nil {
@@ -185,7 +186,12 @@ func (u *upstream) tryTasks(r *http.Request) (*http.Response, error) {
 			break
 		}
 
-		resp, err := b.roundTrip(r)
+		drawn := false
+		if b.id != preferred {
+			b, drawn = u.applyTrial(b, first && len(tried) == 0, tried)
+		}
+
+		resp, err := b.attempt(r, drawn)
 		if err == nil {
 			if u.spec.Sticky != nil && b.id != preferred {
 				resp.Header.Add("Set-Cookie", stickyCookie(u.spec.Sticky, b.id))
@@ -220,8 +226,10 @@ func (u *upstream) pick(preferred string, tried []*backend) *backend {
 		}
 	}
 
-	var fallback *backend
-	turn := u.turn.Add(1)
+	return pickInTurn(all, u.turn.Add(1), tried)
+}
+
+func pickInTurn(all []*backend, turn uint64, tried []*backend) (fallback *backend) {
 	for i := range uint64(len(all)) {
 		b := all[(turn+i)%uint64(len(all))]
 		if slices.Contains(tried, b) || b.unhealthy.Load() != nil {

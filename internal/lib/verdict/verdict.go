@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 const (
@@ -39,23 +41,11 @@ const (
 	minRequests = 30
 )
 
-// Buckets is the length of [Counts.Latency].
-const Buckets = 16
-
-// Counts holds the requests that were drawn for one side in one round.
-type Counts struct {
-	Requests uint64
-	Errors   uint64
-	// Unreached are the errors that no task saw: it accepted no connection, or failed the edge's health check.
-	Unreached uint64
-	// Latency counts requests by the time to their response's header. Bucket i ends at 2^i ms, and the last never.
-	Latency [Buckets]uint64
-}
-
 // Round holds what happened in one round of measuring.
 type Round struct {
-	Canary, Old Counts
-	Length      time.Duration
+	Canary, Old usage.Drawn
+	// Length is how much of the round the trial has covered.
+	Length time.Duration
 	// Starting means that a canary had run for less than [WarmUp] when the round began.
 	Starting bool
 	// Obstacle says why the round does not count towards the promotion, or is "". Its requests are still scored.
@@ -79,7 +69,7 @@ type Standing struct {
 	// Failure says how the canaries are worse, or is "". It is final.
 	Failure string `json:",omitempty"`
 
-	// Watched is the time that counts towards the promotion, and Stopped the time that did not.
+	// Watched is the time that counts towards the promotion, and Stopped the time since a round last counted.
 	Watched time.Duration
 	Stopped time.Duration `json:",omitempty"`
 	// Why says why the latest round did not count, or is "".
@@ -108,8 +98,8 @@ type Trial struct {
 	Share float64
 	Standing
 
-	baseline   [Buckets]uint64 // the old tasks' latency, until slowBucket is set
-	slowBucket int             // the first bucket that is slow, or 0
+	baseline   usage.Latency // the old tasks' latency, until slowBucket is set
+	slowBucket int           // the first bucket that is slow, or 0
 	slowRounds int
 }
 
@@ -138,6 +128,7 @@ func (t Trial) After(r Round) Trial {
 
 	if t.Why == "" {
 		t.Watched += r.Length
+		t.Stopped = 0
 	} else {
 		t.Stopped += r.Length
 	}
@@ -147,7 +138,7 @@ func (t Trial) After(r Round) Trial {
 // addErrors adds a round's requests. A canary without a health check runs before it listens, and the edge passes its
 // requests to other tasks meanwhile, so those do not count while one is starting.
 func (t *Trial) addErrors(r Round) {
-	add := func(s *Side, c Counts) {
+	add := func(s *Side, c usage.Drawn) {
 		var excused uint64
 		if r.Starting {
 			excused = min(c.Unreached, c.Errors, c.Requests)
@@ -163,7 +154,7 @@ func (t *Trial) addErrors(r Round) {
 // addLatency adds a round's slow requests, and reports whether the canaries had too many in it. The limit comes from
 // rounds that are not scored, since a limit fitted to the scored requests would void the score's guarantee.
 func (t *Trial) addLatency(r Round) bool {
-	if t.slowBucket == 0 && (r.Starting || sum(t.baseline[:]) < minBaseline) {
+	if t.slowBucket == 0 && (r.Starting || t.baseline.Total() < minBaseline) {
 		for i, n := range r.Old.Latency {
 			t.baseline[i] += n
 		}
@@ -171,18 +162,18 @@ func (t *Trial) addLatency(r Round) bool {
 	}
 
 	if t.slowBucket == 0 {
-		t.slowBucket = min(max(bucketOfP95(t.baseline)+2, minSlowBucket), Buckets-1)
-		t.SlowAbove = time.Millisecond << (t.slowBucket - 1)
+		t.slowBucket = min(max(bucketOfP95(t.baseline)+2, minSlowBucket), usage.NumBuckets-1)
+		t.SlowAbove = usage.BucketBound(t.slowBucket - 1)
 	}
 	if r.Starting {
 		return false
 	}
 
-	slow, timed := sum(r.Canary.Latency[t.slowBucket:]), sum(r.Canary.Latency[:])
+	slow, timed := sum(r.Canary.Latency[t.slowBucket:]), r.Canary.Latency.Total()
 	t.Canary.Slow += slow
 	t.Canary.Timed += timed
 	t.Old.Slow += sum(r.Old.Latency[t.slowBucket:])
-	t.Old.Timed += sum(r.Old.Latency[:])
+	t.Old.Timed += r.Old.Latency.Total()
 
 	if !atLeast(slowFloor, slow, timed) {
 		return false
@@ -201,13 +192,13 @@ func atLeast(share float64, part, whole uint64) bool {
 	return part > 0 && float64(part) >= share*float64(whole)
 }
 
-func bucketOfP95(latency [Buckets]uint64) int {
+func bucketOfP95(latency usage.Latency) int {
 	for i := range latency {
-		if atLeast(0.95, sum(latency[:i+1]), sum(latency[:])) {
+		if atLeast(0.95, sum(latency[:i+1]), latency.Total()) {
 			return i
 		}
 	}
-	return Buckets - 1
+	return usage.NumBuckets - 1
 }
 
 func sum(counts []uint64) (total uint64) {
