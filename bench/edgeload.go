@@ -15,7 +15,7 @@ const (
 	// edgeClients send requests at once: each on a connection of its own over HTTP/1.1, all on one over HTTP/2.
 	edgeClients = 64
 	// edgeWarmRequests of each client open the connections, and are not measured.
-	edgeWarmRequests  = 5
+	edgeWarmRequests  = 2
 	edgeResponseBytes = 1 << 10
 )
 
@@ -30,6 +30,7 @@ var edgeLoads = []edgeLoad{
 	{1, 0, 150}, {2, 0, 150},
 	{1, 1 << 10, 80}, {2, 1 << 10, 80},
 	{1, 64 << 10, 25}, {2, 64 << 10, 25},
+	{1, 1 << 20, 2}, {2, 1 << 20, 2},
 }
 
 var edgeResponse = make([]byte, edgeResponseBytes)
