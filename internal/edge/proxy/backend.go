@@ -118,6 +118,11 @@ func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 
 // chooseAndSend sends r by the kind of connection that suits it.
 func (b *backend) chooseAndSend(r *http.Request) (*http.Response, error) {
+	isUpgrade := r.Header["Upgrade"] != nil
+	if b.scheme == "http" && !isUpgrade && isWhole(r) {
+		return b.roundTripDirect(r)
+	}
+
 	out := new(*r)
 	out.URL = new(*r.URL)
 	out.URL.Host = b.addr
@@ -129,11 +134,8 @@ func (b *backend) chooseAndSend(r *http.Request) (*http.Response, error) {
 		out.Body = &attemptBody{ReadCloser: r.Body}
 	}
 
-	switch {
-	case r.Header["Upgrade"] != nil:
+	if isUpgrade {
 		return b.upgrades.RoundTrip(out)
-	case b.scheme == "http" && isRepeatable(r):
-		return b.roundTripDirect(out)
 	}
 	return b.transport.RoundTrip(out)
 }

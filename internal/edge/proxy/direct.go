@@ -10,36 +10,51 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 // directConn is an HTTP/1.1 connection to a task that the request's own goroutine writes and reads. [http.Transport]
-// wakes two more goroutines for each request, which costs a third of the proxy's CPU time. Only requests that are safe
-// to repeat use it.
+// wakes two more goroutines for each request, which costs a third of the proxy's CPU time. Only requests that are whole
+// in memory use it.
 type directConn struct {
-	conn      *socket
-	limit     io.LimitedReader // of conn; N counts down from maxResponseHeaderBytes while a response's head is read
-	reader    *bufio.Reader    // of limit
-	writer    *bufio.Writer
-	idleTimer *time.Timer
+	conn       *socket
+	limit      io.LimitedReader // of c; N counts down from maxResponseHeaderBytes while a response's head is read
+	reader     *bufio.Reader    // of limit
+	idleTimer  *time.Timer
+	ackTimeout time.Duration
+
+	// These are close and tryToSend, bound once to save allocations.
+	abort func()
+	step  func(fd uintptr) bool
+
+	// These belong to the current request.
+	request   *http.Request
+	host      string
+	sent      bool
+	uploading atomic.Bool         // a part of the request is unwritten
+	client    http.ResponseWriter // if set, it is flushed before a read waits
 }
 
-// roundTripDirect sends r over an idle connection. If the task turns out to have closed that, it sends r over another.
+// roundTripDirect sends r over an idle connection. If the task turns out to have closed that, it sends r over another,
+// unless the task may have acted on it.
 func (b *backend) roundTripDirect(r *http.Request) (*http.Response, error) {
 	for c := b.takeIdle(); c != nil; c = b.takeIdle() {
 		resp, err := b.send(c, r)
+		if err == errStale {
+			continue
+		}
 
 		// A failure is not the idle connection's fault if the client has left, the task is unreachable, or a response
 		// has begun. The limit tells the last: it is full before each request, and every byte read lowers it.
-		if err == nil || r.Context().Err() != nil || b.suspect() || c.limit.N < maxResponseHeaderBytes {
+		hasBegun := err == nil || c.limit.N < maxResponseHeaderBytes
+		if hasBegun || r.Context().Err() != nil || b.suspect() || !isRepeatable(r) {
 			return resp, err
 		}
-		if err != errStale {
-			break // the task closed the idle connection just as it was used
-		}
+
+		break // the task closed the idle connection just as it was used
 	}
 
 	c, err := b.dialDirect(r.Context())
@@ -56,12 +71,11 @@ func (b *backend) dialDirect(ctx context.Context) (*directConn, error) {
 		return nil, err
 	}
 
-	s := newSocket(conn.(*net.TCPConn))
-	c := &directConn{conn: s, limit: io.LimitedReader{R: s}, writer: bufio.NewWriter(s)}
+	c := &directConn{conn: newSocket(conn.(*net.TCPConn)), ackTimeout: stallTimeout}
+	c.limit.R = c
 	c.reader = bufio.NewReader(&c.limit)
 	c.idleTimer = time.AfterFunc(math.MaxInt64, func() { b.expire(c) })
-
-	setAckTimeout(conn, unreachableTimeout) // no upload can fill the task's window here
+	c.abort, c.step = c.close, c.tryToSend
 	return c, nil
 }
 
@@ -80,10 +94,24 @@ func setAckTimeout(conn net.Conn, d time.Duration) {
 	}
 }
 
+func (c *directConn) useAckTimeout(d time.Duration) {
+	if c.ackTimeout != d {
+		c.ackTimeout = d
+		setAckTimeout(c.conn.Conn, d)
+	}
+}
+
 // send sends r over c, which it closes on an error. Otherwise the response's body owns c.
 func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
-	stop := context.AfterFunc(r.Context(), c.close)
-	resp, err := c.roundTrip(r)
+	// A request that can go to another task gives up early. Any other must outlast lost packets and a full window.
+	if isRepeatable(r) {
+		c.useAckTimeout(unreachableTimeout)
+	} else {
+		c.useAckTimeout(stallTimeout)
+	}
+
+	stop := context.AfterFunc(r.Context(), c.abort)
+	resp, err := c.roundTrip(r, cmp.Or(r.Host, b.addr))
 	if err != nil {
 		stop()
 		c.close()
@@ -93,31 +121,28 @@ func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	// The request cannot be repeated from here on, so a long response must outlast a few lost packets.
-	long := resp.ContentLength < 0 || resp.ContentLength > copyBufferBytes
-	if long {
-		setAckTimeout(c.conn.Conn, stallTimeout)
+	// No request can be repeated from here on.
+	if resp.ContentLength < 0 || resp.ContentLength > copyBufferBytes {
+		c.useAckTimeout(stallTimeout)
 	}
 
-	reusable := !resp.Close
-	resp.Body = &directBody{conn: c, body: resp.Body, release: func(complete bool) {
-		if long {
-			setAckTimeout(c.conn.Conn, unreachableTimeout)
-		}
-		if !stop() || !complete || !reusable || !b.putIdle(c) {
-			c.close()
-		}
-	}}
+	resp.Body = &directBody{
+		backend:  b,
+		conn:     c,
+		body:     resp.Body,
+		stop:     stop,
+		reusable: !resp.Close,
+	}
 	return resp, nil
 }
 
-func (c *directConn) roundTrip(r *http.Request) (*http.Response, error) {
+func (c *directConn) roundTrip(r *http.Request, host string) (*http.Response, error) {
 	c.limit.N = maxResponseHeaderBytes
-	if err := c.writeAndWait(r); err != nil {
+	if err := c.writeAndWait(r, host); err != nil {
 		return nil, err
 	}
 
-	for { // skips informational responses
+	for {
 		resp, err := http.ReadResponse(c.reader, r)
 		switch {
 		case err != nil:
@@ -127,6 +152,8 @@ func (c *directConn) roundTrip(r *http.Request) (*http.Response, error) {
 		case resp.StatusCode >= http.StatusOK:
 			c.limit.N = math.MaxInt64
 			return resp, nil
+		case resp.StatusCode >= http.StatusContinue && !isSafe(r.Method):
+			exchangeOf(r).inform(resp)
 		}
 	}
 }
@@ -137,51 +164,55 @@ var errStale = errors.New("the task closed the connection or sent data before th
 
 // writeAndWait sends r and waits until there is something to read.
 //
-// It writes inside the callback of a read. [syscall.RawConn]'s Read calls that at once, and again whenever the socket
-// has become readable, until it returns true. The first call checks that the task has neither closed the connection
-// nor sent anything, writes the request, and returns false to wait. The second finds sendErr nil and ends the wait.
-//
-// A write followed by a plain read would cost one more system call, the read that finds nothing yet. Waiting after the
-// write without that read could miss a quick response, since Read forgets earlier signals of the poller as it begins.
-func (c *directConn) writeAndWait(r *http.Request) error {
-	sendErr := errStale
-	waitErr := c.conn.raw.Read(func(fd uintptr) (done bool) {
-		if sendErr == nil || c.reader.Buffered() > 0 || !isQuiet(fd) {
-			return true
-		}
+// It writes inside the callback of a read. A write followed by a plain read would cost one more system call, the read
+// that finds nothing yet. Waiting after the write without that read could miss a quick response, since
+// [syscall.RawConn]'s Read forgets earlier signals of the poller as it begins.
+func (c *directConn) writeAndWait(r *http.Request, host string) error {
+	c.request, c.host, c.sent = r, host, false
+	err := c.conn.raw.Read(c.step)
+	c.request = nil
 
-		sendErr = writeHead(c.writer, r)
-		return sendErr != nil
-	})
-	return cmp.Or(waitErr, sendErr)
+	if err == nil && !c.sent {
+		return errStale
+	}
+	return err
 }
 
-var unfoldLines = strings.NewReplacer("\r", " ", "\n", " ")
-
-// writeHead sends a request without a body. Unlike [http.Request.Write], it neither sorts the headers nor validates
-// their names, which the servers and package labels have done.
-func writeHead(w *bufio.Writer, r *http.Request) error {
-	writeLine := func(parts ...string) {
-		for _, part := range parts {
-			_, _ = w.WriteString(unfoldLines.Replace(part)) // Flush returns the error
-		}
-		_, _ = w.WriteString("\r\n")
+// tryToSend is the callback of writeAndWait, and reports whether the wait is over. The first call checks that the task
+// has neither closed the connection nor sent anything, and writes the request. The second comes with the response.
+func (c *directConn) tryToSend(fd uintptr) (done bool) {
+	if c.sent || c.reader.Buffered() > 0 || !isQuiet(fd) {
+		return true
 	}
 
-	// HTTP/2 and 3 let a space into the query.
-	writeLine(r.Method, " ", strings.ReplaceAll(r.URL.RequestURI(), " ", "%20"), " HTTP/1.1")
-	writeLine("Host: ", cmp.Or(r.Host, r.URL.Host))
-	for name, values := range r.Header {
-		if name == "Host" || name == "Content-Length" || name == "Transfer-Encoding" {
-			continue
-		}
-		for _, value := range values {
-			writeLine(name, ": ", value)
-		}
+	buf := getMessageBuffer()
+	defer buf.release()
+
+	buf.data = appendRequest(buf.data, c.request, c.host)
+	n, err := sendNow(fd, buf.data)
+	c.sent = n > 0 || err == nil
+	if c.sent && n < len(buf.data) {
+		c.upload(slices.Clone(buf.data[n:]))
 	}
 
-	writeLine()
-	return w.Flush()
+	return err != nil
+}
+
+// upload writes what did not fit into the socket. It does not wait, because a task may respond without reading it.
+func (c *directConn) upload(rest []byte) {
+	c.uploading.Store(true)
+	go func() {
+		_, err := c.conn.Write(rest) // ends when c is closed
+		c.uploading.Store(err != nil)
+	}()
+}
+
+// Read reads from the task. Before it waits, the client gets what has come so far.
+func (c *directConn) Read(p []byte) (int, error) {
+	if c.client != nil && c.conn.isQuiet() {
+		flush(c.client)
+	}
+	return c.conn.Read(p)
 }
 
 func (c *directConn) close() {
@@ -231,15 +262,12 @@ func (b *backend) expire(c *directConn) {
 
 // directBody is a response body that releases its connection at its end.
 type directBody struct {
-	conn    *directConn
-	body    io.Reader
-	release func(complete bool)
-	err     error // set once released
-}
-
-// isPausing reports whether the next read would wait for the task.
-func (b *directBody) isPausing() bool {
-	return b.err == nil && b.body != http.NoBody && b.conn.reader.Buffered() == 0 && b.conn.conn.isQuiet()
+	backend  *backend
+	conn     *directConn
+	body     io.Reader
+	stop     func() bool // detaches conn from the request's context, and reports whether it is still open
+	reusable bool
+	err      error // set once released
 }
 
 func (b *directBody) Read(p []byte) (n int, err error) {
@@ -261,4 +289,13 @@ func (b *directBody) Close() error {
 		b.release(b.body == http.NoBody)
 	}
 	return nil
+}
+
+// release keeps the connection for another request only if both messages have passed whole.
+func (b *directBody) release(complete bool) {
+	c := b.conn
+	c.client = nil
+	if !b.stop() || !complete || !b.reusable || c.uploading.Load() || !b.backend.putIdle(c) {
+		c.close()
+	}
 }

@@ -2,18 +2,21 @@ package proxy
 
 import (
 	"io"
+	"maps"
 	"net/http"
 
 	"golang.org/x/net/http/httpguts"
 )
 
-// isSimple reports whether r can take the direct path.
+// isSimple reports whether r can take the direct path. A client that expects 100 Continue leaves it to the task whether
+// the body is sent at all.
 func isSimple(r *http.Request) bool {
-	return r.ContentLength == 0 && isSafe(r.Method) && r.Header["Upgrade"] == nil
+	isShort := r.ContentLength > 0 && r.ContentLength <= maxWholeBodyBytes && r.Header["Expect"] == nil
+	return (r.ContentLength == 0 || isShort) && isCommonMethod(r.Method) && r.Header["Upgrade"] == nil
 }
 
-// forwardSimple forwards a GET or HEAD without a body or an upgrade, as [httputil.ReverseProxy] would. Nothing refers
-// to such a request once it has its response, so neither needs to be copied.
+// forwardSimple forwards a request with at most a short body, as [httputil.ReverseProxy] would. Nothing refers to such
+// a request once it has its response, so neither needs to be copied.
 func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError errorHandler) {
 	for name, values := range r.Header {
 		if name == "Te" && httpguts.HeaderValuesContainsToken(values, "trailers") {
@@ -23,12 +26,15 @@ func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError
 		}
 	}
 
-	r.Body = nil
 	if u.spec.ReplaceHost {
 		r.Host = ""
 	}
 
-	resp, err := u.RoundTrip(r)
+	resp, err := u.sendWhole(r)
+	if err == errWrongLength {
+		respond(w, http.StatusBadRequest)
+		return
+	}
 	if err != nil {
 		onError(w, r, err)
 		return
@@ -42,9 +48,41 @@ func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError
 		panic(http.ErrAbortHandler) // or the client would take a part for the whole
 	}
 
+	if len(resp.Trailer) > 0 {
+		flush(w) // or a short body would get a length, and no trailers
+	}
 	for name, values := range resp.Trailer {
 		h[http.TrailerPrefix+name] = values
 	}
+}
+
+// sendWhole reads the body of r, and then sends r to a task. No task sees a request whose client breaks off.
+func (u *upstream) sendWhole(r *http.Request) (*http.Response, error) {
+	if r.ContentLength == 0 {
+		r.Body = nil
+		return u.RoundTrip(r)
+	}
+
+	body, err := readWholeBody(r.Body, int(r.ContentLength))
+	if err != nil {
+		return nil, err
+	}
+	defer body.release()
+
+	r.Body = body
+	return u.RoundTrip(r)
+}
+
+// inform passes an informational response on to the client, with none of the headers of the final one.
+func (x *exchange) inform(resp *http.Response) {
+	h := x.Header()
+	final := maps.Clone(h)
+	clear(h)
+	copyResponseHeader(h, resp)
+	x.WriteHeader(resp.StatusCode)
+
+	clear(h)
+	maps.Copy(h, final)
 }
 
 // isHopByHop reports whether a header describes one connection rather than the message (RFC 9110, section 7.6.1).
@@ -73,17 +111,21 @@ func copyResponseHeader(h http.Header, resp *http.Response) {
 	}
 }
 
-// copyBody copies a response's body. One of unknown length may be a stream, so it is flushed before each read.
-// Any other is flushed when the task pauses.
+// copyBody copies a response's body, and flushes it whenever the task pauses. Where a middleware hides the pauses, what
+// may be a stream is flushed before each read.
 func copyBody(w http.ResponseWriter, resp *http.Response) error {
 	buf := copyBuffers.Get()
 	defer copyBuffers.Put(buf)
 
-	stream := resp.ContentLength < 0 || isEventStream(resp)
-	direct, _ := resp.Body.(*directBody)
+	direct, seesPauses := resp.Body.(*directBody)
+	if seesPauses {
+		direct.conn.client = w
+	}
+
+	flushAlways := !seesPauses && (resp.ContentLength < 0 || isEventStream(resp))
 	for {
-		if stream || direct != nil && direct.isPausing() {
-			_ = http.NewResponseController(w).Flush() // the next write fails too
+		if flushAlways {
+			flush(w)
 		}
 
 		n, err := resp.Body.Read(buf)
@@ -99,4 +141,8 @@ func copyBody(w http.ResponseWriter, resp *http.Response) error {
 			return err
 		}
 	}
+}
+
+func flush(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).Flush() // the next write fails too
 }

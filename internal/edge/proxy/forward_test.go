@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// A DELETE takes the standard library's ReverseProxy, which a GET must match.
+// An OPTIONS takes the standard library's ReverseProxy and Transport, which the direct path must match.
 func TestSimpleRequestsAreForwardedLikeOthers(t *testing.T) {
 	const chunked = "Transfer-Encoding: chunked\n\n2\nok\n"
 	responses := []string{
@@ -26,17 +26,19 @@ func TestSimpleRequestsAreForwardedLikeOthers(t *testing.T) {
 	}
 
 	e := startEdge(t, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
 		conn, _, _ := w.(http.Hijacker).Hijack()
 		defer conn.Close()
 
-		head := fmt.Sprintf("\nConnection: close\nDate: x\nX-Got: %s %s %v\n", r.Host, r.RequestURI, r.Header)
-		text := "HTTP/1.1 " + strings.Replace(r.FormValue("r"), "\n", head, 1)
+		head := fmt.Sprintf("\nConnection: close\nDate: x\nX-Got: %s %s %v %s\n", r.Host, r.RequestURI, r.Header, body)
+		text := "HTTP/1.1 " + strings.Replace(r.URL.Query().Get("r"), "\n", head, 1)
 		io.WriteString(conn, strings.ReplaceAll(text, "\n", "\r\n"))
 	})
 
 	e.eachVersion(func(version int, c *http.Client, base string) {
-		describe := func(method, response string) string {
-			req := must(http.NewRequest(method, base+"/a%2Fb?r="+url.QueryEscape(response), nil))
+		describe := func(method, sent, response string) string {
+			target := base + "/a%2Fb?r=" + url.QueryEscape(response)
+			req := must(http.NewRequest(method, target, strings.NewReader(sent)))
 			req.Header = http.Header{"Te": {"trailers"}, "Proxy-Authorization": {"x"}, "X-Twice": {"a", "b"}}
 			resp, err := c.Do(req)
 			if err != nil {
@@ -56,9 +58,11 @@ func TestSimpleRequestsAreForwardedLikeOthers(t *testing.T) {
 		}
 
 		for i, response := range responses {
-			got, want := describe(http.MethodGet, response), describe(http.MethodDelete, response)
-			if truncated := i >= len(responses)-2; got != want || truncated != (got == "failed") {
-				t.Errorf("HTTP/%d, %q:\n got %s\nwant %s", version, response, got, want)
+			for method, sent := range map[string]string{"GET": "", "DELETE": "", "POST": "payload"} {
+				got, want := describe(method, sent, response), describe(http.MethodOptions, sent, response)
+				if truncated := i >= len(responses)-2; got != want || truncated != (got == "failed") {
+					t.Errorf("%s over HTTP/%d, %q:\n got %s\nwant %s", method, version, response, got, want)
+				}
 			}
 		}
 	})
@@ -85,22 +89,43 @@ func TestADownloadLargerThanTheSocketsBuffers(t *testing.T) {
 	}
 }
 
-func FuzzWriteHead(f *testing.F) {
-	f.Add("/a b?c HTTP/1.0", "x\r\n\r\nGET /second HTTP/1.0")
-	f.Fuzz(func(t *testing.T, target, value string) {
-		u, err := url.ParseRequestURI(target)
-		if err != nil || !cleanPath(u) {
-			return
-		}
+func TestAShortResponseInChunksIsSentInOnePiece(t *testing.T) {
+	e := startEdge(t, func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := w.(http.Hijacker).Hijack()
+		defer conn.Close()
 
-		var out strings.Builder
-		h := http.Header{"X": {value}, "Host": {"b"}, "Content-Length": {"1"}, "Transfer-Encoding": {"chunked"}}
-		writeHead(bufio.NewWriter(&out), &http.Request{Method: http.MethodGet, URL: u, Header: h})
-
-		head := out.String()
-		line, _, _ := strings.Cut(head, "\r")
-		if strings.Count(line, " ") != 2 || strings.Count(head, "\r") != 4 || strings.Count(head, "\n") != 4 {
-			t.Errorf("%q", head)
-		}
+		io.WriteString(conn, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\no\r\n1\r\nk\r\n0\r\n\r\n")
 	})
+	e.expect("GET /", "Content-Length: 2\n", "\n\nok")
+}
+
+func TestWhatATaskHasSentArrivesWhereverItPauses(t *testing.T) {
+	const chunked = "Transfer-Encoding: chunked\r\n\r\n2\r\na\n\r\n"
+	e := startEdge(t, func(w http.ResponseWriter, r *http.Request) {
+		conn, _, _ := w.(http.Hijacker).Hijack()
+		defer conn.Close()
+
+		io.WriteString(conn, "HTTP/1.1 200 OK\r\n"+r.FormValue("r"))
+		io.Copy(io.Discard, conn)
+	})
+
+	for _, part := range []string{chunked, chunked + "5", "\r\na\n", "Content-Length: 9\r\n\r\na\n"} {
+		resp := must(http.Post("http://"+e.plain+"?r="+url.QueryEscape(part), "", nil))
+		if line, err := bufio.NewReader(resp.Body).ReadString('\n'); line != "a\n" {
+			t.Errorf("%q: got %q, %v, want a line", part, line, err)
+		}
+		resp.Body.Close()
+	}
+}
+
+func TestInformationalResponsesToAPostArePassedOn(t *testing.T) {
+	e := startEdge(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Step", "1")
+		w.WriteHeader(http.StatusProcessing)
+		w.Header().Del("X-Step")
+	})
+
+	first, final, _ := strings.Cut(e.expect("POST /"), "\n\n")
+	checkText(t, "the first response", first, "102 Processing", "X-Step: 1")
+	checkText(t, "the final response", final, "200 OK", "!X-Step")
 }

@@ -89,6 +89,13 @@ func (t *transfer) try(fd uintptr) bool {
 	return true
 }
 
+// sendNow writes as much of p as the socket takes without waiting.
+func sendNow(fd uintptr, p []byte) (int, error) {
+	t := transfer{trap: unix.SYS_SENDTO, flags: unix.MSG_NOSIGNAL, buf: p}
+	t.try(fd)
+	return t.done, t.err
+}
+
 // isQuiet reports whether a socket is open and has nothing to read.
 func isQuiet(fd uintptr) bool {
 	probe := transfer{trap: unix.SYS_RECVFROM, flags: unix.MSG_PEEK, buf: make([]byte, 1)}

@@ -1,0 +1,118 @@
+package proxy
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// maxWholeBodyBytes is the largest body that is read whole, so that its request can take the direct path.
+const maxWholeBodyBytes = 64 << 10
+
+var errWrongLength = errors.New("the request's body does not have the announced length")
+
+// messageBuffer is reusable memory for a request or its body.
+type messageBuffer struct{ data []byte }
+
+var messageBuffers = sync.Pool{New: func() any { return new(messageBuffer) }}
+
+func getMessageBuffer() *messageBuffer { return messageBuffers.Get().(*messageBuffer) }
+
+func (b *messageBuffer) release() {
+	b.data = b.data[:0]
+	messageBuffers.Put(b)
+}
+
+// wholeBody is a request's body in memory. Only [appendRequest] uses its data, on the request's goroutine.
+type wholeBody struct {
+	io.ReadCloser // the client's, at its end
+	*messageBuffer
+}
+
+// readWholeBody reads a body up to its end, which must come after exactly size bytes. The caller must release it.
+func readWholeBody(body io.ReadCloser, size int) (*wholeBody, error) {
+	buf := getMessageBuffer()
+	buf.data = slices.Grow(buf.data, size+1) // one more byte would show a surplus
+
+	for len(buf.data) <= size {
+		n, err := body.Read(buf.data[len(buf.data) : size+1])
+		buf.data = buf.data[:len(buf.data)+n]
+		if err == io.EOF && len(buf.data) == size {
+			return &wholeBody{body, buf}, nil
+		}
+		if err != nil {
+			break
+		}
+	}
+
+	buf.release()
+	return nil, errWrongLength
+}
+
+// isWhole reports whether [appendRequest] can write r. It names the methods, since HTTP/2 lets any text be one.
+func isWhole(r *http.Request) bool {
+	_, inMemory := r.Body.(*wholeBody)
+	return (r.Body == nil || inMemory) && isCommonMethod(r.Method)
+}
+
+func isCommonMethod(method string) bool {
+	return isSafe(method) || expectsBody(method) || method == http.MethodDelete
+}
+
+func expectsBody(method string) bool {
+	return method == http.MethodPost || method == http.MethodPut || method == http.MethodPatch
+}
+
+// appendRequest appends r as HTTP/1.1. Its framing comes from the bytes of the body alone, never from a header. Unlike
+// [http.Request.Write], it neither sorts the headers nor validates their names, which the servers and package labels
+// have done.
+func appendRequest(b []byte, r *http.Request, host string) []byte {
+	b = append(b, r.Method...)
+	b = append(b, ' ')
+	b = appendUnfolded(b, strings.ReplaceAll(r.URL.RequestURI(), " ", "%20")) // HTTP/2 and 3 let a space into the query
+	b = append(b, " HTTP/1.1\r\n"...)
+
+	b = appendField(b, "Host", host)
+	for name, values := range r.Header {
+		if name == "Host" || name == "Content-Length" || name == "Transfer-Encoding" {
+			continue
+		}
+		for _, value := range values {
+			b = appendField(b, name, value)
+		}
+	}
+
+	var body []byte
+	if whole, ok := r.Body.(*wholeBody); ok {
+		body = whole.data
+	}
+	if len(body) > 0 || expectsBody(r.Method) {
+		b = append(b, "Content-Length: "...)
+		b = strconv.AppendInt(b, int64(len(body)), 10)
+		b = append(b, "\r\n"...)
+	}
+
+	b = append(b, "\r\n"...)
+	return append(b, body...)
+}
+
+func appendField(b []byte, name, value string) []byte {
+	b = appendUnfolded(b, name)
+	b = append(b, ": "...)
+	b = appendUnfolded(b, value)
+	return append(b, "\r\n"...)
+}
+
+var unfoldLines = strings.NewReplacer("\r", " ", "\n", " ")
+
+// appendUnfolded appends text with spaces for its line breaks.
+func appendUnfolded(b []byte, text string) []byte {
+	if strings.IndexByte(text, '\r') >= 0 || strings.IndexByte(text, '\n') >= 0 {
+		text = unfoldLines.Replace(text)
+	}
+	return append(b, text...)
+}
