@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -18,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
@@ -34,7 +36,7 @@ const (
 func (c *Cli) wrapServiceChange(change *cobra.Command) {
 	run := change.RunE
 	change.RunE = func(cmd *cobra.Command, args []string) error {
-		api := &serviceClient{APIClient: c.Cli.Client(), cli: c.Cli}
+		api := &serviceClient{APIClient: c.Cli.Client(), cli: c.Cli, flags: cmd.Flags()}
 		out := c.Cli.Out()
 		c.api = api
 		c.out = streams.NewOut(noticeFilter{out})
@@ -43,10 +45,16 @@ func (c *Cli) wrapServiceChange(change *cobra.Command) {
 		interrupts := make(chan os.Signal, 1)
 		signal.Notify(interrupts, os.Interrupt)
 		err := run(cmd, args)
+		converged := api.changed
+		if api.ownsWait {
+			var waitErr error
+			converged, waitErr = c.awaitChanges(cmd.Context(), cmd.Flags(), api)
+			err = errors.Join(err, waitErr)
+		}
 		signal.Stop(interrupts) // waits for a signal that is being delivered
 
 		if err == nil && len(interrupts) == 0 {
-			c.warnOfOutcome(cmd, api.changed)
+			c.warnOfOutcome(cmd, converged)
 		}
 
 		requested := 1
@@ -80,8 +88,12 @@ func (f noticeFilter) Write(b []byte) (int, error) {
 type serviceClient struct {
 	client.APIClient
 	cli      command.Cli
+	flags    *pflag.FlagSet
 	changed  []string // service IDs
 	activity string   // of the service that was inspected last, if it is held
+
+	withCanaries []string // of changed
+	ownsWait     bool     // see takeOverWait
 }
 
 func (c *serviceClient) ServiceCreate(
@@ -115,6 +127,10 @@ func (c *serviceClient) ServiceUpdate(
 	updated, err := c.APIClient.ServiceUpdate(ctx, id, o)
 	if err == nil {
 		c.changed = append(c.changed, id)
+	}
+	if err == nil && cluster.WantsCanaries(&o.Spec) && o.Rollback == "" {
+		c.withCanaries = append(c.withCanaries, id)
+		c.takeOverWait()
 	}
 	return updated, err
 }

@@ -7,6 +7,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // labelFlags lists the flags of `create` and `update` that are shorthand for a service label. The daemon sees only
@@ -42,6 +44,13 @@ var labelFlags = []struct {
 		`Keep tasks with their volumes' data, or use any node ("follow", "any")`},
 	{"rebalance", labelRebalance, "string",
 		`Move tasks when nodes join or return ("auto", "manual") (default "manual")`},
+
+	{"update-canary", cluster.LabelCanary, "uint",
+		"Number of extra tasks that try an update before any other gets it"},
+	{"update-canary-share", cluster.LabelCanaryShare, "percent",
+		"Share of the edge's requests for the canaries, up to 50% (default their share of the tasks)"},
+	{"update-promote", cluster.LabelCanaryPromote, "duration",
+		`How long canaries must do well, or "manual" (default "5m")`},
 
 	{"autoscale-min", labelAutoscale + "min", "uint",
 		"Minimum number of replicas when autoscaling (default 1)"},

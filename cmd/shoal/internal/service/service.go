@@ -25,6 +25,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 				newAutoscaleCommand(cli),
 				newExplainCommand(cli),
 				newRebalanceCommand(cli),
+				newPromoteCommand(cli),
 			)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -26,7 +27,7 @@ type board struct {
 	addresses *addressBook
 
 	rows    map[string]*progress.Step // by service name
-	printed map[string]bool           // by service name, and by a step's task
+	printed map[string]bool           // by service name, by a step's task, and for a promotion
 	copying *progress.Step
 }
 
@@ -49,7 +50,14 @@ func titleOf(name string, all []swarm.Service) string {
 }
 
 // show updates the lines of a service that w has just seen.
-func (b *board) show(ctx context.Context, w *watch, s swarm.Service, steps shoalapi.Steps, converged bool) {
+func (b *board) show(
+	ctx context.Context,
+	w *watch,
+	s swarm.Service,
+	steps shoalapi.Steps,
+	trial *canary.Trial,
+	converged bool,
+) {
 	name := s.Spec.Name
 	if b == nil || b.printed[name] {
 		return
@@ -61,6 +69,11 @@ func (b *board) show(ctx context.Context, w *watch, s swarm.Service, steps shoal
 			b.printed[step.Task] = true
 			b.printer.Printf("%spre_start %s: %s", title, step.Command, progress.Seconds(step.Ended.Sub(step.Started)))
 		}
+	}
+
+	if key := name + " promoted"; trial.Promotion() != "" && !b.printed[key] {
+		b.printed[key] = true
+		b.printer.Printf("%s", progress.Wrap(title+trial.Promotion(), "    "))
 	}
 
 	tasks := w.tasks[s.ID]
@@ -81,6 +94,8 @@ func (b *board) show(ctx context.Context, w *watch, s swarm.Service, steps shoal
 	case lastStep(steps).Failure != "": // the explanation of the failure has it
 	case steps.Held:
 		b.rows[name].Status("%s", describeHold(steps))
+	case trial.IsOpen():
+		b.rows[name].Status("%s", trial.Status())
 	default:
 		b.rows[name].Status("%s", describeProgress(&s, tasks))
 	}

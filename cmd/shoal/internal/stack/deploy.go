@@ -237,7 +237,11 @@ func (d *deployment) awaitRollout(ctx context.Context) error {
 		return err
 	}
 
-	if d.isShort {
+	switch {
+	case !d.isShort:
+	case r.printAwaitingPromotion(d.progress):
+		d.progress.Printf("Revision %d waits for promotion.", d.revision)
+	default:
 		d.printOutcome("is live after " + progress.Seconds(time.Since(d.started)) + ".")
 	}
 	return nil

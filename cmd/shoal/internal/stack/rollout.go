@@ -15,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -38,17 +39,21 @@ type rollout struct {
 	board  *board                   // nil to show no progress
 
 	watch       *watch
+	deadline    *deadline
+	trials      map[string]*canary.Trial // by service name
 	pending     map[string]pendingService
 	steps       map[string]shoalapi.Steps // by service name; only the steps of this rollout
 	seenRunning map[string]bool           // by a step's task
 	silentSince time.Time                 // zero while the daemon answers
 }
 
-// await returns nil once all services have converged and their images are safe from the loss of a node.
-func (r *rollout) await(ctx context.Context, timeout time.Duration) error {
-	ctx, cancel := withTimeout(ctx, timeout)
-	defer cancel()
+// await returns nil once all services have converged or wait for a user to promote canaries, and their images are safe
+// from the loss of a node.
+func (r *rollout) await(parent context.Context, timeout time.Duration) error {
+	ctx, limit := newDeadline(parent, timeout)
+	defer limit.stop()
 
+	r.deadline, r.trials = limit, map[string]*canary.Trial{}
 	r.watch = newWatch(ctx, r.cli.Client(), r.stack)
 	r.steps, r.seenRunning = map[string]shoalapi.Steps{}, map[string]bool{}
 	err := poll(ctx, pollInterval, func() (bool, error) { return r.checkServices(ctx) })
@@ -58,9 +63,12 @@ func (r *rollout) await(ctx context.Context, timeout time.Duration) error {
 	r.board.close()
 
 	switch {
+	case err == nil && r.board == nil:
+		r.printAwaitingPromotion(progress.New(r.cli.Err(), r.cli.Err()))
+		return nil
 	case err == nil, errors.Is(err, errInputsChanged):
 		return err
-	case errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(parent.Err(), context.Canceled):
 		fmt.Fprintln(r.cli.Err(), "Interrupted: the swarm has all changes, and goes on rolling them out.")
 		return err
 	case !r.silentSince.IsZero():
@@ -69,7 +77,7 @@ func (r *rollout) await(ctx context.Context, timeout time.Duration) error {
 			"To follow it, deploy again, or: shoal stack ps %[1]s", r.stack, err)
 	}
 
-	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 	defer cancel()
 
 	return r.explain(ctx, err)
@@ -84,6 +92,9 @@ func (r *rollout) checkServices(ctx context.Context) (done bool, err error) {
 	if err := r.readSteps(ctx); err != nil {
 		return false, r.bearSilence(ctx, err)
 	}
+	if err := r.readTrials(ctx); err != nil {
+		return false, r.bearSilence(ctx, err)
+	}
 
 	r.pending, r.silentSince = pending, time.Time{}
 	for _, s := range r.watch.services {
@@ -94,8 +105,16 @@ func (r *rollout) checkServices(ctx context.Context) (done bool, err error) {
 		}
 
 		// After a failure, the look omits services that are still on their way.
-		converged := !isPending && !steps.Held && (failure == nil || !isUpdating(&s))
-		r.board.show(ctx, r.watch, s, steps, converged)
+		trial := r.trials[s.Spec.Name]
+		converged := !isPending && !steps.Held && !trial.IsOpen() && (failure == nil || !isUpdating(&s))
+		r.board.show(ctx, r.watch, s, steps, trial, converged)
+
+		switch {
+		case r.waitsForUser(s.Spec.Name, len(r.steps)):
+			delete(pending, s.Spec.Name)
+		case trial.IsOpen():
+			pending[s.Spec.Name] = pendingService{Service: s}
+		}
 	}
 
 	return len(pending) == 0, failure
@@ -254,6 +273,7 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 			delete(others, name) // it is on its way
 		}
 	}
+	r.explainTrials(stderr, others)
 	explainPending(ctx, stderr, api, others)
 
 	advice := r.advise(ctx, stuck)

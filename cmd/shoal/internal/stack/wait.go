@@ -54,8 +54,10 @@ func timeoutOf(flags *pflag.FlagSet) time.Duration {
 
 // withTimeout returns a context that expires with a cause for people.
 func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s", timeout))
+	return context.WithTimeoutCause(ctx, timeout, timeoutError(timeout))
 }
+
+func timeoutError(timeout time.Duration) error { return fmt.Errorf("timed out after %s", timeout) }
 
 // explainPending prints the task errors and last log lines of services that have not converged. It skips whatever it
 // cannot read, because the caller is already reporting an error.

@@ -1,0 +1,220 @@
+// Package canary shows how the canaries of an update are doing, for the commands that wait for one.
+package canary
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/timespec"
+)
+
+const (
+	pollInterval = 250 * time.Millisecond
+	// maxSilence is how long [Follow] goes on without an answer. That covers an election, and a daemon's restart.
+	maxSilence = 30 * time.Second
+	// defaultMonitor is the time for which a task must stay up, unless the service says otherwise.
+	defaultMonitor = 5 * time.Second
+)
+
+// Trial is a client's view of one service's canaries. Its zero value has seen none.
+type Trial struct {
+	// Progress is nil unless an update with canaries is under way.
+	Progress *cluster.CanaryProgress
+
+	allRunSince time.Time // zero while a canary is missing
+	monitor     time.Duration
+}
+
+// Refresh asks the leader about the service, if that can have canaries.
+func (t *Trial) Refresh(ctx context.Context, cli command.Cli, s *swarm.Service) error {
+	var p *cluster.CanaryProgress
+	if cluster.WantsCanaries(&s.Spec) {
+		path := shoalapi.PathServiceCanary.For(s.ID)
+		_, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &p)
+		if err != nil && !daemon.LacksRoute(err) { // an older daemon has no canaries
+			return err
+		}
+	}
+
+	t.Progress, t.monitor = p, defaultMonitor
+	if c := s.Spec.UpdateConfig; c != nil && c.Monitor > 0 {
+		t.monitor = c.Monitor
+	}
+
+	if !t.IsOpen() || p.Running < p.Tasks {
+		t.allRunSince = time.Time{}
+	} else if t.allRunSince.IsZero() {
+		t.allRunSince = time.Now()
+	}
+	return nil
+}
+
+// IsOpen reports whether the trial has begun, and has no outcome yet.
+func (t *Trial) IsOpen() bool {
+	return t.Progress != nil && !t.Progress.StartedAt.IsZero() && t.Progress.Promotion == ""
+}
+
+// WaitsForUser reports whether only a user promotes the canaries, and these have stayed up for the monitor period.
+func (t *Trial) WaitsForUser() bool {
+	return t.IsOpen() && t.Progress.PromoteAfter == 0 && t.Progress.Standing.Failure == "" &&
+		!t.allRunSince.IsZero() && time.Since(t.allRunSince) >= t.monitor
+}
+
+// Promotion returns how the canaries were promoted, or "".
+func (t *Trial) Promotion() string {
+	if t.Progress == nil {
+		return ""
+	}
+	return t.Progress.Promotion
+}
+
+// Status describes an open trial in a part of a line.
+func (t *Trial) Status() string {
+	p := t.Progress
+	s := p.Standing
+	if p.Running < p.Tasks {
+		return Activity(p.Message)
+	}
+
+	clock := "canary"
+	if p.PromoteAfter > 0 {
+		watched := min(s.Watched, p.PromoteAfter).Truncate(time.Second)
+		clock += " " + timespec.Format(watched) + "/" + timespec.Format(p.PromoteAfter)
+	}
+
+	switch {
+	case s.Why != "":
+		return clock + " waits: " + s.Why
+	case s.NoEdge:
+		return clock + ", judged by its health"
+	case s.Canary.Requests == 0:
+		return clock + ", no requests yet"
+	}
+	return fmt.Sprintf("%s, %d of %d failed (old: %d of %d)",
+		clock, s.Canary.Errors, s.Canary.Requests, s.Old.Errors, s.Old.Requests)
+}
+
+// Activity returns the message of an update in progress without its prefix.
+func Activity(message string) string { return strings.TrimPrefix(message, "update in progress: ") }
+
+// Advice tells how to end the trial of the named service, in lines without a last newline.
+func Advice(name string) string {
+	return fmt.Sprintf("  To go on:   shoal service promote %s\n  To go back: shoal service rollback %[1]s", name)
+}
+
+// Waiting says that the trial's canaries wait for a user.
+func (t *Trial) Waiting() string {
+	if n := t.Progress.Tasks; n != 1 {
+		return fmt.Sprintf("%d canaries wait for promotion", n)
+	}
+	return "1 canary waits for promotion"
+}
+
+// RollbackError returns an error with the reason if the service's latest update was rolled back.
+func RollbackError(s *swarm.Service) error {
+	u := s.UpdateStatus
+	if u == nil || !strings.HasPrefix(string(u.State), "rollback_") {
+		return nil
+	}
+
+	_, reason, _ := strings.Cut(u.Message, ": ")
+	if reason == "" {
+		reason = u.Message
+	}
+	return errors.New(progress.Wrap("rolled back: "+reason, "  "))
+}
+
+// Follow shows the trial of a service that was just updated, until the update goes on without it, or waits for a user.
+// It returns an error if the update is rolled back.
+func Follow(ctx context.Context, cli command.Cli, printer *progress.Printer, id string) (goesOn bool, err error) {
+	f := follower{cli: cli, printer: printer}
+	defer func() {
+		if f.row != nil {
+			f.row.End("")
+		}
+	}()
+
+	for answeredAt := time.Now(); ; {
+		s, err := f.look(ctx, id)
+		switch {
+		case err == nil:
+			if done, err := f.show(s); done {
+				return !f.trial.WaitsForUser(), err
+			}
+			answeredAt = time.Now()
+		case time.Since(answeredAt) >= maxSilence, isFinal(err):
+			return false, err
+		}
+
+		select {
+		case <-time.After(pollInterval):
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+}
+
+func isFinal(err error) bool {
+	return errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err)
+}
+
+type follower struct {
+	cli     command.Cli
+	printer *progress.Printer
+	trial   Trial
+	row     *progress.Step // nil until there is something to show
+}
+
+// look returns the service, and refreshes the trial. If that has ended, the service is read again for the outcome.
+func (f *follower) look(ctx context.Context, id string) (*swarm.Service, error) {
+	found, err := f.cli.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+	if err == nil {
+		err = f.trial.Refresh(ctx, f.cli, &found.Service)
+	}
+	if err == nil && f.trial.Progress == nil {
+		found, err = f.cli.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+	}
+	return &found.Service, err
+}
+
+// show prints what the last look has seen, and reports whether there is nothing more to follow.
+func (f *follower) show(s *swarm.Service) (done bool, err error) {
+	t := &f.trial
+	isPaused := s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStatePaused
+	isIdle := s.Spec.Mode.Replicated == nil || s.Spec.Mode.Replicated.Replicas == nil ||
+		*s.Spec.Mode.Replicated.Replicas == 0
+
+	switch {
+	case t.Progress == nil, isPaused, isIdle:
+		return true, RollbackError(s)
+	case t.Promotion() != "":
+		f.printer.Printf("%s", progress.Wrap(t.Promotion(), "  "))
+		return true, nil
+	case t.WaitsForUser():
+		f.printer.Printf("%s.\n%s", t.Waiting(), Advice(s.Spec.Name))
+		return true, nil
+	}
+
+	if f.row == nil {
+		f.row = f.printer.StartQuietly(s.Spec.Name)
+	}
+	if t.IsOpen() {
+		f.row.Status("%s", t.Status())
+	} else {
+		f.row.Status("%s", Activity(t.Progress.Message))
+	}
+	return false, nil
+}
