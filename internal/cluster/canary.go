@@ -74,19 +74,6 @@ func (s *Service) OnTrial() bool { return s.AwaitsPromotion() && !s.Canary.Start
 // IsCanary reports whether the task is an extra one, with which an update tries its template.
 func (t *Task) IsCanary() bool { return t.Canary }
 
-// Promoted returns a copy of a service that awaits promotion, in which the template goes to all slots. how begins with
-// "promoted".
-func (s *Service) Promoted(how string) *Service {
-	c := ShallowCopy(s)
-	c.Canary = new(*s.Canary)
-	c.Canary.Promotion = how
-	if s.Held == nil && s.UpdateStatus != nil {
-		c.UpdateStatus = new(*s.UpdateStatus)
-		c.UpdateStatus.Message = "update in progress: " + how
-	}
-	return c
-}
-
 // SameTasks reports whether a task of one spec is up to date for the other.
 func SameTasks(a, b *swarm.ServiceSpec) bool {
 	accessA, _ := ParseAccess(a.Labels) // validated with the spec

@@ -27,7 +27,7 @@ type Explanation struct {
 	Image []string `json:",omitempty"`
 	// RolledBack lists the digests of that tag that no check takes again.
 	RolledBack []string `json:",omitempty"`
-	// Canary is set while an update with canaries is under way.
+	// Canary is set while an update with canaries is under way. Only the leader fills in its Standing.
 	Canary *CanaryProgress `json:",omitempty"`
 }
 

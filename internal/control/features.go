@@ -15,6 +15,10 @@ import (
 // requireTemplateLevel must precede the write of a service. It keeps new settings of its tasks from the managers that
 // do not know them. A template that such a manager has stored asks for nothing while it stays. old may be nil.
 func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
+	if err := requireCanaryLevel(tx, s, old); err != nil {
+		return err
+	}
+
 	feature := cluster.FindLevel4Feature(&s.Spec.TaskTemplate)
 	if feature == "" || old != nil && sameTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate) {
 		return nil

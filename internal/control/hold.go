@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -24,11 +25,15 @@ func AsRollback(ctx context.Context) context.Context {
 	return context.WithValue(ctx, rollbackKey{}, true)
 }
 
-// holdTemplate keeps the service's new template from its tasks, if it has steps or its dependencies are not ready for
-// it. old is nil for a new service. Hooks have raised the swarm's level; a hold for dependencies alone waits for that.
+// holdTemplate keeps the service's new template from its tasks, if it has steps or canaries, or its dependencies are
+// not ready for it. old is nil for a new service. Hooks and canaries have raised the swarm's level; a hold for
+// dependencies alone waits for that.
 func holdTemplate(ctx context.Context, tx *store.Tx, s, old *cluster.Service, now time.Time) {
 	if ctx.Value(rollbackKey{}) != nil {
 		hold.OnRollback(s, old)
+		if old != nil {
+			service.OnRollback(s, old)
+		}
 		return
 	}
 	if !tx.HasLevel(cluster.Level4) && !tx.MayTakeLevel(cluster.Level4) {
@@ -36,6 +41,9 @@ func holdTemplate(ctx context.Context, tx *store.Tx, s, old *cluster.Service, no
 	}
 
 	hold.OnUpdate(tx.Snapshot, s, old, now)
+	if old != nil {
+		service.OnUpdate(tx.Snapshot, s, old, now)
+	}
 	if s.Held != nil {
 		tx.TakeLevel(cluster.Level4)
 	}

@@ -61,6 +61,7 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 		web.TaskTemplate.ContainerSpec.Labels[row[1]] = ""
 	}
 	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelSide) // a task's
+	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelCanaryTask)
 
 	c, _ := newControl(t, nil)
 	created, err := c.CreateService(t.Context(), web, "", false)

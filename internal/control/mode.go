@@ -24,7 +24,7 @@ func ModeName(m swarm.ServiceMode) string {
 }
 
 // ServiceStatus counts a service's tasks as Docker does, except that tasks on down nodes do not count as running. For
-// a job it counts only the current run.
+// a job it counts only the current run. Canaries are no replicas, and do not count.
 func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
 	st := &swarm.ServiceStatus{}
 	m := s.Spec.Mode
@@ -53,11 +53,7 @@ func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatu
 			st.DesiredTasks++
 		}
 
-		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() {
-			continue
-		}
-
-		if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok && n.Status.State != swarm.NodeStateDown {
+		if isRunning(snap, t) && !t.IsCanary() {
 			st.RunningTasks++
 		}
 	}
@@ -66,11 +62,21 @@ func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatu
 	return st
 }
 
+// isRunning reports whether the task runs, is meant to, and is not on a node that is down.
+func isRunning(snap *store.Snapshot, t *cluster.Task) bool {
+	if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() {
+		return false
+	}
+
+	n, ok := store.Get[*cluster.Node](snap, t.NodeID)
+	return ok && n.Status.State != swarm.NodeStateDown
+}
+
 // showFinalStatus synthesizes an UpdateStatus for a job whose run finished with failures, and for a service with
 // exited tasks that will not be restarted. Docker reports nothing in these cases, so its client waits forever for the
 // service to converge. With this status the client exits, with an error if tasks failed.
 func showFinalStatus(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
-	if s.Held != nil {
+	if s.KeepsPrevious() {
 		return
 	}
 

@@ -71,7 +71,7 @@ func (c *Control) FollowTag(ctx context.Context, s *cluster.Service, digest stri
 func isUpdating(s *cluster.Service) bool {
 	u := s.UpdateStatus
 	isOver := u == nil || u.State == swarm.UpdateStateCompleted || u.State == swarm.UpdateStateRollbackCompleted
-	return !isOver || s.Held != nil
+	return !isOver || s.KeepsPrevious()
 }
 
 // NoteTagFailure implements [tagcheck.Tags].

@@ -102,10 +102,11 @@ func candidateTasks(snap *store.Snapshot, services, nodes map[string]bool) (task
 	return tasks
 }
 
-// isUpToDate reports whether a task matches its service's current spec.
+// isUpToDate reports whether a task matches its service's current spec. A canary does not: Docker's client would take
+// it for a replica, and report the update as converged.
 func isUpToDate(snap *store.Snapshot, t *cluster.Task) bool {
 	s, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-	return ok && t.MatchesService(s)
+	return ok && !t.IsCanary() && t.MatchesService(s)
 }
 
 // resolveIDs returns the IDs of the records that refs name. As in Docker, each must exist.

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -232,8 +233,8 @@ func transferName(tx *store.Tx, kind cluster.Kind, name, newID, versionedName, o
 }
 
 // updateReferences calls rewrite on each service's container spec, stores the services for which it returns true and
-// returns their IDs. It does not rerun jobs; they pick up the change on their next run. Nor does it run steps: a held
-// service stays as it is, with both its templates rewritten.
+// returns their IDs. It does not rerun jobs; they pick up the change on their next run. Nor does it run steps or
+// canaries: a service that is held or awaits promotion stays so, with both its templates rewritten.
 func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []string {
 	var ids []string
 	for old := range store.List[*cluster.Service](tx.Snapshot) {
@@ -248,7 +249,8 @@ func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []s
 			continue
 		}
 
-		if s.Held == nil {
+		service.OnRotation(s)
+		if !s.KeepsPrevious() {
 			s.PreviousSpec = &old.Clone().(*cluster.Service).Spec
 			s.UpdateStatus = nil // the planner starts the update
 		}

@@ -18,7 +18,7 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 	return slices.Concat(edgeWarnings(view, snap, s), labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old == nil), homes.Warnings(snap, s), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(snap, s), olderNodeWarnings(snap, s, old), readingWarnings(s, old),
-		tagWarnings(s))
+		tagWarnings(s), canaryWarnings(snap, s, old))
 }
 
 // riskWarnings tells what the service's update order and a change of its replicas mean for its data.

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -32,8 +33,15 @@ func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanati
 		return nil, errdefs.ErrNotFound.WithMessage("service " + ref + " not found")
 	}
 
+	e := placement.Explain(snap, svc, m.Store().Now())
+	if svc.Canary != nil {
+		if e.Canary, err = n.CanaryProgress(ctx, svc.ID); err != nil {
+			return nil, err
+		}
+	}
+
 	_, stack := svc.Subject()
-	return new(visible.To(ctx).Explanation(stack, placement.Explain(snap, svc, m.Store().Now()))), nil
+	return new(visible.To(ctx).Explanation(stack, e)), nil
 }
 
 // Rebalance requests that a service's tasks be spread evenly again.
@@ -56,4 +64,24 @@ func (n *localNode) Autoscale(ctx context.Context, ref string) (*shoalapi.Servic
 	}
 
 	return out, nil
+}
+
+// CanaryProgress returns how far a service's update with canaries is. Only the leader can add the counts and the time.
+func (n *localNode) CanaryProgress(ctx context.Context, ref string) (*cluster.CanaryProgress, error) {
+	found, err := n.control.Service(ctx, ref, false)
+	if err != nil {
+		return nil, err
+	}
+
+	progress, err := n.control.CanaryProgress(ctx, found.ID)
+	m := n.manager()
+	if progress == nil || m == nil {
+		return progress, err
+	}
+
+	svc, ok := store.Get[*cluster.Service](m.Store().Snapshot(), found.ID)
+	if observer, scores := any(m).(service.CanaryObserver); ok && scores && svc.OnTrial() {
+		progress.Standing = observer.CanaryStanding(svc)
+	}
+	return progress, nil
 }

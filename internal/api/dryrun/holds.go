@@ -7,6 +7,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -42,4 +43,32 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 			"at once, set shoal.data.overlap=true under deploy.labels")
 	}
 	return notes
+}
+
+// describeCanaries returns which canaries an update would start or remove.
+func describeCanaries(before, after *store.Snapshot, id string) []string {
+	old, existed := store.Get[*cluster.Service](before, id)
+	svc, exists := store.Get[*cluster.Service](after, id)
+	switch {
+	case !existed || !exists:
+		return nil
+	case old.OnTrial() && svc.Canary == nil:
+		return []string{"Its canaries would be removed."}
+	case svc.OnTrial():
+		return []string{"Its canaries would go on, and other new tasks get the previous version."}
+	case !svc.AwaitsPromotion():
+		return nil
+	}
+
+	settings, _ := cluster.CanariesOf(&svc.Spec) // validated with the spec
+	canaries := "1 canary"
+	if settings.Tasks > 1 {
+		canaries = fmt.Sprintf("%d canaries", settings.Tasks)
+	}
+
+	until := "until 'shoal service promote'"
+	if settings.PromoteAfter > 0 {
+		until = "for " + timespec.Format(settings.PromoteAfter)
+	}
+	return []string{fmt.Sprintf("%s would run first, %s.", canaries, until)}
 }

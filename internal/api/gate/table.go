@@ -43,6 +43,7 @@ func openRoutes() []route {
 		viewer("GET", shoalapi.PathServiceSteps),
 		viewer("GET", shoalapi.PathServiceExplain),
 		viewer("GET", shoalapi.PathServiceAutoscale),
+		viewer("GET", shoalapi.PathServiceCanary),
 		viewer("GET", shoalapi.PathServiceSchedule),
 		viewer("GET", shoalapi.PathSchedules),
 		operator("POST", "/services/create").with(specHeaders...),
@@ -50,6 +51,7 @@ func openRoutes() []route {
 		operator("DELETE", "/services/{id}"),
 		operator("POST", shoalapi.PathServiceRun),
 		operator("POST", shoalapi.PathServiceRebalance),
+		operator("POST", shoalapi.PathServicePromote),
 
 		operator("GET", shoalapi.PathImages),
 		operator("POST", shoalapi.PathImages),

@@ -131,6 +131,8 @@ type Control interface {
 	RemoveService(ctx context.Context, id string) error
 	// ServiceSteps returns what stands between a service's template and its tasks.
 	ServiceSteps(ctx context.Context, id string) (*shoalapi.Steps, error)
+	// PromoteService returns without waiting for the rollout.
+	PromoteService(ctx context.Context, id string) error
 
 	// Tasks takes the filters id, name, service, node, label, desired-state, runtime.
 	Tasks(ctx context.Context, filters map[string][]string) ([]swarm.Task, error)

@@ -18,6 +18,8 @@ type Scheduler interface {
 	// Autoscale returns the service's autoscaling status. On the leader it includes the current recommendation. It
 	// returns InvalidArgument if the service is scaled manually.
 	Autoscale(ctx context.Context, service string) (*shoalapi.ServiceScale, error)
+	// CanaryProgress returns nil for a service that has no update with canaries. Only the leader has their Standing.
+	CanaryProgress(ctx context.Context, service string) (*cluster.CanaryProgress, error)
 }
 
 func (a *api) schedulerRoutes() []route {
@@ -26,6 +28,7 @@ func (a *api) schedulerRoutes() []route {
 		get(shoalapi.PathServiceExplain, with(a.explainService)),
 		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader().previewable(),
 		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)).onLeader(),
+		get(shoalapi.PathServiceCanary, with(a.inspectCanaries)).onLeader(),
 	}
 }
 

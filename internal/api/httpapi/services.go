@@ -20,6 +20,7 @@ func (a *api) serviceRoutes() []route {
 		post("/services/{id}/update", a.withControl(a.updateService)).onLeader().previewable(),
 		get("/services/{id}/logs", a.serviceLogs).noTimeout(),
 		get(shoalapi.PathServiceSteps, a.withControl(a.inspectSteps)).previewable(),
+		post(shoalapi.PathServicePromote, a.withControl(a.promoteService)).onLeader().previewable(),
 	}
 }
 

@@ -135,6 +135,8 @@ func serviceAction(old, s *cluster.Service, fields []string) string {
 	switch changed := strings.Join(fields, " "); {
 	case rollingBack && !reflect.DeepEqual(old.UpdateStatus, s.UpdateStatus):
 		return "roll back"
+	case changed == "" && old.AwaitsPromotion() && s.Canary != nil && !s.AwaitsPromotion():
+		return "promote"
 	case changed == "Replicas", changed == "Scale":
 		return "scale"
 	case changed == "ForceUpdate":
@@ -173,7 +175,7 @@ func replicasOf(s *cluster.Service) uint64 {
 func changedFields(name string, a, b reflect.Value) (fields []string) {
 	a, b = valueOrZero(a), valueOrZero(b)
 	switch name {
-	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "Tag", "InvitedUntil":
+	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "Tag", "Canary", "InvitedUntil":
 		return nil
 	case "", "Service", "Node", "Swarm", "ClusterInfo", "Secret", "Config", "Spec", "Annotations", "TaskTemplate",
 		"ContainerSpec", "Mode", "Replicated":

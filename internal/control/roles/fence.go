@@ -165,15 +165,25 @@ func (f fence) checkService(old, spec *swarm.ServiceSpec) error {
 	return f.checkAdditions(cmp.Or(old, &swarm.ServiceSpec{}), spec)
 }
 
-// checkHeld keeps a service outside the fence while a hold keeps such a spec in force. A rotation rewrites that spec,
-// and a failed step rolls back to it.
+// checkHeld keeps a service outside the fence while a hold or canaries keep such a spec as the previous one. A rotation
+// rewrites that spec, new tasks get it, and a failure rolls back to it. Nor may an operator promote such a template.
 func (f fence) checkHeld(e store.Event) error {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
-	if old == nil || old.Held == nil || old.PreviousSpec == nil {
+	if old == nil || old.PreviousSpec == nil {
 		return nil
 	}
-	if s != nil && sameButForScale(old.Spec, s.Spec) && sameEncoding(old.PreviousSpec, s.PreviousSpec) {
+
+	if s != nil && old.AwaitsPromotion() && !s.AwaitsPromotion() {
+		if err := f.checkConfined(&old.Spec); err != nil {
+			return err
+		}
+	}
+
+	keepsSame := s != nil && sameEncoding(old.PreviousSpec, s.PreviousSpec)
+	switch {
+	case keepsSame && s.AwaitsPromotion() && !old.KeepsPrevious(): // it comes into force again
+	case old.Held == nil && old.Canary == nil, keepsSame && sameButForScale(old.Spec, s.Spec):
 		return nil
 	}
 

@@ -82,7 +82,13 @@ var publicFields = map[string]string{
 	"cluster.ScaleDecision": "At From To Reason",
 	"shoalapi.FileVersion":  "ID Name Version Current Retired Meta Services",
 
-	"cluster.Explanation":  "ServiceID ServiceName Rebalancing RebalanceNote Waiting Failures Data Image RolledBack",
+	"cluster.CanaryProgress": "Canary Standing Running PromoteAfter Message",
+	"cluster.Canary":         "StartedAt Tasks Share Promotion",
+	"verdict.Standing":       "Canary Old SlowAbove Failure Watched Stopped Why NoEdge",
+	"verdict.Side":           "Requests Errors Timed Slow",
+
+	"cluster.Explanation": "ServiceID ServiceName Rebalancing RebalanceNote Waiting Failures Data Image RolledBack " +
+		"Canary",
 	"cluster.WaitingTasks": "Reason Tasks",
 	"cluster.TaskFailures": "NodeID Hostname State Err ExitCode Count Last LastTask",
 

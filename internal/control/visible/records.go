@@ -10,7 +10,9 @@ import (
 )
 
 // publicLabels lists the labels that a viewer gets.
-var publicLabels = []string{cluster.LabelStack, cluster.LabelRevision, cluster.LabelSide, roles.LabelShared}
+var publicLabels = []string{
+	cluster.LabelStack, cluster.LabelRevision, cluster.LabelSide, cluster.LabelCanaryTask, roles.LabelShared,
+}
 
 // Labels returns the labels that the person gets of a record in the stack. A filter must match no others.
 func (v View) Labels(stack string, labels map[string]string) map[string]string {

@@ -132,7 +132,9 @@ func (w *World) listSlots(s *cluster.Service) (slots []slot) {
 	}
 
 	tasks := slices.Collect(w.snap.TasksByService(s.ID))
-	tasks = slices.DeleteFunc(tasks, func(t *cluster.Task) bool { return t.DesiredState == swarm.TaskStateRemove })
+	tasks = slices.DeleteFunc(tasks, func(t *cluster.Task) bool {
+		return t.DesiredState == swarm.TaskStateRemove || t.IsCanary()
+	})
 	slices.SortFunc(tasks, func(a, b *cluster.Task) int {
 		return cmp.Or(bySlot(a, b), newestFirst(a, b))
 	})

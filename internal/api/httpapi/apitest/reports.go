@@ -113,6 +113,11 @@ func (s *Swarm) Rebalance(ctx context.Context, ref string) error {
 	return s.Control.RebalanceService(ctx, ref)
 }
 
+// CanaryProgress implements [httpapi.Scheduler].
+func (s *Swarm) CanaryProgress(ctx context.Context, ref string) (*cluster.CanaryProgress, error) {
+	return s.Control.CanaryProgress(ctx, ref)
+}
+
 // Explain returns a fixed explanation: one task on node1, some pending, some failed, and node2 out of memory. A
 // rebalance ends once it has been reported.
 func (s *Swarm) Explain(ctx context.Context, ref string) (*cluster.Explanation, error) {

@@ -95,7 +95,7 @@ func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string
 	satisfied, all := map[string]bool{}, map[string]bool{}
 	for t := range snap.TasksByService(s.ID) {
 		counts := !onlyCurrent && s.JobStatus == nil || isCurrent(s, t)
-		if !counts && s.JobStatus != nil {
+		if !counts && s.JobStatus != nil || t.IsCanary() {
 			continue
 		}
 

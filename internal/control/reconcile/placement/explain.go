@@ -116,15 +116,16 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 	return e
 }
 
-// explainHold returns the tasks that keep their earlier template because the service is held, if it is.
+// explainHold returns the tasks that keep their earlier template because the service is held or awaits
+// promotion, if it does.
 func explainHold(snap *store.Snapshot, svc *cluster.Service) []cluster.WaitingTasks {
-	if svc.Held == nil || svc.UpdateStatus == nil {
+	if !svc.KeepsPrevious() || svc.UpdateStatus == nil {
 		return nil
 	}
 
 	held := cluster.WaitingTasks{Reason: svc.UpdateStatus.Message, Tasks: []string{}}
 	for t := range snap.TasksByService(svc.ID) {
-		if t.WantsToRun() {
+		if t.WantsToRun() && !t.IsCanary() {
 			held.Tasks = append(held.Tasks, t.ID)
 		}
 	}

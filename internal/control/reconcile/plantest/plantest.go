@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/verdict"
 )
 
 // Swarm holds a store and the other inputs of a planner, which tests set directly. It implements
@@ -27,7 +28,9 @@ type Swarm struct {
 	AppliedVersions map[string]uint64        // applied network version, by node ID
 	TaskUsage       map[string]cluster.Usage // resource usage, by task ID
 	LeasesRefused   time.Duration            // for how long, by any move
-	ids             int
+	// Standings holds how canaries do, by the start of their trial.
+	Standings map[time.Time]verdict.Standing
+	ids       int
 }
 
 // New returns an empty swarm.
@@ -39,6 +42,7 @@ func New(t testing.TB) *Swarm {
 		Heard:           map[string]time.Time{},
 		AppliedVersions: map[string]uint64{},
 		TaskUsage:       map[string]cluster.Usage{},
+		Standings:       map[time.Time]verdict.Standing{},
 	}
 	s.LeaderStart = s.Now.Add(-time.Hour)
 	store.NewLocal(s.Store)
@@ -71,6 +75,11 @@ func (s *Swarm) Usage(id string) (cluster.Usage, bool) {
 
 // RefusedFor implements [reconcile.LeaseObserver].
 func (s *Swarm) RefusedFor(string) time.Duration { return s.LeasesRefused }
+
+// CanaryStanding implements the optional interface of package service.
+func (s *Swarm) CanaryStanding(svc *cluster.Service) verdict.Standing {
+	return s.Standings[svc.Canary.StartedAt]
+}
 
 // Env returns the environment to pass to a planner.
 func (s *Swarm) Env() reconcile.Env {

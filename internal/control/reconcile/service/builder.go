@@ -15,8 +15,10 @@ import (
 type planBuilder struct {
 	snap *store.Snapshot
 	env  reconcile.Env
-	svc  *cluster.Service // as it is in force, so a copy that must not be stored while it is held
 	plan reconcile.Plan
+	// stored is the service's record. svc is the service as it is in force for its replicas: a copy that must not be
+	// stored while it is held or awaits promotion.
+	stored, svc *cluster.Service
 	// usesMesh is set if the service's tasks need an address on the routing mesh.
 	usesMesh bool
 	// retiring maps each slot in which a task from an earlier run of the job may still be running to the deadline for
@@ -38,6 +40,7 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 	return &planBuilder{
 		snap:         snap,
 		env:          env,
+		stored:       svc,
 		svc:          inForce,
 		usesMesh:     snap.NeedsMesh(svc),
 		writingSteps: findWritingSteps(snap, svc),
@@ -70,22 +73,24 @@ func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
 	return store.PutSpec(c)
 }
 
-// newTask returns a task built from the service's current spec. It does not add it to the plan.
-func (b *planBuilder) newTask(id slotID) *cluster.Task {
+// newTask returns a task built from the spec in force. It does not add it to the plan.
+func (b *planBuilder) newTask(id slotID) *cluster.Task { return b.newTaskOf(b.svc, id) }
+
+func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	t := &cluster.Task{
-		ServiceName: b.svc.Spec.Name,
-		SpecVersion: b.svc.Version.Index,
+		ServiceName: svc.Spec.Name,
+		SpecVersion: svc.Version.Index,
 		Global:      id.node != "",
 	}
 	t.ID = b.env.NewID()
-	t.Labels = b.svc.Spec.Labels
-	t.Spec = b.svc.Spec.TaskTemplate
-	t.HostPorts = cluster.HostPorts(b.svc.Spec.EndpointSpec)
-	t.Access = cluster.AccessOf(b.svc)
-	t.ServiceID = b.svc.ID
+	t.Labels = svc.Spec.Labels
+	t.Spec = svc.Spec.TaskTemplate
+	t.HostPorts = cluster.HostPorts(svc.Spec.EndpointSpec)
+	t.Access = cluster.AccessOf(svc)
+	t.ServiceID = svc.ID
 	t.Slot, t.NodeID = id.number, id.node
 	t.DesiredState = b.targetState()
-	if job := b.svc.JobStatus; job != nil {
+	if job := svc.JobStatus; job != nil {
 		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
 	}
 

@@ -20,19 +20,20 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 		}
 	}
 
+	active, canaries := splitCanaries(active)
+	var surplus []*slot
 	if uint64(len(active)) > replicas {
 		sorted := active // by number
 		if !homes.KeepsLowestSlots(b.snap, b.svc) {
 			sorted = sortForScaleDown(active)
 		}
 
-		for _, s := range sorted[replicas:] {
+		active, surplus = sorted[:replicas], sorted[replicas:]
+		for _, s := range surplus {
 			for _, t := range s.tasks {
 				b.removeTask(t, "scaled down")
 			}
 		}
-
-		active = sorted[:replicas]
 	}
 
 	rolling, ok := b.checkRollout(active)
@@ -46,20 +47,35 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 		b.reconcileSlot(s, rolling)
 	}
 
+	for _, s := range canaries {
+		taken[s.number] = true
+	}
+
 	missing := b.allowedNewSlots(replicas - uint64(len(active)))
 	if rolling {
 		b.advanceRollout(active, missing)
 	}
 
-	// Scale up into the lowest unused slot numbers.
+	// Scale up into the lowest unused slot numbers. Canaries get the next ones.
 	n := 0
-	for range missing {
+	nextVacant := func() *slot {
 		n++
 		for taken[n] {
 			n++
 		}
+		return b.vacantSlot(slotID{number: n}, removing)
+	}
 
-		b.fillSlot(b.vacantSlot(slotID{number: n}, removing))
+	for range missing {
+		b.fillSlot(nextVacant())
+	}
+
+	for _, s := range surplus {
+		taken[s.number] = true // it is not among those being removed before this plan has committed
+	}
+	for range b.reconcileCanaries(canaries, active) {
+		s := nextVacant()
+		b.fillSlotWith(s, b.newCanary(s.slotID))
 	}
 }
 

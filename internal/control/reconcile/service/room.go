@@ -18,10 +18,8 @@ func (b *planBuilder) makeRoom(active []*slot) {
 	var waiting []*slot
 	roomExpected := false
 	for _, s := range active {
-		status := s.current.Status
-		refused := status.State == swarm.TaskStatePending && status.Err != ""
 		switch {
-		case refused && hasOverlap(s) && !b.isOutdated(s.current):
+		case isRefused(s.current) && hasOverlap(s) && !b.isOutdated(s.current):
 			waiting = append(waiting, s)
 		case !s.current.Global && s.current.NodeID != "" && (hasOverlap(s) || b.hasStoppingTask(s)):
 			roomExpected = true

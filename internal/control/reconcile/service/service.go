@@ -6,9 +6,9 @@
 // a new leader continues where the old one stopped.
 //
 // The planner writes the desired state of tasks, the claims of slots while their service exists, and the service's
-// UpdateStatus. It changes a service's Spec only for an automatic rollback. Choosing nodes and addresses is left to
-// packages placement and address. It never deletes a task either: it sets the desired state to remove, and package
-// reap deletes it.
+// UpdateStatus and Canary. It changes a service's Spec only for an automatic rollback. Choosing nodes and addresses is
+// left to packages placement and address. It never deletes a task either: it sets the desired state to remove, and
+// package reap deletes it.
 //
 // # Terms
 //
@@ -25,6 +25,8 @@
 //   - An eviction replaces a task whose node can no longer host it. A relocation replaces a healthy task to even out
 //     the spread across nodes.
 //   - A held service ([cluster.Hold]) has no outdated task and no rollout. Its new tasks get the template in force.
+//   - A canary is an extra task with a new template, in a slot of its own ([cluster.Canary]). Until the promotion, the
+//     other slots are planned like those of a held service.
 //   - A side task has no slot and is never replaced. Package hold creates those of steps.
 //   - A run is one execution of a job (Docker's JobIteration).
 //
@@ -32,8 +34,8 @@
 //
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
-// (replace.go) on them. update.go paces rollouts; writers.go keeps two tasks of a slot off one volume; relocate.go,
-// room.go, side.go and takeback.go cover special cases.
+// (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
+// slot off one volume; relocate.go, room.go, side.go and takeback.go cover special cases.
 package service
 
 import (
@@ -134,6 +136,7 @@ func serviceChanged(old, svc *cluster.Service) bool {
 		!reflect.DeepEqual(old.UpdateStatus, svc.UpdateStatus) ||
 		!reflect.DeepEqual(old.JobStatus, svc.JobStatus) ||
 		!reflect.DeepEqual(old.Held, svc.Held) ||
+		!reflect.DeepEqual(old.Canary, svc.Canary) ||
 		old.Replicas() != svc.Replicas()
 }
 

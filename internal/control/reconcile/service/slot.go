@@ -152,8 +152,9 @@ func (b *planBuilder) vacantSlot(id slotID, removing map[slotID]*slot) *slot {
 }
 
 // fillSlot creates a task in a vacant slot.
-func (b *planBuilder) fillSlot(s *slot) {
-	t := b.newTask(s.slotID)
+func (b *planBuilder) fillSlot(s *slot) { b.fillSlotWith(s, b.newTask(s.slotID)) }
+
+func (b *planBuilder) fillSlotWith(s *slot, t *cluster.Task) {
 	if b.hasStoppingTask(s) {
 		b.deferStart(t)
 	}

@@ -47,6 +47,9 @@ func (b *planBuilder) takeBackSlot(s *slot, n *cluster.Node) {
 	if hasOverlap(s) {
 		return // a stand-in is serving
 	}
+	if s.current.IsCanary() {
+		return // its trial may have begun again
+	}
 
 	if b.isIdleJob() || b.svc.Spec.Mode.ReplicatedJob != nil && !s.current.WantsToRun() {
 		return // the run, or the slot, already counts as over

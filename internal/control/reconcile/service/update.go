@@ -56,9 +56,9 @@ func (b *planBuilder) isRollback() bool {
 // isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
 // [cluster.Access] differ, or it predates the service's first published port or route and so has no address on the
 // routing mesh. Changes to the replica count or to other labels do not make a task outdated, and nothing does
-// while the service is held.
+// while the service is held or awaits promotion.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
-	if b.svc.Held != nil {
+	if b.svc.KeepsPrevious() {
 		return false
 	}
 
@@ -77,15 +77,11 @@ func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	status := b.svc.UpdateStatus
 	switch {
-	case b.svc.Held != nil: // the status is package hold's
+	case b.svc.KeepsPrevious(): // the status is that of package hold, or of the canaries
 		return false, true
 	case status == nil, status.State == swarm.UpdateStateCompleted, status.State == swarm.UpdateStateRollbackCompleted:
 		if b.needsRollout(active) {
-			b.setUpdateStatus("the template has changed", swarm.UpdateStatus{
-				State:     swarm.UpdateStateUpdating,
-				Message:   "update in progress",
-				StartedAt: &b.env.Now,
-			})
+			b.setUpdateStatus("the template has changed", *updatingStatus("", b.env.Now))
 		}
 
 		return false, true // replace tasks in the next plan, once StartedAt is stored
@@ -142,6 +138,9 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 func (b *planBuilder) setUpdateStatus(reason string, status swarm.UpdateStatus) {
 	svc := b.svc.Clone().(*cluster.Service)
 	svc.UpdateStatus = &status
+	if status.State != swarm.UpdateStateUpdating {
+		svc.Canary = nil // the rollout has ended
+	}
 	b.addGroup(reason, store.PutState(svc))
 }
 
@@ -313,9 +312,12 @@ func (b *planBuilder) completeRollout() {
 		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
 	}
 
-	// A rollback after a failed step has nothing to replace, and is over before any client has read its reason.
+	// A rollback after a failed step or canary has nothing to replace, and is over before any client has read its reason.
 	if reason, ok := strings.CutPrefix(b.svc.UpdateStatus.Message, "update rolled back: "); ok {
 		status.Message += ": " + reason
+	}
+	if canary := b.svc.Canary; canary != nil {
+		status.Message += ": " + canary.Promotion
 	}
 
 	b.setUpdateStatus("all tasks are up to date", status)

@@ -1,0 +1,107 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// requireCanaryLevel must precede the write of a service. An older manager would replace all its tasks at once. A label
+// that such a manager has stored asks for nothing until an update changes the tasks. old may be nil.
+func requireCanaryLevel(tx *store.Tx, s, old *cluster.Service) error {
+	if !cluster.WantsCanaries(&s.Spec) || hasUpdateState(s, swarm.UpdateStateRollbackStarted) {
+		return nil
+	}
+
+	if old != nil && cluster.WantsCanaries(&old.Spec) {
+		spec := s.Spec
+		spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, spec.TaskTemplate)
+		if cluster.SameTasks(&old.Spec, &spec) {
+			return nil
+		}
+	}
+	return tx.RequireLevel(cluster.Level4, "the label "+cluster.LabelCanary)
+}
+
+// canaryWarnings tells why an update of a service that had or has canaries goes on without them. old may be nil.
+func canaryWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
+	switch {
+	case old == nil || s.Canary != nil || hasUpdateState(s, swarm.UpdateStateRollbackStarted):
+	case old.AwaitsPromotion() && !cluster.WantsCanaries(&s.Spec) && !s.IsReverted():
+		return []string{fmt.Sprintf("service %s has no more canaries, so all its tasks are updated", s.Spec.Name)}
+	case cluster.WantsCanaries(&s.Spec) && !cluster.SameTasks(&s.Spec, &old.Spec) && !service.HasRun(snap, old):
+		return []string{fmt.Sprintf("no task of %s has run that canaries could be compared with, so it is updated "+
+			"without them", s.Spec.Name)}
+	}
+	return nil
+}
+
+func hasUpdateState(s *cluster.Service, state swarm.UpdateState) bool {
+	return s.UpdateStatus != nil && s.UpdateStatus.State == state
+}
+
+// PromoteService lets the update of a service go on from its canaries to all its tasks. If the service is held, that
+// happens when the hold ends. A second promotion changes nothing.
+func (c *Control) PromoteService(ctx context.Context, ref string) error {
+	m, err := c.activeManager()
+	if err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		s, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
+		if err != nil {
+			return err
+		}
+
+		switch {
+		case s.AwaitsPromotion():
+			tx.Write(store.PutState(service.Promote(s, "promoted by hand", m.Store.Now())))
+		case s.Canary != nil:
+		case s.UpdateStatus != nil && (cluster.WantsCanaries(&s.Spec) || s.PreviousSpec == nil):
+			return refusal("service %s has no canaries to promote: %s", s.Spec.Name, s.UpdateStatus.Message)
+		default:
+			return refusal("service %s has no canaries to promote: they start with an update that has "+
+				"--update-canary, or the label %s", s.Spec.Name, cluster.LabelCanary)
+		}
+		return nil
+	})
+}
+
+// CanaryProgress returns how far the service's update with canaries is, or nil if it has none. The Standing is
+// zero, since it is in no record.
+func (c *Control) CanaryProgress(ctx context.Context, ref string) (*cluster.CanaryProgress, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	s, err := findVisible(ctx, snap, "service", ref, serviceName)
+	if err != nil || s.Canary == nil {
+		return nil, err
+	}
+
+	view := visible.To(ctx)
+	_, stack := s.Subject()
+	progress := cluster.CanaryProgress{
+		Canary:  *s.Canary,
+		Message: view.Message(stack, cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{}).Message),
+	}
+	if settings, _ := cluster.CanariesOf(&s.Spec); settings != nil { // validated with the spec
+		progress.PromoteAfter = settings.PromoteAfter
+	}
+
+	for t := range snap.TasksByService(s.ID) {
+		if t.IsCanary() && isRunning(snap, t) && t.MatchesService(s) {
+			progress.Running++
+		}
+	}
+	return new(visible.Public(view, progress)), nil
+}
