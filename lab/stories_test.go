@@ -283,7 +283,7 @@ func (s story) getAlert() {
 	s.Press("Alerts", "Add a rule")
 	s.Fill("Name", s.name)
 	s.Fill("Named", "shop_worker")
-	s.Type("\tBelow\ttasks=3")
+	s.Type("\tTasks\tBelow\t3")
 	s.Fill("Fires after", "0")
 	s.Press("Save", "Add a receiver")
 

@@ -49,6 +49,7 @@ func allActions() map[string]action {
 		"run":      {roles.Operate, findService, runJob, previewed},
 		"image":    {roles.Deploy, findService, changeImage, previewed},
 		"rollback": {roles.Deploy, findService, rollBackService, previewed},
+		"promote":  {roles.Deploy, findService, promoteCanaries, direct},
 
 		"deploy":         {roles.Deploy, findStack, deployStack, previewed},
 		"rollback-stack": {roles.Deploy, findStack, rollBackStack, previewed},

@@ -106,7 +106,7 @@ func TestRolesOfActions(t *testing.T) {
 		"scale": "shop_api", "restart": "shop_api", "run": "shop_api", "image": "shop_api", "rollback": "shop_api",
 		"rotate-secret": "shop_api", "rotate-config": "shop_api",
 		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
-		"sync-stack": "shop",
+		"sync-stack": "shop", "promote": "shop_api",
 	}
 	operators := []string{"operator", "operator:shop", "operator:sh*"}
 	others := []string{"admin", "viewer", "viewer:shop", "operator:bank", "viewer,operator:bank", ""}

@@ -56,6 +56,18 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return r.Task(arg)
 	case "node":
 		return r.Node(arg)
+	case "requests":
+		return s.fetchRequests(ctx, r, arg)
+	case "canary":
+		return s.fetchCanary(ctx, r, arg)
+	case "sites":
+		return r.Sites(), nil
+	case "volumes":
+		return r.Volumes(), nil
+	case "progress":
+		return s.buildProgress(ctx, r, arg == "sizes"), nil
+	case "images":
+		return r.Images(ctx)
 	case "join":
 		return r.Join()
 	case "activity":

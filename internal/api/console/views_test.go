@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/logquery"
@@ -85,9 +86,17 @@ func TestStatesAndProblems(t *testing.T) {
 			func(f *fixture) { f.restartTask("shop_api-1") },
 			"restarting; shop_api keeps restarting: shop_api.1 failed on node1: exit 3",
 		},
+		"minutes after the crashes": {func(f *fixture) {
+			f.restartTask("shop_api-1")
+			f.ahead = 9 * time.Minute
+		}, "restarting; shop_api keeps restarting: shop_api.1 failed on node1: exit 3"},
+		"after the update that mends them": {func(f *fixture) {
+			f.restartTask("shop_api-1")
+			edit(f, "shop_api-1-next", func(t *cluster.Task) { t.Attempt = 0 })
+		}, "ok"},
 		"long after the crashes": {func(f *fixture) {
 			f.restartTask("shop_api-1")
-			f.ahead = time.Minute
+			f.ahead = 11 * time.Minute
 		}, "ok"},
 		"paused": {func(f *fixture) {
 			edit(f, f.service("shop_api").ID, func(s *cluster.Service) {
@@ -175,6 +184,13 @@ func TestReadsKeepToRoles(t *testing.T) {
 	revision.Labels["shoal.stack.revision"] = "1"
 	must(f.control.CreateConfig(f.as("admin"), revision))
 
+	f.addData("shop")
+	f.addData("bank")
+	f.write(store.Create(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "offsite"}}))
+	f.stub(shoalapi.PathVolumeProgress, `[{"ID": "shop-volume"}, {"ID": "bank-volume"}]`)
+	f.stub("GET "+string(shoalapi.PathServiceCanary), `{"Running": 7}`)
+	f.stub(shoalapi.PathRequests, `{"Seconds": 60}`)
+
 	f.stubs.HandleFunc("/shoal/v1/metrics", func(w http.ResponseWriter, r *http.Request) {
 		var res usage.Result
 		if bank := (usage.Subject{Stack: "bank"}); visible.To(r.Context()).SeesUsage(bank) { // as a manager does
@@ -205,6 +221,19 @@ func TestReadsKeepToRoles(t *testing.T) {
 		{"views/activity", "bank", "viewer:bank", "operator:shop"},
 		{"views/activity/bank", "anna", "viewer:bank", "operator:shop"},
 		{"views/alerts", "bank", "viewer:bank", "operator:shop"},
+		{"views/sites", "bank", "viewer:bank", "operator:shop"},
+		{"views/sites", "Host(", "operator:bank", "viewer"},
+		{"views/sites", "node1", "admin", "operator"},
+		{"views/volumes", "bank", "viewer:bank", "operator:shop"},
+		{"views/volumes", "hunter2", "admin", "operator"},
+		{"views/volumes", "offsite", "admin", "operator"},
+		{"views/progress/sizes", "bank", "viewer:bank", "operator:shop"},
+		{"views/progress/moves", "bank", "viewer:bank", "operator:shop"},
+		{"views/images", "bank", "operator:bank", "viewer,operator:shop"},
+		{"views/images", "Images", "operator:shop", "viewer"},
+		{"views/images", "node1", "admin", "operator"},
+		{"views/requests/bank_api", "60", "viewer:bank", "operator:shop"},
+		{"views/canary/bank_api", `"Running":7`, "viewer:bank", "operator:shop"},
 		{"metrics", "bank", "viewer:bank", "operator:shop"},
 		{"logs", "bank", "viewer:bank", "operator:shop"},
 	} {

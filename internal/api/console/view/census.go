@@ -15,14 +15,14 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
 const (
 	// startTime is how long a task may take to start before that counts as a problem. It leaves time to pull an image.
 	startTime = 2 * time.Minute
-	// A slot keeps restarting if a restarted task has ended within shortLife, until the next outlives it by proofTime.
-	shortLife = 10 * time.Minute
-	proofTime = 30 * time.Second
+	// minRestarts is how many recent failures of one slot make a service "restarting".
+	minRestarts = 2
 )
 
 // census holds the rows of all services and nodes, by ID. It takes a pass over all tasks, which all readers share.
@@ -38,8 +38,7 @@ type census struct {
 
 type serviceSummary struct {
 	wire.ServiceRow
-	trouble    trouble
-	restarting trouble // of a slot whose task runs for the moment
+	trouble trouble
 }
 
 // trouble explains why a service lacks a task. It is zero while tasks are merely starting.
@@ -48,8 +47,9 @@ type trouble struct {
 	since time.Time
 }
 
-// slot holds the tasks that determine a slot's state. Either may be nil.
+// slot holds a slot's tasks, and the two that determine its state. Either may be nil.
 type slot struct {
+	tasks   []*cluster.Task
 	current *cluster.Task
 	ended   *cluster.Task // the latest
 }
@@ -115,19 +115,16 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		Load:    s.census.loadOf(svc.ID),
 	}}
 
-	completed := 0
-	for _, sl := range s.slotsOf(svc) {
+	completed, slots := 0, s.slotsOf(svc)
+	for _, sl := range slots {
 		s.census.countOnNode(sl)
 		if sl.current == nil && sl.ended != nil && sl.ended.Status.State == swarm.TaskStateComplete {
 			completed++
 		} else if sum.trouble.why == "" {
 			sum.trouble = s.troubleOf(sl)
 		}
-
-		if s.keepsRestarting(sl) {
-			sum.restarting = trouble{s.describeEnd(sl.ended), sl.ended.EndedAt}
-		}
 	}
+	sum.Restarts = s.findRestarts(slots)
 
 	if unmet := svc.UnmetDependencies(); len(unmet) > 0 && s.Now.Sub(svc.UpdatedAt) > startTime {
 		sum.trouble = trouble{"it waits for service " + unmet[0].Service, svc.UpdatedAt}
@@ -199,7 +196,9 @@ func (s *Swarm) slotsOf(svc *cluster.Service) (slots []*slot) {
 			slots = append(slots, byClaim[claim])
 		}
 
-		switch sl := byClaim[claim]; {
+		sl := byClaim[claim]
+		sl.tasks = append(sl.tasks, t)
+		switch {
 		case isCurrent(t) && (sl.current == nil || isRunning(t)):
 			sl.current = t
 		case t.Ended() && (sl.ended == nil || t.CreatedAt.After(sl.ended.CreatedAt)):
@@ -252,15 +251,24 @@ func (s *Swarm) troubleOf(sl *slot) trouble {
 	return trouble{}
 }
 
-// keepsRestarting reports whether a slot's task runs, but its predecessors give no reason to trust it.
-func (s *Swarm) keepsRestarting(sl *slot) bool {
-	last := sl.ended
-	if !isRunning(sl.current) || last == nil || last.Attempt == 0 || sl.current.Attempt <= last.Attempt {
-		return false
+// findRestarts describes the slot that has failed most often of late, or returns nil if none keeps failing.
+func (s *Swarm) findRestarts(slots []*slot) *wire.Restarts {
+	var worst alertrules.Failures
+	for _, sl := range slots {
+		if f := alertrules.CountFailures(sl.tasks, s.Now); f.Count > worst.Count {
+			worst = f
+		}
+	}
+	if worst.Count < minRestarts {
+		return nil
 	}
 
-	life := last.EndedAt.Sub(last.CreatedAt)
-	return life < shortLife && s.Now.Sub(sl.current.CreatedAt) < life+proofTime
+	return &wire.Restarts{
+		Count:   worst.Count,
+		AtLeast: worst.AtLeast,
+		Error:   s.describeEnd(worst.Last),
+		At:      worst.Last.EndedAt,
+	}
 }
 
 // taskName names a global service's task after its node's name rather than its ID.
@@ -287,10 +295,12 @@ func serviceState(svc *cluster.Service, sum *serviceSummary, completed int) stri
 		return "down"
 	case short && sum.trouble.why != "":
 		return "short"
-	case sum.restarting.why != "":
+	case sum.Restarts != nil:
 		return "restarting"
 	case updateIs(svc, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 		return "update paused"
+	case svc.OnTrial():
+		return "canary"
 	case updateIs(svc, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted):
 		return "updating"
 	case short:
@@ -313,7 +323,7 @@ func (s *Swarm) jobState(svc *cluster.Service, sum *serviceSummary) string {
 		return "update paused"
 	case svc.RunWaits():
 		return "updating"
-	case active > 0 && sum.restarting.why != "":
+	case active > 0 && sum.Restarts != nil:
 		return "restarting"
 	case active > 0 && sum.Running == 0 && sum.trouble.why != "":
 		return "stuck"

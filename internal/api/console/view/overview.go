@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -167,6 +168,14 @@ func newProblem(a *cluster.AlertInfo) wire.Problem {
 		p.Kind, p.Name = "service", a.Subject.Name
 	case cluster.KindNode:
 		p.Kind, p.Name = "node", a.Subject.ID
+	case cluster.KindVolume:
+		p.Kind, p.Name = "volumes", a.Subject.Name
+	case cluster.KindCertificate:
+		p.Kind, p.Name = "sites", strings.TrimPrefix(a.Subject.Name, "*")
+	case cluster.KindOwnCertificate:
+		p.Kind = "sites"
+	case cluster.KindImage:
+		p.Kind, p.Name = "images", a.Subject.Name
 	}
 	return p
 }
@@ -220,7 +229,7 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, text.Count(sum.Desired, "task"))
 		case sum.State == "restarting":
 			a.Rule, a.What = "service-short", sum.Name+" keeps restarting"
-			a.Why, a.Since = sum.restarting.why, sum.restarting.since
+			a.Why, a.Since = sum.Restarts.Error, sum.Restarts.At
 		case sum.State == "stuck":
 			a.Rule, a.What = "service-short", "the run of "+sum.Name+" makes no progress"
 		case sum.State == "failed":

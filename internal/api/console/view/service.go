@@ -32,6 +32,8 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 		UpdatedAt:  svc.UpdatedAt,
 		Deploys:    r.deployTimes(svc),
 		Can:        r.Allowed(stackOf(svc), serviceActions(svc)...),
+		Routed:     r.Records.Edge() != nil && svc.WantsEdge(),
+		Trial:      describeTrial(svc),
 	}
 	out.CPULimit, out.MemoryLimit = limitsOf(&svc.Spec.TaskTemplate)
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool {
@@ -43,6 +45,19 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 
 	out.Settings = r.listSettings(svc)
 	return out, nil
+}
+
+func describeTrial(svc *cluster.Service) *wire.Trial {
+	if !svc.OnTrial() {
+		return nil
+	}
+
+	return &wire.Trial{
+		StartedAt: svc.Canary.StartedAt,
+		Tasks:     svc.Canary.Tasks,
+		Share:     svc.Canary.Share,
+		Image:     imageOf(&svc.Spec.TaskTemplate),
+	}
 }
 
 // serviceActions returns the actions that make sense for a service.
@@ -57,6 +72,9 @@ func serviceActions(svc *cluster.Service) []string {
 	}
 	if svc.PreviousSpec != nil || svc.Held != nil {
 		actions = append(actions, "rollback")
+	}
+	if svc.OnTrial() {
+		actions = append(actions, "promote")
 	}
 	return append(actions, "restart")
 }

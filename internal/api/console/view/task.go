@@ -48,6 +48,7 @@ func (r Reader) Task(id string) (*wire.Task, error) {
 
 func (s *Swarm) newTaskRow(t *cluster.Task) wire.TaskRow {
 	row := wire.TaskRow{
+		Canary:  t.IsCanary(),
 		ID:      t.ID,
 		Name:    s.taskName(t),
 		Service: t.ServiceName,

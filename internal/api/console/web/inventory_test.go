@@ -3,6 +3,7 @@ package web_test
 import (
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -34,7 +35,7 @@ secrets:
 `
 
 var allActions = strings.Fields(`scale restart image rollback run shell deploy rollback-stack remove-stack drain
-	activate label rotate-secret rotate-config silence add-receiver sync-stack`)
+	activate label rotate-secret rotate-config silence add-receiver sync-stack promote`)
 
 func ago(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 
@@ -117,6 +118,10 @@ func (v inventory) service(i int) wire.ServiceRow {
 	}
 	if i == 3 {
 		s.State, s.Running = "short", v.others-1
+	}
+	if i == 8 {
+		s.State = "restarting"
+		s.Restarts = &wire.Restarts{Count: 3, Error: s.Name + ".2 failed on node1: task: non-zero exit (1)", At: ago(1)}
 	}
 
 	return s
@@ -274,7 +279,7 @@ func (v inventory) views() map[string]any {
 	s := v.service(0)
 	tasks := wire.TaskList{Tasks: byID(v.others*4/3, v.task)}
 
-	return map[string]any{
+	views := map[string]any{
 		"status": v.status(), "overview": v.overview(), "stack": v.stack(), "alerts": v.alerts(),
 		"people": v.people(),
 		"service": wire.Service{
@@ -297,6 +302,8 @@ func (v inventory) views() map[string]any {
 			return wire.ActivityEntry{At: ago(i * 400), Who: who, Kind: "service", Name: s.Name, What: "scaled to 3"}
 		})},
 	}
+	maps.Copy(views, v.trafficViews())
+	return views
 }
 
 func (v inventory) state() state {

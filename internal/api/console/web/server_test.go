@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -26,7 +27,7 @@ var now = time.Date(2026, 12, 18, 9, 15, 0, 0, time.UTC)
 
 // state holds the responses of a fake server.
 type state struct {
-	views   map[string]any // by the first part of their name; one that is absent never loads
+	views   map[string]any // by their name or its first part; one that is absent never loads
 	errors  map[string]wire.Error
 	logs    []logquery.Line // newest first
 	missing []logquery.Missing
@@ -39,6 +40,15 @@ type state struct {
 
 	applied    []wire.Input
 	logQueries []string
+}
+
+func (s *state) view(name string) any {
+	if view, ok := s.views[name]; ok {
+		return view
+	}
+
+	kind, _, _ := strings.Cut(name, "/")
+	return s.views[kind]
 }
 
 // fakeServer puts the page into states that are slow or hard to bring about in a swarm. The lab tests the real server.
@@ -56,6 +66,9 @@ func serve(t *testing.T, initial state) *fakeServer {
 	mux := http.NewServeMux()
 	mux.Handle("/", web.Handler())
 	mux.HandleFunc("/api/stream", s.serveStream)
+	mux.HandleFunc("/api/views/{name...}", func(w http.ResponseWriter, r *http.Request) {
+		send(w, new(s.current()).view(r.PathValue("name")))
+	})
 	mux.HandleFunc("/api/metrics", s.serveMetrics)
 	mux.HandleFunc("/api/logs", s.serveLogs)
 	mux.HandleFunc("/api/actions/{name}", s.serveAction)
@@ -113,8 +126,8 @@ func (s *fakeServer) serveStream(w http.ResponseWriter, r *http.Request) {
 	for st, changed := s.watch(); st.refusal == nil; st, changed = s.watch() {
 		frame := wire.Frame{Now: now, Views: map[string]json.RawMessage{}, Errors: st.errors}
 		for _, name := range r.URL.Query()["view"] {
-			if kind, _, _ := strings.Cut(name, "/"); st.views[kind] != nil {
-				frame.Views[name], _ = json.Marshal(st.views[kind])
+			if view := st.view(name); view != nil {
+				frame.Views[name], _ = json.Marshal(view)
 			}
 		}
 		send(w, frame)
@@ -151,7 +164,8 @@ func (s *fakeServer) serveAction(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	if preview := s.current().preview; in.Basis != "" && in.Basis != preview.Basis {
+	if preview := s.current().preview; r.PathValue("name") != "promote" &&
+		in.Basis != "" && in.Basis != preview.Basis {
 		w.WriteHeader(http.StatusConflict)
 		send(w, wire.Error{Preview: &preview})
 		return
@@ -202,6 +216,11 @@ func (s *fakeServer) serveMetrics(w http.ResponseWriter, r *http.Request) {
 		for id := range service.Tasks {
 			add(id, 0.33)
 		}
+	case len(service.Tasks) > 0 && r.FormValue("of") == "canaries":
+		add("canaries", 0.25)
+		for _, values := range result.Series[0].Values {
+			copy(values, slices.Repeat([]usage.Value{usage.Unknown()}, points-4))
+		}
 	case len(service.Tasks) > 0:
 		add(r.FormValue("name"), 1)
 		result.Kills = []usage.Kill{{Subject: usage.Subject{Name: service.Name + ".3"}, At: ago(13)}}
@@ -214,6 +233,7 @@ func (s *fakeServer) serveMetrics(w http.ResponseWriter, r *http.Request) {
 func inventSeries(id string, scale float64, points int, measures string) usage.Series {
 	typical := map[usage.Measure]float64{
 		usage.CPU: 0.5, usage.Memory: 9e8, usage.Received: 3e5, usage.Sent: 12e5, usage.Read: 2e4, usage.Written: 7e4,
+		usage.RequestRate: 40, usage.ErrorShare: 0.002, usage.P50: 0.012, usage.P95: 0.048,
 	}
 	random := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(id))), 0))
 	series := usage.Series{Subject: usage.Subject{ID: id, Name: id}, Values: map[string][]usage.Value{}}
@@ -237,5 +257,8 @@ func inventSeries(id string, scale float64, points int, measures string) usage.S
 	}
 
 	series.Summary = all.Mean()
+	for _, m := range usage.RequestMeasures() {
+		series.Summary[m] = usage.Value(scale * typical[m])
+	}
 	return series
 }

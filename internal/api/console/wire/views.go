@@ -10,6 +10,9 @@ import (
 // Views hold only what the user may see. Their collections are maps by ID, which keeps patches small; the page sorts
 // them. Can lists the actions that the user may take, "shell" included. The view "explain/SERVICE" is a
 // cluster.Explanation, and "config/NAME" a [File].
+//
+// A page polls the views that wait for other nodes, so that they hold up no stream: "requests" and "requests/SERVICE",
+// a shoalapi.Requests; "canary/SERVICE", a cluster.CanaryProgress or null; and [Progress].
 
 // Status is the view "status". It works on any host; the other views need a manager.
 type Status struct {
@@ -44,8 +47,8 @@ type Overview struct {
 // Problem is something that needs a person.
 type Problem struct {
 	Level string // critical or warning
-	Kind  string // service, node or swarm
-	Name  string // the argument of that kind's view
+	Kind  string // service, node, sites, volumes, images or swarm
+	Name  string // the argument of that kind's view, or what to look for in its list
 	What  string
 	Why   string
 	Since time.Time `json:",omitzero"`
@@ -81,14 +84,23 @@ type ServiceRow struct {
 	ID, Name string
 	Stack    string
 	Mode     string // replicated, global, replicated-job or global-job
-	// State is ok, starting, updating, warning, update paused, restarting, short, down or stopped. Of a job it is
-	// running, restarting, stuck, done, failed, scheduled or suspended.
+	// State is ok, starting, canary, updating, warning, update paused, restarting, short, down or stopped. Of a job it
+	// is running, restarting, stuck, done, failed, scheduled or suspended.
 	State            string
 	Running, Desired int
-	Image            string   // without the digest
-	Ports            []string `json:",omitempty"` // such as "8080:80/tcp"
-	URLs             []string `json:",omitempty"` // of the host names in its labels
+	Image            string    // without the digest
+	Ports            []string  `json:",omitempty"` // such as "8080:80/tcp"
+	URLs             []string  `json:",omitempty"` // of the host names in its labels
+	Restarts         *Restarts `json:",omitempty"`
 	Load
+}
+
+// Restarts describes the slot of a service that has failed most often in the last 10 minutes, and at least twice.
+type Restarts struct {
+	Count   int
+	AtLeast bool   `json:",omitempty"` // the task history is too short to count all
+	Error   string // of the latest failure
+	At      time.Time
 }
 
 // TaskRow summarizes a task. Its usage comes from /api/metrics?of=tasks.
@@ -97,6 +109,7 @@ type TaskRow struct {
 	Service      string
 	Slot         int
 	Node, NodeID string
+	Canary       bool   `json:",omitempty"`
 	Current      bool   // false for an earlier task
 	State        string // Docker's task states, or "unknown" while its node is down
 	Since        time.Time
@@ -126,6 +139,16 @@ type Service struct {
 	CPULimit    float64
 	Settings    []Setting
 	Can         []string
+	Routed      bool   `json:",omitempty"` // the edge counts its requests
+	Trial       *Trial `json:",omitempty"`
+}
+
+// Trial describes canaries that await their promotion. Their counts are in the view "canary/SERVICE".
+type Trial struct {
+	StartedAt time.Time
+	Tasks     int
+	Share     float64 // of the requests
+	Image     string  // without the digest
 }
 
 // Task is the view "task/ID".

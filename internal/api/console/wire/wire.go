@@ -46,12 +46,13 @@ type Frame struct {
 
 // Input holds an action's arguments. Each field names the actions that read it.
 type Input struct {
-	// Target is the name or ID of a service (scale, restart, image, rollback, run), a stack (deploy, rollback-stack,
-	// remove-stack), a node (drain, activate, label), a secret or config (rotate-secret, rotate-config), a silence
-	// (unsilence), a rule (remove-rule), a receiver (test-receiver, remove-receiver), an account (invite, reset,
-	// grant, logout, remove-account) or a token (remove-token).
+	// Target is the name or ID of a service (scale, restart, image, rollback, promote, run), a stack (deploy,
+	// rollback-stack, remove-stack), a node (drain, activate, label), a secret or config (rotate-secret,
+	// rotate-config), a silence (unsilence), a rule (remove-rule), a receiver (test-receiver, remove-receiver), an
+	// account (invite, reset, grant, logout, remove-account) or a token (remove-token).
 	Target string
-	// Basis is that of the preview that the user confirmed. The actions on alerts and accounts need none.
+	// Basis is that of the preview that the user confirmed. The actions on alerts and accounts need none. For
+	// promote it is the StartedAt of the [Trial] that the user saw.
 	Basis string `json:",omitempty"`
 
 	Replicas *uint64           `json:",omitempty"` // scale

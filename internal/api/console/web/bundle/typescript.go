@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/usage"
 )
@@ -22,13 +23,14 @@ const typesFile = "src/wire.ts"
 var messages = []any{
 	wire.Frame{}, wire.Input{}, wire.Outcome{}, wire.ShellMessage{}, wire.SwarmCard{},
 	wire.Overview{}, wire.Service{}, wire.Task{}, wire.Node{}, wire.Join{}, wire.Stack{}, wire.Source{},
-	wire.Activity{}, wire.Alerts{},
+	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{},
+	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
 	wire.SignInOptions{}, wire.SignInForm{}, wire.People{},
 	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{},
 }
 
 // prefixes keep apart the types of different packages that have one name.
-var prefixes = map[string]string{"usage": "Usage", "logquery": "Log"}
+var prefixes = map[string]string{"usage": "Usage", "logquery": "Log", "verdict": "Verdict"}
 
 // customTypes lists the types that encode themselves as something other than a string.
 var customTypes = map[reflect.Type]string{

@@ -97,12 +97,15 @@ export function useWhileVisible(work: (signal: AbortSignal) => unknown, dependen
   }, [shown, ...dependencies]);
 }
 
-/** Gets a path at an interval. The key identifies what is asked for, since the path may hold the current time. */
+/**
+ * Gets a path at an interval. The key identifies what is asked for, since the path may hold the current time. With an
+ * empty key, nothing is.
+ */
 export function usePolled<T>(key: string, path: () => string, interval: number): Loadable<T> {
   const [state, setState] = useState<Loadable<T> & { key?: string }>({});
   useWhileVisible(
     async (signal) => {
-      while (!signal.aborted) {
+      while (key && !signal.aborted) {
         try {
           setState({ key, data: await get<T>(path(), signal) });
         } catch (error) {

@@ -4,13 +4,16 @@ import type { ComponentType } from "preact";
 import { ActivityPage } from "./pages/activity";
 import { AlertsPage } from "./pages/alerts";
 import { EditPage } from "./pages/edit";
+import { ImagesPage } from "./pages/images";
 import { LogsPage } from "./pages/logs";
 import { NodePage, NodesPage } from "./pages/nodes";
 import { ServicePage } from "./pages/service";
 import { SettingsPage } from "./pages/settings";
+import { SitesPage } from "./pages/sites";
 import { StackPage, StacksPage } from "./pages/stacks";
 import { SwarmsPage } from "./pages/swarms";
 import { TaskPage } from "./pages/task";
+import { VolumesPage } from "./pages/volumes";
 import { Empty, Page } from "./parts/basics";
 
 export { SignInPage } from "./pages/signin";
@@ -21,15 +24,18 @@ const pages: Record<string, ComponentType<{ name: string }>> = {
   activity: ActivityPage,
   alerts: AlertsPage,
   edit: EditPage,
+  images: ImagesPage,
   logs: LogsPage,
   node: NodePage,
   nodes: NodesPage,
   service: ServicePage,
   settings: SettingsPage,
+  sites: SitesPage,
   stack: StackPage,
   stacks: StacksPage,
   swarms: SwarmsPage,
   task: TaskPage,
+  volumes: VolumesPage,
 };
 
 export function OtherPage({ page, name }: { page: string; name: string }) {

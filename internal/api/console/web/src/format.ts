@@ -17,6 +17,16 @@ export const bytes: Format = (value) => {
 export const rate: Format = (value) => (value == null ? unmeasured : bytes(value) + "/s");
 export const cores: Format = (value) => value?.toFixed(value < 10 ? 2 : 1) ?? unmeasured;
 export const percent: Format = (share) => (share == null ? unmeasured : Math.round(share * 100) + "%");
+export const perSecond: Format = (value) => (value == null ? unmeasured : significant(value) + "/s");
+export const latency: Format = (seconds) =>
+  seconds == null ? unmeasured : seconds < 1 ? significant(seconds * 1000) + " ms" : significant(seconds) + " s";
+
+/** Unlike percent, it never shows a share above 0 as 0. */
+export const share: Format = (value) =>
+  value == null ? unmeasured : value > 0 && value < 1e-4 ? "<0.01%" : significant(value * 100) + "%";
+
+const significant = (value: number) => (value < 10 ? String(+value.toPrecision(2)) : integer(Math.round(value)));
+
 export const integer = (value: number) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 export const count = (n: number, noun: string) => `${integer(n)} ${noun}${n === 1 ? "" : "s"}`;
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);

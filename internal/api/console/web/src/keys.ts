@@ -9,6 +9,9 @@ export const shortcuts = storedCell("shortcuts", "on");
 export const sections = [
   { page: "", title: "Overview", key: "o" },
   { page: "stacks", title: "Stacks", key: "s", below: ["stack", "edit", "service", "task"] },
+  { page: "sites", title: "Sites", key: "t" },
+  { page: "volumes", title: "Volumes", key: "v" },
+  { page: "images", title: "Images", key: "i" },
   { page: "nodes", title: "Nodes", key: "n", below: ["node"] },
   { page: "logs", title: "Logs", key: "l" },
   { page: "activity", title: "Activity", key: "y" },

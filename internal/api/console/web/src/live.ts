@@ -1,7 +1,7 @@
 // The tab's one stream, which carries the views that its components use at the moment.
 
 import { useLayoutEffect } from "preact/hooks";
-import { asFailure, context, Failure, type Loadable, readLines, token } from "./api";
+import { asFailure, context, Failure, type Loadable, readLines, token, usePolled } from "./api";
 import { Cell, useCell, visible } from "./cell";
 import type { Frame, Status } from "./wire";
 
@@ -45,6 +45,10 @@ export function useView<T>(name: string): Loadable<T> {
   // What is removed or forbidden must go. After other errors, old data beats none.
   return { data: error.Status < 500 ? undefined : data, error: new Failure(error.message, error.Status) };
 }
+
+/** Returns a view that waits for other nodes, and so would hold up the stream. With false, it asks for nothing. */
+export const usePolledView = <T>(name: string | false, interval: number) =>
+  usePolled<T>(name || "", () => "views/" + name, interval);
 
 export const useStatus = () => useView<Status>("status").data;
 

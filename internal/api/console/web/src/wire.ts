@@ -71,10 +71,61 @@ export interface Alerts {
   Can?: string[] | null;
 }
 
+export interface AsideStatus {
+  Name: string;
+  Epoch: number;
+  Size?: number;
+  Node: string;
+  Diverged: boolean;
+}
+
+export interface BackupOutcome {
+  At?: string;
+  Err?: string;
+}
+
+export interface BackupRef {
+  Place: string;
+  ID: string;
+}
+
+export interface BackupSettings {
+  Place?: string;
+  Schedule?: string;
+  Keep?: Retention;
+  Before?: string;
+  BeforeIn?: string;
+  Live?: boolean;
+}
+
+export interface BackupState {
+  Place: string;
+  Epoch: number;
+  Since?: string;
+  Answered?: number;
+  ID?: string;
+  Paused?: boolean;
+  Needs?: number;
+  Saved?: BackupOutcome;
+  Tested?: BackupOutcome;
+  Pruned?: BackupOutcome;
+}
+
 export interface CITrust {
   Issuer: string;
   Claims?: Record<string, string> | null;
   CACert?: string;
+}
+
+export interface CanaryProgress {
+  StartedAt?: string;
+  Tasks?: number;
+  Share?: number;
+  Promotion?: string;
+  Standing: VerdictStanding;
+  Running: number;
+  PromoteAfter: number;
+  Message?: string;
 }
 
 export interface Change {
@@ -98,9 +149,43 @@ export interface ConsoleSpec {
   OIDC?: OIDCSpec;
 }
 
+export interface CopyStatus {
+  Node: string;
+  NodeID: string;
+  Down: boolean;
+  At?: string;
+  Refusal?: string;
+  Mismatch?: string;
+}
+
 export interface Delivery {
   SentAt?: string;
   Problem?: string;
+}
+
+export interface EdgeNode {
+  ID: string;
+  Hostname: string;
+  Problem?: string;
+}
+
+export interface EdgeRoute {
+  Name: string;
+  Rule: string;
+  Host: string;
+  Path: string;
+  Service: string;
+  Port: number;
+  Running: number;
+  Desired: number;
+  Problems?: string[];
+  Certificate: string;
+  NotAfter?: string;
+  CertificateSource?: string;
+  CertificateProblem?: string;
+  NextOrder?: string;
+  Issuer?: string;
+  CertificateSecret?: string;
 }
 
 export interface Error {
@@ -120,6 +205,7 @@ export interface Explanation {
   Data?: string[];
   Image?: string[];
   RolledBack?: string[];
+  Canary?: CanaryProgress;
 }
 
 export interface Field {
@@ -155,6 +241,28 @@ export interface Frame {
   Now: string;
   Views?: Record<string, unknown>;
   Errors?: Record<string, Error>;
+}
+
+export interface ImageRow {
+  ID: string;
+  Names?: string[] | null;
+  Reference: string;
+  Stack: string;
+  Size: number;
+  CreatedAt: string;
+  Platforms?: string[];
+  Pushed?: boolean;
+  Copies: number;
+  WantedCopies: number;
+  Nodes?: string[];
+  Problem?: string;
+  Services?: string[];
+  Revisions?: number;
+  Current?: boolean;
+}
+
+export interface Images {
+  Images?: Record<string, ImageRow> | null;
 }
 
 export interface Input {
@@ -200,6 +308,19 @@ export interface LogMissing {
 export interface LogSummary {
   Before: string;
   Missing?: LogMissing[] | null;
+}
+
+export interface MoveStatus {
+  ID: string;
+  To: string;
+  Source: string;
+  Step: string;
+  Backup?: BackupRef;
+  Since: string;
+  Requested?: boolean;
+  Err?: string;
+  Node: string;
+  Pause?: number;
 }
 
 export interface Node {
@@ -318,6 +439,10 @@ export interface Problem {
   Since?: string;
 }
 
+export interface Progress {
+  Bytes?: Record<string, number> | null;
+}
+
 export interface ReceiverSpec {
   Name: string;
   Type: string;
@@ -340,6 +465,38 @@ export interface ReceiverStatus {
   Warning?: string;
 }
 
+export interface RequestFigures {
+  Tasks: number;
+  Requests: number;
+  Errors: number;
+  PerSecond: (number | null);
+  ErrorShare: (number | null);
+  P50: (number | null);
+  P95: (number | null);
+  P99: (number | null);
+}
+
+export interface Requests {
+  Seconds: number;
+  Services?: ServiceRequests[] | null;
+  Missing?: UsageMissing[] | null;
+}
+
+export interface Restarts {
+  Count: number;
+  AtLeast?: boolean;
+  Error: string;
+  At: string;
+}
+
+export interface Retention {
+  Hours?: number;
+  Days?: number;
+  Weeks?: number;
+  Months?: number;
+  Years?: number;
+}
+
 export interface Revision {
   Number: number;
   Summary: string;
@@ -359,6 +516,7 @@ export interface Service {
   Image: string;
   Ports?: string[];
   URLs?: string[];
+  Restarts?: Restarts;
   CPU?: (number | null);
   Memory?: (number | null);
   Disk?: (number | null);
@@ -372,6 +530,23 @@ export interface Service {
   CPULimit: number;
   Settings?: Setting[] | null;
   Can?: string[] | null;
+  Routed?: boolean;
+  Trial?: Trial;
+}
+
+export interface ServiceRequests {
+  ID: string;
+  Name: string;
+  Stack?: string;
+  Tasks: number;
+  Requests: number;
+  Errors: number;
+  PerSecond: (number | null);
+  ErrorShare: (number | null);
+  P50: (number | null);
+  P95: (number | null);
+  P99: (number | null);
+  Versions?: VersionRequests[] | null;
 }
 
 export interface ServiceRow {
@@ -385,6 +560,7 @@ export interface ServiceRow {
   Image: string;
   Ports?: string[];
   URLs?: string[];
+  Restarts?: Restarts;
   CPU?: (number | null);
   Memory?: (number | null);
   Disk?: (number | null);
@@ -432,6 +608,13 @@ export interface SilenceSpec {
   Node?: string;
   For: number;
   Why?: string;
+}
+
+export interface Sites {
+  Enabled: boolean;
+  Sites?: Record<string, EdgeRoute> | null;
+  Nodes?: EdgeNode[];
+  Warnings?: string[];
 }
 
 export interface Source {
@@ -494,6 +677,7 @@ export interface Task {
   Slot: number;
   Node: string;
   NodeID: string;
+  Canary?: boolean;
   Current: boolean;
   State: string;
   Since: string;
@@ -527,6 +711,7 @@ export interface TaskRow {
   Slot: number;
   Node: string;
   NodeID: string;
+  Canary?: boolean;
   Current: boolean;
   State: string;
   Since: string;
@@ -542,6 +727,13 @@ export interface TokenStatus {
   CreatedBy: string;
   ExpiresAt: string;
   Expired: boolean;
+}
+
+export interface Trial {
+  StartedAt: string;
+  Tasks: number;
+  Share: number;
+  Image: string;
 }
 
 export interface UsageKill {
@@ -584,8 +776,79 @@ export interface UsageSeries {
   Values?: Record<string, (number | null)[]> | null;
 }
 
+export interface VerdictSide {
+  Requests: number;
+  Errors: number;
+  Timed: number;
+  Slow: number;
+}
+
+export interface VerdictStanding {
+  Canary: VerdictSide;
+  Old: VerdictSide;
+  SlowAbove?: number;
+  Failure?: string;
+  Watched: number;
+  Stopped?: number;
+  Why?: string;
+  NoEdge?: boolean;
+}
+
 export interface Version {
   Index?: number;
+}
+
+export interface VersionRequests {
+  Version: string;
+  Current?: boolean;
+  Canary?: boolean;
+  Tasks: number;
+  Requests: number;
+  Errors: number;
+  PerSecond: (number | null);
+  ErrorShare: (number | null);
+  P50: (number | null);
+  P95: (number | null);
+  P99: (number | null);
+}
+
+export interface VolumeProblem {
+  Kind: string;
+  Text: string;
+}
+
+export interface VolumeRow {
+  ID: string;
+  Name: string;
+  Ref: string;
+  Home: string;
+  HomeID: string;
+  Epoch: number;
+  Size: number;
+  UsedBy?: string[] | null;
+  Settings: VolumeSettings;
+  Lost: boolean;
+  MayWrite: boolean;
+  Copies?: CopyStatus[] | null;
+  Aside?: AsideStatus[] | null;
+  Moving?: MoveStatus | null;
+  LastMove?: MoveStatus | null;
+  Problems?: VolumeProblem[] | null;
+  Backup: BackupState;
+  Stack: string;
+}
+
+export interface VolumeSettings {
+  Copies?: number;
+  Every?: number;
+  Freeze?: number;
+  RecoverAfter?: number;
+  Backup?: BackupSettings;
+}
+
+export interface Volumes {
+  Volumes?: Record<string, VolumeRow> | null;
+  Places?: string[];
 }
 
 export interface WaitingTasks {

@@ -18,6 +18,8 @@ const examples = {
   "A field of a JSON line": "status=502",
   "Lines without a term": "-healthz",
   "Where it was written": "stack:shop service:shop_* task:shop_api.2 node:node3 stream:stderr",
+  "The edge's requests": "stream:access status=502",
+  "A request, with its task's lines": "stream:all 9c1e42",
   "When it was written": "since:7d until:2026-12-20T08:00",
 };
 

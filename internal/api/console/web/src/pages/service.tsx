@@ -2,17 +2,19 @@ import { count, integer } from "../format";
 import { useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
 import { Ago, Badge, Facts, Loaded, Page, Section } from "../parts/basics";
+import { CanarySection } from "../parts/canary";
 import { Field } from "../parts/form";
 import { Usage } from "../parts/graph";
 import { LatestLogs } from "../parts/loglines";
 import { Problems } from "../parts/problems";
 import { useMetrics } from "../parts/range";
-import { SiteLink } from "../parts/services";
+import { RequestsSection } from "../parts/requests";
+import { countRestarts, SiteLink } from "../parts/services";
 import { Tasks } from "../parts/tasks";
 import { link } from "../router";
 import type { Service, ServiceRow } from "../wire";
 
-/** Returns the actions that suit a service's mode. */
+/** Returns the actions that suit a service's mode. The rollback is the last. */
 export function serviceActions({ Name, Mode, Desired, Image }: ServiceRow): Action[] {
   const action = (name: string, verb: string): Action => ({ name, verb, title: `${verb} ${Name}`, target: Name });
   const scale: Action = {
@@ -48,6 +50,7 @@ function Content({ service: s }: { service: Service }) {
       <span>
         {integer(s.Running)} of {count(s.Desired, "task")} running
       </span>
+      {s.Restarts && <span>a task {countRestarts(s.Restarts)}</span>}
       <code>{s.Image}</code>
       <span>
         changed <Ago time={s.UpdatedAt} />
@@ -59,14 +62,20 @@ function Content({ service: s }: { service: Service }) {
     </>
   );
 
+  // During a trial, the rollback stands beside the promotion.
+  const actions = serviceActions(s);
+  const rollback = actions.at(-1)!;
+
   return (
     <Page
       title={s.Name}
       crumbs={stackCrumbs(s.Stack)}
       summary={summary}
-      actions={<ActionButtons actions={serviceActions(s)} can={s.Can} />}
+      actions={<ActionButtons actions={actions.filter((action) => !s.Trial || action !== rollback)} can={s.Can} />}
     >
       <Problems list={s.Problems} />
+      {s.Trial && <CanarySection service={s} rollback={rollback} />}
+      {s.Routed && <RequestsSection service={s} />}
       <Usage of="services" id={s.ID} deploys={s.Deploys} limits={{ Cores: s.CPULimit, Memory: s.MemoryLimit }} />
       <Tasks of={s} usage={usage.data} />
       <LatestLogs query={"service:" + s.Name} />

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { Failure } from "../api";
 import { parseDuration } from "../time";
-import type { AlertRuleStatus, AlertStatus } from "../wire";
+import type { AlertRuleSpec, AlertRuleStatus, AlertStatus } from "../wire";
 import { perform } from "./action";
 import { Choice, Field, FormDialog, type Values } from "./form";
 
@@ -90,12 +90,90 @@ export function ReceiverDialog() {
   );
 }
 
+/** What a rule can watch, as its text and an example of a threshold. */
+const commonMeasures = {
+  cpu: ["Cores in use", "1.5"],
+  cpu_peak: ["Cores in use, peak", "1.5"],
+  memory: ["Memory", "2G"],
+  memory_peak: ["Memory, peak", "2G"],
+  tasks: ["Tasks", "10"],
+  received: ["Bytes received a second", "10M"],
+  sent: ["Bytes sent a second", "10M"],
+  read: ["Bytes read a second", "10M"],
+  written: ["Bytes written a second", "10M"],
+};
+
+const measures: Record<string, Record<string, string[]>> = {
+  Service: {
+    ...commonMeasures,
+    connections: ["Connections", "100"],
+    task_cpu_peak: ["Cores of the busiest task", "1.5"],
+    task_memory_peak: ["Memory of the largest task", "2G"],
+    limit_peak: ["Share of a task's memory limit", "80%"],
+    requests: ["Requests a second", "100"],
+    error_share: ["Share of failed requests", "5%"],
+    p50: ["Latency, p50", "100ms"],
+    p95: ["Latency, p95", "500ms"],
+    p99: ["Latency, p99", "2s"],
+  },
+  Node: {
+    ...commonMeasures,
+    swap: ["Swap in use", "500M"],
+    iowait: ["Cores waiting for disks", "0.5"],
+    steal: ["Cores stolen by the host", "0.5"],
+    pressure: ["Share of time waiting for memory", "10%"],
+    disk: ["Disk in use", "50G"],
+    inodes: ["Inodes in use", "1000000"],
+  },
+};
+
+function ConditionFields({ spec }: { spec?: AlertRuleSpec }) {
+  const [name = "cpu", threshold] = (spec?.Above ?? spec?.Below)?.split("=").map((part) => part.trim()) ?? [];
+  const [subject, setSubject] = useState(spec?.Node ? "Node" : "Service");
+  const [chosen, setChosen] = useState(name.toLowerCase().replaceAll("-", "_"));
+  const measure = chosen in measures[subject] ? chosen : "cpu";
+
+  return (
+    <>
+      <Choice
+        label="Watch"
+        name="subject"
+        options={{ Service: "Services", Node: "Nodes" }}
+        initial={subject}
+        onChoose={setSubject}
+      />
+      <Field label="Named" name="pattern" required defaultValue={spec?.Service ?? spec?.Node ?? "*"} />
+      <Choice
+        key={subject}
+        label="Measure"
+        name="measure"
+        options={Object.fromEntries(Object.entries(measures[subject]).map(([name, [text]]) => [name, text]))}
+        initial={measure}
+        onChoose={setChosen}
+      />
+      <Choice
+        label="For a value"
+        name="comparison"
+        options={{ Above: "Above", Below: "Below" }}
+        initial={spec?.Below && "Below"}
+      />
+      <Field
+        label="Threshold"
+        name="threshold"
+        required
+        placeholder={"such as " + measures[subject][measure][1]}
+        defaultValue={threshold}
+      />
+    </>
+  );
+}
+
 export function RuleDialog({ rule }: { rule?: AlertRuleStatus }) {
   const spec = rule?.Spec;
 
   function submit(values: Values) {
-    const { Name = spec!.Name, For, Level, Off, subject, pattern, comparison, threshold } = trim(values);
-    const condition = rule?.BuiltIn ? {} : { [subject]: pattern, [comparison]: threshold };
+    const { Name = spec!.Name, For, Level, Off, subject, pattern, measure, comparison, threshold } = trim(values);
+    const condition = rule?.BuiltIn ? {} : { [subject]: pattern, [comparison]: `${measure}=${threshold}` };
     return perform(rule ? "update-rule" : "add-rule", {
       Rule: { Name, Level, For: parseSpan(For), Off: Boolean(Off), ...condition },
     });
@@ -105,30 +183,7 @@ export function RuleDialog({ rule }: { rule?: AlertRuleStatus }) {
     <FormDialog title={spec ? "Change rule " + spec.Name : "Add a rule"} verb="Save" onSubmit={submit}>
       {!rule && <Field label="Name" name="Name" required />}
       <div class="halves">
-        {!rule?.BuiltIn && (
-          <>
-            <Choice
-              label="Watch"
-              name="subject"
-              options={{ Service: "Services", Node: "Nodes" }}
-              initial={spec?.Node && "Node"}
-            />
-            <Field label="Named" name="pattern" required defaultValue={spec?.Service ?? spec?.Node ?? "*"} />
-            <Choice
-              label="For a value"
-              name="comparison"
-              options={{ Above: "Above", Below: "Below" }}
-              initial={spec?.Below && "Below"}
-            />
-            <Field
-              label="Threshold"
-              name="threshold"
-              required
-              placeholder="cpu=1.5 or memory=2G"
-              defaultValue={spec?.Above ?? spec?.Below}
-            />
-          </>
-        )}
+        {!rule?.BuiltIn && <ConditionFields spec={spec} />}
         <Field label="Fires after" name="For" required defaultValue={spec ? formatSpan(spec.For) : "5 min"} />
         <Choice
           label="Level"

@@ -122,6 +122,16 @@ export function Notice({ tone, children }: { tone: string; children: Children })
   );
 }
 
+/** A line about one row of a table. Its text is as for Prose. */
+export function Remark({ tone, text, children }: { tone: string; text?: string; children?: Children }) {
+  return (
+    <div class={"remark " + tone}>
+      <Icon name={tone} />
+      <div>{text ? <Prose text={text} /> : children}</div>
+    </div>
+  );
+}
+
 export function ErrorNotice({ error }: { error?: Failure }) {
   return error ? (
     <Notice tone="critical">
@@ -212,13 +222,24 @@ export function Ago({ time }: { time: Maybe<string> }) {
   );
 }
 
-export function Meter({ label, used, size }: { label?: string; used: Maybe<number>; size: Maybe<number> }) {
+interface MeterProps {
+  label?: string;
+  used: Maybe<number>;
+  size: Maybe<number>;
+  /** It shows progress, so that being nearly full is no warning. */
+  plain?: boolean;
+}
+
+export function Meter({ label, used, size, plain }: MeterProps) {
   const share = used == null || !size ? undefined : used / size;
   return (
     <div class="meter">
       {label && <span>{label}</span>}
       <div>
-        <div class={share && share > 0.85 ? "warning" : "busy"} style={{ width: percent(Math.min(share ?? 0, 1)) }} />
+        <div
+          class={!plain && share && share > 0.85 ? "warning" : "busy"}
+          style={{ width: percent(Math.min(share ?? 0, 1)) }}
+        />
       </div>
       <span>{percent(share)}</span>
     </div>

@@ -1,4 +1,4 @@
-// Graphs of resource usage. Each has a sentence and a table, for those who cannot use the picture.
+// Graphs of measurements. Each has a sentence and a table, for those who cannot use the picture.
 
 import { useState } from "preact/hooks";
 import { bytes, clock, cores, dateTime, type Format, type Maybe, rate } from "../format";
@@ -9,12 +9,14 @@ import { Dialog, openDialog } from "./dialog";
 import { highest, RangePicker, setRange, tracePaths, useMetrics } from "./range";
 import { type Column, Table } from "./table";
 
-interface Kind {
+export interface Kind {
   title: string;
   format: Format;
   /** The least top of the axis. Doubling it gives round numbers. */
   floor: number;
-  /** The labels of the lines, by measure. */
+  /** The most that a value can be. */
+  ceiling?: number;
+  /** The labels of one or two lines, by measure. */
   lines: Record<string, string>;
 }
 
@@ -107,7 +109,7 @@ function TimeAxis({ start, span }: { start: number; span: number }) {
   );
 }
 
-function Graph(props: GraphProps) {
+export function Graph(props: GraphProps) {
   const { kind, result, series, marks, limit = 0 } = props;
   const values = valuesOf(props);
   const points = values[0].length || 1;
@@ -117,6 +119,7 @@ function Graph(props: GraphProps) {
   const peak = highest(values.flat());
   let top = kind.floor;
   while (top < Math.max(peak, limit < 4 * peak ? limit : 0)) top *= 2;
+  top = Math.min(top, kind.ceiling ?? top);
 
   const start = timeOf(result, 0);
   const span = timeOf(result, points) - start;
@@ -156,7 +159,7 @@ function Graph(props: GraphProps) {
       <svg class="trace" viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true" {...handlers}>
         <path class="grid" d="M0 0h100M0 50h100M0 100h100" />
         <path class="area" d={paths[0].area} />
-        <path class="second" d={paths[1].line} />
+        <path class="second" d={paths[1]?.line} />
         <path d={paths[0].line} />
         {limit > 0 && limit <= top && <path class="limit" d={`M0 ${100 - (limit / top) * 100}h100`} />}
         {marks.map((mark) => (
@@ -169,7 +172,7 @@ function Graph(props: GraphProps) {
   );
 }
 
-function findMarks(result: UsageResult, deploys: string[]): Mark[] {
+export function findMarks(result: UsageResult, deploys: string[]): Mark[] {
   const kills = (result.Kills ?? []).map((kill) => ({
     time: Date.parse(kill.At),
     text: `${kill.Name} ran out of memory`,

@@ -9,7 +9,21 @@ import { taskQuery } from "./tasks";
 
 const contextAfter = 2000; // ms
 
-export const sourceOf = (line: LogLine) => `${line.Service}.${line.Slot.slice(0, 12)}@${line.Node}`;
+const isAccess = (line: LogLine) => line.Stream === "access";
+
+export const sourceOf = (line: LogLine) =>
+  `${line.Service}${isAccess(line) ? "" : "." + line.Slot.slice(0, 12)}@${line.Node}`;
+
+/** Returns the search for what its task wrote around a line or, for a request, for all lines with its ID. */
+function contextOf(line: LogLine): { q: string; title: string } {
+  const until = "until:" + rfc3339(Date.parse(line.Time) + contextAfter);
+  if (!isAccess(line))
+    return { q: `${taskQuery(line.TaskID)} ${until}`, title: "Show what this task wrote around this time" };
+
+  const id = /"id":"([^"\\]+)"/.exec(line.Text)?.[1];
+  if (!id) return { q: "stream:access " + until, title: "Show the requests around this time" };
+  return { q: `stream:all "${id}"`, title: "Show all lines of this request" };
+}
 
 /** Returns a line's text without a terminal's colors and control characters. */
 export const plainText = (line: LogLine) => line.Text.replace(/\x1b\[[0-?]*[ -/]*[@-~]|[\0-\x08\x0b-\x1f\x7f]/g, "");
@@ -26,13 +40,11 @@ function highlightPattern(query: string): RegExp | undefined {
 function Line({ line, pattern }: { line: LogLine; pattern?: RegExp }) {
   return useMemo(() => {
     const parts = pattern ? plainText(line).split(pattern) : [plainText(line)];
-    const context = link("logs", "", {
-      q: `${taskQuery(line.TaskID)} until:${rfc3339(Date.parse(line.Time) + contextAfter)}`,
-    });
+    const { q, title } = contextOf(line);
 
     return (
       <li data-row>
-        <a href={context} tabIndex={-1} title="Show what this task wrote around this time">
+        <a href={link("logs", "", { q })} tabIndex={-1} title={title}>
           {timestamp(line.Time).slice(5)}
         </a>
         <span class="source" title={sourceOf(line)}>

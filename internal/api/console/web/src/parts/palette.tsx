@@ -6,10 +6,11 @@ import { sections } from "../keys";
 import { useView } from "../live";
 import { serviceActions } from "../pages/service";
 import { link, navigate } from "../router";
-import type { Overview } from "../wire";
+import type { Overview, ServiceRow } from "../wire";
 import { openAction } from "./action";
 import { type Children, Facts } from "./basics";
-import { closeDialog, Dialog } from "./dialog";
+import { PromoteDialog } from "./canary";
+import { closeDialog, Dialog, openDialog } from "./dialog";
 
 const maxEntries = 9;
 
@@ -21,19 +22,29 @@ interface Entry {
 
 const place = (kind: string, text: string, address: string): Entry => ({ kind, text, run: () => navigate(address) });
 
+const promotion = ({ Name }: ServiceRow): Entry => ({
+  kind: "command",
+  text: "Promote " + Name,
+  run: () => openDialog(<PromoteDialog name={Name} />),
+});
+
 function findEntries(query: string, overview?: Overview): Entry[] {
   const pages = sections.map((s) => place("page", s.title, link(s.page)));
   if (!query) return pages;
 
   const services = sortedByName(overview?.Services);
   const stacks = [...new Set(services.map((s) => s.Stack))].filter(Boolean);
+  const hosts = [...new Set(services.flatMap((s) => s.URLs ?? []).map((url) => url.replace(/^\w+:\/\//, "")))];
+  const changeable = overview?.Can?.length ? services : [];
   const entries = [
     ...pages,
     ...stacks.map((name) => place("stack", name, link("stack", name))),
     ...services.map((s) => place("service", s.Name, link("service", s.Name))),
     ...sortedByName(overview?.Nodes).map((n) => place("node", n.Name, link("node", n.ID))),
+    ...hosts.map((host) => place("site", host, link("sites", "", { filter: host }))),
     ...services.map((s) => place("logs", "Logs of " + s.Name, link("logs", "", { q: "service:" + s.Name }))),
-    ...(overview?.Can?.length ? services : [])
+    ...changeable.filter((s) => s.State === "canary").map(promotion),
+    ...changeable
       .flatMap(serviceActions)
       .map((action) => ({ kind: "command", text: action.title, run: () => openAction(action) })),
   ];

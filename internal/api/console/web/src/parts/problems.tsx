@@ -12,6 +12,11 @@ const firstProblems = 4;
 
 const explain = (service: string) => openDeferred(({ ExplainDialog }) => <ExplainDialog name={service} />);
 
+function addressOf(kind: string, name: string): string {
+  if (kind === "service" || kind === "node") return link(kind, name);
+  return kind === "swarm" ? link("alerts") : link(kind, "", { filter: name });
+}
+
 function ProblemItem({ problem: { Level, Kind, Name, What, Why, Since } }: { problem: Problem }) {
   return (
     <li class={Level} data-row>
@@ -19,7 +24,7 @@ function ProblemItem({ problem: { Level, Kind, Name, What, Why, Since } }: { pro
         <Icon name={Level} />
       </span>
       <div>
-        <a href={Kind === "swarm" ? link("alerts") : link(Kind, Name)}>{What}</a>{" "}
+        <a href={addressOf(Kind, Name)}>{What}</a>{" "}
         <small>
           <Ago time={Since} />
         </small>

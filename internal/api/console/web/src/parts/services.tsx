@@ -3,8 +3,8 @@
 import { useMemo } from "preact/hooks";
 import { bytes, compareText, cores, count, type Format, integer, matches, type Maybe } from "../format";
 import { link, useParams } from "../router";
-import type { ServiceRow, UsageSeries } from "../wire";
-import { Badge, Empty, ErrorNotice, Filter, MissingNodes, Section } from "./basics";
+import type { Restarts, ServiceRow, UsageSeries } from "../wire";
+import { Badge, Empty, ErrorNotice, Filter, MissingNodes, Remark, Section } from "./basics";
 import { highest, RangePicker, tracePaths, useMetrics } from "./range";
 import { type Column, Table } from "./table";
 
@@ -40,6 +40,26 @@ export function SiteLink({ url }: { url: string }) {
     </a>
   );
 }
+
+/** Links to the first services of a list. What is no name, such as "(another stack's)", stays text. */
+export function ServiceLinks({ names }: { names: string[] }) {
+  if (names.length === 0) return <span class="muted">none</span>;
+
+  const shown = names.slice(0, names.length > 3 ? 2 : 3);
+  return (
+    <span class="names">
+      {shown.map((name) => (/^\w/.test(name) ? <a href={link("service", name)}>{name}</a> : <span>{name}</span>))}
+      {names.length > shown.length && <span>and {integer(names.length - shown.length)} more</span>}
+    </span>
+  );
+}
+
+export const countRestarts = ({ Count, AtLeast }: Restarts) =>
+  `failed ${AtLeast ? "at least " : ""}${integer(Count)} times in 10 min`;
+
+const restartRemarks = ({ Restarts }: Row) => [
+  Restarts && <Remark tone="warning" text={`A task ${countRestarts(Restarts)}. Last: ${Restarts.Error}`} />,
+];
 
 function ServiceLink({ row }: { row: Row }) {
   const { since, until } = useParams();
@@ -129,6 +149,7 @@ export function Services({ services, stack }: { services: ServiceRow[]; stack?: 
         rows={rows}
         rowKey={(s) => s.ID}
         columns={[...commonColumns, ...(since ? rangeColumns : currentColumns), trend]}
+        remarks={restartRemarks}
         groups={stack ? undefined : { of: (s) => s.Stack, heading }}
         empty={
           filter ? (

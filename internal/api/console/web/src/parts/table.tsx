@@ -20,6 +20,8 @@ interface TableProps<T> {
   rowKey?: (row: T) => string | number;
   /** Puts headings between the rows, until the user sorts them. */
   groups?: { of: (row: T) => string; heading: (group: string) => Children };
+  /** Returns what to say below a row, over the whole width. It skips what is falsy. */
+  remarks?: (row: T) => Children[];
   empty?: Children;
   pageSize?: number;
 }
@@ -56,7 +58,7 @@ function Header<T>({ column: { title, sort, kind } }: { column: Column<T> }) {
 }
 
 /** A table that draws a page of rows at a time, and becomes a list where it lacks room. */
-export function Table<T>({ label, columns, rows, rowKey, groups, empty, pageSize = 100 }: TableProps<T>) {
+export function Table<T>({ label, columns, rows, rowKey, groups, remarks, empty, pageSize = 100 }: TableProps<T>) {
   const params = useParams();
   const [limit, setLimit] = useState(pageSize);
   if (rows.length === 0) return <>{empty}</>;
@@ -82,6 +84,15 @@ export function Table<T>({ label, columns, rows, rowKey, groups, empty, pageSize
         ))}
       </tr>,
     );
+
+    const below = remarks?.(row).filter(Boolean);
+    if (below?.length) {
+      body.push(
+        <tr class="remarks" key={"remarks " + (rowKey?.(row) ?? i)}>
+          <td colSpan={columns.length}>{below}</td>
+        </tr>,
+      );
+    }
   }
 
   return (

@@ -17,7 +17,7 @@ const nameColumn: Column<TaskRow> = {
   title: "Task",
   cell: (t) => (
     <>
-      <a href={link("task", t.ID)}>{t.Name}</a>
+      <a href={link("task", t.ID)}>{t.Name}</a> {t.Canary && <Badge state="canary" />}
       {t.Error && <p class="muted">{t.Error}</p>}
     </>
   ),

@@ -1,0 +1,158 @@
+// The swarm's volumes, and how safe their data is. The page changes nothing, but shows the commands that do.
+
+import { bytes, count, duration, integer, matches, type Maybe, sortedByName, sum } from "../format";
+import { now, usePolledView, useStatus, useView } from "../live";
+import { Ago, Badge, type Children, Empty, Filter, Loaded, Meter, Page, Remark } from "../parts/basics";
+import { ServiceLinks } from "../parts/services";
+import { type Column, Table } from "../parts/table";
+import { useParams } from "../router";
+import type { BackupOutcome, CopyStatus, Progress, Status, VolumeRow, Volumes } from "../wire";
+
+type Row = VolumeRow & { received?: number };
+
+const unsafe = "no copy, no backup";
+
+/** Goes by what exists, and not by what is set up. */
+const isUnsafe = (v: VolumeRow) => !v.Copies?.some((copy) => copy.At) && !v.Backup.Saved?.At;
+
+function stateOf(v: VolumeRow): [state: string, tone: string] {
+  if (v.Moving) return [{ backup: "restoring", copy: "recovering" }[v.Moving.Source] ?? "moving", "busy"];
+  if (v.Lost || v.Problems?.some((p) => p.Kind === "lost")) return ["lost", "critical"];
+  if (isUnsafe(v)) return [unsafe, "warning"];
+  return v.Problems?.length ? ["warning", "warning"] : ["ok", "good"];
+}
+
+function urgency(v: VolumeRow): number {
+  const [state] = stateOf(v);
+  return state === "lost" ? 4 : v.Problems?.length ? 3 : v.Moving ? 2 : +(state === unsafe);
+}
+
+function Copy({ Node, At, Down }: CopyStatus) {
+  return (
+    <div>
+      {Node}
+      {Down && " (down)"}, {At ? <Ago time={At} /> : "incomplete"}
+    </div>
+  );
+}
+
+function Outcome({ of }: { of?: BackupOutcome }) {
+  if (!of?.Err) return of?.At ? <Ago time={of.At} /> : <>not yet</>;
+  return <>failed{of.At && <>, last good {<Ago time={of.At} />}</>}</>;
+}
+
+function Backup({ Backup: { Place, Paused, Needs, Saved, Tested } }: Row) {
+  if (!Place) return <span class="muted">none</span>;
+  return (
+    <div>
+      {Place}
+      {Paused && " (paused)"}, <Outcome of={Saved} />
+      <p class="muted">
+        {Needs && !Tested?.Err ? "read, not restored" : "restore test"}: <Outcome of={Tested} />
+      </p>
+    </div>
+  );
+}
+
+const servicesOf = (v: Row) => [...new Set(v.UsedBy?.map((slot) => slot.replace(/\.\d+$/, "")))];
+
+const columns: Column<Row>[] = [
+  { title: "Volume", cell: (v) => <strong>{v.Name}</strong>, sort: (v) => v.Name },
+  { title: "State", cell: (v) => <Badge state={stateOf(v)[0]} tone={stateOf(v)[1]} /> },
+  { title: "Home", kind: "text", cell: (v) => v.Home, sort: (v) => v.Home },
+  { title: "Size", kind: "number", cell: (v) => bytes(v.Size || undefined), sort: (v) => v.Size },
+  { title: "Used by", kind: "text", cell: (v) => <ServiceLinks names={servicesOf(v)} /> },
+  {
+    title: "Copies",
+    kind: "text",
+    cell: (v) => (v.Copies?.length ? <div>{v.Copies.map(Copy)}</div> : <span class="muted">none</span>),
+  },
+  { title: "Backup", kind: "text", cell: Backup },
+];
+
+function Move({ Moving, Size, received }: Row) {
+  const { Node, Source, Step, Since, Pause = 0 } = Moving!;
+  const from = { backup: "Restoring a backup on", copy: "Recovering from the copy on" }[Source] ?? "Moving to";
+  const step = { copying: "copying while tasks run", stopping: "stopping the tasks" }[Step] ?? "the last step";
+  const fetching = Step === "copying" && Boolean(received);
+
+  return (
+    <Remark tone="busy">
+      {from} {Node}: {step}, for {duration(now() - Date.parse(Since))}.{fetching && ` Received ${bytes(received)}. `}
+      {fetching && Source === "home" && received! < Size && <Meter used={received} size={Size} plain />}
+      {Pause >= 1e9 && ` Tasks will stop for about ${duration(Pause / 1e6)}.`}
+    </Remark>
+  );
+}
+
+/** Marks the commands in a message of the server. */
+const markCommands = (text: string) => text.replace(/\bshoal (--node|volume|service) .*?(?=[,;]|\. |\.?$)/g, "`$&`");
+
+function adviseProtection({ Ref }: Row, status: Maybe<Status>, places: string[] = []): string {
+  if (!status?.Admin) return 'For a copy, give the volume the label `shoal.copies: "1"` in the Compose file.';
+
+  const update = (flag: string) => `\`shoal volume update ${flag} ${Ref}\``;
+  const backup = update("--backup " + (places.length === 1 ? places[0] : "PLACE"));
+  const ways = status.Nodes > 1 ? `${update("--copies 1")} or ${backup}` : backup;
+  return `Run ${ways}${places.length === 0 ? ", with a place from `shoal backup create`" : ""}`;
+}
+
+function listRemarks(v: Row, advice: string): Children[] {
+  const needsAdvice = stateOf(v)[0] === unsafe && !v.Settings.Copies && !v.Backup.Place;
+  const stuck = v.Problems?.some((p) => p.Kind === "stuck");
+  const failedMove = !v.Moving && !stuck && v.LastMove?.Err && now() - Date.parse(v.LastMove.Since) < 86400_000;
+
+  return [
+    v.Moving && <Move {...v} />,
+    ...(v.Problems ?? []).map((p) => (
+      <Remark tone={p.Kind === "lost" ? "critical" : "warning"} text={markCommands(p.Text.replace(/^v/, "V"))} />
+    )),
+    failedMove && <Remark tone="idle" text={`The move to ${v.LastMove!.Node} failed: ${v.LastMove!.Err}`} />,
+    needsAdvice && <Remark tone="warning" text={advice} />,
+  ];
+}
+
+function Content({ Volumes, Places }: Volumes) {
+  const { filter } = useParams();
+  const status = useStatus();
+  const all = sortedByName(Volumes);
+  const sizes = usePolledView<Progress>(all.length > 0 && "progress/sizes", 60_000).data?.Bytes;
+  const moves = usePolledView<Progress>(all.some((v) => v.Moving) && "progress/moves", 2000).data?.Bytes;
+
+  const rows = all
+    .map((v): Row => ({ ...v, Size: sizes?.[v.ID] || v.Size, received: moves?.[v.ID] }))
+    .sort((a, b) => urgency(b) - urgency(a));
+  const unsafeCount = rows.filter(isUnsafe).length;
+  const summary = rows.length > 0 && (
+    <>
+      <span>{count(rows.length, "volume")}</span>
+      {rows.some((v) => v.Size) && <span>{bytes(sum(rows, (v) => v.Size))}</span>}
+      {unsafeCount > 0 && <Badge state={`${integer(unsafeCount)} with ${unsafe}`} tone="warning" />}
+    </>
+  );
+
+  return (
+    <Page title="Volumes" summary={summary} actions={rows.length > 0 && <Filter label="Filter volumes" />}>
+      <Table
+        label="Volumes"
+        columns={columns}
+        rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.UsedBy?.join(" ")))}
+        rowKey={(v) => v.ID}
+        remarks={(v) => listRemarks(v, adviseProtection(v, status, Places))}
+        empty={
+          rows.length > 0 ? (
+            <Empty title={`No volume matches "${filter}"`} />
+          ) : (
+            <Empty title="No volumes yet">
+              Give a replicated service a named volume, and its home, copies and backups appear here.
+            </Empty>
+          )
+        }
+      />
+    </Page>
+  );
+}
+
+export function VolumesPage() {
+  return <Loaded from={useView<Volumes>("volumes")}>{(view) => <Content {...view} />}</Loaded>;
+}

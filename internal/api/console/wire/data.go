@@ -1,0 +1,64 @@
+package wire
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Sites is the view "sites".
+type Sites struct {
+	Enabled bool
+	// Sites holds the edge's routes, under keys that sort by host and path.
+	Sites map[string]cluster.EdgeRoute
+	// Nodes and Warnings are for admins.
+	Nodes    []cluster.EdgeNode `json:",omitempty"`
+	Warnings []string           `json:",omitempty"`
+}
+
+// Volumes is the view "volumes".
+type Volumes struct {
+	Volumes map[string]VolumeRow
+	// Places names the places for backups, to admins.
+	Places []string `json:",omitempty"`
+}
+
+// VolumeRow describes a volume that the swarm keeps track of.
+type VolumeRow struct {
+	cluster.VolumeStatus
+	Stack string // empty unless one stack alone owns it
+}
+
+// Progress is the view "progress/moves" or "progress/sizes": what nodes tell of volumes only on request. It lacks the
+// volumes of a node that does not respond in time.
+type Progress struct {
+	// Bytes holds, by a volume's ID, what the target of its move has received, or its size.
+	Bytes map[string]int64
+}
+
+// Images is the view "images", for operators and admins.
+type Images struct {
+	Images map[string]ImageRow
+}
+
+// ImageRow describes an image that the swarm keeps.
+type ImageRow struct {
+	ID        string   // the digest
+	Names     []string // empty for one that only its digest names
+	Reference string   // for a spec
+	Stack     string
+	Size      int64
+	CreatedAt time.Time
+	Platforms []string `json:",omitempty"` // none if it fits any
+	Pushed    bool     `json:",omitempty"`
+
+	Copies, WantedCopies int
+	Nodes                []string `json:",omitempty"` // that are up and have a copy, to admins
+	Problem              string   `json:",omitempty"`
+
+	// Services use the image, and Revisions counts the stacks' revisions that keep it. Current is false if it is kept
+	// only for a rollback.
+	Services  []string `json:",omitempty"`
+	Revisions int      `json:",omitempty"`
+	Current   bool     `json:",omitempty"`
+}
