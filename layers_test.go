@@ -60,8 +60,9 @@ var limits = []limit{
 	{"internal/agent/...", []string{"internal/agent", "internal/cluster", "internal/cluster/httproute",
 		"internal/cluster/template", "internal/engine", "internal/link/protocol", "internal/network"}},
 	// The edge's process knows nothing of records.
-	{"internal/edge/proxy", []string{"internal/cluster/httproute"}},
-	{"internal/edge/process", []string{"internal/cluster/httproute"}},
+	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog"}},
+	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog"}},
+	{"internal/edge/accesslog", nil},
 	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},
 	// The runner knows no planner. A planner knows no other, except to ask where a task could go or what a slot needs.
 	{"internal/control/reconcile", []string{"internal/cluster", "internal/cluster/store"}},

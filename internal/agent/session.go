@@ -310,14 +310,16 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 		return err
 	}
 
+	edge, err := f.ResolveEdge(a.edge)
+	if err != nil {
+		return err
+	}
+
+	edgeChanged := edge != a.edge
+	a.edge = edge
 	a.overlays = overlays
 	a.watermark = watermark{Epoch: f.Epoch, Version: f.Version}
 	a.synced = true
-
-	edgeChanged := f.Edge != nil || f.EdgeGone
-	if f.Complete || edgeChanged {
-		a.edge = f.Edge
-	}
 
 	// A complete frame reapplies the network even if nothing changed, to repair any drift.
 	networkChanged := f.Complete || f.Mesh != nil || edgeChanged || len(f.Overlays)+len(f.OverlaysGone) > 0

@@ -44,6 +44,10 @@ type EdgeSpec struct {
 	EABSecret string `json:",omitempty"`
 	// TrustCloudflare lets [httproute.CloudflareSubnets] name the client. It needs Level4.
 	TrustCloudflare bool `json:",omitempty"`
+
+	// AccessLog is "" on an edge that is older than the log. LogAddresses keeps clients' addresses whole in it.
+	AccessLog    httproute.LogMode `json:",omitempty"`
+	LogAddresses bool              `json:",omitempty"`
 }
 
 // Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so
@@ -139,6 +143,9 @@ func (s *EdgeSpec) Validate() error {
 	}
 	if s.CACert != "" && !x509.NewCertPool().AppendCertsFromPEM([]byte(s.CACert)) {
 		return invalidArgument("invalid CA certificate: give a PEM file with a line -----BEGIN CERTIFICATE-----")
+	}
+	if s.AccessLog != "" && !s.AccessLog.IsValid() {
+		return invalidArgument("invalid mode %q of the access log: give all, errors or off", s.AccessLog)
 	}
 	if (s.EABKeyID == "") != (s.EABSecret == "") {
 		return invalidArgument("an external account needs both --eab-kid, with the key's ID, " +

@@ -17,20 +17,20 @@ const LabelAccessLog = "shoal.http.log"
 // AccessLogMode returns which of the service's requests an edge with the given mode logs. A label that is no mode,
 // which an older version may have stored, has no effect.
 func (s *Service) AccessLogMode(edge httproute.LogMode) httproute.LogMode {
-	if own := httproute.LogMode(s.Spec.Labels[LabelAccessLog]); own.Validate() == nil {
+	if own := httproute.LogMode(s.Spec.Labels[LabelAccessLog]); own.IsValid() {
 		return own
 	}
 	return edge
 }
 
-func validateKeepLogs(s *swarm.ServiceSpec) error {
+func validateLogLabels(s *swarm.ServiceSpec) error {
 	v, ok := s.Labels[LabelKeepLogs]
 	if _, err := strconv.ParseBool(v); ok && err != nil {
 		return invalidArgument("invalid value %q of label %s: must be true or false", v, LabelKeepLogs)
 	}
 
 	mode, ok := s.Labels[LabelAccessLog]
-	if ok && httproute.LogMode(mode).Validate() != nil {
+	if ok && !httproute.LogMode(mode).IsValid() {
 		return invalidArgument("invalid value %q of label %s: must be all, errors or off", mode, LabelAccessLog)
 	}
 

@@ -34,7 +34,7 @@ func invalidArgument(format string, args ...any) error {
 // valid spec may still use unsupported features; see [CheckServiceSupported].
 func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 	for _, check := range []func(*swarm.ServiceSpec) error{
-		validateName, validateRuntime, validateResources, validateRestartPolicy, validatePlacement, validateKeepLogs,
+		validateName, validateRuntime, validateResources, validateRestartPolicy, validatePlacement, validateLogLabels,
 		validateContainer, validateFileReferences, validateMode, validateUpdates, validateEndpoint,
 		validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
 		validateSites, validateDNSNames, validateAlertLabel, validateHooks, validateGPUs, validateTagCheck,

@@ -35,6 +35,10 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 				spec.Constraints)
 		}
 
+		spec := spec // the transaction may be repeated
+		if err := settleAccessLog(tx, &spec); err != nil {
+			return err
+		}
 		if err := checkEdgeSettings(tx, &spec); err != nil {
 			return err
 		}

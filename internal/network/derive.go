@@ -37,17 +37,12 @@ type Input struct {
 // Claims keep two records from holding the same address or port. Should it happen anyway, the lower ID wins, so that
 // the result is deterministic.
 func Derive(in Input) *Ingress {
-	mesh, _ := deriveMesh(in)
+	mesh, _ := DeriveWithBackends(in)
 	return mesh
 }
 
-// DeriveBackends returns the mesh addresses of the tasks that [Derive] counts as backends, by service ID.
-func DeriveBackends(in Input) map[string][]netip.Addr {
-	_, backends := deriveMesh(in)
-	return backends
-}
-
-func deriveMesh(in Input) (*Ingress, map[string][]netip.Addr) {
+// DeriveWithBackends is like [Derive], and also returns the mesh addresses of all backends, by service ID.
+func DeriveWithBackends(in Input) (*Ingress, map[string][]netip.Addr) {
 	subnet, vni, ok := subnetAndVNI(in.Network)
 	if !ok {
 		return nil, nil

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -20,7 +21,8 @@ const (
 	ChallengePath = "/.well-known/acme-challenge/"
 )
 
-// Config holds everything that an edge needs. It is the same on all nodes, and immutable.
+// Config holds everything that an edge needs. It is the same on all nodes, and immutable. A field that grows with the
+// swarm needs its own in [Change].
 type Config struct {
 	// Routes are in order of precedence.
 	Routes []Route
@@ -40,14 +42,17 @@ type Config struct {
 	TrustedProxies []netip.Prefix
 	// Cloudflare holds the subnets of proxies that pass clients' headers on. Only what they add themselves counts.
 	Cloudflare []netip.Prefix `json:",omitempty"`
-	AccessLog  AccessLog      `json:",omitzero"`
-	Token      string
+	// AccessLog applies to the requests that belong to no service. LogAddresses keeps clients' addresses whole.
+	AccessLog    LogMode `json:",omitempty"`
+	LogAddresses bool    `json:",omitempty"`
+	Token        string
 }
 
 // Service identifies a service in counts and logs.
 type Service struct {
-	ID    string
-	Stack string `json:",omitempty"`
+	ID        string
+	Stack     string  `json:",omitempty"`
+	AccessLog LogMode `json:",omitempty"`
 }
 
 // Task identifies a backend in counts and logs.
@@ -98,7 +103,7 @@ func (c *Config) WithoutBackends(lost map[netip.Addr]bool) *Config {
 
 // Route sends the requests that match a rule through middlewares to a service's tasks.
 type Route struct {
-	// Name is unique in a Config.
+	// Name is unique in a Config; see [OwnerOf].
 	Name string
 	// Rule is in the syntax of [ParseRule].
 	Rule        string
@@ -111,6 +116,12 @@ type Route struct {
 	// Blocked makes the route respond with 503. Leaving out a route whose login is missing would pass its requests to
 	// a broader route that has none.
 	Blocked bool `json:",omitempty"`
+}
+
+// OwnerOf returns the service whose labels define the route with this name, which is SERVICE/ROUTER.
+func OwnerOf(route string) string {
+	service, _, _ := strings.Cut(route, "/")
+	return service
 }
 
 // Upstream describes how to reach the tasks behind a route.

@@ -15,14 +15,16 @@ type dirtyNetworks struct {
 	all      bool
 	networks map[string]bool // by ID
 	routes   bool            // the edge's routing table
-	edge     bool            // its certificates or nodes
+	edge     bool            // its certificates
+	nodes    bool            // the nodes that serve it
+	services map[string]bool // by ID: those whose record or one of whose tasks has changed
 	// volumes is set if a record changed that the nodes' volumes are derived from.
 	volumes bool
 	images  bool // likewise
 }
 
 func networksDirtiedBy(events []store.Event) dirtyNetworks {
-	d := dirtyNetworks{networks: map[string]bool{}}
+	d := dirtyNetworks{networks: map[string]bool{}, services: map[string]bool{}}
 	for _, e := range events {
 		d.addEvent(e)
 	}
@@ -30,6 +32,10 @@ func networksDirtiedBy(events []store.Event) dirtyNetworks {
 }
 
 func (d *dirtyNetworks) empty() bool { return !d.all && len(d.networks) == 0 }
+
+func (d *dirtyNetworks) concernsEdge() bool {
+	return d.routes || d.edge || d.nodes || len(d.services) > 0
+}
 
 func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
 
@@ -49,7 +55,8 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.volumes = d.volumes || e.Kind == cluster.KindService || e.Kind == cluster.KindNode || e.Kind == cluster.KindSwarm ||
 		e.Kind == cluster.KindRegistryLogin
 	d.images = d.images || e.Kind == cluster.KindImage || e.Kind == cluster.KindNode
-	d.edge = d.edge || e.Kind == cluster.KindCertificate || e.Kind == cluster.KindNode
+	d.edge = d.edge || e.Kind == cluster.KindCertificate
+	d.nodes = d.nodes || e.Kind == cluster.KindNode
 
 	switch e.Kind {
 	case cluster.KindSwarm:
@@ -59,6 +66,7 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	case cluster.KindNetwork:
 		d.networks[e.ID] = true
 	case cluster.KindService:
+		d.services[e.ID] = true
 		for _, o := range []cluster.Object{e.Old, e.New} {
 			if s, ok := o.(*cluster.Service); ok {
 				d.addService(s)
@@ -81,6 +89,7 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 			if task != nil {
 				for _, n := range task.NetworksAttachments {
 					d.networks[n.Network.ID] = true
+					d.services[task.ServiceID] = true
 				}
 			}
 		}

@@ -1,7 +1,7 @@
 package dispatch
 
 import (
-	"reflect"
+	"net/netip"
 	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -9,7 +9,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/link/protocol"
-	"shoal.dev/shoal/internal/network"
 )
 
 // edgeView is the edge in a view. It is zero while the edge is disabled.
@@ -22,25 +21,38 @@ type edgeView struct {
 	older func() *httproute.Config
 }
 
-// nextEdge derives the edge from snap. It reuses the table of old unless rebuild is set.
-func nextEdge(old edgeView, snap *store.Snapshot, in network.Input, rebuild bool) edgeView {
+// nextEdge derives the edge from snap, and reuses all of old that has not changed. backends holds the addresses of the
+// tasks that take new connections, by service ID.
+func nextEdge(old edgeView, snap *store.Snapshot, backends map[string][]netip.Addr, changed dirtyNetworks) edgeView {
 	settings := snap.Edge()
 	if settings == nil {
 		return edgeView{}
 	}
 
-	next := edgeView{table: old.table, nodes: map[string]bool{}}
-	if rebuild || old.config == nil {
+	next := old
+	isOutdated := old.config == nil || changed.routes
+	if isOutdated {
 		next.table = routes.Build(snap)
 	}
 
-	next.config = next.table.Config(snap, network.DeriveBackends(in))
-	routes.DescribeBackends(next.config, old.config, snap)
-	next.older = sync.OnceValue(next.config.WithoutExtensions)
-	if reflect.DeepEqual(next.config, old.config) {
-		next.config, next.older = old.config, old.older
+	switch {
+	case old.config == nil:
+		next.config = next.table.Config(snap, routes.Backends{Addrs: backends})
+	case isOutdated || changed.edge:
+		next.config = next.table.Config(snap, routes.Backends{Addrs: backends, Known: old.config.Tasks})
+	default:
+		next.config = routes.UpdateBackends(old.config, snap, backends, changed.services)
 	}
 
+	// Sharing what is unchanged spares each session from comparing it.
+	if old.config != nil {
+		next.config, _ = httproute.Diff(old.config, next.config).Apply(old.config) // a change fits its own origin
+	}
+	if config := next.config; config != old.config {
+		next.older = sync.OnceValue(func() *httproute.Config { return routes.ForOlderEdge(config) })
+	}
+
+	next.nodes = map[string]bool{}
 	for n := range store.List[*cluster.Node](snap) {
 		if settings.Spec.RunsOn(n) {
 			next.nodes[n.ID] = true
@@ -65,11 +77,16 @@ func (sess *session) addEdgeChange(v *view, f *protocol.Frame) {
 		config = v.edge.older()
 	}
 
-	if config != sess.edge {
+	switch {
+	case config == sess.edge:
+	case config == nil:
+		f.EdgeGone = true
+	case sess.edge == nil || sess.level < cluster.Level4:
 		f.Edge = config
-		f.EdgeGone = config == nil
-		sess.edge = config
+	default:
+		f.EdgeChange = httproute.Diff(sess.edge, config)
 	}
+	sess.edge = config
 }
 
 // notifyEdgesLocked wakes the sessions of the nodes whose edge has changed. The caller must hold s.mu.

@@ -386,7 +386,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	changed := len(f.Tasks)+len(f.Removed) > 0 ||
 		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
 		len(f.Files)+len(f.DroppedFiles) > 0 ||
-		f.Edge != nil || f.EdgeGone || f.Volumes != nil || f.Images != nil ||
+		f.Edge != nil || f.EdgeChange != nil || f.EdgeGone || f.Volumes != nil || f.Images != nil ||
 		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }

@@ -54,7 +54,7 @@ func (s *Server) runViews(ctx context.Context) error {
 	w, snap := s.cfg.Store.Watch()
 	defer w.Close()
 
-	v, err := s.buildView(nil, snap, snap.Index(), dirtyNetworks{all: true})
+	v, err := s.buildView(nil, snap, snap.Index(), dirtyNetworks{all: true, routes: true})
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (s *Server) runViews(ctx context.Context) error {
 		if slices.ContainsFunc(events, func(e store.Event) bool { return e.Reset }) {
 			// Anything may have changed, and the version may be lower. Agents start over with a complete frame.
 			s.cancelSessions(errReset)
-			v, err = s.buildView(v, snap, last, dirtyNetworks{all: true})
+			v, err = s.buildView(v, snap, last, dirtyNetworks{all: true, routes: true})
 			if err != nil {
 				return err
 			}
@@ -150,7 +150,7 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 		v.images = nextImages(v.images, snap)
 	}
 
-	edgeChanged := (changed.routes || changed.edge) && (v.edge.config != nil || snap.Edge() != nil)
+	edgeChanged := changed.concernsEdge() && (v.edge.config != nil || snap.Edge() != nil)
 	if changed.empty() && !edgeChanged {
 		return v, nil
 	}
@@ -166,9 +166,10 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 		in.Switch = sw.Switch.Step
 	}
 
-	v.edge = nextEdge(v.edge, snap, in, changed.all || changed.routes)
+	ingress, backends := network.DeriveWithBackends(in)
+	v.edge = nextEdge(v.edge, snap, backends, changed)
 
-	next, err := nextMesh(v.mesh, network.Derive(in))
+	next, err := nextMesh(v.mesh, ingress)
 	v.mesh = next
 
 	derived := network.DeriveOverlays(in, slices.Collect(changed.filter(store.List[*cluster.Network](snap))))

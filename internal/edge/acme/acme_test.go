@@ -71,7 +71,7 @@ func newWorldWith(t *testing.T, plainWorks bool, o authority.Options) *world {
 	w.httpPort, w.httpsPort = fmt.Sprint(httpPort), fmt.Sprint(httpsPort)
 	w.Applied = func(string) uint64 {
 		snap := w.Store.Snapshot()
-		return must(snap.Index(), p.Configure(routes.Build(snap).Config(snap, nil)))
+		return must(snap.Index(), p.Configure(routes.Build(snap).Config(snap, routes.Backends{})))
 	}
 
 	w.ca = must(authority.Start(t.Context(), authority.Options{

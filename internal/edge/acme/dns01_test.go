@@ -127,7 +127,7 @@ func TestAWildcardReplacesTheCertificatesThatItCovers(t *testing.T) {
 				w.write(store.Create(&cluster.Certificate{ID: issued, Pair: httproute.KeyPair{Chain: "chain"}}))
 				snap := w.Store.Snapshot()
 				table := routes.Build(snap)
-				served := slices.Collect(maps.Keys(table.Config(snap, nil).Certificates))
+				served := slices.Collect(maps.Keys(table.Config(snap, routes.Backends{}).Certificates))
 				if !slices.Equal(served, []string{issued}) || table.CertificateHosts()[site] {
 					t.Errorf("serves %q, orders %v", served, table.CertificateHosts())
 				}

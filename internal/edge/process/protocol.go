@@ -36,7 +36,8 @@ const (
 
 // The operations of a request.
 const (
-	opSync    = "sync" // applies Config, if there is one
+	opSync    = "sync" // applies Config or Change, if there is one
+	opLog     = "log"  // has no response: the connection carries the access log from then on
 	opCounts  = "counts"
 	opSockets = "sockets"
 	opRetire  = "retire"
@@ -46,6 +47,7 @@ const (
 type request struct {
 	Op     string
 	Config *httproute.Config `json:",omitempty"`
+	Change *httproute.Change `json:",omitempty"`
 }
 
 type response struct {
@@ -54,6 +56,8 @@ type response struct {
 	Health  httproute.Health
 	// Extended means that the edge knows extended routes; see [httproute.Route.IsExtended].
 	Extended bool `json:",omitempty"`
+	// Instance identifies the edge's process. One that sends it knows request.Change and opLog.
+	Instance string `json:",omitempty"`
 	// Counts is the response to opCounts.
 	Counts *usage.EdgeCounts `json:",omitempty"`
 }

@@ -3,6 +3,7 @@ package process
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -34,6 +35,7 @@ type Proxy interface {
 	Health() httproute.Health
 	KeepCountsIn(path string) error
 	Counts() *usage.EdgeCounts
+	SendLog(ctx context.Context, w io.Writer) error
 	ServeTCP(ctx context.Context, plain, secure net.Listener) error
 	ServeQUIC(ctx context.Context, conn *net.UDPConn) error
 }
@@ -49,6 +51,9 @@ type Options struct {
 type instance struct {
 	proxy       Proxy
 	program     string
+	id          string
+	config      *httproute.Config // the one that proxy has
+	accessLog   logSender
 	sockets     *sockets
 	predecessor *net.UnixConn // nil for the first edge
 }
@@ -56,7 +61,9 @@ type instance struct {
 // Run runs an edge in this process. It reads its configuration from stdin, reports its start on stdout, and
 // serves until it is replaced or stopped, or ctx is done. The process must exit when Run returns.
 func Run(ctx context.Context, proxy Proxy, o Options) error {
-	in := &instance{proxy: proxy}
+	in := &instance{proxy: proxy, id: rand.Text(), accessLog: logSender{proxy: proxy}}
+	defer in.accessLog.stop(flushTimeout)
+
 	err := in.start(o)
 	_ = writeMessage(os.Stdout, in.newResponse(err)) // serve even if shoald has died
 	if err != nil {
@@ -120,7 +127,7 @@ func (in *instance) start(o Options) (err error) {
 	if err := readMessage(os.Stdin, &config); err != nil {
 		return fmt.Errorf("reading the configuration: %w", err)
 	}
-	if err := in.proxy.Configure(&config); err != nil {
+	if err := in.configure(request{Config: &config}); err != nil {
 		return err
 	}
 
@@ -192,36 +199,40 @@ func (in *instance) serveControl() net.Conn {
 			continue
 		}
 
-		if in.serveRequests(conn.(*net.UnixConn)) {
+		switch in.serveRequests(conn.(*net.UnixConn)) {
+		case opRetire:
 			return conn
+		case opLog:
+			in.accessLog.sendTo(conn)
+		default:
+			conn.Close()
 		}
-		conn.Close()
 	}
 }
 
-// serveRequests serves a control connection, and reports whether its peer has taken over.
-func (in *instance) serveRequests(conn *net.UnixConn) (retired bool) {
+// serveRequests serves a control connection, and returns the operation that it ended with, or "" after a failure.
+func (in *instance) serveRequests(conn *net.UnixConn) (lastOp string) {
 	_ = conn.SetDeadline(time.Now().Add(callTimeout)) // fails only on a closed connection
 	for {
 		var req request
 		err := readMessage(conn, &req)
 		if err != nil {
-			return false
+			return ""
 		}
 
 		switch req.Op {
 		case opSockets:
 			if in.sockets.send(conn) != nil {
-				return false
+				return ""
 			}
 			continue
 		case opSync:
-			if req.Config != nil {
-				err = in.proxy.Configure(req.Config)
-			}
+			err = in.configure(req)
+		case opLog:
+			return opLog
 		case opCounts:
 			_ = writeMessage(conn, response{Counts: in.proxy.Counts()}) // the next call makes up for a failure
-			return false
+			return ""
 		case opStop:
 			in.sockets.control.Close()
 		case opRetire:
@@ -229,12 +240,33 @@ func (in *instance) serveRequests(conn *net.UnixConn) (retired bool) {
 			err = fmt.Errorf("unknown operation %q", req.Op)
 		}
 
-		return writeMessage(conn, in.newResponse(err)) == nil && req.Op == opRetire
+		if writeMessage(conn, in.newResponse(err)) != nil {
+			return ""
+		}
+		return req.Op
 	}
 }
 
+// configure applies the configuration or the change in req, if there is one.
+func (in *instance) configure(req request) (err error) {
+	config := req.Config
+	if req.Change != nil {
+		config, err = req.Change.Apply(in.config)
+	}
+	if config == nil {
+		return err
+	}
+
+	if err := in.proxy.Configure(config); err != nil {
+		return err
+	}
+
+	in.config = config
+	return nil
+}
+
 func (in *instance) newResponse(err error) response {
-	resp := response{Program: in.program, Health: in.proxy.Health(), Extended: true}
+	resp := response{Program: in.program, Health: in.proxy.Health(), Extended: true, Instance: in.id}
 	if err != nil {
 		resp.Error = err.Error()
 	}

@@ -33,11 +33,12 @@ var inheritedEnv = []string{"GODEBUG", "GOMAXPROCS", "GOMEMLIMIT", "SSL_CERT_DIR
 // Supervisor keeps a node's edge running with the desired configuration. Until the first [Supervisor.Apply] it leaves
 // the edge of an earlier daemon alone. It is safe for concurrent use.
 type Supervisor struct {
-	program string
-	control string
-	log     *slog.Logger
-	timeout time.Duration // of one call
-	wake    chan struct{} // capacity 1
+	program   string
+	control   string
+	log       *slog.Logger
+	timeout   time.Duration // of one call
+	wake      chan struct{} // capacity 1
+	accessLog logReceivers
 
 	mu      sync.Mutex
 	known   bool              // Apply has been called
@@ -48,17 +49,19 @@ type Supervisor struct {
 
 	syncMu   sync.Mutex        // held during sync
 	applied  *httproute.Config // guarded by syncMu
+	instance string            // the edge that has applied; guarded by syncMu
 	timeouts int               // calls in a row; guarded by syncMu
 }
 
 // NewSupervisor returns a supervisor for the program shoal-edge, with its control socket at the given path.
 func NewSupervisor(program, control string, log *slog.Logger) *Supervisor {
 	return &Supervisor{
-		program: program,
-		control: control,
-		log:     log,
-		timeout: callTimeout,
-		wake:    make(chan struct{}, 1),
+		program:   program,
+		control:   control,
+		log:       log,
+		timeout:   callTimeout,
+		wake:      make(chan struct{}, 1),
+		accessLog: logReceivers{log: log, conns: map[string]*net.UnixConn{}},
 	}
 }
 
@@ -99,6 +102,8 @@ func (s *Supervisor) Health() httproute.Health {
 // Run restarts the edge if it exits or hangs and replaces it if its program changes, until ctx is done. The edge keeps
 // running. On a node without an edge, Run only waits.
 func (s *Supervisor) Run(ctx context.Context) error {
+	defer s.accessLog.close()
+
 	var check <-chan time.Time
 	for {
 		select {
@@ -167,12 +172,10 @@ func (s *Supervisor) stopEdge() error {
 
 func (s *Supervisor) ensureEdge(c *httproute.Config) (httproute.Health, error) {
 	resp, err := s.call(request{Op: opSync})
-	if err == nil && c != s.applied {
-		req := request{Op: opSync, Config: c}
-		if !resp.Extended { // it outlives the upgrade of shoald
-			req.Config = c.WithoutExtensions()
-		}
-		resp, err = s.call(req)
+	s.accessLog.ensure(s.control, resp.Instance)
+	if err == nil && (c != s.applied || resp.Instance != s.instance) {
+		resp, err = s.call(s.newSyncRequest(c, resp))
+		s.instance = resp.Instance
 	}
 	if errors.Is(err, errNotRunning) {
 		return httproute.Health{}, s.startEdge(c)
@@ -189,6 +192,18 @@ func (s *Supervisor) ensureEdge(c *httproute.Config) (httproute.Health, error) {
 	}
 
 	return httproute.Health{}, nil
+}
+
+// newSyncRequest returns the request that gives c to the edge that has responded. An older edge outlives the upgrade
+// of shoald.
+func (s *Supervisor) newSyncRequest(c *httproute.Config, edge response) request {
+	switch {
+	case !edge.Extended:
+		return request{Op: opSync, Config: c.WithoutExtensions()}
+	case s.applied == nil || edge.Instance == "" || edge.Instance != s.instance:
+		return request{Op: opSync, Config: c}
+	}
+	return request{Op: opSync, Change: httproute.Diff(s.applied, c)}
 }
 
 func (s *Supervisor) call(req request) (response, error) {
@@ -270,6 +285,8 @@ func (s *Supervisor) startEdge(c *httproute.Config) error {
 		return fmt.Errorf("shoal-edge did not start: %w", cmp.Or(resp.err(), cmd.Wait(), err))
 	}
 
+	s.instance = resp.Instance
+	s.accessLog.ensure(s.control, resp.Instance)
 	s.log.Info("started the edge", "pid", cmd.Process.Pid)
 	go func() {
 		if err := cmd.Wait(); err != nil {

@@ -43,6 +43,7 @@ type backendKey struct {
 
 // backend holds the connections to one port of one task.
 type backend struct {
+	key       backendKey
 	addr      string
 	scheme    string
 	id        string // the value of a sticky cookie, the same on every node
@@ -62,7 +63,12 @@ type backend struct {
 
 func newBackend(key backendKey) *backend {
 	sum := sha256.Sum256([]byte(key.service + " " + key.addr.String()))
-	b := &backend{addr: key.addr.String(), scheme: key.scheme, id: hex.EncodeToString(sum[:8])}
+	b := &backend{
+		key:    key,
+		addr:   key.addr.String(),
+		scheme: key.scheme,
+		id:     hex.EncodeToString(sum[:8]),
+	}
 	b.transport = b.newTransport(key.scheme)
 	b.upgrades = b.newTransport("http")
 	return b

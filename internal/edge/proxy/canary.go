@@ -37,7 +37,7 @@ func (u *upstream) assignTrials(t *table) {
 		}
 
 		tr := &trial{share: canaries.Share}
-		for _, key := range u.backendKeys(t.config) {
+		for key := range u.backendKeys(t.config) {
 			switch {
 			case key.service != service:
 			case slices.Contains(canaries.Addrs, key.addr.Addr()):
@@ -58,17 +58,22 @@ func (u *upstream) assignTrials(t *table) {
 		}
 	}
 
-	u.trials.Store(&all)
+	if all == nil {
+		u.trials.Store(nil)
+		return
+	}
+	u.trials.Store(new(all))
 }
 
 // applyTrial returns the backend for an attempt that would go to picked if there were no canaries, and whether its side
 // was drawn. An attempt that is not the request's first goes to an old task, if one is usable.
 func (u *upstream) applyTrial(picked *backend, first bool, tried []*backend) (b *backend, drawn bool) {
-	t := (*u.trials.Load())[picked]
-	if t == nil {
+	all := u.trials.Load()
+	if all == nil || (*all)[picked] == nil {
 		return picked, false
 	}
 
+	t := (*all)[picked]
 	if first {
 		s := &t.old
 		if rand.Float64() < t.share {

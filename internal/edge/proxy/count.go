@@ -32,6 +32,7 @@ func noteAttempt(r *http.Request, b *backend, resp *http.Response, err error) {
 	switch {
 	case err == nil && resp.StatusCode == http.StatusSwitchingProtocols: // it bypasses WriteHeader
 		x.count(resp.StatusCode)
+		x.addRequestID(resp.Header)
 	case err != nil && !x.clientFailed():
 		b.tally.Load().addFailure()
 	}

@@ -25,6 +25,7 @@ const (
 type exchange struct {
 	http.ResponseWriter
 	outcome
+	logged
 	ctx     context.Context // done when the client has left
 	proxy   *Proxy
 	table   *table
@@ -80,6 +81,7 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 // finish ends a request, however it went.
 func (x *exchange) finish() {
 	x.count(0)
+	x.writeLog()
 
 	if x.body != nil {
 		x.body.detach()
@@ -116,6 +118,7 @@ func (x *exchange) completeHeader(h http.Header) {
 		h["Alt-Svc"] = []string{`h3=":443"; ma=3600`}
 	}
 
+	x.addRequestID(h)
 	for _, edit := range slices.Backward(x.editors) {
 		edit(h)
 	}

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -84,7 +86,9 @@ func startEdge(t testing.TB, task http.HandlerFunc, middlewares ...httproute.Mid
 }
 
 func (e *testEdge) apply() {
-	if err := e.Configure(new(e.config)); err != nil {
+	c := e.config // tests change it in place
+	c.Routes, c.Certificates = slices.Clone(c.Routes), maps.Clone(c.Certificates)
+	if err := e.Configure(&c); err != nil {
 		e.t.Fatal(err)
 	}
 }

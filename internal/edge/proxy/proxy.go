@@ -4,7 +4,8 @@
 // TLS), request.go (what the client may claim), path.go (how its path is read), proxy.go (routing), the middlewares,
 // upstream.go (which task) and backend.go (connections to it). healthcheck.go finds the tasks to leave out, and shed.go
 // chooses which clients to drop when memory or connections run out. count.go counts each request, in the memory
-// that tally.go keeps. canary.go draws between a service's canaries and its old tasks.
+// that tally.go keeps. canary.go draws between a service's canaries and its old tasks. log.go gives each request
+// an ID, and a line in the access log.
 //
 // # The direct path
 //
@@ -37,18 +38,20 @@ import (
 	"sync/atomic"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/edge/accesslog"
 )
 
 // Proxy routes requests to tasks. It is safe for concurrent use.
 type Proxy struct {
-	log      *slog.Logger
-	table    atomic.Pointer[table]
-	conns    connSet
-	memory   memoryGuard
-	bodies   bodySpace
-	tallies  tallies
-	retiring atomic.Bool // responses ask clients to reconnect
-	hasQUIC  atomic.Bool // responses advertise HTTP/3
+	log       *slog.Logger
+	table     atomic.Pointer[table]
+	conns     connSet
+	memory    memoryGuard
+	bodies    bodySpace
+	tallies   tallies
+	accessLog *accesslog.Buffer
+	retiring  atomic.Bool // responses ask clients to reconnect
+	hasQUIC   atomic.Bool // responses advertise HTTP/3
 
 	configureMu sync.Mutex
 }
@@ -74,7 +77,7 @@ type route struct {
 
 // New returns a proxy without routes.
 func New(log *slog.Logger) *Proxy {
-	p := &Proxy{log: log, bodies: newBodySpace()}
+	p := &Proxy{log: log, bodies: newBodySpace(), accessLog: accesslog.NewBuffer()}
 	p.table.Store(&table{config: &httproute.Config{}})
 	return p
 }
@@ -85,22 +88,9 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	defer p.configureMu.Unlock()
 
 	old := p.table.Load()
-	reusable := map[string]*route{}
-	for _, r := range old.routes {
-		reusable[r.spec.Name] = r
-	}
-
-	t := &table{config: c, byHost: map[string][]int{}, keyPairs: keyPairLoaders(c, old.keyPairs)}
-	for _, spec := range c.Routes {
-		r := reusable[spec.Name]
-		if r == nil || !reflect.DeepEqual(r.spec, spec) {
-			r = &route{spec: spec}
-			if err := r.compile(p.log); err != nil {
-				return fmt.Errorf("route %q: %w", spec.Name, err)
-			}
-		}
-
-		t.addRoute(r)
+	t := &table{config: c, keyPairs: keyPairLoaders(c, old)}
+	if err := t.compileRoutes(old, p.log); err != nil {
+		return err
 	}
 
 	t.assignBackends(old.backends)
@@ -111,6 +101,34 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 		if t.backends[key] == nil {
 			b.close()
 		}
+	}
+
+	return nil
+}
+
+// compileRoutes sets the routes of t, and compiles only those that old does not have.
+func (t *table) compileRoutes(old *table, log *slog.Logger) error {
+	if t.config.SharesRoutes(old.config) {
+		t.routes, t.byHost, t.anyHost = old.routes, old.byHost, old.anyHost
+		return nil
+	}
+
+	reusable := map[string]*route{}
+	for _, r := range old.routes {
+		reusable[r.spec.Name] = r
+	}
+
+	t.byHost = map[string][]int{}
+	for _, spec := range t.config.Routes {
+		r := reusable[spec.Name]
+		if r == nil || !reflect.DeepEqual(r.spec, spec) {
+			r = &route{spec: spec}
+			if err := r.compile(log); err != nil {
+				return fmt.Errorf("route %q: %w", spec.Name, err)
+			}
+		}
+
+		t.addRoute(r)
 	}
 
 	return nil
@@ -142,7 +160,7 @@ func (r *route) compile(log *slog.Logger) (err error) {
 }
 
 func (r *route) addUpstream(spec httproute.Upstream) *upstream {
-	u := &upstream{spec: spec}
+	u := newUpstream(spec)
 	r.upstreams = append(r.upstreams, u)
 	return u
 }
@@ -200,11 +218,12 @@ func (t *table) addRoute(r *route) {
 
 // assignBackends gives each upstream its current tasks. Those in old keep their connections.
 func (t *table) assignBackends(old map[backendKey]*backend) {
-	t.backends = map[backendKey]*backend{}
+	var list []*backend
+	t.backends = make(map[backendKey]*backend, len(old))
 	for _, r := range t.routes {
 		for _, u := range r.upstreams {
-			var list []*backend
-			for _, key := range u.backendKeys(t.config) {
+			list = list[:0]
+			for key := range u.backendKeys(t.config) {
 				b := cmp.Or(t.backends[key], old[key])
 				if b == nil {
 					b = u.newBackend(key)
@@ -215,7 +234,9 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 			}
 
 			u.assignTrials(t)
-			u.backends.Store(&list)
+			if current := u.backends.Load(); current == nil || !slices.Equal(*current, list) {
+				u.backends.Store(new(slices.Clone(list)))
+			}
 		}
 	}
 }
@@ -250,12 +271,21 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x, r := p.newExchange(w, r)
 	defer x.finish()
 
+	x.serve(r)
+	x.returned = true
+}
+
+// serve responds to r. It panics with [http.ErrAbortHandler] to break a response off.
+func (x *exchange) serve(r *http.Request) {
+	x.identify(r.Header)
 	sent := sentPath(r.URL)
 	if !x.sanitize(r, x.table.config.TrustedProxies) {
+		x.noteRefused(r)
 		respond(x, http.StatusBadRequest)
 		return
 	}
 
+	r.Header[requestIDHeader] = x.id[:]
 	if text, ok := x.table.wellKnown(&x.request); ok {
 		_, _ = io.WriteString(x, text)
 		return

@@ -98,11 +98,13 @@ func (ts *tallies) get(serviceID, version string) *tally {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 
-	key := tallyKey(serviceID, version)
-	if t := ts.byKey[key]; t != nil {
+	var room [len(tally{}.key)]byte // each change of a backend looks up all tallies, which must not allocate
+	if t := ts.byKey[string(append(append(append(room[:0], serviceID...), ' '), version...))]; t != nil {
 		delete(ts.unusedSince, t)
 		return t
 	}
+
+	key := tallyKey(serviceID, version)
 	if serviceID == "" || len(key) > len(tally{}.key) || len(ts.byKey) >= maxTallies {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -21,10 +22,15 @@ const challengeProtocol = "acme-tls/1"
 // keyPairLoader parses a key pair on its first use.
 type keyPairLoader func() (*tls.Certificate, error)
 
-func keyPairLoaders(c *httproute.Config, old map[httproute.KeyPair]keyPairLoader) map[httproute.KeyPair]keyPairLoader {
+// keyPairLoaders returns a loader for each certificate of c. What the old table has parsed is not parsed again.
+func keyPairLoaders(c *httproute.Config, old *table) map[httproute.KeyPair]keyPairLoader {
+	if maps.Equal(c.Certificates, old.config.Certificates) {
+		return old.keyPairs
+	}
+
 	loaders := map[httproute.KeyPair]keyPairLoader{}
 	for _, pair := range c.Certificates {
-		load := old[pair]
+		load := old.keyPairs[pair]
 		if load == nil {
 			load = sync.OnceValues(func() (*tls.Certificate, error) { return parseKeyPair(pair) })
 		}

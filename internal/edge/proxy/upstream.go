@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"iter"
 	"log"
 	"log/slog"
 	"net/http"
@@ -43,6 +44,7 @@ var quietLog = log.New(io.Discard, "", 0)
 // upstream is an [http.RoundTripper] that balances requests over tasks.
 type upstream struct {
 	spec     httproute.Upstream
+	check    string // see backendKey
 	backends atomic.Pointer[[]*backend]
 	trials   atomic.Pointer[trials]
 	turn     atomic.Uint64
@@ -52,20 +54,27 @@ type upstream struct {
 	responseLimits []*httproute.Buffering
 }
 
-func (u *upstream) backendKeys(c *httproute.Config) []backendKey {
-	var check []byte
-	if u.spec.HealthCheck != nil {
-		check, _ = json.Marshal(u.spec.HealthCheck) // plain data
+func newUpstream(spec httproute.Upstream) *upstream {
+	u := &upstream{spec: spec}
+	if spec.HealthCheck != nil {
+		check, _ := json.Marshal(spec.HealthCheck) // plain data
+		u.check = string(check)
 	}
+	return u
+}
 
-	var keys []backendKey
-	for _, service := range u.spec.Services {
-		for _, addr := range c.Backends[service] {
-			port := u.spec.PortFor(c.ExposedPorts[addr])
-			keys = append(keys, backendKey{service, netip.AddrPortFrom(addr, port), u.spec.Scheme, string(check)})
+// backendKeys yields the upstream's backends in c.
+func (u *upstream) backendKeys(c *httproute.Config) iter.Seq[backendKey] {
+	return func(yield func(backendKey) bool) {
+		for _, service := range u.spec.Services {
+			for _, addr := range c.Backends[service] {
+				port := u.spec.PortFor(c.ExposedPorts[addr])
+				if !yield(backendKey{service, netip.AddrPortFrom(addr, port), u.spec.Scheme, u.check}) {
+					return
+				}
+			}
 		}
 	}
-	return keys
 }
 
 func (u *upstream) newBackend(key backendKey) *backend {
@@ -285,6 +294,7 @@ func newErrorHandler(logger *slog.Logger) errorHandler {
 
 		switch {
 		case errors.Is(err, errNoTasks):
+			exchangeOf(r).err = err
 			respond(w, http.StatusServiceUnavailable)
 		case errors.Is(err, errRequestTooLarge):
 			respond(w, http.StatusRequestEntityTooLarge)

@@ -7,31 +7,29 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
-	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// MarkCanaries sets the Canaries of c, which [DescribeBackends] has described.
+// markCanaries adds the canaries of a service whose Tasks are in c.
 //
 // Requests are counted by version, so each backend with the version on trial is marked. That includes a replica which
 // an earlier, unfinished update has left with it.
-func MarkCanaries(c *httproute.Config, snap *store.Snapshot) {
-	for name, addrs := range c.Backends {
-		svc, _ := snap.ServiceByName(name)
-		if !svc.OnTrial() {
-			continue
-		}
-
-		version := cluster.TemplateVersion(&svc.Spec.TaskTemplate)
-		onTrial := slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return c.Tasks[a].Version != version })
-		if len(onTrial) == 0 || len(onTrial) == len(addrs) { // there is nothing to draw between
-			continue
-		}
-
-		if c.Canaries == nil {
-			c.Canaries = map[string]httproute.Canaries{}
-		}
-		c.Canaries[name] = httproute.Canaries{Share: svc.Canary.Share, Addrs: onTrial}
+func markCanaries(c *httproute.Config, svc *cluster.Service) {
+	if !svc.OnTrial() {
+		return
 	}
+
+	name := svc.Spec.Name
+	addrs := c.Backends[name]
+	version := cluster.TemplateVersion(&svc.Spec.TaskTemplate)
+	onTrial := slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return c.Tasks[a].Version != version })
+	if len(onTrial) == 0 || len(onTrial) == len(addrs) { // there is nothing to draw between
+		return
+	}
+
+	if c.Canaries == nil {
+		c.Canaries = map[string]httproute.Canaries{}
+	}
+	c.Canaries[name] = httproute.Canaries{Share: svc.Canary.Share, Addrs: onTrial}
 }
 
 // ForOlderEdge returns c for the edge of version 0.2.0. That neither keeps to a share nor counts, so it gets no canary.

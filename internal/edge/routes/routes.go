@@ -11,8 +11,6 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
@@ -152,25 +150,19 @@ func (t Table) CertificateHosts() map[string]bool {
 	return hosts
 }
 
-// Config returns the configuration of all edges. The edge must be enabled in snap. backends holds the addresses of the
-// tasks that take new connections, by service ID.
-func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *httproute.Config {
+// Config returns the configuration of all edges. The edge must be enabled in snap.
+func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config {
 	c := &httproute.Config{
 		Backends:       map[string][]netip.Addr{},
 		ExposedPorts:   map[netip.Addr]uint16{},
+		Services:       map[string]httproute.Service{},
+		Tasks:          map[netip.Addr]httproute.Task{},
+		AccessLog:      snap.Edge().Spec.AccessLog,
+		LogAddresses:   snap.Edge().Spec.LogAddresses,
 		Certificates:   map[string]httproute.KeyPair{},
 		Challenges:     map[string]httproute.Challenge{},
 		TrustedProxies: snap.Edge().Spec.TrustedProxies,
 		Token:          snap.Edge().Token,
-	}
-
-	addBackends := func(names ...string) {
-		for _, name := range names {
-			if svc, ok := snap.ServiceByName(name); ok {
-				c.Backends[name] = backends[svc.ID]
-				addExposedPorts(c, snap, svc)
-			}
-		}
 	}
 
 	for _, e := range t {
@@ -179,10 +171,13 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *h
 		}
 
 		c.Routes = append(c.Routes, e.Route)
-		addBackends(e.Route.Upstream.Services...)
+		backends.addService(c, snap, e.Service)
+		for _, name := range e.Route.Upstream.Services {
+			backends.addService(c, snap, name)
+		}
 		for _, m := range e.Route.Middlewares {
 			if m.ForwardAuth != nil {
-				addBackends(m.ForwardAuth.Service)
+				backends.addService(c, snap, m.ForwardAuth.Service)
 			}
 		}
 	}
@@ -201,23 +196,24 @@ func (t Table) Config(snap *store.Snapshot, backends map[string][]netip.Addr) *h
 	return c
 }
 
-func addExposedPorts(c *httproute.Config, snap *store.Snapshot, svc *cluster.Service) {
-	mesh, ok := snap.IngressNetwork()
-	for t := range snap.TasksByService(svc.ID) {
-		if ok && t.ExposedPort != 0 && t.Status.State == swarm.TaskStateRunning && t.Address(mesh.ID).IsValid() {
-			c.ExposedPorts[t.Address(mesh.ID)] = t.ExposedPort
-		}
-	}
-}
-
 // Outdates reports whether a table must be built again after the event. Enabling the edge counts, because no table
 // is kept while it is disabled.
 func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindService || e.Kind == cluster.KindDNSZone {
-		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version
+		return e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version && !keepsRoutes(e)
 	}
 	if e.Kind == cluster.KindConfig {
 		return e.Old != nil && e.New != nil // the edge's is neither new nor removed, and a rotation renames it
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole
+}
+
+// keepsRoutes reports whether the event changes a service in nothing that a table depends on, as scaling does.
+func keepsRoutes(e store.Event) bool {
+	before, existed := e.Old.(*cluster.Service)
+	after, exists := e.New.(*cluster.Service)
+	return existed && exists && before.Spec.Name == after.Spec.Name &&
+		maps.Equal(before.Spec.Labels, after.Spec.Labels) &&
+		reflect.DeepEqual(before.Spec.EndpointSpec, after.Spec.EndpointSpec) &&
+		reflect.DeepEqual(before.Spec.TaskTemplate.Networks, after.Spec.TaskTemplate.Networks)
 }

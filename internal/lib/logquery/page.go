@@ -20,7 +20,7 @@ const (
 type Source struct {
 	Stack   string `json:",omitempty"`
 	Service string
-	Slot    string // a replica's number or, in a global service, the node's ID
+	Slot    string // a replica's number or, in a global service, the node's ID; see also [Access]
 	TaskID  string
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"math"
 	"path"
 	"regexp"
 	"slices"
@@ -48,7 +47,7 @@ func Parse(parts ...string) (*Query, error) {
 			fmt.Sprintf("a query must be UTF-8 text of at most %d bytes", maxQueryBytes))
 	}
 
-	q := &Query{Until: math.MaxInt64, filters: map[string]nameFilter{}}
+	q := &Query{Until: noEnd, filters: map[string]nameFilter{}, omitsAccess: true}
 	for _, part := range parts {
 		for _, term := range splitTerms(part) {
 			if err := q.addTerm(term); err != nil {
@@ -139,8 +138,12 @@ func (q *Query) addFilter(key, value string, exclude bool) error {
 	}
 
 	value = strings.ToLower(value)
-	if key == "stream" && value != "stdout" && value != "stderr" {
-		return errors.New("the streams are stdout and stderr")
+	if key == "stream" {
+		streams, err := expandStreams(value)
+		if err != nil {
+			return err
+		}
+		value = streams
 	}
 
 	f := q.filters[key]

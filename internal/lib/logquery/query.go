@@ -20,7 +20,12 @@ type Query struct {
 
 	filters map[string]nameFilter // by key, such as "service"
 	terms   []textTerm
+	// omitsAccess leaves out the access log unless a term names it. The zero Query selects all logs.
+	omitsAccess bool
 }
+
+// noEnd is the Until of a query without one.
+const noEnd = math.MaxInt64
 
 // nameFilter holds the patterns of one key, in lower case.
 type nameFilter struct{ include, exclude []string }
@@ -53,23 +58,22 @@ func (q *Query) SelectsService(name, stack string) bool {
 // StackPatterns returns the patterns, in lower case, of which a line's stack must match one. None means any stack.
 func (q *Query) StackPatterns() []string { return q.filters["stack"].include }
 
-// SelectsTask reports whether q covers a task.
+// SelectsTask reports whether q covers the log of a task, or an access log.
 func (q *Query) SelectsTask(s Source) bool {
-	name := s.Service + "." + s.Slot
-	return q.SelectsService(s.Service, s.Stack) &&
-		q.filters["task"].allows(name, name+"."+s.TaskID, s.TaskID, shortID(s.TaskID))
-}
+	hasStream := q.SelectsStream(Access)
+	if !s.IsAccess() {
+		hasStream = q.SelectsStream(Stdout) || q.SelectsStream(Stderr)
+	}
 
-// NamesWholeLogs reports whether q names services, stacks, tasks or nodes, and has no condition on single lines.
-func (q *Query) NamesWholeLogs() bool {
-	_, byStream := q.filters["stream"]
-	return len(q.filters) > 0 && !byStream && len(q.terms) == 0 && q.Since == 0 && q.Until == math.MaxInt64
+	name := s.Service + "." + s.Slot
+	return hasStream && q.SelectsService(s.Service, s.Stack) &&
+		q.filters["task"].allows(name, name+"."+s.TaskID, s.TaskID, shortID(s.TaskID))
 }
 
 // Matcher tests the text and stream of lines. It is not safe for concurrent use.
 type Matcher struct {
-	terms          []textTerm
-	stdout, stderr bool
+	terms                  []textTerm
+	stdout, stderr, access bool
 
 	text  []byte // the line being tested
 	lower []byte // empty until a term needs it
@@ -77,13 +81,17 @@ type Matcher struct {
 
 // Matcher returns a new matcher for q.
 func (q *Query) Matcher() *Matcher {
-	streams := q.filters["stream"]
-	return &Matcher{terms: q.terms, stdout: streams.allows("stdout"), stderr: streams.allows("stderr")}
+	return &Matcher{
+		terms:  q.terms,
+		stdout: q.SelectsStream(Stdout),
+		stderr: q.SelectsStream(Stderr),
+		access: q.SelectsStream(Access),
+	}
 }
 
 // Matches reports whether a line satisfies the query, apart from its time and source.
-func (m *Matcher) Matches(text []byte, stderr bool) bool {
-	if stderr && !m.stderr || !stderr && !m.stdout {
+func (m *Matcher) Matches(text []byte, stream string) bool {
+	if stream == Stdout && !m.stdout || stream == Stderr && !m.stderr || stream == Access && !m.access {
 		return false
 	}
 

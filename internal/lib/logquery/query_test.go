@@ -58,7 +58,7 @@ func mustParse(t *testing.T, s string) *Query {
 
 func TestMatches(t *testing.T) {
 	for _, c := range matchCases {
-		if got := mustParse(t, c.query).Matcher().Matches([]byte(c.line), false); got != c.want {
+		if got := mustParse(t, c.query).Matcher().Matches([]byte(c.line), Stdout); got != c.want {
 			t.Errorf("%s in %q: %t", c.query, c.line, got)
 		}
 	}
@@ -74,7 +74,7 @@ func FuzzMatchesHaveTheWords(f *testing.F) {
 		TermsOfArgument(query)
 		for _, text := range []string{line, line + strings.Trim(query, `"`) + line} {
 			q, err := Parse(query)
-			if err != nil || !q.Matcher().Matches([]byte(text), false) {
+			if err != nil || !q.Matcher().Matches([]byte(text), Stdout) {
 				continue
 			}
 

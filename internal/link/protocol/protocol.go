@@ -99,6 +99,8 @@ type Frame struct {
 	// Edge replaces the configuration of the node's edge. EdgeGone stops it, as does a complete frame without Edge.
 	Edge     *httproute.Config `json:",omitempty"`
 	EdgeGone bool              `json:",omitempty"`
+	// EdgeChange changes the configuration that this session has sent, from level 4.
+	EdgeChange *httproute.Change `json:",omitempty"`
 
 	// Volumes replaces the node's volumes, and applies before Tasks. A complete frame without it means none.
 	Volumes *Volumes `json:",omitempty"`
@@ -159,6 +161,18 @@ func (m *Mesh) Resolve(old *network.Ingress) (*network.Ingress, error) {
 	}
 
 	return nil, nil
+}
+
+// ResolveEdge returns the edge's configuration that results from applying f to old, or nil for no edge. It returns old
+// itself if that is unchanged.
+func (f *Frame) ResolveEdge(old *httproute.Config) (*httproute.Config, error) {
+	switch {
+	case f.Complete || f.Edge != nil || f.EdgeGone:
+		return f.Edge, nil
+	case f.EdgeChange != nil:
+		return f.EdgeChange.Apply(old)
+	}
+	return old, nil
 }
 
 // ResolveOverlays returns the networks that result from applying f to old, sorted by ID. It does not modify old.

@@ -202,7 +202,7 @@ func (s *Searcher) post(ctx context.Context, nodeID, path string, req searchRequ
 		return nil, err
 	}
 
-	body, err := postJSON(ctx, transport, path, req)
+	body, err := postJSON(ctx, transport, path, req.forAnyVersion())
 	if errdefs.IsNotFound(err) {
 		return nil, errors.New("its version of Shoal is too old")
 	}
@@ -215,7 +215,7 @@ func ParseWholeLogs(query []string) (*logquery.Query, error) {
 	q, err := logquery.Parse(query...)
 	if err == nil && !q.NamesWholeLogs() {
 		err = errdefs.ErrInvalidArgument.WithMessage("only whole logs can be forgotten: " +
-			"give service:NAME, stack:NAME, task:NAME or node:NAME, and no text, stream or time")
+			"give service:NAME, stack:NAME, task:NAME, node:NAME or stream:access, and no text, other stream or time")
 	}
 	return q, err
 }

@@ -39,6 +39,16 @@ type Store interface {
 type searchRequest struct {
 	logquery.Request
 	From time.Time `json:",omitzero"` // where to start following
+	// WholeQuery replaces Query, from which the sender has taken what a node of version 0.2.0 would refuse.
+	WholeQuery []string `json:",omitempty"`
+}
+
+// forAnyVersion returns r as it is sent.
+func (r searchRequest) forAnyVersion() searchRequest {
+	if older := logquery.WithoutAccess(r.Query); !slices.Equal(older, r.Query) {
+		r.Query, r.WholeQuery = older, r.Query
+	}
+	return r
 }
 
 type searchResponse struct {
@@ -57,6 +67,10 @@ func serveSearch(store Store, w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	if req.WholeQuery != nil {
+		req.Query = req.WholeQuery
+	}
+
 	q, err := logquery.Parse(req.Query...)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -71,6 +85,7 @@ func serveSearch(store Store, w http.ResponseWriter, r *http.Request) {
 		q.Since = max(q.Since, req.From.UnixNano())
 		err = followStore(r.Context(), store, q, w)
 	case forgetPath:
+		q.IncludeAccess()
 		resp.Forgotten, err = store.Forget(r.Context(), q)
 	}
 
@@ -83,6 +98,9 @@ func serveSearch(store Store, w http.ResponseWriter, r *http.Request) {
 
 func searchStore(ctx context.Context, store Store, q *logquery.Query, req logquery.Request) (searchResponse, error) {
 	through := time.Now().Add(-writeDelay)
+	if q.SelectsStream(logquery.Access) {
+		through = time.Now().Add(-logquery.AccessDelay)
+	}
 	if req.Limit <= 0 {
 		return searchResponse{Through: through}, nil
 	}

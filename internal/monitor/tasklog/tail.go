@@ -100,7 +100,8 @@ func (t *tail) followNode(ctx context.Context, node swarm.Node, warned bool) {
 		sent := maps.Clone(position.newest)
 		isRepeat := func(l logquery.Line) bool { return l.Cursor().Compare(sent[l.TaskID]) <= 0 }
 
-		err := t.searcher.ask(ctx, node, followPath, searchRequest{t.req, position.from}, func(resp searchResponse) {
+		req := searchRequest{Request: t.req, From: position.from}
+		err := t.searcher.ask(ctx, node, followPath, req, func(resp searchResponse) {
 			lines := slices.DeleteFunc(resp.Page.Lines, isRepeat)
 			if len(lines) > 0 {
 				t.send(lineMessages(lines)...)

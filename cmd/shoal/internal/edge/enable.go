@@ -58,6 +58,8 @@ options keep their values, and "" resets one.`,
 	flags.StringSlice("https-entrypoint", nil, "More `names` of Traefik's entry points for port 443")
 	flags.String("dns-server", "", "Check names with the DNS server at this `address`")
 	flags.Bool("skip-dns-check", false, "Order without checking that a name leads to the edge")
+	flags.String("access-log", "", "Log these `requests`: all (as a new edge does), errors or off")
+	flags.Bool("log-addresses", false, "Log clients' whole addresses instead of their /24 or /48")
 	return cmd
 }
 
@@ -114,6 +116,10 @@ func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
 		spec.EntryPoints.HTTP = listOf(f)
 	case "https-entrypoint":
 		spec.EntryPoints.HTTPS = listOf(f)
+	case "access-log":
+		spec.AccessLog = httproute.LogMode(cmp.Or(value, string(httproute.LogAll)))
+	case "log-addresses":
+		spec.LogAddresses = value == "true"
 	case "dns-server":
 		spec.DNSServer, err = parseDNSServer(value)
 	case "skip-dns-check":

@@ -39,7 +39,7 @@ func newFormatter(format string) (formatter, error) {
 func formatText(l *logquery.Line) (string, error) {
 	task := l.Service
 	isSide := l.Slot == string(cluster.SideRun) || strings.HasPrefix(l.Slot, string(cluster.SidePreStart))
-	if _, err := strconv.Atoi(l.Slot); err == nil || isSide { // otherwise it is the node
+	if _, err := strconv.Atoi(l.Slot); err == nil || isSide || l.IsAccess() { // otherwise it is the node
 		task += "." + l.Slot
 	}
 

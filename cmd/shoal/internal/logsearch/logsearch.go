@@ -44,6 +44,7 @@ ones, and show the newest 100 lines that match all of the arguments:
   '/5\d\d [0-9]+/'  a regular expression
   status=502        a field of a JSON line, or this text
   service:shop_*    also stack:, task:, node: and stream:stderr
+  stream:access     the edge's requests instead; stream:all for both
   -- -health        lines without the term
 
 The exit code is 0 if lines were found, 1 if there are none, and 2 if the

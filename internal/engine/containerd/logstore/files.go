@@ -93,11 +93,31 @@ func (f *logFile) indexName() string { return fmt.Sprintf("%s.%d%s.idx", f.id, f
 
 func (s *Store) indexPath(f *logFile) string { return filepath.Join(s.indexDir, f.indexName()) }
 
+// serviceDir returns the name of the directory for the files of a source's service.
+func serviceDir(s logquery.Source) string {
+	return url.QueryEscape(s.Service) + "@" + url.QueryEscape(s.Stack)
+}
+
+// parseServiceDir reverses serviceDir, and reports whether dir is such a directory.
+func parseServiceDir(dir os.DirEntry) (source logquery.Source, ok bool) {
+	service, stack, ok := strings.Cut(dir.Name(), "@")
+	source.Service, _ = url.QueryUnescape(service)
+	source.Stack, _ = url.QueryUnescape(stack)
+	return source, ok && dir.IsDir()
+}
+
+// account returns the name under which f counts toward the limits. A service's access log has its own.
+func (f *logFile) account() string {
+	if f.source.IsAccess() {
+		return f.source.TaskID
+	}
+	return f.source.Service
+}
+
 func (s *Store) keptPath(f *logFile) string {
-	dir := url.QueryEscape(f.source.Service) + "@" + url.QueryEscape(f.source.Stack)
 	name := fmt.Sprintf("%s.%s.%s.%d.%d.%d.log%s",
 		f.source.Slot, f.source.TaskID, f.id, f.offset, f.times.first, f.times.last, f.suffix())
-	return filepath.Join(s.keptDir, dir, name)
+	return filepath.Join(s.keptDir, serviceDir(f.source), name)
 }
 
 // parseKeptName reverses keptPath for a file of the given service. It returns nil for any other name.
@@ -140,11 +160,8 @@ func (s *Store) listKept(q *logquery.Query) ([]*logFile, error) {
 
 	var files []*logFile
 	for _, dir := range dirs {
-		var source logquery.Source
-		service, stack, ok := strings.Cut(dir.Name(), "@")
-		source.Service, _ = url.QueryUnescape(service)
-		source.Stack, _ = url.QueryUnescape(stack)
-		if !ok || !dir.IsDir() || !q.SelectsService(source.Service, source.Stack) {
+		source, ok := parseServiceDir(dir)
+		if !ok || !q.SelectsService(source.Service, source.Stack) {
 			continue
 		}
 

@@ -121,7 +121,7 @@ func (s *scanner) scan(
 
 		lines = lines[:0]
 		for i := range s.decoder.Lines(text) {
-			at, ok := s.match()
+			at, ok := s.match(f.source)
 			if ok && wants(logquery.Cursor{Time: at, TaskID: f.source.TaskID, Offset: offset + int64(i)}) {
 				lines = append(lines, s.line(f.source, at, offset+int64(i)))
 			}
@@ -142,8 +142,8 @@ func (s *scanner) scan(
 }
 
 // match returns the time of the decoded line if its text and stream match.
-func (s *scanner) match() (at int64, ok bool) {
-	if !s.matcher.Matches(s.decoder.Text, s.decoder.Stderr) {
+func (s *scanner) match(source logquery.Source) (at int64, ok bool) {
+	if !s.matcher.Matches(s.decoder.Text, s.stream(source)) {
 		return 0, false
 	}
 
@@ -152,16 +152,22 @@ func (s *scanner) match() (at int64, ok bool) {
 
 // line returns a copy of the line that was matched last.
 func (s *scanner) line(source logquery.Source, at, offset int64) logquery.Line {
-	stream := "stdout"
-	if s.decoder.Stderr {
-		stream = "stderr"
-	}
-
 	return logquery.Line{
 		Time:   time.Unix(0, at).UTC(),
 		Source: source,
-		Stream: stream,
+		Stream: s.stream(source),
 		Text:   string(s.decoder.Text),
 		Offset: offset,
 	}
+}
+
+// stream returns the stream of the decoded line.
+func (s *scanner) stream(source logquery.Source) string {
+	switch {
+	case source.IsAccess():
+		return logquery.Access
+	case s.decoder.Stderr:
+		return logquery.Stderr
+	}
+	return logquery.Stdout
 }

@@ -11,6 +11,10 @@
 //	index/ID.OFFSET[.gz].idx
 //
 // The fields are those of [logFile].
+//
+// The store also holds the edge's access log, as one more log of each service. It writes the live file itself:
+//
+//	access/SERVICE@STACK/access.log
 package logstore
 
 import (
@@ -51,6 +55,7 @@ type Store struct {
 	indexDir   string
 	limits     Limits
 	containers func() []*ledger.Container
+	access     accessLogs
 	log        *slog.Logger
 
 	// Tests lower these.
@@ -75,6 +80,7 @@ func New(dir string, limits Limits, containers func() []*ledger.Container, log *
 		indexDir:   filepath.Join(dir, "index"),
 		limits:     limits,
 		containers: containers,
+		access:     accessLogs{dir: filepath.Join(dir, "access")},
 		log:        log,
 		pieceSize:  pieceSize,
 		searchTime: searchTime,
@@ -82,7 +88,7 @@ func New(dir string, limits Limits, containers func() []*ledger.Container, log *
 	}
 }
 
-// liveLog is the log of a task whose container exists.
+// liveLog is the log of a task whose container exists, or the newest part of an access log.
 type liveLog struct {
 	source logquery.Source
 	path   string
@@ -100,8 +106,8 @@ func (s *Store) logOf(c *ledger.Container) (liveLog, bool) {
 	name := strings.TrimPrefix(labels[labelTaskName], source.Service+".")
 	name = strings.Replace(name, "pre-start.", "pre-start-", 1) // a step's number is part of its slot
 	source.Slot, source.TaskID, _ = strings.Cut(name, ".")
-	if source.TaskID == "" || strings.ContainsAny(source.Slot+source.TaskID, "./") { // anyone can set labels
-		return liveLog{}, false
+	if source.TaskID == "" || source.IsAccess() || strings.ContainsAny(source.Slot+source.TaskID, "./") {
+		return liveLog{}, false // anyone can set labels
 	}
 
 	wanted, err := strconv.ParseBool(labels[labelKeep])
@@ -109,12 +115,18 @@ func (s *Store) logOf(c *ledger.Container) (liveLog, bool) {
 	return liveLog{source: source, path: c.LogPath(), keep: keep}, true
 }
 
-// liveLogs returns the logs of the containers that q selects.
+// liveLogs returns the live logs that q selects.
 func (s *Store) liveLogs(q *logquery.Query) []liveLog {
 	var all []liveLog
 	for _, c := range s.containers() {
 		if l, ok := s.logOf(c); ok && q.SelectsTask(l.source) {
 			all = append(all, l)
+		}
+	}
+
+	for _, l := range s.access.list() {
+		if q.SelectsTask(l.source) {
+			all = append(all, l.liveLog)
 		}
 	}
 
@@ -163,13 +175,21 @@ func (s *Store) keepFiles(files []*logFile) error {
 	return nil
 }
 
-// Forget deletes the kept logs of the tasks that q selects.
+// Forget deletes the kept logs of the tasks that q selects, and the whole of such access logs.
 func (s *Store) Forget(ctx context.Context, q *logquery.Query) (logquery.Forgotten, error) {
 	s.upkeepMu.Lock()
 	defer s.upkeepMu.Unlock()
 
 	var result logquery.Forgotten
+	if err := s.keepAccessIf(func(l *accessLog) bool { return q.SelectsTask(l.source) }); err != nil {
+		return result, err
+	}
+
 	for _, l := range s.liveLogs(q) {
+		if l.source.IsAccess() { // begun just now
+			continue
+		}
+
 		result.Containers++
 		if err := s.collectSpool(l); err != nil {
 			return result, err

@@ -129,8 +129,8 @@ func doomLargest(files []*logFile, doomed map[*logFile]bool, limit int64, cost f
 	for _, f := range files {
 		if !doomed[f] {
 			total += cost(f)
-			costs[f.source.Service] += cost(f)
-			byService[f.source.Service] = append(byService[f.source.Service], f)
+			costs[f.account()] += cost(f)
+			byService[f.account()] = append(byService[f.account()], f)
 		}
 	}
 

@@ -80,7 +80,9 @@ func (u *upkeep) round() (busy bool, err error) {
 	u.upkeepMu.Lock()
 	defer u.upkeepMu.Unlock()
 
-	jobs, err := u.checkLive()
+	err = u.keepAccessIf((*accessLog).isOld)
+	jobs, liveErr := u.checkLive()
+	err = cmp.Or(err, liveErr)
 
 	// A sweep visits every file, which is too much for each short log of a task that keeps failing.
 	arrivals := u.arrivals.Load()
@@ -207,7 +209,7 @@ func (u *upkeep) sweep() ([]job, error) {
 	pending := map[string][]*logFile{} // by service; newest first, since the oldest may be deleted soon
 	for _, f := range slices.Backward(files) {
 		if f.needsPacking() || u.needsIndexing(f) {
-			pending[f.source.Service] = append(pending[f.source.Service], f)
+			pending[f.account()] = append(pending[f.account()], f)
 		}
 	}
 

@@ -109,8 +109,8 @@ func (d *Decoder) Decode(entry []byte) bool {
 		return false
 	}
 
-	d.rest, ok = bytes.CutPrefix(d.unquote(rest), []byte(`,"stream":"std`))
-	d.Stderr = bytes.HasPrefix(d.rest, []byte("err"))
+	d.rest, ok = bytes.CutPrefix(d.unquote(rest), []byte(`,"stream":"`))
+	d.Stderr = bytes.HasPrefix(d.rest, []byte("stderr"))
 	d.Text = trimLineEnd(d.buf)
 	return ok
 }
@@ -157,7 +157,7 @@ func (d *Decoder) unquote(s []byte) []byte {
 // Time returns the time of the decoded entry in Unix nanoseconds, or false if it has none.
 func (d *Decoder) Time() (int64, bool) {
 	const key = `,"time":"`
-	i := len(`out"`)
+	i := len(`stdout"`)
 	if len(d.rest) < i || !bytes.HasPrefix(d.rest[i:], []byte(key)) {
 		i = bytes.LastIndex(d.rest, []byte(key)) // attributes come first, and may have the same key
 	}

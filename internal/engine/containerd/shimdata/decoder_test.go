@@ -21,7 +21,7 @@ func FuzzDecoderAgreesWithJSON(f *testing.F) {
 			attrs = json.RawMessage(`{"a":"b","time":"c"}`)
 		}
 
-		entry := extendEntry(appendEntry(nil, line, "stderr", attrs, time.Unix(7, 80).UTC()), line, Partial{ID: "p"})
+		entry := extendEntry(AppendEntry(nil, line, "stderr", attrs, time.Unix(7, 80).UTC()), line, Partial{ID: "p"})
 		var want Entry
 		if err := json.Unmarshal(entry, &want); err != nil || !d.Decode(entry) {
 			t.Fatalf("%s is not decoded: %v", entry, err)

@@ -68,9 +68,9 @@ func extendEntry(b, line []byte, p Partial) []byte {
 	return append(b, end...)
 }
 
-// appendEntry appends an [Entry] and a newline to b. It is four times as fast as encoding/json, which matters because
+// AppendEntry appends an [Entry] and a newline to b. It is four times as fast as encoding/json, which matters because
 // it limits a container's output rate.
-func appendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.Time) []byte {
+func AppendEntry(b, line []byte, stream string, attrs json.RawMessage, at time.Time) []byte {
 	b = append(b, `{"log":`...)
 	b = appendString(b, line)
 	b = append(b, `,"stream":"`...)

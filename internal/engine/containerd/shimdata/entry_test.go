@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// FuzzEntry compares appendEntry with encoding/json.
+// FuzzEntry compares AppendEntry with encoding/json.
 func FuzzEntry(f *testing.F) {
 	for _, s := range []string{"", "plain\n", "a \"quoted\" \\ line\r\n", "\x00\x1b[31mred\x1b[0m\t\x7f",
 		"ε \u2028 \U0001F40B", "cut \xe2\x82", "\xff\xfeno text", "<&>", "\ufffd"} {
@@ -20,7 +20,7 @@ func FuzzEntry(f *testing.F) {
 	at := time.Date(2026, 5, 6, 7, 8, 9, 120, time.UTC)
 	f.Fuzz(func(t *testing.T, line []byte) {
 		for _, attrs := range []json.RawMessage{nil, json.RawMessage(`{"tag":"x"}`)} {
-			got := appendEntry(nil, line, "stdout", attrs, at)
+			got := AppendEntry(nil, line, "stdout", attrs, at)
 			if bytes.IndexByte(got, '\n') != len(got)-1 {
 				t.Fatalf("%q is not one line", got)
 			}

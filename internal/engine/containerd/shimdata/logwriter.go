@@ -114,7 +114,7 @@ func (w *LogWriter) Copy(stream string, r io.Reader) error {
 		}
 
 		if len(line) > 0 {
-			out = appendEntry(out, line, stream, w.target.Attrs, time.Now().UTC())
+			out = AppendEntry(out, line, stream, w.target.Attrs, time.Now().UTC())
 			if w.target.Extended {
 				partial = partial.next(line)
 				out = extendEntry(out, line, partial)

@@ -1,0 +1,90 @@
+package logquery
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The streams of lines.
+const (
+	Stdout = "stdout"
+	Stderr = "stderr"
+	// Access holds the edge's lines about requests. It is also the Slot of their [Source].
+	Access = "access"
+)
+
+// AccessDelay is how long after its time a line of [Access] is assumed to be in its file.
+const AccessDelay = 1500 * time.Millisecond
+
+// IsAccess reports whether s is a service's access log rather than a task.
+func (s Source) IsAccess() bool { return s.Slot == Access }
+
+// expandStreams returns the list of streams that the value of a term stands for.
+func expandStreams(value string) (string, error) {
+	streams := strings.Split(value, ",")
+	for i, stream := range streams {
+		switch stream {
+		case Stdout, Stderr, Access:
+		case "all":
+			streams[i] = Stdout + "," + Stderr + "," + Access
+		default:
+			return "", errors.New("the streams are stdout and stderr, access for the edge's requests, and all")
+		}
+	}
+	return strings.Join(streams, ","), nil
+}
+
+// SelectsStream reports whether q covers a stream. A parsed query covers [Access] only if it names it.
+func (q *Query) SelectsStream(stream string) bool {
+	f := q.filters["stream"]
+	isUnasked := stream == Access && q.omitsAccess && f.include == nil
+	return !isUnasked && f.allows(stream)
+}
+
+// NamesWholeLogs reports whether q names services, stacks, tasks, nodes or the access log, and has no condition on
+// single lines.
+func (q *Query) NamesWholeLogs() bool {
+	namesSome := len(q.filters) > 1 || len(q.filters) == 1 && !q.SelectsStream(Stdout) && q.SelectsStream(Access)
+	if _, byStream := q.filters["stream"]; !byStream {
+		namesSome = len(q.filters) > 0
+	}
+
+	return namesSome && q.SelectsStream(Stdout) == q.SelectsStream(Stderr) &&
+		len(q.terms) == 0 && q.Since == 0 && q.Until == noEnd
+}
+
+// IncludeAccess makes q cover [Access] too, unless its terms exclude that.
+func (q *Query) IncludeAccess() { q.omitsAccess = false }
+
+// WithoutAccess returns a valid query as one that version 0.2.0 understands, which has no access log.
+func WithoutAccess(parts []string) []string {
+	q, err := Parse(parts...)
+	if err != nil {
+		return parts
+	}
+	if _, byStream := q.filters["stream"]; !byStream {
+		return parts
+	}
+
+	var terms []string
+	for _, part := range parts {
+		terms = append(terms, slices.DeleteFunc(splitTerms(part), isStreamTerm)...)
+	}
+
+	switch stdout, stderr := q.SelectsStream(Stdout), q.SelectsStream(Stderr); {
+	case stdout && stderr:
+		return terms
+	case stdout:
+		return append(terms, "stream:"+Stdout)
+	case stderr:
+		return append(terms, "stream:"+Stderr)
+	}
+	return append(terms, "-service:*", "-task:*")
+}
+
+func isStreamTerm(term string) bool {
+	m := syntax().filter.FindStringSubmatch(strings.TrimPrefix(term, "-"))
+	return m != nil && strings.EqualFold(m[1], "stream")
+}
