@@ -23,8 +23,12 @@ function Names(image: ImageRow) {
   const names = namesOf(image);
   return (
     <>
-      {names.slice(0, maxNames).map((name) => (<div class="name"><strong>{name}</strong></div>))}
-{names.length > maxNames && `and ${names.length - maxNames} more`}
+      {names.slice(0, maxNames).map((name) => (
+        <div class="name">
+          <strong>{name}</strong>
+        </div>
+      ))}
+      {names.length > maxNames && `and ${names.length - maxNames} more`}
       <p class="muted">
         {[shortID(image), ...(image.Platforms ?? []), image.Pushed && "pushed"].filter(Boolean).join(", ")}
       </p>

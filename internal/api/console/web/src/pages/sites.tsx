@@ -97,7 +97,10 @@ function listProblems({ Problems = [], CertificateProblem: own }: EdgeRoute): st
 
 const markCommands = (text: string) => text.replace(/'(shoal [^']+)'/g, "`$1`");
 const isTroubled = (site: Row) =>
-  isDown(site) || isAlarming(site.figures?.ErrorShare) || site.Certificate === "expired" || listProblems(site).length > 0;
+  isDown(site) ||
+  isAlarming(site.figures?.ErrorShare) ||
+  site.Certificate === "expired" ||
+  listProblems(site).length > 0;
 
 const nodeColumns: Column<EdgeNode>[] = [
   { title: "Node", cell: (n) => <a href={link("node", n.ID)}>{n.Hostname}</a> },

@@ -38,6 +38,7 @@ const worstFirst = [
   "stuck",
   "update paused",
   "warning",
+  "canary",
   "updating",
   "starting",
 ];

@@ -77,9 +77,7 @@ function Promotion({ PromoteAfter, Standing: { Watched, Why, Failure, NoEdge } }
       <div class="summary">
         {PromoteAfter > 0 ? (
           <>
-            <span>
-              Promotion in {span(Math.max(0, PromoteAfter - Watched))}, unless the new version does worse
-            </span>
+            <span>Promotion in {span(Math.max(0, PromoteAfter - Watched))}, unless the new version does worse</span>
             <Meter used={Math.min(Watched, PromoteAfter)} size={PromoteAfter} plain />
           </>
         ) : (
