@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
@@ -360,7 +361,7 @@ func countTaskChanges(before, after *store.Snapshot, id string) *shoalapi.DryRun
 		}
 
 		running++
-		if exists && !t.MatchesService(svc) {
+		if exists && !t.MatchesService(svc) && !service.StaysInPlace(after, svc, t) {
 			replaced++
 		}
 	}

@@ -132,7 +132,7 @@ func CheckVersion(n *cluster.Node) error {
 
 // Suits reports whether the node could be the home in the long run, whatever its state is now.
 func (g *Group) Suits(n *cluster.Node) bool {
-	return !slices.ContainsFunc(g.services, func(svc *cluster.Service) bool { return !suits(n, svc) }) &&
+	return !slices.ContainsFunc(g.services, func(svc *cluster.Service) bool { return !Suits(n, svc) }) &&
 		!slices.ContainsFunc(g.Volumes, func(v *cluster.Volume) bool { return g.homes.At(n.ID, v.Name) != nil })
 }
 
@@ -148,7 +148,7 @@ func (g *Group) CheckTarget(n *cluster.Node) error {
 	}
 
 	for _, svc := range g.services {
-		if !suits(n, svc) {
+		if !Suits(n, svc) {
 			return fmt.Errorf("%s does not meet the constraints of service %s", name, svc.Spec.Name)
 		}
 	}

@@ -143,8 +143,8 @@ func Hostname(snap *store.Snapshot, nodeID string) string {
 	return nodeID
 }
 
-// suits reports whether the node meets the service's constraints, and has its GPUs and one of its platforms.
-func suits(n *cluster.Node, svc *cluster.Service) bool {
+// Suits reports whether the node meets the service's constraints, and has its GPUs and one of its platforms.
+func Suits(n *cluster.Node, svc *cluster.Service) bool {
 	if len(n.MissingGPUs(cluster.GPUsOf(&svc.Spec.TaskTemplate))) > 0 {
 		return false
 	}
@@ -170,7 +170,7 @@ func mustLeave(snap *store.Snapshot, svc *cluster.Service, nodeID string) bool {
 		return false
 	}
 
-	return n.Spec.Availability == swarm.NodeAvailabilityDrain || !suits(n, svc)
+	return n.Spec.Availability == swarm.NodeAvailabilityDrain || !Suits(n, svc)
 }
 
 // LeavingNames returns the volumes that a live task of the service has to take to another node.

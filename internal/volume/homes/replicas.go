@@ -86,7 +86,7 @@ func commonNames(svc *cluster.Service, names []string) []string {
 // countNodes returns the number of nodes that may take a task of the service.
 func countNodes(snap *store.Snapshot, svc *cluster.Service) (count int) {
 	for n := range store.List[*cluster.Node](snap) {
-		if IsUp(snap, n.ID) && n.Spec.Availability != swarm.NodeAvailabilityDrain && suits(n, svc) {
+		if IsUp(snap, n.ID) && n.Spec.Availability != swarm.NodeAvailabilityDrain && Suits(n, svc) {
 			count++
 		}
 	}

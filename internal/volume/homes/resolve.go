@@ -159,7 +159,7 @@ func (m *Map) belongsTo(v *cluster.Volume, svc *cluster.Service) bool {
 // canMeet reports whether some node suits both services.
 func (m *Map) canMeet(a, b *cluster.Service) bool {
 	for n := range store.List[*cluster.Node](m.snap) {
-		if suits(n, a) && suits(n, b) {
+		if Suits(n, a) && Suits(n, b) {
 			return true
 		}
 	}

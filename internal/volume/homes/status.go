@@ -222,7 +222,7 @@ func Unfollowed(snap *store.Snapshot, svc *cluster.Service) []string {
 
 	suitable := 0
 	for n := range store.List[*cluster.Node](snap) {
-		if suits(n, svc) {
+		if Suits(n, svc) {
 			suitable++
 		}
 	}
