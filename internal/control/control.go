@@ -7,8 +7,8 @@
 //
 // It finds and shows only what package visible lets the person in the context see (lookup.go).
 //
-// It contacts other nodes only through [Manager.DescribeImage]. Reads are as fresh as [Manager.ReadBarrier] makes them.
-// Writes run on the leader, to which the daemon forwards them.
+// It contacts other nodes only through [Manager.DescribeImage] and [Manager.DockerPorts]. Reads are as fresh as
+// [Manager.ReadBarrier] makes them. Writes run on the leader, to which the daemon forwards them.
 package control
 
 import (
@@ -27,6 +27,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/registryauth"
+	"shoal.dev/shoal/internal/network/sockets"
 )
 
 // Manager holds the store and Raft hooks that a manager node passes to [Control.Activate].
@@ -51,6 +52,8 @@ type Manager struct {
 	DNS DNSPublisher
 	// DescribeImage may be nil: the swarm then takes no image.
 	DescribeImage DescribeImageFunc
+	// DockerPorts returns the listeners of a Docker daemon on a node. It may be nil.
+	DockerPorts func(ctx context.Context, nodeID string) ([]sockets.Listener, error)
 
 	gate   once.Gate
 	isFork bool

@@ -32,6 +32,7 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 		CheckFloating: m.CheckFloating,
 		DNS:           m.DNS,
 		DescribeImage: m.DescribeImage,
+		DockerPorts:   m.DockerPorts,
 		isFork:        true,
 	})
 	return f, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -103,4 +104,12 @@ func meshTakes(s *cluster.Service, addr netip.AddrPort) bool {
 		}
 	}
 	return false
+}
+
+// staysAsChosen reports whether s has the explicit port p, and now leaves its number to the swarm. As in Swarm, it then
+// keeps that number, which matters for a port that an import has written into the spec.
+func staysAsChosen(p swarm.PortConfig, s *cluster.Service) bool {
+	chosen := p
+	chosen.PublishedPort = 0
+	return slices.Contains(s.Endpoint.Ports, p) && slices.Contains(endpointSpec(s.Spec).Ports, chosen)
 }

@@ -20,8 +20,13 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// ingressVNI is the VXLAN network identifier of the routing mesh, the first in Swarm's range for overlay networks.
-const ingressVNI = 4096
+const (
+	// firstVNI is the first VXLAN network identifier in Swarm's range for overlay networks.
+	firstVNI = 4096
+	// IngressVNI is that of a new swarm's routing mesh, from which its networks count on. It is far from those of a
+	// Docker swarm on the same hosts, and has the low 16 bits of firstVNI, which number the IPv6 subnets.
+	IngressVNI = 1<<20 + firstVNI
+)
 
 // defaultSubnetSize is Swarm's default prefix length for subnets allocated from the address pools.
 const defaultSubnetSize = 24
@@ -38,11 +43,11 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 
 	n.DriverState = swarm.Driver{
 		Name:    "overlay",
-		Options: map[string]string{cluster.OptionVNI: strconv.Itoa(ingressVNI)},
+		Options: map[string]string{cluster.OptionVNI: strconv.Itoa(IngressVNI)},
 	}
 
 	n.IPAMOptions = &swarm.IPAMOptions{Driver: swarm.Driver{Name: "default"}}
-	for _, p := range []netip.Prefix{subnet, uniqueLocalSubnet(swarmID, ingressVNI)} {
+	for _, p := range []netip.Prefix{subnet, uniqueLocalSubnet(swarmID, IngressVNI%(1<<16))} {
 		n.IPAMOptions.Configs = append(n.IPAMOptions.Configs, swarm.IPAMConfig{Subnet: p, Gateway: p.Addr().Next()})
 	}
 

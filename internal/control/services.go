@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -113,6 +114,7 @@ func (c *Control) CreateService(
 		return nil, err
 	}
 
+	takenByDocker := m.checkClearOfDocker(ctx, spec, nil) // reported after the errors that take no question to nodes
 	s := &cluster.Service{}
 	s.ID = out.ID
 	s.Spec = spec
@@ -200,7 +202,7 @@ func (c *Control) CreateService(
 			OwnerName: spec.Name,
 		}))
 		storeCredentials(tx, s, nil, auth)
-		return claimPorts(ctx, tx, s, nil)
+		return cmp.Or(claimPorts(ctx, tx, s, nil), takenByDocker)
 	})
 	if err != nil {
 		return out, err
@@ -261,7 +263,7 @@ func claimPorts(ctx context.Context, tx *store.Tx, s, old *cluster.Service) erro
 	if old != nil {
 		for _, p := range endpointSpec(old.Spec).Ports { // explicit ports only
 			id := cluster.ClaimPort(portProtocol(p), p.PublishedPort)
-			if _, keep := want[id]; keep {
+			if _, keep := want[id]; keep || staysAsChosen(p, s) {
 				continue
 			}
 
@@ -349,6 +351,8 @@ func (c *Control) UpdateService(
 			return nil, err
 		}
 	}
+
+	takenByDocker := m.checkUpdateClearOfDocker(ctx, ref, spec, rollback)
 
 	var warnings []string // from the last attempt
 	defer func() { out.Warnings = append(out.Warnings, warnings...) }()
@@ -489,7 +493,7 @@ func (c *Control) UpdateService(
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
 		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
-		return claimPorts(ctx, tx, s, old)
+		return cmp.Or(claimPorts(ctx, tx, s, old), takenByDocker)
 	})
 }
 

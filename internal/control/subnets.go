@@ -36,6 +36,8 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Pref
 
 		pools.Owner = strconv.FormatUint(uint64(vni), 10)
 		options[cluster.OptionVNI] = strconv.FormatUint(uint64(vni), 10)
+	} else if n.Spec.Ingress { // it has been moved out of another program's way, and later networks follow
+		pools.Owner = requested
 	}
 
 	n.DriverState = swarm.Driver{Name: "overlay", Options: options}
@@ -261,7 +263,7 @@ func nthSubnet(pool netip.Prefix, bits int, i uint64) netip.Prefix {
 
 // nextFreeVNI returns the first unclaimed VNI after last, wrapping around.
 func nextFreeVNI(snap *store.Snapshot, last uint32) (uint32, error) {
-	const first, count = uint32(ingressVNI + 1), cluster.MaxVNI - ingressVNI
+	const first, count = uint32(firstVNI + 1), cluster.MaxVNI - firstVNI
 	for i := range uint32(count) {
 		vni := first + (max(last, first-1)-first+1+i)%count
 		if _, taken := store.Get[*cluster.Claim](snap, cluster.ClaimVNI(vni)); !taken {

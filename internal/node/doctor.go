@@ -107,6 +107,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 		report.Findings = append(report.Findings, n.tunnelFindings(ctx, peers)...)
 	}
 
+	report.Findings = append(report.Findings, n.vniFindings()...)
 	report.Findings = append(report.Findings, n.plainTextFindings()...)
 	report.Findings = append(report.Findings, n.copyFindings()...)
 	report.Findings = append(report.Findings, n.imageShareFindings()...)

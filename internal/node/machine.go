@@ -27,6 +27,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/attach"
 	"shoal.dev/shoal/internal/network/probe"
+	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -44,6 +45,12 @@ type Machine struct {
 	Blobs   engine.Blobs
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
+	// DockerPorts returns the listeners of a Docker daemon on the host.
+	DockerPorts func() []sockets.Listener
+	// SetDockerPaths applies daemon.json's docker-paths.
+	SetDockerPaths func(toShoal bool)
+	// NetworkErr returns why the overlay network with an ID is not as desired, or nil.
+	NetworkErr func(id string) error
 	// Routed returns the prefixes covered by the host's addresses and routes.
 	Routed func() ([]netip.Prefix, error)
 	// Addrs returns the host's own addresses; see cluster.Node.

@@ -56,6 +56,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Floating:      n.machine.Floating,
 		Probe:         n.machine.Probe,
 		DescribeImage: n.describeImage,
+		DockerPorts:   n.machine.DockerPorts,
 	}
 }
 

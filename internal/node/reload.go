@@ -61,6 +61,10 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 		n.liveCfg.Store(&live)
 		n.setHelpers(&live)
 		n.firewall.SetManaged(live.ManagesFirewall())
+		if n.machine.SetDockerPaths != nil {
+			n.machine.SetDockerPaths(live.TakesDockerPaths())
+		}
+
 		r.Level.Set(live.Level())
 		n.log.Info("configuration reloaded", "labels", live.Labels, "log-level", live.Level())
 

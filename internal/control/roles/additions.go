@@ -18,8 +18,8 @@ import (
 // firstOpenPort keeps SSH from operators, and ports 80 and 443, with which they could get any name's certificate.
 const firstOpenPort = 1024
 
-// swarmPorts lists the default ports of the API, the managers, the tunnels and the console.
-var swarmPorts = []uint32{2375, 2376, 2377, 4789, 7946, cluster.DefaultConsolePort}
+// swarmPorts lists the default ports of the API, the managers, the tunnels and the console, also beside Docker.
+var swarmPorts = []uint32{2375, 2376, 2377, 2378, 4789, 7946, 7947, cluster.DefaultConsolePort}
 
 // checkAdditions checks what spec takes from the swarm, such as ports and names. What old has may stay, so an admin
 // allows something by deploying it once.

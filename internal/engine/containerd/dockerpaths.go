@@ -22,8 +22,13 @@ const dockerRoot = "/var/lib/docker"
 // socketLookupTimeout is how long binds that do not respond delay the daemon's start.
 const socketLookupTimeout = 2 * time.Second
 
+// SetDockerPaths decides whether containers that start from now on get Shoal's socket and data in place of Docker's,
+// even where those exist.
+func (e *Engine) SetDockerPaths(toShoal bool) { e.takesDockerPaths.Store(toShoal) }
+
 // resolveBindSource returns the host path to use for a bind mount. Proxies, dashboards and log collectors bind
-// Docker's socket and data directory; if those do not exist on this host, they get Shoal's instead.
+// Docker's socket and data directory; if those do not exist on this host, or after [Engine.SetDockerPaths], they
+// get Shoal's instead.
 func (e *Engine) resolveBindSource(source string) string {
 	clean := filepath.Clean(source)
 	ours := ""
@@ -33,7 +38,7 @@ func (e *Engine) resolveBindSource(source string) string {
 		ours = e.cfg.Root + rest
 	}
 
-	if ours == "" || exists(source) || !exists(ours) {
+	if ours == "" || !e.takesDockerPaths.Load() && exists(source) || !exists(ours) {
 		return source
 	}
 

@@ -29,6 +29,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
@@ -72,6 +73,8 @@ type Config struct {
 	Runtime  string // name or path of runc
 	// Socket is the path of this host's API socket, if any. Containers that bind Docker's socket get this one.
 	Socket string
+	// TakesDockerPaths is the first value of [Engine.SetDockerPaths].
+	TakesDockerPaths bool
 
 	// Runtimes maps the names of additional OCI runtimes to their executable and leading arguments.
 	Runtimes       map[string][]string
@@ -193,6 +196,8 @@ type Engine struct {
 	host     *ocispec.Host
 	hostname string
 
+	takesDockerPaths atomic.Bool
+
 	server     *server.Server
 	client     *client.Client
 	containers containers.Store
@@ -272,6 +277,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		host:       ocispec.ProbeHost(cfg.Runtime),
 		gcDue:      make(chan struct{}, 1),
 	}
+	e.SetDockerPaths(cfg.TakesDockerPaths)
 	e.hostname, _ = os.Hostname()
 	e.runCtx, e.cancelRun = context.WithCancel(context.WithoutCancel(ctx))
 	e.shipper = logs.NewShipper(e.ledger, cfg.Log)

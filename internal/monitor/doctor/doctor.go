@@ -111,6 +111,8 @@ type Facts struct {
 	Peers []string
 	// FirewallManaged means that the daemon adds its own accept rules to other programs' firewall chains.
 	FirewallManaged bool
+	// WillManageFirewall means that a daemon is about to do so, which makes Docker's chains no obstacle.
+	WillManageFirewall bool
 	// IPv6 means that a network on the host has IPv6 enabled.
 	IPv6 bool
 }

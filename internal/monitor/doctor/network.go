@@ -119,6 +119,10 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 
 	var all []Finding
 	for _, o := range rules.Obstacles(h.FirewallQuery(f)) {
+		if f.WillManageFirewall && o.Owner == "docker" {
+			continue
+		}
+
 		level := Failure
 		if o.Possible || o.Minor {
 			level = Warning

@@ -72,6 +72,9 @@ func (s *failureSet) overlayErr(id string) error {
 	return s.byKey[failureKey{overlay: id}].err
 }
 
+// OverlayErr returns why the overlay network with an ID is not as desired, or nil.
+func (k *Kernel) OverlayErr(id string) error { return k.sandboxes.failures.overlayErr(id) }
+
 // beginPass marks the start of a full reconcile, which retries every object that still exists.
 func (s *failureSet) beginPass() {
 	s.mu.Lock()

@@ -103,16 +103,17 @@ func (k *Kernel) inspectUnderlay(addr netip.Addr) (mtu int, source net.IP, err e
 	return maxMTU, source, nil
 }
 
+// ErrVNITaken means that a tunnel cannot be created, because another program has one with its VNI and port.
+var ErrVNITaken = errors.New("the host has another tunnel with the VXLAN identifier")
+
 // createTunnel creates dev in ns, with its UDP socket in the transport's namespace. nl is a netlink handle in ns.
 // Moving the device there afterwards would take the kernel tens of milliseconds.
 func (tr transport) createTunnel(dev netlink.Vxlan, nl *netns.Handle, ns *netns.Namespace) (netlink.Link, error) {
 	dev.Namespace = netlink.NsFd(ns.FD())
 	err := tr.nl.LinkAdd(&dev)
 	if errors.Is(err, unix.EEXIST) {
-		return nil, fmt.Errorf(
-			"the host has another tunnel with the VXLAN identifier %d on port %d: "+
-				"remove it, or give the network another identifier: %w",
-			dev.VxlanId, dev.Port, err)
+		return nil, fmt.Errorf("%w %d on port %d: remove it, or give the network another identifier: %w",
+			ErrVNITaken, dev.VxlanId, dev.Port, err)
 	}
 	if err != nil {
 		return nil, err

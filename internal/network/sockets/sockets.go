@@ -4,7 +4,6 @@ package sockets
 import (
 	"encoding/binary"
 	"encoding/hex"
-	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -55,8 +54,7 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 		for _, inode := range inodes {
 			if to == inode {
 				dir := filepath.Dir(filepath.Dir(fd))
-				name, _ := os.ReadFile(filepath.Join(dir, "comm"))
-				return fmt.Sprintf("process %s (%s)", strings.TrimSpace(string(name)), filepath.Base(dir)), true
+				return describeProcess(readProcessName(dir), dir), true
 			}
 		}
 	}
@@ -67,6 +65,14 @@ func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool
 // ListeningPorts returns the ports with a listener in the calling thread's namespace.
 func ListeningPorts(protocol string) map[uint16]bool {
 	ports := map[uint16]bool{}
+	for _, s := range listListening(protocol) {
+		ports[s.port] = true
+	}
+	return ports
+}
+
+// listListening returns the sockets that accept a protocol's traffic in the calling thread's namespace.
+func listListening(protocol string) (found []socket) {
 	for _, file := range []string{protocol, protocol + "6"} {
 		data, err := os.ReadFile("/proc/thread-self/net/" + file)
 		if err != nil {
@@ -76,12 +82,12 @@ func ListeningPorts(protocol string) map[uint16]bool {
 		for line := range strings.Lines(string(data)) {
 			s, ok := parseSocket(line)
 			if ok && (protocol == "tcp" && s.state == tcpListen || protocol == "udp" && s.state == udpUnconnected) {
-				ports[s.port] = true
+				found = append(found, s)
 			}
 		}
 	}
 
-	return ports
+	return found
 }
 
 // matchSocket parses a line of /proc/net/{tcp,udp}{,6} and reports whether its socket is bound to ip and port.

@@ -102,6 +102,9 @@ type Config struct {
 	// Firewall is "" or "manage". With "manage", Shoal adds accept rules to the user chains of dockerd, firewalld and
 	// ufw if they would drop container traffic.
 	Firewall string `json:"firewall"`
+	// DockerPaths is "" or "shoal". With "shoal", a bind of Docker's socket or data directory gets Shoal's even on a
+	// host that has Docker's.
+	DockerPaths string `json:"docker-paths"`
 	// EncryptedPort is the UDP port of encrypted networks. Encrypter is the userspace fallback for kernels without
 	// WireGuard, by default shoal-wireguard next to shoald.
 	EncryptedPort int    `json:"encrypted-port"`
@@ -185,6 +188,8 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 		"IPv6 `subnet` of the default bridge (default: a unique local subnet)")
 	fs.StringVar(&c.Firewall, "firewall", c.Firewall,
 		"`manage` lets container traffic through the chains of dockerd, firewalld and ufw (default: only report drops)")
+	fs.StringVar(&c.DockerPaths, "docker-paths", c.DockerPaths,
+		"`shoal` gives binds of Docker's socket and data Shoal's (default: only if Docker's are missing)")
 	fs.IntVar(&c.EncryptedPort, "encrypted-port", c.EncryptedPort, "UDP `port` of encrypted networks")
 
 	fs.StringVar(&c.SocketGroup, "group", c.SocketGroup, "`group` that may use the socket")
@@ -245,6 +250,9 @@ func (c *Config) Level() slog.Level {
 	return l
 }
 
+// TakesDockerPaths reports whether binds of Docker's paths get Shoal's, although Docker's exist.
+func (c *Config) TakesDockerPaths() bool { return c.DockerPaths == shoalPaths }
+
 // ManagesFirewall reports whether the daemon may add rules to other programs' chains.
 func (c *Config) ManagesFirewall() bool { return c.Firewall == manageFirewall }
 
@@ -270,3 +278,6 @@ func (c *Config) LabelMap() map[string]string {
 
 // manageFirewall is the only non-empty value of Config.Firewall.
 const manageFirewall = "manage"
+
+// shoalPaths is the only non-empty value of Config.DockerPaths.
+const shoalPaths = "shoal"

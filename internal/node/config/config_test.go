@@ -178,7 +178,7 @@ func TestDaemonJSON(t *testing.T) {
 
 func TestWhatNeedsARestart(t *testing.T) {
 	a, b := Default(), Default()
-	b.Firewall = manageFirewall
+	b.Firewall, b.DockerPaths = manageFirewall, shoalPaths
 	b.CredentialHelpers = map[string]string{"r": "pass"}
 	b.Labels, b.Debug, b.LogLevel, b.RegistryMirrors, b.InsecureRegistries = []string{"a=b"}, true, "warn", []string{"http://m"}, []string{"r"}
 	if got := KeysNeedingRestart(&a, &b); len(got) != 0 {
@@ -191,7 +191,7 @@ func TestWhatNeedsARestart(t *testing.T) {
 	}
 
 	want := map[string]string{"debug": "true", "log-level": "warn", "labels": `["a=b"]`, "registry-mirrors": `["http://m"]`,
-		"insecure-registries": `["r"]`, "firewall": "manage", "credential-helpers": `{"r":"pass"}`}
+		"insecure-registries": `["r"]`, "firewall": "manage", "credential-helpers": `{"r":"pass"}`, "docker-paths": "shoal"}
 	if d := cmp.Diff(want, b.ReloadableValues()); d != "" {
 		t.Error(d)
 	}

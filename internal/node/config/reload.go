@@ -8,7 +8,8 @@ import (
 
 // reloadableKeys take effect without a restart. Docker reloads those of them that it has, except log-level.
 var reloadableKeys = []string{
-	"credential-helpers", "debug", "firewall", "insecure-registries", "labels", "log-level", "registry-mirrors",
+	"credential-helpers", "debug", "docker-paths", "firewall", "insecure-registries", "labels", "log-level",
+	"registry-mirrors",
 }
 
 // Reloaded returns a copy of c with the reloadable settings of next.
@@ -16,6 +17,7 @@ func (c *Config) Reloaded(next *Config) Config {
 	out := *c
 	out.CredentialHelpers = next.CredentialHelpers
 	out.Debug = next.Debug
+	out.DockerPaths = next.DockerPaths
 	out.Firewall = next.Firewall
 	out.InsecureRegistries = next.InsecureRegistries
 	out.Labels = next.Labels

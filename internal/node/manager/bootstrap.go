@@ -67,7 +67,8 @@ func (m *Manager) Bootstrap(ctx context.Context, seed SwarmSeed) error {
 				Owner:     ingress.ID,
 				OwnerName: "ingress",
 			},
-			&cluster.Claim{ID: cluster.ClaimVNI(4096), Owner: ingress.ID, OwnerName: "ingress"},
+			&cluster.Claim{ID: cluster.ClaimVNI(ingress.VNI()), Owner: ingress.ID, OwnerName: "ingress"},
+			&cluster.Claim{ID: cluster.ClaimPools, Owner: ingress.DriverState.Options[cluster.OptionVNI]},
 		} {
 			tx.Write(store.Create(o.Clone()))
 		}

@@ -46,6 +46,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/history"
+	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/follow"
 )
 
@@ -91,6 +92,8 @@ type Config struct {
 	Cloud *cloud.Connector
 	// DescribeImage returns what this node has stored of an image.
 	DescribeImage func(ctx context.Context, ref string) (*engine.StoredImage, error)
+	// DockerPorts returns the listeners of Docker on this host. If it is nil, no node is asked for its own.
+	DockerPorts func() []sockets.Listener
 	// Blobs, FetchBlobs and CheckRoomForPush serve the registry; see [push.Config]. Without Blobs there is none.
 	Blobs            engine.Blobs
 	FetchBlobs       engine.FetchFunc
@@ -179,6 +182,7 @@ func Open(cfg Config) (*Manager, error) {
 		HostPrefixes:  cfg.Routed,
 		DNS:           m.dns,
 		DescribeImage: m.describeImage,
+		DockerPorts:   m.listDockerPorts,
 		CheckFloating: m.checkFloatingAddress,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()

@@ -38,6 +38,9 @@ const PathEdgeHealth = shoalapi.Prefix + "/edge-health"
 // PathDescribeImage asks a node what it has of the image with the given reference: an [engine.StoredImage].
 const PathDescribeImage = shoalapi.Prefix + "/describe-image"
 
+// PathDockerPorts asks a node for the listeners of a Docker daemon beside it: a list of sockets.Listener.
+const PathDockerPorts = shoalapi.Prefix + "/docker-ports"
+
 // JoinRequest asks to join the swarm. The token authorizes the request and determines the role.
 type JoinRequest struct {
 	Token        string
