@@ -23,12 +23,14 @@ const configFile = "/etc/shoal/daemon.json"
 
 // daemonConfig holds the settings of daemon.json that an installation depends on.
 type daemonConfig struct {
-	Hosts    []string `json:"hosts"`
-	DataRoot string   `json:"data-root"`
-	DiskFull int      `json:"disk-full"`
-	Group    string   `json:"group"`
-	Labels   []string `json:"labels"`
-	Runtime  string   `json:"runtime"`
+	Hosts         []string `json:"hosts"`
+	DataRoot      string   `json:"data-root"`
+	DiskFull      int      `json:"disk-full"`
+	EncryptedPort uint16   `json:"encrypted-port"`
+	Firewall      *string  `json:"firewall"`
+	Group         string   `json:"group"`
+	Labels        []string `json:"labels"`
+	Runtime       string   `json:"runtime"`
 
 	all map[string]json.RawMessage
 }
@@ -63,8 +65,9 @@ func (c daemonConfig) socket() string {
 	return "/run/shoal.sock"
 }
 
-// setLabels merges labels into daemon.json. It does not touch a file that has them already.
-func (m *Machine) setLabels(labels map[string]string) error {
+// mergeConfig merges labels into daemon.json, and adds the settings whose keys it lacks. It does not touch a file that
+// has them already.
+func (m *Machine) mergeConfig(labels map[string]string, added map[string]any) error {
 	cfg, err := m.readConfig()
 	if err != nil {
 		return err
@@ -77,15 +80,18 @@ func (m *Machine) setLabels(labels map[string]string) error {
 			merged = append(merged, label)
 		}
 	}
-	if slices.Equal(merged, cfg.Labels) {
-		return nil
-	}
 
 	settings := map[string]any{}
+	maps.Copy(settings, added)
 	for key, value := range cfg.all {
 		settings[key] = value
 	}
-	settings["labels"] = merged
+
+	if !slices.Equal(merged, cfg.Labels) {
+		settings["labels"] = merged
+	} else if len(settings) == len(cfg.all) {
+		return nil
+	}
 
 	data, err := json.MarshalIndent(settings, "", "  ")
 	if err != nil {

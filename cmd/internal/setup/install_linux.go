@@ -71,7 +71,9 @@ func (m *Machine) reconfigure(ctx context.Context, r Request, dir string) error 
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	if info, err := m.daemonInfo(ctx); err == nil && !isMember(info) {
+	info, err := m.daemonInfo(ctx)
+	isBare := err == nil && !isMember(info)
+	if isBare {
 		t := m.startTrials(ctx, dir)
 		if err := m.judge(append(m.checkRules(ctx, t), m.checkContainer(ctx, t)...), r.Force); err != nil {
 			return err
@@ -82,7 +84,15 @@ func (m *Machine) reconfigure(ctx context.Context, r Request, dir string) error 
 		return err
 	}
 
-	return m.reloadLabels(ctx, r.Labels)
+	switch {
+	case len(r.Settings) == 0:
+		return m.reloadLabels(ctx, r.Labels)
+	case isBare:
+		return m.startDaemon(ctx, "restart", r)
+	}
+
+	_, err = m.run(ctx, "systemctl", "reload", "shoal")
+	return err
 }
 
 // isMember reports whether a daemon is in a swarm. A locked manager does not know its ID.
@@ -95,7 +105,7 @@ func (m *Machine) configure(ctx context.Context, r Request) error {
 		return err
 	}
 
-	return m.setLabels(r.Labels)
+	return m.mergeConfig(r.Labels, r.Settings)
 }
 
 func (in *installation) removeWorkDirs() error {

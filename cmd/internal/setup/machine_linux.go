@@ -134,7 +134,7 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 		return Facts{}, err
 	}
 
-	facts := Facts{System: m.system().String(), Format: m.format()}
+	facts := Facts{System: m.system().String(), Format: m.format(), Docker: m.findDockerNode(ctx, cfg)}
 	addFailure := func(check, found, remedy string) {
 		facts.Problems = append(facts.Problems, doctor.Finding{
 			Check:  check,
@@ -166,6 +166,13 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 
 	expected := doctor.DefaultFacts()
 	expected.Port, expected.DataRoot, expected.FullPercent = port, cfg.DataRoot, cfg.DiskFull
+	if facts.Docker != nil {
+		expected.EncryptedPort = PortBesideDocker
+		expected.WillManageFirewall = cfg.Firewall == nil || *cfg.Firewall != ""
+	}
+
+	expected.EncryptedPort = cmp.Or(cfg.EncryptedPort, expected.EncryptedPort)
+	facts.EncryptedPort = expected.EncryptedPort
 	for _, f := range m.examine(ctx, expected).Findings {
 		dependsOnRelease := f.Check == doctor.CheckRunc || f.Check == doctor.CheckRestic // see checkHostPrograms
 		if f.Level == doctor.OK || dependsOnRelease {
@@ -221,7 +228,12 @@ func (m *Machine) daemonInfo(ctx context.Context) (system.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
 
-	api, err := client.New(client.WithDialContext(m.dialDaemon))
+	return readInfo(ctx, m.dialDaemon)
+}
+
+// readInfo asks the Engine API that dial leads to about itself.
+func readInfo(ctx context.Context, dial func(context.Context, string, string) (net.Conn, error)) (system.Info, error) {
+	api, err := client.New(client.WithDialContext(dial))
 	if err != nil {
 		return system.Info{}, err
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/doctor"
@@ -28,9 +30,25 @@ type Facts struct {
 	NodeID string
 	// Dormant means that Shoal was uninstalled, and that its data would put a new daemon back into a swarm.
 	Dormant bool `json:",omitempty"`
+	// Docker is nil unless the machine is in a Docker swarm.
+	Docker *DockerNode `json:",omitempty"`
+	// EncryptedPort is the port for volumes and encrypted networks that a new node would have.
+	EncryptedPort uint16 `json:",omitempty"`
 	// Problems lists the failures and warnings that an installation would not resolve.
 	Problems []doctor.Finding
 }
+
+// DockerNode describes a machine's place in a Docker swarm.
+type DockerNode struct {
+	Role swarm.NodeRole
+	// Addr is the IP address that it advertises. A locked manager does not tell.
+	Addr string
+	// TunnelPort is the swarm's UDP port for VXLAN, or 0 on a worker.
+	TunnelPort uint32
+}
+
+// PortBesideDocker is the port for volumes and encrypted networks where Docker's swarm has the default one.
+const PortBesideDocker = 7947
 
 // Request describes the wanted state of a machine.
 type Request struct {
@@ -38,6 +56,8 @@ type Request struct {
 	Version string
 	// Labels are engine labels to set in daemon.json. Other labels stay.
 	Labels map[string]string
+	// Settings are added to daemon.json, unless it has their keys. A daemon outside a swarm is restarted for them.
+	Settings map[string]any `json:",omitempty"`
 	// Timeout limits the daemon's start. After it, the previous version is restored.
 	Timeout time.Duration
 	// UnlockKey unlocks a manager after its restart.

@@ -305,14 +305,14 @@ func TestSetLabels(t *testing.T) {
 		{`{"mtu":1,"labels":["zone=b"]}`, `{"mtu":1,"labels":["zone=b"]}`},
 	} {
 		m.write(configFile, tt[0])
-		check(t, m.setLabels(map[string]string{"zone": "b"}))
+		check(t, m.mergeConfig(map[string]string{"zone": "b"}, nil))
 		if got := strings.Join(strings.Fields(m.read(configFile)), ""); got != tt[1] {
 			t.Errorf("%q became %s, want %s", tt[0], got, tt[1])
 		}
 	}
 
 	m.write(configFile, "{,}")
-	wantError(t, m.setLabels(map[string]string{"zone": "b"}), "daemon.json is invalid")
+	wantError(t, m.mergeConfig(map[string]string{"zone": "b"}, nil), "daemon.json is invalid")
 }
 
 func TestRollbackOutlivesTheClient(t *testing.T) {

@@ -107,11 +107,14 @@ func (m *machine) startSetup(src *source) error {
 func (m *machine) inspect(ctx context.Context) error {
 	var err error
 	m.facts, err = m.setup.Inspect(ctx, m.port)
-	if err != nil || m.facts.Version == "" {
-		return err
+	if err == nil && m.facts.Version != "" {
+		err = m.refreshMembership(ctx)
+	}
+	if err == nil && m.followDocker() {
+		return m.inspect(ctx) // with the other port
 	}
 
-	return m.refreshMembership(ctx)
+	return err
 }
 
 func (m *machine) refreshMembership(ctx context.Context) error {
@@ -160,7 +163,12 @@ func (m *machine) needsInstall(version string) bool { return m.isBare() && m.fac
 // install replaces the machine's problems with the warnings of the installation's own checks.
 func (m *machine) install(ctx context.Context, src *source) (err error) {
 	m.facts.Problems = nil
-	r := setup.Request{Labels: zoneLabels(m.zone), Timeout: defaultStartTimeout, Force: m.force}
+	r := setup.Request{
+		Labels:   zoneLabels(m.zone),
+		Settings: m.settings(),
+		Timeout:  defaultStartTimeout,
+		Force:    m.force,
+	}
 	if !m.needsInstall(src.version) {
 		m.facts.Problems, err = m.setup.Install(ctx, r, http.NoBody)
 		return err
@@ -193,7 +201,12 @@ func (m *machine) createSwarm(ctx context.Context, spec swarm.Spec) error {
 		addr = cmp.Or(addr, m.sshAddr.String())
 	}
 
-	_, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: m.listenAddr(), AdvertiseAddr: addr, Spec: spec})
+	_, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{
+		ListenAddr:    m.listenAddr(),
+		AdvertiseAddr: addr,
+		DataPathPort:  m.tunnelPort(),
+		Spec:          spec,
+	})
 	if err != nil {
 		return fmt.Errorf("%w\nto choose the machine's address, add ,addr=IP to it", err)
 	}

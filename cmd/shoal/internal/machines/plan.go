@@ -108,6 +108,9 @@ func assignRoles(machines []*machine, managers int) error {
 		}
 	}
 
+	if managers == 0 && slices.ContainsFunc(machines, (*machine).joinsBesideDocker) {
+		return errors.New("a new swarm needs a manager: add one of Docker's, or add ,role=manager to a machine")
+	}
 	if managers == 0 {
 		return errors.New("a new swarm needs a manager: remove role=worker from one machine")
 	}

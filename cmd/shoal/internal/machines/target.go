@@ -22,6 +22,8 @@ type target struct {
 	zone    string
 	addr    string // IP address or interface to advertise; empty for automatic
 	port    uint16 // the swarm's TCP port
+
+	hasGivenPort bool // addr= names port
 }
 
 // These patterns admit nothing that ssh would take for an option, or a ProxyCommand's shell for syntax.
@@ -99,7 +101,7 @@ func (t *target) setOption(key, value string) error {
 
 		t.addr = addr
 		if port != 0 {
-			t.port = port
+			t.port, t.hasGivenPort = port, true
 		}
 	default:
 		return fmt.Errorf("%q is none of role=, zone= and addr=; separate machines with spaces", key)

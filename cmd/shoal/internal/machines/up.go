@@ -58,7 +58,9 @@ Running the command again does only what is left to do.
 A machine needs Linux with systemd, and root or sudo. Settings follow its name:
   role=manager|worker       By default, a swarm gets three managers if it can
   zone=NAME                 The engine label "zone"
-  addr=IP|INTERFACE[:PORT]  Where the other nodes reach it`,
+  addr=IP|INTERFACE[:PORT]  Where the other nodes reach it
+
+A machine in a Docker swarm keeps its role and address, and gets other ports.`,
 		Example:               "  shoal up root@198.51.100.1 root@198.51.100.2 admin@db1,zone=b",
 		Args:                  cli.RequiresMinArgs(1),
 		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
@@ -235,6 +237,7 @@ func (u *upRun) plan(ctx context.Context) error {
 		errs = append(errs, errorOn(m.name(), u.review(m)))
 	}
 
+	u.announceDocker()
 	u.printWarnings()
 	if err := errors.Join(errs...); err != nil || !p.needsConfirmation || u.yes || u.dryRun {
 		return err
