@@ -90,6 +90,10 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 			}
 		}()
 
+		printNotes(dockerCLI.Err(), []note{
+			{"Left to your next deploy, because they would run again", src.leftOut},
+			{"These have ended for good, and get 0 replicas", src.ended},
+		})
 		if dockerCLI.InDryRun() {
 			return run(cmd, nil)
 		}
@@ -107,23 +111,33 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 		}
 
 		dryrun.PrintChanges(dockerCLI.Out(), changes, dryrun.Applied)
-		for _, n := range []struct{ what, names string }{
-			{"Skipped because they already exist", strings.Join(result.skipped, ", ")},
-			{"Volumes are created empty. Copy their content from the old nodes", strings.Join(src.volumes(), ", ")},
-			{"These wait for their data's node if it is down, unless you set --data any",
-				strings.Join(src.unpinnedWithVolumes(), ", ")},
+		printNotes(dockerCLI.Err(), []note{
+			{"Skipped because they already exist", result.skipped},
+			{"Volumes are created empty. Copy their content from the old nodes", src.volumes()},
+			{"These wait for their data's node if it is down, unless you set --data any", src.unpinnedWithVolumes()},
 			{"This client has no login for these registries. If an image there is private, log in and run " +
-				"'shoal service update --with-registry-auth'", strings.Join(result.withoutLogin, ", ")},
-			{"Labels not copied, because these nodes are not in this swarm", strings.Join(src.missingNodes, ", ")},
-		} {
-			if n.names != "" {
-				fmt.Fprintf(dockerCLI.Err(), "%s: %s\n", n.what, n.names)
-			}
-		}
+				"'shoal service update --with-registry-auth'", result.withoutLogin},
+			{"Labels not copied, because these nodes are not in this swarm", src.missingNodes},
+		})
 
 		return nil
 	}
 	return cmd
+}
+
+// note is a remark on some objects.
+type note struct {
+	what  string
+	names []string
+}
+
+// printNotes prints the notes that concern any object.
+func printNotes(w io.Writer, notes []note) {
+	for _, n := range notes {
+		if len(n.names) > 0 {
+			fmt.Fprintf(w, "%s: %s\n", n.what, daemon.Printable(strings.Join(n.names, ", ")))
+		}
+	}
 }
 
 // connectAndRead reads the source swarm from a manager, given by its address or by a context name.

@@ -20,6 +20,10 @@ type sourceSwarm struct {
 	configs  []swarm.Config
 	secrets  []swarm.Secret
 	nodes    []swarm.Node
+	// leftOut names the services that would do their work again: jobs, and global ones that have ended for good.
+	leftOut []string
+	// ended names the services that have ended for good, and get no replicas.
+	ended []string
 	// missingNodes holds the hostnames of labeled nodes that are not in the destination. copyNodes sets it.
 	missingNodes []string
 }
@@ -52,6 +56,16 @@ func readSource(ctx context.Context, api client.APIClient, filters client.Filter
 		return nil, err
 	}
 
+	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
+	if err != nil {
+		return nil, err
+	}
+
+	tasksOf := map[string][]swarm.Task{}
+	for _, t := range tasks.Items {
+		tasksOf[t.ServiceID] = append(tasksOf[t.ServiceID], t)
+	}
+
 	src := &sourceSwarm{networks: map[string]network.Network{}, nodes: nodes.Items}
 	used := map[string]bool{}
 	for _, s := range services.Items {
@@ -59,7 +73,7 @@ func readSource(ctx context.Context, api client.APIClient, filters client.Filter
 			continue
 		}
 
-		src.services = append(src.services, s)
+		src.addService(s, tasksOf[s.ID])
 		for id := range referencedObjects(&s.Spec.TaskTemplate) {
 			used[id] = true
 		}
