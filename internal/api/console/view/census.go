@@ -118,6 +118,10 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 	completed, slots := 0, s.slotsOf(svc)
 	for _, sl := range slots {
 		s.census.countOnNode(sl)
+		if sl.tasks[0].IsCanary() { // it is no replica, so the service cannot lack it
+			continue
+		}
+
 		if sl.current == nil && sl.ended != nil && sl.ended.Status.State == swarm.TaskStateComplete {
 			completed++
 		} else if sum.trouble.why == "" {

@@ -214,6 +214,18 @@ func TestPictures(t *testing.T) {
 	p.Until(`document.querySelector(".sparkline")`)
 	p.Screenshot(filepath.Join(dir, "overview.png"), 860)
 
+	p.Visit("#/sites")
+	p.See("120/s")
+	p.Screenshot(filepath.Join(dir, "sites.png"), 600)
+
+	p.Visit("#/volumes")
+	p.See("Received")
+	p.Screenshot(filepath.Join(dir, "volumes.png"), 600)
+
+	p.Visit("#/service/shop_web")
+	p.See("1,110", "b07e22", "canaries 10/s")
+	p.Screenshot(filepath.Join(dir, "canary.png"), 870)
+
 	p.Visit("#/edit/shop")
 	p.Fill("shop.yaml", strings.NewReplacer("3.4", "3.5", ": 2s", ": 8s").Replace(composeFile))
 	p.Press("Show changes")
