@@ -219,6 +219,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		for t := range snap.TasksByService(id) {
 			b.removeTask(t, "it waits with an earlier template")
 		}
+	case b.handDownPlacement(): // the rest is planned once that is committed
 	case svc.RunWaits():
 		b.retireEarlierRuns(nil)
 	case b.isIdleJob():

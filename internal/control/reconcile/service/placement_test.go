@@ -1,0 +1,37 @@
+package service_test
+
+import (
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+)
+
+func TestAChangeOfPlacementAlone(t *testing.T) {
+	for name, tt := range map[string]struct {
+		placement *swarm.Placement
+		stays     bool
+	}{
+		"none":                  {nil, true},
+		"a constraint it meets": {&swarm.Placement{Constraints: []string{"node.id!=other"}}, true},
+		"one that it does not":  {&swarm.Placement{Constraints: []string{"node.id==other"}}, false},
+		"a higher limit":        {&swarm.Placement{MaxReplicas: 3}, true},
+		"a lower limit":         {&swarm.Placement{MaxReplicas: 1}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRollout(t, 1, swarm.UpdateConfig{}, func(v *cluster.Service) {
+				v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id!=x"}, MaxReplicas: 2}
+			})
+			id := r.Tasks("web")[0].ID
+			plantest.Change(r.Swarm, "web", func(v *cluster.Service) { v.Spec.TaskTemplate.Placement = tt.placement })
+			r.settle()
+
+			task, svc := plantest.Get[*cluster.Task](r.Swarm, id), plantest.Get[*cluster.Service](r.Swarm, "web")
+			if task.WantsToRun() != tt.stays || task.MatchesService(svc) != tt.stays {
+				t.Errorf("got %v, want the task to stay and match: %v", describeTasks(r.Swarm, "web"), tt.stays)
+			}
+		})
+	}
+}
