@@ -40,6 +40,7 @@ func TestSimpleRequestsAreForwardedLikeOthers(t *testing.T) {
 			target := base + "/a%2Fb?r=" + url.QueryEscape(response)
 			req := must(http.NewRequest(method, target, strings.NewReader(sent)))
 			req.Header = http.Header{"Te": {"trailers"}, "Proxy-Authorization": {"x"}, "X-Twice": {"a", "b"}}
+			req.Header.Set("X-Request-Id", "same")
 			resp, err := c.Do(req)
 			if err != nil {
 				return "failed"
