@@ -273,6 +273,9 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return fmt.Errorf("opening the engine: %w", err)
 	}
 
+	edge := process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log)
+	edge.KeepLogIn(eng.LogStore())
+
 	n.wireAPI(Machine{
 		Engine:         eng,
 		Builder:        eng.Builder(),
@@ -293,7 +296,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		TunnelTo:       kernel.TunnelTo,
 		Floating:       floating.Kernel{},
 		Measure:        func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
-		Edge:           process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log),
+		Edge:           edge,
 	})
 
 	return nil
