@@ -5,6 +5,13 @@ import (
 	"time"
 )
 
+const (
+	// RecentWindow is the time over which current requests are shown, and users' alert rules judge them.
+	RecentWindow = time.Minute
+	// ErrorWindow is the time over which the built-in alert counts errors.
+	ErrorWindow = 5 * time.Minute
+)
+
 // NumBuckets is the length of a [Latency].
 const NumBuckets = 16
 
@@ -201,4 +208,13 @@ func (s *RequestSums) Add(serviceID, version string, r Requests) {
 	}
 
 	s.Services[serviceID][version] = s.Services[serviceID][version].Plus(r)
+}
+
+// AddAll adds the requests of services, by their ID.
+func (s *RequestSums) AddAll(services map[string]ByVersion) {
+	for id, versions := range services {
+		for version, r := range versions {
+			s.Add(id, version, r)
+		}
+	}
 }

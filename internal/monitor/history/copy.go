@@ -24,11 +24,11 @@ type chunk struct {
 	Last    bool          `json:",omitempty"`
 }
 
-// Export writes the history of services and nodes between since and now, for [Store.Import] on another manager.
+// Export writes the history of all but tasks between since and now, for [Store.Import] on another manager.
 func (st *Store) Export(w io.Writer, since, now time.Time) error {
 	enc := json.NewEncoder(w)
 	from := max(since.Unix(), 0)
-	for _, kind := range []usage.Kind{usage.Nodes, usage.Services} {
+	for _, kind := range []usage.Kind{usage.Nodes, usage.Services, serviceRequests, usage.Canaries} {
 		for _, key := range st.keys(kind, from, func(usage.Subject) bool { return true }) {
 			c := chunk{Kind: kind}
 			if err := st.read(key, func(s *series) error { return s.export(&c, from, now.Unix()) }); err != nil {
@@ -134,10 +134,13 @@ func (s *series) importRing(r ring, rows []byte) error {
 }
 
 // supersedes reports whether r should replace the row in its place. A manager that was down has fewer measurements,
-// and one that was cut off has seen fewer tasks.
+// and one that was cut off has seen fewer tasks. That one adds the requests that it has missed by itself.
 func (r *row) supersedes(old *row) bool {
 	if r.at != old.at {
 		return r.at > old.at
+	}
+	if r.counts != nil {
+		return r.count > old.count
 	}
 
 	seen := func(x *row) usage.Value { return usage.Value(x.count) * (1 + x.values[usage.TaskCount]) }

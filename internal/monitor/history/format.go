@@ -15,6 +15,8 @@ import (
 //	header: magic, version (16 bits), length of the JSON (16), last time (32), the usage.Subject as JSON
 //	row:    time, number of measurements (32), a float32 for each of the kind's measures, CRC-32C of all that
 //
+// In the files of requests, a row has 32-bit counts in place of the measures: see type counts.
+//
 // Later versions must keep the fields up to the last time, by which a file expires.
 const (
 	magic         = "SHOALRNG"
@@ -50,15 +52,18 @@ type ring struct {
 // layout describes the files of one kind.
 type layout struct {
 	measures []usage.Measure
+	counted  bool   // rows hold counts instead of measures
 	rings    []ring // finest first
 	rowSize  int64
 	fileSize int64
 }
 
 var layouts = map[usage.Kind]*layout{
-	usage.Tasks:    newLayout(usage.Tasks, []ring{{step: 10, span: 6 * hour}, {step: minute, span: 2 * day}}),
-	usage.Services: newLayout(usage.Services, managerRings),
-	usage.Nodes:    newLayout(usage.Nodes, managerRings),
+	usage.Tasks:     newLayout(usage.Tasks, []ring{{step: 10, span: 6 * hour}, {step: minute, span: 2 * day}}),
+	usage.Services:  newLayout(usage.Services, managerRings),
+	usage.Nodes:     newLayout(usage.Nodes, managerRings),
+	serviceRequests: newLayout(serviceRequests, managerRings),
+	usage.Canaries:  newLayout(usage.Canaries, managerRings),
 }
 
 var managerRings = []ring{{step: 10, span: hour}, {step: minute, span: 2 * day}, {step: 10 * minute, span: 30 * day}}
@@ -66,6 +71,11 @@ var managerRings = []ring{{step: 10, span: hour}, {step: minute, span: 2 * day},
 func newLayout(kind usage.Kind, rings []ring) *layout {
 	l := &layout{measures: kind.Measures(), fileSize: headerSize}
 	l.rowSize = int64(4 * (len(l.measures) + 3))
+	if kind == serviceRequests || kind == usage.Canaries {
+		l.counted = true
+		l.rowSize += 4 * numCounts
+	}
+
 	for _, r := range rings {
 		r.offset = l.fileSize
 		l.rings = append(l.rings, r)
@@ -91,6 +101,36 @@ type row struct {
 	at     int64
 	count  uint32
 	values usage.Row
+	counts *counts // nil unless the layout is counted
+}
+
+// rowSum combines rows of different times. Its zero value is empty.
+type rowSum struct {
+	count  uint32
+	values usage.Accumulator
+	counts *counts
+}
+
+func (sum *rowSum) add(r *row) {
+	sum.count += r.count
+	if r.counts == nil {
+		sum.values.Add(&r.values, r.count)
+		return
+	}
+
+	if sum.counts == nil {
+		sum.counts = &counts{}
+	}
+	sum.counts.add(r.counts)
+}
+
+// mean returns the measures of the whole time.
+func (sum *rowSum) mean() usage.Row {
+	mean := sum.values.Mean()
+	if sum.counts != nil {
+		sum.counts.fill(&mean, sum.count)
+	}
+	return mean
 }
 
 func (l *layout) appendRow(buf []byte, r *row) []byte {
@@ -99,6 +139,9 @@ func (l *layout) appendRow(buf []byte, r *row) []byte {
 	buf = byteOrder.AppendUint32(buf, r.count)
 	for _, m := range l.measures {
 		buf = byteOrder.AppendUint32(buf, math.Float32bits(float32(r.values[m])))
+	}
+	if l.counted {
+		buf = r.counts.appendTo(buf)
 	}
 	return byteOrder.AppendUint32(buf, crc32.Checksum(buf[start:], crcTable))
 }
@@ -113,6 +156,9 @@ func (l *layout) decodeRow(data []byte) (row, bool) {
 	r := row{at: int64(byteOrder.Uint32(data)), count: byteOrder.Uint32(data[4:]), values: usage.EmptyRow()}
 	for i, m := range l.measures {
 		r.values[m] = usage.Value(math.Float32frombits(byteOrder.Uint32(data[8+4*i:])))
+	}
+	if l.counted {
+		r.counts = decodeCounts(data[8:])
 	}
 
 	return r, true

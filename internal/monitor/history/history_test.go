@@ -319,7 +319,8 @@ func TestBadQueries(t *testing.T) {
 	}
 }
 
-// In the specimens, each value is the sum of the bytes of its measure's name.
+// In the specimens, each value is the sum of the bytes of its measure's name. Those of requests have 100 of 10 ms in
+// one interval, of which 25 failed.
 func TestFormat1(t *testing.T) {
 	dir := durabletest.Copy(t, "testdata/format-1")
 	for kind := range layouts {
@@ -337,9 +338,18 @@ func TestFormat1(t *testing.T) {
 	st := open(t, dir, 1<<30)
 	for kind, l := range layouts {
 		for _, r := range l.rings {
-			got, err := st.Query(t.Context(), usage.Query{Of: kind, Since: at(0), Now: at(r.span)})
+			q := usage.Query{Of: kind, Since: at(0), Now: at(r.span)}
+			if kind == serviceRequests {
+				q.Of = usage.Services
+			}
+
+			got, err := st.Query(t.Context(), q)
 			if err != nil || len(got) != 1 || got[0].Name != "a" {
 				t.Fatalf("%s, step %d: %d series, %v", kind, r.step, len(got), err)
+			}
+			if sum := got[0].Summary; l.counted && (sum[usage.RequestRate] != 10 || sum[usage.ErrorShare] != 0.25 ||
+				sum[usage.P50] != 0.012) {
+				t.Errorf("%s, step %d: %v", kind, r.step, sum)
 			}
 			for _, m := range l.measures {
 				if got[0].Summary[m] != specimenValue(m) {

@@ -28,6 +28,8 @@ type journal struct {
 	Kills []usage.Kill // newest first
 	// Copied holds, by node ID, the time up to which another manager has nothing that this one lacks.
 	Copied map[string]time.Time
+	// Marks is set only while the manager does not run; see [Store.SaveMarks].
+	Marks map[string]EdgeMark `json:",omitempty"`
 }
 
 func (st *Store) loadJournal() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -22,7 +23,7 @@ const (
 
 // plan is a valid query, fitted to a ring.
 type plan struct {
-	ring           ring
+	ring           int // an index of the layout's rings
 	from, to, step int64
 	measures       []usage.Measure
 }
@@ -36,8 +37,8 @@ func newPlan(q *usage.Query) (*plan, error) {
 	since := cmp.Or(q.Since, until.Add(-time.Hour))
 	l := layouts[q.Of]
 	switch {
-	case l == nil:
-		return nil, invalidf("there is no history of %q: choose services, nodes or tasks", q.Of)
+	case l == nil || q.Of == serviceRequests:
+		return nil, invalidf("there is no history of %q: choose services, nodes, tasks or canaries", q.Of)
 	case q.Step < 0 || q.Points < 0:
 		return nil, invalidf("step (%s) and points (%d) cannot be negative", q.Step, q.Points)
 	case !isStorable(q.Now.Unix()):
@@ -58,20 +59,21 @@ func newPlan(q *usage.Query) (*plan, error) {
 		}
 	}
 	if p.measures == nil {
-		p.measures = l.measures
+		p.measures = q.Of.AllMeasures()
 	}
 
 	// Use the finest ring that reaches back far enough.
 	now := q.Now.Unix()
 	clamp := func(t time.Time) int64 { return min(max(t.Unix(), now-l.retention()), now) }
 	p.from, p.to = clamp(since), clamp(until)
-	p.ring = l.rings[slices.IndexFunc(l.rings, func(r ring) bool { return now-p.from <= r.span })]
+	p.ring = slices.IndexFunc(l.rings, func(r ring) bool { return now-p.from <= r.span })
+	ringStep := l.rings[p.ring].step
 	if p.from < p.to {
-		p.from = roundDown(p.from, p.ring.step)
+		p.from = roundDown(p.from, ringStep)
 	}
 
 	points := int64(min(cmp.Or(q.Points, maxPoints), maxPoints))
-	p.step = roundUp(max(roundUp(p.to-p.from, points)/points, int64(q.Step/time.Second), 1), p.ring.step)
+	p.step = roundUp(max(roundUp(p.to-p.from, points)/points, int64(q.Step/time.Second), 1), ringStep)
 	return p, nil
 }
 
@@ -104,7 +106,7 @@ func (st *Store) NewResult(q usage.Query) (*usage.Result, error) {
 // killSubject returns the killed task, its service or its node.
 func killSubject(k *usage.Kill, kind usage.Kind) usage.Subject {
 	switch kind {
-	case usage.Services:
+	case usage.Services, usage.Canaries:
 		return usage.Subject{ID: k.ServiceID, Name: k.Service}
 	case usage.Nodes:
 		return usage.Subject{ID: k.NodeID, Name: k.Node}
@@ -131,13 +133,70 @@ func (st *Store) QueryAmong(
 		return nil, errdefs.ErrUnavailable.WithMessage(`this node keeps no history: its "history-size" is 0`)
 	}
 
+	matches := func(s usage.Subject) bool { return q.Matches(s) && exists(s) }
+	all, err := st.queryKind(ctx, p, q.Of, matches)
+	if err != nil || q.Of != usage.Services || !slices.ContainsFunc(p.measures, usage.Measure.OfRequests) {
+		return all, err
+	}
+
+	requests, err := st.queryKind(ctx, p, serviceRequests, matches)
+	if err != nil {
+		return nil, err
+	}
+
+	all = joinRequests(all, requests, p, len(q.Measures) > 0)
+	return all, CheckSize(all)
+}
+
+// joinRequests adds the series of requests to those of the same services. If the query names its measures, each series
+// of the result has them all, and a value for some.
+func joinRequests(services, requests []usage.Series, p *plan, named bool) []usage.Series {
+	byID := map[string]int{}
+	for i, s := range services {
+		byID[s.ID] = i
+	}
+
+	for _, r := range requests {
+		i, ok := byID[r.ID]
+		if !ok { // no task ran
+			services = append(services, r)
+			continue
+		}
+
+		maps.Copy(services[i].Values, r.Values)
+		for _, m := range usage.RequestMeasures() {
+			services[i].Summary[m] = r.Summary[m]
+		}
+	}
+
+	services = slices.DeleteFunc(services, func(s usage.Series) bool { return len(s.Values) == 0 })
+	unknown := slices.Repeat([]usage.Value{usage.Unknown()}, int(p.points()))
+	for _, s := range services {
+		for _, m := range p.measures {
+			if s.Values[m.String()] == nil && (named || !m.OfRequests()) {
+				s.Values[m.String()] = unknown
+			}
+		}
+	}
+
+	return services
+}
+
+func (p *plan) points() int64 { return roundUp(p.to-p.from, p.step) / p.step }
+
+// queryKind returns the series from the files of one kind.
+func (st *Store) queryKind(
+	ctx context.Context,
+	p *plan,
+	kind usage.Kind,
+	matches func(usage.Subject) bool,
+) ([]usage.Series, error) {
 	all := []usage.Series{}
 	if p.from == p.to {
 		return all, nil
 	}
 
-	matches := func(s usage.Subject) bool { return q.Matches(s) && exists(s) }
-	for _, key := range st.keys(q.Of, p.from, matches) {
+	for _, key := range st.keys(kind, p.from, matches) {
 		err := st.read(key, func(s *series) error {
 			found, err := s.query(p)
 			if found != nil {
@@ -173,24 +232,26 @@ func CheckSize(all []usage.Series) error {
 
 // query returns nil if the series has no row in the range.
 func (s *series) query(p *plan) (*usage.Series, error) {
-	var whole usage.Accumulator
-	var points []usage.Accumulator
-	err := s.readRows(p.ring, p.from, min(p.to, s.last+1), func(r *row) {
+	var whole rowSum
+	var points []rowSum
+	err := s.readRows(s.rings[p.ring], p.from, min(p.to, s.last+1), func(r *row) {
 		if points == nil {
-			points = make([]usage.Accumulator, roundUp(p.to-p.from, p.step)/p.step)
+			points = make([]rowSum, p.points())
 		}
-		whole.Add(&r.values, r.count)
-		points[(r.at-p.from)/p.step].Add(&r.values, r.count)
+		whole.add(r)
+		points[(r.at-p.from)/p.step].add(r)
 	})
 	if err != nil || points == nil {
 		return nil, err
 	}
 
-	out := &usage.Series{Subject: s.subject, Summary: whole.Mean(), Values: map[string][]usage.Value{}}
+	out := &usage.Series{Subject: s.subject, Summary: whole.mean(), Values: map[string][]usage.Value{}}
 	for i := range points {
-		mean := points[i].Mean()
+		mean := points[i].mean()
 		for _, m := range p.measures {
-			out.Values[m.String()] = append(out.Values[m.String()], mean[m])
+			if m.OfRequests() == s.counted {
+				out.Values[m.String()] = append(out.Values[m.String()], mean[m])
+			}
 		}
 	}
 

@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
-
-	"shoal.dev/shoal/internal/lib/usage"
 )
 
 // series is the file of one subject. The store's lock guards it.
@@ -144,24 +142,17 @@ func (s *series) mergeInto(r ring, pending []row) error {
 			continue
 		}
 
-		var sum usage.Accumulator
-		merged := row{at: at}
-		add := func(part *row) {
-			sum.Add(&part.values, part.count)
-			merged.count += part.count
-		}
-
+		var sum rowSum
 		if at <= s.newest {
-			if err := s.readRows(r, at, at+r.step, add); err != nil {
+			if err := s.readRows(r, at, at+r.step, sum.add); err != nil {
 				return err
 			}
 		}
 		for ; len(pending) > 0 && pending[0].at < at+r.step; pending = pending[1:] {
-			add(&pending[0])
+			sum.add(&pending[0])
 		}
 
-		merged.values = sum.Mean()
-		buf = s.appendRow(buf, &merged)
+		buf = s.appendRow(buf, &row{at, sum.count, sum.mean(), sum.counts})
 	}
 
 	_, err := s.file.WriteAt(buf, s.position(r, first))

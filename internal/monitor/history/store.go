@@ -1,4 +1,5 @@
-// Package history keeps measurements in files of a fixed size, one for each task, service and node.
+// Package history keeps measurements in files of a fixed size, one for each task, service and node, and one for
+// the requests of each service with a route, and of its canaries.
 //
 // It decides how long rows stay and what goes when space runs out. It reads no clock and opens no connection. Rows are
 // written once a minute and never synced: a power cut loses the latest, and checksums keep torn ones from being read.
@@ -164,17 +165,22 @@ func distance(a, b int64) int64 { return max(a-b, b-a) }
 
 // addTo adds a measurement to an active series, unless s is nil.
 func (st *Store) addTo(s *series, at int64, m *usage.Measurement) {
-	if s == nil {
-		return
+	if s != nil {
+		st.addRow(s, m.Subject, row{at: at, count: 1, values: m.Row})
 	}
+}
+
+// addRow adds the row of one interval to an active series.
+func (st *Store) addRow(s *series, subject usage.Subject, r row) {
+	at := r.at
 	if at != s.addedAt+interval {
 		st.flush(s)
 	}
 
-	s.subject = m.Subject
+	s.subject = subject
 	s.addedAt = at
 	s.last = max(s.last, roundUp(at, hour))
-	s.pending = append(s.pending, row{at: at, count: 1, values: m.Row})
+	s.pending = append(s.pending, r)
 	if (at+interval)%minute == 0 {
 		st.flush(s)
 	}
@@ -281,7 +287,7 @@ func (st *Store) sweep(now int64) {
 
 // Full reports whether the latest measurements included one for which there was no room.
 func (st *Store) Full() (full bool) {
-	st.locked(func() { full = st.full[usage.Tasks] || st.full[usage.Services] || st.full[usage.Nodes] })
+	st.locked(func() { full = slices.Contains(slices.Collect(maps.Values(st.full)), true) })
 	return full
 }
 
