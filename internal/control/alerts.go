@@ -90,6 +90,11 @@ func putAlertRule(tx *store.Tx, spec cluster.AlertRuleSpec) error {
 	if err := alertrules.CheckCondition(spec); err != nil {
 		return invalidArgument("%s", err)
 	}
+	if alertrules.NeedsRequests(spec) { // an older leader would skip the rule
+		if err := tx.RequireLevel(cluster.Level4, "a rule on requests"); err != nil {
+			return err
+		}
+	}
 
 	if old, ok := store.Get[*cluster.AlertRule](tx.Snapshot, spec.Name); ok {
 		tx.Write(store.PutSpec(&cluster.AlertRule{Meta: old.Meta, Spec: spec}))

@@ -34,6 +34,7 @@ func builtIns() []Rule {
 		builtIn("certificate", warning, 10*minute, "a node's certificate expires soon", eachNode(nodeCertificate)),
 		builtIn("service-down", critical, minute/2, "no task of a service runs", eachService(serviceDown)),
 		builtIn("service-short", warning, 2*minute, "fewer tasks run than should", eachService(serviceShort)),
+		builtIn("service-errors", warning, atOnce, "5 % of requests failed in 5 min", eachService(serviceErrors)),
 		builtIn("task-restarts", warning, atOnce, "a task failed 5 times in 10 min", eachService(taskRestarts)),
 		builtIn("task-memory", warning, 10*minute, "a task is over 95 % of its limit", eachService(taskMemory)),
 		builtIn("task-killed", warning, atOnce, "a task ran out of memory", eachService(taskKilled)),

@@ -7,6 +7,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/docker/go-units"
 
@@ -77,10 +78,12 @@ func (t *threshold) String() string {
 	return fmt.Sprintf("%s %s %s", t.measure, side, unitOf(t.measure).format(float64(t.limit)))
 }
 
-func (t *threshold) judgeService(_ *World, s *service) Verdict {
+func (t *threshold) judgeService(w *World, s *service) Verdict {
 	switch {
 	case !cluster.MatchesName(t.pattern, s.Spec.Name):
 		return fine("is no longer watched")
+	case t.measure.OfRequests():
+		return t.judgeRequests(w, s)
 	case s.running == 0:
 		return t.judge(0)
 	case s.usage == nil:
@@ -125,10 +128,12 @@ func unitOf(m usage.Measure) unit {
 		return unit{"a size, such as 500M or 2G", parseSize, units.BytesSize}
 	case usage.Received, usage.Sent, usage.Read, usage.Written:
 		return unit{"a size per second, such as 10M", parseRate, formatRate}
-	case usage.LimitPeak, usage.Pressure:
+	case usage.LimitPeak, usage.Pressure, usage.ErrorShare:
 		return unit{"a share, such as 80% or 0.8", parseShare, formatShare}
 	case usage.CPU, usage.CPUPeak, usage.TaskCPUPeak, usage.IOWait, usage.Steal:
 		return unit{"a number of cores, such as 1.5", parseNumber, formatNumber}
+	case usage.P50, usage.P95, usage.P99:
+		return unit{"a time of up to 16s, such as 250ms", parseLatency, formatLatency}
 	}
 	return unit{"a number, such as 100", parseNumber, formatNumber}
 }
@@ -151,6 +156,19 @@ func parseShare(text string) (float64, error) {
 		return 0, strconv.ErrRange
 	}
 	return share, err
+}
+
+// parseLatency refuses what no percentile can exceed: the last bucket counts as its start.
+func parseLatency(text string) (float64, error) {
+	d, err := time.ParseDuration(text)
+	if d >= usage.BucketBound(usage.NumBuckets-2) {
+		return 0, strconv.ErrRange
+	}
+	return d.Seconds(), err
+}
+
+func formatLatency(v float64) string {
+	return time.Duration(v * float64(time.Second)).Round(100 * time.Microsecond).String()
 }
 
 func formatNumber(v float64) string { return strconv.FormatFloat(math.Round(v*1000)/1000, 'f', -1, 64) }

@@ -25,7 +25,8 @@ type Signals struct {
 	// ClockJump is the latest jump of this manager's clock.
 	ClockJump store.ClockJump
 
-	Outside Outside
+	Outside  Outside
+	Requests Requests
 }
 
 // World holds all that rules look at.
