@@ -12,11 +12,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/prometheus"
+	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -42,6 +44,7 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 		Kills:       round.Kills,
 		HistoryFull: u.member.history.Full(),
 		Limits:      newLimits(&sample.Counters, u.member.identity.Get()),
+		Edge:        u.node.edgeCounts(ctx),
 	}
 	report.Node[usage.TaskCount] = usage.Value(len(round.Tasks))
 	u.previous = sample
@@ -56,6 +59,14 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 	u.member.history.Add(usage.Tasks, round.Start, round.Tasks)
 }
 
+// edgeCounts returns what the node's edge has counted, or nil.
+func (n *localNode) edgeCounts(ctx context.Context) *usage.EdgeCounts {
+	if n.machine.Edge == nil {
+		return nil
+	}
+	return n.machine.Edge.Counts(ctx)
+}
+
 // newLimits counts the disk as df does, without the space reserved for root.
 func newLimits(c *usage.Counters, id *pki.Identity) *usage.Limits {
 	return &usage.Limits{
@@ -68,15 +79,38 @@ func newLimits(c *usage.Counters, id *pki.Identity) *usage.Limits {
 
 // Metrics implements [httpapi.Metrics].
 func (n *localNode) Metrics(ctx context.Context, q usage.Query) (*usage.Result, error) {
-	m := n.manager()
-	if m == nil {
-		if _, err := n.control.Swarm(ctx); err != nil { // explains why the node is no manager
-			return nil, err
-		}
-		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	m, err := n.managerForMetrics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return m.Metrics(ctx, q)
+}
+
+// Requests implements [httpapi.Metrics].
+func (n *localNode) Requests(ctx context.Context, service string) (*shoalapi.Requests, error) {
+	m, err := n.managerForMetrics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if service == "" {
+		return m.Requests(ctx, "")
 	}
 
-	return m.Metrics(ctx, q)
+	s, err := n.control.Service(ctx, service, false)
+	if err != nil {
+		return nil, err
+	}
+	return m.Requests(ctx, s.ID)
+}
+
+func (n *localNode) managerForMetrics(ctx context.Context) (*manager.Manager, error) {
+	if m := n.manager(); m != nil {
+		return m, nil
+	}
+	if _, err := n.control.Swarm(ctx); err != nil { // explains why the node is no manager
+		return nil, err
+	}
+	return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
 }
 
 func (n *localNode) handleTaskHistory(w http.ResponseWriter, r *http.Request) {
@@ -125,6 +159,8 @@ func (s metricsSource) Tasks(ctx context.Context) []usage.TaskSample {
 	}
 	return m.agent.Load().SampleTasks(ctx)
 }
+
+func (s metricsSource) Requests(ctx context.Context) *usage.EdgeCounts { return s.node.edgeCounts(ctx) }
 
 func (s metricsSource) Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node) {
 	if !s.isLeader() {

@@ -27,6 +27,7 @@ func openRoutes() []route {
 		viewer("GET", "/nodes/{id}"),
 		viewer("GET", shoalapi.PathLevel),
 		viewer("GET", shoalapi.PathMetrics),
+		viewer("GET", shoalapi.PathRequests),
 		viewer("GET", shoalapi.PathLogs),
 		viewer("GET", shoalapi.PathActivity),
 		viewer("GET", shoalapi.PathEdge).without("check"),

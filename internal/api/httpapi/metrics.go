@@ -12,15 +12,28 @@ import (
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
-// Metrics reads the history of resource usage.
+// Metrics reads the history of resource usage, and the edge's counts.
 type Metrics interface {
 	// Metrics returns InvalidArgument for a bad query, and Unavailable on a node that is no manager.
 	Metrics(ctx context.Context, q usage.Query) (*usage.Result, error)
+	// Requests returns the recent requests of a service, by its name or ID, or for "" those of all with a route.
+	Requests(ctx context.Context, service string) (*shoalapi.Requests, error)
 }
 
 func (a *api) metricsRoutes() []route {
 	with := requireBackend(a.Metrics != nil, "metrics")
-	return []route{get(shoalapi.PathMetrics, with(a.queryMetrics))}
+	return []route{
+		get(shoalapi.PathMetrics, with(a.queryMetrics)),
+		get(shoalapi.PathRequests, with(a.listRequests)),
+	}
+}
+
+func (a *api) listRequests(c *call) error {
+	res, err := a.Metrics.Requests(c.Context(), c.query.Get("service"))
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, res)
 }
 
 func (a *api) queryMetrics(c *call) (err error) {

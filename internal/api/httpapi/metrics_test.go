@@ -6,13 +6,31 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/google/go-cmp/cmp"
 
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
 type recordingMetrics struct{ query usage.Query }
+
+func (m *recordingMetrics) Requests(_ context.Context, service string) (*shoalapi.Requests, error) {
+	if service != "web" {
+		return nil, errdefs.ErrNotFound
+	}
+	return &shoalapi.Requests{}, nil
+}
+
+func TestRequests(t *testing.T) {
+	h := httpapi.New(httpapi.Config{Metrics: &recordingMetrics{}})
+	for service, want := range map[string]int{"web": http.StatusOK, "db": http.StatusNotFound} {
+		if w := request(t, h, "GET", "/shoal/v1/requests?service="+service, "", ""); w.Code != want {
+			t.Errorf("%s: %d %s, want %d", service, w.Code, w.Body, want)
+		}
+	}
+}
 
 func (m *recordingMetrics) Metrics(_ context.Context, q usage.Query) (*usage.Result, error) {
 	m.query = q

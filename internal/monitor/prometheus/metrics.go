@@ -98,6 +98,8 @@ type collector struct {
 	desired metric
 	running metric
 	alert   metric
+
+	requests requestMetrics
 }
 
 func newCollector(src Source, version string) *collector {
@@ -112,6 +114,8 @@ func newCollector(src Source, version string) *collector {
 		desired: newMetric("service_tasks_desired", "Tasks that should run.", "stack", "service"),
 		running: newMetric("service_tasks_running", "Tasks that run.", "stack", "service"),
 		alert:   newMetric("alert_active", "1 for each alert that fires.", "rule", "level", "subject", "subject_id"),
+
+		requests: newRequestMetrics(),
 	}
 }
 
@@ -137,6 +141,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 
+	c.collectRequests(ctx, out)
 	c.collectSwarm(ctx, out)
 }
 

@@ -34,6 +34,8 @@ const (
 type Source interface {
 	Node() usage.Counters
 	Tasks(ctx context.Context) []usage.TaskSample
+	// Requests returns the counts of the node's edge, or nil.
+	Requests(ctx context.Context) *usage.EdgeCounts
 	// Swarm returns all services with their status, and all nodes. It returns nothing unless this node is the leader,
 	// so that sums over the nodes are right.
 	Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node)

@@ -19,6 +19,7 @@ import (
 type oneTask struct{}
 
 func (oneTask) Node() usage.Counters                                  { return usage.EmptyCounters() }
+func (oneTask) Requests(context.Context) *usage.EdgeCounts            { return nil }
 func (oneTask) Swarm(context.Context) ([]swarm.Service, []swarm.Node) { return nil, nil }
 
 func (oneTask) Tasks(context.Context) []usage.TaskSample {

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/alert"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 	"shoal.dev/shoal/internal/monitor/notify"
 )
@@ -47,6 +48,8 @@ func (o observer) Signals() alertrules.Signals {
 
 	s.ClockJump = m.store.LastClockJump()
 	s.Reports = m.UsageReports()
+	s.Requests.Recent = m.usage.requests.sum(usage.RecentWindow)
+	s.Requests.ForErrors = m.usage.requests.sum(usage.ErrorWindow)
 	if s.Reports != nil {
 		s.Voters = m.reachableVoters()
 	}

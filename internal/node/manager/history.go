@@ -50,7 +50,7 @@ func (m *Manager) Metrics(ctx context.Context, q usage.Query) (*usage.Result, er
 		err = m.queryNodes(ctx, q, res)
 	} else {
 		res.Series, err = m.cfg.History.QueryAmong(ctx, q, view.SeesUsage)
-		res.Missing = m.silentNodes(q, res.End)
+		res.Missing = m.findMissing(q, res.End)
 	}
 	if err != nil {
 		return nil, err
@@ -63,10 +63,30 @@ func (m *Manager) Metrics(ctx context.Context, q usage.Query) (*usage.Result, er
 	return res, nil
 }
 
-// silentNodes returns the nodes that are too old to report and, if the range ends now, all others without a report.
-func (m *Manager) silentNodes(q usage.Query, end time.Time) []usage.Missing {
-	reports := m.usage.currentReports()
+// findMissing returns the nodes whose values a result that ends at end lacks, each once.
+func (m *Manager) findMissing(q usage.Query, end time.Time) []usage.Missing {
 	isPresent := q.Now.Sub(end) < time.Minute
+	ofRequests := func(name string) bool {
+		measure, _ := q.Of.ParseMeasure(name) // checked with the query
+		return measure.OfRequests()
+	}
+
+	missing := m.silentNodes(q, isPresent)
+	if q.Of != usage.Canaries && !slices.ContainsFunc(q.Measures, ofRequests) {
+		return missing
+	}
+
+	for _, edge := range m.silentEdges(m.store.Snapshot(), isPresent) {
+		if !slices.ContainsFunc(missing, func(node usage.Missing) bool { return node.Node == edge.Node }) {
+			missing = append(missing, edge)
+		}
+	}
+	return missing
+}
+
+// silentNodes returns the nodes that are too old to report and, with isPresent, all others without a report.
+func (m *Manager) silentNodes(q usage.Query, isPresent bool) []usage.Missing {
+	reports := m.usage.currentReports()
 
 	out := []usage.Missing{}
 	for n := range store.List[*cluster.Node](m.store.Snapshot()) {

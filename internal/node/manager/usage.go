@@ -28,8 +28,9 @@ const (
 	collectTimeout = 3 * time.Second
 	// maxReportAge admits one report of each node into a round, however their clocks differ.
 	maxReportAge = usage.Interval + 2*time.Second
-	// maxReportSize, in bytes, fits a node with 3,000 services. maxReportsSize limits the response of pathReports.
-	maxReportSize  = 1 << 20
+	// maxReportSize, in bytes, fits a node with 3,000 services, and an edge with all its tallies.
+	// maxReportsSize limits the response of pathReports.
+	maxReportSize  = 8 << 20
 	maxReportsSize = 64 << 20
 	// maxNameLen limits the IDs, host names and stack names in the history.
 	maxNameLen = 255
@@ -49,6 +50,8 @@ type usageBoard struct {
 	received map[string]*nodeReport // from the nodes that are linked to this manager, by node ID
 	current  map[string]*nodeReport // from all nodes in the latest round; replaced, never modified
 	reached  []swarm.Peer           // the other managers that responded in that round
+
+	requests requestBoard
 }
 
 func (b *usageBoard) receive(r *nodeReport) {
@@ -117,6 +120,8 @@ func restrictReport(r *usage.Report, snap *store.Snapshot, node *cluster.Node, n
 	}
 	maps.DeleteFunc(r.Services, func(id string, _ usage.Row) bool { return !onNode[id] })
 
+	restrictEdgeCounts(r, snap, node)
+
 	// A killed task's record may be gone already.
 	claimed := r.Kills[:min(len(r.Kills), usage.MaxKills)]
 	r.Kills = nil
@@ -157,6 +162,9 @@ func (m *Manager) collectUsage(ctx context.Context) error {
 	copier := newHistoryCopier(m)
 	defer copier.wait()
 
+	meter := &requestMeter{startedAt: m.store.Now()}
+	defer func() { m.cfg.History.SaveMarks(meter.marks) }()
+
 	for {
 		now := m.store.Now().Add(-collectDelay)
 		end := usage.NextRound(now)
@@ -173,6 +181,7 @@ func (m *Manager) collectUsage(ctx context.Context) error {
 
 		m.usage.setCurrent(reports, reached)
 		m.recordUsage(end.Add(-usage.Interval), reports)
+		m.recordRequests(meter, end.Add(-usage.Interval), reports)
 		copier.catchUp(ctx, reached, end)
 	}
 }
