@@ -1,4 +1,5 @@
-// Package history extends `top` with --since, which shows past resource usage from the managers' history.
+// Package history extends `top` with --since, which shows past resource usage from the managers' history, and with
+// --requests, which shows what the edge has counted.
 package history
 
 import (
@@ -28,11 +29,14 @@ import (
 // maxResponse is above the daemon's largest result, in bytes.
 const maxResponse = 64 << 20
 
+var errNeedsSince = errors.New("--until, --sort and --measure need --since, such as --since 1h")
+
 type options struct {
 	since, until  string
 	sort, measure string
 	format        string
 	name          string
+	requests      bool
 }
 
 // AddFlags extends `top`, which must have --format already.
@@ -48,13 +52,16 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 	flags.StringVar(&o.until, "until", "", "With --since: end of the range (default now)")
 	flags.StringVar(&o.sort, "sort", "", "With --since: measure to sort by, such as cpu or sent (default memory)")
 	flags.StringVar(&o.measure, "measure", "", "With --since: measure to draw (default that of --sort)")
+	flags.BoolVar(&o.requests, "requests", false, "Show the edge's requests, errors and latency, of all services or one")
 
 	showPresent := top.RunE
 	top.RunE = func(c *cobra.Command, args []string) error {
-		isSince := func(arg string) bool { return arg == "--since" || strings.HasPrefix(arg, "--since=") }
-		if !flags.Changed("since") && !slices.ContainsFunc(args, isSince) {
+		isOurs := func(arg string) bool {
+			return arg == "--requests" || arg == "--since" || strings.HasPrefix(arg, "--since=")
+		}
+		if !flags.Changed("since") && !o.requests && !slices.ContainsFunc(args, isOurs) {
 			if o != (options{}) {
-				return errors.New("--until, --sort and --measure need --since, such as --since 1h")
+				return errNeedsSince
 			}
 			return showPresent(c, args)
 		}
@@ -64,13 +71,22 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 		if err := flags.Parse(args); err != nil {
 			return err
 		}
+		if flags.NArg() > 1 && o.requests {
+			return fmt.Errorf("top --requests takes one service, not %q", flags.Args())
+		}
 		if flags.NArg() > 1 {
 			return fmt.Errorf("top --since takes one service, node or task, not %q", flags.Args())
 		}
 
 		o.name = flags.Arg(0)
 		o.format, _ = flags.GetString("format")
-		return run(c.Context(), cli, o)
+		switch {
+		case flags.Changed("since"):
+			return run(c.Context(), cli, o)
+		case o.until+o.sort+o.measure != "":
+			return errNeedsSince
+		}
+		return showRequests(c.Context(), cli, o)
 	}
 }
 
@@ -90,11 +106,16 @@ func planSections(o options) ([]*section, error) {
 		kinds = append(kinds, usage.Tasks)
 	}
 
+	usual := "memory"
+	if o.requests {
+		kinds, usual = kinds[:1], usage.RequestRate.String()
+	}
+
 	var all []*section
 	var errs error
 	for _, kind := range kinds {
-		sort, sortErr := kind.ParseMeasure(cmp.Or(o.sort, o.measure, "memory"))
-		drawn, drawnErr := kind.ParseMeasure(cmp.Or(o.measure, o.sort, "memory"))
+		sort, sortErr := kind.ParseMeasure(cmp.Or(o.sort, o.measure, usual))
+		drawn, drawnErr := kind.ParseMeasure(cmp.Or(o.measure, o.sort, usual))
 		if err := cmp.Or(sortErr, drawnErr); err != nil {
 			errs = errors.Join(errs, err)
 			continue
@@ -158,6 +179,12 @@ func nothingFound(o options) error {
 		what = fmt.Sprintf("no service, node or task %q had its %s measured in that time",
 			o.name, cmp.Or(o.measure, o.sort, "usage"))
 	}
+	if o.requests {
+		what = "no requests were counted in that time"
+	}
+	if o.requests && o.name != "" {
+		what = fmt.Sprintf("no service %q had a route in that time", o.name)
+	}
 	return errors.New(what + "\nValues appear within 20 s, and are kept for 30 days (2 days for tasks)")
 }
 
@@ -168,6 +195,9 @@ func (s *section) fetch(ctx context.Context, cli command.Cli, name string, from,
 		"name":    {name},
 		"measure": {s.drawn.String()},
 		"points":  {strconv.Itoa(chartWidth)},
+	}
+	if s.sort.OfRequests() && s.sort != s.drawn { // a summary has requests only if they are asked for
+		query.Add("measure", s.sort.String())
 	}
 	for key, t := range map[string]time.Time{"since": from, "until": to} {
 		if !t.IsZero() {

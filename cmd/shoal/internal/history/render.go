@@ -87,7 +87,14 @@ func (s *section) table(now time.Time) string {
 	isUsual := func(m usage.Measure) bool { return m == usage.CPU || m == usage.CPUPeak || m == usage.MemoryPeak }
 	heads := []string{"CPU mean/peak", "MEMORY mean/peak"}
 	columns := [][]usage.Measure{{usage.CPU, usage.CPUPeak}, {usage.Memory, usage.MemoryPeak}}
-	if !isUsual(s.sort) || !isUsual(s.drawn) {
+	if s.sort.OfRequests() && s.drawn.OfRequests() {
+		slowest := usage.P95
+		if s.drawn > usage.ErrorShare || s.sort > usage.ErrorShare {
+			slowest = max(s.drawn, s.sort)
+		}
+		heads = []string{"REQ/S", "ERRORS", strings.ToUpper(slowest.String())}
+		columns = [][]usage.Measure{{usage.RequestRate}, {usage.ErrorShare}, {slowest}}
+	} else if !isUsual(s.sort) || !isUsual(s.drawn) {
 		heads, columns = nil, nil
 		for _, m := range slices.Compact([]usage.Measure{s.sort, s.drawn}) {
 			heads = append(heads, strings.ToUpper(m.String()))
@@ -223,6 +230,9 @@ func formatValues(m usage.Measure, values ...usage.Value) string {
 	top := highest(values)
 	if !top.Known() {
 		return "-"
+	}
+	if m.OfRequests() {
+		return formatRequestValue(m, top)
 	}
 
 	scale, digits, unit := 1.0, 1, ""
