@@ -11,7 +11,6 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
-	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -80,8 +79,8 @@ func (n *localNode) CanaryProgress(ctx context.Context, ref string) (*cluster.Ca
 	}
 
 	svc, ok := store.Get[*cluster.Service](m.Store().Snapshot(), found.ID)
-	if observer, scores := any(m).(service.CanaryObserver); ok && scores && svc.OnTrial() {
-		progress.Standing = observer.CanaryStanding(svc)
+	if ok {
+		progress.Standing = m.CanaryStanding(svc)
 	}
 	return progress, nil
 }

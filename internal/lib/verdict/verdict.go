@@ -87,7 +87,8 @@ func (s Standing) Counts() string {
 		s.Canary.Errors, s.Canary.Requests, s.Old.Errors, s.Old.Requests)
 }
 
-func (s Standing) slowCounts() string {
+// SlowCounts describes the slow requests of both sides.
+func (s Standing) SlowCounts() string {
 	return fmt.Sprintf("canaries took over %v for %d of %d requests, old tasks %d of %d",
 		s.SlowAbove, s.Canary.Slow, s.Canary.Timed, s.Old.Slow, s.Old.Timed)
 }
@@ -118,7 +119,7 @@ func (t Trial) After(r Round) Trial {
 	case t.condemns(t.Canary.Errors, t.Old.Errors) && atLeast(errorFloor, t.Canary.Errors, t.Canary.Requests):
 		t.Failure = t.Counts()
 	case looksSlow && t.slowRounds >= slowRounds:
-		t.Failure = t.slowCounts()
+		t.Failure = t.SlowCounts()
 	case t.Why != "":
 	case looksSlow && slowNow:
 		t.Why = "the canaries look slow"

@@ -36,6 +36,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/canaryscore"
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/secretdriver"
@@ -142,8 +143,9 @@ type Manager struct {
 	floating *floating.Keeper
 	usage    usageBoard
 
-	runner atomic.Pointer[reconcile.Runner] // nil unless this manager leads
-	synced atomic.Bool                      // a read barrier has succeeded since Open
+	runner   atomic.Pointer[reconcile.Runner]  // nil unless this manager leads
+	canaries atomic.Pointer[canaryscore.Board] // nil unless this manager leads
+	synced   atomic.Bool                       // a read barrier has succeeded since Open
 
 	events     atomic.Pointer[store.Watcher] // nil until watchForEvents is called
 	eventsOnce sync.Once

@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/canaryscore"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
@@ -130,6 +131,8 @@ func (m *Manager) runPlanners(ctx context.Context) {
 	})
 	m.runner.Store(runner)
 	defer m.runner.Store(nil)
+	m.canaries.Store(&canaryscore.Board{})
+	defer m.canaries.Store(nil)
 
 	if err := runner.Run(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrNotLeader) {
 		m.log.Error("the planners stopped", "error", err)

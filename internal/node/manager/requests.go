@@ -210,6 +210,7 @@ func (m *Manager) recordRequests(rm *requestMeter, start time.Time, reports map[
 	})
 
 	m.usage.requests.add(start, growth.spread, counted, round.Partial)
+	m.scoreCanaries(start, round, reports)
 	rm.recordHistory(snap, m.cfg.History, start, growth.spread)
 }
 
