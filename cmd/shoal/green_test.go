@@ -102,6 +102,7 @@ var troubleTests = map[string]string{
 	"service scale":     "testdata/green/waits.txt",
 	"service rollback":  "testdata/green/waits.txt",
 	"service rebalance": "testdata/green/rebalance.txt",
+	"service promote":   "testdata/green/canaries.txt",
 	"deploy":            "testdata/deploy/trouble.txt",
 	"stack deploy":      "testdata/green/stacks.txt",
 	"stack rollback":    "testdata/green/stacks.txt",

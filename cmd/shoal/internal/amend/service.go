@@ -128,7 +128,7 @@ func (c *serviceClient) ServiceUpdate(
 	if err == nil {
 		c.changed = append(c.changed, id)
 	}
-	if err == nil && cluster.WantsCanaries(&o.Spec) && o.Rollback == "" {
+	if err == nil && cluster.WantsCanaries(&o.Spec) && o.Rollback != "previous" {
 		c.withCanaries = append(c.withCanaries, id)
 		c.takeOverWait()
 	}

@@ -2,6 +2,7 @@
 package canary
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,13 +39,21 @@ type Trial struct {
 	monitor     time.Duration
 }
 
+// Fetch asks the leader about a service's canaries. It returns nil if no update with canaries is under way.
+func Fetch(ctx context.Context, cli command.Cli, service string) (p *cluster.CanaryProgress, err error) {
+	path := shoalapi.PathServiceCanary.For(service)
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &p)
+	if daemon.LacksRoute(err) { // an older daemon has no canaries
+		return nil, nil
+	}
+	return p, err
+}
+
 // Refresh asks the leader about the service, if that can have canaries.
-func (t *Trial) Refresh(ctx context.Context, cli command.Cli, s *swarm.Service) error {
+func (t *Trial) Refresh(ctx context.Context, cli command.Cli, s *swarm.Service) (err error) {
 	var p *cluster.CanaryProgress
 	if cluster.WantsCanaries(&s.Spec) {
-		path := shoalapi.PathServiceCanary.For(s.ID)
-		_, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &p)
-		if err != nil && !daemon.LacksRoute(err) { // an older daemon has no canaries
+		if p, err = Fetch(ctx, cli, s.ID); err != nil {
 			return err
 		}
 	}
@@ -86,7 +95,7 @@ func (t *Trial) Status() string {
 	p := t.Progress
 	s := p.Standing
 	if p.Running < p.Tasks {
-		return Activity(p.Message)
+		return activity(p.Message)
 	}
 
 	clock := "canary"
@@ -107,8 +116,41 @@ func (t *Trial) Status() string {
 		clock, s.Canary.Errors, s.Canary.Requests, s.Old.Errors, s.Old.Requests)
 }
 
-// Activity returns the message of an update in progress without its prefix.
-func Activity(message string) string { return strings.TrimPrefix(message, "update in progress: ") }
+// Explain returns all that is known of an update's canaries, in lines.
+func Explain(p *cluster.CanaryProgress) []string {
+	switch {
+	case p.Promotion != "":
+		return []string{p.Promotion}
+	case p.StartedAt.IsZero():
+		return []string{"not started: " + cmp.Or(activity(p.Message), "the service has no replicas")}
+	}
+
+	s := p.Standing
+	lines := []string{fmt.Sprintf("%d of %d run, for %.3g%% of the requests", p.Running, p.Tasks, 100*p.Share)}
+	if s.NoEdge {
+		lines = append(lines, "no edge serves the service, so only their health counts")
+	} else {
+		lines = append(lines, s.Counts())
+	}
+	if s.Canary.Timed > 0 {
+		lines = append(lines, s.SlowCounts())
+	}
+
+	watched := "watched for " + timespec.Format(s.Watched.Truncate(time.Second))
+	if p.PromoteAfter > 0 {
+		lines = append(lines, watched+", promoted at "+timespec.Format(p.PromoteAfter))
+	} else {
+		lines = append(lines, watched+", promoted by 'shoal service promote'")
+	}
+	if s.Why != "" {
+		lines = append(lines, fmt.Sprintf("the time has stood still for %s of at most %s: %s",
+			timespec.Format(s.Stopped.Truncate(time.Second)), timespec.Format(cluster.MaxCanaryStop), s.Why))
+	}
+	return lines
+}
+
+// activity returns the message of an update in progress without its prefix.
+func activity(message string) string { return strings.TrimPrefix(message, "update in progress: ") }
 
 // Advice tells how to end the trial of the named service, in lines without a last newline.
 func Advice(name string) string {
@@ -214,7 +256,7 @@ func (f *follower) show(s *swarm.Service) (done bool, err error) {
 	if t.IsOpen() {
 		f.row.Status("%s", t.Status())
 	} else {
-		f.row.Status("%s", Activity(t.Progress.Message))
+		f.row.Status("%s", activity(t.Progress.Message))
 	}
 	return false, nil
 }

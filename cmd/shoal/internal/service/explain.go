@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -47,6 +49,13 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 	e, body, err := fetchExplanation(ctx, dockerCLI, name)
 	if err != nil {
 		return err
+	}
+
+	if e.Canary != nil { // only the leader has the counts
+		if e.Canary, err = canary.Fetch(ctx, dockerCLI, name); err != nil {
+			return err
+		}
+		body, _ = json.Marshal(e) // plain data
 	}
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printExplanation(w, e, time.Now()) }, e)
 }
@@ -86,6 +95,10 @@ func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
 	}
 
 	_ = t.Flush() // w is a buffer
+	if e.Canary != nil {
+		fmt.Fprintf(w, "\nCanaries:\n  %s\n", strings.Join(canary.Explain(e.Canary), "\n  "))
+	}
+
 	if len(e.Data) > 0 {
 		fmt.Fprintf(w, "\nData:\n  %s\n", strings.Join(e.Data, "\n  "))
 	}
