@@ -8,6 +8,8 @@
 //	gRPC               an empty reply to grpc.health.v1.Health/Check, over HTTP/2 without TLS
 //	UDP                replies to any datagram with hostname, version and client address
 //
+// The flags -status, -delay, -start-delay and -redis make it a bad release, or one with a database; see release.go.
+//
 // On SIGTERM it finishes the requests in flight and exits. With -check it probes a running server and exits with 0 or
 // 1, because the image has no other program to use as a health check.
 package main
@@ -49,6 +51,7 @@ func main() {
 	log.SetFlags(0)
 	addr := flag.String("addr", ":80", "`address` to listen on, TCP and UDP")
 	check := flag.Bool("check", false, "ask the server on this address for its health and exit")
+	release.addFlags()
 	flag.Parse()
 
 	if *check {
@@ -59,6 +62,7 @@ func main() {
 		return
 	}
 
+	time.Sleep(release.startDelay)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
 	if err := serve(ctx, *addr); err != nil {
@@ -144,7 +148,7 @@ func handler() http.Handler {
 			n -= k
 		}
 	})
-	mux.HandleFunc("GET /{$}", serveHello)
+	mux.HandleFunc("GET /{$}", release.serve)
 	mux.HandleFunc("GET /events", serveEvents)
 	mux.HandleFunc("POST /grpc.health.v1.Health/Check", serveGRPC)
 	return mux
