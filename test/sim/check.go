@@ -27,11 +27,14 @@ type checker struct {
 	refusingSince map[string]time.Time
 	// succeeded and attempted hold the steps that have completed, and that were given a task.
 	succeeded, attempted map[string]bool
+	// approved holds the images that ordinary slots may get in a run with canaries.
+	approved map[string]bool
 }
 
 func newChecker(w *world) *checker {
 	c := &checker{world: w, store: store.New(), refusingSince: map[string]time.Time{}}
 	c.succeeded, c.attempted = map[string]bool{}, map[string]bool{}
+	c.approved = map[string]bool{}
 	c.watcher, _ = c.store.Watch()
 	return c
 }
@@ -92,6 +95,7 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 
 	if old == nil {
 		ck.checkStepsHaveRun(t)
+		ck.checkApproved(t)
 		w.tracef("  + task %s of %s.%s, desired %s, %s",
 			t.ID, t.ServiceID, slotName(t), t.DesiredState, t.Spec.ContainerSpec.Image)
 		if svc, ok := store.Get[*cluster.Service](after, t.ServiceID); ok {
@@ -187,6 +191,11 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
+	if t.IsCanary() {
+		ck.checkCanaryStop(snap, svc, t)
+		return
+	}
+
 	svc, hasTemplate := svc.InForce()
 	if !hasTemplate || stoppedByStep(snap, t) {
 		return
@@ -205,7 +214,7 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 	if svc.Spec.Mode.Replicated != nil {
 		slots := map[int]bool{}
 		for o := range snap.TasksByService(svc.ID) {
-			if o.DesiredState != swarm.TaskStateRemove {
+			if o.DesiredState != swarm.TaskStateRemove && !o.IsCanary() {
 				slots[o.Slot] = true
 			}
 		}

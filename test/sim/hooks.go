@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 )
 
 // hookedService is a service of the stack in a run with [Options.Hooks].
@@ -149,10 +150,15 @@ func (w *world) writeSpec(tx *store.Tx, spec swarm.ServiceSpec, rollback bool) {
 		w.startNextRun(s)
 	}
 
-	if rollback {
+	switch {
+	case rollback:
 		hold.OnRollback(s, old)
-	} else {
+		service.OnRollback(s, old)
+	case exists:
 		hold.OnUpdate(tx.Snapshot, s, old, now)
+		service.OnUpdate(tx.Snapshot, s, old, now)
+	default:
+		hold.OnUpdate(tx.Snapshot, s, nil, now)
 	}
 	tx.Write(store.PutBoth(s.Clone()))
 }
@@ -253,7 +259,7 @@ func unsettledHold(s *cluster.Service) string {
 // checkReleased checks that a release without faults has reached every service.
 func (w *world) checkReleased() {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
-		if s.Held != nil {
+		if s.Held != nil && !w.opts.Canaries {
 			w.failf("service %s is still held: %+v", s.Spec.Name, s.UpdateStatus)
 		}
 	}

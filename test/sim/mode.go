@@ -219,7 +219,7 @@ type slotState struct {
 func slotsOf(snap *store.Snapshot, s *cluster.Service) map[string]*slotState {
 	out := map[string]*slotState{}
 	for t := range snap.TasksByService(s.ID) {
-		if !inCurrentRun(s, t) || t.DesiredState == swarm.TaskStateRemove {
+		if !inCurrentRun(s, t) || t.DesiredState == swarm.TaskStateRemove || t.IsCanary() {
 			continue
 		}
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -39,10 +40,13 @@ func (w *world) unsettledReason() string {
 
 	for s := range store.List[*cluster.Service](snap) {
 		reason := unsettledUpdate(snap, s)
-		if s.Held != nil {
+		switch {
+		case s.Held != nil:
 			reason = unsettledHold(s)
+		case s.AwaitsPromotion():
+			reason = ""
 		}
-		if reason != "" {
+		if reason := cmp.Or(reason, unsettledCanaries(snap, s)); reason != "" {
 			return reason
 		}
 

@@ -30,6 +30,8 @@ type Options struct {
 	// Hooks replaces the random services with a stack that has steps and dependencies. With Volumes, it gives steps to
 	// that stack instead.
 	Hooks bool
+	// Canaries replaces the random services with some whose updates have canaries.
+	Canaries bool
 	// ClockJump sets the managers' clocks a year ahead for the middle third of the steps.
 	ClockJump bool
 	// Planners replaces the real ones, in tests of the simulator.
@@ -83,6 +85,8 @@ type Stats struct {
 	Rehomed   int    // volumes moved
 	Recovered int    // volumes recovered from a copy
 	Steps     int    // tasks of pre_start steps
+	Promoted  int    // trials that ended in a promotion by time
+	Condemned int    // trials that the planner rolled back
 	Modes     [4]int // services created: replicated, global, replicated job, global job
 }
 
@@ -107,6 +111,8 @@ func (s *Stats) Add(o Stats) {
 	s.Relabeled += o.Relabeled
 	s.Writes += o.Writes
 	s.Steps += o.Steps
+	s.Promoted += o.Promoted
+	s.Condemned += o.Condemned
 	s.Rehomed += o.Rehomed
 	s.Recovered += o.Recovered
 	for i, n := range o.Modes {

@@ -178,7 +178,7 @@ func (ck *checker) lacksRoom(snap *store.Snapshot, svc *cluster.Service, t *clus
 // new task is running and the update delay has passed.
 func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	rules := updateRules(svc)
-	if rules.Parallelism == 0 || svc.Held != nil || !isUpdating(svc) || !sameTemplate(svc, t) {
+	if rules.Parallelism == 0 || svc.KeepsPrevious() || !isUpdating(svc) || !sameTemplate(svc, t) {
 		return
 	}
 	if ck.changedSinceRound(svc) || ck.world.opts.Late {
@@ -204,7 +204,7 @@ func (ck *checker) checkParallelism(before, after *store.Snapshot, svc *cluster.
 	busy := map[string]bool{}
 	for o := range after.TasksByService(svc.ID) {
 		createdByUpdate := sameTemplate(svc, o) && o.Attempt == 0 && !o.CreatedAt.Before(*svc.UpdateStatus.StartedAt)
-		if !createdByUpdate || !o.WantsToRun() || o.Global && isNodePaused(before, o.NodeID) {
+		if !createdByUpdate || !o.WantsToRun() || o.IsCanary() || o.Global && isNodePaused(before, o.NodeID) {
 			continue // an update does not wait for a paused node
 		}
 
@@ -292,6 +292,7 @@ func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 func (ck *checker) checkServiceEvent(before *store.Snapshot, e store.Event) {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
+	ck.checkPromotion(old, s)
 	if s != nil && !ck.world.opts.ClockJump { // these rules compare dates
 		ck.checkSchedule(before, old, s)
 		ck.checkScaling(old, s)

@@ -99,6 +99,10 @@ func (w *world) runUserCommand() {
 		w.runDataCommand()
 		return
 	}
+	if w.opts.Canaries {
+		w.runCanaryCommand()
+		return
+	}
 	if w.opts.Hooks {
 		w.runHookCommand()
 		return

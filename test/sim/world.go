@@ -31,7 +31,7 @@ type world struct {
 	faults      bool             // fault injection is enabled
 	loads       map[string]int64 // total CPU usage in billionths, by service ID
 	lastWrites  map[string]int   // by volume name; see disk
-	release     int              // the latest of a run with hooks
+	release     int              // the latest of a run with hooks or canaries
 	idCount     int
 	trace       []string
 	stats       Stats
