@@ -104,3 +104,25 @@ func TestPortsThatDockerHolds(t *testing.T) {
 	silence = errors.New("no link")
 	mustCreate(t, c, spec("unasked", 1, port(8081, 80)))
 }
+
+// An import writes the port that Docker chose into the spec, and the next deploy leaves it open again.
+func TestAnExplicitPortStaysAsChosen(t *testing.T) {
+	c, s := newControl(t, fakeRegistry{})
+	id := mustCreate(t, c, spec("web", 1, port(30001, 80)))
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error { // as the address planner does
+		svc, _ := store.Get[*cluster.Service](tx.Snapshot, id)
+		svc = cluster.ShallowCopy(svc)
+		svc.Endpoint.Ports = svc.Spec.EndpointSpec.Ports
+		tx.Write(store.PutState(svc))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	svc, _ := store.Get[*cluster.Service](s.Snapshot(), id)
+	_, err = c.UpdateService(t.Context(), id, svc.Version.Index, spec("web", 1, port(0, 80)), control.UpdateOptions{})
+	if _, isKept := store.Get[*cluster.Claim](s.Snapshot(), cluster.ClaimPort("tcp", 30001)); err != nil || !isKept {
+		t.Errorf("got error %v and claim %v, want the claim to stay", err, isKept)
+	}
+}
