@@ -54,7 +54,7 @@ func certificateProblems(snap *store.Snapshot, spec cluster.ConsoleSpec, now tim
 	switch {
 	case spec.SelfSigned:
 		return nil
-	case spec.CertSecret == "" && snap.Edge() == nil:
+	case spec.CertSecret == "" && snap.OwnCertificates().For(spec.Host) == nil && snap.Edge() == nil:
 		return []string{"the certificate is not renewed until you run 'shoal edge enable'"}
 	case err != nil:
 		return nil // it is being ordered
@@ -177,7 +177,7 @@ func checkConsoleHost(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
 	case err == nil:
 		return invalidArgument("the address %s gets no certificate: use a name, --self-signed or --cert-secret",
 			spec.Host)
-	case snap.Edge() == nil:
+	case snap.Edge() == nil && snap.OwnCertificates().For(spec.Host) == nil:
 		return invalidArgument("%s needs a certificate: run 'shoal edge enable' first, "+
 			"or add --self-signed or --cert-secret", spec.Host)
 	}

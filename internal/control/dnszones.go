@@ -39,11 +39,14 @@ func (c *Control) DNS(ctx context.Context) (*cluster.DNSStatus, error) {
 
 // PutDNSZone adds a zone or replaces its settings, if they work.
 func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error {
-	m, _, err := c.readSnapshot(ctx) // the check must see a secret that was just created
+	m, snap, err := c.readSnapshot(ctx) // the check must see a secret that was just created
 	if err != nil {
 		return err
 	}
 	if err := spec.Normalize(); err != nil {
+		return err
+	}
+	if err := checkZoneSecret(snap, spec); err != nil {
 		return err
 	}
 	if err := m.DNS.CheckZone(ctx, spec); err != nil {
@@ -54,9 +57,13 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 		if err := tx.RequireLevel(cluster.Level3, "a DNS zone"); err != nil {
 			return err
 		}
-		if s, ok := tx.SecretByName(spec.Secret); ok && s.VersionOf != "" {
-			return invalidArgument("secret %s is an old version, which will be deleted: use %s",
-				spec.Secret, s.VersionOf)
+		if spec.Provider == cluster.ProviderCloudflare { // an older leader would take it for route53
+			if err := tx.RequireLevel(cluster.Level4, "provider cloudflare"); err != nil {
+				return err
+			}
+		}
+		if err := checkZoneSecret(tx.Snapshot, spec); err != nil {
+			return err
 		}
 
 		zone := cluster.DNSZone{ID: spec.Name}
@@ -72,6 +79,16 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 		tx.Write(write(&zone))
 		return nil
 	})
+}
+
+func checkZoneSecret(snap *store.Snapshot, spec cluster.DNSZoneSpec) error {
+	if spec.Provider == cluster.ProviderCloudflare {
+		return checkEdgeSecret(snap, spec.Secret)
+	}
+	if s, ok := snap.SecretByName(spec.Secret); ok && s.VersionOf != "" {
+		return invalidArgument("secret %s is an old version, which will be deleted: use %s", spec.Secret, s.VersionOf)
+	}
+	return nil
 }
 
 // RemoveDNSZone removes a zone in which the swarm has no records. With force, it leaves them behind.

@@ -42,6 +42,9 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 		if err := checkEdgeSettings(tx, &spec); err != nil {
 			return err
 		}
+		if err := checkEdgeAccess(tx, &spec); err != nil {
+			return err
+		}
 
 		if tx.Edge() == nil {
 			for _, p := range cluster.EdgePorts() {
@@ -210,12 +213,13 @@ func edgeWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (
 
 	warnings = ignoredLabelWarnings(s)
 	table := routes.Build(snap)
+	trustsProxies := len(snap.Edge().Spec.TrustedProxies) > 0 || snap.Edge().Spec.TrustCloudflare
 	for _, e := range table {
 		switch {
 		case e.Service != s.Spec.Name:
 		case e.Problem != "":
 			warnings = append(warnings, fmt.Sprintf("route %q: %s", e.Route.Rule, describeProblem(view, snap, e)))
-		case len(snap.Edge().Spec.TrustedProxies) == 0 && slices.ContainsFunc(e.Route.Middlewares, needsTrustedProxy):
+		case !trustsProxies && slices.ContainsFunc(e.Route.Middlewares, needsTrustedProxy):
 			warnings = append(warnings, fmt.Sprintf("route %q refuses everyone: its ipstrategy reads X-Forwarded-For, "+
 				"which needs 'shoal edge enable --trusted-proxy'", e.Route.Rule))
 		case table.MayHaveLostTLS(e):

@@ -129,7 +129,11 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 		if e.Problem != "" {
 			row.Problems = []string{e.Problem}
 		}
-		if e.Route.HTTPS && !e.OwnCertificate {
+		switch own := e.OwnCertificateOf(host); {
+		case !e.Route.HTTPS || e.OwnCertificate:
+		case own != nil && !strings.HasPrefix(host, patternMark):
+			describeOwnCertificateOf(&row, own, now)
+		default:
 			describeCertificate(snap, &row, e.CertificateName(host), now)
 		}
 
@@ -164,15 +168,34 @@ func reachableTasks(snap *store.Snapshot, svc *cluster.Service) (tasks []*cluste
 	return tasks
 }
 
+// describeOwnCertificateOf names the secret only in a field of its own, since operators see the problems.
+func describeOwnCertificateOf(row *cluster.EdgeRoute, cert *cluster.OwnCertificate, now time.Time) {
+	row.CertificateSource = cluster.CertificateOwn
+	row.CertificateSecret = cert.Secret
+	row.Issuer = cert.Issuer
+	row.NotAfter = cert.NotAfter
+
+	row.Certificate = cluster.CertificateValid
+	if now.After(cert.NotAfter) {
+		row.Certificate = cluster.CertificateExpired
+	}
+	if cert.EndsSoon(now) {
+		row.CertificateProblem = describeEnd(cert, now) + ": an admin must replace it; see 'shoal edge cert ls'"
+		row.Problems = append(row.Problems, row.CertificateProblem)
+	}
+}
+
 func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, name string, now time.Time) {
 	unnamed := row.Host == anyHost || strings.HasPrefix(row.Host, patternMark)
 	if _, err := netip.ParseAddr(row.Host); err == nil || unnamed {
 		row.Certificate = cluster.CertificateSelfSigned
-		row.Problems = append(row.Problems, "only host names in Host() or tls.domains get a certificate")
+		row.CertificateProblem = "only host names in Host() or tls.domains get a certificate"
+		row.Problems = append(row.Problems, row.CertificateProblem)
 		return
 	}
 
 	row.Certificate = cluster.CertificateWaiting
+	row.CertificateSource = cluster.CertificateOrdered
 	cert, ok := store.Get[*cluster.Certificate](snap, name)
 	if !ok {
 		return
@@ -188,7 +211,14 @@ func describeCertificate(snap *store.Snapshot, row *cluster.EdgeRoute, name stri
 		}
 	}
 
+	if cert.Problem != "" {
+		row.CertificateProblem = problem
+	}
+	if cert.RenewAt.After(now) {
+		row.NextOrder = cert.RenewAt
+	}
 	if wait := cert.RetryAt.Sub(now); wait > 0 {
+		row.NextOrder = cert.RetryAt
 		problem += "; next order in " + wait.Round(time.Second).String() + ", or now with 'shoal edge enable'"
 	}
 	if cert.Problem != "" {

@@ -219,6 +219,10 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 
 		s := old.Clone().(*cluster.Secret)
 		s.Spec.Labels = spec.Labels
+		if err := checkEdgeSecretLabels(tx.Snapshot, s); err != nil {
+			return err
+		}
+
 		confirmByDeploy(&s.Lineage, spec.Labels, spec.Data)
 		if !maps.Equal(s.Spec.Labels, old.Spec.Labels) || s.Lineage.MadeBy != old.Lineage.MadeBy {
 			tx.Write(store.PutSpec(s))
@@ -283,6 +287,9 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		if err := checkUnused(ctx, tx.Snapshot, "secret", s.Spec.Name, func(c *swarm.ContainerSpec) bool {
 			return slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool { return r.SecretID == s.ID })
 		}); err != nil {
+			return err
+		}
+		if err := checkEdgeSecretUnused(tx.Snapshot, s.Spec.Name); err != nil {
 			return err
 		}
 		if err := checkNoZoneUses(tx.Snapshot, s.Spec.Name); err != nil {

@@ -16,6 +16,11 @@ type Edge interface {
 	// EnableEdge enables the edge or replaces its settings. It returns FailedPrecondition if a service is in the way.
 	EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error
 	DisableEdge(ctx context.Context) error
+
+	// These manage the admins' certificates, by the names of their secrets.
+	EdgeCertificates(ctx context.Context) ([]shoalapi.EdgeCertificate, error)
+	AddEdgeCertificate(ctx context.Context, secret string) (*shoalapi.EdgeCertificate, error)
+	RemoveEdgeCertificate(ctx context.Context, secret string) error
 }
 
 func (a *api) edgeRoutes() []route {
@@ -24,6 +29,9 @@ func (a *api) edgeRoutes() []route {
 		get(shoalapi.PathEdge, with(a.inspectEdge)).previewable(),
 		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader().previewable(),
 		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable(),
+		get(shoalapi.PathEdgeCertificates, with(a.listEdgeCertificates)).previewable(),
+		post(shoalapi.PathEdgeCertificate, with(a.addEdgeCertificate)).onLeader().previewable(),
+		del(shoalapi.PathEdgeCertificate, with(a.removeEdgeCertificate)).onLeader().previewable(),
 	}
 }
 
@@ -50,3 +58,23 @@ func (a *api) enableEdge(c *call) error {
 }
 
 func (a *api) disableEdge(c *call) error { return a.Edge.DisableEdge(c.Context()) }
+
+func (a *api) listEdgeCertificates(c *call) error {
+	certs, err := a.Edge.EdgeCertificates(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, certs)
+}
+
+func (a *api) addEdgeCertificate(c *call) error {
+	cert, err := a.Edge.AddEdgeCertificate(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, cert)
+}
+
+func (a *api) removeEdgeCertificate(c *call) error {
+	return a.Edge.RemoveEdgeCertificate(c.Context(), c.pathParam)
+}

@@ -260,7 +260,7 @@ func TestUnusedCertificatesStayUntilTheyExpire(t *testing.T) {
 func TestSchedule(t *testing.T) {
 	now, cert := time.Now(), &cluster.Certificate{}
 	fail := func(want string) {
-		recordFailure(cert, "no", now)
+		recordFailure(cert, errors.New("no"), now)
 		if got := nextOrder(cert, "ca").Sub(now); got != must(time.ParseDuration(want)) {
 			t.Errorf("failure %d: %s, want %s", cert.Failures, got, want)
 		}

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -22,7 +21,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
-	"shoal.dev/shoal/internal/cluster/store"
 )
 
 const (
@@ -49,7 +47,7 @@ func newIssuer(cfg Config, settings *cluster.Edge) *issuer {
 		transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(settings.Spec.CACert))
 	}
 
-	httpClient := &http.Client{Transport: transport, Timeout: requestTimeout}
+	httpClient := &http.Client{Transport: politeTransport{transport}, Timeout: requestTimeout}
 	return &issuer{
 		Config:   cfg,
 		settings: settings,
@@ -73,13 +71,11 @@ func (is *issuer) order(ctx context.Context, old *cluster.Certificate, with solv
 		return nil, err
 	}
 
-	params, err := is.orderParameters(ctx, old, key)
-	if err != nil {
-		return nil, err
+	ctx, refused := withRefusals(ctx)
+	chains, err := is.requestChains(ctx, old, key, with, refused)
+	if delay := refused.retryAfter(); err != nil && delay >= 0 {
+		return nil, postponedError{err, delay}
 	}
-
-	client := acmez.Client{Client: is.client, ChallengeSolvers: with}
-	chains, err := client.ObtainCertificate(ctx, params)
 	if err != nil {
 		is.forgetAccount() // the authority may have lost it
 		return nil, err
@@ -89,6 +85,34 @@ func (is *issuer) order(ctx context.Context, old *cluster.Certificate, with solv
 	}
 
 	return is.newRecord(old.ID, chains[0].ChainPEM, key)
+}
+
+// requestChains runs the protocol. If the authority rejects an order that names its predecessor, it orders without.
+func (is *issuer) requestChains(
+	ctx context.Context,
+	old *cluster.Certificate,
+	key *ecdsa.PrivateKey,
+	with solverSet,
+	refused *refusals,
+) ([]acme.Certificate, error) {
+	params, err := is.orderParameters(ctx, old, key)
+	if err != nil {
+		return nil, err
+	}
+
+	directory, err := is.client.GetDirectory(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	client := acmez.Client{Client: is.client, ChallengeSolvers: with}
+	chains, err := client.ObtainCertificate(ctx, params)
+	if err == nil || params.Replaces == nil || !refused.wasRejected(directory.NewOrder) {
+		return chains, err
+	}
+
+	params.Replaces = nil
+	return client.ObtainCertificate(ctx, params)
 }
 
 func (is *issuer) orderParameters(
@@ -106,13 +130,25 @@ func (is *issuer) orderParameters(
 		return params, err
 	}
 
-	// Naming the predecessor exempts a renewal from rate limits, but fails if the authority does not know it.
+	// Naming the predecessor exempts a renewal from rate limits.
 	params, err = acmez.OrderParametersFromCSR(account, csr)
-	if old.CA == is.settings.Spec.CA && old.Failures == 0 {
-		params.Replaces, _ = leafOf(old.Pair)
+	if old.CA == is.settings.Spec.CA {
+		params.Replaces = replaceable(old.Pair)
 	}
 
 	return params, err
+}
+
+// replaceable returns the certificate of a pair, or nil if an order cannot name it.
+func replaceable(pair httproute.KeyPair) *x509.Certificate {
+	leaf, err := leafOf(pair)
+	if err != nil {
+		return nil
+	}
+	if _, err := acme.ARIUniqueIdentifier(leaf); err != nil {
+		return nil
+	}
+	return leaf
 }
 
 // newRecord checks an issued certificate, and schedules its renewal for when a third of its life is left.
@@ -162,68 +198,6 @@ func (is *issuer) fetchAdvice(ctx context.Context, cert *cluster.Certificate) (i
 	return is.client.GetRenewalInfo(ctx, leaf)
 }
 
-// register returns the swarm's account. The authority finds an existing one by its key.
-func (is *issuer) register(ctx context.Context) (account acme.Account, err error) {
-	is.accountMu.Lock()
-	defer is.accountMu.Unlock()
-
-	if is.account != nil {
-		return *is.account, nil
-	}
-
-	key, err := is.accountKey(ctx)
-	if err != nil {
-		return account, err
-	}
-
-	contact := "mailto:" + is.settings.Spec.Email
-	account = acme.Account{Contact: []string{contact}, TermsOfServiceAgreed: true, PrivateKey: key}
-	account, err = is.client.NewAccount(ctx, account)
-	if err == nil && len(account.Contact) > 0 && !slices.Contains(account.Contact, contact) {
-		account.Contact = []string{contact}
-		_, err = is.client.UpdateAccount(ctx, account) // its result lacks the account's URL
-	}
-	if err == nil {
-		is.account = &account
-	}
-
-	return account, err
-}
-
-func (is *issuer) forgetAccount() {
-	is.accountMu.Lock()
-	defer is.accountMu.Unlock()
-
-	is.account = nil
-}
-
-// accountKey returns the account's key, and stores a new one if there is none.
-func (is *issuer) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
-	fresh, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-
-	var record cluster.Edge
-	_, err = is.update(ctx, func(tx *store.Tx) (err error) {
-		if tx.Edge() == nil {
-			return errors.New("the edge was disabled")
-		}
-
-		record = *tx.Edge()
-		if len(record.AccountKey) == 0 {
-			record.AccountKey, err = x509.MarshalECPrivateKey(fresh)
-			tx.Write(store.PutState(record.Clone()))
-		}
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	return x509.ParseECPrivateKey(record.AccountKey)
-}
-
 func encodePair(chain []byte, key any) (httproute.KeyPair, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
@@ -237,7 +211,17 @@ func leafOf(pair httproute.KeyPair) (*x509.Certificate, error) {
 
 // explainOrderError words a failed order for the user.
 func explainOrderError(err error) string {
+	if refusal, ok := errors.AsType[bindingError](err); ok {
+		return fmt.Sprintf("the authority refused the external account: %.500s; check --eab-kid and --eab-secret",
+			refusal.Detail)
+	}
+	if errors.Is(err, errUnavailable) {
+		return errUnavailable.Error()
+	}
 	if problem, ok := errors.AsType[acme.Problem](err); ok {
+		if problem.Type == acme.ProblemTypeExternalAccountRequired {
+			return "the authority needs an external account: run 'shoal edge enable --eab-kid ID --eab-secret SECRET'"
+		}
 		return fmt.Sprintf("the authority refused: %.500s", problem.Detail)
 	}
 	if zoneErr, ok := errors.AsType[zoneError](err); ok {

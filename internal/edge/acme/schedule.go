@@ -2,6 +2,7 @@ package acme
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -29,14 +30,19 @@ func nextOrder(cert *cluster.Certificate, ca string) time.Time {
 }
 
 // recordFailure notes a failed order in cert. The old certificate keeps serving.
-func recordFailure(cert *cluster.Certificate, problem string, now time.Time) {
+func recordFailure(cert *cluster.Certificate, err error, now time.Time) {
+	cert.Challenge = httproute.Challenge{}
+	cert.Problem = explainOrderError(err)
+	if postponed, ok := errors.AsType[postponedError](err); ok { // no fault of the name
+		cert.RetryAt = now.Add(postponed.delay)
+		return
+	}
+
 	delay := retryDelays[min(cert.Failures, len(retryDelays)-1)]
 	if cert.Issued() { // do not sleep through the expiry
 		delay = min(delay, max(time.Hour, cert.NotAfter.Sub(now)/4))
 	}
 
-	cert.Challenge = httproute.Challenge{}
-	cert.Problem = problem
 	cert.Failures++
 	cert.RetryAt = now.Add(delay)
 }
@@ -92,7 +98,7 @@ func (is *issuer) obtain(ctx context.Context, old *cluster.Certificate) error {
 
 		is.Log.Warn("cannot obtain a certificate", "host", host, "error", orderErr)
 		return is.saveOutcome(ctx, host, func(c *cluster.Certificate) {
-			recordFailure(c, explainOrderError(orderErr), is.Store.WallClock())
+			recordFailure(c, orderErr, is.Store.WallClock())
 		})
 	}
 

@@ -63,18 +63,15 @@ func (x *exchange) setForwarded(r *http.Request, port string, trusted []netip.Pr
 	peer := remote.Addr().Unmap().WithZone("")
 	h := r.Header
 
-	isTrusted := httproute.InSubnets(trusted, peer)
-	for name := range h {
-		plain := normalizeHeaderName(name)
-		isClaim := strings.HasPrefix(plain, "X-Forwarded-") || plain == "X-Real-Ip"
-		if isClaim && (!isTrusted || plain != name) {
-			delete(h, name)
-		}
+	if hops, ok := vouchedByCloudflare(peer, h["X-Forwarded-For"], x.table.config); ok {
+		x.request.Client = keepOnlyVouched(h, peer, hops)
+	} else {
+		dropClaims(h, httproute.InSubnets(trusted, peer))
+		x.request.Client = findClient(peer, h["X-Forwarded-For"], trusted)
 	}
 
 	x.secure = r.TLS != nil || isSecureProto(h.Get("X-Forwarded-Proto"))
 	x.forwardedFor = h["X-Forwarded-For"]
-	x.request.Client = findClient(peer, x.forwardedFor, trusted)
 
 	client := x.request.Client.String()
 	h["X-Real-Ip"] = []string{client}
@@ -87,6 +84,18 @@ func (x *exchange) setForwarded(r *http.Request, port string, trusted []netip.Pr
 		client = `"[` + client + `]"`
 	}
 	h["Forwarded"] = []string{"for=" + client + `;host="` + r.Host + `";proto=` + x.scheme()}
+}
+
+// dropClaims removes the headers by which a proxy describes the client. Of a trusted proxy, it removes only those in
+// another spelling, which the proxy would have passed on from its client.
+func dropClaims(h http.Header, isTrusted bool) {
+	for name := range h {
+		plain := normalizeHeaderName(name)
+		isClaim := strings.HasPrefix(plain, "X-Forwarded-") || plain == "X-Real-Ip"
+		if isClaim && (!isTrusted || plain != name) {
+			delete(h, name)
+		}
+	}
 }
 
 // isSecureProto reports whether the first proxy in an X-Forwarded-Proto had a connection with TLS.

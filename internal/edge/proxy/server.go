@@ -184,10 +184,14 @@ func withTrackedConn(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, trackedConnKey{}, conn.(*clientConn).tracked)
 }
 
-// identify returns the client at the other end of a connection, or reports that it is a trusted proxy.
+// identify returns the client at the other end of a connection, or the zero address for a proxy with many clients. It
+// reports whether that is trusted with the PROXY protocol. Cloudflare is not: it can pass on a client's bytes.
 func (p *Proxy) identify(remote net.Addr) (client netip.Addr, trusted bool) {
 	peer, _ := netip.ParseAddrPort(remote.String())
-	if httproute.InSubnets(p.table.Load().config.TrustedProxies, peer.Addr()) {
+	switch config := p.table.Load().config; {
+	case httproute.InSubnets(config.Cloudflare, peer.Addr()):
+		return netip.Addr{}, false
+	case httproute.InSubnets(config.TrustedProxies, peer.Addr()):
 		return netip.Addr{}, true
 	}
 	return subscriber(peer.Addr().Unmap()), false

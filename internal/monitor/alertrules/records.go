@@ -17,6 +17,30 @@ func receiverFailed(_ *World, r *cluster.Receiver) (cluster.AlertSubject, Verdic
 }
 
 func siteCertificates(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
+	return func(yield func(cluster.AlertSubject, Verdict) bool) {
+		for _, check := range []Check{orderedCertificates, eachRecord(ownCertificateEnds)} {
+			for subject, verdict := range check(w) {
+				if !yield(subject, verdict) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func ownCertificateEnds(w *World, c *cluster.OwnCertificate) (cluster.AlertSubject, Verdict) {
+	subject := cluster.AlertSubject{Kind: cluster.KindOwnCertificate, ID: c.Secret, Name: c.Secret}
+	end := c.NotAfter.UTC().Format(expiryLayout)
+	switch {
+	case !c.EndsSoon(w.now):
+		return subject, fine("was replaced")
+	case w.snap.Edge() == nil && w.snap.Console() == nil:
+		return subject, fine("is no longer used")
+	}
+	return subject, problem("is valid only until %s", end).because(c.Remedy())
+}
+
+func orderedCertificates(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
 	served := sync.OnceValue(func() map[string]bool { return routes.Build(w.snap).CertificateHosts() })
 
 	return eachRecord(func(w *World, c *cluster.Certificate) (cluster.AlertSubject, Verdict) {

@@ -56,10 +56,11 @@ func newAddCommand(dockerCLI command.Cli) *cobra.Command {
 		Long: `Let the swarm change records in a zone: the addresses of services with
 --dns-name, and the challenges for the edge's certificates.
 
-PROVIDER   --server                        CREDENTIALS
-rfc2136    HOST[:PORT] of the primary      --secret, as tsig-keygen prints it
-route53    ID of the zone (optional)       the managers' IAM role
-webhook    URL of an external-dns webhook  the webhook's own
+PROVIDER    --server                        CREDENTIALS
+cloudflare  none                            --secret, with an API token
+rfc2136     HOST[:PORT] of the primary      --secret, as tsig-keygen prints it
+route53     ID of the zone (optional)       the managers' IAM role
+webhook     URL of an external-dns webhook  the webhook's own
 
 Run it again to change settings. Omitted options keep their values, and ""
 resets one.`,
@@ -70,9 +71,9 @@ resets one.`,
 	}
 
 	flags := cmd.Flags()
-	flags.String("provider", "", `How to change the zone ("rfc2136", "route53", "webhook")`)
+	flags.String("provider", "", `How to change the zone ("cloudflare", "rfc2136", "route53", "webhook")`)
 	flags.String("server", "", "Where to send changes")
-	flags.String("secret", "", "Secret that holds the TSIG key")
+	flags.String("secret", "", "Secret that holds the TSIG key or the API token")
 	flags.String("site", "", `This swarm's name among those in the zone (default "default")`)
 	flags.StringSlice("address", nil, "Publish this `list` of addresses, or those of a host name, not the managers'")
 	flags.String("ttl", "", "Let records be cached, and a lost site stay, for this `duration` (default 1m)")
@@ -86,6 +87,12 @@ func runAdd(ctx context.Context, dockerCLI command.Cli, zone string, flags *pfla
 	}
 	if err := applyFlags(&spec, flags); err != nil {
 		return err
+	}
+
+	if strings.EqualFold(spec.Provider, cluster.ProviderCloudflare) { // an older leader would call it invalid
+		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "provider cloudflare"); err != nil {
+			return err
+		}
 	}
 
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathDNSZones, spec, nil); err != nil {

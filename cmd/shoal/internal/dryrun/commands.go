@@ -41,6 +41,7 @@ var changingCommands = []struct {
 	{group: "volume", names: "update adopt forget move recover restore backup"},
 	{group: "backup", names: "create update rm"},
 	{group: "edge", names: "enable disable"},
+	{group: "edge cert", names: "add rm"},
 	{group: "dns", names: "add rm"},
 	{group: "registry", names: "login logout"},
 	{group: "alert", names: "test"},

@@ -1,4 +1,4 @@
-// Package edge adds `edge enable`, `edge disable` and `edge ls`, which manage the swarm's HTTP proxy.
+// Package edge adds `edge enable`, `edge disable`, `edge ls` and `edge cert`, which manage the swarm's HTTP proxy.
 //
 // It only presents what the daemon reports, and reads no labels itself.
 package edge
@@ -43,6 +43,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 		cmd.DisableFlagsInUseLine = true
 	}
 
+	parent.AddCommand(newCertCommand(dockerCLI))
 	root.AddCommand(parent)
 }
 

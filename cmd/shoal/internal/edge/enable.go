@@ -51,8 +51,11 @@ options keep their values, and "" resets one.`,
 	flags.String("email", "", "Contact address for the certificate authority")
 	flags.String("ca", "", "`URL` of an ACME directory (default Let's Encrypt)")
 	flags.String("ca-cert", "", "PEM `file` with the root of a private authority's server")
+	flags.String("eab-kid", "", "Key `ID` of your account at an authority that needs one")
+	flags.String("eab-secret", "", "The `secret` with that account's HMAC key")
 	flags.StringArray("constraint", nil, "Serve on the nodes that meet this `rule` instead of the managers")
-	flags.StringSlice("trusted-proxy", nil, "Accept X-Forwarded-* and the PROXY protocol from these `subnets`")
+	flags.StringSlice("trusted-proxy", nil,
+		"Accept X-Forwarded-* and the PROXY protocol from these `subnets`, or the client's address from \"cloudflare\"")
 	flags.String("traefik-config", "", "Read the middlewares NAME@file from this `config` of the swarm")
 	flags.StringSlice("http-entrypoint", nil, "More `names` of Traefik's entry points for port 80")
 	flags.StringSlice("https-entrypoint", nil, "More `names` of Traefik's entry points for port 443")
@@ -74,11 +77,26 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
+	if err := checkManagers(ctx, dockerCLI, spec); err != nil {
+		return err
+	}
+
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathEdgeEnable, spec, nil); err != nil {
 		return err
 	}
 
 	return reportStart(ctx, dockerCLI, spec)
+}
+
+// checkManagers refuses settings that an older leader would drop, before it stores the others.
+func checkManagers(ctx context.Context, dockerCLI command.Cli, spec cluster.EdgeSpec) (err error) {
+	switch {
+	case spec.EABKeyID != "" || spec.EABSecret != "":
+		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--eab-kid")
+	case spec.TrustCloudflare:
+		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--trusted-proxy cloudflare")
+	}
+	return err
 }
 
 // applyFlags returns spec with the options that the user gave.
@@ -106,10 +124,14 @@ func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
 		spec.CA = value
 	case "ca-cert":
 		spec.CACert, err = daemon.ReadCertificates(value)
+	case "eab-kid":
+		spec.EABKeyID = value
+	case "eab-secret":
+		spec.EABSecret = value
 	case "constraint":
 		spec.Constraints = listOf(f)
 	case "trusted-proxy":
-		spec.TrustedProxies, err = parseSubnets(listOf(f))
+		spec.TrustedProxies, spec.TrustCloudflare, err = parseProxies(listOf(f))
 	case "traefik-config":
 		spec.TraefikConfig = value
 	case "http-entrypoint":
@@ -132,15 +154,21 @@ func listOf(f *pflag.Flag) []string {
 	return slices.DeleteFunc(f.Value.(pflag.SliceValue).GetSlice(), func(s string) bool { return s == "" })
 }
 
-func parseSubnets(list []string) (subnets []netip.Prefix, err error) {
+func parseProxies(list []string) (subnets []netip.Prefix, cloudflare bool, err error) {
 	for _, text := range list {
-		subnet, err := httproute.ParseSubnet(strings.TrimSpace(text))
+		text = strings.TrimSpace(text)
+		if strings.EqualFold(text, "cloudflare") {
+			cloudflare = true
+			continue
+		}
+
+		subnet, err := httproute.ParseSubnet(text)
 		if err != nil {
-			return nil, err
+			return nil, false, fmt.Errorf(`%w, nor "cloudflare"`, err)
 		}
 		subnets = append(subnets, subnet)
 	}
-	return subnets, nil
+	return subnets, cloudflare, nil
 }
 
 func parseDNSServer(text string) (netip.AddrPort, error) {

@@ -87,11 +87,16 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus, problems []string) {
 }
 
 func describeCertificate(r cluster.EdgeRoute) string {
+	var source string
+	if r.CertificateSource == cluster.CertificateOwn {
+		source = "own, "
+	}
+
 	switch r.Certificate {
 	case cluster.CertificateValid:
-		return "valid until " + r.NotAfter.Format(time.DateOnly)
+		return source + "valid until " + r.NotAfter.Format(time.DateOnly)
 	case cluster.CertificateExpired:
-		return "expired on " + r.NotAfter.Format(time.DateOnly)
+		return source + "expired on " + r.NotAfter.Format(time.DateOnly)
 	case cluster.CertificateNone:
 		return "none (HTTP)"
 	}

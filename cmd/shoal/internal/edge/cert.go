@@ -1,0 +1,165 @@
+package edge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+const (
+	certFeature = "an own certificate"
+	// shownNames is how many names fit into a row of the table, and shownHosts into a sentence.
+	shownNames = 2
+	shownHosts = 10
+)
+
+func newCertCommand(dockerCLI command.Cli) *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "cert",
+		Short: "Serve your own certificates",
+		Args:  cli.NoArgs,
+		RunE:  command.ShowHelp(dockerCLI.Err()),
+	}
+	parent.AddCommand(newCertAddCommand(dockerCLI), newCertListCommand(dockerCLI), newCertRemoveCommand(dockerCLI))
+
+	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
+		cmd.Annotations = daemon.ManagerAnnotations()
+		cmd.DisableFlagsInUseLine = true
+	}
+
+	return parent
+}
+
+func newCertAddCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "add [OPTIONS] SECRET",
+		Short: "Serve the certificate in a secret",
+		Long: `Serve a certificate for the names in it, and order none for them. The secret
+holds the certificate, its issuers and its key, in PEM and in any order:
+
+  cat chain.pem key.pem | shoal secret create site-tls -
+  shoal edge cert add site-tls
+
+Replace it with 'shoal secret rotate'.`,
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error { return runCertAdd(cmd.Context(), dockerCLI, args[0]) },
+	}
+}
+
+func runCertAdd(ctx context.Context, dockerCLI command.Cli, secret string) error {
+	if err := checkSecretName(secret); err != nil {
+		return err
+	}
+
+	var cert shoalapi.EdgeCertificate
+	path := shoalapi.PathEdgeCertificate.For(secret)
+	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodPost, path, maxStatusBytes, &cert); err != nil {
+		return daemon.ExplainOldManager(err, certFeature)
+	}
+
+	use := "It serves " + text.ListSome(cert.Hosts, shownHosts) + "."
+	if len(cert.Hosts) == 0 {
+		use = "It serves no route's host yet. It is for " + text.ListSome(cert.Names, shownHosts) + "."
+	}
+	fmt.Fprintf(dockerCLI.Out(), "Certificate %s is valid until %s.\n%s\n",
+		cert.Secret, cert.NotAfter.Format(time.DateOnly), text.Fill(strings.SplitAfter(use, " "), "", ""))
+
+	for _, warning := range cert.Warnings {
+		fmt.Fprintln(dockerCLI.Err(), "WARNING:", daemon.Printable(warning))
+	}
+	return nil
+}
+
+// checkSecretName refuses what is plainly a file's path, and would not fit into the request's.
+func checkSecretName(name string) error {
+	if strings.Trim(name, ".") == "" || strings.Contains(name, "/") {
+		return errors.New("give the name of a secret: store a file with 'shoal secret create NAME FILE' first")
+	}
+	return nil
+}
+
+func newCertListCommand(dockerCLI command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:     "ls [OPTIONS]",
+		Aliases: []string{"list"},
+		Short:   "List your own certificates",
+		Args:    cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var certs []shoalapi.EdgeCertificate
+			path := shoalapi.PathEdgeCertificates
+			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxStatusBytes, &certs)
+			if err != nil {
+				return daemon.ExplainOldManager(err, certFeature)
+			}
+
+			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printCertificates(w, certs) }, certs...)
+		},
+	}
+
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func printCertificates(w io.Writer, certs []shoalapi.EdgeCertificate) {
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "SECRET\tNAMES\tHOSTS\tISSUER\tEXPIRES")
+
+	var warnings []string
+	for _, c := range certs {
+		fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%s\n", c.Secret, text.ListSome(c.Names, shownNames), len(c.Hosts),
+			daemon.Printable(c.Issuer), c.NotAfter.Format(time.DateOnly))
+		for _, warning := range c.Warnings {
+			warnings = append(warnings, daemon.Printable(c.Secret+": "+warning))
+		}
+	}
+	table.Flush()
+
+	if len(warnings) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(warnings, "\n"))
+	}
+}
+
+func newCertRemoveCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm [OPTIONS] SECRET [SECRET...]",
+		Aliases: []string{"remove"},
+		Short:   "Stop serving certificates",
+		Long:    "Stop serving certificates, and order others for their hosts. The secrets stay.",
+		Args:    cli.RequiresMinArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var errs []error
+			for _, secret := range args {
+				errs = append(errs, runCertRemove(cmd.Context(), dockerCLI, secret))
+			}
+			return errors.Join(errs...)
+		},
+	}
+}
+
+func runCertRemove(ctx context.Context, dockerCLI command.Cli, secret string) error {
+	if err := checkSecretName(secret); err != nil {
+		return err
+	}
+
+	resp, err := daemon.Do(ctx, dockerCLI, http.MethodDelete, shoalapi.PathEdgeCertificate.For(secret), "", nil)
+	if err != nil {
+		return daemon.ExplainOldManager(err, certFeature)
+	}
+
+	fmt.Fprintln(dockerCLI.Out(), secret)
+	return resp.Body.Close()
+}

@@ -1,0 +1,113 @@
+package control
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/edge/acme"
+)
+
+// The edge's secrets are those of its own certificates, of its external account, and of its zones at Cloudflare.
+// Whoever has one can pass for the sites of all stacks, so no version of one may be within an operator's reach.
+
+// findEdgeUse returns what the edge uses a secret for and how to end that, or "".
+func findEdgeUse(snap *store.Snapshot, secret string) string {
+	if _, ok := store.Get[*cluster.OwnCertificate](snap, secret); ok {
+		return "the edge, as a certificate: run 'shoal edge cert rm " + secret + "' first"
+	}
+	if e := snap.Edge(); e != nil && e.Spec.EABSecret == secret {
+		return `the edge, for its external account: run 'shoal edge enable --eab-kid "" --eab-secret ""' first`
+	}
+
+	for zone := range store.List[*cluster.DNSZone](snap) {
+		if zone.Spec.Provider == cluster.ProviderCloudflare && zone.Spec.Secret == secret {
+			return "the DNS zone " + zone.ID
+		}
+	}
+	return ""
+}
+
+// checkEdgeSecret returns an error unless the secret can become one of the edge's.
+func checkEdgeSecret(snap *store.Snapshot, name string) error {
+	switch s, ok := snap.SecretByName(name); {
+	case !ok: // the value may be the key itself, so it is not quoted
+		return invalidArgument("no secret has that name: store the file with 'shoal secret create NAME FILE' first")
+	case s.VersionOf != "":
+		return invalidArgument("secret %s is an old version, which will be deleted: use %s", name, s.VersionOf)
+	case s.Spec.Driver != nil:
+		return invalidArgument("secret %s comes from a driver: use one that the swarm stores", name)
+	}
+
+	for s := range store.List[*cluster.Secret](snap) {
+		if s.BaseName(s.Spec.Name) == name && isOpenToOperators(s.Spec.Labels) {
+			return invalidArgument("secret %s belongs to a stack or is shared, so operators can read it: "+
+				"create another, without the labels %s and %s", s.Spec.Name, cluster.LabelStack, roles.LabelShared)
+		}
+	}
+	return nil
+}
+
+func isOpenToOperators(labels map[string]string) bool {
+	return labels[cluster.LabelStack] != "" || roles.IsShared(labels)
+}
+
+// checkEdgeSecretLabels refuses labels that would open a version of one of the edge's secrets.
+func checkEdgeSecretLabels(snap *store.Snapshot, s *cluster.Secret) error {
+	if use := findEdgeUse(snap, s.BaseName(s.Spec.Name)); use != "" && isOpenToOperators(s.Spec.Labels) {
+		return invalidArgument("these labels would let operators read secret '%s', which is in use by %s",
+			s.Spec.Name, use)
+	}
+	return nil
+}
+
+func checkEdgeSecretUnused(snap *store.Snapshot, name string) error {
+	if use := findEdgeUse(snap, name); use != "" {
+		return invalidArgument("secret '%s' is in use by %s", name, use)
+	}
+	return nil
+}
+
+// adoptEdgeSecretVersion passes a secret's new version on to the edge, or refuses one that the edge could not use.
+func adoptEdgeSecretVersion(tx *store.Tx, name string, now time.Time) error {
+	if e := tx.Edge(); e != nil && e.Spec.EABSecret == name {
+		if err := checkExternalAccount(tx.Snapshot, name); err != nil {
+			return err
+		}
+	}
+	if _, ok := store.Get[*cluster.OwnCertificate](tx.Snapshot, name); ok {
+		return putOwnCertificate(tx, name, now)
+	}
+	return nil
+}
+
+func checkExternalAccount(snap *store.Snapshot, secret string) error {
+	if err := checkEdgeSecret(snap, secret); err != nil {
+		return invalidArgument("--eab-secret: %s", err)
+	}
+	if _, err := acme.ReadMACKey(snap, secret); err != nil {
+		return invalidArgument("%s", err)
+	}
+	return nil
+}
+
+// checkEdgeAccess checks the settings for the authority's external account and for Cloudflare's proxies.
+func checkEdgeAccess(tx *store.Tx, spec *cluster.EdgeSpec) error {
+	if spec.EABSecret != "" {
+		err := cmp.Or(checkExternalAccount(tx.Snapshot, spec.EABSecret), tx.RequireLevel(cluster.Level4, "--eab-kid"))
+		if err != nil {
+			return err
+		}
+	}
+
+	// An older edge would take Cloudflare for the client. One that has joined since must not block other changes.
+	old := tx.Edge()
+	wasChecked := old != nil && old.Spec.TrustCloudflare && slices.Equal(old.Spec.Constraints, spec.Constraints)
+	if spec.TrustCloudflare && !wasChecked {
+		return requireExtendedEdge(tx, spec, "--trusted-proxy cloudflare")
+	}
+	return nil
+}
