@@ -251,6 +251,9 @@ Resources:
             Resource: !Sub "arn:${AWS::Partition}:route53:::hostedzone/${HostedZone}"
             Condition: {"ForAllValues:StringEquals": {"route53:ChangeResourceRecordSetsRecordTypes": [A, AAAA, TXT]}}
           - Effect: Allow
+            Action: ["route53:GetChange"]
+            Resource: !Sub "arn:${AWS::Partition}:route53:::change/*"
+          - Effect: Allow
             Action: ["route53:ListHostedZonesByName"]
             Resource: "*"
 

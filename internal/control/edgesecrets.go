@@ -72,14 +72,14 @@ func checkEdgeSecretUnused(snap *store.Snapshot, name string) error {
 }
 
 // adoptEdgeSecretVersion passes a secret's new version on to the edge, or refuses one that the edge could not use.
-func adoptEdgeSecretVersion(tx *store.Tx, name string, now time.Time) error {
+func adoptEdgeSecretVersion(tx *store.Tx, name string) error {
 	if e := tx.Edge(); e != nil && e.Spec.EABSecret == name {
 		if err := checkExternalAccount(tx.Snapshot, name); err != nil {
 			return err
 		}
 	}
 	if _, ok := store.Get[*cluster.OwnCertificate](tx.Snapshot, name); ok {
-		return putOwnCertificate(tx, name, now)
+		return putOwnCertificate(tx, name, time.Now())
 	}
 	return nil
 }

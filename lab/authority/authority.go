@@ -42,6 +42,10 @@ type Options struct {
 	// Queries for names in Zone, if it is set, are forwarded to ZoneServer instead.
 	Zone       string
 	ZoneServer netip.AddrPort
+	// ExternalKeys holds HMAC keys in base64url, by their IDs. If there are any, each new account needs one.
+	ExternalKeys map[string]string
+	// Intercept, if set, sees each request to the API first, and reports whether it has responded.
+	Intercept func(http.ResponseWriter, *http.Request) bool
 }
 
 // Authority is a running ACME server. It rejects some valid nonces, as real ones do.
@@ -76,7 +80,13 @@ func Start(ctx context.Context, o Options) (*Authority, error) {
 	profiles := map[string]ca.Profile{"default": {ValidityPeriod: uint64(lifetime.Seconds())}}
 	issuer := ca.New(quiet, records, "", "ecdsa", 0, 1, profiles)
 	validator := va.New(quiet, o.HTTPPort, o.HTTPSPort, true, tcp.Addr().String(), records)
-	frontEnd := wfe.New(quiet, records, validator, issuer, []string{"authority.test"}, true, false, 0, 0)
+	needsBinding := len(o.ExternalKeys) > 0
+	frontEnd := wfe.New(quiet, records, validator, issuer, []string{"authority.test"}, true, needsBinding, 0, 0)
+	for id, key := range o.ExternalKeys {
+		if err := records.AddExternalAccountKeyByID(id, key); err != nil {
+			return nil, err
+		}
+	}
 
 	serverPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})
 	a := &Authority{
@@ -87,7 +97,12 @@ func Start(ctx context.Context, o Options) (*Authority, error) {
 	}
 
 	mux := http.NewServeMux()
-	mux.Handle("/", frontEnd.Handler())
+	handler := frontEnd.Handler()
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		if o.Intercept == nil || !o.Intercept(w, r) {
+			handler.ServeHTTP(w, r)
+		}
+	})
 	mux.Handle("/set-renewal-info/", frontEnd.ManagementHandler())
 	mux.HandleFunc("/roots.pem", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(a.Roots) })
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute, ErrorLog: quiet}

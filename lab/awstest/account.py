@@ -7,6 +7,7 @@ import time
 from protocol import Refusal
 
 state = {}
+polls = {}  # how often each change of the hosted zone was asked for
 
 
 def require(condition, code):
@@ -183,3 +184,18 @@ def ChangeResourceRecordSets(HostedZoneId, ChangeBatch):
         if change['Action'] == 'CREATE':
             records[key] = text
     state['Records'] = records
+    change = f'C{len(polls)}'
+    polls[change] = 0
+    return describe_change(change)
+
+
+def GetChange(Id):
+    require(Id in polls, 'NoSuchChange')
+    polls[Id] += 1
+    return describe_change(Id)
+
+
+def describe_change(change):
+    """A change is pending until the second time that it is asked for."""
+    status = 'INSYNC' if polls[change] > 1 else 'PENDING'
+    return {'ChangeInfo': {'Id': '/change/' + change, 'Status': status}}

@@ -36,6 +36,7 @@ DEPENDENT_ACTIONS = {
     'DescribeTargetGroups': [],
     'DetachLoadBalancerTargetGroups': [],
     'GetAuthorizationToken': [],
+    'GetChange': [],
     'GetParameter': [],
     'ListHostedZonesByName': [],
     'ListResourceRecordSets': [],

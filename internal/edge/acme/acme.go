@@ -42,6 +42,8 @@ type Config struct {
 	dnsPort   string
 	httpPort  string
 	httpsPort string
+	// settleTime replaces defaultSettleTime in tests.
+	settleTime time.Duration
 }
 
 // Run keeps a certificate for each of the edge's host names until ctx is done.

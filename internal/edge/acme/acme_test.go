@@ -52,7 +52,7 @@ func newWorld(t *testing.T, plainWorks bool) *world {
 	return newWorldWith(t, plainWorks, authority.Options{})
 }
 
-// newWorldWith takes the zone of the authority from o.
+// newWorldWith takes all but the addresses of the authority from o.
 func newWorldWith(t *testing.T, plainWorks bool, o authority.Options) *world {
 	t.Parallel()
 	w := &world{t: t, Config: Config{Store: store.New(), Log: slog.New(slog.DiscardHandler)}}
@@ -74,14 +74,10 @@ func newWorldWith(t *testing.T, plainWorks bool, o authority.Options) *world {
 		return must(snap.Index(), p.Configure(routes.Build(snap).Config(snap, routes.Backends{})))
 	}
 
-	w.ca = must(authority.Start(t.Context(), authority.Options{
-		Addr:       netip.MustParseAddr("127.0.0.1"),
-		HTTPPort:   httpPort,
-		HTTPSPort:  httpsPort,
-		Zone:       o.Zone,
-		ZoneServer: o.ZoneServer,
-		Resolve:    func(string) string { return map[bool]string{false: "127.0.0.1"}[w.unnamed.Load()] },
-	}))
+	o.Addr = netip.MustParseAddr("127.0.0.1")
+	o.HTTPPort, o.HTTPSPort = httpPort, httpsPort
+	o.Resolve = func(string) string { return map[bool]string{false: "127.0.0.1"}[w.unnamed.Load()] }
+	w.ca = must(authority.Start(t.Context(), o))
 
 	node := &cluster.Node{Level: cluster.Level2}
 	node.ID, node.Spec.Role, node.Status.State = "n", swarm.NodeRoleManager, swarm.NodeStateReady

@@ -24,6 +24,10 @@ const (
 	// transferTimeout limits the wait for a zone's name servers to have a challenge.
 	transferTimeout      = 3 * time.Minute
 	transferPollInterval = time.Second
+	// syncPollInterval leaves room in the five requests a second that an account may make to Route 53.
+	syncPollInterval = 4 * time.Second
+	// defaultSettleTime is for the servers that share an address with those that the leader has asked.
+	defaultSettleTime = 30 * time.Second
 	// blindTransferTime is how long they get if the leader can ask none of them.
 	blindTransferTime = time.Minute
 	// cleanUpGrace is how long the removal of a challenge may outlast its order. A leader that stops waits for it.
@@ -35,7 +39,19 @@ const (
 type dnsSolver struct {
 	issuer *issuer
 	zone   cluster.DNSZoneSpec
-	record string // the name of the TXT record
+	record string        // the name of the TXT record
+	change trackedChange // the last one, if the provider tracks changes
+}
+
+// trackedChange is a provider that remembers the ID of its last change.
+type trackedChange struct {
+	dnszone.Tracker
+	id string
+}
+
+func (c *trackedChange) Apply(ctx context.Context, changes []dnszone.Change) (err error) {
+	c.id, err = c.ApplyTracked(ctx, changes)
+	return err
 }
 
 // findDNSSolver returns the solver for host, or nil if its challenge belongs in none of the swarm's zones. It follows
@@ -50,9 +66,9 @@ func (is *issuer) findDNSSolver(ctx context.Context, snap *store.Snapshot, host 
 
 	switch own, other := snap.DNSZoneOf(record), snap.DNSZoneOf(alias); {
 	case other != nil && other != own:
-		return &dnsSolver{is, other.Spec, alias}
+		return &dnsSolver{issuer: is, zone: other.Spec, record: alias}
 	case own != nil:
-		return &dnsSolver{is, own.Spec, record}
+		return &dnsSolver{issuer: is, zone: own.Spec, record: record}
 	}
 	return nil
 }
@@ -69,12 +85,12 @@ func (is *issuer) lookupAlias(ctx context.Context, name string) string {
 // zoneError is a failure of the zone rather than of the authority. Its text is for the user.
 type zoneError struct{ error }
 
-func (s dnsSolver) Present(ctx context.Context, c acme.Challenge) error {
+func (s *dnsSolver) Present(ctx context.Context, c acme.Challenge) error {
 	return s.editRecord(ctx, func(values []string) []string { return append(values, c.DNS01KeyAuthorization()) })
 }
 
 // CleanUp also runs for an order that was canceled, since no later one knows the value.
-func (s dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
+func (s *dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
 	ctx, cancel := wait.WithGrace(ctx, cleanUpGrace)
 	defer cancel()
 
@@ -87,13 +103,18 @@ func (s dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
 	return nil
 }
 
-func (s dnsSolver) editRecord(ctx context.Context, edit func([]string) []string) error {
+func (s *dnsSolver) editRecord(ctx context.Context, edit func([]string) []string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	provider, err := s.issuer.OpenZone(s.zone)
 	if err != nil {
 		return zoneError{err}
+	}
+
+	if tracker, ok := provider.(dnszone.Tracker); ok {
+		s.change = trackedChange{Tracker: tracker}
+		provider = &s.change
 	}
 
 	key := dnszone.Key{Name: s.record, Type: dnszone.TXT}
@@ -110,14 +131,40 @@ func (s dnsSolver) editRecord(ctx context.Context, edit func([]string) []string)
 	return nil
 }
 
-// Wait returns once every name server that responds has the challenge, since the authority may ask any. It asks them
-// directly, because a resolver would cache the record's absence.
-func (s dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
+// Wait returns once all name servers should have the challenge, since the authority may ask any.
+func (s *dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
+	if s.change.id == "" {
+		return s.waitForNameServers(ctx, c)
+	}
+
+	for began := time.Now(); time.Since(began) < transferTimeout; {
+		if err := wait.Sleep(ctx, syncPollInterval); err != nil {
+			return err
+		}
+
+		inSync, err := s.change.InSync(ctx, s.change.id)
+		if err != nil { // as with a role that lacks the right to ask
+			s.issuer.Log.Warn("cannot ask whether a challenge has reached its zone", "name", s.record, "error", err)
+			return s.waitForNameServers(ctx, c)
+		}
+		if inSync {
+			return nil
+		}
+	}
+
+	return zoneError{fmt.Errorf("the provider still reports the record %s as pending after %s", s.record, transferTimeout)}
+}
+
+// waitForNameServers waits until every name server that responds has the challenge, and then for their other
+// instances. It asks them directly, because a resolver would cache the record's absence.
+func (s *dnsSolver) waitForNameServers(ctx context.Context, c acme.Challenge) error {
 	began := time.Now()
 	for ctx.Err() == nil {
 		current, lagging := s.askNameServers(ctx, c)
 		switch waited := time.Since(began); {
-		case lagging == "" && (current > 0 || waited > blindTransferTime):
+		case lagging == "" && current > 0:
+			return wait.Sleep(ctx, cmp.Or(s.issuer.settleTime, defaultSettleTime))
+		case lagging == "" && waited > blindTransferTime:
 			return nil
 		case waited > transferTimeout:
 			return zoneError{fmt.Errorf("name server %s lacks the record %s after %s: check its zone transfers",
@@ -131,7 +178,7 @@ func (s dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
 }
 
 // askNameServers returns how many of the zone's servers have the challenge, or the name of one that lacks it.
-func (s dnsSolver) askNameServers(ctx context.Context, c acme.Challenge) (current int, lagging string) {
+func (s *dnsSolver) askNameServers(ctx context.Context, c acme.Challenge) (current int, lagging string) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -149,7 +196,7 @@ func (s dnsSolver) askNameServers(ctx context.Context, c acme.Challenge) (curren
 }
 
 // lookupTXT asks one name server. A missing record is no error.
-func (s dnsSolver) lookupTXT(ctx context.Context, server, name string) ([]string, error) {
+func (s *dnsSolver) lookupTXT(ctx context.Context, server, name string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 

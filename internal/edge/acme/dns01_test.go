@@ -30,6 +30,7 @@ func newZoneWorld(t *testing.T, labels map[string]string) (*world, dnszone.Provi
 
 	w := newWorldWith(t, true, authority.Options{Zone: zonetest.Zone, ZoneServer: server})
 	w.dnsPort = fmt.Sprint(server.Port())
+	w.settleTime = time.Millisecond
 	w.OpenZone = func(cluster.DNSZoneSpec) (dnszone.Provider, error) { return provider, nil }
 	w.addZone()
 	w.setLabels(labels)
@@ -154,7 +155,7 @@ func TestASilentZoneDoesNotHoldUpALeaderThatStops(t *testing.T) {
 		end()
 
 		start := time.Now()
-		err := dnsSolver{issuer: is}.CleanUp(term, acme.Challenge{})
+		err := (&dnsSolver{issuer: is}).CleanUp(term, acme.Challenge{})
 		if took := time.Since(start); err != nil || took != cleanUpGrace {
 			t.Errorf("got %v after %s, want nil after %s", err, took, cleanUpGrace)
 		}

@@ -235,7 +235,16 @@ type memoryBackend struct {
 	zone zonetest.Memory
 }
 
-func (b *memoryBackend) Zone(string, string) dnszone.Provider { return &b.zone }
+func (b *memoryBackend) Zone(string, string) dnszone.Tracker { return trackedMemory{&b.zone} }
+
+// trackedMemory gives all changes the same ID.
+type trackedMemory struct{ *zonetest.Memory }
+
+func (m trackedMemory) ApplyTracked(ctx context.Context, changes []dnszone.Change) (string, error) {
+	return "C1", m.Apply(ctx, changes)
+}
+
+func (trackedMemory) InSync(_ context.Context, id string) (bool, error) { return id == "C1", nil }
 
 // Balance refuses every port.
 func (*memoryBackend) Balance(_ context.Context, ports []Port) error {
@@ -261,7 +270,13 @@ func connectToMemory(t *testing.T) *Connector {
 }
 
 func TestZoneThroughTheHelper(t *testing.T) {
-	zonetest.Run(t, connectToMemory(t).Route53()(zonetest.Zone, ""))
+	zone := connectToMemory(t).Route53()(zonetest.Zone, "").(dnszone.Tracker)
+	zonetest.Run(t, zone)
+
+	id, _ := zone.ApplyTracked(t.Context(), nil)
+	if inSync, err := zone.InSync(t.Context(), id); !inSync {
+		t.Errorf("change %q is not in sync: %v", id, err)
+	}
 }
 
 func TestProblemsByService(t *testing.T) {

@@ -113,7 +113,7 @@ func (c *Connector) Route53() func(name, id string) dnszone.Provider {
 	return func(name, id string) dnszone.Provider { return helperZone{c.helper, name, id} }
 }
 
-// helperZone implements [dnszone.Provider] through the helper.
+// helperZone implements [dnszone.Tracker] through the helper.
 type helperZone struct {
 	helper *helper
 	name   string
@@ -126,5 +126,17 @@ func (z helperZone) Read(ctx context.Context, keys []dnszone.Key) (sets []dnszon
 }
 
 func (z helperZone) Apply(ctx context.Context, changes []dnszone.Change) error {
-	return z.helper.call(ctx, pathChangeZone, zoneRequest{Name: z.name, ID: z.id, Changes: changes}, &struct{}{})
+	_, err := z.ApplyTracked(ctx, changes)
+	return err
+}
+
+func (z helperZone) ApplyTracked(ctx context.Context, changes []dnszone.Change) (string, error) {
+	var change changeResponse
+	err := z.helper.call(ctx, pathChangeZone, zoneRequest{Name: z.name, ID: z.id, Changes: changes}, &change)
+	return change.ID, err
+}
+
+func (z helperZone) InSync(ctx context.Context, id string) (inSync bool, err error) {
+	err = z.helper.call(ctx, pathZoneInSync, zoneRequest{Name: z.name, ID: z.id, ChangeID: id}, &inSync)
+	return inSync, err
 }

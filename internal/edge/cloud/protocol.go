@@ -22,6 +22,7 @@ const (
 	pathProtect    = "/protect"
 	pathReadZone   = "/zone/read"
 	pathChangeZone = "/zone/change"
+	pathZoneInSync = "/zone/in-sync"
 )
 
 // maxMessage limits requests and responses, in bytes.
@@ -63,7 +64,11 @@ type zoneRequest struct {
 	ID      string
 	Keys    []dnszone.Key
 	Changes []dnszone.Change
+	// ChangeID is for [dnszone.Tracker.InSync].
+	ChangeID string
 }
+
+type changeResponse struct{ ID string }
 
 // Backend does the work that the daemon asks the helper for. Its methods are called concurrently.
 type Backend interface {
@@ -74,7 +79,7 @@ type Backend interface {
 	// could be the user's own.
 	Protect(ctx context.Context, ids []string) error
 	// Zone returns a DNS zone by its ID or, if that is empty, by its name.
-	Zone(name, id string) dnszone.Provider
+	Zone(name, id string) dnszone.Tracker
 }
 
 // NewHandler returns the handler for the helper's socket.
@@ -93,7 +98,11 @@ func NewHandler(b Backend, status func() Status) http.Handler {
 		return b.Zone(r.Name, r.ID).Read(ctx, r.Keys)
 	})
 	handle(mux, pathChangeZone, func(ctx context.Context, r zoneRequest) (any, error) {
-		return nil, b.Zone(r.Name, r.ID).Apply(ctx, r.Changes)
+		id, err := b.Zone(r.Name, r.ID).ApplyTracked(ctx, r.Changes)
+		return changeResponse{id}, err
+	})
+	handle(mux, pathZoneInSync, func(ctx context.Context, r zoneRequest) (any, error) {
+		return b.Zone(r.Name, r.ID).InSync(ctx, r.ChangeID)
 	})
 
 	return mux

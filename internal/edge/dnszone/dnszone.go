@@ -54,6 +54,30 @@ type Provider interface {
 	Apply(ctx context.Context, changes []Change) error
 }
 
+// Tracker is a provider that can tell when a change has reached all its name servers. Asking them cannot, if many
+// share an address.
+type Tracker interface {
+	Provider
+	// ApplyTracked is like Apply, and returns the ID of the change.
+	ApplyTracked(ctx context.Context, changes []Change) (id string, err error)
+	// InSync reports whether all name servers have the change.
+	InSync(ctx context.Context, id string) (bool, error)
+}
+
+// IsStale reports whether the set of a change is known to have changed since it was read. It tells a conflict from
+// other refusals, for providers that give it no code of its own.
+func IsStale(ctx context.Context, p Provider, changes []Change) bool {
+	var keys []Key
+	for _, c := range changes {
+		keys = append(keys, c.Old.Key)
+	}
+
+	sets, err := p.Read(ctx, keys)
+	return err == nil && !slices.EqualFunc(sets, changes, func(s Set, c Change) bool {
+		return s.TTL == c.Old.TTL && slices.Equal(s.Values, c.Old.Values)
+	})
+}
+
 // Replace returns the change that gives s these values and this TTL, and reports whether the values differ.
 func (s Set) Replace(values []string, ttl uint32) (Change, bool) {
 	values = slices.Compact(slices.Sorted(slices.Values(values)))

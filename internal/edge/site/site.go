@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/dnszone"
+	"shoal.dev/shoal/internal/edge/dnszone/cloudflare"
 	"shoal.dev/shoal/internal/edge/dnszone/rfc2136"
 	"shoal.dev/shoal/internal/edge/dnszone/webhook"
 )
@@ -28,7 +29,8 @@ type Publisher struct {
 	// Route53 returns the provider of a hosted zone, whose ID may be "". It is nil outside AWS.
 	Route53 func(zone, hostedZoneID string) dnszone.Provider
 
-	keepers sync.Map // zone ID to *zoneKeeper, while Run runs
+	cloudflare cloudflare.Zones
+	keepers    sync.Map // zone ID to *zoneKeeper, while Run runs
 }
 
 // Run keeps the records of all zones up to date until ctx is done.
@@ -77,6 +79,12 @@ func (p *Publisher) OpenZone(spec cluster.DNSZoneSpec) (dnszone.Provider, error)
 	switch {
 	case spec.Provider == cluster.ProviderRFC2136:
 		return openRFC2136(p.Store.Snapshot(), spec)
+	case spec.Provider == cluster.ProviderCloudflare:
+		provider, err := p.cloudflare.Open(spec.Name, spec.Server, p.Store.Snapshot().SecretText(spec.Secret))
+		if err != nil {
+			return nil, fmt.Errorf("secret %s: %w", spec.Secret, err)
+		}
+		return provider, nil
 	case spec.Provider == cluster.ProviderWebhook:
 		return webhook.New(spec.Server), nil
 	case p.Route53 == nil:

@@ -393,11 +393,20 @@ func testRoute53(f *fixture) {
 	outside, _ := dnszone.Set{Key: dnszone.Key{Name: "other.test", Type: dnszone.TXT}}.Replace([]string{"x"}, 60)
 	f.wantError(zone.Apply(f.Context(), []dnszone.Change{outside}), "refuses the change: refused by")
 
+	challenge, _ := dnszone.Set{Key: dnszone.Key{Name: zonetest.Zone, Type: dnszone.TXT}}.Replace([]string{"x"}, 60)
+	id, err := zone.ApplyTracked(f.Context(), []dnszone.Change{challenge})
+	f.must(err)
+	for _, want := range []bool{false, true} {
+		if got, err := zone.InSync(f.Context(), id); got != want || err != nil {
+			f.Errorf("change %s is in sync: %v, %v; want %v", id, got, err, want)
+		}
+	}
+
 	f.Edit(func(s *awstest.State) {
 		s.Records["apex"] = `{"Name": "example.test.", "Type": "A", "AliasTarget": {}}`
 	})
 	apex := []dnszone.Key{{Name: zonetest.Zone, Type: dnszone.A}}
-	_, err := zone.Read(f.Context(), apex)
+	_, err = zone.Read(f.Context(), apex)
 	f.wantError(err, "is an alias")
 
 	_, err = f.manager.Zone("other.test", "").Read(f.Context(), apex)

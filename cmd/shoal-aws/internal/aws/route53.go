@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/edge/dnszone"
 )
 
-// hostedZone implements [dnszone.Provider].
+// hostedZone implements [dnszone.Tracker].
 type hostedZone struct {
 	client *Client
 	name   string
@@ -24,7 +24,7 @@ type hostedZone struct {
 }
 
 // Zone returns the hosted zone with this ID or, if that is empty, the public one with this name.
-func (c *Client) Zone(name, id string) dnszone.Provider { return hostedZone{c, name, id} }
+func (c *Client) Zone(name, id string) dnszone.Tracker { return hostedZone{c, name, id} }
 
 func (z hostedZone) findID(ctx context.Context) (string, error) {
 	if z.id != "" {
@@ -131,12 +131,17 @@ func findSet(records []types.ResourceRecordSet, key dnszone.Key) (dnszone.Set, e
 	return set, nil
 }
 
-// Apply deletes exactly what was read and creates the new sets, in one batch. Route 53 refuses the whole batch if
-// another writer was faster.
 func (z hostedZone) Apply(ctx context.Context, changes []dnszone.Change) error {
+	_, err := z.ApplyTracked(ctx, changes)
+	return err
+}
+
+// ApplyTracked deletes exactly what was read and creates the new sets, in one batch. Route 53 refuses the whole batch
+// if another writer was faster.
+func (z hostedZone) ApplyTracked(ctx context.Context, changes []dnszone.Change) (string, error) {
 	id, err := z.findID(ctx)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	var batch []types.Change
@@ -145,33 +150,30 @@ func (z hostedZone) Apply(ctx context.Context, changes []dnszone.Change) error {
 		batch = appendChange(batch, types.ChangeActionCreate, c.New)
 	}
 
-	_, err = z.client.route53.ChangeResourceRecordSets(ctx, &route53.ChangeResourceRecordSetsInput{
+	out, err := z.client.route53.ChangeResourceRecordSets(ctx, &route53.ChangeResourceRecordSetsInput{
 		HostedZoneId: &id,
 		ChangeBatch:  &types.ChangeBatch{Changes: batch},
 	})
 	invalid, ok := errors.AsType[*types.InvalidChangeBatch](err)
 	switch {
+	case err == nil && out.ChangeInfo != nil:
+		return aws.ToString(out.ChangeInfo.Id), nil
 	case !ok:
-		return err
-	case z.isStale(ctx, changes): // a conflict has no error code of its own
-		return dnszone.ErrConflict
+		return "", err
+	case dnszone.IsStale(ctx, z, changes):
+		return "", dnszone.ErrConflict
 	}
 
 	reason := cmp.Or(strings.Join(invalid.Messages, "; "), invalid.ErrorMessage())
-	return fmt.Errorf("the hosted zone refuses the change: %s", reason)
+	return "", fmt.Errorf("the hosted zone refuses the change: %s", reason)
 }
 
-// isStale reports whether a set is known to have changed since it was read.
-func (z hostedZone) isStale(ctx context.Context, changes []dnszone.Change) bool {
-	var keys []dnszone.Key
-	for _, c := range changes {
-		keys = append(keys, c.Old.Key)
+func (z hostedZone) InSync(ctx context.Context, id string) (bool, error) {
+	out, err := z.client.route53.GetChange(ctx, &route53.GetChangeInput{Id: &id})
+	if hasCode(err, "AccessDenied") {
+		return false, fmt.Errorf("%w: allow route53:GetChange in the managers' role", err)
 	}
-
-	sets, err := z.Read(ctx, keys)
-	return err == nil && !slices.EqualFunc(sets, changes, func(s dnszone.Set, c dnszone.Change) bool {
-		return s.TTL == c.Old.TTL && slices.Equal(s.Values, c.Old.Values)
-	})
+	return err == nil && out.ChangeInfo != nil && out.ChangeInfo.Status == types.ChangeStatusInsync, err
 }
 
 func appendChange(batch []types.Change, action types.ChangeAction, set dnszone.Set) []types.Change {
