@@ -175,6 +175,9 @@ func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpe
 	createSecretData(tx, id, spec)
 	transferName(tx, cluster.KindSecret, spec.Name, id, prior.Spec.Name, old.ID)
 
+	if err := adoptEdgeSecretVersion(tx, spec.Name); err != nil {
+		return err
+	}
 	if consoleUses(tx.Snapshot, spec.Name) {
 		return checkConsoleSecrets(tx.Snapshot, tx.Console().Spec)
 	}

@@ -121,6 +121,7 @@ func (v View) EdgeRoute(snap *store.Snapshot, stack string, r cluster.EdgeRoute)
 		shown.Name = r.Name
 		shown.Rule = r.Rule
 		shown.Problems = r.Problems
+		shown.CertificateProblem = r.CertificateProblem
 	}
 	return shown
 }

@@ -26,7 +26,7 @@ var changingCommands = []struct {
 	group, names string
 	options      options
 }{
-	{group: "service", names: "create update scale rollback rm run rebalance"},
+	{group: "service", names: "create update scale rollback rm run rebalance promote"},
 	{group: "", names: "deploy"},
 	{group: "stack", names: "deploy rm rollback follow sync unfollow"},
 	{group: "secret", names: "create rotate rm"},
