@@ -31,6 +31,7 @@ TEST_NEEDS += /usr/include/stdlib.h:libc6-dev docker-compose:docker-compose /usr
 TEST_NEEDS += /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker
 TEST_NEEDS += /usr/lib/python3/dist-packages/botocore:python3-botocore
 TEST_NEEDS += restic:restic sqlite3:sqlite3 psql:postgresql-client shasum:perl git:git skopeo:skopeo
+TEST_NEEDS += openssl:openssl
 NEED = sh lab/install-missing.sh
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false

@@ -28,6 +28,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/edge/owncert/certtest"
 	"shoal.dev/shoal/internal/link/pki"
 )
 
@@ -105,6 +106,7 @@ func TestDryRunsChangeNothing(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["dry"] = cmdDry
 	cmds["grow-old"] = func(ts *testscript.TestScript, _ bool, _ []string) { ts.Value("swarm").(*watchedSwarm).growOld() }
+	cert, key := certtest.New(t, 30, "www.example.org")
 	testscript.Run(t, testscript.Params{Dir: "testdata/rule", Cmds: cmds, Setup: func(e *testscript.Env) error {
 		s, err := newWatchedSwarm()
 		if err != nil {
@@ -116,6 +118,9 @@ func TestDryRunsChangeNothing(t *testing.T) {
 			return err
 		}
 		if err := os.WriteFile(e.WorkDir+"/swarm.backup", backup.Bytes(), 0o600); err != nil {
+			return err
+		}
+		if err := os.WriteFile(e.WorkDir+"/tls.pem", []byte(cert+key), 0o600); err != nil {
 			return err
 		}
 

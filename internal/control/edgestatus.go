@@ -130,7 +130,7 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 			row.Problems = []string{e.Problem}
 		}
 		switch own := e.OwnCertificateOf(host); {
-		case !e.Route.HTTPS || e.OwnCertificate:
+		case !e.Route.HTTPS || e.NeedsNoCertificate:
 		case own != nil && !strings.HasPrefix(host, patternMark):
 			describeOwnCertificateOf(&row, own, now)
 		default:

@@ -55,6 +55,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
 		add(diffRecords(c, kindPlace, func(p *cluster.BackupPlace) (string, any) { return p.Spec.Name, p.Spec })),
 		add(diffRecords(c, kindEdge, summarizeEdge)),
+		add(diffRecords(c, "certificate", summarizeCertificate)),
 		add(diffRecords(c, kindZone, func(z *cluster.DNSZone) (string, any) { return z.Spec.Name, z.Spec })),
 		add(diffRecords(c, "following", summarizeFollow)),
 		add(c.diffAlertRules()),
@@ -163,6 +164,12 @@ func summarizeEdge(e *cluster.Edge) (name string, summary any) {
 		Enabled bool
 		cluster.EdgeSpec
 	}{e.Enabled, e.Spec}
+}
+
+func summarizeCertificate(c *cluster.OwnCertificate) (name string, summary any) {
+	return c.Secret, struct{ Names, Issuer, Expires string }{
+		strings.Join(c.Names, ", "), c.Issuer, c.NotAfter.UTC().Format(time.DateOnly),
+	}
 }
 
 func summarizeConsole(c *cluster.Console) (name string, summary any) {

@@ -2,6 +2,7 @@ package acme
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -160,4 +161,57 @@ func TestASilentZoneDoesNotHoldUpALeaderThatStops(t *testing.T) {
 			t.Errorf("got %v after %s, want nil after %s", err, took, cleanUpGrace)
 		}
 	})
+}
+
+func TestAChallengeIsGivenTimeToSettle(t *testing.T) {
+	w, _ := newZoneWorld(t, nil)
+	w.settleTime = time.Hour
+	s := newIssuer(w.Config, w.Store.Snapshot().Edge()).findDNSSolver(t.Context(), w.Store.Snapshot(), site)
+	challenge := acme.Challenge{KeyAuthorization: "key"}
+	if err := s.Present(t.Context(), challenge); err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := s.Wait(ctx, challenge); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want the wait to go on although the server has the challenge", err)
+	}
+}
+
+// slowZone has each change everywhere after a delay.
+type slowZone struct {
+	zonetest.Memory
+	delay    time.Duration
+	inSyncAt time.Time
+}
+
+func (z *slowZone) ApplyTracked(ctx context.Context, changes []dnszone.Change) (string, error) {
+	z.inSyncAt = time.Now().Add(z.delay)
+	return "C1", z.Apply(ctx, changes)
+}
+
+func (z *slowZone) InSync(_ context.Context, id string) (bool, error) {
+	return id == "C1" && !time.Now().Before(z.inSyncAt), nil
+}
+
+func TestAChallengeWaitsUntilItsZoneIsInSync(t *testing.T) {
+	for delay, want := range map[time.Duration]string{
+		time.Minute: "1m0s <nil>",
+		time.Hour:   "3m0s the provider still reports the record _acme-challenge.a.test as pending after 3m0s",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			open := func(cluster.DNSZoneSpec) (dnszone.Provider, error) { return &slowZone{delay: delay}, nil }
+			s := &dnsSolver{issuer: &issuer{Config: Config{OpenZone: open}}, record: "_acme-challenge.a.test"}
+			if err := s.Present(t.Context(), acme.Challenge{}); err != nil {
+				t.Fatal(err)
+			}
+
+			start := time.Now()
+			err := s.Wait(t.Context(), acme.Challenge{})
+			if got := fmt.Sprint(time.Since(start), err); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		})
+	}
 }

@@ -59,7 +59,7 @@ func (r *refusals) note(url string, resp *http.Response) {
 	defer r.mu.Unlock()
 
 	r.retryAt, r.rejected = time.Time{}, ""
-	if isRejection(resp.StatusCode) {
+	if isRejection(resp.StatusCode) || resp.StatusCode == http.StatusInternalServerError { // Pebble's for a predecessor
 		r.rejected = url
 	}
 

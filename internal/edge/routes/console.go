@@ -20,9 +20,9 @@ func consoleEntry(spec cluster.ConsoleSpec) *Entry {
 	_, err := netip.ParseAddr(spec.Host)
 	isManagersAddress := spec.SelfSigned && err == nil
 	return &Entry{
-		Service:        ConsoleService,
-		Router:         labels.Router{Hosts: []string{spec.Host}, OnlyHosts: true},
-		OwnCertificate: spec.CertSecret != "" || spec.SelfSigned,
+		Service:            ConsoleService,
+		Router:             labels.Router{Hosts: []string{spec.Host}, OnlyHosts: true},
+		NeedsNoCertificate: spec.CertSecret != "" || spec.SelfSigned,
 		Route: httproute.Route{
 			Name:        ConsoleService,
 			Rule:        "Host(`" + spec.Host + "`)",

@@ -18,7 +18,7 @@ import (
 )
 
 // Table lists the routes of a swarm in order of precedence. It depends on the specs of the services, the edge and the
-// console, and on the [TraefikConfig].
+// console, on the own certificates, and on the [TraefikConfig].
 type Table []*Entry
 
 // Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
@@ -28,12 +28,14 @@ type Entry struct {
 	Service string // the name of the service with the labels
 	// wildcards maps hosts to the wildcards whose certificates they use.
 	wildcards map[string]string
+	// own holds the admins' certificates. All entries share it.
+	own cluster.OwnCertificates
 	// Problem explains why the route does not serve, or is "".
 	Problem string
 	// Rivals holds the names of the other services that Problem mentions.
 	Rivals []string
-	// OwnCertificate means that no certificate is ordered for the route.
-	OwnCertificate bool
+	// NeedsNoCertificate is set for the route of a console that brings its own.
+	NeedsNoCertificate bool
 }
 
 // Build returns the routing table for the services in snap.
@@ -86,6 +88,7 @@ func Build(snap *store.Snapshot) Table {
 		table = slices.Insert(table, 0, consoleEntry(c.Spec))
 	}
 
+	table.assignOwnCertificates(snap)
 	return table
 }
 
@@ -137,12 +140,13 @@ func (t Table) MayHaveLostTLS(e *Entry) bool {
 	})
 }
 
-// CertificateHosts returns the set of host names that need a certificate.
+// CertificateHosts returns the set of host names for which a certificate is ordered.
 func (t Table) CertificateHosts() map[string]bool {
 	hosts := map[string]bool{}
 	for _, e := range t {
 		for _, host := range e.Router.Hosts {
-			if _, err := netip.ParseAddr(host); err != nil && e.Route.HTTPS && !e.OwnCertificate {
+			_, err := netip.ParseAddr(host)
+			if err != nil && e.Route.HTTPS && !e.NeedsNoCertificate && e.OwnCertificateOf(host) == nil {
 				hosts[e.CertificateName(host)] = true
 			}
 		}
@@ -192,7 +196,12 @@ func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config
 		}
 	}
 
+	if snap.Edge().Spec.TrustCloudflare {
+		c.Cloudflare = httproute.CloudflareSubnets()
+	}
+
 	t.addSupersededCertificates(c, snap)
+	addOwnCertificates(c, snap)
 	return c
 }
 
@@ -205,7 +214,7 @@ func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindConfig {
 		return e.Old != nil && e.New != nil // the edge's is neither new nor removed, and a rotation renames it
 	}
-	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole
+	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole || e.Kind == cluster.KindOwnCertificate
 }
 
 // keepsRoutes reports whether the event changes a service in nothing that a table depends on, as scaling does.
