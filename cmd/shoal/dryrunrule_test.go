@@ -42,7 +42,7 @@ const (
 		service autoscale, service explain, service inspect, service logs, service ls, service ps, service schedule,
 		stack following,
 		stack config, stack diff, stack history, stack logs, stack ls, stack plan, stack ps, stack services,
-		registry ls, token ls, console ca`
+		registry ls, edge cert ls, token ls, console ca`
 	// These change one host, or the client's own files.
 	oneHostCommands = `builder *, checkpoint *, container *, context *, image *, manifest *, plugin *,
 		attach, build, commit, cp, create, diff, exec, export, history, images, import, kill, load, login, logout,
@@ -218,6 +218,13 @@ func (s *watchedSwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.api.ServeHTTP(w, r)
 }
 
+// edgeWithoutNodes implements [httpapi.Edge] from the records alone.
+type edgeWithoutNodes struct{ *control.Control }
+
+func (e edgeWithoutNodes) CheckEdge(ctx context.Context) (*cluster.EdgeStatus, error) {
+	return e.Edge(ctx)
+}
+
 func newWatchedSwarm() (*watchedSwarm, error) {
 	s := &watchedSwarm{store: store.New()}
 	store.NewLocal(s.store)
@@ -256,6 +263,7 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 		Homes:      ctl,
 		Upgrades:   ctl,
 		DNS:        ctl,
+		Edge:       edgeWithoutNodes{ctl},
 		Follows:    ctl,
 		Logins:     ctl,
 		Team:       uncheckedTeam{ctl},
