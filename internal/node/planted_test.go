@@ -246,7 +246,8 @@ func (w *plantedSwarm) listQueries(path string, refs []string, takesFilters bool
 
 	for _, ref := range refs {
 		if !takesFilters {
-			add(ref, url.Values{"name": {ref}, "volume": {ref}, "stack": {ref}, "query": {"task:" + ref}})
+			add(ref, url.Values{"name": {ref}, "volume": {ref}, "stack": {ref}, "service": {ref},
+				"query": {"task:" + ref}})
 			continue
 		}
 

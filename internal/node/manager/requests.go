@@ -214,6 +214,12 @@ func (m *Manager) recordRequests(rm *requestMeter, start time.Time, reports map[
 	rm.recordHistory(snap, m.cfg.History, start, growth.spread)
 }
 
+// awaitsEdges reports whether a manager that has just started has yet to hear from an edge. It should copy no history
+// until then, because that report may repeat requests that it would copy.
+func (rm *requestMeter) awaitsEdges(snap *store.Snapshot, now time.Time) bool {
+	return snap.Edge() != nil && rm.marks == nil && now.Sub(rm.startedAt).Abs() < 3*usage.Interval
+}
+
 // keepMarks takes up the marks of the manager's previous run once they are needed, and drops those of removed nodes.
 func (rm *requestMeter) keepMarks(snap *store.Snapshot, h *history.Store, needed bool) {
 	if rm.marks == nil && needed {

@@ -182,7 +182,9 @@ func (m *Manager) collectUsage(ctx context.Context) error {
 		m.usage.setCurrent(reports, reached)
 		m.recordUsage(end.Add(-usage.Interval), reports)
 		m.recordRequests(meter, end.Add(-usage.Interval), reports)
-		copier.catchUp(ctx, reached, end)
+		if !meter.awaitsEdges(m.store.Snapshot(), end) {
+			copier.catchUp(ctx, reached, end)
+		}
 	}
 }
 
