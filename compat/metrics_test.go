@@ -33,8 +33,9 @@ func TestMonitoringStack(t *testing.T) {
 	tokenFile := write("token", token+"\n")
 	s := startSolo(t, l, map[string]any{"metrics-addr": ":9323", "metrics-token-file": tokenFile})
 	mustDocker(t, s, "swarm", "init", "--advertise-addr", "eth0")
-	mustDocker(t, s, "service", "create", "--detach", "--name", "web",
-		"--limit-memory", "64m", "busybox", "sleep", "1000")
+	enableEdge(t, s)
+	mustDocker(t, s, "service", "create", "--detach", "--name", "web", "--label", "traefik.enable=true",
+		"--label", "traefik.http.routers.web.rule=PathPrefix(`/`)", "--limit-memory", "64m", "busybox", "sleep", "1000")
 	mustDocker(t, s, "stack", "config", "--compose-file", filepath.Join(shipped, "stack.yaml"))
 
 	config, err := os.ReadFile(filepath.Join(shipped, "prometheus.yml"))
@@ -51,6 +52,7 @@ func TestMonitoringStack(t *testing.T) {
 	defer cancel()
 	for _, query := range dashboardQueries(t, filepath.Join(shipped, "dashboard.json")) {
 		err := lab.WaitPatiently(ctx, query+" has a value", func(context.Context) error {
+			_, _ = curlOn(s, "http://127.0.0.1/") // for the edge to count, once it runs
 			out, err := curlOn(s, "--data-urlencode", "query="+query, "http://"+prometheusAddr+"/api/v1/query")
 			if err != nil || !strings.Contains(out, `"value":`) {
 				return fmt.Errorf("%s (%v)", out, err)
@@ -75,6 +77,16 @@ func TestMonitoringStack(t *testing.T) {
 	lint.Stdin = strings.NewReader(metrics)
 	if out, err := lint.CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}
+
+// enableEdge enables the edge with an authority that does not exist, for routes without HTTPS.
+func enableEdge(t *testing.T, s *lab.Solo) {
+	t.Helper()
+	out, err := curlOn(s, "--fail-with-body", "--unix-socket", s.Socket, "--header", "Content-Type: application/json",
+		"--data", `{"Email": "ops@example.test", "CA": "https://127.0.0.1:1/dir"}`, "http://shoal/shoal/v1/edge/enable")
+	if err != nil {
+		t.Fatalf("enabling the edge: %v\n%s", err, out)
 	}
 }
 

@@ -35,7 +35,7 @@ func showRequests(ctx context.Context, cli command.Cli, o options) error {
 		fmt.Fprintf(cli.Err(), "WARNING: requests to %s are missing: %s\n", printable(m.Node), printable(m.Why))
 	}
 	if res.Seconds == 0 {
-		return errors.New("no edge has reported requests in the last minute\nA new edge's appear within 20 s")
+		return errors.New("no edge has reported requests in the last minute\nAfter a start, that takes up to 30 s")
 	}
 
 	text := func(w io.Writer) { writeRequests(w, res.Services, o.name != "") }
