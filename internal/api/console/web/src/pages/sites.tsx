@@ -31,7 +31,8 @@ function Address({ Host, Path, Certificate }: Row) {
 function Certificate({ Certificate: state, CertificateSource, CertificateProblem, Issuer, NotAfter, NextOrder }: Row) {
   if (state === "none") return <span class="muted">HTTP only</span>;
 
-  const tone = { valid: CertificateProblem ? "warning" : "good", expired: "critical" }[state] ?? "warning";
+  const usualTone = { valid: "good", waiting: "busy" }[state] ?? "warning";
+  const tone = state === "expired" ? "critical" : CertificateProblem ? "warning" : usualTone;
   const source = { own: "own" + (Issuer ? ", by " + Issuer : ""), ordered: "by ACME" }[CertificateSource ?? ""];
   const next = NextOrder && `${CertificateProblem ? "next try" : "renewal"} ${timeUntil(NextOrder)}`;
   return (

@@ -95,8 +95,10 @@ export function Table<T>({ label, columns, rows, rowKey, groups, remarks, empty,
     }
   }
 
+  const texts = columns.slice(1).filter((column) => column.kind === "text").length;
+  const isBroad = columns.length > 4 || (columns.length === 4 && texts > 1);
   return (
-    <div class={columns.length > 4 ? "card table broad" : "card table"}>
+    <div class={isBroad ? "card table broad" : "card table"}>
       <table aria-label={label}>
         <thead>
           <tr>
