@@ -74,11 +74,15 @@ func (s *Service) OnTrial() bool { return s.AwaitsPromotion() && !s.Canary.Start
 // IsCanary reports whether the task is an extra one, with which an update tries its template.
 func (t *Task) IsCanary() bool { return t.Canary }
 
-// SameTasks reports whether a task of one spec is up to date for the other.
+// SameTasks reports whether the tasks of two specs run the same, so that there is nothing to try. Where they run does
+// not count.
 func SameTasks(a, b *swarm.ServiceSpec) bool {
+	placedAsA := *b
+	placedAsA.TaskTemplate.Placement = a.TaskTemplate.Placement
+
 	accessA, _ := ParseAccess(a.Labels) // validated with the spec
 	accessB, _ := ParseAccess(b.Labels)
-	return SameTemplate(a, b) && reflect.DeepEqual(accessA, accessB) &&
+	return SameTemplate(a, &placedAsA) && reflect.DeepEqual(accessA, accessB) &&
 		slices.Equal(HostPorts(a.EndpointSpec), HostPorts(b.EndpointSpec))
 }
 

@@ -84,6 +84,7 @@ type FollowState string
 const (
 	FollowDeploying  FollowState = "deploying" // it is fetched, built and applied
 	FollowRollingOut FollowState = "rolling out"
+	FollowOnTrial    FollowState = "on trial" // its canaries wait for a user, or for longer than a deploy may take
 	FollowDeployed   FollowState = "deployed"
 	FollowFailed     FollowState = "failed"
 )

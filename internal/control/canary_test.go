@@ -191,6 +191,16 @@ func TestAServiceThatNeverRanHasNoCanaries(t *testing.T) {
 	r.want("web.1=2 web.2=2")
 }
 
+func TestANewPlacementHasNoCanaries(t *testing.T) {
+	r := newReleases(t)
+	r.deploy("web", 1, oneCanary)
+	r.deploy("web", 1, oneCanary, func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id != " + r.task("web.1").NodeID}}
+	})
+	r.want("web.1=1")
+	r.wantStatus("web", "update completed")
+}
+
 func TestAnAutoscalerAddsThePreviousVersion(t *testing.T) {
 	reserving := func(s *swarm.ServiceSpec) {
 		s.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 1e8}}

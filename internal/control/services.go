@@ -478,7 +478,7 @@ func (c *Control) UpdateService(
 			return nil
 		}
 
-		if old.Held != nil && old.PreviousSpec != nil { // the tasks have that template
+		if old.KeepsPrevious() && old.PreviousSpec != nil { // the tasks have that template
 			s.Spec.TaskTemplate = keepTemplate(old.PreviousSpec.TaskTemplate, s.Spec.TaskTemplate)
 		}
 		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)

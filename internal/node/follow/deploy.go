@@ -41,7 +41,7 @@ type deploy struct {
 	stop     context.CancelFunc
 	// output has all that the child prints, and details its standard error.
 	output, details *output
-	// isApplied is guarded by the follower's lock.
+	// isApplied is written under the follower's lock, which others need to read it.
 	isApplied bool
 
 	starts    int   // of the commit, with this one
@@ -75,7 +75,8 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 
 	waiting := slices.DeleteFunc(slices.Clone(active), func(record *cluster.Follow) bool {
 		s, tried := f.stacks[record.ID], record.Status.Tried
-		return s.head == "" || s.deploy != nil || s.head == tried.Commit.ID && tried.State.Ended()
+		rests := tried.State.Ended() || tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID)
+		return s.head == "" || s.deploy != nil || s.head == tried.Commit.ID && rests
 	})
 	slices.SortStableFunc(waiting, func(a, b *cluster.Follow) int {
 		return f.stacks[a.ID].movedAt.Compare(f.stacks[b.ID].movedAt)
@@ -100,6 +101,16 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 			d.run(ctx, remoteOf(snap, record))
 		})
 	}
+}
+
+// hasTrial reports whether canaries of the stack await their promotion.
+func hasTrial(snap *store.Snapshot, stack string) bool {
+	for s := range store.List[*cluster.Service](snap) {
+		if s.OnTrial() && s.Spec.Labels[cluster.LabelStack] == stack {
+			return true
+		}
+	}
+	return false
 }
 
 func (f *Follower) endDeploy(s *stack) {
@@ -144,6 +155,15 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 	if ctx.Err() != nil || d.isSettled {
 		return
 	}
+
+	// No child waits for a trial that may take days. When it has ended, another one finds out how.
+	hasWaited := d.result == nil || d.result == errNoResult && childCtx.Err() != nil && d.isApplied
+	if hasWaited && hasTrial(d.follower.cfg.Store.Snapshot(), d.record.ID) {
+		d.write(ctx, func(s *cluster.FollowStatus) { s.Starts = 0 })
+		d.writeResult(ctx, d.resultNow(cluster.FollowOnTrial))
+		return
+	}
+
 	if d.result == errNoResult {
 		d.result = cmp.Or(err, errNoResult)
 	}

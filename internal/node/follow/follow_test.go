@@ -31,6 +31,7 @@ const (
 
 // world is a leader whose children are fakes. A commit is named "STACK/N": those with one first part describe one
 // stack. "bad" does not converge, "invalid" does not load, "crash" ends the child, and "lost" loses its builder.
+// "slow" is rolled out for a day.
 type world struct {
 	t        *testing.T
 	store    *store.Store
@@ -131,6 +132,9 @@ func (w *world) runChild(ctx context.Context, c Child) error {
 		return err
 	}
 
+	if digest == "slow" && order.Apply {
+		return wait.Sleep(ctx, 24*time.Hour)
+	}
 	if digest == "bad" {
 		fmt.Fprintln(c.Errors, "the task's log")
 		c.OnReport(shoalapi.GitReport{Error: "rollback_completed"})
@@ -288,6 +292,28 @@ func TestACommitWaitsForABuildAndTakesOverARollout(t *testing.T) {
 		w.pass(rolloutTime)
 		w.want("b/3", cluster.FollowDeployed, "", 2)
 	})
+}
+
+func TestACommitOnTrialHasNoChildAndNoResult(t *testing.T) {
+	for _, commit := range []string{"a/1", "slow/1"} {
+		inWorld(t, func(w *world) {
+			web := &cluster.Service{Canary: &cluster.Canary{StartedAt: time.Now()}}
+			web.ID, web.Spec.Name, web.Spec.Labels = "web", "shop_web", map[string]string{cluster.LabelStack: "shop"}
+			w.write(store.Create(web))
+
+			w.follow("shop", commit)
+			w.pass(2 * deployTimeout)
+			w.want(commit, cluster.FollowOnTrial, "", 1)
+			w.wantCount("fetches", 1)
+
+			web, _ = store.Get[*cluster.Service](w.store.Snapshot(), "web")
+			web = cluster.ShallowCopy(web)
+			web.Canary = nil
+			w.write(store.PutState(web))
+			w.pass(lookInterval + deployTime)
+			w.want(commit, cluster.FollowDeployed, "", 1)
+		})
+	}
 }
 
 func TestTwoDeployAtATime(t *testing.T) {

@@ -5,6 +5,7 @@
 package rotate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -88,8 +90,8 @@ it, rotate again.`,
 
 			var errs []error
 			for _, id := range r.Services {
-				if err := service.WaitOnService(cmd.Context(), dockerCLI, id, quiet); err != nil {
-					errs = append(errs, err)
+				if !isOnTrial(cmd.Context(), dockerCLI, id) {
+					errs = append(errs, service.WaitOnService(cmd.Context(), dockerCLI, id, quiet))
 				}
 			}
 
@@ -114,10 +116,23 @@ func printRotation(ctx context.Context, dockerCLI command.Cli, kind, name string
 	if len(r.Services) == 0 { // as with a deploy key, which is in no file
 		return
 	}
+	for _, id := range r.Services {
+		if isOnTrial(ctx, dockerCLI, id) {
+			found, _ := dockerCLI.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+			fmt.Fprintf(dockerCLI.Err(), "WARNING: the replicas of %s keep the old value until its canaries\n"+
+				"are promoted or rolled back.\n", cmp.Or(found.Service.Spec.Name, id))
+		}
+	}
 	if owner := labelsOf(ctx, dockerCLI.Client(), kind, r.ID)[convert.LabelNamespace]; owner != "" {
 		fmt.Fprintf(dockerCLI.Err(), "WARNING: the files of stack %s may still have the old value: put the new one\n"+
 			"there before the next deploy.\n", owner)
 	}
+}
+
+// isOnTrial reports whether the service is known to await the promotion of canaries, so that no replica is updated.
+func isOnTrial(ctx context.Context, dockerCLI command.Cli, id string) bool {
+	progress, _ := canary.Fetch(ctx, dockerCLI, id)
+	return progress != nil && progress.Promotion == ""
 }
 
 // labelsOf returns the labels of a secret or config, or nil if they cannot be read.

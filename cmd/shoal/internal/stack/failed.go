@@ -7,6 +7,9 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // latestHasFailed reports whether a service has not come to run its template of the latest revision. Nobody should roll
@@ -49,14 +52,19 @@ func hasFailedWithLatest(
 		return false, err
 	}
 
+	var trial canary.Trial
+	if err := trial.Refresh(ctx, dockerCLI, s); err != nil {
+		return false, err
+	}
+
 	hasTemplate := func(r revision) bool { return r.hasTemplateOf(s.Spec, networkNames) }
 	latest := all[len(all)-1]
 	switch {
-	case steps.Held:
+	case steps.Held, trial.IsOpen():
 		return hasTemplate(latest), nil
 	case lastStep(steps).Failure != "":
 		return !hasTemplate(latest), nil
-	case rolledItselfBack(s):
+	case rolledItselfBack(s), droppedTemplate(s):
 		return !hasTemplate(latest) && slices.ContainsFunc(all, hasTemplate), nil
 	case !hasUpdateState(s, swarm.UpdateStatePaused) || !hasTemplate(latest):
 		return false, nil
@@ -72,6 +80,13 @@ func hasFailedWithLatest(
 func rolledItselfBack(s *swarm.Service) bool {
 	return s.PreviousSpec == nil && hasUpdateState(s,
 		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}
+
+// droppedTemplate reports whether a user has rolled back a template that had reached no replica, as one on trial. That
+// leaves the previous spec as it was.
+func droppedTemplate(s *swarm.Service) bool {
+	return s.PreviousSpec != nil && cluster.SameTemplate(s.PreviousSpec, &s.Spec) &&
+		hasUpdateState(s, swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted)
 }
 
 // lacksNewTasks reports whether fewer tasks with the service's template run, or have completed, than it has replicas.

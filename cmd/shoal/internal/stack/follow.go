@@ -215,7 +215,8 @@ func (w *followWatch) look(ctx context.Context, stack string) (done bool, err er
 	}
 
 	w.printOutput(f.Output)
-	return f.Stopped != "" || isOutOfReach(f) || f.Status.Tried.State.Ended(), nil
+	state := f.Status.Tried.State
+	return f.Stopped != "" || isOutOfReach(f) || state.Ended() || state == cluster.FollowOnTrial, nil
 }
 
 // isOutOfReach reports whether the leader has failed to fetch a commit. A later look that fails ends no deploy.
