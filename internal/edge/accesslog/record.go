@@ -18,9 +18,6 @@ import (
 	"time"
 )
 
-// NoService is the service of the requests that match no route. No service can have this name.
-const NoService = "(edge)"
-
 // StatusClientLeft is logged, as by nginx, for a client that gave up before the response.
 const StatusClientLeft = 499
 

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/edge/accesslog"
+	"shoal.dev/shoal/internal/lib/logquery"
 )
 
 const (
@@ -141,7 +142,7 @@ func (x *exchange) serviceName() string {
 	case x.backend != nil:
 		return x.backend.key.service
 	case x.route == nil:
-		return accesslog.NoService
+		return logquery.NoService
 	case len(x.route.spec.Upstream.Services) > 0:
 		return x.route.spec.Upstream.Services[0]
 	}

@@ -15,6 +15,9 @@ const (
 	Access = "access"
 )
 
+// NoService is the service in whose access log the requests without a route are. No service can have this name.
+const NoService = "(edge)"
+
 // AccessDelay is how long after its time a line of [Access] is assumed to be in its file.
 const AccessDelay = 1500 * time.Millisecond
 

@@ -23,6 +23,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/timespec"
@@ -33,6 +34,8 @@ const (
 	exitNoMatch = 1
 	exitTrouble = 2
 )
+
+const maxEdgeStatusBytes = 64 << 20
 
 const help = `Fetch the logs of a container
 
@@ -148,7 +151,9 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 
 	err = s.run()
 	if status, ok := errors.AsType[cli.StatusError](err); ok && status.StatusCode == exitNoMatch {
-		for _, hint := range append(logquery.Hints(o.query...), hintAtServices(c.Context(), dockerCLI, o.query)...) {
+		hints := slices.Concat(logquery.Hints(o.query...),
+			hintAtServices(c.Context(), dockerCLI, o.query), hintAtAccessLog(c.Context(), dockerCLI, o.query))
+		for _, hint := range hints {
 			fmt.Fprintln(s.err, "No match:", printable(hint))
 		}
 	}
@@ -158,7 +163,7 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 // hintAtServices says if the query's services and stacks do not exist. That is no error, for logs outlive them.
 func hintAtServices(ctx context.Context, dockerCLI command.Cli, query []string) []string {
 	q, err := logquery.Parse(query...)
-	if err != nil || q.SelectsService("", "") {
+	if err != nil || q.SelectsService("", "") || q.SelectsService(logquery.NoService, "") {
 		return nil
 	}
 
@@ -168,6 +173,28 @@ func hintAtServices(ctx context.Context, dockerCLI command.Cli, query []string) 
 		return nil
 	}
 	return []string{"the query names no service that exists now: see 'shoal service ls'"}
+}
+
+// hintAtAccessLog says if the query asks for requests that the edge does not log.
+func hintAtAccessLog(ctx context.Context, dockerCLI command.Cli, query []string) []string {
+	q, err := logquery.Parse(query...)
+	if err != nil || !q.SelectsStream(logquery.Access) {
+		return nil
+	}
+
+	var edge cluster.EdgeStatus
+	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathEdge, maxEdgeStatusBytes, &edge)
+	switch mode := edge.Spec.AccessLog; {
+	case err != nil || mode == httproute.LogAll:
+		return nil
+	case !edge.Enabled:
+		return []string{"only the edge logs requests, and it is not enabled"}
+	case edge.Spec.Email == "": // only an admin gets the settings
+		return []string{"the access log may be off: see the service label " + cluster.LabelAccessLog}
+	case mode == httproute.LogErrors:
+		return []string{"the edge logs only errors: see 'shoal edge enable --help'"}
+	}
+	return []string{"the access log is off: run 'shoal edge enable --access-log all'"}
 }
 
 func parseTail(s string) (int, error) {

@@ -23,6 +23,8 @@ const (
 	// longest that a line stays in it.
 	minAccessBytes = 256 << 10
 	maxAccessAge   = 24 * time.Hour
+	// accessIndexDelay is the age from which a live access log is indexed.
+	accessIndexDelay = time.Minute
 )
 
 // accessLogs holds the live access logs: one for each service with recent requests.
@@ -186,4 +188,9 @@ func (l *accessLog) isOld() bool {
 	}
 
 	return time.Since(l.began).Abs() >= maxAccessAge
+}
+
+// mayBePackedSoon reports whether the live file f is a young access log. A busy one would be indexed twice.
+func (f *logFile) mayBePackedSoon() bool {
+	return f.source.IsAccess() && time.Since(time.Unix(0, f.times.first)).Abs() < accessIndexDelay
 }

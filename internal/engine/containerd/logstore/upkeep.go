@@ -134,6 +134,9 @@ func (u *upkeep) checkLive() (jobs []job, err error) {
 		status.setFiles(files)
 		closeFiles(files)
 
+		if slices.ContainsFunc(files, (*logFile).mayBePackedSoon) {
+			continue
+		}
 		if slices.ContainsFunc(files, u.needsIndexing) {
 			jobs = append(jobs, func() (bool, error) { return u.indexLive(l) })
 		} else if err == nil {
