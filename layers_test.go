@@ -115,6 +115,7 @@ var limits = []limit{
 	// Black-box tests and benchmarks import no internals, except those that measure one part alone.
 	{"lab/...", []string{"lab/...", "test/need"}},
 	{"bench/scale", []string{"bench", "internal/*"}},
+	{"bench/cmd/edge", []string{"bench", "internal/*"}},
 	{"bench/copy", []string{"internal/volume/treecopy"}},
 	{"bench/...", []string{"lab", "lab/gitserver", "bench/..."}},
 	{"compat/...", []string{"lab", "compat/..."}},

@@ -15,10 +15,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
 const (
+	loggingEdge  = "logging edge"
+	countingEdge = "counting edge"
+
 	edgeStartTimeout = 20 * time.Second
 	edgeRunTimeout   = 10 * time.Minute
 	// edgeSettleTime lets a proxy finish its start after it has opened its port.
@@ -27,29 +31,35 @@ const (
 
 // EdgeOptions says what [MeasureEdge] measures.
 type EdgeOptions struct {
-	Bin     string // directory of this build's programs
-	Base    string // directory of another build's, or empty
-	Runs    int
+	Bin  string // directory of this build's programs
+	Base string // directory of another build's, or empty
+	Runs int
+	// Daemon is a command that does shoald's part for a running edge, until SIGTERM. It gets the edge's control socket
+	// and configuration file as further arguments.
+	Daemon  []string
 	Proxies *regexp.Regexp // selects proxies by name
 	Loads   *regexp.Regexp // selects loads by name
 }
 
 // httpProxy is one process that ends TLS and forwards to a server. Its configuration is the file NAME.conf and its
-// stdin. Both its fields are templates with NAME, PLAIN, SECURE and SERVER_PORT.
+// stdin. It and the command are templates with NAME, PLAIN, SECURE and SERVER_PORT.
 type httpProxy struct {
 	name    string
 	command string // runs in bin/httpproxies
 	config  string
+	daemon  []string // see [EdgeOptions]
 }
 
 const edgeConfig = `{
   "Backends": {"web": ["127.0.0.1"]},
+  "Services": {"web": {"ID": "s1", "Stack": "shop", "AccessLog": "LOG"}},
+  "Tasks": {"127.0.0.1": {"ID": "t1", "Name": "web.1", "Version": "3f9a1c"}},
   "Routes": [{"Rule": "Host(\"127.0.0.1\")", "HTTP": true, "HTTPS": true,
     "Upstream": {"Services": ["web"], "Port": SERVER_PORT, "Scheme": "http"}}]
 }`
 
 var otherHTTPProxies = []httpProxy{
-	{"Caddy", "root/usr/bin/caddy run --adapter caddyfile --config NAME.conf", `{
+	{name: "Caddy", command: "root/usr/bin/caddy run --adapter caddyfile --config NAME.conf", config: `{
   admin off
   auto_https off
   default_bind 127.0.0.1
@@ -69,7 +79,7 @@ https://SECURE {
   import forward
 }
 `},
-	{"nginx", "root/usr/sbin/nginx -e stderr -p . -c NAME.conf", `daemon off; master_process off; pid nginx.pid;
+	{name: "nginx", command: "root/usr/sbin/nginx -e stderr -p . -c NAME.conf", config: `daemon off; master_process off; pid nginx.pid;
 events { worker_connections 1024; }
 http {
   access_log off; keepalive_requests 1000000; proxy_request_buffering off;
@@ -82,7 +92,7 @@ http {
   }
 }
 `},
-	{"HAProxy", "root/usr/sbin/haproxy -db -f NAME.conf", `global
+	{name: "HAProxy", command: "root/usr/sbin/haproxy -db -f NAME.conf", config: `global
   maxconn 1024
 listen web
   mode http
@@ -98,9 +108,13 @@ listen web
 // proxies returns the selected proxies, this build's first.
 func (o EdgeOptions) proxies() []httpProxy {
 	const args = "/shoal-edge -control NAME.sock -http PLAIN -https SECURE"
-	all := []httpProxy{{"shoal-edge", o.Bin + args, edgeConfig}}
+	logging, counting := strings.Replace(edgeConfig, "LOG", "all", 1), strings.Replace(edgeConfig, "LOG", "off", 1)
+	all := []httpProxy{
+		{loggingEdge, "." + args, logging, o.Daemon},
+		{countingEdge, o.Bin + args, counting, o.Daemon},
+	}
 	if o.Base != "" {
-		all = append(all, httpProxy{"base", o.Base + args, edgeConfig})
+		all = append(all, httpProxy{"base", o.Base + args, counting, nil})
 	}
 
 	all = append(all, otherHTTPProxies...)
@@ -118,6 +132,12 @@ func MeasureEdge(ctx context.Context, o EdgeOptions, r *Report) error {
 		return err
 	}
 
+	// Two processes of one file would each count half of its memory.
+	if err := runCommand(ctx, dir, "cp", "../shoal-edge", "."); err != nil {
+		return err
+	}
+
+	r.Subjects = []string{loggingEdge, countingEdge}
 	server := httptest.NewServer(http.HandlerFunc(answerLoad))
 	defer server.Close()
 
@@ -170,7 +190,12 @@ func (o EdgeOptions) measureRun(ctx context.Context, dir string, serverPort, run
 		}
 	}
 
-	return forEach(func(p *runningProxy) error { return p.addMemory(r, "after the loads") })
+	if err := forEach(func(p *runningProxy) error { return p.addMemory(r, "after the loads") }); err != nil {
+		return err
+	}
+
+	time.Sleep(edgeSettleTime) // an edge holds its last lines back for as long
+	return forEach(func(p *runningProxy) error { return p.endDaemon(r) })
 }
 
 // writeKeyPair saves the certificate of package httptest with its key.
@@ -194,6 +219,8 @@ type runningProxy struct {
 	plain, secure string // addresses
 	pid           int
 	stop          func()
+	daemon        *exec.Cmd // nil without one
+	requests      int       // sent so far
 }
 
 // start starts the proxy on free ports, and waits until it accepts connections.
@@ -232,7 +259,14 @@ func (p httpProxy) start(ctx context.Context, dir string, serverPort int) (*runn
 		_ = cmd.Wait() // killed
 	}
 
-	if err := running.waitForPorts(ctx); err != nil {
+	err = running.waitForPorts(ctx)
+	if err == nil && p.daemon != nil {
+		daemonArgs := slices.Concat(p.daemon[1:], []string{file + ".sock", file + ".conf"})
+		running.daemon = exec.CommandContext(ctx, p.daemon[0], daemonArgs...)
+		running.daemon.Dir, running.daemon.Stderr = dir, os.Stderr
+		err = running.daemon.Start()
+	}
+	if err != nil {
 		running.stop()
 		return nil, fmt.Errorf("%w\n%s", err, &output)
 	}
@@ -267,6 +301,24 @@ func tryDial(addr string) error {
 		return err
 	}
 	return conn.Close()
+}
+
+// endDaemon ends the proxy's daemon, if it has one, and adds the CPU time that it has taken.
+func (p *runningProxy) endDaemon(r *Report) error {
+	if p.daemon == nil {
+		return nil
+	}
+
+	if err := p.daemon.Process.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	if err := p.daemon.Wait(); err != nil {
+		return fmt.Errorf("its daemon: %w", err)
+	}
+
+	used := p.daemon.ProcessState.UserTime() + p.daemon.ProcessState.SystemTime()
+	r.Add(p.name, "the daemon's CPU per request", "µs", used.Seconds()*1e6/float64(p.requests))
+	return nil
 }
 
 func (p *runningProxy) addMemory(r *Report, when string) error {

@@ -81,6 +81,7 @@ func (l edgeLoad) measure(ctx context.Context, p *runningProxy, r *Report) error
 	}
 
 	after, err := CPUTime(p.pid)
+	p.requests += 1 + edgeClients*(edgeWarmRequests+l.requests)
 	r.Add(p.name, "CPU per "+l.name(), "µs", (after-before).Seconds()*1e6/float64(edgeClients*l.requests))
 	return err
 }

@@ -24,23 +24,36 @@ func main() {
 	flag.StringVar(&o.Base, "base", "", "also measure the shoal-edge in this `directory`, such as bin/released/bin")
 	flag.TextVar(o.Proxies, "proxies", all, "measure only the proxies whose names match this `regexp`")
 	flag.TextVar(o.Loads, "loads", all, "send only the loads whose names match this `regexp`")
+	isDaemon := flag.Bool("daemon", false, "stand in for shoald; the benchmark starts itself with this")
 	flag.Parse()
 
-	if err := run(o); err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	var err error
+	if *isDaemon {
+		err = runDaemon(ctx, flag.Arg(0), flag.Arg(1))
+	} else {
+		err = run(ctx, o)
+	}
+	stop()
+
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "edge:", err)
 		os.Exit(1)
 	}
 }
 
-func run(o bench.EdgeOptions) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+func run(ctx context.Context, o bench.EdgeOptions) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
 
 	root, err := os.Getwd()
 	if err != nil {
 		return err
 	}
 
+	o.Daemon = []string{self, "-daemon"}
 	o.Bin = filepath.Join(root, "bin")
 	if o.Base != "" && !filepath.IsAbs(o.Base) {
 		o.Base = filepath.Join(root, o.Base)
