@@ -71,8 +71,10 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 
 	if r.ContentLength != 0 {
 		x.body = &timedBody{ReadCloser: r.Body, control: http.NewResponseController(w), multiplexed: x.version > 1}
-		x.body.setDeadline(x.start.Add(stallTimeout)) // the server drains an unread body
 		r.Body = x.body
+		if !x.body.multiplexed {
+			x.body.setDeadline(x.start.Add(stallTimeout)) // the server drains an unread body
+		}
 	}
 
 	return x, r
@@ -94,7 +96,6 @@ func (x *exchange) finish() {
 // allowIdleBody lifts the stall timeout of the request's body, for a stream.
 func (x *exchange) allowIdleBody() {
 	if x.body != nil && x.body.multiplexed {
-		x.body.setDeadline(time.Time{})
 		x.body.detach()
 	}
 }
@@ -160,21 +161,44 @@ type timedBody struct {
 	io.ReadCloser
 	multiplexed bool        // a deadline resets the stream even between reads
 	broken      atomic.Bool // a read has failed
+	stalled     *time.Timer // runs during a multiplexed read
 
 	mu      sync.Mutex
 	control *http.ResponseController // nil once detached; a transport may read after the handler has returned
 }
 
 func (b *timedBody) Read(p []byte) (int, error) {
-	b.setDeadline(time.Now().Add(stallTimeout))
-	n, err := b.ReadCloser.Read(p)
+	read := b.readWithDeadline
+	if b.multiplexed {
+		read = b.readWithTimer
+	}
+
+	n, err := read(p)
 	if err != nil && err != io.EOF && err != http.ErrBodyReadAfterClose {
 		b.broken.Store(true)
 	}
-	if b.multiplexed || err == io.EOF {
+	return n, err
+}
+
+func (b *timedBody) readWithDeadline(p []byte) (int, error) {
+	b.setDeadline(time.Now().Add(stallTimeout))
+	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF {
 		b.setDeadline(time.Time{})
 	}
 	return n, err
+}
+
+// readWithTimer sets a deadline only once it has passed, since each change wakes the goroutine of HTTP/2's connection.
+func (b *timedBody) readWithTimer(p []byte) (int, error) {
+	if b.stalled == nil {
+		b.stalled = time.AfterFunc(stallTimeout, func() { b.setDeadline(time.Unix(1, 0)) })
+	} else {
+		b.stalled.Reset(stallTimeout)
+	}
+	defer b.stalled.Stop()
+
+	return b.ReadCloser.Read(p)
 }
 
 func (b *timedBody) setDeadline(t time.Time) {

@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"bufio"
+	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -67,6 +69,36 @@ func TestStalledClientsAreDropped(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOnlyAStalledBodyEndsAStreamOfHTTP2(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn := dialInBubble(t, func(w http.ResponseWriter, r *http.Request) {
+			first := make([]byte, 1)
+			r.Body.Read(first)
+			time.Sleep(time.Hour) // a slow task
+			rest, err := io.ReadAll(r.Body)
+			fmt.Fprintf(w, "%s%s, %v", first, rest, err)
+		})
+
+		transport := &http.Transport{Protocols: new(http.Protocols)}
+		transport.Protocols.SetUnencryptedHTTP2(true)
+		transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
+
+		body, sender := io.Pipe()
+		defer sender.Close()
+		go func() {
+			io.WriteString(sender, "a")
+			time.Sleep(time.Hour)
+			for range 3 {
+				time.Sleep(stallTimeout - time.Second)
+				io.WriteString(sender, "b")
+			}
+		}()
+
+		resp := must((&http.Client{Transport: transport}).Post("http://a/task", "", body))
+		checkText(t, "a slow body that stops", string(must(io.ReadAll(resp.Body))), "abbb, i/o timeout")
+	})
 }
 
 func TestAClientThatDoesNotReadIsDropped(t *testing.T) {

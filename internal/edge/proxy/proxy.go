@@ -10,15 +10,17 @@
 // # The direct path
 //
 // There are two ways from upstream.go to a task. The general one is the standard library's: ReverseProxy and
-// [http.Transport]. A GET or HEAD without a body or an upgrade, which most requests are, takes the direct path:
+// [http.Transport]. A request with a common method, no upgrade and at most a short body of known length, which nearly
+// all are, takes the direct path:
 //
 //   - forward.go stands in for ReverseProxy, without copying the request.
+//   - message.go reads the body whole, and turns the request into bytes.
 //   - direct.go stands in for the Transport, if the task speaks HTTP/1.1 without TLS. It is a small client with a pool
 //     of connections, on which the request's own goroutine writes and reads.
 //
 // The path exists for its cost. The Transport hands each request to two more goroutines, and waking them takes a third
-// of the proxy's CPU time. It can be small because such a request has nothing to upload and is safe to send again.
-// Clients must not be able to tell the two ways apart, which a test compares: change one, and change the other.
+// of the proxy's CPU time. It can be small because such a request is whole before its first byte is sent. Clients must
+// not be able to tell the two ways apart, which a test compares: change one, and change the other.
 //
 // socket.go serves the same end. It makes the reads and writes of every client's TCP connection, whichever way its
 // requests take, and those of direct.go, as raw system calls. Only it and tally.go use unsafe.
@@ -263,6 +265,10 @@ func (p *Proxy) Health() httproute.Health {
 
 // ServeHTTP implements [http.Handler].
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor > 1 {
+		growStack(0)
+	}
+
 	if c, ok := r.Context().Value(trackedConnKey{}).(*trackedConn); ok {
 		c.requests.Add(1)
 		defer c.requests.Add(-1)
