@@ -14,6 +14,7 @@ func (b *planBuilder) handDownPlacement() (found bool) {
 	for t := range b.snap.TasksByService(b.svc.ID) {
 		if StaysInPlace(b.snap, b.svc, t) {
 			b.addGroup("the task's node meets the new placement", store.PutSpec(withPlacementOf(b.svc, t)))
+			b.replanAt(b.env.Now) // Keys ignores this change
 			found = true
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 )
 
 func TestAChangeOfPlacementAlone(t *testing.T) {
@@ -33,5 +35,18 @@ func TestAChangeOfPlacementAlone(t *testing.T) {
 				t.Errorf("got %v, want the task to stay and match: %v", describeTasks(r.Swarm, "web"), tt.stays)
 			}
 		})
+	}
+}
+
+// The same update may have added replicas, and no event would bring the planner back to them.
+func TestHandingDownAPlacementAsksForAnotherPlan(t *testing.T) {
+	r := newRollout(t, 1, swarm.UpdateConfig{})
+	plantest.Change(r.Swarm, "web", func(v *cluster.Service) {
+		v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id!=other"}}
+	})
+
+	plan := service.Planner{}.Plan(r.Store.Snapshot(), "web", reconcile.Env{Now: r.Now})
+	if len(plan.Groups) != 1 || !plan.ReplanAt.Equal(r.Now) {
+		t.Errorf("got %d groups and another plan at %v, want 1 and %v", len(plan.Groups), plan.ReplanAt, r.Now)
 	}
 }
