@@ -40,6 +40,7 @@ type entry struct {
 	verdict.Trial
 	startedAt time.Time // tells the trials of a service apart
 	version   string
+	isRepeat  bool // the trial before was of the same version
 	scoredAt  time.Time
 }
 
@@ -82,16 +83,19 @@ func (b *Board) Score(snap *store.Snapshot, r Round) (scored []string) {
 
 // after returns the service's entry after one more round. e may be zero, or that of an earlier trial.
 func (e entry) after(snap *store.Snapshot, svc *cluster.Service, r *Round) entry {
-	isRepeat := false
 	if !e.startedAt.Equal(svc.Canary.StartedAt) {
 		version := cluster.TemplateVersion(&svc.Spec.TaskTemplate)
-		isRepeat = version == e.version
-		e = entry{Trial: verdict.Trial{Share: svc.Canary.Share}, startedAt: svc.Canary.StartedAt, version: version}
+		e = entry{
+			Trial:     verdict.Trial{Share: svc.Canary.Share},
+			startedAt: svc.Canary.StartedAt,
+			version:   version,
+			isRepeat:  version == e.version,
+		}
 	}
 
 	e.scoredAt = r.End
 	e.NoEdge = !hasDrawingEdge(snap, svc)
-	if isRepeat { // the round's counts may be those of the earlier canaries
+	if e.isRepeat && r.start().Before(e.startedAt) { // the round's counts may be those of the earlier canaries
 		return e
 	}
 
@@ -117,7 +121,7 @@ func (e entry) after(snap *store.Snapshot, svc *cluster.Service, r *Round) entry
 	// Requests to a lost node fail for seconds, which is no fault of the version. Leaving out a round for a reason
 	// that is not in its counts does not bias them.
 	if !canaries.inDoubt {
-		round.Canary, round.Old = splitRequests(r.Requests.Services[svc.ID], e.version)
+		round.Canary, round.Old = splitRequests(snap, svc.ID, e.version, r)
 	}
 
 	e.Trial = e.After(round)
@@ -129,8 +133,20 @@ func coveredSince(t time.Time, r *Round) time.Duration {
 	return min(max(r.End.Sub(t), 0), usage.Interval)
 }
 
-func splitRequests(all usage.ByVersion, version string) (canary, old usage.Drawn) {
-	return all[version].Drawn, all.Sum().Minus(all[version]).Drawn
+// splitRequests returns the requests of the version on trial, and those of the replicas' other versions. That leaves
+// out the canaries of an earlier trial, whose errors would speak for these.
+func splitRequests(snap *store.Snapshot, serviceID, version string, r *Round) (canary, old usage.Drawn) {
+	all := r.Requests.Services[serviceID]
+	others := usage.ByVersion{}
+	for t := range snap.TasksByService(serviceID) {
+		if len(all) > 0 && !t.IsCanary() && (t.EndedAt.IsZero() || t.EndedAt.After(r.start())) {
+			v := cluster.TemplateVersion(&t.Spec)
+			others[v] = all[v]
+		}
+	}
+
+	delete(others, version)
+	return all[version].Drawn, others.Sum().Drawn
 }
 
 // canaryState sums up a service's canaries.

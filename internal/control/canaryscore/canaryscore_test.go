@@ -35,7 +35,16 @@ func newWorld(t *testing.T) *world {
 		s.Canary = &cluster.Canary{StartedAt: w.Now.Add(-time.Second), Tasks: 1, Share: 0.25}
 	})
 	w.addCanary("c1", "n2", w.Now)
+	for _, image := range []string{"old", "older"} {
+		t := &cluster.Task{}
+		t.ID, t.ServiceID, t.Spec = image, "web", templateOf(image)
+		w.Put(t)
+	}
 	return w
+}
+
+func templateOf(image string) swarm.TaskSpec {
+	return swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image}}
 }
 
 func (w *world) service() *cluster.Service { return plantest.Get[*cluster.Service](w.Swarm, "web") }
@@ -47,15 +56,17 @@ func (w *world) addCanary(id, node string, runningAt time.Time) {
 	w.Put(t)
 }
 
-// score adds a round in which the canary had these counts, and two old versions 75 good requests each.
+// score adds a round in which the canary had these counts, and two old versions 75 good requests each. The canary of
+// an earlier trial has errors in it too.
 func (w *world) score(canary usage.Drawn) verdict.Standing {
 	w.end = w.end.Add(usage.Interval)
 	r := Round{End: w.end, Reported: func(id string) bool { return id != w.silent }}
 	if w.silent != "n1" {
 		r.Requests.Span = usage.Interval
 		r.Requests.Add("web", cluster.TemplateVersion(&w.service().Spec.TaskTemplate), usage.Requests{Drawn: canary})
-		r.Requests.Add("web", "old", usage.Requests{Drawn: usage.Drawn{Requests: 75}})
-		r.Requests.Add("web", "older", usage.Requests{Drawn: usage.Drawn{Requests: 75}})
+		for image, drawn := range map[string]usage.Drawn{"old": {Requests: 75}, "older": {Requests: 75}, "gone": bad} {
+			r.Requests.Add("web", cluster.TemplateVersion(new(templateOf(image))), usage.Requests{Drawn: drawn})
+		}
 	}
 
 	w.board.Score(w.Store.Snapshot(), r)
