@@ -1,16 +1,19 @@
 package control_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
 
@@ -409,5 +412,39 @@ func TestARotationStartsTheTrialAgain(t *testing.T) {
 	r.want("web.1=1 web.2=2")
 	if r.task("web.2").ID == first {
 		t.Error("the canary has kept the old secret")
+	}
+}
+
+func TestWhoMayPromote(t *testing.T) {
+	inShop := withLabel(cluster.LabelStack, "shop")
+	onHost := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeBind, Source: "/srv", Target: "/srv"}}
+	}
+
+	for _, c := range []struct {
+		name, stack string
+		option      specOption
+		refusal     string
+	}{
+		{"the stack's operator", "shop", inShop, ""},
+		{"another stack's", "blog", inShop, "not found"},
+		{"a template outside the fence", "shop", onHost, "needs an admin"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newReleases(t)
+			r.deploy("shop_web", 1, inShop)
+			r.deploy("shop_web", 2, inShop, oneCanary, c.option)
+
+			anna := roles.Person{Name: "anna", Grants: []cluster.Grant{cluster.OperatorOf(c.stack)}}
+			err := r.control.PromoteService(roles.WithPerson(t.Context(), anna), "shop_web")
+			if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+				t.Fatalf("got %v, want %q", err, c.refusal)
+			}
+
+			entries := slices.Collect(r.Store.Snapshot().AuditNewestFirst())
+			if isAudited := len(entries) > 0 && entries[0].Action == "promote"; isAudited != (err == nil) {
+				t.Errorf("got the audit entries %+v after the result %v", entries, err)
+			}
+		})
 	}
 }
