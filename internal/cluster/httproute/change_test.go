@@ -12,12 +12,13 @@ import (
 func drawConfig(t *rapid.T) *Config {
 	name := rapid.SampledFrom([]string{"a", "b", "c", "d", "e"})
 	addr := rapid.Map(rapid.ByteRange(1, 3), func(b byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, b}) })
+	pair := rapid.Map(name, func(s string) KeyPair { return KeyPair{Key: s} })
 	c := &Config{
 		Backends:     rapid.MapOf(name, rapid.SliceOfN(addr, 1, 2)).Draw(t, "backends"),
 		ExposedPorts: rapid.MapOf(addr, rapid.Uint16Range(1, 2)).Draw(t, "ports"),
 		Services:     rapid.MapOf(name, rapid.Map(name, func(s string) Service { return Service{ID: s} })).Draw(t, "s"),
 		Tasks:        rapid.MapOf(addr, rapid.Map(name, func(s string) Task { return Task{ID: s} })).Draw(t, "tasks"),
-		Certificates: rapid.MapOf(name, rapid.Map(name, func(s string) KeyPair { return KeyPair{Key: s} })).Draw(t, "c"),
+		Certificates: rapid.MapOf(name, pair).Draw(t, "certificates"),
 		Challenges:   rapid.MapOf(name, rapid.Just(Challenge{Token: "t"})).Draw(t, "challenges"),
 		Token:        name.Draw(t, "token"),
 	}

@@ -86,7 +86,7 @@ func TestOneChangedBackendCostsTheSameWithMoreRoutes(t *testing.T) {
 		_, others := costOfABackend(t, sites, false)
 		allocations -= others
 
-		t.Logf("%d routes: the edge takes %d bytes, and adds %.0f allocations to %.0f", sites, bytes, allocations, others)
+		t.Logf("%d routes: %d bytes; the edge adds %.0f allocations to %.0f", sites, bytes, allocations, others)
 		if bytes > 400 || allocations > 300 {
 			t.Errorf("%d routes: want at most 400 bytes and 300 allocations", sites)
 		}

@@ -123,7 +123,12 @@ func (b *Buffer) take(spare []byte) []byte {
 	}
 
 	for from, count := range b.dropped {
-		notice := Record{End: time.Now(), Dropped: count, Service: from.service, Stack: from.stack}
+		notice := Record{
+			End:     time.Now(),
+			Dropped: count,
+			Service: from.service,
+			Stack:   from.stack,
+		}
 		batch = notice.appendTo(batch)
 	}
 	clear(b.dropped)

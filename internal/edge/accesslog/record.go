@@ -4,7 +4,7 @@
 //
 //  1. The request appends a binary [Record] to the [Buffer]. If that is full, the record is only counted.
 //  2. A goroutine of the edge sends the buffer's content as one batch, at most a second after its first record. While
-//     shoald does not read, it waits, and the buffer fills. A batch that was not sent whole is kept for the next reader.
+//     shoald does not read, it waits, and the buffer fills. A batch that was cut short waits for the next reader.
 //  3. In shoald, [Receive] turns the records into lines of JSON, and appends them to each service's log.
 //
 // A batch is its length in four bytes, and records. A record is its length in two bytes, the fixed fields, and the
@@ -34,7 +34,7 @@ type Record struct {
 	Status   int
 	Bytes    int64 // of the response's body
 	Client   netip.Addr
-	// Dropped is the number of the service's records that did not fit. If it is set, only End, Service and Stack are too.
+	// Dropped is the number of the service's records that did not fit. It comes with End, Service and Stack.
 	Dropped int64
 
 	Service, Stack string

@@ -266,7 +266,12 @@ func (in *instance) configure(req request) (err error) {
 }
 
 func (in *instance) newResponse(err error) response {
-	resp := response{Program: in.program, Health: in.proxy.Health(), Extended: true, Instance: in.id}
+	resp := response{
+		Program:  in.program,
+		Health:   in.proxy.Health(),
+		Extended: true,
+		Instance: in.id,
+	}
 	if err != nil {
 		resp.Error = err.Error()
 	}

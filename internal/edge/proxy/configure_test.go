@@ -17,7 +17,8 @@ import (
 func configWithSites(count int) *httproute.Config {
 	cert := must(selfSigned())
 	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})
-	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(cert.PrivateKey))})
+	der := must(x509.MarshalPKCS8PrivateKey(cert.PrivateKey))
+	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 
 	c := &httproute.Config{
 		Backends:     map[string][]netip.Addr{},

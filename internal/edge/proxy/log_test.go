@@ -69,7 +69,7 @@ func TestTheRequestsID(t *testing.T) {
 		m := ids.FindStringSubmatch(text)
 		if m == nil || m[1] != m[2] || m[1] != m[3] || want != "" && m[1] != want ||
 			want == "" && (len(m[1]) != 32 || seen[m[1]]) {
-			t.Fatalf("%q: want the ID %q, or a new one, in the response, at the task and in the log:\n%s", request, want, text)
+			t.Fatalf("%q: want the ID %q, or a new one, at both ends and in the log:\n%s", request, want, text)
 		}
 		seen[m[1]] = true
 	}
@@ -95,14 +95,15 @@ func TestWhatIsLogged(t *testing.T) {
 	e.logAs(httproute.LogAll)
 
 	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+	const parent = "00-" + trace + "-00f067aa0ba902b7-01"
 	for request, want := range map[string][]string{
 		"GET /a%20b?token=secret\nCookie: secret\nUser-Agent: secret": {
 			`web@shop {"status":200,"method":"GET","host":"a.test","path":"/a%20b","ms":`,
 			`"task":"web.2","client":"127.0.0.0"`, "!secret", "!error", "!trace",
 		},
-		"GET /\ntraceparent: 00-" + trace + "-00f067aa0ba902b7-01":                   {`"trace":"` + trace + `"`},
-		"GET /\ntraceparent: 00-" + strings.Repeat("0", 32) + "-00f067aa0ba902b7-01": {"!trace"},
-		"GET /" + strings.Repeat("x", 2000):                                          {`/` + strings.Repeat("x", 1023) + `"`},
+		"GET /\ntraceparent: " + parent:     {`"trace":"` + trace + `"`},
+		"GET /\ntraceparent: " + parent[1:]: {"!trace"},
+		"GET /" + strings.Repeat("x", 2000): {`/` + strings.Repeat("x", 1023) + `"`},
 
 		"GET /own":          {`"response_id":"the-tasks"`},
 		"GET /fail":         {`"status":500`, "!error"},
@@ -116,7 +117,7 @@ func TestWhatIsLogged(t *testing.T) {
 	}
 
 	e.expect("GET /own", "\nX-Request-Id: the-tasks\n")
-	e.expect("GET /\ntraceparent: 00-"+trace+"-00f067aa0ba902b7-01", "> Traceparent: 00-"+trace+"-00f067aa0ba902b7-01\n")
+	e.expect("GET /\ntraceparent: "+parent, "> Traceparent: "+parent+"\n")
 	e.expect("GET /", "!Traceparent")
 	e.takeLog()
 

@@ -128,25 +128,30 @@ func applyFlag(spec *cluster.EdgeSpec, f *pflag.Flag) (err error) {
 		spec.EABKeyID = value
 	case "eab-secret":
 		spec.EABSecret = value
+
 	case "constraint":
 		spec.Constraints = listOf(f)
 	case "trusted-proxy":
 		spec.TrustedProxies, spec.TrustCloudflare, err = parseProxies(listOf(f))
+
 	case "traefik-config":
 		spec.TraefikConfig = value
 	case "http-entrypoint":
 		spec.EntryPoints.HTTP = listOf(f)
 	case "https-entrypoint":
 		spec.EntryPoints.HTTPS = listOf(f)
+
 	case "access-log":
 		spec.AccessLog = httproute.LogMode(cmp.Or(value, string(httproute.LogAll)))
 	case "log-addresses":
 		spec.LogAddresses = value == "true"
+
 	case "dns-server":
 		spec.DNSServer, err = parseDNSServer(value)
 	case "skip-dns-check":
 		spec.SkipDNSCheck = value == "true"
 	}
+
 	return err
 }
 

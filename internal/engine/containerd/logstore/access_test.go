@@ -66,7 +66,9 @@ func TestOnlyItsStreamSelectsTheAccessLog(t *testing.T) {
 func TestAnAccessLogIsPackedFollowedAndForgotten(t *testing.T) {
 	n := newTestNode(t)
 	var followed int
-	follower := n.newFollower(n.parse("stream:access"), func(lines []logquery.Line, _ time.Time) { followed += len(lines) })
+	follower := n.newFollower(n.parse("stream:access"), func(lines []logquery.Line, _ time.Time) {
+		followed += len(lines)
+	})
 
 	lines := numbered("n", 100)
 	for batch := range slices.Chunk(lines, 7) {
@@ -79,7 +81,7 @@ func TestAnAccessLogIsPackedFollowedAndForgotten(t *testing.T) {
 	kept, err := n.listKept(&logquery.Query{})
 	if found := n.firstWords("stream:access"); err != nil || len(kept) < 2 || !kept[0].compressed ||
 		len(found) != len(lines) || followed != len(lines) {
-		t.Errorf("%d kept files, %v; found %d and followed %d of %d lines", len(kept), err, len(found), followed, len(lines))
+		t.Errorf("%d kept files, %v; found %d lines and followed %d", len(kept), err, len(found), followed)
 	}
 	n.expectWords("stream:access n42", "access:n42")
 
