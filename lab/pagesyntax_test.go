@@ -27,7 +27,7 @@ var (
 	blockTitle      = regexp.MustCompile(`\btitle="([^"]*)"`)
 	checkComment    = regexp.MustCompile(`^<!-- check: (.+?) =>(.*)-->$`)
 	readOnlyCommand = regexp.MustCompile(
-		`\b(ls|ps|inspect|explain|logs|info|curl|dig|top --since|service schedule|service autoscale)\b`)
+		`\b(ls|ps|inspect|explain|logs|info|curl|dig|top --(since|requests)|service schedule|service autoscale)\b`)
 )
 
 // parsePage returns the steps of a page.

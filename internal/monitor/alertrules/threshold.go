@@ -12,6 +12,7 @@ import (
 	"github.com/docker/go-units"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -160,7 +161,7 @@ func parseShare(text string) (float64, error) {
 
 // parseLatency refuses what no percentile can exceed: the last bucket counts as its start.
 func parseLatency(text string) (float64, error) {
-	d, err := time.ParseDuration(text)
+	d, err := timespec.Duration(text)
 	if d >= usage.BucketBound(usage.NumBuckets-2) {
 		return 0, strconv.ErrRange
 	}
