@@ -184,6 +184,10 @@ func recommendReplicas(
 
 	var measured []cluster.Usage
 	for t := range snap.TasksByService(svc.ID) {
+		if t.IsCanary() {
+			continue // it stays an extra task, so its usage would ask for one more replica again and again
+		}
+
 		u, ok := env.Observed.Usage(t.ID)
 		recent := ok && !u.At.Before(since) && env.Now.Sub(u.At) <= maxSampleAge
 		if recent && t.WantsToRun() && t.Status.State == swarm.TaskStateRunning {

@@ -111,6 +111,13 @@ func TestPlan(t *testing.T) {
 		last     string // reason of the last decision
 	}{
 		{"on target", 2, nil, func(s harness) { s.runLoad(time.Hour, 100, 0) }, 2, ""},
+		{"a canary is no replica", 2, nil, func(s harness) {
+			plantest.Change(s.Swarm, "web", func(v *cluster.Service) {
+				v.PreviousSpec, v.Canary = new(v.Spec), &cluster.Canary{}
+			})
+			s.plan()
+			s.runLoad(time.Minute, 150, 0)
+		}, 2, ""},
 		{"within the tolerance", 2, nil, func(s harness) { s.runLoad(time.Hour, 109, 0) }, 2, ""},
 		{"more", 2, nil, func(s harness) { s.runLoad(15*time.Second, 200, 0) }, 4, "cpu 100% of 50%: 4 wanted"},
 		{"no more than the bound", 2, nil, func(s harness) {
