@@ -193,6 +193,7 @@ func TestAVisitorIsServedUnderAMemoryCap(t *testing.T) {
 		"oversized headers":  connections(5000, hang+"X: "+large+large),
 		"many headers":       connections(2000, hang+many.String()+"\r\n"),
 		"stalled bodies":     connections(6000, hang+"Content-Length: 99999\r\n\r\n"+large),
+		"stalled short ones": connections(10_000, hang+"Content-Length: 65536\r\n\r\n"+large),
 		"HTTP2":              streams(2, http.Header{"X": {large}}),
 		"HTTP3":              streams(3, http.Header{"X": {large}}),
 	} {

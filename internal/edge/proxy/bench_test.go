@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -11,20 +12,25 @@ import (
 
 // BenchmarkPlainRequest counts the allocations of the client and the task too.
 func BenchmarkPlainRequest(b *testing.B) {
-	for _, size := range []int{100, 100_000} {
-		b.Run(strconv.Itoa(size), func(b *testing.B) {
-			body := make([]byte, size)
-			e := startEdge(b, func(w http.ResponseWriter, _ *http.Request) {
-				w.Header().Set("Content-Length", strconv.Itoa(size))
+	for _, c := range []struct {
+		method         string
+		sent, received int
+	}{{"GET", 0, 100}, {"GET", 0, 100_000}, {"POST", 1000, 100}, {"POST", 100_000, 100}} {
+		b.Run(fmt.Sprint(c.method, "/", max(c.sent, c.received)), func(b *testing.B) {
+			body := make([]byte, c.received)
+			e := startEdge(b, func(w http.ResponseWriter, r *http.Request) {
+				io.Copy(io.Discard, r.Body)
+				w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 				w.Write(body)
 			})
 			conn := must(net.Dial("tcp", e.plain))
 			defer conn.Close()
 
-			reader := bufio.NewReader(conn)
+			const format = "%s /a/b?c HTTP/1.1\r\nHost: a.test\r\nContent-Length: %d\r\n\r\n%s"
+			request, reader := fmt.Appendf(nil, format, c.method, c.sent, make([]byte, c.sent)), bufio.NewReader(conn)
 			b.ReportAllocs()
 			for b.Loop() {
-				io.WriteString(conn, "GET /a/b?c HTTP/1.1\r\nHost: a.test\r\n\r\n")
+				conn.Write(request)
 				io.Copy(io.Discard, must(http.ReadResponse(reader, nil)).Body)
 			}
 		})

@@ -63,13 +63,14 @@ func (u *upstream) sendWhole(r *http.Request) (*http.Response, error) {
 		return u.RoundTrip(r)
 	}
 
-	body, err := readWholeBody(r.Body, int(r.ContentLength))
-	if err != nil {
+	buf := getMessageBuffer()
+	defer buf.release()
+
+	if err := buf.fill(r.Body, int(r.ContentLength)); err != nil {
 		return nil, err
 	}
-	defer body.release()
 
-	r.Body = body
+	r.Body = &wholeBody{r.Body, buf.data}
 	return u.RoundTrip(r)
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -129,4 +130,16 @@ func TestInformationalResponsesToAPostArePassedOn(t *testing.T) {
 	first, final, _ := strings.Cut(e.expect("POST /"), "\n\n")
 	checkText(t, "the first response", first, "102 Processing", "X-Step: 1")
 	checkText(t, "the final response", final, "200 OK", "!X-Step")
+}
+
+func TestAddingToAForwardedHeaderChangesNoOther(t *testing.T) {
+	r := httptest.NewRequest(http.MethodGet, "/", nil)
+	x, r := New(nil).newExchange(httptest.NewRecorder(), r)
+	x.setForwarded(r, "", nil)
+
+	want := r.Header.Get("X-Forwarded-For")
+	r.Header.Add("X-Real-Ip", "other")
+	if got := r.Header.Get("X-Forwarded-For"); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

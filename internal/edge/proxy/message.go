@@ -10,8 +10,12 @@ import (
 	"sync"
 )
 
-// maxWholeBodyBytes is the largest body that is read whole, so that its request can take the direct path.
-const maxWholeBodyBytes = 64 << 10
+const (
+	// maxWholeBodyBytes is the largest body that is read whole, so that its request can take the direct path.
+	maxWholeBodyBytes = 64 << 10
+	// minReadBytes is the room that a read of it gets at least.
+	minReadBytes = 4 << 10
+)
 
 var errWrongLength = errors.New("the request's body does not have the announced length")
 
@@ -30,27 +34,24 @@ func (b *messageBuffer) release() {
 // wholeBody is a request's body in memory. Only [appendRequest] uses its data, on the request's goroutine.
 type wholeBody struct {
 	io.ReadCloser // the client's, at its end
-	*messageBuffer
+	data          []byte
 }
 
-// readWholeBody reads a body up to its end, which must come after exactly size bytes. The caller must release it.
-func readWholeBody(body io.ReadCloser, size int) (*wholeBody, error) {
-	buf := getMessageBuffer()
-	buf.data = slices.Grow(buf.data, size+1) // one more byte would show a surplus
-
-	for len(buf.data) <= size {
-		n, err := body.Read(buf.data[len(buf.data) : size+1])
-		buf.data = buf.data[:len(buf.data)+n]
-		if err == io.EOF && len(buf.data) == size {
-			return &wholeBody{body, buf}, nil
+// fill reads a body up to its end, which must come after exactly size bytes. It takes memory as the bytes arrive, since
+// announcing them costs a client nothing.
+func (b *messageBuffer) fill(body io.Reader, size int) error {
+	for limit := size + 1; len(b.data) < limit; { // one more byte shows a surplus
+		b.data = slices.Grow(b.data, min(limit-len(b.data), minReadBytes))
+		n, err := body.Read(b.data[len(b.data):min(cap(b.data), limit)])
+		b.data = b.data[:len(b.data)+n]
+		if err == io.EOF && len(b.data) == size {
+			return nil
 		}
 		if err != nil {
 			break
 		}
 	}
-
-	buf.release()
-	return nil, errWrongLength
+	return errWrongLength
 }
 
 // isWhole reports whether [appendRequest] can write r. It names the methods, since HTTP/2 lets any text be one.

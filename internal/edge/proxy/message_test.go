@@ -38,11 +38,19 @@ func TestBodiesAroundTheLimitOfTheDirectPath(t *testing.T) {
 func TestOnlyABodyOfTheAnnouncedLengthIsWhole(t *testing.T) {
 	for text, want := range map[string]error{"ab": errWrongLength, "abc": nil, "abcd": errWrongLength} {
 		for _, wrap := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.DataErrReader} {
-			body, err := readWholeBody(io.NopCloser(wrap(strings.NewReader(text))), 3)
-			if err != want || err == nil && string(body.data) != text {
-				t.Errorf("%q: got %v, %v, want the error %v", text, body, err, want)
+			var buf messageBuffer
+			if err := buf.fill(wrap(strings.NewReader(text)), 3); err != want || string(buf.data) != text {
+				t.Errorf("%q: got %q, %v, want the error %v", text, buf.data, err, want)
 			}
 		}
+	}
+}
+
+func TestABodyThatIsOnlyAnnouncedTakesLittleMemory(t *testing.T) {
+	var buf messageBuffer
+	buf.fill(strings.NewReader("x"), maxWholeBodyBytes)
+	if cap(buf.data) > 2*minReadBytes {
+		t.Errorf("one byte takes %d, want at most %d", cap(buf.data), 2*minReadBytes)
 	}
 }
 
@@ -137,7 +145,7 @@ func TestARequestLargerThanTheSocketsBuffers(t *testing.T) {
 
 	const size = 16 << 20
 	b := (*e.table.Load().routes[0].upstreams[0].backends.Load())[0]
-	body := &wholeBody{messageBuffer: &messageBuffer{make([]byte, size)}}
+	body := &wholeBody{data: make([]byte, size)}
 	for _, c := range [][2]string{{"/read", fmt.Sprint(size)}, {"/refuse", "unread"}} {
 		req := must(http.NewRequestWithContext(t.Context(), http.MethodPut, c[0], body))
 		if got := string(must(io.ReadAll(must(b.roundTripDirect(req)).Body))); got != c[1] {
@@ -169,7 +177,7 @@ func FuzzAppendRequest(f *testing.F) {
 		r := &http.Request{Method: methods[int(method)%len(methods)], URL: u, Host: "a"}
 		r.Header = http.Header{"X": {value}, "Host": {"b"}, "Content-Length": {"1"}, "Transfer-Encoding": {"chunked"}}
 		r.Header.Set("User-Agent", "test")
-		r.Body = &wholeBody{messageBuffer: &messageBuffer{[]byte(body)}}
+		r.Body = &wholeBody{data: []byte(body)}
 		got := describeOnlyRequest(t, appendRequest(nil, r, r.Host))
 
 		var standard bytes.Buffer

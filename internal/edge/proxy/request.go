@@ -70,20 +70,42 @@ func (x *exchange) setForwarded(r *http.Request, port string, trusted []netip.Pr
 		x.request.Client = findClient(peer, h["X-Forwarded-For"], trusted)
 	}
 
-	x.secure = r.TLS != nil || isSecureProto(h.Get("X-Forwarded-Proto"))
+	x.secure = r.TLS != nil || isSecureProto(firstValue(h, "X-Forwarded-Proto"))
 	x.forwardedFor = h["X-Forwarded-For"]
 
-	client := x.request.Client.String()
-	h["X-Real-Ip"] = []string{client}
-	h["X-Forwarded-For"] = []string{strings.Join(append(h["X-Forwarded-For"], peer.String()), ", ")}
-	h["X-Forwarded-Proto"] = []string{x.scheme()}
-	h["X-Forwarded-Host"] = []string{cmp.Or(h.Get("X-Forwarded-Host"), r.Host)}
-	h["X-Forwarded-Port"] = []string{cmp.Or(h.Get("X-Forwarded-Port"), port, defaultPort(x.scheme()))}
+	hops := peer.String()
+	client := hops
+	if x.request.Client != peer {
+		client = x.request.Client.String()
+	}
+	if len(x.forwardedFor) > 0 {
+		hops = strings.Join(x.forwardedFor, ", ") + ", " + hops
+	}
+
+	// One array holds all values, in slices without room, so that appending to one cannot change the next.
+	values := make([]string, 0, 6)
+	set := func(name, value string) {
+		values = append(values, value)
+		h[name] = slices.Clip(values[len(values)-1:])
+	}
+	set("X-Real-Ip", client)
+	set("X-Forwarded-For", hops)
+	set("X-Forwarded-Proto", x.scheme())
+	set("X-Forwarded-Host", cmp.Or(firstValue(h, "X-Forwarded-Host"), r.Host))
+	set("X-Forwarded-Port", cmp.Or(firstValue(h, "X-Forwarded-Port"), port, defaultPort(x.scheme())))
 
 	if x.request.Client.Is6() {
 		client = `"[` + client + `]"`
 	}
-	h["Forwarded"] = []string{"for=" + client + `;host="` + r.Host + `";proto=` + x.scheme()}
+	set("Forwarded", "for="+client+`;host="`+r.Host+`";proto=`+x.scheme())
+}
+
+// firstValue is like [http.Header.Get], for a name that is canonical already.
+func firstValue(h http.Header, name string) string {
+	if values := h[name]; len(values) > 0 {
+		return values[0]
+	}
+	return ""
 }
 
 // dropClaims removes the headers by which a proxy describes the client. Of a trusted proxy, it removes only those in
