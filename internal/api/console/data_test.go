@@ -97,3 +97,25 @@ func TestOnlyTheTrialThatWasShownIsPromoted(t *testing.T) {
 	decode[wire.Error](t, f.post("operator:shop", "promote", in), http.StatusConflict)
 	wantText(t, len(*promoted), "1")
 }
+
+func TestPreviewsTellOfCanaries(t *testing.T) {
+	f := newFixture(t)
+	edit(f, cluster.SingletonID, func(s *cluster.Swarm) { s.Level = cluster.Level4 })
+	edit(f, "node1id", func(n *cluster.Node) { n.Level = cluster.Level4 })
+	id := f.service("shop_api").ID
+	edit(f, id, func(s *cluster.Service) { s.Spec.Labels[cluster.LabelCanary] = "1" })
+	edit(f, "shop_api-1", func(t *cluster.Task) { t.RunningAt = time.Now() })
+
+	in := wire.Input{Target: "shop_api", Image: "api:2"}
+	preview := f.preview("image", in)
+	wantText(t, preview.Changes[0].Effect, "2 tasks replaced, 1 at a time, once canaries of the new version are promoted")
+
+	in.Basis = preview.Basis
+	decode[wire.Outcome](t, f.post("admin", "image", in), http.StatusOK)
+	edit(f, id, func(s *cluster.Service) { s.Canary.StartedAt = time.Now() })
+	canary := &cluster.Task{Canary: true}
+	canary.ID, canary.ServiceID, canary.Slot = "canary", id, 3
+	canary.Spec, canary.DesiredState = f.service("shop_api").Spec.TaskTemplate, swarm.TaskStateRunning
+	f.write(store.Create(canary))
+	wantText(t, f.preview("rollback", in).Changes[0].Effect, "the canaries are removed")
+}

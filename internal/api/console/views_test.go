@@ -232,6 +232,7 @@ func TestReadsKeepToRoles(t *testing.T) {
 		{"views/images", "bank", "operator:bank", "viewer,operator:shop"},
 		{"views/images", "Images", "operator:shop", "viewer"},
 		{"views/images", "node1", "admin", "operator"},
+		{"views/requests", "60", "viewer:bank", ""},
 		{"views/requests/bank_api", "60", "viewer:bank", "operator:shop"},
 		{"views/canary/bank_api", `"Running":7`, "viewer:bank", "operator:shop"},
 		{"metrics", "bank", "viewer:bank", "operator:shop"},

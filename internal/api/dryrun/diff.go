@@ -363,7 +363,7 @@ func countTaskChanges(before, after *store.Snapshot, id string) *shoalapi.DryRun
 	svc, exists := store.Get[*cluster.Service](after, id)
 	running, replaced := 0, 0
 	for t := range before.TasksByService(id) {
-		if !t.WantsToRun() || t.Ended() {
+		if !t.WantsToRun() || t.Ended() || exists && t.IsCanary() { // a canary is no replica
 			continue
 		}
 

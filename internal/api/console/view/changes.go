@@ -30,7 +30,7 @@ func DescribeChanges(changes []shoalapi.DryRunChange, before, after *store.Snaps
 			Kind:   c.Kind,
 			Action: c.Action,
 			Name:   c.Name,
-			Effect: describeEffect(c, after),
+			Effect: describeEffect(c, before, after),
 		}
 		for _, f := range c.Fields {
 			change.Fields = append(change.Fields, wire.Field(f))
@@ -62,7 +62,7 @@ func versionOf(snap *store.Snapshot, id string) cluster.Versioned {
 	return cluster.Versioned{}
 }
 
-func describeEffect(c shoalapi.DryRunChange, after *store.Snapshot) string {
+func describeEffect(c shoalapi.DryRunChange, before, after *store.Snapshot) string {
 	if n, ok := store.Get[*cluster.Node](after, c.ID); ok && n.Spec.Availability == swarm.NodeAvailabilityDrain {
 		return describeDrain(n, after)
 	}
@@ -84,6 +84,10 @@ func describeEffect(c shoalapi.DryRunChange, after *store.Snapshot) string {
 		parts = append(parts, text.Count(c.Tasks.Replaced, "task")+" replaced"+describePace(svc, c.Tasks.Replaced))
 	}
 
+	if canaries := describeCanaries(c, before, after); canaries != "" {
+		parts = append(parts, canaries)
+	}
+
 	if len(parts) == 0 && c.Action == "update" {
 		return "no task is touched"
 	}
@@ -91,6 +95,19 @@ func describeEffect(c shoalapi.DryRunChange, after *store.Snapshot) string {
 		parts = append(parts, "once its pre_start steps and dependencies allow")
 	}
 	return strings.Join(parts, ", ")
+}
+
+// describeCanaries returns what an update does with the canaries of a service, or "".
+func describeCanaries(c shoalapi.DryRunChange, before, after *store.Snapshot) string {
+	old, existed := store.Get[*cluster.Service](before, c.ID)
+	switch svc, exists := store.Get[*cluster.Service](after, c.ID); {
+	case !existed || !exists:
+	case old.OnTrial() && svc.Canary == nil:
+		return "the canaries are removed"
+	case svc.AwaitsPromotion() && c.Tasks.Replaced > 0:
+		return "once canaries of the new version are promoted"
+	}
+	return ""
 }
 
 func describePace(svc *cluster.Service, replaced int) string {

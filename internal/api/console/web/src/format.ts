@@ -18,8 +18,13 @@ export const rate: Format = (value) => (value == null ? unmeasured : bytes(value
 export const cores: Format = (value) => value?.toFixed(value < 10 ? 2 : 1) ?? unmeasured;
 export const percent: Format = (share) => (share == null ? unmeasured : Math.round(share * 100) + "%");
 export const perSecond: Format = (value) => (value == null ? unmeasured : significant(value) + "/s");
-export const latency: Format = (seconds) =>
-  seconds == null ? unmeasured : seconds < 1 ? significant(seconds * 1000) + " ms" : significant(seconds) + " s";
+
+/** The edge tells no times below 1 ms apart. */
+export const latency: Format = (seconds) => {
+  if (seconds == null) return unmeasured;
+  if (seconds > 0 && seconds < 0.001) return "<1 ms";
+  return seconds < 1 ? significant(seconds * 1000) + " ms" : significant(seconds) + " s";
+};
 
 /** Unlike percent, it never shows a share above 0 as 0. */
 export const share: Format = (value) =>

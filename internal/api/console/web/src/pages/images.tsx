@@ -13,8 +13,12 @@ const maxNames = 3;
 const shortID = (image: ImageRow) => image.ID.replace("sha256:", "").slice(0, 12);
 const namesOf = (image: ImageRow) => (image.Names?.length ? image.Names : [image.Reference.split("@")[0]]);
 
-function stateOf({ Current, Services, Revisions, Problem, Copies }: ImageRow): [state: string, tone: string] {
-  if (Problem) return Copies > 0 ? ["lacks copies", "warning"] : ["unavailable", "critical"];
+/** Only admins get the problem's text, which names nodes. */
+const lacksCopies = (image: ImageRow) => Boolean(image.Problem || (image.Current && image.Copies < image.WantedCopies));
+
+function stateOf(image: ImageRow): [state: string, tone: string] {
+  const { Current, Services, Revisions, Copies } = image;
+  if (lacksCopies(image)) return Copies > 0 ? ["lacks copies", "warning"] : ["unavailable", "critical"];
   if (Current) return ["in use", "good"];
   return [Services || Revisions ? "for a rollback" : "unused", "idle"];
 }
@@ -67,7 +71,7 @@ const columns: Column<ImageRow>[] = [
 function Content({ Images }: Images) {
   const { filter } = useParams();
   const all = Object.values(Images ?? {}).sort(
-    (a, b) => +Boolean(b.Problem) - +Boolean(a.Problem) || Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt),
+    (a, b) => +lacksCopies(b) - +lacksCopies(a) || Date.parse(b.CreatedAt) - Date.parse(a.CreatedAt),
   );
   const selected = (image: ImageRow) =>
     matches(filter, image.Reference, image.Stack, stateOf(image)[0], ...namesOf(image), image.Services?.join(" "));

@@ -1,6 +1,6 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import { count, dateTime } from "../format";
-import { type Children, CopyButton, Empty, Facts, Page } from "../parts/basics";
+import { type Children, CopyButton, Empty, Facts, Page, Prose } from "../parts/basics";
 import { Dialog, openDialog } from "../parts/dialog";
 import { LogLines, plainText, sourceOf } from "../parts/loglines";
 import { RangePicker } from "../parts/range";
@@ -67,12 +67,12 @@ function saveAsText(lines: LogLine[]) {
 function Results(search: Search) {
   const [found, loadOlder] = useSearch(search);
   const { lines, before, busy, error } = found;
-  const empty = search.follow ? (
-    <Empty title="Waiting for lines" />
-  ) : (
-    <Empty title="No lines found">
-      A word must match whole; put it in quotes to find it within others. Tasks that are gone were searched too.
-    </Empty>
+  const hint = /\bstream:access\b/i.test(search.query)
+    ? "The access log may be off. An admin switches it on with `shoal edge enable --access-log all`."
+    : !search.follow &&
+      "A word must match whole; put it in quotes to find it within others. Tasks that are gone were searched too.";
+  const empty = (
+    <Empty title={search.follow ? "Waiting for lines" : "No lines found"}>{hint && <Prose text={hint} />}</Empty>
   );
 
   return (

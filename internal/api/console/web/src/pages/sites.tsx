@@ -4,7 +4,7 @@ import { capitalize, compareText, count, dateTime, duration, integer, matches, s
 import { now, useStatus, useView } from "../live";
 import { Badge, type Children, Empty, Filter, Loaded, Page, Remark, Section } from "../parts/basics";
 import { accessLogLink, figureColumns, isAlarming, RequestNotices, useRequests } from "../parts/requests";
-import { ServiceLinks } from "../parts/services";
+import { isServiceName, ServiceLinks } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { link, useParams } from "../router";
 import type { EdgeNode, EdgeRoute, ServiceRequests, Sites } from "../wire";
@@ -56,6 +56,8 @@ function timeUntil(time: string): string {
 const isDown = (site: Row) => site.Running === 0 && site.Desired > 0;
 
 function Tasks(site: Row) {
+  if (!isServiceName(site.Service)) return null;
+
   const text = `${integer(site.Running)}/${integer(site.Desired)}`;
   return isDown(site) ? <Badge state={text + " tasks"} tone="critical" /> : text;
 }

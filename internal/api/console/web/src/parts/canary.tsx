@@ -38,7 +38,7 @@ function listColumns(slowAbove: Maybe<number>): Column<Row>[] {
 
   return [
     {
-      title: "Since the trial began",
+      title: "Counted so far",
       cell: (side) => (
         <>
           <strong>{side.name}</strong>
@@ -123,7 +123,7 @@ export function CanarySection({ service, rollback }: { service: Service; rollbac
     <Section title={trial.Tasks === 1 ? "Canary" : "Canaries"} actions={actions}>
       <ErrorNotice error={error} />
       {progress && <Promotion {...progress} />}
-      <Table label="Requests since the trial began" columns={listColumns(progress?.Standing.SlowAbove)} rows={rows} />
+      <Table label="Requests of the trial" columns={listColumns(progress?.Standing.SlowAbove)} rows={rows} />
     </Section>
   );
 }

@@ -8,6 +8,7 @@ import type { RequestFigures, Requests, Service, UsageResult, UsageSeries, Versi
 import { Badge, Empty, MissingNodes, Notice, Outline, Prose, Section } from "./basics";
 import { findMarks, Graph, type Kind } from "./graph";
 import { RangePicker, useMetrics } from "./range";
+import { isServiceName } from "./services";
 import { type Column, Table } from "./table";
 
 /** Reports whether a share of errors reaches that of the alert service-errors. */
@@ -16,7 +17,7 @@ export const isAlarming = (errorShare: Maybe<number>) => (errorShare ?? 0) >= 0.
 export const useRequests = (view: string | false) => usePolledView<Requests>(view, 5000);
 
 export function accessLogLink(service: string, host = ""): string {
-  const terms = ["stream:access", service && "service:" + service, host && "host=" + host];
+  const terms = ["stream:access", isServiceName(service) && "service:" + service, host && "host=" + host];
   return link("logs", "", { q: terms.filter(Boolean).join(" ") });
 }
 

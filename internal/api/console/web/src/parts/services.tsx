@@ -41,21 +41,24 @@ export function SiteLink({ url }: { url: string }) {
   );
 }
 
-/** Links to the first services of a list. What is no name, such as "(another stack's)", stays text. */
+/** Tells a name from what the server puts in its place, such as "(console)" or "(another stack's)". */
+export const isServiceName = (text: string) => /^\w[^()]*$/.test(text);
+
+/** Links to the first services of a list. */
 export function ServiceLinks({ names }: { names: string[] }) {
   if (names.length === 0) return <span class="muted">none</span>;
 
   const shown = names.slice(0, names.length > 3 ? 2 : 3);
   return (
     <span class="names">
-      {shown.map((name) => (/^\w/.test(name) ? <a href={link("service", name)}>{name}</a> : <span>{name}</span>))}
+      {shown.map((name) => (isServiceName(name) ? <a href={link("service", name)}>{name}</a> : <span>{name}</span>))}
       {names.length > shown.length && <span>and {integer(names.length - shown.length)} more</span>}
     </span>
   );
 }
 
 export const countRestarts = ({ Count, AtLeast }: Restarts) =>
-  `failed ${AtLeast ? "at least " : ""}${integer(Count)} times in 10 min`;
+  `failed ${AtLeast ? "at least " : ""}${Count === 2 ? "twice" : integer(Count) + " times"} in 10 min`;
 
 const restartRemarks = ({ Restarts }: Row) => [
   Restarts && <Remark tone="warning" text={`A task ${countRestarts(Restarts)}. Last: ${Restarts.Error}`} />,
