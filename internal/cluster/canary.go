@@ -113,12 +113,14 @@ func CanariesOf(spec *swarm.ServiceSpec) (*CanarySettings, error) {
 
 	settings := &CanarySettings{Tasks: tasks, PromoteAfter: DefaultPromoteAfter}
 	if value, ok := spec.Labels[LabelCanaryShare]; ok {
-		if settings.Share, err = parseCanaryShare(value); err != nil {
+		settings.Share, err = parseCanaryShare(value)
+		if err != nil {
 			return nil, err
 		}
 	}
 	if value, ok := spec.Labels[LabelCanaryPromote]; ok {
-		if settings.PromoteAfter, err = parsePromotion(value); err != nil {
+		settings.PromoteAfter, err = parsePromotion(value)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -52,7 +52,8 @@ func TestCanaryLabels(t *testing.T) {
 		if got == nil {
 			got = &settings{}
 		}
-		if *got != c.want || (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+		isAsWanted := (err != nil) == (c.refusal != "") && (err == nil || strings.Contains(err.Error(), c.refusal))
+		if *got != c.want || !isAsWanted {
 			t.Errorf("%v: got %+v and %v, want %+v and %q", spec.Labels, got, err, c.want, c.refusal)
 		}
 	}

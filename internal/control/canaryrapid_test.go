@@ -20,7 +20,8 @@ func TestOnlyCanariesHaveAVersionOnTrial(t *testing.T) {
 		promoted, tried, latest := 1, 0, 1 // tried is 0 without a trial
 		replicas, canaries := 2, 1
 		deploy := func(version int) {
-			r.deploy("web", version, withReplicas(uint64(replicas)), withLabel(cluster.LabelCanary, fmt.Sprint(canaries)))
+			withCanaries := withLabel(cluster.LabelCanary, fmt.Sprint(canaries))
+			r.deploy("web", version, withReplicas(uint64(replicas)), withCanaries)
 		}
 		deploy(1)
 

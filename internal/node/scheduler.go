@@ -34,7 +34,8 @@ func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanati
 
 	e := placement.Explain(snap, svc, m.Store().Now())
 	if svc.Canary != nil {
-		if e.Canary, err = n.CanaryProgress(ctx, svc.ID); err != nil {
+		e.Canary, err = n.CanaryProgress(ctx, svc.ID)
+		if err != nil {
 			return nil, err
 		}
 	}
