@@ -72,7 +72,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 }
 
 // diffServices returns the service changes with their effect on tasks. It includes services whose spec is unchanged
-// but which would be rebalanced, or run again: updating a job starts a run.
+// but which would be rebalanced, promoted, or run again: updating a job starts a run.
 func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 	out, err := diffRecords(c, "service", c.summarizeService)
 	for s := range store.List[*cluster.Service](c.after) {
@@ -84,6 +84,8 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 		switch old, existed := store.Get[*cluster.Service](c.before, s.ID); {
 		case startsJobRun(c.before, s):
 			change.Action = "update"
+		case existed && old.AwaitsPromotion() && !s.AwaitsPromotion():
+			change.Action = "promote"
 		case existed && s.Rebalancing && !old.Rebalancing:
 			change.Action = "rebalance"
 			change.Notes = []string{
@@ -99,6 +101,7 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 	for i := range out {
 		out[i].Tasks = countTaskChanges(c.before, c.after, out[i].ID)
 		out[i].Notes = append(out[i].Notes, describeHold(c.after, out[i].ID)...)
+		out[i].Notes = append(out[i].Notes, describeCanaries(c.before, c.after, out[i].ID)...)
 	}
 
 	return out, err
@@ -368,7 +371,7 @@ func countTaskChanges(before, after *store.Snapshot, id string) *shoalapi.DryRun
 		}
 
 		running++
-		if exists && !t.MatchesService(svc) && !service.StaysInPlace(after, svc, t) {
+		if exists && !svc.OnTrial() && !t.MatchesService(svc) && !service.StaysInPlace(after, svc, t) {
 			replaced++
 		}
 	}
