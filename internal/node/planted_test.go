@@ -134,6 +134,7 @@ func TestPlantedValuesStayHidden(t *testing.T) {
 		}
 	})
 
+	t.Run("in the console", func(t *testing.T) { checkConsoleViews(t, w, operator, viewer, personWith("operator")) })
 	t.Run("by a label filter", func(t *testing.T) { checkLabelFilters(t, w, viewer) })
 }
 
