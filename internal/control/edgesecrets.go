@@ -9,27 +9,11 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/acme"
+	"shoal.dev/shoal/internal/edge/routes"
 )
 
 // The edge's secrets are those of its own certificates, of its external account, and of its zones at Cloudflare.
-// Whoever has one can pass for the sites of all stacks, so no version of one may be within an operator's reach.
-
-// findEdgeUse returns what the edge uses a secret for and how to end that, or "".
-func findEdgeUse(snap *store.Snapshot, secret string) string {
-	if _, ok := store.Get[*cluster.OwnCertificate](snap, secret); ok {
-		return "the edge, as a certificate: run 'shoal edge cert rm " + secret + "' first"
-	}
-	if e := snap.Edge(); e != nil && e.Spec.EABSecret == secret {
-		return `the edge, for its external account: run 'shoal edge enable --eab-kid "" --eab-secret ""' first`
-	}
-
-	for zone := range store.List[*cluster.DNSZone](snap) {
-		if zone.Spec.Provider == cluster.ProviderCloudflare && zone.Spec.Secret == secret {
-			return "the DNS zone " + zone.ID
-		}
-	}
-	return ""
-}
+// No version of one may be within an operator's reach: in a stack, shared, or in a service, whose code may be theirs.
 
 // checkEdgeSecret returns an error unless the secret can become one of the edge's.
 func checkEdgeSecret(snap *store.Snapshot, name string) error {
@@ -42,11 +26,35 @@ func checkEdgeSecret(snap *store.Snapshot, name string) error {
 		return invalidArgument("secret %s comes from a driver: use one that the swarm stores", name)
 	}
 
+	versions := map[string]bool{}
 	for s := range store.List[*cluster.Secret](snap) {
-		if s.BaseName(s.Spec.Name) == name && isOpenToOperators(s.Spec.Labels) {
+		if s.BaseName(s.Spec.Name) != name {
+			continue
+		}
+
+		versions[s.ID] = true
+		if isOpenToOperators(s.Spec.Labels) {
 			return invalidArgument("secret %s belongs to a stack or is shared, so operators can read it: "+
 				"create another, without the labels %s and %s", s.Spec.Name, cluster.LabelStack, roles.LabelShared)
 		}
+	}
+
+	for s := range store.List[*cluster.Service](snap) {
+		for _, t := range s.Templates() {
+			for id := range cluster.SecretAndConfigIDs(t) {
+				if versions[id] {
+					return invalidArgument("service %s can read secret %s: create another for the edge", s.Spec.Name, name)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// checkNotEdgeSecret keeps a secret of the edge from a service.
+func checkNotEdgeSecret(snap *store.Snapshot, s *cluster.Secret) error {
+	if routes.FindSecretUse(snap, s) != "" {
+		return invalidArgument("secret %s is the edge's, and no service may read it: create another", s.Spec.Name)
 	}
 	return nil
 }
@@ -57,16 +65,16 @@ func isOpenToOperators(labels map[string]string) bool {
 
 // checkEdgeSecretLabels refuses labels that would open a version of one of the edge's secrets.
 func checkEdgeSecretLabels(snap *store.Snapshot, s *cluster.Secret) error {
-	if use := findEdgeUse(snap, s.BaseName(s.Spec.Name)); use != "" && isOpenToOperators(s.Spec.Labels) {
+	if use := routes.FindSecretUse(snap, s); use != "" && isOpenToOperators(s.Spec.Labels) {
 		return invalidArgument("these labels would let operators read secret '%s', which is in use by %s",
 			s.Spec.Name, use)
 	}
 	return nil
 }
 
-func checkEdgeSecretUnused(snap *store.Snapshot, name string) error {
-	if use := findEdgeUse(snap, name); use != "" {
-		return invalidArgument("secret '%s' is in use by %s", name, use)
+func checkEdgeSecretUnused(snap *store.Snapshot, s *cluster.Secret) error {
+	if use := routes.FindSecretUse(snap, s); use != "" && s.VersionOf == "" {
+		return invalidArgument("secret '%s' is in use by %s", s.Spec.Name, use)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -20,6 +21,7 @@ const (
 	maxOwnCertificates = 1000
 	// maxOwnCertificateBytes bounds what each edge is sent, which is a certificate once for each of its names.
 	maxOwnCertificateBytes = 32e6
+	shownLostNames         = 10
 )
 
 // EdgeCertificates lists the admins' certificates.
@@ -155,6 +157,33 @@ func hostsByOwnCertificate(snap *store.Snapshot) map[string][]string {
 		hosts[secret] = slices.Compact(list)
 	}
 	return hosts
+}
+
+// describeRotatedCertificate describes the certificate in a secret's new version, or returns nil if the edge does not
+// serve that secret. It warns of the names that only the old version had.
+func describeRotatedCertificate(
+	snap *store.Snapshot,
+	secret string,
+	before cluster.OwnCertificates,
+) *shoalapi.EdgeCertificate {
+	cert, ok := store.Get[*cluster.OwnCertificate](snap, secret)
+	if !ok {
+		return nil
+	}
+
+	now := time.Now()
+	_, warnings, _ := readOwnCertificate(snap, secret, now) // the rotation has read it
+	out := describeOwnCertificate(cert, hostsByOwnCertificate(snap)[secret], now)
+	out.Warnings = append(out.Warnings, warnings...)
+
+	after := snap.OwnCertificates()
+	lost := slices.DeleteFunc(slices.Sorted(maps.Keys(before)), func(name string) bool { return after.For(name) != nil })
+	if len(lost) > 0 {
+		out.Warnings = append(out.Warnings, "the new certificate is not for "+text.ListSome(lost, shownLostNames)+
+			": routes there get an ordered one")
+	}
+
+	return &out
 }
 
 func describeOwnCertificate(cert *cluster.OwnCertificate, hosts []string, now time.Time) shoalapi.EdgeCertificate {

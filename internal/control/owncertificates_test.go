@@ -111,15 +111,18 @@ func TestOwnCertificatesServeTheirNames(t *testing.T) {
 
 func TestRotationReplacesAnOwnCertificateUnlessItCannotServe(t *testing.T) {
 	s := newCertSwarm(t, "www.a.test")
-	old := s.add("tls", 30, "www.a.test")
+	old := s.add("tls", 30, "www.a.test", "old.a.test")
 
 	cert, key := certtest.New(t, 60, "www.a.test")
 	expired, expiredKey := certtest.New(t, -1, "www.a.test")
 	s.rotate(t.Context(), "tls", cert+expiredKey, "the key fits none")
 	s.rotate(t.Context(), "tls", expired+expiredKey, "expired at")
-	s.wantServed(map[string]string{"www.a.test": old}, "")
+	s.wantServed(map[string]string{"www.a.test": old, "old.a.test": old}, "")
 
-	s.rotate(t.Context(), "tls", key+cert, "")
+	r, err := s.RotateSecret(t.Context(), "tls", []byte(key+cert))
+	if err != nil || !strings.Contains(fmt.Sprint(r.Certificate.Warnings), "is not for old.a.test: ") {
+		t.Errorf("got %+v, %v; want a warning of the lost name", r, err)
+	}
 	s.wantServed(map[string]string{"www.a.test": cert}, "")
 	s.tryAdd(cluster.VersionedName("tls", 1), "is an old version")
 }
@@ -186,8 +189,15 @@ func TestNoOperatorReachesTheKeyOfAnOwnCertificate(t *testing.T) {
 	reader.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{
 		{SecretID: secret.ID, SecretName: "shared", File: &swarm.SecretReferenceFileTarget{Name: "key"}},
 	}
-	_, err := s.CreateService(operator, reader, "", false)
-	checkEdgeError(t, err, "secret")
+	for _, ctx := range []context.Context{operator, t.Context()} {
+		_, err := s.CreateService(ctx, reader, "", false)
+		checkEdgeError(t, err, "secret")
+	}
+
+	// A rotation would hand the next key to a service that has had the secret from before.
+	checkEdgeError(t, s.RemoveEdgeCertificate(t.Context(), "shared"), "")
+	mustCreate(t, s.Control, reader)
+	s.tryAdd("shared", "service shop_reader can read secret shared")
 }
 
 func TestAnExternalAccountNeedsItsKey(t *testing.T) {
@@ -207,6 +217,8 @@ func TestAnExternalAccountNeedsItsKey(t *testing.T) {
 	enable("id", "eab", "")
 
 	s.rotate(t.Context(), "eab", "not base64", "only the external account's HMAC key")
+	operator := roles.WithPerson(t.Context(), roles.Person{Name: "ben", Grants: []cluster.Grant{"operator"}})
+	s.rotate(operator, "eab", "c2VjcmV0", "admin")
 	checkEdgeError(t, s.RemoveSecret(t.Context(), "eab"), "for its external account")
 	enable("", "", "")
 	checkEdgeError(t, s.RemoveSecret(t.Context(), "eab"), "")

@@ -289,7 +289,7 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		}); err != nil {
 			return err
 		}
-		if err := checkEdgeSecretUnused(tx.Snapshot, s.Spec.Name); err != nil {
+		if err := checkEdgeSecretUnused(tx.Snapshot, s); err != nil {
 			return err
 		}
 		if err := checkNoZoneUses(tx.Snapshot, s.Spec.Name); err != nil {
@@ -391,11 +391,14 @@ func checkFileReferences(ctx context.Context, tx *store.Tx, spec *swarm.ServiceS
 	var missing []string
 	for _, r := range c.Secrets {
 		s, ok := store.Get[*cluster.Secret](tx.Snapshot, r.SecretID)
-		if ok && exists(s) && s.MatchesName(r.SecretName, s.Spec.Name) {
-			secrets[s.ID] = s.Spec.Name
-		} else {
+		if !ok || !exists(s) || !s.MatchesName(r.SecretName, s.Spec.Name) {
 			missing = append(missing, r.SecretName)
+			continue
 		}
+		if err := checkNotEdgeSecret(tx.Snapshot, s); err != nil {
+			return err
+		}
+		secrets[s.ID] = s.Spec.Name
 	}
 
 	if len(missing) > 0 {

@@ -34,15 +34,17 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 
 		spec := old.Clone().(*cluster.Secret).Spec
 		spec.Data = data
+		before := tx.OwnCertificates()
 		if err := createSecretVersion(tx, old, spec, id, cluster.MadeByRotate); err != nil {
 			return nil, err
 		}
 
 		next, _ := store.Get[*cluster.Secret](tx.Snapshot, id)
 		return &shoalapi.Rotation{
-			ID:      id,
-			Version: next.Number,
-			Updated: true,
+			ID:          id,
+			Version:     next.Number,
+			Updated:     true,
+			Certificate: describeRotatedCertificate(tx.Snapshot, spec.Name, before),
 			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
 				for _, r := range cs.Secrets {
 					if r.SecretName == spec.Name {

@@ -14,6 +14,8 @@ type Rotation struct {
 	Updated bool
 	// Services holds the IDs of the services that were updated to the new version.
 	Services []string
+	// Certificate is set if the edge serves the new version.
+	Certificate *EdgeCertificate `json:",omitempty"`
 }
 
 // FileVersion is a version of a secret or a config.

@@ -118,6 +118,8 @@ func describeUpdate(old, o cluster.Object) (action, detail string) {
 		if !o.CI.Equal(old.(*cluster.Account).CI) {
 			fields = append(fields, "for "+o.CI.String())
 		}
+	case *cluster.OwnCertificate:
+		fields = []string{"valid until " + o.NotAfter.UTC().Format(time.DateOnly)}
 	case *cluster.Console:
 		explain("Enabled", !o.Enabled, o.Enabled)
 	case *cluster.Edge:

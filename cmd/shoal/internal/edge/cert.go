@@ -12,6 +12,7 @@ import (
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/command/formatter"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -21,8 +22,9 @@ import (
 
 const (
 	certFeature = "an own certificate"
-	// shownNames is how many names fit into a row of the table, and shownHosts into a sentence.
-	shownNames = 2
+	// issuerWidth keeps the usual row within 80 columns.
+	issuerWidth = 20
+	// shownHosts is how many names a sentence lists.
 	shownHosts = 10
 )
 
@@ -70,6 +72,12 @@ func runCertAdd(ctx context.Context, dockerCLI command.Cli, secret string) error
 		return daemon.ExplainOldManager(err, certFeature)
 	}
 
+	PrintCertificate(dockerCLI, &cert)
+	return nil
+}
+
+// PrintCertificate says what the edge does with a certificate that was just added or replaced.
+func PrintCertificate(dockerCLI command.Cli, cert *shoalapi.EdgeCertificate) {
 	use := "It serves " + text.ListSome(cert.Hosts, shownHosts) + "."
 	if len(cert.Hosts) == 0 {
 		use = "It serves no route's host yet. It is for " + text.ListSome(cert.Names, shownHosts) + "."
@@ -80,7 +88,6 @@ func runCertAdd(ctx context.Context, dockerCLI command.Cli, secret string) error
 	for _, warning := range cert.Warnings {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING:", daemon.Printable(warning))
 	}
-	return nil
 }
 
 // checkSecretName refuses what is plainly a file's path, and would not fit into the request's.
@@ -120,8 +127,8 @@ func printCertificates(w io.Writer, certs []shoalapi.EdgeCertificate) {
 
 	var warnings []string
 	for _, c := range certs {
-		fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%s\n", c.Secret, text.ListSome(c.Names, shownNames), len(c.Hosts),
-			daemon.Printable(c.Issuer), c.NotAfter.Format(time.DateOnly))
+		fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%s\n", c.Secret, text.ListSome(c.Names, 1), len(c.Hosts),
+			formatter.Ellipsis(daemon.Printable(c.Issuer), issuerWidth), c.NotAfter.Format(time.DateOnly))
 		for _, warning := range c.Warnings {
 			warnings = append(warnings, daemon.Printable(c.Secret+": "+warning))
 		}

@@ -27,6 +27,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/edge"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -109,6 +110,12 @@ it, rotate again.`,
 func printRotation(ctx context.Context, dockerCLI command.Cli, kind, name string, r *shoalapi.Rotation) {
 	if !r.Updated {
 		fmt.Fprintf(dockerCLI.Out(), "%s: no update: it has this content already (version %d)\n", name, r.Version)
+		return
+	}
+
+	if r.Certificate != nil {
+		fmt.Fprintf(dockerCLI.Out(), "%s: version %d\n", name, r.Version)
+		edge.PrintCertificate(dockerCLI, r.Certificate)
 		return
 	}
 
