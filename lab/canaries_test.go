@@ -148,7 +148,7 @@ type trialProgress struct {
 // waitTrial waits until the service's trial meets the condition, and returns it.
 func (tl *testLab) waitTrial(via int, service, what string, cond func(trialProgress) bool) (p trialProgress) {
 	tl.t.Helper()
-	tl.waitFor(time.Minute, "the trial of "+service+" "+what, func(context.Context) error {
+	tl.waitFor(trialTimeout, "the trial of "+service+" "+what, func(context.Context) error {
 		out, err := tl.tryShoal(via, "service", "explain", "--format", "{{json .Canary}}", service)
 		p = trialProgress{}
 		if err != nil || json.Unmarshal([]byte(out), &p) != nil || !cond(p) {
@@ -357,7 +357,7 @@ func (tl *testLab) checkCanaryInterruptions() {
 	v.stop()
 
 	// Without a report of an edge, and without a canary, the time stops.
-	tl.shoal(via, "edge", "enable", "--constraint", "node.hostname=="+tl.Host(lost).Name)
+	tl.wantRefusal(via, []string{"is down"}, "edge", "enable", "--constraint", "node.hostname=="+tl.Host(lost).Name)
 	tl.wantTimeStops(via, "no edge reports")
 	survivor := tl.Host(4 + 5 - lost).Name
 	tl.shoal(via, "node", "update", "--availability", "drain", survivor)
