@@ -19,6 +19,10 @@ const LabelBuilder = "shoal.builder"
 // LabelOwner on a mount's volume is the "UID:GID" that gets the volume's top folder while that is empty.
 const LabelOwner = "shoal.owner"
 
+// LabelTakeover is set by `shoal takeover`: on a service that it has stopped or tries in a dry run, and on the config
+// that holds its progress.
+const LabelTakeover = "shoal.takeover"
+
 // LabelPlace is what carries a label, as messages name it.
 type LabelPlace string
 
@@ -44,7 +48,7 @@ var knownLabels = map[LabelPlace][]string{
 		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
 		"autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
 		"autoscale.tolerance", "http.log", "image.check", "image.action",
-		"canary", "canary.share", "canary.promote",
+		"canary", "canary.share", "canary.promote", "takeover",
 	},
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",
@@ -56,7 +60,7 @@ var knownLabels = map[LabelPlace][]string{
 	OnEngine:    {"ending", "instance"},
 	OnNetwork:   {"shared"},
 	OnSecret:    {"shared"},
-	OnConfig:    {"keeps", "shared", "stack.revision"},
+	OnConfig:    {"keeps", "shared", "stack.revision", "takeover"},
 }
 
 // labelPlaces lists the keys of knownLabels, the likeliest first.

@@ -34,6 +34,9 @@ func (m *Manager) checkClearOfDocker(ctx context.Context, spec swarm.ServiceSpec
 	if len(added) == 0 || m.DockerPorts == nil {
 		return nil
 	}
+	if m.isFork && spec.Labels[cluster.LabelTakeover] != "" {
+		return nil // a takeover's plan: Docker lets go of the port before the service is created
+	}
 
 	s := &cluster.Service{}
 	s.Spec = spec

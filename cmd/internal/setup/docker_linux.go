@@ -1,38 +1,35 @@
 package setup
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
 
 const (
-	dockerSocket = "/run/docker.sock"
+	dockerSocket     = "/run/docker.sock"
+	dockerConfigFile = "/etc/docker/daemon.json"
 	// dockerTimeout limits the question to Docker, which takes some seconds in a swarm without a leader.
 	dockerTimeout = 20 * time.Second
 )
 
 // findDockerNode returns the machine's place in a Docker swarm, or nil if it has none.
-func (m *Machine) findDockerNode(ctx context.Context, cfg daemonConfig) *DockerNode {
-	theirs, err := os.Stat(m.path(dockerSocket))
-	if err != nil || !m.runsDockerd() { // a connection would make systemd start a stopped one
-		return nil
-	}
-	if ours, err := os.Stat(m.path(cfg.socket())); err == nil && os.SameFile(ours, theirs) {
-		return nil
-	}
-
+func (m *Machine) findDockerNode(ctx context.Context) *DockerNode {
 	ctx, cancel := context.WithTimeout(ctx, dockerTimeout)
 	defer cancel()
 
-	info, err := readInfo(ctx, func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", m.path(dockerSocket))
-	})
+	info, err := readInfo(ctx, m.DialDocker)
 	if err != nil || !isMember(info) {
 		return nil // the checks of the ports remain
 	}
@@ -48,10 +45,90 @@ func (m *Machine) findDockerNode(ctx context.Context, cfg daemonConfig) *DockerN
 	return node
 }
 
-func (m *Machine) runsDockerd() bool {
+// ErrNoDocker means that no dockerd runs on the machine.
+var ErrNoDocker = errors.New("dockerd does not run")
+
+// DialDocker connects to the machine's dockerd, whatever the last two arguments.
+func (m *Machine) DialDocker(ctx context.Context, _, _ string) (net.Conn, error) {
+	cfg, err := m.readConfig()
+	if err != nil {
+		return nil, err
+	}
+
+	theirs, err := os.Stat(m.path(dockerSocket))
+	if err != nil || m.findDockerd() == "" { // a connection would make systemd start a stopped one
+		return nil, ErrNoDocker
+	}
+	if ours, err := os.Stat(m.path(cfg.socket())); err == nil && os.SameFile(ours, theirs) {
+		return nil, ErrNoDocker
+	}
+
+	return new(net.Dialer).DialContext(ctx, "unix", m.path(dockerSocket))
+}
+
+// findDockerd returns the directory of a dockerd in /proc, or "". It prefers the machine's to one in a container, which
+// has another root.
+func (m *Machine) findDockerd() (dir string) {
+	root, _ := os.Stat(m.root)                             // without it, any dockerd will do
 	files, _ := filepath.Glob(m.path("/proc/[0-9]*/comm")) // the pattern is valid
-	return slices.ContainsFunc(files, func(file string) bool {
-		name, _ := os.ReadFile(file) // the process may have ended
-		return string(name) == "dockerd\n"
-	})
+	for _, file := range files {
+		if name, _ := os.ReadFile(file); string(name) != "dockerd\n" { // the process may have ended
+			continue
+		}
+
+		dir = filepath.Dir(file)
+		if its, err := os.Stat(filepath.Join(dir, "root")); err == nil && os.SameFile(root, its) {
+			break
+		}
+	}
+
+	return dir
+}
+
+// DockerSettings returns the keys of dockerd's daemon.json, with those of its flags that name a directory: data-root
+// and exec-root.
+func (m *Machine) DockerSettings() (map[string]json.RawMessage, error) {
+	dir := m.findDockerd()
+	if dir == "" {
+		return nil, ErrNoDocker
+	}
+
+	commandLine, err := os.ReadFile(filepath.Join(dir, "cmdline"))
+	if err != nil {
+		return nil, err
+	}
+
+	args := strings.Split(string(commandLine), "\x00")
+	path := cmp.Or(findFlag(args, "config-file"), dockerConfigFile)
+	data, err := os.ReadFile(m.path(path))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+
+	settings := map[string]json.RawMessage{}
+	if err := json.NewDecoder(bytes.NewReader(data)).Decode(&settings); err != nil && !errors.Is(err, io.EOF) {
+		return nil, fmt.Errorf("%s is invalid: %w; correct it", path, err)
+	}
+
+	for _, key := range []string{"data-root", "exec-root"} {
+		if value := findFlag(args, key); value != "" && settings != nil {
+			settings[key], _ = json.Marshal(value) // a string always has a form
+		}
+	}
+
+	return settings, nil
+}
+
+// findFlag returns the value of a long flag, or "".
+func findFlag(args []string, name string) string {
+	for i, arg := range args {
+		if value, ok := strings.CutPrefix(arg, "--"+name+"="); ok {
+			return value
+		}
+		if arg == "--"+name && i+1 < len(args) {
+			return args[i+1]
+		}
+	}
+
+	return ""
 }

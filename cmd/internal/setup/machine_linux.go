@@ -134,7 +134,7 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 		return Facts{}, err
 	}
 
-	facts := Facts{System: m.system().String(), Format: m.format(), Docker: m.findDockerNode(ctx, cfg)}
+	facts := Facts{System: m.system().String(), Format: m.format(), Docker: m.findDockerNode(ctx)}
 	addFailure := func(check, found, remedy string) {
 		facts.Problems = append(facts.Problems, doctor.Finding{
 			Check:  check,
@@ -215,7 +215,8 @@ func (m *Machine) format() release.Format {
 
 func (m *Machine) system() doctor.System { return doctor.ReadSystem(os.DirFS(m.root)) }
 
-func (m *Machine) dialDaemon(ctx context.Context, _, _ string) (net.Conn, error) {
+// DialDaemon connects to shoald, whatever the last two arguments.
+func (m *Machine) DialDaemon(ctx context.Context, _, _ string) (net.Conn, error) {
 	cfg, err := m.readConfig()
 	if err != nil {
 		return nil, err
@@ -228,7 +229,7 @@ func (m *Machine) daemonInfo(ctx context.Context) (system.Info, error) {
 	ctx, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
 
-	return readInfo(ctx, m.dialDaemon)
+	return readInfo(ctx, m.DialDaemon)
 }
 
 // readInfo asks the Engine API that dial leads to about itself.

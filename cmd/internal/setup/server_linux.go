@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -18,23 +19,13 @@ import (
 // Serve serves one [Client] until it disconnects and any installation has ended. It returns that installation's error,
 // which the client may have missed.
 func (m *Machine) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
-	if _, err := fmt.Fprintln(conn, Greeting); err != nil {
-		return err
-	}
-
-	session, err := yamux.Server(conn, sessionConfig())
+	session, err := Listen(conn)
 	if err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { session.Close() })()
 
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "shoald"})
-	proxy.Transport = &http.Transport{DialContext: m.dialDaemon, DisableKeepAlives: true}
-	proxy.ErrorLog = log.New(io.Discard, "", 0)
-	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
-		http.Error(w, err.Error(), http.StatusBadGateway)
-	}
-
+	proxy := NewProxy(m.DialDaemon)
 	s := &server{machine: m, session: session}
 	mux := http.NewServeMux()
 	mux.Handle("/", s.forward(proxy))
@@ -46,6 +37,28 @@ func (m *Machine) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.installErr
+}
+
+// Listen greets the [Client] at the other end of conn, and returns a listener for its connections. That fails once the
+// client has left or vanished.
+func Listen(conn io.ReadWriteCloser) (net.Listener, error) {
+	if _, err := fmt.Fprintln(conn, Greeting); err != nil {
+		return nil, err
+	}
+
+	return yamux.Server(conn, sessionConfig())
+}
+
+// NewProxy returns a handler that passes requests on to the Engine API that dial leads to.
+func NewProxy(dial func(context.Context, string, string) (net.Conn, error)) *httputil.ReverseProxy {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "shoald"})
+	proxy.Transport = &http.Transport{DialContext: dial, DisableKeepAlives: true}
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+	}
+
+	return proxy
 }
 
 // server holds the state of one session.

@@ -112,7 +112,7 @@ func (m *Machine) startDaemon(ctx context.Context, verb string, r Request) error
 		return err
 	}
 
-	api, err := client.New(client.WithDialContext(m.dialDaemon))
+	api, err := client.New(client.WithDialContext(m.DialDaemon))
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (m *Machine) checkContainer(ctx context.Context, t trials) []doctor.Finding
 
 	trial := doctor.ContainerTrial{
 		Name:   "shoal-setup-trial",
-		Engine: &http.Transport{DialContext: m.dialDaemon, DisableKeepAlives: true},
+		Engine: &http.Transport{DialContext: m.DialDaemon, DisableKeepAlives: true},
 		Init:   t.init,
 	}
 	return problemsOf(m.tryContainer(ctx, trial), doctor.CheckContainer)

@@ -2,7 +2,6 @@ package machines
 
 import (
 	"archive/tar"
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -14,7 +13,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -188,37 +186,12 @@ func (in *installer) create(ctx context.Context, image []byte) error {
 
 // start starts the container and connects to its standard streams.
 func (in *installer) start(ctx context.Context) (*setup.Client, error) {
-	attached, err := in.api.ContainerAttach(ctx, in.id, client.ContainerAttachOptions{
-		Stream: true,
-		Stdin:  true,
-		Stdout: true,
-		Stderr: true,
-	})
+	conn, err := daemon.StartAttached(ctx, in.api, in.id)
 	if err != nil {
 		return nil, err
 	}
 
-	var stderr bytes.Buffer
-	r, w := io.Pipe()
-	go func() {
-		_, _ = stdcopy.StdCopy(w, &stderr, io.LimitReader(attached.Reader, maxInstallerOutput))
-		w.CloseWithError(fmt.Errorf("its output ended with %q", stderr.Bytes()))
-	}()
-
-	disconnect := func() error { return errors.Join(r.Close(), attached.Conn.Close()) }
-	defer context.AfterFunc(ctx, func() { disconnect() })()
-
-	output := bufio.NewReader(r)
-	_, err = in.api.ContainerStart(ctx, in.id, client.ContainerStartOptions{})
-	if err == nil {
-		_, err = output.ReadString('\n') // the greeting
-	}
-	if err != nil {
-		disconnect()
-		return nil, err
-	}
-
-	return setup.NewClient(stream{output, attached.Conn, disconnect})
+	return setup.NewClient(stream{io.LimitReader(conn, maxInstallerOutput), conn, conn.Close})
 }
 
 // awaitOutcome waits until the container has exited and returns its error. It confirms the new version as soon as the

@@ -1,0 +1,94 @@
+// Package carry copies what the Engine API does not: the data of volumes, secrets, logins, and images that are in no
+// registry.
+//
+// A [Carrier] works where the takeover's steps run, and has the nodes do their part through the operations that
+// [Register] adds to their hosts.
+package carry
+
+import (
+	"context"
+	"errors"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
+)
+
+// Carrier copies between the two sides of a fleet.
+//
+// Any call may be cut off by the death of either end, and is then made again, perhaps by another process on another
+// manager. So each is safe to repeat, and relies only on its arguments and on what is on the disks. Calls for different
+// volumes or images overlap. The caller sets the deadlines.
+type Carrier interface {
+	// PlanVolumes decides which of Docker's volumes a group takes, and checks the disks. move names those that are
+	// renamed instead of copied, also of other groups. It changes nothing.
+	PlanVolumes(ctx context.Context, uses []Use, move []string) ([]Volume, fleet.Remarks, error)
+	// PlanReturn checks that volumes can go back to Docker. It changes nothing.
+	PlanReturn(ctx context.Context, volumes []Volume) (fleet.Remarks, error)
+	// Pass copies a volume's changes towards a side while the other one uses it. Neither side's volume changes.
+	Pass(ctx context.Context, v Volume, to fleet.Side) error
+	// Finish makes a last pass, after which the side's volume is as the other's, and its tasks find it. Both sides are
+	// stopped. Shoal may have the volume from an earlier takeover, and Docker may have lost it to a prune.
+	Finish(ctx context.Context, v Volume, to fleet.Side) error
+	// Cancel lets the other side use its volume again, after a Finish towards a side that may have been made, cut off or
+	// never begun. No task has run there since.
+	Cancel(ctx context.Context, v Volume, to fleet.Side) error
+	// Release puts Shoal's volume aside as old data. Docker serves again, and Shoal's services are removed.
+	Release(ctx context.Context, v Volume) error
+
+	// PlanImage says how an image would get to Shoal. It changes nothing.
+	PlanImage(ctx context.Context, image Image, login string) (fleet.Remarks, error)
+	// CarryImage gives Shoal's nodes the very image that runs in Docker, and returns the name for the spec.
+	CarryImage(ctx context.Context, image Image, login string) (name string, err error)
+	// RestoreImage gives Docker's nodes the image again if a prune has removed it. carried is CarryImage's result.
+	RestoreImage(ctx context.Context, image Image, carried string) error
+
+	// ReadSecrets returns the data of Docker's secrets by ID. None of them has a driver or is a template.
+	ReadSecrets(ctx context.Context, secrets []swarm.Secret) (map[string][]byte, error)
+	// ReadLogin returns the login that Docker keeps for a service, in the form of X-Registry-Auth, or "".
+	ReadLogin(ctx context.Context, serviceID string) (string, error)
+}
+
+// Use is one mount of a volume by one of Docker's tasks or containers.
+type Use struct {
+	// Owner names the service or the plain container.
+	Owner string
+	// Mount is from the spec. Its Source is the volume's real name, also for a template or an anonymous volume, unless
+	// there is no task.
+	Mount mount.Mount
+	// Node is the name of the node. It is empty for a service without a task.
+	Node string `json:",omitempty"`
+	// Slot is that of a replicated service's task, and else 0.
+	Slot int `json:",omitempty"`
+	// IsAnonymous means that Docker has chosen the name.
+	IsAnonymous bool `json:",omitempty"`
+	// IsTask means that Owner is a service, whose anonymous volumes go with its tasks.
+	IsTask bool `json:",omitempty"`
+}
+
+// Volume is the data of one volume on one node. It is stored as JSON for as long as its takeover can be undone.
+type Volume struct {
+	Name string
+	// Node is the name of the node.
+	Node string
+	// Slot is that of the task that uses it, or 0.
+	Slot int `json:",omitempty"`
+	// Move means that it is renamed instead of copied.
+	Move bool `json:",omitempty"`
+}
+
+// Image is what a service or a plain container runs in Docker. It is stored like a [Volume].
+type Image struct {
+	// Owner names the service or the plain container.
+	Owner string
+	// Name is from the spec.
+	Name string
+	// IDs holds the image's ID in Docker, by the name of each node that runs it. A service without a task has none.
+	IDs map[string]string `json:",omitempty"`
+	// IsTask means that Owner is a service, whose tasks may come to run on other nodes.
+	IsTask bool `json:",omitempty"`
+}
+
+// New returns the carrier of a fleet.
+func New(*fleet.Fleet) (Carrier, error) { return nil, errors.ErrUnsupported }
