@@ -51,7 +51,7 @@ type Copy struct {
 	// Room, if set, returns how many bytes may still be allocated for files that have reserved room.
 	Room func() int64
 
-	dir string
+	dir, tree string
 	record
 
 	last     Pass // the last one received
@@ -62,8 +62,15 @@ type Copy struct {
 type Fetch func(ctx context.Context, base Base) (io.ReadCloser, error)
 
 // OpenCopy opens the copy in dir, or creates an empty one. Passes that were not committed are dropped.
-func OpenCopy(dir string) (*Copy, error) {
-	c := &Copy{dir: dir}
+func OpenCopy(dir string) (*Copy, error) { return OpenCopyAt(dir, filepath.Join(dir, dataDirName)) }
+
+// OpenCopyAt is [OpenCopy] for a tree that lies elsewhere. dir holds the record and the journal.
+func OpenCopyAt(dir, tree string) (*Copy, error) {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+
+	c := &Copy{dir: dir, tree: tree}
 	err := recordFormat.Read(filepath.Join(dir, recordFileName), &c.record)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -93,7 +100,7 @@ func ReadVersion(dir string) *Version {
 }
 
 // Dir returns the directory of the tree. It holds the copy's version after [Copy.Settle] has succeeded.
-func (c *Copy) Dir() string { return filepath.Join(c.dir, dataDirName) }
+func (c *Copy) Dir() string { return c.tree }
 
 func (c *Copy) journalDir() string       { return filepath.Join(c.dir, journalDirName) }
 func (c *Copy) journalFile(n int) string { return filepath.Join(c.journalDir(), strconv.Itoa(n)) }
@@ -205,6 +212,18 @@ func (c *Copy) Commit(v Version) error {
 	}
 
 	return c.save(next)
+}
+
+// Adopt makes the tree the version v as it is, whoever has written it. The next pass begins with a survey.
+func (c *Copy) Adopt(v Version) error {
+	if c.Journal > 0 {
+		return errors.New("the copy has passes to settle")
+	}
+	if err := c.save(record{Version: &v}); err != nil {
+		return err
+	}
+
+	return c.Rollback()
 }
 
 // Relabel changes the description of the copy's version.

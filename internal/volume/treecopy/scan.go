@@ -26,17 +26,46 @@ type scanner struct {
 	size       int64
 }
 
+// Summary describes a tree.
+type Summary struct {
+	// Size is the disk space that it takes, in bytes.
+	Size int64
+	// Files counts those of every kind below its root.
+	Files int
+	// Changed is when a file's content or metadata changed last.
+	Changed time.Time
+}
+
 // Size returns the bytes of disk space that the tree in dir takes.
 func Size(ctx context.Context, dir string) (int64, error) {
+	s, err := Summarize(ctx, dir)
+	return s.Size, err
+}
+
+// Summarize describes the tree in dir. It reads no file's content.
+func Summarize(ctx context.Context, dir string) (Summary, error) {
 	r, err := openRoot(dir)
 	if err != nil {
-		return 0, err
+		return Summary{}, err
 	}
 	defer r.close()
 
 	x := newIndex(0)
 	defer x.release()
-	return scan(ctx, r, x)
+
+	size, err := scan(ctx, r, x)
+	if err != nil {
+		return Summary{}, err
+	}
+
+	s := Summary{Size: size, Files: len(x.entries) - 1}
+	for _, e := range x.entries {
+		if changed := time.Unix(e.ctime.sec, e.ctime.nsec); changed.After(s.Changed) {
+			s.Changed = changed
+		}
+	}
+
+	return s, nil
 }
 
 // scan fills an empty index with entries that have no hashes yet, and returns the size of the tree.
