@@ -80,6 +80,8 @@ type VolumeRequest struct {
 	Volume string
 	// Node is the target of a move or recovery, or the home of a volume to adopt.
 	Node string `json:",omitempty"`
+	// Slots names the replicas whose own data an adopted volume is, as SERVICE.SLOT. They need not exist yet.
+	Slots []string `json:",omitempty"`
 	// Force allows a recovery from copies that do not show one moment.
 	Force bool `json:",omitempty"`
 	// Settings holds the settings to change, by label.

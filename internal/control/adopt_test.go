@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 )
@@ -31,5 +33,26 @@ func TestAnAdoptedVolumeKeepsItsSlots(t *testing.T) {
 	v, _ := s.Snapshot().VolumeAt("again", "files")
 	if len(v.Users) != 1 || v.Users[0].Slot != 1 || !v.Users[0].At.Before(user.At) {
 		t.Errorf("got the users %+v, want %+v but earlier, so that the slot waits for volume forget", v.Users, user)
+	}
+}
+
+func TestAdoptingForSlots(t *testing.T) {
+	c, s := newVolumeControl(t)
+	req := cluster.VolumeRequest{Volume: "files", Node: "dead"}
+	for _, slot := range []string{"db", "db.0", ".1", "db.-1", "db.99999999999"} {
+		req.Slots = []string{slot}
+		if err := c.AdoptVolume(t.Context(), req); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("slot %q: got %v, want an invalid argument", slot, err)
+		}
+	}
+
+	req.Slots = []string{"shop.db.2", "shop.db.2"}
+	if err := c.AdoptVolume(t.Context(), req); err != nil {
+		t.Fatal(err)
+	}
+
+	v, _ := s.Snapshot().VolumeAt("dead", "files")
+	if len(v.Users) != 1 || v.Users[0].Service != "shop.db" || v.Users[0].Slot != 2 || v.Users[0].At.IsZero() {
+		t.Errorf("got the users %+v, want slot 2 of shop.db, with a time", v.Users)
 	}
 }

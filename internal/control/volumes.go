@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +18,11 @@ import (
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
 )
+
+// maxAdoptedSlots limits the slots in a request to adopt a volume.
+const maxAdoptedSlots = 1024
+
+var slotPattern = regexp.MustCompile(`^([a-zA-Z0-9][a-zA-Z0-9_.-]{0,254})\.([1-9][0-9]{0,8})$`)
 
 // SwarmVolumes describes the volumes whose homes are known: the one that ref names, or all if it is empty.
 func (c *Control) SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error) {
@@ -255,8 +261,8 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 	})
 }
 
-// AdoptVolume records a volume that was filled by hand. The first service to mount its name goes there. The record
-// is dropped again if the node reports that it has no such volume.
+// AdoptVolume records a volume that was filled by hand. The request's slots go there, or else the first service to
+// mount its name. The record is dropped again if the node reports that it has no such volume.
 func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error {
 	return c.createVolume(ctx, req, nil)
 }
@@ -269,6 +275,11 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 	}
 	if valid, _ := regexp.MatchString(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$`, req.Volume); !valid {
 		return invalidArgument("invalid volume name %q: only letters, digits and _.- are allowed", req.Volume)
+	}
+
+	users, err := parseSlots(req.Slots, m.Store.Now())
+	if err != nil {
+		return err
 	}
 
 	id := once.RecordID(ctx)
@@ -294,12 +305,13 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 			Name:   req.Volume,
 			Home:   n.ID,
 			Epoch:  1,
+			Users:  users,
 			UsedAt: m.Store.Now(),
 			Moving: restore,
 		}
 		if old := homes.Predecessor(tx.Snapshot, n, v.Name); old != nil { // its copies and backups must go on
 			v.Settings, v.Declared = old.Settings, old.Declared
-			if restore == nil {
+			if restore == nil && len(users) == 0 {
 				v.Users = inheritUsers(old)
 			}
 		}
@@ -307,6 +319,25 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 		tx.Write(store.Create(v))
 		return nil
 	})
+}
+
+// parseSlots returns the users for slots of the form SERVICE.SLOT. They are dated now, so they leave other volumes.
+func parseSlots(slots []string, now time.Time) (users []cluster.VolumeUser, _ error) {
+	if len(slots) > maxAdoptedSlots {
+		return nil, invalidArgument("%d slots are too many for one volume: give %d at most", len(slots), maxAdoptedSlots)
+	}
+
+	for _, slot := range slices.Compact(slices.Sorted(slices.Values(slots))) {
+		parts := slotPattern.FindStringSubmatch(slot)
+		if parts == nil {
+			return nil, invalidArgument("invalid slot %q: give a service and a replica's number, such as db.1", slot)
+		}
+
+		number, _ := strconv.Atoi(parts[2]) // the pattern admits only numbers that fit
+		users = append(users, cluster.VolumeUser{Service: parts[1], Slot: number, At: now})
+	}
+
+	return users, nil
 }
 
 // inheritUsers returns the volume's slots for its successor, so that no other replica takes that. They are dated just

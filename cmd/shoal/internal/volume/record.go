@@ -87,19 +87,29 @@ func postAndEcho(ctx context.Context, dockerCLI command.Cli, path string, req cl
 }
 
 func newAdoptCommand(dockerCLI command.Cli) *cobra.Command {
-	return &cobra.Command{
-		Use:   "adopt NODE VOLUME",
+	var req cluster.VolumeRequest
+	cmd := &cobra.Command{
+		Use:   "adopt [OPTIONS] NODE VOLUME",
 		Short: "Tell the swarm about a volume that you filled by hand",
 		Long: `Tell the swarm about a volume that you filled by hand. The next task that
 mounts this name and has no data of its own goes to that node.`,
 		Args: cli.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return runAdopt(cmd.Context(), dockerCLI, cluster.VolumeRequest{Node: args[0], Volume: args[1]})
+			req.Node, req.Volume = args[0], args[1]
+			return runAdopt(cmd.Context(), dockerCLI, req)
 		},
 	}
+	cmd.Flags().StringSliceVar(&req.Slots, "slot", nil, "Make it the data of this `replica`, such as db.2")
+	return cmd
 }
 
 func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequest) error {
+	if len(req.Slots) > 0 {
+		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "--slot"); err != nil {
+			return err
+		}
+	}
+
 	known, err := fetchVolumes(ctx, dockerCLI, "")
 	if err != nil {
 		return err
@@ -119,7 +129,7 @@ func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequ
 	}
 
 	for _, v := range known {
-		if v.Name == req.Volume && len(v.UsedBy) > 0 {
+		if v.Name == req.Volume && len(v.UsedBy) > 0 && len(req.Slots) == 0 {
 			fmt.Fprintf(dockerCLI.Err(), "%s keeps to its data on %s until you run: shoal volume forget %s\n",
 				v.UsedBy[0], v.Home, v.ID)
 		}
