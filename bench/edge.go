@@ -121,8 +121,7 @@ func (o EdgeOptions) proxies() []httpProxy {
 	return slices.DeleteFunc(all, func(p httpProxy) bool { return !o.Proxies.MatchString(p.name) })
 }
 
-// MeasureEdge measures shoal-edge and Debian's HTTP proxies on loopback. Each run starts all of them anew, and gives
-// each load to one after the other, so that the values of a ratio are seconds apart.
+// MeasureEdge measures shoal-edge and Debian's HTTP proxies on loopback. Each run starts all of them anew.
 func MeasureEdge(ctx context.Context, o EdgeOptions, r *Report) error {
 	dir := filepath.Join(o.Bin, "httpproxies")
 	if _, err := fetchProxies(ctx, dir, "caddy"); err != nil {
@@ -141,8 +140,8 @@ func MeasureEdge(ctx context.Context, o EdgeOptions, r *Report) error {
 	server := httptest.NewServer(http.HandlerFunc(answerLoad))
 	defer server.Close()
 
-	for run := range o.Runs {
-		if err := o.measureRun(ctx, dir, server.Listener.Addr().(*net.TCPAddr).Port, run, r); err != nil {
+	for range o.Runs {
+		if err := o.measureRun(ctx, dir, server.Listener.Addr().(*net.TCPAddr).Port, r); err != nil {
 			return err
 		}
 	}
@@ -150,7 +149,7 @@ func MeasureEdge(ctx context.Context, o EdgeOptions, r *Report) error {
 	return nil
 }
 
-func (o EdgeOptions) measureRun(ctx context.Context, dir string, serverPort, run int, r *Report) error {
+func (o EdgeOptions) measureRun(ctx context.Context, dir string, serverPort int, r *Report) error {
 	ctx, cancel := context.WithTimeout(ctx, edgeRunTimeout)
 	defer cancel()
 
@@ -165,19 +164,8 @@ func (o EdgeOptions) measureRun(ctx context.Context, dir string, serverPort, run
 		started = append(started, p)
 	}
 
-	// Each run begins with another proxy, so that none always follows the same.
-	forEach := func(do func(*runningProxy) error) error {
-		for i := range started {
-			p := started[(run+i)%len(started)]
-			if err := do(p); err != nil {
-				return fmt.Errorf("%s: %w", p.name, err)
-			}
-		}
-		return nil
-	}
-
 	time.Sleep(edgeSettleTime)
-	if err := forEach(func(p *runningProxy) error { return p.addMemory(r, "before any request") }); err != nil {
+	if err := addMemory(started, "before any request", r); err != nil {
 		return err
 	}
 
@@ -185,17 +173,22 @@ func (o EdgeOptions) measureRun(ctx context.Context, dir string, serverPort, run
 		if !o.Loads.MatchString(load.name()) {
 			continue
 		}
-		if err := forEach(func(p *runningProxy) error { return load.measure(ctx, p, r) }); err != nil {
+		if err := load.measure(ctx, started, r); err != nil {
 			return err
 		}
 	}
 
-	if err := forEach(func(p *runningProxy) error { return p.addMemory(r, "after the loads") }); err != nil {
+	if err := addMemory(started, "after the loads", r); err != nil {
 		return err
 	}
 
 	time.Sleep(edgeSettleTime) // an edge holds its last lines back for as long
-	return forEach(func(p *runningProxy) error { return p.endDaemon(r) })
+	for _, p := range started {
+		if err := p.endDaemon(r); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // writeKeyPair saves the certificate of package httptest with its key.
@@ -313,7 +306,7 @@ func (p *runningProxy) endDaemon(r *Report) error {
 		return err
 	}
 	if err := p.daemon.Wait(); err != nil {
-		return fmt.Errorf("its daemon: %w", err)
+		return fmt.Errorf("%s: %w", p.name, err)
 	}
 
 	used := p.daemon.ProcessState.UserTime() + p.daemon.ProcessState.SystemTime()
@@ -321,8 +314,13 @@ func (p *runningProxy) endDaemon(r *Report) error {
 	return nil
 }
 
-func (p *runningProxy) addMemory(r *Report, when string) error {
-	mb, err := PSS(p.pid)
-	r.Add(p.name, "memory "+when, "MB", mb)
-	return err
+func addMemory(proxies []*runningProxy, when string, r *Report) error {
+	for _, p := range proxies {
+		mb, err := PSS(p.pid)
+		if err != nil {
+			return err
+		}
+		r.Add(p.name, "memory "+when, "MB", mb)
+	}
+	return nil
 }
