@@ -361,7 +361,7 @@ func (tl *testLab) checkCanaryInterruptions() {
 	tl.wantTimeStops(via, "no edge reports")
 	survivor := tl.Host(4 + 5 - lost).Name
 	tl.shoal(via, "node", "update", "--availability", "drain", survivor)
-	tl.wantTimeStops(via, "a canary does not run")
+	tl.wantTimeStops(via, "a canary was not running")
 
 	tl.shoal(via, "node", "update", "--availability", "active", survivor)
 	tl.shoal(via, "service", "promote", "--quiet", "web")

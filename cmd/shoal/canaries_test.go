@@ -4,6 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/rogpeppe/go-internal/testscript"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/verdict"
@@ -36,4 +39,18 @@ func (r realScheduler) CanaryProgress(ctx context.Context, name string) (*cluste
 		}
 	}
 	return progress, err
+}
+
+// cmdHasRun implements the script command `has-run SERVICE` for a [watchedSwarm]: the service gets a running task,
+// which canaries can be compared with.
+func cmdHasRun(ts *testscript.TestScript, _ bool, args []string) {
+	_, err := ts.Value("swarm").(*watchedSwarm).store.Update(context.Background(), func(tx *store.Tx) error {
+		svc, _ := tx.ServiceByName(args[0])
+		t := &cluster.Task{RunningAt: time.Now()}
+		t.ID, t.ServiceID, t.Slot, t.Spec = cluster.NewID(), svc.ID, 1, svc.Spec.TaskTemplate
+		t.DesiredState, t.Status.State = swarm.TaskStateRunning, swarm.TaskStateRunning
+		tx.Write(store.Create(t))
+		return nil
+	})
+	ts.Check(err)
 }

@@ -68,10 +68,13 @@ type realScheduler struct {
 	swarm *agentSwarm
 }
 
-func (r realScheduler) Explain(_ context.Context, name string) (*cluster.Explanation, error) {
+func (r realScheduler) Explain(ctx context.Context, name string) (*cluster.Explanation, error) {
 	snap := r.swarm.store.Snapshot()
 	svc, _ := snap.ServiceByName(name)
-	return new(placement.Explain(snap, svc, r.swarm.store.Now())), nil
+	e := placement.Explain(snap, svc, r.swarm.store.Now())
+	progress, err := r.CanaryProgress(ctx, name)
+	e.Canary = progress
+	return &e, err
 }
 
 func (r realScheduler) Rebalance(ctx context.Context, name string) error {

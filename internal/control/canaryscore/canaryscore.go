@@ -95,6 +95,9 @@ func (e entry) after(snap *store.Snapshot, svc *cluster.Service, r *Round) entry
 
 	e.scoredAt = r.End
 	e.NoEdge = !hasDrawingEdge(snap, svc)
+	if !r.End.After(e.startedAt) {
+		return e
+	}
 	if e.isRepeat && r.start().Before(e.startedAt) { // the round's counts may be those of the earlier canaries
 		return e
 	}
@@ -107,9 +110,9 @@ func (e entry) after(snap *store.Snapshot, svc *cluster.Service, r *Round) entry
 
 	switch missing := svc.Canary.Tasks - canaries.running; {
 	case missing == 1:
-		round.Obstacle = "a canary does not run"
+		round.Obstacle = "a canary was not running"
 	case missing > 1:
-		round.Obstacle = fmt.Sprintf("%d canaries do not run", missing)
+		round.Obstacle = fmt.Sprintf("%d canaries were not running", missing)
 	case canaries.inDoubt:
 		round.Obstacle = "a canary's node does not report"
 	case !e.NoEdge && r.Requests.Span == 0:

@@ -130,10 +130,10 @@ func TestALostNodeIsNoFaultOfTheVersion(t *testing.T) {
 func TestTheTimeStops(t *testing.T) {
 	for why, edit := range map[string]func(*world){
 		"no edge reports": func(w *world) { w.silent = "n1" },
-		"a canary does not run": func(w *world) {
+		"a canary was not running": func(w *world) {
 			plantest.Change(w.Swarm, "c1", func(t *cluster.Task) { t.Status.State = swarm.TaskStateStarting })
 		},
-		"2 canaries do not run": func(w *world) {
+		"2 canaries were not running": func(w *world) {
 			plantest.Change(w.Swarm, "web", func(s *cluster.Service) { s.Canary.Tasks = 3 })
 		},
 	} {

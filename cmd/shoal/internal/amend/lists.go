@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// annotateList makes a list of services or tasks say what Docker's table hides: a paused update, whose image the
-// tasks do not run, and tasks whose state is only the last that their node has reported.
+// annotateList makes a list of services or tasks say what Docker's table hides: an update that is paused or has
+// canaries, whose image the tasks do not run, and tasks whose state is only the last that their node has reported.
 func (c *Cli) annotateList(list *cobra.Command) {
 	run := list.RunE
 	list.RunE = func(cmd *cobra.Command, args []string) error {
@@ -46,7 +46,8 @@ func (c *listClient) ServiceList(ctx context.Context, o client.ServiceListOption
 	for _, s := range list.Items {
 		c.shortenImage(s.Spec.TaskTemplate.ContainerSpec)
 		u := s.UpdateStatus
-		if u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused) {
+		mayBeOnTrial := u != nil && u.State == swarm.UpdateStateUpdating && cluster.WantsCanaries(&s.Spec)
+		if mayBeOnTrial || u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused) {
 			c.paused = append(c.paused, fmt.Sprintf("service %s: %s", s.Spec.Name, u.Message))
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// nameSideTasks makes a list of tasks call a side task web.pre-start.1 or web.run.1. docker/cli would name it like a
-// task of a global service.
+// nameSideTasks makes a list of tasks call a side task web.pre-start.1 or web.run.1, and a canary web.canary.4.
+// docker/cli would name the first like a task of a global service, and the second like a replica.
 func (c *Cli) nameSideTasks(ps *cobra.Command) {
 	run := ps.RunE
 	ps.RunE = func(cmd *cobra.Command, args []string) error {
@@ -38,6 +38,9 @@ func (c sideListClient) TaskList(ctx context.Context, o client.TaskListOptions) 
 			step, _ := strconv.Atoi(number) // a one-off command has none
 			list.Items[i].ServiceID += "/" + kind
 			list.Items[i].Slot = max(step, 1)
+		}
+		if t.Labels[cluster.LabelCanaryTask] != "" {
+			list.Items[i].ServiceID += "/canary"
 		}
 	}
 	return list, err

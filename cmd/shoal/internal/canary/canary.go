@@ -53,7 +53,8 @@ func Fetch(ctx context.Context, cli command.Cli, service string) (p *cluster.Can
 func (t *Trial) Refresh(ctx context.Context, cli command.Cli, s *swarm.Service) (err error) {
 	var p *cluster.CanaryProgress
 	if cluster.WantsCanaries(&s.Spec) {
-		if p, err = Fetch(ctx, cli, s.ID); err != nil {
+		p, err = Fetch(ctx, cli, s.ID)
+		if err != nil {
 			return err
 		}
 	}
@@ -168,7 +169,7 @@ func (t *Trial) Waiting() string {
 // RollbackError returns an error with the reason if the service's latest update was rolled back.
 func RollbackError(s *swarm.Service) error {
 	u := s.UpdateStatus
-	if u == nil || !strings.HasPrefix(string(u.State), "rollback_") {
+	if u == nil || u.State != swarm.UpdateStateRollbackStarted && u.State != swarm.UpdateStateRollbackCompleted {
 		return nil
 	}
 

@@ -52,7 +52,8 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 	}
 
 	if e.Canary != nil { // only the leader has the counts
-		if e.Canary, err = canary.Fetch(ctx, dockerCLI, name); err != nil {
+		e.Canary, err = canary.Fetch(ctx, dockerCLI, name)
+		if err != nil {
 			return err
 		}
 		body, _ = json.Marshal(e) // plain data

@@ -30,7 +30,12 @@ type deadline struct {
 // newDeadline returns a context that ends at the deadline, with a cause for people. The caller must call stop.
 func newDeadline(ctx context.Context, timeout time.Duration) (context.Context, *deadline) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	d := &deadline{timeout: timeout, began: time.Now(), cancel: cancel, granted: map[string]bool{}}
+	d := &deadline{
+		timeout: timeout,
+		began:   time.Now(),
+		cancel:  cancel,
+		granted: map[string]bool{},
+	}
 	d.arm()
 	return ctx, d
 }

@@ -12,6 +12,9 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 const (
@@ -207,6 +210,9 @@ func (w *watch) countExits(services []swarm.Service, tasks map[string][]swarm.Ta
 
 // findFailure returns an error if waiting longer for a pending service is of no use.
 func (w *watch) findFailure(s *swarm.Service, tasks []swarm.Task) error {
+	if err := canary.RollbackError(s); err != nil && updateFailed(s) && cluster.WantsCanaries(&s.Spec) {
+		return fmt.Errorf("its update has failed\n%w", err)
+	}
 	if updateFailed(s) { // the daemon reports a task that has failed for good in the same way
 		return fmt.Errorf("%s: %s", s.UpdateStatus.State, s.UpdateStatus.Message)
 	}
