@@ -22,7 +22,9 @@ function contextOf(line: LogLine): { q: string; title: string } {
 
   const id = /"id":"([^"\\]+)"/.exec(line.Text)?.[1];
   if (!id) return { q: "stream:access " + until, title: "Show the requests around this time" };
-  return { q: `stream:all "${id}"`, title: "Show all lines of this request" };
+
+  const term = /^[0-9a-z]+$/i.test(id) ? id : `"${id}"`; // only a bare word is found by the index
+  return { q: "stream:all " + term, title: "Show all lines of this request" };
 }
 
 /** Returns a line's text without a terminal's colors and control characters. */
