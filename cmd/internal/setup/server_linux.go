@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"strconv"
 	"sync"
 
@@ -37,6 +38,21 @@ func (m *Machine) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.installErr
+}
+
+// OpenStdio returns the process's standard input and output as a connection. Closing it interrupts a read, which
+// closing standard input would not, and leaves the output open.
+func OpenStdio() io.ReadWriteCloser {
+	r, w := io.Pipe()
+	go func() {
+		_, err := io.Copy(w, os.Stdin)
+		w.CloseWithError(err)
+	}()
+
+	return struct {
+		io.ReadCloser
+		io.Writer
+	}{r, os.Stdout}
 }
 
 // Listen greets the [Client] at the other end of conn, and returns a listener for its connections. That fails once the

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"runtime"
@@ -53,15 +52,8 @@ func serveStdio(ctx context.Context) (warnings []doctor.Finding, err error) {
 	confirmed := make(chan os.Signal, 1)
 	signal.Notify(confirmed, unix.SignalNum(setup.ConfirmSignal))
 
-	// Closing standard input would not interrupt a read. Closing a pipe does.
-	r, w := io.Pipe()
-	go func() {
-		_, err := io.Copy(w, os.Stdin)
-		w.CloseWithError(err)
-	}()
-
 	m := setup.ThisMachine(confirmed)
-	err = m.Serve(ctx, stream{r, os.Stdout, r.Close})
+	err = m.Serve(ctx, setup.OpenStdio())
 	return m.Warnings(), err
 }
 

@@ -28,6 +28,8 @@ type copier struct {
 	auth func(image string) (string, error)
 	// ids maps IDs in the source to IDs in the destination.
 	ids map[string]string
+	// olderSecrets names the secrets that the destination had before the source did.
+	olderSecrets []string
 	// skipped lists the objects that already existed, such as "network shop_default".
 	skipped []string
 	// withoutLogin lists the registries of the new services for which the client has no login.
@@ -49,22 +51,29 @@ func (src *sourceSwarm) copyTo(
 		auth:        auth,
 		ids:         map[string]string{},
 	}
-	for _, step := range []func(context.Context) error{
-		c.copyNodes,
-		c.copyNetworks,
-		c.copyConfigs,
-		func(ctx context.Context) error { return c.copySecrets(ctx, secretsDir) },
-		c.copyServices,
-	} {
-		if err := step(ctx); err != nil {
-			return nil, err
-		}
+	if err := c.copyObjects(ctx, readSecretFiles(secretsDir)); err != nil {
+		return nil, err
+	}
+	if err := c.copyServices(ctx); err != nil {
+		return nil, err
 	}
 
 	return c, nil
 }
 
-// copyNodes copies labels to the nodes with the same hostname. Existing labels keep their values.
+// copyObjects copies all that services refer to.
+func (c *copier) copyObjects(ctx context.Context, read SecretReader) error {
+	for _, step := range []func(context.Context) error{c.copyNodes, c.copyNetworks, c.copyConfigs} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+
+	return c.copySecrets(ctx, read)
+}
+
+// copyNodes copies labels to the nodes that ids pairs, or else to those with the same hostname. Existing labels keep
+// their values.
 func (c *copier) copyNodes(ctx context.Context) error {
 	existing, err := c.api.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
@@ -74,6 +83,10 @@ func (c *copier) copyNodes(ctx context.Context) error {
 	c.missingNodes = nil
 	for _, old := range c.nodes {
 		i := slices.IndexFunc(existing.Items, func(n swarm.Node) bool {
+			if id, ok := c.ids[old.ID]; ok {
+				return n.ID == id
+			}
+
 			return n.Description.Hostname == old.Description.Hostname
 		})
 		if i < 0 {
@@ -172,50 +185,72 @@ func (c *copier) copyConfigs(ctx context.Context) error {
 	return nil
 }
 
-// copySecrets creates the missing secrets, reading their content from the files in dir.
-func (c *copier) copySecrets(ctx context.Context, dir string) error {
-	var missing []string
+// copySecrets creates the missing secrets.
+func (c *copier) copySecrets(ctx context.Context, read SecretReader) error {
+	var missing []swarm.Secret
 	for _, old := range c.secrets {
 		name := old.Spec.Name
 		existing, err := c.api.SecretInspect(ctx, name, client.SecretInspectOptions{})
-		if err == nil {
-			c.ids[old.ID] = existing.Secret.ID
-			c.skipped = append(c.skipped, "secret "+name)
+		switch {
+		case errdefs.IsNotFound(err):
+			missing = append(missing, old)
 			continue
-		}
-
-		if !errdefs.IsNotFound(err) {
+		case err != nil:
 			return fmt.Errorf("secret %s: %w", name, err)
+		case existing.Secret.CreatedAt.Before(old.CreatedAt):
+			c.olderSecrets = append(c.olderSecrets, name)
 		}
 
-		if old.Spec.Driver == nil {
-			if dir != "" {
-				old.Spec.Data, err = fs.ReadFile(os.DirFS(dir), name) // DirFS keeps the name from escaping dir
-			}
+		c.ids[old.ID] = existing.Secret.ID
+		c.skipped = append(c.skipped, "secret "+name)
+	}
 
-			if dir == "" || errors.Is(err, fs.ErrNotExist) {
-				missing = append(missing, name)
-				continue
-			} else if err != nil {
-				return fmt.Errorf("secret %s: %w", name, err)
-			}
-		}
+	data, err := read(ctx, slices.DeleteFunc(slices.Clone(missing), func(s swarm.Secret) bool {
+		return s.Spec.Driver != nil
+	}))
+	if err != nil {
+		return err
+	}
 
+	for _, old := range missing {
+		old.Spec.Data = data[old.ID]
 		created, err := c.api.SecretCreate(ctx, client.SecretCreateOptions{Spec: old.Spec})
 		if err != nil {
-			return fmt.Errorf("secret %s: %w", name, err)
+			return fmt.Errorf("secret %s: %w", old.Spec.Name, err)
 		}
 
 		c.ids[old.ID] = created.ID
 	}
 
-	if len(missing) > 0 {
-		return fmt.Errorf("the content of secrets is missing, because Docker's API does not return it. "+
-			"Save each secret to a file of the same name and pass the directory with --secrets, "+
-			"or create them in this swarm first: %s", strings.Join(missing, ", "))
-	}
-
 	return nil
+}
+
+// readSecretFiles returns a reader of the files in dir, which are named after the secrets.
+func readSecretFiles(dir string) SecretReader {
+	return func(_ context.Context, secrets []swarm.Secret) (map[string][]byte, error) {
+		data := map[string][]byte{}
+		var missing []string
+		for _, s := range secrets {
+			err := fs.ErrNotExist
+			if dir != "" {
+				data[s.ID], err = fs.ReadFile(os.DirFS(dir), s.Spec.Name) // DirFS keeps the name from escaping dir
+			}
+
+			if errors.Is(err, fs.ErrNotExist) {
+				missing = append(missing, s.Spec.Name)
+			} else if err != nil {
+				return nil, fmt.Errorf("secret %s: %w", s.Spec.Name, err)
+			}
+		}
+
+		if len(missing) > 0 {
+			return nil, fmt.Errorf("the content of secrets is missing, because Docker's API does not return it. "+
+				"Save each secret to a file of the same name and pass the directory with --secrets, "+
+				"or create them in this swarm first: %s", strings.Join(missing, ", "))
+		}
+
+		return data, nil
+	}
 }
 
 func (c *copier) copyServices(ctx context.Context) error {

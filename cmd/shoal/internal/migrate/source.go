@@ -36,26 +36,6 @@ func readSource(ctx context.Context, api client.APIClient, filters client.Filter
 		return nil, err
 	}
 
-	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
-	if err != nil {
-		return nil, err
-	}
-
-	configs, err := api.ConfigList(ctx, client.ConfigListOptions{})
-	if err != nil {
-		return nil, err
-	}
-
-	secrets, err := api.SecretList(ctx, client.SecretListOptions{})
-	if err != nil {
-		return nil, err
-	}
-
-	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
-	if err != nil {
-		return nil, err
-	}
-
 	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
 	if err != nil {
 		return nil, err
@@ -66,39 +46,73 @@ func readSource(ctx context.Context, api client.APIClient, filters client.Filter
 		tasksOf[t.ServiceID] = append(tasksOf[t.ServiceID], t)
 	}
 
-	src := &sourceSwarm{networks: map[string]network.Network{}, nodes: nodes.Items}
-	used := map[string]bool{}
+	src := &sourceSwarm{}
+	var specs []swarm.ServiceSpec
 	for _, s := range services.Items {
-		if s.Spec.TaskTemplate.ContainerSpec == nil { // a plugin or a network attachment
-			continue
-		}
-
-		src.addService(s, tasksOf[s.ID])
-		for id := range referencedObjects(&s.Spec.TaskTemplate) {
-			used[id] = true
+		if s.Spec.TaskTemplate.ContainerSpec != nil { // no plugin or network attachment
+			src.addService(s, tasksOf[s.ID])
+			specs = append(specs, s.Spec)
 		}
 	}
 
-	all := len(filters) == 0
+	return src, src.readObjects(ctx, api, specs, func(map[string]string) bool { return len(filters) == 0 })
+}
+
+// readObjects reads the nodes, and the networks, configs and secrets that specs use or whose labels are wanted.
+func (src *sourceSwarm) readObjects(
+	ctx context.Context,
+	api client.APIClient,
+	specs []swarm.ServiceSpec,
+	isWanted func(labels map[string]string) bool,
+) error {
+	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	if err != nil {
+		return err
+	}
+
+	configs, err := api.ConfigList(ctx, client.ConfigListOptions{})
+	if err != nil {
+		return err
+	}
+
+	secrets, err := api.SecretList(ctx, client.SecretListOptions{})
+	if err != nil {
+		return err
+	}
+
+	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
+	if err != nil {
+		return err
+	}
+
+	used := map[string]bool{}
+	for _, spec := range specs {
+		maps.Copy(used, referencedObjects(&spec.TaskTemplate))
+	}
+
+	src.nodes, src.networks = nodes.Items, map[string]network.Network{}
 	for _, n := range networks.Items {
-		if !n.Ingress && (used[n.ID] || used[n.Name] || all && n.Scope == "swarm") {
+		if !n.Ingress && (used[n.ID] || used[n.Name] || n.Scope == "swarm" && isWanted(n.Labels)) {
 			src.networks[n.ID] = n.Network
 		}
 	}
 
 	for _, c := range configs.Items {
-		if all || used[c.ID] {
+		if used[c.ID] || isWanted(c.Spec.Labels) {
 			inspected, err := api.ConfigInspect(ctx, c.ID, client.ConfigInspectOptions{})
 			if err != nil {
-				return nil, err
+				return err
 			}
 
 			src.configs = append(src.configs, inspected.Config)
 		}
 	}
 
-	src.secrets = slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !all && !used[s.ID] })
-	return src, nil
+	src.secrets = slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool {
+		return !used[s.ID] && !isWanted(s.Spec.Labels)
+	})
+
+	return nil
 }
 
 // referencedObjects returns the set of networks (by ID or name), configs and secrets (by ID) that t uses.

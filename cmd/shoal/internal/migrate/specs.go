@@ -8,28 +8,52 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// addService adds a service to those that are copied, in a form that repeats no finished work. tasks are its own.
-func (src *sourceSwarm) addService(s swarm.Service, tasks []swarm.Task) {
-	mode, name := s.Spec.Mode, s.Spec.Name
+// Fate says what becomes of a service, so that no finished work is repeated.
+type Fate int
+
+// The fates of a service.
+const (
+	Copied       Fate = iota
+	Ended             // it has ended for good, and is copied with 0 replicas
+	LeftOut           // it would do its work again
+	StillRunning      // it is a job, and left out before its end
+)
+
+// Adapt returns the spec with which a service is copied, and its fate. tasks are its own.
+func Adapt(s swarm.Service, tasks []swarm.Task) (swarm.ServiceSpec, Fate) {
+	spec, mode := withChosenPorts(withoutDockerDefaults(s.Spec), s.Endpoint.Ports), s.Spec.Mode
+	isJob := mode.ReplicatedJob != nil || mode.GlobalJob != nil
 	isOver := len(tasks) > 0 && !slices.ContainsFunc(tasks, isToRun)
 	switch {
-	case cluster.Scheduled(&s.Spec): // it waits for its time
-	case mode.ReplicatedJob != nil, mode.GlobalJob != nil:
-		if slices.ContainsFunc(tasks, isToRun) {
-			name += " (still running)"
-		}
-
-		src.leftOut = append(src.leftOut, name)
-		return
+	case isJob && slices.ContainsFunc(tasks, isToRun) && !cluster.Scheduled(&spec):
+		return spec, StillRunning
+	case isJob && !cluster.Scheduled(&spec): // a scheduled one waits for its time
+		return spec, LeftOut
 	case isOver && mode.Global != nil && hasEnded(tasks): // it has no count of replicas
-		src.leftOut = append(src.leftOut, name)
-		return
+		return spec, LeftOut
 	case isOver && mode.Replicated != nil && !isZero(mode.Replicated.Replicas) && hasEnded(tasks):
-		s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64)}
-		src.ended = append(src.ended, name)
+		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64)}
+		return spec, Ended
 	}
 
-	s.Spec = withChosenPorts(withoutDockerDefaults(s.Spec), s.Endpoint.Ports)
+	return spec, Copied
+}
+
+// addService adds a service to those that are copied, or to those that are left out. tasks are its own.
+func (src *sourceSwarm) addService(s swarm.Service, tasks []swarm.Task) {
+	spec, fate := Adapt(s, tasks)
+	switch fate {
+	case StillRunning:
+		src.leftOut = append(src.leftOut, spec.Name+" (still running)")
+		return
+	case LeftOut:
+		src.leftOut = append(src.leftOut, spec.Name)
+		return
+	case Ended:
+		src.ended = append(src.ended, spec.Name)
+	}
+
+	s.Spec = spec
 	src.services = append(src.services, s)
 }
 

@@ -14,6 +14,8 @@ type member struct {
 	// Kind is the key of its [kind] in [takeover.kinds].
 	Kind string
 	Name string
+	// Node names the node of a member whose name is unique only there.
+	Node string `json:",omitempty"`
 	// Unit is what the user names, and what never splits.
 	Unit unit
 	// Running counts its tasks or containers that ran.

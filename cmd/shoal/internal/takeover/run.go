@@ -1,0 +1,129 @@
+package takeover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
+)
+
+var errChanged = errors.New("something has changed since the plan: run the command again for a new one")
+
+// run moves the groups that the user has agreed to, one after another, until one fails.
+func (t *takeover) run(ctx context.Context) error {
+	var all []*group
+	err := t.retry(ctx, func(ctx context.Context) (err error) {
+		all, err = t.findGroups(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	groups := slices.DeleteFunc(slices.Clone(all), func(g *group) bool {
+		return !slices.Contains(t.request.Agreed, g.fingerprint())
+	})
+	if len(groups) != len(t.request.Agreed) {
+		return errChanged
+	}
+
+	if !t.request.Undo {
+		if err := t.machines.addSettings(ctx, t.retry); err != nil {
+			return err
+		}
+	}
+
+	for _, g := range groups {
+		if len(groups) > 1 {
+			t.say("Moving %s.", g)
+		}
+
+		if err := t.runGroup(ctx, g); err != nil {
+			return err
+		}
+	}
+
+	staysInDocker := func(g *group) bool { return !g.isStored() && g.runs() }
+	if !t.request.Undo && !slices.ContainsFunc(all, staysInDocker) {
+		t.say("Docker runs nothing any more. To switch it off, run on each machine:")
+		fmt.Fprintln(t.out, "  systemctl disable --now docker.service docker.socket")
+	}
+
+	return nil
+}
+
+// runGroup moves one group, and turns around if that fails.
+func (t *takeover) runGroup(ctx context.Context, g *group) error {
+	to := t.request.side()
+	if !g.isStored() {
+		if err := t.planAgain(ctx, g); err != nil {
+			return err
+		}
+	}
+
+	// An undo does not end in a Shoal that has never had the data.
+	mayTurn := !t.request.Pause && (to == fleet.Shoal || g.progress != progress{To: fleet.Shoal, Step: stepStopping})
+	failure := t.move(ctx, g, to, t.request.DiscardChanges)
+	switch {
+	case failure == nil && to == fleet.Shoal:
+		t.say("To go back: shoal takeover --undo %s", g.arguments())
+		return nil
+	case failure == nil:
+		t.say("Back in Docker: %s.", g)
+		return nil
+	case errors.Is(failure, errUnstored), ctx.Err() != nil:
+		return halfway(g, failure)
+	case g.progress.To != to:
+		return fmt.Errorf("%s\nNothing was stopped in %s.", fill(failure.Error(), "", ""), to.Other())
+	case !mayTurn || g.progress.Step == stepDone:
+		return halfway(g, failure)
+	}
+
+	t.say("Failed: %v.", failure)
+	t.say("Going back to %s.", to.Other())
+	if err := t.move(ctx, g, to.Other(), false); err != nil {
+		return halfway(g, fmt.Errorf("going back failed too: %w", err))
+	}
+
+	return errors.New(fill(fmt.Sprintf("the move to %s failed, and %s runs %s again", to, to.Other(), g), "", ""))
+}
+
+// planAgain chooses a new group's volumes. It fails on what a plan would refuse by now, such as a disk that the groups
+// before it have filled.
+func (t *takeover) planAgain(ctx context.Context, g *group) error {
+	var remarks fleet.Remarks
+	err := t.retryCopy(ctx, func(ctx context.Context) (err error) {
+		remarks, err = t.planGroup(ctx, g)
+		return err
+	})
+	if i := slices.IndexFunc(remarks, func(r fleet.Remark) bool { return r.Weight == fleet.Refusal }); i >= 0 {
+		err = fmt.Errorf("%s: %s", remarks[i].Subject, remarks[i].Text)
+	}
+	if err != nil {
+		return fmt.Errorf("%s\nNothing of %s was stopped in Docker.", fill(err.Error(), "", ""), g)
+	}
+
+	return nil
+}
+
+// halfway returns the error for a group that is left between the sides, with the ways out.
+func halfway(g *group, cause error) error {
+	return fmt.Errorf("%s\n%s\nTo run it in Shoal:  shoal takeover %s\nTo run it in Docker: shoal takeover --undo %[3]s",
+		fill(cause.Error(), "", ""), fill(describeProgress(g), "", ""), g.arguments())
+}
+
+// describeProgress says in a sentence where a group stands.
+func describeProgress(g *group) string {
+	switch p := g.progress; p.Step {
+	case stepStopping:
+		return fmt.Sprintf("The move of %s to %s is at the stop in %s, which has the data.", g, p.To, p.To.Other())
+	case stepStarting:
+		return fmt.Sprintf("The move of %s is at the start in %s, which has the data.", g, p.To)
+	case stepDone:
+		return fmt.Sprintf("%s runs %s.", p.To, g)
+	}
+
+	return fmt.Sprintf("Docker runs %s.", g)
+}
