@@ -146,16 +146,17 @@ func TestARequestLargerThanTheSocketsBuffers(t *testing.T) {
 	const size = 16 << 20
 	b := (*e.table.Load().routes[0].upstreams[0].backends.Load())[0]
 	body := &wholeBody{data: make([]byte, size)}
-	for _, c := range [][2]string{{"/read", fmt.Sprint(size)}, {"/refuse", "unread"}} {
-		req := must(http.NewRequestWithContext(t.Context(), http.MethodPut, c[0], body))
-		if got := string(must(io.ReadAll(must(b.roundTripDirect(req)).Body))); got != c[1] {
-			t.Errorf("%s: got %q, want %q", c[0], got, c[1])
-		}
+	put := func(path string) string {
+		req := must(http.NewRequestWithContext(t.Context(), http.MethodPut, path, body))
+		return string(must(io.ReadAll(must(b.roundTripDirect(req)).Body)))
 	}
 
+	checkText(t, "a task that does not read", put("/refuse"), "unread")
 	if b.takeIdle() != nil {
 		t.Error("a connection with half a request is kept for the next")
 	}
+
+	checkText(t, "a task that reads", put("/read"), fmt.Sprint(size))
 }
 
 // FuzzAppendRequest checks that a task reads exactly one request, and the same as from the standard library.
