@@ -3,11 +3,21 @@
 //
 // A [Carrier] works where the takeover's steps run, and has the nodes do their part through the operations that
 // [Register] adds to their hosts.
+//
+// A volume goes either way by the same rules, within its node. It is never half there:
+//
+//   - If the side that it goes to has no files, passes fill a draft, the volume NAME.takeover. A rename ends that.
+//   - If that side has files, passes collect in a journal, which is applied after the last one. Whatever next wants
+//     that side's volume first completes a journal that a kill has left.
+//   - With --move, its directory is renamed, and the side that it leaves has none. No container starts there.
+//
+// The journal, the indexes and a note lie in Shoal's volumes/_takeover/NAME. The note says which side is being written,
+// and since when a side's changes are its own. Those of Shoal are never overwritten.
 package carry
 
 import (
 	"context"
-	"errors"
+	"sync"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -34,7 +44,7 @@ type Carrier interface {
 	// Cancel lets the other side use its volume again, after a Finish towards a side that may have been made, cut off or
 	// never begun. No task has run there since.
 	Cancel(ctx context.Context, v Volume, to fleet.Side) error
-	// Release puts Shoal's volume aside as old data. Docker serves again, and Shoal's services are removed.
+	// Release keeps Shoal's data as the volume NAME.old. Docker serves again, and Shoal's services are removed.
 	Release(ctx context.Context, v Volume) error
 
 	// PlanImage says how an image would get to Shoal. It changes nothing.
@@ -48,6 +58,8 @@ type Carrier interface {
 	ReadSecrets(ctx context.Context, secrets []swarm.Secret) (map[string][]byte, error)
 	// ReadLogin returns the login that Docker keeps for a service, in the form of X-Registry-Auth, or "".
 	ReadLogin(ctx context.Context, serviceID string) (string, error)
+	// Tidy removes from Docker what a ReadSecrets has left whose machines lost power.
+	Tidy(ctx context.Context) error
 }
 
 // Use is one mount of a volume by one of Docker's tasks or containers.
@@ -72,8 +84,12 @@ type Volume struct {
 	Name string
 	// Node is the name of the node.
 	Node string
-	// Slot is that of the task that uses it, or 0.
-	Slot int `json:",omitempty"`
+	// IsAdopted means that the swarm records it, so that tasks go to its node.
+	IsAdopted bool `json:",omitempty"`
+	// Slots names the replicas that use it, as SERVICE.SLOT.
+	Slots []string `json:",omitempty"`
+	// IsExternal means that its options mount another file system, so it is only defined.
+	IsExternal bool `json:",omitempty"`
 	// Move means that it is renamed instead of copied.
 	Move bool `json:",omitempty"`
 }
@@ -90,5 +106,22 @@ type Image struct {
 	IsTask bool `json:",omitempty"`
 }
 
+// carrier implements [Carrier].
+type carrier struct {
+	fleet *fleet.Fleet
+
+	// helperMu is held while there may be a service that mounts secrets.
+	helperMu sync.Mutex
+
+	mu sync.Mutex
+	// planned holds the bytes that planned copies have yet to take, so that groups do not count on the same room.
+	planned map[place]int64
+}
+
+// place is a volume's name on a node.
+type place struct{ node, name string }
+
 // New returns the carrier of a fleet.
-func New(*fleet.Fleet) (Carrier, error) { return nil, errors.ErrUnsupported }
+func New(f *fleet.Fleet) (Carrier, error) {
+	return &carrier{fleet: f, planned: map[place]int64{}}, nil
+}

@@ -1,0 +1,78 @@
+package carry
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/client"
+	"github.com/moby/moby/client/pkg/jsonmessage"
+
+	"shoal.dev/shoal/cmd/internal/setup"
+)
+
+func (h *host) prepareHelper(ctx context.Context, _ none) (helperFiles, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return helperFiles{}, err
+	}
+
+	found, err := h.docker.ImageInspect(ctx, helperName)
+	if errdefs.IsNotFound(err) {
+		if err := h.importHelperImage(ctx); err != nil {
+			return helperFiles{}, err
+		}
+
+		found, err = h.docker.ImageInspect(ctx, helperName)
+	}
+
+	return helperFiles{ImageID: found.ID, Program: program}, err
+}
+
+func (h *host) importHelperImage(ctx context.Context) error {
+	const emptyTarSize = 1024
+	source := client.ImageImportSource{Source: bytes.NewReader(make([]byte, emptyTarSize)), SourceName: "-"}
+	messages, err := h.docker.ImageImport(ctx, source, helperName, client.ImageImportOptions{})
+	if err != nil {
+		return err
+	}
+	defer messages.Close()
+
+	return jsonmessage.DisplayStream(messages, io.Discard)
+}
+
+func (h *host) guardHelper(ctx context.Context, name string) (none, error) {
+	<-ctx.Done()
+	return none{}, setup.Poll(context.WithoutCancel(ctx), cleanupTimeout, func(ctx context.Context) error {
+		return removeService(ctx, h.docker, name)
+	})
+}
+
+// readSecrets reads through /proc, since `docker cp` sees only empty files.
+func (h *host) readSecrets(ctx context.Context, req secretsRequest) (map[string][]byte, error) {
+	found, err := h.docker.ContainerInspect(ctx, req.ContainerID, client.ContainerInspectOptions{})
+	if err != nil {
+		return nil, err
+	}
+
+	dir, err := os.OpenRoot(fmt.Sprintf("/proc/%d/root/run/secrets", found.Container.State.Pid))
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+
+	data := map[string][]byte{}
+	for _, id := range req.IDs {
+		if data[id], err = dir.ReadFile(id); err != nil {
+			return nil, err
+		}
+		if len(data[id]) == 0 { // Docker has no empty secret, so this is the file below the mount
+			return nil, fmt.Errorf("the secret %s is not mounted", id)
+		}
+	}
+
+	return data, nil
+}
