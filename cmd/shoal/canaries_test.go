@@ -12,8 +12,7 @@ import (
 	"shoal.dev/shoal/internal/lib/verdict"
 )
 
-// CanaryStanding stands in for an edge and its rounds. Canaries whose service has the label "bad" fail, and the time of
-// those with "stuck" stands still.
+// CanaryStanding stands in for an edge and its rounds. Canaries whose service has the label "bad" fail.
 func (o toyObserved) CanaryStanding(svc *cluster.Service) verdict.Standing {
 	s := verdict.Standing{
 		Canary:  verdict.Side{Requests: 41},
@@ -21,12 +20,9 @@ func (o toyObserved) CanaryStanding(svc *cluster.Service) verdict.Standing {
 		Watched: o.s.Now().Sub(svc.Canary.StartedAt).Truncate(time.Second),
 	}
 
-	switch {
-	case svc.Spec.Labels["bad"] != "":
+	if svc.Spec.Labels["bad"] != "" {
 		s.Canary.Errors = 9
 		s.Failure = s.Counts()
-	case svc.Spec.Labels["stuck"] != "":
-		s.Watched, s.Why = 0, "no edge reports"
 	}
 	return s
 }

@@ -105,6 +105,7 @@ func TestEveryCommandThatChangesTheSwarmTakesDryRun(t *testing.T) {
 func TestDryRunsChangeNothing(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["dry"] = cmdDry
+	cmds["has-run"] = cmdHasRun
 	cmds["grow-old"] = func(ts *testscript.TestScript, _ bool, _ []string) { ts.Value("swarm").(*watchedSwarm).growOld() }
 	cert, key := certtest.New(t, 30, "www.example.org")
 	testscript.Run(t, testscript.Params{Dir: "testdata/rule", Cmds: cmds, Setup: func(e *testscript.Env) error {

@@ -39,6 +39,9 @@ func (c *Cli) awaitChanges(ctx context.Context, flags *pflag.FlagSet, api *servi
 		if hasCanaries {
 			goesOn, err = canary.Follow(ctx, c.Cli, progress.New(out, c.Err()), id)
 		}
+		if !goesOn && err == nil && quiet {
+			warn(c.Cli, []string{"the update waits for: shoal service promote " + id})
+		}
 		if goesOn && err == nil {
 			err = servicecli.WaitOnService(ctx, c, id, quiet)
 		}

@@ -237,9 +237,14 @@ func (d *deployment) awaitRollout(ctx context.Context) error {
 		return err
 	}
 
+	printer := d.progress
+	if isSet(d.flags, "quiet") { // success must not pass for "live"
+		printer = progress.New(d.cli.Err(), d.cli.Err())
+	}
+
 	switch {
 	case !d.isShort:
-	case r.printAwaitingPromotion(d.progress):
+	case r.printAwaitingPromotion(printer):
 		d.progress.Printf("Revision %d waits for promotion.", d.revision)
 	default:
 		d.printOutcome("is live after " + progress.Seconds(time.Since(d.started)) + ".")
