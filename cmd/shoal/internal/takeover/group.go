@@ -58,7 +58,7 @@ func (g *group) String() string {
 		names = append(names, u.Name)
 	}
 
-	return text.ListSome(names, shownNames)
+	return listSome(names)
 }
 
 // arguments returns what names the group on a command line.
@@ -69,6 +69,15 @@ func (g *group) arguments() string {
 	}
 
 	return u.Name
+}
+
+// listSome returns "a, b and c", or the first of many names and a count of the others.
+func listSome(names []string) string {
+	if len(names) <= shownNames {
+		return text.List(names)
+	}
+
+	return text.ListSome(names, shownNames)
 }
 
 // fingerprint differs after any change that outdates the group's plan.

@@ -190,7 +190,7 @@ func describeMove(g *group, to fleet.Side) string {
 	case g.isStored() && g.progress.Step != stepDone:
 		sentence += " " + describeProgress(g)
 	case len(g.reasons) > 0:
-		sentence += fmt.Sprintf(" They share %s, and so move together.", text.ListSome(g.reasons, shownNames))
+		sentence += fmt.Sprintf(" They share %s, and so move together.", listSome(g.reasons))
 	}
 
 	return sentence

@@ -29,6 +29,7 @@ func (t *takeover) run(ctx context.Context) error {
 		return errChanged
 	}
 
+	_ = t.retryCopy(ctx, t.carrier.Tidy) // what stays does no harm to this run
 	if !t.request.Undo {
 		if err := t.machines.addSettings(ctx, t.retry); err != nil {
 			return err

@@ -13,7 +13,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/migrate"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 func (s *services) plan(ctx context.Context, members []*member, to fleet.Side) (remarks fleet.Remarks, err error) {
@@ -70,11 +69,11 @@ func (s *services) tryCreation(ctx context.Context, members []*member, api clien
 	if len(secretNames) > 0 {
 		slices.Sort(secretNames)
 		remarks.Add(fleet.Note, "secrets", "%s, read through a temporary service in Docker",
-			text.ListSome(secretNames, shownNames))
+			listSome(secretNames))
 	}
 	if len(copied.Skipped) > 0 {
 		slices.Sort(copied.Skipped)
-		remarks.Add(fleet.Note, "in Shoal", "kept as they are: %s", text.ListSome(copied.Skipped, shownNames))
+		remarks.Add(fleet.Note, "in Shoal", "kept as they are: %s", listSome(copied.Skipped))
 	}
 
 	for _, name := range copied.OlderSecrets {

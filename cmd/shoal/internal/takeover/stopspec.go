@@ -97,30 +97,34 @@ func isStopped(spec *swarm.ServiceSpec) bool {
 // stopSpec changes a spec so that it has no tasks, and reports whether it had to. In Shoal it also gives up the ports,
 // which would go on taking the connections that are meant for Docker.
 func stopSpec(spec *swarm.ServiceSpec, side fleet.Side) bool {
-	if isStopped(spec) || isJob(spec) {
+	if isJob(spec) {
 		return false
 	}
 
+	wasStopped, label := isStopped(spec), spec.Labels[cluster.LabelTakeover]
 	f, _ := readFormer(spec) // somebody may have scaled a stopped service up
 	removeConstraints(spec, f.Pins...)
 	f.Pins = nil
-	if spec.Mode.Global != nil {
+	switch {
+	case wasStopped:
+	case spec.Mode.Global != nil:
 		addConstraints(spec, noNode)
-	} else {
+	default:
 		f.Replicas = countReplicas(spec)
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64)}
 	}
 
+	hasPorts := side == fleet.Shoal && len(listPorts(spec)) > 0
 	if side == fleet.Shoal {
 		takeOutOfShoal(spec, &f)
 	}
 
 	writeFormer(spec, f)
-	return true
+	return !wasStopped || hasPorts || spec.Labels[cluster.LabelTakeover] != label
 }
 
 func takeOutOfShoal(spec *swarm.ServiceSpec, f *former) {
-	if spec.EndpointSpec != nil && len(spec.EndpointSpec.Ports) > 0 {
+	if len(listPorts(spec)) > 0 {
 		f.Ports, spec.EndpointSpec.Ports = spec.EndpointSpec.Ports, nil
 	}
 
