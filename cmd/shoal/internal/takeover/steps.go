@@ -98,16 +98,27 @@ func (t *takeover) prepare(ctx context.Context, g *group, to fleet.Side, discard
 		}
 	}
 
-	if !discard {
-		if err := t.eachVolume(ctx, g, func(ctx context.Context, v carry.Volume) error {
-			return t.passUntilShort(ctx, v, to)
-		}); err != nil {
-			return err
+	passAll := func() error {
+		if discard {
+			return nil
 		}
+
+		return t.eachVolume(ctx, g, func(ctx context.Context, v carry.Volume) error {
+			return t.passUntilShort(ctx, v, to)
+		})
 	}
 
+	firstPass := time.Now()
+	if err := passAll(); err != nil {
+		return err
+	}
 	if err := t.prepareMembers(ctx, g, to); err != nil {
 		return err
+	}
+	if time.Since(firstPass) >= shortPass { // a small volume has gone on changing while the rest was copied
+		if err := passAll(); err != nil {
+			return err
+		}
 	}
 
 	t.say("Copied while running: %s.", since(began))
