@@ -9,9 +9,13 @@ import (
 )
 
 // TemplateVersion returns the version of a task template, such as "3f9a1c". Tasks whose templates are the same by
-// [SameTemplate] have the same version, which Task.SpecVersion is not after scaling.
+// [SameTemplate] have the same version, which Task.SpecVersion is not after scaling. The placement does not count: a
+// running task may get a new one, and a trial goes on with it.
 func TemplateVersion(template *swarm.TaskSpec) string {
-	encoded, _ := json.Marshal(WithoutVolumeSettings(*template)) // plain data
+	runs := WithoutVolumeSettings(*template)
+	runs.Placement = nil
+
+	encoded, _ := json.Marshal(runs) // plain data
 	sum := sha256.Sum256(encoded)
 	return hex.EncodeToString(sum[:3])
 }
