@@ -16,7 +16,7 @@ func OnUpdate(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
 	changed := !cluster.SameTasks(&s.Spec, &old.Spec)
 
 	// The last template that has reached all slots stays the one to compare with, and to return to.
-	isUnfinished := old.Canary != nil || settings != nil && changed && isRollingOut(old)
+	isUnfinished := old.Canary != nil || settings != nil && changed && isRollingOut(snap, old)
 	if isUnfinished && old.PreviousSpec != nil && s.PreviousSpec != nil {
 		s.PreviousSpec = old.PreviousSpec
 	}
@@ -100,9 +100,21 @@ func HasRun(snap *store.Snapshot, s *cluster.Service) bool {
 	return false
 }
 
-func isRollingOut(s *cluster.Service) bool {
+// isRollingOut reports whether the service's update is under way, or has paused before all replicas came to run its
+// template. An update stays paused after a single crash, also if the service has run well ever since.
+func isRollingOut(snap *store.Snapshot, s *cluster.Service) bool {
 	u := s.UpdateStatus
-	return u != nil && (u.State == swarm.UpdateStateUpdating || u.State == swarm.UpdateStatePaused)
+	if u == nil || u.State != swarm.UpdateStatePaused {
+		return u != nil && u.State == swarm.UpdateStateUpdating
+	}
+
+	var updated uint64
+	for t := range snap.TasksByService(s.ID) {
+		if t.WantsToRun() && t.Status.State == swarm.TaskStateRunning && t.MatchesService(s) {
+			updated++
+		}
+	}
+	return updated < s.Replicas()
 }
 
 // hasSameTrial reports whether the settings ask for the canaries that the service has. The time may differ.
