@@ -21,7 +21,7 @@ func latestHasFailed(ctx context.Context, dockerCLI command.Cli, all []revision,
 ) {
 	var names map[string]string
 	for _, s := range now {
-		if !isUpdating(&s) && !updateFailed(&s) {
+		if !isUpdating(&s) && !updateFailed(&s) && !all[len(all)-1].hasCanariesFor(&s) {
 			continue
 		}
 
@@ -58,17 +58,24 @@ func hasFailedWithLatest(
 	}
 
 	hasTemplate := func(r revision) bool { return r.hasTemplateOf(s.Spec, networkNames) }
+	hadTemplate := func(r revision) bool {
+		return s.PreviousSpec != nil && r.hasTemplateOf(*s.PreviousSpec, networkNames)
+	}
+
 	latest := all[len(all)-1]
 	switch {
 	case steps.Held, trial.IsOpen():
 		return hasTemplate(latest), nil
-	case lastStep(steps).Failure != "":
+	case lastStep(steps).Failure != "" && (isUpdating(s) || updateFailed(s)):
 		return !hasTemplate(latest), nil
-	case rolledItselfBack(s), droppedTemplate(s):
+	case rolledItselfBack(s):
 		return !hasTemplate(latest) && slices.ContainsFunc(all, hasTemplate), nil
+	case latest.hasCanariesFor(s) && !hasTemplate(latest) && !hadTemplate(latest):
+		// A template that was not promoted is in neither spec. That outlasts the status, which scaling clears.
+		return slices.ContainsFunc(all, hasTemplate) || slices.ContainsFunc(all, hadTemplate), nil
 	case !hasUpdateState(s, swarm.UpdateStatePaused) || !hasTemplate(latest):
 		return false, nil
-	case s.PreviousSpec != nil && latest.hasTemplateOf(*s.PreviousSpec, networkNames): // a forced update has paused
+	case hadTemplate(latest): // a forced update has paused
 		return false, nil
 	}
 
@@ -82,11 +89,9 @@ func rolledItselfBack(s *swarm.Service) bool {
 		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
 }
 
-// droppedTemplate reports whether a user has rolled back a template that had reached no replica, as one on trial. That
-// leaves the previous spec as it was.
-func droppedTemplate(s *swarm.Service) bool {
-	return s.PreviousSpec != nil && cluster.SameTemplate(s.PreviousSpec, &s.Spec) &&
-		hasUpdateState(s, swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted)
+// hasCanariesFor reports whether the revision asks for canaries of the service.
+func (r revision) hasCanariesFor(s *swarm.Service) bool {
+	return cluster.WantsCanaries(new(r.Services[s.Spec.Name]))
 }
 
 // lacksNewTasks reports whether fewer tasks with the service's template run, or have completed, than it has replicas.
