@@ -61,14 +61,14 @@ func describeCanaries(before, after *store.Snapshot, id string) []string {
 	}
 
 	settings, _ := cluster.CanariesOf(&svc.Spec) // validated with the spec
-	canaries := "1 canary"
+	canaries := "1 canary runs"
 	if settings.Tasks > 1 {
-		canaries = fmt.Sprintf("%d canaries", settings.Tasks)
+		canaries = fmt.Sprintf("%d canaries run", settings.Tasks)
 	}
 
 	until := "until 'shoal service promote'"
 	if settings.PromoteAfter > 0 {
 		until = "for " + timespec.Format(settings.PromoteAfter)
 	}
-	return []string{fmt.Sprintf("%s would run first, %s.", canaries, until)}
+	return []string{fmt.Sprintf("%s first, %s", canaries, until)}
 }

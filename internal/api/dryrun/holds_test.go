@@ -15,7 +15,7 @@ func TestChangesOfCanariesAreShown(t *testing.T) {
 		"promote: ":                            func(s *cluster.Service) { s.Canary.Promotion = "promoted by hand" },
 		"update: Its canaries would go on":     scale,
 		"update: Its canaries would be remove": func(s *cluster.Service) { scale(s); s.Canary = nil },
-		"update: 1 canary would run first, for 5m.": func(s *cluster.Service) {
+		"update: 1 canary runs first, for 5m": func(s *cluster.Service) {
 			s.Spec.TaskTemplate.ContainerSpec.Image, s.Canary = "hello:2", &cluster.Canary{}
 		},
 	} {
