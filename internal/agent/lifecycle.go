@@ -76,7 +76,11 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 		}
 	}
 
-	return r.waitForExit(ctx, taskCtx)
+	err := r.waitForExit(ctx, taskCtx)
+	if exit, ok := errors.AsType[*exitError](err); ok {
+		exit.unwatched = containerState == container.StateExited
+	}
+	return err
 }
 
 func (r *runner) currentTask() *cluster.Task {

@@ -292,7 +292,8 @@ func TestRestartOfTheDaemon(t *testing.T) {
 
 		f.setDown(false)
 		st := f.waitForState("dies", swarm.TaskStateFailed)
-		if st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 {
+		if st.Err != "task: non-zero exit (9)" || st.ContainerStatus.ExitCode != 9 ||
+			st.Message != cluster.TaskUnwatchedMessage {
 			t.Errorf("dies: %+v", st)
 		}
 

@@ -275,12 +275,16 @@ func (r *runner) reportFailure(err error) {
 
 	var exit *exitError
 	var c *swarm.ContainerStatus
+	message := r.message()
 	if errors.As(err, &exit) {
 		c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: exit.code}
+		if exit.unwatched {
+			message = cluster.TaskUnwatchedMessage
+		}
 	}
 
 	r.log.Info("task ended", "state", state, "error", err)
-	r.report(state, r.message(), err.Error(), c)
+	r.report(state, message, err.Error(), c)
 }
 
 func (r *runner) message() string {
@@ -291,8 +295,9 @@ func (r *runner) message() string {
 
 // exitError describes a container that exited with a non-zero code or was stopped for being unhealthy.
 type exitError struct {
-	code   int
-	reason string
+	code      int
+	reason    string
+	unwatched bool // it had exited before this daemon found it
 }
 
 func (e *exitError) Error() string {

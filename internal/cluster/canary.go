@@ -74,6 +74,13 @@ func (s *Service) OnTrial() bool { return s.AwaitsPromotion() && !s.Canary.Start
 // IsCanary reports whether the task is an extra one, with which an update tries its template.
 func (t *Task) IsCanary() bool { return t.Canary }
 
+// TaskUnwatchedMessage is the Status.Message of a task that has failed while its node's daemon was not running, as in a
+// reboot. That says nothing about its template.
+const TaskUnwatchedMessage = "ended while its daemon was not running"
+
+// FailedUnwatched reports whether the task has failed with [TaskUnwatchedMessage].
+func (t *Task) FailedUnwatched() bool { return t.Status.Message == TaskUnwatchedMessage }
+
 // SameTasks reports whether the tasks of two specs run the same, so that there is nothing to try. Where they run does
 // not count.
 func SameTasks(a, b *swarm.ServiceSpec) bool {

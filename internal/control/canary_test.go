@@ -106,6 +106,11 @@ func TestEventsOfATrial(t *testing.T) {
 		{"a replica's node is drained", nil, func(r *releases) { r.changeNodeOf("web.1", drain) }, trying, waiting},
 		{"the canary's node is drained", nil, func(r *releases) { r.changeNodeOf("web.3", drain) }, trying, waiting},
 		{"the canary's node is lost", nil, func(r *releases) { r.changeNodeOf("web.3", lose) }, trying, waiting},
+		{"the canary's node reboots", never, func(r *releases) {
+			r.report(r.task("web.3").ID,
+				swarm.TaskStatus{State: swarm.TaskStateFailed, Message: cluster.TaskUnwatchedMessage})
+			r.settle()
+		}, trying, waiting},
 		{"scaled up", nil, deploy(2, oneCanary, withReplicas(3)), trying + " web.4=1", waiting},
 		{"scaled down", nil, deploy(2, oneCanary), "web.1=1 web.3=2", waiting},
 		{"a newer template", nil, deploy(3, oneCanary, two), "web.1=1 web.2=1 web.3=3", waiting},
@@ -289,6 +294,19 @@ func TestAPausedRolloutEndsItsCanaries(t *testing.T) {
 	r.deploy("web", 3, oneCanary, two)
 	r.exit("web.1", 1)
 	r.want("web.1=1 web.2=1 web.3=3")
+}
+
+// An update stays paused after a single crash, also if the service has run well ever since.
+func TestAPausedUpdateThatReachedAllReplicasIsReturnedTo(t *testing.T) {
+	r := newReleases(t)
+	r.deploy("web", 1)
+	r.deploy("web", 2, func(s *swarm.ServiceSpec) { s.UpdateConfig = &swarm.UpdateConfig{Monitor: time.Hour} })
+	r.exit("web.1", 1)
+	r.want("web.1=2")
+
+	r.deploy("web", 3, oneCanary)
+	r.exit("web.2", 1)
+	r.want("web.1=2")
 }
 
 func TestACanaryWithoutRoom(t *testing.T) {

@@ -156,7 +156,7 @@ func splitRequests(snap *store.Snapshot, serviceID, version string, r *Round) (c
 type canaryState struct {
 	running   int
 	lastStart time.Time // of those that run
-	inDoubt   bool      // one has served in the round, on a node that may be lost
+	inDoubt   bool      // one has served in the round, on a node that may be lost, or has rebooted
 }
 
 func findCanaries(snap *store.Snapshot, svc *cluster.Service, r *Round) (s canaryState) {
@@ -166,7 +166,7 @@ func findCanaries(snap *store.Snapshot, svc *cluster.Service, r *Round) (s canar
 		}
 
 		hasServed := t.WantsToRun() || t.UpdatedAt.After(r.start())
-		s.inDoubt = s.inDoubt || hasServed && !r.Reported(t.NodeID)
+		s.inDoubt = s.inDoubt || hasServed && (!r.Reported(t.NodeID) || t.FailedUnwatched())
 		if !t.WantsToRun() || t.Status.State != swarm.TaskStateRunning {
 			continue
 		}

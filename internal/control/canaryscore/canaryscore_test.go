@@ -127,6 +127,33 @@ func TestALostNodeIsNoFaultOfTheVersion(t *testing.T) {
 	}
 }
 
+func TestARebootIsNoFaultOfTheVersion(t *testing.T) {
+	w := newWorld(t)
+	plantest.Change(w.Swarm, "c1", func(t *cluster.Task) {
+		t.DesiredState, t.Status.Message = swarm.TaskStateShutdown, cluster.TaskUnwatchedMessage
+	})
+	w.addCanary("c2", "n1", w.Now.Add(time.Second))
+	if got := w.score(bad); got.Canary.Requests != 0 {
+		t.Errorf("in the round of the reboot: %+v", got)
+	}
+
+	if got := w.score(bad); got.Failure == "" {
+		t.Errorf("a round later: %+v, want the replacement's failure", got)
+	}
+}
+
+func TestANewPlacementHidesNoErrors(t *testing.T) {
+	w := newWorld(t)
+	w.score(good)
+	plantest.Change(w.Swarm, "web", func(s *cluster.Service) {
+		s.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id == n1"}}
+	})
+	w.addCanary("c2", "n1", w.end)
+	if got := w.score(bad); got.Failure == "" {
+		t.Errorf("got %+v, want a failure", got)
+	}
+}
+
 func TestTheTimeStops(t *testing.T) {
 	for why, edit := range map[string]func(*world){
 		"no edge reports": func(w *world) { w.silent = "n1" },

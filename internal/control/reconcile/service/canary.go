@@ -182,11 +182,11 @@ func (b *planBuilder) findTrialFailure(canaries []*slot, standing verdict.Standi
 	return fmt.Sprintf("the canaries could not be judged for %s: %s", timespec.Format(cluster.MaxCanaryStop), why)
 }
 
-// hasExited reports whether a canary has failed or exited by itself, and not for the loss of its node.
+// hasExited reports whether a canary has failed or exited by itself, and not for the loss or reboot of its node.
 func (b *planBuilder) hasExited(t *cluster.Task) bool {
 	switch t.Status.State {
 	case swarm.TaskStateFailed, swarm.TaskStateRejected, swarm.TaskStateComplete:
-		return t.WantsToRun() && b.evictionReason(t) == ""
+		return t.WantsToRun() && b.evictionReason(t) == "" && !t.FailedUnwatched()
 	}
 	return false
 }
