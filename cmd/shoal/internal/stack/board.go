@@ -200,6 +200,8 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 	switch {
 	case hasUpdateState(s, swarm.UpdateStateRollbackStarted):
 		return count + columnGap + "rolling back"
+	case hasUpdateState(s, swarm.UpdateStateRollbackCompleted):
+		return count + columnGap + "rolled back"
 	case all && isJob(s):
 		return count
 	case all:
