@@ -41,8 +41,8 @@ type Carrier interface {
 	// Finish makes a last pass, after which the side's volume is as the other's, and its tasks find it. Both sides are
 	// stopped. Shoal may have the volume from an earlier takeover, and Docker may have lost it to a prune.
 	Finish(ctx context.Context, v Volume, to fleet.Side) error
-	// Cancel lets the other side use its volume again, after a Finish towards a side that may have been made, cut off or
-	// never begun. No task has run there since.
+	// Cancel lets the other side use its volume again, after a Finish towards a side that may have been made, cut off
+	// or never begun. No task has run there since.
 	Cancel(ctx context.Context, v Volume, to fleet.Side) error
 	// Release keeps Shoal's data as the volume NAME.old. Docker serves again, and Shoal's services are removed.
 	Release(ctx context.Context, v Volume) error

@@ -20,9 +20,13 @@ type host struct {
 	loaded map[string]string // images' IDs in Shoal, by those in Docker
 }
 
+func newHost(docker, shoal client.APIClient) *host {
+	return &host{docker: docker, shoal: shoal, twins: map[string]*twins{}, loaded: map[string]string{}}
+}
+
 // Register makes a node's host answer the operations that a [Carrier] calls.
 func Register(fh *fleet.Host) {
-	h := &host{docker: fh.Docker, shoal: fh.Shoal, twins: map[string]*twins{}, loaded: map[string]string{}}
+	h := newHost(fh.Docker, fh.Shoal)
 	opInspect.Handle(fh, h.inspect)
 	opPass.Handle(fh, h.withTwins((*twins).pass))
 	opFinish.Handle(fh, h.withTwins((*twins).finish))

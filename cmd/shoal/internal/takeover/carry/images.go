@@ -144,7 +144,8 @@ func (c *carrier) isInRegistry(ctx context.Context, name, login string) bool {
 	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
 	defer cancel()
 
-	_, err := c.fleet.Shoal.DistributionInspect(ctx, name, client.DistributionInspectOptions{EncodedRegistryAuth: login})
+	options := client.DistributionInspectOptions{EncodedRegistryAuth: login}
+	_, err := c.fleet.Shoal.DistributionInspect(ctx, name, options)
 	return err == nil
 }
 

@@ -19,8 +19,14 @@ import (
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
-// volumesDirName is the directory of the volumes in either side's data-root.
-const volumesDirName = "volumes"
+// volumesDir returns the directory of a side's volumes, given its data-root.
+func volumesDir(side fleet.Side, root string) string {
+	if side == fleet.Shoal {
+		root = filepath.Join(root, "engine")
+	}
+
+	return filepath.Join(root, "volumes")
+}
 
 func (h *host) inspect(ctx context.Context, in inspection) (nodeVolumes, error) {
 	info, err := h.docker.Info(ctx, client.InfoOptions{})
@@ -34,7 +40,7 @@ func (h *host) inspect(ctx context.Context, in inspection) (nodeVolumes, error) 
 		RemapsUsers: slices.Contains(info.Info.SecurityOptions, "name=userns"),
 	}
 	for side, root := range map[fleet.Side]string{fleet.Docker: in.DockerRoot, fleet.Shoal: in.ShoalRoot} {
-		if out.Disks[side], err = describeDisk(filepath.Join(root, volumesDirName)); err != nil {
+		if out.Disks[side], err = describeDisk(volumesDir(side, root)); err != nil {
 			return out, err
 		}
 	}

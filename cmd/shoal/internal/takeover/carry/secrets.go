@@ -94,6 +94,7 @@ func (c *carrier) runHelper(
 	}
 
 	spec := newHelperSpec(name, n.DockerID, files)
+	container := spec.TaskTemplate.ContainerSpec
 	var req secretsRequest
 	for _, s := range secrets {
 		if slices.Contains(req.IDs, s.ID) {
@@ -101,7 +102,7 @@ func (c *carrier) runHelper(
 		}
 
 		req.IDs = append(req.IDs, s.ID)
-		spec.TaskTemplate.ContainerSpec.Secrets = append(spec.TaskTemplate.ContainerSpec.Secrets, &swarm.SecretReference{
+		container.Secrets = append(container.Secrets, &swarm.SecretReference{
 			SecretID:   s.ID,
 			SecretName: s.Spec.Name,
 			File:       &swarm.SecretReferenceFileTarget{Name: s.ID, UID: "0", GID: "0", Mode: 0o400},
@@ -123,6 +124,7 @@ func (c *carrier) runHelper(
 }
 
 func newHelperSpec(name, nodeID string, files helperFiles) swarm.ServiceSpec {
+	program := mount.Mount{Type: mount.TypeBind, Source: files.Program, Target: helperProgram, ReadOnly: true}
 	return swarm.ServiceSpec{
 		Annotations:  swarm.Annotations{Name: name},
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
@@ -131,7 +133,7 @@ func newHelperSpec(name, nodeID string, files helperFiles) swarm.ServiceSpec {
 				Image:      files.ImageID,
 				Command:    append([]string{helperProgram}, fleet.Command(fleet.PartIdle)...),
 				StopSignal: "SIGKILL",
-				Mounts:     []mount.Mount{{Type: mount.TypeBind, Source: files.Program, Target: helperProgram, ReadOnly: true}},
+				Mounts:     []mount.Mount{program},
 				Privileges: &swarm.Privileges{SELinuxContext: &swarm.SELinuxContext{Disable: true}}, // for that bind
 			},
 			LogDriver:     &swarm.Driver{Name: "none"},

@@ -74,7 +74,8 @@ func (h *host) findTwins(shoalRoot, name string) (*twins, error) {
 	defer h.mu.Unlock()
 
 	if h.twins[name] == nil {
-		h.twins[name] = &twins{host: h, name: name, dir: filepath.Join(shoalRoot, volumesDirName, workDirName, name)}
+		dir := filepath.Join(volumesDir(fleet.Shoal, shoalRoot), workDirName, name)
+		h.twins[name] = &twins{host: h, name: name, dir: dir}
 	}
 
 	return h.twins[name], nil
