@@ -56,10 +56,7 @@ func (x *exchange) noteRefused(r *http.Request) {
 	}
 }
 
-func isRequestID(s string) bool {
-	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
-	return s != "" && len(s) <= maxRequestIDBytes && !strings.ContainsFunc(s, isUnprintable)
-}
+func isRequestID(s string) bool { return s != "" && len(s) <= maxRequestIDBytes && isPrintable(s) }
 
 // newRequestID returns 32 hexadecimal digits, which a search takes for one word.
 func newRequestID() string {

@@ -35,6 +35,8 @@ func TestRouting(t *testing.T) {
 	e.expect("GET "+httproute.ChallengePath+"t", "proof")
 	e.expect("GET "+httproute.ChallengePath+"other", "> GET")
 	e.expect("CONNECT a.test:80", "400 Bad")
+	e.expect("GET /\nConnection: upgrade\nUpgrade: \xff", "400 Bad")
+	e.expect("POST /\nTransfer-Encoding: chunked\nTrailer: a b\n\n0", "400 Bad")
 
 	for _, path := range []string{"/admin", "//admin", "/x/../admin", "/%61dmin"} {
 		e.expect("GET "+path, "503 Service")

@@ -17,7 +17,7 @@ import (
 // sanitize rewrites r so that rules, middlewares and the task all read it alike, and records what it found in x. It
 // reports whether the request is acceptable.
 func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
-	if r.Method == http.MethodConnect || !httpguts.ValidHostHeader(r.Host) || !cleanPath(r.URL) {
+	if !isForwardable(r) || !httpguts.ValidHostHeader(r.Host) || !cleanPath(r.URL) {
 		return false
 	}
 
@@ -34,6 +34,23 @@ func (x *exchange) sanitize(r *http.Request, trusted []netip.Prefix) bool {
 	dropConnectionHeaders(r.Header)
 	x.setForwarded(r, authority.Port(), trusted)
 	return httproute.IsHost(x.request.Host) // a task may read a.org:x as a.org
+}
+
+// isForwardable reports whether r can be sent to a task. The servers let in some requests that the transports refuse,
+// and the 502 for such a one would count against the service.
+func isForwardable(r *http.Request) bool {
+	isToken := httpguts.ValidHeaderFieldName
+	for name := range r.Trailer {
+		if !isToken(name) {
+			return false
+		}
+	}
+	return isToken(r.Method) && r.Method != http.MethodConnect && isPrintable(firstValue(r.Header, "Upgrade"))
+}
+
+// isPrintable reports whether s has only printable ASCII.
+func isPrintable(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
 // dropConnectionHeaders removes the headers that Connection names. Doing so before the middlewares keeps a client from
