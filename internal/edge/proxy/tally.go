@@ -22,7 +22,7 @@ import (
 const (
 	// tallyBytes is the distance between tallies in their file, and maxTallies their largest number.
 	tallyBytes = 512
-	maxTallies = 16384
+	maxTallies = usage.MaxTallies
 	// tallyRetention is how long a tally that no route uses is still reported, so that managers get its last counts.
 	tallyRetention = 10 * time.Minute
 )

@@ -1,6 +1,8 @@
 package usage
 
 import (
+	"bytes"
+	"encoding/json"
 	"math/bits"
 	"time"
 )
@@ -156,7 +158,31 @@ func (m Measure) OfRequests() bool { return m >= RequestRate && m <= P99 }
 // changes no sum.
 type EdgeCounts struct {
 	// Tallies leaves out those that have counted nothing.
-	Tallies []Tally `json:",omitempty"`
+	Tallies Tallies `json:",omitempty"`
+}
+
+// MaxTallies is the largest number of an edge's tallies.
+const MaxTallies = 16384
+
+// Tallies lists the tallies of an edge.
+type Tallies []Tally
+
+// UnmarshalJSON reads at most [MaxTallies]. The size of a message is no bound, since {} becomes a whole [Tally].
+func (ts *Tallies) UnmarshalJSON(data []byte) error {
+	*ts = nil
+	list := json.NewDecoder(bytes.NewReader(data))
+	if _, err := list.Token(); err != nil { // the bracket, or null
+		return err
+	}
+
+	for list.More() && len(*ts) < MaxTallies {
+		var t Tally
+		if err := list.Decode(&t); err != nil {
+			return err
+		}
+		*ts = append(*ts, t)
+	}
+	return nil
 }
 
 // Tally holds what an edge has counted for one version of a service.

@@ -22,6 +22,9 @@ const (
 	maxLateRounds = int(history.MaxLateness / usage.Interval)
 	// keptRounds is how many rounds of requests a manager has in memory.
 	keptRounds = int(usage.ErrorWindow / usage.Interval)
+	// A report may have usualVersions of each service, and spareVersions more of all together.
+	usualVersions = 3
+	spareVersions = 256
 )
 
 // versionPattern matches what an edge may report as a version.
@@ -190,6 +193,41 @@ func restrictEdgeCounts(r *usage.Report, snap *store.Snapshot, node *cluster.Nod
 		_, exists := store.Get[*cluster.Service](snap, t.ServiceID)
 		return !exists || !versionPattern.MatchString(t.Version)
 	})
+	foldSurplusVersions(r.Edge.Tallies, snap)
+}
+
+// foldSurplusVersions takes the version from the tallies that have too many, unless it is one of their service's
+// templates. A manager keeps each version for many rounds, and a node can make them up. The requests still count.
+func foldSurplusVersions(tallies usage.Tallies, snap *store.Snapshot) {
+	versions, spare := map[string]int{}, spareVersions
+	templates := map[string][]string{}
+	for i := range tallies {
+		t := &tallies[i]
+		versions[t.ServiceID]++
+		if versions[t.ServiceID] <= usualVersions {
+			continue
+		}
+		if spare > 0 {
+			spare--
+			continue
+		}
+
+		if templates[t.ServiceID] == nil {
+			templates[t.ServiceID] = listTemplateVersions(snap, t.ServiceID)
+		}
+		if !slices.Contains(templates[t.ServiceID], t.Version) {
+			t.Version = ""
+		}
+	}
+}
+
+func listTemplateVersions(snap *store.Snapshot, serviceID string) (versions []string) {
+	if s, ok := store.Get[*cluster.Service](snap, serviceID); ok {
+		for _, template := range s.Templates() {
+			versions = append(versions, cluster.TemplateVersion(template))
+		}
+	}
+	return versions
 }
 
 // recordRequests adds what the edges have counted to the board and the history.

@@ -1,6 +1,9 @@
 package manager
 
 import (
+	"encoding/json"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,7 +97,9 @@ func TestSilenceIsNotZero(t *testing.T) {
 	round(12, []usage.Tally{goodTally(1, time.Hour, 1110)}, time.Minute, 60) // spread over the gap
 }
 
-func TestOnlyEdgesReportRequests(t *testing.T) {
+// newEdgeRecords returns records with the service "s", and an edge on the node "edge".
+func newEdgeRecords(t *testing.T) *store.Snapshot {
+	t.Helper()
 	svc, edge := &cluster.Service{}, &cluster.Edge{ID: cluster.SingletonID, Enabled: true}
 	svc.ID, svc.Spec.Name = "s", "web"
 	edge.Spec.Constraints = []string{"node.id==edge"}
@@ -109,13 +114,18 @@ func TestOnlyEdgesReportRequests(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	return s.Snapshot()
+}
+
+func TestOnlyEdgesReportRequests(t *testing.T) {
+	snap := newEdgeRecords(t)
 	for id, want := range map[string]int{"edge": 1, "worker": -1} {
 		node := &cluster.Node{Level: cluster.Level4}
 		node.ID = id
 		r := usage.Report{Edge: &usage.EdgeCounts{Tallies: []usage.Tally{
 			{ServiceID: "s", Version: "3f9a1c"}, {ServiceID: "s", Version: "\x1b[2J"}, {ServiceID: "unknown"},
 		}}}
-		restrictReport(&r, s.Snapshot(), node, time.Now())
+		restrictReport(&r, snap, node, time.Now())
 
 		got := -1
 		if r.Edge != nil {
@@ -124,5 +134,39 @@ func TestOnlyEdgesReportRequests(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: got %+v, want %d tallies", id, r.Edge, want)
 		}
+	}
+}
+
+func TestAReportCannotFillAManager(t *testing.T) {
+	snap := newEdgeRecords(t)
+	svc, _ := store.Get[*cluster.Service](snap, "s")
+	current := cluster.TemplateVersion(&svc.Spec.TaskTemplate)
+
+	var list strings.Builder
+	for i := range 1000 {
+		fmt.Fprintf(&list, `{"ServiceID":"s","Version":"%x","Failed":1},`, i)
+	}
+	fmt.Fprintf(&list, `{"ServiceID":"s","Version":%q,"Failed":1}%s`, current, strings.Repeat(",{}", usage.MaxTallies))
+
+	var r usage.Report
+	if err := json.Unmarshal([]byte(`{"Edge":{"Tallies":[`+list.String()+`]}}`), &r); err != nil {
+		t.Fatal(err)
+	}
+	if got := len(r.Edge.Tallies); got != usage.MaxTallies {
+		t.Errorf("got %d tallies, want %d", got, usage.MaxTallies)
+	}
+
+	node := &cluster.Node{Level: cluster.Level4}
+	node.ID = "edge"
+	restrictReport(&r, snap, node, time.Now())
+
+	var sums usage.RequestSums
+	for _, tally := range r.Edge.Tallies {
+		sums.Add(tally.ServiceID, tally.Version, tally.Requests)
+	}
+	got, want := sums.Services["s"], usualVersions+spareVersions+2
+	if len(got) != want || got.Sum().Failed != 1001 || got[current].Failed != 1 {
+		t.Errorf("got %d versions with %d counts, %d of them the current one's; want %d, 1001 and 1",
+			len(got), got.Sum().Failed, got[current].Failed, want)
 	}
 }
