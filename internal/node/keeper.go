@@ -81,9 +81,9 @@ func (n *localNode) handleVolumeData(w http.ResponseWriter, r *http.Request) {
 }
 
 // VolumeProgress implements httpapi.VolumeKeeper.
-func (n *localNode) VolumeProgress(ctx context.Context, sizes bool) []cluster.VolumeProgress {
+func (n *localNode) VolumeProgress(ctx context.Context, sizes bool, ids ...string) []cluster.VolumeProgress {
 	if k := n.keeper(); k != nil {
-		return k.Progress(ctx, sizes)
+		return k.Progress(ctx, sizes, ids...)
 	}
 	return []cluster.VolumeProgress{}
 }

@@ -76,7 +76,7 @@ func TestProgressComesFromTheNodesThatAreUp(t *testing.T) {
 
 	edit(f, "node1id", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 	wantText(t, progress("sizes"), "map[]")
-	wantText(t, asked, "[node1id? node1id?sizes=1]")
+	wantText(t, asked, "[node1id?id=shop-volume node1id?id=shop-volume&sizes=1]")
 }
 
 func TestOnlyTheTrialThatWasShownIsPromoted(t *testing.T) {

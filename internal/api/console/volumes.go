@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 
@@ -15,16 +16,20 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// maxParallelNodes limits how many nodes are asked about their volumes at a time.
-const maxParallelNodes = 32
+const (
+	// maxParallelNodes limits how many nodes are asked about their volumes at a time.
+	maxParallelNodes = 32
+	// maxVolumesAsked is how many IDs go into one request's URL.
+	maxVolumesAsked = 200
+)
 
 // buildProgress asks the targets of moves what they have received or, with sizes, the homes what they hold. A home
 // remembers a size for a hundred times as long as it took to measure, so asking often costs it little.
 func (s *Server) buildProgress(ctx context.Context, r view.Reader, sizes bool) *wire.Progress {
-	byNode, query := r.VolumesByTarget(), ""
+	byNode := r.VolumesByTarget()
 	figure := func(p cluster.VolumeProgress) int64 { return p.Received }
 	if sizes {
-		byNode, query = r.VolumesByHome(), "?sizes=1"
+		byNode = r.VolumesByHome()
 		figure = func(p cluster.VolumeProgress) int64 { return p.Size }
 	}
 
@@ -34,7 +39,10 @@ func (s *Server) buildProgress(ctx context.Context, r view.Reader, sizes bool) *
 	group.SetLimit(maxParallelNodes)
 	for node, volumes := range byNode {
 		group.Go(func() error {
-			all := s.fetchProgress(ctx, node, query)
+			var all []cluster.VolumeProgress
+			for ids := range slices.Chunk(volumes, maxVolumesAsked) {
+				all = append(all, s.fetchProgress(ctx, node, ids, sizes)...)
+			}
 
 			mu.Lock()
 			defer mu.Unlock()
@@ -51,10 +59,21 @@ func (s *Server) buildProgress(ctx context.Context, r view.Reader, sizes bool) *
 	return out
 }
 
-// fetchProgress returns a node's figures on all its volumes, or nothing if it does not give them.
-func (s *Server) fetchProgress(ctx context.Context, nodeID, query string) (all []cluster.VolumeProgress) {
+// fetchProgress returns a node's figures on some volumes, or nothing if it does not give them. A node below feature
+// level 4 gives those of all.
+func (s *Server) fetchProgress(
+	ctx context.Context,
+	nodeID string,
+	ids []string,
+	sizes bool,
+) (all []cluster.VolumeProgress) {
+	query := url.Values{"id": ids}
+	if sizes {
+		query.Set("sizes", "1")
+	}
+
 	header := http.Header{shoalapi.HeaderNode: {nodeID}}
-	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathVolumeProgress+query, nil, header)
+	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathVolumeProgress+"?"+query.Encode(), nil, header)
 	if err != nil {
 		return nil
 	}

@@ -11,7 +11,8 @@ import (
 // VolumeKeeper knows this node's part in the swarm's volumes.
 type VolumeKeeper interface {
 	// VolumeProgress returns the progress of moves to this node and, with sizes, measures the volumes at home here.
-	VolumeProgress(ctx context.Context, sizes bool) []cluster.VolumeProgress
+	// Given IDs, it leaves out all other volumes.
+	VolumeProgress(ctx context.Context, sizes bool, ids ...string) []cluster.VolumeProgress
 }
 
 func (a *api) keeperRoutes() []route {
@@ -23,5 +24,5 @@ func (a *api) getVolumeProgress(c *call) error {
 		return err
 	}
 
-	return c.writeJSON(http.StatusOK, a.Keeper.VolumeProgress(c.Context(), c.queryBool("sizes")))
+	return c.writeJSON(http.StatusOK, a.Keeper.VolumeProgress(c.Context(), c.queryBool("sizes"), c.query["id"]...))
 }

@@ -275,14 +275,15 @@ func (k *Keeper) findRunning(ctx context.Context, local volume.Info, plainOnly b
 	return ""
 }
 
-// Progress returns the figures of the node's volumes. With sizes, it measures those whose home it is.
-func (k *Keeper) Progress(ctx context.Context, sizes bool) []cluster.VolumeProgress {
+// Progress returns the figures of the node's volumes, or of those with the IDs. With sizes, it measures those whose
+// home it is.
+func (k *Keeper) Progress(ctx context.Context, sizes bool, ids ...string) []cluster.VolumeProgress {
 	list := []cluster.VolumeProgress{}
 	for _, id := range slices.Sorted(maps.Keys(k.latestRecords())) {
 		k.mu.Lock()
 		state := k.volumes[id]
 		k.mu.Unlock()
-		if state == nil {
+		if state == nil || len(ids) > 0 && !slices.Contains(ids, id) {
 			continue
 		}
 

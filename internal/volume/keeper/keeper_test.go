@@ -381,6 +381,9 @@ func TestFormat1(t *testing.T) {
 func TestProgress(t *testing.T) {
 	s := newSwarm(t)
 	s.a.write("db", strings.Repeat("x", 1e5))
+	if p := s.a.keeper.Progress(t.Context(), true, "another"); len(p) != 0 {
+		t.Errorf("asked for another volume, the home has measured %+v", p)
+	}
 	if p := s.a.keeper.Progress(t.Context(), true); len(p) != 1 || p[0].Size < 1e5 {
 		t.Errorf("the home says %+v", p)
 	}
