@@ -9,11 +9,29 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/acme"
-	"shoal.dev/shoal/internal/edge/routes"
 )
 
 // The edge's secrets are those of its own certificates, of its external account, and of its zones at Cloudflare.
 // No version of one may be within an operator's reach: in a stack, shared, or in a service, whose code may be theirs.
+
+// findEdgeUse returns what the edge uses a secret for and how to end that, or "". Whoever has such a secret can pass
+// for the sites of all stacks.
+func findEdgeUse(snap *store.Snapshot, secret *cluster.Secret) string {
+	name := secret.BaseName(secret.Spec.Name) // a renewal may keep the key, so older versions count
+	if _, ok := store.Get[*cluster.OwnCertificate](snap, name); ok {
+		return "the edge, as a certificate: run 'shoal edge cert rm " + name + "' first"
+	}
+	if e := snap.Edge(); e != nil && e.Spec.EABSecret == name {
+		return `the edge, for its external account: run 'shoal edge enable --eab-kid "" --eab-secret ""' first`
+	}
+
+	for zone := range store.List[*cluster.DNSZone](snap) {
+		if zone.Spec.Provider == cluster.ProviderCloudflare && zone.Spec.Secret == name {
+			return "the DNS zone " + zone.ID
+		}
+	}
+	return ""
+}
 
 // checkEdgeSecret returns an error unless the secret can become one of the edge's.
 func checkEdgeSecret(snap *store.Snapshot, name string) error {
@@ -53,7 +71,7 @@ func checkEdgeSecret(snap *store.Snapshot, name string) error {
 
 // checkNotEdgeSecret keeps a secret of the edge from a service.
 func checkNotEdgeSecret(snap *store.Snapshot, s *cluster.Secret) error {
-	if routes.FindSecretUse(snap, s) != "" {
+	if findEdgeUse(snap, s) != "" {
 		return invalidArgument("secret %s is the edge's, and no service may read it: create another", s.Spec.Name)
 	}
 	return nil
@@ -65,7 +83,7 @@ func isOpenToOperators(labels map[string]string) bool {
 
 // checkEdgeSecretLabels refuses labels that would open a version of one of the edge's secrets.
 func checkEdgeSecretLabels(snap *store.Snapshot, s *cluster.Secret) error {
-	if use := routes.FindSecretUse(snap, s); use != "" && isOpenToOperators(s.Spec.Labels) {
+	if use := findEdgeUse(snap, s); use != "" && isOpenToOperators(s.Spec.Labels) {
 		return invalidArgument("these labels would let operators read secret '%s', which is in use by %s",
 			s.Spec.Name, use)
 	}
@@ -73,7 +91,7 @@ func checkEdgeSecretLabels(snap *store.Snapshot, s *cluster.Secret) error {
 }
 
 func checkEdgeSecretUnused(snap *store.Snapshot, s *cluster.Secret) error {
-	if use := routes.FindSecretUse(snap, s); use != "" && s.VersionOf == "" {
+	if use := findEdgeUse(snap, s); use != "" && s.VersionOf == "" {
 		return invalidArgument("secret '%s' is in use by %s", s.Spec.Name, use)
 	}
 	return nil

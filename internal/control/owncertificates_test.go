@@ -274,3 +274,14 @@ func TestTrustingCloudflareWaitsForEveryEdge(t *testing.T) {
 	settings.Constraints = []string{"node.id!=none"}
 	checkEdgeError(t, s.EnableEdge(t.Context(), settings), "upgrade old")
 }
+
+func TestOnlyAnAdminChangesASecretOfNoStack(t *testing.T) {
+	s := newCertSwarm(t, "www.a.test")
+	operator := roles.WithPerson(t.Context(), roles.Person{Name: "ben", Grants: []cluster.Grant{"operator"}})
+	s.createSecret("tsig", "key", nil)
+	s.createSecret("shop_password", "word", map[string]string{cluster.LabelStack: "shop"})
+
+	s.rotate(operator, "tsig", "other", "secret tsig needs an admin: it belongs to no stack")
+	checkEdgeError(t, s.RemoveSecret(operator, "tsig"), "needs an admin")
+	s.rotate(operator, "shop_password", "other", "")
+}

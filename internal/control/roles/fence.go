@@ -15,7 +15,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/edge/routes"
 )
 
 // LabelShared opens an object to the operators of other stacks. Only an admin can set it.
@@ -120,8 +119,8 @@ func (f fence) checkRecord(e store.Event) error {
 		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels), checkNetworkOptions(o))
 	case *cluster.Secret:
 		old, _ := e.Old.(*cluster.Secret)
-		if routes.FindSecretUse(f.snap, o) != "" {
-			return errors.New("the edge uses it for the sites of all stacks")
+		if f.stack == "" { // such as the key of the console, the edge, a zone, a receiver or a backup place
+			return errors.New("it belongs to no stack")
 		}
 		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels, cmp.Or(old, o).Spec.Labels))
 	case *cluster.Config:
