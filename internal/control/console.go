@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/edge/owncert"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/link/pki"
 )
@@ -48,14 +49,14 @@ func (c *Control) Team(ctx context.Context) (*cluster.Team, error) {
 }
 
 func certificateProblems(snap *store.Snapshot, spec cluster.ConsoleSpec, now time.Time) []string {
-	pem := snap.ConsoleKeyPair(spec)
-	pair, err := tls.X509KeyPair(pem, pem)
-
+	pair, err := owncert.Load(snap.ConsoleKeyPair(spec))
 	switch {
 	case spec.SelfSigned:
 		return nil
 	case spec.CertSecret == "" && snap.OwnCertificates().For(spec.Host) == nil && snap.Edge() == nil:
 		return []string{"the certificate is not renewed until you run 'shoal edge enable'"}
+	case err != nil && spec.CertSecret != "":
+		return []string{fmt.Sprintf("secret %s cannot be served: %s", spec.CertSecret, err)}
 	case err != nil:
 		return nil // it is being ordered
 	case now.After(pair.Leaf.NotAfter) && spec.CertSecret != "":
@@ -86,7 +87,7 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 		if err := requireConsoleLevel(tx, spec); err != nil {
 			return err
 		}
-		if err := cmp.Or(checkConsoleHost(tx.Snapshot, spec), checkConsoleSecrets(tx.Snapshot, spec)); err != nil {
+		if err := cmp.Or(checkConsoleHost(tx.Snapshot, spec), checkConsoleSecrets(tx, spec)); err != nil {
 			return err
 		}
 
@@ -184,9 +185,9 @@ func checkConsoleHost(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
 	return nil
 }
 
-func checkConsoleSecrets(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
+func checkConsoleSecrets(tx *store.Tx, spec cluster.ConsoleSpec) error {
 	for _, name := range []string{spec.CertSecret, spec.OIDC.Secret} {
-		switch s, ok := snap.SecretByName(name); {
+		switch s, ok := tx.SecretByName(name); {
 		case name == "":
 		case !ok:
 			return invalidArgument("secret %q not found: create it with 'shoal secret create'", name)
@@ -200,16 +201,19 @@ func checkConsoleSecrets(snap *store.Snapshot, spec cluster.ConsoleSpec) error {
 		return nil
 	}
 
-	pem := snap.ConsoleKeyPair(spec)
-	pair, err := tls.X509KeyPair(pem, pem)
+	pem := tx.ConsoleKeyPair(spec)
+	pair, err := owncert.Load(pem)
 	if err == nil {
 		err = pair.Leaf.VerifyHostname(spec.Host)
 	}
 	if err != nil {
-		return invalidArgument("secret %s must hold the certificate chain of %s followed by its key, in PEM: %s",
+		return invalidArgument("secret %s must hold the certificate chain of %s and its key: %s",
 			spec.CertSecret, spec.Host, err)
 	}
 
+	if _, err := tls.X509KeyPair(pem, pem); err != nil { // as a manager below that level reads it
+		return tx.RequireLevel(cluster.Level4, "a console's certificate that is not plain PEM, with the site's first,")
+	}
 	return nil
 }
 

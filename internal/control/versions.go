@@ -181,7 +181,7 @@ func createSecretVersion(tx *store.Tx, old *cluster.Secret, spec swarm.SecretSpe
 		return err
 	}
 	if consoleUses(tx.Snapshot, spec.Name) {
-		return checkConsoleSecrets(tx.Snapshot, tx.Console().Spec)
+		return checkConsoleSecrets(tx, tx.Console().Spec)
 	}
 	return nil
 }

@@ -116,19 +116,21 @@ func parseKey(b block) (crypto.Signer, error) {
 		return nil, fmt.Errorf("the block %.30s is damaged, or no key for TLS: "+
 			"use RSA, ECDSA with a named curve of NIST, or Ed25519", b.label)
 	}
+	return key, nil
+}
 
+func checkStrength(key crypto.Signer) error {
 	switch public := key.Public().(type) {
 	case *rsa.PublicKey:
 		if bits := public.N.BitLen(); bits < minRSABits {
-			return nil, fmt.Errorf("the RSA key has %d bits: use at least %d", bits, minRSABits)
+			return fmt.Errorf("the RSA key has %d bits: use at least %d", bits, minRSABits)
 		}
 	case *ecdsa.PublicKey:
 		if curve := public.Params(); curve.BitSize < minCurveBits {
-			return nil, fmt.Errorf("the key is on the curve %s, which TLS does not use: use P-256 or P-384", curve.Name)
+			return fmt.Errorf("the key is on the curve %s, which TLS does not use: use P-256 or P-384", curve.Name)
 		}
 	}
-
-	return key, nil
+	return nil
 }
 
 // parseAnyKey returns nil for no key. It tries each format, since some programs write the label of another.

@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -30,6 +31,9 @@ func Read(file []byte, now time.Time) (_ *cluster.OwnCertificate, warnings []str
 	if err != nil {
 		return nil, nil, err
 	}
+	if err := checkStrength(key); err != nil {
+		return nil, nil, err
+	}
 
 	leaf, err := findLeaf(key, certs)
 	if err != nil {
@@ -46,6 +50,26 @@ func Read(file []byte, now time.Time) (_ *cluster.OwnCertificate, warnings []str
 
 	info := cluster.OwnCertificateInfo{Names: hostNames(leaf), Issuer: issuerName(leaf), NotAfter: leaf.NotAfter}
 	return &cluster.OwnCertificate{OwnCertificateInfo: info, Pair: pair}, listWarnings(leaf, certs), nil
+}
+
+// Load returns the certificate in a file, ready to be served. Unlike [Read], it judges neither its names, nor its
+// dates, nor its key's size.
+func Load(file []byte) (*tls.Certificate, error) {
+	key, certs, err := decodeFile(file)
+	if err != nil {
+		return nil, err
+	}
+
+	leaf, err := findLeaf(key, certs)
+	if err != nil {
+		return nil, err
+	}
+
+	out := &tls.Certificate{PrivateKey: key, Leaf: leaf}
+	for _, cert := range buildChain(leaf, certs) {
+		out.Certificate = append(out.Certificate, cert.Raw)
+	}
+	return out, nil
 }
 
 // findLeaf returns the key's certificate. A renewal may keep the key, so of several it returns the one that ends last.

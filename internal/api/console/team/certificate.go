@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/edge/owncert"
 	"shoal.dev/shoal/internal/link/pki"
 )
 
@@ -63,13 +64,13 @@ func (c *certificateCache) parse(pem []byte) (*tls.Certificate, error) {
 		return c.cert, nil
 	}
 
-	cert, err := tls.X509KeyPair(pem, pem)
+	cert, err := owncert.Load(pem)
 	if err != nil {
 		return nil, err
 	}
 
 	c.source = string(pem)
-	c.cert = &cert
+	c.cert = cert
 	return c.cert, nil
 }
 

@@ -29,6 +29,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/edge/owncert/certtest"
 )
 
 const password = "crème brûlée for two"
@@ -324,7 +325,7 @@ func TestMistakesChangeNothing(t *testing.T) {
 		"shoal edge enable":   {Host: "c.test"},
 		"not found":           {Host: "c.test", CertSecret: "missing"},
 		"not c.test":          {Host: "c.test", CertSecret: "tls"},
-		"followed by its key": {Host: "127.0.0.1", CertSecret: "keyless"},
+		"has no private key":  {Host: "127.0.0.1", CertSecret: "keyless"},
 		"https:// URL":        {Host: "c.test", OIDC: cluster.OIDCSpec{Issuer: "http://id.test"}},
 	} {
 		w.want(w.ServeConsole(ctx, spec), want)
@@ -346,6 +347,17 @@ func TestMistakesChangeNothing(t *testing.T) {
 	if w.store.Index() != before {
 		t.Error("something was written")
 	}
+}
+
+func TestTheCertificateIsReadLikeTheEdges(t *testing.T) {
+	b := newWorld(t).signedIn()
+	issuer, _ := certtest.New(t, 30, "ca.test")
+	joined := strings.TrimSpace(issuer) + keyPairOf(b.provider.Server)
+
+	_, err := b.RotateSecret(t.Context(), "tls", []byte(joined))
+	b.must(err)
+	b.client.CloseIdleConnections()
+	b.want(b.get("/api/x"), "200 ")
 }
 
 func TestAnotherHostNameEndsSessions(t *testing.T) {
