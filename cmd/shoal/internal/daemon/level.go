@@ -1,10 +1,12 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -30,4 +32,15 @@ func ExplainOldManager(err error, feature string) error {
 		return fmt.Errorf("%s needs a newer version of Shoal on every manager: run 'shoal upgrade'", feature)
 	}
 	return err
+}
+
+// ExplainOldRefusal is like [ExplainOldManager] for a request that asks for a feature by a value, which a manager that
+// is too old calls invalid.
+func ExplainOldRefusal(ctx context.Context, cli command.Cli, err error, feature string) error {
+	if !errdefs.IsInvalidArgument(err) {
+		return err
+	}
+
+	_, tooOld := CheckLevel4(ctx, cli, feature)
+	return cmp.Or(tooOld, err)
 }

@@ -72,12 +72,16 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
+	if status.Enabled && status.Spec.Email == "" { // only an admin gets the settings
+		return errors.New("changing the edge takes the role admin")
+	}
+
 	spec, err := applyFlags(status.Spec, flags)
 	if err != nil {
 		return err
 	}
 
-	if err := checkManagers(ctx, dockerCLI, spec); err != nil {
+	if err := checkManagers(ctx, dockerCLI, status.Spec, spec); err != nil {
 		return err
 	}
 
@@ -89,12 +93,16 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 }
 
 // checkManagers refuses settings that an older leader would drop, before it stores the others.
-func checkManagers(ctx context.Context, dockerCLI command.Cli, spec cluster.EdgeSpec) (err error) {
+func checkManagers(ctx context.Context, dockerCLI command.Cli, old, spec cluster.EdgeSpec) (err error) {
 	switch {
 	case spec.EABKeyID != "" || spec.EABSecret != "":
 		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--eab-kid")
 	case spec.TrustCloudflare:
 		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--trusted-proxy cloudflare")
+	case spec.AccessLog != old.AccessLog && spec.AccessLog != httproute.LogOff:
+		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--access-log")
+	case spec.LogAddresses:
+		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--log-addresses")
 	}
 	return err
 }

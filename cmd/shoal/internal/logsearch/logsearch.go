@@ -150,6 +150,9 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 	}
 
 	err = s.run()
+	if asksForAccessLog(o.query) {
+		err = daemon.ExplainOldRefusal(c.Context(), dockerCLI, err, "the access log")
+	}
 	if status, ok := errors.AsType[cli.StatusError](err); ok && status.StatusCode == exitNoMatch {
 		hints := slices.Concat(logquery.Hints(o.query...),
 			hintAtServices(c.Context(), dockerCLI, o.query), hintAtAccessLog(c.Context(), dockerCLI, o.query))
@@ -175,15 +178,19 @@ func hintAtServices(ctx context.Context, dockerCLI command.Cli, query []string) 
 	return []string{"the query names no service that exists now: see 'shoal service ls'"}
 }
 
+func asksForAccessLog(query []string) bool {
+	q, err := logquery.Parse(query...)
+	return err == nil && q.SelectsStream(logquery.Access)
+}
+
 // hintAtAccessLog says if the query asks for requests that the edge does not log.
 func hintAtAccessLog(ctx context.Context, dockerCLI command.Cli, query []string) []string {
-	q, err := logquery.Parse(query...)
-	if err != nil || !q.SelectsStream(logquery.Access) {
+	if !asksForAccessLog(query) {
 		return nil
 	}
 
 	var edge cluster.EdgeStatus
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathEdge, maxEdgeStatusBytes, &edge)
+	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathEdge, maxEdgeStatusBytes, &edge)
 	switch mode := edge.Spec.AccessLog; {
 	case err != nil || mode == httproute.LogAll:
 		return nil
