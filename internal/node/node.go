@@ -273,7 +273,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return fmt.Errorf("opening the engine: %w", err)
 	}
 
-	edge := process.NewSupervisor(n.cfg.EdgePath, filepath.Join(n.cfg.ExecRoot, "edge.sock"), n.log)
+	edge := process.NewSupervisor(n.cfg.EdgePath, edgeSocket(&n.cfg), n.log)
 	edge.KeepLogIn(eng.LogStore())
 
 	n.wireAPI(Machine{

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/teardown"
@@ -318,7 +319,8 @@ func clearRuntimeFiles(cfg *config.Config) error {
 	}
 
 	// A daemon that was killed leaves these.
-	files := []string{filepath.Join(cfg.ExecRoot, "edge.sock"), filepath.Join(cfg.ExecRoot, "exec-root.lock")}
+	edge := edgeSocket(cfg)
+	files := []string{edge, process.CountsPath(edge), filepath.Join(cfg.ExecRoot, "exec-root.lock")}
 	for _, host := range cfg.Hosts {
 		if path, ok := strings.CutPrefix(host, "unix://"); ok && isDeadSocket(path) {
 			files = append(files, path)
@@ -333,6 +335,9 @@ func clearRuntimeFiles(cfg *config.Config) error {
 
 	return err
 }
+
+// edgeSocket returns the path of the socket over which the daemon controls its edge.
+func edgeSocket(cfg *config.Config) string { return filepath.Join(cfg.ExecRoot, "edge.sock") }
 
 // isDeadSocket reports whether nothing listens at a socket. Docker may have taken over a path that was configured.
 func isDeadSocket(path string) bool {

@@ -61,6 +61,16 @@ func TestPurgeKeepsWhatMayBeOthers(t *testing.T) {
 	}
 }
 
+func TestAKilledEdgeLeavesNothingInAnotherExecRoot(t *testing.T) {
+	top := newFileTree(t, "run/edge.sock", "run/edge.sock.counts1")
+	if err := clearRuntimeFiles(&config.Config{DataRoot: top + "/data", ExecRoot: top + "/run"}); err != nil {
+		t.Fatal(err)
+	}
+	if left, err := os.ReadDir(top + "/run"); err != nil || len(left) > 0 {
+		t.Errorf("got %v, %v, want an empty folder", left, err)
+	}
+}
+
 func TestOnlyVolumesOutsideTheDataRootAreCalledKept(t *testing.T) {
 	root := newFileTree(t, "plain/file", "linked->/srv")
 	for name, tt := range map[string]struct {

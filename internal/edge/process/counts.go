@@ -10,8 +10,8 @@ import (
 // countsTimeout bounds fetching the counts, which a node's report waits for.
 const countsTimeout = 2 * time.Second
 
-// countsPath returns the file in which the edges of a control socket count. Its name has the version of its layout.
-func countsPath(control string) string { return control + ".counts1" }
+// CountsPath returns the file in which the edges of a control socket count. Its name has the version of its layout.
+func CountsPath(control string) string { return control + ".counts1" }
 
 // Counts returns all that the node's edge has counted. It returns nil if the node has no edge, or one that does not
 // respond or is too old to count. The next call makes up for that.

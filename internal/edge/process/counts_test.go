@@ -66,7 +66,7 @@ func TestCountsOutliveTheEdge(t *testing.T) {
 	want("after a handover", 3)
 
 	s.Apply(nil)
-	if _, err := os.Stat(countsPath(s.control)); err == nil || s.Counts(t.Context()) != nil {
+	if _, err := os.Stat(CountsPath(s.control)); err == nil || s.Counts(t.Context()) != nil {
 		t.Error("a stopped edge still has counts")
 	}
 	s.Apply(config) // for the cleanup, which stops it

@@ -119,7 +119,7 @@ func (in *instance) start(o Options) (err error) {
 		return err
 	}
 
-	if err := in.proxy.KeepCountsIn(countsPath(o.Control)); err != nil {
+	if err := in.proxy.KeepCountsIn(CountsPath(o.Control)); err != nil {
 		fmt.Fprintln(os.Stderr, "shoal-edge will lose its latest counts when it ends:", err)
 	}
 

@@ -166,7 +166,7 @@ func (s *Supervisor) stopEdge() error {
 		return err
 	}
 
-	_ = os.Remove(countsPath(s.control)) // the edge of version 0.2.0 has none
+	_ = os.Remove(CountsPath(s.control)) // the edge of version 0.2.0 has none
 	return os.Remove(s.control)
 }
 
