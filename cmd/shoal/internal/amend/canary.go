@@ -8,7 +8,6 @@ import (
 
 	servicecli "github.com/docker/cli/cli/command/service"
 	"github.com/docker/cli/cli/streams"
-	"github.com/moby/moby/client"
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
@@ -46,7 +45,7 @@ func (c *Cli) awaitChanges(ctx context.Context, flags *pflag.FlagSet, api *servi
 			err = servicecli.WaitOnService(ctx, c, id, quiet)
 		}
 		if goesOn && err == nil && hasCanaries {
-			err = c.checkNotRolledBack(ctx, id)
+			err = canary.CheckNotRolledBack(ctx, c.Cli, id)
 		}
 
 		if ctx.Err() != nil {
@@ -59,12 +58,4 @@ func (c *Cli) awaitChanges(ctx context.Context, flags *pflag.FlagSet, api *servi
 	}
 
 	return converged, errors.Join(errs...)
-}
-
-func (c *Cli) checkNotRolledBack(ctx context.Context, id string) error {
-	found, err := c.Cli.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
-	if err != nil {
-		return err
-	}
-	return canary.RollbackError(&found.Service)
 }

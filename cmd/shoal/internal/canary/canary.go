@@ -26,8 +26,6 @@ const (
 	pollInterval = 250 * time.Millisecond
 	// maxSilence is how long [Follow] goes on without an answer. That covers an election, and a daemon's restart.
 	maxSilence = 30 * time.Second
-	// defaultMonitor is the time for which a task must stay up, unless the service says otherwise.
-	defaultMonitor = 5 * time.Second
 )
 
 // Trial is a client's view of one service's canaries. Its zero value has seen none.
@@ -59,11 +57,7 @@ func (t *Trial) Refresh(ctx context.Context, cli command.Cli, s *swarm.Service) 
 		}
 	}
 
-	t.Progress, t.monitor = p, defaultMonitor
-	if c := s.Spec.UpdateConfig; c != nil && c.Monitor > 0 {
-		t.monitor = c.Monitor
-	}
-
+	t.Progress, t.monitor = p, daemon.MonitorPeriod(s)
 	if !t.IsOpen() || p.Running < p.Tasks {
 		t.allRunSince = time.Time{}
 	} else if t.allRunSince.IsZero() {
@@ -178,6 +172,15 @@ func RollbackError(s *swarm.Service) error {
 		reason = u.Message
 	}
 	return errors.New(progress.Wrap("rolled back: "+reason, "  "))
+}
+
+// CheckNotRolledBack reads a service, and returns its [RollbackError]. docker/cli's wait takes a rollback for success.
+func CheckNotRolledBack(ctx context.Context, cli command.Cli, service string) error {
+	found, err := cli.Client().ServiceInspect(ctx, service, client.ServiceInspectOptions{})
+	if err != nil {
+		return err
+	}
+	return RollbackError(&found.Service)
 }
 
 // Follow shows the trial of a service that was just updated, until the update goes on without it, or waits for a user.

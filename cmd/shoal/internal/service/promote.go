@@ -9,7 +9,6 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	servicecli "github.com/docker/cli/cli/command/service"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
@@ -76,10 +75,5 @@ func awaitPromoted(ctx context.Context, dockerCLI command.Cli, name string, quie
 	if err := servicecli.WaitOnService(ctx, dockerCLI, name, quiet); err != nil {
 		return err
 	}
-
-	found, err := dockerCLI.Client().ServiceInspect(ctx, name, client.ServiceInspectOptions{})
-	if err != nil {
-		return err
-	}
-	return canary.RollbackError(&found.Service)
+	return canary.CheckNotRolledBack(ctx, dockerCLI, name)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -205,7 +206,7 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 	case all && isJob(s):
 		return count
 	case all:
-		return count + columnGap + "must stay up for " + progress.Seconds(monitorPeriod(s))
+		return count + columnGap + "must stay up for " + progress.Seconds(daemon.MonitorPeriod(s))
 	}
 
 	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool {

@@ -14,12 +14,11 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 )
 
 const (
-	// defaultMonitor is the time for which a task must stay up, unless update_config says otherwise.
-	defaultMonitor = 5 * time.Second
 	// crashLoopExits is the number of exits in one slot after which a wait gives up. Exits count only while no other
 	// service is still starting, since many programs exit until their database is there.
 	crashLoopExits = 5
@@ -156,7 +155,7 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 	case mode.Global != nil && slices.ContainsFunc(tasks, awaitsStart): // DesiredTasks leaves such a task out
 		return false, 0
 	case mode.Global != nil && st.DesiredTasks == 0: // its tasks may not have been created yet
-		return w.now().Sub(cmp.Or(w.updatingAt[s.ID], s.CreatedAt)) >= defaultMonitor, 0
+		return w.now().Sub(cmp.Or(w.updatingAt[s.ID], s.CreatedAt)) >= daemon.DefaultMonitorPeriod, 0
 	}
 
 	// A task with a health check runs only once it has passed. That says little after others have passed and exited.
@@ -170,7 +169,7 @@ func (w *watch) hasConverged(s *swarm.Service, tasks []swarm.Task) (done bool, y
 				filled[slotOf(t)] = true
 			}
 		case t.Status.State != swarm.TaskStateRunning, !wanted:
-		case proven, w.uptime(t) >= monitorPeriod(s):
+		case proven, w.uptime(t) >= daemon.MonitorPeriod(s):
 			filled[slotOf(t)] = true
 			steady++
 		default:
@@ -263,10 +262,6 @@ func restartsAlways(s *swarm.Service) bool {
 func runsOnce(s *swarm.Service) bool {
 	policy := s.Spec.TaskTemplate.RestartPolicy
 	return policy != nil && policy.Condition == swarm.RestartPolicyConditionNone
-}
-
-func monitorPeriod(s *swarm.Service) time.Duration {
-	return cmp.Or(cmp.Or(s.Spec.UpdateConfig, &swarm.UpdateConfig{}).Monitor, defaultMonitor)
 }
 
 // hasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.

@@ -12,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
 // fakeSwarm serves services and their tasks, and has a clock that a test sets.
@@ -102,7 +104,7 @@ func TestTasksMustStayUpForTheMonitorPeriod(t *testing.T) {
 	f.addTask("healthy", swarm.TaskStateFailed, time.Second)
 	expect("ahead healthy new slow", "")
 
-	f.now = f.now.Add(defaultMonitor)
+	f.now = f.now.Add(daemon.DefaultMonitorPeriod)
 	expect("slow", "")
 }
 
@@ -174,7 +176,7 @@ func TestGlobalServiceWithoutTasksMayStillGetThem(t *testing.T) {
 	s.Spec.Mode.Global, s.ServiceStatus.DesiredTasks, s.CreatedAt = &swarm.GlobalService{}, 0, f.now
 	expect("a", "")
 
-	f.now = f.now.Add(defaultMonitor)
+	f.now = f.now.Add(daemon.DefaultMonitorPeriod)
 	expect("", "")
 }
 
@@ -189,6 +191,6 @@ func TestAGlobalServiceGetsTimeForItsTasksAfterItsSteps(t *testing.T) {
 	s.UpdateStatus = nil
 	expect("agent", "")
 
-	f.now = f.now.Add(defaultMonitor)
+	f.now = f.now.Add(daemon.DefaultMonitorPeriod)
 	expect("", "")
 }

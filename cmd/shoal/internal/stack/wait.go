@@ -71,7 +71,8 @@ func explainPending(ctx context.Context, w io.Writer, api client.APIClient, pend
 			fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, st.RunningTasks, wanted)
 		}
 		if s.young > 0 {
-			fmt.Fprintf(w, "  %d of them for less than the monitor period of %s\n", s.young, monitorPeriod(&s.Service))
+			fmt.Fprintf(w, "  %d of them for less than the monitor period of %s\n",
+				s.young, daemon.MonitorPeriod(&s.Service))
 		}
 
 		seen := map[string]bool{}
