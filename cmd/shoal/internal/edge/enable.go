@@ -72,7 +72,7 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
-	if status.Enabled && status.Spec.Email == "" { // only an admin gets the settings
+	if status.Enabled && status.Spec.Email == "" && !flags.Changed("email") { // only an admin gets the settings
 		return errors.New("changing the edge takes the role admin")
 	}
 
