@@ -50,6 +50,7 @@ func (m mixedSwarm) checkNewFeaturesRefused(n int) {
 	m.wantRefusal(n, refusal, "service", "update", "--detach", "--container-label-add", addStep, "shop_web")
 	m.wantRefusal(n, refusal, "service", "update", "--detach", "--label-add", addTagCheck, "shop_web")
 	m.checkAccessRefused(n)
+	m.checkRequestsRefused(n)
 	m.wantRefusal(n, refusal[:1], "service", "run", "shop_web", "true")
 
 	if after := describe(); after != before {
@@ -66,6 +67,19 @@ func (m mixedSwarm) checkAccessRefused(n int) {
 		"console serve --self-signed",
 		"console grant ci:shop viewer --issuer https://gitlab.example.test --claim project_id=42",
 		"stack follow --git https://git.example.test/shop shop",
+	} {
+		m.wantRefusal(n, []string{"version of Shoal", "upgrade"}, strings.Fields(command)...)
+	}
+}
+
+// checkRequestsRefused asks host n for the access log and a rule on requests, while a manager is old.
+func (m mixedSwarm) checkRequestsRefused(n int) {
+	m.t.Helper()
+	const enable = "edge enable --email ops@example.test --ca https://198.18.0.251:14000/dir "
+	for _, command := range []string{
+		enable + "--access-log errors",
+		enable + "--log-addresses",
+		"alert rule create slow --service shop_web --above p95=1s",
 	} {
 		m.wantRefusal(n, []string{"version of Shoal", "upgrade"}, strings.Fields(command)...)
 	}
