@@ -98,7 +98,7 @@ func TestTakeover(t *testing.T) {
 	// It runs only on a node with Docker's ID.
 	tl.run(`docker1 service create -q --name picky --endpoint-mode dnsrr --network shop_default --stop-signal KILL \
 		-e 'NODE={{.Node.ID}}' busybox sh -c "echo '$(docker1 node ls -q)' | grep \$NODE && sleep 1000"`)
-	tl.expect(1, "shoal takeover --yes --timeout 20s shop", "the network shop_default", "Going back to Docker")
+	tl.expect(1, "shoal takeover --yes --timeout 20s shop", "picky runs 0 of 1", "Going back to Docker")
 	tl.checkRunsIn("docker1", "shoal")
 	tl.run("test -z \"$(shoal service ls -q; shoal config ls -qf label=shoal.takeover)\"")
 }

@@ -65,6 +65,29 @@ func (c daemonConfig) socket() string {
 	return "/run/shoal.sock"
 }
 
+// selectMissing returns those of the settings that the file lacks. The empty lists of its template count as lacking.
+func (c daemonConfig) selectMissing(settings map[string]any) map[string]any {
+	missing := map[string]any{}
+	for key, value := range settings {
+		if own, ok := c.all[key]; !ok || string(own) == "[]" {
+			missing[key] = value
+		}
+	}
+
+	return missing
+}
+
+// with returns the file's keys, with these settings in the place of its own.
+func (c daemonConfig) with(settings map[string]any) map[string]any {
+	all := map[string]any{}
+	for key, value := range c.all {
+		all[key] = value
+	}
+
+	maps.Copy(all, settings)
+	return all
+}
+
 // mergeConfig merges labels into daemon.json, and adds the settings whose keys it lacks. It does not touch a file that
 // has them already.
 func (m *Machine) mergeConfig(labels map[string]string, added map[string]any) error {
@@ -81,19 +104,14 @@ func (m *Machine) mergeConfig(labels map[string]string, added map[string]any) er
 		}
 	}
 
-	settings := map[string]any{}
-	maps.Copy(settings, added)
-	for key, value := range cfg.all {
-		settings[key] = value
-	}
-
+	missing := cfg.selectMissing(added)
 	if !slices.Equal(merged, cfg.Labels) {
-		settings["labels"] = merged
-	} else if len(settings) == len(cfg.all) {
+		missing["labels"] = merged
+	} else if len(missing) == 0 {
 		return nil
 	}
 
-	data, err := json.MarshalIndent(settings, "", "  ")
+	data, err := json.MarshalIndent(cfg.with(missing), "", "  ")
 	if err != nil {
 		return err
 	}

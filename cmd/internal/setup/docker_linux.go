@@ -66,23 +66,22 @@ func (m *Machine) DialDocker(ctx context.Context, _, _ string) (net.Conn, error)
 	return new(net.Dialer).DialContext(ctx, "unix", m.path(dockerSocket))
 }
 
-// findDockerd returns the directory of a dockerd in /proc, or "". It prefers the machine's to one in a container, which
-// has another root.
-func (m *Machine) findDockerd() (dir string) {
-	root, _ := os.Stat(m.root)                             // without it, any dockerd will do
+// findDockerd returns the directory of the machine's dockerd in /proc, or "". One in a container, or a user's own, has
+// another network namespace.
+func (m *Machine) findDockerd() string {
+	ours, _ := os.Readlink(m.path("/proc/self/ns/net"))    // a kernel without namespaces has no such link
 	files, _ := filepath.Glob(m.path("/proc/[0-9]*/comm")) // the pattern is valid
 	for _, file := range files {
 		if name, _ := os.ReadFile(file); string(name) != "dockerd\n" { // the process may have ended
 			continue
 		}
 
-		dir = filepath.Dir(file)
-		if its, err := os.Stat(filepath.Join(dir, "root")); err == nil && os.SameFile(root, its) {
-			break
+		if theirs, _ := os.Readlink(filepath.Join(filepath.Dir(file), "ns/net")); theirs == ours {
+			return filepath.Dir(file)
 		}
 	}
 
-	return dir
+	return ""
 }
 
 // DockerSettings returns the keys of dockerd's daemon.json, with those of its flags that name a directory: data-root

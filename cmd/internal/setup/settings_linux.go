@@ -17,18 +17,12 @@ func (m *Machine) SelectMissing(ctx context.Context, r Request) (Request, error)
 		return Request{}, err
 	}
 
-	r.Labels, r.Settings = maps.Clone(r.Labels), maps.Clone(r.Settings)
+	r.Labels, r.Settings = maps.Clone(r.Labels), cfg.selectMissing(r.Settings)
 	maps.DeleteFunc(r.Labels, func(key, _ string) bool {
 		return slices.ContainsFunc(cfg.Labels, func(label string) bool { return strings.HasPrefix(label, key+"=") })
 	})
-	maps.DeleteFunc(r.Settings, func(key string, _ any) bool { return cfg.all[key] != nil })
 	if len(r.Settings) == 0 {
 		return r, nil
-	}
-
-	merged := maps.Clone(r.Settings)
-	for key, value := range cfg.all {
-		merged[key] = value
 	}
 
 	file, err := os.CreateTemp(m.path("/run"), "shoal-daemon-*.json")
@@ -38,7 +32,7 @@ func (m *Machine) SelectMissing(ctx context.Context, r Request) (Request, error)
 	defer os.Remove(file.Name())
 	defer file.Close()
 
-	if err := json.NewEncoder(file).Encode(merged); err != nil {
+	if err := json.NewEncoder(file).Encode(cfg.with(r.Settings)); err != nil {
 		return Request{}, err
 	}
 

@@ -61,7 +61,6 @@ together. A service outside of any stack is named like one.
 The work goes on without the client. After any interruption, run the same
 command again. Nothing is removed from Docker, and --undo goes back to it with
 the data as it is by then.`,
-		Hidden:                true,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.part != "" {

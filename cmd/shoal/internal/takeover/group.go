@@ -30,6 +30,8 @@ type group struct {
 	progress progress
 	// reasons says what has joined its units.
 	reasons []string
+	// changed names the members that Docker runs otherwise than when the group was stored.
+	changed []string
 }
 
 func (m *member) key() string { return m.Kind + "/" + m.Name + "/" + m.Node }
@@ -120,15 +122,35 @@ func (t *takeover) findGroups(ctx context.Context) ([]*group, error) {
 		members = append(members, found...)
 	}
 
-	isTaken := map[string]bool{}
 	for _, g := range stored {
-		for _, m := range g.Members {
-			isTaken[m.key()] = true
-		}
+		members = slices.DeleteFunc(members, g.recognize)
 	}
 
-	members = slices.DeleteFunc(members, func(m *member) bool { return isTaken[m.key()] })
 	return append(stored, formGroups(members, t.request.Apart)...), nil
+}
+
+// recognize reports whether a member that Docker has is one of a stored group's, and notes if it has changed.
+func (g *group) recognize(found *member) bool {
+	i := slices.IndexFunc(g.Members, func(m *member) bool { return m.key() == found.key() })
+	if i < 0 {
+		return false
+	}
+
+	m := g.Members[i]
+	hasMoved := slices.ContainsFunc(found.uses, func(u carry.Use) bool {
+		return u.Node != "" && !u.IsAnonymous && !slices.Contains(m.Nodes, u.Node)
+	})
+	if found.Running > 0 && (hasMoved || found.Image.Name != m.Image.Name) {
+		g.changed = append(g.changed, m.Name)
+	}
+
+	return true
+}
+
+func (g *group) usesNetwork(name string) bool {
+	return slices.ContainsFunc(g.Members, func(m *member) bool {
+		return slices.ContainsFunc(m.links, func(l link) bool { return l.kind == linkNetwork && l.name == name })
+	})
 }
 
 // chooseGroups returns those of the groups that the request means. Without a name, that leaves out plain containers of

@@ -107,7 +107,7 @@ func findMissingSettings(
 func pickKeys(settings map[string]json.RawMessage, keys []string) map[string]any {
 	picked := map[string]any{}
 	for _, key := range keys {
-		if value, ok := settings[key]; ok {
+		if value, ok := settings[key]; ok && string(value) != "[]" {
 			picked[key] = value
 		}
 	}

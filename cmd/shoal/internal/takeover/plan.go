@@ -26,6 +26,13 @@ func (t *takeover) planGroup(ctx context.Context, g *group) (remarks fleet.Remar
 		remarks.Add(fleet.Refusal, g.units()[0].Name, "is back in Docker, but not yet removed from Shoal: "+
 			"first run 'shoal takeover --undo %s'", g.arguments())
 		return remarks, nil
+	case to == fleet.Shoal && g.progress.Step == stepStopping && g.progress.To == to:
+		for _, name := range g.changed {
+			remarks.Add(fleet.Refusal, name, "runs on another node or with another image since the takeover began: "+
+				"first run 'shoal takeover --undo %s'", g.arguments())
+		}
+
+		return remarks, nil
 	case to == fleet.Shoal, !g.hasDataIn(fleet.Shoal):
 		return nil, nil
 	case t.request.DiscardChanges:
@@ -162,6 +169,12 @@ func (t *takeover) showRest(ctx context.Context, groups []*group) (fleet.Remarks
 		}
 	}
 
+	for _, name := range t.request.Apart {
+		if !slices.ContainsFunc(groups, func(g *group) bool { return g.isStored() || g.usesNetwork(name) }) {
+			return nil, fmt.Errorf("--apart %s: nothing that is taken over uses a network of that name", name)
+		}
+	}
+
 	remarks, err := t.machines.planSettings(ctx)
 	if len(remarks) > 0 {
 		t.say("On the machines:")
@@ -198,7 +211,10 @@ func describeMove(g *group, to fleet.Side) string {
 
 // printRemarks prints two columns, with the heaviest remarks last.
 func (t *takeover) printRemarks(remarks fleet.Remarks) {
-	slices.SortStableFunc(remarks, func(a, b fleet.Remark) int { return cmp.Compare(a.Weight, b.Weight) })
+	slices.SortStableFunc(remarks, func(a, b fleet.Remark) int {
+		return cmp.Or(cmp.Compare(a.Weight, b.Weight), cmp.Compare(a.Subject, b.Subject))
+	})
+
 	width := 0
 	for _, r := range remarks {
 		if len(r.Subject) <= maxSubjectWidth {

@@ -88,7 +88,8 @@ func (t *takeover) runGroup(ctx context.Context, g *group) error {
 		return halfway(g, fmt.Errorf("going back failed too: %w", err))
 	}
 
-	return errors.New(fill(fmt.Sprintf("the move to %s failed, and %s runs %s again", to, to.Other(), g), "", ""))
+	outcome := fmt.Sprintf("the move to %s failed, and %s runs %s again", to, to.Other(), g)
+	return fmt.Errorf("%s\nTo look into such a failure where it happens, add --failure-action pause.", fill(outcome, "", ""))
 }
 
 // planAgain chooses a new group's volumes. It fails on what a plan would refuse by now, such as a disk that the groups

@@ -323,6 +323,8 @@ func (s *services) start(ctx context.Context, members []*member, side fleet.Side
 			return err
 		case service == nil, !startSpec(&service.Spec, s.pinToHomes(saved.Homes, side)):
 			return nil
+		case side == fleet.Docker && countReplicas(&service.Spec) == 0: // somebody has put it there anew
+			service.Spec.Mode = saved.Spec.Mode
 		}
 
 		return s.update(ctx, side, service)
@@ -356,8 +358,9 @@ func (s *services) checkRunning(ctx context.Context, members []*member, side fle
 	for _, m := range members {
 		service, ok := existing[m.Name]
 		wanted := m.Running
-		if ok && service.Spec.Mode.Replicated != nil { // the user may have scaled it down since
-			wanted = min(wanted, int(countReplicas(&service.Spec)))
+		if f, _ := readFormer(&service.Spec); ok && service.Spec.Mode.Replicated != nil {
+			// The user may have scaled it down since. A rollback of the start leaves the number in the label.
+			wanted = min(wanted, int(max(countReplicas(&service.Spec), f.Replicas)))
 		}
 
 		running := slices.DeleteFunc(slices.Clone(tasks[service.ID]), func(t swarm.Task) bool { return !isRunning(t) })

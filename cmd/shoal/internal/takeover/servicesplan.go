@@ -106,7 +106,7 @@ func (s *services) tryService(
 	}
 
 	for _, warning := range created.Warnings {
-		remarks.Add(fleet.Note, m.Name, "%s", warning)
+		remarks.Add(fleet.Note, m.Name, "%s", strings.TrimPrefix(warning, m.Name+" "))
 	}
 
 	return remarks

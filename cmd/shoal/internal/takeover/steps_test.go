@@ -286,6 +286,25 @@ func TestDiscardedChanges(t *testing.T) {
 	}
 }
 
+func TestAStaleGroupIsNotResumed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, false)
+		w.fault = func(call string) error {
+			if call == "stop Docker" {
+				return errors.New("it fails")
+			}
+
+			return nil
+		}
+
+		_, _ = w.command(t.Context(), request{Pause: true})
+		w.fault, w.node = nil, "c"
+		if out, err := w.command(t.Context(), request{}); err == nil || !strings.Contains(out, "on another node") {
+			t.Errorf("got %v after:\n%s\nwant a refusal", err, out)
+		}
+	})
+}
+
 func FuzzDecodeGroup(f *testing.F) {
 	data, err := encodeGroup(&group{Members: []*member{{Name: "a"}}})
 	if err != nil {

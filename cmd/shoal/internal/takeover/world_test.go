@@ -32,6 +32,7 @@ type world struct {
 	// mayLose allows a side to start with old data.
 	mayLose  bool
 	version  int
+	node     string // on which Docker runs it
 	starts   int
 	flaps    bool
 	isClosed map[fleet.Side]bool // its port
@@ -46,6 +47,7 @@ type world struct {
 func newWorld(t *testing.T, isMoved bool) *world {
 	return &world{
 		t:        t,
+		node:     "b",
 		isMoved:  isMoved,
 		wanted:   map[fleet.Side]bool{fleet.Docker: true},
 		runs:     map[fleet.Side]bool{fleet.Docker: true},
@@ -133,6 +135,8 @@ func (w *world) survey(context.Context) (members []*member, err error) {
 			Name:        "shop_db",
 			Unit:        unit{unitStack, "shop"},
 			Running:     1,
+			Nodes:       []string{w.node},
+			uses:        []carry.Use{{Node: w.node}},
 			Ports:       []port{{Number: 80}},
 			Image:       carry.Image{Name: "db"},
 			fingerprint: fmt.Sprint(w.version),
