@@ -29,7 +29,8 @@ type transport struct {
 	heartbeats  map[raft.ServerID]heartbeatState
 	addrChanged chan struct{} // closed and replaced when any member's address changes
 	once        sync.Once
-	closed      chan struct{}
+	closed      chan struct{}  // closed under mu
+	handling    sync.WaitGroup // counts the received heartbeats that are being handled
 }
 
 // contact records a member's latest response.
@@ -234,9 +235,40 @@ func (t *transport) RequestPreVote(
 	return p.RequestPreVote(id, target, args, resp)
 }
 
-// Close closes the inner transport.
+// SetHeartbeatHandler passes received heartbeats to handle, until [transport.Close]. They bypass Raft's goroutines, so
+// its shutdown does not wait for them, and one with a new term panics if it finds the log closed.
+func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.Transport.SetHeartbeatHandler(func(rpc raft.RPC) {
+		if !t.beginHandling() {
+			rpc.Respond(nil, raft.ErrTransportShutdown)
+			return
+		}
+		defer t.handling.Done()
+
+		handle(rpc)
+	})
+}
+
+func (t *transport) beginHandling() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	select {
+	case <-t.closed:
+		return false
+	default:
+		t.handling.Add(1)
+		return true
+	}
+}
+
+// Close closes the inner transport, and waits for the heartbeats that are being handled.
 func (t *transport) Close() error {
+	t.mu.Lock()
 	t.once.Do(func() { close(t.closed) })
+	t.mu.Unlock()
+	defer t.handling.Wait()
+
 	t.idle.advance(0) // no entry has that index, so nothing waits any more
 	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
