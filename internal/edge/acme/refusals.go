@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strconv"
 	"sync"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -74,20 +74,13 @@ func isRejection(status int) bool { return status/100 == 4 && status != http.Sta
 
 // parseRetryAfter reads seconds or a date. It compares a date with the server's own clock, if that is given.
 func parseRetryAfter(h http.Header) (time.Duration, bool) {
-	if seconds, err := strconv.ParseUint(h.Get("Retry-After"), 10, 32); err == nil {
-		return min(time.Duration(seconds)*time.Second, maxRetryAfter), true
-	}
-
-	date, err := http.ParseTime(h.Get("Retry-After"))
-	if err != nil {
-		return 0, false
-	}
-
 	now, err := http.ParseTime(h.Get("Date"))
 	if err != nil {
 		now = time.Now()
 	}
-	return min(max(date.Sub(now), 0), maxRetryAfter), true
+
+	delay, ok := timespec.RetryAfter(h.Get("Retry-After"), now)
+	return min(delay, maxRetryAfter), ok
 }
 
 // politeTransport notes an order's refusals, and sends none of its requests before the time that the authority named.

@@ -11,12 +11,12 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/edge/dnszone"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const (
@@ -195,8 +195,8 @@ func (a *zoneAPI) send(ctx context.Context, method, path string, in any) (*http.
 
 func (a *zoneAPI) block(retryAfter string) {
 	pause := maxBlock
-	if seconds, err := strconv.ParseUint(retryAfter, 10, 32); err == nil {
-		pause = min(time.Duration(seconds)*time.Second, maxBlock)
+	if delay, ok := timespec.RetryAfter(retryAfter, time.Now()); ok {
+		pause = min(delay, maxBlock)
 	}
 
 	a.mu.Lock()
