@@ -181,8 +181,8 @@ func (w *world) runOneOff(name string) {
 }
 
 // stepKey identifies a step of a service's template. Every template has an image of its own.
-func stepKey(service string, t *cluster.Task, step int) string {
-	return fmt.Sprint(service, " ", t.Spec.ContainerSpec.Image, " ", step)
+func stepKey(name string, t *cluster.Task, step int) string {
+	return fmt.Sprint(name, " ", t.Spec.ContainerSpec.Image, " ", step)
 }
 
 // checkSideEvent checks a side task: it takes no traffic, and a step runs in its turn, alone, and once for an update.
@@ -230,14 +230,14 @@ func (ck *checker) checkStepIsAlone(snap *store.Snapshot, t *cluster.Task) {
 
 // checkStepsHaveRun checks that the steps of a new replica's template have succeeded, and for a worker those of web.
 func (ck *checker) checkStepsHaveRun(t *cluster.Task) {
-	service, steps := t.ServiceName, strings.Count(t.Spec.ContainerSpec.Labels[cluster.LabelPreStart], "migrate")
-	if service == "worker" {
-		service, steps = "web", 2
+	name, steps := t.ServiceName, strings.Count(t.Spec.ContainerSpec.Labels[cluster.LabelPreStart], "migrate")
+	if name == "worker" {
+		name, steps = "web", 2
 	}
 
-	if steps > 0 && !ck.succeeded[stepKey(service, t, steps)] {
+	if steps > 0 && !ck.succeeded[stepKey(name, t, steps)] {
 		ck.world.failf("task %s of %s has %s before the steps of %s have succeeded",
-			t.ID, t.ServiceName, t.Spec.ContainerSpec.Image, service)
+			t.ID, t.ServiceName, t.Spec.ContainerSpec.Image, name)
 	}
 }
 
