@@ -74,6 +74,8 @@ const (
 	linkNetwork linkKind = "network"
 	linkVolume  linkKind = "volume"
 	linkBind    linkKind = "folder"
+	// linkContainer joins a container with those that link to it, or share one of its namespaces.
+	linkContainer linkKind = "container"
 )
 
 // port is a published TCP port.

@@ -77,7 +77,8 @@ func newTakeover(f *fleet.Fleet, r *request, preview previewer, out io.Writer) (
 
 func newKinds(f *fleet.Fleet, r *request, carrier carry.Carrier, preview previewer) map[string]kind {
 	return map[string]kind{
-		kindService: newServices(f, r, carrier, preview),
+		kindService:   newServices(f, r, carrier, preview),
+		kindContainer: &containers{fleet: f, request: r},
 	}
 }
 
