@@ -46,7 +46,7 @@ type post struct {
 
 var (
 	postID    = regexp.MustCompile(`<param>\s*<value>\s*<string>[1-9]\d*</string>`)
-	uploadURL = regexp.MustCompile(`<name>url</name><value><string>https://[^/]+([^<]+)`)
+	uploadURL = regexp.MustCompile(`<name>url</name><value><string>https?://[^/]+([^<]+)`)
 )
 
 func startAuthor(site edgeLab) *author {
@@ -54,18 +54,25 @@ func startAuthor(site edgeLab) *author {
 	a.enterAt(1)
 
 	transport := site.transportTo("")
-	transport.DisableKeepAlives = true
 	transport.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		addr := site.Host(int(a.entry.Load())).Addr
 		return lab.Dial(ctx, lab.ClientNamespace, network, net.JoinHostPort(addr, "443"))
 	}
+
+	a.start(transport)
+	return a
+}
+
+// start installs WordPress through a transport, and posts until the test ends.
+func (a *author) start(transport *http.Transport) {
+	t := a.site.t
+	transport.DisableKeepAlives = true
 	a.client = &http.Client{Transport: transport, Timeout: time.Minute}
-	a.install(site.t.Context())
+	a.install(t.Context())
 
 	var posting sync.WaitGroup
-	posting.Go(func() { a.keepPosting(site.t.Context()) })
-	site.t.Cleanup(posting.Wait)
-	return a
+	posting.Go(func() { a.keepPosting(t.Context()) })
+	t.Cleanup(posting.Wait)
 }
 
 func (a *author) enterAt(host int) { a.entry.Store(int32(host)) }
@@ -111,7 +118,7 @@ func (a *author) call(ctx context.Context, want *regexp.Regexp, method string, f
 }
 
 func (a *author) install(ctx context.Context) {
-	a.site.waitFor(2*time.Minute, "the site has a certificate", func(ctx context.Context) error {
+	a.site.waitFor(2*time.Minute, "the site answers", func(ctx context.Context) error {
 		_, err := a.request(ctx, http.MethodGet, "/readme.html", "")
 		return err
 	})

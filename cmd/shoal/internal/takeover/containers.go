@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 const kindContainer = "container"
@@ -158,6 +159,12 @@ func (c *containers) prepare(ctx context.Context, members []*member, to fleet.Si
 		if err := c.createNetworks(ctx, m, to); err != nil {
 			return err
 		}
+		if to == fleet.Docker {
+			continue
+		}
+		if err := c.tagImage(ctx, m); err != nil {
+			return fmt.Errorf("the image of %s on %s: %w", m.Name, m.Node, err)
+		}
 	}
 
 	return c.eachContainer(ctx, members, to, func(l located) error {
@@ -174,6 +181,25 @@ func (c *containers) prepare(ctx context.Context, members []*member, to fleet.Si
 		l.Saved, _ = json.Marshal(l.saved) // it has come as JSON
 		return tryCreating(ctx, l)
 	})
+}
+
+// tagImage gives a member's image its tag in Shoal, without which Compose would pull or build another. If the tag has
+// moved on in Docker, one that Shoal has stays.
+func (c *containers) tagImage(ctx context.Context, m *member) error {
+	n, err := c.fleet.Node(m.Node)
+	tag, digest := cluster.SplitDigest(m.Image.Name)
+	if err != nil || tag == "" || digest != "" {
+		return err
+	}
+
+	if theirs, err := n.Docker.ImageInspect(ctx, tag); err != nil || theirs.ID != m.Image.IDs[m.Node] {
+		if _, err := n.Shoal.ImageInspect(ctx, tag); !errdefs.IsNotFound(err) {
+			return err
+		}
+	}
+
+	_, err = n.Shoal.ImageTag(ctx, client.ImageTagOptions{Source: m.Carried, Target: tag})
+	return err
 }
 
 // tryCreating has Shoal refuse a setting before anything stops. It leaves nothing behind.
@@ -291,9 +317,9 @@ func (c *containers) create(ctx context.Context, l located, side fleet.Side) (*c
 		return nil, err
 	}
 
-	name, id := l.Carried, l.saved.ShoalImage
+	name, id := l.Image.Name, l.saved.ShoalImage
 	if side == fleet.Docker {
-		name, id = l.Image.Name, l.Image.IDs[l.Node]
+		id = l.Image.IDs[l.Node]
 	}
 
 	// The name may have come to mean another image. The ID is gone if the image was loaded anew.

@@ -1,0 +1,173 @@
+package lab_test
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	_ "embed"
+	"encoding/base64"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
+)
+
+var (
+	//go:embed testdata/takeoverblog.yaml
+	takeoverBlog []byte
+	//go:embed testdata/takeovertraefik.yaml
+	takeoverTraefik []byte
+)
+
+// dockerBlog is WordPress and MariaDB behind Traefik, as stacks of a Docker swarm that has Shoal beside it.
+type dockerBlog struct {
+	laptop
+	author *author
+	// deploy is the user's command for both stacks, with CLIENT in place of the program.
+	deploy string
+	// secrets holds the passwords, and how they look in JSON.
+	secrets []string
+}
+
+// TestTakeoverOfWordPress loses none of a writer's confirmed posts in a takeover that fails, one that works, and its
+// undo. SHOAL_TRAEFIK names a release of Traefik to run instead of bin/clients/traefik, which has only its provider.
+func TestTakeoverOfWordPress(t *testing.T) {
+	b := newDockerBlog(t)
+
+	// It fails where /var/lib/docker is Shoal's data. The others take posts there meanwhile.
+	b.onMachine(1, "touch /var/lib/docker/mark")
+	b.run(`docker1 service create -q --name picky --endpoint-mode dnsrr --network proxy --stop-signal KILL \
+		--constraint node.role==manager --mount type=bind,readonly,src=/var/lib/docker,dst=/data \
+		busybox sh -c 'ls /data/mark && sleep 1000'`)
+	b.measure("failed takeover", "docker1", func() {
+		b.expect(1, "shoal takeover --yes --timeout 50s blog", "picky", "Going back to Docker")
+	})
+	b.run("docker1 service rm picky")
+
+	b.measure("takeover", "shoal", func() { b.run("shoal takeover --yes blog", "the network proxy") })
+	checkVolumes := b.watchDockersVolumes()
+	b.checkDeployReplacesNothing()
+	b.measure("deploy", "shoal", func() {})
+	b.checkSecretsAreInNoFile()
+	checkVolumes()
+
+	b.measure("undo", "docker1", func() { b.run("shoal takeover --undo --yes traefik") })
+	b.checkSecretsAreInNoFile()
+}
+
+func newDockerBlog(t *testing.T) *dockerBlog {
+	tl := newTestLabWith(t, lab.Options{Nodes: 2, Off: true})
+	tl.needSoftware()
+	traefik := cmp.Or(os.Getenv("SHOAL_TRAEFIK"), filepath.Join(tl.Root, "bin", "clients", "traefik"))
+	if _, err := os.Stat(traefik); err != nil {
+		need.Missing(t, "no Traefik: run make clients: %v", err)
+	}
+
+	b := &dockerBlog{laptop: tl.bootWithDocker(2, 1)}
+	t.Cleanup(b.explainFailure)
+	b.deploy = "TRAEFIK=" + traefik + " CLIENT stack deploy -c blog/traefik.yaml traefik && " +
+		"CLIENT stack deploy -c blog/compose.yaml blog"
+	b.writeFile("blog/compose.yaml", takeoverBlog)
+	b.writeFile("blog/traefik.yaml", takeoverTraefik)
+	for _, name := range []string{"db_password", "db_root_password"} {
+		secret := rand.Text()
+		b.writeFile("blog/"+name, []byte(secret))
+		b.secrets = append(b.secrets, secret, base64.StdEncoding.EncodeToString([]byte(secret)))
+	}
+
+	b.writeFile("blog/secrets", []byte(strings.Join(b.secrets, "\n")))
+	b.run("docker1 network create -d overlay proxy && " + strings.ReplaceAll(b.deploy, "CLIENT", "docker1"))
+	b.run("shoal up root@198.18.0.1 root@198.18.0.2")
+	b.await("the database is up", "docker1 service ls | grep 'blog_db .* 1/1'")
+	b.await("Traefik listens", "curl -sm5 198.18.0.1")
+
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return lab.Dial(ctx, lab.ClientNamespace, network, b.Host(1).Addr+":80")
+	}
+
+	b.author = &author{site: edgeLab{testLab: tl}}
+	b.author.start(&http.Transport{DialTLSContext: dial}) // the site has no TLS
+	return b
+}
+
+func (b *dockerBlog) explainFailure() {
+	if b.t.Failed() {
+		out, _ := b.command(context.Background(), `for client in docker1 shoal; do for name in traefik_proxy blog_web blog_db
+			do $client service ps --no-trunc $name; timeout 5 $client service logs --tail 10 $name; done; done`).CombinedOutput()
+		b.t.Logf("%s", out)
+	}
+}
+
+// measure does something after which a client's swarm must run the site, with the upload and every confirmed post.
+func (b *dockerBlog) measure(event, client string, do func()) {
+	b.t.Helper()
+	b.author.waitForPosts()
+	begin := time.Now()
+	do()
+
+	confirmed := b.author.waitForPosts()
+	exec := "shoal exec blog_db.1"
+	if client != "shoal" {
+		exec = `n=$(docker1 service ps -f desired-state=running --format '{{.Node}}' blog_db | tr -d a-z) &&
+			docker$n exec $(docker$n ps -qf name=blog_db)`
+	}
+
+	b.run(exec + ` sh -c 'mariadb -p$(cat /run/secrets/db_root_password) wordpress \
+		-Ne "select post_title from wp_posts"' >titles`)
+	titles, err := os.ReadFile(filepath.Join(laptopDir(b.Lab), "titles"))
+	b.check(err)
+
+	stored := strings.Fields(string(titles))
+	for _, p := range confirmed {
+		if !slices.Contains(stored, p.title) {
+			b.t.Fatalf("the %s has lost %s, which was confirmed at %s", event, p.title, p.at.Format(time.StampMilli))
+		}
+	}
+
+	b.author.checkUpload()
+	b.t.Logf("%s: took %s; none of %d posts lost; the longest pause was %s", event,
+		time.Since(begin).Round(time.Second), len(confirmed), longestPause(confirmed, begin))
+}
+
+// watchDockersVolumes returns a check that nothing in Docker's volumes has changed since its last container ended.
+func (b *dockerBlog) watchDockersVolumes() (check func()) {
+	stopped := b.run(`for docker in docker1 docker2; do
+		$docker events --since 0 --until 0s -f event=die -f label=com.docker.stack.namespace=blog --format '{{.TimeNano}}'
+		done | sort -n | tail -n1 | sed -E 's/.{9}$/.&/' | grep .`)
+
+	return func() {
+		for _, volume := range []string{"blog_data", "blog_html"} {
+			b.run(fmt.Sprintf(`changed=$(find %s/node*/docker/data/volumes/%s -newerct @%s) &&
+				echo "$changed" && test -z "$changed"`, b.Dir(), volume, stopped))
+		}
+	}
+}
+
+func (b *dockerBlog) checkDeployReplacesNothing() {
+	const list = "shoal service ps -q -f _up-to-date=true -f desired-state=running traefik_proxy blog_web blog_db | sort"
+	before := b.run(list)
+	for _, client := range []string{"shoal", "$ROOT/bin/docker/usr/bin/docker -H unix://" + b.Host(1).Socket} {
+		b.run(strings.ReplaceAll(b.deploy, "CLIENT", client))
+		if after := b.run(list); len(strings.Fields(after)) != 3 || after != before {
+			b.t.Errorf("after a deploy with %s, the tasks are %q, want %q", client, after, before)
+		}
+	}
+}
+
+// checkSecretsAreInNoFile searches the laptop and both machines' disks, with the data and logs of all daemons. The
+// tasks have their secrets in memory, below /run.
+func (b *dockerBlog) checkSecretsAreInNoFile() {
+	found := strings.Fields(b.run("grep -rlsF -D skip -f blog/secrets " + b.Dir() + " | sort"))
+	dir := filepath.Join(laptopDir(b.Lab), "blog")
+	if want := []string{dir + "/db_password", dir + "/db_root_password", dir + "/secrets"}; !slices.Equal(found, want) {
+		b.t.Errorf("the secrets are in %q, want only the test's own %q", found, want)
+	}
+}
