@@ -216,9 +216,9 @@ func (v *nodeView) addNetworks(m *member, d *definition, c inspected) {
 		}
 
 		d.Networks[name] = defineNetwork(n)
-		if fixed := c.NetworkSettings.Networks[name].IPAMConfig; fixed != nil && n.Driver == driverBridge &&
+		if fixed := c.NetworkSettings.Networks[name].IPAMConfig; fixed != nil &&
 			(fixed.IPv4Address.IsValid() || fixed.IPv6Address.IsValid()) {
-			m.remarks.Add(fleet.Refusal, m.Name, "has a fixed address on %s, whose subnet stays with Docker: "+
+			m.remarks.Add(fleet.Refusal, m.Name, "has a fixed address on %s, which Shoal cannot keep for it: "+
 				"create it again without one", name)
 		}
 	}
