@@ -2,7 +2,7 @@
 version: "3.8"
 services:
   proxy:
-    image: busybox
+    image: python:3.11 # for its C library, which some releases of Traefik need
     command:
       - /traefik
       - --entrypoints.web.address=:80
