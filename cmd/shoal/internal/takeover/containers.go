@@ -272,7 +272,8 @@ func (c *containers) start(ctx context.Context, members []*member, side fleet.Si
 
 func (c *containers) startOne(ctx context.Context, l located, members []*member, side fleet.Side) (err error) {
 	if l.container == nil {
-		if l.container, err = c.create(ctx, l, side); err != nil {
+		l.container, err = c.create(ctx, l, side)
+		if err != nil {
 			return err
 		}
 	}
