@@ -305,7 +305,7 @@ func (tl *testLab) checkCanaryOutcomes() {
 	for _, c := range cases {
 		wantOutcome(c.name, c.want)
 	}
-	wantOutcome("quiet", "promoted by health, since the canaries had only 0 requests")
+	wantOutcome("quiet", "promoted by health, since the canaries had no requests")
 	wantOutcome("inner", "promoted by health, since no edge serves it")
 
 	v.stop()

@@ -87,6 +87,8 @@ func TestEventsOfATrial(t *testing.T) {
 			"update completed: promoted after canaries failed 0 of 30 requests, old tasks 0 of 0"},
 		{"few requests", nil, judged(verdict.Standing{Watched: due, Canary: verdict.Side{Requests: 29}}), updated,
 			"update completed: promoted by health, since the canaries had only 29 requests"},
+		{"no requests", nil, judged(verdict.Standing{Watched: due}), updated,
+			"update completed: promoted by health, since the canaries had no requests"},
 		{"no edge", nil, judged(verdict.Standing{Watched: due, NoEdge: true}), updated,
 			"update completed: promoted by health, since no edge serves it"},
 		{"the time stands still", nil, judged(verdict.Standing{Watched: due, Why: "no edge reports"}), trying, waiting},

@@ -255,6 +255,8 @@ func describePromotion(standing verdict.Standing) string {
 		return "promoted after " + standing.Counts()
 	case standing.NoEdge:
 		return "promoted by health, since no edge serves it"
+	case standing.Canary.Requests == 0:
+		return "promoted by health, since the canaries had no requests"
 	}
 	return "promoted by health, since the canaries had only " + text.Count(int(standing.Canary.Requests), "request")
 }
