@@ -11,8 +11,8 @@
 //     that side's volume first completes a journal that a kill has left.
 //   - With --move, its directory is renamed, and the side that it leaves has none. No container starts there.
 //
-// The journal, the indexes and a note lie in Shoal's volumes/_takeover/NAME. The note says which side is being written,
-// and since when a side's changes are its own. Those of Shoal are never overwritten.
+// The journal, the indexes and a note lie in _takeover/NAME, among Shoal's volumes. The note says which side is being
+// written, and since when a side's changes are its own. Those of Shoal are never overwritten.
 package carry
 
 import (
@@ -84,6 +84,8 @@ type Volume struct {
 	Name string
 	// Node is the name of the node.
 	Node string
+	// Label stands in a plan for a name that Docker has chosen.
+	Label string `json:",omitempty"`
 	// IsAdopted means that the swarm records it, so that tasks go to its node.
 	IsAdopted bool `json:",omitempty"`
 	// Slots names the replicas that use it, as SERVICE.SLOT.

@@ -21,7 +21,12 @@ type host struct {
 }
 
 func newHost(docker, shoal client.APIClient) *host {
-	return &host{docker: docker, shoal: shoal, twins: map[string]*twins{}, loaded: map[string]string{}}
+	return &host{
+		docker: docker,
+		shoal:  shoal,
+		twins:  map[string]*twins{},
+		loaded: map[string]string{},
+	}
 }
 
 // Register makes a node's host answer the operations that a [Carrier] calls.

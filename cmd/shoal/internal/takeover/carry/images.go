@@ -310,7 +310,8 @@ func (c *carrier) restoreOn(ctx context.Context, n *fleet.Node, image Image, car
 		return err
 	}
 
-	if _, err = n.Docker.ImageInspect(ctx, tag); errdefs.IsNotFound(err) {
+	_, err = n.Docker.ImageInspect(ctx, tag)
+	if errdefs.IsNotFound(err) {
 		_, err = n.Docker.ImageTag(ctx, client.ImageTagOptions{Source: id, Target: tag})
 	}
 

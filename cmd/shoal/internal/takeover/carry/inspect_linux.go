@@ -40,7 +40,8 @@ func (h *host) inspect(ctx context.Context, in inspection) (nodeVolumes, error) 
 		RemapsUsers: slices.Contains(info.Info.SecurityOptions, "name=userns"),
 	}
 	for side, root := range map[fleet.Side]string{fleet.Docker: in.DockerRoot, fleet.Shoal: in.ShoalRoot} {
-		if out.Disks[side], err = describeDisk(volumesDir(side, root)); err != nil {
+		out.Disks[side], err = describeDisk(volumesDir(side, root))
+		if err != nil {
 			return out, err
 		}
 	}
@@ -50,7 +51,9 @@ func (h *host) inspect(ctx context.Context, in inspection) (nodeVolumes, error) 
 		if err != nil {
 			continue // neither side can have such a name, but for a plugin's or a template
 		}
-		if out.Volumes[name], err = t.describe(ctx); err != nil {
+
+		out.Volumes[name], err = t.describe(ctx)
+		if err != nil {
 			return out, err
 		}
 	}

@@ -105,7 +105,12 @@ func (c *carrier) runHelper(
 		container.Secrets = append(container.Secrets, &swarm.SecretReference{
 			SecretID:   s.ID,
 			SecretName: s.Spec.Name,
-			File:       &swarm.SecretReferenceFileTarget{Name: s.ID, UID: "0", GID: "0", Mode: 0o400},
+			File: &swarm.SecretReferenceFileTarget{
+				Name: s.ID,
+				UID:  "0",
+				GID:  "0",
+				Mode: 0o400,
+			},
 		})
 	}
 
@@ -124,7 +129,13 @@ func (c *carrier) runHelper(
 }
 
 func newHelperSpec(name, nodeID string, files helperFiles) swarm.ServiceSpec {
-	program := mount.Mount{Type: mount.TypeBind, Source: files.Program, Target: helperProgram, ReadOnly: true}
+	program := mount.Mount{
+		Type:     mount.TypeBind,
+		Source:   files.Program,
+		Target:   helperProgram,
+		ReadOnly: true,
+	}
+
 	return swarm.ServiceSpec{
 		Annotations:  swarm.Annotations{Name: name},
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
@@ -153,7 +164,8 @@ func awaitContainer(ctx context.Context, api client.APIClient, serviceID string)
 		}
 
 		for _, t := range tasks.Items {
-			if status = t.Status; status.State == swarm.TaskStateRunning || t.DesiredState == swarm.TaskStateShutdown {
+			status = t.Status
+			if status.State == swarm.TaskStateRunning || t.DesiredState == swarm.TaskStateShutdown {
 				return nil
 			}
 		}

@@ -66,7 +66,8 @@ func (h *host) readSecrets(ctx context.Context, req secretsRequest) (map[string]
 
 	data := map[string][]byte{}
 	for _, id := range req.IDs {
-		if data[id], err = dir.ReadFile(id); err != nil {
+		data[id], err = dir.ReadFile(id)
+		if err != nil {
 			return nil, err
 		}
 		if len(data[id]) == 0 { // Docker has no empty secret, so this is the file below the mount

@@ -176,7 +176,8 @@ func (t *twins) cancel(ctx context.Context, o volumeOrder) error {
 		return t.move(ctx, back)
 	}
 
-	_ = t.complete(ctx, o.To)                          // nothing is about to use that volume, and what does completes it first
+	// Nothing is about to use that side's volume, and whatever does completes it first.
+	_ = t.complete(ctx, o.To)
 	if back == fleet.Shoal && t.note.Writing != back { // its data may have moved on since
 		return nil
 	}

@@ -222,6 +222,10 @@ func (p *volumePlan) refuseOptions(at place) {
 func (p *volumePlan) take(at place, uses []Use, move bool) {
 	v := Volume{Name: at.name, Node: at.node, Move: move}
 	for _, u := range uses {
+		if u.IsAnonymous {
+			v.Label = u.Owner + ":" + u.Mount.Target
+		}
+
 		v.IsAdopted = v.IsAdopted || u.IsTask && (u.Slot > 0 || u.Node == "") // a global service is on every node
 		if slot := fmt.Sprint(u.Owner, ".", u.Slot); u.Slot > 0 && !slices.Contains(v.Slots, slot) {
 			v.Slots = append(v.Slots, slot)
@@ -249,10 +253,11 @@ func (p *volumePlan) take(at place, uses []Use, move bool) {
 		p.refuse(at.name, "cannot be renamed on %s, since Docker's and Shoal's volumes are on different mounts: "+
 			"leave out --move", at.node)
 	case move:
-		p.remarks.Add(fleet.Note, at.name, "%s, renamed on %s; Docker keeps no copy", text.Size(pair.Docker.Size), at.node)
+		p.remarks.Add(fleet.Note, v.subject(), "%s, renamed on %s; Docker keeps no copy",
+			text.Size(pair.Docker.Size), at.node)
 	default:
 		p.needs[at] = max(0, pair.Docker.Size-pair.DraftSize)
-		p.remarks.Add(fleet.Note, at.name, "%s, copied on %s", text.Size(pair.Docker.Size), at.node)
+		p.remarks.Add(fleet.Note, v.subject(), "%s, copied on %s", text.Size(pair.Docker.Size), at.node)
 	}
 }
 
@@ -369,26 +374,29 @@ func (p *volumePlan) returnVolume(v Volume) (growth int64) {
 		p.refuse(v.Name, "has new files in Docker on %s. If you do not need them, run there: docker volume rm %s",
 			v.Node, v.Name)
 	case v.Move:
-		p.remarks.Add(fleet.Note, v.Name, "%s, renamed back on %s", text.Size(ours.Size), v.Node)
+		p.remarks.Add(fleet.Note, v.subject(), "%s, renamed back on %s", text.Size(ours.Size), v.Node)
 	default:
-		p.describeReturn(at)
+		p.describeReturn(v)
 		return max(0, ours.Size-theirs.Size)
 	}
 
 	return 0
 }
 
-func (p *volumePlan) describeReturn(at place) {
-	switch pair := p.pairAt(at); {
+func (p *volumePlan) describeReturn(v Volume) {
+	switch pair := p.pairAt(place{v.Node, v.Name}); {
 	case pair.Docker.isVacant():
-		p.remarks.Add(fleet.Note, at.name, "%s, copied back on %s", text.Size(pair.Shoal.Size), at.node)
+		p.remarks.Add(fleet.Note, v.subject(), "%s, copied back on %s", text.Size(pair.Shoal.Size), v.Node)
 	case pair.Shoal.Files == 0:
-		p.remarks.Add(fleet.Risk, at.name, "is empty in Shoal, so Docker's %s on %s would be deleted",
-			text.Size(pair.Docker.Size), at.node)
+		p.remarks.Add(fleet.Risk, v.subject(), "is empty in Shoal, so Docker's %s on %s would be deleted",
+			text.Size(pair.Docker.Size), v.Node)
 	case pair.Docker.HasOwnChanges:
-		p.remarks.Add(fleet.Risk, at.name, "has changed in Docker too, on %s, and those changes would be lost", at.node)
+		p.remarks.Add(fleet.Risk, v.subject(), "has changed in Docker too, on %s, and those changes would be lost",
+			v.Node)
 	default:
-		p.remarks.Add(fleet.Note, at.name, "its changes are copied back on %s; Shoal's stays as %s", at.node,
-			at.name+oldSuffix)
+		p.remarks.Add(fleet.Note, v.subject(), "its changes are copied back on %s; Shoal's gets the ending %s",
+			v.Node, oldSuffix)
 	}
 }
+
+func (v Volume) subject() string { return cmp.Or(v.Label, v.Name) }

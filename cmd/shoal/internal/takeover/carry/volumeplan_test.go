@@ -46,7 +46,8 @@ func checkRemarks(t *testing.T, remarks fleet.Remarks, want []string) {
 	t.Helper()
 	var got []string
 	for _, r := range remarks {
-		got = append(got, fmt.Sprint([]string{"note", "loss", "risk", "refusal"}[r.Weight], " ", r.Subject, ": ", r.Text))
+		weight := []string{"note", "loss", "risk", "refusal"}[r.Weight]
+		got = append(got, fmt.Sprint(weight, " ", r.Subject, ": ", r.Text))
 	}
 
 	if !slices.EqualFunc(got, want, strings.HasPrefix) {
@@ -56,7 +57,8 @@ func checkRemarks(t *testing.T, remarks fleet.Remarks, want []string) {
 
 func TestPlanToShoal(t *testing.T) {
 	task := func(node string, slot int) Use {
-		return Use{Owner: "db", Mount: mount.Mount{Type: mount.TypeVolume, Source: "data"}, Node: node, Slot: slot, IsTask: true}
+		data := mount.Mount{Type: mount.TypeVolume, Source: "data"}
+		return Use{Owner: "db", Mount: data, Node: node, Slot: slot, IsTask: true}
 	}
 	with := func(driver mount.Driver) Use {
 		u := task("a", 1)
@@ -67,7 +69,7 @@ func TestPlanToShoal(t *testing.T) {
 	onA := []Use{task("a", 1)}
 	anonymous, plain := task("a", 1), task("a", 0)
 	anonymous.IsAnonymous, anonymous.Mount.Target = true, "/cache"
-	plain.IsAnonymous, plain.IsTask = true, false
+	plain.IsAnonymous, plain.IsTask, plain.Mount.Target = true, false, "/notes"
 	older, newer := volumePair{Docker: filled(200, 1)}, volumePair{Docker: filled(3, 2)}
 	nfs := volumePair{Docker: volumeState{Exists: true, Driver: localDriver, IsExternal: true}}
 
@@ -79,7 +81,8 @@ func TestPlanToShoal(t *testing.T) {
 		remarks []string
 	}{
 		"the task's node": {a: older, b: newer, uses: onA, volumes: "a true [db.1];", remarks: []string{
-			"note data: 200MB, copied on a", "note data: 3MB on b, last changed 2026-01-02 00:00 UTC, stays in Docker"}},
+			"note data: 200MB, copied on a",
+			"note data: 3MB on b, last changed 2026-01-02 00:00 UTC, stays in Docker"}},
 		"no task": {a: older, b: newer, uses: []Use{task("", 0)}, volumes: "b true [];",
 			remarks: []string{"note data: 200MB on a", "note data: 3MB, copied on b"}},
 		"no task, and an empty one": {a: older, b: volumePair{Docker: filled(0, 2)}, uses: []Use{task("", 0)},
@@ -90,11 +93,13 @@ func TestPlanToShoal(t *testing.T) {
 		"global": {a: older, uses: []Use{task("a", 0)}, volumes: "a false [];", remarks: []string{"note"}},
 		"a task's anonymous one": {a: newer, uses: []Use{anonymous},
 			remarks: []string{"loss db: loses an anonymous volume of 3MB at /cache on a"}},
-		"an empty anonymous one":      {a: volumePair{Docker: filled(0, 1)}, uses: []Use{anonymous}},
-		"a container's anonymous one": {a: newer, b: older, uses: []Use{plain}, volumes: "a false [];", remarks: []string{"note"}},
+		"an empty anonymous one": {a: volumePair{Docker: filled(0, 1)}, uses: []Use{anonymous}},
+		"a container's anonymous one": {a: newer, b: older, uses: []Use{plain}, volumes: "a false [];",
+			remarks: []string{"note db:/notes: 3MB, copied on a"}},
 		"options": {a: nfs, b: nfs, uses: onA, volumes: "a false [];b false [];",
 			remarks: []string{"note data: has options, so it is only defined on a and b"}},
-		"options that Docker ignores": {a: older, uses: []Use{with(mount.Driver{Options: map[string]string{"type": "nfs"}})},
+		"options that Docker ignores": {a: older,
+			uses:    []Use{with(mount.Driver{Options: map[string]string{"type": "nfs"}})},
 			volumes: "a true [db.1];", remarks: []string{"refusal data: has its files on a, although"}},
 		"a mount's plugin": {uses: []Use{with(mount.Driver{Name: "rexray"}), with(mount.Driver{Name: "rexray"})},
 			remarks: []string{"refusal data: needs the volume plugin rexray"}},
@@ -157,8 +162,10 @@ func TestPlanToDocker(t *testing.T) {
 		"pruned":    {pair: volumePair{Shoal: filled(20, 2)}, remarks: []string{"note data: 20MB, copied back on a"}},
 		"moved": {pair: volumePair{Docker: filled(10, 1)}, record: onB,
 			remarks: []string{"refusal data: has moved to b. Bring it back first: shoal volume move data a"}},
-		"a new replica": {pair: both, record: onB, remarks: []string{"note", "risk data: db.2 has data of its own on b"}},
-		"removed":       {pair: volumePair{Docker: filled(10, 1)}, remarks: []string{"refusal data: is gone from Shoal"}},
+		"a new replica": {pair: both, record: onB,
+			remarks: []string{"note", "risk data: db.2 has data of its own on b"}},
+		"removed": {pair: volumePair{Docker: filled(10, 1)},
+			remarks: []string{"refusal data: is gone from Shoal"}},
 		"lost": {pair: both, record: cluster.VolumeStatus{Name: "data", Home: "a", Lost: true},
 			remarks: []string{"refusal data: is gone from Shoal"}},
 		"emptied": {pair: volumePair{Docker: filled(10, 1), Shoal: filled(0, 2)},
@@ -167,7 +174,8 @@ func TestPlanToDocker(t *testing.T) {
 			remarks: []string{"risk data: has changed in Docker too"}},
 		"grown": {pair: volumePair{Docker: filled(10, 1), Shoal: filled(495, 2)},
 			remarks: []string{"note", "refusal a: has room for 480MB"}},
-		"renamed":                {pair: volumePair{Shoal: filled(495, 2)}, move: true, remarks: []string{"note data: 495MB, renamed"}},
+		"renamed": {pair: volumePair{Shoal: filled(495, 2)}, move: true,
+			remarks: []string{"note data: 495MB, renamed"}},
 		"renamed, and made anew": {pair: both, move: true, remarks: []string{"refusal data: has new files in Docker"}},
 	} {
 		t.Run(name, func(t *testing.T) {
