@@ -116,6 +116,30 @@ func (tl *takeoverLab) addDockerSetting(n int, key string, value any) {
 	tl.check(os.WriteFile(path, data, 0o644))
 }
 
+// TestTakeoverOfEverything moves two groups, of which one has replicas with their own data, and a job. Its undo meets a
+// second copy, which a CI has deployed to Docker.
+func TestTakeoverOfEverything(t *testing.T) {
+	tl := newTakeoverLab(t)
+	const create = "docker1 service create -q --endpoint-mode dnsrr --stop-signal KILL "
+	tl.run(create + "--name job --mode replicated-job busybox true")
+	tl.run(create + `--name pair --constraint node.hostname==node2 --mount 'source=v{{.Task.Slot}},target=/v' \
+		busybox sh -c 'echo >>/v/starts; sleep 1000' &&
+		docker1 service update -q --constraint-rm node.hostname==node2 --replicas 2 pair`)
+	const checkStarts = `test $(CLIENT2 exec $(CLIENT2 ps -qf name=pair.1) cat /v/starts | wc -l) = STARTS &&
+		test $(CLIENT1 exec $(CLIENT1 ps -qf name=pair.2) cat /v/starts | wc -l) = STARTS`
+
+	tl.run("shoal takeover --yes", "left to your next deploy", "Moving pair", "switch it off")
+	tl.checkRunsIn("shoal", "docker1")
+	tl.run(strings.NewReplacer("CLIENT", "shoal --node node", "STARTS", "2").Replace(checkStarts))
+
+	tl.run("docker1 service scale -d shop_db=1")
+	tl.await("the second copy is seen", "shoal takeover shop | grep 'WARNING: shop_db'")
+	tl.expect(1, "shoal takeover --undo --yes", "RISK", "add --force")
+	tl.run("shoal takeover --undo --yes --force")
+	tl.checkRunsIn("docker1", "shoal")
+	tl.run(strings.NewReplacer("CLIENT", "docker", "STARTS", "3").Replace(checkStarts))
+}
+
 // TestTakeoverSurvivesKills kills the client, the leading container and its node, and dockerd, each at another step.
 // The tests of package takeover cover all steps.
 func TestTakeoverSurvivesKills(t *testing.T) {

@@ -30,6 +30,8 @@ const (
 
 	// maxMessageSize limits a JSON message or an error text, in bytes.
 	maxMessageSize = 1 << 20
+	// linkPatience is how long a ping may take. A link must so carry 20 kB/s.
+	linkPatience = time.Minute
 	// queryTimeout limits the requests that transfer no file. It includes the wait for the lock.
 	queryTimeout = 5 * time.Minute
 )
@@ -38,11 +40,11 @@ const (
 var ErrDisconnected = errors.New("the connection broke")
 
 // sessionConfig returns the settings of both ends. Pings let a machine release its lock when the client has vanished.
-// They queue behind at most one window of data, so a link must carry 20 kB/s.
-func sessionConfig() *yamux.Config {
+// They queue behind at most one window of data, which a link must carry within patience.
+func sessionConfig(patience time.Duration) *yamux.Config {
 	c := yamux.DefaultConfig()
-	c.KeepAliveInterval = 10 * time.Second
-	c.ConnectionWriteTimeout = time.Minute
+	c.KeepAliveInterval = patience / 6
+	c.ConnectionWriteTimeout = patience
 	c.MaxStreamWindowSize = 1 << 20
 	c.LogOutput = io.Discard
 	return c
@@ -55,7 +57,7 @@ type Client struct {
 
 // NewClient takes over conn, from which the caller has read the [Greeting].
 func NewClient(conn io.ReadWriteCloser) (*Client, error) {
-	session, err := yamux.Client(conn, sessionConfig())
+	session, err := yamux.Client(conn, sessionConfig(linkPatience))
 	if err != nil {
 		return nil, err
 	}

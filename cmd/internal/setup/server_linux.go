@@ -13,6 +13,7 @@ import (
 	"os"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/yamux"
 )
@@ -20,7 +21,7 @@ import (
 // Serve serves one [Client] until it disconnects and any installation has ended. It returns that installation's error,
 // which the client may have missed.
 func (m *Machine) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
-	session, err := Listen(conn)
+	session, err := Listen(conn, linkPatience)
 	if err != nil {
 		return err
 	}
@@ -56,13 +57,13 @@ func OpenStdio() io.ReadWriteCloser {
 }
 
 // Listen greets the [Client] at the other end of conn, and returns a listener for its connections. That fails once the
-// client has left or vanished.
-func Listen(conn io.ReadWriteCloser) (net.Listener, error) {
+// client has left, or has not answered a ping within patience.
+func Listen(conn io.ReadWriteCloser, patience time.Duration) (net.Listener, error) {
 	if _, err := fmt.Fprintln(conn, Greeting); err != nil {
 		return nil, err
 	}
 
-	return yamux.Server(conn, sessionConfig())
+	return yamux.Server(conn, sessionConfig(patience))
 }
 
 // NewProxy returns a handler that passes requests on to the Engine API that dial leads to.

@@ -50,6 +50,8 @@ type savedService struct {
 	IsPrepared bool `json:",omitempty"`
 	// Homes names the nodes on which Docker must start it again, since it would not look where the data is.
 	Homes []string `json:",omitempty"`
+	// Slots names the node of each replica, in their order, if they have volumes on several.
+	Slots []string `json:",omitempty"`
 }
 
 // isCreated reports whether the takeover creates the service in Shoal.
@@ -321,6 +323,8 @@ func (s *services) start(ctx context.Context, members []*member, side fleet.Side
 				EncodedRegistryAuth: cmp.Or(s.login(ctx, m), s.request.Logins[m.Image.Name]),
 			})
 			return err
+		case service != nil && side == fleet.Docker && len(saved.Slots) > 0 && isGrowing(&service.Spec):
+			return s.startNextSlot(ctx, service, saved.Slots)
 		case service == nil, !startSpec(&service.Spec, s.pinToHomes(saved.Homes, side)):
 			return nil
 		case side == fleet.Docker && countReplicas(&service.Spec) == 0: // somebody has put it there anew
@@ -329,6 +333,52 @@ func (s *services) start(ctx context.Context, members []*member, side fleet.Side
 
 		return s.update(ctx, side, service)
 	})
+}
+
+// isGrowing reports whether a service has fewer replicas than before its stop, and is to get them back.
+func isGrowing(spec *swarm.ServiceSpec) bool {
+	f, _ := readFormer(spec)
+	return spec.Mode.Replicated != nil && f.Replicas > countReplicas(spec)
+}
+
+// startNextSlot starts Docker's replicas one after another, so that each meets its own data. It fails until the last
+// has been added.
+func (s *services) startNextSlot(ctx context.Context, service *swarm.Service, slots []string) error {
+	filters := client.Filters{}.Add("service", service.ID).Add("desired-state", "running", "ready")
+	tasks, err := s.fleet.API(fleet.Docker).TaskList(ctx, client.TaskListOptions{Filters: filters})
+	if err != nil {
+		return err
+	}
+
+	placed := slices.DeleteFunc(slices.Clone(tasks.Items), func(t swarm.Task) bool { return t.NodeID == "" })
+	if uint64(len(placed)) < countReplicas(&service.Spec) {
+		return fmt.Errorf("replica %d has no node%s", len(placed)+1, explainTasks(tasks.Items))
+	}
+
+	growSpec(&service.Spec, uint64(len(slots)), func(replicas uint64) []string {
+		return s.pinToHomes(slots[:replicas], fleet.Docker)
+	})
+	if err := s.update(ctx, fleet.Docker, service); err != nil || !isGrowing(&service.Spec) {
+		return err
+	}
+
+	return fmt.Errorf("it has %d of %d replicas", countReplicas(&service.Spec), len(slots))
+}
+
+// checkSlots fails if one of Docker's tasks has a volume of its slot's own, and runs where that is not.
+func (s *services) checkSlots(m *member, running []swarm.Task) error {
+	saved := readSaved(m)
+	for _, t := range running {
+		if t.Slot < 1 || t.Slot > len(saved.Slots) || !hasVolumePerSlot(&saved.Spec) {
+			continue
+		}
+
+		if n, err := s.fleet.Node(t.NodeID); err == nil && n.Name != saved.Slots[t.Slot-1] {
+			return fmt.Errorf("%s.%d runs on %s, and its data is on %s", m.Name, t.Slot, n.Name, saved.Slots[t.Slot-1])
+		}
+	}
+
+	return nil
 }
 
 // pinToHomes returns the constraints that keep Docker's tasks on some nodes. Shoal's follow their data by themselves.
@@ -367,6 +417,9 @@ func (s *services) checkRunning(ctx context.Context, members []*member, side fle
 		if len(running) < wanted {
 			return "", fmt.Errorf("%s runs %d of %s%s", m.Name, len(running), text.Count(wanted, "task"),
 				explainTasks(tasks[service.ID]))
+		}
+		if err := s.checkSlots(m, running); err != nil && side == fleet.Docker {
+			return "", err
 		}
 
 		// Those beyond what ran in Docker may fail here as they did there.

@@ -127,6 +127,9 @@ func (s *services) planUndo(
 		if _, ok := inDocker[m.Name]; !ok && readSaved(m).Fate == migrate.Copied {
 			remarks.Add(fleet.Refusal, m.Name, "is gone from Docker: create it there again, with 0 replicas")
 		}
+		if saved := readSaved(m); !canSteer(saved.Slots) && hasVolumePerSlot(&saved.Spec) {
+			remarks.Add(fleet.Risk, m.Name, "%s", unsteerable)
+		}
 
 		service, ok := inShoal[m.Name]
 		if !ok {

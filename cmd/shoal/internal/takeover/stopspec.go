@@ -110,7 +110,7 @@ func stopSpec(spec *swarm.ServiceSpec, side fleet.Side) bool {
 	case spec.Mode.Global != nil:
 		addConstraints(spec, noNode)
 	default:
-		f.Replicas = countReplicas(spec)
+		f.Replicas = max(f.Replicas, countReplicas(spec))
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64)}
 	}
 
@@ -163,6 +163,25 @@ func startSpec(spec *swarm.ServiceSpec, pins []string) bool {
 	maps.Copy(spec.Labels, f.Labels)
 	writeFormer(spec, former{Pins: slices.Concat(f.Pins, pins)})
 	return true
+}
+
+// growSpec is [startSpec] for one more of the replicas that have data on several nodes. pinsFor returns the
+// constraints for a number of replicas, up to slots. Docker gives the new one the next slot, and the admitted node with
+// the fewest.
+func growSpec(spec *swarm.ServiceSpec, slots uint64, pinsFor func(replicas uint64) []string) {
+	f, _ := readFormer(spec)
+	replicas := countReplicas(spec) + 1
+	removeConstraints(spec, f.Pins...)
+	f.Pins = slices.DeleteFunc(pinsFor(min(replicas, slots)), func(c string) bool {
+		return slices.Contains(listConstraints(spec), c)
+	})
+	if replicas >= min(slots, f.Replicas) {
+		replicas, f.Replicas = f.Replicas, 0
+	}
+
+	spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
+	addConstraints(spec, f.Pins...)
+	writeFormer(spec, f)
 }
 
 // settleSpec removes what [startSpec] has left, and reports whether it had to. Neither side moves a task for that.

@@ -2,6 +2,9 @@ package takeover
 
 import (
 	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -48,6 +51,36 @@ func TestAStopIsReversed(t *testing.T) {
 			if settleSpec(&spec); format(spec) != want {
 				t.Errorf("in %s, got %s, want %s", side, format(spec), want)
 			}
+		}
+	}
+}
+
+func TestReplicasComeBackOneByOne(t *testing.T) {
+	spec := parse[swarm.ServiceSpec](t, `{"Mode": {"Replicated": {"Replicas": 4}}}`)
+	slots, nodes := []string{"b", "c", "a"}, []string{"a", "b", "c"}
+	grow := func() string {
+		growSpec(&spec, 3, func(replicas uint64) []string { return pinTo("k", slots[:replicas], nodes) })
+		return fmt.Sprint(countReplicas(&spec), listConstraints(&spec))
+	}
+
+	stopSpec(&spec, fleet.Docker)
+	grow()
+	stopSpec(&spec, fleet.Docker) // the undo turns around, and is tried again
+
+	var got []string
+	for isGrowing(&spec) {
+		got = append(got, grow())
+	}
+
+	if want := []string{"1 [k==b]", "2 [k!=a]", "4 []"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestCanSteer(t *testing.T) {
+	for slots, want := range map[string]bool{"": true, "b a c": true, "a a b": true, "a b a": false, "a b b": false} {
+		if got := canSteer(strings.Fields(slots)); got != want {
+			t.Errorf("%q: got %t, want %t", slots, got, want)
 		}
 	}
 }

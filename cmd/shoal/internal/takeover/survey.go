@@ -30,6 +30,10 @@ const (
 	labelServiceName = "com.docker.swarm.service.name"
 )
 
+// unsteerable words the risk of a service for which [canSteer] is false.
+const unsteerable = "it has a volume for each slot and several slots on a node, and Docker may start one away from " +
+	"its data. The undo then fails"
+
 var (
 	// idTemplate matches a placeholder whose value differs between the sides.
 	idTemplate = regexp.MustCompile(`\{\{.*\.(Node\.ID|Service\.ID|Task\.ID|Task\.Name)`)
@@ -169,12 +173,45 @@ func (v *dockerView) describe(service swarm.Service) *member {
 	}
 
 	if spec.Mode.Replicated != nil && (reason != "" || len(lasting) > 0) {
-		saved.Homes = m.Nodes
+		saved.Homes, saved.Slots = m.Nodes, listSlots(m)
+	}
+	if hasVolumePerSlot(&spec) && !canSteer(saved.Slots) {
+		m.remarks.Add(fleet.Risk, m.Name, "may not go back: %s", unsteerable)
 	}
 
 	m.Saved, _ = json.Marshal(saved) // it has come as JSON
 	m.fingerprint = fmt.Sprint(string(m.Saved), lasting, slices.Compact(slices.Sorted(maps.Values(m.Image.IDs))))
 	return m
+}
+
+// listSlots returns the node of each slot, if the replicas have named volumes on several nodes. A slot that did not run
+// gets the node of the next one that did.
+func listSlots(m *member) (slots []string) {
+	for _, use := range m.uses { // in the order of the slots
+		for !use.IsAnonymous && len(m.Nodes) > 1 && len(slots) < use.Slot {
+			slots = append(slots, use.Node)
+		}
+	}
+
+	return slots
+}
+
+func hasVolumePerSlot(spec *swarm.ServiceSpec) bool {
+	return slices.ContainsFunc(spec.TaskTemplate.ContainerSpec.Mounts, func(mt mount.Mount) bool {
+		return mt.Type == mount.TypeVolume && strings.Contains(mt.Source, ".Task.Slot")
+	})
+}
+
+// canSteer reports whether [growSpec] leads each slot to its node. It cannot choose among nodes that have replicas.
+func canSteer(slots []string) bool {
+	for i, node := range slots {
+		isNew := !slices.Contains(slots[:i], node)
+		if !isNew && slices.ContainsFunc(slots[:i], func(other string) bool { return other != node }) {
+			return false
+		}
+	}
+
+	return true
 }
 
 func addFate(m *member, service swarm.Service, fate migrate.Fate) {

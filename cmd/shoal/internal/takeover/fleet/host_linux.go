@@ -9,14 +9,19 @@ import (
 	"log"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
 )
 
-// defaultDockerExecRoot is where dockerd has its sockets unless it is told otherwise.
-const defaultDockerExecRoot = "/run/docker"
+const (
+	// defaultDockerExecRoot is where dockerd has its sockets unless it is told otherwise.
+	defaultDockerExecRoot = "/run/docker"
+	// callerPatience is how long a host waits for a silent caller. The next one waits as long, with its stack stopped.
+	callerPatience = 15 * time.Second
+)
 
 // NewHost returns the host of a machine. It answers the operations of this package.
 func NewHost(m *setup.Machine) (*Host, error) {
@@ -38,7 +43,7 @@ func NewHost(m *setup.Machine) (*Host, error) {
 
 // Serve answers one caller, until that leaves and all operations have returned.
 func (h *Host) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
-	listener, err := setup.Listen(conn)
+	listener, err := setup.Listen(conn, callerPatience)
 	if err != nil {
 		return err
 	}
