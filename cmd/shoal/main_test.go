@@ -145,6 +145,10 @@ func TestHelp(t *testing.T) {
 	n := 0
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
+		if c.Name() == "takeover" { // it is about the real Docker
+			return
+		}
+
 		n++
 		out.Reset()
 		if err := c.Help(); err != nil {
@@ -179,6 +183,10 @@ func TestTexts(t *testing.T) {
 	rewriter().RewriteTree(root)
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
+		if c.Name() == "takeover" {
+			return
+		}
+
 		all := []string{c.Use, c.Short, c.Long, c.Example, c.Deprecated,
 			c.Annotations["aliases"], c.Annotations["additionalHelp"]}
 		all = append(all, strings.Split(c.Flags().FlagUsages(), "\n")...)

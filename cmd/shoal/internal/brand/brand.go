@@ -6,6 +6,7 @@
 package brand
 
 import (
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -99,14 +100,27 @@ func (rw *Rewriter) rewriteHelp(c *cobra.Command) {
 
 // RewriteError rewrites an error's message. The result wraps err, so its class and exit code are preserved.
 func (rw *Rewriter) RewriteError(err error) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.As(err, new(keptError)) {
+		return err
 	}
 	if s := rw.rewrite(err.Error()); s != err.Error() {
 		return &rewrittenError{err, s}
 	}
 	return err
 }
+
+// Keep returns an error that is not rewritten, because it may speak of the real Docker. It returns nil for nil.
+func Keep(err error) error {
+	if err == nil {
+		return nil
+	}
+
+	return keptError{err}
+}
+
+type keptError struct{ error }
+
+func (k keptError) Unwrap() error { return k.error }
 
 type rewrittenError struct {
 	error

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/brand"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
@@ -48,7 +49,7 @@ func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "takeover [OPTIONS] [STACK...]",
-		Short: "Move what Docker runs on these machines to Shoal, or back",
+		Short: "Take over from a Docker swarm on the same machines, or go back",
 		Long: `Move stacks from Docker to Shoal on the same machines, with their networks,
 configs, secrets, logins, images and the data of their volumes. Install Shoal
 there first, with "shoal up". Without a name, everything moves.
@@ -64,13 +65,18 @@ the data as it is by then.`,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.part != "" {
-				return playPart(cmd.Context(), dockerCLI, o.part)
+				return brand.Keep(playPart(cmd.Context(), dockerCLI, o.part))
 			}
 			if err := o.completeRequest(args); err != nil {
 				return err
 			}
 
-			return runCommand(cmd, dockerCLI, &o)
+			wasAtWork, err := awaitEarlier(cmd.Context(), dockerCLI, o.dryRun)
+			if err != nil {
+				return err
+			}
+
+			return brand.Keep(runCommand(cmd, dockerCLI, &o, wasAtWork))
 		},
 	}
 
@@ -146,13 +152,9 @@ func readSecretFiles(dir string) (map[string][]byte, error) {
 	return files, nil
 }
 
-func runCommand(cmd *cobra.Command, dockerCLI *dryrun.Cli, o *options) error {
+// runCommand plans, asks and follows. wasAtWork means that an earlier command may have done all already.
+func runCommand(cmd *cobra.Command, dockerCLI *dryrun.Cli, o *options, wasAtWork bool) error {
 	ctx := cmd.Context()
-	wasAtWork, err := awaitEarlier(ctx, dockerCLI, o.dryRun)
-	if err != nil {
-		return err
-	}
-
 	heaviest, err := showPlan(cmd, dockerCLI, &o.request)
 	if wasAtWork && errors.Is(err, errNothingToUndo) {
 		return nil

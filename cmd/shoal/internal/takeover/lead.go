@@ -147,7 +147,7 @@ func (l *leader) follow(ctx context.Context, streams command.Streams) error {
 		case state != nil:
 			lastSeen = time.Now()
 		case time.Since(lastSeen) > followPatience, errdefs.IsNotFound(err):
-			return fmt.Errorf("%s\nRun the same command again: it follows the takeover, or goes on with it.",
+			return fmt.Errorf("%s\nRun the same command again: it follows the takeover, or goes on with it",
 				fill(fmt.Sprintf("lost the takeover on %s: %v", l.nodeName, err), "", ""))
 		}
 

@@ -77,7 +77,7 @@ func (t *takeover) runGroup(ctx context.Context, g *group) error {
 	case errors.Is(failure, errUnstored), ctx.Err() != nil:
 		return halfway(g, failure)
 	case g.progress.To != to:
-		return fmt.Errorf("%s\nNothing was stopped in %s.", fill(failure.Error(), "", ""), to.Other())
+		return fmt.Errorf("%s\nNothing was stopped in %s", fill(failure.Error(), "", ""), to.Other())
 	case !mayTurn || g.progress.Step == stepDone:
 		return halfway(g, failure)
 	}
@@ -89,7 +89,7 @@ func (t *takeover) runGroup(ctx context.Context, g *group) error {
 	}
 
 	outcome := fmt.Sprintf("the move to %s failed, and %s runs %s again", to, to.Other(), g)
-	return fmt.Errorf("%s\nTo look into such a failure where it happens, add --failure-action pause.", fill(outcome, "", ""))
+	return fmt.Errorf("%s\nTo look into such a failure where it happens, add --failure-action pause", fill(outcome, "", ""))
 }
 
 // planAgain chooses a new group's volumes. It fails on what a plan would refuse by now, such as a disk that the groups
@@ -104,7 +104,7 @@ func (t *takeover) planAgain(ctx context.Context, g *group) error {
 		err = fmt.Errorf("%s: %s", remarks[i].Subject, remarks[i].Text)
 	}
 	if err != nil {
-		return fmt.Errorf("%s\nNothing of %s was stopped in Docker.", fill(err.Error(), "", ""), g)
+		return fmt.Errorf("%s\nNothing of %s was stopped in Docker", fill(err.Error(), "", ""), g)
 	}
 
 	return nil

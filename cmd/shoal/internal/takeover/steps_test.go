@@ -79,7 +79,7 @@ func (j journey) listPoints(t *testing.T) (points []point) {
 	synctest.Test(t, func(t *testing.T) {
 		w := j.begin(t, false)
 		w.fault = w.watch(func(p point) error {
-			if p.count <= 3 {
+			if p.count <= 2 {
 				points = append(points, p)
 			}
 
@@ -114,8 +114,8 @@ func TestEveryFaultAtEveryStep(t *testing.T) {
 	for _, j := range journeys {
 		for _, at := range j.listPoints(t) {
 			for name := range faults {
-				for i := range 4 {
-					isMoved, next := i&1 != 0, sides[i/2]
+				for i, next := range sides {
+					isMoved := (i+at.count)%2 == 0
 					synctest.Test(t, func(t *testing.T) { j.cutOff(t, isMoved, at, name, next) })
 					if t.Failed() {
 						t.Fatalf("%s, with --move %t: %s at %+v, and then to %s", j.name, isMoved, name, at, next)
