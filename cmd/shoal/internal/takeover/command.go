@@ -84,7 +84,7 @@ the data as it is by then.`,
 	f.BoolVar(&r.Undo, "undo", false, "Go back to Docker, with the changed data")
 	f.BoolVar(&r.DiscardChanges, "discard-changes", false, "With --undo, copy no data back")
 	f.StringArrayVar(&o.projects, "project", nil, "Move the containers of a Compose project")
-	f.StringArrayVar(&o.containers, "container", nil, "Move a container that belongs to no project")
+	f.StringArrayVar(&o.containers, "container", nil, "Move a container, with its project if it has one")
 	f.StringArrayVar(&r.Apart, "apart", nil, "Do not move stacks together for sharing this network")
 	f.StringArrayVar(&r.Move, "move", nil, "Rename this volume instead of copying it")
 	f.StringVar(&o.secretsDir, "secrets", "", "Directory with a file for each secret that is a template")

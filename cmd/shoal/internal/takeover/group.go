@@ -93,10 +93,11 @@ func (g *group) fingerprint() string {
 	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
-// has reports whether the user means one of the group's units by a name.
+// has reports whether the user means one of the group's units or containers by a name.
 func (g *group) has(named unit) bool {
-	return slices.ContainsFunc(g.units(), func(u unit) bool {
-		return u == named || named.Kind == unitStack && u == unit{unitService, named.Name}
+	return slices.ContainsFunc(g.Members, func(m *member) bool {
+		return m.Unit == named || named.Kind == unitStack && m.Unit == unit{unitService, named.Name} ||
+			named == unit{unitContainer, m.Name} && m.Kind != kindService
 	})
 }
 

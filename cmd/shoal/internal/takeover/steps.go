@@ -72,6 +72,12 @@ func (t *takeover) head(ctx context.Context, g *group, to fleet.Side, discard bo
 		return t.advance(ctx, g, progress{to, stepStarting, now.Discards && to == fleet.Docker})
 	}
 
+	if g.isStored() { // a CI may have started a second copy, which keeps the passes out
+		if err := t.stopSide(ctx, g, to); err != nil {
+			return err
+		}
+	}
+
 	if err := t.prepare(ctx, g, to, discard); err != nil {
 		return err
 	}
