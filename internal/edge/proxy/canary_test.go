@@ -51,9 +51,9 @@ func answerAsCanary(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "fro
 
 // drawn returns the drawn requests of the backend with the address.
 func (e *testEdge) drawn(addr netip.Addr) (drawn usage.Drawn) {
-	for key, b := range e.table.Load().backends {
-		if key.addr.Addr() == addr {
-			drawn = b.tally.Load().counts.Drawn
+	for _, tally := range e.Counts().Tallies {
+		if tally.Version == e.config.Tasks[addr].Version {
+			drawn = tally.Drawn
 		}
 	}
 	drawn.Latency = usage.Latency{}
