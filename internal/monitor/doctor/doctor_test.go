@@ -16,6 +16,8 @@ import (
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"shoal.dev/shoal/internal/network/firewall"
 )
 
 const kernelRelease = "6.1.0-42"
@@ -221,6 +223,13 @@ func TestFindings(t *testing.T) {
 		"an nft that fails": {
 			host: func(h *Host) { h.stubCommand("nft --version", "", errors.New("exit status 1")) },
 			want: Finding{"nft", Warning, "does not work: exit status 1", "apt-get install nftables"},
+		},
+		"a firewall to manage without nft": {
+			host: func(h *Host) {
+				h.stubCommand("nft -j -t list ruleset", "", &firewall.NoNftError{DropsForwarded: true})
+			},
+			facts: func(f *Facts) { f.WillManageFirewall = true },
+			want:  Finding{"firewall", Warning, "published ports do not answer", "apt-get install nftables"},
 		},
 		"another one's port": {host: func(h *Host) {
 			h.PortOwner = func(string, netip.Addr, uint16) (string, bool) { return "process dockerd (7)", true }

@@ -110,8 +110,13 @@ func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
 	}
 
 	rules, err := firewall.Read(ctx, nft)
-	if _, lacksNft := errors.AsType[*firewall.NoNftError](err); lacksNft {
-		return finding(check, Warning, h.System().InstallCommand("nftables"), "%s", err)
+	if unread, lacksNft := errors.AsType[*firewall.NoNftError](err); lacksNft {
+		found := unread.Error()
+		if unread.DropsForwarded && (f.FirewallManaged || f.WillManageFirewall) {
+			found += `. Without nft, "manage" cannot open them, and published ports do not answer`
+		}
+
+		return finding(check, Warning, h.System().InstallCommand("nftables"), "%s", found)
 	}
 	if err != nil {
 		return finding(check, Warning, "nft list ruleset", "%s", err)
