@@ -174,10 +174,10 @@ browser: prereqs web-tools build images ## the console on every screen, by mouse
 soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
-debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines or RUN=features
+debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features or takeover
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap
 	@$(GOBUILD) -o bin/ ./dist/site/mksite
-	@sh lab/debian/run.sh $(or $(RUN),machines features)
+	@sh lab/debian/run.sh $(or $(RUN),machines features takeover)
 
 from-source: ## go install of a release, and go build in a clone
 	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m

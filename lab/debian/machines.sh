@@ -2,6 +2,7 @@
 #
 # This namespace is the user's computer, the site and the registry, at 203.0.113.254. node1 runs Debian 12 and gets the
 # archive. node2 runs Debian 13 and gets the package. Their addresses count as public.
+disks=$PWD/bin/debian
 . lab/debian/check.sh
 . lab/debian/rented.sh
 set +e

@@ -1,5 +1,4 @@
-# The two servers of machines.sh, and what is around them.
-disks=$PWD/bin/debian
+# Two servers from the disks in $disks, and what is around them. machines.sh and takeover.sh source this.
 work=$disks/work
 site=http://203.0.113.254:8080
 

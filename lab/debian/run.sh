@@ -1,6 +1,6 @@
 #!/bin/sh
 # run.sh PART... tests Shoal on stock Debian in an emulator, for what namespaces on a developer's machine cannot show.
-# The parts are machines and features. It needs root, and keeps the disks in bin/debian.
+# The parts are machines, features and takeover. It needs root, and keeps the disks in bin/debian.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -25,16 +25,23 @@ make_newer() {
 	LC_ALL=C sed -i "s/$current/$newer/g" "$1/shoald" "$1/shoal"
 }
 
+# run_apart PART runs it in namespaces of its own, which have no route out and end all that it starts.
+run_apart() { unshare --net --pid --fork --kill-child --mount-proc sh lab/debian/run.sh "$1-apart"; }
+
 for part; do
 	case $part in
 	features) (. lab/debian/features.sh) ;;
 	machines)
 		sh lab/debian/disk.sh bin/debian/node1 bookworm
 		sh lab/debian/disk.sh bin/debian/node2 trixie
-		# In namespaces of its own, which have no route out and end all that it starts.
-		unshare --net --pid --fork --kill-child --mount-proc sh lab/debian/run.sh machines-apart
+		run_apart machines
 		;;
-	machines-apart) . lab/debian/machines.sh ;;
-	*) echo "There is no part $part: choose machines or features." >&2 && exit 1 ;;
+	takeover)
+		sh lab/debian/disk.sh bin/debian/docker/node1 trixie docker.io docker-cli nftables
+		sh lab/debian/disk.sh bin/debian/docker/node2 bookworm docker.io nftables
+		run_apart takeover
+		;;
+	machines-apart | takeover-apart) . "lab/debian/${part%-apart}.sh" ;;
+	*) echo "There is no part $part: choose machines, features or takeover." >&2 && exit 1 ;;
 	esac
 done
