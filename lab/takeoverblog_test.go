@@ -27,7 +27,8 @@ var (
 	takeoverTraefik []byte
 )
 
-// dockerBlog is WordPress and MariaDB behind Traefik, as stacks of a Docker swarm that has Shoal beside it.
+// dockerBlog is WordPress and MariaDB behind Traefik, as stacks of a Docker swarm that has Shoal beside it. A plain
+// container on the worker shares their network.
 type dockerBlog struct {
 	laptop
 	author *author
@@ -52,7 +53,7 @@ func TestTakeoverOfWordPress(t *testing.T) {
 	})
 	b.run("docker1 service rm picky")
 
-	b.measure("takeover", "shoal", func() { b.run("shoal takeover --yes blog", "the network proxy") })
+	b.measure("takeover", "shoal", func() { b.run("shoal takeover --yes blog", "Running in Shoal") })
 	checkVolumes := b.watchDockersVolumes()
 	b.checkDeployReplacesNothing()
 	b.measure("deploy", "shoal", func() {})
@@ -84,10 +85,12 @@ func newDockerBlog(t *testing.T) *dockerBlog {
 	}
 
 	b.writeFile("blog/secrets", []byte(strings.Join(b.secrets, "\n")))
-	b.run("docker1 network create -d overlay proxy && " + strings.ReplaceAll(b.deploy, "CLIENT", "docker1"))
+	b.run("docker1 network create -d overlay --attachable proxy")
+	b.run(strings.ReplaceAll(b.deploy, "CLIENT", "docker1"))
 	b.run("shoal up root@198.18.0.1 root@198.18.0.2")
 	b.await("the database is up", "docker1 service ls | grep 'blog_db .* 1/1'")
 	b.await("Traefik listens", "curl -sm5 198.18.0.1")
+	b.run("docker2 run -d --name plain --network proxy --stop-signal KILL busybox sleep 10000")
 
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return lab.Dial(ctx, lab.ClientNamespace, network, b.Host(1).Addr+":80")
@@ -100,8 +103,9 @@ func newDockerBlog(t *testing.T) *dockerBlog {
 
 func (b *dockerBlog) explainFailure() {
 	if b.t.Failed() {
-		out, _ := b.command(context.Background(), `for client in docker1 shoal; do for name in traefik_proxy blog_web blog_db
-			do $client service ps --no-trunc $name; timeout 5 $client service logs --tail 10 $name; done; done`).CombinedOutput()
+		const script = `for client in docker1 shoal; do for name in $($client service ls -q); do
+			$client service ps --no-trunc $name; timeout 5 $client service logs --tail 10 $name; done; done`
+		out, _ := b.command(context.Background(), script).CombinedOutput()
 		b.t.Logf("%s", out)
 	}
 }
@@ -132,6 +136,9 @@ func (b *dockerBlog) measure(event, client string, do func()) {
 		}
 	}
 
+	plain := map[string]string{"shoal": "shoal --node node2", "docker1": "docker2"}[client] + " exec plain "
+	b.run(plain + "timeout 10 wget -qO/dev/null blog_web/readme.html")
+
 	b.author.checkUpload()
 	b.t.Logf("%s: took %s; none of %d posts lost; the longest pause was %s", event,
 		time.Since(begin).Round(time.Second), len(confirmed), longestPause(confirmed, begin))
@@ -140,7 +147,8 @@ func (b *dockerBlog) measure(event, client string, do func()) {
 // watchDockersVolumes returns a check that nothing in Docker's volumes has changed since its last container ended.
 func (b *dockerBlog) watchDockersVolumes() (check func()) {
 	stopped := b.run(`for docker in docker1 docker2; do
-		$docker events --since 0 --until 0s -f event=die -f label=com.docker.stack.namespace=blog --format '{{.TimeNano}}'
+		$docker events --since 0 --until 0s -f event=die -f label=com.docker.stack.namespace=blog \
+			--format '{{.TimeNano}}'
 		done | sort -n | tail -n1 | sed -E 's/.{9}$/.&/' | grep .`)
 
 	return func() {
@@ -152,7 +160,7 @@ func (b *dockerBlog) watchDockersVolumes() (check func()) {
 }
 
 func (b *dockerBlog) checkDeployReplacesNothing() {
-	const list = "shoal service ps -q -f _up-to-date=true -f desired-state=running traefik_proxy blog_web blog_db | sort"
+	const list = "shoal service ps -q -f _up-to-date=true -f desired-state=running $(shoal service ls -q) | sort"
 	before := b.run(list)
 	for _, client := range []string{"shoal", "$ROOT/bin/docker/usr/bin/docker -H unix://" + b.Host(1).Socket} {
 		b.run(strings.ReplaceAll(b.deploy, "CLIENT", client))

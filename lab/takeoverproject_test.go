@@ -64,7 +64,8 @@ func checkProjectRuns(lt laptop, client, other string) {
 	lt.t.Helper()
 	lt.await("the writer goes on in "+client, "touch confirmed && "+client+
 		" exec blog-sidecar-1 cat /notes/confirmed >now && test $(wc -l <now) -gt $(($(wc -l <confirmed) + 2))")
-	lt.run(`head -n $(wc -l <confirmed) now | cmp - confirmed && mv now confirmed && test -z "$(sort confirmed | uniq -d)" &&
+	lt.run(`head -n $(wc -l <confirmed) now | cmp - confirmed && mv now confirmed &&
+		test -z "$(sort confirmed | uniq -d)" &&
 		` + client + ` exec blog-db-1 psql -U postgres -Atc 'select n from t' >rows &&
 		! grep -vxFf rows confirmed && wc -l confirmed`)
 

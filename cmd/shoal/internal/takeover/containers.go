@@ -224,7 +224,9 @@ func (c *containers) stop(ctx context.Context, members []*member, side fleet.Sid
 			if l.container == nil {
 				return nil
 			}
-			if err := setRestartPolicy(ctx, l, container.RestartPolicy{Name: container.RestartPolicyDisabled}); err != nil {
+
+			never := container.RestartPolicy{Name: container.RestartPolicyDisabled}
+			if err := setRestartPolicy(ctx, l, never); err != nil {
 				return err
 			}
 

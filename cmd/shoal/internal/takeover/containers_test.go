@@ -47,13 +47,12 @@ func surveyContainers(t *testing.T, inspections map[string]string) (members []*m
 
 func TestContainersThatCannotMove(t *testing.T) {
 	for want, inspection := range map[string]string{
-		"--rm":                `{"HostConfig": {"AutoRemove": true}}`,
-		"is paused":           `{"State": {"Paused": true}}`,
-		"is a task or":        `{"HostConfig": {"PidMode": "container:0123"}}`,
-		"macvlan network lan": `{"NetworkSettings": {"Networks": {"lan": {}}}}`,
-		"network old is gone": `{"NetworkSettings": {"Networks": {"old": {}}}}`,
-		"address on front":    `{"NetworkSettings": {"Networks": {"front": {"IPAMConfig": {"IPv4Address": "10.0.0.5"}}}}}`,
-		"address on back":     `{"NetworkSettings": {"Networks": {"back": {"IPAMConfig": {"IPv6Address": "fd00::5"}}}}}`,
+		"--rm":            `{"HostConfig": {"AutoRemove": true}}`,
+		"is paused":       `{"State": {"Paused": true}}`,
+		"is a task or":    `{"HostConfig": {"PidMode": "container:0123"}}`,
+		"macvlan network": `{"NetworkSettings": {"Networks": {"lan": {}}}}`,
+		"old is gone":     `{"NetworkSettings": {"Networks": {"old": {}}}}`,
+		"fixed address":   `{"NetworkSettings": {"Networks": {"front": {"IPAMConfig": {"IPv6Address": "fd::5"}}}}}`,
 	} {
 		got := surveyContainers(t, map[string]string{"c": inspection})[0].remarks
 		if len(got) != 1 || got[0].Weight != fleet.Refusal || !strings.Contains(got[0].Text, want) {
@@ -137,8 +136,8 @@ func TestContainersAreGroupedAndOrdered(t *testing.T) {
 
 func TestAContainersOwnFiles(t *testing.T) {
 	var changes []container.FilesystemChange
-	for path := range strings.FieldsSeq("/app /app/db.sqlite /app/__pycache__ /app/__pycache__/a.pyc /tmp /tmp/x /srv " +
-		"/srv/data /run /run/pid /run/secrets /run/secrets/bound /run/secrets/copied") {
+	for path := range strings.FieldsSeq("/app /app/db.sqlite /app/__pycache__ /app/__pycache__/a.pyc /tmp /tmp/x " +
+		"/srv /srv/data /run /run/pid /run/secrets /run/secrets/bound /run/secrets/copied") {
 		changes = append(changes, container.FilesystemChange{Kind: container.ChangeAdd, Path: path})
 	}
 

@@ -56,7 +56,12 @@ func (c *containers) networkAPI(m *member, driver string, side fleet.Side) (clie
 }
 
 // findNetwork returns the network of a side that has the name of one of a member's, or nil.
-func (c *containers) findNetwork(ctx context.Context, m *member, name string, side fleet.Side) (*network.Summary, error) {
+func (c *containers) findNetwork(
+	ctx context.Context,
+	m *member,
+	name string,
+	side fleet.Side,
+) (*network.Summary, error) {
 	api, err := c.networkAPI(m, readSavedContainer(m).Networks[name].Driver, side)
 	if err != nil {
 		return nil, err

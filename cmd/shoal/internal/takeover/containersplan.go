@@ -84,7 +84,8 @@ func (c *containers) planNetworks(ctx context.Context, l located) (remarks fleet
 
 		switch wanted := l.saved.Networks[name]; {
 		case ours != nil && (ours.Driver != wanted.Driver || ours.Internal != wanted.Internal ||
-			wanted.Driver == driverOverlay && !ours.Attachable || ours.Labels[labelProject] != wanted.Labels[labelProject]):
+			wanted.Driver == driverOverlay && !ours.Attachable ||
+			ours.Labels[labelProject] != wanted.Labels[labelProject]):
 			remarks.Add(fleet.Refusal, name, "is another network in Shoal: shoal --node %s network rm %s", l.Node, name)
 		case theirs == nil || wanted.Driver != driverBridge || len(theirs.IPAM.Config) == 0:
 		case theirs.Options[optionBridgeName] != "":
@@ -158,7 +159,8 @@ func (c *containers) planUndo(ctx context.Context, l located, members []*member)
 
 	for _, mt := range sortMounts(l.container.Mounts) {
 		if mt.Type == mount.TypeVolume && !l.saved.mountsVolume(mt.Name) {
-			remarks.Add(fleet.Risk, l.Name, "has had another volume at %s since, which does not go back", mt.Destination)
+			remarks.Add(fleet.Risk, l.Name, "has had another volume at %s since, which does not go back",
+				mt.Destination)
 		}
 	}
 

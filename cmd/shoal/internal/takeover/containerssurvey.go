@@ -206,21 +206,22 @@ func (v *nodeView) addNetworks(m *member, d *definition, c inspected) {
 		case !ok:
 			m.remarks.Add(fleet.Refusal, m.Name, "its network %s is gone: disconnect or remove the container", name)
 			continue
-		case n.Driver == driverOverlay:
+		case n.Driver == driverOverlay: // Docker shows every address on it as a fixed one
 			m.links = append(m.links, link{kind: linkNetwork, name: name})
+			m.remarks.Add(fleet.Note, m.Name, "gets another address on %s", name)
 		case n.Driver == driverBridge && n.Scope == "local":
 			m.links = append(m.links, link{kind: linkNetwork, name: name, node: v.node})
+			fixed := c.NetworkSettings.Networks[name].IPAMConfig
+			if fixed != nil && (fixed.IPv4Address.IsValid() || fixed.IPv6Address.IsValid()) {
+				m.remarks.Add(fleet.Refusal, m.Name, "has a fixed address on %s, whose subnet stays with Docker: "+
+					"create it again without one", name)
+			}
 		default:
 			m.remarks.Add(fleet.Refusal, m.Name, "is on the %s network %s, and only a node's bridges and overlay "+
 				"networks move: create it in Shoal yourself", n.Driver, name)
 		}
 
 		d.Networks[name] = defineNetwork(n)
-		if fixed := c.NetworkSettings.Networks[name].IPAMConfig; fixed != nil &&
-			(fixed.IPv4Address.IsValid() || fixed.IPv6Address.IsValid()) {
-			m.remarks.Add(fleet.Refusal, m.Name, "has a fixed address on %s, which Shoal cannot keep for it: "+
-				"create it again without one", name)
-		}
 	}
 }
 
