@@ -127,6 +127,7 @@ func (t *takeover) findGroups(ctx context.Context) ([]*group, error) {
 		members = slices.DeleteFunc(members, g.recognize)
 	}
 
+	t.machines.checkBinds(members)
 	return append(stored, formGroups(members, t.request.Apart)...), nil
 }
 
@@ -138,10 +139,11 @@ func (g *group) recognize(found *member) bool {
 	}
 
 	m := g.Members[i]
-	hasMoved := slices.ContainsFunc(found.uses, func(u carry.Use) bool {
-		return u.Node != "" && !u.IsAnonymous && !slices.Contains(m.Nodes, u.Node)
+	hasOtherData := slices.ContainsFunc(found.uses, func(u carry.Use) bool {
+		isCopied := func(v carry.Volume) bool { return v.Name == u.Mount.Source && v.Node == u.Node }
+		return u.Node != "" && !u.IsAnonymous && !slices.ContainsFunc(g.Volumes, isCopied)
 	})
-	if found.Running > 0 && (hasMoved || found.Image.Name != m.Image.Name) {
+	if found.Running > 0 && (hasOtherData || found.Image.Name != m.Image.Name) {
 		g.changed = append(g.changed, m.Name)
 	}
 

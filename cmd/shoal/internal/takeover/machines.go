@@ -24,6 +24,8 @@ type machines interface {
 	planSettings(ctx context.Context) (fleet.Remarks, error)
 	// addSettings completes the nodes' daemon.json. It passes each node's part to retry.
 	addSettings(ctx context.Context, retry func(context.Context, func(context.Context) error) error) error
+	// checkBinds is [refuseVolumeBinds].
+	checkBinds(members []*member)
 	// findClosed returns those of the ports that accept no connection.
 	findClosed(ctx context.Context, ports []port) ([]port, error)
 }
@@ -52,6 +54,8 @@ const (
 )
 
 type fleetMachines struct{ fleet *fleet.Fleet }
+
+func (ms fleetMachines) checkBinds(members []*member) { refuseVolumeBinds(members, ms.fleet.Nodes) }
 
 // listLocking returns the IDs of the nodes that a restart would lock.
 func (ms fleetMachines) listLocking(ctx context.Context) (ids []string, err error) {

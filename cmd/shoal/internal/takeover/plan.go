@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
 	"shoal.dev/shoal/internal/lib/text"
@@ -28,7 +30,7 @@ func (t *takeover) planGroup(ctx context.Context, g *group) (remarks fleet.Remar
 		return remarks, nil
 	case to == fleet.Shoal && g.progress.Step == stepStopping && g.progress.To == to:
 		for _, name := range g.changed {
-			remarks.Add(fleet.Refusal, name, "runs on another node or with another image since the takeover began: "+
+			remarks.Add(fleet.Refusal, name, "has another node, volume or image since the takeover began: "+
 				"first run 'shoal takeover --undo %s'", g.arguments())
 		}
 
@@ -113,7 +115,10 @@ func (t *takeover) showPlan(ctx context.Context, findLogin func(image string) st
 	var printed fleet.Remarks
 	for _, g := range groups {
 		if g.isAt(t.request.side()) {
-			t.sayTaken(ctx, g)
+			if err := t.sayTaken(ctx, g); err != nil {
+				return 0, err
+			}
+
 			continue
 		}
 
@@ -150,13 +155,16 @@ func (t *takeover) showPlan(ctx context.Context, findLogin func(image string) st
 	return heaviest, nil
 }
 
-// sayTaken tells of a group that is in Shoal, and of a second copy in Docker.
-func (t *takeover) sayTaken(ctx context.Context, g *group) {
+// sayTaken tells of a group that is in Shoal. It fails if Docker runs a second copy.
+func (t *takeover) sayTaken(ctx context.Context, g *group) error {
 	t.say("Taken over already: %s.", g)
-	if err := t.checkStopped(ctx, g, fleet.Docker); err != nil {
-		t.say("WARNING: %v. Stop it there, or keep that copy with 'shoal takeover --undo --discard-changes %s'.",
-			err, g.arguments())
+	err := t.checkStopped(ctx, g, fleet.Docker)
+	if err == nil || errdefs.IsNotFound(err) { // Docker's swarm may be gone
+		return nil
 	}
+
+	return fmt.Errorf("%s\nStop it there, or keep that copy: shoal takeover --undo --discard-changes %s",
+		fill(fmt.Sprintf("%s has been taken over, but %v", g, err), "", ""), g.arguments())
 }
 
 // showRest prints the part of a takeover's plan that belongs to no group, and returns its remarks.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -313,7 +314,14 @@ func hasEnded(t swarm.Task) bool {
 	}, t.Status.State)
 }
 
+// start keeps a service that has data waiting for the tasks of its stop, which may have been given up on. Docker would
+// start new ones beside them.
 func (s *services) start(ctx context.Context, members []*member, side fleet.Side) error {
+	_, tasks, err := s.listTasks(ctx, members, side)
+	if err != nil {
+		return err
+	}
+
 	return s.eachService(ctx, members, side, func(m *member, service *swarm.Service) error {
 		saved := readSaved(m)
 		switch {
@@ -323,6 +331,8 @@ func (s *services) start(ctx context.Context, members []*member, side fleet.Side
 				EncodedRegistryAuth: cmp.Or(s.login(ctx, m), s.request.Logins[m.Image.Name]),
 			})
 			return err
+		case service != nil && isStillStopping(&service.Spec, tasks[service.ID]):
+			return errors.New("its old task has not ended, and a new one would write to the same files")
 		case service != nil && side == fleet.Docker && len(saved.Slots) > 0 && isGrowing(&service.Spec):
 			return s.startNextSlot(ctx, service, saved.Slots)
 		case service == nil, !startSpec(&service.Spec, s.pinToHomes(saved.Homes, side)):
@@ -333,6 +343,12 @@ func (s *services) start(ctx context.Context, members []*member, side fleet.Side
 
 		return s.update(ctx, side, service)
 	})
+}
+
+// isStillStopping reports whether a task of a stopped service can still write to its data.
+func isStillStopping(spec *swarm.ServiceSpec, tasks []swarm.Task) bool {
+	return isStopped(spec) && len(listWritable(spec)) > 0 &&
+		slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.NodeID != "" && !hasEnded(t) })
 }
 
 // isGrowing reports whether a service has fewer replicas than before its stop, and is to get them back.

@@ -48,6 +48,8 @@ type dockerView struct {
 	networks   map[string]string            // the names of those that join members, by ID
 	nodeNames  map[string]string            // the fleet's, by Docker's ID
 	hostnames  []string                     // of all Shoal's nodes
+	// volumeOptions is the result of [services.listVolumeOptions].
+	volumeOptions map[string]map[string]map[string]string
 }
 
 func (s *services) survey(ctx context.Context) ([]*member, error) {
@@ -116,6 +118,11 @@ func (s *services) readView(ctx context.Context) (*dockerView, error) {
 		v.nodeNames[n.DockerID] = n.Name
 	}
 
+	v.volumeOptions, err = s.listVolumeOptions(ctx)
+	if err != nil {
+		return nil, err
+	}
+
 	v.containers, err = s.listContainers(ctx, fleet.Docker)
 	return v, err
 }
@@ -160,7 +167,7 @@ func (v *dockerView) describe(service swarm.Service) *member {
 	addFate(m, service, fate)
 
 	saved := savedService{ID: service.ID, Fate: fate, Spec: spec}
-	reason := findReasonToStay(&spec)
+	reason := v.findReasonToStay(&spec)
 	if reason != "" {
 		v.keepOnNodes(m, &saved.Spec, reason)
 	}
@@ -278,6 +285,7 @@ func (v *dockerView) addTasks(m *member, spec *swarm.ServiceSpec, tasks []swarm.
 
 	slices.Sort(m.Nodes)
 	m.Nodes = slices.Compact(m.Nodes)
+	v.checkWhereabouts(m, spec, tasks)
 	for _, mt := range spec.TaskTemplate.ContainerSpec.Mounts {
 		switch {
 		case mt.Type != mount.TypeVolume || mt.Source == "":
@@ -357,27 +365,6 @@ func addPorts(m *member, spec *swarm.ServiceSpec) {
 			}
 		}
 	}
-}
-
-// findReasonToStay names what ties a replicated service to its nodes although neither side would keep it there, or "".
-func findReasonToStay(spec *swarm.ServiceSpec) string {
-	if spec.Mode.Replicated == nil {
-		return ""
-	}
-
-	for _, mt := range spec.TaskTemplate.ContainerSpec.Mounts {
-		if mt.Type == mount.TypeBind && !mt.ReadOnly && !isSystemPath(path.Clean(mt.Source)) {
-			return mt.Source
-		}
-	}
-
-	for _, p := range listPorts(spec) {
-		if p.PublishMode == swarm.PortConfigPublishModeHost && p.PublishedPort != 0 {
-			return fmt.Sprint("port ", p.PublishedPort)
-		}
-	}
-
-	return ""
 }
 
 // keepOnNodes constrains a service to the nodes that run it, unless it names one itself.

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
+
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
 )
@@ -136,7 +138,7 @@ func (w *world) survey(context.Context) (members []*member, err error) {
 			Unit:        unit{unitStack, "shop"},
 			Running:     1,
 			Nodes:       []string{w.node},
-			uses:        []carry.Use{{Node: w.node}},
+			uses:        []carry.Use{{Node: w.node, Mount: mount.Mount{Source: "shop_data"}}},
 			Ports:       []port{{Number: 80}},
 			Image:       carry.Image{Name: "db"},
 			fingerprint: fmt.Sprint(w.version),
@@ -301,6 +303,8 @@ func (*world) planSettings(context.Context) (fleet.Remarks, error) { return nil,
 func (*world) addSettings(context.Context, func(context.Context, func(context.Context) error) error) error {
 	return nil
 }
+
+func (*world) checkBinds([]*member) {}
 
 func (w *world) findClosed(_ context.Context, ports []port) (closed []port, err error) {
 	for _, side := range sides {
