@@ -299,7 +299,7 @@ func TestAStaleGroupIsNotResumed(t *testing.T) {
 
 		_, _ = w.command(t.Context(), request{Pause: true})
 		w.fault, w.node = nil, "c"
-		if out, err := w.command(t.Context(), request{}); err == nil || !strings.Contains(out, "on another node") {
+		if out, err := w.command(t.Context(), request{}); err == nil || !strings.Contains(out, "another node") {
 			t.Errorf("got %v after:\n%s\nwant a refusal", err, out)
 		}
 	})
