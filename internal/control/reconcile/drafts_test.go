@@ -19,7 +19,8 @@ func TestNewTasksAreWrittenOnce(t *testing.T) {
 	network.ID = "ing"
 	network.Spec.Name = "ingress"
 	network.Spec.Ingress = true
-	network.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: plantest.Subnet("10.0.0.0/24")}}}
+	// In a small subnet, a task may draw the address of the service's VIP, and is then left to the next round.
+	network.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{{Subnet: plantest.Subnet("10.0.0.0/8")}}}
 	s.Put(network)
 	s.Node("n1", func(n *cluster.Node) { n.Index, n.IngressAddr = 1, plantest.Subnet("10.0.0.9/32").Addr() })
 	s.Heard["n1"] = s.Now
