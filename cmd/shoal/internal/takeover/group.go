@@ -101,9 +101,9 @@ func (g *group) has(named unit) bool {
 	})
 }
 
-// runs reports whether any member ran in Docker.
-func (g *group) runs() bool {
-	return slices.ContainsFunc(g.Members, func(m *member) bool { return m.Running > 0 })
+// isInUse reports whether the group is more than plain containers that are stopped.
+func (g *group) isInUse() bool {
+	return slices.ContainsFunc(g.Members, func(m *member) bool { return m.Running > 0 || m.Kind == kindService })
 }
 
 // findGroups returns the stored groups, and those that Docker's other members form.
@@ -180,8 +180,7 @@ func chooseGroups(groups []*group, r *request) ([]*group, error) {
 			return !slices.ContainsFunc(r.Units, g.has)
 		}
 
-		hasService := slices.ContainsFunc(g.Members, func(m *member) bool { return m.Kind == kindService })
-		return !g.isStored() && !g.runs() && !hasService
+		return !g.isStored() && !g.isInUse()
 	})
 
 	switch {

@@ -46,7 +46,7 @@ func (t *takeover) run(ctx context.Context) error {
 		}
 	}
 
-	staysInDocker := func(g *group) bool { return !g.isStored() && g.runs() }
+	staysInDocker := func(g *group) bool { return !g.isStored() && g.isInUse() }
 	if !t.request.Undo && !slices.ContainsFunc(all, staysInDocker) {
 		t.say("Docker runs nothing any more. To switch it off, run on each machine:")
 		fmt.Fprintln(t.out, "  systemctl disable --now docker.service docker.socket")

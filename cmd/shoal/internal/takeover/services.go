@@ -287,7 +287,12 @@ func (s *services) checkStopped(ctx context.Context, members []*member, side fle
 	}
 
 	for _, m := range members {
-		for _, t := range tasks[existing[m.Name].ID] {
+		service := existing[m.Name]
+		if isStillStopping(&service.Spec, tasks[service.ID]) { // also on a node without Docker, over NFS
+			return fmt.Errorf("%s has a task in %s that has not ended", m.Name, side)
+		}
+
+		for _, t := range tasks[service.ID] {
 			if n, err := s.fleet.Node(t.NodeID); err == nil && !hasEnded(t) {
 				return fmt.Errorf("%s runs in %s, on %s", m.Name, side, n.Name)
 			} else if t.DesiredState == swarm.TaskStateRunning && !hasEnded(t) {

@@ -193,6 +193,10 @@ func (s *session) start(ctx context.Context) error {
 	s.id = id
 	conn, err := daemon.StartAttached(ctx, s.api, s.id)
 	if err != nil {
+		if _, errGone := s.api.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); errdefs.IsNotFound(errGone) {
+			return fmt.Errorf("another takeover may have just begun, so run the command again: %w", err)
+		}
+
 		return err
 	}
 

@@ -187,7 +187,11 @@ func Connect(ctx context.Context, cli command.Cli) (_ *Fleet, err error) {
 
 func (f *Fleet) addNode(n swarm.Node) error {
 	name := n.Description.Hostname
-	if version := n.Description.Engine.EngineVersion; version != release.Version() {
+	version := n.Description.Engine.EngineVersion
+	if version == "" { // other roles do not see it
+		return errors.New("a takeover needs the role admin, since it runs as root on every machine")
+	}
+	if version != release.Version() {
 		return fmt.Errorf("node %s runs Shoal %s, and this client is %s: run 'shoal upgrade' first",
 			name, version, release.Version())
 	}
