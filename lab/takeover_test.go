@@ -133,7 +133,7 @@ func TestTakeoverOfEverything(t *testing.T) {
 	tl.run(strings.NewReplacer("CLIENT", "shoal --node node", "STARTS", "2").Replace(checkStarts))
 
 	tl.run("docker1 service scale -d shop_db=1")
-	tl.await("the second copy is seen", "shoal takeover shop | grep 'WARNING: shop_db'")
+	tl.await("the second copy is seen", "shoal takeover shop 2>&1 | grep 'but shop_db runs in Docker'")
 	tl.expect(1, "shoal takeover --undo --yes", "RISK", "add --force")
 	tl.run("shoal takeover --undo --yes --force")
 	tl.checkRunsIn("docker1", "shoal")
