@@ -150,18 +150,23 @@ func (m *manager) send(req *http.Request) (_ *http.Response, wasSent bool, _ err
 	ctx, abort := context.WithCancelCause(req.Context()) // the response's body needs it, so it ends with its parent
 	waiting, endWait := context.WithCancel(ctx)
 	defer endWait()
-	go m.watch(waiting, abort)
+	go m.watch(waiting, m.quiet, abort)
 
 	var isConnected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }}
 	resp, err := m.conns.RoundTrip(m.direct(httptrace.WithClientTrace(ctx, trace), req))
+	if err == nil && ctx.Err() != nil { // a handler that ends at the abort sends an empty 200, which can overtake it
+		resp.Body.Close()
+		return nil, true, context.Cause(ctx)
+	}
+
 	return resp, isConnected.Load(), err
 }
 
 // watch pings the manager while a response takes long, and aborts the request if that fails. TCP would go on sending
 // to a manager without power for a quarter of an hour.
-func (m *manager) watch(waiting context.Context, abort context.CancelCauseFunc) {
-	for wait.Sleep(waiting, m.quiet) == nil {
+func (m *manager) watch(waiting context.Context, quiet time.Duration, abort context.CancelCauseFunc) {
+	for wait.Sleep(waiting, quiet) == nil {
 		ctx, cancel := context.WithTimeout(waiting, probeTimeout)
 		p := m.ping(ctx, "")
 		cancel()
