@@ -60,7 +60,7 @@ func (set *sandboxSet) dropLostEndpoints(sb *sandbox) {
 func (set *sandboxSet) discardSandbox(id string) {
 	_ = os.Remove(set.file(id))
 
-	sb := &sandbox{ID: id, Incomplete: true}
+	sb := &sandbox{ID: id, Incomplete: true, dnsFlowsStale: true}
 	if !netns.Exists(set.netnsPath(sb)) {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/network"
@@ -120,8 +121,38 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 		return fmt.Errorf("name server: %w", err)
 	}
 
+	if sb.dnsFlowsStale { // a new container has none, and is spared the walk through conntrack's table
+		if err := forgetQueries(ns); err != nil {
+			return fmt.Errorf("name server: delete old flows: %w", err)
+		}
+
+		sb.dnsFlowsStale = false
+	}
+
 	sb.dnsRedirected = true
 	return nil
+}
+
+// forgetQueries deletes the UDP flows to the embedded server. A flow keeps its first translation, so a resolver that
+// asks from one port would go on reaching an earlier daemon's socket.
+func forgetQueries(ns *netns.Namespace) error {
+	h, err := ns.Netlink(unix.NETLINK_NETFILTER)
+	if err != nil {
+		return err
+	}
+	defer func() { go h.Close() }() // see ruleset.Conn.Close
+
+	_, err = h.DeleteFlows(unix.AF_INET, queryFlows{})
+	return err
+}
+
+// queryFlows selects the UDP flows to 127.0.0.11:53.
+type queryFlows struct{}
+
+// MatchConntrackFlow implements [netlink.CustomConntrackFilter].
+func (queryFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+	to := flow.Forward
+	return to.Protocol == unix.IPPROTO_UDP && to.DstPort == dnsPort && to.DstIP.String() == dns.Addr
 }
 
 // listenDNS starts serving DNS on sockets inside the sandbox. It does not redirect queries to them. The caller must

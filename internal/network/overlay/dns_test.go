@@ -293,3 +293,31 @@ func BenchmarkAttachNamed(b *testing.B) {
 		})
 	}
 }
+
+// A resolver such as nginx's sends all its queries from one port, so conntrack keeps its first translation.
+func TestAResolverWithOnePortOutlastsTheDaemon(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "front"})
+	web := l.runOn(h, "web", withNames("front", "web"))
+
+	var conn net.Conn
+	l.must(web.Do(func() (err error) {
+		conn, err = net.Dial("udp4", dns.Addr+":53")
+		return err
+	}))
+	defer conn.Close()
+
+	ask := func() error {
+		query := new(mdns.Msg).SetQuestion("web.", mdns.TypeA)
+		_, _, err := (&mdns.Client{Timeout: ioTimeout}).ExchangeWithConn(query, &mdns.Conn{Conn: conn})
+		return err
+	}
+	l.must(ask())
+
+	l.must(h.kernel.Close())
+	l.open(h)
+	if err := ask(); err != nil {
+		t.Errorf("after a restart: got %v, want an answer", err)
+	}
+}

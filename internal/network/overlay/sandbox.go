@@ -58,6 +58,7 @@ type sandbox struct {
 	dnsSession    *dns.Session     // nil while the container has no embedded DNS server
 	dnsPorts      [2]uint16        // UDP and TCP port of dnsSession
 	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
+	dnsFlowsStale bool             // whether conntrack may still send queries elsewhere
 	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
 }
 
@@ -151,7 +152,7 @@ func loadSandboxes(
 
 // loadSandbox reads a saved sandbox and reserves its addresses.
 func (set *sandboxSet) loadSandbox(path string) (*sandbox, error) {
-	sb := &sandbox{}
+	sb := &sandbox{dnsFlowsStale: true}
 	if err := sandboxFormat.Read(path, sb); err != nil {
 		return nil, err
 	}

@@ -55,6 +55,7 @@ func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {
 		}
 
 		sb.vipsApplied, sb.dnsRedirected = false, false
+		sb.dnsFlowsStale = true
 		return sb.rulesBaseline.Record()
 	})
 }
