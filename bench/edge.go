@@ -29,7 +29,7 @@ const (
 	edgeSettleTime = time.Second
 )
 
-// EdgeOptions says what [MeasureEdge] measures.
+// EdgeOptions selects the builds, proxies and loads for [MeasureEdge].
 type EdgeOptions struct {
 	Bin  string // directory of this build's programs
 	Base string // directory of another build's, or empty
@@ -79,7 +79,8 @@ https://SECURE {
   import forward
 }
 `},
-	{name: "nginx", command: "root/usr/sbin/nginx -e stderr -p . -c NAME.conf", config: `daemon off; master_process off; pid nginx.pid;
+	{name: "nginx", command: "root/usr/sbin/nginx -e stderr -p . -c NAME.conf",
+		config: `daemon off; master_process off; pid nginx.pid;
 events { worker_connections 1024; }
 http {
   access_log off; keepalive_requests 1000000; proxy_request_buffering off;

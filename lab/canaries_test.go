@@ -336,7 +336,9 @@ func (tl *testLab) checkCanaryInterruptions() {
 	})
 
 	// A canary whose node is lost is replaced, and its errors are not the version's. The trial is past its warm-up.
-	before := tl.waitTrial(1, "web", "is warm", func(p trialProgress) bool { return p.Standing.Watched > 40*time.Second })
+	before := tl.waitTrial(1, "web", "is warm", func(p trialProgress) bool {
+		return p.Standing.Watched > 40*time.Second
+	})
 	lost := tl.findCanaryHost("web")
 	tl.check(tl.Kill(tl.t.Context(), lost))
 	before = tl.waitTrial(1, "web", "goes on", func(p trialProgress) bool {

@@ -41,9 +41,6 @@ func (l *Lab) DockerVersion(ctx context.Context) (string, error) {
 // DockerSocket returns the socket of the dockerd beside shoald. Within a fake cloud machine it is /run/docker.sock.
 func (h Host) DockerSocket() string { return filepath.Join(h.Run, "docker.sock") }
 
-// DockerData returns the directory that this dockerd sees as /var/lib/docker. It survives a power failure.
-func (h Host) DockerData() string { return filepath.Join(h.dockerDir(), "data") }
-
 // DockerLog returns the file with this dockerd's output.
 func (h Host) DockerLog() string { return filepath.Join(h.Dir, "dockerd.log") }
 

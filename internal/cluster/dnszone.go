@@ -118,7 +118,8 @@ func (s *DNSZoneSpec) normalizeProvider() error {
 		}
 	case ProviderRoute53:
 	default:
-		return invalidArgument("invalid provider %q: use --provider cloudflare, rfc2136, route53 or webhook", s.Provider)
+		return invalidArgument("invalid provider %q: use --provider cloudflare, rfc2136, route53 or webhook",
+			s.Provider)
 	}
 
 	if s.Secret != "" {

@@ -36,7 +36,8 @@ func TestPortsThatDockerHolds(t *testing.T) {
 		DockerPorts: func(context.Context, string) (held []sockets.Listener, _ error) {
 			for _, addr := range []string{"[::]:8080", "[::]:8081", "127.0.0.1:8082"} {
 				held = append(held,
-					sockets.Listener{Protocol: "tcp", Addr: netip.MustParseAddrPort(addr), Owner: "process dockerd (7)"})
+					sockets.Listener{Protocol: "tcp", Addr: netip.MustParseAddrPort(addr),
+						Owner: "process dockerd (7)"})
 			}
 			if silence != nil {
 				return nil, silence

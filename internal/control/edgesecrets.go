@@ -61,7 +61,8 @@ func checkEdgeSecret(snap *store.Snapshot, name string) error {
 		for _, t := range s.Templates() {
 			for id := range cluster.SecretAndConfigIDs(t) {
 				if versions[id] {
-					return invalidArgument("service %s can read secret %s: create another for the edge", s.Spec.Name, name)
+					return invalidArgument("service %s can read secret %s: create another for the edge", s.Spec.Name,
+						name)
 				}
 			}
 		}

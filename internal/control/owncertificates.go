@@ -177,7 +177,9 @@ func describeRotatedCertificate(
 	out.Warnings = append(out.Warnings, warnings...)
 
 	after := snap.OwnCertificates()
-	lost := slices.DeleteFunc(slices.Sorted(maps.Keys(before)), func(name string) bool { return after.For(name) != nil })
+	lost := slices.DeleteFunc(slices.Sorted(maps.Keys(before)), func(name string) bool {
+		return after.For(name) != nil
+	})
 	if len(lost) > 0 {
 		out.Warnings = append(out.Warnings, "the new certificate is not for "+text.ListSome(lost, shownLostNames)+
 			": routes there get an ordered one")

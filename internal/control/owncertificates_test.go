@@ -134,13 +134,18 @@ func TestTheEndOfAnOwnCertificateShowsInItsRoutes(t *testing.T) {
 	for _, tt := range []struct {
 		days int
 		want string
-	}{{15, "own valid []"}, {17, "own valid [the certificate expires on"}, {31, "own expired [the certificate expired on"}} {
+	}{
+		{15, "own valid []"},
+		{17, "own valid [the certificate expires on"},
+		{31, "own expired [the certificate expired on"},
+	} {
 		s.store.SetClock(func() time.Time { return time.Now().AddDate(0, 0, tt.days) })
 		status, err := s.Edge(t.Context())
 		checkEdgeError(t, err, "")
 
 		r := status.Routes[0]
-		if got := fmt.Sprint(r.CertificateSource, " ", r.Certificate, " ", r.Problems); !strings.HasPrefix(got, tt.want) {
+		got := fmt.Sprint(r.CertificateSource, " ", r.Certificate, " ", r.Problems)
+		if !strings.HasPrefix(got, tt.want) {
 			t.Errorf("after %d days: got %s, want %s", tt.days, got, tt.want)
 		}
 	}

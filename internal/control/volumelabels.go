@@ -8,8 +8,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// keepTemplate returns the template to store for an update. One that differs only in spelled-out defaults, its placement
-// and its volumes' settings keeps the old form, so that no task restarts.
+// keepTemplate returns the template to store for an update. One that differs only in spelled-out defaults, its
+// placement and its volumes' settings keeps the old form, so that no task restarts.
 func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
 	if !sameTemplate(swarm.TaskSpec{Placement: old.Placement}, swarm.TaskSpec{Placement: next.Placement}) {
 		old.Placement = next.Placement

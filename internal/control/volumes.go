@@ -324,7 +324,8 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 // parseSlots returns the users for slots of the form SERVICE.SLOT. They are dated now, so they leave other volumes.
 func parseSlots(slots []string, now time.Time) (users []cluster.VolumeUser, _ error) {
 	if len(slots) > maxAdoptedSlots {
-		return nil, invalidArgument("%d slots are too many for one volume: give %d at most", len(slots), maxAdoptedSlots)
+		return nil, invalidArgument("%d slots are too many for one volume: give %d at most", len(slots),
+			maxAdoptedSlots)
 	}
 
 	for _, slot := range slices.Compact(slices.Sorted(slices.Values(slots))) {

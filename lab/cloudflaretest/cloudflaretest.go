@@ -142,7 +142,8 @@ func (a *API) listRecords(r *http.Request) response {
 
 	perPage, _ := strconv.Atoi(r.FormValue("per_page"))
 	perPage = min(cmp.Or(perPage, defaultPerPage), maxPerPage)
-	info := map[string]int{"page": 1, "total_count": len(records), "total_pages": (len(records) + perPage - 1) / perPage}
+	info := map[string]int{"page": 1, "total_count": len(records),
+		"total_pages": (len(records) + perPage - 1) / perPage}
 	return response{Result: records[:min(len(records), perPage)], Info: info}
 }
 

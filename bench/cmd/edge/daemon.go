@@ -22,7 +22,7 @@ import (
 const roundInterval = 10 * time.Second
 
 // runDaemon treats a running edge as shoald does, until ctx is done: it checks it, fetches its counts and stores its
-// access log. It fails if the edge has left out any of the work that is to be measured.
+// access log. It returns an error for a missing count or a dropped line, which would flatter the edge.
 func runDaemon(ctx context.Context, control, configFile string) error {
 	text, err := os.ReadFile(configFile)
 	if err != nil {

@@ -108,7 +108,8 @@ func TestPreviewsTellOfCanaries(t *testing.T) {
 
 	in := wire.Input{Target: "shop_api", Image: "api:2"}
 	preview := f.preview("image", in)
-	wantText(t, preview.Changes[0].Effect, "2 tasks replaced, 1 at a time, once canaries of the new version are promoted")
+	wantText(t, preview.Changes[0].Effect,
+		"2 tasks replaced, 1 at a time, once canaries of the new version are promoted")
 
 	in.Basis = preview.Basis
 	decode[wire.Outcome](t, f.post("admin", "image", in), http.StatusOK)

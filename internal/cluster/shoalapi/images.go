@@ -65,6 +65,7 @@ func WithoutPlatforms(all []SwarmImage) []SwarmImage {
 	}
 
 	return slices.DeleteFunc(slices.Clone(all), func(img SwarmImage) bool {
-		return img.Pushed && isPart[img.ID] && len(img.Users) == 0 && !slices.ContainsFunc(img.Names, cluster.IsSwarmTag)
+		return img.Pushed && isPart[img.ID] && len(img.Users) == 0 &&
+			!slices.ContainsFunc(img.Names, cluster.IsSwarmTag)
 	})
 }

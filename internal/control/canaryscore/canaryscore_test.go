@@ -179,8 +179,12 @@ func TestTheTimeRunsWithoutAnEdgeThatDraws(t *testing.T) {
 		"disabled": func(w *world) {
 			plantest.Change(w.Swarm, cluster.SingletonID, func(e *cluster.Edge) { e.Enabled = false })
 		},
-		"no route": func(w *world) { plantest.Change(w.Swarm, "web", func(s *cluster.Service) { s.Spec.Labels = nil }) },
-		"0.2.0":    func(w *world) { plantest.Change(w.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.Level3 }) },
+		"no route": func(w *world) {
+			plantest.Change(w.Swarm, "web", func(s *cluster.Service) { s.Spec.Labels = nil })
+		},
+		"0.2.0": func(w *world) {
+			plantest.Change(w.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.Level3 })
+		},
 	} {
 		w := newWorld(t)
 		w.silent = "n1"

@@ -152,7 +152,8 @@ func (s *dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
 		}
 	}
 
-	return zoneError{fmt.Errorf("the provider still reports the record %s as pending after %s", s.record, transferTimeout)}
+	return zoneError{fmt.Errorf("the provider still reports the record %s as pending after %s", s.record,
+		transferTimeout)}
 }
 
 // waitForNameServers waits until every name server that responds has the challenge, and then for their other

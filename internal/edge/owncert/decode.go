@@ -100,7 +100,8 @@ func explainMissingCertificate(blocks []block) error {
 		case strings.HasSuffix(b.label, "CERTIFICATE REQUEST"):
 			return errors.New("it has only the request for a certificate: use the file that the authority sent back")
 		case b.label == "PKCS7":
-			return errors.New("its certificates are in PKCS #7: convert them with 'openssl pkcs7 -print_certs -in FILE'")
+			return errors.New("its certificates are in PKCS #7: " +
+				"convert them with 'openssl pkcs7 -print_certs -in FILE'")
 		}
 	}
 	return errors.New("it has no certificate: put it into one file with the key, as with 'cat chain.pem key.pem'")

@@ -108,7 +108,8 @@ func TestRefusalOfLoginIsNotTheServers(t *testing.T) {
 	e := startCountingEdge(t)
 	route := e.config.Routes[0]
 	address := fmt.Sprintf("http://login:%d/401", route.Upstream.Port)
-	route.Middlewares = []httproute.Middleware{{ForwardAuth: &httproute.ForwardAuth{Address: address, Service: "login"}}}
+	route.Middlewares = []httproute.Middleware{{ForwardAuth: &httproute.ForwardAuth{Address: address,
+		Service: "login"}}}
 	e.config.Routes = []httproute.Route{route}
 	e.config.Backends = map[string][]netip.Addr{"web": {loopback}, "login": {loopback}}
 	e.config.Services = map[string]httproute.Service{"web": {ID: "s"}, "login": {ID: "l"}}

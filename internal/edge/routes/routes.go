@@ -214,7 +214,8 @@ func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindConfig {
 		return e.Old != nil && e.New != nil // the edge's is neither new nor removed, and a rotation renames it
 	}
-	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole || e.Kind == cluster.KindOwnCertificate
+	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole ||
+		e.Kind == cluster.KindOwnCertificate
 }
 
 // keepsRoutes reports whether the event changes a service in nothing that a table depends on, as scaling does.

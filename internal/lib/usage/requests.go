@@ -213,7 +213,8 @@ func (v ByVersion) Sum() (sum Requests) {
 
 // RequestSums holds what all edges have counted in some span of time.
 type RequestSums struct {
-	// Span is the time for which some edge has reported. With 0, nothing is known, which is not the same as no requests.
+	// Span is the time for which some edge has reported. With 0, nothing is known, which is not the same as
+	// no requests.
 	Span time.Duration
 	// Partial means that an edge is missing from the latest round.
 	Partial bool

@@ -51,17 +51,20 @@ func TestAfter(t *testing.T) {
 			watched: 1,
 		},
 
-		"slow twice":         {rounds: []Round{first, slow, slow}, why: "the canaries look slow", watched: 1, stopped: 2},
-		"slow, then not":     {rounds: []Round{first, slow, slow, fine}, watched: 2},
-		"slow and no limit":  {rounds: []Round{{Canary: slow.Canary}, {Canary: slow.Canary}}, watched: 2},
-		"slow as the others": {rounds: []Round{{Old: taking(100*ms, 150), Starting: true}, slow, slow, slow}, watched: 4},
+		"slow twice": {rounds: []Round{first, slow, slow}, why: "the canaries look slow", watched: 1,
+			stopped: 2},
+		"slow, then not":    {rounds: []Round{first, slow, slow, fine}, watched: 2},
+		"slow and no limit": {rounds: []Round{{Canary: slow.Canary}, {Canary: slow.Canary}}, watched: 2},
+		"slow as the others": {rounds: []Round{{Old: taking(100*ms, 150), Starting: true}, slow, slow, slow},
+			watched: 4},
 		"slow three times": {
 			rounds:  []Round{first, slow, slow, slow},
 			failure: "canaries took over 128ms for 150 of 150 requests, old tasks 0 of 450",
 			watched: 2,
 		},
 
-		"stopped anew": {rounds: []Round{stopped, fine, stopped, stopped}, why: "no edge reports", watched: 1, stopped: 2},
+		"stopped anew": {rounds: []Round{stopped, fine, stopped, stopped}, why: "no edge reports", watched: 1,
+			stopped: 2},
 	} {
 		trial := Trial{Share: 0.25}
 		for _, r := range c.rounds {
@@ -70,7 +73,8 @@ func TestAfter(t *testing.T) {
 		}
 
 		got := trial.Standing
-		if got.Failure != c.failure || got.Why != c.why || int(got.Watched) != c.watched || int(got.Stopped) != c.stopped {
+		if got.Failure != c.failure || got.Why != c.why || int(got.Watched) != c.watched ||
+			int(got.Stopped) != c.stopped {
 			t.Errorf("%s: got %+v, want %q, %q, %d and %d", name, got, c.failure, c.why, c.watched, c.stopped)
 		}
 	}

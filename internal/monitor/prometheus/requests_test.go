@@ -13,7 +13,8 @@ import (
 type withEdge struct{ oneTask }
 
 func (withEdge) Requests(context.Context) *usage.EdgeCounts {
-	r := usage.Requests{Statuses: [5]uint64{1: 3, 4: 1}, Failed: 2, Latency: usage.Latency{0: 1, 2: 2, 15: 2}, Micros: 5e7}
+	r := usage.Requests{Statuses: [5]uint64{1: 3, 4: 1}, Failed: 2, Latency: usage.Latency{0: 1, 2: 2, 15: 2},
+		Micros: 5e7}
 	return &usage.EdgeCounts{Tallies: []usage.Tally{
 		{Service: "web", Version: "a", Requests: r},
 		{ServiceID: "removed", Requests: r},

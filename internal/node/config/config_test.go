@@ -191,7 +191,8 @@ func TestWhatNeedsARestart(t *testing.T) {
 	}
 
 	want := map[string]string{"debug": "true", "log-level": "warn", "labels": `["a=b"]`, "registry-mirrors": `["http://m"]`,
-		"insecure-registries": `["r"]`, "firewall": "manage", "credential-helpers": `{"r":"pass"}`, "docker-paths": "shoal"}
+		"insecure-registries": `["r"]`, "firewall": "manage", "credential-helpers": `{"r":"pass"}`,
+		"docker-paths": "shoal"}
 	if d := cmp.Diff(want, b.ReloadableValues()); d != "" {
 		t.Error(d)
 	}

@@ -24,7 +24,9 @@ func (c *serviceClient) takeOverWait() {
 }
 
 // awaitChanges waits for each changed service in docker/cli's place, and returns those that have converged.
-func (c *Cli) awaitChanges(ctx context.Context, flags *pflag.FlagSet, api *serviceClient) (converged []string, _ error) {
+func (c *Cli) awaitChanges(
+	ctx context.Context, flags *pflag.FlagSet, api *serviceClient,
+) (converged []string, _ error) {
 	errs := []error{flags.Lookup("detach").Value.Set("false")}
 	quiet, _ := flags.GetBool("quiet")
 	out := c.Cli.Out()

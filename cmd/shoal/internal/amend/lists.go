@@ -47,7 +47,8 @@ func (c *listClient) ServiceList(ctx context.Context, o client.ServiceListOption
 		c.shortenImage(s.Spec.TaskTemplate.ContainerSpec)
 		u := s.UpdateStatus
 		mayBeOnTrial := u != nil && u.State == swarm.UpdateStateUpdating && cluster.WantsCanaries(&s.Spec)
-		if mayBeOnTrial || u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused) {
+		isPaused := u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused)
+		if mayBeOnTrial || isPaused {
 			c.paused = append(c.paused, fmt.Sprintf("service %s: %s", s.Spec.Name, u.Message))
 		}
 	}

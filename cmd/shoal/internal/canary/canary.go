@@ -152,7 +152,7 @@ func Advice(name string) string {
 	return fmt.Sprintf("  To go on:   shoal service promote %s\n  To go back: shoal service rollback %[1]s", name)
 }
 
-// Waiting says that the trial's canaries wait for a user.
+// Waiting returns the message for canaries that only a user can promote.
 func (t *Trial) Waiting() string {
 	if n := t.Progress.Tasks; n != 1 {
 		return fmt.Sprintf("%d canaries wait for promotion", n)

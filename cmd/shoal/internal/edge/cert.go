@@ -76,7 +76,7 @@ func runCertAdd(ctx context.Context, dockerCLI command.Cli, secret string) error
 	return nil
 }
 
-// PrintCertificate says what the edge does with a certificate that was just added or replaced.
+// PrintCertificate prints the hosts that a new or replaced certificate serves, and its warnings.
 func PrintCertificate(dockerCLI command.Cli, cert *shoalapi.EdgeCertificate) {
 	use := "It serves " + text.ListSome(cert.Hosts, shownHosts) + "."
 	if len(cert.Hosts) == 0 {

@@ -52,7 +52,8 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 	flags.StringVar(&o.until, "until", "", "With --since: end of the range (default now)")
 	flags.StringVar(&o.sort, "sort", "", "With --since: measure to sort by, such as cpu or sent (default memory)")
 	flags.StringVar(&o.measure, "measure", "", "With --since: measure to draw (default that of --sort)")
-	flags.BoolVar(&o.requests, "requests", false, "Show the edge's requests, errors and latency, of all services or one")
+	flags.BoolVar(&o.requests, "requests", false,
+		"Show the edge's requests, errors and latency, of all services or one")
 
 	showPresent := top.RunE
 	top.RunE = func(c *cobra.Command, args []string) error {

@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Fate says what becomes of a service, so that no finished work is repeated.
+// Fate is whether and how a service is copied. A plain copy would repeat finished work.
 type Fate int
 
 // The fates of a service.

@@ -31,7 +31,8 @@ func TestFinishedWorkIsNotRepeated(t *testing.T) {
 		s.Spec.Name, s.Spec.Mode, s.Spec.TaskTemplate.ContainerSpec = "s", tt.mode, &swarm.ContainerSpec{}
 		tasks := make([]swarm.Task, len(tt.tasks))
 		for i, state := range tt.tasks {
-			tasks[i].CreatedAt, tasks[i].DesiredState, tasks[i].Status.State = time.Unix(int64(i), 0), state[0], state[1]
+			tasks[i].CreatedAt = time.Unix(int64(i), 0)
+			tasks[i].DesiredState, tasks[i].Status.State = state[0], state[1]
 		}
 
 		var src sourceSwarm
@@ -44,7 +45,8 @@ func TestFinishedWorkIsNotRepeated(t *testing.T) {
 
 func TestChosenPortsAreKept(t *testing.T) {
 	spec := swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{Ports: []swarm.PortConfig{
-		{TargetPort: 80}, {TargetPort: 80, PublishedPort: 8080}, {TargetPort: 80}, {TargetPort: 80, PublishMode: "host"},
+		{TargetPort: 80}, {TargetPort: 80, PublishedPort: 8080}, {TargetPort: 80},
+		{TargetPort: 80, PublishMode: "host"},
 	}}}
 	published := []swarm.PortConfig{
 		{TargetPort: 80, PublishedPort: 8080}, {TargetPort: 80, PublishedPort: 30000},

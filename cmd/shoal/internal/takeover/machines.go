@@ -166,7 +166,8 @@ func (ms fleetMachines) addSettings(
 		err := retry(ctx, func(ctx context.Context) error {
 			locking, err := ms.listLocking(ctx)
 			if err == nil {
-				_, err = opSettings.Call(ctx, n, settingsRequest{Add: true, MayRestart: !slices.Contains(locking, n.ID)})
+				mayRestart := !slices.Contains(locking, n.ID)
+				_, err = opSettings.Call(ctx, n, settingsRequest{Add: true, MayRestart: mayRestart})
 			}
 
 			return err

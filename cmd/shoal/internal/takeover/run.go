@@ -89,7 +89,8 @@ func (t *takeover) runGroup(ctx context.Context, g *group) error {
 	}
 
 	outcome := fmt.Sprintf("the move to %s failed, and %s runs %s again", to, to.Other(), g)
-	return fmt.Errorf("%s\nTo look into such a failure where it happens, add --failure-action pause", fill(outcome, "", ""))
+	return fmt.Errorf("%s\nTo look into such a failure where it happens, add --failure-action pause",
+		fill(outcome, "", ""))
 }
 
 // planAgain chooses a new group's volumes. It fails on what a plan would refuse by now, such as a disk that the groups
@@ -112,7 +113,8 @@ func (t *takeover) planAgain(ctx context.Context, g *group) error {
 
 // halfway returns the error for a group that is left between the sides, with the ways out.
 func halfway(g *group, cause error) error {
-	return fmt.Errorf("%s\n%s\nTo run it in Shoal:  shoal takeover %s\nTo run it in Docker: shoal takeover --undo %[3]s",
+	return fmt.Errorf("%s\n%s\nTo run it in Shoal:  shoal takeover %s\n"+
+		"To run it in Docker: shoal takeover --undo %[3]s",
 		fill(cause.Error(), "", ""), fill(describeProgress(g), "", ""), g.arguments())
 }
 

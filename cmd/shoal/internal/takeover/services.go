@@ -463,7 +463,9 @@ func explainTasks(tasks []swarm.Task) string {
 		return ""
 	}
 
-	return ": " + slices.MaxFunc(tasks, func(a, b swarm.Task) int { return a.CreatedAt.Compare(b.CreatedAt) }).Status.Err
+	return ": " + slices.MaxFunc(tasks, func(a, b swarm.Task) int {
+		return a.CreatedAt.Compare(b.CreatedAt)
+	}).Status.Err
 }
 
 func (s *services) settle(ctx context.Context, members []*member, side fleet.Side) error {

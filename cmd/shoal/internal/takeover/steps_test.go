@@ -102,8 +102,10 @@ var faults = map[string]func(call string, since int, kill func()) bool{
 		kill()
 		return true
 	},
-	"dockerd dies":     func(call string, _ int, _ func()) bool { return strings.Contains(call, "Docker") },
-	"dockerd restarts": func(call string, since int, _ func()) bool { return strings.Contains(call, "Docker") && since < 5 },
+	"dockerd dies": func(call string, _ int, _ func()) bool { return strings.Contains(call, "Docker") },
+	"dockerd restarts": func(call string, since int, _ func()) bool {
+		return strings.Contains(call, "Docker") && since < 5
+	},
 	"no leader":        func(call string, _ int, _ func()) bool { return strings.Contains(call, "journal") },
 	"the disk is full": func(call string, _ int, _ func()) bool { return strings.HasPrefix(call, "finish") },
 }

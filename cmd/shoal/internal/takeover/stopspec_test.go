@@ -29,7 +29,8 @@ func format(value any) string {
 func TestAStopIsReversed(t *testing.T) {
 	const rest = `"Labels": {"shoal.autoscale.max": "5"}, "EndpointSpec": {"Ports": [{"PublishedPort": 80}]},
 		"TaskTemplate": {"Placement": {"Constraints": ["node.id!=own"]}}}`
-	for _, mode := range []string{`{"Replicated": {"Replicas": 3}}`, `{"Replicated": {"Replicas": 0}}`, `{"Global": {}}`} {
+	modes := []string{`{"Replicated": {"Replicas": 3}}`, `{"Replicated": {"Replicas": 0}}`, `{"Global": {}}`}
+	for _, mode := range modes {
 		for _, side := range sides {
 			spec := parse[swarm.ServiceSpec](t, `{"Mode": `+mode+`, `+rest)
 			want := format(spec)

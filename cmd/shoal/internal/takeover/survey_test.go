@@ -42,7 +42,8 @@ func TestDescribeService(t *testing.T) {
 		}
 		for _, slot := range tt.slots {
 			v.tasks["s"] = append(v.tasks["s"], parse[swarm.Task](t, fmt.Sprintf(`{"Slot": %d, "NodeID": "ida",
-				"DesiredState": "running", "Status": {"State": "running", "ContainerStatus": {"ContainerID": "c"}}}`, slot)))
+				"DesiredState": "running", "Status": {"State": "running",
+				"ContainerStatus": {"ContainerID": "c"}}}`, slot)))
 		}
 
 		m := v.describe(parse[swarm.Service](t,

@@ -145,7 +145,8 @@ func (v inventory) image(i int) wire.ImageRow {
 		image.Copies, image.Nodes = 2, image.Nodes[:2]
 		image.Problem = "has 2 of 3 copies: waiting for " + v.node(4).Name
 	case 5:
-		image.Names, image.Pushed, image.Services, image.Revisions = []string{name + ":3.7", name + ":next"}, true, nil, 0
+		image.Names = []string{name + ":3.7", name + ":next"}
+		image.Pushed, image.Services, image.Revisions = true, nil, 0
 	}
 	return image
 }

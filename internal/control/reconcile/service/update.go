@@ -312,7 +312,8 @@ func (b *planBuilder) completeRollout() {
 		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
 	}
 
-	// A rollback after a failed step or canary has nothing to replace, and is over before any client has read its reason.
+	// A rollback after a failed step or canary has nothing to replace, and is over before any client has
+	// read its reason.
 	if reason, ok := strings.CutPrefix(b.svc.UpdateStatus.Message, "update rolled back: "); ok {
 		status.Message += ": " + reason
 	}

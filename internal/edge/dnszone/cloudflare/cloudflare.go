@@ -63,7 +63,8 @@ func (p *provider) Read(ctx context.Context, keys []dnszone.Key) ([]dnszone.Set,
 		return nil, err
 	}
 	if pages > 1 {
-		return nil, fmt.Errorf("the zone has more than %d records: delegate a part of it to a zone of its own", len(found))
+		return nil, fmt.Errorf("the zone has more than %d records: delegate a part of it to a zone of its own",
+			len(found))
 	}
 
 	byName := map[string][]record{}

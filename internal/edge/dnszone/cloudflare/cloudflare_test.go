@@ -65,7 +65,8 @@ func (f *fixture) wantRecords(want ...string) {
 func TestContract(t *testing.T) { zonetest.Run(t, newFixture(t).open()) }
 
 func TestAProxiedNameStaysProxied(t *testing.T) {
-	f := newFixture(t, cloudflaretest.Record{ID: "1", Name: www, Type: "A", Content: "192.0.2.1", TTL: 1, Proxied: true})
+	f := newFixture(t, cloudflaretest.Record{ID: "1", Name: www, Type: "A", Content: "192.0.2.1", TTL: 1,
+		Proxied: true})
 
 	zonetest.Write(t, f.open(), addrKey, "192.0.2.2")
 	zonetest.Write(t, f.open(), dnszone.Key{Name: www, Type: dnszone.AAAA}, "2001:db8::1")
@@ -178,7 +179,8 @@ func TestRefusals(t *testing.T) {
 			})
 		}
 
-		if got := fmt.Sprint(err); !strings.Contains(got, tt.want) || tt.token != "" && strings.Contains(got, tt.token) {
+		if got := fmt.Sprint(err); !strings.Contains(got, tt.want) ||
+			tt.token != "" && strings.Contains(got, tt.token) {
 			t.Errorf("got %s, want %q and no token", got, tt.want)
 		}
 	}

@@ -193,7 +193,8 @@ func (s *session) start(ctx context.Context) error {
 	s.id = id
 	conn, err := daemon.StartAttached(ctx, s.api, s.id)
 	if err != nil {
-		if _, errGone := s.api.ContainerInspect(ctx, id, client.ContainerInspectOptions{}); errdefs.IsNotFound(errGone) {
+		_, errGone := s.api.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
+		if errdefs.IsNotFound(errGone) {
 			return fmt.Errorf("another takeover may have just begun, so run the command again: %w", err)
 		}
 
