@@ -14,7 +14,6 @@ import (
 	"syscall"
 
 	"shoal.dev/shoal/internal/engine/volume"
-	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/teardown"
 	"shoal.dev/shoal/internal/node"
@@ -77,8 +76,6 @@ func run(args []string) error {
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-
-	go heap.ReleaseWhenQuiet(ctx)
 
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)

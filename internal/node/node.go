@@ -39,6 +39,7 @@ import (
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/registryauth"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/hoststats"
@@ -109,6 +110,8 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 			return err
 		}
 	}
+
+	go heap.Manage(ctx)
 
 	containerd.RedirectLogs(log)
 	n := &localNode{

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 const mb = 1 << 20
@@ -22,6 +23,9 @@ func TestReleaseWhenQuiet(t *testing.T) {
 		{"a burst", 900 * mb, 900 * mb, 400 * mb, false},
 		{"after the burst", mb / 2, 900 * mb, 400 * mb, true},
 		{"little growth for its size", mb / 2, 440 * mb, 400 * mb, false},
+		{"another burst", 900 * mb, 900 * mb, 400 * mb, false},
+		{"steady work after it", 30 * mb, 900 * mb, 400 * mb, true},
+		{"steady work fills its room", 30 * mb, 510 * mb, 400 * mb, false},
 		{"shrunk by itself", mb / 2, 20 * mb, 10 * mb, false},
 		{"grown from there", mb / 2, 30 * mb, 10 * mb, true},
 	}
@@ -29,12 +33,16 @@ func TestReleaseWhenQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings := make(chan usage) // each is taken at a check, or after a release
 		var releases atomic.Int32
-		go watchUsage(t.Context(), func() usage { return <-readings }, func() { releases.Add(1) })
+		go watchUsage(t.Context(), collector{
+			read:       func() usage { return <-readings },
+			release:    func() { releases.Add(1) },
+			setPercent: func(int) {},
+		})
 
 		var allocated uint64
 		for _, s := range steps {
 			allocated += s.allocates
-			readings <- usage{allocated, s.holds}
+			readings <- usage{allocated, s.holds, s.needs}
 			synctest.Wait()
 
 			released := releases.Swap(0) > 0
@@ -42,10 +50,69 @@ func TestReleaseWhenQuiet(t *testing.T) {
 				t.Errorf("%s: released = %t", s.name, released)
 			}
 			if released {
-				readings <- usage{allocated, s.needs}
+				readings <- usage{allocated, s.needs, s.needs}
 			}
 		}
 	})
+}
+
+func TestRoomFollowsAllocation(t *testing.T) {
+	steps := []struct {
+		name            string
+		live, allocates uint64
+		collection      bool // ends the step early
+		want            int32
+	}{
+		{"small and idle", 10 * mb, 0, false, 100},
+		{"medium and idle", 80 * mb, 0, false, 39},
+		{"large and busy", 400 * mb, 900 * mb, false, 100},
+		{"large with some work", 400 * mb, 122 * mb, false, 60},
+		{"large and idle", 400 * mb, 10 * mb, false, 25},
+		{"a burst begins", 400 * mb, 100 * mb, true, 100},
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		var current atomic.Pointer[usage]
+		var percent atomic.Int32
+		percent.Store(100)
+		ran := make(chan struct{})
+		go watchUsage(t.Context(), collector{
+			read:       func() usage { return *current.Load() },
+			release:    func() {},
+			setPercent: func(p int) { percent.Store(int32(p)) },
+			ran:        ran,
+		})
+
+		var allocated uint64
+		for _, s := range steps {
+			allocated += s.allocates
+			current.Store(&usage{allocated: allocated, live: s.live})
+			if s.collection {
+				ran <- struct{}{}
+			} else {
+				<-time.After(checkInterval)
+			}
+
+			synctest.Wait()
+			if got := percent.Load(); got != s.want {
+				t.Errorf("%s: the room is %d %%, want %d %%", s.name, got, s.want)
+			}
+		}
+	})
+}
+
+func TestNotifyCollections(t *testing.T) {
+	ran := make(chan struct{}, 1)
+	notifyCollections(t.Context(), ran)
+
+	for seen := 0; seen < 3; {
+		runtime.GC()
+		select {
+		case <-ran:
+			seen++
+		default:
+		}
+	}
 }
 
 func TestReadUsage(t *testing.T) {
