@@ -229,11 +229,11 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 // shortages describes each resource of which the node has too little.
 func (pl *placer) shortages(cand *candidate) []string {
 	var out []string
-	if requested := pl.reserve.NanoCPUs; requested > 0 && requested > cand.cpu {
+	if requested := pl.cpuNeeded; requested > 0 && requested > cand.cpu {
 		out = append(out, fmt.Sprintf("cpu: %g asked, %g free", float64(requested)/1e9, float64(max(cand.cpu, 0))/1e9))
 	}
 
-	if requested := pl.reserve.MemoryBytes; requested > 0 && requested > cand.memory {
+	if requested := pl.memoryNeeded; requested > 0 && requested > cand.memory {
 		out = append(out, fmt.Sprintf("memory: %s asked, %s free",
 			units.BytesSize(float64(requested)), units.BytesSize(float64(max(cand.memory, 0)))))
 	}

@@ -25,6 +25,11 @@ type nodeSet struct {
 	nodes    []nodeInfo                // sorted by ID
 	services map[string]*serviceCounts // by service ID
 	homes    *homes.Map                // loaded on first use
+	fields   map[string]*field         // by their printed requirements
+	// hasZones is whether ready nodes are in several zones; nil until first use.
+	hasZones *bool
+	// placements counts the tasks placed so far.
+	placements int
 }
 
 // serviceCounts counts a service's tasks by node ID. All placers of the service share it, so that each sees the
@@ -55,7 +60,12 @@ type nodeDetails struct {
 }
 
 func newNodeSet(snap *store.Snapshot) *nodeSet {
-	set := &nodeSet{snap: snap, services: map[string]*serviceCounts{}}
+	set := &nodeSet{
+		snap:     snap,
+		nodes:    make([]nodeInfo, 0, snap.Count(cluster.KindNode)),
+		services: map[string]*serviceCounts{},
+		fields:   map[string]*field{},
+	}
 	for n := range store.List[*cluster.Node](snap) {
 		h := fnv.New64a()
 		h.Write([]byte(n.ID)) // a hash.Hash never fails
@@ -123,6 +133,7 @@ func (set *nodeSet) reserveTask(info *nodeInfo, t *cluster.Task) {
 	info.cpu -= r.NanoCPUs
 	info.memory -= r.MemoryBytes
 	info.liveTasks++
+	set.placements++
 }
 
 // countTasks returns the task counts of a service, computing them on first use.

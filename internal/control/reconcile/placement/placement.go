@@ -4,8 +4,9 @@
 // it the planner only checks that there is room. All pending tasks are placed in a single plan that accounts for its
 // own placements, so no node is overcommitted. It never moves an assigned task, and uses only replicated state.
 //
-// A nodeSet tracks free capacity. For each set of similar tasks, a placer applies the filters and takes the best
-// remaining node from a ranking. [Explain] and [SuggestMoves] reuse them.
+// A nodeSet tracks free capacity. A field holds the nodes as filtered for one set of requirements, and is shared by all
+// services that have them. For each set of similar tasks of a service, a placer takes a shortlist from its field, and
+// the best node from a ranking of that. [Explain] and [SuggestMoves] reuse them.
 package placement
 
 import (

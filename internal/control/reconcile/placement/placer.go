@@ -3,7 +3,6 @@ package placement
 import (
 	"cmp"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"strings"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // The filters that can reject a node, in the order in which they are applied.
@@ -71,123 +69,29 @@ func filterMessage(filter, nodes int) string {
 
 // placer places tasks that belong to the same service and have the same requirements.
 type placer struct {
+	*field
 	nodes       *nodeSet
 	task        *cluster.Task // a representative task
-	reserve     swarm.Resources
-	generic     map[string]int64 // by kind
-	ports       []cluster.HostPort
-	plugins     []swarm.PluginDescription
-	gpus        []string
-	platforms   []swarm.Platform
-	encrypted   bool // the tasks use an encrypted network
 	maxReplicas int
-	spread      []string // the labels of the spread preferences
 	counts      *serviceCounts
-	candidates  []*candidate    // the available nodes, sorted by ID
-	groups      map[string]int  // number of the service's tasks, by spread group
-	excluded    [numFilters]int // number of nodes left out of candidates, by filter
-	ranking     *ranking        // built on first use
-	rejection   string          // cached result of rejectionMessage
+	groups      map[string]int // number of the service's tasks, by spread group
+
+	ranking      *ranking // built on first use
+	rankingDepth int      // for how many placements the ranking was built
+	rankingEnd   int      // the value of nodes.placements at which it is outdated
 }
 
-// candidate is a ready, active node as seen by one placer.
-type candidate struct {
-	*nodeInfo
-	groups     []string // see spreadGroups
-	tieBreaker uint64   // orders otherwise equal nodes
-	// blocked is the first filter that rejects the node regardless of its load, or noFilter.
-	blocked int
-}
-
-// newPlacer returns a placer for tasks like t. It evaluates the filters whose results cannot change during the plan.
+// newPlacer returns a placer for tasks like t.
 func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl := &placer{
-		nodes:   set,
-		task:    t,
-		reserve: cluster.Reservations(&t.Spec),
-		groups:  map[string]int{},
+		field:  set.fieldFor(t),
+		nodes:  set,
+		task:   t,
+		counts: set.countTasks(t.ServiceID, now),
+		groups: map[string]int{},
 	}
-	pl.ports = cluster.FixedHostPorts(t.HostPorts)
-	pl.plugins = requiredPlugins(&t.Spec)
-	pl.gpus = cluster.GPUsOf(&t.Spec)
-	pl.platforms = findPlatforms(set.snap, &t.Spec)
-
-	networks := cluster.SwarmNetworkIDs(&t.Spec)
-	for _, a := range t.NetworksAttachments { // includes the routing mesh
-		networks = append(networks, a.Network.ID)
-	}
-
-	pl.encrypted = slices.ContainsFunc(networks, func(id string) bool {
-		n, ok := store.Get[*cluster.Network](set.snap, id)
-		return ok && n.Encrypted()
-	})
-	pl.generic = requestedAmounts(pl.reserve.GenericResources)
-
-	var constraints []cluster.Constraint
-	valid := true
 	if p := t.Spec.Placement; p != nil {
 		pl.maxReplicas = int(min(p.MaxReplicas, 1<<31-1))
-		for _, e := range p.Constraints {
-			c, err := cluster.ParseConstraint(e)
-			valid = valid && err == nil
-			constraints = append(constraints, c)
-		}
-
-		for _, pref := range p.Preferences[:min(len(p.Preferences), cluster.MaxPreferences)] {
-			if pref.Spread != nil {
-				pl.spread = append(pl.spread, pref.Spread.SpreadDescriptor)
-			}
-		}
-	}
-
-	if len(pl.spread) == 0 && !t.Global {
-		pl.spread = defaultSpread(set.snap, t.ServiceID)
-	}
-
-	pl.counts = set.countTasks(t.ServiceID, now)
-
-	// Seed the tie-breaker with the task's ID, so that no node is favored across plans.
-	h := fnv.New64a()
-	h.Write([]byte(t.ID))
-	seed := h.Sum64() | 1
-
-	denied := accessDenied(set.snap, t)
-	needsLevel4 := t.IsSide() || cluster.FindLevel4Feature(&t.Spec) != ""
-	candidates := make([]candidate, len(set.nodes))
-	pl.candidates = make([]*candidate, 0, len(set.nodes))
-	for i := range set.nodes {
-		info := &set.nodes[i]
-		active := info.Spec.Availability == swarm.NodeAvailabilityActive || info.Spec.Availability == ""
-		if info.Status.State != swarm.NodeStateReady || !active {
-			pl.excluded[filterReady]++
-			continue
-		}
-
-		cand := &candidates[i]
-		cand.nodeInfo = info
-		cand.blocked = noFilter
-		cand.tieBreaker = (info.hash ^ seed) * seed
-		switch {
-		case info.DiskFull > 0:
-			cand.blocked = filterDisk
-		case denied:
-			cand.blocked = filterAccess
-		case needsLevel4 && info.FeatureLevel() < cluster.Level4:
-			cand.blocked = filterVersion
-		case len(info.MissingGPUs(pl.gpus)) > 0:
-			cand.blocked = filterGPUs
-		case len(missingPlugins(pl.plugins, info.Node)) > 0:
-			cand.blocked = filterPlugins
-		case pl.encrypted && !info.Encryption.Available():
-			cand.blocked = filterEncryption
-		case !valid || slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(info.Node) }):
-			cand.blocked = filterConstraints
-		case !cluster.SupportsPlatform(pl.platforms, info.Description.Platform):
-			cand.blocked = filterPlatform
-		}
-
-		cand.groups = pl.spreadGroups(info.Node)
-		pl.candidates = append(pl.candidates, cand)
 	}
 
 	if len(pl.spread) > 0 {
@@ -201,29 +105,6 @@ func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	}
 
 	return pl
-}
-
-// defaultSpread returns the preferences of a service that names none.
-func defaultSpread(snap *store.Snapshot, serviceID string) []string {
-	s, ok := store.Get[*cluster.Service](snap, serviceID)
-	if ok && s.SpreadsOverZones(store.List[*cluster.Node](snap)) {
-		return []string{cluster.ZonePreference}
-	}
-
-	return nil
-}
-
-// spreadGroups returns the node's group for each spread preference. Each preference subdivides the groups of the
-// previous one.
-func (pl *placer) spreadGroups(n *cluster.Node) []string {
-	var out []string
-	var path strings.Builder
-	for _, d := range pl.spread {
-		v, _ := cluster.NodeLabel(d, n)
-		fmt.Fprintf(&path, "%q", v)
-		out = append(out, path.String())
-	}
-	return out
 }
 
 // placeTask reserves room on the best node. It returns the node and the generic resources granted there, or nil if no
@@ -265,8 +146,8 @@ func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
 		return newRanking(pl, allowed).best()
 	}
 
-	if pl.ranking == nil {
-		pl.ranking = newRanking(pl, pl.candidates)
+	if pl.nodes.placements >= pl.rankingEnd {
+		pl.renewRanking()
 	}
 	return pl.ranking.best()
 }
@@ -307,7 +188,12 @@ func (pl *placer) rejectionMessage(t *cluster.Task) string {
 		return message
 	}
 
-	if pl.rejection == "" {
+	var limit replicaLimit
+	if pl.maxReplicas > 0 {
+		limit = replicaLimit{t.ServiceID, pl.maxReplicas}
+	}
+
+	if pl.rejections[limit] == "" {
 		failed := pl.excluded
 		for _, cand := range pl.candidates {
 			if f := pl.failingFilter(cand); f != noFilter {
@@ -315,10 +201,10 @@ func (pl *placer) rejectionMessage(t *cluster.Task) string {
 			}
 		}
 
-		pl.rejection = noSuitableNodeMessage(failed)
+		pl.rejections[limit] = noSuitableNodeMessage(failed)
 	}
 
-	return pl.rejection
+	return pl.rejections[limit]
 }
 
 // failingFilter returns the first filter that currently rejects the node, or noFilter.
@@ -326,8 +212,8 @@ func (pl *placer) failingFilter(cand *candidate) int {
 	if cand.blocked == filterDisk {
 		return filterDisk
 	}
-	if pl.reserve.NanoCPUs > 0 && pl.reserve.NanoCPUs > cand.cpu ||
-		pl.reserve.MemoryBytes > 0 && pl.reserve.MemoryBytes > cand.memory ||
+	if pl.cpuNeeded > 0 && pl.cpuNeeded > cand.cpu ||
+		pl.memoryNeeded > 0 && pl.memoryNeeded > cand.memory ||
 		len(pl.generic) > 0 && !pl.nodes.loadDetails(cand.nodeInfo).generic.hasEnough(pl.generic) {
 		return filterResources
 	}

@@ -28,7 +28,8 @@ func TestRankingMatchesFullScan(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := plantest.New(t)
 		names := []string{"a", "b", "c"}
-		for i := range rapid.IntRange(1, 8).Draw(rt, "nodes") {
+		nodes := rapid.SampledFrom([]int{1, 2, 4, 8, 20, 60}).Draw(rt, "nodes") // only many nodes get a shortlist
+		for i := range nodes {
 			s.Node(fmt.Sprint("n", i), func(n *cluster.Node) {
 				n.Spec.Labels = map[string]string{}
 				for _, l := range []string{"zone", "rack"} {
@@ -50,11 +51,12 @@ func TestRankingMatchesFullScan(t *testing.T) {
 			task.Spec.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{}}
 			return task
 		}
-		for range rapid.IntRange(0, 24).Draw(rt, "tasks there") {
+		for range rapid.IntRange(0, 24+nodes).Draw(rt, "tasks there") {
 			task := newTask(rapid.SampledFrom(names).Draw(rt, "service"))
-			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, 8).Draw(rt, "node")) // may not exist
+			task.NodeID = fmt.Sprint("n", rapid.IntRange(0, nodes).Draw(rt, "node")) // may not exist
 			task.Status.State = rapid.SampledFrom([]swarm.TaskState{"running", "assigned", "failed"}).Draw(rt, "state")
 			task.Status.Timestamp = s.Now
+			task.Moving = rapid.IntRange(0, 4).Draw(rt, "moving") == 4
 			s.Put(task)
 		}
 
@@ -71,10 +73,15 @@ func TestRankingMatchesFullScan(t *testing.T) {
 				}
 			}
 
-			placers = append(placers, b.newPlacer(task, s.Now))
+			pl := b.newPlacer(task, s.Now)
+			if rapid.Bool().Draw(rt, "keeps failing") {
+				pl.counts.failures[fmt.Sprint("n", rapid.IntRange(0, nodes).Draw(rt, "node"))] = maxFailures
+			}
+
+			placers = append(placers, pl)
 		}
 
-		for range rapid.IntRange(1, 20).Draw(rt, "placements") {
+		for range rapid.IntRange(1, 20+nodes).Draw(rt, "placements") {
 			pl := rapid.SampledFrom(placers).Draw(rt, "job")
 			var want *candidate
 			for _, cand := range pl.candidates {
