@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -51,7 +52,8 @@ type PortDelta struct {
 	Publishing *cluster.Publishing `json:",omitempty"`
 }
 
-// Diff returns the changes from old to next, or nil if they are equal. Either may be nil.
+// Diff returns the changes from old to next, or nil if they are equal. Either may be nil. Their slices must be
+// sorted, as [Ingress] describes.
 func Diff(old, next *Ingress) *Delta {
 	if next == nil {
 		if old == nil {
@@ -69,10 +71,9 @@ func Diff(old, next *Ingress) *Delta {
 		d.Head = next.head()
 	}
 
-	d.DropNodes, d.PutNodes = diffByKey(old.Nodes, next.Nodes, func(n Node) string { return n.ID })
-	d.DropHostAddrs, d.PutHostAddrs = diffByKey(old.HostAddrs, next.HostAddrs, identity)
-	endpointAddr := func(e Endpoint) netip.Addr { return e.Addr }
-	d.DropEndpoints, d.PutEndpoints = diffByKey(old.Endpoints, next.Endpoints, endpointAddr)
+	d.DropNodes, d.PutNodes = diffByKey(old.Nodes, next.Nodes, nodeID, cmp.Compare)
+	d.DropHostAddrs, d.PutHostAddrs = diffByKey(old.HostAddrs, next.HostAddrs, identity, netip.Addr.Compare)
+	d.DropEndpoints, d.PutEndpoints = diffByKey(old.Endpoints, next.Endpoints, endpointAddr, netip.Addr.Compare)
 	d.Ports = diffPorts(old.Ports, next.Ports)
 
 	changes := len(d.DropNodes) + len(d.PutNodes) + len(d.DropHostAddrs) + len(d.PutHostAddrs) +
@@ -108,10 +109,9 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 		out.Switch = h.Switch
 	}
 
-	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, func(n Node) string { return n.ID }, cmp.Compare)
+	out.Nodes = patchByKey(out.Nodes, d.DropNodes, d.PutNodes, nodeID, cmp.Compare)
 	out.HostAddrs = patchByKey(out.HostAddrs, d.DropHostAddrs, d.PutHostAddrs, identity, netip.Addr.Compare)
-	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints,
-		func(e Endpoint) netip.Addr { return e.Addr }, netip.Addr.Compare)
+	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints, endpointAddr, netip.Addr.Compare)
 	out.Ports = patchPorts(out.Ports, d.Ports)
 	return out
 }
@@ -151,82 +151,105 @@ func (i *Ingress) head() *Head {
 	return &Head{i.Subnet, i.Subnet6, i.VNI, i.Port, i.Encrypted, i.Switch}
 }
 
-// diffByKey returns the removed keys and the new or changed values, in slice order.
-func diffByKey[K, V comparable](old, next []V, key func(V) K) (drop []K, put []V) {
-	before := make(map[K]V, len(old))
-	for _, v := range old {
-		before[key(v)] = v
-	}
-
-	for _, v := range next {
-		if o, ok := before[key(v)]; !ok || o != v {
-			put = append(put, v)
+// differing yields the entries that differ between two slices sorted by key, as pairs with one key. An entry that one
+// of the slices lacks is nil.
+func differing[K, V any](old, next []V, key func(V) K, order func(a, b K) int, eq func(a, b V) bool) iter.Seq2[*V, *V] {
+	return func(yield func(before, after *V) bool) {
+		if len(old) > 0 && len(old) == len(next) && &old[0] == &next[0] {
+			return
 		}
 
-		delete(before, key(v))
-	}
+		for i, j := 0, 0; i < len(old) || j < len(next); {
+			var before, after *V
+			switch {
+			case i < len(old) && j < len(next) && eq(old[i], next[j]):
+				i, j = i+1, j+1
+				continue
+			case j == len(next) || i < len(old) && order(key(old[i]), key(next[j])) < 0:
+				before = &old[i]
+				i++
+			case i == len(old) || order(key(old[i]), key(next[j])) > 0:
+				after = &next[j]
+				j++
+			default:
+				before, after = &old[i], &next[j]
+				i, j = i+1, j+1
+			}
 
-	for _, v := range old {
-		if _, gone := before[key(v)]; gone {
-			drop = append(drop, key(v))
+			if !yield(before, after) {
+				return
+			}
 		}
 	}
+}
 
+// diffByKey returns the removed keys and the new or changed values of two slices sorted by key.
+func diffByKey[K any, V comparable](old, next []V, key func(V) K, order func(a, b K) int) (drop []K, put []V) {
+	for before, after := range differing(old, next, key, order, func(a, b V) bool { return a == b }) {
+		if after == nil {
+			drop = append(drop, key(*before))
+		} else {
+			put = append(put, *after)
+		}
+	}
 	return drop, put
 }
 
-// patchByKey applies the result of diffByKey. The returned slice is sorted by key, and nil if empty.
-func patchByKey[K, V comparable](old []V, drop []K, put []V, key func(V) K, order func(a, b K) int) []V {
+// patchByKey removes the keys in drop from old, which is sorted by key, and then adds or replaces the values in put.
+// The returned slice is sorted by key, and nil if empty.
+func patchByKey[K comparable, V any](old []V, drop []K, put []V, key func(V) K, order func(a, b K) int) []V {
 	if len(drop)+len(put) == 0 {
 		return old
 	}
 
-	all := make(map[K]V, len(old)+len(put))
-	for _, v := range old {
-		all[key(v)] = v
-	}
-
+	changes := make(map[K]*V, len(drop)+len(put)) // nil for a removal
 	for _, k := range drop {
-		delete(all, k)
+		changes[k] = nil
 	}
 
-	for _, v := range put {
-		all[key(v)] = v
+	for i := range put {
+		changes[key(put[i])] = &put[i]
 	}
 
-	return slices.SortedFunc(maps.Values(all), func(a, b V) int { return order(key(a), key(b)) })
+	out := make([]V, 0, len(old)+len(put))
+	for _, k := range slices.SortedFunc(maps.Keys(changes), order) {
+		i, found := slices.BinarySearchFunc(old, k, func(v V, k K) int { return order(key(v), k) })
+		out = append(out, old[:i]...)
+		if v := changes[k]; v != nil {
+			out = append(out, *v)
+		}
+
+		old = old[i:]
+		if found {
+			old = old[1:]
+		}
+	}
+
+	if len(out)+len(old) == 0 {
+		return nil
+	}
+	return append(out, old...)
 }
 
 func identity[T any](v T) T { return v }
 
-func diffPorts(old, next []Port) []PortDelta {
-	before := make(map[portKey]Port, len(old))
-	for _, p := range old {
-		before[p.key()] = p
-	}
+func nodeID(n Node) string { return n.ID }
 
+func endpointAddr(e Endpoint) netip.Addr { return e.Addr }
+
+func diffPorts(old, next []Port) []PortDelta {
 	var out []PortDelta
-	for _, p := range next {
-		o, ok := before[p.key()]
-		delete(before, p.key())
-		if ok && o.Equal(p) {
+	for before, after := range differing(old, next, Port.key, comparePorts, Port.Equal) {
+		if after == nil {
+			out = append(out, PortDelta{Protocol: before.Protocol, Published: before.Published, Gone: true})
 			continue
 		}
 
-		d := PortDelta{Protocol: p.Protocol, Published: p.Published, Publishing: p.Publishing}
-		d.Drop, d.Put = diffByKey(o.Backends, p.Backends, identity)
+		d := PortDelta{Protocol: after.Protocol, Published: after.Published, Publishing: after.Publishing}
+		d.Drop, d.Put = diffByKey(cmp.Or(before, &Port{}).Backends, after.Backends, identity, compareBackends)
 		out = append(out, d)
 	}
 
-	for _, p := range old {
-		if _, gone := before[p.key()]; gone {
-			out = append(out, PortDelta{Protocol: p.Protocol, Published: p.Published, Gone: true})
-		}
-	}
-
-	slices.SortFunc(out, func(a, b PortDelta) int {
-		return comparePorts(portKey{a.Protocol, a.Published}, portKey{b.Protocol, b.Published})
-	})
 	return out
 }
 

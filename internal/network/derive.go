@@ -36,16 +36,14 @@ type Input struct {
 //
 // Claims keep two records from holding the same address or port. Should it happen anyway, the lower ID wins, so that
 // the result is deterministic.
-func Derive(in Input) *Ingress {
-	mesh, _ := DeriveWithBackends(in)
-	return mesh
-}
+func Derive(in Input) *Ingress { return DeriveMesh(in).Ingress }
 
-// DeriveWithBackends is like [Derive], and also returns the mesh addresses of all backends, by service ID.
-func DeriveWithBackends(in Input) (*Ingress, map[string][]netip.Addr) {
+// DeriveMesh is like [Derive], but returns a mesh that can follow changes.
+func DeriveMesh(in Input) *Mesh {
+	m := &Mesh{Backends: map[string][]netip.Addr{}, shares: map[string]share{}}
 	subnet, vni, ok := subnetAndVNI(in.Network)
 	if !ok {
-		return nil, nil
+		return m
 	}
 
 	ing := &Ingress{
@@ -95,42 +93,52 @@ func DeriveWithBackends(in Input) (*Ingress, map[string][]netip.Addr) {
 	ing.HostAddrs = slices.Compact(ing.HostAddrs)
 
 	tasks := slices.SortedFunc(slices.Values(in.Tasks), compareTasks)
-	byService := make(map[string][]netip.Addr)
 	taken := make(map[netip.Addr]bool)
 	for _, t := range tasks {
 		a := t.Address(in.Network.ID)
-		if t.NodeID == "" || !a.IsValid() || t.Ended() || taken[a] {
+		if t.NodeID == "" || !a.IsValid() || t.Ended() {
+			continue
+		}
+		if taken[a] {
+			m.hasDuplicates = true
 			continue
 		}
 
 		taken[a] = true
+		m.holdAddr(t.ServiceID, a)
 		lost := nodes[t.NodeID] != nil && nodes[t.NodeID].IsDownFor(t.ID)
 		ing.Endpoints = append(ing.Endpoints, Endpoint{Addr: a, NodeID: t.NodeID, Lost: lost})
 		if t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && reachable[t.NodeID] && !lost {
-			byService[t.ServiceID] = append(byService[t.ServiceID], a)
+			m.Backends[t.ServiceID] = append(m.Backends[t.ServiceID], a)
 		}
 	}
 
 	slices.SortFunc(ing.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })
-	ing.Ports = derivePorts(in.Services, byService)
-	return ing, byService
+	ing.Ports = m.derivePorts(in.Services)
+	m.Ingress = ing
+	return m
 }
 
-func derivePorts(services []*cluster.Service, backends map[string][]netip.Addr) []Port {
+func (m *Mesh) derivePorts(services []*cluster.Service) []Port {
 	sorted := slices.SortedFunc(slices.Values(services), compareServices)
 	taken := make(map[portKey]bool)
 	var out []Port
 	for _, s := range sorted {
 		publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated when the spec was stored
-		addrs := slices.SortedFunc(slices.Values(backends[s.ID]), netip.Addr.Compare)
+		addrs := slices.SortedFunc(slices.Values(m.Backends[s.ID]), netip.Addr.Compare)
 		for _, c := range s.Endpoint.Ports {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
 			valid := isValidPort(c.PublishedPort) && isValidPort(c.TargetPort)
-			if c.PublishMode == swarm.PortConfigPublishModeHost || !valid || taken[k] {
+			if c.PublishMode == swarm.PortConfigPublishModeHost || !valid {
+				continue
+			}
+			if taken[k] {
+				m.hasDuplicates = true
 				continue
 			}
 
 			taken[k] = true
+			m.holdPort(s.ID, k)
 			p := Port{Protocol: k.Protocol, Published: k.Published}
 			p.Publishing, _ = publishing.For(c)
 			p.Backends = slices.Grow(p.Backends, len(addrs))

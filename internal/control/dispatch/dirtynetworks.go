@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"iter"
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -17,38 +16,36 @@ type dirtyNetworks struct {
 	routes   bool            // the edge's routing table
 	edge     bool            // its certificates
 	nodes    bool            // the nodes that serve it
-	services map[string]bool // by ID: those whose record or one of whose tasks has changed
+	services map[string]bool // by ID: those whose record, or one of whose tasks or their nodes, has changed
+	peers    map[string]bool // by ID: the nodes that have changed in something that networks are derived from
 	// volumes is set if a record changed that the nodes' volumes are derived from.
 	volumes bool
 	images  bool // likewise
 }
 
-func networksDirtiedBy(events []store.Event) dirtyNetworks {
-	d := dirtyNetworks{networks: map[string]bool{}, services: map[string]bool{}}
+// networksDirtiedBy returns what the events may have changed. snap must include them.
+func networksDirtiedBy(events []store.Event, snap *store.Snapshot) dirtyNetworks {
+	d := dirtyNetworks{networks: map[string]bool{}, services: map[string]bool{}, peers: map[string]bool{}}
 	for _, e := range events {
 		d.addEvent(e)
 	}
+
+	for id := range d.peers {
+		for t := range snap.TasksByNode(id) {
+			if !t.Ended() {
+				d.addTask(t)
+			}
+		}
+	}
+
 	return d
 }
-
-func (d *dirtyNetworks) empty() bool { return !d.all && len(d.networks) == 0 }
 
 func (d *dirtyNetworks) concernsEdge() bool {
 	return d.routes || d.edge || d.nodes || len(d.services) > 0
 }
 
 func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
-
-// filter yields the networks that are dirty.
-func (d *dirtyNetworks) filter(networks iter.Seq[*cluster.Network]) iter.Seq[*cluster.Network] {
-	return func(yield func(*cluster.Network) bool) {
-		for n := range networks {
-			if d.has(n.ID) && !yield(n) {
-				return
-			}
-		}
-	}
-}
 
 func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.routes = d.routes || routes.Outdates(e)
@@ -65,6 +62,11 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 		d.all = d.all || existed && exists && before.Switch.Step != after.Switch.Step
 	case cluster.KindNetwork:
 		d.networks[e.ID] = true
+		for _, o := range []cluster.Object{e.Old, e.New} {
+			if n, ok := o.(*cluster.Network); ok && n.Spec.Ingress {
+				d.all = true
+			}
+		}
 	case cluster.KindService:
 		d.services[e.ID] = true
 		for _, o := range []cluster.Object{e.Old, e.New} {
@@ -75,9 +77,10 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	case cluster.KindNode:
 		before, existed := e.Old.(*cluster.Node)
 		after, exists := e.New.(*cluster.Node)
-		d.all = d.all || !existed || !exists ||
-			before.Version != after.Version || before.Status != after.Status ||
-			before.Encryption != after.Encryption || !slices.Equal(before.Addrs, after.Addrs)
+		if !existed || !exists || !isSamePeer(before, after) {
+			d.peers[e.ID] = true
+			d.networks[meshNetwork] = true
+		}
 	case cluster.KindTask:
 		before, existed := e.Old.(*cluster.Task)
 		after, exists := e.New.(*cluster.Task)
@@ -87,12 +90,23 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 
 		for _, task := range []*cluster.Task{before, after} {
 			if task != nil {
-				for _, n := range task.NetworksAttachments {
-					d.networks[n.Network.ID] = true
-					d.services[task.ServiceID] = true
-				}
+				d.addTask(task)
 			}
 		}
+	}
+}
+
+// isSamePeer reports whether two records of a node agree in everything that networks are derived from.
+func isSamePeer(a, b *cluster.Node) bool {
+	return a.Version == b.Version && a.Status == b.Status && a.Encryption == b.Encryption &&
+		slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.Stop.Lost, b.Stop.Lost) &&
+		a.Description.Hostname == b.Description.Hostname && a.Description.Platform == b.Description.Platform
+}
+
+func (d *dirtyNetworks) addTask(t *cluster.Task) {
+	for _, n := range t.NetworksAttachments {
+		d.networks[n.Network.ID] = true
+		d.services[t.ServiceID] = true
 	}
 }
 
@@ -110,5 +124,5 @@ func (d *dirtyNetworks) addService(s *cluster.Service) {
 	}
 }
 
-// meshNetwork is a placeholder ID for the routing mesh, which is derived again whenever the set is not empty.
+// meshNetwork is a placeholder ID for the routing mesh, for changes of its nodes and ports.
 const meshNetwork = ""

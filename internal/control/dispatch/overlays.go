@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
@@ -20,30 +21,63 @@ type overlayView struct {
 // overlaySet holds the networks that have tasks, by ID.
 type overlaySet map[string]*overlayView
 
-// nextOverlays returns old with the changed networks replaced by derived. A network that turns out to be equal keeps
-// its pointer and serial.
-func nextOverlays(old overlaySet, derived []*network.Overlay, changed dirtyNetworks, serial uint64) overlaySet {
-	next := overlaySet{}
-	for id, o := range old {
-		if !changed.has(id) {
-			next[id] = o
+// nextOverlays returns old with the changed networks replaced by derived, and the nodes that must hear of it. A network
+// that turns out to be equal keeps its pointer and serial.
+func nextOverlays(
+	old overlaySet,
+	derived []*network.Overlay,
+	changed dirtyNetworks,
+	serial uint64,
+) (next overlaySet, nodes []string) {
+	dirty := overlaySet{} // nil for a network that is gone
+	ids := maps.Keys(changed.networks)
+	if changed.all {
+		ids = maps.Keys(old)
+	}
+
+	for id := range ids {
+		if old[id] != nil {
+			dirty[id] = nil
 		}
 	}
 
 	for _, o := range derived {
 		if prev := old[o.ID]; prev != nil && prev.value.Equal(o) {
-			next[o.ID] = prev
+			delete(dirty, o.ID)
 			continue
 		}
 
-		next[o.ID] = &overlayView{
+		dirty[o.ID] = &overlayView{
 			serial:  serial,
 			value:   o,
 			encoded: sync.OnceValues(func() ([]byte, error) { return store.Marshal(o) }),
 		}
 	}
 
-	return next
+	if len(dirty) == 0 {
+		return old, nil
+	}
+
+	next = maps.Clone(old)
+	for id, o := range dirty {
+		nodes = o.appendPeers(old[id].appendPeers(nodes))
+		next[id] = o
+		if o == nil {
+			delete(next, id)
+		}
+	}
+
+	return next, nodes
+}
+
+// appendPeers appends the IDs of the nodes with a task on the network, which may be nil.
+func (o *overlayView) appendPeers(nodes []string) []string {
+	if o != nil {
+		for _, p := range o.value.Peers {
+			nodes = append(nodes, p.NodeID)
+		}
+	}
+	return nodes
 }
 
 // idsForNode returns the sorted IDs of the networks that a node's tasks are attached to.

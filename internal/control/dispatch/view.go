@@ -3,7 +3,6 @@ package dispatch
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -37,6 +36,7 @@ type view struct {
 	volumes       volumeView
 	images        imageView
 	overlays      overlaySet
+	overlayNodes  []string      // the nodes on the overlays that differ from the previous view's
 	overlaySerial uint64        // changes with the overlays
 	logDriver     *swarm.Driver // the swarm's default, or nil
 }
@@ -46,7 +46,13 @@ type meshView struct {
 	serial  uint64
 	ingress *network.Ingress
 	encoded func() ([]byte, error) // encodes ingress, once; nil if there is no mesh
-	delta   []byte                 // the encoded change since serial-1; nil if a full update is needed
+	deltas  *meshDeltas
+}
+
+// meshDeltas holds the encoded changes that lead to one mesh, so that sessions at the same serial share the work.
+type meshDeltas struct {
+	mu       sync.Mutex
+	bySerial map[uint64][]byte // nil if the mesh at that serial is equal
 }
 
 // runViews publishes a new view whenever the store changes.
@@ -54,7 +60,8 @@ func (s *Server) runViews(ctx context.Context) error {
 	w, snap := s.cfg.Store.Watch()
 	defer w.Close()
 
-	v, err := s.buildView(nil, snap, snap.Index(), dirtyNetworks{all: true, routes: true})
+	d := newDeriver(snap, s.cfg.DataPathPort)
+	v, err := s.buildView(nil, d, snap, snap.Index(), dirtyNetworks{all: true, routes: true})
 	if err != nil {
 		return err
 	}
@@ -84,7 +91,8 @@ func (s *Server) runViews(ctx context.Context) error {
 		if slices.ContainsFunc(events, func(e store.Event) bool { return e.Reset }) {
 			// Anything may have changed, and the version may be lower. Agents start over with a complete frame.
 			s.cancelSessions(errReset)
-			v, err = s.buildView(v, snap, last, dirtyNetworks{all: true, routes: true})
+			d = newDeriver(snap, s.cfg.DataPathPort)
+			v, err = s.buildView(v, d, snap, last, dirtyNetworks{all: true, routes: true})
 			if err != nil {
 				return err
 			}
@@ -93,7 +101,8 @@ func (s *Server) runViews(ctx context.Context) error {
 			continue
 		}
 
-		v, err = s.buildView(v, snap, version, networksDirtiedBy(events))
+		d.trackMembers(events)
+		v, err = s.buildView(v, d, snap, version, networksDirtiedBy(events, snap))
 		if err != nil {
 			return err
 		}
@@ -114,12 +123,19 @@ func (s *Server) runViews(ctx context.Context) error {
 
 // buildView builds the view of snap. It derives the changed networks again and reuses the rest from old, which may be
 // nil.
-func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, changed dirtyNetworks) (*view, error) {
+func (s *Server) buildView(
+	old *view,
+	d *deriver,
+	snap *store.Snapshot,
+	version uint64,
+	changed dirtyNetworks,
+) (*view, error) {
 	v := &view{
 		snap:     snap,
 		version:  version,
 		period:   heartbeatPeriod(snap),
 		managers: slices.Clone(s.cfg.Managers()),
+		overlays: overlaySet{},
 	}
 	if sw := snap.Swarm(); sw != nil {
 		v.epoch = sw.Epoch
@@ -150,34 +166,18 @@ func (s *Server) buildView(old *view, snap *store.Snapshot, version uint64, chan
 		v.images = nextImages(v.images, snap)
 	}
 
-	edgeChanged := changed.concernsEdge() && (v.edge.config != nil || snap.Edge() != nil)
-	if changed.empty() && !edgeChanged {
-		return v, nil
-	}
-
-	in := network.Input{
-		Nodes:    slices.Collect(store.List[*cluster.Node](snap)),
-		Services: slices.Collect(store.List[*cluster.Service](snap)),
-		Tasks:    slices.Collect(snap.AttachedTasks()),
-		Port:     s.cfg.DataPathPort,
-	}
-	in.Network, _ = snap.IngressNetwork()
-	if sw := snap.Swarm(); sw != nil {
-		in.Switch = sw.Switch.Step
-	}
-
-	ingress, backends := network.DeriveWithBackends(in)
-	v.edge = nextEdge(v.edge, snap, backends, changed)
-
-	next, err := nextMesh(v.mesh, ingress)
-	v.mesh = next
-
-	derived := network.DeriveOverlays(in, slices.Collect(changed.filter(store.List[*cluster.Network](snap))))
-	if o := nextOverlays(v.overlays, derived, changed, v.overlaySerial+1); !maps.Equal(o, v.overlays) {
-		v.overlays = o
+	v.overlays, v.overlayNodes = nextOverlays(v.overlays, d.deriveOverlays(snap, changed), changed, v.overlaySerial+1)
+	if len(v.overlayNodes) > 0 {
 		v.overlaySerial++
 	}
 
+	changed.all = d.updateMesh(snap, changed)
+	if changed.all || changed.concernsEdge() {
+		v.edge = nextEdge(v.edge, snap, d.mesh.Backends, changed)
+	}
+
+	var err error
+	v.mesh, err = nextMesh(v.mesh, d.mesh.Ingress)
 	return v, err
 }
 
@@ -195,21 +195,16 @@ func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
 
 // nextMesh returns the view of ingress, or old if the mesh is unchanged.
 func nextMesh(old meshView, ingress *network.Ingress) (meshView, error) {
-	if old.serial != 0 && old.ingress == nil && ingress == nil {
+	if old.serial != 0 && old.ingress == ingress {
 		return old, nil
 	}
 
-	m := meshView{serial: old.serial + 1, ingress: ingress}
-	var err error
+	m := meshView{serial: old.serial + 1, ingress: ingress, deltas: &meshDeltas{bySerial: map[uint64][]byte{}}}
 	if old.ingress != nil && ingress != nil {
-		d := network.Diff(old.ingress, ingress)
-		if d == nil {
-			return old, nil
-		}
-
-		m.delta, err = store.Marshal(d)
-		if err != nil {
-			return old, fmt.Errorf("encoding a change of the routing mesh: %w", err)
+		delta, err := m.deltaSince(old)
+		if delta == nil {
+			old.ingress = ingress // equal, and the next comparison is one of pointers
+			return old, err
 		}
 	}
 
@@ -238,24 +233,36 @@ func (m *meshView) updateSince(prev meshView) (*protocol.Mesh, error) {
 	switch {
 	case prev.serial == m.serial:
 		return nil, nil
-	case prev.serial+1 == m.serial && m.delta != nil:
-		return &protocol.Mesh{Delta: m.delta}, nil
 	case prev.ingress == nil || m.ingress == nil:
 		return m.fullUpdate()
 	}
 
-	// The agent missed several serials. Send one combined delta.
-	d := network.Diff(prev.ingress, m.ingress)
-	if d == nil {
-		return nil, nil
+	delta, err := m.deltaSince(prev)
+	if delta == nil {
+		return nil, err
+	}
+	return &protocol.Mesh{Delta: delta}, nil
+}
+
+// deltaSince returns the encoded change from prev to m, or nil if they are equal.
+func (m *meshView) deltaSince(prev meshView) ([]byte, error) {
+	m.deltas.mu.Lock()
+	defer m.deltas.mu.Unlock()
+
+	if b, ok := m.deltas.bySerial[prev.serial]; ok {
+		return b, nil
 	}
 
-	b, err := store.Marshal(d)
-	if err != nil {
-		return nil, fmt.Errorf("encoding a change of the routing mesh: %w", err)
+	var b []byte
+	if d := network.Diff(prev.ingress, m.ingress); d != nil {
+		var err error
+		if b, err = store.Marshal(d); err != nil {
+			return nil, fmt.Errorf("encoding a change of the routing mesh: %w", err)
+		}
 	}
 
-	return &protocol.Mesh{Delta: b}, nil
+	m.deltas.bySerial[prev.serial] = b
+	return b, nil
 }
 
 // publishView makes v current, marks the tasks that events changed as dirty, and wakes the affected sessions.
@@ -305,13 +312,19 @@ func (s *Server) publishView(v *view, events []store.Event) {
 		}
 	}
 
-	affectsAll := old == nil || old.mesh.serial != v.mesh.serial || old.overlaySerial != v.overlaySerial ||
-		old.period != v.period || !slices.Equal(old.managers, v.managers)
+	affectsAll := old == nil || old.mesh.serial != v.mesh.serial || old.period != v.period ||
+		!slices.Equal(old.managers, v.managers)
 	if affectsAll {
 		for _, sess := range s.sessions {
 			sess.notify()
 		}
 	} else {
+		for _, node := range v.overlayNodes {
+			if sess := s.sessions[node]; sess != nil {
+				sess.notify()
+			}
+		}
+
 		s.notifyEdgesLocked(old.edge, v.edge)
 		s.notifyVolumesLocked(old.volumes, v.volumes)
 		s.notifyImagesLocked(old.images, v.images)
