@@ -3,7 +3,7 @@
 //
 // Three rules change that (ADR 73):
 //
-//   - The room for garbage follows the rate of allocation, so a large heap has Go's full room only while it is busy.
+//   - The room for garbage follows the rate of allocation, and a large heap has less of it than a small one.
 //   - Once a burst is over, what it has added goes back to the kernel.
 //   - Near the limit of the cgroup or the machine, the collector runs as often as it must.
 package heap
@@ -28,12 +28,14 @@ const (
 	minGrowthBytes = 1 << 20
 	minGrowthParts = 8
 
-	// The room for garbage lasts for collectionInterval, but is between minPercent and maxPercent of the live data.
-	// Below minRoomBytes there is too little to gain.
+	// The room for garbage lasts for collectionInterval. It is at least calmPercent of the live data and minRoomBytes,
+	// below which there is too little to gain. It is at most fullPercent, and beyond largeBytes at most busyPercent.
 	collectionInterval = 10 * time.Second
-	minPercent         = 25
-	maxPercent         = 100
+	calmPercent        = 25
+	busyPercent        = 50
+	fullPercent        = 100
 	minRoomBytes       = 32 << 20
+	largeBytes         = 192 << 20
 
 	// limitPercent is the runtime's share of the available memory. The rest is for the program's code, the kernel's
 	// socket buffers and child processes.
@@ -42,32 +44,38 @@ const (
 
 // Manage applies the package's rules until ctx is done. GOGC and GOMEMLIMIT in the environment take precedence.
 func Manage(ctx context.Context) {
-	if available, ok := availableMemory(); ok && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(int64(available / 100 * limitPercent))
-	}
-
-	setPercent := func(int) {}
-	if os.Getenv("GOGC") == "" {
-		setPercent = func(percent int) { debug.SetGCPercent(percent) }
-	}
-
 	collected := make(chan struct{}, 1)
 	notifyCollections(ctx, collected)
-	watchUsage(ctx, collector{read: readUsage, release: debug.FreeOSMemory, setPercent: setPercent, ran: collected})
+
+	fitLimit()
+	watchUsage(ctx, collector{
+		read:       readUsage,
+		release:    debug.FreeOSMemory,
+		setPercent: setGCPercent,
+		fitLimit:   fitLimit,
+		ran:        collected,
+	})
 }
 
-// availableMemory returns the machine's memory or the cgroup's limit, whichever is less.
-func availableMemory() (bytes uint64, ok bool) {
-	bytes, err := memlimit.FromSystem()
-	if err != nil {
-		return 0, false
+func setGCPercent(percent int) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(percent)
+	}
+}
+
+// fitLimit sets the runtime's limit from the machine's memory or the cgroup's limit, whichever is less. Both can
+// change while the process runs.
+func fitLimit() {
+	available, err := memlimit.FromSystem()
+	if err != nil || os.Getenv("GOMEMLIMIT") != "" {
+		return
 	}
 
 	if cgroup, err := memlimit.FromCgroup(); err == nil {
-		bytes = min(bytes, cgroup)
+		available = min(available, cgroup)
 	}
 
-	return bytes, true
+	debug.SetMemoryLimit(int64(available / 100 * limitPercent))
 }
 
 // notifyCollections signals c after every collection until ctx is done. It does not block.
@@ -89,6 +97,7 @@ type collector struct {
 	read       func() usage
 	release    func()
 	setPercent func(int)
+	fitLimit   func()
 	ran        <-chan struct{}
 }
 
@@ -97,20 +106,25 @@ func watchUsage(ctx context.Context, gc collector) {
 	defer tick.Stop()
 
 	var (
-		allocated uint64 // as of checkedAt
-		floor     uint64 // the least that the process has held since the last release
+		allocated uint64  // as of checkedAt
+		rate      float64 // bytes allocated per second, in the interval before checkedAt
+		floor     uint64  // the least that the process has held since the last release
 		checkedAt = time.Now()
-		percent   = maxPercent
+		percent   = fullPercent
 	)
+	setPercent := func(p int) {
+		if p != percent { // a change stops the world
+			percent = p
+			gc.setPercent(p)
+		}
+	}
+
 	for {
 		select {
-		case <-gc.ran:
-			if percent < maxPercent { // a burst gets its room after one collection, without waiting for the check
-				now := gc.read()
-				percent = max(percent, roomPercent(now.live, now.allocated-allocated, time.Since(checkedAt)))
-				gc.setPercent(percent)
-			}
-
+		case <-gc.ran: // a burst gets its room after one collection, without waiting for the check
+			now := gc.read()
+			current := float64(now.allocated-allocated) / max(time.Since(checkedAt), time.Second).Seconds()
+			setPercent(roomPercent(now.live, max(rate, current)))
 			continue
 		case <-tick.C:
 		case <-ctx.Done():
@@ -119,16 +133,17 @@ func watchUsage(ctx context.Context, gc collector) {
 
 		now := gc.read()
 		recent := now.allocated - allocated
-		if p := roomPercent(now.live, recent, checkInterval); p != percent {
-			percent = p
-			gc.setPercent(percent)
+		rate = float64(recent) / checkInterval.Seconds()
+		setPercent(roomPercent(now.live, rate))
+		if now.held > largeBytes {
+			gc.fitLimit()
 		}
 
-		// A process with a reduced room is as calm as it gets. It would fill that room again, so only more counts.
+		// A large manager is never quiet, but it can be calm. It would fill its room again, so only more counts.
 		floor = min(floor, now.held)
 		growth := now.held - floor
 		quiet := recent < quietBytes && growth > max(minGrowthBytes, floor/minGrowthParts)
-		calm := percent <= maxPercent/2 && growth > now.live/100*uint64(percent)+floor/minGrowthParts
+		calm := percent < busyPercent && growth > now.live/100*uint64(percent)+floor/minGrowthParts
 		if quiet || calm {
 			gc.release()
 			floor = gc.read().held
@@ -138,10 +153,13 @@ func watchUsage(ctx context.Context, gc collector) {
 	}
 }
 
-// roomPercent returns the room for garbage, as GOGC states it, for a process that has allocated so much in a period.
-func roomPercent(live, allocated uint64, period time.Duration) int {
-	room := max(minRoomBytes, float64(allocated)*collectionInterval.Seconds()/max(period, time.Millisecond).Seconds())
-	return int(max(minPercent, min(maxPercent, 100*room/float64(live+1))))
+// roomPercent returns the room for garbage, as GOGC states it, for a process that allocates rate bytes a second.
+func roomPercent(live uint64, rate float64) int {
+	percentOf := func(bytes float64) float64 { return 100 * bytes / float64(max(live, 1)) }
+	least := max(calmPercent, percentOf(minRoomBytes))
+	most := min(fullPercent, max(busyPercent, percentOf(largeBytes)))
+
+	return int(min(most, max(least, percentOf(rate*collectionInterval.Seconds()))))
 }
 
 // usage is the runtime's account of its memory, in bytes.

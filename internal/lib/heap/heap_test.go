@@ -37,6 +37,7 @@ func TestReleaseWhenQuiet(t *testing.T) {
 			read:       func() usage { return <-readings },
 			release:    func() { releases.Add(1) },
 			setPercent: func(int) {},
+			fitLimit:   func() {},
 		})
 
 		var allocated uint64
@@ -64,11 +65,13 @@ func TestRoomFollowsAllocation(t *testing.T) {
 		want            int32
 	}{
 		{"small and idle", 10 * mb, 0, false, 100},
-		{"medium and idle", 80 * mb, 0, false, 39},
-		{"large and busy", 400 * mb, 900 * mb, false, 100},
-		{"large with some work", 400 * mb, 122 * mb, false, 60},
+		{"medium and idle", 80 * mb, 0, false, 40},
+		{"medium and busy", 80 * mb, 900 * mb, false, 100},
+		{"grown in that burst", 256 * mb, 0, true, 75},
+		{"large and busy", 400 * mb, 900 * mb, false, 50},
+		{"large with some work", 400 * mb, 80 * mb, false, 40},
 		{"large and idle", 400 * mb, 10 * mb, false, 25},
-		{"a burst begins", 400 * mb, 100 * mb, true, 100},
+		{"a burst begins", 400 * mb, 100 * mb, true, 50},
 	}
 
 	synctest.Test(t, func(t *testing.T) {
