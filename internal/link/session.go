@@ -124,6 +124,11 @@ func (l *Link) serve(c linkConfig) {
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(c.log.Handler(), slog.LevelDebug),
+		ConnState: func(c net.Conn, state http.ConnState) {
+			if s, ok := c.(*stream); ok && state == http.StateIdle {
+				s.Shrink() // yamux would keep a buffer as large as the largest request
+			}
+		},
 		BaseContext: func(net.Listener) context.Context {
 			return withLongLivedSlots(WithPeer(l.ctx, l.peer))
 		},
