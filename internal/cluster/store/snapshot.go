@@ -157,10 +157,8 @@ func (s *Snapshot) VolumeAt(nodeID, name string) (*cluster.Volume, bool) {
 
 // IngressNetwork returns the routing mesh's network.
 func (s *Snapshot) IngressNetwork() (*cluster.Network, bool) {
-	for n := range List[*cluster.Network](s) {
-		if n.Spec.Ingress {
-			return n, true
-		}
+	for n := range listByIndex[*cluster.Network](s, byIngress, byIngress) {
+		return n, true
 	}
 	return nil, false
 }

@@ -96,15 +96,24 @@ func newSchema() (s tableSet) {
 
 				return ""
 			}},
+			{name: byNodeEvents, value: nodeEventsReason},
+			{name: byHostPorts, value: hostPortsMark},
 		},
+		cluster.KindClaim: {{name: byReleased, value: releasedMark}},
 		cluster.KindVolume: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Volume).Name }},
 			{name: byNode, value: func(o cluster.Object) string { return o.(*cluster.Volume).Home }},
 		},
-		cluster.KindNetwork: {{
-			name:  byName,
-			value: func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name },
-		}},
+		cluster.KindNetwork: {
+			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name }},
+			{name: byIngress, value: func(o cluster.Object) string {
+				if o.(*cluster.Network).Spec.Ingress {
+					return byIngress
+				}
+
+				return ""
+			}},
+		},
 		cluster.KindSecret: {{
 			name:  byName,
 			value: func(o cluster.Object) string { return o.(*cluster.Secret).Spec.Name },
@@ -139,6 +148,7 @@ const (
 	byWaiting  = "waiting"
 	byAttached = "attached"
 	byDraining = "draining"
+	byIngress  = "ingress"
 )
 
 // waitingState returns the task's value in the byWaiting index.
