@@ -1,21 +1,13 @@
 package scale
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"net"
-	"net/http"
-	"os"
 	"os/exec"
-	"os/signal"
-	"path/filepath"
-	"runtime"
-	"runtime/pprof"
+	"strings"
 	"syscall"
 	"time"
 
@@ -23,10 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/bench"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
-	"shoal.dev/shoal/internal/node"
-	"shoal.dev/shoal/internal/node/config"
 )
 
 // HollowOptions configures the benchmark with hollow nodes, which are simulated workers that run no containers.
@@ -36,53 +25,59 @@ type HollowOptions struct {
 	Runs int
 	// Profile is the directory for the manager's heap and CPU profiles, or "" for none.
 	Profile string
-	Out     io.Writer
+	// Storm replaces the measurements of one manager by a storm on three.
+	Storm bool
+	Out   io.Writer
 }
 
-// hollowAddr is the manager's address. It exists only in the benchmark's network namespace.
-const hollowAddr = "198.18.0.1"
+// The addresses exist only in the benchmark's network namespace.
+const (
+	hollowAddr   = "198.18.0.1" // the first manager's
+	hollowSubnet = "198.19.0.0/16"
+	managerPort  = ":2377"
+)
 
-// hollowManager controls a manager that runs as a child process.
-type hollowManager struct {
-	dir    string
-	cmd    *exec.Cmd
-	client *http.Client
-	nodes  []*hollowNode
-}
+const (
+	// settleTime is how long a manager is left alone before its memory counts as steady.
+	settleTime = 15 * time.Second
+	// readyTimeout limits the wait for a manager to start, and for the nodes to have their sessions.
+	readyTimeout = 3 * time.Minute
+)
 
-// Hollow measures a single manager with hollow nodes, before and after a restart. The manager is a complete shoald,
-// so the caller must be root and have its own network and mount namespaces.
+// Hollow measures a single manager with hollow nodes, before and after a restart, or three in a storm. A manager is a
+// complete shoald, so the caller must be root and have its own network and mount namespaces.
 func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
-	for _, args := range [][]string{
-		{"link", "set", "lo", "up"}, {"addr", "add", hollowAddr + "/32", "dev", "lo"},
-	} {
-		if out, err := exec.CommandContext(ctx, "ip", args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("ip %v: %w: %s", args, err, out)
-		}
-	}
-
-	dir, err := os.MkdirTemp("", "hollow-")
-	if err != nil {
-		return err
-	}
-
-	m := &hollowManager{dir: dir, client: &http.Client{Transport: &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			var d net.Dialer
-			return d.DialContext(ctx, "unix", filepath.Join(dir, "s"))
-		},
-		MaxIdleConnsPerHost: 64,
-	}}}
-	defer func() { err = errors.Join(err, m.stop(), os.RemoveAll(dir)) }()
-
-	if err := m.start(ctx, o.Profile); err != nil {
+	if err := runIP(ctx,
+		"link set lo up", "addr add "+hollowAddr+"/32 dev lo", "route add local "+hollowSubnet+" dev lo",
+	); err != nil {
 		return err
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	if err := m.populate(ctx, o, r); err != nil {
+	if o.Storm {
+		return runStorm(ctx, o, r)
+	}
+
+	m, err := newHollowManager(o.Profile)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, m.close()) }()
+
+	if err := m.start(ctx); err != nil {
+		return err
+	}
+
+	tokens, err := m.initSwarm(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.joinNodes(ctx, o, r, tokens.Worker); err != nil {
+		return err
+	}
+	if err := m.startTasks(ctx, o, r); err != nil {
 		return err
 	}
 	if err := m.measureIdle(ctx, o, r, "after the start"); err != nil {
@@ -91,57 +86,101 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	if err := m.measurePropagation(ctx, o, r); err != nil {
 		return err
 	}
-	if err := m.stop(); err != nil {
+	if err := m.measureRestart(ctx, o, r); err != nil {
 		return err
 	}
 
-	began := time.Now()
-	if err := m.start(ctx, o.Profile); err != nil {
-		return err
-	}
+	return m.measureIdle(ctx, o, r, "after a restart")
+}
 
-	r.Add(o.side(), "restart until services are listed", "s", time.Since(began).Seconds())
+// runIP runs ip(8) once for each line of arguments.
+func runIP(ctx context.Context, lines ...string) error {
+	for _, line := range lines {
+		if out, err := exec.CommandContext(ctx, "ip", strings.Fields(line)...).CombinedOutput(); err != nil {
+			return fmt.Errorf("ip %s: %w: %s", line, err, out)
+		}
+	}
+	return nil
+}
+
+// phase is a stretch of a manager's work. Its start has the CPU time that the manager had used until then.
+type phase struct {
+	began time.Time
+	used  time.Duration
+}
+
+func (m *hollowManager) beginPhase() (phase, error) {
 	used, err := bench.CPUTime(m.cmd.Process.Pid)
+	return phase{time.Now(), used}, err
+}
+
+// reportPhase adds the time since p began, and the manager's CPU time in it.
+func (m *hollowManager) reportPhase(p phase, o HollowOptions, r *bench.Report, name string) error {
+	now, err := m.beginPhase()
 	if err != nil {
 		return err
 	}
 
-	r.Add(o.side(), "restart until services are listed, CPU", "s", used.Seconds())
-	if err := m.waitReady(ctx, o.Nodes); err != nil {
+	r.Add(o.side(), name, "s", now.began.Sub(p.began).Seconds())
+	r.Add(o.side(), name+", CPU", "s", (now.used - p.used).Seconds())
+	return nil
+}
+
+func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *bench.Report) error {
+	fmt.Fprintln(o.Out, "restarting")
+	if err := m.stop(); err != nil {
 		return err
 	}
 
-	r.Add(o.side(), "restart until every node is ready", "s", time.Since(began).Seconds())
-	return m.measureIdle(ctx, o, r, "after a restart")
+	changes := m.progress.changes.Load()
+	restart := phase{began: time.Now()}
+	if err := m.start(ctx); err != nil {
+		return err
+	}
+	if err := m.reportPhase(restart, o, r, "restart until services are listed"); err != nil {
+		return err
+	}
+	if err := m.waitReady(ctx, m.nodes, restart.began); err != nil {
+		return err
+	}
+
+	r.Add(o.side(), "tasks started or stopped by the restart", "", float64(m.progress.changes.Load()-changes))
+	return m.reportPhase(restart, o, r, "restart until every node is ready")
 }
 
 func (o HollowOptions) side() string {
 	return fmt.Sprintf("%d nodes, %d services, %d tasks", o.Nodes, o.Services, o.Tasks)
 }
 
-// populate creates the swarm, its nodes and its services, and waits until all tasks run.
-func (m *hollowManager) populate(ctx context.Context, o HollowOptions, r *bench.Report) error {
+func (m *hollowManager) initSwarm(ctx context.Context) (swarm.JoinTokens, error) {
 	if err := m.call(ctx, "POST", "/swarm/init", swarm.InitRequest{
-		ListenAddr:    "0.0.0.0:2377",
+		ListenAddr:    "0.0.0.0" + managerPort,
 		AdvertiseAddr: hollowAddr,
 		Availability:  swarm.NodeAvailabilityDrain,
 	}, nil); err != nil {
-		return err
+		return swarm.JoinTokens{}, err
 	}
 
 	var sw swarm.Swarm
-	if err := m.call(ctx, "GET", "/swarm", nil, &sw); err != nil {
+	err := m.call(ctx, "GET", "/swarm", nil, &sw)
+	return sw.JoinTokens, err
+}
+
+// joinNodes joins the hollow nodes, all from one address, and waits until they are ready. They run until ctx is done.
+func (m *hollowManager) joinNodes(ctx context.Context, o HollowOptions, r *bench.Report, token string) error {
+	fmt.Fprintf(o.Out, "joining %d nodes\n", o.Nodes)
+	joining, err := m.beginPhase()
+	if err != nil {
 		return err
 	}
 
-	fmt.Fprintf(o.Out, "joining %d nodes\n", o.Nodes)
 	m.nodes = make([]*hollowNode, o.Nodes)
 	joins, joinCtx := errgroup.WithContext(ctx)
 	joins.SetLimit(8)
 	for i := range o.Nodes {
 		joins.Go(func() error {
-			h := &hollowNode{name: fmt.Sprintf("hollow-%d", i), manager: hollowAddr + ":2377", addr: "127.0.0.1"}
-			if err := h.join(joinCtx, sw.JoinTokens.Worker); err != nil {
+			h := newHollowNode(i, &m.progress)
+			if err := h.join(joinCtx, token); err != nil {
 				return err
 			}
 
@@ -154,12 +193,21 @@ func (m *hollowManager) populate(ctx context.Context, o HollowOptions, r *bench.
 	if err := joins.Wait(); err != nil {
 		return err
 	}
-	if err := m.waitReady(ctx, o.Nodes); err != nil {
+	if err := m.waitReady(ctx, m.nodes, joining.began); err != nil {
 		return err
 	}
 
+	return m.reportPhase(joining, o, r, "joining until every node is ready")
+}
+
+// startTasks creates the services and waits until all tasks run.
+func (m *hollowManager) startTasks(ctx context.Context, o HollowOptions, r *bench.Report) error {
 	fmt.Fprintf(o.Out, "creating %d services\n", o.Services)
-	began := time.Now()
+	starting, err := m.beginPhase()
+	if err != nil {
+		return err
+	}
+
 	var p controlPlane
 	creations, createCtx := errgroup.WithContext(ctx)
 	creations.SetLimit(32)
@@ -174,7 +222,8 @@ func (m *hollowManager) populate(ctx context.Context, o HollowOptions, r *bench.
 		return err
 	}
 
-	r.Add(o.side(), "services created a second, 32 clients", "/s", float64(o.Services)/time.Since(began).Seconds())
+	took := time.Since(starting.began)
+	r.Add(o.side(), "services created a second, 32 clients", "/s", float64(o.Services)/took.Seconds())
 
 	for {
 		services, err := m.listServices(ctx)
@@ -188,8 +237,8 @@ func (m *hollowManager) populate(ctx context.Context, o HollowOptions, r *bench.
 		}
 
 		if running >= o.Tasks/o.Services*o.Services {
-			r.Add(o.side(), "all tasks running since the first creation", "s", time.Since(began).Seconds())
-			return nil
+			r.Add(o.side(), "longest standstill while tasks start", "s", m.progress.standstill().Seconds())
+			return m.reportPhase(starting, o, r, "all tasks running since the first creation")
 		}
 
 		fmt.Fprintf(o.Out, "%d tasks running\n", running)
@@ -203,45 +252,89 @@ func (m *hollowManager) listServices(ctx context.Context) (list []swarm.Service,
 	return list, m.call(ctx, "GET", "/services?status=true", nil, &list)
 }
 
-// waitReady waits until the given number of workers are ready.
-func (m *hollowManager) waitReady(ctx context.Context, nodes int) error {
-	for {
-		var list []swarm.Node
-		if err := m.call(ctx, "GET", "/nodes", nil, &list); err != nil {
-			return err
-		}
+// waitReady waits until each node has had the first frame of a session after since, and is listed as ready.
+func (m *hollowManager) waitReady(ctx context.Context, nodes []*hollowNode, since time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
 
+	for {
 		ready := 0
-		for _, n := range list {
-			if n.Status.State == swarm.NodeStateReady {
+		for _, h := range nodes {
+			if h.sessionSince.Load() > since.UnixNano() {
 				ready++
 			}
 		}
 
-		if ready > nodes { // the manager is a node too
+		var err error
+		if ready == len(nodes) {
+			ready, err = m.countReadyWorkers(ctx) // fails during an election
+		}
+		if ready == len(nodes) {
 			return nil
 		}
-		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
-			return err
+
+		if ended := wait.Sleep(ctx, 50*time.Millisecond); ended != nil {
+			return fmt.Errorf("%d of %d nodes are ready: %w", ready, len(nodes), errors.Join(err, ended))
 		}
 	}
 }
 
-// measureIdle measures the idle manager's memory and the latency of list requests.
-func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
-	fmt.Fprintf(o.Out, "measuring %s\n", when)
-	const settleTime = 15 * time.Second
-	if err := wait.Sleep(ctx, settleTime); err != nil {
+func (m *hollowManager) countReadyWorkers(ctx context.Context) (ready int, err error) {
+	var list []swarm.Node
+	err = m.call(ctx, "GET", "/nodes", nil, &list)
+	for _, n := range list {
+		if n.Spec.Role == swarm.NodeRoleWorker && n.Status.State == swarm.NodeStateReady {
+			ready++
+		}
+	}
+	return ready, err
+}
+
+// measureRest lets the manager settle, and measures its CPU in the last third of that time and then its memory.
+func (m *hollowManager) measureRest(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
+	if err := wait.Sleep(ctx, settleTime*2/3); err != nil {
 		return err
 	}
 
-	pid := m.cmd.Process.Pid
-	mb, err := bench.PSS(pid)
+	from, err := m.beginPhase()
+	if err != nil {
+		return err
+	}
+	if err := wait.Sleep(ctx, settleTime/3); err != nil {
+		return err
+	}
+
+	to, err := m.beginPhase()
+	if err != nil {
+		return err
+	}
+
+	share := (to.used - from.used).Seconds() / to.began.Sub(from.began).Seconds()
+	r.Add(o.side(), "CPU of the idle manager "+when, "% of a core", 100*share)
+
+	mb, err := bench.PSS(m.cmd.Process.Pid)
 	if err != nil {
 		return err
 	}
 
 	r.Add(o.side(), "memory of the manager (PSS) "+when, "MB", mb)
+	mb, err = m.peakMemory()
+	if err != nil {
+		return err
+	}
+
+	r.Add(o.side(), "peak memory of the manager (RSS) "+when, "MB", mb)
+	return nil
+}
+
+// measureIdle measures the idle manager and the latency of list requests.
+func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
+	fmt.Fprintf(o.Out, "measuring %s\n", when)
+	if err := m.measureRest(ctx, o, r, when); err != nil {
+		return err
+	}
+
+	pid := m.cmd.Process.Pid
 	if o.Profile != "" {
 		if err := m.cmd.Process.Signal(syscall.SIGUSR1); err != nil {
 			return err
@@ -278,163 +371,11 @@ func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *ben
 			float64((after-before).Milliseconds())/float64(o.Runs))
 	}
 
-	mb, err = bench.PSS(pid)
+	mb, err := bench.PSS(pid)
 	if err != nil {
 		return err
 	}
 
 	r.Add(o.side(), "memory of the manager (PSS) "+when+" and these requests", "MB", mb)
 	return nil
-}
-
-func (m *hollowManager) call(ctx context.Context, method, path string, in, out any) error {
-	var body io.Reader
-	if in != nil {
-		data, err := json.Marshal(in)
-		if err != nil {
-			return err
-		}
-
-		body = bytes.NewReader(data)
-	}
-
-	req, err := http.NewRequestWithContext(ctx, method, "http://shoal/v1.52"+path, body)
-	if err != nil {
-		return err
-	}
-
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := m.client.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
-	data, err := io.ReadAll(resp.Body)
-	if err != nil {
-		return err
-	}
-	if resp.StatusCode/100 != 2 {
-		return fmt.Errorf("%s %s: %d %s", method, path, resp.StatusCode, data)
-	}
-	if out == nil {
-		return nil
-	}
-
-	return json.Unmarshal(data, out)
-}
-
-// start starts the manager and waits until its API responds.
-func (m *hollowManager) start(ctx context.Context, profile string) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-
-	log, err := os.OpenFile(filepath.Join(m.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-
-	first := true
-	if _, err := os.Stat(filepath.Join(m.dir, "data", "swarm", "state.json")); err == nil {
-		first = false
-	}
-
-	m.cmd = exec.Command(self, ManagerCommand, m.dir, profile)
-	m.cmd.Stdout, m.cmd.Stderr = log, log
-	if err := m.cmd.Start(); err != nil {
-		return err
-	}
-
-	path := "/services"
-	if first {
-		path = "/info"
-	}
-
-	for {
-		err := m.call(ctx, "GET", path, nil, nil)
-		if err == nil {
-			return nil
-		}
-
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
-			return errors.Join(err, context.Cause(ctx))
-		}
-	}
-}
-
-func (m *hollowManager) stop() error {
-	if m.cmd == nil || m.cmd.ProcessState != nil {
-		return nil
-	}
-	if err := m.cmd.Process.Signal(syscall.SIGTERM); err != nil {
-		return err
-	}
-	return m.cmd.Wait()
-}
-
-// ManagerCommand is the first argument of the child process that must call [RunManager].
-const ManagerCommand = "manager-of-hollow-nodes"
-
-// RunManager runs the equivalent of shoald with its state in dir. If profile is set, it writes profiles there.
-func RunManager(ctx context.Context, dir, profile string) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-
-	cfg := config.Default()
-	cfg.Hosts = []string{"unix://" + filepath.Join(dir, "s")}
-	cfg.DataRoot = filepath.Join(dir, "data")
-	cfg.ExecRoot = filepath.Join(dir, "x")
-	cfg.Pidfile = ""
-	cfg.Shim, cfg.InitPath = self, self // never executed
-	if err := cfg.Validate(); err != nil {
-		return err
-	}
-
-	if profile != "" {
-		stop, err := startProfiling(profile)
-		if err != nil {
-			return err
-		}
-		defer stop()
-	}
-
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	return node.Run(ctx, cfg, cluster.NewID()[:8], log, node.Reloader{})
-}
-
-// startProfiling records a CPU profile until stop is called, and a heap profile on every SIGUSR1.
-func startProfiling(dir string) (stop func(), err error) {
-	name := func(kind string) string {
-		return filepath.Join(dir, fmt.Sprintf("%s-%d.prof", kind, os.Getpid()))
-	}
-	f, err := os.Create(name("cpu"))
-	if err != nil {
-		return nil, err
-	}
-	if err := pprof.StartCPUProfile(f); err != nil {
-		return nil, err
-	}
-
-	sigusr1 := make(chan os.Signal, 1)
-	signal.Notify(sigusr1, syscall.SIGUSR1)
-	go func() {
-		for range sigusr1 {
-			runtime.GC()
-			if h, err := os.Create(name("heap")); err == nil {
-				_ = pprof.WriteHeapProfile(h)
-				_ = h.Close()
-			}
-		}
-	}()
-	return func() {
-		pprof.StopCPUProfile()
-		_ = f.Close()
-	}, nil
 }

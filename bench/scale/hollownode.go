@@ -1,37 +1,81 @@
 package scale
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
-	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // hollowNode is a simulated worker with no containers or networking. It joins and holds a session like a real agent,
 // and immediately reports each task as having reached its desired state.
 type hollowNode struct {
-	name, manager  string
-	addr           string // advertised tunnel address
-	id             string
-	identity       *pki.Holder
-	tasks          map[string]swarm.TaskState // last reported states
+	name     string
+	addr     string     // advertised tunnel address
+	source   netip.Addr // the address that its links come from
+	progress *progress  // shared by all nodes
+	id       string
+	identity *pki.Holder
+
+	// Only the goroutine of run uses these.
+	managers []swarm.Peer
+	dials    int
+	epoch    uint64
+	tasks    map[string]swarm.TaskState // the state that each has reached
+
+	failureLimit   atomic.Int64 // failed heartbeats in a row that end a session
 	version        atomic.Uint64
+	sessionSince   atomic.Int64 // when the session's first frame came, in Unix nanoseconds; 0 without a session
 	meshReceivedAt atomic.Int64 // first routing mesh update since the reset to 0, in Unix nanoseconds
+}
+
+func newHollowNode(i int, p *progress) *hollowNode {
+	return &hollowNode{
+		name:     fmt.Sprintf("hollow-%d", i),
+		addr:     "127.0.0.1",
+		source:   netip.AddrFrom4([4]byte{198, 19, byte(i / 250), byte(i%250 + 1)}),
+		progress: p,
+		managers: []swarm.Peer{{Addr: hollowAddr + managerPort}},
+		tasks:    map[string]swarm.TaskState{},
+	}
+}
+
+// progress counts what the hollow nodes do with their tasks.
+type progress struct {
+	changes atomic.Int64 // tasks that were started or stopped
+
+	mu           sync.Mutex
+	lastReport   time.Time
+	longestPause time.Duration // between two reports that a manager has accepted
+}
+
+func (p *progress) noteReport() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	now := time.Now()
+	if !p.lastReport.IsZero() {
+		p.longestPause = max(p.longestPause, now.Sub(p.lastReport))
+	}
+	p.lastReport = now
+}
+
+func (p *progress) standstill() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.longestPause
 }
 
 // join joins the swarm. It retries, because the manager rate-limits joins per address.
@@ -75,7 +119,7 @@ func (h *hollowNode) requestJoin(
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
-	c, err := link.JoinDial(ctx, nil, h.manager, t)
+	c, err := link.JoinDial(ctx, nil, hollowAddr+managerPort, t)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -126,120 +170,4 @@ func (h *hollowNode) description() swarm.NodeDescription {
 	d.Resources = swarm.Resources{NanoCPUs: 256e9, MemoryBytes: 1 << 40}
 	d.Engine.EngineVersion = "29.0.0"
 	return d
-}
-
-// run maintains a session until ctx is done.
-func (h *hollowNode) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		_ = h.runSession(ctx) // fails while the manager restarts
-		select {
-		case <-time.After(100*time.Millisecond + rand.N(400*time.Millisecond)):
-		case <-ctx.Done():
-		}
-	}
-}
-
-func (h *hollowNode) runSession(ctx context.Context) error {
-	l, err := link.Dial(ctx, h.manager, link.DialConfig{
-		Identity:    h.identity,
-		Log:         slog.New(slog.DiscardHandler),
-		DeadTimeout: time.Minute,
-	})
-	if err != nil {
-		return err
-	}
-	defer l.Close()
-
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	resp, err := protocol.Open(ctx, l, protocol.PathSession, protocol.SessionRequest{
-		Version:     h.version.Load(),
-		Epoch:       1,
-		Description: h.description(),
-		Addr:        h.addr,
-	})
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
-	var beats sync.WaitGroup
-	defer beats.Wait()
-	defer cancel()
-	beats.Go(func() { h.sendHeartbeats(ctx, l) })
-
-	frames := bufio.NewReader(resp.Body)
-	h.tasks = map[string]swarm.TaskState{}
-	for {
-		f, err := protocol.ReadFrame(frames)
-		if err != nil {
-			return err
-		}
-
-		if f.Mesh != nil {
-			h.meshReceivedAt.CompareAndSwap(0, time.Now().UnixNano())
-		}
-
-		h.version.Store(f.Version)
-		if err := h.reportTasks(ctx, l, f); err != nil {
-			return err
-		}
-	}
-}
-
-func (h *hollowNode) sendHeartbeats(ctx context.Context, rt http.RoundTripper) {
-	for {
-		if _, err := protocol.SendHeartbeat(ctx, rt, protocol.HeartbeatRequest{Applied: h.version.Load()}); err != nil {
-			return
-		}
-
-		select {
-		case <-time.After(protocol.DefaultHeartbeatPeriod * 9 / 10):
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// reportTasks reports the frame's tasks as having reached their desired state.
-func (h *hollowNode) reportTasks(ctx context.Context, rt http.RoundTripper, f *protocol.Frame) error {
-	var statuses []protocol.TaskStatus
-	for _, t := range f.Tasks {
-		want := swarm.TaskStateRunning
-		if !t.WantsToRun() {
-			want = swarm.TaskStateShutdown
-		}
-
-		if t.Draining() || t.Ended() || h.tasks[t.ID] == want || !cluster.StateBefore(t.Status.State, want) {
-			continue
-		}
-
-		h.tasks[t.ID] = want
-		statuses = append(statuses, protocol.TaskStatus{TaskID: t.ID, Status: swarm.TaskStatus{
-			State:     want,
-			Message:   "started",
-			Timestamp: f.Now,
-			ContainerStatus: &swarm.ContainerStatus{
-				ContainerID: t.ID + t.ID,
-				PID:         4242,
-			},
-		}})
-	}
-
-	for _, id := range f.Removed {
-		delete(h.tasks, id)
-	}
-
-	for len(statuses) > 0 {
-		n := min(len(statuses), protocol.MaxStatuses)
-		req := protocol.StatusRequest{Nodes: []protocol.NodeReport{{NodeID: h.id, Statuses: statuses[:n]}}}
-		if err := protocol.Post(ctx, rt, protocol.PathStatus, req); err != nil {
-			return err
-		}
-
-		statuses = statuses[n:]
-	}
-
-	return nil
 }

@@ -1,4 +1,4 @@
-// Command hollow benchmarks a single manager with many simulated nodes. It needs root and re-executes itself in new
+// Command hollow benchmarks managers with many simulated nodes. It needs root and re-executes itself in new
 // network and mount namespaces.
 package main
 
@@ -42,6 +42,8 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.Tasks, "tasks", 100_000, "total number of tasks")
 	flag.IntVar(&o.Runs, "runs", 5, "number of times each request is timed")
 	flag.StringVar(&o.Profile, "profile", "", "`directory` for profiles of the manager")
+	flag.BoolVar(&o.Storm, "storm", false,
+		"kill the leader of three managers, restart all, and fail unless nodes and tasks are unharmed")
 	results := flag.String("results", filepath.Join("bench", "results"),
 		"`directory` for the JSON report; empty for none")
 	flag.Parse()
