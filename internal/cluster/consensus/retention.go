@@ -41,12 +41,16 @@ func (c *Consensus) SetRetention(r Retention) error {
 // Snapshot takes a snapshot now, so that the store has its current records as soon as it is opened again.
 func (c *Consensus) Snapshot(ctx context.Context) error { return c.waitFuture(ctx, c.raft.Snapshot()) }
 
-// watchLogSize adapts the retention to the size of the entries until Close.
+// watchLogSize adapts the retention to the size of the entries, and unmaps the log's pages, until Close.
 func (c *Consensus) watchLogSize() {
 	tick := time.NewTicker(c.cfg.Tuning.SnapshotCheck)
 	defer tick.Stop()
 
 	for {
+		if err := c.logs.unmapPages(); err != nil {
+			c.log.Debug("cannot unmap the pages of the swarm's log", "error", err)
+		}
+
 		select {
 		case <-tick.C:
 		case <-c.stopWatcher:
