@@ -42,7 +42,7 @@ func checkHostPorts(ctx context.Context, snap *store.Snapshot, s *cluster.Servic
 		return nil
 	}
 
-	for other := range store.List[*cluster.Service](snap) {
+	for other := range snap.ServicesWithHostPorts() {
 		if other.ID == s.ID {
 			continue
 		}

@@ -45,17 +45,17 @@ var _ reconcile.Planner = Planner{}
 func (Planner) Name() string { return "address" }
 
 // Keys returns the keys for the allocations that an event requires and the claims that it may have freed.
-func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
+func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindTask:
 		return taskKeys(e)
 	case cluster.KindNode:
-		return nodeKeys(e)
+		return nodeKeys(snap, e)
 	case cluster.KindService:
 		return serviceKeys(e)
 	case cluster.KindNetwork:
 		if e.New == nil {
-			return []reconcile.Key{keyReleased}
+			return claimKeys(snap, "addr/"+e.ID+"/")
 		}
 
 		return []reconcile.Key{keyNodes, keyTasks}
@@ -66,8 +66,10 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 
 		c, ok := e.New.(*cluster.Claim)
 		switch {
-		case !ok: // deleted: a node or task may be waiting for the value
+		case !ok && suitsNodes(snap, e.ID): // deleted: a node or task may be waiting for the value
 			return []reconcile.Key{keyNodes, keyTasks}
+		case !ok:
+			return []reconcile.Key{keyTasks}
 		case c.ReleasedAt != 0:
 			return []reconcile.Key{keyReleased}
 		}
@@ -128,7 +130,7 @@ func taskKeys(e store.Event) []reconcile.Key {
 	return keys
 }
 
-func nodeKeys(e store.Event) []reconcile.Key {
+func nodeKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	if n, ok := e.New.(*cluster.Node); ok {
 		if n.Index == 0 || !n.IngressAddr.IsValid() {
 			return []reconcile.Key{keyNodes}
@@ -139,9 +141,27 @@ func nodeKeys(e store.Event) []reconcile.Key {
 
 	old := e.Old.(*cluster.Node)
 	keys := []reconcile.Key{claimKeyPrefix + reconcile.Key(cluster.ClaimNodeIndex(old.Index))}
-	// The ID of the node's address claim contains the network's ID, which the node record lacks. keyReleased scans
-	// all claims.
-	return append(keys, keyReleased)
+	if ingress, ok := snap.IngressNetwork(); ok { // the claims on an earlier one were released with it
+		keys = append(keys, claimKeyPrefix+reconcile.Key(cluster.ClaimAddr(ingress.ID, old.IngressAddr)))
+	}
+
+	return append(keys, keyReleased) // the node may have been the last to hold a value
+}
+
+// suitsNodes reports whether a claim is on a value that a node can be given: an index or a mesh address.
+func suitsNodes(snap *store.Snapshot, id string) bool {
+	rest, isAddr := strings.CutPrefix(id, "addr/")
+	networkID, _, _ := strings.Cut(rest, "/")
+	n, ok := store.Get[*cluster.Network](snap, networkID)
+	return !isAddr || ok && n.Spec.Ingress
+}
+
+// claimKeys returns the keys of the claims whose IDs begin with prefix.
+func claimKeys(snap *store.Snapshot, prefix string) (keys []reconcile.Key) {
+	for c := range store.ListPrefix[*cluster.Claim](snap, prefix) {
+		keys = append(keys, claimKeyPrefix+reconcile.Key(c.ID))
+	}
+	return keys
 }
 
 // needsDeferredRelease reports whether a claim may be deleted only after all nodes have dropped its value.
@@ -157,9 +177,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	}
 
 	for _, prefix := range []string{"addr/", "index/", "port/"} {
-		for c := range store.ListPrefix[*cluster.Claim](snap, prefix) {
-			keys = append(keys, claimKeyPrefix+reconcile.Key(c.ID))
-		}
+		keys = append(keys, claimKeys(snap, prefix)...)
 	}
 
 	return keys

@@ -201,7 +201,7 @@ func portSet(ports []swarm.PortConfig) map[cluster.HostPort]bool {
 // hostModePorts returns all fixed host-mode ports. They are not claimed, but the routing mesh must avoid them.
 func hostModePorts(snap *store.Snapshot) map[cluster.HostPort]bool {
 	taken := map[cluster.HostPort]bool{}
-	for s := range store.List[*cluster.Service](snap) {
+	for s := range snap.ServicesWithHostPorts() {
 		for _, p := range cluster.FixedHostPorts(cluster.HostPorts(s.Spec.EndpointSpec)) {
 			taken[p] = true
 		}

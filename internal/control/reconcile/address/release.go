@@ -78,35 +78,28 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 	return true
 }
 
-// planReleased deletes the released claims that all ready nodes have dropped. It also releases unused claims, such as
-// those of deleted nodes.
+// planReleased deletes the released claims that all ready nodes have dropped.
 func planReleased(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
 	computed := false
-	for _, prefix := range []string{"addr/", "index/"} {
-		for c := range store.ListPrefix[*cluster.Claim](snap, prefix) {
-			if c.ReleasedAt == 0 {
-				if !inUse(snap, c) {
-					plan.Groups = append(plan.Groups, releaseClaim(snap, c))
-				}
+	for c := range snap.ReleasedClaims() {
+		if !needsDeferredRelease(c.ID) {
+			continue
+		}
 
-				continue
-			}
+		if !computed {
+			computed = true
+			applied = minAppliedVersion(snap, env, true)
+		}
 
-			if !computed {
-				computed = true
-				applied = minAppliedVersion(snap, env, true)
-			}
-
-			if applied >= c.ReleasedAt {
-				plan.Groups = append(plan.Groups, store.Group{
-					Why:     "no node holds it any more",
-					Changes: []store.Change{store.Delete(c)},
-				})
-			} else {
-				plan.ReplanAt = env.Now.Add(releasePollInterval)
-			}
+		if applied >= c.ReleasedAt {
+			plan.Groups = append(plan.Groups, store.Group{
+				Why:     "no node holds it any more",
+				Changes: []store.Change{store.Delete(c)},
+			})
+		} else {
+			plan.ReplanAt = env.Now.Add(releasePollInterval)
 		}
 	}
 

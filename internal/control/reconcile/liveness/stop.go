@@ -70,10 +70,8 @@ func planStop(snap *store.Snapshot, n *cluster.Node, stop cluster.NodeStop, env 
 // leasedOn returns the IDs of the node's leased volumes, of the tasks that use them, and of those tasks' other volumes.
 func leasedOn(snap *store.Snapshot, n *cluster.Node) []string {
 	volumes := map[string]*cluster.Volume{} // by name
-	for v := range store.List[*cluster.Volume](snap) {
-		if v.Home == n.ID {
-			volumes[v.Name] = v
-		}
+	for v := range snap.VolumesByHome(n.ID) {
+		volumes[v.Name] = v
 	}
 
 	lost := map[string]bool{}

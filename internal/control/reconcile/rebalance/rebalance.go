@@ -74,10 +74,8 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 // AllKeys returns every service that has rebalancing enabled or requested.
 func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
-	for s := range store.List[*cluster.Service](snap) {
-		if s.ShouldRebalance() {
-			keys = append(keys, reconcile.Key(s.ID))
-		}
+	for s := range snap.RebalancingServices() {
+		keys = append(keys, reconcile.Key(s.ID))
 	}
 	return keys
 }

@@ -99,11 +99,9 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 
 		var keys []reconcile.Key
 		seen := map[string]bool{}
-		for s := range store.List[*cluster.Service](snap) {
-			if s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
-				seen[s.ID] = true
-				keys = append(keys, reconcile.Key(s.ID))
-			}
+		for s := range snap.GlobalServices() {
+			seen[s.ID] = true
+			keys = append(keys, reconcile.Key(s.ID))
 		}
 
 		for t := range snap.TasksByNode(e.ID) {
