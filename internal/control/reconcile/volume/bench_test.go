@@ -24,3 +24,22 @@ func BenchmarkPlan(b *testing.B) {
 		})
 	}
 }
+
+func TestSettledCopiesCostTheSameWithMoreNodes(t *testing.T) {
+	allocations := func(nodes int) float64 {
+		f := newFixture(t)
+		var ids []string
+		for i := range nodes {
+			ids = append(ids, fmt.Sprint("n", i))
+		}
+		f.join(ids...)
+		f.deploy("db", 10, mounts("data{{.Task.Slot}}"), protected("1", ""))
+
+		snap := f.Store.Snapshot()
+		return testing.AllocsPerRun(1, func() { volume.Planner{}.Plan(snap, "", f.Env()) })
+	}
+
+	if small, large := allocations(10), allocations(100); large > 1.1*small {
+		t.Errorf("a plan allocates %v times with 10 nodes and %v times with 100, want the same", small, large)
+	}
+}

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -79,17 +80,48 @@ func (b *planBuilder) chooseCopyNodes(v *cluster.Volume, ranked []string) []stri
 	return nodes
 }
 
-// rankForCopies returns the nodes that can keep copies of the group, best first. It prefers, in order, a node that
-// could run the tasks, has no disk fault, has copies already, is in another zone, and has few other copies.
+// rankForCopies returns the nodes that can keep copies of the group, best first. It omits those without a copy if none
+// of them would be chosen, so that a settled group costs the same in a swarm of any size.
 func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []string {
-	home, _ := b.node(g.Home())
-	if homes.CheckVersion(home) != nil {
-		return nil
+	var holders []string
+	wanted := 1
+	for _, v := range g.Volumes {
+		holders = append(holders, v.CopyOn...)
+		wanted = max(wanted, v.Settings.Copies)
+	}
+	slices.Sort(holders)
+
+	var nodes []*cluster.Node
+	for _, id := range slices.Compact(holders) {
+		if n, ok := b.node(id); ok {
+			nodes = append(nodes, n)
+		}
 	}
 
-	var nodes []string
+	// A sound node that was chosen before ranks above every node that was not.
+	if ranked, sound := b.rankAmong(slices.Values(nodes), g, load); sound >= wanted {
+		return ranked
+	}
+
+	ranked, _ := b.rankAmong(store.List[*cluster.Node](b.snap), g, load)
+	return ranked
+}
+
+// rankAmong returns the candidates that can keep copies of the group, best first. It prefers, in order, a node that
+// could run the tasks, has no disk fault, has copies already, is in another zone, and has few other copies. sound is
+// the number of those that meet the first two.
+func (b *planBuilder) rankAmong(
+	candidates iter.Seq[*cluster.Node],
+	g *homes.Group,
+	load map[string]int,
+) (nodes []string, sound int) {
+	home, _ := b.node(g.Home())
+	if homes.CheckVersion(home) != nil {
+		return nil, 0
+	}
+
 	keys := map[string][]int{}
-	for n := range store.List[*cluster.Node](b.snap) {
+	for n := range candidates {
 		waitedFor := n.IsStopped() && slices.Contains(g.Volumes[0].CopyOn, n.ID)
 		present := n.Status.State == swarm.NodeStateReady || waitedFor
 		usable := present && n.Spec.Availability != swarm.NodeAvailabilityDrain
@@ -104,13 +136,14 @@ func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []strin
 			chosen += count(slices.Contains(v.CopyOn, n.ID))
 		}
 
-		sameZone := count(n.Zone() == home.Zone())
+		suits, sameZone := g.Suits(n), count(n.Zone() == home.Zone())
+		sound += count(suits && faults == 0)
 		nodes = append(nodes, n.ID)
-		keys[n.ID] = []int{count(!g.Suits(n)), count(faults > 0), -complete, -chosen, sameZone, load[n.ID]}
+		keys[n.ID] = []int{count(!suits), count(faults > 0), -complete, -chosen, sameZone, load[n.ID]}
 	}
 
 	slices.SortStableFunc(nodes, func(x, y string) int { return slices.Compare(keys[x], keys[y]) })
-	return nodes
+	return nodes, sound
 }
 
 func count(condition bool) int {
