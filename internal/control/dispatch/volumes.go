@@ -31,47 +31,127 @@ const (
 
 // volumeView is the volumes in a view.
 type volumeView struct {
-	records []*cluster.Volume
+	records []*cluster.Volume // sorted by ID
 	places  []cluster.BackupAccess
 	byNode  map[string]*protocol.Volumes // an entry keeps its pointer while it is unchanged
 	// refusing holds, by move ID, when this manager first saw that the move refuses leases.
 	refusing map[string]time.Time
 }
 
-// nextVolumes derives the nodes' volumes from snap. It compares the records rather than wait for their events, which
-// may lag behind the snapshot: a node must never get a task before the change of home that led to it.
+// outdatesVolumes reports whether an event may change what nodes see of a volume whose own record is the same.
+func outdatesVolumes(e store.Event) bool {
+	switch e.Kind {
+	case cluster.KindService:
+		return mountsVolumes(e.Old) || mountsVolumes(e.New)
+	case cluster.KindNode:
+		old, _ := e.Old.(*cluster.Node)
+		n, _ := e.New.(*cluster.Node)
+		return old == nil || n == nil || old.PeerAddr() != n.PeerAddr()
+	}
+	return e.Kind == cluster.KindSwarm || e.Kind == cluster.KindRegistryLogin
+}
+
+// mountsVolumes reports whether o is a service with volumes in its present or its previous spec.
+func mountsVolumes(o cluster.Object) bool {
+	svc, _ := o.(*cluster.Service)
+	return svc != nil && (homes.HasVolumes(&svc.Spec.TaskTemplate) ||
+		svc.PreviousSpec != nil && homes.HasVolumes(&svc.PreviousSpec.TaskTemplate))
+}
+
+// nextVolumes derives the nodes' volumes from snap: all with rebuild, and otherwise those whose records have changed.
+// It compares the records rather than wait for their events, which may lag behind the snapshot: a node must never get a
+// task before the change of home that led to it.
 func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView {
-	records := slices.Collect(store.List[*cluster.Volume](snap))
 	var places []cluster.BackupAccess
 	for p := range store.List[*cluster.BackupPlace](snap) {
 		places = append(places, snap.BackupAccess(p))
 	}
 
-	if !rebuild && slices.Equal(records, old.records) && slices.Equal(places, old.places) {
+	rebuild = rebuild || !slices.Equal(places, old.places)
+	if !rebuild && hasVolumes(snap, old.records) {
 		return old
 	}
 
 	next := volumeView{
-		records:  records,
+		records:  make([]*cluster.Volume, 0, snap.Count(cluster.KindVolume)),
 		places:   places,
-		byNode:   map[string]*protocol.Volumes{},
 		refusing: map[string]time.Time{},
 	}
-	for _, v := range records {
+	outdated := map[string]*cluster.Volume{} // old records by ID
+	var fresh []*cluster.Volume
+	rest := old.records
+	for v := range store.List[*cluster.Volume](snap) {
+		next.records = append(next.records, v)
 		if v.RefusesLease() {
 			next.refusing[v.Moving.ID] = cmp.Or(old.refusing[v.Moving.ID], time.Now())
 		}
 
+		// The images of a move come from tasks, whose events cause no rebuild.
+		isCurrent := false
+		for ; len(rest) > 0 && rest[0].ID <= v.ID; rest = rest[1:] {
+			isCurrent = rest[0] == v && !rebuild && v.Moving == nil
+			if !isCurrent {
+				outdated[rest[0].ID] = rest[0]
+			}
+		}
+		if !isCurrent {
+			fresh = append(fresh, v)
+		}
+	}
+	for _, v := range rest {
+		outdated[v.ID] = v
+	}
+
+	next.byNode = replaceVolumes(old.byNode, snap, outdated, fresh)
+	return next
+}
+
+// hasVolumes reports whether the snapshot's volumes are these very records.
+func hasVolumes(snap *store.Snapshot, records []*cluster.Volume) bool {
+	for v := range store.List[*cluster.Volume](snap) {
+		if len(records) == 0 || records[0] != v {
+			return false
+		}
+		records = records[1:]
+	}
+	return len(records) == 0
+}
+
+// replaceVolumes returns the nodes' lists without the outdated records and with the fresh ones, sorted by ID.
+func replaceVolumes(
+	old map[string]*protocol.Volumes,
+	snap *store.Snapshot,
+	outdated map[string]*cluster.Volume,
+	fresh []*cluster.Volume,
+) map[string]*protocol.Volumes {
+	changed := map[string][]protocol.Volume{} // by node ID
+	for _, v := range outdated {
 		for _, node := range v.Nodes() {
-			list := cmp.Or(next.byNode[node], &protocol.Volumes{})
-			list.All = append(list.All, volumeFor(snap, v, node))
-			next.byNode[node] = list
+			changed[node] = nil
+		}
+	}
+	for _, v := range fresh {
+		for _, node := range v.Nodes() {
+			changed[node] = append(changed[node], volumeFor(snap, v, node))
 		}
 	}
 
-	for node, list := range next.byNode {
-		if reflect.DeepEqual(list, old.byNode[node]) {
-			next.byNode[node] = old.byNode[node]
+	next := make(map[string]*protocol.Volumes, len(old))
+	maps.Copy(next, old)
+	for node, all := range changed {
+		before := cmp.Or(old[node], &protocol.Volumes{}).All
+		for _, v := range before {
+			if outdated[v.ID] == nil {
+				all = append(all, v)
+			}
+		}
+		slices.SortFunc(all, func(a, b protocol.Volume) int { return strings.Compare(a.ID, b.ID) })
+
+		switch {
+		case len(all) == 0:
+			delete(next, node)
+		case !reflect.DeepEqual(all, before):
+			next[node] = &protocol.Volumes{All: all}
 		}
 	}
 
