@@ -414,3 +414,22 @@ func BenchmarkAdd(b *testing.B) {
 	}
 	b.ReportMetric(float64(cpu()-before)/float64(b.N), "cpu-ns/op")
 }
+
+func TestAFullStoreRanksItsSeriesOnceForManyNewOnes(t *testing.T) {
+	size := roundUp(layouts[usage.Tasks].fileSize, blockSize)
+	st := open(t, t.TempDir(), 100*size)
+	st.locked(func() {
+		for i := range int64(100) {
+			key := seriesKey{usage.Tasks, fmt.Sprint(i)}
+			st.series[key] = &series{layout: layouts[usage.Tasks], size: size, newest: i}
+			st.size += size
+		}
+	})
+
+	st.Add(usage.Tasks, at(0), measured(1, "a"))
+	ranking := st.expendable
+	st.Add(usage.Tasks, at(interval), measured(1, "a", "b", "c"))
+	if len(st.expendable) != 97 || &st.expendable[0] != &ranking[2] || st.expendable[0].id != "3" {
+		t.Errorf("next to go are %v, want the first ranking from series 3 on", st.expendable)
+	}
+}

@@ -61,6 +61,9 @@ type Store struct {
 	sweeps   int
 	warned   bool // a failure was logged in this hour
 	closed   bool
+
+	// expendable is what is left of [Store.rankInactive]. It is emptied when a series becomes inactive.
+	expendable []seriesKey
 }
 
 // New returns a store whose series take at most limit bytes in dir. With a limit of 0 it keeps nothing. The directory
@@ -227,6 +230,7 @@ func (st *Store) activate(kind usage.Kind, subject usage.Subject) *series {
 func (st *Store) deactivate(s *series) {
 	s.active = false
 	st.active--
+	st.expendable = nil
 	st.reserved -= s.size
 	st.flush(s)
 	s.pending = nil
@@ -244,17 +248,31 @@ func (st *Store) makeRoom(size int64, keep *series) bool {
 		return true
 	}
 
-	byValue := func(a, b seriesKey) int {
-		x, y := st.series[a], st.series[b]
-		return cmp.Or(cmp.Compare(x.retention(), y.retention()), cmp.Compare(x.newest, y.newest))
+	if len(st.expendable) == 0 && st.active < len(st.series) {
+		st.expendable = st.rankInactive()
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(st.series), byValue) {
-		if s := st.series[key]; !fits() && !s.active && s != keep {
-			st.remove(key)
+	for ; len(st.expendable) > 0 && !fits(); st.expendable = st.expendable[1:] {
+		if s := st.series[st.expendable[0]]; s != nil && !s.active && s != keep {
+			st.remove(st.expendable[0])
 		}
 	}
 
 	return fits()
+}
+
+// rankInactive returns the inactive series in the order in which they make room.
+func (st *Store) rankInactive() (keys []seriesKey) {
+	for key, s := range st.series {
+		if !s.active {
+			keys = append(keys, key)
+		}
+	}
+
+	slices.SortFunc(keys, func(a, b seriesKey) int {
+		x, y := st.series[a], st.series[b]
+		return cmp.Or(cmp.Compare(x.retention(), y.retention()), cmp.Compare(x.newest, y.newest))
+	})
+	return keys
 }
 
 func (st *Store) remove(key seriesKey) {
