@@ -36,8 +36,14 @@ func (s *Snapshot) ImageUsers() map[string][]string {
 	}
 
 	users := map[string][]string{}
+	seen := map[[2]string]bool{}
 	add := func(id, user string) {
-		if _, ok := Get[*cluster.Image](s, id); ok && !slices.Contains(users[id], user) {
+		if seen[[2]string{id, user}] {
+			return
+		}
+
+		seen[[2]string{id, user}] = true
+		if _, ok := Get[*cluster.Image](s, id); ok {
 			users[id] = append(users[id], user)
 		}
 	}
