@@ -127,9 +127,10 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 # Every test at its full size. They measure time, so they run one after another.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
-FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
+FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_FIRST=$(CURDIR)/bin/first
+FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
 
-test-long: test-tools bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: test-tools bin/first bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -run '$(value RUN)'
 
@@ -316,9 +317,11 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/selinux:
 bin/old-nft:
 	@DEBIAN_SUITE=bullseye sh dist/programs.sh packages $(notdir $(HOST)) $@ nftables libnftables1 libnftnl11
 
-# The last release, from which the long tests upgrade. It gets today's versions of the modules that a proxy may refuse.
+# The first and the last release, from which the long tests upgrade. They get today's versions of the modules that a
+# proxy may refuse.
 RELEASED = c7b18bf9
-bin/released:
+bin/first: RELEASED = e2472d3d
+bin/first bin/released:
 	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(RELEASED)
 	cp -r go.work go.work.sum $@.tmp && cp -r dist/rosetta $@.tmp/dist
 	for module in go.etcd.io/etcd/raft/v3 github.com/hashicorp/raft github.com/hashicorp/go-metrics; do \

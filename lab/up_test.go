@@ -206,11 +206,14 @@ func (lt laptop) testRetire() {
 		laptopDir(lt.Lab)), "swarm unlock")
 }
 
-// TestUpgradeFromRelease adopts and upgrades a swarm that `make install` of another clone has installed.
-func TestUpgradeFromRelease(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
+func TestUpgradeFromRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_OLD")) }
+
+func TestUpgradeFromFirstRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_FIRST")) }
+
+// upgradeFromClone adopts and upgrades a swarm that `make install` of the built clone at old has installed.
+func upgradeFromClone(t *testing.T, old string) {
 	if old == "" {
-		t.Skip("make upgrades runs this")
+		t.Skip("make test-long runs this")
 	}
 
 	const nodes = 5
