@@ -49,8 +49,7 @@ func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
 
 func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.routes = d.routes || routes.Outdates(e)
-	d.volumes = d.volumes || e.Kind == cluster.KindService || e.Kind == cluster.KindNode || e.Kind == cluster.KindSwarm ||
-		e.Kind == cluster.KindRegistryLogin
+	d.volumes = d.volumes || outdatesVolumes(e)
 	d.images = d.images || e.Kind == cluster.KindImage || e.Kind == cluster.KindNode
 	d.edge = d.edge || e.Kind == cluster.KindCertificate
 	d.nodes = d.nodes || e.Kind == cluster.KindNode
