@@ -108,6 +108,7 @@ func scenarios(o Options) []scenario {
 	all := []scenario{
 		oneService(o.scaled(1_000), o.scaled(10_000)), oneService(o.scaled(10_000), o.scaled(100_000)),
 		manyServices(o.scaled(1_000), o.scaled(1_000), 100),
+		manyServices(o.scaled(200), o.scaled(10_000), 10), manyServices(o.scaled(2_000), o.scaled(10_000), 10),
 		oneService(o.scaled(10_000), 1),
 		unschedulable(o.scaled(1_000), o.scaled(2_000)),
 	}
