@@ -17,13 +17,15 @@ func Needs(snap *store.Snapshot, v *cluster.Volume) []*cluster.Task {
 
 // isSlotNeeded reports whether the slot has a task or may get one, because its service is scheduled or short of tasks.
 func isSlotNeeded(snap *store.Snapshot, next *cluster.Task) bool {
+	for t := range snap.TasksInSlot(next.ServiceID, next.Slot) {
+		if wantsData(t) {
+			return true
+		}
+	}
+
 	filled := map[int]bool{}
 	for t := range snap.TasksByService(next.ServiceID) {
-		switch {
-		case !wantsData(t):
-		case t.Slot == next.Slot:
-			return true
-		default:
+		if wantsData(t) {
 			filled[t.Slot] = true
 		}
 	}

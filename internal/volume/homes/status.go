@@ -42,7 +42,7 @@ func Ref(snap *store.Snapshot, v *cluster.Volume) string {
 		case other.Home == v.Home:
 		case Hostname(snap, other.Home) == home: // a machine that has joined again
 			return v.ID
-		default:
+		case ref == v.Name:
 			ref = home + ":" + v.Name
 		}
 	}

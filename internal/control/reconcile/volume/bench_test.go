@@ -2,9 +2,11 @@ package volume_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"shoal.dev/shoal/internal/control/reconcile/volume"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // BenchmarkPlan plans a settled swarm of 100 nodes and 1,000 tasks with a volume each.
@@ -41,5 +43,23 @@ func TestSettledCopiesCostTheSameWithMoreNodes(t *testing.T) {
 
 	if small, large := allocations(10), allocations(100); large > 1.1*small {
 		t.Errorf("a plan allocates %v times with 10 nodes and %v times with 100, want the same", small, large)
+	}
+}
+
+func TestASlotsNeedIsFoundWithoutTheOtherSlots(t *testing.T) {
+	allocations := func(slots int) float64 {
+		f := newFixture(t, "a")
+		f.deploy("db", uint64(slots), mounts("data{{.Task.Slot}}"))
+
+		snap := f.Store.Snapshot()
+		last, _ := snap.VolumeAt("a", fmt.Sprint("data", slots))
+		if tasks := slices.Collect(snap.TasksInSlot("db", slots)); len(tasks) != 1 || tasks[0].Slot != slots {
+			t.Errorf("slot %d has %v, want its one task", slots, tasks)
+		}
+		return testing.AllocsPerRun(1, func() { homes.Needs(snap, last) })
+	}
+
+	if small, large := allocations(5), allocations(50); large > small {
+		t.Errorf("it allocates %v times with 5 slots and %v times with 50, want the same", small, large)
 	}
 }
