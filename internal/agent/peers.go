@@ -49,8 +49,13 @@ func (a *Agent) watchPeers(ctx context.Context) error {
 			return nil
 		}
 
+		trusted := time.Now().Before(*a.leaderTrustedUntil.Load())
+		if trusted && len(missed) == 0 {
+			continue // listing the targets would visit every published task of the swarm
+		}
+
 		targets := a.applier.desiredState().ProbeTargets()
-		if time.Now().Before(*a.leaderTrustedUntil.Load()) {
+		if trusted {
 			// There is a leader, but a new one needs a few heartbeats to detect dead nodes. Keep probing only the
 			// nodes already considered dead.
 			maps.DeleteFunc(targets, func(node string, _ netip.AddrPort) bool { return missed[node] < maxMissedProbes })
