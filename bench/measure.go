@@ -117,8 +117,9 @@ func (m measurement) countRuns(requested int) int {
 	return requested
 }
 
-// idlePeriod is how long an idle swarm is observed.
-const idlePeriod = 10 * time.Second
+// idlePeriod is how long an idle swarm is observed. It spans whole rounds of the work that recurs every 2, 5, 10 or 15
+// seconds, and is long enough that one garbage collection does not decide the figure.
+const idlePeriod = 30 * time.Second
 
 // runTimeout limits one run of one measurement.
 const runTimeout = 3 * time.Minute
