@@ -118,6 +118,23 @@ func TestNotifyCollections(t *testing.T) {
 	}
 }
 
+func TestFitLimit(t *testing.T) {
+	const chosen int64 = 1 << 60
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(chosen))
+
+	t.Setenv("GOMEMLIMIT", "1024PiB")
+	fitLimit()
+	if got := debug.SetMemoryLimit(-1); got != chosen {
+		t.Errorf("the limit is %d, want the user's %d", got, chosen)
+	}
+
+	t.Setenv("GOMEMLIMIT", "")
+	fitLimit()
+	if got := debug.SetMemoryLimit(-1); got < minRoomBytes || got >= chosen {
+		t.Errorf("the limit is %d, want a share of this machine's memory", got)
+	}
+}
+
 func TestReadUsage(t *testing.T) {
 	const size = 64 * mb
 	before := readUsage()
