@@ -256,7 +256,8 @@ func (m *meshView) deltaSince(prev meshView) ([]byte, error) {
 	var b []byte
 	if d := network.Diff(prev.ingress, m.ingress); d != nil {
 		var err error
-		if b, err = store.Marshal(d); err != nil {
+		b, err = store.Marshal(d)
+		if err != nil {
 			return nil, fmt.Errorf("encoding a change of the routing mesh: %w", err)
 		}
 	}
