@@ -140,7 +140,7 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 	if err := m.reportPhase(restart, o, r, "restart until services are listed"); err != nil {
 		return err
 	}
-	if err := m.waitReady(ctx, m.nodes, restart.began); err != nil {
+	if err := m.waitReady(ctx, m.nodes, restart.began, m.addr+managerPort); err != nil {
 		return err
 	}
 
@@ -252,15 +252,16 @@ func (m *hollowManager) listServices(ctx context.Context) (list []swarm.Service,
 	return list, m.call(ctx, "GET", "/services?status=true", nil, &list)
 }
 
-// waitReady waits until each node has had the first frame of a session after since, and is listed as ready.
-func (m *hollowManager) waitReady(ctx context.Context, nodes []*hollowNode, since time.Time) error {
+// waitReady waits until each node has had the first frame of a session, and is listed as ready. A session with a
+// manager at one of the lost addresses counts only if it began after since.
+func (m *hollowManager) waitReady(ctx context.Context, nodes []*hollowNode, since time.Time, lost ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 
 	for {
 		ready := 0
 		for _, h := range nodes {
-			if h.sessionSince.Load() > since.UnixNano() {
+			if h.hasSession(since, lost) {
 				ready++
 			}
 		}

@@ -28,6 +28,7 @@ import (
 
 // hollowManager controls a manager that runs as a child process.
 type hollowManager struct {
+	addr    string
 	dir     string
 	profile string // the directory for its profiles and its log, or ""
 	network *netns.Namespace
@@ -58,7 +59,7 @@ func newHollowManager(profile string) (*hollowManager, error) {
 		},
 		MaxIdleConnsPerHost: 64,
 	}}
-	return &hollowManager{dir: dir, profile: profile, network: network, client: client}, nil
+	return &hollowManager{addr: hollowAddr, dir: dir, profile: profile, network: network, client: client}, nil
 }
 
 // close stops the manager and removes all that it has left.

@@ -35,6 +35,7 @@ type hollowNode struct {
 	epoch    uint64
 	tasks    map[string]swarm.TaskState // the state that each has reached
 
+	manager        atomic.Value // the address of the last link's manager, a string
 	failureLimit   atomic.Int64 // failed heartbeats in a row that end a session
 	version        atomic.Uint64
 	sessionSince   atomic.Int64 // when the session's first frame came, in Unix nanoseconds; 0 without a session

@@ -63,6 +63,12 @@ func (h *hollowNode) run(ctx context.Context) {
 	}
 }
 
+// hasSession reports whether the node has a session, other than one with a lost manager from before since.
+func (h *hollowNode) hasSession(since time.Time, lost []string) bool {
+	began := h.sessionSince.Load()
+	return began > since.UnixNano() || began > 0 && !slices.Contains(lost, h.manager.Load().(string))
+}
+
 // connect returns a link to the first manager that responds. Each call begins with another one, and dials the next
 // after a failure or after dialStagger.
 func (h *hollowNode) connect(ctx context.Context) (*link.Link, error) {
@@ -119,6 +125,7 @@ func (h *hollowNode) runSession(ctx context.Context) error {
 	}
 	defer l.Close()
 
+	h.manager.Store(l.RemoteAddr().String())
 	ctx, cancel := context.WithCancel(ctx)
 	var senders sync.WaitGroup
 	defer senders.Wait()

@@ -131,7 +131,7 @@ func (m *hollowManager) moveToOwnNetwork(ctx context.Context, addr string) error
 	}
 
 	_ = m.network.Close()
-	m.network = own
+	m.network, m.addr = own, addr
 	err = runIP(ctx, fmt.Sprintf("link add name v%s up master managers type veth peer name eth0 netns /proc/%d/fd/%d",
 		addr, os.Getpid(), own.FD()))
 	if err != nil {
@@ -170,20 +170,26 @@ func (s *storm) capMemory(ctx context.Context) error {
 	return nil
 }
 
-// blow harms the managers. It returns those that should run afterwards.
+// blow harms the managers. It returns those that it has ended, some of which it may have started again.
 type blow func(ctx context.Context) ([]*hollowManager, error)
 
 // survive deals a blow, waits until the swarm has recovered and settled, and returns an error if it was harmed.
 func (s *storm) survive(ctx context.Context, name string, deal blow) error {
 	fmt.Fprintln(s.options.Out, "surviving", name)
 	began, changes := time.Now(), s.progress.changes.Load()
-	running, err := deal(ctx)
+	ended, err := deal(ctx)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 
-	// A node joins through the first manager and stays there, so each of them needs a new session.
-	if err := running[0].waitReady(ctx, s.nodes, began); err != nil {
+	var lost []string
+	for _, m := range ended {
+		lost = append(lost, m.addr+managerPort)
+	}
+
+	wasEnded := func(m *hollowManager) bool { return m.cmd.ProcessState != nil }
+	running := slices.DeleteFunc(slices.Clone(s.managers), wasEnded)
+	if err := running[0].waitReady(ctx, s.nodes, began, lost...); err != nil {
 		return fmt.Errorf("after %s: %w", name, err)
 	}
 
@@ -222,26 +228,21 @@ func (s *storm) survive(ctx context.Context, name string, deal blow) error {
 }
 
 func (s *storm) killLeader(ctx context.Context) ([]*hollowManager, error) {
-	first := s.managers[0]
-	var info struct{ Swarm swarm.Info }
-	if err := first.call(ctx, "GET", "/info", nil, &info); err != nil {
+	var list []swarm.Node
+	if err := s.managers[0].call(ctx, "GET", `/nodes?filters={"role":["manager"]}`, nil, &list); err != nil {
 		return nil, err
 	}
 
-	var self swarm.Node
-	if err := first.call(ctx, "GET", "/nodes/"+info.Swarm.NodeID, nil, &self); err != nil {
-		return nil, err
-	}
-	if !self.ManagerStatus.Leader {
-		return nil, errors.New("the first manager has lost its leadership before the storm")
-	}
-
-	if err := first.cmd.Process.Kill(); err != nil {
-		return nil, err
+	for _, m := range s.managers {
+		leads := func(n swarm.Node) bool { return n.ManagerStatus.Leader && n.ManagerStatus.Addr == m.addr+managerPort }
+		if slices.ContainsFunc(list, leads) {
+			err := m.cmd.Process.Kill()
+			_ = m.cmd.Wait() // reports the signal
+			return []*hollowManager{m}, err
+		}
 	}
 
-	_ = first.cmd.Wait() // reports the signal
-	return s.managers[1:], nil
+	return nil, errors.New("the swarm has no leader")
 }
 
 func (s *storm) restartAll(ctx context.Context) ([]*hollowManager, error) {

@@ -57,6 +57,7 @@ type Server struct {
 	liveness livenessTracker
 	reports  reportQueue
 	usage    usageTracker
+	opening  sessionQueue
 
 	mu          sync.Mutex          // guards view, viewChanged and sessions
 	view        *view               // nil before Run
@@ -102,6 +103,7 @@ func New(cfg Config) *Server {
 		log:         cfg.Log,
 		liveness:    newLivenessTracker(),
 		reports:     newReportQueue(),
+		opening:     sessionQueue{turns: make(chan struct{}, maxCompleteFrames)},
 		viewChanged: make(chan struct{}),
 		refreshView: make(chan struct{}, 1),
 		encodeSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),

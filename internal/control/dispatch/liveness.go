@@ -40,6 +40,7 @@ type livenessTracker struct {
 	leaderSince time.Time     // when this manager last became the leader; zero: never
 	lastReport  time.Time     // when the leader, possibly this manager, last accepted a report
 	wake        chan struct{} // capacity 1; requests an urgent report
+	backlog     backlogSigns
 }
 
 // nodeContact is the latest sign of life from a node.
@@ -71,7 +72,12 @@ func farewellOf(c protocol.NodeContact) farewell {
 }
 
 func newLivenessTracker() livenessTracker {
-	return livenessTracker{nodes: map[string]*nodeContact{}, lastReport: time.Now(), wake: make(chan struct{}, 1)}
+	return livenessTracker{
+		nodes:      map[string]*nodeContact{},
+		lastReport: time.Now(),
+		wake:       make(chan struct{}, 1),
+		backlog:    backlogSigns{followers: map[string]time.Time{}},
+	}
 }
 
 // reportNow triggers a report to the leader ahead of schedule.
@@ -123,7 +129,9 @@ func (l *livenessTracker) age(node string) (time.Duration, bool) {
 // recordContact notes a request from a node to this manager. applied is nil if the request does not include it.
 func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
 	silence := s.liveness.record(node, time.Now(), applied, true, farewellNone)
-	if newSession || silence > missedPeriods*heartbeatPeriod(s.cfg.Store.Snapshot()) {
+	period := heartbeatPeriod(s.cfg.Store.Snapshot())
+	s.liveness.noteSilence(silence, period)
+	if newSession || silence > missedPeriods*period {
 		s.liveness.reportNow()
 		s.cfg.Notify(node)
 	}
@@ -300,15 +308,21 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 
 	now := time.Now()
 	period := heartbeatPeriod(s.cfg.Store.Snapshot())
+	recent := 0
 	for _, contact := range req.Nodes {
 		if contact.Age < 0 || contact.Age > livenessRetention {
 			continue
+		}
+
+		if contact.Age < missedPeriods*period {
+			recent++
 		}
 
 		advanced := contact.Applied > s.Applied(contact.NodeID)
 		known, _ := s.liveness.lastFarewell(contact.NodeID)
 		said := farewellOf(contact)
 		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, false, said)
+		s.liveness.noteSilence(silence, period)
 		if silence > missedPeriods*period || advanced || said != farewellNone && said != known {
 			s.cfg.Notify(contact.NodeID)
 		}
@@ -316,6 +330,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		s.setClockOffset(contact.NodeID, contact.ClockOffset)
 	}
 
+	s.liveness.noteFollower(peer.NodeID, recent)
 	w.WriteHeader(http.StatusNoContent)
 }
 

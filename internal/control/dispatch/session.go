@@ -26,6 +26,8 @@ const (
 	nodeRecordTimeout = 2 * time.Second
 	// writeTimeout limits the write of one frame. An agent that stops reading for this long is presumed dead.
 	writeTimeout = 30 * time.Second
+	// framePieceBytes limits one write of a frame, because a link keeps a buffer as large as its largest write.
+	framePieceBytes = 8 << 10
 	// maxSilentPeriods is how many heartbeat periods a node may be silent before its session is closed.
 	maxSilentPeriods = 10
 )
@@ -89,10 +91,24 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	leaveQueue, err := s.opening.enter()
+	if err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	defer leaveQueue()
+
 	if code, err := s.admitSession(r.Context(), peer.NodeID, &req); err != nil {
 		writeError(w, code, err)
 		return
 	}
+
+	endTurn, err := s.waitTurn(r.Context(), peer.NodeID)
+	if err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	defer endTurn()
 
 	ctx, cancel := context.WithCancelCause(r.Context())
 	sess := &session{
@@ -117,7 +133,13 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		Addrs:       req.Addrs,
 	})
 
-	err := s.streamFrames(ctx, w, sess, v)
+	err = s.sendCompleteFrame(ctx, w, sess, v)
+	endTurn()
+	leaveQueue()
+	if err == nil {
+		err = s.streamChanges(ctx, w, sess)
+	}
+
 	cancel(err)
 	log.Debug("agent session ended", "reason", err)
 	s.unregisterSession(sess)
@@ -217,17 +239,23 @@ func (s *Server) cancelSessions(cause error) {
 	}
 }
 
-// streamFrames sends frames until the session ends, and returns the cause.
-func (s *Server) streamFrames(ctx context.Context, w http.ResponseWriter, sess *session, v *view) error {
+// sendCompleteFrame sends a session's first frame.
+func (s *Server) sendCompleteFrame(ctx context.Context, w http.ResponseWriter, sess *session, v *view) error {
 	w.Header().Set("Content-Type", "application/cbor-seq")
 	f, err := sess.completeFrame(v)
 	if err != nil {
 		return err
 	}
-	if err := s.sendFrame(ctx, w, f); err != nil {
-		return err
-	}
 
+	// A session that is replaced must give up its turn at once, or a single node that reads nothing could take all.
+	stop := context.AfterFunc(ctx, func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now()) })
+	defer stop()
+
+	return s.sendFrame(ctx, w, f)
+}
+
+// streamChanges sends incremental frames until the session ends, and returns the cause.
+func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess *session) error {
 	keepAlive := time.NewTimer(sess.period / 2)
 	defer keepAlive.Stop()
 
@@ -416,8 +444,14 @@ func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, f *protoc
 	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
-	if _, err := w.Write(b); err != nil {
-		return err
+
+	for piece := range slices.Chunk(b, framePieceBytes) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if _, err := w.Write(piece); err != nil {
+			return err
+		}
 	}
 
 	return c.Flush()

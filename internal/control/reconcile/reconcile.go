@@ -86,6 +86,12 @@ type DepartureObserver interface {
 	Gone(nodeID string) bool
 }
 
+// BacklogObserver is an optional interface of an [Observed].
+type BacklogObserver interface {
+	// HasBacklog reports whether live nodes may be silent because the managers have not got to them yet.
+	HasBacklog() bool
+}
+
 // StopObserver is an optional interface of an [Observed].
 type StopObserver interface {
 	// StoppedAt returns when the node announced that its daemon stops. ok is false if it has been heard from since.

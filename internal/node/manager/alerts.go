@@ -33,8 +33,9 @@ type observer struct {
 }
 
 var (
-	_ alert.SignalObserver   = observer{}
-	_ reconcile.StopObserver = observer{}
+	_ alert.SignalObserver      = observer{}
+	_ reconcile.StopObserver    = observer{}
+	_ reconcile.BacklogObserver = observer{}
 )
 
 func (o observer) Signals() alertrules.Signals {

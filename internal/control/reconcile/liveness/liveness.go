@@ -26,6 +26,8 @@ const (
 	// pollInterval is how often a node that is not ready is replanned, since a heartbeat causes no store event. The
 	// heartbeat's receiver may poke the runner for a faster reaction.
 	pollInterval = 250 * time.Millisecond
+	// maxBacklogWait is how much longer a node may be silent while the managers have a backlog.
+	maxBacklogWait = time.Minute
 )
 
 // Planner updates the status of nodes. Its keys are node IDs.
@@ -114,6 +116,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		plan := planStatus(n, swarm.NodeStateDown, cluster.NodeLeftMessage, "it announced its departure")
 		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
+	case !env.Now.Before(deadline) && env.Now.Before(deadline.Add(maxBacklogWait)) && hasBacklog(env):
+		return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 	case !env.Now.Before(deadline):
 		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
 		plan.ReplanAt = env.Now.Add(pollInterval)
@@ -131,6 +135,11 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
+}
+
+func hasBacklog(env reconcile.Env) bool {
+	backlog, ok := env.Observed.(reconcile.BacklogObserver)
+	return ok && backlog.HasBacklog()
 }
 
 // planStatus returns a plan that sets the node's state, or an empty one if it is up to date.
