@@ -92,6 +92,11 @@ func (m *hollowManager) peakMemory() (float64, error) {
 	return kb / 1024, nil
 }
 
+// resetPeakMemory lowers the peak to the present size; see proc_pid_clear_refs(5).
+func (m *hollowManager) resetPeakMemory() error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.cmd.Process.Pid), []byte("5"), 0o200)
+}
+
 func (m *hollowManager) call(ctx context.Context, method, path string, in, out any) error {
 	var body io.Reader
 	if in != nil {

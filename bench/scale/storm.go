@@ -165,6 +165,9 @@ func (s *storm) capMemory(ctx context.Context) error {
 		if err := m.cgroup.setCap(2 * steady); err != nil {
 			return err
 		}
+		if err := m.resetPeakMemory(); err != nil {
+			return err
+		}
 	}
 
 	return nil
