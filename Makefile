@@ -127,7 +127,7 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 # Every test at its full size. They measure time, so they run one after another.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
-FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_FIRST=$(CURDIR)/bin/first
+FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_STORM=1
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
 
 test-long: test-tools bin/first bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one

@@ -59,7 +59,13 @@ func newHollowManager(profile string) (*hollowManager, error) {
 		},
 		MaxIdleConnsPerHost: 64,
 	}}
-	return &hollowManager{addr: hollowAddr, dir: dir, profile: profile, network: network, client: client}, nil
+	return &hollowManager{
+		addr:    hollowAddr,
+		dir:     dir,
+		profile: profile,
+		network: network,
+		client:  client,
+	}, nil
 }
 
 // close stops the manager and removes all that it has left.
