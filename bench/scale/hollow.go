@@ -132,7 +132,6 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 		return err
 	}
 
-	changes := m.progress.changes.Load()
 	restart := phase{began: time.Now()}
 	if err := m.start(ctx); err != nil {
 		return err
@@ -144,7 +143,6 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 		return err
 	}
 
-	r.Add(o.side(), "tasks started or stopped by the restart", "", float64(m.progress.changes.Load()-changes))
 	return m.reportPhase(restart, o, r, "restart until every node is ready")
 }
 

@@ -41,7 +41,7 @@ func (q *sessionQueue) enter() (leave func(), err error) {
 }
 
 // waitTurn waits, in the order of arrival, until a complete frame may be built for the node. An agent sends no
-// heartbeats before that frame, so its open request counts instead. It gives up by itself after ten seconds.
+// heartbeats before that frame, so its open request counts instead. The agent gives up after ten seconds.
 func (s *Server) waitTurn(ctx context.Context, node string) (endTurn func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	var beating sync.WaitGroup
