@@ -199,13 +199,3 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 		return nil
 	})
 }
-
-// hasZones reports whether any node is in an availability zone.
-func hasZones(snap *store.Snapshot) bool {
-	for n := range store.List[*cluster.Node](snap) {
-		if n.Zone() != "" {
-			return true
-		}
-	}
-	return false
-}

@@ -188,7 +188,7 @@ func (c *Control) CreateService(
 			return err
 		}
 
-		if tx.MayTakeLevel(cluster.Level3) && hasZones(tx.Snapshot) {
+		if tx.MayTakeLevel(cluster.Level3) && tx.HasZones() {
 			tx.TakeLevel(cluster.Level3)
 		}
 

@@ -11,15 +11,24 @@ import (
 // OldManagers returns the sorted names of the managers whose version does not support a feature level. Managers that
 // are down or being demoted count, since they may read the records again.
 func (s *Snapshot) OldManagers(level int) (names []string) {
-	for n := range List[*cluster.Node](s) {
-		isManager := n.Spec.Role == swarm.NodeRoleManager || n.ManagerStatus != nil
-		if isManager && n.FeatureLevel() < level {
+	for n := range listByIndex[*cluster.Node](s, byManager, byManager) {
+		if n.FeatureLevel() < level {
 			names = append(names, n.Description.Hostname)
 		}
 	}
 
 	slices.Sort(names)
 	return names
+}
+
+// byManager names the index of the nodes that are managers, or are being promoted or demoted.
+const byManager = "manager"
+
+func managerMark(o cluster.Object) string {
+	if n := o.(*cluster.Node); n.Spec.Role == swarm.NodeRoleManager || n.ManagerStatus != nil {
+		return byManager
+	}
+	return ""
 }
 
 // CheckLevel returns an error that names the [Snapshot.OldManagers] for a feature of the given level, if there are any.

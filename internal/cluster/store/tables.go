@@ -99,6 +99,7 @@ func newSchema() (s tableSet) {
 			{name: byNodeEvents, value: nodeEventsReason},
 			{name: byHostPorts, value: hostPortsMark},
 		},
+		cluster.KindNode:  {{name: byManager, value: managerMark}, {name: byZoned, value: zonedMark}},
 		cluster.KindClaim: {{name: byReleased, value: releasedMark}},
 		cluster.KindVolume: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Volume).Name }},
