@@ -212,7 +212,7 @@ func edgeWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (
 	}
 
 	warnings = ignoredLabelWarnings(s)
-	table := routes.Build(snap)
+	table := routes.BuildAround(snap, s)
 	trustsProxies := len(snap.Edge().Spec.TrustedProxies) > 0 || snap.Edge().Spec.TrustCloudflare
 	for _, e := range table {
 		switch {

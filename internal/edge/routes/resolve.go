@@ -38,7 +38,7 @@ type source struct {
 // resolver resolves the names in labels.
 type resolver struct {
 	snap            *store.Snapshot
-	sources         []source
+	definers        func() map[string][]source // see indexDefinitions
 	config          *TraefikConfig
 	middlewareBytes int // of the current service's routes
 }
@@ -79,14 +79,36 @@ func (e disagreementError) Error() string {
 	return fmt.Sprintf("services %s and %s define %s differently: rename one", e.services[0], e.services[1], e.what)
 }
 
+// indexDefinitions returns the sources, in their order, by the names of their load balancers and middlewares.
+func indexDefinitions(sources []source) map[string][]source {
+	index := map[string][]source{}
+	for _, src := range sources {
+		for name := range src.defs.Services {
+			index[name] = append(index[name], src)
+		}
+		for name := range src.defs.Middlewares {
+			if _, listed := src.defs.Services[name]; !listed {
+				index[name] = append(index[name], src)
+			}
+		}
+	}
+	return index
+}
+
 // findDefinition returns the services that define a name: from if it does, or else all others, which must agree.
-func findDefinition[T any](r *resolver, from source, what string, get func(*labels.Definitions) *T) ([]source, error) {
+func findDefinition[T any](
+	r *resolver,
+	from source,
+	kind, name string,
+	get func(*labels.Definitions) *T,
+) ([]source, error) {
 	if get(from.defs) != nil {
 		return []source{from}, nil
 	}
 
+	what := fmt.Sprintf("%s %q", kind, name)
 	var found []source
-	for _, src := range r.sources {
+	for _, src := range r.definers()[name] {
 		if get(src.defs) == nil {
 			continue
 		}
@@ -114,7 +136,7 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 		}
 		return d.Services[name]
 	}
-	owners, err := findDefinition(r, from, fmt.Sprintf("load balancer %q", name), get)
+	owners, err := findDefinition(r, from, "load balancer", name, get)
 	if err != nil {
 		return err
 	}
@@ -194,7 +216,7 @@ func (r *resolver) findMiddleware(from source, name string) (*httproute.Middlewa
 	}
 
 	get := func(d *labels.Definitions) *httproute.Middleware { return d.Middlewares[name] }
-	owners, err := findDefinition(r, from, fmt.Sprintf("middleware %q", name), get)
+	owners, err := findDefinition(r, from, "middleware", name, get)
 	if err != nil {
 		return nil, source{}, err
 	}

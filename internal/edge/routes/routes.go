@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -40,37 +41,59 @@ type Entry struct {
 
 // Build returns the routing table for the services in snap.
 func Build(snap *store.Snapshot) Table {
-	var settings cluster.EdgeSpec
-	if e, ok := store.Get[*cluster.Edge](snap, cluster.SingletonID); ok {
-		settings = e.Spec
-	}
+	sources := readSources(snap, nil)
+	return build(snap, sources, func() []source { return sources })
+}
 
-	var table Table
-	r := &resolver{snap: snap, config: ReadTraefikConfig(snap, settings.TraefikConfig)}
+// readSources reads the labels of the services behind the edge, or only of those for which a non-nil keep is true.
+// The oldest comes first, since of two equal rules the older service keeps its own.
+func readSources(snap *store.Snapshot, keep func(*cluster.Service) bool) (sources []source) {
+	entryPoints := settingsOf(snap).EntryPoints
 	for svc := range store.List[*cluster.Service](snap) {
-		if !labels.WantEdge(svc.Spec.Labels) {
+		if !labels.WantEdge(svc.Spec.Labels) || keep != nil && !keep(svc) {
 			continue
 		}
 
 		defs, err := labels.Parse(svc.Spec.Labels)
 		if err == nil {
-			err = defs.UseEntryPoints(settings.EntryPoints)
+			err = defs.UseEntryPoints(entryPoints)
 		}
 		if err != nil { // an automatic rollback may restore a spec from before the edge
 			defs = labels.ParseRules(svc.Spec.Labels)
-			if len(defs.Routers) == 0 {
-				table = append(table, &Entry{Service: svc.Spec.Name, Problem: err.Error()})
-			}
 		}
 
-		r.sources = append(r.sources, source{svc, defs, err})
+		sources = append(sources, source{svc, defs, err})
 	}
 
-	// Of two equal rules, the older service keeps its own.
-	slices.SortStableFunc(r.sources, func(a, b source) int { return a.service.CreatedAt.Compare(b.service.CreatedAt) })
+	slices.SortStableFunc(sources, func(a, b source) int { return a.service.CreatedAt.Compare(b.service.CreatedAt) })
+	return sources
+}
+
+// settingsOf returns the edge's settings, even while it is disabled.
+func settingsOf(snap *store.Snapshot) cluster.EdgeSpec {
+	if e, ok := store.Get[*cluster.Edge](snap, cluster.SingletonID); ok {
+		return e.Spec
+	}
+	return cluster.EdgeSpec{}
+}
+
+// build returns the table with the routes of sources. It calls all only if one refers to another service's labels.
+func build(snap *store.Snapshot, sources []source, all func() []source) Table {
+	r := &resolver{
+		snap:     snap,
+		config:   ReadTraefikConfig(snap, settingsOf(snap).TraefikConfig),
+		definers: sync.OnceValue(func() map[string][]source { return indexDefinitions(all()) }),
+	}
+
+	var table Table
+	for _, src := range sources {
+		if src.err != nil && len(src.defs.Routers) == 0 {
+			table = append(table, &Entry{Service: src.service.Spec.Name, Problem: src.err.Error()})
+		}
+	}
 
 	byRule := map[string]Table{}
-	for _, src := range r.sources {
+	for _, src := range sources {
 		r.middlewareBytes = 0
 		for _, name := range routerNames(src.defs.Routers) {
 			e := r.resolveRouter(src, name)

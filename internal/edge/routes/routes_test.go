@@ -12,6 +12,10 @@ import (
 
 // tableFor returns the table for services given as "NAME LABEL...". A leading dot stands for traefik.http.
 func tableFor(t *testing.T, services []string, more ...cluster.Object) Table {
+	return Build(snapshotWith(t, services, more...))
+}
+
+func snapshotWith(t *testing.T, services []string, more ...cluster.Object) *store.Snapshot {
 	s := store.New()
 	s.SetProposer(store.NewLocal(s))
 	for _, o := range more {
@@ -36,7 +40,7 @@ func tableFor(t *testing.T, services []string, more ...cluster.Object) Table {
 		}
 	}
 
-	return Build(s.Snapshot())
+	return s.Snapshot()
 }
 
 func describe(e *Entry) string {

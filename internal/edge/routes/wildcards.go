@@ -13,6 +13,10 @@ import (
 // router names it, and if only that wildcard puts them into DNS. A challenge record below such a host would hide it
 // from clients (RFC 4592).
 func (t Table) assignWildcards(snap *store.Snapshot) {
+	if snap.Count(cluster.KindDNSZone) == 0 {
+		return
+	}
+
 	published := snap.ServicesByDNSName()
 	for _, e := range t {
 		e.wildcards = map[string]string{}
