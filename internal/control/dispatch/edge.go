@@ -52,10 +52,12 @@ func nextEdge(old edgeView, snap *store.Snapshot, backends map[string][]netip.Ad
 		next.older = sync.OnceValue(func() *httproute.Config { return routes.ForOlderEdge(config) })
 	}
 
-	next.nodes = map[string]bool{}
-	for n := range store.List[*cluster.Node](snap) {
-		if settings.Spec.RunsOn(n) {
-			next.nodes[n.ID] = true
+	if isOutdated || changed.nodes || changed.all {
+		next.nodes = map[string]bool{}
+		for n := range store.List[*cluster.Node](snap) {
+			if settings.Spec.RunsOn(n) {
+				next.nodes[n.ID] = true
+			}
 		}
 	}
 
