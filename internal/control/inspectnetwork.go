@@ -43,17 +43,23 @@ func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apine
 		}
 	}
 
+	isPeer := map[string]bool{}
 	for t := range snap.AttachedTasks() {
 		addr := t.Address(n.ID)
-		node, ok := store.Get[*cluster.Node](snap, t.NodeID)
-		if !addr.IsValid() || !ok {
+		if !addr.IsValid() {
 			continue
 		}
 
-		host, _ := netip.ParseAddr(node.Status.Addr)
-		p := apinetwork.PeerInfo{Name: node.Description.Hostname + "-" + node.ID[:min(12, len(node.ID))], IP: host}
-		if !slices.Contains(out.Peers, p) {
-			out.Peers = append(out.Peers, p)
+		node, ok := store.Get[*cluster.Node](snap, t.NodeID)
+		if !ok {
+			continue
+		}
+
+		if !isPeer[node.ID] {
+			isPeer[node.ID] = true
+			host, _ := netip.ParseAddr(node.Status.Addr)
+			name := node.Description.Hostname + "-" + node.ID[:min(12, len(node.ID))]
+			out.Peers = append(out.Peers, apinetwork.PeerInfo{Name: name, IP: host})
 		}
 
 		if info, ok := out.Services[t.ServiceName]; ok && t.Status.State == swarm.TaskStateRunning && !t.IsSide() {

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"strings"
 
@@ -31,12 +32,13 @@ func findVisible[T cluster.Object](
 	}
 
 	var named, prefixed []T
-	for o := range store.List[T](snap) {
+	for o := range candidatesForName[T](snap, ref) {
 		if name(o) == ref && view.Sees(snap, o) {
 			named = append(named, o)
 		}
-
-		if strings.HasPrefix(o.Key(), ref) && view.Sees(snap, o) {
+	}
+	for o := range store.ListPrefix[T](snap, ref) {
+		if view.Sees(snap, o) {
 			prefixed = append(prefixed, o)
 		}
 	}
@@ -52,6 +54,25 @@ func findVisible[T cluster.Object](
 	}
 
 	return zero, notFound(kind, ref)
+}
+
+// candidatesForName returns the records that may have the name.
+func candidatesForName[T cluster.Object](snap *store.Snapshot, name string) iter.Seq[T] {
+	if named, ok := store.ListByName[T](snap, name); ok {
+		return named
+	}
+
+	var zero T
+	if zero.Kind() != cluster.KindTask {
+		return store.List[T](snap)
+	}
+
+	return func(yield func(T) bool) {
+		id := name[strings.LastIndexByte(name, '.')+1:] // see taskName
+		if task, ok := store.Get[T](snap, id); ok {
+			yield(task)
+		}
+	}
 }
 
 // findRecord is [findVisible] among all records, for those that belong to no stack.

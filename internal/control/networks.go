@@ -266,13 +266,14 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 				n.Spec.Name, text.Plural(len(users), "service"), strings.Join(users, ", ")))
 		}
 
-		for t := range store.List[*cluster.Task](tx.Snapshot) {
-			// Tasks that are stopping, or whose service is gone, do not block the removal. Their node tears down its
-			// segment once they have exited.
-			if _, exists := store.Get[*cluster.Service](tx.Snapshot, t.ServiceID); t.ServiceID != "" && !exists {
+		for t := range tx.AttachedTasks() {
+			if n.Spec.Ingress || !t.WantsToRun() || !t.Address(n.ID).IsValid() {
 				continue
 			}
-			if !n.Spec.Ingress && t.WantsToRun() && !t.Ended() && t.Address(n.ID).IsValid() {
+
+			// Tasks that are stopping, or whose service is gone, do not block the removal. Their node tears down its
+			// segment once they have exited.
+			if _, exists := store.Get[*cluster.Service](tx.Snapshot, t.ServiceID); exists || t.ServiceID == "" {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 					"network %s is in use by %s", n.Spec.Name, describeTask(ctx, tx.Snapshot, t)))
 			}

@@ -61,7 +61,7 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 		}
 
 		if filter.matchAny("id", prefixOf(t.ID)) &&
-			filter.matchAny("name", prefixOf(taskName(t))) &&
+			filter.matchAny("name", func(v string) bool { return strings.HasPrefix(taskName(t), v) }) &&
 			filter.matchLabels("label", view.TaskLabels(snap, t)) &&
 			filter.matchAny("service", func(string) bool { return services[t.ServiceID] }) &&
 			filter.matchAny("node", func(string) bool { return nodes[t.NodeID] }) &&

@@ -45,15 +45,14 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 			Version:     next.Number,
 			Updated:     true,
 			Certificate: describeRotatedCertificate(tx.Snapshot, spec.Name, before),
-			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
+			Services: updateReferences(tx, id, func(cs *swarm.ContainerSpec) (ids []*string) {
 				for _, r := range cs.Secrets {
 					if r.SecretName == spec.Name {
-						r.SecretID = id
-						uses = true
+						ids = append(ids, &r.SecretID)
 					}
 				}
 
-				return uses
+				return ids
 			}),
 		}, nil
 	})
@@ -84,15 +83,14 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*s
 			ID:      id,
 			Version: next.Number,
 			Updated: true,
-			Services: updateReferences(tx, func(cs *swarm.ContainerSpec) (uses bool) {
+			Services: updateReferences(tx, id, func(cs *swarm.ContainerSpec) (ids []*string) {
 				for _, r := range cs.Configs {
 					if r.ConfigName == spec.Name {
-						r.ConfigID = id
-						uses = true
+						ids = append(ids, &r.ConfigID)
 					}
 				}
 
-				return uses
+				return ids
 			}),
 		}, nil
 	})
@@ -237,21 +235,28 @@ func transferName(tx *store.Tx, kind cluster.Kind, name, newID, versionedName, o
 	}))
 }
 
-// updateReferences calls rewrite on each service's container spec, stores the services for which it returns true and
+// updateReferences sets the IDs that find returns for a container spec to id, stores the services that have any and
 // returns their IDs. It does not rerun jobs; they pick up the change on their next run. Nor does it run steps or
 // canaries: a service that is held or awaits promotion stays so, with both its templates rewritten.
-func updateReferences(tx *store.Tx, rewrite func(*swarm.ContainerSpec) bool) []string {
-	var ids []string
-	for old := range store.List[*cluster.Service](tx.Snapshot) {
-		s := old.Clone().(*cluster.Service)
-		changed := false
+func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) []*string) []string {
+	referencesOf := func(s *cluster.Service) (references []*string) {
 		for _, t := range s.Templates() {
-			if t.ContainerSpec != nil && rewrite(t.ContainerSpec) {
-				changed = true
+			if t.ContainerSpec != nil {
+				references = append(references, find(t.ContainerSpec)...)
 			}
 		}
-		if !changed {
+		return references
+	}
+
+	var ids []string
+	for old := range store.List[*cluster.Service](tx.Snapshot) {
+		if len(referencesOf(old)) == 0 {
 			continue
+		}
+
+		s := old.Clone().(*cluster.Service)
+		for _, reference := range referencesOf(s) {
+			*reference = id
 		}
 
 		service.OnRotation(s)

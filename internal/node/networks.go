@@ -37,14 +37,21 @@ func (b networkBackend) listAll(ctx context.Context) ([]network.Inspect, error) 
 	}
 
 	// Hide removed swarm networks. They linger until their last container exits, and their name may have been reused.
-	all = slices.DeleteFunc(all, func(l network.Inspect) bool {
-		exists := slices.ContainsFunc(swarmNets, func(nw network.Inspect) bool { return nw.ID == l.ID })
-		return l.Scope == "swarm" && !exists
-	})
-
+	exists := make(map[string]bool, len(swarmNets))
 	for _, nw := range swarmNets {
-		at := slices.IndexFunc(all, func(l network.Inspect) bool { return l.ID == nw.ID })
-		if at < 0 {
+		exists[nw.ID] = true
+	}
+	all = slices.DeleteFunc(all, func(l network.Inspect) bool { return l.Scope == "swarm" && !exists[l.ID] })
+
+	localIndex := make(map[string]int, len(all))
+	for i, l := range all {
+		localIndex[l.ID] = i
+	}
+
+	all = slices.Grow(all, len(swarmNets))
+	for _, nw := range swarmNets {
+		at, isLocal := localIndex[nw.ID]
+		if !isLocal {
 			all = append(all, nw)
 			continue
 		}

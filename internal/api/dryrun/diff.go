@@ -322,6 +322,11 @@ func diffRecords[T cluster.Object](
 ) ([]shoalapi.DryRunChange, error) {
 	var out []shoalapi.DryRunChange
 	for o := range store.List[T](c.after) {
+		old, existed := store.Get[T](c.before, o.Key())
+		if existed && cluster.Object(old) == cluster.Object(o) { // a copy shares the records that it has not written
+			continue
+		}
+
 		name, to := summarize(o)
 		change := shoalapi.DryRunChange{
 			Kind:   kind,
@@ -330,7 +335,7 @@ func diffRecords[T cluster.Object](
 			Name:   name,
 		}
 		var from any
-		if old, ok := store.Get[T](c.before, o.Key()); ok {
+		if existed {
 			change.Action = "update"
 			_, from = summarize(old)
 		}
