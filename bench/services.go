@@ -94,7 +94,7 @@ func measureUpdate(ctx context.Context, tb *testbed, r *Report, run int) error {
 	return tb.waitRunning(ctx, 1, s.Service.ID, updateTasks, nil)
 }
 
-// measureStack measures the time from starting `docker stack deploy` until all tasks run. It then removes the stack.
+// measureStack measures the time from starting `docker stack deploy` until all tasks run, and then its removal.
 func measureStack(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	return tb.measureDeploy(ctx, r, stackReplicas)
 }
@@ -154,11 +154,21 @@ func (tb *testbed) measureDeploy(ctx context.Context, r *Report, replicas int) e
 		r.recordCPU("task's start in a stack", whole, tasks)
 	}
 
-	if err := docker("stack", "rm", "bench"); err != nil {
+	removal, err := tb.measureCost(func() error {
+		if err := docker("stack", "rm", "bench"); err != nil {
+			return err
+		}
+
+		return tb.waitNoContainers(ctx, "com.docker.stack.namespace=bench", tasks)
+	})
+	if err != nil {
 		return err
 	}
-	if err := tb.waitNoContainers(ctx, "com.docker.stack.namespace=bench", tasks); err != nil {
-		return err
+
+	if tasks > 0 {
+		name := fmt.Sprintf("stack rm of %d services with %d tasks", stackServices, tasks)
+		r.record(name, "s", removal.wall.Seconds())
+		r.recordCPU("task's end in a stack", removal, tasks)
 	}
 
 	return poll(ctx, 100*time.Millisecond, func() error {
