@@ -121,7 +121,7 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 		return fmt.Errorf("name server: %w", err)
 	}
 
-	if sb.dnsFlowsStale { // a new container has none, and is spared the walk through conntrack's table
+	if sb.dnsFlowsStale {
 		if err := forgetQueries(ns); err != nil {
 			return fmt.Errorf("name server: delete old flows: %w", err)
 		}

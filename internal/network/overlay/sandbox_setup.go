@@ -20,7 +20,8 @@ import (
 // ensureSandbox creates or repairs sb's namespace, interfaces, VIPs, routes and DNS. The caller must hold sb.mu.
 func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 	path := set.netnsPath(sb)
-	if !netns.Exists(path) {
+	isNew := !netns.Exists(path)
+	if isNew {
 		if err := netns.Create(path, initSandboxNamespace); err != nil {
 			return err
 		}
@@ -36,6 +37,10 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 
 	if err := sb.invalidateDriftedRules(ns); err != nil {
 		return err
+	}
+
+	if isNew {
+		sb.dnsFlowsStale = false // it has no flows, and the search for them costs as much as the rest of a start
 	}
 
 	nl, err := ns.Netlink(unix.NETLINK_ROUTE)
