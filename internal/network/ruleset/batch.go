@@ -135,12 +135,6 @@ func (w Writer) AddRules(chain string, rules []rule.Rule) {
 	}
 }
 
-// DeleteRule deletes the rule with a handle from [Conn.Rules].
-func (w Writer) DeleteRule(chain string, handle uint64) {
-	w.queue(unix.NFT_MSG_DELRULE, 0, "delete rule", chain,
-		text(unix.NFTA_RULE_CHAIN, chain), number64(unix.NFTA_RULE_HANDLE, handle))
-}
-
 // FlushChain deletes the rules of a chain.
 func (w Writer) FlushChain(name string) {
 	w.queue(unix.NFT_MSG_DELRULE, 0, "flush chain", name, text(unix.NFTA_RULE_CHAIN, name))
@@ -296,8 +290,8 @@ func (w Writer) queue(kind, flags uint16, verb, object string, attrs ...[]byte) 
 	b.changes = append(b.changes, Change{verb, w.family, w.table, object})
 
 	header := []byte{w.family, unix.NFNETLINK_V0, 0, 0}
-	body := slices.Concat(append([][]byte{header, text(attrTable, w.table)}, attrs...)...)
-	b.messages = appendMessage(b.messages, unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, uint32(len(b.changes)), body)
+	b.messages = appendMessage(b.messages, unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, uint32(len(b.changes)),
+		append([][]byte{header, text(attrTable, w.table)}, attrs...)...)
 }
 
 // batchMark returns the message that begins or ends a transaction.
@@ -306,13 +300,26 @@ func batchMark(kind uint16) []byte {
 }
 
 // appendMessage appends a request as netlink(7) describes it.
-func appendMessage(b []byte, kind, flags uint16, sequence uint32, body []byte) []byte {
-	b = binary.NativeEndian.AppendUint32(b, uint32(unix.SizeofNlMsghdr+len(body)))
+func appendMessage(b []byte, kind, flags uint16, sequence uint32, body ...[]byte) []byte {
+	size := unix.SizeofNlMsghdr
+	for _, part := range body {
+		size += len(part)
+	}
+
+	if cap(b)-len(b) < size { // append grows by a quarter, and would copy a large batch five times over
+		b = slices.Grow(b, len(b)+size)
+	}
+
+	b = binary.NativeEndian.AppendUint32(b, uint32(size))
 	b = binary.NativeEndian.AppendUint16(b, kind)
 	b = binary.NativeEndian.AppendUint16(b, unix.NLM_F_REQUEST|flags)
 	b = binary.NativeEndian.AppendUint32(b, sequence)
 	b = binary.NativeEndian.AppendUint32(b, 0) // the sender, which the kernel knows
-	return append(b, body...)
+	for _, part := range body {
+		b = append(b, part...)
+	}
+
+	return b
 }
 
 // attribute encodes a netlink attribute: length, kind, data and padding.

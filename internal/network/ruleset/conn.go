@@ -176,15 +176,6 @@ func (c *Conn) Elements(t Table, s rule.Set) ([]rule.Element, error) {
 	return elements, nil
 }
 
-// Rules returns the rules of a chain.
-func (c *Conn) Rules(t Table, chain string) ([]*nftables.Rule, error) {
-	rules, err := c.reader.GetRules(t.forReader(), &nftables.Chain{Name: chain})
-	if err != nil {
-		return nil, fmt.Errorf("read the chain %s of nftables: %w", chain, err)
-	}
-	return rules, nil
-}
-
 func (t Table) forReader() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamily(t.Family), Name: t.Name}
 }

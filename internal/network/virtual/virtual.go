@@ -14,8 +14,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables/expr"
-
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/rule"
@@ -87,8 +85,8 @@ func (f family) apply(ns *netns.Namespace, vips []network.VIP) error {
 	return w.flushStaleFlows(ns, vips, true)
 }
 
-// Change does the same as [Apply] for a namespace that holds old. It writes only the difference, in time proportional
-// to it; see [Arrange]. It does not repair drift, but recreates a missing table.
+// Change does the same as [Apply] for a namespace that holds old. It writes only the difference (see [Arrange]),
+// and one rule for each service if another goes. It does not repair drift, but recreates a missing table.
 func Change(ns *netns.Namespace, old, vips []network.VIP) error {
 	for _, f := range families {
 		before, next := f.filter(old), f.filter(vips)
@@ -124,9 +122,7 @@ func (f family) change(ns *netns.Namespace, old, vips []network.VIP) error {
 	}
 	defer w.conn.Close()
 
-	if err := w.removeServices(gone); err != nil {
-		return f.apply(ns, vips)
-	}
+	w.removeServices(old, gone)
 
 	var stale []network.VIP // services that may have flows to a removed backend
 	for _, v := range vips {
@@ -227,40 +223,33 @@ func (w *writer) addService(v network.VIP) {
 		w.setIdle(v, true)
 	}
 
+	w.addEntryRule(v)
+}
+
+func (w *writer) addEntryRule(v network.VIP) {
 	w.AddRules("out", []rule.Rule{{w.Dest().Is(v.Addr.AsSlice()), rule.Goto(chainOf(v))}})
 }
 
-// removeServices undoes addService for each service in gone.
-func (w *writer) removeServices(gone map[netip.Addr]network.VIP) error {
+// removeServices undoes addService for those of the services in old that are in gone. It rewrites the entry rules of
+// the others, which costs less than asking the kernel for the handles of single rules.
+func (w *writer) removeServices(old []network.VIP, gone map[netip.Addr]network.VIP) {
 	if len(gone) == 0 {
-		return nil
+		return
 	}
 
-	rules, err := w.conn.Rules(w.table(), "out")
-	if err != nil {
-		return err
-	}
+	w.FlushChain("out")
+	for _, v := range old {
+		if _, isGone := gone[v.Addr]; !isGone {
+			w.addEntryRule(v)
+			continue
+		}
 
-	for _, r := range rules {
-		for _, e := range r.Exprs {
-			to, ok := e.(*expr.Cmp)
-			if !ok {
-				continue
-			}
-
-			a, _ := netip.AddrFromSlice(to.Data)
-			if v, ok := gone[a]; ok {
-				w.DeleteRule("out", r.Handle)
-				w.DeleteChain(chainOf(v))
-				w.DeleteSet(w.backendsOf(v))
-				if len(v.Backends) == 0 {
-					w.setIdle(v, false)
-				}
-			}
+		w.DeleteChain(chainOf(v))
+		w.DeleteSet(w.backendsOf(v))
+		if len(v.Backends) == 0 {
+			w.setIdle(v, false)
 		}
 	}
-
-	return nil
 }
 
 // updateService queues the difference between two states of a service. It reports whether flows may be stale.
