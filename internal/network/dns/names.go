@@ -55,16 +55,10 @@ func NewNames(records []Record) *Names {
 			name = strings.ToLower(name)
 			have, known := z.addrs[name]
 			if !known {
-				have = []netip.Addr{}
+				have = make([]netip.Addr, 0, len(r.Addrs))
 			}
 
-			for _, a := range r.Addrs {
-				if !slices.Contains(have, a) {
-					have = append(have, a)
-				}
-			}
-
-			z.addrs[name] = have
+			z.addrs[name] = append(have, r.Addrs...)
 		}
 
 		for _, a := range r.Addrs {
@@ -74,7 +68,25 @@ func NewNames(records []Record) *Names {
 		}
 	}
 
+	for _, z := range n.zones {
+		for name, addrs := range z.addrs {
+			if len(addrs) > 1 {
+				z.addrs[name] = withoutRepeats(addrs)
+			}
+		}
+	}
+
 	return n
+}
+
+// withoutRepeats deletes all but the first of equal addresses. A service's name can have thousands.
+func withoutRepeats(addrs []netip.Addr) []netip.Addr {
+	seen := make(map[netip.Addr]bool, len(addrs))
+	return slices.DeleteFunc(addrs, func(a netip.Addr) bool {
+		repeated := seen[a]
+		seen[a] = true
+		return repeated
+	})
 }
 
 // Join merges tables that have no network in common. Its cost does not depend on the number of names.
