@@ -56,13 +56,46 @@ func (t *Table) replacement(s State) *ruleset.Batch {
 
 // difference returns the batch that turns the ruleset for old into that for want. They must have the same rules.
 func difference(old, want State) *ruleset.Batch {
+	families := want.families()
+	old, want = withoutEqualParts(old, want)
+
 	b, from, to := &ruleset.Batch{}, elementsOf(old), elementsOf(want)
-	for _, f := range want.families() {
+	for _, f := range families {
 		f.in(b).changeElements(from.byFamily[f.IP], to.byFamily[f.IP])
 	}
 
 	changeMap(b.In(tunnelTable), peers, from.peers, to.peers, rule.Number, hwAddr.encode)
 	return b
+}
+
+// withoutEqualParts returns both states without the tunnels, the nodes or the ports if those are equal. No set is
+// filled from two of these, so the difference stays the same.
+func withoutEqualParts(a, b State) (State, State) {
+	if slices.Equal(a.Tunnels, b.Tunnels) {
+		a.Tunnels, b.Tunnels = nil, nil
+	}
+
+	a.Mesh, b.Mesh = meshesWithoutEqualParts(a.Mesh, b.Mesh)
+	a.Mesh6, b.Mesh6 = meshesWithoutEqualParts(a.Mesh6, b.Mesh6)
+	return a, b
+}
+
+func meshesWithoutEqualParts(a, b *network.Ingress) (*network.Ingress, *network.Ingress) {
+	if a == nil || b == nil {
+		return a, b
+	}
+
+	m, n := *a, *b
+	if slices.Equal(m.Nodes, n.Nodes) && slices.Equal(m.HostAddrs, n.HostAddrs) {
+		m.Nodes, n.Nodes = nil, nil
+		m.HostAddrs, n.HostAddrs = nil, nil
+	}
+
+	if slices.EqualFunc(m.Ports, n.Ports, network.Port.Equal) {
+		m.Ports, n.Ports = nil, nil
+	}
+
+	return &m, &n
 }
 
 // hostUpdate returns the batch that replaces the bridges and published ports in the kernel's ruleset, and keeps its

@@ -56,15 +56,15 @@ func withoutOneBackend(d network.Desired) network.Desired {
 	return network.Desired{Self: d.Self, Ingress: &ing}
 }
 
-// BenchmarkApply measures mesh updates at two swarm sizes.
+// BenchmarkApply measures mesh updates for swarms of several sizes: nodes, ports, and tasks of a port.
 func BenchmarkApply(b *testing.B) {
-	for _, size := range []struct{ nodes, ports int }{{3, 100}, {100, 1000}} {
+	for _, size := range []struct{ nodes, ports int }{{3, 100}, {100, 1000}, {2000, 100}} {
 		l := newLab(b, 1)
 		h := l.hosts[0]
 		d := bigDesired(h, size.nodes, size.ports)
 		states := []network.Desired{withoutOneBackend(d), d}
 		apply := func(d network.Desired) { l.must(h.kernel.Apply(b.Context(), d)) }
-		name := fmt.Sprintf("%dx10/", size.ports)
+		name := fmt.Sprintf("%dx%dx10/", size.nodes, size.ports)
 		b.Run(name+"everything", func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
@@ -74,6 +74,19 @@ func BenchmarkApply(b *testing.B) {
 			}
 		})
 		b.Run(name+"one-backend", func(b *testing.B) {
+			for i := 0; b.Loop(); i++ {
+				apply(states[i%2])
+			}
+		})
+		b.Run(name+"one-node", func(b *testing.B) {
+			more := *d.Ingress
+			more.Nodes = append(slices.Clone(more.Nodes), network.Node{
+				ID:       "other",
+				Index:    uint16(size.nodes + 1),
+				Underlay: netip.MustParseAddr("198.18.99.1"),
+				Addr:     netip.MustParseAddr("10.97.0.1"),
+			})
+			states := []network.Desired{{Self: h.id, Ingress: &more}, d}
 			for i := 0; b.Loop(); i++ {
 				apply(states[i%2])
 			}

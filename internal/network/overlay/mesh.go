@@ -79,14 +79,14 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) *mesh {
 	}
 
 	m := &mesh{
-		routes:    map[netip.Addr]netip.Addr{},
-		peers:     map[netip.Addr]netip.Addr{},
+		routes:    make(map[netip.Addr]netip.Addr, len(d.Ingress.Endpoints)),
+		peers:     make(map[netip.Addr]netip.Addr, len(d.Ingress.Nodes)),
 		fallback:  map[netip.Prefix]bool{d.Ingress.Subnet.Masked(): true},
 		replyPath: true,
 	}
 
 	ing := *d.Ingress
-	ing.Nodes, ing.Ports = nil, nil
+	ing.Nodes, ing.Ports = make([]network.Node, 0, len(ing.Nodes)), make([]network.Port, 0, len(ing.Ports))
 	hops := make(map[string]netip.Addr, len(d.Ingress.Nodes))
 
 	i := d.SelfIndex()
