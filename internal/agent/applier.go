@@ -73,9 +73,11 @@ func (n *networkApplier) watchStatus() (networkStatus, <-chan struct{}) {
 }
 
 // run applies desired states until ctx is done, retrying failures with backoff. It logs an error when it changes.
+// A state that only drains tasks may wait (see [drainBatcher]), and does not count as applied until then.
 func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 	backoff := minApplyBackoff
 	var retry <-chan time.Time
+	var drains drainBatcher
 	for {
 		select {
 		case <-n.wake:
@@ -87,12 +89,19 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 		n.mu.Lock()
 		d := n.desired.WithoutNodes(n.unreachable)
 		dirty := n.dirty
+		if delay := drains.delay(d); delay > 0 && len(n.unreachable) == 0 {
+			n.mu.Unlock()
+			retry = time.After(delay)
+			continue
+		}
+
 		n.dirty = false
 		n.mu.Unlock()
 
 		var err error
 		if dirty {
 			err = n.apply(ctx, d)
+			drains.record(d, err)
 		}
 
 		if ctx.Err() != nil {
