@@ -3,7 +3,6 @@ package link
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -13,8 +12,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Limits for unauthenticated clients. A join takes two or three requests, and many hosts behind one NAT may join at
-// once.
+// Limits for unauthenticated clients. Many hosts behind one NAT may join at once.
 const (
 	joinTimeout        = 15 * time.Second
 	maxJoinConnAge     = time.Minute
@@ -23,7 +21,7 @@ const (
 
 	joinRate      = 100 // requests a second, in total
 	joinBurst     = 500
-	joinHostRate  = 5 // requests a second from one address
+	joinHostRate  = 5 // failed requests a second from one address
 	joinHostBurst = 50
 
 	// maxHosts is how many client addresses the rate limiter tracks.
@@ -121,7 +119,7 @@ func (l *connListener) Accept() (net.Conn, error) {
 func (l *connListener) Close() error   { return nil }
 func (l *connListener) Addr() net.Addr { return advertisedAddr("join") }
 
-// joinLimiter rate-limits requests, per address and in total, with status 429.
+// joinLimiter limits the rate of all requests, and of each address's failed ones, with status 429.
 type joinLimiter struct {
 	next  http.Handler
 	total *rate.Limiter
@@ -145,15 +143,52 @@ func (l *joinLimiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		host = h
 	}
 
-	// Check the address first, so that one noisy client cannot use up the total.
-	if !l.limiterFor(host, time.Now()).Allow() || !l.total.Allow() {
-		w.Header().Set("Retry-After", "1")
-		msg := fmt.Sprintf("too many requests to join from %s: try again in a second", host)
-		http.Error(w, msg, http.StatusTooManyRequests)
+	// The address pays in advance, so that it can neither use up the total with guesses nor make more in parallel.
+	own := l.limiterFor(host, time.Now())
+	if !own.Allow() {
+		refuseJoin(w, "from "+host)
 		return
 	}
 
-	l.next.ServeHTTP(w, r)
+	refund := func() { own.AllowN(time.Now(), -1) }
+	if !l.total.Allow() {
+		refund()
+		refuseJoin(w, "at this manager")
+		return
+	}
+
+	l.next.ServeHTTP(&joinWriter{ResponseWriter: w, joined: refund}, r)
+}
+
+// TooManyJoins begins the text of a refusal by the rate limits. Such a request has had no effect.
+const TooManyJoins = "too many requests to join"
+
+func refuseJoin(w http.ResponseWriter, where string) {
+	w.Header().Set("Retry-After", "1")
+	http.Error(w, TooManyJoins+" "+where+": try again in a second", http.StatusTooManyRequests)
+}
+
+// joinWriter calls joined if the response's status is 200.
+type joinWriter struct {
+	http.ResponseWriter
+	joined func()
+	begun  bool
+}
+
+func (w *joinWriter) WriteHeader(code int) {
+	if !w.begun && code == http.StatusOK {
+		w.joined()
+	}
+
+	w.begun = true
+	w.ResponseWriter.WriteHeader(code)
+}
+
+func (w *joinWriter) Write(p []byte) (int, error) {
+	if !w.begun {
+		w.WriteHeader(http.StatusOK)
+	}
+	return w.ResponseWriter.Write(p)
 }
 
 func (l *joinLimiter) limiterFor(host string, now time.Time) *rate.Limiter {

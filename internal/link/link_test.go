@@ -187,6 +187,10 @@ func TestJoining(t *testing.T) {
 				return
 			}
 
+			if r.Method != http.MethodPost {
+				w.WriteHeader(http.StatusMethodNotAllowed)
+			}
+
 			fmt.Fprintf(w, "%s %d", r.URL.Path, len(b))
 		}),
 	})

@@ -35,7 +35,8 @@ type ServerConfig struct {
 	Root func() []byte
 	// Handler serves requests from peers. [PeerFrom] identifies the sender.
 	Handler http.Handler
-	// Join serves certificate requests from unauthenticated clients. If nil, they get a 404.
+	// Join serves certificate requests from unauthenticated clients. If nil, they get a 404. Only a valid token
+	// may get the status 200, which exempts a request from its address's rate limit.
 	Join http.Handler
 	// Admit, if set, vets each new link and Raft connection that has a valid certificate. An error rejects the peer,
 	// which receives the error's text. It must not block.
