@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"net"
@@ -165,7 +166,10 @@ const TooManyJoins = "too many requests to join"
 
 func refuseJoin(w http.ResponseWriter, where string) {
 	w.Header().Set("Retry-After", "1")
-	http.Error(w, TooManyJoins+" "+where+": try again in a second", http.StatusTooManyRequests)
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusTooManyRequests)
+	// This fails only if the client is gone.
+	_ = json.NewEncoder(w).Encode(map[string]string{"message": TooManyJoins + " " + where + ": try again in a second"})
 }
 
 // joinWriter calls joined if the response's status is 200.

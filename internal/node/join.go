@@ -115,7 +115,7 @@ func parseRemoteAddrs(addrs []string) ([]string, error) {
 	return remotes, nil
 }
 
-// requestMembership calls sendJoinRequest for each manager in turn, and starts over while one may still be starting.
+// requestMembership calls sendJoinRequest for each manager in turn, and starts over while one may accept later.
 func (n *localNode) requestMembership(
 	ctx context.Context,
 	remotes []string,
@@ -135,7 +135,7 @@ func (n *localNode) requestMembership(
 			}
 
 			failures = append(failures, err.Error())
-			retry = retry || mayBeStarting(err)
+			retry = retry || mayJoinLater(err)
 		}
 
 		err := errdefs.ErrUnavailable.WithMessage(strings.Join(failures, "; "))
@@ -151,11 +151,12 @@ func (n *localNode) requestMembership(
 	}
 }
 
-// mayBeStarting reports whether a join failed because the manager was unreachable or had no leader. It has then created
-// no record of the node, so a retry is safe.
-func mayBeStarting(err error) bool {
+// mayJoinLater reports whether a join failed because the manager was unreachable, had no leader or was asked too often.
+// It has then created no record of the node, so a retry is safe.
+func mayJoinLater(err error) bool {
 	var netErr *net.OpError
-	return errors.As(err, &netErr) && netErr.Op == "dial" || strings.HasPrefix(err.Error(), control.NoLeader)
+	return errors.As(err, &netErr) && netErr.Op == "dial" ||
+		strings.HasPrefix(err.Error(), control.NoLeader) || strings.HasPrefix(err.Error(), link.TooManyJoins)
 }
 
 // newJoinRequest validates the user's options. It returns the request, without a CSR, and the listen address.

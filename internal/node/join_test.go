@@ -12,6 +12,10 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/node/rpc"
 )
 
 func TestIncompleteMembershipRequests(t *testing.T) {
@@ -64,6 +68,39 @@ func TestMembershipChangesEndWithoutTheirClient(t *testing.T) {
 	abandon(worker, "/swarm/leave", nil) // refused outside a swarm
 	abandon(leader, "/swarm/leave?force=1", nil)
 	leader.mustRequest("POST", "/swarm/init", create) // refused while the node is in a swarm
+}
+
+func TestAJoinThatTheRateLimitRefusedIsRetried(t *testing.T) {
+	leader := newTestDaemon(t)
+	t.Cleanup(leader.stop)
+	leader.mustRequest("POST", "/swarm/init", swarm.InitRequest{ListenAddr: leader.addr, AdvertiseAddr: leader.addr})
+
+	var sw swarm.Swarm
+	if err := json.Unmarshal([]byte(leader.mustRequest("GET", "/swarm", nil)), &sw); err != nil {
+		t.Fatal(err)
+	}
+
+	token, err := pki.ParseToken(sw.JoinTokens.Worker)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	c, err := link.JoinDial(t.Context(), nil, leader.addr, token)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	for range 1000 {
+		err = rpc.Post(t.Context(), c.Client, rpc.PathJoin, rpc.JoinRequest{Token: "wrong"}, nil)
+		if !errdefs.IsInvalidArgument(err) {
+			break
+		}
+	}
+
+	if err == nil || !strings.HasPrefix(err.Error(), link.TooManyJoins+" from ") || !mayJoinLater(err) {
+		t.Errorf("after many wrong tokens: %v", err)
+	}
 }
 
 func TestJoinNeedsNoListenAddr(t *testing.T) {
