@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -65,6 +66,7 @@ type Server struct {
 	sessions    map[string]*session // by node
 
 	refreshView chan struct{} // capacity 1; requests a new view
+	changesSent atomic.Int64  // frames with changes since the last view
 	// encodeSlots is a semaphore that lets one complete frame per CPU be encoded at a time. After a restart every
 	// node needs one, and encoding takes several times the frame's size in memory.
 	encodeSlots chan struct{}

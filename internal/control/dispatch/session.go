@@ -281,7 +281,9 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 		if err != nil {
 			return err
 		}
-		if !changed && !idle {
+		if changed {
+			s.changesSent.Add(1)
+		} else if !idle {
 			continue
 		}
 		if err := s.sendFrame(ctx, w, f); err != nil {

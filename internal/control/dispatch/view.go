@@ -16,14 +16,6 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-const (
-	// The first change after a quiet period is never delayed. Under load, the pause between views is viewCostFactor
-	// times the cost of building one, within these bounds, so views take at most a third of one CPU.
-	minViewInterval = 3 * time.Millisecond
-	maxViewInterval = 500 * time.Millisecond
-	viewCostFactor  = 2
-)
-
 // view is the consistent, immutable state from which all sessions build their frames.
 type view struct {
 	snap          *store.Snapshot
@@ -71,6 +63,7 @@ func (s *Server) runViews(ctx context.Context) error {
 	tick := time.NewTicker(time.Second) // the list of managers may change without a record
 	defer tick.Stop()
 
+	var pacer viewPacer
 	for {
 		select {
 		case <-w.Ready():
@@ -108,11 +101,11 @@ func (s *Server) runViews(ctx context.Context) error {
 		}
 
 		s.publishView(v, events)
+		gap := pacer.pause(time.Now(), time.Since(began), s.changesSent.Swap(0))
 		if len(events) == 0 {
 			continue
 		}
 
-		gap := min(max(minViewInterval, viewCostFactor*time.Since(began)), maxViewInterval)
 		select {
 		case <-time.After(gap):
 		case <-ctx.Done():
