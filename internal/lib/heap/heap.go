@@ -47,35 +47,30 @@ func Manage(ctx context.Context) {
 	collected := make(chan struct{}, 1)
 	notifyCollections(ctx, collected)
 
-	fitLimit()
 	watchUsage(ctx, collector{
 		read:       readUsage,
 		release:    debug.FreeOSMemory,
-		setPercent: setGCPercent,
+		setPercent: func(percent int) { debug.SetGCPercent(percent) },
 		fitLimit:   fitLimit,
 		ran:        collected,
 	})
 }
 
-func setGCPercent(percent int) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(percent)
-	}
-}
-
 // fitLimit sets the runtime's limit from the machine's memory or the cgroup's limit, whichever is less. Both can
-// change while the process runs.
-func fitLimit() {
+// change while the process runs. It returns the limit in force.
+func fitLimit() uint64 {
 	available, err := memlimit.FromSystem()
 	if err != nil || os.Getenv("GOMEMLIMIT") != "" {
-		return
+		return uint64(debug.SetMemoryLimit(-1))
 	}
 
 	if cgroup, err := memlimit.FromCgroup(); err == nil {
 		available = min(available, cgroup)
 	}
 
-	debug.SetMemoryLimit(int64(available / 100 * limitPercent))
+	limit := available / 100 * limitPercent
+	debug.SetMemoryLimit(int64(limit))
+	return limit
 }
 
 // notifyCollections signals c after every collection until ctx is done. It does not block.
@@ -97,7 +92,7 @@ type collector struct {
 	read       func() usage
 	release    func()
 	setPercent func(int)
-	fitLimit   func()
+	fitLimit   func() uint64
 	ran        <-chan struct{}
 }
 
@@ -111,9 +106,11 @@ func watchUsage(ctx context.Context, gc collector) {
 		floor     uint64  // the least that the process has held since the last release
 		checkedAt = time.Now()
 		percent   = fullPercent
+		usersRoom = os.Getenv("GOGC") != ""
+		limit     = gc.fitLimit()
 	)
 	setPercent := func(p int) {
-		if p != percent { // a change stops the world
+		if p != percent && !usersRoom { // a change stops the world
 			percent = p
 			gc.setPercent(p)
 		}
@@ -135,8 +132,8 @@ func watchUsage(ctx context.Context, gc collector) {
 		recent := now.allocated - allocated
 		rate = float64(recent) / checkInterval.Seconds()
 		setPercent(roomPercent(now.live, rate))
-		if now.held > largeBytes {
-			gc.fitLimit()
+		if now.held > min(largeBytes, limit/2) { // a low limit keeps a process small, and may have been raised
+			limit = gc.fitLimit()
 		}
 
 		// A large manager is never quiet, but it can be calm. It would fill its room again, so only more counts.

@@ -1,6 +1,7 @@
 package heap
 
 import (
+	"math"
 	"runtime"
 	"runtime/debug"
 	"sync/atomic"
@@ -10,6 +11,8 @@ import (
 )
 
 const mb = 1 << 20
+
+func noLimit() uint64 { return math.MaxInt64 }
 
 func TestReleaseWhenQuiet(t *testing.T) {
 	steps := []struct {
@@ -37,7 +40,7 @@ func TestReleaseWhenQuiet(t *testing.T) {
 			read:       func() usage { return <-readings },
 			release:    func() { releases.Add(1) },
 			setPercent: func(int) {},
-			fitLimit:   func() {},
+			fitLimit:   noLimit,
 		})
 
 		var allocated uint64
@@ -83,6 +86,7 @@ func TestRoomFollowsAllocation(t *testing.T) {
 			read:       func() usage { return *current.Load() },
 			release:    func() {},
 			setPercent: func(p int) { percent.Store(int32(p)) },
+			fitLimit:   noLimit,
 			ran:        ran,
 		})
 
@@ -101,6 +105,51 @@ func TestRoomFollowsAllocation(t *testing.T) {
 				t.Errorf("%s: the room is %d %%, want %d %%", s.name, got, s.want)
 			}
 		}
+	})
+}
+
+func TestWhoReadsTheLimitAgain(t *testing.T) {
+	tests := []struct {
+		name        string
+		held, limit uint64
+		want        int32
+	}{
+		{"small", 20 * mb, 800 * mb, 1},
+		{"large", 200 * mb, 8000 * mb, 2},
+		{"small, and kept so by its limit", 70 * mb, 80 * mb, 2},
+	}
+	for _, tt := range tests {
+		synctest.Test(t, func(t *testing.T) {
+			var readings atomic.Int32
+			go watchUsage(t.Context(), collector{
+				read:       func() usage { return usage{held: tt.held} },
+				release:    func() {},
+				setPercent: func(int) {},
+				fitLimit:   func() uint64 { readings.Add(1); return tt.limit },
+			})
+
+			<-time.After(checkInterval)
+			synctest.Wait()
+			if got := readings.Load(); got != tt.want {
+				t.Errorf("%s: the limit was read %d times, want %d", tt.name, got, tt.want)
+			}
+		})
+	}
+}
+
+func TestTheUsersRoomIsLeftAlone(t *testing.T) {
+	t.Setenv("GOGC", "400")
+	synctest.Test(t, func(t *testing.T) {
+		go watchUsage(t.Context(), collector{
+			read: func() usage { // calm, but not quiet
+				return usage{allocated: uint64(time.Now().Unix()) * mb, held: 1600 * mb, live: 400 * mb}
+			},
+			release:    func() { t.Error("a collection was forced") },
+			setPercent: func(p int) { t.Errorf("GOGC was set to %d", p) },
+			fitLimit:   noLimit,
+		})
+
+		<-time.After(3 * checkInterval)
 	})
 }
 
