@@ -75,8 +75,12 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 
 	waiting := slices.DeleteFunc(slices.Clone(active), func(record *cluster.Follow) bool {
 		s, tried := f.stacks[record.ID], record.Status.Tried
-		rests := tried.State.Ended() || tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID)
-		return s.head == "" || s.deploy != nil || s.head == tried.Commit.ID && rests
+		if s.head == "" || s.deploy != nil {
+			return true
+		}
+
+		return s.head == tried.Commit.ID &&
+			(tried.State.Ended() || tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID))
 	})
 	slices.SortStableFunc(waiting, func(a, b *cluster.Follow) int {
 		return f.stacks[a.ID].movedAt.Compare(f.stacks[b.ID].movedAt)

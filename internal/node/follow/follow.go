@@ -175,15 +175,21 @@ func (f *Follower) syncStacks(snap *store.Snapshot) (active []*cluster.Follow) {
 	return active
 }
 
-// edit changes what is known of a stack, unless its record has been replaced, and lets Run act on that.
+// edit changes what is known of a stack, unless its record has been replaced, and lets Run act on that. Run walks all
+// stacks, so it is left asleep for one that only awaits the next round.
 func (f *Follower) edit(record *cluster.Follow, change func(*stack)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if s := f.stacks[record.ID]; s != nil && s.version == record.Version.Index {
-		change(s)
+	s := f.stacks[record.ID]
+	if s == nil || s.version != record.Version.Index {
+		return
 	}
-	wait.Wake(f.wake)
+
+	change(s)
+	if s.wanted || s.head != "" || s.deploy != nil {
+		wait.Wake(f.wake)
+	}
 }
 
 // Hurry brings the next look at a stack's repository forward. It does nothing unless this manager leads.

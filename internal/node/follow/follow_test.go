@@ -460,3 +460,22 @@ func TestOutputKeepsItsOffsets(t *testing.T) {
 		t.Errorf("got %d+%d bytes that end in %q", got.Skipped, len(got.Text), o.tail(6))
 	}
 }
+
+// Each waking walks all stacks, so one for each answer would make a round quadratic.
+func TestALookThatFindsNothingWakesNobody(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.follow("shop", "a/1")
+		w.pass(deployTime + lookInterval)
+		w.stop()
+
+		f, record := w.follower, w.record()
+		for commit, wantWake := range map[string]bool{"a/1": false, "b/1": true} {
+			f.wake = make(chan struct{}, 1)
+			f.stacks["shop"] = &stack{version: record.Version.Index}
+			f.noteHead(w.t.Context(), record, shoalapi.GitHead{Commit: commit})
+			if woke := len(f.wake) > 0; woke != wantWake {
+				w.t.Errorf("at %s: woke is %v, want %v", commit, woke, wantWake)
+			}
+		}
+	})
+}
