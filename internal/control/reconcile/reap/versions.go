@@ -15,18 +15,28 @@ const versionPrefix = "version/"
 // affectedVersionKeys returns the keys of the superseded versions that an event may have left unused.
 func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var keys []reconcile.Key
+	var service string // the ID of the one that the event is about, if any
 	add := func(id string) {
-		if _, _, ok := getSuperseded(snap, id); ok {
+		o, _, ok := getSuperseded(snap, id)
+		if !ok {
+			return
+		}
+
+		// A plan searches the whole swarm. While the service refers to the version, it would change nothing.
+		s, exists := store.Get[*cluster.Service](snap, service)
+		if !exists || !referencedFiles(s)[id] || !versioned(o).UnusedAt.IsZero() {
 			keys = append(keys, reconcile.Key(versionPrefix+id))
 		}
 	}
 
 	switch old := e.Old.(type) {
 	case *cluster.Service:
+		service = old.ID
 		for id := range referencedFiles(old) {
 			add(id)
 		}
 	case *cluster.Task:
+		service = old.ServiceID
 		if t, _ := e.New.(*cluster.Task); t == nil || !old.Ended() && t.Ended() {
 			for id := range cluster.SecretAndConfigIDs(&old.Spec) {
 				add(id)

@@ -1,6 +1,7 @@
 package reap_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -64,6 +65,17 @@ func TestOlderVersions(t *testing.T) {
 	}
 	s.Settle(reap.Planner{})
 	web := plantest.Get[*cluster.Service](s, "web")
+
+	// No step of an update starts a search of the swarm for the version's users.
+	for _, e := range []store.Event{
+		{Kind: cluster.KindService, ID: "web", Old: web, New: web},
+		{Kind: cluster.KindTask, ID: "t", Old: task},
+	} {
+		if keys := (reap.Planner{}).Keys(s.Store.Snapshot(), e); slices.Contains(keys, "version/old") {
+			t.Errorf("an event of %s: got the keys %v, want none of the version", e.ID, keys)
+		}
+	}
+
 	plantest.Change(s, "web", func(v *cluster.Service) { v.PreviousSpec = nil })
 	if !survives(store.Event{
 		Kind: cluster.KindService,
