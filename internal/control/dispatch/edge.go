@@ -38,10 +38,13 @@ func nextEdge(old edgeView, snap *store.Snapshot, backends map[string][]netip.Ad
 	switch {
 	case old.config == nil:
 		next.config = next.table.Config(snap, routes.Backends{Addrs: backends})
-	case isOutdated || changed.edge:
+	case isOutdated:
 		next.config = next.table.Config(snap, routes.Backends{Addrs: backends, Known: old.config.Tasks})
 	default:
 		next.config = routes.UpdateBackends(old.config, snap, backends, changed.services)
+		if changed.edge {
+			next.config = next.table.WithCertificates(next.config, snap)
+		}
 	}
 
 	// Sharing what is unchanged spares each session from comparing it.

@@ -142,6 +142,10 @@ func TestChangesLeadToWhatANewSessionGets(t *testing.T) {
 				cert, _ := store.Get[*cluster.Certificate](tx.Snapshot, "site0.test")
 				tx.Write(store.Delete(cert))
 			}},
+			{"a certificate comes together with a task", func(tx *store.Tx) {
+				tx.Write(store.Create(&cluster.Certificate{ID: "new.test", Pair: httproute.KeyPair{Chain: "new"}}))
+				replaceTask("b", "c", "site0", 1)(tx)
+			}},
 			{"a node goes down", func(tx *store.Tx) {
 				n, _ := store.Get[*cluster.Node](tx.Snapshot, "n1")
 				n = new(*n)
@@ -166,6 +170,31 @@ func TestChangesLeadToWhatANewSessionGets(t *testing.T) {
 				t.Fatalf("%s: the changes lack %+v", step.what, *missing)
 			}
 			fresh.cancel()
+		}
+	})
+}
+
+func TestACertificateDerivesNoBackends(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const sites = 300
+		w := newWorld(t, "m1", "n1")
+		w.create(&cluster.Edge{Enabled: true})
+		w.createSites(sites)
+		w.startLeader()
+		synctest.Wait()
+
+		allocations := testing.AllocsPerRun(3, func() {
+			w.update(func(tx *store.Tx) {
+				old, _ := store.Get[*cluster.Certificate](tx.Snapshot, "site7.test")
+				cert := *old
+				cert.Pair.Chain += "c"
+				tx.Write(store.PutSpec(&cert))
+			})
+			time.Sleep(10 * time.Millisecond) // the pause between views, on the bubble's clock
+			synctest.Wait()
+		})
+		if allocations > 5*sites {
+			t.Errorf("got %v allocations beside %d sites, want at most five for each", allocations, sites)
 		}
 	})
 }

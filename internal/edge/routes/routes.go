@@ -186,8 +186,6 @@ func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config
 		Tasks:          map[netip.Addr]httproute.Task{},
 		AccessLog:      snap.Edge().Spec.AccessLog,
 		LogAddresses:   snap.Edge().Spec.LogAddresses,
-		Certificates:   map[string]httproute.KeyPair{},
-		Challenges:     map[string]httproute.Challenge{},
 		TrustedProxies: snap.Edge().Spec.TrustedProxies,
 		Token:          snap.Edge().Token,
 	}
@@ -209,6 +207,19 @@ func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config
 		}
 	}
 
+	if snap.Edge().Spec.TrustCloudflare {
+		c.Cloudflare = httproute.CloudflareSubnets()
+	}
+
+	return t.WithCertificates(c, snap)
+}
+
+// WithCertificates returns a copy of old, a configuration of t, with the certificates and challenges in snap.
+func (t Table) WithCertificates(old *httproute.Config, snap *store.Snapshot) *httproute.Config {
+	c := new(*old)
+	c.Certificates = make(map[string]httproute.KeyPair, len(old.Certificates))
+	c.Challenges = map[string]httproute.Challenge{}
+
 	for host := range t.CertificateHosts() {
 		cert, ok := store.Get[*cluster.Certificate](snap, host)
 		if ok && cert.Issued() {
@@ -217,10 +228,6 @@ func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config
 		if ok && cert.Challenge != (httproute.Challenge{}) {
 			c.Challenges[host] = cert.Challenge
 		}
-	}
-
-	if snap.Edge().Spec.TrustCloudflare {
-		c.Cloudflare = httproute.CloudflareSubnets()
 	}
 
 	t.addSupersededCertificates(c, snap)
