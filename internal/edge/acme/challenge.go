@@ -30,21 +30,26 @@ type solverSet map[string]acmez.Solver
 func (is *issuer) chooseSolvers(ctx context.Context, host string) (solverSet, error) {
 	snap := is.Store.Snapshot()
 	byDNS := is.findDNSSolver(ctx, snap, host)
-	published := snap.ServicesByDNSName()
-	shared := published[host] != nil || published[httproute.WildcardFor(host)] != nil // another site may get the request
 
 	switch {
 	case byDNS == nil && httproute.IsWildcard(host):
 		return nil, errors.New("a wildcard's certificate needs a record in its zone: run 'shoal dns add'")
 	case byDNS == nil:
 		return is.edgeSolvers(ctx, host)
-	case !shared && !httproute.IsWildcard(host):
+	case !httproute.IsWildcard(host) && !isPublished(snap, host):
 		if solvers, err := is.edgeSolvers(ctx, host); err == nil {
 			return solvers, nil
 		}
 	}
 
 	return solverSet{acme.ChallengeTypeDNS01: byDNS}, nil
+}
+
+// isPublished reports whether the swarm puts host into DNS, so that another site may get its requests. It reads every
+// service.
+func isPublished(snap *store.Snapshot, host string) bool {
+	published := snap.ServicesByDNSName()
+	return published[host] != nil || published[httproute.WildcardFor(host)] != nil
 }
 
 // edgeSolvers fails unless host leads to the edge. It also offers TLS-ALPN-01 unless port 80 is known to work.
