@@ -95,7 +95,13 @@ func (e permanentError) Unwrap() error { return e.error }
 func GiveUp(err error) error { return permanentError{err} }
 
 // nsPath returns the path of a named network namespace.
-func nsPath(namespace string) string { return filepath.Join("/run/netns", namespace) }
+// nsPath returns the file of a namespace, given its name or that file.
+func nsPath(namespace string) string {
+	if filepath.IsAbs(namespace) {
+		return namespace
+	}
+	return filepath.Join("/run/netns", namespace)
+}
 
 // command returns a command that runs with a host's network and hostname, but the machine's files, processes and
 // cgroups. It avoids `ip netns exec`, whose new /sys would hide the cgroups. Each wrapper execs the next, so the PID

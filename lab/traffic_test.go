@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,8 +18,7 @@ import (
 // CPU for the code under test.
 const requestInterval = 5 * time.Millisecond
 
-// traffic holds the results of continuous requests from the outside client to a published port. Each request uses a
-// new connection.
+// traffic holds the results of continuous requests. Each uses a new connection, and none is retried.
 type traffic struct {
 	mu        sync.Mutex
 	responses int
@@ -30,19 +31,34 @@ type traffic struct {
 // startTraffic sends requests to port 8080 of hosts 1 to nodes, alternating IPv4 and IPv6. The result's stop function
 // ends the traffic and waits for requests in flight.
 func (tl *testLab) startTraffic(nodes int, interval time.Duration) *traffic {
+	var callers []caller
+	for n := 1; n <= nodes; n++ {
+		urls := []string{fmt.Sprintf("http://%s:8080", tl.Host(n).Addr),
+			fmt.Sprintf("http://[%s]:8080", tl.Host(n).Addr6)}
+		callers = append(callers, caller{lab.ClientNamespace, urls})
+	}
+
+	return tl.startCallers(callers, interval)
+}
+
+// caller requests its URLs in turn from a network namespace.
+type caller struct {
+	namespace string
+	urls      []string
+}
+
+func (tl *testLab) startCallers(callers []caller, interval time.Duration) *traffic {
 	ctx, cancel := context.WithCancel(tl.t.Context())
 	tr := &traffic{versions: map[string]int{}}
 	var wg sync.WaitGroup
 	tr.stop = func() { cancel(); wg.Wait() }
-	for n := 1; n <= nodes; n++ {
-		urls := []string{fmt.Sprintf("http://%s:8080", tl.Host(n).Addr),
-			fmt.Sprintf("http://[%s]:8080", tl.Host(n).Addr6)}
+	for _, c := range callers {
 		wg.Go(func() {
 			tick := time.NewTicker(interval)
 			defer tick.Stop()
 			for i := 0; ctx.Err() == nil; i++ {
 				begin := time.Now()
-				answer, err := tl.getHello(lab.ClientNamespace, urls[i%2])
+				answer, err := tl.getHello(c.namespace, c.urls[i%len(c.urls)])
 				tr.record(begin, answer, err)
 				select {
 				case <-tick.C:
@@ -71,7 +87,12 @@ func (tr *traffic) record(begin time.Time, got helloResponse, err error) {
 // underTraffic calls do under load and fails the test if any request fails.
 func (tl *testLab) underTraffic(what string, do func()) *traffic {
 	tl.t.Helper()
-	tr := tl.startTraffic(3, requestInterval)
+	return tl.wantNoLoss(tl.startTraffic(3, requestInterval), what, do)
+}
+
+// wantNoLoss calls do, stops the traffic, and fails the test if any request has failed.
+func (tl *testLab) wantNoLoss(tr *traffic, what string, do func()) *traffic {
+	tl.t.Helper()
 	defer tr.stop()
 
 	do()
@@ -134,4 +155,70 @@ func TestUpdatesLoseNothing(t *testing.T) {
 	if tr.versions["1"] == 0 || tr.versions["2"] == 0 {
 		t.Errorf("not both versions answered: %v", tr.versions)
 	}
+
+	tl.shoal(1, "service", "rm", "hello")
+	tl.changeACrowdedService()
+}
+
+// crowdedStack gives node 2 enough containers on a network to apply drains in batches (ADR 20), and node 3 too few.
+// Web publishes no port, whose backends would go at once. It thus needs a health check, or it gets connections before
+// it listens.
+const crowdedStack = `
+services:
+  crowd:
+    image: hello:1
+    deploy: {replicas: 20, placement: {constraints: [node.hostname==node2]}}
+  lone:
+    image: hello:1
+    deploy: {placement: {constraints: [node.hostname==node3]}}
+  spare:
+    image: hello:1
+  web:
+    image: hello:1
+    healthcheck: {test: [CMD, /hello, -check], interval: 1h, start_period: 1m, start_interval: 100ms}
+    deploy:
+      replicas: 12
+      placement: {constraints: [node.hostname!=node3]}
+      update_config: {parallelism: 3, monitor: 100ms}
+`
+
+// changeACrowdedService updates and shrinks a service, and removes another, while containers call its VIP.
+func (tl *testLab) changeACrowdedService() {
+	file := filepath.Join(tl.t.TempDir(), "compose.yaml")
+	tl.check(os.WriteFile(file, []byte(crowdedStack), 0o600))
+	tl.shoal(1, "stack", "deploy", "--detach", "-c", file, "s")
+	for service, replicas := range map[string]int{"s_crowd": 20, "s_lone": 1, "s_spare": 1, "s_web": 12} {
+		tl.waitRunning(1, service, replicas, time.Minute)
+	}
+
+	vip := tl.shoal(1, "service", "inspect", "s_web", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr.Addr}}{{end}}")
+	var callers []caller
+	for n := 2; n <= 3; n++ {
+		id := strings.Fields(tl.shoal(n, "ps", "--quiet", "--filter", "name=crowd", "--filter", "name=lone"))[0]
+		namespace := tl.shoal(n, "inspect", "--format", "/proc/{{.State.Pid}}/ns/net", id)
+		callers = append(callers, caller{namespace, []string{"http://" + vip}})
+		tl.waitAllRespond(namespace, "http://"+vip, 12, 20*time.Second)
+	}
+
+	tr := tl.wantNoLoss(tl.startCallers(callers, requestInterval), "a crowded network", func() {
+		for i, order := range []string{"stop-first", "start-first"} {
+			tl.shoal(1, "service", "update", "--quiet", "--image", fmt.Sprintf("hello:%d", 2-i),
+				"--update-order", order, "s_web")
+		}
+
+		tl.shoal(1, "service", "rm", "s_spare") // rewrites the rules that lead to the other VIPs
+		for replicas := 11; replicas > 0; replicas-- { // a burst, in which drains wait for each other
+			tl.shoal(1, "service", "scale", "--detach", fmt.Sprintf("s_web=%d", replicas))
+		}
+		tl.waitFor(30*time.Second, "one container of web is left", func(context.Context) error {
+			left := strings.Fields(tl.shoal(1, "ps", "--quiet", "--filter", "name=web") + " " +
+				tl.shoal(2, "ps", "--quiet", "--filter", "name=web"))
+			if len(left) != 1 {
+				return fmt.Errorf("%d are", len(left))
+			}
+			return nil
+		})
+	})
+	tl.t.Logf("on a crowded network: %d requests answered, the slowest took %s; by version %v",
+		tr.responses, tr.slowest.Round(time.Millisecond), tr.versions)
 }
