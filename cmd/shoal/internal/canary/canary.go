@@ -174,6 +174,15 @@ func RollbackError(s *swarm.Service) error {
 	return errors.New(progress.Wrap("rolled back: "+reason, "  "))
 }
 
+// pastPromotion returns how the canaries of the service's completed update were promoted, or "".
+func pastPromotion(s *swarm.Service) string {
+	if u := s.UpdateStatus; u != nil && u.State == swarm.UpdateStateCompleted {
+		_, how, _ := strings.Cut(u.Message, ": ")
+		return how
+	}
+	return ""
+}
+
 // CheckNotRolledBack reads a service, and returns its [RollbackError]. docker/cli's wait takes a rollback for success.
 func CheckNotRolledBack(ctx context.Context, cli command.Cli, service string) error {
 	found, err := cli.Client().ServiceInspect(ctx, service, client.ServiceInspectOptions{})
@@ -244,6 +253,9 @@ func (f *follower) show(s *swarm.Service) (done bool, err error) {
 		*s.Spec.Mode.Replicated.Replicas == 0
 
 	switch {
+	case t.Progress == nil && f.row != nil && pastPromotion(s) != "": // the rollout took less than one poll
+		f.printer.Printf("%s", progress.Wrap(pastPromotion(s), "  "))
+		return true, nil
 	case t.Progress == nil, isPaused, isIdle:
 		return true, RollbackError(s)
 	case t.Promotion() != "":
