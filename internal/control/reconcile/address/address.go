@@ -197,7 +197,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	if id, ok := strings.CutPrefix(string(key), string(serviceKeyPrefix)); ok {
-		return planService(snap, id)
+		return planService(snap, id, env)
 	}
 	if id, ok := strings.CutPrefix(string(key), string(claimKeyPrefix)); ok {
 		return planClaim(snap, id)

@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -20,8 +21,12 @@ const (
 	lastPort  = 32767
 )
 
+// endpointRetryInterval is how often a service asks again for a VIP or a port. The event that frees one does not name
+// the services that wait.
+const endpointRetryInterval = 5 * time.Second
+
 // planService derives the service's endpoint from its spec, allocating dynamic ports and VIPs.
-func planService(snap *store.Snapshot, id string) reconcile.Plan {
+func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	svc, ok := store.Get[*cluster.Service](snap, id)
 	if !ok {
 		return reconcile.Plan{}
@@ -89,8 +94,11 @@ func planService(snap *store.Snapshot, id string) reconcile.Plan {
 	claims = append(claims, vipClaims...)
 	plan.Reasons = append(plan.Reasons, problems...)
 
-	unchanged := samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips)
-	if len(plan.Reasons) > 0 || unchanged {
+	if len(plan.Reasons) > 0 {
+		plan.ReplanAt = env.Now.Add(endpointRetryInterval)
+		return plan
+	}
+	if samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips) {
 		return plan
 	}
 

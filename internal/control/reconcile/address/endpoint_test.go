@@ -52,3 +52,14 @@ func TestIngressVIP(t *testing.T) {
 		t.Errorf("the VIP was not released: %+v, %+v", endpoint("a"), endpoint("late"))
 	}
 }
+
+func TestAServiceWithoutAVIPAsksAgain(t *testing.T) {
+	s := plantest.New(t)
+	putOverlay(s, "team", "10.1.0.0/30") // one address beside the gateway's
+	s.Service("first", 1, onNetworks("team"))
+	s.Service("second", 1, onNetworks("team"))
+
+	if _, reasons, again := s.Plan(address.Planner{}); len(reasons) != 1 || !again.After(s.Now) {
+		t.Errorf("got the reasons %q and a new plan at %v, want one reason and a time after %v", reasons, again, s.Now)
+	}
+}
