@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/moby/moby/api/types/swarm"
 	"pgregory.net/rapid"
 
@@ -66,7 +68,8 @@ func numberedNetwork(i int) *cluster.Network {
 }
 
 func numberedNode(i int) *cluster.Node {
-	n := &cluster.Node{Index: uint16(i + 1)}
+	n := &cluster.Node{Index: uint16(i + 1), Level: cluster.Level4}
+	n.Status.State = []swarm.NodeState{"ready", "disconnected"}[i%2]
 	n.ID, n.DataPathAddr, n.IngressAddr = fmt.Sprint("n", i), addrOn(9999, i).Addr(), addrOn(0, 63000+i).Addr()
 	return n
 }
@@ -86,7 +89,7 @@ func numberedTask(i, service, node, host int, nets ...int) *cluster.Task {
 	t := &cluster.Task{}
 	t.ID, t.ServiceID, t.NodeID = fmt.Sprint("t", i), fmt.Sprint("s", service), fmt.Sprint("n", node)
 	t.DesiredState, t.Status.State = swarm.TaskStateRunning, swarm.TaskStateRunning
-	t.Spec.ContainerSpec = &swarm.ContainerSpec{Hostname: "{{.Node.Hostname}}"}
+	t.Spec.ContainerSpec = &swarm.ContainerSpec{Hostname: "{{.Node.Hostname}}-{{.Node.Platform.OS}}"}
 	for _, net := range nets {
 		t.NetworksAttachments = append(t.NetworksAttachments, swarm.NetworkAttachment{
 			Network:   swarm.Network{ID: fmt.Sprint("a", net)},
@@ -97,52 +100,88 @@ func numberedTask(i, service, node, host int, nets ...int) *cluster.Task {
 }
 
 // writeRandom creates, replaces or deletes o.
-func writeRandom[T cluster.Object](t *rapid.T, tx *store.Tx, o T, keepVersions func(old T)) {
+func writeRandom[T cluster.Object](t *rapid.T, tx *store.Tx, o T) {
 	old, exists := store.Get[T](tx.Snapshot, o.Key())
 	if !exists {
 		tx.Write(store.Create(o))
 		return
 	}
 
-	keepVersions(old)
+	*o.GetMeta(), *o.GetStateVersion() = *old.GetMeta(), *old.GetStateVersion()
 	changes := []store.Change{store.Delete(old), store.PutState(o), store.PutBoth(o)}
 	tx.Write(changes[rapid.IntRange(0, 2).Draw(t, "how")])
 }
 
 func changeRandomRecord(t *rapid.T, tx *store.Tx) {
 	pick := func(n int) int { return rapid.IntRange(0, n-1).Draw(t, "choice") }
-	switch pick(8) {
+	switch pick(12) {
 	case 0, 1, 2, 3:
 		nets := [][]int{{0}, {0, 1}, {0, 2}, {1, 2}, {}}[pick(5)]
 		task := numberedTask(pick(8), pick(4), pick(3), 1+pick(40), nets...)
 		task.Status.State = []swarm.TaskState{"running", "running", "assigned", "failed"}[pick(4)]
 		task.DesiredState = []swarm.TaskState{"running", "running", "shutdown"}[pick(3)]
-		if pick(10) == 9 {
+		switch pick(10) {
+		case 8:
+			task.Side = &cluster.Side{}
+		case 9:
 			task.ServiceID = ""
 		}
 
-		writeRandom(t, tx, task, func(old *cluster.Task) { task.Meta, task.StateVersion = old.Meta, old.StateVersion })
-	case 4, 5:
-		n := numberedNode(pick(3))
-		n.Status.State = []swarm.NodeState{"ready", "disconnected", "down"}[pick(3)]
-		n.Stop.Lost = []string{fmt.Sprint("t", pick(3))}
-		n.Description.Hostname = fmt.Sprint("host", pick(2))
-		n.Addrs = []netip.Addr{addrOn(9998, pick(2)).Addr()}
-		writeRandom(t, tx, n, func(old *cluster.Node) { n.Meta, n.StateVersion = old.Meta, old.StateVersion })
-	case 6:
+		writeRandom(t, tx, task)
+	case 4:
+		writeRandom(t, tx, numberedNode(pick(3)))
+	case 5, 6, 7:
+		if old, ok := store.Get[*cluster.Node](tx.Snapshot, fmt.Sprint("n", pick(3))); ok {
+			tx.Write(store.PutState(withRandomField(t, old)))
+		}
+	case 8:
 		s := numberedService(pick(4), 1+pick(2), pick(8))
-		writeRandom(t, tx, s, func(old *cluster.Service) { s.Meta, s.StateVersion = old.Meta, old.StateVersion })
-	case 7:
+		if pick(3) > 0 {
+			s.Spec.Labels = map[string]string{"shoal.http": s.ID + ".test"}
+		}
+
+		writeRandom(t, tx, s)
+	case 9:
 		n := numberedNetwork(2 - pick(3))
-		writeRandom(t, tx, n, func(old *cluster.Network) { n.Meta, n.StateVersion = old.Meta, old.StateVersion })
+		if pick(3) == 2 {
+			n.Encrypt()
+		}
+
+		writeRandom(t, tx, n)
+	case 10:
+		sw := tx.Swarm().Clone().(*cluster.Swarm)
+		sw.Switch.Step = cluster.SwitchStep(pick(3))
+		tx.Write(store.PutState(sw))
+	case 11:
+		e := &cluster.Edge{ID: cluster.SingletonID, Enabled: pick(4) < 3}
+		e.Spec.Constraints = []string{fmt.Sprint("node.hostname!=host", pick(2))}
+		writeRandom(t, tx, e)
 	}
+}
+
+// withRandomField returns a copy of the node that differs in one field, so that no other makes it dirty.
+func withRandomField(t *rapid.T, old *cluster.Node) *cluster.Node {
+	n := old.Clone().(*cluster.Node)
+	i := rapid.IntRange(0, 2).Draw(t, "value")
+	rapid.SampledFrom([]func(){
+		func() { n.Stop.Lost = []string{fmt.Sprint("t", i)} },
+		func() { n.Status.State = []swarm.NodeState{"disconnected", "ready", "down"}[i] },
+		func() { n.Description.Hostname = fmt.Sprint("host", i) },
+		func() { n.Description.Platform.OS = fmt.Sprint("os", i) },
+		func() { n.Addrs = []netip.Addr{addrOn(9998, i).Addr()} },
+		func() { n.Encryption = []cluster.Encryption{{Key: "k"}, {Key: "k", Failure: "none"}, {}}[i] },
+		func() { n.Level = 1 + i },
+	}).Draw(t, "field")()
+	return n
 }
 
 func TestViewAgreesWithDerivingEverything(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := newViewFixture(t.Fatal)
 		f.write(func(tx *store.Tx) {
+			tx.Write(store.Create(&cluster.Swarm{}))
 			for i := range 3 {
+				tx.Write(store.Create(numberedTask(i, i, i, 1+i, 0, 1)))
 				tx.Write(store.Create(numberedNetwork(i)))
 				tx.Write(store.Create(numberedNode(i)))
 				tx.Write(store.Create(numberedService(i, 1, 1+i)))
@@ -160,8 +199,10 @@ func TestViewAgreesWithDerivingEverything(t *testing.T) {
 				events, _ = f.watcher.Take()
 			}
 
+			before := f.view
 			f.build(events)
 			checkView(t, f)
+			checkWoken(t, before, f.view)
 
 			if rapid.Bool().Draw(t, "the session runs") {
 				update, err := f.view.mesh.updateSince(sent)
@@ -184,6 +225,7 @@ func checkView(t *rapid.T, f *viewFixture) {
 		Tasks:    slices.Collect(store.List[*cluster.Task](snap)),
 	}
 	in.Network, _ = snap.IngressNetwork()
+	in.Switch = snap.Swarm().Switch.Step
 
 	mesh := network.DeriveMesh(in)
 	if got := f.view.mesh.ingress; !got.Equal(mesh.Ingress) {
@@ -201,6 +243,29 @@ func checkView(t *rapid.T, f *viewFixture) {
 	want := network.DeriveOverlays(in, slices.Collect(store.List[*cluster.Network](snap)))
 	if !slices.EqualFunc(got, want, (*network.Overlay).Equal) {
 		t.Fatalf("the overlays are %+v, want %+v", got, want)
+	}
+
+	edge := nextEdge(edgeView{}, snap, mesh.Backends, dirtyNetworks{})
+	if diff := cmp.Diff(edge.config, f.view.edge.config, cmpopts.EquateEmpty(), equateAddrs); diff != "" {
+		t.Fatalf("the edge differs (-want +got):\n%s", diff)
+	}
+	if got := f.view.edge.nodes; !maps.Equal(got, edge.nodes) {
+		t.Fatalf("the edge runs on %v, want %v", got, edge.nodes)
+	}
+}
+
+var equateAddrs = cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})
+
+// checkWoken checks that the nodes that are or were on a changed overlay hear of it.
+func checkWoken(t *rapid.T, before, after *view) {
+	for _, v := range []*view{before, after} {
+		for id, o := range v.overlays {
+			for _, p := range o.value.Peers {
+				if before.overlays[id] != after.overlays[id] && !slices.Contains(after.overlayNodes, p.NodeID) {
+					t.Fatalf("network %s has changed, and only %v are woken, not %s", id, after.overlayNodes, p.NodeID)
+				}
+			}
+		}
 	}
 }
 

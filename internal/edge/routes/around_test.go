@@ -14,7 +14,8 @@ import (
 
 func TestBuildAroundAgreesWithBuild(t *testing.T) {
 	hosts := rapid.SampledFrom([]string{
-		"a.test", "A.Test.", "\uff41.test", "b.test", "*.a.test", "bücher.test", "xn--bcher-kva.test", "::1", "0::1",
+		"a.test", "A.Test.", "\uff41.test", "b.test", "*.a.test", "bücher.test", "xn--bcher-kva.test",
+		"::1", "0:0:0:0:0:0:0:1",
 	})
 	forms := rapid.SampledFrom([]string{
 		"shoal.http=HOST", "shoal.http=http://HOST=81", ".routers.r.rule=Host(`HOST`)", ".routers.q.rule=Host(`HOST`)",

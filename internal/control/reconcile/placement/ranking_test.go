@@ -82,23 +82,63 @@ func TestRankingMatchesFullScan(t *testing.T) {
 		}
 
 		for range rapid.IntRange(1, 20+nodes).Draw(rt, "placements") {
-			pl := rapid.SampledFrom(placers).Draw(rt, "job")
-			var want *candidate
+			checkPlacement(rt, rapid.SampledFrom(placers).Draw(rt, "job"))
+		}
+	})
+}
+
+// The services share a field, and each has reasons of its own to avoid the least loaded nodes.
+func TestShortlistsMatchFullScan(t *testing.T) {
+	s := plantest.New(t)
+	for i := range 24 {
+		s.Node(fmt.Sprint("n", i), func(n *cluster.Node) { n.Description.Resources.NanoCPUs = int64(1 + i%3) })
+	}
+
+	rapid.Check(t, func(rt *rapid.T) {
+		set := newNodeSet(s.Store.Snapshot())
+		for i := range set.nodes {
+			set.nodes[i].liveTasks = rapid.IntRange(0, 5).Draw(rt, "load")
+		}
+
+		var placers []*placer
+		reserved := &swarm.Resources{NanoCPUs: rapid.Int64Range(0, 1).Draw(rt, "reserve")}
+		for _, service := range []string{"a", "b", "c"} {
+			task := &cluster.Task{}
+			task.ServiceID = service
+			task.Spec.Placement = &swarm.Placement{MaxReplicas: rapid.Uint64Range(0, 2).Draw(rt, "max")}
+			task.Spec.Resources = &swarm.ResourceRequirements{Reservations: reserved}
+
+			pl := set.newPlacer(task, s.Now)
 			for _, cand := range pl.candidates {
-				if pl.failingFilter(cand) == noFilter && (want == nil || pl.better(cand, want)) {
-					want = cand
+				counts := []map[string]int{pl.counts.active, pl.counts.leaving, pl.counts.failures}
+				if i := rapid.IntRange(0, 5).Draw(rt, "what the service has there"); i < len(counts) {
+					counts[i][cand.ID] = []int{1, 1, maxFailures}[i]
 				}
 			}
 
-			task := newTask(pl.task.ServiceID)
-			task.Spec = pl.task.Spec
-			n, _ := pl.placeTask(task)
-			switch {
-			case want == nil && n != nil:
-				rt.Fatalf("placed on %s, where no node is left", n.ID)
-			case want != nil && (n == nil || n.ID != want.ID):
-				rt.Fatalf("placed on %v, not on %s", n, want.ID)
-			}
+			placers = append(placers, pl)
+		}
+
+		for range 20 {
+			checkPlacement(rt, rapid.SampledFrom(placers).Draw(rt, "job"))
 		}
 	})
+}
+
+// checkPlacement places one task, and compares its node with the result of a full scan.
+func checkPlacement(rt *rapid.T, pl *placer) {
+	var want *candidate
+	for _, cand := range pl.candidates {
+		if pl.failingFilter(cand) == noFilter && (want == nil || pl.better(cand, want)) {
+			want = cand
+		}
+	}
+
+	n, _ := pl.placeTask(pl.task)
+	switch {
+	case want == nil && n != nil:
+		rt.Fatalf("placed on %s, where no node is left", n.ID)
+	case want != nil && (n == nil || n.ID != want.ID):
+		rt.Fatalf("placed on %v, not on %s", n, want.ID)
+	}
 }
