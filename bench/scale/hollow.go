@@ -142,8 +142,14 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 	if err := m.waitReady(ctx, m.nodes, restart.began, m.addr+managerPort); err != nil {
 		return err
 	}
+	if err := m.reportPhase(restart, o, r, "restart until every node is ready"); err != nil {
+		return err
+	}
 
-	return m.reportPhase(restart, o, r, "restart until every node is ready")
+	down := map[string]bool{}
+	err := m.addDownNodes(ctx, restart.began, down)
+	r.Add(o.side(), "nodes marked down by the restart", "", float64(len(down)))
+	return err
 }
 
 func (o HollowOptions) side() string {
