@@ -3,8 +3,8 @@ package dispatch
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -27,17 +27,45 @@ var errTooManySessions = errors.New("too many nodes are waiting for a session wi
 
 // sessionQueue holds the sessions that have not had their first frame.
 type sessionQueue struct {
-	length atomic.Int64
-	turns  chan struct{} // a semaphore of maxCompleteFrames
+	turns chan struct{} // a semaphore of maxCompleteFrames
+
+	mu       sync.Mutex
+	sessions map[string]*session // by node
 }
 
-// enter adds a session, unless the queue is full. leave may be called more than once.
-func (q *sessionQueue) enter() (leave func(), err error) {
-	if q.length.Add(1) > maxOpeningSessions {
-		q.length.Add(-1)
-		return nil, errTooManySessions
+func newSessionQueue() sessionQueue {
+	return sessionQueue{turns: make(chan struct{}, maxCompleteFrames), sessions: map[string]*session{}}
+}
+
+// enter adds a session, unless the queue is full. It ends the node's earlier one, so that no node fills the queue.
+func (q *sessionQueue) enter(sess *session) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if old := q.sessions[sess.node]; old != nil {
+		old.cancel(errReplaced)
+	} else if len(q.sessions) >= maxOpeningSessions {
+		return errTooManySessions
 	}
-	return sync.OnceFunc(func() { q.length.Add(-1) }), nil
+
+	q.sessions[sess.node] = sess
+	return nil
+}
+
+// leave removes a session, if it is in the queue.
+func (q *sessionQueue) leave(sess *session) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if q.sessions[sess.node] == sess {
+		delete(q.sessions, sess.node)
+	}
+}
+
+func (q *sessionQueue) length() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.sessions)
 }
 
 // waitTurn waits, in the order of arrival, until a complete frame may be built for the node. An agent sends no
@@ -72,16 +100,23 @@ func (s *Server) waitTurn(ctx context.Context, node string) (endTurn func(), err
 
 // backlogSigns is the leader's evidence that live nodes are not getting through. livenessTracker.mu guards it.
 type backlogSigns struct {
-	late      [crowdSize]time.Time // when the latest late nodes were heard; a ring
-	next      int                  // the oldest in late
-	crowdAt   time.Time            // when the ring last filled within reconnectTime
+	late      []lateNode           // different nodes, fewer than crowdSize; the oldest first
+	crowdAt   time.Time            // when a crowd had last been heard late within reconnectTime
 	followers map[string]time.Time // the last report of each follower that serves a crowd
+}
+
+// lateNode is a node that was heard after it had missed a heartbeat.
+type lateNode struct {
+	id      string
+	heardAt time.Time
 }
 
 // noteSilence notes that a node has been heard after a silence. A node is late if it has missed a heartbeat. One that
 // was away for much longer is new or was really down.
-func (l *livenessTracker) noteSilence(silence, period time.Duration) {
-	if silence <= period*3/2 {
+func (l *livenessTracker) noteSilence(node string, silence, period time.Duration) {
+	// A follower reports only a node's last heartbeat, so with a short period the leader never learns of some.
+	punctual := period + max(period/2, livenessReportInterval)
+	if silence <= punctual {
 		return
 	}
 
@@ -90,15 +125,18 @@ func (l *livenessTracker) noteSilence(silence, period time.Duration) {
 
 	now := time.Now()
 	silence = min(silence, now.Sub(l.leaderSince))
-	if silence <= period*3/2 || silence > maxSilentPeriods*period+writeTimeout {
+	if silence <= punctual || silence > maxSilentPeriods*period+writeTimeout {
 		return
 	}
 
 	b := &l.backlog
-	b.late[b.next] = now
-	b.next = (b.next + 1) % crowdSize
-	if now.Sub(b.late[b.next]) < reconnectTime {
+	b.late = slices.DeleteFunc(b.late, func(n lateNode) bool {
+		return n.id == node || now.Sub(n.heardAt) >= reconnectTime
+	})
+	b.late = append(b.late, lateNode{node, now})
+	if len(b.late) == crowdSize {
 		b.crowdAt = now
+		b.late = slices.Delete(b.late, 0, 1)
 	}
 }
 
@@ -118,7 +156,7 @@ func (l *livenessTracker) noteFollower(id string, nodes int) {
 // for sessions here, a crowd has just been heard late, or a follower that served a crowd has fallen silent. The death
 // of any number of workers causes none of these. It is meaningful only on the leader.
 func (s *Server) HasBacklog() bool {
-	if s.opening.length.Load() >= crowdSize {
+	if s.opening.length() >= crowdSize {
 		return true
 	}
 

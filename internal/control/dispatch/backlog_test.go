@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -97,6 +99,111 @@ func TestOneNodeCannotTakeEveryTurn(t *testing.T) {
 	})
 }
 
+func TestANodeHasOnePlaceInTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "m1", "n1")
+		leader := w.startLeader()
+		ahead := protocol.SessionRequest{Epoch: 1, Version: w.store.Index() + 1} // waits for the manager to catch up
+		const requests = 30
+		ended := make(chan error, requests)
+		for range requests {
+			rt := w.dial(leader, "n1")
+			go func() {
+				_, err := protocol.Open(t.Context(), rt, protocol.PathSession, ahead)
+				ended <- err
+			}()
+		}
+
+		synctest.Wait()
+		if len(ended) != requests-1 || leader.HasBacklog() {
+			t.Errorf("%d requests of one node wait, want 1; backlog: %v", requests-len(ended), leader.HasBacklog())
+		}
+	})
+}
+
+func TestANodeThatIsRemovedWhileItWaitsGetsNoSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := workerIDs(2 * completeFrames)
+		w := newWorld(t, append(nodes, "m1")...)
+		leader := w.startLeader()
+		leaving, leave := context.WithCancel(t.Context())
+		for _, id := range nodes[:completeFrames] {
+			w.giveLargeTask(id)
+			openUnread(leaving, w.dial(leader, id))
+		}
+
+		var responses []<-chan error
+		for _, id := range nodes[completeFrames:] {
+			responses = append(responses, openUnread(t.Context(), w.dial(leader, id)))
+			node, _ := store.Get[*cluster.Node](w.store.Snapshot(), id)
+			w.remove(node)
+		}
+
+		time.Sleep(time.Second)
+		leave()
+		for _, responded := range responses {
+			if err := <-responded; err == nil || !strings.Contains(err.Error(), "not part of the swarm") {
+				t.Fatalf("got %v, want a refusal", err)
+			}
+		}
+
+		if len(openUnread(t.Context(), w.dial(leader, "m1"))) == 0 || leader.HasBacklog() {
+			t.Error("refused sessions keep their turns or their places")
+		}
+	})
+}
+
+func TestOpenSessionsHoldNoTurnAndNoPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := workerIDs(completeFrames + 1)
+		w := newWorld(t, append(nodes, "m1")...)
+		leader := w.startLeader()
+		start := time.Now()
+		for _, id := range nodes {
+			mustOpen(t, w.dial(leader, id))
+			synctest.Wait()
+		}
+
+		if waited := time.Since(start); waited > 0 || leader.HasBacklog() {
+			t.Errorf("the nodes waited for %v; backlog: %v", waited, leader.HasBacklog())
+		}
+	})
+}
+
+func TestSteadyHeartbeatsAreNoBacklog(t *testing.T) {
+	tests := []struct {
+		name          string
+		nodes         int
+		period, pause time.Duration
+	}{
+		{"several beats in one report", 20, 400 * time.Millisecond, 360 * time.Millisecond},
+		{"now and then two beats in one report", 20, time.Second, 900 * time.Millisecond},
+		{"a few nodes are always late", 12, 2 * time.Second, 3600 * time.Millisecond},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, append(workerIDs(tt.nodes), "m1", "m2")...)
+				w.update(func(tx *store.Tx) {
+					sw := new(*tx.Snapshot.Swarm())
+					sw.Spec.Dispatcher.HeartbeatPeriod = tt.period
+					tx.Write(store.PutSpec(sw))
+				})
+
+				leader := w.startLeader()
+				follower := w.startServer(w.dial(leader, "m2"))
+				for beat := range 14 {
+					w.hearAll(follower, tt.nodes)
+					time.Sleep(tt.pause)
+					if leader.HasBacklog() {
+						t.Fatalf("a backlog after beat %d", beat)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestWhatCountsAsABacklog(t *testing.T) {
 	const beat = 1800 * time.Millisecond
 	tests := []struct {
@@ -166,4 +273,39 @@ func TestTheNodesOfASilentFollowerGetTimeToMove(t *testing.T) {
 			t.Error("a dead follower keeps up a backlog")
 		}
 	})
+}
+
+func TestASilentFollowerOfFewNodesIsNoBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, append(workerIDs(10), "m1", "m2")...)
+		leader := w.startLeader()
+		toLeader := w.dial(leader, "m2")
+		w.hearAll(w.startServer(toLeader), 10)
+		time.Sleep(1500 * time.Millisecond)
+		toLeader.Close()
+
+		time.Sleep(3 * time.Second)
+		if leader.HasBacklog() {
+			t.Error("the nodes of a small swarm get more than three periods")
+		}
+	})
+}
+
+func TestNodesThatFindANewLeaderLate(t *testing.T) {
+	for pause, want := range map[time.Duration]bool{100 * time.Millisecond: true, time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes := workerIDs(25)
+			w := newWorld(t, append(nodes, "m1")...)
+			leader := w.startLeader()
+			time.Sleep(4 * time.Second)
+			for _, id := range nodes {
+				time.Sleep(pause)
+				heartbeat(t, w.dial(leader, id), 0)
+			}
+
+			if got := leader.HasBacklog(); got != want {
+				t.Errorf("one node every %v: HasBacklog() = %v, want %v", pause, got, want)
+			}
+		})
+	}
 }

@@ -105,7 +105,7 @@ func New(cfg Config) *Server {
 		log:         cfg.Log,
 		liveness:    newLivenessTracker(),
 		reports:     newReportQueue(),
-		opening:     sessionQueue{turns: make(chan struct{}, maxCompleteFrames)},
+		opening:     newSessionQueue(),
 		viewChanged: make(chan struct{}),
 		refreshView: make(chan struct{}, 1),
 		encodeSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),

@@ -130,7 +130,7 @@ func (l *livenessTracker) age(node string) (time.Duration, bool) {
 func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
 	silence := s.liveness.record(node, time.Now(), applied, true, farewellNone)
 	period := heartbeatPeriod(s.cfg.Store.Snapshot())
-	s.liveness.noteSilence(silence, period)
+	s.liveness.noteSilence(node, silence, period)
 	if newSession || silence > missedPeriods*period {
 		s.liveness.reportNow()
 		s.cfg.Notify(node)
@@ -322,7 +322,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		known, _ := s.liveness.lastFarewell(contact.NodeID)
 		said := farewellOf(contact)
 		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, false, said)
-		s.liveness.noteSilence(silence, period)
+		s.liveness.noteSilence(contact.NodeID, silence, period)
 		if silence > missedPeriods*period || advanced || said != farewellNone && said != known {
 			s.cfg.Notify(contact.NodeID)
 		}

@@ -91,26 +91,9 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	leaveQueue, err := s.opening.enter()
-	if err != nil {
-		writeError(w, http.StatusServiceUnavailable, err)
-		return
-	}
-	defer leaveQueue()
-
-	if code, err := s.admitSession(r.Context(), peer.NodeID, &req); err != nil {
-		writeError(w, code, err)
-		return
-	}
-
-	endTurn, err := s.waitTurn(r.Context(), peer.NodeID)
-	if err != nil {
-		writeError(w, http.StatusServiceUnavailable, err)
-		return
-	}
-	defer endTurn()
-
 	ctx, cancel := context.WithCancelCause(r.Context())
+	defer cancel(nil)
+
 	sess := &session{
 		node:   peer.NodeID,
 		level:  req.Level,
@@ -120,7 +103,30 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	}
 	sess.files.drivers = newDriverSecrets(ctx, s.fetchFromDriver, sess.notify)
 
-	v := s.registerSession(sess)
+	if err := s.opening.enter(sess); err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	defer s.opening.leave(sess)
+
+	if code, err := s.admitSession(ctx, peer.NodeID, &req); err != nil {
+		writeError(w, code, err)
+		return
+	}
+
+	endTurn, err := s.waitTurn(ctx, peer.NodeID)
+	if err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
+		return
+	}
+	defer endTurn()
+
+	v, code, err := s.registerSession(ctx, sess)
+	if err != nil {
+		writeError(w, code, err)
+		return
+	}
+
 	log := s.log.With("node", sess.node)
 	log.Debug("agent session began", "version", v.version)
 	s.recordContact(sess.node, nil, true)
@@ -135,7 +141,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 
 	err = s.sendCompleteFrame(ctx, w, sess, v)
 	endTurn()
-	leaveQueue()
+	s.opening.leave(sess)
 	if err == nil {
 		err = s.streamChanges(ctx, w, sess)
 	}
@@ -203,17 +209,24 @@ func epochOf(snap *store.Snapshot) uint64 {
 }
 
 // registerSession makes sess the node's only session and returns its initial view. Every change after that view will
-// be marked dirty.
-func (s *Server) registerSession(sess *session) *view {
+// be marked dirty. It fails, with an HTTP status code, if the session was replaced or its node removed while it waited.
+func (s *Server) registerSession(ctx context.Context, sess *session) (*view, int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	switch {
+	case ctx.Err() != nil:
+		return nil, http.StatusServiceUnavailable, context.Cause(ctx)
+	case !isMember(s.view.snap, sess.node):
+		return nil, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", sess.node)
+	}
 
 	if old := s.sessions[sess.node]; old != nil {
 		old.cancel(errReplaced)
 	}
 
 	s.sessions[sess.node] = sess
-	return s.view
+	return s.view, 0, nil
 }
 
 func (s *Server) unregisterSession(sess *session) {
