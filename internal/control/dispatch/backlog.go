@@ -114,8 +114,7 @@ type lateNode struct {
 // noteSilence notes that a node has been heard after a silence. A node is late if it has missed a heartbeat. One that
 // was away for much longer is new or was really down.
 func (l *livenessTracker) noteSilence(node string, silence, period time.Duration) {
-	// A follower reports only a node's last heartbeat, so with a short period the leader never learns of some.
-	punctual := period + max(period/2, livenessReportInterval)
+	punctual := punctualSilence(period)
 	if silence <= punctual {
 		return
 	}
@@ -153,8 +152,8 @@ func (l *livenessTracker) noteFollower(id string, nodes int) {
 }
 
 // HasBacklog reports whether live nodes may be silent because the managers have not got to them yet: a crowd waits
-// for sessions here, a crowd has just been heard late, or a follower that served a crowd has fallen silent. The death
-// of any number of workers causes none of these. It is meaningful only on the leader.
+// for sessions here, a crowd has just been heard late, a follower that served a crowd has fallen silent, or most nodes
+// have. The death of up to two thirds of the nodes causes none of these. It is meaningful only on the leader.
 func (s *Server) HasBacklog() bool {
 	if s.opening.length() >= crowdSize {
 		return true
@@ -172,5 +171,6 @@ func (s *Server) HasBacklog() bool {
 		}
 	}
 
-	return time.Since(s.liveness.backlog.crowdAt) < reconnectTime
+	return time.Since(s.liveness.backlog.crowdAt) < reconnectTime ||
+		s.liveness.mostAreSilentLocked(s.cfg.Store.Snapshot())
 }

@@ -41,6 +41,7 @@ type livenessTracker struct {
 	lastReport  time.Time     // when the leader, possibly this manager, last accepted a report
 	wake        chan struct{} // capacity 1; requests an urgent report
 	backlog     backlogSigns
+	census      census
 }
 
 // nodeContact is the latest sign of life from a node.
