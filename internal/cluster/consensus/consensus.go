@@ -134,13 +134,15 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		logs:           logs,
 		snaps:          snaps,
 		retention:      Retention{Interval: cfg.SnapshotInterval},
-		leadership:     newLeadershipQueue(),
 		inflight:       newFutureTracker(),
 		membershipLock: make(chan struct{}, 1),
 		stopWatcher:    make(chan struct{}),
 		closed:         make(chan struct{}),
 	}
 
+	// A leader that steps down must not be heard a tick later, which would delay the election.
+	c.leadership = newLeadershipQueue(c.transport.beat.open)
+	c.transport.beat.period = cfg.Tuning.Heartbeat / beatsPerTimeout
 	c.transport.idle.limit = idleTimeouts * cfg.Tuning.Heartbeat
 	logs.onStore = c.transport.idle.advance
 
@@ -230,7 +232,8 @@ func (c *Consensus) Bootstrap() error {
 }
 
 // checkHeartbeatNow makes Raft check its heartbeat timer at once, and start an election if no leader was heard from
-// within the timeout. Raft does so whenever the timeout shrinks, so this raises it slightly and restores it.
+// within the timeout. A leader sends heartbeats instead. Raft does so whenever the timeout shrinks, so this raises it
+// slightly and restores it.
 func (c *Consensus) checkHeartbeatNow() {
 	c.reloadMu.Lock()
 	defer c.reloadMu.Unlock()

@@ -230,7 +230,7 @@ func TestANewLeadersFirstReadUnderAFakeClock(t *testing.T) {
 func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 	var worst, sum time.Duration
 	const runs = 40
-	for range runs {
+	for run := range time.Duration(runs) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			ms, transports := startInmemGroup(t, dir)
@@ -245,7 +245,7 @@ func TestHowLongALeadersDeathIsFeltUnderAFakeClock(t *testing.T) {
 				}
 			}
 
-			time.Sleep(3 * time.Second)
+			time.Sleep(3*time.Second + run*time.Second/runs) // at any point between two heartbeats
 			disconnect(transports, 0)
 			ms[0].Close()
 			began := time.Now()

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // silentPipeline takes requests and never responds.
@@ -84,6 +86,52 @@ func TestIdleLeaderWaitsAtTheGate(t *testing.T) {
 		defer gate.mu.Unlock()
 		if gate.opened == nil || gate.limit == 0 {
 			t.Errorf("no request waits; the gate is at entry %d, with a limit of %s", gate.last, gate.limit)
+		}
+	})
+}
+
+func TestHeartbeatsLeaveAtTicksUnlessAReadNeedsThem(t *testing.T) {
+	const period = defaultHeartbeatTimeout / beatsPerTimeout
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ms, _ := startInmemGroup(t, dir)
+		for _, m := range ms {
+			defer m.Close()
+		}
+
+		leader := ms[0]
+		if err := leader.Bootstrap(); err != nil {
+			t.Fatal(err)
+		}
+
+		<-leader.LeadershipCh()
+		for _, m := range ms[1:] {
+			if err := leader.AddVoter(t.Context(), m.id, m.addr); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		<-time.After(defaultHeartbeatTimeout)
+		for range 20 {
+			tick := <-wait.Tick(period)
+			<-time.After(period / 4)
+			for _, m := range ms[1:] {
+				if sent := leader.transport.heartbeatSentAt(raft.ServerID(m.id)); !sent.Equal(tick) {
+					t.Fatalf("the last heartbeat to %s left at %s, want %s", m.id, sent, tick)
+				}
+			}
+
+			// Raft's own timer would not have fired yet.
+			if leader.transport.beat.opened == nil {
+				t.Fatal("no heartbeat waits at the gate")
+			}
+		}
+
+		for range 20 {
+			began := <-time.After(period / 3)
+			if _, err := leader.ReadIndex(t.Context()); err != nil || time.Since(began) > 0 {
+				t.Fatalf("a read returned %v after %s, want no error and no wait", err, time.Since(began))
+			}
 		}
 	})
 }

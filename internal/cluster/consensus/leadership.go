@@ -16,18 +16,19 @@ type leadershipQueue struct {
 	since  atomic.Pointer[time.Time] // when this manager became leader; nil on a follower
 }
 
-func newLeadershipQueue() *leadershipQueue {
+// newLeadershipQueue starts a queue that also calls changed, which must not block, at every notification.
+func newLeadershipQueue(changed func()) *leadershipQueue {
 	l := &leadershipQueue{
 		notify: make(chan bool),
 		out:    make(chan bool),
 		stop:   make(chan struct{}),
 		done:   make(chan struct{}),
 	}
-	go l.run()
+	go l.run(changed)
 	return l
 }
 
-func (l *leadershipQueue) run() {
+func (l *leadershipQueue) run(changed func()) {
 	defer close(l.done)
 	defer close(l.out)
 
@@ -47,6 +48,7 @@ func (l *leadershipQueue) run() {
 				l.since.Store(&now)
 			}
 
+			changed()
 			queue = append(queue, isLeader)
 		case out <- next:
 			queue = queue[1:]

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -11,6 +13,9 @@ const (
 	checksPerTimeout = 20
 	// maxLateIntervals caps the silence that a check adds by being late. The excess counts as a local stall.
 	maxLateIntervals = 2
+	// quietBeats is the number of heartbeats from one check of a live leader to the next, which thus falls on a moment
+	// when the follower wakes anyway.
+	quietBeats = 3
 )
 
 // watchLeader makes a follower start an election as soon as the leader has been silent for the heartbeat timeout.
@@ -18,6 +23,8 @@ const (
 // Raft's own timer keeps running, but contact does not reset it: it fires every one to two timeouts and only then
 // checks the last contact. Each follower would notice a dead leader after one to three timeouts, and failover waits
 // for the slowest of a quorum. With watchLeader, all notice at about the same time.
+//
+// On the leader, it keeps the next heartbeats waiting at the [beatGate].
 func (c *Consensus) watchLeader() {
 	timer := newSilenceTimer(c.cfg.Tuning.Heartbeat)
 	wake := time.NewTimer(timer.pause)
@@ -40,12 +47,18 @@ func (c *Consensus) watchLeader() {
 			c.leaderlessSince.Store(&now)
 		}
 
+		group := c.raft.GetConfiguration().Configuration()
+		timer.delay = staggerElection(group, raft.ServerID(c.cfg.NodeID), leader, timer.interval()*3/2)
+
 		state, contact := c.raft.State(), c.raft.LastContact()
 		switch {
 		case leader == "":
 			timer.reset(timer.interval())
+		case state == raft.Leader && len(group.Servers) > 1:
+			c.checkHeartbeatNow()
+			timer.reset(wait.UntilTick(now, c.transport.beat.period))
 		case state != raft.Follower:
-			timer.reset(timer.timeout / 2)
+			timer.reset(wait.UntilTick(now, timer.timeout/2))
 		case timer.advance(contact, now.Sub(contact), now.Sub(last)):
 			c.checkHeartbeatNow()
 		}
@@ -55,20 +68,41 @@ func (c *Consensus) watchLeader() {
 	}
 }
 
+// staggerElection returns how much longer than the first follower this one waits for the leader. All hear it at the
+// same moment, and would split the vote if they timed out together. The one that completes a quorum waits for span,
+// which should exceed the time that a request for a vote takes to arrive.
+func staggerElection(group raft.Configuration, self, leader raft.ServerID, span time.Duration) time.Duration {
+	var followers, ahead time.Duration
+	for _, s := range group.Servers {
+		if s.Suffrage != raft.Voter || s.ID == leader {
+			continue
+		}
+
+		followers++
+		if s.ID < self {
+			ahead++
+		}
+	}
+
+	return 2 * span * ahead / max(followers, 1)
+}
+
 // silenceTimer measures how long the leader has been silent.
 type silenceTimer struct {
 	timeout time.Duration
+	delay   time.Duration // added to the timeout
 	pause   time.Duration // until the next check is due
 
 	lastContact time.Time
 	silence     time.Duration
+	expired     bool
 }
 
 func newSilenceTimer(timeout time.Duration) *silenceTimer {
 	return &silenceTimer{timeout: timeout, pause: timeout / checksPerTimeout}
 }
 
-// interval is the shortest pause.
+// interval is the pause between checks of an overdue leader.
 func (s *silenceTimer) interval() time.Duration { return s.timeout / checksPerTimeout }
 
 func (s *silenceTimer) reset(pause time.Duration) { s.silence, s.pause = 0, pause }
@@ -81,15 +115,20 @@ func (s *silenceTimer) advance(lastContact time.Time, age, elapsed time.Duration
 		s.lastContact, s.silence, step = lastContact, 0, min(step, age)
 	}
 
-	before := s.silence
 	s.silence += step
 
-	s.pause = s.interval()
-	if s.silence < s.timeout/4 { // no more than the gap between two heartbeats
-		s.pause = s.timeout / 2
+	// Raft checks the last contact against the real clock. It is sure to agree, as the silence never exceeds the age.
+	limit := s.timeout + s.delay
+	switch {
+	case s.silence < s.timeout/4: // no more than the gap between two heartbeats
+		s.pause = quietBeats*s.timeout/beatsPerTimeout - s.silence
+	case s.silence < limit:
+		s.pause = min(s.interval(), limit-s.silence)
+	default:
+		s.pause = s.interval()
 	}
 
-	// Raft checks the last contact against the real clock. Wait half an interval extra so that it is sure to agree.
-	limit := s.timeout + s.interval()/2
-	return before < limit && s.silence >= limit
+	wasExpired := s.expired
+	s.expired = s.silence >= limit
+	return s.expired && !wasExpired
 }

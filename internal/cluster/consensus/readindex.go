@@ -94,6 +94,9 @@ func (c *Consensus) confirmReadIndex() (uint64, error) {
 	}
 
 	index := c.cfg.Store.Index()
+	done := c.transport.beat.hurry()
+	defer done()
+
 	for {
 		// A leader without a quorum steps down within a heartbeat timeout, which resolves the future. But Raft drops
 		// the request if a member is removed while it is pending, so time out and retry without that member.

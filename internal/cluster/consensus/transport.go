@@ -19,10 +19,11 @@ const maxAppendBytes = 4 << 20
 const peerGoneTimeout = 2 * rpcTimeout
 
 // transport wraps Raft's transport. It tracks each member's last log index, which Raft does not expose, limits the
-// size of requests, and detects when an unreachable member returns.
+// size of requests, paces heartbeats, and detects when an unreachable member returns.
 type transport struct {
 	raft.Transport
 	idle idleGate
+	beat beatGate
 
 	mu          sync.Mutex
 	peers       map[raft.ServerID]contact
@@ -81,6 +82,7 @@ func (t *transport) AppendEntries(
 ) error {
 	heartbeat := isHeartbeat(args)
 	if heartbeat {
+		t.beat.wait(t.heartbeatSentAt(id), t.closed)
 		t.recordHeartbeatSent(id)
 	}
 
@@ -153,6 +155,12 @@ func (t *transport) InstallSnapshot(
 // isHeartbeat recognizes a heartbeat as Raft's own transport does. Other requests carry at least a commit index.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && a.PrevLogTerm == 0 && len(a.Entries) == 0 && a.LeaderCommitIndex == 0
+}
+
+func (t *transport) heartbeatSentAt(id raft.ServerID) time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.heartbeats[id].sent
 }
 
 func (t *transport) recordHeartbeatSent(id raft.ServerID) {

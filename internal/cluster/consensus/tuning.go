@@ -10,9 +10,9 @@ import (
 // The defaults of Tuning, followed by fixed limits.
 const (
 	// defaultHeartbeatTimeout is how long a follower tolerates a silent leader; see watchLeader. The leader sends a
-	// heartbeat every tenth to fifth of that, so the timeout ends within a second of its death, and no sooner than
-	// 0.8 s into a stall. With pre-vote, an election needs a quorum that has timed out. So three managers fail over
-	// once both survivors have (Swarm takes 11 s), and one stalled follower changes nothing.
+	// heartbeat every fifth of that, so the timeout ends within a second of its death, and no sooner than 0.8 s into
+	// a stall. With pre-vote, an election needs a quorum that has timed out. So three managers fail over once both
+	// survivors have (Swarm takes 11 s), and one stalled follower changes nothing.
 	defaultHeartbeatTimeout = time.Second
 	// defaultElectionTimeout is how long a candidate waits for votes, randomized up to double. Raft requires at least
 	// the heartbeat timeout.

@@ -42,3 +42,13 @@ func Wake(c chan<- struct{}) {
 	default:
 	}
 }
+
+// UntilTick returns the time from now to the clock's next multiple of period, which is at most a period. Loops that
+// keep to these ticks wake an idle process once for all of them, and waking costs more than most of them do. All
+// machines tick together, so this is not for what every node sends to a manager.
+func UntilTick(now time.Time, period time.Duration) time.Duration {
+	return period - now.Sub(now.Truncate(period))
+}
+
+// Tick returns a channel that delivers once, at the next tick of period; see [UntilTick].
+func Tick(period time.Duration) <-chan time.Time { return time.After(UntilTick(time.Now(), period)) }

@@ -10,6 +10,16 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
+func TestUntilTick(t *testing.T) {
+	const ms = time.Millisecond
+	minute := time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC)
+	for past, want := range map[time.Duration]time.Duration{0: 2000 * ms, ms: 1999 * ms, 5900 * ms: 100 * ms} {
+		if got := wait.UntilTick(minute.Add(past), 2*time.Second); got != want {
+			t.Errorf("%s past the minute: got %s, want %s", past, got, want)
+		}
+	}
+}
+
 func TestSleep(t *testing.T) {
 	stopped := errors.New("stopped")
 	for _, c := range []struct {
