@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // firewallPollInterval is how often Host.FirewallWarning is polled.
@@ -23,13 +25,10 @@ func (r *runner) firewallWarning() string {
 
 // watchFirewall keeps the firewall warning in the status of running tasks up to date until ctx is done.
 func (a *Agent) watchFirewall(ctx context.Context) error {
-	tick := time.NewTicker(firewallPollInterval)
-	defer tick.Stop()
-
 	reported := a.cfg.Host.FirewallWarning()
 	for {
 		select {
-		case <-tick.C:
+		case <-wait.Tick(firewallPollInterval):
 		case <-ctx.Done():
 			return nil
 		}

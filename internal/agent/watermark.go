@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // watermark is the newest epoch and version that the agent has seen. It is persisted so that the agent rejects frames
@@ -37,12 +38,9 @@ func loadWatermark(dir string) (watermark, error) {
 // persistWatermark saves the watermark once a second if it has changed, and a last time when ctx is done.
 func (a *Agent) persistWatermark(ctx context.Context) error {
 	var saved watermark
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-
 	for done := false; !done; {
 		select {
-		case <-tick.C:
+		case <-wait.Tick(time.Second):
 		case <-ctx.Done():
 			done = true
 		}

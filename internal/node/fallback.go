@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/network"
 )
 
@@ -61,7 +62,7 @@ func (m *member) persistNodeAddrs(ctx context.Context, n *localNode) error {
 		m.mu.Unlock()
 
 		select {
-		case <-time.After(fallbackSaveInterval):
+		case <-wait.Tick(fallbackSaveInterval):
 		case <-ctx.Done():
 			return nil
 		}

@@ -3,9 +3,10 @@ package consensus
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/hashicorp/raft"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // Retention controls how often snapshots are taken and how much history is kept. It can be changed at run time.
@@ -43,16 +44,13 @@ func (c *Consensus) Snapshot(ctx context.Context) error { return c.waitFuture(ct
 
 // watchLogSize adapts the retention to the size of the entries, and unmaps the log's pages, until Close.
 func (c *Consensus) watchLogSize() {
-	tick := time.NewTicker(c.cfg.Tuning.SnapshotCheck)
-	defer tick.Stop()
-
 	for {
 		if err := c.logs.unmapPages(); err != nil {
 			c.log.Debug("cannot unmap the pages of the swarm's log", "error", err)
 		}
 
 		select {
-		case <-tick.C:
+		case <-wait.Tick(c.cfg.Tuning.SnapshotCheck):
 		case <-c.stopWatcher:
 			return
 		}

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -337,12 +338,9 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 
 // runLivenessReports reports to the leader every second, and sooner when reportNow is called.
 func (s *Server) runLivenessReports(ctx context.Context) error {
-	tick := time.NewTicker(livenessReportInterval)
-	defer tick.Stop()
-
 	for {
 		select {
-		case <-tick.C:
+		case <-wait.Tick(livenessReportInterval):
 		case <-s.liveness.wake:
 			// Batch the changes of many nodes into one report.
 			select {

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 )
@@ -60,14 +61,11 @@ func (s *Server) runViews(ctx context.Context) error {
 
 	s.publishView(v, nil)
 
-	tick := time.NewTicker(time.Second) // the list of managers may change without a record
-	defer tick.Stop()
-
 	var pacer viewPacer
 	for {
 		select {
 		case <-w.Ready():
-		case <-tick.C:
+		case <-wait.Tick(time.Second): // the list of managers may change without a record
 		case <-s.refreshView:
 		case <-ctx.Done():
 			return nil

@@ -30,7 +30,7 @@ func (s *Sender) Run(ctx context.Context) {
 
 	takeoverAt := time.Now().Add(takeoverDelay)
 	var served sync.Map // by receiver ID
-	for wait.Sleep(ctx, pollInterval) == nil {
+	for wait.Sleep(ctx, wait.UntilTick(time.Now(), pollInterval)) == nil {
 		for r := range store.List[*cluster.Receiver](s.Store.Snapshot()) {
 			if _, ok := served.LoadOrStore(r.ID, true); !ok {
 				wg.Go(func() {

@@ -23,6 +23,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/network/local"
 )
 
@@ -152,7 +153,7 @@ func (s *Sandboxes) Run(ctx context.Context) error {
 			s.log.Debug("cannot release attachments yet", "error", err)
 		}
 
-		timer.Reset(releaseInterval)
+		timer.Reset(wait.UntilTick(time.Now(), releaseInterval))
 		if inGrace {
 			timer.Reset(releaseGracePeriod)
 		}

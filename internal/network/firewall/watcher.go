@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // ruleComment marks our rules in the chains of other programs.
@@ -113,9 +115,6 @@ func (w *Watcher) Warning() string {
 // Run scans the host's rules whenever they change, until ctx is done, and returns ctx.Err(). The rules that it has
 // inserted stay in place, because containers keep running.
 func (w *Watcher) Run(ctx context.Context) error {
-	tick := time.NewTicker(w.cfg.PollInterval)
-	defer tick.Stop()
-
 	lastErr := ""
 	for {
 		err := w.refresh(ctx)
@@ -131,7 +130,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick.C:
+		case <-wait.Tick(w.cfg.PollInterval):
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/local"
@@ -246,16 +247,13 @@ func (k *Kernel) Run(ctx context.Context) error {
 	wg.Go(func() { k.retryHandshakes(ctx) })
 	wg.Go(func() { k.sandboxes.runVIPBatches(ctx) })
 
-	tick := time.NewTicker(k.cfg.RepairInterval)
-	defer tick.Stop()
-
 	lastErr := "" // so that a repeated error is logged once
 	yielded := false
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick.C:
+		case <-wait.Tick(k.cfg.RepairInterval):
 		}
 
 		var repairs []network.Finding

@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 )
 
@@ -53,16 +54,15 @@ func (m *Manager) enforceAccess(ctx context.Context) error {
 	w, _ := m.store.Watch()
 	defer w.Close()
 
-	tick := time.NewTicker(accessCheckInterval)
-	defer tick.Stop()
-
+	tick := wait.Tick(accessCheckInterval)
 	for {
 		select {
 		case <-w.Ready():
 			if events, _ := w.Take(); !slices.ContainsFunc(events, mayRevokeAccess) {
 				continue
 			}
-		case <-tick.C:
+		case <-tick:
+			tick = wait.Tick(accessCheckInterval)
 		case <-ctx.Done():
 			return nil
 		}

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/alert"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 	"shoal.dev/shoal/internal/monitor/notify"
 )
@@ -94,7 +95,7 @@ func (m *Manager) reachableVoters() map[string]bool {
 func (m *Manager) watchMajority(ctx context.Context) error {
 	for {
 		select {
-		case <-time.After(majorityCheckInterval):
+		case <-wait.Tick(majorityCheckInterval):
 		case <-ctx.Done():
 			return nil
 		}

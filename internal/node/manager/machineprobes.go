@@ -44,7 +44,7 @@ func (p *machineProbes) MachineLost(nodeID string) bool {
 }
 
 func (p *machineProbes) run(ctx context.Context) {
-	for wait.Sleep(ctx, machineProbeInterval) == nil {
+	for wait.Sleep(ctx, wait.UntilTick(time.Now(), machineProbeInterval)) == nil {
 		p.probeAll(ctx)
 	}
 }
