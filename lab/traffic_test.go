@@ -206,7 +206,7 @@ func (tl *testLab) changeACrowdedService() {
 				"--update-order", order, "s_web")
 		}
 
-		tl.shoal(1, "service", "rm", "s_spare") // rewrites the rules that lead to the other VIPs
+		tl.shoal(1, "service", "rm", "s_spare")        // rewrites the rules that lead to the other VIPs
 		for replicas := 11; replicas > 0; replicas-- { // a burst, in which drains wait for each other
 			tl.shoal(1, "service", "scale", "--detach", fmt.Sprintf("s_web=%d", replicas))
 		}
