@@ -31,7 +31,7 @@ type hollowNode struct {
 
 	// Only the goroutine of run uses these.
 	managers []swarm.Peer
-	dials    int
+	dials    uint32
 	epoch    uint64
 	tasks    map[string]swarm.TaskState // the state that each has reached
 
@@ -48,7 +48,6 @@ func newHollowNode(i int, p *progress) *hollowNode {
 		addr:     "127.0.0.1",
 		source:   netip.AddrFrom4([4]byte{198, 19, byte(i / 250), byte(i%250 + 1)}),
 		progress: p,
-		managers: []swarm.Peer{{Addr: hollowAddr + managerPort}},
 		tasks:    map[string]swarm.TaskState{},
 	}
 }
@@ -155,14 +154,15 @@ func (h *hollowNode) requestJoin(
 	}
 
 	var out struct {
-		NodeID string
-		Cert   []byte
+		NodeID   string
+		Cert     []byte
+		Managers []swarm.Peer
 	}
 	if resp.StatusCode != http.StatusOK || json.Unmarshal(data, &out) != nil {
 		return nil, nil, fmt.Errorf("status %d: %s", resp.StatusCode, data)
 	}
 
-	h.id = out.NodeID
+	h.id, h.managers = out.NodeID, out.Managers
 	return out.Cert, c.RootPEM, nil
 }
 

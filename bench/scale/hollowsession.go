@@ -97,9 +97,10 @@ func (h *hollowNode) connect(ctx context.Context) (*link.Link, error) {
 	}
 
 	h.dials++
-	for started, failed := 0, 0; failed < len(h.managers); {
-		if started < len(h.managers) {
-			go dial(h.managers[(h.dials+started)%len(h.managers)].Addr)
+	addrs := rpc.DialOrder(h.id, h.managers, h.dials)
+	for started, failed := 0, 0; failed < len(addrs); {
+		if started < len(addrs) {
+			go dial(addrs[started])
 			started++
 		}
 

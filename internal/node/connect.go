@@ -136,17 +136,7 @@ func (m *member) rotateManagerAddrs() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if len(m.state.Managers) == 0 {
-		return nil
-	}
-
-	at := int(m.nextManager.Add(1)) % len(m.state.Managers)
-	var addrs []string
-	for _, p := range slices.Concat(m.state.Managers[at:], m.state.Managers[:at]) {
-		addrs = append(addrs, p.Addr)
-	}
-
-	return addrs
+	return rpc.DialOrder(m.state.NodeID, m.state.Managers, m.nextManager.Add(1))
 }
 
 // callFunc sends a request to a manager; see [rpc.Post].
