@@ -7,7 +7,7 @@ const (
 	// third of one CPU.
 	viewCostFactor  = 2
 	minViewInterval = 3 * time.Millisecond
-	maxViewInterval = 500 * time.Millisecond
+	maxViewInterval = time.Second
 
 	// A change of the mesh is a frame to every node, and a heartbeat from each. Past a burst of frameBurst, views are
 	// spaced to frameInterval for each frame, so that one frame carries many changes.

@@ -22,14 +22,15 @@ func TestViewsAreSpacedByTheirFrames(t *testing.T) {
 	}{
 		{5, 20_000, 20_000}, // as often as views are ever built
 		{200, 750, 810},
-		{2000, 120, 130}, // the longest pause
+		{2000, 75, 85},
+		{5000, 60, 65}, // the longest pause
 	} {
 		var p viewPacer
 		if n := views(&p, start, c.nodes); n < c.least || n > c.most {
 			t.Errorf("%d nodes: %d views, want %d to %d", c.nodes, n, c.least, c.most)
 		}
-		if pause := p.pause(start.Add(time.Minute+5*time.Second), 0, c.nodes); pause != minViewInterval {
-			t.Errorf("%d nodes: a pause of %v after five quiet seconds", c.nodes, pause)
+		if pause := p.pause(start.Add(time.Minute+6*time.Second), 0, c.nodes); pause != minViewInterval {
+			t.Errorf("%d nodes: a pause of %v after six quiet seconds", c.nodes, pause)
 		}
 	}
 }
