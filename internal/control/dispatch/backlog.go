@@ -19,8 +19,6 @@ const (
 	crowdSize = 20
 	// reconnectTime is how long a live agent may take to try again: a dial that times out, a pause, and a handshake.
 	reconnectTime = 5 * time.Second
-	// managerLossTime is how long agents may take to leave a silent manager, whose link must time out first.
-	managerLossTime = 8 * time.Second
 )
 
 var errTooManySessions = errors.New("too many nodes are waiting for a session with this manager")
@@ -100,9 +98,8 @@ func (s *Server) waitTurn(ctx context.Context, node string) (endTurn func(), err
 
 // backlogSigns is the leader's evidence that live nodes are not getting through. livenessTracker.mu guards it.
 type backlogSigns struct {
-	late      []lateNode           // different nodes, fewer than crowdSize; the oldest first
-	crowdAt   time.Time            // when a crowd had last been heard late within reconnectTime
-	followers map[string]time.Time // the last report of each follower that serves a crowd
+	late    []lateNode // different nodes, fewer than crowdSize; the oldest first
+	crowdAt time.Time  // when a crowd had last been heard late within reconnectTime
 }
 
 // lateNode is a node that was heard after it had missed a heartbeat.
@@ -139,21 +136,9 @@ func (l *livenessTracker) noteSilence(node string, silence, period time.Duration
 	}
 }
 
-// noteFollower notes a follower's report, which had recent contacts with the given number of nodes.
-func (l *livenessTracker) noteFollower(id string, nodes int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if nodes < crowdSize {
-		delete(l.backlog.followers, id)
-	} else {
-		l.backlog.followers[id] = time.Now()
-	}
-}
-
 // HasBacklog reports whether live nodes may be silent because the managers have not got to them yet: a crowd waits
-// for sessions here, a crowd has just been heard late, a follower that served a crowd has fallen silent, or most nodes
-// have. The death of up to two thirds of the nodes causes none of these. It is meaningful only on the leader.
+// for sessions here, a crowd has just been heard late, or most nodes have fallen silent. The death of up to two thirds
+// of the nodes causes none of these. It is meaningful only on the leader.
 func (s *Server) HasBacklog() bool {
 	if s.opening.length() >= crowdSize {
 		return true
@@ -161,15 +146,6 @@ func (s *Server) HasBacklog() bool {
 
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
-
-	for id, at := range s.liveness.backlog.followers {
-		switch silence := time.Since(at); {
-		case silence >= managerLossTime:
-			delete(s.liveness.backlog.followers, id)
-		case silence > 2*livenessReportInterval:
-			return true
-		}
-	}
 
 	return time.Since(s.liveness.backlog.crowdAt) < reconnectTime ||
 		s.liveness.mostAreSilentLocked(s.cfg.Store.Snapshot())

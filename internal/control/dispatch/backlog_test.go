@@ -254,43 +254,6 @@ func (w *world) hearAll(s *dispatch.Server, nodes int) {
 	}
 }
 
-func TestTheNodesOfASilentFollowerGetTimeToMove(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, append(workerIDs(30), "m1", "m2")...)
-		leader := w.startLeader()
-		toLeader := w.dial(leader, "m2")
-		w.hearAll(w.startServer(toLeader), 30)
-		time.Sleep(1500 * time.Millisecond)
-		toLeader.Close()
-
-		time.Sleep(3 * time.Second)
-		if !leader.HasBacklog() {
-			t.Error("no backlog when the follower's nodes are about to be overdue")
-		}
-
-		time.Sleep(5 * time.Second)
-		if leader.HasBacklog() {
-			t.Error("a dead follower keeps up a backlog")
-		}
-	})
-}
-
-func TestASilentFollowerOfFewNodesIsNoBacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, append(workerIDs(10), "m1", "m2")...)
-		leader := w.startLeader()
-		toLeader := w.dial(leader, "m2")
-		w.hearAll(w.startServer(toLeader), 10)
-		time.Sleep(1500 * time.Millisecond)
-		toLeader.Close()
-
-		time.Sleep(3 * time.Second)
-		if leader.HasBacklog() {
-			t.Error("the nodes of a small swarm get more than three periods")
-		}
-	})
-}
-
 func TestNodesThatFindANewLeaderLate(t *testing.T) {
 	for pause, want := range map[time.Duration]bool{100 * time.Millisecond: true, time.Second: false} {
 		synctest.Test(t, func(t *testing.T) {

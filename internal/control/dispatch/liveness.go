@@ -38,9 +38,10 @@ const (
 type livenessTracker struct {
 	mu          sync.Mutex
 	nodes       map[string]*nodeContact
-	leaderSince time.Time     // when this manager last became the leader; zero: never
-	lastReport  time.Time     // when the leader, possibly this manager, last accepted a report
-	wake        chan struct{} // capacity 1; requests an urgent report
+	followers   map[string]time.Time // when each last reported to this manager
+	leaderSince time.Time            // when this manager last became the leader; zero: never
+	lastReport  time.Time            // when the leader, possibly this manager, last accepted a report
+	wake        chan struct{}        // capacity 1; requests an urgent report
 	backlog     backlogSigns
 	census      census
 }
@@ -49,7 +50,7 @@ type livenessTracker struct {
 type nodeContact struct {
 	at          time.Time
 	applied     uint64        // store version that its kernel has applied
-	local       bool          // received directly, not through another manager
+	via         string        // the follower that reported it; empty if it was received directly
 	clockOffset time.Duration // how far its clock is ahead
 	farewell    farewell
 }
@@ -76,9 +77,9 @@ func farewellOf(c protocol.NodeContact) farewell {
 func newLivenessTracker() livenessTracker {
 	return livenessTracker{
 		nodes:      map[string]*nodeContact{},
+		followers:  map[string]time.Time{},
 		lastReport: time.Now(),
 		wake:       make(chan struct{}, 1),
-		backlog:    backlogSigns{followers: map[string]time.Time{}},
 	}
 }
 
@@ -91,7 +92,7 @@ func (l *livenessTracker) reportNow() {
 }
 
 // record notes a contact with a node, unless a later one is known. It returns how long the node had been silent.
-func (l *livenessTracker) record(node string, at time.Time, applied *uint64, local bool, f farewell) time.Duration {
+func (l *livenessTracker) record(node string, at time.Time, applied *uint64, via string, f farewell) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -107,7 +108,7 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, loc
 
 	silence := at.Sub(contact.at)
 	contact.at = at
-	contact.local = local
+	contact.via = via
 	contact.farewell = f
 	if applied != nil {
 		contact.applied = *applied
@@ -130,7 +131,7 @@ func (l *livenessTracker) age(node string) (time.Duration, bool) {
 
 // recordContact notes a request from a node to this manager. applied is nil if the request does not include it.
 func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
-	silence := s.liveness.record(node, time.Now(), applied, true, farewellNone)
+	silence := s.liveness.record(node, time.Now(), applied, "", farewellNone)
 	period := heartbeatPeriod(s.cfg.Store.Snapshot())
 	s.liveness.noteSilence(node, silence, period)
 	if newSession || silence > missedPeriods*period {
@@ -218,7 +219,7 @@ func (s *Server) serveFarewell(f farewell) http.HandlerFunc {
 			return
 		}
 
-		s.liveness.record(peer.NodeID, time.Now(), nil, true, f)
+		s.liveness.record(peer.NodeID, time.Now(), nil, "", f)
 		s.liveness.reportNow()
 		s.cfg.Notify(peer.NodeID)
 		w.WriteHeader(http.StatusNoContent)
@@ -310,20 +311,15 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 
 	now := time.Now()
 	period := heartbeatPeriod(s.cfg.Store.Snapshot())
-	recent := 0
 	for _, contact := range req.Nodes {
 		if contact.Age < 0 || contact.Age > livenessRetention {
 			continue
 		}
 
-		if contact.Age < missedPeriods*period {
-			recent++
-		}
-
 		advanced := contact.Applied > s.Applied(contact.NodeID)
 		known, _ := s.liveness.lastFarewell(contact.NodeID)
 		said := farewellOf(contact)
-		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, false, said)
+		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, peer.NodeID, said)
 		s.liveness.noteSilence(contact.NodeID, silence, period)
 		if silence > missedPeriods*period || advanced || said != farewellNone && said != known {
 			s.cfg.Notify(contact.NodeID)
@@ -332,7 +328,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		s.setClockOffset(contact.NodeID, contact.ClockOffset)
 	}
 
-	s.liveness.noteFollower(peer.NodeID, recent)
+	s.liveness.noteFollower(peer.NodeID, now)
 	w.WriteHeader(http.StatusNoContent)
 }
 
@@ -402,7 +398,7 @@ func (l *livenessTracker) buildReport() protocol.LivenessRequest {
 		switch {
 		case age > livenessRetention:
 			delete(l.nodes, id)
-		case contact.local:
+		case contact.via == "":
 			req.Nodes = append(req.Nodes, protocol.NodeContact{
 				NodeID:      id,
 				Age:         age,

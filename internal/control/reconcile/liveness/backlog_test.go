@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
@@ -13,6 +14,8 @@ import (
 type busySwarm struct{ *plantest.Swarm }
 
 func (busySwarm) HasBacklog() bool { return true }
+
+func (busySwarm) MayBeMoving(*cluster.Node) bool { return false }
 
 func TestABacklogPutsOffTheVerdictForAMinute(t *testing.T) {
 	for silence, wantDown := range map[time.Duration]bool{time.Minute: false, 70 * time.Second: true} {

@@ -116,7 +116,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		plan := planStatus(n, swarm.NodeStateDown, cluster.NodeLeftMessage, "it announced its departure")
 		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
-	case !env.Now.Before(deadline) && env.Now.Before(deadline.Add(maxBacklogWait)) && hasBacklog(env):
+	case !env.Now.Before(deadline) && env.Now.Before(deadline.Add(maxBacklogWait)) && mayBeHeldUp(n, env):
 		return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 	case !env.Now.Before(deadline):
 		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
@@ -137,9 +137,10 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 }
 
-func hasBacklog(env reconcile.Env) bool {
+// mayBeHeldUp reports whether the node's silence may be the managers' fault.
+func mayBeHeldUp(n *cluster.Node, env reconcile.Env) bool {
 	backlog, ok := env.Observed.(reconcile.BacklogObserver)
-	return ok && backlog.HasBacklog()
+	return ok && (backlog.MayBeMoving(n) || backlog.HasBacklog())
 }
 
 // planStatus returns a plan that sets the node's state, or an empty one if it is up to date.
