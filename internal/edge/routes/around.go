@@ -23,7 +23,7 @@ func BuildAround(snap *store.Snapshot, svc *cluster.Service) Table {
 	neighbors := readSources(snap, func(other *cluster.Service) bool {
 		return other.ID == svc.ID || search.mayFindIn(other.Spec.Labels)
 	})
-	return build(snap, neighbors, func() []source { return readSources(snap, nil) })
+	return buildFrom(snap, neighbors, func() []source { return readSources(snap, nil) })
 }
 
 // listOnlyHosts returns the hosts of a service's routes. It reports false unless a service with an equal rule has to

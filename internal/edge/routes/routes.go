@@ -42,7 +42,7 @@ type Entry struct {
 // Build returns the routing table for the services in snap.
 func Build(snap *store.Snapshot) Table {
 	sources := readSources(snap, nil)
-	return build(snap, sources, func() []source { return sources })
+	return buildFrom(snap, sources, func() []source { return sources })
 }
 
 // readSources reads the labels of the services behind the edge, or only of those for which a non-nil keep is true.
@@ -77,8 +77,8 @@ func settingsOf(snap *store.Snapshot) cluster.EdgeSpec {
 	return cluster.EdgeSpec{}
 }
 
-// build returns the table with the routes of sources. It calls all only if one refers to another service's labels.
-func build(snap *store.Snapshot, sources []source, all func() []source) Table {
+// buildFrom returns the table with the routes of sources. It calls all only if one refers to another service's labels.
+func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Table {
 	r := &resolver{
 		snap:     snap,
 		config:   ReadTraefikConfig(snap, settingsOf(snap).TraefikConfig),
