@@ -123,8 +123,12 @@ func TestManyNetworks(t *testing.T) {
 	logStep("services and networks are removed")
 	tl.waitFor(timeout, "no host has anything of them", func(context.Context) error {
 		for n := 1; n <= 3; n++ {
-			if left, err := filepath.Glob(filepath.Join(tl.Host(n).Run, "netns", "*")); err != nil || len(left) > 0 {
-				return fmt.Errorf("node%d has %d network namespaces: %v", n, len(left), err)
+			left, err := filepath.Glob(filepath.Join(tl.Host(n).Run, "netns", "*"))
+			left = slices.DeleteFunc(left, func(path string) bool { // the host's own settings lie there too
+				return strings.HasPrefix(filepath.Base(path), "forwarding-")
+			})
+			if err != nil || len(left) > 0 {
+				return fmt.Errorf("node%d has the network namespaces %v: %v", n, left, err)
 			}
 		}
 
