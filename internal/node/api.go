@@ -75,7 +75,7 @@ func listenUnix(path, group string) (net.Listener, error) {
 	}
 
 	// Set the mode with chmod, because the umask is process-wide. Until then only root, the owner, can connect.
-	l, err := net.Listen("unix", path)
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path})
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func listenUnix(path, group string) (net.Listener, error) {
 		return nil, err
 	}
 
-	return l, nil
+	return socketListener{l}, nil
 }
 
 // serveAPI serves h until ctx is done, then gives open requests a second to finish.

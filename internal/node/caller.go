@@ -19,7 +19,7 @@ type socketUserKey struct{}
 // withSocketUser prepares a connection's context for identifyCaller. The lookup is left to the first request, so
 // that it does not hold up other connections.
 func withSocketUser(ctx context.Context, c net.Conn) context.Context {
-	if socket, ok := c.(*net.UnixConn); ok {
+	if socket, ok := c.(*socketConn); ok {
 		return context.WithValue(ctx, socketUserKey{}, sync.OnceValue(func() string { return socketUser(socket) }))
 	}
 	return ctx
@@ -47,7 +47,7 @@ func callerOf(r *http.Request) roles.Person {
 const unknownCaller = "unknown"
 
 // socketUser returns the name, or else the UID, of the user at the other end.
-func socketUser(c *net.UnixConn) string {
+func socketUser(c *socketConn) string {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return unknownCaller
