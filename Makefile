@@ -6,6 +6,7 @@ DURATION ?= 1h
 FIRST   ?= 1000
 SEED    ?=
 RUN     ?=
+LABS    ?= 0
 VERSION ?= $(shell sh dist/version.sh)
 
 # Every directory of cmd/ but internal is a program that is built, installed and packaged.
@@ -122,9 +123,9 @@ lint: toolchain $(WEB)/node_modules/.package-lock.json ## format, vet, staticche
 check: lint quick ## both
 
 test: test-tools ## the main path of every feature; RUN=TestEdge picks one
-	@$(CRUN) env $(TESTRUN) -speed test -run '$(value RUN)'
+	@$(CRUN) env $(TESTRUN) -speed test -labs $(LABS) -run '$(value RUN)'
 
-# Every test at its full size. They measure time, so they run one after another.
+# Every test at its full size. They measure time, so they run one after another, unless LABS=3 asks for more.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_STORM=1
@@ -132,7 +133,7 @@ FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pic
 
 test-long: test-tools bin/first bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
-	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -run '$(value RUN)'
+	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
 ##@ Long tests, with their figures
 

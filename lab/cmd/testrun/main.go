@@ -30,13 +30,14 @@ const (
 func main() {
 	speed := flag.String("speed", usual, "quick, test or test-long")
 	pattern := flag.String("run", "", "run only the tests that match this `expression`, as in go test")
+	labs := flag.Uint("labs", 0, "run this `number` of labs at once, beside the other packages")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 
 	c := newCounter(os.Stdout)
-	if err := run(ctx, c, *speed, *pattern); err != nil {
+	if err := run(ctx, c, *speed, *pattern, int(*labs)); err != nil {
 		c.addFailure(testKey{pkg: "testrun"}, err.Error())
 	}
 
@@ -57,7 +58,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, c *counter, speed, pattern string) error {
+func run(ctx context.Context, c *counter, speed, pattern string, labsAtOnce int) error {
 	switch {
 	case speed == quick:
 		return runQuick(ctx, c)
@@ -87,7 +88,7 @@ func run(ctx context.Context, c *counter, speed, pattern string) error {
 		return fmt.Errorf("no test of make %s matches %q", speed, pattern)
 	}
 
-	return runJobs(ctx, c, jobs, speed)
+	return runJobs(ctx, c, jobs, speed, labsAtOnce)
 }
 
 func readSuite(ctx context.Context) (suite, error) {

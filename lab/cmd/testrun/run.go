@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,8 +29,9 @@ func runQuick(ctx context.Context, c *counter) error {
 	return countEvents(c, "all", command(ctx, "go", "test", "-json", "-vet=off", "-short", "./..."))
 }
 
-// runJobs builds the jobs' programs and runs them. The long tests measure time, so they run one after another.
-func runJobs(ctx context.Context, c *counter, jobs []job, speed string) error {
+// runJobs builds the jobs' programs and runs them, up to labsAtOnce labs beside the other packages. If that is 0, the
+// speed decides: the long tests measure time, so they run one after another.
+func runJobs(ctx context.Context, c *counter, jobs []job, speed string, labsAtOnce int) error {
 	fmt.Println("Building the tests; the first time, that takes some minutes.")
 	for _, args := range planBuilds(jobs) {
 		build := command(ctx, args...)
@@ -50,18 +52,20 @@ func runJobs(ctx context.Context, c *counter, jobs []job, speed string) error {
 	}
 
 	r := runner{counter: c, root: root, test2json: strings.TrimSpace(string(tool))}
+	r.timeout = "15m"
+	atOnce := min(runtime.NumCPU(), 8)
 	if speed == thorough {
-		r.timeout = "3h"
-		return r.runAll(ctx, jobs, 1)
+		r.timeout, atOnce = "3h", 1
+		if labsAtOnce == 0 {
+			return r.runAll(ctx, jobs, 1)
+		}
 	}
 
-	r.timeout = "15m"
 	labs := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !j.isLab() })
 	others := slices.DeleteFunc(slices.Clone(jobs), job.isLab)
-	atOnce := min(runtime.NumCPU(), 8)
 
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return r.runAll(ctx, labs, atOnce) })
+	g.Go(func() error { return r.runAll(ctx, labs, cmp.Or(labsAtOnce, atOnce)) })
 	g.Go(func() error { return r.runAll(ctx, others, atOnce) })
 	return g.Wait()
 }
