@@ -76,6 +76,7 @@ type muxConn struct {
 	*tls.Conn
 	raw       *trackedConn
 	keepAlive *keepAliveTimer
+	onClose   func()
 	// buf holds a frame header that awaits its body while headerPending is set.
 	buf           []byte
 	headerPending bool
@@ -114,4 +115,7 @@ func (m *muxConn) Write(p []byte) (int, error) {
 	return m.Conn.Write(p)
 }
 
-func (m *muxConn) Close() error { return m.raw.Close() }
+func (m *muxConn) Close() error {
+	m.onClose()
+	return m.raw.Close()
+}

@@ -20,7 +20,7 @@ type Link struct {
 	peer      Peer
 	conn      *trackedConn
 	mux       *yamux.Session
-	control   *controlStream
+	control   *controlStream // set under mu, for interruptStreams
 	transport *http.Transport
 	ctx       context.Context // canceled, with the cause, when the link closes
 	cancel    context.CancelCauseFunc
@@ -63,7 +63,7 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	}
 	var err error
 	var first *yamux.Stream
-	mc := &muxConn{Conn: conn, raw: raw, keepAlive: newKeepAliveTimer()}
+	mc := &muxConn{Conn: conn, raw: raw, keepAlive: newKeepAliveTimer(), onClose: l.interruptStreams}
 	if c.client {
 		l.mux, err = yamux.Client(mc, yc)
 		if err == nil {
@@ -87,7 +87,10 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 		return nil, err
 	}
 
+	l.mu.Lock()
 	l.control = newControlStream(first, mc.keepAlive)
+	l.mu.Unlock()
+
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.transport = &http.Transport{
 		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) },
@@ -187,6 +190,20 @@ func (l *Link) closeWithCause(cause error) {
 	l.cancel(cause)
 	_ = l.conn.Close() // first, so that yamux cannot block on an unresponsive peer
 	_ = l.mux.Close()
+}
+
+// interruptStreams ends all waiting reads and writes once yamux has begun to close. Until it has finished, they would
+// spin, and starve the goroutine that closes: an overloaded manager that loses some links would lose the rest.
+func (l *Link) interruptStreams() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.control != nil {
+		_ = l.control.stream.SetDeadline(pastDeadline) // cannot fail
+	}
+	for _, s := range l.streams {
+		_ = s.Stream.SetDeadline(pastDeadline)
+	}
 }
 
 // Peer returns the identity of the remote node.

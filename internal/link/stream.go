@@ -129,7 +129,7 @@ func (s *stream) stopWriting() {
 	_ = s.Stream.Close()
 }
 
-// SetDeadline sets both deadlines. On a closed stream they stay in the past.
+// SetDeadline sets both deadlines. On a closed stream or link they stay in the past.
 func (s *stream) SetDeadline(t time.Time) error {
 	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
 }
@@ -138,7 +138,7 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	if err := s.Stream.SetReadDeadline(t); err != nil {
 		return err
 	}
-	if s.closed.Load() {
+	if s.closed.Load() || s.link.mux.IsClosed() {
 		return s.Stream.SetReadDeadline(pastDeadline)
 	}
 	return nil
@@ -148,7 +148,7 @@ func (s *stream) SetWriteDeadline(t time.Time) error {
 	if err := s.Stream.SetWriteDeadline(t); err != nil {
 		return err
 	}
-	if s.closed.Load() || s.stopped.Load() {
+	if s.closed.Load() || s.stopped.Load() || s.link.mux.IsClosed() {
 		return s.Stream.SetWriteDeadline(pastDeadline)
 	}
 	return nil

@@ -212,3 +212,44 @@ func TestABrokenLinkIsNotTheOrderlyEndOfAStream(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// slowToClose is a connection whose Close returns only when released is closed.
+type slowToClose struct {
+	net.Conn
+	released <-chan struct{}
+}
+
+func (c slowToClose) Close() error {
+	<-c.released
+	return c.Conn.Close()
+}
+
+// On a busy manager, a link can take long to close. Its readers must not spin meanwhile, and make it busier.
+func TestAReaderEndsBeforeItsLinkHasClosed(t *testing.T) {
+	s := newSwarm(t, "sw1")
+	srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Handler: echoUpgrade})
+	released := make(chan struct{})
+	defer close(released)
+
+	var raw *net.TCPConn
+	l := mustDial(t, srv.Addr().String(), DialConfig{
+		Identity: s.worker("w1"),
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+			raw, _ = c.(*net.TCPConn)
+			return slowToClose{c, released}, err
+		},
+	})
+	resp, err := l.RoundTrip(upgradeRequest("http://peer/exec"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	if err := raw.CloseRead(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("got %v, want the error of a broken link", err)
+	}
+}
