@@ -229,25 +229,39 @@ func (m *hollowManager) startTasks(ctx context.Context, o HollowOptions, r *benc
 	took := time.Since(starting.began)
 	r.Add(o.side(), "services created a second, 32 clients", "/s", float64(o.Services)/took.Seconds())
 
+	if err := m.waitRunning(ctx, o.Tasks/o.Services*o.Services); err != nil {
+		return err
+	}
+
+	r.Add(o.side(), "longest standstill while tasks start", "s", m.progress.standstill().Seconds())
+	return m.reportPhase(starting, o, r, "all tasks running since the first creation")
+}
+
+// waitRunning waits until the manager lists that many tasks as running. A list costs it time, so none is requested
+// before the nodes have started them all.
+func (m *hollowManager) waitRunning(ctx context.Context, tasks int) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+
 	for {
-		services, err := m.listServices(ctx)
-		if err != nil {
-			return err
+		running := int(m.progress.changes.Load())
+		if running >= tasks {
+			services, err := m.listServices(ctx)
+			if err != nil {
+				return err
+			}
+
+			running = 0
+			for _, s := range services {
+				running += int(s.ServiceStatus.RunningTasks)
+			}
+		}
+		if running >= tasks {
+			return nil
 		}
 
-		running := 0
-		for _, s := range services {
-			running += int(s.ServiceStatus.RunningTasks)
-		}
-
-		if running >= o.Tasks/o.Services*o.Services {
-			r.Add(o.side(), "longest standstill while tasks start", "s", m.progress.standstill().Seconds())
-			return m.reportPhase(starting, o, r, "all tasks running since the first creation")
-		}
-
-		fmt.Fprintf(o.Out, "%d tasks running\n", running)
-		if err := wait.Sleep(ctx, 2*time.Second); err != nil {
-			return err
+		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return fmt.Errorf("%d of %d tasks run: %w", running, tasks, err)
 		}
 	}
 }
