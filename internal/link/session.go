@@ -63,7 +63,12 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 	}
 	var err error
 	var first *yamux.Stream
-	mc := &muxConn{Conn: conn, raw: raw, keepAlive: newKeepAliveTimer(), onClose: l.interruptStreams}
+	mc := &muxConn{
+		Conn:      conn,
+		raw:       raw,
+		keepAlive: newKeepAliveTimer(),
+		onClose:   l.interruptStreams,
+	}
 	if c.client {
 		l.mux, err = yamux.Client(mc, yc)
 		if err == nil {
