@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -158,11 +159,23 @@ func (l *lab) must(err error) {
 	}
 }
 
+// mountNetnsDir has ip(8) prepare /run/netns. Its first use on a machine mounts that directory over itself, and the
+// namespaces that were mounted there before could not be removed.
+var mountNetnsDir = sync.OnceValue(func() error {
+	name := fmt.Sprint("shoalt-net-", os.Getpid())
+	for _, verb := range []string{"add", "delete"} {
+		if out, err := exec.Command("ip", "netns", verb, name).CombinedOutput(); err != nil {
+			return fmt.Errorf("ip netns %s: %w: %s", verb, err, out)
+		}
+	}
+	return nil
+})
+
 // newNamespace creates a named network namespace that is removed with the test.
 func (l *lab) newNamespace(name string) *netns.Namespace {
 	l.t.Helper()
 	path := "/run/netns/" + name
-	l.must(os.MkdirAll("/run/netns", 0o755))
+	l.must(mountNetnsDir())
 	l.t.Cleanup(func() { l.must(netns.Remove(path)) })
 	l.must(netns.Create(path, initSandboxNamespace))
 	ns, err := netns.Open(path)
