@@ -27,8 +27,10 @@ const (
 	Level2 = 2
 	// Level3 adds alerts, the console, volumes that follow their tasks, clouds and sites.
 	Level3 = 3
-	// Level4 adds all that is new since version 0.2.0.
+	// Level4 adds all that is new in version 0.3.0.
 	Level4 = 4
+	// Level5 adds all that is new since version 0.3.0.
+	Level5 = 5
 )
 
 // FeatureLevel returns the highest feature level that the node supports.
