@@ -250,7 +250,7 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/docker bin/sshd bin/bind9 bin/postgres build host-programs bin/nfpm images software clients
+test-tools: root prereqs web-tools bin/docker bin/sshd bin/bind9 bin/postgres bin/ufw build host-programs bin/nfpm images software clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -306,12 +306,13 @@ bin/bind9: DEBS = bind9 bind9-libs
 bin/postgres: DEBS = postgresql-$(shell ls /usr/lib/postgresql | sort -n | tail -1)
 bin/prometheus: DEBS = prometheus
 bin/docker: DEBS = docker.io containerd libdevmapper1.02.1
+bin/ufw: DEBS = ufw
 bin/selinux: DEBS = policycoreutils selinux-utils selinux-policy-default
-bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/selinux:
+bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux:
 	rm -rf $@.tmp && mkdir -p $@.tmp
 	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
 	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
-	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql ! -name selinux -exec rm -r {} +
+	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql ! -name selinux ! -name ufw -exec rm -r {} +
 	mv $@.tmp $@
 
 # Debian 11's nft, the oldest that must be able to list Shoal's rules.

@@ -114,6 +114,7 @@ var limits = []limit{
 	{"dist/site/mksite", []string{"dist/site"}},
 	{"dist/*", nil},
 	{"test/need", nil},
+	{"test/firewalls", []string{"test/need"}},
 
 	// Black-box tests and benchmarks import no internals, except those that measure one part alone.
 	{"lab/...", []string{"lab/...", "test/need"}},
