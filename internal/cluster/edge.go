@@ -42,7 +42,7 @@ type EdgeSpec struct {
 	// EABKeyID and the secret named EABSecret bind the ACME account to a customer of the authority. They need Level4.
 	EABKeyID  string `json:",omitempty"`
 	EABSecret string `json:",omitempty"`
-	// TrustCloudflare lets [httproute.CloudflareSubnets] name the client. It needs Level4.
+	// TrustCloudflare lets [reach.CloudflareSubnets] name the client. It needs Level4.
 	TrustCloudflare bool `json:",omitempty"`
 
 	// AccessLog is "" on an edge that is older than the log. LogAddresses keeps clients' addresses whole in it.

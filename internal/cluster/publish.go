@@ -16,6 +16,9 @@ const (
 	// LabelPublishAddress restricts published ports to a comma-separated list of node addresses and subnets. Single
 	// ports can have their own; see [PortRange.AddressLabel].
 	LabelPublishAddress = "shoal.publish.address"
+	// LabelPublishFrom lists who may reach published ports, as [reach.Sources]. Single ports can have their own. It
+	// needs [Level5].
+	LabelPublishFrom = "shoal.publish.from"
 	// LabelPublishMasquerade, if true, makes tasks see the address of the node that received a connection instead of
 	// the client's. It is for tasks whose replies would not find their way back otherwise.
 	labelPublishMasquerade = "shoal.publish.masquerade"

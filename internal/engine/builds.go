@@ -12,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/registry"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // Builder builds images and adds them to the engine's [Images].
@@ -74,6 +76,8 @@ type CappedBuild struct {
 	// IsFenced keeps the build from the host's network and images, and from what others' builds have left in the cache.
 	// The caller must have checked the BuildOptions.
 	IsFenced bool
+	// Egress, if set, limits where the steps of a fenced build may connect.
+	Egress *reach.Egress
 	// Dockerfile is its text. If it is empty, BuildOptions.Dockerfile names one in the remote context.
 	Dockerfile string
 	Context    BuildContext

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // Table lists the routes of a swarm in order of precedence. It depends on the specs of the services, the edge and the
@@ -208,7 +209,7 @@ func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config
 	}
 
 	if snap.Edge().Spec.TrustCloudflare {
-		c.Cloudflare = httproute.CloudflareSubnets()
+		c.Cloudflare = reach.CloudflareSubnets()
 	}
 
 	return t.WithCertificates(c, snap)
