@@ -90,7 +90,8 @@ var limits = []limit{
 		"internal/network/fake", "internal/node", "internal/node/config", "test/sim"}},
 
 	// shoald re-executes itself to mount network volumes.
-	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume"}},
+	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/containerd",
+		"internal/engine/volume"}},
 	// The client talks to the API and to nothing else, except: doctor also works without a daemon, machines installs
 	// one, and compose checks files as a manager would.
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},

@@ -13,6 +13,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/teardown"
@@ -28,9 +29,13 @@ func main() {
 }
 
 func run(args []string) error {
-	// The daemon re-executes itself to mount volumes from network servers.
+	// The daemon re-executes itself to mount volumes from network servers, and to run BuildKit.
 	if len(args) == 1 && args[0] == volume.MountHelperArg {
 		return volume.RunMountHelper(os.Stdin)
+	}
+
+	if len(args) == 1 && args[0] == containerd.BuildKitArg {
+		return containerd.RunBuildKit()
 	}
 
 	// An installation, or a doctor without a daemon, asks whether this very program's rules load.

@@ -15,7 +15,6 @@ import (
 	"github.com/moby/buildkit/solver"
 	"github.com/moby/buildkit/solver/pb"
 	"github.com/moby/moby/api/types/registry"
-	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/registryauth"
@@ -58,15 +57,10 @@ func (b *Builder) beginCapped(
 // manifest, and its config. BuildKit then finds it by that digest.
 //
 // BuildKit itself gets only the client's logins: it keeps one for a whole registry, and shares tokens between builds.
-func (r *cappedRun) fetchBase(
-	ctx context.Context,
-	cfg *Config,
-	name reference.Named,
-	opt sourceresolver.Opt,
-) (manifest digest.Digest, config []byte, err error) {
-	platform := platforms.DefaultSpec()
-	if opt.ImageOpt != nil && opt.ImageOpt.Platform != nil {
-		platform = *opt.ImageOpt.Platform
+func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *call) (base reply, err error) {
+	name, err := reference.ParseNormalizedNamed(c.Name)
+	if err != nil {
+		return reply{}, err
 	}
 
 	capped := r.options.Capped
@@ -74,7 +68,7 @@ func (r *cappedRun) fetchBase(
 
 	own := findLogin(r.options.Auth, reference.Domain(name))
 	use := func(auth *registry.AuthConfig) (err error) {
-		manifest, config, err = cfg.FetchBase(leases.WithLease(ctx, r.lease), name.String(), platform, auth)
+		base.Manifest, base.Data, err = cfg.FetchBase(leases.WithLease(ctx, r.lease), name.String(), c.Platform, auth)
 		return err
 	}
 
@@ -83,7 +77,31 @@ func (r *cappedRun) fetchBase(
 	} else {
 		err = capped.TryLogins(ctx, name.String(), &own, use)
 	}
-	return manifest, config, err
+	return base, err
+}
+
+// retryBase answers [callRetryBase].
+func (b *Builder) retryBase(ctx context.Context, c *call) (reply, error) {
+	run := b.capped.Load()
+	if run == nil || !slices.Contains(c.Sessions, run.session) || run.options.Capped.IsFenced {
+		return reply{}, nil
+	}
+
+	base, err := run.fetchBase(ctx, &b.cfg, c)
+	if err != nil && !registryauth.IsRefusal(err) { // a refusal says which logins were tried
+		return reply{}, nil
+	}
+	return base, err
+}
+
+// newBaseCall returns a call for the image that a frontend looks up.
+func newBaseCall(kind callKind, sessions []string, name reference.Named, opt sourceresolver.Opt) call {
+	c := call{Kind: kind, Sessions: sessions, Name: name.String()}
+	c.Platform = platforms.DefaultSpec()
+	if opt.ImageOpt != nil && opt.ImageOpt.Platform != nil {
+		c.Platform = *opt.ImageOpt.Platform
+	}
+	return c
 }
 
 // ResolveSourceMetadata implements worker.Worker. An image that BuildKit cannot find for a capped build gets a second
@@ -96,9 +114,7 @@ func (w *engineWorker) ResolveSourceMetadata(
 	job solver.JobContext,
 ) (*sourceresolver.MetaResponse, error) {
 	found, firstErr := w.Worker.ResolveSourceMetadata(ctx, op, opt, sessions, job)
-	run := w.builder.capped.Load()
-	isCapped := run != nil && job != nil && slices.Contains(session.AllSessionIDs(job.Session()), run.session)
-	if firstErr == nil || !isCapped || run.options.Capped.IsFenced {
+	if firstErr == nil || job == nil {
 		return found, firstErr
 	}
 
@@ -108,14 +124,14 @@ func (w *engineWorker) ResolveSourceMetadata(
 		return nil, firstErr
 	}
 
-	manifest, config, err := run.fetchBase(ctx, &w.builder.cfg, name, opt)
+	base, err := w.daemon.ask(ctx, newBaseCall(callRetryBase, session.AllSessionIDs(job.Session()), name, opt))
 	if err != nil {
-		if registryauth.IsRefusal(err) {
-			return nil, err // it says which logins were tried
-		}
+		return nil, err
+	}
+	if base.Manifest == "" {
 		return nil, firstErr
 	}
 
-	image := &sourceresolver.ResolveImageResponse{Digest: manifest, Config: config}
+	image := &sourceresolver.ResolveImageResponse{Digest: base.Manifest, Config: base.Data}
 	return &sourceresolver.MetaResponse{Op: op, Image: image}, nil
 }

@@ -54,6 +54,14 @@ func (b *Builder) Build(
 		return "", err
 	}
 
+	// A build that waits has nothing in BuildKit yet, and so outlasts a crash.
+	if o.Capped != nil {
+		if err := b.turn.take(ctx, o.Capped); err != nil {
+			return "", err
+		}
+		defer b.turn.release()
+	}
+
 	bk, err := b.ensureStarted()
 	if err != nil {
 		return "", err
@@ -165,7 +173,7 @@ func (bk *instance) solve(
 
 	stream, err := bk.client.ControlClient().Status(statusCtx, &controlapi.StatusRequest{Ref: request.Ref})
 	if err != nil {
-		return nil, err
+		return nil, bk.explainFailure(ctx, err)
 	}
 
 	var watcher sync.WaitGroup
@@ -180,7 +188,10 @@ func (bk *instance) solve(
 	defer timer.Stop()
 
 	watcher.Wait()
-	return result, err
+	if err != nil {
+		return nil, bk.explainFailure(ctx, err)
+	}
+	return result, nil
 }
 
 // hostGateways returns the addresses that "host-gateway" stands for.

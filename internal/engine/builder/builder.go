@@ -1,8 +1,12 @@
-// Package builder builds images with an in-process BuildKit.
+// Package builder builds images with BuildKit.
 //
 // BuildKit shares the engine's images and snapshots, runs build steps with runc on the default bridge network, and
 // hands each result to the engine to name. The package owns the build cache in its directory. It starts BuildKit on
 // first use and leaves all interpretation of Dockerfiles to it.
+//
+// BuildKit runs in a child process of the daemon's own binary, since it panics in goroutines of its own. A crash fails
+// the builds that are running, and the next build starts a new process (process.go). The child (child.go, worker.go)
+// reaches containerd through a socket, and asks the daemon for all else (calls.go).
 //
 // A build for the swarm is capped (capped.go): it waits for its turn, its steps share one limited cgroup (cgroup.go),
 // it ends before the disk is full, and its result is kept by a lease instead of a name. It fetches only the files
@@ -16,37 +20,37 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"net/netip"
-	"os"
+	"net/url"
 	"sync"
 	"sync/atomic"
 
 	"github.com/containerd/containerd/v2/client"
-	"github.com/containerd/containerd/v2/core/remotes/docker"
-	"github.com/containerd/containerd/v2/defaults"
 	"github.com/containerd/errdefs"
-	buildkit "github.com/moby/buildkit/client"
-	"github.com/moby/buildkit/control"
-	"github.com/moby/buildkit/session"
-	"github.com/moby/buildkit/util/grpcerrors"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"google.golang.org/grpc"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/images"
 )
 
 // Config holds the builder's settings and dependencies.
 type Config struct {
 	Root  string // persistent directory for the build cache
+	State string // directory for sockets
 	Cache engine.BuildCachePolicy
 	Cap   engine.BuildCap
 	// Containerd stores the images and snapshots, in Namespace.
 	Containerd  *client.Client
 	Namespace   string
 	Snapshotter string
-	Registries  docker.RegistryHosts
+	// RegisterStore adds Containerd's services for images and snapshots to a server.
+	RegisterStore func(*grpc.Server) error
+	// Registries returns the current settings for registries.
+	Registries func() images.RegistryConfig
 	// Name tags a built image, moving the name from another image if necessary.
 	Name func(ctx context.Context, name string, target ocispec.Descriptor) error
 	// MarkMadeFor adds an owner to an image's [engine.StoredImage.MadeFor].
@@ -68,7 +72,7 @@ type Config struct {
 // Builder implements engine.Builder.
 type Builder struct {
 	cfg       Config
-	contexts  contextTransport
+	contexts  uploadedContexts
 	sandboxes *sandboxPool
 	turn      *turn // of capped builds
 	capped    atomic.Pointer[cappedRun]
@@ -82,93 +86,53 @@ type Builder struct {
 
 var _ engine.Builder = (*Builder)(nil)
 
-// instance is a running BuildKit.
-type instance struct {
-	control  *control.Controller
-	sessions *session.Manager
-	server   *grpc.Server
-	listener *connListener
-	client   *buildkit.Client
-	stop     context.CancelFunc
-}
+var errStopping = errdefs.ErrUnavailable.WithMessage("the daemon is stopping: build again when it is back")
 
 // New returns a Builder without starting BuildKit. It cleans up after builds that a daemon crash interrupted. A
 // failed cleanup is only logged, since the daemon is useful without builds.
 func New(ctx context.Context, cfg Config) *Builder {
 	b := &Builder{
 		cfg:       cfg,
-		contexts:  contextTransport{uploads: map[string]*upload{}},
 		sandboxes: newSandboxPool(cfg.Sandboxes),
 		turn:      newTurn(),
 	}
-	if err := errors.Join(cfg.killOrphanedSteps(ctx), b.sandboxes.detachAll(ctx)); err != nil {
+	if err := errors.Join(cfg.removeLeftovers(ctx), b.sandboxes.detachAll(ctx)); err != nil {
 		cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)
 	}
 	return b
 }
 
-// Close cancels running builds and waits for them.
-func (b *Builder) Close() error {
+// Close ends BuildKit and the builds that are running.
+func (b *Builder) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	b.closed = true
-	if b.running == nil {
-		return nil
+	if b.running != nil {
+		b.running.stop()
 	}
-
-	bk := b.running
-	b.running = nil
-	bk.stop()
-	_ = bk.client.Close() // an in-memory connection
-	bk.server.Stop()
-	return bk.control.Close()
 }
 
-// ensureStarted returns the BuildKit instance, starting it if necessary.
+// ensureStarted returns the BuildKit instance, starting one if there is none or it has crashed.
 func (b *Builder) ensureStarted() (*instance, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	if b.closed {
-		return nil, errdefs.ErrUnavailable.WithMessage("the daemon is stopping: build again when it is back")
+		return nil, errStopping
 	}
 	if b.running != nil {
-		return b.running, nil
-	}
-	if err := os.MkdirAll(b.cfg.stepsDir(), 0o700); err != nil {
-		return nil, err
+		select {
+		case <-b.running.exited:
+			<-b.running.cleaned
+		default:
+			return b.running, nil
+		}
 	}
 
-	bk := &instance{listener: newConnListener()}
-	ctx, stop := context.WithCancel(context.Background())
-	bk.stop = stop
-
-	var err error
-	bk.sessions, err = session.NewManager()
-	if err == nil {
-		bk.control, err = b.newController(ctx, bk.sessions)
-	}
+	bk, err := b.startInstance()
 	if err != nil {
-		stop()
 		return nil, fmt.Errorf("start BuildKit: %w; its cache, %s, can be removed", err, b.cfg.Root)
-	}
-
-	bk.server = grpc.NewServer(
-		grpc.UnaryInterceptor(grpcerrors.UnaryServerInterceptor),
-		grpc.StreamInterceptor(grpcerrors.StreamServerInterceptor),
-		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize),
-		grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize),
-	)
-	bk.control.Register(bk.server)
-	go func() { _ = bk.server.Serve(bk.listener) }() // until Close
-
-	dial := func(context.Context, string) (net.Conn, error) { return bk.listener.dial() }
-	bk.client, err = buildkit.New(ctx, "", buildkit.WithContextDialer(dial))
-	if err != nil {
-		stop()
-		bk.server.Stop()
-		return nil, errors.Join(fmt.Errorf("start BuildKit: %w", err), bk.control.Close())
 	}
 
 	b.running = bk
@@ -181,7 +145,14 @@ func (b *Builder) ServeBuildKit(ctx context.Context, conn net.Conn) error {
 	if err != nil {
 		return err
 	}
-	return bk.listener.serve(ctx, conn)
+
+	server, err := bk.sockets.dial(ctx, socketControl)
+	if err != nil {
+		return err
+	}
+
+	relay(ctx, conn, server)
+	return nil
 }
 
 // ServeGRPC implements engine.Builder.
@@ -191,7 +162,12 @@ func (b *Builder) ServeGRPC(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	bk.server.ServeHTTP(w, r)
+	proxy := httputil.ReverseProxy{
+		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: childName}) },
+		Transport: bk.transport,
+		ErrorLog:  slog.NewLogLogger(b.cfg.Log.Handler(), slog.LevelDebug),
+	}
+	proxy.ServeHTTP(w, r)
 	return nil
 }
 
@@ -201,20 +177,12 @@ func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[st
 	if err != nil {
 		return err
 	}
-	return bk.serveSession(ctx, conn, header)
-}
 
-// dialSession connects a session of this process to BuildKit.
-func (bk *instance) dialSession(ctx context.Context, _ string, header map[string][]string) (net.Conn, error) {
-	ours, theirs := net.Pipe()
-	go func() { _ = bk.serveSession(ctx, theirs, header) }() // until the session closes its end
-	return ours, nil
-}
+	caller, err := bk.dialSession(ctx, "", header)
+	if err != nil {
+		return err
+	}
 
-// serveSession serves a session until conn closes. On its own, BuildKit would notice that only after several seconds,
-// and log a warning.
-func (bk *instance) serveSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	return bk.sessions.HandleConn(ctx, &cancelOnErrorConn{conn, cancel}, header)
+	relay(ctx, conn, caller)
+	return nil
 }

@@ -38,7 +38,7 @@ const (
 // elsewhere is the way out that every limit has.
 const elsewhere = "build on another node by giving that the label shoal.builder=true"
 
-// solveCapped runs a request as an [engine.CappedBuild], and returns the digest of its result.
+// solveCapped runs a request as the [engine.CappedBuild] that has the turn, and returns the digest of its result.
 func (b *Builder) solveCapped(
 	ctx context.Context,
 	bk *instance,
@@ -46,11 +46,6 @@ func (b *Builder) solveCapped(
 	o *engine.BuildOptions,
 ) (string, error) {
 	capped := o.Capped
-	if err := b.turn.take(ctx, capped); err != nil {
-		return "", err
-	}
-	defer b.turn.release()
-
 	end, err := b.beginCapped(ctx, request, o)
 	if err != nil {
 		return "", err
@@ -164,8 +159,7 @@ func checkDisk(dir string) error {
 		"free: make room there, or %s", units.BytesSize(float64(reserve)), elsewhere)
 }
 
-// turn lets one capped build run at a time. BuildKit unpacks and compresses inside the daemon, where no cgroup limits
-// it.
+// turn lets one capped build run at a time. Layers are unpacked and compressed outside the steps' cgroup.
 type turn struct {
 	taken   chan struct{}
 	holder  atomic.Pointer[engine.CappedBuild] // the build that has it

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 
@@ -33,13 +34,11 @@ const fencedFrontend = "dockerfile.fenced"
 // dockersSyntax matches the frontends for which the built-in one stands in.
 var dockersSyntax = regexp.MustCompile(`^(docker\.io/)?docker/dockerfile(-upstream)?([:@]\S+)?$`)
 
-// fencedBuild is what the checks of one build know.
+// fencedBuild is what the daemon knows of a fenced build.
 type fencedBuild struct {
 	cappedRun
 	// hostname is that of all steps, and the namespace of their cache mounts.
 	hostname string
-	// bases has a key for each source of an image that a registry has served to this build.
-	bases sync.Map
 }
 
 // fence changes a request so that it runs behind the fence.
@@ -75,16 +74,26 @@ func titleFor(waiting, holder *engine.CappedBuild) string {
 	return holder.Title
 }
 
-func (b *Builder) runFencedFrontend(ctx context.Context, c gateway.Client) (*gateway.Result, error) {
+// answerFenced answers [callFence] and [callBase], in the daemon.
+func (b *Builder) answerFenced(ctx context.Context, c *call) (reply, error) {
 	f := b.fenced.Load()
-	if f == nil || f.session != c.BuildOpts().SessionID {
-		return nil, errors.New("the frontend " + fencedFrontend + " serves only the builds of a deploy")
+	if f == nil || !slices.Contains(c.Sessions, f.session) {
+		return reply{}, errors.New("the frontend " + fencedFrontend + " serves only the builds of a deploy")
 	}
-	if err := checkSyntax(f.options); err != nil {
+
+	if c.Kind == callBase {
+		return f.fetchBase(outward.Only(ctx), &b.cfg, c)
+	}
+	return reply{Hostname: f.hostname}, checkSyntax(f.options)
+}
+
+func (c *child) runFencedFrontend(ctx context.Context, client gateway.Client) (*gateway.Result, error) {
+	r, err := c.daemon.ask(ctx, call{Kind: callFence, Sessions: []string{client.BuildOpts().SessionID}})
+	if err != nil {
 		return nil, err
 	}
 
-	return dockerfile.Build(ctx, &fencedClient{c, f, &b.cfg})
+	return dockerfile.Build(ctx, &fencedClient{Client: client, ask: c.daemon.ask, hostname: r.Hostname})
 }
 
 // checkSyntax refuses a Dockerfile that is meant for a frontend of its own, which would plan any steps it likes.
@@ -108,8 +117,10 @@ var errFetch = needsAdmin("ADD of a URL or a Git repository", "fetch it in a RUN
 // fencedClient is the frontend's way to BuildKit.
 type fencedClient struct {
 	gateway.Client
-	build *fencedBuild
-	cfg   *Config
+	ask      func(context.Context, call) (reply, error)
+	hostname string // see [fencedBuild]
+	// bases has a key for each source of an image that a registry has served to this build.
+	bases sync.Map
 }
 
 // ResolveImageConfig admits an image as a base if its registry serves it to the build's logins. BuildKit would take
@@ -128,18 +139,18 @@ func (c *fencedClient) ResolveImageConfig(
 		return "", "", nil, needsAdmin("a base from "+engine.SwarmHost, "make it a stage of this Dockerfile")
 	}
 
-	manifest, config, err := c.build.fetchBase(outward.Only(ctx), c.cfg, name, opt)
+	base, err := c.ask(ctx, newBaseCall(callBase, []string{c.BuildOpts().SessionID}, name, opt))
 	if err != nil {
 		return "", "", nil, err
 	}
 
-	pinned, err := reference.WithDigest(name, manifest)
+	pinned, err := reference.WithDigest(name, base.Manifest)
 	if err != nil {
 		return "", "", nil, err
 	}
 
-	c.build.bases.Store("docker-image://"+pinned.String(), true)
-	return ref, manifest, config, nil
+	c.bases.Store("docker-image://"+pinned.String(), true)
+	return ref, base.Manifest, base.Data, nil
 }
 
 // ResolveSourceMetadata implements gateway.Client. The frontend calls it only for URLs.
@@ -162,7 +173,7 @@ func (c *fencedClient) Solve(ctx context.Context, req gateway.SolveRequest) (*ga
 		if err := op.UnmarshalVT(data); err != nil {
 			return nil, err
 		}
-		if err := c.build.checkOp(&op); err != nil {
+		if err := c.checkOp(&op); err != nil {
 			return nil, err
 		}
 	}
@@ -171,15 +182,15 @@ func (c *fencedClient) Solve(ctx context.Context, req gateway.SolveRequest) (*ga
 }
 
 // checkOp is an allow list of the steps of a build.
-func (f *fencedBuild) checkOp(op *pb.Op) error {
+func (c *fencedClient) checkOp(op *pb.Op) error {
 	switch step := op.Op.(type) {
 	case nil, *pb.Op_File, *pb.Op_Merge, *pb.Op_Diff: // nil names the result
 		return nil
 	case *pb.Op_Exec:
-		return f.checkRun(step.Exec)
+		return c.checkRun(step.Exec)
 	case *pb.Op_Source:
 		source := step.Source.Identifier
-		if _, isBase := f.bases.Load(source); isBase || strings.HasPrefix(source, "local://") {
+		if _, isBase := c.bases.Load(source); isBase || strings.HasPrefix(source, "local://") {
 			return nil
 		}
 		if image, ok := strings.CutPrefix(source, "docker-image://"); ok {
@@ -191,7 +202,7 @@ func (f *fencedBuild) checkOp(op *pb.Op) error {
 	return needsAdmin(fmt.Sprintf("a step of the kind %T", op.Op), "remove it")
 }
 
-func (f *fencedBuild) checkRun(run *pb.ExecOp) error {
+func (c *fencedClient) checkRun(run *pb.ExecOp) error {
 	switch {
 	case run.Network != pb.NetMode_UNSET && run.Network != pb.NetMode_NONE:
 		return needsAdmin("RUN --network=host", "use default or none")
@@ -199,12 +210,12 @@ func (f *fencedBuild) checkRun(run *pb.ExecOp) error {
 		return needsAdmin("RUN --security=insecure", "remove the flag")
 	case len(run.CdiDevices) > 0:
 		return needsAdmin("RUN --device", "remove the flag")
-	case run.Meta.GetHostname() != f.hostname:
+	case run.Meta.GetHostname() != c.hostname:
 		return needsAdmin("a step with a host name of its own", "remove BUILDKIT_SANDBOX_HOSTNAME")
 	}
 
 	for _, m := range run.Mounts {
-		if m.CacheOpt != nil && !strings.HasPrefix(m.CacheOpt.ID, f.hostname+"/") {
+		if m.CacheOpt != nil && !strings.HasPrefix(m.CacheOpt.ID, c.hostname+"/") {
 			return needsAdmin("a cache outside the stack's", "remove BUILDKIT_CACHE_MOUNT_NS")
 		}
 	}

@@ -31,6 +31,8 @@ func (willingBuildKit) Solve(context.Context, gateway.SolveRequest) (*gateway.Re
 	return nil, nil
 }
 
+func (willingBuildKit) BuildOpts() gateway.BuildOpts { return gateway.BuildOpts{} }
+
 // fetchTestBase is a registry with public images, and private ones for the password "shop".
 func fetchTestBase(_ context.Context, ref string, _ ocispec.Platform, auth *registry.AuthConfig) (
 	digest.Digest, []byte, error,
@@ -58,7 +60,11 @@ func planFenced(t *testing.T, dockerfile string, change func(*dockerui.Config)) 
 	}
 
 	request := &controlapi.SolveRequest{FrontendAttrs: map[string]string{}}
-	c := &fencedClient{willingBuildKit{}, fence(request, o, ""), &Config{FetchBase: fetchTestBase}}
+	b := &Builder{cfg: Config{FetchBase: fetchTestBase}}
+	b.fenced.Store(fence(request, o, ""))
+	ask := func(ctx context.Context, c call) (reply, error) { return b.answerFenced(ctx, &c) }
+	c := &fencedClient{Client: willingBuildKit{}, ask: ask, hostname: b.fenced.Load().hostname}
+
 	settings := dockerui.Config{
 		Hostname:         request.FrontendAttrs["hostname"],
 		CacheIDNamespace: request.FrontendAttrs["build-arg:BUILDKIT_CACHE_MOUNT_NS"],

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -20,7 +22,41 @@ const killStepTimeout = 20 * time.Second
 // stepsDir returns the directory that holds the OCI bundles of build steps.
 func (c *Config) stepsDir() string { return filepath.Join(c.Root, "steps") }
 
-// killOrphanedSteps kills the steps left running by a crashed daemon and removes their bundles.
+// tempDir returns BuildKit's directory for temporary files and mounts.
+func (c *Config) tempDir() string { return filepath.Join(c.Root, "tmp") }
+
+// removeLeftovers cleans up after a BuildKit that has ended in the middle of a build.
+func (c *Config) removeLeftovers(ctx context.Context) error {
+	stepsErr := c.killOrphanedSteps(ctx)
+	return errors.Join(stepsErr, c.removeTempDir())
+}
+
+func (c *Config) removeTempDir() error {
+	dir, err := filepath.EvalSymlinks(c.tempDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := mount.UnmountRecursive(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
+		return err
+	}
+
+	// That passes over some failures, and below a mount is the content of the cache or of an image.
+	left, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
+	if err != nil {
+		return err
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("cannot unmount %s", left[0].Mountpoint)
+	}
+
+	return os.RemoveAll(dir)
+}
+
+// killOrphanedSteps kills the steps that are left running, and removes their bundles.
 func (c *Config) killOrphanedSteps(ctx context.Context) error {
 	entries, err := os.ReadDir(c.stepsDir())
 	if errors.Is(err, fs.ErrNotExist) {

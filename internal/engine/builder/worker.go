@@ -2,13 +2,12 @@ package builder
 
 import (
 	"context"
-	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"runtime/debug"
 	"strings"
 
+	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/pkg/gc"
 	"github.com/containerd/platforms"
@@ -56,39 +55,28 @@ const labelHostGateway = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
 // stepOOMScore makes build steps the first to be killed when the host lacks memory. They would inherit the daemon's.
 const stepOOMScore = 1000
 
-// newController assembles BuildKit. Closing the controller and canceling ctx release its resources. On error it
-// closes the databases itself, or a retry would block forever on their file locks.
-func (b *Builder) newController(ctx context.Context, sessions *session.Manager) (_ *control.Controller, err error) {
+// newController assembles BuildKit. Closing the controller and canceling ctx release its resources.
+func (c *child) newController(ctx context.Context, sessions *session.Manager) (*control.Controller, error) {
 	setBuildKitVersion()
-	var opened []io.Closer
-	defer func() {
-		for _, o := range opened {
-			if err != nil {
-				err = errors.Join(err, o.Close())
-			}
-		}
-	}()
-
-	opt, err := b.workerOpt()
+	opt, err := c.workerOpt()
 	if err != nil {
 		return nil, err
 	}
 
-	opened = append(opened, opt.MetadataStore)
 	baseWorker, err := base.NewWorker(ctx, opt)
 	if err != nil {
 		return nil, err
 	}
 
 	// Uploaded build contexts are read through the HTTP source.
-	urls, err := http.NewSource(http.Opt{CacheAccessor: baseWorker.CacheMgr, Transport: &b.contexts})
+	urls, err := http.NewSource(http.Opt{CacheAccessor: baseWorker.CacheMgr, Transport: contextTransport{c.daemon}})
 	if err != nil {
 		return nil, err
 	}
 
 	baseWorker.SourceManager.Register(urls)
 	workers := &worker.Controller{}
-	if err := workers.Add(&engineWorker{baseWorker, b}); err != nil {
+	if err := workers.Add(&engineWorker{baseWorker, c.daemon}); err != nil {
 		return nil, err
 	}
 
@@ -97,24 +85,22 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 		return nil, err
 	}
 
-	store, err := bboltcachestorage.NewStore(filepath.Join(b.cfg.Root, "cache.db"))
+	store, err := bboltcachestorage.NewStore(filepath.Join(c.cfg.Root, "cache.db"))
 	if err != nil {
 		return nil, err
 	}
 
-	opened = append(opened, store)
-	history, err := boltutil.SafeOpen(filepath.Join(b.cfg.Root, "history.db"), 0o600, nil)
+	history, err := boltutil.SafeOpen(filepath.Join(c.cfg.Root, "history.db"), 0o600, nil)
 	if err != nil {
 		return nil, err
 	}
 
-	opened = append(opened, history)
 	return control.NewController(control.Opt{
 		SessionManager:   sessions,
 		WorkerController: workers,
 		Frontends: map[string]frontend.Frontend{
 			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
-			fencedFrontend:  forwarder.NewGatewayForwarder(workers.Infos(), b.runFencedFrontend),
+			fencedFrontend:  forwarder.NewGatewayForwarder(workers.Infos(), c.runFencedFrontend),
 			"gateway.v0":    gatewayFrontend, // # syntax=…
 		},
 		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)),
@@ -122,11 +108,11 @@ func (b *Builder) newController(ctx context.Context, sessions *session.Manager) 
 		ResolveCacheExporterFuncs: map[string]remotecache.ResolveCacheExporterFunc{
 			"inline":   inlinecache.ResolveCacheExporterFunc(),
 			"local":    localcache.ResolveCacheExporterFunc(sessions),
-			"registry": registrycache.ResolveCacheExporterFunc(sessions, b.cfg.Registries),
+			"registry": registrycache.ResolveCacheExporterFunc(sessions, opt.RegistryHosts),
 		},
 		ResolveCacheImporterFuncs: map[string]remotecache.ResolveCacheImporterFunc{
 			"local":    localcache.ResolveCacheImporterFunc(sessions),
-			"registry": registrycache.ResolveCacheImporterFunc(sessions, baseWorker.ContentStore(), b.cfg.Registries),
+			"registry": registrycache.ResolveCacheImporterFunc(sessions, baseWorker.ContentStore(), opt.RegistryHosts),
 		},
 		Entitlements:   []string{string(entitlements.EntitlementNetworkHost)}, // as in dockerd
 		HistoryDB:      history,
@@ -164,30 +150,30 @@ func loadWorkerID(root string) (string, error) {
 }
 
 // workerOpt configures a worker that uses the engine's images, content and snapshots.
-func (b *Builder) workerOpt() (base.WorkerOpt, error) {
-	c, root := b.cfg.Containerd, b.cfg.Root
+func (c *child) workerOpt() (base.WorkerOpt, error) {
+	store, err := client.New(c.cfg.Sockets.path(socketContainerd))
+	if err != nil {
+		return base.WorkerOpt{}, err
+	}
+
+	root := c.cfg.Root
 	id, err := loadWorkerID(root)
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
 
 	networks := map[pb.NetMode]network.Provider{
-		pb.NetMode_UNSET: b.sandboxes,
+		pb.NetMode_UNSET: sandboxBorrower{c.daemon},
 		pb.NetMode_HOST:  network.NewHostProvider(),
 		pb.NetMode_NONE:  network.NewNoneProvider(),
 	}
 
-	profile, err := b.cfg.AppArmor()
-	if err != nil {
-		return base.WorkerOpt{}, err
-	}
-
 	executor, err := runcexecutor.New(runcexecutor.Opt{
-		Root:                b.cfg.stepsDir(),
-		CommandCandidates:   []string{b.cfg.Runtime},
-		DefaultCgroupParent: expandSlice(b.cfg.CgroupParent),
+		Root:                c.cfg.StepsDir,
+		CommandCandidates:   []string{c.cfg.Runtime},
+		DefaultCgroupParent: expandSlice(c.cfg.CgroupParent),
 		ProcessMode:         oci.ProcessSandbox,
-		ApparmorProfile:     profile,
+		ApparmorProfile:     c.cfg.AppArmor,
 		OOMScoreAdj:         new(stepOOMScore),
 		ResourceMonitor:     &resources.Monitor{}, // the zero value measures nothing
 	}, networks)
@@ -200,38 +186,37 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 		return base.WorkerOpt{}, err
 	}
 
-	// Open this last, so that no error path has to close it.
 	md, err := metadata.NewStore(filepath.Join(root, "metadata.db"))
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
 
-	lm := leaseutil.WithNamespace(c.LeasesService(), b.cfg.Namespace)
-	content := snapshot.NewContentStore(c.ContentStore(), b.cfg.Namespace)
-	snapshots := c.SnapshotService(b.cfg.Snapshotter)
+	lm := leaseutil.WithNamespace(store.LeasesService(), c.cfg.Namespace)
+	content := snapshot.NewContentStore(store.ContentStore(), c.cfg.Namespace)
+	snapshots := store.SnapshotService(c.cfg.Snapshotter)
 	labels := map[string]string{
 		label.Executor:    "oci",
-		label.Snapshotter: b.cfg.Snapshotter,
+		label.Snapshotter: c.cfg.Snapshotter,
 		label.Hostname:    host,
-		labelHostGateway:  strings.Join(b.hostGateways(), ","),
+		labelHostGateway:  strings.Join(c.cfg.HostGateways, ","),
 	}
-	differ := &namespacedDiffer{c.DiffService(), b.cfg.Namespace}
+	differ := &namespacedDiffer{store.DiffService(), c.cfg.Namespace}
 
 	return base.WorkerOpt{
 		ID:               id,
 		Root:             root,
 		Labels:           labels,
 		Platforms:        []ocispec.Platform{platforms.Normalize(platforms.DefaultSpec())},
-		GCPolicy:         gcPolicy(b.cfg.Cache),
+		GCPolicy:         c.cfg.GCPolicy,
 		NetworkProviders: networks,
 		Executor:         executor,
 		ParallelismSem:   semaphore.NewWeighted(maxSteps),
-		Snapshotter:      snapshot.NewSnapshotter(b.cfg.Snapshotter, snapshots, b.cfg.Namespace, nil),
+		Snapshotter:      snapshot.NewSnapshotter(c.cfg.Snapshotter, snapshots, c.cfg.Namespace, nil),
 		ContentStore:     content,
 		Applier:          differ,
 		Differ:           differ,
-		ImageStore:       &imageStore{c.ImageService(), lm, b.cfg.Namespace, b.cfg.Name},
-		RegistryHosts:    b.cfg.Registries,
+		ImageStore:       &imageStore{store.ImageService(), lm, c.cfg.Namespace, c.daemon.nameImage},
+		RegistryHosts:    c.daemon.findRegistry,
 		LeaseManager:     lm,
 		GarbageCollect: func(ctx context.Context) (gc.Stats, error) {
 			l, err := lm.Create(ctx, leases.WithRandomID())
@@ -249,7 +234,7 @@ func (b *Builder) workerOpt() (base.WorkerOpt, error) {
 // engineWorker adds the "moby" exporter, which buildx requests to store an image in the engine.
 type engineWorker struct {
 	*base.Worker
-	builder *Builder
+	daemon daemonClient
 }
 
 // Exporter implements worker.Worker.

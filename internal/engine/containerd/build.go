@@ -1,6 +1,10 @@
 package containerd
 
 import (
+	"log/slog"
+	"os"
+	"path/filepath"
+
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
 	"shoal.dev/shoal/internal/engine/containerd/images"
@@ -12,27 +16,32 @@ func (e *Engine) Builder() engine.Builder { return e.builder }
 // builderConfig returns the configuration of a builder that keeps its data in root.
 func (e *Engine) builderConfig(root string) builder.Config {
 	return builder.Config{
-		Root:         root,
-		Cache:        e.cfg.BuildCache,
-		Cap:          e.cfg.BuildCap,
-		Containerd:   e.client,
-		Namespace:    e.cfg.Namespace,
-		Snapshotter:  images.Snapshotter,
-		Registries:   e.images.RegistryHosts,
-		Name:         e.images.TagBuilt,
-		MarkMadeFor:  e.images.MarkMadeFor,
-		FetchBase:    e.images.FetchBase,
-		Sandboxes:    e.cfg.Sandboxes,
-		HostGateways: e.cfg.HostGateways,
-		Runtime:      e.cfg.Runtime,
-		CgroupParent: e.cfg.CgroupParent,
-		AppArmor:     e.host.LoadDefaultAppArmor,
-		Log:          e.cfg.Log,
+		Root:          root,
+		State:         filepath.Join(e.cfg.State, filepath.Base(root)),
+		Cache:         e.cfg.BuildCache,
+		Cap:           e.cfg.BuildCap,
+		Containerd:    e.client,
+		Namespace:     e.cfg.Namespace,
+		Snapshotter:   images.Snapshotter,
+		RegisterStore: e.server.RegisterStore,
+		Registries:    e.images.RegistryConfig,
+		Name:          e.images.TagBuilt,
+		MarkMadeFor:   e.images.MarkMadeFor,
+		FetchBase:     e.images.FetchBase,
+		Sandboxes:     e.cfg.Sandboxes,
+		HostGateways:  e.cfg.HostGateways,
+		Runtime:       e.cfg.Runtime,
+		CgroupParent:  e.cfg.CgroupParent,
+		AppArmor:      e.host.LoadDefaultAppArmor,
+		Log:           e.cfg.Log,
 	}
 }
 
-func (e *Engine) closeBuilder() {
-	if err := e.builder.Close(); err != nil {
-		e.cfg.Log.Warn("cannot close the build cache", "error", err)
-	}
+// BuildKitArg is the argument that must make a program with an engine call [RunBuildKit] and exit.
+const BuildKitArg = builder.ChildArg
+
+// RunBuildKit is the process in which the engine's builder runs BuildKit. It logs to standard error.
+func RunBuildKit() error {
+	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, nil)).With("process", "buildkit"))
+	return builder.RunChild()
 }

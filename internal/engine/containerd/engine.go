@@ -33,7 +33,6 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
-	"github.com/containerd/containerd/v2/cmd/containerd/server"
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
@@ -198,7 +197,7 @@ type Engine struct {
 
 	takesDockerPaths atomic.Bool
 
-	server     *server.Server
+	server     *inprocess.Server
 	client     *client.Client
 	containers containers.Store
 	tasks      *shims.Manager
@@ -327,7 +326,7 @@ func (e *Engine) restore(ctx context.Context) (err error) {
 func (e *Engine) Run(ctx context.Context) error {
 	defer e.server.Stop()
 	defer e.tasks.Close()
-	defer e.closeBuilder()
+	defer e.builder.Close()
 	defer e.probes.Wait(probeShutdownTimeout)
 	defer e.cancelRun()
 

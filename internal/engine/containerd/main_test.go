@@ -58,6 +58,13 @@ type fixture struct {
 var shared fixture
 
 func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == BuildKitArg {
+		if err := RunBuildKit(); err != nil {
+			panic(err)
+		}
+		return
+	}
+
 	if mode := os.Getenv("SHOAL_ENGINE_TEST"); mode != "" {
 		switch {
 		case mode == "full":

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -110,15 +111,36 @@ func (s *Service) SetRegistries(insecure, mirrors []string) error {
 	return nil
 }
 
-// RegistryHosts returns the endpoints from which to pull host's images, mirrors first, without credentials.
-func (s *Service) RegistryHosts(host string) ([]docker.RegistryHost, error) {
+// RegistryConfig returns the current settings for registries.
+func (s *Service) RegistryConfig() RegistryConfig {
+	r := s.registries
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+
+	c := RegistryConfig{InsecureRegistries: slices.Sorted(maps.Keys(r.insecureHosts)), CertsDirs: r.certsDirs}
+	for _, network := range r.insecureNetworks[len(loopbackNetworks):] {
+		c.InsecureRegistries = append(c.InsecureRegistries, network.String())
+	}
+	for _, mirror := range r.mirrors {
+		c.Mirrors = append(c.Mirrors, mirror.String())
+	}
+
+	return c
+}
+
+// Hosts returns the endpoints from which to pull host's images, mirrors first, without credentials.
+func (c RegistryConfig) Hosts(host string) ([]docker.RegistryHost, error) {
 	if isSwarmHost(host) { // BuildKit wants endpoints even for an image that this host has
 		h := defaultHost(host)
 		h.Client = &http.Client{Transport: noRegistryTransport{}}
 		return []docker.RegistryHost{h}, nil
 	}
 
-	return s.registries.pullHosts(host, nil)
+	r, err := newRegistries(&c)
+	if err != nil {
+		return nil, err
+	}
+	return r.pullHosts(host, nil)
 }
 
 // isInsecure reports whether host may be used without verified TLS. Names are resolved only if the operator has listed

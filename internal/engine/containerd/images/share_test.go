@@ -222,7 +222,7 @@ func TestSwarmImagesThatCannotBeHad(t *testing.T) {
 	}
 
 	for _, host := range []string{"swarm.alt", "swarm.alt:443", "SWARM.ALT", "swarm.alt."} {
-		hosts, _ := s.RegistryHosts(host)
+		hosts, _ := s.RegistryConfig().Hosts(host)
 		_, err := hosts[0].Client.Transport.RoundTrip(nil)
 		want(err, "is no registry")
 

@@ -37,6 +37,7 @@ import (
 	_ "github.com/containerd/containerd/v2/plugins/snapshots/overlay/plugin"
 	"github.com/containerd/plugin"
 	"github.com/containerd/plugin/registry"
+	"google.golang.org/grpc"
 )
 
 // handoff passes the client from our plugin to Start. It is global because containerd's plugin registry is, and only
@@ -46,20 +47,59 @@ var handoff struct {
 	once   sync.Once
 	mu     sync.Mutex // held while a server starts, since the registry and configuration are process-wide
 	client *client.Client
+	store  []grpcService
+}
+
+type grpcService interface{ Register(*grpc.Server) error }
+
+// Server is a running containerd.
+type Server struct {
+	*server.Server
+	store []grpcService
+}
+
+// RegisterStore adds the services for images and snapshots to a server, for another process.
+func (s *Server) RegisterStore(to *grpc.Server) error {
+	for _, service := range s.store {
+		if err := service.Register(to); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findStore returns the services for [Server.RegisterStore].
+func findStore(ic *plugin.InitContext) (store []grpcService, err error) {
+	for _, id := range []string{"content", "diff", "images", "leases", "snapshots"} {
+		instance, err := ic.GetByID(plugins.GRPCPlugin, id)
+		if err != nil {
+			return nil, fmt.Errorf("plugin %s.%s: %w", plugins.GRPCPlugin, id, err)
+		}
+
+		store = append(store, instance.(grpcService))
+	}
+	return store, nil
 }
 
 const clientPlugin = "shoal-client"
 
 // Start starts containerd and returns a client that calls it directly. Persistent data goes below root; sockets and
 // runtime state go below state.
-func Start(ctx context.Context, root, state, snapshotter string) (*server.Server, *client.Client, error) {
+func Start(ctx context.Context, root, state, snapshotter string) (*Server, *client.Client, error) {
 	handoff.once.Do(func() {
 		registry.Register(&plugin.Registration{
-			Type:     plugins.InternalPlugin,
-			ID:       clientPlugin,
-			Requires: []plugin.Type{plugins.EventPlugin, plugins.LeasePlugin, plugins.ServicePlugin},
+			Type: plugins.InternalPlugin,
+			ID:   clientPlugin,
+			Requires: []plugin.Type{
+				plugins.EventPlugin, plugins.LeasePlugin, plugins.ServicePlugin, plugins.GRPCPlugin,
+			},
 			InitFn: func(ic *plugin.InitContext) (any, error) {
 				var err error
+				handoff.store, err = findStore(ic)
+				if err != nil {
+					return nil, err
+				}
+
 				handoff.client, err = newClient(ic)
 				return handoff.client, err
 			},
@@ -107,14 +147,14 @@ func Start(ctx context.Context, root, state, snapshotter string) (*server.Server
 	}
 
 	s.Wait()
-	cl := handoff.client
-	handoff.client = nil
+	cl, store := handoff.client, handoff.store
+	handoff.client, handoff.store = nil, nil
 	if cl == nil {
 		s.Stop()
 		return nil, nil, errors.New("start containerd: its client plugin did not start")
 	}
 
-	return s, cl, nil
+	return &Server{s, store}, cl, nil
 }
 
 // EventSocket returns the path at which containerd accepts the events of shims.

@@ -1,0 +1,256 @@
+package builder
+
+import (
+	"context"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/containerd/containerd/v2/defaults"
+	controlapi "github.com/moby/buildkit/api/services/control"
+	buildkit "github.com/moby/buildkit/client"
+	"google.golang.org/grpc"
+)
+
+const (
+	// startTimeout limits BuildKit's start, in which it reads its whole cache's records.
+	startTimeout = 2 * time.Minute
+	// stopTimeout is how long the process may take to end.
+	stopTimeout = 5 * time.Second
+	// maxTempDirLen leaves room for the socket that BuildKit puts below it for RUN --mount=type=ssh.
+	maxTempDirLen = 64
+)
+
+// instance is the daemon's handle on one process of BuildKit.
+type instance struct {
+	sockets   socketDir
+	cmd       *exec.Cmd
+	stdin     io.WriteCloser // the process ends when it closes, so also when the daemon dies
+	client    *buildkit.Client
+	transport *http.Transport // to socketControl
+
+	exited  chan struct{} // closed when the process has ended
+	cleaned chan struct{} // closed when its steps, mounts and sandboxes are gone too
+}
+
+// startInstance starts BuildKit's process, and waits until it serves.
+func (b *Builder) startInstance() (*instance, error) {
+	settings, err := b.prepareChild()
+	if err != nil {
+		return nil, err
+	}
+
+	stopServing, err := b.serveChild(settings.Sockets)
+	if err != nil {
+		return nil, err
+	}
+
+	bk := &instance{sockets: settings.Sockets, exited: make(chan struct{}), cleaned: make(chan struct{})}
+	stdout, err := bk.spawn(b.cfg.tempDir())
+	if err != nil {
+		stopServing()
+		return nil, err
+	}
+
+	err = bk.awaitStart(settings, stdout)
+	if err == nil {
+		err = bk.connect()
+	}
+
+	go b.cleanUpAfter(bk, stopServing) // stop waits for it
+	if err != nil {
+		bk.stop()
+		return nil, err
+	}
+
+	return bk, nil
+}
+
+// prepareChild makes the directories and the profile that BuildKit needs, and returns its settings.
+func (b *Builder) prepareChild() (*childSettings, error) {
+	for _, dir := range []string{b.cfg.stepsDir(), b.cfg.State} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return nil, err
+		}
+	}
+
+	profile, err := b.cfg.AppArmor()
+	if err != nil {
+		return nil, err
+	}
+
+	return &childSettings{
+		Root:         b.cfg.Root,
+		StepsDir:     b.cfg.stepsDir(),
+		Sockets:      socketDir(b.cfg.State),
+		Namespace:    b.cfg.Namespace,
+		Snapshotter:  b.cfg.Snapshotter,
+		Runtime:      b.cfg.Runtime,
+		CgroupParent: b.cfg.CgroupParent,
+		AppArmor:     profile,
+		HostGateways: b.hostGateways(),
+		GCPolicy:     gcPolicy(b.cfg.Cache),
+	}, nil
+}
+
+// serveChild serves the daemon's sockets until stop is called, which waits for the calls that are under way.
+func (b *Builder) serveChild(sockets socketDir) (stop func(), err error) {
+	store, err := sockets.listen(socketContainerd)
+	if err != nil {
+		return nil, err
+	}
+
+	calls, err := sockets.listen(socketCalls)
+	if err != nil {
+		return nil, errors.Join(err, store.Close())
+	}
+
+	server := grpc.NewServer(
+		grpc.MaxRecvMsgSize(defaults.DefaultMaxRecvMsgSize),
+		grpc.MaxSendMsgSize(defaults.DefaultMaxSendMsgSize),
+	)
+	if err := b.cfg.RegisterStore(server); err != nil {
+		return nil, errors.Join(err, store.Close(), calls.Close())
+	}
+
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(store) }) // until Stop
+	serving.Go(func() {
+		acceptAll(calls, func(conn net.Conn) { serving.Go(func() { b.serveCall(conn) }) })
+	})
+
+	return func() {
+		server.Stop()
+		_ = calls.Close() // it only ends acceptAll
+		serving.Wait()
+	}, nil
+}
+
+// spawn runs this very program again, even if an upgrade has replaced its file. Its log and the trace of a panic go
+// where the daemon's do.
+func (bk *instance) spawn(tempDir string) (stdout io.Reader, err error) {
+	bk.cmd = exec.Command("/proc/self/exe", ChildArg)
+	bk.cmd.Args[0] = childName
+	bk.cmd.Stderr = os.Stderr
+	bk.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+
+	// BuildKit mounts in its temporary directory. In one of its own, what a crash leaves can be found.
+	if len(tempDir) <= maxTempDirLen && os.MkdirAll(tempDir, 0o700) == nil {
+		bk.cmd.Env = append(os.Environ(), "TMPDIR="+tempDir)
+	}
+
+	bk.stdin, err = bk.cmd.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+
+	stdout, err = bk.cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+
+	return stdout, bk.cmd.Start()
+}
+
+// awaitStart gives the process its settings, and returns its answer.
+func (bk *instance) awaitStart(settings *childSettings, stdout io.Reader) error {
+	defer time.AfterFunc(startTimeout, bk.kill).Stop()
+
+	var r reply
+	if gob.NewEncoder(bk.stdin).Encode(settings) != nil || gob.NewDecoder(stdout).Decode(&r) != nil {
+		return fmt.Errorf("its process has crashed, or took more than %s (see the daemon's log)", startTimeout)
+	}
+	return r.asError()
+}
+
+// connect makes the clients of BuildKit's API.
+func (bk *instance) connect() (err error) {
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return bk.sockets.dial(ctx, socketControl) }
+	bk.transport = &http.Transport{
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr) },
+		Protocols:   new(http.Protocols),
+	}
+	bk.transport.Protocols.SetUnencryptedHTTP2(true)
+
+	bk.client, err = buildkit.New(context.Background(), "", buildkit.WithContextDialer(dial))
+	return err
+}
+
+// cleanUpAfter waits for the end of a process, and removes what it has left.
+func (b *Builder) cleanUpAfter(bk *instance, stopServing func()) {
+	defer close(bk.cleaned)
+
+	if err := bk.cmd.Wait(); err != nil {
+		b.cfg.Log.Error("BuildKit has ended; the next build starts it again", "error", err)
+	}
+
+	close(bk.exited)
+	if bk.client != nil {
+		_ = bk.client.Close() // its connection is broken
+	}
+
+	if err := b.cfg.removeLeftovers(context.Background()); err != nil {
+		b.cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)
+	}
+
+	stopServing()
+}
+
+func (bk *instance) kill() { _ = bk.cmd.Process.Kill() } // it may have ended
+
+// stop ends the process, and waits for the cleanup.
+func (bk *instance) stop() {
+	defer time.AfterFunc(stopTimeout, bk.kill).Stop()
+
+	_ = bk.stdin.Close() // the process's end has closed it already, or follows
+	<-bk.cleaned
+}
+
+// explainFailure returns the error of a call or, if the process's end was the cause, one that says so.
+func (bk *instance) explainFailure(ctx context.Context, err error) error {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+
+	if _, silence := bk.client.ControlClient().Info(ctx, &controlapi.InfoRequest{}); silence == nil {
+		return err
+	}
+
+	select {
+	case <-bk.exited:
+	case <-ctx.Done():
+		return err
+	}
+
+	<-bk.cleaned
+	if bk.cmd.ProcessState.Success() {
+		return errStopping
+	}
+	return fmt.Errorf("BuildKit has crashed (%s), over this build or one beside it: build again, and if that "+
+		"fails too, see the log of the node's daemon", bk.cmd.ProcessState)
+}
+
+// dialSession returns the connection over which BuildKit calls the session that header describes.
+func (bk *instance) dialSession(ctx context.Context, _ string, header map[string][]string) (net.Conn, error) {
+	conn, err := bk.sockets.dial(ctx, socketSessions)
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+
+	if err := gob.NewEncoder(conn).Encode(header); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	if _, err := io.ReadFull(conn, make([]byte, 1)); err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+
+	return conn, nil
+}

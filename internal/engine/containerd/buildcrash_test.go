@@ -1,0 +1,148 @@
+package containerd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	controlapi "github.com/moby/buildkit/api/services/control"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"shoal.dev/shoal/internal/engine"
+)
+
+// BuildKit 0.33 panicked over these. A device is optional unless the step says otherwise.
+func TestBuildWithUnknownDevice(t *testing.T) {
+	for option, want := range map[string]string{"": "<nil>", ",required": "device support is disabled"} {
+		files := map[string]string{"Dockerfile": "FROM busybox:test\nRUN --device=nvidia.com/gpu=all" + option + " true"}
+		_, _, err := sharedFixture(t).build(t, engine.BuildOptions{}, files)
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%q: got %v, want %s", option, err, want)
+		}
+	}
+}
+
+// findBuildKit returns the ID of this process's child that runs BuildKit.
+func findBuildKit(t *testing.T) int {
+	for _, file := range must(filepath.Glob("/proc/[0-9]*/status")) {
+		text, _ := os.ReadFile(file) // it may have ended
+		isChild := strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", os.Getpid()))
+		if isChild && strings.HasPrefix(string(text), "Name:\tshoal-buildkit\n") {
+			return must(strconv.Atoi(filepath.Base(filepath.Dir(file))))
+		}
+	}
+
+	t.Fatal("BuildKit has no process")
+	return 0
+}
+
+func TestBuildKitsCrashFailsOnlyTheRunningBuild(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	// start returns once the build has printed something, or waits for its turn.
+	start := func(step string) <-chan error {
+		ended := make(chan error, 1)
+		starting, begin := context.WithCancel(ctx)
+		capped := &engine.CappedBuild{Title: step, Dockerfile: "FROM busybox:test\nRUN " + step}
+		capped.Secrets = map[string][]byte{"key": []byte("-")}
+		capped.OnProgress = func(p engine.BuildProgress) {
+			if p.Output != "" || p.WaitsFor != "" {
+				begin()
+			}
+		}
+
+		go func() {
+			defer begin()
+			_, err := fx.engine.Builder().Build(ctx, nil, engine.BuildOptions{Capped: capped}, io.Discard)
+			ended <- err
+		}()
+		<-starting.Done()
+		return ended
+	}
+
+	running, waiting := start("--mount=type=secret,id=key echo begun; sleep 8765"), start("exit 3")
+	if err := syscall.Kill(findBuildKit(t), syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := <-running; !strings.Contains(fmt.Sprint(err), "BuildKit has crashed (signal: killed)") {
+		t.Errorf("the running build: got %v, want the crash", err)
+	}
+	if left := fx.processes("8765"); len(left) > 0 {
+		t.Errorf("its step still runs as %v", left)
+	}
+	if err := <-waiting; fmt.Sprint(err) != "exit code 3" {
+		t.Errorf("the waiting build: got %v, want its step's exit code", err)
+	}
+
+	for mount := range strings.Lines(string(must(os.ReadFile("/proc/self/mountinfo")))) {
+		if strings.Contains(mount, fx.engine.cfg.Root+"/build/") {
+			t.Errorf("left mounted: %s", mount)
+		}
+	}
+
+	_, out, err := fx.build(t, engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM busybox:test\nRUN true"})
+	if err != nil {
+		t.Errorf("the next build: %v\n%s", err, out)
+	}
+}
+
+func TestBuildWithBrokenUpload(t *testing.T) {
+	whole := buildContext(t, map[string]string{"Dockerfile": "FROM busybox:test"})
+	upload := io.MultiReader(whole, iotest.ErrReader(errors.New("the line broke")))
+	_, err := sharedFixture(t).engine.Builder().Build(t.Context(), upload, engine.BuildOptions{}, io.Discard)
+	if !strings.Contains(fmt.Sprint(err), "the line broke") {
+		t.Errorf("got %v, want the upload's error", err)
+	}
+}
+
+func TestBuildKitsAPIIsPassedOn(t *testing.T) {
+	b := sharedFixture(t).engine.Builder()
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = b.ServeGRPC(w, r) // the call fails
+	}))
+	server.Config.Protocols = new(http.Protocols)
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	defer server.Close()
+
+	for name, dial := range map[string]func(context.Context, string) (net.Conn, error){
+		"as requests": func(_ context.Context, addr string) (net.Conn, error) { return net.Dial("tcp", addr) },
+		"as a connection": func(context.Context, string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			go func() { _ = b.ServeBuildKit(t.Context(), theirs) }() // the call fails
+			return ours, nil
+		},
+	} {
+		conn := must(grpc.NewClient("passthrough:///"+server.Listener.Addr().String(),
+			grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials())))
+		defer conn.Close()
+
+		workers, err := controlapi.NewControlClient(conn).ListWorkers(t.Context(), &controlapi.ListWorkersRequest{})
+		if err != nil || len(workers.Record) != 1 {
+			t.Errorf("%s: got %v, %v; want one worker", name, workers, err)
+		}
+
+		// Such an answer has only trailers.
+		if err := conn.Invoke(t.Context(), "/no.Such/Call", workers, workers); status.Code(err) != codes.Unimplemented {
+			t.Errorf("%s: got %v, want an unknown call refused", name, err)
+		}
+	}
+}
