@@ -27,6 +27,7 @@ var (
 	}
 	refusedBuildKeys = map[string]string{
 		"additional_contexts": "a build has one context: use a folder that holds all, or stages of one Dockerfile",
+		"no_cache_filter":     "use no_cache, or give the stage an argument that changes",
 		"privileged":          "a build runs without privileges: build the image elsewhere, and set `image`",
 		"ssh":                 "the node cannot reach your SSH agent: pass a key or a token in build.secrets",
 	}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/docker/cli/cli/compose/loader"
 	"github.com/docker/cli/cli/compose/types"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // ignoredKeys holds the consequence of ignoring a service's key, for those keys that have one.
@@ -39,6 +41,7 @@ var refusedKeys = map[string]string{
 	"provider":            "every service needs an image",
 	"runtime":             "tasks run with their node's default runtime; for GPUs, write `gpus: all`",
 	"storage_opt":         noSuchSetting,
+	"umask":               "set it in the entrypoint, as in sh -c 'umask 027 && exec app'",
 	"use_api_socket":      "mount the socket under `volumes`",
 	"uts":                 noSuchSetting,
 }
@@ -73,6 +76,13 @@ func (a *adapter) checkKeys(name string) {
 		}
 
 		for network := range mappingAt(s, "networks") {
+			const aliasKey = "use_service_name_alias"
+			if castValue(mappingAt(s, "networks", network)[aliasKey], asBool) == false {
+				a.warnIgnored("a service has its name on all its networks",
+					"services", name, "networks", network, aliasKey)
+			}
+			delete(mappingAt(s, "networks", network), aliasKey)
+
 			for _, key := range []string{"ipv4_address", "ipv6_address"} {
 				if mappingAt(s, "networks", network)[key] != nil {
 					a.warnIgnored("tasks get their addresses from the swarm: reach them by the service's name",
@@ -126,6 +136,16 @@ func (a *adapter) checkDependencyKeys(dependency map[string]any, path ...string)
 			a.warnIgnored("a dependency only delays the first start", append(slices.Clip(path), key)...)
 		}
 	}
+}
+
+// checkJobs refuses the top-level jobs of a file.
+func (a *adapter) checkJobs(f map[string]any) {
+	if f["jobs"] != nil {
+		msg := "jobs is refused: make each a service with deploy.mode: replicated-job and, for a schedule, the label " +
+			cluster.LabelSchedule
+		a.record(finding{text: msg, fatal: true}, a.sources, "jobs")
+	}
+	delete(f, "jobs")
 }
 
 // checkObjectKeys warns about the keys of networks, volumes, secrets and configs that have no effect.

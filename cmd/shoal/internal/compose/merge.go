@@ -32,7 +32,9 @@ func (a *adapter) mergeFile(base, doc map[string]any) {
 
 			dropReplaced(section, object, keys)
 			for key, v := range keys {
-				if !mergeKey(section, object, key, v) {
+				if section == "services" && object[key] != nil && isScalarForNames(key, v) {
+					a.warnIgnored("write it as a list or a mapping", section, name, key)
+				} else if !mergeKey(section, object, key, v) {
 					msg := fmt.Sprintf("%s.%s.%s does not fit its value in an earlier file: "+
 						"write both in one form, or replace it with !override", section, name, key)
 					a.record(finding{text: msg, fatal: true}, a.sources, section, name, key)
@@ -40,6 +42,12 @@ func (a *adapter) mergeFile(base, doc map[string]any) {
 			}
 		}
 	}
+}
+
+// isScalarForNames reports whether a service's key that lists names has a single value instead.
+func isScalarForNames(key string, v any) bool {
+	_, isList := v.([]any)
+	return (key == "networks" || key == "depends_on") && v != nil && !isList && mappingOf(v) == nil
 }
 
 func mappingOf(v any) map[string]any {
@@ -76,14 +84,35 @@ func mergeKey(section string, object map[string]any, key string, later any) (ok 
 	document := func(v any) map[string]any {
 		return map[string]any{section: map[string]any{"name": map[string]any{key: v}}}
 	}
-	merged, err := override.Merge(document(object[key]), document(later))
+	merged, err := override.Merge(document(cloneValue(object[key])), document(later))
 	if err != nil {
 		return false
 	}
 
+	restoreRepetitions(merged, document(object[key]), document(later))
 	_, _ = override.EnforceUnicity(merged) // it works in place; the loader reports a malformed entry
 	object[key] = mappingAt(merged, section, "name")[key]
 	return true
+}
+
+// restoreRepetitions gives the appended lists of merged the repeated entries back that compose-go drops. A constraint
+// or a hook that two files have is in the spec twice, and a change of that would replace the service's tasks.
+func restoreRepetitions(merged, earlier, later map[string]any) {
+	for key, v := range merged {
+		first, second := earlier[key], later[key]
+		if first == nil || second == nil {
+			continue
+		}
+
+		_, isList := v.([]any)
+		switch {
+		case !isList:
+			restoreRepetitions(mappingOf(v), mappingOf(first), mappingOf(second))
+		case key == "test", key == "config", key == "extra_hosts": // of healthcheck and ipam; none is just appended
+		case mappingOf(first) == nil && mappingOf(second) == nil:
+			merged[key] = slices.Concat(asList(first), asList(second))
+		}
+	}
 }
 
 // contentKeys are the keys that say where a secret or config comes from.

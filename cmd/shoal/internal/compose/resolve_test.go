@@ -258,3 +258,23 @@ func TestVariablesOfWhatIsNotDeployedAreNotRequired(t *testing.T) {
 	mustLoad(t, writeFiles(t, nil, "name: ${N:?}\nservices:\n  a: {image: x, build: {args: ['${A:?}']}}\n"+
 		"  b: {image: '${B:?}', profiles: [debug]}")...)
 }
+
+// Version 0.3.0 read these so, and an unchanged file must restart nothing.
+func TestMergedListsKeepTheirRepetitions(t *testing.T) {
+	service := func(keys string) string { return "services: {b: {image: x}, a: {image: x, " + keys + "}}\n" }
+	for _, tc := range []struct{ key, first, second, want string }{
+		{"deploy: {placement: {constraints: %s}}", "[node.id==a]", "[node.id==a]", "[node.id==a, node.id==a]"},
+		{"pre_start: %s", "[{command: a}]", "[{command: b}, {command: a}]", "[{command: a}, {command: b}, {command: a}]"},
+		{"group_add: %s", "[a, b]", "[a]", "[a, b, a]"},
+		{"extra_hosts: %s", "['a:192.0.2.1', 'b:192.0.2.2']", "['a:192.0.2.1']", "['a:192.0.2.1', 'b:192.0.2.2']"},
+		{"networks: %s", "[default]", "other", "[default]"},
+		{"depends_on: %s", "[b]", "false", "[b]"},
+	} {
+		file := func(value string) string { return service(fmt.Sprintf(tc.key, value)) }
+		got := mustLoad(t, writeFiles(t, nil, file(tc.first), file(tc.second))...)
+		want := mustLoad(t, writeFiles(t, nil, file(tc.want))...)
+		if d := cmp.Diff(unspell(t, want), unspell(t, got)); d != "" {
+			t.Errorf("%s:\n%s", tc.key, d)
+		}
+	}
+}

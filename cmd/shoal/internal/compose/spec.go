@@ -27,6 +27,7 @@ var composeOnlyKeys = []string{"attach", "develop"}
 // written for Compose, and the output of `docker compose config`, can be deployed.
 func (a *adapter) convertComposeSpec() {
 	for _, f := range a.files {
+		a.checkJobs(f)
 		a.checkObjectKeys(f)
 		a.takeIPv6(f)
 		a.takePools(f)
