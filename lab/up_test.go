@@ -210,6 +210,8 @@ func TestUpgradeFromRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL
 
 func TestUpgradeFromFirstRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_FIRST")) }
 
+func TestUpgradeFromSecondRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_SECOND")) }
+
 // upgradeFromClone adopts and upgrades a swarm that `make install` of the built clone at old has installed.
 func upgradeFromClone(t *testing.T, old string) {
 	if old == "" {
@@ -231,6 +233,6 @@ func upgradeFromClone(t *testing.T, old string) {
 
 	lt.run("shoal service update -q --update-monitor 100ms --image hello:2 web")
 
-	lt.run("shoal swarm finish-upgrade; mkdir old; touch old/shoal_0.2.0_amd64.tar.zst")
+	lt.run("shoal swarm finish-upgrade; mkdir old; touch old/shoal_0.3.0_amd64.tar.zst")
 	lt.expect(1, "shoal upgrade --downgrade --from old", "Only workers can go back", nothingChanged)
 }

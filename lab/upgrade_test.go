@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // nextVersionMarker is the value that a build with the tag shoal_next stores in a field unknown to this version.
@@ -188,11 +190,12 @@ func TestUpgrade(t *testing.T) {
 
 	// The old version may join as a worker. It cannot become a manager by joining, promotion or downgrade.
 	first := tl.Host(order[0]).Addr + ":2377"
-	tl.wantRefusal(4, []string{"supports feature level 4", "level 5", "install a newer version"},
+	supported, needed := fmt.Sprint("supports feature level ", cluster.Level), fmt.Sprint("level ", cluster.Level+1)
+	tl.wantRefusal(4, []string{supported, needed, "install a newer version"},
 		"swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "manager"), first)
 	tl.shoal(4, "swarm", "join", "--token", tl.shoal(1, "swarm", "join-token", "-q", "worker"), first)
 	tl.waitNodeStatus(1, 4, "Ready", 20*time.Second)
-	tl.wantRefusal(1, []string{"cannot become a manager", "level 5"}, "node", "promote", "node4")
+	tl.wantRefusal(1, []string{"cannot become a manager", needed}, "node", "promote", "node4")
 	_ = tl.replaceDaemon(order[1], current) // it exits quickly, possibly before it responds
 	tl.waitFor(20*time.Second, "the old version does not run", func(context.Context) error {
 		if pid, err := tl.DaemonPID(order[1]); err == nil {

@@ -21,11 +21,11 @@ var (
 	deployMisread = []string{"stack", "deploy", "--detach", "-c", "lab/testdata/upgrade/misread.yaml", "misread"}
 )
 
-// TestUpgradeKeepsStacks takes three managers from 0.2.0, which SHOAL_OLD has built, to this version and back. Neither
-// that nor a deploy of unchanged files may replace a task, save a revision or raise the level. New features are
+// TestUpgradeKeepsStacks takes three managers from 0.2.0, which SHOAL_SECOND has built, to this version and back.
+// Neither that nor a deploy of unchanged files may replace a task, save a revision or raise the level. New features are
 // refused while a manager is old, and pass an old worker by.
 func TestUpgradeKeepsStacks(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
+	old := os.Getenv("SHOAL_SECOND")
 	if old == "" {
 		t.Skip("make test-long runs this")
 	}

@@ -16,16 +16,27 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// firstWithLevel4 is the first version that supports [cluster.Level4].
-const firstWithLevel4 = "0.3.0-dev"
+// firstWithLevel holds the first version that supports each feature level. Every release with files supports level 3.
+var firstWithLevel = map[int]string{cluster.Level4: "0.3.0-dev", cluster.Level5: "0.4.0-dev"}
 
-func (s *source) supportsLevel4() bool { return !isDowngrade(firstWithLevel4, s.version) }
+// featureLevel returns the highest level that the source's version supports, of those that this client knows.
+func (s *source) featureLevel() int {
+	highest := cluster.Level3
+	for level, first := range firstWithLevel {
+		if !isDowngrade(first, s.version) {
+			highest = max(highest, level)
+		}
+	}
+	return highest
+}
+
+func (s *source) supportsLevel4() bool { return s.featureLevel() >= cluster.Level4 }
 
 // checkWayBack refuses to give a manager a version that cannot read the swarm's records. The installer would not undo
 // that: such a daemon responds at first, and exits when it has read them.
 func (u *upgradeRun) checkWayBack(ctx context.Context, nodes []swarm.Node) error {
 	managers := slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool { return !isManager(n) })
-	if len(managers) == 0 || u.source.supportsLevel4() {
+	if len(managers) == 0 || u.source.featureLevel() >= cluster.Level {
 		return nil
 	}
 
@@ -38,7 +49,7 @@ func (u *upgradeRun) checkWayBack(ctx context.Context, nodes []swarm.Node) error
 	if daemon.LacksRoute(err) { // a manager that old runs in no swarm of level 4
 		return nil
 	}
-	if err != nil || check.Level < cluster.Level4 {
+	if err != nil || check.Level <= u.source.featureLevel() {
 		return err
 	}
 

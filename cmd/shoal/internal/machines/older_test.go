@@ -10,6 +10,9 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // version020 is what 0.2.0 calls itself.
@@ -51,6 +54,8 @@ func TestManagerGoesBackOnlyToAVersionOfTheSwarmsLevel(t *testing.T) {
 	}{
 		{swarm.NodeRoleManager, 4, version020, true},
 		{swarm.NodeRoleManager, 4, "0.3.0-dev.7+abc", false},
+		{swarm.NodeRoleManager, 5, "0.3.0", true},
+		{swarm.NodeRoleManager, cluster.Level, release.Version(), false},
 		{swarm.NodeRoleManager, 3, version020, false},
 		{swarm.NodeRoleManager, 0, version020, false},
 		{swarm.NodeRoleWorker, 4, version020, false},
