@@ -17,11 +17,14 @@ TARGETS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windo
 
 # The SSH key with which it signs them, if any: docs/internals/releasing.md.
 SIGNING_KEY ?=
+SIGN_UNCHECKED ?=
+
+# The Go with which it builds them, and which Go fetches by itself. "local" is the installed one.
+RELEASE_GO ?= $(shell cat dist/pack/GOVERSION)
 
 # The tools are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 REVIVE      = github.com/mgechev/revive@v1.17.1
-GOVULNCHECK = golang.org/x/vuln/cmd/govulncheck@v1.9.0
 NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # What the lab needs besides Go, and what the tests need besides that, as COMMAND-OR-FILE:DEBIAN-PACKAGE. None of these
@@ -114,11 +117,7 @@ lint: toolchain $(WEB)/node_modules/.package-lock.json ## format, vet, staticche
 	go vet ./...
 	go run $(STATICCHECK) ./...
 	go run $(REVIVE) -config .ci/revive.toml -exclude bin/... ./...
-	@echo "govulncheck ./..."; \
-	out=$$(go run $(GOVULNCHECK) ./... 2>&1) || case "$$out" in \
-		*"no such host"*|*"fetching vulnerabilities"*|*"connection refused"*|*"i/o timeout"*) \
-			echo "skipped: the database of vulnerabilities is not reachable from here";; \
-		*) echo "$$out"; exit 1;; esac
+	sh dist/vulncheck.sh || [ $$? = 75 ]
 
 check: lint quick ## both
 
@@ -128,10 +127,10 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 # Every test at its full size. They measure time, so they run one after another, unless LABS=3 asks for more.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
-FULL_SIZE += SHOAL_OLD=$(CURDIR)/bin/released SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_STORM=1
-FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures
+FULL_SIZE += SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_SECOND=$(CURDIR)/bin/second SHOAL_OLD=$(CURDIR)/bin/released
+FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1
 
-test-long: test-tools bin/first bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: test-tools bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -210,7 +209,12 @@ build: toolchain ## the programs and the lab's, into bin/
 	@echo "Building the programs into bin/; the first time, that takes some minutes."
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
 
-packages: build programs bin/shoal-runc-sources.tar bin/nfpm ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
+packages: export GOTOOLCHAIN = $(RELEASE_GO)
+packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
+	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
+	@for runc in $(wildcard bin/shoal-runc bin/linux_*/shoal-runc); do \
+		[ "$$(go version $$runc)" = "$$runc: $$(go env GOVERSION)" ] || rm $$runc; done
+	@$(MAKE) --no-print-directory build programs bin/shoal-runc-sources.tar bin/nfpm
 	@set -e; for target in $(filter-out $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH),$(TARGETS)); do \
 		echo "Building $$target"; \
 		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
@@ -218,7 +222,7 @@ packages: build programs bin/shoal-runc-sources.tar bin/nfpm ## .deb, .rpm and a
 		$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/$${GOOS}_$$GOARCH/ $$programs; \
 	done
 	rm -rf dist/out
-	bin/pack -key '$(SIGNING_KEY)' $(TARGETS)
+	bin/pack -key '$(SIGNING_KEY)' $(if $(filter 1,$(SIGN_UNCHECKED)),-sign-unchecked) $(TARGETS)
 	@ls -1sh dist/out
 
 reproduce: toolchain ## build the packages twice, in two clones, and compare them
@@ -319,11 +323,12 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux:
 bin/old-nft:
 	@DEBIAN_SUITE=bullseye sh dist/programs.sh packages $(notdir $(HOST)) $@ nftables libnftables1 libnftnl11
 
-# The first and the last release, from which the long tests upgrade. They get today's versions of the modules that a
-# proxy may refuse.
-RELEASED = c7b18bf9
+# The releases from which the long tests upgrade: 0.1.0, 0.2.0 and the last. They get today's versions of the modules
+# that a proxy may refuse.
+RELEASED = 3f53b719
 bin/first: RELEASED = e2472d3d
-bin/first bin/released:
+bin/second: RELEASED = c7b18bf9
+bin/first bin/second bin/released:
 	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(RELEASED)
 	cp -r go.work go.work.sum $@.tmp && cp -r dist/rosetta $@.tmp/dist
 	for module in go.etcd.io/etcd/raft/v3 github.com/hashicorp/raft github.com/hashicorp/go-metrics; do \

@@ -1,5 +1,5 @@
 // Command pack puts compiled programs into the files of a release. It runs in the root of the repository, normally
-// through `make packages`, and compiles nothing.
+// through `make packages`, and compiles none of them.
 //
 //	pack [flags] OS/ARCH...
 //
@@ -37,6 +37,14 @@ var (
 // target is a GOOS and a GOARCH.
 type target struct{ os, arch string }
 
+// clientName returns the name of the client's file.
+func (t target) clientName() string {
+	if t.os == "windows" {
+		return "shoal.exe"
+	}
+	return "shoal"
+}
+
 func main() {
 	p, err := parseCommandLine(os.Args[1:])
 	if err == nil {
@@ -50,12 +58,13 @@ func main() {
 }
 
 func parseCommandLine(args []string) (*packer, error) {
-	p := &packer{modTime: commitTime(), maxBundleSize: maxBundleSize}
+	p := &packer{modTime: commitTime(), maxBundleSize: maxBundleSize, goVersion: strings.TrimSpace(goVersionFile)}
 	flags := flag.NewFlagSet("pack", flag.ExitOnError)
 	flags.StringVar(&p.binDir, "bin", "bin", "`directory` with nfpm, this machine's programs, and others' in OS_ARCH")
 	flags.StringVar(&p.outDir, "out", "dist/out", "`directory` to write to")
 	flags.StringVar(&p.version, "version", release.Version(), "version of the programs")
 	flags.StringVar(&p.key, "key", "", "`file` of the SSH key that signs the checksums; without it they are not signed")
+	flags.BoolVar(&p.signUnchecked, "sign-unchecked", false, "sign even without the database of vulnerabilities")
 	flags.BoolVar(&p.fast, "fast", false, "for tests: compress less, and do without shoal-runc and shoal-restic if missing")
 	formats := flags.String("formats", "tar.zst,deb,rpm,client", "kinds of file to write")
 	if err := flags.Parse(args); err != nil {

@@ -28,7 +28,9 @@ type packer struct {
 	key     string // for ssh-keygen, or ""
 	fast    bool
 
-	maxBundleSize int64 // in bytes
+	maxBundleSize int64  // in bytes
+	goVersion     string // which must have built what is signed
+	signUnchecked bool
 
 	// run sets these.
 	tempDir string
@@ -46,6 +48,9 @@ func programEntry(name, source string) entry { return entry{name, source, 0o755}
 func dataEntry(name, source string) entry    { return entry{name, source, 0o644} }
 
 func (p *packer) run() error {
+	if err := p.checkSignable(); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(p.outDir, 0o755); err != nil {
 		return err
 	}
@@ -251,11 +256,7 @@ func (p *packer) packClients(machineFiles []string) ([]string, error) {
 
 	var files []string
 	for _, t := range p.targets {
-		program := "shoal"
-		if t.os == "windows" {
-			program = "shoal.exe"
-		}
-
+		program := t.clientName()
 		file := filepath.Join(p.outDir, release.ClientFileName(p.version, t.os, t.arch))
 		client := programEntry("shoal/"+program, p.programPath(t, program))
 		if err := p.writeArchive(file, append([]entry{client}, shared...)); err != nil {
