@@ -70,6 +70,7 @@ var limits = []limit{
 	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
+	{"internal/control/reconcile/placement", planner("internal/control/policy")},
 	{"internal/control/reconcile/alert", planner("internal/monitor/alertrules")},
 	{"internal/control/reconcile/*", planner()},
 	// The API declares what it needs of others. It holds no policy and reads no store.
@@ -175,7 +176,7 @@ var foreign = []struct {
 var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "internal/api/console/view",
 	"internal/lib/logquery", "internal/cluster/httproute", "internal/cluster/httproute/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
-	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage"}
+	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

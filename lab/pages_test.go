@@ -197,7 +197,7 @@ func (s *pageSession) follow(ctx context.Context, step pageStep) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	if m := assignment.FindStringSubmatch(step.command); m != nil {
-		out, err := s.run(ctx, step.host, "value="+m[2]+`; printf %s "$value"`)
+		out, err := s.run(ctx, step.host, "exec 2>/dev/null; value="+m[2]+`; printf %s "$value"`)
 		s.env = append(s.env, m[1]+"="+out)
 		return err
 	}

@@ -54,6 +54,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Swarm:      sw,
 		Control:    ctl,
 		Upgrades:   ctl,
+		Policies:   ctl,
 		Networks:   &swarmNetworks{control: ctl},
 		Alerts:     alertSettings{ctl},
 		DryRuns:    runs,

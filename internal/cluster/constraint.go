@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -50,6 +51,18 @@ func (c Constraint) Match(n *Node) bool {
 	}
 	have, ok := nodeAttribute(c.Key, n)
 	return ok && strings.EqualFold(have, c.Value) != c.Not
+}
+
+// MatchConstraints returns a function that reports whether a node meets all expressions. None meets an invalid one.
+func MatchConstraints(expressions []string) func(*Node) bool {
+	parsed := make([]Constraint, len(expressions))
+	for i, e := range expressions {
+		parsed[i], _ = ParseConstraint(e) // the zero value has an unknown key
+	}
+
+	return func(n *Node) bool {
+		return !slices.ContainsFunc(parsed, func(c Constraint) bool { return !c.Match(n) })
+	}
 }
 
 // NodeValue returns the node's value for the constraint's key, or "" if it has none or the key is unknown.

@@ -53,7 +53,7 @@ func withAccessLabels(labels, from map[string]string) map[string]string {
 	out := make(map[string]string, len(labels))
 	maps.Copy(out, labels)
 
-	for _, key := range []string{LabelPrivileged, LabelDevices} {
+	for _, key := range []string{LabelPrivileged, LabelDevices, LabelPolicy} {
 		delete(out, key)
 		if value, ok := from[key]; ok {
 			out[key] = value

@@ -36,6 +36,7 @@ var kindTable = []struct {
 	{KindFollow, func() Object { return &Follow{} }, Level4},
 	{KindRegistryLogin, func() Object { return &RegistryLogin{} }, Level4},
 	{KindOwnCertificate, func() Object { return &OwnCertificate{} }, Level4},
+	{KindPolicy, func() Object { return &Policy{} }, Level5},
 }
 
 // Kinds lists every kind of record.

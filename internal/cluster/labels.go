@@ -46,7 +46,7 @@ var knownLabels = map[LabelPlace][]string{
 		"logs.keep", "privileged", "publish.address", "publish.masquerade", "reading", "rebalance", "shared", "sticky",
 		"schedule", "schedule.concurrency", "schedule.deadline", "schedule.suspend", "schedule.timezone",
 		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
-		"autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
+		"policy", "autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
 		"autoscale.tolerance", "http.log", "image.check", "image.action",
 		"canary", "canary.share", "canary.promote", "takeover",
 	},

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -91,22 +92,14 @@ func CheckTaskLimit(sw *Swarm, nodes iter.Seq[*Node], spec *swarm.ServiceSpec, t
 		return nil
 	}
 
-	var limit uint64
-	if sw != nil {
-		limit, _ = ParseTaskLimit(sw.Spec.Labels) // an invalid label counts as unset
-	}
-
-	size := taskSpecSize(spec)
+	size := TaskSpecSize(spec)
+	limit := configuredTaskLimit(sw)
 	if limit == 0 {
 		if tasks <= limitForSize(defaultTaskLimit, size) {
 			return nil // no need to count the nodes
 		}
 
-		for range nodes {
-			limit += tasksPerNode
-		}
-
-		limit = min(max(limit, defaultTaskLimit), maxTaskLimit)
+		limit = defaultTaskLimitOf(nodes)
 	}
 
 	allowed := limitForSize(limit, size)
@@ -124,13 +117,32 @@ func CheckTaskLimit(sw *Swarm, nodes iter.Seq[*Node], spec *swarm.ServiceSpec, t
 		spec.Name, tasks, allowed, subject, limit)
 }
 
+// MaxTaskBytes returns how much the tasks of one service may have together, by [TaskSpecSize]. sw may be nil.
+func MaxTaskBytes(sw *Swarm, nodes iter.Seq[*Node]) uint64 {
+	return max(cmp.Or(configuredTaskLimit(sw), defaultTaskLimitOf(nodes)), defaultTaskLimit) * bytesPerTask
+}
+
+func configuredTaskLimit(sw *Swarm) (limit uint64) {
+	if sw != nil {
+		limit, _ = ParseTaskLimit(sw.Spec.Labels) // an invalid label counts as unset
+	}
+	return limit
+}
+
+func defaultTaskLimitOf(nodes iter.Seq[*Node]) (limit uint64) {
+	for range nodes {
+		limit += tasksPerNode
+	}
+	return min(max(limit, defaultTaskLimit), maxTaskLimit)
+}
+
 // limitForSize lowers a task limit for a large spec.
 func limitForSize(limit, size uint64) uint64 {
 	return min(limit, max(limit, defaultTaskLimit)*bytesPerTask/max(size, 1))
 }
 
-// taskSpecSize estimates how many bytes each task copies from its service's spec.
-func taskSpecSize(spec *swarm.ServiceSpec) uint64 {
+// TaskSpecSize estimates how many bytes each task copies from its service's spec.
+func TaskSpecSize(spec *swarm.ServiceSpec) uint64 {
 	data, _ := json.Marshal([]any{&spec.TaskTemplate, spec.Labels, HostPorts(spec.EndpointSpec)}) // plain data
 	return uint64(len(data))
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
+	"sync/atomic"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -14,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/lib/order"
 )
 
@@ -42,6 +45,10 @@ func (c *Control) Builders(ctx context.Context, stack string, constraints []stri
 	}
 	if err := checkMayDeploy(ctx, stack); err != nil {
 		return nil, err
+	}
+
+	if p := policy.For(snap, stack); p != nil {
+		constraints = slices.Concat(constraints, p.Constraints)
 	}
 
 	nodes := slices.Collect(store.List[*cluster.Node](snap))
@@ -91,10 +98,47 @@ func (c *Control) AllowBuilder(ctx context.Context, nodeID, stack, service strin
 	})
 }
 
+// ConfineBuild returns the egress of a stack's build on a node, "" for any, or an error if the stack's policy rules
+// that node out. It binds admins too, and works without a leader.
+func (c *Control) ConfineBuild(ctx context.Context, nodeID, stack string) (egress string, err error) {
+	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
+	if err := cmp.Or(err, checkMayDeploy(ctx, stack)); err != nil {
+		return "", err
+	}
+
+	p := policy.For(snap, stack)
+	if p == nil {
+		return "", nil
+	}
+
+	n, err := findRecord(snap, "node", nodeID, nodeName)
+	if err != nil {
+		return "", err
+	}
+	return p.Egress, checkBuilder(p, n)
+}
+
+// checkBuilder returns an error unless the node may build for the stacks of p, which may be nil.
+func checkBuilder(p *cluster.PolicySpec, n *cluster.Node) error {
+	switch {
+	case p == nil:
+	case !p.AllowsNode(n):
+		return refusal("policy %s allows no build on node %s: use a node that meets %s",
+			p.Stacks, builderName(n), strings.Join(p.Constraints, ", "))
+	case n.FeatureLevel() < cluster.Level5:
+		return refusal("a build under policy %s needs a newer version of Shoal on %s: run 'shoal upgrade'",
+			p.Stacks, builderName(n))
+	}
+	return nil
+}
+
 // chooseBuilders returns the nodes that the person in ctx may ask to build for a platform, the best first. An operator
 // gets one, so that the label that keeps builds off the managers binds them.
 func (m *Manager) chooseBuilders(ctx context.Context, snap *store.Snapshot, stack, platform string) []*cluster.Node {
+	p := policy.For(snap, stack)
 	nodes := slices.Collect(store.List[*cluster.Node](snap))
+	nodes = keepNodes(nodes, func(n *cluster.Node) bool { return checkBuilder(p, n) == nil })
+
 	builders := rankBuilders(nodes, platform, m.Leader(), lastBuilder(snap, stack, platform))
 	if _, isFenced := fencedPerson(ctx); !isFenced || len(builders) == 0 {
 		return builders

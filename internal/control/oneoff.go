@@ -63,6 +63,11 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 				"name a command", s.Spec.Name)
 		}
 
+		inForce, err = admitCommand(tx.Snapshot, inForce)
+		if err != nil {
+			return err
+		}
+
 		side := cluster.Side{Kind: cluster.SideRun, ConsoleSize: command.ConsoleSize}
 		t := cluster.NewSideTask(inForce, side, id, m.Store.Now())
 		applyCommand(t.Spec.ContainerSpec, command)

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -140,6 +141,9 @@ func (c *Control) CreateService(
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"name conflicts with an existing object: service " + have.Spec.Name + " already exists")
 		}
+		if err := policy.Admit(tx.Snapshot, s); err != nil {
+			return err
+		}
 		if err := checkTaskLimit(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
@@ -202,7 +206,7 @@ func (c *Control) CreateService(
 			OwnerName: spec.Name,
 		}))
 		storeCredentials(tx, s, nil, auth)
-		return cmp.Or(claimPorts(ctx, tx, s, nil), takenByDocker)
+		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, nil), claimPorts(ctx, tx, s, nil), takenByDocker)
 	})
 	if err != nil {
 		return out, err
@@ -409,6 +413,9 @@ func (c *Control) UpdateService(
 		if ModeName(s.Spec.Mode) != ModeName(old.Spec.Mode) {
 			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
 		}
+		if err := admitUpdate(ctx, tx.Snapshot, s, old, opts); err != nil {
+			return err
+		}
 		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
 			return err
 		}
@@ -493,7 +500,7 @@ func (c *Control) UpdateService(
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, opts.EncodedAuth)
 		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
-		return cmp.Or(claimPorts(ctx, tx, s, old), takenByDocker)
+		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), takenByDocker)
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 // or put its data at risk. old is nil for a new service.
 func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) []string {
 	view := visible.To(ctx)
-	return slices.Concat(edgeWarnings(view, snap, s), labelWarnings(s), fieldWarnings(s),
+	return slices.Concat(policyWarnings(snap, s, old), edgeWarnings(view, snap, s), labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old == nil), homes.Warnings(snap, s), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(snap, s), olderNodeWarnings(snap, s, old), readingWarnings(s, old),
 		tagWarnings(s), canaryWarnings(snap, s, old))

@@ -15,8 +15,7 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// admitBuilds has the leader check the node that is to build a stack's image, and record the build. An admin's goes on
-// without the record. The request gets the swarm's logins for its bases.
+// admitBuilds checks each request for the build of a stack's image, and gives it the swarm's logins for its bases.
 func (n *localNode) admitBuilds(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost || httpapi.WithoutVersion(r.URL.Path) != shoalapi.PathBuild {
@@ -24,20 +23,39 @@ func (n *localNode) admitBuilds(next http.Handler) http.Handler {
 			return
 		}
 
-		err := n.announceBuild(r)
-		if who, _ := roles.PersonFrom(r.Context()); err != nil && !who.May(roles.Administer, "") {
+		if err := n.admitBuild(r); err != nil {
 			w.Header().Set("Connection", "close") // or the answer would wait for the body's end
 			rpc.Respond(w, nil, err)
 			return
-		}
-		if err != nil {
-			n.log.Warn("cannot record a build in the activity", "error", err)
 		}
 
 		query := r.URL.Query()
 		r.Header[shoalapi.HeaderLogin] = n.control.LendToBuild(r.Context(), query.Get("stack"), query["base"])
 		next.ServeHTTP(w, r)
 	})
+}
+
+// admitBuild holds a build to its stack's policy. It then has the leader check the node, and record the build. An
+// admin's goes on without the record.
+func (n *localNode) admitBuild(r *http.Request) error {
+	r.Header.Del(shoalapi.HeaderEgress)
+	if m := n.manager(); m != nil {
+		builder := cmp.Or(r.Header.Get(shoalapi.HeaderNode), m.NodeID())
+		egress, err := n.control.ConfineBuild(r.Context(), builder, r.URL.Query().Get("stack"))
+		if err != nil {
+			return err
+		}
+
+		r.Header.Set(shoalapi.HeaderEgress, egress)
+		r.Header.Del("Connection") // a proxy drops the headers that it names
+	}
+
+	err := n.announceBuild(r)
+	if who, _ := roles.PersonFrom(r.Context()); err != nil && who.May(roles.Administer, "") {
+		n.log.Warn("cannot record a build in the activity", "error", err)
+		return nil
+	}
+	return err
 }
 
 func (n *localNode) announceBuild(r *http.Request) error {

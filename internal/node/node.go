@@ -354,6 +354,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Follows:     followBackend{n.control, n},
 		SwarmImages: n.control,
 		Logins:      n.control,
+		Policies:    n.control,
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

@@ -50,6 +50,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "config", summarizeConfig)),
 		add(diffRecords(c, "image", summarizeImage)),
 		add(diffRecords(c, "registry login", c.summarizeLogin)),
+		add(diffRecords(c, "policy", summarizePolicy)),
 		add(c.diffServices()),
 		add(c.diffVolumes()),
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
@@ -160,6 +161,17 @@ func summarizeConfig(c *cluster.Config) (name string, summary any) {
 
 func summarizeImage(i *cluster.Image) (name string, summary any) {
 	return i.DisplayName(), struct{ Names string }{strings.Join(i.Names, ", ")}
+}
+
+func summarizePolicy(p *cluster.Policy) (name string, summary any) {
+	s := &p.Spec
+	return s.Stacks, struct {
+		Default, Total              cluster.Amounts
+		Nodes, Hosts, Ports, Egress string
+	}{
+		s.Default, s.Total,
+		strings.Join(s.Constraints, ", "), strings.Join(s.Hosts, ", "), strings.Join(s.Ports, ", "), s.Egress,
+	}
 }
 
 func summarizeEdge(e *cluster.Edge) (name string, summary any) {

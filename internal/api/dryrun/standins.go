@@ -43,6 +43,7 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 		Upgrades:    forked,
 		SwarmImages: forked,
 		Logins:      forked,
+		Policies:    forked,
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,

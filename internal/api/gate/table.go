@@ -26,6 +26,7 @@ func openRoutes() []route {
 		viewer("GET", "/nodes"),
 		viewer("GET", "/nodes/{id}"),
 		viewer("GET", shoalapi.PathLevel),
+		viewer("GET", shoalapi.PathPolicies),
 		viewer("GET", shoalapi.PathMetrics),
 		viewer("GET", shoalapi.PathRequests),
 		viewer("GET", shoalapi.PathLogs),

@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // These limit the lines of a build's request, in bytes: the first has the Dockerfile and the secrets.
@@ -49,6 +50,11 @@ func (a *api) buildForSwarm(c *call) error {
 		return err
 	}
 
+	egress, err := reach.ParseEgress(cmp.Or(c.Header.Get(shoalapi.HeaderEgress), "any"))
+	if err != nil {
+		return invalidArgument("invalid %s header: %s", shoalapi.HeaderEgress, err)
+	}
+
 	out := &buildEventWriter{out: jsonLineWriter{c}}
 	defer out.close()
 
@@ -56,6 +62,7 @@ func (a *api) buildForSwarm(c *call) error {
 		Title:      cmp.Or(req.Title, "another build"),
 		Owner:      stack,
 		IsFenced:   isFenced,
+		Egress:     egress,
 		Dockerfile: req.Dockerfile,
 		Context:    newClientContext(body, req.Files, out),
 		Secrets:    req.Secrets,

@@ -64,6 +64,8 @@ func describeCreation(o cluster.Object) (action, detail string) {
 	switch o := o.(type) {
 	case *cluster.Service:
 		detail = "image " + imageWithoutDigest(o)
+	case *cluster.Policy:
+		detail = strings.Join(listPolicyChanges(&cluster.Policy{}, o), ", ")
 	case *cluster.Account:
 		detail = "roles " + cluster.FormatGrants(o.Grants)
 		if o.CI != nil {
@@ -118,6 +120,8 @@ func describeUpdate(old, o cluster.Object) (action, detail string) {
 		if !o.CI.Equal(old.(*cluster.Account).CI) {
 			fields = append(fields, "for "+o.CI.String())
 		}
+	case *cluster.Policy:
+		fields = listPolicyChanges(old.(*cluster.Policy), o)
 	case *cluster.OwnCertificate:
 		fields = []string{"valid until " + o.NotAfter.UTC().Format(time.DateOnly)}
 	case *cluster.Console:

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -143,6 +144,9 @@ func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
 
 		if p.PublishedPort < firstOpenPort || IsSwarmPort(f.snap, p.PublishedPort) {
 			return fmt.Errorf("port %d, which is below %d or the swarm's own", p.PublishedPort, firstOpenPort)
+		}
+		if policy.IsOthers(f.snap, f.stack, func(s *cluster.PolicySpec) bool { return s.ListsPort(p.PublishedPort) }) {
+			return fmt.Errorf("port %d, which a policy gives to other stacks", p.PublishedPort)
 		}
 		for other := range f.otherServices {
 			if slices.ContainsFunc(portsOf(&other.Spec), same) {

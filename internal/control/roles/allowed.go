@@ -69,11 +69,11 @@ var allowedLabels = []string{
 	"shoal.stack.revision", "shoal.sticky", "shoal.data", "shoal.copies", "shoal.every", "shoal.recover-after",
 	"shoal.pre-start", "shoal.post-start", "shoal.pre-stop", "shoal.owner", "shoal.http.log",
 	"shoal.data.overlap", "shoal.http.raw-path", "shoal.reading", "shoal.image.check", "shoal.image.action",
-	"shoal.canary", "shoal.canary.share", "shoal.canary.promote",
+	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.
-var allowedLabelFamilies = []string{"shoal.autoscale", "shoal.schedule"}
+var allowedLabelFamilies = []string{"shoal.autoscale", "shoal.schedule", cluster.LabelPublishFrom}
 
 var (
 	allowedUlimits = []string{"core", "memlock", "nofile", "nproc", "stack"}

@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 )
 
 // LabelShared opens an object to the operators of other stacks. Only an admin can set it.
@@ -149,7 +150,7 @@ func specOf(o cluster.Object) *swarm.ServiceSpec {
 // checkService checks a creation (old is nil), update or removal (spec is nil). A service that an admin has put
 // outside the fence can only be scaled, restarted and run.
 func (f fence) checkService(old, spec *swarm.ServiceSpec) error {
-	if old != nil && spec != nil && sameButForScale(*old, *spec) {
+	if old != nil && spec != nil && f.sameButForScale(*old, *spec) {
 		return nil
 	}
 
@@ -186,15 +187,18 @@ func (f fence) checkHeld(e store.Event) error {
 	keepsSame := s != nil && sameEncoding(old.PreviousSpec, s.PreviousSpec)
 	switch {
 	case keepsSame && s.AwaitsPromotion() && !old.KeepsPrevious(): // it comes into force again
-	case old.Held == nil && old.Canary == nil, keepsSame && sameButForScale(old.Spec, s.Spec):
+	case old.Held == nil && old.Canary == nil, keepsSame && f.sameButForScale(old.Spec, s.Spec):
 		return nil
 	}
 
 	return f.checkConfined(old.PreviousSpec)
 }
 
-// sameButForScale also ignores the defaults that a client is shown, since it keeps them in revisions.
-func sameButForScale(a, b swarm.ServiceSpec) bool {
+// sameButForScale also ignores the defaults that a client is shown, since it keeps them in revisions, and those
+// that any update gets from the stack's policy.
+func (f fence) sameButForScale(a, b swarm.ServiceSpec) bool {
+	p := policy.For(f.snap, f.stack)
+	a, b = policy.Fill(p, a), policy.Fill(p, b)
 	a.TaskTemplate = cluster.WithShownDefaults(a.TaskTemplate)
 	b.TaskTemplate = cluster.WithShownDefaults(b.TaskTemplate)
 	a.Mode = b.Mode

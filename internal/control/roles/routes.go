@@ -10,23 +10,25 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/control/policy"
 )
 
 // checkRoutes keeps a service from taking the requests of other stacks, and from changing how they are handled. It
 // also applies while the edge is off: it may be enabled later, and Traefik reads the same labels.
 func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
-	if maps.Equal(routeLabels(old), routeLabels(spec)) {
+	if maps.Equal(labels.OfRoutes(old.Labels), labels.OfRoutes(spec.Labels)) {
 		return nil
 	}
 
-	defs, err := labels.Parse(routeLabels(spec))
+	defs, err := labels.Parse(labels.OfRoutes(spec.Labels))
 	if err != nil {
 		return err
 	}
 
-	was := definitionsOf(old)
+	was := labels.Claimed(old.Labels)
 	if err := f.checkTraefikConfig(was, defs); err != nil {
 		return err
 	}
@@ -43,7 +45,7 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 	}
 
 	for other := range f.otherServices {
-		theirs := definitionsOf(&other.Spec)
+		theirs := labels.Claimed(other.Spec.Labels)
 		err := cmp.Or(checkHosts(hosts, theirs), checkReferences(was, defs, theirs, IsShared(other.Spec.Labels)))
 		if err != nil {
 			return err
@@ -51,24 +53,6 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 	}
 
 	return nil
-}
-
-// routeLabels returns the labels that define routes. It omits shoal.edge, which hides them only from the edge.
-func routeLabels(spec *swarm.ServiceSpec) map[string]string {
-	out := maps.Clone(spec.Labels)
-	maps.DeleteFunc(out, func(key, _ string) bool {
-		lower := strings.ToLower(key)
-		// Two spellings of traefik.enable could disagree, so routes count whether they are enabled or not.
-		return key != labels.HTTP && !strings.HasPrefix(lower, "traefik.") || lower == "traefik.enable"
-	})
-	return out
-}
-
-func definitionsOf(spec *swarm.ServiceSpec) *labels.Definitions {
-	if defs, err := labels.Parse(routeLabels(spec)); err == nil {
-		return defs
-	}
-	return labels.ParseRules(routeLabels(spec))
 }
 
 // newHosts returns the host names of the routers that may match more than before, and those that tls.domains adds to
@@ -96,6 +80,12 @@ func (f fence) newHosts(was, defs *labels.Definitions) (hosts []string, err erro
 
 	if c := f.snap.Console(); c != nil && slices.Contains(hosts, c.Spec.Host) {
 		return nil, fmt.Errorf("the host name %s, which is the console's", c.Spec.Host)
+	}
+
+	for _, host := range hosts {
+		if policy.IsOthers(f.snap, f.stack, func(p *cluster.PolicySpec) bool { return p.ListsHost(host) }) {
+			return nil, fmt.Errorf("the host name %s, which a policy gives to other stacks", host)
+		}
 	}
 	return hosts, nil
 }

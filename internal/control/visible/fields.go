@@ -111,6 +111,11 @@ var publicFields = map[string]string{
 	"cluster.BackupState":    "Place Epoch Since Answered ID Paused Needs Saved Tested Pruned",
 	"cluster.BackupOutcome":  "At Err",
 
+	"shoalapi.Policy":        "PolicySpec Version Used Services",
+	"shoalapi.PolicyService": "Name Stack Tasks Used Outside",
+	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
+	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
+
 	"shoalapi.Following":   "Stack Spec Owner Status Stopped Hook",
 	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced",
 	"cluster.FollowStatus": "Tried Starts Changed HostKey Unreachable UnreachableSince",

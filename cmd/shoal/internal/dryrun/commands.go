@@ -50,6 +50,7 @@ var changingCommands = []struct {
 	{group: "alert silence", names: "create rm"},
 	{group: "console", names: "serve stop grant logout"},
 	{group: "console user", names: "create reset rm"},
+	{group: "policy", names: "set apply rm"},
 	{group: "token", names: "create rm"},
 	{group: "", names: "logs", options: options{needs: "forget"}},
 	{group: "container", names: "logs", options: options{needs: "forget"}},

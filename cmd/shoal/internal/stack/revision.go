@@ -398,12 +398,10 @@ func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r r
 		return err
 	}
 
-	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(r.Services)) {
+	restore := func(name string) error {
 		spec, err := resolveReferences(ctx, r.Services[name], choose)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
-			continue
+			return fmt.Errorf("service %s: %w", name, err)
 		}
 
 		warnings, err := restoreService(ctx, dockerCLI, spec, services[name])
@@ -411,7 +409,18 @@ func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r r
 			fmt.Fprintln(dockerCLI.Err(), warning)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("service %s: %w", name, err))
+			return fmt.Errorf("service %s: %w", name, err)
+		}
+		return nil
+	}
+
+	var errs []error
+	var postponed []string // the other changes may make room for them in the total of a policy
+	for _, name := range slices.Sorted(maps.Keys(r.Services)) {
+		if err := restore(name); errdefs.IsConflict(err) {
+			postponed = append(postponed, name)
+		} else {
+			errs = append(errs, err)
 		}
 	}
 
@@ -424,6 +433,9 @@ func applyRevision(ctx context.Context, dockerCLI command.Cli, stack string, r r
 		}
 	}
 
+	for _, name := range postponed {
+		errs = append(errs, restore(name))
+	}
 	return errors.Join(errs...)
 }
 

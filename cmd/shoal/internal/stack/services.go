@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/compose/convert"
@@ -31,13 +32,41 @@ func (d *deployment) deployServices(ctx context.Context) error {
 	}
 
 	d.ids, d.sent = make([]string, len(specs)), map[string]swarm.ServiceSpec{}
-	for i, spec := range dependenciesFirst(specs) {
-		d.ids[i], err = d.deployService(ctx, spec, deployed[spec.Name])
-		if err != nil {
+	specs = dependenciesFirst(specs)
+	return sendInOrder(specs, func(i int) (err error) {
+		attempt := (&cluster.Service{Service: swarm.Service{Spec: specs[i]}}).Clone().(*cluster.Service).Spec
+		d.ids[i], err = d.deployService(ctx, attempt, deployed[attempt.Name])
+		return err
+	})
+}
+
+// sendInOrder calls send for each spec until one fails. After a conflict, as with the total of a policy, that spec and
+// those that depend on it go last, since the others may make room.
+func sendInOrder(specs []swarm.ServiceSpec, send func(index int) error) error {
+	var postponed []int
+	isPostponed := func(d cluster.Dependency) bool {
+		return slices.ContainsFunc(postponed, func(i int) bool { return specs[i].Name == d.Service })
+	}
+
+	for i, spec := range specs {
+		if slices.ContainsFunc(dependenciesOf(spec), isPostponed) {
+			postponed = append(postponed, i)
+			continue
+		}
+
+		switch err := send(i); {
+		case errdefs.IsConflict(err):
+			postponed = append(postponed, i)
+		case err != nil:
 			return err
 		}
 	}
 
+	for _, i := range postponed {
+		if err := send(i); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/policy"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
@@ -81,6 +82,7 @@ func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.Tok
 		return daemon.ExplainOldManager(err, "a token")
 	}
 
+	policy.NoteUnbounded(ctx, dockerCLI, request.Roles)
 	if dockerCLI.Out().IsTerminal() {
 		fmt.Fprintf(dockerCLI.Err(), "Set SHOAL_TOKEN to this. It is shown once, and lasts until %s:\n",
 			daemon.FormatTime(time.Now().Add(request.Lifetime)))

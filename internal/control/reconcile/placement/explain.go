@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -254,6 +255,7 @@ func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.Wait
 	byReason := map[string][]string{}
 	var pl *placer
 	deps := dependencyCache{snap: set.snap}
+	quotas := policy.NewLedger(set.snap)
 	for t := range set.snap.AllTasksOf(service) {
 		if !t.WantsToRun() || t.Ended() || isPlaced(t) {
 			continue
@@ -263,6 +265,8 @@ func (set *nodeSet) explainWaiting(service string, now time.Time) []cluster.Wait
 		switch {
 		case isPending(t) && deps.waitReason(t) != "":
 			reason = deps.waitReason(t)
+		case isPending(t) && quotas.WaitReason(t) != "":
+			reason = quotas.WaitReason(t)
 		case isPending(t):
 			if pl == nil || pl.task.SpecVersion != t.SpecVersion || !sameRequirements(pl.task, t) {
 				pl = set.newPlacer(t, now)

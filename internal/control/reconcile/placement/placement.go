@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile"
 )
 
@@ -57,7 +58,7 @@ func affectsPlacement(e store.Event) bool {
 		return accessPolicyChanged(e) || dataPolicyChanged(e)
 	case cluster.KindService:
 		return dependenciesChanged(e) || dataPolicyChanged(e)
-	case cluster.KindVolume:
+	case cluster.KindVolume, cluster.KindPolicy:
 		return true
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
@@ -133,8 +134,9 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	}
 
 	deps := dependencyCache{snap: snap}
+	quotas := policy.NewLedger(snap)
 	for _, t := range tasks {
-		if deps.waitReason(t) != "" {
+		if deps.waitReason(t) != "" || quotas.WaitReason(t) != "" {
 			unplaced = append(unplaced, t)
 			continue
 		}
@@ -145,6 +147,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			continue
 		}
 
+		quotas.Add(t)
 		c := cluster.ShallowCopy(t)
 		c.NodeID, c.GenericResources = n.ID, generic
 		c.Status = swarm.TaskStatus{
@@ -165,7 +168,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	// Explain rejections only after all placements. Otherwise the next plan would find the nodes fuller and rewrite
 	// the messages.
 	for _, t := range unplaced {
-		problem := deps.waitReason(t)
+		problem := cmp.Or(deps.waitReason(t), quotas.WaitReason(t))
 		if problem == "" {
 			problem = placerFor(t).rejectionMessage(t)
 		}

@@ -6,17 +6,22 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 )
 
-// BlockedBy returns a function that reports whether the pending task t fits on no node, but would fit on old's node
-// once old has stopped. The tasks passed as t must have the same spec as sample.
+// BlockedBy returns a function that reports whether the pending task t has no room, on the nodes or in its policy, but
+// would have once old has stopped. The tasks passed as t must have the same spec as sample.
 func BlockedBy(snap *store.Snapshot, sample *cluster.Task, now time.Time) func(t, old *cluster.Task) bool {
 	pl := newNodeSet(snap).newPlacer(sample, now)
 	deps := dependencyCache{snap: snap}
+	quotas := policy.NewLedger(snap)
 
 	return func(t, old *cluster.Task) bool {
-		if deps.waitReason(t) != "" || pl.bestCandidate(t) != nil {
+		if deps.waitReason(t) != "" || !quotas.FitsWithout(t, old) {
 			return false
+		}
+		if pl.bestCandidate(t) != nil {
+			return quotas.WaitReason(t) != ""
 		}
 
 		allowed := pl.candidatesFor(t)

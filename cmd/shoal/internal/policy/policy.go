@@ -1,0 +1,112 @@
+// Package policy adds `policy set`, `apply`, `ls`, `inspect` and `rm`, which manage what patterns of stacks may use.
+package policy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+const (
+	feature      = "a policy"
+	maxListBytes = 64 << 20
+)
+
+// AddCommands adds `policy` to root.
+func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
+	parent := &cobra.Command{
+		Use:   "policy",
+		Short: "Manage what stacks may use: quotas, nodes, names and egress",
+		Args:  cli.NoArgs,
+		RunE:  command.ShowHelp(dockerCLI.Err()),
+	}
+	parent.AddCommand(newSetCommand(dockerCLI), newApplyCommand(dockerCLI), newListCommand(dockerCLI),
+		newInspectCommand(dockerCLI), newRemoveCommand(dockerCLI))
+
+	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
+		cmd.Annotations = daemon.ManagerAnnotations()
+		cmd.DisableFlagsInUseLine = true
+	}
+
+	root.AddCommand(parent)
+}
+
+func fetchAll(ctx context.Context, dockerCLI command.Cli) (all []shoalapi.Policy, err error) {
+	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPolicies, maxListBytes, &all)
+	return all, daemon.ExplainOldManager(err, feature)
+}
+
+// fetchCovering returns the policy of a stack or a pattern.
+func fetchCovering(ctx context.Context, dockerCLI command.Cli, stacks string) (shoalapi.Policy, error) {
+	all, err := fetchAll(ctx, dockerCLI)
+	for _, p := range all {
+		if p.Covers(stacks) {
+			return p, nil
+		}
+	}
+	return shoalapi.Policy{}, cmp.Or(err, fmt.Errorf("no policy covers %q: see 'shoal policy ls'", stacks))
+}
+
+// printNote prints a line beside a command's result, or below the changes of its dry run.
+func printNote(dockerCLI command.Cli, format string, args ...any) {
+	line := daemon.Printable(fmt.Sprintf(format, args...))
+	if dryrun.IsActive(dockerCLI) {
+		dryrun.Note(dockerCLI, line)
+		return
+	}
+	fmt.Fprintln(dockerCLI.Err(), progress.Wrap(line, "  "))
+}
+
+// NoteUnbounded says which of the roles let an operator deploy a stack that has no policy. It says nothing if the
+// daemon knows no policies.
+func NoteUnbounded(ctx context.Context, dockerCLI command.Cli, roles []string) {
+	all, err := fetchAll(ctx, dockerCLI)
+	if err != nil {
+		return
+	}
+
+	grants, _ := cluster.ParseGrants(roles...) // the daemon has accepted them
+	for _, g := range grants {
+		_, pattern, _ := strings.Cut(string(g), ":")
+		pattern = cmp.Or(pattern, "*")
+		isCovered := slices.ContainsFunc(all, func(p shoalapi.Policy) bool { return p.Covers(pattern) })
+		if g.Role() == cluster.RoleOperator && !isCovered {
+			printNote(dockerCLI, "No policy covers the role %s: its tasks may take all memory and CPUs of any node, "+
+				"and connect anywhere. See 'shoal policy set --help'.", g)
+		}
+	}
+}
+
+func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rm [OPTIONS] PATTERN",
+		Aliases: []string{"remove"},
+		Short:   "Remove a policy",
+		Args:    cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path := shoalapi.PathPolicies + "?stacks=" + url.QueryEscape(args[0])
+			_, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodDelete, path, maxListBytes, &struct{}{})
+			if err != nil {
+				return daemon.ExplainOldManager(err, feature)
+			}
+
+			fmt.Fprintln(dockerCLI.Out(), args[0])
+			printNote(dockerCLI, "Services keep its limits, constraints and egress until their next update.")
+			return nil
+		},
+	}
+}

@@ -1,0 +1,134 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+const maxPolicies = 1000
+
+// Policies lists, by pattern, the policies of the stacks that the person in ctx may see.
+func (c *Control) Policies(ctx context.Context) ([]shoalapi.Policy, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	view, all := visible.To(ctx), []shoalapi.Policy{}
+	for p := range store.List[*cluster.Policy](snap) {
+		if view.SeesPolicy(&p.Spec) {
+			all = append(all, view.Policy(policy.Describe(snap, p)))
+		}
+	}
+
+	return all, nil
+}
+
+// PutPolicy adds a policy, or replaces the one with its pattern. It changes no service.
+func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) error {
+	spec, err := req.Normalized()
+	if err := cmp.Or(checkAdmin(ctx), err); err != nil {
+		return err
+	}
+
+	return c.write(ctx, func(tx *store.Tx) error {
+		old, exists := store.Get[*cluster.Policy](tx.Snapshot, spec.Stacks)
+		switch {
+		case exists && reflect.DeepEqual(old.Spec, spec):
+			return nil
+		case cmp.Or(old, &cluster.Policy{}).Version.Index != req.Version:
+			return errdefs.ErrConflict.WithMessage("policy " + spec.Stacks + " has changed meanwhile: try again")
+		}
+
+		if err := policy.CheckNew(tx.Snapshot, &spec); err != nil {
+			return err
+		}
+		if exists {
+			tx.Write(store.PutSpec(&cluster.Policy{Meta: old.Meta, Spec: spec}))
+			return nil
+		}
+		if err := checkRoom[*cluster.Policy](tx, "policies", maxPolicies); err != nil {
+			return err
+		}
+
+		tx.Write(store.Create(&cluster.Policy{Spec: spec}))
+		return tx.RequireLevel(cluster.Level5, "a policy")
+	})
+}
+
+// RemovePolicy removes the policy with the pattern. Services keep its settings until their next update.
+func (c *Control) RemovePolicy(ctx context.Context, stacks string) error {
+	if err := checkAdmin(ctx); err != nil {
+		return err
+	}
+
+	return c.write(ctx, func(tx *store.Tx) error {
+		p, ok := store.Get[*cluster.Policy](tx.Snapshot, stacks)
+		if !ok {
+			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("there is no policy %q: see 'shoal policy ls'", stacks))
+		}
+
+		tx.Write(store.Delete(p))
+		return nil
+	})
+}
+
+// admitUpdate brings an updated service under its policy. One that is only scaled down is left as it is, so that
+// making room is always possible and restarts nothing.
+func admitUpdate(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service, opts UpdateOptions) error {
+	if checkMayDeploy(ctx, s.Spec.Labels[cluster.LabelStack]) != nil {
+		return nil // the fence refuses the update, and tells nothing of that stack's policy
+	}
+
+	unscaled := s.Spec
+	unscaled.Mode = old.Spec.Mode
+	isDeploy := opts.IfChanged // whose repetition must find nothing left to do
+	if !isDeploy && s.ConcurrentTasks() < old.ConcurrentTasks() && sameSpec(unscaled, old.Spec) {
+		return nil
+	}
+	return policy.Admit(snap, s)
+}
+
+// checkQuota is [policy.CheckQuota] for a person who may know the answer. The fence refuses all others.
+func checkQuota(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) error {
+	if checkMayDeploy(ctx, s.Spec.Labels[cluster.LabelStack]) != nil {
+		return nil
+	}
+	return policy.CheckQuota(snap, s, old)
+}
+
+// admitCommand returns the service from which a one-off command's task is made under its stack's policy.
+func admitCommand(snap *store.Snapshot, inForce *cluster.Service) (*cluster.Service, error) {
+	s := cluster.ShallowCopy(inForce)
+	if err := policy.Admit(snap, s); err != nil {
+		return nil, err
+	}
+
+	p := policy.For(snap, s.Spec.Labels[cluster.LabelStack])
+	return s, policy.CheckRoom(snap, p, "a one-off command of "+s.Spec.Name, policy.Cost(p, &s.Spec.TaskTemplate))
+}
+
+// policyWarnings tells that an update changes more than the user has asked for. old may be nil.
+func policyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
+	if old == nil || s.Spec.Labels[cluster.LabelPolicy] == old.Spec.Labels[cluster.LabelPolicy] {
+		return nil
+	}
+
+	switch p := policy.For(snap, s.Spec.Labels[cluster.LabelStack]); {
+	case p == nil:
+		return []string{fmt.Sprintf("service %s also loses the settings of its former policy", s.Spec.Name)}
+	case !sameSpec(policy.Fill(p, old.Spec), old.Spec):
+		return []string{fmt.Sprintf("service %s also gets the settings of policy %s", s.Spec.Name, p.Stacks)}
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package policy
+
+import (
+	"fmt"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// Ledger sums the costs of the tasks on nodes during one plan. It reads them only once it is asked about a task whose
+// policy has totals.
+type Ledger struct {
+	snap    *store.Snapshot
+	byStack map[string]*cluster.PolicySpec
+	used    map[*cluster.PolicySpec]cluster.Amounts
+}
+
+// NewLedger returns the ledger of a snapshot.
+func NewLedger(snap *store.Snapshot) *Ledger {
+	return &Ledger{snap: snap, byStack: map[string]*cluster.PolicySpec{}}
+}
+
+// WaitReason returns why a task that has no node must not get one, or "".
+func (l *Ledger) WaitReason(t *cluster.Task) string {
+	p := l.findPolicy(t)
+	if !hasTotals(p) {
+		return ""
+	}
+
+	exceeded := listExceeded(p, l.loadUse(p).Plus(Cost(p, &t.Spec)))
+	if len(exceeded) == 0 {
+		return ""
+	}
+
+	r := exceeded[0]
+	return fmt.Sprintf("waits for room in the total %s of policy %s (%s)", r.Title, p.Stacks, r.Format(*r.In(&p.Total)))
+}
+
+// FitsWithout reports whether t would have room once old, a running task of its service, has stopped.
+func (l *Ledger) FitsWithout(t, old *cluster.Task) bool {
+	p := l.findPolicy(t)
+	return !hasTotals(p) || len(listExceeded(p, l.loadUse(p).Minus(Cost(p, &old.Spec)).Plus(Cost(p, &t.Spec)))) == 0
+}
+
+// Add counts a task that has been given a node.
+func (l *Ledger) Add(t *cluster.Task) {
+	if p := l.findPolicy(t); hasTotals(p) {
+		used := l.loadUse(p)
+		l.used[p] = used.Plus(Cost(p, &t.Spec))
+	}
+}
+
+func (l *Ledger) findPolicy(t *cluster.Task) *cluster.PolicySpec {
+	stack := t.Labels[cluster.LabelStack]
+	p, ok := l.byStack[stack]
+	if !ok {
+		p = For(l.snap, stack)
+		l.byStack[stack] = p
+	}
+	return p
+}
+
+// loadUse goes through all tasks, since those of a removed service take as long to stop as their author likes.
+func (l *Ledger) loadUse(p *cluster.PolicySpec) cluster.Amounts {
+	if l.used == nil {
+		l.used = map[*cluster.PolicySpec]cluster.Amounts{}
+		for t := range store.List[*cluster.Task](l.snap) {
+			if hasTotals(l.findPolicy(t)) && l.snap.MayBeRunning(t) {
+				l.Add(t)
+			}
+		}
+	}
+	return l.used[p]
+}
