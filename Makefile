@@ -35,7 +35,8 @@ TEST_NEEDS += /usr/include/stdlib.h:libc6-dev docker-compose:docker-compose /usr
 TEST_NEEDS += /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker
 TEST_NEEDS += /usr/lib/python3/dist-packages/botocore:python3-botocore
 TEST_NEEDS += restic:restic sqlite3:sqlite3 psql:postgresql-client shasum:perl git:git skopeo:skopeo
-TEST_NEEDS += openssl:openssl
+TEST_NEEDS += openssl:openssl dbus-daemon:dbus-daemon
+TEST_NEEDS += /usr/lib/python3/dist-packages/dbus:python3-dbus /usr/lib/python3/dist-packages/gi:python3-gi
 NEED = sh lab/install-missing.sh
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
@@ -254,7 +255,7 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/docker bin/sshd bin/bind9 bin/postgres bin/ufw build host-programs bin/nfpm images software clients
+test-tools: root prereqs web-tools bin/docker bin/sshd bin/bind9 bin/postgres bin/ufw bin/firewalld build host-programs bin/nfpm images software clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -318,6 +319,11 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux:
 	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
 	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql ! -name selinux ! -name ufw -exec rm -r {} +
 	mv $@.tmp $@
+
+# Debian 13's firewalld, which locks its table, with the libraries that it needs for that.
+bin/firewalld:
+	@DEBIAN_SUITE=trixie sh dist/programs.sh packages $(notdir $(HOST)) $@ \
+		firewalld python3-firewall python3-nftables libnftables1 libnftnl11 libc6
 
 # Debian 11's nft, the oldest that must be able to list Shoal's rules.
 bin/old-nft:

@@ -65,12 +65,13 @@ func TestBesideDockerd(t *testing.T) {
 	}
 	const (
 		chain    = "chain FORWARD of table ip filter (docker) drops traffic from containers and traffic to published ports"
-		remedy   = "; run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"
+		remedy   = `; run: systemctl reload shoal, after adding "firewall": "manage"`
 		doctor   = "shoal doctor"
 		status   = "shoal service ps --no-trunc --format '{{.CurrentState}}: {{.Error}}' web"
 		filter   = "nft -s list table ip filter"
 		ours     = `"shoal*" counter accept comment "shoal: firewall=manage"`
 		allsWell = "no rule drops forwarded packets"
+		limited  = "chain filter-forward may keep some clients from the published 8080/tcp"
 	)
 
 	sh("shoal swarm init --advertise-addr eth0")
@@ -104,7 +105,7 @@ func TestBesideDockerd(t *testing.T) {
 	}
 	manage(map[string]any{"firewall": "manage"})
 	waitForOutput(filter, ours)
-	waitForOutput(doctor, allsWell+`; "firewall" is "manage"`)
+	waitForOutput(doctor, limited+`; "firewall" is "manage"`)
 	eventually(t, "the task's status says nothing any more", func() error {
 		if out := sh(status); strings.Contains(out, "chain") {
 			return fmt.Errorf("it says %s", out)
@@ -112,7 +113,7 @@ func TestBesideDockerd(t *testing.T) {
 
 		return nil
 	})
-	sh("iptables-nft -F DOCKER-USER") // as a firewall reload would
+	sh("iptables-nft -F FORWARD") // as a firewall reload would
 	waitForOutput(filter, ours)
 	manage(nil)
 	waitForOutput(doctor, chain)

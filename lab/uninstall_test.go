@@ -44,7 +44,7 @@ check "the service runs" 2/2 shoal service ls
 check "and is published" hostname: curl -sm 2 198.18.0.2:8000
 check "db is ready" ready shoal exec db ls /data
 check "the edge runs" shoal-edge machine_state
-check "Docker's chain has Shoal's rules" firewall=manage nft list chain ip filter DOCKER-USER`
+check "Docker's chain has Shoal's rules" firewall=manage nft list chain ip filter FORWARD`
 
 var checkCall = regexp.MustCompile(`(?m)^\s*(check|machine_state).*$`)
 

@@ -15,9 +15,11 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/monitor/doctor"
+	swarmnet "shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/ruleset"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -30,9 +32,7 @@ func (n *localNode) newFirewallWatcher() *firewall.Watcher {
 		Generation: ruleset.Generation,
 		Log:        n.log,
 		Traffic: func() firewall.Traffic {
-			q := doctor.ThisHost().FirewallQuery(&doctor.Facts{IPv6: n.hasIPv6()})
-			q.Ports = nil // only `doctor` checks ports; a closed one alone does not break a task
-			return q
+			return doctor.ThisHost().DescribeTraffic(&doctor.Facts{IPv6: n.hasIPv6()})
 		},
 	}, n.cfg.ManagesFirewall())
 }
@@ -53,8 +53,8 @@ func (n *localNode) hasIPv6() bool {
 	})
 }
 
-// Examine runs the checks of `shoal doctor` on this host. Without trials it only reads.
-func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *doctor.Report {
+// gatherFacts returns what the checks need to know of the daemon. It asks no other node.
+func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 	facts := doctor.DefaultFacts()
 	facts.Running = true
 	facts.Runtime = n.cfg.Runtime
@@ -65,9 +65,16 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 	facts.MaxOffset = protocol.MaxClockOffset
 	facts.FirewallManaged = n.currentConfig().ManagesFirewall()
 	facts.IPv6 = n.hasIPv6()
-	facts.Peers = peers
 	facts.EncryptedPort = uint16(n.cfg.EncryptedPort)
 	facts.EncryptionProblem = n.encryption().Failure
+
+	containers, _ := n.engine.List(ctx, engine.ListOptions{}) // the trial of a container reports a broken engine
+	facts.Published = doctor.ListContainerPorts(containers)
+	if m := n.manager(); m != nil {
+		if console := m.Store().Snapshot().Console(); console != nil {
+			facts.ConsolePort = console.Spec.Port
+		}
+	}
 
 	if m := n.member.Load(); m != nil {
 		facts.Member = true
@@ -76,15 +83,51 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 			facts.Port = at.Port()
 		}
 
-		facts.Peers = append(facts.Peers, m.otherManagerAddrs()...)
-		facts.Clocks = n.clockOffsets(ctx, m)
 		if a := m.agent.Load(); a != nil {
 			desired, _ := a.DesiredNetwork()
 			facts.UsesEncryption = desired.NeedsWireGuard()
+			facts.ServesEdge = desired.Edge != nil
 			if i := desired.SelfIndex(); i >= 0 {
 				facts.TunnelAddr = desired.Ingress.Nodes[i].Underlay
+				facts.Published = append(facts.Published, listMeshPorts(desired.Ingress)...)
 			}
 		}
+	}
+
+	return facts
+}
+
+// listMeshPorts returns the ports that lead to a task, and not only from the loopback.
+func listMeshPorts(mesh *swarmnet.Ingress) (ports []doctor.PublishedPort) {
+	isOuter := func(p netip.Prefix) bool { return !p.Addr().IsLoopback() }
+	for _, p := range mesh.Ports {
+		if len(p.Backends) == 0 || p.Publishing.IsRestricted() && !slices.ContainsFunc(p.Publishing.At, isOuter) {
+			continue
+		}
+
+		ports = append(ports, doctor.PublishedPort{Proto: p.Protocol, Number: p.Published, Target: p.Backends[0].Port})
+	}
+
+	return ports
+}
+
+// ExamineFirewall runs only the checks of other programs' firewalls.
+func (n *localNode) ExamineFirewall(ctx context.Context) *doctor.Report {
+	if n.firewall == nil {
+		return &doctor.Report{}
+	}
+
+	facts := n.gatherFacts(ctx)
+	return &doctor.Report{Findings: doctor.ThisHost().ExamineFirewall(ctx, &facts)}
+}
+
+// Examine runs the checks of `shoal doctor` on this host. Without trials it only reads.
+func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *doctor.Report {
+	facts := n.gatherFacts(ctx)
+	facts.Peers = peers
+	if m := n.member.Load(); m != nil {
+		facts.Peers = append(facts.Peers, m.otherManagerAddrs()...)
+		facts.Clocks = n.clockOffsets(ctx, m)
 	}
 
 	if trials {

@@ -166,6 +166,7 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 
 	expected := doctor.DefaultFacts()
 	expected.Port, expected.DataRoot, expected.FullPercent = port, cfg.DataRoot, cfg.DiskFull
+	expected.WillManageFirewall = cfg.Firewall != nil && *cfg.Firewall != ""
 	if facts.Docker != nil {
 		expected.EncryptedPort = PortBesideDocker
 		expected.WillManageFirewall = cfg.Firewall == nil || *cfg.Firewall != ""
@@ -179,7 +180,7 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 			continue
 		}
 
-		if f.Check == "firewall" { // it can be opened afterwards, and dockerd's rules always cause this finding
+		if f.Check == doctor.CheckFirewall { // it can be opened afterwards
 			f.Level = doctor.Warning
 		}
 		if f.Check == "disk" && facts.Version == "" { // there is no daemon that could prune

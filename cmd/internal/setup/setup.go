@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
@@ -134,4 +135,24 @@ func Poll(ctx context.Context, timeout time.Duration, check func(context.Context
 			return fmt.Errorf("after %s, %w", timeout, last)
 		}
 	}
+}
+
+// ListMeshPorts asks a manager for the ports of the routing mesh. Without an error, the result is not nil.
+func ListMeshPorts(ctx context.Context, api client.ServiceAPIClient) ([]doctor.PublishedPort, error) {
+	services, err := api.ServiceList(ctx, client.ServiceListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("listing the published ports: %w", err)
+	}
+
+	ports := []doctor.PublishedPort{}
+	for _, s := range services.Items {
+		for _, p := range s.Endpoint.Ports {
+			if p.PublishMode != swarm.PortConfigPublishModeHost {
+				number, target := uint16(p.PublishedPort), uint16(p.TargetPort)
+				ports = append(ports, doctor.PublishedPort{Proto: string(p.Protocol), Number: number, Target: target})
+			}
+		}
+	}
+
+	return ports, nil
 }

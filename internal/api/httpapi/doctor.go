@@ -22,6 +22,8 @@ type Doctor interface {
 	// Examine checks the host. It also probes the given peers, each HOST or HOST:PORT, and the swarm nodes that this
 	// node knows. With trials it also loads the rules, runs a container and tries the tunnels.
 	Examine(ctx context.Context, peers []string, trials bool) *doctor.Report
+	// ExamineFirewall checks only what other programs' firewalls do to the host's ports.
+	ExamineFirewall(ctx context.Context) *doctor.Report
 	// CheckTunnels sends test packets between each named node, or else every node, and up to ten others: through the
 	// routing mesh or, with wireGuard, through WireGuard alone. It needs a manager, and returns NotFound for a name.
 	CheckTunnels(ctx context.Context, nodes []string, wireGuard bool) ([]shoalapi.Tunnel, error)
@@ -39,6 +41,10 @@ func (a *api) doctorRoutes() []route {
 func (a *api) examineHost(c *call) error {
 	if err := checkBackend(a.Doctor != nil, "host checks"); err != nil {
 		return err
+	}
+
+	if c.queryBool("firewall") {
+		return c.writeJSON(http.StatusOK, a.Doctor.ExamineFirewall(c.Context()))
 	}
 
 	peers := c.query["peer"]

@@ -19,7 +19,6 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
-	"shoal.dev/shoal/internal/network/firewall"
 )
 
 // Level is the severity of a finding.
@@ -111,10 +110,16 @@ type Facts struct {
 	Peers []string
 	// FirewallManaged means that the daemon adds its own accept rules to other programs' firewall chains.
 	FirewallManaged bool
-	// WillManageFirewall means that a daemon is about to do so, which makes Docker's chains no obstacle.
+	// WillManageFirewall means that a daemon is about to do so.
 	WillManageFirewall bool
 	// IPv6 means that a network on the host has IPv6 enabled.
 	IPv6 bool
+	// ServesEdge means that the node listens on the edge's ports.
+	ServesEdge bool
+	// ConsolePort is the TCP port on which it serves a team's console, or 0.
+	ConsolePort uint16
+	// Published holds the ports of the routing mesh and of the host's containers.
+	Published []PublishedPort
 }
 
 // DefaultFacts returns the facts of a host with the default configuration and no running daemon.
@@ -175,7 +180,7 @@ func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
 		h.checkKernel, h.checkRules, h.checkDevNull, h.checkCgroups, h.checkSELinux,
 		h.checkRunc, h.checkRestic, h.checkNft,
-		h.checkPorts, h.checkEncryption, h.checkFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
+		h.checkPorts, h.checkEncryption, h.ExamineFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
 		h.checkClock, h.checkDisk, h.checkPeers,
 	}
 
@@ -226,35 +231,4 @@ func runCommand(ctx context.Context, input, name string, args ...string) ([]byte
 // RunNft runs nft on this host.
 func RunNft(ctx context.Context, input string, args ...string) ([]byte, error) {
 	return runCommand(ctx, input, "nft", args...)
-}
-
-// FirewallQuery returns the traffic that the host's firewall must let through.
-func (h *Host) FirewallQuery(f *Facts) firewall.Traffic {
-	bridged, _ := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables")
-	traffic := firewall.Traffic{
-		Uplink:  h.uplink(),
-		Bridged: bridged == "1",
-		IPv6:    f.IPv6,
-		Ports: []firewall.Port{
-			{Purpose: "the swarm's port", Number: f.Port, Proto: "tcp"},
-			{Purpose: "tunnels, port", Number: f.TunnelPort, Proto: "udp"},
-			{
-				Purpose:  "direct copies of images and volumes, port",
-				Number:   f.EncryptedPort,
-				Proto:    "tcp",
-				Optional: true,
-			},
-		},
-	}
-
-	if f.UsesEncryption || !f.Member { // the swarm that it will join may encrypt
-		traffic.Ports = append(traffic.Ports, firewall.Port{
-			Purpose:  "encrypted tunnels, port",
-			Number:   f.EncryptedPort,
-			Proto:    "udp",
-			Optional: !f.Member,
-		})
-	}
-
-	return traffic
 }

@@ -276,10 +276,10 @@ func TestFindings(t *testing.T) {
 		},
 		"a filter in the way": {host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", dropping, nil) },
 			want: Finding{"firewall", Failure, "chain FORWARD of table ip filter drops traffic from containers",
-				"iptables -I FORWARD -i shoal+ -j ACCEPT"}},
+				`"firewall": "manage"`}},
 		"a closed port for volumes": {
 			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", noCopies, nil) },
-			want: Finding{"firewall", Warning, "volumes, port 7946/tcp", "iptables -I INPUT -p tcp --dport 7946"},
+			want: Finding{"firewall", Warning, "volumes, port 7946/tcp", "iptables -I INPUT 1 -p tcp --dport 7946"},
 		},
 		"a filter that cannot be read": {
 			host: func(h *Host) { h.stubCommand("nft -j -t list ruleset", "", errors.New("boom")) },

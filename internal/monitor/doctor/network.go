@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"time"
 
-	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/overhead"
 )
 
@@ -97,58 +96,6 @@ func (h *Host) checkEncryption(_ context.Context, f *Facts) []Finding {
 
 	return okFinding(check, "of encrypted networks: by WireGuard in user space, port %d/udp, "+
 		"which is far slower than the kernel's; this kernel has none", f.EncryptedPort)
-}
-
-func (h *Host) checkFirewall(ctx context.Context, f *Facts) []Finding {
-	const check = "firewall"
-	if !h.Superuser {
-		return finding(check, Warning, "sudo shoal doctor", "only root may read the packet filter")
-	}
-
-	nft := func(ctx context.Context, input string, args ...string) ([]byte, error) {
-		return h.Run(ctx, input, "nft", args...)
-	}
-
-	rules, err := firewall.Read(ctx, nft)
-	if unread, lacksNft := errors.AsType[*firewall.NoNftError](err); lacksNft {
-		found := unread.Error()
-		if unread.DropsForwarded && (f.FirewallManaged || f.WillManageFirewall) {
-			found += `. Without nft, "manage" cannot open them, and published ports do not answer`
-		}
-
-		return finding(check, Warning, h.System().InstallCommand("nftables"), "%s", found)
-	}
-	if err != nil {
-		return finding(check, Warning, "nft list ruleset", "%s", err)
-	}
-
-	var all []Finding
-	for _, o := range rules.Obstacles(h.FirewallQuery(f)) {
-		if f.WillManageFirewall && o.Owner == "docker" {
-			continue
-		}
-
-		level := Failure
-		if o.Possible || o.Minor {
-			level = Warning
-		}
-
-		all = append(all, finding(check, level, o.Remedy, "%s", o.String())...)
-	}
-
-	if legacy, _ := h.readFile("proc/net/ip_tables_names"); strings.Contains(legacy, "filter") {
-		all = append(all, finding(check, Warning, "iptables-legacy -S FORWARD",
-			"iptables-legacy has rules that cannot be read here: check that they accept packets on shoal+")...)
-	}
-
-	switch {
-	case len(all) > 0:
-		return all
-	case f.FirewallManaged:
-		return okFinding(check, `no rule drops forwarded packets; "firewall" is "manage"`)
-	}
-
-	return okFinding(check, "no rule drops forwarded packets")
 }
 
 func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {

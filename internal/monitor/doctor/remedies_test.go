@@ -177,7 +177,7 @@ func TestFirewallMustPassWireGuardWhereItMayBeUsed(t *testing.T) {
 	} {
 		f.EncryptedPort = 7946
 		got := "unchecked"
-		for _, p := range healthyHost().FirewallQuery(&f).Ports {
+		for _, p := range listSwarmPorts(&f) {
 			if p.Number == 7946 && p.Proto == "udp" {
 				got = map[bool]string{true: "optional", false: "needed"}[p.Optional]
 			}

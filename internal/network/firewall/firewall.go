@@ -4,7 +4,9 @@
 // cannot override the forward chain of dockerd, firewalld or ufw. This package traces a few sample packets through
 // the rules that nft lists, finds the chains that drop them, and suggests a command to open each.
 //
-// In managed mode, a [Watcher] inserts accept rules where those programs expect user rules. It owns the rules that
+// In managed mode, a [Watcher] overrules defaults, and no rule of the admin. It keeps two accepts in iptables' FORWARD,
+// after the specific rules, which include DOCKER-USER and ufw's, and before a final catch-all. firewalld is asked for a
+// zone. Tables that were written with nft stay as they are, as they do under Docker. The Watcher owns the rules that
 // carry its comment and never touches any other. Shoal's own tables belong to package balance.
 package firewall
 
@@ -26,20 +28,15 @@ type Nft func(ctx context.Context, input string, args ...string) ([]byte, error)
 
 // Obstacle is a chain that drops Shoal's packets.
 type Obstacle struct {
-	// Family, Table and Chain name the base chain, such as "ip", "filter", "FORWARD".
-	Family, Table, Chain string
-	// Owner is the program that manages the chain: "docker", "firewalld", "ufw", or "" if unknown.
-	Owner string
-	// Why names the cause of the drop: the chain's policy, or the chain with the rule.
-	Why string
-	// What describes the dropped traffic.
-	What []string
 	// Possible means that the drop is uncertain, because a rule that cannot be evaluated may accept the packets.
 	Possible bool
 	// Minor means that only optional ports are closed.
 	Minor bool
-	// Remedy is a command that lets the packets through.
-	Remedy string
+
+	base    *chain
+	owner   string // see [Ruleset.owner]
+	dropped []packet
+	fate    // of the packet that is dropped first
 }
 
 func (o *Obstacle) String() string {
@@ -49,12 +46,24 @@ func (o *Obstacle) String() string {
 	}
 
 	by := ""
-	if o.Owner != "" {
-		by = " (" + o.Owner + ")"
+	if o.owner != "" {
+		by = " (" + o.owner + ")"
 	}
 
-	return fmt.Sprintf("chain %s of table %s %s%s %s %s, by %s",
-		o.Chain, o.Family, o.Table, by, verb, strings.Join(o.What, " and "), o.Why)
+	var what []string
+	for _, p := range o.dropped {
+		what = append(what, p.desc)
+	}
+
+	why := "its policy"
+	if o.culprit == o.base {
+		why = "one of its rules"
+	} else if o.culprit != nil {
+		why = "a rule of chain " + o.culprit.name
+	}
+
+	return fmt.Sprintf("chain %s of table %s%s %s %s, by %s",
+		o.base.name, o.base.tableKey, by, verb, strings.Join(what, " and "), why)
 }
 
 // Port is a port on which a node listens.
@@ -65,23 +74,24 @@ type Port struct {
 	Proto   string
 	// Optional means that the traffic has another way.
 	Optional bool
+	// Public means that clients use it, in both address families.
+	Public bool
 }
 
 // Traffic describes the traffic that [Ruleset.Obstacles] checks.
 type Traffic struct {
-	// Uplink is the interface of the host's default route, or "" if unknown.
+	// Uplink is the interface that leads to clients, or "" if unknown.
 	Uplink string
 	// Bridged means that frames within a bridge also pass through the host's rules (bridge-nf-call-iptables).
 	Bridged bool
 	// IPv6 means that a local network or the routing mesh uses IPv6.
 	IPv6 bool
-	// Ports must be reachable from other nodes. If empty, input chains are not checked.
-	Ports []Port
 }
 
-// packets returns the sample packets to trace.
+const bridge, tunnel = "shoal-gw", "shoal-vx"
+
+// packets returns the samples of forwarded traffic.
 func (traffic *Traffic) packets() []packet {
-	const bridge, tunnel = "shoal-gw", "shoal-vx"
 	all := []packet{
 		{
 			desc:  "traffic from containers",
@@ -107,11 +117,12 @@ func (traffic *Traffic) packets() []packet {
 			dnat:  true,
 		},
 		{
-			desc:  "traffic from other nodes to tasks",
-			hook:  "forward",
-			in:    tunnel,
-			out:   bridge,
-			proto: "tcp",
+			desc:       "traffic from other nodes to tasks",
+			hook:       "forward",
+			in:         tunnel,
+			asymmetric: true,
+			out:        bridge,
+			proto:      "tcp",
 		},
 		{
 			desc:       "traffic from other nodes to tasks",
@@ -131,87 +142,99 @@ func (traffic *Traffic) packets() []packet {
 		})
 	}
 
+	return traffic.inEachFamily(all...)
+}
+
+// inEachFamily returns the packets, followed by their twins if IPv6 is in use.
+func (traffic *Traffic) inEachFamily(packets ...packet) []packet {
+	all := slices.Clone(packets)
 	if traffic.IPv6 {
-		for _, p := range slices.Clone(all) {
+		for _, p := range packets {
 			p.desc, p.ipv6 = p.desc+" over IPv6", true
 			all = append(all, p)
 		}
 	}
 
-	for _, p := range traffic.Ports {
-		all = append(all, packet{
-			desc:     fmt.Sprintf("%s %d/%s", p.Purpose, p.Number, p.Proto),
-			hook:     "input",
-			in:       traffic.Uplink,
-			proto:    p.Proto,
-			port:     p.Number,
-			optional: p.Optional,
-		})
-	}
-
 	return all
 }
 
-// Obstacles returns the chains of other programs that drop Shoal's packets, in nft's order.
-func (r *Ruleset) Obstacles(traffic Traffic) []Obstacle {
+func (traffic *Traffic) newInput(p Port) packet {
+	return packet{
+		desc:         fmt.Sprintf("%s %d/%s", p.Purpose, p.Number, p.Proto),
+		hook:         "input",
+		in:           traffic.Uplink,
+		proto:        p.Proto,
+		port:         p.Number,
+		originalPort: p.Number,
+		optional:     p.Optional,
+	}
+}
+
+// Obstacles returns the chains of other programs that drop the packets that Shoal forwards, in nft's order.
+func (r *Ruleset) Obstacles(traffic Traffic) []Obstacle { return r.findObstacles(traffic.packets()) }
+
+// PortObstacles returns the chains that drop packets to the host's own ports, in nft's order.
+func (r *Ruleset) PortObstacles(traffic Traffic, ports ...Port) []Obstacle {
+	var packets []packet
+	for _, port := range ports {
+		if p := traffic.newInput(port); port.Public {
+			packets = append(packets, traffic.inEachFamily(p)...)
+		} else {
+			packets = append(packets, p)
+		}
+	}
+
+	return r.findObstacles(packets)
+}
+
+// findObstacles returns up to two for a chain, since its default and its specific rules have different remedies.
+func (r *Ruleset) findObstacles(packets []packet) []Obstacle {
 	var all []Obstacle
 	for _, base := range r.baseChains {
-		var found *Obstacle
-		var dropped []packet
-		for _, p := range traffic.packets() {
-			if p.hook != base.hook || base.family == "ip" && p.ipv6 || base.family == "ip6" && !p.ipv6 {
+		for _, p := range packets {
+			f := r.trace(base, p)
+			if !f.isDropped {
 				continue
 			}
 
-			typical := tracer{rules: r, packet: p}
-			if typical.traceBaseChain(base) != drops {
-				continue
+			isAlike := func(o Obstacle) bool { return o.base == base && o.isDeliberate == f.isDeliberate }
+			i := slices.IndexFunc(all, isAlike)
+			if i < 0 {
+				i = len(all)
+				all = append(all, Obstacle{base: base, owner: r.owner(base)})
 			}
 
-			if found == nil {
-				found = &Obstacle{
-					Family:   base.family,
-					Table:    base.table,
-					Chain:    base.name,
-					Owner:    r.owner(base),
-					Why:      typical.culprit,
-					Possible: true,
-					Minor:    true,
-				}
-			}
-
-			dropped = append(dropped, p)
-			found.Minor = found.Minor && p.optional
-			found.What = append(found.What, p.desc)
-			optimistic := tracer{rules: r, packet: p, optimistic: true}
-			found.Possible = found.Possible && optimistic.traceBaseChain(base) != drops
-		}
-
-		if found != nil {
-			found.Remedy = remedy(found, base.hook, dropped)
-			all = append(all, *found)
+			all[i].add(p, f)
 		}
 	}
 
 	return all
 }
 
-// Well-known tables and chains of other programs.
+func (o *Obstacle) add(p packet, f fate) {
+	isFirst := len(o.dropped) == 0
+	if isFirst || f.index < o.index {
+		o.fate = f
+	}
+
+	o.dropped = append(o.dropped, p)
+	o.Minor = (isFirst || o.Minor) && p.optional
+	o.Possible = (isFirst || o.Possible) && !f.isCertain
+}
+
+// Well-known chains of other programs.
 const (
-	dockerUser          = "DOCKER-USER"
-	ufwForward          = "ufw-user-forward"
-	ufwForward6         = "ufw6-user-forward"
-	ufwNotLocal         = "ufw-not-local" // drops non-local destinations with a match that nft cannot show
-	firewalldTable      = "firewalld"
-	firewalldForward    = "filter_FORWARD"
-	firewalldPrerouting = "filter_PREROUTING"
+	dockerUser  = "DOCKER-USER"
+	ufwForward  = "ufw-user-forward"
+	ufwForward6 = "ufw6-user-forward"
+	ufwNotLocal = "ufw-not-local" // drops non-local destinations with a match that nft cannot show
 )
 
-// owner returns the program that manages a base chain, or "".
+// owner returns the program that manages a base chain: "docker", "firewalld", "ufw", or "" if unknown.
 func (r *Ruleset) owner(c *chain) string {
-	has := func(name string) bool { return r.chains[chainKey{c.family, c.table, name}] != nil }
+	has := func(name string) bool { return r.chains[chainKey{c.tableKey, name}] != nil }
 	switch {
-	case c.table == firewalldTable:
+	case c.tableKey == firewalldTable:
 		return "firewalld"
 	case c.hook == "forward" && has(dockerUser):
 		return "docker"
@@ -220,60 +243,4 @@ func (r *Ruleset) owner(c *chain) string {
 	}
 
 	return ""
-}
-
-// portsRemedy returns a shell command that opens the ports of the dropped packets.
-func portsRemedy(o *Obstacle, dropped []packet) string {
-	var parts []string
-	for _, p := range dropped {
-		var part string
-		switch {
-		case o.Owner == "firewalld":
-			part = fmt.Sprintf("--add-port=%d/%s", p.port, p.proto)
-		case o.Owner == "ufw":
-			part = fmt.Sprintf("ufw allow %d/%s", p.port, p.proto)
-		case o.Family == "ip" && o.Table == "filter" && o.Chain == "INPUT":
-			part = fmt.Sprintf("iptables -I INPUT -p %s --dport %d -j ACCEPT", p.proto, p.port)
-		default:
-			part = fmt.Sprintf("nft insert rule %s %s %s %s dport %d accept",
-				o.Family, o.Table, o.Chain, p.proto, p.port)
-		}
-
-		parts = append(parts, part)
-	}
-
-	if o.Owner == "firewalld" {
-		return "firewall-cmd --permanent " + strings.Join(parts, " ") + " && firewall-cmd --reload"
-	}
-	return strings.Join(parts, " && ")
-}
-
-// remedy returns a shell command that accepts the traffic that o drops.
-func remedy(o *Obstacle, hook string, dropped []packet) string {
-	if hook == "input" {
-		return portsRemedy(o, dropped)
-	}
-
-	insert := strings.Join([]string{"nft insert rule", o.Family, o.Table, o.Chain}, " ")
-	switch {
-	case o.Owner == "firewalld" && hook == "prerouting":
-		return "sed -i 's/^IPv6_rpfilter=.*/IPv6_rpfilter=no/' /etc/firewalld/firewalld.conf && firewall-cmd --reload"
-	case hook == "prerouting":
-		return fmt.Sprintf(`%s iifname '"%s"' accept`, insert, interfacePattern)
-	case o.Owner == "docker":
-		return iptablesRemedy(o.Family, dockerUser)
-	case o.Owner == "firewalld":
-		return "firewall-cmd --permanent --zone=trusted --add-interface=shoal+ && firewall-cmd --reload"
-	case o.Owner == "ufw":
-		return "ufw route allow in on shoal+ && ufw route allow out on shoal+"
-	case o.Family != "inet" && o.Table == "filter" && o.Chain == "FORWARD":
-		return iptablesRemedy(o.Family, o.Chain)
-	}
-
-	return fmt.Sprintf(`%[1]s iifname '"%[2]s"' accept && %[1]s oifname '"%[2]s"' accept`, insert, interfacePattern)
-}
-
-func iptablesRemedy(family, chain string) string {
-	program := map[string]string{"ip": "iptables", "ip6": "ip6tables"}[family]
-	return fmt.Sprintf("%[1]s -I %[2]s -i shoal+ -j ACCEPT && %[1]s -I %[2]s -o shoal+ -j ACCEPT", program, chain)
 }

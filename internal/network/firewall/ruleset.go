@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"regexp"
+	"strings"
 )
 
 // maxRulesetSize limits the JSON that is parsed, in bytes. It allows for about 100,000 rules.
@@ -16,25 +17,44 @@ const maxRulesetSize = 64 << 20
 type Ruleset struct {
 	baseChains []*chain
 	chains     map[chainKey]*chain
-	ownRules   []ownRule
+
+	firewalldHandle   uint64 // of its table
+	isFirewalldLocked bool   // its table has the flag "owner", so no other program can change it
+	assumesZone       bool   // trace as if firewalld had our zone
 }
 
 // identifier matches the names that nft accepts without quoting.
 var identifier = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9/\\_.-]*$`)
 
-type chainKey struct{ family, table, name string }
+type tableKey struct{ family, table string }
+
+func (k tableKey) String() string { return k.family + " " + k.table }
+
+type chainKey struct {
+	tableKey
+	name string
+}
+
+func (k chainKey) String() string { return k.tableKey.String() + " " + k.name }
 
 type chain struct {
 	chainKey
 	hook  string // "" unless it is a base chain
 	drop  bool   // whether the policy is drop
-	rules [][]map[string]any
+	rules []*rule
 }
 
-// ownRule locates one of our rules in another program's chain.
-type ownRule struct {
-	chainKey
-	handle int
+// isOfIptables reports whether c is a built-in chain of iptables' filter table.
+func (c *chain) isOfIptables() bool {
+	return c.family != "inet" && c.table == "filter" && c.name == strings.ToUpper(c.hook)
+}
+
+type rule struct {
+	handle  uint64
+	exprs   []map[string]any
+	matches []extension // further conditions
+	isOwn   bool
+	side    string // of one of ours that is yet to be added; see newAccept
 }
 
 // Read lists the host's rules with nft. A host without that program has none, or the error is a [*NoNftError].
@@ -47,7 +67,16 @@ func Read(ctx context.Context, nft Nft) (*Ruleset, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the host's packet filter: %w", err)
 	}
-	return parseRuleset(out)
+
+	r, err := parseRuleset(out)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.readExtensions(); err != nil {
+		return nil, fmt.Errorf("list the rules of iptables: %w", err)
+	}
+
+	return r, nil
 }
 
 // parseRuleset parses the output of `nft -j list ruleset`, skipping Shoal's own tables.
@@ -58,6 +87,11 @@ func parseRuleset(data []byte) (*Ruleset, error) {
 
 	var list struct {
 		Nftables []struct {
+			Table *struct {
+				Name   string
+				Handle uint64
+				Flags  any
+			}
 			Chain *struct {
 				Family string
 				Table  string
@@ -70,7 +104,7 @@ func parseRuleset(data []byte) (*Ruleset, error) {
 				Table   string
 				Chain   string
 				Comment string
-				Handle  int
+				Handle  uint64
 				Expr    []map[string]any
 			}
 		}
@@ -82,9 +116,11 @@ func parseRuleset(data []byte) (*Ruleset, error) {
 	r := &Ruleset{chains: map[chainKey]*chain{}}
 	for _, o := range list.Nftables {
 		switch {
+		case o.Table != nil && o.Table.Name == firewalldTable.table:
+			r.firewalldHandle, r.isFirewalldLocked = o.Table.Handle, o.Table.Flags != nil
 		case o.Chain != nil && o.Chain.Table != ownTable && filtersIP(o.Chain.Family):
 			c := &chain{
-				chainKey: chainKey{o.Chain.Family, o.Chain.Table, o.Chain.Name},
+				chainKey: chainKey{tableKey{o.Chain.Family, o.Chain.Table}, o.Chain.Name},
 				hook:     o.Chain.Hook,
 				drop:     o.Chain.Policy == "drop",
 			}
@@ -93,13 +129,9 @@ func parseRuleset(data []byte) (*Ruleset, error) {
 				r.baseChains = append(r.baseChains, c)
 			}
 		case o.Rule != nil && o.Rule.Table != ownTable:
-			k := chainKey{o.Rule.Family, o.Rule.Table, o.Rule.Chain}
-			if c := r.chains[k]; c != nil {
-				c.rules = append(c.rules, o.Rule.Expr)
-			}
-
-			if o.Rule.Comment == ruleComment && identifier.MatchString(k.table+k.name) {
-				r.ownRules = append(r.ownRules, ownRule{k, o.Rule.Handle})
+			if c := r.chains[chainKey{tableKey{o.Rule.Family, o.Rule.Table}, o.Rule.Chain}]; c != nil {
+				isOwn := o.Rule.Comment == ruleComment
+				c.rules = append(c.rules, &rule{handle: o.Rule.Handle, exprs: o.Rule.Expr, isOwn: isOwn})
 			}
 		}
 	}

@@ -44,7 +44,7 @@ var ipFamilies = map[byte]string{1: "inet", 2: "ip", 10: "ip6"}
 // checkUnfiltered asks the kernel whether another program has a base chain for IP packets in the calling thread's
 // namespace. If so, it returns a [*NoNftError].
 func checkUnfiltered() error {
-	chains, err := listChains()
+	chains, err := dumpObjects(getChains, make([]byte, headerSize))
 	if err != nil {
 		return fmt.Errorf("list the host's packet filter: %w", err)
 	}
@@ -62,7 +62,7 @@ func checkUnfiltered() error {
 	return found
 }
 
-func listChains() ([]netlink.Message, error) {
+func dumpObjects(request netlink.HeaderType, data []byte) ([]netlink.Message, error) {
 	conn, err := netlink.Dial(netlinkNetfilter, nil)
 	if err != nil {
 		return nil, err
@@ -70,8 +70,8 @@ func listChains() ([]netlink.Message, error) {
 	defer conn.Close()
 
 	return conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: getChains, Flags: netlink.Request | netlink.Dump},
-		Data:   make([]byte, headerSize),
+		Header: netlink.Header{Type: request, Flags: netlink.Request | netlink.Dump},
+		Data:   data,
 	})
 }
 

@@ -8,14 +8,16 @@ import (
 
 // packet describes the first packet of a sample connection.
 type packet struct {
-	desc       string
-	hook       string
-	in, out    string // interface names; "" if unknown
-	proto      string
-	port       uint16 // destination port; 0 means any
-	dnat       bool   // its destination was translated
-	ipv6       bool
-	asymmetric bool // the route back to its source uses another interface
+	desc         string
+	hook         string
+	in, out      string // interface names; "" if unknown
+	proto        string
+	port         uint16 // destination port; 0 means any
+	originalPort uint16 // the same before any translation
+	isReply      bool   // it is the first reply instead
+	dnat         bool   // its destination was translated
+	ipv6         bool
+	asymmetric   bool // the route back to its source uses another interface
 
 	optional bool // see [Port]
 }
@@ -36,6 +38,13 @@ func tristateOf(b bool) tristate {
 	return no
 }
 
+func (s tristate) negateIf(b bool) tristate {
+	if b {
+		return yes - s
+	}
+	return s
+}
+
 // outcome is the effect of a chain on a packet.
 type outcome uint8
 
@@ -48,14 +57,53 @@ const (
 // maxDepth is the kernel's limit on nested jumps.
 const maxDepth = 16
 
+// fate says what a base chain does to a packet.
+type fate struct {
+	isDropped    bool   // unless a rule that cannot be evaluated accepts it
+	isCertain    bool   // it is dropped, and there is no such rule
+	isDeliberate bool   // a specific rule drops it, and not the chain's default
+	culprit      *chain // has the rule that drops it; nil for the policy
+	index        int    // in the base chain, of the rule before which an accept would save it
+
+	doubts    int    // drops on its way whose conditions cannot be evaluated
+	suspect   *chain // has the last of them
+	namesPort bool   // a rule on its way is about its port
+}
+
+// trace follows a packet through a base chain.
+func (r *Ruleset) trace(base *chain, p packet) fate {
+	if p.hook != base.hook || base.family == "ip" && p.ipv6 || base.family == "ip6" && !p.ipv6 {
+		return fate{}
+	}
+
+	t := tracer{rules: r, packet: p}
+	if t.traceBaseChain(base) != drops {
+		return t.fate
+	}
+
+	defaultIndex, _ := r.findDefault(base)
+	t.index, t.isDeliberate = min(t.index, defaultIndex), t.culprit != nil && t.index < defaultIndex
+	if t.isDeliberate && base.tableKey == firewalldTable && t.culprit != base { // each zone has a default of its own
+		t.isDeliberate = isFirewalldDenial(t.culprit.name)
+	}
+	if r.assumesZone && base.chainKey == firewalldForward && !t.isDeliberate {
+		return t.fate
+	}
+
+	optimist := tracer{rules: r, packet: p, optimistic: true}
+	t.isDropped, t.isCertain = true, optimist.traceBaseChain(base) == drops
+	return t.fate
+}
+
 // tracer follows a packet through a ruleset. It treats a match that it cannot evaluate as false. An optimistic tracer
 // treats it as true if that lets the packet through.
 type tracer struct {
-	rules      *Ruleset
-	packet     packet
-	optimistic bool
-	culprit    string // the policy or rule that dropped the packet
-	seen       map[*chain]outcome
+	fate
+	rules       *Ruleset
+	packet      packet
+	optimistic  bool
+	portMatched bool // in the current rule
+	seen        map[*chain]outcome
 }
 
 // traceBaseChain follows the packet through a base chain and applies its policy.
@@ -63,7 +111,7 @@ func (t *tracer) traceBaseChain(c *chain) outcome {
 	t.seen = map[*chain]outcome{}
 	got := t.traceChain(c, 0)
 	if got == continues && c.drop {
-		t.culprit = "its policy"
+		t.culprit, t.index = nil, len(c.rules)
 		return drops
 	}
 	return got
@@ -76,10 +124,10 @@ func (t *tracer) traceChain(c *chain, depth int) outcome {
 
 	t.seen[c] = continues // guards against loops, although the kernel rejects them
 	got := continues
-	for _, exprs := range c.rules {
-		f, final := t.traceRule(c, exprs, depth)
+	for i, ru := range c.rules {
+		f, final := t.traceRule(c, ru, depth)
 		if final {
-			got = f
+			got, t.index = f, i // the base chain writes last
 			break
 		}
 	}
@@ -89,19 +137,19 @@ func (t *tracer) traceChain(c *chain, depth int) outcome {
 }
 
 // traceRule returns the outcome of a rule and whether it terminates the chain.
-func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome, bool) {
+func (t *tracer) traceRule(c *chain, ru *rule, depth int) (outcome, bool) {
 	matched := yes
-	for _, e := range exprs {
+	t.portMatched = false
+	for i := range ru.matches {
+		matched = min(matched, t.matchExtension(&ru.matches[i]))
+	}
+
+	for _, e := range ru.exprs {
 		for kind, v := range e {
 			switch kind {
 			case "match":
 				matched = min(matched, t.match(v))
-			case "xt":
-				matched = min(matched, t.matchXtables(v))
-				if stringField(v, "type") == "target" && stringField(v, "name") == "REJECT" && matched == yes {
-					return t.recordDrop(c), true
-				}
-			case "limit":
+			case "limit", "xt":
 				matched = min(matched, maybe)
 			case "vmap":
 				if f, final := t.traceVerdictMap(c, v, matched, depth); final {
@@ -125,43 +173,41 @@ func (t *tracer) traceRule(c *chain, exprs []map[string]any, depth int) (outcome
 // traceVerdict returns the outcome of a verdict, and whether it terminates the chain. matched is the result of the
 // rule's conditions.
 func (t *tracer) traceVerdict(c *chain, kind string, v any, matched tristate, depth int) (outcome, bool) {
-	taken := matched == yes || matched == maybe && t.optimistic
+	if matched == no {
+		return continues, false
+	}
+
+	t.namesPort = t.namesPort || t.portMatched
+	taken := matched == yes || t.optimistic
 	switch kind {
 	case "accept":
 		return accepts, taken
 	case "drop", "reject":
 		if matched != yes {
+			t.doubts, t.suspect = t.doubts+1, c
 			return continues, false
 		}
 
-		return t.recordDrop(c), true
+		t.culprit = c
+		return drops, true
 	case "return":
 		return continues, taken
 	}
 
-	to := t.rules.chains[chainKey{c.family, c.table, stringField(v, "target")}]
-	if to == nil || matched == no {
+	to := t.rules.chains[chainKey{c.tableKey, stringField(v, "target")}]
+	if to == nil {
 		return continues, false
 	}
 
-	culprit := t.culprit
 	got := t.traceChain(to, depth+1)
 	switch {
 	case got == accepts && taken, got == drops && matched == yes:
 		return got, true
 	case got == drops:
-		t.culprit = culprit
+		t.doubts, t.suspect = t.doubts+1, c
 	}
 
 	return continues, kind == "goto" && matched == yes
-}
-
-func (t *tracer) recordDrop(c *chain) outcome {
-	t.culprit = "one of its rules"
-	if c.hook == "" {
-		t.culprit = "a rule of chain " + c.name
-	}
-	return drops
 }
 
 // traceVerdictMap looks the packet up in a verdict map and follows the verdict.
@@ -197,12 +243,13 @@ func (t *tracer) match(v any) tristate {
 		return maybe
 	}
 
-	got := t.matchAny(m["left"], m["right"])
-	if op == "!=" && got != maybe {
-		return yes - got
+	left, _ := m["left"].(map[string]any)
+	header := stringField(left["payload"], "protocol")
+	if header == "ip" && t.packet.ipv6 || header == "ip6" && !t.packet.ipv6 {
+		return no
 	}
 
-	return got
+	return t.matchAny(left, m["right"]).negateIf(op == "!=")
 }
 
 // matchAny compares left with a value, list or anonymous set. The elements of named sets are unknown.
@@ -254,9 +301,9 @@ func (t *tracer) compare(left, value any) tristate {
 		return tristateOf(t.packet.asymmetric && reversePathCheck)
 	case slices.Contains([]string{"icmp", "icmpv6"}, stringField(l["payload"], "protocol")): // no sample is ICMP
 		return no
-	case stringField(l["meta"], "key") == "iifname":
+	case stringField(l["meta"], "key") == "iifname", stringField(l["meta"], "key") == "iif":
 		return matchInterface(t.packet.in, value)
-	case stringField(l["meta"], "key") == "oifname":
+	case stringField(l["meta"], "key") == "oifname", stringField(l["meta"], "key") == "oif":
 		return matchInterface(t.packet.out, value)
 	case stringField(l["meta"], "key") == "nfproto":
 		return tristateOf((value == "ipv6") == t.packet.ipv6)
@@ -267,13 +314,15 @@ func (t *tracer) compare(left, value any) tristate {
 		stringField(l["payload"], "field") == "nexthdr":
 		return tristateOf(value == t.packet.proto)
 	case stringField(l["ct"], "key") == "state":
-		return tristateOf(value == "new")
+		return tristateOf(value == "new" && !t.packet.isReply || value == "established" && t.packet.isReply)
+	case stringField(l["ct"], "key") == "proto-dst" && stringField(l["ct"], "dir") == "original":
+		return t.matchPort("th", t.packet.originalPort, value)
 	case stringField(l["ct"], "key") == "status":
 		if value == "dnat" {
 			return tristateOf(t.packet.dnat)
 		}
 	case stringField(l["payload"], "field") == "dport":
-		return t.matchPort(stringField(l["payload"], "protocol"), value)
+		return t.matchPort(stringField(l["payload"], "protocol"), t.packet.port, value)
 	}
 
 	return maybe
@@ -316,23 +365,20 @@ func matchInterface(name string, value any) tristate {
 	return tristateOf(name == pattern)
 }
 
-func (t *tracer) matchPort(proto string, value any) tristate {
+func (t *tracer) matchPort(proto string, port uint16, value any) tristate {
 	if proto != "th" && proto != t.packet.proto {
 		return no
-	}
-	if t.packet.port == 0 {
-		return maybe
 	}
 
 	switch v := value.(type) {
 	case float64:
-		return tristateOf(v == float64(t.packet.port))
+		return t.matchRange(port, uint16(v), uint16(v))
 	case map[string]any:
 		if r, _ := v["range"].([]any); len(r) == 2 {
 			low, ok1 := r[0].(float64)
 			high, ok2 := r[1].(float64)
 			if ok1 && ok2 {
-				return tristateOf(low <= float64(t.packet.port) && float64(t.packet.port) <= high)
+				return t.matchRange(port, uint16(low), uint16(high))
 			}
 		}
 	}
@@ -340,16 +386,19 @@ func (t *tracer) matchPort(proto string, value any) tristate {
 	return maybe
 }
 
-// matchXtables evaluates an iptables extension, for which nft lists only the name. Conntrack matches nearly always
-// test for established or invalid connections, so they are taken to miss a first packet.
-func (t *tracer) matchXtables(v any) tristate {
-	if stringField(v, "type") == "match" && slices.Contains([]string{"conntrack", "state"}, stringField(v, "name")) {
+// matchRange evaluates whether one of the packet's ports is in a range.
+func (t *tracer) matchRange(port, low, high uint16) tristate {
+	switch {
+	case t.packet.isReply: // goes to a random port
+		return no
+	case port == 0:
+		return maybe
+	case port < low || port > high:
 		return no
 	}
-	if stringField(v, "type") == "match" && stringField(v, "name") == "comment" || stringField(v, "type") == "target" {
-		return yes
-	}
-	return maybe
+
+	t.portMatched = true
+	return yes
 }
 
 // stringField returns a field of the JSON object v as a string, or "" if it is missing.

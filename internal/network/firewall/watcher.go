@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -12,9 +13,6 @@ import (
 
 	"shoal.dev/shoal/internal/lib/wait"
 )
-
-// ruleComment marks our rules in the chains of other programs.
-const ruleComment = "shoal: firewall=manage"
 
 // Config configures a [Watcher].
 type Config struct {
@@ -32,6 +30,9 @@ type Config struct {
 // for concurrent use. A nil receiver reports no obstacles.
 type Watcher struct {
 	cfg Config
+	// firewalld's rules and the mode when its zone was last set. Only refresh uses them.
+	zoneRules  []uint64
+	zoneWanted bool
 
 	mu        sync.Mutex
 	manage    bool
@@ -52,8 +53,7 @@ func NewWatcher(cfg Config, manage bool) *Watcher {
 	return &Watcher{cfg: cfg, manage: manage}
 }
 
-// SetManaged turns managed mode on or off. In managed mode, the Watcher inserts accept rules into the chains of
-// dockerd, firewalld and ufw. When it is turned off, those rules are removed within seconds.
+// SetManaged turns managed mode on or off. The accepts are added or removed within seconds.
 func (w *Watcher) SetManaged(on bool) {
 	if w == nil {
 		return
@@ -100,16 +100,16 @@ func (w *Watcher) Warning() string {
 
 	var worst Obstacle
 	for _, o := range w.lastObstacles() {
-		if !o.Possible && len(o.What) > len(worst.What) {
+		if !o.Possible && len(o.dropped) > len(worst.dropped) {
 			worst = o
 		}
 	}
 
-	if worst.What == nil {
+	if worst.dropped == nil {
 		return ""
 	}
 
-	return worst.String() + "; run: " + worst.Remedy
+	return worst.String() + "; run: " + worst.Remedy(os.DirFS("/"))
 }
 
 // Run scans the host's rules whenever they change, until ctx is done, and returns ctx.Err(). The rules that it has
@@ -123,8 +123,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			lastErr = ""
 		case ctx.Err() == nil && err.Error() != lastErr:
 			lastErr = err.Error()
-			w.cfg.Log.Warn("cannot see whether other programs' packet filters let containers' packets through",
-				"error", err)
+			w.cfg.Log.Warn("cannot read or open other programs' packet filters", "error", err)
 		}
 
 		select {
@@ -159,81 +158,92 @@ func (w *Watcher) refresh(ctx context.Context) error {
 		return err
 	}
 
-	found := rules.Obstacles(traffic)
-	if script := rules.changeScript(found, manage); script != "" {
-		if _, err := w.cfg.Nft(ctx, script, "-f", "-"); err != nil {
-			return fmt.Errorf("change the chains of other programs: %w", err)
-		}
-
-		w.cfg.Log.Info("changed the chains of other programs", "manage", manage, "rules", strings.TrimSpace(script))
+	changed, changeErr := w.changeRules(ctx, rules, traffic, manage)
+	if changed {
 		rules, err = Read(ctx, w.cfg.Nft)
 		if err != nil {
 			return err
 		}
-
-		found = rules.Obstacles(traffic)
 	}
 
+	found := rules.Obstacles(traffic)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	for _, o := range found {
 		if !slices.ContainsFunc(w.obstacles, func(old Obstacle) bool { return old.String() == o.String() }) {
-			w.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(), "remedy", o.Remedy)
+			w.cfg.Log.Warn("another program's packet filter is in the way", "chain", o.String(),
+				"remedy", o.Remedy(os.DirFS("/")))
 		}
 	}
 
 	// If the rules have changed meanwhile, even through us, gen is stale and the next call scans again.
 	w.gen = gen
-	w.upToDate = w.manage == manage
+	w.upToDate = w.manage == manage && changeErr == nil
 	w.obstacles = found
-	return nil
+	return changeErr
 }
 
-// changeScript returns the nft script that inserts or removes our rules, or "" if no change is needed.
-func (r *Ruleset) changeScript(found []Obstacle, manage bool) string {
-	var script strings.Builder
-	if !manage {
-		for _, m := range r.ownRules {
-			fmt.Fprintf(&script, "delete rule %s %s %s handle %d\n", m.family, m.table, m.name, m.handle)
+// changeRules adds, moves or removes our accepts. Each table has a transaction of its own, so that one which refuses
+// keeps no other closed.
+func (w *Watcher) changeRules(ctx context.Context, rules *Ruleset, traffic Traffic, manage bool) (bool, error) {
+	changed, zoneErr := w.changeZone(ctx, rules, traffic, manage)
+	if changed { // a reload has replaced the handles
+		var err error
+		rules, err = Read(ctx, w.cfg.Nft)
+		if err != nil {
+			return true, err
 		}
-
-		return script.String()
 	}
 
-	for _, o := range found {
-		key, ok := o.userChain()
-		opened := slices.ContainsFunc(r.ownRules, func(m ownRule) bool { return m.chainKey == key })
-		if !ok || r.chains[key] == nil || opened {
+	wanted := rules.withoutAccepts()
+	if manage {
+		wanted = rules.Managed()
+	}
+
+	scripts := rules.planChanges(wanted)
+	if manage && zoneErr != nil { // the accepts of version 0.3.0 stay until the zone replaces them
+		delete(scripts, firewalldTable)
+	}
+
+	errs := []error{zoneErr}
+	for table, script := range scripts {
+		if _, err := w.cfg.Nft(ctx, script, "-f", "-"); err != nil {
+			errs = append(errs, fmt.Errorf("change table %s: %w", table, err))
 			continue
 		}
 
-		sides := []string{"iifname", "oifname"}
-		if r.chains[key].hook == "prerouting" { // the output interface is not known yet
-			sides = sides[:1]
-		}
-
-		for _, side := range sides {
-			fmt.Fprintf(&script, "insert rule %s %s %s %s %s counter accept comment %s\n",
-				key.family, key.table, key.name, side, quote(interfacePattern), quote(ruleComment))
-		}
+		changed = true
+		w.cfg.Log.Info("changed the chains of other programs", "manage", manage, "rules", strings.TrimSpace(script))
 	}
 
-	return script.String()
+	return changed, errors.Join(errs...)
 }
 
-// userChain returns the chain in which the obstacle's owner expects user rules.
-func (o *Obstacle) userChain() (chainKey, bool) {
-	switch {
-	case o.Owner == "docker":
-		return chainKey{o.Family, o.Table, dockerUser}, true
-	case o.Owner == "ufw" && o.Chain == "FORWARD":
-		return chainKey{o.Family, o.Table, map[string]string{"ip": ufwForward, "ip6": ufwForward6}[o.Family]}, true
-	case o.Owner == "firewalld" && (o.Chain == firewalldForward || o.Chain == firewalldPrerouting):
-		return chainKey{o.Family, o.Table, o.Chain}, true
+// changeZone calls firewalld if its rules or the mode have changed, and reports whether it has done so.
+func (w *Watcher) changeZone(ctx context.Context, rules *Ruleset, traffic Traffic, manage bool) (bool, error) {
+	handles := rules.listFirewalldRules()
+	isSet := w.zoneWanted == manage && slices.Equal(w.zoneRules, handles)
+	isConcerned := rules.hasZone() || manage && rules.needsZone(traffic)
+	if isSet || !isConcerned {
+		return false, nil
 	}
 
-	return chainKey{}, false
+	if err := setZone(ctx, manage); err != nil {
+		return false, fmt.Errorf("change firewalld's zone %s: %w", zoneName, err)
+	}
+
+	w.zoneRules, w.zoneWanted = handles, manage
+	return true, nil
 }
 
-func quote(s string) string { return `"` + s + `"` }
+// Withdraw removes what a [Watcher] has added to the firewalls of other programs.
+func Withdraw(ctx context.Context, nft Nft) error {
+	rules, err := Read(ctx, nft)
+	if err != nil {
+		return err
+	}
+
+	_, err = NewWatcher(Config{Nft: nft}, false).changeRules(ctx, rules, Traffic{}, false)
+	return err
+}

@@ -99,8 +99,7 @@ type Config struct {
 	// subnet, by default a unique local one (RFC 4193) derived from the engine ID.
 	IPv6        bool   `json:"ipv6"`
 	FixedCIDRv6 string `json:"fixed-cidr-v6"`
-	// Firewall is "" or "manage". With "manage", Shoal adds accept rules to the user chains of dockerd, firewalld and
-	// ufw if they would drop container traffic.
+	// Firewall is "" or "manage". With "manage", Shoal lets container traffic past the defaults of other firewalls.
 	Firewall string `json:"firewall"`
 	// DockerPaths is "" or "shoal". With "shoal", a bind of Docker's socket or data directory gets Shoal's even on a
 	// host that has Docker's.

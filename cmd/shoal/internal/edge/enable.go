@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -212,6 +213,8 @@ func reportStart(ctx context.Context, dockerCLI command.Cli, sent cluster.EdgeSp
 	for _, warning := range status.Warnings {
 		fmt.Fprintln(dockerCLI.Err(), daemon.Printable(warning))
 	}
+
+	doctor.WarnOfClosedEdge(ctx, dockerCLI, status.Nodes)
 
 	var serving []string
 	for _, n := range status.Nodes {

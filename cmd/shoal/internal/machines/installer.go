@@ -105,21 +105,30 @@ func (in *installer) close(ctx context.Context) {
 	in.api.Close()
 }
 
-// install replaces the node's version and waits for the outcome.
-func (in *installer) install(ctx context.Context, src *source, r setup.Request) error {
-	arch := goArch(in.node.Description.Platform.Architecture)
-	image, err := src.image(arch)
+// connect runs the source's installer on the node.
+func (in *installer) connect(ctx context.Context, src *source) (*setup.Client, error) {
+	image, err := src.image(goArch(in.node.Description.Platform.Architecture))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := in.create(ctx, image); err != nil {
-		return err
+		return nil, err
 	}
 
 	machine, err := in.start(ctx)
 	if err != nil {
-		return fmt.Errorf("starting the installer: %w\n"+
+		return nil, fmt.Errorf("starting the installer: %w\n"+
 			"if the node runs no container, unpack the client there and run: sudo shoal setup", err)
+	}
+
+	return machine, nil
+}
+
+// install replaces the node's version and waits for the outcome.
+func (in *installer) install(ctx context.Context, src *source, r setup.Request) error {
+	machine, err := in.connect(ctx, src)
+	if err != nil {
+		return err
 	}
 	defer machine.Close()
 
@@ -135,7 +144,7 @@ func (in *installer) install(ctx context.Context, src *source, r setup.Request) 
 		return errors.New("its shoald is not the one that /etc/shoal/daemon.json describes; replace it by hand")
 	}
 
-	file, err := src.read(arch, facts.Format)
+	file, err := src.read(goArch(in.node.Description.Platform.Architecture), facts.Format)
 	if err != nil {
 		return err
 	}
@@ -230,9 +239,13 @@ func (in *installer) awaitOutcome(ctx context.Context, r setup.Request) error {
 func (in *installer) printWarnings(ctx context.Context, w io.Writer) {
 	var problems []doctor.Finding
 	_ = json.Unmarshal(in.readFile(ctx, setup.WarningsFile), &problems) // an older version leaves none
+	printNodeWarnings(w, in.node, problems)
+}
+
+func printNodeWarnings(w io.Writer, n swarm.Node, problems []doctor.Finding) {
 	warnings, _ := splitProblems(problems, true)
 	for _, warning := range warnings {
-		fmt.Fprintf(w, "WARNING for %s:\n    %s\n", nodeName(in.node), warning)
+		fmt.Fprintf(w, "WARNING for %s:\n    %s\n", nodeName(n), warning)
 	}
 }
 

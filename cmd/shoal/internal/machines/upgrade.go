@@ -151,7 +151,11 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 		}
 	}
 
-	return nodes, u.prepareSwarm(ctx)
+	if err := u.prepareSwarm(ctx); err != nil {
+		return nil, err
+	}
+
+	return nodes, u.announceClosedPorts(ctx, nodes)
 }
 
 // chooseRelease sets the source, by --to or --from.

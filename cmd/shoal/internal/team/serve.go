@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/doctor"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -148,6 +149,7 @@ func reportStart(ctx context.Context, dockerCLI command.Cli, before *cluster.Tea
 	}
 
 	warnOfOutdatedTokens(ctx, dockerCLI, before, team)
+	doctor.WarnOfClosedConsole(ctx, dockerCLI)
 	if err := describeProblems("the settings are saved, but:", team.Problems); err != nil {
 		return err
 	}

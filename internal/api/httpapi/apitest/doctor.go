@@ -23,6 +23,9 @@ func (d *Doctor) Examine(_ context.Context, peers []string, trials bool) *doctor
 	return &d.Report
 }
 
+// ExamineFirewall returns the fixed report.
+func (d *Doctor) ExamineFirewall(context.Context) *doctor.Report { return &d.Report }
+
 // CheckTunnels returns the fixed tunnels that begin at one of the nodes, or all without nodes.
 func (d *Doctor) CheckTunnels(_ context.Context, nodes []string, _ bool) ([]shoalapi.Tunnel, error) {
 	tunnels := []shoalapi.Tunnel{}

@@ -11,7 +11,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/fstest"
 
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/test/need"
 )
 
@@ -19,6 +21,7 @@ import (
 type host struct {
 	t    *testing.T
 	name string
+	ns   *netns.Namespace
 }
 
 var hosts atomic.Int64
@@ -29,13 +32,29 @@ func newHost(t *testing.T, needs ...string) *host {
 
 	need.Programs(t, append(needs, "nft", "ip", "nsenter")...)
 
-	h := &host{t, fmt.Sprintf("shoalt-fw-%d-%d", os.Getpid(), hosts.Add(1))}
+	h := &host{t: t, name: fmt.Sprintf("shoalt-fw-%d-%d", os.Getpid(), hosts.Add(1))}
 	if out, err := exec.Command("ip", "netns", "add", h.name).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 
 	t.Cleanup(func() { _ = exec.Command("ip", "netns", "del", h.name).Run() })
+	ns, err := netns.Open("/run/netns/" + h.name)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	h.ns = ns
+	t.Cleanup(func() { ns.Close() })
+	t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path="+t.TempDir()) // away from the machine's own firewalld
 	return h
+}
+
+// do calls fn in the namespace.
+func (h *host) do(fn func() error) {
+	h.t.Helper()
+	if err := h.ns.Do(fn); err != nil {
+		h.t.Fatal(err)
+	}
 }
 
 func (h *host) run(ctx context.Context, input string, args ...string) ([]byte, error) {
@@ -62,13 +81,19 @@ func (h *host) nft(ctx context.Context, input string, args ...string) ([]byte, e
 	return h.run(ctx, input, append([]string{"nft"}, args...)...)
 }
 
-func (h *host) obstacles(q Traffic) []Obstacle {
+func (h *host) read() (r *Ruleset) {
 	h.t.Helper()
-	r, err := Read(h.t.Context(), h.nft)
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	return r.Obstacles(q)
+	h.do(func() (err error) {
+		r, err = Read(h.t.Context(), h.nft)
+		return err
+	})
+	return r
+}
+
+func (h *host) obstacles(q Traffic, ports ...Port) []Obstacle {
+	h.t.Helper()
+	r := h.read()
+	return append(r.PortObstacles(q, ports...), r.Obstacles(q)...)
 }
 
 // Scripts that install the rules of other programs.
@@ -161,13 +186,14 @@ func TestObstacles(t *testing.T) {
 	for name, c := range map[string]struct {
 		rules string
 		q     Traffic
+		ports []Port
 		want  []string
 	}{
 		"nothing": {rules: "true"},
 		"dockerd": {
 			rules: dockerd,
 			want: []string{"chain FORWARD of table ip filter (docker) drops " + forwarded + ", by its policy; " +
-				"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
+				"run: " + manageRemedy},
 		},
 		"dockerd with that": {
 			rules: dockerd +
@@ -177,15 +203,15 @@ func TestObstacles(t *testing.T) {
 			rules: dockerd + "iptables-nft -I DOCKER-USER -o shoal+ -j ACCEPT",
 			want: []string{
 				"chain FORWARD of table ip filter (docker) drops traffic from containers, by its policy; " +
-					"run: iptables -I DOCKER-USER -i shoal+ -j ACCEPT && iptables -I DOCKER-USER -o shoal+ -j ACCEPT"},
+					"run: " + manageRemedy},
 		},
-		"ufw": {rules: ufw, q: Traffic{Ports: swarmPorts}, want: []string{
+		"ufw": {rules: ufw, ports: swarmPorts, want: []string{
 			"chain INPUT of table ip filter (ufw) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by its policy; run: ufw allow 2377/tcp && ufw allow 4789/udp",
 			"chain FORWARD of table ip filter (ufw) drops " + forwarded +
 				", by its policy; run: ufw route allow in on shoal+ && ufw route allow out on shoal+"}},
 		"ufw with ports": {rules: ufw + "iptables-nft -P FORWARD ACCEPT\niptables-nft -A ufw-user-input -p tcp --dport 2000:3000 -j ACCEPT\niptables-nft -A ufw-user-input -p udp --dport 4789 -j ACCEPT",
-			q: Traffic{Ports: swarmPorts}},
-		"firewalld": {rules: firewalld, q: Traffic{Ports: swarmPorts}, want: []string{
+			ports: swarmPorts},
+		"firewalld": {rules: firewalld, ports: swarmPorts, want: []string{
 			"chain filter_INPUT of table inet firewalld (firewalld) drops the swarm's port 2377/tcp and tunnels, port 4789/udp, by one of its rules; " +
 				"run: firewall-cmd --permanent --add-port=2377/tcp --add-port=4789/udp && firewall-cmd --reload",
 			"chain filter_FORWARD of table inet firewalld (firewalld) drops traffic from containers and traffic from other nodes to tasks, by one of its rules; " +
@@ -202,19 +228,19 @@ func TestObstacles(t *testing.T) {
 			rules: strings.ReplaceAll(strings.ReplaceAll(rpfilter, "firewalld", "own"), "meta nfproto ipv6", ""),
 			want: []string{
 				"chain filter_PREROUTING of table inet own drops traffic from other nodes to tasks, by one of its rules; " +
-					`run: nft insert rule inet own filter_PREROUTING iifname '"shoal*"' accept`},
+					`run: nft 'insert rule inet own filter_PREROUTING index 1 iifname "shoal*" accept'` + unsavedNote},
 		},
 		"kube-proxy": {rules: kubeProxy},
 		"own rules": {
 			rules: customRules,
 			want: []string{"chain forward of table inet filter drops " + forwarded + ", by its policy; " +
-				`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+				`run: nft 'add rule inet filter forward iifname "shoal*" accept; add rule inet filter forward oifname "shoal*" accept'` + unsavedNote},
 		},
 		"an address that may be ours": {
 			rules: customRules + "nft add rule inet filter forward ip saddr 10.0.0.0/8 accept",
 			want: []string{
 				"chain forward of table inet filter may drop " + forwarded + ", by its policy; " +
-					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+					`run: nft 'add rule inet filter forward iifname "shoal*" accept; add rule inet filter forward oifname "shoal*" accept'` + unsavedNote},
 		},
 		"a set of interfaces": {
 			rules: customRules + `nft add rule inet filter forward iifname '{ "eth0", "shoal-gw", "shoal-vx" }' accept`,
@@ -230,7 +256,7 @@ func TestObstacles(t *testing.T) {
 			q: Traffic{Bridged: true},
 			want: []string{
 				"chain forward of table inet filter drops traffic between containers, by one of its rules; " +
-					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+					"run: nft list chain inet filter forward"},
 		},
 		"not bridged": {
 			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") +
@@ -244,14 +270,14 @@ func TestObstacles(t *testing.T) {
 			q:     Traffic{IPv6: true},
 			want: []string{
 				"chain forward of table ip6 filter drops traffic from containers over IPv6 and traffic to published ports over IPv6 and traffic to tasks on other nodes over IPv6 and traffic from other nodes to tasks over IPv6, by its policy; " +
-					`run: nft insert rule ip6 filter forward iifname '"shoal*"' accept && nft insert rule ip6 filter forward oifname '"shoal*"' accept`},
+					`run: nft 'add rule ip6 filter forward iifname "shoal*" accept; add rule ip6 filter forward oifname "shoal*" accept'` + unsavedNote},
 		},
 		"dockerd's for IPv6": {
 			rules: `ip6tables-nft -P FORWARD DROP; ip6tables-nft -N DOCKER-USER; ip6tables-nft -A FORWARD -j DOCKER-USER`,
 			q:     Traffic{IPv6: true},
 			want: []string{
 				"chain FORWARD of table ip6 filter (docker) drops traffic from containers over IPv6 and traffic to published ports over IPv6 and traffic to tasks on other nodes over IPv6 and traffic from other nodes to tasks over IPv6, by its policy; " +
-					"run: ip6tables -I DOCKER-USER -i shoal+ -j ACCEPT && ip6tables -I DOCKER-USER -o shoal+ -j ACCEPT"},
+					"run: " + manageRemedy},
 		},
 		"both, of which one family may pass": {
 			rules: strings.ReplaceAll(customRules, "policy drop", "policy accept") +
@@ -259,7 +285,7 @@ func TestObstacles(t *testing.T) {
 			q: Traffic{IPv6: true},
 			want: []string{
 				"chain forward of table inet filter drops traffic from containers over IPv6, by one of its rules; " +
-					`run: nft insert rule inet filter forward iifname '"shoal*"' accept && nft insert rule inet filter forward oifname '"shoal*"' accept`},
+					"run: nft list chain inet filter forward"},
 		},
 		"a table of ours": {
 			rules: `nft 'table ip shoal { chain forward { type filter hook forward priority -1; policy drop; }; }'`,
@@ -274,8 +300,8 @@ func TestObstacles(t *testing.T) {
 			h := newHost(t, needs...)
 			h.sh(c.rules)
 			var got []string
-			for _, o := range h.obstacles(c.q) {
-				got = append(got, o.String()+"; run: "+o.Remedy)
+			for _, o := range h.obstacles(c.q, c.ports...) {
+				got = append(got, o.String()+"; run: "+o.Remedy(fstest.MapFS{}))
 			}
 
 			if !slices.Equal(got, c.want) {
@@ -287,12 +313,15 @@ func TestObstacles(t *testing.T) {
 
 // TestRemedies runs the suggested commands and checks that the obstacles are gone.
 func TestRemedies(t *testing.T) {
-	for name, rules := range map[string]string{"dockerd": dockerd, "own rules": customRules} {
+	for name, rules := range map[string]string{
+		"a policy":    customRules,
+		"a catch-all": customRules + "nft add rule inet filter forward reject",
+	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t, "iptables-nft")
 			h.sh(rules)
 			for _, o := range h.obstacles(Traffic{}) {
-				h.sh(strings.ReplaceAll(o.Remedy, "iptables ", "iptables-nft "))
+				h.sh(o.Remedy(fstest.MapFS{}))
 			}
 
 			if left := h.obstacles(Traffic{}); len(left) > 0 {
@@ -315,20 +344,14 @@ func (h *host) keeper(manage bool) *Watcher {
 
 func (h *host) refresh(k *Watcher) {
 	h.t.Helper()
-	if err := k.refresh(h.t.Context()); err != nil {
-		h.t.Fatal(err)
-	}
+	h.do(func() error { return k.refresh(h.t.Context()) })
 }
 
 func TestKeeperManages(t *testing.T) {
-	for name, c := range map[string]struct{ rules, chain, flush string }{
-		"dockerd":   {dockerd, "ip filter DOCKER-USER", "iptables-nft -F DOCKER-USER"},
-		"ufw":       {ufw, "ip filter ufw-user-forward", "iptables-nft -F ufw-user-forward"},
-		"firewalld": {firewalld, "inet firewalld filter_FORWARD", "nft delete table inet firewalld\n" + firewalld},
-	} {
+	for name, rules := range map[string]string{"dockerd": dockerd, "ufw": ufw, "plain": oracle} {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t, "iptables-nft")
-			h.sh(c.rules)
+			h.sh(rules)
 			// Unrelated rules, which must stay untouched.
 			h.sh(strings.ReplaceAll(customRules, "policy drop", "policy accept"))
 			before := h.sh("nft -s list ruleset")
@@ -344,9 +367,9 @@ func TestKeeperManages(t *testing.T) {
 				t.Errorf("still in the way: %s", got)
 			}
 
-			ours := func() int { return strings.Count(h.sh("nft list chain "+c.chain), ruleComment) }
+			ours := func() int { return strings.Count(h.sh("nft list chain ip filter FORWARD"), ruleComment) }
 			if ours() != 2 {
-				t.Errorf("%d rules of ours in %s, want 2", ours(), c.chain)
+				t.Errorf("%d rules of ours in FORWARD, want 2", ours())
 			}
 
 			var rest []string
@@ -360,10 +383,8 @@ func TestKeeperManages(t *testing.T) {
 				t.Errorf("more than our rules changed:\n%s\nbefore\n%s", strings.Join(rest, ""), before)
 			}
 
-			if strings.HasPrefix(c.chain, "ip ") {
-				if out := h.sh("iptables-nft -S"); strings.Count(out, "shoal+") != 2 {
-					t.Errorf("iptables does not show our rules as its own:\n%s", out)
-				}
+			if out := h.sh("iptables-nft -S"); strings.Count(out, "shoal+") != 2 {
+				t.Errorf("iptables does not show our rules as its own:\n%s", out)
 			}
 
 			h.refresh(k)
@@ -371,7 +392,7 @@ func TestKeeperManages(t *testing.T) {
 				t.Errorf("%d rules of ours after a second scan", ours())
 			}
 
-			h.sh(c.flush) // a reload
+			h.sh("nft delete table ip filter" + rules) // a reload
 			h.refresh(k)
 			if ours() != 2 || k.Warning() != "" {
 				t.Errorf("%d rules of ours after a reload, and %q", ours(), k.Warning())
@@ -441,8 +462,10 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 
-		for _, manage := range []bool{false, true} {
-			_ = r.changeScript(r.Obstacles(Traffic{Uplink: "eth0", Bridged: true, Ports: swarmPorts}), manage)
+		_ = r.planChanges(r.Managed())
+		_ = r.FindIdleDenial(uplink, dbPort)
+		for _, o := range append(r.Obstacles(uplink), r.PortObstacles(uplink, swarmPorts...)...) {
+			_ = o.String() + o.Remedy(fstest.MapFS{})
 		}
 	})
 }

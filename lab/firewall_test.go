@@ -1,0 +1,122 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// waitPortState waits until the outside client reaches a port of addr, or does not.
+func (tl *testLab) waitPortState(addr, port string, wantOpen bool) {
+	tl.t.Helper()
+	to := net.JoinHostPort(addr, port)
+	tl.waitFor(time.Minute, fmt.Sprintf("%s is open=%v", to, wantOpen), func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+		defer cancel()
+
+		conn, err := lab.Dial(ctx, lab.ClientNamespace, "tcp", to)
+		if err == nil {
+			conn.Close()
+		}
+		if (err == nil) != wantOpen {
+			return fmt.Errorf("connecting gave %v", err)
+		}
+
+		return nil
+	})
+}
+
+// TestBehindUfw follows Shoal's advice on two hosts with ufw. The task is on the one that the client does not call.
+func TestBehindUfw(t *testing.T) {
+	tl := newTestLab(t, 2)
+	ufw, entry := tl.enableUfw(1), tl.Host(1)
+	tl.enableUfw(2)
+	tl.reloadWith(1, "firewall", "manage")
+	tl.reloadWith(2, "firewall", "manage")
+	tl.createSwarm(2, 1)
+	tl.shoal(1, "service", "create", "--detach", "--publish", "5432:80", "--constraint", "node.role==worker", "hello:1")
+
+	say := func(command string, wants ...string) string {
+		t.Helper()
+		args := append([]string{"bin/shoal", "--host", "unix://" + entry.Socket}, strings.Fields(command)...)
+		out, _ := tl.Command(t.Context(), 1, args...).CombinedOutput() // the doctor fails with a finding
+		for _, want := range wants {
+			if !strings.Contains(string(out), want) {
+				t.Fatalf("shoal %s: got %s, want %q", command, out, want)
+			}
+		}
+
+		return string(out)
+	}
+	wantPorts := func(published, own bool) {
+		t.Helper()
+		for _, addr := range []string{entry.Addr, entry.Addr6} {
+			tl.waitPortState(addr, "5432", published)
+			tl.waitPortState(addr, "443", own)
+			tl.waitPortState(addr, "8443", own)
+		}
+	}
+
+	say("edge enable --email ops@example.test --ca https://"+lab.Authority+"/dir",
+		"WARNING: on node1", "ufw allow 80/tcp && ufw allow 443/tcp")
+	say("console serve --self-signed", "WARNING: on node1", "ufw allow 8443/tcp")
+	ufw("deny 5432/tcp")
+	wantPorts(true, false)
+
+	report := say("doctor --read-only", "ufw denies 5432/tcp, but", "shoal.publish.from.5432")
+	for _, remedy := range regexp.MustCompile(`(?:run:|&&) ufw ([^&\n]+)`).FindAllStringSubmatch(report, -1) {
+		ufw(remedy[1])
+	}
+
+	ufw("reload")
+	wantPorts(false, true)
+	report = say("doctor --read-only", "ufw-user-forward closes the published 5432/tcp")
+	if strings.Contains(report, "ufw allow") || strings.Contains(report, "ufw denies") {
+		t.Errorf("got %s, want no further advice", report)
+	}
+}
+
+// TestUpgradeNamesClosedPorts upgrades two nodes whose accepts pass over the admin's rules.
+func TestUpgradeNamesClosedPorts(t *testing.T) {
+	old := os.Getenv("SHOAL_OLD")
+	if old == "" {
+		t.Skip("make test-long runs this")
+	}
+
+	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootBare(2)
+	for n := 1; n <= 2; n++ {
+		lt.onMachine(n, fmt.Sprintf(`make -s -C %q install
+			sed -i '0,/{/s//{"firewall": "manage",/' /etc/shoal/daemon.json
+			iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
+			iptables -A DOCKER-USER -i eth0 -p tcp -m conntrack --ctorigdstport 8096:8097 --ctdir ORIGINAL -j DROP
+			systemctl start shoal`, old))
+	}
+
+	lt.createSwarm(2, 1)
+	lt.run(`shoal up admin@198.18.0.1 && shoal service create --detach --publish 8080:80 --publish 8096:80 hello:1`)
+	lt.shoal(2, "run", "--detach", "--publish", "8097:80", "hello:1")
+
+	const onManager, onWorker = "DOCKER-USER will close 8096/tcp\n", "DOCKER-USER will close 8096/tcp, 8097/tcp\n"
+	worker := lt.Host(2).Addr
+	lt.run("shoal upgrade --dry-run", onManager, onWorker)
+	lt.expect(1, "echo n | script -qec 'shoal upgrade' /dev/null", "not confirmed", nothingChanged)
+	lt.waitPortState(worker, "8096", true)
+	lt.waitPortState(worker, "8097", true)
+
+	if before, _, _ := strings.Cut(lt.run("shoal upgrade node2"), "[1/1]"); !strings.Contains(before, onWorker) {
+		t.Errorf("got %q before the first node, want %q", before, onWorker)
+	}
+
+	lt.onMachine(1, laptopDir(lt.Lab)+"/shoal setup", onManager)
+	lt.waitPortState(lt.Host(1).Addr, "8096", false)
+	lt.waitPortState(worker, "8096", false)
+	lt.waitPortState(worker, "8097", false)
+	lt.waitPortState(worker, "8080", true)
+}
