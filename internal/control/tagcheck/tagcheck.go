@@ -6,12 +6,13 @@
 package tagcheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -56,9 +57,10 @@ type Checker struct {
 
 // follower is a service that follows its tag.
 type follower struct {
-	check *cluster.TagCheck
-	times string    // the label from which due follows
-	due   time.Time // zero if the schedule never fires
+	askedAt time.Time // when a check last got as far as the registry
+	check   *cluster.TagCheck
+	times   string    // the label from which due follows
+	due     time.Time // zero if the schedule never fires
 }
 
 // Run checks tags until ctx is done. Without a follower it has no timer.
@@ -103,7 +105,7 @@ func (c *Checker) track(s *cluster.Service, after time.Time) bool {
 	f := &follower{check: check, times: s.Spec.Labels[cluster.LabelImageCheck]}
 	switch {
 	case wasFollower && old.times == f.times:
-		f.due = old.due
+		f.due, f.askedAt = old.due, old.askedAt
 	case s.TagStatus().Failure != "":
 		f.due = after
 	default:
@@ -174,7 +176,10 @@ func (c *Checker) checkDue(ctx context.Context) {
 	var asking errgroup.Group
 	asking.SetLimit(maxRegistries)
 	for ids := range maps.Values(byRegistry) {
-		slices.Sort(ids)
+		// Those that a round has not reached begin the next one.
+		slices.SortFunc(ids, func(a, b string) int {
+			return cmp.Or(c.followers[a].askedAt.Compare(c.followers[b].askedAt), cmp.Compare(a, b))
+		})
 		asking.Go(func() error {
 			c.checkRegistry(ctx, ids)
 			return nil
@@ -185,7 +190,12 @@ func (c *Checker) checkDue(ctx context.Context) {
 
 // checkRegistry runs the checks of services whose tags are in one registry.
 func (c *Checker) checkRegistry(ctx context.Context, serviceIDs []string) {
-	r := round{tags: c.Tags, answers: map[string]func() (string, error){}}
+	r := round{
+		tags:    c.Tags,
+		answers: map[string]answer{},
+		limits:  map[[2]string]error{},
+		slow:    map[string]bool{},
+	}
 	for _, id := range serviceIDs {
 		f := c.followers[id]
 		f.due = c.nextTime(f.check, c.Store.Now())
@@ -196,7 +206,7 @@ func (c *Checker) checkRegistry(ctx context.Context, serviceIDs []string) {
 			continue
 		}
 
-		if err := r.check(ctx, snap, s); err != nil && ctx.Err() == nil {
+		if err := r.check(ctx, snap, s, f); err != nil && ctx.Err() == nil {
 			f.due = c.Store.Now().Add(retryDelay(s.TagStatus(), err, c.Store.Now()))
 			if err := c.Tags.NoteTagFailure(ctx, s, err); err != nil {
 				c.Log.Warn("failed to record a failed check of a tag", "service", s.Spec.Name, "error", err)
@@ -205,35 +215,71 @@ func (c *Checker) checkRegistry(ctx context.Context, serviceIDs []string) {
 	}
 }
 
-// round holds what one registry has said to the checks that were due together.
-type round struct {
-	tags    Tags
-	answers map[string]func() (string, error) // by [Tags.TagQuery]
-	outage  error                             // why the registry is not asked again
+// A registry is not asked again in a round once maxSlowRepositories have each taken slowFailure to fail.
+const (
+	maxSlowRepositories = 2
+	slowFailure         = 2 * time.Second
+)
+
+// rateLimit is the error for the status 429. It names only the registry.
+type rateLimit interface {
+	error
+	RetryAfter() time.Duration
 }
 
-func (r *round) check(ctx context.Context, snap *store.Snapshot, s *cluster.Service) error {
+type answer struct {
+	digest string
+	err    error
+}
+
+// round holds what one registry has said to the checks that were due together. They are of many stacks, so a failure's
+// text goes only to those that would have asked the same.
+type round struct {
+	tags    Tags
+	answers map[string]answer   // by [Tags.TagQuery]
+	limits  map[[2]string]error // rate limits, by the logins that have met them
+	slow    map[string]bool     // the repositories that were slow to fail
+}
+
+func (r *round) check(ctx context.Context, snap *store.Snapshot, s *cluster.Service, f *follower) error {
 	check, err := cluster.TagCheckOf(&s.Spec)
 	if check == nil || err != nil {
 		return nil // it has just stopped following
 	}
 
-	query := r.tags.TagQuery(snap, s, check.Tag)
-	if r.answers[query] == nil {
-		if r.outage != nil {
-			return r.outage
-		}
-		r.answers[query] = sync.OnceValues(func() (string, error) { return r.tags.LookUpTag(ctx, snap, s, check.Tag) })
+	own, ofSwarm := snap.EncodedLogins(s.ID, check.Tag)
+	query, logins := r.tags.TagQuery(snap, s, check.Tag), [2]string{own, ofSwarm}
+	a, isAnswered := r.answers[query]
+	switch {
+	case isAnswered:
+	case r.limits[logins] != nil:
+		return r.limits[logins]
+	case len(r.slow) >= maxSlowRepositories:
+		return fmt.Errorf("the registry %s does not answer in time", cluster.Registry(check.Tag))
+	default:
+		a = r.ask(ctx, snap, s, check.Tag)
+		r.answers[query] = a
 	}
 
-	digest, err := r.answers[query]()
-	if err != nil {
-		if !errdefs.IsNotFound(err) && !errdefs.IsUnauthorized(err) && !errdefs.IsPermissionDenied(err) {
-			r.outage = err
-		}
-		return err
+	f.askedAt = time.Now()
+	if limit, ok := errors.AsType[rateLimit](a.err); ok {
+		r.limits[logins] = limit
 	}
-	return r.tags.FollowTag(ctx, s, digest)
+	if a.err != nil {
+		return a.err
+	}
+	return r.tags.FollowTag(ctx, s, a.digest)
+}
+
+func (r *round) ask(ctx context.Context, snap *store.Snapshot, s *cluster.Service, tag string) answer {
+	began := time.Now()
+	digest, err := r.tags.LookUpTag(ctx, snap, s, tag)
+
+	isRefusal := errdefs.IsNotFound(err) || errdefs.IsUnauthorized(err) || errdefs.IsPermissionDenied(err)
+	if err != nil && !isRefusal && time.Since(began) >= slowFailure {
+		r.slow[cluster.Repository(tag)] = true
+	}
+	return answer{digest, err}
 }
 
 // retryDelay returns the wait after a failed check of a service that had the given status.
@@ -243,8 +289,7 @@ func retryDelay(status cluster.TagStatus, failure error, now time.Time) time.Dur
 		delay = min(max(now.Sub(status.FailingSince), minRetryDelay), maxRetryDelay)
 	}
 
-	var busy interface{ RetryAfter() time.Duration }
-	if errors.As(failure, &busy) {
+	if busy, ok := errors.AsType[rateLimit](failure); ok {
 		delay = max(delay, min(busy.RetryAfter(), maxRetryAfter))
 	}
 	return delay

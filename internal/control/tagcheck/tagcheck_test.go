@@ -267,7 +267,7 @@ func TestAFailingRegistryIsAskedLessAndLess(t *testing.T) {
 		w.create("db", "db:1", "24h", "")
 
 		down := errors.New("connection\x1b refused")
-		if n := w.serve("v2", down, 25*time.Hour); n != 9 { // at 0, ½, 1, 2, 4, 8, 16, 31 and 46 min
+		if n := w.serve("v2", down, 25*time.Hour); n != 2*9 { // at 0, ½, 1, 2, 4, 8, 16, 31 and 46 min
 			w.Errorf("%d requests in the first hour", n)
 		}
 		w.wantExplained("db", "have failed for 60 min: connection  refused")
