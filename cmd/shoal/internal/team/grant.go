@@ -1,6 +1,7 @@
 package team
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,14 +104,32 @@ func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.Accoun
 		return nil
 	}
 
-	if !slices.ContainsFunc(narrowingClaims, func(name string) bool { return request.CI.Claims[name] != "" }) {
-		fmt.Fprintln(dockerCLI.Err(), "WARNING: a job on any branch of the project gets them. To narrow that, add\n"+
-			"--claim ref=refs/heads/main on GitHub, or --claim ref_protected=true on GitLab.")
-	}
+	warnOfWideTrust(dockerCLI.Err(), request.CI)
 	if dryrun.IsActive(dockerCLI) {
 		return nil
 	}
 	return reportPipelineSettings(ctx, dockerCLI)
+}
+
+// strangersEvents are those with which anybody can start a job on the main branch of a public repository on GitHub.
+var strangersEvents = []string{
+	"issue_comment", "issues", "workflow_run", "discussion", "discussion_comment", "fork", "watch",
+}
+
+// warnOfWideTrust says which jobs get a grant's roles although its author may not expect it.
+func warnOfWideTrust(w io.Writer, trust *cluster.CITrust) {
+	isGitHub := trust.Claims["repository_id"] != "" || strings.HasPrefix(trust.Claims["sub"], "repo:") ||
+		strings.HasPrefix(trust.Issuer, "https://token.actions.")
+	narrows := func(name string) bool { return trust.Claims[name] != "" && trust.Claims[name] != "false" }
+
+	switch event := trust.Claims["event_name"]; {
+	case !slices.ContainsFunc(narrowingClaims, narrows):
+		fmt.Fprintln(w, "WARNING: a job on any branch of the project gets them. To narrow that, add\n"+
+			"--claim ref=refs/heads/main --claim event_name=push on GitHub, or\n--claim ref_protected=true on GitLab.")
+	case isGitHub && (event == "" || slices.Contains(strangersEvents, event)):
+		fmt.Fprintf(w, "WARNING: a job that a stranger starts, as by %s, gets them too.\n"+
+			"To keep those out, use --claim event_name=push.\n", cmp.Or(event, strangersEvents[0]))
+	}
 }
 
 // reportPipelineSettings prints what a job has to set. It fails if a manager could not let the job in.

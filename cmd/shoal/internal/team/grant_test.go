@@ -36,3 +36,28 @@ func TestOptionsOfScopesAndMail(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", spec.OIDC, err, want)
 	}
 }
+
+func TestAWideGrantIsWarnedOf(t *testing.T) {
+	for claims, want := range map[string]string{
+		"repository_id=1":                               "--claim ref=refs/heads/main --claim event_name=push",
+		"repository_id=1 event_name=push":               "any branch",
+		"repository_id=1 ref=a":                         "as by issue_comment",
+		"sub=repo:a/b:ref:refs/heads/main":              "as by issue_comment",
+		"repository_id=1 ref=a event_name=workflow_run": "as by workflow_run",
+		"repository_id=1 ref=a event_name=push":         "",
+		"project_id=1 ref_protected=false":              "any branch",
+		"project_id=1 ref_protected=true":               "",
+	} {
+		trust := &cluster.CITrust{Claims: map[string]string{}}
+		for claim := range strings.FieldsSeq(claims) {
+			name, value, _ := strings.Cut(claim, "=")
+			trust.Claims[name] = value
+		}
+
+		var got strings.Builder
+		warnOfWideTrust(&got, trust)
+		if !strings.Contains(got.String(), want) || want == "" && got.Len() > 0 {
+			t.Errorf("%s: got %q, want %q", claims, got.String(), want)
+		}
+	}
+}
