@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"strings"
-	"unicode"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -14,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/registryauth"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // maxFailureLength limits what a service keeps of a registry's error, in characters.
@@ -85,16 +84,8 @@ func (c *Control) NoteTagFailure(ctx context.Context, s *cluster.Service, failur
 		if status.Failure == "" {
 			status.FailingSince = m.Store.Now()
 		}
-		status.Failure = fmt.Sprintf("%.*s", maxFailureLength, strings.Map(blankUnprintable, failure.Error()))
+		status.Failure = fmt.Sprintf("%.*s", maxFailureLength, text.Printable(failure.Error()))
 	})
-}
-
-// blankUnprintable keeps a registry's words from steering a terminal.
-func blankUnprintable(r rune) rune {
-	if unicode.IsPrint(r) {
-		return r
-	}
-	return ' '
 }
 
 // writeTagStatus changes a service's status, and writes nothing if that leaves it as it was.

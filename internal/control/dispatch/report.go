@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -312,6 +313,8 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 				continue
 			}
 
+			// They quote specs and what containers print, and every client shows them as they are.
+			st.Status.Err, st.Status.Message = text.Printable(st.Status.Err), text.Printable(st.Status.Message)
 			if !statusAdvances(t, &st) {
 				continue
 			}

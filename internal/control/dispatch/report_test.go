@@ -394,3 +394,20 @@ func TestATimeThatCannotBeStoredIsRefused(t *testing.T) {
 		}
 	})
 }
+
+func TestAStatusIsStoredWithoutEscapes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "m1", "n1")
+		w.create(newTask("a", "n1", 0))
+		sent := statusAt("a", swarm.TaskStateFailed, 1)
+		sent.Status.Err, sent.Status.Message = "no user\x1b[2J", "a\u009b\nb"
+		if err := report(w.dial(w.startLeader(), "n1"), "n1", sent); err != nil {
+			t.Fatal(err)
+		}
+
+		got, _ := store.Get[*cluster.Task](w.store.Snapshot(), "a")
+		if got.Status.Err != "no user [2J" || got.Status.Message != "a  b" {
+			t.Errorf("got %q and %q, want spaces for the control characters", got.Status.Err, got.Status.Message)
+		}
+	})
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
@@ -58,7 +59,9 @@ func Print[T any](cli command.Cli, format string, body []byte, printText func(io
 	var out bytes.Buffer
 	switch format {
 	case "":
-		printText(&out)
+		var lines strings.Builder
+		printText(&lines)
+		out.WriteString(PrintableLines(lines.String()))
 	case "json":
 		out.Write(append(bytes.TrimSpace(body), '\n'))
 	default:
@@ -79,13 +82,16 @@ func Print[T any](cli command.Cli, format string, body []byte, printText func(io
 }
 
 // Printable replaces control characters in text that users, nodes or outside servers supplied.
-func Printable(text string) string {
+func Printable(line string) string { return text.Printable(line) }
+
+// PrintableLines removes the control characters from such text, except for line ends and tabs.
+func PrintableLines(lines string) string {
 	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return -1
 		}
 		return r
-	}, text)
+	}, lines)
 }
 
 // SendJSON sends in as JSON, like [Do], and decodes the response into out unless that is nil.

@@ -12,12 +12,12 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -88,15 +88,7 @@ func errorOn(name string, err error) error {
 }
 
 // printable removes the control characters from text that comes from another machine.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) && r != '\n' && r != '\t' {
-			return -1
-		}
-
-		return r
-	}, text)
-}
+func printable(text string) string { return daemon.PrintableLines(text) }
 
 // splitProblems returns the texts of the warnings, and the failures as an error. With force, all are warnings.
 func splitProblems(problems []doctor.Finding, force bool) (warnings []string, err error) {
