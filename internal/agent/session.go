@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"sync"
@@ -131,7 +132,8 @@ func (a *Agent) runSession(ctx context.Context) error {
 	}
 	defer resp.Body.Close()
 
-	frames := bufio.NewReaderSize(resp.Body, 32<<10)
+	body := &progressReader{Reader: resp.Body, onProgress: func() { watchdog.Reset(firstFrameTimeout) }}
+	frames := bufio.NewReaderSize(body, 32<<10)
 	period := time.Duration(0)
 	periodChanges := make(chan time.Duration, 1)
 	for first := true; ; first = false {
@@ -163,6 +165,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 			return causeOr(ctx, err)
 		}
 
+		body.unreported = 0
 		watchdog.Reset(maxSilentPeriods * period)
 		if first {
 			a.log.Info("opened a session with a manager", "version", f.Version, "tasks", len(f.Tasks))
@@ -361,4 +364,24 @@ func (a *Agent) listTaskContainers(ctx context.Context) (map[string]string, erro
 	}
 
 	return out, nil
+}
+
+// progressBytes is how much of one frame earns its manager more time.
+const progressBytes = 1 << 20
+
+// progressReader tells a large frame on a slow link from silence.
+type progressReader struct {
+	io.Reader
+	onProgress func()
+	unreported int // bytes
+}
+
+func (r *progressReader) Read(b []byte) (int, error) {
+	n, err := r.Reader.Read(b)
+	r.unreported += n
+	if r.unreported >= progressBytes {
+		r.unreported = 0
+		r.onProgress()
+	}
+	return n, err
 }

@@ -28,6 +28,9 @@ func onBehalfOf(who roles.Person, fn func(*store.Tx) error) func(*store.Tx) erro
 			if who.May(roles.Administer, "") {
 				continue
 			}
+			if err := checkRouteLimit(tx.Snapshot, e); err != nil {
+				return err
+			}
 			if err := checkStackLimits(tx.Snapshot, e); err != nil {
 				return err
 			}

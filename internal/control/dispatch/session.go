@@ -24,7 +24,7 @@ const (
 	catchUpTimeout = 5 * time.Second
 	// nodeRecordTimeout limits how long a new session waits for the record of a node that has just joined.
 	nodeRecordTimeout = 2 * time.Second
-	// writeTimeout limits the write of one frame. An agent that stops reading for this long is presumed dead.
+	// writeTimeout limits the write of a frame's part. An agent that stops reading for this long is presumed dead.
 	writeTimeout = 30 * time.Second
 	// framePieceBytes limits one write of a frame, because a link keeps a buffer as large as its largest write.
 	framePieceBytes = 8 << 10
@@ -147,6 +147,10 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	}
 
 	cancel(err)
+	if errors.Is(err, protocol.ErrFrameTooLarge) {
+		log.Error("the node gets no assignments: upgrade it, or scale down its largest services", "error", err)
+	}
+
 	log.Debug("agent session ended", "reason", err)
 	s.unregisterSession(sess)
 }
@@ -264,7 +268,7 @@ func (s *Server) sendCompleteFrame(ctx context.Context, w http.ResponseWriter, s
 	stop := context.AfterFunc(ctx, func() { _ = http.NewResponseController(w).SetWriteDeadline(time.Now()) })
 	defer stop()
 
-	return s.sendFrame(ctx, w, f)
+	return s.sendFrame(ctx, w, sess, f)
 }
 
 // streamChanges sends incremental frames until the session ends, and returns the cause.
@@ -299,7 +303,7 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 		} else if !idle {
 			continue
 		}
-		if err := s.sendFrame(ctx, w, f); err != nil {
+		if err := s.sendFrame(ctx, w, sess, f); err != nil {
 			return err
 		}
 
@@ -434,9 +438,9 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	return f, changed, nil
 }
 
-// encodeFrame encodes f. Only complete frames wait for a slot, so that keep-alives are never delayed.
-func (s *Server) encodeFrame(ctx context.Context, f *protocol.Frame) ([]byte, error) {
-	if f.Complete {
+// encodePart encodes f. Only the parts of complete frames wait for a slot, so that keep-alives are never delayed.
+func (s *Server) encodePart(ctx context.Context, f *protocol.Frame, isComplete bool) ([]byte, error) {
+	if isComplete {
 		select {
 		case s.encodeSlots <- struct{}{}:
 			defer func() { <-s.encodeSlots }()
@@ -448,13 +452,27 @@ func (s *Server) encodeFrame(ctx context.Context, f *protocol.Frame) ([]byte, er
 	return protocol.EncodeFrame(f)
 }
 
-func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, f *protocol.Frame) error {
-	f.Now = s.cfg.Store.Now()
-	b, err := s.encodeFrame(ctx, f)
-	if err != nil {
-		return err
+func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, sess *session, f *protocol.Frame) error {
+	parts := []*protocol.Frame{f}
+	if sess.level >= cluster.Level5 {
+		parts = f.Split()
 	}
 
+	for _, part := range parts {
+		part.Now = s.cfg.Store.Now()
+		b, err := s.encodePart(ctx, part, f.Complete)
+		if err != nil {
+			return err
+		}
+		if err := writePart(ctx, w, b); err != nil {
+			return err
+		}
+	}
+
+	return http.NewResponseController(w).Flush()
+}
+
+func writePart(ctx context.Context, w http.ResponseWriter, b []byte) error {
 	c := http.NewResponseController(w)
 	if err := c.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
@@ -469,7 +487,7 @@ func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, f *protoc
 		}
 	}
 
-	return c.Flush()
+	return nil
 }
 
 var errNoPeer = errors.New("the request did not come over a link of the swarm")

@@ -2,7 +2,6 @@ package routes
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -10,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -22,11 +22,11 @@ import (
 // maxMiddlewares limits the middlewares of a route, counting chains. It also ends a chain that contains itself.
 const maxMiddlewares = 64
 
-// maxMiddlewareBytes limits the middlewares of a service's routes. Each route has its own copy, and all must fit into
-// one message to a node.
-const maxMiddlewareBytes = 1 << 20
+// maxCopiedBytes limits the middlewares, health checks and cookies of a service's routes. Each route has its own copy.
+const maxCopiedBytes = 1 << 20
 
-var errTooLarge = errors.New("the middlewares of the service's routes exceed 1 MiB: use fewer routers, or forwardauth")
+var errTooLarge = errors.New("the middlewares, health checks and cookies of the service's routes exceed 1 MiB: " +
+	"use fewer routers, or forwardauth")
 
 // source is a service with what its labels define.
 type source struct {
@@ -37,10 +37,19 @@ type source struct {
 
 // resolver resolves the names in labels.
 type resolver struct {
-	snap            *store.Snapshot
-	definers        func() map[string][]source // see indexDefinitions
-	config          *TraefikConfig
-	middlewareBytes int // of the current service's routes
+	snap        *store.Snapshot
+	definers    func() map[string][]source // see indexDefinitions
+	config      *TraefikConfig
+	copiedBytes int // of the current service's routes
+}
+
+// newResolver returns a resolver that calls all only if a service refers to another's labels.
+func newResolver(snap *store.Snapshot, all func() []source) *resolver {
+	return &resolver{
+		snap:     snap,
+		config:   ReadTraefikConfig(snap, settingsOf(snap).TraefikConfig),
+		definers: sync.OnceValue(func() map[string][]source { return indexDefinitions(all()) }),
+	}
 }
 
 func (r *resolver) resolveRouter(src source, name string) *Entry {
@@ -142,6 +151,11 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 	}
 
 	balancer := get(owners[0].defs).LoadBalancer
+	if balancer.HealthCheck != nil && !r.fits(balancer.HealthCheck) ||
+		balancer.Sticky != nil && !r.fits(balancer.Sticky) {
+		return errTooLarge
+	}
+
 	route.Upstream = httproute.Upstream{
 		Port:        cmp.Or(balancer.Server.Port, defaultPort(owners[0].service)),
 		Scheme:      cmp.Or(balancer.Server.Scheme, "http"),
@@ -224,13 +238,12 @@ func (r *resolver) findMiddleware(from source, name string) (*httproute.Middlewa
 	return get(owners[0].defs), owners[0], nil
 }
 
-// fits counts m toward the current service's limit, and reports whether it is within it.
-func (r *resolver) fits(m httproute.Middleware) bool {
-	if r.middlewareBytes <= maxMiddlewareBytes {
-		encoded, _ := json.Marshal(m) // plain data
-		r.middlewareBytes += len(encoded)
+// fits counts a setting toward the current service's limit, and reports whether it is within it.
+func (r *resolver) fits(setting any) bool {
+	if r.copiedBytes <= maxCopiedBytes {
+		r.copiedBytes += encodedSize(setting)
 	}
-	return r.middlewareBytes <= maxMiddlewareBytes
+	return r.copiedBytes <= maxCopiedBytes
 }
 
 // findAuthService returns the name of the service that a forwardauth address refers to, or "" for a server outside the

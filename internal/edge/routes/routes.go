@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
-	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -80,13 +79,13 @@ func settingsOf(snap *store.Snapshot) cluster.EdgeSpec {
 
 // buildFrom returns the table with the routes of sources. It calls all only if one refers to another service's labels.
 func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Table {
-	r := &resolver{
-		snap:     snap,
-		config:   ReadTraefikConfig(snap, settingsOf(snap).TraefikConfig),
-		definers: sync.OnceValue(func() map[string][]source { return indexDefinitions(all()) }),
+	r := newResolver(snap, all)
+	services := make([]resolvedService, len(sources))
+	for i, src := range sources {
+		services[i] = r.resolveService(src)
 	}
 
-	var table Table
+	table := leaveOutLargest(services, maxTableBytes)
 	for _, src := range sources {
 		if src.err != nil && len(src.defs.Routers) == 0 {
 			table = append(table, &Entry{Service: src.service.Spec.Name, Problem: src.err.Error()})
@@ -94,10 +93,8 @@ func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Tabl
 	}
 
 	byRule := map[string]Table{}
-	for _, src := range sources {
-		r.middlewareBytes = 0
-		for _, name := range routerNames(src.defs.Routers) {
-			e := r.resolveRouter(src, name)
+	for _, s := range services {
+		for _, e := range s.entries {
 			if !byRule[e.Route.Rule].merge(e) {
 				byRule[e.Route.Rule].noteConflict(e)
 				byRule[e.Route.Rule] = append(byRule[e.Route.Rule], e)

@@ -133,7 +133,7 @@ func TestOnlyNamesWithHTTPSNeedCertificates(t *testing.T) {
 
 func TestLargeMiddlewaresBlockOnlyTheirService(t *testing.T) {
 	const router = " .routers.r.rule=Path(`/`) .routers.r.middlewares=m"
-	large := " .middlewares.m.addprefix.prefix=/" + strings.Repeat("x", maxMiddlewareBytes/2)
+	large := " .middlewares.m.addprefix.prefix=/" + strings.Repeat("x", maxCopiedBytes/2)
 	table := tableFor(t, []string{"a" + router + ",m" + large, "b" + router})
 	if a, b := table[0].Route, table[1].Route; !a.Blocked || a.Middlewares != nil || b.Blocked {
 		t.Errorf("a: %q, b: %q", table[0].Problem, table[1].Problem)

@@ -70,6 +70,9 @@ type SessionRequest struct {
 // Frame is one message from a manager to an agent. A session's first frame is complete and the rest are incremental.
 // A frame with only a version is a keep-alive, and means that nothing changed for the node up to that version.
 type Frame struct {
+	// More marks a part whose Tasks, Files and Overlays belong to the next one, from level 5; see [Frame.Split].
+	More bool `json:",omitempty"`
+
 	// Complete means that the frame replaces all of the node's assignments.
 	Complete bool `json:",omitempty"`
 	Epoch    uint64
@@ -314,7 +317,7 @@ func EncodeFrame(f *Frame) ([]byte, error) {
 		return nil, fmt.Errorf("encoding a frame: %w", err)
 	}
 	if len(b) > MaxFrameBytes {
-		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", len(b), MaxFrameBytes)
+		return nil, fmt.Errorf("a frame of %d bytes is %w, at most %d", len(b), ErrFrameTooLarge, MaxFrameBytes)
 	}
 
 	out := make([]byte, 4+len(b))
@@ -323,8 +326,8 @@ func EncodeFrame(f *Frame) ([]byte, error) {
 	return out, nil
 }
 
-// ReadFrame reads one frame. At the end of the stream it returns io.EOF.
-func ReadFrame(r io.Reader) (*Frame, error) {
+// readPart reads what one call of [EncodeFrame] has made. At the end of the stream it returns io.EOF.
+func readPart(r io.Reader) (*Frame, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
@@ -332,7 +335,7 @@ func ReadFrame(r io.Reader) (*Frame, error) {
 
 	n := binary.BigEndian.Uint32(head[:])
 	if n > MaxFrameBytes {
-		return nil, fmt.Errorf("a frame of %d bytes is too large, at most %d", n, MaxFrameBytes)
+		return nil, fmt.Errorf("a frame of %d bytes is %w, at most %d", n, ErrFrameTooLarge, MaxFrameBytes)
 	}
 
 	// Grow the buffer as data arrives, so that a bogus length allocates nothing.

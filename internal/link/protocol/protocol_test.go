@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -236,4 +238,26 @@ func FuzzRead(f *testing.F) {
 			t.Fatalf("what was written cannot be read: %v", err)
 		}
 	})
+}
+
+func TestASplitFrameArrivesWholeOrNotAtAll(t *testing.T) {
+	want := sampleFrame(t)
+	want.Edge, want.Files = &httproute.Config{Token: "t"}, []protocol.File{{ID: "f", Data: []byte("x")}}
+	want.Overlays = [][]byte{make([]byte, 20_000), {1}}
+	want.Tasks = slices.Repeat(want.Tasks[:1], 40)
+
+	var buf bytes.Buffer
+	for i, part := range want.Split() {
+		if _, err := protocol.ReadFrame(bytes.NewReader(buf.Bytes())); i > 0 && err != io.ErrUnexpectedEOF {
+			t.Errorf("after %d parts: got %v, want an unexpected end", i, err)
+		}
+		if err := writeFrame(&buf, part); err != nil || len(part.Tasks) > 16 {
+			t.Fatalf("part %d has %d tasks: %v", i, len(part.Tasks), err)
+		}
+	}
+
+	got, err := protocol.ReadFrame(&buf)
+	if d := cmp.Diff(want, got, byValue); d != "" {
+		t.Error(err, d)
+	}
 }
