@@ -166,6 +166,8 @@ type Silence struct {
 	StateVersion uint64 `json:",omitempty"`
 	Spec         SilenceSpec
 	Until        time.Time
+	// HeedsCase makes Spec.Stack match as the role of its author does. It is a hint of level 5.
+	HeedsCase bool `json:",omitempty"`
 }
 
 // Notice is a message that has yet to reach a receiver. It is deleted once it has. It has no state part.

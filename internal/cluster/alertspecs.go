@@ -68,12 +68,18 @@ func (r *Receiver) Wants(a *AlertInfo) bool {
 	return a.Level.Reaches(r.Spec.Level) && MatchesName(r.Spec.Stack, a.Subject.Stack)
 }
 
+// CoversStack reports whether the silence's pattern of stacks matches.
+func (s *Silence) CoversStack(stack string) bool {
+	isExact, _ := path.Match(s.Spec.Stack, stack)
+	return MatchesName(s.Spec.Stack, stack) && (isExact || !s.HeedsCase)
+}
+
 // Covers reports whether the silence holds back notices of the alert at the given time.
 func (s *Silence) Covers(a *AlertInfo, now time.Time) bool {
 	matches := func(pattern string, kind Kind) bool {
 		return pattern == "" || a.Subject.Kind == kind && MatchesName(pattern, a.Subject.Name)
 	}
-	return now.Before(s.Until) && MatchesName(s.Spec.Rule, a.Rule) && MatchesName(s.Spec.Stack, a.Subject.Stack) &&
+	return now.Before(s.Until) && MatchesName(s.Spec.Rule, a.Rule) && s.CoversStack(a.Subject.Stack) &&
 		matches(s.Spec.Service, KindService) && matches(s.Spec.Node, KindNode)
 }
 

@@ -141,8 +141,15 @@ func (i *Image) DisplayName() string {
 	return ref[:min(len(ref), strings.Index(ref, "@")+shortLength)]
 }
 
-// Subject is described at [SubjectOf].
-func (i *Image) Subject() (name, stack string) { return i.DisplayName(), i.Stack }
+// Subject is described at [SubjectOf]. The name is that stack's, although others may have an equal image.
+func (i *Image) Subject() (name, stack string) {
+	repository := StackRepository(i.Stack)
+	own := i.WithNames(func(name string) bool { return strings.HasPrefix(name, repository) })
+	if i.Stack == "" || len(own.Names) == 0 {
+		own = i
+	}
+	return own.DisplayName(), i.Stack
+}
 
 // BelongsTo reports whether the image was made for the stack. Equal builds of two stacks belong to both.
 func (i *Image) BelongsTo(stack string) bool {

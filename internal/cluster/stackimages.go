@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -48,3 +49,29 @@ func StackOfImageName(ref string) string {
 // ClaimedSource returns a hash as [Image.Sources] holds it when an operator of the stack has given it. Nobody can check
 // that it has led to the image, so others do not take it for their own.
 func ClaimedSource(stack, hash string) string { return stack + "/" + hash }
+
+// CountNamesBeside counts the image's names that are in the same [StackRepository] as name or, like it, in none.
+func (i *Image) CountNamesBeside(name string) (count int) {
+	ownerOf := func(name string) string {
+		path, isSwarms := strings.CutPrefix(name, SwarmImageHost+"/")
+		if owner, _, isBelow := strings.Cut(path, "/"); isSwarms && isBelow {
+			return owner
+		}
+		return ""
+	}
+
+	owner := ownerOf(name)
+	for _, other := range i.Names {
+		if ownerOf(other) == owner {
+			count++
+		}
+	}
+	return count
+}
+
+// WithNames returns a shallow copy of the image with only the names that keep accepts.
+func (i *Image) WithNames(keep func(name string) bool) *Image {
+	shown := *i
+	shown.Names = slices.DeleteFunc(slices.Clone(i.Names), func(name string) bool { return !keep(name) })
+	return &shown
+}

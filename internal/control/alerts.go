@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 )
@@ -153,13 +154,17 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 		if err := checkCreation(ctx, tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := checkAlertNames(tx.Snapshot, spec); err != nil {
+
+		who, isFenced := fencedPerson(ctx)
+		s.HeedsCase = isFenced && !who.May(roles.Operate, "")
+		if err := checkAlertNames(tx.Snapshot, s); err != nil {
 			return err
 		}
 		if err := checkRoom[*cluster.Silence](tx, "silences", maxSilences); err != nil {
 			return err
 		}
 
+		s.HeedsCase = s.HeedsCase && tx.ManagersSupport(cluster.Level5)
 		tx.Write(store.Create(s))
 		return nil
 	})
@@ -167,14 +172,15 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 
 // checkAlertNames returns an error if one of the names does not exist, since a typo would go unnoticed until the
 // pager rings, or fails to. A pattern with * may wait for what it matches.
-func checkAlertNames(snap *store.Snapshot, names cluster.SilenceSpec) error {
+func checkAlertNames(snap *store.Snapshot, silence *cluster.Silence) error {
+	names := silence.Spec
 	var rules, stacks, services, nodes []string
 	for _, r := range alertrules.All(snap) {
 		rules = append(rules, r.Spec.Name)
 	}
 	for s := range store.List[*cluster.Service](snap) {
 		stack := s.Spec.Labels[cluster.LabelStack]
-		if cluster.MatchesName(names.Stack, stack) {
+		if silence.CoversStack(stack) {
 			stacks = append(stacks, stack)
 			services = append(services, s.Spec.Name)
 		}
@@ -200,7 +206,7 @@ func warnOfAlertNames(snap *store.Snapshot, names cluster.SilenceSpec) string {
 	if names == (cluster.SilenceSpec{}) {
 		return ""
 	}
-	if err := checkAlertNames(snap, names); err != nil {
+	if err := checkAlertNames(snap, &cluster.Silence{Spec: names}); err != nil {
 		return err.Error()
 	}
 	return ""

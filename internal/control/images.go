@@ -29,7 +29,8 @@ import (
 const (
 	maxImages       = 10_000
 	maxImageParts   = 16
-	maxImageNames   = 64
+	maxImageNames   = 64   // for each stack
+	maxSharedNames  = 4096 // for all that have an equal image
 	maxImageSources = 16
 	maxImageText    = 256 // of a stack's name, a source or a builder, in bytes
 )
@@ -143,8 +144,15 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 			return err
 		}
 
+		old, exists := store.Get[*cluster.Image](tx.Snapshot, img.ID)
+		if isFenced && !exists {
+			if err := checkRoomForImage(tx.Snapshot, req.Stack); err != nil {
+				return err
+			}
+		}
+
 		// An image that two stacks have made alike stays the first one's, and gains names.
-		if old, ok := store.Get[*cluster.Image](tx.Snapshot, img.ID); ok && isFenced && old.Stack != "" {
+		if exists && isFenced && old.Stack != "" {
 			img.Stack = old.Stack
 		}
 		return putImage(tx, img, m.Store.Now())
@@ -358,8 +366,11 @@ func putImage(tx *store.Tx, found *cluster.Image, unusedAt time.Time) error {
 	}
 
 	img.Names = slices.Compact(slices.Sorted(slices.Values(img.Names)))
-	if len(img.Names) > maxImageNames {
-		return refusal("image %s can have %d names", img.Ref(), maxImageNames)
+	for _, name := range found.Names {
+		if img.CountNamesBeside(name) > maxImageNames || len(img.Names) > maxSharedNames {
+			return refusal("image %s can have %d names in a stack, and %d in all: change it, or use a name that it has",
+				cluster.SwarmImageRef(name, img.ID), maxImageNames, maxSharedNames)
+		}
 	}
 
 	switch {

@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// maxStackImages keeps one stack's pushes from taking all of maxImages.
+// maxStackImages keeps one stack's pushes, and its operators' builds, from taking all of maxImages.
 const maxStackImages = 1000
 
 // Push is an image that a manager's registry has received.
@@ -79,7 +79,7 @@ func makeRoomForName(tx *store.Tx, old *cluster.Image, name string) (add []strin
 
 	var oldest *cluster.Claim
 	obsolete := repository
-	if !slices.Contains(old.Names, repository) && len(old.Names) >= maxImageNames {
+	if !slices.Contains(old.Names, repository) && old.CountNamesBeside(name) >= maxImageNames {
 		for _, other := range old.Names {
 			claim, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimName(cluster.KindImage, other))
 			isStacks := cluster.StackOfImageName(other) == cluster.StackOfImageName(name)

@@ -196,7 +196,7 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 
 	newID := cluster.NewID() // used only if a new version is created
 	return m.Update(ctx, func(tx *store.Tx) error {
-		old, err := findTarget(ctx, tx.Snapshot, "secret", ref, secretName)
+		old, err := findSecretToChange(ctx, tx.Snapshot, ref)
 		if err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ import (
 // unchanged, nothing is written.
 func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*shoalapi.Rotation, error) {
 	return c.runRotation(ctx, func(tx *store.Tx, id string) (*shoalapi.Rotation, error) {
-		old, err := findTarget(ctx, tx.Snapshot, "secret", ref, secretName)
+		old, err := findSecretToChange(ctx, tx.Snapshot, ref)
 		if err != nil {
 			return nil, err
 		}
@@ -56,6 +56,16 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 			}),
 		}, nil
 	})
+}
+
+// findSecretToChange is [findTarget] for a request with a value. An operator can read the secrets of their stacks, but
+// not one of no stack. The right value for that writes nothing, so the transaction's check would confirm a guess.
+func findSecretToChange(ctx context.Context, snap *store.Snapshot, ref string) (*cluster.Secret, error) {
+	s, err := findTarget(ctx, snap, "secret", ref, secretName)
+	if err == nil && s.Spec.Labels[cluster.LabelStack] == "" {
+		err = checkCreation(ctx, snap, s)
+	}
+	return s, err
 }
 
 // RotateConfig creates a new version of a config and updates its services, as [Control.RotateSecret] does.

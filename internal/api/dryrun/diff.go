@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
@@ -30,7 +31,8 @@ const (
 // comparison finds the changes from before to after.
 type comparison struct {
 	before, after *store.Snapshot
-	readable      bool // whether fields are worded for people
+	readable      bool          // whether fields are worded for people
+	operator      *roles.Person // who reads them; nil for an admin
 }
 
 // listChanges returns the changes, grouped by kind and sorted by name.
@@ -48,7 +50,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
 		add(diffRecords(c, "secret", summarizeSecret)),
 		add(diffRecords(c, "config", summarizeConfig)),
-		add(diffRecords(c, "image", summarizeImage)),
+		add(diffRecords(c, "image", c.summarizeImage)),
 		add(diffRecords(c, "registry login", c.summarizeLogin)),
 		add(diffRecords(c, "policy", summarizePolicy)),
 		add(c.diffServices()),
@@ -159,7 +161,10 @@ func summarizeConfig(c *cluster.Config) (name string, summary any) {
 	return spec.Name, configSummary{spec, len(c.Spec.Data)}
 }
 
-func summarizeImage(i *cluster.Image) (name string, summary any) {
+func (c comparison) summarizeImage(i *cluster.Image) (name string, summary any) {
+	if c.operator != nil { // other stacks may have an equal image
+		i = i.WithNames(func(name string) bool { return c.operator.MayNameImage(name, i.Stack) })
+	}
 	return i.DisplayName(), struct{ Names string }{strings.Join(i.Names, ", ")}
 }
 

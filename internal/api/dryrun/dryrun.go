@@ -184,7 +184,12 @@ func (r *Runs) listChanges(ctx context.Context, id string, readable bool) ([]sho
 		return nil, err
 	}
 
-	changes, err := comparison{dryRun.base, after, readable}.listChanges()
+	c := comparison{before: dryRun.base, after: after, readable: readable}
+	if who, ok := roles.PersonFrom(ctx); ok && !who.May(roles.Administer, "") {
+		c.operator = &who
+	}
+
+	changes, err := c.listChanges()
 	return dryRun.outside.mergeInto(changes), err
 }
 

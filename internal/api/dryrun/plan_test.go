@@ -53,7 +53,7 @@ func formatPlan(t *testing.T, from, to any) string {
 		t.Fatal(err)
 	}
 
-	fields, err := comparison{s.Snapshot(), s.Snapshot(), true}.diffSummaries(from, to)
+	fields, err := comparison{s.Snapshot(), s.Snapshot(), true, nil}.diffSummaries(from, to)
 	if err != nil {
 		t.Fatal(err)
 	}

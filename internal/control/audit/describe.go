@@ -32,6 +32,10 @@ func describe(e store.Event) (a cluster.Audit) {
 
 	a.Object = e.Kind
 	a.Name, a.Stack = cluster.SubjectOf(record)
+	if e.Kind == cluster.KindImage && e.Old != nil && e.New != nil {
+		a.Name, a.Stack = findImageSubject(e.Old.(*cluster.Image), e.New.(*cluster.Image))
+	}
+
 	switch {
 	case e.New == nil:
 		a.Action = "remove"

@@ -32,3 +32,17 @@ func describePush(e store.Event, img *cluster.Image) cluster.Audit {
 
 	return cluster.Audit{}
 }
+
+// findImageSubject returns whom the change of an image concerns. If stacks share it, that is the one that has added a
+// name. Any other change is then of no stack, since nothing tells which one has made it.
+func findImageSubject(old, img *cluster.Image) (name, stack string) {
+	if len(img.Names) == 0 || img.CountNamesBeside(img.Names[0]) == len(img.Names) {
+		return img.Subject()
+	}
+
+	added := img.WithNames(func(name string) bool { return !slices.Contains(old.Names, name) })
+	if len(added.Names) == 0 {
+		return img.DisplayName(), ""
+	}
+	return added.DisplayName(), cluster.StackOfImageName(added.Names[0])
+}
