@@ -32,7 +32,7 @@ func (a *adapter) mergeFile(base, doc map[string]any) {
 
 			dropReplaced(section, object, keys)
 			for key, v := range keys {
-				if section == "services" && object[key] != nil && isScalarForNames(key, v) {
+				if section == "services" && dropScalarForNames(object, key, v) {
 					a.warnIgnored("write it as a list or a mapping", section, name, key)
 				} else if !mergeKey(section, object, key, v) {
 					msg := fmt.Sprintf("%s.%s.%s does not fit its value in an earlier file: "+
@@ -44,10 +44,21 @@ func (a *adapter) mergeFile(base, doc map[string]any) {
 	}
 }
 
-// isScalarForNames reports whether a service's key that lists names has a single value instead.
-func isScalarForNames(key string, v any) bool {
-	_, isList := v.([]any)
-	return (key == "networks" || key == "depends_on") && v != nil && !isList && mappingOf(v) == nil
+// dropScalarForNames reports whether a later file has a single value for a service's key that lists names, which a
+// merge has always ignored. It then removes such a value from the service too.
+func dropScalarForNames(service map[string]any, key string, later any) bool {
+	isScalar := func(v any) bool {
+		_, isList := v.([]any)
+		return v != nil && !isList && mappingOf(v) == nil
+	}
+	if key != "networks" && key != "depends_on" || service[key] == nil || !isScalar(later) {
+		return false
+	}
+
+	if isScalar(service[key]) {
+		delete(service, key)
+	}
+	return true
 }
 
 func mappingOf(v any) map[string]any {
@@ -108,11 +119,27 @@ func restoreRepetitions(merged, earlier, later map[string]any) {
 		switch {
 		case !isList:
 			restoreRepetitions(mappingOf(v), mappingOf(first), mappingOf(second))
-		case key == "test", key == "config", key == "extra_hosts": // of healthcheck and ipam; none is just appended
+		case key == "test", key == "config": // of healthcheck and ipam, which are not appended
+		case key == "extra_hosts" && mappingOf(second) == nil: // only what the earlier file has is dropped
+			hosts := asList(v)[:countHosts(first)]
+			isEarlier := func(host any) bool { return slices.Contains(hosts, host) }
+			merged[key] = slices.Concat(hosts, slices.DeleteFunc(asList(second), isEarlier))
 		case mappingOf(first) == nil && mappingOf(second) == nil:
 			merged[key] = slices.Concat(asList(first), asList(second))
 		}
 	}
+}
+
+// countHosts returns the number of lines that a value of extra_hosts stands for.
+func countHosts(v any) (count int) {
+	if mappingOf(v) == nil {
+		return len(asList(v))
+	}
+
+	for _, addresses := range mappingOf(v) {
+		count += len(asList(addresses))
+	}
+	return count
 }
 
 // contentKeys are the keys that say where a secret or config comes from.

@@ -267,6 +267,8 @@ func TestMergedListsKeepTheirRepetitions(t *testing.T) {
 		{"pre_start: %s", "[{command: a}]", "[{command: b}, {command: a}]", "[{command: a}, {command: b}, {command: a}]"},
 		{"group_add: %s", "[a, b]", "[a]", "[a, b, a]"},
 		{"extra_hosts: %s", "['a:192.0.2.1', 'b:192.0.2.2']", "['a:192.0.2.1']", "['a:192.0.2.1', 'b:192.0.2.2']"},
+		{"extra_hosts: %s", "{c: '::3'}", "['a=::1', 'b=::2', 'a=::1']", "['c=::3', 'b=::2', 'a=::1']"},
+		{"networks: %s", "one", "other", "null"},
 		{"networks: %s", "[default]", "other", "[default]"},
 		{"depends_on: %s", "[b]", "false", "[b]"},
 	} {
