@@ -136,6 +136,7 @@ type Agent struct {
 	watermark   watermark
 	synced      bool             // a frame has been applied since Run was called
 	ingress     *network.Ingress // the routing mesh
+	portLists   []network.PortList
 	overlays    []*network.Overlay
 	edge        *httproute.Config
 	runners     map[string]*runner            // by task ID

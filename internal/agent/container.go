@@ -47,6 +47,11 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 		return engine.Spec{}, err
 	}
 
+	egress, err := cluster.EgressOf(t.Labels)
+	if err != nil {
+		return engine.Spec{}, err
+	}
+
 	host.PortBindings = bindings
 	return engine.Spec{
 		Name: taskName(t),
@@ -69,6 +74,9 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 		},
 		HostConfig: host,
 		Ingress:    meshAddr(t),
+		Egress:     egress,
+
+		SharesBridge: egress == nil && cluster.UsesNetwork(&t.Spec, cluster.BridgeNetwork),
 	}, nil
 }
 

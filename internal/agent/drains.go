@@ -73,7 +73,7 @@ func drainPause(old, next network.Desired) time.Duration {
 // onlyDrains reports whether next differs from old only in that tasks on overlay networks are stopped in order. No
 // connection suffers if that is applied late, because a draining task runs until every node has applied it.
 func onlyDrains(old, next network.Desired) bool {
-	return old.Edge == next.Edge && old.Ingress.Equal(next.Ingress) &&
+	return old.Edge == next.Edge && old.Ingress.Equal(next.Ingress) && slices.Equal(old.PortLists, next.PortLists) &&
 		slices.EqualFunc(old.Overlays, next.Overlays, overlayOnlyDrains)
 }
 

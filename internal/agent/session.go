@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -318,6 +319,10 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 		return err
 	}
 
+	if f.PortLists != nil || f.Complete {
+		a.portLists = cmp.Or(f.PortLists, &protocol.PortLists{}).Lists
+	}
+
 	edgeChanged := edge != a.edge
 	a.edge = edge
 	a.overlays = overlays
@@ -325,14 +330,16 @@ func (a *Agent) applyFrame(ctx context.Context, f *protocol.Frame) error {
 	a.synced = true
 
 	// A complete frame reapplies the network even if nothing changed, to repair any drift.
-	networkChanged := f.Complete || f.Mesh != nil || edgeChanged || len(f.Overlays)+len(f.OverlaysGone) > 0
+	networkChanged := f.Complete || f.Mesh != nil || f.PortLists != nil || edgeChanged ||
+		len(f.Overlays)+len(f.OverlaysGone) > 0
 	newEpoch := f.Epoch != seen.Epoch
 	a.applier.setDesired(network.Desired{
-		Version:  f.Version,
-		Self:     a.cfg.NodeID,
-		Ingress:  a.ingress,
-		Overlays: overlays,
-		Edge:     a.edge,
+		Version:   f.Version,
+		Self:      a.cfg.NodeID,
+		Ingress:   a.ingress,
+		Overlays:  overlays,
+		Edge:      a.edge,
+		PortLists: a.portLists,
 	}, networkChanged, newEpoch)
 
 	a.files.add(f)

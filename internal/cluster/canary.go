@@ -89,7 +89,7 @@ func SameTasks(a, b *swarm.ServiceSpec) bool {
 
 	accessA, _ := ParseAccess(a.Labels) // validated with the spec
 	accessB, _ := ParseAccess(b.Labels)
-	return SameTemplate(a, &placedAsA) && reflect.DeepEqual(accessA, accessB) &&
+	return SameTemplate(a, &placedAsA) && reflect.DeepEqual(accessA, accessB) && sameEgress(a.Labels, b.Labels) &&
 		slices.Equal(HostPorts(a.EndpointSpec), HostPorts(b.EndpointSpec))
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // EdgeOwner is the Owner of the claims on [EdgePorts].
@@ -48,6 +49,9 @@ type EdgeSpec struct {
 	// AccessLog is "" on an edge that is older than the log. LogAddresses keeps clients' addresses whole in it.
 	AccessLog    httproute.LogMode `json:",omitempty"`
 	LogAddresses bool              `json:",omitempty"`
+
+	// From lists who may reach the edge. It needs [Level5].
+	From reach.Sources `json:",omitempty"`
 }
 
 // Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so

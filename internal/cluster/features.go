@@ -7,8 +7,20 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// level4Features lists the settings of a task that a version below [Level4] would store or run without understanding
-// them. Each name fits in front of "needs a newer version".
+// Feature is a setting that versions below Level would store or run without understanding it. Name fits in front of
+// "needs a newer version". The zero value means none.
+type Feature struct {
+	Name  string
+	Level int
+}
+
+var (
+	egressFeature = Feature{"the label " + LabelEgress, Level5}
+	// PortListFeature is the feature of a service that [HasPortLists].
+	PortListFeature = Feature{"the label " + LabelPublishFrom, Level5}
+)
+
+// level4Features lists the settings of a task template that need [Level4].
 var level4Features = []struct {
 	name   string
 	usedBy func(*swarm.ContainerSpec) bool
@@ -37,24 +49,51 @@ func FindLevel4Feature(t *swarm.TaskSpec) string {
 	return ""
 }
 
-// FindAddedFeature is [FindLevel4Feature] for a template that replaces old, which is zero for a new service. It
-// returns "" if old has such a setting already.
-func FindAddedFeature(old, t *swarm.TaskSpec) string {
-	if FindLevel4Feature(old) != "" {
-		return ""
-	}
-	return FindLevel4Feature(t)
+// NodeFeature returns the newest feature that the task's node must support.
+func (t *Task) NodeFeature() Feature { return findNodeFeature(&t.Spec, t.Labels, t.HostPorts) }
+
+// NodeFeatureOf is [Task.NodeFeature] for the tasks of a spec.
+func NodeFeatureOf(s *swarm.ServiceSpec) Feature {
+	return findNodeFeature(&s.TaskTemplate, s.Labels, HostPorts(s.EndpointSpec))
 }
 
-// FindAddedServiceFeature is [FindAddedFeature] for a whole service, whose labels may need [Level4] too.
-func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) string {
-	if FollowsTag(spec) && !FollowsTag(old) {
-		return "the label " + LabelImageCheck
+func findNodeFeature(t *swarm.TaskSpec, labels map[string]string, hostPorts []swarm.PortConfig) Feature {
+	switch name := FindLevel4Feature(t); {
+	case limitsEgress(labels):
+		return egressFeature
+	case len(hostPorts) > 0 && HasPortLists(labels): // on the mesh, the node that a client reaches checks the list
+		return PortListFeature
+	case name != "":
+		return Feature{name, Level4}
 	}
-	if WantsCanaries(spec) && (!WantsCanaries(old) || !SameTasks(old, spec)) { // an older leader may have stored it
-		return "the label " + LabelCanary
+	return Feature{}
+}
+
+// FindListFeature returns the feature of a service's lists for ports or egress, if it has any.
+func FindListFeature(spec *swarm.ServiceSpec) Feature {
+	switch {
+	case limitsEgress(spec.Labels):
+		return egressFeature
+	case HasPortLists(spec.Labels):
+		return PortListFeature
 	}
-	return FindAddedFeature(&old.TaskTemplate, &spec.TaskTemplate)
+	return Feature{}
+}
+
+// FindAddedServiceFeature returns the newest feature that the managers must support for spec to replace old, which is
+// zero for a new service. A list always counts, since an older leader may have stored it without closing anything.
+func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
+	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
+	case lists.Level > 0:
+		return lists
+	case FollowsTag(spec) && !FollowsTag(old):
+		return Feature{"the label " + LabelImageCheck, Level4}
+	case WantsCanaries(spec) && (!WantsCanaries(old) || !SameTasks(old, spec)): // an older leader may have stored it
+		return Feature{"the label " + LabelCanary, Level4}
+	case name != "" && FindLevel4Feature(&old.TaskTemplate) == "":
+		return Feature{name, Level4}
+	}
+	return Feature{}
 }
 
 func hasImageMounts(c *swarm.ContainerSpec) bool {

@@ -48,12 +48,12 @@ func (s *Service) InForce() (inForce *Service, ok bool) {
 	return &c, true
 }
 
-// withAccessLabels returns a copy of labels in which those that request [Access] are the ones of from.
+// withAccessLabels returns a copy of labels in which those for [Access] and egress are the ones of from.
 func withAccessLabels(labels, from map[string]string) map[string]string {
 	out := make(map[string]string, len(labels))
 	maps.Copy(out, labels)
 
-	for _, key := range []string{LabelPrivileged, LabelDevices, LabelPolicy} {
+	for _, key := range []string{LabelPrivileged, LabelDevices, LabelEgress, LabelPolicy} {
 		delete(out, key)
 		if value, ok := from[key]; ok {
 			out[key] = value
@@ -97,6 +97,7 @@ func (s *Service) RolledBack(message string, now time.Time) *Service {
 	c := deepCopy(s)
 	endpoint := c.Spec.EndpointSpec
 	c.Spec, c.PreviousSpec = *c.PreviousSpec, nil
+	keepPortLabels(&c.Spec, &s.Spec)
 	c.Spec.EndpointSpec = endpoint
 	if s.OnTrial() {
 		c.Spec.Mode = deepCopy(s.Spec.Mode)

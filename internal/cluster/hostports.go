@@ -16,6 +16,16 @@ type HostPort struct {
 	Port     uint32
 }
 
+// Compare orders ports by number, and then by protocol.
+func (p HostPort) Compare(q HostPort) int {
+	return cmp.Or(cmp.Compare(p.Port, q.Port), cmp.Compare(p.Protocol, q.Protocol))
+}
+
+// Config returns the port as a published one.
+func (p HostPort) Config() swarm.PortConfig {
+	return swarm.PortConfig{Protocol: network.IPProtocol(p.Protocol), PublishedPort: p.Port}
+}
+
 // HostPorts returns the ports that e publishes in host mode, that is, on each task's node. If the published port is
 // 0, the node picks one.
 func HostPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
@@ -51,8 +61,8 @@ func (t *Task) NodePorts() []HostPort {
 	return append(FixedHostPorts(t.HostPorts), FixedHostPorts(t.Status.PortStatus.Ports)...)
 }
 
-// MatchesService reports whether the task is up to date with the service's task template, host-mode ports and [Access].
-// The settings of its volumes do not count. A side task matches nothing.
+// MatchesService reports whether the task is up to date with the service's task template, host-mode ports, [Access]
+// and egress. The settings of its volumes do not count. A side task matches nothing.
 func (t *Task) MatchesService(s *Service) bool {
 	if t.IsSide() {
 		return false
@@ -63,7 +73,7 @@ func (t *Task) MatchesService(s *Service) bool {
 
 	return reflect.DeepEqual(WithoutVolumeSettings(t.Spec), WithoutVolumeSettings(s.Spec.TaskTemplate)) &&
 		slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
-		reflect.DeepEqual(t.Access, AccessOf(s))
+		reflect.DeepEqual(t.Access, AccessOf(s)) && sameEgress(t.Labels, s.Spec.Labels)
 }
 
 // protocolOf returns the port's protocol in lower case. The default is TCP.

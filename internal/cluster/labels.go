@@ -48,7 +48,7 @@ var knownLabels = map[LabelPlace][]string{
 		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
 		"policy", "autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
 		"autoscale.tolerance", "http.log", "image.check", "image.action",
-		"canary", "canary.share", "canary.promote", "takeover",
+		"canary", "canary.share", "canary.promote", "takeover", "publish.from", "egress",
 	},
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",
@@ -98,9 +98,7 @@ func adviseOnLabel(key string, place LabelPlace) string {
 	if !strings.HasPrefix(strings.ToLower(key), labelPrefix) {
 		return ""
 	}
-	if strings.HasPrefix(key, LabelPublishAddress+".") {
-		key = LabelPublishAddress // the rest names a port
-	}
+	key = WithoutPorts(key)
 
 	var all []string
 	for _, p := range slices.Concat([]LabelPlace{place}, labelPlaces) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 func TestPortsHaveTheirOwnAddresses(t *testing.T) {
@@ -72,12 +74,12 @@ func FuzzParsePortRange(f *testing.F) {
 	f.Add("80")
 	f.Add("8000-8010/UDP")
 	f.Fuzz(func(t *testing.T, text string) {
-		r, ok := parsePortRange(text)
+		r, ok := reach.ParsePortRange(text)
 		if !ok {
 			return
 		}
 
-		if again, _ := parsePortRange(strings.TrimPrefix(r.AddressLabel(), LabelPublishAddress+".")); again != r {
+		if again, _ := reach.ParsePortRange(r.String()); again != r {
 			t.Errorf("%q gives %v, and its label %v", text, r, again)
 		}
 	})

@@ -9,12 +9,14 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // Service labels that control how connections are routed. They apply to all of the service's ports.
 const (
 	// LabelPublishAddress restricts published ports to a comma-separated list of node addresses and subnets. Single
-	// ports can have their own; see [PortRange.AddressLabel].
+	// ports can have their own; see [PortLabel].
 	LabelPublishAddress = "shoal.publish.address"
 	// LabelPublishFrom lists who may reach published ports, as [reach.Sources]. Single ports can have their own. It
 	// needs [Level5].
@@ -35,6 +37,8 @@ type Publishing struct {
 	At         []netip.Prefix `json:",omitempty"`
 	Masquerade bool           `json:",omitempty"`
 	Sticky     bool           `json:",omitempty"`
+	// From lists who may connect. It belongs to [Level5].
+	From reach.Sources `json:",omitempty"`
 }
 
 // Equal reports whether p and q are equal. Either may be nil.
@@ -42,7 +46,7 @@ func (p *Publishing) Equal(q *Publishing) bool {
 	if p == nil || q == nil {
 		return p == q
 	}
-	return slices.Equal(p.At, q.At) && p.Masquerade == q.Masquerade && p.Sticky == q.Sticky
+	return slices.Equal(p.At, q.At) && p.Masquerade == q.Masquerade && p.Sticky == q.Sticky && p.From == q.From
 }
 
 // String formats p as labels.
@@ -50,7 +54,7 @@ func (p *Publishing) String() string {
 	if p == nil {
 		return "no labels"
 	}
-	return fmt.Sprintf("%s=%v %s=%v %s=%v",
+	return fmt.Sprintf("%s=%v %s=%v %s=%v %s=%v", LabelPublishFrom, p.From,
 		LabelPublishAddress, p.At, labelPublishMasquerade, p.Masquerade, labelSticky, p.Sticky)
 }
 
@@ -68,6 +72,13 @@ func PublishingOf(labels map[string]string) (*Publishing, error) {
 	var err error
 	if v, ok := labels[LabelPublishAddress]; ok {
 		p.At, err = parsePublishAddresses(LabelPublishAddress, v)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	if v, ok := labels[LabelPublishFrom]; ok {
+		p.From, err = parseSources(LabelPublishFrom, v)
 		if err != nil {
 			return nil, err
 		}
@@ -129,6 +140,9 @@ func validatePublishing(s *swarm.ServiceSpec) error {
 		}
 	}
 
-	_, err := PortPublishingOf(s.Labels)
-	return err
+	publishing, err := PortPublishingOf(s.Labels)
+	if err != nil {
+		return err
+	}
+	return validatePortLists(s, publishing)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // The kinds of record behind a team's console. They have no state part.
@@ -69,6 +70,8 @@ type ConsoleSpec struct {
 	// SelfSigned has each manager sign its certificate with [Console.CA] instead. It belongs to [Level4].
 	SelfSigned bool     `json:",omitempty"`
 	OIDC       OIDCSpec `json:"OIDC,omitzero"`
+	// From lists who may reach the console. It needs [Level5].
+	From reach.Sources `json:",omitempty"`
 }
 
 // OIDCSpec describes an OpenID Connect provider. The zero value means none.

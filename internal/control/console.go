@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/owncert"
 	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/link/pki"
 )
 
@@ -84,6 +85,13 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
+		old, _ := store.Get[*cluster.Console](tx.Snapshot, cluster.SingletonID)
+		settings := *cmp.Or(old, &cluster.Console{ID: cluster.SingletonID})
+
+		spec := spec // the transaction may be repeated
+		if err := cluster.SettleSources(&spec.From, settings.Spec.From); err != nil {
+			return err
+		}
 		if err := requireConsoleLevel(tx, spec); err != nil {
 			return err
 		}
@@ -91,8 +99,6 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 			return err
 		}
 
-		old, _ := store.Get[*cluster.Console](tx.Snapshot, cluster.SingletonID)
-		settings := *cmp.Or(old, &cluster.Console{ID: cluster.SingletonID})
 		if !settings.Enabled || settings.Spec.Port != spec.Port {
 			releaseConsolePort(tx, settings.Spec)
 			if err := claimConsolePort(tx, spec); err != nil {
@@ -107,6 +113,9 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 
 // requireConsoleLevel raises the swarm's level to what the settings need.
 func requireConsoleLevel(tx *store.Tx, spec cluster.ConsoleSpec) error {
+	if spec.From != reach.Anyone {
+		return tx.RequireLevel(cluster.Level5, "--from")
+	}
 	if spec.SelfSigned {
 		return tx.RequireLevel(cluster.Level4, "a self-signed console")
 	}

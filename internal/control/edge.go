@@ -104,7 +104,7 @@ func checkEdgeSettings(tx *store.Tx, spec *cluster.EdgeSpec) error {
 	}
 
 	if feature := findExtendedUse(tx.Snapshot, spec); feature != "" {
-		return requireExtendedEdge(tx, spec, feature)
+		return requireExtendedEdge(tx, spec, cluster.Level4, feature)
 	}
 	return nil
 }

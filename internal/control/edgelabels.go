@@ -88,7 +88,7 @@ func requireEdgeLevel(tx *store.Tx, s *cluster.Service) error {
 	if tx.Edge() == nil || exists && maps.Equal(old.Spec.Labels, s.Spec.Labels) || !hasExtendedLabels(s) {
 		return nil
 	}
-	return requireExtendedEdge(tx, &tx.Edge().Spec, "a label of service "+s.Spec.Name)
+	return requireExtendedEdge(tx, &tx.Edge().Spec, cluster.Level4, "a label of service "+s.Spec.Name)
 }
 
 // findExtendedUse names a setting or a service that needs [cluster.Level4], or returns "".
@@ -110,14 +110,14 @@ func findExtendedUse(snap *store.Snapshot, settings *cluster.EdgeSpec) string {
 }
 
 // requireExtendedEdge raises the swarm's level, or names the managers and edges that are too old for the feature.
-func requireExtendedEdge(tx *store.Tx, settings *cluster.EdgeSpec, feature string) error {
-	if err := tx.RequireLevel(cluster.Level4, feature); err != nil {
+func requireExtendedEdge(tx *store.Tx, settings *cluster.EdgeSpec, level int, feature string) error {
+	if err := tx.RequireLevel(level, feature); err != nil {
 		return err
 	}
 
 	var old []string
 	for n := range store.List[*cluster.Node](tx.Snapshot) {
-		if hasOlderEdge(settings, n) {
+		if settings.RunsOn(n) && n.FeatureLevel() < level {
 			old = append(old, n.Description.Hostname)
 		}
 	}

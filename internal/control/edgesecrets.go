@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/acme"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // The edge's secrets are those of its own certificates, of its external account, and of its zones at Cloudflare.
@@ -121,8 +122,18 @@ func checkExternalAccount(snap *store.Snapshot, secret string) error {
 	return nil
 }
 
-// checkEdgeAccess checks the settings for the authority's external account and for Cloudflare's proxies.
+// checkEdgeAccess checks the settings for the authority's external account, and for who may connect.
 func checkEdgeAccess(tx *store.Tx, spec *cluster.EdgeSpec) error {
+	stored, _ := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID)
+	if err := cluster.SettleSources(&spec.From, cmp.Or(stored, &cluster.Edge{}).Spec.From); err != nil {
+		return err
+	}
+	if spec.From != reach.Anyone {
+		if err := requireExtendedEdge(tx, spec, cluster.Level5, "--from"); err != nil {
+			return err
+		}
+	}
+
 	if spec.EABSecret != "" {
 		err := cmp.Or(checkExternalAccount(tx.Snapshot, spec.EABSecret), tx.RequireLevel(cluster.Level4, "--eab-kid"))
 		if err != nil {
@@ -134,7 +145,7 @@ func checkEdgeAccess(tx *store.Tx, spec *cluster.EdgeSpec) error {
 	old := tx.Edge()
 	wasChecked := old != nil && old.Spec.TrustCloudflare && slices.Equal(old.Spec.Constraints, spec.Constraints)
 	if spec.TrustCloudflare && !wasChecked {
-		return requireExtendedEdge(tx, spec, "--trusted-proxy cloudflare")
+		return requireExtendedEdge(tx, spec, cluster.Level4, "--trusted-proxy cloudflare")
 	}
 	return nil
 }

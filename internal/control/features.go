@@ -15,6 +15,11 @@ import (
 // requireTemplateLevel must precede the write of a service. It keeps new settings of its tasks from the managers that
 // do not know them. A template that such a manager has stored asks for nothing while it stays. old may be nil.
 func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
+	if lists := cluster.FindListFeature(&s.Spec); lists.Level > 0 {
+		if err := tx.RequireLevel(lists.Level, lists.Name); err != nil {
+			return err
+		}
+	}
 	if err := requireCanaryLevel(tx, s, old); err != nil {
 		return err
 	}
@@ -30,12 +35,13 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 // other node could take its place.
 func checkOlderNodes(snap *store.Snapshot, s, old *cluster.Service) error {
 	template := &s.Spec.TaskTemplate
-	feature := cluster.FindLevel4Feature(template)
-	if feature == "" || sameTemplate(old.Spec.TaskTemplate, *template) {
+	feature := cluster.NodeFeatureOf(&s.Spec)
+	isAdded := feature.Level > cluster.NodeFeatureOf(&old.Spec).Level
+	if feature.Level == 0 || !isAdded && sameTemplate(old.Spec.TaskTemplate, *template) {
 		return nil
 	}
 
-	older, hasNewer := splitNodesByVersion(snap, template)
+	older, hasNewer := splitNodesByVersion(snap, template, feature.Level)
 	if hasNewer && s.Spec.Mode.Global == nil && !homes.HasVolumes(template) {
 		return nil
 	}
@@ -44,7 +50,7 @@ func checkOlderNodes(snap *store.Snapshot, s, old *cluster.Service) error {
 		i := slices.IndexFunc(older, func(n *cluster.Node) bool { return n.ID == t.NodeID })
 		if i >= 0 && homes.IsLive(t) {
 			return refusal("%s needs a newer version of Shoal on %s, where %s would stop and not start again: "+
-				"upgrade that node first", feature, nodeName(older[i]), s.Spec.Name)
+				"upgrade that node first", feature.Name, nodeName(older[i]), s.Spec.Name)
 		}
 	}
 
@@ -53,34 +59,40 @@ func checkOlderNodes(snap *store.Snapshot, s, old *cluster.Service) error {
 
 // olderNodeWarnings names the nodes that a service does without from this creation or update on. old may be nil.
 func olderNodeWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
-	before := &swarm.TaskSpec{}
+	before := &swarm.ServiceSpec{}
 	if old != nil {
-		before = &old.Spec.TaskTemplate
+		before = &old.Spec
 	}
 
-	feature := cluster.FindAddedFeature(before, &s.Spec.TaskTemplate)
-	if feature == "" {
-		return nil
+	var warnings []string
+	warn := func(loss string, feature cluster.Feature, older []*cluster.Node) {
+		var names []string
+		for _, n := range older {
+			names = append(names, nodeName(n))
+		}
+
+		if len(names) > 0 {
+			slices.Sort(names)
+			warnings = append(warnings, fmt.Sprintf("%s %s on %s, since %s needs a newer version of Shoal: "+
+				"run 'shoal upgrade'", s.Spec.Name, loss, text.ListSome(names, 3), feature.Name))
+		}
 	}
 
-	older, _ := splitNodesByVersion(snap, &s.Spec.TaskTemplate)
-	if len(older) == 0 {
-		return nil
+	if feature := cluster.NodeFeatureOf(&s.Spec); feature.Level > cluster.NodeFeatureOf(before).Level {
+		older, _ := splitNodesByVersion(snap, &s.Spec.TaskTemplate, feature.Level)
+		warn("gets no task", feature, older)
+	}
+	if cluster.HasPortLists(s.Spec.Labels) {
+		older, _ := splitNodesByVersion(snap, &swarm.TaskSpec{}, cluster.PortListFeature.Level)
+		warn("publishes no port with a list", cluster.PortListFeature, older)
 	}
 
-	var names []string
-	for _, n := range older {
-		names = append(names, nodeName(n))
-	}
-
-	slices.Sort(names)
-	return []string{fmt.Sprintf("%s gets no task on %s, since %s needs a newer version of Shoal: run 'shoal upgrade'",
-		s.Spec.Name, text.ListSome(names, 3), feature)}
+	return warnings
 }
 
-// splitNodesByVersion looks at the active nodes that meet a template's constraints. It returns those below
-// [cluster.Level4], and whether any other is ready.
-func splitNodesByVersion(snap *store.Snapshot, t *swarm.TaskSpec) (older []*cluster.Node, hasNewer bool) {
+// splitNodesByVersion looks at the active nodes that meet a template's constraints. It returns those below a level,
+// and whether any other is ready.
+func splitNodesByVersion(snap *store.Snapshot, t *swarm.TaskSpec, level int) (older []*cluster.Node, hasNewer bool) {
 	var constraints []cluster.Constraint
 	if t.Placement != nil {
 		for _, expression := range t.Placement.Constraints {
@@ -93,7 +105,7 @@ func splitNodesByVersion(snap *store.Snapshot, t *swarm.TaskSpec) (older []*clus
 		isExcluded := slices.ContainsFunc(constraints, func(c cluster.Constraint) bool { return !c.Match(n) })
 		switch {
 		case isExcluded, n.Spec.Availability != swarm.NodeAvailabilityActive:
-		case n.FeatureLevel() < cluster.Level4:
+		case n.FeatureLevel() < level:
 			older = append(older, n)
 		case n.Status.State == swarm.NodeStateReady:
 			hasNewer = true

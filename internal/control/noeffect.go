@@ -183,6 +183,11 @@ func idlePortLabels(s *cluster.Service) (idle []idleSetting) {
 		return idle
 	}
 
+	if cluster.HasPortLists(labels) {
+		idle = append(idle, idleSetting{"label " + cluster.LabelPublishFrom,
+			"it publishes no port; for a site of the edge, use the middleware ipallowlist"})
+	}
+
 	for _, label := range []string{cluster.LabelPublishAddress, masquerade, cluster.LabelBalancer} {
 		if isOn(label) || label == cluster.LabelPublishAddress && labels[label] != "" {
 			idle = append(idle, idleSetting{"label " + label, "it publishes no port"})

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/volume"
 
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -94,6 +95,10 @@ type Spec struct {
 	HostConfig *container.HostConfig
 	// Ingress is the container's address on the routing mesh; zero for none.
 	Ingress netip.Addr
+	// SharesBridge lets a task's container meet others on the default bridge, as a plain container does.
+	SharesBridge bool
+	// Egress, if set, limits where a task's container may connect.
+	Egress *reach.Egress
 	// Networks holds endpoint settings, keyed by network name or ID. The container joins these networks in addition
 	// to HostConfig.NetworkMode, but instead of the default bridge.
 	Networks map[string]*network.EndpointSettings
@@ -182,6 +187,10 @@ type Attachment struct {
 	// Resolvers are the upstream DNS servers for external names, as addressed from inside the container. If empty,
 	// the host's are used.
 	Resolvers []netip.Addr
+	// HasFixedAddrs means that the container cannot configure its interfaces, so that any source but its own is forged.
+	HasFixedAddrs bool
+	// Egress, if set, limits where the container may connect through an isolated endpoint.
+	Egress *reach.Egress
 	// Restoring is set for a container that a starting daemon finds running. No manager can be asked then.
 	Restoring bool
 }

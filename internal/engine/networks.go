@@ -56,6 +56,9 @@ type EndpointRequest struct {
 	Interface string `json:",omitempty"`
 	// Sysctls holds the interface's sysctls, keyed by path below /proc/sys with [IFNAME] in place of its name.
 	Sysctls map[string]string `json:",omitempty"`
+	// IsIsolated makes the default bridge only a way to and from the host, like Docker's docker_gwbridge. The container
+	// meets no other on it, and can forge no source.
+	IsIsolated bool `json:",omitempty"`
 }
 
 // IFNAME is the placeholder for an interface name in a sysctl path.
@@ -79,6 +82,8 @@ type Endpoint struct {
 	Internal bool // the network has no external connectivity
 	Names    []string
 	Priority int
+	// IsIsolated is described at [EndpointRequest].
+	IsIsolated bool `json:",omitempty"`
 }
 
 // EndpointOn returns the endpoint on the network with the given ID or name, or nil.

@@ -124,9 +124,8 @@ func (m *Mesh) derivePorts(services []*cluster.Service) []Port {
 	taken := make(map[portKey]bool)
 	var out []Port
 	for _, s := range sorted {
-		publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated when the spec was stored
 		addrs := slices.SortedFunc(slices.Values(m.Backends[s.ID]), netip.Addr.Compare)
-		for _, c := range s.Endpoint.Ports {
+		for c, publishing := range s.OpenPorts() {
 			k := portKey{protocolOf(c), uint16(c.PublishedPort)}
 			valid := isValidPort(c.PublishedPort) && isValidPort(c.TargetPort)
 			if c.PublishMode == swarm.PortConfigPublishModeHost || !valid {
@@ -139,8 +138,7 @@ func (m *Mesh) derivePorts(services []*cluster.Service) []Port {
 
 			taken[k] = true
 			m.holdPort(s.ID, k)
-			p := Port{Protocol: k.Protocol, Published: k.Published}
-			p.Publishing, _ = publishing.For(c)
+			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: publishing}
 			p.Backends = slices.Grow(p.Backends, len(addrs))
 			for _, a := range addrs {
 				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})

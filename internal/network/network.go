@@ -27,6 +27,8 @@ type Desired struct {
 	Overlays []*Overlay `json:",omitempty"`
 	// Edge configures the node's HTTP proxy, or is nil if it has none. It holds private keys, so reports omit it.
 	Edge *httproute.Config `json:"-"`
+	// PortLists says who may reach the ports that are not on the mesh: host-mode ports, the edge and the console.
+	PortLists []PortList `json:",omitempty"`
 }
 
 // SelfIndex returns the node's position in d.Ingress.Nodes, or -1 if it is not on a routing mesh.

@@ -217,9 +217,9 @@ func inputs(t *rapid.T) Input {
 
 	for i := range pick("services", 3) {
 		s := service(fmt.Sprintf("s%d", i))
-		s.Spec.Labels = []map[string]string{nil, nil, {"shoal.sticky": "true"},
+		s.Spec.Labels = []map[string]string{nil, nil, {"shoal.sticky": "true"}, {cluster.LabelPublishFrom: "private"},
 			{cluster.LabelPublishAddress: "192.0.2.0/30"},
-			{cluster.LabelPublishAddress + ".8081": "127.0.0.1"}}[pick("labels", 4)]
+			{cluster.LabelPublishAddress + ".8081": "127.0.0.1"}}[pick("labels", 5)]
 		for range pick("ports", 3) {
 			s.Endpoint.Ports = append(s.Endpoint.Ports,
 				published([]string{"tcp", "udp", ""}[pick("proto", 2)], uint32(80+pick("target", 1)),

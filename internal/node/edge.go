@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/containerd/errdefs"
 
@@ -20,10 +21,18 @@ type hostNetwork struct{ node *localNode }
 // fails, because it must stop using the tasks that are gone.
 func (h hostNetwork) Apply(ctx context.Context, d network.Desired) error {
 	err := h.node.kernel.Apply(ctx, d)
+	if err != nil && d.Edge != nil && slices.ContainsFunc(d.PortLists, isEdgeList) {
+		return err // the edge must not start before its list holds
+	}
+
 	if e := h.node.machine.Edge; e != nil {
 		e.Apply(d.Edge)
 	}
 	return err
+}
+
+func isEdgeList(l network.PortList) bool {
+	return l.IsListener && slices.Contains(cluster.EdgePorts(), l.Port)
 }
 
 // edgeBackend implements [httpapi.Edge].

@@ -141,6 +141,8 @@ type Kernel interface {
 	agent.Network
 	// Connections is described at [agent.Host].
 	Connections() (map[netip.Addr]uint64, error)
+	// DroppedPackets returns what the lists of ports have dropped.
+	DroppedPackets() ([]network.PortDrops, error)
 	// WireGuardIdentity returns this host's public key and port for encrypted networks. RenewKey replaces the key.
 	WireGuardIdentity() (network.WireGuardIdentity, error)
 	RenewKey() error

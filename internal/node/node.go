@@ -262,6 +262,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Subnet:        n.cfg.BridgeSubnet(),
 		IPv6:          n.cfg.IPv6,
 		Subnet6:       n.cfg.BridgeSubnet6(),
+		Resolvers:     n.cfg.DNS,
 		OnDamage:      n.recordDamage,
 	})
 	if err != nil {

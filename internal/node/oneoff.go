@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
-	"slices"
 	"syscall"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/tunnel"
@@ -48,7 +45,7 @@ func (b oneOffBackend) DialContainer(ctx context.Context, id string, port uint16
 
 	var conn *net.TCPConn
 	err = ns.Do(func() (err error) {
-		conn, err = dialInside(ctx, ownAddresses(info), port)
+		conn, err = dialInside(ctx, ownAddresses(), port)
 		return err
 	})
 	if err != nil {
@@ -58,17 +55,14 @@ func (b oneOffBackend) DialContainer(ctx context.Context, id string, port uint16
 	return conn, nil
 }
 
-// ownAddresses returns the addresses at which a program in the container may listen, the most likely first.
-func ownAddresses(info *container.InspectResponse) []netip.Addr {
+// ownAddresses returns the addresses at which a program in the calling thread's namespace may listen, the most likely
+// first.
+func ownAddresses() []netip.Addr {
 	addrs := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
-	if info.NetworkSettings == nil {
-		return addrs
-	}
-
-	networks := info.NetworkSettings.Networks
-	for _, name := range slices.Sorted(maps.Keys(networks)) {
-		if n := networks[name]; n != nil && n.IPAddress.IsValid() {
-			addrs = append(addrs, n.IPAddress)
+	all, _ := net.InterfaceAddrs() // the loopback serves most programs
+	for _, a := range all {
+		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
+			addrs = append(addrs, p.Addr())
 		}
 	}
 	return addrs

@@ -22,6 +22,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", n.serveTaskLog)
 	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
+	mux.HandleFunc("POST "+rpc.PathPortReport, n.handlePortReport)
 	mux.HandleFunc("POST "+rpc.PathTunnelWatch, n.withTunnel(watchTunnel))
 	mux.HandleFunc("POST "+rpc.PathTunnelSend, n.withTunnel(sendIntoTunnel))
 	mux.HandleFunc("POST "+rpc.PathSwitchCheck, n.handleSwitchCheck)

@@ -19,6 +19,7 @@ func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
 	for path, want := range map[string]int{
 		enginePrefix + "/containers/create": http.StatusForbidden,
 		rpc.PathTaskHistory:                 http.StatusForbidden,
+		rpc.PathPortReport:                  http.StatusForbidden,
 		rpc.PathEdgeHealth:                  http.StatusForbidden,
 		rpc.PathNetworkReport:               http.StatusForbidden,
 		rpc.PathTunnelWatch:                 http.StatusForbidden,

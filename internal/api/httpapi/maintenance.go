@@ -39,6 +39,8 @@ type Maintenance interface {
 	// CheckNetworks compares the network records with each node's received configuration and kernel state, waiting at
 	// most a few seconds per node. If ref is set, it checks only that network, or returns NotFound.
 	CheckNetworks(ctx context.Context, ref string) (*shoalapi.NetworkCheck, error)
+	// Ports lists the ports that Shoal opens on all nodes.
+	Ports(ctx context.Context) (*shoalapi.Ports, error)
 }
 
 // RestoreRequest holds the addresses of the restored node, as in swarm.InitRequest.
@@ -53,6 +55,7 @@ func (a *api) maintenanceRoutes() []route {
 	return []route{
 		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)),
 		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)),
+		get(shoalapi.PathPorts, with(a.listPorts)),
 		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().previewable().noTimeout(),
 		post(shoalapi.PathBackupImages, with(a.backupImages)).onThisNode().readOnly().withTimeout(imageBackupTimeout),
 		post(shoalapi.PathPlaceImages, with(a.backupImagesTo)).onThisNode().withTimeout(imageBackupTimeout),
@@ -78,6 +81,14 @@ func (a *api) checkNetworks(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, n)
+}
+
+func (a *api) listPorts(c *call) error {
+	ports, err := a.Maintenance.Ports(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, ports)
 }
 
 func (a *api) readdress(c *call) error {

@@ -34,6 +34,7 @@ const (
 	// PathLevel returns a [LevelCheck] for a feature of the level in the parameter "needs".
 	PathLevel        = Prefix + "/swarm/level"
 	PathNetworkCheck = Prefix + "/networks/check"
+	PathPorts        = Prefix + "/ports"
 	PathDoctor       = Prefix + "/doctor"
 	// PathTunnels returns a list of [Tunnel].
 	PathTunnels = Prefix + "/tunnels"

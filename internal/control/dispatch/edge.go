@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -16,6 +17,7 @@ type edgeView struct {
 	table  routes.Table
 	config *httproute.Config // keeps its pointer while it is unchanged
 	nodes  map[string]bool   // the nodes that serve, and thus may have the certificates' keys
+	from   reach.Sources
 
 	// older returns config for the nodes below Level4, always with the same pointer.
 	older func() *httproute.Config
@@ -30,6 +32,7 @@ func nextEdge(old edgeView, snap *store.Snapshot, backends map[string][]netip.Ad
 	}
 
 	next := old
+	next.from = settings.Spec.From
 	isOutdated := old.config == nil || changed.routes
 	if isOutdated {
 		next.table = routes.Build(snap)
@@ -78,6 +81,9 @@ func (v edgeView) configFor(node string) *httproute.Config {
 // addEdgeChange adds any change of the node's edge to f and marks it as sent.
 func (sess *session) addEdgeChange(v *view, f *protocol.Frame) {
 	config := v.edge.configFor(sess.node)
+	if v.edge.from != reach.Anyone && sess.level < cluster.Level5 { // it would serve anyone
+		config = nil
+	}
 	if config != nil && sess.level < cluster.Level4 { // the node's record may predate a downgrade
 		config = v.edge.older()
 	}

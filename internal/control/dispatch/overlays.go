@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -148,6 +149,10 @@ func (s *Server) DesiredNetwork(node string) *network.Desired {
 	}
 
 	d := &network.Desired{Version: v.version, Self: node, Ingress: v.mesh.ingress}
+	if n, ok := store.Get[*cluster.Node](v.snap, node); ok {
+		d.Ingress = v.meshFor(n.FeatureLevel()).ingress
+	}
+
 	for _, id := range v.overlays.idsForNode(v.snap, node) {
 		d.Overlays = append(d.Overlays, v.overlays[id].value)
 	}

@@ -51,6 +51,7 @@ type session struct {
 
 	sent     map[string]uint64 // version of each task as it was sent
 	files    fileTracker
+	lists    portListTracker
 	mesh     meshView
 	overlays map[string]uint64 // serial of each network as it was sent
 	edge     *httproute.Config
@@ -313,11 +314,11 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 
 // completeFrame builds a session's first frame, which has all of the node's assignments.
 func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
-	sess.mesh = v.mesh
+	sess.mesh = *v.meshFor(sess.level)
 	sess.managers = v.managers
 	sess.period = v.period
 
-	m, err := v.mesh.fullUpdate()
+	m, err := sess.mesh.fullUpdate()
 	if err != nil {
 		return nil, err
 	}
@@ -335,7 +336,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 			continue
 		}
 
-		t = withoutProvisionalStop(v.snap, t)
+		t = sess.admitTask(v, t)
 		f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
 		sess.sent[t.ID] = t.Version.Index
 		sess.files.updateTask(v.snap, t.ID, t)
@@ -347,6 +348,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 		sess.notify()
 	}
 
+	sess.addPortListChange(v, f)
 	sess.addEdgeChange(v, f)
 	sess.addVolumeChange(v, f)
 	sess.addImageChange(v, f)
@@ -379,7 +381,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 		sentVersion, sent := sess.sent[id]
 		assigned := ok && t.NodeID == sess.node && isAssigned(t)
 		if assigned {
-			t = withoutProvisionalStop(v.snap, t)
+			t = sess.admitTask(v, t)
 			sess.files.updateTask(v.snap, id, t)
 		} else {
 			sess.files.updateTask(v.snap, id, nil)
@@ -407,12 +409,13 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	}
 
 	var err error
-	f.Mesh, err = v.mesh.updateSince(sess.mesh)
+	f.Mesh, err = v.meshFor(sess.level).updateSince(sess.mesh)
 	if err != nil {
 		return nil, false, err
 	}
 
-	sess.mesh = v.mesh
+	sess.mesh = *v.meshFor(sess.level)
+	sess.addPortListChange(v, f)
 	sess.addEdgeChange(v, f)
 	sess.addVolumeChange(v, f)
 	sess.addImageChange(v, f)
@@ -434,7 +437,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 		len(f.Overlays)+len(f.OverlaysGone) > 0 ||
 		len(f.Files)+len(f.DroppedFiles) > 0 ||
 		f.Edge != nil || f.EdgeChange != nil || f.EdgeGone || f.Volumes != nil || f.Images != nil ||
-		f.Mesh != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
+		f.Mesh != nil || f.PortLists != nil || f.HeartbeatPeriod != 0 || f.Managers != nil
 	return f, changed, nil
 }
 

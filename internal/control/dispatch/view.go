@@ -38,8 +38,19 @@ type view struct {
 type meshView struct {
 	serial  uint64
 	ingress *network.Ingress
-	encoded func() ([]byte, error) // encodes ingress, once; nil if there is no mesh
+	encoded func() ([]byte, error) // encodes ingress, once
 	deltas  *meshDeltas
+	older   func() *meshView // returns the view for nodes below Level5, with the same serial
+}
+
+func newMeshView(serial uint64, ingress *network.Ingress) meshView {
+	return meshView{
+		serial:  serial,
+		ingress: ingress,
+		encoded: sync.OnceValues(func() ([]byte, error) { return store.Marshal(ingress) }),
+		deltas:  &meshDeltas{bySerial: map[uint64][]byte{}},
+		older:   sync.OnceValue(func() *meshView { return new(newMeshView(serial, ingress.WithoutListedPorts())) }),
+	}
 }
 
 // meshDeltas holds the encoded changes that lead to one mesh, so that sessions at the same serial share the work.
@@ -190,17 +201,13 @@ func nextMesh(old meshView, ingress *network.Ingress) (meshView, error) {
 		return old, nil
 	}
 
-	m := meshView{serial: old.serial + 1, ingress: ingress, deltas: &meshDeltas{bySerial: map[uint64][]byte{}}}
+	m := newMeshView(old.serial+1, ingress)
 	if old.ingress != nil && ingress != nil {
 		delta, err := m.deltaSince(old)
 		if delta == nil {
 			old.ingress = ingress // equal, and the next comparison is one of pointers
 			return old, err
 		}
-	}
-
-	if ingress != nil {
-		m.encoded = sync.OnceValues(func() ([]byte, error) { return store.Marshal(ingress) })
 	}
 
 	return m, nil
@@ -267,6 +274,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 	s.viewChanged = make(chan struct{})
 
 	for _, e := range events {
+		s.notifyPortListsLocked(v.snap, e)
 		switch e.Kind {
 		case cluster.KindTask:
 			if isStatusOnly(e) {

@@ -53,7 +53,7 @@ type reply struct {
 	Hostname   string
 	Manifest   digest.Digest
 	Data       []byte // a base's config, or a part of a context
-	Namespaces []specs.LinuxNamespace
+	NetNS      string
 }
 
 func (r *reply) asError() error {
@@ -112,23 +112,15 @@ func (b *Builder) answerCall(ctx context.Context, c *call, replies *gob.Encoder)
 }
 
 // lendSandbox sends the namespace of a sandbox, and takes it back when ctx ends.
-func (b *Builder) lendSandbox(ctx context.Context, hostname string, replies *gob.Encoder) (err error) {
-	sandbox, err := b.sandboxes.New(ctx, hostname, network.NamespaceOptions{})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, sandbox.Close()) }()
+func (b *Builder) lendSandbox(ctx context.Context, hostname string, replies *gob.Encoder) error {
+	return b.sandboxes.lend(ctx, b.egressOfStep(hostname), func(netNS string) error {
+		if err := replies.Encode(reply{NetNS: netNS}); err != nil {
+			return err
+		}
 
-	spec := specs.Spec{Linux: &specs.Linux{}}
-	if err := sandbox.Set(&spec); err != nil {
-		return err
-	}
-	if err := replies.Encode(reply{Namespaces: spec.Linux.Namespaces}); err != nil {
-		return err
-	}
-
-	<-ctx.Done()
-	return nil
+		<-ctx.Done()
+		return nil
+	})
 }
 
 // daemonClient makes calls, in BuildKit's process.
@@ -211,7 +203,7 @@ func (s sandboxBorrower) New(ctx context.Context, host string, _ network.Namespa
 	if err != nil {
 		return nil, err
 	}
-	return &borrowedSandbox{open, r.Namespaces}, nil
+	return &borrowedSandbox{open, r.NetNS}, nil
 }
 
 // Close implements network.Provider.
@@ -219,18 +211,14 @@ func (sandboxBorrower) Close() error { return nil }
 
 // borrowedSandbox is a step's for as long as its call is open.
 type borrowedSandbox struct {
-	call       *openCall
-	namespaces []specs.LinuxNamespace
+	call  *openCall
+	netNS string // "" for a new, empty one
 }
 
 // Set implements network.Namespace.
 func (sb *borrowedSandbox) Set(s *specs.Spec) error {
-	for _, ns := range sb.namespaces {
-		if err := oci.WithLinuxNamespace(ns)(context.Background(), nil, nil, s); err != nil {
-			return err
-		}
-	}
-	return nil
+	join := oci.WithLinuxNamespace(specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: sb.netNS})
+	return join(context.Background(), nil, nil, s)
 }
 
 // Sample implements network.Namespace. It collects no statistics.

@@ -34,6 +34,9 @@ const fencedFrontend = "dockerfile.fenced"
 // dockersSyntax matches the frontends for which the built-in one stands in.
 var dockersSyntax = regexp.MustCompile(`^(docker\.io/)?docker/dockerfile(-upstream)?([:@]\S+)?$`)
 
+// fencedHostname matches the host names that [fence] gives.
+var fencedHostname = regexp.MustCompile(`^build-[0-9a-f]{32}$`)
+
 // fencedBuild is what the daemon knows of a fenced build.
 type fencedBuild struct {
 	cappedRun

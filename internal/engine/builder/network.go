@@ -6,21 +6,18 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"sync"
 
-	"github.com/containerd/containerd/v2/pkg/oci"
-	"github.com/moby/buildkit/executor/resources/types"
-	"github.com/moby/buildkit/util/network"
-	"github.com/opencontainers/runtime-spec/specs-go"
+	"github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // maxSteps limits the number of concurrent steps across all builds.
 const maxSteps = 8
 
-// sandboxPool lends build steps a sandbox on the default bridge network. The sandbox IDs are fixed, so that leftovers
-// of a crashed daemon can be found.
+// sandboxPool lends build steps an isolated sandbox on the default bridge. The sandbox IDs are fixed, so that
+// leftovers of a crashed daemon can be found.
 type sandboxPool struct {
 	sandboxes engine.Sandboxes
 	free      chan string
@@ -51,52 +48,43 @@ func (p *sandboxPool) detachAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// New implements network.Provider.
-func (p *sandboxPool) New(ctx context.Context, _ string, _ network.NamespaceOptions) (network.Namespace, error) {
+// lend calls use with the path of a sandbox's network namespace, and then removes the sandbox. The path is "" on a host
+// without networking.
+func (p *sandboxPool) lend(ctx context.Context, egress *reach.Egress, use func(netNS string) error) (err error) {
 	if p.sandboxes == nil {
-		return network.NewNoneProvider().New(ctx, "", network.NamespaceOptions{})
+		return use("")
 	}
 
+	var id string
 	select {
-	case id := <-p.free:
-		sandbox, err := p.sandboxes.Attach(ctx, id, engine.Attachment{Name: "of a build"})
-		if err != nil {
-			err = errors.Join(fmt.Errorf("set up the network of a build step: %w", err),
-				p.sandboxes.Detach(context.WithoutCancel(ctx), id))
-			p.free <- id
-			return nil, err
-		}
-
-		return &stepSandbox{pool: p, id: id, path: sandbox.NetNS}, nil
+	case id = <-p.free:
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return context.Cause(ctx)
 	}
-}
+	defer func() {
+		err = errors.Join(err, p.sandboxes.Detach(context.WithoutCancel(ctx), id))
+		p.free <- id
+	}()
 
-// Close implements network.Provider.
-func (p *sandboxPool) Close() error { return nil }
-
-// stepSandbox is the network namespace of one build step.
-type stepSandbox struct {
-	pool     *sandboxPool
-	id, path string
-	once     sync.Once
-}
-
-// Set implements network.Namespace.
-func (sb *stepSandbox) Set(s *specs.Spec) error {
-	join := oci.WithLinuxNamespace(specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: sb.path})
-	return join(context.Background(), nil, nil, s)
-}
-
-// Sample implements network.Namespace. It collects no statistics.
-func (sb *stepSandbox) Sample() (*types.NetworkSample, error) { return nil, nil }
-
-// Close implements network.Namespace.
-func (sb *stepSandbox) Close() (err error) {
-	sb.once.Do(func() {
-		err = sb.pool.sandboxes.Detach(context.Background(), sb.id)
-		sb.pool.free <- sb.id
+	sandbox, err := p.sandboxes.Attach(ctx, id, engine.Attachment{
+		Name:     "of a build",
+		Networks: []engine.EndpointRequest{{Network: network.NetworkBridge, IsIsolated: true}},
+		Egress:   egress,
 	})
-	return err
+	if err != nil {
+		return fmt.Errorf("set up the network of a build step: %w", err)
+	}
+
+	return use(sandbox.NetNS)
+}
+
+// egressOfStep returns where a step may connect. Its host name tells whether it belongs to a fenced build.
+func (b *Builder) egressOfStep(hostname string) *reach.Egress {
+	if f := b.fenced.Load(); f != nil && f.hostname == hostname {
+		return f.options.Capped.Egress
+	}
+	if fencedHostname.MatchString(hostname) { // its build has just been canceled
+		return &reach.Egress{}
+	}
+	return nil
 }

@@ -120,20 +120,22 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 	}
 
 	c := &ledger.Container{
-		ID:         id,
-		Name:       name,
-		Created:    time.Now().UTC(),
-		Config:     cfg,
-		HostConfig: e.host.WithDefaults(s.HostConfig),
-		ImageID:    img.ID,
-		Manifest:   img.Manifest,
-		Ingress:    s.Ingress,
-		Networks:   networks,
-		Mounts:     mountPoints,
-		Subpaths:   volume.Subpaths(mounts),
-		Dir:        e.cfg.containerDir(id),
-		Files:      engine.FileTargets(s.Files),
-		State:      ledger.State{Status: container.StateCreated},
+		ID:           id,
+		Name:         name,
+		Created:      time.Now().UTC(),
+		Config:       cfg,
+		HostConfig:   e.host.WithDefaults(s.HostConfig),
+		ImageID:      img.ID,
+		Manifest:     img.Manifest,
+		Ingress:      s.Ingress,
+		SharesBridge: s.SharesBridge,
+		Egress:       s.Egress,
+		Networks:     networks,
+		Mounts:       mountPoints,
+		Subpaths:     volume.Subpaths(mounts),
+		Dir:          e.cfg.containerDir(id),
+		Files:        engine.FileTargets(s.Files),
+		State:        ledger.State{Status: container.StateCreated},
 	}
 	for _, m := range mounted {
 		c.MountedImages = append(c.MountedImages, m.ID)

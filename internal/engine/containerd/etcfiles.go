@@ -133,17 +133,12 @@ func (e *Engine) renderHosts(c *ledger.Container, linked map[netip.Addr][]string
 		fmt.Fprintf(&b, "%s\t%s\n", strings.Trim(ip, "[]"), name)
 	}
 
-	for _, endpoint := range c.State.Sandbox.Endpoints {
-		names := c.Config.Hostname
-		if c.Config.Domainname != "" {
-			names = c.Config.Hostname + "." + c.Config.Domainname + " " + names
-		}
-
-		for _, a := range []netip.Addr{endpoint.Addr, endpoint.Addr6} {
-			if a.IsValid() {
-				fmt.Fprintf(&b, "%s\t%s\n", a, names)
-			}
-		}
+	names := c.Config.Hostname
+	if c.Config.Domainname != "" {
+		names = c.Config.Hostname + "." + c.Config.Domainname + " " + names
+	}
+	for _, addr := range hostnameAddrs(c) {
+		fmt.Fprintf(&b, "%s\t%s\n", addr, names)
 	}
 
 	for _, addr := range slices.SortedFunc(maps.Keys(linked), netip.Addr.Compare) {
@@ -151,6 +146,22 @@ func (e *Engine) renderHosts(c *ledger.Container, linked map[netip.Addr][]string
 	}
 
 	return b.Bytes(), nil
+}
+
+// hostnameAddrs returns what the container's own name stands for: the addresses at which others reach it.
+func hostnameAddrs(c *ledger.Container) (addrs []netip.Addr) {
+	sandbox := c.State.Sandbox
+	for _, e := range sandbox.Endpoints {
+		switch {
+		case e.IsIsolated && len(sandbox.Endpoints) > 1:
+		case e.IsIsolated && c.Ingress.IsValid() && len(sandbox.Ports) == 0:
+			addrs = append(addrs, c.Ingress)
+		default:
+			addrs = append(addrs, e.Addr, e.Addr6)
+		}
+	}
+
+	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
 // embeddedDNSAddr is the address of the DNS server inside a sandbox; see [engine.Sandbox.Names].

@@ -244,6 +244,8 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (string, []string, e
 		HostConfig:    &h,
 		ImageID:       image,
 		Ingress:       s.Ingress,
+		SharesBridge:  s.SharesBridge,
+		Egress:        s.Egress,
 		Networks:      networks,
 		MountedImages: mountedImages,
 		Mounts:        points,

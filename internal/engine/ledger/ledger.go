@@ -25,6 +25,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/health"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // Container is the record of one container, which an engine may persist as is. Records in the ledger are immutable:
@@ -39,6 +40,9 @@ type Container struct {
 	// Manifest is the image's manifest for the container's platform, or nil if unknown.
 	Manifest *ocispec.Descriptor `json:",omitempty"`
 	Ingress  netip.Addr
+	// SharesBridge and Egress are described at [engine.Spec].
+	SharesBridge bool          `json:",omitempty"`
+	Egress       *reach.Egress `json:",omitempty"`
 	// Networks holds the networks that the container joins when it runs, keyed by name.
 	Networks map[string]*network.EndpointSettings `json:",omitempty"`
 

@@ -222,8 +222,13 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 		Ingress:   c.Ingress,
 		Ports:     ports,
 		Resolvers: c.HostConfig.DNS,
+		Egress:    c.Egress,
+
+		HasFixedAddrs: !c.hasNetAdmin(),
 	}
 	if c.Networks == nil { // old records have no Networks and imply the default bridge
+		const name = network.NetworkBridge
+		a.Networks = []engine.EndpointRequest{{Network: name, IsIsolated: c.isIsolatedOn(name)}}
 		return a, nil
 	}
 
@@ -235,6 +240,7 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	for _, name := range names {
 		s := c.Networks[name]
 		r := engine.EndpointRequest{Network: name, Priority: s.GwPriority, Names: c.dnsNames(name, s.Aliases)}
+		r.IsIsolated = c.isIsolatedOn(name)
 		if container.NetworkMode(name).IsUserDefined() {
 			r.NetworkID = s.NetworkID
 		}
@@ -265,6 +271,19 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	}
 
 	return a, nil
+}
+
+// isIsolatedOn reports whether the network is only a task's way out.
+func (c *Container) isIsolatedOn(name string) bool {
+	return name == network.NetworkBridge && c.Config.Labels[labelTask] != "" && !c.SharesBridge
+}
+
+// hasNetAdmin reports whether the container may change its addresses or route for others.
+func (c *Container) hasNetAdmin() bool {
+	return c.HostConfig.Privileged || slices.ContainsFunc(c.HostConfig.CapAdd, func(name string) bool {
+		name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")
+		return name == "NET_ADMIN" || name == "ALL"
+	})
 }
 
 func boolToInt(b bool) int {
@@ -323,6 +342,10 @@ func endpointSettings(c *Container) map[string]*network.EndpointSettings {
 
 	out := make(map[string]*network.EndpointSettings, len(all))
 	for name, s := range all {
+		if len(all) > 1 && c.isIsolatedOn(name) {
+			continue // as in Docker; Traefik would take it for the way to the task
+		}
+
 		e := s.Copy()
 		if ep := c.State.Sandbox.EndpointOn(name); ep != nil {
 			e.NetworkID, e.EndpointID = ep.NetworkID, ep.ID

@@ -104,11 +104,18 @@ type Frame struct {
 	EdgeGone bool              `json:",omitempty"`
 	// EdgeChange changes the configuration that this session has sent, from level 4.
 	EdgeChange *httproute.Change `json:",omitempty"`
+	// PortLists replaces [network.Desired].PortLists, from level 5. A complete frame without it means none.
+	PortLists *PortLists `json:",omitempty"`
 
 	// Volumes replaces the node's volumes, and applies before Tasks. A complete frame without it means none.
 	Volumes *Volumes `json:",omitempty"`
 	// Images replaces the swarm's images that concern the node, from level 4. A complete frame without it means none.
 	Images *KeptImages `json:",omitempty"`
+}
+
+// PortLists holds the lists of a node's own ports.
+type PortLists struct {
+	Lists []network.PortList `json:",omitempty"`
 }
 
 // File is the payload of a secret or config, or a service's credentials (see [CredentialsFile]). It has the ID of the

@@ -30,6 +30,8 @@ func kernelFeatures() []kernelFeature {
 		{"CONFIG_NF_TABLES", "nf_tables", "published ports", true},
 		{"CONFIG_NFT_NAT", "nft_chain_nat", "published ports", true},
 		{"CONFIG_NFT_MASQ", "nft_masq", "outbound container traffic", true},
+		{"CONFIG_NET_SCH_INGRESS", "sch_ingress", "the isolation of tasks", true},
+		{"CONFIG_NET_CLS_BPF", "cls_bpf", "the isolation of tasks", true},
 		{"CONFIG_NFT_FIB_IPV4", "nft_fib_ipv4", "published ports", true},
 		{"CONFIG_NF_TABLES_NETDEV", "nf_tables", "the routing mesh", true},
 		{"CONFIG_NETFILTER_EGRESS", "", "the routing mesh", true},

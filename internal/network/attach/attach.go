@@ -521,7 +521,7 @@ func (s *Sandboxes) withEgress(list []engine.EndpointRequest) []engine.EndpointR
 		return list
 	}
 
-	return append(slices.Clone(list), engine.EndpointRequest{Network: local.Bridge})
+	return append(slices.Clone(list), engine.EndpointRequest{Network: local.Bridge, IsIsolated: true})
 }
 
 // Detach implements engine.Sandboxes.

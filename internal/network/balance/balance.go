@@ -10,6 +10,7 @@
 //
 // Read sets.go for the data that the rules look up, host.go for the rules of every host, and mesh.go and chains.go for
 // those of the routing mesh. elements.go derives the data from a [State], and write.go assembles the transactions.
+// portlists.go and egress.go enforce users' lists, each with a checkpoint.
 package balance
 
 import (
@@ -75,6 +76,13 @@ type State struct {
 	Mesh6 *network.Ingress
 	// Self is this node's address on Mesh.
 	Self netip.Addr
+
+	// PortLists says who may reach the ports that are not open to anyone, in a stable order.
+	PortLists []network.PortList
+	// Egress limits where containers may connect, sorted.
+	Egress []EgressLimit
+	// HasIPv6 means that clients may reach the host over IPv6.
+	HasIPv6 bool
 }
 
 // Bridge describes the bridge of a local network.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/test/need"
 )
@@ -101,6 +102,19 @@ func everything() State {
 	return joined(withNetworks(), "10.0.0.0/20", "fd78::/64", "192.0.2.0", false)
 }
 
+// withLists returns s with the given lists, beside some that admit nothing.
+func withLists(s State, from reach.Sources, egress string) State {
+	s.PortLists = []network.PortList{
+		{Port: cluster.HostPort{Protocol: "tcp", Port: 80}, From: from},
+		{Port: cluster.HostPort{Protocol: "udp", Port: 5001}, From: reach.Nobody},
+		{Port: cluster.HostPort{Protocol: "tcp", Port: 443}, From: from, IsListener: true},
+	}
+
+	e, _ := reach.ParseEgress(egress)
+	s.Egress = []EgressLimit{{addr("172.18.0.2"), e}, {addr("172.18.0.3"), &reach.Egress{}}, {addr("fd01::2"), e}}
+	return s
+}
+
 func states() map[string]State {
 	return map[string]State{
 		"alone":              alone(),
@@ -137,7 +151,7 @@ func TestRulesAreTheOracles(t *testing.T) {
 // People save their own firewall with "nft list ruleset", and nft loads all of that or nothing.
 func TestNftLoadsWhatItLists(t *testing.T) {
 	h := newHost(t)
-	h.apply(everything())
+	h.apply(withLists(everything(), "private", "public, 0.0.0.0/0:53, [fd00::/8]:80-90/tcp"))
 	newHost(t).load(h.run("", "nft", "list", "ruleset"))
 }
 
@@ -167,7 +181,12 @@ func TestAnUpdateGivesTheRulesOfAFreshLoad(t *testing.T) {
 	h.apply(everything())
 	table := h.run("", "nft", "-a", "list", "tables")
 
-	for _, s := range []State{changed(everything()), everything()} {
+	for _, s := range []State{
+		withLists(everything(), "private", "public"),
+		withLists(changed(everything()), "192.0.2.7", "10.0.0.5:5432"),
+		changed(everything()),
+		everything(),
+	} {
 		fresh := newHost(t)
 		fresh.apply(s)
 		h.apply(s)
@@ -206,6 +225,17 @@ func TestVersionsTakeOverFromEachOther(t *testing.T) {
 		h.apply(before)
 		h.load(renderHostUpdate(starting))
 		compare(t, want, h.list())
+	})
+	t.Run("lists stay, and egress follows the containers", func(t *testing.T) {
+		h, fresh := newHost(t), newHost(t)
+		h.apply(withLists(before, "private", "public"))
+
+		starting, after := withLists(starting, reach.Nobody, "public"), withLists(after, "private", "public")
+		starting.Egress[0].Source = addr("172.18.0.9")
+		after.Egress = starting.Egress
+		h.must(h.ApplyHostRules(t.Context(), starting))
+		fresh.apply(after)
+		compare(t, fresh.list(), h.list())
 	})
 	t.Run("a table and sets are missing", func(t *testing.T) {
 		h := newHost(t)

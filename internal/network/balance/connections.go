@@ -40,10 +40,9 @@ func (t *Table) Connections() (map[netip.Addr]uint64, error) {
 	return out, nil
 }
 
-// countersToKeep returns the kernel's counters of connections, for the ruleset that replaces its present one. They
+// countersToKeep returns the kernel's counters in a set, for the ruleset that replaces its present one. They
 // must never keep that from loading, so it leaves out what it cannot read and what the new set would refuse.
-func (t *Table) countersToKeep(f *family) []rule.Element {
-	set := f.connections
+func (t *Table) countersToKeep(f *family, set rule.Set) []rule.Element {
 	all, _ := t.conn.Elements(f.table(), set) // the first ruleset has no predecessor
 
 	all = slices.DeleteFunc(all, func(e rule.Element) bool {

@@ -179,6 +179,8 @@ func sameRules(a, b State) bool {
 func sameElements(a, b State) bool {
 	if !slices.Equal(a.Published, b.Published) ||
 		!slices.Equal(a.Direct, b.Direct) ||
+		!slices.Equal(a.PortLists, b.PortLists) ||
+		!slices.Equal(a.Egress, b.Egress) ||
 		!slices.Equal(a.Tunnels, b.Tunnels) {
 		return false
 	}

@@ -54,8 +54,11 @@ func prefix(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 
 // table returns the family's table, with the sets whose elements are checked for drift.
 func (f *family) table() ruleset.Table {
-	t := ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: []string{f.connections.Name}}
-	for _, s := range slices.Concat(f.ofContainers(), f.ofTunnels(), f.ofMesh()) {
+	t := ruleset.Table{Family: f.Number, Name: tableName}
+	t.DynamicSets = []string{f.connections.Name, f.publishedDrops.Name, f.listenerDrops.Name}
+
+	lists := []rule.Set{f.publishedLists, f.listenerLists, f.egressLists}
+	for _, s := range slices.Concat(f.ofContainers(), f.ofTunnels(), f.ofMesh(), lists) {
 		t.Sets = append(t.Sets, s.Name)
 	}
 	return t
@@ -80,10 +83,12 @@ func (s State) self(f network.Family) netip.Addr {
 	return s.Self
 }
 
-// families returns the families that need rules: IPv4, plus IPv6 if a bridge, the mesh or a tunnel uses it. So a
-// kernel without IPv6 never gets IPv6 rules.
+// families returns the families that need rules: IPv4, plus IPv6 if a bridge, the mesh, a tunnel or a list
+// needs it. So a kernel without IPv6 never gets IPv6 rules.
 func (s State) families() []*family {
 	if s.Mesh6 != nil || slices.ContainsFunc(s.Tunnels, func(t Tunnel) bool { return t.From.Is6() }) ||
+		s.HasIPv6 && len(s.PortLists) > 0 ||
+		slices.ContainsFunc(s.Egress, func(l EgressLimit) bool { return l.Source.Is6() }) ||
 		slices.ContainsFunc(s.Bridges, func(b Bridge) bool { return b.hasFamily(network.IPv6) }) {
 		return []*family{ip4, ip6}
 	}

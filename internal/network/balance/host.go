@@ -30,7 +30,7 @@ func (w writer) addHostRules(s State) {
 
 	tunnel := rule.Name(s.Tunnel)
 	w.guardLoopback(tunnel)
-	w.guardTunnels(cmp.Or(s.TunnelPort, vxlanPort))
+	w.guardTunnels(s)
 	w.isolateNetworks(rule.Name(s.Bridge), tunnel)
 	w.publishHostPorts()
 	w.translateSources(tunnel)
@@ -45,17 +45,22 @@ func (w writer) guardLoopback(tunnel []byte) {
 	})
 }
 
+func toTunnelPort(s State) rule.Part {
+	return rule.All(rule.UDP, rule.DestPort.Is(rule.Port(cmp.Or(s.TunnelPort, vxlanPort))))
+}
+
 // guardTunnels accepts VXLAN, which has no authentication, only from the network's own nodes. Tracking it would waste
 // time. Matching on the VNI leaves other programs' VXLAN traffic on the same port alone.
-func (w writer) guardTunnels(port uint16) {
-	ours := rule.All(rule.UDP, rule.DestPort.Is(rule.Port(port)), packetVNI.In(w.vnis))
+func (w writer) guardTunnels(s State) {
+	ours := rule.All(toTunnelPort(s), packetVNI.In(w.vnis))
 
 	w.AddChain("network-in", []rule.Rule{
 		{rule.Join(w.Source(), packetVNI).NotIn(w.senders), rule.Drop},
 		{rule.NoTrack},
 	})
 	w.AddBaseChain("networks-in", ruleset.Filter(ruleset.Prerouting, ruleset.Raw), []rule.Rule{
-		{ours, rule.ToHost, rule.Jump("network-in")},
+		{ours, rule.InName.In(w.bridges), rule.Drop}, // masquerading would give it this node's address
+		{ours, rule.MayBeToHost, rule.Jump("network-in")},
 	})
 	w.AddBaseChain("networks-out", ruleset.Filter(ruleset.Output, ruleset.Raw), []rule.Rule{
 		{ours, rule.NoTrack},
@@ -87,8 +92,9 @@ func (w writer) isolateNetworks(bridge, tunnel []byte) {
 		{fromTunnel, rule.Accept},
 
 		// Replies pass, as do connections to published ports and to what a bridge opens at its own addresses.
-		{rule.Known, rule.Accept},
 		{rule.Redirected, rule.Accept},
+		{rule.InName.Is(bridge), rule.OutName.Is(bridge), rule.Drop}, // even a connection from before the isolation
+		{rule.Known, rule.Accept},
 		{rule.Join(w.Dest(), packetPort).In(w.direct), rule.Jump("own-address")},
 		{rule.OutName.In(w.routed), rule.Protocol.In(icmp), rule.Accept},
 		{rule.Jump("mesh-forward")},

@@ -91,7 +91,11 @@ func (w writer) masqueradeSwarm(subnet netip.Prefix, self netip.Addr, bridge, tu
 
 // closeMesh lets containers, like all other clients, reach tasks only through published ports.
 func (w writer) closeMesh(s State, subnet netip.Prefix) {
-	w.AddRules("mesh-forward", []rule.Rule{{rule.InName.In(w.bridges), w.DestWithin(subnet), rule.Drop}})
+	w.AddRules("mesh-forward", []rule.Rule{
+		{rule.InName.In(w.bridges), w.DestWithin(subnet), rule.Drop},
+		// Another node may admit this one to a network of which it has not heard yet, or to one of Docker's.
+		{rule.InName.In(w.bridges), toTunnelPort(s), w.Dest().In(w.nodes), rule.Drop},
+	})
 
 	bridgeHasFamily := slices.ContainsFunc(s.Bridges, func(b Bridge) bool {
 		return b.Name == s.Bridge && b.hasFamily(w.IP)

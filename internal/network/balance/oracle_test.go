@@ -26,6 +26,8 @@ var (
 	peersText string
 	//go:embed testdata/changes.nft
 	changesText string
+	//go:embed testdata/hostchanges.nft
+	hostChangesText string
 )
 
 func (a hwAddr) String() string   { return net.HardwareAddr(a[:]).String() }
@@ -79,6 +81,7 @@ func renderChanges(s State) string {
 	var b strings.Builder
 	writeDefines(&b, s)
 	for _, f := range s.families() {
+		b.WriteString(f.expand(hostChangesText))
 		if m := s.mesh(f.IP); m != nil {
 			placeholders := strings.NewReplacer("$MESH", m.Subnet.String(), "$SELF", s.self(f.IP).String())
 			b.WriteString(placeholders.Replace(f.expand(changesText)))

@@ -32,6 +32,10 @@ type sets struct {
 	masked rule.Set
 	// The number of new connections by local task, which packets fill in.
 	connections rule.Set
+
+	// The maps of the checkpoints, and the packets that they have dropped by port.
+	publishedLists, listenerLists, egressLists rule.Set
+	publishedDrops, listenerDrops              rule.Set
 }
 
 // peers maps the mark of a reply to the MAC address of the node that it returns to. It is in tunnelTable.
@@ -44,6 +48,14 @@ func setsOf(f rule.Family) sets {
 	port := rule.Tuple(rule.TypeProtocol, rule.TypePort)
 	addrPort := rule.Tuple(addr, rule.TypeProtocol, rule.TypePort)
 	target := rule.Tuple(addr, rule.TypePort)
+	drops := func(name string) rule.Set {
+		return rule.Set{
+			Name:    name,
+			Key:     port,
+			Dynamic: 65535,
+			Timeout: 24 * time.Hour,
+		}
+	}
 
 	return sets{
 		bridges:     rule.Set{Name: "bridges", Key: name},
@@ -94,6 +106,12 @@ func setsOf(f rule.Family) sets {
 			Dynamic: 65535,
 			Timeout: 10 * time.Minute,
 		},
+
+		publishedLists: rule.Set{Name: "published-from", Key: port, Value: rule.TypeVerdict},
+		listenerLists:  rule.Set{Name: "listener-from", Key: port, Value: rule.TypeVerdict},
+		egressLists:    rule.Set{Name: "egress-to", Key: addr, Value: rule.TypeVerdict},
+		publishedDrops: drops("published-drops"),
+		listenerDrops:  drops("listener-drops"),
 	}
 }
 

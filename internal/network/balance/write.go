@@ -38,10 +38,15 @@ func (t *Table) replacement(s State) *ruleset.Batch {
 		w.addBridges(s.Bridges)
 		if s.mesh(f.IP) != nil {
 			w.addMeshRules(s)
-			w.AddElements(f.connections, t.countersToKeep(f))
+			w.AddElements(f.connections, t.countersToKeep(f, f.connections))
 		}
 
 		w.changeElements(familyElements{}, e.byFamily[f.IP])
+		w.changeEgress(State{}, s, s.mesh(f.IP) != nil)
+		w.changePortLists(State{}, s)
+		for _, set := range f.dropSets(s) {
+			w.AddElements(set, t.countersToKeep(f, set))
+		}
 	}
 
 	if s.Mesh != nil {
@@ -61,18 +66,27 @@ func difference(old, want State) *ruleset.Batch {
 
 	b, from, to := &ruleset.Batch{}, elementsOf(old), elementsOf(want)
 	for _, f := range families {
-		f.in(b).changeElements(from.byFamily[f.IP], to.byFamily[f.IP])
+		w := f.in(b)
+		w.changeElements(from.byFamily[f.IP], to.byFamily[f.IP])
+		w.changeEgress(old, want, want.mesh(f.IP) != nil)
+		w.changePortLists(old, want)
 	}
 
 	changeMap(b.In(tunnelTable), peers, from.peers, to.peers, rule.Number, hwAddr.encode)
 	return b
 }
 
-// withoutEqualParts returns both states without the tunnels, the nodes or the ports if those are equal. No set is
+// withoutEqualParts returns both states without the tunnels, lists, nodes or ports if those are equal. No set is
 // filled from two of these, so the difference stays the same.
 func withoutEqualParts(a, b State) (State, State) {
 	if slices.Equal(a.Tunnels, b.Tunnels) {
 		a.Tunnels, b.Tunnels = nil, nil
+	}
+	if slices.Equal(a.PortLists, b.PortLists) {
+		a.PortLists, b.PortLists = nil, nil
+	}
+	if slices.Equal(a.Egress, b.Egress) {
+		a.Egress, b.Egress = nil, nil
 	}
 
 	a.Mesh, b.Mesh = meshesWithoutEqualParts(a.Mesh, b.Mesh)
@@ -98,8 +112,8 @@ func meshesWithoutEqualParts(a, b *network.Ingress) (*network.Ingress, *network.
 	return &m, &n
 }
 
-// hostUpdate returns the batch that replaces the bridges and published ports in the kernel's ruleset, and keeps its
-// tunnels and routing mesh.
+// hostUpdate returns the batch that replaces the bridges, published ports and egress limits in the kernel's ruleset,
+// and keeps its tunnels, routing mesh and lists of ports.
 func (t *Table) hostUpdate(s State) (*ruleset.Batch, error) {
 	s.Tunnels, s.Mesh, s.Mesh6 = nil, nil, nil
 	b, e := &ruleset.Batch{}, elementsOf(s)
@@ -122,15 +136,34 @@ func (t *Table) hostUpdate(s State) (*ruleset.Batch, error) {
 			w.DeleteTable()
 			w.AddTable()
 			w.addHostRules(s)
+			w.changePortLists(State{}, s)
 		default:
 			continue
 		}
 
 		w.addBridges(s.Bridges)
 		w.changeElements(familyElements{}, e.byFamily[f.IP])
+		if err := t.replaceEgress(w, s); err != nil {
+			return nil, err
+		}
 	}
 
 	return b, nil
+}
+
+// replaceEgress replaces the egress limits in a table of an earlier daemon, which may have had none.
+func (t *Table) replaceEgress(w writer, s State) error {
+	hasLimits, err := t.conn.HasSet(w.table(), w.egressLists.Name)
+	if err != nil {
+		return err
+	}
+	if hasLimits {
+		w.FlushSet(w.egressLists)
+	}
+
+	hasNodes, err := t.conn.HasSet(w.table(), w.nodes.Name)
+	w.changeEgress(State{}, s, hasNodes)
+	return err
 }
 
 // emptyContainerSets flushes the sets that describe containers. It adds those that an older daemon's ruleset lacks,

@@ -58,6 +58,9 @@ func (n *Network) Apply(ctx context.Context, d network.Desired) error {
 // Connections returns no counters, since a fake network carries no traffic.
 func (n *Network) Connections() (map[netip.Addr]uint64, error) { return nil, nil }
 
+// DroppedPackets returns no counters either.
+func (n *Network) DroppedPackets() ([]network.PortDrops, error) { return nil, nil }
+
 // WireGuardIdentity returns a placeholder key, so that the host appears able to encrypt.
 func (n *Network) WireGuardIdentity() (network.WireGuardIdentity, error) {
 	return network.WireGuardIdentity{Key: "fake", Port: 7946}, nil

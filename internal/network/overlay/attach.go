@@ -26,7 +26,7 @@ func (k *Kernel) Attach(ctx context.Context, id string, req engine.Attachment) (
 	}
 
 	sb, err := k.setUpSandbox(id, req, k.meshPorts())
-	if err != nil || len(sb.Ports) == 0 {
+	if err != nil || len(sb.Ports) == 0 && req.Egress == nil {
 		return sb, err
 	}
 
@@ -75,11 +75,11 @@ func (k *Kernel) Detach(ctx context.Context, id string) error {
 	}
 
 	sb.mu.Lock()
-	published := len(sb.Ports) > 0
+	hasRules := len(sb.Ports) > 0 || sb.Egress != nil
 	err := k.sandboxes.removeSandbox(sb)
 	sb.mu.Unlock()
 
-	if published && err == nil {
+	if hasRules && err == nil {
 		err = k.syncRules(ctx)
 	}
 

@@ -3,6 +3,7 @@ package overlay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -57,6 +58,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	}
 
 	switch {
+	case sb.Egress.IsNone(): // a query could carry data out
 	case len(sb.Resolvers) > 0: // dial from the sandbox, which may reach them even without a gateway
 		var servers []netip.AddrPort
 		for _, r := range sb.Resolvers {
@@ -116,7 +118,13 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 		}
 	}
 
-	redirect := func() error { return redirectDNS(ns, sb.dnsPorts[0], sb.dnsPorts[1]) }
+	redirect := func() error {
+		err := redirectDNS(ns, sb.dnsPorts, sb.ownNameRules())
+		if errors.Is(err, unix.ENOENT) { // the kernel lacks nft_socket
+			return redirectDNS(ns, sb.dnsPorts, nil)
+		}
+		return err
+	}
 	if err := sb.writeRules(ns, redirect); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
@@ -192,8 +200,9 @@ func portOf(a net.Addr) uint16 {
 	return p.Port()
 }
 
-// redirectDNS replaces the DNAT rules that send 127.0.0.11:53 to the given ports.
-func redirectDNS(ns *netns.Namespace, udp, tcp uint16) error {
+// redirectDNS replaces the DNAT rules that send 127.0.0.11:53 to a UDP and a TCP port. The rules for the
+// container's own name share their table and transaction.
+func redirectDNS(ns *netns.Namespace, ports [2]uint16, ownName []rule.Rule) error {
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
 	toServer, toPort := rule.IPv4.Dest().Is(addr), rule.DestPort.Is(rule.Port(dnsPort))
 	redirect := func(port uint16) rule.Part {
@@ -205,9 +214,13 @@ func redirectDNS(ns *netns.Namespace, udp, tcp uint16) error {
 	w.AddTable()
 	w.FlushTable() // a deletion would make the container's start wait 15 ms for the kernel
 	w.AddBaseChain("output", ruleset.NAT(ruleset.Output, ruleset.DestNAT), []rule.Rule{
-		{toServer, rule.UDP, toPort, redirect(udp)},
-		{toServer, rule.TCP, toPort, redirect(tcp)},
+		{toServer, rule.UDP, toPort, redirect(ports[0])},
+		{toServer, rule.TCP, toPort, redirect(ports[1])},
 	})
+	if ownName != nil { // behind the rules of a container that forwards ports itself
+		w.AddBaseChain("own-name", ruleset.NAT(ruleset.Prerouting, ruleset.DestNAT+10), ownName)
+	}
+
 	return ruleset.Commit(ns, &b)
 }
 

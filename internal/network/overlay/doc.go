@@ -9,7 +9,8 @@
 //
 //   - A sandbox is a container's network namespace. It has one endpoint, an interface with addresses, per network.
 //   - A local network exists on one host and uses the bridge, macvlan or ipvlan driver. The default bridge, shoal-gw,
-//     plays the roles of both docker0 and docker_gwbridge.
+//     plays the roles of both docker0 and docker_gwbridge. An isolated endpoint on it, as a task has, exchanges
+//     frames only with the host.
 //   - An overlay network spans nodes. A segment is its part on this host: a namespace with a bridge and a VXLAN device.
 //   - A VIP is a service's virtual address on an overlay network.
 //   - The routing mesh, or ingress network, makes a service's published port reachable on every node.
@@ -51,6 +52,7 @@
 //  4. mesh.go, mesh_routes.go, mesh_read.go: the routing mesh.
 //  5. overlays.go, segment.go, neighbors.go, antispoof.go, reset.go: overlay networks.
 //  6. transport.go, encryption.go, switch.go: how tunnels reach other nodes, and how they move into WireGuard.
+//  7. isolation.go, portlists.go, egress.go: who may reach what.
 //
 // Functions named ensureX are idempotent and serve for both setup and repair. Variables named want and have hold
 // desired and observed state. Changes are ordered so that a path exists before traffic is sent to it and is removed

@@ -32,6 +32,7 @@ type endpoint struct {
 	Sysctls    map[string]string `json:",omitempty"`
 	LinkLocal  []netip.Addr      `json:",omitempty"`
 	Overlay    *local.Network    `json:",omitempty"` // a copy of an overlay network, in case its file is damaged
+	IsIsolated bool              `json:",omitempty"`
 
 	net local.Network
 }
@@ -117,6 +118,8 @@ func (ep *endpoint) toEngine() engine.Endpoint {
 		Internal:  ep.net.Internal,
 		Names:     slices.Clone(ep.Names),
 		Priority:  ep.Priority,
+
+		IsIsolated: ep.IsIsolated,
 	}
 	// Internal and overlay networks have no gateway; the latter reach the outside through the default bridge.
 	if !ep.net.NoEgress() {

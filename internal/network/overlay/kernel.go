@@ -39,6 +39,8 @@ type Config struct {
 	Subnet6 netip.Prefix
 	// ResolvConf is the file that lists the upstream DNS servers. It defaults to /etc/resolv.conf.
 	ResolvConf string
+	// Resolvers are the DNS servers that containers get in their place, if any.
+	Resolvers []netip.Addr
 	// NetNS is the path of the namespace that acts as the host. It defaults to the process's own.
 	NetNS string
 	// Encrypter is the path of shoal-wireguard, which is used if the kernel has no WireGuard.
@@ -71,6 +73,7 @@ type Kernel struct {
 	mu             yieldingMutex            // guards the fields below
 	bridgeSubnet   netip.Prefix             // IPv4 subnet of the default bridge; zero after Down
 	want           *network.Desired         // nil until the first Apply
+	saved          savedPortLists           // as on disk
 	appliedMesh    *mesh                    // as last applied; nil forces a full reconcile
 	encryptErr     error                    // why encrypted networks do not work
 	changes        []network.Finding        // kernel changes since the last full reconcile began
@@ -120,6 +123,7 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	}
 
 	k.loadSegments()
+	k.loadPortLists()
 	if err := k.sandboxes.removeLostPorts(); err != nil {
 		cfg.Log.Error("cannot disconnect a container whose addresses are unknown", "error", err)
 	}
@@ -195,6 +199,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	old := k.want
 	k.want = &d
 	k.logMeshConflicts(old)
+	k.savePortLists(d.PortLists)
 
 	if k.appliedMesh == nil {
 		return k.reconcile(ctx)
@@ -329,7 +334,7 @@ func (k *Kernel) Down(ctx context.Context) error {
 		errs = append(errs, k.removeNetworkLink(n))
 	}
 
-	for _, path := range []string{k.sandboxes.networksDir(), k.subnetFile(), k.enc.keys.Path()} {
+	for _, path := range []string{k.sandboxes.networksDir(), k.subnetFile(), k.portListsFile(), k.enc.keys.Path()} {
 		errs = append(errs, os.RemoveAll(path))
 	}
 
@@ -483,6 +488,9 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 		Self:      m.self.Addr,
 		Published: k.sandboxes.publishedPorts(),
 		Direct:    k.sandboxes.directPorts(),
+		PortLists: k.portLists(m),
+		Egress:    k.sandboxes.egressLimits(),
+		HasIPv6:   k.ipv6,
 	}
 	if m.ingress != nil {
 		s.TunnelPort = m.ingress.Port // the same for all networks of the swarm

@@ -20,6 +20,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
 	"shoal.dev/shoal/internal/network/local"
@@ -47,6 +48,8 @@ type sandbox struct {
 	Ports          []engine.PublishedPort `json:",omitempty"` // allocated for RequestedPorts
 	Resolvers      []netip.Addr           `json:",omitempty"` // the container's own DNS servers
 	Incomplete     bool                   `json:",omitempty"` // lost an endpoint to damage; guarded by sandboxSet.mu
+	HasFixedAddrs  bool                   `json:",omitempty"` // see engine.Attachment
+	Egress         *reach.Egress          `json:",omitempty"` // with the host's DNS servers; guarded by sandboxSet.mu
 
 	addrsChanged      bool     // the namespace still has outdated addresses
 	staleHostLinks    []string // interfaces to delete on the host, after leaving a bridge network
@@ -73,7 +76,7 @@ type sandboxSet struct {
 	batcher  vipBatcher
 	failures failureSet
 
-	filterWarning sync.Once // see ensureLoopbackFilter
+	filterWarning sync.Once // see warnOfMissingFilter
 
 	mu          sync.Mutex // guards the fields below
 	networks    *local.Registry
@@ -382,6 +385,11 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 		ep.Priority = r.Priority
 		ep.Sysctls = r.Sysctls
 		ep.LinkLocal = r.LinkLocal
+		if ep.IsIsolated != r.IsIsolated {
+			ep.IsIsolated = r.IsIsolated
+			sb.dnsRedirected = false // see ownNameRules
+		}
+
 		set.networks.Rename(ep.NetworkID, ep.ID, req.Name)
 	}
 
@@ -389,7 +397,13 @@ func (set *sandboxSet) assignEndpoints(sb *sandbox, req engine.Attachment) error
 		set.removeMeshNeighbors(sb)
 	}
 
+	if !slices.Equal(old, endpoints) {
+		sb.dnsRedirected = false // likewise
+	}
+
 	sb.Name = req.Name
+	sb.HasFixedAddrs = req.HasFixedAddrs
+	sb.Egress = set.withResolvers(req.Egress)
 	sb.Endpoints = endpoints
 	sb.Incomplete = false
 	sb.Ingress = req.Ingress

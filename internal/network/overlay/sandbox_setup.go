@@ -205,7 +205,9 @@ func (set *sandboxSet) ensureBridgePort(sb *sandbox, ep *endpoint) error {
 		return fmt.Errorf("interface %s: %w", ep.BridgePort, err)
 	}
 
-	set.ensureLoopbackFilter(port)
+	if err := set.ensureFrameFilters(sb, ep, bridge, port); err != nil {
+		return err
+	}
 
 	if port.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := set.nl.LinkSetIP6AddrGenMode(port, 1); err != nil { // IN6_ADDR_GEN_MODE_NONE: ports need no address

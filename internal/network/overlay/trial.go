@@ -9,8 +9,10 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
+	"shoal.dev/shoal/internal/network/framefilter"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/virtual"
 )
@@ -23,6 +25,7 @@ const (
 	StepNamespace TrialStep = "network namespace"
 	StepBridge    TrialStep = "bridge"
 	StepVeth      TrialStep = "veth"
+	StepFilters   TrialStep = "tc filter"
 	StepVXLAN     TrialStep = "VXLAN"
 	StepRules     TrialStep = "nftables"
 	StepRouting   TrialStep = "routing rule"
@@ -74,6 +77,9 @@ func TryKernel(ctx context.Context) error {
 	}{
 		{StepBridge, add(&netlink.Bridge{LinkAttrs: named(k.cfg.BridgeName)})},
 		{StepVeth, add(veth)},
+		{StepFilters, func() error {
+			return ns.Do(func() error { return framefilter.Install(veth.Index, framefilter.GuardLoopback(), nil) })
+		}},
 		{StepVXLAN, add(&netlink.Vxlan{LinkAttrs: named(k.cfg.TunnelName), VxlanId: trialVNI, Port: trialVXLANPort})},
 		{StepRules, func() error { return k.tryRules(ctx) }},
 		{StepRouting, func() error { return k.nl.RuleAdd(k.replyRule(network.IPv4)) }},
@@ -112,7 +118,7 @@ func (k *Kernel) tryRules(ctx context.Context) error {
 	if err := virtual.Apply(k.host, vips); err != nil {
 		return err
 	}
-	if err := redirectDNS(k.host, dnsPort, dnsPort); err != nil {
+	if err := redirectDNS(k.host, [2]uint16{dnsPort, dnsPort}, nil); err != nil {
 		return err
 	}
 
@@ -149,5 +155,8 @@ func (k *Kernel) trialRules() balance.State {
 		Mesh:    mesh,
 		Mesh6:   mesh.IPv6(),
 		Self:    node.Addr,
+
+		PortLists: []network.PortList{{Port: network.HostPort{Protocol: "tcp", Port: 80}, From: reach.Nobody}},
+		Egress:    []balance.EgressLimit{{Source: tasks[0].Addr, Egress: &reach.Egress{Public: true}}},
 	}
 }

@@ -31,8 +31,19 @@ var (
 	// Mark is the packet's mark; see [Number].
 	Mark = meta(expr.MetaKeyMARK, 4).describedAs(describe(kindMeta, unix.NFT_META_MARK))
 	// Zone is the conntrack zone of the original direction: two bytes in the host's order.
-	Zone = Field{size: 2, typeof: typeofZone, load: func(r uint32) Part { return originalZone(unix.NFTA_CT_DREG, r) }}
+	Zone = originalField(unix.NFT_CT_ZONE).describedAs(typeofZone)
+	// OriginalDestPort is the port that the client dialed, before any translation.
+	OriginalDestPort = originalField(unix.NFT_CT_PROTO_DST)
+
+	// isTransparent ends its rule if no socket would get the packet.
+	isTransparent = Field{size: 1, load: func(r uint32) Part {
+		return encode(&expr.Socket{Key: expr.SocketKeyTransparent, Register: r})
+	}}
 )
+
+func originalField(key uint32) Field {
+	return Field{size: 2, load: func(r uint32) Part { return original(key, unix.NFTA_CT_DREG, r) }}
+}
 
 // Network returns some bytes of the IP or ARP header.
 func Network(offset, size uint32) Field { return payload(expr.PayloadBaseNetworkHeader, offset, size) }
@@ -78,6 +89,11 @@ func (f Field) Is(value []byte) Part { return f.compare(expr.CmpOpEq, value) }
 
 // IsNot holds if the field has another value.
 func (f Field) IsNot(value []byte) Part { return f.compare(expr.CmpOpNeq, value) }
+
+// Between holds if the field, in network order, is at least low and at most high.
+func (f Field) Between(low, high []byte) Part {
+	return All(f.compare(expr.CmpOpGte, low), encode(&expr.Cmp{Op: expr.CmpOpLte, Register: first, Data: high}))
+}
 
 // In holds if the field's value is in the set.
 func (f Field) In(s Set) Part {

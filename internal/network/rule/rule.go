@@ -56,6 +56,11 @@ var (
 	// FromHost and ToHost hold if the source or the destination is an address of this host.
 	FromHost = addressType(expr.Fib{FlagSADDR: true}).Is(Number(unix.RTN_LOCAL))
 	ToHost   = addressType(expr.Fib{FlagDADDR: true}).Is(Number(unix.RTN_LOCAL))
+	// ToOtherHost holds if the destination is one other machine. MayBeToHost holds otherwise, as for a broadcast.
+	ToOtherHost = addressType(expr.Fib{FlagDADDR: true}).Is(Number(unix.RTN_UNICAST))
+	MayBeToHost = addressType(expr.Fib{FlagDADDR: true}).IsNot(Number(unix.RTN_UNICAST))
+	// HasSocket holds if an ordinary TCP or UDP socket of this namespace would get the packet.
+	HasSocket = isTransparent.Is([]byte{0})
 
 	// New holds until a connection has had a reply. Known holds afterwards, and for its ICMP errors.
 	New   = conntrack(expr.CtKeySTATE, 4).hasAny(expr.CtStateBitNEW)
@@ -110,7 +115,9 @@ func SetMark(to Field) Part {
 }
 
 // SetZone sets the conntrack zone of the original direction.
-func SetZone(to Field) Part { return All(to.load(first), originalZone(unix.NFTA_CT_SREG, first)) }
+func SetZone(to Field) Part {
+	return All(to.load(first), original(unix.NFT_CT_ZONE, unix.NFTA_CT_SREG, first))
+}
 
 // SetDestMAC sets the frame's destination.
 func SetDestMAC(to Field) Part {
@@ -133,13 +140,13 @@ func ClampMSS(size uint16) Part {
 	}))
 }
 
-// originalZone encodes "ct original zone", to be read or written as role says. Package expr omits the direction.
-func originalZone(role int, register uint32) Part {
+// original encodes "ct original KEY", to be read or written as role says. Package expr omits the direction.
+func original(key uint32, role int, register uint32) Part {
 	e := nl.NewRtAttr(unix.NLA_F_NESTED|unix.NFTA_LIST_ELEM, nil)
 	e.AddRtAttr(unix.NFTA_EXPR_NAME, nl.ZeroTerminated("ct"))
 
 	data := e.AddRtAttr(unix.NLA_F_NESTED|unix.NFTA_EXPR_DATA, nil)
-	data.AddRtAttr(unix.NFTA_CT_KEY, nl.BEUint32Attr(unix.NFT_CT_ZONE))
+	data.AddRtAttr(unix.NFTA_CT_KEY, nl.BEUint32Attr(key))
 	data.AddRtAttr(unix.NFTA_CT_DIRECTION, []byte{directionOriginal})
 	data.AddRtAttr(role, nl.BEUint32Attr(register))
 	return e.Serialize()

@@ -22,7 +22,7 @@ const maxCheckedSpec = 4 << 20
 func checkServiceLevel(snap *store.Snapshot, r *http.Request) error {
 	target := httpapi.WithoutVersion(r.URL.Path)
 	isUpdate, _ := path.Match("/services/*/update", target)
-	if !isUpdate && target != "/services/create" || snap.HasLevel(cluster.Level4) {
+	if !isUpdate && target != "/services/create" || snap.HasLevel(cluster.Level) {
 		return nil
 	}
 
@@ -30,7 +30,7 @@ func checkServiceLevel(snap *store.Snapshot, r *http.Request) error {
 	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(head), r.Body))
 
 	var spec swarm.ServiceSpec
-	if snap.ManagersSupport(cluster.Level4) || json.Unmarshal(head, &spec) != nil {
+	if snap.ManagersSupport(cluster.Level) || json.Unmarshal(head, &spec) != nil {
 		return nil // the leader judges
 	}
 
@@ -38,8 +38,8 @@ func checkServiceLevel(snap *store.Snapshot, r *http.Request) error {
 	if old, ok := snap.ServiceByName(spec.Name); ok {
 		before = &old.Spec
 	}
-	if feature := cluster.FindAddedServiceFeature(before, &spec); feature != "" {
-		return snap.CheckLevel(cluster.Level4, feature)
+	if feature := cluster.FindAddedServiceFeature(before, &spec); feature.Level > 0 {
+		return snap.CheckLevel(feature.Level, feature.Name)
 	}
 	return nil
 }

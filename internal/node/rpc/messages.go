@@ -32,6 +32,21 @@ const (
 // PathNetworkReport is served by every node, to managers only. A POST returns a [NetworkReport].
 const PathNetworkReport = shoalapi.Prefix + "/network"
 
+// PathPortReport is served by nodes from feature level 5 on, to managers only. A POST returns a [PortReport].
+const PathPortReport = shoalapi.Prefix + "/port-report"
+
+// PortReport holds what only a node knows of its ports.
+type PortReport struct {
+	Own     []OwnPort
+	Dropped []network.PortDrops
+}
+
+// OwnPort is a port of a node's daemon, or of a plain container. At is its address, or "" for all.
+type OwnPort struct {
+	Port      cluster.HostPort
+	Owner, At string
+}
+
 // PathEdgeHealth is served by nodes from feature level 2 on, to managers only. A POST returns an edge.Health.
 const PathEdgeHealth = shoalapi.Prefix + "/edge-health"
 

@@ -117,7 +117,7 @@ func (c *serviceClient) ServiceUpdate(
 	id string,
 	o client.ServiceUpdateOptions,
 ) (client.ServiceUpdateResult, error) {
-	if cluster.FindAddedServiceFeature(&swarm.ServiceSpec{}, &o.Spec) != "" {
+	if cluster.FindAddedServiceFeature(&swarm.ServiceSpec{}, &o.Spec).Level > 0 {
 		old, _ := c.APIClient.ServiceInspect(ctx, id, client.ServiceInspectOptions{}) // the update reports an error
 		if err := c.checkLevel(ctx, &old.Service.Spec, &o.Spec); err != nil {
 			return client.ServiceUpdateResult{}, err
@@ -137,8 +137,8 @@ func (c *serviceClient) ServiceUpdate(
 
 // checkLevel refuses a spec that adds a setting for which a manager is too old.
 func (c *serviceClient) checkLevel(ctx context.Context, old, spec *swarm.ServiceSpec) (err error) {
-	if feature := cluster.FindAddedServiceFeature(old, spec); feature != "" {
-		_, err = daemon.CheckLevel4(ctx, c.cli, feature)
+	if feature := cluster.FindAddedServiceFeature(old, spec); feature.Level > 0 {
+		_, err = daemon.CheckFeature(ctx, c.cli, feature)
 	}
 	return err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // portKey identifies a port across files.
@@ -66,7 +67,7 @@ func (a *adapter) convertPorts(name string) {
 			continue
 		}
 
-		a.setLabel(name, g.AddressLabel(), g.addresses)
+		a.setLabel(name, cluster.PortLabel(cluster.LabelPublishAddress, g.PortRange), g.addresses)
 	}
 }
 
@@ -80,7 +81,7 @@ func joinAddresses(addresses []string) string {
 
 // portGroup is a range of ports with the same addresses. It begins at 0 for a port without a published number.
 type portGroup struct {
-	cluster.PortRange
+	reach.PortRange
 	addresses string
 }
 
@@ -100,7 +101,7 @@ func groupByAddresses(addresses map[portKey][]string, common string) (groups []p
 			}
 		}
 
-		ports := cluster.PortRange{First: port.published, Last: port.published, Protocol: port.protocol}
+		ports := reach.PortRange{First: port.published, Last: port.published, Protocol: port.protocol}
 		groups = append(groups, portGroup{ports, own})
 	}
 

@@ -13,16 +13,21 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// CheckLevel4 returns an error if a manager is too old for a feature of [cluster.Level4]. Only the client can tell
-// if it calls such a manager, which would store a service's new settings and ignore them.
-func CheckLevel4(ctx context.Context, cli command.Cli, feature string) (check shoalapi.LevelCheck, err error) {
-	path := fmt.Sprint(shoalapi.PathLevel, "?needs=", cluster.Level4)
+// CheckFeature returns an error if a manager is too old for a feature. Only the client can tell if it calls such a
+// manager, which would store a service's new settings and ignore them.
+func CheckFeature(ctx context.Context, cli command.Cli, f cluster.Feature) (check shoalapi.LevelCheck, err error) {
+	path := fmt.Sprint(shoalapi.PathLevel, "?needs=", f.Level)
 	_, err = DoJSON(ctx, cli, http.MethodGet, path, MaxShortResponse, &check)
 	if err != nil {
-		return check, ExplainOldManager(err, feature)
+		return check, ExplainOldManager(err, f.Name)
 	}
 
-	return check, cluster.CheckManagers(feature, check.OldManagers)
+	return check, cluster.CheckManagers(f.Name, check.OldManagers)
+}
+
+// CheckLevel4 is [CheckFeature] for a feature of [cluster.Level4].
+func CheckLevel4(ctx context.Context, cli command.Cli, feature string) (shoalapi.LevelCheck, error) {
+	return CheckFeature(ctx, cli, cluster.Feature{Name: feature, Level: cluster.Level4})
 }
 
 // ExplainOldManager returns the way out in place of the error of a manager that lacks the route for a feature, and any

@@ -57,6 +57,7 @@ options keep their values, and "" resets one.`,
 	flags.StringArray("constraint", nil, "Serve on the nodes that meet this `rule` instead of the managers")
 	flags.StringSlice("trusted-proxy", nil,
 		"Accept X-Forwarded-* and the PROXY protocol from these `subnets`, or the client's address from \"cloudflare\"")
+	daemon.AddFromFlag(flags)
 	flags.String("traefik-config", "", "Read the middlewares NAME@file from this `config` of the swarm")
 	flags.StringSlice("http-entrypoint", nil, "More `names` of Traefik's entry points for port 80")
 	flags.StringSlice("https-entrypoint", nil, "More `names` of Traefik's entry points for port 443")
@@ -82,12 +83,21 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
+	if err := daemon.ApplyFromFlag(ctx, dockerCLI, flags, &spec.From); err != nil {
+		return err
+	}
 	if err := checkManagers(ctx, dockerCLI, status.Spec, spec); err != nil {
 		return err
 	}
 
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathEdgeEnable, spec, nil); err != nil {
 		return err
+	}
+
+	admitsAuthority := func(entry string) bool { return entry == "any" || entry == "cloudflare" }
+	if flags.Changed("from") && !slices.ContainsFunc(spec.From.Entries(), admitsAuthority) {
+		fmt.Fprintln(dockerCLI.Err(), "WARNING: an authority that is not on the list cannot check names over HTTP.\n"+
+			"  Give it a zone with 'shoal dns add', or use 'shoal edge cert add'.")
 	}
 
 	return reportStart(ctx, dockerCLI, spec)

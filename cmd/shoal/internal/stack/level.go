@@ -16,11 +16,11 @@ import (
 // checkLevel refuses a stack that needs newer managers, and warns if it ends the way back from an upgrade.
 func (d *deployment) checkLevel(ctx context.Context) error {
 	feature, makesImage := d.findNewFeature()
-	if feature == "" {
+	if feature.Level == 0 {
 		return nil
 	}
 
-	check, err := daemon.CheckLevel4(ctx, d.cli, feature)
+	check, err := daemon.CheckFeature(ctx, d.cli, feature)
 	if err != nil {
 		return errors.New(progress.Wrap(err.Error(), "  "))
 	}
@@ -29,8 +29,8 @@ func (d *deployment) checkLevel(ctx context.Context) error {
 	}
 
 	rise := fmt.Sprintf("%s raises the swarm's feature level from %d to %d, after which no manager can go back to "+
-		"an older version", feature, check.Level, cluster.Level4)
-	if makesImage && isSet(d.flags, "plan") && !d.isDryRun {
+		"an older version", feature.Name, check.Level, feature.Level)
+	if makesImage && check.Level < cluster.Level4 && isSet(d.flags, "plan") && !d.isDryRun {
 		return errors.New(progress.Wrap(rise+", and --plan would ask only after that: "+
 			"use --dry-run, or run 'shoal swarm finish-upgrade' first", "  "))
 	}
@@ -39,22 +39,23 @@ func (d *deployment) checkLevel(ctx context.Context) error {
 	return nil
 }
 
-// findNewFeature names what the deploy needs of [cluster.Level4], or returns "". makesImage means that the level rises
-// before any plan is shown.
-func (d *deployment) findNewFeature() (feature string, makesImage bool) {
-	if slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
-		return "a build on the swarm", true
+// findNewFeature returns the newest feature that the deploy needs, if any. makesImage means that the level rises to
+// [cluster.Level4] before any plan is shown.
+func (d *deployment) findNewFeature() (feature cluster.Feature, makesImage bool) {
+	switch {
+	case slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }):
+		feature = cluster.Feature{Name: "a build on the swarm", Level: cluster.Level4}
+	case slices.ContainsFunc(d.binds, func(c files.Choice) bool { return c.Copy != nil }):
+		feature = cluster.Feature{Name: "a copy of a ./ file or folder", Level: cluster.Level4}
 	}
-	if slices.ContainsFunc(d.binds, func(c files.Choice) bool { return c.Copy != nil }) {
-		return "a copy of a ./ file or folder", true
-	}
+	makesImage = feature.Level > 0
 
 	for _, spec := range d.stack.Services {
 		deployed := d.current[spec.Name].Spec
-		if feature := cluster.FindAddedServiceFeature(&deployed, &spec); feature != "" {
-			return feature, false
+		if added := cluster.FindAddedServiceFeature(&deployed, &spec); added.Level > feature.Level {
+			feature = added
 		}
 	}
 
-	return "", false
+	return feature, makesImage
 }

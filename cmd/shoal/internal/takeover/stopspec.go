@@ -129,7 +129,8 @@ func takeOutOfShoal(spec *swarm.ServiceSpec, f *former) {
 	}
 
 	for key, value := range spec.Labels {
-		if strings.HasPrefix(key, autoscalePrefix) || strings.HasPrefix(key, cluster.LabelPublishAddress) {
+		if strings.HasPrefix(key, autoscalePrefix) || strings.HasPrefix(key, cluster.LabelPublishAddress) ||
+			cluster.WithoutPorts(key) == cluster.LabelPublishFrom {
 			if f.Labels == nil {
 				f.Labels = map[string]string{}
 			}

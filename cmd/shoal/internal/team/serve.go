@@ -43,6 +43,7 @@ their values, and "" resets one.`,
 	flags := cmd.Flags()
 	flags.String("host", "", "Host `name` of the console")
 	flags.Int("port", cluster.DefaultConsolePort, "TCP `port`")
+	daemon.AddFromFlag(flags)
 	flags.String("cert-secret", "", "The `secret` with a certificate chain and its key")
 	flags.Bool("self-signed", false, "Sign the certificates with a CA of the console's own")
 	flags.String("oidc-issuer", "", "Let people sign in at the provider with this `URL`")
@@ -62,6 +63,9 @@ func runServe(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet) 
 	}
 
 	if err := applyFlags(&team.Spec, flags); err != nil {
+		return err
+	}
+	if err := daemon.ApplyFromFlag(ctx, dockerCLI, flags, &team.Spec.From); err != nil {
 		return err
 	}
 	if team.Spec.SelfSigned { // an older leader would ignore the setting

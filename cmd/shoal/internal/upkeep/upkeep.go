@@ -13,6 +13,7 @@ import (
 
 // AddCommands extends `swarm` and `network` under root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
+	root.AddCommand(newPortsCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() == "network" {
 			c.AddCommand(newCheckCommand(cli))

@@ -78,6 +78,9 @@ func (s *Swarm) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
 	return h, nil
 }
 
+// Ports reports no port, since the stand-in has no nodes to ask.
+func (s *Swarm) Ports(context.Context) (*shoalapi.Ports, error) { return &shoalapi.Ports{}, nil }
+
 // CheckNetworks reports a network named "shop", which has differences only if the service [FaultyService] exists.
 func (s *Swarm) CheckNetworks(ctx context.Context, ref string) (*shoalapi.NetworkCheck, error) {
 	snap, err := s.Control.Snapshot(ctx)

@@ -179,7 +179,7 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 	case filterResources:
 		return strings.Join(pl.shortages(cand), "; ")
 	case filterVersion:
-		return cluster.FindLevel4Feature(&pl.task.Spec) + " needs a newer version of Shoal: upgrade the node"
+		return pl.task.NodeFeature().Name + " needs a newer version of Shoal: upgrade the node"
 	case filterGPUs:
 		return "missing GPU: no CDI spec there has " + strings.Join(cand.MissingGPUs(pl.gpus), ", ")
 	case filterPlugins:

@@ -26,7 +26,7 @@ type requirements struct {
 	spread       []string // the labels of the spread preferences
 	encrypted    bool     // the task uses an encrypted network
 	denied       bool     // the swarm does not allow the task's privileges
-	needsLevel4  bool
+	level        int      // the feature level that the node must support
 }
 
 // field holds the nodes as all tasks with the same requirements see them during one plan.
@@ -79,7 +79,10 @@ func (set *nodeSet) requirementsOf(t *cluster.Task) requirements {
 		gpus:         cluster.GPUsOf(&t.Spec),
 		platforms:    findPlatforms(set.snap, &t.Spec),
 		denied:       accessDenied(set.snap, t),
-		needsLevel4:  t.IsSide() || cluster.FindLevel4Feature(&t.Spec) != "",
+		level:        t.NodeFeature().Level,
+	}
+	if t.IsSide() {
+		r.level = max(r.level, cluster.Level4)
 	}
 
 	networks := cluster.SwarmNetworkIDs(&t.Spec)
@@ -156,7 +159,7 @@ func newField(nodes []nodeInfo, r requirements, seed uint64) *field {
 			cand.blocked = filterDisk
 		case r.denied:
 			cand.blocked = filterAccess
-		case r.needsLevel4 && info.FeatureLevel() < cluster.Level4:
+		case info.FeatureLevel() < r.level:
 			cand.blocked = filterVersion
 		case len(info.MissingGPUs(r.gpus)) > 0:
 			cand.blocked = filterGPUs

@@ -147,6 +147,7 @@ export interface ConsoleSpec {
   CertSecret?: string;
   SelfSigned?: boolean;
   OIDC?: OIDCSpec;
+  From?: string;
 }
 
 export interface CopyStatus {

@@ -1,0 +1,40 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/reach"
+)
+
+// AddFromFlag adds --from, which lists who may reach a listener of the swarm.
+func AddFromFlag(flags *pflag.FlagSet) {
+	flags.StringArray("from", nil,
+		"Admit only these `clients`: addresses, subnets, \"private\" or \"cloudflare\"; \"any\" resets it")
+}
+
+// ApplyFromFlag sets from to the value of --from, if that is given and all managers know it.
+func ApplyFromFlag(ctx context.Context, cli command.Cli, flags *pflag.FlagSet, from *reach.Sources) (err error) {
+	if !flags.Changed("from") {
+		return nil
+	}
+
+	lists, _ := flags.GetStringArray("from")
+	*from, err = reach.ParseSources(strings.Join(lists, ","))
+	if err != nil {
+		return fmt.Errorf("--from: %w", err)
+	}
+
+	if *from == reach.Anyone {
+		*from = reach.Sources(from.String()) // a request without a list keeps the old one
+		return nil
+	}
+
+	_, err = CheckFeature(ctx, cli, cluster.Feature{Name: "--from", Level: cluster.Level5})
+	return err
+}

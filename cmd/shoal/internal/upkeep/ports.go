@@ -1,0 +1,84 @@
+package upkeep
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func newPortsCommand(dockerCLI command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:   "ports [OPTIONS]",
+		Short: "List the swarm's open ports, and who may reach them",
+		Long: `List the ports that Shoal opens, who may reach them, and how many packets their
+lists have dropped. The label shoal.publish.from gives a service's ports a list,
+and --from those of the edge and the console.
+
+A machine's own firewall may close more, which 'shoal doctor' shows. Containers
+on the network host open their ports themselves, and are not listed.`,
+		Example: `  shoal service update --label-add shoal.publish.from=203.0.113.7 db
+  shoal ports`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return runPorts(cmd.Context(), dockerCLI, format) },
+
+		Annotations:           daemon.ManagerAnnotations(),
+		DisableFlagsInUseLine: true,
+	}
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func runPorts(ctx context.Context, dockerCLI command.Cli, format string) error {
+	var list shoalapi.Ports
+	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPorts, maxCheckSize, &list)
+	if err != nil {
+		return daemon.ExplainOldManager(err, "shoal ports")
+	}
+
+	for _, n := range list.Silent {
+		warning := fmt.Sprintf("WARNING: %s's own ports and counts are missing: %s", n.Hostname, n.Why)
+		fmt.Fprintln(dockerCLI.Err(), progress.Wrap(daemon.Printable(warning), "  "))
+	}
+
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printPorts(w, list.Ports) }, list.Ports...)
+}
+
+// printPorts prints a line for each address and each entry of a list, so that the table stays narrow.
+func printPorts(w io.Writer, ports []shoalapi.OpenPort) {
+	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(t, "PORT\tSERVICE\tNODES\tDROPPED\tFROM")
+	for _, p := range ports {
+		dropped, where := "-", []string{p.Nodes}
+		if p.Dropped != nil {
+			dropped = fmt.Sprint(*p.Dropped)
+		}
+		for _, at := range p.At {
+			where = append(where, "at "+at)
+		}
+
+		columns := [][]string{{p.Port}, {p.Service}, where, {dropped}, p.From}
+		for line := range max(len(where), len(p.From)) {
+			cells := make([]string, len(columns))
+			for i, column := range columns {
+				if line < len(column) {
+					cells[i] = daemon.Printable(column[line])
+				}
+			}
+			fmt.Fprintln(t, strings.Join(cells, "\t"))
+		}
+	}
+
+	_ = t.Flush() // w is a buffer
+}

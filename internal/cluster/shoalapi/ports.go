@@ -1,0 +1,23 @@
+package shoalapi
+
+// Ports lists the ports that Shoal opens on the swarm's nodes.
+type Ports struct {
+	Ports []OpenPort
+	// Silent lists the nodes whose dropped packets and plain containers are missing.
+	Silent []UncheckedNode `json:",omitempty"`
+}
+
+// OpenPort is a port, or a range of ports with equal settings.
+type OpenPort struct {
+	// Port is PORT[-PORT]/PROTOCOL.
+	Port string
+	// Service is a service's name or, in parentheses, a part of Shoal or a plain container.
+	Service string
+	// Nodes says in words which nodes have the port. At lists their addresses that do, unless all do.
+	Nodes string
+	At    []string `json:",omitempty"`
+	// From lists who may reach it, or is "any".
+	From []string
+	// Dropped counts the packets that the list has dropped. It is nil for a port without one.
+	Dropped *uint64 `json:",omitempty"`
+}
