@@ -1,6 +1,7 @@
 package control
 
 import (
+	"context"
 	"fmt"
 	"maps"
 
@@ -123,6 +124,23 @@ func addStepLogins(auth map[string]string, t *swarm.TaskSpec) {
 			auth[cluster.Repository(image)] = login
 		}
 	}
+}
+
+// admitLogin returns the login to store with an update. It drops one that the person in ctx may not give the service,
+// and does not refuse it: a deploy sends the client's login for all services of the stack.
+func admitLogin(
+	ctx context.Context,
+	snap *store.Snapshot,
+	s, old *cluster.Service,
+	encoded string,
+) (admitted string, warnings []string) {
+	who, isFenced := fencedPerson(ctx)
+	if !isFenced || encoded == "" || who.MayChangeLogin(snap, old) {
+		return encoded, warnOfErasedLogin(snap, s, encoded)
+	}
+
+	return "", []string{fmt.Sprintf("service %s is outside the fence, so only an admin can change its registry login",
+		s.Spec.Name)}
 }
 
 // warnOfErasedLogin returns a warning if the request's empty login replaces one that is stored for the image.

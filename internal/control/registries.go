@@ -143,6 +143,21 @@ func (c *Control) checkOthersImages(
 	return nil
 }
 
+// CheckDebugImage returns an error unless the person in ctx may run the image beside the task: as they could in its
+// service, with the logins that it has.
+func (c *Control) CheckDebugImage(ctx context.Context, snap *store.Snapshot, t *cluster.Task, image string) error {
+	who, _ := roles.PersonFrom(ctx)
+	if err := who.CheckDebugImage(snap, t, image); err != nil {
+		return err
+	}
+
+	spec := &swarm.ServiceSpec{
+		Annotations:  swarm.Annotations{Name: t.ServiceName, Labels: t.Labels},
+		TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: image}},
+	}
+	return c.checkOthersImages(ctx, snap, t.ServiceID, spec, "")
+}
+
 // hasOthersLogin reports whether the swarm has a login for the image that is closer to it than any of the stack.
 func hasOthersLogin(snap *store.Snapshot, stack, image string) bool {
 	all := snap.RegistryLogins(image)

@@ -478,9 +478,10 @@ func (c *Control) UpdateService(
 		}
 
 		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
-		warnings = append(warnings, warnOfErasedLogin(tx.Snapshot, s, opts.EncodedAuth)...)
+		auth, loginWarnings := admitLogin(ctx, tx.Snapshot, s, old, opts.EncodedAuth)
+		warnings = append(warnings, loginWarnings...)
 		if isUnchanged {
-			storeCredentials(tx, old, old, opts.EncodedAuth)
+			storeCredentials(tx, old, old, auth)
 			warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
 			return nil
 		}
@@ -498,7 +499,7 @@ func (c *Control) UpdateService(
 		updateTagStatus(ctx, tx, s, old, opts)
 		holdTemplate(ctx, tx, s, old, m.Store.Now())
 		tx.Write(store.PutBoth(s.Clone()))
-		storeCredentials(tx, s, old, opts.EncodedAuth)
+		storeCredentials(tx, s, old, auth)
 		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
 		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), takenByDocker)
 	})

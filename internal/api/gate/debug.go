@@ -16,6 +16,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 )
 
 const (
@@ -70,7 +72,7 @@ func createDebugContainer(r *request) error {
 	}
 
 	debug.Image = found.snap.SwarmName(debug.Image)
-	if err := r.who.CheckDebugImage(found.snap, found.task, debug.Image); err != nil {
+	if err := r.gate.Control.CheckDebugImage(r.Context(), found.snap, found.task, debug.Image); err != nil {
 		return err
 	}
 	if err := r.makeRoomForDebug(found); err != nil {
@@ -81,7 +83,7 @@ func createDebugContainer(r *request) error {
 		debug.User = r.findUser(found)
 	}
 	r.URL.RawQuery = "name=" + debugPrefix + found.task.ID + "-" + strings.ToLower(rand.Text()[:8])
-	if err := r.setJSON(debug.beside(found.id)); err != nil {
+	if err := r.setJSON(debug.beside(found)); err != nil {
 		return err
 	}
 
@@ -105,7 +107,7 @@ func createDebugContainer(r *request) error {
 // beside returns a container that shares the processes and the network of another.
 //
 // Unlike an admin's it lacks SYS_PTRACE, with which it could take over the runtime while that enters for an exec.
-func (d debugRequest) beside(containerID string) container.CreateRequest {
+func (d debugRequest) beside(t target) container.CreateRequest {
 	labels := map[string]string{}
 	for _, label := range taskLabels {
 		labels[label] = ""
@@ -125,13 +127,28 @@ func (d debugRequest) beside(containerID string) container.CreateRequest {
 			AttachStderr: true,
 		},
 		HostConfig: &container.HostConfig{
-			PidMode:     container.PidMode("container:" + containerID),
-			NetworkMode: container.NetworkMode("container:" + containerID),
+			PidMode:     container.PidMode("container:" + t.id),
+			NetworkMode: container.NetworkMode("container:" + t.id),
 			LogConfig:   container.LogConfig{Type: "none"},
 			ConsoleSize: d.HostConfig.ConsoleSize,
 			AutoRemove:  true,
+			Resources:   debugLimits(t),
 		},
 	}
+}
+
+// debugLimits returns the limits of a task, with its policy's defaults and without swap.
+func debugLimits(t target) container.Resources {
+	limits := policy.Limits(policyOf(t), &t.task.Spec)
+	out := container.Resources{NanoCPUs: limits.NanoCPUs, Memory: limits.MemoryBytes, MemorySwap: limits.MemoryBytes}
+	if limits.Pids > 0 {
+		out.PidsLimit = &limits.Pids
+	}
+	return out
+}
+
+func policyOf(t target) *cluster.PolicySpec {
+	return policy.For(t.snap, t.task.Labels[cluster.LabelStack])
 }
 
 // findUser returns UID:GID of the container's first process, who alone may open its files under /proc/1/root. It
@@ -155,7 +172,7 @@ func (r *request) findUser(t target) string {
 }
 
 // makeRoomForDebug removes the node's debug containers that were never started, and returns an error if the task has
-// too many others.
+// too many others, or its policy has no room.
 func (r *request) makeRoomForDebug(t target) error {
 	var list []container.Summary
 	query := url.Values{"all": {"1"}, "filters": {`{"name":["` + debugPrefix + `"]}`}}
@@ -164,6 +181,7 @@ func (r *request) makeRoomForDebug(t target) error {
 		return err
 	}
 
+	var debugged []string // a task's ID for each container
 	count := 0
 	for _, c := range list {
 		name := strings.Join(c.Names, "")
@@ -171,7 +189,12 @@ func (r *request) makeRoomForDebug(t target) error {
 		if isLeft && strings.HasPrefix(name, "/"+debugPrefix) {
 			remove := r.another(http.MethodDelete, "/containers/"+url.PathEscape(c.ID)+"?v=1", shoalapi.HeaderNode)
 			_ = remove.fetch(nil) // the next request tries again
-		} else if strings.HasPrefix(name, "/"+debugPrefix+t.task.ID) {
+			continue
+		}
+
+		id, _, _ := strings.Cut(strings.TrimPrefix(name, "/"+debugPrefix), "-")
+		debugged = append(debugged, id)
+		if id == t.task.ID {
 			count++
 		}
 	}
@@ -181,7 +204,23 @@ func (r *request) makeRoomForDebug(t target) error {
 			"task %s has %d debug containers, and may have no more: end one, or replace the task",
 			t.task.Name(), count))
 	}
-	return nil
+	return checkDebugQuota(t, append(debugged, t.task.ID))
+}
+
+// checkDebugQuota returns an error unless the policy of t has room for a container beside each of these tasks.
+func checkDebugQuota(t target, taskIDs []string) error {
+	p := policyOf(t)
+	if p == nil {
+		return nil
+	}
+
+	var cost cluster.Amounts
+	for _, id := range taskIDs {
+		if task, ok := store.Get[*cluster.Task](t.snap, id); ok && p.Covers(task.Labels[cluster.LabelStack]) {
+			cost = cost.Plus(policy.Limits(p, &task.Spec))
+		}
+	}
+	return policy.CheckRoom(t.snap, p, "debugging "+t.task.Name(), cost)
 }
 
 // pullDebugImage passes the pull of one image, which a task of the stack could cause too.
@@ -205,7 +244,7 @@ func pullDebugImage(r *request) error {
 	if strings.Contains(tag, ":") {
 		image = name + "@" + tag
 	}
-	if err := r.who.CheckDebugImage(found.snap, found.task, image); err != nil {
+	if err := r.gate.Control.CheckDebugImage(r.Context(), found.snap, found.task, image); err != nil {
 		return err
 	}
 

@@ -29,6 +29,12 @@ func Record(tx *store.Tx, who roles.Person) {
 		}
 	}
 
+	for _, e := range tx.Events() {
+		if e.Kind == cluster.KindCredentials {
+			entries = addLoginChange(entries, tx.Snapshot, e)
+		}
+	}
+
 	Write(tx, who, entries...)
 }
 

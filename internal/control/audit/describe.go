@@ -135,7 +135,7 @@ func describeUpdate(old, o cluster.Object) (action, detail string) {
 	}
 
 	if action == "update" && len(fields) == 0 {
-		return action, "same settings"
+		return action, sameSettings
 	}
 	return action, strings.Join(fields, ", ")
 }

@@ -103,9 +103,9 @@ func checkHosts(p *cluster.PolicySpec, spec *swarm.ServiceSpec) error {
 	}
 
 	allowed := text.ListSome(p.Hosts, shownEntries)
-	routers := labels.Claimed(spec.Labels).Routers
-	for _, name := range slices.Sorted(maps.Keys(routers)) {
-		r := routers[name]
+	defs, _ := labels.Claimed(spec.Labels)
+	for _, name := range slices.Sorted(maps.Keys(defs.Routers)) {
+		r := defs.Routers[name]
 		if !r.OnlyHosts {
 			return fmt.Errorf("the rule %q is not limited to named hosts, and the policy allows %s", r.Rule, allowed)
 		}

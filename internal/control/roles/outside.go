@@ -22,6 +22,12 @@ func checkInside(snap *store.Snapshot, s *cluster.Service) error {
 	return cmp.Or(f.checkConfined(&s.Spec), f.checkConfined(&inForce.Spec))
 }
 
+// MayChangeLogin reports whether p may replace or erase a service's registry login. One outside the fence would no
+// longer start, or would pull with another account.
+func (p Person) MayChangeLogin(snap *store.Snapshot, s *cluster.Service) bool {
+	return p.May(Administer, "") || p.May(Deploy, s.Spec.Labels[cluster.LabelStack]) && checkInside(snap, s) == nil
+}
+
 // isTakenOutside reports whether a service outside the fence would get a tag's next image without an admin's doing.
 func isTakenOutside(snap *store.Snapshot, tag string) bool {
 	for s := range store.List[*cluster.Service](snap) {

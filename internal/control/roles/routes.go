@@ -28,7 +28,7 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 		return err
 	}
 
-	was := labels.Claimed(old.Labels)
+	was, _ := labels.Claimed(old.Labels)
 	if err := f.checkTraefikConfig(was, defs); err != nil {
 		return err
 	}
@@ -45,9 +45,11 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 	}
 
 	for other := range f.otherServices {
-		theirs := labels.Claimed(other.Spec.Labels)
-		err := cmp.Or(checkHosts(hosts, theirs), checkReferences(was, defs, theirs, IsShared(other.Spec.Labels)))
-		if err != nil {
+		theirs, isPartial := labels.Claimed(other.Spec.Labels)
+		if err := f.checkHosts(hosts, theirs, isPartial); err != nil {
+			return err
+		}
+		if err := checkReferences(was, defs, theirs, IsShared(other.Spec.Labels)); err != nil {
 			return err
 		}
 	}
@@ -88,34 +90,6 @@ func (f fence) newHosts(was, defs *labels.Definitions) (hosts []string, err erro
 		}
 	}
 	return hosts, nil
-}
-
-func checkHosts(hosts []string, theirs *labels.Definitions) error {
-	for _, r := range theirs.Routers {
-		for _, host := range hosts {
-			if servesHost(r, host) {
-				return fmt.Errorf("the host name %s, which another stack serves", host)
-			}
-		}
-	}
-	return nil
-}
-
-// servesHost reports whether the router names the host or matches it by a pattern. The usual catch-all that redirects
-// to HTTPS does not count.
-func servesHost(r *labels.Router, host string) bool {
-	_, parent, _ := strings.Cut(host, ".")
-	if slices.Contains(r.Hosts, host) || slices.Contains(r.Hosts, "*."+parent) {
-		return true
-	}
-	if r.OnlyHosts || !r.HTTPS || r.Service == labels.NoService {
-		return false
-	}
-
-	rule, err := httproute.ParseRule(r.Rule)
-	return err == nil && slices.ContainsFunc(append(rule.Paths, "/"), func(path string) bool {
-		return rule.Match(&httproute.Request{Host: host, Path: path, Method: "GET"})
-	})
 }
 
 // checkReferences refuses new links by name, in either direction, between a service's labels and another stack's.

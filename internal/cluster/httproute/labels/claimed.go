@@ -16,10 +16,11 @@ func OfRoutes(all map[string]string) map[string]string {
 	return out
 }
 
-// Claimed returns the routes that the edge or Traefik may read from a service's labels, also from invalid ones.
-func Claimed(all map[string]string) *Definitions {
+// Claimed returns the routes that the edge or Traefik may read from a service's labels. If these are invalid, it
+// returns only their rules, and isPartial is true.
+func Claimed(all map[string]string) (defs *Definitions, isPartial bool) {
 	if defs, err := Parse(OfRoutes(all)); err == nil {
-		return defs
+		return defs, false
 	}
-	return ParseRules(OfRoutes(all))
+	return ParseRules(OfRoutes(all)), true
 }
