@@ -156,6 +156,7 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
+	ck.checkTotal(snap, t)
 	n, ok := store.Get[*cluster.Node](snap, t.NodeID)
 	if !ok || ck.changedSinceRound(n) {
 		return

@@ -129,7 +129,8 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 		return ""
 	}
 
-	unschedulable := strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != ""
+	unschedulable := strings.HasPrefix(t.Status.Err, "no suitable node") || t.Global && t.Status.Err != "" ||
+		strings.HasPrefix(t.Status.Err, "waits for room")
 	if t.Status.State == swarm.TaskStatePending && unschedulable {
 		for n := range store.List[*cluster.Node](snap) {
 			if (!t.Global || n.ID == t.NodeID) && fitsOnNode(snap, svc, t, n) {
@@ -148,7 +149,7 @@ func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *
 	if !nodeSchedulable(n) {
 		return false
 	}
-	if !satisfiesTask(n, t) {
+	if !satisfiesTask(n, t) || exceedsTotal(snap, t, snap.MayBeRunning) {
 		return false
 	}
 

@@ -32,6 +32,8 @@ type Options struct {
 	Hooks bool
 	// Canaries replaces the random services with some whose updates have canaries.
 	Canaries bool
+	// Policies puts the random services into stacks, some of which share a policy that changes.
+	Policies bool
 	// ClockJump sets the managers' clocks a year ahead for the middle third of the steps.
 	ClockJump bool
 	// Planners replaces the real ones, in tests of the simulator.

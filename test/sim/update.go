@@ -91,6 +91,7 @@ func (w *world) updateService(id string) {
 			c.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now}
 		}
 
+		fillFromPolicy(tx.Snapshot, c)
 		c.PreviousSpec = &prev
 		w.startNextRun(c)
 		tx.Write(store.PutBoth(c))

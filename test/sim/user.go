@@ -120,6 +120,8 @@ func (w *world) runUserCommand() {
 
 	n := nodes[w.rng.IntN(len(nodes))]
 	switch roll := w.rng.IntN(20); {
+	case w.opts.Policies && w.rng.IntN(6) == 0:
+		w.changePolicy()
 	case len(services) > 0 && w.faults && w.rng.IntN(4) == 0:
 		w.changeLoad(services[w.rng.IntN(len(services))].ID)
 	case len(services) == 0 || roll < 5 && len(services) < 6:
@@ -214,6 +216,8 @@ func (w *world) createService() {
 	if s.JobStatus == nil {
 		s.Spec.UpdateConfig, s.Spec.RollbackConfig = w.randomUpdateConfig(), w.randomUpdateConfig()
 	}
+
+	w.joinStack(s)
 
 	var claims []store.Change
 	switch w.rng.IntN(4) {

@@ -104,6 +104,9 @@ func (w *world) boot() {
 	if w.opts.Volumes {
 		s.Level = cluster.Level3
 	}
+	if w.opts.Policies {
+		s.Level = cluster.Level5
+	}
 	if n := int64(w.rng.IntN(4)); n < 3 {
 		s.Spec.Orchestration.TaskHistoryRetentionLimit = &n
 	}

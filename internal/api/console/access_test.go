@@ -41,6 +41,14 @@ func TestOnlyAdminsListAndRemoveTokens(t *testing.T) {
 	wantText(t, *removed, "[/shoal/v1/tokens/token:ci]")
 }
 
+func TestAStacksPolicy(t *testing.T) {
+	f := newFixture(t)
+	f.write(store.Create(&cluster.Policy{Spec: cluster.PolicySpec{Stacks: "*", Default: cluster.Amounts{Pids: 1}}}))
+
+	p := decode[wire.Stack](t, f.get("viewer:shop", "views/stack/shop"), http.StatusOK).Policy
+	wantText(t, []any{p.Own.Pids, p.Used.Pids, p.Outside}, "[2 4 [shop_api: it has settings from before the policy]]")
+}
+
 func TestAFollowedStack(t *testing.T) {
 	f := newFixture(t)
 	failed := cluster.FollowResult{Commit: cluster.Commit{ID: "b"}, State: cluster.FollowFailed, Error: "KEY=hunter2"}

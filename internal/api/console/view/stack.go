@@ -31,6 +31,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		Name:     name,
 		Services: r.serviceRows(func(stack string) bool { return stack == name }),
 		Follow:   r.describeFollow(name),
+		Policy:   r.describePolicy(name),
 		Can: r.Allowed(name,
 			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config"),
 	}

@@ -224,7 +224,23 @@ func (v inventory) stack() wire.Stack {
 			}
 			return r
 		}),
-		Follow: v.follow(),
+		Follow: v.follow(), Policy: v.policy(),
+	}
+}
+
+func (v inventory) policy() *wire.Policy {
+	if v.others == 0 {
+		return nil
+	}
+
+	each := cluster.Amounts{MemoryBytes: 256 << 20, NanoCPUs: 5e8, Pids: 200}
+	return &wire.Policy{
+		Spec: cluster.PolicySpec{
+			Stacks: "shop*", Default: each, Total: cluster.Amounts{MemoryBytes: 4 << 30, NanoCPUs: 16e9},
+			Constraints: []string{"node.role==worker"}, Hosts: []string{"*.shop" + v.suffix + ".test"}, Egress: "public",
+		},
+		Used: each.Times(14), Own: each.Times(9),
+		Outside: []string{v.service(0).Name + ": it lacks the policy's limits"},
 	}
 }
 

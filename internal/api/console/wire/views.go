@@ -186,7 +186,16 @@ type Stack struct {
 	Networks, Secrets, Configs []string
 	Revisions                  []Revision // newest first
 	Follow                     *Follow    `json:",omitempty"`
+	Policy                     *Policy    `json:",omitempty"`
 	Can                        []string
+}
+
+// Policy describes a stack's policy. Used is what all its stacks count against the totals, and Own this one's share.
+type Policy struct {
+	Spec      cluster.PolicySpec
+	Used, Own cluster.Amounts
+	// Outside has a line for each service of the stack that is not under the policy yet.
+	Outside []string `json:",omitempty"`
 }
 
 // Follow describes the Git repository that a stack follows. It holds no credential.

@@ -13,7 +13,8 @@ import (
 const roomPollInterval = 5 * time.Second
 
 // makeRoom falls back to stop-first in the slots whose stand-in occupies the only room for its own replacement: by a
-// host port, a reservation or the limit of replicas per node. It waits instead if another slot is about to free some.
+// host port, a reservation, the limit of replicas per node or a policy's total. It waits instead if another slot is
+// about to free some.
 func (b *planBuilder) makeRoom(active []*slot) {
 	var waiting []*slot
 	roomExpected := false

@@ -28,6 +28,7 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 		}
 	}
 	onePerNode := func(v *cluster.Service) { v.Spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 1} }
+	quota := func(v *cluster.Service) { v.Spec.Labels = map[string]string{cluster.LabelStack: "shop"} }
 	force := func(v *cluster.Service) { v.Spec.TaskTemplate.ForceUpdate++ }
 
 	for _, tt := range []struct {
@@ -45,6 +46,8 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 		{"memory", 3, 1, memory(5), force, 2, "completed"},
 		{"memory and a spare node, two at a time", 2, 2, memory(5), force, 2, "completed"},
 		{"global", 3, 1, func(v *cluster.Service) { global(v); memory(5)(v) }, force, 2, "completed"},
+		{"a full quota", 3, 1, quota, force, 2, "completed"},
+		{"a quota with room", 2, 1, quota, force, 2, "completed"},
 		{"stopping would not help", 3, 1, memory(5), memory(9), 3, "updating"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -52,6 +55,9 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 				Parallelism: tt.parallelism,
 				Order:       swarm.UpdateOrderStartFirst,
 			}, tt.create)
+			r.Put(&cluster.Policy{Spec: cluster.PolicySpec{
+				Stacks: "shop", Default: cluster.Amounts{Pids: 1}, Total: cluster.Amounts{Pids: 3},
+			}})
 			plantest.Change(r.Swarm, "web", tt.update)
 
 			fewest, noted := tt.replicas, false

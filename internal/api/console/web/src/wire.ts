@@ -71,6 +71,12 @@ export interface Alerts {
   Can?: string[] | null;
 }
 
+export interface Amounts {
+  NanoCPUs?: number;
+  MemoryBytes?: number;
+  Pids?: number;
+}
+
 export interface AsideStatus {
   Name: string;
   Epoch: number;
@@ -425,6 +431,23 @@ export interface People {
   Tokens?: TokenStatus[] | null;
 }
 
+export interface Policy {
+  Spec: PolicySpec;
+  Used: Amounts;
+  Own: Amounts;
+  Outside?: string[];
+}
+
+export interface PolicySpec {
+  Stacks: string;
+  Default?: Amounts;
+  Total?: Amounts;
+  Constraints?: string[];
+  Hosts?: string[];
+  Ports?: string[];
+  Egress?: string;
+}
+
 export interface Preview {
   Changes?: Change[] | null;
   Warnings?: string[] | null;
@@ -640,6 +663,7 @@ export interface Stack {
   Configs?: string[] | null;
   Revisions?: Revision[] | null;
   Follow?: Follow;
+  Policy?: Policy;
   Can?: string[] | null;
 }
 

@@ -6,6 +6,7 @@ import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section, toneOf }
 import { Diff } from "../parts/diff";
 import { CommitLine, FollowSection } from "../parts/follow";
 import { TextField } from "../parts/form";
+import { PolicySection } from "../parts/policy";
 import { Problems } from "../parts/problems";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
@@ -270,6 +271,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       <Problems list={stack.Problems} />
       <FollowSection stack={stack} />
       <Services services={services} stack={Name} />
+      <PolicySection stack={stack} />
       <div class="halves">
         <History stack={stack} />
         <Resources stack={stack} />
