@@ -208,7 +208,8 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 		}
 	}
 
-	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok && !satisfiesTask(n, t) {
+	n, ok := store.Get[*cluster.Node](snap, t.NodeID)
+	if ok && (!satisfiesTask(n, t) || t.Global && !satisfiesConstraints(n, svc.Spec.TaskTemplate.Placement)) {
 		return
 	}
 

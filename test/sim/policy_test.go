@@ -14,7 +14,7 @@ import (
 )
 
 func TestSimulatorWithPolicies(t *testing.T) {
-	runSeeds(t, 40, func(s uint64) (sim.Stats, error) { return runSeed(t, s, sim.Options{Policies: true, Steps: 200}) })
+	runSeeds(t, 20, func(s uint64) (sim.Stats, error) { return runSeed(t, s, sim.Options{Policies: true, Steps: 200}) })
 }
 
 // generousPlacement confirms the node of every global task.

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -117,6 +118,8 @@ func updateRules(s *cluster.Service) swarm.UpdateConfig {
 // sameTemplate reports whether the task is up to date. It compares only the fields that simulated users change.
 func sameTemplate(s *cluster.Service, t *cluster.Task) bool {
 	return samePorts(s, t) &&
+		reflect.DeepEqual(t.Spec.Resources, s.Spec.TaskTemplate.Resources) &&
+		slices.Equal(t.Spec.Placement.Constraints, s.Spec.TaskTemplate.Placement.Constraints) &&
 		t.Spec.ContainerSpec.Image == s.Spec.TaskTemplate.ContainerSpec.Image &&
 		t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
 }

@@ -15,11 +15,11 @@ import (
 
 func TestDebugTakesNoImageOfAnotherStacksLogin(t *testing.T) {
 	f := newFixture(t)
-	f.swarm.Put(&cluster.RegistryLogin{Spec: cluster.RegistryLoginSpec{Prefix: "r.test/blog", Stack: "blog"}})
+	f.swarm.Put(&cluster.RegistryLogin{Spec: cluster.RegistryLoginSpec{Prefix: "docker.io/secret", Stack: "blog"}})
 
 	for _, request := range []string{
-		`POST /containers/create {"Image": "r.test/blog/web:1"}`,
-		`POST /images/create?fromImage=r.test/blog/web&tag=1`,
+		`POST /containers/create {"Image": "secret/web:1"}`,
+		`POST /images/create?fromImage=secret/web&tag=1`,
 	} {
 		if status, _ := f.call(operator, request, shoalapi.HeaderDebug, "web-container"); status < 400 {
 			t.Errorf("%s: got status %d after the requests %v, want a refusal", request, status, f.passed)

@@ -2,9 +2,11 @@ package policy
 
 import (
 	"fmt"
+	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // Ledger sums the costs of the tasks on nodes during one plan. It reads them only once it is asked about a task whose
@@ -18,6 +20,19 @@ type Ledger struct {
 // NewLedger returns the ledger of a snapshot.
 func NewLedger(snap *store.Snapshot) *Ledger {
 	return &Ledger{snap: snap, byStack: map[string]*cluster.PolicySpec{}}
+}
+
+// Order returns the tasks in the order in which they get room. Global ones under a total go last: new nodes may have
+// made them too many, and they must not take the room of a replica that restarts.
+func (l *Ledger) Order(tasks []*cluster.Task) []*cluster.Task {
+	goesLast := func(t *cluster.Task) bool { return t.Global && hasTotals(l.findPolicy(t)) }
+	if !slices.ContainsFunc(tasks, goesLast) {
+		return tasks
+	}
+
+	return slices.SortedStableFunc(slices.Values(tasks), func(a, b *cluster.Task) int {
+		return order.FalseFirst(goesLast(a), goesLast(b))
+	})
 }
 
 // WaitReason returns why a task that has no node must not get one, or "".

@@ -135,7 +135,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 
 	deps := dependencyCache{snap: snap}
 	quotas := policy.NewLedger(snap)
-	for _, t := range tasks {
+	for _, t := range quotas.Order(tasks) {
 		if deps.waitReason(t) != "" || quotas.WaitReason(t) != "" {
 			unplaced = append(unplaced, t)
 			continue

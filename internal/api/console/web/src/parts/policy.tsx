@@ -32,7 +32,7 @@ function Quotas({ Spec, Used, Own }: Policy) {
         { title: "Default for a task", kind: "number", cell: (r) => show(r, Spec.Default) },
         { title: "This stack", kind: "number", cell: (r) => show(r, Own) },
         {
-          title: "All its stacks",
+          title: "Whole policy",
           kind: "number",
           cell: (r) => show(r, Used) + (total(r) ? " of " + show(r, Spec.Total) : ""),
         },
