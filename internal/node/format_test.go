@@ -119,6 +119,15 @@ func sampleRecords() []cluster.Object {
 			OwnCertificateInfo: cluster.OwnCertificateInfo{Secret: "tls", Names: []string{"*.a.test"}, NotAfter: at},
 			Pair:               httproute.KeyPair{Chain: "chain\n", Key: "key\n"},
 		},
+		&cluster.Policy{Spec: cluster.PolicySpec{
+			Stacks:      "shop*",
+			Default:     cluster.Amounts{NanoCPUs: 5e8, MemoryBytes: 1 << 28, Pids: 100},
+			Total:       cluster.Amounts{MemoryBytes: 1 << 40},
+			Constraints: []string{"node.role==worker"},
+			Hosts:       []string{"*.shop.test"},
+			Ports:       []string{"8000-8099"},
+			Egress:      "public",
+		}},
 		sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 
@@ -322,6 +331,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Image](snap, add)
 	addAll[*cluster.RegistryLogin](snap, add)
 	addAll[*cluster.Follow](snap, add)
+	addAll[*cluster.Policy](snap, add)
 	addAll[*cluster.OwnCertificate](snap, add)
 }
 

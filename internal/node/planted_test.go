@@ -40,6 +40,7 @@ var viewersFields = strings.Fields(`
 	Follow_Status_Tried_Commit Follow_Status_Tried_State
 	Follow_Status_Changed_Commit Follow_Status_Changed_State
 	Audit_ID Audit_Action Audit_Detail Audit_Name Audit_Object Audit_Via Audit_Who
+	Policy_Spec
 `)
 
 // nodeFields lists those of a node that everybody gets.

@@ -117,7 +117,7 @@ func plantedRecords(owner string, now time.Time) (records []cluster.Object) {
 
 func hasStack(o cluster.Object) bool {
 	switch o.(type) {
-	case *cluster.Task, *cluster.Alert, *cluster.Audit:
+	case *cluster.Task, *cluster.Alert, *cluster.Audit, *cluster.Policy:
 		return true
 	}
 
@@ -132,6 +132,13 @@ func makeReadable(o cluster.Object, owner string, now time.Time) {
 		o.Level = cluster.Level
 	case *cluster.Edge:
 		o.Enabled = true
+	case *cluster.Policy:
+		if owner != noStack {
+			o.Spec.Stacks = stackName(owner)
+		}
+		if owner == ownStack { // so that it refuses none of the operator's requests
+			o.Spec = cluster.PolicySpec{Stacks: o.Spec.Stacks}
+		}
 	case *cluster.Silence:
 		o.Until = now.Add(time.Hour)
 	case *cluster.Volume:

@@ -1,0 +1,33 @@
+package node
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+func TestOnlyThePolicySetsTheEgressOfABuild(t *testing.T) {
+	w := &plantedSwarm{t: t, node: startPlantedDaemon(t)}
+	w.gate = w.node.newGate()
+
+	addr := freeAddress(t)
+	w.mustCall("/swarm/init", swarm.InitRequest{ListenAddr: addr, AdvertiseAddr: addr})
+	w.mustCall(shoalapi.PathPolicies, cluster.PolicySpec{Stacks: "shop", Egress: "none"})
+
+	ctx := roles.WithPerson(t.Context(), roles.Admin("root", "socket"))
+	for stack, want := range map[string]string{"shop": "none", "blog": ""} {
+		r := httptest.NewRequestWithContext(ctx, http.MethodPost, shoalapi.PathBuild+"?stack="+stack, nil)
+		r.Header.Set(shoalapi.HeaderEgress, "public")
+
+		err := w.node.admitBuild(r)
+		if got := r.Header.Get(shoalapi.HeaderEgress); got != want || err != nil {
+			t.Errorf("%s: got the egress %q, %v, want %q", stack, got, err, want)
+		}
+	}
+}
