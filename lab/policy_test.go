@@ -17,6 +17,11 @@ func TestAPolicyBindsAnOperator(t *testing.T) {
 	b.shoal(1, "policy", "set", "shop*", "--default-memory", "32M", "--total-memory", "96M",
 		"--constraint", "node.role==worker", "--egress", "none")
 
+	connecting := "FROM busybox\nRUN nc -w 2 " + b.Host(1).Addr + " 8443 </dev/null"
+	b.wantDeploy("shop", connecting, buildOnly, "exit code 1")
+	b.shoal(1, "policy", "set", "shop*", "--egress", b.listenerAddress(1))
+	b.wantDeploy("shop", connecting, buildOnly, "")
+
 	b.wantDeploy("shop", dockerfile, keys, "")
 	b.wantDeploy("shop", dockerfile, keys+", deploy: {replicas: 3}", "exceeds the memory of policy shop*")
 

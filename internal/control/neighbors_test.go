@@ -86,7 +86,9 @@ func TestAStacksTasksAreLimitedInAnyOrder(t *testing.T) {
 			w.want(w.deploy(w.anna, "shop_b", scaledTo(150)), "")
 			return w.deploy(w.anna, "shop_b", scaledTo(150), large)
 		},
-		"canaries": func(w *twoStacks) error { return w.deploy(w.anna, "shop_b", large, label(cluster.LabelCanary, "9")) },
+		"canaries": func(w *twoStacks) error {
+			return w.deploy(w.anna, "shop_b", large, label(cluster.LabelCanary, "9"))
+		},
 		"global": func(w *twoStacks) error {
 			return w.deploy(w.anna, "shop_b", large, `"Mode":{"Replicated":null,"Global":{}}`)
 		},

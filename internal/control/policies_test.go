@@ -48,7 +48,8 @@ func (w *twoStacks) wantOutcome(text string, change func() error) {
 	w.t.Helper()
 	before := w.store.Index()
 	err := change()
-	if (err == nil) != (text == "") || err != nil && (!strings.Contains(err.Error(), text) || w.store.Index() != before) {
+	isRefused := err != nil && strings.Contains(err.Error(), text) && w.store.Index() == before
+	if text == "" && err != nil || text != "" && !isRefused {
 		w.t.Errorf("got %v after %d writes, want %q", err, w.store.Index()-before, text)
 	}
 }
@@ -147,7 +148,8 @@ func TestWhatAPolicyAdmits(t *testing.T) {
 		{hosts, router("a", "rule", "Host(`A.b.shop.test`) || Host(`shop.test`)"), ""},
 		{hosts, label("shoal.http", "myshop.test"), "host name myshop.test"},
 		{hosts, router("a", "rule", "Host(`shop.test`) || Path(`/`)"), "not limited to named hosts"},
-		{hosts, router("a", "rule", "Host(`shop.test`)") + "," + router("a", "tls.domains[0].main", "b.test"), "b.test"},
+		{hosts, router("a", "rule", "Host(`shop.test`)") + "," +
+			router("a", "tls.domains[0].main", "b.test"), "b.test"},
 		{`"Ports":["8000-8009"]`, hostPort(8009), ""},
 		{`"Ports":["8000-8009"]`, hostPort(8010), "port 8010"},
 		{`"Ports":["none"]`, hostPort(0), "random port"},
@@ -179,7 +181,8 @@ func TestAServiceFollowsItsPolicy(t *testing.T) {
 		s, err := w.Service(w.root, "shop_web", true)
 		w.want(err, "")
 		task := s.Spec.TaskTemplate
-		if got := fmt.Sprint(task.Resources.Limits, task.Placement.Constraints, s.Spec.Labels["shoal.egress"]); got != want {
+		got := fmt.Sprint(task.Resources.Limits, task.Placement.Constraints, s.Spec.Labels["shoal.egress"])
+		if got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
@@ -251,7 +254,9 @@ func TestOneOffCommandsAreUnderThePolicy(t *testing.T) {
 		t.Errorf("got the limits %v and the labels %v, want the policy's", limits, task.Labels)
 	}
 
-	w.wantOutcome("0 of 5 are left", func() error { return errorOf(w.StartCommand(w.anna, "shop_web", shoalapi.Command{})) })
+	w.wantOutcome("0 of 5 are left", func() error {
+		return errorOf(w.StartCommand(w.anna, "shop_web", shoalapi.Command{}))
+	})
 }
 
 func TestBuildsAreUnderThePolicy(t *testing.T) {

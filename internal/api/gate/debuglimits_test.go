@@ -43,7 +43,7 @@ func TestDebugHasTheLimitsOfItsTaskAndPolicy(t *testing.T) {
 	var got string
 	for _, p := range f.passed {
 		var c container.CreateRequest
-		if p.URL.Path == "/containers/create" && json.Unmarshal([]byte(p.body), &c) == nil && c.HostConfig.PidsLimit != nil {
+		if p.URL.Path == "/containers/create" && json.Unmarshal([]byte(p.body), &c) == nil {
 			h := c.HostConfig
 			got = fmt.Sprint(h.Memory>>20, h.MemorySwap>>20, h.NanoCPUs, *h.PidsLimit)
 		}
@@ -53,7 +53,8 @@ func TestDebugHasTheLimitsOfItsTaskAndPolicy(t *testing.T) {
 	}
 
 	f.answers["/containers/json"] = `[{"Names": ["/shoal-debug-capped-x"], "State": "running"}]`
-	if _, body := f.call(operator, create, shoalapi.HeaderDebug, "capped-container"); !strings.Contains(body, "exceeds") {
+	_, body := f.call(operator, create, shoalapi.HeaderDebug, "capped-container")
+	if !strings.Contains(body, "exceeds") {
 		t.Errorf("a second one got %s, want the policy's total", body)
 	}
 }

@@ -20,7 +20,9 @@ func addLoginChange(entries []cluster.Audit, snap *store.Snapshot, e store.Event
 	}
 
 	name, stack := s.Subject()
-	i := slices.IndexFunc(entries, func(a cluster.Audit) bool { return a.Object == cluster.KindService && a.Name == name })
+	i := slices.IndexFunc(entries, func(a cluster.Audit) bool {
+		return a.Object == cluster.KindService && a.Name == name
+	})
 	switch {
 	case i < 0:
 		return append(entries, cluster.Audit{

@@ -188,7 +188,8 @@ func CheckNew(snap *store.Snapshot, p *cluster.PolicySpec) error {
 	for _, r := range listExceeded(p, used) {
 		if *r.In(&p.Total) != *r.In(&old.Total) || *r.In(&p.Default) != *r.In(&old.Default) {
 			return refusal("--total-%s %s is less than the %s that the services of %s would use: "+
-				"raise it, or scale them down first", r.Name, r.Format(*r.In(&p.Total)), r.Format(*r.In(&used)), p.Stacks)
+				"raise it, or scale them down first",
+				r.Name, r.Format(*r.In(&p.Total)), r.Format(*r.In(&used)), p.Stacks)
 		}
 	}
 
@@ -200,7 +201,8 @@ func checkDefaultCPUs(snap *store.Snapshot, p *cluster.PolicySpec) error {
 	for n := range store.List[*cluster.Node](snap) {
 		if has := n.Description.Resources.NanoCPUs; has > 0 && has < p.Default.NanoCPUs && p.AllowsNode(n) {
 			return refusal("--default-cpus %g is more than the %g of node %s, where no task could start: "+
-				"lower it, or add a constraint", float64(p.Default.NanoCPUs)/1e9, float64(has)/1e9, n.Description.Hostname)
+				"lower it, or add a constraint",
+				float64(p.Default.NanoCPUs)/1e9, float64(has)/1e9, n.Description.Hostname)
 		}
 	}
 	return nil

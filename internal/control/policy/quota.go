@@ -160,7 +160,8 @@ func CheckRoom(snap *store.Snapshot, p *cluster.PolicySpec, subject string, cost
 // Conflict, after which a deploy tries again once its other services have made room.
 func refuseExcess(p *cluster.PolicySpec, r cluster.Resource, subject string, own, all cluster.Amounts) error {
 	left := p.Total.Minus(all.Minus(own))
-	return errdefs.ErrConflict.WithMessage(fmt.Sprintf("%s exceeds the %s of policy %s: it needs %s, and %s of %s are left: "+
-		"lower limits or replicas, or ask an admin; see 'shoal policy inspect'",
+	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+		"%s exceeds the %s of policy %s: it needs %s, and %s of %s are left: "+
+			"lower limits or replicas, or ask an admin; see 'shoal policy inspect'",
 		subject, r.Title, p.Stacks, r.Format(*r.In(&own)), r.Format(*r.In(&left)), r.Format(*r.In(&p.Total))))
 }

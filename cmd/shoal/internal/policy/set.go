@@ -51,7 +51,7 @@ or with 'shoal policy apply'.`,
 	flags.StringSlice("constraint", nil, "A `rule` for the nodes of tasks and builds")
 	flags.StringSlice("hosts", nil, "A `list` of host names for routes, or none")
 	flags.StringSlice("ports", nil, "A `list` of ports and ranges to publish, or none")
-	flags.String("egress", "", "Where tasks and builds may connect: a `list` of public and subnets, or none")
+	flags.String("egress", "", "Where tasks and operators' builds may connect: a `list` as in shoal.egress")
 	return cmd
 }
 

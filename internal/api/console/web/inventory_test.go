@@ -237,7 +237,8 @@ func (v inventory) policy() *wire.Policy {
 	return &wire.Policy{
 		Spec: cluster.PolicySpec{
 			Stacks: "shop*", Default: each, Total: cluster.Amounts{MemoryBytes: 4 << 30, NanoCPUs: 16e9},
-			Constraints: []string{"node.role==worker"}, Hosts: []string{"*.shop" + v.suffix + ".test"}, Egress: "public",
+			Constraints: []string{"node.role==worker"}, Hosts: []string{"*.shop" + v.suffix + ".test"},
+			Egress: "public",
 		},
 		Used: each.Times(14), Own: each.Times(9),
 		Outside: []string{v.service(0).Name + ": it lacks the policy's limits"},
