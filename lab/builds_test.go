@@ -29,7 +29,7 @@ func TestAGreedyBuildDisturbsNothing(t *testing.T) {
 	tasks := tl.waitRunning(1, "web", 6, time.Minute)
 	elections := tl.countElections()
 
-	// Random bytes are the most work for the daemon, which compresses them outside the cap. The pages of the files
+	// Random bytes are the most work for BuildKit, which compresses them outside the cap. The pages of the files
 	// take what memory the tmpfs leaves.
 	began := time.Now()
 	out, err := tl.deployDockerfile(leader%3+1, fmt.Sprintf(`FROM busybox
