@@ -62,6 +62,15 @@ func (w *world) updateService(id string) {
 				s.UpdateConfig = c
 			}
 		}
+	case 7:
+		egress := []string{"none", "public", "10.0.0.0/8"}[w.rng.IntN(3)]
+		flags = "--label-add " + cluster.LabelEgress + "=" + egress
+		change = func(s *swarm.ServiceSpec) {
+			if s.Labels == nil {
+				s.Labels = map[string]string{}
+			}
+			s.Labels[cluster.LabelEgress] = egress
+		}
 	case 3:
 		flags = "--image " + badImage
 		change = func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = badImage }
@@ -120,6 +129,7 @@ func sameTemplate(s *cluster.Service, t *cluster.Task) bool {
 	return samePorts(s, t) &&
 		reflect.DeepEqual(t.Spec.Resources, s.Spec.TaskTemplate.Resources) &&
 		slices.Equal(t.Spec.Placement.Constraints, s.Spec.TaskTemplate.Placement.Constraints) &&
+		t.Labels[cluster.LabelEgress] == s.Spec.Labels[cluster.LabelEgress] &&
 		t.Spec.ContainerSpec.Image == s.Spec.TaskTemplate.ContainerSpec.Image &&
 		t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
 }
