@@ -77,6 +77,7 @@ func measurements() []measurement {
 		{"following", 1, 1, prepareFollowing, measureFollowing},
 		{"listener", 3, 3, prepareListener, measureListener},
 		{"traffic", 2, 1, prepareTraffic, measureTraffic},
+		{"lists", 2, 1, prepareLists, measureLists},
 	}
 }
 
@@ -92,7 +93,7 @@ func Names() []string {
 // selectSides returns the sides that m compares.
 func (m measurement) selectSides(all []Side) []Side {
 	switch m.name {
-	case "traffic": // Docker's routing mesh needs IPVS, which some kernels lack
+	case "traffic", "lists": // Docker's routing mesh needs IPVS, which some kernels lack
 		all = slices.DeleteFunc(slices.Clone(all), func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
 	case "following": // neither Docker nor an older Shoal does
 		return all[:1]

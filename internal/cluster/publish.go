@@ -46,7 +46,13 @@ func (p *Publishing) Equal(q *Publishing) bool {
 	if p == nil || q == nil {
 		return p == q
 	}
-	return slices.Equal(p.At, q.At) && p.Masquerade == q.Masquerade && p.Sticky == q.Sticky && p.From == q.From
+	return p.BalancesLike(q) && p.From == q.From
+}
+
+// BalancesLike reports whether p and q differ at most in who may connect. Either may be nil.
+func (p *Publishing) BalancesLike(q *Publishing) bool {
+	p, q = cmp.Or(p, &Publishing{}), cmp.Or(q, &Publishing{})
+	return slices.Equal(p.At, q.At) && p.Masquerade == q.Masquerade && p.Sticky == q.Sticky
 }
 
 // String formats p as labels.

@@ -54,7 +54,7 @@ func (c *portChain) name() string { return fmt.Sprintf("%s-%d", c.Protocol, c.Pu
 // fits reports whether p has the chain's tasks and options.
 func (c *portChain) fits(p network.Port) bool {
 	sameTask := func(a, b network.Backend) bool { return a.Addr == b.Addr }
-	return c.Publishing.Equal(p.Publishing) && slices.EqualFunc(c.Backends, p.Backends, sameTask)
+	return c.Publishing.BalancesLike(p.Publishing) && slices.EqualFunc(c.Backends, p.Backends, sameTask)
 }
 
 // sameRules reports whether two chains of one name have the same rules.
