@@ -19,6 +19,8 @@ func TestAPolicyBindsAnOperator(t *testing.T) {
 
 	connecting := "FROM busybox\nRUN nc -w 2 " + b.Host(1).Addr + " 8443 </dev/null"
 	b.wantDeploy("shop", connecting, buildOnly, "exit code 1")
+	b.tokens["shop2"] = b.createToken(1, "boss", "admin")
+	b.wantDeploy("shop2", connecting, buildOnly, "exit code 1")
 	b.shoal(1, "policy", "set", "shop*", "--egress", b.listenerAddress(1))
 	b.wantDeploy("shop", connecting, buildOnly, "")
 

@@ -76,7 +76,7 @@ type CappedBuild struct {
 	// IsFenced keeps the build from the host's network and images, and from what others' builds have left in the cache.
 	// The caller must have checked the BuildOptions.
 	IsFenced bool
-	// Egress, if set, limits where the steps of a fenced build may connect.
+	// Egress, if set, limits where its steps may connect.
 	Egress *reach.Egress
 	// Dockerfile is its text. If it is empty, BuildOptions.Dockerfile names one in the remote context.
 	Dockerfile string

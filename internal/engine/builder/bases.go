@@ -26,6 +26,8 @@ type cappedRun struct {
 	session string
 	// lease keeps the bases until the build ends.
 	lease string
+	// hostname is that of all steps, if the build is fenced or has an egress list.
+	hostname string
 }
 
 // beginCapped makes the build that has the turn known to the frontend and the worker. The caller must call end.
@@ -41,13 +43,16 @@ func (b *Builder) beginCapped(
 		return nil, err
 	}
 
-	b.capped.Store(&cappedRun{options: o, session: request.Session, lease: lease.ID})
-	if o.Capped.IsFenced {
-		b.fenced.Store(fence(request, o, lease.ID))
+	run := &cappedRun{options: o, session: request.Session, lease: lease.ID}
+	switch {
+	case o.Capped.IsFenced:
+		run.hostname = fence(request, o)
+	case o.Capped.Egress != nil: // not the fenced builds' name, which would share their cache
+		run.hostname = nameSteps(request, "unfenced "+o.Capped.Owner)
 	}
+	b.capped.Store(run)
 
 	return func() {
-		b.fenced.Store(nil)
 		b.capped.Store(nil)
 		_ = manager.Delete(ctx, lease) // or else it expires
 	}, nil

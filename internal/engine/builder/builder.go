@@ -76,8 +76,6 @@ type Builder struct {
 	sandboxes *sandboxPool
 	turn      *turn // of capped builds
 	capped    atomic.Pointer[cappedRun]
-	// fenced is the build that has the turn, if that is fenced.
-	fenced atomic.Pointer[fencedBuild]
 
 	mu      sync.Mutex
 	closed  bool

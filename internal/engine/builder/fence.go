@@ -34,30 +34,19 @@ const fencedFrontend = "dockerfile.fenced"
 // dockersSyntax matches the frontends for which the built-in one stands in.
 var dockersSyntax = regexp.MustCompile(`^(docker\.io/)?docker/dockerfile(-upstream)?([:@]\S+)?$`)
 
-// fencedHostname matches the host names that [fence] gives.
-var fencedHostname = regexp.MustCompile(`^build-[0-9a-f]{32}$`)
-
-// fencedBuild is what the daemon knows of a fenced build.
-type fencedBuild struct {
-	cappedRun
-	// hostname is that of all steps, and the namespace of their cache mounts.
-	hostname string
-}
-
-// fence changes a request so that it runs behind the fence.
+// fence changes a request so that it runs behind the fence, and returns the host name of its steps.
 //
 // A step's key in the cache leaves out its proxies, the addresses of its extra hosts and the values of its secrets.
 // Whoever shares that key can plant a step's result, or read another's. The key does cover the host name, so each owner
 // has their own.
-func fence(request *controlapi.SolveRequest, o *engine.BuildOptions, lease string) *fencedBuild {
-	hostname := fmt.Sprintf("build-%.16x", sha256.Sum256([]byte(o.Capped.Owner)))
+func fence(request *controlapi.SolveRequest, o *engine.BuildOptions) (hostname string) {
+	hostname = nameSteps(request, o.Capped.Owner)
 	request.Frontend, request.Entitlements = fencedFrontend, nil
-	request.FrontendAttrs["hostname"] = hostname
 	request.FrontendAttrs["build-arg:BUILDKIT_CACHE_MOUNT_NS"] = hostname
 	request.FrontendAttrs["image-resolve-mode"] = pb.AttrImageResolveModeForcePull
 	request.FrontendAttrs["cmdline"] = "" // tells the frontend that it is the one that "# syntax" names
 
-	return &fencedBuild{cappedRun: cappedRun{options: o, session: request.Session, lease: lease}, hostname: hostname}
+	return hostname
 }
 
 // contextKey returns the key of a build's context in the cache. A client that shares it can read the files, by saying
@@ -79,8 +68,8 @@ func titleFor(waiting, holder *engine.CappedBuild) string {
 
 // answerFenced answers [callFence] and [callBase], in the daemon.
 func (b *Builder) answerFenced(ctx context.Context, c *call) (reply, error) {
-	f := b.fenced.Load()
-	if f == nil || !slices.Contains(c.Sessions, f.session) {
+	f := b.capped.Load()
+	if f == nil || !f.options.Capped.IsFenced || !slices.Contains(c.Sessions, f.session) {
 		return reply{}, errors.New("the frontend " + fencedFrontend + " serves only the builds of a deploy")
 	}
 
@@ -121,7 +110,7 @@ var errFetch = needsAdmin("ADD of a URL or a Git repository", "fetch it in a RUN
 type fencedClient struct {
 	gateway.Client
 	ask      func(context.Context, call) (reply, error)
-	hostname string // see [fencedBuild]
+	hostname string // of all steps, and the namespace of their cache mounts
 	// bases has a key for each source of an image that a registry has served to this build.
 	bases sync.Map
 }

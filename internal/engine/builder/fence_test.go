@@ -61,9 +61,10 @@ func planFenced(t *testing.T, dockerfile string, change func(*dockerui.Config)) 
 
 	request := &controlapi.SolveRequest{FrontendAttrs: map[string]string{}}
 	b := &Builder{cfg: Config{FetchBase: fetchTestBase}}
-	b.fenced.Store(fence(request, o, ""))
+	o.Capped.IsFenced = true
+	b.capped.Store(&cappedRun{options: o, session: request.Session, hostname: fence(request, o)})
 	ask := func(ctx context.Context, c call) (reply, error) { return b.answerFenced(ctx, &c) }
-	c := &fencedClient{Client: willingBuildKit{}, ask: ask, hostname: b.fenced.Load().hostname}
+	c := &fencedClient{Client: willingBuildKit{}, ask: ask, hostname: b.capped.Load().hostname}
 
 	settings := dockerui.Config{
 		Hostname:         request.FrontendAttrs["hostname"],

@@ -6,7 +6,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"regexp"
 
+	controlapi "github.com/moby/buildkit/api/services/control"
 	"github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
@@ -78,12 +80,22 @@ func (p *sandboxPool) lend(ctx context.Context, egress *reach.Egress, use func(n
 	return use(sandbox.NetNS)
 }
 
-// egressOfStep returns where a step may connect. Its host name tells whether it belongs to a fenced build.
+// stepHostname matches the results of [nameSteps].
+var stepHostname = regexp.MustCompile(`^build-[0-9a-f]{32}$`)
+
+// nameSteps gives a build's steps their owner's host name, and returns it. Nothing else tells whose a step is.
+func nameSteps(request *controlapi.SolveRequest, owner string) string {
+	hostname := fmt.Sprintf("build-%.16x", sha256.Sum256([]byte(owner)))
+	request.FrontendAttrs["hostname"] = hostname
+	return hostname
+}
+
+// egressOfStep returns where the step with a host name may connect.
 func (b *Builder) egressOfStep(hostname string) *reach.Egress {
-	if f := b.fenced.Load(); f != nil && f.hostname == hostname {
-		return f.options.Capped.Egress
+	if run := b.capped.Load(); run != nil && run.hostname == hostname {
+		return run.options.Capped.Egress
 	}
-	if fencedHostname.MatchString(hostname) { // its build has just been canceled
+	if stepHostname.MatchString(hostname) { // its build has just been canceled
 		return &reach.Egress{}
 	}
 	return nil
