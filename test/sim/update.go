@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -126,9 +127,10 @@ func updateRules(s *cluster.Service) swarm.UpdateConfig {
 
 // sameTemplate reports whether the task is up to date. It compares only the fields that simulated users change.
 func sameTemplate(s *cluster.Service, t *cluster.Task) bool {
+	constraintsOf := func(p *swarm.Placement) []string { return cmp.Or(p, &swarm.Placement{}).Constraints }
 	return samePorts(s, t) &&
 		reflect.DeepEqual(t.Spec.Resources, s.Spec.TaskTemplate.Resources) &&
-		slices.Equal(t.Spec.Placement.Constraints, s.Spec.TaskTemplate.Placement.Constraints) &&
+		slices.Equal(constraintsOf(t.Spec.Placement), constraintsOf(s.Spec.TaskTemplate.Placement)) &&
 		t.Labels[cluster.LabelEgress] == s.Spec.Labels[cluster.LabelEgress] &&
 		t.Spec.ContainerSpec.Image == s.Spec.TaskTemplate.ContainerSpec.Image &&
 		t.Spec.ForceUpdate == s.Spec.TaskTemplate.ForceUpdate
