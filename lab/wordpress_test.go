@@ -79,10 +79,19 @@ func newBlog(t *testing.T) *blog {
 	b.write("override.yaml", fmt.Sprintf(blogOverride, 0, "mariadbd"))
 	t.Cleanup(b.explainFailure)
 
-	b.run("backup", "create", "offsite", filepath.Join(b.dir, "backups"))
 	b.check(b.deploy())
+	b.setUpBackups()
 	b.author = startAuthor(b.edgeLab)
 	return b
+}
+
+// setUpBackups does the admin's part of the example's README.
+func (b *blog) setUpBackups() {
+	b.run("backup", "create", "offsite", filepath.Join(b.dir, "backups"))
+	b.run("volume", "update", "--backup", "offsite", "--keep", "7d,4w,12m", "blog_html")
+	b.run("volume", "update", "--backup", "offsite", "--keep", "7d,4w,12m", "blog_dump", "--before",
+		`mariadb-dump -p"$(cat /run/secrets/db_root_password)" `+
+			"--single-transaction --databases wordpress -r /dump/wordpress.sql")
 }
 
 func (b *blog) explainFailure() {

@@ -1,4 +1,4 @@
-# WordPress with MariaDB, behind HTTPS, with copies on a second node and nightly backups. README.md says how to run it.
+# WordPress with MariaDB, behind HTTPS, with copies on a second node. README.md says how to run it and back it up.
 
 x-deploy: &deploy
   update_config:
@@ -53,8 +53,6 @@ volumes:
   html:
     labels:
       shoal.copies: "1"
-      shoal.backup: offsite
-      shoal.keep: 7d,4w,12m
   data:
     labels:
       shoal.copies: "1"
@@ -62,11 +60,6 @@ volumes:
   dump:
     labels:
       shoal.copies: "1"
-      shoal.backup: offsite
-      shoal.keep: 7d,4w,12m
-      shoal.before: >-
-        mariadb-dump -p"$$(cat /run/secrets/db_root_password)"
-        --single-transaction --databases wordpress -r /dump/wordpress.sql
 
 secrets:
   db_password:
