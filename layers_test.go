@@ -101,7 +101,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/console", client("internal/api/console/wire")},
 	// A takeover's containers run the client on the machines themselves.
 	{"cmd/shoal/internal/takeover/...",
-		client("cmd/internal/setup", "internal/network/sockets", "internal/volume/treecopy")},
+		client("cmd/internal/setup", "internal/monitor/doctor", "internal/network/sockets", "internal/volume/treecopy")},
 	{"cmd/shoal/...", client()},
 	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi"}},
 	{"cmd/internal/*", []string{"cmd/internal/setup", "internal/monitor/doctor"}},

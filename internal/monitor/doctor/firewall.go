@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -188,6 +189,10 @@ func (pf *portFindings) list() []Finding {
 
 // checkPublished names the published ports that the admin's rules close or limit, and those that they only seem to.
 func checkPublished(rules *firewall.Ruleset, traffic firewall.Traffic, ports []PublishedPort) (open []Finding) {
+	if rules.IsEmpty() {
+		return nil
+	}
+
 	var found portFindings
 	for _, port := range found.limitPorts(ports) {
 		passage, denier := rules.TracePort(traffic, port), rules.FindIdleDenial(traffic, port)
@@ -269,6 +274,15 @@ func (h *Host) ForecastFirewall(ctx context.Context, f *Facts) []Finding {
 
 	compare("containers' connections to the outside", now.TraceEgress(four), then.TraceEgress(four))
 	return found.list()
+}
+
+// ListDockerOnlyGuards is [firewall.Ruleset.ListDockerOnlyGuards]. Rules that cannot be read are not opened either.
+func (h *Host) ListDockerOnlyGuards(ctx context.Context, subnets []netip.Prefix) []string {
+	rules, err := h.readFirewall(ctx)
+	if err != nil {
+		return nil
+	}
+	return rules.ListDockerOnlyGuards(subnets)
 }
 
 // ListContainerPorts returns the ports that containers publish on other addresses than the loopback's.

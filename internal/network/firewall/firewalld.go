@@ -175,6 +175,11 @@ func (b firewalldBus) addObjects() error {
 
 // reload is the only way to load a new zone. It restores what was set in zones and policies without --permanent.
 func (b firewalldBus) reload() error {
+	// With a broken file, firewalld would fall back to its stock rules.
+	if err := b.call(busPath, "checkPermanentConfig").Err; err != nil {
+		return err
+	}
+
 	var before []object
 	for _, kind := range []objectKind{zoneKind, policyKind} {
 		names, err := b.listLoaded(kind)

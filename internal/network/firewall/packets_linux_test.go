@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -201,6 +202,18 @@ func TestOldAcceptsMove(t *testing.T) {
 	}
 }
 
+func TestGuardsThatOnlyDockerPasses(t *testing.T) {
+	h := newHost(t, "iptables-nft")
+	h.sh(dockerd + `add() { iptables -I DOCKER-USER "$@"; }
+		add -o br-+ -j REJECT; add -d 172.17.0.2 -j DROP; add -s 172.17.0.0/16 -j DROP
+		add -d 172.16.0.0/12 -j DROP; add -i docker0 -j RETURN; add ! -i docker0 -j DROP; add -s 192.0.2.9 -j DROP`)
+
+	got := h.read().ListDockerOnlyGuards([]netip.Prefix{netip.MustParsePrefix("172.17.0.0/16")})
+	if want := "172.17.0.0/16 172.17.0.2 br-*"; strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %s", got, want)
+	}
+}
+
 func TestATableThatRefusesClosesNoOther(t *testing.T) {
 	h := newHost(t, "iptables-nft")
 	h.sh(dockerd + firewalld + "ip6tables -P FORWARD DROP")
@@ -316,12 +329,11 @@ func TestRealFirewalld(t *testing.T) {
 	r.refresh(w)
 	wantHostPort("closed later", false)
 
-	r.sh("firewall-cmd --reload")
+	r.sh("iptables -P FORWARD ACCEPT; firewall-cmd --reload") // version 1 also flushes iptables
 	r.wantOpen("after a reload, with no daemon", allOpen)
 
 	noEgress := strings.TrimSuffix(allOpen, " egress")
 	r.do(func() error { return Withdraw(t.Context(), r.nft) })
-	r.sh("iptables -P FORWARD ACCEPT")
 	r.wantOpen("withdrawn", noEgress)
 	got := r.sh("firewall-cmd --permanent --get-zones; firewall-cmd --permanent --get-policies")
 	if strings.Contains(got, "shoal") {

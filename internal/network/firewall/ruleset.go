@@ -23,6 +23,9 @@ type Ruleset struct {
 	assumesZone       bool   // trace as if firewalld had our zone
 }
 
+// IsEmpty reports whether no other program filters packets.
+func (r *Ruleset) IsEmpty() bool { return len(r.baseChains) == 0 }
+
 // identifier matches the names that nft accepts without quoting.
 var identifier = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9/\\_.-]*$`)
 

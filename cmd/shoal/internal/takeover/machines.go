@@ -45,6 +45,8 @@ type settingsResult struct {
 	NeedsRestart bool
 	// Left holds Docker's keys that Shoal has too, but that are not copied.
 	Left []string
+	// Guarded holds Docker's bridges and addresses that the admin's firewall rules depend on.
+	Guarded []string
 }
 
 const (
@@ -87,6 +89,11 @@ func (ms fleetMachines) planSettings(ctx context.Context) (remarks fleet.Remarks
 		mu.Lock()
 		defer mu.Unlock()
 
+		if len(result.Guarded) > 0 {
+			remarks.Add(fleet.Risk, n.Name, "the rules in DOCKER-USER that name %s will not guard Shoal's containers: "+
+				"match the outer interface and --ctorigdstport instead", text.List(result.Guarded))
+		}
+
 		for _, said := range describeSettings(result, slices.Contains(locking, n.ID)) {
 			nodesOf[said] = append(nodesOf[said], n.Name)
 		}
@@ -97,6 +104,7 @@ func (ms fleetMachines) planSettings(ctx context.Context) (remarks fleet.Remarks
 		return nil, err
 	}
 
+	slices.SortFunc(remarks, func(a, b fleet.Remark) int { return strings.Compare(a.Subject, b.Subject) })
 	for _, said := range slices.Sorted(maps.Keys(nodesOf)) {
 		subject := strings.Join(slices.Sorted(slices.Values(nodesOf[said])), ", ")
 		if len(nodesOf[said]) == len(ms.fleet.Nodes) && len(ms.fleet.Nodes) > 1 {

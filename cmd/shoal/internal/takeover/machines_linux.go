@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
+	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 const (
@@ -101,7 +103,26 @@ func findMissingSettings(
 		return !slices.Contains(reloadableKeys, key)
 	})
 
-	return missing, result, nil
+	result.Guarded, err = listGuarded(ctx, docker)
+	return missing, result, err
+}
+
+func listGuarded(ctx context.Context, docker client.APIClient) ([]string, error) {
+	bridges, err := docker.NetworkList(ctx, client.NetworkListOptions{
+		Filters: make(client.Filters).Add("driver", "bridge"),
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var subnets []netip.Prefix
+	for _, n := range bridges.Items {
+		for _, c := range n.IPAM.Config {
+			subnets = append(subnets, c.Subnet)
+		}
+	}
+
+	return doctor.ThisHost().ListDockerOnlyGuards(ctx, subnets), nil
 }
 
 func pickKeys(settings map[string]json.RawMessage, keys []string) map[string]any {
