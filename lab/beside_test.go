@@ -70,7 +70,7 @@ func TestBesideDocker(t *testing.T) {
 
 	out := lt.run("shoal up root@198.18.0.2 root@198.18.0.1", "Open 2378/tcp, 7947/tcp and 7947/udp between",
 		"created the swarm at 198.18.0.1", "joined as a worker")
-	if strings.Contains(out, "DOCKER-USER") || strings.Contains(out, "7946") {
+	if strings.Contains(out, "chain FORWARD") || strings.Contains(out, "7946") {
 		t.Errorf("up warns of what it has avoided:\n%s", out)
 	}
 

@@ -41,7 +41,8 @@ func TestBehindUfw(t *testing.T) {
 	tl.reloadWith(1, "firewall", "manage")
 	tl.reloadWith(2, "firewall", "manage")
 	tl.createSwarm(2, 1)
-	tl.shoal(1, "service", "create", "--detach", "--publish", "5432:80", "--constraint", "node.role==worker", "hello:1")
+	tl.shoal(1, "service", "create", "--detach", "--publish", "5432:80", "--publish", "5433:81",
+		"--label", "shoal.publish.from.5433=192.0.2.1", "--constraint", "node.role==worker", "hello:1")
 
 	say := func(command string, wants ...string) string {
 		t.Helper()
@@ -67,10 +68,14 @@ func TestBehindUfw(t *testing.T) {
 	say("edge enable --email ops@example.test --ca https://"+lab.Authority+"/dir",
 		"WARNING: on node1", "ufw allow 80/tcp && ufw allow 443/tcp")
 	say("console serve --self-signed", "WARNING: on node1", "ufw allow 8443/tcp")
-	ufw("deny 5432/tcp")
+	ufw("deny 5432,5433/tcp")
 	wantPorts(true, false)
 
 	report := say("doctor --read-only", "ufw denies 5432/tcp, but", "shoal.publish.from.5432")
+	if strings.Contains(report, "5433/tcp") {
+		t.Errorf("got %s, want no word of the port that has a list", report)
+	}
+
 	for _, remedy := range regexp.MustCompile(`(?:run:|&&) ufw ([^&\n]+)`).FindAllStringSubmatch(report, -1) {
 		ufw(remedy[1])
 	}

@@ -87,6 +87,7 @@ func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 			desired, _ := a.DesiredNetwork()
 			facts.UsesEncryption = desired.NeedsWireGuard()
 			facts.ServesEdge = desired.Edge != nil
+			markClientLists(facts.Published, desired.PortLists)
 			if i := desired.SelfIndex(); i >= 0 {
 				facts.TunnelAddr = desired.Ingress.Nodes[i].Underlay
 				facts.Published = append(facts.Published, listMeshPorts(desired.Ingress)...)
@@ -97,6 +98,15 @@ func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 	return facts
 }
 
+// markClientLists notes which of the containers' ports admit only some clients.
+func markClientLists(ports []doctor.PublishedPort, lists []swarmnet.PortList) {
+	for i, p := range ports {
+		ports[i].HasClientList = slices.ContainsFunc(lists, func(l swarmnet.PortList) bool {
+			return l.Port == cluster.HostPort{Protocol: p.Proto, Port: uint32(p.Number)}
+		})
+	}
+}
+
 // listMeshPorts returns the ports that lead to a task, and not only from the loopback.
 func listMeshPorts(mesh *swarmnet.Ingress) (ports []doctor.PublishedPort) {
 	isOuter := func(p netip.Prefix) bool { return !p.Addr().IsLoopback() }
@@ -105,7 +115,12 @@ func listMeshPorts(mesh *swarmnet.Ingress) (ports []doctor.PublishedPort) {
 			continue
 		}
 
-		ports = append(ports, doctor.PublishedPort{Proto: p.Protocol, Number: p.Published, Target: p.Backends[0].Port})
+		ports = append(ports, doctor.PublishedPort{
+			Proto:         p.Protocol,
+			Number:        p.Published,
+			Target:        p.Backends[0].Port,
+			HasClientList: p.Publishing != nil && p.Publishing.From != "",
+		})
 	}
 
 	return ports
