@@ -58,6 +58,7 @@ func measurements() []measurement {
 		{"logs", 1, 0, nil, measureLogs},
 		{"ps", 1, 0, preparePS, measurePS},
 		{"pull", 1, 0, pushBigImage, measurePull},
+
 		{"idle", 3, 3, nil, measureIdle},
 		{"start 1", 3, 3, nil, measureStart(1)},
 		{"start 10", 3, 3, nil, measureStart(10)},
