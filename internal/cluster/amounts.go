@@ -91,7 +91,7 @@ func (r Resource) validate(each, total int64) error {
 		return invalidArgument("--total-%s %s needs --default-%[1]s, for the tasks that have no limit of their own",
 			r.Name, r.Format(total))
 	case total > 0 && total < each:
-		return invalidArgument("invalid --total-%s %s: it is less than the default for one task, %s",
+		return invalidArgument("--total-%s %s is less than --default-%[1]s %[3]s, the limit of one task: change either",
 			r.Name, r.Format(total), r.Format(each))
 	}
 	return nil

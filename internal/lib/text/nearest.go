@@ -39,3 +39,8 @@ func countEdits(a, b string) int {
 
 	return row[len(b)]
 }
+
+// IsNear reports whether a word is the other, but for at most two slips.
+func IsNear(word, other string) bool {
+	return len(word) <= len(other)+2 && countEdits(word, other) <= 2
+}
