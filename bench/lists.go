@@ -3,7 +3,8 @@ package bench
 import (
 	"context"
 	"fmt"
-	"strings"
+	"net"
+	"strconv"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -67,16 +68,21 @@ func (tb *testbed) runService(ctx context.Context, spec swarm.ServiceSpec) (id s
 }
 
 // measureLists measures the routing mesh and the start of tasks in the swarm of [prepareLists].
-func measureLists(ctx context.Context, tb *testbed, r *Report, run int) error {
-	traffic := &Report{side: r.side}
-	if err := measureTraffic(ctx, tb, traffic, run); err != nil {
-		return err
-	}
-
-	for _, f := range traffic.Figures {
-		if _, way, isMesh := strings.Cut(f.Of, ", mesh"); isMesh && strings.HasSuffix(f.Name, "from outside") {
-			r.record("with lists, "+f.Name+way, f.Unit, f.Values...)
+func measureLists(ctx context.Context, tb *testbed, r *Report, _ int) error {
+	for i, way := range []string{"to the task's node", "by another node"} {
+		rt := &route{
+			from:     "/run/netns/" + lab.ClientNamespace,
+			to:       net.JoinHostPort(tb.host(i+1).Addr, strconv.Itoa(trafficPort)),
+			srcPorts: &portRange{first: 10000 + i*portsPerRoute},
 		}
+		for range trafficRounds {
+			if err := rt.measureRound(ctx); err != nil {
+				return fmt.Errorf("%s: %w", way, err)
+			}
+		}
+
+		r.record("with lists, throughput "+way, "Gbit/s", rt.gigabitsPerSecond())
+		r.record("with lists, connections a second "+way, "1/s", rt.connectionsPerSecond())
 	}
 
 	var id string

@@ -69,6 +69,14 @@ func (rt *route) measureRound(ctx context.Context) error {
 	return err
 }
 
+func (rt *route) gigabitsPerSecond() float64 {
+	return trafficRounds * trafficBytes * 8 / 1e9 / rt.downloadTime.Seconds()
+}
+
+func (rt *route) connectionsPerSecond() float64 {
+	return trafficRounds * trafficBurst / rt.burstTime.Seconds()
+}
+
 // prepareTraffic creates a server with a published port and a VIP, and a client container, both on the first host.
 func prepareTraffic(ctx context.Context, tb *testbed, _ *Report) error {
 	c := tb.clients[0]
@@ -136,10 +144,8 @@ func measureTraffic(ctx context.Context, tb *testbed, r *Report, _ int) error {
 	for _, rt := range routes {
 		slices.Sort(rt.latencies)
 		from, routeName, _ := strings.Cut(rt.name, ": ")
-		r.Add(side+", "+routeName, "throughput "+from, "Gbit/s",
-			trafficRounds*trafficBytes*8/1e9/rt.downloadTime.Seconds())
-		r.Add(side+", "+routeName, "connections a second "+from, "1/s",
-			trafficRounds*trafficBurst/rt.burstTime.Seconds())
+		r.Add(side+", "+routeName, "throughput "+from, "Gbit/s", rt.gigabitsPerSecond())
+		r.Add(side+", "+routeName, "connections a second "+from, "1/s", rt.connectionsPerSecond())
 		r.Add(side+", "+routeName, "a request on a connection of its own, p50, "+from,
 			"ms", ms(rt.latencies[len(rt.latencies)/2]))
 		r.Add(side+", "+routeName, "a request on a connection of its own, p99, "+from,
