@@ -151,7 +151,7 @@ func TestRulesAreTheOracles(t *testing.T) {
 // People save their own firewall with "nft list ruleset", and nft loads all of that or nothing.
 func TestNftLoadsWhatItLists(t *testing.T) {
 	h := newHost(t)
-	h.apply(withLists(everything(), "private", "public, 0.0.0.0/0:53, [fd00::/8]:80-90/tcp"))
+	h.apply(withLists(everything(), "cloudflare", "public, 0.0.0.0/0:53, [fd00::/8]:80-90/tcp"))
 	newHost(t).load(h.run("", "nft", "list", "ruleset"))
 }
 
@@ -336,7 +336,7 @@ func TestAnOldNftListsTheRules(t *testing.T) {
 		need.Missing(t, "needs bin/old-nft: run make bin/old-nft")
 	}
 
-	h.apply(everything())
+	h.apply(withLists(everything(), "cloudflare", "public, 10.0.0.5:80-90"))
 	h.load("add element ip shoal connections { 10.0.0.3 counter packets 7 bytes 420 }")
 	nft := []string{"env", "LD_LIBRARY_PATH=" + libraries[0], root + "/usr/sbin/nft"}
 	if got := h.run("", append(nft, "--version")...); !strings.Contains(got, "v0.9.8") {

@@ -19,8 +19,22 @@ type checkpoint[L fmt.Stringer] struct {
 	sets  []rule.Set
 	hook  ruleset.Hook
 	rules []rule.Rule
+	// helpers are further chains. Each leads only to those before it.
+	helpers []namedChain
 	// listRules returns the rules of a list's chain.
 	listRules func(L) []rule.Rule
+}
+
+type namedChain struct {
+	name  string
+	rules []rule.Rule
+}
+
+// putChain adds a chain, or replaces its rules.
+func (w writer) putChain(c namedChain) {
+	w.AddChain(c.name, nil)
+	w.FlushChain(c.name)
+	w.AddRules(c.name, c.rules)
 }
 
 // change writes the difference between two states, which hold the lists by their encoded keys. Without an old list it
@@ -30,6 +44,9 @@ func (c checkpoint[L]) change(w writer, old, want map[string]L) {
 	if len(old) == 0 && len(want) > 0 {
 		for _, set := range c.sets {
 			w.AddSet(set)
+		}
+		for _, helper := range c.helpers {
+			w.putChain(helper)
 		}
 
 		w.AddBaseChain(name, c.hook, nil)
@@ -41,9 +58,7 @@ func (c checkpoint[L]) change(w writer, old, want map[string]L) {
 	keys, chains := c.nameChains(want)
 	for _, chain := range slices.Sorted(maps.Keys(chains)) {
 		if _, exists := oldChains[chain]; !exists {
-			w.AddChain(chain, nil)
-			w.FlushChain(chain)
-			w.AddRules(chain, c.listRules(chains[chain]))
+			w.putChain(namedChain{chain, c.listRules(chains[chain])})
 		}
 	}
 
@@ -59,6 +74,9 @@ func (c checkpoint[L]) change(w writer, old, want map[string]L) {
 
 	if len(old) > 0 && len(want) == 0 {
 		w.DeleteChain(name)
+		for _, helper := range slices.Backward(c.helpers) {
+			w.DeleteChain(helper.name)
+		}
 		for _, set := range c.sets {
 			w.DeleteSet(set)
 		}

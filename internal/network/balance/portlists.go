@@ -3,12 +3,13 @@ package balance
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
 
-	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/rule"
 	"shoal.dev/shoal/internal/network/ruleset"
@@ -18,42 +19,69 @@ import (
 // client, so a change also cuts open connections.
 //
 // It stands behind the translation, and so cannot close a port that a process of the host has, such as SSH's.
-func (w writer) publishedCheckpoint(s State) checkpoint[reach.Sources] {
+func (w writer) publishedCheckpoint(s State) checkpoint[subnets] {
 	port := rule.Join(rule.Protocol, rule.OriginalDestPort)
-	c := w.portCheckpoint(ruleset.Forward, port, w.publishedLists, w.publishedDrops)
-	c.rules = []rule.Rule{{rule.Reply, rule.Accept}}
-	for _, device := range []string{s.Bridge, s.Tunnel} {
-		toTask := rule.All(rule.Redirected, rule.OutName.Is(rule.Name(device)))
-		c.rules = append(c.rules, forEachProtocol(toTask, port.Dispatch(w.publishedLists))...)
+	c, check := w.portCheckpoint(ruleset.Forward, port, w.publishedLists, w.publishedDrops)
+	c.rules = []rule.Rule{
+		{rule.Reply, rule.Accept},
+		{rule.OutName.IsNot(rule.Name(s.Bridge)), rule.OutName.IsNot(rule.Name(s.Tunnel)), rule.Accept},
+		{rule.Redirected, check},
 	}
 	return c
 }
 
 // listenerCheckpoint does the same for the ports of the edge and the console. It does not rely on their connections
 // being tracked.
-func (w writer) listenerCheckpoint() checkpoint[reach.Sources] {
-	c := w.portCheckpoint(ruleset.Input, packetPort, w.listenerLists, w.listenerDrops)
+func (w writer) listenerCheckpoint() checkpoint[subnets] {
+	c, check := w.portCheckpoint(ruleset.Input, packetPort, w.listenerLists, w.listenerDrops)
 	c.rules = []rule.Rule{
 		{rule.InName.Is(rule.Name("lo")), rule.Accept},
 		{rule.Reply, rule.Accept},
-		{packetPort.Dispatch(w.listenerLists)},
+		{check},
 	}
 	return c
 }
 
-func (w writer) portCheckpoint(point uint32, port rule.Field, lists, drops rule.Set) checkpoint[reach.Sources] {
-	return checkpoint[reach.Sources]{
-		sets: []rule.Set{lists, drops},
-		hook: ruleset.Filter(point, ruleset.Filtering-2),
-		listRules: func(from reach.Sources) (rules []rule.Rule) {
-			if subnets := w.ownSubnets(from.Subnets()); len(subnets) > 0 {
-				rules = append(rules, rule.Rule{w.Source().In(w.Subnets(w.Family, subnets...)), rule.Accept})
-			}
-			rules = append(rules, forEachProtocol(port.CountIn(drops))...)
-			return append(rules, rule.Rule{rule.Drop}) // a rule of its own, since a full set ends the one that counts
-		},
-	}
+// portCheckpoint returns a checkpoint without its base chain's rules, and the action by which they check a packet.
+//
+// A list's chain only accepts, since the kernel walks every rule whenever the table changes. A packet that it
+// does not accept returns to the chain that counts and drops.
+func (w writer) portCheckpoint(point uint32, port rule.Field, lists, drops rule.Set) (checkpoint[subnets], rule.Part) {
+	find := namedChain{lists.Name + "-find", append(forEachProtocol(port.Dispatch(lists)), rule.Rule{rule.Accept})}
+	check := namedChain{lists.Name + "-check", slices.Concat(
+		[]rule.Rule{{rule.Jump(find.name)}},
+		forEachProtocol(port.CountIn(drops)),
+		[]rule.Rule{{rule.Drop}}, // a rule of its own, since a full set ends the one that counts
+	)}
+
+	return checkpoint[subnets]{
+		sets:      []rule.Set{lists, drops},
+		hook:      ruleset.Filter(point, ruleset.Filtering-2),
+		helpers:   []namedChain{find, check},
+		listRules: w.acceptSources,
+	}, rule.Goto(check.name)
 }
+
+// maxPlainSubnets is the length of the longest list that gets no set. The kernel's time to load sets grows with the
+// square of their number.
+const maxPlainSubnets = 4
+
+func (w writer) acceptSources(from subnets) (rules []rule.Rule) {
+	if len(from) > maxPlainSubnets {
+		return []rule.Rule{{w.Source().In(w.Subnets(w.Family, from...)), rule.Accept}}
+	}
+
+	for _, subnet := range from {
+		rules = append(rules, rule.Rule{w.SourceWithin(subnet), rule.Accept})
+	}
+	return rules
+}
+
+// subnets is what a port's list admits in one family.
+type subnets []netip.Prefix
+
+// String implements [fmt.Stringer].
+func (s subnets) String() string { return fmt.Sprint([]netip.Prefix(s)) }
 
 // forEachProtocol returns a rule for each protocol with ports. Without one, nft could list a rule with
 // [rule.OriginalDestPort], but not load it again.
@@ -65,11 +93,11 @@ func forEachProtocol(parts ...rule.Part) (rules []rule.Rule) {
 }
 
 // listsByPort returns the lists of the listeners, or of the published ports. Of two for one port, the later counts.
-func listsByPort(all []network.PortList, ofListeners bool) map[string]reach.Sources {
-	lists := map[string]reach.Sources{}
+func (f *family) listsByPort(all []network.PortList, ofListeners bool) map[string]subnets {
+	lists := map[string]subnets{}
 	for _, l := range all {
-		if l.IsListener == ofListeners && protocols[l.Port.Protocol] != 0 {
-			lists[string(portKey{l.Port.Protocol, uint16(l.Port.Port)}.encode())] = l.From
+		if l.IsListener == ofListeners {
+			lists[string(portKey{l.Port.Protocol, uint16(l.Port.Port)}.encode())] = f.ownSubnets(l.From.Subnets())
 		}
 	}
 	return lists
@@ -77,16 +105,16 @@ func listsByPort(all []network.PortList, ofListeners bool) map[string]reach.Sour
 
 // changePortLists writes the difference between the lists of two states.
 func (w writer) changePortLists(old, want State) {
-	w.publishedCheckpoint(want).change(w, listsByPort(old.PortLists, false), listsByPort(want.PortLists, false))
-	w.listenerCheckpoint().change(w, listsByPort(old.PortLists, true), listsByPort(want.PortLists, true))
+	w.publishedCheckpoint(want).change(w, w.listsByPort(old.PortLists, false), w.listsByPort(want.PortLists, false))
+	w.listenerCheckpoint().change(w, w.listsByPort(old.PortLists, true), w.listsByPort(want.PortLists, true))
 }
 
 // dropSets returns the sets that count dropped packets in the ruleset for s.
 func (f *family) dropSets(s State) (sets []rule.Set) {
-	if len(listsByPort(s.PortLists, false)) > 0 {
+	if slices.ContainsFunc(s.PortLists, func(l network.PortList) bool { return !l.IsListener }) {
 		sets = append(sets, f.publishedDrops)
 	}
-	if len(listsByPort(s.PortLists, true)) > 0 {
+	if slices.ContainsFunc(s.PortLists, func(l network.PortList) bool { return l.IsListener }) {
 		sets = append(sets, f.listenerDrops)
 	}
 	return sets

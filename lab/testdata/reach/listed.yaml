@@ -9,7 +9,7 @@ services:
       mode: global
       labels:
         shoal.egress: public
-        shoal.publish.from.8002: 198.18.0.250, 2001:2::250
+        shoal.publish.from.8002: 198.18.0.250, 2001:2::250, cloudflare
   none:
     image: busybox
     command: sleep 9999
