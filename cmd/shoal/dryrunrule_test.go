@@ -40,7 +40,7 @@ const (
 		alert silence ls, backup ls, backup password, dns ls, dns zones, edge ls, node inspect, node ls, node ps,
 		config inspect, config ls, config versions, secret inspect, secret ls, secret versions, swarm health,
 		service autoscale, service explain, service inspect, service logs, service ls, service ps, service schedule,
-		stack following, policy ls, policy inspect,
+		stack following, policy ls, policy inspect, ports,
 		stack config, stack diff, stack history, stack logs, stack ls, stack plan, stack ps, stack services,
 		registry ls, edge cert ls, token ls, console ca`
 	// These change one host, or the client's own files.

@@ -58,7 +58,9 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 	web := spec("web", 1)
 	web.TaskTemplate.ContainerSpec.Labels = map[string]string{}
 	for _, row := range regexp.MustCompile("(?m)^\\| `(shoal\\.[^`]+)`").FindAllStringSubmatch(string(page), -1) {
-		web.TaskTemplate.ContainerSpec.Labels[row[1]] = ""
+		if label := cluster.WithoutPorts(row[1]); label != cluster.LabelPublishFrom && label != cluster.LabelEgress {
+			web.TaskTemplate.ContainerSpec.Labels[row[1]] = "" // those two are refused there
+		}
 	}
 	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelSide) // a task's
 	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelCanaryTask)

@@ -623,6 +623,7 @@ export interface Silence {
   StateVersion?: number;
   Spec: SilenceSpec;
   Until: string;
+  HeedsCase?: boolean;
 }
 
 export interface SilenceSpec {
