@@ -169,7 +169,7 @@ func TestUpgrade(t *testing.T) {
 
 	tl.waitFor(20*time.Second, "the swarm has the next level", func(context.Context) error {
 		l, err := tl.featureLevel(order[2])
-		if err == nil && (l != 5 || !tl.hasNextVersionMarker(order[2])) {
+		if err == nil && (l != cluster.Level+1 || !tl.hasNextVersionMarker(order[2])) {
 			err = fmt.Errorf("it is %d", l)
 		}
 
