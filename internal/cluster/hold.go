@@ -24,6 +24,8 @@ type Hold struct {
 	Failed bool `json:",omitempty"`
 	// Abandoned is set by a rollback, until the planner has told the step to stop and ended the hold.
 	Abandoned bool `json:",omitempty"`
+	// Gated keeps the hold after its last step, until the stack's [Rollout] has come to the service. It needs [Level5].
+	Gated bool `json:",omitempty"`
 }
 
 // KeepsPrevious reports whether the service's template is kept from its replicas: it is held, or awaits promotion.

@@ -37,6 +37,7 @@ var kindTable = []struct {
 	{KindRegistryLogin, func() Object { return &RegistryLogin{} }, Level4},
 	{KindOwnCertificate, func() Object { return &OwnCertificate{} }, Level4},
 	{KindPolicy, func() Object { return &Policy{} }, Level5},
+	{KindStack, func() Object { return &Stack{} }, Level5},
 }
 
 // Kinds lists every kind of record.

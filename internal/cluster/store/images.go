@@ -67,6 +67,12 @@ func (s *Snapshot) ImageUsers() map[string][]string {
 		}
 	}
 
+	for stack := range List[*cluster.Stack](s) {
+		for t := range stack.Templates() {
+			addAll(t, cluster.RevisionName(stack.ID, stack.Latest().Number))
+		}
+	}
+
 	for c := range List[*cluster.Config](s) {
 		for id := range c.KeptIDs() {
 			add(id, c.Spec.Name)

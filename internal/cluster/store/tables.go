@@ -98,6 +98,7 @@ func newSchema() (s tableSet) {
 			}},
 			{name: byNodeEvents, value: nodeEventsReason},
 			{name: byHostPorts, value: hostPortsMark},
+			{name: byStack, value: stackMark},
 		},
 		cluster.KindNode:  {{name: byManager, value: managerMark}, {name: byZoned, value: zonedMark}},
 		cluster.KindClaim: {{name: byReleased, value: releasedMark}},
@@ -119,10 +120,10 @@ func newSchema() (s tableSet) {
 			name:  byName,
 			value: func(o cluster.Object) string { return o.(*cluster.Secret).Spec.Name },
 		}},
-		cluster.KindConfig: {{
-			name:  byName,
-			value: func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name },
-		}},
+		cluster.KindConfig: {
+			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Config).Spec.Name }},
+			{name: byStack, value: stackMark},
+		},
 	}
 
 	for _, k := range cluster.Kinds() {

@@ -1,0 +1,138 @@
+package shoalapi
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	// PathStack returns a [Stack], which is empty if there is none of that name. With the query brief=1 it leaves out
+	// what takes reading the revisions: their sizes and commits, and which of them each service has.
+	PathStack Pattern = Prefix + "/stacks/{name}"
+	// PathStackRevisions takes the POST of a [Submission], and PathStackRollback that of a [Rollback]. Both return a
+	// [Submitted]. In a dry run they make all changes at once, and save no revision.
+	PathStackRevisions Pattern = Prefix + "/stacks/{name}/revisions"
+	PathStackRollback  Pattern = Prefix + "/stacks/{name}/rollback"
+)
+
+// MaxSubmission limits the JSON of a [Submission], in bytes.
+const MaxSubmission = 64 << 20
+
+// The guards for data that a [Submission] can pass by name.
+const (
+	AllowEmptyValues = "empty-values" // a deployed variable becomes empty
+	AllowNewPaths    = "new-paths"    // a ./ mount with data gets another path, and with it an empty volume
+)
+
+// Submission is a whole stack. The swarm takes all of it or nothing.
+type Submission struct {
+	// PlannedOn is the number of the stack's latest revision when the plan was made, or 0 if it had none. If there is
+	// another by now, the submission is refused as a conflict. nil accepts any.
+	PlannedOn *int `json:",omitempty"`
+
+	// Networks are created unless the stack has them.
+	Networks []network.CreateRequest `json:",omitempty"`
+	// Secrets and Configs are created, or get a new version. One without data keeps what it has.
+	Secrets  []swarm.SecretSpec `json:",omitempty"`
+	Configs  []swarm.ConfigSpec `json:",omitempty"`
+	Services []SubmittedService
+	// Prune removes the stack's other services.
+	Prune bool `json:",omitempty"`
+
+	// RunsJobs runs unchanged jobs again, as Docker's deploy does.
+	RunsJobs bool `json:",omitempty"`
+	// TakesRejected lets a followed tag resolve to a digest that was rolled back.
+	TakesRejected bool `json:",omitempty"`
+	// Allow names the guards for data that only warn. With OnlyWarns all do.
+	Allow     []string `json:",omitempty"`
+	OnlyWarns bool     `json:",omitempty"`
+
+	// These are kept with the revision. Warnings are the client's own.
+	Files       []cluster.File  `json:",omitempty"`
+	Attachments []cluster.File  `json:",omitempty"`
+	Commit      *cluster.Commit `json:",omitempty"`
+	Warnings    []string        `json:",omitempty"`
+}
+
+// SubmittedService is a service of a [Submission].
+type SubmittedService struct {
+	// Spec has networks, secrets and configs by name. Its ForceUpdate and the IDs in its references are ignored.
+	Spec swarm.ServiceSpec
+	// Login is an X-Registry-Auth header.
+	Login string `json:",omitempty"`
+	// Resolve pins the image to its digest, and gives a spec without platforms those of the image.
+	Resolve bool `json:",omitempty"`
+}
+
+// Rollback makes a new revision of an earlier one.
+type Rollback struct {
+	// To is its number. 0 means the last one before the latest that was live.
+	To int `json:",omitempty"`
+	// IsExact is for comparing, in a dry run: it also restores what a rotation has replaced, and awaited services.
+	IsExact bool `json:",omitempty"`
+}
+
+// Submitted describes an accepted [Submission] or [Rollback].
+type Submitted struct {
+	// Number and ID are those of the revision's [cluster.Outcome]. What equals the latest revision gets no new number.
+	Number int
+	ID     string
+	// IsUnchanged means that nothing was left to do.
+	IsUnchanged bool `json:",omitempty"`
+	// RolledBackTo is the number that a rollback has chosen.
+	RolledBackTo int `json:",omitempty"`
+	// Actions has Docker's lines, such as "Creating service shop_web".
+	Actions  []string `json:",omitempty"`
+	Warnings []string `json:",omitempty"`
+	Stages   []Stage  `json:",omitempty"`
+}
+
+// Stage is a part of a rollout. A service with steps is in two.
+type Stage struct {
+	Name     cluster.Stage
+	Services []string
+	State    string // "waiting", "running", "done" or "failed"
+}
+
+// Stack is the state of a stack.
+type Stack struct {
+	Name string
+	// TakesSubmissions is false while the swarm's upgrade to [cluster.Level5] is unfinished.
+	TakesSubmissions bool
+	Revisions        []StackRevision // oldest first
+	// RollbackTarget is the number that a [Rollback] would choose, or 0.
+	RollbackTarget int `json:",omitempty"`
+	// Stages are those of the latest revision, until it is live.
+	Stages   []Stage `json:",omitempty"`
+	Services []StackService
+}
+
+// StackRevision is a line of a stack's history.
+type StackRevision struct {
+	cluster.Outcome
+	CreatedAt       time.Time
+	Services, Files int
+	Commit          *cluster.Commit `json:",omitempty"`
+}
+
+// StackService is the state of a stack's service.
+type StackService struct {
+	Name string
+	ID   string // empty if the rollout has yet to create it
+	// State and Reason are the verdict of package status.
+	State  string
+	Reason string `json:",omitempty"`
+	// WaitsFor says what the rollout waits for before it changes the service.
+	WaitsFor string `json:",omitempty"`
+	// Revision is the number of the newest revision with the spec that its replicas get. It is 0 if the service was
+	// changed by hand.
+	Revision int `json:",omitempty"`
+
+	Ports  []swarm.PortConfig      `json:",omitempty"`
+	Steps  Steps                   `json:",omitzero"`
+	Canary *cluster.CanaryProgress `json:",omitempty"`
+}

@@ -1,0 +1,182 @@
+package cluster
+
+import (
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// KindStack is what the swarm knows of a stack's revisions.
+const KindStack Kind = "stack"
+
+// Stack holds what became of a stack's revisions, and how far the latest has come. Its ID is the stack's name. Each
+// submission and each advance writes it together with the services, so two of them never mix. See ADR 76.
+type Stack struct {
+	ID string
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	// Outcomes is ordered by number. It lacks the revisions that clients have saved by themselves.
+	Outcomes []Outcome
+	// Rollout belongs to the last outcome. It is nil once that is live.
+	Rollout *Rollout `json:",omitempty"`
+}
+
+func (*Stack) Kind() Kind                      { return KindStack }
+func (s *Stack) Key() string                   { return s.ID }
+func (s *Stack) GetMeta() *swarm.Meta          { return &s.Meta }
+func (s *Stack) GetStateVersion() *uint64      { return &s.StateVersion }
+func (s *Stack) Clone() Object                 { return deepCopy(s) }
+func (s *Stack) Subject() (name, stack string) { return s.ID, s.ID }
+
+// MergeState does nothing, because the record has no state part.
+func (*Stack) MergeState(Object) {}
+
+// Latest returns the last outcome, or a zero one.
+func (s *Stack) Latest() *Outcome {
+	if len(s.Outcomes) == 0 {
+		return &Outcome{}
+	}
+	return &s.Outcomes[len(s.Outcomes)-1]
+}
+
+// IsRollingOut reports whether the latest revision is on its way.
+func (s *Stack) IsRollingOut() bool { return s.Rollout != nil && !s.Latest().State.HasEnded() }
+
+// Templates yields the templates that the rollout may yet give to services. What they name is in use.
+func (s *Stack) Templates() iter.Seq[*swarm.TaskSpec] {
+	return func(yield func(*swarm.TaskSpec) bool) {
+		if s.Rollout == nil {
+			return
+		}
+
+		for _, c := range s.Rollout.Changes {
+			for _, spec := range []*swarm.ServiceSpec{c.Spec, c.Before} {
+				if spec != nil && !yield(&spec.TaskTemplate) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// RevisionState is how far a revision has come.
+type RevisionState string
+
+// The states of a revision.
+const (
+	RevisionMigrating  RevisionState = "migrating"  // its steps have yet to succeed
+	RevisionTrial      RevisionState = "trial"      // its canaries have yet to be promoted
+	RevisionRolling    RevisionState = "rolling"    // services are being updated, or taken back
+	RevisionLive       RevisionState = "live"       // all its services have come up, and no later revision has
+	RevisionFailed     RevisionState = "failed"     // it has stopped, or was taken back
+	RevisionSuperseded RevisionState = "superseded" // by a later revision, or by a change by hand
+)
+
+// HasEnded reports whether the swarm has finished its work on a revision in this state.
+func (s RevisionState) HasEnded() bool {
+	return slices.Contains([]RevisionState{RevisionLive, RevisionFailed, RevisionSuperseded}, s)
+}
+
+// Outcome is what became of a [Revision].
+type Outcome struct {
+	Number int
+	// ID is that of its config. Numbers begin anew after `stack rm`.
+	ID string
+	// Origin says who or what has made it, such as "anna", "commit 1a2b3c4", "tag shop:1" or "rollback to 3".
+	Origin   string   `json:",omitempty"`
+	Warnings []string `json:",omitempty"`
+
+	State RevisionState
+	// Reason says why it has failed or was superseded, and Service names the service at fault, if there is one.
+	Reason  string `json:",omitempty"`
+	Service string `json:",omitempty"`
+	// WentBack means that the services which it had changed have their earlier specs again, but for those in Stayed.
+	WentBack bool     `json:",omitempty"`
+	Stayed   []string `json:",omitempty"`
+	// WasLive means that all its services have run. A rollback looks for such a revision.
+	WasLive bool `json:",omitempty"`
+	// WasWritten means that it was superseded with nothing failed, and nothing left to do but to start tasks.
+	WasWritten bool `json:",omitempty"`
+}
+
+// Rollout takes a stack's services to a revision.
+type Rollout struct {
+	// Author is whose roles each change needs, also when its turn comes.
+	Author Author
+	// IsStaged means that the changes wait for each other. Otherwise they are made side by side.
+	IsStaged bool `json:",omitempty"`
+	// IsRollback means that no step runs and no canary.
+	IsRollback bool `json:",omitempty"`
+	// FollowsTags means that checks of tags have begun it.
+	FollowsTags bool `json:",omitempty"`
+	// IsGoingBack means that the revision has failed, and that Changes now undo it.
+	IsGoingBack bool `json:",omitempty"`
+
+	// Changes has each service behind those that it depends on.
+	Changes []*ServiceChange
+	// Unchanged names the revision's other services. They too must be up for it to be live.
+	Unchanged []string `json:",omitempty"`
+	StartedAt time.Time
+}
+
+// Author is the person behind a [Rollout]. The zero value is the swarm itself.
+type Author struct {
+	Name   string  `json:",omitempty"`
+	Via    string  `json:",omitempty"`
+	Grants []Grant `json:",omitempty"`
+}
+
+// Stage is a place in the order of a staged [Rollout].
+type Stage string
+
+// The stages, in their order.
+const (
+	StageDependencies Stage = "dependencies" // what the steps depend on
+	StageSteps        Stage = "steps"        // pre_start, and services whose completion others await
+	StageCanaries     Stage = "canaries"     // with what they depend on
+	StageServices     Stage = "services"
+	StagePruning      Stage = "pruning"
+)
+
+// Progress is how much of a [ServiceChange] has been made.
+type Progress int
+
+// The values of [Progress], in their order.
+const (
+	ChangeWaits Progress = iota
+	// ChangeHeld and ChangeOnTrial mean that the service has the new template, for its steps or its canaries, and
+	// still its earlier ports, routes and replicas.
+	ChangeHeld
+	ChangeOnTrial
+	ChangeMade
+)
+
+// ServiceChange is one service's part in a [Rollout].
+type ServiceChange struct {
+	Name string
+	// ID is empty until the service exists.
+	ID string `json:",omitempty"`
+	// Spec is nil for a removal.
+	Spec *swarm.ServiceSpec `json:",omitempty"`
+	// Before is the spec to go back to. It is nil for a new service, and unless the rollout is staged or this a removal.
+	Before *swarm.ServiceSpec `json:",omitempty"`
+	// Login is an X-Registry-Auth header. The API never shows it.
+	Login string `json:",omitempty"`
+	// Repeats means that the service is updated even if it has the spec: a job runs, or a paused update resumes.
+	Repeats bool `json:",omitempty"`
+
+	// Stage is when the service's replicas get the spec. Its own steps run before that.
+	Stage       Stage
+	HasSteps    bool `json:",omitempty"`
+	HasCanaries bool `json:",omitempty"`
+	// IsAwaited means that other services wait for this one to complete.
+	IsAwaited bool `json:",omitempty"`
+	// After names the changed services that it depends on, directly or through unchanged ones.
+	After []string `json:",omitempty"`
+
+	Progress Progress  `json:",omitempty"`
+	BegunAt  time.Time `json:",omitzero"`
+}

@@ -1,0 +1,34 @@
+package store
+
+import (
+	"cmp"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// byStack names the indexes of a stack's services, and of its revisions' configs.
+const byStack = "stack"
+
+// StackServices returns a stack's services, ordered by name.
+func (s *Snapshot) StackServices(stack string) []*cluster.Service {
+	return slices.SortedFunc(listByIndex[*cluster.Service](s, byStack, stack), func(a, b *cluster.Service) int {
+		return cmp.Compare(a.Spec.Name, b.Spec.Name)
+	})
+}
+
+// Revisions returns the configs that hold a stack's revisions, oldest first.
+func (s *Snapshot) Revisions(stack string) []*cluster.Config {
+	return slices.SortedFunc(listByIndex[*cluster.Config](s, byStack, stack), func(a, b *cluster.Config) int {
+		return cmp.Compare(cluster.RevisionNumber(&a.Spec), cluster.RevisionNumber(&b.Spec))
+	})
+}
+
+func stackMark(o cluster.Object) string {
+	if c, ok := o.(*cluster.Config); ok && (cluster.RevisionNumber(&c.Spec) == 0 || c.VersionOf != "") {
+		return ""
+	}
+
+	_, stack := cluster.SubjectOf(o)
+	return stack
+}
