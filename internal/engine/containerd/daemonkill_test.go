@@ -35,40 +35,50 @@ type containerReport struct {
 	Removed string // error from Remove, if any
 }
 
+// openGate lets the container of that name go on to its end.
+func openGate(dir, name string) error {
+	return os.WriteFile(filepath.Join(dir, "gates", name), nil, 0o644)
+}
+
 // runKillDaemon is the daemon of TestSurvivesKill. It runs in a child process, so that it can be killed.
 func runKillDaemon(mode string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
-	e := must(Open(ctx, testConfig(os.Getenv("SHOAL_ENGINE_TEST_DIR"))))
+	dir := os.Getenv("SHOAL_ENGINE_TEST_DIR")
+	e := must(Open(ctx, testConfig(dir)))
 	done := make(chan error, 1)
 	go func() { done <- e.Run(ctx) }()
 	if mode == "first" {
 		must(e.Load(ctx, dockerArchive("busybox:test", must(busybox("survivor")))))
-		run := func(name, net string, steps ...string) {
+		run := func(name, net, commands string, files ...engine.File) {
+			const await = `await() { until [ -e /gates/$1 ]; do sleep 0.02; done; }; `
 			id, _, err := e.Create(ctx, engine.Spec{
-				Name:       name,
-				Config:     &container.Config{Image: "busybox:test", Cmd: script(steps...)},
-				HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(net)},
+				Name:   name,
+				Config: &container.Config{Image: "busybox:test", Cmd: []string{"sh", "-c", await + commands}},
+				HostConfig: &container.HostConfig{
+					NetworkMode: container.NetworkMode(net),
+					Binds:       []string{filepath.Join(dir, "gates") + ":/gates"},
+				},
+				Files: files,
 			})
 			must(id, err)
 			must(id, e.Start(ctx, id))
 		}
-		run("meanwhile", "none", "print one", "sleep 700ms", "warn two", "sleep 300ms", "exit 7")
-		run("later", "bridge", "print a", "sleep 4s", "print b", "exit 8")
-		run("gone", "none", "sleep")
-		secret := must(func() (string, error) {
-			id, _, err := e.Create(ctx, engine.Spec{
-				Name: "secret",
-				Config: &container.Config{
-					Image: "busybox:test",
-					Cmd:   []string{"sh", "-c", "sleep 4; cat /run/secrets/pass"},
-				},
-				HostConfig: &container.HostConfig{NetworkMode: "none"},
-				Files:      []engine.File{{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("hunter2\n")}},
-			})
-			return id, err
-		}())
-		must(secret, e.Start(ctx, secret))
+
+		run("meanwhile", "none", "echo one; await meanwhile; echo two >&2; exit 7")
+		run("later", "bridge", "echo a; await later; echo b; exit 8")
+		run("gone", "none", "await never")
+		run("secret", "none", "await secret; cat /run/secrets/pass",
+			engine.File{Target: "/run/secrets/pass", Mode: 0o400, Data: []byte("hunter2\n")})
+
+		// Two streams have no order between them, so the first line must be in the log before the second is written.
+		for logged := false; !logged; {
+			must(0, e.Logs(ctx, "meanwhile", engine.LogOptions{Stdout: true, Tail: -1}, func(engine.LogLine) error {
+				logged = true
+				return nil
+			}))
+		}
+
 		cut, _, err := e.Create(ctx, engine.Spec{
 			Name:       "cut",
 			Config:     &container.Config{Image: "busybox:test", Cmd: []string{"true"}},
@@ -90,6 +100,7 @@ func runKillDaemon(mode string) {
 			r.IP = n.IPAddress.String()
 		}
 
+		must(0, openGate(dir, name))
 		must(0, (<-must(e.Wait(ctx, name, container.WaitConditionNotRunning))).Err)
 		i = must(e.Inspect(ctx, name))
 		r.Status, r.Code, r.Error, r.OOM = string(i.State.Status), i.State.ExitCode, i.State.Error, i.State.OOMKilled
@@ -165,12 +176,17 @@ func TestSurvivesKill(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	if err := openGate(dir, "meanwhile"); err != nil {
+		t.Fatal(err)
+	}
+
 	// Two containers exit while no daemon runs. Wait for their exit files.
 	exits := filepath.Join(dir, "root", "containers", "*", "exit.json")
 	if !poll(30*time.Second, func() bool { found, _ := filepath.Glob(exits); return len(found) == 2 }) {
 		t.Fatal("no exit record appeared")
 	}
 
+	restarted := time.Now()
 	_, out = daemon("second")
 	var got []containerReport
 	if err := json.Unmarshal([]byte(line(out, "REPORT")), &got); err != nil {
@@ -178,11 +194,11 @@ func TestSurvivesKill(t *testing.T) {
 	}
 
 	for i := range got {
-		if got[i].At.Before(killed.Add(-5*time.Second)) || got[i].At.After(time.Now()) {
+		if got[i].At.Before(killed) || got[i].At.After(time.Now()) {
 			t.Errorf("%s ended at %s", got[i].Name, got[i].At)
 		}
 
-		if got[i].Name != "later" && got[i].Name != "secret" && got[i].At.After(killed.Add(3*time.Second)) {
+		if got[i].At.After(restarted) != got[i].Waited {
 			t.Errorf("%s has exit time %s; want the time of the exit, not of its discovery", got[i].Name, got[i].At)
 		}
 
