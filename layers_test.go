@@ -43,6 +43,7 @@ var limits = []limit{
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
 	{"internal/cluster/shoalapi", []string{"internal/cluster"}},
+	{"internal/monitor/status", []string{"internal/cluster"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},
@@ -130,13 +131,13 @@ var limits = []limit{
 // planner returns what every planner may import, and more.
 func planner(more ...string) []string {
 	return append(more, "internal/cluster", "internal/cluster/store", "internal/control/reconcile",
-		"internal/volume/homes")
+		"internal/volume/homes", "internal/monitor/status")
 }
 
 // client returns what every command of the client may import, and more.
 func client(more ...string) []string {
 	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute",
-		"internal/cluster/shoalapi")
+		"internal/cluster/shoalapi", "internal/monitor/status")
 }
 
 // foreign restricts third-party modules to the packages that wrap them.
@@ -176,7 +177,8 @@ var foreign = []struct {
 var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "internal/api/console/view",
 	"internal/lib/logquery", "internal/cluster/httproute", "internal/cluster/httproute/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
-	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy"}
+	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy",
+	"internal/monitor/status"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

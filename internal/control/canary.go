@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // requireCanaryLevel must precede the write of a service. An older manager would replace all its tasks at once. A label
@@ -99,7 +100,7 @@ func (c *Control) CanaryProgress(ctx context.Context, ref string) (*cluster.Cana
 	}
 
 	for t := range snap.TasksByService(s.ID) {
-		if t.IsCanary() && isRunning(snap, t) && t.MatchesService(s) {
+		if t.IsCanary() && status.IsRunning(snap, t) && t.MatchesService(s) {
 			progress.Running++
 		}
 	}

@@ -56,6 +56,9 @@ func (s *Snapshot) Swarm() *cluster.Swarm {
 	return o
 }
 
+// Node is [Get] for a node, for readers that know a snapshot only by an interface.
+func (s *Snapshot) Node(id string) (*cluster.Node, bool) { return Get[*cluster.Node](s, id) }
+
 // TasksByService returns the tasks of a service's slots, ordered by slot. Its side tasks are not among them.
 func (s *Snapshot) TasksByService(id string) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byService, id)

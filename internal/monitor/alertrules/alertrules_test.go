@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const day = 24 * time.Hour
@@ -191,7 +192,7 @@ func TestRestarts(t *testing.T) {
 	f = newFixture(t)
 	f.restart(5, time.Minute, swarm.TaskStateFailed)
 	f.expect("task-restarts: keeps restarting: web.1 on host-a: exit 3")
-	f.pass(restartWindow)
+	f.pass(status.RecentTime)
 	f.expect()
 
 	f = newFixture(t) // with a short history

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
@@ -39,15 +40,10 @@ func serviceShort(w *World, s *service) Verdict {
 		return fine("has all its tasks again")
 	case s.running == 0: // service-down takes over
 		return unknown()
-	case s.isUpdating() && !slices.ContainsFunc(s.troubled, w.isStuck): // a long update always lacks a task
+	case status.IsUpdating(&s.Service.Service) && !slices.ContainsFunc(s.troubled, w.isStuck): // a long update always lacks a task
 		return unknown()
 	}
 	return w.describeShortage(s)
-}
-
-func (s *service) isUpdating() bool {
-	u := s.UpdateStatus
-	return u != nil && (u.State == swarm.UpdateStateUpdating || u.State == swarm.UpdateStateRollbackStarted)
 }
 
 func (w *World) lacksTask(tasks slot) bool { return !slices.ContainsFunc(tasks, w.isRunning) }

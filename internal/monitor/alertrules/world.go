@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // minRestDelay is the restart delay from which a task that exits with 0 counts as periodic work, not as an outage.
@@ -137,7 +138,7 @@ func (w *World) listSlots(s *cluster.Service) (slots []slot) {
 		return t.DesiredState == swarm.TaskStateRemove || t.IsCanary()
 	})
 	slices.SortFunc(tasks, func(a, b *cluster.Task) int {
-		return cmp.Or(bySlot(a, b), newestFirst(a, b))
+		return cmp.Or(bySlot(a, b), status.NewestFirst(a, b))
 	})
 
 	start := 0
@@ -165,7 +166,7 @@ func (w *World) isExcused(tasks slot) bool {
 	newest := tasks[0]
 	if newest.Global && !newest.WantsToRun() {
 		inUse := w.isUp(newest.NodeID) && w.nodes[newest.NodeID].Spec.Availability == swarm.NodeAvailabilityActive
-		return !inUse || !hasFailed(newest)
+		return !inUse || !status.HasFailed(newest)
 	}
 	if !newest.WantsToRun() {
 		return newest.Status.State == swarm.TaskStateComplete
@@ -187,10 +188,6 @@ func (s slot) lastEnded() *cluster.Task {
 func (s slot) lastExitWasClean() bool {
 	t := s.lastEnded()
 	return t != nil && t.Status.State == swarm.TaskStateComplete
-}
-
-func hasFailed(t *cluster.Task) bool {
-	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
 }
 
 func nodeName(n *cluster.Node) string { return cmp.Or(n.Description.Hostname, n.ID) }

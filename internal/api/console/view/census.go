@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/usage"
-	"shoal.dev/shoal/internal/monitor/alertrules"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
@@ -100,15 +100,15 @@ func isDown(n *wire.NodeRow) bool { return n == nil || n.State == string(swarm.N
 
 // summarize returns a service's row, and adds its tasks to the rows of their nodes.
 func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
-	status := control.ServiceStatus(s.Records, svc)
+	counts := status.CountTasks(s.Records, svc)
 	inForce, _ := svc.InForce()
 	sum := serviceSummary{ServiceRow: wire.ServiceRow{
 		ID:      svc.ID,
 		Name:    svc.Spec.Name,
 		Stack:   stackOf(svc),
 		Mode:    control.ModeName(svc.Spec.Mode),
-		Running: int(status.RunningTasks),
-		Desired: int(status.DesiredTasks),
+		Running: int(counts.RunningTasks),
+		Desired: int(counts.DesiredTasks),
 		Image:   imageOf(&inForce.Spec.TaskTemplate),
 		Ports:   publishedPorts(svc),
 		URLs:    siteURLs(svc),
@@ -217,7 +217,7 @@ func isCurrent(t *cluster.Task) bool { return t.WantsToRun() && !t.Ended() }
 func isRunning(t *cluster.Task) bool { return t != nil && t.Status.State == swarm.TaskStateRunning }
 
 func hasFailed(t *cluster.Task) bool {
-	return t != nil && (t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected)
+	return t != nil && status.HasFailed(t)
 }
 
 func (c *census) countOnNode(sl *slot) {
@@ -257,9 +257,9 @@ func (s *Swarm) troubleOf(sl *slot) trouble {
 
 // findRestarts describes the slot that has failed most often of late, or returns nil if none keeps failing.
 func (s *Swarm) findRestarts(slots []*slot) *wire.Restarts {
-	var worst alertrules.Failures
+	var worst status.Failures
 	for _, sl := range slots {
-		if f := alertrules.CountFailures(sl.tasks, s.Now); f.Count > worst.Count {
+		if f := status.CountFailures(sl.tasks, s.Now); f.Count > worst.Count {
 			worst = f
 		}
 	}

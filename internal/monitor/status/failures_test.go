@@ -1,4 +1,4 @@
-package alertrules
+package status
 
 import (
 	"fmt"

@@ -1,0 +1,141 @@
+package status
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// DefaultMonitorPeriod is what the daemon takes for a service that sets no monitor period.
+const DefaultMonitorPeriod = 5 * time.Second
+
+// Service is what the judge sees: a service as the API lists it, with its ServiceStatus.
+type Service struct {
+	swarm.Service
+	// Tasks holds the replicas that have the service's current spec, with the newest first.
+	Tasks []*cluster.Task
+}
+
+// FromAPI returns a service for the judge. tasks are those that the filter "_up-to-date" lists. Their times come from
+// their nodes' clocks.
+func FromAPI(s swarm.Service, tasks []swarm.Task) Service {
+	out := Service{Service: s}
+	for _, listed := range tasks {
+		if listed.Labels[cluster.LabelSide] != "" {
+			continue
+		}
+
+		t := &cluster.Task{Task: listed, RunningAt: listed.Status.Timestamp}
+		if t.Ended() {
+			t.EndedAt = listed.Status.Timestamp
+		}
+		out.Tasks = append(out.Tasks, t)
+	}
+	slices.SortFunc(out.Tasks, NewestFirst)
+
+	attempts := map[slotID]uint64{}
+	for _, t := range slices.Backward(out.Tasks) {
+		t.Attempt = attempts[slotOf(t)]
+		attempts[slotOf(t)]++
+	}
+	return out
+}
+
+// Wanted returns how many tasks should run. Unlike DesiredTasks, it includes those of a global service that wait for a
+// restart.
+func (s Service) Wanted() uint64 {
+	wanted := s.ServiceStatus.DesiredTasks
+	for _, t := range s.Tasks {
+		if s.Spec.Mode.Global != nil && t.DesiredState == swarm.TaskStateReady {
+			wanted++
+		}
+	}
+	return wanted
+}
+
+// Slot returns a replicated service as if it had only the slot with the given number.
+func (s Service) Slot(number int) Service {
+	s.Tasks = slices.DeleteFunc(slices.Clone(s.Tasks), func(t *cluster.Task) bool { return t.Slot != number })
+	s.UpdateStatus, s.ServiceStatus = nil, &swarm.ServiceStatus{DesiredTasks: 1}
+	for _, t := range s.Tasks {
+		if t.WantsToRun() && t.Status.State == swarm.TaskStateRunning {
+			s.ServiceStatus.RunningTasks++
+		}
+	}
+	return s
+}
+
+func (s Service) hasExits() bool {
+	return slices.ContainsFunc(s.Tasks, func(t *cluster.Task) bool { return HasExited(&s.Service, t.Task) })
+}
+
+// isGated reports whether a service has started no task because it may be waiting for others.
+func (s Service) isGated() bool {
+	dependencies, _ := cluster.ParseDependencies(s.Spec.Labels) // validated with the spec
+	return len(dependencies) > 0 && s.ServiceStatus != nil && s.ServiceStatus.RunningTasks == 0
+}
+
+// slotID is a replica's number or, in a global service, its node.
+type slotID struct {
+	number int
+	node   string
+}
+
+func slotOf(t *cluster.Task) slotID {
+	if t.Slot == 0 {
+		return slotID{node: t.NodeID}
+	}
+	return slotID{number: t.Slot}
+}
+
+// MonitorPeriod returns the time for which a new task of the service must stay up.
+func MonitorPeriod(s *swarm.Service) time.Duration {
+	return cmp.Or(cmp.Or(s.Spec.UpdateConfig, &swarm.UpdateConfig{}).Monitor, DefaultMonitorPeriod)
+}
+
+// HasExited reports whether a task's program has ended although it should not have.
+func HasExited(s *swarm.Service, t swarm.Task) bool {
+	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateComplete && RestartsAlways(s)
+}
+
+// DescribeExit returns how a task that [HasExited] has ended.
+func DescribeExit(t swarm.Task) string {
+	return cmp.Or(t.Status.Err, `exit 0; if it is to run once, set restart: "no"`)
+}
+
+// IsJob reports whether the service is a replicated or a global job.
+func IsJob(s *swarm.Service) bool {
+	return s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil
+}
+
+// RestartsAlways reports whether a task of the service is replaced even after it has exited with 0.
+func RestartsAlways(s *swarm.Service) bool {
+	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	return !IsJob(s) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
+}
+
+// hasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.
+func hasHealthCheck(s *swarm.Service) bool {
+	c := s.Spec.TaskTemplate.ContainerSpec
+	return c != nil && c.Healthcheck != nil && len(c.Healthcheck.Test) > 0 && c.Healthcheck.Test[0] != "NONE"
+}
+
+// IsUpdating reports whether an update or a rollback of the service is under way.
+func IsUpdating(s *swarm.Service) bool {
+	return HasUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
+}
+
+// UpdateFailed reports whether the service's last update was paused or rolled back.
+func UpdateFailed(s *swarm.Service) bool {
+	return HasUpdateState(s,
+		swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}
+
+// HasUpdateState reports whether the service's last update is in one of the states.
+func HasUpdateState(s *swarm.Service, states ...swarm.UpdateState) bool {
+	return s.UpdateStatus != nil && slices.Contains(states, s.UpdateStatus.State)
+}
