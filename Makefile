@@ -129,13 +129,15 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_SECOND=$(CURDIR)/bin/second SHOAL_OLD=$(CURDIR)/bin/released
-FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1
+FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
 test-long: test-tools bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
 ##@ Long tests, with their figures
+
+chaos churn updates volumes upgrades flood edge aws sites networks browser: export SHOAL_TIMED = 1
 
 chaos: prereqs build images ## random faults under load: DURATION=1h, SEED=number
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run 'TestChaos$$' -count=1 -timeout 0

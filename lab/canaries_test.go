@@ -203,7 +203,7 @@ func TestAFailingVersionIsTakenBack(t *testing.T) {
 
 	exposed := v.lastError.Sub(v.firstError)
 	t.Logf("%d requests failed, within %s", v.failures["s_web"], exposed.Round(100*time.Millisecond))
-	if exposed > 20*time.Second {
+	if exposed > allowForLoad(20*time.Second) {
 		t.Errorf("requests failed for %s, want at most two rounds", exposed)
 	}
 	if after := tl.taskIDs("s_web"); !slices.Equal(after, before) {

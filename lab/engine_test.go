@@ -195,7 +195,16 @@ func engineContainers(tl *testLab) {
 
 func engineLogs(tl *testLab) {
 	tl.shoal(1, "run", "-d", "--name", "talk", "busybox", "sh", "-c",
-		"for i in 1 2 3; do echo line $i; done; echo problem >&2; sleep 1.5; echo line 4; sleep 1000")
+		"for i in 1 2 3; do echo line $i; done; echo problem >&2; "+
+			"until [ -e /tmp/go ]; do sleep 0.05; done; echo line 4; sleep 1000")
+	tl.waitFor(20*time.Second, "its first lines are logged", func(context.Context) error {
+		if out, err := tl.tryShoal(1, "logs", "talk"); !strings.Contains(out, "line 3") {
+			return fmt.Errorf("it said %q, %v", out, err)
+		}
+		return nil
+	})
+
+	tl.shoal(1, "exec", "talk", "touch", "/tmp/go")
 	tl.waitFor(20*time.Second, "it has said everything", func(context.Context) error {
 		out, err := tl.tryShoal(1, "logs", "talk")
 		if err != nil {

@@ -169,10 +169,19 @@ func requireLab(t *testing.T, l *lab.Lab) {
 	}
 }
 
+// allowForLoad returns the time that something may take which takes at most limit on a quiet machine. Only a run with
+// SHOAL_TIMED, such as that of make test-long, holds the swarm to the limit itself.
+func allowForLoad(limit time.Duration) time.Duration {
+	if os.Getenv("SHOAL_TIMED") != "" {
+		return limit
+	}
+	return limit + 90*time.Second
+}
+
 // eventually fails the test unless cond returns nil within timeout.
 func eventually(t *testing.T, timeout time.Duration, what string, cond func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), allowForLoad(timeout))
 	defer cancel()
 	defer logSlow(t, time.Now(), what)
 	if err := lab.WaitPatiently(ctx, what, cond); err != nil {

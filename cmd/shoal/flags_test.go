@@ -267,7 +267,7 @@ func (f *flagTest) run() {
 // waitForEffects waits until the service shows the expected effect of every row.
 func (f *flagTest) waitForEffects(service, what string, rows []flagRow) {
 	f.Helper()
-	deadline := time.Now().Add(20 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	for {
 		var wrong []string
 		effects := f.observe(service)

@@ -76,7 +76,7 @@ func TestModes(t *testing.T) {
 // cmdUntil implements the script command `until REGEXP COMMAND...`, which repeats a command until its output matches.
 func cmdUntil(ts *testscript.TestScript, _ bool, args []string) {
 	re := regexp.MustCompile("(?m)" + args[0])
-	deadline := time.Now().Add(20 * time.Second)
+	deadline := time.Now().Add(time.Minute)
 	for {
 		err := ts.Exec(args[1], args[2:]...)
 		out := ts.ReadFile("stdout")

@@ -198,7 +198,11 @@ func TestFailedUpgradeLeavesTheOldVersion(t *testing.T) {
 			m := newFakeMachine(t)
 			check(t, m.install("1"))
 
-			r := Request{Version: "2", Timeout: 200 * time.Millisecond, AwaitConfirmation: true}
+			r := Request{Version: "2", Timeout: time.Minute, AwaitConfirmation: true}
+			if name == "hang" || name == "unconfirmed" { // these end by it, and the others must not
+				r.Timeout = 200 * time.Millisecond
+			}
+
 			wantError(t, m.Install(t.Context(), r, bytes.NewReader(tt.file)), tt.want)
 			m.wantVersion("1")
 		})

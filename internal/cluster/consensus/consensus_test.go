@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -153,8 +154,25 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 }
 
 func TestALeaderWithoutAMajorityReadsAndWritesNothing(t *testing.T) {
-	ms := startGroup(t, 3, nil)
+	synctest.Test(t, checkLeaderWithoutMajority) // the write must come before the lease ends
+}
+
+func checkLeaderWithoutMajority(t *testing.T) {
+	ms, transports := startInmemGroup(t, t.TempDir())
+	defer ms[0].Close()
+	if err := ms[0].Bootstrap(); err != nil {
+		t.Fatal(err)
+	}
+
+	eventually(t, "m0 leads", ms[0].IsLeader)
+	for _, m := range ms[1:] {
+		if err := ms[0].AddVoter(t.Context(), m.id, m.addr); err != nil {
+			t.Fatal(err)
+		}
+	}
+
 	mustWrite(t, ms[0], "a")
+	disconnect(transports, 0)
 	ms[1].Close()
 	ms[2].Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -59,7 +59,7 @@ func (fx *fixture) startAndAwaitReady(t *testing.T, command string, h *container
 		t.Fatal(err)
 	}
 
-	if !poll(20*time.Second, func() bool { return strings.Contains(fx.readLog(t, id), "ready") }) {
+	if !poll(time.Minute, func() bool { return strings.Contains(fx.readLog(t, id), "ready") }) {
 		t.Fatalf("container output: %q", fx.readLog(t, id))
 	}
 

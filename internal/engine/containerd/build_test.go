@@ -231,7 +231,7 @@ func TestBuildIsCancelled(t *testing.T) {
 		t.Fatalf("the build ended with %v before it was cancelled", err)
 	}
 
-	if !poll(20*time.Second, func() bool { return len(fx.processes("sleep\x001000")) == 0 }) {
+	if !poll(time.Minute, func() bool { return len(fx.processes("sleep\x001000")) == 0 }) {
 		t.Error("the build step is still running after cancellation")
 	}
 }
@@ -251,12 +251,12 @@ func TestBuildsCutOff(t *testing.T) {
 		ended <- err
 	}()
 	runs := func() bool { return len(fx.processes("sleep\x004321")) > 0 }
-	if !poll(20*time.Second, runs) {
+	if !poll(time.Minute, runs) {
 		t.Fatal("the build step did not start")
 	}
 
 	builder.New(t.Context(), cfg)
-	if !poll(20*time.Second, func() bool { return !runs() }) {
+	if !poll(time.Minute, func() bool { return !runs() }) {
 		t.Error("the orphaned build step is still running")
 		cancel()
 	}

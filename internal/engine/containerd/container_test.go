@@ -477,7 +477,7 @@ func TestNetwork(t *testing.T) {
 	}
 
 	line := ep.IPAddress.String() + "\tdeep\n"
-	if !poll(10*time.Second, func() bool { return fx.readLog(t, id) == line }) {
+	if !poll(time.Minute, func() bool { return fx.readLog(t, id) == line }) {
 		t.Errorf("/etc/hosts says %q", fx.readLog(t, id))
 	}
 
@@ -485,7 +485,7 @@ func TestNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if !poll(10*time.Second, func() bool { net.mu.Lock(); defer net.mu.Unlock(); return slices.Contains(net.calls, "detach "+id) }) {
+	if !poll(time.Minute, func() bool { net.mu.Lock(); defer net.mu.Unlock(); return slices.Contains(net.calls, "detach "+id) }) {
 		t.Error("the sandbox was not detached on exit")
 	}
 

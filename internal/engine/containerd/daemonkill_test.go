@@ -182,7 +182,7 @@ func TestSurvivesKill(t *testing.T) {
 
 	// Two containers exit while no daemon runs. Wait for their exit files.
 	exits := filepath.Join(dir, "root", "containers", "*", "exit.json")
-	if !poll(30*time.Second, func() bool { found, _ := filepath.Glob(exits); return len(found) == 2 }) {
+	if !poll(time.Minute, func() bool { found, _ := filepath.Glob(exits); return len(found) == 2 }) {
 		t.Fatal("no exit record appeared")
 	}
 

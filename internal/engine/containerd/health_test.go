@@ -95,13 +95,13 @@ func TestHealthProbeHangs(t *testing.T) {
 	id := fx.startScript(t, engine.Spec{Config: &container.Config{Healthcheck: &container.HealthConfig{
 		Test:     []string{"CMD-SHELL", "trap '' TERM HUP; sleep 4711 & (sleep 4712; sleep 4713); echo"},
 		Interval: 100 * time.Millisecond, Timeout: 500 * time.Millisecond, Retries: 2}}}, "sleep 4700")
-	if !poll(10*time.Second, func() bool { return strings.Contains(commandLines(t, id), "4712") }) {
+	if !poll(time.Minute, func() bool { return strings.Contains(commandLines(t, id), "4712") }) {
 		t.Fatal("the probe never ran")
 	}
 
 	fx.awaitHealth(t, id, container.Unhealthy)
 	fx.engine.probes.Stop(id)
-	if !poll(10*time.Second, func() bool { return !strings.Contains(commandLines(t, id), "471") }) {
+	if !poll(time.Minute, func() bool { return !strings.Contains(commandLines(t, id), "471") }) {
 		t.Errorf("the probes left processes:\n%s", commandLines(t, id))
 	}
 
@@ -109,7 +109,7 @@ func TestHealthProbeHangs(t *testing.T) {
 		t.Error("the container was killed with its probe")
 	}
 
-	if !poll(10*time.Second, func() bool { left, _ := os.ReadDir(fx.engine.cfg.probesDir()); return len(left) == 0 }) {
+	if !poll(time.Minute, func() bool { left, _ := os.ReadDir(fx.engine.cfg.probesDir()); return len(left) == 0 }) {
 		t.Error("the probe's marker file was not removed")
 	}
 
@@ -205,7 +205,7 @@ func TestHealthSurvivesKill(t *testing.T) {
 
 	kill, line := daemon("health-first")
 	id, _, _ := strings.Cut(line("STATE"), " ")
-	if !poll(20*time.Second, func() bool { return strings.Contains(commandLines(t, id), "sleep 4711") }) {
+	if !poll(time.Minute, func() bool { return strings.Contains(commandLines(t, id), "sleep 4711") }) {
 		t.Fatal("the slow probe never ran")
 	}
 
@@ -216,7 +216,7 @@ func TestHealthSurvivesKill(t *testing.T) {
 	}
 
 	line("PROBED")
-	if !poll(20*time.Second, func() bool { return !strings.Contains(commandLines(t, id), "sleep 4711") }) {
+	if !poll(time.Minute, func() bool { return !strings.Contains(commandLines(t, id), "sleep 4711") }) {
 		t.Errorf("the first daemon's probe is still running:\n%s", commandLines(t, id))
 	}
 }

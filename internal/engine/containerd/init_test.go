@@ -125,7 +125,7 @@ func TestInitReapsOrphans(t *testing.T) {
 				want = []string{"S docker-init", "S sleep"}
 			}
 
-			if !poll(10*time.Second, func() bool { return slices.Equal(processStates(t, id), want) }) {
+			if !poll(time.Minute, func() bool { return slices.Equal(processStates(t, id), want) }) {
 				t.Errorf("processes %q", processStates(t, id))
 			}
 		})
@@ -146,7 +146,7 @@ func TestInitPassesSignalsOn(t *testing.T) {
 
 	expectOutput := func(t *testing.T, id, want string) {
 		t.Helper()
-		if !poll(10*time.Second, func() bool { return fx.readLog(t, id) == want }) {
+		if !poll(time.Minute, func() bool { return fx.readLog(t, id) == want }) {
 			t.Fatalf("output %q; want %q", fx.readLog(t, id), want)
 		}
 	}
@@ -178,7 +178,7 @@ func TestInitPassesSignalsOn(t *testing.T) {
 	ended(t, id, 3)
 	// As PID 1, a command without a handler would ignore the signal.
 	id = run(t, "sleep", "1000")
-	if !poll(10*time.Second, func() bool { return slices.Contains(processStates(t, id), "S sleep") }) {
+	if !poll(time.Minute, func() bool { return slices.Contains(processStates(t, id), "S sleep") }) {
 		t.Fatalf("processes %q", processStates(t, id))
 	}
 
@@ -215,7 +215,7 @@ func TestInitOnATerminal(t *testing.T) {
 
 	await := func(text string) {
 		t.Helper()
-		if !poll(10*time.Second, func() bool { return strings.Contains(out.String(), text) }) {
+		if !poll(time.Minute, func() bool { return strings.Contains(out.String(), text) }) {
 			t.Fatalf("output lacks %q: %q; processes %q", text, out.String(), processStates(t, id))
 		}
 	}

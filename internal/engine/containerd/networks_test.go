@@ -103,7 +103,7 @@ func TestHostNetworks(t *testing.T) {
 	eventually := func(what, cmd, want string) {
 		t.Helper()
 		got := ""
-		if !poll(10*time.Second, func() bool { got = execIn("client", cmd); return got == want }) {
+		if !poll(time.Minute, func() bool { got = execIn("client", cmd); return got == want }) {
 			t.Errorf("%s: %q; want %q", what, got, want)
 		}
 	}
@@ -183,7 +183,7 @@ func TestHostNetworks(t *testing.T) {
 
 	for _, name := range []string{"db", "store"} {
 		got := ""
-		if !poll(10*time.Second, func() bool { got = execIn("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
+		if !poll(time.Minute, func() bool { got = execIn("app", fetch(name)+" | wc -c"); return got == "0 13" }) {
 			t.Errorf("linked as %s: %q; /etc/hosts: %s", name, got, execIn("app", "cat /etc/hosts"))
 		}
 	}

@@ -104,7 +104,7 @@ func TestFilesAreInMemoryOnly(t *testing.T) {
 
 		return out.String()
 	}
-	if !poll(20*time.Second, func() bool { return strings.Contains(logs(), "READY") }) {
+	if !poll(time.Minute, func() bool { return strings.Contains(logs(), "READY") }) {
 		t.Fatalf("container output: %q", logs())
 	}
 

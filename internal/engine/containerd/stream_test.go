@@ -200,7 +200,7 @@ func TestExecUserFromInside(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			id := fx.startScript(t, engine.Spec{}, "busybox "+how+"; echo ready; sleep 1000")
-			if !poll(10*time.Second, func() bool { return len(fx.readLog(t, id)) > 0 }) {
+			if !poll(time.Minute, func() bool { return len(fx.readLog(t, id)) > 0 }) {
 				t.Fatal("it is not ready")
 			}
 

@@ -3,6 +3,7 @@ package enginetest
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -89,10 +90,34 @@ func testLimit(s *suite) {
 	s.equal("status", list[0].Status, "Created")
 }
 
+// runWithInput starts a container, and returns its ID and its input. The step "cat" waits until that is closed.
+func (s *suite) runWithInput(steps ...string) (string, io.WriteCloser) {
+	s.Helper()
+	id := s.create(engine.Spec{Config: &container.Config{OpenStdin: true, StdinOnce: true}}, steps...)
+	c := s.attach(id, engine.AttachOptions{Stdin: true, Stream: true})
+	s.start(id)
+	return id, c.in
+}
+
+// waitLogged waits until a container's log has n lines, and any further one would get a later time.
+func (s *suite) waitLogged(id string, n int) {
+	s.Helper()
+	s.waitFor("the line is logged", func() bool { return len(s.logLines(id, fullLog)) == n })
+
+	seen := time.Now()
+	s.waitFor("the clock has moved", func() bool { return time.Now().After(seen) })
+}
+
 func testLogs(s *suite) {
-	id := s.run("print one", "sleep 20ms", "warn two", "sleep 20ms", "print three")
+	id, input := s.runWithInput("warn one", "cat")
+	for i, line := range []string{"two\n", "three\n"} {
+		s.waitLogged(id, i+1)
+		io.WriteString(input, line)
+	}
+
+	input.Close()
 	s.wait(id)
-	all := []string{"out: one", "err: two", "out: three"}
+	all := []string{"err: one", "out: two", "out: three"}
 	with := func(change func(*engine.LogOptions)) engine.LogOptions {
 		o := fullLog
 		change(&o)
@@ -109,8 +134,8 @@ func testLogs(s *suite) {
 		want []string
 	}{
 		"all":               {fullLog, all},
-		"stdout":            {engine.LogOptions{Stdout: true, Tail: -1}, []string{"out: one", "out: three"}},
-		"stderr":            {engine.LogOptions{Stderr: true, Tail: -1}, []string{"err: two"}},
+		"stdout":            {engine.LogOptions{Stdout: true, Tail: -1}, all[1:]},
+		"stderr":            {engine.LogOptions{Stderr: true, Tail: -1}, all[:1]},
 		"tail 2":            {with(func(o *engine.LogOptions) { o.Tail = 2 }), all[1:]},
 		"tail 0":            {with(func(o *engine.LogOptions) { o.Tail = 0 }), nil},
 		"tail more":         {with(func(o *engine.LogOptions) { o.Tail = 9 }), all},
@@ -131,15 +156,30 @@ func testLogs(s *suite) {
 }
 
 func testLogsFollow(s *suite) {
-	id := s.run("print one", "sleep 300ms", "print two", "sleep 300ms", "warn three", "exit 1")
+	id, input := s.runWithInput("print one", "cat", "warn three", "exit 1")
 	o := fullLog
 	o.Follow = true
-	s.equal("followed to the end", s.logLines(id, o), []string{"out: one", "out: two", "err: three"})
+
+	var got []string
+	err := s.Engine.Logs(s.ctx, id, o, func(l engine.LogLine) error { // each line brings about the next
+		got = append(got, l.Stream+": "+string(l.Line))
+		if len(got) > 1 {
+			return input.Close()
+		}
+
+		_, err := io.WriteString(input, "two\n")
+		return err
+	})
+	if err != nil {
+		s.Fatal(err)
+	}
+
+	s.equal("followed to the end", got, []string{"stdout: one\n", "stdout: two\n", "stderr: three\n"})
 	s.equal("exit code", s.wait(id), 1)
 
 	id = s.run("print first", "sleep")
 	ctx, cancel := context.WithCancel(s.ctx)
-	err := s.Engine.Logs(ctx, id, o, func(engine.LogLine) error { cancel(); return nil })
+	err = s.Engine.Logs(ctx, id, o, func(engine.LogLine) error { cancel(); return nil })
 	if err == nil {
 		s.Error("following ended without an error when its context did")
 	}

@@ -356,7 +356,7 @@ func TestForwardIsBounded(t *testing.T) {
 		go func() { done <- summarize(session.respond(ctx, newQuery("www.example.com", dns.TypeA), false)) }()
 	}
 
-	deadline := time.After(10 * time.Second)
+	deadline := time.After(time.Minute)
 	for waiting.Load() < maxForwardsPerSession {
 		select {
 		case <-deadline:

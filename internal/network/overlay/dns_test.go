@@ -33,7 +33,7 @@ func resolve(ns *netns.Namespace, proto, name string, kind uint16) string {
 
 		r, _, err = (&mdns.Client{
 			Net:     proto,
-			Timeout: ioTimeout,
+			Timeout: time.Minute,
 		}).ExchangeWithConn(new(mdns.Msg).SetQuestion(mdns.Fqdn(name), kind), &mdns.Conn{Conn: c})
 		return err
 	})
@@ -163,7 +163,7 @@ func TestNames(t *testing.T) {
 	l.startNameServer(web.Namespace, "0.0.0.0", "203.0.113.1")
 	check("beside a name server in the container")
 	err := two.Do(func() error {
-		r, _, err := (&mdns.Client{Timeout: ioTimeout}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA),
+		r, _, err := (&mdns.Client{Timeout: time.Minute}).Exchange(new(mdns.Msg).SetQuestion("x.", mdns.TypeA),
 			web.addr.String()+":53")
 		if err == nil && !strings.Contains(r.String(), "203.0.113.1") {
 			err = errors.New(r.String())

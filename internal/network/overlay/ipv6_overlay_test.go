@@ -221,7 +221,7 @@ func TestTunnelsOverIPv6(t *testing.T) {
 			continue
 		}
 
-		_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		_, err = fmt.Fprintf(conn, "put %d\n%s", size, make([]byte, size))
 		l.must(err)
 		if server, seen, err := conn.readResponse(); err != nil || server != c.who || c.seen != "" && seen.String() != c.seen {

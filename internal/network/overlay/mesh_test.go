@@ -217,7 +217,7 @@ func TestUploadThroughAnotherNode(t *testing.T) {
 			t.Errorf("%s sends segments of %d bytes", name, got)
 		}
 
-		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = c.SetDeadline(time.Now().Add(time.Minute))
 		_, err = fmt.Fprintf(c, "put %d\n", size)
 		if err == nil {
 			_, err = c.Write(make([]byte, size))

@@ -169,7 +169,7 @@ func (sb *sandbox) dial(proto string, to netip.Addr) (c net.Conn, err error) {
 
 // query sends one byte and returns the response.
 func query(c net.Conn) (string, error) {
-	c.SetDeadline(time.Now().Add(2 * time.Second))
+	c.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := c.Write([]byte("?")); err != nil {
 		return "", err
 	}

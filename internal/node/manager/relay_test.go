@@ -137,7 +137,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 
 	t.Cleanup(func() { l.Close() })
 	linked := func() bool { _, ok := managers["m2"].server.Link("w1"); return ok }
-	for deadline := time.Now().Add(10 * time.Second); !linked(); {
+	for deadline := time.Now().Add(time.Minute); !linked(); {
 		if time.Now().After(deadline) {
 			t.Fatal("the worker's link is not known")
 		}

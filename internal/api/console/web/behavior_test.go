@@ -114,6 +114,7 @@ func testOvertakenEdit(t *testing.T, s *fakeServer, p *browser.Page) {
 func testSlowActions(_ *testing.T, s *fakeServer, p *browser.Page) {
 	s.update(func(st *state) { st.stalled = true })
 	p.Press("shop", "Edit", "Show changes", "Deploy this change", "Alerts")
+	p.See("Add a silence") // or the page would have to load before the message fades
 	s.update(func(st *state) { st.stalled = false })
 	p.See("Applied deploy", "Add a silence") // the user stays where they went
 
