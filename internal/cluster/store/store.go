@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -31,9 +32,13 @@ var ErrNotLeader = errors.New("this manager is not the leader of the swarm")
 // ErrTooLarge is returned by [Store.Propose] for an entry over the size limit. Nothing was written.
 var ErrTooLarge = errors.New("the change is too large")
 
-// maxUpdateAttempts limits how often Update runs its function. Each conflict means that another writer won, so five
-// in a row indicate contention worth an error.
-const maxUpdateAttempts = 5
+const (
+	// maxUpdateAttempts limits how often Update runs its function. Each conflict means that another writer won, so
+	// this many writers of one record all succeed, as when stacks create their networks at the same moment.
+	maxUpdateAttempts = 200
+	// maxRepeatedConflicts limits the attempts that meet the same conflict as the one before, which no writer explains.
+	maxRepeatedConflicts = 4
+)
 
 // maxEntryBytes limits the size of an entry. A larger one would delay Raft's heartbeats on a slow network.
 const maxEntryBytes = 4 << 20
@@ -118,7 +123,7 @@ func (s *Store) snapshotLocked() *Snapshot {
 // entry if fn wrote nothing. If fn fails, Update writes nothing and returns the error as is.
 func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) {
 	var conflict error
-	for range maxUpdateAttempts {
+	for attempts, repeats := 0, 0; attempts < maxUpdateAttempts && repeats < maxRepeatedConflicts; attempts++ {
 		tx := s.beginTx()
 		if err := fn(tx); err != nil {
 			return 0, err
@@ -135,6 +140,9 @@ func (s *Store) Update(ctx context.Context, fn func(*Tx) error) (uint64, error) 
 			return index, nil
 		}
 
+		if reflect.DeepEqual(conflict, errs[0]) {
+			repeats++
+		}
 		conflict = errs[0]
 	}
 

@@ -244,3 +244,29 @@ func FuzzApply(f *testing.F) {
 		s.Apply(1, data) // must not panic
 	})
 }
+
+func TestAnUpdateOutlastsManyRivals(t *testing.T) {
+	s := newStore(t)
+	touch := func(tx *store.Tx) error {
+		if pools, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools); ok {
+			tx.Write(store.PutSpec(pools.Clone()))
+		} else {
+			tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimPools}))
+		}
+		return nil
+	}
+
+	rivals := 50
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		if rivals > 0 {
+			rivals--
+			if _, err := s.Update(t.Context(), touch); err != nil {
+				return err
+			}
+		}
+		return touch(tx)
+	})
+	if err != nil {
+		t.Errorf("with %d rivals to go: %v", rivals, err)
+	}
+}
