@@ -1,8 +1,10 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -21,9 +23,17 @@ func showEffectiveReplicas(out *swarm.Service, svc *cluster.Service) {
 	}
 }
 
+// omitsReplicas reports whether a spec, as its client has sent it, names no replica count.
+func omitsReplicas(spec swarm.ServiceSpec) bool {
+	return spec.Mode.Replicated == nil || spec.Mode.Replicated.Replicas == nil
+}
+
 // applyManualScale handles an update that changes the replica count of an autoscaled service: autoscaling continues
 // from the new count. It returns a warning if the count had to be clamped to the bounds.
-func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
+//
+// isDeploy means that the spec comes from a file or a record, and not from a client that has read the autoscaler's
+// count. Its own count then asks for nothing if it is the default, or the same as before.
+func applyManualScale(s, old *cluster.Service, isDeploy bool, now time.Time) (warning string) {
 	a, err := cluster.AutoscaleOf(&s.Spec)
 	if err != nil || a == nil || s.Spec.Mode.Replicated == nil {
 		s.Scale = nil
@@ -31,12 +41,26 @@ func applyManualScale(s, old *cluster.Service, now time.Time) (warning string) {
 	}
 
 	requested := *s.Spec.Mode.Replicated.Replicas
+	wasScaling := cluster.Autoscales(&old.Spec) && old.Replicas() > 0 && old.Spec.Mode.Replicated != nil
+	isRepeated := wasScaling && reflect.DeepEqual(s.Spec.Mode, old.Spec.Mode)
 	switch {
 	case requested == 0:
 		s.Scale = nil // autoscaling pauses until a user scales it up
 		return ""
 	case requested == old.Replicas():
+		if wasScaling && s.Scale != nil && !isDeploy {
+			s.Spec.Mode = old.Spec.Mode // for the next deploy to compare with
+		}
 		return ""
+	case isDeploy && isRepeated:
+		return ""
+	case isDeploy && wasScaling && requested == 1:
+		s.Scale = cmp.Or(s.Scale, &cluster.ScaleStatus{Replicas: old.Replicas()})
+		return ""
+	case isRepeated && s.Spec.Labels[cluster.LabelStack] != "" && !sameSpec(s.Spec, old.Spec):
+		// Docker's `stack deploy` cannot be told from a `service update` that also scales.
+		return fmt.Sprintf("service %s keeps its autoscaler's %d replicas: change that with 'shoal service scale'",
+			s.Spec.Name, old.Replicas())
 	}
 
 	n := min(max(requested, a.Min), a.Max)

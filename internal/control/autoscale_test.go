@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func autoscaledSpec(replicas uint64, labels ...string) swarm.ServiceSpec {
@@ -112,6 +113,8 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 	wantReplicas("scaled by usage", 5)
 	update(func(s *swarm.ServiceSpec) { s.Labels["a"] = "b" })
 	wantReplicas("updated", 5)
+	update(func(s *swarm.ServiceSpec) { s.Mode.Replicated.Replicas = nil })
+	wantReplicas("deployed without a count", 5)
 	update(scaleTo(7))
 	wantReplicas("scaled by hand", 7)
 	if w := update(scaleTo(20)); len(w) != 1 ||
@@ -126,4 +129,38 @@ func TestScalingByHandAndByUsage(t *testing.T) {
 	wantReplicas("and up again", 3)
 	update(func(s *swarm.ServiceSpec) { s.Labels = nil })
 	wantReplicas("by hand from now on", 3)
+}
+
+func TestADeployKeepsTheAutoscalersCount(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		replicas uint64
+		dir      string
+		isOurs   bool
+		want     uint64
+	}{
+		{"the same file", 2, "", true, 5},
+		{"a changed file", 2, "/new", true, 5},
+		{"a changed file, by Docker's client", 2, "/new", false, 5},
+		{"the default", 1, "", true, 5},
+		{"another count", 3, "", true, 3},
+		{"scaled to the file's count", 2, "", false, 2},
+	} {
+		r := newReleases(t)
+		file := func(replicas uint64, dir string) swarm.ServiceSpec {
+			s := autoscaledSpec(replicas, "max=8", "cpu=50")
+			s.Labels[cluster.LabelStack], s.TaskTemplate.ContainerSpec.Dir = "shop", dir
+			return s
+		}
+		mustCreate(t, r.control, file(2, ""))
+		plantest.Change(r.Swarm, r.service("web").ID, func(s *cluster.Service) {
+			s.Scale = &cluster.ScaleStatus{Replicas: 5}
+		})
+
+		_, err := r.control.UpdateService(t.Context(), "web", r.service("web").Version.Index,
+			file(tt.replicas, tt.dir), control.UpdateOptions{IfChanged: tt.isOurs})
+		if got := r.service("web").Replicas(); got != tt.want || err != nil {
+			t.Errorf("%s: got %d replicas and %v, want %d", tt.name, got, err, tt.want)
+		}
+	}
 }

@@ -338,6 +338,7 @@ func (c *Control) UpdateService(
 	}
 
 	out := &swarm.ServiceUpdateResponse{Warnings: []string{}}
+	isDeploy := opts.IfChanged || opts.followsTag || omitsReplicas(spec)
 	var local []localImage
 	if !rollback {
 		spec = withStoredDefaults(spec)
@@ -402,7 +403,7 @@ func (c *Control) UpdateService(
 		}
 
 		if !rollback {
-			if w := applyManualScale(s, old, m.Store.Now()); w != "" {
+			if w := applyManualScale(s, old, isDeploy, m.Store.Now()); w != "" {
 				warnings = append(warnings, w)
 			}
 		}
