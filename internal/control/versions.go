@@ -247,34 +247,29 @@ func transferName(tx *store.Tx, kind cluster.Kind, name, newID, versionedName, o
 
 // updateReferences sets the IDs that find returns for a container spec to id, stores the services that have any and
 // returns their IDs. It does not rerun jobs; they pick up the change on their next run. Nor does it run steps or
-// canaries: a service that is held or awaits promotion stays so, with both its templates rewritten.
+// canaries. An update that is unfinished keeps its state and its way back, with both its templates rewritten.
 func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) []*string) []string {
-	referencesOf := func(s *cluster.Service) (references []*string) {
-		for _, t := range s.Templates() {
-			if t.ContainerSpec != nil {
-				references = append(references, find(t.ContainerSpec)...)
-			}
+	referencesOf := func(spec *swarm.ServiceSpec) []*string {
+		if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
+			return nil
 		}
-		return references
+		return find(spec.TaskTemplate.ContainerSpec)
 	}
 
 	var ids []string
 	for old := range store.List[*cluster.Service](tx.Snapshot) {
-		if len(referencesOf(old)) == 0 {
+		isUser := len(referencesOf(&old.Spec)) > 0 ||
+			len(referencesOf(old.PreviousSpec)) > 0 && service.IsUnfinished(tx.Snapshot, old)
+		if !isUser {
 			continue
 		}
 
 		s := old.Clone().(*cluster.Service)
-		for _, reference := range referencesOf(s) {
+		for _, reference := range slices.Concat(referencesOf(&s.Spec), referencesOf(s.PreviousSpec)) {
 			*reference = id
 		}
 
-		service.OnRotation(s)
-		if !s.KeepsPrevious() {
-			s.PreviousSpec = &old.Clone().(*cluster.Service).Spec
-			s.UpdateStatus = nil // the planner starts the update
-		}
-
+		service.OnRotation(tx.Snapshot, s, old)
 		tx.Write(store.PutBoth(s))
 		ids = append(ids, s.ID)
 	}

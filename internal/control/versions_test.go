@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -162,4 +163,49 @@ func TestStackDeployCreatesConfigVersion(t *testing.T) {
 	if again, _ := s.Snapshot().ConfigByName("shop_page"); again.ID != now.ID {
 		t.Error("the same deploy again made a version")
 	}
+}
+
+func TestARotationResumesOnlyAnEarlierRotation(t *testing.T) {
+	r := newReleases(t)
+	id := mustSecret(t, r.control, "key")
+	withSecret := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(id, "key", "key")}
+		s.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Delay: time.Hour, Monitor: time.Hour}
+	}
+	rotate := func(value string, want swarm.UpdateState) {
+		t.Helper()
+		rotation, err := r.control.RotateSecret(t.Context(), "key", []byte(value))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		id = rotation.ID
+		r.settle()
+		if got := r.service("web").UpdateStatus; got.State != want {
+			t.Fatalf("after the value %q, got the status %+v, want %s", value, got, want)
+		}
+	}
+	wantSecret := func(want string) {
+		t.Helper()
+		r.want("web.1=1 web.2=1")
+		if got := r.task("web.1").Spec.ContainerSpec.Secrets[0].SecretID; got != want {
+			t.Fatalf("got the secret %s, want %s", got, want)
+		}
+	}
+
+	r.deploy("web", 1, two, withSecret)
+	r.deploy("web", 2, two, withSecret)
+	rotate("during", swarm.UpdateStateUpdating)
+	r.exit("web.1", 1)
+	rotate("good", swarm.UpdateStatePaused)
+	r.want("web.1=2 web.2=1")
+	r.rollBack("web")
+	wantSecret(id)
+
+	good := id
+	rotate("bad", swarm.UpdateStateUpdating)
+	r.exit("web.1", 1)
+	rotate("mended", swarm.UpdateStateUpdating)
+	r.rollBack("web")
+	wantSecret(good)
 }

@@ -51,15 +51,48 @@ func OnRollback(s, old *cluster.Service) {
 	}
 }
 
-// OnRotation is [OnUpdate] for a new version of a secret or config in the service's templates. That starts no trial,
-// but one that is under way starts again.
-func OnRotation(s *cluster.Service) {
-	switch {
-	case s.OnTrial():
+// OnRotation is [OnUpdate] for a new version of a secret or config, which s has in both its specs. That starts no
+// trial, but one that is under way starts again. It resumes no update, except an earlier rotation of the same.
+func OnRotation(snap *store.Snapshot, s, old *cluster.Service) {
+	if s.OnTrial() {
 		s.Canary = &cluster.Canary{}
-	case !s.KeepsPrevious():
-		s.Canary = nil
 	}
+	if s.KeepsPrevious() {
+		return
+	}
+
+	s.Canary = nil
+	switch {
+	case !IsUnfinished(snap, old):
+		s.PreviousSpec, s.UpdateStatus = new(old.Spec), nil // the planner starts the update
+	case isOnlyRotated(s, old):
+		s.PreviousSpec, s.UpdateStatus = old.PreviousSpec, nil // the new value may mend the last
+	}
+}
+
+// isOnlyRotated reports whether the two specs of old differed by nothing but what a rotation has replaced in s.
+func isOnlyRotated(s, old *cluster.Service) bool {
+	return s.PreviousSpec != nil && cluster.SameTasks(s.PreviousSpec, &s.Spec) &&
+		!cluster.SameTasks(old.PreviousSpec, &old.Spec)
+}
+
+// IsUnfinished reports whether the service's update or rollback is held, about to begin, under way or paused.
+func IsUnfinished(snap *store.Snapshot, s *cluster.Service) bool {
+	switch u := s.UpdateStatus; {
+	case s.KeepsPrevious():
+		return true
+	case s.JobStatus != nil:
+		return false
+	case u != nil:
+		return u.State != swarm.UpdateStateCompleted && u.State != swarm.UpdateStateRollbackCompleted
+	}
+
+	for t := range snap.TasksByService(s.ID) {
+		if t.WantsToRun() && !t.MatchesService(s) {
+			return true
+		}
+	}
+	return false
 }
 
 // Promote returns a copy of a service that awaits promotion, in which the template goes to all slots: at once, or when
