@@ -19,6 +19,8 @@ const (
 )
 
 const (
+	// labelWrittenImage holds the image as a stack's file names it.
+	labelWrittenImage = "com.docker.stack.image"
 	// minCheckInterval keeps a swarm from using up a registry's patience.
 	minCheckInterval = 10 * time.Second
 	// maxRejected is how many digests a service remembers as rolled back.
@@ -83,9 +85,18 @@ func TagCheckOf(spec *swarm.ServiceSpec) (*TagCheck, error) {
 			LabelImageCheck, ImageOf(spec))
 	}
 
+	check.OnlyNotifies = check.OnlyNotifies || HasWrittenDigest(spec)
+
 	var err error
 	check.Schedule, err = parseCheckTimes(spec.Labels[LabelImageCheck])
 	return check, err
+}
+
+// HasWrittenDigest reports whether the file of the service's stack pins its tag to a digest.
+func HasWrittenDigest(spec *swarm.ServiceSpec) bool {
+	writtenTag, digest := SplitDigest(spec.Labels[labelWrittenImage])
+	tag, _ := SplitDigest(ImageOf(spec))
+	return digest != "" && writtenTag == tag
 }
 
 func parseCheckTimes(value string) (*cron.Schedule, error) {

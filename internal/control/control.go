@@ -78,6 +78,7 @@ type Control struct {
 	Helpers *registryauth.Helpers
 
 	images         Registries
+	imageParts     partsCache
 	manager        atomic.Pointer[Manager]
 	inactiveReason atomic.Pointer[string] // why manager is nil
 

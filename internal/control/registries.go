@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -25,6 +26,7 @@ const loginCatchUpTimeout = 2 * time.Second
 type Registries interface {
 	Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error)
 	Resolve(ctx context.Context, ref string, auth *registry.AuthConfig) (digest.Digest, error)
+	Manifests(ctx context.Context, ref string, auth *registry.AuthConfig) ([]ocispec.Descriptor, error)
 	Login(ctx context.Context, auth *registry.AuthConfig) (token string, err error)
 }
 

@@ -20,7 +20,10 @@ import (
 )
 
 // privateRegistry knows the passwords that begin with "canary". Only images named "public" need none.
-type privateRegistry struct{ logins int }
+type privateRegistry struct {
+	control.Registries
+	logins int
+}
 
 func (r *privateRegistry) Login(ctx context.Context, auth *registry.AuthConfig) (string, error) {
 	r.logins++

@@ -76,6 +76,9 @@ type Registries interface {
 	// Resolve asks the registry for ref's digest alone, by one HEAD request, which registries do not count as a pull.
 	// It does not wait for a registry that is overloaded.
 	Resolve(ctx context.Context, ref string, auth *registry.AuthConfig) (digest.Digest, error)
+	// Manifests asks the registry for the entries of ref's index, or for its only manifest with its platform. That
+	// may count as a pull. Its errors are those of Resolve.
+	Manifests(ctx context.Context, ref string, auth *registry.AuthConfig) ([]ocispec.Descriptor, error)
 	// Login verifies credentials with the registry at auth.ServerAddress (default docker.io), and returns
 	// Unauthorized if they are rejected. A non-empty token can be used in place of the password.
 	Login(ctx context.Context, auth *registry.AuthConfig) (token string, err error)

@@ -40,6 +40,9 @@ type Tags interface {
 	TagQuery(snap *store.Snapshot, s *cluster.Service, tag string) string
 	// LookUpTag returns the digest of a service's tag.
 	LookUpTag(ctx context.Context, snap *store.Snapshot, s *cluster.Service, tag string) (string, error)
+	// ChooseDigest returns the digest that the service has, or has last rolled back, if its nodes would run the same
+	// with the one that was found. Otherwise it returns that one, or an error if none of them can run it.
+	ChooseDigest(ctx context.Context, snap *store.Snapshot, s *cluster.Service, found string) (string, error)
 	// FollowTag acts on the digest of a service's tag.
 	FollowTag(ctx context.Context, s *cluster.Service, digest string) error
 	// NoteTagFailure records why a check has failed.
@@ -259,6 +262,10 @@ func (r *round) check(ctx context.Context, snap *store.Snapshot, s *cluster.Serv
 	default:
 		a = r.ask(ctx, snap, s, check.Tag)
 		r.answers[query] = a
+	}
+
+	if a.err == nil {
+		a.digest, a.err = r.tags.ChooseDigest(ctx, snap, s, a.digest)
 	}
 
 	f.askedAt = time.Now()

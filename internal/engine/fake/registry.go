@@ -257,6 +257,17 @@ func (e *Engine) Resolve(ctx context.Context, ref string, auth *registry.AuthCon
 	return found.Descriptor.Digest, nil
 }
 
+// Manifests implements engine.Registries.
+func (e *Engine) Manifests(ctx context.Context, ref string, auth *registry.AuthConfig) ([]ocispec.Descriptor, error) {
+	found, err := e.Distribution(ctx, ref, auth)
+	if err != nil {
+		return nil, err
+	}
+
+	found.Descriptor.Platform = &found.Platforms[0]
+	return []ocispec.Descriptor{found.Descriptor}, nil
+}
+
 // Login implements engine.Registries. It accepts every password except "wrong".
 func (e *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, error) {
 	if auth.Password == "wrong" {

@@ -9,6 +9,7 @@ import (
 
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -31,22 +32,54 @@ func (s *Service) Distribution(
 		return s.swarmDistribution(ctx, name)
 	}
 
+	root, manifests, err := s.fetchManifests(ctx, name, auth)
+	if err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	out := &registry.DistributionInspect{Descriptor: root}
+	for _, d := range manifests {
+		if d.Platform != nil {
+			out.Platforms = append(out.Platforms, *d.Platform)
+		}
+	}
+	return out, nil
+}
+
+// Manifests implements engine.Registries.
+func (s *Service) Manifests(ctx context.Context, ref string, auth *registry.AuthConfig) ([]ocispec.Descriptor, error) {
+	name, err := ledger.ParseImageName(ref)
+	if err != nil {
+		return nil, err
+	}
+
+	_, manifests, err := s.fetchManifests(withoutRetries(ctx), name, auth)
+	if limit, ok := errors.AsType[*engine.RateLimitError](err); ok {
+		return nil, limit
+	}
+	if err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	return manifests, nil
+}
+
+// fetchManifests returns what the name stands for in its registry, and the manifests of which that consists.
+func (s *Service) fetchManifests(
+	ctx context.Context,
+	name reference.Named,
+	auth *registry.AuthConfig,
+) (root ocispec.Descriptor, manifests []ocispec.Descriptor, err error) {
 	resolver := s.registries.resolver(auth, nil)
 	resolved, target, err := resolver.Resolve(ctx, name.String())
 	if err != nil {
-		return nil, pullError(name, nil, err)
+		return root, nil, err
 	}
 
 	fetcher, err := resolver.Fetcher(ctx, resolved)
 	if err != nil {
-		return nil, pullError(name, nil, err)
+		return root, nil, err
 	}
-
-	out := &registry.DistributionInspect{Descriptor: ocispec.Descriptor{
-		MediaType: target.MediaType,
-		Digest:    target.Digest,
-		Size:      target.Size,
-	}}
 
 	read := func(d ocispec.Descriptor, v any) error {
 		// Prefer the local copy: registries are slow, and some limit the number of fetches.
@@ -62,26 +95,17 @@ func (s *Service) Distribution(
 		Config    ocispec.Descriptor   `json:"config"`
 	}
 	if err := read(target, &m); err != nil {
-		return nil, pullError(name, nil, err)
+		return root, nil, err
 	}
 
+	root = ocispec.Descriptor{MediaType: target.MediaType, Digest: target.Digest, Size: target.Size}
 	if c8dimages.IsIndexType(target.MediaType) {
-		for _, d := range m.Manifests {
-			if d.Platform != nil {
-				out.Platforms = append(out.Platforms, *d.Platform)
-			}
-		}
-
-		return out, nil
+		return root, m.Manifests, nil
 	}
 
-	var p ocispec.Platform
-	if err := read(m.Config, &p); err != nil {
-		return nil, pullError(name, nil, err)
-	}
-
-	out.Platforms = []ocispec.Platform{p}
-	return out, nil
+	only := root
+	only.Platform = &ocispec.Platform{}
+	return root, []ocispec.Descriptor{only}, read(m.Config, only.Platform)
 }
 
 // Resolve implements engine.Registries.
