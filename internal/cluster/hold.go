@@ -28,6 +28,9 @@ type Hold struct {
 	Gated bool `json:",omitempty"`
 }
 
+// HasPassed reports whether a gated hold has run all its steps.
+func (h *Hold) HasPassed() bool { return h.Started > 0 && h.Task == "" && !h.Failed }
+
 // KeepsPrevious reports whether the service's template is kept from its replicas: it is held, or awaits promotion.
 func (s *Service) KeepsPrevious() bool { return s.Held != nil || s.AwaitsPromotion() }
 

@@ -45,16 +45,16 @@ func (s *Stack) Latest() *Outcome {
 // IsRollingOut reports whether the latest revision is on its way.
 func (s *Stack) IsRollingOut() bool { return s.Rollout != nil && !s.Latest().State.HasEnded() }
 
-// Templates yields the templates that the rollout may yet give to services. What they name is in use.
-func (s *Stack) Templates() iter.Seq[*swarm.TaskSpec] {
-	return func(yield func(*swarm.TaskSpec) bool) {
+// Specs yields the specs that the rollout may yet give to services. What they name is in use.
+func (s *Stack) Specs() iter.Seq[*swarm.ServiceSpec] {
+	return func(yield func(*swarm.ServiceSpec) bool) {
 		if s.Rollout == nil {
 			return
 		}
 
-		for _, c := range s.Rollout.Changes {
+		for _, c := range slices.Concat(s.Rollout.Changes, s.Rollout.Undo) {
 			for _, spec := range []*swarm.ServiceSpec{c.Spec, c.Before} {
-				if spec != nil && !yield(&spec.TaskTemplate) {
+				if spec != nil && !yield(spec) {
 					return
 				}
 			}
@@ -112,14 +112,17 @@ type Rollout struct {
 	IsRollback bool `json:",omitempty"`
 	// FollowsTags means that checks of tags have begun it.
 	FollowsTags bool `json:",omitempty"`
-	// IsGoingBack means that the revision has failed, and that Changes now undo it.
-	IsGoingBack bool `json:",omitempty"`
 
 	// Changes has each service behind those that it depends on.
 	Changes []*ServiceChange
 	// Unchanged names the revision's other services. They too must be up for it to be live.
 	Unchanged []string `json:",omitempty"`
+	// Undo is set while a revision that has failed is being taken back.
+	Undo []*ServiceChange `json:",omitempty"`
+
 	StartedAt time.Time
+	// BaseIndex is the last entry of the log before the submission.
+	BaseIndex uint64
 }
 
 // Author is the person behind a [Rollout]. The zero value is the swarm itself.
@@ -161,7 +164,8 @@ type ServiceChange struct {
 	ID string `json:",omitempty"`
 	// Spec is nil for a removal.
 	Spec *swarm.ServiceSpec `json:",omitempty"`
-	// Before is the spec to go back to. It is nil for a new service, and unless the rollout is staged or this a removal.
+	// Before is the spec to go back to. A removal has it from the start, and an update in a staged rollout once it has
+	// begun.
 	Before *swarm.ServiceSpec `json:",omitempty"`
 	// Login is an X-Registry-Auth header. The API never shows it.
 	Login string `json:",omitempty"`
@@ -177,6 +181,5 @@ type ServiceChange struct {
 	// After names the changed services that it depends on, directly or through unchanged ones.
 	After []string `json:",omitempty"`
 
-	Progress Progress  `json:",omitempty"`
-	BegunAt  time.Time `json:",omitzero"`
+	Progress Progress `json:",omitempty"`
 }

@@ -162,3 +162,13 @@ func (s *Service) NoteRollback(from *swarm.ServiceSpec) {
 	status.Applied = ""
 	s.Tag = &status
 }
+
+// RejectImage is [Service.NoteRollback] for a spec that has failed in the service's stack, whether the service has had it
+// or not.
+func (s *Service) RejectImage(failed *swarm.ServiceSpec) {
+	_, digest := SplitDigest(ImageOf(failed))
+	if status := s.TagStatus(); !slices.Contains(status.Rejected, digest) {
+		status.Rejected = slices.Concat(status.Rejected[max(0, len(status.Rejected)+1-maxRejected):], []string{digest})
+		s.Tag = &status
+	}
+}

@@ -85,11 +85,18 @@ func (c *Control) CanaryProgress(ctx context.Context, ref string) (*cluster.Cana
 	}
 
 	s, err := findVisible(ctx, snap, "service", ref, serviceName)
-	if err != nil || s.Canary == nil {
+	if err != nil {
 		return nil, err
 	}
 
-	view := visible.To(ctx)
+	return inspectCanaries(visible.To(ctx), snap, s), nil
+}
+
+func inspectCanaries(view visible.View, snap *store.Snapshot, s *cluster.Service) *cluster.CanaryProgress {
+	if s.Canary == nil {
+		return nil
+	}
+
 	_, stack := s.Subject()
 	progress := cluster.CanaryProgress{
 		Canary:  *s.Canary,
@@ -104,5 +111,5 @@ func (c *Control) CanaryProgress(ctx context.Context, ref string) (*cluster.Cana
 			progress.Running++
 		}
 	}
-	return new(visible.Public(view, progress)), nil
+	return new(visible.Public(view, progress))
 }

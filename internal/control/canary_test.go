@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
 
@@ -356,7 +357,7 @@ func TestAFollowedTagWaitsForItsCanaries(t *testing.T) {
 	digest := func(c string) string { return "sha256:" + strings.Repeat(c, 64) }
 	follow := func(r *releases, c string) {
 		r.Helper()
-		if err := r.control.FollowTag(r.Context(), r.service("web"), digest(c)); err != nil {
+		if err := r.control.FollowTags(r.Context(), []tagcheck.Finding{{Service: r.service("web"), Digest: digest(c)}}); err != nil {
 			r.Fatal(err)
 		}
 		r.settle()

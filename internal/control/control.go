@@ -46,6 +46,8 @@ type Manager struct {
 	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation
 	// avoids. It may be nil.
 	HostPrefixes func() ([]netip.Prefix, error)
+	// CheckNetworkName returns an error if one of this host's own networks has the name. It may be nil.
+	CheckNetworkName func(name string) error
 	// CheckFloating returns an error unless this host could hold a new floating address. It may be nil.
 	CheckFloating func(netip.Addr) error
 	// DNS is needed only for requests about zones.

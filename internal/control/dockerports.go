@@ -65,19 +65,6 @@ func (m *Manager) checkClearOfDocker(ctx context.Context, spec swarm.ServiceSpec
 	return nil
 }
 
-// checkUpdateClearOfDocker is [Manager.checkClearOfDocker] for an update of the service ref, or its rollback.
-func (m *Manager) checkUpdateClearOfDocker(ctx context.Context, ref string, spec swarm.ServiceSpec, back bool) error {
-	old, err := findTarget(ctx, m.Store.Snapshot(), "service", ref, serviceName)
-	switch {
-	case err != nil, back && old.PreviousSpec == nil:
-		return nil // the transaction says what is wrong
-	case back:
-		spec = *old.PreviousSpec
-	}
-
-	return m.checkClearOfDocker(ctx, spec, old)
-}
-
 // addedPorts returns the explicit ports of spec that old, which may be nil, does not publish in the same mode.
 func addedPorts(spec swarm.ServiceSpec, old *cluster.Service) []swarm.PortConfig {
 	var had []swarm.PortConfig

@@ -19,23 +19,28 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 		return nil, err
 	}
 
-	records := m.Store.Fork()
+	return c.withStore(m, m.Store.Fork(), true), nil
+}
+
+// withStore returns a Control like c that works on other records.
+func (c *Control) withStore(m *Manager, records *store.Store, isFork bool) *Control {
 	f := New(c.images)
 	f.Helpers = c.Helpers
 	f.Activate(&Manager{
-		NodeID:        m.NodeID,
-		Store:         records,
-		ReadBarrier:   func(context.Context) error { return nil },
-		Leader:        m.Leader,
-		CheckDemote:   func(id string) error { return checkDemoteByRecords(records.Snapshot(), id) },
-		HostPrefixes:  m.HostPrefixes,
-		CheckFloating: m.CheckFloating,
-		DNS:           m.DNS,
-		DescribeImage: m.DescribeImage,
-		DockerPorts:   m.DockerPorts,
-		isFork:        true,
+		NodeID:           m.NodeID,
+		Store:            records,
+		ReadBarrier:      func(context.Context) error { return nil },
+		Leader:           m.Leader,
+		CheckDemote:      func(id string) error { return checkDemoteByRecords(records.Snapshot(), id) },
+		HostPrefixes:     m.HostPrefixes,
+		CheckFloating:    m.CheckFloating,
+		DNS:              m.DNS,
+		DescribeImage:    m.DescribeImage,
+		DockerPorts:      m.DockerPorts,
+		CheckNetworkName: m.CheckNetworkName,
+		isFork:           isFork,
 	})
-	return f, nil
+	return f
 }
 
 // checkDemoteByRecords stands in for [Manager.CheckDemote], which works only on the leader and knows nothing of a

@@ -78,7 +78,10 @@ func (c *Control) ServiceSteps(ctx context.Context, ref string) (*shoalapi.Steps
 		return nil, err
 	}
 
-	view := visible.To(ctx)
+	return new(inspectSteps(visible.To(ctx), snap, s)), nil
+}
+
+func inspectSteps(view visible.View, snap *store.Snapshot, s *cluster.Service) shoalapi.Steps {
 	_, stack := s.Subject()
 	out := shoalapi.Steps{Held: s.Held != nil}
 	if s.Held != nil && s.Held.Started == 0 {
@@ -89,13 +92,13 @@ func (c *Control) ServiceSteps(ctx context.Context, ref string) (*shoalapi.Steps
 				out.WaitsFor = append(out.WaitsFor, "an earlier update's pre_start "+t.SideCommand())
 			}
 		}
-		return new(view.Steps(snap, stack, out)), nil
+		return view.Steps(snap, stack, out)
 	}
 
 	for _, t := range latestSteps(snap, s) {
 		out.Steps = append(out.Steps, inspectStep(snap, t))
 	}
-	return new(view.Steps(snap, stack, out)), nil
+	return view.Steps(snap, stack, out)
 }
 
 // latestSteps returns the tasks of the service's latest attempt at its steps, in order.

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
 // These tests are about what an operator prepares, and an admin or the swarm itself completes later.
@@ -96,7 +97,7 @@ func TestACheckOfATagSharesNoImageOfTheLeader(t *testing.T) {
 	s, _ := w.store.Snapshot().ServiceByName("shop_web")
 	s = cluster.ShallowCopy(s)
 	s.Held, s.UpdateStatus = nil, nil
-	w.want(w.FollowTag(t.Context(), s, testDigest.String()), "")
+	w.want(w.FollowTags(t.Context(), []tagcheck.Finding{{Service: s, Digest: testDigest.String()}}), "")
 	if img, ok := w.store.Snapshot().ImageByRef("ledger:1"); ok {
 		t.Errorf("the swarm keeps %s; want it left on the leader", img.DisplayName())
 	}

@@ -41,11 +41,7 @@ func (c *Control) pinImage(
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf(
-			"image %s could not be accessed on a registry to record its digest. "+
-				"Each node will access %s independently, "+
-				"possibly leading to different nodes running different versions of the image",
-			image, image)
+		return errNotPinned(image)
 	}
 
 	pinned, err := reference.WithDigest(tagged, di.Descriptor.Digest)
@@ -59,26 +55,20 @@ func (c *Control) pinImage(
 	return nil
 }
 
-// pinChangedImage pins the image of an update that changes it, if the client requests that or the service would
-// otherwise lose its digest. docker/cli 29 resolves the image on create but, regardless of its flags, not on update.
-// A service created with --no-resolve-image has no digest to lose.
-func (c *Control) pinChangedImage(
-	ctx context.Context,
-	m *Manager,
-	ref string,
-	spec *swarm.ServiceSpec,
-	opts UpdateOptions,
-) error {
-	snap := m.Store.Snapshot()
-	old, err := findVisible(ctx, snap, "service", ref, serviceName)
-	if err != nil || currentImage(old) == spec.TaskTemplate.ContainerSpec.Image {
-		return nil // the caller reports a bad reference
+// needsPin reports whether a new image is to be pinned: if the client requests that, or the service old, which may be
+// nil, would otherwise lose its digest. docker/cli 29 resolves the image on create but, regardless of its flags, not on
+// update. A service created with --no-resolve-image has no digest to lose.
+func needsPin(old *cluster.Service, spec *swarm.ServiceSpec, isRequested bool) bool {
+	if old == nil {
+		return isRequested
 	}
-	if !opts.QueryRegistry && !wasPinned(old) {
-		return nil
-	}
+	return currentImage(old) != cluster.ImageOf(spec) && (isRequested || wasPinned(old))
+}
 
-	return c.pinImage(ctx, snap, old.ID, spec, opts.EncodedAuth)
+func errNotPinned(image string) error {
+	return fmt.Errorf("image %s could not be accessed on a registry to record its digest. "+
+		"Each node will access %[1]s independently, "+
+		"possibly leading to different nodes running different versions of the image", image)
 }
 
 // wasPinned reports whether the service's current or previous image has a digest. The previous one matters after an

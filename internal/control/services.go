@@ -1,7 +1,6 @@
 package control
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"slices"
@@ -103,19 +102,53 @@ func (c *Control) CreateService(
 		return nil, err
 	}
 
-	out := &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: []string{}}
-	local := m.findLocalImages(ctx, &spec)
-	if queryRegistry {
-		if err := c.pinImage(ctx, m.Store.Snapshot(), "", &spec, auth); err != nil {
-			out.Warnings = append(out.Warnings, err.Error())
-		}
-	}
-
-	if err := c.checkOthersImages(ctx, m.Store.Snapshot(), "", &spec, auth); err != nil {
+	found, err := c.lookUp(ctx, m, nil, &spec, auth, queryRegistry)
+	if err != nil {
 		return nil, err
 	}
+	return m.createService(ctx, spec, unnamed, auth, found)
+}
 
-	takenByDocker := m.checkClearOfDocker(ctx, spec, nil) // reported after the errors that take no question to nodes
+// lookups holds what registries and nodes have said about a spec. A transaction cannot ask them.
+type lookups struct {
+	local         []localImage
+	warnings      []string
+	takenByDocker error // reported after the errors that take no question to nodes
+}
+
+// lookUp pins the image of spec, if that is called for, and asks all else that its write needs. old may be nil.
+func (c *Control) lookUp(
+	ctx context.Context,
+	m *Manager,
+	old *cluster.Service,
+	spec *swarm.ServiceSpec,
+	auth string,
+	queryRegistry bool,
+) (found lookups, err error) {
+	id := cmp.Or(old, &cluster.Service{}).ID
+	found.local = m.findLocalImages(ctx, spec)
+	if needsPin(old, spec, queryRegistry) {
+		if err := c.pinImage(ctx, m.Store.Snapshot(), id, spec, auth); err != nil {
+			found.warnings = []string{err.Error()}
+		}
+	}
+	if err := c.checkOthersImages(ctx, m.Store.Snapshot(), id, spec, auth); err != nil {
+		return found, err
+	}
+
+	found.takenByDocker = m.checkClearOfDocker(ctx, *spec, old)
+	return found, nil
+}
+
+// createService writes a service whose spec is valid. If it is unnamed, its name may be changed to a free one.
+func (m *Manager) createService(
+	ctx context.Context,
+	spec swarm.ServiceSpec,
+	unnamed bool,
+	auth string,
+	found lookups,
+) (out *swarm.ServiceCreateResponse, err error) {
+	out = &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: append([]string{}, found.warnings...)}
 	s := &cluster.Service{}
 	s.ID = out.ID
 	s.Spec = spec
@@ -178,7 +211,7 @@ func (c *Control) CreateService(
 			return err
 		}
 
-		notices, err = m.useImages(ctx, tx, s, nil, local)
+		notices, err = m.useImages(ctx, tx, s, nil, found.local)
 		if err != nil {
 			return err
 		}
@@ -206,7 +239,7 @@ func (c *Control) CreateService(
 			OwnerName: spec.Name,
 		}))
 		storeCredentials(tx, s, nil, auth)
-		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, nil), claimPorts(ctx, tx, s, nil), takenByDocker)
+		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, nil), claimPorts(ctx, tx, s, nil), found.takenByDocker)
 	})
 	if err != nil {
 		return out, err
@@ -298,237 +331,6 @@ func portProtocol(p swarm.PortConfig) string {
 		return "tcp"
 	}
 	return string(p.Protocol)
-}
-
-// UpdateOptions holds the options of [Control.UpdateService].
-type UpdateOptions struct {
-	EncodedAuth string // the X-Registry-Auth header
-	// RegistryAuthFrom selects the spec whose credentials to keep if EncodedAuth is empty; "" means "spec". It is
-	// only validated: credentials are stored by repository, so those of both specs are kept.
-	RegistryAuthFrom swarm.RegistryAuthSource
-	Rollback         string // "previous" ignores the spec and restores PreviousSpec; otherwise "" or "none"
-	QueryRegistry    bool
-	// IfChanged leaves a service that has the spec already as it is: no job runs, and no paused update resumes.
-	IfChanged bool
-
-	followsTag bool // see [Control.FollowTag]
-}
-
-// UpdateService replaces a service's spec if version is current.
-func (c *Control) UpdateService(
-	ctx context.Context,
-	ref string,
-	version uint64,
-	spec swarm.ServiceSpec,
-	opts UpdateOptions,
-) (*swarm.ServiceUpdateResponse, error) {
-	m, err := c.activeManager()
-	if err != nil {
-		return nil, err
-	}
-
-	rollback := opts.Rollback == "previous"
-	if rollback {
-		ctx = AsRollback(ctx)
-	}
-	if rollback && opts.EncodedAuth != "" {
-		if err := checkAuth(opts.EncodedAuth); err != nil {
-			return nil, err
-		}
-	}
-
-	out := &swarm.ServiceUpdateResponse{Warnings: []string{}}
-	isDeploy := opts.IfChanged || opts.followsTag || omitsReplicas(spec)
-	var local []localImage
-	if !rollback {
-		spec = withStoredDefaults(spec)
-		if err := checkServiceSpec(spec, opts.EncodedAuth); err != nil {
-			return nil, err
-		}
-
-		if !opts.followsTag { // it acts as an admin, on a spec that an operator may have written
-			local = m.findLocalImages(ctx, &spec)
-		}
-		if err := c.pinChangedImage(ctx, m, ref, &spec, opts); err != nil {
-			out.Warnings = append(out.Warnings, err.Error())
-		}
-		if err := c.checkOthersImages(ctx, m.Store.Snapshot(), ref, &spec, opts.EncodedAuth); err != nil {
-			return nil, err
-		}
-	}
-
-	takenByDocker := m.checkUpdateClearOfDocker(ctx, ref, spec, rollback)
-
-	var warnings []string // from the last attempt
-	defer func() { out.Warnings = append(out.Warnings, warnings...) }()
-
-	return out, m.Update(ctx, func(tx *store.Tx) error {
-		warnings = nil
-		old, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
-		if err != nil {
-			return err
-		}
-
-		usePreviousAuth := opts.EncodedAuth == "" && opts.RegistryAuthFrom == swarm.RegistryAuthFromPreviousSpec
-		if usePreviousAuth && old.PreviousSpec == nil {
-			return invalidArgument("service does not have a previous spec")
-		}
-		if old.Version.Index != version {
-			return errOutOfSequence()
-		}
-
-		s := old.Clone().(*cluster.Service)
-		prev := s.Spec
-		if rollback {
-			if old.PreviousSpec == nil && old.Held != nil {
-				stopFirstSteps(tx, old, m.Store.Now())
-				return nil
-			}
-			if old.PreviousSpec == nil {
-				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
-			}
-
-			s.Spec = *s.PreviousSpec
-			s.UpdateStatus = manualRollbackStatus(m.Store.Now())
-		} else {
-			s.Spec = spec
-			s.UpdateStatus = initialUpdateStatus(prev, spec, m.Store.Now())
-		}
-
-		if old.JobStatus != nil {
-			s.UpdateStatus = nil
-			if updateStartsRun(&old.Spec, &s.Spec) {
-				startNextRun(s, m.Store.Now())
-			}
-		}
-
-		if !rollback {
-			if w := applyManualScale(s, old, isDeploy, m.Store.Now()); w != "" {
-				warnings = append(warnings, w)
-			}
-		}
-
-		if s.Spec.Name != old.Spec.Name {
-			return errdefs.ErrNotImplemented.WithMessage("renaming services is not supported")
-		}
-		if ModeName(s.Spec.Mode) != ModeName(old.Spec.Mode) {
-			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
-		}
-		if err := admitUpdate(ctx, tx.Snapshot, s, old, opts); err != nil {
-			return err
-		}
-		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
-			return err
-		}
-		if err := checkRunnable(s, old); err != nil && !rollback { // the previous spec may predate the check
-			return err
-		}
-		if err := checkFileBytes(tx.Snapshot, s, old); err != nil && !rollback {
-			return err
-		}
-		if err := checkAccess(tx.Snapshot, s, old); err != nil {
-			return err
-		}
-		if err := checkDependencies(ctx, tx.Snapshot, s); err != nil {
-			return err
-		}
-		if err := resolveNetworks(ctx, tx.Snapshot, &s.Spec, old); err != nil {
-			return err
-		}
-
-		isUnchanged := opts.IfChanged && !rollback && sameSpec(s.Spec, prev)
-		if !isUnchanged { // this check writes
-			if err := checkFileReferences(ctx, tx, &s.Spec, old); err != nil {
-				return err
-			}
-		}
-
-		if err := checkEdge(tx.Snapshot, s); err != nil {
-			return err
-		}
-		if err := requireEdgeLevel(tx, s); err != nil {
-			return err
-		}
-		if err := requireTemplateLevel(tx, s, old); err != nil {
-			return err
-		}
-		if err := requireTagLevel(tx, s, old); err != nil {
-			return err
-		}
-		if err := checkOlderNodes(tx.Snapshot, s, old); err != nil && !rollback {
-			return err
-		}
-		if err := checkReadingKept(s, old); err != nil && !rollback {
-			return err
-		}
-
-		notices, err := m.useImages(ctx, tx, s, old, local)
-		if err != nil {
-			return err
-		}
-		warnings = append(warnings, notices...)
-
-		if err := checkSpelling(tx.Snapshot, s); err != nil {
-			return err
-		}
-		if err := applyDataPolicy(tx, s, old); err != nil {
-			return err
-		}
-		if err := checkIngressExists(tx.Snapshot, s, old); err != nil {
-			return err
-		}
-
-		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
-		auth, loginWarnings := admitLogin(ctx, tx.Snapshot, s, old, opts.EncodedAuth)
-		warnings = append(warnings, loginWarnings...)
-		if isUnchanged {
-			storeCredentials(tx, old, old, auth)
-			warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
-			return nil
-		}
-
-		if old.KeepsPrevious() && old.PreviousSpec != nil { // the tasks have that template
-			s.Spec.TaskTemplate = keepTemplate(old.PreviousSpec.TaskTemplate, s.Spec.TaskTemplate)
-		}
-		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
-
-		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
-		if rollback || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
-			s.PreviousSpec = &prev
-		}
-
-		updateTagStatus(ctx, tx, s, old, opts)
-		holdTemplate(ctx, tx, s, old, m.Store.Now())
-		tx.Write(store.PutBoth(s.Clone()))
-		storeCredentials(tx, s, old, auth)
-		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
-		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), takenByDocker)
-	})
-}
-
-// initialUpdateStatus returns the status with which an update is stored. It is usually nil, and the planner starts a
-// rollout if tasks are outdated. A changed endpoint may outdate none, but in Docker it does, so scripts wait for the
-// status "completed". The planner sets that as soon as it finds nothing to replace.
-func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.UpdateStatus {
-	if sameSpec(swarm.ServiceSpec{EndpointSpec: from.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: to.EndpointSpec}) {
-		return nil
-	}
-
-	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &now}
-}
-
-// sameTemplate reports whether two task templates are equal once defaults are filled in.
-func sameTemplate(a, b swarm.TaskSpec) bool {
-	return sameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
-}
-
-// sameSpec reports whether two specs are equal once defaults are filled in.
-func sameSpec(a, b swarm.ServiceSpec) bool {
-	setAllDefaults(&a)
-	setAllDefaults(&b)
-	x, errX := store.Marshal(a)
-	y, errY := store.Marshal(b)
-	return errX == nil && errY == nil && bytes.Equal(x, y)
 }
 
 // RemoveService removes a service and releases its name and ports. The planners stop its tasks.

@@ -3,14 +3,19 @@ package control
 import (
 	"context"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/lib/registryauth"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -41,30 +46,126 @@ func (c *Control) LookUpTag(ctx context.Context, snap *store.Snapshot, s *cluste
 	return found.String(), err
 }
 
-// FollowTag updates a service, which must not have changed since it was read, to the digest that its tag has. It only
-// records the digest if the service merely notifies, has rolled that one back, or is in an unfinished update.
-func (c *Control) FollowTag(ctx context.Context, s *cluster.Service, digest string) error {
-	check, err := cluster.TagCheckOf(&s.Spec)
-	if check == nil {
+// FollowTags implements [tagcheck.Tags]. It only records the digest for a service that merely notifies, has rolled that
+// one back, or is in an unfinished update. Of a stack it makes one revision.
+func (c *Control) FollowTags(ctx context.Context, found []tagcheck.Finding) error {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
 		return err
 	}
 
-	_, running := cluster.SplitDigest(currentImage(s))
-	isNewer := digest != running && !slices.Contains(s.TagStatus().Rejected, digest)
-	if isNewer && !check.OnlyNotifies && !isUpdating(s) {
-		spec := s.Clone().(*cluster.Service).Spec
-		spec.TaskTemplate.ContainerSpec.Image = check.Tag + "@" + digest
-		_, err := c.UpdateService(roles.WithPerson(ctx, tagChecker), s.ID, s.Version.Index, spec,
-			UpdateOptions{followsTag: true})
+	asChecker := roles.WithPerson(ctx, tagChecker)
+	if _, stack := found[0].Service.Subject(); stack != "" && takesSubmissions(snap) {
+		err = c.submitTags(asChecker, snap, stack, found)
+	} else {
+		err = c.updateToTags(asChecker, found)
+	}
+	if err != nil {
 		return err
 	}
 
-	return c.writeTagStatus(ctx, s.ID, func(status *cluster.TagStatus) {
-		*status = cluster.TagStatus{Applied: status.Applied, Rejected: status.Rejected}
-		if isNewer {
-			status.Newer, status.NewerThan = digest, currentImage(s)
+	for _, f := range found {
+		err := c.writeTagStatus(ctx, f.Service.ID, func(snap *store.Snapshot, s *cluster.Service, status *cluster.TagStatus) {
+			*status = cluster.TagStatus{Applied: status.Applied, Rejected: status.Rejected}
+			if isNewer(s, f.Digest) && !isOnItsWay(snap, s, f.Digest) {
+				status.Newer, status.NewerThan = f.Digest, currentImage(s)
+			}
+		})
+		if err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func isNewer(s *cluster.Service, digest string) bool {
+	_, running := cluster.SplitDigest(currentImage(s))
+	return digest != running && !slices.Contains(s.TagStatus().Rejected, digest)
+}
+
+// isOnItsWay reports whether the rollout of the service's stack is about to give it the digest.
+func isOnItsWay(snap *store.Snapshot, s *cluster.Service, digest string) bool {
+	stack, ok := store.Get[*cluster.Stack](snap, s.Spec.Labels[cluster.LabelStack])
+	return ok && stack.IsRollingOut() && slices.ContainsFunc(stack.Rollout.Changes, func(c *cluster.ServiceChange) bool {
+		return c.ID == s.ID && strings.HasSuffix(cluster.ImageOf(c.Spec), "@"+digest)
 	})
+}
+
+// specWithDigest returns the spec to which a service is updated if its tag has the digest, or nil if it stays.
+func specWithDigest(s *cluster.Service, digest string) *swarm.ServiceSpec {
+	check, _ := cluster.TagCheckOf(&s.Spec)
+	if check == nil || check.OnlyNotifies || digest == "" || !isNewer(s, digest) {
+		return nil
+	}
+
+	spec := cluster.CloneSpec(&s.Spec)
+	spec.TaskTemplate.ContainerSpec.Image = check.Tag + "@" + digest
+	return spec
+}
+
+// updateToTags updates services one by one, each after those that it depends on.
+func (c *Control) updateToTags(ctx context.Context, found []tagcheck.Finding) error {
+	specs, services := rollout.Specs{}, map[string]*cluster.Service{}
+	for _, f := range found {
+		if spec := specWithDigest(f.Service, f.Digest); spec != nil && !isUpdating(f.Service) {
+			specs[spec.Name], services[spec.Name] = *spec, f.Service
+		}
+	}
+
+	for _, name := range specs.WithDependencies(slices.Sorted(maps.Keys(specs))...) {
+		s := services[name]
+		if _, err := c.UpdateService(ctx, s.ID, s.Version.Index, specs[name], UpdateOptions{followsTag: true}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// submitTags gives the digests to all the stack's followers of their tags, whether their own checks were due or not. A
+// tag waits while one of them is in an unfinished update, and all wait for a rollout.
+func (c *Control) submitTags(ctx context.Context, snap *store.Snapshot, stack string, found []tagcheck.Finding) error {
+	tagOf := func(s *cluster.Service) string {
+		tag, _ := cluster.SplitDigest(currentImage(s))
+		return tag
+	}
+
+	digests := map[string]string{} // by tag
+	for _, f := range found {
+		if specWithDigest(f.Service, f.Digest) != nil {
+			digests[tagOf(f.Service)] = f.Digest
+		}
+	}
+
+	services, present := snap.StackServices(stack), rollout.Specs{}
+	for _, s := range services {
+		present[s.Spec.Name] = s.Spec
+	}
+
+	awaited := present.Awaited()
+	for _, s := range services {
+		isBusy := isUpdating(s) && !awaited[s.Spec.Name] // a failed migration is what the next image mends
+		if cluster.FollowsTag(&s.Spec) && (isBusy || slices.Contains(s.TagStatus().Rejected, digests[tagOf(s)])) {
+			delete(digests, tagOf(s))
+		}
+	}
+
+	sub := &submission{stack: stack, followsTags: true, plannedOn: services}
+	sub.PlannedOn, sub.origin = new(latestNumber(snap, stack)), "tag "+text.List(slices.Sorted(maps.Keys(digests)))
+	for _, s := range services {
+		if spec := specWithDigest(s, digests[tagOf(s)]); spec != nil {
+			if awaited[spec.Name] && spec.Mode.Replicated != nil && s.Replicas() == 0 { // as a rollback leaves it
+				spec.Mode.Replicated.Replicas = new(uint64(1))
+			}
+			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
+		}
+	}
+
+	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() {
+		return nil
+	}
+
+	_, err := c.submit(ctx, sub)
+	return err
 }
 
 func isUpdating(s *cluster.Service) bool {
@@ -80,7 +181,7 @@ func (c *Control) NoteTagFailure(ctx context.Context, s *cluster.Service, failur
 		return err
 	}
 
-	return c.writeTagStatus(ctx, s.ID, func(status *cluster.TagStatus) {
+	return c.writeTagStatus(ctx, s.ID, func(_ *store.Snapshot, _ *cluster.Service, status *cluster.TagStatus) {
 		if status.Failure == "" {
 			status.FailingSince = m.Store.Now()
 		}
@@ -89,7 +190,11 @@ func (c *Control) NoteTagFailure(ctx context.Context, s *cluster.Service, failur
 }
 
 // writeTagStatus changes a service's status, and writes nothing if that leaves it as it was.
-func (c *Control) writeTagStatus(ctx context.Context, serviceID string, change func(*cluster.TagStatus)) error {
+func (c *Control) writeTagStatus(
+	ctx context.Context,
+	serviceID string,
+	change func(*store.Snapshot, *cluster.Service, *cluster.TagStatus),
+) error {
 	return c.write(ctx, func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, serviceID)
 		if !ok {
@@ -97,7 +202,7 @@ func (c *Control) writeTagStatus(ctx context.Context, serviceID string, change f
 		}
 
 		status := s.TagStatus()
-		change(&status)
+		change(tx.Snapshot, s, &status)
 		if !reflect.DeepEqual(status, s.TagStatus()) {
 			s = cluster.ShallowCopy(s)
 			s.Tag = &status

@@ -3,6 +3,7 @@ package control
 import (
 	"bytes"
 	"context"
+	"reflect"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -254,6 +255,18 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 			return nil
 		}
 		return find(spec.TaskTemplate.ContainerSpec)
+	}
+
+	for old := range store.List[*cluster.Stack](tx.Snapshot) {
+		stack := old.Clone().(*cluster.Stack)
+		for spec := range stack.Specs() {
+			for _, reference := range referencesOf(spec) {
+				*reference = id
+			}
+		}
+		if !reflect.DeepEqual(stack, old) {
+			tx.Write(store.PutSpec(stack))
+		}
 	}
 
 	var ids []string

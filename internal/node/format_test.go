@@ -128,7 +128,20 @@ func sampleRecords() []cluster.Object {
 			Ports:       []string{"8000-8099"},
 			Egress:      "public",
 		}},
-		sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
+		sampleStack(at), sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
+}
+
+func sampleStack(at time.Time) *cluster.Stack {
+	spec := &swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "shop_web"}}
+	return &cluster.Stack{
+		ID:       "shop",
+		Outcomes: []cluster.Outcome{{Number: 1, ID: "config1", State: cluster.RevisionFailed, Service: spec.Name}},
+		Rollout: &cluster.Rollout{
+			Author:    cluster.Author{Name: "anna", Grants: []cluster.Grant{"operator:shop"}},
+			Changes:   []*cluster.ServiceChange{{Name: spec.Name, Spec: spec, Progress: cluster.ChangeHeld}},
+			StartedAt: at,
+		},
+	}
 }
 
 // sampleFollow returns a record whose owner is gone, so that no leader looks at its repository.
@@ -332,6 +345,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.RegistryLogin](snap, add)
 	addAll[*cluster.Follow](snap, add)
 	addAll[*cluster.Policy](snap, add)
+	addAll[*cluster.Stack](snap, add)
 	addAll[*cluster.OwnCertificate](snap, add)
 }
 

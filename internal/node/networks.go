@@ -122,7 +122,7 @@ func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateReque
 	if r.Driver == "overlay" || r.Scope == "swarm" || r.Ingress {
 		// Other nodes respond that they are not managers.
 		if b.node.manager() != nil {
-			if err := local.CheckSwarmName(b.withGwbridge(b.node.engine.LocalNetworks()), r.Name); err != nil {
+			if err := b.checkSwarmName(r.Name); err != nil {
 				return nil, err
 			}
 		}
@@ -153,6 +153,10 @@ func (b networkBackend) CreateNetwork(ctx context.Context, r network.CreateReque
 	}
 
 	return &network.CreateResponse{ID: nw.ID, Warning: local.OptionWarning(r.Name, r.Options)}, nil
+}
+
+func (b networkBackend) checkSwarmName(name string) error {
+	return local.CheckSwarmName(b.withGwbridge(b.node.engine.LocalNetworks()), name)
 }
 
 func (b networkBackend) RemoveNetwork(ctx context.Context, ref string) error {

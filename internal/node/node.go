@@ -356,6 +356,7 @@ func (n *localNode) wireAPI(m Machine) {
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,
+		Stacks:      n.control,
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

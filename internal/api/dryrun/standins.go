@@ -44,6 +44,7 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 		SwarmImages: forked,
 		Logins:      forked,
 		Policies:    forked,
+		Stacks:      forked,
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,

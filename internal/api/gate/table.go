@@ -39,6 +39,10 @@ func openRoutes() []route {
 		operator("POST", shoalapi.PathSilences),
 		operator("DELETE", shoalapi.PathSilence),
 
+		viewer("GET", shoalapi.PathStack),
+		operator("POST", shoalapi.PathStackRevisions),
+		operator("POST", shoalapi.PathStackRollback),
+
 		viewer("GET", "/services"),
 		viewer("GET", "/services/{id}"),
 		viewer("GET", "/services/{id}/logs"),

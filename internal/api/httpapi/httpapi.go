@@ -75,6 +75,7 @@ type Config struct {
 	SwarmImages SwarmImages
 	Logins      Logins
 	Policies    Policies
+	Stacks      Stacks
 	Log         *slog.Logger // nil discards
 	Version     string       // Shoal's version, such as "0.1.0"
 	// Stopping is closed when the daemon stops. That cancels the operations that outlive their clients.
@@ -120,6 +121,7 @@ func (a *api) routes() []route {
 	all = append(all, a.swarmImageRoutes()...)
 	all = append(all, a.registryLoginRoutes()...)
 	all = append(all, a.policyRoutes()...)
+	all = append(all, a.stackRoutes()...)
 	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)
 	all = append(all, a.maintenanceRoutes()...)

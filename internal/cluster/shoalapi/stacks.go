@@ -19,8 +19,9 @@ const (
 	PathStackRollback  Pattern = Prefix + "/stacks/{name}/rollback"
 )
 
-// MaxSubmission limits the JSON of a [Submission], in bytes.
-const MaxSubmission = 64 << 20
+// MaxSubmittedData is how many bytes of secrets and configs fit into a [Submission] beside any stack's services. A client
+// stores more than that ahead, by Docker's routes, which changes no service.
+const MaxSubmittedData = 256 << 10
 
 // The guards for data that a [Submission] can pass by name.
 const (
@@ -95,7 +96,7 @@ type Submitted struct {
 type Stage struct {
 	Name     cluster.Stage
 	Services []string
-	State    string // "waiting", "running", "done" or "failed"
+	State    string // "waiting", "running", "done", "failed", or "stopped" by a failure elsewhere
 }
 
 // Stack is the state of a stack.

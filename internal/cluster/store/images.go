@@ -68,8 +68,8 @@ func (s *Snapshot) ImageUsers() map[string][]string {
 	}
 
 	for stack := range List[*cluster.Stack](s) {
-		for t := range stack.Templates() {
-			addAll(t, cluster.RevisionName(stack.ID, stack.Latest().Number))
+		for spec := range stack.Specs() {
+			addAll(&spec.TaskTemplate, cluster.RevisionName(stack.ID, stack.Latest().Number))
 		}
 	}
 

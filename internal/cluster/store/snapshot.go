@@ -21,6 +21,9 @@ type Snapshot struct {
 // Index returns the index of the last log entry that the snapshot includes.
 func (s *Snapshot) Index() uint64 { return s.index }
 
+// EntryTime returns the swarm time of that entry.
+func (s *Snapshot) EntryTime() time.Time { return s.entryTime }
+
 // Get returns the record with the ID, or the zero value and false.
 func Get[T cluster.Object](s *Snapshot, id string) (T, bool) {
 	var zero T

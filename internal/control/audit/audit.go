@@ -46,7 +46,7 @@ func Write(tx *store.Tx, who roles.Person, entries ...cluster.Audit) {
 
 	unique := cluster.NewID()[:10] // concurrent transactions start from the same index
 	for i, entry := range entries {
-		entry.ID = fmt.Sprintf("%016x%s%04x", tx.Index(), unique, i)
+		entry.ID = entryID(tx, unique, i)
 		entry.Who = who.Name
 		entry.Via = who.Via
 		for _, text := range []*string{&entry.Who, &entry.Name, &entry.Stack, &entry.Detail} {
@@ -54,6 +54,21 @@ func Write(tx *store.Tx, who roles.Person, entries ...cluster.Audit) {
 		}
 
 		tx.Write(store.Create(&entry))
+	}
+}
+
+func entryID(tx *store.Tx, unique string, number int) string {
+	return fmt.Sprintf("%016x%s%04x", tx.Index(), unique, number)
+}
+
+// Renumber gives the new entries among a draft's changes the IDs that tx would, by which they are ordered.
+func Renumber(tx *store.Tx, changes []store.Change) {
+	unique := cluster.NewID()[:10]
+	for i, c := range changes {
+		if entry, ok := c.Value.(*cluster.Audit); ok {
+			entry.ID = entryID(tx, unique, i)
+			changes[i] = store.Create(entry)
+		}
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // silentKinds lists the records that are written along with others, or whose writers call [Write] themselves.
 var silentKinds = []cluster.Kind{
 	cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindCertificate, cluster.KindTask,
-	cluster.KindAlert, cluster.KindNotice, cluster.KindSession, cluster.KindAudit,
+	cluster.KindAlert, cluster.KindNotice, cluster.KindSession, cluster.KindAudit, cluster.KindStack,
 }
 
 // describe returns the entry for a write. Its Action is empty if the write gets none.

@@ -55,7 +55,7 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 				p.Name, own)
 		}
 		return p.Check(Operate, stack)
-	case cluster.KindService, cluster.KindNetwork, cluster.KindSecret, cluster.KindConfig:
+	case cluster.KindService, cluster.KindNetwork, cluster.KindSecret, cluster.KindConfig, cluster.KindStack:
 		return p.checkStackChange(snap, e)
 	}
 
@@ -116,6 +116,8 @@ func (f fence) checkRecord(e store.Event) error {
 	switch o := cmp.Or(e.New, e.Old).(type) {
 	case *cluster.Service:
 		return cmp.Or(f.checkService(specOf(e.Old), specOf(e.New)), f.checkHeld(e))
+	case *cluster.Stack:
+		return f.checkRollout(e)
 	case *cluster.Network:
 		return cmp.Or(checkFields(o.Spec), checkUnreserved(o.Spec.Labels), checkNetworkOptions(o))
 	case *cluster.Secret:
@@ -194,6 +196,27 @@ func (f fence) checkHeld(e store.Event) error {
 	return f.checkConfined(old.PreviousSpec)
 }
 
+// checkRollout keeps an operator's rotation from the specs outside the fence that a rollout may yet give to services. A
+// person writes a stack's record in no other way.
+func (f fence) checkRollout(e store.Event) error {
+	old, _ := e.Old.(*cluster.Stack)
+	stack, _ := e.New.(*cluster.Stack)
+	if old == nil || stack == nil {
+		return errors.ErrUnsupported
+	}
+
+	rotated := slices.Collect(stack.Specs())
+	for i, spec := range slices.Collect(old.Specs()) {
+		if i < len(rotated) && sameEncoding(spec, rotated[i]) {
+			continue
+		}
+		if err := f.checkConfined(spec); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // sameButForScale also ignores the defaults that a client is shown, since it keeps them in revisions, and those
 // that any update gets from the stack's policy.
 func (f fence) sameButForScale(a, b swarm.ServiceSpec) bool {
@@ -215,7 +238,7 @@ func sameEncoding(a, b any) bool {
 
 // checkRevision refuses a revision that the operator could not deploy, since an admin may roll back to it.
 func (f fence) checkRevision(data []byte) error {
-	var revision struct{ Services map[string]swarm.ServiceSpec }
+	var revision cluster.Revision
 	if err := json.Unmarshal(data, &revision); err != nil {
 		return fmt.Errorf("label %s on other data than a revision", cluster.LabelRevision)
 	}

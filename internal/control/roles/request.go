@@ -23,6 +23,11 @@ func WithPerson(ctx context.Context, p Person) context.Context {
 	return context.WithValue(ctx, personKey{}, p)
 }
 
+// WithoutPerson returns a context for what the swarm does by itself in the course of a request.
+func WithoutPerson(ctx context.Context) context.Context {
+	return context.WithValue(ctx, personKey{}, nil)
+}
+
 // PersonFrom returns the person behind ctx. There is none for what the swarm does by itself.
 func PersonFrom(ctx context.Context) (Person, bool) {
 	p, ok := ctx.Value(personKey{}).(Person)

@@ -43,10 +43,16 @@ type Tags interface {
 	// ChooseDigest returns the digest that the service has, or has last rolled back, if its nodes would run the same
 	// with the one that was found. Otherwise it returns that one, or an error if none of them can run it.
 	ChooseDigest(ctx context.Context, snap *store.Snapshot, s *cluster.Service, found string) (string, error)
-	// FollowTag acts on the digest of a service's tag.
-	FollowTag(ctx context.Context, s *cluster.Service, digest string) error
+	// FollowTags acts on what a round has found for one stack, or for one service that is in none.
+	FollowTags(ctx context.Context, found []Finding) error
 	// NoteTagFailure records why a check has failed.
 	NoteTagFailure(ctx context.Context, s *cluster.Service, failure error) error
+}
+
+// Finding is the digest of a service's tag.
+type Finding struct {
+	Service *cluster.Service
+	Digest  string
 }
 
 // Checker runs the checks of one term.
@@ -61,6 +67,7 @@ type Checker struct {
 // follower is a service that follows its tag.
 type follower struct {
 	askedAt time.Time // when a check last got as far as the registry
+	found   Finding   // by the present round
 	check   *cluster.TagCheck
 	times   string    // the label from which due follows
 	due     time.Time // zero if the schedule never fires
@@ -189,6 +196,37 @@ func (c *Checker) checkDue(ctx context.Context) {
 		})
 	}
 	_ = asking.Wait() // none returns an error
+	c.followFindings(ctx)
+}
+
+// followFindings acts on the round's answers. A stack gets all its own together, since their order matters.
+func (c *Checker) followFindings(ctx context.Context) {
+	groups := map[string][]Finding{}
+	for _, id := range slices.Sorted(maps.Keys(c.followers)) {
+		if f := c.followers[id]; f.found.Service != nil {
+			key := cmp.Or(f.found.Service.Spec.Labels[cluster.LabelStack], " "+id)
+			groups[key], f.found = append(groups[key], f.found), Finding{}
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(groups)) {
+		err := c.Tags.FollowTags(ctx, groups[key])
+		for _, f := range groups[key] {
+			c.noteFailure(ctx, f.Service, err)
+		}
+	}
+}
+
+// noteFailure records the error of a service's check, unless it is nil, and sets the time of the next try.
+func (c *Checker) noteFailure(ctx context.Context, s *cluster.Service, err error) {
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+
+	c.followers[s.ID].due = c.Store.Now().Add(retryDelay(s.TagStatus(), err, c.Store.Now()))
+	if err := c.Tags.NoteTagFailure(ctx, s, err); err != nil {
+		c.Log.Warn("failed to record a failed check of a tag", "service", s.Spec.Name, "error", err)
+	}
 }
 
 // checkRegistry runs the checks of services whose tags are in one registry.
@@ -209,12 +247,7 @@ func (c *Checker) checkRegistry(ctx context.Context, serviceIDs []string) {
 			continue
 		}
 
-		if err := r.check(ctx, snap, s, f); err != nil && ctx.Err() == nil {
-			f.due = c.Store.Now().Add(retryDelay(s.TagStatus(), err, c.Store.Now()))
-			if err := c.Tags.NoteTagFailure(ctx, s, err); err != nil {
-				c.Log.Warn("failed to record a failed check of a tag", "service", s.Spec.Name, "error", err)
-			}
-		}
+		c.noteFailure(ctx, s, r.check(ctx, snap, s, f))
 	}
 }
 
@@ -275,7 +308,8 @@ func (r *round) check(ctx context.Context, snap *store.Snapshot, s *cluster.Serv
 	if a.err != nil {
 		return a.err
 	}
-	return r.tags.FollowTag(ctx, s, a.digest)
+	f.found = Finding{s, a.digest}
+	return nil
 }
 
 func (r *round) ask(ctx context.Context, snap *store.Snapshot, s *cluster.Service, tag string) answer {

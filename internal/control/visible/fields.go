@@ -116,6 +116,12 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
+	"shoalapi.Stack":         "Name TakesSubmissions Revisions RollbackTarget Stages Services",
+	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
+	"shoalapi.StackService":  "Name ID State Reason WaitsFor Revision Ports Steps Canary",
+	"shoalapi.Stage":         "Name Services State",
+	"cluster.Outcome":        "Number ID Origin State Service WentBack Stayed WasLive WasWritten",
+
 	"shoalapi.Following":   "Stack Spec Owner Status Stopped Hook",
 	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced",
 	"cluster.FollowStatus": "Tried Starts Changed HostKey Unreachable UnreachableSince",

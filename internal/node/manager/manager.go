@@ -109,6 +109,8 @@ type Config struct {
 	Clock    func() time.Time
 	// Routed returns the prefixes covered by the host's addresses and routes. It may be nil.
 	Routed func() ([]netip.Prefix, error)
+	// CheckNetworkName is as in [control.Manager].
+	CheckNetworkName func(name string) error
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
 	// Probe observes the Raft log. It may be nil.
@@ -176,16 +178,17 @@ func Open(cfg Config) (*Manager, error) {
 	m.floating = &floating.Keeper{Host: cfg.Floating, Role: m.floatingRole, Log: cfg.Log}
 
 	m.backend = &control.Manager{
-		NodeID:        cfg.NodeID,
-		Store:         m.store,
-		ReadBarrier:   m.readBarrier,
-		CheckDemote:   m.checkDemotion,
-		WaitDemoted:   m.waitDemoted,
-		HostPrefixes:  cfg.Routed,
-		DNS:           m.dns,
-		DescribeImage: m.describeImage,
-		DockerPorts:   m.listDockerPorts,
-		CheckFloating: m.checkFloatingAddress,
+		NodeID:           cfg.NodeID,
+		Store:            m.store,
+		ReadBarrier:      m.readBarrier,
+		CheckDemote:      m.checkDemotion,
+		WaitDemoted:      m.waitDemoted,
+		HostPrefixes:     cfg.Routed,
+		CheckNetworkName: cfg.CheckNetworkName,
+		DNS:              m.dns,
+		DescribeImage:    m.describeImage,
+		DockerPorts:      m.listDockerPorts,
+		CheckFloating:    m.checkFloatingAddress,
 		Leader: func() string {
 			id, _, _ := m.raft.Leader()
 			return id

@@ -71,6 +71,7 @@ func (m *Manager) leaderJobs() []leaderJob {
 		m.issueCertificates,
 		m.runSwitches,
 		m.follower.Run,
+		func(ctx context.Context) { m.cfg.Control.RunRollouts(ctx, m.store, m.log) },
 		(&tagcheck.Checker{Store: m.store, Tags: m.cfg.Control, Log: m.log}).Run,
 	}
 }

@@ -6,6 +6,7 @@
 package clock
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -52,6 +53,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	correctAll(c, func(n *cluster.Notice) { c.retry(&n.RetryAt, longestNoticeDelay) })
 	correctAll(c, func(s *cluster.Silence) { c.deadline(&s.Until, s.Spec.For) })
 	correctAll(c, func(f *cluster.Follow) { c.event(&f.Status.UnreachableSince) })
+	correctAll(c, func(s *cluster.Stack) { c.event(&cmp.Or(s.Rollout, &cluster.Rollout{}).StartedAt) })
 	correctAll(c, c.correctSession)
 	correctAll(c, func(a *cluster.Account) {
 		c.deadline(&a.InvitedUntil, longestBackoff)

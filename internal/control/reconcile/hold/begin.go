@@ -56,6 +56,22 @@ func OnRollback(s, old *cluster.Service) {
 	s.Held = &cluster.Hold{Abandoned: true}
 }
 
+// Withdraw returns a service to its spec in force, and lets a step that runs come to its end. One that has been held
+// since its creation stays paused.
+func Withdraw(s *cluster.Service, now time.Time) {
+	if s.PreviousSpec == nil {
+		s.Held.Failed, s.Held.Gated = true, false
+		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &now}
+		s.UpdateStatus.Message = paused + ": its revision did not go live"
+		return
+	}
+
+	returned := s.RolledBack("", now)
+	returned.Spec.Mode = s.Spec.Mode
+	s.Spec, s.Held, s.Canary = returned.Spec, &cluster.Hold{}, nil
+	s.UpdateStatus = waitingStatus(s, now)
+}
+
 // needsHold reports whether a service that is not held has to be.
 func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
 	switch {
@@ -67,7 +83,8 @@ func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
 		return len(FindWait(snap, s).For) > 0
 	}
 
-	// The first tasks of a new service wait for its dependencies in any case. Only a hold outlasts their rollback.
+	// The first tasks of a new service wait for its dependencies in any case. But if one of those is held and
+	// then rolled back, its old tasks would meet the condition, and this service would start without their steps.
 	return slices.ContainsFunc(s.Dependencies(), func(d cluster.Dependency) bool {
 		target, ok := snap.ResolveDependency(s, d)
 		return ok && holdsDependents(target)
@@ -89,12 +106,12 @@ func isUnstarted(snap *store.Snapshot, s *cluster.Service) bool {
 }
 
 func beginHold(s, old *cluster.Service, now time.Time) {
-	s.Held = &cluster.Hold{}
+	s.Held = &cluster.Hold{Gated: old != nil && old.Held != nil && old.Held.Gated}
 	if old != nil && (startsRun(s, old) || old.RunWaits()) {
 		s.Held.Run = s.JobStatus.JobIteration.Index
 	}
 
-	s.UpdateStatus = nil
+	s.UpdateStatus = nil // or waitingStatus would keep the start of the earlier update
 	s.UpdateStatus = waitingStatus(s, now)
 }
 

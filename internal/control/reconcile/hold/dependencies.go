@@ -3,6 +3,7 @@ package hold
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -43,6 +44,8 @@ func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool
 			} else if !seen[target.ID] {
 				w.BlockedBy = cmp.Or(w.BlockedBy, findWaitOnce(snap, target, seen).BlockedBy)
 			}
+		case d.MustComplete() && wasRolledBackUnder(target, s): // its old version's success says nothing
+			w.For, w.BlockedBy = append(w.For, target.Spec.Name), cmp.Or(w.BlockedBy, target.Spec.Name)
 		case (hasSteps || d.MustComplete()) && !serviceSatisfies(snap, target, d.Condition, true):
 			w.For = append(w.For, target.Spec.Name)
 			if hasGivenUp(snap, target) {
@@ -52,6 +55,20 @@ func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool
 	}
 
 	return w
+}
+
+// wasRolledBackUnder reports whether a rollback of target has begun since s was held.
+func wasRolledBackUnder(target, s *cluster.Service) bool {
+	back, held := target.UpdateStatus, s.UpdateStatus
+	if s.Held == nil || back == nil || held == nil || back.StartedAt == nil || held.StartedAt == nil {
+		return false
+	}
+	return strings.HasPrefix(string(back.State), "rollback_") && back.StartedAt.After(*held.StartedAt)
+}
+
+// HasCompleted reports whether a service has completed with its current template, or a job in its current run.
+func HasCompleted(snap *store.Snapshot, s *cluster.Service) bool {
+	return serviceSatisfies(snap, s, cluster.ServiceCompleted, true)
 }
 
 // holdsDependents reports whether the service is held, and is meant to have tasks.

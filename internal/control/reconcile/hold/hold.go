@@ -10,7 +10,7 @@
 //  3. It creates the task of a step with the desired state ready. Once the task is prepared, and no replica writes to
 //     its volumes, it lets the task start.
 //  4. After the last step it ends the hold, and package service rolls the template out. After a failed one it pauses
-//     the update or rolls it back.
+//     the update or rolls it back. A gated hold ends only once its stack's rollout has opened it.
 //
 // Each of these is one group that also writes the service, so a new leader neither skips nor repeats a step.
 package hold

@@ -35,6 +35,8 @@ func (h hold) advance() reconcile.Plan {
 		return h.abandon()
 	case held.Failed:
 		return reconcile.Plan{}
+	case held.HasPassed():
+		return h.startNextStep()
 	case held.Started > 0:
 		return h.followStep()
 	}
@@ -80,7 +82,16 @@ func (h hold) awaitEarlierSteps() (plan reconcile.Plan, waits bool) {
 // startNextStep creates the task of the next step, or ends the hold if there is none.
 func (h hold) startNextStep() reconcile.Plan {
 	number := h.svc.Held.Started + 1
-	if number > len(stepsOf(h.svc)) {
+	switch held := h.svc.Held; {
+	case number <= len(stepsOf(h.svc)):
+	case held.Gated && held.HasPassed():
+		return reconcile.Plan{}
+	case held.Gated && held.Started > 0:
+		s := cluster.ShallowCopy(h.svc)
+		s.Held = &cluster.Hold{Started: held.Started, Run: held.Run, Gated: true}
+		s.UpdateStatus = h.progressStatus("its steps have succeeded")
+		return planGroup("the hold waits for its stack", store.PutState(s))
+	default:
 		return planGroup("the hold has ended", store.PutState(h.released()))
 	}
 
@@ -88,7 +99,7 @@ func (h hold) startNextStep() reconcile.Plan {
 	t.DesiredState = swarm.TaskStateReady
 
 	s := cluster.ShallowCopy(h.svc)
-	s.Held = &cluster.Hold{Started: number, Task: t.ID, Run: s.Held.Run}
+	s.Held = &cluster.Hold{Started: number, Task: t.ID, Run: s.Held.Run, Gated: s.Held.Gated}
 	s.UpdateStatus = h.progressStatus(describeStep(t))
 	return planGroup(fmt.Sprintf("step %d begins", number), store.Create(t), store.PutState(s))
 }

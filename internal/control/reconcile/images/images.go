@@ -41,7 +41,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 
 func affectsImages(snap *store.Snapshot, e store.Event) bool {
 	switch e.Kind {
-	case cluster.KindImage, cluster.KindNode:
+	case cluster.KindImage, cluster.KindNode, cluster.KindStack:
 		return true
 	case cluster.KindConfig, cluster.KindService:
 		specChanged := e.Old == nil || e.New == nil || e.Old.GetMeta().Version != e.New.GetMeta().Version

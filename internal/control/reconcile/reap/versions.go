@@ -1,6 +1,7 @@
 package reap
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -48,6 +49,12 @@ func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		}
 
 		add(e.ID)
+	case *cluster.Stack:
+		for spec := range old.Specs() {
+			for id := range cluster.SecretAndConfigIDs(&spec.TaskTemplate) {
+				add(id)
+			}
+		}
 	case *cluster.Secret:
 		add(e.ID)
 	}
@@ -150,7 +157,7 @@ func deleteChanges(snap *store.Snapshot, o cluster.Object, name string) []store.
 }
 
 // isReferenced reports whether a secret or config is used by a service's current or previous spec or by a live task,
-// or is pinned by a config.
+// or is pinned by a config or a rollout.
 func isReferenced(snap *store.Snapshot, id string) bool {
 	for s := range store.List[*cluster.Service](snap) {
 		if referencedFiles(s)[id] {
@@ -161,6 +168,14 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 	for c := range store.List[*cluster.Config](snap) {
 		for kept := range c.KeptIDs() {
 			if kept == id {
+				return true
+			}
+		}
+	}
+
+	for stack := range store.List[*cluster.Stack](snap) {
+		for spec := range stack.Specs() {
+			if slices.Contains(slices.Collect(cluster.SecretAndConfigIDs(&spec.TaskTemplate)), id) {
 				return true
 			}
 		}

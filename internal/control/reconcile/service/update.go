@@ -2,6 +2,7 @@ package service
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -62,13 +63,18 @@ func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 		return false
 	}
 
-	lacksMeshAddr := b.usesMesh && t.Status.State != swarm.TaskStateNew &&
-		len(t.NetworksAttachments) <= len(cluster.SwarmNetworkIDs(&t.Spec))
-	if lacksMeshAddr && t.WantsToRun() && !t.Ended() {
-		return true
-	}
+	return b.usesMesh && lacksMeshAddr(t) || !t.MatchesService(b.svc)
+}
 
-	return !t.MatchesService(b.svc)
+func lacksMeshAddr(t *cluster.Task) bool {
+	return t.Status.State != swarm.TaskStateNew && t.WantsToRun() && !t.Ended() &&
+		len(t.NetworksAttachments) <= len(cluster.SwarmNetworkIDs(&t.Spec))
+}
+
+// AwaitsMesh reports whether tasks with the service's template have yet to be replaced for its first port or route.
+func AwaitsMesh(snap *store.Snapshot, s *cluster.Service) bool {
+	return s.UpdateStatus == nil && s.JobStatus == nil && snap.NeedsMesh(s) &&
+		slices.ContainsFunc(slices.Collect(snap.TasksByService(s.ID)), lacksMeshAddr)
 }
 
 // checkRollout starts a rollout if one is needed, and checks a running one for failures. rolling reports whether

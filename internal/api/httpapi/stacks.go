@@ -1,0 +1,58 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Stacks takes stacks as a whole. Errors are as for [Control].
+type Stacks interface {
+	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
+	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
+	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
+}
+
+func (a *api) stackRoutes() []route {
+	with := requireBackend(a.Stacks != nil, "stacks")
+	return []route{
+		get(shoalapi.PathStack, with(a.inspectStack)).previewable(),
+		post(shoalapi.PathStackRevisions, with(a.submitStack)).onLeader().previewable(),
+		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable(),
+	}
+}
+
+func (a *api) inspectStack(c *call) error {
+	stack, err := a.Stacks.Stack(c.Context(), c.pathParam, c.queryBool("brief"))
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, stack)
+}
+
+func (a *api) submitStack(c *call) error {
+	var r shoalapi.Submission
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	submitted, err := a.Stacks.SubmitStack(c.Context(), c.pathParam, r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, submitted)
+}
+
+func (a *api) rollBackStack(c *call) error {
+	var r shoalapi.Rollback
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	submitted, err := a.Stacks.RollBackStack(c.Context(), c.pathParam, r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, submitted)
+}

@@ -1,0 +1,275 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// maxGroupSpecs bounds the bytes of the specs that one advance gives to services, so that it fits into a log entry. The
+// next one goes on at once.
+const maxGroupSpecs = 256 << 10
+
+// advance makes the moves of a stack's rollout whose turn has come, and writes the stack. It returns when to look again
+// although nothing has changed, or zero.
+func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Time, err error) {
+	if stack.IsRollingOut() && stack.Rollout.Author.Name != "" {
+		ctx = roles.WithPerson(ctx, roles.Person(stack.Rollout.Author))
+	}
+
+	room := maxGroupSpecs
+	for goesOn := true; goesOn && room > 0 && stack.IsRollingOut(); {
+		view := rollout.Look(d.snapshot(), stack, d.m.Store.Now())
+		next, goesOn = view.ChangesAt, d.takeTurn(ctx, stack, view, &room)
+	}
+
+	if !stack.IsRollingOut() && stack.Rollout != nil {
+		stack.Rollout.Undo = nil
+		for _, c := range stack.Rollout.Changes {
+			c.Login = ""
+		}
+	}
+
+	d.put(func(tx *store.Tx) { putStack(tx, stack) })
+	return next, ctx.Err() // or the end of a term would pass for a refusal
+}
+
+// takeTurn does the next thing in a rollout, and reports whether there may be more.
+func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
+	if t := cmp.Or(findSuccessor(d.snapshot(), stack), view.Trouble()); t != nil {
+		d.stop(stack, view, t)
+		return true
+	}
+
+	hasMoved, refused := d.makeMoves(ctx, stack, view.Moves(), room)
+	isStuck := !hasMoved && (!view.IsMoving() || !stack.Rollout.IsStaged)
+	if refused != nil && isStuck {
+		// What is to be pruned may have the route, or the share of a policy's total, that was refused.
+		hasMoved, _ = d.makeMoves(ctx, stack, view.Prunings(), room)
+	}
+
+	o, isGoingBack := stack.Latest(), len(stack.Rollout.Undo) > 0
+	switch {
+	case hasMoved:
+		return true
+	case isGoingBack && !view.IsMoving():
+		o.State = cluster.RevisionFailed
+		if refused != nil {
+			o.Reason, o.WentBack = o.Reason+"; going back was refused for "+refused.Reason, false
+		}
+	case refused != nil && isStuck:
+		d.stop(stack, view, refused)
+		return true
+	case view.State() == cluster.RevisionLive:
+		o.State, o.WasLive, stack.Rollout = cluster.RevisionLive, true, nil
+	default:
+		o.State = view.State()
+	}
+	return false
+}
+
+// findSuccessor returns the trouble of a rollout whose revision is not the stack's latest, or nil. Older clients save
+// revisions by themselves, and every client's `stack rm` removes them.
+func findSuccessor(snap *store.Snapshot, stack *cluster.Stack) *rollout.Trouble {
+	if _, exists := store.Get[*cluster.Config](snap, stack.Latest().ID); !exists {
+		return &rollout.Trouble{State: cluster.RevisionSuperseded, Reason: "it was removed"}
+	}
+	if n := latestNumber(snap, stack.ID); n != stack.Latest().Number {
+		return &rollout.Trouble{State: cluster.RevisionSuperseded, Reason: describeSuccessor(n)}
+	}
+	return nil
+}
+
+func describeSuccessor(number int) string {
+	return fmt.Sprintf("revision %d has taken its place", number)
+}
+
+// makeMoves makes the moves for which there is room. It returns the first refusal, which a later move may lift.
+func (d draft) makeMoves(ctx context.Context, stack *cluster.Stack, moves []rollout.Move, room *int) (
+	hasMoved bool,
+	refused *rollout.Trouble,
+) {
+	for _, move := range moves {
+		if *room <= 0 {
+			break
+		}
+
+		if err := d.makeMove(ctx, stack, move); err != nil {
+			refused = cmp.Or(refused, rollout.FailedBy(move.Name, err.Error()))
+			continue
+		}
+
+		encoded, _ := store.Marshal(move.Spec) // it has just been stored
+		move.Progress, hasMoved = move.To, true
+		*room -= len(encoded)
+	}
+	return hasMoved, refused
+}
+
+func (d draft) makeMove(ctx context.Context, stack *cluster.Stack, move rollout.Move) error {
+	r, c := stack.Rollout, move.ServiceChange
+	old, exists := findInStack(d.snapshot(), stack.ID, c.Name)
+	switch {
+	case c.Spec == nil && exists:
+		return d.RemoveService(ctx, old.ID)
+	case c.Spec == nil:
+		return nil
+	case len(r.Undo) > 0:
+		return d.takeBack(ctx, stack, c, old)
+	}
+
+	var present *swarm.ServiceSpec
+	if exists {
+		present = &old.Spec
+		c.Spec.TaskTemplate.ForceUpdate = max(c.Spec.TaskTemplate.ForceUpdate, present.TaskTemplate.ForceUpdate)
+	}
+
+	isWhole := move.To == cluster.ChangeMade
+	if !isWhole {
+		// The old ports and routes may not fit the new template, as after a change to the host's network.
+		_, err := d.writeService(ctx, stack.ID, r, c, rollout.Interim(c.Spec, present), lookups{})
+		isWhole = err != nil
+	}
+	if isWhole {
+		if _, err := d.writeService(ctx, stack.ID, r, c, *c.Spec, lookups{}); err != nil {
+			return err
+		}
+	}
+
+	s, _ := d.snapshot().ServiceByName(c.Name)
+	c.ID, c.Repeats, c.Spec.TaskTemplate = s.ID, false, cluster.CloneSpec(&s.Spec).TaskTemplate
+	if exists && r.IsStaged && c.Progress == cluster.ChangeWaits && c.Before == nil {
+		c.Before = cluster.CloneSpec(rollout.SpecInForce(old))
+	}
+
+	d.editService(s.ID, func(s *cluster.Service) {
+		if c.Progress != cluster.ChangeWaits { // to Docker's clients, the moves of a change are one update
+			s.PreviousSpec = old.PreviousSpec
+			if old.PreviousSpec == nil || status.IsUpdating(&old.Service) {
+				s.UpdateStatus = old.UpdateStatus
+			}
+		}
+		if s.Held != nil {
+			s.Held.Gated = move.IsGated
+		}
+	})
+	return nil
+}
+
+// writeService creates or updates the service of a change, as a request would.
+func (d draft) writeService(
+	ctx context.Context,
+	stack string,
+	r *cluster.Rollout,
+	c *cluster.ServiceChange,
+	spec swarm.ServiceSpec,
+	found lookups,
+) (warnings []string, err error) {
+	if r.IsRollback || len(r.Undo) > 0 {
+		ctx = AsRollback(ctx)
+	}
+
+	spec = withStoredDefaults(*cluster.CloneSpec(&spec))
+	if err := checkServiceSpec(spec, c.Login); err != nil {
+		return nil, err
+	}
+
+	old, exists := findInStack(d.snapshot(), stack, c.Name)
+	if !exists {
+		created, err := d.m.createService(ctx, spec, false, c.Login, found)
+		return created.Warnings, err
+	}
+
+	opts := UpdateOptions{EncodedAuth: c.Login, IfChanged: !c.Repeats, isDeploy: true}
+	opts.followsTag = r.FollowsTags && len(r.Undo) == 0
+	return d.m.updateService(ctx, old.ID, old.Version.Index, spec, opts, found)
+}
+
+// stop ends a rollout in trouble, or turns it back.
+func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble) {
+	r, o := stack.Rollout, stack.Latest()
+	if len(r.Undo) > 0 {
+		o.State, o.WentBack = cluster.RevisionFailed, false
+		return
+	}
+
+	if r.FollowsTags && t.GoesBack {
+		for _, c := range r.Changes {
+			d.editService(c.ID, func(s *cluster.Service) { s.RejectImage(c.Spec) })
+		}
+	}
+
+	undo, stayed := view.Undo(t)
+	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
+	for _, s := range d.snapshot().StackServices(stack.ID) {
+		if s.Held != nil {
+			d.editService(s.ID, func(s *cluster.Service) { s.Held.Gated = false })
+		}
+	}
+
+	r.Undo, o.Stayed = undo, stayed
+	o.State, o.Service, o.Reason, o.WentBack = t.State, t.Service, shorten(t.Reason), t.GoesBack
+	if len(undo) > 0 {
+		o.State = cluster.RevisionRolling
+	}
+}
+
+// withdraw takes from the services the templates that a stack's rollout has given them only for their steps or canaries.
+// A step that runs is not interrupted.
+func (d draft) withdraw(stack *cluster.Stack, isExempt func(*cluster.Service) bool) {
+	if stack.Rollout == nil || !stack.Rollout.IsStaged {
+		return
+	}
+
+	for _, c := range stack.Rollout.Changes {
+		s, ok := store.Get[*cluster.Service](d.snapshot(), c.ID)
+		if !ok || c.Spec == nil || c.Progress == cluster.ChangeMade || !s.KeepsPrevious() {
+			continue
+		}
+		if !rollout.HasTemplate(s, c.Spec) || s.Held != nil && s.Held.Failed || isExempt(s) {
+			continue
+		}
+
+		d.editService(s.ID, func(s *cluster.Service) { hold.Withdraw(s, d.m.Store.Now()) })
+	}
+}
+
+// takeBack makes a change that undoes a failed revision. old is nil if the service does not exist.
+func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.ServiceChange, old *cluster.Service) error {
+	if old == nil && c.ID != "" {
+		return nil // somebody has removed it
+	}
+
+	spec := *c.Spec
+	hasReturned := old != nil && rollout.HasTemplate(old, &spec)
+	if hasReturned {
+		spec.TaskTemplate = old.Spec.TaskTemplate
+	}
+	if _, err := d.writeService(ctx, stack.ID, stack.Rollout, c, spec, lookups{}); err != nil || old == nil {
+		return err
+	}
+
+	d.editService(old.ID, func(s *cluster.Service) {
+		switch {
+		case hasReturned && (old.Held != nil || rollout.IsRollingBack(old)):
+			s.PreviousSpec, s.UpdateStatus, s.Held = old.PreviousSpec, old.UpdateStatus, old.Held
+		case s.Held == nil && s.Version != old.Version:
+			s.PreviousSpec = nil // as after its own failure_action, no rollback leads to the failed spec
+			if s.JobStatus == nil {
+				s.UpdateStatus = manualRollbackStatus(d.m.Store.Now())
+				s.UpdateStatus.Message = "update rolled back: " + stack.Latest().Service + " has failed"
+			}
+		}
+	})
+	return nil
+}

@@ -1,0 +1,190 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// rehearse gives all services their final specs, which makes every check of a single request. It returns a rollout
+// with a change for each, in the order in which they were accepted.
+func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout, error) {
+	who, _ := roles.PersonFrom(ctx)
+	r := &cluster.Rollout{Author: cluster.Author(who), IsRollback: sub.isRollback, FollowsTags: sub.followsTags}
+	readsAsCompose := slices.ContainsFunc(sub.Services, func(s shoalapi.SubmittedService) bool {
+		return s.Spec.Labels[cluster.LabelReading] != ""
+	})
+	r.IsStaged = sub.followsTags || readsAsCompose && !sub.isRollback
+
+	if err := d.rehearseLeftovers(ctx, sub, r); err != nil {
+		return nil, err
+	}
+
+	all, logins := sub.specs(), map[string]string{}
+	var names []string
+	for _, s := range sub.Services {
+		names, logins[s.Spec.Name] = append(names, s.Spec.Name), s.Login
+	}
+
+	whole := maps.Clone(all)
+	for _, name := range r.Unchanged {
+		s, _ := d.snapshot().ServiceByName(name)
+		whole[name] = s.Spec
+	}
+	awaited := whole.Awaited()
+
+	// One service may free a port, or a share of a policy's total, that another was refused.
+	for waiting := all.WithDependencies(names...); len(waiting) > 0; {
+		var refused []string
+		var firstErr error
+		for _, name := range waiting {
+			c := &cluster.ServiceChange{Name: name, Spec: cluster.CloneSpec(new(all[name])), Login: logins[name]}
+			c.IsAwaited = awaited[name] && !sub.isRollback
+
+			err := firstErr
+			if firstErr == nil || !slices.ContainsFunc(all.WithDependencies(name), isAmong(refused)) {
+				err = d.rehearseService(ctx, sub, r, c)
+			}
+			if err != nil {
+				refused, firstErr = append(refused, name), cmp.Or(firstErr, err)
+			}
+		}
+
+		if len(refused) == len(waiting) {
+			return nil, firstErr
+		}
+		waiting = refused
+	}
+
+	return r, nil
+}
+
+func isAmong(names []string) func(string) bool {
+	return func(name string) bool { return slices.Contains(names, name) }
+}
+
+// rehearseLeftovers deals with the stack's services that are not part of the submission.
+func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluster.Rollout) error {
+	submitted, snap := sub.specs(), d.snapshot()
+	for _, s := range snap.StackServices(sub.stack) {
+		switch _, isSubmitted := submitted[s.Spec.Name]; {
+		case isSubmitted:
+		case sub.Prune:
+			if err := d.RemoveService(ctx, s.ID); err != nil {
+				return failedTo("remove service", s.Spec.Name, err)
+			}
+
+			sub.act("Removing service %s", s.Spec.Name)
+			before := cluster.CloneSpec(cmp.Or(rollout.SpecInForce(s), &s.Spec))
+			login, _ := snap.EncodedLogins(s.ID, cluster.ImageOf(before))
+			r.Changes = append(r.Changes, &cluster.ServiceChange{Name: s.Spec.Name, ID: s.ID, Before: before, Login: login})
+		case !r.IsStaged && len(submitted) > 0 && s.Spec.Labels[cluster.LabelReading] != "":
+			// It would bring the reading "compose" back at the next deploy.
+			spec := cluster.CloneSpec(&s.Spec)
+			delete(spec.Labels, cluster.LabelReading)
+			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
+		default:
+			r.Unchanged = append(r.Unchanged, s.Spec.Name)
+		}
+	}
+	return nil
+}
+
+// rehearseService makes one change, completes it with what has come of it, and adds it to r.
+func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.Rollout, c *cluster.ServiceChange) error {
+	snap, action := d.snapshot(), "create service"
+	c.Spec.TaskTemplate.ForceUpdate = 0
+	if old, ok := findInStack(snap, sub.stack, c.Name); ok {
+		action, c.ID = "update service", old.ID
+		c.Spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
+		planRepeat(snap, c, old, sub.RunsJobs)
+	}
+
+	warnings, err := d.writeService(ctx, sub.stack, r, c, *c.Spec, sub.lookups[c.Name])
+	if err != nil {
+		return failedTo(action, c.Name, err)
+	}
+
+	if c.ID == "" {
+		sub.act("Creating service %s", c.Name)
+	} else {
+		sub.act("Updating service %s (id: %s)", c.Name, c.ID)
+	}
+	sub.out.Warnings = append(sub.out.Warnings, warnings...)
+
+	s, _ := d.snapshot().ServiceByName(c.Name)
+	hasReplicas := s.Spec.Mode.Replicated == nil || s.Replicas() > 0
+	c.Spec = cluster.CloneSpec(&s.Spec)
+	c.HasCanaries = hasReplicas && s.AwaitsPromotion()
+	c.HasSteps = hasReplicas && s.Held != nil && !s.Held.Abandoned && !s.IsReverted() &&
+		len(cluster.HooksOf(&s.Spec.TaskTemplate, cluster.LabelPreStart)) > 0
+	r.Changes = append(r.Changes, c)
+	return nil
+}
+
+// planRepeat makes a deploy try again what has failed in a service, even if its spec stays.
+func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Service, runsJobs bool) {
+	s := new(status.FromRecords(snap, old).Service)
+	if cluster.Scheduled(&s.Spec) {
+		s = &old.Service // its runs are no part of a deploy
+	}
+	c.Repeats = status.UpdateFailed(s) || rollout.IsRollingBack(old) || runsJobs && status.IsJob(s)
+
+	// Docker's deploy leaves a task that has failed for good, unless others wait for it.
+	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	isWanted := c.IsAwaited || !runsJobs && policy.Condition == swarm.RestartPolicyConditionNone
+	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused)
+	if isWanted && hasStopped && !status.RestartsAlways(s) && !status.IsJob(s) {
+		c.Spec.TaskTemplate.ForceUpdate++
+	}
+}
+
+// sortOut moves the changes that leave nothing to do or to wait for from r.Changes to r.Unchanged, and returns them.
+// Where the stack's last rollout did not go live, r takes over its way back.
+func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (settled []*cluster.ServiceChange) {
+	earlier := map[string]*cluster.ServiceChange{}
+	if stack.Rollout != nil && r.IsStaged && !stack.Latest().WentBack {
+		for _, c := range stack.Rollout.Changes {
+			earlier[c.Name] = c
+		}
+	}
+
+	r.Changes = slices.DeleteFunc(r.Changes, func(c *cluster.ServiceChange) bool {
+		s, exists := store.Get[*cluster.Service](snap, c.ID)
+		e := earlier[c.Name]
+		delete(earlier, c.Name)
+		if !exists || c.Spec == nil {
+			return false
+		}
+		if e != nil && e.ID == c.ID && e.Spec != nil && (e.Progress == cluster.ChangeWaits || rollout.HasTemplate(s, e.Spec)) {
+			c.Before = e.Before
+		}
+
+		isBusy := status.IsUpdating(&s.Service) || c.IsAwaited && !hold.HasCompleted(snap, s)
+		if isBusy || c.Repeats || c.Before != nil || !sameSpec(*c.Spec, s.Spec) {
+			return false
+		}
+
+		settled, r.Unchanged = append(settled, c), append(r.Unchanged, c.Name)
+		return true
+	})
+
+	// A service that was pruned early may still be writing, and returns if this rollout fails.
+	for _, name := range slices.Sorted(maps.Keys(earlier)) {
+		if e := earlier[name]; stack.IsRollingOut() && e.Spec == nil && e.Progress == cluster.ChangeMade {
+			r.Changes = append(r.Changes, e)
+		}
+	}
+	return settled
+}

@@ -1,0 +1,101 @@
+package rollout
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Risk is a change by which a stack would lose data.
+type Risk struct {
+	// Guard is the name by which a submission allows it, or "" if none does.
+	Guard        string
+	What, WayOut string
+}
+
+// FindRisks compares the services of a submission with those that the stack has.
+func FindRisks(deployed, submitted Specs, prunes bool) (risks []Risk) {
+	for _, name := range slices.Sorted(maps.Keys(submitted)) {
+		spec := submitted[name]
+		if old, exists := deployed[name]; exists {
+			risks = slices.Concat(risks, findNewPaths(&old, &spec), findEmptiedValues(&old, &spec))
+			continue
+		}
+
+		for _, other := range slices.Sorted(maps.Keys(deployed)) {
+			if _, stays := submitted[other]; !stays && !prunes {
+				risks = append(risks, findSecondWriter(new(deployed[other]), &spec)...)
+			}
+		}
+	}
+	return risks
+}
+
+// findSecondWriter looks for a new service that takes over the volume of one which has left the files and would run
+// on. Both would write to it, which ruins a database.
+func findSecondWriter(left, spec *swarm.ServiceSpec) []Risk {
+	if r := left.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas == 0 {
+		return nil
+	}
+
+	before, after := writtenVolumes(left), writtenVolumes(spec)
+	for _, path := range slices.Sorted(maps.Keys(before)) {
+		if before[path] == after[path] {
+			return []Risk{{
+				What: fmt.Sprintf("the new service %s would write to volume %s beside %s, "+
+					"which is not part of this deploy", spec.Name, before[path], left.Name),
+				WayOut: "if it replaces that one, add --prune; otherwise deploy both",
+			}}
+		}
+	}
+	return nil
+}
+
+// findNewPaths looks for ./ mounts whose volumes get other names. Who renames a folder expects its data to come along.
+func findNewPaths(old, spec *swarm.ServiceSpec) (risks []Risk) {
+	prefix := spec.Labels[cluster.LabelStack] + "_bind-"
+	before, after := writtenVolumes(old), writtenVolumes(spec)
+	for _, path := range slices.Sorted(maps.Keys(before)) {
+		from, to := before[path], after[path]
+		if from != to && strings.HasPrefix(from, prefix) && strings.HasPrefix(to, prefix) {
+			risks = append(risks, Risk{
+				Guard: shoalapi.AllowNewPaths,
+				What: fmt.Sprintf("the data that %s has at %s stays in volume %s, and its new ./ path gives it volume %s",
+					spec.Name, path, from, to),
+				WayOut: "keep the old path, or add --allow " + shoalapi.AllowNewPaths,
+			})
+		}
+	}
+	return risks
+}
+
+// findEmptiedValues looks for variables that lose their values, as when a .env is missing.
+func findEmptiedValues(old, spec *swarm.ServiceSpec) []Risk {
+	isEmpty := map[string]bool{}
+	for _, variable := range containerOf(spec).Env {
+		name, value, _ := strings.Cut(variable, "=")
+		isEmpty[name] = value == ""
+	}
+
+	var names []string
+	for _, variable := range containerOf(old).Env {
+		if name, value, _ := strings.Cut(variable, "="); value != "" && isEmpty[name] {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	return []Risk{{
+		Guard:  shoalapi.AllowEmptyValues,
+		What:   fmt.Sprintf("%s loses the value of %s", spec.Name, listSome(names)),
+		WayOut: "set what the file refers to, or add --allow " + shoalapi.AllowEmptyValues,
+	}}
+}

@@ -1,0 +1,343 @@
+// Package rollout decides how a stack comes to its latest revision. It only reads snapshots: package control makes the
+// changes, with all the checks of a user's request. See ADR 76.
+//
+//  1. A submission passes the guards for data ([FindRisks]), and becomes a [cluster.Rollout] with a change for each
+//     service that differs ([Order]).
+//  2. The leader takes a [View] whenever the stack's services or tasks change, and makes the [View.Moves] whose turn
+//     has come. A service that is not reached has nothing of the revision, so no restart can release it.
+//  3. A service with steps or canaries gets its template first ([Interim]). Packages hold and service run them. It gets
+//     its ports, routes and replicas when they have passed.
+//  4. [View.Trouble] ends the rollout, after the moves of [View.Undo]. Otherwise the revision is live once all is up.
+package rollout
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// View is a stack's rollout at one moment.
+type View struct {
+	// ChangesAt is when a verdict may change although no record does, or zero.
+	ChangesAt time.Time
+
+	snap     *store.Snapshot
+	rollout  *cluster.Rollout
+	changes  map[string]*cluster.ServiceChange
+	services map[string]*cluster.Service
+	verdicts map[string]status.Verdict
+}
+
+// Look judges a stack's services. The stack need not have a rollout.
+func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
+	v := &View{
+		snap:     snap,
+		rollout:  stack.Rollout,
+		changes:  map[string]*cluster.ServiceChange{},
+		services: map[string]*cluster.Service{},
+		verdicts: map[string]status.Verdict{},
+	}
+	if v.rollout == nil {
+		v.rollout = &cluster.Rollout{}
+	}
+	for _, c := range v.rollout.Changes {
+		v.changes[c.Name] = c
+	}
+
+	patience := status.Patience{Since: now.Add(-status.RecentTime), Exits: status.DeployExits}
+	if stack.IsRollingOut() {
+		patience.Since = v.rollout.StartedAt
+	}
+
+	var together []status.Service // those for which another's program may be waiting
+	for _, s := range snap.StackServices(stack.ID) {
+		v.services[s.Spec.Name] = s
+		c, judged := v.changes[s.Spec.Name], status.FromRecords(snap, s)
+		if c == nil && status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackCompleted) {
+			judged.UpdateStatus = nil // the revision has the spec to which it has returned
+		}
+
+		if s.KeepsPrevious() || c != nil && c.Progress == cluster.ChangeWaits {
+			v.verdicts[s.Spec.Name] = status.Judge(judged, now, patience)
+		} else {
+			together = append(together, judged)
+		}
+	}
+
+	for i, verdict := range status.JudgeAll(together, now, patience) {
+		v.verdicts[together[i].Spec.Name] = verdict
+		if at := verdict.ChangesAt; !at.IsZero() && (v.ChangesAt.IsZero() || at.Before(v.ChangesAt)) {
+			v.ChangesAt = at
+		}
+	}
+	return v
+}
+
+// Verdict returns the judgement of a service, which is zero if it does not exist.
+func (v *View) Verdict(name string) status.Verdict { return v.verdicts[name] }
+
+// Move is a change whose turn has come.
+type Move struct {
+	*cluster.ServiceChange
+	To cluster.Progress
+	// IsGated means that the service stays held after its steps.
+	IsGated bool
+}
+
+// work returns the changes that are being made: those of the revision, or those that undo it.
+func (v *View) work() []*cluster.ServiceChange {
+	if len(v.rollout.Undo) > 0 {
+		return v.rollout.Undo
+	}
+	return v.rollout.Changes
+}
+
+func (v *View) isStaged() bool { return v.rollout.IsStaged && len(v.rollout.Undo) == 0 }
+
+// Moves returns what to do now, in order.
+func (v *View) Moves() (moves []Move) {
+	pruned := v.Prunings()
+	if len(pruned) > 0 && (!v.isStaged() || len(v.listUnfinished()) == 0) {
+		return pruned
+	}
+
+	for _, c := range v.work() {
+		if c.Spec == nil || c.Progress == cluster.ChangeMade || v.findTurn(c) != "" {
+			continue
+		}
+
+		move := v.nextMove(c)
+		yielding := slices.DeleteFunc(slices.Clone(pruned), func(p Move) bool {
+			return !takesVolume(c, p.ServiceChange, v.specBefore(c)) &&
+				(move.To != cluster.ChangeMade || !sharesPort(c.Spec, p.Before))
+		})
+		if len(yielding) > 0 {
+			return yielding
+		}
+		if v.findFormerWriter(c) == "" {
+			moves = append(moves, move)
+		}
+	}
+	return moves
+}
+
+// Prunings returns the removals that have not been made.
+func (v *View) Prunings() (moves []Move) {
+	for _, c := range v.work() {
+		if c.Spec == nil && c.Progress != cluster.ChangeMade {
+			moves = append(moves, Move{ServiceChange: c, To: cluster.ChangeMade})
+		}
+	}
+	return moves
+}
+
+func (v *View) nextMove(c *cluster.ServiceChange) Move {
+	switch {
+	case !v.isStaged():
+	case c.HasSteps && c.Progress < cluster.ChangeHeld:
+		return Move{ServiceChange: c, To: cluster.ChangeHeld, IsGated: v.findEarlierStage(c) != ""}
+	case c.HasCanaries && c.Progress < cluster.ChangeOnTrial:
+		return Move{ServiceChange: c, To: cluster.ChangeOnTrial}
+	}
+	return Move{ServiceChange: c, To: cluster.ChangeMade}
+}
+
+// WaitsFor returns what keeps the rollout from a service, or "". The service's own steps and canaries do not count.
+func (v *View) WaitsFor(name string) string {
+	switch c := v.changes[name]; {
+	case c == nil || c.Progress == cluster.ChangeMade || len(v.rollout.Undo) > 0 || v.isBusy(c):
+		return ""
+	case c.Spec == nil:
+		return listSome(v.listUnfinished())
+	case v.findTurn(c) != "":
+		return v.findTurn(c)
+	default:
+		return v.findFormerWriter(c)
+	}
+}
+
+// findTurn returns what the next move of a change waits for, or "".
+func (v *View) findTurn(c *cluster.ServiceChange) string {
+	switch {
+	case !v.isStaged():
+		return ""
+	case v.isBusy(c):
+		return "itself"
+	case c.Progress == cluster.ChangeOnTrial:
+		return ""
+	case c.Progress == cluster.ChangeHeld:
+		return v.findEarlierStage(c)
+	}
+
+	unready := slices.DeleteFunc(slices.Clone(c.After), func(name string) bool {
+		// The first tasks of new services wait for each other by their conditions, and need no monitor period between.
+		d := v.changes[name]
+		return v.hasFinished(d) || c.ID == "" && d.Progress == cluster.ChangeMade && d.Before == nil
+	})
+	switch {
+	case len(unready) > 0:
+		return listSome(unready)
+	case isStep(c):
+		return v.findEarlierStep()
+	}
+	return v.findEarlierStage(c)
+}
+
+// isBusy reports whether the service's own steps or canaries are under way.
+func (v *View) isBusy(c *cluster.ServiceChange) bool {
+	s := v.services[c.Name]
+	switch {
+	case s == nil || s.Spec.Mode.Replicated != nil && s.Replicas() == 0 && s.UpdateStatus == nil:
+		return false
+	case c.Progress == cluster.ChangeHeld:
+		return s.Held != nil && !s.Held.HasPassed()
+	}
+	return c.Progress == cluster.ChangeOnTrial && s.AwaitsPromotion()
+}
+
+// findEarlierStage returns the steps or canaries of other services that keep a change from its replicas, or "".
+func (v *View) findEarlierStage(c *cluster.ServiceChange) string {
+	isOwn := func(name string) bool { return name == c.Name }
+	steps, canaries := v.listOpen()
+	if steps = slices.DeleteFunc(steps, isOwn); len(steps) > 0 && isAfter(c.Stage, cluster.StageSteps) {
+		return "the steps of " + listSome(steps)
+	}
+	if len(canaries) > 0 && isAfter(c.Stage, cluster.StageCanaries) {
+		return "the canaries of " + listSome(canaries)
+	}
+	return ""
+}
+
+// listOpen names the services whose steps have yet to succeed, and those whose canaries have yet to be promoted.
+func (v *View) listOpen() (steps, canaries []string) {
+	for _, c := range v.rollout.Changes {
+		if v.hasOpenSteps(c) {
+			steps = append(steps, c.Name)
+		}
+		if v.hasOpenTrial(c) {
+			canaries = append(canaries, c.Name)
+		}
+	}
+	return steps, canaries
+}
+
+func (v *View) hasOpenSteps(c *cluster.ServiceChange) bool {
+	switch s := v.services[c.Name]; {
+	case c.IsAwaited:
+		return !v.hasFinished(c)
+	case !c.HasSteps:
+		return false
+	default:
+		return c.Progress == cluster.ChangeWaits || s == nil || s.Held != nil && !s.Held.HasPassed()
+	}
+}
+
+func (v *View) hasOpenTrial(c *cluster.ServiceChange) bool {
+	s := v.services[c.Name]
+	return c.HasCanaries && (c.Progress != cluster.ChangeMade || s != nil && s.AwaitsPromotion() && s.Replicas() > 0)
+}
+
+// findEarlierStep describes a step that began before the rollout and may still run, or returns "".
+func (v *View) findEarlierStep() string {
+	isEarlier := func(t *cluster.Task) bool {
+		return t.SpecVersion <= v.rollout.BaseIndex && t.DesiredState != swarm.TaskStateReady && v.snap.MayBeRunning(t)
+	}
+
+	for _, c := range v.rollout.Changes {
+		if slices.ContainsFunc(slices.Collect(v.snap.SideTasks(c.ID)), func(t *cluster.Task) bool {
+			return t.IsStep() && isEarlier(t)
+		}) {
+			return fmt.Sprintf("an earlier step of %s, which 'shoal service rollback %[1]s' stops", c.Name)
+		}
+
+		s := v.services[c.Name]
+		willEnd := c.IsAwaited && s != nil && !status.RestartsAlways(&s.Service)
+		if willEnd && slices.ContainsFunc(slices.Collect(v.snap.TasksByService(s.ID)), isEarlier) {
+			return fmt.Sprintf("the earlier run of %s, which 'shoal service rm %[1]s' stops", c.Name)
+		}
+	}
+	return ""
+}
+
+// findFormerWriter describes a removed service that may still write to a volume which the change takes, or returns "".
+func (v *View) findFormerWriter(c *cluster.ServiceChange) string {
+	for _, other := range v.work() {
+		if other.Spec == nil && takesVolume(c, other, v.specBefore(c)) &&
+			slices.ContainsFunc(slices.Collect(v.snap.TasksByService(other.ID)), v.snap.MayBeRunning) {
+			return "the end of " + other.Name
+		}
+	}
+	return ""
+}
+
+// specBefore returns the spec that a service has until its change, or nil.
+func (v *View) specBefore(c *cluster.ServiceChange) *swarm.ServiceSpec {
+	if s := v.services[c.Name]; s != nil && c.Progress == cluster.ChangeWaits {
+		return SpecInForce(s)
+	}
+	return c.Before
+}
+
+// hasFinished reports whether a change is made, and its service up.
+func (v *View) hasFinished(c *cluster.ServiceChange) bool {
+	if c.Progress != cluster.ChangeMade || c.Spec == nil {
+		return c.Progress == cluster.ChangeMade
+	}
+
+	s := v.services[c.Name]
+	return v.verdicts[c.Name].State == status.Up && (!c.IsAwaited || hold.HasCompleted(v.snap, s)) &&
+		!service.AwaitsMesh(v.snap, s)
+}
+
+// listUnfinished names the services that are to be created or updated, and are not up yet.
+func (v *View) listUnfinished() (names []string) {
+	for _, c := range v.rollout.Changes {
+		if c.Spec != nil && !v.hasFinished(c) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
+// IsMoving reports whether a service is still working on what the rollout has given it.
+func (v *View) IsMoving() bool {
+	return slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool {
+		if len(v.rollout.Undo) > 0 {
+			state := v.verdicts[c.Name].State
+			return c.Spec != nil && (state == status.Updating || c.Progress != cluster.ChangeMade && v.findFormerWriter(c) != "")
+		}
+		return v.isBusy(c) || c.Progress == cluster.ChangeMade && !v.hasFinished(c)
+	})
+}
+
+// State returns the state of a revision that has no [View.Trouble].
+func (v *View) State() cluster.RevisionState {
+	isDown := func(name string) bool { return v.services[name] != nil && v.verdicts[name].State != status.Up }
+	switch steps, canaries := v.listOpen(); {
+	case len(v.rollout.Undo) > 0:
+		return cluster.RevisionRolling
+	case len(steps) > 0:
+		return cluster.RevisionMigrating
+	case len(canaries) > 0:
+		return cluster.RevisionTrial
+	case len(v.listUnfinished()) > 0, len(v.Prunings()) > 0, slices.ContainsFunc(v.rollout.Unchanged, isDown):
+		return cluster.RevisionRolling
+	}
+	return cluster.RevisionLive
+}
+
+func listSome(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return text.ListSome(names, 3)
+}

@@ -1,0 +1,103 @@
+package rollout
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+)
+
+// SpecInForce returns the spec from which a service's replicas are made, or nil if it has been held since its creation.
+func SpecInForce(s *cluster.Service) *swarm.ServiceSpec {
+	if s.KeepsPrevious() {
+		return s.PreviousSpec
+	}
+	return &s.Spec
+}
+
+// HasTemplate reports whether a service has the template of a spec, but for a forced restart.
+func HasTemplate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
+	return sameTemplate(&s.Spec, spec)
+}
+
+func sameTemplate(a, b *swarm.ServiceSpec) bool {
+	restarted := *b
+	restarted.TaskTemplate.ForceUpdate = a.TaskTemplate.ForceUpdate
+	return cluster.SameTemplate(a, &restarted)
+}
+
+// Interim returns the spec of a service whose steps or canaries have yet to pass: that of the revision, with what the
+// old tasks go on serving. Those are its ports, routes and replicas. old is nil for a new service.
+func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
+	out := *cluster.CloneSpec(spec)
+	if old == nil {
+		old = &swarm.ServiceSpec{EndpointSpec: cluster.CloneSpec(spec).EndpointSpec}
+		if old.EndpointSpec != nil {
+			old.EndpointSpec.Ports = nil
+		}
+	}
+
+	if r := old.Mode.Replicated; r != nil && r.Replicas != nil && *r.Replicas > 0 && !cluster.Autoscales(spec) {
+		out.Mode = old.Mode
+	}
+
+	// Host ports belong to each task, which has those of its own spec.
+	keepsPorts := slices.Equal(cluster.HostPorts(spec.EndpointSpec), cluster.HostPorts(old.EndpointSpec))
+	if keepsPorts {
+		out.EndpointSpec = old.EndpointSpec
+	}
+
+	isKept := func(key, _ string) bool {
+		return key == labels.HTTP || strings.HasPrefix(strings.ToLower(key), "traefik.") ||
+			keepsPorts && strings.HasPrefix(key, "shoal.publish.")
+	}
+	maps.DeleteFunc(out.Labels, isKept)
+	for key, value := range old.Labels {
+		if isKept(key, value) {
+			out.Labels[key] = value
+		}
+	}
+	return out
+}
+
+// writtenVolumes returns the named volumes to which a service writes, by their paths. spec may be nil.
+func writtenVolumes(spec *swarm.ServiceSpec) map[string]string {
+	if spec == nil {
+		return nil
+	}
+
+	volumes := map[string]string{}
+	for _, m := range containerOf(spec).Mounts {
+		if m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly {
+			volumes[m.Target] = m.Source
+		}
+	}
+	return volumes
+}
+
+// takesVolume reports whether a change makes its service, which had the spec old, write to a volume of a removed one.
+func takesVolume(c, removal *cluster.ServiceChange, old *swarm.ServiceSpec) bool {
+	writes := func(spec *swarm.ServiceSpec, volume string) bool {
+		return slices.Contains(slices.Collect(maps.Values(writtenVolumes(spec))), volume)
+	}
+
+	for _, volume := range writtenVolumes(removal.Before) {
+		if writes(c.Spec, volume) && !writes(old, volume) {
+			return true
+		}
+	}
+	return false
+}
+
+func sharesPort(a, b *swarm.ServiceSpec) bool {
+	return slices.ContainsFunc(cluster.PortsOf(a), func(p swarm.PortConfig) bool {
+		return slices.ContainsFunc(cluster.PortsOf(b), func(q swarm.PortConfig) bool {
+			return p.PublishedPort != 0 && p.PublishedPort == q.PublishedPort && p.Protocol == q.Protocol
+		})
+	})
+}

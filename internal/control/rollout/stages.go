@@ -1,0 +1,58 @@
+package rollout
+
+import (
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Stages describes the rollout to people. o is the outcome of its revision.
+func (v *View) Stages(o *cluster.Outcome) (list []shoalapi.Stage) {
+	for _, name := range stages {
+		stage := shoalapi.Stage{Name: name, State: "waiting"}
+		hasBegun, isDone, hasFailed := false, true, false
+		for _, c := range v.rollout.Changes {
+			if c.Stage != name && (name != cluster.StageSteps || !c.HasSteps) {
+				continue
+			}
+
+			begun, done := v.progressIn(name, c)
+			stage.Services = append(stage.Services, c.Name)
+			hasBegun, isDone = hasBegun || begun, isDone && done
+			hasFailed = hasFailed || c.Name == o.Service && name == v.currentStage(c)
+		}
+
+		switch {
+		case len(stage.Services) == 0:
+			continue
+		case hasFailed:
+			stage.State = "failed"
+		case isDone:
+			stage.State = "done"
+		case hasBegun && o.Reason != "":
+			stage.State = "stopped"
+		case hasBegun:
+			stage.State = "running"
+		}
+
+		slices.Sort(stage.Services)
+		list = append(list, stage)
+	}
+	return list
+}
+
+// progressIn reports whether a change has begun its part in a stage, and whether it has done it.
+func (v *View) progressIn(stage cluster.Stage, c *cluster.ServiceChange) (begun, done bool) {
+	if stage == cluster.StageSteps {
+		return c.Progress > cluster.ChangeWaits, !v.hasOpenSteps(c)
+	}
+	return c.Progress > cluster.ChangeHeld, v.hasFinished(c)
+}
+
+func (v *View) currentStage(c *cluster.ServiceChange) cluster.Stage {
+	if c.HasSteps && (c.Progress <= cluster.ChangeHeld || v.hasOpenSteps(c)) {
+		return cluster.StageSteps
+	}
+	return c.Stage
+}

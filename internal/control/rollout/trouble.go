@@ -1,0 +1,145 @@
+package rollout
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// Trouble is why a rollout ends before its revision is live.
+type Trouble struct {
+	State           cluster.RevisionState // failed or superseded
+	Service, Reason string
+	// GoesBack means that the other services follow the one that has failed to their earlier specs.
+	GoesBack bool
+}
+
+// Trouble returns why the rollout cannot go on, or nil.
+func (v *View) Trouble() *Trouble {
+	if len(v.rollout.Undo) > 0 {
+		return nil
+	}
+
+	for _, c := range v.rollout.Changes {
+		if t := v.findInterference(c); t != nil {
+			return t
+		}
+	}
+
+	// Services that change side by side do so whatever becomes of the others.
+	if !v.isStaged() && !v.IsWritten() {
+		return nil
+	}
+	for _, c := range v.rollout.Changes {
+		if t := v.findFailure(c); t != nil {
+			return t
+		}
+	}
+
+	// A service that was broken before does not keep the others from their changes.
+	for _, name := range v.rollout.Unchanged {
+		switch verdict := v.verdicts[name]; {
+		case v.services[name] == nil:
+			return supersededBy(name, "was removed")
+		case verdict.State == status.Failed && v.IsWritten() && len(v.listUnfinished()) == 0:
+			return FailedBy(name, verdict.Reason)
+		}
+	}
+	return nil
+}
+
+// findInterference returns the trouble with a service that somebody has removed, or has changed after the rollout.
+func (v *View) findInterference(c *cluster.ServiceChange) *Trouble {
+	switch s := v.services[c.Name]; {
+	case c.Spec == nil || c.ID == "" || c.IsAwaited && c.Progress == cluster.ChangeWaits:
+	case s == nil || s.ID != c.ID:
+		return supersededBy(c.Name, "was removed")
+	case c.Progress == cluster.ChangeWaits, IsRollingBack(s):
+	case !HasTemplate(s, c.Spec), c.IsAwaited && c.Progress == cluster.ChangeMade && !reflect.DeepEqual(s.Spec.Mode, c.Spec.Mode):
+		return supersededBy(c.Name, "was changed by another command")
+	}
+	return nil
+}
+
+func (v *View) findFailure(c *cluster.ServiceChange) (t *Trouble) {
+	s, verdict := v.services[c.Name], v.verdicts[c.Name]
+	if c.Spec == nil || c.Progress == cluster.ChangeWaits || verdict.State != status.Failed && !IsRollingBack(s) {
+		return nil
+	}
+
+	t = FailedBy(c.Name, verdict.Reason)
+	t.GoesBack = v.isStaged() && c.Before != nil && (IsRollingBack(s) || v.rollout.FollowsTags)
+	if verdict.State != status.Failed && !v.isStaged() {
+		return nil // nothing waits, and the end of the rollback is part of the verdict
+	}
+	return t
+}
+
+// FailedBy returns the trouble of a rollout in which a service has failed.
+func FailedBy(service, reason string) *Trouble {
+	return &Trouble{State: cluster.RevisionFailed, Service: service, Reason: fmt.Sprintf("service %s: %s", service, reason)}
+}
+
+func supersededBy(service, event string) *Trouble {
+	return &Trouble{State: cluster.RevisionSuperseded, Service: service, Reason: "service " + service + " " + event}
+}
+
+// IsWritten reports whether all services have their whole specs.
+func (v *View) IsWritten() bool {
+	return !slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool { return c.Progress != cluster.ChangeMade })
+}
+
+// Undo returns the changes that follow a failure. Pruned services return in any case, and those that took their volumes
+// or ports give way. stayed names the services that would go back, but have data which an old program may not read.
+func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string) {
+	if !v.isStaged() || t.State != cluster.RevisionFailed || v.changes[t.Service] == nil {
+		return nil, nil
+	}
+
+	pruned := slices.DeleteFunc(slices.Clone(v.rollout.Changes), func(c *cluster.ServiceChange) bool {
+		return c.Spec != nil || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
+	})
+
+	for _, c := range v.rollout.Changes {
+		s := v.services[c.Name]
+		if c.Spec == nil || s == nil || c.Progress == cluster.ChangeWaits && c.Before == nil {
+			continue
+		}
+
+		inForce := SpecInForce(s)
+		hasNewTasks := inForce != nil && (c.Before == nil || !sameTemplate(inForce, c.Before))
+		switch isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
+			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
+		}); {
+		case isInTheWay:
+		case !t.GoesBack:
+			continue
+		case c.IsAwaited, status.IsJob(&s.Service) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
+			continue
+		case hasNewTasks && len(writtenVolumes(inForce)) > 0:
+			stayed = append(stayed, c.Name)
+			continue
+		}
+
+		undo = append(undo, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: c.Before})
+		if c.Before == nil {
+			undo[len(undo)-1].Before = &s.Spec
+		}
+	}
+
+	for _, p := range pruned {
+		undo = append(undo, &cluster.ServiceChange{Name: p.Name, Spec: p.Before, Login: p.Login})
+	}
+	return undo, stayed
+}
+
+// IsRollingBack reports whether the service's latest update is a rollback, ended or not.
+func IsRollingBack(s *cluster.Service) bool {
+	return status.HasUpdateState(&s.Service,
+		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}

@@ -1,0 +1,262 @@
+package control
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// UpdateOptions holds the options of [Control.UpdateService].
+type UpdateOptions struct {
+	EncodedAuth string // the X-Registry-Auth header
+	// RegistryAuthFrom selects the spec whose credentials to keep if EncodedAuth is empty; "" means "spec". It is
+	// only validated: credentials are stored by repository, so those of both specs are kept.
+	RegistryAuthFrom swarm.RegistryAuthSource
+	Rollback         string // "previous" ignores the spec and restores PreviousSpec; otherwise "" or "none"
+	QueryRegistry    bool
+	// IfChanged leaves a service that has the spec already as it is: no job runs, and no paused update resumes.
+	IfChanged bool
+
+	followsTag bool // see [Control.FollowTags]
+	isDeploy   bool // see applyManualScale
+}
+
+// UpdateService replaces a service's spec if version is current.
+func (c *Control) UpdateService(
+	ctx context.Context,
+	ref string,
+	version uint64,
+	spec swarm.ServiceSpec,
+	opts UpdateOptions,
+) (*swarm.ServiceUpdateResponse, error) {
+	m, err := c.activeManager()
+	if err != nil {
+		return nil, err
+	}
+
+	rollback := opts.Rollback == "previous"
+	if rollback {
+		ctx = AsRollback(ctx)
+	}
+	if rollback && opts.EncodedAuth != "" {
+		if err := checkAuth(opts.EncodedAuth); err != nil {
+			return nil, err
+		}
+	}
+
+	opts.isDeploy = opts.IfChanged || opts.followsTag || omitsReplicas(spec)
+	if !rollback {
+		spec = withStoredDefaults(spec)
+		if err := checkServiceSpec(spec, opts.EncodedAuth); err != nil {
+			return nil, err
+		}
+	}
+
+	old, err := findTarget(ctx, m.Store.Snapshot(), "service", ref, serviceName)
+	if err != nil { // a new leader may lack it; otherwise the transaction says what is wrong
+		old = nil
+	}
+
+	var found lookups
+	switch {
+	case rollback && old != nil && old.PreviousSpec != nil:
+		found.takenByDocker = m.checkClearOfDocker(ctx, *old.PreviousSpec, old)
+	case rollback, opts.followsTag: // a check acts as an admin, on a spec that an operator may have written
+	default:
+		found, err = c.lookUp(ctx, m, old, &spec, opts.EncodedAuth, opts.QueryRegistry && old != nil)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	warnings, err := m.updateService(ctx, ref, version, spec, opts, found)
+	return &swarm.ServiceUpdateResponse{Warnings: append([]string{}, warnings...)}, err
+}
+
+// updateService writes an update whose spec is valid.
+func (m *Manager) updateService(
+	ctx context.Context,
+	ref string,
+	version uint64,
+	spec swarm.ServiceSpec,
+	opts UpdateOptions,
+	found lookups,
+) (warnings []string, err error) {
+	rollback := opts.Rollback == "previous"
+	err = m.Update(ctx, func(tx *store.Tx) error {
+		warnings = slices.Clone(found.warnings)
+		old, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
+		if err != nil {
+			return err
+		}
+
+		usePreviousAuth := opts.EncodedAuth == "" && opts.RegistryAuthFrom == swarm.RegistryAuthFromPreviousSpec
+		if usePreviousAuth && old.PreviousSpec == nil {
+			return invalidArgument("service does not have a previous spec")
+		}
+		if old.Version.Index != version {
+			return errOutOfSequence()
+		}
+
+		s := old.Clone().(*cluster.Service)
+		prev := s.Spec
+		if rollback {
+			if old.PreviousSpec == nil && old.Held != nil {
+				stopFirstSteps(tx, old, m.Store.Now())
+				return nil
+			}
+			if old.PreviousSpec == nil {
+				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
+			}
+
+			s.Spec = *s.PreviousSpec
+			s.UpdateStatus = manualRollbackStatus(m.Store.Now())
+		} else {
+			s.Spec = spec
+			s.UpdateStatus = initialUpdateStatus(prev, spec, m.Store.Now())
+		}
+
+		if old.JobStatus != nil {
+			s.UpdateStatus = nil
+			if updateStartsRun(&old.Spec, &s.Spec) {
+				startNextRun(s, m.Store.Now())
+			}
+		}
+
+		if !rollback {
+			if w := applyManualScale(s, old, opts.isDeploy, m.Store.Now()); w != "" {
+				warnings = append(warnings, w)
+			}
+		}
+
+		if s.Spec.Name != old.Spec.Name {
+			return errdefs.ErrNotImplemented.WithMessage("renaming services is not supported")
+		}
+		if ModeName(s.Spec.Mode) != ModeName(old.Spec.Mode) {
+			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
+		}
+		if err := admitUpdate(ctx, tx.Snapshot, s, old, opts); err != nil {
+			return err
+		}
+		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
+			return err
+		}
+		if err := checkRunnable(s, old); err != nil && !rollback { // the previous spec may predate the check
+			return err
+		}
+		if err := checkFileBytes(tx.Snapshot, s, old); err != nil && !rollback {
+			return err
+		}
+		if err := checkAccess(tx.Snapshot, s, old); err != nil {
+			return err
+		}
+		if err := checkDependencies(ctx, tx.Snapshot, s); err != nil {
+			return err
+		}
+		if err := resolveNetworks(ctx, tx.Snapshot, &s.Spec, old); err != nil {
+			return err
+		}
+
+		isUnchanged := opts.IfChanged && !rollback && sameSpec(s.Spec, prev)
+		if !isUnchanged { // this check writes
+			if err := checkFileReferences(ctx, tx, &s.Spec, old); err != nil {
+				return err
+			}
+		}
+
+		if err := checkEdge(tx.Snapshot, s); err != nil {
+			return err
+		}
+		if err := requireEdgeLevel(tx, s); err != nil {
+			return err
+		}
+		if err := requireTemplateLevel(tx, s, old); err != nil {
+			return err
+		}
+		if err := requireTagLevel(tx, s, old); err != nil {
+			return err
+		}
+		if err := checkOlderNodes(tx.Snapshot, s, old); err != nil && !rollback {
+			return err
+		}
+		if err := checkReadingKept(s, old); err != nil && !rollback {
+			return err
+		}
+
+		notices, err := m.useImages(ctx, tx, s, old, found.local)
+		if err != nil {
+			return err
+		}
+		warnings = append(warnings, notices...)
+
+		if err := checkSpelling(tx.Snapshot, s); err != nil {
+			return err
+		}
+		if err := applyDataPolicy(tx, s, old); err != nil {
+			return err
+		}
+		if err := checkIngressExists(tx.Snapshot, s, old); err != nil {
+			return err
+		}
+
+		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
+		auth, loginWarnings := admitLogin(ctx, tx.Snapshot, s, old, opts.EncodedAuth)
+		warnings = append(warnings, loginWarnings...)
+		if isUnchanged {
+			storeCredentials(tx, old, old, auth)
+			warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
+			return nil
+		}
+
+		if old.KeepsPrevious() && old.PreviousSpec != nil { // the tasks have that template
+			s.Spec.TaskTemplate = keepTemplate(old.PreviousSpec.TaskTemplate, s.Spec.TaskTemplate)
+		}
+		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
+
+		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
+		if rollback || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
+			s.PreviousSpec = &prev
+		}
+
+		updateTagStatus(ctx, tx, s, old, opts)
+		holdTemplate(ctx, tx, s, old, m.Store.Now())
+		tx.Write(store.PutBoth(s.Clone()))
+		storeCredentials(tx, s, old, auth)
+		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
+		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), found.takenByDocker)
+	})
+	return warnings, err
+}
+
+// initialUpdateStatus returns the status with which an update is stored. It is usually nil, and the planner starts a
+// rollout if tasks are outdated. A changed endpoint may outdate none, but in Docker it does, so scripts wait for the
+// status "completed". The planner sets that as soon as it finds nothing to replace.
+func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.UpdateStatus {
+	if sameSpec(swarm.ServiceSpec{EndpointSpec: from.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: to.EndpointSpec}) {
+		return nil
+	}
+
+	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &now}
+}
+
+// sameTemplate reports whether two task templates are equal once defaults are filled in.
+func sameTemplate(a, b swarm.TaskSpec) bool {
+	return sameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
+}
+
+// sameSpec reports whether two specs are equal once defaults are filled in.
+func sameSpec(a, b swarm.ServiceSpec) bool {
+	setAllDefaults(&a)
+	setAllDefaults(&b)
+	x, errX := store.Marshal(a)
+	y, errY := store.Marshal(b)
+	return errX == nil && errY == nil && bytes.Equal(x, y)
+}

@@ -1,0 +1,130 @@
+package control
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// RollBackStack submits an earlier revision as a new one. Its services change side by side, and no step runs.
+func (c *Control) RollBackStack(ctx context.Context, stack string, r shoalapi.Rollback) (*shoalapi.Submitted, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkMayDeploy(ctx, stack); err != nil {
+		return nil, err
+	}
+	if r.IsExact && !m.isFork {
+		return nil, invalidArgument("IsExact is only for a dry run")
+	}
+
+	config, err := findRollback(snap, stack, r.To)
+	if err != nil {
+		return nil, err
+	}
+
+	revision, err := cluster.ParseRevision(&config.Spec)
+	if err != nil {
+		return nil, invalidArgument("%s", err)
+	}
+
+	sub := &submission{stack: stack, isRollback: true, corrected: revision.Corrected}
+	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
+	sub.origin = fmt.Sprint("rollback to ", sub.out.RolledBackTo)
+	sub.PlannedOn, sub.Prune = new(latestNumber(snap, stack)), true
+	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
+
+	awaited, chosen := rollout.Specs(revision.Services).Awaited(), map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(revision.Services)) {
+		spec := revision.Services[name]
+		for _, ref := range fileReferences(&spec) {
+			if chosen[*ref.id] == "" {
+				chosen[*ref.id] = sub.chooseVersion(snap, ref, r.IsExact)
+			}
+			*ref.id = chosen[*ref.id]
+		}
+
+		if awaited[name] && !r.IsExact {
+			sub.keepFromRunning(snap, &spec)
+		}
+		sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: spec})
+	}
+
+	return c.submit(ctx, sub)
+}
+
+// findRollback returns the config of the revision with the given number, or for 0 that of the default.
+func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Config, error) {
+	outcomes := listOutcomes(snap, loadStack(snap, stack))
+	number = cmp.Or(number, findRollbackTarget(outcomes))
+
+	var numbers []int
+	for _, o := range outcomes {
+		if config, _ := store.Get[*cluster.Config](snap, o.ID); o.Number == number {
+			return config, nil
+		}
+		numbers = append(numbers, o.Number)
+	}
+
+	switch {
+	case len(numbers) == 0:
+		return nil, refusal("stack %s has no revision: revisions are made by `shoal deploy` and `shoal stack deploy`", stack)
+	case number != 0:
+		return nil, refusal("stack %s has no revision %d: there are %v", stack, number, numbers)
+	case len(numbers) == 1:
+		return nil, refusal("stack %s has one revision only: there is nothing to go back to", stack)
+	}
+	return nil, refusal("no earlier revision of stack %s went live: deploy again, or choose one with --to", stack)
+}
+
+// chooseVersion returns the ID for a revision's reference: its own, unless that is gone or a rotation has come since.
+func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isExact bool) string {
+	switch kept, latest := findVersion(snap, *ref.id), ref.latest(snap); {
+	case latest.id == "" || latest.id == kept.id: // the service's write refuses one that is missing
+	case kept.id == "":
+		s.warn("%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
+		return latest.id
+	case isExact:
+	case latest.hasRetired(snap, kept.data), latest.Lineage.MadeBy == cluster.MadeByRotate && !bytes.Equal(latest.data, kept.data):
+		s.warn("%[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the revision's version %[4]d: "+
+			"to go back, rotate it to the old value", ref.kind, ref.name, latest.VersionNumber(), kept.VersionNumber())
+		return latest.id
+	default:
+		s.act("Restoring version %d of %s %s", kept.VersionNumber(), ref.kind, ref.name)
+	}
+	return *ref.id
+}
+
+// keepFromRunning takes the replicas from a service that others await, unless it has completed with that spec. An old
+// migration must not meet newer tables.
+func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSpec) {
+	old, exists := findInStack(snap, s.stack, spec.Name)
+	if exists && sameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && hold.HasCompleted(snap, old) {
+		return
+	}
+
+	switch mode := spec.Mode; {
+	case mode.Replicated != nil:
+		mode.Replicated.Replicas = new(uint64(0))
+	case mode.ReplicatedJob != nil:
+		mode.ReplicatedJob.TotalCompletions = new(uint64(0))
+	default:
+		s.warn("%s runs again with its earlier spec, since a global service cannot be left without tasks", spec.Name)
+		return
+	}
+
+	s.warn("%s is left without tasks, since a rollback runs no step: to run it, 'shoal service scale %[1]s=1'", spec.Name)
+}

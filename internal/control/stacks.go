@@ -1,0 +1,102 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// Stack returns the state of a stack; see [shoalapi.PathStack].
+func (c *Control) Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return InspectStack(ctx, snap, name, m.Store.Now(), isBrief), nil
+}
+
+// InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent.
+func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now time.Time, isBrief bool) *shoalapi.Stack {
+	reader, out := visible.To(ctx), shoalapi.Stack{Name: name, TakesSubmissions: takesSubmissions(snap)}
+	if !reader.SeesStack(name) {
+		return &out
+	}
+
+	stack := loadStack(snap, name)
+	outcomes := markReplaced(listOutcomes(snap, stack))
+	out.RollbackTarget = findRollbackTarget(outcomes)
+
+	revisions := make([]cluster.Revision, len(outcomes))
+	for i, config := range snap.Revisions(name) {
+		if !isBrief {
+			revisions[i] = readRevision(config)
+		}
+
+		out.Revisions = append(out.Revisions, shoalapi.StackRevision{
+			Outcome:   outcomes[i],
+			CreatedAt: config.CreatedAt,
+			Services:  len(revisions[i].Services),
+			Files:     len(revisions[i].Files),
+			Commit:    revisions[i].Commit,
+		})
+	}
+
+	if findSuccessor(snap, stack) != nil {
+		stack.Rollout = nil
+	}
+	view := rollout.Look(snap, stack, now)
+	out.Stages = view.Stages(stack.Latest())
+
+	for _, s := range snap.StackServices(name) {
+		verdict := view.Verdict(s.Spec.Name)
+		out.Services = append(out.Services, shoalapi.StackService{
+			Name:     s.Spec.Name,
+			ID:       s.ID,
+			State:    string(verdict.State),
+			Reason:   verdict.Reason,
+			Revision: findRevisionOf(snap, s, outcomes, revisions),
+			Ports:    s.Endpoint.Ports,
+			Steps:    inspectSteps(reader, snap, s),
+			Canary:   inspectCanaries(reader, snap, s),
+		})
+	}
+
+	if stack.IsRollingOut() {
+		out.Services = addWaits(out.Services, stack.Rollout, view)
+	}
+	return new(reader.Stack(out))
+}
+
+// findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.
+func findRevisionOf(snap *store.Snapshot, s *cluster.Service, outcomes []cluster.Outcome, all []cluster.Revision) int {
+	spec := rollout.SpecInForce(s)
+	for i, r := range slices.Backward(all) {
+		if spec != nil && hasSpecOf(snap, r, spec) {
+			return outcomes[i].Number
+		}
+	}
+	return 0
+}
+
+// addWaits adds the services that a rollout has yet to create, and says what each one waits for.
+func addWaits(services []shoalapi.StackService, r *cluster.Rollout, view *rollout.View) []shoalapi.StackService {
+	for _, c := range r.Changes {
+		if c.Spec != nil && view.Verdict(c.Name).State == "" && len(r.Undo) == 0 {
+			services = append(services, shoalapi.StackService{Name: c.Name, State: string(status.Starting)})
+		}
+	}
+
+	for i, s := range services {
+		services[i].WaitsFor = view.WaitsFor(s.Name)
+	}
+	slices.SortFunc(services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
+	return services
+}

@@ -1,0 +1,316 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// submission is a new revision of a stack: from a deploy, a rollback, or checks of tags.
+type submission struct {
+	shoalapi.Submission
+	stack  string
+	origin string
+	// corrected is [cluster.Revision.Corrected], to which a deploy adds that of the latest revision.
+	corrected []string
+
+	// With either of these the specs are the swarm's own: they have their references' IDs, and pass no guard.
+	isRollback, followsTags bool
+	// plannedOn holds the records from which checks of tags have made the specs.
+	plannedOn []*cluster.Service
+
+	lookups map[string]lookups // by service
+	out     shoalapi.Submitted
+}
+
+func (s *submission) isDeploy() bool { return !s.isRollback && !s.followsTags }
+
+func (s *submission) act(format string, args ...any) {
+	s.out.Actions = append(s.out.Actions, fmt.Sprintf(format, args...))
+}
+
+func (s *submission) warn(format string, args ...any) {
+	s.out.Warnings = append(s.out.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (s *submission) specs() rollout.Specs {
+	all := rollout.Specs{}
+	for _, service := range s.Services {
+		all[service.Spec.Name] = service.Spec
+	}
+	return all
+}
+
+// SubmitStack makes a stack's next revision, and begins its rollout. It checks all of it first, and then writes one
+// group. [Control.RunRollouts] does the rest.
+func (c *Control) SubmitStack(ctx context.Context, stack string, r shoalapi.Submission) (*shoalapi.Submitted, error) {
+	who, _ := roles.PersonFrom(ctx)
+	sub := &submission{Submission: r, stack: stack, origin: who.Name}
+	if r.Commit != nil {
+		sub.origin = "commit " + r.Commit.ShortID()
+	}
+
+	for _, s := range r.Services {
+		sub.corrected = append(sub.corrected, s.Spec.Name)
+	}
+	return c.submit(ctx, sub)
+}
+
+func (c *Control) submit(ctx context.Context, sub *submission) (*shoalapi.Submitted, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := sub.check(ctx, snap); err != nil {
+		return nil, err
+	}
+	if err := c.lookUpServices(ctx, m, sub); err != nil {
+		return nil, err
+	}
+
+	var made *submission
+	id := once.RecordID(ctx)
+	err = c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
+		made = new(*sub) // each attempt starts anew
+		made.Services, made.out.ID = slices.Clone(sub.Services), id
+		return d.submit(ctx, made)
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case made == nil: // an earlier attempt of this request was applied
+		return reconstructSubmitted(m.Store.Snapshot(), sub, id)
+	}
+
+	seen := map[string]bool{}
+	made.out.Warnings = slices.DeleteFunc(made.out.Warnings, func(warning string) bool {
+		isRepeated := seen[warning]
+		seen[warning] = true
+		return isRepeated
+	})
+	return &made.out, nil
+}
+
+// check refuses what no state of the stack would make acceptable.
+func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
+	if err := checkMayDeploy(ctx, s.stack); err != nil {
+		return err
+	}
+	if !takesSubmissions(snap) {
+		return refusal("the swarm takes a stack as a whole only after its upgrade: run 'shoal swarm finish-upgrade'")
+	}
+	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > maxStackRecords {
+		return invalidArgument("stack %s has %d services, networks, secrets and configs, and a deploy may have %d: "+
+			"split it", s.stack, n, maxStackRecords)
+	}
+
+	for _, guard := range s.Allow {
+		if guard != shoalapi.AllowEmptyValues && guard != shoalapi.AllowNewPaths {
+			return invalidArgument("cannot allow %q: give %s or %s", guard, shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths)
+		}
+	}
+
+	seen := map[string]bool{"": true}
+	for _, service := range s.Services {
+		name := service.Spec.Name
+		if seen[name] || service.Spec.Labels[cluster.LabelStack] != s.stack {
+			return invalidArgument("service %q needs a name of its own, and the label %s=%s", name, cluster.LabelStack, s.stack)
+		}
+		seen[name] = true
+	}
+	return nil
+}
+
+func takesSubmissions(snap *store.Snapshot) bool {
+	return snap.HasLevel(cluster.Level5) || snap.MayTakeLevel(cluster.Level5)
+}
+
+// reconstructSubmitted finds the revision of a request that was applied: a new one, or the one that it has repeated.
+func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*shoalapi.Submitted, error) {
+	for _, o := range slices.Backward(loadStack(snap, sub.stack).Outcomes) {
+		if o.ID == id || sub.PlannedOn != nil && o.Number == *sub.PlannedOn {
+			sub.out.Number, sub.out.ID, sub.out.Warnings = o.Number, o.ID, o.Warnings
+			return &sub.out, nil
+		}
+	}
+
+	return nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+		"stack %s was deployed, but the leader was lost before it answered: see 'shoal stack history %[1]s'", sub.stack))
+}
+
+// submit writes all that a submission changes at once. In a dry run, that is all that it ever would.
+func (d draft) submit(ctx context.Context, sub *submission) error {
+	before := d.snapshot()
+	if err := cmp.Or(sub.checkNumber(before), sub.checkRisks(before)); err != nil {
+		return err
+	}
+
+	if !d.m.isFork {
+		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
+	}
+	if err := d.storeObjects(ctx, sub); err != nil {
+		return err
+	}
+
+	rehearsal := d
+	if !d.m.isFork {
+		rehearsal = d.onStore(d.m.Store.Fork())
+	}
+
+	r, err := rehearsal.rehearse(ctx, sub)
+	if err != nil {
+		return err
+	}
+
+	stack := loadStack(before, sub.stack)
+	revision := sub.newRevision(ctx, rehearsal.snapshot())
+	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
+	settled := sortOut(before, r, stack)
+	rollout.Order(r, revision.Services)
+	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
+
+	if d.m.isFork {
+		_, _, err := revision.Config(sub.stack, 0)
+		return err
+	}
+	if err := d.reserve(ctx, sub, r, settled); err != nil {
+		return err
+	}
+	return d.begin(ctx, sub, stack, revision, r)
+}
+
+func (s *submission) checkNumber(snap *store.Snapshot) error {
+	for _, read := range s.plannedOn {
+		if now, ok := store.Get[*cluster.Service](snap, read.ID); !ok || now.Version != read.Version {
+			return errOutOfSequence()
+		}
+	}
+
+	latest := latestNumber(snap, s.stack)
+	switch {
+	case s.PlannedOn == nil || *s.PlannedOn == latest:
+		return nil
+	case latest == 0:
+		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+			"stack %s was removed meanwhile, so nothing was changed: repeat the command", s.stack))
+	}
+
+	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+		"another deploy has made revision %d of stack %s meanwhile, so nothing was changed: repeat the command",
+		latest, s.stack))
+}
+
+// checkRisks applies the guards for data.
+func (s *submission) checkRisks(snap *store.Snapshot) error {
+	if !s.isDeploy() {
+		return nil
+	}
+
+	deployed := rollout.Specs{}
+	for _, service := range snap.StackServices(s.stack) {
+		deployed[service.Spec.Name] = *cmp.Or(rollout.SpecInForce(service), &service.Spec)
+	}
+
+	var errs []error
+	for _, risk := range rollout.FindRisks(deployed, s.specs(), s.Prune) {
+		if s.OnlyWarns || slices.Contains(s.Allow, risk.Guard) {
+			s.warn("%s", risk.What)
+		} else {
+			errs = append(errs, refusal("%s: %s", risk.What, risk.WayOut))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// reserve writes what a submission needs besides its services: the images that only a manager has, and the logins of
+// the settled services. It also makes the group conflict with a rotation or removal of what the changes refer to.
+func (d draft) reserve(ctx context.Context, sub *submission, r *cluster.Rollout, settled []*cluster.ServiceChange) error {
+	for _, c := range settled {
+		if l := sub.lookups[c.Name]; c.Login != "" || len(l.local) > 0 {
+			if _, err := d.writeService(ctx, sub.stack, r, c, *c.Spec, l); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, c := range r.Changes {
+		if c.Spec == nil {
+			continue
+		}
+
+		err := d.m.Update(ctx, func(tx *store.Tx) error {
+			if cluster.IsSwarmImage(cluster.ImageOf(c.Spec)) || holdsOwnToken(tx.Snapshot, c.Login) {
+				c.Login = "" // see storeCredentials
+			}
+
+			old, _ := store.Get[*cluster.Service](tx.Snapshot, c.ID)
+			s := &cluster.Service{Service: swarm.Service{Spec: *c.Spec}}
+			if _, err := d.m.useImages(ctx, tx, s, old, sub.lookups[c.Name].local); err != nil {
+				return err
+			}
+			return checkFileReferences(ctx, tx, c.Spec, old)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// begin saves the revision, puts its rollout in the place of the last one, and makes its first moves.
+func (d draft) begin(
+	ctx context.Context,
+	sub *submission,
+	stack *cluster.Stack,
+	revision cluster.Revision,
+	r *cluster.Rollout,
+) error {
+	wasLive := stack.Latest().State == cluster.RevisionLive || stack.Latest().Number != latestNumber(d.snapshot(), stack.ID)
+	isNew, err := d.saveRevision(ctx, sub, stack, revision)
+	if err != nil {
+		return err
+	}
+
+	d.withdraw(stack, func(s *cluster.Service) bool {
+		return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
+			return c.ID == s.ID && c.Spec != nil && (!r.IsStaged || rollout.HasTemplate(s, c.Spec))
+		})
+	})
+
+	o := stack.Latest()
+	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
+	stack.Rollout = r
+	sub.out.Number, sub.out.ID = o.Number, o.ID
+	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0
+
+	_, err = d.advance(ctx, stack)
+	return err
+}
+
+// findInStack returns the service of that name, unless it is another stack's.
+func findInStack(snap *store.Snapshot, stack, name string) (*cluster.Service, bool) {
+	if s, ok := snap.ServiceByName(name); ok && s.Spec.Labels[cluster.LabelStack] == stack {
+		return s, true
+	}
+	return nil, false
+}
+
+// failedTo words err, unless it is nil, as Docker's deploy does.
+func failedTo(action, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("failed to %s %s: %w", action, name, err)
+}

@@ -1,0 +1,181 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/pkg/authconfig"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	// maxLookups limits the services of a submission about which registries and nodes are asked at a time.
+	maxLookups = 8
+	// pinningTimeout bounds the lookups of all digests of a submission, and leaves its request time for the write.
+	pinningTimeout = 3 * registryTimeout
+)
+
+// lookUpServices validates the services of a submission, and asks registries and nodes all that their writes need.
+func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submission) error {
+	snap := m.Store.Snapshot()
+	olds := make([]*cluster.Service, len(sub.Services))
+	failed := func(i int, err error) error {
+		if olds[i] == nil {
+			return failedTo("create service", sub.Services[i].Spec.Name, err)
+		}
+		return failedTo("update service", sub.Services[i].Spec.Name, err)
+	}
+
+	for i := range sub.Services {
+		s := &sub.Services[i]
+		olds[i], _ = findInStack(snap, sub.stack, s.Spec.Name)
+		for _, r := range fileReferences(&s.Spec) {
+			*r.id = cmp.Or(*r.id, r.name)
+		}
+		if err := checkServiceSpec(withStoredDefaults(s.Spec), s.Login); err != nil {
+			return failed(i, err)
+		}
+	}
+	if sub.followsTags { // it acts as an admin, on specs that an operator may have written
+		return nil
+	}
+	if sub.isDeploy() {
+		c.pinImages(ctx, sub, olds)
+	}
+
+	found, errs := make([]lookups, len(olds)), make([]error, len(olds))
+	var asking errgroup.Group
+	asking.SetLimit(maxLookups)
+	for i, old := range olds {
+		asking.Go(func() error {
+			s := &sub.Services[i]
+			found[i], errs[i] = c.lookUp(ctx, m, old, &s.Spec, s.Login, false)
+			return nil
+		})
+	}
+	_ = asking.Wait() // errs keeps the order of the services
+
+	sub.lookups = map[string]lookups{}
+	for i, old := range olds {
+		if errs[i] != nil {
+			return failed(i, errs[i])
+		}
+
+		sub.lookups[sub.Services[i].Spec.Name] = found[i]
+		if old != nil && sub.isDeploy() && !sub.TakesRejected {
+			sub.skipRejectedImage(&sub.Services[i].Spec, old)
+		}
+	}
+	return nil
+}
+
+// pinImages does for a submission what Docker's client does before it sends a service, with one question for each image.
+func (c *Control) pinImages(ctx context.Context, sub *submission, olds []*cluster.Service) {
+	ctx, cancel := context.WithTimeout(ctx, pinningTimeout)
+	defer cancel()
+
+	type question struct{ image, login string }
+	answers := map[question]func() *registry.DistributionInspect{}
+
+	var asking errgroup.Group
+	asking.SetLimit(maxLookups)
+	for _, s := range sub.Services {
+		container := s.Spec.TaskTemplate.ContainerSpec
+		if named, err := reference.ParseNormalizedNamed(container.Image); err == nil {
+			container.Image = reference.FamiliarString(reference.TagNameOnly(named))
+		}
+
+		if q := (question{container.Image, s.Login}); s.Resolve && answers[q] == nil {
+			answer := sync.OnceValue(func() *registry.DistributionInspect { return c.describeTag(ctx, q.image, q.login) })
+			answers[q] = answer
+			asking.Go(func() error {
+				answer()
+				return nil
+			})
+		}
+	}
+	_ = asking.Wait() // none returns an error
+
+	for i := range sub.Services {
+		s := &sub.Services[i]
+		if !s.Resolve {
+			continue
+		}
+
+		image := cluster.ImageOf(&s.Spec)
+		if found := answers[question{image, s.Login}](); found != nil {
+			pinTo(&s.Spec.TaskTemplate, found)
+		} else if olds[i] != nil || !sub.RunsJobs { // Docker's deploy is silent about a new service
+			sub.warn("%s", errNotPinned(image))
+		}
+	}
+}
+
+// describeTag returns an image's digest and platforms, or nil if they are not to be had.
+func (c *Control) describeTag(ctx context.Context, image, login string) *registry.DistributionInspect {
+	found, err := c.DescribePushed(ctx, image)
+	if found != nil || err != nil {
+		return found
+	}
+
+	var own *registry.AuthConfig
+	if login != "" {
+		own, _ = authconfig.Decode(login) // validated with the spec
+	}
+
+	_ = c.TryLogins(ctx, image, own, func(auth *registry.AuthConfig) (err error) {
+		found, err = c.images.Distribution(ctx, image, auth)
+		return err
+	})
+	return found
+}
+
+// pinTo adds an image's digest and platforms to a template that lacks them. The result must equal that of Docker's
+// client, or a change of clients would replace the tasks.
+func pinTo(t *swarm.TaskSpec, image *registry.DistributionInspect) {
+	if !hasDigest(t.ContainerSpec.Image) {
+		t.ContainerSpec.Image += "@" + image.Descriptor.Digest.String()
+	}
+
+	var platforms []swarm.Platform
+	for _, p := range image.Platforms {
+		platform := swarm.Platform{Architecture: p.Architecture, OS: p.OS}
+		if strings.EqualFold(p.Architecture, "arm") { // nodes report variants, such as armv7l
+			platform.Architecture = ""
+		}
+		if p.OS != "unknown" && p.Architecture != "unknown" && !slices.Contains(platforms, platform) {
+			platforms = append(platforms, platform)
+		}
+	}
+
+	if placement := cmp.Or(t.Placement, &swarm.Placement{}); len(platforms) > 0 && len(placement.Platforms) == 0 {
+		placement.Platforms, t.Placement = platforms, placement
+	}
+}
+
+// skipRejectedImage leaves a service its image if the tag that it follows means a digest that was rolled back. Any other
+// change would bring that back.
+func (s *submission) skipRejectedImage(spec *swarm.ServiceSpec, old *cluster.Service) {
+	tag, digest := cluster.SplitDigest(cluster.ImageOf(spec))
+	oldTag, running := cluster.SplitDigest(currentImage(old))
+	isWritten := cluster.HasWrittenDigest(spec)
+	if !cluster.FollowsTag(&old.Spec) || tag != oldTag || digest == running || isWritten ||
+		!slices.Contains(old.TagStatus().Rejected, digest) {
+		return
+	}
+
+	spec.TaskTemplate.ContainerSpec.Image = currentImage(old)
+	if placement, had := spec.TaskTemplate.Placement, old.Spec.TaskTemplate.Placement; placement != nil && had != nil {
+		placement.Platforms = had.Platforms
+	}
+	s.warn("%s keeps its image: %s means %s, which was rolled back; push another, or deploy with --pull",
+		spec.Name, tag, cluster.ShortDigest(digest))
+}

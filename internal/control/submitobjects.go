@@ -1,0 +1,140 @@
+package control
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// storeObjects writes the networks, secrets and configs of a deploy, and gives its services their IDs. No task gets a
+// new version before the rollout has come to its service.
+func (d draft) storeObjects(ctx context.Context, sub *submission) error {
+	if !sub.isDeploy() {
+		return nil
+	}
+
+	for _, r := range sub.Networks {
+		if err := d.storeNetwork(ctx, sub, r); err != nil {
+			return err
+		}
+	}
+	for _, spec := range sub.Secrets {
+		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).SecretByName, d.CreateSecret, d.UpdateSecret)
+		if err != nil {
+			return err
+		}
+	}
+	for _, spec := range sub.Configs {
+		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).ConfigByName, d.CreateConfig, d.UpdateConfig)
+		if err != nil {
+			return err
+		}
+	}
+
+	snap := d.snapshot()
+	for i, s := range sub.Services {
+		sub.Services[i].Spec = *cluster.CloneSpec(&s.Spec)
+		for _, r := range fileReferences(&sub.Services[i].Spec) {
+			*r.id = cmp.Or(r.latest(snap).id, r.name) // the service's write refuses one that is missing or hidden
+		}
+	}
+	return nil
+}
+
+func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.CreateRequest) error {
+	n, exists := d.snapshot().NetworkByName(r.Name)
+	if !exists || n.Spec.Labels[cluster.LabelStack] != sub.stack {
+		if r.Driver != "overlay" && r.Scope != "swarm" {
+			return failedTo("create network", r.Name, invalidArgument(
+				"the driver %q makes a network of one host, which no service can use: give it the driver overlay", r.Driver))
+		}
+		if check := d.m.CheckNetworkName; check != nil {
+			if err := check(r.Name); err != nil {
+				return failedTo("create network", r.Name, err)
+			}
+		}
+
+		sub.act("Creating network %s", r.Name)
+		_, err := d.CreateNetwork(ctx, r)
+		return failedTo("create network", r.Name, err)
+	}
+
+	for _, setting := range []struct {
+		key        string
+		have, want bool
+	}{
+		{"enable_ipv6", n.Spec.IPv6Enabled, *cmp.Or(r.EnableIPv6, &n.Spec.IPv6Enabled)},
+		{"internal", n.Spec.Internal, r.Internal},
+		{"attachable", n.Spec.Attachable, r.Attachable},
+	} {
+		if setting.have != setting.want {
+			sub.warn("network %s keeps %s: %t, which cannot change in place: give the network a new name",
+				r.Name, setting.key, setting.have)
+		}
+	}
+	return nil
+}
+
+// storeFile creates or updates a secret or a config.
+func storeFile[Record cluster.Object, Spec any](
+	ctx context.Context,
+	d draft,
+	sub *submission,
+	name string,
+	spec Spec,
+	find func(*store.Snapshot, string) (Record, bool),
+	create func(context.Context, Spec) (string, error),
+	update func(context.Context, string, uint64, Spec) error,
+) error {
+	old, exists := find(d.snapshot(), name)
+	kind := string(old.Kind())
+	if !exists || !visible.To(ctx).Sees(d.snapshot(), old) {
+		sub.act("Creating %s %s", kind, name)
+		_, err := create(ctx, spec)
+		return failedTo("create "+kind, name, err)
+	}
+
+	err := update(ctx, old.Key(), old.GetMeta().Version.Index, spec)
+	if latest, _ := find(d.snapshot(), name); latest.Key() != old.Key() {
+		sub.act("Rotating %s %s", kind, name)
+	}
+	return failedTo("update "+kind, name, err)
+}
+
+// fileReference is a spec's reference to a "secret" or a "config".
+type fileReference struct {
+	kind, name string
+	id         *string
+}
+
+func fileReferences(spec *swarm.ServiceSpec) (all []fileReference) {
+	c := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+	for _, r := range c.Secrets {
+		if r != nil {
+			all = append(all, fileReference{"secret", r.SecretName, &r.SecretID})
+		}
+	}
+	for _, r := range c.Configs {
+		if r != nil {
+			all = append(all, fileReference{"config", r.ConfigName, &r.ConfigID})
+		}
+	}
+	return all
+}
+
+// latest returns the version that has the reference's name now, or the zero value.
+func (r fileReference) latest(snap *store.Snapshot) fileVersion {
+	if s, ok := snap.SecretByName(r.name); ok && r.kind == "secret" {
+		return secretVersion(snap, s)
+	}
+	if c, ok := snap.ConfigByName(r.name); ok && r.kind == "config" {
+		return configVersion(c)
+	}
+	return fileVersion{}
+}
