@@ -169,6 +169,8 @@ type ServiceChange struct {
 	Before *swarm.ServiceSpec `json:",omitempty"`
 	// Login is an X-Registry-Auth header. The API never shows it.
 	Login string `json:",omitempty"`
+	// Returns means that a removed service is created again if the revision fails.
+	Returns bool `json:",omitempty"`
 	// Repeats means that the service is updated even if it has the spec: a job runs, or a paused update resumes.
 	Repeats bool `json:",omitempty"`
 

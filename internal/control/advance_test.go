@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
@@ -147,7 +148,8 @@ func TestAwaitedServiceIsAStep(t *testing.T) {
 				r.rollBack("s_migrate")
 				r.end("s_migrate", 0) // the old migration's success releases nothing
 				r.want("s_web.1=2")
-				r.wantHistory("1=superseded 2=" + map[string]string{"compose": "live", "swarm": "superseded"}[name] + " 3=failed")
+				second := map[string]string{"compose": "live", "swarm": "superseded"}[name]
+				r.wantHistory("1=superseded 2=" + second + " 3=failed")
 
 				release(4)
 				r.rollBackStack()
@@ -258,5 +260,24 @@ func TestFollowedTagIsARevision(t *testing.T) {
 		r.end("s_web.pre-start.1", 0)
 		r.want("s_a.1=" + mended + " s_web.1=" + mended)
 		r.wantHistory("1=superseded 2=failed 3=live")
+	})
+}
+
+func TestRollbackWaitsForAPrunedWriter(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		r.submit(part("db", 1, mounting("data")))
+		if _, err := r.control.SubmitStack(r.Context(), "s", stackOf(part("pg", 2, mounting("data")))); err != nil {
+			r.Fatal(err)
+		}
+		if _, err := r.control.RollBackStack(r.Context(), "s", shoalapi.Rollback{}); err != nil {
+			r.Fatal(err)
+		}
+		if r.service("s_db") != nil {
+			r.Error("s_db was created again while its old task still runs")
+		}
+
+		r.pass()
+		r.want("s_db.1=1")
+		r.wantHistory("1=superseded 2=superseded 3=live")
 	})
 }

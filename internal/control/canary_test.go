@@ -357,7 +357,8 @@ func TestAFollowedTagWaitsForItsCanaries(t *testing.T) {
 	digest := func(c string) string { return "sha256:" + strings.Repeat(c, 64) }
 	follow := func(r *releases, c string) {
 		r.Helper()
-		if err := r.control.FollowTags(r.Context(), []tagcheck.Finding{{Service: r.service("web"), Digest: digest(c)}}); err != nil {
+		found := []tagcheck.Finding{{Service: r.service("web"), Digest: digest(c)}}
+		if err := r.control.FollowTags(r.Context(), found); err != nil {
 			r.Fatal(err)
 		}
 		r.settle()

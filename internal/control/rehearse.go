@@ -88,7 +88,13 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			sub.act("Removing service %s", s.Spec.Name)
 			before := cluster.CloneSpec(cmp.Or(rollout.SpecInForce(s), &s.Spec))
 			login, _ := snap.EncodedLogins(s.ID, cluster.ImageOf(before))
-			r.Changes = append(r.Changes, &cluster.ServiceChange{Name: s.Spec.Name, ID: s.ID, Before: before, Login: login})
+			r.Changes = append(r.Changes, &cluster.ServiceChange{
+				Name:    s.Spec.Name,
+				ID:      s.ID,
+				Before:  before,
+				Login:   login,
+				Returns: r.IsStaged,
+			})
 		case !r.IsStaged && len(submitted) > 0 && s.Spec.Labels[cluster.LabelReading] != "":
 			// It would bring the reading "compose" back at the next deploy.
 			spec := cluster.CloneSpec(&s.Spec)
@@ -163,11 +169,12 @@ func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (se
 	r.Changes = slices.DeleteFunc(r.Changes, func(c *cluster.ServiceChange) bool {
 		s, exists := store.Get[*cluster.Service](snap, c.ID)
 		e := earlier[c.Name]
-		delete(earlier, c.Name)
 		if !exists || c.Spec == nil {
 			return false
 		}
-		if e != nil && e.ID == c.ID && e.Spec != nil && (e.Progress == cluster.ChangeWaits || rollout.HasTemplate(s, e.Spec)) {
+
+		wasPart := e != nil && e.ID == c.ID && e.Spec != nil
+		if wasPart && (e.Progress == cluster.ChangeWaits || rollout.HasTemplate(s, e.Spec)) {
 			c.Before = e.Before
 		}
 
@@ -180,11 +187,25 @@ func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (se
 		return true
 	})
 
-	// A service that was pruned early may still be writing, and returns if this rollout fails.
-	for _, name := range slices.Sorted(maps.Keys(earlier)) {
-		if e := earlier[name]; stack.IsRollingOut() && e.Spec == nil && e.Progress == cluster.ChangeMade {
-			r.Changes = append(r.Changes, e)
-		}
+	if stack.Rollout != nil {
+		r.Changes = slices.Concat(listOpenRemovals(snap, stack), r.Changes)
 	}
 	return settled
+}
+
+// listOpenRemovals returns the removals of a stack's last rollout that concern the next: those of services that may still
+// be writing, and of those that return unless a revision goes live.
+func listOpenRemovals(snap *store.Snapshot, stack *cluster.Stack) (open []*cluster.ServiceChange) {
+	last := stack.Rollout
+	for _, c := range slices.Concat(last.Changes, last.Undo) {
+		if c.Spec != nil || c.Progress != cluster.ChangeMade {
+			continue
+		}
+
+		c.Returns = c.Returns && stack.IsRollingOut()
+		if c.Returns || slices.ContainsFunc(slices.Collect(snap.TasksByService(c.ID)), snap.MayBeRunning) {
+			open = append(open, c)
+		}
+	}
+	return open
 }

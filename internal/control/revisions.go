@@ -143,7 +143,9 @@ func hasMissed(snap *store.Snapshot, stack string, r cluster.Revision) bool {
 		if !hasSpecOf(snap, r, &kept) {
 			return isPart && rollout.IsRollingBack(s)
 		}
-		return s.KeepsPrevious() && s.UpdateStatus != nil || hasUpdateState(s, swarm.UpdateStatePaused) && !runsSpec(snap, s)
+
+		isHeld := s.KeepsPrevious() && s.UpdateStatus != nil
+		return isHeld || hasUpdateState(s, swarm.UpdateStatePaused) && !runsSpec(snap, s)
 	})
 }
 
@@ -177,8 +179,8 @@ func findRollbackTarget(outcomes []cluster.Outcome) (written int) {
 
 // newRevision returns the revision with the services that the stack has in snap.
 func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) cluster.Revision {
-	r := cluster.Revision{Files: s.Files, Attachments: s.Attachments, Commit: s.Commit, Corrected: s.corrected}
-	r.Services = s.specs()
+	r := cluster.Revision{Files: s.Files, Attachments: s.Attachments, Commit: s.Commit}
+	r.Services, r.Corrected = s.specs(), s.corrected
 	for _, service := range snap.StackServices(s.stack) {
 		spec := &service.Spec
 		if _, isSubmitted := r.Services[spec.Name]; !isSubmitted {

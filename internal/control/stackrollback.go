@@ -81,7 +81,8 @@ func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Conf
 
 	switch {
 	case len(numbers) == 0:
-		return nil, refusal("stack %s has no revision: revisions are made by `shoal deploy` and `shoal stack deploy`", stack)
+		return nil, refusal("stack %s has no revision: revisions are made by `shoal deploy` and `shoal stack deploy`",
+			stack)
 	case number != 0:
 		return nil, refusal("stack %s has no revision %d: there are %v", stack, number, numbers)
 	case len(numbers) == 1:
@@ -98,7 +99,8 @@ func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isEx
 		s.warn("%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
 		return latest.id
 	case isExact:
-	case latest.hasRetired(snap, kept.data), latest.Lineage.MadeBy == cluster.MadeByRotate && !bytes.Equal(latest.data, kept.data):
+	case latest.hasRetired(snap, kept.data),
+		latest.Lineage.MadeBy == cluster.MadeByRotate && !bytes.Equal(latest.data, kept.data):
 		s.warn("%[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the revision's version %[4]d: "+
 			"to go back, rotate it to the old value", ref.kind, ref.name, latest.VersionNumber(), kept.VersionNumber())
 		return latest.id

@@ -25,7 +25,7 @@ func (c *Control) Stack(ctx context.Context, name string, isBrief bool) (*shoala
 
 // InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent.
 func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now time.Time, isBrief bool) *shoalapi.Stack {
-	reader, out := visible.To(ctx), shoalapi.Stack{Name: name, TakesSubmissions: takesSubmissions(snap)}
+	reader, out := visible.To(ctx), shoalapi.Stack{TakesSubmissions: takesSubmissions(snap)}
 	if !reader.SeesStack(name) {
 		return &out
 	}
@@ -72,7 +72,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 	if stack.IsRollingOut() {
 		out.Services = addWaits(out.Services, stack.Rollout, view)
 	}
-	return new(reader.Stack(out))
+	return new(reader.Stack(name, out))
 }
 
 // findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.

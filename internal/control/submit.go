@@ -118,7 +118,8 @@ func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
 
 	for _, guard := range s.Allow {
 		if guard != shoalapi.AllowEmptyValues && guard != shoalapi.AllowNewPaths {
-			return invalidArgument("cannot allow %q: give %s or %s", guard, shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths)
+			return invalidArgument("cannot allow %q: give %s or %s",
+				guard, shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths)
 		}
 	}
 
@@ -126,7 +127,8 @@ func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
 	for _, service := range s.Services {
 		name := service.Spec.Name
 		if seen[name] || service.Spec.Labels[cluster.LabelStack] != s.stack {
-			return invalidArgument("service %q needs a name of its own, and the label %s=%s", name, cluster.LabelStack, s.stack)
+			return invalidArgument("service %q needs a name of its own, and the label %s=%s",
+				name, cluster.LabelStack, s.stack)
 		}
 		seen[name] = true
 	}
@@ -277,7 +279,7 @@ func (d draft) begin(
 	revision cluster.Revision,
 	r *cluster.Rollout,
 ) error {
-	wasLive := stack.Latest().State == cluster.RevisionLive || stack.Latest().Number != latestNumber(d.snapshot(), stack.ID)
+	wasLive := stack.Rollout == nil || findSuccessor(d.snapshot(), stack) != nil
 	isNew, err := d.saveRevision(ctx, sub, stack, revision)
 	if err != nil {
 		return err

@@ -261,7 +261,8 @@ func TestFailedRevisionsLeaveTheLiveOnes(t *testing.T) {
 
 		r.rollBackStack()
 		r.want("s_web.1=3")
-		r.wantHistory("2=superseded 3=superseded 8=failed 9=failed 10=failed 11=failed 12=failed 13=failed 14=failed 15=live")
+		r.wantHistory("2=superseded 3=superseded " +
+			"8=failed 9=failed 10=failed 11=failed 12=failed 13=failed 14=failed 15=live")
 	})
 }
 

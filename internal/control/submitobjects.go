@@ -52,7 +52,8 @@ func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.Crea
 	if !exists || n.Spec.Labels[cluster.LabelStack] != sub.stack {
 		if r.Driver != "overlay" && r.Scope != "swarm" {
 			return failedTo("create network", r.Name, invalidArgument(
-				"the driver %q makes a network of one host, which no service can use: give it the driver overlay", r.Driver))
+				"the driver %q makes a network of one host, which no service can use: give it the driver overlay",
+				r.Driver))
 		}
 		if check := d.m.CheckNetworkName; check != nil {
 			if err := check(r.Name); err != nil {

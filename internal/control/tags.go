@@ -65,17 +65,22 @@ func (c *Control) FollowTags(ctx context.Context, found []tagcheck.Finding) erro
 	}
 
 	for _, f := range found {
-		err := c.writeTagStatus(ctx, f.Service.ID, func(snap *store.Snapshot, s *cluster.Service, status *cluster.TagStatus) {
-			*status = cluster.TagStatus{Applied: status.Applied, Rejected: status.Rejected}
-			if isNewer(s, f.Digest) && !isOnItsWay(snap, s, f.Digest) {
-				status.Newer, status.NewerThan = f.Digest, currentImage(s)
-			}
-		})
-		if err != nil {
+		if err := c.noteDigest(ctx, f); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// noteDigest records a check's success, and the digest if the service has not taken it.
+func (c *Control) noteDigest(ctx context.Context, f tagcheck.Finding) error {
+	note := func(snap *store.Snapshot, s *cluster.Service, status *cluster.TagStatus) {
+		*status = cluster.TagStatus{Applied: status.Applied, Rejected: status.Rejected}
+		if isNewer(s, f.Digest) && !isOnItsWay(snap, s, f.Digest) {
+			status.Newer, status.NewerThan = f.Digest, currentImage(s)
+		}
+	}
+	return c.writeTagStatus(ctx, f.Service.ID, note)
 }
 
 func isNewer(s *cluster.Service, digest string) bool {
@@ -113,8 +118,8 @@ func (c *Control) updateToTags(ctx context.Context, found []tagcheck.Finding) er
 	}
 
 	for _, name := range specs.WithDependencies(slices.Sorted(maps.Keys(specs))...) {
-		s := services[name]
-		if _, err := c.UpdateService(ctx, s.ID, s.Version.Index, specs[name], UpdateOptions{followsTag: true}); err != nil {
+		s, opts := services[name], UpdateOptions{followsTag: true}
+		if _, err := c.UpdateService(ctx, s.ID, s.Version.Index, specs[name], opts); err != nil {
 			return err
 		}
 	}

@@ -101,7 +101,6 @@ type Stage struct {
 
 // Stack is the state of a stack.
 type Stack struct {
-	Name string
 	// TakesSubmissions is false while the swarm's upgrade to [cluster.Level5] is unfinished.
 	TakesSubmissions bool
 	Revisions        []StackRevision // oldest first

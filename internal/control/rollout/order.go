@@ -76,7 +76,7 @@ func Order(r *cluster.Rollout, all Specs) {
 	isChanged := map[string]bool{}
 	var steps, beforeSteps, canaries []string
 	for _, c := range r.Changes {
-		isChanged[c.Name] = true
+		isChanged[c.Name] = c.Spec != nil
 		if c.HasCanaries {
 			canaries = append(canaries, c.Name)
 		}

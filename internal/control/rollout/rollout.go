@@ -208,7 +208,8 @@ func (v *View) isBusy(c *cluster.ServiceChange) bool {
 func (v *View) findEarlierStage(c *cluster.ServiceChange) string {
 	isOwn := func(name string) bool { return name == c.Name }
 	steps, canaries := v.listOpen()
-	if steps = slices.DeleteFunc(steps, isOwn); len(steps) > 0 && isAfter(c.Stage, cluster.StageSteps) {
+	steps = slices.DeleteFunc(steps, isOwn)
+	if len(steps) > 0 && isAfter(c.Stage, cluster.StageSteps) {
 		return "the steps of " + listSome(steps)
 	}
 	if len(canaries) > 0 && isAfter(c.Stage, cluster.StageCanaries) {
@@ -270,8 +271,8 @@ func (v *View) findEarlierStep() string {
 
 // findFormerWriter describes a removed service that may still write to a volume which the change takes, or returns "".
 func (v *View) findFormerWriter(c *cluster.ServiceChange) string {
-	for _, other := range v.work() {
-		if other.Spec == nil && takesVolume(c, other, v.specBefore(c)) &&
+	for _, other := range slices.Concat(v.rollout.Changes, v.rollout.Undo) {
+		if other.Spec == nil && other.Progress == cluster.ChangeMade && takesVolume(c, other, v.specBefore(c)) &&
 			slices.ContainsFunc(slices.Collect(v.snap.TasksByService(other.ID)), v.snap.MayBeRunning) {
 			return "the end of " + other.Name
 		}
@@ -312,8 +313,8 @@ func (v *View) listUnfinished() (names []string) {
 func (v *View) IsMoving() bool {
 	return slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool {
 		if len(v.rollout.Undo) > 0 {
-			state := v.verdicts[c.Name].State
-			return c.Spec != nil && (state == status.Updating || c.Progress != cluster.ChangeMade && v.findFormerWriter(c) != "")
+			waits := c.Progress != cluster.ChangeMade && v.findFormerWriter(c) != ""
+			return waits || v.verdicts[c.Name].State == status.Updating
 		}
 		return v.isBusy(c) || c.Progress == cluster.ChangeMade && !v.hasFinished(c)
 	})

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"fmt"
 	"reflect"
 	"slices"
 
@@ -60,7 +59,9 @@ func (v *View) findInterference(c *cluster.ServiceChange) *Trouble {
 	case s == nil || s.ID != c.ID:
 		return supersededBy(c.Name, "was removed")
 	case c.Progress == cluster.ChangeWaits, IsRollingBack(s):
-	case !HasTemplate(s, c.Spec), c.IsAwaited && c.Progress == cluster.ChangeMade && !reflect.DeepEqual(s.Spec.Mode, c.Spec.Mode):
+	case c.IsAwaited && c.Progress == cluster.ChangeMade && !reflect.DeepEqual(s.Spec.Mode, c.Spec.Mode):
+		return supersededBy(c.Name, "was scaled by another command") // without replicas it would count as completed
+	case !HasTemplate(s, c.Spec):
 		return supersededBy(c.Name, "was changed by another command")
 	}
 	return nil
@@ -82,7 +83,7 @@ func (v *View) findFailure(c *cluster.ServiceChange) (t *Trouble) {
 
 // FailedBy returns the trouble of a rollout in which a service has failed.
 func FailedBy(service, reason string) *Trouble {
-	return &Trouble{State: cluster.RevisionFailed, Service: service, Reason: fmt.Sprintf("service %s: %s", service, reason)}
+	return &Trouble{State: cluster.RevisionFailed, Service: service, Reason: "service " + service + ": " + reason}
 }
 
 func supersededBy(service, event string) *Trouble {
@@ -102,7 +103,7 @@ func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string)
 	}
 
 	pruned := slices.DeleteFunc(slices.Clone(v.rollout.Changes), func(c *cluster.ServiceChange) bool {
-		return c.Spec != nil || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
+		return !c.Returns || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
 	})
 
 	for _, c := range v.rollout.Changes {

@@ -116,7 +116,7 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack":         "Name TakesSubmissions Revisions RollbackTarget Stages Services",
+	"shoalapi.Stack":         "TakesSubmissions Revisions RollbackTarget Stages Services",
 	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
 	"shoalapi.StackService":  "Name ID State Reason WaitsFor Revision Ports Steps Canary",
 	"shoalapi.Stage":         "Name Services State",

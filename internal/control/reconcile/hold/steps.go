@@ -99,7 +99,12 @@ func (h hold) startNextStep() reconcile.Plan {
 	t.DesiredState = swarm.TaskStateReady
 
 	s := cluster.ShallowCopy(h.svc)
-	s.Held = &cluster.Hold{Started: number, Task: t.ID, Run: s.Held.Run, Gated: s.Held.Gated}
+	s.Held = &cluster.Hold{
+		Started: number,
+		Task:    t.ID,
+		Run:     s.Held.Run,
+		Gated:   s.Held.Gated,
+	}
 	s.UpdateStatus = h.progressStatus(describeStep(t))
 	return planGroup(fmt.Sprintf("step %d begins", number), store.Create(t), store.PutState(s))
 }
