@@ -1,12 +1,15 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -52,7 +55,36 @@ func (c *Control) pinImage(
 	cs := *spec.TaskTemplate.ContainerSpec
 	cs.Image = reference.FamiliarString(pinned)
 	spec.TaskTemplate.ContainerSpec = &cs
+	renewPlatforms(snap, serviceID, spec, di.Platforms)
 	return nil
+}
+
+// renewPlatforms gives an update the platforms of its new image, if it still has those of the old one and no node has
+// one of both. Otherwise a task would be stopped for a successor that cannot run.
+func renewPlatforms(snap *store.Snapshot, serviceID string, spec *swarm.ServiceSpec, ofImage []ocispec.Platform) {
+	old, ok := store.Get[*cluster.Service](snap, serviceID)
+	placement := *cmp.Or(spec.TaskTemplate.Placement, &swarm.Placement{})
+	had := placement.Platforms
+	if !ok || len(ofImage) == 0 ||
+		!slices.Equal(had, cmp.Or(old.Spec.TaskTemplate.Placement, &swarm.Placement{}).Platforms) {
+		return
+	}
+
+	var image cluster.Image
+	for _, p := range ofImage {
+		platform := swarm.Platform{OS: p.OS, Architecture: p.Architecture}
+		image.Parts = append(image.Parts, cluster.ImagePart{Platform: platform})
+	}
+
+	for n := range store.List[*cluster.Node](snap) {
+		p := n.Description.Platform
+		if p.OS == "" || cluster.SupportsPlatform(had, p) && len(manifestsFor(image.Parts, []swarm.Platform{p})) > 0 {
+			return
+		}
+	}
+
+	placement.Platforms = image.Platforms()
+	spec.TaskTemplate.Placement = &placement
 }
 
 // needsPin reports whether a new image is to be pinned: if the client requests that, or the service old, which may be

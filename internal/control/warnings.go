@@ -8,8 +8,10 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/reach"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -20,7 +22,18 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 	return slices.Concat(policyWarnings(snap, s, old), edgeWarnings(view, snap, s), labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old == nil), homes.Warnings(snap, s), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(snap, s), olderNodeWarnings(snap, s, old), readingWarnings(s, old),
-		tagWarnings(s), canaryWarnings(snap, s, old), openDatabaseWarnings(snap, s))
+		tagWarnings(s), canaryWarnings(snap, s, old), openDatabaseWarnings(snap, s), roomWarnings(snap, s))
+}
+
+// roomWarnings tells of an update that is going to wait for room.
+func roomWarnings(snap *store.Snapshot, s *cluster.Service) []string {
+	tasks, obstacle := service.ForecastRoom(snap, s)
+	if tasks == 0 {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("the update of service %s will wait, and keep %d old %s running, "+
+		"until a new one has room: %s", s.Spec.Name, tasks, text.Plural(tasks, "task"), obstacle)}
 }
 
 // riskWarnings tells what the service's update order and a change of its replicas mean for its data.

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
 	imagetypes "github.com/moby/moby/api/types/image"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -20,13 +22,21 @@ import (
 // fakeDisk is an engine whose images take one percent of the disk each.
 type fakeDisk struct {
 	other   int // percent used by other data
+	cache   int // percent used by recent build cache
 	images  []imagetypes.Summary
 	using   []string // IDs of images in use
 	refuse  string   // the image that cannot be removed
 	removed []string // removed references, in order
 }
 
-func (d *fakeDisk) used() (int, error) { return d.other + len(d.images), nil }
+func (d *fakeDisk) used() (int, error) { return d.other + d.cache + len(d.images), nil }
+
+func (d *fakeDisk) PruneBuildCache(_ context.Context, o engine.PruneBuildOptions) (*build.CachePruneReport, error) {
+	if o.Unused == 0 {
+		d.cache = 0
+	}
+	return &build.CachePruneReport{}, nil
+}
 
 func (d *fakeDisk) List(_ context.Context, o engine.ListOptions) ([]container.Summary, error) {
 	if !o.All {
@@ -140,6 +150,7 @@ func TestDiskMonitor(t *testing.T) {
 	step(25*time.Hour, 85, d.using, 0, "mirror/pinned@1", "pinned@1")
 
 	d.images = []imagetypes.Summary{{ID: "built"}, {ID: "new1"}, {ID: "new2"}}
+	step(time.Minute, 70, nil, 0)
 	step(time.Hour, 88, nil, 0, "new1")     // recent images go before tasks are refused
 	step(25*time.Hour, 95, nil, 96, "new2") // the only copy of an image stays
 
@@ -195,6 +206,42 @@ func TestDiskCleanupTakesOnlyFetchedCopiesOfTheSwarm(t *testing.T) {
 	} {
 		if got := isSwarmsCopy(img); got != (want == "fetched") {
 			t.Errorf("%s: got %t", want, got)
+		}
+	}
+}
+
+func TestDiskMonitorClearsTheBuildCacheFirst(t *testing.T) {
+	for name, tt := range map[string]struct {
+		buildPercent, other, cache int
+		want                       string
+	}{
+		"room":                {95, 77, 10, "cache 10, 2 images, full at 0"},
+		"the cache is enough": {95, 77, 14, "cache 0, 2 images, full at 0"},
+		"nothing is enough":   {95, 92, 3, "cache 0, 1 images, full at 93"},
+		"a small disk":        {83, 77, 3, "cache 0, 1 images, full at 0"},
+		"a small, full disk":  {83, 83, 3, "cache 0, 1 images, full at 84"},
+	} {
+		d, now := &fakeDisk{images: []imagetypes.Summary{{ID: "old"}}}, time.Now()
+		m := &diskMonitor{
+			cleanupPercent: 80,
+			fullPercent:    90,
+			buildPercent:   tt.buildPercent,
+			builder:        d,
+			engine:         d,
+			used:           d.used,
+			now:            func() time.Time { return now },
+			log:            slog.New(slog.DiscardHandler),
+		}
+		if err := m.checkIfDue(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		d.other, d.cache = tt.other, tt.cache
+		d.images = append(d.images, imagetypes.Summary{ID: "just pulled"})
+		err := m.checkIfDue(t.Context())
+		got := fmt.Sprintf("cache %d, %d images, full at %d", d.cache, len(d.images), m.diskFull())
+		if got != tt.want || err != nil {
+			t.Errorf("%s: got %q and %v, want %q", name, got, err, tt.want)
 		}
 	}
 }

@@ -146,10 +146,22 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 
 // fitsOnNode reports whether the node could run the task. It is deliberately independent of package placement.
 func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
+	return fitsWithout(snap, svc, t, n, func(*cluster.Task) bool { return false })
+}
+
+// fitsWithout is [fitsOnNode] once some tasks are gone.
+func fitsWithout(
+	snap *store.Snapshot,
+	svc *cluster.Service,
+	t *cluster.Task,
+	n *cluster.Node,
+	isGone func(*cluster.Task) bool,
+) bool {
+	stays := func(o *cluster.Task) bool { return snap.MayBeRunning(o) && !isGone(o) }
 	if !nodeSchedulable(n) {
 		return false
 	}
-	if !satisfiesTask(n, t) || exceedsTotal(snap, t, snap.MayBeRunning) {
+	if !satisfiesTask(n, t) || exceedsTotal(snap, t, stays) {
 		return false
 	}
 
@@ -157,7 +169,7 @@ func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *
 	var replicas uint64
 	gpus := len(n.Description.Resources.GenericResources)
 	for o := range snap.TasksByNode(n.ID) {
-		if o.Ended() || !isPlaced(o) {
+		if o.Ended() || !isPlaced(o) || isGone(o) {
 			continue
 		}
 

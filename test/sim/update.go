@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // badImage cannot be pulled while faults are enabled.
@@ -171,12 +172,57 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 		return true
 	}
 
+	ck.checkSuccessor(before, after, svc, old)
 	rules := updateRules(svc)
 	if rules.Order == swarm.UpdateOrderStartFirst && len(t.Spec.ContainerSpec.Mounts) == 0 {
 		ck.world.failf("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
 	}
 
 	return true
+}
+
+// checkSuccessor checks that an update stops a running task only if some node could take its successor.
+func (ck *checker) checkSuccessor(before, after *store.Snapshot, svc *cluster.Service, old *cluster.Task) {
+	claim, _ := store.Get[*cluster.Claim](after, old.SlotClaim())
+	next := taskOf(after, claim.Owner)
+	isGone := func(t *cluster.Task) bool { // or too new for the planner to know
+		now := taskOf(after, t.ID)
+		return now == nil || !now.WantsToRun() || ck.changedSinceRound(t) || !holdsSlot(after, t)
+	}
+
+	for n := range store.List[*cluster.Node](before) {
+		if (!old.Global || n.ID == old.NodeID) && (ck.changedSinceRound(n) || fitsWithout(before, svc, next, n, isGone)) {
+			return
+		}
+	}
+
+	if !ck.changedSinceRound(old) {
+		ck.world.failf("task %s of %s.%s was stopped, but no node can take its successor", old.ID, svc.ID, slotName(old))
+	}
+}
+
+func holdsSlot(snap *store.Snapshot, t *cluster.Task) bool {
+	claim, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
+	return ok && claim.Owner == t.ID
+}
+
+// waitsForRoom reports whether the service says that its update waits for room, and is right.
+func waitsForRoom(snap *store.Snapshot, s *cluster.Service) bool {
+	for old := range snap.TasksByService(s.ID) {
+		if !old.WantsToRun() || sameTemplate(s, old) {
+			continue
+		}
+
+		isOld := func(t *cluster.Task) bool { return t == old }
+		for n := range store.List[*cluster.Node](snap) {
+			isBound := old.Global || homes.Follows(snap, old)
+			if (!isBound || n.ID == old.NodeID) && fitsWithout(snap, s, homes.NextTask(s, old.Slot), n, isOld) {
+				return false
+			}
+		}
+	}
+
+	return cluster.RoomWait(s.UpdateStatus) != ""
 }
 
 // lacksRoom reports whether the task fitted on no node that the latest planning round saw.
@@ -263,6 +309,7 @@ func unsettledUpdate(snap *store.Snapshot, s *cluster.Service) string {
 
 	switch st := s.UpdateStatus; {
 	case st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused), stuck:
+	case waitsForRoom(snap, s):
 	case isUpdating(s):
 		return fmt.Sprintf("service %s is %s", s.ID, st.State)
 	case old != "" && updateRules(s).Order != swarm.UpdateOrderStartFirst:

@@ -57,6 +57,14 @@ func (l *Ledger) FitsWithout(t, old *cluster.Task) bool {
 	return !hasTotals(p) || len(listExceeded(p, l.loadUse(p).Minus(Cost(p, &old.Spec)).Plus(Cost(p, &t.Spec)))) == 0
 }
 
+// Remove counts a running task as stopped.
+func (l *Ledger) Remove(t *cluster.Task) {
+	if p := l.findPolicy(t); hasTotals(p) {
+		used := l.loadUse(p)
+		l.used[p] = used.Minus(Cost(p, &t.Spec))
+	}
+}
+
 // Add counts a task that has been given a node.
 func (l *Ledger) Add(t *cluster.Task) {
 	if p := l.findPolicy(t); hasTotals(p) {

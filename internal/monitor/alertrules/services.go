@@ -124,9 +124,16 @@ func taskKilled(w *World, s *service) Verdict {
 	return problem("ran out of memory").because(fmt.Sprintf("the kernel killed %s on %s", victim, kill.Node))
 }
 
+// roomPatience is the age from which an update that waits for room raises an alert.
+const roomPatience = 5 * time.Minute
+
 func updateFailed(w *World, s *service) Verdict {
 	u := cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{})
 	hint := func() string { return fmt.Sprintf("%s; see 'shoal service explain %s'", u.Message, s.Spec.Name) }
+
+	if cluster.RoomWait(u) != "" && u.StartedAt != nil && w.now.Sub(*u.StartedAt) > roomPatience {
+		return problem("has an update that waits for room").because(hint())
+	}
 
 	switch u.State {
 	case swarm.UpdateStatePaused:

@@ -117,16 +117,16 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 	return e
 }
 
-// explainHold returns the tasks that keep their earlier template because the service is held or awaits
-// promotion, if it does.
+// explainHold returns the tasks that keep their earlier template because the service is held, or awaits
+// promotion or room.
 func explainHold(snap *store.Snapshot, svc *cluster.Service) []cluster.WaitingTasks {
-	if !svc.KeepsPrevious() || svc.UpdateStatus == nil {
+	if svc.UpdateStatus == nil || !svc.KeepsPrevious() && cluster.RoomWait(svc.UpdateStatus) == "" {
 		return nil
 	}
 
 	held := cluster.WaitingTasks{Reason: svc.UpdateStatus.Message, Tasks: []string{}}
 	for t := range snap.TasksByService(svc.ID) {
-		if t.WantsToRun() && !t.IsCanary() {
+		if t.WantsToRun() && !t.IsCanary() && (svc.KeepsPrevious() || !t.MatchesService(svc)) {
 			held.Tasks = append(held.Tasks, t.ID)
 		}
 	}

@@ -32,10 +32,11 @@ type requirements struct {
 // field holds the nodes as all tasks with the same requirements see them during one plan.
 type field struct {
 	requirements
-	candidates []*candidate            // the available nodes, sorted by ID
-	excluded   [numFilters]int         // number of nodes left out of candidates, by filter
-	byLoad     []rankHeap              // see queueByLoad; nil until first use
-	rejections map[replicaLimit]string // cached results of rejectionMessage
+	candidates   []*candidate    // the available nodes, sorted by ID
+	excluded     [numFilters]int // number of nodes left out of candidates, by filter
+	byLoad       []rankHeap      // see queueByLoad; nil until first use
+	hasFullNodes bool
+	rejections   map[replicaLimit]string // cached results of rejectionMessage
 }
 
 // replicaLimit is a service's limit of replicas per node, the only filter that differs between the placers of a field.
@@ -52,6 +53,8 @@ type candidate struct {
 	tieBreaker uint64   // orders otherwise equal nodes
 	// blocked is the first filter that rejects the node regardless of its load, or noFilter.
 	blocked int
+	// blockedOwn is the same for the node's own tasks, which a full disk does not keep away.
+	blockedOwn int
 }
 
 // fieldFor returns the field of tasks like t, computing it on first use.
@@ -155,8 +158,6 @@ func newField(nodes []nodeInfo, r requirements, seed uint64) *field {
 		cand.blocked = noFilter
 		cand.tieBreaker = (info.hash ^ seed) * seed
 		switch {
-		case info.DiskFull > 0:
-			cand.blocked = filterDisk
 		case r.denied:
 			cand.blocked = filterAccess
 		case info.FeatureLevel() < r.level:
@@ -171,6 +172,12 @@ func newField(nodes []nodeInfo, r requirements, seed uint64) *field {
 			cand.blocked = filterConstraints
 		case !cluster.SupportsPlatform(r.platforms, info.Description.Platform):
 			cand.blocked = filterPlatform
+		}
+
+		cand.blockedOwn = cand.blocked
+		if info.DiskFull > 0 {
+			cand.blocked = filterDisk
+			f.hasFullNodes = true
 		}
 
 		cand.groups = f.spreadGroups(info.Node)

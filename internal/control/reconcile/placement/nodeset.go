@@ -35,9 +35,10 @@ type nodeSet struct {
 // serviceCounts counts a service's tasks by node ID. All placers of the service share it, so that each sees the
 // others' placements.
 type serviceCounts struct {
-	active   map[string]int // tasks that are meant to run and are not moving away
-	leaving  map[string]int // tasks that are moving away
-	failures map[string]int // tasks that failed within failureWindow
+	active   map[string]int   // tasks that are meant to run and are not moving away
+	leaving  map[string]int   // tasks that are moving away
+	failures map[string]int   // tasks that failed within failureWindow
+	owners   map[int][]string // see ownersOf; nil until first use
 }
 
 func (c *serviceCounts) addLeaving(node string)    { c.leaving[node]++ }

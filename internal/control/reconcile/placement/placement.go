@@ -88,7 +88,7 @@ func isPlaced(t *cluster.Task) bool {
 	return t.NodeID != "" && !cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
 }
 
-// Plan places every pending task for which there is room, the oldest first.
+// Plan places every pending task for which there is room: those of rollouts, and then the oldest first.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
 	var tasks []*cluster.Task
 	stored := 0 // stored tasks come first; this round's new tasks follow, already in creation order
@@ -133,6 +133,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		}
 	}
 
+	successorsFirst(snap, tasks)
 	deps := dependencyCache{snap: snap}
 	quotas := policy.NewLedger(snap)
 	for _, t := range quotas.Order(tasks) {

@@ -137,7 +137,15 @@ func (pl *placer) reserveOn(cand *candidate, t *cluster.Task) []swarm.GenericRes
 
 // bestCandidate returns the node to place the task on, or nil.
 func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
-	switch allowed := pl.candidatesFor(t); {
+	allowed := pl.candidatesFor(t)
+	if best := pl.bestAmong(allowed); best != nil {
+		return best
+	}
+	return pl.fullOwnerAmong(allowed, t)
+}
+
+func (pl *placer) bestAmong(allowed []*candidate) *candidate {
+	switch {
 	case len(allowed) == 1 && pl.failingFilter(allowed[0]) == noFilter:
 		return allowed[0]
 	case len(allowed) <= 1:
@@ -162,15 +170,17 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 }
 
 // candidateOn returns the node as the only candidate, or none if it is unavailable.
-func (pl *placer) candidateOn(nodeID string) []*candidate {
-	i, ok := slices.BinarySearchFunc(pl.candidates, nodeID, func(cand *candidate, id string) int {
+func (pl *placer) candidateOn(nodeID string) []*candidate { return onlyNode(pl.candidates, nodeID) }
+
+func onlyNode(sorted []*candidate, nodeID string) []*candidate {
+	i, ok := slices.BinarySearchFunc(sorted, nodeID, func(cand *candidate, id string) int {
 		return cmp.Compare(cand.ID, id)
 	})
 	if !ok {
 		return nil
 	}
 
-	return pl.candidates[i : i+1]
+	return sorted[i : i+1]
 }
 
 // rejectionMessage explains in Swarm's wording why the task cannot be placed. The result is cached, so call it only

@@ -26,28 +26,48 @@ func BlockedBy(snap *store.Snapshot, sample *cluster.Task, now time.Time) func(t
 
 		allowed := pl.candidatesFor(t)
 		i := slices.IndexFunc(allowed, func(cand *candidate) bool { return cand.ID == old.NodeID })
-		return i >= 0 && pl.fitsWithout(*allowed[i], old)
+		return i >= 0 && pl.fitsWithout(*allowed[i].asOwner(), old)
 	}
 }
 
 // fitsWithout reports whether the node would pass all filters without old, one of its running tasks.
 func (pl *placer) fitsWithout(cand candidate, old *cluster.Task) bool {
+	undo := pl.release(old)
+	defer undo()
+
+	return pl.failingFilter(&cand) == noFilter
+}
+
+// release gives back what a task of the placer's service occupies on its node.
+func (pl *placer) release(old *cluster.Task) (undo func()) {
+	info := pl.nodes.findNode(old.NodeID)
+	if info == nil {
+		return func() {}
+	}
+
 	reserved := cluster.Reservations(&old.Spec)
-	info := *cand.nodeInfo
 	info.cpu += reserved.NanoCPUs
 	info.memory += reserved.MemoryBytes
-	info.details = nil // load a copy
-	cand.nodeInfo = &info
-
-	details := pl.nodes.loadDetails(&info)
 	for _, p := range old.NodePorts() {
-		delete(details.ports, p)
+		delete(pl.nodes.loadDetails(info).ports, p)
 	}
 	for _, r := range old.GenericResources {
-		details.generic.add(r)
+		pl.nodes.loadDetails(info).generic.add(r)
 	}
 
-	pl.counts.active[info.ID]--
-	defer func() { pl.counts.active[info.ID]++ }()
-	return pl.failingFilter(&cand) == noFilter
+	counted := 0
+	if old.WantsToRun() {
+		counted = 1
+	}
+	pl.counts.active[info.ID] -= counted
+
+	return func() {
+		info.cpu -= reserved.NanoCPUs
+		info.memory -= reserved.MemoryBytes
+		pl.counts.active[info.ID] += counted
+		if info.details != nil {
+			info.details.reservePorts(old)
+			info.details.generic.subtract(old.GenericResources)
+		}
+	}
 }

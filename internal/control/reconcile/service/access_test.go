@@ -14,6 +14,10 @@ import (
 // Changing the devices label replaces the tasks; changing an ordinary label does not.
 func TestNewDevicesAreAnUpdate(t *testing.T) {
 	r := newRollout(t, 2, swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second})
+	sw := &cluster.Swarm{}
+	sw.Spec.Labels = map[string]string{cluster.LabelAllowPrivileged: "true"}
+	r.Put(sw)
+
 	before := r.Tasks("web")
 	label := func(labels map[string]string) {
 		plantest.Change(r.Swarm, "web", func(s *cluster.Service) { s.Spec.Labels = labels })

@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
 )
 
 // planBuilder accumulates the plan for one service. Its methods only add changes to the plan; the snapshot and the
@@ -26,6 +27,8 @@ type planBuilder struct {
 	retiring map[slotID]time.Time
 	// noted is set once the plan has added a note to the rollout's status.
 	noted bool
+	// forecast is made when a rollout is about to replace a serving task.
+	forecast *placement.Forecast
 	// writingSteps holds the steps with which no replica may share a volume.
 	writingSteps []*cluster.Task
 	// claims holds the claims of the service's slots, by claim ID.

@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // reconcileGlobal plans one task on every eligible node for a global service or job, and stops the tasks on
@@ -15,6 +16,7 @@ func (b *planBuilder) reconcileGlobal() {
 	var eligible []*slot // slots on nodes that may run the service
 	var vacant []*slot   // slots that need a new task
 
+	isStranding := b.svc.JobStatus == nil && b.fitsNoHardware()
 	for _, s := range active {
 		hasSlot[s.node] = true
 		n, exists := store.Get[*cluster.Node](b.snap, s.node)
@@ -24,6 +26,8 @@ func (b *planBuilder) reconcileGlobal() {
 				b.removeTask(t, "its node is gone")
 			}
 		case b.finishSlotIfComplete(s): // the job is done on this node
+		case isStranding && b.isServing(s.current) && b.isOutdated(s.current):
+			eligible = append(eligible, s) // its rollout waits
 		case b.ineligibleReason(n) != "":
 			b.shutDownSlot(s, b.ineligibleReason(n))
 		case n.Spec.Availability == swarm.NodeAvailabilityPause:
@@ -81,6 +85,21 @@ func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 	}
 
 	return ""
+}
+
+// fitsNoHardware reports whether some nodes meet the service's constraints, but none of them has its platform and its
+// GPUs. That is a mistake, unlike constraints that no node meets, by which a global service is stopped.
+func (b *planBuilder) fitsNoHardware() (isWanted bool) {
+	for n := range store.List[*cluster.Node](b.snap) {
+		if !b.meetsConstraints(b.svc.Spec.TaskTemplate.Placement, n) {
+			continue
+		}
+		if homes.Suits(n, b.svc) {
+			return false
+		}
+		isWanted = true
+	}
+	return isWanted
 }
 
 // shouldStartOn reports whether a node that has no task of the service should get one. A global job runs only on

@@ -26,6 +26,7 @@ func TestAChangeOfPlacementAlone(t *testing.T) {
 			r := newRollout(t, 1, swarm.UpdateConfig{}, func(v *cluster.Service) {
 				v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id!=x"}, MaxReplicas: 2}
 			})
+			r.Node("other")
 			id := r.Tasks("web")[0].ID
 			plantest.Change(r.Swarm, "web", func(v *cluster.Service) { v.Spec.TaskTemplate.Placement = tt.placement })
 			r.settle()

@@ -21,18 +21,10 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 	}
 
 	active, canaries := splitCanaries(active)
-	var surplus []*slot
-	if uint64(len(active)) > replicas {
-		sorted := active // by number
-		if !homes.KeepsLowestSlots(b.snap, b.svc) {
-			sorted = sortForScaleDown(active)
-		}
-
-		active, surplus = sorted[:replicas], sorted[replicas:]
-		for _, s := range surplus {
-			for _, t := range s.tasks {
-				b.removeTask(t, "scaled down")
-			}
+	active, surplus := b.splitSurplus(active, replicas)
+	for _, s := range surplus {
+		for _, t := range s.tasks {
+			b.removeTask(t, "scaled down")
 		}
 	}
 
@@ -77,6 +69,18 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 		s := nextVacant()
 		b.fillSlotWith(s, b.newCanary(s.slotID))
 	}
+}
+
+// splitSurplus divides slots, which are sorted by number, into so many to keep and the rest.
+func (b *planBuilder) splitSurplus(slots []*slot, replicas uint64) (kept, surplus []*slot) {
+	if uint64(len(slots)) <= replicas {
+		return slots, nil
+	}
+
+	if !homes.KeepsLowestSlots(b.snap, b.svc) {
+		slots = sortForScaleDown(slots)
+	}
+	return slots[:replicas], slots[replicas:]
 }
 
 // sortForScaleDown returns the slots with those to keep first. Like Swarm, it prefers running tasks, and then an even

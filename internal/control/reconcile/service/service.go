@@ -35,7 +35,8 @@
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
 // (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
-// slot off one volume; relocate.go, room.go, side.go and takeback.go cover special cases.
+// slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node; relocate.go,
+// side.go and takeback.go cover special cases.
 package service
 
 import (

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"strings"
@@ -266,6 +267,7 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 		}
 	}
 
+	obstacle := ""
 	for _, s := range candidates {
 		done = false
 		if cfg.Parallelism > 0 && inProgress >= cfg.Parallelism {
@@ -281,12 +283,22 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 			continue // nothing could stop it, so it serves until its daemon is back or its node is down
 		}
 
+		if reason := b.reserveSuccessor(s.current); reason != "" {
+			obstacle = cmp.Or(obstacle, reason)
+			continue
+		}
+
 		b.updateSlot(s)
 		inProgress++
 	}
 
-	if done {
+	switch {
+	case done:
 		b.completeRollout()
+	case inProgress > 0: // that may make room
+		b.noteRoomWait("")
+	default:
+		b.noteRoomWait(obstacle)
 	}
 }
 
@@ -320,7 +332,8 @@ func (b *planBuilder) completeRollout() {
 
 	// A rollback after a failed step or canary has nothing to replace, and is over before any client has
 	// read its reason.
-	if reason, ok := strings.CutPrefix(b.svc.UpdateStatus.Message, "update rolled back: "); ok {
+	message := cluster.WithRoomWait(b.svc.UpdateStatus.Message, "")
+	if reason, ok := strings.CutPrefix(message, "update rolled back: "); ok {
 		status.Message += ": " + reason
 	}
 	if canary := b.svc.Canary; canary != nil {

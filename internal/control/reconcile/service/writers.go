@@ -47,7 +47,7 @@ func (b *planBuilder) noteStopFirst(reason string) {
 	const opening = " (stop-first, because "
 	if status := *b.svc.UpdateStatus; !strings.Contains(status.Message, opening) && !b.noted {
 		b.noted = true
-		status.Message += opening + reason + ")"
+		status.Message = cluster.WithRoomWait(status.Message, "") + opening + reason + ")"
 		b.setUpdateStatus("the rollout falls back to stop-first", status)
 	}
 }

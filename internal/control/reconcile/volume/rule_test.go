@@ -2,6 +2,7 @@ package volume_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/mount"
@@ -166,7 +167,12 @@ func TestLoadMovesNoData(t *testing.T) {
 	f.update("db", func(s *cluster.Service) {
 		s.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Reservations: &swarm.Resources{NanoCPUs: 3e9}}
 	})
-	f.wantWaiting("db", 1, "is on a (cpu: 3 asked, 1 free). Make room there, or: shoal volume move data2 NODE")
+	f.wantOn("db", "a", "a")
+
+	const want = "is on a (cpu: 3 asked, 1 free). Make room there, or: shoal volume move data2 NODE"
+	if got := cluster.RoomWait(plantest.Get[*cluster.Service](f.Swarm, "db").UpdateStatus); !strings.Contains(got, want) {
+		t.Errorf("the update waits for %q, want %q", got, want)
+	}
 }
 
 func TestExplain(t *testing.T) {
