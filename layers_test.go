@@ -61,7 +61,8 @@ var limits = []limit{
 	{"internal/agent/...", []string{"internal/agent", "internal/cluster", "internal/cluster/httproute",
 		"internal/cluster/template", "internal/engine", "internal/link/protocol", "internal/network"}},
 	// The edge's process knows nothing of records.
-	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog"}},
+	{"internal/edge/visitors", nil},
+	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/edge/visitors"}},
 	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog"}},
 	{"internal/edge/accesslog", nil},
 	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},

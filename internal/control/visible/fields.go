@@ -85,7 +85,7 @@ var publicFields = map[string]string{
 	"cluster.CanaryProgress": "Canary Standing Running PromoteAfter Message",
 	"cluster.Canary":         "StartedAt Tasks Share Promotion",
 	"verdict.Standing":       "Canary Old SlowAbove Failure Watched Stopped Why NoEdge",
-	"verdict.Side":           "Requests Errors Timed Slow",
+	"verdict.Side":           "Requests Errors Refusals Timed Slow",
 
 	"cluster.Explanation": "ServiceID ServiceName Rebalancing RebalanceNote Waiting Failures Data Image RolledBack " +
 		"Canary",

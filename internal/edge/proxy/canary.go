@@ -1,13 +1,22 @@
 package proxy
 
 import (
-	"errors"
+	"cmp"
+	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"net/http"
+	"path"
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/edge/visitors"
 )
+
+// trialCookie, with a hash of the service's name, names the cookie that keeps a visitor on one side.
+const trialCookie = "shoal-trial-"
 
 // trial divides the backends of a service with canaries into the two sides between which requests are drawn.
 //
@@ -16,10 +25,46 @@ import (
 type trial struct {
 	share         float64 // the canaries' probability
 	canaries, old side
+	crowd         *visitors.Crowd
+	cookie        string
+}
+
+// trialKey identifies a trial across configurations.
+type trialKey struct{ service, version string }
+
+func trialKeyOf(c *httproute.Config, service string) trialKey {
+	key := trialKey{service: service}
+	if addrs := c.Canaries[service].Addrs; len(addrs) > 0 {
+		key.version = c.Tasks[addrs[0]].Version
+	}
+	return key
+}
+
+// assignCrowds gives each trial its visitors. Those in old go on.
+func (t *table) assignCrowds(old map[trialKey]*visitors.Crowd) {
+	t.crowds = map[trialKey]*visitors.Crowd{}
+	for service := range t.config.Canaries {
+		key := trialKeyOf(t.config, service)
+		t.crowds[key] = cmp.Or(old[key], visitors.NewCrowd(rand.Uint64()))
+	}
+}
+
+// newTrial returns a service's trial without backends. All edges derive the same cookies for it.
+func (t *table) newTrial(service string) *trial {
+	key := trialKeyOf(t.config, service)
+	hash := func(s string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s))) }
+	return &trial{
+		share:    t.config.Canaries[service].Share,
+		canaries: side{name: "new-" + hash(key.version)},
+		old:      side{name: "old-" + hash(key.version)},
+		crowd:    t.crowds[key],
+		cookie:   trialCookie + hash(service),
+	}
 }
 
 // side holds at least one backend.
 type side struct {
+	name     string // the value of the cookie
 	backends []*backend
 	turn     atomic.Uint64
 }
@@ -36,7 +81,7 @@ func (u *upstream) assignTrials(t *table) {
 			continue
 		}
 
-		tr := &trial{share: canaries.Share}
+		tr := t.newTrial(service)
 		for key := range u.backendKeys(t.config) {
 			switch {
 			case key.service != service:
@@ -65,30 +110,66 @@ func (u *upstream) assignTrials(t *table) {
 	u.trials.Store(new(all))
 }
 
-// applyTrial returns the backend for an attempt that would go to picked if there were no canaries, and whether its side
-// was drawn. An attempt that is not the request's first goes to an old task, if one is usable.
-func (u *upstream) applyTrial(picked *backend, first bool, tried []*backend) (b *backend, drawn bool) {
+// applyTrial returns the backend for an attempt that would go to picked if there were no canaries, and how it counts,
+// if it does. An attempt that is not the request's first goes to an old task, if one is usable.
+func (u *upstream) applyTrial(r *http.Request, picked *backend, first bool, tried []*backend) (*backend, *judged) {
 	all := u.trials.Load()
 	if all == nil || (*all)[picked] == nil {
-		return picked, false
+		return picked, nil
 	}
 
 	t := (*all)[picked]
 	if first {
-		s := &t.old
-		if rand.Float64() < t.share {
-			s = &t.canaries
+		j := t.choose(r)
+		j.IsNew = j.IsNew && u.spec.Sticky == nil
+		if b := j.side.pick(nil); b != nil {
+			return b, j
 		}
-		if b := s.pick(nil); b != nil {
-			return b, true
-		}
-		s.backends[0].tally.Load().addDrawn(drawnUnreached, 0)
+		j.count(j.side.backends[0], resultUnreached, 0)
 	}
 
-	if b := t.old.pick(tried); b != nil {
-		return b, false
+	return cmp.Or(t.old.pick(tried), picked), nil
+}
+
+func (t *trial) choose(r *http.Request) *judged {
+	request := visitors.Request{Side: t.findSide(r), IsAsset: isAsset(r)}
+	j := &judged{cookie: t.cookie, side: &t.old, other: &t.canaries}
+	if x, ok := r.Context().Value(exchangeKey{}).(*exchange); ok {
+		j.exchange, request.Client = x, x.request.Client
 	}
-	return picked, false
+
+	j.Choice = t.crowd.Choose(request, t.share, time.Now())
+	if j.Side == visitors.Canary {
+		j.side, j.other = j.other, j.side
+	}
+	return j
+}
+
+// findSide returns the side that the request's cookie names, if that has a usable task.
+func (t *trial) findSide(r *http.Request) visitors.Side {
+	switch cookie, err := r.Cookie(t.cookie); {
+	case err != nil:
+	case cookie.Value == t.old.name && t.old.isUsable():
+		return visitors.Old
+	case cookie.Value == t.canaries.name && t.canaries.isUsable():
+		return visitors.Canary
+	}
+	return visitors.NoSide
+}
+
+// isAsset reports whether r reads a file of the kinds to which bundlers give another name in each version.
+func isAsset(r *http.Request) bool {
+	switch path.Ext(r.URL.Path) {
+	case ".js", ".mjs", ".css", ".map", ".wasm", ".woff", ".woff2", ".ttf", ".otf",
+		".svg", ".png", ".jpg", ".jpeg", ".gif", ".webp", ".avif", ".ico":
+		return isRepeatable(r)
+	}
+	return false
+}
+
+func (s *side) isUsable() bool {
+	b := pickInTurn(s.backends, 0, nil)
+	return b != nil && !b.suspect()
 }
 
 // pick returns the next backend in turn that is healthy and has not failed recently, or nil.
@@ -97,28 +178,4 @@ func (s *side) pick(tried []*backend) *backend {
 		return b
 	}
 	return nil
-}
-
-// attempt sends r to b. If b's side was drawn, it counts the result for the verdict.
-func (b *backend) attempt(r *http.Request, drawn bool) (*http.Response, error) {
-	if !drawn {
-		return b.roundTrip(r)
-	}
-
-	start := time.Now()
-	resp, err := b.roundTrip(r)
-
-	result := drawnError
-	switch x, _ := r.Context().Value(exchangeKey{}).(*exchange); {
-	case err == nil && resp.StatusCode < http.StatusInternalServerError:
-		result = drawnGood
-	case err == nil:
-	case r.Context().Err() != nil, x != nil && x.clientFailed():
-		result = drawnAbandoned
-	case errors.Is(err, errNotConnected):
-		result = drawnUnreached
-	}
-
-	b.tally.Load().addDrawn(result, time.Since(start))
-	return resp, err
 }

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -49,6 +50,13 @@ func startTrial(t *testing.T, share float64, canary http.HandlerFunc, edit func(
 
 func answerAsCanary(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "from canary") }
 
+func answerGRPC(prefix, status string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(prefix+"Grpc-Status", status)
+		flush(w)
+	}
+}
+
 // drawn returns the drawn requests of the backend with the address.
 func (e *testEdge) drawn(addr netip.Addr) (drawn usage.Drawn) {
 	for _, tally := range e.Counts().Tallies {
@@ -95,8 +103,12 @@ func TestOnlyTheFirstAttemptCountsAgainstACanary(t *testing.T) {
 		client string
 		want   usage.Drawn
 	}{
-		"good": {answerAsCanary, "from canary", usage.Drawn{Requests: 5}},
-		"404":  {http.NotFound, " 404 ", usage.Drawn{Requests: 5}},
+		"good":            {answerAsCanary, "from canary", usage.Drawn{Requests: 5}},
+		"404":             {http.NotFound, " 404 ", usage.Drawn{Requests: 5, Refusals: 5}},
+		"gRPC, OK":        {answerGRPC(http.TrailerPrefix, "0"), " 200 ", usage.Drawn{Requests: 5}},
+		"gRPC, NOT_FOUND": {answerGRPC("", "5"), " 200 ", usage.Drawn{Requests: 5, Refusals: 5}},
+		"gRPC, INTERNAL":  {answerGRPC("", "13"), " 200 ", usage.Drawn{Requests: 5, Errors: 5}},
+		"gRPC, late":      {answerGRPC(http.TrailerPrefix, "13"), " 200 ", usage.Drawn{Requests: 5, Errors: 5}},
 		"500": {
 			func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) },
 			" 500 ", usage.Drawn{Requests: 5, Errors: 5},
@@ -156,6 +168,53 @@ func TestARequestThatFollowsACookieIsNotDrawn(t *testing.T) {
 	e.expect("GET /\nCookie: s=gone", "from canary", "Set-Cookie")
 	if canary, old := e.drawn(canaryAddr), e.drawn(loopback); canary.Requests != 1 || old.Requests != 1 {
 		t.Errorf("counted %+v and %+v, want one request each", canary, old)
+	}
+}
+
+func TestOnlyATaskThatBreaksOffHasFailed(t *testing.T) {
+	e := startTrial(t, 1, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "half")
+		flush(w)
+		if r.URL.Path == "/stream" {
+			<-r.Context().Done()
+		}
+		panic(http.ErrAbortHandler)
+	}, nil)
+
+	for want, path := range []string{"/stream", "/broken"} {
+		front := httptest.NewServer(e)
+		if resp, err := front.Client().Get(front.URL + path); err == nil {
+			if path == "/broken" {
+				_, _ = io.Copy(io.Discard, resp.Body)
+			}
+			resp.Body.Close()
+		}
+
+		front.Close() // waits for the handler
+		if got := e.drawn(canaryAddr); got.Errors != uint64(want) {
+			t.Errorf("%s: counted %+v, want %d errors", path, got, want)
+		}
+	}
+}
+
+func TestAVisitorStaysOnOneSideOfOneTrial(t *testing.T) {
+	e := startTrial(t, 1, answerAsCanary, nil)
+	cookie := regexp.MustCompile(trialCookie + `[^;]+`).FindString(e.expect("GET /", "from canary"))
+
+	e.config.Canaries = map[string]httproute.Canaries{"web": {Share: 0, Addrs: []netip.Addr{canaryAddr}}}
+	e.apply()
+	e.expect("GET /\nCookie: "+cookie, "from canary")
+
+	e.config.Tasks = map[netip.Addr]httproute.Task{loopback: {Version: "old"}, canaryAddr: {Version: "newer"}}
+	e.apply()
+	e.expect("GET /\nCookie: "+cookie, "from old", "Set-Cookie")
+}
+
+func TestAnAssetComesFromTheSideThatHasIt(t *testing.T) {
+	e := startTrial(t, 1, http.NotFound, nil)
+	response := e.expect("GET /app-1.js", "from old")
+	if got := e.drawn(canaryAddr); got != (usage.Drawn{Requests: 1}) || strings.Contains(response, "Set-Cookie") {
+		t.Errorf("counted %+v and got %q, want no refusal and no cookie", got, response)
 	}
 }
 

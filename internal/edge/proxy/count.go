@@ -89,32 +89,3 @@ func (t *tally) addFailure() {
 		atomic.AddUint64(&t.counts.Failed, 1)
 	}
 }
-
-// drawnResult is what came of the first attempt of a drawn request.
-type drawnResult int
-
-const (
-	drawnGood      drawnResult = iota
-	drawnError                 // a 5xx, or no response
-	drawnUnreached             // an error that reached no task
-	drawnAbandoned             // the client gave up
-)
-
-// addDrawn counts the first attempt of a drawn request.
-func (t *tally) addDrawn(result drawnResult, latency time.Duration) {
-	if t == nil {
-		return
-	}
-
-	drawn := &t.counts.Drawn
-	atomic.AddUint64(&drawn.Latency[usage.BucketOf(latency)], 1)
-	if result != drawnAbandoned {
-		atomic.AddUint64(&drawn.Requests, 1)
-	}
-	if result == drawnError || result == drawnUnreached {
-		atomic.AddUint64(&drawn.Errors, 1)
-	}
-	if result == drawnUnreached {
-		atomic.AddUint64(&drawn.Unreached, 1)
-	}
-}

@@ -118,7 +118,12 @@ func copyBody(w http.ResponseWriter, resp *http.Response) error {
 	buf := copyBuffers.Get()
 	defer copyBuffers.Put(buf)
 
-	direct, seesPauses := resp.Body.(*directBody)
+	body := resp.Body
+	if watched, ok := body.(*judgedBody); ok {
+		body = watched.ReadCloser
+	}
+
+	direct, seesPauses := body.(*directBody)
 	if seesPauses {
 		direct.conn.client = w
 	}

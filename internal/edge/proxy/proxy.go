@@ -41,6 +41,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/edge/accesslog"
+	"shoal.dev/shoal/internal/edge/visitors"
 )
 
 // Proxy routes requests to tasks. It is safe for concurrent use.
@@ -65,6 +66,7 @@ type table struct {
 	byHost   map[string][]int // indexes of the routes that match only certain hosts, ascending
 	anyHost  []int            // indexes of the others
 	backends map[backendKey]*backend
+	crowds   map[trialKey]*visitors.Crowd
 	keyPairs map[httproute.KeyPair]keyPairLoader
 }
 
@@ -95,6 +97,7 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 		return err
 	}
 
+	t.assignCrowds(old.crowds)
 	t.assignBackends(old.backends)
 	p.tallies.assignTallies(t)
 	p.table.Store(t)

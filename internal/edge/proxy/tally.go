@@ -29,7 +29,7 @@ const (
 
 // tally holds the counts of one version of a service. It lies in a file that is mapped into memory, so it outlives a
 // crash, and an edge that drains its requests counts in the same place as its successor. A change of its layout needs
-// another name for the file.
+// another name for the file, unless it only adds counts at the end.
 type tally struct {
 	id     atomic.Uint64 // 0 if the place is free
 	born   int64         // Unix nanoseconds

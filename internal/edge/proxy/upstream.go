@@ -195,12 +195,12 @@ func (u *upstream) tryTasks(r *http.Request, first bool) (*http.Response, error)
 			break
 		}
 
-		drawn := false
+		var inTrial *judged
 		if b.id != preferred {
-			b, drawn = u.applyTrial(b, first && len(tried) == 0, tried)
+			b, inTrial = u.applyTrial(r, b, first && len(tried) == 0, tried)
 		}
 
-		resp, err := b.attempt(r, drawn)
+		resp, err := b.attempt(r, inTrial)
 		if err == nil {
 			if u.spec.Sticky != nil && b.id != preferred {
 				resp.Header.Add("Set-Cookie", stickyCookie(u.spec.Sticky, b.id))

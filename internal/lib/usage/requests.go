@@ -73,21 +73,28 @@ type Requests struct {
 	Drawn Drawn `json:",omitzero"`
 }
 
-// Drawn counts the first attempts of drawn requests, whatever a retry gave the client.
+// Drawn counts the first attempts of a trial's requests, whatever a retry gave the client. Edges keep it in a file, so
+// a new field goes last.
 type Drawn struct {
 	// Requests leaves out those whose client gave up, and Latency does not.
 	Requests uint64
-	// Errors counts those with a 5xx or no response, and Unreached the errors that reached no task.
+	// Errors counts those that their task has failed, and Unreached the errors that reached no task.
 	Errors, Unreached uint64
-	Latency           Latency
+	// Latency has only one of the requests for which a visitor has stayed on a side.
+	Latency Latency
+	// Refusals counts those with a 4xx.
+	Refusals uint64 `json:",omitempty"`
+	// Errors and Refusals have only the first of a visitor who stays on a side. These count the others.
+	RepeatedErrors, RepeatedRefusals uint64 `json:",omitempty"`
 }
 
 // NumCounts is the number of counts in a [Requests].
-const NumCounts = 10 + 2*NumBuckets
+const NumCounts = 13 + 2*NumBuckets
 
 // Counts returns the addresses of all of r's counts, always in the same order.
 func (r *Requests) Counts() (all [NumCounts]*uint64) {
-	list := append(all[:0], &r.Failed, &r.Micros, &r.Drawn.Requests, &r.Drawn.Errors, &r.Drawn.Unreached)
+	list := append(all[:0], &r.Failed, &r.Micros, &r.Drawn.Requests, &r.Drawn.Errors, &r.Drawn.Unreached,
+		&r.Drawn.Refusals, &r.Drawn.RepeatedErrors, &r.Drawn.RepeatedRefusals)
 	for _, array := range [][]uint64{r.Statuses[:], r.Latency[:], r.Drawn.Latency[:]} {
 		for i := range array {
 			list = append(list, &array[i])

@@ -7,7 +7,10 @@
 // A score is the logarithm of how much better the second assumption explains the bad requests so far: each of the
 // canaries adds ln(4/d), and each of the old tasks subtracts ln d. Under the first assumption, the chance that it ever
 // reaches ln 1000 is at most 1 in 1,000, however often one looks (Ville's inequality). There is one score for errors,
-// and one for slow requests.
+// one for slow requests, and one for refusals (4xx).
+//
+// A visitor who stays on a side was drawn once, so only their first bad request is scored. The others count towards
+// the floors.
 package verdict
 
 import (
@@ -22,6 +25,12 @@ const (
 	// worse is the factor by which a score assumes bad canaries to be worse, and odds those that condemn them.
 	worse = 4
 	odds  = 1000
+
+	// Scanners add refusals to both sides alike, which shrinks the factor between them.
+	refusalsWorse = 2
+	refusalsOdds  = 10_000
+	// refusalMargin is by how much the canaries' share of refusals must exceed that of the old tasks.
+	refusalMargin = 0.15
 
 	// The canaries fail only if these shares of their requests were bad. Heavy traffic proves any small difference.
 	errorFloor = 0.01
@@ -56,6 +65,8 @@ type Round struct {
 type Side struct {
 	Requests uint64
 	Errors   uint64
+	// Refusals are those with a 4xx.
+	Refusals uint64 `json:",omitempty"`
 	// Timed are the requests that were also judged by their latency, and Slow those of them that took too long.
 	Timed uint64
 	Slow  uint64
@@ -87,6 +98,12 @@ func (s Standing) Counts() string {
 		s.Canary.Errors, s.Canary.Requests, s.Old.Errors, s.Old.Requests)
 }
 
+// RefusalCounts describes the refusals of both sides.
+func (s Standing) RefusalCounts() string {
+	return fmt.Sprintf("canaries answered 4xx to %d of %d requests, old tasks %d of %d",
+		s.Canary.Refusals, s.Canary.Requests, s.Old.Refusals, s.Old.Requests)
+}
+
 // SlowCounts describes the slow requests of both sides.
 func (s Standing) SlowCounts() string {
 	return fmt.Sprintf("canaries took over %v for %d of %d requests, old tasks %d of %d",
@@ -102,7 +119,12 @@ type Trial struct {
 	baseline   usage.Latency // the old tasks' latency, until slowBucket is set
 	slowBucket int           // the first bucket that is slow, or 0
 	slowRounds int
+
+	errors, refusals evidence
 }
+
+// evidence counts the bad requests of each side that are independent of each other.
+type evidence struct{ canary, old uint64 }
 
 // After returns the trial after one more round.
 func (t Trial) After(r Round) Trial {
@@ -113,11 +135,14 @@ func (t Trial) After(r Round) Trial {
 	t.Why = r.Obstacle
 	t.addErrors(r)
 	slowNow := t.addLatency(r)
-	looksSlow := t.condemns(t.Canary.Slow, t.Old.Slow) && atLeast(slowFloor, t.Canary.Slow, t.Canary.Timed)
+	looksSlow := t.condemns(evidence{t.Canary.Slow, t.Old.Slow}, worse, odds) &&
+		atLeast(slowFloor, t.Canary.Slow, t.Canary.Timed)
 
 	switch {
-	case t.condemns(t.Canary.Errors, t.Old.Errors) && atLeast(errorFloor, t.Canary.Errors, t.Canary.Requests):
+	case t.condemns(t.errors, worse, odds) && atLeast(errorFloor, t.Canary.Errors, t.Canary.Requests):
 		t.Failure = t.Counts()
+	case t.condemns(t.refusals, refusalsWorse, refusalsOdds) && t.refusesFarMore():
+		t.Failure = t.RefusalCounts()
 	case looksSlow && t.slowRounds >= slowRounds:
 		t.Failure = t.SlowCounts()
 	case t.Why != "":
@@ -139,17 +164,28 @@ func (t Trial) After(r Round) Trial {
 // addErrors adds a round's requests. A canary without a health check runs before it listens, and the edge passes its
 // requests to other tasks meanwhile, so those do not count while one is starting.
 func (t *Trial) addErrors(r Round) {
-	add := func(s *Side, c usage.Drawn) {
+	add := func(s *Side, c usage.Drawn) (scored uint64) {
 		var excused uint64
 		if r.Starting {
 			excused = min(c.Unreached, c.Errors, c.Requests)
 		}
 		s.Requests += c.Requests - excused
-		s.Errors += c.Errors - excused
+		s.Errors += c.Errors - excused + c.RepeatedErrors
+		s.Refusals += c.Refusals + c.RepeatedRefusals
+		return c.Errors - excused
 	}
 
-	add(&t.Canary, r.Canary)
-	add(&t.Old, r.Old)
+	t.errors.canary += add(&t.Canary, r.Canary)
+	t.errors.old += add(&t.Old, r.Old)
+	t.refusals.canary += r.Canary.Refusals
+	t.refusals.old += r.Old.Refusals
+}
+
+// refusesFarMore reports whether the canaries' share of refusals is far above the old tasks' share of all requests
+// that they did not serve. A version that turns their errors into refusals is no worse.
+func (t *Trial) refusesFarMore() bool {
+	unserved := float64(t.Old.Refusals+t.Old.Errors) / float64(max(t.Old.Requests, 1))
+	return atLeast(unserved+refusalMargin, t.Canary.Refusals, t.Canary.Requests)
 }
 
 // addLatency adds a round's slow requests, and reports whether the canaries had too many in it. The limit comes from
@@ -184,9 +220,9 @@ func (t *Trial) addLatency(r Round) bool {
 }
 
 // condemns reports whether the score of so many bad requests has reached its limit.
-func (t *Trial) condemns(ofCanaries, ofOld uint64) bool {
-	d := 1 + (worse-1)*t.Share
-	return float64(ofCanaries)*math.Log(worse/d)-float64(ofOld)*math.Log(d) >= math.Log(odds)
+func (t *Trial) condemns(bad evidence, factor, limit float64) bool {
+	d := 1 + (factor-1)*t.Share
+	return float64(bad.canary)*math.Log(factor/d)-float64(bad.old)*math.Log(d) >= math.Log(limit)
 }
 
 func atLeast(share float64, part, whole uint64) bool {

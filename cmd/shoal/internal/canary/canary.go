@@ -127,6 +127,9 @@ func Explain(p *cluster.CanaryProgress) []string {
 	} else {
 		lines = append(lines, s.Counts())
 	}
+	if s.Canary.Refusals > 0 {
+		lines = append(lines, s.RefusalCounts())
+	}
 	if s.Canary.Timed > 0 {
 		lines = append(lines, s.SlowCounts())
 	}

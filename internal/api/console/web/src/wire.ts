@@ -805,6 +805,7 @@ export interface UsageSeries {
 export interface VerdictSide {
   Requests: number;
   Errors: number;
+  Refusals?: number;
   Timed: number;
   Slow: number;
 }
