@@ -166,3 +166,21 @@ func TestAKeptImageWithoutANameGetsTheSwarms(t *testing.T) {
 	_, err = s.RemoveImage(ctx, "moved:1", false)
 	noError(t, err)
 }
+
+func TestRemovingAKeptImageFreesItsUnpackedLayers(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, s := t.Context(), fx.service
+	kept := fx.loadToKeep(t, "unpacked:1")
+	noError(t, s.KeepImage(ctx, kept, nil))
+	img, err := s.Find(ctx, "unpacked:1", nil)
+	noError(t, err)
+	noError(t, s.unpack(s.withNamespace(ctx), img.record, img.info))
+
+	_, err = s.RemoveImage(ctx, img.ID, true)
+	noError(t, err)
+	fx.wantBlobs(t, kept, true)
+	if _, err := s.snapshots.Stat(s.withNamespace(ctx), img.info.chainID); !errdefs.IsNotFound(err) {
+		t.Errorf("got %v for its snapshot, want none", err)
+	}
+	noError(t, s.ReleaseImage(ctx, img.ID))
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/content"
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/errdefs"
@@ -80,9 +81,29 @@ func (s *Service) removeNames(
 		return out, false, nil
 	}
 
+	s.releaseLayers(ctx, group.target)
 	s.cache.invalidate(id)
 	s.ledger.ReportImage(id.String(), id.String(), "delete", nil)
 	return append(out, image.DeleteResponse{Deleted: id.String()}), true, nil
+}
+
+// releaseLayers gives up the unpacked layers of an image that has lost its last name. If the node keeps its blobs for
+// the swarm, its config would go on referring to them. Another image with the same config is unpacked again when a
+// container needs it. A failure only frees less.
+func (s *Service) releaseLayers(ctx context.Context, target ocispec.Descriptor) {
+	if kept, _ := s.KeptImageIDs(ctx); !slices.Contains(kept, target.Digest.String()) {
+		return
+	}
+
+	const field = "labels.containerd.io/gc.ref.snapshot." + Snapshotter
+	variants, _ := s.variants(ctx, target)
+	for _, v := range variants {
+		for _, blob := range v.blobs {
+			if c8dimages.IsConfigType(blob.MediaType) {
+				_, _ = s.client.ContentStore().Update(ctx, content.Info{Digest: blob.Digest}, field)
+			}
+		}
+	}
 }
 
 // RemovePlatforms implements engine.LocalImages.
@@ -282,6 +303,7 @@ func (s *Service) pruneNames(
 
 		namesLeft[id]--
 		if namesLeft[id] == 0 {
+			s.releaseLayers(ctx, all[id].target)
 			s.cache.invalidate(id)
 			s.ledger.ReportImage(d.ID, d.ID, "delete", nil)
 			r.ImagesDeleted = append(r.ImagesDeleted, image.DeleteResponse{Deleted: d.ID})
