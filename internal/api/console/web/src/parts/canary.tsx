@@ -29,11 +29,16 @@ function Part({ part, whole }: { part: number; whole: number }) {
   );
 }
 
-function listColumns(slowAbove: Maybe<number>): Column<Row>[] {
+function listColumns(slowAbove: Maybe<number>, hasRefusals: boolean): Column<Row>[] {
   const slow: Column<Row> = {
     title: "Over " + latency((slowAbove ?? 0) / 1e9),
     kind: "number",
     cell: (side) => <Part part={side.Slow} whole={side.Timed} />,
+  };
+  const refused: Column<Row> = {
+    title: "4xx",
+    kind: "number",
+    cell: (side) => <Part part={side.Refusals ?? 0} whole={side.Requests} />,
   };
 
   return [
@@ -48,6 +53,7 @@ function listColumns(slowAbove: Maybe<number>): Column<Row>[] {
     },
     { title: "Requests", kind: "number", cell: (side) => integer(side.Requests) },
     { title: "Failed", kind: "number", cell: (side) => <Part part={side.Errors} whole={side.Requests} /> },
+    ...(hasRefusals ? [refused] : []),
     ...(slowAbove ? [slow] : []),
   ];
 }
@@ -123,7 +129,11 @@ export function CanarySection({ service, rollback }: { service: Service; rollbac
     <Section title={trial.Tasks === 1 ? "Canary" : "Canaries"} actions={actions}>
       <ErrorNotice error={error} />
       {progress && <Promotion {...progress} />}
-      <Table label="Requests of the trial" columns={listColumns(progress?.Standing.SlowAbove)} rows={rows} />
+      <Table
+        label="Requests of the trial"
+        columns={listColumns(progress?.Standing.SlowAbove, !!progress?.Standing.Canary.Refusals)}
+        rows={rows}
+      />
     </Section>
   );
 }
