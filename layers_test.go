@@ -99,7 +99,7 @@ var limits = []limit{
 	// one, and compose checks files as a manager would.
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
 	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
-	{"cmd/shoal/internal/compose", client("internal/control/runnable", "internal/cluster/template")},
+	{"cmd/shoal/internal/deploy/compose", client("internal/control/runnable", "internal/cluster/template")},
 	{"cmd/shoal/internal/console", client("internal/api/console/wire")},
 	// A takeover's containers run the client on the machines themselves.
 	{"cmd/shoal/internal/takeover/...",
@@ -151,7 +151,7 @@ var foreign = []struct {
 	{"github.com/prometheus/client_golang", []string{"internal/monitor/prometheus"}},
 	{"github.com/aws", []string{"cmd/shoal-aws/internal/aws"}},
 	{"github.com/coreos/go-oidc/v3", []string{"internal/api/console/team"}},
-	{"github.com/go-git", []string{"cmd/shoal/internal/git"}},
+	{"github.com/go-git", []string{"cmd/shoal/internal/deploy/git"}},
 	{"github.com/evanw/esbuild", []string{"internal/api/console/web/bundle"}},
 	{"github.com/chromedp", []string{"lab/browser"}},
 	{"github.com/tidwall/btree", []string{"internal/cluster/store"}},

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 )
 
 // bundleFlag implements the hidden flag --bundle, which reads a [compose.Bundle] as JSON from standard input. The

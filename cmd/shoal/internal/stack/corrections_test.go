@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 )
 
 // load reads files that are separated by "---" as stack s.

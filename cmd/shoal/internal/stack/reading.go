@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/pflag"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
 )
 

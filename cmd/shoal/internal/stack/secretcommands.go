@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"shoal.dev/shoal/cmd/shoal/internal/secretcommand"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/secretcommand"
 )
 
 // addCommandFlags adds the flags of runSecretCommands.

@@ -18,7 +18,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
 )

@@ -15,9 +15,9 @@ import (
 	"github.com/moby/moby/api/types/registry"
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )

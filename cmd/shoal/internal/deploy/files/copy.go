@@ -13,7 +13,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/mount"
 
-	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 )
 
 const (

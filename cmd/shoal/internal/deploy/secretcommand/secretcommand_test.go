@@ -13,7 +13,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 )
 
 func command(dir string, args ...string) compose.SecretCommand {

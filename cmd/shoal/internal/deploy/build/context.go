@@ -17,8 +17,8 @@ import (
 	"github.com/moby/patternmatcher"
 	"github.com/moby/patternmatcher/ignorefile"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 )
 
 const (

@@ -18,8 +18,8 @@ import (
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/cmd/shoal/internal/source"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 

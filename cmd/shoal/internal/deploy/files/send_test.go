@@ -5,7 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 
-	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/internal/cluster"
 )
 

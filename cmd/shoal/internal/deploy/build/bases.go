@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
 )
 

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"shoal.dev/shoal/cmd/shoal/internal/source"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 )
 
 // hash returns the Source hash of the copy.

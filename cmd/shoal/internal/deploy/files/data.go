@@ -12,7 +12,7 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 
-	"shoal.dev/shoal/cmd/shoal/internal/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 )
 
 // The usual names of what programs keep their data in. They only ever cause a warning.

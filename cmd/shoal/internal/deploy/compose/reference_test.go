@@ -18,7 +18,7 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 )
 
-const referencePage = "../../../../docs/reference/compose.md"
+const referencePage = "../../../../../docs/reference/compose.md"
 
 // surroundings is the file into which the page's examples are put. It defines what they refer to.
 const surroundings = `
