@@ -59,6 +59,18 @@ type FollowSpec struct {
 	CACert string `json:",omitempty"`
 	// Unfenced deploys as an admin.
 	Unfenced bool `json:",omitempty"`
+	// Build also builds the services of a stack that has run the images which they name.
+	Build bool `json:",omitempty"`
+	// Allow names the guards that only warn.
+	Allow []string `json:",omitempty"`
+}
+
+// Feature returns what the managers must know to follow by this spec.
+func (s *FollowSpec) Feature() Feature {
+	if s.Build || len(s.Allow) > 0 {
+		return Feature{Name: "following Git with --build or --allow", Level: Level5}
+	}
+	return Feature{Name: "following Git", Level: Level4}
 }
 
 // FollowOwner is who set a [Follow] up.
@@ -102,6 +114,10 @@ type FollowResult struct {
 	// is for viewers.
 	Error   string `json:",omitempty"`
 	Details string `json:",omitempty"`
+	// Warnings has a line for each, and is not for viewers either. Revision is the ID of what the commit has submitted.
+	// Both are hints of [Level5].
+	Warnings string `json:",omitempty"`
+	Revision string `json:",omitempty"`
 }
 
 // FollowStatus is what the leader has found and done.

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // maxFollows bounds the leader's work in each minute.
@@ -79,6 +80,14 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		return err
 	}
 
+	guards := []string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths, shoalapi.AllowUnbuilt}
+	spec.Allow = slices.Compact(slices.Sorted(slices.Values(spec.Allow)))
+	for _, name := range spec.Allow {
+		if !slices.Contains(guards, name) {
+			return invalidArgument("there is no guard %q to allow, only %s", name, text.List(guards))
+		}
+	}
+
 	who, ok := roles.PersonFrom(ctx)
 	if !ok {
 		who = roles.Admin("the swarm", "socket")
@@ -88,7 +97,7 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 	}
 
 	return c.write(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level4, "following Git"); err != nil {
+		if err := tx.RequireLevel(spec.Feature().Level, spec.Feature().Name); err != nil {
 			return err
 		}
 		if err := checkFollowSecrets(tx.Snapshot, who, stack, spec); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net/http"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -201,9 +200,4 @@ func TestRotationReadsAsOneChange(t *testing.T) {
 		p := f.preview("rotate-"+kind, wire.Input{Target: "shop_key", Data: "2"})
 		wantText(t, p.Changes, "[{"+kind+" rotate shop_key [{Version 1 2}] the old content becomes shop_key.v1}]")
 	}
-}
-
-func TestErrorOfTheClientPrecedesItsWarnings(t *testing.T) {
-	err := explainClientError(exec.Command("false").Run(), "a.yaml:1: warning: odd\na.yaml:2: wrong\nand why")
-	wantText(t, err, "a.yaml:2: wrong\nand why\na.yaml:1: warning: odd")
 }

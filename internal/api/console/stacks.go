@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 
@@ -34,25 +33,23 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 			c.target.name, latest))
 	}
 
-	bundle, err := json.Marshal(struct{ Files, Attachments []wire.File }{in.Files, in.Attachments})
-	if err != nil {
-		return "", err
-	}
-
-	// An edit of one service must not move the others to whatever their tags point to by now.
-	err = c.runStackCommand(ctx, bundle,
-		"deploy", "--bundle", "--detach", "--resolve-image=changed", fmt.Sprint("--prune=", in.Prune),
-		fmt.Sprint("--accept-corrections=", in.AcceptCorrections))
+	err := c.editStack(ctx, shoalapi.StackEdit{
+		Files:             in.Files,
+		Attachments:       in.Attachments,
+		Prune:             in.Prune,
+		Allow:             in.Allow,
+		AcceptCorrections: in.AcceptCorrections,
+	})
 	return "Deploying " + c.target.name, err
 }
 
 func rollBackStack(ctx context.Context, c *call) (string, error) {
-	err := c.runStackCommand(ctx, nil, "rollback", fmt.Sprint("--to=", c.input.Revision))
+	err := c.editStack(ctx, shoalapi.StackEdit{Rollback: &shoalapi.Rollback{To: c.input.Revision}})
 	return "Rolling back " + c.target.name, err
 }
 
 func removeStack(ctx context.Context, c *call) (string, error) {
-	return "Removing " + c.target.name, c.runStackCommand(ctx, nil, "rm")
+	return "Removing " + c.target.name, c.editStack(ctx, shoalapi.StackEdit{Remove: true})
 }
 
 func syncStack(ctx context.Context, c *call) (string, error) {

@@ -41,22 +41,39 @@ type FollowOutput struct {
 	Text    string
 }
 
-// The leader runs `shoal stack GitChildCommand` to reach Git; see ADR 58. It writes a [GitJob] to its standard input,
-// and reads a line with a [GitReport] for each step from GitChildReports. The child ends when its input does.
+// A manager runs `shoal stack ChildCommand` to reach Git (ADR 58), and to change a stack for the console (ADR 21).
+// It writes a [ChildJob] to its standard input, and reads a line with a [ChildReport] for each step from ChildReports.
+// The child ends when its input does.
 const (
-	GitChildCommand = "follow-child"
-	// GitChildReports is a file descriptor.
-	GitChildReports = 3
-	// GitChildSocket is the API's socket in the child's folder.
-	GitChildSocket = "sock"
+	ChildCommand = "follow-child"
+	// ChildReports is a file descriptor.
+	ChildReports = 3
+	// ChildSocket is the API's socket in the child's folder.
+	ChildSocket = "sock"
 )
 
-// GitJob is the work of one child.
-type GitJob struct {
+// ChildJob is the work of one child.
+type ChildJob struct {
 	// Remotes lists those to look at. A deploy has one.
 	Remotes []GitRemote
 	Deploy  *GitDeploy `json:",omitempty"`
+	Edit    *StackEdit `json:",omitempty"`
 }
+
+// StackEdit asks for a stack's removal, its rollback, or else the deploy of files. The child reads none from the disk.
+type StackEdit struct {
+	Stack    string
+	Remove   bool      `json:",omitempty"`
+	Rollback *Rollback `json:",omitempty"`
+
+	Files, Attachments []cluster.File
+	Prune              bool     `json:",omitempty"`
+	Allow              []string `json:",omitempty"`
+	AcceptCorrections  bool     `json:",omitempty"`
+}
+
+// AllowUnbuilt lets a commit leave a service's `build` unbuilt, as where a pipeline pushes its `image`.
+const AllowUnbuilt = "unbuilt"
 
 // GitRemote is a ref with all that it takes to read it.
 type GitRemote struct {
@@ -74,18 +91,22 @@ type GitDeploy struct {
 	Files    []string `json:",omitempty"`
 	EnvFiles []string `json:",omitempty"`
 	Profiles []string `json:",omitempty"`
+	Build    bool     `json:",omitempty"`
+	Allow    []string `json:",omitempty"`
 }
 
-// GitReport is one step of a child.
-type GitReport struct {
+// ChildReport is one step of a child.
+type ChildReport struct {
 	// Head is the result of a look. It ends a deploy whose commit has not been fetched.
 	Head *GitHead `json:",omitempty"`
 	// Fetched is the commit of a deploy.
 	Fetched *cluster.Commit `json:",omitempty"`
-	// Digest stands for the loaded stack. The child then waits for a [GitOrder].
+	// Digest stands for the loaded stack. The child then waits for a [ChildOrder].
 	Digest string `json:",omitempty"`
-	// Applied means that the swarm has all changes.
-	Applied bool `json:",omitempty"`
+	// Applied means that the swarm has all changes, as the revision with this ID. It ends an edit.
+	Applied  bool     `json:",omitempty"`
+	Revision string   `json:",omitempty"`
+	Warnings []string `json:",omitempty"`
 	// Converged and Error end a deploy.
 	Converged bool   `json:",omitempty"`
 	Error     string `json:",omitempty"`
@@ -95,7 +116,7 @@ type GitReport struct {
 
 // GitHead is where a ref points, or why that is unknown.
 type GitHead struct {
-	Remote  int    // an index of [GitJob.Remotes]
+	Remote  int    // an index of [ChildJob.Remotes]
 	Commit  string `json:",omitempty"`
 	HostKey string `json:",omitempty"`
 	Error   string `json:",omitempty"`
@@ -103,8 +124,10 @@ type GitHead struct {
 	RetryAfter time.Duration `json:",omitempty"`
 }
 
-// GitOrder lets a child go on with a loaded stack.
-type GitOrder struct {
+// ChildOrder lets a child go on with a loaded stack.
+type ChildOrder struct {
 	// Apply is false if the swarm has the stack already, which leaves the wait for its rollout.
 	Apply bool
+	// Revision is the ID to wait for then, if it is known.
+	Revision string `json:",omitempty"`
 }

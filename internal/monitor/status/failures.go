@@ -62,6 +62,19 @@ func HasFailed(t *cluster.Task) bool {
 	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
 }
 
+// FindMissing returns the tasks that were created from a time on and have failed, and those that have yet to run.
+func (s Service) FindMissing(since time.Time) (failed, waiting []*cluster.Task) {
+	for _, t := range s.Tasks {
+		switch {
+		case HasFailed(t) && !t.CreatedAt.Before(since):
+			failed = append(failed, t)
+		case t.WantsToRun() && !t.Ended() && t.Status.State != swarm.TaskStateRunning:
+			waiting = append(waiting, t)
+		}
+	}
+	return failed, waiting
+}
+
 // findCrashLoop describes the last exit of a slot that has used up the patience, or returns "".
 func (s Service) findCrashLoop(p Patience) string {
 	if p.Exits == 0 {

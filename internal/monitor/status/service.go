@@ -118,8 +118,8 @@ func RestartsAlways(s *swarm.Service) bool {
 	return !IsJob(s) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
 }
 
-// hasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.
-func hasHealthCheck(s *swarm.Service) bool {
+// HasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.
+func HasHealthCheck(s *swarm.Service) bool {
 	c := s.Spec.TaskTemplate.ContainerSpec
 	return c != nil && c.Healthcheck != nil && len(c.Healthcheck.Test) > 0 && c.Healthcheck.Test[0] != "NONE"
 }

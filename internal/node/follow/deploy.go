@@ -12,6 +12,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -48,6 +49,8 @@ type deploy struct {
 	hasDigest bool  // [cluster.FollowStatus.Changed] is about this commit's stack
 	isSettled bool  // the record has all that there is to say
 	result    error // the child's; errNoResult until it reports one
+
+	revision, warnings string // see [cluster.FollowResult]
 }
 
 // cancel ends the child of d, which may be nil, and records nothing.
@@ -143,18 +146,20 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 		Files:    spec.Files,
 		EnvFiles: spec.EnvFiles,
 		Profiles: spec.Profiles,
+		Build:    spec.Build,
+		Allow:    spec.Allow,
 	}
 
 	childCtx, cancel := context.WithTimeoutCause(ctx, deployTimeout,
 		fmt.Errorf("the deploy has taken more than %.0f minutes", deployTimeout.Minutes()))
 	defer cancel()
 
-	err := d.follower.cfg.RunChild(childCtx, Child{
-		Job:      shoalapi.GitJob{Remotes: []shoalapi.GitRemote{remote}, Deploy: job},
+	err := d.follower.cfg.RunChild(childCtx, child.Call{
+		Job:      shoalapi.ChildJob{Remotes: []shoalapi.GitRemote{remote}, Deploy: job},
 		API:      d.newAPI(),
 		Output:   d.output,
 		Errors:   d.details,
-		OnReport: func(r shoalapi.GitReport) *shoalapi.GitOrder { return d.handleReport(ctx, r) },
+		OnReport: func(r shoalapi.ChildReport) *shoalapi.ChildOrder { return d.handleReport(ctx, r) },
 	})
 	if ctx.Err() != nil || d.isSettled {
 		return
@@ -183,7 +188,11 @@ func (d *deploy) write(ctx context.Context, change func(*cluster.FollowStatus)) 
 }
 
 func (d *deploy) resultNow(state cluster.FollowState) cluster.FollowResult {
-	return cluster.FollowResult{Commit: d.commit, State: state, At: d.follower.cfg.Store.Now()}
+	result := cluster.FollowResult{Commit: d.commit, State: state, At: d.follower.cfg.Store.Now()}
+	if d.follower.cfg.Store.Snapshot().ManagersSupport(cluster.Level5) {
+		result.Revision, result.Warnings = d.revision, d.warnings
+	}
+	return result
 }
 
 func (d *deploy) countStart(s *cluster.FollowStatus) {
@@ -228,7 +237,7 @@ func (d *deploy) newAPI() http.Handler {
 	})
 }
 
-func (d *deploy) handleReport(ctx context.Context, r shoalapi.GitReport) *shoalapi.GitOrder {
+func (d *deploy) handleReport(ctx context.Context, r shoalapi.ChildReport) *shoalapi.ChildOrder {
 	f := d.follower
 	switch {
 	case r.Head != nil: // the ref has moved on, or its server has failed
@@ -240,6 +249,8 @@ func (d *deploy) handleReport(ctx context.Context, r shoalapi.GitReport) *shoala
 	case r.Digest != "":
 		return d.chooseOrder(ctx, cluster.AlertText(r.Digest))
 	case r.Applied:
+		d.revision = cluster.AlertText(r.Revision)
+		d.warnings = cmp.Or(d.warnings, joinWarnings(r.Warnings))
 		d.writeResult(ctx, d.resultNow(cluster.FollowRollingOut))
 		f.edit(d.record, func(*stack) { d.isApplied = true })
 	case r.Converged:
@@ -254,6 +265,17 @@ func (d *deploy) handleReport(ctx context.Context, r shoalapi.GitReport) *shoala
 	return nil
 }
 
+// joinWarnings returns as many as fit into the record, and counts the others. It prefers the last, which are the swarm's.
+func joinWarnings(warnings []string) (lines string) {
+	for i, warning := range slices.Backward(warnings) {
+		if len(lines) > maxErrorBytes {
+			return fmt.Sprintf("%sand %d more\n", lines, i+1)
+		}
+		lines = cluster.AlertText(warning) + "\n" + lines
+	}
+	return lines
+}
+
 func (d *deploy) noteFetched(ctx context.Context, subject string) {
 	d.follower.edit(d.record, func(s *stack) { s.failures, s.pausedUntil = 0, time.Time{} })
 	d.commit.Subject = subject
@@ -265,14 +287,15 @@ func (d *deploy) noteFetched(ctx context.Context, subject string) {
 }
 
 // chooseOrder decides what becomes of a loaded stack. It returns nil, and ends the child, if that has a result.
-func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.GitOrder {
-	var order shoalapi.GitOrder
+func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.ChildOrder {
+	var order shoalapi.ChildOrder
 	d.write(ctx, func(s *cluster.FollowStatus) {
 		if s.Digest != digest {
 			s.Digest, s.Changed = digest, s.Tried
 		}
 
 		order.Apply = s.Changed.State == cluster.FollowDeploying
+		order.Revision, d.warnings = s.Changed.Revision, s.Changed.Warnings
 		d.isSettled = s.Changed.State.Ended()
 		if d.isSettled {
 			s.Tried = s.Changed

@@ -21,6 +21,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -45,8 +46,8 @@ type Config struct {
 	Store *store.Store
 	// API serves the Engine API to the person in a request's context.
 	API http.Handler
-	// RunChild runs a child until it or ctx ends; see [Program.Run].
-	RunChild func(ctx context.Context, c Child) error
+	// RunChild runs a child until it or ctx ends; see [child.Program.Run].
+	RunChild func(ctx context.Context, c child.Call) error
 	Log      *slog.Logger
 }
 

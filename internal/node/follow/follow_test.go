@@ -15,6 +15,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -77,7 +78,7 @@ func (w *world) locked(f func()) {
 	f()
 }
 
-func (w *world) runChild(ctx context.Context, c Child) error {
+func (w *world) runChild(ctx context.Context, c child.Call) error {
 	var heads map[string]shoalapi.GitHead
 	var fetching string
 	w.locked(func() { heads, fetching = maps.Clone(w.heads), w.fetching })
@@ -89,7 +90,7 @@ func (w *world) runChild(ctx context.Context, c Child) error {
 			count("looks")
 			head := heads[remote.URL]
 			head.Remote = i
-			c.OnReport(shoalapi.GitReport{Head: &head})
+			c.OnReport(shoalapi.ChildReport{Head: &head})
 		}
 		return nil
 	}
@@ -101,33 +102,33 @@ func (w *world) runChild(ctx context.Context, c Child) error {
 		head = shoalapi.GitHead{Error: fetching}
 	}
 	if head.Commit != c.Job.Deploy.Commit {
-		c.OnReport(shoalapi.GitReport{Head: &head})
+		c.OnReport(shoalapi.ChildReport{Head: &head})
 		return nil
 	}
 
-	c.OnReport(shoalapi.GitReport{Fetched: &cluster.Commit{ID: head.Commit, Subject: "Change\x1bit"}})
+	c.OnReport(shoalapi.ChildReport{Fetched: &cluster.Commit{ID: head.Commit, Subject: "Change\x1bit"}})
 	digest, _, _ := strings.Cut(head.Commit, "/")
 	switch digest {
 	case "crash":
 		return errors.New("signal: killed")
 	case "invalid":
-		c.OnReport(shoalapi.GitReport{Error: "compose.yaml:1: invalid"})
+		c.OnReport(shoalapi.ChildReport{Error: "compose.yaml:1: invalid"})
 		return nil
 	}
 
-	order := c.OnReport(shoalapi.GitReport{Digest: digest})
+	order := c.OnReport(shoalapi.ChildReport{Digest: digest})
 	if order == nil || order.Apply && wait.Sleep(ctx, buildTime) != nil {
 		return context.Cause(ctx)
 	}
 	if digest == "lost" {
-		c.OnReport(shoalapi.GitReport{Error: "node2 is not available", IsTransient: true})
+		c.OnReport(shoalapi.ChildReport{Error: "node2 is not available", IsTransient: true})
 		return nil
 	}
 	if order.Apply {
 		count("applies")
 	}
 
-	c.OnReport(shoalapi.GitReport{Applied: true})
+	c.OnReport(shoalapi.ChildReport{Applied: true})
 	if err := wait.Sleep(ctx, rolloutTime); err != nil {
 		return err
 	}
@@ -137,10 +138,10 @@ func (w *world) runChild(ctx context.Context, c Child) error {
 	}
 	if digest == "bad" {
 		fmt.Fprintln(c.Errors, "the task's log")
-		c.OnReport(shoalapi.GitReport{Error: "rollback_completed"})
+		c.OnReport(shoalapi.ChildReport{Error: "rollback_completed"})
 		return nil
 	}
-	c.OnReport(shoalapi.GitReport{Converged: true})
+	c.OnReport(shoalapi.ChildReport{Converged: true})
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -75,7 +76,7 @@ func remoteOf(snap *store.Snapshot, record *cluster.Follow) shoalapi.GitRemote {
 }
 
 func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cluster.Follow) {
-	child := Child{Output: io.Discard, Errors: io.Discard}
+	child := child.Call{Output: io.Discard, Errors: io.Discard}
 	unanswered := map[int]*cluster.Follow{}
 	for i, record := range records {
 		child.Job.Remotes = append(child.Job.Remotes, remoteOf(snap, record))
@@ -89,7 +90,7 @@ func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cl
 			f.edit(record, func(s *stack) { s.isLooking = false })
 		}
 	}
-	child.OnReport = func(r shoalapi.GitReport) *shoalapi.GitOrder {
+	child.OnReport = func(r shoalapi.ChildReport) *shoalapi.ChildOrder {
 		if r.Head != nil {
 			answer(*r.Head)
 		}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"path/filepath"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/node/follow"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -12,7 +13,7 @@ import (
 const pathHurry = "/manager/v1/hurry" // the name of a stack whose webhook was called
 
 func (m *Manager) newFollower() *follow.Follower {
-	program := &follow.Program{Path: m.cfg.ClientPath, Dir: filepath.Join(m.cfg.Dir, "follow")}
+	program := &child.Program{Path: m.cfg.ClientPath, Dir: filepath.Join(m.cfg.Dir, "follow")}
 	if err := program.RemoveLeftovers(); err != nil { // this manager may never lead again
 		m.log.Warn("cannot remove the checkouts of followed stacks", "error", err)
 	}

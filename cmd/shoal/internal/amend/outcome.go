@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // warnOfOutcome prints a warning for each changed service that is in trouble after its wait. Docker's wait also
@@ -46,20 +46,8 @@ func fetchOutcome(ctx context.Context, api client.APIClient, id string, askedFor
 
 // describeOutcome returns what a service's finished update has not achieved, or "".
 func describeOutcome(s *swarm.Service, tasks []swarm.Task, askedForRollback bool) string {
-	var failed, waiting []swarm.Task
-	for _, t := range tasks {
-		isNew := s.UpdateStatus.StartedAt != nil && !t.CreatedAt.Before(*s.UpdateStatus.StartedAt)
-		switch state := t.Status.State; {
-		case t.Labels[cluster.LabelSide] != "":
-		case state == swarm.TaskStateFailed, state == swarm.TaskStateRejected:
-			if isNew {
-				failed = append(failed, t)
-			}
-		case state == swarm.TaskStateRunning, state == swarm.TaskStateComplete:
-		case t.DesiredState == swarm.TaskStateRunning, t.DesiredState == swarm.TaskStateReady:
-			waiting = append(waiting, t)
-		}
-	}
+	started := cmp.Or(s.UpdateStatus.StartedAt, &s.UpdatedAt)
+	failed, waiting := status.FromAPI(*s, tasks).FindMissing(*started)
 
 	name := s.Spec.Name
 	rollbackStates := []swarm.UpdateState{swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted}
@@ -69,9 +57,9 @@ func describeOutcome(s *swarm.Service, tasks []swarm.Task, askedForRollback bool
 	case len(failed) > 0:
 		return fmt.Sprintf("%s of %s failed: %s", text.Count(len(failed), "new task"), name, failed[0].Status.Err)
 	case len(waiting) > 0:
-		status := waiting[0].Status
+		first := waiting[0].Status
 		return fmt.Sprintf("%s lacks %s: %s",
-			name, text.Count(len(waiting), "task"), cmp.Or(status.Err, string(status.State)))
+			name, text.Count(len(waiting), "task"), cmp.Or(first.Err, string(first.State)))
 	}
 
 	return ""

@@ -30,6 +30,7 @@ import (
 	cliflags "github.com/docker/cli/cli/flags"
 	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -37,19 +38,14 @@ const (
 	// EnvHost works like DOCKER_HOST and overrides it. It also takes the https:// URLs of a team's listener.
 	EnvHost = "SHOAL_HOST"
 	// envToken holds a token, which also says where the swarm is.
-	envToken = "SHOAL_TOKEN"
+	envToken = daemon.EnvToken
 
 	envPin     = "SHOAL_PIN"
-	envIDToken = "SHOAL_ID_TOKEN"
+	envIDToken = daemon.EnvIDToken
 	// GitHub's runner sets these for a job with the permission id-token: write.
 	envRunnerURL   = "ACTIONS_ID_TOKEN_REQUEST_URL"
-	envRunnerToken = "ACTIONS_ID_TOKEN_REQUEST_TOKEN"
+	envRunnerToken = daemon.EnvRunnerToken
 )
-
-// IsSecretVariable reports whether the environment variable holds one of the client's own credentials.
-func IsSecretVariable(name string) bool {
-	return slices.Contains([]string{envToken, envIDToken, envRunnerToken}, strings.ToUpper(name))
-}
 
 // IsURL reports whether a host is given as a browser has it, rather than as a daemon's address.
 func IsURL(host string) bool {

@@ -20,13 +20,10 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
-const (
-	pollInterval = 250 * time.Millisecond
-	// maxSilence is how long [Follow] goes on without an answer. That covers an election, and a daemon's restart.
-	maxSilence = 30 * time.Second
-)
+const pollInterval = 250 * time.Millisecond
 
 // Trial is a client's view of one service's canaries. Its zero value has seen none.
 type Trial struct {
@@ -57,13 +54,18 @@ func (t *Trial) Refresh(ctx context.Context, cli command.Cli, s *swarm.Service) 
 		}
 	}
 
-	t.Progress, t.monitor = p, daemon.MonitorPeriod(s)
+	t.Observe(p, s)
+	return nil
+}
+
+// Observe takes what the leader has said of the service's canaries.
+func (t *Trial) Observe(p *cluster.CanaryProgress, s *swarm.Service) {
+	t.Progress, t.monitor = p, status.MonitorPeriod(s)
 	if !t.IsOpen() || p.Running < p.Tasks {
 		t.allRunSince = time.Time{}
 	} else if t.allRunSince.IsZero() {
 		t.allRunSince = time.Now()
 	}
-	return nil
 }
 
 // IsOpen reports whether the trial has begun, and has no outcome yet.
@@ -213,7 +215,7 @@ func Follow(ctx context.Context, cli command.Cli, printer *progress.Printer, id 
 				return !f.trial.WaitsForUser(), err
 			}
 			answeredAt = time.Now()
-		case time.Since(answeredAt) >= maxSilence, isFinal(err):
+		case time.Since(answeredAt) >= daemon.MaxSilence, isFinal(err):
 			return false, err
 		}
 

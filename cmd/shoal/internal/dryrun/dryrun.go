@@ -106,23 +106,47 @@ func (c *Cli) NoteOnServices(notes map[string][]string) { c.serviceNotes = notes
 // runFunc is the body of a command.
 type runFunc = func(*cobra.Command, []string) error
 
-// DryRun runs a command against a copy of the swarm's records and returns the changes it made there, worded for people.
-func (c *Cli) DryRun(cmd *cobra.Command, args []string, run runFunc) ([]shoalapi.DryRunChange, error) {
-	return c.preview(cmd, args, run, options{})
+// DryRun calls run against a copy of the swarm's records and returns the changes it made there, worded for people.
+func (c *Cli) DryRun(ctx context.Context, run func() error) ([]shoalapi.DryRunChange, error) {
+	return c.listChanges(ctx, run, options{})
 }
 
+// preview runs a command against a copy, temporarily overriding flags.
 func (c *Cli) preview(cmd *cobra.Command, args []string, run runFunc, o options) ([]shoalapi.DryRunChange, error) {
-	id, discard, err := c.createCopy(cmd.Context(), o)
+	// A copy starts no tasks to wait for, and there is nothing to confirm.
+	for _, name := range []string{"detach", "yes"} {
+		f := cmd.Flags().Lookup(name)
+		if f == nil {
+			continue
+		}
+
+		oldValue, changed := f.Value.String(), f.Changed
+		if err := f.Value.Set("true"); err != nil {
+			return nil, err
+		}
+
+		f.Changed = true
+		defer func() {
+			_ = f.Value.Set(oldValue) // it was valid before
+			f.Changed = changed
+		}()
+	}
+
+	return c.listChanges(cmd.Context(), func() error { return run(cmd, args) }, o)
+}
+
+func (c *Cli) listChanges(ctx context.Context, run func() error, o options) ([]shoalapi.DryRunChange, error) {
+	id, discard, err := c.createCopy(ctx, o)
 	if err != nil {
 		return nil, explainOldDaemon(err)
 	}
 	defer discard()
 
-	if err := c.runOnCopy(cmd, args, run, id, o); err != nil {
+	if err := c.runOnCopy(run, id, o); err != nil {
 		return nil, explainOldDaemon(err)
 	}
 
-	return c.fetchChanges(cmd.Context(), id, o)
+	return c.fetchChanges(ctx, id, o)
 }
 
 func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes []shoalapi.DryRunChange, err error) {
@@ -156,8 +180,8 @@ func explainOldDaemon(err error) error {
 
 // Preflight silently dry-runs a command and returns its error, so that a command with several steps can fail before
 // it changes anything. ok is false if the daemon does not support dry runs, like Docker's; that is no error.
-func (c *Cli) Preflight(cmd *cobra.Command, run func() error) (changes []shoalapi.DryRunChange, ok bool, err error) {
-	id, discard, err := c.createCopy(cmd.Context(), options{})
+func (c *Cli) Preflight(ctx context.Context, run func() error) (changes []shoalapi.DryRunChange, ok bool, err error) {
+	id, discard, err := c.createCopy(ctx, options{})
 	if errdefs.IsResourceExhausted(err) {
 		return nil, false, err
 	}
@@ -169,7 +193,7 @@ func (c *Cli) Preflight(cmd *cobra.Command, run func() error) (changes []shoalap
 	c.err = streams.NewOut(io.Discard)
 	defer func() { c.err = nil }()
 
-	err = c.runOnCopy(cmd, nil, func(*cobra.Command, []string) error { return run() }, id, options{})
+	err = c.runOnCopy(run, id, options{})
 	if errdefs.IsNotImplemented(err) {
 		return nil, false, nil
 	}
@@ -177,17 +201,17 @@ func (c *Cli) Preflight(cmd *cobra.Command, run func() error) (changes []shoalap
 		return nil, false, err
 	}
 
-	changes, err = c.fetchChanges(cmd.Context(), id, options{})
+	changes, err = c.fetchChanges(ctx, id, options{})
 	return changes, err == nil, nil
 }
 
 // CheckRights is a [Cli.Preflight] that fails only if the user's role forbids a step.
-func (c *Cli) CheckRights(cmd *cobra.Command, run func() error) error {
+func (c *Cli) CheckRights(ctx context.Context, run func() error) error {
 	if c.InDryRun() {
 		return nil
 	}
 
-	if _, _, err := c.Preflight(cmd, run); errdefs.IsPermissionDenied(err) {
+	if _, _, err := c.Preflight(ctx, run); errdefs.IsPermissionDenied(err) {
 		return err
 	}
 	return nil
@@ -224,32 +248,13 @@ func (c *Cli) createCopy(ctx context.Context, o options) (id string, discard fun
 	}, nil
 }
 
-// runOnCopy runs a command against the copy with the given ID, temporarily overriding flags.
-func (c *Cli) runOnCopy(cmd *cobra.Command, args []string, run runFunc, id string, o options) error {
+// runOnCopy calls run against the copy with the given ID.
+func (c *Cli) runOnCopy(run func() error, id string, o options) error {
 	api, err := daemon.NewClient(c.Cli.Client(), shoalapi.HeaderDryRun, id)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-
-	// A copy starts no tasks to wait for, and there is nothing to confirm.
-	for _, name := range []string{"detach", "yes"} {
-		f := cmd.Flags().Lookup(name)
-		if f == nil {
-			continue
-		}
-
-		oldValue, changed := f.Value.String(), f.Changed
-		if err := f.Value.Set("true"); err != nil {
-			return err
-		}
-
-		f.Changed = true
-		defer func() {
-			_ = f.Value.Set(oldValue) // it was valid before
-			f.Changed = changed
-		}()
-	}
 
 	outer := *c // a nested dry run must return to the outer copy, not to the real swarm
 	defer func() { c.api, c.in, c.out = outer.api, outer.in, outer.out }()
@@ -261,7 +266,7 @@ func (c *Cli) runOnCopy(cmd *cobra.Command, args []string, run runFunc, id strin
 		c.in = streams.NewIn(io.NopCloser(yesReader{}))
 	}
 
-	if err := run(cmd, args); !errors.Is(err, errPreviewed) {
+	if err := run(); !errors.Is(err, errPreviewed) {
 		return err
 	}
 	return nil

@@ -98,7 +98,7 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 			return run(cmd, nil)
 		}
 
-		changes, err := dockerCLI.DryRun(cmd, nil, run)
+		changes, err := dockerCLI.DryRun(cmd.Context(), func() error { return run(cmd, nil) })
 		if err != nil {
 			return err
 		}

@@ -1,32 +1,33 @@
 package stack
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/docker/cli/cli/streams"
-	"github.com/moby/moby/client"
+	servicecli "github.com/docker/cli/cli/command/service"
+	"github.com/docker/cli/cli/config"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/term"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
-)
-
-// The values of --resolve-image.
-const (
-	resolveAlways  = "always"
-	resolveChanged = "changed"
-	resolveNever   = "never"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // newDeployCommand returns `shoal deploy`.
@@ -37,8 +38,8 @@ func newDeployCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Long: `Deploy the Compose file of this folder as a stack: build its images on the
 swarm, show the plan, wait until all services run, and print their addresses.
 
-Files and name are found as Compose finds them. The exit code is 0 only if all
-services have converged.`,
+Files and name are found as Compose finds them. The exit code is 0 only if its
+revision is live, or waits for you to promote its canaries.`,
 		Args: refuseArguments,
 	})
 	cmd.Annotations["category-top"] = "1"
@@ -49,69 +50,116 @@ services have converged.`,
 	flags.StringP("project-name", "p", "", "Name of the stack (default the file's name key, or the folder's name)")
 	flags.Bool("with-registry-auth", true, "Send the logins that this client has to the nodes")
 	flags.Bool("prune", false, "Remove the services that are not in the files")
-	flags.String("resolve-image", resolveChanged, `When to query the registry ("always", "changed", "never")`)
+	flags.String("resolve-image", deploy.ResolveChanged, `When to query the registry ("always", "changed", "never")`)
 	flags.BoolP("detach", "d", false, "Exit without waiting for the stack to converge")
 	flags.BoolP("quiet", "q", false, "Print only warnings and errors")
+	flags.Bool("watch", false, "Deploy again whenever a file changes")
 
-	setUpDeploy(cmd, dockerCLI, true)
+	setUpDeploy(cmd, dockerCLI, deploy.Defaults(deploy.FromFolder))
 	return cmd
 }
 
 // setUpDeploy makes cmd a deploy. It has the flags of docker/cli's `stack deploy`, and gets the others here.
-func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, isShort bool) {
+func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Options) {
 	flags := cmd.Flags()
-	addFileFlags(cmd, dockerCLI)
-	addCommandFlags(flags)
-	addWaitFlags(cmd, isShort, "Wait for the stack to converge, and explain why if it does not")
-	flags.Bool(acceptFlag, false, "Also change values that an older client misread")
-	flags.Bool("build", isShort, "Also build the services that name an image")
+	addFileFlags(cmd)
+	addAllowFlag(flags)
+	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
+	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
+	flags.Bool("accept-corrections", false, "Also change values that an older client misread")
+	flags.Bool("build", defaults.Compose.Build, "Also build the services that name an image")
 	flags.Bool("no-cache", false, "Build anew, without the cache")
 	flags.Bool("pull", false, "Take newer images, also as the base of builds")
 	flags.Bool("plan", false, "Show what would change and ask for confirmation")
-	if isShort {
-		flags.Bool("watch", false, "Deploy again whenever a file changes")
-	}
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := checkDeployFlags(flags); err != nil {
 			return err
 		}
 
+		opts, err := readOptions(flags, dockerCLI, defaults)
+		if err != nil {
+			return err
+		}
+		if len(args) > 0 {
+			opts.Stack = args[0]
+		}
+
 		ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
 		defer closeConnections()
-		cmd.SetContext(ctx)
 
-		start := func() *deployment { return newDeployment(cmd, args, dockerCLI) }
-		if isSet(flags, "watch") && !dockerCLI.InDryRun() {
-			return deployAtEachChange(ctx, start)
-		}
-
-		d := start()
-		switch err := d.release(ctx); {
-		case errors.Is(err, errNothingToConfirm):
-			return nil
-		case err != nil && d.hasShownPlan && !isSet(flags, "plan") && ctx.Err() == nil:
-			return fmt.Errorf("%w\nNot all changes may have arrived, as when two deploys meet: deploy again", err)
-		case err != nil:
-			return d.suggestPrune(err)
-		}
-		return d.wait(ctx)
+		return runDeploy(ctx, dockerCLI, flags, opts)
 	}
 }
 
-// suggestPrune adds the way out to a refusal that names a service which has left the files. A renamed service meets
-// one, for its port.
-func (d *deployment) suggestPrune(err error) error {
-	if d.stack == nil || !d.isShort || isSet(d.flags, "prune") {
-		return err
+// runDeploy deploys, and waits as the flags ask.
+func runDeploy(ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options) error {
+	waits := isSet(flags, "wait") && (flags.Changed("wait") || !isSet(flags, "detach"))
+	if isSet(flags, "watch") && !dockerCLI.InDryRun() {
+		return deploy.Watch(ctx, dockerCLI, opts, waits)
 	}
 
-	for _, name := range d.leftovers() {
-		if strings.Contains(err.Error(), d.current[name].ID) {
-			return fmt.Errorf("%w\n%s is not part of this deploy: --prune removes it", err, name)
+	waitsAsDocker := !waits && !opts.ShowsProgress && !isSet(flags, "detach")
+	opts.OutlastsUpdates = waitsAsDocker
+	d := deploy.New(dockerCLI, opts)
+	switch err := d.Start(ctx); {
+	case errors.Is(err, deploy.ErrNothingToConfirm):
+		return nil
+	case err != nil, dockerCLI.InDryRun():
+		return err
+	case waits:
+		return d.Wait(ctx)
+	case waitsAsDocker:
+		return waitAsDocker(ctx, dockerCLI, d, opts.IsQuiet)
+	case !opts.ShowsProgress && !flags.Changed("detach"):
+		fmt.Fprintln(dockerCLI.Err(), "Since --detach=false was not specified, tasks will be created in the background.")
+		fmt.Fprintln(dockerCLI.Err(), "In a future release, --detach=false will become the default.")
+	}
+
+	d.Detach()
+	return nil
+}
+
+// waitAsDocker shows Docker's progress for each service, unless they change in stages. The verdict is the swarm's.
+func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployment, quiet bool) error {
+	if d.Stack().Reading() == compose.ReadingCompose {
+		return d.Wait(ctx)
+	}
+
+	services, err := deployed.Services(ctx, dockerCLI.Client(), d.Stack().Name)
+	for _, spec := range d.Stack().Services {
+		id := services[spec.Name].ID
+		if id == "" || cluster.Scheduled(&spec) || ctx.Err() != nil {
+			continue
+		}
+		if failure := servicecli.WaitOnService(ctx, dockerCLI, id, quiet); failure != nil {
+			err = errors.Join(err, fmt.Errorf("%s: %w", id, failure))
 		}
 	}
-	return err
+
+	if err != nil {
+		return err
+	}
+	return d.Wait(ctx)
+}
+
+// guards lists those for data that --allow takes in every deploy.
+var guards = []string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths}
+
+func addAllowFlag(flags *pflag.FlagSet, more ...string) {
+	flags.StringSlice("allow", nil, "Pass a `guard` with a warning: "+strings.Join(slices.Concat(guards, more), ", "))
+}
+
+// readAllowFlag returns the guards that --allow names.
+func readAllowFlag(flags *pflag.FlagSet, more ...string) ([]string, error) {
+	known := slices.Concat(guards, more)
+	names, _ := flags.GetStringSlice("allow")
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("invalid option %s for flag --allow: it takes %s", name, text.List(known))
+		}
+	}
+	return names, nil
 }
 
 // refuseArguments explains why `shoal deploy` takes neither the name of a stack nor those of services.
@@ -126,7 +174,7 @@ func checkDeployFlags(flags *pflag.FlagSet) error {
 	resolve, _ := flags.GetString("resolve-image")
 	readsStdin := slices.Contains(filesOf(flags), "-")
 	switch {
-	case !slices.Contains([]string{resolveAlways, resolveChanged, resolveNever}, resolve):
+	case !slices.Contains([]string{deploy.ResolveAlways, deploy.ResolveChanged, deploy.ResolveNever}, resolve):
 		return fmt.Errorf("invalid option %s for flag --resolve-image", resolve)
 	case isSet(flags, "wait") && timeoutOf(flags) <= 0:
 		return errNoTimeout
@@ -139,64 +187,49 @@ func checkDeployFlags(flags *pflag.FlagSet) error {
 	return nil
 }
 
-// newDeployment returns the deployment of `stack deploy NAME` or, without arguments, of `shoal deploy`.
-func newDeployment(cmd *cobra.Command, args []string, dockerCLI *dryrun.Cli) *deployment {
-	flags := cmd.Flags()
-	out := dockerCLI.Out()
-	if isSet(flags, "quiet") {
-		out = streams.NewOut(io.Discard)
+// readOptions returns the defaults as a deploy's flags change them.
+func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) (_ deploy.Options, err error) {
+	o.Stack, _ = flags.GetString("project-name")
+	o.Compose = fileOptions(flags, dockerCLI)
+	o.InsistsOnBuild, o.NoCache, o.Pull = flags.Changed("build"), isSet(flags, "no-cache"), isSet(flags, "pull")
+	o.Prune, o.AcceptsCorrections = isSet(flags, "prune"), isSet(flags, "accept-corrections")
+	o.IsQuiet, o.Confirms = isSet(flags, "quiet"), isSet(flags, "plan")
+	o.Timeout, o.Finish = cmp.Or(timeoutOf(flags), o.Timeout), daemon.Finish
+
+	if flags.Changed("resolve-image") {
+		o.Resolve, _ = flags.GetString("resolve-image")
+		o.TakesPushes = false
+	} else if o.Pull {
+		o.Resolve = deploy.ResolveAlways
 	}
 
-	resolve, _ := flags.GetString("resolve-image")
-	if isSet(flags, "pull") && !flags.Changed("resolve-image") {
-		resolve = resolveAlways
+	if !isSet(flags, "with-registry-auth") {
+		o.Logins = deploy.SendNoLogins
+	} else if flags.Changed("with-registry-auth") {
+		o.Logins = deploy.ReplaceLogins
 	}
 
-	return &deployment{
-		cli:      dockerCLI,
-		flags:    flags,
-		progress: progress.New(out, dockerCLI.Err()),
-		isDryRun: dockerCLI.InDryRun(),
-		isBundle: bundleOf(cmd) != nil,
-		notes:    map[string][]string{},
-		cmd:      cmd,
-		args:     args,
-		isShort:  len(args) == 0,
-		started:  time.Now(),
-		resolve:  resolve,
-		logins:   map[string]string{},
-	}
-}
-
-// findFiles returns the stack's name, and the options that read its files.
-func (d *deployment) findFiles() (name string, opts compose.Options, err error) {
-	opts = fileOptions(d.cmd, d.cli)
-	var read []string
-	opts.OnRead = func(path string) { read = append(read, path) }
-	d.inputs = append(d.inputs, func() []string { return read })
-
-	if !d.isShort {
-		name = d.args[0]
-		if strings.Trim(name, " \t\r\n\"'") == "" {
-			return "", opts, fmt.Errorf("invalid stack name: %q", name)
-		}
-		return name, opts, nil
+	o.Commands.AllowAll = isSet(flags, "run-commands")
+	o.Commands.AllowedDir = filepath.Join(config.Dir(), "allowed-commands")
+	o.Commands.Stderr = os.Stderr // a dry run hides the streams of dockerCLI
+	if term.IsTerminal(int(os.Stdin.Fd())) {
+		o.Commands.Terminal = os.Stdin
 	}
 
-	given, _ := d.flags.GetString("project-name")
-	name, err = compose.FindProject(&opts, given)
-	if err == nil {
-		d.progress.Printf("%s", progress.Wrap("Stack "+name+", from "+text.List(opts.Files), "  "))
+	o.Allow, err = readAllowFlag(flags)
+	if err != nil {
+		return o, err
 	}
-	return name, opts, err
+
+	o.Compose.Reading, err = askedReading(flags, "")
+	return o, err
 }
 
 // addFileFlags adds the flags that set how Compose files are read.
-func addFileFlags(cmd *cobra.Command, dockerCLI command.Cli) {
+func addFileFlags(cmd *cobra.Command) {
 	cmd.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
 	cmd.Flags().StringArray("env-file", nil, "Take variables from this file instead of .env")
 	cmd.Flags().String("reading", "", `Read the files as "compose" or as "swarm" does (default the stack's)`)
-	addBundleFlag(cmd, dockerCLI.In())
 }
 
 // filesOf returns the Compose files that the flags name.
@@ -210,8 +243,7 @@ func filesOf(flags *pflag.FlagSet) []string {
 }
 
 // fileOptions returns the options that the flags select, but for the reading.
-func fileOptions(cmd *cobra.Command, dockerCLI command.Cli) compose.Options {
-	flags := cmd.Flags()
+func fileOptions(flags *pflag.FlagSet, dockerCLI command.Cli) compose.Options {
 	opts := compose.Options{
 		Files:             filesOf(flags),
 		Stdin:             dockerCLI.In(),
@@ -223,14 +255,6 @@ func fileOptions(cmd *cobra.Command, dockerCLI command.Cli) compose.Options {
 	if flags.Changed("env-file") {
 		opts.EnvFiles, _ = flags.GetStringArray("env-file")
 	}
-	if b := bundleOf(cmd); b != nil {
-		opts = b.Options()
-	}
-
-	opts.IsDeployed = func(service string) bool {
-		_, err := dockerCLI.Client().ServiceInspect(cmd.Context(), service, client.ServiceInspectOptions{})
-		return err == nil
-	}
 	return opts
 }
 
@@ -241,14 +265,36 @@ func isSet(flags *pflag.FlagSet, name string) bool {
 }
 
 // replaceConfig makes `stack config` read its files as a deploy does.
-func replaceConfig(config *cobra.Command, dockerCLI command.Cli) {
-	addFileFlags(config, dockerCLI)
-	config.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		opts := fileOptions(cmd, dockerCLI)
+func replaceConfig(sub *cobra.Command, dockerCLI command.Cli) {
+	addFileFlags(sub)
+	sub.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		opts := fileOptions(cmd.Flags(), dockerCLI)
 		opts.Reading, err = askedReading(cmd.Flags(), compose.ReadingSwarm)
 		if err != nil {
 			return err
 		}
 		return compose.PrintConfig(opts, dockerCLI.Out(), dockerCLI.Err())
 	}
+}
+
+// askedReading returns the value of --reading, or else fallback.
+func askedReading(flags *pflag.FlagSet, fallback compose.Reading) (compose.Reading, error) {
+	if name, _ := flags.GetString("reading"); name != "" {
+		return compose.ParseReading(name)
+	}
+	return fallback, nil
+}
+
+var errNoTimeout = errors.New("--timeout must be more than 0")
+
+// addWaitFlags adds --wait and --timeout to cmd.
+func addWaitFlags(cmd *cobra.Command, byDefault bool, usage string) {
+	cmd.Flags().Bool("wait", byDefault, usage)
+	cmd.Flags().Var(timespec.NewFlag(new(time.Duration), deploy.DefaultTimeout), "timeout", "Maximum time to wait with --wait")
+}
+
+// timeoutOf returns the value of --timeout.
+func timeoutOf(flags *pflag.FlagSet) time.Duration {
+	timeout, _ := timespec.Duration(flags.Lookup("timeout").Value.String()) // the flag has parsed it before
+	return timeout
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -51,6 +52,15 @@ options, to change them.`,
 				return errors.New("give the repository with --git URL, or --git URL#BRANCH")
 			}
 
+			var err error
+			spec.Allow, err = readAllowFlag(cmd.Flags(), shoalapi.AllowUnbuilt)
+			if err == nil && spec.Feature().Level > cluster.Level4 { // an older manager would ignore it
+				_, err = daemon.CheckFeature(cmd.Context(), dockerCLI, spec.Feature())
+			}
+			if err != nil {
+				return err
+			}
+
 			spec.URL, spec.Ref, _ = strings.Cut(source, "#")
 			if caFile != "" {
 				pem, err := os.ReadFile(caFile)
@@ -61,7 +71,7 @@ options, to change them.`,
 			}
 
 			path := shoalapi.PathFollow.For(args[0])
-			err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, spec, nil)
+			err = daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, spec, nil)
 			if err != nil || dockerCLI.InDryRun() {
 				return daemon.ExplainOldManager(err, followFeature)
 			}
@@ -83,6 +93,8 @@ options, to change them.`,
 	flags.StringArrayVar(&spec.Profiles, "profile", nil, "Also include the services of this profile")
 	flags.StringVar(&spec.HostKey, "host-key", "", "Fingerprint of the SSH server (default the first that is seen)")
 	flags.StringVar(&caFile, "ca", "", "PEM `file` with the CA of the HTTPS server")
+	flags.BoolVar(&spec.Build, "build", false, "Also build the services that have run a named image so far")
+	addAllowFlag(flags, shoalapi.AllowUnbuilt)
 	flags.BoolVar(&spec.Unfenced, "unfenced", false, "Deploy as an admin, which makes everyone who can push root")
 	flags.BoolP("detach", "d", false, "Exit without waiting for the first deploy")
 	return cmd
@@ -155,10 +167,10 @@ func unfollowAll(ctx context.Context, dockerCLI command.Cli, stacks []string) (l
 
 // isEmptyStack reports whether a stack is known to have no object, as when its first deploy has failed.
 func isEmptyStack(ctx context.Context, api client.APIClient, stack string) bool {
-	services, err1 := listServices(ctx, api, stack)
-	networks, err2 := api.NetworkList(ctx, client.NetworkListOptions{Filters: stackFilter(stack)})
-	secrets, err3 := api.SecretList(ctx, client.SecretListOptions{Filters: stackFilter(stack)})
-	configs, err4 := api.ConfigList(ctx, client.ConfigListOptions{Filters: stackFilter(stack)})
+	services, err1 := deployed.Services(ctx, api, stack)
+	networks, err2 := api.NetworkList(ctx, client.NetworkListOptions{Filters: deployed.Filter(stack)})
+	secrets, err3 := api.SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(stack)})
+	configs, err4 := api.ConfigList(ctx, client.ConfigListOptions{Filters: deployed.Filter(stack)})
 	return cmp.Or(err1, err2, err3, err4) == nil &&
 		len(services)+len(networks.Items)+len(secrets.Items)+len(configs.Items) == 0
 }
@@ -182,7 +194,7 @@ func awaitFollow(cmd *cobra.Command, dockerCLI command.Cli, stack string, isNew 
 	defer closeConnections()
 
 	w := &followWatch{cli: dockerCLI, showsHostKey: isNew}
-	if err := poll(ctx, followPollInterval, func() (bool, error) { return w.look(ctx, stack) }); err != nil {
+	if err := daemon.Poll(ctx, followPollInterval, func() (bool, error) { return w.look(ctx, stack) }); err != nil {
 		if ctx.Err() != nil {
 			fmt.Fprintln(dockerCLI.Err(), "Interrupted: the swarm goes on. See: shoal stack following", stack)
 		}
@@ -202,7 +214,7 @@ func (w *followWatch) look(ctx context.Context, stack string) (done bool, err er
 	if err != nil {
 		w.silentSince = cmp.Or(w.silentSince, time.Now())
 		isRefusal := errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err)
-		if isRefusal || time.Since(w.silentSince) >= maxSilence {
+		if isRefusal || time.Since(w.silentSince) >= daemon.MaxSilence {
 			return false, err
 		}
 		return false, nil

@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -40,8 +42,8 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 					return err
 				}
 
-				revisions, _ := listRevisions(cmd.Context(), dockerCLI.Client(), f.Stack) // a viewer gets none
-				return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printFollowing(w, f, revisions) }, f)
+				stack, _ := deploy.Inspect(cmd.Context(), dockerCLI, f.Stack) // it adds only a line
+				return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printFollowing(w, f, stack) }, f)
 			}
 
 			var all []shoalapi.Following
@@ -76,7 +78,7 @@ func stateOf(f shoalapi.Following) string {
 	return cmp.Or(string(f.Status.Tried.State), "waiting")
 }
 
-func printFollowing(w io.Writer, f shoalapi.Following, revisions []revision) {
+func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 	const indent = "             "
 	row := func(name, value string) {
 		if value != "" {
@@ -94,6 +96,7 @@ func printFollowing(w io.Writer, f shoalapi.Following, revisions []revision) {
 	row("Files", strings.Join(f.Spec.Files, ", "))
 	row("Env files", strings.Join(f.Spec.EnvFiles, ", "))
 	row("Profiles", strings.Join(f.Spec.Profiles, ", "))
+	row("Allows", strings.Join(f.Spec.Allow, ", "))
 	row("Secret", f.Spec.Secret)
 	row("Host key", f.Status.HostKey)
 	row("Webhook", cmp.Or(describeHook(f), "none without --hook-secret; the leader looks every minute"))
@@ -115,10 +118,15 @@ func printFollowing(w io.Writer, f shoalapi.Following, revisions []revision) {
 	}
 	row("State", string(tried.State)+", "+ageOf(tried.At)+" ago")
 	printLines(w, "  ", tried.Details+tried.Error)
+	if tried.Details == "" { // which would have them
+		for warning := range strings.Lines(tried.Warnings) {
+			row("Warning", strings.TrimSpace(warning))
+		}
+	}
 
-	if n := len(revisions); n > 0 && changed.State.Ended() && revisions[n-1].created.After(changed.At) {
+	if latest := deployed.Latest(stack); changed.State.Ended() && latest.CreatedAt.After(changed.At) {
 		row("Since then", fmt.Sprintf("revision %d, by hand; it holds until a commit changes the stack, "+
-			"or 'shoal stack sync %s'", revisions[n-1].number, f.Stack))
+			"or 'shoal stack sync %s'", latest.Number, f.Stack))
 	}
 }
 
@@ -138,7 +146,7 @@ func noteUnlistedStacks(ls *cobra.Command, dockerCLI command.Cli) {
 			if f.Status.Tried.State == cluster.FollowDeployed {
 				continue
 			}
-			if services, err := listServices(cmd.Context(), dockerCLI.Client(), f.Stack); err == nil && len(services) == 0 {
+			if services, err := deployed.Services(cmd.Context(), dockerCLI.Client(), f.Stack); err == nil && len(services) == 0 {
 				unlisted = append(unlisted, f.Stack)
 			}
 		}

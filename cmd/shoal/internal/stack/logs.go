@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -46,7 +47,7 @@ func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "Fetch the logs of all services of a stack",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			services, err := listServices(cmd.Context(), dockerCLI.Client(), args[0])
+			services, err := deployed.Services(cmd.Context(), dockerCLI.Client(), args[0])
 			if err != nil {
 				return err
 			}
@@ -288,7 +289,7 @@ func (p *logPrinter) print(ctx context.Context, l logLine) error {
 		switch t, err := p.api.TaskInspect(ctx, l.task, client.TaskInspectOptions{}); {
 		case err != nil:
 			name = l.service
-		case isSideTask(t.Task):
+		case t.Task.Labels[cluster.LabelSide] != "":
 			name = l.service + "." + t.Task.Labels[cluster.LabelSide]
 		case t.Task.Slot > 0:
 			name = fmt.Sprintf("%s.%d", l.service, t.Task.Slot)

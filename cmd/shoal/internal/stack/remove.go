@@ -5,14 +5,20 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 )
+
+// pollInterval is how often `stack rm --wait` looks for what is left.
+const pollInterval = 100 * time.Millisecond
 
 // addRemoveWait adds --wait to `stack rm`. It also replaces docker/cli's --detach=false, which returns before the
 // tasks have stopped.
@@ -35,13 +41,14 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 			return err
 		}
 
-		ctx, cancel := withTimeout(cmd.Context(), timeoutOf(cmd.Flags()))
+		timeout := timeoutOf(cmd.Flags())
+		ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
 		defer cancel()
 
 		// Tasks outlive their service, so collect the service IDs before removing the stack.
 		var ids []string
 		for _, stack := range args {
-			services, err := listServices(ctx, cli.Client(), stack)
+			services, err := deployed.Services(ctx, cli.Client(), stack)
 			if err != nil {
 				return err
 			}
@@ -57,7 +64,7 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 
 		var left string
 		var down []string
-		err = poll(ctx, pollInterval, func() (bool, error) {
+		err = daemon.Poll(ctx, pollInterval, func() (bool, error) {
 			left, down, err = findLeftover(ctx, cli.Client(), args, ids)
 			return left == "", err
 		})
@@ -107,7 +114,7 @@ func findLeftover(
 	}
 
 	for _, stack := range stacks {
-		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: stackFilter(stack)})
+		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: deployed.Filter(stack)})
 		if err != nil {
 			return "", nil, err
 		}

@@ -3,9 +3,6 @@ package stack
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"slices"
-	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
@@ -13,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // neededRoles holds the subcommands of `stack` to which another's stack would look empty. Deploys check for themselves.
@@ -38,35 +35,11 @@ func checkRoleFirst(sub *cobra.Command, cli command.Cli, role cluster.Role) {
 			stacks = args
 		}
 
-		if err := checkRole(cmd.Context(), cli, role, stacks...); err != nil {
+		if err := daemon.CheckRole(cmd.Context(), cli, role, stacks...); err != nil {
 			return err
 		}
 		return run(cmd, args)
 	}
-}
-
-// checkRole returns an error if the daemon names the user's roles, and none is enough for one of the stacks. It serves
-// only the message: the daemon checks every request.
-func checkRole(ctx context.Context, cli command.Cli, role cluster.Role, stacks ...string) error {
-	resp, err := daemon.Do(ctx, cli, http.MethodGet, "/_ping", "", nil)
-	if err != nil {
-		return nil // the command reports it
-	}
-	resp.Body.Close()
-
-	held := resp.Header.Values(shoalapi.HeaderRoles)
-	for _, stack := range stacks {
-		isEnough := func(text string) bool {
-			grant := cluster.Grant(text)
-			return grant.Covers(stack) && (role == cluster.RoleViewer || grant.Role() != cluster.RoleViewer)
-		}
-		if len(held) > 0 && !slices.ContainsFunc(held, isEnough) {
-			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
-				"this takes the role %s:%s, and you have %s:\ncheck the stack's name, or ask an admin for that role",
-				role, stack, daemon.Printable(strings.Join(held, ", "))))
-		}
-	}
-	return nil
 }
 
 // checkRightsFirst makes `stack rm` remove nothing if the user may not remove it all. docker/cli goes on after a
@@ -75,7 +48,7 @@ func checkRightsFirst(rm *cobra.Command, cli *dryrun.Cli) {
 	run := rm.RunE
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
 		try := func() error { return tryRemoval(cmd.Context(), cli.Client(), args) }
-		if err := cli.CheckRights(cmd, try); err != nil {
+		if err := cli.CheckRights(cmd.Context(), try); err != nil {
 			return fmt.Errorf("%w\nNothing was removed", err)
 		}
 		return run(cmd, args)
@@ -91,22 +64,22 @@ func tryRemoval(ctx context.Context, api client.APIClient, stacks []string) (ref
 	}
 
 	for _, stack := range stacks {
-		services, _ := api.ServiceList(ctx, client.ServiceListOptions{Filters: stackFilter(stack)})
+		services, _ := api.ServiceList(ctx, client.ServiceListOptions{Filters: deployed.Filter(stack)})
 		for _, s := range services.Items {
 			note(api.ServiceRemove(ctx, s.ID, client.ServiceRemoveOptions{}))
 		}
 
-		secrets, _ := api.SecretList(ctx, client.SecretListOptions{Filters: stackFilter(stack)})
+		secrets, _ := api.SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(stack)})
 		for _, s := range secrets.Items {
 			note(api.SecretRemove(ctx, s.ID, client.SecretRemoveOptions{}))
 		}
 
-		configs, _ := api.ConfigList(ctx, client.ConfigListOptions{Filters: stackFilter(stack)})
+		configs, _ := api.ConfigList(ctx, client.ConfigListOptions{Filters: deployed.Filter(stack)})
 		for _, c := range configs.Items {
 			note(api.ConfigRemove(ctx, c.ID, client.ConfigRemoveOptions{}))
 		}
 
-		networks, _ := api.NetworkList(ctx, client.NetworkListOptions{Filters: stackFilter(stack)})
+		networks, _ := api.NetworkList(ctx, client.NetworkListOptions{Filters: deployed.Filter(stack)})
 		for _, n := range networks.Items {
 			note(api.NetworkRemove(ctx, n.ID, client.NetworkRemoveOptions{}))
 		}

@@ -224,7 +224,7 @@ func showPlan(cmd *cobra.Command, dockerCLI *dryrun.Cli, r *request) (fleet.Weig
 	defer f.Close(ctx)
 
 	preview := func(try func(client.APIClient) error) error {
-		_, _, err := dockerCLI.Preflight(cmd, func() error { return try(dockerCLI.Client()) })
+		_, _, err := dockerCLI.Preflight(cmd.Context(), func() error { return try(dockerCLI.Client()) })
 		return err
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 func TestWhichBackupIsRestored(t *testing.T) {
@@ -118,6 +119,7 @@ func TestARestoreWaitsForItsSlot(t *testing.T) {
 	}
 	old, oldFailure := task("shutdown", "running", -time.Hour), task("shutdown", "failed", -time.Hour)
 	failure, starting := task("shutdown", "failed", time.Second), task("running", "starting", time.Second)
+	failure.Status.Err = "exit 1"
 
 	for name, c := range map[string]struct {
 		tasks   []swarm.Task
@@ -125,12 +127,13 @@ func TestARestoreWaitsForItsSlot(t *testing.T) {
 		failing bool
 	}{
 		"scaled to 0":       {nil, "", false},
-		"not healthy yet":   {[]swarm.Task{old, starting}, "it is starting", false},
-		"failed before":     {[]swarm.Task{oldFailure, oldFailure, oldFailure, starting}, "it is starting", false},
-		"fails with it":     {[]swarm.Task{failure, failure, failure, starting}, "failed", true},
+		"not healthy yet":   {[]swarm.Task{old, starting}, "0 of 1 tasks run", false},
+		"failed before":     {[]swarm.Task{oldFailure, oldFailure, oldFailure, starting}, "0 of 1 tasks run", false},
+		"fails with it":     {[]swarm.Task{failure, failure, failure, starting}, "its tasks keep exiting: exit 1", true},
 		"runs at a 2nd try": {[]swarm.Task{failure, task("running", "running", time.Minute)}, "", false},
 	} {
-		if reason, failing := judgeSlot(c.tasks, arrived); reason != c.reason || failing != c.failing {
+		slot := status.FromAPI(swarm.Service{}, c.tasks).Slot(0)
+		if reason, failing := judgeSlot(slot, arrived, arrived.Add(time.Hour)); reason != c.reason || failing != c.failing {
 			t.Errorf("%s: got %q, %v; want %q, %v", name, reason, failing, c.reason, c.failing)
 		}
 	}

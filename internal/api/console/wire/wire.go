@@ -69,6 +69,8 @@ type Input struct {
 	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
 	// AcceptCorrections is --accept-corrections (deploy).
 	AcceptCorrections bool `json:",omitempty"`
+	// Allow names the guards for data that only warn.
+	Allow []string `json:",omitempty"`
 
 	Silence cluster.SilenceSpec   `json:",omitzero"` // silence
 	Rule    cluster.AlertRuleSpec `json:",omitzero"` // add-rule, update-rule
@@ -77,7 +79,7 @@ type Input struct {
 }
 
 // File is a text file.
-type File struct{ Name, Text string }
+type File = cluster.File
 
 // Preview describes what an action would do.
 type Preview struct {

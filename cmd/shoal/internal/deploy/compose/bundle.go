@@ -8,10 +8,12 @@ import (
 	"slices"
 
 	"github.com/docker/cli/cli/compose/types"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // File is a text file.
-type File struct{ Name, Text string }
+type File = cluster.File
 
 // Bundle stands in for the disk, so that a manager can read the files of a user who has no access to its host.
 //

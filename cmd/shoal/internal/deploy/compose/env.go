@@ -18,7 +18,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"shoal.dev/shoal/cmd/shoal/internal/bearer"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
 // Environment returns the process's environment as a map, for interpolation. It leaves out the client's own
@@ -37,7 +37,7 @@ func Environment() map[string]string {
 // isCredential reports whether a variable holds a credential of the client. A SHOAL_TOKEN that is not even the start of
 // a token belongs to some application.
 func isCredential(name, value string) bool {
-	return bearer.IsSecretVariable(name) && (name != "SHOAL_TOKEN" || strings.Contains(value, "shoal_"))
+	return daemon.IsSecretVariable(name) && (name != daemon.EnvToken || strings.Contains(value, "shoal_"))
 }
 
 // lookup returns a variable from the environment, or else from the .env file, or else from the current scope.

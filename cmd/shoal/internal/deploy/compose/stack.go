@@ -30,14 +30,13 @@ type Stack struct {
 	ExternalNetworks []string
 	Secrets          []swarm.SecretSpec
 	Configs          []swarm.ConfigSpec
-	// Services has placeholders for the IDs of secrets and configs; see [Stack.ResolveServices].
+	// Services has placeholders for the IDs of secrets and configs.
 	Services []swarm.ServiceSpec
 
 	adapter   *adapter
 	config    *types.Config
 	namespace convert.Namespace
 	ports     map[string]string // service by claim
-	edits     map[string][]func(*swarm.ServiceSpec)
 }
 
 var (
@@ -53,13 +52,11 @@ func (a *adapter) newStack(name string, cfg *types.Config) *Stack {
 		config:    cfg,
 		namespace: convert.NewNamespace(name),
 		ports:     map[string]string{},
-		edits:     map[string][]func(*swarm.ServiceSpec){},
 	}
 }
 
-// Edit changes the spec of a service, named as in the file, in s.Services and in what [Stack.ResolveServices] returns.
+// Edit changes the spec of a service, named as in the file.
 func (s *Stack) Edit(service string, edit func(*swarm.ServiceSpec)) {
-	s.edits[service] = append(s.edits[service], edit)
 	for i := range s.Services {
 		if s.Services[i].Name == s.namespace.Scope(service) {
 			edit(&s.Services[i])
@@ -72,12 +69,12 @@ func (s *Stack) Edit(service string, edit func(*swarm.ServiceSpec)) {
 func (s *Stack) Files() (given, referenced []File) {
 	for _, file := range s.adapter.given {
 		if file.name != "-" {
-			given = append(given, File{file.name, file.text})
+			given = append(given, File{Name: file.name, Text: file.text})
 		}
 	}
 
 	for _, file := range s.adapter.referenced {
-		referenced = append(referenced, File{filepath.ToSlash(file.path), file.text})
+		referenced = append(referenced, File{Name: filepath.ToSlash(file.path), Text: file.text})
 	}
 
 	return given, referenced
@@ -262,7 +259,7 @@ func (s *Stack) addService(name string) error {
 		return err
 	}
 
-	spec, err := s.convertService(context.Background(), offlineClient{}, svc)
+	spec, err := s.convertService(svc)
 	if err != nil {
 		return err
 	}
@@ -312,29 +309,10 @@ func (s *Stack) claimPorts(service string, ports []swarm.PortConfig) error {
 	return nil
 }
 
-// ResolveServices returns new specs of the services, with the IDs of their secrets and configs, which must exist.
-func (s *Stack) ResolveServices(ctx context.Context, api client.APIClient) ([]swarm.ServiceSpec, error) {
-	var specs []swarm.ServiceSpec
-	for _, svc := range s.config.Services {
-		spec, err := s.convertService(ctx, api, svc)
-		if err != nil {
-			return nil, err
-		}
-
-		specs = append(specs, spec)
-	}
-
-	return specs, nil
-}
-
-func (s *Stack) convertService(
-	ctx context.Context,
-	api client.APIClient,
-	svc types.ServiceConfig,
-) (swarm.ServiceSpec, error) {
+func (s *Stack) convertService(svc types.ServiceConfig) (swarm.ServiceSpec, error) {
 	alone := *s.config
 	alone.Services = types.Services{svc}
-	specs, err := convert.Services(ctx, s.namespace, &alone, api)
+	specs, err := convert.Services(context.Background(), s.namespace, &alone, offlineClient{})
 	if err != nil {
 		return swarm.ServiceSpec{}, err
 	}
@@ -351,10 +329,6 @@ func (s *Stack) convertService(
 	slices.SortFunc(c.Configs, func(a, b *swarm.ConfigReference) int {
 		return cmp.Or(cmp.Compare(a.ConfigName, b.ConfigName), cmp.Compare(fmt.Sprint(a.File), fmt.Sprint(b.File)))
 	})
-
-	for _, edit := range s.edits[svc.Name] {
-		edit(&spec)
-	}
 
 	return spec, nil
 }

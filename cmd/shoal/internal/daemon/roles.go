@@ -1,0 +1,39 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// CheckRole returns an error if the daemon names the user's roles, and none is enough for one of the stacks. It serves
+// only the message: the daemon checks every request.
+func CheckRole(ctx context.Context, cli command.Cli, role cluster.Role, stacks ...string) error {
+	resp, err := Do(ctx, cli, http.MethodGet, "/_ping", "", nil)
+	if err != nil {
+		return nil // the command reports it
+	}
+	resp.Body.Close()
+
+	held := resp.Header.Values(shoalapi.HeaderRoles)
+	for _, stack := range stacks {
+		isEnough := func(text string) bool {
+			grant := cluster.Grant(text)
+			return grant.Covers(stack) && (role == cluster.RoleViewer || grant.Role() != cluster.RoleViewer)
+		}
+		if len(held) > 0 && !slices.ContainsFunc(held, isEnough) {
+			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
+				"this takes the role %s:%s, and you have %s:\ncheck the stack's name, or ask an admin for that role",
+				role, stack, Printable(strings.Join(held, ", "))))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// maxPlans is how often a deploy is planned while other revisions come between its plan and its submission.
+const maxPlans = 3
+
+// Apply submits the stack. The swarm takes all of it or nothing.
+func (d *Deployment) Apply(ctx context.Context) error {
+	warnAboutOldVolumes(ctx, d.cli.Cli, d.warnings, d.stack) // a dry run's copy has no volumes
+	submit := func(ctx context.Context) (shoalapi.Submitted, error) { return d.submit(ctx, forReal) }
+
+	for plans := 1; ; plans++ {
+		plannedOn := deployed.Latest(d.state).Number
+		err := d.send(ctx, submit)
+		if !errdefs.IsConflict(err) || !d.state.TakesSubmissions || d.opts.Confirms || plans == maxPlans {
+			return err
+		}
+		if d.readSwarm(ctx) != nil || deployed.Latest(d.state).Number == plannedOn {
+			return err
+		}
+
+		d.progress.Printf("Revision %d has come between: planning again.", deployed.Latest(d.state).Number)
+		if err := runSteps(ctx, d.checkDeployed, d.checkPlan); err != nil {
+			return err
+		}
+	}
+}
+
+// RollBack submits an earlier revision, in place of Load, Plan and Apply. The number 0 stands for the last one before
+// the latest that was live.
+func (d *Deployment) RollBack(ctx context.Context, to int) error {
+	if err := d.readSwarm(ctx); err != nil {
+		return err
+	}
+
+	request := shoalapi.Rollback{To: to}
+	if !d.state.TakesSubmissions {
+		err := d.cli.CheckRights(ctx, func() error {
+			_, err := d.submitRollback(ctx, request)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	return d.send(ctx, func(ctx context.Context) (shoalapi.Submitted, error) { return d.submitRollback(ctx, request) })
+}
+
+// Compare returns the changes that would give the stack's services exactly the specs of a revision.
+func (d *Deployment) Compare(ctx context.Context, number int) ([]shoalapi.DryRunChange, error) {
+	if err := d.readSwarm(ctx); err != nil {
+		return nil, err
+	}
+
+	return d.cli.DryRun(ctx, func() error {
+		result, err := d.submitRollback(ctx, shoalapi.Rollback{To: number, IsExact: true})
+		d.printWarnings(result.Warnings)
+		return err
+	})
+}
+
+// Resume lets a loaded deployment wait for the revision with the given ID, or else the latest, in place of Plan and
+// Apply.
+func (d *Deployment) Resume(ctx context.Context, id string) error {
+	stack, err := Inspect(ctx, d.cli, d.opts.Stack)
+	d.submitted.ID = cmp.Or(id, deployed.Latest(stack).ID)
+	d.submitted.Number = findOutcome(stack, d.submitted.ID).Number
+	return err
+}
+
+// send makes the changes, and prints the answer.
+func (d *Deployment) send(ctx context.Context, submit func(context.Context) (shoalapi.Submitted, error)) error {
+	if d.state.Name != "" && !d.state.TakesSubmissions && !d.isDryRun {
+		d.progress.Warnf("the swarm's upgrade is unfinished, so this goes out object by object, and without stages: " +
+			"once all managers are upgraded, run 'shoal swarm finish-upgrade'")
+	}
+
+	send := func(ctx context.Context) (err error) {
+		d.submitted, err = submit(ctx)
+		if to := d.submitted.RolledBackTo; to > 0 {
+			fmt.Fprintln(d.cli.Out(), "Rolling back to revision", to)
+		}
+		if !d.hasShownPlan {
+			for _, action := range d.submitted.Actions {
+				fmt.Fprintln(d.cli.Out(), action)
+			}
+		}
+
+		d.printWarnings(d.submitted.Warnings)
+		if d.isDryRun {
+			printStages(d.cli.Cli.Err(), d.submitted.Stages)
+		}
+		if err != nil && len(d.submitted.Actions) > 0 && !d.isDryRun {
+			return fmt.Errorf("%w\nNot all changes may have arrived, as when two deploys meet: deploy again", err)
+		}
+		return err
+	}
+
+	if d.opts.Finish == nil || d.isDryRun {
+		return send(ctx)
+	}
+	return d.opts.Finish(ctx, d.cli, send)
+}
+
+func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Submitted, err error) {
+	sub, err := d.newSubmission(p)
+	if err != nil {
+		return result, err
+	}
+	if !d.state.TakesSubmissions {
+		return stepwise.Submit(ctx, d.cli, d.opts.Stack, sub)
+	}
+	return d.post(ctx, shoalapi.PathStackRevisions, sub)
+}
+
+func (d *Deployment) submitRollback(ctx context.Context, request shoalapi.Rollback) (shoalapi.Submitted, error) {
+	if !d.state.TakesSubmissions {
+		return stepwise.RollBack(ctx, d.cli, d.opts.Stack, request)
+	}
+	return d.post(ctx, shoalapi.PathStackRollback, request)
+}
+
+func (d *Deployment) post(ctx context.Context, path shoalapi.Pattern, body any) (result shoalapi.Submitted, err error) {
+	err = daemon.SendJSON(ctx, d.cli, http.MethodPost, path.For(d.opts.Stack), body, &result)
+	return result, err
+}
+
+// Inspect returns a stack's state and history. A daemon of an older version gives only the history.
+func Inspect(ctx context.Context, cli command.Cli, name string) (stack shoalapi.Stack, err error) {
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathStack.For(name), daemon.MaxLongResponse, &stack)
+	if lacksStacks(err) {
+		return stepwise.Inspect(ctx, cli, name)
+	}
+	return stack, err
+}
+
+func fetchBrief(ctx context.Context, cli command.Cli, name string) (stack shoalapi.Stack, err error) {
+	path := shoalapi.PathStack.For(name) + "?brief=1"
+	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &stack)
+	return stack, err
+}
+
+// lacksStacks reports whether err may come from a daemon that does not know the routes of stacks. Its gate refuses an
+// unknown route, and so does its dry run.
+func lacksStacks(err error) bool {
+	return errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err)
+}
+
+// findOutcome returns that of the revision with the ID, or a zero one.
+func findOutcome(stack shoalapi.Stack, id string) cluster.Outcome {
+	for _, r := range stack.Revisions {
+		if r.ID == id {
+			return r.Outcome
+		}
+	}
+	return cluster.Outcome{}
+}

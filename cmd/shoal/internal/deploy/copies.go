@@ -1,0 +1,115 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// bindChoices holds a choice for each relative bind of a stack.
+type bindChoices = []files.Choice
+
+// planCopies chooses what becomes of the relative binds of the services. It sends nothing.
+func (d *Deployment) planCopies(ctx context.Context) (err error) {
+	stack := d.describeBinds()
+	if len(stack.Binds) == 0 {
+		return nil
+	}
+	if d.stack.Reading() != compose.ReadingCompose {
+		return files.CheckBindsKept(stack)
+	}
+
+	var volumes []cluster.VolumeStatus
+	_, err = daemon.DoJSON(ctx, d.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &volumes)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		stack.Volumes = append(stack.Volumes, v.Name)
+	}
+
+	d.binds, err = files.Plan(ctx, stack)
+	for _, c := range d.binds {
+		d.inputs = append(d.inputs, func() []string { return c.Inputs(context.WithoutCancel(ctx)) })
+		for _, warning := range c.Warnings {
+			fmt.Fprintln(d.warnings, progress.Wrap(warning, "  "))
+		}
+	}
+
+	return err
+}
+
+func (d *Deployment) describeBinds() files.Stack {
+	stack := files.Stack{
+		Name:        d.stack.Name,
+		Binds:       d.stack.Binds(),
+		Containers:  map[string]swarm.ContainerSpec{},
+		Deployed:    map[string][]mount.Mount{},
+		SecretFiles: d.stack.SecretFiles(),
+		HasNoFolder: d.opts.HasNoFolder,
+		IsCheckout:  d.opts.Commit != nil,
+	}
+
+	prefix := d.stack.Name + "_"
+	for _, spec := range d.stack.Services {
+		stack.Containers[strings.TrimPrefix(spec.Name, prefix)] = *spec.TaskTemplate.ContainerSpec
+	}
+	for name, s := range d.current {
+		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+		stack.Deployed[strings.TrimPrefix(name, prefix)] = c.Mounts
+	}
+
+	return stack
+}
+
+// sendCopies gives the swarm the copies that it lacks, and replaces the binds in the services.
+func (d *Deployment) sendCopies(ctx context.Context) error {
+	sender := files.Sender{
+		Cli:      d.cli,
+		Stack:    d.describeBinds(),
+		Progress: d.progress,
+		IsDryRun: d.isDryRun,
+	}
+	if err := sender.Complete(ctx, d.binds); err != nil {
+		return err
+	}
+
+	for _, c := range d.binds {
+		d.explainBind(c, sender.Stack.IsNew(c))
+		d.stack.Edit(c.Bind.Service, func(spec *swarm.ServiceSpec) {
+			mounts := spec.TaskTemplate.ContainerSpec.Mounts
+			isTarget := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(c.Mount.Target) }
+			if i := slices.IndexFunc(mounts, isTarget); i >= 0 {
+				mounts[i] = c.Mount
+			}
+		})
+	}
+
+	return nil
+}
+
+// explainBind prints what becomes of a bind if that is new, and whenever tasks that may have written to a copy end.
+func (d *Deployment) explainBind(c files.Choice, isNew bool) {
+	if isNew || c.LosesWrites() {
+		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
+	}
+
+	showsPlan := d.isDryRun || d.opts.Confirms || d.opts.ShowsProgress && !d.opts.IsQuiet
+	if isNew && c.LosesWrites() && !showsPlan {
+		d.progress.Warnf("service %s: %s", c.Bind.Service, c.Note)
+	}
+}

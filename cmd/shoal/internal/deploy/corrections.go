@@ -1,0 +1,166 @@
+package deploy
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// checkCorrections refuses a deploy that would change a deployed value because the Compose specification reads the
+// files otherwise than the client that deployed them. A database may have been made with the misread password. See
+// ADR 34.
+func (d *Deployment) checkCorrections(ctx context.Context) error {
+	if len(d.current) == 0 || d.opts.AcceptsCorrections {
+		return nil
+	}
+
+	c := comparison{next: d.stack, former: d.stack.Former(), prune: d.opts.Prune}
+	var err error
+	c.deployed, err = deployed.Specs(ctx, d.cli.Client(), d.current)
+	if err != nil {
+		return err
+	}
+
+	revisions, err := deployed.Revisions(ctx, d.cli.Client(), d.stack.Name)
+	if len(revisions) > 0 {
+		c.latest, err = cluster.ParseRevision(&revisions[len(revisions)-1].Spec)
+	}
+	if err != nil {
+		return err
+	}
+
+	lines := c.findCorrections()
+	if len(lines) == 0 {
+		return nil
+	}
+
+	return errors.New("nothing was deployed: Shoal 0.2 and the Docker CLI misread variables or merged\n" +
+		"files of stack " + d.stack.Name + ", and the correct reading changes:\n  " +
+		strings.Join(lines, "\n  ") + "\n" +
+		"Data may depend on the deployed values, as a database does on its password.\n" +
+		"To see both values, run 'shoal stack plan' with --accept-corrections. Then\n" +
+		"write the deployed ones into the files, or deploy once with that flag.")
+}
+
+// comparison holds the two readings of a stack's files, and what is deployed.
+type comparison struct {
+	next, former *compose.Stack
+	deployed     map[string]swarm.ServiceSpec
+	latest       cluster.Revision // zero if there is none
+	prune        bool
+}
+
+// findCorrections returns a line for each field that a correction would change.
+func (c comparison) findCorrections() (lines []string) {
+	next, former := specsByName(c.next.Services), specsByName(c.former.Services)
+	for _, name := range slices.Sorted(maps.Keys(c.deployed)) {
+		spec, inNext := next[name]
+		old, inFormer := former[name]
+		switch {
+		case inNext && inFormer:
+			for _, field := range c.correctedFields(old, spec) {
+				lines = append(lines, fmt.Sprintf("service %s: %s", name, field))
+			}
+		case inFormer && c.prune && !slices.Contains(c.latest.Corrected, name):
+			lines = append(lines, fmt.Sprintf("service %s: is removed", name))
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(next)) {
+		_, inFormer := former[name]
+		_, isDeployed := c.deployed[name]
+		if !inFormer && !isDeployed && len(former) > 0 && len(c.latest.Corrected) == 0 {
+			lines = append(lines, fmt.Sprintf("service %s: is created", name))
+		}
+	}
+
+	return lines
+}
+
+func specsByName(specs []swarm.ServiceSpec) map[string]swarm.ServiceSpec {
+	byName := map[string]swarm.ServiceSpec{}
+	for _, spec := range specs {
+		byName[spec.Name] = spec
+	}
+	return byName
+}
+
+// correctedFields returns the fields of a service in which the readings differ, and that the deploy would change from
+// a value that the former reading may have given.
+func (c comparison) correctedFields(formerSpec, spec swarm.ServiceSpec) (fields []string) {
+	next, former := fieldsOf(spec), fieldsOf(formerSpec)
+	running, saved := fieldsOf(c.deployed[spec.Name]), fieldsOf(c.latest.Services[spec.Name])
+	corrected := slices.Contains(c.latest.Corrected, spec.Name)
+
+	for _, field := range slices.Concat(slices.Collect(maps.Keys(next)), slices.Collect(maps.Keys(former))) {
+		switch {
+		case next[field] == former[field], next[field] == running[field]:
+		case running[field] == "" && former[field] != "": // the field is new in the files
+		case !corrected:
+			// The deployed value need not be the former one: a URL may have a new host beside its password.
+			fields = append(fields, field)
+		case running[field] == former[field] && running[field] != saved[field]: // another client has put it back
+			fields = append(fields, field)
+		}
+	}
+
+	if !corrected {
+		fields = append(fields, c.correctedContents(c.deployed[spec.Name].TaskTemplate.ContainerSpec)...)
+	}
+
+	// An element that comes or goes as a whole is named without its fields.
+	slices.Sort(fields)
+	var outermost []string
+	for _, field := range slices.Compact(fields) {
+		if n := len(outermost); n == 0 || !strings.HasPrefix(field, outermost[n-1]+".") {
+			outermost = append(outermost, field)
+		}
+	}
+
+	return outermost
+}
+
+// correctedContents names the secrets and configs of a container to which the readings give different contents.
+func (c comparison) correctedContents(container *swarm.ContainerSpec) (names []string) {
+	if container == nil {
+		return nil
+	}
+
+	next, former := contentsOf(c.next), contentsOf(c.former)
+	check := func(name string) {
+		if next[name] != nil && former[name] != nil && !bytes.Equal(next[name], former[name]) {
+			names = append(names, "the content of "+name)
+		}
+	}
+
+	for _, r := range container.Secrets {
+		check("secret " + r.SecretName)
+	}
+	for _, r := range container.Configs {
+		check("config " + r.ConfigName)
+	}
+
+	return names
+}
+
+// contentsOf returns the data of a stack's secrets and configs, by kind and name.
+func contentsOf(stack *compose.Stack) map[string][]byte {
+	contents := map[string][]byte{}
+	for _, s := range stack.Secrets {
+		contents["secret "+s.Name] = s.Data
+	}
+	for _, c := range stack.Configs {
+		contents["config "+c.Name] = c.Data
+	}
+	return contents
+}

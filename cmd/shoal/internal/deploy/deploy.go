@@ -1,0 +1,265 @@
+// Package deploy takes a stack from its files to the swarm, for the command line, the console and Git alike. It knows
+// no flags: the ways to deploy differ only in their [Options]. A [Deployment] takes four steps:
+//
+//  1. Load reads the files, in the reading that the stack has, and checks them against what is deployed.
+//  2. Plan makes what only the client can: secrets from commands, built images, and copies of files. It then submits
+//     the stack to a copy of the swarm, which gives the plan or a refusal.
+//  3. Apply submits it in one request. From here on the swarm goes on without the client.
+//  4. Wait shows what the swarm says of that revision, until it is live, has failed or is superseded.
+//
+// For a swarm that takes no submissions, package stepwise stands in.
+package deploy
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// Deployment takes one stack from its files to the swarm, or to a dry run's copy.
+type Deployment struct {
+	opts     Options
+	cli      *dryrun.Cli
+	progress *progress.Printer
+	warnings *warningLog
+	started  time.Time
+	isDryRun bool // nothing may be built or sent
+
+	stack   *compose.Stack
+	state   shoalapi.Stack           // before the deploy
+	current map[string]swarm.Service // the stack's services at that time, by name
+
+	notes  map[string][]string // see note
+	inputs []func() []string   // each lists files and folders whose change makes [Watch] deploy again
+	binds  bindChoices         // what becomes of the relative binds
+	logins map[string]string   // by registry
+
+	hasShownPlan bool
+	hasEmptyPlan bool
+	submitted    shoalapi.Submitted
+}
+
+// New returns a deployment that reaches its swarm, and prints, through cli. Nothing else may use cli meanwhile.
+func New(cli *dryrun.Cli, opts Options) *Deployment {
+	out, warnings := cli.Out(), &warningLog{w: cli.Err()}
+	if opts.IsQuiet {
+		out = streams.NewOut(io.Discard)
+	}
+
+	return &Deployment{
+		opts:     opts,
+		cli:      cli,
+		progress: progress.New(out, warnings),
+		warnings: warnings,
+		started:  time.Now(),
+		isDryRun: cli.InDryRun(),
+		notes:    map[string][]string{},
+		logins:   map[string]string{},
+	}
+}
+
+// Run takes all four steps.
+func (d *Deployment) Run(ctx context.Context) error { return runSteps(ctx, d.Start, d.Wait) }
+
+// Start takes the steps before the wait.
+func (d *Deployment) Start(ctx context.Context) error { return runSteps(ctx, d.Load, d.Plan, d.Apply) }
+
+// Stack returns what Load has read.
+func (d *Deployment) Stack() *compose.Stack { return d.stack }
+
+// Submitted returns the swarm's answer to Apply or RollBack.
+func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
+
+// Load reads the files, and checks them against what is deployed. It changes nothing.
+func (d *Deployment) Load(ctx context.Context) error {
+	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.recordReading, d.planCopies)
+}
+
+// Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
+func (d *Deployment) Plan(ctx context.Context) error {
+	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands,
+		d.checkBeforeBuilds, d.buildImages, d.sendCopies, d.checkPlan))
+}
+
+func (d *Deployment) findFiles(context.Context) (err error) {
+	var read []string
+	o := &d.opts
+	o.Compose.OnRead = func(path string) { read = append(read, path) }
+	o.Compose.Env = maps.Clone(o.Compose.Env) // the project's name is added
+	d.inputs = append(d.inputs, func() []string { return read })
+
+	if !o.FindsProject {
+		if strings.Trim(o.Stack, " \t\r\n\"'") == "" {
+			return fmt.Errorf("invalid stack name: %q", o.Stack)
+		}
+		return nil
+	}
+
+	o.Stack, err = compose.FindProject(&o.Compose, o.Stack)
+	if err == nil {
+		d.progress.Printf("%s", progress.Wrap("Stack "+o.Stack+", from "+text.List(o.Compose.Files), "  "))
+	}
+	return err
+}
+
+// readFiles reads the stack's services, and then its files in the reading that they call for.
+func (d *Deployment) readFiles(ctx context.Context) (err error) {
+	if err := daemon.CheckRole(ctx, d.cli, cluster.RoleOperator, d.opts.Stack); err != nil {
+		return err
+	}
+
+	// Errors in the files come first, since they need no swarm.
+	swarmErr := d.readSwarm(ctx)
+	d.chooseReading()
+	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
+	d.stack, err = compose.Load(d.opts.Stack, d.opts.Compose, d.warnings)
+	if err == nil && swarmErr != nil {
+		return d.explainNoManager(ctx, swarmErr)
+	}
+	return err
+}
+
+// readSwarm reads the revisions before the services, so that a deploy which comes between shows as a conflict.
+func (d *Deployment) readSwarm(ctx context.Context) (err error) {
+	d.state, err = fetchBrief(ctx, d.cli, d.opts.Stack)
+	if err != nil && !lacksStacks(err) {
+		return err
+	}
+
+	d.current, err = deployed.Services(ctx, d.cli.Client(), d.opts.Stack)
+	return err
+}
+
+// runSecretCommands gives the secrets that come from a command their content.
+func (d *Deployment) runSecretCommands(ctx context.Context) error {
+	values, err := d.opts.Commands.Run(ctx, d.stack.SecretCommands())
+	for secret, value := range values {
+		d.stack.SetSecret(secret, value)
+	}
+	return err
+}
+
+// note adds a sentence to the plan, below the service with the given full name, if that is created or updated.
+func (d *Deployment) note(service, format string, args ...any) {
+	d.notes[service] = append(d.notes[service], fmt.Sprintf(format, args...))
+}
+
+func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// explainNoManager returns Docker's error if the node is no manager, and otherwise err.
+func (d *Deployment) explainNoManager(ctx context.Context, err error) error {
+	info, infoErr := d.cli.Client().Info(ctx, client.InfoOptions{})
+	if infoErr != nil || info.Info.Swarm.ControlAvailable {
+		return err
+	}
+
+	return errors.New(`this node is not a swarm manager. ` +
+		`Use "shoal swarm init" or "shoal swarm join" to connect this node to swarm and try again`)
+}
+
+// checkDeployed refuses changes that would harm the data of the stack's services.
+func (d *Deployment) checkDeployed(ctx context.Context) error {
+	if err := d.checkCorrections(ctx); err != nil {
+		return err
+	}
+	return checkVolumes(d.current, d.stack.Services)
+}
+
+// leftovers returns the sorted names of the stack's services that are not part of this deploy.
+func (d *Deployment) leftovers() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(d.current)), func(name string) bool {
+		return slices.ContainsFunc(d.stack.Services, func(s swarm.ServiceSpec) bool { return s.Name == name })
+	})
+}
+
+func (d *Deployment) checkExternalNetworks(ctx context.Context) error {
+	for _, name := range d.stack.ExternalNetworks {
+		if !container.NetworkMode(name).IsUserDefined() {
+			continue // every node has it
+		}
+
+		found, err := d.cli.Client().NetworkInspect(ctx, name, client.NetworkInspectOptions{})
+		if errdefs.IsNotFound(err) {
+			return fmt.Errorf("network %q is declared as external, but could not be found. "+
+				"You need to create a swarm-scoped network before the stack is deployed", name)
+		}
+		if err != nil {
+			return err
+		}
+		if scope := found.Network.Scope; scope != "swarm" {
+			return fmt.Errorf("network %q is declared as external, but it is not in the right scope: %q instead of %q",
+				name, scope, "swarm")
+		}
+	}
+
+	return nil
+}
+
+// suggestPrune adds the way out to a refusal that names a service which has left the files. A renamed service meets
+// one, for its port.
+func (d *Deployment) suggestPrune(err error) error {
+	if err == nil || !d.opts.ShowsProgress || d.opts.Prune {
+		return err
+	}
+
+	for _, name := range d.leftovers() {
+		if strings.Contains(err.Error(), d.current[name].ID) {
+			return fmt.Errorf("%w\n%s is not part of this deploy: --prune removes it", err, name)
+		}
+	}
+	return err
+}
+
+// Digest returns a hash of all that the files give the stack. Builds count by their sources, so it needs none to
+// run, and does not depend on the images that the swarm has at the time.
+func (d *Deployment) Digest(ctx context.Context) (string, error) {
+	s := d.stack
+	parts := []any{s.Services, s.Networks, slices.Sorted(slices.Values(s.ExternalNetworks)), s.Secrets, s.Configs}
+	for _, c := range d.binds {
+		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash)
+	}
+
+	if slices.ContainsFunc(s.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
+		plan, err := build.Prepare(ctx, d.cli, build.Options{Stack: s, Deployed: d.current})
+		if err != nil {
+			return "", err
+		}
+		for _, job := range plan.Jobs {
+			parts = append(parts, job.Services, job.Source)
+		}
+	}
+
+	hash := sha256.New()
+	err := json.NewEncoder(hash).Encode(parts)
+	return fmt.Sprintf("sha256:%x", hash.Sum(nil)), err
+}

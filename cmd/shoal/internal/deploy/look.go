@@ -1,0 +1,91 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/canary"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// serviceView is what a wait knows of a service. Its Steps are only those of this rollout.
+type serviceView struct {
+	shoalapi.StackService
+	api   swarm.Service // zero until the service exists
+	tasks []swarm.Task  // those with its spec
+	trial canary.Trial
+}
+
+func (s serviceView) is(state status.State) bool { return s.State == string(state) }
+
+// isUp reports whether the rollout is done with the service.
+func (s serviceView) isUp() bool {
+	return s.is(status.Up) && s.WaitsFor == "" && !s.Steps.Held && !s.trial.IsOpen()
+}
+
+// look reads the revision's outcome and the stack's services.
+func (r *rollout) look(ctx context.Context) (err error) {
+	var stack shoalapi.Stack
+	if !r.isStepwise {
+		stack, err = fetchBrief(ctx, r.cli, r.stack)
+		if err != nil {
+			return err
+		}
+	}
+
+	byName, err := deployed.Services(ctx, r.cli.Client(), r.stack)
+	if err != nil {
+		return err
+	}
+
+	services := slices.Collect(maps.Values(byName))
+	tasks, err := deployed.Tasks(ctx, r.cli.Client(), services)
+	if err == nil && r.isStepwise {
+		patience := status.Patience{Since: r.began, Exits: status.DeployExits}
+		stack.Services, err = stepwise.Judge(ctx, r.cli, services, tasks, r.now(), patience)
+	}
+	if err != nil {
+		return err
+	}
+
+	views := make([]serviceView, len(stack.Services))
+	for i, s := range stack.Services {
+		views[i] = r.newView(s, byName[s.Name], tasks[s.ID])
+	}
+	slices.SortFunc(views, func(a, b serviceView) int { return cmp.Compare(a.Name, b.Name) })
+
+	r.services, r.outcome = views, findOutcome(stack, r.submitted.ID)
+	if r.isStepwise {
+		r.outcome, err = stepwise.FindOutcome(ctx, r.cli, r.stack, r.submitted, stack.Services)
+	}
+	return err
+}
+
+// newView adds to a service's state what earlier looks have seen of its steps and canaries.
+func (r *rollout) newView(s shoalapi.StackService, api swarm.Service, tasks []swarm.Task) serviceView {
+	view := r.findService(s.Name)
+	s.Steps.Held = s.Steps.Held && s.State != string(status.Up) // without replicas, its steps run when it gets some
+	s.Steps.Steps = slices.DeleteFunc(s.Steps.Steps, func(step shoalapi.Step) bool {
+		r.seenRunning[step.Task] = r.seenRunning[step.Task] || step.Ended.IsZero()
+		return step.SpecVersion <= r.before[s.Name].Version.Index && !r.seenRunning[step.Task]
+	})
+
+	view.StackService, view.api, view.tasks = s, api, tasks
+	view.trial.Observe(s.Canary, &api)
+	return view
+}
+
+// findService returns the view of the named service, or a zero one.
+func (r *rollout) findService(name string) serviceView {
+	if i := slices.IndexFunc(r.services, func(s serviceView) bool { return s.Name == name }); i >= 0 {
+		return r.services[i]
+	}
+	return serviceView{}
+}

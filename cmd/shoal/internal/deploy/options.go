@@ -1,0 +1,110 @@
+package deploy
+
+import (
+	"context"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/secretcommand"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// DefaultTimeout limits a wait. It leaves time to pull images.
+const DefaultTimeout = 5 * time.Minute
+
+// The values of [Options.Resolve], and of --resolve-image.
+const (
+	ResolveAlways  = "always"
+	ResolveChanged = "changed"
+	ResolveNever   = "never"
+)
+
+// Logins says which of the client's logins to registries go to the nodes.
+type Logins int
+
+// The values of [Logins].
+const (
+	SendNoLogins    Logins = iota
+	SendKnownLogins        // those that the client has
+	ReplaceLogins          // also an empty one, which erases the stored login
+)
+
+// Options says what to deploy, and how. Each guard is on unless an option turns it off.
+type Options struct {
+	// Stack is the stack's name. With FindsProject, it and the files are found as Compose does unless they are given.
+	Stack        string
+	FindsProject bool
+	// Compose reads the files. Without a reading there, a stack keeps its own, and a new one gets FirstReading.
+	Compose      compose.Options
+	FirstReading compose.Reading
+	// HasNoFolder means that this host's disk and programs are out of bounds. Services keep what was built last.
+	HasNoFolder bool
+	// Commit is set if the files are a checkout.
+	Commit *cluster.Commit
+	// Commands runs the x-command of secrets.
+	Commands secretcommand.Runner
+
+	// InsistsOnBuild lets Compose.Build hold also for a stack that has always run what its files name as `image`.
+	InsistsOnBuild bool
+	NoCache, Pull  bool
+	// Resolve says when a registry is asked what a tag means. TakesPushes asks always for the swarm's own tags.
+	Resolve     string
+	TakesPushes bool
+	Logins      Logins
+
+	Prune bool
+	// RunsJobs runs unchanged jobs again.
+	RunsJobs bool
+
+	// Allow names the guards for data that only warn. With WarnsInSwarmReading, all do in that reading.
+	Allow               []string
+	WarnsInSwarmReading bool
+	AcceptsCorrections  bool
+
+	// ShowsProgress prints a plan and each service's progress in place of Docker's lines. IsQuiet drops them.
+	ShowsProgress, IsQuiet bool
+	// Confirms shows the whole plan, and asks.
+	Confirms bool
+	// Timeout limits the wait. With OutlastsUpdates it begins anew as long as a service is being updated.
+	Timeout         time.Duration
+	OutlastsUpdates bool
+	// Finish, if set, wraps the sending of the changes; see [daemon.Finish].
+	Finish func(ctx context.Context, cli command.Cli, send func(context.Context) error) error
+}
+
+// Way is one of the ways to deploy.
+type Way int
+
+// The values of [Way].
+const (
+	FromFolder Way = iota // `shoal deploy`
+	AsDocker              // `stack deploy`
+	FromConsole
+	FromGit
+)
+
+// Defaults returns the options of a way to deploy. The ways differ in nothing else.
+func Defaults(way Way) Options {
+	o := Options{
+		FirstReading: compose.ReadingSwarm,
+		Resolve:      ResolveChanged,
+		Timeout:      DefaultTimeout,
+	}
+
+	switch way {
+	case FromFolder, FromGit:
+		o.FindsProject, o.FirstReading, o.Compose.Build = true, compose.ReadingCompose, true
+		o.TakesPushes, o.Logins, o.ShowsProgress = true, SendKnownLogins, true
+	case AsDocker:
+		o.Resolve, o.RunsJobs, o.WarnsInSwarmReading = ResolveAlways, true, true
+	case FromConsole:
+		o.HasNoFolder, o.RunsJobs = true, true
+	}
+
+	if way == FromGit { // nobody is there to give a slow update more time
+		o.Prune, o.OutlastsUpdates = true, true
+	}
+	return o
+}

@@ -1,0 +1,137 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// ErrNothingToConfirm ends a deploy that asks, if its plan is empty. It is no failure.
+var ErrNothingToConfirm = errors.New("nothing would change")
+
+// checkBeforeBuilds finds the swarm's refusals, as of a port that is taken, before the user has waited for a build.
+func (d *Deployment) checkBeforeBuilds(ctx context.Context) error {
+	builds := slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored })
+	if !builds || d.isDryRun || d.opts.HasNoFolder {
+		return nil
+	}
+
+	// An operator may name no image of the swarm outside the stack's repository.
+	for _, section := range d.stack.Builds() {
+		for _, service := range build.Users(d.stack, section) {
+			d.stack.Edit(service, func(spec *swarm.ServiceSpec) {
+				if c := spec.TaskTemplate.ContainerSpec; !section.IsIgnored && cluster.IsSwarmImage(c.Image) {
+					c.Image = cluster.StackImageName(d.stack.Name, service)
+				}
+			})
+		}
+	}
+
+	_, _, err := d.cli.Preflight(ctx, func() error {
+		_, err := d.submit(ctx, forRefusals)
+		return err
+	})
+	return err
+}
+
+// fillInUnmade gives a container a stand-in for an image that is yet to be built, and leaves out its binds, which may
+// yet become copies. A dry run accepts any digest.
+func fillInUnmade(c *swarm.ContainerSpec) {
+	if cluster.IsSwarmImage(c.Image) && cluster.SwarmImageID(c.Image) == "" {
+		c.Image += "@sha256:" + strings.Repeat("0", 64)
+	}
+	c.Mounts = slices.DeleteFunc(c.Mounts, func(m mount.Mount) bool { return m.Type == mount.TypeBind })
+}
+
+// checkPlan submits the stack to a copy of the swarm, and shows the changes if the options call for that.
+func (d *Deployment) checkPlan(ctx context.Context) error {
+	d.cli.NoteOnServices(d.notes)
+	switch {
+	case d.isDryRun:
+		return nil
+	case d.opts.Confirms:
+		return d.confirmPlan(ctx)
+	case !d.opts.ShowsProgress && d.state.TakesSubmissions: // a refusal changes nothing
+		return nil
+	}
+
+	// Only a tag that has moved makes a change that the plan cannot show without the registry.
+	p := forOutline
+	if d.opts.ShowsProgress && d.opts.Resolve == ResolveAlways {
+		p = forReal
+	}
+
+	var planned shoalapi.Submitted
+	changes, ok, err := d.cli.Preflight(ctx, func() (err error) {
+		planned, err = d.submit(ctx, p)
+		return err
+	})
+	if err != nil || !ok || !d.opts.ShowsProgress {
+		return err
+	}
+
+	d.hasShownPlan, d.hasEmptyPlan = true, len(changes) == 0
+	if !d.opts.IsQuiet {
+		dryrun.PrintOutline(d.cli.Out(), changes)
+		printStages(d.cli.Out(), planned.Stages)
+	}
+	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune {
+		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
+		d.progress.Printf("%s", progress.Wrap(line, "  "))
+	}
+	return nil
+}
+
+// confirmPlan shows the whole plan, and returns an error unless the user agrees.
+func (d *Deployment) confirmPlan(ctx context.Context) error {
+	var planned shoalapi.Submitted
+	changes, err := d.cli.DryRun(ctx, func() (err error) {
+		planned, err = d.submit(ctx, forReal)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	d.printWarnings(planned.Warnings)
+	dryrun.PrintChanges(d.cli.Out(), changes, dryrun.Planned)
+	if len(changes) == 0 {
+		return ErrNothingToConfirm
+	}
+
+	printStages(d.cli.Out(), planned.Stages)
+	d.hasShownPlan = d.opts.ShowsProgress
+	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
+	if yes, err := prompt.ReadYes(ctx, d.cli.In()); yes || err != nil {
+		return err
+	}
+
+	return errors.New("not deployed")
+}
+
+// printStages prints the order of a rollout, if it has one.
+func printStages(w io.Writer, stages []shoalapi.Stage) {
+	if len(stages) < 2 {
+		return
+	}
+
+	for i, stage := range stages {
+		line := fmt.Sprintf("Stage %d, %s: %s", i+1, stage.Name, strings.Join(stage.Services, ", "))
+		fmt.Fprintln(w, progress.Wrap(line, "    "))
+	}
+}

@@ -1,0 +1,271 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+const (
+	// pollInterval is how often a wait asks, if that is quick.
+	pollInterval = 100 * time.Millisecond
+	// safeCopies is the number of copies that an image needs to outlast a node.
+	safeCopies = 2
+)
+
+// ErrOvertaken is the error of a wait whose revision was superseded or removed before it went live.
+var ErrOvertaken = errors.New("did not go live")
+
+// Wait returns nil once the submitted revision is live, or waits for a user to promote its canaries.
+func (d *Deployment) Wait(ctx context.Context) error {
+	if d.isDryRun {
+		return nil
+	}
+
+	r := &rollout{
+		cli:             d.cli,
+		stack:           d.opts.Stack,
+		submitted:       d.submitted,
+		isStepwise:      !d.state.TakesSubmissions,
+		outlastsUpdates: d.opts.OutlastsUpdates,
+		before:          d.current,
+	}
+	if d.opts.ShowsProgress {
+		r.board = newBoard(ctx, d.cli, d.progress)
+	}
+	if err := r.await(ctx, d.opts.Timeout); err != nil || r.board == nil {
+		return err
+	}
+
+	printer := d.progress
+	if d.opts.IsQuiet { // success must not pass for "live"
+		printer = progress.New(d.cli.Err(), d.cli.Err())
+	}
+
+	if r.printAwaitingPromotion(printer) {
+		d.progress.Printf("Revision %d waits for promotion.", d.submitted.Number)
+		return nil
+	}
+	d.printOutcome("is live after " + progress.Seconds(time.Since(d.started)) + ".")
+	return nil
+}
+
+// Detach prints the last line of a deploy that does not wait.
+func (d *Deployment) Detach() {
+	if d.opts.ShowsProgress {
+		d.printOutcome("is being rolled out: shoal stack ps " + d.opts.Stack)
+	}
+}
+
+func (d *Deployment) printOutcome(state string) {
+	isUnchanged := d.submitted.IsUnchanged || d.hasEmptyPlan && !d.state.TakesSubmissions
+	for _, s := range d.current {
+		isUnchanged = isUnchanged && (cluster.Scheduled(&s.Spec) || !status.IsUpdating(&s) && !status.UpdateFailed(&s))
+	}
+
+	if isUnchanged {
+		d.progress.Printf("Nothing has changed since revision %d.", d.submitted.Number)
+		return
+	}
+	d.progress.Printf("Revision %d %s", d.submitted.Number, state)
+}
+
+// rollout waits for a revision that the swarm has, and explains a failure. It only reads: the swarm goes on without it.
+type rollout struct {
+	cli             command.Cli
+	stack           string
+	submitted       shoalapi.Submitted
+	isStepwise      bool // the swarm keeps no outcome
+	outlastsUpdates bool
+	before          map[string]swarm.Service // the services before the changes, by name
+	board           *board                   // nil to show no progress
+
+	// These are what the last look has seen.
+	outcome  cluster.Outcome
+	services []serviceView // by name
+
+	now         func() time.Time // by the daemon's clock
+	began       time.Time        // by the same
+	deadline    *deadline
+	seenRunning map[string]bool // by a step's task
+	silentSince time.Time       // zero while the daemon answers
+}
+
+// await returns nil once the revision is live or waits for a user to promote canaries, and its images are safe
+// from the loss of a node.
+func (r *rollout) await(parent context.Context, timeout time.Duration) error {
+	ctx, limit := newDeadline(parent, timeout)
+	defer limit.stop()
+
+	r.deadline, r.seenRunning = limit, map[string]bool{}
+	r.now = daemon.ReadClock(ctx, r.cli.Client())
+	r.began = r.now()
+	err := daemon.Poll(ctx, pollInterval, func() (bool, error) { return r.check(ctx) })
+	if err == nil {
+		err = r.awaitCopies(ctx)
+	}
+	r.board.close()
+
+	switch {
+	case err == nil && r.board == nil:
+		r.printAwaitingPromotion(progress.New(r.cli.Err(), r.cli.Err()))
+		return nil
+	case err == nil, errors.Is(err, errInputsChanged), errors.Is(err, ErrOvertaken):
+		return err
+	case errors.Is(parent.Err(), context.Canceled):
+		fmt.Fprintln(r.cli.Err(), "Interrupted: the swarm has all changes, and goes on rolling them out.")
+		return err
+	case !r.silentSince.IsZero():
+		return fmt.Errorf("lost sight of stack %[1]s: %[2]w\n"+
+			"The swarm has all changes, and goes on rolling them out.\n"+
+			"To follow it, deploy again, or: shoal stack ps %[1]s", r.stack, err)
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
+	defer cancel()
+
+	return r.explain(ctx, err)
+}
+
+// check reports whether the wait is over, and returns an error if the revision will not go live.
+func (r *rollout) check(ctx context.Context) (done bool, err error) {
+	asked := time.Now()
+	lookCtx, cancel := context.WithDeadline(ctx, cmp.Or(r.silentSince, asked).Add(daemon.MaxSilence+time.Second))
+	defer cancel()
+
+	if err := r.look(lookCtx); err != nil {
+		if ctx.Err() == nil {
+			r.silentSince = cmp.Or(r.silentSince, asked)
+		}
+		return false, r.bearSilence(ctx, err)
+	}
+
+	r.silentSince = time.Time{}
+	switch o := r.outcome; {
+	case o.ID == "":
+		return false, fmt.Errorf("revision %d %w: stack %s was removed", r.submitted.Number, ErrOvertaken, r.stack)
+	case o.State == cluster.RevisionSuperseded && !o.WasLive:
+		return false, fmt.Errorf("revision %d %w: %s\nSee: shoal stack history %s",
+			o.Number, ErrOvertaken, daemon.Printable(o.Reason), r.stack)
+	case o.State == cluster.RevisionSuperseded: // the services are another revision's by now
+		r.services = nil
+		return true, nil
+	}
+
+	r.showProgress(ctx)
+	switch {
+	case r.outcome.State == cluster.RevisionFailed:
+		return false, errors.New(daemon.PrintableLines(r.outcome.Reason))
+	case r.outcome.State == cluster.RevisionLive:
+		return true, nil
+	}
+	return r.waitsForUser(), nil
+}
+
+// showProgress updates the board, and gives canaries and updates their time.
+func (r *rollout) showProgress(ctx context.Context) {
+	for _, s := range r.services {
+		if r.outcome.Reason == "" || !s.isUp() { // what comes up after a failure may be the earlier revision
+			r.board.show(ctx, titleOf(s.Name, r.services), s)
+		}
+
+		if s.trial.IsOpen() && s.Canary.PromoteAfter > 0 {
+			r.deadline.grant(s.ID, s.Canary.PromoteAfter+verdictDelay)
+		}
+		if r.outlastsUpdates && s.is(status.Updating) {
+			r.deadline.restart()
+		}
+	}
+}
+
+// bearSilence returns the error of a request only once the daemon has failed to answer for too long.
+func (r *rollout) bearSilence(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return err
+	}
+	if r.silentSince.IsZero() {
+		r.silentSince = time.Now()
+	}
+	if time.Since(r.silentSince) >= daemon.MaxSilence || errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err) {
+		return err
+	}
+
+	r.board.showSilence()
+	return nil
+}
+
+// lastStep returns the step that was started last, or a zero one.
+func lastStep(steps shoalapi.Steps) (last shoalapi.Step) {
+	if n := len(steps.Steps); n > 0 {
+		return steps.Steps[n-1]
+	}
+	return last
+}
+
+// awaitCopies waits until each of the swarm's images that the services run is on a second node. Where none can keep it,
+// it warns instead.
+func (r *rollout) awaitCopies(ctx context.Context) error {
+	used := map[string]bool{}
+	for _, s := range r.services {
+		for id := range cluster.SwarmImageIDs(&s.api.Spec.TaskTemplate) {
+			used[id] = true
+		}
+	}
+	if len(used) == 0 {
+		return nil
+	}
+
+	var single []string
+	var problem, obstacle string // the daemon's words on the first of them, and on the first that is stalled
+	err := daemon.Poll(ctx, pollInterval, func() (bool, error) {
+		var images []shoalapi.SwarmImage
+		_, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &images)
+		if err != nil {
+			return false, r.bearSilence(ctx, err)
+		}
+
+		single, problem, obstacle, r.silentSince = nil, "", "", time.Time{}
+		for _, image := range images {
+			switch {
+			case !used[image.ID] || image.Copies >= safeCopies:
+			case image.Stalled:
+				obstacle = cmp.Or(obstacle, image.Problem)
+			default:
+				repository, _, _ := strings.Cut(image.Reference, "@")
+				single = append(single, repository)
+				problem = cmp.Or(problem, image.Problem)
+			}
+		}
+
+		r.board.showCopying(cmp.Or(daemon.Printable(problem), text.List(single)))
+		return len(single) == 0, nil
+	})
+	r.board.close()
+	if err == nil && obstacle != "" {
+		warning := "WARNING: no second node can keep a copy. " + daemon.Printable(obstacle)
+		fmt.Fprintln(r.cli.Err(), progress.Wrap(warning, "  "))
+	}
+
+	if err != nil && ctx.Err() != nil && len(single) > 0 {
+		if problem != "" {
+			fmt.Fprintln(r.cli.Err(), progress.Wrap(daemon.Printable(problem), "  "))
+		}
+		return fmt.Errorf("its services run, but no second node has %s: %w", text.List(single), err)
+	}
+	return err
+}

@@ -1,0 +1,144 @@
+package deploy
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/distribution/reference"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/compose/convert"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// purpose is what a submission is made for.
+type purpose int
+
+const (
+	forReal     purpose = iota
+	forOutline          // a plan that needs no digests
+	forRefusals         // the same, before the builds and copies
+)
+
+// newSubmission returns the stack as the swarm takes it.
+func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
+	sub := shoalapi.Submission{
+		Secrets:       d.stack.Secrets,
+		Configs:       d.stack.Configs,
+		Prune:         d.opts.Prune,
+		RunsJobs:      d.opts.RunsJobs,
+		TakesRejected: d.opts.Resolve == ResolveAlways,
+		Allow:         d.opts.Allow,
+		OnlyWarns:     d.opts.WarnsInSwarmReading && d.opts.Compose.Reading != compose.ReadingCompose,
+		Commit:        d.opts.Commit,
+		Warnings:      d.Warnings(),
+	}
+	sub.Files, sub.Attachments = d.stack.Files()
+	if !d.cli.InDryRun() {
+		sub.PlannedOn = new(deployed.Latest(d.state).Number)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(d.stack.Networks)) {
+		n := d.stack.Networks[name]
+		sub.Networks = append(sub.Networks, network.CreateRequest{
+			Name:       name,
+			Driver:     n.Driver,
+			Scope:      n.Scope,
+			EnableIPv4: n.EnableIPv4,
+			EnableIPv6: n.EnableIPv6,
+			IPAM:       n.IPAM,
+			Internal:   n.Internal,
+			Attachable: n.Attachable,
+			Options:    n.Options,
+			Labels:     n.Labels,
+		})
+	}
+
+	for _, spec := range d.stack.Services {
+		s, err := d.completeService(*cluster.CloneSpec(&spec), p)
+		if err != nil {
+			return sub, err
+		}
+
+		sub.Services = append(sub.Services, s)
+	}
+	return sub, nil
+}
+
+func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalapi.SubmittedService, error) {
+	c := spec.TaskTemplate.ContainerSpec
+	daemon.AddProxies(d.cli, c)
+	if p == forRefusals {
+		fillInUnmade(c)
+	}
+
+	login, err := d.findLogin(c.Image)
+	resolve := d.chooseImage(&spec, p != forReal)
+	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
+		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
+	}
+	return shoalapi.SubmittedService{Spec: spec, Login: login, Resolve: resolve}, err
+}
+
+// findLogin returns the X-Registry-Auth header for an image.
+func (d *Deployment) findLogin(image string) (string, error) {
+	if d.opts.Logins == SendNoLogins || cluster.IsSwarmImage(image) {
+		return "", nil
+	}
+
+	registry := cluster.Registry(image)
+	if auth, ok := d.logins[registry]; ok { // a credential helper can take a second
+		return auth, nil
+	}
+
+	auth, err := command.RetrieveAuthTokenFromImage(d.cli.ConfigFile(), image)
+	switch {
+	case d.opts.Logins == ReplaceLogins:
+		if err != nil {
+			return "", err
+		}
+	case err != nil:
+		d.progress.Warnf("no login is sent for %s: %v", registry, err)
+	case !cluster.HasLogin(auth):
+		auth = ""
+	}
+
+	d.logins[registry] = auth
+	return auth, nil
+}
+
+// chooseImage applies [Options.Resolve] to spec. It reports whether the swarm is to ask the registry.
+func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) bool {
+	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.opts.Resolve
+	isSame := old.Labels[convert.LabelImage] == c.Image
+
+	// Only a swarm that takes submissions keeps a followed tag from a digest that it has rolled back.
+	keeps := isSame && cluster.FollowsTag(&old) && !d.state.TakesSubmissions && resolve != ResolveAlways
+	if isSame && cluster.IsSwarmTag(cluster.ImageOf(&old)) { // the manager answers from its records
+		skipsRegistry = false
+		if d.opts.TakesPushes {
+			resolve = ResolveAlways
+		}
+	}
+
+	switch {
+	case cluster.IsSwarmImage(c.Image) && !keeps: // no registry knows it
+		return false
+	case isSame && (keeps || resolve != ResolveAlways || skipsRegistry):
+		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
+		placement, had := spec.TaskTemplate.Placement, old.TaskTemplate.Placement
+		isPinned := strings.Contains(c.Image, "@")
+		if resolve != ResolveNever && len(placement.Platforms) == 0 && had != nil && isPinned {
+			placement.Platforms = had.Platforms // they came with the digest; losing them would replace the tasks
+		}
+		return false
+	}
+	return resolve != ResolveNever && !skipsRegistry
+}

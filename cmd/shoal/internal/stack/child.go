@@ -1,0 +1,252 @@
+package stack
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/containerd/errdefs"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+const (
+	// checkoutDir is where the confined child has the commit's files.
+	checkoutDir = "/repository"
+	// childHeap makes the collector work before the leader's limit of 1 GiB ends the child.
+	childHeap = 600 << 20
+)
+
+// child is the process that a manager runs for Git and for the console; see [shoalapi.ChildCommand].
+type child struct {
+	cli    *dryrun.Cli
+	orders chan shoalapi.ChildOrder
+	commit cluster.Commit
+
+	mu      sync.Mutex
+	reports *json.Encoder
+}
+
+func newChildCommand(dockerCLI *dryrun.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:    shoalapi.ChildCommand,
+		Short:  "Do a manager's work for Git and the console",
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			input := json.NewDecoder(dockerCLI.In())
+			var job shoalapi.ChildJob
+			if err := input.Decode(&job); err != nil {
+				return fmt.Errorf("reading the job: %w", err)
+			}
+
+			debug.SetMemoryLimit(childHeap)
+			c := &child{cli: dockerCLI, orders: make(chan shoalapi.ChildOrder, 1)}
+			c.reports = json.NewEncoder(os.NewFile(shoalapi.ChildReports, "reports"))
+			go c.readOrders(input)
+			if job.Edit != nil {
+				c.reportFailure(c.edit(cmd, job.Edit))
+				return nil
+			}
+
+			if err := git.Confine(job.Remotes); err != nil {
+				return fmt.Errorf("giving up root's rights: %w", err)
+			}
+
+			c.follow(cmd.Context(), job)
+			return nil
+		},
+	}
+}
+
+// readOrders ends the process with its input, so that it does not outlive a daemon that is killed.
+func (c *child) readOrders(input *json.Decoder) {
+	var order shoalapi.ChildOrder
+	for input.Decode(&order) == nil {
+		c.orders <- order
+	}
+	os.Exit(1)
+}
+
+func (c *child) report(r shoalapi.ChildReport) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	_ = c.reports.Encode(r) // without a reader, the input ends too
+}
+
+func (c *child) follow(ctx context.Context, job shoalapi.ChildJob) {
+	reportHead := func(head shoalapi.GitHead) { c.report(shoalapi.ChildReport{Head: &head}) }
+	if job.Deploy == nil {
+		git.NewClient().Look(ctx, job.Remotes, reportHead)
+		return
+	}
+
+	snapshot, head := git.NewClient().Fetch(ctx, job.Remotes[0], job.Deploy.Commit)
+	if snapshot == nil {
+		reportHead(head)
+		return
+	}
+
+	err := c.checkOut(snapshot)
+	c.report(shoalapi.ChildReport{Fetched: &c.commit})
+	if err == nil {
+		debug.FreeOSMemory() // the pack
+		err = c.deployCommit(ctx, job.Deploy)
+	}
+	if err == nil {
+		c.report(shoalapi.ChildReport{Converged: true})
+	}
+	c.reportFailure(err)
+}
+
+// reportFailure does nothing if err is nil.
+func (c *child) reportFailure(err error) {
+	if err != nil {
+		message := strings.NewReplacer("Error response from daemon: ", "", checkoutDir+"/", "").Replace(err.Error())
+		c.report(shoalapi.ChildReport{Error: message, IsTransient: errdefs.IsUnavailable(err)})
+	}
+}
+
+func (c *child) checkOut(snapshot *git.Snapshot) (err error) {
+	c.cli.Client() // the first call takes the socket from the environment
+	if err := git.DropResolver(); err != nil {
+		return err
+	}
+	if err := os.Mkdir(checkoutDir, 0o755); err != nil {
+		return err
+	}
+
+	c.commit, err = snapshot.CheckOut(checkoutDir)
+	if err != nil {
+		return err
+	}
+	return os.Chdir(checkoutDir)
+}
+
+// deployCommit deploys the checkout if it has changed the stack, and waits for its revision.
+func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy) error {
+	opts, err := enterProject(job)
+	if err != nil {
+		return err
+	}
+
+	opts.Commit = &c.commit
+	d := deploy.New(c.cli, opts)
+	if err := d.Load(ctx); err != nil {
+		return err
+	}
+	if err := checkFollowed(d.Stack(), job); err != nil {
+		return err
+	}
+
+	digest, err := d.Digest(ctx)
+	if err != nil {
+		return err
+	}
+
+	c.report(shoalapi.ChildReport{Digest: digest})
+	if err := obey(ctx, d, <-c.orders); err != nil {
+		return err
+	}
+
+	c.report(shoalapi.ChildReport{Applied: true, Revision: d.Submitted().ID, Warnings: d.Warnings()})
+	return d.Wait(ctx)
+}
+
+func obey(ctx context.Context, d *deploy.Deployment, order shoalapi.ChildOrder) error {
+	if !order.Apply {
+		return d.Resume(ctx, order.Revision)
+	}
+	if err := d.Plan(ctx); err != nil {
+		return err
+	}
+	return d.Apply(ctx)
+}
+
+// enterProject changes into the job's folder, if it names one, and returns the options of its deploy.
+func enterProject(job *shoalapi.GitDeploy) (opts deploy.Options, err error) {
+	files, dir := job.Files, "."
+	if len(files) == 1 {
+		if info, err := os.Stat(files[0]); err == nil && info.IsDir() {
+			files, dir = nil, files[0]
+		}
+	}
+	if err := os.Chdir(dir); err != nil {
+		return opts, err
+	}
+
+	// A deploy by hand goes on to the folders above, whose file would be that of another stack.
+	if len(files) == 0 && !compose.HasProject(".") {
+		where := "at its top"
+		if dir != "." {
+			where = "in " + dir
+		}
+		return opts, fmt.Errorf("the commit has no compose.yaml %s: add one, or name it with -f", where)
+	}
+
+	opts = deploy.Defaults(deploy.FromGit)
+	opts.Stack, opts.InsistsOnBuild = job.Stack, job.Build
+	opts.Allow = slices.DeleteFunc(slices.Clone(job.Allow), func(s string) bool { return s == shoalapi.AllowUnbuilt })
+	opts.Compose.Files, opts.Compose.Profiles, opts.Compose.Env = files, job.Profiles, compose.Environment()
+	opts.Compose.Stdin = strings.NewReader("")
+	for _, name := range job.EnvFiles {
+		opts.Compose.EnvFiles = append(opts.Compose.EnvFiles, checkoutDir+"/"+name)
+	}
+	return opts, nil
+}
+
+// checkFollowed refuses what a commit must not do while nobody watches.
+func checkFollowed(stack *compose.Stack, job *shoalapi.GitDeploy) error {
+	if len(stack.Services) == 0 {
+		return errors.New("the Compose file has no services: to remove them all, run 'shoal stack rm'")
+	}
+	if len(stack.SecretCommands()) > 0 {
+		return errors.New("a manager runs no x-command: create that secret by hand, and mark it as external")
+	}
+
+	for _, b := range stack.Builds() {
+		if b.IsIgnored && !slices.Contains(job.Allow, shoalapi.AllowUnbuilt) {
+			return b.Position().Errorf("service %s would run %s, and not this commit's code:\n"+
+				"run 'shoal stack follow' again with --build, or with --allow %s",
+				b.Service, b.Image, shoalapi.AllowUnbuilt)
+		}
+	}
+	return nil
+}
+
+// edit makes a change that a user of the console has asked for. It does not wait for the rollout.
+func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
+	opts := deploy.Defaults(deploy.FromConsole)
+	opts.Stack, opts.Prune, opts.Allow, opts.AcceptsCorrections = job.Stack, job.Prune, job.Allow, job.AcceptCorrections
+	opts.Compose = (&compose.Bundle{Files: job.Files, Attachments: job.Attachments}).Options()
+
+	d := deploy.New(c.cli, opts)
+	switch {
+	case job.Remove:
+		rm, _, _ := cmd.Parent().Find([]string{"rm"}) // docker/cli exports only the command
+		rm.SetContext(cmd.Context())
+		err = rm.RunE(rm, []string{job.Stack})
+	case job.Rollback != nil:
+		err = d.RollBack(cmd.Context(), job.Rollback.To)
+	default:
+		err = d.Start(cmd.Context())
+	}
+
+	if err == nil {
+		c.report(shoalapi.ChildReport{Applied: true, Revision: d.Submitted().ID, Warnings: d.Warnings()})
+	}
+	return err
+}
