@@ -99,7 +99,8 @@ var limits = []limit{
 	// one, and compose checks files as a manager would.
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
 	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
-	{"cmd/shoal/internal/deploy/compose", client("internal/control/runnable", "internal/cluster/template")},
+	{"cmd/shoal/internal/deploy/compose", deploying("internal/control/runnable", "internal/cluster/template")},
+	{"cmd/shoal/internal/deploy/...", deploying()},
 	{"cmd/shoal/internal/console", client("internal/api/console/wire")},
 	// A takeover's containers run the client on the machines themselves.
 	{"cmd/shoal/internal/takeover/...",
@@ -139,6 +140,13 @@ func planner(more ...string) []string {
 func client(more ...string) []string {
 	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute",
 		"internal/cluster/shoalapi", "internal/monitor/status")
+}
+
+// deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
+func deploying(more ...string) []string {
+	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
+		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
+		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status")
 }
 
 // foreign restricts third-party modules to the packages that wrap them.
@@ -462,6 +470,16 @@ func TestNoSleep(t *testing.T) {
 
 			return true
 		})
+	}
+}
+
+func TestDeployKnowsNoFlags(t *testing.T) {
+	for _, s := range sources(t) {
+		for _, imported := range s.imports(t) {
+			if fits("cmd/shoal/internal/deploy/...", s.pkg) && fits("github.com/spf13/*", imported) {
+				t.Errorf("%s imports %s: flags end at the command, so add to deploy.Options", s.name, imported)
+			}
+		}
 	}
 }
 

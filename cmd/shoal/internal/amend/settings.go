@@ -1,13 +1,10 @@
 package amend
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -93,17 +90,7 @@ func (c settingsClient) NetworkCreate(
 	name string,
 	o client.NetworkCreateOptions,
 ) (client.NetworkCreateResult, error) {
-	warnings := cluster.LabelWarnings(o.Labels, cluster.OnNetwork, "network "+name)
-	ipam := cmp.Or(o.IPAM, &network.IPAM{})
-	if o.Driver == "overlay" {
-		warnings = append(warnings, cluster.OverlayWarnings(name, o.Options, ipam.Options)...)
-	}
-
-	isIPv6 := func(c network.IPAMConfig) bool { return c.Subnet.Addr().Is6() }
-	if o.EnableIPv6 != nil && !*o.EnableIPv6 && slices.ContainsFunc(ipam.Config, isIPv6) {
-		warnings = append(warnings, "the IPv6 subnet has no effect on network "+name+": IPv6 is turned off")
-	}
-
+	warnings := daemon.NetworkWarnings(name, o)
 	result, err := c.APIClient.NetworkCreate(ctx, name, o)
 	c.warnIfStored(err, append(warnings, result.Warning...)) // docker/cli drops the daemon's
 	return result, err

@@ -126,7 +126,47 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 	if !d.state.TakesSubmissions {
 		return stepwise.Submit(ctx, d.cli, d.opts.Stack, sub)
 	}
-	return d.post(ctx, shoalapi.PathStackRevisions, sub)
+
+	var stored []string
+	if d.hasLargeFiles() {
+		stored, err = stepwise.StoreFiles(ctx, d.cli, sub)
+		if err != nil {
+			return result, err
+		}
+		sub.Secrets, sub.Configs = nil, nil
+	}
+
+	result, err = d.post(ctx, shoalapi.PathStackRevisions, sub)
+	if err != nil {
+		return result, err
+	}
+
+	result.Actions = append(stored, result.Actions...)
+	result.Warnings = append(result.Warnings, d.findIdleSettings(sub)...)
+	return result, nil
+}
+
+// hasLargeFiles reports whether the secrets and configs must go ahead of the submission.
+func (d *Deployment) hasLargeFiles() bool {
+	size := 0
+	for _, data := range contentsOf(d.stack) {
+		size += len(data)
+	}
+	return size > shoalapi.MaxSubmittedData
+}
+
+// findIdleSettings names the labels and options without effect in a submission's networks, secrets and configs.
+func (d *Deployment) findIdleSettings(sub shoalapi.Submission) (warnings []string) {
+	for _, n := range sub.Networks {
+		warnings = append(warnings, daemon.NetworkWarnings(n.Name, d.stack.Networks[n.Name])...)
+	}
+	for _, s := range sub.Secrets {
+		warnings = append(warnings, cluster.LabelWarnings(s.Labels, cluster.OnSecret, "secret "+s.Name)...)
+	}
+	for _, c := range sub.Configs {
+		warnings = append(warnings, cluster.LabelWarnings(c.Labels, cluster.OnConfig, "config "+c.Name)...)
+	}
+	return warnings
 }
 
 func (d *Deployment) submitRollback(ctx context.Context, request shoalapi.Rollback) (shoalapi.Submitted, error) {

@@ -57,6 +57,12 @@ func (r *rollout) look(ctx context.Context) (err error) {
 
 	views := make([]serviceView, len(stack.Services))
 	for i, s := range stack.Services {
+		if s.Canary != nil && !r.isStepwise { // only the leader knows how they fare
+			s.Canary, err = canary.Fetch(ctx, r.cli, s.ID)
+			if err != nil {
+				return err
+			}
+		}
 		views[i] = r.newView(s, byName[s.Name], tasks[s.ID])
 	}
 	slices.SortFunc(views, func(a, b serviceView) int { return cmp.Compare(a.Name, b.Name) })

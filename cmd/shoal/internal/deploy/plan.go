@@ -66,7 +66,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 		return nil
 	case d.opts.Confirms:
 		return d.confirmPlan(ctx)
-	case !d.opts.ShowsProgress && d.state.TakesSubmissions: // a refusal changes nothing
+	case !d.opts.ShowsProgress && d.state.TakesSubmissions && !d.hasLargeFiles(): // a refusal changes nothing
 		return nil
 	}
 

@@ -301,11 +301,11 @@ func serviceState(svc *cluster.Service, sum *serviceSummary, completed int) stri
 		return "short"
 	case sum.Restarts != nil:
 		return "restarting"
-	case updateIs(svc, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
+	case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 		return "update paused"
 	case svc.OnTrial():
 		return "canary"
-	case updateIs(svc, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted):
+	case status.IsUpdating(&svc.Service):
 		return "updating"
 	case short:
 		return "starting"
@@ -315,15 +315,11 @@ func serviceState(svc *cluster.Service, sum *serviceSummary, completed int) stri
 	return "ok"
 }
 
-func updateIs(svc *cluster.Service, states ...swarm.UpdateState) bool {
-	return svc.UpdateStatus != nil && slices.Contains(states, svc.UpdateStatus.State)
-}
-
 func (s *Swarm) jobState(svc *cluster.Service, sum *serviceSummary) string {
 	done, failed, active, total := cluster.JobProgress(svc, s.Records.TasksByService(svc.ID))
 	schedule, _ := cluster.ScheduleOf(&svc.Spec) // validated with the spec
 	switch {
-	case updateIs(svc, swarm.UpdateStatePaused): // it is held
+	case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused): // it is held
 		return "update paused"
 	case svc.RunWaits():
 		return "updating"

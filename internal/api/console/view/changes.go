@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // DescribeChanges adds to the plan of a dry run its effects on tasks. The result has none of the IDs that the run made
@@ -112,7 +113,7 @@ func describeCanaries(c shoalapi.DryRunChange, before, after *store.Snapshot) st
 
 func describePace(svc *cluster.Service, replaced int) string {
 	config := svc.Spec.UpdateConfig
-	if updateIs(svc, swarm.UpdateStateRollbackStarted) {
+	if status.HasUpdateState(&svc.Service, swarm.UpdateStateRollbackStarted) {
 		config = svc.Spec.RollbackConfig
 	}
 

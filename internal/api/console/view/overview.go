@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const maxProblems = 50
@@ -235,7 +236,7 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 		case sum.State == "failed":
 			a.Rule = "job-failed"
 			a.What = "the last run of " + sum.Name + " failed"
-		case updateIs(svc, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
+		case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 			a.Rule = "update-failed"
 			a.What = "the update of " + sum.Name + " is paused"
 			a.Why = svc.UpdateStatus.Message

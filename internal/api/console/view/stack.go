@@ -1,8 +1,7 @@
 package view
 
 import (
-	"cmp"
-	"encoding/json"
+	"context"
 	"fmt"
 	"maps"
 	"reflect"
@@ -17,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -39,12 +39,39 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 	r.addStackObjects(out)
 	out.Revisions = describeRevisions(r.listRevisions(name))
 	r.addAuthors(out)
+	r.addRollout(out)
 
 	objects := len(out.Services) + len(out.Networks) + len(out.Secrets) + len(out.Configs) + len(out.Revisions)
 	if objects == 0 && out.Follow == nil {
 		return nil, notFound("stack", name)
 	}
 	return out, nil
+}
+
+// addRollout adds what the API says of the stack's revisions, and which of them its services run.
+func (r Reader) addRollout(out *wire.Stack) {
+	ctx := roles.WithPerson(context.Background(), r.Person)
+	stack := control.InspectStack(ctx, r.Records, out.Name, r.Now, false)
+	if len(stack.Revisions) == 0 {
+		return
+	}
+
+	for i, o := range stack.Revisions {
+		shown := &out.Revisions[len(out.Revisions)-1-i]
+		shown.State, shown.Origin, shown.Reason = o.State, o.Origin, o.Reason
+		shown.WasLive, shown.WentBack, shown.Warnings = o.WasLive, o.WentBack, o.Warnings
+	}
+
+	out.Stages, out.Behind = stack.Stages, map[string]int{}
+	for _, s := range stack.Services {
+		switch {
+		case s.ID == "", s.Revision == out.Revisions[0].Number:
+		case s.Revision > 0:
+			out.Behind[s.Name] = s.Revision
+		case !s.Steps.Held && out.Revisions[0].State.HasEnded(): // on its way, it has parts of two revisions
+			out.Changed = append(out.Changed, s.Name)
+		}
+	}
 }
 
 // describeFollow returns nil unless the stack follows Git.
@@ -67,6 +94,8 @@ func (r Reader) describeFollow(stack string) *wire.Follow {
 	// An error can quote a Compose file, or what a build has printed.
 	if !r.Person.May(roles.SeeValues, stack) {
 		out.Tried.Error, out.Changed.Error = "", ""
+		out.Tried.Details, out.Changed.Details = "", ""
+		out.Tried.Warnings, out.Changed.Warnings = "", ""
 	}
 	return out
 }
@@ -83,7 +112,7 @@ func (s *Swarm) addStackObjects(stack *wire.Stack) {
 		}
 	}
 	for c := range store.List[*cluster.Config](s.Records) {
-		if c.Spec.Labels[cluster.LabelStack] == stack.Name && c.VersionOf == "" && revisionNumber(c) == 0 {
+		if c.Spec.Labels[cluster.LabelStack] == stack.Name && c.VersionOf == "" && cluster.RevisionNumber(&c.Spec) == 0 {
 			stack.Configs = append(stack.Configs, c.Spec.Name)
 		}
 	}
@@ -93,23 +122,10 @@ func (s *Swarm) addStackObjects(stack *wire.Stack) {
 	slices.Sort(stack.Configs)
 }
 
-// revisionNumber returns 0 unless c is a config in which `shoal stack deploy` has recorded a deploy.
-func revisionNumber(c *cluster.Config) int {
-	n, _ := strconv.Atoi(c.Spec.Labels[cluster.LabelRevision])
-	return n
-}
-
 // listRevisions returns a stack's revisions, newest first.
-func (s *Swarm) listRevisions(stack string) (revisions []*cluster.Config) {
-	for c := range store.List[*cluster.Config](s.Records) {
-		if c.Spec.Labels[cluster.LabelStack] == stack && revisionNumber(c) != 0 {
-			revisions = append(revisions, c)
-		}
-	}
-
-	slices.SortFunc(revisions, func(a, b *cluster.Config) int {
-		return cmp.Compare(revisionNumber(b), revisionNumber(a))
-	})
+func (s *Swarm) listRevisions(stack string) []*cluster.Config {
+	revisions := slices.Clone(s.Records.Revisions(stack))
+	slices.Reverse(revisions)
 	return revisions
 }
 
@@ -117,12 +133,9 @@ func describeRevisions(configs []*cluster.Config) []wire.Revision {
 	out := make([]wire.Revision, len(configs))
 	var previous map[string]swarm.ServiceSpec
 	for i, c := range slices.Backward(configs) {
-		var stored struct {
-			Services map[string]swarm.ServiceSpec
-			Commit   *cluster.Commit
-		}
-		out[i] = wire.Revision{Number: revisionNumber(c), CreatedAt: c.CreatedAt, Summary: "unreadable"}
-		if json.Unmarshal(c.Spec.Data, &stored) == nil {
+		stored, err := cluster.ParseRevision(&c.Spec)
+		out[i] = wire.Revision{Number: cluster.RevisionNumber(&c.Spec), CreatedAt: c.CreatedAt, Summary: "unreadable"}
+		if err == nil {
 			out[i].Summary = summarizeRevision(previous, stored.Services)
 			out[i].Commit = stored.Commit
 		}
@@ -183,7 +196,7 @@ func summarizeRevision(from, to map[string]swarm.ServiceSpec) string {
 // LatestRevision returns the number of a stack's newest revision, or 0.
 func (s *Swarm) LatestRevision(stack string) int {
 	if all := s.listRevisions(stack); len(all) > 0 {
-		return revisionNumber(all[0])
+		return cluster.RevisionNumber(&all[0].Spec)
 	}
 	return 0
 }
@@ -196,17 +209,17 @@ func (r Reader) Source(ref string) (*wire.Source, error) {
 	}
 
 	for _, c := range r.listRevisions(stack) {
-		if number != "" && number != strconv.Itoa(revisionNumber(c)) {
+		if number != "" && number != strconv.Itoa(cluster.RevisionNumber(&c.Spec)) {
 			continue
 		}
 
-		var stored struct{ Files, Attachments []wire.File }
-		if err := json.Unmarshal(c.Spec.Data, &stored); err != nil {
-			return nil, fmt.Errorf("reading config %s, a revision of stack %s: %w", c.Spec.Name, stack, err)
+		stored, err := cluster.ParseRevision(&c.Spec)
+		if err != nil {
+			return nil, err
 		}
 
 		return &wire.Source{
-			Revision:    revisionNumber(c),
+			Revision:    cluster.RevisionNumber(&c.Spec),
 			Latest:      r.LatestRevision(stack),
 			Files:       stored.Files,
 			Attachments: stored.Attachments,

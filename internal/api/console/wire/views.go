@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -185,9 +186,15 @@ type Stack struct {
 	Problems                   []Problem
 	Networks, Secrets, Configs []string
 	Revisions                  []Revision // newest first
-	Follow                     *Follow    `json:",omitempty"`
-	Policy                     *Policy    `json:",omitempty"`
-	Can                        []string
+	// Stages are those of the latest revision, until it is live.
+	Stages []shoalapi.Stage `json:",omitempty"`
+	// Behind holds the services that run an earlier revision than the latest, with its number.
+	Behind map[string]int `json:",omitempty"`
+	// Changed names the services that were changed by hand since their revision.
+	Changed []string `json:",omitempty"`
+	Follow  *Follow  `json:",omitempty"`
+	Policy  *Policy  `json:",omitempty"`
+	Can     []string
 }
 
 // Policy describes a stack's policy. Used is what all its stacks count against the totals, and Own this one's share.
@@ -218,6 +225,12 @@ type Revision struct {
 	Who       string `json:",omitempty"` // as long as the activity has the deploy
 	// Commit is set for a deploy from Git.
 	Commit *cluster.Commit `json:",omitempty"`
+
+	// These are as in [cluster.Outcome].
+	State             cluster.RevisionState
+	Origin, Reason    string   `json:",omitempty"`
+	WasLive, WentBack bool     `json:",omitempty"`
+	Warnings          []string `json:",omitempty"`
 }
 
 // Source is the view "source/STACK" or "source/STACK/REVISION": the files for the editor. There are none if the stack

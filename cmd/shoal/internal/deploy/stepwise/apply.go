@@ -46,6 +46,18 @@ func Submit(ctx context.Context, cli command.Cli, stack string, sub shoalapi.Sub
 	return x.result, err
 }
 
+// StoreFiles sends only the secrets and configs of a submission, which changes no service. It also serves a swarm that
+// takes submissions, if they do not fit into one.
+func StoreFiles(ctx context.Context, cli command.Cli, sub shoalapi.Submission) (actions []string, err error) {
+	x := &sender{Submission: sub, cli: cli}
+	if err := x.storeSecrets(ctx); err != nil {
+		return nil, err
+	}
+
+	err = x.storeConfigs(ctx)
+	return x.result.Actions, err
+}
+
 func (x *sender) send(ctx context.Context, r cluster.Revision) (err error) {
 	x.before, err = deployed.Services(ctx, x.cli.Client(), x.stack)
 	if err != nil {

@@ -24,7 +24,11 @@ interface Draft {
   attachments: TextFile[];
   prune: boolean;
   acceptCorrections: boolean;
+allow: string[];
 }
+
+/** The guards for data, by the names that their refusals give. */
+const guards = { "empty-values": "Let these values become empty", "new-paths": "Start with an empty volume" };
 
 interface DraftProps {
   draft: Draft;
@@ -45,10 +49,10 @@ const baseName = (path: string) => path.split(/[/\\]/).at(-1)!;
 function newDraft(name: string, base: Source): Draft {
   const files = base.Files?.length ? filesOf(base) : [{ Name: "compose.yaml", Text: name ? "" : example }];
   const attachments = base.Attachments ?? [];
-  return { base, name, files, variables: "", attachments, prune: false, acceptCorrections: false };
+  return { base, name, files, variables: "", attachments, prune: false, acceptCorrections: false, allow: [] };
 }
 
-function toInput({ base, name, files, variables, attachments, prune, acceptCorrections }: Draft): Input {
+function toInput({ base, name, files, variables, attachments, prune, acceptCorrections, allow }: Draft): Input {
   if (!name.trim()) throw new Failure("Give the stack a name.");
 
   const env = variables ? [{ Name: ".env", Text: variables }] : [];
@@ -57,7 +61,8 @@ function toInput({ base, name, files, variables, attachments, prune, acceptCorre
     Revision: base.Latest,
     Files: files,
     Attachments: [...attachments, ...env],
-    Prune: prune,
+Prune: prune,
+Allow: allow,
     AcceptCorrections: acceptCorrections,
   };
 }
@@ -246,7 +251,10 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
                 Accept the corrections
               </label>
             )}
-            {button ? (
+{Object.entries(guards).filter(([guard]) => draft.allow.includes(guard) || plan.error?.message.includes("--allow " + guard)).map(([guard, label]) => (
+<label class="check" key={guard}><input type="checkbox" checked={draft.allow.includes(guard)} onChange={(event) => update({ allow: event.currentTarget.checked ? [...draft.allow, guard] : draft.allow.filter((g) => g !== guard) })} />{label}</label>
+))}
+{button ? (
               <div class="controls end">{button}</div>
             ) : (
               <p class="muted">Nothing is deployed until you have seen what it does to the swarm.</p>

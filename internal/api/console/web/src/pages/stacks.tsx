@@ -2,12 +2,13 @@ import { useState } from "preact/hooks";
 import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
-import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section, toneOf } from "../parts/basics";
+import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Remark, Section, toneOf } from "../parts/basics";
 import { Diff } from "../parts/diff";
 import { CommitLine, FollowSection } from "../parts/follow";
 import { TextField } from "../parts/form";
 import { PolicySection } from "../parts/policy";
 import { Problems } from "../parts/problems";
+import { RevisionState, RolloutSection } from "../parts/rollout";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { link, navigate, useParams } from "../router";
@@ -129,13 +130,15 @@ function History({ stack }: { stack: Stack }) {
             title: "Revision",
             cell: (r) => (
               <>
-                {title(r)}
+                {title(r)} <RevisionState {...r} />
                 {r.Commit && (
                   <p>
                     <CommitLine {...r.Commit} />
                   </p>
                 )}
                 <p class="muted">{r.Summary}</p>
+{r !== revisions[0] && r.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />}
+{r === revisions[0] && r.Warnings?.map((text) => <Remark tone="warning" text={text} />)}
               </>
             ),
           },
@@ -146,6 +149,7 @@ function History({ stack }: { stack: Stack }) {
               <>
                 <Ago time={r.CreatedAt} />
                 {r.Who && <p class="muted">by {r.Who}</p>}
+{r.Origin && r.Origin !== r.Who && !r.Commit && <p class="muted">{r.Origin}</p>}
               </>
             ),
           },
@@ -153,11 +157,7 @@ function History({ stack }: { stack: Stack }) {
             title: "Actions",
             kind: "actions",
             cell: (r) =>
-              r === revisions[0] ? (
-                <Badge state="latest" tone="good" />
-              ) : (
-                <ActionButtons actions={[rollBack(r)]} can={stack.Can} />
-              ),
+r !== revisions[0] && r.WasLive && <ActionButtons actions={[rollBack(r)]} can={stack.Can} />,
           },
         ]}
         empty={
@@ -269,6 +269,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       actions={actions}
     >
       <Problems list={stack.Problems} />
+<RolloutSection stack={stack} />
       <FollowSection stack={stack} />
       <Services services={services} stack={Name} />
       <PolicySection stack={stack} />

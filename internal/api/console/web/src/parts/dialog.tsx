@@ -1,7 +1,7 @@
 // The one open dialog, and the message that reports what an action did.
 
 import { Fragment } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { Cell, useCell } from "../cell";
 import type { Children } from "./basics";
 import { Icon } from "./icon";
@@ -11,6 +11,7 @@ const toastDuration = 10_000;
 const dialog = new Cell<Children>(null);
 const toast = new Cell({ text: "" });
 let dialogCount = 0;
+let toastTimer: number | undefined;
 
 export function openDialog(content: Children) {
   closeDialog();
@@ -22,7 +23,11 @@ export function closeDialog() {
   dialog.set(null);
 }
 
-export const showToast = (text: string) => toast.set({ text });
+export function showToast(text: string) {
+clearTimeout(toastTimer);
+toast.set({ text });
+toastTimer = setTimeout(() => toast.set({ text: "" }), toastDuration);
+}
 
 export function Dialog({ title, wide, children }: { title: string; wide?: boolean; children: Children }) {
   const ref = useRef<HTMLDialogElement>(null);
@@ -49,10 +54,6 @@ export function Dialog({ title, wide, children }: { title: string; wide?: boolea
 
 export function Overlays() {
   const message = useCell(toast);
-  useEffect(() => {
-    const timer = setTimeout(() => message.text && showToast(""), toastDuration);
-    return () => clearTimeout(timer);
-  }, [message]);
 
   return (
     <>
