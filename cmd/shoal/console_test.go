@@ -122,3 +122,28 @@ func TestConsoleChangesStacks(t *testing.T) {
 	c.apply("remove-stack", &wire.Input{Target: "shop"}, `"Action":"remove","Name":"shop_api"`)
 	c.expect("views/service/shop_api", nil, "not found")
 }
+
+func TestConsoleKeepsToTheGuards(t *testing.T) {
+	c := newOperatorConsole(t)
+	edit := func(service, password string) *wire.Input {
+		text := "volumes: {data: }\nservices:\n  " + service +
+			": {image: 'db:1', volumes: ['data:/data'], environment: [PW=" + password + "]}\n"
+		return &wire.Input{Target: "shop", Files: []wire.File{{Name: "shop.yaml", Text: text}}}
+	}
+
+	c.apply("deploy", edit("db", "x"))
+	c.expect("actions/deploy/preview", edit("pg", "x"), `"Status":400`, "would write to volume shop_data")
+
+	emptied := edit("db", "")
+	c.expect("actions/deploy/preview", emptied, `"Status":400`, "--allow empty-values")
+	emptied.Allow = []string{"empty-values"}
+	c.apply("deploy", emptied, "loses the value of PW")
+	c.expect("views/stack/shop", nil, `"Origin":"anna"`, "loses the value of PW")
+
+	ran := filepath.Join(t.TempDir(), "ran")
+	emptied.Files[0].Text += "secrets: {key: {x-command: touch " + ran + "}}\n"
+	c.expect("actions/deploy/preview", emptied, "x-command is not run here")
+	if _, err := os.Stat(ran); err == nil {
+		t.Error("the console has run a secret's command")
+	}
+}

@@ -2,11 +2,13 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
+	"os"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/rogpeppe/go-internal/testscript"
@@ -15,7 +17,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // deploySwarm is a toy swarm whose API can fail as it does during an election.
@@ -24,8 +25,10 @@ type deploySwarm struct {
 	api     http.Handler
 	// failures is the number of lists of tasks that are yet to fail.
 	failures atomic.Int32
-	// slowFor names a service. The answer to its next update waits until it has rolled itself back.
-	slowFor atomic.Pointer[string]
+	// requests counts all of them.
+	requests atomic.Int32
+	// isOld hides the routes of stacks, which 0.3.0 lacks.
+	isOld atomic.Bool
 }
 
 func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -34,14 +37,13 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	s.api.ServeHTTP(w, r)
-	isUpdate := strings.HasSuffix(r.URL.Path, "/update") && r.Header.Get(shoalapi.HeaderDryRun) == ""
-	for name := s.slowFor.Load(); isUpdate && name != nil; name = s.slowFor.Load() {
-		if svc, err := s.control.Service(r.Context(), *name, false); err != nil || svc.PreviousSpec == nil {
-			s.slowFor.Store(nil)
-		}
-		_ = wait.Sleep(r.Context(), 10*time.Millisecond) // the next look fails too
+	if s.isOld.Load() && strings.HasPrefix(r.URL.Path, shoalapi.Prefix+"/stacks/") {
+		http.NotFound(w, r)
+		return
 	}
+
+	s.requests.Add(1)
+	s.api.ServeHTTP(w, r)
 }
 
 // TestDeploy runs the scripts in testdata/deploy. They have these commands:
@@ -49,7 +51,8 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 //	unwritten ARG...      runs shoal, and fails if the swarm's records are written meanwhile
 //	login SERVICE USER    checks whose login is stored for a service
 //	elect                 makes the next requests of a wait fail
-//	delay-revision NAME   holds the answer to a service's next update until the service has rolled itself back
+//	old                   makes the daemon one without the routes of stacks; with !, upgrades it
+//	requests N            prints how many requests two deploys of N services take, with a secret for each
 func TestDeploy(t *testing.T) {
 	swarmOf := func(ts *testscript.TestScript) *deploySwarm { return ts.Value("swarm").(*deploySwarm) }
 	snapshot := func(ts *testscript.TestScript) *store.Snapshot {
@@ -61,8 +64,17 @@ func TestDeploy(t *testing.T) {
 	cmds := map[string]func(*testscript.TestScript, bool, []string){
 		"until": cmdUntil,
 		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
-		"delay-revision": func(ts *testscript.TestScript, _ bool, args []string) {
-			swarmOf(ts).slowFor.Store(&args[0])
+		"old":   func(ts *testscript.TestScript, upgrades bool, _ []string) { swarmOf(ts).isOld.Store(!upgrades) },
+		"requests": func(ts *testscript.TestScript, _ bool, args []string) {
+			n, err := strconv.Atoi(args[0])
+			ts.Check(err)
+
+			swarmOf(ts).requests.Store(0)
+			for version := range 2 {
+				ts.Check(os.WriteFile(ts.MkAbs("many.yaml"), newWideStack(n, version), 0o600))
+				ts.Check(ts.Exec("shoal", "deploy", "--detach", "-q", "-f", "many.yaml", "-p", "many"+args[0]))
+			}
+			fmt.Fprintln(ts.Stdout(), swarmOf(ts).requests.Load())
 		},
 		"unwritten": func(ts *testscript.TestScript, fails bool, args []string) {
 			before := snapshot(ts).Index()
@@ -111,4 +123,13 @@ func findStoredUser(snap *store.Snapshot, service string) string {
 
 	login, _ := authconfig.Decode(stored.Auth[cluster.Repository(s.Spec.TaskTemplate.ContainerSpec.Image)])
 	return cmp.Or(login.Username, "nobody")
+}
+
+func newWideStack(n, version int) []byte {
+	services, secrets := "services:\n", "secrets:\n"
+	for i := range n {
+		services += fmt.Sprintf("  s%d: {image: 'app%[1]d:%d', secrets: [k%[1]d], pre_start: [{command: x}]}\n", i, version)
+		secrets += fmt.Sprintf("  k%d: {environment: HOME}\n", i)
+	}
+	return []byte(services + secrets)
 }

@@ -55,6 +55,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Control:    ctl,
 		Upgrades:   ctl,
 		Policies:   ctl,
+		Stacks:     ctl,
 		Networks:   &swarmNetworks{control: ctl},
 		Alerts:     alertSettings{ctl},
 		DryRuns:    runs,

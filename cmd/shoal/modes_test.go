@@ -97,7 +97,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 	s := store.New()
 	store.NewLocal(s)
 	if _, err := s.Update(context.Background(), func(tx *store.Tx) error {
-		sw := &cluster.Swarm{}
+		sw := &cluster.Swarm{FounderLevel: cluster.Level5}
 		sw.ID = "swarmid"
 		tx.Write(store.Create(sw))
 		mesh := &cluster.Network{}
@@ -129,8 +129,13 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		Leader:      func() string { return "node1id" },
 		CheckDemote: func(string) error { return nil },
 	})
-	return ctl, runToySwarm(s, schedule.Planner{}, service.Planner{}, address.Planner{},
-		hold.Planner{}, placement.Planner{}, reap.Planner{}), nil
+	stopPlanners := runToySwarm(s, schedule.Planner{}, service.Planner{}, address.Planner{},
+		hold.Planner{}, placement.Planner{}, reap.Planner{})
+
+	ctx, cancel := context.WithCancel(context.Background())
+	var rollouts sync.WaitGroup
+	rollouts.Go(func() { ctl.RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
+	return ctl, func() { cancel(); rollouts.Wait(); stopPlanners() }, nil
 }
 
 // runToySwarm runs planners and [runToyNodes] on a store until stop is called.

@@ -124,11 +124,14 @@ func (w *world) runChild(ctx context.Context, c child.Call) error {
 		c.OnReport(shoalapi.ChildReport{Error: "node2 is not available", IsTransient: true})
 		return nil
 	}
+
+	applied := shoalapi.ChildReport{Applied: true, Revision: order.Revision}
 	if order.Apply {
+		applied.Revision, applied.Warnings = "of "+head.Commit, []string{"PW is not set"}
 		count("applies")
 	}
 
-	c.OnReport(shoalapi.ChildReport{Applied: true})
+	c.OnReport(applied)
 	if err := wait.Sleep(ctx, rolloutTime); err != nil {
 		return err
 	}
@@ -477,6 +480,21 @@ func TestALookThatFindsNothingWakesNobody(t *testing.T) {
 			if woke := len(f.wake) > 0; woke != wantWake {
 				w.t.Errorf("at %s: woke is %v, want %v", commit, woke, wantWake)
 			}
+		}
+	})
+}
+
+func TestACommitKeepsItsRevisionAndWarningsUnderTheNextLeader(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.follow("shop", "a/1")
+		w.pass(buildTime + rolloutTime/2)
+		w.stop()
+		w.lead()
+		w.pass(2 * time.Minute)
+
+		w.want("a/1", cluster.FollowDeployed, "", 1)
+		if got := w.record().Status.Tried; got.Revision != "of a/1" || got.Warnings != "PW is not set\n" {
+			t.Errorf("got %+v, want what the first child has reported", got)
 		}
 	})
 }

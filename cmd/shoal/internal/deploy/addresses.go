@@ -40,6 +40,9 @@ type addressBook struct {
 }
 
 func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+
 	book := &addressBook{api: cli.Client(), host: publicHost(cli.DockerEndpoint().Host)}
 	if book.host == "" {
 		info, _ := book.api.Info(ctx, client.InfoOptions{})

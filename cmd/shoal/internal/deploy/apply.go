@@ -3,7 +3,10 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 
 	"github.com/containerd/errdefs"
@@ -190,10 +193,23 @@ func Inspect(ctx context.Context, cli command.Cli, name string) (stack shoalapi.
 	return stack, err
 }
 
+// errNoLeader goes with an answer from a manager's own replica, which may lack even the revision that was submitted.
+var errNoLeader = errors.New("the swarm has no leader")
+
 func fetchBrief(ctx context.Context, cli command.Cli, name string) (stack shoalapi.Stack, err error) {
-	path := shoalapi.PathStack.For(name) + "?brief=1"
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &stack)
-	return stack, err
+	resp, err := daemon.Do(ctx, cli, http.MethodGet, shoalapi.PathStack.For(name)+"?brief=1", "", nil)
+	if err != nil {
+		return stack, err
+	}
+	defer resp.Body.Close()
+
+	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxLongResponse)).Decode(&stack); err != nil {
+		return stack, fmt.Errorf("reading the state of stack %s: %w", name, err)
+	}
+	if resp.Header.Get(shoalapi.HeaderStale) != "" {
+		return stack, errNoLeader
+	}
+	return stack, nil
 }
 
 // lacksStacks reports whether err may come from a daemon that does not know the routes of stacks. Its gate refuses an

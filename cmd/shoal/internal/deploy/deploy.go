@@ -145,7 +145,7 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 // readSwarm reads the revisions before the services, so that a deploy which comes between shows as a conflict.
 func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 	d.state, err = fetchBrief(ctx, d.cli, d.opts.Stack)
-	if err != nil && !lacksStacks(err) {
+	if err != nil && !lacksStacks(err) && !errors.Is(err, errNoLeader) { // a write waits for an election
 		return err
 	}
 

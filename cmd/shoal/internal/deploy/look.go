@@ -31,13 +31,10 @@ func (s serviceView) isUp() bool {
 }
 
 // look reads the revision's outcome and the stack's services.
-func (r *rollout) look(ctx context.Context) (err error) {
-	var stack shoalapi.Stack
-	if !r.isStepwise {
-		stack, err = fetchBrief(ctx, r.cli, r.stack)
-		if err != nil {
-			return err
-		}
+func (r *rollout) look(ctx context.Context) error {
+	stack, err := fetchBrief(ctx, r.cli, r.stack)
+	if err != nil && (!r.isStepwise || !lacksStacks(err)) {
+		return err
 	}
 
 	byName, err := deployed.Services(ctx, r.cli.Client(), r.stack)

@@ -139,6 +139,9 @@ func (r *rollout) await(parent context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 	defer cancel()
 
+	if r.services == nil { // the timeout came before the first answer
+		_ = r.look(ctx) // err stands in any case
+	}
 	return r.explain(ctx, err)
 }
 

@@ -3,11 +3,12 @@ package deploy
 import (
 	"context"
 	"encoding/json"
-	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/docker/cli/cli/command"
@@ -17,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/httppipe"
 )
 
 // newCopyingRollout returns the rollout of one service with a built image. Each list of images takes the number of
@@ -75,14 +77,28 @@ func TestWaitForASecondCopy(t *testing.T) {
 	}
 }
 
-func TestWaitGivesUpOnASilentManager(t *testing.T) {
-	r, lost := &rollout{}, errors.New("connection refused")
-	if err := r.bearSilence(t.Context(), lost); err != nil {
-		t.Errorf("the first failure: got %v, want another try", err)
-	}
+func TestWaitGivesUpWithoutALeader(t *testing.T) {
+	for name, handler := range map[string]http.HandlerFunc{
+		"stale": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(shoalapi.HeaderStale, "no leader")
+			fmt.Fprint(w, "{}")
+		},
+		"silent": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			transport := httppipe.NewTransport(&http.Server{Handler: handler, ReadHeaderTimeout: time.Minute})
+			api, err := client.New(client.WithDialContext(transport.DialContext))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer api.Close()
 
-	r.silentSince = time.Now().Add(-daemon.MaxSilence)
-	if err := r.bearSilence(t.Context(), lost); !errors.Is(err, lost) {
-		t.Errorf("got %v, want %v", err, lost)
+			r, start := &rollout{cli: cliOfClient{api: api}, stack: "shop"}, time.Now()
+			err = r.await(t.Context(), DefaultTimeout)
+			took := time.Since(start)
+			if took.Truncate(10*time.Second) != daemon.MaxSilence || !strings.Contains(fmt.Sprint(err), "lost sight") {
+				t.Errorf("%s: got %v after %s, want the end after %s", name, err, took, daemon.MaxSilence)
+			}
+		})
 	}
 }

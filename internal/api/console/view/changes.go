@@ -20,10 +20,10 @@ import (
 func DescribeChanges(changes []shoalapi.DryRunChange, before, after *store.Snapshot) []wire.Change {
 	out := []wire.Change{}
 	for _, c := range changes {
-		if config, ok := store.Get[*cluster.Config](after, c.ID); ok && revisionNumber(config) != 0 {
+		if config, ok := store.Get[*cluster.Config](after, c.ID); ok && cluster.RevisionNumber(&config.Spec) != 0 {
 			continue
 		}
-		if config, ok := store.Get[*cluster.Config](before, c.ID); ok && revisionNumber(config) != 0 {
+		if config, ok := store.Get[*cluster.Config](before, c.ID); ok && cluster.RevisionNumber(&config.Spec) != 0 {
 			continue
 		}
 

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/usage"
 )
@@ -214,11 +215,12 @@ func (v inventory) overview() wire.Overview {
 }
 
 func (v inventory) stack() wire.Stack {
-	return wire.Stack{
+	stack := wire.Stack{
 		Name: v.service(0).Stack, Services: byID(min(v.services, 5), v.service), Can: allActions,
 		Secrets: list(v.others, func(i int) string { return v.name(i, "card_key", "db_password", "mail_token") }),
 		Revisions: list(v.others, func(i int) wire.Revision {
 			r := wire.Revision{Number: v.others + 9 - i, CreatedAt: ago(18 + i*1500), Summary: "api:3.4" + v.suffix}
+			r.State, r.WasLive = cluster.RevisionSuperseded, i > 0
 			if i%2 == 0 {
 				r.Commit = new(v.commit(i + 1))
 			}
@@ -226,6 +228,20 @@ func (v inventory) stack() wire.Stack {
 		}),
 		Follow: v.follow(), Policy: v.policy(),
 	}
+	if len(stack.Revisions) == 0 {
+		return stack
+	}
+
+	latest, api, web := &stack.Revisions[0], v.service(0).Name, v.service(1).Name
+	latest.State, latest.Reason = cluster.RevisionFailed, "service "+api+": pre_start migrate failed: exit 1"
+	latest.Warnings = []string{"variable TZ is not set and becomes empty" + v.suffix}
+	stack.Behind, stack.Changed = map[string]int{api: latest.Number - 1}, []string{web}
+	stack.Stages = []shoalapi.Stage{
+		{Name: cluster.StageDependencies, Services: []string{v.service(2).Name}, State: "done"},
+		{Name: cluster.StageSteps, Services: []string{api}, State: "failed"},
+		{Name: cluster.StageServices, Services: []string{api, web}, State: "stopped"},
+	}
+	return stack
 }
 
 func (v inventory) policy() *wire.Policy {

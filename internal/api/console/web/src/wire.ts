@@ -242,6 +242,8 @@ export interface FollowResult {
   At?: string;
   Error?: string;
   Details?: string;
+  Warnings?: string;
+  Revision?: string;
 }
 
 export interface Frame {
@@ -285,6 +287,7 @@ export interface Input {
   Attachments?: File[];
   Prune?: boolean;
   AcceptCorrections?: boolean;
+  Allow?: string[];
   Silence?: SilenceSpec;
   Rule?: AlertRuleSpec;
   Receiver?: ReceiverSpec;
@@ -527,6 +530,12 @@ export interface Revision {
   CreatedAt: string;
   Who?: string;
   Commit?: Commit;
+  State: string;
+  Origin?: string;
+  Reason?: string;
+  WasLive?: boolean;
+  WentBack?: boolean;
+  Warnings?: string[];
 }
 
 export interface Service {
@@ -663,9 +672,18 @@ export interface Stack {
   Secrets?: string[] | null;
   Configs?: string[] | null;
   Revisions?: Revision[] | null;
+  Stages?: Stage[];
+  Behind?: Record<string, number>;
+  Changed?: string[];
   Follow?: Follow;
   Policy?: Policy;
   Can?: string[] | null;
+}
+
+export interface Stage {
+  Name: string;
+  Services?: string[] | null;
+  State: string;
 }
 
 export interface Status {

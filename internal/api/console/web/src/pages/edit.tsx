@@ -24,7 +24,7 @@ interface Draft {
   attachments: TextFile[];
   prune: boolean;
   acceptCorrections: boolean;
-allow: string[];
+  allow: string[];
 }
 
 /** The guards for data, by the names that their refusals give. */
@@ -61,8 +61,8 @@ function toInput({ base, name, files, variables, attachments, prune, acceptCorre
     Revision: base.Latest,
     Files: files,
     Attachments: [...attachments, ...env],
-Prune: prune,
-Allow: allow,
+    Prune: prune,
+    Allow: allow,
     AcceptCorrections: acceptCorrections,
   };
 }
@@ -251,10 +251,25 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
                 Accept the corrections
               </label>
             )}
-{Object.entries(guards).filter(([guard]) => draft.allow.includes(guard) || plan.error?.message.includes("--allow " + guard)).map(([guard, label]) => (
-<label class="check" key={guard}><input type="checkbox" checked={draft.allow.includes(guard)} onChange={(event) => update({ allow: event.currentTarget.checked ? [...draft.allow, guard] : draft.allow.filter((g) => g !== guard) })} />{label}</label>
-))}
-{button ? (
+            {Object.entries(guards)
+              .filter(([guard]) => draft.allow.includes(guard) || plan.error?.message.includes("--allow " + guard))
+              .map(([guard, label]) => (
+                <label class="check" key={guard}>
+                  <input
+                    type="checkbox"
+                    checked={draft.allow.includes(guard)}
+                    onChange={(event) =>
+                      update({
+                        allow: event.currentTarget.checked
+                          ? [...draft.allow, guard]
+                          : draft.allow.filter((g) => g !== guard),
+                      })
+                    }
+                  />
+                  {label}
+                </label>
+              ))}
+            {button ? (
               <div class="controls end">{button}</div>
             ) : (
               <p class="muted">Nothing is deployed until you have seen what it does to the swarm.</p>

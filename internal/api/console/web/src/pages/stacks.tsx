@@ -137,8 +137,8 @@ function History({ stack }: { stack: Stack }) {
                   </p>
                 )}
                 <p class="muted">{r.Summary}</p>
-{r !== revisions[0] && r.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />}
-{r === revisions[0] && r.Warnings?.map((text) => <Remark tone="warning" text={text} />)}
+                {r !== revisions[0] && r.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />}
+                {r === revisions[0] && r.Warnings?.map((text) => <Remark tone="warning" text={text} />)}
               </>
             ),
           },
@@ -149,15 +149,14 @@ function History({ stack }: { stack: Stack }) {
               <>
                 <Ago time={r.CreatedAt} />
                 {r.Who && <p class="muted">by {r.Who}</p>}
-{r.Origin && r.Origin !== r.Who && !r.Commit && <p class="muted">{r.Origin}</p>}
+                {r.Origin && r.Origin !== r.Who && !r.Commit && <p class="muted">{r.Origin}</p>}
               </>
             ),
           },
           {
             title: "Actions",
             kind: "actions",
-            cell: (r) =>
-r !== revisions[0] && r.WasLive && <ActionButtons actions={[rollBack(r)]} can={stack.Can} />,
+            cell: (r) => r !== revisions[0] && r.WasLive && <ActionButtons actions={[rollBack(r)]} can={stack.Can} />,
           },
         ]}
         empty={
@@ -269,7 +268,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       actions={actions}
     >
       <Problems list={stack.Problems} />
-<RolloutSection stack={stack} />
+      <RolloutSection stack={stack} />
       <FollowSection stack={stack} />
       <Services services={services} stack={Name} />
       <PolicySection stack={stack} />

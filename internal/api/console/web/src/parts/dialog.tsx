@@ -24,9 +24,9 @@ export function closeDialog() {
 }
 
 export function showToast(text: string) {
-clearTimeout(toastTimer);
-toast.set({ text });
-toastTimer = setTimeout(() => toast.set({ text: "" }), toastDuration);
+  clearTimeout(toastTimer);
+  toast.set({ text });
+  toastTimer = setTimeout(() => toast.set({ text: "" }), toastDuration);
 }
 
 export function Dialog({ title, wide, children }: { title: string; wide?: boolean; children: Children }) {

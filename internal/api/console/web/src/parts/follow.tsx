@@ -39,7 +39,11 @@ function Trouble({ Stopped, Unreachable, Tried }: Follow) {
           The repository cannot be read: <Prose text={Unreachable} />
         </Notice>
       )}
-{Tried.Warnings && <Notice tone="warning">The last commit has warnings.<pre class="quoted">{Tried.Warnings}</pre></Notice>}
+      {Tried.Warnings && (
+        <Notice tone="warning">
+          The last commit has warnings.<pre class="quoted">{Tried.Warnings}</pre>
+        </Notice>
+      )}
       {Tried.State === "failed" && (
         <Notice tone="critical">
           The last commit failed. Push a change, or try it again with Sync.
