@@ -31,10 +31,11 @@ func TestGreenMeansGood(t *testing.T) {
 		as := newAgentSwarm(t)
 		e.Defer(as.stop)
 		e.Defer(runRebalancer(as.store))
+		e.Defer(runRollouts(as.control, as.store))
 		e.Values["store"] = as.store
 
 		config := apitest.Config(apitest.NewEngine(), apitest.NewSwarm(apitest.Manager))
-		config.Control, config.Jobs = as.control, as.control
+		config.Control, config.Jobs, config.Stacks = as.control, as.control, as.control
 		config.Networks = &swarmNetworks{control: as.control}
 		config.Scheduler = realScheduler{config.Scheduler, as}
 

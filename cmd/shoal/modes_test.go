@@ -121,7 +121,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		return nil, nil, err
 	}
 
-	ctl = control.New(noRegistry{})
+	ctl = control.New(toyRegistry{})
 	ctl.Activate(&control.Manager{
 		NodeID:      "node1id",
 		Store:       s,
@@ -132,10 +132,15 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 	stopPlanners := runToySwarm(s, schedule.Planner{}, service.Planner{}, address.Planner{},
 		hold.Planner{}, placement.Planner{}, reap.Planner{})
 
+	stopRollouts := runRollouts(ctl, s)
+	return ctl, func() { stopRollouts(); stopPlanners() }, nil
+}
+
+func runRollouts(ctl *control.Control, s *store.Store) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	var rollouts sync.WaitGroup
-	rollouts.Go(func() { ctl.RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
-	return ctl, func() { cancel(); rollouts.Wait(); stopPlanners() }, nil
+	var running sync.WaitGroup
+	running.Go(func() { ctl.RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
+	return func() { cancel(); running.Wait() }
 }
 
 // runToySwarm runs planners and [runToyNodes] on a store until stop is called.
@@ -165,6 +170,16 @@ func (noRegistry) Login(_ context.Context, auth *registry.AuthConfig) (string, e
 
 func (noRegistry) Distribution(context.Context, string, *registry.AuthConfig) (*registry.DistributionInspect, error) {
 	return nil, errdefs.ErrUnavailable
+}
+
+// toyRegistry knows the digests that the toy API gives to clients.
+type toyRegistry struct{ noRegistry }
+
+func (toyRegistry) Distribution(ctx context.Context, image string, auth *registry.AuthConfig) (
+	*registry.DistributionInspect,
+	error,
+) {
+	return apitest.NewEngine().Distribution(ctx, image, auth)
 }
 
 type toyObserved struct{ s *store.Store }

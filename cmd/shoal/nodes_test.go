@@ -107,7 +107,7 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 	store.NewLocal(as.store)
 	names := []string{"node1", "node2"}
 	if _, err := as.store.Update(t.Context(), func(tx *store.Tx) error {
-		sw := &cluster.Swarm{Epoch: 1}
+		sw := &cluster.Swarm{Epoch: 1, FounderLevel: cluster.Level5}
 		sw.ID = "swarmid"
 		tx.Write(store.Create(sw))
 		for i, name := range names {

@@ -12,11 +12,11 @@ import (
 const (
 	// PathStack returns a [Stack], which is empty if there is none of that name. With the query brief=1 it leaves out
 	// what takes reading the revisions: their sizes and commits, and which of them each service has.
-	PathStack Pattern = Prefix + "/stacks/{name}"
+	PathStack Pattern = Prefix + "/stacks/{id}"
 	// PathStackRevisions takes the POST of a [Submission], and PathStackRollback that of a [Rollback]. Both return a
 	// [Submitted]. In a dry run they make all changes at once, and save no revision.
-	PathStackRevisions Pattern = Prefix + "/stacks/{name}/revisions"
-	PathStackRollback  Pattern = Prefix + "/stacks/{name}/rollback"
+	PathStackRevisions Pattern = Prefix + "/stacks/{id}/revisions"
+	PathStackRollback  Pattern = Prefix + "/stacks/{id}/rollback"
 )
 
 // MaxSubmittedData is how many bytes of secrets and configs fit into a [Submission] beside any stack's services. A client

@@ -5,6 +5,7 @@ package daemon
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -125,6 +126,18 @@ type responseError struct {
 
 func (e responseError) Error() string { return "Error response from daemon: " + e.message }
 func (e responseError) Unwrap() error { return errhttp.ToNative(e.status) }
+
+// WithoutPreamble returns a daemon's refusal in only its own words, and any other error as it is.
+func WithoutPreamble(err error) error {
+	if refusal, ok := errors.AsType[responseError](err); ok {
+		return bareError{refusal}
+	}
+	return err
+}
+
+type bareError struct{ responseError }
+
+func (e bareError) Error() string { return e.message }
 
 // LacksRoute reports whether err is the answer of a daemon that is too old to know the request's path. Only the words
 // tell that from a missing object.

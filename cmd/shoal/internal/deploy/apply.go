@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
@@ -181,7 +183,10 @@ func (d *Deployment) submitRollback(ctx context.Context, request shoalapi.Rollba
 
 func (d *Deployment) post(ctx context.Context, path shoalapi.Pattern, body any) (result shoalapi.Submitted, err error) {
 	err = daemon.SendJSON(ctx, d.cli, http.MethodPost, path.For(d.opts.Stack), body, &result)
-	return result, err
+	if _, isLost := errors.AsType[*url.Error](err); (isLost || client.IsErrConnectionFailed(err)) && !d.cli.InDryRun() {
+		return result, fmt.Errorf("%w\nThe swarm has all of it or nothing: see 'shoal stack history %s'", err, d.opts.Stack)
+	}
+	return result, daemon.WithoutPreamble(err)
 }
 
 // Inspect returns a stack's state and history. A daemon of an older version gives only the history.

@@ -67,7 +67,7 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 	}
 
 	switch {
-	case len(stuck) == 0 && r.board == nil && !r.outcome.WentBack:
+	case r.board == nil && !r.outcome.WentBack && (len(stuck) == 0 || othersFailed && len(r.submitted.Stages) < 2):
 		return cause
 	case hasFailed && stepFailed && !othersFailed:
 		return errors.New(r.advise(ctx, stuck))
@@ -100,6 +100,10 @@ func (r *rollout) advise(ctx context.Context, stuck []serviceView) (advice strin
 			versions[s.Name] = fmt.Sprint("revision ", s.Revision)
 		}
 	}
+
+	stuck = slices.DeleteFunc(stuck, func(s serviceView) bool { // its turn came before the failure
+		return versions[s.Name] == fmt.Sprint("revision ", r.outcome.Number)
+	})
 
 	var unstarted []string
 	old := map[string][]string{}

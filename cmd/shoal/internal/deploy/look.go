@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -52,6 +53,10 @@ func (r *rollout) look(ctx context.Context) error {
 		return err
 	}
 
+	if findOutcome(stack, r.submitted.ID).State == cluster.RevisionFailed {
+		markUnreached(&stack)
+	}
+
 	views := make([]serviceView, len(stack.Services))
 	for i, s := range stack.Services {
 		if s.Canary != nil && !r.isStepwise { // only the leader knows how they fare
@@ -69,6 +74,24 @@ func (r *rollout) look(ctx context.Context) error {
 		r.outcome, err = stepwise.FindOutcome(ctx, r.cli, r.stack, r.submitted, stack.Services)
 	}
 	return err
+}
+
+// markUnreached lets the services of the stages that a failure has stopped go on waiting, also those that do not exist.
+func markUnreached(stack *shoalapi.Stack) {
+	for _, stage := range stack.Stages {
+		if stage.State == "done" || stage.Name == cluster.StagePruning {
+			continue
+		}
+
+		for _, name := range stage.Services {
+			i := slices.IndexFunc(stack.Services, func(s shoalapi.StackService) bool { return s.Name == name })
+			if i < 0 {
+				stack.Services = append(stack.Services, shoalapi.StackService{Name: name})
+			} else if stack.Services[i].State == string(status.Up) {
+				stack.Services[i].WaitsFor = "another deploy"
+			}
+		}
+	}
 }
 
 // newView adds to a service's state what earlier looks have seen of its steps and canaries.

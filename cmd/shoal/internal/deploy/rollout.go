@@ -183,7 +183,7 @@ func (r *rollout) check(ctx context.Context) (done bool, err error) {
 // showProgress updates the board, and gives canaries and updates their time.
 func (r *rollout) showProgress(ctx context.Context) {
 	for _, s := range r.services {
-		if r.outcome.Reason == "" || !s.isUp() { // what comes up after a failure may be the earlier revision
+		if r.outcome.Reason == "" || s.is(status.Updating) { // what comes up after a failure may be the earlier revision
 			r.board.show(ctx, titleOf(s.Name, r.services), s)
 		}
 
