@@ -91,7 +91,7 @@ func (d *Deployment) Resume(ctx context.Context, id string) error {
 
 // send makes the changes, and prints the answer.
 func (d *Deployment) send(ctx context.Context, submit func(context.Context) (shoalapi.Submitted, error)) error {
-	if d.state.Name != "" && !d.state.TakesSubmissions && !d.isDryRun {
+	if d.awaitsUpgrade && !d.isDryRun {
 		d.progress.Warnf("the swarm's upgrade is unfinished, so this goes out object by object, and without stages: " +
 			"once all managers are upgraded, run 'shoal swarm finish-upgrade'")
 	}
@@ -109,7 +109,7 @@ func (d *Deployment) send(ctx context.Context, submit func(context.Context) (sho
 
 		d.printWarnings(d.submitted.Warnings)
 		if d.isDryRun {
-			printStages(d.cli.Cli.Err(), d.submitted.Stages)
+			d.printStages(d.cli.Cli.Err(), d.submitted.Stages)
 		}
 		if err != nil && len(d.submitted.Actions) > 0 && !d.isDryRun {
 			return fmt.Errorf("%w\nNot all changes may have arrived, as when two deploys meet: deploy again", err)

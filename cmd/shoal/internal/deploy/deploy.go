@@ -51,6 +51,8 @@ type Deployment struct {
 	stack   *compose.Stack
 	state   shoalapi.Stack           // before the deploy
 	current map[string]swarm.Service // the stack's services at that time, by name
+	// awaitsUpgrade means that the daemon knows submissions, and its swarm takes none yet.
+	awaitsUpgrade bool
 
 	notes  map[string][]string // see note
 	inputs []func() []string   // each lists files and folders whose change makes [Watch] deploy again
@@ -149,6 +151,7 @@ func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 		return err
 	}
 
+	d.awaitsUpgrade = err == nil && !d.state.TakesSubmissions
 	d.current, err = deployed.Services(ctx, d.cli.Client(), d.opts.Stack)
 	return err
 }

@@ -88,7 +88,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 	d.hasShownPlan, d.hasEmptyPlan = true, len(changes) == 0
 	if !d.opts.IsQuiet {
 		dryrun.PrintOutline(d.cli.Out(), changes)
-		printStages(d.cli.Out(), planned.Stages)
+		d.printStages(d.cli.Out(), planned.Stages)
 	}
 	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune {
 		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
@@ -114,7 +114,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 		return ErrNothingToConfirm
 	}
 
-	printStages(d.cli.Out(), planned.Stages)
+	d.printStages(d.cli.Out(), planned.Stages)
 	d.hasShownPlan = d.opts.ShowsProgress
 	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
 	if yes, err := prompt.ReadYes(ctx, d.cli.In()); yes || err != nil {
@@ -125,8 +125,8 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 }
 
 // printStages prints the order of a rollout, if it has one.
-func printStages(w io.Writer, stages []shoalapi.Stage) {
-	if len(stages) < 2 {
+func (d *Deployment) printStages(w io.Writer, stages []shoalapi.Stage) {
+	if len(stages) < 2 || d.opts.Compose.Reading != compose.ReadingCompose {
 		return
 	}
 

@@ -43,7 +43,11 @@ kept, and always the last two that were live.`,
 			}
 
 			err = printHistory(dockerCLI.Out(), stack.Revisions)
-			if latest := deployed.Latest(stack); latest.Reason != "" { // scripts count the table's lines
+			latest := deployed.Latest(stack)
+			if latest.State == cluster.RevisionRolling {
+				latest.Reason = cmp.Or(latest.Reason, "it is being rolled out")
+			}
+			if latest.Reason != "" { // scripts count the table's lines
 				line := fmt.Sprintf("Revision %d: %s", latest.Number, daemon.PrintableLines(latest.Reason))
 				fmt.Fprintln(dockerCLI.Err(), progress.Wrap(line, "  "))
 			}
@@ -88,6 +92,8 @@ func printHistory(out io.Writer, all []shoalapi.StackRevision) error {
 // describeState returns the note on a revision that was not live, or is on its way.
 func describeState(o cluster.Outcome) string {
 	switch {
+	case o.State == cluster.RevisionRolling && o.Reason == "": // the line below the table says so
+		return ""
 	case o.State != "" && !o.State.HasEnded():
 		return "(" + string(o.State) + ")"
 	case o.State == cluster.RevisionFailed && o.WasLive:
