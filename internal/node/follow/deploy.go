@@ -167,7 +167,8 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 
 	// No child waits for a trial that may take days. When it has ended, another one finds out how.
 	hasWaited := d.result == nil || d.result == errNoResult && childCtx.Err() != nil && d.isApplied
-	if hasWaited && hasTrial(d.follower.cfg.Store.Snapshot(), d.record.ID) {
+	snap := d.follower.cfg.Store.Snapshot()
+	if hasWaited && hasTrial(snap, d.record.ID) || d.result == nil && d.isNotLive(snap) {
 		d.write(ctx, func(s *cluster.FollowStatus) { s.Starts = 0 })
 		d.writeResult(ctx, d.resultNow(cluster.FollowOnTrial))
 		return
@@ -178,6 +179,15 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 	}
 
 	d.finish(ctx)
+}
+
+// isNotLive reports whether the swarm knows that the commit's revision has not been live, as when its trial has ended
+// just after the child.
+func (d *deploy) isNotLive(snap *store.Snapshot) bool {
+	stack, ok := store.Get[*cluster.Stack](snap, d.record.ID)
+	return ok && slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool {
+		return o.ID == d.revision && !o.WasLive
+	})
 }
 
 // write changes the status. If it cannot, the deploy ends: a later one must know all that this one has done.

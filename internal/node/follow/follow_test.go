@@ -498,3 +498,14 @@ func TestACommitKeepsItsRevisionAndWarningsUnderTheNextLeader(t *testing.T) {
 		}
 	})
 }
+
+func TestACommitIsNotDeployedBeforeItsRevisionIsLive(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.write(store.Create(&cluster.Stack{ID: "shop", Outcomes: []cluster.Outcome{{ID: "of a/1"}}}))
+		w.follow("shop", "a/1")
+		w.pass(deployTime)
+		if got := w.record().Status.Tried; got.State == cluster.FollowDeployed {
+			t.Errorf("got %+v, want a further wait", got)
+		}
+	})
+}
