@@ -2,8 +2,6 @@ package lab_test
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -19,11 +17,7 @@ func TestFollowGitKeepsToTheGuards(t *testing.T) {
 `
 	fl := newFollowLab(t, 1)
 	fl.createSecret("shop", "shop_git", gitToken)
-	file := filepath.Join(t.TempDir(), "compose.yaml")
-	if err := os.WriteFile(file, fmt.Appendf(nil, compose, "hunter2"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
+	file := fl.writeFile("compose.yaml", fmt.Sprintf(compose, "hunter2"))
 	fl.shoal(1, "stack", "deploy", "--wait", "-c", file, "shop")
 	fl.commit("shop", "Release", map[string]string{
 		"compose.yaml": fmt.Sprintf(compose, "$PASSWORD"),

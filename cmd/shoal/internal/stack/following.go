@@ -124,7 +124,8 @@ func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 		}
 	}
 
-	if latest := deployed.Latest(stack); changed.State.Ended() && latest.CreatedAt.After(changed.At) {
+	latest := deployed.Latest(stack)
+	if !strings.HasPrefix(latest.Origin, "tag ") && changed.State.Ended() && latest.CreatedAt.After(changed.At) {
 		row("Since then", fmt.Sprintf("revision %d, by hand; it holds until a commit changes the stack, "+
 			"or 'shoal stack sync %s'", latest.Number, f.Stack))
 	}

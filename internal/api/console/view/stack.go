@@ -59,7 +59,8 @@ func (r Reader) addRollout(out *wire.Stack) {
 	for i, o := range stack.Revisions {
 		shown := &out.Revisions[len(out.Revisions)-1-i]
 		shown.State, shown.Origin, shown.Reason = o.State, o.Origin, o.Reason
-		shown.WasLive, shown.WentBack, shown.Warnings = o.WasLive, o.WentBack, o.Warnings
+		shown.WasLive, shown.WasWritten, shown.WentBack = o.WasLive, o.WasWritten, o.WentBack
+		shown.Warnings = o.Warnings
 	}
 
 	out.Stages, out.Behind = stack.Stages, map[string]int{}

@@ -227,10 +227,10 @@ type Revision struct {
 	Commit *cluster.Commit `json:",omitempty"`
 
 	// These are as in [cluster.Outcome].
-	State             cluster.RevisionState
-	Origin, Reason    string   `json:",omitempty"`
-	WasLive, WentBack bool     `json:",omitempty"`
-	Warnings          []string `json:",omitempty"`
+	State                         cluster.RevisionState
+	Origin, Reason                string   `json:",omitempty"`
+	WasLive, WasWritten, WentBack bool     `json:",omitempty"`
+	Warnings                      []string `json:",omitempty"`
 }
 
 // Source is the view "source/STACK" or "source/STACK/REVISION": the files for the editor. There are none if the stack

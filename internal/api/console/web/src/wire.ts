@@ -534,6 +534,7 @@ export interface Revision {
   Origin?: string;
   Reason?: string;
   WasLive?: boolean;
+  WasWritten?: boolean;
   WentBack?: boolean;
   Warnings?: string[];
 }

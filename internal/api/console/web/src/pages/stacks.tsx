@@ -156,7 +156,9 @@ function History({ stack }: { stack: Stack }) {
           {
             title: "Actions",
             kind: "actions",
-            cell: (r) => r !== revisions[0] && r.WasLive && <ActionButtons actions={[rollBack(r)]} can={stack.Can} />,
+            cell: (r) =>
+              r !== revisions[0] &&
+              (r.WasLive || r.WasWritten) && <ActionButtons actions={[rollBack(r)]} can={stack.Can} />,
           },
         ]}
         empty={
