@@ -276,7 +276,7 @@ func (tl *testLab) checkCanaryOutcomes() {
 		{"checked", []string{"--label", check}, "-status 500", "rollback completed: canaries failed ", false},
 		{"slow", nil, "-delay 300ms", "rollback completed: canaries took over ", true},
 		{"late", nil, "-start-delay 8s", "promoted after canaries failed 0 of ", false},
-		{"missing", nil, "-status 404", "promoted after canaries failed 0 of ", false},
+		{"missing", nil, "-status 404", "rollback completed: canaries answered 4xx ", false},
 	}
 
 	edges := []int{1, 2, 3}

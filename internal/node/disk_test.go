@@ -190,6 +190,7 @@ func TestKeptLogsMakeRoom(t *testing.T) {
 		engine:         disk,
 		logs:           fakeLogs{disk: disk},
 		used:           disk.used,
+		now:            time.Now,
 	}
 	if err := m.check(t.Context()); err != nil || disk.other != 80 || m.diskFull() != 0 {
 		t.Errorf("%d%% used, full at %d, %v", disk.other, m.diskFull(), err)
