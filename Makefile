@@ -139,8 +139,8 @@ test-long: test-tools bin/first bin/second bin/released bin/old-nft bin/selinux 
 
 chaos churn updates volumes upgrades flood edge aws sites networks browser: export SHOAL_TIMED = 1
 
-chaos: prereqs build images ## random faults under load: DURATION=1h, SEED=number
-	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run 'TestChaos$$' -count=1 -timeout 0
+chaos: prereqs build images software ## random faults under load, then in releases: DURATION=1h each, SEED=number
+	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run '$(or $(value RUN),TestChaos)' -count=1 -v -timeout 0
 
 churn: prereqs build images ## 100 tasks in and out, and nothing may grow: DURATION=1h
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHURN=$(DURATION) $(CRUN) go test ./lab -run 'TestChurn$$' -count=1 -v -timeout 0
@@ -177,6 +177,13 @@ browser: prereqs web-tools build images ## the console on every screen, by mouse
 
 soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
+
+# A process takes only ten seeds, because cobra keeps every command tree.
+soak-stacks: ## more seeds of the simulated releases: DURATION=1h FIRST=1000
+	CGO_ENABLED=0 go test -trimpath -buildvcs=false -c -o bin/stacks.test ./cmd/shoal
+	GOGC=400 timeout $(DURATION) sh -c 'seed=$(FIRST); while echo "From seed $$seed:"; do \
+		bin/stacks.test -test.run RandomStacks -stacks.first $$seed -stacks.seeds 10 || exit; \
+		seed=$$((seed + 10)); done'; [ $$? = 124 ]
 
 debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features or takeover
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap

@@ -65,12 +65,12 @@ func TestChaos(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	c := &chaos{testLab: tl, load: newWriteLoad(tl, chaosManagers)}
+	length, random := readChaosSettings(t)
+	c := &chaos{testLab: tl, load: newWriteLoad(tl, chaosManagers), rand: random}
 	wait := c.load.start(ctx, t, chaosClients)
-	if long := os.Getenv("SHOAL_CHAOS"); long != "" {
-		c.runRandomFaults(long)
+	if length > 0 {
+		c.runRandomFaults(length)
 	} else {
-		c.rand = rand.New(rand.NewPCG(1, 1))
 		for _, f := range faults() {
 			c.runFault(f, f.hold)
 		}
@@ -83,23 +83,31 @@ func TestChaos(t *testing.T) {
 	tl.waitRunning(1, "hello", 10, time.Minute)
 }
 
-// runRandomFaults injects random faults for the given duration, or until a violation is found.
-func (c *chaos) runRandomFaults(duration string) {
-	d, err := time.ParseDuration(duration)
+// readChaosSettings returns the length of a random run and its seeded source, or 0 and a fixed source.
+func readChaosSettings(t *testing.T) (time.Duration, *rand.Rand) {
+	if os.Getenv("SHOAL_CHAOS") == "" {
+		return 0, rand.New(rand.NewPCG(1, 1))
+	}
+
+	d, err := time.ParseDuration(os.Getenv("SHOAL_CHAOS"))
 	if err != nil {
-		c.t.Fatal(err)
+		t.Fatal(err)
 	}
 
 	seed := uint64(time.Now().UnixNano())
 	if s := os.Getenv("SHOAL_CHAOS_SEED"); s != "" {
 		seed, err = strconv.ParseUint(s, 10, 64)
 		if err != nil {
-			c.t.Fatal(err)
+			t.Fatal(err)
 		}
 	}
 
-	c.rand = rand.New(rand.NewPCG(seed, seed))
 	fmt.Printf("chaos: %s with SHOAL_CHAOS_SEED=%d\n", d, seed)
+	return d, rand.New(rand.NewPCG(seed, seed))
+}
+
+// runRandomFaults injects random faults for the given duration, or until a violation is found.
+func (c *chaos) runRandomFaults(d time.Duration) {
 	c.measureBaseline()
 	only, err := regexp.Compile(os.Getenv("SHOAL_CHAOS_ONLY"))
 	if err != nil {

@@ -76,7 +76,7 @@ func newDiskMonitor(n *localNode) *diskMonitor {
 		engine:         n.engine,
 		builder:        n.machine.Builder,
 		logs:           n.machine.Logs,
-		used:           func() (int, error) { return diskUsed(n.cfg.DataRoot) },
+		used:           func() (int, error) { return n.machine.diskUsed(n.cfg.DataRoot) },
 		now:            time.Now,
 		log:            n.log,
 	}

@@ -78,8 +78,18 @@ type Machine struct {
 	Hostname string
 	// ShuttingDown replaces asking the init system whether the machine is going down.
 	ShuttingDown func() bool
+	// DiskUsed replaces measuring how full the data directory's disk is, in percent.
+	DiskUsed func() (int, error)
 	// Probe observes a manager's Raft log.
 	Probe consensus.Probe
+}
+
+func (m *Machine) diskUsed(dir string) (int, error) {
+	if m.DiskUsed != nil {
+		return m.DiskUsed()
+	}
+
+	return diskUsed(dir)
 }
 
 func (m *Machine) now() time.Time {

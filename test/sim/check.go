@@ -289,7 +289,7 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 			continue
 		}
 
-		if isPlaced(t) && t.Spec.Resources != nil {
+		if isPlaced(t) && t.Spec.Resources != nil && t.Spec.Resources.Reservations != nil {
 			used[t.NodeID] += t.Spec.Resources.Reservations.NanoCPUs
 			for _, r := range t.GenericResources {
 				gpu := t.NodeID + "/" + r.NamedResourceSpec.Value
@@ -313,6 +313,10 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 		}
 
 		for _, a := range t.NetworksAttachments {
+			if _, exists := store.Get[*cluster.Network](snap, a.Network.ID); !exists && !t.WantsToRun() {
+				continue // nothing can get an address on a removed network
+			}
+
 			for _, p := range a.Addresses {
 				addr := p.Addr()
 				if other := addrs[addr.String()]; other != "" {

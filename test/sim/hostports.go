@@ -25,7 +25,8 @@ func (w *world) addHostPort(s *cluster.Service) {
 // samePorts reports whether the task has its service's current host port. Simulated services have at most one.
 func samePorts(s *cluster.Service, t *cluster.Task) bool {
 	var want, have uint32
-	if e := s.Spec.EndpointSpec; e != nil && e.Ports[0].PublishMode == swarm.PortConfigPublishModeHost {
+	e := s.Spec.EndpointSpec
+	if e != nil && len(e.Ports) > 0 && e.Ports[0].PublishMode == swarm.PortConfigPublishModeHost {
 		want = e.Ports[0].PublishedPort
 	}
 	if len(t.HostPorts) > 0 {

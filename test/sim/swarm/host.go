@@ -52,6 +52,7 @@ type host struct {
 	// entryLag is the extra latency of log appends, in nanoseconds. It slows commits but not elections.
 	entryLag     atomic.Int64
 	diskFull     atomic.Bool  // entries cannot be written
+	diskUsed     atomic.Int32 // the percentage that the daemon measures
 	clockOffset  atomic.Int64 // nanoseconds that the host's clock is ahead
 	shuttingDown atomic.Bool  // a daemon that stops is told that the machine goes down too
 	uptimeOffset atomic.Int64 // nanoseconds that have passed for old data on top of the real ones
@@ -152,9 +153,13 @@ func (h *host) start() {
 		Clock:  func() time.Time { return time.Now().Add(time.Duration(h.clockOffset.Load())) },
 
 		ShuttingDown: h.shuttingDown.Load,
+		DiskUsed:     func() (int, error) { return int(h.diskUsed.Load()), nil },
+	}
+	if wrap := h.world.opts.WrapEngine; wrap != nil {
+		machine.Engine = wrap(machineEngine{h.engine})
 	}
 
-	cfg := config.Config{DataRoot: h.disk, HistorySize: h.world.opts.HistorySize}
+	cfg := config.Config{DataRoot: h.disk, HistorySize: h.world.opts.HistorySize, DiskFull: 90}
 	h.addKeeper(&machine, &cfg)
 	h.mu.Unlock()
 	go func() {

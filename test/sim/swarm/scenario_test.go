@@ -8,32 +8,14 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"runtime"
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 )
-
-// inBubble runs fn in a new synctest bubble. yamux keeps timers in a global sync.Pool; two garbage collections empty
-// it, so that no timer from an earlier bubble is reused.
-func inBubble(t *testing.T, fn func(*testing.T)) {
-	runtime.GC()
-	runtime.GC()
-
-	done := make(chan struct{})
-	defer close(done)
-	go watchForStoppedClock(done)
-
-	synctest.Test(t, fn)
-}
-
-// advanceTime advances the bubble's clock.
-func advanceTime(d time.Duration) { time.Sleep(d) }
 
 // runScenario creates a swarm, runs do, and checks that no invariant was violated.
 func runScenario(t *testing.T, managers, workers int, do func(t *testing.T, w *world)) {
@@ -86,7 +68,7 @@ func (w *world) retryRequest(t *testing.T, method, path string, body any, except
 			}
 		}
 
-		time.Sleep(50 * time.Millisecond)
+		advanceTime(50 * time.Millisecond)
 	}
 
 	t.Fatalf("%s %s is not done within a minute", method, path)
@@ -114,7 +96,7 @@ func (w *world) waitForLeader(t *testing.T) *host {
 			return h
 		}
 
-		time.Sleep(100 * time.Millisecond)
+		advanceTime(100 * time.Millisecond)
 	}
 
 	t.Fatal("nobody leads")
@@ -180,7 +162,7 @@ func TestTheLeaderDiesAgainAndAgain(t *testing.T) {
 
 			leader.start()
 			w.retryRequest(t, http.MethodGet, "/services/web", nil)
-			time.Sleep(3 * time.Second)
+			advanceTime(3 * time.Second)
 		}
 
 		w.mustSettle(t)
@@ -270,7 +252,7 @@ func TestADeadNodeIsShownDown(t *testing.T) {
 						t.Fatalf("%s shows a node that died %v ago as %q", m.name, time.Since(began), n.Status.State)
 					}
 
-					time.Sleep(100 * time.Millisecond)
+					advanceTime(100 * time.Millisecond)
 				}
 			}
 
@@ -334,7 +316,7 @@ func TestACrashOnTheWayToAVote(t *testing.T) {
 			before := w.containers()
 			h.crashAt.Store(write)
 			w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager })
-			time.Sleep(3 * time.Second)
+			advanceTime(3 * time.Second)
 			h.crashAt.Store(0)
 			h.start()
 			w.mustSettle(t)
@@ -367,7 +349,7 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 			h.crash(true)
 		}
 
-		time.Sleep(3 * time.Second)
+		advanceTime(3 * time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		a, err := survivor.request(ctx, http.MethodGet, "/services/web0", nil)
@@ -408,7 +390,7 @@ func TestAMajorityIsLostForGood(t *testing.T) {
 		for _, h := range lost { // one at a time: together they would form a quorum of the old swarm
 			h.start()
 			for range 60 {
-				time.Sleep(time.Second)
+				advanceTime(time.Second)
 				if w.isWorker(h) {
 					break
 				}
@@ -463,7 +445,7 @@ func TestADemotionThatIsTakenBackUnheard(t *testing.T) {
 			t.Fatal("it cannot be demoted")
 		}
 
-		time.Sleep(2 * time.Second)
+		advanceTime(2 * time.Second)
 		if !w.updateNode(h, func(s *swarm.NodeSpec) { s.Role = swarm.NodeRoleManager }) {
 			t.Fatal("it cannot be promoted again")
 		}

@@ -304,7 +304,10 @@ func (w *world) watchContainers(ctx context.Context) {
 
 		owners := map[string]string{}
 		for _, h := range w.hosts {
-			w.checkSlots(h)
+			if !w.opts.StartsFirst {
+				w.checkSlots(h)
+			}
+
 			for task, c := range h.runningTasks() {
 				h.mu.Lock()
 				a, ok := h.kernel.Ingress(c.ID)
@@ -324,7 +327,7 @@ func (w *world) watchContainers(ctx context.Context) {
 	}
 }
 
-// checkSlots checks that the host runs at most one container in each slot. No simulated service is start-first.
+// checkSlots checks that the host runs at most one container in each slot.
 func (w *world) checkSlots(h *host) {
 	owners := map[string]string{}
 	for task, c := range h.runningTasks() {

@@ -9,6 +9,9 @@
 //
 // With runOptions.Volumes, the hosts also run keepers on real folders, to test that no last copy of data is lost.
 //
+// [CheckRandomStack] has the real client deploy an application (stackapp.go) through random steps (stacksteps.go), and
+// compares what it says (stackuser.go) with the containers that run (stackoracle.go). Its test is in cmd/shoal.
+//
 // A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
 // one instant varies, so a failure may take several runs to reproduce.
 //
@@ -26,6 +29,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/test/sim"
 )
 
@@ -41,6 +45,10 @@ type runOptions struct {
 	HistorySize string
 	// Volumes gives each host a folder of volumes, a keeper and a hostname of its own.
 	Volumes bool
+	// StartsFirst means that some service is start-first, so that a slot may have two containers.
+	StartsFirst bool
+	// WrapEngine, if set, returns the engine that a daemon gets in place of its host's.
+	WrapEngine func(machineEngine) node.Engine
 	// Log receives the daemons' logs. It may be nil.
 	Log *slog.Logger
 	// OnLogWrite, if set, is called after each write to a host's Raft log.

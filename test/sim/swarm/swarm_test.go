@@ -19,26 +19,6 @@ var (
 	debug = flag.Bool("swarm.debug", false, "print what the daemons log")
 )
 
-// makeDiskDir creates a directory for the hosts' disks, in memory if possible, since crashes are only simulated. Call
-// remove after each run: thousands of runs would not fit.
-func makeDiskDir(t *testing.T) (dir string, remove func()) {
-	parent := "/dev/shm"
-	if _, err := os.Stat(parent); err != nil {
-		parent = ""
-	}
-
-	dir, err := os.MkdirTemp(parent, "shoal-swarm")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return dir, func() {
-		if err := os.RemoveAll(dir); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
 func logger() *slog.Logger {
 	if !*debug {
 		return nil

@@ -65,6 +65,12 @@ func (w *world) failLocked(text string) {
 	}
 }
 
+func (w *world) hasFailed() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return len(w.violations) > 0
+}
+
 // maxViolations limits how many violations are kept. The first usually shows the cause.
 const maxViolations = 5
 

@@ -1,0 +1,93 @@
+//go:build !race
+
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/config"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/test/sim/swarm"
+)
+
+var (
+	firstSeed = flag.Uint64("stacks.first", 1, "the first seed of TestRandomStacks")
+	seedCount = flag.Uint64("stacks.seeds", 6, "how many seeds it runs")
+)
+
+func TestRandomStacks(t *testing.T) {
+	shoal := newSimulatedClient(t)
+	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
+		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { swarm.CheckRandomStack(t, shoal, seed) }) {
+			t.Logf("again: go test ./cmd/shoal -run RandomStacks -count=5 -stacks.seeds=1 -stacks.first=%d", seed)
+		}
+	}
+}
+
+func TestSimultaneousDeploys(t *testing.T) {
+	pairs := 100
+	if testing.Short() {
+		pairs = 10
+	}
+	swarm.CheckSimultaneousDeploys(t, newSimulatedClient(t), pairs)
+}
+
+func TestTheLeaderDiesInADeploy(t *testing.T) {
+	swarm.CheckCrashesInADeploy(t, newSimulatedClient(t), 7)
+}
+
+// newSimulatedClient returns the whole command tree as a function, which can run in virtual time.
+func newSimulatedClient(t *testing.T) swarm.Client {
+	former := config.Dir()
+	config.SetDir(t.TempDir())
+	t.Cleanup(func() { config.SetDir(former) })
+
+	// The first use of signals starts goroutines, which must not belong to a bubble.
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGHUP)
+	signal.Stop(signals)
+
+	var mu sync.Mutex // cobra and docker/cli set globals while a tree is built
+	return func(ctx context.Context, dial func() (net.Conn, error), out io.Writer, args []string) error {
+		mu.Lock()
+		root, err := newSimulatedRoot(ctx, dial, out)
+		mu.Unlock()
+		if err != nil {
+			return err
+		}
+
+		root.SetArgs(args)
+		return root.ExecuteContext(ctx)
+	}
+}
+
+func newSimulatedRoot(ctx context.Context, dial func() (net.Conn, error), out io.Writer) (*cobra.Command, error) {
+	api, err := client.New(client.WithHost("unix:///simulated"), client.WithAPIVersion(client.MaxAPIVersion),
+		client.WithDialContext(func(context.Context, string, string) (net.Conn, error) { return dial() }))
+	if err != nil {
+		return nil, err
+	}
+
+	dc, err := command.NewDockerCli(command.WithBaseContext(ctx), command.WithAPIClient(api),
+		command.WithCombinedStreams(out), command.WithInputStream(http.NoBody))
+	if err != nil {
+		return nil, err
+	}
+
+	root, opts, _ := newRoot(dc)
+	opts.Hosts, opts.TLSOptions = []string{api.DaemonHost()}, nil
+	return root, dc.Initialize(opts)
+}

@@ -1,0 +1,101 @@
+package swarm
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/registry"
+	"github.com/opencontainers/go-digest"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/node"
+)
+
+// version tells apart what the application's containers run. It is zero for the database.
+type version struct{ serial, code int }
+
+// appContainer is a container of the stack.
+type appContainer struct {
+	version
+	task        string
+	service     string // without the stack's name
+	isMigration bool
+	isCanary    bool
+}
+
+func (o *stackOracle) parseContainer(image string, labels map[string]string) appContainer {
+	c := appContainer{
+		task:    labels["com.docker.swarm.task.name"],
+		service: strings.TrimPrefix(labels["com.docker.swarm.service.name"], stackName+"_"),
+	}
+	c.isMigration = c.service == "migrate" || strings.Contains(c.task, ".pre-start.")
+	c.serial, _ = strconv.Atoi(labels["serial"]) // the database has none
+	c.code = parseCode(image)
+
+	task, ok := store.Get[*cluster.Task](o.world.snapshot(), labels["com.docker.swarm.task.id"])
+	c.isCanary = ok && task.IsCanary()
+	return c
+}
+
+// parseCode returns the version of the code that an image's tag or digest names, or 0.
+func parseCode(image string) int {
+	if !strings.Contains(image, "app") {
+		return 0
+	}
+
+	code, _ := strconv.Atoi(image[strings.LastIndex(image, ":")+1:])
+	return code
+}
+
+func (c appContainer) isDatabase() bool { return c.service == "db" || c.service == "pg" }
+func (c appContainer) isServer() bool {
+	return !c.isDatabase() && !c.isMigration && c.service != "report"
+}
+
+// appEngine gives a host's engine the application's registry, and its images their behavior.
+type appEngine struct {
+	node.Engine
+	oracle *stackOracle
+}
+
+// Distribution gives the application's images the version of their code as a digest.
+func (e appEngine) Distribution(
+	ctx context.Context,
+	ref string,
+	auth *registry.AuthConfig,
+) (*registry.DistributionInspect, error) {
+	code := parseCode(ref)
+	if strings.HasSuffix(ref, "app:latest") {
+		code = e.oracle.latestCode()
+	}
+	if code > 0 {
+		ref = fmt.Sprintf("app@sha256:%064d", code)
+	}
+	return e.Engine.Distribution(ctx, ref, auth)
+}
+
+func (e appEngine) Resolve(ctx context.Context, ref string, auth *registry.AuthConfig) (digest.Digest, error) {
+	found, err := e.Distribution(ctx, ref, auth)
+	if err != nil {
+		return "", err
+	}
+	return found.Descriptor.Digest, nil
+}
+
+func (e appEngine) Create(ctx context.Context, s engine.Spec) (string, []string, error) {
+	c := e.oracle.parseContainer(s.Config.Image, s.Config.Labels)
+	s.Config = new(*s.Config)
+	s.Config.Cmd = []string{e.oracle.traitOf(c.code).chooseScript(c)}
+
+	files := map[string]string{}
+	for _, f := range s.Files {
+		files[f.Target] = string(f.Data)
+	}
+
+	e.oracle.noteFiles(c, files)
+	return e.Engine.Create(ctx, s)
+}
