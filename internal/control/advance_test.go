@@ -126,6 +126,25 @@ func TestPrunedServiceGivesWayAndReturns(t *testing.T) {
 	}
 }
 
+func TestAwaitedServiceFailsWithItsNode(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		release := func() {
+			r.submit(part("web", 1, dependingOn("migrate:"+cluster.ServiceCompleted)), part("migrate", 1, runningOnce))
+		}
+		release()
+
+		node := r.task("s_migrate").NodeID
+		r.setNodeState(node, swarm.NodeStateDown)
+		r.pass()
+		r.wantHistory("1=failed")
+
+		r.setNodeState(node, swarm.NodeStateReady)
+		release()
+		r.end("s_migrate", 0)
+		r.wantHistory("1=live")
+	})
+}
+
 func TestAwaitedServiceIsAStep(t *testing.T) {
 	for name, reading := range map[string]specOption{"compose": withReplicas(1), "swarm": readAsSwarm} {
 		t.Run(name, func(t *testing.T) {

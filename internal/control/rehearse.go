@@ -150,7 +150,8 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	// Docker's deploy leaves a task that has failed for good, unless others wait for it.
 	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
 	isWanted := c.IsAwaited || !runsJobs && policy.Condition == swarm.RestartPolicyConditionNone
-	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused)
+	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) ||
+		rollout.WasCutShort(snap, old)
 	if isWanted && hasStopped && !status.RestartsAlways(s) && !status.IsJob(s) {
 		c.Spec.TaskTemplate.ForceUpdate++
 	}

@@ -1,12 +1,14 @@
 package rollout
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -69,6 +71,9 @@ func (v *View) findInterference(c *cluster.ServiceChange) *Trouble {
 
 func (v *View) findFailure(c *cluster.ServiceChange) (t *Trouble) {
 	s, verdict := v.services[c.Name], v.verdicts[c.Name]
+	if verdict.State == status.Starting && WasCutShort(v.snap, s) {
+		verdict = status.Verdict{State: status.Failed, Reason: "its task has lost its node, and is not to restart"}
+	}
 	if c.Spec == nil || c.Progress == cluster.ChangeWaits || verdict.State != status.Failed && !IsRollingBack(s) {
 		return nil
 	}
@@ -79,6 +84,26 @@ func (v *View) findFailure(c *cluster.ServiceChange) (t *Trouble) {
 		return nil // nothing waits, and the end of the rollback is part of the verdict
 	}
 	return t
+}
+
+// WasCutShort reports whether a service that never restarts has a slot whose task was given up, as when its node is
+// lost or drained. Only an update fills that slot again.
+func WasCutShort(snap *store.Snapshot, s *cluster.Service) bool {
+	policy := s.Spec.TaskTemplate.RestartPolicy
+	if policy == nil || policy.Condition != swarm.RestartPolicyConditionNone || s.Spec.Mode.Replicated == nil {
+		return false
+	}
+	if s.KeepsPrevious() || status.IsUpdating(&s.Service) {
+		return false
+	}
+
+	isFilled := map[int]bool{}
+	for t := range snap.TasksByService(s.ID) {
+		if t.MatchesService(s) && !t.IsCanary() && t.DesiredState != swarm.TaskStateRemove {
+			isFilled[t.Slot] = isFilled[t.Slot] || t.WantsToRun() || t.Status.State == swarm.TaskStateComplete
+		}
+	}
+	return slices.Contains(slices.Collect(maps.Values(isFilled)), false)
 }
 
 // FailedBy returns the trouble of a rollout in which a service has failed.
