@@ -181,7 +181,7 @@ soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 # A process takes only ten seeds, because cobra keeps every command tree.
 soak-stacks: ## more seeds of the simulated releases: DURATION=1h FIRST=1000
 	CGO_ENABLED=0 go test -trimpath -buildvcs=false -c -o bin/stacks.test ./cmd/shoal
-	GOGC=400 timeout $(DURATION) sh -c 'seed=$(FIRST); while echo "From seed $$seed:"; do \
+	timeout $(DURATION) sh -c 'seed=$(FIRST); while echo "From seed $$seed:"; do \
 		bin/stacks.test -test.run RandomStacks -stacks.first $$seed -stacks.seeds 10 || exit; \
 		seed=$$((seed + 10)); done'; [ $$? = 124 ]
 

@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"runtime"
+	"runtime/debug"
 	"sync"
 	"syscall"
 	"testing"
@@ -25,7 +27,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("stacks.first", 1, "the first seed of TestRandomStacks")
-	seedCount = flag.Uint64("stacks.seeds", 6, "how many seeds it runs")
+	seedCount = flag.Uint64("stacks.seeds", 4, "how many seeds it runs")
 )
 
 func TestRandomStacks(t *testing.T) {
@@ -51,6 +53,13 @@ func TestTheLeaderDiesInADeploy(t *testing.T) {
 
 // newSimulatedClient returns the whole command tree as a function, which can run in virtual time.
 func newSimulatedClient(t *testing.T) swarm.Client {
+	percent := debug.SetGCPercent(gcPercent)
+	threads := runtime.GOMAXPROCS(1) // more of them mostly wake each other
+	t.Cleanup(func() {
+		debug.SetGCPercent(percent)
+		runtime.GOMAXPROCS(threads)
+	})
+
 	former := config.Dir()
 	config.SetDir(t.TempDir())
 	t.Cleanup(func() { config.SetDir(former) })

@@ -24,12 +24,12 @@ func CheckRandomStack(t *testing.T, client Client, seed uint64) {
 	runStack(t, client, seed, app, func(u *stackUser) {
 		u.mustDeploy(u.folder)
 
-		// The even steps go round, so that a few consecutive seeds take every kind.
+		// Two steps of three go round, so that four consecutive seeds take every kind.
 		names := slices.Sorted(maps.Keys(stackSteps))
 		for i := uint64(0); i < stepsPerStack && !u.world.hasFailed(); i++ {
 			name := drawOne(u.rng, names...)
-			if i%2 == 0 {
-				name = names[(seed*stepsPerStack+i)/2%uint64(len(names))]
+			if i%3 != 1 {
+				name = names[(seed*stepsPerStack+i)*2/3%uint64(len(names))]
 			}
 
 			before := u.observe()

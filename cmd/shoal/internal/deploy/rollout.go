@@ -162,7 +162,7 @@ func (r *rollout) check(ctx context.Context) (done bool, err error) {
 	switch o := r.outcome; {
 	case o.ID == "":
 		return false, fmt.Errorf("revision %d %w: stack %s was removed", r.submitted.Number, ErrOvertaken, r.stack)
-	case o.State == cluster.RevisionSuperseded && !o.WasLive:
+	case o.State == cluster.RevisionSuperseded && (!o.WasLive || o.Reason != ""): // its tasks may only have started
 		return false, fmt.Errorf("revision %d %w: %s\nSee: shoal stack history %s",
 			o.Number, ErrOvertaken, daemon.Printable(o.Reason), r.stack)
 	case o.State == cluster.RevisionSuperseded: // the services are another revision's by now

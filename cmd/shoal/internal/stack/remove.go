@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -79,6 +80,33 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 
 		return err
 	}
+}
+
+// removeWholly calls remove, and again if a rollout has created a service after that had listed them. The first call
+// ends the rollout.
+func removeWholly(ctx context.Context, api client.APIClient, stacks []string, remove func([]string) error) error {
+	seen := map[string]bool{}
+	look := func() (withServices []string, hasNew bool) {
+		for _, stack := range stacks {
+			services, _ := deployed.Services(ctx, api, stack) // remove reports why they cannot be listed
+			for _, s := range services {
+				withServices, hasNew = append(withServices, stack), hasNew || !seen[s.ID]
+				seen[s.ID] = true
+			}
+		}
+		return slices.Compact(withServices), hasNew
+	}
+
+	look()
+	err := remove(stacks)
+	left, hasNew := look()
+	switch {
+	case !hasNew:
+		return err
+	case len(left) < len(stacks): // err may be about another stack
+		return errors.Join(err, remove(left))
+	}
+	return remove(left)
 }
 
 // findLeftover describes a task or network that remains of the removed stacks, or returns "" if there is none. Tasks

@@ -64,7 +64,7 @@ func finishRemove(rm *cobra.Command, cli command.Cli) {
 			if err != nil || len(left) == 0 {
 				return err
 			}
-			return run(cmd, left)
+			return removeWholly(ctx, cli.Client(), left, func(stacks []string) error { return run(cmd, stacks) })
 		})
 	}
 }
