@@ -282,6 +282,22 @@ func TestFollowedTagIsARevision(t *testing.T) {
 	})
 }
 
+func TestNewFollowerTakesTheImageOfTheOthers(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		pin := func(digit string) string { return "@sha256:" + strings.Repeat(digit, 64) }
+		following := func(digit string) specOption {
+			return func(s *swarm.ServiceSpec) {
+				s.Labels[cluster.LabelImageCheck] = "1h"
+				s.TaskTemplate.ContainerSpec.Image += pin(digit)
+			}
+		}
+
+		r.submit(part("a", 1, following("1")))
+		r.submit(part("a", 1, following("1")), part("b", 1, following("2")))
+		r.want("s_a.1=1" + pin("1") + " s_b.1=1" + pin("1"))
+	})
+}
+
 func TestRollbackWaitsForAPrunedWriter(t *testing.T) {
 	withStacks(t, func(r stacks) {
 		r.submit(part("db", 1, mounting("data")))

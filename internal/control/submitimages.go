@@ -74,6 +74,10 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 			sub.skipRejectedImage(&sub.Services[i].Spec, old)
 		}
 	}
+
+	if sub.isDeploy() {
+		sub.joinFollowers(olds)
+	}
 	return nil
 }
 
@@ -158,6 +162,27 @@ func pinTo(t *swarm.TaskSpec, image *registry.DistributionInspect) {
 
 	if placement := cmp.Or(t.Placement, &swarm.Placement{}); len(platforms) > 0 && len(placement.Platforms) == 0 {
 		placement.Platforms, t.Placement = platforms, placement
+	}
+}
+
+// joinFollowers gives a new service that follows a tag the image that the tag's other followers keep. By now the tag
+// may mean one that was rolled back, or whose migration has yet to run.
+func (s *submission) joinFollowers(olds []*cluster.Service) {
+	kept := map[string]string{} // by tag
+	for i, old := range olds {
+		if spec := &s.Services[i].Spec; old != nil && cluster.FollowsTag(spec) && !cluster.HasWrittenDigest(spec) {
+			if tag, digest := cluster.SplitDigest(cluster.ImageOf(spec)); digest != "" {
+				kept[tag] = cluster.ImageOf(spec)
+			}
+		}
+	}
+
+	for i, old := range olds {
+		spec := &s.Services[i].Spec
+		tag, _ := cluster.SplitDigest(cluster.ImageOf(spec))
+		if old == nil && kept[tag] != "" && cluster.FollowsTag(spec) && !cluster.HasWrittenDigest(spec) {
+			spec.TaskTemplate.ContainerSpec.Image = kept[tag]
+		}
 	}
 }
 
