@@ -6,6 +6,7 @@ x-client: &client
   environment: &login {PGHOST: db, PGUSER: postgres, PGPASSWORD: x, PGCONNECT_TIMEOUT: 3}
   secrets: [key]
   volumes: ["$OUT:/out"]
+  depends_on: [db]
   entrypoint:
     - sh
     - -c
