@@ -178,12 +178,15 @@ browser: prereqs web-tools build images ## the console on every screen, by mouse
 soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
-# A process takes only ten seeds, because cobra keeps every command tree.
+# Each seed gets a process, because cobra keeps every command tree.
 soak-stacks: ## more seeds of the simulated releases: DURATION=1h FIRST=1000
 	CGO_ENABLED=0 go test -trimpath -buildvcs=false -c -o bin/stacks.test ./cmd/shoal
-	timeout $(DURATION) sh -c 'seed=$(FIRST); while echo "From seed $$seed:"; do \
-		bin/stacks.test -test.run RandomStacks -stacks.first $$seed -stacks.seeds 10 || exit; \
-		seed=$$((seed + 10)); done'; [ $$? = 124 ]
+	@rm -rf bin/stacks-failed && mkdir bin/stacks-failed
+	@timeout --foreground $(DURATION) sh -c 'for seed in $$(seq $(FIRST) $$(($(FIRST) + 100000))); do \
+		bin/stacks.test -test.timeout 10m -test.run RandomStacks -stacks.first $$seed -stacks.seeds 1 \
+			>bin/stacks.log 2>&1 || cp bin/stacks.log bin/stacks-failed/$$seed; \
+		echo "seed $$seed: $$(head -3 bin/stacks.log | tail -1)"; done'; [ $$? = 124 ]
+	@! find bin/stacks-failed -type f | grep .
 
 debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features or takeover
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap
