@@ -62,7 +62,7 @@ function toInput({ base, name, files, variables, attachments, prune, acceptCorre
     Files: files,
     Attachments: [...attachments, ...env],
     Prune: prune,
-    Allow: allow,
+    Allow: allow.length > 0 ? allow : undefined,
     AcceptCorrections: acceptCorrections,
   };
 }
