@@ -319,7 +319,7 @@ func testTokens(t *testing.T, s *fakeServer, p *browser.Page) {
 func testGit(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Visit("#/stack/shop")
 	p.See("git@github.com:acme/shop.git#main", "Raise the card timeout", "<b>no rule</b>")
-	p.See("Revision 12 " + typical.commit(1).ShortID() + " Retry refused payments")
+	p.See("Revision 12 failed " + typical.commit(1).ShortID() + " Retry refused payments")
 	p.Press("Sync shop", "Sync")
 	p.See("Applied sync-stack")
 	wantApplied(t, s, wire.Input{Target: "shop"})
