@@ -43,6 +43,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/jsonstream"
+	"github.com/moby/moby/api/types/volume"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 
@@ -70,6 +71,8 @@ type Engine interface {
 	Events(ctx context.Context) <-chan engine.Event
 	Pull(ctx context.Context, ref string, o engine.PullOptions, report func(jsonstream.Message)) error
 	InspectImage(ctx context.Context, ref string, platform *ocispec.Platform) (*image.InspectResponse, error)
+	InspectVolume(ctx context.Context, name string) (*volume.Volume, error)
+	NameVolume(ctx context.Context, anonymous, name string, labels map[string]string) error
 }
 
 // Network programs the node's kernel with a desired state. Applying the same state again repairs any drift.
@@ -112,6 +115,8 @@ type Config struct {
 	// of CPUs, but at least 4.
 	Parallel int
 	Log      *slog.Logger
+	// WentDown reports whether the machine is shutting down, or has been started since the given time. It may be nil.
+	WentDown func(since time.Time) bool
 }
 
 // Agent runs a node's tasks.

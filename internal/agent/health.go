@@ -68,6 +68,10 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 				r.report(swarm.TaskStateRunning, r.startedMessage(), "", nil)
 			}
 		case container.Unhealthy:
+			if r.recoversInTime(ctx) {
+				continue
+			}
+
 			// As in Docker, the task fails only after its container has exited, so that the replacement finds the
 			// slot, ports and volumes free.
 			result.unhealthy.Store(true)
@@ -76,6 +80,23 @@ func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
 			return
 		}
 	}
+}
+
+// firstHealthTimeout is how long a patient task may stay unhealthy before it has passed its first check.
+const firstHealthTimeout = 10 * time.Minute
+
+// recoversInTime waits for a slow starter, as Compose does. It returns false if the task is to be stopped.
+func (r *runner) recoversInTime(ctx context.Context) bool {
+	if !r.currentTask().IsPatient || !cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
+		return false
+	}
+
+	r.report(swarm.TaskStateStarting, r.message(), "its health check has not passed yet", nil)
+	patience, cancel := context.WithTimeout(ctx, firstHealthTimeout)
+	defer cancel()
+
+	_, err := r.agent.cfg.Engine.WaitHealth(patience, r.containerID, container.Unhealthy)
+	return err == nil || ctx.Err() != nil
 }
 
 const (

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -135,6 +136,9 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 		return err
 	}
 	if err := r.waitForVolumes(taskCtx); err != nil {
+		return err
+	}
+	if err := r.prepareSlotVolumes(taskCtx, t, &spec); err != nil {
 		return err
 	}
 
@@ -373,6 +377,7 @@ func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
 
 // waitForExit waits for the container to exit, and monitors its health in the meantime.
 func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
+	r.hasStarted.Store(true)
 	health, stopMonitor := r.startHealthMonitor(taskCtx)
 	defer stopMonitor()
 
@@ -412,6 +417,9 @@ func (r *runner) handleExit(ctx context.Context, code int, unhealthy bool) error
 		return &exitError{code: code, reason: unhealthyContainer}
 	}
 
+	if code == 0 && r.wasEndedByMachine(ctx) {
+		return &exitError{reason: "its machine was shut down"}
+	}
 	if code == 0 {
 		r.report(swarm.TaskStateComplete, "finished", "", &swarm.ContainerStatus{ContainerID: r.containerID})
 		return nil
@@ -429,6 +437,24 @@ func (r *runner) handleExit(ctx context.Context, code int, unhealthy bool) error
 	}
 
 	return e
+}
+
+// wasEndedByMachine reports whether a task that is done once it exits with 0 has only obeyed its machine's shutdown.
+func (r *runner) wasEndedByMachine(ctx context.Context) bool {
+	t := r.currentTask()
+	policy := cmp.Or(t.Spec.RestartPolicy, &swarm.RestartPolicy{})
+	if !cluster.IsCorrected(t.Labels) || policy.Condition != swarm.RestartPolicyConditionOnFailure ||
+		r.agent.cfg.WentDown == nil {
+		return false
+	}
+
+	info, err := r.inspectContainer(ctx)
+	if err != nil {
+		return true // the engine is stopping too
+	}
+
+	started, _ := time.Parse(time.RFC3339Nano, info.State.StartedAt)
+	return r.agent.cfg.WentDown(started)
 }
 
 func (r *runner) inspectContainer(ctx context.Context) (*container.InspectResponse, error) {

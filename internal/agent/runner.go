@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -40,8 +41,9 @@ type runner struct {
 	containerID string // empty if there is no container; written only by the goroutine of run
 	pullErr     error  // why the image could not be pulled; written before the container is created
 
-	stopped chan struct{} // closed once the task has ended and its container has exited
-	started chan struct{} // signals that the container may have been started; capacity 1
+	hasStarted atomic.Bool   // this daemon has seen its container run
+	stopped    chan struct{} // closed once the task has ended and its container has exited
+	started    chan struct{} // signals that the container may have been started; capacity 1
 }
 
 func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *runner {
@@ -262,6 +264,7 @@ func (r *runner) run(ctx context.Context) {
 	}
 
 	r.agent.outbox.drop(r.id)
+	r.keepAnonymousData(ctx)
 	r.removeContainer(ctx)
 }
 

@@ -201,7 +201,7 @@ func findCanaryObstacle(spec *swarm.ServiceSpec) string {
 
 	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
 		switch {
-		case m.Type != mount.TypeVolume || m.Source == "":
+		case m.Type != mount.TypeVolume || m.Source == "", IsSlotVolume(spec.Name, m): // a canary's slot has its own
 		case !m.ReadOnly:
 			return "two versions would write to the volume " + m.Source + ": mount it read-only"
 		case strings.Contains(m.Source, ".Task.Slot"):

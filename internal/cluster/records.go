@@ -124,6 +124,10 @@ type Task struct {
 	Side *Side `json:",omitempty"`
 	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].
 	Canary bool `json:",omitempty"`
+	// KeepsData makes the node keep its anonymous volumes for the slot's next task; see [WithSlotVolumes]. IsPatient keeps
+	// its health check from ending it before it has passed once. Both are hints of [Level5].
+	KeepsData bool `json:",omitempty"`
+	IsPatient bool `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.

@@ -117,6 +117,16 @@ func NewStepTask(svc *Service, number int, id string, now time.Time) *Task {
 	c.Command, c.Args = nil, step.Command
 	c.OpenStdin = false
 
+	// A slot volume that is new to the service must first take the data of the replica's anonymous one.
+	if old := svc.PreviousSpec; old != nil {
+		kept := SlotVolumePaths(old.Name, &old.TaskTemplate)
+		for i, m := range c.Mounts {
+			if IsSlotVolume(old.Name, m) && !slices.Contains(kept, m.Target) {
+				c.Mounts[i].Source = ""
+			}
+		}
+	}
+
 	for _, variable := range step.Environment {
 		name, _, _ := strings.Cut(variable, "=")
 		c.Env = slices.DeleteFunc(c.Env, func(v string) bool { return strings.HasPrefix(v+"=", name+"=") })

@@ -27,6 +27,7 @@ type Registries interface {
 	Distribution(ctx context.Context, ref string, auth *registry.AuthConfig) (*registry.DistributionInspect, error)
 	Resolve(ctx context.Context, ref string, auth *registry.AuthConfig) (digest.Digest, error)
 	Manifests(ctx context.Context, ref string, auth *registry.AuthConfig) ([]ocispec.Descriptor, error)
+	DeclaredVolumes(ctx context.Context, ref string, auth *registry.AuthConfig) ([]string, error)
 	Login(ctx context.Context, auth *registry.AuthConfig) (token string, err error)
 }
 

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -23,12 +24,16 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	who, _ := roles.PersonFrom(ctx)
 	r := &cluster.Rollout{Author: cluster.Author(who), IsRollback: sub.isRollback, FollowsTags: sub.followsTags}
 	readsAsCompose := slices.ContainsFunc(sub.Services, func(s shoalapi.SubmittedService) bool {
-		return s.Spec.Labels[cluster.LabelReading] != ""
+		return cluster.ReadsAsCompose(s.Spec.Labels)
 	})
 	r.IsStaged = sub.followsTags || readsAsCompose && !sub.isRollback
 
 	if err := d.rehearseLeftovers(ctx, sub, r); err != nil {
 		return nil, err
+	}
+
+	for i := range sub.Services {
+		d.postponeAdditions(ctx, sub.stack, &sub.Services[i])
 	}
 
 	all, logins := sub.specs(), map[string]string{}
@@ -70,6 +75,34 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	return r, nil
 }
 
+// postponeAdditions gives a submitted service its plain template if it has that one now.
+func (d draft) postponeAdditions(ctx context.Context, stack string, s *shoalapi.SubmittedService) {
+	snap := d.snapshot()
+	old, exists := findInStack(snap, stack, s.Spec.Name)
+	if !exists || s.Plain == nil || s.Plain.ContainerSpec == nil {
+		return
+	}
+
+	plain, whole := s.Spec, s.Spec.TaskTemplate
+	plain.TaskTemplate = *s.Plain
+	plain = withStoredDefaults(*cluster.CloneSpec(&plain))
+
+	t, c := &plain.TaskTemplate, plain.TaskTemplate.ContainerSpec
+	c.Image, c.Secrets, c.Configs = whole.ContainerSpec.Image, whole.ContainerSpec.Secrets, whole.ContainerSpec.Configs
+	t.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
+	if t.Placement != nil && whole.Placement != nil {
+		t.Placement.Platforms = whole.Placement.Platforms
+	}
+
+	if checkServiceSpec(plain, "") == nil && resolveNetworks(ctx, snap, &plain, old) == nil {
+		filled := policy.Fill(policy.For(snap, stack), plain)
+		filled.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, filled.TaskTemplate)
+		if cluster.SameTasks(&filled, &old.Spec) {
+			s.Spec = plain
+		}
+	}
+}
+
 func isAmong(names []string) func(string) bool {
 	return func(name string) bool { return slices.Contains(names, name) }
 }
@@ -99,6 +132,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			// It would bring the reading "compose" back at the next deploy.
 			spec := cluster.CloneSpec(&s.Spec)
 			delete(spec.Labels, cluster.LabelReading)
+			delete(spec.Labels, cluster.LabelCorrections)
 			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
 		default:
 			r.Unchanged = append(r.Unchanged, s.Spec.Name)

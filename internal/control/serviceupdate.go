@@ -184,6 +184,9 @@ func (m *Manager) updateService(
 		if err := requireTagLevel(tx, s, old); err != nil {
 			return err
 		}
+		if err := checkAdoption(tx.Snapshot, s, old); err != nil && !rollback {
+			return err
+		}
 		if err := checkOlderNodes(tx.Snapshot, s, old); err != nil && !rollback {
 			return err
 		}

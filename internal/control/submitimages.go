@@ -52,12 +52,17 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 	}
 
 	found, errs := make([]lookups, len(olds)), make([]error, len(olds))
+	declared := make([]imageVolumes, len(olds))
+
 	var asking errgroup.Group
 	asking.SetLimit(maxLookups)
 	for i, old := range olds {
 		asking.Go(func() error {
 			s := &sub.Services[i]
 			found[i], errs[i] = c.lookUp(ctx, m, old, &s.Spec, s.Login, false)
+			if errs[i] == nil && sub.isDeploy() && cluster.WantsSlotVolumes(&s.Spec) {
+				declared[i] = c.findImageVolumes(ctx, m, s, old, found[i])
+			}
 			return nil
 		})
 	}
@@ -77,6 +82,7 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 
 	if sub.isDeploy() {
 		sub.joinFollowers(olds)
+		sub.addSlotVolumes(declared)
 	}
 	return nil
 }

@@ -79,6 +79,9 @@ type Volumes interface {
 	// Volumes lists volumes, sorted by name. It accepts the filters of GET /volumes: name, label, dangling, driver.
 	Volumes(ctx context.Context, filters map[string][]string) ([]volume.Volume, error)
 	InspectVolume(ctx context.Context, name string) (*volume.Volume, error)
+	// NameVolume gives an anonymous volume a name and labels, with which it outlasts its stopped container. It returns
+	// NotFound if there is no such anonymous volume, and AlreadyExists if the name is taken.
+	NameVolume(ctx context.Context, anonymous, name string, labels map[string]string) error
 	// RemoveVolume deletes a volume. It returns Conflict, even with force, if any container uses the volume, running
 	// or not. With force, a missing volume is not an error.
 	RemoveVolume(ctx context.Context, name string, force bool) error

@@ -79,6 +79,8 @@ type Registries interface {
 	// Manifests asks the registry for the entries of ref's index, or for its only manifest with its platform. That
 	// may count as a pull. Its errors are those of Resolve.
 	Manifests(ctx context.Context, ref string, auth *registry.AuthConfig) ([]ocispec.Descriptor, error)
+	// DeclaredVolumes asks the registry for the paths of the image's VOLUME instructions. That may count as a pull.
+	DeclaredVolumes(ctx context.Context, ref string, auth *registry.AuthConfig) ([]string, error)
 	// Login verifies credentials with the registry at auth.ServerAddress (default docker.io), and returns
 	// Unauthorized if they are rejected. A non-empty token can be used in place of the password.
 	Login(ctx context.Context, auth *registry.AuthConfig) (token string, err error)

@@ -55,6 +55,8 @@ type StoredImage struct {
 	Sizes []int64
 	// Repositories lists where the image was pulled from or pushed to, without ports, as in docker.io/library/nginx.
 	Repositories []string `json:",omitempty"`
+	// Volumes has the paths of its VOLUME instructions.
+	Volumes []string `json:",omitempty"`
 	// MadeFor lists the owners who have built the image here or sent all of it, and so know its content.
 	MadeFor []string `json:",omitempty"`
 }

@@ -150,12 +150,13 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			return cmp.Compare(a.Prefix.Addr().BitLen(), b.Prefix.Addr().BitLen())
 		})
 		d.networks[n.ID] = &overlayBuilder{
-			peers:   map[string]Peer{},
-			taken:   map[netip.Addr]bool{},
-			running: map[string][]netip.Addr{},
-			names:   map[string][]netip.Addr{},
-			aliases: map[string]bool{},
-			hosts:   map[string][]netip.Addr{},
+			peers:    map[string]Peer{},
+			starting: map[string][]netip.Addr{},
+			taken:    map[netip.Addr]bool{},
+			running:  map[string][]netip.Addr{},
+			names:    map[string][]netip.Addr{},
+			aliases:  map[string]bool{},
+			hosts:    map[string][]netip.Addr{},
 			overlay: Overlay{
 				ID:        n.ID,
 				Name:      n.Spec.Name,
@@ -238,13 +239,14 @@ func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 
 // overlayBuilder collects the unsorted parts of an Overlay.
 type overlayBuilder struct {
-	overlay Overlay
-	peers   map[string]Peer
-	running map[string][]netip.Addr // backends by service ID
-	taken   map[netip.Addr]bool
-	names   map[string][]netip.Addr
-	aliases map[string]bool         // names that were only ever added as an alias
-	hosts   map[string][]netip.Addr // by hostname and short container ID
+	overlay  Overlay
+	peers    map[string]Peer
+	running  map[string][]netip.Addr // backends by service ID
+	starting map[string][]netip.Addr // those of a service while it has no others
+	taken    map[netip.Addr]bool
+	names    map[string][]netip.Addr
+	aliases  map[string]bool         // names that were only ever added as an alias
+	hosts    map[string][]netip.Addr // by hostname and short container ID
 }
 
 func (d *derivation) addTask(t *cluster.Task) {
@@ -281,7 +283,15 @@ func (d *derivation) addTask(t *cluster.Task) {
 			Lost:   lost,
 		})
 		ob.peers[t.NodeID] = peer
-		if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || lost || t.IsSide() {
+		if !t.WantsToRun() || lost || t.IsSide() {
+			continue
+		}
+
+		// Under Compose a health check may call its own service, and another may have to set it up first.
+		if t.Status.State == swarm.TaskStateStarting && cluster.IsCorrected(t.Labels) {
+			ob.starting[t.ServiceID] = append(ob.starting[t.ServiceID], addrs...)
+		}
+		if t.Status.State != swarm.TaskStateRunning {
 			continue
 		}
 
@@ -342,6 +352,10 @@ func (ob *overlayBuilder) addName(name string, alias bool, addrs ...netip.Addr) 
 func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
 	o := &ob.overlay
 	running := slices.SortedFunc(slices.Values(ob.running[s.ID]), netip.Addr.Compare)
+	if len(running) == 0 {
+		running = slices.SortedFunc(slices.Values(ob.starting[s.ID]), netip.Addr.Compare)
+	}
+
 	var addrs []netip.Addr
 	for _, v := range s.Endpoint.VirtualIPs {
 		addr := v.Addr.Addr()

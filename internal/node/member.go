@@ -261,6 +261,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		FetchBlobs: n.fetchBlobs,
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,
 		StateDir:   m.dir,
+		WentDown:   watchReboots(n.cfg.ExecRoot),
 		Log:        n.log,
 	})
 	m.agent.Store(a)

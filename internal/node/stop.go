@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -26,6 +27,20 @@ func (m *member) announceStop(n *localNode) error {
 	}
 
 	return m.sayFarewell(context.Background(), n, protocol.PathStopped)
+}
+
+// watchReboots returns a function that reports whether the machine is shutting down, or has been started since a time.
+// It leaves a mark in execRoot, which does not outlast a reboot.
+func watchReboots(execRoot string) func(since time.Time) bool {
+	mark := filepath.Join(execRoot, "booted")
+	if filepath.IsAbs(mark) {
+		_ = os.Mkdir(mark, 0o700) // after the daemon's first start it exists
+	}
+
+	return func(since time.Time) bool {
+		info, err := os.Stat(mark)
+		return err == nil && (info.ModTime().After(since) && info.ModTime().Before(time.Now()) || isShuttingDown())
+	}
 }
 
 // isShuttingDown asks the init system whether the machine is going down. If there is none to ask, the leader still

@@ -203,6 +203,11 @@ func (e *Engine) InspectVolume(ctx context.Context, name string) (*volumetypes.V
 	return e.volumes.Inspect(ctx, name)
 }
 
+// NameVolume implements engine.Volumes.
+func (e *Engine) NameVolume(_ context.Context, anonymous, name string, labels map[string]string) error {
+	return e.volumes.Name(anonymous, name, labels)
+}
+
 // RemoveVolume implements engine.Volumes.
 func (e *Engine) RemoveVolume(ctx context.Context, name string, force bool) error {
 	return e.volumes.Remove(ctx, name, force)

@@ -268,6 +268,12 @@ func (e *Engine) Manifests(ctx context.Context, ref string, auth *registry.AuthC
 	return []ocispec.Descriptor{found.Descriptor}, nil
 }
 
+// DeclaredVolumes implements engine.Registries. No image has any.
+func (e *Engine) DeclaredVolumes(ctx context.Context, ref string, auth *registry.AuthConfig) ([]string, error) {
+	_, err := e.Distribution(ctx, ref, auth)
+	return nil, err
+}
+
 // Login implements engine.Registries. It accepts every password except "wrong".
 func (e *Engine) Login(_ context.Context, auth *registry.AuthConfig) (string, error) {
 	if auth.Password == "wrong" {

@@ -54,6 +54,8 @@ type record struct {
 	Labels  map[string]string
 	Options map[string]string
 	Stamp   Stamp `json:"Stamp,omitzero"`
+	// WasNamed is the name that it had as an anonymous volume.
+	WasNamed string `json:",omitempty"`
 }
 
 // entry holds a volume and its references. Store.mu guards users. entry.mu guards the fields below it, and is held
@@ -122,6 +124,11 @@ func (s *Store) loadVolume(name string, onDamage durable.DamageFunc) {
 	case err == nil && rec.Name == name:
 		s.byName[name] = newEntry(rec)
 		return
+	case err == nil && rec.WasNamed == name:
+		err = s.finishNaming(rec)
+		if err == nil {
+			return
+		}
 	case err == nil && isAside(name): // PutAside was interrupted
 		s.byName[name] = newEntry(rec.asAside(name))
 		return

@@ -29,12 +29,29 @@ func allowsOverlap(svc *cluster.Service) bool {
 // Contested returns the volumes that keep two tasks of one slot from running at once: those to which both would
 // write, on the node to which both are bound. See ADR 30.
 func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) []string {
+	if adopted := slices.Concat(adoptedNames(a, b), adoptedNames(b, a)); len(adopted) > 0 {
+		return adopted
+	}
 	if !HasVolumes(&a.Spec) || !HasVolumes(&b.Spec) || allowsOverlap(svc) || !staysWithData(snap, svc) {
 		return nil
 	}
 
 	others := writtenNames(b)
 	return slices.DeleteFunc(writtenNames(a), func(name string) bool { return !slices.Contains(others, name) })
+}
+
+// adoptedNames returns the slot volumes of a replica whose data another of its slot may have without naming them.
+func adoptedNames(t, other *cluster.Task) (names []string) {
+	if t.IsSide() || other.IsSide() || t.Slot != other.Slot {
+		return nil
+	}
+
+	for name, m := range Mounts(t) {
+		if cluster.IsSlotVolume(t.ServiceName, m) && !slices.Contains(Names(other), name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // ContestsStep reports whether a replica and a step must not run at once: they are or may get on one node, and are

@@ -97,7 +97,8 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 
 // Load reads the files, and checks them against what is deployed. It changes nothing.
 func (d *Deployment) Load(ctx context.Context) error {
-	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.recordReading, d.planCopies)
+	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.recordReading, d.planCopies,
+		d.warnOfCorrections)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.

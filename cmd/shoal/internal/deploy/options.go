@@ -61,7 +61,9 @@ type Options struct {
 	// Allow names the guards for data that only warn. With WarnsInSwarmReading, all do in that reading.
 	Allow               []string
 	WarnsInSwarmReading bool
-	AcceptsCorrections  bool
+	// AcceptsCorrections changes values that older clients misread. AcceptsReading takes the corrections of the reading
+	// "compose"; see [cluster.LabelCorrections].
+	AcceptsCorrections, AcceptsReading bool
 
 	// ShowsProgress prints a plan and each service's progress in place of Docker's lines. IsQuiet drops them.
 	ShowsProgress, IsQuiet bool

@@ -3,12 +3,14 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // readingOf returns the reading of a stack that has these services.
@@ -29,6 +31,12 @@ func (d *Deployment) chooseReading() {
 	}
 
 	opts.Reading = cmp.Or(opts.Reading, usual)
+	isCorrected := len(d.current) == 0 || d.opts.AcceptsReading
+	for _, s := range d.current {
+		isCorrected = isCorrected || cluster.IsCorrected(s.Spec.Labels)
+	}
+	opts.IsUncorrected = !isCorrected || !d.state.TakesSubmissions
+
 	if opts.Reading == compose.ReadingCompose {
 		opts.SetProjectName(d.opts.Stack)
 	} else if len(d.current) > 0 && !d.opts.InsistsOnBuild && !hasBuiltImage(d.current) {
@@ -47,13 +55,51 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 
 // recordReading puts the reading into the labels of the stack's services.
 func (d *Deployment) recordReading(context.Context) error {
+	opts := d.opts.Compose
+	switch {
+	case !d.opts.AcceptsReading:
+	case opts.Reading != compose.ReadingCompose:
+		return fmt.Errorf("the corrections of %s are for the reading compose: add --reading compose", cluster.Corrections)
+	case opts.IsUncorrected:
+		return fmt.Errorf("the corrections of %s need a swarm of that version: "+
+			"run 'shoal upgrade', then 'shoal swarm finish-upgrade'", cluster.Corrections)
+	}
+
 	for _, spec := range d.stack.Services {
-		d.stack.Edit(strings.TrimPrefix(spec.Name, d.stack.Name+"_"), func(s *swarm.ServiceSpec) {
-			delete(s.Labels, cluster.LabelReading)
-			if d.opts.Compose.Reading == compose.ReadingCompose {
-				s.Labels[cluster.LabelReading] = string(d.opts.Compose.Reading)
-			}
-		})
+		delete(spec.Labels, cluster.LabelReading)
+		delete(spec.Labels, cluster.LabelCorrections)
+		if opts.Reading != compose.ReadingCompose {
+			continue
+		}
+
+		spec.Labels[cluster.LabelReading] = string(opts.Reading)
+		if !opts.IsUncorrected {
+			spec.Labels[cluster.LabelCorrections] = cluster.Corrections
+		}
 	}
 	return nil
+}
+
+// warnOfCorrections names the differences from Compose that the stack keeps.
+func (d *Deployment) warnOfCorrections(context.Context) error {
+	if effects := d.stack.PostponedCorrections(); len(effects) > 0 {
+		d.progress.Warnf("under Compose, %s: to run so here, deploy once with --accept-corrections=%s",
+			strings.Join(effects, "; "), cluster.Corrections)
+	}
+	return nil
+}
+
+// applyAdditions completes a service with what its files have meant only since 0.3.0.
+func (d *Deployment) applyAdditions(s *shoalapi.SubmittedService) {
+	additions := d.stack.Additions(strings.TrimPrefix(s.Spec.Name, d.stack.Name+"_"))
+	if len(additions) == 0 || !d.state.TakesSubmissions {
+		return
+	}
+
+	if d.opts.Compose.IsUncorrected {
+		s.Plain = &cluster.CloneSpec(&s.Spec).TaskTemplate
+	}
+	for _, add := range additions {
+		add(&s.Spec.TaskTemplate)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -66,7 +67,9 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	addAllowFlag(flags)
 	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
-	flags.Bool("accept-corrections", false, "Also change values that an older client misread")
+	flags.String("accept-corrections", "", "Also change values that an older client misread; with ="+cluster.Corrections+
+		", follow Compose where that `version` first did")
+	flags.Lookup("accept-corrections").NoOptDefVal = "true"
 	flags.Bool("build", defaults.Compose.Build, "Also build the services that name an image")
 	flags.Bool("no-cache", false, "Build anew, without the cache")
 	flags.Bool("pull", false, "Take newer images, also as the base of builds")
@@ -192,9 +195,18 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	o.Stack, _ = flags.GetString("project-name")
 	o.Compose = fileOptions(flags, dockerCLI)
 	o.InsistsOnBuild, o.NoCache, o.Pull = flags.Changed("build"), isSet(flags, "no-cache"), isSet(flags, "pull")
-	o.Prune, o.AcceptsCorrections = isSet(flags, "prune"), isSet(flags, "accept-corrections")
+	o.Prune = isSet(flags, "prune")
 	o.IsQuiet, o.Confirms = isSet(flags, "quiet"), isSet(flags, "plan")
 	o.Timeout, o.Finish = cmp.Or(timeoutOf(flags), o.Timeout), daemon.Finish
+
+	accepted, _ := flags.GetString("accept-corrections")
+	o.AcceptsReading = accepted == cluster.Corrections || accepted == cluster.Corrections+".0"
+	if accepted != "" && !o.AcceptsReading {
+		o.AcceptsCorrections, err = strconv.ParseBool(accepted)
+		if err != nil {
+			return o, fmt.Errorf("invalid --accept-corrections=%s: give it %s, or no value", accepted, cluster.Corrections)
+		}
+	}
 
 	if flags.Changed("resolve-image") {
 		o.Resolve, _ = flags.GetString("resolve-image")

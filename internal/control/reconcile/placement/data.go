@@ -57,6 +57,36 @@ func (pl *placer) candidatesForData(data homes.Verdict) []*candidate {
 	return slices.DeleteFunc(slices.Clone(allowed), isAvoided)
 }
 
+// preferLastNode narrows the candidates to the node of the slot's last task, if that may have left data of which no
+// record knows: in an anonymous volume, or in a slot volume that no spec names. The task does not wait for that node.
+func (pl *placer) preferLastNode(t *cluster.Task, allowed []*candidate) []*candidate {
+	if !cluster.ReadsAsCompose(t.Labels) || t.IsSide() {
+		return allowed
+	}
+
+	adopts := len(cluster.SlotVolumePaths(t.ServiceName, &t.Spec)) > 0
+	if !adopts && (!t.KeepsData || cluster.IsCorrected(t.Labels)) {
+		return allowed
+	}
+
+	last := &cluster.Task{}
+	for other := range pl.nodes.snap.TasksInSlot(t.ServiceID, t.Slot) {
+		if homes.HasRun(other) && other.CreatedAt.After(last.CreatedAt) {
+			last = other
+		}
+	}
+
+	only := onlyNode(allowed, last.NodeID)
+	switch {
+	case len(only) == 0, last.Moving, !adopts && pl.counts.failures[last.NodeID] >= maxFailures:
+	case pl.failingFilter(only[0]) == noFilter:
+		return only
+	case only[0].blocked == noFilter && last.OccupiesNode() && !last.WantsToRun(): // it is about to make room
+		return only
+	}
+	return allowed
+}
+
 // dataMessage returns why the task waits if its data is the reason, and "" otherwise.
 func (pl *placer) dataMessage(t *cluster.Task) string {
 	data := pl.nodes.resolveData(t)

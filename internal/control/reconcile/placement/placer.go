@@ -166,7 +166,13 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 	if t.Global {
 		return pl.candidateOn(t.NodeID)
 	}
-	return pl.candidatesForData(pl.nodes.resolveData(t))
+
+	data := pl.nodes.resolveData(t)
+	allowed := pl.candidatesForData(data)
+	if len(data.Volumes) == 0 {
+		return pl.preferLastNode(t, allowed)
+	}
+	return allowed
 }
 
 // candidateOn returns the node as the only candidate, or none if it is unavailable.

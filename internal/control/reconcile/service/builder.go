@@ -1,6 +1,7 @@
 package service
 
 import (
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -97,12 +98,29 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
 	}
 
+	if cluster.ReadsAsCompose(t.Labels) && b.snap.ManagersSupport(cluster.Level5) {
+		t.KeepsData = cluster.WantsSlotVolumes(&svc.Spec) && !mayOverlap(&svc.Spec)
+		t.IsPatient = cluster.IsCorrected(t.Labels) && !isOnProbation(svc)
+	}
+
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}
 	if !b.usesMesh && len(cluster.SwarmNetworkIDs(&t.Spec)) == 0 { // no address to allocate: go straight to placement
 		t.Status.State, t.Status.Message = swarm.TaskStatePending, "pending task scheduling"
 	}
 
 	return t
+}
+
+// mayOverlap reports whether two tasks of one slot may run at once, and so must not share a volume that no spec names.
+func mayOverlap(spec *swarm.ServiceSpec) bool {
+	return slices.ContainsFunc([]*swarm.UpdateConfig{spec.UpdateConfig, spec.RollbackConfig},
+		func(c *swarm.UpdateConfig) bool { return c != nil && c.Order == swarm.UpdateOrderStartFirst })
+}
+
+// isOnProbation reports whether an unhealthy new task would roll the service's update back, as its user has asked.
+func isOnProbation(svc *cluster.Service) bool {
+	isUpdate := svc.PreviousSpec != nil && svc.UpdateStatus != nil && svc.UpdateStatus.State == swarm.UpdateStateUpdating
+	return isUpdate && (svc.AwaitsPromotion() || svc.FailureAction() == swarm.UpdateFailureActionRollback)
 }
 
 // targetState returns the desired state that lets a task start: complete for jobs, running otherwise.

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
@@ -70,24 +73,9 @@ func (s *Service) fetchManifests(
 	name reference.Named,
 	auth *registry.AuthConfig,
 ) (root ocispec.Descriptor, manifests []ocispec.Descriptor, err error) {
-	resolver := s.registries.resolver(auth, nil)
-	resolved, target, err := resolver.Resolve(ctx, name.String())
+	target, read, err := s.openRemote(ctx, name, auth)
 	if err != nil {
 		return root, nil, err
-	}
-
-	fetcher, err := resolver.Fetcher(ctx, resolved)
-	if err != nil {
-		return root, nil, err
-	}
-
-	read := func(d ocispec.Descriptor, v any) error {
-		// Prefer the local copy: registries are slow, and some limit the number of fetches.
-		if s.readJSON(s.withNamespace(ctx), d, v) == nil {
-			return nil
-		}
-
-		return fetchJSON(ctx, fetcher, d, v)
 	}
 
 	var m struct {
@@ -106,6 +94,68 @@ func (s *Service) fetchManifests(
 	only := root
 	only.Platform = &ocispec.Platform{}
 	return root, []ocispec.Descriptor{only}, read(m.Config, only.Platform)
+}
+
+// openRemote returns what the name stands for in its registry, and a function that decodes one of its blobs.
+func (s *Service) openRemote(
+	ctx context.Context,
+	name reference.Named,
+	auth *registry.AuthConfig,
+) (ocispec.Descriptor, func(ocispec.Descriptor, any) error, error) {
+	resolver := s.registries.resolver(auth, nil)
+	resolved, target, err := resolver.Resolve(ctx, name.String())
+	if err != nil {
+		return target, nil, err
+	}
+
+	fetcher, err := resolver.Fetcher(ctx, resolved)
+	if err != nil {
+		return target, nil, err
+	}
+
+	return target, func(d ocispec.Descriptor, v any) error {
+		// Prefer the local copy: registries are slow, and some limit the number of fetches.
+		if s.readJSON(s.withNamespace(ctx), d, v) == nil {
+			return nil
+		}
+
+		return fetchJSON(ctx, fetcher, d, v)
+	}, nil
+}
+
+// DeclaredVolumes implements engine.Registries. Of an index it reads this host's platform, or else the first.
+func (s *Service) DeclaredVolumes(ctx context.Context, ref string, auth *registry.AuthConfig) ([]string, error) {
+	name, err := ledger.ParseImageName(ref)
+	if err != nil {
+		return nil, err
+	}
+
+	next, read, err := s.openRemote(withoutRetries(ctx), name, auth)
+	if err != nil {
+		return nil, pullError(name, nil, err)
+	}
+
+	for range maxIndexDepth + 1 {
+		var m struct {
+			Manifests []ocispec.Descriptor `json:"manifests"`
+			Config    ocispec.Descriptor   `json:"config"`
+		}
+		if err := read(next, &m); err != nil {
+			return nil, pullError(name, nil, err)
+		}
+
+		if len(m.Manifests) == 0 {
+			var image ocispec.Image
+			err := read(m.Config, &image)
+			return slices.Sorted(maps.Keys(image.Config.Volumes)), err
+		}
+
+		next = m.Manifests[max(0, slices.IndexFunc(m.Manifests, func(d ocispec.Descriptor) bool {
+			return d.Platform != nil && platforms.DefaultStrict().Match(*d.Platform)
+		}))]
+	}
+
+	return nil, fmt.Errorf("image %s has more than %d indexes within each other", ref, maxIndexDepth)
 }
 
 // Resolve implements engine.Registries.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -59,6 +60,7 @@ func (s *Service) DescribeImage(ctx context.Context, ref string) (*engine.Stored
 		}
 		out.Manifests = append(out.Manifests, manifest)
 		out.Sizes = append(out.Sizes, v.size)
+		out.Volumes = slices.AppendSeq(out.Volumes, maps.Keys(v.image.Config.Volumes))
 	}
 	if len(out.Manifests) == 0 {
 		return nil, noSuchImage(ref)

@@ -44,15 +44,27 @@ func (a *adapter) applyReading() {
 			}
 		}
 	}
+
+	for _, name := range a.serviceNames() {
+		a.endAtSuccess(name)
+	}
+}
+
+// hasRestartPolicy reports whether it is settled when a service's tasks restart.
+func (a *adapter) hasRestartPolicy(name string) bool {
+	for s := range a.definitions(name) {
+		deploy := mappingAt(s, "deploy")
+		if mode, _ := deploy["mode"].(string); deploy["restart_policy"] != nil || strings.HasSuffix(mode, "-job") {
+			return true
+		}
+	}
+	return false
 }
 
 // runOnce keeps a service that waiter waits to complete from being restarted, unless the files set how it restarts.
 func (a *adapter) runOnce(name, waiter string) {
-	for s := range a.definitions(name) {
-		deploy := mappingAt(s, "deploy")
-		if mode, _ := deploy["mode"].(string); deploy["restart_policy"] != nil || strings.HasSuffix(mode, "-job") {
-			return
-		}
+	if a.hasRestartPolicy(name) {
+		return
 	}
 
 	if a.Reading == ReadingCompose {

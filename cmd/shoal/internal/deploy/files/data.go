@@ -13,13 +13,13 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // The usual names of what programs keep their data in. They only ever cause a warning.
 var (
 	dataFiles      = []string{"PG_VERSION", "ibdata1", "WiredTiger", "acme.json"}
 	dataExtensions = []string{".db", ".sqlite", ".sqlite3", ".rdb", ".aof"}
-	dataFolders    = []string{"data", "uploads", "upload", "storage", "media", "backups", "wp-content"}
 )
 
 // warnAboutData warns if a bind without :ro becomes a copy, and has parts that its user may expect to be kept.
@@ -68,7 +68,7 @@ func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
 // findData returns the names in a copy at target that look like a place for data; "." is the whole copy. A folder
 // inside counts only if Git ignores it or keeps it by a placeholder, since code has such names too.
 func findData(l *listing, target string) (names []string) {
-	isDataFolder := func(name string) bool { return slices.Contains(dataFolders, path.Base(name)) }
+	isDataFolder := func(name string) bool { return slices.Contains(cluster.DataFolders, path.Base(name)) }
 	isDataPlace := isDataFolder(l.Source) || isDataFolder(target) || isWithin(target, "/var/lib")
 	if isDataFile(l.Source) || isDataPlace && !l.isFile {
 		return []string{"."}

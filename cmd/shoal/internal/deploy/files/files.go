@@ -12,32 +12,16 @@
 package files
 
 import (
-	"crypto/sha256"
-	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// unusualInName matches what a volume's name cannot show of a source. Dots stand for its slashes.
-var unusualInName = regexp.MustCompile(`[^a-zA-Z0-9_/-]+`)
-
-// volumeName returns the name of the volume for a source, such as shop_bind-data.db for data/db. No two sources share
-// one. Deployed stacks find their data by it, so it must never change.
-func volumeName(stack, source string) string {
-	const maxLength = 100
-
-	name := strings.ReplaceAll(unusualInName.ReplaceAllString(source, "_"), "/", ".")
-	if unusualInName.MatchString(source) || len(name) > maxLength {
-		sum := sha256.Sum256([]byte(source))
-		name = fmt.Sprintf("%.*s..%x", maxLength, name, sum[:4])
-	}
-
-	return stack + "_bind-" + name
-}
+// volumeName returns the name of the volume for a source, such as shop_bind-data.db for data/db.
+func volumeName(stack, source string) string { return stack + "_bind-" + cluster.PathInName(source) }
 
 // subpathOf returns where a source lies in its image. By this, a deployed mount tells what it is a copy of.
 func subpathOf(source string) string {

@@ -1,0 +1,49 @@
+package compose
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// The reading "compose" follows Compose more closely than it did in 0.3.0. A stack from that time must not notice, so
+// each difference is one of two kinds (ADR 77):
+//
+//   - a correction takes something away, such as a restart or a network. It waits until the user accepts it.
+//   - an addition does not. It waits only until the service's tasks are replaced anyway.
+
+// corrects reports whether a service gets a correction. If its stack has yet to accept them, it notes the effect for
+// the warning. effect follows a list of services and "would", as in "get no network".
+func (a *adapter) corrects(service, effect string) bool {
+	if a.Reading == ReadingCompose && a.IsUncorrected && !slices.Contains(a.postponed[effect], service) {
+		a.postponed[effect] = append(a.postponed[effect], service)
+	}
+	return a.Reading == ReadingCompose && !a.IsUncorrected
+}
+
+// Corrects is for the corrections that a deploy makes after the files are read. See corrects.
+func (s *Stack) Corrects(service, effect string) bool { return s.adapter.corrects(service, effect) }
+
+// PostponedCorrections says what accepting the corrections would change.
+func (s *Stack) PostponedCorrections() (effects []string) {
+	for _, effect := range slices.Sorted(maps.Keys(s.adapter.postponed)) {
+		effects = append(effects, text.ListSome(s.adapter.postponed[effect], 5)+" would "+effect)
+	}
+	return effects
+}
+
+// Additions returns the edits by which a service, named as in the file, gets its additions.
+func (s *Stack) Additions(service string) []func(*swarm.TaskSpec) {
+	return s.adapter.additions[service]
+}
+
+// endAtSuccess gives a service without a restart policy Compose's default as far as a swarm can: one that exits with 0
+// is done.
+func (a *adapter) endAtSuccess(name string) {
+	if !a.hasRestartPolicy(name) && a.corrects(name, "not be restarted after an exit with 0") {
+		a.setDeployDefault(name, "on-failure", "restart_policy", "condition")
+	}
+}
