@@ -94,17 +94,17 @@ services:
   api:
     image: busybox
     command: sh -c 'trap "exit 0" TERM; httpd -h /d; sleep 9999 & wait'
-    volumes: [d:/d]
+    volumes: [data:/d]
     healthcheck:
-      test: echo >>/d/checks; wget -T 5 -qO- http://api/rows
+      test: echo >>/d/checks; timeout 5 wget -qO- http://api/rows
       interval: 200ms
       retries: 1
   seed:
     image: busybox
-    command: sh -c 'until [ $$(wget -T 5 -qO- http://api/checks | wc -l) -gt 3 ]; do sleep 0.2; done; echo row >>/d/rows'
-    volumes: [d:/d]
+    command: sh -c 'until [ $$(timeout 5 wget -qO- http://api/checks | wc -l) -gt 3 ]; do sleep 0.2; done; echo row >>/d/rows'
+    volumes: [data:/d]
 volumes:
-  d:
+  data:
 `)
 
 	if tasks := tl.shoal(1, "service", "ps", "-q", "shop_api"); strings.Contains(tasks, "\n") {

@@ -262,3 +262,7 @@ func nextToyState(t *cluster.Task) swarm.TaskState {
 
 	return swarm.TaskStateComplete
 }
+
+func (noRegistry) DeclaredVolumes(context.Context, string, *registry.AuthConfig) ([]string, error) {
+	return nil, nil
+}

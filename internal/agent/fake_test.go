@@ -27,7 +27,8 @@ var (
 
 // fakeEngine keeps containers in memory and lets tests inject faults.
 type fakeEngine struct {
-	engine.Execs // nil; see hookEngine
+	engine.Execs   // nil; see hookEngine
+	engine.Volumes // nil
 
 	mu         sync.Mutex
 	containers map[string]*fakeContainer // by ID

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
@@ -314,5 +315,31 @@ func TestRollbackWaitsForAPrunedWriter(t *testing.T) {
 		r.pass()
 		r.want("s_db.1=1")
 		r.wantHistory("1=superseded 2=superseded 3=live")
+	})
+}
+
+func TestRotationRunsNoMigration(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		s := stackOf(part("migrate", 1, runningOnce, readingKey),
+			part("web", 1, dependingOn("migrate:"+cluster.ServiceCompleted)))
+		s.Secrets = keyOfStack("one")
+		r.submitAll(s)
+
+		anna := roles.WithPerson(r.Context(), roles.Person{Name: "anna", Grants: []cluster.Grant{"operator:s"}})
+		for _, value := range []string{"during", "after"} {
+			if _, err := r.control.RotateSecret(anna, "s_key", []byte(value)); err != nil {
+				r.Fatal(err)
+			}
+
+			r.pass()
+			if value == "during" {
+				r.end("s_migrate", 0)
+			}
+		}
+
+		r.wantHistory("1=live")
+		if tasks := r.Tasks(r.service("s_migrate").ID); len(tasks) != 1 {
+			r.Errorf("got %d tasks of the migration, want one", len(tasks))
+		}
 	})
 }

@@ -34,7 +34,7 @@ type releases struct {
 
 func newReleases(t *testing.T) *releases {
 	r := &releases{Swarm: plantest.New(t)}
-	r.control, r.Store = newControl(t, nil)
+	r.control, r.Store = newControl(t, volumeRegistry{})
 	plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.FounderLevel = cluster.Level })
 	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) {
 		n.Level, n.Spec.Availability = cluster.Level, swarm.NodeAvailabilityDrain

@@ -42,11 +42,8 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		names, logins[s.Spec.Name] = append(names, s.Spec.Name), s.Login
 	}
 
-	whole := maps.Clone(all)
-	for _, name := range r.Unchanged {
-		s, _ := d.snapshot().ServiceByName(name)
-		whole[name] = s.Spec
-	}
+	whole := stackSpecs(d.snapshot(), sub.stack)
+	maps.Copy(whole, all)
 	awaited := whole.Awaited()
 
 	// One service may free a port, or a share of a policy's total, that another was refused.

@@ -118,15 +118,12 @@ func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSp
 		return
 	}
 
-	switch mode := spec.Mode; {
-	case mode.Replicated != nil:
-		mode.Replicated.Replicas = new(uint64(0))
-	case mode.ReplicatedJob != nil:
-		mode.ReplicatedJob.TotalCompletions = new(uint64(0))
-	default:
+	count := rollout.TaskCount(spec)
+	if count == nil {
 		s.warn("%s runs again with its earlier spec, since a global service cannot be left without tasks", spec.Name)
 		return
 	}
 
+	*count = 0
 	s.warn("%s is left without tasks, since a rollback runs no step: to run it, 'shoal service scale %[1]s=1'", spec.Name)
 }

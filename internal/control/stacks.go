@@ -100,3 +100,11 @@ func addWaits(services []shoalapi.StackService, r *cluster.Rollout, view *rollou
 	slices.SortFunc(services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
 	return services
 }
+
+func stackSpecs(snap *store.Snapshot, stack string) rollout.Specs {
+	specs := rollout.Specs{}
+	for _, s := range snap.StackServices(stack) {
+		specs[s.Spec.Name] = s.Spec
+	}
+	return specs
+}

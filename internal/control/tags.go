@@ -141,12 +141,7 @@ func (c *Control) submitTags(ctx context.Context, snap *store.Snapshot, stack st
 		}
 	}
 
-	services, present := snap.StackServices(stack), rollout.Specs{}
-	for _, s := range services {
-		present[s.Spec.Name] = s.Spec
-	}
-
-	awaited := present.Awaited()
+	services, awaited := snap.StackServices(stack), stackSpecs(snap, stack).Awaited()
 	for _, s := range services {
 		isBusy := isUpdating(s) && !awaited[s.Spec.Name] // a failed migration is what the next image mends
 		if cluster.FollowsTag(&s.Spec) && (isBusy || slices.Contains(s.TagStatus().Rejected, digests[tagOf(s)])) {
@@ -158,8 +153,8 @@ func (c *Control) submitTags(ctx context.Context, snap *store.Snapshot, stack st
 	sub.PlannedOn, sub.origin = new(latestNumber(snap, stack)), "tag "+text.List(slices.Sorted(maps.Keys(digests)))
 	for _, s := range services {
 		if spec := specWithDigest(s, digests[tagOf(s)]); spec != nil {
-			if awaited[spec.Name] && spec.Mode.Replicated != nil && s.Replicas() == 0 { // as a rollback leaves it
-				spec.Mode.Replicated.Replicas = new(uint64(1))
+			if count := rollout.TaskCount(spec); awaited[spec.Name] && count != nil && *count == 0 { // after a rollback
+				*count = 1
 			}
 			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
 		}

@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"reflect"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // RotateSecret creates a new version of a secret, which takes over its name, labels and templating. The same write
@@ -284,10 +286,35 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 
 		service.OnRotation(tx.Snapshot, s, old)
 		tx.Write(store.PutBoth(s))
+		spareRuns(tx, s, old)
 		ids = append(ids, s.ID)
 	}
 
 	return ids
+}
+
+// spareRuns gives a rotation's references to the tasks of a service that must not run again for it: those that are done,
+// and those of a migration that others await.
+func spareRuns(tx *store.Tx, s, old *cluster.Service) {
+	if !cluster.ReadsAsCompose(s.Spec.Labels) || status.RestartsAlways(&s.Service) || status.IsJob(&s.Service) {
+		return
+	}
+
+	stack := loadStack(tx.Snapshot, s.Spec.Labels[cluster.LabelStack])
+	isAwaited := stackSpecs(tx.Snapshot, stack.ID).Awaited()[s.Spec.Name] ||
+		slices.ContainsFunc(cmp.Or(stack.Rollout, &cluster.Rollout{}).Changes, func(c *cluster.ServiceChange) bool {
+			return c.ID == s.ID && c.IsAwaited // by a service that the rollout has yet to reach
+		})
+
+	for t := range tx.TasksByService(s.ID) {
+		hasStarted := !cluster.StateBefore(t.Status.State, swarm.TaskStateStarting)
+		if t.MatchesService(old) && (t.Status.State == swarm.TaskStateComplete || isAwaited && hasStarted) {
+			t = t.Clone().(*cluster.Task)
+			c := cluster.CloneSpec(&s.Spec).TaskTemplate.ContainerSpec
+			t.Spec.ContainerSpec.Secrets, t.Spec.ContainerSpec.Configs = c.Secrets, c.Configs
+			tx.Write(store.PutSpec(t))
+		}
+	}
 }
 
 // SecretVersions lists the existing versions of a secret, newest first.

@@ -40,6 +40,9 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		if t := cmp.Or(e.New, e.Old).(*cluster.Task); t.IsOneOff() {
 			return p.CheckShell(snap, t)
 		}
+		if isRotatedTask(e) {
+			return nil // written along with its service
+		}
 	case cluster.KindSwarm:
 		if isHarmlessRise(e) {
 			return nil // written along with what needs the level
@@ -60,6 +63,19 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 	}
 
 	return p.Check(Administer, "")
+}
+
+// isRotatedTask reports whether a change gives a task other secrets or configs, and nothing else.
+func isRotatedTask(e store.Event) bool {
+	old, _ := e.Old.(*cluster.Task)
+	t, _ := e.New.(*cluster.Task)
+	if old == nil || t == nil || old.Spec.ContainerSpec == nil || t.Spec.ContainerSpec == nil {
+		return false
+	}
+
+	rest, had := t.Clone().(*cluster.Task), old.Spec.ContainerSpec
+	rest.Spec.ContainerSpec.Secrets, rest.Spec.ContainerSpec.Configs = had.Secrets, had.Configs
+	return sameEncoding(rest, old)
 }
 
 // isHarmlessRise reports whether a change to the swarm only raises its level, and ends no upgrade's way back.

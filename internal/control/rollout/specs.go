@@ -101,3 +101,14 @@ func sharesPort(a, b *swarm.ServiceSpec) bool {
 		})
 	})
 }
+
+// TaskCount points to the replicas of a stored spec, or to the completions of a job. It is nil for a global one.
+func TaskCount(spec *swarm.ServiceSpec) *uint64 {
+	switch mode := spec.Mode; {
+	case mode.Replicated != nil:
+		return mode.Replicated.Replicas
+	case mode.ReplicatedJob != nil:
+		return mode.ReplicatedJob.TotalCompletions
+	}
+	return nil
+}

@@ -137,7 +137,7 @@ func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string)
 			continue
 		}
 
-		inForce := SpecInForce(s)
+		inForce, back := SpecInForce(s), cluster.CloneSpec(c.Before)
 		hasNewTasks := inForce != nil && (c.Before == nil || !sameTemplate(inForce, c.Before))
 		switch isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
 			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
@@ -145,6 +145,8 @@ func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string)
 		case isInTheWay:
 		case !t.GoesBack:
 			continue
+		case c.IsAwaited && v.rollout.FollowsTags && back != nil && TaskCount(back) != nil:
+			*TaskCount(back) = 0 // the next deploy would keep the rejected image
 		case c.IsAwaited, status.IsJob(&s.Service) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
 			continue
 		case hasNewTasks && len(writtenVolumes(inForce)) > 0:
@@ -152,7 +154,7 @@ func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string)
 			continue
 		}
 
-		undo = append(undo, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: c.Before})
+		undo = append(undo, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back})
 		if c.Before == nil {
 			undo[len(undo)-1].Before = &s.Spec
 		}

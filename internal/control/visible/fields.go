@@ -123,7 +123,7 @@ var publicFields = map[string]string{
 	"cluster.Outcome":        "Number ID Origin State Service WentBack Stayed WasLive WasWritten",
 
 	"shoalapi.Following":   "Stack Spec Owner Status Stopped Hook",
-	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build Allow",
+	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build",
 	"cluster.FollowStatus": "Tried Starts Changed HostKey Unreachable UnreachableSince",
 	"cluster.FollowResult": "Commit State At",
 	"cluster.Commit":       "ID Subject",

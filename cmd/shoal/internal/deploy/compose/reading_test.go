@@ -15,7 +15,7 @@ func loadServices(t *testing.T, reading Reading, services string) (*Stack, strin
 	t.Helper()
 	text := "services:\n  " + strings.ReplaceAll(services, "\n", "\n  ") + "\nnetworks: {n: , m: }\n"
 	files := writeProject(t, "-- 1.yaml --\n"+text+"-- p.json --\n{ \"defaultAction\": \"SCMP_ACT_ALLOW\" }\n")
-	stack, found, err := validate("s", Options{Files: files, Env: variables, Reading: reading})
+	stack, found, err := validate("s", Options{Files: files, Env: variables, Reading: reading, IsUncorrected: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +75,7 @@ func TestReadings(t *testing.T) {
 			}
 
 			var printed strings.Builder
-			opts := Options{Files: []string{"1.yaml"}, Reading: reading}
+			opts := Options{Files: []string{"1.yaml"}, Reading: reading, IsUncorrected: true}
 			if err := PrintConfig(opts, &printed, io.Discard); err != nil {
 				t.Fatal(err)
 			}

@@ -1,0 +1,88 @@
+package control_test
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+)
+
+// volumeRegistry gives the images from v:100 to v:109 the VOLUME /var/db.
+type volumeRegistry struct{ control.Registries }
+
+func (volumeRegistry) DeclaredVolumes(_ context.Context, image string, _ *registry.AuthConfig) ([]string, error) {
+	if ok, _ := path.Match("v:10?", image); ok {
+		return []string{"/var/db/"}, nil
+	}
+	return nil, nil
+}
+
+func corrected(s *swarm.ServiceSpec) { s.Labels[cluster.LabelCorrections] = cluster.Corrections }
+
+func TestWhoGetsSlotVolumes(t *testing.T) {
+	const ofImage = "s_db.{{.Task.Slot}}.var.db"
+	with := func(m mount.Mount) specOption {
+		return func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m} }
+	}
+
+	for name, c := range map[string]struct {
+		option specOption
+		want   []string
+	}{
+		"an image's":    {corrected, []string{ofImage}},
+		"anonymous":     {mounting(""), []string{"s_db.{{.Task.Slot}}.d", ofImage}},
+		"replaced":      {with(mount.Mount{Type: mount.TypeTmpfs, Target: "/var/db"}), []string{""}},
+		"with canaries": {tried, []string{ofImage}},
+		"a cache":       {func(s *swarm.ServiceSpec) { s.Labels[cluster.LabelData] = cluster.DataAny }, nil},
+		"a job":         {asJob, nil},
+		"as in Swarm":   {readAsSwarm, nil},
+	} {
+		withStacks(t, func(r stacks) {
+			r.submit(part("db", 100, corrected, c.option))
+
+			var got []string
+			for _, m := range r.service("s_db").Spec.TaskTemplate.ContainerSpec.Mounts {
+				got = append(got, m.Source)
+			}
+			if !slices.Equal(got, c.want) {
+				r.Errorf("%s: got the volumes %q, want %q", name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		withAddition := func(version int, options ...specOption) shoalapi.SubmittedService {
+			s := part("db", version, append(options, withVariable("ADDED=1"))...)
+			s.Plain = new(part("db", version).Spec.TaskTemplate)
+			return s
+		}
+
+		r.submit(part("db", 100))
+		first := r.task("s_db")
+		out := r.submit(withAddition(100))
+		if !out.IsUnchanged || !strings.Contains(fmt.Sprint(out.Warnings), "/var/db of s_db is left behind") {
+			r.Errorf("got %+v, want no change, and a warning", out)
+		}
+
+		r.submit(withAddition(101))
+		if next := r.task("s_db"); next.NodeID != first.NodeID || !next.KeepsData || next.Spec.ContainerSpec.Env == nil {
+			r.Errorf("got %+v, want a task on %s that keeps its data and has the addition", next, first.NodeID)
+		}
+
+		plantest.Change(r.Swarm, first.NodeID, func(n *cluster.Node) { n.Level = cluster.Level4 })
+		r.wantRefusal(r.Context(), stackOf(part("db", 101, corrected)), "would lose the data in /var/db")
+	})
+}
