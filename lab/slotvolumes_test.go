@@ -103,9 +103,17 @@ services:
     image: busybox
     command: sh -c 'until [ $$(timeout 5 wget -qO- http://api/checks | wc -l) -gt 3 ]; do sleep 0.2; done; echo row >>/d/rows'
     volumes: [data:/d]
+  alone: {image: busybox, command: sleep 9999, init: true, network_mode: none}
 volumes:
   data:
 `)
+
+	for service, want := range map[string]bool{"shop_api.1": true, "shop_alone.1": false} {
+		_, err := tl.tryShoal(1, "exec", service, "nc", "-w", "5", tl.Host(1).Addr, "2377", "-e", "true")
+		if (err == nil) != want {
+			t.Errorf("%s got the error %v; want it to reach its node: %t", service, err, want)
+		}
+	}
 
 	if tasks := tl.shoal(1, "service", "ps", "-q", "shop_api"); strings.Contains(tasks, "\n") {
 		t.Errorf("got the tasks %q of shop_api, want its first one alone", tasks)

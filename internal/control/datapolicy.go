@@ -142,8 +142,10 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service, c
 		return nil
 	}
 
-	warnings := []string{fmt.Sprintf("%s stays with its data (%s), and waits if that node is down; label %s=%s lets "+
-		"it start empty elsewhere", s.Spec.Name, strings.Join(names, ", "), cluster.LabelData, cluster.DataAny)}
+	var warnings []string
+	if !cluster.IsCorrected(s.Spec.Labels) { // the plan of its deploy says so
+		warnings = []string{s.Spec.Name + " " + homes.DescribeStay(names)}
+	}
 	for _, name := range names {
 		all := slices.Collect(snap.VolumesByName(name))
 		if len(all) == 1 && len(all[0].Owners) > 0 && !slices.Contains(all[0].Owners, cluster.DataOwner(&s.Spec)) {

@@ -114,3 +114,18 @@ func describeTargets(snap *store.Snapshot, v *cluster.Volume) string {
 	slices.Sort(names)
 	return cmp.Or(strings.Join(names, " or "), "(no node can take it)")
 }
+
+// describeStay tells of a service in the reading "compose" that would begin to wait for its data. Others get a warning.
+func describeStay(before, after *store.Snapshot, id string) []string {
+	s, exists := store.Get[*cluster.Service](after, id)
+	if !exists || !cluster.IsCorrected(s.Spec.Labels) || s.Spec.Labels[cluster.LabelData] != "" {
+		return nil
+	}
+
+	old, existed := store.Get[*cluster.Service](before, id)
+	next := homes.NextTask(s, 1)
+	if homes.Follows(after, next) && (!existed || !homes.HasVolumes(&old.Spec.TaskTemplate)) {
+		return []string{homes.DescribeStay(homes.Names(next))}
+	}
+	return nil
+}

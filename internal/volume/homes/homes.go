@@ -7,8 +7,10 @@ package homes
 
 import (
 	"cmp"
+	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -233,4 +235,11 @@ func nextTaskWith(svc *cluster.Service, slot int, name string) *cluster.Task {
 		return t
 	}
 	return nil
+}
+
+// DescribeStay completes a sentence about a service that begins to follow the named volumes.
+func DescribeStay(names []string) string {
+	return fmt.Sprintf("stays with its data (%s), and waits if that node is down; "+
+		"label %s=%s lets it start empty elsewhere",
+		strings.Join(names, ", "), cluster.LabelData, cluster.DataAny)
 }

@@ -67,7 +67,6 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 			return sub, err
 		}
 
-		d.applyAdditions(&s)
 		sub.Services = append(sub.Services, s)
 	}
 	return sub, nil

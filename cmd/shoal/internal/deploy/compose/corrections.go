@@ -4,19 +4,12 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// The reading "compose" follows Compose more closely than it did in 0.3.0. A stack from that time must not notice, so
-// each difference is one of two kinds (ADR 77):
-//
-//   - a correction takes something away, such as a restart or a network. It waits until the user accepts it.
-//   - an addition does not. It waits only until the service's tasks are replaced anyway.
-
-// corrects reports whether a service gets a correction. If its stack has yet to accept them, it notes the effect for
-// the warning. effect follows a list of services and "would", as in "get no network".
+// corrects reports whether a service gets one of the corrections of [cluster.LabelCorrections]. If its stack has yet to
+// accept them, it notes the effect for the warning.
+// effect follows a list of services and "would", as in "get no network".
 func (a *adapter) corrects(service, effect string) bool {
 	if a.Reading == ReadingCompose && a.IsUncorrected && !slices.Contains(a.postponed[effect], service) {
 		a.postponed[effect] = append(a.postponed[effect], service)
@@ -24,20 +17,12 @@ func (a *adapter) corrects(service, effect string) bool {
 	return a.Reading == ReadingCompose && !a.IsUncorrected
 }
 
-// Corrects is for the corrections that a deploy makes after the files are read. See corrects.
-func (s *Stack) Corrects(service, effect string) bool { return s.adapter.corrects(service, effect) }
-
 // PostponedCorrections says what accepting the corrections would change.
 func (s *Stack) PostponedCorrections() (effects []string) {
 	for _, effect := range slices.Sorted(maps.Keys(s.adapter.postponed)) {
 		effects = append(effects, text.ListSome(s.adapter.postponed[effect], 5)+" would "+effect)
 	}
 	return effects
-}
-
-// Additions returns the edits by which a service, named as in the file, gets its additions.
-func (s *Stack) Additions(service string) []func(*swarm.TaskSpec) {
-	return s.adapter.additions[service]
 }
 
 // endAtSuccess gives a service without a restart policy Compose's default as far as a swarm can: one that exits with 0

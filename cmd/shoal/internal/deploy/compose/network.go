@@ -15,7 +15,19 @@ func (a *adapter) convertNetworkMode(name string) {
 		return
 	}
 
-	if a.text(values[len(values)-1]) != "host" || a.hasKey(name, "networks") {
+	mode := a.text(values[len(values)-1])
+	isShared := strings.HasPrefix(mode, "service:") || strings.HasPrefix(mode, "container:")
+	switch {
+	case mode == "none" && a.corrects(name, "reach no network"):
+		a.isolate(name)
+		return
+	case isShared && a.corrects(name, "not run outside another's network (here that is refused)"):
+		a.refuse(fmt.Sprintf("services.%s.network_mode: a task cannot share the network of %s, and would bypass a VPN "+
+			"there: remove the key, and let it call that service by its name", name, mode), name, "network_mode")
+		return
+	}
+
+	if mode != "host" || a.hasKey(name, "networks") {
 		msg := fmt.Sprintf("services.%s.network_mode is ignored: only `host` without `networks` is supported", name)
 		a.warn(msg, name, "network_mode")
 		return
@@ -31,6 +43,20 @@ func (a *adapter) convertNetworkMode(name string) {
 	}
 
 	setEntry(a.files[0], "networks", hostNetworkKey, map[string]any{"name": "host", "external": true})
+}
+
+// isolate gives a service with `network_mode: none` an internal network of its own.
+func (a *adapter) isolate(name string) {
+	for _, key := range []string{"networks", "ports"} {
+		if a.hasKey(name, key) {
+			a.refuse(fmt.Sprintf("services.%s.%s contradicts network_mode: none; remove one of them", name, key), name, key)
+		}
+	}
+
+	for s := range a.definitions(name) {
+		s["networks"] = []any{name + "-none"}
+	}
+	setEntry(a.files[0], "networks", name+"-none", map[string]any{"internal": true})
 }
 
 // takeIPv6 moves the enable_ipv6 keys of a file's networks into a.ipv6.
