@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -16,6 +17,9 @@ import (
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/monitor/status"
 )
+
+// longestSeed is how long a task must have lasted to count as a server, if nothing else tells.
+const longestSeed = time.Hour
 
 // rehearse gives all services their final specs, which makes every check of a single request. It returns a rollout
 // with a change for each, in the order in which they were accepted.
@@ -150,9 +154,27 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	isWanted := c.IsAwaited || !runsJobs && policy.Condition == swarm.RestartPolicyConditionNone
 	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) ||
 		rollout.WasCutShort(snap, old)
-	if isWanted && hasStopped && !status.RestartsAlways(s) && !status.IsJob(s) {
+	if (isWanted && hasStopped || !c.IsAwaited && isStoppedServer(snap, old)) &&
+		!status.RestartsAlways(s) && !status.IsJob(s) {
 		c.Spec.TaskTemplate.ForceUpdate++
 	}
+}
+
+// isStoppedServer reports whether a service that is meant to answer requests has a task that is done for good. Compose's
+// `up` starts such a container again. It does the same for a seed, which a deploy leaves alone.
+func isStoppedServer(snap *store.Snapshot, s *cluster.Service) bool {
+	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	if !cluster.IsCorrected(s.Spec.Labels) || policy.Condition != swarm.RestartPolicyConditionOnFailure {
+		return false
+	}
+
+	judged, c := status.FromRecords(snap, s), s.Spec.TaskTemplate.ContainerSpec
+	runsStockProgram := !cluster.IsSwarmImage(c.Image) && len(c.Command) == 0 && len(c.Args) == 0
+	serves := len(cluster.PortsOf(&s.Spec)) > 0 || s.WantsEdge() || runsStockProgram
+	hasStopped := func(t *cluster.Task) bool {
+		return t.Status.State == swarm.TaskStateComplete && (serves || t.EndedAt.Sub(t.CreatedAt) > longestSeed)
+	}
+	return judged.ServiceStatus.RunningTasks < judged.Wanted() && slices.ContainsFunc(judged.Tasks, hasStopped)
 }
 
 // sortOut moves the changes that leave nothing to do or to wait for from r.Changes to r.Unchanged, and returns them.

@@ -79,3 +79,33 @@ func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
 		r.wantRefusal(r.Context(), stackOf(part("db", 101, corrected)), "would lose the data in /var/db")
 	})
 }
+
+func TestSlotVolumeIsNotLeftBehind(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		r.submit(part("db", 1, corrected, mounting("")))
+		r.wantRefusal(r.Context(), stackOf(part("db", 1, corrected, mounting("named"))), "`name: s_db.1.d`")
+		r.wantRefusal(r.Context(), stackOf(part("pg", 1, corrected, mounting(""))), "`name: s_db.1.d`")
+
+		home := r.task("s_db").NodeID
+		r.submit(part("pg", 1, corrected, mounting("s_db.1.d")))
+		if got := r.task("s_pg").NodeID; got != home {
+			r.Errorf("s_pg runs on %s, want %s, which has the data", got, home)
+		}
+	})
+}
+
+func TestDeployStartsAStoppedServerButNoSeed(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		byDefault := func(s *swarm.ServiceSpec) {
+			s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure}
+		}
+		seeding := func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Args = []string{"seed"} }
+		deploy := func() { r.submit(part("db", 1, corrected, byDefault), part("seed", 1, corrected, byDefault, seeding)) }
+
+		deploy()
+		r.end("s_db", 0)
+		r.end("s_seed", 0)
+		deploy()
+		r.want("s_db.1=1")
+	})
+}

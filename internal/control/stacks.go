@@ -77,13 +77,17 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 
 // findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.
 func findRevisionOf(snap *store.Snapshot, s *cluster.Service, outcomes []cluster.Outcome, all []cluster.Revision) int {
-	spec := rollout.SpecInForce(s)
+	spec, number := rollout.SpecInForce(s), 0
 	for i, r := range slices.Backward(all) {
-		if spec != nil && hasSpecOf(snap, r, spec) {
+		switch {
+		case spec == nil || !hasSpecOf(snap, r, spec):
+		case outcomes[i].WentBack: // only if the service has stayed
+			number = cmp.Or(number, outcomes[i].Number)
+		default:
 			return outcomes[i].Number
 		}
 	}
-	return 0
+	return number
 }
 
 // addWaits adds the services that a rollout has yet to create, and says what each one waits for.

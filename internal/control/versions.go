@@ -286,18 +286,19 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 
 		service.OnRotation(tx.Snapshot, s, old)
 		tx.Write(store.PutBoth(s))
-		spareRuns(tx, s, old)
-		ids = append(ids, s.ID)
+		if !spareRuns(tx, s, old) { // a client waits for these
+			ids = append(ids, s.ID)
+		}
 	}
 
 	return ids
 }
 
 // spareRuns gives a rotation's references to the tasks of a service that must not run again for it: those that are done,
-// and those of a migration that others await.
-func spareRuns(tx *store.Tx, s, old *cluster.Service) {
+// and those of a migration that others await. It reports whether no task is left to replace.
+func spareRuns(tx *store.Tx, s, old *cluster.Service) bool {
 	if !cluster.ReadsAsCompose(s.Spec.Labels) || status.RestartsAlways(&s.Service) || status.IsJob(&s.Service) {
-		return
+		return false
 	}
 
 	stack := loadStack(tx.Snapshot, s.Spec.Labels[cluster.LabelStack])
@@ -306,6 +307,7 @@ func spareRuns(tx *store.Tx, s, old *cluster.Service) {
 			return c.ID == s.ID && c.IsAwaited // by a service that the rollout has yet to reach
 		})
 
+	hasSpared, replaces := false, false
 	for t := range tx.TasksByService(s.ID) {
 		hasStarted := !cluster.StateBefore(t.Status.State, swarm.TaskStateStarting)
 		if t.MatchesService(old) && (t.Status.State == swarm.TaskStateComplete || isAwaited && hasStarted) {
@@ -313,8 +315,12 @@ func spareRuns(tx *store.Tx, s, old *cluster.Service) {
 			c := cluster.CloneSpec(&s.Spec).TaskTemplate.ContainerSpec
 			t.Spec.ContainerSpec.Secrets, t.Spec.ContainerSpec.Configs = c.Secrets, c.Configs
 			tx.Write(store.PutSpec(t))
+			hasSpared = true
+		} else if t.WantsToRun() {
+			replaces = true
 		}
 	}
+	return hasSpared && !replaces
 }
 
 // SecretVersions lists the existing versions of a secret, newest first.

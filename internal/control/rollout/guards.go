@@ -29,8 +29,16 @@ func FindRisks(deployed, submitted Specs, prunes bool) (risks []Risk) {
 		}
 
 		for _, other := range slices.Sorted(maps.Keys(deployed)) {
-			if _, stays := submitted[other]; !stays && !prunes {
-				risks = append(risks, findSecondWriter(new(deployed[other]), &spec)...)
+			if _, stays := submitted[other]; stays {
+				continue
+			}
+
+			left := new(deployed[other])
+			if cluster.Repository(cluster.ImageOf(left)) == cluster.Repository(cluster.ImageOf(&spec)) { // its old name
+				risks = append(risks, findNewPaths(left, &spec)...)
+			}
+			if !prunes {
+				risks = append(risks, findSecondWriter(left, &spec)...)
 			}
 		}
 	}
@@ -57,20 +65,32 @@ func findSecondWriter(left, spec *swarm.ServiceSpec) []Risk {
 	return nil
 }
 
-// findNewPaths looks for ./ mounts whose volumes get other names. Who renames a folder expects its data to come along.
+// findNewPaths looks for data that its user expects to come along: that of a ./ folder with a new name, and that whose
+// volume is, or becomes, one that no file names.
 func findNewPaths(old, spec *swarm.ServiceSpec) (risks []Risk) {
 	prefix := spec.Labels[cluster.LabelStack] + "_bind-"
+	unnamed := slices.Concat(
+		cluster.SlotVolumePaths(old.Name, &old.TaskTemplate), cluster.SlotVolumePaths(spec.Name, &spec.TaskTemplate))
+
 	before, after := writtenVolumes(old), writtenVolumes(spec)
 	for _, path := range slices.Sorted(maps.Keys(before)) {
 		from, to := before[path], after[path]
-		if from != to && strings.HasPrefix(from, prefix) && strings.HasPrefix(to, prefix) {
-			risks = append(risks, Risk{
-				Guard: shoalapi.AllowNewPaths,
-				What: fmt.Sprintf("the data that %s has at %s stays in volume %s, and its new ./ path gives it volume %s",
-					spec.Name, path, from, to),
-				WayOut: "keep the old path, or add --allow " + shoalapi.AllowNewPaths,
-			})
+		isRenamed := strings.HasPrefix(from, prefix) && strings.HasPrefix(to, prefix)
+		if from == to || to == "" || !isRenamed && !slices.Contains(unnamed, path) {
+			continue
 		}
+
+		risk := Risk{Guard: shoalapi.AllowNewPaths, WayOut: "keep the old path"}
+		risk.What = fmt.Sprintf("the data that %s has at %s stays in volume %s, and ", old.Name, path, from)
+		if isRenamed {
+			risk.What += "its new ./ path gives it volume " + to
+		} else {
+			risk.What += spec.Name + " gets volume " + to
+			risk.WayOut = "mount a volume with `name: " + from + "` there"
+		}
+
+		risk.WayOut += ", or add --allow " + risk.Guard
+		risks = append(risks, risk)
 	}
 	return risks
 }

@@ -62,8 +62,10 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	for _, s := range snap.StackServices(stack.ID) {
 		v.services[s.Spec.Name] = s
 		c, judged := v.changes[s.Spec.Name], status.FromRecords(snap, s)
-		if c == nil && status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackCompleted) {
-			judged.UpdateStatus = nil // the revision has the spec to which it has returned
+		isBystander := c == nil || c.Progress == cluster.ChangeWaits ||
+			stack.Latest().WentBack && stack.Latest().Service != c.Name
+		if isBystander && status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackCompleted) {
+			judged.UpdateStatus = nil // that failure was another revision's, or another service's
 		}
 
 		if s.KeepsPrevious() || c != nil && c.Progress == cluster.ChangeWaits {

@@ -74,7 +74,7 @@ func writtenVolumes(spec *swarm.ServiceSpec) map[string]string {
 	volumes := map[string]string{}
 	for _, m := range containerOf(spec).Mounts {
 		if m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly {
-			volumes[m.Target] = m.Source
+			volumes[m.Target] = strings.ReplaceAll(m.Source, "{{.Task.Slot}}", "1") // as another service would name it
 		}
 	}
 	return volumes

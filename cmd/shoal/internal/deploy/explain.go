@@ -37,7 +37,7 @@ const (
 
 // explain prints why the revision is not live, and returns the error that ends the command.
 func (r *rollout) explain(ctx context.Context, cause error) error {
-	api, stderr := r.cli.Client(), r.cli.Err()
+	stderr := r.cli.Err()
 	cause = fmt.Errorf("stack %s did not converge: %w", r.stack, cause)
 	hasFailed := r.outcome.State == cluster.RevisionFailed
 	stepFailed := slices.ContainsFunc(r.services, func(s serviceView) bool { return lastStep(s.Steps).Failure != "" })
@@ -52,17 +52,17 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 			r.explainHold(ctx, s)
 		case s.is(status.Failed), s.Name == r.outcome.Service:
 			othersFailed = true
-			explainTasks(ctx, stderr, api, s, r.now())
+			r.explainTasks(ctx, s)
 		case s.trial.IsOpen():
 			fmt.Fprintln(stderr, progress.Wrap("service "+s.Name+": "+s.trial.Status(), "    "))
 			if s.Canary.Running < s.Canary.Tasks {
-				explainTasks(ctx, stderr, api, s, r.now())
+				r.explainTasks(ctx, s)
 			}
 		case s.WaitsFor != "", s.ID == "":
 			stuck = append(stuck, s)
 		case s.isUp(), stepFailed, hasFailed && counts.RunningTasks == counts.DesiredTasks:
 		default:
-			explainTasks(ctx, stderr, api, s, r.now())
+			r.explainTasks(ctx, s)
 		}
 	}
 
@@ -101,8 +101,9 @@ func (r *rollout) advise(ctx context.Context, stuck []serviceView) (advice strin
 		}
 	}
 
-	stuck = slices.DeleteFunc(stuck, func(s serviceView) bool { // its turn came before the failure
-		return versions[s.Name] == fmt.Sprint("revision ", r.outcome.Number)
+	stuck = slices.DeleteFunc(stuck, func(s serviceView) bool { // it went back, or its turn came first
+		return r.outcome.WentBack && s.Name != r.outcome.Service ||
+			versions[s.Name] == fmt.Sprint("revision ", r.outcome.Number)
 	})
 
 	var unstarted []string
@@ -126,6 +127,10 @@ func (r *rollout) advise(ctx context.Context, stuck []serviceView) (advice strin
 		say(r.outcome.Stayed, "keeps", "keep", "it, since an older program may not read the new data")
 	}
 
+	if !r.outcome.State.HasEnded() {
+		advice += fmt.Sprintf("The swarm goes on with revision %d.\n", r.submitted.Number)
+	}
+
 	if stack.RollbackTarget == 0 || r.outcome.WentBack || len(old) == 0 && len(unstarted) > 0 {
 		return advice + "Deploy again once that is mended."
 	}
@@ -141,7 +146,8 @@ func subjectWithVerb(names []string, singular, plural string) string {
 
 // explainTasks prints the task errors and last log lines of a service that is not up. It skips whatever it cannot
 // read, because the caller is already reporting an error.
-func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view serviceView, now time.Time) {
+func (r *rollout) explainTasks(ctx context.Context, view serviceView) {
+	w, api, now := r.cli.Err(), r.cli.Client(), r.now()
 	s, name := status.FromAPI(view.api, view.tasks), view.Name
 	if s.ServiceStatus == nil {
 		return
@@ -156,7 +162,10 @@ func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view s
 	}
 
 	list, _ := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
-	list.Items = slices.DeleteFunc(list.Items, isSideTask)
+	list.Items = slices.DeleteFunc(list.Items, func(t swarm.Task) bool {
+		hasSpec := slices.ContainsFunc(view.tasks, func(current swarm.Task) bool { return current.ID == t.ID })
+		return isSideTask(t) || !hasSpec && t.CreatedAt.Before(r.before[name].UpdatedAt) // an earlier revision's
+	})
 	seen := map[string]bool{}
 	failed := slices.ContainsFunc(list.Items, func(t swarm.Task) bool {
 		return t.Status.Err != "" || status.HasExited(&s.Service, t)

@@ -208,7 +208,9 @@ func (r *rollout) bearSilence(ctx context.Context, err error) error {
 		return err
 	}
 
-	r.board.showSilence()
+	if !errdefs.IsNotFound(err) { // a service was pruned between two requests
+		r.board.showSilence()
+	}
 	return nil
 }
 
