@@ -40,11 +40,12 @@ const (
 		alert silence ls, backup ls, backup password, dns ls, dns zones, edge ls, node inspect, node ls, node ps,
 		config inspect, config ls, config versions, secret inspect, secret ls, secret versions, swarm health,
 		service autoscale, service explain, service inspect, service logs, service ls, service ps, service schedule,
-		stack following, policy ls, policy inspect, ports,
+		stack following, policy ls, policy inspect, ports, status, compose ps, compose logs, compose config,
 		stack config, stack diff, stack history, stack logs, stack ls, stack plan, stack ps, stack services,
 		registry ls, edge cert ls, token ls, console ca`
 	// These change one host, or the client's own files.
 	oneHostCommands = `builder *, checkpoint *, container *, context *, image *, manifest *, plugin *,
+		compose exec, compose run,
 		attach, build, commit, cp, create, diff, exec, export, history, images, import, kill, load, login, logout,
 		pause, port, pull, push, rename, restart, rm, rmi, run, save, start, stop, tag, unpause, update, wait,
 		network connect, network disconnect, volume create, volume prune, volume rm, system dial-stdio, setup,

@@ -101,6 +101,7 @@ func cmdLose(ts *testscript.TestScript, _ bool, args []string) {
 
 // troubleTests names, for each command that waits or gives a verdict, the test that shows it with a swarm in trouble.
 var troubleTests = map[string]string{
+	"compose up":        "testdata/deploy/folder.txt",
 	"service create":    "testdata/green/waits.txt",
 	"service update":    "testdata/green/waits.txt",
 	"service scale":     "testdata/green/waits.txt",
@@ -133,7 +134,7 @@ func TestEveryCommandThatWaitsHasMetTrouble(t *testing.T) {
 	}
 
 	// These return the exit code of one container's process, or of nothing.
-	attached := []string{"run", "exec", "container run", "container exec"}
+	attached := []string{"run", "exec", "container run", "container exec", "compose exec"}
 	var visit func(*cobra.Command)
 	visit = func(c *cobra.Command) {
 		name := strings.TrimPrefix(c.CommandPath(), "shoal ")

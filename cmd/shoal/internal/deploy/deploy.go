@@ -98,7 +98,7 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 // Load reads the files, and checks them against what is deployed. It changes nothing.
 func (d *Deployment) Load(ctx context.Context) error {
 	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.recordReading, d.planCopies,
-		d.warnOfCorrections)
+		d.warnOfCorrections, d.selectServices)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
@@ -232,7 +232,7 @@ func (d *Deployment) checkExternalNetworks(ctx context.Context) error {
 // suggestPrune adds the way out to a refusal that names a service which has left the files. A renamed service meets
 // one, for its port.
 func (d *Deployment) suggestPrune(err error) error {
-	if err == nil || !d.opts.ShowsProgress || d.opts.Prune {
+	if err == nil || !d.opts.ShowsProgress || d.opts.Prune || len(d.opts.Services) > 0 {
 		return err
 	}
 

@@ -54,6 +54,10 @@ type Options struct {
 	TakesPushes bool
 	Logins      Logins
 
+	// Services, if any, are the only ones to deploy, with those that they depend on unless SkipsDependencies.
+	Services          []string
+	SkipsDependencies bool
+
 	Prune bool
 	// RunsJobs runs unchanged jobs again.
 	RunsJobs bool

@@ -90,7 +90,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 		dryrun.PrintOutline(d.cli.Out(), changes)
 		d.printStages(d.cli.Out(), planned.Stages)
 	}
-	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune {
+	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune && len(d.opts.Services) == 0 {
 		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
 		d.progress.Printf("%s", progress.Wrap(line, "  "))
 	}

@@ -69,6 +69,10 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 
 		sub.Services = append(sub.Services, s)
 	}
+
+	if len(d.opts.Services) > 0 {
+		dropUnusedFiles(&sub)
+	}
 	return sub, nil
 }
 

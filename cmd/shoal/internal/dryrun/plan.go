@@ -20,14 +20,14 @@ func (c *Cli) newPlanCommand(deploy *cobra.Command) *cobra.Command {
 	run := deploy.RunE
 	var format string
 	cmd := &cobra.Command{
-		Use:   "plan [OPTIONS] STACK",
+		Use:   "plan [OPTIONS] [STACK]",
 		Short: "Show what deploying a stack would change",
 		Long: `Show what deploying a stack would change, object by object and field by field.
-Nothing is changed.
+Nothing is changed. Without a name, the plan is that of 'shoal deploy'.
 
 The exit code is 0 if there are no changes, 2 if there are changes, and 1 if
 the deploy would be refused.`,
-		Args:              deploy.Args,
+		Args:              cli.RequiresMaxArgs(1),
 		ValidArgsFunction: deploy.ValidArgsFunction,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			deploy.SetContext(cmd.Context())

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	servicecli "github.com/docker/cli/cli/command/service"
 	"github.com/docker/cli/cli/config"
@@ -34,14 +33,14 @@ import (
 // newDeployCommand returns `shoal deploy`.
 func newDeployCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
-		Use:   "deploy [OPTIONS]",
+		Use:   "deploy [OPTIONS] [SERVICE...]",
 		Short: "Build and deploy the Compose file of this folder",
 		Long: `Deploy the Compose file of this folder as a stack: build its images on the
 swarm, show the plan, wait until all services run, and print their addresses.
+With names, deploy only those services and what they depend on.
 
 Files and name are found as Compose finds them. The exit code is 0 only if its
 revision is live, or waits for you to promote its canaries.`,
-		Args: refuseArguments,
 	})
 	cmd.Annotations["category-top"] = "1"
 
@@ -54,6 +53,7 @@ revision is live, or waits for you to promote its canaries.`,
 	flags.String("resolve-image", deploy.ResolveChanged, `When to query the registry ("always", "changed", "never")`)
 	flags.BoolP("detach", "d", false, "Exit without waiting for the stack to converge")
 	flags.BoolP("quiet", "q", false, "Print only warnings and errors")
+	flags.Bool("no-deps", false, "Leave out what the named services depend on")
 	flags.Bool("watch", false, "Deploy again whenever a file changes")
 
 	setUpDeploy(cmd, dockerCLI, deploy.Defaults(deploy.FromFolder))
@@ -80,11 +80,20 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 			return err
 		}
 
-		opts, err := readOptions(flags, dockerCLI, defaults)
-		if err != nil {
-			return err
+		plansFolder := len(args) == 0 && !defaults.FindsProject // only `stack plan` may lack the name
+		if plansFolder {
+			defaults = deploy.Defaults(deploy.FromFolder)
 		}
-		if len(args) > 0 {
+
+		opts, err := readOptions(flags, dockerCLI, defaults)
+		switch {
+		case err != nil:
+			return err
+		case plansFolder:
+			opts.Compose.Build = opts.Compose.Build || !flags.Changed("build")
+		case opts.FindsProject:
+			opts.Services, opts.SkipsDependencies = args, isSet(flags, "no-deps")
+		default:
 			opts.Stack = args[0]
 		}
 
@@ -163,14 +172,6 @@ func readAllowFlag(flags *pflag.FlagSet, more ...string) ([]string, error) {
 		}
 	}
 	return names, nil
-}
-
-// refuseArguments explains why `shoal deploy` takes neither the name of a stack nor those of services.
-func refuseArguments(cmd *cobra.Command, args []string) error {
-	if err := cli.NoArgs(cmd, args); err != nil {
-		return fmt.Errorf("%w\n\nIt deploys each service that has changed. -p names the stack, and -f a file", err)
-	}
-	return nil
 }
 
 func checkDeployFlags(flags *pflag.FlagSet) error {

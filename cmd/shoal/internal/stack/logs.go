@@ -40,19 +40,30 @@ type logLine struct {
 }
 
 func newLogsCommand(dockerCLI command.Cli) *cobra.Command {
+	cmd := newLogsReader(dockerCLI, func(ctx context.Context, args []string) (map[string]swarm.Service, error) {
+		services, err := deployed.Services(ctx, dockerCLI.Client(), args[0])
+		if err == nil && len(services) == 0 {
+			err = errEmptyStack(args[0])
+		}
+		return services, err
+	})
+	cmd.Use, cmd.Short = "logs [OPTIONS] STACK", "Fetch the logs of all services of a stack"
+	cmd.Args = cli.ExactArgs(1)
+	return cmd
+}
+
+// newLogsReader returns a nameless command that prints the logs of the services which find returns for its arguments.
+func newLogsReader(
+	dockerCLI command.Cli,
+	find func(context.Context, []string) (map[string]swarm.Service, error),
+) *cobra.Command {
 	var o client.ServiceLogsOptions
 	var noColor, timestamps bool
 	cmd := managerCommand(&cobra.Command{
-		Use:   "logs [OPTIONS] STACK",
-		Short: "Fetch the logs of all services of a stack",
-		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			services, err := deployed.Services(cmd.Context(), dockerCLI.Client(), args[0])
+			services, err := find(cmd.Context(), args)
 			if err != nil {
 				return err
-			}
-			if len(services) == 0 {
-				return errEmptyStack(args[0])
 			}
 
 			p := &logPrinter{
@@ -194,11 +205,6 @@ func readServiceLog(
 	o client.ServiceLogsOptions,
 	to chan<- logLine,
 ) error {
-	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.TTY {
-		return fmt.Errorf("service %s: its tasks have terminals, whose output has no lines: see 'service logs --raw'",
-			s.Spec.Name)
-	}
-
 	body, err := api.ServiceLogs(ctx, s.ID, o)
 	if err != nil {
 		return fmt.Errorf("service %s: %w", s.Spec.Name, err)
@@ -221,7 +227,13 @@ func readServiceLog(
 			}
 		}}
 	}
-	if _, err := stdcopy.StdCopy(newWriter(false), newWriter(true), body); err != nil && ctx.Err() == nil {
+
+	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && c.TTY { // a terminal has one stream
+		_, err = io.Copy(newWriter(false), body)
+	} else {
+		_, err = stdcopy.StdCopy(newWriter(false), newWriter(true), body)
+	}
+	if err != nil && ctx.Err() == nil {
 		return fmt.Errorf("service %s: %w", s.Spec.Name, err)
 	}
 

@@ -52,6 +52,9 @@ func (c logsClient) ServiceLogs(
 			msg := fmt.Sprintf("2026-01-01T00:00:%sZ com.docker.swarm.node.id=n,com.docker.swarm.task.id=%s1 %s\n",
 				at, id, rest)
 			head := []byte{byte(kind), 0, 0, 0, 0, 0, 0, byte(len(msg))}
+			if id == "tty" {
+				head = nil
+			}
 			if _, err := pw.Write(append(head, msg...)); err != nil {
 				return
 			}
@@ -120,10 +123,10 @@ func TestLogsByTime(t *testing.T) {
 	}
 }
 
-// An unreadable service causes an error, after the lines of the other services.
+// An unreadable service causes an error, after the lines of the others, with or without a terminal.
 func TestLogsWithFailingServices(t *testing.T) {
-	api := logsClient{lines: map[string][]string{"a": {"01 one"}}}
-	terminal := service("a")
+	api := logsClient{lines: map[string][]string{"a": {"01 one"}, "tty": {"02 two"}}}
+	terminal := service("tty")
 	terminal.Spec.Name, terminal.Spec.TaskTemplate.ContainerSpec = "tty", &swarm.ContainerSpec{TTY: true}
 	n := 0
 	err := streamLogs(t.Context(), api, map[string]swarm.Service{
@@ -132,8 +135,7 @@ func TestLogsWithFailingServices(t *testing.T) {
 		"tty":    terminal,
 	}, client.ServiceLogsOptions{},
 		func(context.Context, logLine) error { n++; return nil })
-	if n != 1 || err == nil || !strings.Contains(err.Error(), "service shop_gone: no such service") ||
-		!strings.Contains(err.Error(), "service tty: its tasks have terminals") {
+	if n != 2 || err == nil || !strings.Contains(err.Error(), "service shop_gone: no such service") {
 		t.Errorf("%d lines, %v", n, err)
 	}
 }

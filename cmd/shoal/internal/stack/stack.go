@@ -6,6 +6,7 @@ package stack
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -15,10 +16,9 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
-// AddCommands adds `deploy` and `compose`, and extends `stack` under root.
+// AddCommands adds `deploy`, `status` and `compose`, and extends `stack` under root.
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
-	root.AddCommand(newDeployCommand(cli))
-	addComposeCommands(root, cli)
+	root.AddCommand(newDeployCommand(cli), newStatusCommand(cli), newComposeCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() != "stack" {
 			continue
@@ -46,6 +46,9 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		for _, sub := range c.Commands() {
 			if role, ok := neededRoles[sub.Name()]; ok {
 				checkRoleFirst(sub, cli, role)
+			}
+			if slices.Contains(folderCommands, sub.Name()) {
+				defaultToFolder(sub, cli)
 			}
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -194,10 +193,7 @@ func fetchUnambiguous(ctx context.Context, dockerCLI command.Cli, ref string) (*
 // CheckVacated returns an error if the node is still the home of volumes, or has what is left of lost ones. A drain
 // moves only data that tasks need.
 func CheckVacated(ctx context.Context, dockerCLI command.Cli, nodeID string) error {
-	all, err := fetchVolumes(ctx, dockerCLI, "")
-	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
-		return nil // this daemon keeps no track of volumes
-	}
+	all, err := fetchTracked(ctx, dockerCLI)
 	if err != nil {
 		return err
 	}

@@ -217,6 +217,10 @@ func (p *Plan) addPlatforms(ctx context.Context, j *Job, section *compose.Build,
 	}
 
 	i := slices.IndexFunc(stack.Services, func(s swarm.ServiceSpec) bool { return s.Name == stack.Name+"_"+service })
+	if i < 0 { // the deploy names only another user of its image
+		return nil
+	}
+
 	allowed := p.builders
 	if placement := stack.Services[i].TaskTemplate.Placement; placement != nil && len(placement.Constraints) > 0 {
 		allowed, err = askForBuilders(ctx, p.cli, stack.Name, placement.Constraints)

@@ -1,0 +1,89 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// selectServices narrows the deploy to [Options.Services]. It comes after the choices that look at the whole stack, so
+// that each service gets the spec that a whole deploy would give it.
+func (d *Deployment) selectServices(context.Context) error {
+	switch {
+	case len(d.opts.Services) == 0:
+		return nil
+	case d.opts.Prune:
+		return errors.New("only a deploy of the whole stack removes services: name none")
+	case d.opts.AcceptsCorrections, d.opts.AcceptsReading,
+		len(d.current) > 0 && readingOf(d.current) != d.opts.Compose.Reading:
+		return errors.New("only a deploy of the whole stack changes its reading: name no service")
+	}
+
+	chosen, err := d.chooseServices()
+	if err != nil {
+		return err
+	}
+
+	isChosen := func(service string) bool { return slices.Contains(chosen, service) }
+	for _, b := range d.stack.Builds() {
+		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(d.stack, b), isChosen)
+	}
+
+	d.binds = slices.DeleteFunc(d.binds, func(c files.Choice) bool { return !isChosen(c.Bind.Service) })
+	d.stack.Services = slices.DeleteFunc(d.stack.Services, func(s swarm.ServiceSpec) bool {
+		return !isChosen(strings.TrimPrefix(s.Name, d.stack.Name+"_"))
+	})
+	return nil
+}
+
+// chooseServices returns the named services and those that they depend on, by their names in the files.
+func (d *Deployment) chooseServices() ([]string, error) {
+	needs := map[string][]cluster.Dependency{}
+	for _, s := range d.stack.Services {
+		needs[strings.TrimPrefix(s.Name, d.stack.Name+"_")], _ = cluster.ParseDependencies(s.Labels) // Load has checked
+	}
+
+	chosen := slices.Clone(d.opts.Services)
+	for _, name := range chosen {
+		if _, ok := needs[name]; !ok {
+			return nil, fmt.Errorf("no such service: %s: the files have %s\n--profile adds services, and -p names the stack",
+				name, text.List(slices.Sorted(maps.Keys(needs))))
+		}
+	}
+
+	for i := 0; i < len(chosen) && !d.opts.SkipsDependencies; i++ {
+		for _, dependency := range needs[chosen[i]] {
+			if !slices.Contains(chosen, dependency.Service) {
+				chosen = append(chosen, dependency.Service)
+			}
+		}
+	}
+	return chosen, nil
+}
+
+// dropUnusedFiles leaves out the secrets and configs that no submitted service has.
+func dropUnusedFiles(sub *shoalapi.Submission) {
+	secrets, configs := map[string]bool{}, map[string]bool{}
+	for _, s := range sub.Services {
+		for _, ref := range s.Spec.TaskTemplate.ContainerSpec.Secrets {
+			secrets[ref.SecretName] = true
+		}
+		for _, ref := range s.Spec.TaskTemplate.ContainerSpec.Configs {
+			configs[ref.ConfigName] = true
+		}
+	}
+
+	sub.Secrets = slices.DeleteFunc(slices.Clone(sub.Secrets), func(s swarm.SecretSpec) bool { return !secrets[s.Name] })
+	sub.Configs = slices.DeleteFunc(slices.Clone(sub.Configs), func(c swarm.ConfigSpec) bool { return !configs[c.Name] })
+}

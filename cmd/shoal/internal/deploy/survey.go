@@ -1,0 +1,186 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// Survey is a deployed stack at one moment.
+type Survey struct {
+	shoalapi.Stack
+	name     string
+	services map[string]swarm.Service // by name
+	tasks    map[string][]swarm.Task  // by service ID
+}
+
+// TakeSurvey reads the state of a stack, also from a daemon that does not judge its services.
+func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, err error) {
+	s := &Survey{name: name}
+	s.Stack, err = Inspect(ctx, cli, name)
+	if err != nil {
+		return nil, err
+	}
+
+	s.services, err = deployed.Services(ctx, cli.Client(), name)
+	if err != nil {
+		return nil, err
+	}
+
+	services := slices.Collect(maps.Values(s.services))
+	s.tasks, err = deployed.Tasks(ctx, cli.Client(), services)
+	if err == nil && len(s.Services) == 0 {
+		now := daemon.ReadClock(ctx, cli.Client())()
+		s.Services, err = stepwise.Judge(ctx, cli, services, s.tasks, now, status.Patience{Exits: status.DeployExits})
+	}
+
+	slices.SortFunc(s.Services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
+	return s, err
+}
+
+// Print writes the latest revision, and then each service with its addresses and what is wrong with it.
+func (s *Survey) Print(ctx context.Context, cli command.Cli) {
+	fmt.Fprintf(cli.Out(), "%s\n\n", s.describeRevision())
+
+	width := len("SERVICE")
+	for _, service := range s.Services {
+		width = max(width, len(strings.TrimPrefix(service.Name, s.name+"_")))
+	}
+
+	const row = "%-*s   %-8s   %-5s"
+	fmt.Fprintf(cli.Out(), row+"   ADDRESS\n", width, "SERVICE", "STATE", "TASKS")
+	book := readAddressBook(ctx, cli)
+	for _, service := range s.Services {
+		api, count := s.services[service.Name], "-"
+		if c := api.ServiceStatus; c != nil {
+			count = fmt.Sprintf("%d/%d", c.RunningTasks, c.DesiredTasks)
+		}
+
+		line := fmt.Sprintf(row, width, strings.TrimPrefix(service.Name, s.name+"_"), s.describeState(service), count)
+		fmt.Fprintln(cli.Out(), strings.TrimSpace(listBeside(line, book.find(ctx, &api, s.tasks[api.ID]))))
+		for _, note := range s.listNotes(service) {
+			fmt.Fprintln(cli.Out(), progress.Wrap("  "+note, "    "))
+		}
+	}
+}
+
+func (s *Survey) describeRevision() string {
+	latest := deployed.Latest(s.Stack)
+	if latest.Number == 0 {
+		return "Stack " + s.name + " has no revision"
+	}
+
+	age := strings.ToLower(units.HumanDuration(time.Since(latest.CreatedAt)))
+	state := cmp.Or(string(latest.State), "deployed")
+	lines := []string{fmt.Sprintf("Stack %s, revision %d: %s (from %s ago)", s.name, latest.Number, state, age)}
+	if latest.Reason != "" {
+		lines = append(lines, strings.Split(latest.Reason, "\n")...)
+	}
+	if latest.WentBack {
+		lines = append(lines, "It was taken back.")
+	}
+
+	var stages []string
+	for _, stage := range s.Stages {
+		stages = append(stages, fmt.Sprintf("%s (%s)", stage.Name, stage.State))
+	}
+	if len(stages) > 1 {
+		lines = append(lines, "Stages: "+strings.Join(stages, ", "))
+	}
+
+	for i, line := range lines {
+		lines[i] = progress.Wrap(line, "  ")
+	}
+	return strings.Join(lines, "\n")
+}
+
+// describeState returns the verdict on a service, or a better word for one that rightly runs nothing.
+func (s *Survey) describeState(service shoalapi.StackService) string {
+	switch api := s.services[service.Name]; {
+	case api.ServiceStatus == nil:
+		return "waiting"
+	case service.State != string(status.Up) || api.ServiceStatus.RunningTasks > 0:
+		return service.State
+	case cluster.Scheduled(&api.Spec):
+		return "idle"
+	case api.ServiceStatus.DesiredTasks == 0 && !status.IsJob(&api):
+		return "stopped"
+	}
+	return "done"
+}
+
+// IsDone reports whether the tasks of the named service have ended for good, and well.
+func (s *Survey) IsDone(name string) bool {
+	return slices.ContainsFunc(s.Services, func(service shoalapi.StackService) bool {
+		return service.Name == name && s.describeState(service) == "done"
+	})
+}
+
+func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
+	if service.State != string(status.Up) && service.ID != "" {
+		notes = append(notes, s.FindCause(service))
+	}
+	if service.WaitsFor != "" {
+		notes = append(notes, "waits for "+service.WaitsFor)
+	}
+
+	switch latest := deployed.Latest(s.Stack).Number; {
+	case service.ID == "" || service.Revision == latest || !s.TakesSubmissions:
+	case service.Revision > 0:
+		notes = append(notes, fmt.Sprintf("runs revision %d", service.Revision))
+	case s.describeState(service) != "stopped" && !service.Steps.Held:
+		notes = append(notes, "changed since it was deployed: see 'shoal stack diff "+s.name+"'")
+	}
+	return notes
+}
+
+// FindCause says why a service is not up, with the latest error of its tasks.
+func (s *Survey) FindCause(service shoalapi.StackService) string {
+	if service.Steps.Held {
+		return describeHold(service.Steps)
+	}
+
+	var last swarm.TaskStatus
+	for _, t := range s.tasks[service.ID] {
+		if t.Status.Err != "" && !t.Status.Timestamp.Before(last.Timestamp) {
+			last = t.Status
+		}
+	}
+
+	cause := cmp.Or(service.Reason, service.State)
+	if !strings.Contains(cause, last.Err) {
+		cause += "; last error: " + last.Err
+	}
+	return cause
+}
+
+// Verdict returns an error with the ways on if the latest revision or a service has failed.
+func (s *Survey) Verdict() error {
+	latest := deployed.Latest(s.Stack)
+	hasFailed := func(service shoalapi.StackService) bool { return service.State == string(status.Failed) }
+	switch {
+	case latest.State != cluster.RevisionFailed && !slices.ContainsFunc(s.Services, hasFailed):
+		return nil
+	case s.RollbackTarget == 0 || latest.WentBack:
+		return fmt.Errorf("stack %s has a failure: mend it and deploy again", s.name)
+	}
+
+	return fmt.Errorf("stack %s has a failure: mend it and deploy again,\nor return to revision %d: "+
+		"shoal stack rollback %[1]s", s.name, s.RollbackTarget)
+}

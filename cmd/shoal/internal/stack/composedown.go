@@ -1,0 +1,166 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/docker/cli/cli"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func (p *project) newDownCommand() *cobra.Command {
+	cmd := managerCommand(&cobra.Command{
+		Use:   "down [OPTIONS]",
+		Short: "Remove the stack, and keep its data",
+		Long: `Remove the stack after a question, and wait until its tasks have stopped.
+
+--volumes also deletes the files' named volumes and the anonymous ones, on all
+nodes. External volumes, those that another stack mounts, the data of ./ mounts
+and backups stay.`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return p.runDown(cmd) },
+	})
+	cmd.Flags().BoolP("volumes", "v", false, "Also delete its volumes, with their data")
+	cmd.Flags().BoolP("yes", "y", false, "Do not ask for confirmation")
+	cmd.Flags().Bool("remove-orphans", false, "Also remove the services that are not in the files (always so)")
+	return cmd
+}
+
+func (p *project) runDown(cmd *cobra.Command) error {
+	ctx := cmd.Context()
+	if err := p.find(); err != nil {
+		return err
+	}
+	if err := daemon.CheckRole(ctx, p.cli, cluster.RoleOperator, p.name); err != nil {
+		return err
+	}
+
+	exists, err := p.isDeployed(ctx)
+	var doomed []volume.OnNode
+	if err == nil && isSet(cmd.Flags(), "volumes") {
+		doomed, err = p.chooseVolumes(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nNothing was removed", err)
+	}
+	if !exists && len(doomed) == 0 {
+		fmt.Fprintf(p.cli.Err(), "Stack %s is not deployed.\n", p.name)
+		return nil
+	}
+
+	if !isSet(cmd.Flags(), "yes") {
+		if err := confirm(ctx, p.cli, wordRemoval(p.name, doomed), "--yes"); err != nil {
+			return err
+		}
+	}
+	if exists {
+		if err := delegate(cmd, "stack rm", "--wait", "--", p.name); err != nil {
+			return err
+		}
+	}
+	return p.deleteVolumes(ctx, doomed)
+}
+
+// isDeployed reports whether the stack has a service or a revision.
+func (p *project) isDeployed(ctx context.Context) (bool, error) {
+	services, err := deployed.Services(ctx, p.cli.Client(), p.name)
+	if err != nil || len(services) > 0 {
+		return err == nil, err
+	}
+
+	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
+	return len(revisions) > 0, err
+}
+
+func wordRemoval(stack string, doomed []volume.OnNode) string {
+	if len(doomed) == 0 {
+		return "Remove stack " + stack + "? Its volumes stay."
+	}
+
+	question := "This deletes the data of:\n"
+	for _, v := range doomed {
+		question += "  " + v.Name + " on " + v.Node + "\n"
+	}
+	return question + "Remove stack " + stack + " and these volumes?"
+}
+
+// chooseVolumes returns the volumes that --volumes deletes, and names the stack's others.
+func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
+	stack, err := p.load()
+	if err != nil {
+		return nil, err
+	}
+
+	running, err := p.cli.Client().ServiceList(ctx, client.ServiceListOptions{})
+	if err != nil {
+		return nil, err
+	}
+
+	isOwn := matchOwnVolumes(p.name, stack.Services, running.Items)
+	found, err := volume.FindOfStack(ctx, p.cli.Cli, p.name, isOwn) // a dry run's copy has no volumes
+	return slices.DeleteFunc(found, func(v volume.OnNode) bool {
+		if !isOwn(v.Name) {
+			fmt.Fprintf(p.cli.Out(), "Keeping volume %s on %s\n", v.Name, v.Node)
+		}
+		return !isOwn(v.Name)
+	}), err
+}
+
+// slotVolumeName captures the service in the name of a slot volume. A global service's slots are the IDs of nodes.
+var slotVolumeName = regexp.MustCompile(`^([^.]+)\.(\d+|[0-9a-z]{25})\.[^@]+$`)
+
+// matchOwnVolumes returns a test for the named volumes and the slot volumes of the services in a stack's files. It
+// fails for a volume that any service mounts as an external one, or from outside the stack.
+func matchOwnVolumes(stack string, inFiles []swarm.ServiceSpec, running []swarm.Service) func(name string) bool {
+	specs := slices.Clone(inFiles)
+	for _, s := range running {
+		specs = append(specs, s.Spec)
+	}
+
+	named, foreign := map[string]bool{}, map[string]bool{}
+	for i, spec := range specs {
+		for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+			owner := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels[cluster.LabelStack]
+			if owner != stack || spec.Labels[cluster.LabelStack] != stack {
+				foreign[m.Source] = true
+			} else if i < len(inFiles) { // in a deployed spec, a ./ mount looks the same
+				named[m.Source] = true
+			}
+		}
+	}
+
+	return func(name string) bool {
+		slot := slotVolumeName.FindStringSubmatch(name)
+		isOfSlot := slot != nil && slices.ContainsFunc(inFiles, func(s swarm.ServiceSpec) bool { return s.Name == slot[1] })
+		return (named[name] || isOfSlot) && !foreign[name]
+	}
+}
+
+func (p *project) deleteVolumes(ctx context.Context, doomed []volume.OnNode) error {
+	var errs []error
+	for _, v := range doomed {
+		if p.cli.InDryRun() {
+			dryrun.Note(p.cli, "- volume "+v.Name+" on "+v.Node)
+			continue
+		}
+
+		fmt.Fprintf(p.cli.Out(), "Removing volume %s on %s\n", v.Name, v.Node)
+		if err := v.Delete(ctx, p.cli); err != nil {
+			errs = append(errs, fmt.Errorf("volume %s on %s: %w", v.Name, v.Node, err))
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,195 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// folderCommands lists the subcommands of `stack` that take the folder's stack unless one is named.
+var folderCommands = []string{"diff", "history", "logs", "ps", "rm", "rollback", "services", "sync", "unfollow"}
+
+// defaultToFolder makes a command's argument STACK optional. `rm` then asks first.
+func defaultToFolder(c *cobra.Command, cli *dryrun.Cli) {
+	checkArgs, run := c.Args, c.RunE
+	c.Use = strings.NewReplacer("STACK [STACK...]", "[STACK...]", "STACK", "[STACK]").Replace(c.Use)
+	c.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return checkArgs(cmd, args)
+	}
+
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return run(cmd, args)
+		}
+
+		stack, err := compose.FindProject(&compose.Options{Stdin: cli.In(), Env: compose.Environment()}, "")
+		if errors.Is(err, compose.ErrNoProject) {
+			return fmt.Errorf("%w\n\nName a stack, or change to a folder with a compose.yaml", checkArgs(cmd, args))
+		}
+		if err == nil && cmd.Name() == "rm" {
+			err = confirm(cmd.Context(), cli, "Remove stack "+stack+"? Its volumes stay.", "naming the stack")
+		}
+		if err != nil {
+			return err
+		}
+		return run(cmd, []string{stack})
+	}
+}
+
+// confirm returns an error unless the user agrees to a removal. skip says how to avoid the question.
+func confirm(ctx context.Context, cli *dryrun.Cli, question, skip string) error {
+	if cli.InDryRun() {
+		return nil
+	}
+
+	fmt.Fprint(cli.Out(), question, " [y/N] ")
+	yes, err := prompt.ReadYes(ctx, cli.In())
+	if err != nil || !cli.In().IsTerminal() {
+		fmt.Fprintln(cli.Out())
+	}
+
+	if yes || err != nil {
+		return err
+	}
+	return fmt.Errorf("nothing was removed; %s skips the question", skip)
+}
+
+func errNotDeployed(stack string) error {
+	return fmt.Errorf("stack %s is not deployed: run 'shoal deploy', or see 'shoal stack ls'", stack)
+}
+
+// project is the stack that the folder and the flags of `compose` name.
+type project struct {
+	cli   *dryrun.Cli
+	flags *pflag.FlagSet
+
+	// find sets these.
+	name  string
+	files compose.Options
+}
+
+// find settles the name and the files. With -p there need be no files.
+func (p *project) find() (err error) {
+	if p.name != "" {
+		return nil
+	}
+
+	given, _ := p.flags.GetString("project-name")
+	p.files = fileOptions(p.flags, p.cli)
+	p.name, err = compose.FindProject(&p.files, given)
+	if errors.Is(err, compose.ErrNoProject) && given != "" {
+		p.name, err = given, nil
+	}
+
+	p.files.Reading = compose.ReadingCompose
+	p.files.SetProjectName(p.name)
+	return err
+}
+
+// load reads the files without their warnings, which a deploy has shown.
+func (p *project) load() (*compose.Stack, error) {
+	if len(p.files.Files) == 0 {
+		return nil, compose.ErrNoProject
+	}
+
+	p.files.IsDeployed = func(string) bool { return true }
+	return compose.Load(p.name, p.files, io.Discard)
+}
+
+// shorten returns a service's name in the files.
+func (p *project) shorten(service string) string { return strings.TrimPrefix(service, p.name+"_") }
+
+// findServices returns the deployed services with these short names, or else all, sorted by name.
+func (p *project) findServices(ctx context.Context, names []string) ([]swarm.Service, error) {
+	if err := p.find(); err != nil {
+		return nil, err
+	}
+	if err := daemon.CheckRole(ctx, p.cli, cluster.RoleViewer, p.name); err != nil {
+		return nil, err
+	}
+
+	all, err := deployed.Services(ctx, p.cli.Client(), p.name)
+	if len(all) == 0 {
+		return nil, cmp.Or(err, errNotDeployed(p.name))
+	}
+
+	var known []string
+	var found []swarm.Service
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		known = append(known, p.shorten(name))
+		if len(names) == 0 || slices.Contains(names, p.shorten(name)) {
+			found = append(found, all[name])
+		}
+	}
+
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("no such service: %s: stack %s has deployed %s", name, p.name, text.List(known))
+		}
+	}
+	return found, nil
+}
+
+// listTasks returns the tasks of the services' slots, by slot and then the newest first.
+func (p *project) listTasks(ctx context.Context, services ...swarm.Service) ([]swarm.Task, error) {
+	if len(services) == 0 {
+		return nil, nil
+	}
+
+	filters := client.Filters{}
+	for _, s := range services {
+		filters.Add("service", s.ID)
+	}
+
+	list, err := p.cli.Client().TaskList(ctx, client.TaskListOptions{Filters: filters})
+	slices.SortFunc(list.Items, func(a, b swarm.Task) int {
+		return cmp.Or(cmp.Compare(a.Slot, b.Slot), b.CreatedAt.Compare(a.CreatedAt))
+	})
+	return slices.DeleteFunc(list.Items, func(t swarm.Task) bool { return t.Labels[cluster.LabelSide] != "" }), err
+}
+
+// isAlive reports whether a task has a process, healthy or not.
+func isAlive(t swarm.Task) bool {
+	isStarted := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateStarting
+	return isStarted && t.Status.ContainerStatus != nil
+}
+
+// delegate runs another of the client's commands.
+func delegate(from *cobra.Command, path string, args ...string) error {
+	cmd, _, err := from.Root().Find(strings.Fields(path))
+	if err != nil {
+		return err
+	}
+	if err := cmd.ParseFlags(args); err != nil {
+		return err
+	}
+
+	args = cmd.Flags().Args()
+	if err := cmd.ValidateArgs(args); err != nil {
+		return err
+	}
+
+	cmd.SetContext(from.Context())
+	return cmd.RunE(cmd, args)
+}

@@ -1,0 +1,62 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
+	cmd := managerCommand(&cobra.Command{
+		Use:   "status STACK",
+		Short: "Show the state of this folder's stack",
+		Long: `Show a stack's latest revision, its services with their addresses and what is
+wrong with them, and its volumes with their last backups.
+
+The exit code is 1 if that revision or a service has failed.`,
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
+			defer closeConnections()
+
+			return printStatus(ctx, dockerCLI, args[0])
+		},
+	})
+	cmd.Annotations["category-top"] = "1"
+
+	checkRoleFirst(cmd, dockerCLI, cluster.RoleViewer)
+	defaultToFolder(cmd, dockerCLI)
+	return cmd
+}
+
+func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error {
+	survey, err := deploy.TakeSurvey(ctx, dockerCLI, stack)
+	if err != nil {
+		return err
+	}
+	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
+		return errNotDeployed(stack)
+	}
+
+	survey.Print(ctx, dockerCLI)
+	err = volume.PrintSummary(ctx, dockerCLI, func(slot string) bool {
+		return slices.ContainsFunc(survey.Services, func(s shoalapi.StackService) bool {
+			return strings.HasPrefix(slot, s.Name+".")
+		})
+	})
+	if err != nil {
+		return fmt.Errorf("listing the volumes of stack %s: %w", stack, err)
+	}
+	return survey.Verdict()
+}
