@@ -146,6 +146,26 @@ func TestAwaitedServiceFailsWithItsNode(t *testing.T) {
 	})
 }
 
+func TestEarlierFailureOfAnAwaitedServiceFailsNoRetry(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		release := func(version int) {
+			r.submit(part("web", version, dependingOn("migrate:"+cluster.ServiceCompleted)),
+				part("migrate", version, runningOnce))
+		}
+		release(1)
+		r.end("s_migrate", 0)
+
+		release(2)
+		r.end("s_migrate", 1)
+		r.rollBack("s_migrate")
+		r.end("s_migrate", 0)
+
+		release(2)
+		r.end("s_migrate", 0)
+		r.want("s_web.1=2")
+	})
+}
+
 func TestAwaitedServiceIsAStep(t *testing.T) {
 	for name, reading := range map[string]specOption{"compose": withReplicas(1), "swarm": readAsSwarm} {
 		t.Run(name, func(t *testing.T) {

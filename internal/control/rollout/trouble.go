@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"maps"
 	"reflect"
 	"slices"
 
@@ -97,13 +96,19 @@ func WasCutShort(snap *store.Snapshot, s *cluster.Service) bool {
 		return false
 	}
 
-	isFilled := map[int]bool{}
-	for t := range snap.TasksByService(s.ID) {
-		if t.MatchesService(s) && !t.IsCanary() && t.DesiredState != swarm.TaskStateRemove {
-			isFilled[t.Slot] = isFilled[t.Slot] || t.WantsToRun() || t.Status.State == swarm.TaskStateComplete
+	// Only a slot's newest task counts. If that is of another spec, an update is about to begin.
+	seen := map[int]bool{}
+	for _, t := range slices.SortedFunc(snap.TasksByService(s.ID), status.NewestFirst) {
+		if seen[t.Slot] || t.IsCanary() || t.DesiredState == swarm.TaskStateRemove {
+			continue
+		}
+
+		seen[t.Slot] = true
+		if t.MatchesService(s) && !t.WantsToRun() && t.Status.State != swarm.TaskStateComplete {
+			return true
 		}
 	}
-	return slices.Contains(slices.Collect(maps.Values(isFilled)), false)
+	return false
 }
 
 // FailedBy returns the trouble of a rollout in which a service has failed.

@@ -322,7 +322,10 @@ func (u *stackUser) rotateSecret(before serving) {
 
 func (u *stackUser) forceUpdate(before serving) {
 	u.mustRun("service", "update", "--detach", "--force", stackName+"_worker1")
-	if now := u.awaitCalm(); before.isWhole() && u.app.FailureAction == "rollback" && now.whole != before.whole {
+
+	// A paused service has the failed spec, and so has one that was updated side by side with the one that failed.
+	hasLiveSpec := before.isWhole() && u.app.FailureAction == "rollback" && !u.app.IsSwarmFile
+	if now := u.awaitCalm(); hasLiveSpec && now.whole != before.whole {
 		u.world.failf("after a forced update, %s runs; want still %s", now, before)
 	}
 }
