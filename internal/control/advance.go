@@ -261,7 +261,7 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 
 	d.editService(old.ID, func(s *cluster.Service) {
 		switch {
-		case hasReturned && (old.Held != nil || rollout.IsRollingBack(old)):
+		case hasReturned && (old.Held != nil || rollout.IsRollingBack(old) || status.UpdateFailed(&old.Service)):
 			s.PreviousSpec, s.UpdateStatus, s.Held = old.PreviousSpec, old.UpdateStatus, old.Held
 		case s.Held == nil && s.Version != old.Version:
 			s.PreviousSpec = nil // as after its own failure_action, no rollback leads to the failed spec

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -82,6 +83,21 @@ func TestFailedStepReachesNothingElse(t *testing.T) {
 		r.end("s_api.pre-start.1", 0)
 		r.want("s_api.1=2 s_web.1=2 s_worker.1=2")
 		r.wantHistory("1=superseded 2=live")
+	})
+}
+
+func TestPausedUpdateLeavesOldTasksTheirPort(t *testing.T) {
+	withStacks(t, func(r stacks) {
+		slowly := func(s *swarm.ServiceSpec) {
+			s.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Delay: time.Hour, Monitor: time.Hour}
+		}
+		r.submit(part("web", 1, withReplicas(2), serving(80)))
+		r.submit(part("web", 2, withReplicas(2), serving(81), slowly))
+		r.end("s_web.1", 1)
+
+		r.wantHistory("1=superseded 2=failed")
+		r.wantTarget("s_web", 80)
+		r.want("s_web.1=2 s_web.2=1")
 	})
 }
 

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -145,32 +144,33 @@ func hasMissed(snap *store.Snapshot, stack string, r cluster.Revision) bool {
 			return isPart && rollout.IsRollingBack(s)
 		}
 
-		later := snap.EntryTime().Add(status.MonitorPeriod(&s.Service)) // an idle swarm's last entry may be the start
 		isHeld := s.KeepsPrevious() && s.UpdateStatus != nil
-		return isHeld || hasUpdateState(s, swarm.UpdateStatePaused) && !runsSpec(snap, s, later)
+		return isHeld || hasUpdateState(s, swarm.UpdateStatePaused) && !runsSpec(snap, s)
 	})
 }
 
-// runsSpec reports whether all tasks of a service have stayed up with its spec. An update stays paused after a single crash, also if
+// runsSpec reports whether all tasks of a service run its spec now. An update stays paused after a single crash, also if
 // the service has run well ever since.
-func runsSpec(snap *store.Snapshot, s *cluster.Service, at time.Time) bool {
+func runsSpec(snap *store.Snapshot, s *cluster.Service) bool {
 	judged := status.FromRecords(snap, s)
 	judged.UpdateStatus = nil
+
+	// Without an exit, a task that has just started counts too: scripts deploy again as soon as they see it.
+	at := snap.EntryTime()
+	if !slices.ContainsFunc(judged.Tasks, status.HasFailed) {
+		at = at.Add(status.MonitorPeriod(&s.Service) + status.DefaultMonitorPeriod)
+	}
 	return !s.KeepsPrevious() && status.Judge(judged, at, status.Patience{}).State == status.Up
 }
 
-// findRollbackTarget returns the number of the last revision before the latest that was live, or else that nothing speaks
-// against, or 0.
-func findRollbackTarget(outcomes []cluster.Outcome) (written int) {
+// findRollbackTarget returns the number of the last revision before the latest that was live or about to be, or 0.
+func findRollbackTarget(outcomes []cluster.Outcome) int {
 	for i := len(outcomes) - 2; i >= 0; i-- {
-		if outcomes[i].WasLive {
+		if outcomes[i].WasLive || outcomes[i].WasWritten {
 			return outcomes[i].Number
 		}
-		if outcomes[i].WasWritten {
-			written = cmp.Or(written, outcomes[i].Number)
-		}
 	}
-	return written
+	return 0
 }
 
 // newRevision returns the revision with the services that the stack has in snap.
@@ -213,7 +213,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 			return false, nil
 		}
 
-		closeOutcome(snap, stack.Latest(), latest, view, d.m.Store.Now())
+		closeOutcome(snap, stack.Latest(), latest, view)
 		r.FollowsFailure = !stack.Latest().WasLive && !stack.Latest().WasWritten
 		if !sub.isRollback {
 			r.Corrected = slices.Concat(r.Corrected, latest.Corrected)
@@ -240,12 +240,12 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 }
 
 // closeOutcome records how far the revision r has come when another follows it.
-func closeOutcome(snap *store.Snapshot, o *cluster.Outcome, r cluster.Revision, view *rollout.View, now time.Time) {
+func closeOutcome(snap *store.Snapshot, o *cluster.Outcome, r cluster.Revision, view *rollout.View) {
 	hasPassed := view.State() == cluster.RevisionRolling || view.State() == cluster.RevisionLive
 	o.WasLive = o.WasLive || hasPassed && len(r.Services) > 0 &&
 		!slices.ContainsFunc(slices.Collect(maps.Keys(r.Services)), func(name string) bool {
 			s, ok := snap.ServiceByName(name)
-			return !ok || !hasSpecOf(snap, r, &s.Spec) || !runsSpec(snap, s, now)
+			return !ok || !hasSpecOf(snap, r, &s.Spec) || !runsSpec(snap, s)
 		})
 
 	switch t := view.Trouble(); {
@@ -256,7 +256,7 @@ func closeOutcome(snap *store.Snapshot, o *cluster.Outcome, r cluster.Revision, 
 		o.State, o.Service, o.Reason = t.State, t.Service, shorten(t.Reason)
 	default:
 		o.State, o.Reason = cluster.RevisionSuperseded, describeSuccessor(o.Number+1)
-		o.WasWritten = hasPassed && view.IsWritten()
+		o.WasWritten = hasPassed && view.IsOnlyStarting()
 	}
 }
 

@@ -31,6 +31,7 @@ type View struct {
 	ChangesAt time.Time
 
 	snap     *store.Snapshot
+	now      time.Time
 	rollout  *cluster.Rollout
 	changes  map[string]*cluster.ServiceChange
 	services map[string]*cluster.Service
@@ -41,6 +42,7 @@ type View struct {
 func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	v := &View{
 		snap:     snap,
+		now:      now,
 		rollout:  stack.Rollout,
 		changes:  map[string]*cluster.ServiceChange{},
 		services: map[string]*cluster.Service{},

@@ -1,15 +1,21 @@
 package rollout
 
 import (
+	"maps"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/monitor/status"
 )
+
+// usualStart is how long tasks may take to start before that speaks against their revision.
+const usualStart = 30 * time.Second
 
 // Trouble is why a rollout ends before its revision is live.
 type Trouble struct {
@@ -125,6 +131,18 @@ func (v *View) IsWritten() bool {
 	return !slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool { return c.Progress != cluster.ChangeMade })
 }
 
+// IsOnlyStarting reports whether a young rollout has nothing left to do but to start tasks, of which none is in trouble.
+// A script that does not wait may deploy again at that point, and expects a rollback to return here.
+func (v *View) IsOnlyStarting() bool {
+	for _, s := range v.services {
+		hasError := func(t *cluster.Task) bool { return t.Status.Err != "" }
+		if cluster.RoomWait(s.UpdateStatus) != "" || slices.ContainsFunc(status.FromRecords(v.snap, s).Tasks, hasError) {
+			return false
+		}
+	}
+	return v.IsWritten() && v.now.Sub(v.rollout.StartedAt) < usualStart
+}
+
 // Undo returns the changes that follow a failure. Pruned services return in any case, and those that took their volumes
 // or ports give way. stayed names the services that would go back, but have data which an old program may not read.
 func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string) {
@@ -148,6 +166,9 @@ func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string)
 			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
 		}); {
 		case isInTheWay:
+		case !t.GoesBack && c.Name == t.Service && v.strandsOldTasks(s, c.Before):
+			back = new(Interim(&s.Spec, c.Before))
+			back.Mode = s.Spec.Mode
 		case !t.GoesBack:
 			continue
 		case c.IsAwaited && v.rollout.FollowsTags && back != nil && TaskCount(back) != nil:
@@ -169,6 +190,20 @@ func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string)
 		undo = append(undo, &cluster.ServiceChange{Name: p.Name, Spec: p.Before, Login: p.Login})
 	}
 	return undo, stayed
+}
+
+// strandsOldTasks reports whether a paused update has taken ports or routes from old tasks that still serve. before
+// may be nil.
+func (v *View) strandsOldTasks(s *cluster.Service, before *swarm.ServiceSpec) (hasOld bool) {
+	if before == nil || s.KeepsPrevious() || slices.Equal(cluster.PortsOf(&s.Spec), cluster.PortsOf(before)) &&
+		maps.Equal(labels.OfRoutes(s.Spec.Labels), labels.OfRoutes(before.Labels)) {
+		return false
+	}
+
+	for t := range v.snap.TasksByService(s.ID) {
+		hasOld = hasOld || status.IsRunning(v.snap, t) && !t.MatchesService(s)
+	}
+	return hasOld
 }
 
 // IsRollingBack reports whether the service's latest update is a rollback, ended or not.

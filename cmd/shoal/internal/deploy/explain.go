@@ -37,7 +37,7 @@ const (
 
 // explain prints why the revision is not live, and returns the error that ends the command.
 func (r *rollout) explain(ctx context.Context, cause error) error {
-	stderr := r.cli.Err()
+	api, stderr := r.cli.Client(), r.cli.Err()
 	cause = fmt.Errorf("stack %s did not converge: %w", r.stack, cause)
 	hasFailed := r.outcome.State == cluster.RevisionFailed
 	stepFailed := slices.ContainsFunc(r.services, func(s serviceView) bool { return lastStep(s.Steps).Failure != "" })
@@ -52,17 +52,18 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 			r.explainHold(ctx, s)
 		case s.is(status.Failed), s.Name == r.outcome.Service:
 			othersFailed = true
-			r.explainTasks(ctx, s)
+			explainTasks(ctx, stderr, api, s, r.now())
 		case s.trial.IsOpen():
 			fmt.Fprintln(stderr, progress.Wrap("service "+s.Name+": "+s.trial.Status(), "    "))
 			if s.Canary.Running < s.Canary.Tasks {
-				r.explainTasks(ctx, s)
+				explainTasks(ctx, stderr, api, s, r.now())
 			}
 		case s.WaitsFor != "", s.ID == "":
 			stuck = append(stuck, s)
-		case s.isUp(), stepFailed, hasFailed && counts.RunningTasks == counts.DesiredTasks:
+		case s.isUp(), stepFailed, hasFailed && s.ID != r.before[s.Name].ID && r.before[s.Name].ID != "", // it has returned
+			hasFailed && counts.RunningTasks == counts.DesiredTasks:
 		default:
-			r.explainTasks(ctx, s)
+			explainTasks(ctx, stderr, api, s, r.now())
 		}
 	}
 
@@ -146,8 +147,7 @@ func subjectWithVerb(names []string, singular, plural string) string {
 
 // explainTasks prints the task errors and last log lines of a service that is not up. It skips whatever it cannot
 // read, because the caller is already reporting an error.
-func (r *rollout) explainTasks(ctx context.Context, view serviceView) {
-	w, api, now := r.cli.Err(), r.cli.Client(), r.now()
+func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view serviceView, now time.Time) {
 	s, name := status.FromAPI(view.api, view.tasks), view.Name
 	if s.ServiceStatus == nil {
 		return
@@ -164,7 +164,7 @@ func (r *rollout) explainTasks(ctx context.Context, view serviceView) {
 	list, _ := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", s.ID)})
 	list.Items = slices.DeleteFunc(list.Items, func(t swarm.Task) bool {
 		hasSpec := slices.ContainsFunc(view.tasks, func(current swarm.Task) bool { return current.ID == t.ID })
-		return isSideTask(t) || !hasSpec && t.CreatedAt.Before(r.before[name].UpdatedAt) // an earlier revision's
+		return isSideTask(t) || !hasSpec && t.CreatedAt.Before(view.lastChange) // an earlier revision's
 	})
 	seen := map[string]bool{}
 	failed := slices.ContainsFunc(list.Items, func(t swarm.Task) bool {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -22,6 +23,8 @@ type serviceView struct {
 	api   swarm.Service // zero until the service exists
 	tasks []swarm.Task  // those with its spec
 	trial canary.Trial
+
+	lastChange time.Time // before this rollout
 }
 
 func (s serviceView) is(state status.State) bool { return s.State == string(state) }
@@ -104,6 +107,7 @@ func (r *rollout) newView(s shoalapi.StackService, api swarm.Service, tasks []sw
 	})
 
 	view.StackService, view.api, view.tasks = s, api, tasks
+	view.lastChange = r.before[s.Name].UpdatedAt
 	view.trial.Observe(s.Canary, &api)
 	return view
 }

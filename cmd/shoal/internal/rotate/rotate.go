@@ -29,6 +29,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/edge"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
@@ -91,9 +92,7 @@ it, rotate again.`,
 
 			var errs []error
 			for _, id := range r.Services {
-				if !isOnTrial(cmd.Context(), dockerCLI, id) {
-					errs = append(errs, service.WaitOnService(cmd.Context(), dockerCLI, id, quiet))
-				}
+				errs = append(errs, awaitService(cmd.Context(), dockerCLI, id, quiet))
 			}
 
 			return errors.Join(errs...)
@@ -104,6 +103,19 @@ it, rotate again.`,
 		"Exit immediately instead of waiting for the services to converge")
 	cmd.Flags().BoolVarP(&quiet, "quiet", "q", false, "Suppress progress output")
 	return cmd
+}
+
+// awaitService waits until a service's tasks have the new value, unless they get it only at a run or a promotion.
+func awaitService(ctx context.Context, dockerCLI command.Cli, id string, quiet bool) error {
+	found, err := dockerCLI.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+	if err != nil || status.IsJob(&found.Service) || isOnTrial(ctx, dockerCLI, id) {
+		return err
+	}
+
+	if err := service.WaitOnService(ctx, dockerCLI, id, quiet); err != nil {
+		return fmt.Errorf("not all tasks of %s have the new value: %w", found.Service.Spec.Name, err)
+	}
+	return nil
 }
 
 // printRotation prints the result, and warns if a stack's file is where the old value came from.

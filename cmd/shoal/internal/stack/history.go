@@ -98,10 +98,8 @@ func describeState(o cluster.Outcome) string {
 		return "(" + string(o.State) + ")"
 	case o.State == cluster.RevisionFailed && o.WasLive:
 		return "(failed)"
-	case o.WasLive:
+	case o.WasLive, o.WasWritten:
 		return ""
-	case o.WasWritten:
-		return "(superseded)"
 	}
 	return "(did not go live)"
 }
