@@ -235,12 +235,13 @@ func TestRepeatedDeployKeepsItsStep(t *testing.T) {
 	withStacks(t, func(r stacks) {
 		database := func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "db:1" }
 		for range 2 {
-			r.submit(part("web", 1, migrating, serving(80)), part("worker", 1), part("db", 1, database))
+			r.submit(part("web", 1, migrating, serving(80)), part("worker", 1), part("db", 1, database, mounting("data")),
+				part("mailer", 1, database))
 			r.want("s_db.1=db:1 s_web.pre-start.1=1")
 		}
 
 		r.end("s_web.pre-start.1", 0)
-		r.want("s_db.1=db:1 s_web.1=1 s_worker.1=1")
+		r.want("s_db.1=db:1 s_mailer.1=db:1 s_web.1=1 s_worker.1=1")
 		r.wantHistory("1=live")
 	})
 }
@@ -378,4 +379,31 @@ func TestRotationRunsNoMigration(t *testing.T) {
 			r.Errorf("got %d tasks of the migration, want one", len(tasks))
 		}
 	})
+}
+
+func TestHoldOutlastsItsMigration(t *testing.T) {
+	for name, takeAway := range map[string]func(stacks){
+		"removed": func(r stacks) { _ = r.control.RemoveService(r.Context(), "s_migrate") }, // or it still runs below
+		"rolled back, and run again": func(r stacks) {
+			r.rollBack("s_migrate")
+			r.deploy("s_migrate", 1, runningOnce, withVariable("A=1"))
+			r.end("s_migrate", 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stacks) {
+				release := func(version int) {
+					r.submit(part("web", version, readAsSwarm, dependingOn("migrate:"+cluster.ServiceCompleted)),
+						part("migrate", version, readAsSwarm, runningOnce))
+				}
+				release(1)
+				r.end("s_migrate", 0)
+				release(2)
+
+				takeAway(r)
+				r.pass()
+				r.want("s_web.1=1")
+			})
+		})
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -344,6 +345,10 @@ func (c *Control) RemoveService(ctx context.Context, ref string) error {
 		s, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err
+		}
+
+		for _, change := range hold.OnRemoval(tx.Snapshot, s, m.Store.Now()) {
+			tx.Write(change)
 		}
 
 		tx.Write(store.Delete(s))

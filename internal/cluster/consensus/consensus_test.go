@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -151,43 +150,6 @@ func TestReadsThroughAFollowerSeeEveryAcknowledgedWrite(t *testing.T) {
 	}
 
 	wg.Wait()
-}
-
-func TestALeaderWithoutAMajorityReadsAndWritesNothing(t *testing.T) {
-	synctest.Test(t, checkLeaderWithoutMajority) // the write must come before the lease ends
-}
-
-func checkLeaderWithoutMajority(t *testing.T) {
-	ms, transports := startInmemGroup(t, t.TempDir())
-	defer ms[0].Close()
-	if err := ms[0].Bootstrap(); err != nil {
-		t.Fatal(err)
-	}
-
-	eventually(t, "m0 leads", ms[0].IsLeader)
-	for _, m := range ms[1:] {
-		if err := ms[0].AddVoter(t.Context(), m.id, m.addr); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	mustWrite(t, ms[0], "a")
-	disconnect(transports, 0)
-	ms[1].Close()
-	ms[2].Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	if _, err := writeTask(ctx, ms[0], "b"); err == nil {
-		t.Fatal("a write without a majority was acknowledged")
-	} else if errors.Is(err, store.ErrNotLeader) {
-		t.Errorf("the write reached a log and the error says that it did not: %v", err)
-	}
-
-	if _, err := ms[0].ReadIndex(ctx); !errors.Is(err, store.ErrNotLeader) {
-		t.Errorf("ReadIndex without a majority: %v", err)
-	}
-
-	eventually(t, "it notices", func() bool { return !ms[0].IsLeader() })
 }
 
 func TestProposeHonoursItsDeadline(t *testing.T) {

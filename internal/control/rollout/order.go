@@ -131,14 +131,14 @@ func (all Specs) nearestChanged(name string, isChanged, seen map[string]bool) (f
 }
 
 // mayServeSteps reports whether a service looks like a database for which the steps wait without saying so: it is new,
-// depends on nothing, and has neither their image nor a built one.
+// writes to a volume, depends on nothing, and has neither their image nor a built one.
 func (all Specs) mayServeSteps(c *cluster.ServiceChange, steps []string) bool {
 	image := cluster.ImageOf(c.Spec)
 	hasImage := func(step string) bool {
 		return cluster.Repository(cluster.ImageOf(new(all[step]))) == cluster.Repository(image)
 	}
 
-	return len(steps) > 0 && c.ID == "" && len(all.dependencies(c.Name)) == 0 &&
+	return len(steps) > 0 && c.ID == "" && len(writtenVolumes(c.Spec)) > 0 && len(all.dependencies(c.Name)) == 0 &&
 		!cluster.IsSwarmImage(image) && !slices.ContainsFunc(steps, hasImage)
 }
 

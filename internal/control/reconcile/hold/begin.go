@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
 )
 
 // OnUpdate begins, restarts or keeps the hold of a service that a user creates or updates. s is the record as it
@@ -54,6 +55,15 @@ func OnRollback(s, old *cluster.Service) {
 
 	s.PreviousSpec = old.PreviousSpec
 	s.Held = &cluster.Hold{Abandoned: true}
+}
+
+// OnRemoval returns the changes that keep a stack's services from going on without the steps of one that is removed.
+func OnRemoval(snap *store.Snapshot, s *cluster.Service, now time.Time) []store.Change {
+	changes := hold{snap, reconcile.Env{Now: now}, s}.failDependents("removed")
+	return slices.DeleteFunc(changes, func(c store.Change) bool {
+		_, stack := cluster.SubjectOf(c.Value)
+		return stack == "" || stack != s.Spec.Labels[cluster.LabelStack]
+	})
 }
 
 // Withdraw returns a service to its spec in force, and lets a step that runs come to its end. One that has been held

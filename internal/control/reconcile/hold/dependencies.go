@@ -44,8 +44,6 @@ func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool
 			} else if !seen[target.ID] {
 				w.BlockedBy = cmp.Or(w.BlockedBy, findWaitOnce(snap, target, seen).BlockedBy)
 			}
-		case d.MustComplete() && wasRolledBackUnder(target, s): // its old version's success says nothing
-			w.For, w.BlockedBy = append(w.For, target.Spec.Name), cmp.Or(w.BlockedBy, target.Spec.Name)
 		case (hasSteps || d.MustComplete()) && !serviceSatisfies(snap, target, d.Condition, true):
 			w.For = append(w.For, target.Spec.Name)
 			if hasGivenUp(snap, target) {
@@ -60,7 +58,7 @@ func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool
 // wasRolledBackUnder reports whether a rollback of target has begun since s was held.
 func wasRolledBackUnder(target, s *cluster.Service) bool {
 	back, held := target.UpdateStatus, s.UpdateStatus
-	if s.Held == nil || back == nil || held == nil || back.StartedAt == nil || held.StartedAt == nil {
+	if back == nil || held == nil || back.StartedAt == nil || held.StartedAt == nil {
 		return false
 	}
 	return strings.HasPrefix(string(back.State), "rollback_") && back.StartedAt.After(*held.StartedAt)

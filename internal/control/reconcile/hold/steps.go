@@ -51,6 +51,14 @@ func (h hold) advance() reconcile.Plan {
 		return h.setStatus(nil)
 	}
 
+	// The success of an awaited service's old version says nothing about the new one.
+	for _, d := range h.svc.Dependencies() {
+		if target, ok := h.snap.ResolveDependency(h.svc, d); ok && d.MustComplete() && wasRolledBackUnder(target, h.svc) {
+			reason := "it waited for " + target.Spec.Name + ", which was rolled back"
+			return planGroup("a dependency was rolled back", store.PutState(h.failed(h.svc, reason)))
+		}
+	}
+
 	switch w := FindWait(h.snap, h.svc); {
 	case w.BlockedBy != "":
 		return h.setStatus(h.pausedStatus(h.svc, "it waits for "+w.BlockedBy+", which has failed"))
@@ -181,7 +189,7 @@ func (h hold) fail(reason string) reconcile.Plan {
 
 	s = s.RolledBack(rolledBack+": "+reason, h.env.Now)
 	s.Held = nil
-	return planGroup("a step has failed: rolling back", append(h.failDependents(), store.PutBoth(s))...)
+	return planGroup("a step has failed: rolling back", append(h.failDependents("rolled back"), store.PutBoth(s))...)
 }
 
 // abandon ends a hold whose template was taken back, and stops its step.
@@ -199,11 +207,11 @@ func (h hold) abandon() reconcile.Plan {
 	}
 
 	changes = append(changes, store.PutState(h.released()))
-	return planGroup("the hold is abandoned", slices.Concat(changes, h.failDependents())...)
+	return planGroup("the hold is abandoned", slices.Concat(changes, h.failDependents("rolled back"))...)
 }
 
 // failDependents returns the changes that keep the services which wait for this one from going on without its steps.
-func (h hold) failDependents() (changes []store.Change) {
+func (h hold) failDependents(fate string) (changes []store.Change) {
 	for s := range h.snap.WaitingServices() {
 		isWaiting := s.Held != nil && s.Held.Started == 0 && !s.Held.Failed && !s.Held.Abandoned && !isIdle(s)
 		if !isWaiting || s.IsReverted() {
@@ -211,7 +219,7 @@ func (h hold) failDependents() (changes []store.Change) {
 		}
 
 		if slices.Contains(FindWait(h.snap, s).For, h.svc.Spec.Name) {
-			reason := "it waited for " + h.svc.Spec.Name + ", which was rolled back"
+			reason := "it waited for " + h.svc.Spec.Name + ", which was " + fate
 			changes = append(changes, store.PutState(h.failed(s, reason)))
 		}
 	}
