@@ -76,10 +76,10 @@ func remoteOf(snap *store.Snapshot, record *cluster.Follow) shoalapi.GitRemote {
 }
 
 func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cluster.Follow) {
-	child := child.Call{Output: io.Discard, Errors: io.Discard}
+	call := child.Call{Output: io.Discard, Errors: io.Discard}
 	unanswered := map[int]*cluster.Follow{}
 	for i, record := range records {
-		child.Job.Remotes = append(child.Job.Remotes, remoteOf(snap, record))
+		call.Job.Remotes = append(call.Job.Remotes, remoteOf(snap, record))
 		unanswered[i] = record
 	}
 
@@ -90,7 +90,7 @@ func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cl
 			f.edit(record, func(s *stack) { s.isLooking = false })
 		}
 	}
-	child.OnReport = func(r shoalapi.ChildReport) *shoalapi.ChildOrder {
+	call.OnReport = func(r shoalapi.ChildReport) *shoalapi.ChildOrder {
 		if r.Head != nil {
 			answer(*r.Head)
 		}
@@ -100,7 +100,7 @@ func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cl
 	childCtx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
 
-	err := cmp.Or(f.cfg.RunChild(childCtx, child), errNoResult)
+	err := cmp.Or(f.cfg.RunChild(childCtx, call), errNoResult)
 	for i := range unanswered {
 		answer(shoalapi.GitHead{Remote: i, Error: err.Error()})
 	}

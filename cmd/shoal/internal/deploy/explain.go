@@ -172,19 +172,19 @@ func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view s
 	})
 	slices.SortFunc(list.Items, func(a, b swarm.Task) int { return b.Status.Timestamp.Compare(a.Status.Timestamp) })
 	for _, t := range list.Items {
-		text := cmp.Or(t.Status.Err, t.Status.Message)
+		reason := cmp.Or(t.Status.Err, t.Status.Message)
 		expected := t.Status.State == swarm.TaskStateRunning || t.Status.State == swarm.TaskStateComplete ||
 			t.DesiredState == swarm.TaskStateShutdown
 		uninformative := t.Status.Err == "" && (expected || failed)
 		if status.HasExited(&s.Service, t) {
-			text, uninformative = status.DescribeExit(t), false
+			reason, uninformative = status.DescribeExit(t), false
 		}
-		if uninformative || seen[text] {
+		if uninformative || seen[reason] {
 			continue
 		}
 
-		seen[text] = true
-		fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, text)
+		seen[reason] = true
+		fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, reason)
 		printLogTail(ctx, w, api, t.ID)
 		printFailedCheck(ctx, w, api, t)
 	}

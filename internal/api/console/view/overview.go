@@ -20,14 +20,14 @@ import (
 const maxProblems = 50
 
 // CountInto fills in the counts of a status.
-func (r Reader) CountInto(status *wire.Status) {
+func (r Reader) CountInto(out *wire.Status) {
 	for _, n := range r.nodeRows() {
-		status.Nodes++
+		out.Nodes++
 		if n.Role == string(swarm.NodeRoleManager) {
-			status.Managers++
+			out.Managers++
 		}
 		if isDown(&n) {
-			status.NodesDown++
+			out.NodesDown++
 		}
 	}
 
@@ -36,20 +36,20 @@ func (r Reader) CountInto(status *wire.Status) {
 			continue
 		}
 
-		status.Services++
+		out.Services++
 		if s.State == "short" || s.State == "down" {
-			status.ServicesShort++
+			out.ServicesShort++
 		}
 	}
 
 	for _, a := range r.Records.Alerts(r.Now, false).Alerts {
 		if a.Firing() && a.SilencedBy == "" && r.sees(a.Subject.Stack) {
-			status.Alerts++
+			out.Alerts++
 		}
 	}
 
 	problems, more := r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
-	status.Problems = len(problems) + more
+	out.Problems = len(problems) + more
 }
 
 // Overview returns all problems, nodes and services.

@@ -7,7 +7,7 @@ import (
 )
 
 func TestRelativeBindsOfABundle(t *testing.T) {
-	opts := (&Bundle{Files: []File{{"c.yaml", `services:
+	opts := (&Bundle{Files: []File{{Name: "c.yaml", Text: `services:
   web:
     image: a
     volumes:

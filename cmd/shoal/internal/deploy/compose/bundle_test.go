@@ -38,10 +38,10 @@ func TestBundleReadsNothingOfTheHost(t *testing.T) {
 	} {
 		text := fmt.Sprintf("services:\n  web:\n    image: web\n    %s\n%s\n", c.service, c.rest)
 		bundle := Bundle{
-			Files: []File{{"shop.yaml", strings.ReplaceAll(text, "FILE", dir+"/.env")}},
+			Files: []File{{Name: "shop.yaml", Text: strings.ReplaceAll(text, "FILE", dir+"/.env")}},
 			Attachments: []File{
-				{"conf/a.env", "A=attached"},
-				{"conf/c.yaml", "services: {c: {image: x, user: '${A:-$LOCAL}'}}"},
+				{Name: "conf/a.env", Text: "A=attached"},
+				{Name: "conf/c.yaml", Text: "services: {c: {image: x, user: '${A:-$LOCAL}'}}"},
 			},
 		}
 

@@ -14,7 +14,7 @@ import (
 func splitArchive(archive string) (files []File) {
 	for _, part := range strings.Split("\n"+archive, "\n-- ")[1:] {
 		name, text, _ := strings.Cut(part+"\n", " --\n")
-		files = append(files, File{name, text})
+		files = append(files, File{Name: name, Text: text})
 	}
 	return files
 }
@@ -325,10 +325,10 @@ func TestIncludeAndExtendsAreBounded(t *testing.T) {
 		var all []File
 		for i := range c.files {
 			text := strings.ReplaceAll(c.each, "NEXT", fmt.Sprint(i+1, ".yaml"))
-			all = append(all, File{fmt.Sprint(i, ".yaml"), text})
+			all = append(all, File{Name: fmt.Sprint(i, ".yaml"), Text: text})
 		}
 
-		bundle := Bundle{all[:1], append(all[1:], File{fmt.Sprint(c.files, ".yaml"), c.last})}
+		bundle := Bundle{all[:1], append(all[1:], File{Name: fmt.Sprint(c.files, ".yaml"), Text: c.last})}
 		_, found, err := validate("s", bundle.Options())
 		if err != nil || len(found) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(found), c.want) {
 			t.Errorf("%d times %s: got %v, %v; want %q", c.files, c.each, found, err, c.want)

@@ -24,7 +24,11 @@ func TestValuesOfAnyTypeCauseNoPanic(t *testing.T) {
 	}`), parseMapping(t, other)
 
 	read := func() {
-		files := []File{{"first", string(toJSON(t, first))}, {"d/other", string(toJSON(t, second))}, {"e", "A=1"}}
+		files := []File{
+			{Name: "first", Text: string(toJSON(t, first))},
+			{Name: "d/other", Text: string(toJSON(t, second))},
+			{Name: "e", Text: "A=1"},
+		}
 		defer func() {
 			if r := recover(); r != nil {
 				t.Fatalf("%v for %v", r, files)
