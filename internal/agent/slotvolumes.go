@@ -66,7 +66,8 @@ func (r *runner) listSlotVolumes(ctx context.Context, t *cluster.Task, image str
 		if img.Config != nil {
 			// Nobody has agreed that a built program's own folder keeps the code of an earlier build.
 			declared = slices.DeleteFunc(slices.Collect(maps.Keys(img.Config.Volumes)), func(target string) bool {
-				return cluster.IsSwarmImage(c.Image) && strings.HasPrefix(img.Config.WorkingDir+"/", path.Clean(target)+"/") &&
+				return cluster.IsSwarmImage(c.Image) &&
+					strings.HasPrefix(img.Config.WorkingDir+"/", path.Clean(target)+"/") &&
 					!slices.Contains(cluster.DataFolders, path.Base(target))
 			})
 		}
@@ -104,7 +105,8 @@ func (r *runner) adopt(ctx context.Context, m mount.Mount) error {
 	if err == nil {
 		for _, point := range info.Mounts {
 			if point.Type == mount.TypeVolume && point.Destination == path.Clean(m.Target) {
-				err = r.agent.cfg.Engine.NameVolume(ctx, point.Name, m.Source, cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels)
+				labels := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels
+				err = r.agent.cfg.Engine.NameVolume(ctx, point.Name, m.Source, labels)
 			}
 		}
 	}

@@ -242,6 +242,7 @@ func TestRepeatedDeployKeepsItsStep(t *testing.T) {
 
 		r.end("s_web.pre-start.1", 0)
 		r.want("s_db.1=db:1 s_mailer.1=db:1 s_web.1=1 s_worker.1=1")
+		r.wantStatus("s_web", "") // no task was replaced for its port
 		r.wantHistory("1=live")
 	})
 }

@@ -148,7 +148,8 @@ func (v *View) nextMove(c *cluster.ServiceChange) Move {
 	switch {
 	case !v.isStaged():
 	case c.HasSteps && c.Progress < cluster.ChangeHeld:
-		return Move{ServiceChange: c, To: cluster.ChangeHeld, IsGated: v.findEarlierStage(c) != ""}
+		isNew := v.specBefore(c) == nil // its first tasks must be made with its ports
+		return Move{ServiceChange: c, To: cluster.ChangeHeld, IsGated: isNew || v.findEarlierStage(c) != ""}
 	case c.HasCanaries && c.Progress < cluster.ChangeOnTrial:
 		return Move{ServiceChange: c, To: cluster.ChangeOnTrial}
 	}

@@ -17,7 +17,7 @@ func (a *adapter) corrects(service, effect string) bool {
 	return a.Reading == ReadingCompose && !a.IsUncorrected
 }
 
-// PostponedCorrections says what accepting the corrections would change.
+// PostponedCorrections returns the effects of accepting the corrections.
 func (s *Stack) PostponedCorrections() (effects []string) {
 	for _, effect := range slices.Sorted(maps.Keys(s.adapter.postponed)) {
 		effects = append(effects, text.ListSome(s.adapter.postponed[effect], 5)+" would "+effect)
