@@ -213,7 +213,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 			return false, nil
 		}
 
-		closeOutcome(snap, stack.Latest(), latest, view)
+		closeOutcome(snap, stack, latest, view)
 		r.FollowsFailure = !stack.Latest().WasLive && !stack.Latest().WasWritten
 		if !sub.isRollback {
 			r.Corrected = slices.Concat(r.Corrected, latest.Corrected)
@@ -240,7 +240,8 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 }
 
 // closeOutcome records how far the revision r has come when another follows it.
-func closeOutcome(snap *store.Snapshot, o *cluster.Outcome, r cluster.Revision, view *rollout.View) {
+func closeOutcome(snap *store.Snapshot, stack *cluster.Stack, r cluster.Revision, view *rollout.View) {
+	o := stack.Latest()
 	hasPassed := view.State() == cluster.RevisionRolling || view.State() == cluster.RevisionLive
 	o.WasLive = o.WasLive || hasPassed && len(r.Services) > 0 &&
 		!slices.ContainsFunc(slices.Collect(maps.Keys(r.Services)), func(name string) bool {
@@ -256,7 +257,10 @@ func closeOutcome(snap *store.Snapshot, o *cluster.Outcome, r cluster.Revision, 
 		o.State, o.Service, o.Reason = t.State, t.Service, shorten(t.Reason)
 	default:
 		o.State, o.Reason = cluster.RevisionSuperseded, describeSuccessor(o.Number+1)
-		o.WasWritten = hasPassed && view.IsOnlyStarting()
+
+		// A stack that has always been short of a task has nothing better to return to.
+		hasBetter := slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool { return o.WasLive })
+		o.WasWritten = hasPassed && view.IsWritten() && (view.IsOnlyStarting() || !hasBetter)
 	}
 }
 

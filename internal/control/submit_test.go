@@ -266,6 +266,27 @@ func TestFailedRevisionsLeaveTheLiveOnes(t *testing.T) {
 	})
 }
 
+func TestRollbackPastATaskWithoutANode(t *testing.T) {
+	nowhere := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id==none"}}
+	}
+
+	for _, wasEverLive := range []bool{false, true} {
+		withStacks(t, func(r stacks) {
+			want := "s_web.1=2"
+			if wasEverLive {
+				want = "s_web.1=1"
+				r.submit(part("web", 1))
+			}
+
+			r.submit(part("web", 2), part("short", 1, nowhere))
+			r.submit(part("web", 3), part("short", 1, nowhere))
+			r.rollBackStack()
+			r.want(want)
+		})
+	}
+}
+
 func TestRemovedStackLeavesNoRecord(t *testing.T) {
 	withStacks(t, func(r stacks) {
 		r.submit(part("web", 1, migrating), part("worker", 1))

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 	"slices"
@@ -131,16 +132,18 @@ func (v *View) IsWritten() bool {
 	return !slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool { return c.Progress != cluster.ChangeMade })
 }
 
-// IsOnlyStarting reports whether a young rollout has nothing left to do but to start tasks, of which none is in trouble.
+// IsOnlyStarting reports whether the services that the rollout has changed are up, or starting without trouble.
 // A script that does not wait may deploy again at that point, and expects a rollback to return here.
 func (v *View) IsOnlyStarting() bool {
-	for _, s := range v.services {
+	unfinished := v.listUnfinished()
+	for _, name := range unfinished {
+		s := cmp.Or(v.services[name], &cluster.Service{})
 		hasError := func(t *cluster.Task) bool { return t.Status.Err != "" }
 		if cluster.RoomWait(s.UpdateStatus) != "" || slices.ContainsFunc(status.FromRecords(v.snap, s).Tasks, hasError) {
 			return false
 		}
 	}
-	return v.IsWritten() && v.now.Sub(v.rollout.StartedAt) < usualStart
+	return len(unfinished) == 0 || v.now.Sub(v.rollout.StartedAt) < usualStart
 }
 
 // Undo returns the changes that follow a failure. Pruned services return in any case, and those that took their volumes
