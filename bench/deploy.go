@@ -1,6 +1,8 @@
 package bench
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,7 +78,8 @@ func prepareDeploy(ctx context.Context, tb *testbed, _ *Report) error {
 	}
 
 	source := "build: ."
-	if !tb.buildsInSwarm() {
+	tb.needsRegistry = !tb.buildsInSwarm(ctx)
+	if tb.needsRegistry {
 		source = "image: " + tb.appImage()
 	}
 
@@ -143,8 +146,16 @@ func measureChange(ctx context.Context, tb *testbed, r *Report, run int) error {
 	return nil
 }
 
-// buildsInSwarm reports whether the side is this build of Shoal. The others need a registry for what they build.
-func (tb *testbed) buildsInSwarm() bool { return tb.side.Daemon == "" }
+// buildsInSwarm reports whether the side has `shoal deploy`. The others need a registry for what they build.
+func (tb *testbed) buildsInSwarm(ctx context.Context) bool {
+	help, _ := exec.CommandContext(ctx, tb.ownClient(), "deploy", "--help").Output() // Docker has no such program
+	return bytes.Contains(help, []byte("shoal deploy"))
+}
+
+// ownClient returns the path of the client that comes with the side's daemon.
+func (tb *testbed) ownClient() string {
+	return filepath.Join(filepath.Dir(cmp.Or(tb.side.Daemon, filepath.Join(tb.lab.Root, "bin", "shoald"))), "shoal")
+}
 
 func (tb *testbed) appImage() string {
 	return fmt.Sprintf("%s/bench/app%d:latest", lab.Registry, tb.base)
@@ -163,17 +174,18 @@ func (tb *testbed) writeAppFile(file, text string) error {
 
 // deployApp runs what a user of the side types to deploy the application's folder.
 func (tb *testbed) deployApp(ctx context.Context) error {
-	commands := [][]string{{"shoal", "deploy"}}
-	if !tb.buildsInSwarm() {
+	commands := [][]string{{tb.ownClient(), "deploy"}}
+	if tb.needsRegistry {
+		docker := filepath.Join(tb.lab.Root, "bin", "clients", "docker")
 		commands = [][]string{
-			{"clients/docker", "build", "--tag", tb.appImage(), "."},
-			{"clients/docker", "push", tb.appImage()},
-			{"clients/docker", "stack", "deploy", "--detach", "--compose-file", "compose.yaml", "app"},
+			{docker, "build", "--tag", tb.appImage(), "."},
+			{docker, "push", tb.appImage()},
+			{docker, "stack", "deploy", "--detach", "--compose-file", "compose.yaml", "app"},
 		}
 	}
 
 	for _, args := range commands {
-		cmd := exec.CommandContext(ctx, filepath.Join(tb.lab.Root, "bin", args[0]), args[1:]...)
+		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		cmd.Dir = tb.appDir()
 		cmd.Env = append(os.Environ(),
 			"DOCKER_HOST=unix://"+tb.host(1).Socket,

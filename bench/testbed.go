@@ -25,6 +25,8 @@ type testbed struct {
 	base    int              // number of lab hosts before this side's first
 	clients []*client.Client // clients[0] is for host 1
 	others  []*testbed       // the other sides in the same lab
+
+	needsRegistry bool // set by prepareDeploy
 }
 
 // newTestbeds brings up a lab with m.nodes hosts per side and sets up each side.
