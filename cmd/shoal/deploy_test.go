@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"strconv"
@@ -77,12 +78,12 @@ func TestDeploy(t *testing.T) {
 			fmt.Fprintln(ts.Stdout(), swarmOf(ts).requests.Load())
 		},
 		"unwritten": func(ts *testscript.TestScript, fails bool, args []string) {
-			before := snapshot(ts).Index()
+			before := listSpecVersions(snapshot(ts))
 			if err := ts.Exec("shoal", args...); (err != nil) != fails {
 				ts.Fatalf("got the error %v, want one: %t", err, fails)
 			}
-			if after := snapshot(ts).Index(); after != before {
-				ts.Fatalf("got %d writes, want none", after-before)
+			if after := listSpecVersions(snapshot(ts)); !maps.Equal(after, before) {
+				ts.Fatalf("got the versions %v, want %v", after, before)
 			}
 		},
 		"login": func(ts *testscript.TestScript, _ bool, args []string) {
@@ -132,4 +133,21 @@ func newWideStack(n, version int) []byte {
 		secrets += fmt.Sprintf("  k%d: {environment: HOME}\n", i)
 	}
 	return []byte(services + secrets)
+}
+
+// listSpecVersions returns the versions of all that a command writes. Planners and nodes write the rest at any time.
+func listSpecVersions(snap *store.Snapshot) map[string]uint64 {
+	versions := map[string]uint64{}
+	addSpecVersions[*cluster.Service](versions, snap)
+	addSpecVersions[*cluster.Credentials](versions, snap)
+	addSpecVersions[*cluster.Network](versions, snap)
+	addSpecVersions[*cluster.Secret](versions, snap)
+	addSpecVersions[*cluster.Config](versions, snap)
+	return versions
+}
+
+func addSpecVersions[T cluster.Object](versions map[string]uint64, snap *store.Snapshot) {
+	for o := range store.List[T](snap) {
+		versions[fmt.Sprint(o.Kind(), " ", o.Key())] = o.GetMeta().Version.Index
+	}
 }

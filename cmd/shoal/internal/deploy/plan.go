@@ -49,13 +49,17 @@ func (d *Deployment) checkBeforeBuilds(ctx context.Context) error {
 	return err
 }
 
-// fillInUnmade gives a container a stand-in for an image that is yet to be built, and leaves out its binds, which may
+// fillInUnmade gives a container stand-ins for an image that is yet to be built, and for its binds, which may
 // yet become copies. A dry run accepts any digest.
 func fillInUnmade(c *swarm.ContainerSpec) {
 	if cluster.IsSwarmImage(c.Image) && cluster.SwarmImageID(c.Image) == "" {
 		c.Image += "@sha256:" + strings.Repeat("0", 64)
 	}
-	c.Mounts = slices.DeleteFunc(c.Mounts, func(m mount.Mount) bool { return m.Type == mount.TypeBind })
+	for i, m := range c.Mounts {
+		if m.Type == mount.TypeBind { // without a mount there, the image's VOLUME would take its place
+			c.Mounts[i] = mount.Mount{Type: mount.TypeTmpfs, Target: m.Target}
+		}
+	}
 }
 
 // checkPlan submits the stack to a copy of the swarm, and shows the changes if the options call for that.
