@@ -63,6 +63,8 @@ func findNodeFeature(t *swarm.TaskSpec, labels map[string]string, hostPorts []sw
 		return egressFeature
 	case len(hostPorts) > 0 && HasPortLists(labels): // on the mesh, the node that a client reaches checks the list
 		return PortListFeature
+	case hasFilledVolumes(t):
+		return fillFeature
 	case name != "":
 		return Feature{name, Level4}
 	}
@@ -86,6 +88,8 @@ func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
 	case lists.Level > 0:
 		return lists
+	case hasFilledVolumes(&spec.TaskTemplate):
+		return fillFeature
 	case FollowsTag(spec) && !FollowsTag(old):
 		return Feature{"the label " + LabelImageCheck, Level4}
 	case WantsCanaries(spec) && (!WantsCanaries(old) || !SameTasks(old, spec)): // an older leader may have stored it

@@ -56,7 +56,7 @@ var knownLabels = map[LabelPlace][]string{
 	},
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",
-		"shared",
+		"fill", "shared",
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop"},
 	OnSwarm:     {"allow-privileged", "data", "encrypt", "floating-address", "max-replicas", "share-images"},

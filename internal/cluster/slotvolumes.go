@@ -103,7 +103,7 @@ func ShieldsCode(c *swarm.ContainerSpec, target string) bool {
 func MayShieldData(c *swarm.ContainerSpec, target string) bool {
 	isWritten := func(m mount.Mount) bool { return m.Type == mount.TypeVolume && m.Source == "" && m.Target == target }
 	isCopyAbove := func(m mount.Mount) bool {
-		return m.Type == mount.TypeImage && strings.HasPrefix(target, path.Clean(m.Target)+"/")
+		return (m.Type == mount.TypeImage || FilledFrom(m) != "") && strings.HasPrefix(target, path.Clean(m.Target)+"/")
 	}
 
 	return IsSwarmImage(c.Image) && !slices.Contains(slices.Concat(codeFolders, DataFolders), path.Base(target)) &&

@@ -81,6 +81,9 @@ type CappedBuild struct {
 	// Dockerfile is its text. If it is empty, BuildOptions.Dockerfile names one in the remote context.
 	Dockerfile string
 	Context    BuildContext
+	// Contexts gives what names in FROM and --from stand for: docker-image://IMAGE, or the digest of an earlier result
+	// with the same Owner.
+	Contexts map[string]string
 	// TryLogins, if set, has further logins for the images that the Dockerfile names.
 	TryLogins TryLogins
 	// Secrets holds the values for RUN --mount=type=secret, by ID.

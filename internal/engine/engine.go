@@ -109,6 +109,10 @@ type Spec struct {
 	// survive a daemon restart, but are discarded when the container exits or a start fails with any error other than
 	// Unavailable. A container with files can therefore run only once.
 	Files []File
+	// Owned lists the targets of volumes and images that go to the container's user if they belong to root.
+	Owned []string
+	// Fills gives for the target of a volume that of the mounted image whose files it gets; see package refill.
+	Fills map[string]string
 }
 
 // StopOptions controls how a container is stopped. Unset fields fall back to the container's config, then to Docker's

@@ -40,6 +40,8 @@ type Builders struct {
 type Builder struct {
 	ID   string
 	Name string
+	// TakesContexts is unset for an older node, which would ignore Build.Contexts.
+	TakesContexts bool `json:",omitempty"`
 }
 
 // The bytes around a file's content. A client that finds the content changed ends its request instead.
@@ -75,6 +77,9 @@ type Build struct {
 	Platform string `json:",omitempty"`
 	NoCache  bool   `json:",omitempty"`
 	Pull     bool   `json:",omitempty"`
+	// Contexts gives what names in FROM and --from stand for: docker-image://IMAGE, or the digest of an image that the
+	// node has built for the same stack.
+	Contexts map[string]string `json:",omitempty"`
 	// CacheFrom lists images whose layers may be reused.
 	CacheFrom []string `json:",omitempty"`
 	// Secrets holds what RUN --mount=type=secret may ask for, by ID. Logins is by registry.

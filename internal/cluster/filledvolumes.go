@@ -1,0 +1,36 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// LabelFill on a mount's volume names the target of an image mount. Each new task first brings the changes of that
+// image's files into the volume. See ADR 79.
+const LabelFill = "shoal.fill"
+
+var fillFeature = Feature{"a volume that is filled from a folder", Level5}
+
+// FilledFrom returns a mount's [LabelFill], or "".
+func FilledFrom(m mount.Mount) string {
+	if m.Type != mount.TypeVolume || m.VolumeOptions == nil {
+		return ""
+	}
+	return m.VolumeOptions.Labels[LabelFill]
+}
+
+func hasFilledVolumes(t *swarm.TaskSpec) bool {
+	isFilled := func(m mount.Mount) bool { return FilledFrom(m) != "" }
+	return t.ContainerSpec != nil && slices.ContainsFunc(t.ContainerSpec.Mounts, isFilled)
+}
+
+// IsFromFolder reports whether a mount is what a deploy of the stack has made of a relative bind.
+func IsFromFolder(stack string, m mount.Mount) bool {
+	if m.Type == mount.TypeImage {
+		return strings.HasPrefix(m.Source, StackImageName(stack, "files")+"@")
+	}
+	return FilledFrom(m) != "" || m.Type == mount.TypeVolume && strings.HasPrefix(m.Source, stack+"_bind-")
+}
