@@ -58,7 +58,9 @@ func NodeFeatureOf(s *swarm.ServiceSpec) Feature {
 }
 
 func findNodeFeature(t *swarm.TaskSpec, labels map[string]string, hostPorts []swarm.PortConfig) Feature {
-	switch name := FindLevel4Feature(t); {
+	switch newest, name := findLevel5Feature(t), FindLevel4Feature(t); {
+	case newest.Level > 0:
+		return newest
 	case limitsEgress(labels):
 		return egressFeature
 	case len(hostPorts) > 0 && HasPortLists(labels): // on the mesh, the node that a client reaches checks the list
@@ -88,6 +90,8 @@ func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
 	case lists.Level > 0:
 		return lists
+	case FindTogetherFeature(spec).Level > 0:
+		return FindTogetherFeature(spec)
 	case hasFilledVolumes(&spec.TaskTemplate):
 		return fillFeature
 	case FollowsTag(spec) && !FollowsTag(old):

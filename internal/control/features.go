@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -15,8 +16,8 @@ import (
 // requireTemplateLevel must precede the write of a service. It keeps new settings of its tasks from the managers that
 // do not know them. A template that such a manager has stored asks for nothing while it stays. old may be nil.
 func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
-	if lists := cluster.FindListFeature(&s.Spec); lists.Level > 0 {
-		if err := tx.RequireLevel(lists.Level, lists.Name); err != nil {
+	if f := cmp.Or(cluster.FindListFeature(&s.Spec), cluster.FindTogetherFeature(&s.Spec)); f.Level > 0 {
+		if err := tx.RequireLevel(f.Level, f.Name); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -33,6 +34,10 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 
 	if err := d.rehearseLeftovers(ctx, sub, r); err != nil {
 		return nil, err
+	}
+
+	for i := range sub.Services {
+		d.postponeAdditions(ctx, sub.stack, &sub.Services[i])
 	}
 
 	all, logins := sub.specs(), map[string]string{}
@@ -69,6 +74,34 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	}
 
 	return r, nil
+}
+
+// postponeAdditions gives a submitted service its plain template if it has that one now.
+func (d draft) postponeAdditions(ctx context.Context, stack string, s *shoalapi.SubmittedService) {
+	snap := d.snapshot()
+	old, exists := findInStack(snap, stack, s.Spec.Name)
+	if !exists || s.Plain == nil || s.Plain.ContainerSpec == nil {
+		return
+	}
+
+	plain, whole := s.Spec, s.Spec.TaskTemplate
+	plain.TaskTemplate = *s.Plain
+	plain = withStoredDefaults(*cluster.CloneSpec(&plain))
+
+	t, c := &plain.TaskTemplate, plain.TaskTemplate.ContainerSpec
+	c.Image, c.Secrets, c.Configs = whole.ContainerSpec.Image, whole.ContainerSpec.Secrets, whole.ContainerSpec.Configs
+	t.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
+	if t.Placement != nil && whole.Placement != nil {
+		t.Placement.Platforms = whole.Placement.Platforms
+	}
+
+	if checkServiceSpec(plain, "") == nil && resolveNetworks(ctx, snap, &plain, old) == nil {
+		filled := policy.Fill(policy.For(snap, stack), plain)
+		filled.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, filled.TaskTemplate)
+		if cluster.SameTasks(&filled, &old.Spec) {
+			s.Spec = plain
+		}
+	}
 }
 
 func isAmong(names []string) func(string) bool {

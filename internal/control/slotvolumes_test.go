@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
@@ -63,16 +64,22 @@ func TestWhoGetsSlotVolumes(t *testing.T) {
 
 func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
 	withStacks(t, func(r stacks) {
+		withAddition := func(version int, options ...specOption) shoalapi.SubmittedService {
+			s := part("db", version, append(options, withVariable("ADDED=1"))...)
+			s.Plain = new(part("db", version).Spec.TaskTemplate)
+			return s
+		}
+
 		r.submit(part("db", 100))
 		first := r.task("s_db")
-		out := r.submit(part("db", 100))
+		out := r.submit(withAddition(100))
 		if !out.IsUnchanged || !strings.Contains(fmt.Sprint(out.Warnings), "/var/db of s_db is left behind") {
 			r.Errorf("got %+v, want no change, and a warning", out)
 		}
 
-		r.submit(part("db", 101))
-		if next := r.task("s_db"); next.NodeID != first.NodeID || !next.KeepsData {
-			r.Errorf("got %+v, want a task on %s that keeps its data", next, first.NodeID)
+		r.submit(withAddition(101))
+		if next := r.task("s_db"); next.NodeID != first.NodeID || !next.KeepsData || next.Spec.ContainerSpec.Env == nil {
+			r.Errorf("got %+v, want a task on %s that keeps its data and has the addition", next, first.NodeID)
 		}
 
 		plantest.Change(r.Swarm, first.NodeID, func(n *cluster.Node) { n.Level = cluster.Level4 })

@@ -63,6 +63,9 @@ type Submission struct {
 type SubmittedService struct {
 	// Spec has networks, secrets and configs by name. Its ForceUpdate and the IDs in its references are ignored.
 	Spec swarm.ServiceSpec
+	// Plain is Spec's template without what this version adds to it. A service that has that one keeps it, so that the
+	// additions come only when its tasks are replaced anyway.
+	Plain *swarm.TaskSpec `json:",omitempty"`
 	// Login is an X-Registry-Auth header.
 	Login string `json:",omitempty"`
 	// Resolve pins the image to its digest, and gives a spec without platforms those of the image.

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // readingOf returns the reading of a stack that has these services.
@@ -86,4 +87,19 @@ func (d *Deployment) warnOfCorrections(context.Context) error {
 			strings.Join(effects, "; "), cluster.Corrections)
 	}
 	return nil
+}
+
+// applyAdditions completes a service with what its files have meant only since 0.3.0.
+func (d *Deployment) applyAdditions(s *shoalapi.SubmittedService) {
+	additions := d.stack.Additions(strings.TrimPrefix(s.Spec.Name, d.stack.Name+"_"))
+	if len(additions) == 0 || !d.state.TakesSubmissions {
+		return
+	}
+
+	if d.opts.Compose.IsUncorrected {
+		s.Plain = &cluster.CloneSpec(&s.Spec).TaskTemplate
+	}
+	for _, add := range additions {
+		add(&s.Spec.TaskTemplate)
+	}
 }

@@ -67,6 +67,7 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 			return sub, err
 		}
 
+		d.applyAdditions(&s)
 		sub.Services = append(sub.Services, s)
 	}
 

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
 )
 
 // These service labels carry Compose settings that docker/cli ignores; see internal/cluster.
@@ -63,7 +65,8 @@ type adapter struct {
 	commands []SecretCommand
 
 	// See corrections.go.
-	postponed map[string][]string // services by effect
+	postponed map[string][]string                // services by effect
+	additions map[string][]func(*swarm.TaskSpec) // by service
 }
 
 // dependency is one entry of depends_on.
@@ -75,6 +78,7 @@ type dependency struct {
 func newAdapter(opts Options, dir string) *adapter {
 	return &adapter{
 		postponed:    map[string][]string{},
+		additions:    map[string][]func(*swarm.TaskSpec){},
 		Options:      opts,
 		dir:          dir,
 		ownVariables: map[string]map[string]string{},

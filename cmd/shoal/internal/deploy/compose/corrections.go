@@ -4,8 +4,31 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/lib/text"
 )
+
+// The reading "compose" follows Compose more closely than it did in 0.3.0. A stack from that time must not notice, so
+// each difference is one of two kinds (ADR 77):
+//
+//   - a correction takes something away, such as a restart or a network. It waits until the user accepts it.
+//   - an addition does not. It waits only until the service's tasks are replaced anyway.
+
+// Add gives a service, named as in the file, an addition. The edit gets a copy of its final template.
+func (s *Stack) Add(service string, edit func(*swarm.TaskSpec)) { s.adapter.add(service, edit) }
+
+func (a *adapter) add(service string, edit func(*swarm.TaskSpec)) {
+	a.additions[service] = append(a.additions[service], edit)
+}
+
+// Additions returns the edits by which a service, named as in the file, gets its additions.
+func (s *Stack) Additions(service string) []func(*swarm.TaskSpec) {
+	return s.adapter.additions[service]
+}
+
+// Corrects is for the corrections that a deploy makes after the files are read. See corrects.
+func (s *Stack) Corrects(service, effect string) bool { return s.adapter.corrects(service, effect) }
 
 // corrects reports whether a service gets one of the corrections of [cluster.LabelCorrections]. If its stack has yet to
 // accept them, it notes the effect for the warning.
