@@ -70,6 +70,7 @@ func (b *Builder) solveCapped(
 	go watchLimits(ctx, b.cfg.Root, cancel) // until cancel
 
 	request.FrontendAttrs["cgroup-parent"] = group.path
+	request.Internal = true // BuildKit's history of builds would take a quarter of a small build's time
 
 	// Unpacking is left to the nodes that run the image, so that they do it at the same time. zstd costs them and the
 	// daemon a fraction of gzip's time. The layers of the base image stay as they are.
