@@ -28,10 +28,12 @@ const (
 	LabelLive     = "shoal.live"
 )
 
+// DefaultBackupSchedule is every night, in UTC.
+const DefaultBackupSchedule = "0 2 * * *"
+
 const (
-	defaultBackupSchedule = "0 2 * * *"
-	noBackupPlace         = "none"
-	maxSettingBytes       = 4096
+	noBackupPlace   = "none"
+	maxSettingBytes = 4096
 )
 
 // BackupPlaceSpec holds what any user may see of a [BackupPlace].
@@ -52,6 +54,37 @@ type BackupPlace struct {
 	Spec BackupPlaceSpec
 	// Password opens all backups. It is not a secret of the swarm, where one rotation would lose it.
 	Password string
+
+	// Cover, Generation and Saves need [Level5]. Saves is the state part.
+	Cover BackupCover `json:"Cover,omitzero"`
+	// Generation is the Unix time at which this swarm took the place from an earlier one with its ID, or 0.
+	Generation int64      `json:",omitempty"`
+	Saves      SwarmSaves `json:"Saves,omitzero"`
+}
+
+// BackupCover holds what a place takes without being asked.
+type BackupCover struct {
+	// Records stands for the swarm's records, and the images that only the swarm has.
+	Records bool `json:",omitempty"`
+	// All stands for every volume that has no other choice.
+	All bool `json:",omitempty"`
+	// Keep applies to the records, and is the default of those volumes.
+	Keep Retention `json:"Keep,omitzero"`
+}
+
+// SwarmSaves is the leader's account of the backups of records and images in one place. Its times are swarm time.
+type SwarmSaves struct {
+	Records SwarmSave     `json:"Records,omitzero"`
+	Images  SwarmSave     `json:"Images,omitzero"`
+	Pruned  BackupOutcome `json:"Pruned,omitzero"`
+}
+
+// SwarmSave describes the latest backup of the records or the images, which has been read back.
+type SwarmSave struct {
+	BackupOutcome
+	ID string `json:",omitempty"`
+	// Digest stands for what was saved, so that a new leader can tell whether that has changed.
+	Digest string `json:",omitempty"`
 }
 
 func (*BackupPlace) Kind() Kind                 { return KindBackupPlace }
@@ -59,12 +92,20 @@ func (p *BackupPlace) Key() string              { return p.Spec.Name }
 func (p *BackupPlace) GetMeta() *swarm.Meta     { return &p.Meta }
 func (p *BackupPlace) GetStateVersion() *uint64 { return &p.StateVersion }
 func (p *BackupPlace) Clone() Object            { return deepCopy(p) }
-func (*BackupPlace) MergeState(Object)          {}
+
+// MergeState implements [Object].
+func (p *BackupPlace) MergeState(from Object) { p.Saves = from.(*BackupPlace).Saves }
 
 // BackupPlaceRequest is the body of the API's requests on places.
 type BackupPlaceRequest struct {
 	BackupPlaceSpec
 	Password string `json:",omitempty"`
+	// Records, All and Keep change the [BackupCover] if they are set. Keep is spelled like [LabelKeep].
+	Records *bool  `json:",omitempty"`
+	All     *bool  `json:",omitempty"`
+	Keep    string `json:",omitempty"`
+	// TakeBack makes this swarm write to the place again, although it has been restored elsewhere.
+	TakeBack bool `json:",omitempty"`
 }
 
 // BackupPlaceResult is the response to a place's creation or update.
@@ -72,6 +113,11 @@ type BackupPlaceResult struct {
 	// Created means that the address had no repository.
 	Created bool
 	HostKey string `json:",omitempty"`
+	// Generation is the place's new [BackupPlace.Generation], or 0.
+	Generation int64       `json:",omitempty"`
+	Cover      BackupCover `json:"Cover,omitzero"`
+	// OwnDisk means that the place would be lost with the swarm's machines.
+	OwnDisk bool `json:",omitempty"`
 }
 
 // BackupAccess holds all that it takes to open a place. Nodes keep it only in memory.
@@ -80,6 +126,11 @@ type BackupAccess struct {
 	Password string
 	// Key is the text of the place's secret.
 	Key string `json:",omitempty"`
+	// SwarmID and Generation name the writer, which stops at the mark of a later generation of its swarm.
+	SwarmID    string `json:",omitempty"`
+	Generation int64  `json:",omitempty"`
+	// ReadOnly forbids every write, even that of a lock.
+	ReadOnly bool `json:",omitempty"`
 }
 
 // ForNodes returns the access with a derived password, which opens the backups of volumes but not those of the
@@ -228,7 +279,7 @@ func setBackup(s *VolumeSettings, value string) error {
 		return errors.New("must begin with the name of a backup place, as in 'offsite 0 2 * * *'")
 	}
 
-	schedule := cmp.Or(strings.Join(words[1:], " "), defaultBackupSchedule)
+	schedule := cmp.Or(strings.Join(words[1:], " "), DefaultBackupSchedule)
 	if _, err := cron.Parse(schedule, ""); err != nil {
 		return fmt.Errorf("the place must be followed by a schedule, such as '0 2 * * *' or @hourly: %w", err)
 	}

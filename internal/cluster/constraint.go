@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// LabelMeets on a node lists constraints, separated by commas, that it meets whatever its own attributes are. A restore
+// gives it those of the nodes that it replaces.
+const LabelMeets = "shoal.meets"
+
 // Constraint is a placement constraint, KEY==VALUE or KEY!=VALUE. As in Swarm, values are case-insensitive.
 type Constraint struct {
 	Key   string
@@ -46,11 +50,31 @@ func ParseConstraint(expr string) (Constraint, error) {
 
 // Match reports whether the node satisfies the constraint. An unknown key matches no node, even with !=.
 func (c Constraint) Match(n *Node) bool {
+	if list := n.Spec.Labels[LabelMeets]; list != "" && c.isIn(list) {
+		return true
+	}
 	if strings.EqualFold(c.Key, "node.ip") {
 		return c.matchIP(n.Status.Addr)
 	}
 	have, ok := nodeAttribute(c.Key, n)
 	return ok && strings.EqualFold(have, c.Value) != c.Not
+}
+
+// Expression returns the constraint as [LabelMeets] lists it.
+func (c Constraint) Expression() string {
+	if c.Not {
+		return c.Key + "!=" + c.Value
+	}
+	return c.Key + "==" + c.Value
+}
+
+func (c Constraint) isIn(list string) bool {
+	for expr := range strings.SplitSeq(list, ",") {
+		if strings.EqualFold(strings.TrimSpace(expr), c.Expression()) {
+			return true
+		}
+	}
+	return false
 }
 
 // MatchConstraints returns a function that reports whether a node meets all expressions. None meets an invalid one.

@@ -38,6 +38,9 @@ func (s *Swarm) FloatingAddresses() []netip.Addr {
 	if s == nil || s.FeatureLevel() < Level3 { // an older leader stores the label unchecked
 		return nil
 	}
+	if s.IsSealed() {
+		return nil
+	}
 
 	addrs, _ := ParseFloatingAddresses(s.Spec.Labels)
 	return addrs

@@ -60,7 +60,7 @@ var knownLabels = map[LabelPlace][]string{
 	},
 	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop", "network-of", "pid-of"},
 	OnSwarm:     {"allow-privileged", "data", "encrypt", "floating-address", "max-replicas", "share-images"},
-	OnNode:      {"alert", "builder"},
+	OnNode:      {"alert", "builder", "meets"},
 	OnEngine:    {"ending", "instance"},
 	OnNetwork:   {"shared"},
 	OnSecret:    {"shared"},

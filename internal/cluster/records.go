@@ -26,6 +26,8 @@ type Swarm struct {
 	FounderLevel int `json:",omitempty"`
 	// Switch tells how far the switch to encryption is, or how the last one failed. It needs [Level4].
 	Switch Switch `json:"Switch,omitzero"`
+	// Restore is set if the swarm was restored from a backup place. It needs [Level5].
+	Restore *Restore `json:",omitempty"`
 	next
 }
 
@@ -120,6 +122,8 @@ type Task struct {
 	ExposedPort uint16 `json:",omitempty"`
 	// Data is empty until the task has run with volumes that it follows. It needs [Level3].
 	Data TaskData `json:",omitempty"`
+	// Refusal is why the node must not start the task. It is only sent, from [Level5] on, and never stored.
+	Refusal string `json:",omitempty"`
 	// Side is set for a task that is no replica of its service.
 	Side *Side `json:",omitempty"`
 	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].
@@ -198,6 +202,7 @@ func (s *Swarm) MergeState(from Object) {
 	f := from.(*Swarm)
 	s.Level = f.Level
 	s.Switch = f.Switch
+	s.Restore = f.Restore
 	s.next = f.next
 	s.Epoch = f.Epoch
 	s.TLSInfo = f.TLSInfo

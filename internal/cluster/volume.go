@@ -51,6 +51,9 @@ type Volume struct {
 	Former []FormerHome `json:",omitempty"`
 
 	BackupRequests BackupRequests `json:"BackupRequests,omitzero"`
+	// DefaultPlace is the place for all volumes as last applied to Settings. That happens once, so that `volume update`
+	// can override it. It needs [Level5].
+	DefaultPlace string `json:",omitempty"`
 	// FormerBackup is where the backups stood when the epoch began; see [Volume.BackupState].
 	FormerBackup BackupState `json:"FormerBackup,omitzero"`
 

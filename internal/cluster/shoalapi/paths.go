@@ -85,6 +85,14 @@ const (
 	PathVolumeBackup   = Prefix + "/volumes/backup"
 )
 
+// What would be lost with all machines, and the way back from a backup place.
+const (
+	PathBackupStatus  = Prefix + "/backup-status"
+	PathRestorePlan   = Prefix + "/swarm/restore/plan"
+	PathRestoreBegin  = Prefix + "/swarm/restore/begin"
+	PathRestoreStatus = Prefix + "/swarm/restore/status"
+)
+
 // Backup places and what they hold. The variable is always a place.
 const (
 	PathPlaces      = Prefix + "/backup-places"

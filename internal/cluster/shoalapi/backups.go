@@ -1,0 +1,83 @@
+package shoalapi
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// BackupStatus is the response of [PathBackupStatus]: what would be lost with all machines.
+type BackupStatus struct {
+	Parts []BackupPart
+	// Summary counts the parts that have a risk, or is empty.
+	Summary string
+	// Advice has the commands that would end those risks.
+	Advice []string
+}
+
+// BackupPart describes the backups of the records, the images or one volume.
+type BackupPart struct {
+	// Kind is "records", "images" or "volume". Only a volume has a name.
+	Kind  string
+	Name  string
+	Place string
+
+	SavedAt  time.Time `json:"SavedAt,omitzero"`
+	TestedAt time.Time `json:"TestedAt,omitzero"`
+	// Risk is why more would be lost than the changes since a backup that is on time. Note is what needs no action.
+	Risk string
+	Note string
+}
+
+// RestoreRequest is the body of [PathRestorePlan] and [PathRestoreBegin].
+type RestoreRequest struct {
+	// Plan is the answer of the first, for the second. The first reads its Address, At, Drill and Machines.
+	Plan     cluster.RestorePlan
+	Password string
+	Key      string `json:",omitempty"`
+	// Swarm is the beginning of a swarm's ID, for a place with the records of several.
+	Swarm         string `json:",omitempty"`
+	WithoutImages bool   `json:",omitempty"`
+
+	ListenAddr    string `json:",omitempty"`
+	AdvertiseAddr string `json:",omitempty"`
+	DataPathAddr  string `json:",omitempty"`
+}
+
+// RestoreStatus is the response of [PathRestoreStatus].
+type RestoreStatus struct {
+	// Machine describes the machine that answers. The rest is set on a manager of a restored swarm.
+	Machine cluster.RestoreMachine
+	Restore *cluster.Restore `json:",omitempty"`
+	// Absent names the machines that have yet to join.
+	Absent []string `json:",omitempty"`
+	// Volumes lists those of the plan that are not back.
+	Volumes  []MissingVolume   `json:",omitempty"`
+	Services []RestoredService `json:",omitempty"`
+	Sites    []RestoredSite    `json:",omitempty"`
+}
+
+// MissingVolume is a volume that a restore has not brought back yet.
+type MissingVolume struct {
+	cluster.RestoreVolume
+	// Err is why fetching it has failed.
+	Err string `json:",omitempty"`
+}
+
+// RestoredService tells whether a service has come back.
+type RestoredService struct {
+	Name string
+	// Problem is why it is not up, or empty. Awaited means that this may pass by itself.
+	Problem string `json:",omitempty"`
+	Awaited bool   `json:",omitempty"`
+}
+
+// RestoredSite is a host name or a published port of a restored swarm.
+type RestoredSite struct {
+	// URL is what a visitor opens, and Host the name in it, if it has one.
+	URL  string
+	Host string `json:",omitempty"`
+	// Addrs are the addresses that the name has to lead to. Managed means that the swarm changes its records itself.
+	Addrs   []string `json:",omitempty"`
+	Managed bool     `json:",omitempty"`
+}
