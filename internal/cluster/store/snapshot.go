@@ -48,6 +48,9 @@ func ListPrefix[T cluster.Object](s *Snapshot, prefix string) iter.Seq[T] {
 	return castRecords[T](s.tables.list(zero.Kind(), "", prefix))
 }
 
+// OfKind is [List] for a kind that is known only at run time.
+func (s *Snapshot) OfKind(k cluster.Kind) iter.Seq[cluster.Object] { return s.tables.list(k, "", "") }
+
 // Count returns the number of records of a kind.
 func (s *Snapshot) Count(k cluster.Kind) int {
 	return s.tables.trees[schema.tableFor(k).primaryTree].Len()
