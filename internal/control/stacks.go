@@ -57,6 +57,10 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 
 	for _, s := range snap.StackServices(name) {
 		verdict := view.Verdict(s.Spec.Name)
+		if verdict.State == status.Up && s.JobStatus == nil {
+			verdict.Reason = describeRestarts(snap, s, now)
+		}
+
 		out.Services = append(out.Services, shoalapi.StackService{
 			Name:     s.Spec.Name,
 			ID:       s.ID,
@@ -73,6 +77,15 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 		out.Services = addWaits(out.Services, stack.Rollout, view)
 	}
 	return new(reader.Stack(name, out))
+}
+
+// describeRestarts returns what the console holds against a service that is up, or "".
+func describeRestarts(snap *store.Snapshot, s *cluster.Service, now time.Time) string {
+	restarts := status.JudgeStanding(snap, s, now, status.ForPeople).Restarts
+	if restarts.Count == 0 {
+		return ""
+	}
+	return "keeps restarting: " + status.DescribeTask(snap, restarts.Last)
 }
 
 // findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.

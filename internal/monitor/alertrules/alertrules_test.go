@@ -122,9 +122,9 @@ func TestMissingTasks(t *testing.T) {
 	f.expect()
 
 	f.end("web2", swarm.TaskStateFailed, "exit 3")
-	f.expect("service-short: has 1 of 2 tasks: web.2 on host-a: exit 3")
+	f.expect("service-short: has 1 of 2 tasks: web.2 failed on host-a: exit 3")
 	f.end("web1", swarm.TaskStateRejected, "no such image")
-	f.expect("service-down: has 0 of 2 tasks: web.1 on host-a: no such image")
+	f.expect("service-down: has 0 of 2 tasks: web.1 failed on host-a: no such image")
 
 	f.update(swarm.UpdateStateUpdating)
 	f.expect("service-down after 5m0s")
@@ -161,7 +161,7 @@ func TestGlobalService(t *testing.T) {
 	f.end("web2", swarm.TaskStateShutdown, "")
 	f.expect()
 	f.end("web2", swarm.TaskStateFailed, "exit 3")
-	f.expect("service-short: has 1 of 2 tasks: web on host-b: exit 3")
+	f.expect("service-short: has 1 of 2 tasks: web failed on host-b: exit 3")
 	plantest.Change(f.Swarm, "b", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 	f.expect()
 }
@@ -177,7 +177,7 @@ func TestLongUpdateIsNoShortageUntilItSticks(t *testing.T) {
 	f.Put(next)
 	f.expect()
 	f.pass(deployGrace + time.Minute)
-	f.expect("service-short: has 1 of 2 tasks: web.1 on host-a is preparing")
+	f.expect("service-short: has 1 of 2 tasks: web.1 is still preparing")
 }
 
 func TestRestarts(t *testing.T) {
@@ -191,7 +191,7 @@ func TestRestarts(t *testing.T) {
 
 	f = newFixture(t)
 	f.restart(5, time.Minute, swarm.TaskStateFailed)
-	f.expect("task-restarts: keeps restarting: web.1 on host-a: exit 3")
+	f.expect("task-restarts: keeps restarting: web.1 failed on host-a: exit 3")
 	f.pass(status.RecentTime)
 	f.expect()
 
@@ -222,7 +222,7 @@ func TestUpdatesAndRuns(t *testing.T) {
 func TestNodeDown(t *testing.T) {
 	f := newFixture(t)
 	f.node(func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
-	f.expect("node-down: is down", "service-down: has 0 of 2 tasks: web.1 on host-a: its node is down")
+	f.expect("node-down: is down", "service-down: has 0 of 2 tasks: node host-a is down")
 	f.node(func(n *cluster.Node) { n.Status.Message = cluster.NodeLeftMessage })
 	f.expect("service-down")
 	f.node(func(n *cluster.Node) { n.Status.Message, n.Spec.Availability = "", swarm.NodeAvailabilityDrain })

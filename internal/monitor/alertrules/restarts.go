@@ -8,22 +8,17 @@ const maxRestarts = 5
 
 func taskRestarts(w *World, s *service) Verdict {
 	v := fine("has stopped restarting")
-	for _, tasks := range s.troubled {
-		newest := tasks[0]
-		if newest.Attempt < maxRestarts || tasks.lastExitWasClean() {
-			continue
-		}
+	if s.Restarts.Count > 0 {
+		return problem("keeps restarting").because(status.DescribeTask(w.snap, s.Restarts.Last))
+	}
 
-		if status.CountFailures(tasks, w.now).Count >= maxRestarts {
-			return problem("keeps restarting").because(w.explainSlot(tasks))
-		}
-
-		// The task history may be too short to count. A slot whose task is always this young restarts as often.
-		if len(tasks) < maxRestarts && w.now.Sub(newest.CreatedAt) < status.RecentTime/maxRestarts {
-			v = problem("keeps restarting").because(w.explainSlot(tasks))
+	// The task history may be too short to count. A slot whose task is always this young restarts as often.
+	for _, slot := range s.Slots {
+		isYoung := w.now.Sub(slot[0].CreatedAt) < status.RecentTime/maxRestarts
+		if isYoung && slot[0].Attempt >= maxRestarts && len(slot) < maxRestarts && !slot.HasExitedCleanly() {
+			v = problem("keeps restarting").because(status.DescribeTask(w.snap, slot.FindCause()))
 			v.Wait = status.RecentTime
 		}
 	}
-
 	return v
 }

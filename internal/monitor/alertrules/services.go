@@ -24,9 +24,9 @@ const (
 
 func serviceDown(w *World, s *service) Verdict {
 	switch {
-	case s.JobStatus != nil || s.wanted == 0:
+	case s.JobStatus != nil || s.Wanted == 0:
 		return fine("needs no tasks now")
-	case s.running > 0:
+	case s.Running > 0:
 		return fine("runs again")
 	}
 	return w.describeShortage(s)
@@ -34,67 +34,25 @@ func serviceDown(w *World, s *service) Verdict {
 
 func serviceShort(w *World, s *service) Verdict {
 	switch {
-	case s.JobStatus != nil || s.wanted == 0:
+	case s.JobStatus != nil || s.Wanted == 0:
 		return fine("needs no tasks now")
-	case s.running >= s.wanted:
+	case s.Running >= s.Wanted:
 		return fine("has all its tasks again")
-	case s.running == 0: // service-down takes over
+	case s.Running == 0: // service-down takes over
 		return unknown()
-	case status.IsUpdating(&s.Service.Service) && !slices.ContainsFunc(s.troubled, w.isStuck): // a long update always lacks a task
+	case status.IsUpdating(&s.Service.Service) && !s.IsStuck: // a long update always lacks a task
 		return unknown()
 	}
 	return w.describeShortage(s)
 }
 
-func (w *World) lacksTask(tasks slot) bool { return !slices.ContainsFunc(tasks, w.isRunning) }
-
-// isStuck reports whether a slot lacks a task for another reason than a recent replacement.
-func (w *World) isStuck(tasks slot) bool {
-	return w.lacksTask(tasks) && (tasks[0].Attempt > 0 || w.now.Sub(tasks[0].CreatedAt) >= deployGrace)
-}
-
 func (w *World) describeShortage(s *service) Verdict {
-	v := problem("has %d of %d tasks", s.running, s.wanted)
+	v := problem("has %d of %d tasks", s.Running, s.Wanted)
 	if w.now.Sub(s.UpdatedAt) < deployGrace {
 		v.Wait = deployGrace
 	}
 
-	if unmet := s.UnmetDependencies(); len(unmet) > 0 {
-		return v.because("it waits for " + unmet[0].String())
-	}
-	if s.Held != nil && s.PreviousSpec == nil && s.UpdateStatus != nil {
-		return v.because(s.UpdateStatus.Message)
-	}
-	if i := slices.IndexFunc(s.troubled, w.lacksTask); i >= 0 {
-		return v.because(w.explainSlot(s.troubled[i]))
-	}
-	return v
-}
-
-// explainSlot describes the slot's newest task or, if that is a restart without an error yet, what led to it.
-func (w *World) explainSlot(tasks slot) string {
-	t := tasks[0]
-	if t.Status.Err == "" && t.Attempt > 0 {
-		t = cmp.Or(tasks.lastEnded(), t)
-	}
-
-	name := t.Name()
-	if t.Global {
-		name = t.ServiceName
-	}
-	if n := w.nodes[t.NodeID]; n != nil {
-		name += " on " + nodeName(n)
-	}
-
-	switch {
-	case t.Status.Err != "":
-		return name + ": " + t.Status.Err
-	case t.Status.State == swarm.TaskStateComplete:
-		return name + " exited with code 0"
-	case t.NodeID != "" && !w.isUp(t.NodeID):
-		return name + ": its node is down"
-	}
-	return name + " is " + string(t.Status.State)
+	return v.because(s.Lack)
 }
 
 func taskMemory(_ *World, s *service) Verdict {

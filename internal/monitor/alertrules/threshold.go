@@ -85,7 +85,7 @@ func (t *threshold) judgeService(w *World, s *service) Verdict {
 		return fine("is no longer watched")
 	case t.measure.OfRequests():
 		return t.judgeRequests(w, s)
-	case s.running == 0:
+	case s.Running == 0:
 		return t.judge(0)
 	case s.usage == nil:
 		return unknown()

@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// minRestDelay is the restart delay from which a task that exits with 0 counts as periodic work, not as an outage.
-const minRestDelay = time.Minute
+// patience is longer than the console's, since an alert wakes somebody.
+var patience = status.Patience{Exits: maxRestarts, Start: deployGrace}
 
 // Signals holds what a manager knows beyond the records. Its maps are by node ID, and nil until it knows.
 type Signals struct {
@@ -42,18 +42,12 @@ type World struct {
 // service holds a service with a summary of its tasks.
 type service struct {
 	*cluster.Service
-	running int // slots
-	wanted  int
-	// troubled holds the slots that lack a running task or have been restarted.
-	troubled []slot
+	status.Standing
 	// usage is nil if no task was measured. It is partial if a node with a running task has not reported.
 	usage    *usage.Row
 	partial  bool
 	lastKill *usage.Kill
 }
-
-// slot holds the tasks of a slot, newest first. It is never empty.
-type slot []*cluster.Task
 
 // NewWorld summarizes the records, in one pass over all tasks.
 func NewWorld(snap *store.Snapshot, now time.Time, signals Signals) *World {
@@ -96,98 +90,17 @@ func (w *World) addReports() {
 }
 
 func (w *World) summarize(record *cluster.Service) *service {
-	s := &service{Service: record}
-	slots := w.listSlots(record)
-	if record.Spec.Mode.Replicated != nil {
-		s.wanted = max(0, int(record.Replicas())-len(slots)) // not created yet
-	}
-
-	for _, tasks := range slots {
-		i := slices.IndexFunc(tasks, w.isRunning)
-		if i < 0 && w.isExcused(tasks) {
-			continue
-		}
-
-		s.wanted++
-		if i >= 0 {
-			node := w.nodes[tasks[i].NodeID]
-			s.running++
-			s.partial = s.partial || node.FeatureLevel() >= cluster.Level2 && w.signals.Reports[node.ID] == nil
-		}
-		if i < 0 || tasks[0].Attempt > 0 {
-			s.troubled = append(s.troubled, tasks)
-		}
-	}
-
-	if record.Spec.Mode.Replicated != nil {
-		s.wanted = min(s.wanted, int(record.Replicas()))
-	}
+	s := &service{Service: record, Standing: status.JudgeStanding(w.snap, record, w.now, patience)}
+	s.partial = slices.ContainsFunc(s.Slots, func(slot status.Slot) bool {
+		t := slot.FindRunning(w.snap)
+		return t != nil && w.nodes[t.NodeID].FeatureLevel() >= cluster.Level2 && w.signals.Reports[t.NodeID] == nil
+	})
 	return s
-}
-
-func (w *World) listSlots(s *cluster.Service) (slots []slot) {
-	bySlot := func(a, b *cluster.Task) int {
-		if a.Global {
-			return cmp.Compare(a.NodeID, b.NodeID)
-		}
-		return cmp.Compare(a.Slot, b.Slot)
-	}
-
-	tasks := slices.Collect(w.snap.TasksByService(s.ID))
-	tasks = slices.DeleteFunc(tasks, func(t *cluster.Task) bool {
-		return t.DesiredState == swarm.TaskStateRemove || t.IsCanary()
-	})
-	slices.SortFunc(tasks, func(a, b *cluster.Task) int {
-		return cmp.Or(bySlot(a, b), status.NewestFirst(a, b))
-	})
-
-	start := 0
-	for i := range tasks {
-		if i+1 == len(tasks) || bySlot(tasks[i], tasks[i+1]) != 0 {
-			slots = append(slots, tasks[start:i+1])
-			start = i + 1
-		}
-	}
-
-	return slots
-}
-
-func (w *World) isRunning(t *cluster.Task) bool {
-	return t.Status.State == swarm.TaskStateRunning && t.WantsToRun() && w.isUp(t.NodeID)
 }
 
 func (w *World) isUp(nodeID string) bool {
 	n := w.nodes[nodeID]
 	return n != nil && n.Status.State != swarm.NodeStateDown
-}
-
-// isExcused reports whether a slot has no running task on purpose.
-func (w *World) isExcused(tasks slot) bool {
-	newest := tasks[0]
-	if newest.Global && !newest.WantsToRun() {
-		inUse := w.isUp(newest.NodeID) && w.nodes[newest.NodeID].Spec.Availability == swarm.NodeAvailabilityActive
-		return !inUse || !status.HasFailed(newest)
-	}
-	if !newest.WantsToRun() {
-		return newest.Status.State == swarm.TaskStateComplete
-	}
-
-	policy := newest.Spec.RestartPolicy
-	periodic := policy != nil && policy.Delay != nil && *policy.Delay >= minRestDelay
-	return periodic && tasks.lastExitWasClean() && w.now.Before(newest.StartAt.Add(minRestDelay))
-}
-
-// lastEnded returns the newest task that has ended, or nil.
-func (s slot) lastEnded() *cluster.Task {
-	if i := slices.IndexFunc(s, (*cluster.Task).Ended); i >= 0 {
-		return s[i]
-	}
-	return nil
-}
-
-func (s slot) lastExitWasClean() bool {
-	t := s.lastEnded()
-	return t != nil && t.Status.State == swarm.TaskStateComplete
 }
 
 func nodeName(n *cluster.Node) string { return cmp.Or(n.Description.Hostname, n.ID) }

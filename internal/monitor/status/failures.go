@@ -2,7 +2,6 @@ package status
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -26,12 +25,7 @@ type Failures struct {
 	Last *cluster.Task
 }
 
-// CountFailures counts the recent failures among the tasks of one slot, which it sorts with the newest first.
-func CountFailures(tasks []*cluster.Task, now time.Time) Failures {
-	slices.SortFunc(tasks, NewestFirst)
-	return countSince(tasks, now.Add(-RecentTime), HasFailed)
-}
-
+// countSince counts the failures among the tasks of one slot, of which the newest is the first.
 func countSince(tasks []*cluster.Task, since time.Time, hasFailed func(*cluster.Task) bool) (f Failures) {
 	for i, t := range tasks {
 		if hasFailed(t) && t.EndedAt.After(since) {

@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -34,7 +35,8 @@ func TestCountFailures(t *testing.T) {
 		"a history of 1":  {[]*cluster.Task{task(1, 4, failed), task(2, 3, runs)}, "2 false"},
 		"beyond the list": {[]*cluster.Task{task(7, 5, failed), task(8, 4, failed), task(9, 3, runs)}, "3 true"},
 	} {
-		f := CountFailures(c.tasks, now)
+		slices.SortFunc(c.tasks, NewestFirst)
+		f := countSince(c.tasks, now.Add(-RecentTime), HasFailed)
 		if got := fmt.Sprint(f.Count, f.AtLeast); got != c.want || (f.Last == nil) != (f.Count == 0) {
 			t.Errorf("%s: got %+v, want %s", name, f, c.want)
 		}

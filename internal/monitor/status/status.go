@@ -4,6 +4,8 @@
 // A caller makes a [Service] from records ([FromRecords]) or from the API's answers ([FromAPI]), and passes it to
 // [Judge] or, with the others of its stack, to [JudgeAll]. Nothing is remembered between calls: how long a task has run
 // and how often a slot has failed are read from the tasks' times.
+//
+// That verdict is on the service's current spec. [JudgeStanding] says how well it serves meanwhile, with any spec.
 package status
 
 import (
@@ -45,6 +47,8 @@ type Patience struct {
 	Exits int
 	// CountsRejections counts a task that its node could not start as an exit.
 	CountsRejections bool
+	// Start is how long a task may take to start before its slot is stuck. It must leave time to pull an image.
+	Start time.Duration
 }
 
 // Verdict is the judgement of one service.
@@ -144,7 +148,7 @@ func (s Service) judgeSlots(now time.Time) Verdict {
 	}
 
 	v := Verdict{State: Up}
-	filled, steady := map[slotID]bool{}, uint64(0)
+	filled, hasEnded, steady := map[slotID]bool{}, map[slotID]bool{}, uint64(0)
 	for _, t := range s.Tasks {
 		wanted, steadyAt := t.DesiredState == swarm.TaskStateRunning, t.RunningAt.Add(monitor)
 		switch {
@@ -153,6 +157,8 @@ func (s Service) judgeSlots(now time.Time) Verdict {
 				filled[slotOf(t)] = true
 				v.upAt = latest(v.upAt, t.EndedAt)
 			}
+		case t.Status.State == swarm.TaskStateComplete && isPeriodic(&t.Spec) && !hasEnded[slotOf(t)]: // it rests
+			filled[slotOf(t)] = true
 		case t.Status.State != swarm.TaskStateRunning, !wanted:
 		case monitor == 0, !now.Before(steadyAt):
 			filled[slotOf(t)] = true
@@ -161,6 +167,9 @@ func (s Service) judgeSlots(now time.Time) Verdict {
 		default:
 			v.Young++
 			v.ChangesAt = latest(v.ChangesAt, steadyAt)
+		}
+		if t.Ended() {
+			hasEnded[slotOf(t)] = true
 		}
 	}
 

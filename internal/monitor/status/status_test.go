@@ -243,3 +243,14 @@ func TestCrashLoopShowsInAShortHistory(t *testing.T) {
 		}
 	}
 }
+
+func TestPeriodicWorkIsUpWhileItRests(t *testing.T) {
+	f, expect := startWatch(t)
+	s := f.addService("dump", "")
+	s.Spec.TaskTemplate.RestartPolicy.Delay = new(24 * time.Hour)
+	f.addTask("dump", swarm.TaskStateComplete, time.Hour).Spec = s.Spec.TaskTemplate
+	expect("", "")
+
+	f.addTask("dump", swarm.TaskStateFailed, time.Minute).CreatedAt = f.now
+	expect("dump", "")
+}

@@ -135,6 +135,8 @@ func (s *Survey) IsDone(name string) bool {
 func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	if service.State != string(status.Up) && service.ID != "" {
 		notes = append(notes, s.FindCause(service))
+	} else if service.Reason != "" {
+		notes = append(notes, service.Reason)
 	}
 	if service.WaitsFor != "" {
 		notes = append(notes, "waits for "+service.WaitsFor)

@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // maxEntries limits the users' changes in the activity, and the events apart from them, so that a service that keeps
@@ -65,8 +66,8 @@ func (s *Swarm) serviceEvents() (events []wire.ActivityEntry) {
 		}
 
 		for t := range s.Records.AllTasksOf(svc.ID) {
-			if hasFailed(t) {
-				e.At, e.What = t.EndedAt, s.describeEnd(t)
+			if status.HasFailed(t) {
+				e.At, e.What = t.EndedAt, status.DescribeTask(s.Records, t)
 				events = append(events, e)
 			}
 		}

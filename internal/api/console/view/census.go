@@ -18,13 +18,6 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-const (
-	// startTime is how long a task may take to start before that counts as a problem. It leaves time to pull an image.
-	startTime = 2 * time.Minute
-	// minRestarts is how many recent failures of one slot make a service "restarting".
-	minRestarts = 2
-)
-
 // census holds the rows of all services and nodes, by ID. It takes a pass over all tasks, which all readers share.
 type census struct {
 	services map[string]serviceSummary
@@ -45,13 +38,6 @@ type serviceSummary struct {
 type trouble struct {
 	why   string
 	since time.Time
-}
-
-// slot holds a slot's tasks, and the two that determine its state. Either may be nil.
-type slot struct {
-	tasks   []*cluster.Task
-	current *cluster.Task
-	ended   *cluster.Task // the latest
 }
 
 func (s *Swarm) counted() *census {
@@ -115,29 +101,22 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		Load:    s.census.loadOf(svc.ID),
 	}}
 
-	completed, slots := 0, s.slotsOf(svc)
-	for _, sl := range slots {
-		s.census.countOnNode(sl)
-		if sl.tasks[0].IsCanary() { // it is no replica, so the service cannot lack it
-			continue
-		}
-
-		if sl.current == nil && sl.ended != nil && sl.ended.Status.State == swarm.TaskStateComplete {
-			completed++
-		} else if sum.trouble.why == "" {
-			sum.trouble = s.troubleOf(sl)
-		}
+	standing := status.JudgeStanding(s.Records, svc, s.Now, status.ForPeople)
+	for _, slot := range standing.Slots {
+		s.countOnNode(slot)
 	}
-	sum.Restarts = s.findRestarts(slots)
-
-	if unmet := svc.UnmetDependencies(); len(unmet) > 0 && s.Now.Sub(svc.UpdatedAt) > startTime {
-		sum.trouble = trouble{"it waits for service " + unmet[0].Service, svc.UpdatedAt}
+	if standing.IsStuck {
+		sum.trouble = trouble{standing.Lack, standing.LackSince}
+	}
+	if f := standing.Restarts; f.Count > 0 {
+		why := status.DescribeTask(s.Records, f.Last)
+		sum.Restarts = &wire.Restarts{Count: f.Count, AtLeast: f.AtLeast, Error: why, At: f.Last.EndedAt}
 	}
 
 	if svc.JobStatus != nil {
 		sum.State = s.jobState(svc, &sum)
 	} else {
-		sum.State = serviceState(svc, &sum, completed)
+		sum.State = serviceState(svc, &sum, standing.Running < standing.Wanted)
 	}
 	if sum.State == "ok" && len(s.census.concerns[sum.Name]) > 0 {
 		sum.State = "warning"
@@ -185,115 +164,29 @@ func siteURLs(svc *cluster.Service) (urls []string) {
 	return urls
 }
 
-// slotsOf returns the slots of a service or of a job's current run.
-func (s *Swarm) slotsOf(svc *cluster.Service) (slots []*slot) {
-	byClaim := map[string]*slot{}
-	for t := range s.Records.TasksByService(svc.ID) {
-		ofOtherRun := svc.JobStatus != nil && t.JobIteration != nil && *t.JobIteration != svc.JobStatus.JobIteration
-		if ofOtherRun || t.DesiredState == swarm.TaskStateRemove {
-			continue
-		}
-
-		claim := t.SlotClaim()
-		if byClaim[claim] == nil {
-			byClaim[claim] = &slot{}
-			slots = append(slots, byClaim[claim])
-		}
-
-		sl := byClaim[claim]
-		sl.tasks = append(sl.tasks, t)
-		switch {
-		case isCurrent(t) && (sl.current == nil || isRunning(t)):
-			sl.current = t
-		case t.Ended() && (sl.ended == nil || t.CreatedAt.After(sl.ended.CreatedAt)):
-			sl.ended = t
-		}
-	}
-
-	return slots
-}
-
 func isCurrent(t *cluster.Task) bool { return t.WantsToRun() && !t.Ended() }
 func isRunning(t *cluster.Task) bool { return t != nil && t.Status.State == swarm.TaskStateRunning }
 
-func hasFailed(t *cluster.Task) bool {
-	return t != nil && status.HasFailed(t)
-}
-
-func (c *census) countOnNode(sl *slot) {
-	t := sl.current
-	if !isRunning(t) && hasFailed(sl.ended) {
-		t = sl.ended
-	}
-	if t == nil {
-		return
+func (s *Swarm) countOnNode(slot status.Slot) {
+	t := cmp.Or(slot.FindRunning(s.Records), slot.FindCause())
+	if t.Ended() && !status.HasFailed(t) {
+		t = slot[0]
 	}
 
-	switch node := c.nodes[t.NodeID]; {
+	switch node := s.census.nodes[t.NodeID]; {
 	case isDown(node):
+	case status.HasFailed(t):
+		node.Failed++
+	case !isCurrent(t):
 	case isRunning(t):
 		node.Running++
-	case hasFailed(t):
-		node.Failed++
 	default:
 		node.Starting++
 	}
 }
 
-func (s *Swarm) troubleOf(sl *slot) trouble {
-	switch t := sl.current; {
-	case t != nil && t.NodeID != "" && isDown(s.census.nodes[t.NodeID]):
-		return trouble{why: "node " + control.NodeDisplayName(s.Records, t.NodeID) + " is down"}
-	case isRunning(t):
-	case t != nil && t.Status.Err != "":
-		return trouble{t.Status.Err, t.CreatedAt}
-	case hasFailed(sl.ended), sl.ended != nil && (t == nil || t.Attempt > 0):
-		return trouble{s.describeEnd(sl.ended), sl.ended.EndedAt}
-	case t != nil && s.Now.Sub(t.CreatedAt) > startTime:
-		return trouble{fmt.Sprintf("%s is still %s", s.taskName(t), t.Status.State), t.CreatedAt}
-	}
-	return trouble{}
-}
-
-// findRestarts describes the slot that has failed most often of late, or returns nil if none keeps failing.
-func (s *Swarm) findRestarts(slots []*slot) *wire.Restarts {
-	var worst status.Failures
-	for _, sl := range slots {
-		if f := status.CountFailures(sl.tasks, s.Now); f.Count > worst.Count {
-			worst = f
-		}
-	}
-	if worst.Count < minRestarts {
-		return nil
-	}
-
-	return &wire.Restarts{
-		Count:   worst.Count,
-		AtLeast: worst.AtLeast,
-		Error:   s.describeEnd(worst.Last),
-		At:      worst.Last.EndedAt,
-	}
-}
-
-// taskName names a global service's task after its node's name rather than its ID.
-func (s *Swarm) taskName(t *cluster.Task) string {
-	if t.Slot == 0 && t.NodeID != "" && !t.IsSide() {
-		return t.ServiceName + "." + control.NodeDisplayName(s.Records, t.NodeID)
-	}
-	return t.Name()
-}
-
-func (s *Swarm) describeEnd(t *cluster.Task) string {
-	node := control.NodeDisplayName(s.Records, t.NodeID)
-	if hasFailed(t) {
-		return fmt.Sprintf("%s failed on %s: %s", s.taskName(t), node, t.Status.Err)
-	}
-	return fmt.Sprintf("%s exited on %s", s.taskName(t), node)
-}
-
-// serviceState does not miss the completed tasks, which exited with 0 and are not to be restarted.
-func serviceState(svc *cluster.Service, sum *serviceSummary, completed int) string {
-	short := sum.Running+completed < sum.Desired
+// serviceState returns the console's word for the standing of a service.
+func serviceState(svc *cluster.Service, sum *serviceSummary, short bool) string {
 	switch {
 	case short && sum.trouble.why != "" && sum.Running == 0:
 		return "down"

@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // The limits of a list of tasks.
@@ -50,7 +51,7 @@ func (s *Swarm) newTaskRow(t *cluster.Task) wire.TaskRow {
 	row := wire.TaskRow{
 		Canary:  t.IsCanary(),
 		ID:      t.ID,
-		Name:    s.taskName(t),
+		Name:    status.TaskName(s.Records, t),
 		Service: t.ServiceName,
 		Slot:    t.Slot,
 		Node:    control.NodeDisplayName(s.Records, t.NodeID),
@@ -62,7 +63,7 @@ func (s *Swarm) newTaskRow(t *cluster.Task) wire.TaskRow {
 		Error:   t.Status.Err,
 	}
 
-	if c := t.Status.ContainerStatus; t.Ended() && c != nil && (c.ExitCode != 0 || !hasFailed(t)) {
+	if c := t.Status.ContainerStatus; t.Ended() && c != nil && (c.ExitCode != 0 || !status.HasFailed(t)) {
 		row.ExitCode = &c.ExitCode
 	}
 	if t.OccupiesNode() && isDown(s.counted().nodes[t.NodeID]) {
