@@ -53,6 +53,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	}
 
 	host.PortBindings = bindings
+	owned, fills := listFolders(t)
 	return engine.Spec{
 		Name: taskName(t),
 		Config: &container.Config{
@@ -75,6 +76,8 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 		HostConfig: host,
 		Ingress:    meshAddr(t),
 		Egress:     egress,
+		Owned:      owned,
+		Fills:      fills,
 
 		SharesBridge: egress == nil && cluster.UsesNetwork(&t.Spec, cluster.BridgeNetwork),
 	}, nil

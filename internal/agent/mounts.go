@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"path"
 
 	"github.com/moby/moby/api/types/mount"
 
@@ -21,4 +22,21 @@ func (r *runner) waitForMountedImages(taskCtx context.Context, t *cluster.Task) 
 	}
 
 	return nil
+}
+
+// listFolders returns Owned and Fills of a task's engine.Spec. On the user's machine, a relative source is theirs.
+func listFolders(t *cluster.Task) (owned []string, fills map[string]string) {
+	for _, m := range t.Spec.ContainerSpec.Mounts {
+		if !m.ReadOnly && cluster.IsFromFolder(t.Labels[cluster.LabelStack], m) {
+			owned = append(owned, path.Clean(m.Target))
+		}
+
+		if from := cluster.FilledFrom(m); from != "" {
+			if fills == nil {
+				fills = map[string]string{}
+			}
+			fills[path.Clean(m.Target)] = from
+		}
+	}
+	return owned, fills
 }

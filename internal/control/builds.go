@@ -56,7 +56,8 @@ func (c *Control) Builders(ctx context.Context, stack string, constraints []stri
 	for _, platform := range listPlatforms(nodes) {
 		builders := []shoalapi.Builder{}
 		for _, n := range m.chooseBuilders(ctx, snap, stack, platform) {
-			builders = append(builders, shoalapi.Builder{ID: n.ID, Name: builderName(n)})
+			isRecent := n.FeatureLevel() >= cluster.Level5
+			builders = append(builders, shoalapi.Builder{ID: n.ID, Name: builderName(n), TakesContexts: isRecent})
 		}
 		out.Nodes[platform] = builders
 	}

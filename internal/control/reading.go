@@ -3,7 +3,6 @@ package control
 import (
 	"fmt"
 	"path"
-	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 
@@ -23,9 +22,8 @@ func checkReadingKept(s, old *cluster.Service) error {
 		return nil
 	}
 
-	prefix := old.Spec.Labels[cluster.LabelStack] + "_bind-"
 	for _, was := range old.Spec.TaskTemplate.ContainerSpec.Mounts {
-		if was.Type != mount.TypeVolume || !strings.HasPrefix(was.Source, prefix) {
+		if was.Type != mount.TypeVolume || !cluster.IsFromFolder(old.Spec.Labels[cluster.LabelStack], was) {
 			continue
 		}
 

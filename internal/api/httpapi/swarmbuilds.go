@@ -65,6 +65,7 @@ func (a *api) buildForSwarm(c *call) error {
 		Egress:     egress,
 		Dockerfile: req.Dockerfile,
 		Context:    newClientContext(body, req.Files, out),
+		Contexts:   req.Contexts,
 		Secrets:    req.Secrets,
 		OnProgress: out.sendProgress,
 	}

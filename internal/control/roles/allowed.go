@@ -58,7 +58,7 @@ var allowedFields = map[string]string{
 	"swarm.SecretSpec":  "Annotations Data Templating",
 	"swarm.ConfigSpec":  "Annotations Data Templating",
 
-	"shoalapi.Build":       "BuildRecipe Files Title NoCache Pull Secrets Logins",
+	"shoalapi.Build":       "BuildRecipe Files Title NoCache Pull Secrets Logins Contexts",
 	"shoalapi.BuildRecipe": "Dockerfile Target Args Labels Network Hosts ShmSize Ulimits",
 	"registry.AuthConfig":  "Username Password Auth ServerAddress IdentityToken RegistryToken",
 }
@@ -67,7 +67,7 @@ var allowedFields = map[string]string{
 var allowedLabels = []string{
 	"shoal.alert", "shoal.depends-on", "shoal.edge", "shoal.http", "shoal.keeps", "shoal.logs.keep", "shoal.rebalance",
 	"shoal.stack.revision", "shoal.sticky", "shoal.data", "shoal.copies", "shoal.every", "shoal.recover-after",
-	"shoal.pre-start", "shoal.post-start", "shoal.pre-stop", "shoal.owner", "shoal.http.log",
+	"shoal.pre-start", "shoal.post-start", "shoal.pre-stop", "shoal.owner", cluster.LabelFill, "shoal.http.log",
 	"shoal.data.overlap", "shoal.http.raw-path", "shoal.reading",
 	"shoal.corrections", "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,

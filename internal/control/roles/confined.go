@@ -134,6 +134,8 @@ func (f fence) checkVolume(m mount.Mount) error {
 	switch {
 	case m.Type == mount.TypeTmpfs:
 		return nil
+	case IsShared(volumeOptionsOf(m).Labels) && cluster.FilledFrom(m) != "": // it writes even through :ro
+		return fmt.Errorf("the label %s on the shared volume %q", cluster.LabelFill, m.Source)
 	case IsShared(volumeOptionsOf(m).Labels):
 		// A template could follow the service's labels, which the operator sets, to any volume or device.
 		if text, _ := store.Marshal(m); hasTemplate(string(text)) {

@@ -56,6 +56,12 @@ func (b *Builder) Build(
 
 	// A build that waits has nothing in BuildKit yet, and so outlasts a crash.
 	if o.Capped != nil {
+		if _, err := o.Capped.Context.List(); err != nil { // a slow client must not hold the turn meanwhile
+			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
+		}
+		if err := b.addNamedContexts(ctx, attrs, o.Capped); err != nil {
+			return "", err
+		}
 		if err := b.turn.take(ctx, o.Capped); err != nil {
 			return "", err
 		}
@@ -86,7 +92,7 @@ func (b *Builder) Build(
 	}
 
 	if request.Session == "" {
-		s, err := bk.startSession(ctx, &o)
+		s, err := b.startSession(ctx, bk, &o)
 		if err != nil {
 			return "", err
 		}
@@ -137,10 +143,11 @@ func exporters(output *engine.BuildOutput, names []string) []*controlapi.Exporte
 
 // startSession starts a session that serves the credentials of o, and the secrets and files of a capped build. The
 // caller must close it.
-func (bk *instance) startSession(ctx context.Context, o *engine.BuildOptions) (*session.Session, error) {
+func (b *Builder) startSession(ctx context.Context, bk *instance, o *engine.BuildOptions) (*session.Session, error) {
 	cacheKey := ""
 	if o.Capped != nil {
-		cacheKey = contextKey(o.Capped)
+		files, _ := o.Capped.Context.List() // [Builder.Build] has read them
+		cacheKey = contextKey(o.Capped) + " " + sumFolderModes(files)
 	}
 
 	s, err := session.NewSession(ctx, cacheKey)
@@ -153,6 +160,9 @@ func (bk *instance) startSession(ctx context.Context, o *engine.BuildOptions) (*
 	if o.Capped != nil {
 		s.Allow(secretsprovider.FromMap(o.Capped.Secrets))
 		s.Allow(&fileServer{build: o.Capped})
+		if len(o.Capped.Contexts) > 0 {
+			s.Allow(b.serveResults())
+		}
 	}
 
 	go func() { _ = s.Run(ctx, bk.dialSession) }() // until Close; a build that misses it fails by itself

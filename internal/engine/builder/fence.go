@@ -123,6 +123,11 @@ func (c *fencedClient) ResolveImageConfig(
 	ref string,
 	opt sourceresolver.Opt,
 ) (string, digest.Digest, []byte, error) {
+	if opt.OCILayoutOpt != nil { // see resultsLayout
+		c.bases.Store("oci-layout://"+ref, true)
+		return c.Client.ResolveImageConfig(ctx, ref, opt)
+	}
+
 	name, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
 		return "", "", nil, err
@@ -142,6 +147,9 @@ func (c *fencedClient) ResolveImageConfig(
 	}
 
 	c.bases.Store("docker-image://"+pinned.String(), true)
+	if strings.HasPrefix(opt.LogName, "[context ") { // the frontend does not pin the image of a named context
+		ref = pinned.String()
+	}
 	return ref, base.Manifest, base.Data, nil
 }
 

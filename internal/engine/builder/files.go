@@ -2,8 +2,10 @@ package builder
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"io/fs"
 	"slices"
 	"sync"
 	"time"
@@ -142,6 +144,26 @@ func statOf(f engine.BuildFile) *fstypes.Stat {
 		Linkname: f.Link,
 		ModTime:  time.Unix(f.Time, int64(nanoseconds)).UnixNano(),
 	}
+}
+
+// sumFolderModes returns a part of a context's key in the cache, under which no folder ever changes its mode: BuildKit
+// would not notice. A new folder with the usual mode leaves it as it is.
+func sumFolderModes(files []engine.BuildFile) string {
+	usual, counts := fs.ModeDir|0o755, map[fs.FileMode]int{}
+	for _, f := range files {
+		counts[f.Mode]++
+		if f.Mode.IsDir() && counts[f.Mode] > counts[usual] {
+			usual = f.Mode
+		}
+	}
+
+	hash := sha256.New()
+	for _, f := range files {
+		if f.Mode.IsDir() && f.Mode != usual {
+			fmt.Fprintf(hash, "%q %o", f.Path, f.Mode)
+		}
+	}
+	return fmt.Sprintf("%o-%x", usual, hash.Sum(nil))
 }
 
 func (t *transfer) receiveRequests() error {

@@ -177,6 +177,11 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
+	if err := e.prepareFolders(ctx, c, &s); err != nil {
+		undo()
+		return "", nil, err
+	}
+
 	if err := e.writeSecrets(c, s.Files); err != nil {
 		undo()
 		return "", nil, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
@@ -109,11 +110,15 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 	return func() error { return errors.Join(unmountSubpath(), unmount()) }, nil
 }
 
-// createMountPoints creates the mount points that lie below c's read-only image mounts, which the runtime cannot do.
-// They go into the container's own snapshots. If one cannot be created, the runtime fails and names it.
+// createMountPoints creates the mount points that lie below c's read-only image mounts and filled volumes, which the
+// runtime cannot do. If one cannot be created, the runtime fails and names it.
 func (e *Engine) createMountPoints(c *ledger.Container, all []specs.Mount) {
 	for i, image := range c.Mounts {
-		if image.Type != mounttypes.TypeImage || image.RW {
+		isFilled := image.Type == mounttypes.TypeVolume && slices.ContainsFunc(c.HostConfig.Mounts,
+			func(m mounttypes.Mount) bool {
+				return m.Source == image.Name && m.VolumeOptions != nil && m.VolumeOptions.Labels[labelFill] != ""
+			})
+		if image.Type != mounttypes.TypeImage && !isFilled || image.RW {
 			continue
 		}
 

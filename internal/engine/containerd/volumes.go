@@ -76,31 +76,35 @@ func (e *Engine) populateVolumes(ctx context.Context, c *ledger.Container, mount
 		return err
 	}
 
-	return e.volumes.Populate(ctx, c.ID, mounts, c.Mounts, func(f func(root string) error) (err error) {
-		layers, err := e.snapshots.Mounts(ctx, c.ID)
-		if err != nil {
-			return err
+	withRootfs := func(f func(root string) error) error { return e.readNewRootfs(ctx, c, f) }
+	return e.volumes.Populate(ctx, c.ID, mounts, c.Mounts, withRootfs)
+}
+
+// readNewRootfs calls f with the files of a container that is being created.
+func (e *Engine) readNewRootfs(ctx context.Context, c *ledger.Container, f func(root string) error) (err error) {
+	layers, err := e.snapshots.Mounts(ctx, c.ID)
+	if err != nil {
+		return err
+	}
+
+	dir := filepath.Join(e.tempMountDir(), c.ID)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	defer func() {
+		if cleanupErr := mount.UnmountAll(dir, unix.MNT_DETACH); cleanupErr != nil {
+			err = errors.Join(err, cleanupErr)
+			return
 		}
 
-		dir := filepath.Join(e.tempMountDir(), c.ID)
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return err
-		}
-		defer func() {
-			if cleanupErr := mount.UnmountAll(dir, unix.MNT_DETACH); cleanupErr != nil {
-				err = errors.Join(err, cleanupErr)
-				return
-			}
+		err = errors.Join(err, os.Remove(dir))
+	}()
 
-			err = errors.Join(err, os.Remove(dir))
-		}()
+	if err := mount.All(readOnly(layers), dir); err != nil {
+		return err
+	}
 
-		if err := mount.All(readOnly(layers), dir); err != nil {
-			return err
-		}
-
-		return f(dir)
-	})
+	return f(dir)
 }
 
 // readOnly returns read-only copies of mounts. An overlay keeps its upper directory.

@@ -242,3 +242,19 @@ func isEmpty(dir string) (bool, error) {
 
 	return false, err
 }
+
+// Edit calls edit with the folder of a volume that is no mount of another file system, for one caller at a time.
+func (s *Store) Edit(name string, edit func(dir string) error) error {
+	e, err := s.find(name)
+	if err != nil {
+		return err
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	if e.hasBacking() {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s has driver options: remove it, or mount it by name", name)
+	}
+	return edit(s.dataDir(name))
+}

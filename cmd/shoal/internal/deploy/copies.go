@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -42,11 +43,25 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 		stack.Volumes = append(stack.Volumes, v.Name)
 	}
 
+	images, err := source.ListImages(ctx, d.cli, stack.Name)
+	stack.HasSource = func(image, hash string) bool {
+		found := images.Find(stack.Name, hash, image, nil)
+		return found != nil && found.ID == cluster.SwarmImageID(image)
+	}
+	if err != nil && d.state.TakesSubmissions { // an older swarm has no filled volumes
+		return err
+	}
+
+	isTold := map[string]bool{}
 	d.binds, err = files.Plan(ctx, stack)
 	for _, c := range d.binds {
 		d.inputs = append(d.inputs, func() []string { return c.Inputs(context.WithoutCancel(ctx)) })
 		for _, warning := range c.Warnings {
-			fmt.Fprintln(d.warnings, progress.Wrap(warning, "  "))
+			// Services with one source have the same to be told.
+			if _, text, _ := strings.Cut(warning, "service "+c.Bind.Service+": "); !isTold[text] {
+				isTold[text] = true
+				fmt.Fprintln(d.warnings, progress.Wrap(warning, "  "))
+			}
 		}
 	}
 
@@ -62,11 +77,16 @@ func (d *Deployment) describeBinds() files.Stack {
 		SecretFiles: d.stack.SecretFiles(),
 		HasNoFolder: d.opts.HasNoFolder,
 		IsCheckout:  d.opts.Commit != nil,
+
+		AllowsUntracked: slices.Contains(d.opts.Allow, files.AllowUntracked),
+		Spread:          map[string]string{},
+		Corrects:        d.stack.Corrects,
 	}
 
 	prefix := d.stack.Name + "_"
 	for _, spec := range d.stack.Services {
 		stack.Containers[strings.TrimPrefix(spec.Name, prefix)] = *spec.TaskTemplate.ContainerSpec
+		stack.Spread[strings.TrimPrefix(spec.Name, prefix)] = files.ExplainSpread(&spec)
 	}
 	for name, s := range d.current {
 		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
@@ -95,6 +115,11 @@ func (d *Deployment) sendCopies(ctx context.Context) error {
 			isTarget := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(c.Mount.Target) }
 			if i := slices.IndexFunc(mounts, isTarget); i >= 0 {
 				mounts[i] = c.Mount
+			}
+
+			isFilling := func(m mount.Mount) bool { return m.Target == c.Filling.Target }
+			if c.Filling != nil && !slices.ContainsFunc(mounts, isFilling) {
+				spec.TaskTemplate.ContainerSpec.Mounts = append(mounts, *c.Filling)
 			}
 		})
 	}

@@ -7,12 +7,16 @@ import (
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/secretcommand"
 	"shoal.dev/shoal/internal/cluster"
 )
 
 // DefaultTimeout limits a wait. It leaves time to pull images.
 const DefaultTimeout = 5 * time.Minute
+
+// AllowUntracked is the guard in [Options.Allow] that the client has itself.
+const AllowUntracked = files.AllowUntracked
 
 // The values of [Options.Resolve], and of --resolve-image.
 const (

@@ -69,7 +69,24 @@ func (d *Deployment) chooseServices() ([]string, error) {
 			}
 		}
 	}
-	return chosen, nil
+	return d.addSharers(chosen), nil
+}
+
+// addSharers adds the deployed services that fill a volume together with a chosen one. Their next task would otherwise
+// bring the earlier files back.
+func (d *Deployment) addSharers(chosen []string) []string {
+	for i := 0; i < len(chosen); i++ {
+		for _, other := range d.binds {
+			service := other.Bind.Service
+			shares := slices.ContainsFunc(d.binds, func(c files.Choice) bool {
+				return c.Filling != nil && c.Bind.Service == chosen[i] && c.Bind.Source == other.Bind.Source
+			})
+			if shares && !slices.Contains(chosen, service) && d.current[d.stack.Name+"_"+service].ID != "" {
+				chosen = append(chosen, service)
+			}
+		}
+	}
+	return chosen
 }
 
 // dropUnusedFiles leaves out the secrets and configs that no submitted service has.

@@ -29,13 +29,14 @@ const (
 
 // newSubmission returns the stack as the swarm takes it.
 func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
+	isOwnGuard := func(guard string) bool { return guard == AllowUntracked }
 	sub := shoalapi.Submission{
 		Secrets:       d.stack.Secrets,
 		Configs:       d.stack.Configs,
 		Prune:         d.opts.Prune,
 		RunsJobs:      d.opts.RunsJobs,
 		TakesRejected: d.opts.Resolve == ResolveAlways,
-		Allow:         d.opts.Allow,
+		Allow:         slices.DeleteFunc(slices.Clone(d.opts.Allow), isOwnGuard),
 		OnlyWarns:     d.opts.WarnsInSwarmReading && d.opts.Compose.Reading != compose.ReadingCompose,
 		Commit:        d.opts.Commit,
 		Warnings:      d.Warnings(),

@@ -64,7 +64,7 @@ revision is live, or waits for you to promote its canaries.`,
 func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Options) {
 	flags := cmd.Flags()
 	addFileFlags(cmd)
-	addAllowFlag(flags)
+	addAllowFlag(flags, deploy.AllowUntracked)
 	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
 	flags.String("accept-corrections", "", "Also change values that an older client misread; with ="+cluster.Corrections+
@@ -229,7 +229,7 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 		o.Commands.Terminal = os.Stdin
 	}
 
-	o.Allow, err = readAllowFlag(flags)
+	o.Allow, err = readAllowFlag(flags, deploy.AllowUntracked)
 	if err != nil {
 		return o, err
 	}

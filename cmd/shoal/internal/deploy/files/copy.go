@@ -33,7 +33,7 @@ type Copy struct {
 	uid, gid     int
 }
 
-// ownerOf returns the IDs of a service's numeric user, or root's. Only the service's image could resolve a name.
+// ownerOf returns the IDs of a service's numeric user, or root's. The node knows a name, and the image's user.
 func ownerOf(user string) (uid, gid int) {
 	parse := func(text string) int {
 		id, err := strconv.ParseUint(text, 10, 31)
@@ -126,7 +126,7 @@ func (c Copy) nameInImage(name string) string {
 
 // Inputs returns the paths whose change may change the choice, also after a refusal.
 func (c *Choice) Inputs(ctx context.Context) []string {
-	if c.Mount.Type == mount.TypeVolume && !isNamedLikeFile(c.Bind.Source) {
+	if c.Mount.Type == mount.TypeVolume && c.Copy == nil && !isNamedLikeFile(c.Bind.Source) {
 		return nil // a program on this machine may be writing its own data there
 	}
 

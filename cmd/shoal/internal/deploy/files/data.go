@@ -14,22 +14,26 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
-)
-
-// The usual names of what programs keep their data in. They only ever cause a warning.
-var (
-	dataFiles      = []string{"PG_VERSION", "ibdata1", "WiredTiger", "acme.json"}
-	dataExtensions = []string{".db", ".sqlite", ".sqlite3", ".rdb", ".aof"}
+	"shoal.dev/shoal/internal/lib/datafile"
 )
 
 // warnAboutData warns if a bind without :ro becomes a copy, and has parts that its user may expect to be kept.
 func (p *planner) warnAboutData(c *Choice, l *listing) {
-	b := c.Bind
+	fate := "are lost when a task ends"
+	if c.Mount.ReadOnly {
+		fate = "fail"
+	}
+	if found := p.findWrittenData(c.Bind, l); len(found) > 0 {
+		c.warn("%s looks like data, and writes to a copy %s: mount a volume there, or add :ro", listSome(found), fate)
+	}
+}
+
+// findWrittenData returns the parts of a bind without :ro that look like data, and that no other mount covers.
+func (p *planner) findWrittenData(b compose.Bind, l *listing) (found []string) {
 	if b.ReadOnly {
-		return
+		return nil
 	}
 
-	var found []string
 	for _, name := range findData(l, b.Target) {
 		target := path.Join(b.Target, name)
 		covers := func(m mount.Mount) bool { return isWithin(target, m.Target) && !isWithin(b.Target, m.Target) }
@@ -37,14 +41,7 @@ func (p *planner) warnAboutData(c *Choice, l *listing) {
 			found = append(found, compose.SpellPath(path.Join(b.Source, name)))
 		}
 	}
-
-	fate := "are lost when a task ends"
-	if c.Mount.ReadOnly {
-		fate = "fail"
-	}
-	if len(found) > 0 {
-		c.warn("%s looks like data, and writes to a copy %s: mount a volume there, or add :ro", listSome(found), fate)
-	}
+	return found
 }
 
 // warnAboutSecrets warns if a folder's copy would put the file of a secret on the nodes' disks.
@@ -70,18 +67,18 @@ func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
 func findData(l *listing, target string) (names []string) {
 	isDataFolder := func(name string) bool { return slices.Contains(cluster.DataFolders, path.Base(name)) }
 	isDataPlace := isDataFolder(l.Source) || isDataFolder(target) || isWithin(target, "/var/lib")
-	if isDataFile(l.Source) || isDataPlace && !l.isFile {
+	if datafile.Matches(l.Source) || isDataPlace && !l.isFile {
 		return []string{"."}
 	}
 
 	for _, name := range l.ignored {
-		if isDataFile(name) || isDataFolder(name) {
+		if datafile.Matches(name) || isDataFolder(name) {
 			names = append(names, name)
 		}
 	}
 
 	for _, name := range l.taken {
-		if isDataFile(name) {
+		if datafile.Matches(name) {
 			names = append(names, name)
 		} else if slices.Contains(placeholders, path.Base(name)) && isDataFolder(path.Dir(name)) {
 			names = append(names, path.Dir(name))
@@ -90,11 +87,6 @@ func findData(l *listing, target string) (names []string) {
 
 	slices.Sort(names)
 	return slices.Compact(names)
-}
-
-func isDataFile(file string) bool {
-	name := path.Base(file)
-	return slices.Contains(dataFiles, name) || slices.Contains(dataExtensions, path.Ext(name)) && name != "Thumbs.db"
 }
 
 // isWithin reports whether a path in a container is dir or lies below it.
@@ -114,6 +106,9 @@ func (p *planner) warnAboutNesting(c *Choice, s origin) {
 		})
 
 		liesIn := strings.HasPrefix(b.Source, name+"/") && s.volume == "" // of two volumes, the outer one warns
+		if other.isFilled && !contains && b.ReadOnly && s.kind == regularFile {
+			continue // settings, which both get from the folder
+		}
 		if other.volume != "" && (contains && !isThere || liesIn) {
 			c.warn("%s shares no files with %s, which is the volume %s: mount that where it is needed",
 				s.name, other.name, other.volume)
@@ -143,7 +138,7 @@ func checkReplacement(c *Choice, deployed mount.Mount) error {
 func CheckBindsKept(stack Stack) error {
 	var errs []error
 	for _, b := range stack.Binds {
-		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && m.Source == volumeName(stack.Name, b.Source) {
+		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && cluster.IsFromFolder(stack.Name, m) {
 			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, which a bind would "+
 				"not show: name that volume, or keep the reading %s", b.Service, compose.SpellPath(b.Source), m.Source,
 				compose.ReadingCompose))

@@ -1,9 +1,10 @@
 // Package files gives services the files and folders beside their Compose file, which no node has.
 //
-// A relative bind becomes one of three mounts (ADR 41):
+// A relative bind becomes one of four mounts (ADR 41 and 79):
 //
 //   - a copy: an image of the swarm with the source's content, mounted read-only or with writes that end with the task;
 //   - a volume named after the source, if that holds nothing yet and is therefore a place for data;
+//   - a volume that is filled from a copy, if services share the source or keep data in it (filled.go);
 //   - an empty read-only tmpfs, if it holds nothing and nobody writes to it.
 //
 // [Plan] chooses (plan.go) from what is on the disk (disk.go), what Git knows of it (git.go) and what is deployed.

@@ -31,13 +31,23 @@ type Stack struct {
 	HasNoFolder bool
 	// IsCheckout is set if the folder holds a commit and nothing else, so that Git tracks every file.
 	IsCheckout bool
+	// HasSource reports whether a deployed copy has this Source hash.
+	HasSource func(image, hash string) bool
+	// AllowsUntracked is set by --allow untracked.
+	AllowsUntracked bool
+	// Spread has the reason for each service whose tasks cannot all use one volume; see [ExplainSpread].
+	Spread map[string]string
+	// Corrects is [compose.Stack.Corrects]. If it is nil, no source becomes a filled volume.
+	Corrects func(service, effect string) bool
 }
 
 // Choice is what becomes of one bind.
 type Choice struct {
 	Bind compose.Bind
-	// Mount replaces the bind. It has no Source yet if Copy is set.
-	Mount mount.Mount
+	// Mount replaces the bind. If that is a filled volume, Filling mounts its copy. A copy's mount has no Source yet if
+	// Copy is set.
+	Mount   mount.Mount
+	Filling *mount.Mount
 	// Copy holds the files to pack into an image. It is nil if the bind needs none.
 	Copy *Copy
 	// Hash is that image's Source hash.
@@ -56,6 +66,10 @@ type origin struct {
 	volume       string
 	deployedCopy mount.Mount // zero if there is none
 	err          error
+
+	isFilled  bool   // of the volume
+	untracked error  // why Git does not vouch for it; see [checkTracked]
+	unshared  string // a warning, if it should be filled and cannot
 }
 
 // planner holds what Plan has read, since several binds may have one source.
@@ -76,7 +90,7 @@ func Plan(ctx context.Context, stack Stack) ([]Choice, error) {
 	p := &planner{stack: stack, origins: map[string]origin{}, listings: map[Copy]hashedListing{}}
 	for _, b := range stack.Binds {
 		if _, ok := p.origins[b.Source]; !ok {
-			p.origins[b.Source] = p.readOrigin(b)
+			p.origins[b.Source] = p.considerFilling(ctx, b, p.readOrigin(b))
 		}
 	}
 
@@ -141,6 +155,8 @@ func (p *planner) choose(ctx context.Context, c *Choice) error {
 	switch {
 	case s.err != nil:
 		return s.err
+	case s.isFilled:
+		err = p.chooseFilled(ctx, c, s)
 	case s.volume != "":
 		p.chooseVolume(c, s)
 	case s.deployedCopy.Type != "" && (s.kind == missing || isVacant && !b.ReadOnly):
@@ -162,14 +178,20 @@ func (p *planner) choose(ctx context.Context, c *Choice) error {
 		return errors.New("does not exist, and create_host_path is false")
 	}
 
+	if s.unshared != "" && b == p.listBinds(b.Source)[0] {
+		c.warn("%s", s.unshared)
+	}
+
 	p.warnAboutNesting(c, s)
 	return checkReplacement(c, deployed)
 }
 
 // findDeployed returns the mount that the bind's service has at its target, or a zero value.
-func (s Stack) findDeployed(b compose.Bind) mount.Mount {
-	for _, m := range s.Deployed[b.Service] {
-		if path.Clean(m.Target) == path.Clean(b.Target) {
+func (s Stack) findDeployed(b compose.Bind) mount.Mount { return s.findMount(b.Service, b.Target) }
+
+func (s Stack) findMount(service, target string) mount.Mount {
+	for _, m := range s.Deployed[service] {
+		if path.Clean(m.Target) == path.Clean(target) {
 			return m
 		}
 	}
@@ -178,6 +200,10 @@ func (s Stack) findDeployed(b compose.Bind) mount.Mount {
 
 // IsNew reports whether a completed choice differs from what is deployed.
 func (s Stack) IsNew(c Choice) bool {
+	if c.Filling != nil && s.findMount(c.Bind.Service, c.Filling.Target).Source != c.Filling.Source {
+		return true
+	}
+
 	deployed := s.findDeployed(c.Bind)
 	return deployed.Type != c.Mount.Type || deployed.Source != c.Mount.Source || deployed.ReadOnly != c.Mount.ReadOnly
 }
@@ -248,9 +274,10 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 	b := c.Bind
 	writable := !b.ReadOnly
 	if writable && !p.stack.IsCheckout {
-		err := checkTracked(ctx, b.Path, s.kind)
+		err := s.untracked
 		if err != nil && s.kind != regularFile {
-			return fmt.Errorf("may be data, as %w: add :ro to copy it, or name a volume to keep what is written", err)
+			return fmt.Errorf("may be data, as %w: add :ro to copy it, name a volume to start empty, or %s",
+				err, p.adviseOnUntracked(b))
 		}
 
 		// Where Git cannot be asked, as in a CI job without the repository, a file stays what it is.

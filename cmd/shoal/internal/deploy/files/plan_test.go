@@ -126,6 +126,17 @@ func TestPlan(t *testing.T) {
 	withSecret := func(name string) func(*Stack) {
 		return func(s *Stack) { s.SecretFiles = []string{filepath.Join(s.Binds[0].Path, name)} }
 	}
+	corrected := func(s *Stack) { s.Corrects = func(string, string) bool { return true } }
+	allowed := func(s *Stack) { corrected(s); s.AllowsUntracked = true }
+	filled := func(isSame bool) func(*Stack) {
+		return func(s *Stack) {
+			s.Deployed = map[string][]mount.Mount{
+				"a": {{Type: mount.TypeVolume, Source: "shop_files-x", Target: "/t"}, copyOf("x", true)},
+			}
+			s.Containers = map[string]swarm.ContainerSpec{"a": {}}
+			s.HasSource = func(string, string) bool { return isSame }
+		}
+	}
 	leftBehind := func(s *Stack) { s.Volumes = []string{"shop_bind-x"} }
 
 	for _, c := range []struct {
@@ -169,6 +180,24 @@ func TestPlan(t *testing.T) {
 		{"a reader of the parent", "", "x:ro x/db", nil, "b=volume rw shop_bind-x.db",
 			"./x shares no files with ./x/db"},
 		{"a reader of a part", "", "x/db:ro x", nil, "a=tmpfs", "./x/db shares no files with ./x,"},
+
+		{"shared", "+x/f", "x:ro x", corrected, "a=volume ro shop_files-x: ./x fills", ""},
+		{"shared, in an older stack", "+x/f", "x:ro x",
+			func(s *Stack) { s.Corrects = func(string, string) bool { return false } }, "b=image rw", ""},
+		{"shared by replicas", "+x/f", "x:ro x",
+			func(s *Stack) { corrected(s); s.Spread = map[string]string{"b": "has several tasks"} },
+			"b=image rw", "do not see each other's writes"},
+		{"code of one service", "+x/f", "x", corrected, "a=image rw", ""},
+		{"shared settings", "+x", "x x", corrected, "a=image rw", ""},
+		{"code with data", "+f +uploads/.gitkeep", ".", corrected, "a=volume rw shop_files:", ""},
+		{"untracked", "x/f", "x", corrected, "with --allow untracked", ""},
+		{"untracked and allowed", "x/f", "x", allowed, "a=volume rw shop_files-x", ""},
+		{"untracked and unchanged", "x/f", "x", filled(true), "a=volume rw shop_files-x", ""},
+		{"untracked and changed", "x/f", "x", filled(false), "is not as deployed", ""},
+		{"a filled volume stays", "+x/f", "x", filled(false), "./x fills", ""},
+		{"also without its source", "", "x", filled(false), "a=volume rw shop_files-x", "stays as it is"},
+		{"and without its stack", "+x/f", "x", func(s *Stack) { s.Volumes = []string{"shop_files-x"} }, "./x fills", ""},
+		{"but gives way to :ro", "+x/f", "x:ro", filled(false), "a=image ro", "whose data is kept"},
 
 		{"a volume stays", "+x/f", "x", deployed(volume), "a=volume rw shop_bind-x", "./x is not copied"},
 		{"a volume outlasts its stack", "+x/f", "x", leftBehind, "a=volume rw shop_bind-x", "./x is not copied"},

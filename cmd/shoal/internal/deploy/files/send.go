@@ -62,8 +62,9 @@ func (s Sender) Complete(ctx context.Context, choices []Choice) error {
 			continue
 		}
 
-		c.Mount.Source = cmp.Or(s.Stack.findImage(c, images), sent[c.Hash])
-		if c.Mount.Source != "" {
+		m := cmp.Or(c.Filling, &c.Mount)
+		m.Source = cmp.Or(s.Stack.findImage(c, images), sent[c.Hash])
+		if m.Source != "" {
 			continue
 		}
 
@@ -72,7 +73,7 @@ func (s Sender) Complete(ctx context.Context, choices []Choice) error {
 			b := c.Bind
 			return b.Position.Errorf("service %s: copy %s: %w", b.Service, compose.SpellPath(b.Source), err)
 		}
-		c.Mount.Source, sent[c.Hash] = ref, ref
+		m.Source, sent[c.Hash] = ref, ref
 	}
 
 	return nil
@@ -86,7 +87,8 @@ func (s Stack) findImage(c *Choice, images source.Images) string {
 		return slices.ContainsFunc(mounts, func(m mount.Mount) bool { return cluster.SwarmImageID(m.Source) == img.ID })
 	}
 
-	found := images.Find(s.Name, c.Hash, s.findDeployed(c.Bind).Source, isDeployed)
+	own := s.findMount(c.Bind.Service, cmp.Or(c.Filling, &c.Mount).Target)
+	found := images.Find(s.Name, c.Hash, own.Source, isDeployed)
 	if found == nil {
 		return ""
 	}

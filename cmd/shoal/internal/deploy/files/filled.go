@@ -1,0 +1,218 @@
+package files
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/datafile"
+)
+
+// AllowUntracked is the guard that keeps a folder which may be this machine's data from being sent.
+const AllowUntracked = "untracked"
+
+const (
+	// filledSubpath is where a node puts the files in a filled volume.
+	filledSubpath = "files"
+	// optedOut is the reason in [Stack.Spread] that needs no warning.
+	optedOut = "has the label " + cluster.LabelData + "=" + cluster.DataAny
+)
+
+// filledName returns the name of a source's filled volume. Deployed stacks find their data by it.
+func filledName(stack, source string) string {
+	if source == "." {
+		return stack + "_files"
+	}
+	return stack + "_files-" + cluster.PathInName(source)
+}
+
+// ExplainSpread returns why a service's tasks need copies of their own, or "": they run on several nodes, or with two
+// versions of the files at once.
+func ExplainSpread(spec *swarm.ServiceSpec) string {
+	switch mode := spec.Mode; {
+	case spec.Labels[cluster.LabelData] == cluster.DataAny:
+		return optedOut
+	case mode.Global != nil, mode.GlobalJob != nil, cluster.Autoscales(spec),
+		mode.Replicated != nil && mode.Replicated.Replicas != nil && *mode.Replicated.Replicas > 1:
+		return "has several tasks"
+	case cluster.WantsCanaries(spec):
+		return "has canaries"
+	case len(cluster.HooksOf(&spec.TaskTemplate, cluster.LabelPreStart)) > 0:
+		return "has pre_start"
+	case spec.UpdateConfig != nil && spec.UpdateConfig.Order == swarm.UpdateOrderStartFirst:
+		return "is updated start-first"
+	}
+	return ""
+}
+
+func (p *planner) listBinds(source string) []compose.Bind {
+	return slices.DeleteFunc(slices.Clone(p.stack.Binds), func(b compose.Bind) bool { return b.Source != source })
+}
+
+// considerFilling returns s as a filled volume if it is one already, or if copies would not do.
+func (p *planner) considerFilling(ctx context.Context, b compose.Bind, s origin) origin {
+	binds, volume := p.listBinds(b.Source), filledName(p.stack.Name, b.Source)
+	hasWriter := slices.ContainsFunc(binds, func(b compose.Bind) bool { return !b.ReadOnly })
+	hasContent := s.kind == fullFolder || s.kind == regularFile
+
+	// A writer may be deployed that this deploy leaves out, as by its profile.
+	isMounted := false
+	for service, mounts := range p.stack.Deployed {
+		_, isPart := p.stack.Containers[service]
+		for _, m := range mounts {
+			isMounted = isMounted || m.Source == volume
+			hasWriter = hasWriter || m.Source == volume && !m.ReadOnly && !isPart
+		}
+	}
+
+	if s.err != nil || !hasWriter && hasContent {
+		return s
+	}
+	if hasContent && !p.stack.IsCheckout {
+		s.untracked = checkTracked(ctx, b.Path, s.kind)
+	}
+
+	isLeft := s.deployedCopy.Type == "" && slices.Contains(p.stack.Volumes, volume) &&
+		!slices.Contains(p.stack.Volumes, s.volume)
+	if isMounted || isLeft || hasContent && s.volume == "" && p.needsFilling(ctx, binds, &s) {
+		s.volume, s.isFilled = volume, true
+	}
+	return s
+}
+
+// needsFilling reports whether a source with content and a writer is to become a filled volume. It may set s.unshared.
+func (p *planner) needsFilling(ctx context.Context, binds []compose.Bind, s *origin) bool {
+	if p.stack.Corrects == nil || s.untracked != nil && !p.stack.AllowsUntracked {
+		return false
+	}
+
+	var services []string
+	for _, b := range binds {
+		services = append(services, b.Service)
+	}
+
+	services = slices.Compact(services)
+	isFolder := s.kind == fullFolder
+	isShared := isFolder && len(services) > 1
+	if service, reason := p.findSpread(binds); reason != "" {
+		if isShared && reason != optedOut {
+			s.unshared = fmt.Sprintf("%s do not see each other's writes to %s, since %s %s: name a volume for what "+
+				"they share, or add :ro", listSome(services), s.name, service, reason)
+		}
+		return false
+	}
+
+	holdsData := func(b compose.Bind) bool {
+		l, err := p.readCopy(ctx, p.describeFilling(b, *s))
+		return err == nil && len(p.findWrittenData(b, l.listing)) > 0
+	}
+	isNeeded := isShared || isFolder && s.untracked != nil || slices.ContainsFunc(binds, holdsData)
+	if !isNeeded {
+		return false
+	}
+
+	for _, service := range services {
+		isNeeded = p.stack.Corrects(service, "keep what is written to "+s.name+", on one node")
+	}
+	return isNeeded
+}
+
+func (p *planner) findSpread(binds []compose.Bind) (service, reason string) {
+	for _, b := range binds {
+		if reason := p.stack.Spread[b.Service]; reason != "" {
+			return b.Service, reason
+		}
+	}
+	return "", ""
+}
+
+// adviseOnUntracked returns how a refused folder can be deployed with its files and stay writable.
+func (p *planner) adviseOnUntracked(b compose.Bind) string {
+	if service, reason := p.findSpread(p.listBinds(b.Source)); reason != "" {
+		return "commit it; it cannot fill a volume, since " + service + " " + reason
+	}
+	if p.stack.AllowsUntracked {
+		return "also pass --accept-corrections=" + cluster.Corrections
+	}
+	return "fill a volume from it with --allow " + AllowUntracked
+}
+
+// describeFilling returns the copy that fills a volume. It is the same for all binds of the source.
+func (p *planner) describeFilling(b compose.Bind, s origin) Copy {
+	c := Copy{Source: b.Source, Path: b.Path, isFile: s.kind == regularFile}
+	c.omitsIgnored = !c.isFile && !p.stack.IsCheckout && s.untracked == nil
+	return c
+}
+
+func (p *planner) chooseFilled(ctx context.Context, c *Choice, s origin) error {
+	labels := map[string]string{cluster.LabelStack: p.stack.Name}
+	c.Mount = mount.Mount{
+		Type:          mount.TypeVolume,
+		Source:        s.volume,
+		Target:        c.Bind.Target,
+		ReadOnly:      c.Bind.ReadOnly,
+		VolumeOptions: &mount.VolumeOptions{NoCopy: true, Subpath: filledSubpath, Labels: labels},
+	}
+	c.Note = s.name + " stays the volume " + s.volume
+
+	hasContent := s.kind == fullFolder || s.kind == regularFile
+	isAllowed := s.untracked == nil || p.stack.AllowsUntracked
+	switch isFirst := c.Bind == p.listBinds(c.Bind.Source)[0]; {
+	case hasContent && isAllowed:
+		if err := p.readFilling(ctx, c, s); err != nil {
+			return err
+		}
+	case hasContent && isFirst:
+		l, err := p.readCopy(ctx, p.describeFilling(c.Bind, s))
+		if s.kind == fullFolder && (err != nil || !p.stack.HasSource(s.deployedCopy.Source, l.sourceHash)) {
+			return fmt.Errorf("is not as deployed, and may be data, as %w: bring its changes into the volume %s with "+
+				"--allow %s, or move it away to leave that as it is", s.untracked, s.volume, AllowUntracked)
+		}
+	case isFirst && !p.stack.HasNoFolder:
+		c.warn("%s is missing or empty, so the volume %s stays as it is", s.name, s.volume)
+	}
+
+	if c.Copy != nil || s.deployedCopy.Type != "" {
+		labels[cluster.LabelFill] = "/.shoal/" + s.volume
+		c.Filling = &mount.Mount{
+			Type:         mount.TypeImage,
+			Source:       s.deployedCopy.Source,
+			Target:       labels[cluster.LabelFill],
+			ReadOnly:     true,
+			ImageOptions: &mount.ImageOptions{Subpath: subpathOf(c.Bind.Source)},
+		}
+	}
+	return nil
+}
+
+// readFilling gives c the copy that fills its volume.
+func (p *planner) readFilling(ctx context.Context, c *Choice, s origin) error {
+	c.Copy = new(p.describeFilling(c.Bind, s))
+	l, err := p.readCopy(ctx, *c.Copy)
+	if err != nil {
+		return err
+	}
+
+	c.Hash, c.Note = l.sourceHash, s.name+" fills the volume "+s.volume
+	if len(l.ignored) > 0 {
+		c.Note += " without what Git ignores (" + listSome(l.ignored) + ")"
+	}
+
+	switch {
+	case l.isFile:
+		c.Note += " once"
+	case !slices.Contains(p.stack.Volumes, s.volume):
+	case slices.ContainsFunc(l.taken, datafile.Matches):
+		c.Note += "; but for databases, your changes replace the tasks', which are set aside"
+	default:
+		c.Note += "; your changes replace the tasks', which are set aside"
+	}
+
+	p.warnAboutSecrets(c, l.listing)
+	return nil
+}

@@ -1,0 +1,124 @@
+package containerd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/refill"
+	"shoal.dev/shoal/internal/engine/rootfs"
+)
+
+// labelFill marks the mount of a filled volume; see internal/cluster.
+const labelFill = "shoal.fill"
+
+// prepareFolders applies Fills and Owned of a new container's spec.
+func (e *Engine) prepareFolders(ctx context.Context, c *ledger.Container, s *engine.Spec) error {
+	for _, m := range c.Mounts {
+		if from := s.Fills[m.Destination]; from != "" {
+			if err := e.fillVolume(ctx, c, m.Name, from); err != nil {
+				return fmt.Errorf("fill volume %s: %w", m.Name, err)
+			}
+		}
+	}
+
+	if len(s.Owned) == 0 || c.Config.User == "" {
+		return nil
+	}
+
+	owner, err := e.lookupNewUser(ctx, c)
+	if errdefs.IsInvalidArgument(err) { // the start reports an unknown user
+		return nil
+	}
+	if err != nil || owner.UID == 0 {
+		return err
+	}
+
+	for i, m := range c.Mounts {
+		if slices.Contains(s.Owned, m.Destination) {
+			if err := e.handOver(ctx, c, i, owner, s.Fills[m.Destination] != ""); err != nil {
+				return fmt.Errorf("give %s to user %s: %w", m.Destination, c.Config.User, err)
+			}
+		}
+	}
+	return nil
+}
+
+// fillVolume brings the changes of the image that c mounts at from into a volume.
+func (e *Engine) fillVolume(ctx context.Context, c *ledger.Container, name, from string) error {
+	i := slices.IndexFunc(c.Mounts, func(m container.MountPoint) bool {
+		return m.Type == mount.TypeImage && m.Destination == from
+	})
+	if i < 0 {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "no image is mounted at %s: deploy the stack again", from)
+	}
+
+	return e.withMountedImage(ctx, c, i, func(source string) error {
+		return e.volumes.Edit(name, func(dir string) error {
+			replaced, err := refill.Apply(ctx, dir, source, c.Mounts[i].Source)
+			if len(replaced) > 0 {
+				e.cfg.Log.Warn("deployed files replace some that containers had written, which are set aside",
+					"volume", name, "files", len(replaced), "first", filepath.Join(dir, replaced[0]))
+			}
+			return err
+		})
+	})
+}
+
+func (e *Engine) lookupNewUser(ctx context.Context, c *ledger.Container) (owner *rootfs.Owner, err error) {
+	err = e.readNewRootfs(ctx, c, func(dir string) error {
+		top, err := os.Open(dir)
+		if err != nil {
+			return err
+		}
+
+		root := rootfs.New(top)
+		defer root.Close()
+
+		owner, err = lookupUser(root, c.Config.User)
+		return err
+	})
+	return owner, err
+}
+
+// handOver gives c.Mounts[i] to owner, if it is root's. In a volume that only containers fill, they have chosen the
+// owners below the top.
+func (e *Engine) handOver(ctx context.Context, c *ledger.Container, i int, owner *rootfs.Owner, isFilled bool) error {
+	switch m := c.Mounts[i]; {
+	case m.Type == mount.TypeImage:
+		return e.withMountedImage(ctx, c, i, func(top string) error {
+			return refill.HandOver(ctx, filepath.Dir(top), filepath.Base(top), owner.UID, owner.GID)
+		})
+	case isFilled:
+		return e.volumes.Edit(m.Name, func(dir string) error {
+			return refill.HandOver(ctx, dir, refill.Subpath, owner.UID, owner.GID)
+		})
+	default:
+		if info, err := os.Stat(m.Source); err != nil || !refill.BelongsToRoot(info) {
+			return err
+		}
+		return os.Chown(m.Source, owner.UID, owner.GID)
+	}
+}
+
+// withMountedImage calls f with the path of the image that c.Mounts[i] is going to show.
+func (e *Engine) withMountedImage(ctx context.Context, c *ledger.Container, i int, f func(top string) error) error {
+	defer os.Remove(filepath.Join(e.tempMountDir(), c.ID))
+
+	unmount, err := e.mountImage(ctx, c, i)
+	if err != nil {
+		return err
+	}
+
+	err = f(e.volumeSource(c, i))
+	return errors.Join(err, unmount())
+}
