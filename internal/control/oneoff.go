@@ -58,7 +58,10 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 				s.Spec.Name, maxCommands))
 		}
 
-		if len(command.Entrypoint)+len(command.Args) == 0 && hasWritableData(&inForce.Spec.TaskTemplate) {
+		isIdle := s.Spec.Mode.Replicated != nil && s.Replicas() == 0 &&
+			!slices.ContainsFunc(slices.Collect(tx.TasksByService(s.ID)), tx.MayBeRunning) &&
+			countCommands(tx.Snapshot, s.ID) == 0
+		if len(command.Entrypoint)+len(command.Args) == 0 && !isIdle && hasWritableData(&inForce.Spec.TaskTemplate) {
 			return invalidArgument("service %s has a volume, which a second copy of its program could damage: "+
 				"name a command", s.Spec.Name)
 		}

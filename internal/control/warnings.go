@@ -1,10 +1,14 @@
 package control
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -20,9 +24,43 @@ import (
 func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) []string {
 	view := visible.To(ctx)
 	return slices.Concat(policyWarnings(snap, s, old), edgeWarnings(view, snap, s), labelWarnings(s), fieldWarnings(s),
-		dataWarnings(view, snap, s, old == nil), homes.Warnings(snap, s), riskWarnings(snap, s, old),
+		dataWarnings(view, snap, s, old == nil), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(snap, s), olderNodeWarnings(snap, s, old), readingWarnings(s, old),
-		tagWarnings(s), canaryWarnings(snap, s, old), openDatabaseWarnings(snap, s), roomWarnings(snap, s))
+		tagWarnings(s), canaryWarnings(snap, s, old), openDatabaseWarnings(snap, s), roomWarnings(snap, s),
+		secretWarnings(snap, s, old))
+}
+
+// copyWarnings returns those of [homes.Warnings] that the change brings about.
+func copyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
+	if old == nil {
+		return homes.Warnings(snap, s)
+	}
+	return slices.DeleteFunc(homes.Warnings(snap, s), isAmong(homes.Warnings(snap, old)))
+}
+
+// secretWarnings names the new variables that get what an editor on Windows has added to a secret.
+func secretWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []string) {
+	secretsOf := func(s *cluster.Service) []*swarm.SecretReference {
+		if s == nil || s.Spec.TaskTemplate.ContainerSpec == nil {
+			return nil
+		}
+		return s.Spec.TaskTemplate.ContainerSpec.Secrets
+	}
+
+	for _, ref := range secretsOf(s) {
+		_, isVariable := cluster.SecretVariable(ref)
+		isSame := func(had *swarm.SecretReference) bool { return reflect.DeepEqual(had, ref) }
+		if !isVariable || slices.ContainsFunc(secretsOf(old), isSame) {
+			continue
+		}
+
+		secret, ok := store.Get[*cluster.SecretData](snap, ref.SecretID)
+		if ok && (bytes.HasSuffix(secret.Data, []byte("\r\n")) || bytes.HasPrefix(secret.Data, []byte("\ufeff"))) {
+			warnings = append(warnings, fmt.Sprintf("secret %s has a CR or a byte order mark, which its variable keeps: "+
+				"save it as UTF-8 with LF", ref.SecretName))
+		}
+	}
+	return warnings
 }
 
 // roomWarnings tells of an update that is going to wait for room.

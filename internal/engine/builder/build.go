@@ -55,10 +55,9 @@ func (b *Builder) Build(
 	}
 
 	// A build that waits has nothing in BuildKit yet, and so outlasts a crash.
+	cacheKey := ""
 	if o.Capped != nil {
-		if _, err := o.Capped.Context.List(); err != nil { // a slow client must not hold the turn meanwhile
-			return "", ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
-		}
+		cacheKey = contextKey(o.Capped) + sumFolderModes(o.Capped.Context) // before the turn, as it waits for the client
 		if err := b.addNamedContexts(ctx, attrs, o.Capped); err != nil {
 			return "", err
 		}
@@ -92,7 +91,7 @@ func (b *Builder) Build(
 	}
 
 	if request.Session == "" {
-		s, err := b.startSession(ctx, bk, &o)
+		s, err := b.startSession(ctx, bk, cacheKey, &o)
 		if err != nil {
 			return "", err
 		}
@@ -143,13 +142,12 @@ func exporters(output *engine.BuildOutput, names []string) []*controlapi.Exporte
 
 // startSession starts a session that serves the credentials of o, and the secrets and files of a capped build. The
 // caller must close it.
-func (b *Builder) startSession(ctx context.Context, bk *instance, o *engine.BuildOptions) (*session.Session, error) {
-	cacheKey := ""
-	if o.Capped != nil {
-		files, _ := o.Capped.Context.List() // [Builder.Build] has read them
-		cacheKey = contextKey(o.Capped) + " " + sumFolderModes(files)
-	}
-
+func (b *Builder) startSession(
+	ctx context.Context,
+	bk *instance,
+	cacheKey string,
+	o *engine.BuildOptions,
+) (*session.Session, error) {
 	s, err := session.NewSession(ctx, cacheKey)
 	if err != nil {
 		return nil, err

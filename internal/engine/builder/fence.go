@@ -147,10 +147,7 @@ func (c *fencedClient) ResolveImageConfig(
 	}
 
 	c.bases.Store("docker-image://"+pinned.String(), true)
-	if strings.HasPrefix(opt.LogName, "[context ") { // the frontend does not pin the image of a named context
-		ref = pinned.String()
-	}
-	return ref, base.Manifest, base.Data, nil
+	return pinned.String(), base.Manifest, base.Data, nil // the frontend does not pin that of a named context
 }
 
 // ResolveSourceMetadata implements gateway.Client. The frontend calls it only for URLs.

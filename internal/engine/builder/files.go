@@ -148,7 +148,12 @@ func statOf(f engine.BuildFile) *fstypes.Stat {
 
 // sumFolderModes returns a part of a context's key in the cache, under which no folder ever changes its mode: BuildKit
 // would not notice. A new folder with the usual mode leaves it as it is.
-func sumFolderModes(files []engine.BuildFile) string {
+func sumFolderModes(c engine.BuildContext) string {
+	if c == nil {
+		return ""
+	}
+
+	files, _ := c.List() // the transfer reports the error
 	usual, counts := fs.ModeDir|0o755, map[fs.FileMode]int{}
 	for _, f := range files {
 		counts[f.Mode]++
@@ -163,7 +168,7 @@ func sumFolderModes(files []engine.BuildFile) string {
 			fmt.Fprintf(hash, "%q %o", f.Path, f.Mode)
 		}
 	}
-	return fmt.Sprintf("%o-%x", usual, hash.Sum(nil))
+	return fmt.Sprintf("/%o-%x", usual, hash.Sum(nil))
 }
 
 func (t *transfer) receiveRequests() error {

@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -33,10 +34,11 @@ var schemes = map[uint32]string{
 
 // addressBook knows where services are reached. It leaves out what the daemon does not tell.
 type addressBook struct {
-	api    client.APIClient
-	host   string // the manager's name or address
-	routes []cluster.EdgeRoute
-	nodes  []swarm.Node // read when needed
+	api       client.APIClient
+	host      string // the manager's name or address
+	routes    []cluster.EdgeRoute
+	lacksEdge bool
+	nodes     []swarm.Node // read when needed
 }
 
 func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
@@ -51,6 +53,7 @@ func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
 
 	var edge cluster.EdgeStatus
 	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathEdge, daemon.MaxLongResponse, &edge)
+	book.lacksEdge = err == nil && !edge.Enabled
 	if err == nil && edge.Enabled {
 		book.routes = edge.Routes
 	}
@@ -107,6 +110,9 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 
 	if more := len(all) - maxAddresses; more > 1 {
 		all = append(all[:maxAddresses], fmt.Sprintf("and %d more", more))
+	}
+	if b.lacksEdge && len(all) > 0 && s.Spec.Labels[labels.HTTP] != "" {
+		all = append(all, "(by name after 'shoal edge enable')")
 	}
 	return all
 }

@@ -3,6 +3,7 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"path"
@@ -65,7 +66,15 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 		}
 	}
 
-	return err
+	if err == nil || !d.opts.ShowsProgress {
+		return err
+	}
+
+	var wrapped []error
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		wrapped = append(wrapped, errors.New(progress.Wrap(line, "  ")))
+	}
+	return cmp.Or(context.Cause(ctx), errors.Join(wrapped...))
 }
 
 func (d *Deployment) describeBinds() files.Stack {

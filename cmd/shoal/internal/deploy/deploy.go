@@ -66,7 +66,7 @@ type Deployment struct {
 
 // New returns a deployment that reaches its swarm, and prints, through cli. Nothing else may use cli meanwhile.
 func New(cli *dryrun.Cli, opts Options) *Deployment {
-	out, warnings := cli.Out(), &warningLog{w: cli.Err()}
+	out, warnings := cli.Out(), &warningLog{w: cli.Err(), wraps: opts.ShowsProgress}
 	if opts.IsQuiet {
 		out = streams.NewOut(io.Discard)
 	}
@@ -97,14 +97,19 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 
 // Load reads the files, and checks them against what is deployed. It changes nothing.
 func (d *Deployment) Load(ctx context.Context) error {
-	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.recordReading, d.planCopies,
-		d.warnOfCorrections, d.selectServices)
+	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.scaleServices, d.recordReading, d.planCopies,
+		d.selectServices)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
-	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands,
+	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
 		d.checkBeforeBuilds, d.buildImages, d.sendCopies, d.checkPlan))
+}
+
+// Build makes the images that a deploy would, which then finds them. It changes no service.
+func (d *Deployment) Build(ctx context.Context) error {
+	return runSteps(ctx, d.findFiles, d.readFiles, d.selectServices, d.checkLevel, d.runSecretCommands, d.buildImages)
 }
 
 func (d *Deployment) findFiles(context.Context) (err error) {
@@ -137,6 +142,7 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 	// Errors in the files come first, since they need no swarm.
 	swarmErr := d.readSwarm(ctx)
 	d.chooseReading()
+	d.opts.Compose.Named = d.opts.Services
 	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
 	d.stack, err = compose.Load(d.opts.Stack, d.opts.Compose, d.warnings)
 	if err == nil && swarmErr != nil {
@@ -157,13 +163,16 @@ func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 	return err
 }
 
-// runSecretCommands gives the secrets that come from a command their content.
+// runSecretCommands gives the secrets that come from a command their content, and then cleans all.
 func (d *Deployment) runSecretCommands(ctx context.Context) error {
 	values, err := d.opts.Commands.Run(ctx, d.stack.SecretCommands())
 	for secret, value := range values {
 		d.stack.SetSecret(secret, value)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return d.stack.CleanSecretVariables()
 }
 
 // note adds a sentence to the plan, below the service with the given full name, if that is created or updated.

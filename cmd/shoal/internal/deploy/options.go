@@ -61,6 +61,8 @@ type Options struct {
 	// Services, if any, are the only ones to deploy, with those that they depend on unless SkipsDependencies.
 	Services          []string
 	SkipsDependencies bool
+	// Replicas overrides those of the files, by service.
+	Replicas map[string]uint64
 
 	Prune bool
 	// RunsJobs runs unchanged jobs again.

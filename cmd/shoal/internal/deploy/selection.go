@@ -17,6 +17,23 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
+// scaleServices applies [Options.Replicas].
+func (d *Deployment) scaleServices(context.Context) error {
+	specs := specsByName(d.stack.Services)
+	for _, name := range slices.Sorted(maps.Keys(d.opts.Replicas)) {
+		spec, ok := specs[d.stack.Name+"_"+name]
+		switch {
+		case !ok:
+			return fmt.Errorf("no such service: %s: see 'shoal compose config --services'", name)
+		case spec.Mode.Replicated == nil, cluster.Autoscales(&spec):
+			return fmt.Errorf("%s is global, a job or autoscaled: deploy it as the files have it", name)
+		}
+
+		d.stack.Edit(name, func(s *swarm.ServiceSpec) { s.Mode.Replicated.Replicas = new(d.opts.Replicas[name]) })
+	}
+	return nil
+}
+
 // selectServices narrows the deploy to [Options.Services]. It comes after the choices that look at the whole stack, so
 // that each service gets the spec that a whole deploy would give it.
 func (d *Deployment) selectServices(context.Context) error {

@@ -8,11 +8,13 @@ import (
 	"sync"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 )
 
 // warningLog passes warnings on, and keeps them for the revision. Each write is one warning.
 type warningLog struct {
-	w io.Writer
+	w     io.Writer
+	wraps bool
 
 	mu    sync.Mutex
 	lines []string
@@ -25,6 +27,10 @@ func (l *warningLog) Write(p []byte) (int, error) {
 
 	if line := unwrapWarning(string(p)); line != "" {
 		l.lines = append(l.lines, line)
+	}
+	if line := strings.TrimSuffix(string(p), "\n"); l.wraps && !strings.Contains(line, "\n") {
+		_, err := fmt.Fprintln(l.w, progress.Wrap(line, "  "))
+		return len(p), err
 	}
 	return l.w.Write(p)
 }

@@ -54,6 +54,7 @@ revision is live, or waits for you to promote its canaries.`,
 	flags.BoolP("detach", "d", false, "Exit without waiting for the stack to converge")
 	flags.BoolP("quiet", "q", false, "Print only warnings and errors")
 	flags.Bool("no-deps", false, "Leave out what the named services depend on")
+	flags.StringArray("scale", nil, "Override the replicas of a service, as `SERVICE=NUMBER`")
 	flags.Bool("watch", false, "Deploy again whenever a file changes")
 
 	setUpDeploy(cmd, dockerCLI, deploy.Defaults(deploy.FromFolder))
@@ -234,8 +235,28 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 		return o, err
 	}
 
+	o.Replicas, err = readScaleFlag(flags)
+	if err != nil {
+		return o, err
+	}
+
 	o.Compose.Reading, err = askedReading(flags, "")
 	return o, err
+}
+
+func readScaleFlag(flags *pflag.FlagSet) (map[string]uint64, error) {
+	replicas := map[string]uint64{}
+	values, _ := flags.GetStringArray("scale")
+	for _, value := range values {
+		service, number, _ := strings.Cut(value, "=")
+		n, err := strconv.ParseUint(number, 10, 31)
+		if err != nil {
+			return nil, fmt.Errorf("invalid option %s for flag --scale: write it like web=3", value)
+		}
+
+		replicas[service] = n
+	}
+	return replicas, nil
 }
 
 // addFileFlags adds the flags that set how Compose files are read.

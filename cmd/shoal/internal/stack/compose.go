@@ -38,15 +38,14 @@ func newComposeCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 
 	p := &project{cli: dockerCLI, flags: parent.Flags()}
 	parent.AddCommand(p.newUpCommand(deploy), p.newDownCommand(), p.newConfigCommand(), newValidateCommand(dockerCLI))
-	parent.AddCommand(p.newPsCommand(), p.newLogsCommand(), p.newExecCommand(), p.newRunCommand())
+	parent.AddCommand(p.newPsCommand(), p.newLogsCommand(), p.newExecCommand(), p.newRunCommand(deploy.Flags()))
+	parent.AddCommand(p.newBuildCommand(deploy.Flags()), p.newPullCommand())
 	parent.AddCommand(p.newPowerCommands()...)
 	return parent
 }
 
 // counterparts holds what to use in place of Docker Compose's other commands.
 var counterparts = map[string]string{
-	"build": "shoal compose up -d --build",
-	"pull":  "shoal compose up -d --pull always",
 	"watch": "shoal deploy --watch",
 	"ls":    "shoal stack ls",
 	"scale": "shoal service scale STACK_SERVICE=NUMBER",

@@ -111,12 +111,19 @@ func (p *project) newExecCommand() *cobra.Command {
 	return cmd
 }
 
-func (p *project) newRunCommand() *cobra.Command {
+func (p *project) newRunCommand(deployFlags *pflag.FlagSet) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "run [OPTIONS] SERVICE [COMMAND] [ARG...]",
-		Short: "Run a command in a new task of a deployed service",
+		Short: "Run a command in a new task of a service",
 		Args:  cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := refuseRunFlags(cmd.Flags(), args[0]); err != nil {
+				return err
+			}
+			if err := p.prepareRun(cmd.Context(), deployFlags, args[0]); err != nil {
+				return err
+			}
+
 			services, err := p.findServices(cmd.Context(), args[:1])
 			if err != nil {
 				return err
@@ -129,7 +136,9 @@ func (p *project) newRunCommand() *cobra.Command {
 	addProcessFlags(cmd.Flags())
 	cmd.Flags().String("entrypoint", "", "Overwrite the entrypoint of the service and its image")
 	cmd.Flags().Bool("rm", false, "Remove the task afterwards (always so)")
-	cmd.Flags().Bool("no-deps", false, "Start no other service (always so)")
+	cmd.Flags().AddFlag(deployFlags.Lookup("no-deps"))
+	cmd.Flags().AddFlag(deployFlags.Lookup("allow"))
+	addRefusedRunFlags(cmd.Flags())
 	return cmd
 }
 

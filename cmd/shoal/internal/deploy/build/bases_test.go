@@ -1,6 +1,7 @@
 package build
 
 import (
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -11,25 +12,70 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-func TestFromAnotherServiceIsRefused(t *testing.T) {
+func TestFromAnotherService(t *testing.T) {
 	const file = `services:
   web: {build: {dockerfile: Web}, image: node}
   base: {build: ., image: base}
   tools: {build: .}
 `
 	for dockerfile, want := range map[string]string{
-		"FROM base:latest": "compose.yaml:2: error: service web: " +
-			"FROM base:latest names the image of service base",
-		"ARG B=base\nFROM $B AS x": "FROM base names the image of service base",
-		"FROM shop-tools":          "FROM shop-tools names the image of service tools",
-		"FROM base:1":              "<nil>",
-		"FROM node":                "<nil>",
-		"FROM a AS base\nFROM base\nRUN <<E\nfrom shop-tools import x\nE": "<nil>",
+		"FROM base:latest":         "map[base:sha256:a]",
+		"ARG B=base\nFROM $B AS x": "map[base:sha256:a]",
+		"FROM shop-tools":          "map[shop-tools:sha256:a]",
+		"FROM base:1":              "map[]",
+		"FROM node":                "map[]",
+		"FROM a AS base\nFROM base\nRUN <<E\nfrom shop-tools import x\nE": "map[]",
 	} {
-		s := newFakeSwarm(t, "a leader", map[string]string{"compose.yaml": file, "Web": dockerfile})
-		if builders, printed := s.deploy(t); !strings.Contains(printed, want) || (builders != "") != (want == "<nil>") {
-			t.Errorf("%q: got builds on %q and %s, want %s", dockerfile, builders, printed, want)
+		s := newFakeSwarm(t, "a", map[string]string{"compose.yaml": file, "Web": dockerfile})
+		s.wantBuilders(t, dockerfile, "a a")
+		if got := fmt.Sprint(s.last.Contexts); got != want {
+			t.Errorf("%q: got the contexts %s, want %s", dockerfile, got, want)
 		}
+	}
+}
+
+func TestAChangedContextBuilds(t *testing.T) {
+	s := newFakeSwarm(t, "old a", map[string]string{
+		"compose.yaml": "services: {web: {build: {additional_contexts: [lib=./lib, i=docker-image://other.example/i]}}}",
+		"lib/f":        "1",
+	})
+	s.wantBuilders(t, "at first", "a a")
+	s.wantBuilders(t, "again", "")
+
+	writeFiles(t, map[string]string{"lib/f": "2"})
+	s.wantBuilders(t, "with a changed file", "a a")
+	if _, ok := s.last.Logins["other.example"]; !ok {
+		t.Errorf("got the logins %v, want that for the context's image", s.last.Logins)
+	}
+}
+
+func TestRefusedContexts(t *testing.T) {
+	for value, want := range map[string]string{
+		"service:web":      "the builds need each other: web -> web",
+		"service:db":       "service db is not built",
+		"./none":           "none is not a folder",
+		"docker-image://x": "needs a newer version of Shoal on old",
+	} {
+		file := "services: {db: {image: x}, web: {build: {additional_contexts: {a: '" + value + "'}}}}"
+		s := newFakeSwarm(t, "old", map[string]string{"compose.yaml": file})
+		if builders, printed := s.deploy(t); builders != "" || !strings.Contains(printed, want) {
+			t.Errorf("%s: got builds on %q and %s, want %s", value, builders, printed, want)
+		}
+	}
+}
+
+func TestFilesFromWindows(t *testing.T) {
+	s := newFakeSwarm(t, "a", map[string]string{
+		"compose.yaml":  "services: {web: {build: {secrets: [v, f]}}}\nsecrets: {v: {file: k}, f: {file: k}}",
+		"Dockerfile":    "FROM x\nCOPY k app /\nRUN --mount=type=secret,id=v,env=V --mount=type=secret,id=f true",
+		".dockerignore": "\xff\xfek\x00\r\x00\n\x00",
+		"k":             "pw\r\n",
+	})
+	s.wantBuilders(t, "at first", "a")
+
+	const want = `1 map["f":"pw\r\n" "v":"pw"]`
+	if got := fmt.Sprintf("%d %q", s.last.Files, s.last.Secrets); got != want {
+		t.Errorf("got the number of files and the secrets %s, want %s", got, want)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
@@ -47,6 +48,8 @@ type Plan struct {
 	options  Options
 	builders *shoalapi.Builders // for a service without constraints
 	images   source.Images
+	warned   []string
+	built    sync.Map // the digests of this deploy's results, by node ID and Source
 }
 
 // Job is the making of one image.
@@ -57,12 +60,17 @@ type Job struct {
 	// Image is nil while the job has yet to run.
 	Image *shoalapi.SwarmImage
 
+	title   string // its service or, for a folder among its contexts, SERVICE/NAME
 	section *compose.Build
 	recipe  shoalapi.BuildRecipe
 	folder  *folder      // nil for a remote context
 	tree    *source.Tree // empty for one
 	noCache bool
 	pull    bool
+	// inputs and images give what names in the Dockerfile stand for. The job's node builds its inputs first, mostly from
+	// its cache.
+	inputs map[string]*Job
+	images map[string]string
 	// platforms gives the line that asks for each, and builders its nodes, the best first.
 	platforms map[string]compose.Position
 	builders  map[string][]shoalapi.Builder
@@ -102,23 +110,41 @@ func Prepare(ctx context.Context, cli command.Cli, o Options) (*Plan, error) {
 	return p, errors.Join(errs...)
 }
 
-// addSection gives the services that run a section's image to a new job, or to one with the same Source.
-func (p *Plan) addSection(ctx context.Context, section *compose.Build) (err error) {
-	j := &Job{section: section, recipe: section.Recipe, platforms: map[string]compose.Position{}}
+// newJob reads the Dockerfile of a section, and those of the builds that it needs.
+func (p *Plan) newJob(section *compose.Build, waiting []string) (j *Job, err error) {
+	j = &Job{
+		title:     section.Service,
+		section:   section,
+		recipe:    section.Recipe,
+		noCache:   section.NoCache || p.options.NoCache,
+		pull:      section.Pull || p.options.Pull,
+		inputs:    map[string]*Job{},
+		images:    map[string]string{},
+		platforms: map[string]compose.Position{},
+	}
 	if section.Context != "" {
 		j.folder, err = openFolder(section, composeFiles(p.options.Stack))
 		if err != nil {
-			return err
-		}
-		if err := checkBases(p.options.Stack, section, j.folder.needs); err != nil {
-			return err
+			return nil, err
 		}
 
 		j.recipe.Dockerfile, j.recipe.DockerfilePath = j.folder.dockerfile, ""
 	}
 
-	if err := j.readContext(ctx); err != nil {
+	return j, p.addInputs(j, waiting)
+}
+
+// addSection gives the services that run a section's image to a new job, or to one with the same Source.
+func (p *Plan) addSection(ctx context.Context, section *compose.Build) error {
+	j, err := p.newJob(section, nil)
+	if err != nil {
 		return err
+	}
+
+	for _, each := range j.withInputs() {
+		if err := each.readContext(ctx); err != nil {
+			return err
+		}
 	}
 
 	if i := slices.IndexFunc(p.Jobs, func(other *Job) bool { return other.Source == j.Source }); i >= 0 {
@@ -127,8 +153,8 @@ func (p *Plan) addSection(ctx context.Context, section *compose.Build) (err erro
 		p.Jobs = append(p.Jobs, j)
 	}
 
-	j.noCache = j.noCache || section.NoCache || p.options.NoCache
-	j.pull = j.pull || section.Pull || p.options.Pull
+	j.noCache = j.noCache || section.NoCache
+	j.pull = j.pull || section.Pull
 	for _, service := range Users(p.options.Stack, section) {
 		j.Services = append(j.Services, service)
 		if err := p.addPlatforms(ctx, j, section, service); err != nil {
@@ -172,8 +198,9 @@ func (j *Job) readContext(ctx context.Context) (err error) {
 	// and a hash would let a weak one be guessed.
 	j.Source, err = source.Of(hash, struct {
 		shoalapi.BuildRecipe
-		Secrets map[string]string `json:",omitempty"`
-	}{j.recipe, j.section.Secrets})
+		Secrets  map[string]string `json:",omitempty"`
+		Contexts map[string]string `json:",omitempty"`
+	}{j.recipe, j.section.Secrets, j.nameContexts(func(input *Job) string { return input.Source })})
 	return err
 }
 
@@ -238,7 +265,7 @@ func (p *Plan) addPlatforms(ctx context.Context, j *Job, section *compose.Build,
 // findImage returns the image that makes a job needless, or nil. One with more platforms will do, so that the loss of
 // a node restarts nothing.
 func (p *Plan) findImage(j *Job) *shoalapi.SwarmImage {
-	if j.noCache || j.pull || j.IsRemote() {
+	if slices.ContainsFunc(j.withInputs(), func(j *Job) bool { return j.noCache || j.pull || j.IsRemote() }) {
 		return nil
 	}
 
@@ -266,7 +293,13 @@ func (p *Plan) chooseBuilders(j *Job) error {
 			return errorAt(j.platforms[platform], j.section, "%v", err)
 		}
 
-		j.builders[platform] = builders
+		j.builders[platform] = slices.DeleteFunc(slices.Clone(builders), func(b shoalapi.Builder) bool {
+			return !b.TakesContexts && len(j.inputs)+len(j.images) > 0
+		})
+		if len(j.builders[platform]) == 0 {
+			return errorAt(j.section.Position(), j.section, "a build from another service's image or with "+
+				"additional_contexts needs a newer version of Shoal on %s: run 'shoal upgrade'", builders[0].Name)
+		}
 	}
 
 	return nil
@@ -280,7 +313,14 @@ func errorAt(at compose.Position, section *compose.Build, format string, args ..
 
 // Inputs returns the files and folders on this machine whose change may change a stack's images.
 func Inputs(ctx context.Context, stack *compose.Stack) (paths []string) {
+	sections := slices.Clone(stack.Builds())
 	for _, section := range stack.Builds() {
+		for _, c := range section.Contexts {
+			sections = append(sections, section.CopyOnly(c))
+		}
+	}
+
+	for _, section := range sections {
 		if section.Context == "" {
 			continue
 		}

@@ -104,7 +104,7 @@ func (s *fakeSwarm) listBuilders() shoalapi.Builders {
 	for arch, ids := range s.nodes {
 		var nodes []shoalapi.Builder
 		for _, id := range strings.Fields(ids) {
-			nodes = append(nodes, shoalapi.Builder{ID: id, Name: id})
+			nodes = append(nodes, shoalapi.Builder{ID: id, Name: id, TakesContexts: id != "old"})
 		}
 		all.Platforms, all.Nodes["linux/"+arch] = append(all.Platforms, "linux/"+arch), nodes
 	}

@@ -108,6 +108,11 @@ func (f *folder) readIgnoreFile() error {
 		return err
 	}
 
+	text = compose.PlainText(text)
+	if bytes.IndexByte(text, 0) >= 0 {
+		return errors.New("it is not text in UTF-8: save it as that")
+	}
+
 	patterns, err := ignorefile.ReadAll(bytes.NewReader(text))
 	if err != nil {
 		return err

@@ -19,6 +19,8 @@ type needs struct {
 	anyImage bool
 	// bases holds what FROM surely names, and stages the names that it gives, in lower case.
 	bases, stages []string
+	// isOnlyVariable tells for the ID of each mounted secret whether no step gets it as a file.
+	isOnlyVariable map[string]bool
 }
 
 var (
@@ -31,7 +33,7 @@ var (
 // readNeeds finds the needs of a Dockerfile that is built with args. The lines of here-documents are read as
 // instructions, which can only add needs.
 func readNeeds(dockerfile string, args map[string]string) *needs {
-	n := &needs{}
+	n := &needs{isOnlyVariable: map[string]bool{}}
 	lines := strings.Split(strings.TrimPrefix(dockerfile, "\uFEFF"), "\n")
 
 	escape, frontend := `\`, args["BUILDKIT_SYNTAX"]
@@ -176,7 +178,12 @@ func (n *needs) addRunFlag(flag string) {
 	switch kind := strings.ToLower(fields["type"]); {
 	case fields["from"] != "":
 		n.images = append(n.images, fields["from"])
-	case kind != "cache" && kind != "tmpfs" && kind != "secret" && kind != "ssh":
+	case kind == "secret":
+		file := cmp.Or(fields["target"], fields["dst"], fields["destination"])
+		id := cmp.Or(fields["source"], fields["src"], fields["id"], path.Base(file))
+		was, isKnown := n.isOnlyVariable[id]
+		n.isOnlyVariable[id] = (was || !isKnown) && fields["env"] != "" && file == ""
+	case kind != "cache" && kind != "tmpfs" && kind != "ssh":
 		n.addPath(cmp.Or(fields["source"], fields["src"]))
 	}
 }

@@ -1,6 +1,7 @@
 package build
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -61,9 +62,13 @@ func (p *Plan) Run(ctx context.Context, out *progress.Printer) error {
 
 // runWithAllFiles starts a job over with its whole context. It returns nil if an image has the Source of that.
 func (p *Plan) runWithAllFiles(ctx context.Context, j *Job, out *progress.Printer) (*shoalapi.AddImage, error) {
-	j.folder.needs.allPaths = true
-	if err := j.readContext(ctx); err != nil {
-		return nil, err
+	for _, each := range j.withInputs() {
+		if !each.IsRemote() {
+			each.folder.needs.allPaths = true
+		}
+		if err := each.readContext(ctx); err != nil {
+			return nil, err
+		}
 	}
 
 	j.Image = p.findImage(j)
@@ -75,10 +80,18 @@ func (p *Plan) runWithAllFiles(ctx context.Context, j *Job, out *progress.Printe
 
 // runJob builds for all platforms at once, and returns the request that makes the results one image.
 func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoalapi.AddImage, error) {
-	build := p.describe(j, out)
-	if !j.IsRemote() {
-		for _, warning := range j.folder.findRisks(j.tree, p.options.Stack.SecretFiles()) {
-			out.Warnf("%s", warning)
+	builds := map[*Job]shoalapi.Build{}
+	for _, each := range j.withInputs() {
+		builds[each] = p.describe(each, out)
+		if each.IsRemote() {
+			continue
+		}
+
+		for _, warning := range each.folder.findRisks(each.tree, p.options.Stack.SecretFiles()) {
+			if !slices.Contains(p.warned, warning) {
+				p.warned = append(p.warned, warning)
+				out.Warnf("%s", warning)
+			}
 		}
 	}
 
@@ -87,7 +100,7 @@ func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoa
 	group, ctx := errgroup.WithContext(ctx)
 	for i, platform := range platforms {
 		group.Go(func() (err error) {
-			parts[i], err = p.runPart(ctx, j, build, platform, out)
+			parts[i], err = p.runPart(ctx, j, builds, platform, out)
 			return err
 		})
 	}
@@ -111,7 +124,7 @@ func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoa
 func (p *Plan) describe(j *Job, out *progress.Printer) shoalapi.Build {
 	build := shoalapi.Build{
 		BuildRecipe: j.recipe,
-		Title:       p.options.Stack.Name + "_" + j.section.Service,
+		Title:       p.options.Stack.Name + "_" + j.title,
 		NoCache:     j.noCache,
 		Pull:        j.pull,
 		CacheFrom:   j.section.CacheFrom,
@@ -119,6 +132,9 @@ func (p *Plan) describe(j *Job, out *progress.Printer) shoalapi.Build {
 	}
 	for id, key := range j.section.Secrets {
 		build.Secrets[id] = p.options.Secrets[key]
+		if !j.IsRemote() && j.folder.needs.isOnlyVariable[id] { // as a task gets it
+			build.Secrets[id] = bytes.TrimSuffix(compose.PlainText(build.Secrets[id]), []byte("\n"))
+		}
 	}
 
 	// As in `shoal build`. BuildKit keeps these out of the image, so they are no part of the Source.
@@ -147,7 +163,7 @@ func (p *Plan) findLogins(j *Job) (map[string]registry.AuthConfig, error) {
 		all, err := config.GetAllCredentials()
 		hosts, errs = slices.Collect(maps.Keys(all)), []error{err}
 	} else {
-		hosts = registriesOf(slices.Concat(j.folder.needs.images, j.section.CacheFrom))
+		hosts = registriesOf(slices.Concat(j.listImages(), j.section.CacheFrom))
 	}
 
 	logins := map[string]registry.AuthConfig{}
@@ -172,6 +188,11 @@ func (p *Plan) findLogins(j *Job) (map[string]registry.AuthConfig, error) {
 	return logins, errors.Join(errs...)
 }
 
+// listImages returns the images that a job with a folder names.
+func (j *Job) listImages() []string {
+	return slices.AppendSeq(slices.Clone(j.folder.needs.images), maps.Values(j.images))
+}
+
 // maxBases bounds the images in a request's URL.
 const maxBases = 32
 
@@ -181,7 +202,7 @@ func (j *Job) bases() []string {
 		return nil
 	}
 
-	all := slices.Compact(slices.Sorted(slices.Values(j.folder.needs.images)))
+	all := slices.Compact(slices.Sorted(slices.Values(j.listImages())))
 	return all[:min(len(all), maxBases)]
 }
 
@@ -208,42 +229,77 @@ func registriesOf(images []string) (hosts []string) {
 func (p *Plan) runPart(
 	ctx context.Context,
 	j *Job,
-	build shoalapi.Build,
+	builds map[*Job]shoalapi.Build,
 	platform string,
 	out *progress.Printer,
 ) (part shoalapi.AddImagePart, err error) {
 	for i, node := range j.builders[platform] {
-		title := fmt.Sprintf("Building %s on %s (%s)", strings.Join(j.Services, ", "), node.Name, platform)
-		r := request{
-			nodeID:    node.ID,
-			purpose:   url.Values{"stack": {p.options.Stack.Name}, "service": {j.section.Service}, "base": j.bases()},
-			build:     build,
-			tree:      j.tree,
-			isPartial: !j.IsRemote() && !j.folder.needs.allPaths,
-			step:      out.Start(title),
+		var last *Job
+		for _, last = range j.withInputs() {
+			err = p.buildOn(ctx, node, last, builds[last], platform, out)
+			if err != nil {
+				break
+			}
 		}
-
-		part = shoalapi.AddImagePart{Node: node.ID}
-		part.Digest, err = r.run(ctx, p.cli)
 		if err == nil {
-			r.step.Done()
-			return part, nil
+			return shoalapi.AddImagePart{Node: node.ID, Digest: p.findResult(node, j)}, nil
 		}
 
-		r.step.End("") // the error has the output that counts
 		if ctx.Err() != nil || errors.Is(err, errNeedsAll) {
 			return part, cmp.Or(context.Cause(ctx), err)
 		}
 
 		_, isRefusal := errors.AsType[refusedError](err)
 		if !isRefusal || i == len(j.builders[platform])-1 {
-			return part, j.explain(err, node)
+			return part, last.explain(err, node)
 		}
 
 		out.Warnf("%s cannot build: %s", node.Name, wordRefusal(err))
 	}
 
 	return part, err
+}
+
+// buildOn has a node build a job whose inputs it has, unless it has done so in this deploy.
+func (p *Plan) buildOn(
+	ctx context.Context,
+	node shoalapi.Builder,
+	j *Job,
+	build shoalapi.Build,
+	platform string,
+	out *progress.Printer,
+) error {
+	if p.findResult(node, j) != "" {
+		return nil
+	}
+
+	build.Contexts = j.nameContexts(func(input *Job) string { return p.findResult(node, input) })
+	title := fmt.Sprintf("Building %s on %s (%s)", cmp.Or(strings.Join(j.Services, ", "), j.title), node.Name, platform)
+	r := request{
+		nodeID:    node.ID,
+		purpose:   url.Values{"stack": {p.options.Stack.Name}, "service": {j.section.Service}, "base": j.bases()},
+		build:     build,
+		tree:      j.tree,
+		isPartial: !j.IsRemote() && !j.folder.needs.allPaths,
+		step:      out.Start(title),
+	}
+
+	digest, err := r.run(ctx, p.cli)
+	if err != nil {
+		r.step.End("") // the error has the output that counts
+		return err
+	}
+
+	r.step.Done()
+	p.built.Store(node.ID+j.Source, digest)
+	return nil
+}
+
+// findResult returns the digest of what a node has built for a job, or "".
+func (p *Plan) findResult(node shoalapi.Builder, j *Job) string {
+	found, _ := p.built.Load(node.ID + j.Source)
+	digest, _ := found.(string)
+	return digest
 }
 
 func wordRefusal(err error) string {

@@ -194,14 +194,19 @@ func (a *adapter) applyProfiles() {
 		active = append(active, strings.TrimSpace(p))
 	}
 
+	byService := map[string][]string{}
 	for _, name := range a.serviceNames() {
-		var profiles []string
 		for _, p := range a.takeList(name, "profiles") {
-			profiles = append(profiles, a.text(p))
+			byService[name] = append(byService[name], a.text(p))
 		}
+		if slices.Contains(a.Named, name) {
+			active = append(active, byService[name]...)
+		}
+	}
 
+	for name, profiles := range byService {
 		isActive := func(profile string) bool { return slices.Contains(active, profile) }
-		if len(profiles) == 0 || isActive("*") || slices.ContainsFunc(profiles, isActive) {
+		if isActive("*") || slices.ContainsFunc(profiles, isActive) {
 			continue
 		}
 

@@ -37,9 +37,24 @@ type Build struct {
 	Pull      bool
 	// Secrets gives the key of a top-level secret for each ID by which the Dockerfile may ask.
 	Secrets map[string]string
+	// Contexts holds additional_contexts, by [ContextName].
+	Contexts map[string]NamedContext
 
 	adapter *adapter
 	section map[string]any // in the long form
+}
+
+// NamedContext is an entry of additional_contexts. One field is set.
+type NamedContext struct{ Folder, Remote, Service, Image string }
+
+// CopyOnly returns a section whose image holds the files of one of b's Contexts, and nothing else.
+func (b *Build) CopyOnly(c NamedContext) *Build {
+	return &Build{
+		Service: b.Service,
+		Context: c.Folder,
+		Recipe:  shoalapi.BuildRecipe{Dockerfile: "FROM scratch\nCOPY . /\n", Remote: c.Remote},
+		adapter: b.adapter,
+	}
 }
 
 // Position returns the line of a key of the section, or of the section itself.

@@ -59,7 +59,7 @@ func TestKeysOfBuildWithAnEffect(t *testing.T) {
 
 func TestKeysOfBuildWithAFinding(t *testing.T) {
 	for keys, want := range map[string]string{
-		"additional_contexts: {a: b}":           "error: additional_contexts is not supported",
+		"additional_contexts: {a: ssh://b}":     "error: additional_contexts.a is",
 		"ssh: [default]":                        "error: ssh is not supported",
 		"privileged: true":                      "error: privileged is not supported",
 		"entitlements: [security.insecure]":     "error: entitlements.0 is not supported",

@@ -26,17 +26,16 @@ var (
 		"tags":       "the image stays in the swarm, under the name of its service",
 	}
 	refusedBuildKeys = map[string]string{
-		"additional_contexts": "a build has one context: use a folder that holds all, or stages of one Dockerfile",
-		"no_cache_filter":     "use no_cache, or give the stage an argument that changes",
-		"privileged":          "a build runs without privileges: build the image elsewhere, and set `image`",
-		"ssh":                 "the node cannot reach your SSH agent: pass a key or a token in build.secrets",
+		"no_cache_filter": "use no_cache, or give the stage an argument that changes",
+		"privileged":      "a build runs without privileges: build the image elsewhere, and set `image`",
+		"ssh":             "the node cannot reach your SSH agent: pass a key or a token in build.secrets",
 	}
 )
 
 // readBuildKeys lists the keys of `build` that have an effect.
 var readBuildKeys = []string{
 	"args", "cache_from", "context", "dockerfile", "dockerfile_inline", "entitlements", "extra_hosts", "labels",
-	"network", "no_cache", "platforms", "pull", "secrets", "shm_size", "target", "ulimits",
+	"network", "no_cache", "platforms", "pull", "secrets", "shm_size", "target", "ulimits", "additional_contexts",
 }
 
 // buildReader reads the keys of one build section. Its paths are relative to the section.
@@ -68,6 +67,8 @@ func (r buildReader) readKey(key string, v any) {
 		recipe.Target = r.scalar(v, key)
 	case "args":
 		recipe.Args = r.readPairs(v, key, r.lookup)
+	case "additional_contexts":
+		r.readContexts(v, key)
 	case "labels":
 		recipe.Labels = r.readPairs(v, key, func(string) (string, bool) { return "", true })
 
@@ -161,6 +162,42 @@ func (r buildReader) readPairs(v any, key string, lookup func(string) (string, b
 	}
 
 	return pairs
+}
+
+func (r buildReader) readContexts(v any, key string) {
+	r.build.Contexts = map[string]NamedContext{}
+	for name, value := range r.readPairs(v, key, func(string) (string, bool) { return "", true }) {
+		var c NamedContext
+		service, isService := strings.CutPrefix(value, "service:")
+		image, isImage := strings.CutPrefix(value, "docker-image://")
+		switch {
+		case ContextName(name) == "":
+			r.refuse("is no name that a Dockerfile can use: write it like an image's, in lower case", key, name)
+		case isService:
+			c.Service = service
+			r.checkDefined(r.build.Service, service, r.build.Service, "build", key, name)
+		case isImage && ContextName(image) != "":
+			c.Image = image
+		case remoteContext.MatchString(value):
+			c.Remote = value
+		case value == "", strings.Contains(value, "://"), sshContext.MatchString(value):
+			r.refuse(fmt.Sprintf("is %q: give a folder, service:NAME, docker-image://IMAGE or an https:// URL", value),
+				key, name)
+		default:
+			c.Folder = r.hostPath(value)
+		}
+
+		r.build.Contexts[ContextName(name)] = c
+	}
+}
+
+// ContextName returns the name of the context by which BuildKit would replace an image, or "" for an invalid one.
+func ContextName(image string) string {
+	named, err := reference.ParseNormalizedNamed(image)
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSuffix(reference.FamiliarString(named), ":latest")
 }
 
 func (r buildReader) readNetwork(mode string) {

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"github.com/docker/cli/cli/compose/types"
+
+	libtext "shoal.dev/shoal/internal/lib/text"
 )
 
 // These limit the work spent on invalid files. Each failure and each probe loads the files again.
@@ -53,6 +55,36 @@ func report(found []finding, w io.Writer) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// keyOfService matches a warning about a key of a service, or about an element of it.
+var keyOfService = regexp.MustCompile(`^services\.([^. ]+)(\.\w+)(?:\.\d+)?(.*)$`)
+
+// groupWarnings keeps the first of the warnings that differ only in their place, and names the other services in it.
+func groupWarnings(found []finding) (kept []finding) {
+	first, services := map[string]int{}, map[string][]string{}
+	for _, f := range found {
+		m := keyOfService.FindStringSubmatch(f.text)
+		if f.fatal || m == nil {
+			kept = append(kept, f)
+			continue
+		}
+
+		kind := m[2] + m[3]
+		if services[kind] == nil {
+			first[kind], kept = len(kept), append(kept, f)
+		}
+		if !slices.Contains(services[kind], m[1]) {
+			services[kind] = append(services[kind], m[1])
+		}
+	}
+
+	for kind, names := range services {
+		if len(names) > 1 {
+			kept[first[kind]].text += " (also in " + libtext.ListSome(names[1:], 3) + ")"
+		}
+	}
+	return kept
 }
 
 // sortedFindings returns the findings by file and line, without repetitions.

@@ -105,7 +105,10 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 		volume, _ := loader.ParseVolume(short) // the loader reports the error
 		_, options, _ := strings.Cut(short, ":"+volume.Target+":")
 		for option := range strings.SplitSeq(options, ",") {
-			if !slices.Contains(shortMountOptions, option) {
+			// SELinux's labels matter only for a path of the node.
+			isMoot := strings.EqualFold(option, "z") && a.Reading == ReadingCompose &&
+				(volume.Type != "bind" || a.isCopied(entry))
+			if !slices.Contains(shortMountOptions, option) && !isMoot {
 				msg := fmt.Sprintf("%s: %s is ignored: the options are ro, nocopy and propagations such as rslave",
 					strings.Join(path, "."), option)
 				a.record(finding{text: msg}, a.sources, path...)

@@ -24,6 +24,7 @@ type Options struct {
 	Files             []string // in merge order; "-" is Stdin
 	Stdin             io.Reader
 	Profiles          []string          // active profiles, in addition to COMPOSE_PROFILES
+	Named             []string          // services whose profiles are active too
 	Env               map[string]string // variables, which override those of the .env file
 	SkipInterpolation bool
 	Reading           Reading
@@ -46,6 +47,9 @@ type Options struct {
 // found without a swarm.
 func Load(name string, opts Options, w io.Writer) (*Stack, error) {
 	stack, found, err := validate(name, opts)
+	if opts.Reading == ReadingCompose {
+		found = groupWarnings(found)
+	}
 	return stack, cmp.Or(err, report(found, w))
 }
 

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"fmt"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -81,6 +82,7 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 	for name := range mappingAt(doc, "services") {
 		service := mappingAt(doc, "services", name)
 		replaceEach(service, "build", func(v any) any { return rebase(v, "context") })
+		replaceContexts(mappingAt(service, "build"), func(v any) any { return rebase(v, "") })
 		replaceEach(service, "env_file", func(v any) any { return rebase(v, "path") })
 		replaceEach(service, "label_file", func(v any) any { return rebase(v, "path") })
 		replaceEach(service, "volumes", func(v any) any {
@@ -99,6 +101,23 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 
 			return SpellPath(filepath.Join(dir, mount.Source)) + rest
 		})
+	}
+}
+
+// replaceContexts replaces each folder in the additional_contexts of a build.
+func replaceContexts(build map[string]any, replace func(any) any) {
+	const key = "additional_contexts"
+	for name, v := range mappingAt(build, key) {
+		if !strings.Contains(fmt.Sprint(v), ":") {
+			mappingAt(build, key)[name] = replace(v)
+		}
+	}
+
+	list, _ := build[key].([]any)
+	for i, line := range list {
+		if name, v, ok := strings.Cut(fmt.Sprint(line), "="); ok && !strings.Contains(v, ":") {
+			list[i] = fmt.Sprint(name, "=", replace(v))
+		}
 	}
 }
 

@@ -28,6 +28,8 @@ func (a *adapter) readPullPolicy(name string) {
 	interval, isPeriodic := pullInterval(policy)
 	ignore := func(consequence string) { a.warnIgnored(consequence, "services", name, "pull_policy") }
 	switch _, err := timespec.Duration(interval); {
+	case a.Reading == ReadingCompose && (policy == "missing" || policy == "if_not_present"),
+		a.isBuilt(name) && (policy == "build" || policy == "never"): // as a deploy does anyway
 	case !isPeriodic:
 		ignore("only daily, weekly and every_… follow a tag; for a newer image now, deploy with --pull")
 	case hasLabel:

@@ -1,0 +1,20 @@
+package compose
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestOneWarningForEachKind(t *testing.T) {
+	var out strings.Builder
+	loadText(t, `services:
+  a: {image: x, pull_policy: always, volumes: ["./a:/a:z", "./b:/b:ro,Z"]}
+  b: {image: x, pull_policy: always}
+  c: {build: ., pull_policy: never}
+  d: {image: x, pull_policy: missing}
+`, Options{}, &out)
+
+	if got := out.String(); strings.Count(got, "warning:") != 1 || !strings.Contains(got, "(also in b)") {
+		t.Errorf("got %s, want one warning, for a and b", got)
+	}
+}
