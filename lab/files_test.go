@@ -71,6 +71,47 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.wantQueryResult("-cselect count(*) from t", "1")
 }
 
+// TestSharedFolder has the user of a built image write to a folder that another service serves.
+func TestSharedFolder(t *testing.T) {
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+
+	p := filesProject{tl, t.TempDir()}
+	p.write("compose.yaml", `services:
+  base: {build: base, command: "true"}
+  css: {build: ., init: true, command: sleep 600, volumes: [./pub:/pub, ./own:/own, ./data:/data]}
+  web: {image: busybox, init: true, command: httpd -f -h /www, volumes: [./pub:/www:ro], ports: ["8080:80"]}
+  setup: {image: busybox, command: sh -c 'sleep 8; echo set up', profiles: [setup]}
+`)
+	p.write("base/Dockerfile", "FROM busybox\nRUN echo app:x:7:8::/:/bin/sh >>/etc/passwd\nUSER app")
+	p.write("Dockerfile", "FROM s-base\nCOPY static /static")
+	p.write("static/below/f", "")
+	p.write("pub/index.html", "one")
+	p.write("own/f", "")
+	p.check(exec.Command("sh", "-c", `cd "$0" && git init --quiet && git add pub own`, p.dir).Run())
+	compose := func(args ...string) string {
+		return p.shoal(1, append([]string{"compose", "-p", "s", "-f", filepath.Join(p.dir, "compose.yaml")}, args...)...)
+	}
+
+	compose("run", "css", "sh", "-ec", "printf red >/pub/app.css; touch /own/f /data/f")
+	p.deploy()
+	p.waitForPage("/app.css", "red")
+
+	p.write("pub/index.html", "two")
+	p.check(os.Chmod(filepath.Join(p.dir, "static/below"), 0o755))
+	p.deploy()
+	p.waitForPage("/", "two")
+	compose("exec", "css", "cat", "/static/below/f")
+
+	p.shoal(1, "stack", "rollback", "s")
+	p.waitForPage("/", "one")
+	p.waitForPage("/app.css", "red")
+
+	if got := compose("up", "setup"); !strings.Contains(got, "set up") {
+		t.Errorf("up setup printed %s, want the service's output", got)
+	}
+}
+
 func newFilesProject(tl *testLab) filesProject {
 	p := filesProject{tl, tl.t.TempDir()}
 	file, err := os.ReadFile(filepath.Join(tl.Root, "lab/testdata/files.yaml"))

@@ -30,6 +30,7 @@ func TestAnOperatorBuilds(t *testing.T) {
 
 	b.deployWithFiles()
 	b.keepCachesApart()
+	b.buildFromContexts()
 	b.refuseOthersImages()
 	b.removeTokenInABuild()
 }
@@ -82,6 +83,11 @@ func (b *buildingLab) deployWithFiles() {
 	if got := b.shoal(1, "console", "activity"); !entry.MatchString(got) {
 		b.t.Errorf("the activity lacks the build: %s", got)
 	}
+}
+
+func (b *buildingLab) buildFromContexts() {
+	const keys = `deploy: {replicas: 0}, build: {additional_contexts: {here: ., box: "docker-image://busybox"}}`
+	b.wantDeploy("shop", "FROM box\nCOPY --from=here page /\nRUN grep hello /page", keys, "")
 }
 
 // keepCachesApart runs one step for both stacks. With a shared cache, the second would get the first one's result.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -108,8 +109,34 @@ func (p *project) runUp(cmd *cobra.Command, names []string, deploy func() error)
 		return err
 	}
 
+	return p.followLogs(cmd, names)
+}
+
+func (p *project) followLogs(cmd *cobra.Command, names []string) error {
+	ctx := cmd.Context()
+	err := p.find()
+	if err != nil {
+		return err
+	}
+	if p.areDone(ctx, names) {
+		return delegate(cmd, "compose logs", append([]string{"--tail=100"}, names...)...)
+	}
+
+	// Compose ends with its last container.
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+
+	watcher.Go(func() { cancel(p.awaitAllDone(ctx, names)) })
+	cmd.SetContext(ctx)
+
 	fmt.Fprintln(p.cli.Err(), "Following the logs. Ctrl-C ends this, and leaves the stack running.")
-	return delegate(cmd, "compose logs", append([]string{"--follow", "--tail=100"}, names...)...)
+	err = delegate(cmd, "compose logs", append([]string{"--follow", "--tail=100"}, names...)...)
+	if errors.Is(context.Cause(ctx), errAllDone) {
+		return nil
+	}
+	return err
 }
 
 // recreate deploys, and then restarts the services whose tasks that has not replaced.

@@ -263,3 +263,30 @@ func (p *project) await(ctx context.Context, look func(context.Context) (pending
 	}
 	return err
 }
+
+// areDone reports whether the named services, or else all, are known to have completed.
+func (p *project) areDone(ctx context.Context, names []string) bool {
+	services, err := p.findServices(ctx, names)
+	if err != nil {
+		return false
+	}
+
+	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
+	return err == nil && !slices.ContainsFunc(services, func(s swarm.Service) bool { return !survey.IsDone(s.Spec.Name) })
+}
+
+var errAllDone = errors.New("all services have completed")
+
+// awaitAllDone returns errAllDone one look after [project.areDone], which leaves their last lines time to arrive.
+func (p *project) awaitAllDone(ctx context.Context, names []string) error {
+	for look, isDone := time.Tick(2*time.Second), false; ; isDone = p.areDone(ctx, names) {
+		select {
+		case <-look:
+		case <-ctx.Done():
+			return nil
+		}
+		if isDone {
+			return errAllDone
+		}
+	}
+}

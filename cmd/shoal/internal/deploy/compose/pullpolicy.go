@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -25,11 +26,12 @@ func (a *adapter) readPullPolicy(name string) {
 	}
 
 	policy := a.text(policies[len(policies)-1])
+	isBuilt := slices.ContainsFunc(a.builds, func(b *Build) bool { return b.Service == name && !b.IsIgnored })
 	interval, isPeriodic := pullInterval(policy)
 	ignore := func(consequence string) { a.warnIgnored(consequence, "services", name, "pull_policy") }
 	switch _, err := timespec.Duration(interval); {
 	case a.Reading == ReadingCompose && (policy == "missing" || policy == "if_not_present"),
-		a.isBuilt(name) && (policy == "build" || policy == "never"): // as a deploy does anyway
+		isBuilt && (policy == "build" || policy == "never"): // as a deploy does anyway
 	case !isPeriodic:
 		ignore("only daily, weekly and every_… follow a tag; for a newer image now, deploy with --pull")
 	case hasLabel:

@@ -3,6 +3,7 @@ package files
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/mount"
@@ -19,6 +20,8 @@ const AllowUntracked = "untracked"
 const (
 	// filledSubpath is where a node puts the files in a filled volume.
 	filledSubpath = "files"
+	// fillingDir is where a task mounts the copies for its filled volumes.
+	fillingDir = "/.shoal/"
 	// optedOut is the reason in [Stack.Spread] that needs no warning.
 	optedOut = "has the label " + cluster.LabelData + "=" + cluster.DataAny
 )
@@ -178,7 +181,7 @@ func (p *planner) chooseFilled(ctx context.Context, c *Choice, s origin) error {
 	}
 
 	if c.Copy != nil || s.deployedCopy.Type != "" {
-		labels[cluster.LabelFill] = "/.shoal/" + s.volume
+		labels[cluster.LabelFill] = fillingDir + s.volume
 		c.Filling = &mount.Mount{
 			Type:         mount.TypeImage,
 			Source:       s.deployedCopy.Source,
@@ -214,5 +217,18 @@ func (p *planner) readFilling(ctx context.Context, c *Choice, s origin) error {
 	}
 
 	p.warnAboutSecrets(c, l.listing)
+	p.warnAboutLeftovers(c, s)
 	return nil
+}
+
+// warnAboutLeftovers names the deployed services outside the files that fill the volume from an earlier copy.
+func (p *planner) warnAboutLeftovers(c *Choice, s origin) {
+	for _, service := range slices.Sorted(maps.Keys(p.stack.Deployed)) {
+		_, isPart := p.stack.Containers[service]
+		image := p.stack.findMount(service, fillingDir+s.volume).Source
+		if !isPart && image != "" && !p.stack.HasSource(image, c.Hash) {
+			c.warn("a new task of %s would bring back the earlier files of %s: deploy it too, or remove it",
+				service, s.name)
+		}
+	}
 }

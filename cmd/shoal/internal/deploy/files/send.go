@@ -87,7 +87,11 @@ func (s Stack) findImage(c *Choice, images source.Images) string {
 		return slices.ContainsFunc(mounts, func(m mount.Mount) bool { return cluster.SwarmImageID(m.Source) == img.ID })
 	}
 
-	own := s.findMount(c.Bind.Service, cmp.Or(c.Filling, &c.Mount).Target)
+	own := s.findDeployed(c.Bind)
+	if c.Filling != nil {
+		own = s.findMount(c.Bind.Service, c.Filling.Target)
+	}
+
 	found := images.Find(s.Name, c.Hash, own.Source, isDeployed)
 	if found == nil {
 		return ""
