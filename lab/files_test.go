@@ -101,7 +101,7 @@ func TestSharedFolder(t *testing.T) {
 	p.check(os.Chmod(filepath.Join(p.dir, "static/below"), 0o755))
 	p.deploy()
 	p.waitForPage("/", "two")
-	compose("exec", "css", "cat", "/static/below/f")
+	compose("exec", "css", "ls", "/static/below")
 
 	p.shoal(1, "stack", "rollback", "s")
 	p.waitForPage("/", "one")

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -68,14 +69,18 @@ func findSecondWriter(left, spec *swarm.ServiceSpec) []Risk {
 // findNewPaths looks for data that its user expects to come along: that of a ./ folder with a new name, and that whose
 // volume is, or becomes, one that no file names.
 func findNewPaths(old, spec *swarm.ServiceSpec) (risks []Risk) {
-	prefix := spec.Labels[cluster.LabelStack] + "_bind-"
+	isFromFolder := func(s *swarm.ServiceSpec, volume string) bool {
+		return slices.ContainsFunc(s.TaskTemplate.ContainerSpec.Mounts, func(m mount.Mount) bool {
+			return m.Source == volume && cluster.IsFromFolder(s.Labels[cluster.LabelStack], m)
+		})
+	}
 	unnamed := slices.Concat(
 		cluster.SlotVolumePaths(old.Name, &old.TaskTemplate), cluster.SlotVolumePaths(spec.Name, &spec.TaskTemplate))
 
 	before, after := writtenVolumes(old), writtenVolumes(spec)
 	for _, path := range slices.Sorted(maps.Keys(before)) {
 		from, to := before[path], after[path]
-		isRenamed := strings.HasPrefix(from, prefix) && strings.HasPrefix(to, prefix)
+		isRenamed := to != "" && isFromFolder(old, from) && isFromFolder(spec, to)
 		if from == to || to == "" || !isRenamed && !slices.Contains(unnamed, path) {
 			continue
 		}
