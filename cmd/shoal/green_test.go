@@ -134,7 +134,7 @@ func TestEveryCommandThatWaitsHasMetTrouble(t *testing.T) {
 	}
 
 	// These return the exit code of one container's process, or of nothing.
-	attached := []string{"run", "exec", "container run", "container exec", "compose exec"}
+	attached := []string{"run", "exec", "container run", "container exec", "compose exec", "compose run"}
 	var visit func(*cobra.Command)
 	visit = func(c *cobra.Command) {
 		name := strings.TrimPrefix(c.CommandPath(), "shoal ")

@@ -70,8 +70,8 @@ func TestAnOperatorBuildsOnTheChosenNodeAlone(t *testing.T) {
 
 	describe("node1id", func(*cluster.Node) {})
 	describe("node2id", func(*cluster.Node) {})
-	wantBuilders(w.root, "[{node2id node2} {node1id node1}]")
-	wantBuilders(w.anna, "[{node2id node2}]")
+	wantBuilders(w.root, "[{node2id node2 false} {node1id node1 false}]")
+	wantBuilders(w.anna, "[{node2id node2 false}]")
 	w.want(errorOf(w.Builders(w.anna, "bank", nil)), "operator:bank")
 
 	w.want(w.AllowBuilder(w.anna, "node1id", "shop", "web"), "not the builder that the manager has chosen")
@@ -88,7 +88,7 @@ func TestAnOperatorBuildsOnTheChosenNodeAlone(t *testing.T) {
 	}
 
 	describe("node2id", func(n *cluster.Node) { n.DiskFull = 95 })
-	wantBuilders(w.anna, "[{node1id node1}]")
+	wantBuilders(w.anna, "[{node1id node1 false}]")
 
 	// Among equals, the node with the stack's cache.
 	describe("node2id", func(n *cluster.Node) { n.DiskFull = 0 })
@@ -97,7 +97,7 @@ func TestAnOperatorBuildsOnTheChosenNodeAlone(t *testing.T) {
 	third.ID, third.Description.Hostname = "node3id", "node3"
 	w.put(store.Create(third))
 	w.put(store.Create(&cluster.Image{ID: "sha256:1", Stack: "shop", Builder: "node3id"}))
-	wantBuilders(w.anna, "[{node3id node3}]")
+	wantBuilders(w.anna, "[{node3id node3 false}]")
 }
 
 // makeFor puts an image on node1 that was built for these stacks, and returns the request that adds it to the first.

@@ -265,7 +265,7 @@ func TestBuildsAreUnderThePolicy(t *testing.T) {
 
 	builders, err := w.Builders(w.root, "shop", nil)
 	w.want(err, "")
-	if got := fmt.Sprint(builders.Nodes["linux/amd64"]); got != "[{w1 w1}]" {
+	if got := fmt.Sprint(builders.Nodes["linux/amd64"]); got != "[{w1 w1 true}]" {
 		t.Errorf("got the builders %s, want w1", got)
 	}
 

@@ -19,7 +19,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -111,7 +110,7 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 	if more := len(all) - maxAddresses; more > 1 {
 		all = append(all[:maxAddresses], fmt.Sprintf("and %d more", more))
 	}
-	if b.lacksEdge && len(all) > 0 && s.Spec.Labels[labels.HTTP] != "" {
+	if b.lacksEdge && len(all) > 0 && s.Spec.Labels["shoal.http"] != "" {
 		all = append(all, "(by name after 'shoal edge enable')")
 	}
 	return all
