@@ -95,6 +95,10 @@ func (a *adapter) checkKeys(name string) {
 			a.checkMountOptions(mount, "services", name, "volumes", strconv.Itoa(i))
 		}
 
+		if check := mappingAt(s, "healthcheck"); a.Reading == ReadingCompose && castValue(check["disable"], asBool) == true {
+			delete(check, "test") // as when an override file turns the check off; docker/cli would refuse the two
+		}
+
 		dropKeys(s, composeOnlyKeys...)
 	}
 }
