@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -103,6 +104,10 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 		out[cluster.LabelSide] = t.Side.String()
 	}
 
+	if cluster.IsCorrected(t.Labels) { // Traefik names its routes by them, so an older stack would notice
+		addComposeLabels(t, out)
+	}
+
 	out[labelTask] = ""
 	out[labelTaskID] = t.ID
 	out[labelTaskName] = taskName(t)
@@ -110,6 +115,21 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 	out[labelServiceName] = t.ServiceName
 	out[labelNodeID] = nodeID
 	return out
+}
+
+// addComposeLabels adds the labels by which proxies and schedulers find a project's containers. Without a config-hash,
+// Compose itself leaves them alone.
+func addComposeLabels(t *cluster.Task, labels map[string]string) {
+	const prefix = "com.docker.compose."
+
+	stack := t.Labels[cluster.LabelStack]
+	labels[prefix+"project"] = stack
+	labels[prefix+"service"] = strings.TrimPrefix(t.ServiceName, stack+"_")
+	labels[prefix+"container-number"] = strconv.Itoa(max(t.Slot, 1))
+	labels[prefix+"oneoff"] = "False"
+	if t.IsSide() {
+		labels[prefix+"oneoff"] = "True"
+	}
 }
 
 // stopTimeout returns the grace period rounded up to seconds, or nil if it is unset. It applies when the container is

@@ -77,7 +77,7 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 		}
 	}
 
-	err := r.waitForExit(ctx, taskCtx)
+	err := r.waitForExitWithDonors(ctx, taskCtx)
 	if exit, ok := errors.AsType[*exitError](err); ok {
 		exit.unwatched = containerState == container.StateExited
 	}
@@ -139,6 +139,9 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 		return err
 	}
 	if err := r.prepareSlotVolumes(taskCtx, t, &spec); err != nil {
+		return err
+	}
+	if err := r.joinDonors(taskCtx, t, &spec); err != nil {
 		return err
 	}
 

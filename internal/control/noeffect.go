@@ -144,7 +144,7 @@ func idleAttachments(networks []swarm.NetworkAttachmentConfig) (idle []idleSetti
 		}
 
 		for _, key := range slices.Sorted(maps.Keys(n.DriverOpts)) {
-			if !slices.Contains(known, key) {
+			if !slices.Contains(known, key) && key != cluster.OptionAddress {
 				idle = append(idle, idleSetting{
 					fmt.Sprintf("the network option %q", key), "the known ones are " + strings.Join(known, " and "),
 				})

@@ -3,8 +3,10 @@ package control
 import (
 	"cmp"
 	"context"
+	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/registry"
@@ -168,4 +170,44 @@ func checkAdoption(snap *store.Snapshot, s, old *cluster.Service) error {
 		}
 	}
 	return nil
+}
+
+// inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.
+func (s *submission) inheritSlotVolumes(snap *store.Snapshot) error {
+	all := stackSpecs(snap, s.stack)
+	maps.Copy(all, s.specs())
+
+	for _, service := range s.Services {
+		heir := service.Spec
+		for _, entry := range strings.Fields(strings.ReplaceAll(heir.Labels[cluster.LabelVolumesFrom], ",", " ")) {
+			name, mode, _ := strings.Cut(entry, ":")
+			from, ok := all[s.stack+"_"+name]
+			if !ok || !cluster.WantsSlotVolumes(&from) || from.Mode.Global != nil {
+				return invalidArgument("%s cannot have the volumes of %s, which is missing, global or a job, or has %s=%s: "+
+					"mount a named volume in both", heir.Name, name, cluster.LabelData, cluster.DataAny)
+			}
+
+			for _, m := range slices.Clone(from.TaskTemplate.ContainerSpec.Mounts) {
+				switch {
+				case cluster.IsSlotVolume(from.Name, m):
+					m.Source, m.ReadOnly = strings.Replace(m.Source, "{{.Task.Slot}}", "1", 1), mode == "ro"
+					inheritMount(&heir, m)
+				case m.Type == mount.TypeVolume && m.Source == "":
+					s.warn("%s does not get %s of %s, which each task has anew: name the volume", heir.Name, m.Target, name)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// inheritMount adds a mount to a service, unless that names another source for the path.
+func inheritMount(heir *swarm.ServiceSpec, m mount.Mount) {
+	c := heir.TaskTemplate.ContainerSpec
+	i := slices.IndexFunc(c.Mounts, func(own mount.Mount) bool { return path.Clean(own.Target) == path.Clean(m.Target) })
+	if i < 0 {
+		c.Mounts = append(c.Mounts, m)
+	} else if cluster.IsSlotVolume(heir.Name, c.Mounts[i]) {
+		c.Mounts = append(slices.Delete(c.Mounts, i, i+1), m)
+	}
 }

@@ -83,6 +83,7 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 	if sub.isDeploy() {
 		sub.joinFollowers(olds)
 		sub.addSlotVolumes(declared)
+		return sub.inheritSlotVolumes(snap)
 	}
 	return nil
 }

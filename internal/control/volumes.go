@@ -125,6 +125,9 @@ func (c *Control) MoveVolume(ctx context.Context, req cluster.VolumeRequest) (st
 		if err := g.CheckSource(); err != nil {
 			return err
 		}
+		if err := g.CheckUnanchored(); err != nil && !cluster.IsAnchor(g.Volumes[0].Name) {
+			return err
+		}
 		return g.CheckTarget(to)
 	})
 }

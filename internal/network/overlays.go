@@ -321,11 +321,16 @@ func (d *derivation) addTask(t *cluster.Task) {
 // shortIDLength is the length of the container ID prefix that serves as the default hostname.
 const shortIDLength = 12
 
-// hostNames returns the short container ID and the hostname of a task, in lower case.
+// hostNames returns a task's short container ID, its hostname, and the name that Compose would give it, in lower case.
 func hostNames(t *cluster.Task, n *cluster.Node) []string {
 	var names []string
 	if c := t.Status.ContainerStatus; c != nil && len(c.ContainerID) >= shortIDLength {
 		names = append(names, strings.ToLower(c.ContainerID[:shortIDLength]))
+	}
+
+	if stack := t.Labels[cluster.LabelStack]; cluster.ReadsAsCompose(t.Labels) && t.Slot > 0 {
+		service := strings.TrimPrefix(t.ServiceName, stack+"_")
+		names = append(names, strings.ToLower(stack+"-"+service+"-"+strconv.Itoa(t.Slot)))
 	}
 
 	node := template.Node{

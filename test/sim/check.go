@@ -192,6 +192,9 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
+	if m := homes.FindMeeting(snap, svc); m != nil && m.Node != t.NodeID {
+		return
+	}
 	if t.IsCanary() {
 		ck.checkCanaryStop(snap, svc, t)
 		return

@@ -121,6 +121,9 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 		if !satisfiesTask(n, t) {
 			return "its node does not suit it"
 		}
+		if m := homes.FindMeeting(snap, svc); m != nil && m.Node != t.NodeID {
+			return "its companions are elsewhere"
+		}
 
 		return ""
 	}

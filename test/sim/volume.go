@@ -25,6 +25,7 @@ var dataServices = []dataService{
 	{"db", 1, []string{"db"}},
 	{"web", 1, []string{"files"}},
 	{"dump", 1, []string{"db", "files"}},
+	{"proxy", 2, nil}, // a companion of web
 	{"shard", 2, []string{"shard{{.Task.Slot}}"}},
 }
 
@@ -45,6 +46,9 @@ func (w *world) deployDataService(d dataService, constraint string) {
 	spec.TaskTemplate = swarm.TaskSpec{
 		ContainerSpec: &swarm.ContainerSpec{Image: "hello:" + w.newID()},
 		Placement:     &swarm.Placement{},
+	}
+	if d.name == "web" || d.name == "proxy" {
+		spec.Labels[cluster.LabelTogether] = "proxy"
 	}
 	if constraint != "" {
 		spec.TaskTemplate.Placement.Constraints = []string{constraint}

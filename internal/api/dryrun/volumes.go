@@ -100,7 +100,7 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 // describeTargets names the nodes that a volume could move to.
 func describeTargets(snap *store.Snapshot, v *cluster.Volume) string {
 	g := homes.Load(snap).GroupOf(v)
-	if err := g.CheckSource(); err != nil {
+	if err := cmp.Or(g.CheckSource(), g.CheckUnanchored()); err != nil {
 		return "(none: " + err.Error() + ")"
 	}
 
@@ -116,7 +116,7 @@ func describeTargets(snap *store.Snapshot, v *cluster.Volume) string {
 }
 
 // describeStay tells of a service in the reading "compose" that would begin to wait for its data. Others get a warning.
-func describeStay(before, after *store.Snapshot, id string) []string {
+func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 	s, exists := store.Get[*cluster.Service](after, id)
 	if !exists || !cluster.IsCorrected(s.Spec.Labels) || s.Spec.Labels[cluster.LabelData] != "" {
 		return nil
@@ -124,8 +124,19 @@ func describeStay(before, after *store.Snapshot, id string) []string {
 
 	old, existed := store.Get[*cluster.Service](before, id)
 	next := homes.NextTask(s, 1)
-	if homes.Follows(after, next) && (!existed || !homes.HasVolumes(&old.Spec.TaskTemplate)) {
-		return []string{homes.DescribeStay(homes.Names(next))}
+	if homes.Follows(after, next) &&
+		(!existed || !homes.HasVolumes(&old.Spec.TaskTemplate) || hasAnchor(s) && !hasAnchor(old)) {
+		notes = append(notes, homes.DescribeStay(homes.Names(next)))
 	}
-	return nil
+
+	name := s.Spec.Labels[cluster.LabelTogether]
+	if name != "" && s.Spec.Name != s.Spec.Labels[cluster.LabelStack]+"_"+name &&
+		(!existed || old.Spec.Labels[cluster.LabelTogether] != name) {
+		notes = append(notes, "runs on one node with "+name+", and moves with it")
+	}
+	return notes
+}
+
+func hasAnchor(s *cluster.Service) bool {
+	return slices.ContainsFunc(homes.Names(homes.NextTask(s, 1)), cluster.IsAnchor)
 }

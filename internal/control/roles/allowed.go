@@ -51,7 +51,7 @@ var allowedFields = map[string]string{
 	"mount.ImageOptions":  "Subpath",
 	"mount.VolumeOptions": "NoCopy Labels Subpath DriverConfig",
 	"mount.Driver":        "Name Options",
-	"mount.TmpfsOptions":  "SizeBytes Mode",
+	"mount.TmpfsOptions":  "SizeBytes Mode Options",
 
 	"swarm.NetworkSpec": "Annotations DriverConfiguration IPv6Enabled Internal Attachable IPAMOptions Scope",
 	"swarm.IPAMOptions": "Driver",
@@ -71,6 +71,7 @@ var allowedLabels = []string{
 	"shoal.data.overlap", "shoal.http.raw-path", "shoal.reading",
 	"shoal.corrections", "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
+	cluster.LabelTogether, cluster.LabelVolumesFrom,
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.

@@ -27,7 +27,19 @@ func (f fence) checkConfined(spec *swarm.ServiceSpec) error {
 		}
 	}
 
-	return cmp.Or(f.checkNetworks(spec), f.checkFiles(c))
+	return cmp.Or(f.checkNetworks(spec), f.checkFiles(c), f.checkNotJoined(spec))
+}
+
+// checkNotJoined refuses a service in whose namespaces another runs, since it reaches that one's processes or sockets.
+func (f fence) checkNotJoined(spec *swarm.ServiceSpec) error {
+	name := strings.TrimPrefix(spec.Name, f.stack+"_")
+	joins := func(t *swarm.TaskSpec) bool { return slices.Contains(cluster.Donors(t), name) }
+	for _, s := range f.snap.StackServices(f.stack) {
+		if inForce, _ := s.InForce(); joins(&s.Spec.TaskTemplate) || joins(&inForce.Spec.TaskTemplate) {
+			return fmt.Errorf("service %q runs in one of its namespaces", s.Spec.Name)
+		}
+	}
+	return nil
 }
 
 func checkHostAccess(spec *swarm.ServiceSpec) error {
@@ -42,6 +54,9 @@ func checkHostAccess(spec *swarm.ServiceSpec) error {
 	c := containerOf(spec)
 	if c.Labels[cluster.LabelGPUs] != "" { // their specs mount the host's devices and run its programs
 		return fmt.Errorf("GPUs (%s)", cluster.LabelGPUs)
+	}
+	if donors := cluster.Donors(&spec.TaskTemplate); len(donors) > 0 { // it gets whatever an admin gives that one
+		return fmt.Errorf("a namespace of service %q", donors[0])
 	}
 	if slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil) || slices.Contains(c.Ulimits, nil) {
 		return fmt.Errorf("an empty reference in service %q", spec.Name)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -226,7 +227,7 @@ func parseMount(m *mount.Mount, host Host) (Mount, error) {
 				if len(o) < 1 || len(o) > 2 {
 					return invalid("invalid option array length")
 				}
-				if o[0] != "exec" && o[0] != "noexec" {
+				if !tmpfsOption.MatchString(strings.Join(o, "=")) {
 					return invalid("invalid option: %s", o[0])
 				}
 			}
@@ -358,3 +359,6 @@ func Subpaths(mounts []Mount) map[string]string {
 
 	return out
 }
+
+// tmpfsOption matches the options of a tmpfs mount. Docker takes an owner only with --tmpfs, which services lack.
+var tmpfsOption = regexp.MustCompile(`^((no)?exec=?|[ug]id=\d{1,9})$`)

@@ -43,6 +43,7 @@ func (g *Group) Add(t *cluster.Task) {
 	svc := g.homes.serviceOf(t)
 	if !slices.Contains(g.services, svc) {
 		g.services = append(g.services, svc)
+		g.addCompanions(svc)
 	}
 
 	inForce, _ := svc.InForce()

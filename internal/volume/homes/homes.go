@@ -239,6 +239,11 @@ func nextTaskWith(svc *cluster.Service, slot int, name string) *cluster.Task {
 
 // DescribeStay completes a sentence about a service that begins to follow the named volumes.
 func DescribeStay(names []string) string {
+	if slices.ContainsFunc(names, cluster.IsAnchor) {
+		return "uses a folder of its node, so it stays there, and waits if that node is down or drained; " +
+			"if one node has the data already, name it in deploy.placement.constraints"
+	}
+
 	return fmt.Sprintf("stays with its data (%s), and waits if that node is down; "+
 		"label %s=%s lets it start empty elsewhere",
 		strings.Join(names, ", "), cluster.LabelData, cluster.DataAny)

@@ -22,10 +22,14 @@ type Verdict struct {
 	Leaving []*cluster.Volume
 	// Avoid lists the nodes on which a move is changing what lies under one of the task's volume names.
 	Avoid []string
+	// Company, if set, says that Avoid also has the nodes that the task's companions rule out.
+	Company string
 }
 
 // Resolve returns the verdict for an unplaced task for which [Follows] is true.
 func (m *Map) Resolve(t *cluster.Task) Verdict {
+	m.placeNewAnchors(t)
+
 	var verdict Verdict
 	var unbound []string
 	for _, name := range Names(t) {
@@ -38,6 +42,8 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 		m.chooseVolume(t, name, &verdict)
 	}
 
+	// A name with one home settles the node, and one with many may have a volume there.
+	slices.SortStableFunc(unbound, func(a, b string) int { return len(m.byName[a]) - len(m.byName[b]) })
 	for _, name := range unbound {
 		m.chooseVolume(t, name, &verdict)
 	}

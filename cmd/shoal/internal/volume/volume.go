@@ -32,6 +32,7 @@ const (
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	root.AddCommand(newPlacesCommand(cli))
 	addLabelWarnings(root, cli)
+	addDrainWarning(root, cli)
 
 	parent, _, err := root.Find([]string{"volume"})
 	if err != nil {

@@ -1,6 +1,7 @@
 package address
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -66,9 +67,10 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 	var claims []store.Change
 	var allocated []string
 	for _, n := range networks {
-		addrs, why := a.allocateAddrs(n, t.ID, t.Asked, t.Asked6)
+		fixed := findFixedAddress(t, n.ID)
+		addrs, why := a.allocateAddrs(n, t.ID, cmp.Or(fixed, t.Asked), t.Asked6)
 		if why != "" {
-			problem = why
+			problem = cmp.Or(a.explainTaken(n.ID, fixed), why)
 			break
 		}
 

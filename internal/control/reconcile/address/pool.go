@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"math"
 	"net/netip"
+	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -27,6 +28,7 @@ type pool struct {
 	size      uint32
 	gateway   netip.Addr
 	allocated map[netip.Addr]bool // by this plan
+	fixed     []netip.Addr        // given only to those who ask for them
 	taken     []uint64            // one bit per offset; nil until loadClaims
 	full      bool
 }
@@ -51,6 +53,7 @@ func newPools(snap *store.Snapshot, n *cluster.Network) []*pool {
 			snap:      snap,
 			network:   n.ID,
 			prefix:    c.Subnet,
+			fixed:     listFixedAddresses(snap, n),
 			gateway:   c.Gateway,
 			allocated: map[netip.Addr]bool{},
 		}
@@ -157,7 +160,7 @@ func (p *pool) allocateFrom(offset uint32) (a netip.Addr, ok bool) {
 			continue
 		}
 
-		if p.isFree(o) {
+		if p.isFree(o) && !slices.Contains(p.fixed, p.addr(o)) {
 			a := p.addr(o)
 			p.markAllocated(a)
 			return a, true

@@ -27,12 +27,58 @@ func (set *nodeSet) homesFor(t *cluster.Task) *homes.Map {
 	return set.homes
 }
 
-// resolveData returns what the task's volumes mean for its placement.
-func (set *nodeSet) resolveData(t *cluster.Task) homes.Verdict {
+// resolveData returns what the task's volumes and companions mean for its placement.
+func (set *nodeSet) resolveData(t *cluster.Task) (verdict homes.Verdict) {
 	if m := set.homesFor(t); m != nil {
-		return m.Resolve(t)
+		verdict = m.Resolve(t)
 	}
-	return homes.Verdict{}
+	if meeting := set.meetingFor(t); meeting != nil && homes.FindUnadopted(set.snap, t) == nil {
+		meeting.Narrow(&verdict)
+	}
+	return verdict
+}
+
+// meetingFor returns where the task's companions are, with the plan's own placements, or nil if it has none.
+func (set *nodeSet) meetingFor(t *cluster.Task) *homes.Meeting {
+	meeting, isKnown := set.meetings[t.ServiceID]
+	if isKnown {
+		return meeting
+	}
+
+	if svc, ok := store.Get[*cluster.Service](set.snap, t.ServiceID); ok {
+		meeting = homes.FindMeeting(set.snap, svc)
+	}
+	set.meetings[t.ServiceID] = meeting
+
+	if meeting != nil {
+		for _, s := range meeting.Services {
+			set.meetings[cmp.Or(s.ID, t.ServiceID)] = meeting
+		}
+	}
+	return meeting
+}
+
+// preferNeighbors narrows the candidates for a task with new volumes to those from which these need not move once the
+// rest of its stack starts.
+func (pl *placer) preferNeighbors(t *cluster.Task, allowed []*candidate) []*candidate {
+	m := pl.nodes.homesFor(t)
+	if m == nil {
+		return allowed
+	}
+
+	services, home := m.FindNeighbors(t)
+	if len(services) < 2 {
+		return allowed
+	}
+
+	preferred := slices.DeleteFunc(slices.Clone(allowed), func(cand *candidate) bool {
+		return home != "" && cand.ID != home || pl.failingFilter(cand) != noFilter ||
+			slices.ContainsFunc(services, func(s *cluster.Service) bool { return !homes.Suits(cand.Node, s) })
+	})
+	if len(preferred) == 0 {
+		return allowed
+	}
+	return preferred
 }
 
 // candidatesForData returns the nodes that the verdict allows.
@@ -90,6 +136,14 @@ func (pl *placer) preferLastNode(t *cluster.Task, allowed []*candidate) []*candi
 // dataMessage returns why the task waits if its data is the reason, and "" otherwise.
 func (pl *placer) dataMessage(t *cluster.Task) string {
 	data := pl.nodes.resolveData(t)
+	if data.Wait == "" && data.Company != "" {
+		for _, cand := range pl.candidatesForData(data) {
+			if f := pl.failingFilter(cand); f != noFilter {
+				return fmt.Sprintf("%s (%s)", data.Company, pl.rejectionDetail(cand, f))
+			}
+		}
+		return data.Company + ", and no available node suits them all"
+	}
 	if data.Wait != "" || len(data.Volumes) == 0 || data.Shared {
 		return data.Wait
 	}
@@ -117,7 +171,7 @@ func (pl *placer) dataRefusal(data homes.Verdict, cand *candidate) string {
 			return homes.Whereabouts(pl.nodes.snap, v)
 		}
 	}
-	return "one of its volumes is being moved"
+	return cmp.Or(data.Company, "one of its volumes is being moved")
 }
 
 // NodesFor returns the nodes, best first, that have room for all the tasks at once, wherever their data is now.
@@ -173,10 +227,10 @@ func explainedSlot(snap *store.Snapshot, svc *cluster.Service) int {
 }
 
 // dataPolicyChanged reports whether an event changes [cluster.LabelData] on the swarm, or the spec of a service with
-// volumes. Neither needs to replace a waiting task.
+// volumes or companions. Neither needs to replace a waiting task.
 func dataPolicyChanged(e store.Event) bool {
 	if old, ok := e.Old.(*cluster.Service); ok {
-		return homes.HasVolumes(&old.Spec.TaskTemplate)
+		return homes.HasVolumes(&old.Spec.TaskTemplate) || old.Spec.Labels[cluster.LabelTogether] != ""
 	}
 
 	old, _ := e.Old.(*cluster.Swarm)

@@ -29,6 +29,10 @@ func SuggestMoves(snap *store.Snapshot, tasks []*cluster.Task, limit int, now ti
 	}
 
 	pl := newNodeSet(snap).newPlacer(tasks[0], now)
+	if pl.nodes.meetingFor(tasks[0]) != nil || cluster.HasFixedAddress(&tasks[0].Spec) {
+		return nil
+	}
+
 	tasksByNode := map[string][]*cluster.Task{}
 	for _, t := range tasks {
 		tasksByNode[t.NodeID] = append(tasksByNode[t.NodeID], t)

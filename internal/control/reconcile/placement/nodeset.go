@@ -25,6 +25,7 @@ type nodeSet struct {
 	nodes    []nodeInfo                // sorted by ID
 	services map[string]*serviceCounts // by service ID
 	homes    *homes.Map                // loaded on first use
+	meetings map[string]*homes.Meeting // by service ID
 	fields   map[string]*field         // by their printed requirements
 	// hasZones is whether ready nodes are in several zones; nil until first use.
 	hasZones *bool
@@ -65,6 +66,7 @@ func newNodeSet(snap *store.Snapshot) *nodeSet {
 		snap:     snap,
 		nodes:    make([]nodeInfo, 0, snap.Count(cluster.KindNode)),
 		services: map[string]*serviceCounts{},
+		meetings: map[string]*homes.Meeting{},
 		fields:   map[string]*field{},
 	}
 	for n := range store.List[*cluster.Node](snap) {

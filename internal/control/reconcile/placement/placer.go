@@ -118,6 +118,9 @@ func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericReso
 	if m := pl.nodes.homesFor(t); m != nil {
 		m.Place(t, best.ID)
 	}
+	if meeting := pl.nodes.meetingFor(t); meeting != nil {
+		meeting.Node = cmp.Or(meeting.Node, best.ID)
+	}
 
 	return best.Node, pl.reserveOn(best, t)
 }
@@ -170,7 +173,7 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 	data := pl.nodes.resolveData(t)
 	allowed := pl.candidatesForData(data)
 	if len(data.Volumes) == 0 {
-		return pl.preferLastNode(t, allowed)
+		return pl.preferNeighbors(t, pl.preferLastNode(t, allowed))
 	}
 	return allowed
 }

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // planBuilder accumulates the plan for one service. Its methods only add changes to the plan; the snapshot and the
@@ -32,6 +33,8 @@ type planBuilder struct {
 	forecast *placement.Forecast
 	// writingSteps holds the steps with which no replica may share a volume.
 	writingSteps []*cluster.Task
+	// meeting is nil unless the service has companions.
+	meeting *homes.Meeting
 	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim
 	// constraints caches parsed placement constraints by their text.
@@ -46,6 +49,7 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 		env:          env,
 		stored:       svc,
 		svc:          inForce,
+		meeting:      homes.FindMeeting(snap, svc),
 		usesMesh:     snap.NeedsMesh(svc),
 		writingSteps: findWritingSteps(snap, svc),
 	}, hasTemplate

@@ -164,6 +164,10 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 		return "its data moves"
 	case t.IsStep(), homes.StaysForCopy(b.snap, b.svc, t): // a migration is better finished than interrupted
 		return ""
+	case b.meeting.Keeps(t):
+		return ""
+	case b.meeting.Summons(t):
+		return "its companions are on another node"
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return "its node is drained"
 	case !t.Global && !b.meetsConstraints(t.Spec.Placement, n):
@@ -207,6 +211,11 @@ func (b *planBuilder) restartTask(s *slot) {
 	cur := s.current
 	if endedWhileStranded(cur) {
 		b.evictTask(s, "the task ended while its node was down")
+		return
+	}
+
+	if cur.Status.State == swarm.TaskStateShutdown && len(cluster.Donors(&cur.Spec)) > 0 {
+		b.evictTask(s, "the task whose namespace it shared has ended")
 		return
 	}
 

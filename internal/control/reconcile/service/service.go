@@ -62,8 +62,49 @@ var _ reconcile.Planner = Planner{}
 func (Planner) Name() string { return "service" }
 
 // Keys returns the services to replan after an event: the service that changed, the service of a task that changed,
-// or, for a node, all global services and all services with tasks on it.
+// or, for a node, all global services and all services with tasks on it. It adds the companions that may have to follow.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
+	return append(ownKeys(snap, e), companionKeys(snap, e)...)
+}
+
+// companionKeys returns the services whose [homes.Meeting] an event may have changed.
+func companionKeys(snap *store.Snapshot, e store.Event) (keys []reconcile.Key) {
+	var names []string
+	var services []*cluster.Service
+	switch o := cmp.Or(e.New, e.Old).(type) {
+	case *cluster.Service:
+		services = append(services, o)
+	case *cluster.Task:
+		if old, _ := e.Old.(*cluster.Task); (old != nil && homes.IsLive(old)) != homes.IsLive(o) {
+			names = append(names, o.ServiceName)
+		}
+	case *cluster.Volume:
+		for _, u := range o.Users {
+			names = append(names, u.Service)
+		}
+	case *cluster.Node:
+		if old, _ := e.Old.(*cluster.Node); old != nil && nodeChanged(old, o) {
+			services = slices.Collect(store.List[*cluster.Service](snap))
+		}
+	}
+
+	for _, name := range names {
+		if s, ok := snap.ServiceByName(name); ok {
+			services = append(services, s)
+		}
+	}
+
+	for _, s := range services {
+		for _, companion := range homes.Companions(snap, s) {
+			if companion.ID != "" {
+				keys = append(keys, reconcile.Key(companion.ID))
+			}
+		}
+	}
+	return keys
+}
+
+func ownKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	switch e.Kind {
 	case cluster.KindService:
 		old, _ := e.Old.(*cluster.Service)

@@ -57,6 +57,38 @@ func (b *planBuilder) findNeeds() []need {
 		}
 	}
 
+	return append(needs, b.findMeetingNeeds()...)
+}
+
+// findMeetingNeeds returns the moves that bring the data of companions to one node that suits them all.
+func (b *planBuilder) findMeetingNeeds() (needs []need) {
+	adopts := func(t *cluster.Task) bool { return homes.FindUnadopted(b.snap, t) != nil }
+	seen := map[*cluster.Service]bool{}
+	for svc := range store.List[*cluster.Service](b.snap) {
+		if svc.Spec.Labels[cluster.LabelTogether] == "" || seen[svc] {
+			continue
+		}
+
+		meeting := homes.FindMeeting(b.snap, svc)
+		if meeting == nil { // an older version has stored the label outside a stack
+			continue
+		}
+		for _, s := range meeting.Services {
+			seen[s] = true
+		}
+
+		for _, v := range meeting.Volumes {
+			n := need{task: homes.NextTask(svc, 1), volume: b.homes.At(v.Home, v.Name)}
+			switch isHere, isAdmitted := v.Home == meeting.Node, meeting.Admits(meeting.Node); {
+			case v.ID == "", homes.IsLost(b.snap, v), slices.ContainsFunc(homes.Uses(b.snap, v), adopts):
+			case isHere && !isAdmitted:
+				needs = append(needs, n)
+			case !isHere && isAdmitted:
+				n.join = b.homes.At(meeting.Node, meeting.Volumes[0].Name)
+				needs = append(needs, n)
+			}
+		}
+	}
 	return needs
 }
 
@@ -173,7 +205,7 @@ func (b *planBuilder) rankTargets(g *homes.Group, v *cluster.Volume) []*cluster.
 
 // chooseTarget returns the best node that meets the need.
 func (b *planBuilder) chooseTarget(g *homes.Group, n need) (string, error) {
-	if err := g.CheckSource(); err != nil {
+	if err := cmp.Or(g.CheckSource(), g.CheckUnanchored()); err != nil {
 		return "", err
 	}
 

@@ -62,7 +62,7 @@ func affectsVolumes(o cluster.Object) bool {
 	case *cluster.Volume, *cluster.Node, *cluster.Swarm:
 		return true
 	case *cluster.Service:
-		return slices.ContainsFunc(o.Templates(), homes.HasVolumes)
+		return slices.ContainsFunc(o.Templates(), homes.HasVolumes) || o.Spec.Labels[cluster.LabelTogether] != ""
 	case *cluster.Task:
 		return homes.HasVolumes(&o.Spec)
 	}

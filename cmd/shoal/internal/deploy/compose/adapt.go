@@ -64,6 +64,8 @@ type adapter struct {
 	binds    []Bind
 	commands []SecretCommand
 
+	hostFolders []hostFolder
+
 	// See corrections.go.
 	postponed map[string][]string                // services by effect
 	additions map[string][]func(*swarm.TaskSpec) // by service
@@ -103,6 +105,7 @@ func (a *adapter) adapt() {
 	a.convertComposeSpec()
 	for _, name := range a.serviceNames() {
 		a.takeBuild(name)
+		a.convertVolumesFrom(name)
 		a.noteBinds(name)
 		a.readDependencies(name)
 		a.convertContainerKeys(name)
@@ -111,12 +114,15 @@ func (a *adapter) adapt() {
 		a.convertHostAccess(name)
 		a.convertRestart(name)
 		a.convertNetworkMode(name)
+		a.convertFixedAddresses(name)
+		a.convertNamespaces(name)
 		a.convertPorts(name)
 		a.takeExtras(name)
 		a.checkKeys(name)
 	}
 
 	a.applyReading()
+	a.labelCompanions()
 	a.refuseCycles()
 	a.labelDependencies()
 }

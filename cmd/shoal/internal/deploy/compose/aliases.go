@@ -41,11 +41,6 @@ func (a *adapter) readLinks(name string) {
 		return
 	}
 
-	hasOwnOrder := false
-	for s := range a.definitions(name) {
-		hasOwnOrder = hasOwnOrder || hasEntry(mappingAt(s, "deploy")["labels"], labelDependsOn)
-	}
-
 	for i, link := range a.takeList(name, "links") {
 		target, alias, _ := strings.Cut(a.text(link), ":")
 		at := []string{name, "links", strconv.Itoa(i)}
@@ -53,10 +48,7 @@ func (a *adapter) readLinks(name string) {
 			continue
 		}
 
-		isTarget := func(d dependency) bool { return d.service == target }
-		if !hasOwnOrder && !slices.ContainsFunc(a.deps[name], isTarget) {
-			a.deps[name] = append(a.deps[name], dependency{target, conditions[0], true})
-		}
+		a.dependOn(name, target)
 		if alias != "" && alias != target {
 			a.addLinkAlias(name, target, alias, at)
 		}

@@ -37,6 +37,7 @@ func (a *adapter) noteBinds(name string) {
 			at := []string{name, "volumes", strconv.Itoa(i)}
 			if !isRelative(v.Source) {
 				a.warnOfProjectPath(name, v.Source, at)
+				a.noteHostBind(name, entry, at)
 				continue
 			}
 

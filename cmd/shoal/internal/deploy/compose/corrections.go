@@ -2,10 +2,13 @@ package compose
 
 import (
 	"maps"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -53,5 +56,25 @@ func (s *Stack) PostponedCorrections() (effects []string) {
 func (a *adapter) endAtSuccess(name string) {
 	if !a.hasRestartPolicy(name) && a.corrects(name, "not be restarted after an exit with 0") {
 		a.setDeployDefault(name, "on-failure", "restart_policy", "condition")
+	}
+}
+
+// swarmTemplate matches what only a template that is meant for the swarm has.
+var swarmTemplate = regexp.MustCompile(`\.(Service|Node|Task)\.|["\x60]\{\{`)
+
+// keepBracesAsText escapes the templates in a service's variables that are meant for its program.
+func (s *Stack) keepBracesAsText(name string, spec *swarm.ServiceSpec) {
+	env := spec.TaskTemplate.ContainerSpec.Env
+	for i, entry := range env {
+		key, value, _ := strings.Cut(entry, "=")
+		if s.Reading() != ReadingCompose || !strings.Contains(value, "{{") {
+			continue
+		}
+
+		alone := *spec
+		alone.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Env: []string{entry}}
+		if template.Check(&alone) != nil || !swarmTemplate.MatchString(value) && s.Corrects(name, "get {{ as text") {
+			env[i] = key + "=" + strings.ReplaceAll(value, "{{", `{{"{{"}}`)
+		}
 	}
 }

@@ -18,7 +18,7 @@ func TestCorrectionsWaitForOlderStacks(t *testing.T) {
 		{"restart: always, network_mode: none", "a would reach no network", func(s *Stack, _ error) bool {
 			return len(s.Networks) == 1 && s.Networks["s_a-none"].Internal
 		}},
-		{"restart: always, network_mode: 'service:vpn'", "here that is refused", func(_ *Stack, err error) bool {
+		{"restart: always, network_mode: 'service:vpn'", "a would run only inside", func(_ *Stack, err error) bool {
 			return err != nil
 		}},
 	} {

@@ -15,14 +15,16 @@ import (
 
 // extras holds the settings of a service for which docker/cli's loader has no field.
 type extras struct {
-	groups           []string
-	platform         *swarm.Platform
-	tmpfsModes       map[string]int      // by target; 0 is the default
-	aliases          map[string][]string // by network, in addition to those of the files
-	dnsOptions       []string
-	swap, swappiness *int64
-	memswapLimit     string // from which swap comes
-	privileges       *swarm.Privileges
+	groups              []string
+	platform            *swarm.Platform
+	tmpfsModes          map[string]int      // by target; 0 is the default
+	aliases             map[string][]string // by network, in addition to those of the files
+	tiedTo, volumesFrom []string            // see together.go
+	joinsNetwork        bool
+	dnsOptions          []string
+	swap, swappiness    *int64
+	memswapLimit        string // from which swap comes
+	privileges          *swarm.Privileges
 }
 
 func (a *adapter) extrasOf(name string) *extras {
@@ -46,6 +48,9 @@ func (e *extras) apply(task *swarm.TaskSpec) {
 		task.ContainerSpec.Privileges = &p
 	}
 
+	if e.joinsNetwork {
+		task.Networks = nil
+	}
 	if e.platform != nil {
 		task.Placement.Platforms = PlacementPlatforms(*e.platform)
 	}

@@ -126,7 +126,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 		for _, key := range slices.Sorted(maps.Keys(options)) {
 			at := slices.Concat(path, []string{kind, key})
 			switch {
-			case key == "create_host_path" && (options[key] == false || a.isCopied(entry)):
+			case key == "create_host_path" && (options[key] == false || a.Reading == ReadingCompose):
 			case key == "create_host_path":
 				a.warnIgnored(fmt.Sprintf("create %v on every node that may run the service", mount["source"]), at...)
 			case !slices.Contains(known, key):

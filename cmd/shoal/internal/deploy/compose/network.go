@@ -2,13 +2,17 @@ package compose
 
 import (
 	"fmt"
+	"net/netip"
+	"slices"
 	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // hostNetworkKey is the key under which the host's network is declared for network_mode.
 const hostNetworkKey = "shoal-host"
 
-// convertNetworkMode attaches a service with `network_mode: host` to the host's network.
+// convertNetworkMode puts a service on the host's network, on none, or into another service's.
 func (a *adapter) convertNetworkMode(name string) {
 	values := a.takeKey(name, "network_mode")
 	if len(values) == 0 {
@@ -16,14 +20,14 @@ func (a *adapter) convertNetworkMode(name string) {
 	}
 
 	mode := a.text(values[len(values)-1])
-	isShared := strings.HasPrefix(mode, "service:") || strings.HasPrefix(mode, "container:")
 	switch {
 	case mode == "none" && a.corrects(name, "reach no network"):
 		a.isolate(name)
 		return
-	case isShared && a.corrects(name, "not run outside another's network (here that is refused)"):
-		a.refuse(fmt.Sprintf("services.%s.network_mode: a task cannot share the network of %s, and would bypass a VPN "+
-			"there: remove the key, and let it call that service by its name", name, mode), name, "network_mode")
+	case namesContainer(mode) && a.corrects(name, "run only inside the network of "+mode):
+		a.refuseOwnNetworks(name, mode)
+		a.setContainerLabel(name, cluster.LabelNetworkOf, a.tie(name, "network_mode", mode))
+		a.extrasOf(name).joinsNetwork = true
 		return
 	}
 
@@ -45,14 +49,62 @@ func (a *adapter) convertNetworkMode(name string) {
 	setEntry(a.files[0], "networks", hostNetworkKey, map[string]any{"name": "host", "external": true})
 }
 
-// isolate gives a service with `network_mode: none` an internal network of its own.
-func (a *adapter) isolate(name string) {
+func (a *adapter) refuseOwnNetworks(name, mode string) {
 	for _, key := range []string{"networks", "ports"} {
 		if a.hasKey(name, key) {
-			a.refuse(fmt.Sprintf("services.%s.%s contradicts network_mode: none; remove one of them", name, key), name, key)
+			a.refuse(fmt.Sprintf("services.%s.%s contradicts network_mode: %s; remove one of them", name, key, mode),
+				name, key)
+			a.takeKey(name, key)
+		}
+	}
+}
+
+// convertFixedAddresses turns ipv4_address into an option of the service's network.
+func (a *adapter) convertFixedAddresses(name string) {
+	for s := range a.definitions(name) {
+		for key := range mappingAt(s, "networks") {
+			network := mappingAt(s, "networks", key)
+			if v := network["ipv4_address"]; v != nil && a.corrects(name, "have a fixed address, and one task at a time") {
+				a.checkFixedAddress(name, key, a.text(v))
+				setEntry(network, "driver_opts", cluster.OptionAddress, a.text(v))
+				delete(network, "ipv4_address")
+			}
+		}
+	}
+}
+
+// checkFixedAddress refuses an address that is another service's, or outside the subnets of a network of the stack.
+func (a *adapter) checkFixedAddress(name, network, text string) {
+	addr, err := netip.ParseAddr(text)
+	if err != nil {
+		return // the check of the service reports it
+	}
+
+	problem := "is in no subnet of network " + network + ": add one under its ipam.config"
+	for _, f := range a.files {
+		contains := func(config map[string]any) bool {
+			subnet, _ := netip.ParsePrefix(fmt.Sprint(config["subnet"]))
+			return subnet.Contains(addr)
+		}
+		if n := mappingAt(f, "networks", network); n["external"] == true ||
+			slices.ContainsFunc(mappings(mappingAt(n, "ipam")["config"]), contains) {
+			problem = ""
+		}
+	}
+	for _, other := range a.serviceNames() {
+		if other != name && a.lastValue(other, "networks", network, "driver_opts", cluster.OptionAddress) == text {
+			problem = "is that of service " + other + " too: choose another"
 		}
 	}
 
+	if problem != "" {
+		a.refuse(fmt.Sprintf("services.%s: the address %s %s", name, text, problem), name, "networks", network)
+	}
+}
+
+// isolate gives a service with `network_mode: none` an internal network of its own.
+func (a *adapter) isolate(name string) {
+	a.refuseOwnNetworks(name, "none")
 	for s := range a.definitions(name) {
 		s["networks"] = []any{name + "-none"}
 	}

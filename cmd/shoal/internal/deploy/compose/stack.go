@@ -39,6 +39,9 @@ type Stack struct {
 	ports     map[string]string // service by claim
 }
 
+// maxServiceName is the length of a DNS label.
+const maxServiceName = 63
+
 var (
 	errImage     = errors.New("invalid image reference")
 	errPortInUse = errors.New("is already in use")
@@ -264,6 +267,11 @@ func (s *Stack) addService(name string) error {
 		return err
 	}
 
+	if over := len(spec.Name) - maxServiceName; over > 0 && over < len(s.Name) {
+		return fmt.Errorf("service %s: name must be %d characters or fewer, and the stack's name counts: "+
+			"give the stack one of at most %d, as with -p", name, maxServiceName, len(s.Name)-over)
+	}
+
 	s.warnAboutSubpaths(svc)
 	portErr := s.claimPorts(name, spec.EndpointSpec.Ports)
 	s.Services = append(s.Services, spec)
@@ -320,6 +328,8 @@ func (s *Stack) convertService(svc types.ServiceConfig) (swarm.ServiceSpec, erro
 	spec := specs[svc.Name]
 	s.adapter.extrasOf(svc.Name).apply(&spec.TaskTemplate)
 	s.adapter.rootBindSources(svc.Name, spec.TaskTemplate.ContainerSpec)
+	s.addAnchors(svc.Name, &spec)
+	s.keepBracesAsText(svc.Name, &spec)
 
 	// docker/cli orders the targets of one source at random, which would replace the tasks at every deploy.
 	c := spec.TaskTemplate.ContainerSpec

@@ -3,15 +3,20 @@ package compose
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 )
 
 // defaultTmpfsOptions lists the options that every tmpfs mount has anyway.
 var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
+
+var furtherTmpfsOption = regexp.MustCompile(`^(exec|[ug]id=\d{1,9})$`)
 
 // convertTmpfs turns tmpfs and shm_size, which docker/cli silently ignores, into volumes of type tmpfs. As with any
 // volume, a later file's mount at the same target wins.
@@ -20,11 +25,16 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 		a.convertTmpfsOptions(volume, name, "volumes", strconv.Itoa(i), "tmpfs")
 	}
 
-	mount := func(entry string, path ...string) {
+	addMount := func(entry string, path ...string) {
 		volume, unsupported := parseTmpfs(entry)
+		supported := "size, mode and ro"
+		if a.Reading == ReadingCompose {
+			supported = "size, mode, ro, exec, uid and gid"
+			unsupported = slices.DeleteFunc(unsupported, func(o string) bool { return a.addTmpfsOption(name, volume, o) })
+		}
 		if len(unsupported) > 0 {
-			a.warn(fmt.Sprintf("services.%s.tmpfs: %s is ignored: a service's tmpfs supports only size, mode and ro",
-				name, strings.Join(unsupported, ",")), path...)
+			a.warn(fmt.Sprintf("services.%s.tmpfs: %s is ignored: a service's tmpfs supports only %s",
+				name, strings.Join(unsupported, ","), supported), path...)
 		}
 
 		a.convertTmpfsOptions(volume, path...)
@@ -35,15 +45,33 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 
 	if v := s["tmpfs"]; v != nil {
 		for i, entry := range asList(v) {
-			mount(a.text(entry), name, "tmpfs", strconv.Itoa(i))
+			addMount(a.text(entry), name, "tmpfs", strconv.Itoa(i))
 		}
 	}
 
 	if v := s["shm_size"]; v != nil {
-		mount("/dev/shm:size="+a.text(v), name, "shm_size")
+		addMount("/dev/shm:size="+a.text(v), name, "shm_size")
 	}
 
 	dropKeys(s, "tmpfs", "shm_size")
+}
+
+// addTmpfsOption gives a service's tmpfs an option for which the loader has no field, and reports whether it could.
+func (a *adapter) addTmpfsOption(name string, volume map[string]any, option string) bool {
+	if !furtherTmpfsOption.MatchString(option) {
+		return false
+	}
+
+	a.add(name, func(t *swarm.TaskSpec) {
+		for i, m := range t.ContainerSpec.Mounts {
+			if m.Type == mount.TypeTmpfs && m.Target == volume["target"] {
+				o := cmp.Or(m.TmpfsOptions, &mount.TmpfsOptions{})
+				o.Options = append(o.Options, strings.Split(option, "="))
+				t.ContainerSpec.Mounts[i].TmpfsOptions = o
+			}
+		}
+	})
+	return true
 }
 
 // convertTmpfsOptions turns the size of a volume's tmpfs into a number and moves its mode into the service's extras.

@@ -1,0 +1,86 @@
+package volume_test
+
+import (
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func together(s *cluster.Service) {
+	s.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelTogether: "proxy"}
+}
+
+func TestCompanionsWithoutDataFailOver(t *testing.T) {
+	f := newFixture(t, "a", "b", "c")
+	f.deploy("web", 3, together)
+	f.deploy("proxy", 1, together, constraint("node.id != "+f.places("web")[0]))
+
+	for range 2 {
+		node := f.places("proxy")[0]
+		f.wantOn("web", node, node, node)
+		f.setState(node, swarm.NodeStateDown)
+	}
+	f.wantWaiting("web", 3, "no available node suits them all")
+}
+
+func TestCompanionsMoveWithTheirData(t *testing.T) {
+	f := newDatabase(t, together)
+	f.deploy("files", 1, inStack, mounts("files"))
+	f.deploy("proxy", 1, together)
+	f.update("files", together)
+	f.finish(cluster.StepCopying, cluster.StepLast)
+	f.wantOn("files", "a")
+
+	f.setAvailability("a", swarm.NodeAvailabilityDrain)
+	f.wantOn("proxy", "a")
+	f.finish(cluster.StepCopying, cluster.StepLast)
+	for _, name := range []string{"db", "files", "proxy"} {
+		f.wantOn(name, f.volume().Home)
+	}
+	if f.volume().Home == "a" {
+		t.Error("the data is still on the drained node")
+	}
+}
+
+func TestNewAnchorGoesWhereTheFolderWasWritten(t *testing.T) {
+	f := newDatabase(t, inStack, func(s *cluster.Service) {
+		s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeBind, Source: "/srv", Target: "/d"}}
+	})
+
+	anchored := mounts(cluster.AnchorName("shop", "/srv"))
+	f.deploy("reader", 1, inStack, anchored)
+	f.update("db", anchored)
+	f.wantOn("reader", "a")
+	f.wantOn("db", "a")
+
+	f.setAvailability("a", swarm.NodeAvailabilityDrain)
+	f.wantWaiting("db", 1, "write to a folder of a")
+}
+
+func TestSingleVolumeBesideThoseOfReplicas(t *testing.T) {
+	for _, node := range []string{"a", "b", "c"} {
+		f := newFixture(t, "a", "b", "c")
+		f.deploy("web", 3, inStack, mounts("cache"))
+		f.deploy("db", 1, inStack, mounts("data"), constraint("node.id == "+node))
+		f.deploy("dump", 1, inStack, mounts("cache", "data"))
+		f.wantOn("dump", node)
+	}
+}
+
+func TestCompanionAdoptsItsDataBeforeItMoves(t *testing.T) {
+	f := newDatabase(t, together)
+	f.deploy("old", 1, inStack)
+	node := f.places("old")[0]
+
+	f.update("old", func(s *cluster.Service) {
+		together(s)
+		mounts("old.{{.Task.Slot}}.data")(s)
+		s.Spec.Labels[cluster.LabelReading] = "compose"
+	})
+	f.wantOn("old", node)
+	f.finish(cluster.StepCopying, cluster.StepLast)
+	f.wantOn("old", "a")
+}

@@ -1,0 +1,100 @@
+package homes
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// CheckUnanchored returns an error if the group's tasks use a folder of their node; see [cluster.AnchorName].
+func (g *Group) CheckUnanchored() error {
+	for _, v := range g.Volumes {
+		if cluster.IsAnchor(v.Name) {
+			return fmt.Errorf("its tasks write to a folder of %s: copy that yourself, then run shoal volume move %s NODE",
+				Hostname(g.homes.snap, v.Home), Ref(g.homes.snap, v))
+		}
+	}
+	return nil
+}
+
+// placeNewAnchors gives those of a task's anchors that have no home the nodes on which its stack has last written to
+// their folders. That is where the data of a stack from before anchors is.
+func (m *Map) placeNewAnchors(t *cluster.Task) {
+	stack := t.Labels[cluster.LabelStack]
+	for _, name := range Names(t) {
+		if !cluster.IsAnchor(name) {
+			continue
+		}
+
+		if v := FindUnadopted(m.snap, t); v != nil && len(m.byName[v.Name]) == 0 { // the anchor must not pull it from that
+			m.byName[v.Name] = []*cluster.Volume{v}
+		}
+
+		for _, writer := range m.findEarlierWriters(stack, name) {
+			v := m.At(writer.NodeID, name)
+			if v == nil {
+				v = &cluster.Volume{Name: name, Home: writer.NodeID, Epoch: 1}
+				m.byName[name] = append(m.byName[name], v)
+			}
+			m.bindSlot(v, cluster.VolumeUser{Service: writer.ServiceName, Slot: writer.Slot, At: writer.CreatedAt})
+		}
+	}
+}
+
+// findEarlierWriters returns the last task of each slot, if that has written to an anchor's folder without the anchor.
+func (m *Map) findEarlierWriters(stack, anchor string) (writers []*cluster.Task) {
+	for _, s := range m.snap.StackServices(stack) {
+		tasks := slices.SortedFunc(m.snap.TasksByService(s.ID), func(a, b *cluster.Task) int {
+			return b.CreatedAt.Compare(a.CreatedAt)
+		})
+
+		seen := map[int]bool{}
+		for _, t := range tasks {
+			if !HasRun(t) || t.Global || seen[t.Slot] {
+				continue
+			}
+
+			seen[t.Slot] = true
+			if writesToFolder(t, anchor) && !slices.Contains(Names(t), anchor) &&
+				IsUp(m.snap, t.NodeID) && !mustLeave(m.snap, s, t.NodeID) {
+				writers = append(writers, t)
+			}
+		}
+	}
+	return writers
+}
+
+// FindUnadopted returns a slot volume or anchor of a task that the last one of its slot has run without, with that one's
+// node as its home, or nil. Only a start there brings its data into the records, after which it can move.
+func FindUnadopted(snap *store.Snapshot, t *cluster.Task) *cluster.Volume {
+	var last *cluster.Task
+	for other := range snap.TasksInSlot(t.ServiceID, t.DataSlot()) {
+		if HasRun(other) && (last == nil || other.CreatedAt.After(last.CreatedAt)) {
+			last = other
+		}
+	}
+
+	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
+	if !ok || last == nil || !IsUp(snap, last.NodeID) || mustLeave(snap, svc, last.NodeID) {
+		return nil
+	}
+
+	for name, m := range Mounts(t) {
+		isThere := cluster.IsSlotVolume(t.ServiceName, m) || writesToFolder(last, name)
+		if _, isRecorded := snap.VolumeAt(last.NodeID, name); isThere && !isRecorded && !slices.Contains(Names(last), name) {
+			return &cluster.Volume{Name: name, Home: last.NodeID, Epoch: 1}
+		}
+	}
+	return nil
+}
+
+// writesToFolder reports whether a task may write to the folder of an anchor.
+func writesToFolder(t *cluster.Task, anchor string) bool {
+	return slices.ContainsFunc(writableMounts(&t.Spec), func(m mount.Mount) bool {
+		return m.Type == mount.TypeBind && cluster.AnchorName(t.Labels[cluster.LabelStack], m.Source) == anchor
+	})
+}
