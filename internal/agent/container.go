@@ -32,6 +32,10 @@ func taskName(t *cluster.Task) string {
 
 // containerSpec translates a task into a container spec. Errors are shown to the user in the task's status.
 func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
+	if t.Refusal != "" {
+		return engine.Spec{}, errdefs.ErrInvalidArgument.WithMessage(t.Refusal)
+	}
+
 	c := t.Spec.ContainerSpec
 	if c == nil {
 		return engine.Spec{}, errdefs.ErrNotImplemented.WithMessage(

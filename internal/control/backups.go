@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 const (
 	maxBackupPlaces        = 100
 	maxBackupPasswordBytes = 1024
+	defaultRetention       = "7d,4w,12m"
 )
 
 // BackupPlaces lists the backup places by name.
@@ -76,13 +78,14 @@ func (c *Control) PutBackupPlace(
 	}
 
 	var access cluster.BackupAccess
+	var cover cluster.BackupCover
 	err = m.Update(ctx, func(tx *store.Tx) error {
-		p, err := writeBackupPlace(tx, req, create)
+		p, err := writeBackupPlace(tx, req, create, 0)
 		if err != nil {
 			return err
 		}
 
-		access = tx.BackupAccess(p)
+		access, cover = tx.BackupAccess(p), p.Cover
 		return errOnlyChecking
 	})
 	if !errors.Is(err, errOnlyChecking) {
@@ -94,39 +97,90 @@ func (c *Control) PutBackupPlace(
 		return result, err
 	}
 
-	req.HostKey = result.HostKey
+	req.HostKey, result.Cover = result.HostKey, cover
 	return result, m.Update(ctx, func(tx *store.Tx) error {
-		_, err := writeBackupPlace(tx, req, create)
+		_, err := writeBackupPlace(tx, req, create, result.Generation)
 		return err
 	})
 }
 
-func writeBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest, create bool) (*cluster.BackupPlace, error) {
+func writeBackupPlace(
+	tx *store.Tx, req cluster.BackupPlaceRequest, create bool, generation int64,
+) (*cluster.BackupPlace, error) {
 	if s, ok := tx.SecretByName(req.KeySecret); ok {
 		touchNameClaims(tx, cluster.KindSecret, map[string]string{s.ID: s.Spec.Name})
 	} else if req.KeySecret != "" {
 		return nil, invalidArgument("--key-secret must be the name of a secret: see shoal secret ls")
 	}
 
-	if create {
-		if err := checkNewBackupPlace(tx, req); err != nil {
-			return nil, err
-		}
+	p, err := draftBackupPlace(tx, req, create)
+	if err != nil {
+		return nil, err
+	}
 
-		p := &cluster.BackupPlace{Spec: req.BackupPlaceSpec, Password: req.Password}
-		tx.Write(store.Create(p))
-		return p, tx.RequireLevel(cluster.Level3, "a backup place")
+	write := store.PutSpec
+	switch {
+	case create:
+		write = store.Create
+	case p.Spec.Address != req.Address: // another repository may lack them
+		write, p.Saves = store.PutBoth, cluster.SwarmSaves{}
+	}
+
+	p.Spec, p.Generation = req.BackupPlaceSpec, max(p.Generation, generation)
+	if err := changeCover(tx.Snapshot, &p.Cover, req); err != nil {
+		return nil, err
+	}
+
+	tx.Write(write(p))
+	if p.Cover != (cluster.BackupCover{}) || p.Generation != 0 || req.TakeBack {
+		return p, tx.RequireLevel(cluster.Level5, "a place for the whole swarm")
+	}
+	return p, tx.RequireLevel(cluster.Level3, "a backup place")
+}
+
+// draftBackupPlace returns a copy of the place's record, or a new one. That keeps the swarm's records, unless it would
+// end an upgrade's way back.
+func draftBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest, create bool) (*cluster.BackupPlace, error) {
+	if create {
+		p := &cluster.BackupPlace{Password: req.Password}
+		p.Cover.Records = tx.HasLevel(cluster.Level5) || tx.MayTakeLevel(cluster.Level5)
+		return p, checkNewBackupPlace(tx, req)
 	}
 
 	old, err := findBackupPlace(tx.Snapshot, req.Name)
 	if err != nil {
 		return nil, err
 	}
+	return cluster.ShallowCopy(old), nil
+}
 
-	p := cluster.ShallowCopy(old)
-	p.Spec = req.BackupPlaceSpec
-	tx.Write(store.PutSpec(p))
-	return p, nil
+// changeCover applies a request. All volumes imply the records, unless it says otherwise.
+func changeCover(snap *store.Snapshot, cover *cluster.BackupCover, req cluster.BackupPlaceRequest) error {
+	if req.All != nil {
+		cover.All, cover.Records = *req.All, cover.Records || *req.All
+	}
+	if req.Records != nil {
+		cover.Records = *req.Records
+	}
+
+	if other := homes.PlaceForAll(snap); cover.All && other != nil && other.Spec.Name != req.Name {
+		return refusal("all volumes go to %s already. To end that: shoal backup update --all=false %[1]s",
+			other.Spec.Name)
+	}
+
+	keep := req.Keep
+	old, exists := store.Get[*cluster.BackupPlace](snap, req.Name)
+	if (cover.Records || cover.All) && (!exists || old.Cover == cluster.BackupCover{}) {
+		keep = cmp.Or(keep, defaultRetention)
+	}
+	if keep == "" {
+		return nil
+	}
+
+	var parsed cluster.VolumeSettings
+	err := parsed.Apply(map[string]string{cluster.LabelKeep: keep})
+	cover.Keep = parsed.Backup.Keep
+	return err
 }
 
 func checkNewBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest) error {
@@ -255,6 +309,8 @@ func (c *Control) BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (
 
 func checkCanBackUp(snap *store.Snapshot, v *cluster.Volume) error {
 	switch home, _ := store.Get[*cluster.Node](snap, v.Home); {
+	case snap.Swarm().IsDrill():
+		return errors.New("gets no backups in a drill")
 	case v.Settings.Backup.Place == "":
 		return fmt.Errorf("has no backup place. To set one: shoal volume update --backup PLACE %s", homes.Ref(snap, v))
 	case homes.IsLost(snap, v):

@@ -38,6 +38,11 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 		return "", err
 	}
 
+	return n.startRestored(ctx, st, records)
+}
+
+// startRestored makes this node the only manager of the records. n.mu must be held.
+func (n *localNode) startRestored(ctx context.Context, st *state, records *store.Store) (string, error) {
 	id, err := identityFromBackup(st, records.Snapshot())
 	if err != nil {
 		return "", err
@@ -60,15 +65,7 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 
 // planRestore checks a request, and returns the manager's state and the records of the backup.
 func (n *localNode) planRestore(r httpapi.RestoreRequest, backup io.Reader) (*state, *store.Store, error) {
-	if err := n.checkNotInSwarm(); err != nil {
-		return nil, nil, err
-	}
-
-	st, err := n.initState(&swarm.InitRequest{
-		ListenAddr:    r.ListenAddr,
-		AdvertiseAddr: r.AdvertiseAddr,
-		DataPathAddr:  r.DataPathAddr,
-	})
+	st, err := n.planRestoredState(r)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -83,21 +80,28 @@ func (n *localNode) planRestore(r httpapi.RestoreRequest, backup io.Reader) (*st
 	return st, records, nil
 }
 
+// planRestoredState returns the state of a restored swarm's first manager. n.mu must be held.
+func (n *localNode) planRestoredState(r httpapi.RestoreRequest) (*state, error) {
+	if err := n.checkNotInSwarm(); err != nil {
+		return nil, err
+	}
+
+	return n.initState(&swarm.InitRequest{
+		ListenAddr:    r.ListenAddr,
+		AdvertiseAddr: r.AdvertiseAddr,
+		DataPathAddr:  r.DataPathAddr,
+	})
+}
+
 // identityFromBackup copies the swarm's ID, unlock key and data path port from a backup into st, and issues the node
 // a certificate from the backup's CA.
 func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error) {
-	s := backup.Swarm()
-	ca, ok := store.Get[*cluster.Authority](backup, cluster.SingletonID)
-	if s == nil || !ok {
-		return nil, errdefs.ErrInvalidArgument.WithMessage(
-			"the backup has no swarm: its settings or its certificate authority are missing")
-	}
-	if s.NeedsNewerVersion() {
-		return nil, errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
-			"the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one",
-			s.FeatureLevel(), cluster.Level))
+	if err := checkRestorable(backup); err != nil {
+		return nil, err
 	}
 
+	s := backup.Swarm()
+	ca, _ := store.Get[*cluster.Authority](backup, cluster.SingletonID)
 	st.SwarmID = s.ID
 	st.Bootstrap = false
 	if k, ok := store.Get[*cluster.UnlockKey](backup, cluster.SingletonID); ok {
@@ -131,4 +135,18 @@ func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error
 	}
 
 	return id, nil
+}
+
+func checkRestorable(backup *store.Snapshot) error {
+	s := backup.Swarm()
+	if _, ok := store.Get[*cluster.Authority](backup, cluster.SingletonID); s == nil || !ok {
+		return errdefs.ErrInvalidArgument.WithMessage(
+			"the backup has no swarm: its settings or its certificate authority are missing")
+	}
+	if s.NeedsNewerVersion() {
+		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one",
+			s.FeatureLevel(), cluster.Level))
+	}
+	return nil
 }

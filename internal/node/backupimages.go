@@ -1,7 +1,9 @@
 package node
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,7 +13,9 @@ import (
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/disaster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/volume/keeper"
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
@@ -22,10 +26,13 @@ func (n *localNode) BackupImages(ctx context.Context, w io.Writer) error {
 		return err
 	}
 
+	return n.writeImages(ctx, snap, w)
+}
+
+func (n *localNode) writeImages(ctx context.Context, snap *store.Snapshot, w io.Writer) error {
 	var all []engine.ImageContent
-	current := snap.CurrentImages()
-	for img := range store.List[*cluster.Image](snap) {
-		if current[img.ID] && len(snap.ReadyHolders(img)) > 0 {
+	for _, img := range disaster.NeededImages(snap) {
+		if len(snap.ReadyHolders(img)) > 0 {
 			all = append(all, agent.ImageContent(img.Ref(), img.Root, img.Index, img.Parts))
 		}
 	}
@@ -48,8 +55,33 @@ func (n *localNode) BackupImagesTo(ctx context.Context, place string) (id string
 		return "", err
 	}
 
-	// restic would take a stream that breaks off for a whole one. A file without a name leaves nothing after a crash.
-	archive, err := os.CreateTemp(n.cfg.DataRoot, "swarm.images.*")
+	id, err = swarmPlaces{n}.SaveImages(ctx, access, snap, restic.SwarmFile{})
+	if err != nil && !errdefs.IsNotFound(err) {
+		return "", errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup place %s: %v", place, err))
+	}
+	return id, err
+}
+
+// swarmPlaces implements swarmbackup.Places. It gives restic no streams: one that breaks off would count as whole.
+type swarmPlaces struct{ node *localNode }
+
+func (p swarmPlaces) SaveRecords(
+	ctx context.Context, to cluster.BackupAccess, snap *store.Snapshot, f restic.SwarmFile,
+) (string, error) {
+	var records bytes.Buffer
+	if err := snap.Backup(&records); err != nil {
+		return "", err
+	}
+
+	f.Name = restic.RecordsFile
+	return restic.SaveSwarm(ctx, to, p.node.resticCache(), f, bytes.NewReader(records.Bytes()))
+}
+
+func (p swarmPlaces) SaveImages(
+	ctx context.Context, to cluster.BackupAccess, snap *store.Snapshot, f restic.SwarmFile,
+) (string, error) {
+	// A file without a name leaves nothing after a crash.
+	archive, err := os.CreateTemp(p.node.cfg.DataRoot, "swarm.images.*")
 	if err != nil {
 		return "", err
 	}
@@ -58,13 +90,30 @@ func (n *localNode) BackupImagesTo(ctx context.Context, place string) (id string
 	if err := os.Remove(archive.Name()); err != nil {
 		return "", err
 	}
-	if err := n.BackupImages(ctx, archive); err != nil {
+	if err := p.node.writeImages(ctx, snap, &boundedFile{archive, p.node.diskRoom()}); err != nil {
 		return "", err
 	}
 
-	id, err = restic.SaveImages(ctx, access, snap.Swarm().ID, archive)
-	if err != nil {
-		return "", errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup place %s: %v", place, err))
-	}
-	return id, nil
+	f.Name = restic.ImagesFile
+	return restic.SaveSwarm(ctx, to, p.node.resticCache(), f, archive)
 }
+
+func (p swarmPlaces) Prune(ctx context.Context, in cluster.BackupAccess, keep cluster.Retention) error {
+	return restic.PruneSwarm(ctx, in, p.node.resticCache(), keep)
+}
+
+// boundedFile ends an archive of images before the node would refuse tasks for its full disk.
+type boundedFile struct {
+	file *os.File
+	room int64
+}
+
+func (f *boundedFile) Write(p []byte) (int, error) {
+	f.room -= int64(len(p))
+	if f.room < 0 {
+		return 0, errors.New("the manager's disk has no room for a temporary archive of the images: free some")
+	}
+	return f.file.Write(p)
+}
+
+func (n *localNode) diskRoom() int64 { return keeper.Room(n.cfg.DataRoot, n.cfg.DiskFull) }

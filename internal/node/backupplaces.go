@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -26,13 +25,15 @@ const (
 type backupBackend struct {
 	*control.Control
 	running chan struct{}
-	// cacheDir is restic's, so that a listing reads only the snapshots that are new.
-	cacheDir string
+	node    *localNode
 }
 
-func newBackupBackend(c *control.Control, dataRoot string) backupBackend {
-	return backupBackend{c, make(chan struct{}, maxPlaceRequests), filepath.Join(dataRoot, "restic-cache")}
+func newBackupBackend(n *localNode) backupBackend {
+	return backupBackend{n.control, make(chan struct{}, maxPlaceRequests), n}
 }
+
+// resticCache returns the directory with which a listing reads only the snapshots that are new.
+func (n *localNode) resticCache() string { return filepath.Join(n.cfg.DataRoot, "restic-cache") }
 
 // contact runs work on a place within the limits above.
 func (b backupBackend) contact(ctx context.Context, place string, work func(context.Context) error) error {
@@ -60,13 +61,34 @@ func (b backupBackend) SetBackupPlace(
 	prepare := func(access cluster.BackupAccess) (result cluster.BackupPlaceResult, err error) {
 		err = b.contact(ctx, req.Name, func(ctx context.Context) (err error) {
 			result, err = restic.Prepare(ctx, access, create)
+			if err == nil && req.TakeBack {
+				access.HostKey = result.HostKey
+				result.Generation, err = takePlaceBack(ctx, access)
+			}
 			return err
 		})
 		return result, err
 	}
 
-	return b.PutBackupPlace(ctx, req, create, prepare)
+	result, err := b.PutBackupPlace(ctx, req, create, prepare)
+	if m := b.node.manager(); err == nil && m != nil {
+		result.OwnDisk = isOwnDisk(m.Store().Snapshot(), req.Address)
+	}
+	return result, err
 }
+
+// takePlaceBack marks a place with a generation after all others, and returns that.
+func takePlaceBack(ctx context.Context, access cluster.BackupAccess) (int64, error) {
+	found, err := restic.Survey(ctx, access)
+	if err != nil {
+		return 0, err
+	}
+
+	access.Generation = nextGeneration(max(found.Generations[access.SwarmID], access.Generation))
+	return access.Generation, restic.Claim(ctx, access, "")
+}
+
+func nextGeneration(last int64) int64 { return max(time.Now().Unix(), last+1) }
 
 func (b backupBackend) ListBackups(
 	ctx context.Context, place string, q cluster.BackupQuery,
@@ -77,7 +99,7 @@ func (b backupBackend) ListBackups(
 	}
 
 	err = b.contact(ctx, place, func(ctx context.Context) error {
-		repo, err := restic.Open(access, b.cacheDir)
+		repo, err := restic.Open(access, b.node.resticCache())
 		if err != nil {
 			return err
 		}
@@ -107,12 +129,7 @@ func (b backupBackend) BackUpSwarm(ctx context.Context, place string) (id string
 	}
 
 	err = b.contact(ctx, place, func(ctx context.Context) (err error) {
-		var records bytes.Buffer // restic would take a stream that breaks off for a whole one
-		if err := snap.Backup(&records); err != nil {
-			return err
-		}
-
-		id, err = restic.SaveSwarm(ctx, access, snap.Swarm().ID, records.Bytes())
+		id, err = swarmPlaces{b.node}.SaveRecords(ctx, access, snap, restic.SwarmFile{})
 		return err
 	})
 

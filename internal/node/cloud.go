@@ -23,13 +23,17 @@ func (n *localNode) newCloudConnector() *cloud.Connector {
 	})
 }
 
-// leaderSnapshot returns the current records, or nil if this node cannot confirm that it is the leader.
+// leaderSnapshot returns the current records, or nil if this node cannot confirm that it is the leader. It also
+// keeps those of a sealed swarm from the cloud.
 func (n *localNode) leaderSnapshot(ctx context.Context) *store.Snapshot {
 	if m := n.manager(); m == nil || m.Backend().Leader() != m.NodeID() {
 		return nil
 	}
 
 	snap, _ := n.control.Snapshot(ctx)
+	if snap == nil || snap.Swarm().IsSealed() {
+		return nil
+	}
 	return snap
 }
 

@@ -159,6 +159,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 		report.Findings)
 	if m := n.manager(); m != nil {
 		report.Findings = append(report.Findings, swarmFindings(m.Store().Snapshot(), m.Store().Now())...)
+		report.Findings = append(report.Findings, backupFindings(m.Store().Snapshot(), m.Store().Now())...)
 	}
 
 	if trials {

@@ -53,6 +53,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Clock:            n.machine.Clock,
 		Routed:           n.machine.Routed,
 		CheckNetworkName: networkBackend{node: n}.checkSwarmName,
+		Places:           swarmPlaces{n},
 		Cloud:            n.cloud,
 		Floating:         n.machine.Floating,
 		Probe:            n.machine.Probe,

@@ -320,11 +320,12 @@ func (n *localNode) wireAPI(m Machine) {
 
 	n.console = n.newConsole()
 	n.gate = n.newGate()
-	backups := newBackupBackend(n.control, n.cfg.DataRoot)
+	backups := newBackupBackend(n)
 	n.dryRuns = dryrun.New(dryrun.Config{
 		Control:    n.control,
 		Host:       eng.LocalNetworks,
 		Node:       n,
+		Disasters:  n,
 		ProbePlace: backups.probePlace,
 		Log:        n.log,
 	})
@@ -349,6 +350,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Networks:    networkBackend{n},
 		Edge:        edgeBackend{n.control, n},
 		Backups:     backups,
+		Disasters:   n,
 		Homes:       n.control,
 		Upgrades:    n.control,
 		DNS:         n.control,

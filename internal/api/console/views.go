@@ -64,6 +64,8 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return r.Sites(), nil
 	case "volumes":
 		return r.Volumes(), nil
+	case "backups":
+		return s.fetchBackups(ctx, r)
 	case "progress":
 		return s.buildProgress(ctx, r, arg == "sizes"), nil
 	case "images":

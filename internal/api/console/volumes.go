@@ -10,10 +10,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 const (
@@ -81,4 +84,20 @@ func (s *Server) fetchProgress(
 
 	_ = json.NewDecoder(body).Decode(&all) // the page does without
 	return all
+}
+
+// fetchBackups returns the view "backups", which only admins get.
+func (s *Server) fetchBackups(ctx context.Context, r view.Reader) (*shoalapi.BackupStatus, error) {
+	if !r.Person.May(roles.Administer, "") {
+		return nil, errdefs.ErrPermissionDenied.WithMessage("only an admin sees the backups of the whole swarm")
+	}
+
+	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathBackupStatus, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+
+	status := &shoalapi.BackupStatus{}
+	return status, json.NewDecoder(body).Decode(status)
 }

@@ -56,7 +56,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(c.diffServices()),
 		add(c.diffVolumes()),
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
-		add(diffRecords(c, kindPlace, func(p *cluster.BackupPlace) (string, any) { return p.Spec.Name, p.Spec })),
+		add(diffRecords(c, kindPlace, summarizePlace)),
 		add(diffRecords(c, kindEdge, summarizeEdge)),
 		add(diffRecords(c, "certificate", summarizeCertificate)),
 		add(diffRecords(c, kindZone, func(z *cluster.DNSZone) (string, any) { return z.Spec.Name, z.Spec })),

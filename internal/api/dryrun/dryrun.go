@@ -51,7 +51,9 @@ type Config struct {
 	// ProbePlace checks a place as the creation or update of its record would, but makes no repository.
 	ProbePlace func(ctx context.Context, name string, access cluster.BackupAccess, create bool) (
 		cluster.BackupPlaceResult, error)
-	Log *slog.Logger
+	// Disasters is asked only for the plan of a restore.
+	Disasters httpapi.Disasters
+	Log       *slog.Logger
 }
 
 // Runs tracks a manager's dry runs. It is safe for concurrent use.

@@ -48,6 +48,7 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,
+		Disasters:   cfg.Disasters,
 		DNS:         s,
 		Edge:        s,
 		Homes:       s,
@@ -135,6 +136,10 @@ func (s standIn) SetBackupPlace(
 	})
 	if err != nil {
 		return result, err
+	}
+
+	if req.TakeBack {
+		s.outside.add(shoalapi.DryRunChange{Kind: kindPlace, Name: req.Name, Action: "take back"})
 	}
 
 	found := "Its repository exists and opens."

@@ -140,3 +140,10 @@ func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 func hasAnchor(s *cluster.Service) bool {
 	return slices.ContainsFunc(homes.Names(homes.NextTask(s, 1)), cluster.IsAnchor)
 }
+
+func summarizePlace(p *cluster.BackupPlace) (name string, summary any) {
+	return p.Spec.Name, struct {
+		cluster.BackupPlaceSpec
+		cluster.BackupCover
+	}{p.Spec, p.Cover}
+}

@@ -68,6 +68,7 @@ type Config struct {
 	Keeper      VolumeKeeper
 	Homes       SwarmVolumes
 	Backups     Backups
+	Disasters   Disasters
 	Upgrades    Upgrades
 	DNS         DNS
 	Follows     Follows
@@ -129,6 +130,7 @@ func (a *api) routes() []route {
 	all = append(all, a.doctorRoutes()...)
 	all = append(all, a.keeperRoutes()...)
 	all = append(all, a.backupRoutes()...)
+	all = append(all, a.disasterRoutes()...)
 	all = append(all, a.nodeRoutes()...)
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)

@@ -2,6 +2,7 @@ package dispatch
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -134,7 +135,7 @@ func (s *Server) fetchFromDriver(
 	t *cluster.Task,
 ) protocol.File {
 	svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
-	data, err := s.cfg.FetchSecret(ctx, secret, svc, t)
+	data, err := s.fetchUnlessDrill(ctx, secret, svc, t)
 	if err != nil {
 		name := s.cfg.NodeID
 		if n, ok := store.Get[*cluster.Node](snap, name); ok && n.Description.Hostname != "" {
@@ -145,4 +146,13 @@ func (s *Server) fetchFromDriver(
 	}
 
 	return protocol.File{Data: data, Template: secret.Spec.Templating != nil}
+}
+
+func (s *Server) fetchUnlessDrill(
+	ctx context.Context, secret *cluster.Secret, svc *cluster.Service, t *cluster.Task,
+) ([]byte, error) {
+	if s.cfg.Store.Snapshot().Swarm().IsDrill() {
+		return nil, errors.New("a drill asks no secret's driver")
+	}
+	return s.cfg.FetchSecret(ctx, secret, svc, t)
 }

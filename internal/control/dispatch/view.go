@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/drill"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -32,6 +33,7 @@ type view struct {
 	overlayNodes  []string      // the nodes on the overlays that differ from the previous view's
 	overlaySerial uint64        // changes with the overlays
 	logDriver     *swarm.Driver // the swarm's default, or nil
+	isDrill       bool
 }
 
 // meshView is the routing mesh in a view. Its serial changes whenever the mesh does.
@@ -140,7 +142,7 @@ func (s *Server) buildView(
 		overlays: overlaySet{},
 	}
 	if sw := snap.Swarm(); sw != nil {
-		v.epoch = sw.Epoch
+		v.epoch, v.isDrill = sw.Epoch, sw.IsDrill()
 		if d := sw.Spec.TaskDefaults; cluster.CheckTaskDefaultsSupported(d) == nil {
 			v.logDriver = d.LogDriver
 		}
@@ -186,6 +188,9 @@ func (s *Server) buildView(
 // withTaskDefaults returns the task as its node should run it. The defaults are not stored in the task, where they
 // would make it differ from its service.
 func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
+	if v.isDrill {
+		return drill.Confine(t)
+	}
 	if v.logDriver == nil || t.Spec.LogDriver != nil {
 		return t
 	}

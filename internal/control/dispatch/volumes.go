@@ -182,6 +182,10 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 		out.Images = imagesFor(snap, v)
 	}
 
+	if snap.Swarm().IsDrill() {
+		out.Settings.Backup = cluster.BackupSettings{}
+	}
+
 	if p, ok := store.Get[*cluster.BackupPlace](snap, placeFor(v, node)); ok {
 		out.Place = snap.BackupAccess(p).ForNodes()
 		if len(v.Users) > 0 {

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/rebalance"
+	"shoal.dev/shoal/internal/control/reconcile/restore"
 	"shoal.dev/shoal/internal/control/reconcile/schedule"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/reconcile/volume"
@@ -33,6 +34,7 @@ func All() []reconcile.Planner {
 		hold.Planner{},
 		placement.Planner{},
 		rebalance.Planner{},
+		restore.Planner{},
 		volume.Planner{},
 		images.Planner{},
 		reap.Planner{},

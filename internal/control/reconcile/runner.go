@@ -236,7 +236,7 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 		for _, key := range q.takeReady(now) {
 			r.progress.setPlanner(q.planner.Name(), key)
 			env.drafts = commits.tasks
-			p := q.planner.Plan(snap, key, env)
+			p := planUnlessSealed(q.planner, snap, key, env)
 			q.setTimer(key, p.ReplanAt)
 			replanAll = replanAll || p.ReplanAll
 			r.setReasons(q.planner.Name(), key, p.Reasons)

@@ -56,6 +56,7 @@ func builtIns() []Rule {
 			volumeProblem(cluster.VolumeUnsaved, "has no backup problem any more")),
 		builtIn("volume-diverged", warning, atOnce, "a lost node returned with data",
 			volumeProblem(cluster.VolumeDiverged, "has no old data left")),
+		builtIn("swarm-backup", warning, 10*minute, "records or images are not saved", eachRecord(swarmUnsaved)),
 		builtIn("image-copies", warning, minute, "an image in use lacks copies", eachRecord(imageCopies)),
 		builtIn("image-newer", warning, atOnce, "a followed tag has a newer image", eachService(imageNewer)),
 		builtIn("image-check", warning, time.Hour, "a followed tag cannot be checked", eachService(imageCheckFailed)),

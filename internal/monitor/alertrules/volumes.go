@@ -26,3 +26,18 @@ func volumeProblem(kind, resolved string) Check {
 		return subject, fine(resolved)
 	})
 }
+
+// swarmUnsaved judges the backups of the records and images in one place.
+func swarmUnsaved(w *World, p *cluster.BackupPlace) (cluster.AlertSubject, Verdict) {
+	subject := cluster.AlertSubject{Kind: cluster.KindBackupPlace, ID: p.Spec.Name, Name: p.Spec.Name}
+	switch lapse := homes.DescribeLapse(p.Saves.Records.BackupOutcome, w.now); {
+	case !p.Cover.Records:
+	case lapse != "":
+		return subject, problem("lacks the swarm's records").because(lapse)
+	case p.Saves.Images.Err != "":
+		return subject, problem("lacks the swarm's images").because(p.Saves.Images.Err)
+	case p.Saves.Pruned.Err != "":
+		return subject, problem("has old records that cannot be deleted").because(p.Saves.Pruned.Err)
+	}
+	return subject, fine("has no backup problem any more")
+}

@@ -111,7 +111,7 @@ func (m *Manager) watchMajority(ctx context.Context) error {
 func (m *Manager) checkMajority(ctx context.Context) (cluster.AlertInfo, bool) {
 	leaderless, snap := m.raft.LeaderlessFor(), m.store.Snapshot()
 	self, isKnown := store.Get[*cluster.Node](snap, m.cfg.NodeID)
-	if leaderless < leaderTimeout || !isKnown || m.successor.Load() != nil {
+	if leaderless < leaderTimeout || !isKnown || m.successor.Load() != nil || snap.Swarm().IsSealed() {
 		return cluster.AlertInfo{}, false
 	}
 

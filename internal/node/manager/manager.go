@@ -49,6 +49,7 @@ import (
 	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/follow"
+	"shoal.dev/shoal/internal/node/swarmbackup"
 )
 
 // Config describes a manager and the daemon around it. A change of its addresses or keys needs a new [Manager].
@@ -99,6 +100,8 @@ type Config struct {
 	Blobs            engine.Blobs
 	FetchBlobs       engine.FetchFunc
 	CheckRoomForPush func() error
+	// Places takes the backups of the swarm's records and images.
+	Places swarmbackup.Places
 	// OnEvent receives a Docker event for each change of the swarm's records.
 	OnEvent func(engine.Event)
 	Log     *slog.Logger

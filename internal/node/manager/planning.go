@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/edge/acme"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/node/swarmbackup"
 )
 
 // watchLeadership runs the leader's jobs while this manager leads.
@@ -61,18 +62,36 @@ const burstGap = 100 * time.Millisecond
 // context's end, because this manager's next term and its shutdown wait for it.
 type leaderJob func(ctx context.Context)
 
-// leaderJobs lists all that runs on the leader alone.
+// leaderJobs lists all that runs on the leader alone. A new job belongs in the first list, which waits for the end of a
+// restore and never runs in a drill.
 func (m *Manager) leaderJobs() []leaderJob {
-	return []leaderJob{
-		m.runPlanners,
-		m.watchDemotions,
+	jobs := []leaderJob{
 		m.dns.Run,
 		m.Sender().Run,
 		m.issueCertificates,
-		m.runSwitches,
 		m.follower.Run,
-		func(ctx context.Context) { m.cfg.Control.RunRollouts(ctx, m.store, m.log) },
 		(&tagcheck.Checker{Store: m.store, Tags: m.cfg.Control, Log: m.log}).Run,
+		swarmbackup.Job{Store: m.store, Places: m.cfg.Places, Log: m.log}.Run,
+	}
+	for i, job := range jobs {
+		jobs[i] = m.postpone(job, (*cluster.Swarm).IsSealed)
+	}
+
+	// These reach nothing but the swarm's own records and nodes.
+	runRollouts := func(ctx context.Context) { m.cfg.Control.RunRollouts(ctx, m.store, m.log) }
+	return append(jobs, m.runPlanners, m.watchDemotions, m.runSwitches,
+		m.postpone(runRollouts, (*cluster.Swarm).IsRestoring))
+}
+
+// postpone returns a job that begins once the swarm is no longer in a state to which it never returns.
+func (m *Manager) postpone(job leaderJob, while func(*cluster.Swarm) bool) leaderJob {
+	return func(ctx context.Context) {
+		for snap := m.store.Snapshot(); while(snap.Swarm()); snap = m.store.Snapshot() {
+			if m.store.WaitIndex(ctx, snap.Index()+1) != nil {
+				return
+			}
+		}
+		job(ctx)
 	}
 }
 

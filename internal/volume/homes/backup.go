@@ -80,3 +80,32 @@ func Predecessor(snap *store.Snapshot, n *cluster.Node, name string) *cluster.Vo
 	}
 	return nil
 }
+
+// PlaceForAll returns the place that takes every volume without another choice, or nil.
+func PlaceForAll(snap *store.Snapshot) *cluster.BackupPlace {
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.Cover.All {
+			return p
+		}
+	}
+	return nil
+}
+
+// IsLeftOut reports whether a user has chosen that the volume gets no backups.
+func IsLeftOut(v *cluster.Volume) bool {
+	return v.Settings.Backup.Place == "" && (v.Declared[cluster.LabelBackup] != "" || v.DefaultPlace != "")
+}
+
+// NightlyDue returns when the backup of the records or images is due that follows the one at the given time.
+func NightlyDue(last time.Time) time.Time {
+	nightly := cluster.BackupSettings{Schedule: cluster.DefaultBackupSchedule}
+	return nightly.Due(cluster.BackupState{Saved: cluster.BackupOutcome{At: last}})
+}
+
+// DescribeLapse returns why the backup of the records or images has failed or is late, or "".
+func DescribeLapse(o cluster.BackupOutcome, now time.Time) string {
+	if due := NightlyDue(o.At); o.Err == "" && !due.IsZero() && now.Sub(due) > backupSlack {
+		return "a backup was due at " + due.UTC().Format(time.RFC3339)
+	}
+	return o.Err
+}

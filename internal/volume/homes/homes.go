@@ -39,9 +39,11 @@ func Mounts(t *cluster.Task) iter.Seq2[string, mount.Mount] {
 }
 
 func isLocalVolume(m mount.Mount) bool {
-	if m.Type != mount.TypeVolume || m.Source == "" {
-		return false
-	}
+	return m.Type == mount.TypeVolume && m.Source != "" && HasLocalDriver(m)
+}
+
+// HasLocalDriver reports whether a mount's volume would be made on its node's own disk.
+func HasLocalDriver(m mount.Mount) bool {
 	if m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil {
 		return true
 	}

@@ -147,6 +147,8 @@ func describeWayOut(snap *store.Snapshot, v *cluster.Volume) string {
 			firstStep = "let " + Hostname(snap, c.Node) + " join again"
 		case taken:
 			firstStep = "make room with " + describeClearing(snap, other)
+		case !IsUp(snap, c.Node) && v.BackupState().ID != "":
+			firstStep = "start " + Hostname(snap, c.Node)
 		default:
 			return "go on with a copy: shoal volume recover " + ref
 		}

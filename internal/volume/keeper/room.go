@@ -78,14 +78,17 @@ func (s *volumeState) reserveRoom(bytes int64) bool {
 func (s *volumeState) releaseRoom() { s.reserved.Store(0) }
 
 // room returns how many bytes can be written before the disk reaches its limit.
-func (s *volumeState) room() int64 {
+func (s *volumeState) room() int64 { return Room(s.dir, s.keeper.cfg.FullPercent) }
+
+// Room returns how many bytes the disk of dir takes until it is that full. 0 percent stands for no limit.
+func Room(dir string, fullPercent int) int64 {
 	var fs unix.Statfs_t
-	if unix.Statfs(s.dir, &fs) != nil {
+	if unix.Statfs(dir, &fs) != nil {
 		return 0
 	}
 
 	used := int64(fs.Blocks - fs.Bfree)
-	allowed := (used + int64(fs.Bavail)) * int64(cmp.Or(s.keeper.cfg.FullPercent, 100)) / 100
+	allowed := (used + int64(fs.Bavail)) * int64(cmp.Or(fullPercent, 100)) / 100
 	return (allowed - used) * int64(fs.Bsize)
 }
 

@@ -58,6 +58,8 @@ func parseBackend(a cluster.BackupAccess) (b backend, err error) {
 	switch {
 	case err == nil:
 		return b, nil
+	case a.Name == "" && a.ReadOnly: // a restore, which has no secrets yet
+		return b, fmt.Errorf("--key-file must name a file that holds %w", err)
 	case a.KeySecret == "":
 		return b, fmt.Errorf("--key-secret must name a secret that holds %w", err)
 	}
@@ -103,4 +105,14 @@ func parseS3Key(text string) ([]string, error) {
 		secret + "=" + values[secret],
 		region + "=" + cmp.Or(values[region], values["AWS_REGION"], values["REGION"]),
 	}, nil
+}
+
+// HostOf returns the server in a place's address, or "" for a folder.
+func HostOf(address string) string {
+	for pattern, group := range map[string]int{s3Pattern: 1, sftpURLPattern: 2, sftpShortPattern: 2} {
+		if m := regexp.MustCompile(pattern).FindStringSubmatch(address); m != nil {
+			return strings.Trim(m[group], "[]")
+		}
+	}
+	return ""
 }

@@ -6,24 +6,13 @@
 package restic
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"io"
 	"os"
-	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/release"
-)
-
-const (
-	swarmRepository = "swarm"
-	swarmFileName   = "swarm.backup"
-	imagesFileName  = "swarm.images"
 )
 
 // Repository is an opened place. It is safe for concurrent use.
@@ -84,6 +73,9 @@ func Prepare(ctx context.Context, access cluster.BackupAccess, create bool) (clu
 	}
 
 	access.HostKey = result.HostKey
+	if err := prepareSwarm(ctx, access); err != nil {
+		return result, err
+	}
 	return result, r.admit(ctx, access.ForNodes())
 }
 
@@ -115,64 +107,4 @@ func (r *Repository) admit(ctx context.Context, access cluster.BackupAccess) err
 
 	args := []string{"key", "add", "--user=shoal-nodes", "--new-password-file=" + file}
 	return r.run(ctx, command{args: args, lockWait: time.Minute})
-}
-
-// SaveSwarm stores a backup of the swarm's records, reads it back, and returns its ID.
-func SaveSwarm(ctx context.Context, access cluster.BackupAccess, swarmID string, records []byte) (string, error) {
-	return saveSwarmFile(ctx, access, swarmID, swarmFileName, bytes.NewReader(records))
-}
-
-// SaveImages is like [SaveSwarm] for an archive of the swarm's images.
-func SaveImages(ctx context.Context, access cluster.BackupAccess, swarmID string, tar io.ReadSeeker) (string, error) {
-	return saveSwarmFile(ctx, access, swarmID, imagesFileName, tar)
-}
-
-func saveSwarmFile(
-	ctx context.Context,
-	access cluster.BackupAccess,
-	swarmID, name string,
-	content io.ReadSeeker,
-) (string, error) {
-	inner := access
-	inner.Address = strings.TrimRight(access.Address, "/") + "/" + swarmRepository
-	r, err := Open(inner, "")
-	if err != nil {
-		return "", err
-	}
-	defer r.Close()
-
-	err = r.probe(ctx)
-	if errors.Is(err, errNoRepository) {
-		if _, err := Prepare(ctx, access, false); err != nil { // the whole place may be missing
-			return "", err
-		}
-		err = r.initialize(ctx)
-	}
-	if err != nil {
-		return "", err
-	}
-
-	made, err := r.writeSnapshot(ctx, command{
-		args:     []string{"--host=" + swarmID, "--stdin", "--stdin-filename=" + name},
-		stdin:    content,
-		lockWait: time.Minute,
-	})
-	if err != nil {
-		return "", err
-	}
-
-	id, sent, stored := made.ID, sha256.New(), sha256.New()
-	if _, err := content.Seek(0, io.SeekStart); err != nil {
-		return id, err
-	}
-	if _, err := io.Copy(sent, content); err != nil {
-		return id, err
-	}
-
-	err = r.run(ctx, command{args: []string{"dump", "--no-lock", id, "/" + name}, stdout: stored})
-	if err == nil && !bytes.Equal(stored.Sum(nil), sent.Sum(nil)) {
-		err = fmt.Errorf("backup %s differs from what was sent", id)
-	}
-
-	return id, err
 }

@@ -42,6 +42,7 @@ type snapshot struct {
 	Time     time.Time
 	Hostname string
 	Tags     []string
+	Paths    []string
 }
 
 // tag returns the value of the tag NAME=VALUE, or "".
@@ -74,12 +75,14 @@ type catalog struct {
 	backups  []cluster.Backup    // the oldest first
 	receipts map[string]snapshot // by the short ID of the backup
 	marks    []snapshot          // see [tagPruned]
+
+	generations map[string]int64 // by the swarm's ID; see [tagRestored]
 }
 
 // readCatalog lists the snapshots that the arguments of `restic snapshots` select. For any filter, restic reads all
 // snapshots that are not in its cache; for IDs, only those.
 func (r *Repository) readCatalog(ctx context.Context, args ...string) (catalog, error) {
-	c := catalog{backups: []cluster.Backup{}, receipts: map[string]snapshot{}}
+	c := catalog{backups: []cluster.Backup{}, receipts: map[string]snapshot{}, generations: map[string]int64{}}
 	var backups []snapshot
 	err := r.stream(ctx, append([]string{"snapshots", "--no-lock", "--json"}, args...), func(out io.Reader) error {
 		return decodeSnapshots(out, func(s snapshot) {
@@ -90,6 +93,8 @@ func (r *Repository) readCatalog(ctx context.Context, args ...string) (catalog, 
 				backups = append(backups, s)
 			case slices.Contains(s.Tags, tagPruned):
 				c.marks = append(c.marks, s)
+			case slices.Contains(s.Tags, tagRestored):
+				c.generations[s.tag("swarm")] = max(c.generations[s.tag("swarm")], s.markedAt())
 			}
 		})
 	})

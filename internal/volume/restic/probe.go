@@ -32,16 +32,26 @@ func (r *Repository) inspect(ctx context.Context, create bool) (result cluster.B
 	case create && errors.Is(err, errWrongPassword):
 		err = fmt.Errorf("%w: give that with --password-file, or choose an empty place", err)
 	}
-	if err != nil || r.knownHosts == "" {
+	if err != nil {
 		return result, err
 	}
 
-	line, err := os.ReadFile(r.knownHosts)
-	result.HostKey = string(bytes.TrimSpace(line))
-	if result.HostKey == "" {
-		return result, errors.Join(errors.New("ssh did not record the server's host key"), err)
+	result.HostKey, err = r.readHostKey()
+	return result, err
+}
+
+// readHostKey returns the key of the SFTP server that a command has reached, or "" for another kind of place.
+func (r *Repository) readHostKey() (string, error) {
+	if r.knownHosts == "" {
+		return "", nil
 	}
-	return result, nil
+
+	text, err := os.ReadFile(r.knownHosts)
+	line := string(bytes.TrimSpace(text))
+	if line == "" {
+		return "", errors.Join(errors.New("ssh did not record the server's host key"), err)
+	}
+	return line, nil
 }
 
 // checkFolder returns an error if the repository's address is a path in a folder that does not exist.

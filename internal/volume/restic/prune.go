@@ -2,11 +2,8 @@ package restic
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -30,6 +27,9 @@ const (
 func (r *Repository) Prune(ctx context.Context, volumeID string, keep cluster.Retention) error {
 	if keep == (cluster.Retention{}) || ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if err := r.claim(ctx); err != nil {
+		return err
 	}
 
 	graceful, cancel := wait.WithGrace(ctx, pruneGrace)
@@ -67,10 +67,7 @@ func (r *Repository) forgetBackups(ctx context.Context, c catalog, expired map[s
 // freeSpace deletes the data that no snapshot needs, unless a node has done so lately. That walks the whole place under
 // its exclusive lock, so it must not be done for each volume.
 func (r *Repository) freeSpace(ctx context.Context, marks []snapshot, now time.Time) error {
-	isRecent := func(mark snapshot) bool {
-		at, _ := strconv.ParseInt(mark.tag("at"), 10, 64) // 0 is long ago
-		return now.Sub(time.Unix(at, 0)).Abs() < pruneInterval
-	}
+	isRecent := func(mark snapshot) bool { return now.Sub(time.Unix(mark.markedAt(), 0)).Abs() < pruneInterval }
 	if slices.ContainsFunc(marks, isRecent) {
 		return nil
 	}
@@ -78,17 +75,7 @@ func (r *Repository) freeSpace(ctx context.Context, marks []snapshot, now time.T
 	if err := r.run(ctx, command{args: []string{"prune"}, background: true}); err != nil {
 		return err
 	}
-
-	_, err := r.writeSnapshot(ctx, command{
-		args: []string{
-			"--host=" + tagPruned, fmt.Sprintf("--tag=%s,at=%d", tagPruned, now.Unix()),
-			timeOption(time.Unix(0, 0)), // restic's "latest" is never a mark
-			"--stdin", "--stdin-filename=" + tagPruned,
-		},
-		stdin:    strings.NewReader(now.UTC().Format(time.RFC3339)),
-		lockWait: time.Minute,
-	})
-	if err != nil {
+	if err := r.writeMark(ctx, tagPruned, now); err != nil {
 		return err
 	}
 

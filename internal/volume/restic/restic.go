@@ -95,6 +95,10 @@ func lockAge(message string) (age time.Duration) {
 }
 
 func (r *Repository) runOnce(ctx context.Context, c command) error {
+	if r.access.ReadOnly && !c.onlyReads() {
+		return errReadOnly
+	}
+
 	cmd := exec.CommandContext(ctx, r.program.path, slices.Concat(r.options, c.args)...)
 	cmd.Dir, cmd.Env = c.dir, r.env
 	cmd.Stdout = c.stdout

@@ -193,7 +193,7 @@ func TestFaultsOfAPlace(t *testing.T) {
 	shell(t, r.access.Address, "rm -rf ./*") // as if unmounted
 	_, err = r.Save(ctx, sampleTree(t), cluster.Backup{VolumeID: "v"}, nil)
 	wantError(t, err, "must be mounted")
-	_, err = SaveSwarm(ctx, r.access, "swarm", []byte("records"))
+	_, err = SaveSwarm(ctx, r.access, "", SwarmFile{Name: RecordsFile}, strings.NewReader("records"))
 	wantError(t, err, "cannot open")
 
 	if files := shell(t, r.access.Address, "ls"); files != "" {
@@ -279,7 +279,7 @@ func TestStaleLocks(t *testing.T) {
 
 func TestNodesCannotReadTheSwarmsRecords(t *testing.T) {
 	access := openFolder(t).access
-	_, err := SaveSwarm(t.Context(), access, "swarm", []byte("records\n"))
+	_, err := SaveSwarm(t.Context(), access, "", SwarmFile{Name: RecordsFile}, strings.NewReader("records\n"))
 	must(t, err)
 
 	access.Address += "/swarm"

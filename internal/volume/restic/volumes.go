@@ -29,6 +29,13 @@ func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, set
 		return "", err
 	}
 
+	switch err := r.claim(ctx); {
+	case errors.Is(err, errNoRepository) && path.IsAbs(r.access.Address):
+		return "", fmt.Errorf("%w; the folder must be mounted on every node", err)
+	case err != nil:
+		return "", err
+	}
+
 	series := b.VolumeID
 	if b.Unconfirmed {
 		series += unconfirmedSuffix
@@ -42,11 +49,7 @@ func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, set
 		lockWait:   lockWait,
 		background: true,
 	})
-
-	switch {
-	case errors.Is(err, errNoRepository) && path.IsAbs(r.access.Address):
-		return "", fmt.Errorf("%w; the folder must be mounted on every node", err)
-	case err != nil:
+	if err != nil {
 		return "", err
 	}
 

@@ -191,19 +191,22 @@ func (m *machine) install(ctx context.Context, src *source) (err error) {
 
 func (m *machine) listenAddr() string { return net.JoinHostPort("0.0.0.0", strconv.Itoa(int(m.port))) }
 
-// createSwarm makes the machine the first manager. By default it advertises the address at which ssh reached it.
+// founderAddr returns what a first manager advertises: by default, the address at which ssh reached it.
+func (m *machine) founderAddr() string {
+	if m.sshAddr.IsGlobalUnicast() {
+		return cmp.Or(m.addr, m.sshAddr.String())
+	}
+	return m.addr
+}
+
+// createSwarm makes the machine the first manager.
 func (m *machine) createSwarm(ctx context.Context, spec swarm.Spec) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	addr := m.addr
-	if m.sshAddr.IsGlobalUnicast() {
-		addr = cmp.Or(addr, m.sshAddr.String())
-	}
-
 	_, err := m.api.SwarmInit(ctx, client.SwarmInitOptions{
 		ListenAddr:    m.listenAddr(),
-		AdvertiseAddr: addr,
+		AdvertiseAddr: m.founderAddr(),
 		DataPathPort:  m.tunnelPort(),
 		Spec:          spec,
 	})

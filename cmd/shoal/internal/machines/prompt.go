@@ -19,6 +19,8 @@ const (
 	maxAnswerSize = 4096
 )
 
+var errNotConfirmed = errors.New("not confirmed: --yes joins that swarm, and --new creates another")
+
 // prompter asks the user for passwords and confirmations.
 type prompter struct {
 	streams       command.Streams
@@ -64,7 +66,7 @@ func (p *prompter) confirm(ctx context.Context, question string) error {
 		return err
 	}
 
-	return errors.New("not confirmed: --yes joins that swarm, and --new creates another")
+	return errNotConfirmed
 }
 
 // readLine returns a line of input, or "" if there is none.

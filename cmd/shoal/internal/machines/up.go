@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/cmd/shoal/internal/restore"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -39,6 +40,7 @@ type upRun struct {
 	dryRun  bool
 	encrypt *bool // nil without the flag
 	prompts prompter
+	restore restore.Run
 
 	source   *source
 	machines []*machine
@@ -60,7 +62,9 @@ A machine needs Linux with systemd, and root or sudo. Settings follow its name:
   zone=NAME                 The engine label "zone"
   addr=IP|INTERFACE[:PORT]  Where the other nodes reach it
 
-A machine in a Docker swarm keeps its role and address, and gets other ports.`,
+A machine in a Docker swarm keeps its role and address, and gets other ports.
+
+With --restore, the machines become the swarm whose backups are in that place.`,
 		Example:               "  shoal up root@198.51.100.1 root@198.51.100.2 admin@db1,zone=b",
 		Args:                  cli.RequiresMinArgs(1),
 		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
@@ -71,15 +75,19 @@ A machine in a Docker swarm keeps its role and address, and gets other ports.`,
 	f.StringVar(&u.from, "from", "", fromUsage)
 	f.StringVar(&u.name, "name", "", "Name of the context (default: the first manager's host)")
 	f.BoolVar(&u.isNew, "new", false, "Create a swarm even if the current context has one")
-	f.BoolVarP(&u.yes, "yes", "y", false, "Join an existing swarm without confirmation")
+	f.BoolVarP(&u.yes, "yes", "y", false, "Join or restore a swarm without confirmation")
 	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
 	f.BoolVar(&u.force, "force", false, "Go on even if checks of the machines or of their tunnels fail")
 	u.addEncryptFlag(f)
+	u.restore.AddFlags(f, "restore")
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
 	return cmd
 }
 
 func (u *upRun) run(ctx context.Context, args []string) error {
+	if err := u.readRestoreOptions(); err != nil {
+		return err
+	}
 	if err := u.parse(args); err != nil {
 		return err
 	}
@@ -106,7 +114,7 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 
 	if u.dryRun {
 		u.printPreview()
-		return nil
+		return u.previewRestore(ctx)
 	}
 
 	steps := []func(context.Context) error{u.install, u.formSwarm, u.finish, u.settleEncryption, u.checkTunnels}
@@ -116,6 +124,9 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 		}
 	}
 
+	if u.restore.IsWanted() {
+		return u.restore.Watch(ctx, managerCli{u.cli, u.swarm.api})
+	}
 	return nil
 }
 
@@ -223,6 +234,10 @@ func (u *upRun) plan(ctx context.Context) error {
 	}
 
 	u.swarm = p.swarm
+	if err := u.checkRestoreContinues(ctx); err != nil {
+		return err
+	}
+
 	managers := 0
 	if u.swarm != nil {
 		managers = len(u.swarm.managers())
@@ -327,7 +342,7 @@ func (u *upRun) install(ctx context.Context) error {
 func (u *upRun) formSwarm(ctx context.Context) error {
 	if u.swarm == nil {
 		m := founder(u.machines)
-		if err := m.createSwarm(ctx, u.newSwarmSpec()); err != nil {
+		if err := u.foundSwarm(ctx, m); err != nil {
 			return errorOn(m.name(), err)
 		}
 
@@ -383,6 +398,11 @@ func (u *upRun) finish(context.Context) error {
 	isNewer := func(n swarm.Node) bool { return isDowngrade(nodeVersion(n), u.source.version) }
 	if slices.ContainsFunc(u.swarm.nodes, isNewer) {
 		fmt.Fprintf(out, "Some nodes are newer than %s.\nGet a newer client, and run: shoal upgrade\n", u.source.version)
+	}
+
+	if u.restore.IsDrill() { // the next deploy must still reach the real swarm
+		fmt.Fprintf(out, "Your commands stay where they were. For the drill: shoal -H %s\n", u.firstManager().url())
+		return nil
 	}
 
 	if u.swarm.context != "" {

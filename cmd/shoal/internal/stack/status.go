@@ -58,5 +58,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 	if err != nil {
 		return fmt.Errorf("listing the volumes of stack %s: %w", stack, err)
 	}
+
+	volume.PointToBackups(ctx, dockerCLI)
 	return survey.Verdict()
 }

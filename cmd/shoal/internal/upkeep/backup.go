@@ -21,6 +21,9 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/restore"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -65,7 +68,7 @@ The services' images that only the swarm has go to FILE.images with
 
 func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error {
 	// The images go first, so that restic's "latest" is the records. These are saved whatever becomes of the images.
-	howToLoad, imagesErr := backUpImagesTo(ctx, dockerCLI, place)
+	imagesErr := backUpImagesTo(ctx, dockerCLI, place)
 
 	var out shoalapi.Created
 	path := shoalapi.PathPlaceSwarm.For(place)
@@ -73,9 +76,7 @@ func runBackupTo(ctx context.Context, dockerCLI command.Cli, place string) error
 		return err
 	}
 
-	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s. To fetch the file, with the place's address:\n"+
-		"restic -r ADDRESS/swarm dump %.8s swarm.backup >swarm.backup\n", place, out.ID)
-	fmt.Fprint(dockerCLI.Out(), howToLoad)
+	fmt.Fprintf(dockerCLI.Out(), "Swarm backed up to %s as %.8s, for shoal swarm restore --place\n", place, out.ID)
 	return imagesErr
 }
 
@@ -213,22 +214,40 @@ func checkBackup(r io.Reader) error {
 	return nil
 }
 
-type restoreOptions struct{ advertise, listen, dataPath string }
+type restoreOptions struct {
+	advertise, listen, dataPath string
+	yes                         bool
+}
 
 func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
 	var o restoreOptions
+	var fromPlace restore.Run
 	cmd := &cobra.Command{
-		Use:   "restore [OPTIONS] FILE",
+		Use:   "restore [OPTIONS] --place ADDRESS|FILE",
 		Short: "Restore a swarm from a backup",
 		Long: `Restore a swarm from a backup, with this node as its only manager. The node must
 not be part of a swarm.
 
-The old managers are listed as workers until they join again. The old workers
-remain members if they know this node's address as that of a manager.
+With --place, it replaces all old machines, and gets the images and volumes too.
+Repeat the command after a break. For several machines, see shoal up --restore.
 
-Do not restore while the old swarm is still running: you would have two swarms.`,
-		Args: cli.ExactArgs(1),
+A FILE has only the records. The old managers are listed as workers until they
+join again. The old workers remain members if they know this node's address as
+that of a manager. Do not restore while the old swarm is still running: you
+would have two swarms.`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("place") {
+				return cli.NoArgs(cmd, args)
+			}
+			return cli.ExactArgs(1)(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := fromPlace.ReadOptions(dockerCLI); err != nil {
+				return err
+			}
+			if fromPlace.IsWanted() {
+				return runRestoreFromPlace(cmd.Context(), dockerCLI, &fromPlace, o)
+			}
 			return runRestore(cmd.Context(), dockerCLI, args[0], o)
 		},
 		Annotations:           map[string]string{"version": "1.24", "swarm": ""}, // does not require a swarm
@@ -240,7 +259,47 @@ Do not restore while the old swarm is still running: you would have two swarms.`
 	f.StringVar(&o.listen, "listen-addr", "0.0.0.0:2377", `Listen address (format: "<ip|interface>[:port]")`)
 	f.StringVar(&o.dataPath, "data-path-addr", "",
 		`Address or interface to use for data path traffic (format: "<ip|interface>")`)
+	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask for confirmation")
+	fromPlace.AddFlags(f, "place")
 	return cmd
+}
+
+func runRestoreFromPlace(ctx context.Context, dockerCLI command.Cli, r *restore.Run, o restoreOptions) error {
+	s, err := restore.FetchStatus(ctx, dockerCLI)
+	if err != nil {
+		return err
+	}
+
+	if s.Restore != nil && !dryrun.IsActive(dockerCLI) {
+		if err := r.CheckContinues(s.Restore); err != nil {
+			return fmt.Errorf("%s: %w", s.Machine.Hostname, err)
+		}
+		return r.Watch(ctx, dockerCLI)
+	}
+
+	r.Request.AdvertiseAddr, r.Request.ListenAddr, r.Request.DataPathAddr = o.advertise, o.listen, o.dataPath
+	plan, err := r.Plan(ctx, dockerCLI, []cluster.RestoreMachine{s.Machine})
+	if err != nil {
+		return err
+	}
+
+	if dryrun.IsActive(dockerCLI) { // which discards the standard output
+		fmt.Fprint(dockerCLI.Err(), plan)
+		dryrun.Note(dockerCLI, "Not checked: whether the backups of images and volumes are intact. --drill tries that.")
+		return nil
+	}
+
+	fmt.Fprint(dockerCLI.Out(), plan)
+	if !o.yes {
+		if err := volume.Confirm(ctx, dockerCLI, r.Question()); err != nil {
+			return err
+		}
+	}
+
+	if err := r.Begin(ctx, dockerCLI); err != nil {
+		return err
+	}
+	return r.Watch(ctx, dockerCLI)
 }
 
 func runRestore(ctx context.Context, dockerCLI command.Cli, file string, o restoreOptions) error {

@@ -91,29 +91,27 @@ func backUpImages(ctx context.Context, dockerCLI command.Cli, file string) error
 	return needed.checkNoneMissing()
 }
 
-// backUpImagesTo stores the images of the current specs in a place, unless there are none. It returns the lines that
-// tell how to get back what it has stored, if anything.
-func backUpImagesTo(ctx context.Context, dockerCLI command.Cli, place string) (howToLoad string, err error) {
+// backUpImagesTo stores the images of the current specs in a place, unless there are none.
+func backUpImagesTo(ctx context.Context, dockerCLI command.Cli, place string) error {
 	needed, err := findNeededImages(ctx, dockerCLI)
 	if err != nil || needed.available == 0 {
-		return "", errors.Join(err, needed.checkNoneMissing())
+		return errors.Join(err, needed.checkNoneMissing())
 	}
 
 	count := text.Count(needed.available, "image")
 	if dryrun.IsActive(dockerCLI) {
 		dryrun.Note(dockerCLI, count+" would be saved there too.")
-		return "", needed.checkNoneMissing()
+		return needed.checkNoneMissing()
 	}
 
 	var out shoalapi.Created
 	path := shoalapi.PathPlaceImages.For(place)
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodPost, path, daemon.MaxShortResponse, &out); err != nil {
-		return "", fmt.Errorf("the images are not saved: %w", err)
+		return fmt.Errorf("the images are not saved: %w", err)
 	}
 
-	howToLoad = fmt.Sprintf("To load its %s after a restore:\n"+
-		"restic -r ADDRESS/swarm dump %.8s swarm.images | shoal load\n", count, out.ID)
-	return howToLoad, needed.checkNoneMissing()
+	fmt.Fprintf(dockerCLI.Out(), "%s saved to %s\n", count, place)
+	return needed.checkNoneMissing()
 }
 
 // checkImageArchive reads a whole archive of images, and verifies its blobs and that it has their index.

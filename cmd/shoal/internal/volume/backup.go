@@ -133,7 +133,7 @@ func printBackupStates(w io.Writer, all []cluster.VolumeStatus, now time.Time) {
 func formatOutcome(o cluster.BackupOutcome, now time.Time) string {
 	text := "never"
 	if !o.At.IsZero() {
-		text = formatAge(o.At, now)
+		text = FormatAge(o.At, now)
 	}
 	if o.Err != "" {
 		text += ", failing"

@@ -160,12 +160,13 @@ func formatCopies(copies []cluster.CopyStatus, now time.Time) string {
 		case c.At.IsZero():
 			parts = append(parts, c.Node+", incomplete")
 		default:
-			parts = append(parts, c.Node+", "+formatAge(c.At, now))
+			parts = append(parts, c.Node+", "+FormatAge(c.At, now))
 		}
 	}
 	return cmp.Or(strings.Join(parts, "; "), "none")
 }
 
-func formatAge(at, now time.Time) string {
+// FormatAge returns how long ago a time was, in words.
+func FormatAge(at, now time.Time) string {
 	return strings.ToLower(units.HumanDuration(max(now.Sub(at), time.Second))) + " ago"
 }

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"unicode/utf8"
@@ -17,6 +18,7 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
@@ -32,12 +34,13 @@ const (
 func newPlacesCommand(dockerCLI command.Cli) *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "backup",
-		Short: "Manage the places that backups go to",
+		Short: "Back up the swarm, and see what would be lost",
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
 	parent.AddCommand(newPlaceCreateCommand(dockerCLI), newPlaceUpdateCommand(dockerCLI),
-		newPlaceListCommand(dockerCLI), newPasswordCommand(dockerCLI), newPlaceRemoveCommand(dockerCLI))
+		newPlaceListCommand(dockerCLI), newPasswordCommand(dockerCLI), newPlaceRemoveCommand(dockerCLI),
+		newStatusCommand(dockerCLI))
 
 	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
 		cmd.Annotations = daemon.ManagerAnnotations()
@@ -53,7 +56,8 @@ func newPlaceCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] PLACE ADDRESS",
 		Short: "Add a place for backups",
-		Long: `Add a place for backups. It is a restic repository.
+		Long: `Add a place for backups. It is a restic repository. It keeps the swarm's records
+and the images that only the swarm has, and with --all every volume.
 
   ADDRESS                         The secret of --key-secret holds
   s3:https://HOST/BUCKET[/PATH]   ID:SECRET
@@ -70,7 +74,22 @@ To use the backups of another swarm, give their password with --password-file.`,
 	}
 	cmd.Flags().StringVar(&req.KeySecret, "key-secret", "", keySecretUsage)
 	cmd.Flags().StringVar(&passwordFile, "password-file", "", "Read the password from this `file`, or - for STDIN")
+	addCoverFlags(cmd.Flags(), &req)
 	return cmd
+}
+
+func addCoverFlags(f *pflag.FlagSet, req *cluster.BackupPlaceRequest) {
+	setter := func(into **bool) func(string) error {
+		return func(value string) error {
+			on, err := strconv.ParseBool(value)
+			*into = &on
+			return err
+		}
+	}
+
+	f.BoolFunc("all", "Back up every volume here, present and future, and the records", setter(&req.All))
+	f.BoolFunc("records", "Keep the swarm's records and images here, as a new place does", setter(&req.Records))
+	f.StringVar(&req.Keep, "keep", "", "How long the records are kept, and volumes that --all adds (default 7d,4w,12m)")
 }
 
 func runPlaceCreate(
@@ -79,27 +98,32 @@ func runPlaceCreate(
 	req cluster.BackupPlaceRequest,
 	file string,
 ) (err error) {
-	req.Password, err = choosePassword(dockerCLI.In(), file)
+	req.Password, err = ReadSecretFile(dockerCLI.In(), file)
 	if err != nil {
 		return fmt.Errorf("--password-file: %w", err)
+	}
+
+	shown := "the one that you gave"
+	if file == "" {
+		req.Password = rand.Text()
+		shown = req.Password
 	}
 	if err := putPlace(ctx, dockerCLI, shoalapi.PathPlaceCreate, req); err != nil {
 		return err
 	}
 
-	if file == "" {
-		fmt.Fprintf(dockerCLI.Out(), "Keep its password outside the swarm. Without it, no backup can be read:\n\n"+
-			"    %s\n\n", req.Password)
+	fmt.Fprintf(dockerCLI.Out(), "\nKeep these outside the swarm. Without them, no backup can be read:\n"+
+		"    Address:  %s\n    Password: %s\n", req.Address, shown)
+	if req.KeySecret != "" {
+		fmt.Fprintf(dockerCLI.Out(), "    Key:      the file from which you made the secret %s\n", req.KeySecret)
 	}
-
-	fmt.Fprintf(dockerCLI.Out(), "To back up a volume every night: shoal volume update --backup %s VOLUME\n", req.Name)
 	return nil
 }
 
-// choosePassword returns the password in the file, trimmed as restic does it, or else a new one.
-func choosePassword(in io.Reader, file string) (string, error) {
+// ReadSecretFile returns the password or key in a file, trimmed as restic does it, or "" without a file. "-" is in.
+func ReadSecretFile(in io.Reader, file string) (string, error) {
 	if file == "" {
-		return rand.Text(), nil
+		return "", nil
 	}
 
 	if file != "-" {
@@ -119,6 +143,13 @@ func choosePassword(in io.Reader, file string) (string, error) {
 }
 
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
+	if req.All != nil && *req.All || req.Records != nil && *req.Records || req.Keep != "" || req.TakeBack {
+		feature := cluster.Feature{Name: "a place for the whole swarm", Level: cluster.Level5} // an older leader ignores it
+		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
+			return err
+		}
+	}
+
 	var result cluster.BackupPlaceResult
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, req, &result); err != nil {
 		return err
@@ -134,17 +165,37 @@ func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req clust
 		fmt.Fprintf(dockerCLI.Out(), "Opened the repository. To see its backups: shoal backup ls %s\n", req.Name)
 	}
 
+	printCover(dockerCLI.Out(), req.Name, result.Cover)
+	if result.OwnDisk {
+		fmt.Fprintln(dockerCLI.Err(), "WARNING: it is on the swarm's own disk, and would be lost with the machines")
+	}
 	return nil
+}
+
+func printCover(w io.Writer, place string, cover cluster.BackupCover) {
+	if cover.Records {
+		fmt.Fprintln(w, "The swarm's records and images go there every night, and after each change.")
+	} else {
+		fmt.Fprintln(w, "To keep the swarm's records and images there: shoal backup update --records", place)
+	}
+
+	if cover.All {
+		fmt.Fprintln(w, "Every volume goes there every night. To see them: shoal backup status")
+	} else {
+		fmt.Fprintln(w, "To back up every volume there: shoal backup update --all", place)
+	}
 }
 
 func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
 	var address, secret string
 	var newHostKey bool
+	var req cluster.BackupPlaceRequest
 	cmd := &cobra.Command{
 		Use:   "update [OPTIONS] PLACE",
-		Short: "Change how a place is reached",
-		Long:  "Change how a place is reached. Nothing changes unless its repository opens.",
-		Args:  cli.ExactArgs(1),
+		Short: "Change what a place takes, or how it is reached",
+		Long: `Change what a place takes, or how it is reached. Nothing changes unless its
+repository opens. After --all=false, the volumes that it has added keep it.`,
+		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			spec, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
 			if err != nil {
@@ -159,13 +210,15 @@ func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
 				spec.HostKey = ""
 			}
 
-			req := cluster.BackupPlaceRequest{BackupPlaceSpec: spec}
+			req.BackupPlaceSpec = spec
 			return putPlace(cmd.Context(), dockerCLI, shoalapi.PathPlaceUpdate, req)
 		},
 	}
 	cmd.Flags().StringVar(&address, "address", "", "Where the repository is now")
 	cmd.Flags().StringVar(&secret, "key-secret", "", keySecretUsage)
 	cmd.Flags().BoolVar(&newHostKey, "new-host-key", false, "Trust the key that the SFTP server has now")
+	cmd.Flags().BoolVar(&req.TakeBack, "take-back", false, "Write here again, although the swarm was restored elsewhere")
+	addCoverFlags(cmd.Flags(), &req)
 	return cmd
 }
 
@@ -259,7 +312,7 @@ func newPlaceRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
 			if err == nil && !yes {
-				err = confirm(cmd.Context(), dockerCLI,
+				err = Confirm(cmd.Context(), dockerCLI,
 					"The swarm will forget the password, without which no backup can be read.\n"+
 						"To see it: shoal backup password "+args[0]+"\nGo on?")
 			}

@@ -157,7 +157,7 @@ be recovered.`,
 				if len(v.Copies) > 0 {
 					question += "\nIts copies can no longer be recovered."
 				}
-				if err := confirm(cmd.Context(), dockerCLI, question+" Go on?"); err != nil {
+				if err := Confirm(cmd.Context(), dockerCLI, question+" Go on?"); err != nil {
 					return err
 				}
 			}

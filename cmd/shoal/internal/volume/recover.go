@@ -42,9 +42,9 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 			}
 
 			fmt.Fprintf(dockerCLI.Out(), "%s has a copy of %s (%s).\n",
-				source.Node, source.At.Local().Format(time.DateTime), formatAge(source.At, time.Now()))
+				source.Node, source.At.Local().Format(time.DateTime), FormatAge(source.At, time.Now()))
 			if !yes {
-				if err := confirm(cmd.Context(), dockerCLI, recoveryQuestion(v)); err != nil {
+				if err := Confirm(cmd.Context(), dockerCLI, recoveryQuestion(v)); err != nil {
 					return err
 				}
 			}
@@ -143,7 +143,7 @@ func checkCompanions(all []cluster.VolumeStatus, v *cluster.VolumeStatus, source
 			now := time.Now()
 			return fmt.Errorf("%s would go back to its data on %s (%s),\nalthough %s has a newer copy (%s).\n"+
 				"Run 'shoal volume recover %s' to see your choices, or add --from %[2]s",
-				other.Name, taken.Node, formatAge(taken.At, now), newest.Node, formatAge(newest.At, now), other.Ref)
+				other.Name, taken.Node, FormatAge(taken.At, now), newest.Node, FormatAge(newest.At, now), other.Ref)
 		}
 	}
 	return nil

@@ -83,7 +83,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	}
 
 	fmt.Fprintf(dockerCLI.Out(), "Backup %.8s has %s as of %s (%s).\n",
-		b.ID, daemon.Printable(b.Volume), b.At.Local().Format(time.DateTime), formatAge(b.At, time.Now()))
+		b.ID, daemon.Printable(b.Volume), b.At.Local().Format(time.DateTime), FormatAge(b.At, time.Now()))
 	if b.Incomplete {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING: it is incomplete, so files may be missing")
 	}
@@ -94,7 +94,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 		fmt.Fprintln(dockerCLI.Err(), "New backups need the label shoal.backup, or shoal volume update --backup.")
 	}
 	if !o.yes && !isNew {
-		if err := confirm(ctx, dockerCLI, restoreQuestion(v)); err != nil {
+		if err := Confirm(ctx, dockerCLI, restoreQuestion(v)); err != nil {
 			return err
 		}
 	}
@@ -155,7 +155,7 @@ func findBackup(
 	v *cluster.VolumeStatus,
 	o restoreOptions,
 ) (none cluster.Backup, err error) {
-	end, err := parseEnd(o.at, time.Local)
+	end, err := ParseEnd(o.at, time.Local)
 	if err != nil {
 		return none, err
 	}
@@ -231,8 +231,8 @@ func latestBackups(
 	return slices.SortedFunc(maps.Values(latest), func(a, b cluster.Backup) int { return a.At.Compare(b.At) })
 }
 
-// parseEnd returns the end of the day, minute or second that text names, or zero for an empty text.
-func parseEnd(text string, zone *time.Location) (time.Time, error) {
+// ParseEnd returns the end of the day, minute or second that text names, or zero for an empty text.
+func ParseEnd(text string, zone *time.Location) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}

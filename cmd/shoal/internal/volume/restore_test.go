@@ -43,7 +43,7 @@ func TestWhichBackupIsRestored(t *testing.T) {
 		"2026-12-20":          "cd",
 		"":                    "de",
 	} {
-		end, err := parseEnd(at, zone)
+		end, err := ParseEnd(at, zone)
 		got := ""
 		for _, b := range latestBackups(all, &known[0], known, end) {
 			got += b.ID
@@ -55,7 +55,7 @@ func TestWhichBackupIsRestored(t *testing.T) {
 	}
 
 	for _, at := range []string{" ", "17.12.2026", "2026-02-30", "2026", "yesterday"} {
-		if end, err := parseEnd(at, zone); err == nil {
+		if end, err := ParseEnd(at, zone); err == nil {
 			t.Errorf("%q was read as %s", at, end)
 		}
 	}

@@ -100,8 +100,8 @@ func fetchProgress(ctx context.Context, cli command.Cli, nodeID, query string) [
 	return all
 }
 
-// confirm asks a question, and returns an error unless the answer is yes.
-func confirm(ctx context.Context, cli command.Cli, question string) error {
+// Confirm asks a question, and returns an error unless the answer is yes.
+func Confirm(ctx context.Context, cli command.Cli, question string) error {
 	fmt.Fprint(cli.Out(), question, " [y/N] ")
 	yes, err := prompt.ReadYes(ctx, cli.In())
 	if err != nil || !cli.In().IsTerminal() {

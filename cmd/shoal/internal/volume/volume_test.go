@@ -33,7 +33,7 @@ func TestOnlyYesConfirms(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := confirm(t.Context(), cli, "Go on?"); (err == nil) != want {
+		if err := Confirm(t.Context(), cli, "Go on?"); (err == nil) != want {
 			t.Errorf("%q: %v", input, err)
 		}
 	}

@@ -160,6 +160,7 @@ func (v inventory) trafficViews() map[string]any {
 		"service/shop_web": v.canaryService(),
 		"canary":           v.canary(),
 		"volumes":          wire.Volumes{Volumes: byID(n, v.volume), Places: []string{"offsite"}},
+		"backups":          v.backups(n),
 		"progress/sizes":   wire.Progress{},
 		"progress/moves":   wire.Progress{Bytes: map[string]int64{id(3): 4e9}},
 		"images":           wire.Images{Images: byID(n, v.image)},
@@ -223,4 +224,26 @@ func TestRuleFormOffersEveryMeasure(t *testing.T) {
 	p.Fill("Name", "full")
 	p.Type("\tNodes")
 	offers(usage.Nodes)
+}
+
+// backups describes the records, the images and n volumes.
+func (v inventory) backups(n int) shoalapi.BackupStatus {
+	var s shoalapi.BackupStatus
+	for _, kind := range []string{"records", "images"} {
+		s.Parts = append(s.Parts, shoalapi.BackupPart{Kind: kind, Place: "offsite", SavedAt: ago(9), TestedAt: ago(9)})
+	}
+
+	unsaved := 0
+	for i := range n {
+		vol := v.volume(i)
+		part := shoalapi.BackupPart{Kind: "volume", Name: vol.Name, Place: vol.Backup.Place}
+		part.SavedAt, part.TestedAt = vol.Backup.Saved.At, vol.Backup.Tested.At
+		if part.Place == "" {
+			unsaved++
+			part.Risk, s.Summary = "no backup", fmt.Sprint(unsaved, " volumes would be lost with the machines")
+			s.Advice = []string{"To back up everything: shoal backup update --all offsite"}
+		}
+		s.Parts = append(s.Parts, part)
+	}
+	return s
 }

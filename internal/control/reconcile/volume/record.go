@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -48,8 +49,10 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 	switch {
 	case len(uses) > 0 && !maps.Equal(labels, v.Declared):
 		change("its labels have changed", func(v *cluster.Volume) { applyLabels(v, labels) })
-	case b.isObsolete(v, len(uses) > 0):
+	case b.isObsolete(v, len(uses) > 0) && !b.snap.Swarm().IsRestoring():
 		b.addGroup("volume "+v.Name+" is gone", store.Delete(v))
+	case b.defaultPlaceOf(v) != v.DefaultPlace:
+		change("the place for all volumes has changed", b.applyDefaultPlace)
 	case lost && v.LostAt.IsZero() && !b.isBeingFilled(v):
 		change("its home is lost", func(v *cluster.Volume) { v.LostAt = b.env.Now })
 	case !lost && !v.LostAt.IsZero():
@@ -64,6 +67,31 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 		change("a copy's node has left", func(v *cluster.Volume) { v.CopyOn = slices.DeleteFunc(v.CopyOn, b.hasLeft) })
 	case slices.ContainsFunc(v.Former, isSettled):
 		change("old data is gone", func(v *cluster.Volume) { v.Former = slices.DeleteFunc(v.Former, isSettled) })
+	}
+}
+
+// defaultPlaceOf returns what [cluster.Volume.DefaultPlace] should be. A place would protect the record of a volume that
+// is gone, so it waits for the home to report data.
+func (b *planBuilder) defaultPlaceOf(v *cluster.Volume) string {
+	switch r := v.HomeReport(); {
+	case b.placeForAll == nil, v.Declared[cluster.LabelBackup] != "", cluster.IsAnchor(v.Name), len(v.Owners) == 0:
+		return ""
+	case r.Epoch == 0, r.External, homes.IsLost(b.snap, v):
+		return v.DefaultPlace
+	}
+	return b.placeForAll.Spec.Name
+}
+
+func (b *planBuilder) applyDefaultPlace(v *cluster.Volume) {
+	v.DefaultPlace = b.defaultPlaceOf(v)
+	s := &v.Settings.Backup
+	if s.Place != "" || v.DefaultPlace == "" {
+		return
+	}
+
+	s.Place, s.Schedule = v.DefaultPlace, cluster.DefaultBackupSchedule
+	if v.Declared[cluster.LabelKeep] == "" {
+		s.Keep = cmp.Or(s.Keep, b.placeForAll.Cover.Keep)
 	}
 }
 

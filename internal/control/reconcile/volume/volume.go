@@ -59,7 +59,7 @@ func isRoutineReport(e store.Event) bool {
 
 func affectsVolumes(o cluster.Object) bool {
 	switch o := o.(type) {
-	case *cluster.Volume, *cluster.Node, *cluster.Swarm:
+	case *cluster.Volume, *cluster.Node, *cluster.Swarm, *cluster.BackupPlace:
 		return true
 	case *cluster.Service:
 		return slices.ContainsFunc(o.Templates(), homes.HasVolumes) || o.Spec.Labels[cluster.LabelTogether] != ""
@@ -78,6 +78,8 @@ type planBuilder struct {
 	volumes []*cluster.Volume // as stored
 	written map[string]bool   // by record ID
 	plan    reconcile.Plan
+
+	placeForAll *cluster.BackupPlace // may be nil
 }
 
 // Plan returns the next change of every volume.
@@ -88,6 +90,8 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		homes:   homes.Load(snap),
 		volumes: slices.Collect(store.List[*cluster.Volume](snap)),
 		written: map[string]bool{},
+
+		placeForAll: homes.PlaceForAll(snap),
 	}
 
 	b.recordHomes()

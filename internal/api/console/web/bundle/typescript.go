@@ -25,7 +25,7 @@ var messages = []any{
 	wire.Overview{}, wire.Service{}, wire.Task{}, wire.Node{}, wire.Join{}, wire.Stack{}, wire.Source{},
 	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{},
 	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
-	wire.SignInOptions{}, wire.SignInForm{}, wire.People{},
+	wire.SignInOptions{}, wire.SignInForm{}, wire.People{}, shoalapi.BackupStatus{},
 	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{},
 }
 

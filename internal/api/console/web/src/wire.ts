@@ -90,6 +90,16 @@ export interface BackupOutcome {
   Err?: string;
 }
 
+export interface BackupPart {
+  Kind: string;
+  Name: string;
+  Place: string;
+  SavedAt?: string;
+  TestedAt?: string;
+  Risk: string;
+  Note: string;
+}
+
 export interface BackupRef {
   Place: string;
   ID: string;
@@ -115,6 +125,12 @@ export interface BackupState {
   Saved?: BackupOutcome;
   Tested?: BackupOutcome;
   Pruned?: BackupOutcome;
+}
+
+export interface BackupStatus {
+  Parts?: BackupPart[] | null;
+  Summary: string;
+  Advice?: string[] | null;
 }
 
 export interface CITrust {

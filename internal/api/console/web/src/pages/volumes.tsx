@@ -2,11 +2,20 @@
 
 import { bytes, count, duration, integer, matches, type Maybe, sortedByName, sum } from "../format";
 import { now, usePolledView, useStatus, useView } from "../live";
-import { Ago, Badge, type Children, Empty, Filter, Loaded, Meter, Page, Remark } from "../parts/basics";
+import { Ago, Badge, type Children, Empty, Filter, Loaded, Meter, Page, Remark, Section } from "../parts/basics";
 import { ServiceLinks } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { useParams } from "../router";
-import type { BackupOutcome, CopyStatus, Progress, Status, VolumeRow, Volumes } from "../wire";
+import type {
+  BackupOutcome,
+  BackupPart,
+  BackupStatus,
+  CopyStatus,
+  Progress,
+  Status,
+  VolumeRow,
+  Volumes,
+} from "../wire";
 
 type Row = VolumeRow & { received?: number };
 
@@ -86,7 +95,8 @@ function Move({ Moving, Size, received }: Row) {
 }
 
 /** Marks the commands in a message of the server. */
-const markCommands = (text: string) => text.replace(/\bshoal (--node|volume|service) .*?(?=[,;]|\. |\.?$)/g, "`$&`");
+const markCommands = (text: string) =>
+  text.replace(/\bshoal (--node|volume|service|backup) .*?(?=[,;]|\. |\.?$)/g, "`$&`");
 
 function adviseProtection({ Ref }: Row, status: Maybe<Status>, places: string[] = []): string {
   if (!status?.Admin) return 'For a copy, give the volume the label `shoal.copies: "1"` in the Compose file.';
@@ -110,6 +120,46 @@ function listRemarks(v: Row, advice: string): Children[] {
     failedMove && <Remark tone="idle" text={`The move to ${v.LastMove!.Node} failed: ${v.LastMove!.Err}`} />,
     needsAdvice && <Remark tone="warning" text={advice} />,
   ];
+}
+
+const nameOfPart = (p: BackupPart) => p.Name || { records: "The swarm's records", images: "Built images" }[p.Kind];
+const ageOf = (time?: string) => (time ? <Ago time={time} /> : <span class="muted">never</span>);
+
+function PartState({ Risk, SavedAt }: BackupPart) {
+  if (Risk) return <Badge state="at risk" tone="warning" />;
+  return SavedAt ? <Badge state="saved" tone="good" /> : <Badge state="left out" tone="idle" />;
+}
+
+const partColumns: Column<BackupPart>[] = [
+  { title: "Part", cell: (p) => <strong>{nameOfPart(p)}</strong> },
+  { title: "State", cell: PartState },
+  { title: "Place", kind: "text", cell: (p) => p.Place || <span class="muted">none</span> },
+  { title: "Last backup", kind: "text", cell: (p) => ageOf(p.SavedAt) },
+  { title: "Tested", kind: "text", cell: (p) => ageOf(p.TestedAt) },
+  { title: "Remark", kind: "text", cell: (p) => p.Risk || p.Note },
+];
+
+/** What `shoal backup status` prints. */
+function Backups() {
+  const { filter } = useParams();
+  const { data, error } = usePolledView<BackupStatus>("backups", 10_000);
+  if (!data) return error ? <Remark tone="warning" text="Cannot list the backups: see `shoal backup status`" /> : null;
+
+  const parts = (data.Parts ?? []).map((p, i) => ({ ...p, key: String(i) }));
+  return (
+    <Section title="If all machines were lost">
+      {data.Summary && <Remark tone="warning" text={`Today, ${data.Summary}.`} />}
+      {data.Advice?.map((advice) => (
+        <Remark tone="idle" text={markCommands(advice)} />
+      ))}
+      <Table<(typeof parts)[number]>
+        label="Backups"
+        columns={partColumns}
+        rows={parts.filter((p) => !p.Name || matches(filter, p.Name))}
+        rowKey={(p) => p.key}
+      />
+    </Section>
+  );
 }
 
 function Content({ Volumes, Places }: Volumes) {
@@ -149,6 +199,7 @@ function Content({ Volumes, Places }: Volumes) {
           )
         }
       />
+      {status?.Admin && <Backups />}
     </Page>
   );
 }

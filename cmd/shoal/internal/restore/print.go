@@ -1,0 +1,136 @@
+package restore
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+func describePlan(plan cluster.RestorePlan, now time.Time) string {
+	var out strings.Builder
+	t := tabwriter.NewWriter(&out, 6, 1, 3, ' ', 0)
+	printPart := func(name string, b cluster.Backup, to string) {
+		when, size := "none", "-"
+		if b.ID != "" {
+			when = daemon.FormatTime(b.At) + ", " + volume.FormatAge(b.At, now)
+		}
+		if b.Size > 0 {
+			size = text.Size(b.Size)
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", name, when, size, cmp.Or(to, "-"))
+	}
+
+	fmt.Fprintln(t, "PART\tBACKUP\tSIZE\tTO")
+	printPart("records", plan.Records, plan.Machines[0].Hostname)
+	if plan.Images.ID != "" {
+		printPart("images", plan.Images, plan.Machines[0].Hostname)
+	}
+	for _, v := range plan.Volumes {
+		printPart("volume "+v.Ref, v.Backup, v.To)
+	}
+
+	fmt.Fprintln(t, "\nMACHINE\tREPLACES\tLABELS")
+	for _, m := range plan.Machines {
+		var labels []string
+		for _, key := range slices.Sorted(maps.Keys(m.Labels)) {
+			labels = append(labels, key+"="+m.Labels[key])
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\n",
+			m.Hostname, cmp.Or(strings.Join(m.Replaces, ", "), "-"), cmp.Or(strings.Join(labels, " "), "-"))
+	}
+
+	fmt.Fprintln(t)
+	for _, v := range plan.Volumes {
+		printProblem(t, v)
+	}
+	for _, w := range plan.Warnings {
+		fmt.Fprintln(t, "WARNING:", w)
+	}
+
+	_ = t.Flush() // into a buffer
+	return daemon.PrintableLines(out.String())
+}
+
+// printProblem gives each command a line of its own.
+func printProblem(w io.Writer, v cluster.RestoreVolume) {
+	if v.Problem != "" {
+		fmt.Fprintln(w, "Volume", v.Ref, strings.ReplaceAll(v.Problem, ": shoal ", ":\n    shoal "))
+	}
+}
+
+func describeResult(s shoalapi.RestoreStatus) string {
+	var out strings.Builder
+	t := tabwriter.NewWriter(&out, 6, 1, 3, ' ', 0)
+	fmt.Fprintln(t, "\nSERVICE\tSTATE")
+	for _, svc := range s.Services {
+		fmt.Fprintf(t, "%s\t%s\n", svc.Name, cmp.Or(svc.Problem, "up"))
+	}
+
+	if len(s.Sites) > 0 {
+		printSites(t, s.Sites, s.Restore.Drill)
+	}
+
+	fmt.Fprintln(t)
+	for _, v := range s.Volumes {
+		printProblem(t, v.RestoreVolume)
+	}
+
+	what := "The swarm is back"
+	if s.Restore.Drill {
+		what = "The drill has ended"
+	}
+
+	fmt.Fprintf(t, "%s, with %d of %s up.\n", what, countUp(s), text.Count(len(s.Services), "service"))
+	if s.Restore.Drill {
+		fmt.Fprintln(t, "Its machines have your secrets and data until you run there: shoal uninstall --purge")
+	}
+
+	_ = t.Flush() // into a buffer
+	return daemon.PrintableLines(out.String())
+}
+
+func printSites(w io.Writer, sites []shoalapi.RestoredSite, isDrill bool) {
+	heading := "DNS RECORDS TO SET"
+	if isDrill {
+		heading = "TO TRY IT"
+	}
+
+	fmt.Fprintln(w, "\nADDRESS\t"+heading)
+	for _, site := range sites {
+		switch {
+		case len(site.Addrs) == 0:
+			fmt.Fprintf(w, "%s\t-\n", site.URL)
+		case isDrill:
+			fmt.Fprintf(w, "%s\tcurl --connect-to ::%s %[1]s\n", site.URL, net.JoinHostPort(site.Addrs[0], ""))
+		case site.Managed:
+			fmt.Fprintf(w, "%s\tnone: the swarm sets them\n", site.URL)
+		default:
+			printRecords(w, site)
+		}
+	}
+}
+
+func printRecords(w io.Writer, site shoalapi.RestoredSite) {
+	url := site.URL
+	for _, addr := range site.Addrs {
+		kind := "A"
+		if strings.Contains(addr, ":") {
+			kind = "AAAA"
+		}
+
+		fmt.Fprintf(w, "%s\t%s %s %s\n", url, site.Host, kind, addr)
+		url = ""
+	}
+}

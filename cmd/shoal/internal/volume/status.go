@@ -1,0 +1,76 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func newStatusCommand(dockerCLI command.Cli) *cobra.Command {
+	var format string
+	cmd := &cobra.Command{
+		Use:   "status [OPTIONS]",
+		Short: "Show what would be lost with all machines",
+		Long: `List the swarm's records, its images and each volume, with the age of the last
+backup and of its test.
+
+The exit code is 1 if one of them has no backup outside the swarm, or one that
+has failed or is late.`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var s shoalapi.BackupStatus
+			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
+			if err != nil {
+				return daemon.ExplainOldManager(err, "shoal backup status")
+			}
+
+			err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { printParts(w, s.Parts) }, s.Parts...)
+			if err != nil || s.Summary == "" {
+				return err
+			}
+			return errors.New(strings.Join(append([]string{"Today, " + s.Summary + "."}, s.Advice...), "\n"))
+		},
+	}
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func printParts(w io.Writer, parts []shoalapi.BackupPart) {
+	age := func(at time.Time) string {
+		if at.IsZero() {
+			return "-"
+		}
+		return FormatAge(at, time.Now())
+	}
+
+	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
+	fmt.Fprintln(t, "PART\tPLACE\tLAST BACKUP\tTESTED\tSTATE")
+	for _, p := range parts {
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", daemon.Printable(strings.TrimSpace(p.Kind+" "+p.Name)),
+			cmp.Or(p.Place, "-"), age(p.SavedAt), age(p.TestedAt), daemon.Printable(cmp.Or(p.Risk, p.Note, "ok")))
+	}
+	_ = t.Flush() // w is a buffer
+}
+
+// PointToBackups prints a line if something would be lost with all machines. Only admins are told.
+func PointToBackups(ctx context.Context, dockerCLI command.Cli) {
+	var s shoalapi.BackupStatus
+	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
+	if err == nil && s.Summary != "" {
+		fmt.Fprintf(dockerCLI.Out(), "\n%s\nSee: shoal backup status\n", progress.Wrap("Today, "+s.Summary+".", ""))
+	}
+}

@@ -1,0 +1,81 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// restorePlanTimeout covers the listing of a place with very many backups.
+const restorePlanTimeout = time.Hour
+
+// Disasters tells what would be lost with all machines, and brings a swarm back from a backup place.
+type Disasters interface {
+	BackupStatus(ctx context.Context) (shoalapi.BackupStatus, error)
+	// PlanRestore reads the place and changes nothing. Like BeginRestore, it returns Unavailable on a node in a swarm.
+	PlanRestore(ctx context.Context, req shoalapi.RestoreRequest) (*cluster.RestorePlan, error)
+	// BeginRestore makes this node the first manager of the plan's swarm, which does the rest by itself.
+	BeginRestore(ctx context.Context, req shoalapi.RestoreRequest) (warnings []string, err error)
+	// RestoreStatus works on any machine.
+	RestoreStatus(ctx context.Context) (shoalapi.RestoreStatus, error)
+}
+
+func (a *api) disasterRoutes() []route {
+	with := requireBackend(a.Disasters != nil, "backup places")
+	return []route{
+		get(shoalapi.PathBackupStatus, with(a.showBackupStatus)),
+		get(shoalapi.PathRestoreStatus, with(a.showRestoreStatus)),
+		post(shoalapi.PathRestorePlan, with(a.planRestore)).onThisNode().endsWithClient().previewable().
+			withTimeout(restorePlanTimeout),
+		post(shoalapi.PathRestoreBegin, with(a.beginRestore)).onThisNode().endsWithClient().
+			withTimeout(imageBackupTimeout),
+	}
+}
+
+func (a *api) showBackupStatus(c *call) error {
+	s, err := a.Disasters.BackupStatus(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, s)
+}
+
+func (a *api) showRestoreStatus(c *call) error {
+	s, err := a.Disasters.RestoreStatus(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, s)
+}
+
+func (a *api) planRestore(c *call) error {
+	var req shoalapi.RestoreRequest
+	if err := c.readJSON(&req); err != nil {
+		return err
+	}
+
+	plan, err := a.Disasters.PlanRestore(c.Context(), req)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, plan)
+}
+
+func (a *api) beginRestore(c *call) error {
+	var req shoalapi.RestoreRequest
+	if err := c.readJSON(&req); err != nil {
+		return err
+	}
+	if req.Plan.Records.ID == "" || len(req.Plan.Machines) == 0 {
+		return invalidArgument("the plan has no records or no machines: get one from %s", shoalapi.PathRestorePlan)
+	}
+
+	warnings, err := a.Disasters.BeginRestore(c.Context(), req)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, append([]string{}, warnings...))
+}

@@ -1,0 +1,148 @@
+package disaster
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/drill"
+	"shoal.dev/shoal/internal/control/reconcile/restore"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// DescribeRestore tells how far the swarm's restore has come, if it had one.
+func DescribeRestore(snap *store.Snapshot, now time.Time) (s shoalapi.RestoreStatus) {
+	if snap.Swarm() == nil || snap.Swarm().Restore == nil {
+		return s
+	}
+
+	s.Restore = snap.Swarm().Restore
+	_, s.Absent = restore.FindMachines(snap)
+
+	lacks := map[string]string{} // a volume's name, by the service that waits for it
+	for _, planned := range s.Restore.Volumes {
+		v := restore.FindHomeless(snap, planned.ID)
+		if v == nil {
+			continue
+		}
+
+		missing := shoalapi.MissingVolume{RestoreVolume: planned}
+		if v.Moving == nil && v.LastMove != nil {
+			missing.Err = v.LastMove.Err
+		}
+
+		s.Volumes = append(s.Volumes, missing)
+		for _, t := range homes.Needs(snap, v) {
+			lacks[t.ServiceName] = v.Name
+		}
+	}
+
+	if s.Restore.Step == cluster.RestoreDone {
+		s.Services, s.Sites = judgeServices(snap, lacks, now), listSites(snap)
+	}
+	return s
+}
+
+func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time) (all []shoalapi.RestoredService) {
+	services := slices.SortedFunc(store.List[*cluster.Service](snap), func(a, b *cluster.Service) int {
+		return cmp.Compare(a.Spec.Name, b.Spec.Name)
+	})
+
+	var judged []status.Service
+	lacksData := map[string]bool{} // by owner
+	for _, svc := range services {
+		judged = append(judged, status.FromRecords(snap, svc))
+		if lacks[svc.Spec.Name] != "" {
+			lacksData[cluster.DataOwner(&svc.Spec)] = true
+		}
+	}
+
+	patience := status.Patience{Since: snap.Swarm().Restore.BeganAt, Exits: status.DeployExits, CountsRejections: true}
+	for i := range judged {
+		if status.UpdateFailed(&judged[i].Service) && !status.IsJob(&judged[i].Service) {
+			judged[i].UpdateStatus = nil // that was before the backup
+		}
+	}
+
+	for i, verdict := range status.JudgeAll(judged, now, patience) {
+		svc := services[i]
+		s := shoalapi.RestoredService{Name: svc.Spec.Name}
+		switch refusal := drill.FindRefusal(homes.NextTask(svc, 1)); {
+		case snap.Swarm().IsDrill() && refusal != "":
+			s.Problem = refusal
+		case verdict.State == status.Up:
+		case lacks[s.Name] != "":
+			s.Problem = "waits for volume " + lacks[s.Name]
+		default: // without its database, it may never become healthy
+			s.Problem = cmp.Or(verdict.Reason, string(verdict.State))
+			s.Awaited = verdict.State != status.Failed && (verdict.Young > 0 || !lacksData[cluster.DataOwner(&svc.Spec)])
+		}
+		all = append(all, s)
+	}
+
+	return all
+}
+
+// listSites returns the host names that the swarm serves, and then its published ports.
+func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
+	var edges, managers []string
+	for n := range store.List[*cluster.Node](snap) {
+		if e := snap.Edge(); e != nil && e.Spec.Selects(n) {
+			edges = append(edges, n.Status.Addr)
+		}
+		if n.ManagerStatus != nil {
+			managers = append(managers, n.Status.Addr)
+		}
+	}
+	slices.Sort(edges)
+	slices.Sort(managers)
+
+	byHost := map[string]shoalapi.RestoredSite{}
+	for _, e := range routes.Build(snap) {
+		for _, host := range e.Router.Hosts {
+			if e.Route.HTTPS {
+				byHost[host] = shoalapi.RestoredSite{URL: "https://" + host, Addrs: edges}
+			} else if byHost[host].URL == "" {
+				byHost[host] = shoalapi.RestoredSite{URL: "http://" + host, Addrs: edges}
+			}
+		}
+	}
+
+	if c := snap.Console(); c != nil && byHost[c.Spec.Host].URL == "" && net.ParseIP(c.Spec.Host) == nil {
+		url := fmt.Sprintf("https://%s:%d", c.Spec.Host, c.Spec.Port)
+		byHost[c.Spec.Host] = shoalapi.RestoredSite{URL: url, Addrs: managers}
+	}
+
+	delete(byHost, "")
+	published := snap.ServicesByDNSName()
+	for _, host := range slices.Sorted(maps.Keys(byHost)) {
+		site := byHost[host]
+		site.Host, site.Managed = host, published[host] != nil && snap.DNSZoneOf(host) != nil
+		sites = append(sites, site)
+	}
+
+	return append(sites, listPorts(snap, cmp.Or(managers...))...)
+}
+
+func listPorts(snap *store.Snapshot, addr string) (sites []shoalapi.RestoredSite) {
+	for svc := range store.List[*cluster.Service](snap) {
+		for _, p := range svc.Endpoint.Ports {
+			if p.PublishedPort != 0 && p.PublishMode != "host" && svc.Spec.Labels[cluster.LabelPublishAddress] == "" {
+				at := net.JoinHostPort(addr, fmt.Sprint(p.PublishedPort))
+				sites = append(sites, shoalapi.RestoredSite{URL: fmt.Sprintf("%s/%s (%s)", at, p.Protocol, svc.Spec.Name)})
+			}
+		}
+	}
+
+	slices.SortFunc(sites, func(a, b shoalapi.RestoredSite) int { return strings.Compare(a.URL, b.URL) })
+	return sites
+}

@@ -1,0 +1,106 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/volume/restic"
+)
+
+// shareTimeout is the silence after which a folder counts as a share.
+const shareTimeout = 2 * time.Second
+
+var (
+	shareTypes = []uint32{
+		unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.CEPH_SUPER_MAGIC,
+		unix.FUSE_SUPER_MAGIC, unix.V9FS_MAGIC, unix.AFS_SUPER_MAGIC,
+	}
+	// folderChecks keeps a share that hangs from blocking more than one thread.
+	folderChecks singleflight.Group
+)
+
+// BackupStatus implements [httpapi.Disasters].
+func (n *localNode) BackupStatus(ctx context.Context) (shoalapi.BackupStatus, error) {
+	snap, err := n.control.Snapshot(ctx)
+	if err != nil {
+		return shoalapi.BackupStatus{}, err
+	}
+	return describeBackups(snap, n.swarmTime()), nil
+}
+
+func (n *localNode) swarmTime() time.Time {
+	if m := n.manager(); m != nil {
+		return m.Store().Now()
+	}
+	return time.Now()
+}
+
+func describeBackups(snap *store.Snapshot, now time.Time) shoalapi.BackupStatus {
+	ownDisks := map[string]bool{}
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		ownDisks[p.Spec.Name] = isOwnDisk(snap, p.Spec.Address)
+	}
+	return disaster.DescribeBackups(snap, ownDisks, now)
+}
+
+// isOwnDisk reports whether a place is a local folder, or a server that the swarm is known to run. It resolves no name.
+func isOwnDisk(snap *store.Snapshot, address string) bool {
+	host := strings.ToLower(restic.HostOf(address))
+	if host == "" {
+		return !isShare(address)
+	}
+
+	addr, _ := netip.ParseAddr(host)
+	for n := range store.List[*cluster.Node](snap) {
+		if host == n.Status.Addr || strings.EqualFold(host, n.Description.Hostname) || slices.Contains(n.Addrs, addr) {
+			return true
+		}
+	}
+
+	servesIt := func(e *routes.Entry) bool { return slices.Contains(e.Router.Hosts, host) }
+	return host == "localhost" || addr.IsLoopback() || slices.ContainsFunc(routes.Build(snap), servesIt)
+}
+
+func isShare(dir string) bool {
+	answer := folderChecks.DoChan(dir, func() (any, error) {
+		var fs unix.Statfs_t
+		return unix.Statfs(dir, &fs) == nil && slices.Contains(shareTypes, uint32(fs.Type)), nil
+	})
+
+	select {
+	case result := <-answer:
+		return result.Val.(bool)
+	case <-time.After(shareTimeout):
+		return true
+	}
+}
+
+// backupFindings warns of a drill, of an unfinished restore, or of what would be lost if the swarm has data of its own.
+func backupFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
+	f := doctor.Finding{Check: "backups", Level: doctor.Warning}
+	switch sw := snap.Swarm(); {
+	case sw.IsRestoring():
+		f.Found, f.Remedy = "no task starts until the restore has ended", "shoal swarm restore --place "+sw.Restore.Address
+	case sw.IsDrill():
+		f.Found, f.Remedy = "this swarm is a drill, and reaches nothing outside", "shoal uninstall --purge, when it is over"
+	case snap.Count(cluster.KindVolume)+snap.Count(cluster.KindSecret)+snap.Count(cluster.KindImage) > 0:
+		f.Found, f.Remedy = describeBackups(snap, now).Summary, "shoal backup status"
+	}
+
+	if f.Found == "" {
+		return nil
+	}
+	return []doctor.Finding{f}
+}

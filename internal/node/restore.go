@@ -1,0 +1,142 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/volume/restic"
+)
+
+// foundingTimeout limits the start of a restored swarm, and markTimeout the writing of its mark in one place.
+const (
+	foundingTimeout = 2 * time.Minute
+	markTimeout     = 2 * time.Minute
+)
+
+func addressesOf(req shoalapi.RestoreRequest) httpapi.RestoreRequest {
+	return httpapi.RestoreRequest{
+		ListenAddr:    req.ListenAddr,
+		AdvertiseAddr: req.AdvertiseAddr,
+		DataPathAddr:  req.DataPathAddr,
+	}
+}
+
+func (n *localNode) checkRestoreRequest(req shoalapi.RestoreRequest) error {
+	switch {
+	case req.Password == "":
+		return errdefs.ErrInvalidArgument.WithMessage("the place's password is missing: give it with --password-file")
+	case req.Plan.Drill && n.cfg.Cloud != nil:
+		return errdefs.ErrFailedPrecondition.WithMessage(
+			`a drill must not talk to a cloud: remove "cloud" from this machine's daemon.json`)
+	}
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	_, err := n.planRestoredState(addressesOf(req))
+	return err
+}
+
+// BeginRestore implements [httpapi.Disasters]. The images come first, so that a break leaves either a machine in no
+// swarm, or a swarm that can go on alone.
+func (n *localNode) BeginRestore(ctx context.Context, req shoalapi.RestoreRequest) (warnings []string, err error) {
+	if err := n.checkRestoreRequest(req); err != nil {
+		return nil, err
+	}
+
+	records, err := n.fetchSwarm(ctx, req)
+	if err != nil {
+		return nil, asRefusal(err)
+	}
+
+	ctx = context.WithoutCancel(ctx)
+	if err := n.foundRestored(ctx, req, records); err != nil || req.Plan.Drill {
+		return nil, err
+	}
+
+	snap := records.Snapshot()
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		limited, cancel := context.WithTimeout(ctx, markTimeout)
+		if err := restic.Claim(limited, snap.BackupAccess(p), n.resticCache()); err != nil {
+			warnings = append(warnings, fmt.Sprintf("until this swarm's first backup to %s, "+
+				"nothing keeps the old one from writing there: %v", p.Spec.Name, err))
+		}
+		cancel()
+	}
+	return warnings, nil
+}
+
+// fetchSwarm loads the plan's images, and returns the records with which the swarm begins.
+func (n *localNode) fetchSwarm(ctx context.Context, req shoalapi.RestoreRequest) (*store.Store, error) {
+	r := &cluster.Restore{RestorePlan: req.Plan, Step: cluster.RestoreJoining, BeganAt: time.Now().UTC()}
+	repo, err := restic.OpenSwarm(givenAccess(req))
+	if err != nil {
+		return nil, err
+	}
+	defer repo.Close()
+
+	records, err := readRecords(ctx, repo, r.Records)
+	if err != nil {
+		return nil, err
+	}
+
+	for id := range strings.FieldsSeq(strings.ReplaceAll(r.Images.ID, restic.IDSeparator, " ")) {
+		err := repo.ReadFile(ctx, id, restic.ImagesFile, func(archive io.Reader) error {
+			_, err := n.engine.Load(ctx, archive)
+			return err
+		})
+		if err != nil {
+			return nil, fmt.Errorf("the images of backup %.8s cannot be loaded: %w\n"+
+				"Choose an earlier time with --at, or add --without-images and deploy again", id, err)
+		}
+	}
+
+	return records, disaster.Rewrite(ctx, records, r, givenAccess(req))
+}
+
+func (n *localNode) foundRestored(ctx context.Context, req shoalapi.RestoreRequest, records *store.Store) error {
+	ctx, cancel := context.WithTimeout(ctx, foundingTimeout)
+	defer cancel()
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	st, err := n.planRestoredState(addressesOf(req))
+	if err != nil {
+		return err
+	}
+
+	_, err = n.startRestored(ctx, st, records)
+	return err
+}
+
+// RestoreStatus implements [httpapi.Disasters].
+func (n *localNode) RestoreStatus(ctx context.Context) (s shoalapi.RestoreStatus, _ error) {
+	if n.manager() != nil {
+		snap, err := n.control.Snapshot(ctx)
+		if err != nil {
+			return s, err
+		}
+		s = disaster.DescribeRestore(snap, n.swarmTime())
+	}
+
+	self := n.describe(ctx)
+	s.Machine = cluster.RestoreMachine{
+		Hostname: self.Hostname,
+		Role:     swarm.NodeRoleManager,
+		Platform: self.Platform,
+		Room:     n.diskRoom(),
+	}
+	return s, nil
+}

@@ -1,0 +1,308 @@
+package lab_test
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
+)
+
+// diaryLab has a swarm on host 1, whose service is pinned there and has a volume. The place is a folder of the laptop.
+type diaryLab struct{ laptop }
+
+func newDiaryLab(tl *testLab, megabytes string) diaryLab {
+	need.Programs(tl.t, "restic")
+	d := diaryLab{laptop{tl}}
+	d.writeFile("password", []byte("open sesame\n"))
+	d.run(`ln -sf "$ROOT/bin/shoal" .`)
+
+	d.shoal(1, "swarm", "init", "--advertise-addr", d.Host(1).Addr)
+	d.shoal(1, "node", "update", "--label-add", "disk=ssd", "node1")
+	d.createDiary(1, 1, "")
+	d.waitRunning(1, "diary", 1, time.Minute)
+	d.run(d.on(1) + "exec diary.1 sh -c 'echo dumped >/data/dump; chown 70 /data; " +
+		"dd if=/dev/urandom of=/data/bulk bs=1M count=" + megabytes + "'")
+	return d
+}
+
+// on returns the beginning of a command to host n.
+func (d diaryLab) on(n int) string { return "shoal -H unix://" + d.Host(n).Socket + " " }
+
+func (d diaryLab) protect() {
+	d.run(d.on(1)+"backup create --all --password-file password far $PWD/place", "own disk")
+	d.waitSaved(1)
+}
+
+func (d diaryLab) restoreOn(n int) string {
+	return d.on(n) + "swarm restore --yes --place $PWD/place --password-file password --advertise-addr " + d.Host(n).Addr
+}
+
+func (d diaryLab) listPlace() string {
+	return d.run("find place -printf '%p %s %T@\\n' | sort | cksum")
+}
+
+// TestRestoreMeetsTrouble has the refusals, a damaged pack, an old swarm that returns, and an earlier time.
+func TestRestoreMeetsTrouble(t *testing.T) {
+	d := newDiaryLab(newTestLab(t, 3), "30")
+	d.expect(1, d.on(1)+"backup status", "no backup", "shoal backup create --all")
+	d.run(d.on(1)+"doctor | grep -A2 backups", "shoal backup status")
+	d.protect()
+	d.expect(1, d.on(1)+"backup status", "own disk")
+
+	early := time.Now()
+	d.run("echo late | " + d.on(1) + "secret create late -")
+	d.waitSaved(1)
+	t.Logf("a new secret was saved after %s", time.Since(early))
+
+	d.expect(1, d.restoreOn(2), "node1 still answers")
+	d.expect(1, d.restoreOn(1), "already part of a swarm")
+	d.check(d.Kill(t.Context(), 1))
+
+	d.expect(1, "echo wrong | "+d.restoreOn(2)+" --password-file -", "another password")
+	d.expect(1, d.restoreOn(2)+" --place $PWD/nothing", "does not open")
+	d.expect(1, d.restoreOn(2)+" --at 2001-01-01", "no records for that --at")
+	d.expect(1, d.restoreOn(2)+" --yes=false", "Restore? [y/N]", "nothing was changed")
+	d.run(d.restoreOn(2)+" --dry-run", "volume diary", "disk=ssd shoal.meets=node.hostname==node1")
+
+	d.run(`p=$(ls -S place/data/*/* | head -1); echo $p >damaged; cp $p pack; ` +
+		`dd if=/dev/zero of=$p bs=1k seek=9 count=1 conv=notrunc`)
+	d.expect(1, d.restoreOn(2), "volume diary cannot be restored", "No task has started")
+	if tasks := d.shoal(2, "service", "ps", "-q", "diary"); tasks != "" {
+		t.Fatalf("there are tasks before the data is back: %s", tasks)
+	}
+
+	d.run("cp pack $(cat damaged) && "+d.restoreOn(2), "1 of 1 service up")
+	d.waitForDump(2)
+	d.shoal(2, "secret", "inspect", "late")
+	d.shoal(2, "volume", "backup", "diary")
+	d.waitSaved(2)
+	d.check(d.Kill(t.Context(), 2))
+
+	place := d.listPlace()
+	d.check(d.Start(t.Context(), 1))
+	d.waitLeader(1, time.Minute)
+	d.waitRunning(1, "diary", 1, time.Minute)
+	d.expect(1, d.on(1)+"volume backup diary", "restored on other machines")
+	d.expect(1, d.on(1)+"swarm backup --to far", "restored on other machines")
+	if d.listPlace() != place {
+		t.Error("the old swarm has written to the place")
+	}
+
+	d.run(d.on(1) + "backup update --take-back far && " + d.on(1) + "volume backup diary")
+	d.check(d.Kill(t.Context(), 1))
+	d.run(d.restoreOn(3)+" --at "+early.Add(-time.Second).Format(time.RFC3339), "1 of 1 service up")
+	d.wantRefusal(3, []string{"late"}, "secret", "inspect", "late")
+}
+
+// TestRestoreSurvivesKills cuts the power at each step of a restore onto one machine, and repeats the command.
+func TestRestoreSurvivesKills(t *testing.T) {
+	d := newDiaryLab(newTestLab(t, 2), "200")
+	d.protect()
+	d.check(d.Kill(t.Context(), 1))
+
+	for _, step := range []string{"MACHINE", "Fetching the records", "Fetching diary", "Starting diary"} {
+		d.killAt(d.restoreOn(2), step)
+		d.check(d.Kill(t.Context(), 2))
+		d.check(d.Start(t.Context(), 2))
+	}
+
+	d.run(d.restoreOn(2), "1 of 1 service up")
+	d.waitForDump(2)
+}
+
+// TestUpRestoreSurvivesKills kills the client at each step of a restore onto two machines. A third is too small.
+func TestUpRestoreSurvivesKills(t *testing.T) {
+	lt := newTestLabWith(t, lab.Options{Nodes: 4, Off: true}).bootBare(4)
+	lt.run("shoal up" + lt.targets(1) + " && shoal swarm leave --force")
+	d := newDiaryLab(lt.testLab, "100")
+	d.protect()
+	d.check(d.Kill(t.Context(), 1))
+
+	up := "shoal up --yes --from machines --password-file password --restore $PWD/place"
+	d.onMachine(4, "mount -t tmpfs -o size=80m tmpfs /var/lib/shoal")
+	d.expect(1, up+" --force"+d.targets(4), "the disk of node4 is too small")
+
+	up += d.targets(2, 3)
+	for _, step := range []string{"Installing", "Fetching the records", "created the swarm", "joined as", "Going on"} {
+		d.killAt(up, step)
+	}
+
+	d.run(up, "1 of 1 service up")
+	d.run("shoal exec diary.1 cat /data/dump", "dumped")
+}
+
+// killAt runs a command, and kills it once it has printed a text or ended.
+func (lt laptop) killAt(command, text string) {
+	ctx, cancel := context.WithTimeout(lt.t.Context(), laptopTimeout)
+	defer cancel()
+
+	cmd := lt.command(ctx, "exec "+command+" 2>&1")
+	out, err := cmd.StdoutPipe()
+	lt.check(err)
+	lt.check(cmd.Start())
+
+	last := ""
+	for lines := bufio.NewScanner(out); !strings.Contains(last, text) && lines.Scan(); {
+		last = lines.Text()
+	}
+
+	cancel()
+	lt.t.Logf("%v after %q", cmd.Wait(), last)
+}
+
+// TestADrillReachesNothing gives a swarm ways to reach the outside client. Its drill must send no packet to any host
+// but the registry.
+func TestADrillReachesNothing(t *testing.T) {
+	d := newDiaryLab(newTestLab(t, 2), "1")
+	calls, target := d.serveOutside(), "http://"+lab.ClientAddr+":8099"
+	d.run("set -e; s='" + d.on(1) + "'; url=" + target + `
+		create="$s service create --detach --stop-grace-period 0s"; call="while :; do timeout 2 wget -qO- $url; sleep 1; done"
+		$create --name caller --label shoal.http=` + edgeSite + `:80 --log-driver gelf \
+			--log-opt gelf-address=udp://` + lab.ClientAddr + `:8099 busybox:latest sh -c "echo up; $call"
+		$create --name on-host --network host busybox:latest sh -c "$call"
+		$create --name cron --mode replicated-job --label 'shoal.schedule=@every 10s' busybox:latest true
+		$s alert receiver create hook webhook $url
+		$s swarm update --label-add shoal.floating-address=198.18.0.200`)
+	d.enableEdge(1)
+	d.waitSite(1)
+	d.protect()
+	if calls.Load() == 0 {
+		t.Fatal("the real swarm has not called, so the drill's silence would prove nothing")
+	}
+
+	registry, port, _ := net.SplitHostPort(lab.Registry)
+	d.check(d.Command(t.Context(), 2, "nft", fmt.Sprintf("table ip drill { chain out { type filter hook postrouting "+
+		"priority 500; ip daddr %s tcp dport %s accept; oifname eth0 counter; }; }", registry, port)).Run())
+
+	place := d.listPlace()
+	d.expect(1, d.restoreOn(2)+" --drill", "3 of 4 services up", "the host's network could lead outside", "It took")
+	d.expect(1, d.on(2)+"exec caller.1 timeout 5 wget -qO- "+target)
+	d.expect(1, d.on(2)+"volume backup diary", "drill")
+	d.expect(1, d.on(2)+"swarm backup --to far", "drill")
+	d.expect(1, d.restoreOn(2), "stays one")
+	d.shoal(2, "service", "update", "--detach", "--label-add", "shoal.http=other.example.test:80", "caller")
+
+	// Three runs of the real swarm's schedule give the drill's loops their time.
+	countRuns := func(n int) string {
+		return d.shoal(n, "service", "inspect", "-f", "{{.JobStatus.JobIteration.Index}}", "cron")
+	}
+	runs, seen := countRuns(2), map[string]bool{}
+	d.waitFor(3*time.Minute, "the real schedule runs", func(context.Context) error {
+		if seen[countRuns(1)] = true; len(seen) <= 3 {
+			return fmt.Errorf("runs: %v", seen)
+		}
+		return nil
+	})
+
+	out, err := d.Command(t.Context(), 2, "sh", "-c", "nft list table ip drill; ip address show eth0").Output()
+	if err != nil || !strings.Contains(string(out), "packets 0 ") || strings.Contains(string(out), "198.18.0.200") {
+		t.Errorf("the drill has sent packets or taken the floating address: %v\n%s", err, out)
+	}
+	if countRuns(2) != runs || d.listPlace() != place {
+		t.Errorf("the drill has run a schedule (%s, then %s) or written to the place", runs, countRuns(2))
+	}
+	d.shoal(1, "volume", "backup", "diary")
+}
+
+// waitSite waits for the certificate, whose arrival would change the records and so the place.
+func (d diaryLab) waitSite(n int) {
+	d.waitFor(2*time.Minute, "the site has a certificate", func(context.Context) error {
+		if _, body := d.callAPI(n, http.MethodGet, "/shoal/v1/edge", ""); !strings.Contains(body, `"valid"`) {
+			return fmt.Errorf("the edge: %s", body)
+		}
+		return nil
+	})
+}
+
+// serveOutside counts the requests to a port of the outside client.
+func (d diaryLab) serveOutside() *atomic.Int32 {
+	var calls atomic.Int32
+	var listener net.Listener
+	d.check(lab.Within("/run/netns/"+lab.ClientNamespace, func() (err error) {
+		listener, err = net.Listen("tcp", lab.ClientAddr+":8099")
+		return err
+	}))
+
+	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { calls.Add(1) })}
+	go func() { _ = server.Serve(listener) }()
+	d.t.Cleanup(func() { server.Close() })
+	return &calls
+}
+
+// TestRestoreFromReleases restores what 0.2.0 and the last release have saved with their own programs.
+func TestRestoreFromReleases(t *testing.T) {
+	for _, release := range []string{"second", "released"} {
+		t.Run(release, func(t *testing.T) {
+			tl := openTestLab(t)
+			bin, current := filepath.Join(tl.Root, "bin", release, "bin"), tl.Shoald
+			if _, err := os.Stat(bin); err != nil {
+				t.Skip("make test-long runs this")
+			}
+
+			tl.Shoald = filepath.Join(bin, "shoald")
+			tl.check(tl.Up(t.Context(), lab.Options{Nodes: 2}))
+			d := newDiaryLab(tl, "1")
+			old := bin + "/" + d.on(1)
+			if release == "released" {
+				d.writeFile("app/Dockerfile", []byte("FROM busybox:latest\nRUN touch /built\nCMD sleep 1000"))
+				d.writeFile("app/compose.yaml", []byte("services: {web: {build: .}}"))
+				d.run("cd app && " + old + "deploy")
+			}
+
+			d.run("set -e; s='" + old + `'; $s backup create --password-file password far $PWD/place
+				$s volume update --backup far diary; $s volume backup diary; $s swarm backup --to far`)
+			d.check(d.Kill(t.Context(), 1))
+			d.check(d.Kill(t.Context(), 2))
+			d.check(d.Boot(t.Context(), 2, filepath.Join(tl.Root, current), func(ctx context.Context) error {
+				_, err := d.Shoal(ctx, 2, "info")
+				return err
+			}))
+
+			d.run(d.restoreOn(2)+" && "+d.on(2)+"exec diary.1 cat /data/dump", "dumped")
+			d.expect(1, d.on(2)+"backup status", "shoal backup update --records far")
+			d.shoal(2, "backup", "update", "--records", "far")
+			d.waitSaved(2)
+		})
+	}
+}
+
+// TestRestoreFigures times a restore up to the start of its tasks beside restic alone, in turns. SHOAL_RESTORE is the
+// volume's size in MB.
+func TestRestoreFigures(t *testing.T) {
+	d := newDiaryLab(newTestLab(t, 4), cmp.Or(os.Getenv("SHOAL_RESTORE"), "100"))
+	d.protect()
+	d.check(d.Kill(t.Context(), 1))
+
+	for n := 2; n <= 4; n++ {
+		d.run("sync")
+		began := time.Now()
+		d.run(`"$ROOT/bin/shoal-restic" -q --no-cache -r place -p password restore --tag shoal latest --target plain`)
+		plain := time.Since(began)
+		d.run("sync -f plain")
+		synced := time.Since(began)
+		d.run("rm -r plain; sync; cat /proc/loadavg")
+
+		idle, began := d.daemonMemory(n, "VmHWM"), time.Now()
+		d.killAt(d.restoreOn(n), "Starting diary")
+		took := time.Since(began)
+		t.Logf("restic %.1f s, %.1f s with a sync; Shoal %.1f s, or %.2f times; the daemon's peak from %d to %d MB",
+			plain.Seconds(), synced.Seconds(), took.Seconds(), took.Seconds()/plain.Seconds(),
+			idle>>10, d.daemonMemory(n, "VmHWM")>>10)
+
+		d.waitForDump(n)
+		d.waitSaved(n)
+		d.check(d.Kill(t.Context(), n))
+		d.check(os.RemoveAll(d.Host(n).Data))
+	}
+}
