@@ -131,7 +131,7 @@ FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES
 FULL_SIZE += SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_SECOND=$(CURDIR)/bin/second SHOAL_OLD=$(CURDIR)/bin/released
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: test-tools bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: test-tools bin/seaweedfs bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -309,6 +309,10 @@ $(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
 $(LAB):
 	@mkdir -p bin
 	$(GOBUILD) -o $@ ./lab/cmd/lab
+
+# A real S3 server, which Debian lacks. Without micromamba, its test is skipped.
+bin/seaweedfs:
+	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge seaweedfs
 
 bin/nfpm:
 	CGO_ENABLED=0 GOBIN=$(CURDIR)/bin go install -trimpath -ldflags '-s -w' $(NFPM)

@@ -19,7 +19,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"shoal.dev/shoal/lab"
-	"shoal.dev/shoal/test/need"
 )
 
 // TestAllMachinesLost runs the guestbook and WordPress on three machines under writers, and destroys them. One command
@@ -78,7 +77,7 @@ func newDisaster(t *testing.T, kind string) *disaster {
 	}
 
 	d.run("cd wordpress && SITE=" + edgeSite + " shoal deploy -p blog")
-	d.run("shoal console serve --self-signed --host console.example.test && shoal token create --role viewer ci")
+	d.run("shoal console serve --self-signed && shoal token create --role viewer ci >token")
 	d.blog = startAuthor(site)
 
 	var signing sync.WaitGroup
@@ -96,7 +95,7 @@ func newDisaster(t *testing.T, kind string) *disaster {
 func (d *disaster) serveS3() string {
 	weed, h := filepath.Join(d.Root, "bin/seaweedfs/bin/weed"), d.Host(placeHost)
 	if _, err := os.Stat(weed); err != nil {
-		need.Missing(d.t, "make bin/seaweedfs fetches an S3 server: %v", err)
+		d.t.Skipf("make bin/seaweedfs fetches an S3 server, with micromamba: %v", err)
 	}
 
 	d.writeFile("place-key", []byte("lab:lab-secret\n"))

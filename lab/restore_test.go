@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -61,12 +62,11 @@ func TestRestoreMeetsTrouble(t *testing.T) {
 	d.expect(1, d.on(1)+"backup status", "own disk")
 
 	early := time.Now()
-	d.run("echo late | " + d.on(1) + "secret create late -")
-	d.waitSaved(1)
-	t.Logf("a new secret was saved after %s", time.Since(early))
-
 	d.expect(1, d.restoreOn(2), "node1 still answers")
 	d.expect(1, d.restoreOn(1), "already part of a swarm")
+
+	d.run("echo late | " + d.on(1) + "secret create late -")
+	d.waitSaved(1)
 	d.check(d.Kill(t.Context(), 1))
 
 	d.expect(1, "echo wrong | "+d.restoreOn(2)+" --password-file -", "another password")
@@ -101,7 +101,7 @@ func TestRestoreMeetsTrouble(t *testing.T) {
 
 	d.run(d.on(1) + "backup update --take-back far && " + d.on(1) + "volume backup diary")
 	d.check(d.Kill(t.Context(), 1))
-	d.run(d.restoreOn(3)+" --at "+early.Add(-time.Second).Format(time.RFC3339), "1 of 1 service up")
+	d.run(d.restoreOn(3)+" --at "+early.Format(time.RFC3339), "1 of 1 service up")
 	d.wantRefusal(3, []string{"late"}, "secret", "inspect", "late")
 }
 
@@ -134,7 +134,7 @@ func TestUpRestoreSurvivesKills(t *testing.T) {
 	d.expect(1, up+" --force"+d.targets(4), "the disk of node4 is too small")
 
 	up += d.targets(2, 3)
-	for _, step := range []string{"Installing", "Fetching the records", "created the swarm", "joined as", "Going on"} {
+	for _, step := range []string{"Installing", "Fetching the", "created|already a", "joined as", "Going on"} {
 		d.killAt(up, step)
 	}
 
@@ -142,8 +142,8 @@ func TestUpRestoreSurvivesKills(t *testing.T) {
 	d.run("shoal exec diary.1 cat /data/dump", "dumped")
 }
 
-// killAt runs a command, and kills it once it has printed a text or ended.
-func (lt laptop) killAt(command, text string) {
+// killAt runs a command, and kills it once it has printed a matching line or ended.
+func (lt laptop) killAt(command, pattern string) {
 	ctx, cancel := context.WithTimeout(lt.t.Context(), laptopTimeout)
 	defer cancel()
 
@@ -153,7 +153,7 @@ func (lt laptop) killAt(command, text string) {
 	lt.check(cmd.Start())
 
 	last := ""
-	for lines := bufio.NewScanner(out); !strings.Contains(last, text) && lines.Scan(); {
+	for lines := bufio.NewScanner(out); !regexp.MustCompile(pattern).MatchString(last) && lines.Scan(); {
 		last = lines.Text()
 	}
 
@@ -168,11 +168,11 @@ func TestADrillReachesNothing(t *testing.T) {
 	calls, target := d.serveOutside(), "http://"+lab.ClientAddr+":8099"
 	d.run("set -e; s='" + d.on(1) + "'; url=" + target + `
 		create="$s service create --detach --stop-grace-period 0s"; call="while :; do timeout 2 wget -qO- $url; sleep 1; done"
-		$create --name caller --label shoal.http=` + edgeSite + `:80 --log-driver gelf \
+		$create --name caller --label shoal.http=` + edgeSite + `=80 --log-driver gelf \
 			--log-opt gelf-address=udp://` + lab.ClientAddr + `:8099 busybox:latest sh -c "echo up; $call"
 		$create --name on-host --network host busybox:latest sh -c "$call"
 		$create --name cron --mode replicated-job --label 'shoal.schedule=@every 10s' busybox:latest true
-		$s alert receiver create hook webhook $url
+		echo $url | $s secret create url -; $s alert receiver create hook --heartbeat --url-secret url
 		$s swarm update --label-add shoal.floating-address=198.18.0.200`)
 	d.enableEdge(1)
 	d.waitSite(1)
@@ -191,7 +191,7 @@ func TestADrillReachesNothing(t *testing.T) {
 	d.expect(1, d.on(2)+"volume backup diary", "drill")
 	d.expect(1, d.on(2)+"swarm backup --to far", "drill")
 	d.expect(1, d.restoreOn(2), "stays one")
-	d.shoal(2, "service", "update", "--detach", "--label-add", "shoal.http=other.example.test:80", "caller")
+	d.shoal(2, "service", "update", "--detach", "--label-add", "shoal.http=other.example.test=80", "caller")
 
 	// Three runs of the real swarm's schedule give the drill's loops their time.
 	countRuns := func(n int) string {

@@ -29,6 +29,7 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/node/config"
 	"shoal.dev/shoal/internal/node/sweep"
+	"shoal.dev/shoal/internal/volume/keeper"
 )
 
 const (
@@ -86,6 +87,7 @@ func SurveyHost(cfg *config.Config) (teardown.Survey, error) {
 		s.Volumes = append(s.Volumes, teardown.Volume{Name: v.Name, Elsewhere: survivesPurge(v, cfg)})
 	}
 
+	s.Copies = keeper.ListCopies(filepath.Join(enginePlaces(cfg).VolumesDir(), volume.CopiesDirName))
 	return s, err
 }
 
@@ -97,6 +99,12 @@ func survivesPurge(v volume.Stored, cfg *config.Config) bool {
 	}
 
 	device := filepath.Clean(v.Device)
+	target, err := filepath.EvalSymlinks(device)
+	root, rootErr := filepath.EvalSymlinks(cfg.DataRoot)
+	if err == nil && rootErr == nil && strings.HasPrefix(target+"/", root+"/") {
+		device = cfg.DataRoot + strings.TrimPrefix(target, root)
+	}
+
 	return !strings.HasPrefix(device+"/", cfg.DataRoot+"/") || isElsewhere(device, cfg)
 }
 

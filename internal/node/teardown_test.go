@@ -101,3 +101,17 @@ func TestSharedProgramsAreNoHelpers(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestASurveyNamesCopies(t *testing.T) {
+	root := newFileTree(t, "engine/volumes/_copies/held/copy/data/table", "engine/volumes/_copies/own/notes.json")
+	if s, err := SurveyHost(&config.Config{DataRoot: root}); err != nil || !slices.Equal(s.Copies, []string{"held"}) {
+		t.Errorf("got %v, %v; want the copy of held", s.Copies, err)
+	}
+}
+
+func TestALinkIntoTheDataRootSurvivesNoPurge(t *testing.T) {
+	top := newFileTree(t, "shoal/uploads/file", "srv->shoal/uploads")
+	if survivesPurge(volume.Stored{Backed: true, Device: top + "/srv"}, &config.Config{DataRoot: top + "/shoal"}) {
+		t.Error("a volume whose device is a link into the data root is called kept")
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -59,6 +60,7 @@ func Plan(snap *store.Snapshot, plan *cluster.RestorePlan, backups map[string][]
 	}
 
 	plan.Warnings = slices.Concat(plan.Warnings, listWarnings(snap, plan), warnOfLaterVolumes(snap, plan, backups))
+	plan.Warnings = append(plan.Warnings, warnOfLaterReleases(snap, plan, volumes)...)
 	return checkRoom(plan)
 }
 
@@ -220,6 +222,16 @@ func listWarnings(snap *store.Snapshot, plan *cluster.RestorePlan) (warnings []s
 		}
 	}
 
+	if c := snap.Console(); c != nil && net.ParseIP(c.Spec.Host) != nil && !plan.Drill {
+		warnings = append(warnings, fmt.Sprintf("tokens lead to %s. For a new address, set SHOAL_HOST beside them, "+
+			`and run: shoal console serve --host ""`, c.Spec.Host))
+	}
+
+	if addrs := snap.Swarm().FloatingAddresses(); len(addrs) > 0 && !plan.Drill {
+		warnings = append(warnings, fmt.Sprintf("the managers take the floating address %s if it is in their subnet. "+
+			"Names that lead there need no new records", addrs[0]))
+	}
+
 	if snap.Swarm().Spec.EncryptionConfig.AutoLockManagers {
 		warnings = append(warnings, "managers lock at a restart, with the old key: see shoal swarm unlock-key")
 	}
@@ -243,4 +255,22 @@ func warnOfLaterVolumes(snap *store.Snapshot, plan *cluster.RestorePlan, backups
 	}
 	return []string{fmt.Sprintf("there are later backups of volumes that these records lack (%s): see shoal volume restore",
 		text.ListSome(slices.Sorted(maps.Keys(names)), namesShown))}
+}
+
+// warnOfLaterReleases names the stacks with a revision that is newer than their data, which lacks its migrations.
+func warnOfLaterReleases(snap *store.Snapshot, plan *cluster.RestorePlan, volumes []*cluster.Volume) (warnings []string) {
+	warned := map[string]bool{"": true}
+	for i, v := range volumes {
+		_, stack := v.Subject()
+		saved := plan.Volumes[i].Backup.At
+		isLater := func(revision *cluster.Config) bool { return revision.CreatedAt.After(saved) }
+		if warned[stack] || saved.IsZero() || !slices.ContainsFunc(snap.Revisions(stack), isLater) {
+			continue
+		}
+
+		warned[stack] = true
+		warnings = append(warnings, fmt.Sprintf("stack %s was deployed after the backup of %s. If that ran a migration, "+
+			"repeat it with shoal service run, or choose a time before the deploy with --at", stack, v.Name))
+	}
+	return warnings
 }

@@ -16,9 +16,9 @@ import (
 	"shoal.dev/shoal/internal/lib/durable"
 )
 
-// copiesDirName is no valid name of a volume. Copies lie beside the volumes, so that a rename turns one into the other
+// CopiesDirName is no valid name of a volume. Copies lie beside the volumes, so that a rename turns one into the other
 // even if the store has a file system of its own.
-const copiesDirName = "_copies"
+const CopiesDirName = "_copies"
 
 // Stamp ties a volume to a swarm's record. It is stored with the volume, so its limits hold while no manager responds.
 type Stamp struct {
@@ -59,7 +59,7 @@ func (i Info) Aside() bool { return isAside(i.Name) }
 func isAside(name string) bool { return strings.Contains(name, "@") }
 
 // CopiesDir returns the directory for copies of other nodes' volumes. The store leaves it alone.
-func (s *Store) CopiesDir() string { return filepath.Join(s.dir, copiesDirName) }
+func (s *Store) CopiesDir() string { return filepath.Join(s.dir, CopiesDirName) }
 
 // Describe returns a volume, NotFound, or the reason why it cannot be used.
 func (s *Store) Describe(name string) (Info, error) {

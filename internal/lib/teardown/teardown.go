@@ -38,6 +38,8 @@ type Survey struct {
 	// KeptBecause says why a purge would not delete DataRoot. It is empty if it would.
 	KeptBecause string
 	Volumes     []Volume
+	// Copies has the IDs of the swarm's volumes of which the machine keeps a copy.
+	Copies []string `json:",omitempty"`
 }
 
 // Volume is a volume in the data root.

@@ -195,3 +195,14 @@ func (s *volumeState) removeCopy() error {
 
 	return os.RemoveAll(gone)
 }
+
+// ListCopies returns the IDs of the volumes that have a copy in the engine's directory for them. It needs no keeper.
+func ListCopies(dir string) (ids []string) {
+	entries, _ := os.ReadDir(dir) // most machines have none
+	for _, e := range entries {
+		if files, _ := fs.Glob(os.DirFS(filepath.Join(dir, e.Name(), copyDirName)), "*/*"); len(files) > 0 {
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids
+}

@@ -131,6 +131,11 @@ func describePurge(out io.Writer, s teardown.Survey) {
 	if len(deleted) > 0 {
 		fmt.Fprintf(out, "It deletes %s:\n  %s\n", text.Count(len(deleted), "volume"), strings.Join(deleted, "\n  "))
 	}
+	if len(s.Copies) > 0 {
+		fmt.Fprintf(out, "It deletes its copies of %s, which are the last data if their node is lost:\n  %s\n"+
+			"For their names, run on a manager: shoal volume ls --swarm --format '{{.ID}} {{.Name}}'\n",
+			text.Count(len(s.Copies), "volume"), strings.Join(s.Copies, "\n  "))
+	}
 	if len(kept) > 0 {
 		fmt.Fprintf(out, "It keeps the files of %s behind a mount or a link:\n  %s\n",
 			text.Count(len(kept), "volume"), strings.Join(kept, "\n  "))

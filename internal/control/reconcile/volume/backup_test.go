@@ -55,3 +55,24 @@ func TestLaterDataIsReportedButNotFollowed(t *testing.T) {
 		t.Errorf("on %s: %s", f.volume().Home, got)
 	}
 }
+
+func TestThePlaceForAllIsADefault(t *testing.T) {
+	place := &cluster.BackupPlace{Cover: cluster.BackupCover{All: true, Keep: cluster.Retention{Days: 7}}}
+	place.Spec.Name = "far"
+
+	for label, want := range map[string]string{"": "far", "none": "", "other": "other"} {
+		f := newDatabase(t, volumeOptions(mount.VolumeOptions{Labels: map[string]string{cluster.LabelBackup: label}}))
+		f.Put(place.Clone())
+		f.report(f.volume(), "a", cluster.VolumeReport{Epoch: 1})
+		f.run()
+		if got := f.volume().Settings.Backup; got.Place != want || (got.Keep.Days == 7) != (label == "") {
+			t.Errorf("with the label %q: got %+v, want the place %q", label, got, want)
+		}
+
+		plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) { v.Settings.Backup.Place = "" })
+		f.run()
+		if !homes.IsLeftOut(f.volume()) {
+			t.Errorf("with the label %q, --backup none has not lasted: %+v", label, f.volume().Settings.Backup)
+		}
+	}
+}

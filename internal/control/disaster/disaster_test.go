@@ -1,0 +1,209 @@
+package disaster_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/reconcile/restore"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+)
+
+// lost is a swarm of the nodes a and b. Each has a service that is pinned to its zone, and a volume with a backup.
+type lost struct {
+	*plantest.Swarm
+	t       *testing.T
+	backups []cluster.Backup
+}
+
+func newLost(t *testing.T) *lost {
+	l := &lost{Swarm: plantest.New(t), t: t}
+	if l.Store.Snapshot().Swarm() == nil {
+		l.Put(&cluster.Swarm{})
+	}
+
+	plantest.Change(l.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.ID, s.Level = "old", cluster.Level3 })
+	l.Put(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "far", Address: "/far"}}, &cluster.Follow{ID: "shop"})
+	for _, id := range []string{"a", "b"} {
+		l.Node(id, func(n *cluster.Node) { n.Description.Hostname, n.Spec.Labels = id, map[string]string{"zone": id} })
+		svc := l.Service("db-"+id, 1, func(s *cluster.Service) {
+			s.DefaultData = cluster.DataFollow
+			s.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.zone == " + id}}
+			s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data-" + id}}
+		})
+
+		users := []cluster.VolumeUser{{Service: svc.Spec.Name, Slot: 1}}
+		l.Put(&cluster.Volume{ID: "v" + id, Name: "data-" + id, Home: id, Epoch: 2, Users: users})
+		l.backups = append(l.backups, cluster.Backup{ID: "first", VolumeID: "v" + id, Epoch: 2, At: l.Now, Size: 60})
+	}
+
+	l.Settle(service.Planner{})
+	return l
+}
+
+func (l *lost) plan(at time.Time, room int64, hostnames ...string) (plan cluster.RestorePlan, err error) {
+	plan.At = at
+	for _, name := range hostnames {
+		plan.Machines = append(plan.Machines, cluster.RestoreMachine{Hostname: name, Room: room})
+	}
+
+	err = disaster.Plan(l.Store.Snapshot(), &plan, map[string][]cluster.Backup{"far": l.backups})
+	return plan, err
+}
+
+func (l *lost) begin(isDrill bool, given cluster.BackupAccess, hostnames ...string) {
+	plan, err := l.plan(time.Time{}, 1000, hostnames...)
+	if err == nil {
+		plan.Drill = isDrill
+		err = disaster.Rewrite(l.t.Context(), l.Store, &cluster.Restore{RestorePlan: plan, Step: cluster.RestoreJoining}, given)
+	}
+	if err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+func TestHeirs(t *testing.T) {
+	for _, tc := range []struct {
+		machines string
+		room     int64
+		want     string
+	}{
+		{"x", 120, "x [a b] map[shoal.meets:node.labels.zone==a zone:b];"},
+		{"x y z", 60, "x [a] map[zone:a];y [b] map[zone:b];z [] map[];"},
+		{"b x", 60, "b [b] map[zone:b];x [a] map[zone:a];"},
+		{"x", 119, "the disk of x is too small"},
+		{"x x", 120, "give each its own"},
+	} {
+		plan, err := newLost(t).plan(time.Time{}, tc.room, strings.Fields(tc.machines)...)
+		got := ""
+		for _, m := range plan.Machines {
+			got += fmt.Sprintf("%s %v %v;", m.Hostname, m.Replaces, m.Labels)
+		}
+
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, tc.want) {
+			t.Errorf("onto %s: got %s, want %s", tc.machines, got, tc.want)
+		}
+	}
+}
+
+func TestChoiceOfABackup(t *testing.T) {
+	for name, tc := range map[string]struct {
+		later cluster.Backup
+		at    time.Duration
+		want  string
+	}{
+		"the newest":           {cluster.Backup{Epoch: 2}, 0, "later"},
+		"after a move":         {cluster.Backup{Epoch: 3}, 0, "later"},
+		"up to a time":         {cluster.Backup{Epoch: 2}, time.Minute, "first"},
+		"before all":           {cluster.Backup{Epoch: 2}, -time.Minute, ""},
+		"incomplete":           {cluster.Backup{Epoch: 2, Incomplete: true}, 0, "first"},
+		"from a replaced home": {cluster.Backup{Epoch: 1}, 0, "first"},
+	} {
+		l := newLost(t)
+		tc.later.ID, tc.later.VolumeID, tc.later.At = "later", "va", l.Now.Add(time.Hour)
+		l.backups = append(l.backups, tc.later)
+
+		var at time.Time
+		if tc.at != 0 {
+			at = l.Now.Add(tc.at)
+		}
+		if plan, err := l.plan(at, 1000, "x"); err != nil || plan.Volumes[0].Backup.ID != tc.want {
+			t.Errorf("%s: got %+v, %v; want %q", name, plan.Volumes[0], err, tc.want)
+		}
+	}
+}
+
+func TestReplicasNeedAMachineEach(t *testing.T) {
+	l := newLost(t)
+	plantest.Change(l.Swarm, "vb", func(v *cluster.Volume) { v.Name = "data-a" })
+
+	plan, _ := l.plan(time.Time{}, 1000, "x")
+	if plan.Volumes[0].To != "x" || plan.Volumes[1].To != "" || !strings.Contains(plan.Volumes[1].Problem, "one more node") {
+		t.Errorf("got %+v, want the second left out", plan.Volumes)
+	}
+}
+
+func TestNoTaskStartsWithoutItsData(t *testing.T) {
+	l := newLost(t)
+	l.backups = l.backups[:1]
+	l.begin(false, cluster.BackupAccess{}, "x")
+	wantStep := func(want cluster.RestoreStep) {
+		t.Helper()
+		l.Settle(restore.Planner{})
+		if got := l.Store.Snapshot().Swarm().Restore.Step; got != want {
+			t.Fatalf("at the step %s, want %s", got, want)
+		}
+	}
+
+	wantStep(cluster.RestoreJoining)
+	l.Node("x", func(n *cluster.Node) { n.Description.Hostname = "x" })
+	wantStep(cluster.RestoreFetching)
+	plantest.Change(l.Swarm, "va", func(v *cluster.Volume) { v.LastMove, v.Moving = v.Moving, nil })
+	wantStep(cluster.RestoreFetching)
+	plantest.Change(l.Swarm, "va", func(v *cluster.Volume) { v.Home = v.LastMove.To })
+	wantStep(cluster.RestoreDone)
+
+	l.Settle(service.Planner{}, address.Planner{}, placement.Planner{})
+	if a, b := l.Tasks("db-a")[0], l.Tasks("db-b")[0]; a.NodeID != "x" || b.NodeID != "" {
+		t.Errorf("the tasks are on %q (%s) and %q, want x and none", a.NodeID, a.Status.Err, b.NodeID)
+	}
+	if got := disaster.DescribeRestore(l.Store.Snapshot(), l.Now).Services[1]; got.Problem != "waits for volume data-b" {
+		t.Errorf("got %+v, want it to wait for its volume", got)
+	}
+}
+
+func TestADrillIsAnotherSwarm(t *testing.T) {
+	for _, isDrill := range []bool{false, true} {
+		l := newLost(t)
+		given := cluster.BackupAccess{Key: "new:key"}
+		given.Address = "s3:https://moved.test/far"
+		l.begin(isDrill, given, "x")
+
+		snap := l.Store.Snapshot()
+		place, _ := store.Get[*cluster.BackupPlace](snap, "far")
+		got := snap.BackupAccess(place)
+		if got.Address != given.Address || got.Key != given.Key || got.ReadOnly != isDrill {
+			t.Errorf("drill %v: the place is %+v, want the given one", isDrill, got)
+		}
+		if follows := snap.Count(cluster.KindFollow); (got.SwarmID != "old") != isDrill || (follows == 0) != isDrill {
+			t.Errorf("drill %v: swarm %s follows %d repositories", isDrill, got.SwarmID, follows)
+		}
+	}
+}
+
+func TestWhatWouldBeLost(t *testing.T) {
+	l := newLost(t)
+	want := func(isOwnDisk bool, text string) {
+		t.Helper()
+		s := disaster.DescribeBackups(l.Store.Snapshot(), map[string]bool{"far": isOwnDisk}, l.Now)
+		if got := fmt.Sprintf("%q %v", s.Summary, s.Advice); !strings.Contains(got, text) {
+			t.Errorf("got %s, want %s", got, text)
+		}
+	}
+
+	want(false, "shoal backup update --all far")
+	for _, id := range []string{"va", "vb"} {
+		plantest.Change(l.Swarm, id, func(v *cluster.Volume) { v.DefaultPlace = "far" })
+	}
+	want(false, "shoal backup update --records far")
+
+	plantest.Change(l.Swarm, "far", func(p *cluster.BackupPlace) { p.Cover.Records, p.Saves.Records.At = true, l.Now })
+	want(false, `"" []`)
+	want(true, "--address")
+
+	l.Now = l.Now.Add(48 * time.Hour)
+	want(false, "records would be lost")
+}

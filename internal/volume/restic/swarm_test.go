@@ -1,0 +1,75 @@
+package restic
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func TestExpiredFiles(t *testing.T) {
+	now := time.Date(2026, 6, 20, 12, 0, 0, 0, time.UTC)
+	var all []SwarmFile
+	add := func(days time.Duration, name, id, images string) {
+		f := SwarmFile{Name: name, ID: id, Images: images, At: now.Add(-days * day)}
+		f.Automatic = !strings.HasPrefix(id, "hand")
+		all = append(all, f)
+	}
+
+	add(9, ImagesFile, "i1", "")
+	add(9, RecordsFile, "hand", "")
+	add(8, ImagesFile, "i2", "")
+	add(8, RecordsFile, "r1", "i2")
+	add(7, ImagesFile, "i3", "")
+	add(7, RecordsFile, "r2", "i3")
+	add(5, ImagesFile, "i4", "")
+	add(1, RecordsFile, "r3", "i3+i4")
+	add(0, ImagesFile, "i5", "")
+
+	keep := cluster.Retention{Days: 1}
+	if got, want := findExpiredFiles(all, "", keep, now), []string{"r1", "r2", "i2"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	if got := findExpiredFiles(all, "other", keep, now); got != nil {
+		t.Errorf("another swarm would delete %v", got)
+	}
+}
+
+func TestOnlyTheLatestGenerationPrunes(t *testing.T) {
+	requireRestic(t)
+	ctx, keep, old := t.Context(), cluster.Retention{Days: 1}, accessTo(t.TempDir(), "")
+	old.SwarmID = "swarm"
+	_, err := Prepare(ctx, old, true)
+	must(t, err)
+
+	records, err := OpenSwarm(old)
+	must(t, err)
+	defer records.Close()
+
+	for _, age := range []time.Duration{5 * day, 0} {
+		args := []string{"--host=swarm", "--tag=" + tagAutomatic, "--stdin", "--stdin-filename=" + RecordsFile}
+		args = append(args, timeOption(time.Now().Add(-age)))
+		_, err := records.writeSnapshot(ctx, command{args: args, stdin: strings.NewReader(fmt.Sprint(age))})
+		must(t, err)
+	}
+
+	restored := old
+	restored.Generation, restored.ReadOnly = 1, true
+	wantError(t, Claim(ctx, restored, ""), "drill")
+	restored.ReadOnly = false
+	must(t, Claim(ctx, restored, ""))
+
+	volumes, err := Open(old.ForNodes(), "")
+	must(t, err)
+	defer volumes.Close()
+
+	wantError(t, volumes.Prune(ctx, "volume", keep), "--take-back")
+	wantError(t, PruneSwarm(ctx, old, "", keep), "--take-back")
+	must(t, PruneSwarm(ctx, restored, "", keep))
+	if left, err := records.ListFiles(ctx); len(left) != 1 || time.Since(left[0].At) > day {
+		t.Errorf("got %v, %v; want the newer records alone", left, err)
+	}
+}
