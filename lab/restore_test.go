@@ -164,7 +164,8 @@ func (lt laptop) killAt(command, pattern string) {
 // TestADrillReachesNothing gives a swarm ways to reach the outside client. Its drill must send no packet to any host
 // but the registry.
 func TestADrillReachesNothing(t *testing.T) {
-	d := newDiaryLab(newTestLab(t, 2), "1")
+	const spare = 4 // the lab's names lead to the first three hosts
+	d := newDiaryLab(newTestLab(t, spare), "1")
 	calls, target := d.serveOutside(), "http://"+lab.ClientAddr+":8099"
 	d.run("set -e; s='" + d.on(1) + "'; url=" + target + `
 		create="$s service create --detach --stop-grace-period 0s"; call="while :; do timeout 2 wget -qO- $url; sleep 1; done"
@@ -173,31 +174,30 @@ func TestADrillReachesNothing(t *testing.T) {
 		$create --name on-host --network host busybox:latest sh -c "$call"
 		$create --name cron --mode replicated-job --label 'shoal.schedule=@every 10s' busybox:latest true
 		echo $url | $s secret create url -; $s alert receiver create hook --heartbeat --url-secret url
-		$s swarm update --label-add shoal.floating-address=198.18.0.200`)
+		$s swarm update --floating-address 198.18.0.200`)
 	d.enableEdge(1)
-	d.waitSite(1)
 	d.protect()
 	if calls.Load() == 0 {
 		t.Fatal("the real swarm has not called, so the drill's silence would prove nothing")
 	}
 
 	registry, port, _ := net.SplitHostPort(lab.Registry)
-	d.check(d.Command(t.Context(), 2, "nft", fmt.Sprintf("table ip drill { chain out { type filter hook postrouting "+
+	d.check(d.Command(t.Context(), spare, "nft", fmt.Sprintf("table ip drill { chain out { type filter hook postrouting "+
 		"priority 500; ip daddr %s tcp dport %s accept; oifname eth0 counter; }; }", registry, port)).Run())
 
 	place := d.listPlace()
-	d.expect(1, d.restoreOn(2)+" --drill", "3 of 4 services up", "the host's network could lead outside", "It took")
-	d.expect(1, d.on(2)+"exec caller.1 timeout 5 wget -qO- "+target)
-	d.expect(1, d.on(2)+"volume backup diary", "drill")
-	d.expect(1, d.on(2)+"swarm backup --to far", "drill")
-	d.expect(1, d.restoreOn(2), "stays one")
-	d.shoal(2, "service", "update", "--detach", "--label-add", "shoal.http=other.example.test=80", "caller")
+	d.expect(1, d.restoreOn(spare)+" --drill", "3 of 4 services up", "the host's network could lead outside", "It took")
+	d.expect(1, d.on(spare)+"exec caller.1 timeout 5 wget -qO- "+target)
+	d.expect(1, d.on(spare)+"volume backup diary", "drill")
+	d.expect(1, d.on(spare)+"swarm backup --to far", "drill")
+	d.expect(1, d.restoreOn(spare), "stays one")
+	d.shoal(spare, "service", "update", "--detach", "--label-add", "shoal.http=other.example.test=80", "caller")
 
 	// Three runs of the real swarm's schedule give the drill's loops their time.
 	countRuns := func(n int) string {
 		return d.shoal(n, "service", "inspect", "-f", "{{.JobStatus.JobIteration.Index}}", "cron")
 	}
-	runs, seen := countRuns(2), map[string]bool{}
+	runs, seen := countRuns(spare), map[string]bool{}
 	d.waitFor(3*time.Minute, "the real schedule runs", func(context.Context) error {
 		if seen[countRuns(1)] = true; len(seen) <= 3 {
 			return fmt.Errorf("runs: %v", seen)
@@ -205,24 +205,14 @@ func TestADrillReachesNothing(t *testing.T) {
 		return nil
 	})
 
-	out, err := d.Command(t.Context(), 2, "sh", "-c", "nft list table ip drill; ip address show eth0").Output()
+	out, err := d.Command(t.Context(), spare, "sh", "-c", "nft list table ip drill; ip address show eth0").Output()
 	if err != nil || !strings.Contains(string(out), "packets 0 ") || strings.Contains(string(out), "198.18.0.200") {
 		t.Errorf("the drill has sent packets or taken the floating address: %v\n%s", err, out)
 	}
-	if countRuns(2) != runs || d.listPlace() != place {
-		t.Errorf("the drill has run a schedule (%s, then %s) or written to the place", runs, countRuns(2))
+	if countRuns(spare) != runs || d.listPlace() != place {
+		t.Errorf("the drill has run a schedule (%s, then %s) or written to the place", runs, countRuns(spare))
 	}
 	d.shoal(1, "volume", "backup", "diary")
-}
-
-// waitSite waits for the certificate, whose arrival would change the records and so the place.
-func (d diaryLab) waitSite(n int) {
-	d.waitFor(2*time.Minute, "the site has a certificate", func(context.Context) error {
-		if _, body := d.callAPI(n, http.MethodGet, "/shoal/v1/edge", ""); !strings.Contains(body, `"valid"`) {
-			return fmt.Errorf("the edge: %s", body)
-		}
-		return nil
-	})
 }
 
 // serveOutside counts the requests to a port of the outside client.

@@ -117,12 +117,12 @@ func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
 		}
 	}
 
-	if c := snap.Console(); c != nil && byHost[c.Spec.Host].URL == "" && net.ParseIP(c.Spec.Host) == nil {
+	if c := snap.Console(); c != nil {
 		url := fmt.Sprintf("https://%s:%d", c.Spec.Host, c.Spec.Port)
 		byHost[c.Spec.Host] = shoalapi.RestoredSite{URL: url, Addrs: managers}
 	}
 
-	delete(byHost, "")
+	maps.DeleteFunc(byHost, func(host string, _ shoalapi.RestoredSite) bool { return net.ParseIP(host) != nil })
 	published := snap.ServicesByDNSName()
 	for _, host := range slices.Sorted(maps.Keys(byHost)) {
 		site := byHost[host]

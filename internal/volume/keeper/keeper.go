@@ -75,6 +75,7 @@ type Keeper struct {
 	freezes   pendingFreezes
 	copying   semaphore // bounds the memory and the load of periodic copies
 	backingUp semaphore
+	restoring semaphore
 	aside     *asideIndex
 
 	reassigned chan struct{} // capacity 1
@@ -99,6 +100,7 @@ func New(cfg Config) *Keeper {
 		freezes:    pendingFreezes{byRound: map[string]*sharedFreeze{}},
 		copying:    make(semaphore, maxParallelCopies),
 		backingUp:  make(semaphore, 1),
+		restoring:  make(semaphore, maxRestores),
 		aside:      newAsideIndex(cfg.Engine.VolumeStore()),
 		reassigned: make(chan struct{}, 1),
 		reportDue:  make(chan struct{}, 1),

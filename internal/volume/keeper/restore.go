@@ -16,6 +16,8 @@ import (
 )
 
 const (
+	// maxRestores bounds the memory and the logins of a node that gets all volumes of a lost swarm.
+	maxRestores    = 3
 	restoreTimeout = 7 * 24 * time.Hour
 	// settingsTimeout limits the search for a backup's receipt, which takes longer the more backups a place has.
 	settingsTimeout = 2 * time.Minute
@@ -23,6 +25,11 @@ const (
 
 // restoreCopy fills the locked copy from a backup. A copy of the home's data stays until that has succeeded.
 func (t *moveTarget) restoreCopy(ctx context.Context, backup cluster.BackupRef) error {
+	if err := t.keeper.restoring.lock(ctx); err != nil {
+		return err
+	}
+	defer t.keeper.restoring.unlock()
+
 	repo, err := t.keeper.openRepository(t.orders.ID, backup.Place, "")
 	if err != nil {
 		return err
