@@ -115,6 +115,8 @@ type Config struct {
 	// of CPUs, but at least 4.
 	Parallel int
 	Log      *slog.Logger
+	// Boot, if set, describes this start of the machine.
+	Boot func() cluster.NodeBoot
 	// WentDown reports whether the machine is shutting down, or has been started since the given time. It may be nil.
 	WentDown func(since time.Time) bool
 }

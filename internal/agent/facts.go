@@ -20,13 +20,17 @@ const (
 
 // Facts returns the properties that the node reports to the managers, except for its description.
 func (a *Agent) Facts() protocol.Facts {
-	return protocol.Facts{
+	facts := protocol.Facts{
 		Addr:       a.cfg.Addr,
 		Level:      cluster.Level,
 		DiskFull:   a.cfg.Host.DiskFull(),
 		Encryption: a.cfg.Host.Encryption(),
 		Addrs:      a.cfg.Host.Addrs(),
 	}
+	if a.cfg.Boot != nil {
+		facts.Boot = a.cfg.Boot()
+	}
+	return facts
 }
 
 // reportFacts notifies the manager of changes to the node's disk-full state, encryption settings, addresses and GPUs
@@ -49,6 +53,7 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 		}
 
 		if facts.DiskFull == reported.DiskFull &&
+			facts.Boot == reported.Boot &&
 			facts.Encryption == reported.Encryption &&
 			slices.Equal(facts.Description.Engine.Plugins, reported.Description.Engine.Plugins) &&
 			slices.Equal(facts.Addrs, reported.Addrs) {

@@ -127,6 +127,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 		DiskFull:    facts.DiskFull,
 		Encryption:  facts.Encryption,
 		Addrs:       facts.Addrs,
+		Boot:        facts.Boot,
 	})
 	if err != nil {
 		return causeOr(ctx, err)

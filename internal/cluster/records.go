@@ -52,6 +52,16 @@ type Node struct {
 	Addrs []netip.Addr `json:",omitempty"`
 	// Stop is set while [Node.IsStopped]. It is a hint of [Level4].
 	Stop NodeStop `json:"Stop,omitzero"`
+	// Boot is a hint of [Level5].
+	Boot NodeBoot `json:"Boot,omitzero"`
+}
+
+// NodeBoot tells the machine that is a node from those that have a copy of its disk.
+type NodeBoot struct {
+	// ID is random, and new after each start of the machine.
+	ID string
+	// Clone is the address of such a machine that the managers have refused of late.
+	Clone netip.Addr `json:"Clone,omitzero"`
 }
 
 // Service is a workload that a user wants to run. Spec, PreviousSpec and DefaultData are its spec part; the rest is
@@ -220,6 +230,7 @@ func (n *Node) MergeState(from Object) {
 	n.Encryption = f.Encryption
 	n.Addrs = f.Addrs
 	n.Stop = f.Stop
+	n.Boot = f.Boot
 }
 
 // MergeState implements [Object].

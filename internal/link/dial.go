@@ -21,6 +21,8 @@ import (
 // DialConfig configures [Dial].
 type DialConfig struct {
 	Identity *pki.Holder
+	// Boot, if set, names this start of the machine to [ServerConfig.AdmitBoot].
+	Boot string
 	// Handler serves requests from the manager. If nil, they get a 404.
 	Handler http.Handler
 	// DeadTimeout is how long the manager may be silent before the link is closed; 0 means 5 s.
@@ -46,7 +48,7 @@ func dialLink(ctx context.Context, to remote, c DialConfig) (*Link, error) {
 		c.DeadTimeout = defaultDeadTimeout
 	}
 
-	conn, err := dialPeer(ctx, c.Dial, to, protoLink, c.Identity.Get(), c.DeadTimeout)
+	conn, err := dialPeer(ctx, c.Dial, to, protoLink, c.Identity.Get(), c.DeadTimeout, bootPrefix+c.Boot)
 	if err != nil {
 		return nil, err
 	}

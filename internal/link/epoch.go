@@ -17,14 +17,21 @@ func protoEpoch(epoch uint64) string { return epochPrefix + strconv.FormatUint(e
 
 // parseEpoch returns the epoch announced in an ALPN list, or 0 if there is none.
 func parseEpoch(protos []string) uint64 {
+	epoch, err := strconv.ParseUint(findAnnounced(protos, epochPrefix), 10, 64)
+	if err != nil {
+		return 0
+	}
+	return epoch
+}
+
+// findAnnounced returns what follows the prefix of a pseudo-protocol in an ALPN list, or "".
+func findAnnounced(protos []string, prefix string) string {
 	for _, p := range protos {
-		if text, ok := strings.CutPrefix(p, epochPrefix); ok {
-			if epoch, err := strconv.ParseUint(text, 10, 64); err == nil {
-				return epoch
-			}
+		if text, ok := strings.CutPrefix(p, prefix); ok {
+			return text
 		}
 	}
-	return 0
+	return ""
 }
 
 func (s *Server) epoch() uint64 {

@@ -23,6 +23,8 @@ const (
 	codeRefused = 1
 	// codeSuperseded is codeRefused for a manager from an older epoch.
 	codeSuperseded = 2
+	// codeClone is codeRefused with [ErrClone]. Only a node that has announced its boot gets it.
+	codeClone      = 3
 	maxReasonBytes = 1024
 )
 
@@ -35,6 +37,8 @@ func writeWelcome(c net.Conn, refusal error) error {
 		var superseded *supersededError
 		if errors.As(refusal, &superseded) {
 			b[0] = codeSuperseded
+		} else if errors.Is(refusal, ErrClone) {
+			b[0] = codeClone
 		}
 
 		binary.BigEndian.PutUint16(b[1:], uint16(len(text)))
@@ -53,7 +57,7 @@ func readWelcome(c net.Conn) error {
 	}
 
 	n := binary.BigEndian.Uint16(head[1:])
-	if n > maxReasonBytes || head[0] > codeSuperseded {
+	if n > maxReasonBytes || head[0] > codeClone {
 		return errors.New("the peer is not a swarm manager")
 	}
 
@@ -62,7 +66,7 @@ func readWelcome(c net.Conn) error {
 		return err
 	}
 	if head[0] != codeWelcome {
-		return &RefusedError{Reason: string(text), Superseded: head[0] == codeSuperseded}
+		return &RefusedError{Reason: string(text), Superseded: head[0] == codeSuperseded, IsClone: head[0] == codeClone}
 	}
 
 	return nil
@@ -74,6 +78,8 @@ type RefusedError struct {
 	Reason string
 	// Superseded means that the other manager is in a newer epoch, which has replaced this manager's history.
 	Superseded bool
+	// IsClone means that another machine with this identity is connected.
+	IsClone bool
 
 	nodeID string // of the peer, after [DialNode]
 }

@@ -43,6 +43,9 @@ type ServerConfig struct {
 	Admit func(Peer) error
 	// AdmitRaft, if set, is like Admit and vets Raft connections in addition.
 	AdmitRaft func(Peer) error
+	// AdmitBoot, if set, also vets a link that announces its boot, from the given IP address. It may block. Only
+	// [ErrClone] is a refusal; after another error the node tries again.
+	AdmitBoot func(ctx context.Context, p Peer, boot, from string) error
 	// Epoch returns the swarm's epoch as this manager knows it, which it announces on each Raft connection it dials.
 	// Managers with a lower epoch are rejected, because they would revive a superseded history. 0 counts as 1, since
 	// a manager without records announces 0. A nil Epoch means 0. It must not block.
@@ -168,11 +171,11 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	defer cancel()
 
 	raw := newTrackedConn(c, s.cfg.DeadTimeout)
-	var epoch uint64
+	var protos []string
 	conn := tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-			epoch = parseEpoch(h.SupportedProtos)
+			protos = h.SupportedProtos
 			return s.serverTLS(id, h)
 		},
 	})
@@ -193,11 +196,19 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	}
 
 	if err == nil && proto == protoRaft {
-		err = s.checkEpoch(peer, epoch)
+		err = s.checkEpoch(peer, parseEpoch(protos))
 	}
 
 	if err == nil {
 		err = s.admit(peer, proto)
+	}
+
+	boot := findAnnounced(protos, bootPrefix)
+	if err == nil && boot != "" && s.cfg.AdmitBoot != nil {
+		from, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+		if err = s.cfg.AdmitBoot(ctx, peer, boot, from); err != nil && !errors.Is(err, ErrClone) {
+			return err
+		}
 	}
 
 	writeErr := withDeadline(ctx, conn, func() error { return writeWelcome(conn, err) })
@@ -212,7 +223,7 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 		return s.acceptRaft(ctx, newRaftConn(raw, conn, s, peer, connExpiry(state.PeerCertificates[0])))
 	}
 
-	return s.acceptLink(raw, conn, peer, connExpiry(state.PeerCertificates[0]))
+	return s.acceptLink(raw, conn, peer, boot, connExpiry(state.PeerCertificates[0]))
 }
 
 // admit returns an error if the peer may not use the protocol now.
@@ -257,8 +268,9 @@ func (s *Server) serverTLS(id *pki.Identity, h *tls.ClientHelloInfo) (*tls.Confi
 	return nil, errors.New("the client speaks none of our protocols")
 }
 
-func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, expiresAt time.Time) error {
+func (s *Server) acceptLink(raw *trackedConn, conn *tls.Conn, peer Peer, boot string, expiresAt time.Time) error {
 	lc := linkConfig{
+		boot:        boot,
 		peer:        peer,
 		expiresAt:   expiresAt,
 		handler:     s.cfg.Handler,
@@ -315,6 +327,13 @@ func (s *Server) Link(nodeID string) (*Link, bool) {
 		}
 	}
 	return nil, false
+}
+
+// LinksOf returns the accepted links of a node.
+func (s *Server) LinksOf(nodeID string) []*Link {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.links[nodeID])
 }
 
 // Links returns all accepted links, in no particular order. A node may have several.

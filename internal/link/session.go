@@ -18,6 +18,7 @@ import (
 // incoming ones to the configured handler. A link never reconnects. All methods are safe for concurrent use.
 type Link struct {
 	peer      Peer
+	boot      string
 	conn      *trackedConn
 	mux       *yamux.Session
 	control   *controlStream // set under mu, for interruptStreams
@@ -35,6 +36,7 @@ type Link struct {
 // linkConfig configures either end of a link.
 type linkConfig struct {
 	peer Peer
+	boot string
 	// expiresAt is when the peer's certificate, and with it the link, expires.
 	expiresAt   time.Time
 	client      bool
@@ -57,6 +59,7 @@ func newLink(raw *trackedConn, conn *tls.Conn, c linkConfig) (*Link, error) {
 
 	l := &Link{
 		peer:       c.peer,
+		boot:       c.boot,
 		conn:       raw,
 		streams:    map[uint32]*stream{},
 		earlyStops: map[uint32]struct{}{},

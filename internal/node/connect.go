@@ -37,6 +37,7 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 	l, err := dialFirst(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
 		l, err := link.Dial(ctx, addr, link.DialConfig{
 			Identity: m.identity,
+			Boot:     m.announcedBoot(n),
 			Handler:  n.linkHandler(),
 			Dial:     n.machine.Dial,
 			Log:      n.log,
@@ -59,6 +60,9 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 
 	m.connectAttempts.Store(0)
 	m.link.Store(l)
+	if m.manager == nil {
+		m.checkAddress(n, l)
+	}
 	return agent.Session{RoundTripper: l, Done: l.Done(), Close: func() { l.Close() }}, nil
 }
 

@@ -48,6 +48,7 @@ type member struct {
 	connectAttempts atomic.Uint32             // since the last success
 	nextManager     atomic.Uint32             // rotates through state.Managers
 	refusal         refusal
+	isClone         atomic.Bool                   // a manager has refused this machine as one
 	clockAhead      atomic.Pointer[time.Duration] // relative to the manager, at the last heartbeat
 
 	// Fallback addresses; see fallback.go.
@@ -261,6 +262,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		FetchBlobs: n.fetchBlobs,
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,
 		StateDir:   m.dir,
+		Boot:       n.describeBoot,
 		WentDown:   watchReboots(n.cfg.ExecRoot),
 		Log:        n.log,
 	})

@@ -53,6 +53,8 @@ import (
 
 // localNode is the running daemon.
 type localNode struct {
+	boot bootState
+
 	cfg      config.Config                 // as of startup
 	liveCfg  atomic.Pointer[config.Config] // as of the last reload
 	versions componentVersions
@@ -341,6 +343,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Host:        hostBackend{n},
 		Swarm:       n,
 		Maintenance: n,
+		Power:       n,
 		Metrics:     n,
 		Scheduler:   n,
 		Alerts:      alertBackend{n.control, n},

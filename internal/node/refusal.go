@@ -32,6 +32,11 @@ func (m *member) recordContact(n *localNode, err error) {
 		return
 	case errors.As(err, &refused):
 		reason = refused.Reason
+		if refused.IsClone {
+			m.isClone.Store(true)
+			reason += ". If this machine is to be that node, switch the other off and restart shoald here; " +
+				"if not, join as a new node"
+		}
 	case errors.As(err, &unknown):
 		reason = "the managers have certificates of another root than this node knows: " +
 			"the swarm's authority was rotated (ca --rotate) while this node was away, " +

@@ -24,6 +24,9 @@ type state struct {
 	AdvertiseAddr string
 	DataPathAddr  netip.Addr
 	DataPathPort  uint16
+	// LinksFromAdvertised means that a worker's links have come from AdvertiseAddr, which is thus neither a NAT's nor
+	// that of another interface.
+	LinksFromAdvertised bool `json:",omitempty"`
 	// Managers is the last known list of managers.
 	Managers []swarm.Peer
 	// JoinedBy holds the addresses given to `swarm join`, Nodes those of other nodes; see fallback.go.

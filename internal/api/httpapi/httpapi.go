@@ -64,6 +64,7 @@ type Config struct {
 	Alerts      Alerts
 	DryRuns     DryRuns
 	Doctor      Doctor
+	Power       Power
 	Edge        Edge
 	Keeper      VolumeKeeper
 	Homes       SwarmVolumes
@@ -128,6 +129,7 @@ func (a *api) routes() []route {
 	all = append(all, a.maintenanceRoutes()...)
 	all = append(all, a.dryRunRoutes()...)
 	all = append(all, a.doctorRoutes()...)
+	all = append(all, a.powerRoutes()...)
 	all = append(all, a.keeperRoutes()...)
 	all = append(all, a.backupRoutes()...)
 	all = append(all, a.disasterRoutes()...)

@@ -50,6 +50,7 @@ func TestNeedsOf(t *testing.T) {
 		{Needs{ReadOnly: true, Previewable: true}, `POST /shoal/v1/swarm/backup`},
 		{Needs{Previewable: true}, `
 			POST /networks/create, DELETE /networks/x, POST /networks/prune, POST /swarm/init, POST /swarm/join,
+			GET /shoal/v1/boot, POST /shoal/v1/reboot,
 			POST /swarm/leave, POST /shoal/v1/swarm/address, POST /shoal/v1/swarm/restore, DELETE /shoal/v1/logs,
 			POST /shoal/v1/backups/x/swarm`},
 		{Needs{}, `

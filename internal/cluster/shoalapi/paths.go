@@ -29,6 +29,8 @@ const (
 	PathSwarmBackup   = Prefix + "/swarm/backup"
 	PathBackupImages  = Prefix + "/swarm/backup/images"
 	PathSwarmRestore  = Prefix + "/swarm/restore"
+	PathBoot          = Prefix + "/boot"
+	PathReboot        = Prefix + "/reboot"
 	PathSwarmAddress  = Prefix + "/swarm/address"
 	PathFinishUpgrade = Prefix + "/swarm/finish-upgrade"
 	// PathLevel returns a [LevelCheck] for a feature of the level in the parameter "needs".

@@ -293,6 +293,7 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 // planReports returns the changes for a batch. It skips duplicates, stale statuses and unknown tasks.
 func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Group {
 	tasks := map[string]*cluster.Task{}
+	keepsBoots := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
@@ -339,10 +340,15 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			continue
 		}
 
+		var boot cluster.NodeBoot
+		if r.Facts.Boot.ID != "" && keepsBoots() {
+			boot = r.Facts.Boot
+		}
+
 		n := nodes[r.NodeID]
 		if n == nil {
 			stored, ok := store.Get[*cluster.Node](snap, r.NodeID)
-			if !ok || hasFacts(stored, r.Facts) {
+			if !ok || hasFacts(stored, r.Facts) && stored.Boot == boot {
 				continue
 			}
 
@@ -357,6 +363,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 		n.DiskFull = r.Facts.DiskFull
 		n.Encryption = r.Facts.Encryption
 		n.Addrs = r.Facts.Addrs
+		n.Boot = boot
 	}
 
 	groups := make([]store.Group, len(changes))

@@ -138,6 +138,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		DiskFull:    req.DiskFull,
 		Encryption:  req.Encryption,
 		Addrs:       req.Addrs,
+		Boot:        req.Boot,
 	})
 
 	err = s.sendCompleteFrame(ctx, w, sess, v)

@@ -61,10 +61,11 @@ type SessionRequest struct {
 	Addr        string
 	// Level is the highest feature level that the node supports; see package cluster.
 	Level int `json:",omitempty"`
-	// DiskFull, Encryption and Addrs are copied to the same fields of [cluster.Node].
+	// DiskFull, Encryption, Addrs and Boot are copied to the same fields of [cluster.Node].
 	DiskFull   int                `json:",omitempty"`
 	Encryption cluster.Encryption `json:"Encryption,omitzero"`
 	Addrs      []netip.Addr       `json:",omitempty"`
+	Boot       cluster.NodeBoot   `json:"Boot,omitzero"`
 }
 
 // Frame is one message from a manager to an agent. A session's first frame is complete and the rest are incremental.
@@ -248,6 +249,7 @@ type Facts struct {
 	DiskFull    int                `json:",omitempty"`
 	Encryption  cluster.Encryption `json:"Encryption,omitzero"`
 	Addrs       []netip.Addr       `json:",omitempty"`
+	Boot        cluster.NodeBoot   `json:"Boot,omitzero"`
 }
 
 // StatusRequest carries reports. A worker may report only for itself; a manager may also forward its agents' reports.

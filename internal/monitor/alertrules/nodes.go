@@ -34,6 +34,14 @@ func nodeDown(_ *World, n *cluster.Node) Verdict {
 	return problem("is down").because("it sends no heartbeats: bring it back, or drain or remove it")
 }
 
+func nodeClone(_ *World, n *cluster.Node) Verdict {
+	if !n.Boot.Clone.IsValid() {
+		return fine("has no clone any more")
+	}
+	return problem("at %s has a clone at %s", n.Status.Addr, n.Boot.Clone).
+		because("the clone is refused: run 'shoal swarm leave' there, and join again")
+}
+
 func managerUnreachable(w *World, n *cluster.Node) Verdict {
 	voters := w.signals.Voters
 	reachable, isVoter := voters[n.ID]

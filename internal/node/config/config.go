@@ -50,6 +50,8 @@ type Config struct {
 	// in a swarm.
 	DiskCleanup int `json:"disk-cleanup"`
 	DiskFull    int `json:"disk-full"`
+	// RebootCommand is the program and the arguments for `shoal node reboot`.
+	RebootCommand []string `json:"reboot-command"`
 
 	// HistorySize limits the disk space of the metrics history; "0" keeps none.
 	HistorySize string `json:"history-size"`

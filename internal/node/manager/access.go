@@ -58,7 +58,11 @@ func (m *Manager) enforceAccess(ctx context.Context) error {
 	for {
 		select {
 		case <-w.Ready():
-			if events, _ := w.Take(); !slices.ContainsFunc(events, mayRevokeAccess) {
+			events, _ := w.Take()
+			for _, e := range events {
+				m.closeOtherBoots(e)
+			}
+			if !slices.ContainsFunc(events, mayRevokeAccess) {
 				continue
 			}
 		case <-tick:

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -226,7 +227,7 @@ func AddressWarnings(snap *store.Snapshot) (out []string) {
 		out = append(out, hostaddr.UnassignedWarnings(n.Description.Hostname, n.Addrs, advertised...)...)
 	}
 
-	return append(out, familyWarnings(snap)...)
+	return slices.Concat(out, familyWarnings(snap), cloneWarnings(snap))
 }
 
 // familyWarnings names the nodes whose tunnels use the rarer address family.

@@ -222,6 +222,7 @@ func Open(cfg Config) (*Manager, error) {
 		Handler:       m.routes(),
 		Join:          m.joinRoutes(),
 		Admit:         m.admitPeer,
+		AdmitBoot:     m.admitBoot,
 		AdmitRaft:     m.admitManager,
 		Epoch:         m.epoch,
 		OnSuperseded:  m.onSuperseded,

@@ -124,3 +124,15 @@ type NetworkReport struct {
 	// Found lists the drift that the check found in the kernel and repaired.
 	Found []network.Finding `json:",omitempty"`
 }
+
+// PathBoot takes a [BootRequest] to the machine that has a node's link, which answers with the ID of its own boot.
+const PathBoot = shoalapi.Prefix + "/other-boot"
+
+// BootRequest describes a machine that wants to connect as the same node.
+type BootRequest struct{ Boot, From string }
+
+// BootOfClone is the boot that a machine announces once it was refused as a clone.
+const BootOfClone = "clone"
+
+// PathMove takes a worker's new IP address, from which its link must come.
+const PathMove = shoalapi.Prefix + "/move"

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// watchForLosses counts the tasks of the replicated services. The function that it returns warns of those that have
+// watchForLosses counts the tasks of the services. The function that it returns warns of those that have
 // lost some since, such as tasks that are never restarted.
 func watchForLosses(ctx context.Context, api client.APIClient) (warn func(io.Writer)) {
 	before, errBefore := countTasks(ctx, api)
@@ -23,16 +23,23 @@ func watchForLosses(ctx context.Context, api client.APIClient) (warn func(io.Wri
 			return
 		}
 
-		for _, name := range slices.Sorted(maps.Keys(after)) {
-			if s := after[name]; s.RunningTasks < min(before[name].RunningTasks, s.DesiredTasks) {
-				fmt.Fprintf(w, "WARNING: %s is left with %d of %d tasks; see: shoal service ps %[1]s\n",
-					name, s.RunningTasks, s.DesiredTasks)
-			}
+		for _, loss := range describeLosses(before, after) {
+			fmt.Fprintln(w, "WARNING:", loss)
 		}
 	}
 }
 
-// countTasks returns the status of each replicated service, by name.
+func describeLosses(before, after map[string]swarm.ServiceStatus) (losses []string) {
+	for _, name := range slices.Sorted(maps.Keys(after)) {
+		if s := after[name]; s.RunningTasks < min(before[name].RunningTasks, s.DesiredTasks) {
+			losses = append(losses, fmt.Sprintf("%s is left with %d of %d tasks; see: shoal service ps %[1]s",
+				name, s.RunningTasks, s.DesiredTasks))
+		}
+	}
+	return losses
+}
+
+// countTasks returns the status of each service that is no job, by name.
 func countTasks(ctx context.Context, api client.APIClient) (map[string]swarm.ServiceStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -40,7 +47,7 @@ func countTasks(ctx context.Context, api client.APIClient) (map[string]swarm.Ser
 	list, err := api.ServiceList(ctx, client.ServiceListOptions{Status: true})
 	counts := map[string]swarm.ServiceStatus{}
 	for _, s := range list.Items {
-		if s.Spec.Mode.Replicated != nil && s.ServiceStatus != nil {
+		if s.JobStatus == nil && s.ServiceStatus != nil {
 			counts[s.Spec.Name] = *s.ServiceStatus
 		}
 	}

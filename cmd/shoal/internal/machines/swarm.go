@@ -33,6 +33,45 @@ func (s *swarmView) refresh(ctx context.Context) error {
 	return nil
 }
 
+// selectNodes returns the named nodes, or all without names.
+func (s *swarmView) selectNodes(ctx context.Context, names []string) ([]swarm.Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	if err := s.refresh(ctx); err != nil || len(names) == 0 {
+		return s.nodes, err
+	}
+
+	selected := map[string]bool{}
+	for _, name := range names {
+		result, err := s.api.NodeInspect(ctx, name, client.NodeInspectOptions{})
+		if err != nil {
+			return nil, err
+		}
+
+		selected[result.Node.ID] = true
+	}
+
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n swarm.Node) bool { return !selected[n.ID] }), nil
+}
+
+// restartOrder returns the nodes with the workers first, where a failure costs least. Then come the followers, the
+// leader, so that there is one election, and the node with the ID last.
+func restartOrder(nodes []swarm.Node, last string) []swarm.Node {
+	rank := func(n swarm.Node) int {
+		switch {
+		case n.ManagerStatus == nil:
+			return 0
+		case last != "" && n.ID == last:
+			return 3
+		case !n.ManagerStatus.Leader:
+			return 1
+		}
+		return 2
+	}
+	return slices.SortedStableFunc(slices.Values(nodes), func(a, b swarm.Node) int { return rank(a) - rank(b) })
+}
+
 // node returns the node with this ID, or nil.
 func (s *swarmView) node(id string) *swarm.Node {
 	if i := slices.IndexFunc(s.nodes, func(n swarm.Node) bool { return n.ID == id }); i >= 0 {

@@ -1,7 +1,6 @@
 package machines
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -124,7 +123,10 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 	}
 
 	u.swarm = &swarmView{api: u.cli.Client()}
-	nodes, err := u.selectNodes(ctx, names)
+	nodes, err := u.swarm.selectNodes(ctx, names)
+	if i := slices.IndexFunc(names, isVersion); i >= 0 && errdefs.IsNotFound(err) {
+		return nil, fmt.Errorf("there is no node %s; for that release, write: --to %[1]s", names[i])
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -204,49 +206,12 @@ func (u *upgradeRun) prepareSwarm(ctx context.Context) error {
 	return err
 }
 
-// selectNodes returns the named nodes, or all without names.
-func (u *upgradeRun) selectNodes(ctx context.Context, names []string) ([]swarm.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
-	if err := u.swarm.refresh(ctx); err != nil || len(names) == 0 {
-		return u.swarm.nodes, err
-	}
-
-	selected := map[string]bool{}
-	for _, name := range names {
-		result, err := u.swarm.api.NodeInspect(ctx, name, client.NodeInspectOptions{})
-		if errdefs.IsNotFound(err) && (name == latest || semver.IsValid("v"+strings.TrimPrefix(name, "v"))) {
-			return nil, fmt.Errorf("there is no node %s; for that release, write: --to %[1]s", name)
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		selected[result.Node.ID] = true
-	}
-
-	return slices.DeleteFunc(slices.Clone(u.swarm.nodes), func(n swarm.Node) bool { return !selected[n.ID] }), nil
-}
-
-// upgradeOrder returns the nodes that lack version: workers, where a bad version costs least, then followers, and the
-// leader last, so that there is one election.
+// upgradeOrder returns the nodes that lack version, in the order of [restartOrder].
 func upgradeOrder(nodes []swarm.Node, version string) []swarm.Node {
-	rank := func(n swarm.Node) int {
-		switch {
-		case n.ManagerStatus == nil:
-			return 0
-		case !n.ManagerStatus.Leader:
-			return 1
-		}
-
-		return 2
-	}
-
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n swarm.Node) bool { return nodeVersion(n) == version })
-	slices.SortStableFunc(nodes, func(a, b swarm.Node) int { return cmp.Compare(rank(a), rank(b)) })
-	return nodes
+	return slices.DeleteFunc(restartOrder(nodes, ""), func(n swarm.Node) bool { return nodeVersion(n) == version })
 }
+
+func isVersion(s string) bool { return s == latest || semver.IsValid("v"+strings.TrimPrefix(s, "v")) }
 
 func (u *upgradeRun) checkNode(n swarm.Node) error {
 	if isDowngrade(nodeVersion(n), u.source.version) && !u.downgrade {
@@ -266,9 +231,11 @@ func downgradeError(name, from, to string) error {
 	return fmt.Errorf("%s runs %s, which is newer than %s\nUse a newer client, or --downgrade", name, from, to)
 }
 
+func (u *upgradeRun) checkHealth(ctx context.Context) error { return checkHealth(ctx, u.cli) }
+
 // checkHealth returns nil if `swarm health` is ok.
-func (u *upgradeRun) checkHealth(ctx context.Context) error {
-	resp, err := daemon.Do(ctx, u.cli, http.MethodGet, shoalapi.PathSwarmHealth, "", nil)
+func checkHealth(ctx context.Context, cli command.Cli) error {
+	resp, err := daemon.Do(ctx, cli, http.MethodGet, shoalapi.PathSwarmHealth, "", nil)
 	if err != nil {
 		return err
 	}
