@@ -17,6 +17,7 @@ const (
 
 const (
 	labDir    = "lab"
+	twinDir   = "compat/twin"
 	pagesTest = "TestPages"
 )
 
@@ -45,7 +46,7 @@ func (j job) program() string {
 	return filepath.Join("bin", "tests", fmt.Sprint(kind, j.pkg.namesakes), j.pkg.base+".test")
 }
 
-func (j job) isLab() bool { return j.pkg.dir == labDir }
+func (j job) isLab() bool { return j.pkg.dir == labDir || j.pkg.dir == twinDir }
 
 // planJobs returns the jobs for the tests that match run, as go test's flag of that name does. The usual speed leaves
 // out the long ones, and uses the race detector only on packages with goroutines.
@@ -101,7 +102,7 @@ func splitLab(whole job, tests []string, below string, pages []string) []job {
 	var jobs []job
 	add := func(name, run string) {
 		j := whole
-		j.name, j.run = labDir+":"+name, run
+		j.name, j.run = j.pkg.dir+":"+name, run
 		jobs = append(jobs, j)
 	}
 

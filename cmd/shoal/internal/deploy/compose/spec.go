@@ -21,7 +21,7 @@ var v2Limits = map[string][2]string{
 }
 
 // composeOnlyKeys lists keys that control the Compose tool and mean nothing to a swarm service.
-var composeOnlyKeys = []string{"attach", "develop"}
+var composeOnlyKeys = []string{"attach", "develop", "pull_refresh_after"}
 
 // convertComposeSpec translates newer syntax of the Compose specification into docker/cli's schema, so that files
 // written for Compose, and the output of `docker compose config`, can be deployed.

@@ -1,0 +1,71 @@
+package twin
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// difference is something that a program may see differently under Shoal.
+type difference struct {
+	what, docker, shoal string // the cells of the reference's table
+	// lines is an expression for the end of "CASE STAGE SERVICE NAME: DOCKER'S VALUE => SHOAL'S VALUE".
+	lines string
+	// shownBy is a case that must show it, or "" if that depends on the machine.
+	shownBy string
+	// inStacks allows it under `docker stack deploy` too.
+	inStacks bool
+}
+
+var differences = []*difference{
+	{
+		what:    "A volume without a name, after `down` and `up`",
+		docker:  "Is a new one",
+		shoal:   "Has its data",
+		lines:   `volumes again \w+ data:/(var/lib/app|anonymous)/rows: \w+:start2 => \w+:start1 .*:start2`,
+		shownBy: "volumes",
+	},
+	{
+		what:    "A service that has run once, and is unchanged",
+		docker:  "Runs again at each `up`",
+		shoal:   "Runs again after a change, or by `compose start`",
+		lines:   `data:/data/seeds: row (row => row|row row => row row)`,
+		shownBy: "order",
+	},
+	{
+		what:     "The limit on [open files](../guides/moving.md#open-files)",
+		docker:   "That of dockerd; since Docker 29, 1024",
+		shoal:    "1024, which the program may raise",
+		lines:    `ulimit:open: \d{4,} \d+ => 1024 \d+`,
+		inStacks: true,
+	},
+}
+
+func findDifference(line string, asStack bool) *difference {
+	for _, d := range differences {
+		if (d.inStacks || !asStack) && regexp.MustCompile(d.lines+"$").MatchString(line) {
+			return d
+		}
+	}
+	return nil
+}
+
+func readReference(t *testing.T) string {
+	page, err := os.ReadFile("../../docs/reference/compose.md")
+	check(t, err)
+	return string(page)
+}
+
+func TestReferenceHasTheDifferences(t *testing.T) {
+	var table strings.Builder
+	table.WriteString("| | `docker compose up` | `shoal deploy` |\n|---|---|---|\n")
+	for _, d := range differences {
+		fmt.Fprintf(&table, "| %s | %s | %s |\n", d.what, d.docker, d.shoal)
+	}
+
+	if !strings.Contains(readReference(t), table.String()+"\n") {
+		t.Errorf("docs/reference/compose.md must have this table:\n%s", &table)
+	}
+}
