@@ -161,8 +161,25 @@ func FindOutcome(
 	}
 
 	r, err := cluster.ParseRevision(&last.Spec)
-	if len(services) < len(r.Services) {
+	switch {
+	case len(services) < len(r.Services): // `stack rm` takes the revisions last
 		return cluster.Outcome{}, nil
-	} // `stack rm` takes the revisions last
+	case err != nil, o.State != cluster.RevisionLive:
+		return o, err
+	}
+
+	// Another deploy changes the services before it saves its revision.
+	specs, err := (&sender{cli: cli, stack: stack}).readSpecs(ctx)
+	if err == nil && !equalSpecs(onlyTemplates(specs), onlyTemplates(r.Services)) {
+		o.State, o.Reason = cluster.RevisionSuperseded, "its services were changed meanwhile"
+	}
 	return o, err
+}
+
+func onlyTemplates(specs map[string]swarm.ServiceSpec) map[string]swarm.ServiceSpec {
+	templates := map[string]swarm.ServiceSpec{}
+	for name, spec := range specs {
+		templates[name] = swarm.ServiceSpec{TaskTemplate: spec.TaskTemplate}
+	}
+	return templates
 }
