@@ -206,7 +206,8 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 	boot := findAnnounced(protos, bootPrefix)
 	if err == nil && boot != "" && s.cfg.AdmitBoot != nil {
 		from, _, _ := net.SplitHostPort(c.RemoteAddr().String())
-		if err = s.cfg.AdmitBoot(ctx, peer, boot, from); err != nil && !errors.Is(err, ErrClone) {
+		err = s.cfg.AdmitBoot(ctx, peer, boot, from)
+		if err != nil && !errors.Is(err, ErrClone) {
 			return err
 		}
 	}

@@ -186,7 +186,12 @@ func (m *member) sayFarewell(ctx context.Context, n *localNode, path string) err
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
 
-	config := link.DialConfig{Identity: m.identity, Boot: m.announcedBoot(n), Dial: n.machine.Dial, Log: n.log}
+	config := link.DialConfig{
+		Identity: m.identity,
+		Boot:     m.announcedBoot(n),
+		Dial:     n.machine.Dial,
+		Log:      n.log,
+	}
 	l, err := dialFirst(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
 		return link.Dial(ctx, addr, config)
 	})

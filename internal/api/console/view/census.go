@@ -109,8 +109,12 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		sum.trouble = trouble{standing.Lack, standing.LackSince}
 	}
 	if f := standing.Restarts; f.Count > 0 {
-		why := status.DescribeTask(s.Records, f.Last)
-		sum.Restarts = &wire.Restarts{Count: f.Count, AtLeast: f.AtLeast, Error: why, At: f.Last.EndedAt}
+		sum.Restarts = &wire.Restarts{
+			Count:   f.Count,
+			AtLeast: f.AtLeast,
+			Error:   status.DescribeTask(s.Records, f.Last),
+			At:      f.Last.EndedAt,
+		}
 	}
 
 	if svc.JobStatus != nil {
