@@ -18,6 +18,7 @@ var keysWithoutCase = map[string]string{
 	"label_file": unseen,
 	"labels":     unseen,
 	"logging":    unseen,
+	"privileged": "this dockerd cannot start such a container where root lacks a capability",
 	"pre_start":  "this Compose does not have it yet",
 }
 
