@@ -89,13 +89,19 @@ func (d *Deployment) describeBinds() files.Stack {
 
 		AllowsUntracked: slices.Contains(d.opts.Allow, files.AllowUntracked),
 		Spread:          map[string]string{},
+		Pulled:          map[string]bool{},
 		Corrects:        d.stack.Corrects,
 	}
 
 	prefix := d.stack.Name + "_"
 	for _, spec := range d.stack.Services {
-		stack.Containers[strings.TrimPrefix(spec.Name, prefix)] = *spec.TaskTemplate.ContainerSpec
-		stack.Spread[strings.TrimPrefix(spec.Name, prefix)] = files.ExplainSpread(&spec)
+		name := strings.TrimPrefix(spec.Name, prefix)
+		stack.Containers[name] = *spec.TaskTemplate.ContainerSpec
+		stack.Spread[name] = files.ExplainSpread(&spec)
+		stack.Pulled[name] = true
+	}
+	for _, b := range d.stack.Builds() {
+		delete(stack.Pulled, b.Service)
 	}
 	for name, s := range d.current {
 		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/moby/moby/api/types/mount"
@@ -143,6 +144,7 @@ func matchOwnVolumes(stack string, inFiles []swarm.ServiceSpec, running []swarm.
 	}
 
 	return func(name string) bool {
+		name, _, _ = strings.Cut(name, "@") // what a move has set aside goes with its volume
 		slot := slotVolumeName.FindStringSubmatch(name)
 		isOfSlot := slot != nil && slices.ContainsFunc(inFiles, func(s swarm.ServiceSpec) bool { return s.Name == slot[1] })
 		return (named[name] || isOfSlot) && !foreign[name]

@@ -30,7 +30,7 @@ func TestDownDeletesOnlyTheProjectsVolumes(t *testing.T) {
 	for name, want := range map[string]bool{
 		"shop_data":                 true,
 		"shop_db.1.var.lib.mysql":   true,
-		"shop_db.1.var.lib.mysql@1": false,
+		"shop_db.1.var.lib.mysql@1": true,
 		"blog_db.1.var.lib.mysql":   false,
 		"shop_bind-uploads":         false,
 		"shop_bind-data.1.db":       false,

@@ -58,7 +58,7 @@ func report(found []finding, w io.Writer) error {
 }
 
 // keyOfService matches a warning about a key of a service, or about an element of it.
-var keyOfService = regexp.MustCompile(`^services\.([^. ]+)(\.\w+)(?:\.\d+)?(.*)$`)
+var keyOfService = regexp.MustCompile(`^services\.([^. ]+)(?:\.depends_on\.[^. ]+)?(\.\w+)(?:\.\d+)?(.*)$`)
 
 // groupWarnings keeps the first of the warnings that differ only in their place, and names the other services in it.
 func groupWarnings(found []finding) (kept []finding) {

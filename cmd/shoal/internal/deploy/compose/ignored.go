@@ -68,6 +68,7 @@ func (a *adapter) checkKeys(name string) {
 				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, reason), name, key)
 				delete(s, key)
 			case key == "links", key == "security_opt", key == "pull_policy": // see applyReading
+			case key == "develop" && a.Reading == ReadingCompose: // `docker compose up` passes over it too
 			case ignoredKeys[key] != "":
 				a.warnIgnored(ignoredKeys[key], "services", name, key)
 			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):

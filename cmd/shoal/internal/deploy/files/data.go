@@ -106,7 +106,7 @@ func (p *planner) warnAboutNesting(c *Choice, s origin) {
 		})
 
 		liesIn := strings.HasPrefix(b.Source, name+"/") && s.volume == "" // of two volumes, the outer one warns
-		if other.isFilled && !contains && b.ReadOnly && s.kind == regularFile {
+		if other.isFilled && !contains && s.kind == regularFile {
 			continue // settings, which both get from the folder
 		}
 		if other.volume != "" && (contains && !isThere || liesIn) {

@@ -187,6 +187,8 @@ func TestPlan(t *testing.T) {
 		{"shared by replicas", "+x/f", "x:ro x",
 			func(s *Stack) { corrected(s); s.Spread = map[string]string{"b": "has several tasks"} },
 			"b=image rw", "do not see each other's writes"},
+		{"settings of a pulled image", "+x/f", "x",
+			func(s *Stack) { corrected(s); s.Pulled = map[string]bool{"a": true} }, "a=volume rw shop_files-x", ""},
 		{"code of one service", "+x/f", "x", corrected, "a=image rw", ""},
 		{"shared settings", "+x", "x x", corrected, "a=image rw", ""},
 		{"code with data", "+f +uploads/.gitkeep", ".", corrected, "a=volume rw shop_files:", ""},
