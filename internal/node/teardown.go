@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/profilename"
 	"shoal.dev/shoal/internal/lib/teardown"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -39,8 +40,6 @@ const (
 	maxStopGrace = 15 * time.Minute
 	// exitFileTimeout is how long a shim gets to write the end of a container's log and its exit code.
 	exitFileTimeout = 2 * time.Second
-	// appArmorProfile is the engine's default profile, which has the name of Docker's.
-	appArmorProfile = "docker-default"
 )
 
 // helperNames returns the programs that outlive the daemon that starts them. A configured one that is not named after
@@ -162,12 +161,18 @@ func TearDown(ctx context.Context, cfg *config.Config, configFile string, purge 
 		return err
 	}
 
-	kept, err := sweep.UnloadProfile("/", appArmorProfile)
-	if kept != "" {
-		fmt.Fprintln(out, kept)
+	for _, profile := range []string{profilename.Docker, profilename.Own} {
+		kept, err := sweep.UnloadProfile("/", profile)
+		if err != nil {
+			return err
+		}
+		if kept != "" {
+			fmt.Fprintln(out, kept)
+		}
 	}
-	if err != nil || !purge {
-		return err
+
+	if !purge {
+		return nil
 	}
 
 	return deleteData(cfg, configFile, out)

@@ -5,9 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"shoal.dev/shoal/internal/lib/profilename"
 )
 
-// UnloadProfile removes an AppArmor profile that Docker shares with Shoal from the kernel. If another program may use
+// UnloadProfile removes an AppArmor profile of Shoal's from the kernel. If another program may use
 // it, it stays, and the result says why. root is the root directory.
 func UnloadProfile(root, profile string) (kept string, err error) {
 	securityFS := filepath.Join(root, "sys/kernel/security/apparmor")
@@ -16,11 +18,8 @@ func UnloadProfile(root, profile string) (kept string, err error) {
 		return "", nil
 	}
 
-	signsOfDocker := []string{"usr/*bin/dockerd", "usr/local/*bin/dockerd", "snap/bin/docker", "run/docker.pid"}
-	for _, pattern := range signsOfDocker {
-		if found, _ := filepath.Glob(filepath.Join(root, pattern)); len(found) > 0 {
-			return fmt.Sprintf("The AppArmor profile %s stays: Docker uses it.", profile), nil
-		}
+	if profile == profilename.Docker && profilename.Choose(root) != profile {
+		return fmt.Sprintf("The AppArmor profile %s stays: Docker uses it.", profile), nil
 	}
 
 	// A process would go on unconfined.

@@ -16,9 +16,6 @@ import (
 )
 
 const (
-	// defaultAppArmor names the default AppArmor profile. It has the rules of Docker's, and shares the name.
-	defaultAppArmor = "docker-default"
-
 	// denyCryptoSockets closes AF_ALG, through which a container could write to the host's files (CVE-2026-31431). The
 	// seccomp profile does too, but cannot see the arguments of socketcall(2), which 32-bit programs use.
 	denyCryptoSockets = "deny network alg,"
@@ -33,40 +30,40 @@ func (host *Host) LoadDefaultAppArmor() (string, error) {
 		return "", nil
 	}
 
-	return defaultAppArmor, loadAppArmor()
+	return host.profile, loadAppArmor(host.profile)
 }
 
 // RefreshAppArmor replaces the default profile if the kernel has it, since an older version may have loaded it. Running
 // containers get the new rules at once.
 func (host *Host) RefreshAppArmor() error {
-	if !host.apparmor || !isAppArmorLoaded() {
+	if !host.apparmor || !isAppArmorLoaded(host.profile) {
 		return nil
 	}
 
-	return replaceAppArmor()
+	return replaceAppArmor(host.profile)
 }
 
 // loadAppArmor loads the default profile unless the kernel has it. It checks every time, because an upgrade of the
 // host's profiles may unload it.
-func loadAppArmor() error {
-	if isAppArmorLoaded() {
+func loadAppArmor(name string) error {
+	if isAppArmorLoaded(name) {
 		return nil
 	}
 
-	if err := replaceAppArmor(); err != nil {
+	if err := replaceAppArmor(name); err != nil {
 		return ledger.Errorf(errdefs.ErrInternal,
-			"AppArmor enabled on system but the %s profile could not be loaded: %s", defaultAppArmor, err)
+			"AppArmor enabled on system but the %s profile could not be loaded: %s", name, err)
 	}
 	return nil
 }
 
-func isAppArmorLoaded() bool {
+func isAppArmorLoaded(name string) bool {
 	list, _ := os.ReadFile(loadedProfilesFile) // on failure the parser runs, and reports the cause
-	return strings.Contains("\n"+string(list), "\n"+defaultAppArmor+" (")
+	return strings.Contains("\n"+string(list), "\n"+name+" (")
 }
 
-func replaceAppArmor() error {
-	profile, err := generateAppArmor()
+func replaceAppArmor(name string) error {
+	profile, err := generateAppArmor(name)
 	if err != nil {
 		return err
 	}
@@ -84,8 +81,8 @@ func replaceAppArmor() error {
 
 // generateAppArmor returns containerd's copy of Docker's profile, with the rule that it lacks. That copy asks for ABI
 // 3.0 where the host has it; under a later one, its rule "network" would not allow Unix sockets.
-func generateAppArmor() (string, error) {
-	profile, err := apparmor.DumpDefaultProfile(defaultAppArmor)
+func generateAppArmor(name string) (string, error) {
+	profile, err := apparmor.DumpDefaultProfile(name)
 	if err != nil {
 		return "", err
 	}

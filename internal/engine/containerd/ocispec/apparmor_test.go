@@ -15,16 +15,19 @@ func TestTheParserGetsTheDefaultProfile(t *testing.T) {
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 
-	if err := replaceAppArmor(); err != nil {
+	if err := replaceAppArmor("shoal-default"); err != nil {
 		t.Fatal(err)
 	}
 
 	data, _ := os.ReadFile(filepath.Join(dir, "got"))
 	got := string(data)
-	for _, want := range []string{"--replace", "\nprofile docker-default ", "deny mount,", ",\n  deny network alg,\n}\n"} {
+	for _, want := range []string{"--replace", "\nprofile shoal-default ", "deny mount,", ",\n  deny network alg,\n}\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the parser got no %q:\n%s", want, got)
 		}
+	}
+	if strings.Contains(got, "docker-default") {
+		t.Errorf("the parser got the name of Docker's profile:\n%s", got)
 	}
 	if _, err := os.Stat("/etc/apparmor.d/abi/3.0"); (err == nil) != strings.Contains(got, "abi <abi/3.0>,") {
 		t.Errorf("the host's ABI 3.0: %v; the parser got:\n%s", err, got)
@@ -33,7 +36,7 @@ func TestTheParserGetsTheDefaultProfile(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "broken"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := replaceAppArmor(); err == nil || !strings.HasSuffix(err.Error(), "exit status 1: no") {
+	if err := replaceAppArmor("shoal-default"); err == nil || !strings.HasSuffix(err.Error(), "exit status 1: no") {
 		t.Errorf("got %v, want the parser's words", err)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"github.com/containerd/cgroups/v3"
 	"github.com/moby/moby/api/types/system"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/lib/profilename"
 )
 
 // Host describes what this machine supports, which does not change while the daemon runs.
@@ -13,6 +15,7 @@ type Host struct {
 	cgroup2      bool
 	cgroups      cgroupSupport
 	apparmor     bool
+	profile      string // the name of the default AppArmor profile
 	seccomp      bool
 	maxOpenFiles uint64 // the daemon's hard limit on open files, which a container's cannot exceed
 
@@ -24,6 +27,7 @@ type Host struct {
 func ProbeHost(runtimePath string) *Host {
 	h := &Host{
 		cgroup2:                cgroups.Mode() == cgroups.Unified,
+		profile:                profilename.Choose("/"),
 		maxOpenFiles:           hardNofile,
 		checkRecursiveReadOnly: sync.OnceValue(func() error { return probeRecursiveReadOnly(runtimePath) }),
 	}

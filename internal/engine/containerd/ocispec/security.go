@@ -20,6 +20,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/profilename"
 )
 
 // unconfined is the profile name that disables seccomp or AppArmor.
@@ -200,11 +201,11 @@ func (b *Builder) applyPrivileges(
 	}
 
 	s.Process.ApparmorProfile = b.Host.selectAppArmorProfile(h, o)
-	if s.Process.ApparmorProfile != defaultAppArmor {
+	if name := s.Process.ApparmorProfile; name != profilename.Docker && name != profilename.Own {
 		return nil
 	}
 
-	return loadAppArmor()
+	return loadAppArmor(s.Process.ApparmorProfile)
 }
 
 // AppArmorProfile returns the profile of a container with these settings. It returns "" if the host has no AppArmor
@@ -229,7 +230,7 @@ func (host *Host) selectAppArmorProfile(h *container.HostConfig, o securityOptio
 		return unconfined
 	}
 
-	return defaultAppArmor
+	return host.profile
 }
 
 // resolveCapabilities returns the capabilities of the container's main process, with the CAP_ prefix.
