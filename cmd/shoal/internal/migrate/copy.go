@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -295,9 +296,7 @@ func (c *copier) translateIDs(s swarm.ServiceSpec) swarm.ServiceSpec {
 	t := &s.TaskTemplate
 	t.Networks = slices.Clone(t.Networks)
 	for i, n := range t.Networks {
-		if id, ok := c.ids[n.Target]; ok {
-			t.Networks[i].Target = id
-		}
+		t.Networks[i].Target = cmp.Or(c.ids[n.Target], c.predefined[n.Target], n.Target)
 	}
 
 	spec := *t.ContainerSpec

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -17,9 +18,11 @@ type sourceSwarm struct {
 	services []swarm.Service
 	// networks holds, by ID, the swarm's networks except ingress, and the local networks that services use.
 	networks map[string]network.Network
-	configs  []swarm.Config
-	secrets  []swarm.Secret
-	nodes    []swarm.Node
+	// predefined holds the names of the others that services use, by ID.
+	predefined map[string]string
+	configs    []swarm.Config
+	secrets    []swarm.Secret
+	nodes      []swarm.Node
 	// leftOut names the services that would do their work again: jobs, and global ones that have ended for good.
 	leftOut []string
 	// ended names the services that have ended for good, and get no replicas.
@@ -97,6 +100,10 @@ func (src *sourceSwarm) readObjects(
 		}
 	}
 
+	if err := src.readPredefined(ctx, api, specs); err != nil {
+		return err
+	}
+
 	for _, c := range configs.Items {
 		if used[c.ID] || isWanted(c.Spec.Labels) {
 			inspected, err := api.ConfigInspect(ctx, c.ID, client.ConfigInspectOptions{})
@@ -111,6 +118,28 @@ func (src *sourceSwarm) readObjects(
 	src.secrets = slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool {
 		return !used[s.ID] && !isWanted(s.Spec.Labels)
 	})
+
+	return nil
+}
+
+// readPredefined finds "host" and "bridge" among the networks of specs. Docker's swarm has IDs of its own for them, and
+// lists neither.
+func (src *sourceSwarm) readPredefined(ctx context.Context, api client.APIClient, specs []swarm.ServiceSpec) error {
+	src.predefined = map[string]string{}
+	for _, spec := range specs {
+		for _, n := range spec.TaskTemplate.Networks {
+			if _, isListed := src.networks[n.Target]; isListed {
+				continue
+			}
+
+			found, err := api.NetworkInspect(ctx, n.Target, client.NetworkInspectOptions{})
+			if err != nil {
+				return fmt.Errorf("service %s: %w", spec.Name, err)
+			}
+
+			src.predefined[n.Target] = found.Network.Name
+		}
+	}
 
 	return nil
 }
