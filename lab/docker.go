@@ -52,7 +52,10 @@ func (h Host) dockerCgroup() string { return h.cgroup() + "-docker" }
 
 // StartDocker starts dockerd on host n, beside its shoald, and waits until it responds. It has the data of the host's
 // previous one. A host that boots does not start it.
-func (l *Lab) StartDocker(ctx context.Context, n int) error {
+func (l *Lab) StartDocker(ctx context.Context, n int) error { return l.StartDockerWith(ctx, n) }
+
+// StartDockerWith is [Lab.StartDocker] with more flags.
+func (l *Lab) StartDockerWith(ctx context.Context, n int, flags ...string) error {
 	h, err := l.lookupHost(n)
 	if err != nil {
 		return err
@@ -82,7 +85,8 @@ func (l *Lab) StartDocker(ctx context.Context, n int) error {
 		return err
 	}
 
-	exited, err := l.spawn(h.Namespace, h.DockerLog(), l.Dockerd(), "--config-file", config)
+	command := append([]string{l.Dockerd(), "--config-file", config}, flags...)
+	exited, err := l.spawn(h.Namespace, h.DockerLog(), command...)
 	if err != nil {
 		return fmt.Errorf("start dockerd on %s: %w", h.Name, err)
 	}

@@ -23,8 +23,18 @@ type takeoverLab struct {
 	counted int
 }
 
+// bootWithoutIPv6 is bootWithDocker for machines that have no IPv6 clients to lose.
+func (tl *testLab) bootWithoutIPv6(count, managers int) laptop {
+	lt := tl.bootWithDocker(count, managers)
+	for n := 1; n <= count; n++ {
+		lt.onMachine(n, "ip -6 addr flush dev eth0 scope global")
+	}
+
+	return lt
+}
+
 func newTakeoverLab(t *testing.T) *takeoverLab {
-	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootWithDocker(2, 1)
+	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootWithoutIPv6(2, 1)
 	lt.writeFile("shop/compose.yaml", takeoverStack)
 	lt.writeFile("shop/note", []byte("note"))
 	lt.run("docker1 node update --label-add disk=big node2 && docker1 stack deploy -c shop/compose.yaml shop")

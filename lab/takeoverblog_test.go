@@ -72,7 +72,7 @@ func newDockerBlog(t *testing.T) *dockerBlog {
 		need.Missing(t, "no Traefik: run make clients: %v", err)
 	}
 
-	b := &dockerBlog{laptop: tl.bootWithDocker(2, 1)}
+	b := &dockerBlog{laptop: tl.bootWithoutIPv6(2, 1)}
 	t.Cleanup(b.explainFailure)
 	b.deploy = "TRAEFIK=" + traefik + " CLIENT stack deploy -c blog/traefik.yaml traefik && " +
 		"CLIENT stack deploy -c blog/compose.yaml blog"

@@ -7,7 +7,7 @@ import (
 )
 
 func TestTakeoverKeepsAPortClosed(t *testing.T) {
-	lt := newTestLabWith(t, lab.Options{Nodes: 1, Off: true}).bootWithDocker(1, 1)
+	lt := newTestLabWith(t, lab.Options{Nodes: 1, Off: true}).bootWithoutIPv6(1, 1)
 	lt.run("docker1 run -d --name admin -p 8096:80 -p 8080:80 hello:1")
 	lt.onMachine(1, `iptables -I DOCKER-USER -i eth0 ! -s 198.18.0.77 -p tcp -m conntrack --ctorigdstport 8096 -j DROP
 		iptables -I DOCKER-USER -o docker0 -p tcp --dport 81 -j DROP`)

@@ -23,7 +23,7 @@ func TestTakeoverOfAProject(t *testing.T) {
 		need.Missing(t, "no Compose: run make clients")
 	}
 
-	lt := tl.bootWithDocker(1, 1)
+	lt := tl.bootWithoutIPv6(1, 1)
 	for name, socket := range map[string]string{"docker1": lt.Host(1).DockerSocket(), "shoal": lt.Host(1).Socket} {
 		lt.writeFile("compose-"+name, fmt.Appendf(nil, "#!/bin/sh\ncd blog\n"+
 			"DOCKER_BUILDKIT=0 DOCKER_HOST=unix://%s exec \"$ROOT/bin/clients/compose\" \"$@\"\n", socket))
@@ -57,6 +57,11 @@ func TestTakeoverOfAProject(t *testing.T) {
 	checkComposeChangesNothing(lt, "docker1")
 
 	checkSingleContainers(lt)
+
+	lt.writeFile("blog/inline.yaml", []byte(`{name: inline, configs: {c: {content: a}},
+services: {app: {image: busybox, command: sleep 1000, configs: [{source: c, target: /run/app.conf}]}}}`))
+	lt.run("compose-docker1 -f inline.yaml up -d")
+	lt.expect(1, "shoal takeover --yes --project inline", "LOSS", "/run/app.conf")
 }
 
 // checkProjectRuns fails unless one client's daemon alone runs blog, with every row that was ever confirmed.

@@ -87,18 +87,12 @@ func (m *Machine) findDockerd() string {
 // DockerSettings returns the keys of dockerd's daemon.json, with those of its flags that name a directory: data-root
 // and exec-root.
 func (m *Machine) DockerSettings() (map[string]json.RawMessage, error) {
-	dir := m.findDockerd()
-	if dir == "" {
-		return nil, ErrNoDocker
-	}
-
-	commandLine, err := os.ReadFile(filepath.Join(dir, "cmdline"))
+	flags, err := m.DockerFlags()
 	if err != nil {
 		return nil, err
 	}
 
-	args := strings.Split(string(commandLine), "\x00")
-	path := cmp.Or(findFlag(args, "config-file"), dockerConfigFile)
+	path := cmp.Or(flags["config-file"], dockerConfigFile)
 	data, err := os.ReadFile(m.path(path))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -110,7 +104,7 @@ func (m *Machine) DockerSettings() (map[string]json.RawMessage, error) {
 	}
 
 	for _, key := range []string{"data-root", "exec-root"} {
-		if value := findFlag(args, key); value != "" && settings != nil {
+		if value := flags[key]; value != "" && settings != nil {
 			settings[key], _ = json.Marshal(value) // a string always has a form
 		}
 	}
@@ -118,16 +112,31 @@ func (m *Machine) DockerSettings() (map[string]json.RawMessage, error) {
 	return settings, nil
 }
 
-// findFlag returns the value of a long flag, or "".
-func findFlag(args []string, name string) string {
+// DockerFlags returns the values of dockerd's long flags, by name. A switch has "true".
+func (m *Machine) DockerFlags() (map[string]string, error) {
+	dir := m.findDockerd()
+	if dir == "" {
+		return nil, ErrNoDocker
+	}
+
+	commandLine, err := os.ReadFile(filepath.Join(dir, "cmdline"))
+	if err != nil {
+		return nil, err
+	}
+
+	flags, args := map[string]string{}, strings.Split(strings.TrimSuffix(string(commandLine), "\x00"), "\x00")
 	for i, arg := range args {
-		if value, ok := strings.CutPrefix(arg, "--"+name+"="); ok {
-			return value
-		}
-		if arg == "--"+name && i+1 < len(args) {
-			return args[i+1]
+		flag, isLong := strings.CutPrefix(arg, "--")
+		switch name, value, hasValue := strings.Cut(flag, "="); {
+		case !isLong:
+		case hasValue:
+			flags[name] = value
+		case i+1 < len(args) && !strings.HasPrefix(args[i+1], "-"):
+			flags[name] = args[i+1]
+		default:
+			flags[name] = "true"
 		}
 	}
 
-	return ""
+	return flags, nil
 }

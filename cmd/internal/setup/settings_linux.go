@@ -9,6 +9,12 @@ import (
 	"strings"
 )
 
+// Settings returns the keys of daemon.json.
+func (m *Machine) Settings() (map[string]json.RawMessage, error) {
+	cfg, err := m.readConfig()
+	return cfg.all, err
+}
+
 // SelectMissing returns those of the engine labels and settings whose keys daemon.json lacks. The settings are one
 // whole, which the installed daemon must accept together with its file.
 func (m *Machine) SelectMissing(ctx context.Context, r Request) (Request, error) {

@@ -285,6 +285,18 @@ func (h *Host) ListDockerOnlyGuards(ctx context.Context, subnets []netip.Prefix)
 	return rules.ListDockerOnlyGuards(subnets)
 }
 
+// ReadPortGuards returns a function that reports whether the admin's rules keep some IPv4 clients from a port. Rules
+// that cannot be read are not opened either.
+func (h *Host) ReadPortGuards(ctx context.Context) func(PublishedPort) bool {
+	rules, err := h.readFirewall(ctx)
+	if err != nil {
+		return func(PublishedPort) bool { return false }
+	}
+
+	rules, traffic := rules.Managed(), h.DescribeTraffic(&Facts{})
+	return func(port PublishedPort) bool { return rules.TracePort(traffic, port).Chain != "" }
+}
+
 // ListContainerPorts returns the ports that containers publish on other addresses than the loopback's.
 func ListContainerPorts(containers []container.Summary) (ports []PublishedPort) {
 	for _, c := range containers {

@@ -71,6 +71,20 @@ func ListeningPorts(protocol string) map[uint16]bool {
 	return ports
 }
 
+// ListBoundTo returns the ports whose listeners are bound to this very address, such as "53/udp".
+func ListBoundTo(addr netip.Addr) (ports []string) {
+	for _, protocol := range []string{"tcp", "udp"} {
+		for _, s := range listListening(protocol) {
+			if s.addr.Unmap() == addr {
+				ports = append(ports, strconv.Itoa(int(s.port))+"/"+protocol)
+			}
+		}
+	}
+
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
 // listListening returns the sockets that accept a protocol's traffic in the calling thread's namespace.
 func listListening(protocol string) (found []socket) {
 	for _, file := range []string{protocol, protocol + "6"} {

@@ -40,7 +40,7 @@ type options struct {
 	projects, containers []string
 	failureAction        string
 	secretsDir           string
-	dryRun, yes, force   bool
+	dryRun, yes          bool
 	part                 string
 }
 
@@ -92,7 +92,7 @@ the data as it is by then.`,
 	f.StringVar(&o.failureAction, "failure-action", actionRollback, `Action on failure ("rollback", "pause")`)
 	f.BoolVar(&o.dryRun, "dry-run", false, "Only show the plan")
 	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask")
-	f.BoolVar(&o.force, "force", false, "Accept the losses and risks that the plan names")
+	f.BoolVar(&r.Force, "force", false, "Accept the losses and risks that the plan names")
 
 	f.StringVar(&o.part, "part", "", "Do the work of one of a takeover's containers")
 	f.Lookup("part").Hidden = true
@@ -162,7 +162,7 @@ func runCommand(cmd *cobra.Command, dockerCLI *dryrun.Cli, o *options, wasAtWork
 	if err != nil || len(o.request.Agreed) == 0 {
 		return err
 	}
-	if err := checkWeight(heaviest, o.yes, o.force); err != nil || o.dryRun {
+	if err := checkWeight(heaviest, o.yes, o.request.Force); err != nil || o.dryRun {
 		return err
 	}
 

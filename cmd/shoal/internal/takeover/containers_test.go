@@ -19,9 +19,10 @@ import (
 func surveyContainers(t *testing.T, inspections map[string]string) (members []*member) {
 	t.Helper()
 	v := &nodeView{node: "a", networks: map[string]network.Summary{
-		"front": {Network: network.Network{Driver: "bridge", Scope: "local"}},
-		"back":  {Network: network.Network{Driver: "overlay", Scope: "swarm"}},
-		"lan":   {Network: network.Network{Driver: "macvlan", Scope: "local"}},
+		"bridge": {Network: network.Network{Options: map[string]string{optionHostBinding: "127.0.0.1"}}},
+		"front":  {Network: network.Network{Driver: "bridge", Scope: "local"}},
+		"back":   {Network: network.Network{Driver: "overlay", Scope: "swarm"}},
+		"lan":    {Network: network.Network{Driver: "macvlan", Scope: "local"}},
 	}}
 	for _, name := range slices.Sorted(maps.Keys(inspections)) {
 		c := container.InspectResponse{
@@ -141,7 +142,7 @@ func TestAContainersOwnFiles(t *testing.T) {
 		changes = append(changes, container.FilesystemChange{Kind: container.ChangeAdd, Path: path})
 	}
 
-	got := findOwnFiles(changes, &container.InspectResponse{
+	got, _ := findOwnFiles(changes, &container.InspectResponse{
 		Config:     &container.Config{},
 		HostConfig: &container.HostConfig{},
 		Mounts:     []container.MountPoint{{Destination: "/srv/data"}, {Destination: "/run/secrets/bound"}},

@@ -3,6 +3,7 @@ package takeover
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"path"
 	"slices"
 	"strings"
@@ -126,6 +127,40 @@ func (d definition) nameMounts(mounted []container.MountPoint) {
 			})
 		}
 	}
+}
+
+// bindPorts gives an address to the published ports that name none.
+func (d definition) bindPorts(addr netip.Addr) {
+	ports := network.PortMap{}
+	if d.HostConfig.PublishAllPorts {
+		for target := range d.Config.ExposedPorts {
+			ports[target] = []network.PortBinding{{HostIP: addr}}
+		}
+	}
+
+	for target, bindings := range d.HostConfig.PortBindings {
+		ports[target] = slices.Clone(bindings)
+		for i, b := range bindings {
+			ports[target][i].HostIP = cmp.Or(b.HostIP, addr)
+		}
+	}
+
+	d.HostConfig.PortBindings = ports
+}
+
+// findGatewayBridge returns one of the container's own bridges that leads outside, or "". One with IPv6 goes first.
+func (d definition) findGatewayBridge() (found string, hasIPv6 bool) {
+	for _, name := range slices.Sorted(maps.Keys(d.Networks)) {
+		switch n := d.Networks[name]; {
+		case n.Driver != driverBridge || n.Internal:
+		case *n.EnableIPv6:
+			return name, true
+		default:
+			found = cmp.Or(found, name)
+		}
+	}
+
+	return found, false
 }
 
 // sortMounts returns a copy in the order of the destinations. Docker's order differs from one call to the next.

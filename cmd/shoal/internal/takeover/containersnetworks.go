@@ -16,6 +16,9 @@ import (
 const (
 	driverBridge  = "bridge"
 	driverOverlay = "overlay"
+	// gatewayBridge publishes the ports of Docker's containers on overlay networks.
+	gatewayBridge     = "docker_gwbridge"
+	optionHostBinding = "com.docker.network.bridge.host_binding_ipv4"
 	// Each side has its own interfaces and VXLAN IDs.
 	optionBridgeName = "com.docker.network.bridge.name"
 	optionVXLANIDs   = "com.docker.network.driver.overlay.vxlanid_list"

@@ -17,6 +17,9 @@ import (
 // shownFiles limits the paths in a remark.
 const shownFiles = 3
 
+// maxScratchLooks limits the scratch files of a container that are looked at.
+const maxScratchLooks = 100
+
 // scratchDirs hold what a container does not miss after a restart. Compose puts secrets into secretsDir.
 var scratchDirs = []string{"/tmp", "/run", "/dev", "/var/tmp", "/var/run", "/var/log", "/var/cache", "/var/lock"}
 
@@ -107,11 +110,30 @@ func (c *containers) listOwnFiles(ctx context.Context, m *member, side fleet.Sid
 	}
 
 	diff, err := l.api.ContainerDiff(ctx, l.container.ID, client.ContainerDiffOptions{})
-	return findOwnFiles(diff.Changes, l.container), err
+	if err != nil {
+		return nil, err
+	}
+
+	files, scratch := findOwnFiles(diff.Changes, l.container)
+	return append(findPlacedFiles(ctx, l, scratch), files...), nil
 }
 
-// findOwnFiles returns the changed paths, sorted, without their folders, mount points, and scratch files.
-func findOwnFiles(changes []container.FilesystemChange, c *container.InspectResponse) (files []string) {
+// findPlacedFiles returns those of a container's scratch files that were put there from outside, as Compose does with a
+// config's content. They came in an archive, so their times are whole seconds.
+func findPlacedFiles(ctx context.Context, l located, scratch []string) (placed []string) {
+	slices.SortStableFunc(scratch, func(a, b string) int { return strings.Count(a, "/") - strings.Count(b, "/") })
+	for _, file := range scratch[:min(len(scratch), maxScratchLooks)] {
+		found, err := l.api.ContainerStatPath(ctx, l.container.ID, client.ContainerStatPathOptions{Path: file})
+		if err == nil && found.Stat.Mode.IsRegular() && found.Stat.Mtime.Nanosecond() == 0 { // it may be gone by now
+			placed = append(placed, file)
+		}
+	}
+
+	return placed
+}
+
+// findOwnFiles returns the changed paths, sorted, without their folders and mount points.
+func findOwnFiles(changes []container.FilesystemChange, c *container.InspectResponse) (files, scratch []string) {
 	ignored := slices.Concat([]string{"/sbin/docker-init", "/usr/sbin/docker-init", c.Config.WorkingDir},
 		slices.Collect(maps.Keys(c.HostConfig.Tmpfs)))
 	for _, mt := range c.Mounts {
@@ -125,15 +147,19 @@ func findOwnFiles(changes []container.FilesystemChange, c *container.InspectResp
 
 	for _, change := range changes {
 		isIn := func(dir string) bool { return change.Path == dir || isBelow(change.Path, dir) }
-		isScratch := slices.ContainsFunc(scratchDirs, isIn) && !isBelow(change.Path, secretsDir)
-		if change.Kind != container.ChangeDelete && !isFolder[change.Path] && !isScratch &&
-			!slices.Contains(ignored, change.Path) && !strings.Contains(change.Path, "/__pycache__") {
+		switch {
+		case change.Kind == container.ChangeDelete, isFolder[change.Path], slices.Contains(ignored, change.Path),
+			strings.Contains(change.Path, "/__pycache__"):
+		case slices.ContainsFunc(scratchDirs, isIn) && !isBelow(change.Path, secretsDir):
+			scratch = append(scratch, change.Path)
+		default:
 			files = append(files, change.Path)
 		}
 	}
 
 	slices.Sort(files)
-	return files
+	slices.Sort(scratch)
+	return files, scratch
 }
 
 func (c *containers) planUndo(ctx context.Context, l located, members []*member) (fleet.Remarks, error) {
@@ -143,7 +169,7 @@ func (c *containers) planUndo(ctx context.Context, l located, members []*member)
 	}
 
 	if l.container.Config.Labels[labelComposeHash] != l.saved.Config.Labels[labelComposeHash] {
-		remarks.Add(fleet.Note, l.Name, "has had other settings since; Docker runs it with the old ones")
+		remarks.Add(fleet.Note, l.Name, "was created anew since; Docker runs it with the settings of the takeover")
 	}
 	if l.container.HostConfig.AutoRemove {
 		remarks.Add(fleet.Refusal, l.Name, "was started with --rm since, so a stop would remove it: stop it yourself")

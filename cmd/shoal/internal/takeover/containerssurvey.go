@@ -158,7 +158,12 @@ func (v *nodeView) describe(c inspected) *member {
 	v.addNetworks(m, &saved.definition, c)
 	saved.Needs = v.addNeeds(m, saved.definition)
 	addMounts(m, c.Mounts)
-	addPortBindings(m, c.HostConfig)
+	if addr := v.findDefaultAddr(c); addr.IsValid() {
+		saved.bindPorts(addr)
+	}
+
+	m.usesHostGateway = namesHostGateway(c.HostConfig.ExtraHosts)
+	addPortBindings(m, saved.definition)
 	addState(m, c)
 	if m.Unit.Kind == unitProject && refersByID(c.HostConfig) {
 		m.remarks.Add(fleet.Note, name, "refers to another container by its ID, so Compose will create it anew once")
@@ -263,15 +268,53 @@ func addMounts(m *member, mounted []container.MountPoint) {
 	}
 }
 
-// addPortBindings notes the TCP ports whose numbers the user has chosen.
-func addPortBindings(m *member, host *container.HostConfig) {
-	isChosenByDaemon := host.PublishAllPorts
-	for target, bindings := range host.PortBindings {
+// findDefaultAddr returns the one address at which Docker publishes the ports of a container that name none, as with
+// "ip" in its daemon.json. It is invalid if they are at all addresses.
+func (v *nodeView) findDefaultAddr(c inspected) netip.Addr {
+	if c.NetworkSettings == nil {
+		return netip.Addr{}
+	}
+
+	bound := slices.Concat(slices.Collect(maps.Values(c.NetworkSettings.Ports))...) // none while it is stopped
+	for _, name := range slices.Sorted(maps.Keys(c.NetworkSettings.Networks)) {
+		if v.networks[name].Driver == driverOverlay {
+			name = gatewayBridge
+		}
+
+		addr, err := netip.ParseAddr(v.networks[name].Options[optionHostBinding])
+		isInUse := slices.ContainsFunc(bound, func(b network.PortBinding) bool { return b.HostIP == addr })
+		if err == nil && !addr.IsUnspecified() && (isInUse || len(bound) == 0) {
+			return addr
+		}
+	}
+
+	return netip.Addr{}
+}
+
+// addPortBindings notes the ports whose numbers the user has chosen.
+func addPortBindings(m *member, d definition) {
+	if d.HostConfig.NetworkMode.IsHost() { // neither side publishes them
+		return
+	}
+
+	published := publication{Node: m.Node}
+	published.Network, published.HasIPv6 = d.findGatewayBridge()
+
+	isChosenByDaemon := d.HostConfig.PublishAllPorts
+	for target, bindings := range d.HostConfig.PortBindings {
 		for _, b := range bindings {
 			number, err := strconv.ParseUint(b.HostPort, 10, 16)
-			switch p := (port{Number: uint16(number), Node: m.Node}); {
-			case err != nil || number == 0:
+			if err != nil || number == 0 {
 				isChosenByDaemon = true
+				continue
+			}
+
+			published.Number, published.Target, published.Protocol = uint16(number), target.Num(), target.Proto()
+			if !b.HostIP.IsValid() || b.HostIP == netip.IPv6Unspecified() {
+				m.published = append(m.published, published)
+			}
+
+			switch p := published.at(false); {
 			case target.Proto() != network.TCP, b.HostIP == netip.IPv6Unspecified():
 			case b.HostIP.IsValid() && !b.HostIP.IsUnspecified():
 				p.IP = b.HostIP.String()

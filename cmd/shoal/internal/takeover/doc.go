@@ -16,5 +16,5 @@
 // begins, and every step is safe to repeat, so the same command goes on after any kill.
 //
 // A move that fails turns around. From "stopping" it only starts the members again. From "starting", tasks may have
-// served, so it takes all the steps the other way.
+// served, so it takes all the steps the other way. It keeps a copy of the data that it replaces, and pauses at a risk.
 package takeover

@@ -1,13 +1,11 @@
 package takeover
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
-	"net"
+	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
@@ -21,13 +19,15 @@ import (
 // machines does what concerns the nodes themselves.
 type machines interface {
 	// planSettings says what addSettings would do, and where the nodes of the two sides differ.
-	planSettings(ctx context.Context) (fleet.Remarks, error)
+	planSettings(ctx context.Context, members []*member) (fleet.Remarks, error)
 	// addSettings completes the nodes' daemon.json. It passes each node's part to retry.
 	addSettings(ctx context.Context, retry func(context.Context, func(context.Context) error) error) error
 	// checkBinds is [refuseVolumeBinds].
 	checkBinds(members []*member)
 	// findClosed returns those of the ports that accept no connection.
 	findClosed(ctx context.Context, ports []port) ([]port, error)
+	// forecastPorts reads Shoal's networks and the nodes' firewalls.
+	forecastPorts(ctx context.Context, ports []publication) (map[publication]forecast, error)
 }
 
 // settingsRequest asks for the settings that a node lacks.
@@ -43,17 +43,18 @@ type settingsResult struct {
 	Added []string
 	// NeedsRestart means that one of them is not reloadable.
 	NeedsRestart bool
-	// Left holds Docker's keys that Shoal has too, but that are not copied.
-	Left []string
+	// Left holds Docker's keys and flags that are not copied, and Overruled the keys for which Shoal has its own value.
+	Left, Overruled []string
+	// Lost holds the keys of the [safeguards] that Docker has, and Shoal would not.
+	Lost []string
+	// Gateway is Docker's address for "host-gateway", unless that is configured. GatewayPorts are bound to it alone.
+	Gateway      netip.Addr
+	GatewayPorts []string
 	// Guarded holds Docker's bridges and addresses that the admin's firewall rules depend on.
 	Guarded []string
 }
 
-const (
-	opSettings fleet.Op[settingsRequest, settingsResult] = "settings"
-	// opProbe returns those of the addresses that accept no TCP connection.
-	opProbe fleet.Op[[]string, []string] = "probe"
-)
+const opSettings fleet.Op[settingsRequest, settingsResult] = "settings"
 
 type fleetMachines struct{ fleet *fleet.Fleet }
 
@@ -76,14 +77,14 @@ func (ms fleetMachines) listLocking(ctx context.Context) (ids []string, err erro
 	return ids, err
 }
 
-func (ms fleetMachines) planSettings(ctx context.Context) (remarks fleet.Remarks, err error) {
+func (ms fleetMachines) planSettings(ctx context.Context, members []*member) (remarks fleet.Remarks, err error) {
 	locking, err := ms.listLocking(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	var mu sync.Mutex
-	nodesOf := map[string][]string{} // by what is said of them
+	nodesOf := map[fleet.Remark][]string{} // by what is said of them
 	err = ms.fleet.Each(func(n *fleet.Node) error {
 		result, err := opSettings.Call(ctx, n, settingsRequest{})
 		mu.Lock()
@@ -94,6 +95,7 @@ func (ms fleetMachines) planSettings(ctx context.Context) (remarks fleet.Remarks
 				"match the outer interface and --ctorigdstport instead", text.List(result.Guarded))
 		}
 
+		remarks = append(remarks, describeGateway(result, n.Name, members)...)
 		for _, said := range describeSettings(result, slices.Contains(locking, n.ID)) {
 			nodesOf[said] = append(nodesOf[said], n.Name)
 		}
@@ -105,35 +107,18 @@ func (ms fleetMachines) planSettings(ctx context.Context) (remarks fleet.Remarks
 	}
 
 	slices.SortFunc(remarks, func(a, b fleet.Remark) int { return strings.Compare(a.Subject, b.Subject) })
-	for _, said := range slices.Sorted(maps.Keys(nodesOf)) {
+	byText := func(a, b fleet.Remark) int { return strings.Compare(a.Text, b.Text) }
+	for _, said := range slices.SortedFunc(maps.Keys(nodesOf), byText) {
 		subject := strings.Join(slices.Sorted(slices.Values(nodesOf[said])), ", ")
 		if len(nodesOf[said]) == len(ms.fleet.Nodes) && len(ms.fleet.Nodes) > 1 {
 			subject = "all nodes"
 		}
 
-		remarks.Add(fleet.Note, subject, "%s", said)
+		remarks.Add(said.Weight, subject, "%s", said.Text)
 	}
 
 	more, err := ms.compareAvailability(ctx)
 	return append(remarks, more...), err
-}
-
-func describeSettings(r settingsResult, wouldLock bool) (sentences []string) {
-	added := "daemon.json gets " + text.List(r.Added)
-	switch {
-	case r.NeedsRestart && wouldLock:
-		sentences = append(sentences, added+"; for all of them to apply, restart and unlock shoald")
-	case r.NeedsRestart:
-		sentences = append(sentences, added+"; shoald restarts, which stops no container")
-	case len(r.Added) > 0:
-		sentences = append(sentences, added)
-	}
-
-	if len(r.Left) > 0 {
-		sentences = append(sentences, "not copied from Docker's daemon.json: "+text.List(r.Left))
-	}
-
-	return sentences
 }
 
 // compareAvailability names the nodes on which only one side would place tasks.
@@ -186,54 +171,4 @@ func (ms fleetMachines) addSettings(
 	}
 
 	return nil
-}
-
-func (p port) String() string {
-	if p.Node == "" {
-		return fmt.Sprint("port ", p.Number)
-	}
-
-	return fmt.Sprintf("port %d of %s", p.Number, p.Node)
-}
-
-// findClosed tries each port from another node, unless there is none or the port is bound to one address. A port of
-// the routing mesh is tried on the first node.
-func (ms fleetMachines) findClosed(ctx context.Context, ports []port) (closed []port, err error) {
-	nodes := ms.fleet.Nodes
-	tries := map[*fleet.Node]map[string]port{} // by who tries them, and by address
-	for _, p := range ports {
-		target, err := ms.fleet.Node(cmp.Or(p.Node, nodes[0].Name))
-		if err != nil {
-			return nil, err
-		}
-
-		from := nodes[(slices.Index(nodes, target)+1)%len(nodes)]
-		if p.IP != "" {
-			from = target
-		}
-		if tries[from] == nil {
-			tries[from] = map[string]port{}
-		}
-
-		tries[from][net.JoinHostPort(cmp.Or(p.IP, target.Addr), strconv.Itoa(int(p.Number)))] = p
-	}
-
-	var mu sync.Mutex
-	err = ms.fleet.Each(func(n *fleet.Node) error {
-		if len(tries[n]) == 0 {
-			return nil
-		}
-
-		addrs, err := opProbe.Call(ctx, n, slices.Collect(maps.Keys(tries[n])))
-		mu.Lock()
-		defer mu.Unlock()
-
-		for _, addr := range addrs {
-			closed = append(closed, tries[n][addr])
-		}
-
-		return err
-	})
-
-	return closed, err
 }

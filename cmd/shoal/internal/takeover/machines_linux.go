@@ -1,6 +1,7 @@
 package takeover
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -10,12 +11,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
 	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/network/sockets"
 )
 
 const (
@@ -30,19 +33,16 @@ var (
 	copiedKeys = [][]string{
 		{"insecure-registries"}, {"registry-mirrors"}, {"proxies"}, {"log-driver", "log-opts"}, {"dns"}, {"dns-search"},
 		{"dns-opts"}, {"init"}, {"default-cgroupns-mode"}, {"default-shm-size"}, {"default-ulimits"},
-		{"no-new-privileges"}, {"node-generic-resources"},
+		{"no-new-privileges"}, {"node-generic-resources"}, {"host-gateway-ip"}, {"host-gateway-ips"},
 	}
-	// leftKeys lists those that change how containers run, but name paths or subnets.
-	leftKeys = []string{
-		"bip", "cgroup-parent", "default-address-pools", "default-runtime", "fixed-cidr-v6", "ipv6", "runtimes",
-		"seccomp-profile", "userns-remap",
-	}
+	gatewayKeys    = []string{"host-gateway-ip", "host-gateway-ips"}
 	reloadableKeys = []string{"docker-paths", "firewall", "insecure-registries", "labels", "registry-mirrors"}
 )
 
 // registerMachines makes a node's host answer the operations of [fleetMachines].
 func registerMachines(h *fleet.Host, m *setup.Machine) {
 	opProbe.Handle(h, probe)
+	opListGuarded.Handle(h, listGuardedPorts)
 	opSettings.Handle(h, func(ctx context.Context, r settingsRequest) (settingsResult, error) {
 		missing, result, err := findMissingSettings(ctx, h.Docker, m)
 		if err != nil || !r.Add || len(result.Added) == 0 {
@@ -86,43 +86,69 @@ func findMissingSettings(
 		wanted := pickKeys(theirs, keys)
 		if more, err := m.SelectMissing(ctx, setup.Request{Settings: wanted}); err == nil {
 			maps.Copy(missing.Settings, more.Settings)
-		} else {
-			result.Left = slices.AppendSeq(result.Left, maps.Keys(wanted))
 		}
 	}
 
-	result.Left = slices.AppendSeq(result.Left, maps.Keys(pickKeys(theirs, leftKeys)))
 	result.Added = slices.Collect(maps.Keys(missing.Settings))
 	if len(missing.Labels) > 0 {
 		result.Added = append(result.Added, "labels")
 	}
 
-	slices.Sort(result.Left)
 	slices.Sort(result.Added)
 	result.NeedsRestart = slices.ContainsFunc(result.Added, func(key string) bool {
 		return !slices.Contains(reloadableKeys, key)
 	})
 
-	result.Guarded, err = listGuarded(ctx, docker)
+	err = result.addRest(ctx, docker, m, theirs)
 	return missing, result, err
 }
 
-func listGuarded(ctx context.Context, docker client.APIClient) ([]string, error) {
-	bridges, err := docker.NetworkList(ctx, client.NetworkListOptions{
-		Filters: make(client.Filters).Add("driver", "bridge"),
-	})
+// addRest notes what differs between the sides even with the added keys.
+func (r *settingsResult) addRest(
+	ctx context.Context,
+	docker client.APIClient,
+	m *setup.Machine,
+	theirs map[string]json.RawMessage,
+) error {
+	ours, err := m.Settings()
 	if err != nil {
-		return nil, err
+		return err
 	}
 
+	flags, err := m.DockerFlags()
+	if err != nil {
+		return err
+	}
+
+	bridges, err := docker.NetworkList(ctx, client.NetworkListOptions{
+		Filters: make(client.Filters).Add("driver", driverBridge),
+	})
+	if err != nil {
+		return err
+	}
+
+	hasGateway := len(pickKeys(theirs, gatewayKeys))+len(pickKeys(ours, gatewayKeys)) > 0
 	var subnets []netip.Prefix
 	for _, n := range bridges.Items {
 		for _, c := range n.IPAM.Config {
 			subnets = append(subnets, c.Subnet)
+			if n.Name == network.NetworkBridge && c.Subnet.Addr().Is4() && !hasGateway {
+				r.Gateway = cmp.Or(c.Gateway, c.Subnet.Addr().Next()) // a new dockerd does not tell it
+				r.GatewayPorts = sockets.ListBoundTo(r.Gateway)
+			}
 		}
 	}
 
-	return doctor.ThisHost().ListDockerOnlyGuards(ctx, subnets), nil
+	r.Guarded = doctor.ThisHost().ListDockerOnlyGuards(ctx, subnets)
+	r.addDifferences(theirs, ours, flags)
+	return nil
+}
+
+func listGuardedPorts(ctx context.Context, all []publication) ([]publication, error) {
+	isGuarded := doctor.ThisHost().ReadPortGuards(ctx)
+	return slices.DeleteFunc(all, func(p publication) bool {
+		return !isGuarded(doctor.PublishedPort{Proto: string(p.Protocol), Number: p.Number, Target: p.Target})
+	}), nil
 }
 
 func pickKeys(settings map[string]json.RawMessage, keys []string) map[string]any {

@@ -24,7 +24,9 @@ type member struct {
 	Nodes []string `json:",omitempty"`
 	// Ports holds its published TCP ports. Once the group is stored, those that accepted no connection are gone.
 	Ports []port `json:",omitempty"`
-	Image carry.Image
+	// Closed holds those that accepted none, also at the addresses at which they are not published.
+	Closed []port `json:",omitempty"`
+	Image  carry.Image
 	// Carried is the image's name in Shoal. It is set before [kind.prepare].
 	Carried string `json:",omitempty"`
 	// Saved belongs to its kind, which needs it to start the member on either side.
@@ -33,6 +35,10 @@ type member struct {
 	// links holds what joins it to other members.
 	links []link
 	uses  []carry.Use
+	// published holds its ports of any protocol that are not bound to one address.
+	published []publication
+	// usesHostGateway means that one of its extra hosts is "host-gateway".
+	usesHostGateway bool
 	// fingerprint differs after any change in Docker that outdates a plan.
 	fingerprint string
 	// remarks are printed if its group is chosen.
@@ -77,15 +83,6 @@ const (
 	// linkContainer joins a container with those that link to it, or share one of its namespaces.
 	linkContainer linkKind = "container"
 )
-
-// port is a published TCP port.
-type port struct {
-	Number uint16
-	// Node names the node of a port in host mode. Empty, the port is on all nodes.
-	Node string `json:",omitempty"`
-	// IP is set if the port is bound to one address.
-	IP string `json:",omitempty"`
-}
 
 // kind does the steps for the members of one kind, and is given only those of one group.
 //

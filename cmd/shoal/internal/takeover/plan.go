@@ -80,7 +80,12 @@ func (t *takeover) planCopies(ctx context.Context, g *group) (remarks fleet.Rema
 		remarks = append(remarks, more...)
 	}
 
-	var more fleet.Remarks
+	more, err := t.planPorts(ctx, g)
+	if err != nil {
+		return nil, err
+	}
+
+	remarks = append(remarks, more...)
 	g.Volumes, more, err = t.carrier.PlanVolumes(ctx, uses, t.request.Move)
 	return append(more, remarks...), err
 }
@@ -183,7 +188,12 @@ func (t *takeover) showRest(ctx context.Context, groups []*group) (fleet.Remarks
 		}
 	}
 
-	remarks, err := t.machines.planSettings(ctx)
+	var members []*member
+	for _, g := range groups {
+		members = append(members, g.Members...)
+	}
+
+	remarks, err := t.machines.planSettings(ctx, members)
 	if len(remarks) > 0 {
 		t.say("On the machines:")
 		t.printRemarks(remarks)

@@ -83,6 +83,13 @@ func (t *takeover) runGroup(ctx context.Context, g *group) error {
 	}
 
 	t.say("Failed: %v.", failure)
+	if g.progress == (progress{To: fleet.Shoal, Step: stepStarting}) {
+		if err := t.checkReturn(ctx, g); err != nil {
+			return fmt.Errorf("%w\nWith Docker's data:  shoal takeover --undo --discard-changes %s",
+				halfway(g, err), g.arguments())
+		}
+	}
+
 	t.say("Going back to %s.", to.Other())
 	if err := t.move(ctx, g, to.Other(), false); err != nil {
 		return halfway(g, fmt.Errorf("going back failed too: %w", err))
@@ -91,6 +98,26 @@ func (t *takeover) runGroup(ctx context.Context, g *group) error {
 	outcome := fmt.Sprintf("the move to %s failed, and %s runs %s again", to, to.Other(), g)
 	return fmt.Errorf("%s\nTo look into such a failure where it happens, add --failure-action pause",
 		fill(outcome, "", ""))
+}
+
+// checkReturn fails if bringing the data back to Docker is more than the user has agreed to.
+func (t *takeover) checkReturn(ctx context.Context, g *group) error {
+	var remarks fleet.Remarks
+	err := t.retryCopy(ctx, func(ctx context.Context) (err error) {
+		remarks, err = t.carrier.PlanReturn(ctx, g.Volumes)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("going back failed too: %w", err)
+	}
+
+	remarks = slices.DeleteFunc(remarks, func(r fleet.Remark) bool { return r.Weight < fleet.Risk })
+	if len(remarks) == 0 {
+		return nil
+	}
+
+	t.printRemarks(remarks)
+	return errors.New("going back needs your decision")
 }
 
 // planAgain chooses a new group's volumes. It fails on what a plan would refuse by now, such as a disk that the groups

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/migrate"
+	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
 )
 
@@ -22,6 +23,11 @@ func (s *services) planUndo(ctx context.Context, members []*member) (remarks fle
 	}
 
 	inShoal, tasks, err := s.listTasks(ctx, members, fleet.Shoal)
+	if err != nil {
+		return nil, err
+	}
+
+	remarks, err = s.planLosses(ctx, members, inShoal, tasks)
 	if err != nil {
 		return nil, err
 	}
@@ -53,6 +59,47 @@ func (s *services) planUndo(ctx context.Context, members []*member) (remarks fle
 	return remarks, nil
 }
 
+// planLosses names the anonymous volumes of Shoal's tasks, which do not go back.
+func (s *services) planLosses(
+	ctx context.Context,
+	members []*member,
+	inShoal map[string]swarm.Service,
+	tasks map[string][]swarm.Task,
+) (fleet.Remarks, error) {
+	running, err := s.listContainers(ctx, fleet.Shoal)
+	if err != nil || s.request.DiscardChanges {
+		return nil, err
+	}
+
+	var uses []carry.Use
+	for _, m := range members {
+		service, now := inShoal[m.Name], &member{Name: m.Name}
+		for _, t := range tasks[service.ID] {
+			if n, err := s.fleet.Node(t.NodeID); err == nil && t.Status.ContainerStatus != nil {
+				addContainer(now, &service.Spec, running[t.Status.ContainerStatus.ContainerID], n.Name, t.Slot)
+			}
+		}
+
+		uses = append(uses, now.uses...)
+	}
+
+	return s.carrier.PlanLosses(ctx, uses)
+}
+
+// listReplacedSecrets names the former secrets in whose place a container has another, or another version.
+func listReplacedSecrets(then, now *swarm.ContainerSpec) (names []string) {
+	for _, old := range then.Secrets {
+		if slices.ContainsFunc(now.Secrets, func(r *swarm.SecretReference) bool {
+			isSameFile := r.File != nil && old.File != nil && r.File.Name == old.File.Name
+			return r.SecretID != old.SecretID && (isSameFile || r.SecretName == old.SecretName)
+		}) {
+			names = append(names, old.SecretName)
+		}
+	}
+
+	return names
+}
+
 // compareWithSaved names the ways in which Docker's service would not go on from where Shoal's is.
 func (s *services) compareWithSaved(m *member, spec *swarm.ServiceSpec, tasks []swarm.Task) (remarks fleet.Remarks) {
 	saved := readSaved(m)
@@ -60,11 +107,17 @@ func (s *services) compareWithSaved(m *member, spec *swarm.ServiceSpec, tasks []
 	if len(tasks) > 0 && !isJob(spec) && (saved.Fate != migrate.Copied || countReplicas(&saved.Spec) == 0) {
 		remarks.Add(fleet.Loss, m.Name, "stops, since it ran no task in Docker: start it there afterwards")
 	}
+
+	container := spec.TaskTemplate.ContainerSpec
+	for _, name := range listReplacedSecrets(saved.Spec.TaskTemplate.ContainerSpec, container) {
+		remarks.Add(fleet.Risk, m.Name, "has had a new secret for %s since, and Docker's service gets the old one",
+			name)
+	}
+
 	if s.request.DiscardChanges {
 		return remarks
 	}
 
-	container := spec.TaskTemplate.ContainerSpec
 	if m.Carried != "" && !isSameImage(container.Image, m.Carried) {
 		remarks.Add(fleet.Risk, m.Name, "has had a new image since, %s, so Docker's old one would meet newer data",
 			withoutDigest(container.Image))

@@ -94,3 +94,13 @@ func TestTakeoverBesideASecondCopyFails(t *testing.T) {
 		}
 	})
 }
+
+func TestReplacedSecrets(t *testing.T) {
+	then := parse[swarm.ContainerSpec](t, `{"Secrets": [{"SecretID": "1", "SecretName": "same"},
+		{"SecretID": "2", "SecretName": "rotated"}, {"SecretID": "3", "SecretName": "v1", "File": {"Name": "pw"}}]}`)
+	now := parse[swarm.ContainerSpec](t, `{"Secrets": [{"SecretID": "1", "SecretName": "same"},
+		{"SecretID": "4", "SecretName": "rotated"}, {"SecretID": "5", "SecretName": "v2", "File": {"Name": "pw"}}]}`)
+	if got, want := fmt.Sprint(listReplacedSecrets(&then, &now)), "[rotated v1]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

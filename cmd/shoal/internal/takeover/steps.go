@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -63,6 +64,12 @@ func (t *takeover) head(ctx context.Context, g *group, to fleet.Side, discard bo
 	case now.To == to && now.Step != stepStopping:
 		return nil
 	case now.To == to:
+		if now.Discards && !discard {
+			if err := t.keepReplaced(ctx, g, to); err != nil {
+				return err
+			}
+		}
+
 		return t.advance(ctx, g, progress{to, stepStopping, discard})
 	case now.Step == stepStopping: // the data has never left
 		if err := t.cancelCopies(ctx, g, now.To); err != nil {
@@ -102,6 +109,10 @@ func (t *takeover) prepare(ctx context.Context, g *group, to fleet.Side, discard
 		if err := t.carryImages(ctx, g); err != nil {
 			return err
 		}
+	} else if !discard {
+		if err := t.keepReplaced(ctx, g, to); err != nil {
+			return err
+		}
 	}
 
 	passAll := func() error {
@@ -129,6 +140,29 @@ func (t *takeover) prepare(ctx context.Context, g *group, to fleet.Side, discard
 
 	t.say("Copied while running: %s.", since(began))
 	return nil
+}
+
+// keepReplaced copies the volumes that a way back to a side will replace. Theirs may be the only good state.
+func (t *takeover) keepReplaced(ctx context.Context, g *group, side fleet.Side) error {
+	var mu sync.Mutex
+	return t.eachVolume(ctx, g, func(ctx context.Context, v carry.Volume) error {
+		kept, err := t.carrier.Keep(ctx, v, side)
+		mu.Lock()
+		defer mu.Unlock()
+
+		switch isForced := t.request.Force && side == t.request.side(); {
+		case err != nil:
+			return err
+		case kept.LacksRoom && !isForced:
+			return fmt.Errorf("there is no room to keep %s's files: make room, or move to %[1]s with --force", side)
+		case kept.LacksRoom:
+			t.say("Not kept, for lack of room: %s's files of %s on %s.", side, v.Name, v.Node)
+		case kept.Name != "":
+			t.say("Kept in %s on %s: %s.", side, v.Node, kept.Name)
+		}
+
+		return nil
+	})
 }
 
 func (t *takeover) prepareMembers(ctx context.Context, g *group, to fleet.Side) error {
@@ -191,24 +225,7 @@ func (t *takeover) takeLastLook(ctx context.Context, g *group) error {
 		m.Running = min(m.Running, groups[i].Members[j].Running)
 	}
 
-	var closed []port
-	err = t.retry(ctx, func(ctx context.Context) (err error) {
-		closed, err = t.machines.findClosed(ctx, g.ports())
-		return err
-	})
-	for _, m := range g.Members {
-		m.Ports = slices.DeleteFunc(m.Ports, func(p port) bool { return m.Running == 0 || slices.Contains(closed, p) })
-	}
-
-	return err
-}
-
-func (g *group) ports() (ports []port) {
-	for _, m := range g.Members {
-		ports = append(ports, m.Ports...)
-	}
-
-	return ports
+	return t.retry(ctx, func(ctx context.Context) error { return t.notePorts(ctx, g) })
 }
 
 // stop stops the members, and hands their data over.
@@ -280,6 +297,8 @@ func (t *takeover) start(ctx context.Context, g *group) error {
 		running, err := t.checkServing(ctx, g, to)
 		isLate := time.Since(began) >= t.request.Timeout
 		switch {
+		case errors.Is(err, errExposed):
+			return err
 		case err != nil && isLate:
 			return fmt.Errorf("after %s in %s, %w", t.request.Timeout, to, err)
 		case err != nil:
@@ -299,7 +318,7 @@ func (t *takeover) start(ctx context.Context, g *group) error {
 	}
 }
 
-// checkServing fails unless the members run on one side alone, and their ports accept connections. Its result stays the
+// checkServing fails unless the members run on one side alone, and their ports are as they were. Its result stays the
 // same for as long as none of them restarts.
 func (t *takeover) checkServing(ctx context.Context, g *group, side fleet.Side) (running string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -314,15 +333,8 @@ func (t *takeover) checkServing(ctx context.Context, g *group, side fleet.Side) 
 		return "", err
 	}
 
-	closed, err := t.machines.findClosed(ctx, g.ports())
-	if err != nil {
+	if err := t.checkPorts(ctx, g, side); err != nil {
 		return "", err
-	}
-
-	for _, m := range g.Members {
-		if i := slices.IndexFunc(m.Ports, func(p port) bool { return slices.Contains(closed, p) }); i >= 0 {
-			return "", fmt.Errorf("%s accepts no connection on %s", m.Name, m.Ports[i])
-		}
 	}
 
 	return running, t.checkStopped(ctx, g, side.Other())

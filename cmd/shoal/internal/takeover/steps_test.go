@@ -226,6 +226,28 @@ func TestOutcomes(t *testing.T) {
 			progress: "Shoal/done",
 			runs:     fleet.Shoal,
 		},
+		"a closed port opens": {
+			prepare: func(w *world) { w.isClosed[fleet.Docker] = true },
+			runs:    fleet.Docker,
+			want:    []string{"shop_db's port 80 is open in Shoal"},
+		},
+		"the way back is a risk": {
+			prepare: func(w *world) {
+				w.broken[fleet.Shoal] = true
+				w.risks.Add(fleet.Risk, "shop_data", "is empty in Shoal")
+			},
+			request:  request{Force: true},
+			progress: "Shoal/starting",
+			runs:     fleet.Shoal,
+			want:     []string{"RISK: is empty", "--undo --discard-changes shop"},
+		},
+		"the way back has no room for a copy": {
+			prepare:  func(w *world) { w.broken[fleet.Shoal], w.isFull = true, true },
+			request:  request{Force: true},
+			progress: "Shoal/starting",
+			runs:     fleet.Shoal,
+			want:     []string{"no room"},
+		},
 		"a failure pauses": {
 			prepare:  func(w *world) { w.broken[fleet.Shoal] = true },
 			request:  request{Pause: true},

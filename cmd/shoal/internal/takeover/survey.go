@@ -1,6 +1,7 @@
 package takeover
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -161,6 +162,7 @@ func (v *dockerView) describe(service swarm.Service) *member {
 	}
 
 	m.Image = carry.Image{Owner: m.Name, Name: spec.TaskTemplate.ContainerSpec.Image, IsTask: true}
+	m.usesHostGateway = namesHostGateway(spec.TaskTemplate.ContainerSpec.Hosts)
 	v.addLinks(m, &spec)
 	v.addTasks(m, &spec, v.tasks[service.ID])
 	addPorts(m, &spec)
@@ -280,6 +282,7 @@ func (v *dockerView) addTasks(m *member, spec *swarm.ServiceSpec, tasks []swarm.
 
 		if c, ok := v.containers[t.Status.ContainerStatus.ContainerID]; ok {
 			addContainer(m, spec, c, v.nodeNames[t.NodeID], slot)
+			checkBoundPorts(m, c, v.nodeNames[t.NodeID])
 		}
 	}
 
@@ -354,15 +357,37 @@ func listPorts(spec *swarm.ServiceSpec) []swarm.PortConfig {
 }
 
 func addPorts(m *member, spec *swarm.ServiceSpec) {
-	for _, p := range listPorts(spec) {
-		switch {
-		case p.PublishedPort == 0 || p.Protocol != network.TCP && p.Protocol != "":
-		case p.PublishMode != swarm.PortConfigPublishModeHost:
-			m.Ports = append(m.Ports, port{Number: uint16(p.PublishedPort)})
-		default:
-			for _, node := range m.Nodes {
-				m.Ports = append(m.Ports, port{Number: uint16(p.PublishedPort), Node: node})
+	for _, config := range listPorts(spec) {
+		nodes := []string{""}
+		if config.PublishMode == swarm.PortConfigPublishModeHost {
+			nodes = m.Nodes
+		}
+		if config.PublishedPort == 0 {
+			continue
+		}
+
+		for _, node := range nodes {
+			p := publication{
+				Number:   uint16(config.PublishedPort),
+				Target:   uint16(config.TargetPort),
+				Protocol: cmp.Or(config.Protocol, network.TCP),
+				Node:     node,
 			}
+
+			m.published = append(m.published, p)
+			if p.Protocol == network.TCP {
+				m.Ports = append(m.Ports, p.at(false))
+			}
+		}
+	}
+}
+
+// checkBoundPorts names the ports of a task that an option of Docker's gateway bridge binds to one address.
+func checkBoundPorts(m *member, c container.Summary, node string) {
+	for _, p := range c.Ports {
+		if p.IP.IsValid() && !p.IP.IsUnspecified() {
+			m.remarks.Add(fleet.Risk, m.Name, "has port %d only at %s of %s, and Shoal publishes it at all addresses: "+
+				"give it the label shoal.publish.from.%[1]d", p.PublicPort, p.IP, node)
 		}
 	}
 }

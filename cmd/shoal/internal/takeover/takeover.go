@@ -27,6 +27,8 @@ type request struct {
 	Timeout     time.Duration
 	// Pause leaves a move that has failed as it is.
 	Pause bool
+	// Force accepts the risks of the plan, but none of a move that turns around.
+	Force bool
 
 	// Secrets holds the files of --secrets, by name.
 	Secrets map[string][]byte

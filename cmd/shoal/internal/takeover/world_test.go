@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -38,6 +39,9 @@ type world struct {
 	starts   int
 	flaps    bool
 	isClosed map[fleet.Side]bool // its port
+	risks    fleet.Remarks       // of the way back
+	kept     []int               // the data of which there are copies
+	isFull   bool                // there is no room for one
 
 	stored   []byte
 	progress string
@@ -209,7 +213,16 @@ func (w *world) PlanVolumes(context.Context, []carry.Use, []string) ([]carry.Vol
 	return []carry.Volume{{Name: "shop_data", Node: "b", Move: w.isMoved}}, nil, nil
 }
 
-func (*world) PlanReturn(context.Context, []carry.Volume) (fleet.Remarks, error) { return nil, nil }
+func (w *world) PlanReturn(context.Context, []carry.Volume) (fleet.Remarks, error) {
+	return w.risks, nil
+}
+
+func (w *world) Keep(_ context.Context, _ carry.Volume, side fleet.Side) (carry.Kept, error) {
+	return carry.Kept{Name: "shop_data.before", LacksRoom: w.isFull}, w.call("keep in "+string(side), func() error {
+		w.kept = append(w.kept, w.data[side])
+		return nil
+	})
+}
 
 func (*world) PlanImage(context.Context, carry.Image, string) (fleet.Remarks, error) { return nil, nil }
 
@@ -229,6 +242,11 @@ func (w *world) Finish(_ context.Context, _ carry.Volume, to fleet.Side) error {
 	return w.call("finish to "+string(to), func() error {
 		if w.runs[to] || w.runs[to.Other()] {
 			w.t.Errorf("a last pass while %v run", w.runs)
+		}
+
+		old, next := w.data[to], w.data[to.Other()]
+		if !w.isMoved && old >= 0 && old != next && !slices.Contains(w.kept, old) {
+			w.t.Errorf("%s's data %d is replaced, and only %v is kept", to, old, w.kept)
 		}
 
 		w.copyData(to)
@@ -298,7 +316,7 @@ func (w *world) remove(context.Context, *group) error {
 
 // The machines.
 
-func (*world) planSettings(context.Context) (fleet.Remarks, error) { return nil, nil }
+func (*world) planSettings(context.Context, []*member) (fleet.Remarks, error) { return nil, nil }
 
 func (*world) addSettings(context.Context, func(context.Context, func(context.Context) error) error) error {
 	return nil
@@ -314,4 +332,8 @@ func (w *world) findClosed(_ context.Context, ports []port) (closed []port, err 
 	}
 
 	return closed, nil
+}
+
+func (*world) forecastPorts(context.Context, []publication) (map[publication]forecast, error) {
+	return nil, nil
 }

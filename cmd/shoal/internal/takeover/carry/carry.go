@@ -8,7 +8,7 @@
 //
 //   - If the side that it goes to has no files, passes fill a draft, the volume NAME.takeover. A rename ends that.
 //   - If that side has files, passes collect in a journal, which is applied after the last one. Whatever next wants
-//     that side's volume first completes a journal that a kill has left.
+//     that side's volume first completes a journal that a kill has left. The old files stay as NAME.before.
 //   - With --move, its directory is renamed, and the side that it leaves has none. No container starts there.
 //
 // The journal, the indexes and a note lie in _takeover/NAME, among Shoal's volumes. The note says which side is being
@@ -36,6 +36,10 @@ type Carrier interface {
 	PlanVolumes(ctx context.Context, uses []Use, move []string) ([]Volume, fleet.Remarks, error)
 	// PlanReturn checks that volumes can go back to Docker. It changes nothing.
 	PlanReturn(ctx context.Context, volumes []Volume) (fleet.Remarks, error)
+	// PlanLosses names those anonymous volumes of Shoal's tasks that have files. It changes nothing.
+	PlanLosses(ctx context.Context, uses []Use) (fleet.Remarks, error)
+	// Keep copies a side's volume to NAME.before on that side, unless that has been done. Nothing runs there.
+	Keep(ctx context.Context, v Volume, side fleet.Side) (Kept, error)
 	// Pass copies a volume's changes towards a side while the other one uses it. Neither side's volume changes.
 	Pass(ctx context.Context, v Volume, to fleet.Side) error
 	// Finish makes a last pass, after which the side's volume is as the other's, and its tasks find it. Both sides are
@@ -62,7 +66,7 @@ type Carrier interface {
 	Tidy(ctx context.Context) error
 }
 
-// Use is one mount of a volume by one of Docker's tasks or containers.
+// Use is one mount of a volume by a task or a container.
 type Use struct {
 	// Owner names the service or the plain container.
 	Owner string
@@ -94,6 +98,14 @@ type Volume struct {
 	IsExternal bool `json:",omitempty"`
 	// Move means that it is renamed instead of copied.
 	Move bool `json:",omitempty"`
+}
+
+// Kept is the outcome of [Carrier.Keep]. It is zero if there is nothing to keep.
+type Kept struct {
+	// Name is that of the copy.
+	Name string
+	// LacksRoom means that the disk does not hold one.
+	LacksRoom bool
 }
 
 // Image is what a service or a plain container runs in Docker. It is stored like a [Volume].

@@ -33,6 +33,7 @@ func newHost(docker, shoal client.APIClient) *host {
 func Register(fh *fleet.Host) {
 	h := newHost(fh.Docker, fh.Shoal)
 	opInspect.Handle(fh, h.inspect)
+	opKeep.Handle(fh, h.keep)
 	opPass.Handle(fh, h.withTwins((*twins).pass))
 	opFinish.Handle(fh, h.withTwins((*twins).finish))
 	opCancel.Handle(fh, h.withTwins((*twins).cancel))

@@ -87,7 +87,7 @@ func (c *carrier) findRoute(ctx context.Context, image Image, login string) (ima
 		}
 
 		digests = slices.DeleteFunc(digests, func(d string) bool { return !slices.Contains(own, d) })
-		r.hasDigest = r.hasDigest || len(found.RepoDigests) > 0
+		r.hasDigest = r.hasDigest || isFromRegistry(found)
 		r.isTagCurrent = r.isTagCurrent && slices.ContainsFunc(found.RepoTags, func(t string) bool {
 			return cluster.ImageName(t) == tag
 		})
@@ -102,6 +102,13 @@ func (c *carrier) findRoute(ctx context.Context, image Image, login string) (ima
 
 	r.isTagPublic = len(r.ids) > 0 && tag != "" && c.isInRegistry(ctx, tag, login)
 	return r, context.Cause(ctx)
+}
+
+// isFromRegistry reports whether Docker is known to have pulled or pushed an image. Its containerd store gives every
+// tag a digest, which is the image's ID.
+func isFromRegistry(found client.ImageInspectResult) bool {
+	return found.Identity != nil && len(found.Identity.Pull) > 0 ||
+		slices.ContainsFunc(found.RepoDigests, func(d string) bool { return !strings.HasSuffix(d, "@"+found.ID) })
 }
 
 // findIdleImage returns the ID that a name has on the first node that knows it, for a service without a task.

@@ -43,6 +43,9 @@ func TestImageRoutes(t *testing.T) {
 		"arm":      {RepoDigests: []string{"pg" + old}},
 		"built":    {RepoTags: []string{"pg:latest"}},
 		"replaced": {},
+		"built29":  {ID: old[1:], RepoTags: []string{"pg:latest"}, RepoDigests: []string{"pg" + old}},
+		"pulled29": {ID: old[1:], RepoTags: []string{"pg:latest"}, RepoDigests: []string{"pg" + old},
+			Identity: &image.Identity{Pull: make([]image.PullIdentity, 1)}},
 	}
 
 	for name, c := range map[string]struct {
@@ -60,8 +63,10 @@ func TestImageRoutes(t *testing.T) {
 		"built": {onA: "built", onB: "built", keepsTag: true, remarks: []string{"note db: its image is in no"}},
 		"built under a public name": {onA: "built", onB: "built", public: []string{"pg:latest"},
 			remarks: []string{"note"}},
-		"built anew since": {onA: "replaced", onB: "replaced", remarks: []string{"note"}},
-		"two builds":       {onA: "built", onB: "replaced", keepsTag: true, remarks: []string{"note db: runs diff"}},
+		"built into containerd":  {onA: "built29", onB: "built29", keepsTag: true, remarks: []string{"note"}},
+		"pulled into containerd": {onA: "pulled29", onB: "pulled29", remarks: []string{"note db: no registry"}},
+		"built anew since":       {onA: "replaced", onB: "replaced", remarks: []string{"note"}},
+		"two builds":             {onA: "built", onB: "replaced", keepsTag: true, remarks: []string{"note db: runs diff"}},
 		"two versions": {onA: "pulled", onB: "replaced", public: []string{"pg:latest", "pg" + old}, keepsTag: true,
 			remarks: []string{"risk db: runs different images on a and b, and would get the registry's pg:latest"}},
 	} {

@@ -9,6 +9,7 @@ import (
 // The operations of a node. Those that take an order do its part of the [Carrier]'s method of the same name.
 const (
 	opInspect fleet.Op[inspection, nodeVolumes] = "inspect-volumes"
+	opKeep    fleet.Op[volumeOrder, Kept]       = "keep"
 	opPass    fleet.Op[volumeOrder, none]       = "pass"
 	opFinish  fleet.Op[volumeOrder, none]       = "finish"
 	opCancel  fleet.Op[volumeOrder, none]       = "cancel"
@@ -17,8 +18,9 @@ const (
 	// opLoadImage takes an image's ID in Docker, and returns the one that it has in Shoal.
 	opLoadImage fleet.Op[string, string] = "load-image"
 
-	// opPrepareHelper gives Docker an image for the service that mounts secrets.
-	opPrepareHelper fleet.Op[none, helperFiles] = "prepare-helper"
+	// opPrepareHelper gives Docker an image for the service that mounts secrets, and returns its ID. Docker asks no
+	// registry for an ID.
+	opPrepareHelper fleet.Op[none, string] = "prepare-helper"
 	// opGuardHelper takes that service's name, and removes it when the caller leaves.
 	opGuardHelper fleet.Op[string, none]                      = "guard-helper"
 	opReadSecrets fleet.Op[secretsRequest, map[string][]byte] = "read-secrets"
@@ -96,14 +98,6 @@ const maxReserve = 1 << 30
 
 // room returns how much may be copied. The rest is for the programs that serve meanwhile.
 func (d disk) room() int64 { return max(0, d.Free-min((d.Used+d.Free)/50, maxReserve)) }
-
-// helperFiles is what the service that mounts secrets runs on a node.
-type helperFiles struct {
-	// ImageID names an empty image. Docker asks no registry for an ID.
-	ImageID string
-	// Program is the path of the node's client.
-	Program string
-}
 
 // secretsRequest asks for the secrets that a container of Docker has mounted under their IDs.
 type secretsRequest struct {

@@ -72,11 +72,7 @@ func (t *twins) pull(ctx context.Context, to fleet.Side, isStill bool) (*receive
 
 	t.neededRoom = 0
 	source := treecopy.Source{Dir: from.Mountpoint, IndexDir: filepath.Join(t.dir, "indexes"), Still: isStill}
-	pass, err := r.pullFrom(ctx, source)
-	for errors.Is(err, treecopy.ErrBusy) && wait.Sleep(ctx, busyInterval) == nil {
-		pass, err = r.pullFrom(ctx, source)
-	}
-
+	pass, err := r.pullWhenFree(ctx, source)
 	if errors.Is(err, errNoRoom) || errors.Is(err, unix.ENOSPC) {
 		return nil, t.giveRoomBack(ctx, r)
 	}
@@ -243,6 +239,16 @@ func (r *receiver) fills(dir string) bool {
 func roomAt(dir string) int64 {
 	d, _ := describeDisk(dir) // a disk that does not answer has no room
 	return d.room()
+}
+
+// pullWhenFree makes a pass, and waits for as long as others leave no memory for it.
+func (r *receiver) pullWhenFree(ctx context.Context, source treecopy.Source) (treecopy.Pass, error) {
+	pass, err := r.pullFrom(ctx, source)
+	for errors.Is(err, treecopy.ErrBusy) && wait.Sleep(ctx, busyInterval) == nil {
+		pass, err = r.pullFrom(ctx, source)
+	}
+
+	return pass, err
 }
 
 func (r *receiver) pullFrom(ctx context.Context, source treecopy.Source) (treecopy.Pass, error) {

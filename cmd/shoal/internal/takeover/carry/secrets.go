@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
@@ -88,12 +87,12 @@ func (c *carrier) chooseHelperNode(ctx context.Context) (chosen *fleet.Node, _ e
 func (c *carrier) runHelper(
 	ctx context.Context, n *fleet.Node, name string, secrets []swarm.Secret,
 ) (map[string][]byte, error) {
-	files, err := opPrepareHelper.Call(ctx, n, none{})
+	imageID, err := opPrepareHelper.Call(ctx, n, none{})
 	if err != nil {
 		return nil, err
 	}
 
-	spec := newHelperSpec(name, n.DockerID, files)
+	spec := newHelperSpec(name, n.DockerID, imageID)
 	container := spec.TaskTemplate.ContainerSpec
 	var req secretsRequest
 	for _, s := range secrets {
@@ -128,24 +127,15 @@ func (c *carrier) runHelper(
 	return opReadSecrets.Call(ctx, n, req)
 }
 
-func newHelperSpec(name, nodeID string, files helperFiles) swarm.ServiceSpec {
-	program := mount.Mount{
-		Type:     mount.TypeBind,
-		Source:   files.Program,
-		Target:   helperProgram,
-		ReadOnly: true,
-	}
-
+func newHelperSpec(name, nodeID, imageID string) swarm.ServiceSpec {
 	return swarm.ServiceSpec{
 		Annotations:  swarm.Annotations{Name: name},
 		EndpointSpec: &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR},
 		TaskTemplate: swarm.TaskSpec{
 			ContainerSpec: &swarm.ContainerSpec{
-				Image:      files.ImageID,
+				Image:      imageID,
 				Command:    append([]string{helperProgram}, fleet.Command(fleet.PartIdle)...),
 				StopSignal: "SIGKILL",
-				Mounts:     []mount.Mount{program},
-				Privileges: &swarm.Privileges{SELinuxContext: &swarm.SELinuxContext{Disable: true}}, // for that bind
 			},
 			LogDriver:     &swarm.Driver{Name: "none"},
 			Placement:     &swarm.Placement{Constraints: []string{"node.id==" + nodeID}},

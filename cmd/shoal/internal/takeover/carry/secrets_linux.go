@@ -1,11 +1,12 @@
 package carry
 
 import (
-	"bytes"
+	"archive/tar"
 	"context"
 	"fmt"
 	"io"
 	"os"
+	"sync"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
@@ -14,27 +15,52 @@ import (
 	"shoal.dev/shoal/cmd/internal/setup"
 )
 
-func (h *host) prepareHelper(ctx context.Context, _ none) (helperFiles, error) {
-	program, err := os.Executable()
-	if err != nil {
-		return helperFiles{}, err
-	}
-
+func (h *host) prepareHelper(ctx context.Context, _ none) (string, error) {
 	found, err := h.docker.ImageInspect(ctx, helperName)
 	if errdefs.IsNotFound(err) {
 		if err := h.importHelperImage(ctx); err != nil {
-			return helperFiles{}, err
+			return "", err
 		}
 
 		found, err = h.docker.ImageInspect(ctx, helperName)
 	}
 
-	return helperFiles{ImageID: found.ID, Program: program}, err
+	return found.ID, err
 }
 
+// writeProgram writes an archive that holds this program.
+func writeProgram(w io.Writer) error {
+	program, err := os.Open("/proc/self/exe")
+	if err != nil {
+		return err
+	}
+	defer program.Close()
+
+	info, err := program.Stat()
+	if err != nil {
+		return err
+	}
+
+	archive := tar.NewWriter(w)
+	if err := archive.WriteHeader(&tar.Header{Name: helperProgram[1:], Mode: 0o755, Size: info.Size()}); err != nil {
+		return err
+	}
+	if _, err := io.Copy(archive, program); err != nil {
+		return err
+	}
+
+	return archive.Close()
+}
+
+// importHelperImage puts the program into an image, since Docker's snap cannot bind a file of the host's /usr.
 func (h *host) importHelperImage(ctx context.Context) error {
-	const emptyTarSize = 1024
-	source := client.ImageImportSource{Source: bytes.NewReader(make([]byte, emptyTarSize)), SourceName: "-"}
+	reader, writer := io.Pipe()
+	var writing sync.WaitGroup
+	writing.Go(func() { writer.CloseWithError(writeProgram(writer)) })
+	defer writing.Wait()
+	defer reader.Close()
+
+	source := client.ImageImportSource{Source: reader, SourceName: "-"}
 	messages, err := h.docker.ImageImport(ctx, source, helperName, client.ImageImportOptions{})
 	if err != nil {
 		return err

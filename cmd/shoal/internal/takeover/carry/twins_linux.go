@@ -56,6 +56,8 @@ type note struct {
 	Writing fleet.Side `json:",omitempty"`
 	// CarriedAt holds for each side the time up to which its changes are the takeover's, or known to the other side.
 	CarriedAt map[fleet.Side]time.Time `json:",omitempty"`
+	// Kept holds each side's latest copy.
+	Kept map[fleet.Side]keptCopy `json:",omitempty"`
 }
 
 func (n note) isZero() bool { return n.Writing == "" && len(n.CarriedAt) == 0 }
@@ -217,24 +219,33 @@ func (t *twins) release(ctx context.Context, o volumeOrder) error {
 	return os.RemoveAll(t.dir)
 }
 
-// keepAsOld renames the files of Shoal's volume into the first of NAME.old, NAME.old2 and so on that has none.
+// keepAsOld renames the files of Shoal's volume into NAME.old.
 func (t *twins) keepAsOld(ctx context.Context, ours *volume.Volume) error {
+	old, err := t.createVacant(ctx, fleet.Shoal, oldSuffix, ours.Options)
+	if err != nil {
+		return err
+	}
+
+	return durable.Rename(ours.Mountpoint, old.Mountpoint)
+}
+
+// createVacant returns the first of a side's volumes NAME.SUFFIX, NAME.SUFFIX2 and so on that has no files.
+func (t *twins) createVacant(
+	ctx context.Context, side fleet.Side, suffix string, options map[string]string,
+) (*volume.Volume, error) {
 	for n := 1; n <= maxOldVolumes; n++ {
-		name := t.sibling(oldSuffix)
+		name := t.sibling(suffix)
 		if n > 1 {
 			name += strconv.Itoa(n)
 		}
 
-		old, err := t.create(ctx, fleet.Shoal, name, t.ownLabels(), ours.Options)
-		if err != nil {
-			return err
-		}
-		if t.isOwn(old) && isVacant(old) {
-			return durable.Rename(ours.Mountpoint, old.Mountpoint)
+		v, err := t.create(ctx, side, name, t.ownLabels(), options)
+		if err != nil || t.isOwn(v) && isVacant(v) {
+			return v, err
 		}
 	}
 
-	return fmt.Errorf("there are %d volumes with its old data in Shoal: remove some", maxOldVolumes)
+	return nil, fmt.Errorf("there are %d volumes with its old data in %s: remove some", maxOldVolumes, side)
 }
 
 // ownLabels returns the labels of a draft and of old data.

@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -264,4 +265,30 @@ func TestAFullDisk(t *testing.T) {
 	m.write(m.shoal, "large", "small")
 	m.do((*twins).finish, fleet.Docker)
 	m.checkHas(m.docker, "data", describe(t, m.shoal, "data"))
+}
+
+func TestWhatAWayBackReplacesIsKept(t *testing.T) {
+	keep := func(t *twins, ctx context.Context, o volumeOrder) error {
+		_, err := t.keep(ctx, o.To)
+		return err
+	}
+
+	for n, wasKilled := 1, true; wasKilled; n++ {
+		m := newMachine(t, newMemoryDir(t))
+		old, damaged := m.takeOver()
+		wasKilled = m.kill(n, keep, fleet.Docker)
+		m.checkHas(m.docker, "data.before", "", old)
+
+		m.do(keep, fleet.Docker)
+		m.do((*twins).finish, fleet.Docker)
+		m.checkHas(m.docker, "data.before", old)
+		m.checkHas(m.docker, "data", damaged)
+		m.checkVolumes(m.docker, "data", "data.before")
+
+		// The undo turns around.
+		m.write(m.docker, "dir/file", "worse")
+		m.do(keep, fleet.Shoal)
+		m.do((*twins).finish, fleet.Shoal)
+		m.checkHas(m.shoal, "data.before", damaged)
+	}
 }

@@ -33,14 +33,7 @@ type volumePlan struct {
 }
 
 func (c *carrier) PlanVolumes(ctx context.Context, uses []Use, move []string) ([]Volume, fleet.Remarks, error) {
-	var names []string
-	for _, u := range uses {
-		if u.Mount.Type == mount.TypeVolume && u.Mount.Source != "" {
-			names = append(names, u.Mount.Source)
-		}
-	}
-
-	p, err := c.newPlan(ctx, names)
+	p, err := c.newPlan(ctx, listNames(uses))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -68,6 +61,31 @@ func (c *carrier) PlanReturn(ctx context.Context, volumes []Volume) (fleet.Remar
 
 	p.returnVolumes(volumes)
 	return p.remarks, nil
+}
+
+func (c *carrier) PlanLosses(ctx context.Context, uses []Use) (fleet.Remarks, error) {
+	uses = slices.DeleteFunc(slices.Clone(uses), func(u Use) bool { return !u.IsAnonymous })
+	p, err := c.newPlan(ctx, listNames(uses))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, u := range uses {
+		p.noteLoss(u, p.pairAt(place{u.Node, u.Mount.Source}).Shoal)
+	}
+
+	return p.remarks, nil
+}
+
+func listNames(uses []Use) []string {
+	var names []string
+	for _, u := range uses {
+		if u.Mount.Type == mount.TypeVolume && u.Mount.Source != "" {
+			names = append(names, u.Mount.Source)
+		}
+	}
+
+	return names
 }
 
 // newPlan asks all nodes and the swarm about the volumes with these names.
@@ -113,7 +131,7 @@ func (p *volumePlan) takeVolumes(uses []Use, move []string) {
 		case cmp.Or(driver.Name, localDriver) != localDriver:
 			p.refusePlugin(cmp.Or(u.Mount.Source, u.Owner), driver.Name)
 		case u.IsAnonymous && u.IsTask:
-			p.noteLoss(u)
+			p.noteLoss(u, p.pairAt(place{u.Node, u.Mount.Source}).Docker)
 		case u.Mount.Source != "":
 			byName[u.Mount.Source] = append(byName[u.Mount.Source], u)
 		}
@@ -146,10 +164,10 @@ func (p *volumePlan) refusePlugin(subject, driver string) {
 }
 
 // noteLoss names a task's anonymous volume if that has files.
-func (p *volumePlan) noteLoss(u Use) {
-	if theirs := p.pairAt(place{u.Node, u.Mount.Source}).Docker; theirs.Files > 0 || theirs.Err != "" {
+func (p *volumePlan) noteLoss(u Use, state volumeState) {
+	if state.Files > 0 || state.Err != "" {
 		p.remarks.Add(fleet.Loss, u.Owner, "loses an anonymous volume of %s at %s on %s, as at any update",
-			text.Size(theirs.Size), u.Mount.Target, u.Node)
+			text.Size(state.Size), u.Mount.Target, u.Node)
 	}
 }
 
@@ -311,10 +329,13 @@ func (p *volumePlan) checkRoom(planned map[place]int64) {
 // returnVolumes plans the way back to Docker.
 func (p *volumePlan) returnVolumes(volumes []Volume) {
 	p.volumes = volumes
-	growth := map[string]int64{} // by node
+	growth, kept := map[string]int64{}, map[string]int64{} // by node
 	for _, v := range volumes {
 		if !v.IsExternal {
 			growth[v.Node] += p.returnVolume(v)
+		}
+		if pair := p.pairAt(place{v.Node, v.Name}); !v.Move && !pair.Docker.isVacant() {
+			kept[v.Node] += pair.Docker.Size
 		}
 	}
 
@@ -330,6 +351,9 @@ func (p *volumePlan) returnVolumes(volumes []Volume) {
 		if room := p.nodes[node].Disks[fleet.Docker].room(); growth[node] > room {
 			p.refuse(node, "has room for %s, and Docker's volumes grow by %s: make room",
 				text.Size(room), text.Size(growth[node]))
+		} else if growth[node]+kept[node] > room {
+			p.remarks.Add(fleet.Risk, node, "has no room to keep the %s that Shoal's data replaces in Docker: "+
+				"make room", text.Size(kept[node]))
 		}
 	}
 }
@@ -388,14 +412,14 @@ func (p *volumePlan) describeReturn(v Volume) {
 	case pair.Docker.isVacant():
 		p.remarks.Add(fleet.Note, v.subject(), "%s, copied back on %s", text.Size(pair.Shoal.Size), v.Node)
 	case pair.Shoal.Files == 0:
-		p.remarks.Add(fleet.Risk, v.subject(), "is empty in Shoal, so Docker's %s on %s would be deleted",
+		p.remarks.Add(fleet.Risk, v.subject(), "is empty in Shoal, so Docker's %s on %s would be set aside",
 			text.Size(pair.Docker.Size), v.Node)
 	case pair.Docker.HasOwnChanges:
-		p.remarks.Add(fleet.Risk, v.subject(), "has changed in Docker too, on %s, and those changes would be lost",
-			v.Node)
+		p.remarks.Add(fleet.Risk, v.subject(), "has changed in Docker too, on %s, and those changes would be "+
+			"set aside", v.Node)
 	default:
-		p.remarks.Add(fleet.Note, v.subject(), "its changes are copied back on %s; Shoal's gets the ending %s",
-			v.Node, oldSuffix)
+		p.remarks.Add(fleet.Note, v.subject(), "its changes are copied back on %s; Docker's files are kept with the "+
+			"ending %s, and Shoal's with %s", v.Node, keptSuffix, oldSuffix)
 	}
 }
 

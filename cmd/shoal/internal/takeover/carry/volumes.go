@@ -17,14 +17,24 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// The endings of the names of a volume's draft, and of its old data.
+// The endings of the names of a volume's draft, of Shoal's data after an undo, and of what a way back has replaced.
 const (
 	draftSuffix = ".takeover"
 	oldSuffix   = ".old"
+	keptSuffix  = ".before"
 )
 
 // settleTimeout limits the wait for a swarm to catch up with a change, such as the removal of a service.
 const settleTimeout = time.Minute
+
+func (c *carrier) Keep(ctx context.Context, v Volume, side fleet.Side) (Kept, error) {
+	n, err := c.fleet.Node(v.Node)
+	if err != nil || v.IsExternal || v.Move {
+		return Kept{}, err
+	}
+
+	return opKeep.Call(ctx, n, volumeOrder{Volume: v, To: side, ShoalRoot: n.ShoalRoot})
+}
 
 func (c *carrier) Pass(ctx context.Context, v Volume, to fleet.Side) error {
 	c.mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/docker/cli/cli/command"
@@ -82,6 +83,20 @@ type Facts struct {
 	DockerSwarmID string
 	// DockerRoot and ShoalRoot are the data-root of each, and DockerExecRoot is Docker's exec-root.
 	DockerRoot, DockerExecRoot, ShoalRoot string
+	// Addrs holds the addresses at which clients may reach the machine, the public ones first.
+	Addrs []netip.Addr
+}
+
+// AddrOf returns the node's address of a family, or "".
+func (n *Node) AddrOf(isIPv6 bool) string {
+	own, _ := netip.ParseAddr(n.Addr) // one that is invalid is passed over
+	for _, addr := range append([]netip.Addr{own}, n.Addrs...) {
+		if addr.IsValid() && addr.Is6() == isIPv6 {
+			return addr.String()
+		}
+	}
+
+	return ""
 }
 
 // API returns the machine's Engine API of a side.

@@ -7,13 +7,18 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
+	"net/netip"
+	"regexp"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -87,10 +92,37 @@ func (h *Host) readFacts(ctx context.Context, m *setup.Machine, nodeID string) (
 		facts.DockerSwarmID = info.Swarm.Cluster.ID
 	}
 
+	facts.Addrs, err = listAddrs()
+	if err != nil {
+		return facts, err
+	}
+
 	settings, err := m.DockerSettings()
 	if root, ok := settings["exec-root"]; ok {
 		err = json.Unmarshal(root, &facts.DockerExecRoot)
 	}
 
 	return facts, err
+}
+
+// containerInterface matches the names of the interfaces that either side makes.
+var containerInterface = regexp.MustCompile(`^(docker|shoal|veth|br-[0-9a-f]{12}$)`)
+
+func listAddrs() (found []netip.Addr, _ error) {
+	interfaces, err := net.Interfaces()
+	for _, i := range interfaces {
+		if i.Flags&net.FlagUp == 0 || containerInterface.MatchString(i.Name) {
+			continue
+		}
+
+		addrs, _ := i.Addrs() // it may be gone by now
+		for _, a := range addrs {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil && prefix.Addr().IsGlobalUnicast() {
+				found = append(found, prefix.Addr())
+			}
+		}
+	}
+
+	slices.SortStableFunc(found, func(a, b netip.Addr) int { return order.TrueFirst(!a.IsPrivate(), !b.IsPrivate()) })
+	return found, err
 }
