@@ -41,7 +41,7 @@ func TestAllMachinesLost(t *testing.T) {
 	}
 }
 
-// placeHost is the machine with the backups.
+// placeHost is the SFTP server.
 const placeHost = 8
 
 type disaster struct {
@@ -91,23 +91,25 @@ func newDisaster(t *testing.T, kind string) *disaster {
 	return d
 }
 
-// serveS3 starts SeaweedFS on the place's host, and returns a place's address there.
-func (d *disaster) serveS3() string {
-	weed, h := filepath.Join(d.Root, "bin/seaweedfs/bin/weed"), d.Host(placeHost)
+// serveS3 starts SeaweedFS on the laptop, and returns a place's address there. Its key is in the file place-key.
+func (lt laptop) serveS3() string {
+	weed := filepath.Join(lt.Root, "bin/seaweedfs/bin/weed")
 	if _, err := os.Stat(weed); err != nil {
-		d.t.Skipf("make bin/seaweedfs fetches an S3 server, with micromamba: %v", err)
+		lt.t.Skipf("make bin/seaweedfs fetches an S3 server, with micromamba: %v", err)
 	}
 
-	d.writeFile("place-key", []byte("lab:lab-secret\n"))
-	d.writeFile("s3.json", []byte(`{"identities": [{"name": "lab", "actions": ["Admin", "Read", "List", "Write"],
+	lt.writeFile("place-key", []byte("lab:lab-secret\n"))
+	lt.writeFile("s3/keys.json", []byte(`{"identities": [{"name": "lab", "actions": ["Admin", "Read", "List", "Write"],
 		"credentials": [{"accessKey": "lab", "secretKey": "lab-secret"}]}]}`))
-	d.onMachine(placeHost, fmt.Sprintf("cd %s; setsid %s server -dir=. -ip=%s -master.telemetry=false -volume.max=32 "+
-		"-s3 -s3.config=%s/s3.json </dev/null >weed.log 2>&1 &", h.Data, weed, h.Addr, laptopDir(d.Lab)))
+	server := lt.command(lt.t.Context(), "cd s3 && exec "+weed+" server -dir=. -ip="+lab.ClientAddr+
+		" -master.telemetry=false -volume.max=32 -s3 -s3.config=keys.json")
+	lt.check(server.Start())
+	lt.t.Cleanup(func() { _ = server.Wait() })
 
-	d.waitFor(2*time.Minute, "the S3 server answers", func(ctx context.Context) error {
-		return d.Command(ctx, 0, "curl", "-s", "--noproxy", "*", h.Addr+":8333").Run()
+	lt.waitFor(2*time.Minute, "the S3 server answers", func(ctx context.Context) error {
+		return lt.command(ctx, "curl -s "+lab.ClientAddr+":8333").Run()
 	})
-	return "s3:http://" + h.Addr + ":8333/backups"
+	return "s3:http://" + lab.ClientAddr + ":8333/backups"
 }
 
 func (lt laptop) targets(hosts ...int) (list string) {

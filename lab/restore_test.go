@@ -267,27 +267,33 @@ func TestRestoreFromReleases(t *testing.T) {
 	}
 }
 
-// TestRestoreFigures times a restore up to the start of its tasks beside restic alone, in turns. SHOAL_RESTORE is the
-// volume's size in MB.
+// TestRestoreFigures times a restore from S3 up to the start of its tasks beside restic alone, over three links.
+// SHOAL_RESTORE is the volume's size in MB.
 func TestRestoreFigures(t *testing.T) {
 	d := newDiaryLab(newTestLab(t, 4), cmp.Or(os.Getenv("SHOAL_RESTORE"), "100"))
-	d.protect()
+	address := d.serveS3()
+	d.run(d.on(1) + "secret create key place-key && " +
+		d.on(1) + "backup create --all --key-secret key --password-file password far " + address)
+	d.waitSaved(1)
 	d.check(d.Kill(t.Context(), 1))
+	d.check(os.RemoveAll(d.Host(1).Data))
 
-	for n := 2; n <= 4; n++ {
-		d.run("sync")
+	for i, rate := range []string{"", "1gbit", "500mbit"} {
+		n := i + 2
+		d.check(d.ImpairLink(t.Context(), n, lab.Impairment{Rate: rate}))
+		d.run("sync -f .")
+
 		began := time.Now()
-		d.run(`"$ROOT/bin/shoal-restic" -q --no-cache -r place -p password restore --tag shoal latest --target plain`)
+		d.run("AWS_ACCESS_KEY_ID=lab AWS_SECRET_ACCESS_KEY=lab-secret ip netns exec " + d.Host(n).Namespace +
+			` "$ROOT/bin/shoal-restic" -q --no-cache -p password restore --tag shoal latest --target plain -r ` + address)
 		plain := time.Since(began)
-		d.run("sync -f plain")
-		synced := time.Since(began)
-		d.run("rm -r plain; sync; cat /proc/loadavg")
+		d.run("sync -f .; rm -r plain; sync -f .; cat /proc/loadavg")
 
 		idle, began := d.daemonMemory(n, "VmHWM"), time.Now()
-		d.killAt(d.restoreOn(n), "Starting diary")
+		d.killAt(d.restoreOn(n)+" --key-file place-key --place "+address, "Starting diary")
 		took := time.Since(began)
-		t.Logf("restic %.1f s, %.1f s with a sync; Shoal %.1f s, or %.2f times; the daemon's peak from %d to %d MB",
-			plain.Seconds(), synced.Seconds(), took.Seconds(), took.Seconds()/plain.Seconds(),
+		t.Logf("%s: restic %.1f s, Shoal %.1f s, or %.2f times; the daemon's peak from %d to %d MB",
+			cmp.Or(rate, "no limit"), plain.Seconds(), took.Seconds(), took.Seconds()/plain.Seconds(),
 			idle>>10, d.daemonMemory(n, "VmHWM")>>10)
 
 		d.waitForDump(n)

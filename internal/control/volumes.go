@@ -112,6 +112,22 @@ func ambiguousVolume(snap *store.Snapshot, ref string, found []*cluster.Volume) 
 	return invalidArgument("volume %s is on %d nodes: name one of %s", ref, len(found), strings.Join(refs, ", "))
 }
 
+// findNodeForData returns the node that ref names. Of a new machine and lost ones with its hostname, that is the first.
+func findNodeForData(snap *store.Snapshot, ref string) (*cluster.Node, error) {
+	n, err := findRecord(snap, "node", ref, nodeName)
+	if err == nil {
+		return n, nil
+	}
+
+	up := slices.DeleteFunc(slices.Collect(store.List[*cluster.Node](snap)), func(n *cluster.Node) bool {
+		return nodeName(n) != ref || !homes.IsUp(snap, n.ID)
+	})
+	if len(up) != 1 {
+		return nil, err
+	}
+	return up[0], nil
+}
+
 func refusal(format string, args ...any) error {
 	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(format, args...))
 }
@@ -179,7 +195,7 @@ func (c *Control) beginMove(
 			return err
 		}
 
-		to, err := findRecord(tx.Snapshot, "node", req.Node, nodeName)
+		to, err := findNodeForData(tx.Snapshot, req.Node)
 		if err != nil {
 			return err
 		}
@@ -287,7 +303,7 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 
 	id := once.RecordID(ctx)
 	return m.Update(ctx, func(tx *store.Tx) error {
-		n, err := findRecord(tx.Snapshot, "node", req.Node, nodeName)
+		n, err := findNodeForData(tx.Snapshot, req.Node)
 		if err != nil {
 			return err
 		}

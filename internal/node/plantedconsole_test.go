@@ -25,7 +25,7 @@ func checkConsoleViews(t *testing.T, w *plantedSwarm, people ...roles.Person) {
 	add := func(name, ref string) {
 		attempts = append(attempts, newAttempt(http.MethodGet, "/api/views/"+name, "", ref))
 	}
-	for _, name := range []string{"overview", "sites", "volumes", "images", "requests", "progress/sizes"} {
+	for _, name := range []string{"overview", "sites", "volumes", "images", "requests", "progress/sizes", "backups"} {
 		add(name, "")
 	}
 	for _, ref := range slices.Concat(w.refs(ownStack), w.refs(otherStack), w.refs(noStack)) {

@@ -27,7 +27,9 @@ func DigestRecords(snap *store.Snapshot) string {
 			case *cluster.Volume: // each new task rewrites it
 				fmt.Fprintln(sum, o.ID, o.Home, o.Epoch, o.Settings, len(o.Users))
 			case *cluster.Certificate: // and each attempt this one
-				fmt.Fprintln(sum, o.ID, o.NotAfter.Unix())
+				if o.Issued() {
+					fmt.Fprintln(sum, o.ID, o.NotAfter.Unix())
+				}
 			case *cluster.Session:
 				fmt.Fprintln(sum, o.ID)
 			case *cluster.Service: // after a restore, a step or a trial that had ended must not begin again

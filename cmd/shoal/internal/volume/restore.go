@@ -109,7 +109,27 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 		return err
 	}
 
+	all, err := fetchVolumes(ctx, dockerCLI, "")
+	if err != nil {
+		return err
+	}
+	if err := checkNoOtherLost(v, all); err != nil {
+		return err
+	}
 	return awaitTasks(ctx, dockerCLI, v.ID)
+}
+
+// checkNoOtherLost returns an error if the tasks of a restored volume still wait for another.
+func checkNoOtherLost(v *cluster.VolumeStatus, all []cluster.VolumeStatus) error {
+	usesV := func(slot string) bool { return slices.Contains(v.UsedBy, slot) }
+	for _, other := range all {
+		for _, p := range other.Problems {
+			if p.Kind == cluster.VolumeLost && other.ID != v.ID && slices.ContainsFunc(other.UsedBy, usesV) {
+				return fmt.Errorf("the data is in place, but its tasks still wait: %s", daemon.Printable(p.Text))
+			}
+		}
+	}
+	return nil
 }
 
 // describeUnchecked returns a caveat for a backup that was chosen without listing its large place.

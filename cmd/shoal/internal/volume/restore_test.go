@@ -138,3 +138,13 @@ func TestARestoreWaitsForItsSlot(t *testing.T) {
 		}
 	}
 }
+
+func TestARestoreNamesTheOtherLostVolume(t *testing.T) {
+	lost := []cluster.VolumeProblem{{Kind: cluster.VolumeLost, Text: "volume data is lost"}}
+	all := []cluster.VolumeStatus{{ID: "data", UsedBy: []string{"db.1"}, Problems: lost}}
+	for slot, waits := range map[string]bool{"db.1": true, "web.1": false} {
+		if err := checkNoOtherLost(&cluster.VolumeStatus{UsedBy: []string{slot}}, all); (err != nil) != waits {
+			t.Errorf("%s: got %v, want an error: %v", slot, err, waits)
+		}
+	}
+}

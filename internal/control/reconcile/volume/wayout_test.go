@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func TestAFormerHomeOfALostVolumeMayMissItsDiskForABoot(t *testing.T) {
@@ -51,4 +52,17 @@ func TestTheAdviceForAHomeThatJoinsAgainLeadsToItsData(t *testing.T) {
 	current, _ := store.Get[*cluster.Volume](f.Store.Snapshot(), lost.ID)
 	f.remove(current)
 	f.wantOn("db", "a2")
+}
+
+func TestTheAdviceNamesTheBackupIfTheCopyIsDownToo(t *testing.T) {
+	f := newDatabase(t, protected("1", ""))
+	holder := f.volume().CopyOn[0]
+	plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) {
+		v.Settings.Backup.Place, v.FormerBackup = "far", cluster.BackupState{Place: "far", ID: "0123abcd"}
+	})
+
+	f.report(f.volume(), holder, cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
+	f.setState("a", swarm.NodeStateDown)
+	f.setState(holder, swarm.NodeStateDown)
+	f.wantProblem(f.volume(), "Or go on with a backup")
 }
