@@ -40,8 +40,9 @@ func newDiaryLab(tl *testLab, megabytes string) diaryLab {
 // on returns the beginning of a command to host n.
 func (d diaryLab) on(n int) string { return "shoal -H unix://" + d.Host(n).Socket + " " }
 
+// protect backs everything up. Without a retention, no prune changes or locks the place afterwards.
 func (d diaryLab) protect() {
-	d.run(d.on(1)+"backup create --all --password-file password far $PWD/place", "own disk")
+	d.run(d.on(1)+"backup create --all --keep all --password-file password far $PWD/place", "own disk")
 	d.waitSaved(1)
 }
 
@@ -273,7 +274,7 @@ func TestRestoreFigures(t *testing.T) {
 	d := newDiaryLab(newTestLab(t, 4), cmp.Or(os.Getenv("SHOAL_RESTORE"), "100"))
 	address := d.serveS3()
 	d.run(d.on(1) + "secret create key place-key && " +
-		d.on(1) + "backup create --all --key-secret key --password-file password far " + address)
+		d.on(1) + "backup create --all --keep all --key-secret key --password-file password far " + address)
 	d.waitSaved(1)
 	d.check(d.Kill(t.Context(), 1))
 	d.check(os.RemoveAll(d.Host(1).Data))

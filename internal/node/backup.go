@@ -33,7 +33,7 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	st, records, err := n.planRestore(r, backup)
+	st, records, err := n.planFileRestore(r, backup)
 	if err != nil {
 		return "", err
 	}
@@ -63,8 +63,8 @@ func (n *localNode) startRestored(ctx context.Context, st *state, records *store
 	return st.NodeID, nil
 }
 
-// planRestore checks a request, and returns the manager's state and the records of the backup.
-func (n *localNode) planRestore(r httpapi.RestoreRequest, backup io.Reader) (*state, *store.Store, error) {
+// planFileRestore checks a request, and returns the manager's state and the records of the backup.
+func (n *localNode) planFileRestore(r httpapi.RestoreRequest, backup io.Reader) (*state, *store.Store, error) {
 	st, err := n.planRestoredState(r)
 	if err != nil {
 		return nil, nil, err

@@ -2,12 +2,15 @@ package node
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"slices"
+	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/api/console"
 	"shoal.dev/shoal/internal/api/console/view"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -32,6 +35,14 @@ func checkConsoleViews(t *testing.T, w *plantedSwarm, people ...roles.Person) {
 		for _, kind := range []string{"service/", "requests/", "canary/"} {
 			add(kind+url.PathEscape(ref), ref)
 		}
+	}
+
+	admin := roles.Person{Name: "ada", Grants: []cluster.Grant{"admin"}}
+	req := httptest.NewRequestWithContext(roles.WithPerson(t.Context(), admin), http.MethodGet, "/api/views/backups", nil)
+	answer := httptest.NewRecorder()
+	throughConsole.gate.ServeHTTP(answer, req)
+	if !strings.Contains(answer.Body.String(), `"records"`) {
+		t.Errorf("an admin's view of the backups is %s, want the records in it", answer.Body)
 	}
 
 	var found []string

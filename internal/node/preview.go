@@ -65,7 +65,7 @@ func (n *localNode) PreviewRestore(
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	st, records, err := n.planRestore(r, backup)
+	st, records, err := n.planFileRestore(r, backup)
 	if err != nil {
 		return none, err
 	}
