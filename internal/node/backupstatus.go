@@ -92,9 +92,11 @@ func backupFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 	f := doctor.Finding{Check: "backups", Level: doctor.Warning}
 	switch sw := snap.Swarm(); {
 	case sw.IsRestoring():
-		f.Found, f.Remedy = "no task starts until the restore has ended", "shoal swarm restore --place "+sw.Restore.Address
+		f.Found = "no task starts until the restore has ended"
+		f.Remedy = "shoal swarm restore --place " + sw.Restore.Address
 	case sw.IsDrill():
-		f.Found, f.Remedy = "this swarm is a drill, and reaches nothing outside", "shoal uninstall --purge, when it is over"
+		f.Found = "this swarm is a drill, and reaches nothing outside"
+		f.Remedy = "shoal uninstall --purge, when it is over"
 	case snap.Count(cluster.KindVolume)+snap.Count(cluster.KindSecret)+snap.Count(cluster.KindImage) > 0:
 		f.Found, f.Remedy = describeBackups(snap, now).Summary, "shoal backup status"
 	}

@@ -122,7 +122,8 @@ func findRecords(ctx context.Context, req shoalapi.RestoreRequest, plan *cluster
 // chooseRecords returns the last records before end, which may be zero. It does not guess among several swarms: the
 // newest may be an empty one that somebody has pointed at the place since.
 func chooseRecords(files []restic.SwarmFile, swarmID string, end time.Time) (none restic.SwarmFile, _ error) {
-	files = slices.DeleteFunc(slices.Clone(files), func(f restic.SwarmFile) bool { return f.Name != restic.RecordsFile })
+	isOther := func(f restic.SwarmFile) bool { return f.Name != restic.RecordsFile }
+	files = slices.DeleteFunc(slices.Clone(files), isOther)
 	if len(files) == 0 {
 		return none, errors.New("the place has no records of a swarm. To get its volumes, make a new swarm, " +
 			"add the place with shoal backup create --password-file, and use shoal volume restore")

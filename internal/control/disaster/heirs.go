@@ -62,7 +62,7 @@ func chooseHeirs(
 }
 
 // passLabels gives each machine the labels of the nodes that it replaces. Where their tasks could still not follow, it
-// adds the constraints in the way to [cluster.LabelMeets]. Specs stay as they are, so that the next deploy changes nothing.
+// adds the constraints in the way to [cluster.LabelMeets].
 func passLabels(snap *store.Snapshot, plan *cluster.RestorePlan, heirs map[string]*cluster.RestoreMachine) {
 	for i := range plan.Machines {
 		plan.Machines[i].Labels = map[string]string{}

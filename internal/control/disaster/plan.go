@@ -1,4 +1,4 @@
-// Package disaster answers what the loss of all machines would cost, and how a swarm comes back from it. It does no I/O.
+// Package disaster answers what the loss of all machines would cost, and how a swarm comes back. It does no I/O.
 //
 //  1. [DescribeBackups] lists what is saved where, while the swarm lives.
 //  2. [Plan] takes the records of a backup, and chooses a new machine for each old node and a backup for each volume.
@@ -128,7 +128,7 @@ func chooseBackup(
 	best := cluster.RestoreVolume{ID: v.ID, Ref: homes.Ref(snap, v)}
 	for _, place := range slices.Sorted(maps.Keys(backups)) {
 		for _, b := range backups[place] {
-			if b.VolumeID != v.ID {
+			if b.VolumeID != v.ID || cluster.IsAnchor(v.Name) { // an anchor's backup lacks its folder
 				continue
 			}
 
@@ -182,7 +182,8 @@ func describeDump(plan *cluster.RestorePlan, v *cluster.Volume, volumes []*clust
 		dump := plan.Volumes[i]
 		if other.Settings.Backup.Before != "" && dump.To != "" && slices.ContainsFunc(other.Users, usesV) {
 			return fmt.Sprintf("\nThen load the dump of %s. The next backup overwrites it, so take a copy: "+
-				"shoal volume restore --from %s --id %.8s --to %s old-dump", other.Name, dump.Place, dump.Backup.ID, dump.To)
+				"shoal volume restore --from %s --id %.8s --to %s old-dump",
+				other.Name, dump.Place, dump.Backup.ID, dump.To)
 		}
 	}
 	return ""
@@ -197,8 +198,8 @@ func checkRoom(plan *cluster.RestorePlan) error {
 	var errs []error
 	for _, m := range plan.Machines {
 		if needs[m.Hostname] > m.Room {
-			errs = append(errs, fmt.Errorf("the disk of %s is too small: it has room for %s, and its part of the backups "+
-				"takes %s. Use a larger disk, or more machines",
+			errs = append(errs, fmt.Errorf("the disk of %s is too small: it has room for %s, "+
+				"and its part of the backups takes %s. Use a larger disk, or more machines",
 				m.Hostname, text.Size(max(m.Room, 0)), text.Size(needs[m.Hostname])))
 		}
 	}
@@ -218,7 +219,7 @@ func listWarnings(snap *store.Snapshot, plan *cluster.RestorePlan) (warnings []s
 		p := svc.Spec.TaskTemplate.Placement
 		runsIt := func(m cluster.RestoreMachine) bool { return cluster.SupportsPlatform(p.Platforms, m.Platform) }
 		if p != nil && !slices.ContainsFunc(plan.Machines, runsIt) {
-			warnings = append(warnings, "the image of "+svc.Spec.Name+" is for another processor than these machines have")
+			warnings = append(warnings, "the image of "+svc.Spec.Name+" is for another processor than the machines'")
 		}
 	}
 
@@ -253,12 +254,14 @@ func warnOfLaterVolumes(snap *store.Snapshot, plan *cluster.RestorePlan, backups
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("there are later backups of volumes that these records lack (%s): see shoal volume restore",
+	return []string{fmt.Sprintf("the records lack volumes that were saved later (%s): see shoal volume restore",
 		text.ListSome(slices.Sorted(maps.Keys(names)), namesShown))}
 }
 
 // warnOfLaterReleases names the stacks with a revision that is newer than their data, which lacks its migrations.
-func warnOfLaterReleases(snap *store.Snapshot, plan *cluster.RestorePlan, volumes []*cluster.Volume) (warnings []string) {
+func warnOfLaterReleases(
+	snap *store.Snapshot, plan *cluster.RestorePlan, volumes []*cluster.Volume,
+) (warnings []string) {
 	warned := map[string]bool{"": true}
 	for i, v := range volumes {
 		_, stack := v.Subject()
@@ -269,8 +272,9 @@ func warnOfLaterReleases(snap *store.Snapshot, plan *cluster.RestorePlan, volume
 		}
 
 		warned[stack] = true
-		warnings = append(warnings, fmt.Sprintf("stack %s was deployed after the backup of %s. If that ran a migration, "+
-			"repeat it with shoal service run, or choose a time before the deploy with --at", stack, v.Name))
+		warnings = append(warnings, fmt.Sprintf("stack %s was deployed after the backup of %s. "+
+			"If that ran a migration, repeat it with shoal service run, or choose a time before the deploy with --at",
+			stack, v.Name))
 	}
 	return warnings
 }

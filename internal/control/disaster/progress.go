@@ -84,7 +84,8 @@ func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time)
 			s.Problem = "waits for volume " + lacks[s.Name]
 		default: // without its database, it may never become healthy
 			s.Problem = cmp.Or(verdict.Reason, string(verdict.State))
-			s.Awaited = verdict.State != status.Failed && (verdict.Young > 0 || !lacksData[cluster.DataOwner(&svc.Spec)])
+			s.Awaited = verdict.State != status.Failed &&
+				(verdict.Young > 0 || !lacksData[cluster.DataOwner(&svc.Spec)])
 		}
 		all = append(all, s)
 	}
@@ -138,7 +139,8 @@ func listPorts(snap *store.Snapshot, addr string) (sites []shoalapi.RestoredSite
 		for _, p := range svc.Endpoint.Ports {
 			if p.PublishedPort != 0 && p.PublishMode != "host" && svc.Spec.Labels[cluster.LabelPublishAddress] == "" {
 				at := net.JoinHostPort(addr, fmt.Sprint(p.PublishedPort))
-				sites = append(sites, shoalapi.RestoredSite{URL: fmt.Sprintf("%s/%s (%s)", at, p.Protocol, svc.Spec.Name)})
+				url := fmt.Sprintf("%s/%s (%s)", at, p.Protocol, svc.Spec.Name)
+				sites = append(sites, shoalapi.RestoredSite{URL: url})
 			}
 		}
 	}

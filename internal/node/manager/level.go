@@ -38,7 +38,7 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 	level = max(level, 1)
 	if s.IsSealed() && level < cluster.Level5 { // it would not confine its tasks, nor heed a place's mark
-		return errdefs.ErrInvalidArgument.WithMessage("a restore or a drill needs a newer version of Shoal on this node")
+		return errdefs.ErrInvalidArgument.WithMessage("a restore or drill needs a newer version of Shoal on this node")
 	}
 	if role != swarm.NodeRoleManager || level >= s.FeatureLevel() {
 		return nil

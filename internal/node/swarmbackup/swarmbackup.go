@@ -1,8 +1,8 @@
-// Package swarmbackup is the leader's job that keeps the swarm's records, and the images that only the swarm has, in the
-// places that cover them: every night, and soon after a change.
+// Package swarmbackup is the leader's job that keeps the swarm's records, and the images that only the swarm has, in
+// the places that cover them: every night, and soon after a change.
 //
-// The images go first, and the records name their archive, so the newest records always have their images. What has been
-// saved is in each place's record, where a new leader finds it.
+// The images go first, and the records name their archive, so the newest records always have their images. What has
+// been saved is in each place's record, where a new leader finds it.
 package swarmbackup
 
 import (
@@ -108,7 +108,8 @@ func (s *saver) run(ctx context.Context) {
 			*s = saver{Job: s.Job, name: s.name, access: access}
 		}
 		if s.index != snap.Index() {
-			s.index, s.recordsDigest, s.imagesDigest = snap.Index(), disaster.DigestRecords(snap), disaster.DigestImages(snap)
+			s.index = snap.Index()
+			s.recordsDigest, s.imagesDigest = disaster.DigestRecords(snap), disaster.DigestImages(snap)
 		}
 
 		pause := checkInterval

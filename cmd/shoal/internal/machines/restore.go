@@ -87,7 +87,7 @@ func (u *upRun) previewRestore(ctx context.Context) error {
 	case !u.restore.IsWanted() || u.swarm != nil:
 		return nil
 	case slices.ContainsFunc(u.machines, func(m *machine) bool { return m.needsInstall(u.source.version) }):
-		fmt.Fprintln(u.cli.Out(), "Not checked: the backups. Their plan comes after the installation, before the question.")
+		fmt.Fprintln(u.cli.Out(), "Not checked: the backups. Their plan comes after the installation.")
 		return nil
 	}
 	return u.planRestore(ctx, founder(u.machines))

@@ -44,7 +44,7 @@ type Run struct {
 // AddFlags adds the options of a restore, and the named one for the place's address.
 func (r *Run) AddFlags(to *pflag.FlagSet, placeFlag string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
-	f.StringVar(&r.Request.Plan.Address, placeFlag, "", "Bring a lost swarm back from the backup place at this `address`")
+	f.StringVar(&r.Request.Plan.Address, placeFlag, "", "Restore a lost swarm from the backup place at this `address`")
 	f.StringVar(&r.passwordFile, "password-file", "", "The `file` with the place's password")
 	f.StringVar(&r.keyFile, "key-file", "", "The `file` with the place's S3 or SSH key")
 	f.StringVar(&r.at, "at", "", "Take the last backups up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
@@ -127,7 +127,8 @@ func (r *Run) CheckContinues(begun *cluster.Restore) error {
 // Plan has the first of the machines, which cli reaches, read the place. It returns the plan as a text.
 func (r *Run) Plan(ctx context.Context, cli command.Cli, machines []cluster.RestoreMachine) (string, error) {
 	r.Request.Plan.Machines = machines
-	if err := daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathRestorePlan, r.Request, &r.Request.Plan); err != nil {
+	err := daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathRestorePlan, r.Request, &r.Request.Plan)
+	if err != nil {
 		return "", daemon.WithoutPreamble(err)
 	}
 	return describePlan(r.Request.Plan, time.Now()), nil

@@ -73,7 +73,8 @@ func resume(ctx context.Context, cli command.Cli) error {
 			continue
 		}
 
-		req := cluster.VolumeRequest{Volume: v.ID, Node: v.To, Backup: cluster.BackupRef{Place: v.Place, ID: v.Backup.ID}}
+		req := cluster.VolumeRequest{Volume: v.ID, Node: v.To}
+		req.Backup = cluster.BackupRef{Place: v.Place, ID: v.Backup.ID}
 		if err := daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathVolumeRestore, req, nil); err != nil {
 			return daemon.WithoutPreamble(err)
 		}
@@ -159,7 +160,7 @@ func explainStop(s shoalapi.RestoreStatus) error {
 				"  To start empty: shoal volume forget %[6]s\n", v.Ref, v.Backup.ID, v.Err, v.Place, v.To, v.ID)
 		}
 	}
-	return errors.New(daemon.PrintableLines(b.String() + "No task has started. Repeat the command to try again or go on"))
+	return errors.New(daemon.PrintableLines(b.String() + "No task has started. Repeat the command to go on"))
 }
 
 func checkWhole(s shoalapi.RestoreStatus) error {

@@ -144,7 +144,8 @@ func ReadSecretFile(in io.Reader, file string) (string, error) {
 
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
 	if req.All != nil && *req.All || req.Records != nil && *req.Records || req.Keep != "" || req.TakeBack {
-		feature := cluster.Feature{Name: "a place for the whole swarm", Level: cluster.Level5} // an older leader ignores it
+		// An older leader would ignore these.
+		feature := cluster.Feature{Name: "a place for the whole swarm", Level: cluster.Level5}
 		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
 			return err
 		}
@@ -217,7 +218,7 @@ repository opens. After --all=false, the volumes that it has added keep it.`,
 	cmd.Flags().StringVar(&address, "address", "", "Where the repository is now")
 	cmd.Flags().StringVar(&secret, "key-secret", "", keySecretUsage)
 	cmd.Flags().BoolVar(&newHostKey, "new-host-key", false, "Trust the key that the SFTP server has now")
-	cmd.Flags().BoolVar(&req.TakeBack, "take-back", false, "Write here again, although the swarm was restored elsewhere")
+	cmd.Flags().BoolVar(&req.TakeBack, "take-back", false, "Write here again after the swarm was restored elsewhere")
 	addCoverFlags(cmd.Flags(), &req)
 	return cmd
 }

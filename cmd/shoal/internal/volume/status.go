@@ -33,7 +33,8 @@ has failed or is late.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s shoalapi.BackupStatus
-			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
+			ctx := cmd.Context()
+			body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
 			if err != nil {
 				return daemon.ExplainOldManager(err, "shoal backup status")
 			}

@@ -1,6 +1,6 @@
 // Package restore is the planner that takes a swarm through the steps of its [cluster.Restore]. Once the machines have
-// joined, it gives them their labels and begins a move from a backup for each volume. When all volumes are back, it lets
-// the other planners go on.
+// joined, it gives them their labels and begins a move from a backup for each volume. When all volumes are back, it
+// lets the other planners go on.
 //
 // A volume that fails holds the restore until a user repeats its move, chooses another backup or forgets it.
 package restore
@@ -61,7 +61,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (p
 	return plan
 }
 
-// FindMachines returns a restored swarm's ready nodes by hostname, and the machines of its plan that are not among them.
+// FindMachines returns a restored swarm's ready nodes by hostname, and its plan's machines that are not among them.
 func FindMachines(snap *store.Snapshot) (nodes map[string]*cluster.Node, absent []string) {
 	nodes = map[string]*cluster.Node{}
 	for n := range store.List[*cluster.Node](snap) {

@@ -70,8 +70,8 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 	}
 }
 
-// defaultPlaceOf returns what [cluster.Volume.DefaultPlace] should be. A place would protect the record of a volume that
-// is gone, so it waits for the home to report data.
+// defaultPlaceOf returns what [cluster.Volume.DefaultPlace] should be. A place would protect the record of a volume
+// that is gone, so it waits for the home to report data.
 func (b *planBuilder) defaultPlaceOf(v *cluster.Volume) string {
 	switch r := v.HomeReport(); {
 	case b.placeForAll == nil, v.Declared[cluster.LabelBackup] != "", cluster.IsAnchor(v.Name), len(v.Owners) == 0:
