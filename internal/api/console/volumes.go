@@ -92,7 +92,7 @@ func (s *Server) fetchBackups(ctx context.Context, r view.Reader) (*shoalapi.Bac
 		return nil, errdefs.ErrPermissionDenied.WithMessage("only an admin sees the backups of the whole swarm")
 	}
 
-	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathBackupStatus, nil, nil)
+	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathBackupStatus, nil, http.Header{})
 	if err != nil {
 		return nil, err
 	}
