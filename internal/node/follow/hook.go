@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
@@ -19,6 +20,7 @@ const (
 	maxHookBody = 25 << 20
 
 	headerSignature = "X-Hub-Signature-256" // GitHub's, which Gitea and Forgejo send too
+	headerBitbucket = "X-Hub-Signature"     // the same; beside the first, GitHub has SHA-1 here
 	headerToken     = "X-Gitlab-Token"
 
 	hookRefusal = "wrong secret, or no stack of this name follows Git with --hook-secret"
@@ -59,7 +61,7 @@ func (h Hooks) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func provesSecret(r *http.Request, secret string) bool {
-	signature := r.Header.Get(headerSignature)
+	signature := cmp.Or(r.Header.Get(headerSignature), r.Header.Get(headerBitbucket))
 	if signature == "" {
 		return hmac.Equal([]byte(cluster.HashToken(r.Header.Get(headerToken))), []byte(cluster.HashToken(secret)))
 	}

@@ -47,6 +47,7 @@ func TestHooks(t *testing.T) {
 	large := strings.Repeat("x", maxHookBody+1)
 	for name, c := range map[string]struct{ stack, header, proof, body, want string }{
 		"GitHub":                  {"shop", headerSignature, signature, body, accepted},
+		"Bitbucket":               {"shop", headerBitbucket, signature, body, accepted},
 		"GitLab":                  {"shop", headerToken, secret, body, accepted},
 		"another body":            {"shop", headerSignature, signature, "Hello", refused},
 		"a wrong token":           {"shop", headerToken, "guess", body, refused},

@@ -205,11 +205,9 @@ func (s *session) fetchPack(tip string) (*memory.Storage, error) {
 	request.Wants = []plumbing.Hash{plumbing.NewHash(tip)}
 	request.Depth = packp.DepthCommits(1)
 	_ = request.Capabilities.Set(capability.Shallow) // it takes no value
-	for _, unwanted := range []capability.Capability{
-		capability.MultiACK, capability.MultiACKDetailed, capability.ThinPack, capability.Sideband,
-	} {
-		request.Capabilities.Delete(unwanted)
-	}
+	// multi_ack stays, since Azure DevOps demands it. It changes nothing for a client that has no commits.
+	request.Capabilities.Delete(capability.ThinPack)
+	request.Capabilities.Delete(capability.Sideband)
 
 	var text bytes.Buffer
 	if err := request.UploadRequest.Encode(&text); err != nil {

@@ -7,6 +7,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -131,6 +132,24 @@ func TestFetch(t *testing.T) {
 		if _, _, err := f.checkOut(remote, newest); err != nil {
 			t.Errorf("%s, a commit with a parent: %v", remote.URL, err)
 		}
+	}
+}
+
+// Azure DevOps is reported to answer so.
+func TestFetchFromAServerThatDemandsMultiAck(t *testing.T) {
+	f := newFixture(t)
+	remote := f.serveHTTPS(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := must(io.ReadAll(r.Body))
+		if r.Method == http.MethodPost && !bytes.Contains(body, []byte("multi_ack")) {
+			http.Error(w, "Clients must support multi-ack", http.StatusBadRequest)
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		f.server.Handler("").ServeHTTP(w, r)
+	}))
+
+	if _, _, err := f.checkOut(remote, f.commit); err != nil {
+		t.Error(err)
 	}
 }
 
