@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -89,7 +90,7 @@ func (d *Deployment) describeBinds() files.Stack {
 
 		AllowsUntracked: slices.Contains(d.opts.Allow, files.AllowUntracked),
 		Spread:          map[string]string{},
-		Pulled:          map[string]bool{},
+		NotCode:         map[string]bool{},
 		Corrects:        d.stack.Corrects,
 	}
 
@@ -98,10 +99,12 @@ func (d *Deployment) describeBinds() files.Stack {
 		name := strings.TrimPrefix(spec.Name, prefix)
 		stack.Containers[name] = *spec.TaskTemplate.ContainerSpec
 		stack.Spread[name] = files.ExplainSpread(&spec)
-		stack.Pulled[name] = true
 	}
-	for _, b := range d.stack.Builds() {
-		delete(stack.Pulled, b.Service)
+	for _, bind := range stack.Binds {
+		stack.NotCode[bind.Source] = !slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool {
+			below, err := filepath.Rel(bind.Path, b.Context)
+			return b.Service == bind.Service && err == nil && filepath.IsLocal(below)
+		})
 	}
 	for name, s := range d.current {
 		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})

@@ -114,7 +114,7 @@ func (p *planner) needsFilling(ctx context.Context, binds []compose.Bind, s *ori
 		l, err := p.readCopy(ctx, p.describeFilling(b, *s))
 		return err == nil && len(p.findWrittenData(b, l.listing)) > 0
 	}
-	mayHoldState := s.untracked != nil || p.stack.Pulled[services[0]]
+	mayHoldState := s.untracked != nil || p.stack.NotCode[binds[0].Source]
 	isNeeded := isShared || isFolder && mayHoldState || slices.ContainsFunc(binds, holdsData)
 	if !isNeeded {
 		return false

@@ -37,8 +37,8 @@ type Stack struct {
 	AllowsUntracked bool
 	// Spread has the reason for each service whose tasks cannot all use one volume; see [ExplainSpread].
 	Spread map[string]string
-	// Pulled has the services whose image the project does not build. What those bind is not their code.
-	Pulled map[string]bool
+	// NotCode has the sources from which their service's image is not built.
+	NotCode map[string]bool
 	// Corrects is [compose.Stack.Corrects]. If it is nil, no source becomes a filled volume.
 	Corrects func(service, effect string) bool
 }
