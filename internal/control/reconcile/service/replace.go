@@ -257,7 +257,9 @@ func (b *planBuilder) restartTask(s *slot) {
 // attempt is counted.
 func (b *planBuilder) evictTask(s *slot, reason string) {
 	cur := s.current
-	if restartCondition(cur) == swarm.RestartPolicyConditionNone {
+	// In Compose, restart: "no" is about the end of the program or its machine, and servers have it too.
+	isMoved := cluster.IsCorrected(cur.Labels) && cur.JobIteration == nil && !cur.Ended() && b.isOnReadyNode(cur)
+	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isMoved {
 		b.addGroup(s.String()+" has finished: "+reason, desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
 	}
@@ -272,6 +274,11 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 	}
 
 	b.replaceTask(s, t, reason)
+}
+
+func (b *planBuilder) isOnReadyNode(t *cluster.Task) bool {
+	n, ok := b.snap.Node(t.NodeID)
+	return ok && n.Status.State == swarm.NodeStateReady
 }
 
 // deferStart holds a new task in the ready state until its predecessors have stopped; see promoteTask.
