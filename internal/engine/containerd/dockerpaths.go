@@ -31,18 +31,23 @@ func (e *Engine) SetDockerPaths(toShoal bool) { e.takesDockerPaths.Store(toShoal
 // get Shoal's instead.
 func (e *Engine) resolveBindSource(source string) string {
 	clean := filepath.Clean(source)
-	ours := ""
+	ours, isThere := "", exists
 	if clean == "/var/run/docker.sock" || clean == "/run/docker.sock" {
-		ours = e.cfg.Socket
+		ours, isThere = e.cfg.Socket, isSocket // a bind of both it and /run leaves a mount point there
 	} else if rest, ok := strings.CutPrefix(clean, dockerRoot); ok && (rest == "" || rest[0] == '/') {
 		ours = e.cfg.Root + rest
 	}
 
-	if ours == "" || !e.takesDockerPaths.Load() && exists(source) || !exists(ours) {
+	if ours == "" || !e.takesDockerPaths.Load() && isThere(source) || !exists(ours) {
 		return source
 	}
 
 	return ours
+}
+
+func isSocket(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().Type() == os.ModeSocket
 }
 
 func exists(path string) bool {
