@@ -15,6 +15,9 @@ import (
 	"github.com/docker/cli/cli/context/docker"
 	cliflags "github.com/docker/cli/cli/flags"
 	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/multiplex"
 )
 
 // configureSSH makes ssh://USER@HOST addresses run `shoal system dial-stdio` on the remote host instead of docker.
@@ -60,15 +63,22 @@ func withSSH(host string) (client.Opt, error) {
 		return nil, err
 	}
 
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := helper.Dialer(ctx, network, addr)
+	dialer := multiplex.NewDialer(func(ctx context.Context) (net.Conn, error) {
+		conn, err := helper.Dialer(ctx, "", "")
 		if pipes, ok := conn.(halfCloser); ok {
 			conn = sshConn{pipes}
 		}
 		return conn, err
-	}
-
+	})
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.Dial(ctx) }
 	return client.WithDialContext(dial), nil
+}
+
+// replaceDialStdio lets `system dial-stdio` serve all the connections of a client that asks for that.
+func replaceDialStdio(root *cobra.Command, dc *command.DockerCli) {
+	findSubcommand(findSubcommand(root, "system"), "dial-stdio").RunE = func(cmd *cobra.Command, _ []string) error {
+		return multiplex.Serve(cmd.Context(), os.Stdin, os.Stdout, dc.Client().Dialer())
+	}
 }
 
 // halfCloser is a connection whose directions can be closed separately.

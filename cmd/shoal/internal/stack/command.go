@@ -42,7 +42,6 @@ With names, deploy only those services and what they depend on.
 Files and name are found as Compose finds them. The exit code is 0 only if its
 revision is live, or waits for you to promote its canaries.`,
 	})
-	cmd.Annotations["category-top"] = "1"
 
 	flags := cmd.Flags()
 	flags.StringArrayP("file", "f", nil, `Compose file, or "-" to read from stdin (default compose.yaml)`)

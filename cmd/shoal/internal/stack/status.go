@@ -33,7 +33,6 @@ The exit code is 1 if that revision or a service has failed.`,
 			return printStatus(ctx, dockerCLI, args[0])
 		},
 	})
-	cmd.Annotations["category-top"] = "1"
 
 	checkRoleFirst(cmd, dockerCLI, cluster.RoleViewer)
 	defaultToFolder(cmd, dockerCLI)

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+)
+
+// helpGroups lists the commands that the first help page describes, in the order in which a user needs them. It only
+// names the others, which are Docker's.
+var helpGroups = []struct{ title, names string }{
+	{"Your application", "deploy status compose console edge backup alert debug port-forward"},
+	{"Machines", "up node doctor upgrade takeover setup uninstall"},
+	{"The swarm", "stack service secret config volume network ports top dns registry token policy swarm"},
+}
+
+const rootUsage = `Usage:  shoal [OPTIONS] COMMAND
+
+{{.Short}}
+{{listCommands .}}
+
+Global Options:
+{{wrappedFlagUsages . | trimRightSpace}}
+
+Run 'shoal COMMAND --help' for more information on a command.
+`
+
+// meant holds the commands for the words that other tools have.
+var meant = map[string]string{
+	"down":     "compose down",
+	"init":     "swarm init",
+	"join":     "swarm join",
+	"plan":     "deploy --dry-run",
+	"restore":  "up --restore",
+	"rollback": "stack rollback",
+	"scale":    "service scale",
+}
+
+func init() { cobra.AddTemplateFunc("listCommands", listCommands) }
+
+// groupHelp gives the root a help page of its own. The other commands inherit docker/cli's.
+func groupHelp(root *cobra.Command) {
+	root.SetUsageTemplate("{{if .HasParent}}" + root.UsageTemplate() + "{{else}}" + rootUsage + "{{end}}")
+}
+
+func listCommands(root *cobra.Command) string {
+	var page strings.Builder
+	var described, others []string
+	for _, group := range helpGroups {
+		fmt.Fprintf(&page, "\n%s:\n", group.title)
+		for name := range strings.FieldsSeq(group.names) {
+			fmt.Fprintf(&page, "  %-13s %s\n", name, findSubcommand(root, name).Short)
+			described = append(described, name)
+		}
+	}
+
+	for _, c := range root.Commands() {
+		if c.IsAvailableCommand() && !slices.Contains(described, c.Name()) {
+			others = append(others, c.Name())
+		}
+	}
+	return page.String() + "\nContainers, images and contexts:\n" + progress.Wrap("  "+strings.Join(others, ", "), "  ")
+}
+
+// suggestCommand adds to the error for an unknown command what may have been meant.
+func suggestCommand(err error, root *cobra.Command, args []string) error {
+	parent, rest, _ := root.Find(args)
+	if parent == nil || !parent.HasSubCommands() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
+		return err
+	}
+
+	parent.SuggestionsMinimumDistance = 2
+	found := parent.SuggestionsFor(rest[0])
+	if parent == root && meant[rest[0]] != "" {
+		found = []string{meant[rest[0]]}
+	}
+	if len(found) == 0 || len(found) > 3 {
+		return err
+	}
+
+	path := parent.CommandPath() + " "
+	return fmt.Errorf("%w\n\nYou may mean '%s%s'", err, path, strings.Join(found, "' or '"+path))
+}
