@@ -50,10 +50,10 @@ func TestNeedsOf(t *testing.T) {
 		{Needs{ReadOnly: true, Previewable: true}, `POST /shoal/v1/swarm/backup`},
 		{Needs{Previewable: true}, `
 			POST /networks/create, DELETE /networks/x, POST /networks/prune, POST /swarm/init, POST /swarm/join,
-			GET /shoal/v1/boot, POST /shoal/v1/reboot,
 			POST /swarm/leave, POST /shoal/v1/swarm/address, POST /shoal/v1/swarm/restore, DELETE /shoal/v1/logs,
 			POST /shoal/v1/backups/x/swarm`},
 		{Needs{}, `
+			POST /shoal/v1/reboot,
 			POST /containers/create, PUT /containers/x/archive, POST /images/create, DELETE /volumes/x, PUT /volumes/x,
 			POST /networks/x/connect, POST /networks/x/disconnect, POST /swarm/unlock, POST /shoal/v1/dryruns,
 			POST /shoal/v1/dryruns/node, DELETE /shoal/v1/dryruns/x, POST /shoal/v1/backups/x/password,
