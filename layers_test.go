@@ -163,7 +163,7 @@ var foreign = []struct {
 	{"github.com/evanw/esbuild", []string{"internal/api/console/web/bundle"}},
 	{"github.com/chromedp", []string{"lab/browser"}},
 	{"github.com/tidwall/btree", []string{"internal/cluster/store"}},
-	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/lib/tunnel", "cmd/internal/setup"}},
+	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/lib/tunnel", "cmd/internal/setup", "cmd/shoal/internal/multiplex"}},
 	{"go.etcd.io/bbolt", []string{"internal/cluster/consensus", "internal/agent", "internal/engine/*"}},
 	{"github.com/containerd/containerd/v2", []string{"internal/engine/*", "cmd/containerd-shim-shoal-v1"}},
 	{"github.com/google/nftables", []string{"internal/network/*", "internal/edge/floating"}},

@@ -21,7 +21,7 @@ var helpGroups = []struct{ title, names string }{
 const rootUsage = `Usage:  shoal [OPTIONS] COMMAND
 
 {{.Short}}
-{{listCommands .}}
+%s
 
 Global Options:
 {{wrappedFlagUsages . | trimRightSpace}}
@@ -40,11 +40,10 @@ var meant = map[string]string{
 	"scale":    "service scale",
 }
 
-func init() { cobra.AddTemplateFunc("listCommands", listCommands) }
-
 // groupHelp gives the root a help page of its own. The other commands inherit docker/cli's.
 func groupHelp(root *cobra.Command) {
-	root.SetUsageTemplate("{{if .HasParent}}" + root.UsageTemplate() + "{{else}}" + rootUsage + "{{end}}")
+	page := fmt.Sprintf(rootUsage, listCommands(root))
+	root.SetUsageTemplate("{{if .HasParent}}" + root.UsageTemplate() + "{{else}}" + page + "{{end}}")
 }
 
 func listCommands(root *cobra.Command) string {
