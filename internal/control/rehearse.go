@@ -183,8 +183,8 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	c.Repeats = status.UpdateFailed(s) || rollout.IsRollingBack(old) || runsJobs && status.IsJob(s)
 
 	// Docker's deploy leaves a task that has failed for good, unless others wait for it.
-	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	isWanted := c.IsAwaited || !runsJobs && policy.Condition == swarm.RestartPolicyConditionNone
+	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	isWanted := c.IsAwaited || !runsJobs && restart.Condition == swarm.RestartPolicyConditionNone
 	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) ||
 		rollout.WasCutShort(snap, old)
 	if (isWanted && hasStopped || !c.IsAwaited && isStoppedServer(snap, old)) &&
@@ -196,8 +196,8 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 // isStoppedServer reports whether a service that is meant to answer requests has a task that is done for good. Compose's
 // `up` starts such a container again. It does the same for a seed, which a deploy leaves alone.
 func isStoppedServer(snap *store.Snapshot, s *cluster.Service) bool {
-	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	if !cluster.IsCorrected(s.Spec.Labels) || policy.Condition != swarm.RestartPolicyConditionOnFailure {
+	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	if !cluster.IsCorrected(s.Spec.Labels) || restart.Condition != swarm.RestartPolicyConditionOnFailure {
 		return false
 	}
 

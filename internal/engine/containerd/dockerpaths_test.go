@@ -40,7 +40,7 @@ func serveWord(t *testing.T, path, word string) (stop func()) {
 // daemon restart.
 func TestDockerPaths(t *testing.T) {
 	fx := sharedFixture(t)
-	if exists("/var/run/docker.sock") || exists(dockerRoot) {
+	if isSocket("/var/run/docker.sock") || exists(dockerRoot) {
 		t.Skip("Docker's socket or data directory exists on this host")
 	}
 
