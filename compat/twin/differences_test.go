@@ -52,7 +52,7 @@ var differences = []*difference{
 		what:    "A secret or a config",
 		docker:  "Has its file's owner and mode",
 		shoal:   "Is in memory, with its `uid`, `gid` and `mode`: by default root's, and 0444",
-		lines:   `confined (owner:\S+ .* => 0:0 444|tmpfs:\S+  => .*)`,
+		lines:   `confined owner:\S+ .* => 0:0 444`,
 		shownBy: "process",
 	},
 	{
