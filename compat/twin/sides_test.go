@@ -110,7 +110,7 @@ func newSides(t *testing.T, l *lab.Lab, p *project, asStack bool) (docker, shoal
 	stack := p.name + "-stack"
 	for _, s := range []*side{docker, shoal} {
 		s.up = "docker stack deploy --detach=false --compose-file compose.yaml " + stack
-		s.down = "docker stack rm --detach=false " + stack
+		s.down = "docker stack rm " + stack // with --detach=false, the client can miscount ended tasks and never return
 	}
 	docker.enter = "docker exec $(docker ps --quiet --filter name=^" + stack + "_$1.1) $2"
 	shoal.enter = "docker exec " + stack + "_$1.1 $2"
