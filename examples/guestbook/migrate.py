@@ -1,5 +1,6 @@
 """Applies the files of migrations/ that the database has not seen: all of them, or none."""
 
+import sys
 from pathlib import Path
 
 import psycopg
@@ -10,7 +11,7 @@ with psycopg.connect(connect_timeout=5) as db:
 
     for file in sorted(Path("migrations").glob("*.sql")):
         if file.name not in applied:
-            print("Applying", file.name, flush=True)
+            print("Applying", file.name, file=sys.stderr)
             try:
                 db.execute(file.read_text())
             except psycopg.Error as error:
