@@ -76,11 +76,15 @@ func (m *Manager) localHealth() healthReport {
 
 	var fs unix.Statfs_t
 	if unix.Statfs(m.cfg.Dir, &fs) == nil {
-		r.DiskFree = fs.Bavail * uint64(fs.Bsize)
-		r.DiskTotal = fs.Blocks * uint64(fs.Bsize)
+		r.DiskFree, r.DiskTotal = usableSpace(fs)
 	}
 
 	return r
+}
+
+// usableSpace leaves reserved blocks out of both figures, as df's percentage and "disk-full" do.
+func usableSpace(fs unix.Statfs_t) (free, total uint64) {
+	return fs.Bavail * uint64(fs.Bsize), (fs.Blocks - fs.Bfree + fs.Bavail) * uint64(fs.Bsize)
 }
 
 func (m *Manager) handleHealth(w http.ResponseWriter, _ *http.Request) {

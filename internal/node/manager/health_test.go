@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
@@ -123,5 +124,12 @@ func TestAManagerReportsItself(t *testing.T) {
 	if r.Leader != "m1" || r.LastIndex == 0 || r.LastContact < 0 || r.NotAfter != m.cfg.Identity.Get().NotAfter() ||
 		r.DiskTotal == 0 || r.DiskFree > r.DiskTotal {
 		t.Errorf("%+v", r)
+	}
+}
+
+func TestReservedBlocksAreNotUsed(t *testing.T) {
+	free, total := usableSpace(unix.Statfs_t{Bsize: 10, Blocks: 250, Bfree: 190, Bavail: 20})
+	if free != 200 || total != 800 {
+		t.Errorf("%d of %d bytes are free, want 200 of 800", free, total)
 	}
 }
