@@ -28,6 +28,7 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -64,6 +65,8 @@ type Config struct {
 	HostGateways []netip.Addr // see ledger.HostGateways
 	Runtime      string       // the runc binary
 	CgroupParent string
+	// Defaults, if set, has the DNS settings of build steps.
+	Defaults *container.HostConfig
 	// AppArmor loads the profile for build steps and returns its name, or "" for none.
 	AppArmor func() (string, error)
 	Log      *slog.Logger

@@ -7,10 +7,12 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"time"
 
 	"github.com/containerd/containerd/v2/defaults"
 	buildkit "github.com/moby/buildkit/client"
+	"github.com/moby/buildkit/executor/oci"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/util/grpcerrors"
 	"google.golang.org/grpc"
@@ -24,6 +26,9 @@ const (
 	childName = "shoal-buildkit"
 	// childOOMScore has a host that lacks memory kill BuildKit after its steps, and before containers and the daemon.
 	childOOMScore = "900"
+	// heapFloorBytes is the size of an allocation that is never touched. Without it, BuildKit's small heap would be
+	// collected several times in each build.
+	heapFloorBytes = 24 << 20
 )
 
 // childSettings is what BuildKit's process reads from its standard input. See [Config].
@@ -36,6 +41,7 @@ type childSettings struct {
 	CgroupParent   string
 	AppArmor       string // the profile's name
 	HostGateways   []string
+	DNS            *oci.DNSConfig
 	GCPolicy       []buildkit.PruneInfo
 }
 
@@ -48,6 +54,8 @@ type child struct {
 // RunChild serves BuildKit for the daemon that has started this process, until its standard input ends. The process
 // must exit then.
 func RunChild() error {
+	defer runtime.KeepAlive(make([]byte, heapFloorBytes))
+
 	var c child
 	if err := gob.NewDecoder(os.Stdin).Decode(&c.cfg); err != nil {
 		return fmt.Errorf("%s is for the daemon's own use: %w", ChildArg, err)

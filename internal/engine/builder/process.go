@@ -17,6 +17,8 @@ import (
 	"github.com/containerd/containerd/v2/defaults"
 	controlapi "github.com/moby/buildkit/api/services/control"
 	buildkit "github.com/moby/buildkit/client"
+	"github.com/moby/buildkit/executor/oci"
+	"github.com/moby/moby/api/types/container"
 	"google.golang.org/grpc"
 )
 
@@ -97,8 +99,23 @@ func (b *Builder) prepareChild() (*childSettings, error) {
 		CgroupParent: b.cfg.CgroupParent,
 		AppArmor:     profile,
 		HostGateways: b.hostGateways(),
+		DNS:          stepDNS(b.cfg.Defaults),
 		GCPolicy:     gcPolicy(b.cfg.Cache),
 	}, nil
+}
+
+// stepDNS returns the settings that replace the host's in a step's resolv.conf, or nil.
+func stepDNS(d *container.HostConfig) *oci.DNSConfig {
+	if d == nil || len(d.DNS)+len(d.DNSSearch)+len(d.DNSOptions) == 0 {
+		return nil
+	}
+
+	dns := &oci.DNSConfig{SearchDomains: d.DNSSearch, Options: d.DNSOptions}
+	for _, addr := range d.DNS {
+		dns.Nameservers = append(dns.Nameservers, addr.String())
+	}
+
+	return dns
 }
 
 // serveChild serves the daemon's sockets until stop is called, which waits for the calls that are under way.

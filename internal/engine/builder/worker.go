@@ -174,6 +174,7 @@ func (c *child) workerOpt() (base.WorkerOpt, error) {
 		DefaultCgroupParent: expandSlice(c.cfg.CgroupParent),
 		ProcessMode:         oci.ProcessSandbox,
 		ApparmorProfile:     c.cfg.AppArmor,
+		DNS:                 c.cfg.DNS,
 		OOMScoreAdj:         new(stepOOMScore),
 		ResourceMonitor:     &resources.Monitor{}, // the zero value measures nothing
 	}, networks)

@@ -30,6 +30,7 @@ func (e *Engine) builderConfig(root string) builder.Config {
 		FetchBase:     e.images.FetchBase,
 		Sandboxes:     e.cfg.Sandboxes,
 		HostGateways:  e.cfg.HostGateways,
+		Defaults:      e.cfg.Defaults,
 		Runtime:       e.cfg.Runtime,
 		CgroupParent:  e.cfg.CgroupParent,
 		AppArmor:      e.host.LoadDefaultAppArmor,
