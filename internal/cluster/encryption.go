@@ -42,10 +42,8 @@ type Switch struct {
 // Encrypts reports whether the swarm's new networks are encrypted.
 func (s *Swarm) Encrypts() bool { return s != nil && s.Spec.Labels[LabelEncrypt] == "true" }
 
-// sharedRanges are not routed on the internet, though not private either: those of carriers' NAT (RFC 6598), which
-// VPNs use too, and of benchmarks (RFC 2544, RFC 5180).
-var sharedRanges = []netip.Prefix{
-	netip.MustParsePrefix("100.64.0.0/10"),
+// benchmarkRanges are not routed on the internet, though not private either (RFC 2544, RFC 5180).
+var benchmarkRanges = []netip.Prefix{
 	netip.MustParsePrefix("198.18.0.0/15"),
 	netip.MustParsePrefix("2001:2::/48"),
 }
@@ -53,13 +51,15 @@ var sharedRanges = []netip.Prefix{
 // IsPublic reports whether traffic to an address may cross the internet.
 func IsPublic(a netip.Addr) bool {
 	a = a.Unmap()
-	isShared := slices.ContainsFunc(sharedRanges, func(p netip.Prefix) bool { return p.Contains(a) })
-	return a.IsGlobalUnicast() && !a.IsPrivate() && !isShared
+	return !IsPrivate(a) && !slices.ContainsFunc(benchmarkRanges, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// TunnelAddr returns the address for tunnels to the node: its data path address, or else the one that its manager
-// sees. It is zero if there is neither.
+// TunnelAddr returns the address for tunnels to the node: its router's behind NAT, else its data path address, or else
+// the one that its manager sees. It is zero if there is none.
 func (n *Node) TunnelAddr() netip.Addr {
+	if n.IsBehindNAT() {
+		return n.Uplink.NAT.Outer
+	}
 	if n.DataPathAddr.IsValid() {
 		return n.DataPathAddr
 	}

@@ -25,5 +25,20 @@ func (n *Node) PeerAddr() string {
 	if n.DataPathAddr.IsValid() {
 		host = n.DataPathAddr.String()
 	}
+	return n.withPeerPort(host)
+}
+
+// PeerAddrFor returns [Node.PeerAddr] as it is for one caller, which may be nil. It is "" if a router is in the way.
+func (n *Node) PeerAddrFor(caller *Node) string {
+	switch {
+	case !n.IsBehindNAT():
+		return n.PeerAddr()
+	case caller != nil && caller.Uplink.NAT.Reaches.Has(n.ID):
+		return n.withPeerPort(n.Uplink.NAT.Inner.String())
+	}
+	return ""
+}
+
+func (n *Node) withPeerPort(host string) string {
 	return net.JoinHostPort(host, strconv.Itoa(cmp.Or(int(n.Encryption.Port), defaultPeerPort)))
 }

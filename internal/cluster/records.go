@@ -54,6 +54,8 @@ type Node struct {
 	Stop NodeStop `json:"Stop,omitzero"`
 	// Boot is a hint of [Level5].
 	Boot NodeBoot `json:"Boot,omitzero"`
+	// Uplink is a hint of [Level5].
+	Uplink Uplink `json:"Uplink,omitzero"`
 }
 
 // NodeBoot tells the machine that is a node from those that have a copy of its disk.
@@ -231,6 +233,7 @@ func (n *Node) MergeState(from Object) {
 	n.Addrs = f.Addrs
 	n.Stop = f.Stop
 	n.Boot = f.Boot
+	n.Uplink = f.Uplink
 }
 
 // MergeState implements [Object].

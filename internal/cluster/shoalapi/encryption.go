@@ -18,6 +18,8 @@ type SwarmEncryption struct {
 	Plain []string
 	// Public names the nodes whose tunnels end at a public address, sorted.
 	Public []string
+	// BehindNAT names the nodes that others cannot call, sorted. Their tunnels need encryption.
+	BehindNAT []string `json:",omitempty"`
 	// Ports are the UDP ports on which nodes receive encrypted traffic, sorted.
 	Ports []uint16
 	// Step is that of the switch under way, from 1 to 3, or 0.
@@ -32,19 +34,24 @@ const PlainTextWarning = "traffic between nodes is plain text"
 // EncryptCommand is the way out of [SwarmEncryption.Exposure].
 const EncryptCommand = "shoal swarm update --encrypt"
 
-// Exposure names the networks whose plain text may cross the internet, or returns "".
+// Exposure names the networks whose plain text may cross the internet or has to pass NAT, or returns "".
 func (e *SwarmEncryption) Exposure() string {
-	if len(e.Plain) == 0 || len(e.Public) == 0 {
+	if len(e.Plain) == 0 || len(e.Public)+len(e.BehindNAT) == 0 {
 		return ""
 	}
 
 	const shown = 10
+	plain := fmt.Sprintf("%s on %s %s",
+		PlainTextWarning, text.Plural(len(e.Plain), "network"), text.ListSome(e.Plain, shown))
+	if len(e.BehindNAT) > 0 {
+		return plain + ", though only encrypted tunnels pass the NAT of " + text.ListSome(e.BehindNAT, shown)
+	}
+
 	has := "has a public address"
 	if len(e.Public) > 1 {
 		has = "have public addresses"
 	}
-	return fmt.Sprintf("%s on %s %s, though %s %s", PlainTextWarning,
-		text.Plural(len(e.Plain), "network"), text.ListSome(e.Plain, shown), text.ListSome(e.Public, shown), has)
+	return fmt.Sprintf("%s, though %s %s", plain, text.ListSome(e.Public, shown), has)
 }
 
 // Warnings returns [SwarmEncryption.Exposure], or a switch that ended unconfirmed, with the way out, or nil.

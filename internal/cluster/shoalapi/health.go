@@ -63,6 +63,8 @@ type NetworkCheck struct {
 	// Silent lists the nodes that are not down but did not respond. Down lists the nodes that were skipped.
 	Silent []UncheckedNode
 	Down   []UncheckedNode
+	// Tunnels holds the ways of the nodes behind NAT, each tried with packets.
+	Tunnels []Tunnel `json:",omitempty"`
 	// Warnings lists settings that are probably wrong but may be intended.
 	Warnings []string `json:",omitempty"`
 }

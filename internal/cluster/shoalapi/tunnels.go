@@ -18,6 +18,8 @@ type Tunnel struct {
 	// From and To are the nodes' names.
 	From, To string
 	Status   TunnelStatus
+	// Via names the manager that relays between them. It is empty if they send to each other.
+	Via string `json:",omitempty"`
 	// Found describes the result, with the way out of a fault.
 	Found string
 	// Remedy is a shell command, if one helps. Found names the nodes to run it on.
