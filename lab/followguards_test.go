@@ -35,3 +35,44 @@ func TestFollowGitKeepsToTheGuards(t *testing.T) {
 	}
 	fl.waitPrints(1, "service ls", "swarm.alt/shop/web")
 }
+
+// TestFollowAMonorepo has a submodule that the stack reads, and another and a file in LFS that it does not.
+func TestFollowAMonorepo(t *testing.T) {
+	const pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 1\n"
+	fl := newFollowLab(t, 1)
+	fl.shoal(1, "secret", "create", "for-all", fl.writeFile("token", gitToken))
+	theme, err := fl.server.Commit("theme", "Begin", map[string]string{"style": "blue"})
+	fl.check(err)
+
+	fl.commit("all", "Begin", map[string]string{
+		"docs/logo.psd": pointer,
+		"Dockerfile":    "FROM busybox\nCOPY theme web /\nARG SHOAL_COMMIT\nENV BUILT=$SHOAL_COMMIT\n",
+		"web/page":      "hello",
+		"compose.yaml": `services:
+  web:
+    build: {context: ., args: [SHOAL_COMMIT]}
+    environment: [SHOAL_COMMIT]
+    command: sh -c 'echo $$(cat /style) $$BUILT $$SHOAL_COMMIT; sleep 600'
+    stop_grace_period: 0s
+    deploy: {update_config: {monitor: 1s}}
+`,
+	})
+	_, err = fl.server.AddSubmodule("all", "docs/theme", "https://other.test/theme", theme)
+	fl.check(err)
+	id, err := fl.server.AddSubmodule("all", "theme", "../theme", theme)
+	fl.check(err)
+
+	url := strings.Replace(fl.url, "//", "//acme@", 1) + "all"
+	follow := []string{"stack", "follow", "-d", "--git", url, "--ca", fl.caFile, "--secret", "for-all", "shop"}
+	fl.shoal(1, follow...)
+	fl.waitPrints(1, "stack following shop", "State: failed", "--allow submodules")
+
+	follow = append(follow, "--allow", "submodules")
+	fl.shoal(1, follow...)
+	fl.waitPrints(1, "stack following shop", "State: deployed")
+	fl.waitPrints(1, "service logs shop_web", "blue "+id+" "+id)
+
+	fl.commit("all", "Add a film", map[string]string{"web/film": pointer})
+	fl.shoal(1, follow...)
+	fl.waitPrints(1, "stack following shop", "State: failed", "web/film is in Git LFS")
+}

@@ -24,7 +24,10 @@ const (
 )
 
 // AnchorClaims name a project. A [CITrust] needs one, because strangers share its issuer.
-var AnchorClaims = []string{"repository_id", "project_id", "sub"}
+var AnchorClaims = slices.Concat(firstAnchors, []string{"repositoryUuid", "oidc.circleci.com/project-id"})
+
+// firstAnchors are those of [Level4].
+var firstAnchors = []string{"repository_id", "project_id", "sub"}
 
 // checkedClaims are checked for every JWT, or differ in each.
 var checkedClaims = []string{"iss", "aud", "exp", "nbf", "iat", "jti"}
@@ -84,11 +87,24 @@ func (t *CITrust) Validate() error {
 		}
 	}
 
-	if !slices.ContainsFunc(AnchorClaims, func(name string) bool { return t.Claims[name] != "" }) {
+	if !t.hasOneOf(AnchorClaims) {
 		return invalidArgument("strangers share an issuer, so a claim must name your project: " +
-			"add --claim repository_id=ID (GitHub), project_id=ID (GitLab) or sub=SUBJECT")
+			"add --claim repository_id=ID (GitHub), project_id=ID (GitLab), repositoryUuid={UUID} (Bitbucket), " +
+			"oidc.circleci.com/project-id=ID or sub=SUBJECT")
 	}
 	return nil
+}
+
+func (t *CITrust) hasOneOf(claims []string) bool {
+	return slices.ContainsFunc(claims, func(name string) bool { return t.Claims[name] != "" })
+}
+
+// Feature returns what the managers need to let the jobs in.
+func (t *CITrust) Feature() Feature {
+	if t.hasOneOf(firstAnchors) {
+		return Feature{Name: "a CI's identity", Level: Level4}
+	}
+	return Feature{Name: "a grant for Bitbucket or CircleCI", Level: Level5}
 }
 
 func checkClaim(name, value string) error {
@@ -100,6 +116,8 @@ func checkClaim(name, value string) error {
 		return invalidArgument("invalid claim %.80q: use at most %d printable characters", text, maxClaimLength)
 	case strings.Contains(value, "*"):
 		return invalidArgument("invalid claim %.80q: claims match exactly, so make a grant for each value", text)
+	case name == "repositoryUuid" && !strings.HasPrefix(value, "{"):
+		return invalidArgument("invalid claim %.80q: Bitbucket writes its IDs in braces, so give '%s={…}'", text, name)
 	case slices.Contains(checkedClaims, name):
 		return invalidArgument("the claim %s is not a grant's to check: leave it out", name)
 	case text == "event_name="+UnsafeEvent:

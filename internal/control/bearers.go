@@ -114,7 +114,7 @@ func setTrust(tx *store.Tx, a *cluster.Account, trust *cluster.CITrust) error {
 	if err := trust.Validate(); err != nil {
 		return err
 	}
-	if err := tx.RequireLevel(cluster.Level4, "a CI's identity"); err != nil {
+	if err := tx.RequireLevel(trust.Feature().Level, trust.Feature().Name); err != nil {
 		return err
 	}
 

@@ -80,7 +80,7 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		return err
 	}
 
-	guards := []string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths, shoalapi.AllowUnbuilt}
+	guards := append([]string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths}, shoalapi.GitGuards...)
 	spec.Allow = slices.Compact(slices.Sorted(slices.Values(spec.Allow)))
 	for _, name := range spec.Allow {
 		if !slices.Contains(guards, name) {

@@ -53,12 +53,29 @@ func (s Server) Commit(repository, subject string, files map[string]string) (str
 		}
 	}
 
-	for _, args := range [][]string{
-		{"init", "-q", "--template=", "-b", "main"}, {"add", "-Af"}, {"commit", "-q", "--allow-empty", "-m", subject},
-	} {
-		if _, err := s.Git(repository, args...); err != nil {
+	return s.commitAfter(repository, subject, "init -q --template= -b main", "add -Af")
+}
+
+// AddSubmodule commits a folder that is the commit id of the repository at url, and returns the new commit's ID.
+func (s Server) AddSubmodule(repository, folder, url, id string) (string, error) {
+	if err := os.MkdirAll(filepath.Join(s.Dir, repository, folder), 0o755); err != nil {
+		return "", err
+	}
+
+	set := "config -f .gitmodules submodule." + folder
+	return s.commitAfter(repository, "Add "+folder, set+".path "+folder, set+".url "+url, "add .gitmodules",
+		"update-index --add --cacheinfo 160000,"+id+","+folder)
+}
+
+func (s Server) commitAfter(repository, subject string, commands ...string) (string, error) {
+	for _, command := range commands {
+		if _, err := s.Git(repository, strings.Fields(command)...); err != nil {
 			return "", err
 		}
+	}
+
+	if _, err := s.Git(repository, "commit", "-q", "--allow-empty", "-m", subject); err != nil {
+		return "", err
 	}
 	return s.Git(repository, "rev-parse", "HEAD")
 }

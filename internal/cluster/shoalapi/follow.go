@@ -75,6 +75,12 @@ type StackEdit struct {
 // AllowUnbuilt lets a commit leave a service's `build` unbuilt, as where a pipeline pushes its `image`.
 const AllowUnbuilt = "unbuilt"
 
+// AllowSubmodules lets a commit read other repositories with a secret that is not its stack's own.
+const AllowSubmodules = "submodules"
+
+// GitGuards are those that only `stack follow` has.
+var GitGuards = []string{AllowUnbuilt, AllowSubmodules}
+
 // GitRemote is a ref with all that it takes to read it.
 type GitRemote struct {
 	URL     string
@@ -82,6 +88,8 @@ type GitRemote struct {
 	Secret  string `json:",omitempty"` // the content
 	HostKey string `json:",omitempty"`
 	CACert  string `json:",omitempty"`
+	// IsShared means that the secret is not the stack's own, and so opens more than who can push may read.
+	IsShared bool `json:",omitempty"`
 }
 
 // GitDeploy asks for the deploy of a commit.

@@ -72,6 +72,8 @@ func remoteOf(snap *store.Snapshot, record *cluster.Follow) shoalapi.GitRemote {
 		Secret:  snap.SecretText(record.Spec.Secret),
 		HostKey: record.Status.HostKey,
 		CACert:  record.Spec.CACert,
+
+		IsShared: record.Spec.Secret != "" && !snap.MayFollowWith(record.Spec.Secret, record.ID, false),
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
@@ -76,6 +77,20 @@ type stamp struct {
 
 // stamps holds those of the inputs that exist, by path.
 type stamps map[string]stamp
+
+// Inputs returns the paths that Load has read, and those that the builds will.
+func (d *Deployment) Inputs(ctx context.Context) (paths []string) {
+	for _, list := range d.inputs {
+		paths = append(paths, list()...)
+	}
+	for _, c := range d.binds {
+		paths = append(paths, c.Bind.Path) // also one that is taken for data
+	}
+	if d.stack != nil {
+		paths = append(paths, build.Inputs(ctx, d.stack)...)
+	}
+	return paths
+}
 
 func (d *Deployment) stampInputs() stamps {
 	all := stamps{}

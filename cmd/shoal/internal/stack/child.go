@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,6 +35,7 @@ type child struct {
 	cli    *dryrun.Cli
 	orders chan shoalapi.ChildOrder
 	commit cluster.Commit
+	gaps   git.Gaps
 
 	mu      sync.Mutex
 	reports *json.Encoder
@@ -100,7 +102,8 @@ func (c *child) follow(ctx context.Context, job shoalapi.ChildJob) {
 		return
 	}
 
-	err := c.checkOut(snapshot)
+	snapshot.WithholdsSecret = job.Remotes[0].IsShared && !slices.Contains(job.Deploy.Allow, shoalapi.AllowSubmodules)
+	err := c.checkOut(ctx, snapshot)
 	c.report(shoalapi.ChildReport{Fetched: &c.commit})
 	if err == nil {
 		debug.FreeOSMemory() // the pack
@@ -120,17 +123,18 @@ func (c *child) reportFailure(err error) {
 	}
 }
 
-func (c *child) checkOut(snapshot *git.Snapshot) (err error) {
-	c.cli.Client() // the first call takes the socket from the environment
-	if err := git.DropResolver(); err != nil {
-		return err
-	}
+func (c *child) checkOut(ctx context.Context, snapshot *git.Snapshot) (err error) {
 	if err := os.Mkdir(checkoutDir, 0o755); err != nil {
 		return err
 	}
 
-	c.commit, err = snapshot.CheckOut(checkoutDir)
+	c.commit, c.gaps, err = snapshot.CheckOut(ctx, checkoutDir)
 	if err != nil {
+		return err
+	}
+
+	c.cli.Client() // the first call takes the socket from the environment
+	if err := git.DropResolver(); err != nil {
 		return err
 	}
 	return os.Chdir(checkoutDir)
@@ -138,14 +142,23 @@ func (c *child) checkOut(snapshot *git.Snapshot) (err error) {
 
 // deployCommit deploys the checkout if it has changed the stack, and waits for its revision.
 func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy) error {
+	if err := c.gaps.Check(checkoutDir, job.Files); err != nil {
+		return err
+	}
+
 	opts, err := enterProject(job)
 	if err != nil {
 		return err
 	}
 
 	opts.Commit = &c.commit
+	opts.Compose.FindCommit = func(string) string { return c.commit.ID }
 	d := deploy.New(c.cli, opts)
-	if err := d.Load(ctx); err != nil {
+	err = d.Load(ctx)
+	if len(c.gaps) > 0 { // a gap explains the error that it causes
+		err = cmp.Or(c.gaps.Check(checkoutDir, d.Inputs(ctx)), err)
+	}
+	if err != nil {
 		return err
 	}
 	if err := checkFollowed(d.Stack(), job); err != nil {
@@ -199,7 +212,8 @@ func enterProject(job *shoalapi.GitDeploy) (opts deploy.Options, err error) {
 
 	opts = deploy.Defaults(deploy.FromGit)
 	opts.Stack, opts.InsistsOnBuild = job.Stack, job.Build
-	opts.Allow = slices.DeleteFunc(slices.Clone(job.Allow), func(s string) bool { return s == shoalapi.AllowUnbuilt })
+	isOfGit := func(guard string) bool { return slices.Contains(shoalapi.GitGuards, guard) }
+	opts.Allow = slices.DeleteFunc(slices.Clone(job.Allow), isOfGit)
 	opts.Compose.Files, opts.Compose.Profiles, opts.Compose.Env = files, job.Profiles, compose.Environment()
 	opts.Compose.Stdin = strings.NewReader("")
 	for _, name := range job.EnvFiles {

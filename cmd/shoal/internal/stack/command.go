@@ -23,6 +23,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	localfiles "shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -281,6 +282,7 @@ func fileOptions(flags *pflag.FlagSet, dockerCLI command.Cli) compose.Options {
 		Files:             filesOf(flags),
 		Stdin:             dockerCLI.In(),
 		Env:               compose.Environment(),
+		FindCommit:        localfiles.FindCommit,
 		SkipInterpolation: isSet(flags, "skip-interpolation"),
 		Build:             isSet(flags, "build"),
 	}

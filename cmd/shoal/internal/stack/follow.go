@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -53,7 +53,7 @@ options, to change them.`,
 			}
 
 			var err error
-			spec.Allow, err = readAllowFlag(cmd.Flags(), shoalapi.AllowUnbuilt)
+			spec.Allow, err = readAllowFlag(cmd.Flags(), shoalapi.GitGuards...)
 			if err == nil && spec.Feature().Level > cluster.Level4 { // an older manager would ignore it
 				_, err = daemon.CheckFeature(cmd.Context(), dockerCLI, spec.Feature())
 			}
@@ -62,12 +62,10 @@ options, to change them.`,
 			}
 
 			spec.URL, spec.Ref, _ = strings.Cut(source, "#")
-			if caFile != "" {
-				pem, err := os.ReadFile(caFile)
-				if err != nil {
-					return err
-				}
-				spec.CACert = cmp.Or(string(pem), "empty") // which the check refuses
+			spec.URL = git.WithoutUser(spec.URL)
+			spec.CACert, err = daemon.ReadCertificates(caFile)
+			if err != nil {
+				return err
 			}
 
 			path := shoalapi.PathFollow.For(args[0])
@@ -94,7 +92,7 @@ options, to change them.`,
 	flags.StringVar(&spec.HostKey, "host-key", "", "Fingerprint of the SSH server (default the first that is seen)")
 	flags.StringVar(&caFile, "ca", "", "PEM `file` with the CA of the HTTPS server")
 	flags.BoolVar(&spec.Build, "build", false, "Also build the services that have run a named image so far")
-	addAllowFlag(flags, shoalapi.AllowUnbuilt)
+	addAllowFlag(flags, shoalapi.GitGuards...)
 	flags.BoolVar(&spec.Unfenced, "unfenced", false, "Deploy as an admin, which makes everyone who can push root")
 	flags.BoolP("detach", "d", false, "Exit without waiting for the first deploy")
 	return cmd

@@ -24,6 +24,7 @@ import (
 var narrowingClaims = []string{
 	"sub", "ref", "ref_path", "ref_protected", "environment", "environment_protected", "deployment_tier",
 	"workflow_ref", "job_workflow_ref", "ci_config_ref_uri",
+	"branchName", "deploymentEnvironmentUuid", "oidc.circleci.com/vcs-ref",
 }
 
 type trustOptions struct {
@@ -125,7 +126,8 @@ func warnOfWideTrust(w io.Writer, trust *cluster.CITrust) {
 	switch event := trust.Claims["event_name"]; {
 	case !slices.ContainsFunc(narrowingClaims, narrows):
 		fmt.Fprintln(w, "WARNING: a job on any branch of the project gets them. To narrow that, add\n"+
-			"--claim ref=refs/heads/main --claim event_name=push on GitHub, or\n--claim ref_protected=true on GitLab.")
+			"--claim ref=refs/heads/main --claim event_name=push on GitHub,\n"+
+			"--claim ref_protected=true on GitLab, or --claim branchName=main on Bitbucket.")
 	case isGitHub && (event == "" || slices.Contains(strangersEvents, event)):
 		fmt.Fprintf(w, "WARNING: a job that a stranger starts, as by %s, gets them too.\n"+
 			"To keep those out, use --claim event_name=push.\n", cmp.Or(event, strangersEvents[0]))

@@ -208,6 +208,8 @@ func (j *job) pipeline() string {
 		return c["repository"] + " run " + c["run_id"]
 	case c["pipeline_id"] != "" && c["project_path"] != "":
 		return c["project_path"] + " pipeline " + c["pipeline_id"]
+	case c["pipelineUuid"] != "":
+		return c["branchName"] + " pipeline " + c["pipelineUuid"]
 	default:
 		return cmp.Or(c["sub"], "a job")
 	}

@@ -75,6 +75,11 @@ func TestJobsAreCheckedClaimByClaim(t *testing.T) {
 	w := newCIWorld(t)
 	w.must(w.grant("ci:blog", "operator:blog", "repository_id=74", "ref=refs/heads/main"))
 	w.must(w.grant("ci:wide", "viewer", "sub=wide", "runner_id=12345678901234567890", `groups=["a",1]`))
+	w.must(w.grant("ci:wiki", "operator:wiki", "repositoryUuid={2e9e}", "branchName=main"))
+	bitbucket := issuer.Claims{
+		"sub": "{2e9e}:{8f2c}", "repositoryUuid": "{2e9e}", "pipelineUuid": "{2d4e}", "branchName": "main",
+		"aud": []string{"ari:cloud:bitbucket::workspace/7bae", w.spec.Origin()}, "nbf": nil,
+	}
 	gitlab, github := issuer.GitLabJob(), issuer.GitHubJob()
 	wide := issuer.Claims{"sub": "wide", "runner_id": uint64(12345678901234567890), "groups": []any{"a", 1}}
 	const shop = "{ci:shop (acme/shop pipeline 574) CI [operator:shop]}"
@@ -84,6 +89,9 @@ func TestJobsAreCheckedClaimByClaim(t *testing.T) {
 		want string
 	}{
 		{gitlab, shop},
+		{bitbucket, "{ci:wiki (main pipeline {2d4e}) CI [operator:wiki]}"},
+		{bitbucket.With(issuer.Claims{"branchName": "fix"}), "ci:wiki does not take branchName=fix"},
+		{bitbucket.With(issuer.Claims{"repositoryUuid": "{0000}"}), "no grant fits"},
 		{github, "{ci:blog (acme/shop run 1001) CI [operator:blog]}"},
 		{gitlab.With(wide), "CI [operator:shop viewer]}"},
 		{gitlab.With(issuer.Claims{"project_id": 42, "ref_protected": true}), shop},

@@ -40,6 +40,9 @@ func isCredential(name, value string) bool {
 	return daemon.IsSecretVariable(name) && (name != daemon.EnvToken || strings.Contains(value, "shoal_"))
 }
 
+// envCommit has the commit's ID, unless the user sets it.
+const envCommit = "SHOAL_COMMIT"
+
 // lookup returns a variable from the environment, or else from the .env file, or else from the current scope.
 func (a *adapter) lookup(name string) (string, bool) {
 	if value, ok := a.Env[name]; ok {
@@ -49,6 +52,10 @@ func (a *adapter) lookup(name string) (string, bool) {
 		return value, true
 	}
 	value, ok := a.scope.vars[name]
+	if !ok && name == envCommit && a.FindCommit != nil {
+		value = a.FindCommit(a.dir)
+		ok = value != ""
+	}
 	return value, ok
 }
 

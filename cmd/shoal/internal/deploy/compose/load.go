@@ -39,6 +39,8 @@ type Options struct {
 	EnvFiles []string
 	// OnRead, if set, is told each path of this host that the result depends on, whether or not it exists.
 	OnRead func(path string)
+	// FindCommit, if set, returns the ID of the commit that a folder is a checkout of, or "".
+	FindCommit func(dir string) string
 
 	bundle *Bundle // if set, the only source of files
 }

@@ -92,6 +92,17 @@ func listGitFiles(ctx context.Context, dir string, args ...string) ([]string, er
 	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), nil
 }
 
+// FindCommit returns the ID of the commit that is checked out in dir, or "" if git does not tell.
+func FindCommit(dir string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), gitTimeout)
+	defer cancel()
+
+	cmd := exec.CommandContext(ctx, "git", "-C", dir, "rev-parse", "--quiet", "--verify", "HEAD")
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), selectsRepository)
+	out, _ := cmd.Output() // the deploy reports the variable as unset
+	return strings.TrimSpace(string(out))
+}
+
 // selectsRepository reports whether a variable is one that Git sets for its hooks. With these, git would take any
 // folder that it runs in for the top of the work tree.
 func selectsRepository(variable string) bool {

@@ -2,6 +2,7 @@ package git
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"github.com/go-git/go-git/v5/storage/memory"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // A small pack can name one file or folder any number of times, so a checkout has bounds of its own.
@@ -33,24 +35,45 @@ const (
 
 // Snapshot is a fetched commit.
 type Snapshot struct {
+	// WithholdsSecret has submodules fetched without the remote's secret.
+	WithholdsSecret bool
+
+	client  *Client
+	remote  shoalapi.GitRemote
 	objects *memory.Storage
 	id      plumbing.Hash
 }
 
-// checkout counts what has been written.
-type checkout struct {
+// repository is the followed one or a submodule, at one commit.
+type repository struct {
+	remote  shoalapi.GitRemote
 	objects *memory.Storage
-	root    *os.Root
-	files   int
-	bytes   int64
+	commit  *object.Commit
+	top     string // its folder in the checkout
 }
 
-// CheckOut writes the commit's files into an empty folder. It returns the commit also with an error.
-func (s *Snapshot) CheckOut(dir string) (cluster.Commit, error) {
+// checkout counts what has been written.
+type checkout struct {
+	client          *Client
+	withholdsSecret bool
+	root            *os.Root
+
+	files      int
+	bytes      int64
+	submodules int
+	gaps       Gaps
+}
+
+// CheckOut writes the files of the commit and its submodules into an empty folder. It returns the commit also with an
+// error.
+func (s *Snapshot) CheckOut(ctx context.Context, dir string) (cluster.Commit, Gaps, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+
 	out := cluster.Commit{ID: s.id.String()}
 	commit, err := object.GetCommit(s.objects, s.id)
 	if err != nil {
-		return out, fmt.Errorf("the ref names no commit: %w", err)
+		return out, nil, fmt.Errorf("the ref names no commit: %w", err)
 	}
 
 	subject, _, _ := strings.Cut(commit.Message, "\n")
@@ -58,16 +81,16 @@ func (s *Snapshot) CheckOut(dir string) (cluster.Commit, error) {
 
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return out, err
+		return out, nil, err
 	}
 	defer root.Close()
 
-	c := &checkout{objects: s.objects, root: root}
-	return out, c.writeTree("", commit.TreeHash)
+	c := &checkout{client: s.client, withholdsSecret: s.WithholdsSecret, root: root, gaps: Gaps{}}
+	return out, c.gaps, c.writeTree(ctx, repository{s.remote, s.objects, commit, ""}, "", commit.TreeHash)
 }
 
-func (c *checkout) writeTree(dir string, id plumbing.Hash) error {
-	tree, err := object.GetTree(c.objects, id)
+func (c *checkout) writeTree(ctx context.Context, r repository, dir string, id plumbing.Hash) error {
+	tree, err := object.GetTree(r.objects, id)
 	if err != nil {
 		return fmt.Errorf("reading the folder %q: %w", dir, err)
 	}
@@ -83,40 +106,41 @@ func (c *checkout) writeTree(dir string, id plumbing.Hash) error {
 		if c.files > maxFiles {
 			return fmt.Errorf("the commit has more than %d files: follow a smaller repository", maxFiles)
 		}
-		if err := c.writeEntry(name, entry); err != nil {
+		if err := c.writeEntry(ctx, r, name, entry); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *checkout) writeEntry(name string, entry object.TreeEntry) error {
-	switch entry.Mode {
-	case filemode.Submodule:
-		return fmt.Errorf("%s is a submodule, and those are not supported: commit its files, or deploy from CI", name)
-	case filemode.Dir:
+func (c *checkout) writeEntry(ctx context.Context, r repository, name string, entry object.TreeEntry) error {
+	if entry.Mode == filemode.Dir || entry.Mode == filemode.Submodule {
 		if err := c.root.Mkdir(name, 0o755); err != nil {
 			return err
 		}
-		return c.writeTree(name, entry.Hash)
+		if entry.Mode == filemode.Submodule {
+			return c.writeSubmodule(ctx, r, name, entry.Hash)
+		}
+		return c.writeTree(ctx, r, name, entry.Hash)
 	}
 
-	data, err := c.readBlob(entry.Hash)
+	data, err := c.readBlob(r.objects, entry.Hash)
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", name, err)
 	case entry.Mode == filemode.Symlink:
 		return c.root.Symlink(string(data), name)
 	case len(data) <= maxLFSPointer && bytes.HasPrefix(data, []byte(lfsPointer)):
-		return fmt.Errorf("%s is in Git LFS, which is not supported: commit the file itself, or deploy from CI", name)
+		c.gaps[name] = fmt.Errorf("%s is in Git LFS, which is not supported: "+
+			"keep it out of the build with .dockerignore, commit the file itself, or deploy from CI", name)
 	case entry.Mode == filemode.Executable:
 		return c.writeFile(name, data, 0o755)
 	}
 	return c.writeFile(name, data, 0o644)
 }
 
-func (c *checkout) readBlob(id plumbing.Hash) ([]byte, error) {
-	blob, err := c.objects.EncodedObject(plumbing.BlobObject, id)
+func (c *checkout) readBlob(objects *memory.Storage, id plumbing.Hash) ([]byte, error) {
+	blob, err := objects.EncodedObject(plumbing.BlobObject, id)
 	if err != nil {
 		return nil, err
 	}

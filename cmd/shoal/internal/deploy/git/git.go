@@ -193,17 +193,18 @@ func (c *Client) Fetch(ctx context.Context, remote shoalapi.GitRemote, id string
 	}
 
 	tip, _, _ := s.refs.resolve(remote.Ref) // the head has the error
-	objects, err := s.fetchPack(tip)
+	objects, err := s.fetchPack(tip, 1)
 	if err != nil {
 		return nil, describeHead(s, remote.Ref, fmt.Errorf("fetching commit %.7s: %w", id, err))
 	}
-	return &Snapshot{objects, plumbing.NewHash(id)}, head
+	remote.HostKey = head.HostKey // for the submodules
+	return &Snapshot{client: c, remote: remote, objects: objects, id: plumbing.NewHash(id)}, head
 }
 
-func (s *session) fetchPack(tip string) (*memory.Storage, error) {
+func (s *session) fetchPack(tip string, depth int) (*memory.Storage, error) {
 	request := packp.NewUploadPackRequestFromCapabilities(s.refs.capabilities)
 	request.Wants = []plumbing.Hash{plumbing.NewHash(tip)}
-	request.Depth = packp.DepthCommits(1)
+	request.Depth = packp.DepthCommits(depth)
 	_ = request.Capabilities.Set(capability.Shallow) // it takes no value
 	// multi_ack stays, since Azure DevOps demands it. It changes nothing for a client that has no commits.
 	request.Capabilities.Delete(capability.ThinPack)

@@ -51,7 +51,7 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, server: gitserver.Server{Dir: t.TempDir()}, client: NewClient()}
 	f.client.parseURL = func(text string) (cluster.GitURL, error) {
 		u, err := cluster.ParseGitURL(strings.Replace(text, "127.0.0.1", "git.test", 1))
-		u.Host = "127.0.0.1"
+		u.Host = strings.Replace(u.Host, "git.test", "127.0.0.1", 1)
 		return u, err
 	}
 	f.client.checkAddress = func(netip.Addr) error { return nil }
@@ -103,7 +103,7 @@ func (f *fixture) checkOut(remote shoalapi.GitRemote, id string) (dir string, _ 
 	}
 
 	dir = f.t.TempDir()
-	commit, err := snapshot.CheckOut(dir)
+	commit, _, err := snapshot.CheckOut(f.t.Context(), dir)
 	return dir, commit, err
 }
 
@@ -326,20 +326,19 @@ func snapshotOf(entries ...string) *Snapshot {
 		tree += parts[0] + " " + parts[1] + "\x00" + string(id[:])
 	}
 
-	return &Snapshot{objects, add(plumbing.CommitObject, fmt.Sprintf("tree %s\n\nTry", add(plumbing.TreeObject, tree)))}
+	commit := fmt.Sprintf("tree %s\n\nTry", add(plumbing.TreeObject, tree))
+	return &Snapshot{objects: objects, id: add(plumbing.CommitObject, commit)}
 }
 
 func TestCheckOutRefuses(t *testing.T) {
 	outside := t.TempDir()
 	for want, entries := range map[string][]string{
-		"lib is a submodule":   {"160000 lib x"},
-		"film is in Git LFS":   {"100644 film " + lfsPointer + "v1\noid sha256:00\nsize 1\n"},
 		`invalid name ".."`:    {"100644 .. x"},
 		`invalid name ".git"`:  {"100644 .git x"},
 		`invalid name "a/out"`: {"120000 a " + outside, "100644 a/out x"},
 		"exists":               {"120000 a " + outside + "/out", "100644 a x"},
 	} {
-		_, err := snapshotOf(entries...).CheckOut(t.TempDir())
+		_, _, err := snapshotOf(entries...).CheckOut(t.Context(), t.TempDir())
 		if !strings.Contains(fmt.Sprint(err), want) || len(must(os.ReadDir(outside))) > 0 {
 			t.Errorf("%q: got %v, want %q and nothing written outside", entries, err, want)
 		}
@@ -350,8 +349,8 @@ func TestCheckOutIsBounded(t *testing.T) {
 	s := snapshotOf("100644 a text")
 	tree := must(object.GetCommit(s.objects, s.id)).TreeHash
 	for want, c := range map[string]checkout{"200000 files": {files: maxFiles}, "1024 MiB": {bytes: maxBytes}} {
-		c.objects = s.objects
-		if err := c.writeTree("", tree); !strings.Contains(fmt.Sprint(err), want) {
+		err := c.writeTree(t.Context(), repository{objects: s.objects}, "", tree)
+		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want the limit of %s", err, want)
 		}
 	}
