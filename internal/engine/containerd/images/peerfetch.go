@@ -44,6 +44,9 @@ func (f *peerFetch) wrap(h c8dimages.Handler) c8dimages.Handler {
 		defer f.transfer.Stored()
 
 		err := f.storeBlob(ctx, d, f.isOnlyWay || f.registryFailed.Load())
+		if err == nil && f.isOnlyWay && c8dimages.IsLayerType(d.MediaType) {
+			return nil, nil // h would only note its registry, in two synced writes
+		}
 		if err == nil {
 			return h.Handle(ctx, d)
 		}
