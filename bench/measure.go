@@ -67,6 +67,7 @@ func measurements() []measurement {
 		{"stack", 3, 3, nil, measureStack},
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
+		{"ssh", 1, 1, prepareSSH, measureSSH},
 		{"fan-out", 5, 3, nil, measureFanOut},
 		{"service logs", 3, 3, prepareServiceLogs, measureServiceLogs},
 		{"creations", 3, 3, nil, measureCreations},
@@ -96,7 +97,7 @@ func (m measurement) selectSides(all []Side) []Side {
 	switch m.name {
 	case "traffic", "lists": // Docker's routing mesh needs IPVS, which some kernels lack
 		all = slices.DeleteFunc(slices.Clone(all), func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
-	case "following": // neither Docker nor an older Shoal does
+	case "following", "ssh": // neither Docker nor an older Shoal has these
 		return all[:1]
 	case "listener": // compares two ways into this version
 		return all[:1]
