@@ -25,6 +25,7 @@ RELEASE_GO ?= $(shell cat dist/pack/GOVERSION)
 # The tools are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 REVIVE      = github.com/mgechev/revive@v1.17.1
+ACTIONLINT  = github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # What the lab needs besides Go, and what the tests need besides that, as COMMAND-OR-FILE:DEBIAN-PACKAGE. None of these
@@ -118,6 +119,7 @@ lint: toolchain $(WEB)/node_modules/.package-lock.json ## format, vet, staticche
 	go vet ./...
 	go run $(STATICCHECK) ./...
 	go run $(REVIVE) -config .ci/revive.toml -exclude bin/... ./...
+	go run $(ACTIONLINT)
 	sh dist/vulncheck.sh || [ $$? = 75 ]
 
 check: lint quick ## both
@@ -198,7 +200,7 @@ from-source: ## go install of a release, and go build in a clone
 
 ##@ Measure and record
 
-bench: prereqs bin/docker build images clients ## the figures of bench/README.md, on the lab
+bench: prereqs bin/docker bin/sshd build images clients ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
@@ -227,13 +229,7 @@ packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd
 	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
 	@for runc in $(wildcard bin/shoal-runc bin/linux_*/shoal-runc); do \
 		[ "$$(go version $$runc)" = "$$runc: $$(go env GOVERSION)" ] || rm $$runc; done
-	@$(MAKE) --no-print-directory build programs bin/shoal-runc-sources.tar bin/nfpm
-	@set -e; for target in $(filter-out $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH),$(TARGETS)); do \
-		echo "Building $$target"; \
-		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
-		if [ $$GOOS = linux ]; then programs='$(PROGRAMS:%=./cmd/%)'; else programs=./cmd/shoal; fi; \
-		$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/$${GOOS}_$$GOARCH/ $$programs; \
-	done
+	@$(MAKE) --no-print-directory compile programs bin/shoal-runc-sources.tar bin/nfpm
 	rm -rf dist/out
 	bin/pack -key '$(SIGNING_KEY)' $(if $(filter 1,$(SIGN_UNCHECKED)),-sign-unchecked) $(TARGETS)
 	@ls -1sh dist/out
@@ -315,7 +311,7 @@ bin/seaweedfs:
 	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge seaweedfs
 
 bin/nfpm:
-	CGO_ENABLED=0 GOBIN=$(CURDIR)/bin go install -trimpath -ldflags '-s -w' $(NFPM)
+	CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath -ldflags '-s -w' $(NFPM)
 
 bin/cfn/node_modules:
 	npm install --prefix bin/cfn --ignore-scripts --no-audit --no-fund --no-package-lock \
@@ -358,5 +354,6 @@ bin/first bin/second bin/released:
 	$(MAKE) -C $@.tmp build
 	mv $@.tmp $@
 
+include dist/client.mk
 include dist/programs.mk
 include dist/site.mk

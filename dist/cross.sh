@@ -17,6 +17,6 @@ cross_go() {
 for target; do
 	echo "Building and vetting the client for $target"
 	export GOOS="${target%/*}" GOARCH="${target#*/}"
-	cross_go build -ldflags='-s -w' -o "bin/cross/${GOOS}_$GOARCH/" ./cmd/shoal
+	cross_go build -ldflags='-s -w' -o "bin/cross/${GOOS}_$GOARCH/" ./cmd/shoal ./dist/pack ./dist/fetch
 	cross_go vet $(cross_go list -deps ./cmd/shoal | grep '^shoal\.dev/')
 done

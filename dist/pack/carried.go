@@ -24,6 +24,10 @@ func (p *packer) listCarried(t target) ([]entry, error) {
 	var entries []entry
 	for _, c := range []release.Carried{release.Runc, release.Restic} {
 		path := p.programPath(t, c.FileName())
+		if p.carriedDir != "" {
+			path = filepath.Join(p.carriedDir, t.arch, c.FileName())
+		}
+
 		_, err := os.Stat(path)
 		if err != nil && p.fast {
 			return nil, nil // as after a plain `make build`
@@ -33,6 +37,10 @@ func (p *packer) listCarried(t target) ([]entry, error) {
 		}
 
 		entries = append(entries, programEntry("bin/"+c.FileName(), path))
+	}
+
+	if p.carriedDir != "" {
+		return entries, nil // the licenses and the list describe a release's own builds
 	}
 
 	licenses, err := os.ReadDir(licensesDir)

@@ -66,6 +66,8 @@ func parseCommandLine(args []string) (*packer, error) {
 	flags.StringVar(&p.key, "key", "", "`file` of the SSH key that signs the checksums; without it they are not signed")
 	flags.BoolVar(&p.signUnchecked, "sign-unchecked", false, "sign even without the database of vulnerabilities")
 	flags.BoolVar(&p.fast, "fast", false, "for tests: compress less, and do without shoal-runc and shoal-restic if missing")
+	flags.StringVar(&p.carriedDir, "carried", "", "`directory` with what dist/fetch has downloaded, for -client")
+	client := flags.String("client", "", "write only the bundle of this `OS/ARCH`, unpacked")
 	formats := flags.String("formats", "tar.zst,deb,rpm,client", "kinds of file to write")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
@@ -88,19 +90,31 @@ func parseCommandLine(args []string) (*packer, error) {
 	}
 
 	for _, arg := range slices.Compact(slices.Sorted(slices.Values(flags.Args()))) {
-		system, arch, _ := strings.Cut(arg, "/")
-		if !slices.Contains(systems, system) || !slices.Contains(architectures, arch) {
-			return nil, fmt.Errorf("unknown target %q: write OS/ARCH, from %v and %v", arg, systems, architectures)
+		t, err := parseTarget(arg)
+		if err != nil {
+			return nil, err
 		}
-
-		p.targets = append(p.targets, target{system, arch})
+		p.targets = append(p.targets, t)
 	}
 
 	if len(p.targets) == 0 {
 		return nil, errors.New("name a target, such as linux/amd64")
 	}
+	if *client == "" {
+		return p, nil
+	}
 
-	return p, nil
+	t, err := parseTarget(*client)
+	p.onlyClient = &t
+	return p, err
+}
+
+func parseTarget(text string) (target, error) {
+	system, arch, _ := strings.Cut(text, "/")
+	if !slices.Contains(systems, system) || !slices.Contains(architectures, arch) {
+		return target{}, fmt.Errorf("unknown target %q: write OS/ARCH, from %v and %v", text, systems, architectures)
+	}
+	return target{system, arch}, nil
 }
 
 // commitTime returns the time of the commit or, outside a checkout, the earliest time that a zip file can hold.

@@ -215,3 +215,21 @@ func TestBadCommandLine(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAClient(t *testing.T) {
+	t.Chdir("../..")
+	p := newFakePacker(t)
+	p.onlyClient, p.carriedDir = &target{"darwin", "arm64"}, t.TempDir()
+	shell(t, p.carriedDir, "for a in amd64 arm64; do mkdir $a; echo $a | tee $a/shoal-runc $a/shoal-restic; done")
+	must(t, p.run())
+
+	got := shell(t, p.outDir, "ls; cd machines; sha256sum -c SHA256SUMS; tail -1 ../shoal")
+	if got != "machines\nshoal\nshoal_1.2.3_amd64.tar.zst: OK\nshoal_1.2.3_arm64.tar.zst: OK\n# darwin/arm64" {
+		t.Errorf("got\n%s", got)
+	}
+
+	carried, err := p.listCarried(target{"linux", "arm64"})
+	if len(carried) != 2 || carried[0].source != p.carriedDir+"/arm64/shoal-runc" {
+		t.Errorf("it carries %v (%v)", carried, err)
+	}
+}

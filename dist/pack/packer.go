@@ -28,6 +28,9 @@ type packer struct {
 	key     string // for ssh-keygen, or ""
 	fast    bool
 
+	onlyClient *target
+	carriedDir string
+
 	maxBundleSize int64  // in bytes
 	goVersion     string // which must have built what is signed
 	signUnchecked bool
@@ -67,7 +70,11 @@ func (p *packer) run() error {
 		return err
 	}
 
-	machineFiles, err := p.packMachines()
+	if p.onlyClient != nil {
+		return p.writeClient(*p.onlyClient)
+	}
+
+	machineFiles, err := p.packMachines(p.outDir, machineFormats...)
 	if err != nil {
 		return err
 	}
@@ -123,15 +130,15 @@ func (p *packer) generateManuals() ([]entry, error) {
 }
 
 // packMachines writes the files that install Shoal on Linux machines and returns their paths.
-func (p *packer) packMachines() ([]string, error) {
+func (p *packer) packMachines(dir string, formats ...release.Format) ([]string, error) {
 	var files []string
 	for _, t := range p.targets {
-		for _, format := range machineFormats {
+		for _, format := range formats {
 			if t.os != "linux" || !slices.Contains(p.formats, format) {
 				continue
 			}
 
-			file := filepath.Join(p.outDir, release.FileName(p.version, t.arch, format))
+			file := filepath.Join(dir, release.FileName(p.version, t.arch, format))
 			if err := p.packMachine(file, t, format); err != nil {
 				return nil, fmt.Errorf("%s: %w", file, err)
 			}
@@ -270,6 +277,28 @@ func (p *packer) packClients(machineFiles []string) ([]string, error) {
 	}
 
 	return files, nil
+}
+
+// writeClient writes t's client and the archives as an unpacked bundle has them.
+func (p *packer) writeClient(t target) error {
+	dir := filepath.Join(p.outDir, release.MachinesDir)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+
+	archives, err := p.packMachines(dir, release.Archive)
+	if err != nil {
+		return err
+	}
+	if _, err := p.listFiles(dir, archives); err != nil {
+		return err
+	}
+
+	program, err := os.ReadFile(p.programPath(t, t.clientName()))
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(p.outDir, t.clientName()), program, 0o755)
 }
 
 func checkSize(file string, limit int64) error {

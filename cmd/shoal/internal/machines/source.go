@@ -165,7 +165,7 @@ func (s *source) read(arch string, format release.Format) ([]byte, error) {
 		content, err := os.ReadFile(filepath.Join(s.dir, name))
 		if errors.Is(err, os.ErrNotExist) {
 			return nil, fmt.Errorf("%s is not in %s\n"+
-				"name its directory with --from; make packages builds it into dist/out", name, s.dir)
+				"name its directory with --from, or build a client that has it: make client", name, s.dir)
 		}
 		if err == nil {
 			err = s.verify(name, bytes.NewReader(content))

@@ -1,0 +1,61 @@
+# The tests need Debian 12's packages and root, hence the container. Its /tmp is a volume, since overlayfs does not
+# work on itself.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: |
+          sudo chown -R 0:0 .
+          docker run --rm --init --privileged --cgroupns=host -v /tmp -v /lib/modules:/lib/modules:ro \
+            -v "$PWD:/shoal" -w /shoal golang:1.26-bookworm .ci/run
+
+  laptop:
+    strategy:
+      matrix:
+        system: [macos-latest, ubuntu-latest]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: make client && bin/client/shoal --version
+
+  # They are unsigned: docs/internals/releasing.md.
+  bundles:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-24.04
+    container: golang:1.26-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - name: Compare the tag with the version
+        run: |
+          git config --global --add safe.directory "$PWD"
+          test "v$(sh dist/version.sh)" = "$GITHUB_REF_NAME"
+      - run: make packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: shoal-${{ github.ref_name }}
+          path: dist/out
+          if-no-files-found: error

@@ -1,0 +1,39 @@
+# The client with the daemon for the servers, from any system that has Go (ADR 45).
+
+CLIENT  ?= $(HOST_TARGET)
+SERVERS ?= amd64 arm64
+
+# Where the makers of runc and restic publish them.
+PROGRAMS_SITE ?= https://github.com
+
+HOST_TARGET = $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH)
+
+##@ For real machines
+
+.PHONY: client compile
+
+client: export GOTOOLCHAIN = $(RELEASE_GO)
+client: toolchain ## your client with the daemon, into bin/client: SERVERS=amd64
+	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
+	@$(GOBUILD) -o bin/ ./dist/fetch
+	@set -e; carried=bin/fetched; servers='$(SERVERS:%=linux/%)'; \
+	bin/fetch '$(PROGRAMS_SITE)' $$carried $(SERVERS) || { \
+		[ $$? = 75 ] && command -v apt-get >/dev/null || exit 1; \
+		echo "Making runc and restic as a release does instead."; \
+		carried=; $(MAKE) --no-print-directory programs TARGETS="$$servers"; }; \
+	$(MAKE) --no-print-directory compile bin/nfpm TARGETS="$(CLIENT) $$servers"; \
+	echo "Packing"; rm -rf bin/client; \
+	bin/pack -client $(CLIENT) -carried "$$carried" -out bin/client $$servers
+	@echo 'Now: export PATH="$$PWD/bin/client:$$PATH"; shoal up root@HOST'
+
+# The programs of TARGETS, and those that pack them.
+compile:
+	@echo "Building for this machine; the first time, that takes some minutes."
+	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoal ./dist/pack
+	@set -e; for target in $(sort $(TARGETS)); do \
+		echo "Building $$target"; \
+		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
+		if [ $$GOOS = linux ]; then programs='$(PROGRAMS:%=./cmd/%)'; else programs=./cmd/shoal; fi; \
+		if [ $$target = $(HOST_TARGET) ]; then out=bin; else out=bin/$${GOOS}_$$GOARCH; fi; \
+		$(GOBUILD) -ldflags '$(LDFLAGS)' -o $$out/ $$programs; \
+	done
