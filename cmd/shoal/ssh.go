@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/multiplex"
 )
 
@@ -70,7 +71,13 @@ func withSSH(host string) (client.Opt, error) {
 		}
 		return conn, err
 	})
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return dialer.Dial(ctx) }
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		conn, err := dialer.Dial(ctx)
+		if multiplex.SharesLogin(conn) {
+			daemon.AllowReadAhead(ctx)
+		}
+		return conn, err
+	}
 	return client.WithDialContext(dial), nil
 }
 

@@ -64,7 +64,8 @@ func fetchAll(pins, site, dir, arch string) error {
 		}
 
 		p := pin{name: f[0], sum: f[2], url: strings.TrimSuffix(site, "/") + "/" + f[3]}
-		if err = p.fetch(filepath.Join(dir, arch)); err != nil {
+		err = p.fetch(filepath.Join(dir, arch))
+		if err != nil {
 			break
 		}
 	}
@@ -92,7 +93,8 @@ func (p pin) fetch(dir string) error {
 		return err
 	}
 	if path.Ext(p.url) == ".bz2" {
-		if data, err = io.ReadAll(bzip2.NewReader(bytes.NewReader(data))); err != nil {
+		data, err = io.ReadAll(bzip2.NewReader(bytes.NewReader(data)))
+		if err != nil {
 			return err
 		}
 	}

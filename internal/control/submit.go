@@ -298,6 +298,9 @@ func (d draft) begin(
 	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0
 
 	_, err = d.advance(ctx, stack)
+	if err == nil && sub.OnlyRepeats && (!sub.out.IsUnchanged || stack.Latest().State != cluster.RevisionLive) {
+		return refusal("that is not the live revision of stack %s", stack.ID)
+	}
 	return err
 }
 

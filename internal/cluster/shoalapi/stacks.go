@@ -44,6 +44,8 @@ type Submission struct {
 	// Prune removes the stack's other services.
 	Prune bool `json:",omitempty"`
 
+	// OnlyRepeats has the submission refused unless it is the live revision.
+	OnlyRepeats bool `json:",omitempty"`
 	// RunsJobs runs unchanged jobs again, as Docker's deploy does.
 	RunsJobs bool `json:",omitempty"`
 	// TakesRejected lets a followed tag resolve to a digest that was rolled back.

@@ -73,7 +73,7 @@ func Do(
 		transport.DisableKeepAlives = true
 	}
 
-	resp, err := (&http.Client{Transport: transport}).Do(req)
+	resp, err := sendOrRecall(&http.Client{Transport: transport}, req)
 	if err != nil {
 		// Prefer the API client's error for an unreachable daemon, which is more helpful.
 		if _, perr := api.Ping(ctx, client.PingOptions{}); perr != nil {

@@ -22,6 +22,7 @@ func Poll(ctx context.Context, interval time.Duration, done func() (bool, error)
 			return err
 		}
 
+		DropReadAhead(ctx)
 		select {
 		case <-time.After(max(interval, min(3*time.Since(start), longestPause))):
 		case <-ctx.Done():

@@ -33,7 +33,7 @@ func DoJSON(
 	}
 	defer resp.Body.Close()
 
-	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" {
+	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" && !isReadingAhead(ctx) {
 		fmt.Fprintln(cli.Err(), "WARNING:", warning)
 	}
 

@@ -46,8 +46,7 @@ func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
 
 	book := &addressBook{api: cli.Client(), host: publicHost(cli.DockerEndpoint().Host)}
 	if book.host == "" {
-		info, _ := book.api.Info(ctx, client.InfoOptions{})
-		book.host = info.Info.Swarm.NodeAddr
+		book.host = daemon.ReadInfo(ctx, book.api).Swarm.NodeAddr
 	}
 
 	var edge cluster.EdgeStatus

@@ -27,7 +27,12 @@ const maxPlans = 3
 // Apply submits the stack. The swarm takes all of it or nothing.
 func (d *Deployment) Apply(ctx context.Context) error {
 	warnAboutOldVolumes(ctx, d.cli.Cli, d.warnings, d.stack) // a dry run's copy has no volumes
-	submit := func(ctx context.Context) (shoalapi.Submitted, error) { return d.submit(ctx, forReal) }
+	submit := func(ctx context.Context) (shoalapi.Submitted, error) {
+		if d.repeated != nil {
+			return *d.repeated, nil
+		}
+		return d.submit(ctx, forReal)
+	}
 
 	for plans := 1; ; plans++ {
 		plannedOn := deployed.Latest(d.state).Number

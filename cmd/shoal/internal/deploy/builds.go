@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -31,6 +32,9 @@ func (d *Deployment) buildImages(ctx context.Context) error {
 		NoCache:  d.opts.NoCache,
 		Pull:     d.opts.Pull,
 	})
+	if err != nil || slices.ContainsFunc(plan.Jobs, func(j *build.Job) bool { return j.Image == nil }) {
+		err = cmp.Or(d.checkBeforeBuilds(ctx), err)
+	}
 	if err == nil && !d.isDryRun {
 		err = plan.Run(ctx, d.progress)
 	}

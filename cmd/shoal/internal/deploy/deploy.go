@@ -62,6 +62,8 @@ type Deployment struct {
 	hasShownPlan bool
 	hasEmptyPlan bool
 	submitted    shoalapi.Submitted
+	repeated     *shoalapi.Submitted // see tryRepeat
+	onlyBuilds   bool
 }
 
 // New returns a deployment that reaches its swarm, and prints, through cli. Nothing else may use cli meanwhile.
@@ -104,11 +106,12 @@ func (d *Deployment) Load(ctx context.Context) error {
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.checkBeforeBuilds, d.buildImages, d.sendCopies, d.checkPlan))
+		d.buildImages, d.sendCopies, d.checkPlan))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.
 func (d *Deployment) Build(ctx context.Context) error {
+	d.onlyBuilds = true
 	return runSteps(ctx, d.findFiles, d.readFiles, d.selectServices, d.checkLevel, d.runSecretCommands, d.buildImages)
 }
 
@@ -135,6 +138,7 @@ func (d *Deployment) findFiles(context.Context) (err error) {
 
 // readFiles reads the stack's services, and then its files in the reading that they call for.
 func (d *Deployment) readFiles(ctx context.Context) (err error) {
+	d.readAhead(ctx)
 	if err := daemon.CheckRole(ctx, d.cli, cluster.RoleOperator, d.opts.Stack); err != nil {
 		return err
 	}
@@ -156,6 +160,10 @@ func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 	d.state, err = fetchBrief(ctx, d.cli, d.opts.Stack)
 	if err != nil && !lacksStacks(err) && !errors.Is(err, errNoLeader) { // a write waits for an election
 		return err
+	}
+
+	if !d.isAtRest() {
+		daemon.DropReadAhead(ctx)
 	}
 
 	d.awaitsUpgrade = err == nil && !d.state.TakesSubmissions

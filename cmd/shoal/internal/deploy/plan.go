@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
@@ -26,8 +25,7 @@ var ErrNothingToConfirm = errors.New("nothing would change")
 
 // checkBeforeBuilds finds the swarm's refusals, as of a port that is taken, before the user has waited for a build.
 func (d *Deployment) checkBeforeBuilds(ctx context.Context) error {
-	builds := slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored })
-	if !builds || d.isDryRun || d.opts.HasNoFolder {
+	if d.isDryRun || d.onlyBuilds {
 		return nil
 	}
 
@@ -72,6 +70,9 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 		return d.confirmPlan(ctx)
 	case !d.opts.ShowsProgress && d.state.TakesSubmissions && !d.hasLargeFiles(): // a refusal changes nothing
 		return nil
+	case d.tryRepeat(ctx):
+		d.showOutline(nil, nil)
+		return nil
 	}
 
 	// Only a tag that has moved makes a change that the plan cannot show without the registry.
@@ -89,16 +90,20 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 		return err
 	}
 
+	d.showOutline(changes, planned.Stages)
+	return nil
+}
+
+func (d *Deployment) showOutline(changes []shoalapi.DryRunChange, stages []shoalapi.Stage) {
 	d.hasShownPlan, d.hasEmptyPlan = true, len(changes) == 0
 	if !d.opts.IsQuiet {
 		dryrun.PrintOutline(d.cli.Out(), changes)
-		d.printStages(d.cli.Out(), planned.Stages)
+		d.printStages(d.cli.Out(), stages)
 	}
 	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune && len(d.opts.Services) == 0 {
 		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
 		d.progress.Printf("%s", progress.Wrap(line, "  "))
 	}
-	return nil
 }
 
 // confirmPlan shows the whole plan, and returns an error unless the user agrees.

@@ -23,6 +23,7 @@ type purpose int
 
 const (
 	forReal     purpose = iota
+	forRepeat           // the same, if it changes nothing
 	forOutline          // a plan that needs no digests
 	forRefusals         // the same, before the builds and copies
 )
@@ -34,6 +35,7 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		Secrets:       d.stack.Secrets,
 		Configs:       d.stack.Configs,
 		Prune:         d.opts.Prune,
+		OnlyRepeats:   p == forRepeat,
 		RunsJobs:      d.opts.RunsJobs,
 		TakesRejected: d.opts.Resolve == ResolveAlways,
 		Allow:         slices.DeleteFunc(slices.Clone(d.opts.Allow), isOwnGuard),
@@ -86,7 +88,7 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	}
 
 	login, err := d.findLogin(c.Image)
-	resolve := d.chooseImage(&spec, p != forReal)
+	resolve := d.chooseImage(&spec, p >= forOutline)
 	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
 		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
 	}

@@ -64,6 +64,12 @@ func (d *Dialer) Dial(ctx context.Context) (net.Conn, error) {
 	return stream{s}, nil
 }
 
+// SharesLogin reports whether more connections like conn cost no login.
+func SharesLogin(conn net.Conn) bool {
+	_, ok := conn.(stream)
+	return ok
+}
+
 // negotiate returns nil if conn leads straight to a daemon. It is then ready for the next request.
 func negotiate(ctx context.Context, conn net.Conn) (*yamux.Session, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()

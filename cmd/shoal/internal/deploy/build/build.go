@@ -83,7 +83,7 @@ func (j *Job) IsRemote() bool { return j.folder == nil }
 func Prepare(ctx context.Context, cli command.Cli, o Options) (*Plan, error) {
 	p := &Plan{cli: cli, options: o}
 	var err error
-	p.builders, err = askForBuilders(ctx, cli, o.Stack.Name, nil)
+	p.builders, err = AskForBuilders(ctx, cli, o.Stack.Name, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -250,7 +250,7 @@ func (p *Plan) addPlatforms(ctx context.Context, j *Job, section *compose.Build,
 
 	allowed := p.builders
 	if placement := stack.Services[i].TaskTemplate.Placement; placement != nil && len(placement.Constraints) > 0 {
-		allowed, err = askForBuilders(ctx, p.cli, stack.Name, placement.Constraints)
+		allowed, err = AskForBuilders(ctx, p.cli, stack.Name, placement.Constraints)
 		if err != nil {
 			return err
 		}

@@ -20,8 +20,8 @@ import (
 // askTimeout limits the request for the builders.
 const askTimeout = time.Minute
 
-// askForBuilders returns the manager's choice of platforms and nodes for a service with these constraints.
-func askForBuilders(
+// AskForBuilders returns the manager's choice of platforms and nodes for a service with these constraints.
+func AskForBuilders(
 	ctx context.Context,
 	cli command.Cli,
 	stack string,

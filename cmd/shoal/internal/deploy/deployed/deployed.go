@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -24,7 +25,9 @@ func Filter(name string) client.Filters {
 
 // Services returns the stack's services with their status, by name.
 func Services(ctx context.Context, api client.APIClient, stack string) (map[string]swarm.Service, error) {
-	list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: Filter(stack), Status: true})
+	list, err := daemon.Recall(ctx, "services of "+stack, func() (client.ServiceListResult, error) {
+		return api.ServiceList(ctx, client.ServiceListOptions{Filters: Filter(stack), Status: true})
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +51,9 @@ func Tasks(ctx context.Context, api client.APIClient, services []swarm.Service) 
 		filters.Add("service", s.ID)
 	}
 
-	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: filters})
+	list, err := daemon.Recall(ctx, fmt.Sprint("tasks ", filters), func() (client.TaskListResult, error) {
+		return api.TaskList(ctx, client.TaskListOptions{Filters: filters})
+	})
 	tasks := map[string][]swarm.Task{}
 	for _, t := range list.Items {
 		tasks[t.ServiceID] = append(tasks[t.ServiceID], t)
@@ -62,7 +67,9 @@ func Specs(ctx context.Context, api client.APIClient, services map[string]swarm.
 	map[string]swarm.ServiceSpec,
 	error,
 ) {
-	networks, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	networks, err := daemon.Recall(ctx, "networks", func() (client.NetworkListResult, error) {
+		return api.NetworkList(ctx, client.NetworkListOptions{})
+	})
 	names := map[string]string{}
 	for _, n := range networks.Items {
 		names[n.ID] = n.Name
@@ -88,8 +95,11 @@ func ComparableForm(spec swarm.ServiceSpec) (out any, err error) {
 // Revisions returns the configs that hold a stack's revisions, oldest first.
 func Revisions(ctx context.Context, api client.APIClient, stack string) ([]swarm.Config, error) {
 	filters := Filter(stack).Add("label", cluster.LabelRevision)
-	list, err := api.ConfigList(ctx, client.ConfigListOptions{Filters: filters})
-	all := slices.DeleteFunc(list.Items, func(c swarm.Config) bool { return cluster.RevisionNumber(&c.Spec) == 0 })
+	list, err := daemon.Recall(ctx, "revisions of "+stack, func() (client.ConfigListResult, error) {
+		return api.ConfigList(ctx, client.ConfigListOptions{Filters: filters})
+	})
+	isOther := func(c swarm.Config) bool { return cluster.RevisionNumber(&c.Spec) == 0 }
+	all := slices.DeleteFunc(slices.Clone(list.Items), isOther)
 	if len(all) > 0 && len(all[0].Spec.Data) == 0 {
 		return nil, errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
 			"the revisions of stack %s hold its values: ask an admin for the role operator:%[1]s", stack))

@@ -85,7 +85,12 @@ func (s *Snapshot) CheckOut(ctx context.Context, dir string) (cluster.Commit, Ga
 	}
 	defer root.Close()
 
-	c := &checkout{client: s.client, withholdsSecret: s.WithholdsSecret, root: root, gaps: Gaps{}}
+	c := &checkout{
+		client:          s.client,
+		withholdsSecret: s.WithholdsSecret,
+		root:            root,
+		gaps:            Gaps{},
+	}
 	return out, c.gaps, c.writeTree(ctx, repository{s.remote, s.objects, commit, ""}, "", commit.TreeHash)
 }
 

@@ -198,7 +198,12 @@ func (c *Client) Fetch(ctx context.Context, remote shoalapi.GitRemote, id string
 		return nil, describeHead(s, remote.Ref, fmt.Errorf("fetching commit %.7s: %w", id, err))
 	}
 	remote.HostKey = head.HostKey // for the submodules
-	return &Snapshot{client: c, remote: remote, objects: objects, id: plumbing.NewHash(id)}, head
+	return &Snapshot{
+		client:  c,
+		remote:  remote,
+		objects: objects,
+		id:      plumbing.NewHash(id),
+	}, head
 }
 
 func (s *session) fetchPack(tip string, depth int) (*memory.Storage, error) {

@@ -1,0 +1,63 @@
+package deploy
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// readAhead asks for all that an unchanged deploy reads. Each step still makes its own call, and reports its error.
+func (d *Deployment) readAhead(ctx context.Context) {
+	if d.isDryRun {
+		return
+	}
+
+	cli, api, stack := d.cli.Cli, d.cli.Client(), d.opts.Stack
+	get := func(path string) func(context.Context) {
+		return func(ctx context.Context) {
+			_, _ = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, new(any))
+		}
+	}
+
+	daemon.ReadAhead(ctx,
+		func(ctx context.Context) {
+			services, _ := deployed.Services(ctx, api, stack)
+			_, _ = deployed.Tasks(ctx, api, slices.Collect(maps.Values(services)))
+		},
+		func(ctx context.Context) { _, _ = fetchBrief(ctx, cli, stack) },
+		func(ctx context.Context) { _, _ = deployed.Specs(ctx, api, nil) },
+		func(ctx context.Context) { _, _ = deployed.Revisions(ctx, api, stack) },
+		func(ctx context.Context) { _, _ = source.ListImages(ctx, cli, stack) },
+		func(ctx context.Context) { _, _ = build.AskForBuilders(ctx, cli, stack, nil) },
+		func(ctx context.Context) { _, _ = daemon.CheckLevel4(ctx, cli, "") },
+		func(ctx context.Context) { daemon.ReadInfo(ctx, api) },
+		get(shoalapi.PathEdge), get(shoalapi.PathImages), get(shoalapi.PathVolumes), get("/volumes"),
+	)
+}
+
+// isAtRest reports whether the stack's services can be trusted to belong to its state, in whichever order both were read.
+func (d *Deployment) isAtRest() bool {
+	return d.state.TakesSubmissions && deployed.Latest(d.state).State == cluster.RevisionLive
+}
+
+// tryRepeat submits the stack on the condition that it is what is live, which spares such a deploy its plan. Any other
+// outcome changes nothing.
+func (d *Deployment) tryRepeat(ctx context.Context) bool {
+	if !daemon.HasReadAhead(ctx) || d.hasLargeFiles() {
+		return false
+	}
+
+	result, err := d.submit(daemon.WithReadAhead(ctx), forRepeat) // the answers in ctx stay true
+	if err == nil {
+		d.repeated = &result
+	}
+	return err == nil
+}
