@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/lib/dockersocket"
 )
 
 // dockerTimeout limits dockerd's start and its end, in which it waits for its containers.
@@ -63,7 +66,7 @@ func (l *Lab) StartDockerWith(ctx context.Context, n int, flags ...string) error
 	if _, err := l.DockerVersion(ctx); err != nil {
 		return err
 	}
-	if ping(ctx, h.DockerSocket()) == nil {
+	if h.pingDocker(ctx) == nil {
 		return fmt.Errorf("dockerd runs on %s already", h.Name)
 	}
 
@@ -95,8 +98,16 @@ func (l *Lab) StartDockerWith(ctx context.Context, n int, flags ...string) error
 	defer cancel()
 
 	return waitStarted(ctx, "dockerd on "+h.Name, h.DockerLog(), exited, func(ctx context.Context) error {
-		return ping(ctx, h.DockerSocket())
+		return h.pingDocker(ctx)
 	})
+}
+
+// pingDocker does not take the Shoal of a fake cloud machine for dockerd.
+func (h Host) pingDocker(ctx context.Context) error {
+	if dockersocket.IsClaimed(h.DockerSocket(), filepath.Join(h.Run, "shoal", dockersocket.Name)) {
+		return errors.New("shoald has Docker's socket")
+	}
+	return ping(ctx, h.DockerSocket())
 }
 
 // StopDocker ends the dockerd of host n with SIGTERM, as systemd would. Its containers end with it.

@@ -164,6 +164,9 @@ func (s *Solo) waitReady(
 	return nil
 }
 
+// Cgroup returns the parent cgroup of the host's containers.
+func (s *Solo) Cgroup() string { return s.cgroup }
+
 // Signal sends the daemon a signal.
 func (s *Solo) Signal(sig syscall.Signal) error {
 	data, err := os.ReadFile(s.PIDFile)

@@ -112,6 +112,7 @@ func newSides(t *testing.T, l *lab.Lab, p *project, asStack bool) (docker, shoal
 		s.up = "docker stack deploy --detach=false --compose-file compose.yaml " + stack
 		s.down = "docker stack rm " + stack // with --detach=false, the client can miscount ended tasks and never return
 	}
+	shoal.down = "docker stack rm --detach=false " + stack // Shoal does not show it those
 	docker.enter = "docker exec $(docker ps --quiet --filter name=^" + stack + "_$1.1) $2"
 	shoal.enter = "docker exec " + stack + "_$1.1 $2"
 	return docker, shoal

@@ -64,7 +64,7 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 		{volume(strings.Repeat("v", 300), nil), "volume name is too long"},
 		{volume("data", &mount.VolumeOptions{Subpath: "../x"}), "subpath must be a relative path"},
 		{volume("data", driver("local", "type")), `missing required option: "device"`},
-		{volume("a/b", driver("plugin", "any")), ""},
+		{volume("a/b", driver("glusterfs", "any")), `the volume driver "glusterfs" is a plugin`},
 		{volume("data-{{.Task.Slot}}", nil), ""},
 		{volume("a/{{.Task.Slot}}", nil), "includes invalid characters"},
 		{func(s *S) {

@@ -60,6 +60,11 @@ func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Tas
 			continue
 		}
 
+		// `docker stack rm --detach=false` miscounts such tasks, and never returns once it has seen one.
+		if len(filter["label"]) > 0 && hasEndedWithService(snap, t) {
+			continue
+		}
+
 		if filter.matchAny("id", prefixOf(t.ID)) &&
 			filter.matchAny("name", func(v string) bool { return strings.HasPrefix(taskName(t), v) }) &&
 			filter.matchLabels("label", view.TaskLabels(snap, t)) &&
@@ -128,6 +133,16 @@ func resolveIDs[T cluster.Object](
 	}
 
 	return ids, nil
+}
+
+// hasEndedWithService reports whether a task has ended and its service is removed.
+func hasEndedWithService(snap *store.Snapshot, t *cluster.Task) bool {
+	if t.ServiceID == "" || !cluster.Terminal(t.Status.State) {
+		return false
+	}
+
+	_, ok := store.Get[*cluster.Service](snap, t.ServiceID)
+	return !ok
 }
 
 // desiredStateForFilter returns the value that the desired-state filter compares. A task waiting out its restart

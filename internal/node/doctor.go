@@ -170,6 +170,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 	report.Findings = append(report.Findings, n.plainTextFindings()...)
 	report.Findings = append(report.Findings, n.copyFindings()...)
 	report.Findings = append(report.Findings, n.imageShareFindings()...)
+	report.Findings = append(report.Findings, n.asDockerFindings()...)
 	return report
 }
 

@@ -63,6 +63,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		InitPath:           cfg.InitPath,
 		Runtime:            cfg.Runtime,
 		Socket:             cfg.SocketPath(),
+		ToolsSocket:        cfg.ToolsSocket(),
 		TakesDockerPaths:   cfg.TakesDockerPaths(),
 		CgroupParent:       cfg.CgroupParent,
 		SystemdCgroup:      cfg.UsesSystemdCgroups(),

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/edge/floating"
@@ -49,6 +50,8 @@ type Machine struct {
 	DockerPorts func() []sockets.Listener
 	// SetDockerPaths applies daemon.json's docker-paths.
 	SetDockerPaths func(toShoal bool)
+	// Tools backs the socket that stands in for Docker's.
+	Tools httpapi.ToolSupport
 	// NetworkErr returns why the overlay network with an ID is not as desired, or nil.
 	NetworkErr func(id string) error
 	// Routed returns the prefixes covered by the host's addresses and routes.

@@ -151,6 +151,12 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 	defer unlockRoots()
 
+	tools, err := n.listenForTools()
+	if err != nil {
+		return err
+	}
+	defer n.releaseDockerSocket()
+
 	n.id, err = loadOrCreateEngineID(cfg.DataRoot, n.recordDamage)
 	if err != nil {
 		return err
@@ -168,6 +174,10 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		api = httpapi.WithGRPC(n.machine.Builder, httpapi.LimitBodyTime(api))
 		for _, l := range listeners {
 			n.spawn(func(ctx context.Context) error { return serveAPI(ctx, l, api, log) })
+		}
+		if tools != nil {
+			forTools := httpapi.ForTools(n.machine.Tools, api)
+			n.spawn(func(ctx context.Context) error { return serveAPI(ctx, tools, forTools, log) })
 		}
 		if n.cloud != nil {
 			n.spawn(n.cloud.Run)
@@ -295,6 +305,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Listens:        sockets.Listens,
 		DockerPorts:    sockets.HeldByDocker,
 		SetDockerPaths: eng.SetDockerPaths,
+		Tools:          eng,
 		NetworkErr:     kernel.OverlayErr,
 		Routed:         kernel.HostPrefixes,
 		Addrs:          kernel.Addrs,

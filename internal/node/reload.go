@@ -61,6 +61,7 @@ func (n *localNode) runReloads(ctx context.Context, r Reloader) error {
 		n.liveCfg.Store(&live)
 		n.setHelpers(&live)
 		n.firewall.SetManaged(live.ManagesFirewall())
+		n.applyAsDocker()
 		if n.machine.SetDockerPaths != nil {
 			n.machine.SetDockerPaths(live.TakesDockerPaths())
 		}

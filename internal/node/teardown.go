@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/dockersocket"
 	"shoal.dev/shoal/internal/lib/profilename"
 	"shoal.dev/shoal/internal/lib/teardown"
 	"shoal.dev/shoal/internal/lib/text"
@@ -316,6 +317,11 @@ func clearRuntimeFiles(cfg *config.Config) error {
 		return err
 	}
 
+	tools := filepath.Join(cfg.ExecRoot, dockersocket.Name)
+	if err := dockersocket.Release(dockersocket.Path, tools); err != nil {
+		return err
+	}
+
 	err = sweep.Unmount(places.StepsDir())
 	for _, v := range volumes {
 		if v.Backed {
@@ -333,7 +339,7 @@ func clearRuntimeFiles(cfg *config.Config) error {
 
 	// A daemon that was killed leaves these.
 	edge := edgeSocket(cfg)
-	files := []string{edge, process.CountsPath(edge), filepath.Join(cfg.ExecRoot, "exec-root.lock")}
+	files := []string{tools, edge, process.CountsPath(edge), filepath.Join(cfg.ExecRoot, "exec-root.lock")}
 	for _, host := range cfg.Hosts {
 		if path, ok := strings.CutPrefix(host, "unix://"); ok && isDeadSocket(path) {
 			files = append(files, path)

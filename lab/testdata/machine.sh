@@ -69,6 +69,7 @@ case "$*" in
 *"try-restart shoal"*) ! running || { stop; start; } ;;
 *"restart shoal"*) stop; start ;;
 "reload shoal") kill -HUP $pid ;;
+"is-enabled docker."*) [ -e /run/systemd/$2 ] && echo enabled ;;
 *is-enabled*) [ -e $wanted ] && echo enabled ;;
 "show --property=MainPID --value shoal") echo $pid ;;
 "show --property=ExecStart --value shoal") echo "{ argv[]=shoald --pidfile @PIDFILE@ --cgroup-parent @CGROUP@/@NAME@ ; }" ;;

@@ -27,6 +27,7 @@ type daemonConfig struct {
 	DataRoot      string   `json:"data-root"`
 	DiskFull      int      `json:"disk-full"`
 	EncryptedPort uint16   `json:"encrypted-port"`
+	ExecRoot      string   `json:"exec-root"`
 	Firewall      *string  `json:"firewall"`
 	Group         string   `json:"group"`
 	Labels        []string `json:"labels"`
@@ -111,7 +112,11 @@ func (m *Machine) mergeConfig(labels map[string]string, added map[string]any) er
 		return nil
 	}
 
-	data, err := json.MarshalIndent(cfg.with(missing), "", "  ")
+	return m.writeConfig(cfg.with(missing))
+}
+
+func (m *Machine) writeConfig(settings map[string]any) error {
+	data, err := json.MarshalIndent(settings, "", "  ")
 	if err != nil {
 		return err
 	}

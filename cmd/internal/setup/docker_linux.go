@@ -15,10 +15,11 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/dockersocket"
 )
 
 const (
-	dockerSocket     = "/run/docker.sock"
 	dockerConfigFile = "/etc/docker/daemon.json"
 	// dockerTimeout limits the question to Docker, which takes some seconds in a swarm without a leader.
 	dockerTimeout = 20 * time.Second
@@ -55,15 +56,15 @@ func (m *Machine) DialDocker(ctx context.Context, _, _ string) (net.Conn, error)
 		return nil, err
 	}
 
-	theirs, err := os.Stat(m.path(dockerSocket))
+	theirs, err := os.Stat(m.path(dockersocket.Path))
 	if err != nil || m.findDockerd() == "" { // a connection would make systemd start a stopped one
 		return nil, ErrNoDocker
 	}
-	if ours, err := os.Stat(m.path(cfg.socket())); err == nil && os.SameFile(ours, theirs) {
+	if ours, err := os.Stat(m.path(cfg.socket())); err == nil && os.SameFile(ours, theirs) || m.servesAsDocker(cfg) {
 		return nil, ErrNoDocker
 	}
 
-	return new(net.Dialer).DialContext(ctx, "unix", m.path(dockerSocket))
+	return new(net.Dialer).DialContext(ctx, "unix", m.path(dockersocket.Path))
 }
 
 // findDockerd returns the directory of the machine's dockerd in /proc, or "". One in a container, or a user's own, has

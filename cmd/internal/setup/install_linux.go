@@ -44,6 +44,14 @@ type installation struct {
 func (m *Machine) Install(ctx context.Context, r Request, file io.Reader) error {
 	ctx = context.WithoutCancel(ctx)
 	m.warnings = nil
+	if err := m.applyRequest(ctx, r, file); err != nil {
+		return err
+	}
+
+	return m.awaitDockerSocket(ctx, r)
+}
+
+func (m *Machine) applyRequest(ctx context.Context, r Request, file io.Reader) error {
 	prefix := m.path(packagePrefix)
 	if m.format() == release.Archive {
 		prefix = m.path(archivePrefix)
@@ -88,6 +96,7 @@ func (m *Machine) reconfigure(ctx context.Context, r Request, dir string) error 
 	case len(r.Settings) == 0:
 		return m.reloadLabels(ctx, r.Labels)
 	case isBare:
+		r.Version = info.ServerVersion
 		return m.startDaemon(ctx, "restart", r)
 	}
 

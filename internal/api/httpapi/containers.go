@@ -14,6 +14,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/storage"
 
 	"shoal.dev/shoal/internal/engine"
 )
@@ -179,9 +180,18 @@ func withMAC(
 }
 
 func (a *api) inspectContainer(c *call) error {
+	support := c.toolSupport()
+	if support != nil {
+		support.AwaitStart(c.Context(), c.pathParam)
+	}
+
 	r, err := a.Containers.Inspect(c.Context(), c.pathParam)
 	if err != nil {
 		return err
+	}
+
+	if support != nil {
+		r.Driver, r.GraphDriver, r.Storage = dockerDriver, &storage.DriverData{Name: dockerDriver}, nil
 	}
 
 	if c.queryBool("size") {

@@ -113,9 +113,15 @@ func (a *api) systemVersion(c *call) error {
 		}
 	}
 
+	engineVersion := a.Version
+	if c.toolSupport() != nil {
+		engineVersion = dockerVersion
+		components = append(components, system.ComponentVersion{Name: "Shoal", Version: a.Version})
+	}
+
 	version := system.VersionResponse{
 		Platform:      system.PlatformInfo{Name: "Shoal"},
-		Version:       a.Version,
+		Version:       engineVersion,
 		APIVersion:    compat.Newest.String(),
 		MinAPIVersion: compat.Oldest.String(),
 		Os:            runtime.GOOS,
@@ -126,7 +132,7 @@ func (a *api) systemVersion(c *call) error {
 		KernelVersion: kernel,
 		Components: append([]system.ComponentVersion{{
 			Name:    "Engine",
-			Version: a.Version,
+			Version: engineVersion,
 			Details: map[string]string{
 				"ApiVersion":    compat.Newest.String(),
 				"MinAPIVersion": compat.Oldest.String(),
@@ -169,6 +175,11 @@ func (a *api) systemInfo(c *call) error {
 	i.Swarm = a.swarmInfo(c.Context())
 	i.Warnings = append(nonNil(i.Warnings), i.Swarm.Warnings...)
 	i.ServerVersion = a.Version
+	if support := c.toolSupport(); support != nil {
+		i.ServerVersion, i.Driver = dockerVersion, dockerDriver
+		i.DockerRootDir = support.ExposeLayers(c.Context())
+	}
+
 	i.SystemTime = time.Now().Format(time.RFC3339Nano)
 	i.NGoroutines = runtime.NumGoroutine()
 	return c.writeJSON(http.StatusOK, visible.To(c.Context()).Info(i))

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -37,7 +38,7 @@ func Problems(spec *swarm.ServiceSpec) []error {
 
 		targets := map[string]bool{}
 		for _, m := range c.Mounts {
-			errs = append(errs, checkMount(m))
+			errs = append(errs, checkVolumeDriver(m), checkMount(m))
 
 			target := path.Clean(m.Target)
 			if targets[target] {
@@ -49,6 +50,17 @@ func Problems(spec *swarm.ServiceSpec) []error {
 	}
 
 	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+}
+
+// checkVolumeDriver refuses a volume plugin, for which a task would wait forever.
+func checkVolumeDriver(m mount.Mount) error {
+	o := m.VolumeOptions
+	if o == nil || o.DriverConfig == nil || o.DriverConfig.Name == "" || o.DriverConfig.Name == "local" {
+		return nil
+	}
+
+	return fmt.Errorf("mount at %s: the volume driver %q is a plugin, and Shoal has none: use the driver local, "+
+		"which mounts NFS and CIFS, or mount the storage on the nodes and bind it", m.Target, o.DriverConfig.Name)
 }
 
 // namespacedSysctls holds the prefixes of the kernel's settings that a container has its own copy of.

@@ -2,6 +2,7 @@ package containerd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,11 +10,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	mounttypes "github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd/mountns"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/dockersocket"
 )
 
 // dockerRoot is Docker's data directory. Config.Root has the same layout for volumes and containers.
@@ -33,7 +37,7 @@ func (e *Engine) resolveBindSource(source string) string {
 	clean := filepath.Clean(source)
 	ours, isThere := "", exists
 	if clean == "/var/run/docker.sock" || clean == "/run/docker.sock" {
-		ours, isThere = e.cfg.Socket, isSocket // a bind of both it and /run leaves a mount point there
+		ours, isThere = e.cfg.ToolsSocket, isSocket // a bind of both it and /run leaves a mount point there
 	} else if rest, ok := strings.CutPrefix(clean, dockerRoot); ok && (rest == "" || rest[0] == '/') {
 		ours = e.cfg.Root + rest
 	}
@@ -43,6 +47,27 @@ func (e *Engine) resolveBindSource(source string) string {
 	}
 
 	return ours
+}
+
+// checkContainerdBinds refuses a bind of containerd's socket where there is none. It would become an empty directory.
+func checkContainerdBinds(h *container.HostConfig) error {
+	var sources []string
+	for _, bind := range h.Binds {
+		source, _, _ := strings.Cut(bind, ":")
+		sources = append(sources, source)
+	}
+	for _, m := range h.Mounts {
+		sources = append(sources, m.Source)
+	}
+
+	for _, source := range sources {
+		if filepath.IsAbs(source) && strings.HasSuffix(source, "/containerd/containerd.sock") && !exists(source) {
+			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot bind %s: Shoal serves no socket of containerd; "+
+				"remove the mount, and have the tool use /var/run/docker.sock", source)
+		}
+	}
+
+	return nil
 }
 
 func isSocket(path string) bool {
@@ -65,11 +90,16 @@ func (e *Engine) remountAPISockets(ctx context.Context) {
 	responsive := e.findResponsiveBinds(ctx, running)
 	for _, c := range running {
 		for _, m := range c.Mounts {
-			if m.Type != mounttypes.TypeBind || !responsive[m.Source] || !e.isAPISocket(m.Source) {
+			if m.Type != mounttypes.TypeBind || !responsive[m.Source] {
 				continue
 			}
 
-			if err := e.remountAPISocket(ctx, c, m.Destination, m.RW); err != nil {
+			socket := e.findAPISocket(m.Source)
+			if socket == "" {
+				continue
+			}
+
+			if err := e.remountAPISocket(ctx, c, socket, m.Destination, m.RW); err != nil {
 				e.cfg.Log.Warn("a container still has the previous daemon's API socket: restart it",
 					"container", c.ID, "path", m.Destination, "error", err)
 			}
@@ -98,24 +128,25 @@ func (e *Engine) findResponsiveBinds(ctx context.Context, containers []*ledger.C
 	return responsive
 }
 
-func (e *Engine) isAPISocket(source string) bool {
-	a, err := os.Stat(e.resolveBindSource(source))
-	if err != nil {
-		return false
+// findAPISocket returns the daemon's socket that a bind of source gets, or "".
+func (e *Engine) findAPISocket(source string) string {
+	for _, socket := range []string{e.cfg.Socket, e.cfg.ToolsSocket} {
+		if dockersocket.IsClaimed(e.resolveBindSource(source), socket) {
+			return socket
+		}
 	}
-	b, err := os.Stat(e.cfg.Socket)
-	return err == nil && os.SameFile(a, b)
+	return ""
 }
 
-// remountAPISocket replaces the mount at dest in a running container with the API socket.
-func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, dest string, rw bool) error {
+// remountAPISocket replaces the mount at dest in a running container with an API socket.
+func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, socket, dest string, rw bool) error {
 	ns, err := e.openProcFile(ctx, c, "ns/mnt", unix.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	defer ns.Close()
 
-	fd, err := unix.OpenTree(unix.AT_FDCWD, e.cfg.Socket, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	fd, err := unix.OpenTree(unix.AT_FDCWD, socket, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return err
 	}
@@ -131,7 +162,8 @@ func (e *Engine) remountAPISocket(ctx context.Context, c *ledger.Container, dest
 	}
 
 	return mountns.Do(ns, func() error {
-		if err := unix.Unmount(dest, unix.MNT_DETACH); err != nil {
+		// Within a bind of the host's /run, the old mount has gone with the file below it.
+		if err := unix.Unmount(dest, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 			return fmt.Errorf("unmount the old socket: %w", err)
 		}
 		return unix.MoveMount(fd, "", unix.AT_FDCWD, dest, unix.MOVE_MOUNT_F_EMPTY_PATH)

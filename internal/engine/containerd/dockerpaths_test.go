@@ -44,7 +44,7 @@ func TestDockerPaths(t *testing.T) {
 		t.Skip("Docker's socket or data directory exists on this host")
 	}
 
-	stop := serveWord(t, fx.engine.cfg.Socket, "first")
+	stop := serveWord(t, fx.engine.cfg.ToolsSocket, "first")
 	defer func() { stop() }()
 	id, _, err := fx.engine.Create(t.Context(), engine.Spec{
 		Config: &container.Config{Image: "busybox:test", Cmd: []string{"sleep", "1000"}},
@@ -92,7 +92,7 @@ func TestDockerPaths(t *testing.T) {
 	}
 
 	stop()
-	stop = serveWord(t, fx.engine.cfg.Socket, "second")
+	stop = serveWord(t, fx.engine.cfg.ToolsSocket, "second")
 	fx.engine.remountAPISockets(fx.engine.withNamespace(t.Context()))
 	expectOutput("second")
 	mounts, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", i.State.Pid))
@@ -113,6 +113,19 @@ func TestDockerPaths(t *testing.T) {
 	for _, line := range strings.Split(string(mounts), "\n") {
 		if f := strings.Fields(line); len(f) > 5 && f[4] == "/a.sock" && !strings.HasPrefix(f[5], "ro") {
 			t.Errorf("/a.sock is not read-only any more: %s", line)
+		}
+	}
+}
+
+func TestABindOfContainerdsSocketIsRefused(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "containerd/containerd.sock")
+	for _, h := range []*container.HostConfig{
+		{Binds: []string{socket + ":/s:ro"}},
+		{Mounts: []mount.Mount{{Type: mount.TypeBind, Source: socket, Target: "/s"}}},
+	} {
+		_, err := new(Engine).planMounts(&container.Config{}, h)
+		if want := "no socket of containerd"; !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%v %v: %v, want %q", h.Binds, h.Mounts, err, want)
 		}
 	}
 }

@@ -70,8 +70,8 @@ type Config struct {
 	InitPath string
 	Init     bool   // default for --init
 	Runtime  string // name or path of runc
-	// Socket is the path of this host's API socket, if any. Containers that bind Docker's socket get this one.
-	Socket string
+	// Socket is the path of this host's API socket, if any. Containers that bind Docker's socket get ToolsSocket.
+	Socket, ToolsSocket string
 	// TakesDockerPaths is the first value of [Engine.SetDockerPaths].
 	TakesDockerPaths bool
 
@@ -196,6 +196,8 @@ type Engine struct {
 	hostname string
 
 	takesDockerPaths atomic.Bool
+	exposeMu         sync.Mutex
+	exposesLayers    bool // ExposeLayers has done its work
 
 	server     *inprocess.Server
 	client     *client.Client

@@ -141,6 +141,7 @@ func testConfig(dir string) Config {
 		DefaultRuntime:    os.Getenv("SHOAL_TEST_RUNTIME"),
 		CgroupParent:      cgroupParent(dir),
 		Socket:            filepath.Join(dir, "api.sock"),
+		ToolsSocket:       filepath.Join(dir, "tools.sock"),
 		Sandboxes:         &testNet{dir: filepath.Join(dir, "netns")},
 		Log:               slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}

@@ -197,6 +197,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	}
 
 	e.createMountPoints(c, spec.Mounts)
+	e.exposeLayer(c.ID, rootfs)
 
 	target, err := opts.log.Target(c)
 	if err != nil {

@@ -55,6 +55,10 @@ func clearMounts(dir string) error {
 
 // planMounts validates and resolves the mounts of a new container.
 func (e *Engine) planMounts(cfg *container.Config, h *container.HostConfig) ([]volume.Mount, error) {
+	if err := checkContainerdBinds(h); err != nil {
+		return nil, err
+	}
+
 	return volume.PlanMounts(cfg, h, volume.Host{
 		Exists:           func(path string) bool { return exists(e.resolveBindSource(path)) },
 		Container:        e.ledger.Find,

@@ -9,9 +9,11 @@ import (
 	"flag"
 	"log/slog"
 	"net/netip"
+	"path/filepath"
 	"strings"
 
 	"shoal.dev/shoal/internal/edge/cloud"
+	"shoal.dev/shoal/internal/lib/dockersocket"
 	"shoal.dev/shoal/internal/network/overlay"
 )
 
@@ -106,6 +108,8 @@ type Config struct {
 	// DockerPaths is "" or "shoal". With "shoal", a bind of Docker's socket or data directory gets Shoal's even on a
 	// host that has Docker's.
 	DockerPaths string `json:"docker-paths"`
+	// AsDocker serves the API at the path of Docker's socket too, and implies DockerPaths.
+	AsDocker bool `json:"as-docker"`
 	// EncryptedPort is the UDP port of encrypted networks. Encrypter is the userspace fallback for kernels without
 	// WireGuard, by default shoal-wireguard next to shoald.
 	EncryptedPort int    `json:"encrypted-port"`
@@ -191,6 +195,7 @@ func (c *Config) addFlags(fs *flag.FlagSet) {
 		"`manage` lets container traffic through the chains of dockerd, firewalld and ufw (default: only report drops)")
 	fs.StringVar(&c.DockerPaths, "docker-paths", c.DockerPaths,
 		"`shoal` gives binds of Docker's socket and data Shoal's (default: only if Docker's are missing)")
+	fs.BoolVar(&c.AsDocker, "as-docker", c.AsDocker, "serve /run/docker.sock too, unless another program does")
 	fs.IntVar(&c.EncryptedPort, "encrypted-port", c.EncryptedPort, "UDP `port` of encrypted networks")
 
 	fs.StringVar(&c.SocketGroup, "group", c.SocketGroup, "`group` that may use the socket")
@@ -252,7 +257,16 @@ func (c *Config) Level() slog.Level {
 }
 
 // TakesDockerPaths reports whether binds of Docker's paths get Shoal's, although Docker's exist.
-func (c *Config) TakesDockerPaths() bool { return c.DockerPaths == shoalPaths }
+func (c *Config) TakesDockerPaths() bool { return c.DockerPaths == shoalPaths || c.AsDocker }
+
+// ToolsSocket returns the path of the socket that stands in for Docker's, or "" if the API has no Unix socket.
+func (c *Config) ToolsSocket() string {
+	if c.SocketPath() == "" {
+		return ""
+	}
+
+	return filepath.Join(c.ExecRoot, dockersocket.Name)
+}
 
 // ManagesFirewall reports whether the daemon may add rules to other programs' chains.
 func (c *Config) ManagesFirewall() bool { return c.Firewall == manageFirewall }

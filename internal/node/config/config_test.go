@@ -192,7 +192,7 @@ func TestWhatNeedsARestart(t *testing.T) {
 
 	want := map[string]string{"debug": "true", "log-level": "warn", "labels": `["a=b"]`, "registry-mirrors": `["http://m"]`,
 		"insecure-registries": `["r"]`, "firewall": "manage", "credential-helpers": `{"r":"pass"}`,
-		"docker-paths": "shoal"}
+		"docker-paths": "shoal", "as-docker": "false"}
 	if d := cmp.Diff(want, b.ReloadableValues()); d != "" {
 		t.Error(d)
 	}

@@ -8,13 +8,14 @@ import (
 
 // reloadableKeys take effect without a restart. Docker reloads those of them that it has, except log-level.
 var reloadableKeys = []string{
-	"credential-helpers", "debug", "docker-paths", "firewall", "insecure-registries", "labels", "log-level",
-	"registry-mirrors",
+	"as-docker", "credential-helpers", "debug", "docker-paths", "firewall", "insecure-registries", "labels",
+	"log-level", "registry-mirrors",
 }
 
 // Reloaded returns a copy of c with the reloadable settings of next.
 func (c *Config) Reloaded(next *Config) Config {
 	out := *c
+	out.AsDocker = next.AsDocker
 	out.CredentialHelpers = next.CredentialHelpers
 	out.Debug = next.Debug
 	out.DockerPaths = next.DockerPaths

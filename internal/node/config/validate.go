@@ -98,6 +98,9 @@ func (c *Config) Validate() error {
 	if c.EncryptedPort < 1 || c.EncryptedPort > 65535 {
 		return fmt.Errorf("encrypted-port: %d: give a UDP port from 1 to 65535", c.EncryptedPort)
 	}
+	if c.AsDocker && c.ToolsSocket() == "" {
+		return errors.New("as-docker needs a Unix socket: add unix:///run/shoal.sock to hosts")
+	}
 	if c.DockerPaths != "" && c.DockerPaths != shoalPaths {
 		return fmt.Errorf("docker-paths: %q: give %q, or nothing", c.DockerPaths, shoalPaths)
 	}

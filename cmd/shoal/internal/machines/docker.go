@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/lib/dockersocket"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -44,6 +45,9 @@ func (m *machine) followDocker() (hasNewPort bool) {
 
 // settings returns the keys of daemon.json that the machine needs. Docker's firewall drops what others forward.
 func (m *machine) settings() map[string]any {
+	if m.asDocker { // never beside Docker
+		return map[string]any{dockersocket.Key: true}
+	}
 	if !m.joinsBesideDocker() {
 		return nil
 	}

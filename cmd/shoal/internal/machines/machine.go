@@ -37,6 +37,8 @@ type machine struct {
 
 	joinsAs swarm.NodeRole // empty if it was in the swarm already
 	force   bool           // failed checks are only warnings
+
+	asDocker bool // it is to serve Docker's socket
 }
 
 func (m *machine) isBare() bool { return m.facts.NodeID == "" }

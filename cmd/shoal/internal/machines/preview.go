@@ -16,9 +16,13 @@ import (
 func (u *upRun) printPreview() {
 	out := u.cli.Out()
 	steps := u.progress().pending
+	changesSockets := u.reportAsDocker()
 	switch {
 	case len(steps) == 0:
-		fmt.Fprintln(out, "Nothing would change on the machines.")
+		if !changesSockets {
+			fmt.Fprintln(out, "Nothing would change on the machines.")
+		}
+
 		u.previewEncryption()
 		return
 	case u.swarm == nil:

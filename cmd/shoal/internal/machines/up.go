@@ -42,6 +42,8 @@ type upRun struct {
 	prompts prompter
 	restore restore.Run
 
+	asDocker bool
+
 	source   *source
 	machines []*machine
 	swarm    *swarmView // nil until one is found or created
@@ -78,6 +80,7 @@ With --restore, the machines become the swarm whose backups are in that place.`,
 	f.BoolVarP(&u.yes, "yes", "y", false, "Join or restore a swarm without confirmation")
 	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
 	f.BoolVar(&u.force, "force", false, "Go on even if checks of the machines or of their tunnels fail")
+	f.BoolVar(&u.asDocker, "as-docker", false, "Serve /run/docker.sock too, for Docker's client and tools")
 	u.addEncryptFlag(f)
 	u.restore.AddFlags(f, "restore")
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
@@ -93,7 +96,7 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 	}
 	defer u.forEach(func(m *machine) error { m.close(); return nil })
 
-	for _, step := range []func(context.Context) error{u.connect, u.lock, u.inspect} {
+	for _, step := range []func(context.Context) error{u.connect, u.lock, u.inspect, u.checkAsDocker} {
 		if err := step(ctx); err != nil {
 			return new(progress).explain(ctx, err, nothingChanged)
 		}
@@ -144,7 +147,7 @@ func (u *upRun) parse(args []string) error {
 			return fmt.Errorf("machine %s is in the list twice", t.name())
 		}
 
-		u.machines = append(u.machines, &machine{target: t, force: u.force})
+		u.machines = append(u.machines, &machine{target: t, force: u.force, asDocker: u.asDocker})
 	}
 
 	if err := u.checkContextName(); err != nil {
@@ -384,6 +387,8 @@ func (u *upRun) waitReady(ctx context.Context, m *machine) error {
 
 // finish describes the swarm and makes it the current context's.
 func (u *upRun) finish(context.Context) error {
+	u.reportAsDocker()
+
 	out := u.cli.Out()
 	managers := len(u.swarm.managers())
 	fmt.Fprintf(out, "The swarm has %s and %s. %s\n",

@@ -22,6 +22,8 @@ type machines interface {
 	planSettings(ctx context.Context, members []*member) (fleet.Remarks, error)
 	// addSettings completes the nodes' daemon.json. It passes each node's part to retry.
 	addSettings(ctx context.Context, retry func(context.Context, func(context.Context) error) error) error
+	// freeSockets takes back `shoal up --as-docker` where dockerd runs again.
+	freeSockets(ctx context.Context) error
 	// checkBinds is [refuseVolumeBinds].
 	checkBinds(members []*member)
 	// findClosed returns those of the ports that accept no connection.
@@ -54,7 +56,10 @@ type settingsResult struct {
 	Guarded []string
 }
 
-const opSettings fleet.Op[settingsRequest, settingsResult] = "settings"
+const (
+	opSettings   fleet.Op[settingsRequest, settingsResult] = "settings"
+	opFreeSocket fleet.Op[struct{}, struct{}]              = "free-socket"
+)
 
 type fleetMachines struct{ fleet *fleet.Fleet }
 
@@ -171,4 +176,11 @@ func (ms fleetMachines) addSettings(
 	}
 
 	return nil
+}
+
+func (ms fleetMachines) freeSockets(ctx context.Context) error {
+	return ms.fleet.Each(func(n *fleet.Node) error {
+		_, err := opFreeSocket.Call(ctx, n, struct{}{})
+		return err
+	})
 }

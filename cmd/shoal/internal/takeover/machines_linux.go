@@ -43,6 +43,9 @@ var (
 func registerMachines(h *fleet.Host, m *setup.Machine) {
 	opProbe.Handle(h, probe)
 	opListGuarded.Handle(h, listGuardedPorts)
+	opFreeSocket.Handle(h, func(ctx context.Context, none struct{}) (struct{}, error) {
+		return none, m.FreeDockerSocket(ctx)
+	})
 	opSettings.Handle(h, func(ctx context.Context, r settingsRequest) (settingsResult, error) {
 		missing, result, err := findMissingSettings(ctx, h.Docker, m)
 		if err != nil || !r.Add || len(result.Added) == 0 {

@@ -67,7 +67,7 @@ func (g *group) hasDataIn(side fleet.Side) bool {
 func (t *takeover) planCopies(ctx context.Context, g *group) (remarks fleet.Remarks, err error) {
 	var uses []carry.Use
 	for _, m := range g.Members {
-		remarks, uses = append(remarks, m.remarks...), append(uses, m.uses...)
+		remarks, uses = slices.Concat(remarks, m.remarks, describeTool(m)), append(uses, m.uses...)
 		if m.Image.Name == "" {
 			continue
 		}

@@ -30,10 +30,13 @@ func (t *takeover) run(ctx context.Context) error {
 	}
 
 	_ = t.retryCopy(ctx, t.carrier.Tidy) // what stays does no harm to this run
-	if !t.request.Undo {
-		if err := t.machines.addSettings(ctx, t.retry); err != nil {
-			return err
-		}
+	if t.request.Undo {
+		err = t.retry(ctx, t.machines.freeSockets)
+	} else {
+		err = t.machines.addSettings(ctx, t.retry)
+	}
+	if err != nil {
+		return err
 	}
 
 	for _, g := range groups {
@@ -50,6 +53,8 @@ func (t *takeover) run(ctx context.Context) error {
 	if !t.request.Undo && !slices.ContainsFunc(all, staysInDocker) {
 		t.say("Docker runs nothing any more. To switch it off, run on each machine:")
 		fmt.Fprintln(t.out, "  systemctl disable --now docker.service docker.socket")
+		t.say("Then, for Docker's client and tools on the machines to reach Shoal:")
+		fmt.Fprintln(t.out, "  shoal up --as-docker USER@HOST...")
 	}
 
 	return nil

@@ -324,6 +324,8 @@ func (*world) addSettings(context.Context, func(context.Context, func(context.Co
 
 func (*world) checkBinds([]*member) {}
 
+func (*world) freeSockets(context.Context) error { return nil }
+
 func (w *world) findClosed(_ context.Context, ports []port) (closed []port, err error) {
 	for _, side := range sides {
 		if w.runs[side] && w.isClosed[side] {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/containerd/cgroups/v3"
 	"github.com/moby/moby/api/types/system"
+	"github.com/moby/sys/userns"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/lib/profilename"
@@ -17,6 +18,7 @@ type Host struct {
 	apparmor     bool
 	profile      string // the name of the default AppArmor profile
 	seccomp      bool
+	inUserNS     bool   // as in an unprivileged LXC container
 	maxOpenFiles uint64 // the daemon's hard limit on open files, which a container's cannot exceed
 
 	// checkRecursiveReadOnly returns nil if read-only mounts can include their submounts. It probes on first use.
@@ -28,6 +30,7 @@ func ProbeHost(runtimePath string) *Host {
 	h := &Host{
 		cgroup2:                cgroups.Mode() == cgroups.Unified,
 		profile:                profilename.Choose("/"),
+		inUserNS:               userns.RunningInUserNS(),
 		maxOpenFiles:           hardNofile,
 		checkRecursiveReadOnly: sync.OnceValue(func() error { return probeRecursiveReadOnly(runtimePath) }),
 	}
@@ -40,6 +43,15 @@ func ProbeHost(runtimePath string) *Host {
 	h.cgroups = probeCgroups()
 	h.probeSecurity()
 	return h
+}
+
+// networkSysctls returns the defaults of a container's network. As in Docker, any user may bind low ports and ping.
+func (host *Host) networkSysctls() map[string]string {
+	defaults := map[string]string{"net.ipv4.ip_unprivileged_port_start": "0"}
+	if !host.inUserNS { // the kernel refuses groups that are not mapped
+		defaults["net.ipv4.ping_group_range"] = "0 2147483647"
+	}
+	return defaults
 }
 
 // DescribeLimits records in info which resource limits this kernel can enforce.

@@ -99,3 +99,12 @@ func TestGPUCountIsBounded(t *testing.T) {
 		t.Errorf("%d names; want an error", len(names))
 	}
 }
+
+func TestNoPingGroupsInAUserNamespace(t *testing.T) {
+	for _, inUserNS := range []bool{false, true} {
+		got := (&Host{inUserNS: inUserNS}).networkSysctls()
+		if _, has := got["net.ipv4.ping_group_range"]; has == inUserNS {
+			t.Errorf("in a user namespace: %t; sysctls %v, want the groups only outside", inUserNS, got)
+		}
+	}
+}

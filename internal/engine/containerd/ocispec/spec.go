@@ -133,12 +133,7 @@ func (b *Builder) Build(ctx context.Context, c *ledger.Container, opts Options, 
 	}
 
 	if h.NetworkMode.IsPrivate() {
-		// As in Docker, any user may bind low ports and ping.
-		defaults := map[string]string{
-			"net.ipv4.ip_unprivileged_port_start": "0",
-			"net.ipv4.ping_group_range":           "0 2147483647",
-		}
-		for k, v := range defaults {
+		for k, v := range b.Host.networkSysctls() {
 			if _, set := s.Linux.Sysctl[k]; !set {
 				s.Linux.Sysctl[k] = v
 			}
