@@ -281,9 +281,9 @@ bin/software/.made: $(filter-out %_test.go,$(wildcard lab/images/*.go)) $(shell 
 		$$build || { echo "Trying again with a fresh list of packages."; apt-get -qq update && $$build; }
 	@touch $@
 
-# Versions are pinned in go.mod, compat/compose and compat/testdata/traefik. docker/cli has no go.mod, so its language
+# Versions are pinned in go.mod, compat/compose and compat/testdata. docker/cli has no go.mod, so its language
 # version is set by hand. The first build takes some minutes.
-clients: bin/prometheus ## Docker's client, buildx, Compose, Traefik and Prometheus
+clients: bin/prometheus ## Docker's client, buildx, Compose, Traefik, cAdvisor and Prometheus
 	@echo "Building the foreign clients into bin/clients."
 	@mkdir -p bin/clients
 	@ln -sf ../prometheus/usr/bin/prometheus ../prometheus/usr/bin/promtool bin/clients
@@ -292,6 +292,7 @@ clients: bin/prometheus ## Docker's client, buildx, Compose, Traefik and Prometh
 	@GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(GOWORK=off go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
 	@GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
+	@GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/cadvisor -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/cadvisor .
 
 # Only the checks of the console's page need these. Building it does not.
 web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core
