@@ -34,12 +34,13 @@ func TestCAdvisor(t *testing.T) {
 	create("before")
 	checkToolsSocket(t, s)
 
-	args := strings.Fields("service create --detach --name cadvisor --mode global -p mode=host,published=8080,target=8080")
-	for source, target := range map[string]string{
-		"/var/run/docker.sock": "/var/run/docker.sock", "/var/lib/docker": "/var/lib/docker",
-		"/": "/rootfs", "/sys": "/sys", cadvisor: "/cadvisor",
+	// With cgroup v1, cAdvisor reads the cgroups that are mounted first. With v2, it always reads those in /sys.
+	args := strings.Fields("service create -d --name cadvisor --mode global -p mode=host,published=8080,target=8080")
+	for _, bind := range []string{
+		"/sys,target=/sys", "/,target=/rootfs", cadvisor + ",target=/cadvisor",
+		"/var/run/docker.sock,target=/var/run/docker.sock", "/var/lib/docker,target=/var/lib/docker",
 	} {
-		args = append(args, "--mount", "type=bind,readonly,source="+source+",target="+target)
+		args = append(args, "--mount", "type=bind,readonly,source="+bind)
 	}
 	mustDocker(t, s, append(args, "busybox", "/cadvisor", s.Cgroup())...)
 
@@ -52,6 +53,9 @@ func TestCAdvisor(t *testing.T) {
 		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+prometheusAddr, "--log.level=warn")
 
 	awaitFigures(t, s, "before")
+	mustDocker(t, s, "run", "--rm", "-v", "/sys:/sys:ro", "busybox", "sh", "-c",
+		fmt.Sprintf("ls -d /sys/fs/cgroup%s || ls -d /sys/fs/cgroup/memory%[1]s", s.Cgroup()))
+
 	create("after")
 	awaitFigures(t, s, "after")
 

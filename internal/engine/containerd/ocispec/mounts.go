@@ -70,6 +70,12 @@ func (b *Builder) buildMounts(c *ledger.Container, paths Paths) ([]specs.Mount, 
 		list = slices.DeleteFunc(list, func(m specs.Mount) bool { return strings.HasPrefix(m.Destination, "/dev/") })
 	}
 
+	// As in Docker, a /sys of the user's shows its own cgroups, among which monitors look for other containers.
+	hasCgroups := func(m container.MountPoint) bool { return m.Destination == "/sys" || m.Destination == "/sys/fs" }
+	if slices.ContainsFunc(c.Mounts, hasCgroups) {
+		list = slices.DeleteFunc(list, func(m specs.Mount) bool { return m.Type == "cgroup" })
+	}
+
 	switch {
 	case paths.Shm != "":
 		list = append(list, specs.Mount{
