@@ -1,7 +1,6 @@
 package takeover
 
 import (
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,12 +9,13 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// testedTools holds the last part of the names of the images whose programs docs/guides/tools.md lists as run.
-var testedTools = []string{"cadvisor", "prometheus", "traefik"}
+// testedTools holds the ends of the names of the images whose programs docs/guides/tools.md lists as run.
+var testedTools = []string{"cadvisor", "logspout", "portainer-ce", "portainer/agent", "prometheus", "traefik"}
 
 var (
 	dockerSocketPath = regexp.MustCompile(`^(/var)?/run/docker\.sock$`)
 	containerdPath   = regexp.MustCompile(`^((/var)?/run(/docker)?|/var/lib)/containerd(/|$)`)
+	tagAndDigest     = regexp.MustCompile(`[:@][^/]*$`)
 )
 
 // describeTool returns remarks on a member's binds of Docker's and containerd's paths.
@@ -46,11 +46,12 @@ func describeTool(m *member) (remarks fleet.Remarks) {
 		return remarks
 	}
 
-	image, _, _ := strings.Cut(m.Image.Name, "@")
-	tool, _, _ := strings.Cut(path.Base(image), ":")
+	image := "/" + tagAndDigest.ReplaceAllString(m.Image.Name, "")
 	verdict := "this tool is not tested with Shoal"
-	if slices.Contains(testedTools, tool) {
-		verdict = tool + " is tested with Shoal"
+	for _, tool := range testedTools {
+		if strings.HasSuffix(image, "/"+tool) {
+			verdict = tool + " is tested with Shoal"
+		}
 	}
 
 	remarks.Add(fleet.Note, m.Name, "%s; %s", strings.Join(effects, ", and "), verdict)
