@@ -123,7 +123,8 @@ var allowedDockerWords = regexp.MustCompile(strings.Join([]string{
 	`[Dd]ocker content trust`, // a retired Docker feature
 	`Docker image manifest`,   // the format
 	`Dockerfile`,
-	`Docker API socket`,                  // run --use-api-socket binds /var/run/docker.sock
+	`Docker API socket`, // run --use-api-socket binds /var/run/docker.sock
+	`--as-docker`,
 	`--docker\b`, `\b[Dd]ocker endpoint`, // the name of a flag and of a kind of endpoint in a context
 	`(?:,|^ {6,}) *--docker`,
 	`/var/run/docker\.sock`,

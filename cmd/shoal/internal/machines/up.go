@@ -80,7 +80,7 @@ With --restore, the machines become the swarm whose backups are in that place.`,
 	f.BoolVarP(&u.yes, "yes", "y", false, "Join or restore a swarm without confirmation")
 	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
 	f.BoolVar(&u.force, "force", false, "Go on even if checks of the machines or of their tunnels fail")
-	f.BoolVar(&u.asDocker, "as-docker", false, "Serve /run/docker.sock too, for Docker's client and tools")
+	f.BoolVar(&u.asDocker, "as-docker", false, "Serve /var/run/docker.sock too, for other tools")
 	u.addEncryptFlag(f)
 	u.restore.AddFlags(f, "restore")
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")
