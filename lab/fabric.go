@@ -115,7 +115,7 @@ func removeNamespace(ctx context.Context, namespace string) error {
 }
 
 // labNamespacePattern matches the lab's namespaces, but not others that start with "shoal-".
-var labNamespacePattern = regexp.MustCompile(`^shoal-(fabric|client|registry|node[0-9]{1,3})$`)
+var labNamespacePattern = regexp.MustCompile(`^shoal-(fabric|client|registry|home[1-9]|node[0-9]{1,3})$`)
 
 // listNamespaces returns the names of the lab's network namespaces.
 func listNamespaces() ([]string, error) {

@@ -377,6 +377,9 @@ func (h Host) boot(ctx context.Context) error {
 	if err := createHostNetwork(ctx, h.Namespace, h.Addr); err != nil {
 		return err
 	}
+	if err := h.moveHome(ctx); err != nil {
+		return err
+	}
 	if err := os.MkdirAll(h.Run, 0o711); err != nil {
 		return err
 	}

@@ -25,6 +25,8 @@ type Options struct {
 	Runtimes map[int]string
 	// Off leaves the hosts powered off, to be started with [Lab.Boot].
 	Off bool
+	// Homes lists the hosts behind each NAT router, from home 1 on. They do not have their [Host].Addr.
+	Homes [][]int
 }
 
 // Up removes any existing lab, creates the network, registry and hosts, and waits until every daemon responds. It
@@ -78,6 +80,9 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 	}
 
 	if err := createFabric(ctx); err != nil {
+		return err
+	}
+	if err := l.createHomes(ctx, o.Homes); err != nil {
 		return err
 	}
 

@@ -117,6 +117,8 @@ type Config struct {
 	Log      *slog.Logger
 	// Boot, if set, describes this start of the machine.
 	Boot func() cluster.NodeBoot
+	// Uplink, if set, describes how the node's tunnels leave it.
+	Uplink func() cluster.Uplink
 	// WentDown reports whether the machine is shutting down, or has been started since the given time. It may be nil.
 	WentDown func(since time.Time) bool
 }

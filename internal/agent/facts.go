@@ -30,6 +30,9 @@ func (a *Agent) Facts() protocol.Facts {
 	if a.cfg.Boot != nil {
 		facts.Boot = a.cfg.Boot()
 	}
+	if a.cfg.Uplink != nil {
+		facts.Uplink = a.cfg.Uplink()
+	}
 	return facts
 }
 
@@ -54,6 +57,7 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 
 		if facts.DiskFull == reported.DiskFull &&
 			facts.Boot == reported.Boot &&
+			facts.Uplink == reported.Uplink &&
 			facts.Encryption == reported.Encryption &&
 			slices.Equal(facts.Description.Engine.Plugins, reported.Description.Engine.Plugins) &&
 			slices.Equal(facts.Addrs, reported.Addrs) {

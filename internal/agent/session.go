@@ -128,6 +128,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 		Encryption:  facts.Encryption,
 		Addrs:       facts.Addrs,
 		Boot:        facts.Boot,
+		Uplink:      facts.Uplink,
 	})
 	if err != nil {
 		return causeOr(ctx, err)

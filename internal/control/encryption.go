@@ -49,6 +49,9 @@ func DescribeEncryption(snap *store.Snapshot) *shoalapi.SwarmEncryption {
 		if cluster.IsPublic(n.TunnelAddr()) {
 			e.Public = append(e.Public, nodeName(n))
 		}
+		if n.IsBehindNAT() {
+			e.BehindNAT = append(e.BehindNAT, nodeName(n))
+		}
 		if port := n.Encryption.Port; port != 0 && !slices.Contains(e.Ports, port) {
 			e.Ports = append(e.Ports, port)
 		}
@@ -56,6 +59,7 @@ func DescribeEncryption(snap *store.Snapshot) *shoalapi.SwarmEncryption {
 
 	slices.Sort(e.Plain)
 	slices.Sort(e.Public)
+	slices.Sort(e.BehindNAT)
 	slices.Sort(e.Ports)
 	return e
 }

@@ -139,6 +139,12 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 				return err
 			}
 		case spec.Role == swarm.NodeRoleManager && old.Spec.Role == swarm.NodeRoleWorker:
+			if old.IsBehindNAT() {
+				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
+					"node %s cannot become a manager: it is behind NAT at %s, and every node must be able to call a "+
+						"manager; if its router forwards the swarm's ports, let it join again with --advertise-addr %[2]s",
+					nodeName(old), old.Uplink.NAT.Outer))
+			}
 			if s := tx.Swarm(); s != nil && old.FeatureLevel() < s.FeatureLevel() {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
 					"node %s cannot become a manager: its version of Shoal supports feature level %d "+

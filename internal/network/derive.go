@@ -55,6 +55,7 @@ func DeriveMesh(in Input) *Mesh {
 		Switch:    in.preparation(in.Network),
 	}
 
+	needsRelays := slices.ContainsFunc(in.Nodes, (*cluster.Node).IsBehindNAT)
 	reachable := make(map[string]bool, len(in.Nodes)) // by node ID: has working tunnels
 	nodes := make(map[string]*cluster.Node, len(in.Nodes))
 	for _, n := range in.Nodes {
@@ -70,9 +71,11 @@ func DeriveMesh(in Input) *Mesh {
 			Underlay: underlay,
 			Addr:     n.IngressAddr,
 			HasIPv6:  slices.ContainsFunc(n.Addrs, netip.Addr.Is6),
+			MTU:      n.Uplink.MTU,
 		}
 		if ing.NeedsWireGuard() {
 			node.WireGuard = wireGuardIdentityOf(n)
+			node.NAT, node.IsRelay = n.Uplink.NAT, needsRelays && canRelay(n)
 		}
 		if ing.Encrypted && node.WireGuard == (WireGuardIdentity{}) {
 			continue

@@ -72,6 +72,13 @@ type Node struct {
 	HasIPv6  bool       `json:"Six,omitempty"`
 	// WireGuard is the node's WireGuard identity. It is zero unless [Ingress.NeedsWireGuard].
 	WireGuard WireGuardIdentity `json:"Seal,omitzero"`
+
+	// MTU is that of its uplink, or 0 if unknown. It belongs to [cluster.Level5], as do the fields below.
+	MTU int `json:",omitempty"`
+	// NAT is set for a node behind NAT, if [Ingress.NeedsWireGuard].
+	NAT cluster.NAT `json:"NAT,omitzero"`
+	// IsRelay marks the managers that forward between such nodes, while there are any.
+	IsRelay bool `json:",omitempty"`
 }
 
 // Peer returns n as a tunnel peer.

@@ -79,7 +79,11 @@ func (n *localNode) knownEncryption() *shoalapi.SwarmEncryption {
 		return e
 	}
 
-	if st := m.copyState(); cluster.IsPublic(st.tunnelAddr()) {
+	st := m.copyState()
+	if st.IsBehindNAT {
+		e.BehindNAT = []string{hostname()}
+	}
+	if cluster.IsPublic(st.tunnelAddr()) {
 		e.Public = []string{hostname()}
 	}
 
@@ -100,7 +104,7 @@ func (n *localNode) knownEncryption() *shoalapi.SwarmEncryption {
 // client finds the warning about plain ones.
 func (n *localNode) awaitNetworksIfPublic(ctx context.Context) {
 	m := n.member.Load()
-	if st := m.copyState(); !cluster.IsPublic(st.tunnelAddr()) {
+	if st := m.copyState(); !cluster.IsPublic(st.tunnelAddr()) && !st.IsBehindNAT {
 		return
 	}
 

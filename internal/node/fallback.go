@@ -29,7 +29,7 @@ func (m *member) onNodes(mesh *network.Ingress) {
 	_, port, _ := net.SplitHostPort(m.state.AdvertiseAddr)
 	var addrs []string
 	for _, n := range mesh.Nodes {
-		if n.ID != m.state.NodeID {
+		if n.ID != m.state.NodeID && !n.IsBehindNAT() {
 			addrs = append(addrs, net.JoinHostPort(n.Underlay.String(), port))
 		}
 	}

@@ -138,6 +138,10 @@ func (n *localNode) addressWarnings() []string {
 	}
 
 	st := m.copyState()
+	if st.IsBehindNAT {
+		return n.knownEncryption().Warnings()
+	}
+
 	unassigned := hostaddr.UnassignedWarnings(hostname(), n.machine.Addrs(), st.AdvertiseAddr, st.DataPathAddr.String())
 	return append(unassigned, n.knownEncryption().Warnings()...)
 }

@@ -192,6 +192,7 @@ func (n *localNode) newJoinRequest(r swarm.JoinRequest) (*rpc.JoinRequest, strin
 		DataPathAddr:  dataPath,
 		Description:   n.describe(context.Background()),
 		Level:         cluster.Level,
+		Addrs:         agentHost{node: n}.Addrs(),
 	}, listen, nil
 }
 
@@ -243,6 +244,7 @@ func (n *localNode) becomeMember(
 		DataPathPort:  resp.DataPathPort,
 		Managers:      resp.Managers,
 		JoinedBy:      remoteAddrs,
+		IsBehindNAT:   resp.IsBehindNAT && resp.Role == swarm.NodeRoleWorker,
 	}
 	if st.Role == swarm.NodeRoleManager {
 		st.RaftKey = newRaftKey()
@@ -274,6 +276,11 @@ func (n *localNode) becomeMember(
 		n.log.Info("the swarm's managers rejected this manager", "node", st.NodeID, "error", err)
 		if err := m.manager.AbortJoin(context.WithoutCancel(ctx)); err != nil {
 			n.log.Warn("failed to delete this node's record after a failed join", "node", st.NodeID, "error", err)
+		}
+
+		if resp.IsBehindNAT {
+			err = fmt.Errorf("this machine is behind NAT, so it can only be a worker, "+
+				"unless its router forwards the swarm's ports: %w", err)
 		}
 
 		return errors.Join(fmt.Errorf("joining the swarm's managers: %w", err), n.abortMembership(m))

@@ -58,6 +58,9 @@ type Machine struct {
 	Routed func() ([]netip.Prefix, error)
 	// Addrs returns the host's own addresses; see cluster.Node.
 	Addrs func() []netip.Addr
+	// UplinkMTU and ReachedNodes are the sources of [cluster.Uplink]. Both or neither are set.
+	UplinkMTU    func(tunnelAddr netip.Addr) int
+	ReachedNodes func() []string
 	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.
 	Reachable func(context.Context, netip.AddrPort) bool
 	// TunnelTo returns the host's end of the tunnel to a node, for test packets.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
@@ -263,6 +264,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		OnUsage:    (&usageRecorder{node: n, member: m}).record,
 		StateDir:   m.dir,
 		Boot:       n.describeBoot,
+		Uplink:     func() cluster.Uplink { return m.describeUplink(n) },
 		WentDown:   watchReboots(n.cfg.ExecRoot),
 		Log:        n.log,
 	})

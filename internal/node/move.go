@@ -22,6 +22,7 @@ func (m *member) checkAddress(n *localNode, l *link.Link) {
 	local, _ := netip.ParseAddrPort(l.LocalAddr().String())
 	advertised, _ := netip.ParseAddrPort(m.state.AdvertiseAddr)
 	switch from, to := advertised.Addr(), local.Addr().Unmap(); {
+	case m.state.IsBehindNAT: // it reports its address as a fact
 	case from == to:
 		m.state.LinksFromAdvertised = true // saved with the list of managers, which the session brings
 	case m.state.LinksFromAdvertised && mayReplace(from, to) && !hostaddr.IsAssigned(from):

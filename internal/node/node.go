@@ -309,6 +309,8 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		NetworkErr:     kernel.OverlayErr,
 		Routed:         kernel.HostPrefixes,
 		Addrs:          kernel.Addrs,
+		UplinkMTU:      kernel.UplinkMTU,
+		ReachedNodes:   kernel.ReachedNodes,
 		Reachable:      probeTCP,
 		TunnelTo:       kernel.TunnelTo,
 		Floating:       floating.Kernel{},

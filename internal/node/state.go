@@ -27,6 +27,8 @@ type state struct {
 	// LinksFromAdvertised means that a worker's links have come from AdvertiseAddr, which is thus neither a NAT's nor
 	// that of another interface.
 	LinksFromAdvertised bool `json:",omitempty"`
+	// IsBehindNAT means that the node joined as a worker that others cannot call.
+	IsBehindNAT bool `json:",omitempty"`
 	// Managers is the last known list of managers.
 	Managers []swarm.Peer
 	// JoinedBy holds the addresses given to `swarm join`, Nodes those of other nodes; see fallback.go.

@@ -7,10 +7,12 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -30,6 +32,21 @@ const (
 	// ownTunnelsTimeout limits a worker's wait for its manager's check.
 	ownTunnelsTimeout = tunnelcheck.PairTimeout + 2*time.Second
 )
+
+// describeUplink returns what the node knows of its tunnels' way out. Its manager adds the address of its router.
+func (m *member) describeUplink(n *localNode) cluster.Uplink {
+	if n.machine.UplinkMTU == nil {
+		return cluster.Uplink{}
+	}
+
+	st := m.copyState()
+	uplink := cluster.Uplink{MTU: n.machine.UplinkMTU(st.tunnelAddr())}
+	if l := m.link.Load(); l != nil && st.IsBehindNAT && m.manager == nil {
+		local, _ := netip.ParseAddrPort(l.LocalAddr().String())
+		uplink.NAT = cluster.NAT{Inner: local.Addr().Unmap(), Reaches: cluster.NewNodeSet(n.machine.ReachedNodes()...)}
+	}
+	return uplink
+}
 
 // CheckTunnels implements [httpapi.Doctor].
 func (n *localNode) CheckTunnels(ctx context.Context, refs []string, wireGuard bool) ([]shoalapi.Tunnel, error) {
@@ -77,6 +94,10 @@ func (n *localNode) tunnelFindings(ctx context.Context, peers []string) []doctor
 			level = doctor.OK
 		case shoalapi.TunnelBroken:
 			level = doctor.Failure
+		}
+
+		if t.Via != "" && level == doctor.OK {
+			t.Found += ", through " + t.Via
 		}
 
 		findings = append(findings, doctor.Finding{

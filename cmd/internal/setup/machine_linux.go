@@ -136,6 +136,7 @@ func (m *Machine) Inspect(ctx context.Context, port uint16) (Facts, error) {
 
 	facts := Facts{System: m.system().String(), Format: m.format(), Docker: m.findDockerNode(ctx)}
 	facts.ServesAsDocker, facts.SocketObstacle = m.servesAsDocker(cfg), m.findSocketObstacle(ctx, cfg)
+	facts.Addrs = listAddrs()
 	addFailure := func(check, found, remedy string) {
 		facts.Problems = append(facts.Problems, doctor.Finding{
 			Check:  check,

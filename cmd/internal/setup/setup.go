@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -38,6 +39,8 @@ type Facts struct {
 	SocketObstacle string `json:",omitempty"`
 	// EncryptedPort is the port for volumes and encrypted networks that a new node would have.
 	EncryptedPort uint16 `json:",omitempty"`
+	// Addrs are the addresses of its interfaces. Versions before 0.4.0 do not tell.
+	Addrs []netip.Addr `json:",omitempty"`
 	// Problems lists the failures and warnings that an installation would not resolve.
 	Problems []doctor.Finding
 }

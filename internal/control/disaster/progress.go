@@ -97,7 +97,7 @@ func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time)
 func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
 	var edges, managers []string
 	for n := range store.List[*cluster.Node](snap) {
-		if e := snap.Edge(); e != nil && e.Spec.Selects(n) {
+		if e := snap.Edge(); e != nil && e.Spec.Selects(n) && !n.IsBehindNAT() {
 			edges = append(edges, n.Status.Addr)
 		}
 		if n.ManagerStatus != nil {

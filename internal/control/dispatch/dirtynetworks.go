@@ -98,6 +98,7 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 // isSamePeer reports whether two records of a node agree in everything that networks are derived from.
 func isSamePeer(a, b *cluster.Node) bool {
 	return a.Version == b.Version && a.Status == b.Status && a.Encryption == b.Encryption &&
+		a.Uplink == b.Uplink && a.Level == b.Level &&
 		slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.Stop.Lost, b.Stop.Lost) &&
 		a.Description.Hostname == b.Description.Hostname && a.Description.Platform == b.Description.Platform
 }

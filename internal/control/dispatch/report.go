@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -118,6 +119,10 @@ func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) {
 
 	pending := make([]*report, 0, len(req.Nodes))
 	for _, n := range req.Nodes {
+		if n.Facts != nil && !req.Forwarded {
+			n.Facts.Uplink = observeUplink(n.Facts.Uplink, r)
+		}
+
 		rep := &report{NodeReport: n, forwarded: req.Forwarded, done: make(chan error, 1)}
 		if err := s.reports.add(rep); err != nil {
 			writeError(w, http.StatusServiceUnavailable, err)
@@ -293,7 +298,7 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 // planReports returns the changes for a batch. It skips duplicates, stale statuses and unknown tasks.
 func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Group {
 	tasks := map[string]*cluster.Task{}
-	keepsBoots := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
+	keepsHints := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
@@ -340,15 +345,18 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			continue
 		}
 
-		var boot cluster.NodeBoot
-		if r.Facts.Boot.ID != "" && keepsBoots() {
-			boot = r.Facts.Boot
+		facts := *r.Facts
+		if (facts.Boot != cluster.NodeBoot{} || facts.Uplink != cluster.Uplink{}) && !keepsHints() {
+			facts.Boot, facts.Uplink = cluster.NodeBoot{}, cluster.Uplink{}
+		}
+		if outer := facts.Uplink.NAT.Outer; outer.IsValid() {
+			facts.Addr = outer.String()
 		}
 
 		n := nodes[r.NodeID]
 		if n == nil {
 			stored, ok := store.Get[*cluster.Node](snap, r.NodeID)
-			if !ok || hasFacts(stored, r.Facts) && stored.Boot == boot {
+			if !ok || hasFacts(stored, &facts) {
 				continue
 			}
 
@@ -357,13 +365,14 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			changes = append(changes, store.PutState(n))
 		}
 
-		n.Description = r.Facts.Description
-		n.Status.Addr = r.Facts.Addr
-		n.Level = r.Facts.Level
-		n.DiskFull = r.Facts.DiskFull
-		n.Encryption = r.Facts.Encryption
-		n.Addrs = r.Facts.Addrs
-		n.Boot = boot
+		n.Description = facts.Description
+		n.Status.Addr = facts.Addr
+		n.Level = facts.Level
+		n.DiskFull = facts.DiskFull
+		n.Encryption = facts.Encryption
+		n.Addrs = facts.Addrs
+		n.Boot = facts.Boot
+		n.Uplink = facts.Uplink
 	}
 
 	groups := make([]store.Group, len(changes))
@@ -374,10 +383,27 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 	return groups
 }
 
+// maxReachesBytes limits what a node behind NAT can add to every node's mesh. It holds a full set of IDs.
+const maxReachesBytes = 32 * cluster.MaxNodeSet
+
+// observeUplink completes a node's own description of its uplink. Its router's address is the one that its request
+// came from, whatever it says.
+func observeUplink(u cluster.Uplink, r *http.Request) cluster.Uplink {
+	from, err := netip.ParseAddrPort(r.RemoteAddr)
+	if err != nil || !u.NAT.Inner.IsGlobalUnicast() || len(u.NAT.Reaches) > maxReachesBytes {
+		return cluster.Uplink{MTU: u.MTU}
+	}
+
+	u.NAT.Inner, u.NAT.Outer = u.NAT.Inner.WithZone(""), from.Addr().Unmap()
+	return u
+}
+
 // hasFacts reports whether the node's record already matches f.
 func hasFacts(n *cluster.Node, f *protocol.Facts) bool {
 	return n.Status.Addr == f.Addr &&
 		n.Level == f.Level &&
+		n.Boot == f.Boot &&
+		n.Uplink == f.Uplink &&
 		n.DiskFull == f.DiskFull &&
 		n.Encryption == f.Encryption &&
 		slices.Equal(n.Addrs, f.Addrs) &&

@@ -139,6 +139,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		Encryption:  req.Encryption,
 		Addrs:       req.Addrs,
 		Boot:        req.Boot,
+		Uplink:      observeUplink(req.Uplink, r),
 	})
 
 	err = s.sendCompleteFrame(ctx, w, sess, v)

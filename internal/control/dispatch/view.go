@@ -51,7 +51,9 @@ func newMeshView(serial uint64, ingress *network.Ingress) meshView {
 		ingress: ingress,
 		encoded: sync.OnceValues(func() ([]byte, error) { return store.Marshal(ingress) }),
 		deltas:  &meshDeltas{bySerial: map[uint64][]byte{}},
-		older:   sync.OnceValue(func() *meshView { return new(newMeshView(serial, ingress.WithoutListedPorts())) }),
+		older: sync.OnceValue(func() *meshView {
+			return new(newMeshView(serial, ingress.WithoutListedPorts().WithoutUplinks()))
+		}),
 	}
 }
 

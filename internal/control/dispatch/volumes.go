@@ -46,7 +46,7 @@ func outdatesVolumes(e store.Event) bool {
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
-		return old == nil || n == nil || old.PeerAddr() != n.PeerAddr()
+		return old == nil || n == nil || old.PeerAddr() != n.PeerAddr() || old.Uplink.NAT != n.Uplink.NAT
 	}
 	return e.Kind == cluster.KindSwarm || e.Kind == cluster.KindRegistryLogin
 }
@@ -175,7 +175,8 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 	}
 
 	if home, ok := store.Get[*cluster.Node](snap, v.Home); ok {
-		out.HomeAddr = home.PeerAddr()
+		caller, _ := snap.Node(node)
+		out.HomeAddr = home.PeerAddrFor(caller)
 	}
 
 	if m := v.Moving; m != nil && m.To == node && m.Source == cluster.SourceHome {

@@ -89,7 +89,7 @@ func balancedPorts(s *cluster.Service) []swarm.PortConfig {
 func readyTargets(snap *store.Snapshot) []target {
 	targets := []target{}
 	for n := range store.List[*cluster.Node](snap) {
-		if n.Status.State != swarm.NodeStateReady && !n.IsStopped() {
+		if n.Status.State != swarm.NodeStateReady && !n.IsStopped() || n.IsBehindNAT() {
 			continue
 		}
 

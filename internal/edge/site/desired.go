@@ -98,28 +98,23 @@ func publicAddrs(snap *store.Snapshot) ([]netip.Addr, error) {
 		entry = e.Spec
 	}
 
-	floating := slices.DeleteFunc(snap.Swarm().FloatingAddresses(), isPrivate)
+	floating := slices.DeleteFunc(snap.Swarm().FloatingAddresses(), cluster.IsPrivate)
 	if len(floating) > 0 && len(entry.Constraints) == 0 {
 		return floating, nil
 	}
 
 	var advertised []string
 	for n := range store.List[*cluster.Node](snap) {
-		if entry.Selects(n) && n.Status.State != swarm.NodeStateDown {
+		if entry.Selects(n) && n.Status.State != swarm.NodeStateDown && !n.IsBehindNAT() {
 			advertised = append(advertised, n.Status.Addr)
 		}
 	}
 
-	addrs := slices.DeleteFunc(parseAddrs(advertised), isPrivate)
+	addrs := slices.DeleteFunc(parseAddrs(advertised), cluster.IsPrivate)
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("the nodes' addresses %v are not public: "+
 			"give those that clients use with --address, even if they are the same", advertised)
 	}
 
 	return addrs, nil
-}
-
-// isPrivate includes the shared address space of RFC 6598, which VPNs use.
-func isPrivate(addr netip.Addr) bool {
-	return addr.IsPrivate() || !addr.IsGlobalUnicast() || netip.MustParsePrefix("100.64.0.0/10").Contains(addr)
 }

@@ -61,11 +61,12 @@ type SessionRequest struct {
 	Addr        string
 	// Level is the highest feature level that the node supports; see package cluster.
 	Level int `json:",omitempty"`
-	// DiskFull, Encryption, Addrs and Boot are copied to the same fields of [cluster.Node].
+	// DiskFull, Encryption, Addrs, Boot and Uplink are copied to the same fields of [cluster.Node].
 	DiskFull   int                `json:",omitempty"`
 	Encryption cluster.Encryption `json:"Encryption,omitzero"`
 	Addrs      []netip.Addr       `json:",omitempty"`
 	Boot       cluster.NodeBoot   `json:"Boot,omitzero"`
+	Uplink     cluster.Uplink     `json:"Uplink,omitzero"`
 }
 
 // Frame is one message from a manager to an agent. A session's first frame is complete and the rest are incremental.
@@ -250,6 +251,7 @@ type Facts struct {
 	Encryption  cluster.Encryption `json:"Encryption,omitzero"`
 	Addrs       []netip.Addr       `json:",omitempty"`
 	Boot        cluster.NodeBoot   `json:"Boot,omitzero"`
+	Uplink      cluster.Uplink     `json:"Uplink,omitzero"`
 }
 
 // StatusRequest carries reports. A worker may report only for itself; a manager may also forward its agents' reports.

@@ -21,7 +21,7 @@ type Volumes struct{ All []Volume }
 type Volume struct {
 	// Volume is the record without its versions. Its Reports holds only this node's, as recorded.
 	cluster.Volume
-	// HomeAddr is the host and port at which the home serves the data, or "" if it has left the swarm.
+	// HomeAddr is the host and port at which the home serves the data, or "" if it has left or is behind NAT.
 	HomeAddr string `json:",omitempty"`
 	// InUse means that a service mounts the volume, even if none of its tasks runs.
 	InUse bool `json:",omitempty"`

@@ -329,8 +329,12 @@ func TestFindings(t *testing.T) {
 			want: Finding{"conntrack", OK, "no limit", ""},
 		},
 		"a narrow link": {
-			host: func(h *Host) { h.MTU = func(string) (int, error) { return 1300, nil } },
-			want: Finding{"MTU", Warning, "leaves 1250", "ip link set eth0 mtu 1500"},
+			host: func(h *Host) { h.MTU = func(string) (int, error) { return 1200, nil } },
+			want: Finding{"MTU", Warning, "has 1200", "ip link set eth0 mtu 1280"},
+		},
+		"a VPN": {
+			host: func(h *Host) { h.MTU = func(string) (int, error) { return 1280, nil } },
+			want: Finding{"MTU", OK, "cannot have IPv6", ""},
 		},
 		"too wide a tunnel": {
 			host: func(h *Host) { h.MTU = func(string) (int, error) { return 1500, nil } },

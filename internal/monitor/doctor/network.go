@@ -226,19 +226,24 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 
 	plain := underlay - overhead.Of(from, false)
 	encrypted := underlay - overhead.Of(from, true)
-	if plain < minMTU {
-		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu 1500", name),
-			"%s has %d bytes and leaves %d for overlay networks, fewer than %d", name, underlay, plain, minMTU)
+	if underlay < minMTU {
+		return finding(check, Warning, fmt.Sprintf("ip link set %s mtu %d", name, minMTU),
+			"%s has %d bytes, and other nodes adapt to no fewer than %d", name, underlay, minMTU)
 	}
 
-	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > plain {
-		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", plain),
+	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > max(plain, minMTU) {
+		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", max(plain, minMTU)),
 			"%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost",
 			name, underlay, plain, tunnel)
 	}
 
-	return okFinding(check, "%s has %d bytes, which leaves %d for overlay networks, and %d for encrypted ones",
-		name, underlay, plain, encrypted)
+	lost := ""
+	if encrypted < minMTU {
+		lost = fmt.Sprintf("; below %d they cannot have IPv6, though published ports do", minMTU)
+	}
+
+	return okFinding(check, "%s has %d bytes, which leaves %d for overlay networks, and %d for encrypted ones%s",
+		name, underlay, plain, encrypted, lost)
 }
 
 // checkPeers probes the other nodes in parallel.

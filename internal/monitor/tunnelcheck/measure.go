@@ -30,6 +30,7 @@ const (
 // direction holds what is known about one direction of a tunnel.
 type direction struct {
 	from, to *side
+	via      string // the relay's name, if any
 
 	largest int         // the size of the largest intact packet with a checksum, or 0 if none has arrived
 	bare    bool        // a packet without a checksum has arrived

@@ -22,12 +22,18 @@ type Node struct {
 	ID, Name string
 	// Addr is its data path address.
 	Addr netip.Addr
+	// IsBehindNAT means that Addr is its router's.
+	IsBehindNAT bool
 	// Obstacle says why it cannot take part, as in "is down". It is empty if it can.
 	Obstacle string
 }
 
 // Pair names the two ends of a tunnel.
-type Pair struct{ From, To Node }
+type Pair struct {
+	From, To Node
+	// Via is the name of their relay, if any.
+	Via string
+}
 
 // ChoosePairs pairs each node whose ID is in chosen with up to [MaxPeers] of all. It takes those whose name or address
 // is in preferred, then those that can take part, and among equals those that follow the node by name, so that
@@ -61,7 +67,7 @@ func ChoosePairs(all []Node, chosen, preferred []string) []Pair {
 		for _, to := range peers[:min(len(peers), perNode)] {
 			if !taken[[2]string{to.ID, from.ID}] {
 				taken[[2]string{from.ID, to.ID}] = true
-				pairs = append(pairs, Pair{from, to})
+				pairs = append(pairs, Pair{From: from, To: to})
 			}
 		}
 	}

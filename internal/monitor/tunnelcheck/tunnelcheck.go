@@ -78,7 +78,7 @@ func Check(ctx context.Context, nodes Nodes, pairs []Pair, wireGuard bool) []sho
 				result = shoalapi.Tunnel{Status: shoalapi.TunnelUntested, Found: "not tested: " + err.Error()}
 			}
 
-			result.From, result.To = p.From.Name, p.To.Name
+			result.From, result.To, result.Via = p.From.Name, p.To.Name, p.Via
 			results[i] = result
 			return nil
 		})
@@ -112,7 +112,7 @@ func checkPair(ctx context.Context, nodes Nodes, p Pair, wireGuard bool) (shoala
 		return shoalapi.Tunnel{}, errors.New("the nodes are switching to encryption")
 	}
 
-	there, back := &direction{from: a, to: b}, &direction{from: b, to: a}
+	there, back := &direction{from: a, to: b, via: p.Via}, &direction{from: b, to: a, via: p.Via}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return there.measure(ctx) })
 	g.Go(func() error { return back.measure(ctx) })

@@ -94,7 +94,7 @@ func (f fakeNodes) Send(ctx context.Context, id string, r Request) error {
 }
 
 func (f fakeNodes) check(t *testing.T) shoalapi.Tunnel {
-	return Check(t.Context(), f, []Pair{{nodeA, nodeB}}, false)[0]
+	return Check(t.Context(), f, []Pair{{From: nodeA, To: nodeB}}, false)[0]
 }
 
 func upTo(size int) fate { return func(p probe.Packet) (bool, bool) { return p.Size <= size, false } }
@@ -189,7 +189,7 @@ func FuzzWatch(f *testing.F) {
 	f.Add(`{"MTU":1450,"Uplink":{"Name":"` + strings.Repeat("a", 5000) + `"}}`)
 	f.Fuzz(func(t *testing.T, stream string) {
 		synctest.Test(t, func(t *testing.T) {
-			got := Check(t.Context(), streamingNodes(stream), []Pair{{nodeA, nodeB}}, false)[0]
+			got := Check(t.Context(), streamingNodes(stream), []Pair{{From: nodeA, To: nodeB}}, false)[0]
 			if length := utf8.RuneCountInString(got.Found); length == 0 || length > 1000 {
 				t.Errorf("the verdict has %d characters: %.100q", length, got.Found)
 			}
@@ -211,7 +211,7 @@ func TestRecordsThatDecide(t *testing.T) {
 	down.Obstacle = "is down"
 	ipv6.Addr = netip.MustParseAddr("2001:db8::2")
 
-	got := Check(t.Context(), nil, []Pair{{nodeA, down}, {nodeA, ipv6}}, false)
+	got := Check(t.Context(), nil, []Pair{{From: nodeA, To: down}, {From: nodeA, To: ipv6}}, false)
 	if got[0].Status != shoalapi.TunnelUntested || got[0].Found != "not tested: b is down" {
 		t.Errorf("a node that is down: %+v", got[0])
 	}

@@ -94,6 +94,10 @@ func (d *direction) describeWay(bothWays bool) string {
 }
 
 func (d *direction) describeClosedPort(bothWays bool) string {
+	if d.from.IsBehindNAT || d.to.IsBehindNAT {
+		return fmt.Sprintf("no packet arrives %s; %s", d.describeWay(bothWays), d.explainNAT())
+	}
+
 	from, to := d.from.end.Addr, d.to.end.Addr
 	ports := fmt.Sprintf("%d/udp from %s to %s", to.Port(), from.Addr(), to.Addr())
 	if bothWays {
@@ -113,6 +117,32 @@ func (d *direction) describeClosedPort(bothWays bool) string {
 	return found
 }
 
+// sidesOfNAT returns a side that is behind NAT, if any is, and the other.
+func (d *direction) sidesOfNAT() (inside, other *side) {
+	if d.from.IsBehindNAT {
+		return d.from, d.to
+	}
+	return d.to, d.from
+}
+
+// explainNAT returns the cause of silence in a tunnel with an end behind NAT, and the way out.
+func (d *direction) explainNAT() string {
+	inside, other := d.sidesOfNAT()
+	switch {
+	case !inside.end.Encrypted:
+		return fmt.Sprintf("%s is behind NAT, which only encrypted tunnels pass: run '%s'",
+			inside.Name, shoalapi.EncryptCommand)
+	case d.via != "":
+		return fmt.Sprintf("both are behind NAT, and need their tunnels to the relay %s", d.via)
+	case other.IsBehindNAT:
+		return "both are behind NAT, and no manager relays between them at the moment"
+	}
+
+	return fmt.Sprintf("%s is behind NAT, and its UDP to %s is blocked: open that port to all addresses; if the "+
+		"network of %[1]s lets no UDP out, join all nodes over a VPN that can use TCP, as with addr=tailscale0",
+		inside.Name, other.end.Addr)
+}
+
 func (d *direction) describeBadChecksums(bothWays bool) (found, remedy string) {
 	fate := "arrive with wrong checksums"
 	if d.corrupt == 0 {
@@ -127,10 +157,14 @@ func (d *direction) describeBadChecksums(bothWays bool) (found, remedy string) {
 
 func (d *direction) describeSmallPath(bothWays bool) (found, remedy string) {
 	path := d.largest + d.from.end.Overhead
+	narrow, where := d.from, d.describeSenders(true)
+	if inside, other := d.sidesOfNAT(); inside.IsBehindNAT && !other.IsBehindNAT {
+		narrow, where = inside, fmt.Sprintf("on %s, whose line may use PPPoE or DS-Lite", inside.Name)
+	}
+
 	found = fmt.Sprintf("small packets arrive %s, %d bytes do not; the path carries %d with the tunnel's headers; "+
-		"lower the MTU %s, and in the settings for the next boot",
-		d.describeWay(bothWays), d.from.end.MTU, path, d.describeSenders(true))
-	return found, d.from.mtuCommand(path)
+		"lower the MTU %s, and in the settings for the next boot", d.describeWay(bothWays), d.from.end.MTU, path, where)
+	return found, narrow.mtuCommand(path)
 }
 
 func (d *direction) describeUnevenMTUs() (found, remedy string) {

@@ -130,7 +130,7 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	for _, n := range m.Nodes {
 		e.zones[hwAddr(network.MAC(n.Addr))] = n.Index
 		e.marks[n.Index] = markOf(n)
-		if network.FamilyOf(n.Underlay) == f {
+		if network.FamilyOf(n.Underlay) == f && !n.IsBehindNAT() { // a router has other clients too
 			e.nodes[n.Underlay] = struct{}{}
 		}
 	}

@@ -52,7 +52,8 @@
 //  4. mesh.go, mesh_routes.go, mesh_read.go: the routing mesh.
 //  5. overlays.go, segment.go, neighbors.go, antispoof.go, reset.go: overlay networks.
 //  6. transport.go, encryption.go, switch.go: how tunnels reach other nodes, and how they move into WireGuard.
-//  7. isolation.go, portlists.go, egress.go: who may reach what.
+//  7. nat.go, pulse.go, relay.go: how they reach nodes behind NAT.
+//  8. isolation.go, portlists.go, egress.go: who may reach what.
 //
 // Functions named ensureX are idempotent and serve for both setup and repair. Variables named want and have hold
 // desired and observed state. Changes are ordered so that a path exists before traffic is sent to it and is removed

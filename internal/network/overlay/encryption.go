@@ -39,11 +39,14 @@ type encryption struct {
 	inKernel func() bool
 	status   atomic.Pointer[encryptionStatus] // never nil; read without Kernel.mu, which can be held for long
 	changed  chan struct{}                    // wakes retryHandshakes after peers or keys change
+	pulses   pulser
 
 	// Kernel.mu guards the fields below.
 	ns    *netns.Namespace // nil while the namespace is not open
 	nl    *netns.Handle
 	peers []network.Peer // as last applied
+	ways  natWays        // likewise
+	relay relayState
 }
 
 // encryptionStatus holds the result of the last attempt to set up WireGuard.
@@ -67,6 +70,7 @@ const handshakeRetryInterval = 250 * time.Millisecond
 func (k *Kernel) initEncryption() (err error) {
 	k.enc.status.Store(&encryptionStatus{})
 	k.enc.changed = make(chan struct{}, 1)
+	k.enc.pulses.wake = make(chan struct{}, 1)
 	k.enc.inKernel = sync.OnceValue(func() bool {
 		return k.host.Do(func() error { _, err := netlink.GenlFamilyGet("wireguard"); return err }) == nil
 	})
@@ -195,19 +199,21 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 		return nil
 	}
 
-	if !full && slices.Equal(enc.peers, peers) {
+	ways := planWays(*k.want)
+	if !full && slices.Equal(enc.peers, peers) && enc.ways.equal(ways) {
 		return nil
 	}
 
 	enc.peers = nil
-	err := k.ensureEncryption(ctx, peers)
+	err := k.ensureEncryption(ctx, peers, ways)
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return err // interrupted by a newer desired state; the host is not at fault
 	}
 
 	k.encryptErr = err
 	if err == nil {
-		enc.peers = peers
+		enc.peers, enc.ways = peers, ways
+		enc.pulses.setTargets(ways.pulseTargets(peers))
 		enc.status.Store(&encryptionStatus{up: true})
 		return nil
 	}
@@ -221,7 +227,7 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 }
 
 // ensureEncryption creates or repairs the WireGuard namespace and its interface, address, peers and route.
-func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) error {
+func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer, ways natWays) error {
 	i := slices.IndexFunc(peers, func(p network.Peer) bool { return p.NodeID == k.want.Self })
 	if i < 0 {
 		return errors.New("the swarm does not know this host's key yet")
@@ -229,21 +235,11 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 
 	self := peers[i]
 	enc := &k.enc
-	want := wireguard.Settings{Port: self.WireGuard.Port}
+	want := wireguard.Settings{Port: self.WireGuard.Port, Peers: ways.wireGuardPeers(self, peers)}
 	var known bool
 	want.Private, known = enc.keys.Private(self.WireGuard.Key)
 	if !known {
 		return errors.New("the swarm has an outdated key for this host: the new key is being announced")
-	}
-
-	for _, p := range peers {
-		if p.NodeID != self.NodeID {
-			want.Peers = append(want.Peers, wireguard.Peer{
-				Public:   p.WireGuard.Key,
-				Endpoint: netip.AddrPortFrom(p.Underlay, p.WireGuard.Port),
-				Addr:     wireGuardAddr(p),
-			})
-		}
 	}
 
 	if err := k.openEncryption(); err != nil {
@@ -268,8 +264,12 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer) err
 	}
 
 	addr := netip.PrefixFrom(wireGuardAddr(self), wireGuardSubnet.Bits())
-	if err := k.ensureWireGuardAddr(l, addr); err != nil {
+	if err := k.ensureWireGuardAddrs(l, append(ways.trialAddrs(), addr)); err != nil {
 		return fmt.Errorf("address of %s: %w", enc.link.Name, err)
+	}
+
+	if err := k.ensureRelay(ways.relayed); err != nil {
+		return fmt.Errorf("relay for nodes behind NAT: %w", err)
 	}
 
 	var changed []string
@@ -348,11 +348,12 @@ func (k *Kernel) retryHandshakes(ctx context.Context) {
 	}
 }
 
-// ensureWireGuardAddr makes addr the only IPv4 address of the WireGuard interface.
-func (k *Kernel) ensureWireGuardAddr(l netlink.Link, addr netip.Prefix) error {
+// ensureWireGuardAddrs makes addrs the only IPv4 addresses of the WireGuard interface.
+func (k *Kernel) ensureWireGuardAddrs(l netlink.Link, addrs []netip.Prefix) error {
 	nl := k.enc.nl
 	have, err := nl.AddrList(l, netlink.FAMILY_V4)
-	if err != nil || len(have) == 1 && prefixOf(have[0].IPNet) == addr {
+	isStray := func(a netlink.Addr) bool { return !slices.Contains(addrs, prefixOf(a.IPNet)) }
+	if err != nil || len(have) == len(addrs) && !slices.ContainsFunc(have, isStray) {
 		return err
 	}
 
@@ -363,7 +364,12 @@ func (k *Kernel) ensureWireGuardAddr(l netlink.Link, addr netip.Prefix) error {
 		}
 	}
 
-	return nl.AddrReplace(l, &netlink.Addr{IPNet: ipNet(addr)})
+	for _, a := range addrs {
+		if err := nl.AddrReplace(l, &netlink.Addr{IPNet: ipNet(a)}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // wireGuardAddr returns a node's address in wireGuardSubnet, derived from its node index.
@@ -484,7 +490,8 @@ func (k *Kernel) closeEncryption() {
 		enc.nl.Close()
 		_ = enc.ns.Close()
 	}
-	enc.ns, enc.peers = nil, nil
+	enc.ns, enc.peers, enc.relay = nil, nil, relayState{}
+	enc.pulses.setTargets(nil)
 }
 
 // encryptionFindings lists the encrypted networks that do not work on this host, or else their unresponsive peers.
@@ -516,7 +523,7 @@ func (k *Kernel) encryptionFindings(ctx context.Context) (out []network.Finding)
 
 	for _, id := range networks {
 		for _, p := range all[id] {
-			if slices.Contains(unresponsive, p.WireGuard.Key) {
+			if slices.Contains(unresponsive, p.WireGuard.Key) && enc.ways.byNode[p.NodeID].via == "" {
 				out = append(out, network.Finding{
 					Network: id,
 					Node:    p.NodeID,

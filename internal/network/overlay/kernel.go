@@ -201,7 +201,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 	k.logMeshConflicts(old)
 	k.savePortLists(d.PortLists)
 
-	if k.appliedMesh == nil {
+	if k.appliedMesh == nil || old != nil && old.Ingress.SharedMTU() != d.Ingress.SharedMTU() {
 		return k.reconcile(ctx)
 	}
 	if err := k.applyEncryption(ctx, false); err != nil {
@@ -250,6 +250,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { k.retryHandshakes(ctx) })
+	wg.Go(func() { k.enc.pulses.run(ctx, k.enc.path) })
 	wg.Go(func() { k.sandboxes.runVIPBatches(ctx) })
 
 	lastErr := "" // so that a repeated error is logged once

@@ -61,7 +61,19 @@ type mesh struct {
 
 // meshLinks holds the interface indexes of the default bridge and the mesh tunnel, and the size of the largest
 // packet that the tunnel carries in one piece.
-type meshLinks struct{ bridge, tunnel, mtu int }
+type meshLinks struct {
+	bridge, tunnel, mtu int
+	// routeMTU is the MTU of the IPv4 routes into the tunnel, or 0 if that is the device's.
+	routeMTU int
+}
+
+// limit gives a route into the tunnel its MTU.
+func (l meshLinks) limit(r *netlink.Route) *netlink.Route {
+	if r.Gw.To4() != nil {
+		r.MTU = l.routeMTU
+	}
+	return r
+}
 
 // families returns the address families of the mesh.
 func (m *mesh) families() []network.Family {
@@ -215,10 +227,17 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		return false, err
 	}
 
+	// Linux takes IPv6 from a device below minMTU6, so on a narrow uplink the few IPv6 packets that exceed the tunnel
+	// travel as fragments too.
+	deviceMTU, routeMTU := plain.mtu, 0
+	if deviceMTU < minMTU6 {
+		deviceMTU, routeMTU = minMTU6, plain.mtu
+	}
+
 	dev := &netlink.Vxlan{
 		LinkAttrs: netlink.LinkAttrs{
 			Name:         k.cfg.TunnelName,
-			MTU:          plain.mtu,
+			MTU:          deviceMTU,
 			HardwareAddr: network.MAC(want.self.Addr),
 			TxQLen:       -1,
 		},
@@ -298,6 +317,11 @@ func (k *Kernel) ensureMeshTunnel(want *mesh) (reset bool, err error) {
 		return false, err
 	}
 
-	want.links = meshLinks{bridge: bridge.Attrs().Index, tunnel: l.Attrs().Index, mtu: tr.mtu}
+	want.links = meshLinks{
+		bridge:   bridge.Attrs().Index,
+		tunnel:   l.Attrs().Index,
+		mtu:      tr.mtu,
+		routeMTU: routeMTU,
+	}
 	return reset, nil
 }

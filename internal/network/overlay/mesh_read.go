@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network/balance"
 )
 
-// readMesh reads the observed mesh from the kernel, including leftovers of an older one. It leaves links zero, so
-// that applyMesh always has ensureMeshTunnel check the device.
+// readMesh reads the observed mesh from the kernel, including leftovers of an older one. It leaves the links' indexes
+// zero, so that applyMesh always has ensureMeshTunnel check the device.
 func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 	m := &mesh{ingress: &network.Ingress{}, routes: map[netip.Addr]netip.Addr{}, fallback: map[netip.Prefix]bool{}}
 	if want.ingress == nil {
@@ -90,6 +90,7 @@ func (k *Kernel) classifyRoute(m *mesh, r netlink.Route, links meshLinks) {
 	switch {
 	case r.Priority == fallbackMetric && r.LinkIndex == links.tunnel && r.Gw != nil && dst.IsValid():
 		m.fallback[dst] = true
+		m.links.routeMTU = max(m.links.routeMTU, r.MTU)
 	case dst.IsSingleIP() && r.LinkIndex == links.bridge && r.Gw == nil:
 		m.routes[dst.Addr()] = netip.Addr{}
 	case dst.IsSingleIP() && r.LinkIndex == links.tunnel && r.Gw != nil:

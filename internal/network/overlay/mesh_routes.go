@@ -29,29 +29,30 @@ func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 		}
 	}
 
+	isSameMTU := have.links.routeMTU == links.routeMTU
 	for p := range want.fallback {
-		if have.fallback[p] {
+		if have.fallback[p] && isSameMTU {
 			continue
 		}
 
 		k.recordChange("route %s", p)
-		if err := k.nl.RouteReplace(fallbackRoute(p, links.tunnel)); err != nil {
+		if err := k.nl.RouteReplace(links.limit(fallbackRoute(p, links.tunnel))); err != nil {
 			return fmt.Errorf("route to %s: %w", p, err)
 		}
 	}
 
 	for a, hop := range want.routes {
-		if old, ok := have.routes[a]; ok && old == hop {
+		if old, ok := have.routes[a]; ok && old == hop && isSameMTU {
 			continue
 		}
 
 		k.recordChange("route %s", a)
-		if err := k.nl.RouteReplace(taskRoute(links, a, hop)); err != nil {
+		if err := k.nl.RouteReplace(links.limit(taskRoute(links, a, hop))); err != nil {
 			return fmt.Errorf("route to task address %s: %w", a, err)
 		}
 	}
 
-	if have.replyPath {
+	if have.replyPath && isSameMTU {
 		return nil
 	}
 
@@ -78,7 +79,7 @@ func (k *Kernel) ensureReplyPath(f network.Family, links meshLinks) error {
 	if err := k.nl.NeighSet(anycast); err != nil {
 		return fmt.Errorf("neighbour %s: %w", hop, err)
 	}
-	if err := k.nl.RouteReplace(replyRoute(f, links.tunnel)); err != nil {
+	if err := k.nl.RouteReplace(links.limit(replyRoute(f, links.tunnel))); err != nil {
 		return fmt.Errorf("default route of table %d: %w", replyTable, err)
 	}
 

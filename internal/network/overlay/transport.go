@@ -19,7 +19,8 @@ import (
 type transport struct {
 	ns     *netns.Namespace // sends the packets
 	nl     *netns.Handle    // for that namespace
-	mtu    int              // MTU left for containers
+	mtu    int              // MTU left for containers by the narrowest node
+	ownMTU int              // and by this one
 	source net.IP           // outer source address; nil lets the kernel choose
 }
 
@@ -28,11 +29,12 @@ func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, 
 	tr, known := k.transports[self.Underlay]
 	if !known {
 		tr.ns, tr.nl = k.host, k.nl
-		tr.mtu, tr.source, err = k.inspectUnderlay(self.Underlay)
+		tr.ownMTU, tr.source, err = k.inspectUnderlay(self.Underlay)
 		if err != nil {
 			return tr, err
 		}
 
+		tr.mtu = min(tr.ownMTU, cmp.Or(k.want.Ingress.SharedMTU(), tr.ownMTU))
 		k.transports[self.Underlay] = tr
 	}
 
@@ -42,11 +44,24 @@ func (k *Kernel) transportFor(encrypted bool, self network.Peer) (tr transport, 
 	}
 
 	tr.mtu -= overhead.Of(self.Underlay, encrypted)
+	tr.ownMTU -= overhead.Of(self.Underlay, encrypted)
 	return tr, nil
 }
 
 // mtuOf returns the MTU of an overlay network that uses the transport.
-func (tr transport) mtuOf(o *network.Overlay) int { return min(tr.mtu, cmp.Or(o.MTU, tr.mtu)) }
+func (tr transport) mtuOf(o *network.Overlay) int {
+	mtu := tr.mtu
+	if hasIPv6Subnet(o) { // another node must not take IPv6 from this one
+		mtu = min(tr.ownMTU, max(mtu, minMTU6))
+	}
+	return min(mtu, cmp.Or(o.MTU, mtu))
+}
+
+// UplinkMTU returns the MTU of the interface that carries the tunnels from addr, or 0 if it cannot be read.
+func (k *Kernel) UplinkMTU(addr netip.Addr) int {
+	mtu, _, _ := k.inspectUnderlay(addr)
+	return mtu
+}
 
 // tunnelAddr returns the outer destination address of VXLAN packets to p.
 func tunnelAddr(encrypted bool, p network.Peer) netip.Addr {
@@ -76,7 +91,7 @@ func hasSourceAddr(v *netlink.Vxlan, source net.IP) bool {
 }
 
 // inspectUnderlay returns the underlay MTU and the source address for tunnels from addr. Behind NAT the host does not
-// own addr; the MTU is then the default, and the kernel chooses the source.
+// own addr; the MTU is then the default route's, and the kernel chooses the source.
 func (k *Kernel) inspectUnderlay(addr netip.Addr) (mtu int, source net.IP, err error) {
 	addrs, err := k.nl.AddrList(nil, int(network.FamilyOf(addr)))
 	if err != nil {
@@ -100,7 +115,7 @@ func (k *Kernel) inspectUnderlay(addr netip.Addr) (mtu int, source net.IP, err e
 		source = net.IPv6unspecified
 	}
 
-	return maxMTU, source, nil
+	return k.sandboxes.defaultMTU(), source, nil
 }
 
 // ErrVNITaken means that a tunnel cannot be created, because another program has one with its VNI and port.

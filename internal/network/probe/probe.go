@@ -28,8 +28,8 @@ import (
 const (
 	// MaxPackets limits the packets of one [Tunnel.Send].
 	MaxPackets = 24
-	// discardPort is the packets' destination (RFC 863). Nothing needs to listen there.
-	discardPort = 9
+	// DiscardPort is the packets' destination (RFC 863). Nothing needs to listen there.
+	DiscardPort = 9
 	firstTTL    = 64
 	// sendTimeout limits the wait for room in the socket's buffer.
 	sendTimeout = time.Second
@@ -137,7 +137,7 @@ func (t *Tunnel) sendPacket(conn *net.UDPConn, token Token, p Packet, ttl int) e
 		return err
 	}
 
-	_, err = conn.WriteToUDPAddrPort(p.payload(token), netip.AddrPortFrom(t.Remote, discardPort))
+	_, err = conn.WriteToUDPAddrPort(p.payload(token), netip.AddrPortFrom(t.Remote, DiscardPort))
 	return err
 }
 

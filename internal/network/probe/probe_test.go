@@ -22,7 +22,7 @@ var token = Token{1, 2, 3, 4, 5}
 // ipPacket returns p as it is on a wire, from 10.0.0.1 to 10.0.0.2.
 func ipPacket(p Packet, token Token, checksum uint16) []byte {
 	data := append(make([]byte, headersSize), p.payload(token)...)
-	copy(data, []byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2, 0, 1, 0, discardPort})
+	copy(data, []byte{0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2, 0, 1, 0, DiscardPort})
 	binary.BigEndian.PutUint16(data[2:], uint16(p.Size))
 	binary.BigEndian.PutUint16(data[ipSize+4:], uint16(p.Size-ipSize))
 	binary.BigEndian.PutUint16(data[ipSize+6:], checksum)

@@ -48,6 +48,8 @@ func encode(e expr.Any) Part {
 var (
 	TCP = Protocol.Is([]byte{unix.IPPROTO_TCP})
 	UDP = Protocol.Is([]byte{unix.IPPROTO_UDP})
+	// LaterFragment holds for a part of an IPv4 packet other than the first, which alone has the ports (RFC 791).
+	LaterFragment = Network(6, 2).masked([]byte{0x1f, 0xff}).IsNot([]byte{0, 0})
 	// Ethernet holds for a packet with MAC addresses.
 	Ethernet = meta(expr.MetaKeyIIFTYPE, 2).Is(binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER))
 	// SYN holds for a TCP segment that opens or accepts a connection.

@@ -41,8 +41,8 @@ func (l *Link) RetryHandshakes(ctx context.Context) (pending bool, err error) {
 }
 
 // handshakeRetries returns the configuration that restarts pending handshakes, and whether any are pending. Only the
-// peer with the smaller key retries, or the two would collide again. WireGuard initiates at once only with a new
-// peer, so each peer is removed and added back.
+// side behind NAT retries, or else the one with the smaller key: two would collide again. WireGuard initiates at once
+// only with a new peer, so each peer is removed and added back.
 func handshakeRetries(
 	have *wgtypes.Device,
 	known map[wgtypes.Key]peerState,
@@ -57,7 +57,8 @@ func handshakeRetries(
 		}
 
 		pending = true
-		if bytes.Compare(have.PublicKey[:], p.PublicKey[:]) > 0 {
+		hasLargerKey := bytes.Compare(have.PublicKey[:], p.PublicKey[:]) > 0
+		if !state.endpoint.IsValid() || hasLargerKey && !state.cannotCall {
 			continue
 		}
 

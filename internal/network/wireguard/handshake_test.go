@@ -2,6 +2,7 @@ package wireguard
 
 import (
 	"bytes"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -33,7 +34,8 @@ func TestHandshakeRetries(t *testing.T) {
 			Peers: []wgtypes.Peer{{PublicKey: tc.other, LastHandshakeTime: tc.lastHandshake},
 				{PublicKey: newKey(t)}},
 		}
-		retries, pending := handshakeRetries(have, map[wgtypes.Key]peerState{tc.other: {resetAt: tc.resetAt}}, now)
+		state := peerState{endpoint: netip.MustParseAddrPort("192.0.2.1:7946"), resetAt: tc.resetAt}
+		retries, pending := handshakeRetries(have, map[wgtypes.Key]peerState{tc.other: state}, now)
 		if retried := len(retries) == 2 && retries[0].Remove && retries[1].PublicKey == tc.other && !retries[1].Remove; retried != tc.retried ||
 			pending != tc.pending || !retried && len(retries) > 0 {
 			t.Errorf("%s: %v, waited for: %t", name, retries, pending)

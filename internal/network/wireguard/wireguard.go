@@ -51,9 +51,21 @@ type Settings struct {
 
 // Peer is another node.
 type Peer struct {
-	Public   string // its public key, in base64
+	Public string // its public key, in base64
+	// Endpoint is zero for a peer behind NAT, which is answered wherever it has called from.
 	Endpoint netip.AddrPort
-	Addr     netip.Addr // its only allowed IP
+	// Addrs are its allowed IPs: its own, and those of the nodes to which it relays.
+	Addrs []netip.Addr
+	// CannotCall means that this host is behind NAT, and so must begin every session.
+	CannotCall bool
+}
+
+// describe names the peer in a change or an error.
+func (p Peer) describe() string {
+	if !p.Endpoint.IsValid() {
+		return "node behind NAT"
+	}
+	return "node at " + p.Endpoint.String()
 }
 
 // Link is a WireGuard interface. It is not safe for concurrent use.
@@ -68,6 +80,8 @@ type peerState struct {
 	endpoint netip.AddrPort
 	addedAt  time.Time
 	resetAt  time.Time
+
+	cannotCall bool
 }
 
 // Apply configures the interface and describes each setting that it changed. Sessions with unchanged peers continue.
@@ -93,7 +107,8 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 
 		reset := map[wgtypes.Key]bool{}
 		for _, p := range change.Peers {
-			reset[p.PublicKey] = !p.Remove
+			isRerouted := p.UpdateOnly && p.ReplaceAllowedIPs // its session goes on
+			reset[p.PublicKey] = !p.Remove && !isRerouted
 		}
 
 		return result{changes, reset}, c.ConfigureDevice(l.Name, *change)
@@ -106,7 +121,7 @@ func (l *Link) Apply(ctx context.Context, want Settings) (changed []string, err 
 	l.peers = map[wgtypes.Key]peerState{}
 	for _, p := range want.Peers {
 		if key, err := wgtypes.ParseKey(p.Public); err == nil {
-			state := peerState{endpoint: p.Endpoint, addedAt: now}
+			state := peerState{endpoint: p.Endpoint, addedAt: now, cannotCall: p.CannotCall}
 			if old, known := previous[key]; known {
 				state.addedAt, state.resetAt = old.addedAt, old.resetAt
 			}
@@ -183,7 +198,6 @@ func diffConfig(
 ) (*wgtypes.Config, []string, error) {
 	config := &wgtypes.Config{}
 	port := int(want.Port)
-	keepalive := keepaliveInterval
 	var changes []string
 	renewed := have.PrivateKey != want.Private
 	if renewed {
@@ -200,39 +214,32 @@ func diffConfig(
 	for _, p := range want.Peers {
 		key, err := wgtypes.ParseKey(p.Public)
 		if err != nil {
-			return nil, nil, fmt.Errorf("public key of the node at %s: %w", p.Endpoint, err)
+			return nil, nil, fmt.Errorf("public key of the %s: %w", p.describe(), err)
 		}
 
 		wanted[key] = true
 		i := slices.IndexFunc(have.Peers, func(h wgtypes.Peer) bool { return h.PublicKey == key })
-		allowed := net.IPNet{IP: p.Addr.AsSlice(), Mask: net.CIDRMask(p.Addr.BitLen(), p.Addr.BitLen())}
-		if i >= 0 {
-			h := have.Peers[i]
-			roaming := known[key].endpoint == p.Endpoint && now.Sub(h.LastHandshakeTime) < sessionTimeout
-			endpointOK := h.Endpoint != nil && unmapped(h.Endpoint) == p.Endpoint || roaming
-			allowedOK := len(h.AllowedIPs) == 1 && h.AllowedIPs[0].String() == allowed.String()
-			if endpointOK && allowedOK && h.PersistentKeepaliveInterval == keepaliveInterval {
-				if renewed {
-					// The session ended with the old key. The side that switches last must initiate, or the other
-					// retries only after 5 s. Turning keepalives off and on sends a packet at once.
-					var off time.Duration
-					config.Peers = append(config.Peers,
-						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &off},
-						wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: &keepalive})
-				}
-
-				continue
-			}
+		whole := p.config(key)
+		if i < 0 || !p.isReachedBy(have.Peers[i], known[key], now) {
+			changes = append(changes, p.describe())
+			config.Peers = append(config.Peers, whole)
+			continue
 		}
 
-		changes = append(changes, "node at "+p.Endpoint.String())
-		config.Peers = append(config.Peers, wgtypes.PeerConfig{
-			PublicKey:                   key,
-			Endpoint:                    net.UDPAddrFromAddrPort(p.Endpoint),
-			PersistentKeepaliveInterval: &keepalive,
-			ReplaceAllowedIPs:           true,
-			AllowedIPs:                  []net.IPNet{allowed},
-		})
+		if !slices.Equal(sortSubnets(have.Peers[i].AllowedIPs), sortSubnets(whole.AllowedIPs)) {
+			whole.UpdateOnly, whole.Endpoint = true, nil
+			changes = append(changes, p.describe())
+			config.Peers = append(config.Peers, whole)
+		}
+
+		if renewed {
+			// The session ended with the old key. The side that switches last must initiate, or the other retries only
+			// after 5 s. Turning keepalives off and on sends a packet at once.
+			for _, interval := range []*time.Duration{new(time.Duration), whole.PersistentKeepaliveInterval} {
+				config.Peers = append(config.Peers,
+					wgtypes.PeerConfig{PublicKey: key, UpdateOnly: true, PersistentKeepaliveInterval: interval})
+			}
+		}
 	}
 
 	for _, h := range have.Peers {
@@ -243,6 +250,39 @@ func diffConfig(
 	}
 
 	return config, changes, nil
+}
+
+// config returns the peer's whole configuration.
+func (p Peer) config(key wgtypes.Key) wgtypes.PeerConfig {
+	c := wgtypes.PeerConfig{PublicKey: key, PersistentKeepaliveInterval: new(time.Duration), ReplaceAllowedIPs: true}
+	if p.Endpoint.IsValid() {
+		c.Endpoint, c.PersistentKeepaliveInterval = net.UDPAddrFromAddrPort(p.Endpoint), new(keepaliveInterval)
+	}
+
+	for _, a := range p.Addrs {
+		c.AllowedIPs = append(c.AllowedIPs, net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())})
+	}
+	return c
+}
+
+// isReachedBy reports whether the interface's entry for p has an endpoint and a keepalive that can stay.
+func (p Peer) isReachedBy(have wgtypes.Peer, last peerState, now time.Time) bool {
+	if !p.Endpoint.IsValid() {
+		return have.PersistentKeepaliveInterval == 0
+	}
+
+	isRoaming := last.endpoint == p.Endpoint && now.Sub(have.LastHandshakeTime) < sessionTimeout
+	isThere := have.Endpoint != nil && unmapped(have.Endpoint) == p.Endpoint
+	return (isThere || isRoaming) && have.PersistentKeepaliveInterval == keepaliveInterval
+}
+
+// sortSubnets returns subnets in a form that can be compared.
+func sortSubnets(subnets []net.IPNet) (sorted []string) {
+	for _, s := range subnets {
+		sorted = append(sorted, s.String())
+	}
+	slices.Sort(sorted)
+	return sorted
 }
 
 // unmapped converts a, undoing the IPv4-mapped form that dual-stack sockets report.

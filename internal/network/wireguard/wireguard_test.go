@@ -47,7 +47,7 @@ func TestDifference(t *testing.T) {
 	want := Settings{
 		Private: own,
 		Port:    7946,
-		Peers:   []Peer{{Public: a.String(), Endpoint: at, Addr: netip.MustParseAddr("10.0.0.1")}},
+		Peers:   []Peer{{Public: a.String(), Endpoint: at, Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}},
 	}
 	known := map[wgtypes.Key]peerState{a: {endpoint: at}}
 	for name, tc := range map[string]struct {

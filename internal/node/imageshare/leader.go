@@ -318,6 +318,7 @@ func (l *Leader) choose(w *wish, tried, avoid []string) (choices []choice) {
 
 // grantAll returns those of the choices that have granted the fetch, and corrects the line by their answers.
 func (l *Leader) grantAll(ctx context.Context, snap *store.Snapshot, w *wish, choices []choice) []sourceInfo {
+	asker, _ := snap.Node(w.asker.nodeID)
 	sources := make([]sourceInfo, len(choices))
 	var calls sync.WaitGroup
 	for i, c := range choices {
@@ -335,7 +336,7 @@ func (l *Leader) grantAll(ctx context.Context, snap *store.Snapshot, w *wish, ch
 			sources[i] = sourceInfo{
 				NodeID:   n.ID,
 				Hostname: n.Description.Hostname,
-				Addr:     n.PeerAddr(),
+				Addr:     n.PeerAddrFor(asker),
 				Fetching: c.fetching,
 				Spare:    c.spare,
 			}

@@ -81,6 +81,14 @@ func (s *source) keepConnected(ctx context.Context) {
 func (s *source) dial(ctx context.Context) (ok bool) {
 	defer close(s.dialed)
 
+	if s.info.Addr == "" {
+		s.transfer.mu.Lock()
+		defer s.transfer.mu.Unlock()
+
+		s.directErr = errors.New("it is behind NAT")
+		return false
+	}
+
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 

@@ -218,7 +218,16 @@ func (m *Manager) LocalAddr() string {
 // AddressWarnings returns a warning for each address that a node advertises but does not have, or that the
 // tunnels of most nodes cannot reach.
 func AddressWarnings(snap *store.Snapshot) (out []string) {
+	_, hasMesh := snap.IngressNetwork()
 	for n := range store.List[*cluster.Node](snap) {
+		if n.IsBehindNAT() && !hasMesh {
+			out = append(out, fmt.Sprintf("node %s is behind NAT, and has no relay without an ingress network: "+
+				`run "shoal network create --driver overlay --ingress ingress"`, n.Description.Hostname))
+		}
+		if n.IsBehindNAT() {
+			continue
+		}
+
 		advertised := []string{n.DataPathAddr.String()}
 		if n.ManagerStatus != nil {
 			advertised = append(advertised, n.ManagerStatus.Addr)

@@ -1,11 +1,13 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -16,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -29,6 +32,8 @@ func (m *Manager) joinRoutes() http.Handler {
 			return
 		}
 
+		self, isKnown := m.store.Snapshot().Node(m.cfg.NodeID)
+		isBehindNAT := isKnown && comesThroughNAT(&req, r.RemoteAddr, self.TunnelAddr())
 		req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, r.RemoteAddr)
 
 		var out rpc.JoinResponse
@@ -40,10 +45,27 @@ func (m *Manager) joinRoutes() http.Handler {
 
 			return err
 		}, rpc.PathIssue, &req, &out)
+
+		out.IsBehindNAT = isBehindNAT
 		rpc.Respond(w, out, err)
 	})
 
 	return mux
+}
+
+// comesThroughNAT reports whether a request from remote is that of a node which others cannot call. own is this
+// manager's tunnel address. A node that names an address is believed, unless that is private and the swarm is not.
+func comesThroughNAT(req *rpc.JoinRequest, remote string, own netip.Addr) bool {
+	source, _ := netip.ParseAddrPort(remote)
+	from := source.Addr().Unmap()
+	isListWhole := len(req.Addrs) > 0 && len(req.Addrs) < network.MaxHostAddrs
+	if !isListWhole || !from.IsGlobalUnicast() || slices.Contains(req.Addrs, from) {
+		return false
+	}
+
+	advertised, _ := netip.ParseAddrPort(req.AdvertiseAddr)
+	named := cmp.Or(req.DataPathAddr, advertised.Addr())
+	return !named.IsValid() || named.IsPrivate() && !cluster.IsPrivate(from) && !cluster.IsPrivate(own)
 }
 
 // completeAddr fills in a missing host from remote, and a missing port with the default.

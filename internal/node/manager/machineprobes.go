@@ -55,7 +55,7 @@ func (p *machineProbes) probeAll(ctx context.Context) {
 
 	missed := map[string]int{}
 	for n := range store.List[*cluster.Node](p.store.Snapshot()) {
-		if !n.IsStopped() {
+		if !n.IsStopped() || n.IsBehindNAT() { // only its router would answer
 			continue
 		}
 

@@ -65,6 +65,7 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*shoalapi.Netw
 	}
 
 	var up []shoalapi.UncheckedNode
+	var behindNAT []string
 	for node := range store.List[*cluster.Node](m.store.Snapshot()) {
 		entry := shoalapi.UncheckedNode{NodeID: node.ID, Hostname: node.Description.Hostname}
 		if node.Status.State == swarm.NodeStateDown {
@@ -75,9 +76,15 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*shoalapi.Netw
 		}
 
 		up = append(up, entry)
+		if node.IsBehindNAT() {
+			behindNAT = append(behindNAT, node.ID)
+		}
 	}
 
 	var wg sync.WaitGroup
+	if len(behindNAT) > 0 {
+		wg.Go(func() { c.out.Tunnels = m.CheckTunnels(ctx, TunnelCheck{NodeIDs: behindNAT}) })
+	}
 	for _, entry := range up {
 		wg.Go(func() {
 			found, want, err := m.compareNetwork(ctx, entry.NodeID)

@@ -55,17 +55,36 @@ func (m *Manager) CheckTunnels(ctx context.Context, c TunnelCheck) []shoalapi.Tu
 	chosen := c.NodeIDs
 	for n := range store.List[*cluster.Node](snap) {
 		all = append(all, tunnelcheck.Node{
-			ID:       n.ID,
-			Name:     control.NodeDisplayName(snap, n.ID),
-			Addr:     n.TunnelAddr(),
-			Obstacle: tunnelObstacle(n, hasMesh || c.WireGuard),
+			ID:          n.ID,
+			Name:        control.NodeDisplayName(snap, n.ID),
+			Addr:        n.TunnelAddr(),
+			IsBehindNAT: n.IsBehindNAT(),
+			Obstacle:    tunnelObstacle(n, hasMesh || c.WireGuard),
 		})
 		if len(c.NodeIDs) == 0 {
 			chosen = append(chosen, n.ID)
 		}
 	}
 
-	return tunnelcheck.Check(ctx, tunnelNodes{m}, tunnelcheck.ChoosePairs(all, chosen, c.Preferred), c.WireGuard)
+	pairs := tunnelcheck.ChoosePairs(all, chosen, c.Preferred)
+	m.nameRelays(snap, pairs)
+	return tunnelcheck.Check(ctx, tunnelNodes{m}, pairs, c.WireGuard)
+}
+
+// nameRelays sets the relay of each pair that has one.
+func (m *Manager) nameRelays(snap *store.Snapshot, pairs []tunnelcheck.Pair) {
+	desired := m.dispatch.DesiredNetwork("")
+	if desired == nil || desired.Ingress == nil {
+		return
+	}
+
+	mesh := desired.Ingress
+	relays := mesh.Relays()
+	for i, p := range pairs {
+		if id := relays.Between(mesh.FindNode(p.From.ID), mesh.FindNode(p.To.ID)); id != "" {
+			pairs[i].Via = control.NodeDisplayName(snap, id)
+		}
+	}
 }
 
 // tunnelObstacle returns a node's [tunnelcheck.Node.Obstacle]. A drained node has none, since it stays on the mesh.

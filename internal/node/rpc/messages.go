@@ -67,6 +67,8 @@ type JoinRequest struct {
 	Description   swarm.NodeDescription
 	// Level is the highest feature level that the node supports.
 	Level int
+	// Addrs are the host's own addresses, from level 5.
+	Addrs []netip.Addr `json:",omitempty"`
 }
 
 // JoinResponse holds a new node's certificate and initial state.
@@ -83,6 +85,8 @@ type JoinResponse struct {
 	// UnlockKey and LockVersion are the autolock key and its version. Only managers receive them.
 	UnlockKey   []byte `json:",omitempty"`
 	LockVersion uint64 `json:",omitempty"`
+	// IsBehindNAT means that the node has called through a router, and has named no address that others can call.
+	IsBehindNAT bool `json:",omitempty"`
 }
 
 // RenewRequest asks for a new certificate for a member.

@@ -52,6 +52,9 @@ func newPuller(a *assignment) *puller {
 // connect returns a transport to the home: a link of its own or, if the port is closed, the way through the managers.
 func (p *puller) connect(ctx context.Context) (conn http.RoundTripper, disconnect func()) {
 	k := p.keeper
+	if p.orders.HomeAddr == "" {
+		return k.cfg.Manager, func() {}
+	}
 	if p.orders.atLastStep() && slices.Contains(k.Blocked(), p.orders.HomeAddr) { // tasks are waiting
 		return k.cfg.Manager, func() {}
 	}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -98,6 +99,7 @@ func commands() []command {
 		{"cut", "cut a host's link", hostCmd((*lab.Lab).Cut, "has no link")},
 		{"heal", "restore a host's link", hostCmd((*lab.Lab).Heal, "has its link")},
 		{"impair", "make a host's link lossy, slow, filtered or narrow; without a flag, whole again", impairCmd},
+		{"redial", "give the router of a home another public address", redialCmd},
 		{"dockers", "start Debian's dockerd beside each shoald, as one swarm; print their sockets", dockerSwarmCmd},
 		{"dockerd", "start dockerd on one host", hostCmd((*lab.Lab).StartDocker, "runs dockerd")},
 		{"shell", "open a shell on a host; 0 is the outside client", shellCmd},
@@ -117,9 +119,18 @@ func commands() []command {
 func upCmd(fs *flag.FlagSet) action {
 	nodes := fs.Int("nodes", 3, "number of hosts")
 	level := fs.String("log-level", "info", "log level of the daemons: debug, info, warn or error")
+
+	var homes [][]int
+	fs.Func("home", "put these `hosts` behind one NAT router, as in 2,3; may be repeated", func(list string) error {
+		var hosts []int
+		err := json.Unmarshal([]byte("["+list+"]"), &hosts)
+		homes = append(homes, hosts)
+		return err
+	})
+
 	return func(ctx context.Context, l *lab.Lab) error {
 		start := time.Now()
-		if err := l.Up(ctx, lab.Options{Nodes: *nodes, LogLevel: *level}); err != nil {
+		if err := l.Up(ctx, lab.Options{Nodes: *nodes, LogLevel: *level, Homes: homes}); err != nil {
 			return err
 		}
 		if err := printStatus(ctx, l); err != nil {
@@ -162,6 +173,12 @@ func impairCmd(fs *flag.FlagSet) action {
 	fs.IntVar(&imp.MTU, "mtu", 0, "size above which UDP packets vanish, as in 1400")
 	n := fs.Int("node", 1, "number of the host")
 	return func(ctx context.Context, l *lab.Lab) error { return l.ImpairLink(ctx, *n, imp) }
+}
+
+func redialCmd(fs *flag.FlagSet) action {
+	home := fs.Int("home", 1, "number of the home")
+	addr := fs.String("addr", "198.18.0.201", "the router's new address")
+	return func(ctx context.Context, l *lab.Lab) error { return l.Redial(ctx, *home, *addr) }
 }
 
 func shellCmd(fs *flag.FlagSet) action {

@@ -26,16 +26,16 @@ func (u *upRun) addEncryptFlag(f *pflag.FlagSet) {
 
 // newSwarmSpec returns the settings of a swarm that `up` creates. Without the label, the founder's address decides.
 func (u *upRun) newSwarmSpec() (spec swarm.Spec) {
-	isGivenPublicAddr := func(m *machine) bool {
+	needsEncryption := func(m *machine) bool {
 		a, _ := netip.ParseAddr(m.addr)
-		return cluster.IsPublic(a)
+		return cluster.IsPublic(a) || m.seemsBehindNAT
 	}
 
 	switch {
 	case !u.source.supportsLevel4(): // it would store the label, and send plain text
 	case u.encrypt != nil:
 		spec.Labels = map[string]string{cluster.LabelEncrypt: strconv.FormatBool(*u.encrypt)}
-	case slices.ContainsFunc(u.machines, isGivenPublicAddr):
+	case slices.ContainsFunc(u.machines, needsEncryption):
 		spec.Labels = map[string]string{cluster.LabelEncrypt: "true"}
 	}
 	return spec
@@ -56,8 +56,13 @@ func (u *upRun) settleEncryption(ctx context.Context) error {
 		return err
 	case u.created && e.Encrypts:
 		encrypt.Announce(u.cli.Out(), e)
-	case u.created && u.encrypt == nil && len(e.Public) > 0:
-		fmt.Fprintln(u.cli.Out(), "Some addresses are public.")
+	case u.created && u.encrypt == nil && len(e.Public)+len(e.BehindNAT) > 0:
+		reason := "Some addresses are public."
+		if len(e.BehindNAT) > 0 {
+			reason = "Some machines are behind NAT."
+		}
+
+		fmt.Fprintln(u.cli.Out(), reason)
 		if err := encrypt.Switch(ctx, manager); err != nil {
 			return fmt.Errorf("%w\nthe swarm is not encrypted until you run the command with --encrypt", err)
 		}

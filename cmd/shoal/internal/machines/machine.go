@@ -38,7 +38,8 @@ type machine struct {
 	joinsAs swarm.NodeRole // empty if it was in the swarm already
 	force   bool           // failed checks are only warnings
 
-	asDocker bool // it is to serve Docker's socket
+	asDocker       bool // it is to serve Docker's socket
+	seemsBehindNAT bool // see guessNAT
 }
 
 func (m *machine) isBare() bool { return m.facts.NodeID == "" }

@@ -54,12 +54,20 @@ func choosePlan(machines []*machine, named, current *swarmView, isNew bool) (pla
 // the machines' state, so a repeated command finds the same one.
 func founder(machines []*machine) *machine {
 	for _, role := range []swarm.NodeRole{swarm.NodeRoleManager, ""} {
-		if i := slices.IndexFunc(machines, func(m *machine) bool { return m.role == role }); i >= 0 {
+		if i := slices.IndexFunc(machines, func(m *machine) bool { return m.fixedRole() == role }); i >= 0 {
 			return machines[i]
 		}
 	}
 
 	return nil
+}
+
+// fixedRole returns the role that the machine must get, or "" if it can have either.
+func (m *machine) fixedRole() swarm.NodeRole {
+	if m.role == "" && m.seemsBehindNAT {
+		return swarm.NodeRoleWorker
+	}
+	return m.role
 }
 
 func (m *machine) foreignSwarmError(chosen *swarmView) error {
@@ -86,8 +94,8 @@ func assignRoles(machines []*machine, managers int) error {
 			continue
 		}
 
-		m.joinsAs = m.role
-		switch m.role {
+		m.joinsAs = m.fixedRole()
+		switch m.joinsAs {
 		case swarm.NodeRoleManager:
 			managers++
 		case "":

@@ -136,6 +136,12 @@ func reportTunnels(out command.Streams, all []shoalapi.Tunnel, isFatal func(shoa
 		fmt.Fprintf(out.Out(), "Full-sized packets pass both ways through %s.\n", text.Count(len(all), "tunnel"))
 	}
 
+	direct := func(t shoalapi.Tunnel) bool { return t.Via == "" }
+	if relayed := slices.DeleteFunc(slices.Clone(all), direct); len(relayed) > 0 && len(fatal) == 0 {
+		fmt.Fprintf(out.Out(), "A manager relays %s between nodes behind NAT; see: shoal network check\n",
+			text.Count(len(relayed), "tunnel"))
+	}
+
 	return fatal
 }
 

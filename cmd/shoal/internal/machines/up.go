@@ -65,6 +65,7 @@ A machine needs Linux with systemd, and root or sudo. Settings follow its name:
   addr=IP|INTERFACE[:PORT]  Where the other nodes reach it
 
 A machine in a Docker swarm keeps its role and address, and gets other ports.
+One behind NAT becomes a worker, and reaches others like it through a manager.
 
 With --restore, the machines become the swarm whose backups are in that place.`,
 		Example:               "  shoal up root@198.51.100.1 root@198.51.100.2 admin@db1,zone=b",
@@ -231,6 +232,7 @@ func (u *upRun) plan(ctx context.Context) error {
 		return err
 	}
 
+	guessNAT(u.machines, named) // for the founder
 	p, err := choosePlan(u.machines, named, current, u.isNew)
 	if err != nil {
 		return err
@@ -246,6 +248,7 @@ func (u *upRun) plan(ctx context.Context) error {
 		managers = len(u.swarm.managers())
 	}
 
+	guessNAT(u.machines, u.swarm)
 	if err := assignRoles(u.machines, managers); err != nil {
 		return err
 	}
@@ -305,7 +308,15 @@ func (u *upRun) review(m *machine) error {
 		return nil
 	}
 
-	u.report(m, "%s, %s, %s: new %s", m.hostname, m.facts.System, m.arch, m.joinsAs)
+	role := string(m.joinsAs)
+	if m.seemsBehindNAT {
+		role += ", behind NAT"
+	}
+
+	u.report(m, "%s, %s, %s: new %s", m.hostname, m.facts.System, m.arch, role)
+	if err := u.checkNAT(m); err != nil {
+		return err
+	}
 	if _, err := splitProblems(m.problems(), u.force); err != nil || !m.needsInstall(u.source.version) {
 		return err
 	}

@@ -33,8 +33,11 @@ Anything missing from a kernel is reported and repaired; nodes also repair it
 on their own within seconds. For each network and node, the output has one "ok"
 line or one line per difference.
 
-The exit code is 1 if anything differs, or if a node fails to respond although
-it is not down.`,
+If nodes are behind NAT, a second table shows whether their tunnels are direct or
+go through a manager, and whether packets pass.
+
+The exit code is 1 if anything differs, if such a tunnel is broken, or if a node
+fails to respond although it is not down.`,
 		Args: cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ref := ""
@@ -67,6 +70,9 @@ func runCheck(ctx context.Context, dockerCLI command.Cli, ref, format string) er
 	differ := len(n.Silent) > 0
 	for _, result := range n.Networks {
 		differ = differ || len(result.Differences) > 0
+	}
+	for _, t := range n.Tunnels {
+		differ = differ || t.Status == shoalapi.TunnelBroken
 	}
 
 	if differ {
@@ -103,5 +109,28 @@ func printCheck(w io.Writer, n *shoalapi.NetworkCheck) {
 	}
 
 	_ = t.Flush() // w is a buffer
+	printWays(w, n.Tunnels)
 	printWarnings(w, n.Warnings)
+}
+
+func printWays(w io.Writer, tunnels []shoalapi.Tunnel) {
+	if len(tunnels) == 0 {
+		return
+	}
+
+	table := tabwriter.NewWriter(w, 10, 1, 3, ' ', 0)
+	fmt.Fprintln(table, "\nNODES\tWAY\tSTATE")
+	for _, t := range tunnels {
+		way := "direct"
+		if t.Via != "" {
+			way = "through " + t.Via
+		}
+		if t.Remedy != "" {
+			t.Found += "; run: " + t.Remedy
+		}
+
+		fmt.Fprintf(table, "%s\t%s\t%s\n",
+			daemon.Printable(t.From+" - "+t.To), daemon.Printable(way), daemon.Printable(t.Found))
+	}
+	_ = table.Flush() // w is a buffer
 }
