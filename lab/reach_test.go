@@ -29,6 +29,13 @@ func TestReach(t *testing.T) {
 	rl.wantTable("at first")
 }
 
+// TestReachThroughRelay tries the table between two nodes behind NAT.
+func TestReachThroughRelay(t *testing.T) {
+	rl := newReachLab(newTestLab(t, relayNode))
+	rl.deploy("listed")
+	rl.wantTable("through a relay")
+}
+
 // TestReachLasts tries the table after each event that rewrites a node's rules.
 func TestReachLasts(t *testing.T) {
 	rl := newReachLab(newTestLab(t, 2))
@@ -114,10 +121,16 @@ var outsideAddrs = map[string]string{
 }
 
 // reachLab is a swarm with a container of each kind on each node.
-type reachLab struct{ *testLab }
+type reachLab struct {
+	*testLab
+	manager int
+}
+
+// relayNode, in a lab that has this host, relays between the others.
+const relayNode = 3
 
 func newReachLab(tl *testLab) reachLab {
-	rl := reachLab{tl}
+	rl := reachLab{tl, 1}
 	for addr := range outsideAddrs {
 		rl.runOn(0, "ip addr add "+addr+" dev lo")
 	}
@@ -130,12 +143,18 @@ func newReachLab(tl *testLab) reachLab {
 	}
 
 	rl.restartWith(1, "ipv6", true)
-	rl.createSwarm(2, 1)
-	rl.shoal(1, "network", "create", "--driver", "overlay", "--attachable", "--ipv6", "front")
-	rl.shoal(1, "service", "create", "--detach", "--mode", "global", "--name", "lone", "busybox", "sleep", "9999")
+	if hosts, _ := rl.Hosts(); len(hosts) == relayNode {
+		rl.manager = relayNode
+		rl.joinThroughNAT()
+	} else {
+		rl.createSwarm(2, 1)
+	}
+
+	rl.shoal(rl.manager, "network", "create", "--driver", "overlay", "--attachable", "--ipv6", "front")
+	rl.shoal(rl.manager, "service", "create", "--detach", "--mode", "global", "--name", "lone", "busybox", "sleep", "9999")
 	rl.deploy("shop")
 	rl.deploy("blog")
-	rl.waitRunning(1, "lone", 2, time.Minute)
+	rl.waitRunning(rl.manager, "lone", 2, time.Minute)
 
 	for _, n := range reachNodes {
 		for name, network := range map[string]string{"plain1": "bridge", "plain2": "bridge", "attached": "front"} {
@@ -146,26 +165,46 @@ func newReachLab(tl *testLab) reachLab {
 	return rl
 }
 
+// joinThroughNAT makes the relay the manager. It sees the nodes under other addresses, and they drop each other's
+// WireGuard packets.
+func (rl reachLab) joinThroughNAT() {
+	relay := rl.Host(relayNode).Addr
+	rl.shoal(relayNode, "swarm", "init", "--advertise-addr", relay, "--encrypt", "--availability", "drain")
+	token := rl.shoal(relayNode, "swarm", "join-token", "-q", "worker")
+
+	for _, n := range reachNodes {
+		outer := fmt.Sprint("198.18.0.10", n)
+		rl.runOn(relayNode, "ip route add "+outer+" via "+rl.Host(n).Addr)
+		rl.runOn(n, fmt.Sprintf(`nft 'table ip router {
+			chain out { type nat hook postrouting priority 0; ip daddr %[1]s snat to %[2]s; }
+			chain in { type filter hook input priority 0; ip saddr != %[1]s udp dport 7946 drop; }
+		}'`, relay, outer))
+		rl.shoal(n, "swarm", "join", "--token", token, relay)
+	}
+
+	rl.waitWay(relayNode, 1, 2, "through node3")
+}
+
 // runOn runs a line of shell on host n, and returns its output.
-func (rl reachLab) runOn(n int, line string) string {
-	rl.t.Helper()
-	out, err := rl.Command(rl.t.Context(), n, "sh", "-c", line).CombinedOutput()
+func (tl *testLab) runOn(n int, line string) string {
+	tl.t.Helper()
+	out, err := tl.Command(tl.t.Context(), n, "sh", "-c", line).CombinedOutput()
 	if err != nil {
-		rl.t.Fatalf("on host %d, %s: %v\n%s", n, line, err, out)
+		tl.t.Fatalf("on host %d, %s: %v\n%s", n, line, err, out)
 	}
 	return string(out)
 }
 
 func (rl reachLab) deploy(stack string) {
-	rl.shoal(1, "stack", "deploy", "--detach", "-c", "lab/testdata/reach/"+stack+".yaml", stack)
-	for service := range strings.FieldsSeq(rl.shoal(1, "stack", "services", "--format", "{{.Name}}", stack)) {
-		rl.waitRunning(1, service, len(reachNodes), time.Minute)
+	rl.shoal(rl.manager, "stack", "deploy", "--detach", "-c", "lab/testdata/reach/"+stack+".yaml", stack)
+	for service := range strings.FieldsSeq(rl.shoal(rl.manager, "stack", "services", "--format", "{{.Name}}", stack)) {
+		rl.waitRunning(rl.manager, service, len(reachNodes), time.Minute)
 	}
 }
 
 func (rl reachLab) waitNetworks() {
 	rl.waitFor(time.Minute, "the nodes have their networks", func(ctx context.Context) error {
-		_, err := rl.Shoal(ctx, 1, "network", "check")
+		_, err := rl.Shoal(ctx, rl.manager, "network", "check")
 		return err
 	})
 }
@@ -215,7 +254,7 @@ func (rl reachLab) tryTable() (wrong []*probe, untried []reachCell) {
 	defer cancel()
 
 	parties := rl.gatherParties(ctx, &group)
-	vni, err := strconv.Atoi(rl.shoal(1, "network", "inspect", "front", "--format",
+	vni, err := strconv.Atoi(rl.shoal(rl.manager, "network", "inspect", "front", "--format",
 		`{{index .Options "com.docker.network.driver.overlay.vxlanid_list"}}`))
 	rl.check(err)
 
@@ -229,6 +268,9 @@ func (rl reachLab) tryTable() (wrong []*probe, untried []reachCell) {
 		}
 
 		p.isOpen = isOpen || p.row == rowTwin
+		if rl.manager == relayNode && p.header != nil { // not even a host gets plain text into an encrypted tunnel
+			p.isOpen = false
+		}
 		delete(left, cell)
 	}
 
@@ -300,7 +342,7 @@ func (rl reachLab) gatherParties(ctx context.Context, group *sync.WaitGroup) (pa
 		service = "listed_none"
 	}
 
-	pid := rl.startSleeper(ctx, group, 1, func(sleep string) []string {
+	pid := rl.startSleeper(ctx, group, rl.manager, func(sleep string) []string {
 		return strings.Fields("service run " + service + " " + sleep)
 	})
 	isOneOff := func(c runningContainer) bool { return isSameNamespace(netOf(c.pid), netOf(pid)) }
@@ -314,8 +356,10 @@ func (rl reachLab) gatherParties(ctx context.Context, group *sync.WaitGroup) (pa
 	}
 
 	// A debug container needs no probes of its own, if it has its task's namespace.
-	task := rl.waitRunning(1, "shop_db", 2, time.Minute)[0].ID
-	pid = rl.startSleeper(ctx, group, 1, func(sleep string) []string { return strings.Fields("debug " + task + " " + sleep) })
+	task := rl.waitRunning(rl.manager, "shop_db", 2, time.Minute)[0].ID
+	pid = rl.startSleeper(ctx, group, rl.manager, func(sleep string) []string {
+		return strings.Fields("debug " + task + " " + sleep)
+	})
 	isDebugged := func(p *party) bool { return p.name == "shop_db" && isSameNamespace(p.namespace, netOf(pid)) }
 	if !slices.ContainsFunc(parties, isDebugged) {
 		rl.t.Error("the debug container is not in the network namespace of its task")

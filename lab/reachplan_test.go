@@ -32,7 +32,7 @@ const (
 	rowPrivate   = "A private address, or the metadata service"
 	rowInternet  = "The internet"
 	rowForged    = "Anything, from a forged address"
-	rowTunnel    = "A tunnel between nodes"
+	rowTunnel    = "A tunnel between nodes, or its relay"
 
 	// rowTwin is no row. Its probes must arrive, which proves a listener or a way of sending.
 	rowTwin = "the open twin of closed cells"
@@ -226,6 +226,7 @@ func planTunnels(from, to *party, parties []*party, vni uint32) (probes []*probe
 	row, outer := rowTwin, []netip.Addr{host.find(partyAddr.isUplink).Addr}
 	if from.column != "" {
 		row, outer = rowTunnel, []netip.Addr{netip.MustParseAddr("255.255.255.255"), netip.MustParseAddr("224.0.0.1")}
+		outer = append(outer, netip.MustParseAddr(fmt.Sprint("198.18.0.", relayNode)))
 		for _, a := range host.addrs {
 			outer = append(outer, a.Addr)
 		}

@@ -94,6 +94,7 @@ func (a *agent) step() {
 
 	if a.connected {
 		a.reportStatuses(now)
+		a.world.reportNAT(a.id)
 	}
 }
 

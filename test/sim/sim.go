@@ -34,6 +34,8 @@ type Options struct {
 	Canaries bool
 	// Policies puts the random services into stacks, some of which share a policy that changes.
 	Policies bool
+	// NAT puts all but four nodes behind routers whose addresses change, and blocks UDP between some nodes.
+	NAT bool
 	// ClockJump sets the managers' clocks a year ahead for the middle third of the steps.
 	ClockJump bool
 	// Planners replaces the real ones, in tests of the simulator.
@@ -89,6 +91,7 @@ type Stats struct {
 	Steps     int    // tasks of pre_start steps
 	Promoted  int    // trials that ended in a promotion by time
 	Condemned int    // trials that the planner rolled back
+	Relayed   int    // pairs of nodes seen with a relay
 	Modes     [4]int // services created: replicated, global, replicated job, global job
 }
 
@@ -115,6 +118,7 @@ func (s *Stats) Add(o Stats) {
 	s.Steps += o.Steps
 	s.Promoted += o.Promoted
 	s.Condemned += o.Condemned
+	s.Relayed += o.Relayed
 	s.Rehomed += o.Rehomed
 	s.Recovered += o.Recovered
 	for i, n := range o.Modes {
@@ -145,6 +149,7 @@ func Run(seed uint64, opts Options) (stats Stats, err error) {
 		opts:   opts,
 		start:  time.Now(),
 		agents: map[string]*agent{},
+		nat:    natWorld{homes: map[string]byte{}, blocked: map[[2]string]bool{}},
 	}
 	defer func() {
 		stats = w.stats
@@ -199,6 +204,13 @@ func (w *world) step() {
 		w.injectFault()
 	case n < 43:
 		w.changeLeader()
+	}
+
+	if w.opts.NAT {
+		w.checkWays()
+		if w.faultChance(30) {
+			w.disturbNAT()
+		}
 	}
 
 	w.deliverLateEntries()
@@ -268,6 +280,10 @@ func (w *world) settle() {
 		reason = w.unsettledReason()
 		if reason == "" && time.Since(begun) < autoscaleSettleTime && w.hasAutoscaledService() {
 			reason = "usage may still ask for another number of replicas"
+		}
+
+		if reason == "" && w.opts.NAT {
+			reason = w.checkWays()
 		}
 
 		if reason == "" && w.areAlertsBehind() {

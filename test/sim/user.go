@@ -60,6 +60,10 @@ func (w *world) addNode() {
 		}
 	}
 
+	if w.opts.NAT {
+		w.placeNode(n)
+	}
+
 	w.update("node "+n.ID+" joins", func(tx *store.Tx) error { tx.Write(store.Create(n)); return nil })
 	if _, ok := store.Get[*cluster.Node](w.snapshot(), n.ID); ok { // the write may have committed despite an error
 		w.agents[n.ID] = &agent{

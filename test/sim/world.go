@@ -32,6 +32,7 @@ type world struct {
 	loads       map[string]int64 // total CPU usage in billionths, by service ID
 	lastWrites  map[string]int   // by volume name; see disk
 	release     int              // the latest of a run with hooks or canaries
+	nat         natWorld
 	idCount     int
 	trace       []string
 	stats       Stats

@@ -161,6 +161,9 @@ func (d *direction) describeSmallPath(bothWays bool) (found, remedy string) {
 	if inside, other := d.sidesOfNAT(); inside.IsBehindNAT && !other.IsBehindNAT {
 		narrow, where = inside, fmt.Sprintf("on %s, whose line may use PPPoE or DS-Lite", inside.Name)
 	}
+	if d.via != "" {
+		where = fmt.Sprintf("on the one whose tunnel to %s is as narrow", d.via)
+	}
 
 	found = fmt.Sprintf("small packets arrive %s, %d bytes do not; the path carries %d with the tunnel's headers; "+
 		"lower the MTU %s, and in the settings for the next boot", d.describeWay(bothWays), d.from.end.MTU, path, where)

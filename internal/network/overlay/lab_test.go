@@ -39,7 +39,8 @@ type lab struct {
 	client     *netns.Namespace
 	hosts      []*labHost
 	containers []*labContainer
-	encrypted  bool // the routing mesh is encrypted
+	encrypted  bool                          // the routing mesh is encrypted
+	describe   func(*labHost, *network.Node) // if set, it completes the nodes of the mesh
 }
 
 // labHost is a host with a Kernel of its own.
@@ -309,6 +310,9 @@ func (l *lab) desired(h *labHost, meshPorts ...meshPort) network.Desired {
 		}
 		if l.encrypted {
 			n.WireGuard = h.wireGuardPeer(i)
+		}
+		if l.describe != nil {
+			l.describe(h, &n)
 		}
 
 		ing.Nodes = append(ing.Nodes, n)

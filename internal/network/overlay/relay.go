@@ -25,12 +25,11 @@ type relayState struct {
 // ensureRelay lets the WireGuard namespace forward tunnels' packets between some peers' addresses, and nothing else.
 // WireGuard has checked their sources.
 func (k *Kernel) ensureRelay(between []netip.Addr) error {
-	relay := &k.enc.relay
 	if len(between) < 2 {
 		return k.stopRelay()
 	}
 
-	relay.isOff = false
+	k.enc.relay.isOff = false
 	if err := k.ensureRelayRules(between); err != nil {
 		return err
 	}

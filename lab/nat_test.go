@@ -1,0 +1,194 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// bootHomes returns a server and two machines in two homes, without Shoal. Both have the address 192.168.1.10.
+func bootHomes(t *testing.T) laptop {
+	return newTestLabWith(t, lab.Options{Nodes: 3, Off: true, Homes: [][]int{{2}, {3}}}).bootBare(3)
+}
+
+// TestNATByHand runs $SHOAL_BY_HAND, such as bash, on the laptop of [bootHomes].
+func TestNATByHand(t *testing.T) {
+	script := os.Getenv("SHOAL_BY_HAND")
+	if script == "" {
+		t.Skip("SHOAL_BY_HAND names no command")
+	}
+
+	lt := bootHomes(t)
+	cmd := lt.command(t.Context(), script)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
+	cmd.Env = append(os.Environ(), cmd.Env...) // for bin/lab
+	lt.check(cmd.Run())
+}
+
+// TestUpBehindNAT makes a swarm of a server and two homes, and uses all that passes between nodes.
+func TestUpBehindNAT(t *testing.T) {
+	const up = "shoal up root@198.18.0.241:2202 root@198.18.0.1 root@198.18.0.242:2203"
+	lt := bootHomes(t)
+
+	lt.expect(1, up+",role=manager", "it is behind NAT", nothingChanged)
+	lt.expect(1, up+" --encrypt=false", "only encrypted tunnels", nothingChanged)
+	lt.run(up, "new worker, behind NAT", "1 manager and 2 workers", "through 3 tunnels", "relays 1 tunnel")
+	lt.expect(1, "shoal node promote node2", "behind NAT at 198.18.0.241")
+
+	lt.startPair(2, 3)
+	lt.waitWay(1, 2, 3, "through node1")
+	lt.run("shoal exec $(shoal service ps -q client) wget -qO- web", "hostname")
+	lt.wantPorts()
+
+	lt.enableEdge(1)
+	lt.run("shoal service update -q web --label-add 'traefik.http.routers.web.rule=PathPrefix(`/`)' " +
+		"--label-add traefik.http.services.web.loadbalancer.server.port=80")
+	lt.waitAllRespond(lab.ClientNamespace, "http://198.18.0.1", 1, time.Minute)
+
+	// Only the other home has this image.
+	lt.runOn(2, "ip route add unreachable 198.18.0.251")
+	lt.run("shoal service update -q --constraint-rm node.hostname==node3 --constraint-add node.hostname==node2 web")
+
+	lt.run(`mkdir app && printf 'FROM busybox\nRUN date >/built' >app/Dockerfile`)
+	lt.run("shoal build -qt swarm.alt/own app")
+	lt.run("shoal service create -q --update-monitor 100ms --name db --constraint node.hostname==node2 " +
+		"--mount src=data,dst=/data --stop-signal KILL swarm.alt/own sh -c 'hostname >>/data/starts; sleep 9999'")
+	lt.run("shoal service update -q --constraint-rm node.hostname==node2 db && shoal volume move data node3")
+	lt.run("shoal --node node3 run --rm -v data:/data busybox test -s /data/starts")
+
+	const remedy = "ip link set eth0 mtu 1388"
+	lt.check(lt.ImpairLink(t.Context(), 2, lab.Impairment{MTU: 1400}))
+	lt.expect(1, "shoal network check", "on node2, whose line may use PPPoE", remedy)
+	lt.runOn(2, remedy)
+	lt.waitWay(1, 2, 3, "through node1")
+
+	lt.check(lt.ImpairLink(t.Context(), 1, lab.Impairment{ClosedPort: 7946}))
+	lt.expect(1, up, "blocked", "addr=tailscale0")
+	lt.check(lt.ClearImpairment(t.Context(), 1))
+}
+
+// wantPorts checks that the port of web answers on the server and in the other home, and sees its clients.
+func (tl *testLab) wantPorts() {
+	for _, c := range []struct{ namespace, url, client string }{
+		{lab.ClientNamespace, "http://198.18.0.1:8080", lab.ClientAddr},
+		{lab.RouterNamespace(1), "http://198.18.0.1:8080", "198.18.0.241"},
+		{lab.RouterNamespace(1), "http://192.168.1.10:8080", "192.168.1.1"},
+	} {
+		if got := fmt.Sprint(tl.waitAllRespond(c.namespace, c.url, 1, time.Minute)); !strings.Contains(got, c.client) {
+			tl.t.Errorf("%s responds %s, want the client %s", c.url, got, c.client)
+		}
+	}
+}
+
+// startPair starts the services client and web on two hosts, and one network.
+func (tl *testLab) startPair(client, web int) {
+	const create = "service create -q --update-monitor 100ms --network app --constraint node.hostname==node%d --name %s"
+	tl.shoal(1, "network", "create", "--driver", "overlay", "app")
+	tl.shoal(1, strings.Fields(fmt.Sprintf(create, client, "client --stop-signal KILL busybox sleep 9999"))...)
+	tl.shoal(1, strings.Fields(fmt.Sprintf(create, web, "web -p 8080:80 "+lab.Registry+"/hello:1"))...)
+}
+
+// waitWay waits until packets pass between two hosts by a way.
+func (tl *testLab) waitWay(via, a, b int, way string) {
+	tl.t.Helper()
+	want := regexp.MustCompile(fmt.Sprintf(`node%d - node%d +%s +\d+ bytes arrive both ways`, a, b, way))
+	tl.waitFor(time.Minute, want.String(), func(context.Context) error {
+		out, err := tl.tryShoal(via, "network", "check")
+		if !want.MatchString(out) {
+			return fmt.Errorf("%s\n%v", out, err)
+		}
+		return nil
+	})
+}
+
+// joinHomes makes an encrypted swarm whose first hosts are the managers.
+func (tl *testLab) joinHomes(nodes, managers int) {
+	tl.createSwarm(nodes, managers)
+	tl.wantRefusal(1, []string{"behind NAT"}, "node", "promote", tl.Host(nodes).Name)
+	tl.shoal(1, "swarm", "update", "--encrypt")
+}
+
+// wantHealing causes a fault, waits until host n reaches web again, and logs how long that took.
+func (tl *testLab) wantHealing(n int, fault string, cause func() error) {
+	tl.t.Helper()
+	began := time.Now()
+	tl.check(cause())
+	tl.waitFor(time.Minute, "web answers after "+fault, func(context.Context) error {
+		_, err := tl.getHello(tl.Host(n).Namespace, "http://127.0.0.1:8080")
+		return err
+	})
+	tl.t.Logf("%s: healed in %.1f s", fault, time.Since(began).Seconds())
+}
+
+// TestNATHeals has three managers, a home with hosts 4 and 5, and one with host 6.
+func TestNATHeals(t *testing.T) {
+	tl, ctx := newTestLabWith(t, lab.Options{Nodes: 6, Homes: [][]int{{4, 5}, {6}}}), t.Context()
+	tl.joinHomes(6, 3)
+	tl.startPair(6, 4)
+	tl.waitWay(1, 4, 5, "direct")
+	tl.waitWay(1, 4, 6, "through node1")
+
+	tl.wantHealing(6, "a new public address", func() error { return tl.Redial(ctx, 1, "198.18.0.201") })
+	tl.waitWay(1, 4, 5, "direct")
+	tl.wantHealing(5, "a wall within a home", func() error {
+		return tl.Command(ctx, 5, "ip", "route", "add", "blackhole", "192.168.1.10").Run()
+	})
+
+	tl.wantHealing(6, "the relay's death", func() error { return tl.Kill(ctx, 1) })
+	tl.waitWay(2, 4, 6, "through node2")
+	tl.wantHealing(6, "the relay's closed port", func() error {
+		return tl.ImpairLink(ctx, 2, lab.Impairment{ClosedPort: 7946})
+	})
+
+	tl.check(tl.ClearImpairment(ctx, 2))
+	tl.check(tl.Start(ctx, 1))
+	tl.waitWay(2, 4, 6, "through node1")
+}
+
+// TestOnlyRelay measures the relay of a swarm with one manager, and takes it away.
+func TestOnlyRelay(t *testing.T) {
+	tl, ctx := newTestLabWith(t, lab.Options{Nodes: 4, Homes: [][]int{{2}, {3, 4}}}), t.Context()
+	tl.joinHomes(3, 1)
+	token := tl.shoal(1, "swarm", "join-token", "-q", "manager")
+	tl.wantRefusal(4, []string{"behind NAT"}, "swarm", "join", "--token", token, tl.Host(1).Addr)
+
+	tl.startPair(2, 3)
+	tl.waitWay(1, 2, 3, "through node1")
+	for range 3 {
+		t.Logf("direct: %.0f Mbit/s, relayed: %.0f Mbit/s", tl.measureDownload(1), tl.measureDownload(2))
+	}
+
+	tl.wantHealing(2, "the end of the relay's daemon", func() error { return tl.KillDaemon(ctx, 1) })
+	tl.check(tl.Kill(ctx, 1))
+	tl.wantHealing(2, "the relay's reboot", func() error { return tl.Start(ctx, 1) })
+}
+
+// measureDownload returns the Mbit/s at which host n gets data from web.
+func (tl *testLab) measureDownload(n int) float64 {
+	began := time.Now()
+	resp, err := lab.HTTPClient(tl.Host(n).Namespace, time.Minute).Get("http://127.0.0.1:8080/zeros?bytes=100000000")
+	tl.check(err)
+	defer resp.Body.Close()
+
+	size, err := io.Copy(io.Discard, resp.Body)
+	tl.check(err)
+	return float64(size) * 8 / 1e6 / time.Since(began).Seconds()
+}
+
+// TestMixedMTUs has one node on an interface of a VPN's size.
+func TestMixedMTUs(t *testing.T) {
+	tl := newTestLab(t, 2)
+	tl.runOn(2, "ip link set eth0 mtu 1280")
+	tl.createSwarm(2, 1)
+	tl.startPair(1, 2)
+
+	tl.shoal(1, "exec", tl.shoal(1, "ps", "--quiet"), "ping", "-c", "1", "-s", "3000", "tasks.web")
+	tl.waitAllRespond(lab.ClientNamespace, "http://["+tl.Host(1).Addr6+"]:8080", 1, time.Minute)
+}
