@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -67,7 +68,9 @@ func (m *Manager) CheckTunnels(ctx context.Context, c TunnelCheck) []shoalapi.Tu
 	}
 
 	pairs := tunnelcheck.ChoosePairs(all, chosen, c.Preferred)
-	m.nameRelays(snap, pairs)
+	if slices.ContainsFunc(all, func(n tunnelcheck.Node) bool { return n.IsBehindNAT }) {
+		m.nameRelays(snap, pairs)
+	}
 	return tunnelcheck.Check(ctx, tunnelNodes{m}, pairs, c.WireGuard)
 }
 
