@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -340,4 +341,20 @@ func TestABadDockerfileFailsWithoutOutput(t *testing.T) {
 			t.Errorf("%q: got %v and the output %q, want only an error", text, err, out)
 		}
 	}
+}
+
+func TestBuildStepsGetTheDaemonsDNS(t *testing.T) {
+	cfg := sharedFixture(t).engine.builderConfig(filepath.Join(t.TempDir(), "dns"))
+	cfg.Defaults = &container.HostConfig{DNS: []netip.Addr{netip.MustParseAddr("192.0.2.7")}}
+	b := builder.New(t.Context(), cfg)
+	defer b.Close()
+
+	// The step fails, so that no image stays.
+	var out bytes.Buffer
+	files := map[string]string{"Dockerfile": "FROM busybox:test\nRUN cat /etc/resolv.conf && false"}
+	_, err := b.Build(t.Context(), buildContext(t, files), engine.BuildOptions{}, &out)
+	if !strings.Contains(out.String(), "nameserver 192.0.2.7") {
+		t.Errorf("got %v and\n%s", err, &out)
+	}
+	must(b.PruneBuildCache(t.Context(), engine.PruneBuildOptions{All: true}))
 }
