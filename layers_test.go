@@ -145,6 +145,7 @@ func client(more ...string) []string {
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
 func deploying(more ...string) []string {
 	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
+		"internal/cluster/httproute/labels",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
 		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status")
 }

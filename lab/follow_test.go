@@ -49,8 +49,12 @@ type followLab struct {
 
 // newFollowLab starts the hosts of a swarm of managers, and leaves one more off.
 func newFollowLab(t *testing.T, managers int) followLab {
+	return newFollowLabOf(t, managers, managers+1)
+}
+
+func newFollowLabOf(t *testing.T, managers, hosts int) followLab {
 	need.Programs(t, "git")
-	tl := newTestLabWith(t, lab.Options{Nodes: managers + 1, Off: true})
+	tl := newTestLabWith(t, lab.Options{Nodes: hosts, Off: true})
 	for n := 1; n <= managers; n++ {
 		tl.check(tl.Start(t.Context(), n))
 	}

@@ -26,6 +26,7 @@ import (
 func TestReach(t *testing.T) {
 	rl := newReachLab(newTestLab(t, 2))
 	rl.deploy("listed")
+	rl.deployPreviews()
 	rl.wantTable("at first")
 }
 
@@ -40,6 +41,7 @@ func TestReachThroughRelay(t *testing.T) {
 func TestReachLasts(t *testing.T) {
 	rl := newReachLab(newTestLab(t, 2))
 	rl.deploy("listed")
+	rl.deployPreviews()
 
 	for _, n := range reachNodes {
 		rl.restartWith(n, "firewall", "manage")
@@ -87,6 +89,7 @@ func TestReachAfterUpgrade(t *testing.T) {
 
 	rl.check(rl.replaceDaemon(2, current))
 	rl.deploy("listed")
+	rl.deployPreviews()
 	rl.wantTable("after the upgrade")
 
 	after := slices.Concat(rl.listContainers(1), rl.listContainers(2))
@@ -200,6 +203,18 @@ func (rl reachLab) deploy(stack string) {
 	for service := range strings.FieldsSeq(rl.shoal(rl.manager, "stack", "services", "--format", "{{.Name}}", stack)) {
 		rl.waitRunning(rl.manager, service, len(reachNodes), time.Minute)
 	}
+}
+
+// deployPreviews makes a preview without data, and one with it.
+func (rl reachLab) deployPreviews() {
+	file := filepath.Join(rl.t.TempDir(), "script and login")
+	rl.check(os.WriteFile(file, []byte("#:x"), 0o600))
+
+	deploy := []string{"deploy", "-p", "site", "-f", "lab/testdata/reach/site.yaml"}
+	rl.shoal(1, append(deploy, "db")...)
+	rl.shoal(1, "stack", "previews", "site", "--domain", "preview.example.test", "--scrub", "db="+file, "--login", file)
+	rl.shoal(1, append(deploy, "--preview", "a")...)
+	rl.shoal(1, append(deploy, "--preview", "b", "--with-data")...)
 }
 
 func (rl reachLab) waitNetworks() {
@@ -321,6 +336,7 @@ func (rl reachLab) gatherParties(ctx context.Context, group *sync.WaitGroup) (pa
 	columns := map[string]string{
 		"listed_public": columnPublic, "listed_none": columnNone,
 		"plain1": columnPlain, "plain2": columnPlain, "attached": columnPlain,
+		"site--a_db": columnPreview, "site--a_web": columnPreview, "site--b_db": columnData, "site--b_web": columnData,
 	}
 	for _, n := range reachNodes {
 		add("host", "", n, "/run/netns/"+rl.Host(n).Namespace)

@@ -19,6 +19,8 @@ const (
 	columnTask     = "Task"
 	columnPublic   = "With egress `public`"
 	columnNone     = "With egress `none`"
+	columnPreview  = "Preview"
+	columnData     = "Preview with data"
 	columnBuild    = "Build step"
 	columnPlain    = "Plain container"
 	columnStranger = "Stranger"
@@ -97,6 +99,8 @@ func (p *party) rowOf(to *party, a partyAddr) string {
 		return rowTwin
 	case p.column == "":
 		return ""
+	case to.isContainer() && strings.HasPrefix(p.name, "site--") && !strings.HasPrefix(to.name, p.name[:len("site--a")]):
+		return rowOther
 	case to.isContainer() && onLink && (!a.isOnBridge() || arePlain):
 		return rowShared
 	case to.isContainer():

@@ -27,7 +27,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("stacks.first", 1, "the first seed of TestRandomStacks")
-	seedCount = flag.Uint64("stacks.seeds", 4, "how many seeds it runs")
+	seedCount = flag.Uint64("stacks.seeds", 5, "how many seeds it runs")
 )
 
 func TestRandomStacks(t *testing.T) {
@@ -49,6 +49,14 @@ func TestSimultaneousDeploys(t *testing.T) {
 
 func TestTheLeaderDiesInADeploy(t *testing.T) {
 	swarm.CheckCrashesInADeploy(t, newSimulatedClient(t), 7)
+}
+
+func TestPreviewsLeaveNothing(t *testing.T) {
+	count := 50
+	if testing.Short() {
+		count = 5
+	}
+	swarm.CheckPreviews(t, newSimulatedClient(t), count)
 }
 
 // newSimulatedClient returns the whole command tree as a function, which can run in virtual time.

@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -16,6 +18,8 @@ type Volumes interface {
 	Assign(volumes []protocol.Volume)
 	// WaitUsable waits until a task may use the named volumes, and calls onWait with the reason for a long wait.
 	WaitUsable(ctx context.Context, names []string, onWait func(reason string)) error
+	// Claim returns an error unless a task with this [cluster.Task.Mark] may use the volume, which it may create.
+	Claim(ctx context.Context, name string, labels map[string]string, mark string) error
 }
 
 // SwarmTime returns the leader's clock.
@@ -53,4 +57,19 @@ func (r *runner) waitForVolumes(taskCtx context.Context) error {
 
 	onWait := func(reason string) { r.report(r.state(), r.message(), reason, nil) }
 	return r.agent.cfg.Volumes.WaitUsable(taskCtx, names, onWait)
+}
+
+// claimVolumes keeps the volumes of a preview to its tasks, and those from all others.
+func (r *runner) claimVolumes(ctx context.Context, t *cluster.Task, mounts []mount.Mount) error {
+	for _, m := range mounts {
+		if m.Type != mount.TypeVolume || m.Source == "" || r.agent.cfg.Volumes == nil {
+			continue
+		}
+
+		labels := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels
+		if err := r.agent.cfg.Volumes.Claim(ctx, m.Source, labels, t.Mark); err != nil {
+			return err
+		}
+	}
+	return nil
 }

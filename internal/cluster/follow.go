@@ -6,6 +6,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -34,6 +35,8 @@ type Follow struct {
 
 	Spec  FollowSpec
 	Owner FollowOwner
+	// PreviewOf names the stack whose following has made this one, for a branch. It needs [Level5].
+	PreviewOf string `json:",omitempty"`
 	// Status is the state part.
 	Status FollowStatus
 }
@@ -63,10 +66,17 @@ type FollowSpec struct {
 	Build bool `json:",omitempty"`
 	// Allow names the guards that only warn.
 	Allow []string `json:",omitempty"`
+
+	// Previews is the pattern of the branches that get a preview; see [MatchesBranch]. WithData gives each a copy.
+	Previews string `json:",omitempty"`
+	WithData bool   `json:",omitempty"`
 }
 
 // Feature returns what the managers must know to follow by this spec.
 func (s *FollowSpec) Feature() Feature {
+	if s.Previews != "" {
+		return Feature{Name: "a preview", Level: Level5}
+	}
 	if s.Build || len(s.Allow) > 0 {
 		return Feature{Name: "following Git with --build or --allow", Level: Level5}
 	}
@@ -134,6 +144,9 @@ type FollowStatus struct {
 	// Unreachable says why the ref cannot be read, which began at UnreachableSince.
 	Unreachable      string    `json:",omitempty"`
 	UnreachableSince time.Time `json:"UnreachableSince,omitzero"`
+
+	// Skipped names the matching branches that have no preview, and the reason.
+	Skipped string `json:",omitempty"`
 }
 
 // Source returns URL#REF, as `stack follow` takes it.
@@ -156,6 +169,10 @@ func (s *FollowSpec) Normalize(stack string) error {
 		return err
 	case s.Ref != "" && !isPlainGitText(s.Ref):
 		return invalidArgument("invalid ref %.70q: after the #, give a branch or a tag", s.Ref)
+	case s.Previews != "" && !isPlainGitText(strings.ReplaceAll(s.Previews, "*", "x")):
+		return invalidArgument("invalid --previews %.70q: give a pattern of branches, such as 'feature/*'", s.Previews)
+	case s.WithData && s.Previews == "":
+		return invalidArgument("--with-data is for previews: add --previews PATTERN")
 	case u.IsSSH && s.Secret == "":
 		return invalidArgument("SSH needs a key: give the secret that holds it with --secret, or use an https:// URL")
 	case u.IsSSH && s.CACert != "":
@@ -188,6 +205,33 @@ func (s *FollowSpec) normalizeFiles() error {
 	}
 	return nil
 }
+
+// BranchPrefix begins the full name of a branch. A fork's pull request has another.
+const BranchPrefix = "refs/heads/"
+
+// MatchesBranch reports whether a branch fits a pattern, in which a star stands for any text, also with slashes.
+func MatchesBranch(pattern, branch string) bool {
+	matches, _ := path.Match(strings.ReplaceAll(pattern, "/", ":"), strings.ReplaceAll(branch, "/", ":"))
+	return matches
+}
+
+// ForBranch returns the record by which the stack's preview of that name follows a branch.
+func (f *Follow) ForBranch(name, branch string) *Follow {
+	spec := deepCopy(f.Spec)
+	spec.Ref, spec.HookSecret, spec.Unfenced = BranchPrefix+branch, "", false
+	spec.Previews, spec.WithData = "", false
+
+	return &Follow{
+		ID:        PreviewStack(f.ID, name),
+		Spec:      spec,
+		Owner:     f.Owner,
+		PreviewOf: f.ID,
+		Status:    FollowStatus{HostKey: f.Status.HostKey},
+	}
+}
+
+// Branch returns that of a record from [Follow.ForBranch].
+func (f *Follow) Branch() string { return strings.TrimPrefix(f.Spec.Ref, BranchPrefix) }
 
 // Subject returns the stack as both name and stack.
 func (f *Follow) Subject() (name, stack string) { return f.ID, f.ID }

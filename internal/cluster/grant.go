@@ -16,6 +16,9 @@ const (
 	RoleAdmin    Role = "admin"
 )
 
+// RolePreviewer is that of an operator in a stack's previews, and none in the stack. It needs [Level5].
+const RolePreviewer Role = "previewer"
+
 // Grant gives a role for all stacks or some. Its form is ROLE, ROLE:STACK or ROLE:PREFIX*.
 type Grant string
 
@@ -69,7 +72,7 @@ func parseGrant(text string) (Grant, error) {
 	prefix := strings.TrimSuffix(pattern, "*")
 
 	switch {
-	case role != RoleViewer && role != RoleOperator && role != RoleAdmin:
+	case role != RoleViewer && role != RoleOperator && role != RoleAdmin && role != RolePreviewer:
 		return "", invalidArgument("invalid role %q: use viewer, operator or admin, or ROLE:STACK", text)
 	case !limited || pattern == "*":
 		return Grant(role), nil

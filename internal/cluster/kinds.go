@@ -38,6 +38,8 @@ var kindTable = []struct {
 	{KindOwnCertificate, func() Object { return &OwnCertificate{} }, Level4},
 	{KindPolicy, func() Object { return &Policy{} }, Level5},
 	{KindStack, func() Object { return &Stack{} }, Level5},
+	{KindPreviewRules, func() Object { return &PreviewRules{} }, Level5},
+	{KindPreview, func() Object { return &Preview{} }, Level5},
 }
 
 // Kinds lists every kind of record.

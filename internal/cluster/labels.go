@@ -52,7 +52,7 @@ var knownLabels = map[LabelPlace][]string{
 		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
 		"policy", "autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
 		"autoscale.tolerance", "http.log", "image.check", "image.action",
-		"canary", "canary.share", "canary.promote", "takeover", "publish.from", "egress", "together", "volumes-from",
+		"canary", "canary.share", "canary.promote", "takeover", "publish.from", "egress", "together", "volumes-from", "scrub",
 	},
 	OnVolume: {
 		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",

@@ -136,6 +136,8 @@ type Task struct {
 	Data TaskData `json:",omitempty"`
 	// Refusal is why the node must not start the task. It is only sent, from [Level5] on, and never stored.
 	Refusal string `json:",omitempty"`
+	// Mark is the [Preview.Mark] of its volumes. It too is only sent.
+	Mark string `json:",omitempty"`
 	// Side is set for a task that is no replica of its service.
 	Side *Side `json:",omitempty"`
 	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].

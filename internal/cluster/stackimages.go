@@ -36,14 +36,26 @@ func pathComponent(name string) string {
 }
 
 // StackOfImageName returns the stack in whose [StackRepository] a reference is, or "". A stack whose name was changed
-// for its repository is not found: its hash is too short to tell it from others.
+// in any other way than a preview's is not found: its hash is too short to tell it from others.
 func StackOfImageName(ref string) string {
 	path, isSwarms := strings.CutPrefix(ref, SwarmImageHost+"/")
 	stack, _, isBelow := strings.Cut(path, "/")
-	if !isSwarms || !isBelow || pathComponent(stack) != stack {
+	switch {
+	case !isSwarms || !isBelow:
 		return ""
+	case pathComponent(stack) == stack:
+		return stack
 	}
-	return stack
+
+	// A preview's name has lost only one of its two dashes.
+	plain, _, _ := strings.Cut(stack, "--")
+	for i := range min(len(plain), maxStackLength) {
+		preview := PreviewStack(plain[:i], plain[i+1:])
+		if plain[i] == '-' && strings.HasPrefix(ref, StackRepository(preview)) {
+			return preview
+		}
+	}
+	return ""
 }
 
 // ClaimedSource returns a hash as [Image.Sources] holds it when an operator of the stack has given it. Nobody can check

@@ -24,6 +24,8 @@ type Volume struct {
 	Home string
 	// Epoch starts at 1, for whatever the home has under the name, and rises with every completed move.
 	Epoch uint64
+	// Origin is set while the volume is being made as a copy for a preview. It needs [Level5].
+	Origin VolumeOrigin `json:",omitzero"`
 	// Owners lists the stacks and services whose data this is; see [DataOwner]. An adopted volume has none until a
 	// service takes it.
 	Owners []string `json:",omitempty"`

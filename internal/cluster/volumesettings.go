@@ -226,11 +226,14 @@ func (s *Service) DataPolicy(sw *Swarm) string {
 
 const stackOwnerPrefix = "stack "
 
+// StackOwner returns the [DataOwner] of a stack's services.
+func StackOwner(stack string) string { return stackOwnerPrefix + stack }
+
 // DataOwner returns the scope in which volumes of one name hold the same data: the service's stack, or else the
 // service.
 func DataOwner(spec *swarm.ServiceSpec) string {
 	if stack := spec.Labels[LabelStack]; stack != "" {
-		return stackOwnerPrefix + stack
+		return StackOwner(stack)
 	}
 	return "service " + spec.Name
 }

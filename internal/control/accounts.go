@@ -26,7 +26,7 @@ func (c *Control) CreateUser(ctx context.Context, r cluster.AccountRequest) erro
 			return errdefs.ErrAlreadyExists.WithMessage(fmt.Sprintf(
 				"user %s exists already: for a new link, run 'shoal console user reset %[1]s'", a.ID))
 		}
-		if err := setGrants(a, r.Roles); err != nil {
+		if err := setGrants(tx, a, r.Roles); err != nil {
 			return err
 		}
 		return c.invite(tx, a, r.Invitation)
@@ -55,7 +55,7 @@ func (c *Control) GrantRoles(ctx context.Context, r cluster.AccountRequest) erro
 			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
 				"user %s not found: run 'shoal console user create', or name group:GROUP or mail:ADDRESS", a.ID))
 		}
-		if err := setGrants(a, r.Roles); err != nil {
+		if err := setGrants(tx, a, r.Roles); err != nil {
 			return err
 		}
 		if err := setTrust(tx, a, r.CI); err != nil {
@@ -101,10 +101,13 @@ func (c *Control) editAccount(ctx context.Context, name string, edit func(*store
 	})
 }
 
-func setGrants(a *cluster.Account, texts []string) (err error) {
+func setGrants(tx *store.Tx, a *cluster.Account, texts []string) (err error) {
 	a.Grants, err = cluster.ParseGrants(texts...)
 	if err == nil && len(a.Grants) == 0 {
 		return invalidArgument("%s needs a role: viewer, operator or admin; for one stack, operator:STACK", a.ID)
+	}
+	if slices.ContainsFunc(a.Grants, func(g cluster.Grant) bool { return g.Role() == cluster.RolePreviewer }) {
+		return tx.RequireLevel(cluster.Level5, "the role previewer")
 	}
 	return err
 }

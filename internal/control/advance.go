@@ -24,7 +24,9 @@ const maxGroupSpecs = 256 << 10
 // although nothing has changed, or zero.
 func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Time, err error) {
 	if stack.IsRollingOut() && stack.Rollout.Author.Name != "" {
-		ctx = roles.WithPerson(ctx, roles.Person(stack.Rollout.Author))
+		author := stack.Rollout.Author
+		ctx = roles.WithPerson(ctx, roles.Person{Name: author.Name, Via: author.Via, Grants: author.Grants})
+		ctx = roles.WithRecords(ctx, d.snapshot)
 	}
 
 	room := maxGroupSpecs

@@ -29,9 +29,9 @@ func (*Control) CheckFiles(ctx context.Context, stack string) error {
 }
 
 // CheckBuild returns an error unless the person in ctx may ask for the build, and reports whether it must be fenced.
-func (*Control) CheckBuild(ctx context.Context, stack string, b *shoalapi.Build) (isFenced bool, err error) {
+func (c *Control) CheckBuild(ctx context.Context, stack string, b *shoalapi.Build) (isFenced bool, err error) {
 	who, isFenced := fencedPerson(ctx)
-	if !isFenced {
+	if !isFenced && c.Replica().Preview(stack) == nil {
 		return false, nil
 	}
 	return true, who.CheckBuild(stack, b)
@@ -47,7 +47,7 @@ func (c *Control) Builders(ctx context.Context, stack string, constraints []stri
 		return nil, err
 	}
 
-	if p := policy.For(snap, stack); p != nil {
+	if p := policy.ForBuilds(snap, stack); p != nil {
 		constraints = slices.Concat(constraints, p.Constraints)
 	}
 
@@ -107,7 +107,7 @@ func (c *Control) ConfineBuild(ctx context.Context, nodeID, stack string) (egres
 		return "", err
 	}
 
-	p := policy.For(snap, stack)
+	p := policy.ForBuilds(snap, stack)
 	if p == nil {
 		return "", nil
 	}
@@ -136,7 +136,7 @@ func checkBuilder(p *cluster.PolicySpec, n *cluster.Node) error {
 // chooseBuilders returns the nodes that the person in ctx may ask to build for a platform, the best first. An operator
 // gets one, so that the label that keeps builds off the managers binds them.
 func (m *Manager) chooseBuilders(ctx context.Context, snap *store.Snapshot, stack, platform string) []*cluster.Node {
-	p := policy.For(snap, stack)
+	p := policy.ForBuilds(snap, stack)
 	nodes := slices.Collect(store.List[*cluster.Node](snap))
 	nodes = keepNodes(nodes, func(n *cluster.Node) bool { return checkBuilder(p, n) == nil })
 

@@ -137,6 +137,14 @@ func (c *Control) Snapshot(ctx context.Context) (*store.Snapshot, error) {
 	return snap, err
 }
 
+// Replica returns this manager's records as they are, or nil on another node.
+func (c *Control) Replica() *store.Snapshot {
+	if m := c.manager.Load(); m != nil {
+		return m.Store.Snapshot()
+	}
+	return nil
+}
+
 // ErrStale matches the errors of a read barrier that failed only because quorum is lost. The local replica may be
 // stale, but there is no leader to ask.
 var ErrStale = errors.New("the swarm has no leader")

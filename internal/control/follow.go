@@ -58,11 +58,12 @@ func findFollow(ctx context.Context, snap *store.Snapshot, stack string) (*clust
 
 func (m *Manager) describeFollow(ctx context.Context, snap *store.Snapshot, f *cluster.Follow) shoalapi.Following {
 	out := shoalapi.Following{
-		Stack:   f.ID,
-		Spec:    f.Spec,
-		Owner:   f.Owner.Name,
-		Status:  f.Status,
-		Stopped: snap.FollowObstacle(f, m.Store.Now()),
+		Stack:     f.ID,
+		Spec:      f.Spec,
+		Owner:     f.Owner.Name,
+		PreviewOf: f.PreviewOf,
+		Status:    f.Status,
+		Stopped:   snap.FollowObstacle(f, m.Store.Now()),
 	}
 	if console := snap.Console(); console != nil && console.ServesAPI && f.Spec.HookSecret != "" {
 		out.Hook = console.Spec.Origin() + shoalapi.PathHook.For(f.ID)
@@ -100,6 +101,9 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		if err := tx.RequireLevel(spec.Feature().Level, spec.Feature().Name); err != nil {
 			return err
 		}
+		if err := checkFollowsPreviews(tx.Snapshot, stack, spec); err != nil {
+			return err
+		}
 		if err := checkFollowSecrets(tx.Snapshot, who, stack, spec); err != nil {
 			return err
 		}
@@ -125,6 +129,7 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		f.Owner = owner
 		f.Status = status
 		tx.Write(write(&f))
+		dropBranches(tx, stack) // the next look finds them again
 		return nil
 	})
 }
@@ -204,6 +209,7 @@ func (c *Control) Unfollow(ctx context.Context, stack string) error {
 		f, err := findFollow(ctx, tx.Snapshot, stack)
 		if err == nil {
 			tx.Write(store.Delete(f))
+			dropBranches(tx, stack)
 		}
 		return err
 	})

@@ -152,7 +152,7 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 		}
 
 		// An image that two stacks have made alike stays the first one's, and gains names.
-		if exists && isFenced && old.Stack != "" {
+		if exists && (isFenced || tx.Preview(req.Stack) != nil) && old.Stack != "" {
 			img.Stack = old.Stack
 		}
 		return putImage(tx, img, m.Store.Now())

@@ -92,12 +92,12 @@ func loginsOfRequest(
 	return logins
 }
 
-// mayUseLogin reports whether there can be a stack that the person may deploy and the login covers. If there is one,
+// mayUseLogin reports whether there can be a stack that the person may preview and the login covers. If there is one,
 // then one of the two patterns names it, without its star.
 func mayUseLogin(who roles.Person, l cluster.RegistryLoginSpec) bool {
 	for _, pattern := range append(who.StackPatterns(), l.Stack) {
 		stack := strings.TrimSuffix(pattern, "*")
-		if l.CoversStack(stack) && who.May(roles.Deploy, stack) {
+		if l.CoversStack(stack) && who.CheckPreviewer(stack) == nil {
 			return true
 		}
 	}

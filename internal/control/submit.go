@@ -200,6 +200,11 @@ func (s *submission) checkNumber(snap *store.Snapshot) error {
 		}
 	}
 
+	// Without its record, an admin's preview would become a stack with no fence and no end.
+	if s.Mark != "" && cmp.Or(snap.Preview(s.stack), &cluster.Preview{}).Mark != s.Mark {
+		return refusal("preview %s has ended meanwhile, so nothing was changed: repeat the command", s.stack)
+	}
+
 	latest := latestNumber(snap, s.stack)
 	switch {
 	case s.PlannedOn == nil || *s.PlannedOn == latest:

@@ -19,6 +19,15 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 		return nil
 	}
 
+	if p := d.snapshot().Preview(sub.stack); p != nil {
+		d.renewPreview(p)
+		for _, s := range sub.Services {
+			if err := d.storePreviewSecrets(ctx, p, &s.Spec); err != nil {
+				return err
+			}
+		}
+	}
+
 	for _, r := range sub.Networks {
 		if err := d.storeNetwork(ctx, sub, r); err != nil {
 			return err

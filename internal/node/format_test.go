@@ -128,6 +128,8 @@ func sampleRecords() []cluster.Object {
 			Ports:       []string{"8000-8099"},
 			Egress:      "public",
 		}},
+		&cluster.PreviewRules{ID: "shop", Spec: cluster.PreviewSpec{Domain: "preview.test", Max: 1, TTL: time.Hour}},
+		&cluster.Preview{ID: "shop--a", Parent: "shop", Left: time.Hour},
 		sampleStack(at), sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
 }
 
@@ -346,6 +348,8 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Follow](snap, add)
 	addAll[*cluster.Policy](snap, add)
 	addAll[*cluster.Stack](snap, add)
+	addAll[*cluster.PreviewRules](snap, add)
+	addAll[*cluster.Preview](snap, add)
 	addAll[*cluster.OwnCertificate](snap, add)
 }
 

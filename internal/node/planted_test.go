@@ -40,6 +40,8 @@ var viewersFields = strings.Fields(`
 	Follow_Status_Tried_Commit Follow_Status_Tried_State
 	Follow_Status_Changed_Commit Follow_Status_Changed_State
 	Audit_ID Audit_Action Audit_Detail Audit_Name Audit_Object Audit_Via Audit_Who
+	Follow_Spec_Previews Follow_Status_Skipped Follow_PreviewOf
+	Preview_Name Preview_Domain Preview_Branch Preview_Copied Preview_State
 	Policy_Spec
 `)
 

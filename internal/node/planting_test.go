@@ -107,6 +107,9 @@ func plantedRecords(owner string, now time.Time) (records []cluster.Object) {
 				continue
 			}
 			v.FieldByName("ID").SetString(stackName(owner))
+			if p, ok := o.(*cluster.Preview); ok {
+				p.ID, p.Parent = cluster.PreviewStack(p.ID, "a"), p.ID
+			}
 		}
 		if owner == noStack || hasStack(o) {
 			records = append(records, o)

@@ -223,5 +223,5 @@ func (n *localNode) serveEngine(w http.ResponseWriter, r *http.Request, path str
 	r = r.Clone(r.Context())
 	r.Header.Del(shoalapi.HeaderNode)
 	r.URL.Path, r.URL.RawPath = path, ""
-	n.localAPI().ServeHTTP(w, roles.AdoptHeader(r))
+	n.localAPI().ServeHTTP(w, roles.AdoptHeader(r, n.localRecords))
 }

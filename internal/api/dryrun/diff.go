@@ -53,6 +53,8 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "image", c.summarizeImage)),
 		add(diffRecords(c, "registry login", c.summarizeLogin)),
 		add(diffRecords(c, "policy", summarizePolicy)),
+		add(diffRecords(c, "previews of", summarizePreviewRules)),
+		add(diffRecords(c, "preview", summarizePreview)),
 		add(c.diffServices()),
 		add(c.diffVolumes()),
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),

@@ -117,7 +117,10 @@ func (r *Runs) start(ctx context.Context, forked *control.Control, base *store.S
 		base:     base,
 		forked:   forked,
 	}
-	dryRun.api = newAPI(r.cfg, forked, &dryRun.outside)
+	api := newAPI(r.cfg, forked, &dryRun.outside)
+	dryRun.api = http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		api.ServeHTTP(w, req.WithContext(roles.WithRecords(req.Context(), forked.Replica))) // it may make a preview
+	})
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

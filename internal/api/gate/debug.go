@@ -216,7 +216,8 @@ func checkDebugQuota(t target, taskIDs []string) error {
 
 	var cost cluster.Amounts
 	for _, id := range taskIDs {
-		if task, ok := store.Get[*cluster.Task](t.snap, id); ok && p.Covers(task.Labels[cluster.LabelStack]) {
+		task, ok := store.Get[*cluster.Task](t.snap, id)
+		if ok && policy.Governs(t.snap, p, task.Labels[cluster.LabelStack]) {
 			cost = cost.Plus(policy.Limits(p, &task.Spec))
 		}
 	}

@@ -167,7 +167,7 @@ func (rt route) dropHeaders(h http.Header) {
 // hasRole reports whether who has the role, or a stronger one, for any stack.
 func hasRole(who roles.Person, role cluster.Role) bool {
 	return slices.ContainsFunc(who.Grants, func(g cluster.Grant) bool {
-		return g.Role() == role || g.Role() == cluster.RoleOperator
+		return g.Role() == role || g.Role() == cluster.RoleOperator || g.Role() == cluster.RolePreviewer
 	})
 }
 

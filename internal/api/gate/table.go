@@ -42,6 +42,10 @@ func openRoutes() []route {
 		viewer("GET", shoalapi.PathStack),
 		operator("POST", shoalapi.PathStackRevisions),
 		operator("POST", shoalapi.PathStackRollback),
+		viewer("GET", shoalapi.PathPreviews),
+		viewer("GET", shoalapi.PathPreview),
+		operator("POST", shoalapi.PathPreviews),
+		operator("DELETE", shoalapi.PathPreview),
 
 		viewer("GET", "/services"),
 		viewer("GET", "/services/{id}"),

@@ -123,6 +123,7 @@ func (a *api) routes() []route {
 	all = append(all, a.swarmImageRoutes()...)
 	all = append(all, a.registryLoginRoutes()...)
 	all = append(all, a.policyRoutes()...)
+	all = append(all, a.previewRoutes()...)
 	all = append(all, a.stackRoutes()...)
 	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)

@@ -9,6 +9,8 @@ import (
 
 // Stacks takes stacks as a whole. Errors are as for [Control].
 type Stacks interface {
+	Previews
+
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)

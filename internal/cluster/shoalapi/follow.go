@@ -20,10 +20,11 @@ const (
 
 // Following describes a stack that follows Git.
 type Following struct {
-	Stack  string
-	Spec   cluster.FollowSpec
-	Owner  string
-	Status cluster.FollowStatus
+	Stack     string
+	Spec      cluster.FollowSpec
+	Owner     string
+	Status    cluster.FollowStatus
+	PreviewOf string `json:",omitempty"`
 	// Stopped says why the swarm does not look at the repository.
 	Stopped string `json:",omitempty"`
 	// Hook is the webhook's URL, if there is a secret for it and a listener that serves it.
@@ -90,6 +91,8 @@ type GitRemote struct {
 	CACert  string `json:",omitempty"`
 	// IsShared means that the secret is not the stack's own, and so opens more than who can push may read.
 	IsShared bool `json:",omitempty"`
+	// Branches is the pattern of the other branches that a look lists.
+	Branches string `json:",omitempty"`
 }
 
 // GitDeploy asks for the deploy of a commit.
@@ -101,6 +104,8 @@ type GitDeploy struct {
 	Profiles []string `json:",omitempty"`
 	Build    bool     `json:",omitempty"`
 	Allow    []string `json:",omitempty"`
+	// Preview is set if Stack is one.
+	Preview *PreviewRequest `json:",omitempty"`
 }
 
 // ChildReport is one step of a child.
@@ -128,6 +133,8 @@ type GitHead struct {
 	Commit  string `json:",omitempty"`
 	HostKey string `json:",omitempty"`
 	Error   string `json:",omitempty"`
+	// Branches has all that match [GitRemote.Branches], unless there is an Error.
+	Branches []string `json:",omitempty"`
 	// RetryAfter is how long the server wants to be left alone.
 	RetryAfter time.Duration `json:",omitempty"`
 }

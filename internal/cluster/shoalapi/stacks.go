@@ -34,6 +34,8 @@ type Submission struct {
 	// PlannedOn is the number of the stack's latest revision when the plan was made, or 0 if it had none. If there is
 	// another by now, the submission is refused as a conflict. nil accepts any.
 	PlannedOn *int `json:",omitempty"`
+	// Mark, if set, is that of the preview which the stack must be.
+	Mark string `json:",omitempty"`
 
 	// Networks are created unless the stack has them.
 	Networks []network.CreateRequest `json:",omitempty"`

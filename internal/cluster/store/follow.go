@@ -10,6 +10,9 @@ import (
 
 // FollowObstacle returns why the swarm has stopped following a stack's repository, or "" if it has not.
 func (s *Snapshot) FollowObstacle(f *cluster.Follow, now time.Time) string {
+	if parent, ok := Get[*cluster.Follow](s, f.PreviewOf); ok && f.PreviewOf != "" {
+		return s.FollowObstacle(parent, now)
+	}
 	if !s.ownerHas(f, cluster.RoleAdmin, now) && (f.Spec.Unfenced || !s.ownerHas(f, cluster.RoleOperator, now)) {
 		return fmt.Sprintf("%s set it up and no longer has the role: repeat 'shoal stack follow'", f.Owner.Name)
 	}

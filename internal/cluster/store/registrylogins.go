@@ -40,7 +40,7 @@ func narrowness(pattern string) int {
 // RegistryLoginFor returns the one login of the swarm with which a stack's services pull an image.
 func (s *Snapshot) RegistryLoginFor(stack, image string) (*cluster.RegistryLogin, bool) {
 	for _, l := range s.RegistryLogins(image) {
-		if l.Spec.CoversStack(stack) {
+		if l.Spec.CoversStack(s.ParentOr(stack)) {
 			return l, true
 		}
 	}

@@ -52,6 +52,9 @@ func describe(e store.Event) (a cluster.Audit) {
 		a.Detail = "revision " + c.Spec.Labels[cluster.LabelRevision]
 	}
 
+	if p, ok := record.(*cluster.Preview); ok { // the entry outlasts the preview
+		a.Stack = p.Parent
+	}
 	if e.Kind == cluster.KindFollow {
 		a.Object = "stack"
 		a.Action, a.Detail = describeFollow(e)
@@ -70,6 +73,10 @@ func describeCreation(o cluster.Object) (action, detail string) {
 		detail = "image " + imageWithoutDigest(o)
 	case *cluster.Policy:
 		detail = strings.Join(listPolicyChanges(&cluster.Policy{}, o), ", ")
+	case *cluster.Preview:
+		if o.HasData() {
+			detail = "with data"
+		}
 	case *cluster.Account:
 		detail = "roles " + cluster.FormatGrants(o.Grants)
 		if o.CI != nil {
@@ -126,6 +133,11 @@ func describeUpdate(old, o cluster.Object) (action, detail string) {
 		}
 	case *cluster.Policy:
 		fields = listPolicyChanges(old.(*cluster.Policy), o)
+	case *cluster.Preview:
+		if o.State == cluster.PreviewEnding {
+			return "remove", ""
+		}
+		return describeCreation(o)
 	case *cluster.OwnCertificate:
 		fields = []string{"valid until " + o.NotAfter.UTC().Format(time.DateOnly)}
 	case *cluster.Console:

@@ -82,7 +82,7 @@ func checkMachines(machines []cluster.RestoreMachine) error {
 // listVolumes returns the volumes with data by name, and of one name those first that a task needs.
 func listVolumes(snap *store.Snapshot) (all []*cluster.Volume) {
 	for v := range store.List[*cluster.Volume](snap) {
-		if homes.HoldsData(v) {
+		if homes.HoldsData(v) && snap.PreviewOf(v) == nil {
 			all = append(all, v)
 		}
 	}

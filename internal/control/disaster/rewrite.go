@@ -63,7 +63,7 @@ func Rewrite(ctx context.Context, records *store.Store, r *cluster.Restore, give
 		sw.ID = cluster.NewID() // certificates name it, so the nodes of the two swarms refuse each other
 	}
 
-	err := write(ctx, records, slices.Concat([]store.Change{store.PutBoth(sw)},
+	err := write(ctx, records, slices.Concat([]store.Change{store.PutBoth(sw)}, endPreviews(snap),
 		removeNodes(snap), removeTasks(snap), detachVolumes(snap, r), detachImages(snap), renewPlaces(snap, r, given)))
 	if err != nil {
 		return err
@@ -93,6 +93,16 @@ func write(ctx context.Context, records *store.Store, changes []store.Change) er
 		}
 	}
 	return nil
+}
+
+// endPreviews has the previews removed, whose volumes have no backups.
+func endPreviews(snap *store.Snapshot) (changes []store.Change) {
+	for stored := range store.List[*cluster.Preview](snap) {
+		p := cluster.ShallowCopy(stored)
+		p.State = cluster.PreviewEnding
+		changes = append(changes, store.PutSpec(p))
+	}
+	return changes
 }
 
 // removeNodes shuts the old nodes out. The planners release their claims.
@@ -135,7 +145,7 @@ func detachVolumes(snap *store.Snapshot, r *cluster.Restore) (changes []store.Ch
 	}
 
 	for stored := range store.List[*cluster.Volume](snap) {
-		if !homes.HoldsData(stored) {
+		if !homes.HoldsData(stored) || snap.PreviewOf(stored) != nil {
 			changes = append(changes, store.Delete(stored))
 			continue
 		}

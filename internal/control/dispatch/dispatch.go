@@ -125,6 +125,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("POST "+protocol.PathStopped, s.serveFarewell(farewellStopped))
 	mux.HandleFunc("POST "+protocol.PathLease, s.serveLease)
 	mux.HandleFunc("POST "+protocol.PathSweep, s.serveSweep)
+	mux.HandleFunc("POST "+protocol.PathSweepPreview, s.serveSweep)
 	return mux
 }
 

@@ -68,7 +68,7 @@ func servicesWithOtherLogins(snap *store.Snapshot, e store.Event) (ids []string)
 	case cluster.KindRegistryLogin:
 		login := cmp.Or(e.New, e.Old).(*cluster.RegistryLogin)
 		for s := range store.List[*cluster.Service](snap) {
-			if login.Spec.CoversStack(s.Spec.Labels[cluster.LabelStack]) {
+			if login.Spec.CoversStack(snap.ParentOr(s.Spec.Labels[cluster.LabelStack])) {
 				ids = append(ids, s.ID)
 			}
 		}

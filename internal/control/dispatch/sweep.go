@@ -11,7 +11,8 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// serveSweep lets a node delete a leftover copy unless the volume is lost, since the copy may then be the last.
+// serveSweep lets a node delete a leftover copy unless the volume is lost, since the copy may then be the last. The
+// volumes of a preview can go once it has ended.
 func (s *Server) serveSweep(w http.ResponseWriter, r *http.Request) {
 	var req protocol.SweepRequest
 	if err := protocol.DecodeRequest(w, r, &req); err != nil {
@@ -31,6 +32,13 @@ func (s *Server) serveSweep(w http.ResponseWriter, r *http.Request) {
 	if v, ok := store.Get[*cluster.Volume](snap, req.VolumeID); ok && homes.IsLost(snap, v) {
 		writeError(w, http.StatusConflict, fmt.Errorf("volume %s is lost", req.VolumeID))
 		return
+	}
+
+	for p := range store.List[*cluster.Preview](snap) {
+		if p.Mark == req.Mark && p.KeepsVolumes() {
+			writeError(w, http.StatusConflict, fmt.Errorf("preview %s has not ended", p.ID))
+			return
+		}
 	}
 
 	w.WriteHeader(http.StatusNoContent)

@@ -190,6 +190,11 @@ func (s *Server) buildView(
 // withTaskDefaults returns the task as its node should run it. The defaults are not stored in the task, where they
 // would make it differ from its service.
 func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
+	if p := v.snap.Preview(t.PreviewStack()); p != nil {
+		t = cluster.ShallowCopy(t)
+		t.Mark = p.Mark
+	}
+
 	if v.isDrill {
 		return drill.Confine(t)
 	}

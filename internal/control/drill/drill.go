@@ -23,7 +23,7 @@ var (
 		cluster.KindSecret, cluster.KindSecretData, cluster.KindConfig,
 		cluster.KindImage, cluster.KindCredentials, cluster.KindRegistryLogin,
 		cluster.KindVolume, cluster.KindBackupPlace,
-		cluster.KindEdge, cluster.KindCertificate, cluster.KindOwnCertificate,
+		cluster.KindEdge, cluster.KindCertificate, cluster.KindOwnCertificate, cluster.KindPreview,
 	}
 
 	// harmlessCapabilities has those that every container gets, and those that databases ask for.

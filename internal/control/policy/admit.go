@@ -172,6 +172,7 @@ func CheckNew(snap *store.Snapshot, p *cluster.PolicySpec) error {
 		switch {
 		case other.Spec.Stacks == p.Stacks:
 			old = &other.Spec
+		case isForPreviews(snap, p), isForPreviews(snap, &other.Spec):
 		case other.Spec.Overlaps(p.Stacks):
 			return refusal("the pattern %s overlaps with policy %s, and a stack can have only one: "+
 				"change that policy, or remove it", p.Stacks, other.Spec.Stacks)

@@ -17,7 +17,7 @@ func Describe(snap *store.Snapshot, record *cluster.Policy) shoalapi.Policy {
 	p := &record.Spec
 	out := shoalapi.Policy{PolicySpec: *p, Version: record.Version.Index, Services: []shoalapi.PolicyService{}}
 	for s := range store.List[*cluster.Service](snap) {
-		if !p.Covers(stackOf(s)) {
+		if !Governs(snap, p, stackOf(s)) {
 			continue
 		}
 
@@ -33,6 +33,10 @@ func Describe(snap *store.Snapshot, record *cluster.Policy) shoalapi.Policy {
 
 // explainOutside returns why a service or one of its tasks is not as p demands, or "".
 func explainOutside(snap *store.Snapshot, p *cluster.PolicySpec, s *cluster.Service) string {
+	if snap.PreviewOf(s) != nil {
+		p = For(snap, stackOf(s))
+	}
+
 	filled := cluster.ShallowCopy(s)
 	filled.Spec = Fill(p, s.Spec)
 	if err := checkService(snap, p, filled); err != nil {

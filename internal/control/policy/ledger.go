@@ -14,7 +14,7 @@ import (
 type Ledger struct {
 	snap    *store.Snapshot
 	byStack map[string]*cluster.PolicySpec
-	used    map[*cluster.PolicySpec]cluster.Amounts
+	used    map[string]cluster.Amounts // by the policy's pattern
 }
 
 // NewLedger returns the ledger of a snapshot.
@@ -61,7 +61,7 @@ func (l *Ledger) FitsWithout(t, old *cluster.Task) bool {
 func (l *Ledger) Remove(t *cluster.Task) {
 	if p := l.findPolicy(t); hasTotals(p) {
 		used := l.loadUse(p)
-		l.used[p] = used.Minus(Cost(p, &t.Spec))
+		l.used[p.Stacks] = used.Minus(Cost(p, &t.Spec))
 	}
 }
 
@@ -69,7 +69,7 @@ func (l *Ledger) Remove(t *cluster.Task) {
 func (l *Ledger) Add(t *cluster.Task) {
 	if p := l.findPolicy(t); hasTotals(p) {
 		used := l.loadUse(p)
-		l.used[p] = used.Plus(Cost(p, &t.Spec))
+		l.used[p.Stacks] = used.Plus(Cost(p, &t.Spec))
 	}
 }
 
@@ -86,12 +86,12 @@ func (l *Ledger) findPolicy(t *cluster.Task) *cluster.PolicySpec {
 // loadUse goes through all tasks, since those of a removed service take as long to stop as their author likes.
 func (l *Ledger) loadUse(p *cluster.PolicySpec) cluster.Amounts {
 	if l.used == nil {
-		l.used = map[*cluster.PolicySpec]cluster.Amounts{}
+		l.used = map[string]cluster.Amounts{}
 		for t := range store.List[*cluster.Task](l.snap) {
 			if hasTotals(l.findPolicy(t)) && l.snap.MayBeRunning(t) {
 				l.Add(t)
 			}
 		}
 	}
-	return l.used[p]
+	return l.used[p.Stacks]
 }

@@ -25,6 +25,9 @@ import (
 
 // For returns the policy of a stack, or nil.
 func For(snap *store.Snapshot, stack string) *cluster.PolicySpec {
+	if preview := snap.Preview(stack); preview != nil {
+		return forPreview(snap, preview, preview.HasData())
+	}
 	if stack == "" || snap.Count(cluster.KindPolicy) == 0 {
 		return nil
 	}

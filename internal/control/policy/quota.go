@@ -81,7 +81,7 @@ func countExtraTasks(spec *swarm.ServiceSpec, replicas uint64) (extra uint64) {
 
 func sumUse(snap *store.Snapshot, p *cluster.PolicySpec) (sum cluster.Amounts) {
 	for s := range store.List[*cluster.Service](snap) {
-		if p.Covers(stackOf(s)) {
+		if Governs(snap, p, stackOf(s)) {
 			_, used := measureUse(snap, p, s)
 			sum = sum.Plus(used)
 		}
@@ -108,7 +108,7 @@ func CheckQuota(snap *store.Snapshot, s, old *cluster.Service) error {
 	}
 
 	var before cluster.Amounts
-	if old != nil && p.Covers(stackOf(old)) {
+	if old != nil && Governs(snap, p, stackOf(old)) {
 		_, before = measureUse(snap, p, old)
 		if err := checkHeldGrowth(snap, p, s, old); err != nil {
 			return err

@@ -100,8 +100,8 @@ func (f fence) checkNetworks(spec *swarm.ServiceSpec) error {
 		if !ok {
 			return fmt.Errorf("the node's network %q", a.Target)
 		}
-		if !f.mayUse(n.Spec.Labels) {
-			return notShared("network", n.Spec.Name)
+		if !f.mayUse(n.Spec.Name, n.Spec.Labels) {
+			return f.notShared("network", n.Spec.Name)
 		}
 	}
 	return nil
@@ -111,24 +111,30 @@ func (f fence) checkNetworks(spec *swarm.ServiceSpec) error {
 func (f fence) checkFiles(c *swarm.ContainerSpec) error {
 	for _, r := range c.Secrets {
 		s, ok := store.Get[*cluster.Secret](f.snap, r.SecretID)
-		if !ok || !f.mayUse(s.Spec.Labels) || !s.MatchesName(r.SecretName, s.Spec.Name) {
-			return notShared("secret", r.SecretName)
+		if !ok || !f.mayUse(r.SecretName, s.Spec.Labels) || !s.MatchesName(r.SecretName, s.Spec.Name) {
+			return f.notShared("secret", r.SecretName)
 		}
 	}
 
 	for _, r := range c.Configs {
 		cfg, ok := store.Get[*cluster.Config](f.snap, r.ConfigID)
-		if !ok || !f.mayUse(cfg.Spec.Labels) || !cfg.MatchesName(r.ConfigName, cfg.Spec.Name) {
-			return notShared("config", r.ConfigName)
+		if !ok || !f.mayUse(r.ConfigName, cfg.Spec.Labels) || !cfg.MatchesName(r.ConfigName, cfg.Spec.Name) {
+			return f.notShared("config", r.ConfigName)
 		}
 	}
 
 	return nil
 }
 
-func (f fence) mayUse(labels map[string]string) bool { return f.owns(labels) || IsShared(labels) }
+func (f fence) mayUse(name string, labels map[string]string) bool {
+	return f.owns(labels) || f.isSharedWith(name, labels)
+}
 
-func notShared(kind, name string) error {
+func (f fence) notShared(kind, name string) error {
+	if p := f.snap.Preview(f.stack); p != nil {
+		return fmt.Errorf("%s %q needs the label %s, and an admin's 'shoal stack previews %s --share %[2]s'",
+			kind, name, LabelShared, p.Parent)
+	}
 	return fmt.Errorf("%s %q is not the stack's, and lacks the label %s", kind, name, LabelShared)
 }
 
@@ -173,9 +179,7 @@ func (f fence) checkVolume(m mount.Mount) error {
 
 // checkDataOwner protects the data that a removed stack has left, such as shop_eu_db from the operator of shop.
 func (f fence) checkDataOwner(volume string) error {
-	own := cluster.DataOwner(&swarm.ServiceSpec{
-		Annotations: swarm.Annotations{Labels: map[string]string{cluster.LabelStack: f.stack}},
-	})
+	own := cluster.StackOwner(f.stack)
 
 	for v := range store.List[*cluster.Volume](f.snap) {
 		if mayBeSameVolume(v.Name, volume) && len(v.Owners) > 0 && !slices.Contains(v.Owners, own) {

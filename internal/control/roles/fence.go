@@ -29,6 +29,10 @@ type fence struct {
 
 // CheckChange returns a PermissionDenied error unless p may make the change. snap includes the change.
 func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
+	p.Records = func() *store.Snapshot { return snap }
+	if preview := findChangedPreview(snap, e); preview != nil {
+		return p.checkPreviewChange(snap, e, preview)
+	}
 	if p.May(Administer, "") {
 		return nil
 	}
@@ -49,6 +53,8 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		}
 	case cluster.KindImage:
 		return p.checkImageChange(snap, e)
+	case cluster.KindPreview:
+		return p.CheckPreviewer(cmp.Or(e.New, e.Old).(*cluster.Preview).Parent)
 	case cluster.KindFollow:
 		return p.checkFollow(e)
 	case cluster.KindSilence:
@@ -305,6 +311,11 @@ func (f fence) checkPrefix(name string) error {
 	for other := range f.otherServices {
 		if _, stack := other.Subject(); len(stack) > len(f.stack) && strings.HasPrefix(name, stack+"_") {
 			return fmt.Errorf("the name %q belongs to another stack", name)
+		}
+	}
+	for p := range store.List[*cluster.Preview](f.snap) {
+		if p.ID != f.stack && strings.HasPrefix(name, p.ID+"_") {
+			return fmt.Errorf("the name %q belongs to a preview", name)
 		}
 	}
 

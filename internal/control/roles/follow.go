@@ -12,6 +12,9 @@ func (p Person) checkFollow(e store.Event) error {
 	old, _ := e.Old.(*cluster.Follow)
 	f, _ := e.New.(*cluster.Follow)
 	stack := cmp.Or(f, old).ID
+	if parent := cmp.Or(f, old).PreviewOf; parent != "" {
+		return p.CheckPreviewer(parent)
+	}
 	if err := p.Check(Deploy, stack); err != nil {
 		return err
 	}

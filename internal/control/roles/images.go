@@ -47,6 +47,7 @@ func (f fence) checkImage(ref string) error {
 	}
 
 	switch {
+	case isKept && isLentTo(f.snap, img, f.stack):
 	case isKept && !img.BelongsTo(f.stack),
 		!isKept && cluster.IsSwarmImage(name) && !f.isPlanned(name),
 		!strings.Contains(name, "@") && f.isOthersTag(name):
@@ -83,6 +84,11 @@ func (f fence) isPlanned(ref string) bool {
 func (p Person) MayUseImage(img *cluster.Image, stack string) bool {
 	if stack != "" {
 		return p.May(Deploy, stack) && img.BelongsTo(stack)
+	}
+
+	previews, _ := p.Previews(Deploy)
+	if slices.ContainsFunc(previews, func(preview string) bool { return isLentTo(p.snapshot(), img, preview) }) {
+		return true
 	}
 
 	isOwn := func(name string) bool { return p.MayNameImage(name, "") }

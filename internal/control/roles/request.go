@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/outward"
 )
 
@@ -52,14 +53,14 @@ func SetHeader(out *http.Request) {
 }
 
 // AdoptHeader reverses [SetHeader]. The request must come from a manager.
-func AdoptHeader(in *http.Request) *http.Request {
+func AdoptHeader(in *http.Request, records func() *store.Snapshot) *http.Request {
 	text := in.Header.Get(personHeader)
 	if text == "" {
 		return in
 	}
 
 	values, _ := url.ParseQuery(text) // a malformed part grants nothing
-	p := Person{Name: values.Get("name"), Via: values.Get("via")}
+	p := Person{Name: values.Get("name"), Via: values.Get("via"), Records: records}
 	for _, g := range values["grant"] {
 		p.Grants = append(p.Grants, cluster.Grant(g))
 	}

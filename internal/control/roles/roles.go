@@ -13,6 +13,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // Action is something that a role may allow. Its value completes "anna may not …".
@@ -44,7 +45,13 @@ type Person struct {
 	// Via is how the person was identified: "socket", "certificate", "tcp", "password" or "OIDC".
 	Via    string
 	Grants []cluster.Grant
+
+	// Records tells which stacks are previews, and of which. Whoever makes a person who is no admin must set it.
+	Records func() *store.Snapshot `json:"-"`
 }
+
+// String leaves the records out.
+func (p Person) String() string { return fmt.Sprintf("{%s %s %v}", p.Name, p.Via, p.Grants) }
 
 // Admin returns a person who may do everything, as every user of the Engine API may.
 func Admin(name, via string) Person {
@@ -54,8 +61,14 @@ func Admin(name, via string) Person {
 // May reports whether p may do the action to the stack. "" stands for nodes and everything else outside stacks.
 func (p Person) May(a Action, stack string) bool {
 	allowed := a.allowedTo()
+
+	var preview *cluster.Preview
+	if strings.Contains(stack, "--") { // spares most calls the lookup
+		preview = p.snapshot().Preview(stack)
+	}
+
 	return slices.ContainsFunc(p.Grants, func(g cluster.Grant) bool {
-		return slices.Contains(allowed, g.Role()) && g.Covers(stack)
+		return slices.Contains(allowed, roleIn(g, stack, preview))
 	})
 }
 
@@ -78,7 +91,7 @@ func (p Person) Check(a Action, stack string) error {
 
 // onlyStack returns the stack of a person whose one grant lets them deploy it, and otherwise "".
 func (p Person) onlyStack() string {
-	patterns := p.StackPatterns()
+	patterns := Person{Grants: p.Grants}.StackPatterns()
 	if len(patterns) != 1 || strings.Contains(patterns[0], "*") || !p.May(Deploy, patterns[0]) {
 		return ""
 	}
@@ -86,12 +99,16 @@ func (p Person) onlyStack() string {
 }
 
 // StackPatterns returns the pattern of each grant, such as "shop-*", or "" for all stacks. A grant covers its pattern.
+// The previews that p sees follow.
 func (p Person) StackPatterns() (patterns []string) {
 	for _, g := range p.Grants {
-		_, pattern, _ := strings.Cut(string(g), ":")
-		patterns = append(patterns, pattern)
+		if _, pattern, _ := strings.Cut(string(g), ":"); g.Role() != cluster.RolePreviewer {
+			patterns = append(patterns, pattern)
+		}
 	}
-	return patterns
+
+	previews, _ := p.Previews(See)
+	return append(patterns, previews...)
 }
 
 // Scope returns a key for caches. People with the same key have the same rights.

@@ -93,7 +93,7 @@ func FuzzPersonSurvivesTheHeader(f *testing.F) {
 		sent := Person{Name: name, Grants: grants}
 		r := httptest.NewRequestWithContext(WithPerson(t.Context(), sent), "POST", "/", nil)
 		SetHeader(r)
-		got, _ := PersonFrom(AdoptHeader(r.WithContext(t.Context())).Context())
+		got, _ := PersonFrom(AdoptHeader(r.WithContext(t.Context()), nil).Context())
 		if got.Name != name || got.Scope() != sent.Scope() {
 			t.Errorf("sent %q, got %q", sent, got)
 		}

@@ -49,7 +49,7 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 		if err := f.checkHosts(hosts, theirs, isPartial); err != nil {
 			return err
 		}
-		if err := checkReferences(was, defs, theirs, IsShared(other.Spec.Labels)); err != nil {
+		if err := checkReferences(was, defs, theirs, f.isSharedWith(other.Spec.Name, other.Spec.Labels)); err != nil {
 			return err
 		}
 	}
@@ -82,6 +82,10 @@ func (f fence) newHosts(was, defs *labels.Definitions) (hosts []string, err erro
 
 	if c := f.snap.Console(); c != nil && slices.Contains(hosts, c.Spec.Host) {
 		return nil, fmt.Errorf("the host name %s, which is the console's", c.Spec.Host)
+	}
+
+	if f.snap.Preview(f.stack) != nil { // an admin has given it its domain
+		return hosts, nil
 	}
 
 	for _, host := range hosts {

@@ -47,7 +47,7 @@ func (f fence) checkTraefikConfig(was, defs *labels.Definitions) error {
 	config := routes.ReadTraefikConfig(f.snap, settings.TraefikConfig)
 	used := was.FileReferences()
 	for _, name := range defs.FileReferences() {
-		if !slices.Contains(used, name) && !f.mayUse(config.Labels) {
+		if !slices.Contains(used, name) && !f.mayUse(settings.TraefikConfig, config.Labels) {
 			return fmt.Errorf("middleware %q of the edge's config, which lacks the label %s", name, LabelShared)
 		}
 	}

@@ -122,9 +122,12 @@ var publicFields = map[string]string{
 	"shoalapi.Stage":         "Name Services State",
 	"cluster.Outcome":        "Number ID Origin State Service WentBack Stayed WasLive WasWritten",
 
-	"shoalapi.Following":   "Stack Spec Owner Status Stopped Hook",
-	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build",
-	"cluster.FollowStatus": "Tried Starts Changed HostKey Unreachable UnreachableSince",
+	"shoalapi.Preview": "Preview Status URLs EndsAt",
+	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",
+
+	"shoalapi.Following":   "Stack Spec Owner Status PreviewOf Stopped Hook",
+	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build Previews WithData",
+	"cluster.FollowStatus": "Tried Starts Changed HostKey Unreachable UnreachableSince Skipped",
 	"cluster.FollowResult": "Commit State At",
 	"cluster.Commit":       "ID Subject",
 

@@ -22,7 +22,7 @@ func (v View) NarrowLogQuery(parts []string) ([]string, error) {
 	if v.SeesStack("") {
 		return parts, nil
 	}
-	if !v.hasRole() {
+	if len(v.person.StackPatterns()) == 0 {
 		return nil, v.person.Check(roles.See, "")
 	}
 
@@ -35,6 +35,12 @@ func (v View) NarrowLogQuery(parts []string) ([]string, error) {
 	for _, pattern := range v.person.StackPatterns() {
 		granted = append(granted, strings.ToLower(pattern))
 	}
+
+	// A pattern may match the name of a preview whose parent it does not.
+	if _, hidden := v.person.Previews(roles.See); len(hidden) > 0 {
+		parts = append(slices.Clip(parts), "-stack:"+strings.Join(hidden, ","))
+	}
+
 	if len(q.StackPatterns()) == 0 {
 		return append(slices.Clip(parts), "stack:"+strings.Join(granted, ",")), nil
 	}

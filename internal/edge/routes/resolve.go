@@ -63,7 +63,7 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 		RawPath: src.defs.RawPath,
 	}
 
-	err := cmp.Or(src.err,
+	err := cmp.Or(src.err, r.addPreviewLogin(&e.Route, src),
 		r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
 	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m httproute.Middleware) bool { return m.Chain != nil })
 	if err != nil {
@@ -76,6 +76,23 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 	}
 
 	return e
+}
+
+// addPreviewLogin puts the login of a preview ahead of all that its labels ask for. Its tasks never see the password.
+func (r *resolver) addPreviewLogin(route *httproute.Route, src source) error {
+	p := r.snap.PreviewOf(src.service)
+	if p == nil {
+		return nil
+	}
+
+	switch logins := r.snap.PreviewRules(p.Parent).Logins; {
+	case len(logins) > 0:
+		login := &httproute.BasicAuth{Users: logins, Realm: "previews of " + p.Parent, RemoveHeader: true}
+		route.Middlewares = append(route.Middlewares, httproute.Middleware{BasicAuth: login})
+	case p.HasData() || p.State == cluster.PreviewEnding:
+		return errors.New("its preview is ending")
+	}
+	return nil
 }
 
 // disagreementError names two services that define a middleware or a load balancer differently.

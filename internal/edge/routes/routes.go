@@ -243,7 +243,7 @@ func Outdates(e store.Event) bool {
 		return e.Old != nil && e.New != nil // the edge's is neither new nor removed, and a rotation renames it
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole ||
-		e.Kind == cluster.KindOwnCertificate
+		e.Kind == cluster.KindOwnCertificate || e.Kind == cluster.KindPreviewRules
 }
 
 // keepsRoutes reports whether the event changes a service in nothing that a table depends on, as scaling does.

@@ -20,10 +20,13 @@ func (t Table) assignWildcards(snap *store.Snapshot) {
 	published := snap.ServicesByDNSName()
 	for _, e := range t {
 		e.wildcards = map[string]string{}
+		s, ok := snap.ServiceByName(e.Service)
+		isPreview := ok && snap.PreviewOf(s) != nil // or previews would use up what the authority allows a domain
+
 		for _, host := range e.Router.Hosts {
 			wildcard := httproute.WildcardFor(host)
 			covered := slices.Contains(e.Router.Hosts, wildcard) || published[wildcard] != nil && published[host] == nil
-			if covered && snap.DNSZoneOf(wildcard) != nil {
+			if (covered || isPreview) && snap.DNSZoneOf(wildcard) != nil {
 				e.wildcards[host] = wildcard
 			}
 		}

@@ -51,7 +51,7 @@ func TestPowerCutAtEveryWrite(t *testing.T) {
 	}
 
 	s := openTestStore(t, root)
-	e, err := s.getOrCreate(t.Context(), volume.CreateRequest{Name: "data"}, "")
+	e, err := s.getOrCreate(t.Context(), volume.CreateRequest{Name: "data"}, "", "")
 	survives("empty", err)
 	survives("seeded", s.seed(t.Context(), e.Name, "", image))
 	survives("missing", s.Remove(t.Context(), "data", false))

@@ -42,7 +42,7 @@ func (s *Store) Claim(ctx context.Context, id string, mounts []Mount) ([]contain
 				}
 			}
 
-			e, err := s.getOrCreate(ctx, r, id)
+			e, err := s.getOrCreate(ctx, r, id, "")
 			if err != nil {
 				return nil, errors.Join(err, s.Release(ctx, id, points, true, named...))
 			}

@@ -39,6 +39,8 @@ type Settings struct {
 	Labels map[string]string `json:",omitempty"`
 	// Quota is the option "size".
 	Quota string `json:",omitempty"`
+	// Mark names the preview for which the volume was created, and with which it is deleted. No request can set it.
+	Mark string `json:",omitempty"`
 }
 
 // Info describes a volume to the code that copies it.
@@ -94,7 +96,7 @@ func (s *Store) infoLocked(e *entry) Info {
 		Stamp:    e.Stamp,
 		Name:     e.Name,
 		Dir:      s.dataDir(e.Name),
-		Settings: Settings{Labels: e.Labels, Quota: e.Options[optionSize]},
+		Settings: Settings{Labels: e.Labels, Quota: e.Options[optionSize], Mark: e.Mark},
 		External: e.hasBacking(),
 		Users:    slices.Collect(maps.Keys(e.users)),
 	}
@@ -290,6 +292,7 @@ func (s *Store) Install(dir, name string, settings Settings, stamp Stamp) error 
 		Name:    name,
 		Created: time.Now().UTC(),
 		Labels:  settings.Labels,
+		Mark:    settings.Mark,
 		Stamp:   stamp,
 	})
 	if settings.Quota != "" {

@@ -56,6 +56,7 @@ type record struct {
 	Stamp   Stamp `json:"Stamp,omitzero"`
 	// WasNamed is the name that it had as an anonymous volume.
 	WasNamed string `json:",omitempty"`
+	Mark     string `json:",omitempty"`
 }
 
 // entry holds a volume and its references. Store.mu guards users. entry.mu guards the fields below it, and is held
@@ -152,7 +153,7 @@ func newEntry(rec record) *entry {
 
 // Create implements engine.Volumes.
 func (s *Store) Create(ctx context.Context, r volume.CreateRequest) (*volume.Volume, error) {
-	e, err := s.getOrCreate(ctx, r, "")
+	e, err := s.getOrCreate(ctx, r, "", "")
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +224,7 @@ func validateCreate(r volume.CreateRequest) error {
 
 // getOrCreate returns the requested volume, creating it if necessary. If user is a container ID rather than "", it
 // adds a reference.
-func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user string) (*entry, error) {
+func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user, mark string) (*entry, error) {
 	if r.Name == "" {
 		var b [32]byte
 		_, _ = rand.Read(b[:]) // never fails
@@ -274,6 +275,7 @@ func (s *Store) getOrCreate(ctx context.Context, r volume.CreateRequest, user st
 			Created: time.Now().UTC(),
 			Labels:  r.Labels,
 			Options: r.DriverOpts,
+			Mark:    mark,
 		})
 		if user != "" {
 			e.users[user] = true

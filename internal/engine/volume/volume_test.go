@@ -163,7 +163,7 @@ func TestFillIsAllOrNothing(t *testing.T) {
 		{"of others", func(e *entry) { e.mountedBy["a"], e.mountedBy["b"] = true, true }, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			e, err := s.getOrCreate(t.Context(), volume.CreateRequest{}, "")
+			e, err := s.getOrCreate(t.Context(), volume.CreateRequest{}, "", "")
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,6 +17,8 @@ func stackFollow(w *World, f *cluster.Follow) (cluster.AlertSubject, Verdict) {
 	commit := status.Tried.Commit.ShortID()
 
 	switch obstacle := w.snap.FollowObstacle(f, w.now); {
+	case f.PreviewOf != "":
+		return subject, fine("is a preview")
 	case obstacle != "":
 		return subject, problem("has stopped following Git").because(obstacle)
 	case status.Unreachable != "" && w.now.Sub(status.UnreachableSince) >= gitPatience:

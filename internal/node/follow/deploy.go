@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -86,10 +87,16 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 			(tried.State.Ended() || tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID))
 	})
 	slices.SortStableFunc(waiting, func(a, b *cluster.Follow) int {
-		return f.stacks[a.ID].movedAt.Compare(f.stacks[b.ID].movedAt)
+		return cmp.Or(order.TrueFirst(a.PreviewOf == "", b.PreviewOf == ""),
+			f.stacks[a.ID].movedAt.Compare(f.stacks[b.ID].movedAt))
 	})
 
-	for _, record := range waiting[:min(len(waiting), maxDeploys-deploys, maxChildren-children)] {
+	room := min(maxDeploys-deploys, maxChildren-children)
+	for i, record := range waiting[:min(len(waiting), room)] {
+		if record.PreviewOf != "" && i == room-1 { // the last place is for production
+			break
+		}
+
 		s := f.stacks[record.ID]
 		ctx, stop := context.WithCancel(ctx)
 		d := &deploy{
@@ -148,6 +155,11 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 		Profiles: spec.Profiles,
 		Build:    spec.Build,
 		Allow:    spec.Allow,
+	}
+	if name, ok := strings.CutPrefix(job.Stack, cluster.PreviewStack(d.record.PreviewOf, "")); ok {
+		parent, isFollowed := store.Get[*cluster.Follow](d.follower.cfg.Store.Snapshot(), d.record.PreviewOf)
+		withData := isFollowed && parent.Spec.WithData
+		job.Preview = &shoalapi.PreviewRequest{Parent: d.record.PreviewOf, Name: name, WithData: withData}
 	}
 
 	childCtx, cancel := context.WithTimeoutCause(ctx, deployTimeout,
@@ -228,6 +240,10 @@ func (d *deploy) countStart(s *cluster.FollowStatus) {
 func (d *deploy) newAPI() http.Handler {
 	who := roles.Person{Name: "git:" + d.record.ID + "@" + d.commit.ShortID(), Via: "git"}
 	who.Grants = []cluster.Grant{cluster.OperatorOf(d.record.ID)}
+	who.Records = d.follower.cfg.Store.Snapshot
+	if parent := d.record.PreviewOf; parent != "" {
+		who.Grants = []cluster.Grant{cluster.Grant(string(cluster.RolePreviewer) + ":" + parent)}
+	}
 	if d.record.Spec.Unfenced {
 		who = roles.Admin(who.Name, who.Via)
 	}

@@ -8,6 +8,9 @@
 //     the stack, and reports a digest of it. If that is the last one's, the commit shares its result. Otherwise the
 //     child builds and applies the stack through the gate, as the stack's operator, and waits for the rollout.
 //
+// A look also lists the branches that are to have previews. Each gets a record of its own, and is then a stack like
+// any other, but for its turn: it waits behind those that are no previews, and leaves them room.
+//
 // It writes the state part of [cluster.Follow], before each step that a new leader must know of. Package control
 // writes the rest, and a change of that ends the stack's child. Pauses and the deploys' output are not replicated.
 package follow
@@ -46,6 +49,8 @@ type Config struct {
 	Store *store.Store
 	// API serves the Engine API to the person in a request's context.
 	API http.Handler
+	// SyncBranches is told the branches of a stack that are to have previews.
+	SyncBranches func(ctx context.Context, record *cluster.Follow, branches []string) error
 	// RunChild runs a child until it or ctx ends; see [child.Program.Run].
 	RunChild func(ctx context.Context, c child.Call) error
 	Log      *slog.Logger
@@ -65,7 +70,8 @@ type Follower struct {
 
 // stack is what the leader knows of a stack beyond its record.
 type stack struct {
-	version uint64 // of the record's spec, which all else but deploy is about
+	version   uint64 // of the record's spec, which all else but deploy is about
+	previewOf string
 
 	wanted      bool // a look is due outside the rounds
 	isLooking   bool
@@ -160,6 +166,7 @@ func (f *Follower) syncStacks(snap *store.Snapshot) (active []*cluster.Follow) {
 		if s := f.stacks[record.ID]; s.version != record.Version.Index {
 			s.deploy.cancel()
 			*s = stack{version: record.Version.Index, wanted: true, deploy: s.deploy}
+			s.previewOf = record.PreviewOf
 		}
 	}
 
@@ -198,9 +205,11 @@ func (f *Follower) Hurry(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if s := f.stacks[name]; s != nil && !s.wanted {
-		s.wanted = true
-		wait.Wake(f.wake)
+	for id, s := range f.stacks {
+		if (id == name || s.previewOf == name) && !s.wanted {
+			s.wanted = true
+			wait.Wake(f.wake)
+		}
 	}
 }
 

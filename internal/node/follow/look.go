@@ -74,6 +74,7 @@ func remoteOf(snap *store.Snapshot, record *cluster.Follow) shoalapi.GitRemote {
 		CACert:  record.Spec.CACert,
 
 		IsShared: record.Spec.Secret != "" && !snap.MayFollowWith(record.Spec.Secret, record.ID, false),
+		Branches: record.Spec.Previews,
 	}
 }
 
@@ -89,6 +90,7 @@ func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cl
 		if record := unanswered[head.Remote]; record != nil {
 			delete(unanswered, head.Remote)
 			f.noteHead(ctx, record, head)
+			f.noteBranches(ctx, record, head)
 			f.edit(record, func(s *stack) { s.isLooking = false })
 		}
 	}
@@ -112,6 +114,17 @@ func (f *Follower) look(ctx context.Context, snap *store.Snapshot, records []*cl
 
 	f.looks--
 	wait.Wake(f.wake)
+}
+
+// noteBranches passes on what a look has found. A server that fails has deleted no branch.
+func (f *Follower) noteBranches(ctx context.Context, record *cluster.Follow, head shoalapi.GitHead) {
+	if record.Spec.Previews == "" || head.Error != "" {
+		return
+	}
+
+	if err := f.cfg.SyncBranches(ctx, record, head.Branches); err != nil && ctx.Err() == nil {
+		f.cfg.Log.Warn("cannot bring the previews in line with the branches", "stack", record.ID, "error", err)
+	}
 }
 
 // noteHead records where a stack's ref points, or that it cannot be read.

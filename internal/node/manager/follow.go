@@ -19,10 +19,11 @@ func (m *Manager) newFollower() *follow.Follower {
 	}
 
 	return follow.New(follow.Config{
-		Store:    m.store,
-		API:      m.cfg.Gate,
-		RunChild: program.Run,
-		Log:      m.log,
+		Store:        m.store,
+		API:          m.cfg.Gate,
+		RunChild:     program.Run,
+		SyncBranches: m.cfg.Control.SyncBranches,
+		Log:          m.log,
 	})
 }
 

@@ -123,5 +123,5 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 
 	m.ensureEvents(r.Context())
 	r = r.WithContext(control.WithCalledManager(r.Context(), p.NodeID))
-	m.cfg.API.ServeHTTP(w, roles.AdoptHeader(once.AdoptHeader(r)))
+	m.cfg.API.ServeHTTP(w, roles.AdoptHeader(once.AdoptHeader(r), m.store.Snapshot))
 }

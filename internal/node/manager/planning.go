@@ -79,7 +79,8 @@ func (m *Manager) leaderJobs() []leaderJob {
 
 	// These reach nothing but the swarm's own records and nodes.
 	runRollouts := func(ctx context.Context) { m.cfg.Control.RunRollouts(ctx, m.store, m.log) }
-	return append(jobs, m.runPlanners, m.watchDemotions, m.runSwitches,
+	runPreviews := func(ctx context.Context) { m.cfg.Control.RunPreviews(ctx, m.store, m.log) }
+	return append(jobs, runPreviews, m.runPlanners, m.watchDemotions, m.runSwitches,
 		m.postpone(runRollouts, (*cluster.Swarm).IsRestoring))
 }
 

@@ -68,7 +68,7 @@ func (m *Manager) managersOnly(h http.HandlerFunc) http.Handler {
 			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
 			return
 		}
-		h(w, roles.AdoptHeader(once.AdoptHeader(r)))
+		h(w, roles.AdoptHeader(once.AdoptHeader(r), m.store.Snapshot))
 	})
 }
 

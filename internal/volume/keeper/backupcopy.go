@@ -79,7 +79,7 @@ func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 	version := treecopy.Version{Epoch: b.orders.Epoch, Node: b.orders.Node}
 	pull := func() error {
 		version.At = time.Now()
-		p, err := b.pullLocally(ctx, src)
+		p, err := b.state.pullLocally(ctx, src)
 		version.Size = p.Size
 		return err
 	}
@@ -99,17 +99,17 @@ func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 }
 
 // pullLocally receives one pass through a pipe.
-func (b *backupMaker) pullLocally(ctx context.Context, src treecopy.Source) (treecopy.Pass, error) {
+func (s *volumeState) pullLocally(ctx context.Context, src treecopy.Source) (treecopy.Pass, error) {
 	var senders sync.WaitGroup
 	defer senders.Wait()
 
-	return b.state.copy.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
+	return s.copy.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
 		base.Allocates = false // a backup does not record which room a file has reserved
 		pipe, w := io.Pipe()
 		senders.Go(func() { w.CloseWithError(src.Send(ctx, w, base)) })
 
 		pass := bufio.NewReader(pipe)
 		_, err := pass.Peek(1) // the source writes nothing if it lacks the base
-		return &meteredPass{body: pass, Closer: pipe, state: b.state}, err
+		return &meteredPass{body: pass, Closer: pipe, state: s}, err
 	})
 }

@@ -1,7 +1,7 @@
 // Package keeper does a node's part for the volumes that a swarm keeps track of. The managers decide and write the
 // volume's record; the keeper makes the node's disk agree with it, and sends a report of what the node has. Every step
 // can be repeated, so a crash or a new record may interrupt it anywhere. It never deletes a volume's data, unless
-// another node has confirmed that it received all of it.
+// another node has confirmed that it received all of it, or it was created for a preview that has ended.
 //
 // # Words
 //
@@ -66,6 +66,7 @@
 //	pull.go        a puller's requests; round.go makes rounds of them
 //	olddata.go     data of earlier epochs; asideindex.go finds it
 //	backup.go      the schedule of backups; before.go runs the command, and backupcopy.go makes the copy
+//	previews.go    the volumes of previews: their marks, their copies of data, and their deletion
 //	room.go        full disks, and room that is reserved
 //	outdated.go    records that are older than the disk
 //	release.go     volumes in which the node no longer has a part

@@ -63,6 +63,8 @@ type testSwarm struct {
 	jump    atomic.Int64 // by which swarm time is wrong
 	noLease atomic.Bool
 
+	previewEnded atomic.Bool
+
 	mu         sync.Mutex
 	unused     bool // no service mounts the volumes
 	scaledAway bool
@@ -340,6 +342,7 @@ func (n *testNode) LeaseVolume(_ context.Context, name string, end time.Time) er
 func (n *testNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	if r.URL.Path == protocol.PathLease && !n.swarm.noLease.Load() ||
+		r.URL.Path == protocol.PathSweepPreview && n.swarm.previewEnded.Load() ||
 		r.URL.Path == protocol.PathSweep && !n.refusing.Load() {
 		return w.Result(), nil
 	}

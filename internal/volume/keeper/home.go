@@ -137,6 +137,10 @@ func (h *volumeHome) obtainData(ctx context.Context, stamp volume.Stamp) (volume
 		return volume.Info{}, errMissing
 	case n.Held == h.orders.Epoch, hadData:
 		return volume.Info{}, errVanished
+	case h.orders.Origin.Mark != "":
+		if err := h.copyOrigin(ctx); err != nil {
+			return volume.Info{}, err
+		}
 	case h.orders.Epoch > 1:
 		if err := h.installCopy(ctx, n.Settings, stamp); err != nil {
 			return volume.Info{}, err

@@ -69,17 +69,19 @@ type Config struct {
 
 // Keeper keeps a node's volumes and copies. It is safe for concurrent use.
 type Keeper struct {
-	cfg       Config
-	store     *volume.Store
-	port      *link.PortUse
-	freezes   pendingFreezes
-	copying   semaphore // bounds the memory and the load of periodic copies
-	backingUp semaphore
-	restoring semaphore
-	aside     *asideIndex
+	cfg        Config
+	store      *volume.Store
+	port       *link.PortUse
+	freezes    pendingFreezes
+	copying    semaphore // bounds the memory and the load of periodic copies
+	backingUp  semaphore
+	restoring  semaphore
+	previewing semaphore
+	aside      *asideIndex
 
-	reassigned chan struct{} // capacity 1
-	reportDue  chan struct{} // capacity 1
+	reassigned  chan struct{} // capacity 1
+	reportDue   chan struct{} // capacity 1
+	previewsDue chan struct{} // capacity 1
 
 	mu      sync.Mutex                 // also guards some fields of each volumeState and assignment
 	records map[string]protocol.Volume // by volume ID; replaced as a whole
@@ -95,17 +97,19 @@ func New(cfg Config) *Keeper {
 	}
 
 	k := &Keeper{
-		cfg:        cfg,
-		store:      cfg.Engine.VolumeStore(),
-		freezes:    pendingFreezes{byRound: map[string]*sharedFreeze{}},
-		copying:    make(semaphore, maxParallelCopies),
-		backingUp:  make(semaphore, 1),
-		restoring:  make(semaphore, maxRestores),
-		aside:      newAsideIndex(cfg.Engine.VolumeStore()),
-		reassigned: make(chan struct{}, 1),
-		reportDue:  make(chan struct{}, 1),
-		volumes:    map[string]*volumeState{},
-		blocked:    map[string]error{},
+		cfg:         cfg,
+		store:       cfg.Engine.VolumeStore(),
+		freezes:     pendingFreezes{byRound: map[string]*sharedFreeze{}},
+		copying:     make(semaphore, maxParallelCopies),
+		backingUp:   make(semaphore, 1),
+		previewing:  make(semaphore, 1),
+		restoring:   make(semaphore, maxRestores),
+		aside:       newAsideIndex(cfg.Engine.VolumeStore()),
+		reassigned:  make(chan struct{}, 1),
+		reportDue:   make(chan struct{}, 1),
+		previewsDue: make(chan struct{}, 1),
+		volumes:     map[string]*volumeState{},
+		blocked:     map[string]error{},
 	}
 	k.port = cfg.Port.Use(PathData, k.ServeData)
 	return k
@@ -138,6 +142,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	defer workers.Wait()
 
 	workers.Go(func() { k.sendReports(ctx) })
+	workers.Go(func() { k.sweepPreviews(ctx) })
 	defer k.port.AdmitNobody()
 
 	unused := map[string]time.Duration{}
@@ -167,6 +172,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		listenErr := k.updatePort()
 		releaseErr := k.releaseOthers(ctx, assigned)
 		sweepErr := k.sweep(ctx, assigned, unused)
+		wait.Wake(k.previewsDue)
 		if err := errors.Join(listenErr, releaseErr, sweepErr); err != nil {
 			k.cfg.Log.Warn("cannot look after the node's volumes", "error", err)
 			again = time.After(callTimeout)

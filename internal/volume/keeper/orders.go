@@ -28,6 +28,7 @@ type orders struct {
 	// Idle means that no task is to run with the volume.
 	Idle     bool
 	Settings cluster.VolumeSettings
+	Origin   cluster.VolumeOrigin
 	CopyOn   []string
 	Moving   *moveOrders // nil if there is no move
 
@@ -59,6 +60,7 @@ func ordersFor(node string, record protocol.Volume) orders {
 		InUse:    record.InUse,
 		Idle:     !record.InUse || record.ScaledAway,
 		Settings: record.Settings,
+		Origin:   record.Origin,
 		CopyOn:   append([]string(nil), record.CopyOn...),
 		Closed:   record.Closed(),
 		Pullers:  append([]string(nil), Pullers(&record.Volume)...),

@@ -89,6 +89,7 @@ func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupR
 		return nil
 	}
 
+	saved.Mark = "" // what a person restores does not end with a preview
 	return t.state.saveSettings(saved)
 }
 

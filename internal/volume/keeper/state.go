@@ -119,7 +119,7 @@ func (s *volumeState) updateNotes(change func(*notes) bool) error {
 // saveSettings notes the labels and the quota that the copy gets if it becomes the volume.
 func (s *volumeState) saveSettings(settings volume.Settings) error {
 	return s.updateNotes(func(n *notes) bool {
-		changed := !maps.Equal(n.Labels, settings.Labels) || n.Quota != settings.Quota
+		changed := !maps.Equal(n.Labels, settings.Labels) || n.Quota != settings.Quota || n.Mark != settings.Mark
 		n.Settings = settings
 		return changed
 	})

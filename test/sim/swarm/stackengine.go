@@ -32,6 +32,9 @@ func (o *stackOracle) parseContainer(image string, labels map[string]string) app
 		task:    labels["com.docker.swarm.task.name"],
 		service: strings.TrimPrefix(labels["com.docker.swarm.service.name"], stackName+"_"),
 	}
+	if _, short, ok := strings.Cut(c.service, "_"); ok && c.isOfPreview() {
+		c.service = short
+	}
 	c.isMigration = c.service == "migrate" || strings.Contains(c.task, ".pre-start.")
 	c.serial, _ = strconv.Atoi(labels["serial"]) // the database has none
 	c.code = parseCode(image)
@@ -90,6 +93,10 @@ func (e appEngine) Create(ctx context.Context, s engine.Spec) (string, []string,
 	c := e.oracle.parseContainer(s.Config.Image, s.Config.Labels)
 	s.Config = new(*s.Config)
 	s.Config.Cmd = []string{e.oracle.traitOf(c.code).chooseScript(c)}
+
+	if c.isScrub() {
+		s.Config.Entrypoint, s.Config.Cmd = nil, s.Config.Entrypoint[2:]
+	}
 
 	files := map[string]string{}
 	for _, f := range s.Files {

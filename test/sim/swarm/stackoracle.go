@@ -114,13 +114,16 @@ func (o *stackOracle) countStarts() int {
 
 // noteFiles checks that a new container has the config of its own release, and notes its secret.
 func (o *stackOracle) noteFiles(c appContainer, files map[string]string) {
-	if !c.isDatabase() && files["/page"] != fmt.Sprint(c.serial) {
+	if !c.isDatabase() && !c.isScrub() && files["/page"] != fmt.Sprint(c.serial) {
 		o.world.failf("%s of release %d has the config of release %q", c.task, c.serial, files["/page"])
 	}
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.passwords[c.task] = files["/run/secrets/password"]
+	if c.isOfPreview() && strings.HasPrefix(o.passwords[c.task], "password-") {
+		o.world.failf("%s has production's password", c.task)
+	}
 }
 
 // checkPassword checks that all servers have this secret.
@@ -143,6 +146,9 @@ func (o *stackOracle) checkEvent(e engine.Event) {
 
 	c := o.parseContainer(e.Attributes["image"], e.Attributes)
 	o.world.tracef("    container %s %s %+v %s", e.Action, c.task, c.version, e.Attributes["exitCode"])
+	if c.isOfPreview() {
+		return
+	}
 	if list := o.listRunning(appContainer.isDatabase); len(list) > 1 {
 		o.world.failf("two databases write at once: %+v", list)
 	}
@@ -182,7 +188,7 @@ func (o *stackOracle) checkStartLocked(c appContainer) {
 func (o *stackOracle) listRunning(keep func(appContainer) bool) (list []appContainer) {
 	for _, h := range o.world.hosts {
 		for _, summary := range h.runningTasks() {
-			if c := o.parseContainer(summary.Image, summary.Labels); keep(c) {
+			if c := o.parseContainer(summary.Image, summary.Labels); keep(c) && !c.isOfPreview() {
 				list = append(list, c)
 			}
 		}

@@ -24,7 +24,7 @@ func CheckRandomStack(t *testing.T, client Client, seed uint64) {
 	runStack(t, client, seed, app, func(u *stackUser) {
 		u.mustDeploy(u.folder)
 
-		// Two steps of three go round, so that four consecutive seeds take every kind.
+		// Two steps of three go round, so that five consecutive seeds take every kind.
 		names := slices.Sorted(maps.Keys(stackSteps))
 		for i := uint64(0); i < stepsPerStack && !u.world.hasFailed(); i++ {
 			name := drawOne(u.rng, names...)

@@ -21,6 +21,7 @@ var stackSteps = map[string]func(*stackUser, serving){
 	"full disks":       (*stackUser).fillDisks,
 	"rotation":         (*stackUser).rotateSecret,
 	"stock update":     (*stackUser).forceUpdate,
+	"preview":          (*stackUser).tryPreview,
 	"meddling":         (*stackUser).meddle,
 	"removal":          (*stackUser).removeMeanwhile,
 	"failure, and use": (*stackUser).useAfterFailure,

@@ -27,7 +27,9 @@ func CheckRole(ctx context.Context, cli command.Cli, role cluster.Role, stacks .
 	for _, stack := range stacks {
 		isEnough := func(text string) bool {
 			grant := cluster.Grant(text)
-			return grant.Covers(stack) && (role == cluster.RoleViewer || grant.Role() != cluster.RoleViewer)
+			parent, _, mayBePreview := strings.Cut(stack, "--")
+			covers := grant.Covers(stack) && grant.Role() != cluster.RolePreviewer || mayBePreview && grant.Covers(parent)
+			return covers && (role == cluster.RoleViewer || grant.Role() != cluster.RoleViewer)
 		}
 		if len(held) > 0 && !slices.ContainsFunc(held, isEnough) {
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(

@@ -109,7 +109,8 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 	if more := len(all) - maxAddresses; more > 1 {
 		all = append(all[:maxAddresses], fmt.Sprintf("and %d more", more))
 	}
-	if b.lacksEdge && len(all) > 0 && s.Spec.Labels["shoal.http"] != "" {
+	isPreview := strings.Contains(s.Spec.Labels[cluster.LabelStack], "--") // it has no other address
+	if b.lacksEdge && (len(all) > 0 || isPreview) && s.Spec.Labels["shoal.http"] != "" {
 		all = append(all, "(by name after 'shoal edge enable')")
 	}
 	return all

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -24,6 +25,7 @@ const columnGap = "   "
 // board shows a rollout: a row for each service on its way, and a lasting line for each step and each service that is
 // done. A nil board shows nothing.
 type board struct {
+	cli       command.Cli
 	printer   *progress.Printer
 	addresses *addressBook
 
@@ -36,6 +38,7 @@ func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *
 	return &board{
 		printer:   printer,
 		addresses: readAddressBook(ctx, cli),
+		cli:       cli,
 		rows:      map[string]*progress.Step{},
 		printed:   map[string]bool{},
 	}
@@ -75,6 +78,9 @@ func (b *board) show(ctx context.Context, title string, view serviceView) {
 			row.End("")
 		}
 
+		if labels.WantEdge(s.Spec.Labels) { // a staged rollout has added its routes only now
+			b.addresses = readAddressBook(ctx, b.cli)
+		}
 		b.printer.Printf("%s", listBeside(title+describeResult(&s, tasks), b.addresses.find(ctx, &s, tasks)))
 		return
 	}

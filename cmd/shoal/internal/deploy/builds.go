@@ -29,6 +29,7 @@ func (d *Deployment) buildImages(ctx context.Context) error {
 		Stack:    d.stack,
 		Deployed: d.current,
 		Secrets:  secrets,
+		Withheld: d.withheldFiles(),
 		NoCache:  d.opts.NoCache,
 		Pull:     d.opts.Pull,
 	})

@@ -85,6 +85,7 @@ func (d *Deployment) describeBinds() files.Stack {
 		Containers:  map[string]swarm.ContainerSpec{},
 		Deployed:    map[string][]mount.Mount{},
 		SecretFiles: d.stack.SecretFiles(),
+		Withheld:    d.withheldFiles(),
 		HasNoFolder: d.opts.HasNoFolder,
 		IsCheckout:  d.opts.Commit != nil,
 

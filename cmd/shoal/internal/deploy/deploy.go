@@ -59,6 +59,9 @@ type Deployment struct {
 	binds  bindChoices         // what becomes of the relative binds
 	logins map[string]string   // by registry
 
+	preview      shoalapi.Preview // zero unless the stack is one
+	isNewPreview bool
+
 	hasShownPlan bool
 	hasEmptyPlan bool
 	submitted    shoalapi.Submitted
@@ -89,7 +92,13 @@ func New(cli *dryrun.Cli, opts Options) *Deployment {
 func (d *Deployment) Run(ctx context.Context) error { return runSteps(ctx, d.Start, d.Wait) }
 
 // Start takes the steps before the wait.
-func (d *Deployment) Start(ctx context.Context) error { return runSteps(ctx, d.Load, d.Plan, d.Apply) }
+func (d *Deployment) Start(ctx context.Context) error {
+	if err := runSteps(ctx, d.Load, d.Plan); err != nil {
+		d.dropPreview(ctx)
+		return err
+	}
+	return d.Apply(ctx)
+}
 
 // Stack returns what Load has read.
 func (d *Deployment) Stack() *compose.Stack { return d.stack }
@@ -97,16 +106,16 @@ func (d *Deployment) Stack() *compose.Stack { return d.stack }
 // Submitted returns the swarm's answer to Apply or RollBack.
 func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 
-// Load reads the files, and checks them against what is deployed. It changes nothing.
+// Load reads the files, and checks them against what is deployed. It changes nothing, but opens a preview.
 func (d *Deployment) Load(ctx context.Context) error {
-	return runSteps(ctx, d.findFiles, d.readFiles, d.checkDeployed, d.scaleServices, d.recordReading, d.planCopies,
-		d.selectServices)
+	return runSteps(ctx, d.findFiles, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed, d.scaleServices,
+		d.recordReading, d.planCopies, d.selectServices)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.buildImages, d.sendCopies, d.checkPlan))
+		d.awaitData, d.buildImages, d.sendCopies, d.checkPlan))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.
@@ -130,6 +139,10 @@ func (d *Deployment) findFiles(context.Context) (err error) {
 	}
 
 	o.Stack, err = compose.FindProject(&o.Compose, o.Stack)
+	if err == nil && o.Preview.Name != "" {
+		o.Preview.Parent, o.Stack = o.Stack, cluster.PreviewStack(o.Stack, o.Preview.Name)
+		o.Compose.AddPreviewFile()
+	}
 	if err == nil {
 		d.progress.Printf("%s", progress.Wrap("Stack "+o.Stack+", from "+text.List(o.Compose.Files), "  "))
 	}
@@ -266,6 +279,9 @@ func (d *Deployment) suggestPrune(err error) error {
 func (d *Deployment) Digest(ctx context.Context) (string, error) {
 	s := d.stack
 	parts := []any{s.Services, s.Networks, slices.Sorted(slices.Values(s.ExternalNetworks)), s.Secrets, s.Configs}
+	if d.preview.ID != "" { // one that has begun anew has nothing of the last commit
+		parts = append(parts, d.preview.Mark)
+	}
 	for _, c := range d.binds {
 		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash)
 	}

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/secretcommand"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // DefaultTimeout limits a wait. It leaves time to pull images.
@@ -40,6 +41,8 @@ type Options struct {
 	// Stack is the stack's name. With FindsProject, it and the files are found as Compose does unless they are given.
 	Stack        string
 	FindsProject bool
+	// Preview, if it has a Name, sends the files to that preview of the stack.
+	Preview shoalapi.PreviewRequest
 	// Compose reads the files. Without a reading there, a stack keeps its own, and a new one gets FirstReading.
 	Compose      compose.Options
 	FirstReading compose.Reading

@@ -61,7 +61,9 @@ func (d *Deployment) Wait(ctx context.Context) error {
 		d.progress.Printf("Revision %d waits for promotion.", d.submitted.Number)
 		return nil
 	}
-	d.printOutcome("is live after " + progress.Seconds(time.Since(d.started)) + ".")
+	if !d.opts.Preview.IsRehearsal {
+		d.printOutcome("is live after " + progress.Seconds(time.Since(d.started)) + ".")
+	}
 	return nil
 }
 

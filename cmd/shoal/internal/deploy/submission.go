@@ -44,6 +44,9 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		Warnings:      d.Warnings(),
 	}
 	sub.Files, sub.Attachments = d.stack.Files()
+	if d.preview.ID != "" { // the swarm makes its secrets
+		sub.Mark, sub.Secrets = d.preview.Mark, nil
+	}
 	if !d.cli.InDryRun() {
 		sub.PlannedOn = new(deployed.Latest(d.state).Number)
 	}

@@ -36,7 +36,7 @@ func runApply(ctx context.Context, dockerCLI command.Cli, stacks string) error {
 	var errs []error
 	hasUpdated := false
 	for _, s := range listOutside(p) {
-		if !cluster.OperatorOf(stacks).Covers(s.Stack) {
+		if stacks != p.Stacks && !cluster.OperatorOf(stacks).Covers(s.Stack) {
 			continue
 		}
 

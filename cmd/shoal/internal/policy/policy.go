@@ -54,7 +54,8 @@ func fetchAll(ctx context.Context, dockerCLI command.Cli) (all []shoalapi.Policy
 func fetchCovering(ctx context.Context, dockerCLI command.Cli, stacks string) (shoalapi.Policy, error) {
 	all, err := fetchAll(ctx, dockerCLI)
 	for _, p := range all {
-		if p.Covers(stacks) {
+		isExact := func(other shoalapi.Policy) bool { return other.Stacks == stacks } // as that of previews
+		if isExact(p) || p.Covers(stacks) && !slices.ContainsFunc(all, isExact) {
 			return p, nil
 		}
 	}

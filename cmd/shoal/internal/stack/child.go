@@ -214,6 +214,9 @@ func enterProject(job *shoalapi.GitDeploy) (opts deploy.Options, err error) {
 	opts.Stack, opts.InsistsOnBuild = job.Stack, job.Build
 	isOfGit := func(guard string) bool { return slices.Contains(shoalapi.GitGuards, guard) }
 	opts.Allow = slices.DeleteFunc(slices.Clone(job.Allow), isOfGit)
+	if job.Preview != nil {
+		opts.Stack, opts.Preview = job.Preview.Parent, *job.Preview
+	}
 	opts.Compose.Files, opts.Compose.Profiles, opts.Compose.Env = files, job.Profiles, compose.Environment()
 	opts.Compose.Stdin = strings.NewReader("")
 	for _, name := range job.EnvFiles {

@@ -57,6 +57,9 @@ revision is live, or waits for you to promote its canaries.`,
 	flags.StringArray("scale", nil, "Override the replicas of a service, as `SERVICE=NUMBER`")
 	flags.Bool("watch", false, "Deploy again whenever a file changes")
 
+	flags.String("preview", "", "Deploy to the stack's preview of this `name`")
+	flags.Bool("with-data", false, "Begin the preview with a scrubbed copy of the stack's volumes")
+	flags.Bool("rehearse", false, "Only try the release on a scrubbed copy of the stack's volumes")
 	setUpDeploy(cmd, dockerCLI, deploy.Defaults(deploy.FromFolder))
 	return cmd
 }
@@ -77,7 +80,7 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	flags.Bool("plan", false, "Show what would change and ask for confirmation")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := checkDeployFlags(flags); err != nil {
+		if err := cmp.Or(checkDeployFlags(flags), checkPreviewFlags(flags)); err != nil {
 			return err
 		}
 
@@ -107,6 +110,10 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 
 // runDeploy deploys, and waits as the flags ask.
 func runDeploy(ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options) error {
+	if isSet(flags, "rehearse") {
+		return deploy.Rehearse(ctx, dockerCLI, opts)
+	}
+
 	waits := isSet(flags, "wait") && (flags.Changed("wait") || !isSet(flags, "detach"))
 	if isSet(flags, "watch") && !dockerCLI.InDryRun() {
 		return deploy.Watch(ctx, dockerCLI, opts, waits)
@@ -198,6 +205,8 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	o.Compose = fileOptions(flags, dockerCLI)
 	o.InsistsOnBuild, o.NoCache, o.Pull = flags.Changed("build"), isSet(flags, "no-cache"), isSet(flags, "pull")
 	o.Prune = isSet(flags, "prune")
+	o.Preview.Name, _ = flags.GetString("preview")
+	o.Preview.WithData = isSet(flags, "with-data")
 	o.IsQuiet, o.Confirms = isSet(flags, "quiet"), isSet(flags, "plan")
 	o.Timeout, o.Finish = cmp.Or(timeoutOf(flags), o.Timeout), daemon.Finish
 

@@ -93,6 +93,8 @@ options, to change them.`,
 	flags.StringVar(&caFile, "ca", "", "PEM `file` with the CA of the HTTPS server")
 	flags.BoolVar(&spec.Build, "build", false, "Also build the services that have run a named image so far")
 	addAllowFlag(flags, shoalapi.GitGuards...)
+	flags.StringVar(&spec.Previews, "previews", "", "Give each branch that matches this `pattern` a preview")
+	flags.BoolVar(&spec.WithData, "with-data", false, "Begin each preview with a scrubbed copy of the stack's volumes")
 	flags.BoolVar(&spec.Unfenced, "unfenced", false, "Deploy as an admin, which makes everyone who can push root")
 	flags.BoolP("detach", "d", false, "Exit without waiting for the first deploy")
 	return cmd

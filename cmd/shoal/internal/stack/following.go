@@ -88,6 +88,9 @@ func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 	}
 
 	role := "operator:" + f.Stack
+	if f.PreviewOf != "" {
+		role = "previewer:" + f.PreviewOf
+	}
 	if f.Spec.Unfenced {
 		role = "admin (unfenced)"
 	}
@@ -97,6 +100,8 @@ func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 	row("Env files", strings.Join(f.Spec.EnvFiles, ", "))
 	row("Profiles", strings.Join(f.Spec.Profiles, ", "))
 	row("Allows", strings.Join(f.Spec.Allow, ", "))
+	row("Previews", f.Spec.Previews)
+	row("No preview", f.Status.Skipped)
 	row("Secret", f.Spec.Secret)
 	row("Host key", f.Status.HostKey)
 	row("Webhook", cmp.Or(describeHook(f), "none without --hook-secret; the leader looks every minute"))
@@ -144,7 +149,7 @@ func noteUnlistedStacks(ls *cobra.Command, dockerCLI command.Cli) {
 
 		var unlisted []string
 		for _, f := range all {
-			if f.Status.Tried.State == cluster.FollowDeployed {
+			if f.Status.Tried.State == cluster.FollowDeployed || f.PreviewOf != "" {
 				continue
 			}
 			if services, err := deployed.Services(cmd.Context(), dockerCLI.Client(), f.Stack); err == nil && len(services) == 0 {

@@ -25,7 +25,9 @@ import (
 )
 
 // folderCommands lists the subcommands of `stack` that take the folder's stack unless one is named.
-var folderCommands = []string{"diff", "history", "logs", "ps", "rm", "rollback", "services", "sync", "unfollow"}
+var folderCommands = []string{
+	"diff", "history", "logs", "previews", "ps", "rm", "rollback", "services", "sync", "unfollow",
+}
 
 // defaultToFolder makes a command's argument STACK optional. `rm` then asks first.
 func defaultToFolder(c *cobra.Command, cli *dryrun.Cli) {

@@ -31,17 +31,19 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 			case "deploy":
 				setUpDeploy(sub, cli, deploy.Defaults(deploy.AsDocker))
 			case "ls":
+				addPreviewsToList(sub, cli)
 				noteUnlistedStacks(sub, cli)
 			case "rm":
 				finishRemove(sub, cli)
 				addRemoveWait(sub, cli)
 				checkRightsFirst(sub, cli)
+				removePreviewsFirst(sub, cli)
 			}
 		}
 
 		c.AddCommand(newHistoryCommand(cli), newRollbackCommand(cli), newDiffCommand(cli), newLogsCommand(cli))
 		c.AddCommand(newFollowCommand(cli), newSyncCommand(cli), newUnfollowCommand(cli), newFollowingCommand(cli))
-		c.AddCommand(newChildCommand(cli))
+		c.AddCommand(newPreviewsCommand(cli), newChildCommand(cli))
 
 		for _, sub := range c.Commands() {
 			if role, ok := neededRoles[sub.Name()]; ok {

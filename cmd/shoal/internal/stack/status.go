@@ -44,7 +44,10 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 	if err != nil {
 		return err
 	}
+
+	previews, _ := listPreviews(ctx, dockerCLI, stack) // an older daemon has none
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
+		printPreviews(dockerCLI.Out(), previews)
 		return errNotDeployed(stack)
 	}
 
@@ -58,6 +61,9 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 		return fmt.Errorf("listing the volumes of stack %s: %w", stack, err)
 	}
 
-	volume.PointToBackups(ctx, dockerCLI)
+	printPreviews(dockerCLI.Out(), previews)
+	if len(previews) == 0 || previews[0].ID != stack {
+		volume.PointToBackups(ctx, dockerCLI)
+	}
 	return survey.Verdict()
 }

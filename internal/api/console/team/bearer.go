@@ -123,6 +123,7 @@ func (s *Server) serveBearer(w http.ResponseWriter, r *http.Request, door bearer
 	}
 
 	who := personOf(s.cfg.Store.Snapshot(), session)
+	who.Records = s.cfg.Store.Snapshot
 	ctx, cancel := context.WithCancel(roles.WithPerson(r.Context(), who))
 	defer cancel()
 

@@ -39,7 +39,7 @@ func newAPIWorld(t *testing.T) *world {
 // hijacked connection open, and only the stream heeds its context.
 func serveTestAPI(w http.ResponseWriter, r *http.Request) {
 	who, _ := roles.PersonFrom(r.Context())
-	relayed, _ := roles.PersonFrom(roles.AdoptHeader(r).Context())
+	relayed, _ := roles.PersonFrom(roles.AdoptHeader(r, nil).Context())
 	greeting := fmt.Sprintln("API", who, "relayed", relayed.Name, "secrets", r.Header["Authorization"], r.Cookies())
 
 	controller := http.NewResponseController(w)

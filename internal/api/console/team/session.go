@@ -38,6 +38,7 @@ func (s *Server) serveSignedIn(w http.ResponseWriter, r *http.Request) {
 	}
 
 	who := personOf(s.cfg.Store.Snapshot(), session)
+	who.Records = s.cfg.Store.Snapshot
 	ctx, cancel := context.WithCancel(roles.WithPerson(r.Context(), who))
 	defer cancel()
 	defer s.requests.add(r, session, who, cancel)()

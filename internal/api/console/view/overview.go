@@ -62,11 +62,18 @@ func (r Reader) Overview() *wire.Overview {
 	out.Problems, out.MoreProblems = r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
 
 	for f := range store.List[*cluster.Follow](r.Records) {
-		if r.sees(f.ID) {
+		if r.sees(f.ID) && f.PreviewOf == "" {
 			out.Followed = append(out.Followed, f.ID)
 		}
 	}
 	slices.Sort(out.Followed)
+
+	out.Parents = map[string]string{}
+	for p := range store.List[*cluster.Preview](r.Records) {
+		if r.sees(p.ID) {
+			out.Parents[p.ID] = p.Parent
+		}
+	}
 	return out
 }
 

@@ -15,7 +15,11 @@ func (r Reader) describePolicy(stack string) *wire.Policy {
 		return nil
 	}
 
-	record, _ := store.Get[*cluster.Policy](r.Records, spec.Stacks)
+	record, ok := store.Get[*cluster.Policy](r.Records, spec.Stacks)
+	if !ok { // a preview has only its egress
+		return nil
+	}
+
 	p := visible.For(r.Person).Policy(policy.Describe(r.Records, record))
 	out := &wire.Policy{Spec: p.PolicySpec, Used: p.Used}
 	for _, s := range p.Services {

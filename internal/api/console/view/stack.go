@@ -40,9 +40,10 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 	out.Revisions = describeRevisions(r.listRevisions(name))
 	r.addAuthors(out)
 	r.addRollout(out)
+	r.addPreviews(out)
 
 	objects := len(out.Services) + len(out.Networks) + len(out.Secrets) + len(out.Configs) + len(out.Revisions)
-	if objects == 0 && out.Follow == nil {
+	if objects == 0 && out.Follow == nil && out.Previews == nil {
 		return nil, notFound("stack", name)
 	}
 	return out, nil

@@ -227,6 +227,13 @@ func (v inventory) stack() wire.Stack {
 			return r
 		}),
 		Follow: v.follow(), Policy: v.policy(),
+		Previews: []wire.StackPreview{{
+			Stack:   "shop--pr-12",
+			State:   "live",
+			URLs:    []string{"https://web-pr-12.preview.example.org"},
+			HasData: true,
+			EndsAt:  time.Date(2030, 1, 2, 3, 4, 0, 0, time.UTC),
+		}},
 	}
 	if len(stack.Revisions) == 0 {
 		return stack

@@ -41,8 +41,9 @@ type Overview struct {
 	MoreProblems int       // left out of Problems
 	Nodes        map[string]NodeRow
 	Services     map[string]ServiceRow
-	Followed     []string `json:",omitempty"` // the stacks that follow Git, which may have no service yet
-	Can          []string // "deploy", for a new stack
+	Followed     []string          `json:",omitempty"` // the stacks that follow Git, which may have no service yet
+	Parents      map[string]string `json:",omitempty"` // by the stack of each preview
+	Can          []string          // "deploy", for a new stack
 }
 
 // Problem is something that needs a person.
@@ -194,7 +195,19 @@ type Stack struct {
 	Changed []string `json:",omitempty"`
 	Follow  *Follow  `json:",omitempty"`
 	Policy  *Policy  `json:",omitempty"`
-	Can     []string
+	// Parent is set if the stack is a preview. Previews then has only itself.
+	Parent   string         `json:",omitempty"`
+	Previews []StackPreview `json:",omitempty"`
+	Can      []string
+}
+
+// StackPreview describes a preview of a stack.
+type StackPreview struct {
+	Stack, State string
+	Problem      string `json:",omitempty"`
+	URLs         []string
+	HasData      bool
+	EndsAt       time.Time
 }
 
 // Policy describes a stack's policy. Used is what all its stacks count against the totals, and Own this one's share.

@@ -74,7 +74,8 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 // that is gone, so it waits for the home to report data.
 func (b *planBuilder) defaultPlaceOf(v *cluster.Volume) string {
 	switch r := v.HomeReport(); {
-	case b.placeForAll == nil, v.Declared[cluster.LabelBackup] != "", cluster.IsAnchor(v.Name), len(v.Owners) == 0:
+	case b.placeForAll == nil, v.Declared[cluster.LabelBackup] != "", cluster.IsAnchor(v.Name), len(v.Owners) == 0,
+		b.snap.PreviewOf(v) != nil:
 		return ""
 	case r.Epoch == 0, r.External, homes.IsLost(b.snap, v):
 		return v.DefaultPlace

@@ -36,6 +36,7 @@ type Options struct {
 	Stack    *compose.Stack
 	Deployed map[string]swarm.Service // by full name
 	Secrets  map[string][]byte        // by key
+	Withheld []string                 // the paths of the files that no context may have
 	// NoCache and Pull are as in a build section, for all. Either makes a job run although an image has its Source.
 	NoCache, Pull bool
 }

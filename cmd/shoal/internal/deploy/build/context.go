@@ -217,6 +217,20 @@ func (f *folder) newFilter() source.Filter {
 	}
 }
 
+// checkWithheld refuses a tree with one of the files that a preview must not get.
+func (f *folder) checkWithheld(tree *source.Tree, withheld []string) error {
+	for _, file := range withheld {
+		name := f.relative(file)
+		for _, e := range tree.Entries {
+			if e.Path == name && e.Mode.IsRegular() {
+				return fmt.Errorf("the build would give %s to the preview: list it in %s",
+					source.ShortPath(file), source.ShortPath(f.ignorePath))
+			}
+		}
+	}
+	return nil
+}
+
 // findRisks returns warnings about the files of the tree that are unlikely to be meant for an image as they are.
 func (f *folder) findRisks(tree *source.Tree, secretFiles []string) (warnings []string) {
 	private := []string{".env"}

@@ -87,6 +87,9 @@ func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoa
 			continue
 		}
 
+		if err := each.folder.checkWithheld(each.tree, p.options.Withheld); err != nil {
+			return nil, err
+		}
 		for _, warning := range each.folder.findRisks(each.tree, p.options.Stack.SecretFiles()) {
 			if !slices.Contains(p.warned, warning) {
 				p.warned = append(p.warned, warning)

@@ -26,8 +26,9 @@ const conditionCompleted = "service_completed_successfully"
 // adapter holds a set of Compose files while they are rewritten for docker/cli's loader.
 type adapter struct {
 	Options
-	dir    string            // base directory of relative paths
-	dotEnv map[string]string // variables of the .env file
+	withheld []string          // the environment files that a preview has not read
+	dir      string            // base directory of relative paths
+	dotEnv   map[string]string // variables of the .env file
 
 	given, referenced []sourceFile // the files of the options, and those that are included or extended
 	// sources lists where values come from, in merge order: the given and included files, and extended services.

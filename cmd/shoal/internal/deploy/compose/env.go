@@ -69,7 +69,7 @@ func (a *adapter) readDotEnv() {
 
 	vars := map[string]string{}
 	warning := ""
-	text, err := a.readEnvFile(".env")
+	text, err := a.readVariables(".env")
 	if err == nil {
 		warning, err = a.parseEnv(".env", text, vars)
 	}
@@ -91,7 +91,7 @@ func (a *adapter) readGivenEnvFiles() {
 	for _, name := range a.EnvFiles {
 		path, _ := filepath.Abs(name) // without a working directory, reading it fails
 		warning := ""
-		text, err := a.readEnvFile(path)
+		text, err := a.readVariables(path)
 		if err == nil {
 			warning, err = a.parseEnv(name, text, vars)
 		}
@@ -195,7 +195,7 @@ func (a *adapter) parseRawEnv(path, text string, vars map[string]string) error {
 // returns a warning if Compose's syntax changes a value that the service's environment does not override. Values
 // may be passwords, so the warning shows none.
 func (a *adapter) loadEnvFile(path string, raw bool, environment any, vars map[string]string) (string, error) {
-	text, err := a.readEnvFile(path)
+	text, err := a.readVariables(path)
 	if err != nil {
 		return "", err
 	}

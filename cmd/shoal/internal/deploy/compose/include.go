@@ -131,7 +131,7 @@ func (a *adapter) readProject(r referrer, in inclusion, chain []string) map[stri
 func (a *adapter) readProjectVariables(r referrer, in inclusion, dir string) map[string]string {
 	vars := map[string]string{}
 	read := func(path string) error {
-		text, err := a.readEnvFile(path)
+		text, err := a.readVariables(path)
 		if err != nil {
 			return err
 		}

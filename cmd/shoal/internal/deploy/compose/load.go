@@ -14,6 +14,7 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxFileSize is the size limit of a Compose or environment file, in bytes.
@@ -41,6 +42,9 @@ type Options struct {
 	OnRead func(path string)
 	// FindCommit, if set, returns the ID of the commit that a folder is a checkout of, or "".
 	FindCommit func(dir string) string
+
+	// Preview is set if the stack is one. Then no secret is read, and other environment files; see [Stack.FitPreview].
+	Preview *shoalapi.Preview
 
 	bundle *Bundle // if set, the only source of files
 }

@@ -85,6 +85,8 @@ func (a *adapter) hasCommand(secret string) bool {
 // stand-in lets the rest of the secret be checked.
 func (a *adapter) takeSecretContent(name string, secret *types.SecretConfig) (data []byte, ok bool) {
 	switch {
+	case a.withholds(name):
+		return nil, false
 	case !a.hasCommand(name):
 		return a.takeContent("secret", name, (*types.FileObjectConfig)(secret))
 	case a.bundle != nil:
@@ -101,7 +103,8 @@ func (s *Stack) SecretCommands() []SecretCommand {
 	if s.adapter.bundle != nil {
 		return nil
 	}
-	return s.adapter.commands
+	isWithheld := func(c SecretCommand) bool { return s.adapter.withholds(c.Secret) }
+	return slices.DeleteFunc(slices.Clone(s.adapter.commands), isWithheld)
 }
 
 // SetSecret sets the content of a secret, named as in the file.

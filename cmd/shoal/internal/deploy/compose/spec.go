@@ -103,7 +103,7 @@ func (a *adapter) takeInlineContents(f map[string]any, kind string) {
 		if v, ok := o["environment"]; ok {
 			variable := a.text(v)
 			data, found := a.lookupFor(kind+"s", name, variable)
-			if !found && a.bundle == nil {
+			if !found && a.bundle == nil && (kind != "secret" || !a.withholds(name)) {
 				msg := fmt.Sprintf("environment variable %q required by %s %q is not set", variable, kind, name)
 				a.record(finding{text: msg, fatal: true}, a.sources, kind+"s", name, "environment")
 				o["external"] = true // avoids a second error about the missing content

@@ -44,8 +44,17 @@ func (p *planner) findWrittenData(b compose.Bind, l *listing) (found []string) {
 	return found
 }
 
-// warnAboutSecrets warns if a folder's copy would put the file of a secret on the nodes' disks.
-func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
+// checkSecrets warns if a folder's copy would put the file of a secret on the nodes' disks, and refuses one with
+// a file that is withheld.
+func (p *planner) checkSecrets(c *Choice, l *listing) error {
+	for _, file := range p.stack.Withheld {
+		name, err := filepath.Rel(l.Path, file)
+		if err == nil && (name == "." || slices.Contains(l.taken, filepath.ToSlash(name))) {
+			return fmt.Errorf("would give %s to the preview: mount something else in compose.preview.yaml",
+				filepath.Base(file))
+		}
+	}
+
 	var found []string
 	for _, file := range p.stack.SecretFiles {
 		name, err := filepath.Rel(l.Path, file)
@@ -60,6 +69,7 @@ func (p *planner) warnAboutSecrets(c *Choice, l *listing) {
 		c.warn("the copy of %s lies unencrypted on the nodes, and holds the secret %s: move that out of the folder",
 			compose.SpellPath(l.Source), listSome(slices.Compact(found)))
 	}
+	return nil
 }
 
 // findData returns the names in a copy at target that look like a place for data; "." is the whole copy. A folder

@@ -217,9 +217,8 @@ func (p *planner) readFilling(ctx context.Context, c *Choice, s origin) error {
 		c.Note += "; your changes replace the tasks', which are set aside"
 	}
 
-	p.warnAboutSecrets(c, l.listing)
 	p.warnAboutLeftovers(c, s)
-	return nil
+	return p.checkSecrets(c, l.listing)
 }
 
 // warnAboutLeftovers names the deployed services outside the files that fill the volume from an earlier copy.

@@ -27,6 +27,8 @@ type Stack struct {
 	Volumes []string
 	// SecretFiles has the paths of the files that its secrets are read from.
 	SecretFiles []string
+	// Withheld has the paths of the files that no copy may have.
+	Withheld []string
 	// HasNoFolder is set for files from the console. No path of this host may be read for them.
 	HasNoFolder bool
 	// IsCheckout is set if the folder holds a commit and nothing else, so that Git tracks every file.
@@ -305,8 +307,7 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 	c.Hash = l.sourceHash
 	describeCopy(c, l.listing)
 	p.warnAboutData(c, l.listing)
-	p.warnAboutSecrets(c, l.listing)
-	return nil
+	return p.checkSecrets(c, l.listing)
 }
 
 func (p *planner) readCopy(ctx context.Context, c Copy) (hashedListing, error) {

@@ -126,7 +126,7 @@ func suggestURL(u cluster.GitURL) string {
 func (c *Client) Look(ctx context.Context, remotes []shoalapi.GitRemote, report func(shoalapi.GitHead)) {
 	groups := map[shoalapi.GitRemote][]int{}
 	for i, remote := range remotes {
-		remote.Ref = ""
+		remote.Ref, remote.Branches = "", ""
 		groups[remote] = append(groups[remote], i)
 	}
 
@@ -141,6 +141,9 @@ func (c *Client) Look(ctx context.Context, remotes []shoalapi.GitRemote, report 
 		var refs []string
 		for _, i := range indexes {
 			refs = append(refs, remotes[i].Ref)
+			if pattern := remotes[i].Branches; pattern != "" {
+				refs = append(refs, pattern)
+			}
 		}
 
 		slot := slots[u.Server()]
@@ -155,6 +158,9 @@ func (c *Client) Look(ctx context.Context, remotes []shoalapi.GitRemote, report 
 			for _, i := range indexes {
 				head := describeHead(s, remotes[i].Ref, err)
 				head.Remote = i
+				if head.Error == "" && remotes[i].Branches != "" {
+					head.Branches = s.refs.listBranches(remotes[i].Branches, remotes[i].Ref)
+				}
 				report(head)
 			}
 			if err == nil && u.IsSSH {

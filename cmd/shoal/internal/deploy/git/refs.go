@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/go-git/go-git/v5/plumbing"
 	"github.com/go-git/go-git/v5/plumbing/format/pktline"
 	"github.com/go-git/go-git/v5/plumbing/protocol/packp/capability"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 const (
@@ -26,6 +29,7 @@ var errNoRefs = errors.New("the server's answer is no list of refs: check the UR
 type advertisement struct {
 	capabilities *capability.List
 	objects      map[string]string // by the ref's full name
+	patterns     []string          // of further branches to keep
 }
 
 // fullNames returns the names that a user's ref may stand for, the preferred first.
@@ -33,10 +37,14 @@ func fullNames(ref string) []string {
 	return []string{cmp.Or(ref, "HEAD"), "refs/heads/" + ref, "refs/tags/" + ref}
 }
 
-// readAdvertisement keeps only the given refs. A forge lists one for every pull request that there ever was.
+// readAdvertisement keeps only the given refs, which may be patterns of branches. A forge lists one for every pull
+// request that there ever was.
 func readAdvertisement(r io.Reader, refs []string) (*advertisement, error) {
-	a := &advertisement{capability.NewList(), map[string]string{}}
+	a := &advertisement{capabilities: capability.NewList(), objects: map[string]string{}}
 	for _, ref := range refs {
+		if strings.Contains(ref, "*") {
+			a.patterns = append(a.patterns, ref)
+		}
 		for _, name := range fullNames(ref) {
 			a.objects[name], a.objects[name+peeledSuffix] = "", ""
 		}
@@ -70,9 +78,25 @@ func (a *advertisement) add(line []byte) {
 	}
 
 	id, name, _ := bytes.Cut(line, []byte(" "))
-	if _, isWanted := a.objects[string(name)]; isWanted {
+	branch, isBranch := bytes.CutPrefix(name, []byte(cluster.BranchPrefix))
+	matches := func(pattern string) bool { return cluster.MatchesBranch(pattern, string(branch)) }
+	if _, isWanted := a.objects[string(name)]; isWanted || isBranch && slices.ContainsFunc(a.patterns, matches) {
 		a.objects[string(name)] = string(id)
 	}
+}
+
+// listBranches returns the sorted branches that match a pattern, but for the one that the ref stands for.
+func (a *advertisement) listBranches(pattern, ref string) (branches []string) {
+	for name, id := range a.objects {
+		isDefault := ref == "" && slices.Contains(a.capabilities.Get(capability.SymRef), "HEAD:"+name)
+		branch, isBranch := strings.CutPrefix(name, cluster.BranchPrefix)
+		if isBranch && id != "" && cluster.MatchesBranch(pattern, branch) && !isDefault && ref != branch && ref != name {
+			branches = append(branches, branch)
+		}
+	}
+
+	slices.Sort(branches)
+	return branches
 }
 
 // resolve returns the object that a ref names, and the commit behind that.

@@ -435,6 +435,7 @@ export interface Overview {
   Nodes?: Record<string, NodeRow> | null;
   Services?: Record<string, ServiceRow> | null;
   Followed?: string[];
+  Parents?: Record<string, string>;
   Can?: string[] | null;
 }
 
@@ -694,7 +695,18 @@ export interface Stack {
   Changed?: string[];
   Follow?: Follow;
   Policy?: Policy;
+  Parent?: string;
+  Previews?: StackPreview[];
   Can?: string[] | null;
+}
+
+export interface StackPreview {
+  Stack: string;
+  State: string;
+  Problem?: string;
+  URLs?: string[] | null;
+  HasData: boolean;
+  EndsAt: string;
 }
 
 export interface Stage {

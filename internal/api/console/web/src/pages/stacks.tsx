@@ -7,6 +7,7 @@ import { Diff } from "../parts/diff";
 import { CommitLine, FollowSection } from "../parts/follow";
 import { TextField } from "../parts/form";
 import { PolicySection } from "../parts/policy";
+import { PreviewsSection } from "../parts/previews";
 import { Problems } from "../parts/problems";
 import { RevisionState, RolloutSection } from "../parts/rollout";
 import { Services } from "../parts/services";
@@ -17,12 +18,14 @@ import { NewStackButton } from "./overview";
 
 interface StackRow {
   name: string;
+  parent?: string;
   services: ServiceRow[];
 }
 
 function groupByStack(overview: Overview): StackRow[] {
   const stacks = new Map<string, StackRow>();
   for (const name of overview.Followed ?? []) stacks.set(name, { name, services: [] });
+  for (const [name, parent] of Object.entries(overview.Parents ?? {})) stacks.set(name, { name, parent, services: [] });
   for (const service of Object.values(overview.Services ?? {})) {
     const row = stacks.get(service.Stack) ?? { name: service.Stack, services: [] };
     row.services.push(service);
@@ -60,7 +63,16 @@ function StackState({ services }: { services: ServiceRow[] }) {
 const total = (row: StackRow, field: "Running" | "CPU" | "Memory") => sum(row.services, (s) => s[field]);
 
 const columns: Column<StackRow>[] = [
-  { title: "Stack", cell: (s) => <a href={link("stack", s.name)}>{s.name}</a>, sort: (s) => s.name },
+  {
+    title: "Stack",
+    cell: (s) => (
+      <>
+        <a href={link("stack", s.name)}>{s.name}</a>
+        {s.parent && <span class="muted"> preview of {s.parent}</span>}
+      </>
+    ),
+    sort: (s) => s.name,
+  },
   { title: "State", cell: (s) => <StackState services={s.services} /> },
   { title: "Services", kind: "number", cell: (s) => integer(s.services.length), sort: (s) => s.services.length },
   { title: "Tasks", kind: "number", cell: (s) => integer(total(s, "Running") ?? 0), sort: (s) => total(s, "Running") },
@@ -240,7 +252,7 @@ function StackDetails({ stack }: { stack: Stack }) {
   const remove: Action = {
     name: "remove-stack",
     verb: "Remove",
-    title: "Remove " + Name,
+    title: "Remove " + Name + (stack.Parent ? " with its volumes" : ""),
     target: Name,
     danger: true,
     onDone: () => navigate(link("stacks")),
@@ -273,6 +285,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       <RolloutSection stack={stack} />
       <FollowSection stack={stack} />
       <Services services={services} stack={Name} />
+      <PreviewsSection stack={stack} />
       <PolicySection stack={stack} />
       <div class="halves">
         <History stack={stack} />

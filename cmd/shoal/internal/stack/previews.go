@@ -1,0 +1,336 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli"
+	"github.com/docker/cli/cli/command"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"golang.org/x/crypto/bcrypt"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/timespec"
+)
+
+// clearValue is the value with which a flag of `stack previews` empties its setting.
+const clearValue = "none"
+
+// previewSettings lists the flags of `stack previews` that change the rules.
+var previewSettings = strings.Fields("domain max ttl secret share login egress data-egress scrub empty")
+
+func newPreviewsCommand(dockerCLI *dryrun.Cli) *cobra.Command {
+	var format string
+	cmd := managerCommand(&cobra.Command{
+		Use:   "previews [OPTIONS] STACK",
+		Short: "List the previews of a stack, or set their rules",
+		Long: `List the previews of a stack. With options, an admin allows them or changes their
+rules. Settings that you do not name stay, and the value "none" empties a list.`,
+		Example: `  shoal stack previews shop --domain preview.example.org
+  shoal stack previews shop --scrub db=scrub.sh --login logins.txt`,
+		Args: cli.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			ctx, path := cmd.Context(), shoalapi.PathPreviewRules.For(args[0])
+			switch changes := slices.ContainsFunc(previewSettings, cmd.Flags().Changed); {
+			case changes && isSet(cmd.Flags(), "off"):
+				return errors.New("--off takes no other setting")
+			case changes:
+				err = setPreviewRules(ctx, dockerCLI, cmd.Flags(), args[0])
+			case isSet(cmd.Flags(), "off"):
+				err = daemon.SendJSON(ctx, dockerCLI, http.MethodDelete, path, nil, nil)
+			}
+
+			if err == nil {
+				err = showPreviews(ctx, dockerCLI, args[0], format)
+			}
+			return daemon.ExplainOldManager(err, deploy.PreviewFeature)
+		},
+	})
+
+	flags := cmd.Flags()
+	flags.String("domain", "", "Domain of the previews' host names")
+	flags.Int("max", cluster.DefaultPreviews, "Most previews at a time")
+	flags.Var(timespec.NewFlag(new(time.Duration), cluster.DefaultPreviewTTL), "ttl",
+		"Time from its last deploy to a preview's end")
+	flags.StringSlice("secret", nil, "Give a secret of the files the value of another, as `NAME=SECRET`")
+	flags.StringSlice("share", nil, "Let previews use the shared object, or build secret, of this `name`")
+	flags.String("login", "", "Ask visitors for one of the lines USER:PASSWORD in this `file`")
+	flags.String("egress", "", "Where builds and previews without data may connect (default public)")
+	flags.String("data-egress", "", "Where previews with data may connect (default none)")
+	flags.StringSlice("scrub", nil, "Allow data, and first run a shell script on it, as `SERVICE=FILE`")
+	flags.StringSlice("empty", nil, "Do not copy this `volume`")
+	flags.Bool("off", false, "Remove all previews with their volumes, and allow no more")
+	daemon.AddFormatFlag(cmd, &format)
+	return cmd
+}
+
+func fetchPreviewRules(ctx context.Context, dockerCLI command.Cli, parent string) (cluster.PreviewSpec, error) {
+	spec := cluster.PreviewSpec{Max: cluster.DefaultPreviews, TTL: cluster.DefaultPreviewTTL}
+	path := shoalapi.PathPreviewRules.For(parent)
+	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &spec)
+	return spec, err
+}
+
+func setPreviewRules(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet, parent string) error {
+	spec, err := fetchPreviewRules(ctx, dockerCLI, parent)
+	if err != nil && !errdefs.IsNotFound(err) {
+		return err
+	}
+
+	for _, name := range previewSettings {
+		if !flags.Changed(name) {
+			continue
+		}
+		if err := readPreviewSetting(flags, name, &spec); err != nil {
+			return fmt.Errorf("invalid --%s: %w", name, err)
+		}
+	}
+	return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathPreviewRules.For(parent), spec, nil)
+}
+
+func readPreviewSetting(flags *pflag.FlagSet, name string, spec *cluster.PreviewSpec) (err error) {
+	value := flags.Lookup(name).Value.String()
+	if value == "" || value == "[]" { // an unset variable in a script must not lift a login
+		return errors.New("it has no value")
+	}
+
+	list, _ := flags.GetStringSlice(name)
+	if slices.Equal(list, []string{clearValue}) {
+		list = nil
+	}
+
+	switch name {
+	case "domain":
+		spec.Domain = value
+	case "max":
+		spec.Max, err = flags.GetInt(name)
+	case "ttl":
+		spec.TTL, err = timespec.Duration(value)
+	case "egress":
+		spec.Egress = value
+	case "data-egress":
+		spec.DataEgress = value
+	case "share":
+		spec.Shared = list
+	case "empty":
+		spec.Empty = list
+	case "login":
+		spec.Logins, err = readLogins(value)
+	case "secret":
+		spec.Secrets, err = readPairs(list, "NAME=SECRET", func(secret string) (string, error) { return secret, nil })
+	case "scrub":
+		spec.Scrub, err = readPairs(list, "SERVICE=FILE", readPlainText)
+	}
+	return err
+}
+
+func readPairs(list []string, form string, read func(string) (string, error)) (pairs map[string]string, err error) {
+	pairs = map[string]string{}
+	for _, pair := range list {
+		key, value, _ := strings.Cut(pair, "=")
+		if _, isRepeated := pairs[key]; key == "" || value == "" || isRepeated {
+			return nil, fmt.Errorf("write %q as %s, with each name once", pair, form)
+		}
+
+		pairs[key], err = read(value)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return pairs, nil
+}
+
+func readPlainText(path string) (string, error) {
+	data, err := os.ReadFile(path)
+	return strings.ReplaceAll(string(compose.PlainText(data)), "\r\n", "\n"), err
+}
+
+// readLogins returns the lines USER:PASSWORD of a file, with hashes for the passwords.
+func readLogins(path string) (logins []string, _ error) {
+	if path == clearValue {
+		return nil, nil
+	}
+
+	lines, err := readPlainText(path)
+	if err != nil {
+		return nil, err
+	}
+
+	for i, line := range strings.Split(strings.TrimSpace(lines), "\n") {
+		user, password, _ := strings.Cut(line, ":")
+		hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
+		if user == "" || password == "" || err != nil {
+			return nil, fmt.Errorf("line %d of %s is not USER:PASSWORD, with a password of up to 72 bytes", i+1, path)
+		}
+		logins = append(logins, user+":"+string(hash))
+	}
+	return logins, nil
+}
+
+// listPreviews returns the previews of a stack, or for "" all, and the stack itself if it is one.
+func listPreviews(ctx context.Context, dockerCLI command.Cli, stack string) (all []shoalapi.Preview, err error) {
+	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPreviews, daemon.MaxLongResponse, &all)
+	isOthers := func(p shoalapi.Preview) bool { return stack != "" && p.Parent != stack && p.ID != stack }
+	return slices.DeleteFunc(all, isOthers), err
+}
+
+func showPreviews(ctx context.Context, dockerCLI command.Cli, parent, format string) error {
+	all, err := listPreviews(ctx, dockerCLI, parent)
+	if err != nil {
+		return err
+	}
+
+	body, _ := json.Marshal(all) // it has just been decoded
+	return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
+		switch rules, err := fetchPreviewRules(ctx, dockerCLI, parent); { // only admins see them
+		case err == nil:
+			printPreviewRules(w, rules)
+		case errdefs.IsNotFound(err):
+			fmt.Fprintf(w, "Previews of stack %s are off.\n", parent)
+		case len(all) == 0:
+			fmt.Fprintf(w, "Stack %s has no previews.\n", parent)
+		}
+		printPreviews(w, all)
+	}, all...)
+}
+
+func printPreviewRules(w io.Writer, s cluster.PreviewSpec) {
+	row := func(name string, values ...string) {
+		if value := strings.Join(values, ", "); value != "" {
+			fmt.Fprintf(w, "%-13s%s\n", name+":", daemon.Printable(value))
+		}
+	}
+
+	var users, secrets []string
+	for _, login := range s.Logins {
+		user, _, _ := strings.Cut(login, ":")
+		users = append(users, user)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Secrets)) {
+		secrets = append(secrets, name+"="+s.Secrets[name])
+	}
+
+	row("Domain", s.Domain)
+	row("Previews", fmt.Sprintf("up to %d, for %s after a deploy", s.Max, timespec.Format(s.TTL)))
+	row("Logins", users...)
+	row("Secrets", secrets...)
+	row("Shared", s.Shared...)
+	row("Egress", s.Egress)
+	row("Scrubs", slices.Sorted(maps.Keys(s.Scrub))...)
+	row("Not copied", s.Empty...)
+	row("Data egress", s.DataEgress)
+}
+
+// printPreviews prints a table after a blank line, unless there is no preview.
+func printPreviews(w io.Writer, all []shoalapi.Preview) {
+	if len(all) == 0 {
+		return
+	}
+
+	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "\nPREVIEW\tSTATE\tDATA\tENDS IN\tADDRESS")
+	for _, p := range all {
+		data, left := "-", "-"
+		if p.HasData() && p.KeepsVolumes() {
+			data = "copy"
+		}
+		if p.State != cluster.PreviewEnding {
+			left = timespec.Approximate(max(time.Until(p.EndsAt), time.Second))
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", p.ID, p.Status, data, left, cmp.Or(strings.Join(p.URLs, " "), "-"))
+	}
+	table.Flush()
+
+	for _, p := range all {
+		if p.Problem != "" {
+			fmt.Fprintln(w, progress.Wrap(p.ID+": "+daemon.Printable(p.Problem), "  "))
+		}
+	}
+}
+
+// addPreviewsToList makes `stack ls` describe the previews, whose rows follow their parents'. That goes to standard
+// error, since scripts read Docker's table.
+func addPreviewsToList(ls *cobra.Command, dockerCLI command.Cli) {
+	run := ls.RunE
+	ls.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := run(cmd, args); err != nil || cmd.Flags().Changed("format") {
+			return err
+		}
+
+		all, _ := listPreviews(cmd.Context(), dockerCLI, "") // an older daemon has none
+		printPreviews(dockerCLI.Err(), all)
+		return nil
+	}
+}
+
+// removePreviewsFirst makes `stack rm` leave previews to the swarm, which also deletes their volumes.
+func removePreviewsFirst(rm *cobra.Command, dockerCLI *dryrun.Cli) {
+	run := rm.RunE
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx, flags := cmd.Context(), cmd.Flags()
+
+		var ended, others []string
+		for _, stack := range args {
+			var err error = errdefs.ErrNotFound
+			if strings.Contains(stack, "--") {
+				_, err = deploy.FetchPreview(ctx, dockerCLI, stack)
+			}
+			if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
+				others = append(others, stack)
+				continue
+			}
+
+			if err := deploy.EndPreview(ctx, dockerCLI, stack); err != nil {
+				return err
+			}
+			fmt.Fprintln(dockerCLI.Out(), "Removing preview", stack, "with its volumes")
+			ended = append(ended, stack)
+		}
+
+		if (isSet(flags, "wait") || !isSet(flags, "detach")) && !dockerCLI.InDryRun() {
+			for _, stack := range ended {
+				if err := deploy.AwaitPreviewEnd(ctx, dockerCLI, stack, timeoutOf(flags)); err != nil {
+					return err
+				}
+			}
+		}
+		if len(others) == 0 {
+			return nil
+		}
+		return run(cmd, others)
+	}
+}
+
+// checkPreviewFlags refuses a deploy that would reach production although it was not meant to.
+func checkPreviewFlags(flags *pflag.FlagSet) error {
+	name, _ := flags.GetString("preview")
+	leavesEarly := isSet(flags, "watch") || isSet(flags, "detach") || !isSet(flags, "wait")
+	switch {
+	case isSet(flags, "rehearse") && (flags.Changed("preview") || leavesEarly):
+		return errors.New("--rehearse waits for its result, and takes no --preview, --watch or --detach")
+	case flags.Changed("preview"):
+		return cluster.CheckPreviewName(name)
+	case isSet(flags, "with-data") && !isSet(flags, "rehearse"):
+		return errors.New("--with-data is for a preview: add --preview NAME")
+	}
+	return nil
+}

@@ -1,0 +1,97 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Previews manages the previews of stacks. Errors are as for [Control].
+type Previews interface {
+	PreviewRules(ctx context.Context, parent string) (*cluster.PreviewSpec, error)
+	SetPreviewRules(ctx context.Context, parent string, spec cluster.PreviewSpec) error
+	RemovePreviewRules(ctx context.Context, parent string) error
+
+	Previews(ctx context.Context) ([]shoalapi.Preview, error)
+	Preview(ctx context.Context, stack string) (*shoalapi.Preview, error)
+	OpenPreview(ctx context.Context, r shoalapi.PreviewRequest) (*shoalapi.Preview, error)
+	EndPreview(ctx context.Context, stack string) error
+}
+
+func (a *api) previewRoutes() []route {
+	with := requireBackend(a.Stacks != nil, "previews")
+	return []route{
+		get(shoalapi.PathPreviewRules, with(a.inspectPreviewRules)).previewable(),
+		post(shoalapi.PathPreviewRules, with(a.setPreviewRules)).onLeader().previewable(),
+		del(shoalapi.PathPreviewRules, with(a.removePreviewRules)).onLeader().previewable(),
+		get(shoalapi.PathPreviews, with(a.listPreviews)).previewable(),
+		post(shoalapi.PathPreviews, with(a.openPreview)).onLeader().previewable(),
+		get(shoalapi.PathPreview, with(a.inspectPreview)).previewable(),
+		del(shoalapi.PathPreview, with(a.endPreview)).onLeader().previewable(),
+	}
+}
+
+func (a *api) inspectPreviewRules(c *call) error {
+	spec, err := a.Stacks.PreviewRules(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, spec)
+}
+
+func (a *api) setPreviewRules(c *call) error {
+	var spec cluster.PreviewSpec
+	if err := c.readJSON(&spec); err != nil {
+		return err
+	}
+
+	if err := a.Stacks.SetPreviewRules(c.Context(), c.pathParam, spec); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
+func (a *api) removePreviewRules(c *call) error {
+	if err := a.Stacks.RemovePreviewRules(c.Context(), c.pathParam); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
+func (a *api) listPreviews(c *call) error {
+	all, err := a.Stacks.Previews(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, all)
+}
+
+func (a *api) openPreview(c *call) error {
+	var r shoalapi.PreviewRequest
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	p, err := a.Stacks.OpenPreview(c.Context(), r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, p)
+}
+
+func (a *api) inspectPreview(c *call) error {
+	p, err := a.Stacks.Preview(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, p)
+}
+
+func (a *api) endPreview(c *call) error {
+	if err := a.Stacks.EndPreview(c.Context(), c.pathParam); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}

@@ -1,0 +1,37 @@
+package shoalapi
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	// PathPreviews returns a list of [Preview]. It takes the POST of a [PreviewRequest], and returns that Preview.
+	PathPreviews = Prefix + "/previews"
+	// PathPreview returns the [Preview] with that stack. Deleting it ends the preview.
+	PathPreview Pattern = Prefix + "/previews/{id}"
+	// PathPreviewRules returns a stack's [cluster.PreviewSpec], takes one by POST, and can be deleted.
+	PathPreviewRules Pattern = Prefix + "/stacks/{id}/previews"
+)
+
+// PreviewRequest makes a preview, or renews the time of one that exists.
+type PreviewRequest struct {
+	Parent, Name string
+	WithData     bool `json:",omitempty"`
+	// IsRehearsal makes one with data, without host names, and with a short time.
+	IsRehearsal bool `json:",omitempty"`
+}
+
+// Preview describes a preview.
+type Preview struct {
+	cluster.Preview
+	// Status is the state of its latest commit or revision, or else its own.
+	Status string
+	URLs   []string `json:",omitempty"`
+	EndsAt time.Time
+	// Shared is that of the rules.
+	Shared []string `json:",omitempty"`
+	// FailedTask is the ID of a scrub step's task. Its log may show what was to be scrubbed, and is in no stack.
+	FailedTask string `json:",omitempty"`
+}
