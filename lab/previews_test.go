@@ -161,7 +161,7 @@ func (pl previewLab) waitNothingLeft(nodes int) {
 			all += pl.shoal(1, strings.Fields(list)...) + "\n"
 		}
 		for n := 1; n <= nodes; n++ {
-			files, _ := filepath.Glob(filepath.Join(pl.Host(n).Data, "volumes", "*"))
+			files, _ := filepath.Glob(filepath.Join(pl.Host(n).Data, "engine", "volumes", "*"))
 			all += fmt.Sprintln(files, pl.shoal(n, "volume", "ls"), pl.shoal(n, "image", "ls"), pl.shoal(n, "ps", "-a"))
 		}
 

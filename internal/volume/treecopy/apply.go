@@ -24,10 +24,11 @@ type Pass struct {
 
 // applier decodes a pass and applies it to a tree that nothing else changes.
 type applier struct {
-	in      *decoder
-	root    *root        // nil to check the pass only
-	room    func() int64 // see [Copy.Room]
-	changed bool         // the tree may have changed
+	in        *decoder
+	root      *root        // nil to check the pass only
+	room      func() int64 // see [Copy.Room]
+	changed   bool         // the tree may have changed
+	unflushed int          // bytes, since the disk was last told to begin
 }
 
 func (a *applier) run(ctx context.Context, r io.Reader) (Pass, error) {
@@ -91,7 +92,7 @@ func (a *applier) applyFile(h *header, open func(*header) (int, error)) {
 		case f.regular && op == opData:
 			data := a.in.bytes(uint64(min(maxData, h.size-offset)))
 			written = offset + int64(len(data))
-			a.change(h.path, func() error { return writeAt(f.fd, data, offset) })
+			a.change(h.path, func() error { return a.write(f.fd, data, offset) })
 		case f.regular && op == opHole:
 			const punch = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
 			length := a.in.int()
@@ -109,6 +110,18 @@ func (a *applier) applyFile(h *header, open func(*header) (int, error)) {
 	}
 
 	a.change(h.path, func() error { return a.root.setMetadata(f, h) })
+}
+
+// write keeps the disk busy during a pass, which would otherwise begin only with the sync at its end.
+func (a *applier) write(fd int, b []byte, offset int64) error {
+	const flushBytes = 4 << 20
+
+	a.unflushed += len(b)
+	if a.unflushed >= flushBytes {
+		a.unflushed = 0
+		_ = unix.SyncFileRange(fd, 0, offset, unix.SYNC_FILE_RANGE_WRITE) // that sync reports errors
+	}
+	return writeAt(fd, b, offset)
 }
 
 func writeAt(fd int, b []byte, offset int64) error {
