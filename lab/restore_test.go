@@ -88,6 +88,7 @@ func TestRestoreMeetsTrouble(t *testing.T) {
 	d.shoal(2, "secret", "inspect", "late")
 	d.shoal(2, "volume", "backup", "diary")
 	d.waitSaved(2)
+	d.expect(1, d.restoreOn(3)+" --at "+early.Format(time.RFC3339), "node2 still answers")
 	d.check(d.Kill(t.Context(), 2))
 
 	place := d.listPlace()

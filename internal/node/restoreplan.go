@@ -68,11 +68,7 @@ func (n *localNode) completePlan(ctx context.Context, req shoalapi.RestoreReques
 	var surveying sync.WaitGroup
 	surveying.Go(func() { contents, surveyErr = restic.Survey(ctx, access) })
 
-	snap, err := findRecords(ctx, req, plan)
-	if err == nil && !plan.Drill {
-		err = n.checkOldManagersGone(ctx, snap)
-	}
-
+	snap, err := n.findRecords(ctx, req, plan)
 	surveying.Wait()
 	if surveyErr != nil {
 		return fmt.Errorf("the place does not open: %w", surveyErr)
@@ -85,8 +81,10 @@ func (n *localNode) completePlan(ctx context.Context, req shoalapi.RestoreReques
 	return disaster.Plan(snap, plan, surveyPlaces(ctx, snap, disaster.FindPlace(snap, access), contents, plan))
 }
 
-// findRecords chooses the plan's records and images, and reads the first.
-func findRecords(ctx context.Context, req shoalapi.RestoreRequest, plan *cluster.RestorePlan) (*store.Snapshot, error) {
+// findRecords chooses the plan's records and images, and reads the first. Only a drill may find the swarm alive.
+func (n *localNode) findRecords(
+	ctx context.Context, req shoalapi.RestoreRequest, plan *cluster.RestorePlan,
+) (*store.Snapshot, error) {
 	repo, err := restic.OpenSwarm(givenAccess(req))
 	if err != nil {
 		return nil, err
@@ -116,7 +114,19 @@ func findRecords(ctx context.Context, req shoalapi.RestoreRequest, plan *cluster
 	if err != nil {
 		return nil, err
 	}
-	return records.Snapshot(), nil
+	if plan.Drill {
+		return records.Snapshot(), nil
+	}
+
+	// The swarm may have other managers by now. Damaged records must not bar the way to earlier ones.
+	if newest, err := chooseRecords(files, chosen.SwarmID, time.Time{}); err == nil && newest.ID != chosen.ID {
+		if later, err := readRecords(ctx, repo, cluster.Backup{ID: newest.ID}); err == nil {
+			if err := n.checkOldManagersGone(ctx, later.Snapshot()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return records.Snapshot(), n.checkOldManagersGone(ctx, records.Snapshot())
 }
 
 // chooseRecords returns the last records before end, which may be zero. It does not guess among several swarms: the
@@ -229,8 +239,9 @@ func (n *localNode) checkOldManagersGone(ctx context.Context, snap *store.Snapsh
 			}
 
 			client.Close()
-			return fmt.Errorf("the swarm's manager %s still answers at %s, and a restore would make two swarms.\n"+
-				"To rehearse, add --drill. If it is the last manager, run there: shoal swarm init --force-new-cluster",
+			return fmt.Errorf("the swarm's manager %s still answers at %s.\n"+
+				"A restore would make two swarms. To rehearse, add --drill.\n"+
+				"If it is the last manager, run there: shoal swarm init --force-new-cluster",
 				old.Description.Hostname, old.ManagerStatus.Addr)
 		})
 	}
