@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -71,7 +74,8 @@ func (s *Snapshot) ConsoleKeyPair(spec cluster.ConsoleSpec) []byte {
 func (s *Snapshot) SecretText(name string) string {
 	if secret, ok := s.SecretByName(name); ok {
 		if payload, ok := Get[*cluster.SecretData](s, secret.ID); ok {
-			return strings.TrimSpace(strings.ReplaceAll(string(payload.Data), "\uFEFF", ""))
+			data, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), payload.Data) // PowerShell writes UTF-16
+			return strings.TrimSpace(strings.ReplaceAll(string(data), "\uFEFF", ""))
 		}
 	}
 	return ""

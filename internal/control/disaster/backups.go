@@ -99,7 +99,7 @@ func describeSave(snap *store.Snapshot, p *cluster.BackupPlace, kind string, now
 	case save.At.IsZero():
 		part.Risk = riskNotYet
 	case save.Digest != digest(snap):
-		part.Note = "the latest changes are being saved"
+		part.Note = "being saved"
 	case p.Saves.Pruned.Err != "":
 		part.Note = "old backups cannot be deleted: " + p.Saves.Pruned.Err
 	}
@@ -185,6 +185,10 @@ func summarize(atRisk []shoalapi.BackupPart) string {
 }
 
 func advise(snap *store.Snapshot, atRisk []shoalapi.BackupPart, ownDisks map[string]bool) (advice []string) {
+	if snap.Swarm().IsDrill() {
+		return []string{"This swarm is a drill, and makes no backups."}
+	}
+
 	has := func(risk string) bool {
 		return slices.ContainsFunc(atRisk, func(p shoalapi.BackupPart) bool { return p.Risk == risk })
 	}

@@ -165,6 +165,93 @@ func TestNoTaskStartsWithoutItsData(t *testing.T) {
 	}
 }
 
+func TestTheRestOfAStackIsAwaited(t *testing.T) {
+	l := newLost(t)
+	l.backups = l.backups[:1]
+	for _, id := range []string{"a", "b"} {
+		plantest.Change(l.Swarm, "db-"+id, func(s *cluster.Service) {
+			s.Spec.Labels = map[string]string{"com.docker.stack.namespace": "shop"}
+		})
+	}
+
+	l.begin(false, cluster.BackupAccess{}, "x")
+	l.Node("x", func(n *cluster.Node) { n.Description.Hostname = "x" })
+	plantest.Change(l.Swarm, "va", func(v *cluster.Volume) { v.Home = "x" })
+	l.Settle(restore.Planner{})
+	l.Settle(service.Planner{})
+
+	for _, tc := range []struct {
+		state   swarm.TaskState
+		attempt uint64
+		after   time.Duration
+		want    bool
+	}{
+		{swarm.TaskStateNew, 0, 0, true},
+		{swarm.TaskStatePending, 0, time.Minute, false},
+		{swarm.TaskStatePreparing, 0, 5 * time.Minute, true},
+		{swarm.TaskStateStarting, 0, 30 * time.Second, true},
+		{swarm.TaskStateStarting, 0, time.Minute, false},
+		{swarm.TaskStateReady, 1, 0, true},
+		{swarm.TaskStateReady, 5, 0, false},
+	} {
+		plantest.Change(l.Swarm, l.Tasks("db-a")[0].ID, func(task *cluster.Task) {
+			task.Status.State, task.Attempt = tc.state, tc.attempt
+		})
+
+		got := disaster.DescribeRestore(l.Store.Snapshot(), l.Tasks("db-a")[0].UpdatedAt.Add(tc.after)).Services
+		if got[0].Awaited != tc.want || got[1].Awaited {
+			t.Errorf("%+v: got %+v", tc, got)
+		}
+	}
+}
+
+func TestImagesThatWereLeftOutAreNotAwaited(t *testing.T) {
+	l := newLost(t)
+	plantest.Change(l.Swarm, "db-a", func(s *cluster.Service) {
+		s.Spec.TaskTemplate.ContainerSpec.Image = cluster.SwarmImageRef("db", "sha256:"+strings.Repeat("a", 64))
+	})
+
+	l.begin(false, cluster.BackupAccess{}, "x")
+	l.Node("x", func(n *cluster.Node) { n.Description.Hostname = "x" })
+	for _, id := range []string{"va", "vb"} {
+		plantest.Change(l.Swarm, id, func(v *cluster.Volume) { v.Home = "x" })
+	}
+	l.Settle(restore.Planner{}, service.Planner{})
+
+	got := disaster.DescribeRestore(l.Store.Snapshot(), l.Tasks("db-a")[0].UpdatedAt.Add(time.Minute)).Services
+	if got[0].Awaited || !got[1].Awaited {
+		t.Errorf("got %+v, want only the second awaited", got)
+	}
+}
+
+func TestADrillPromisesNothing(t *testing.T) {
+	l := newLost(t)
+	plantest.Change(l.Swarm, "db-a", func(s *cluster.Service) {
+		s.Spec.Labels = map[string]string{"shoal.image.check": "1h"}
+	})
+	l.begin(true, cluster.BackupAccess{}, "x")
+
+	snap := l.Store.Snapshot()
+	for _, lines := range [][]string{
+		plantest.Get[*cluster.Service](l.Swarm, "db-a").ExplainTag(snap.Swarm(), l.Now),
+		disaster.DescribeBackups(snap, nil, l.Now).Advice,
+	} {
+		if len(lines) != 1 || !strings.Contains(lines[0], "a drill") {
+			t.Errorf("got %q, want the drill named", lines)
+		}
+	}
+}
+
+func TestAKeyFromWindows(t *testing.T) {
+	for _, file := range []string{"\ufeffa:b\r\n", "\xff\xfea\x00:\x00b\x00\r\x00\n\x00"} {
+		l := newLost(t)
+		l.begin(false, cluster.BackupAccess{Key: file}, "x")
+		if got := l.Store.Snapshot().BackupAccess(plantest.Get[*cluster.BackupPlace](l.Swarm, "far")); got.Key != "a:b" {
+			t.Errorf("the secret %q gives the key %q", file, got.Key)
+		}
+	}
+}
+
 func TestADrillIsAnotherSwarm(t *testing.T) {
 	for _, isDrill := range []bool{false, true} {
 		l := newLost(t)

@@ -234,7 +234,7 @@ func listWarnings(snap *store.Snapshot, plan *cluster.RestorePlan) (warnings []s
 	}
 
 	if snap.Swarm().Spec.EncryptionConfig.AutoLockManagers {
-		warnings = append(warnings, "managers lock at a restart, with the old key: see shoal swarm unlock-key")
+		warnings = append(warnings, "managers lock at a restart, with the old key. To see it: shoal swarm unlock-key")
 	}
 	return warnings
 }

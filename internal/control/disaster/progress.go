@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -18,6 +20,10 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
+
+// patienceWithoutData is how long a task may stand still in a stack that lacks a volume or an image. It outlasts
+// the default interval of a health check.
+const patienceWithoutData = 45 * time.Second
 
 // DescribeRestore tells how far the swarm's restore has come, if it had one.
 func DescribeRestore(snap *store.Snapshot, now time.Time) (s shoalapi.RestoreStatus) {
@@ -61,7 +67,8 @@ func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time)
 	lacksData := map[string]bool{} // by owner
 	for _, svc := range services {
 		judged = append(judged, status.FromRecords(snap, svc))
-		if lacks[svc.Spec.Name] != "" {
+		isBuilt := len(slices.Collect(cluster.SwarmImageIDs(&svc.Spec.TaskTemplate))) > 0
+		if lacks[svc.Spec.Name] != "" || isBuilt && snap.Swarm().Restore.Images.ID == "" {
 			lacksData[cluster.DataOwner(&svc.Spec)] = true
 		}
 	}
@@ -85,12 +92,24 @@ func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time)
 		default: // without its database, it may never become healthy
 			s.Problem = cmp.Or(verdict.Reason, string(verdict.State))
 			s.Awaited = verdict.State != status.Failed &&
-				(verdict.Young > 0 || !lacksData[cluster.DataOwner(&svc.Spec)])
+				(verdict.Young > 0 || !lacksData[cluster.DataOwner(&svc.Spec)] || isOnItsWay(snap, judged[i], now))
 		}
 		all = append(all, s)
 	}
 
 	return all
+}
+
+// isOnItsWay reports whether a service is about to get its tasks, or one of its first tasks is getting on.
+func isOnItsWay(snap *store.Snapshot, s status.Service, now time.Time) bool {
+	if len(s.Tasks) == 0 {
+		return now.Sub(snap.Swarm().UpdatedAt) < patienceWithoutData
+	}
+
+	return slices.ContainsFunc(s.Tasks, func(t *cluster.Task) bool {
+		isPulling := t.Status.State == swarm.TaskStatePreparing
+		return t.Attempt < status.DeployExits && (isPulling || now.Sub(t.UpdatedAt) < patienceWithoutData)
+	})
 }
 
 // listSites returns the host names that the swarm serves, and then its published ports.

@@ -417,7 +417,7 @@ func (u *upRun) finish(context.Context) error {
 	}
 
 	if u.restore.IsDrill() { // the next deploy must still reach the real swarm
-		fmt.Fprintf(out, "Your commands stay where they were. For the drill: shoal -H %s\n", u.firstManager().url())
+		fmt.Fprintf(out, "Your commands stay where they were.\nFor the drill: shoal -H %s\n", u.firstManager().url())
 		return nil
 	}
 

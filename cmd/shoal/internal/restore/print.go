@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 func describePlan(plan cluster.RestorePlan, now time.Time) string {
@@ -24,7 +25,7 @@ func describePlan(plan cluster.RestorePlan, now time.Time) string {
 	printPart := func(name string, b cluster.Backup, to string) {
 		when, size := "none", "-"
 		if b.ID != "" {
-			when = daemon.FormatTime(b.At) + ", " + volume.FormatAge(b.At, now)
+			when = daemon.FormatTime(b.At) + ", " + timespec.Approximate(now.Sub(b.At)) + " ago"
 		}
 		if b.Size > 0 {
 			size = text.Size(b.Size)
@@ -56,17 +57,27 @@ func describePlan(plan cluster.RestorePlan, now time.Time) string {
 		printProblem(t, v)
 	}
 	for _, w := range plan.Warnings {
-		fmt.Fprintln(t, "WARNING:", w)
+		printWrapped(t, "WARNING: "+w)
 	}
 
 	_ = t.Flush() // into a buffer
 	return daemon.PrintableLines(out.String())
 }
 
-// printProblem gives each command a line of its own.
 func printProblem(w io.Writer, v cluster.RestoreVolume) {
 	if v.Problem != "" {
-		fmt.Fprintln(w, "Volume", v.Ref, strings.ReplaceAll(v.Problem, ": shoal ", ":\n    shoal "))
+		printWrapped(w, "Volume "+v.Ref+" "+v.Problem)
+	}
+}
+
+// printWrapped gives each command a line of its own, and wraps the rest.
+func printWrapped(w io.Writer, message string) {
+	for line := range strings.SplitSeq(message, "\n") {
+		if words, command, ok := strings.Cut(line, ": shoal "); ok {
+			fmt.Fprintf(w, "%s\n    shoal %s\n", progress.Wrap(words+":", "  "), command)
+		} else {
+			fmt.Fprintln(w, progress.Wrap(line, "  "))
+		}
 	}
 }
 
@@ -94,7 +105,7 @@ func describeResult(s shoalapi.RestoreStatus) string {
 
 	fmt.Fprintf(t, "%s, with %d of %s up.\n", what, countUp(s), text.Count(len(s.Services), "service"))
 	if s.Restore.Drill {
-		fmt.Fprintln(t, "Its machines have your secrets and data until you run there: shoal uninstall --purge")
+		printWrapped(t, "Its machines have your secrets and data until you run there: shoal uninstall --purge")
 	}
 
 	_ = t.Flush() // into a buffer
@@ -102,18 +113,18 @@ func describeResult(s shoalapi.RestoreStatus) string {
 }
 
 func printSites(w io.Writer, sites []shoalapi.RestoredSite, isDrill bool) {
-	heading := "DNS RECORDS TO SET"
+	heading := "\nADDRESS\tDNS RECORDS TO SET"
 	if isDrill {
-		heading = "TO TRY IT"
+		heading = "\nTO TRY IT"
 	}
 
-	fmt.Fprintln(w, "\nADDRESS\t"+heading)
+	fmt.Fprintln(w, heading)
 	for _, site := range sites {
 		switch {
 		case len(site.Addrs) == 0:
-			fmt.Fprintf(w, "%s\t-\n", site.URL)
+			fmt.Fprintln(w, site.URL)
 		case isDrill:
-			fmt.Fprintf(w, "%s\tcurl --connect-to ::%s %[1]s\n", site.URL, net.JoinHostPort(site.Addrs[0], ""))
+			fmt.Fprintf(w, "curl --connect-to ::%s %s\n", net.JoinHostPort(site.Addrs[0], ""), site.URL)
 		case site.Managed:
 			fmt.Fprintf(w, "%s\tnone: the swarm sets them\n", site.URL)
 		default:

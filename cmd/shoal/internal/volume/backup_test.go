@@ -2,9 +2,13 @@ package volume
 
 import (
 	"io"
+	"strings"
 	"testing"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 func TestABackupThatFailsOrFailsItsTestFailsTheCommand(t *testing.T) {
@@ -13,6 +17,34 @@ func TestABackupThatFailsOrFailsItsTestFailsTheCommand(t *testing.T) {
 	for _, s := range []cluster.BackupState{unsaved, untested} {
 		if err := reportBackup(io.Discard, s); err == nil {
 			t.Errorf("%+v: got no error", s)
+		}
+	}
+}
+
+func TestSecretFilesFromWindows(t *testing.T) {
+	for file, isValid := range map[string]bool{
+		"\ufeffpä\r\n":                      true,
+		"\xff\xfep\x00\xe4\x00\r\x00\n\x00": true,
+		"\xfe\xff\x00p\x00\xe4":             true,
+		"p\xe4\r\n":                         false,
+	} {
+		if got, err := ReadSecretFile(strings.NewReader(file), "-"); (err == nil) != isValid || isValid && got != "pä" {
+			t.Errorf("%q: got %q, %v", file, got, err)
+		}
+	}
+}
+
+func TestBackupStatusFitsATerminal(t *testing.T) {
+	var out strings.Builder
+	at := time.Now().Add(-time.Minute)
+	printParts(&out, []shoalapi.BackupPart{
+		{Kind: "volume", Name: "shop_postgres", Place: "offsite", SavedAt: at, TestedAt: at},
+		{Kind: "volume", Name: "shop_cache", Note: "no backup, by choice"},
+	})
+
+	for line := range strings.SplitSeq(out.String(), "\n") {
+		if !text.Fits(line) {
+			t.Errorf("too long: %s", line)
 		}
 	}
 }

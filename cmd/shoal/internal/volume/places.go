@@ -19,6 +19,8 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
@@ -135,11 +137,12 @@ func ReadSecretFile(in io.Reader, file string) (string, error) {
 		in = f
 	}
 
+	in = transform.NewReader(in, unicode.BOMOverride(transform.Nop)) // PowerShell writes UTF-16
 	text, err := io.ReadAll(io.LimitReader(in, maxPasswordFileBytes))
 	if err == nil && !utf8.Valid(text) { // JSON would turn it into another password
 		err = errors.New("save the file as UTF-8")
 	}
-	return strings.TrimSpace(strings.TrimPrefix(string(text), "\uFEFF")), err
+	return strings.TrimSpace(string(text)), err
 }
 
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {

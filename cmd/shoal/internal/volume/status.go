@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 func newStatusCommand(dockerCLI command.Cli) *cobra.Command {
@@ -43,7 +44,9 @@ has failed or is late.`,
 			if err != nil || s.Summary == "" {
 				return err
 			}
-			return errors.New(strings.Join(append([]string{"Today, " + s.Summary + "."}, s.Advice...), "\n"))
+
+			summary := progress.Wrap("Today, "+s.Summary+".", "")
+			return errors.New(strings.Join(append([]string{summary}, s.Advice...), "\n"))
 		},
 	}
 	daemon.AddFormatFlag(cmd, &format)
@@ -55,7 +58,7 @@ func printParts(w io.Writer, parts []shoalapi.BackupPart) {
 		if at.IsZero() {
 			return "-"
 		}
-		return FormatAge(at, time.Now())
+		return timespec.Approximate(time.Since(at)) + " ago"
 	}
 
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
