@@ -131,7 +131,7 @@ func (pl previewLab) underGuests(what string, do func()) {
 	var slowest time.Duration
 	signed := 0
 	guest.Go(func() {
-		for pace := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-pace {
+		for pace := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-pace {
 			began := time.Now()
 			if page := pl.visit(edgeSite, what); !strings.HasPrefix(page, "200") {
 				pl.t.Errorf("%s: production answers %.200s", what, page)
@@ -193,6 +193,9 @@ func TestPreviews(t *testing.T) {
 	if out := pl.mustDeploy("", "--preview", "pr-2"); !strings.Contains(out, "https://web-pr-2"+previewDomain) {
 		t.Error("the deploy prints no address")
 	}
+	pl.commit("cafe", "Leak", map[string]string{".env": "SITE=shop.test", ".dockerignore": ""})
+	pl.wantFailure("", "would give db_password.txt to the preview", "-p", "cafe--pr-2")
+	pl.git("reset", "--hard", "HEAD^")
 	pl.wantFailure(ci, "could not create unique index", "--rehearse")
 
 	pl.shoal(1, "stack", "previews", "cafe", "--scrub", "db="+pl.writeFile("bad.sh", "echo no such table; exit 3"))
@@ -241,10 +244,11 @@ func TestPreviewsOfBranches(t *testing.T) {
 	pl.waitPage(edgeSite, guestSecret)
 }
 
-// TestPreviewOfAGigabyte logs what a copy costs, beside cp.
+// TestPreviewOfAGigabyte logs what a copy costs, beside cp and a backup.
 func TestPreviewOfAGigabyte(t *testing.T) {
 	pl := newPreviewLab(t, 1)
 	pl.query("cafe", "create unlogged table ballast as select repeat(md5(n::text), 60) from generate_series(1, 500000) n")
+	pl.query("cafe", "vacuum freeze analyze")
 	pl.query("cafe", "checkpoint")
 
 	data := pl.shoal(1, "volume", "inspect", "--format", "{{.Mountpoint}}", "cafe_data")
@@ -263,5 +267,11 @@ func TestPreviewOfAGigabyte(t *testing.T) {
 		pl.waitNothingLeft(1)
 	}
 
-	pl.underGuests("a copy", func() { pl.mustDeploy("", "--rehearse") })
+	pl.underGuests("a copy", func() { pl.mustDeploy("", "--rehearse", "db") })
+	pl.shoal(1, "backup", "create", "offsite", filepath.Join(pl.Dir(), "backups"))
+	pl.underGuests("a backup", func() {
+		pl.shoal(1, "volume", "update", "--backup", "offsite", "cafe_data")
+		_, err := pl.Shoal(t.Context(), 1, "volume", "backup", "cafe_data")
+		pl.check(err)
+	})
 }

@@ -216,7 +216,7 @@ func (d draft) openPreview(ctx context.Context, r shoalapi.PreviewRequest, branc
 	p := newPreview(snap, r, branch)
 	switch old := snap.Preview(p.ID); {
 	case old == nil:
-		err = cmp.Or(checkNameUnused(snap, p.ID), checkPreviewRoom(snap, rules))
+		err = cmp.Or(checkNameUnused(snap, p.ID), checkPreviewRoom(snap, rules, r.IsRehearsal))
 	case old.State == cluster.PreviewEnding:
 		err = errdefs.ErrConflict.WithMessage("preview " + p.ID + " is being removed: try again when it is gone")
 	case old.State == cluster.PreviewFailed: // it begins anew
@@ -330,12 +330,17 @@ func checkNameUnused(snap *store.Snapshot, stack string) error {
 	return nil
 }
 
-func checkPreviewRoom(snap *store.Snapshot, rules *cluster.PreviewRules) error {
+func checkPreviewRoom(snap *store.Snapshot, rules *cluster.PreviewRules, isRehearsal bool) error {
+	places := rules.Spec.Max
+	if isRehearsal { // branches must not hold up a release
+		places++
+	}
+
 	isEnding := func(p *cluster.Preview) bool { return p.State == cluster.PreviewEnding }
 	all := snap.PreviewsOf(rules.ID)
 
 	// Those that end get room of their own, and a bound: their authors choose how long their tasks take to stop.
-	if len(all) < 2*rules.Spec.Max && len(slices.DeleteFunc(all, isEnding)) < rules.Spec.Max {
+	if len(all) < 2*places && len(slices.DeleteFunc(all, isEnding)) < places {
 		return nil
 	}
 	return refusal("stack %s may have %s at a time: remove one of those in 'shoal stack previews %[1]s', "+

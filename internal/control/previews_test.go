@@ -101,6 +101,9 @@ func TestPreviewsShareAQuota(t *testing.T) {
 	w := newPreviewSwarm(t)
 	w.want(w.openPreview(w.root, "b"), "")
 	w.wantOutcome("may have 2 previews", func() error { return w.openPreview(w.root, "c") })
+	w.wantOutcome("--scrub", func() error { // and not for lack of room
+		return errorOf(w.OpenPreview(w.root, shoalapi.PreviewRequest{Parent: "shop", Name: "c", IsRehearsal: true}))
+	})
 
 	w.want(w.setPolicy(fivePIDs), "")
 	w.want(w.deploy(w.root, "shop--a_web", scaledTo(3)), "")

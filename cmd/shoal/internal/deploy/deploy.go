@@ -121,7 +121,8 @@ func (d *Deployment) Plan(ctx context.Context) error {
 // Build makes the images that a deploy would, which then finds them. It changes no service.
 func (d *Deployment) Build(ctx context.Context) error {
 	d.onlyBuilds = true
-	return runSteps(ctx, d.findFiles, d.readFiles, d.selectServices, d.checkLevel, d.runSecretCommands, d.buildImages)
+	return runSteps(ctx, d.findFiles, d.recognizePreview, d.readFiles, d.selectServices, d.checkLevel,
+		d.runSecretCommands, d.buildImages)
 }
 
 func (d *Deployment) findFiles(context.Context) (err error) {

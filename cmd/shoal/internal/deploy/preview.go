@@ -79,7 +79,7 @@ func AwaitPreviewEnd(ctx context.Context, cli command.Cli, stack string, timeout
 // openPreview makes or renews the preview that the options ask for. The swarm then begins with its data.
 func (d *Deployment) openPreview(ctx context.Context) error {
 	if d.opts.Preview.Name == "" {
-		return nil
+		return d.recognizePreview(ctx)
 	}
 
 	old, err := FetchPreview(ctx, d.cli, d.opts.Stack)
@@ -93,6 +93,24 @@ func (d *Deployment) openPreview(ctx context.Context) error {
 	err = daemon.SendJSON(ctx, d.cli, http.MethodPost, shoalapi.PathPreviews, d.opts.Preview, &d.preview)
 	d.opts.Compose.Preview, d.opts.Prune = &d.preview, len(d.opts.Services) == 0
 	return daemon.WithoutPreamble(daemon.ExplainOldManager(err, PreviewFeature))
+}
+
+// recognizePreview keeps production's values from a preview that is named as a stack, as in the console.
+func (d *Deployment) recognizePreview(ctx context.Context) (err error) {
+	if !strings.Contains(d.opts.Stack, "--") {
+		return nil
+	}
+
+	d.preview, err = FetchPreview(ctx, d.cli, d.opts.Stack)
+	if lacksStacks(err) {
+		return nil
+	}
+
+	d.opts.Compose.Preview = &d.preview
+	if d.opts.FindsProject {
+		d.opts.Compose.AddPreviewFile()
+	}
+	return err
 }
 
 // fitPreview rewrites the stack for its preview, and warns of what that lacks.

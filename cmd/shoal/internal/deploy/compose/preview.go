@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -48,7 +47,7 @@ func (a *adapter) readVariables(path string) (string, error) {
 		return content, err
 	}
 
-	if _, err := os.Stat(a.hostPath(path)); isNew && (err == nil || filepath.Base(path) != ".env") {
+	if _, err := a.readEnvFile(path); isNew && (err == nil || filepath.Base(path) != ".env") {
 		name := filepath.Base(path)
 		warning := "a preview does not read it: put the values for previews into " + name + previewSuffix
 		a.findings = append(a.findings, finding{file: name, text: warning})
