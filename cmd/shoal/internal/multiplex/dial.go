@@ -2,7 +2,9 @@ package multiplex
 
 import (
 	"bufio"
+	"bytes"
 	"context"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"net"
@@ -40,13 +42,14 @@ func (d *Dialer) Dial(ctx context.Context) (net.Conn, error) {
 		return nil, context.Cause(ctx)
 	}
 
+	var ping []byte
 	if d.session == nil || d.session.IsClosed() {
 		conn, err := d.login(ctx)
 		if err != nil {
 			return nil, err
 		}
 
-		d.session, err = negotiate(ctx, conn)
+		d.session, ping, err = negotiate(ctx, conn)
 		if err != nil {
 			_ = conn.Close() // err has what ssh said
 			return nil, err
@@ -61,29 +64,38 @@ func (d *Dialer) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(ping) > 0 {
+		return &firstStream{stream: stream{s}, answer: bytes.NewBuffer(ping), decided: make(chan struct{})}, nil
+	}
 	return stream{s}, nil
 }
 
 // SharesLogin reports whether more connections like conn cost no login.
 func SharesLogin(conn net.Conn) bool {
-	_, ok := conn.(stream)
-	return ok
+	switch conn.(type) {
+	case stream, *firstStream:
+		return true
+	}
+	return false
 }
 
 // negotiate returns nil if conn leads straight to a daemon. It is then ready for the next request.
-func negotiate(ctx context.Context, conn net.Conn) (*yamux.Session, error) {
+func negotiate(ctx context.Context, conn net.Conn) (_ *yamux.Session, ping []byte, _ error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 
 	_, _ = io.WriteString(conn, requestLine+requestRest) // the read fails too, and knows why
 	in := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(in, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if resp.StatusCode != http.StatusSwitchingProtocols {
-		return nil, resp.Body.Close() // which reads it
+		return nil, nil, resp.Body.Close() // which reads it
 	}
-	return yamux.Client(pipes{in, conn}, newConfig())
+
+	ping, _ = hex.DecodeString(resp.Header.Get(headerPing)) // Serve has encoded it
+	session, err := yamux.Client(pipes{in, conn}, newConfig())
+	return session, ping, err
 }
 
 // stream is the client's end of a connection.

@@ -18,7 +18,7 @@ import (
 const (
 	requestLine = "GET /multiplex HTTP/1.1\r\n"
 	requestRest = "Host: shoald\r\n\r\n"
-	acceptance  = "HTTP/1.1 101 Switching Protocols\r\n\r\n"
+	acceptance  = "HTTP/1.1 101 Switching Protocols\r\n" + headerPing + ": %x\r\n\r\n"
 	lastChunk   = "0\r\n"
 )
 

@@ -1,6 +1,7 @@
 package multiplex
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 )
 
@@ -34,6 +36,10 @@ func newRemote(t *testing.T, isOlder bool) *remote {
 			_, err = conn.Write(make([]byte, 1<<16))
 		}
 		close(r.flooded)
+	})
+	var pings atomic.Int32
+	mux.HandleFunc("/_ping", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Count", fmt.Sprint(pings.Add(1)))
 	})
 	daemon := httptest.NewServer(mux)
 	t.Cleanup(daemon.Close)
@@ -105,4 +111,27 @@ func TestALostLoginIsMadeAgain(t *testing.T) {
 	r.logins[0].Close()
 	<-r.session.CloseChan()
 	r.wantCount(t, 1)
+}
+
+func TestOnlyAPlainFirstPingIsAnsweredByTheLogin(t *testing.T) {
+	for header, want := range map[string]string{"User-Agent": "12", "Node": "23"} {
+		conn, err := newRemote(t, false).Dial(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got, in := "", bufio.NewReader(conn)
+		for range 2 {
+			fmt.Fprintf(conn, "HEAD /_ping HTTP/1.1\r\nHost: a\r\n%s: b\r\n\r\n", header)
+			resp, err := http.ReadResponse(in, &http.Request{Method: http.MethodHead})
+			if err != nil {
+				t.Fatal(err)
+			}
+			got += resp.Header.Get("Count")
+		}
+
+		if got != want {
+			t.Errorf("with %s: got the pings %s, want %s", header, got, want)
+		}
+	}
 }

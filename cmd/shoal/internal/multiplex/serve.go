@@ -29,11 +29,12 @@ func Serve(ctx context.Context, in io.Reader, out io.WriteCloser, dial func(cont
 		return err
 	}
 
-	_ = conn.Close() // it only showed that the daemon is there
+	ping := fetchPing(conn)
+	_ = conn.Close() // each stream gets its own
 	if _, err := buffered.Discard(len(requestRest)); err != nil {
 		return err
 	}
-	if _, err := io.WriteString(out, acceptance); err != nil {
+	if _, err := fmt.Fprintf(out, acceptance, ping); err != nil {
 		return err
 	}
 
