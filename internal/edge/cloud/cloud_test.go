@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -91,6 +92,16 @@ func TestTheConsolesPortIsWantedWhileItIsServed(t *testing.T) {
 		if got := fmt.Sprint(wantedPorts(s.Store.Snapshot())); got != want {
 			t.Errorf("served: %t: got %s, want %s", isServed, got, want)
 		}
+	}
+}
+
+func TestNodesBehindNATAreNoTargets(t *testing.T) {
+	s := plantest.New(t)
+	s.Node("server")
+	s.Node("home", func(n *cluster.Node) { n.Uplink.NAT.Outer = netip.MustParseAddr("203.0.113.7") })
+
+	if got := readyTargets(s.Store.Snapshot()); len(got) != 1 || got[0].ID != "server" {
+		t.Errorf("got %+v, want only the server", got)
 	}
 }
 

@@ -2,6 +2,7 @@ package site
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -108,6 +109,11 @@ func publicAddrs(snap *store.Snapshot) ([]netip.Addr, error) {
 		if entry.Selects(n) && n.Status.State != swarm.NodeStateDown && !n.IsBehindNAT() {
 			advertised = append(advertised, n.Status.Addr)
 		}
+	}
+
+	if len(advertised) == 0 {
+		return nil, errors.New("every node with the edge is down or behind NAT: " +
+			"give the addresses that clients use with --address")
 	}
 
 	addrs := slices.DeleteFunc(parseAddrs(advertised), cluster.IsPrivate)

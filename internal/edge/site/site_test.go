@@ -121,6 +121,14 @@ func TestAddresses(t *testing.T) {
 		})
 		w.wantAddrs(testTTL/4, berlinAddr, "192.0.2.9")
 	})
+	simulate(t, "the router of a node behind NAT is not published", func(w *world) {
+		edit(w.paris, func(n *cluster.Node) {
+			n.Status.Addr = "203.0.113.77"
+			n.Uplink.NAT.Outer = netip.MustParseAddr(n.Status.Addr)
+		})
+		time.Sleep(testTTL)
+		w.wantAddrs(0, parisAddr, berlinAddr)
+	})
 	simulate(t, "a site without a public address keeps its last", func(w *world) {
 		edit(w.paris, func(n *cluster.Node) { n.Status.Addr = "10.0.0.1" })
 		w.wantAddrs(0, parisAddr, berlinAddr)
