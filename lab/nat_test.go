@@ -38,7 +38,6 @@ func TestUpBehindNAT(t *testing.T) {
 	lt := bootHomes(t)
 
 	lt.expect(1, up+",role=manager", "it is behind NAT", nothingChanged)
-	lt.expect(1, up+" --encrypt=false", "only encrypted tunnels", nothingChanged)
 	lt.run(up, "new worker, behind NAT", "1 manager and 2 workers", "through 3 tunnels", "relays 1 tunnel")
 	lt.expect(1, "shoal node promote node2", "behind NAT at 198.18.0.241")
 
@@ -72,6 +71,17 @@ func TestUpBehindNAT(t *testing.T) {
 	lt.check(lt.ImpairLink(t.Context(), 1, lab.Impairment{ClosedPort: 7946}))
 	lt.expect(1, up, "blocked", "addr=tailscale0")
 	lt.check(lt.ClearImpairment(t.Context(), 1))
+}
+
+// TestUpThroughForwardingNAT has machines as in two clouds: their routers pass everything, so they need no relay.
+func TestUpThroughForwardingNAT(t *testing.T) {
+	lt := bootHomes(t)
+	for home := 1; home <= 2; home++ {
+		lt.run("ip netns exec " + lab.RouterNamespace(home) + " nft 'insert rule ip router out oifname eth0 masquerade; " +
+			"add rule ip router ssh iifname eth0 dnat to 192.168.1.10'")
+	}
+
+	lt.run("shoal up root@198.18.0.1 root@198.18.0.241 root@198.18.0.242", "3 managers and 0 workers", "3 tunnels")
 }
 
 // wantPorts checks that the port of web answers on the server and in the other home, and sees its clients.

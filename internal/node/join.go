@@ -61,7 +61,10 @@ func (n *localNode) Join(ctx context.Context, r swarm.JoinRequest) error {
 
 	req.CSR = csr
 
+	var stopAnswering func()
+	req.Callback, stopAnswering = n.answerCallbacks(listen)
 	resp, root, err := n.requestMembership(ctx, remotes, token, req)
+	stopAnswering()
 	if err != nil {
 		return err
 	}

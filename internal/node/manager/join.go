@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -23,6 +26,9 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
+// callbackTimeout allows for a lost packet. The join of a node behind NAT takes that much longer.
+const callbackTimeout = 2500 * time.Millisecond
+
 // joinRoutes returns the handler for clients without a certificate. They can only ask to join.
 func (m *Manager) joinRoutes() http.Handler {
 	mux := http.NewServeMux()
@@ -32,8 +38,7 @@ func (m *Manager) joinRoutes() http.Handler {
 			return
 		}
 
-		self, isKnown := m.store.Snapshot().Node(m.cfg.NodeID)
-		isBehindNAT := isKnown && comesThroughNAT(&req, r.RemoteAddr, self.TunnelAddr())
+		req.Router = m.findRouter(r.Context(), req, r.RemoteAddr)
 		req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, r.RemoteAddr)
 
 		var out rpc.JoinResponse
@@ -46,14 +51,32 @@ func (m *Manager) joinRoutes() http.Handler {
 			return err
 		}, rpc.PathIssue, &req, &out)
 
-		out.IsBehindNAT = isBehindNAT
+		out.IsBehindNAT = req.Router.IsValid()
 		rpc.Respond(w, out, err)
 	})
 
 	return mux
 }
 
-// comesThroughNAT reports whether a request from remote is that of a node which others cannot call. own is this
+// findRouter returns the address of the NAT that hides a joining node, or zero if others can call the node.
+func (m *Manager) findRouter(ctx context.Context, req rpc.JoinRequest, remote string) netip.Addr {
+	snap := m.store.Snapshot()
+	self, isKnown := snap.Node(m.cfg.NodeID)
+	if !isKnown || snap.Swarm() == nil || !comesThroughNAT(&req, remote, self.TunnelAddr()) {
+		return netip.Addr{}
+	}
+
+	// Only a valid token makes the manager call anybody.
+	req.AdvertiseAddr = completeAddr(req.AdvertiseAddr, remote)
+	if _, err := roleForToken(snap.Swarm(), req.Token); err == nil && canCallBack(ctx, &req) {
+		return netip.Addr{}
+	}
+
+	source, _ := netip.ParseAddrPort(remote)
+	return source.Addr().Unmap()
+}
+
+// comesThroughNAT reports whether a request from remote is that of a node which others may fail to call. own is this
 // manager's tunnel address. A node that names an address is believed, unless that is private and the swarm is not.
 func comesThroughNAT(req *rpc.JoinRequest, remote string, own netip.Addr) bool {
 	source, _ := netip.ParseAddrPort(remote)
@@ -66,6 +89,43 @@ func comesThroughNAT(req *rpc.JoinRequest, remote string, own netip.Addr) bool {
 	advertised, _ := netip.ParseAddrPort(req.AdvertiseAddr)
 	named := cmp.Or(req.DataPathAddr, advertised.Addr())
 	return !named.IsValid() || named.IsPrivate() && !cluster.IsPrivate(from) && !cluster.IsPrivate(own)
+}
+
+// canCallBack reports whether a joining node answers at the address that its tunnels would get, as it does behind a
+// cloud's one-to-one NAT. A router that answers by itself does not know the word.
+func canCallBack(ctx context.Context, req *rpc.JoinRequest) bool {
+	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
+	defer cancel()
+
+	advertised, _ := netip.ParseAddrPort(req.AdvertiseAddr)
+	addr := cmp.Or(req.DataPathAddr, advertised.Addr())
+
+	var calls sync.WaitGroup
+	var hasAnswered atomic.Bool
+	for _, port := range req.Callback.Ports {
+		calls.Go(func() {
+			if port != 0 && answersWith(ctx, netip.AddrPortFrom(addr, port), req.Callback.Word) {
+				hasAnswered.Store(true)
+				cancel()
+			}
+		})
+	}
+
+	calls.Wait()
+	return hasAnswered.Load()
+}
+
+// answersWith reports whether the listener at addr sends word and nothing else.
+func answersWith(ctx context.Context, addr netip.AddrPort, word string) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr.String())
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
+	got, err := io.ReadAll(io.LimitReader(conn, int64(len(word))+1))
+	return err == nil && word != "" && string(got) == word
 }
 
 // completeAddr fills in a missing host from remote, and a missing port with the default.
@@ -112,6 +172,9 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 		node, err := newNodeRecord(id, role, req)
 		if err != nil {
 			return err
+		}
+		if req.Router.IsValid() && role == swarm.NodeRoleWorker && tx.ManagersSupport(cluster.Level5) {
+			node.Uplink.NAT.Outer = req.Router // so that nobody promotes it before its first report
 		}
 
 		out, err = m.newJoinResponse(tx.Snapshot, node, req)

@@ -1,6 +1,8 @@
 package manager
 
 import (
+	"io"
+	"net"
 	"net/netip"
 	"testing"
 
@@ -29,5 +31,28 @@ func TestComesThroughNAT(t *testing.T) {
 
 	if comesThroughNAT(&rpc.JoinRequest{}, router+":40000", netip.MustParseAddr(server)) {
 		t.Error("an older node, which names no addresses, counts as behind NAT")
+	}
+}
+
+func TestCanCallBack(t *testing.T) {
+	for answer, want := range map[string]bool{"word": true, "words": false, "a router": false, "": false} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { l.Close() })
+
+		go func() {
+			if conn, err := l.Accept(); err == nil {
+				_, _ = io.WriteString(conn, answer)
+				conn.Close()
+			}
+		}()
+
+		callback := rpc.Callback{Ports: [2]uint16{0, netip.MustParseAddrPort(l.Addr().String()).Port()}, Word: "word"}
+		req := &rpc.JoinRequest{AdvertiseAddr: "127.0.0.1:2377", Callback: callback}
+		if got := canCallBack(t.Context(), req); got != want {
+			t.Errorf("answer %q: got %v, want %v", answer, got, want)
+		}
 	}
 }

@@ -69,6 +69,16 @@ type JoinRequest struct {
 	Level int
 	// Addrs are the host's own addresses, from level 5.
 	Addrs []netip.Addr `json:",omitempty"`
+	// Callback is offered from level 5.
+	Callback Callback `json:"Callback,omitzero"`
+	// Router is set by the manager that the node has called, if the node is behind NAT.
+	Router netip.Addr `json:"Router,omitzero"`
+}
+
+// Callback says how to recognize a joining node: it sends Word to whoever connects to one of its Ports.
+type Callback struct {
+	Ports [2]uint16 // 0 for one that it could not open
+	Word  string
 }
 
 // JoinResponse holds a new node's certificate and initial state.
@@ -85,7 +95,7 @@ type JoinResponse struct {
 	// UnlockKey and LockVersion are the autolock key and its version. Only managers receive them.
 	UnlockKey   []byte `json:",omitempty"`
 	LockVersion uint64 `json:",omitempty"`
-	// IsBehindNAT means that the node has called through a router, and has named no address that others can call.
+	// IsBehindNAT means that the node has called through a router, and could not be called back.
 	IsBehindNAT bool `json:",omitempty"`
 }
 

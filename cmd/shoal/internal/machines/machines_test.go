@@ -164,7 +164,7 @@ func TestAssignRoles(t *testing.T) {
 		{"a,role=worker", 0, "needs a manager"},
 	} {
 		machines := newMachines(t, tt.args)
-		err := assignRoles(machines, tt.managers)
+		err := assignRoles(filterBare(machines), tt.managers)
 		got := ""
 		for _, m := range machines {
 			got += fmt.Sprintf("%.1s", m.joinsAs)

@@ -2,12 +2,18 @@ package machines
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -15,7 +21,7 @@ import (
 const sameNetworkBits = 16
 
 // guessNAT marks the machines that have only private addresses, if the swarm is at one that is not. s is nil for a new
-// swarm. The guess chooses roles; the manager sees the truth when a machine joins.
+// swarm. The guess chooses the founder; [upRun.settleNAT] learns the truth.
 func guessNAT(machines []*machine, s *swarmView) {
 	var swarmAddr netip.Addr
 	var serverAddrs []netip.Addr
@@ -41,18 +47,73 @@ func guessNAT(machines []*machine, s *swarmView) {
 	}
 }
 
-// checkNAT refuses what a new machine cannot do behind NAT.
+// checkNAT refuses a founder behind NAT, which would give the swarm its private address. Other managers are tried when
+// they join.
 func (u *upRun) checkNAT(m *machine) error {
-	const forwarded = "if its router forwards the swarm's ports, add ,addr=OUTER-IP"
-	switch {
-	case !m.seemsBehindNAT || u.force:
+	if !m.seemsBehindNAT || u.force || u.swarm != nil || m != founder(u.machines) {
 		return nil
-	case m.joinsAs == swarm.NodeRoleManager:
-		return errors.New("it is behind NAT, and every node must be able to call a manager\n" +
-			"remove role=manager; or, " + forwarded)
-	case u.swarm == nil && u.encrypt != nil && !*u.encrypt:
-		return errors.New("it is behind NAT, which only encrypted tunnels pass\n" +
-			"remove --encrypt=false; or, " + forwarded)
+	}
+
+	return errors.New("it is behind NAT, and every node must be able to call a manager\n" +
+		"remove role=manager; or, if its router forwards the swarm's ports, add ,addr=OUTER-IP")
+}
+
+// settleNAT joins the machines that are workers only by [guessNAT]. If the manager can call one after all, as through a
+// cloud's NAT, all get the roles that they would have had without the guess.
+func (u *upRun) settleNAT(ctx context.Context) error {
+	joining := filterBare(u.machines)
+	for _, m := range joining {
+		if m.fixedRole() == m.role {
+			continue
+		}
+		if err := u.addMachine(ctx, m); err != nil {
+			return err
+		}
+
+		e, err := encrypt.Describe(ctx, managerCli{u.cli, u.swarm.api})
+		if err != nil && !daemon.LacksRoute(err) {
+			return err
+		}
+		m.seemsBehindNAT = err == nil && slices.Contains(e.BehindNAT, nodeName(*u.swarm.node(m.facts.NodeID)))
+	}
+
+	if len(filterBare(joining)) == len(joining) { // there was no guess
+		return nil
+	}
+	if err := assignRoles(joining, len(u.swarm.managers())); err != nil {
+		return err
+	}
+
+	for _, m := range joining {
+		if m.isBare() || m.joinsAs != swarm.NodeRoleManager {
+			continue
+		}
+		if err := u.promote(ctx, m); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+func (u *upRun) promote(ctx context.Context, m *machine) error {
+	err := setup.Poll(ctx, requestTimeout, func(ctx context.Context) error { // a new node's record still changes
+		got, err := u.swarm.api.NodeInspect(ctx, m.facts.NodeID, client.NodeInspectOptions{})
+		if err != nil {
+			return err
+		}
+
+		n := got.Node
+		n.Spec.Role = swarm.NodeRoleManager
+		_, err = u.swarm.api.NodeUpdate(ctx, n.ID, client.NodeUpdateOptions{Version: n.Version, Spec: n.Spec})
+		return err
+	})
+	if err != nil {
+		return errorOn(m.name(), fmt.Errorf("%w\nrun: shoal node promote %s", err, m.hostname))
+	}
+	if err := u.waitReady(ctx, m); err != nil {
+		return err
+	}
+
+	u.report(m, "can be called after all, and became a manager")
+	return errorOn(m.name(), m.refreshMembership(ctx))
 }

@@ -85,15 +85,16 @@ func (m *machine) foreignSwarmError(chosen *swarmView) error {
 		"to use its swarm, run: shoal up USER@MANAGER", text)
 }
 
-// assignRoles sets the role in which each bare machine joins a swarm that has this many managers. It aims for three
+// filterBare returns the machines that are in no swarm.
+func filterBare(machines []*machine) []*machine {
+	return slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return !m.isBare() })
+}
+
+// assignRoles sets the role in which each machine joins a swarm that has this many managers. It aims for three
 // managers, and otherwise adds none beyond the first, because two are less available than one.
 func assignRoles(machines []*machine, managers int) error {
 	var undecided []*machine
 	for _, m := range machines {
-		if !m.isBare() {
-			continue
-		}
-
 		m.joinsAs = m.fixedRole()
 		switch m.joinsAs {
 		case swarm.NodeRoleManager:

@@ -249,7 +249,7 @@ func (u *upRun) plan(ctx context.Context) error {
 	}
 
 	guessNAT(u.machines, u.swarm)
-	if err := assignRoles(u.machines, managers); err != nil {
+	if err := assignRoles(filterBare(u.machines), managers); err != nil {
 		return err
 	}
 
@@ -368,21 +368,30 @@ func (u *upRun) formSwarm(ctx context.Context) error {
 		u.report(m, "created the swarm at %s", m.membership.NodeAddr)
 	}
 
+	if err := u.settleNAT(ctx); err != nil {
+		return err
+	}
+
 	for _, m := range u.machines {
-		if m.isBare() {
-			if err := m.join(ctx, u.swarm); err != nil {
-				return errorOn(m.name(), u.adviseOnJoin(err))
-			}
-
-			u.report(m, "joined as a %s", m.joinsAs)
-		}
-
-		if err := u.waitReady(ctx, m); err != nil {
+		if err := u.addMachine(ctx, m); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// addMachine joins the machine unless it is a member, and waits until it is ready.
+func (u *upRun) addMachine(ctx context.Context, m *machine) error {
+	if m.isBare() {
+		if err := m.join(ctx, u.swarm); err != nil {
+			return errorOn(m.name(), u.adviseOnJoin(err))
+		}
+
+		u.report(m, "joined as a %s", m.joinsAs)
+	}
+
+	return u.waitReady(ctx, m)
 }
 
 func (u *upRun) waitReady(ctx context.Context, m *machine) error {
