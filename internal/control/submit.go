@@ -94,6 +94,13 @@ func (c *Control) submit(ctx context.Context, sub *submission) (*shoalapi.Submit
 		return reconstructSubmitted(m.Store.Snapshot(), sub, id)
 	}
 
+	if sub.OnlyRepeats {
+		made.out.Versions = map[string]uint64{}
+		for _, s := range m.Store.Snapshot().StackServices(sub.stack) {
+			made.out.Versions[s.Spec.Name] = s.Version.Index
+		}
+	}
+
 	seen := map[string]bool{}
 	made.out.Warnings = slices.DeleteFunc(made.out.Warnings, func(warning string) bool {
 		isRepeated := seen[warning]

@@ -91,6 +91,8 @@ type Submitted struct {
 	ID     string
 	// IsUnchanged means that nothing was left to do.
 	IsUnchanged bool `json:",omitempty"`
+	// Versions answers OnlyRepeats with those of the stack's services, by name.
+	Versions map[string]uint64 `json:",omitempty"`
 	// RolledBackTo is the number that a rollback has chosen.
 	RolledBackTo int `json:",omitempty"`
 	// Actions has Docker's lines, such as "Creating service shop_web".

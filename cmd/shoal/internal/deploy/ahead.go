@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
@@ -55,9 +57,20 @@ func (d *Deployment) tryRepeat(ctx context.Context) bool {
 		return false
 	}
 
-	result, err := d.submit(daemon.WithReadAhead(ctx), forRepeat) // the answers in ctx stay true
-	if err == nil {
-		d.repeated = &result
+	result, err := d.submit(daemon.WithReadAhead(ctx), forRepeat) // keeps the answers in ctx
+	if err != nil {
+		return false
 	}
-	return err == nil
+
+	if !maps.EqualFunc(d.current, result.Versions, isSettledAt) {
+		daemon.DropReadAhead(ctx)
+	}
+	d.repeated = &result
+	return true
+}
+
+// isSettledAt reports whether a service was read at this version, and with all its tasks running.
+func isSettledAt(s swarm.Service, version uint64) bool {
+	tasks := s.ServiceStatus
+	return s.Version.Index == version && tasks != nil && tasks.RunningTasks == tasks.DesiredTasks
 }

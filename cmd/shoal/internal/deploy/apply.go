@@ -44,7 +44,11 @@ func (d *Deployment) Apply(ctx context.Context) error {
 			return err
 		}
 
-		d.progress.Printf("Revision %d has come between: planning again.", deployed.Latest(d.state).Number)
+		if latest := deployed.Latest(d.state).Number; latest > 0 {
+			d.progress.Printf("Revision %d has come between: planning again.", latest)
+		} else {
+			d.progress.Printf("The stack was removed meanwhile: planning again.")
+		}
 		if err := runSteps(ctx, d.checkDeployed, d.checkPlan); err != nil {
 			return err
 		}
