@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/edge/routes"
 )
 
 var previewRules = cluster.PreviewSpec{Domain: "preview.test", Max: 2, TTL: time.Hour}
@@ -174,4 +175,29 @@ func TestBranchesAndTimeEndPreviews(t *testing.T) {
 				snap.Count(cluster.KindCertificate), snap.Count(cluster.KindImage))
 		}
 	})
+}
+
+func TestPreviewsShareAWildcard(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.put(store.Create(&cluster.DNSZone{ID: "preview.test", Spec: cluster.DNSZoneSpec{Name: "preview.test"}}))
+	w.want(w.deploy(w.root, "shop--a_web", label("shoal.http", "web-a.preview.test")), "")
+
+	if got := routes.Build(w.Replica()).CertificateHosts(); !got["*.preview.test"] || got["web-a.preview.test"] {
+		t.Errorf("got certificates for %v, want the wildcard in place of the host", got)
+	}
+}
+
+func TestAPreviewRunsOnlyPushedImagesOfItsParent(t *testing.T) {
+	w := newPreviewSwarm(t)
+	for digit, isPushed := range map[string]bool{"1": true, "2": false} {
+		id := "sha256:" + strings.Repeat(digit, 64)
+		w.put(store.Create(&cluster.Image{ID: id, Stack: "shop", Pushed: isPushed}))
+
+		for _, ctx := range []context.Context{w.holding("previewer:shop"), w.root} {
+			err := w.deploy(ctx, "shop--a_web", onContainer(`"Image":"swarm.alt/shop/web@`+id+`"`))
+			if (err == nil) != isPushed {
+				t.Errorf("pushed %v: got %v", isPushed, err)
+			}
+		}
+	}
 }
