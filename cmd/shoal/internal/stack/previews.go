@@ -290,7 +290,7 @@ func removePreviewsFirst(rm *cobra.Command, dockerCLI *dryrun.Cli) {
 
 		var ended, others []string
 		for _, stack := range args {
-			var err error = errdefs.ErrNotFound
+			err := error(errdefs.ErrNotFound)
 			if strings.Contains(stack, "--") {
 				_, err = deploy.FetchPreview(ctx, dockerCLI, stack)
 			}

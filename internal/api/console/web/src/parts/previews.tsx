@@ -1,7 +1,7 @@
 import { timestamp } from "../format";
 import { link } from "../router";
 import type { Stack } from "../wire";
-import { Badge, Remark, Section } from "./basics";
+import { Badge, Remark, Section, toneOf } from "./basics";
 import { Table } from "./table";
 
 /** Lists a stack's previews or, on the page of one, describes that. */
@@ -26,7 +26,7 @@ export function PreviewsSection({ stack }: { stack: Stack }) {
               </>
             ),
           },
-          { title: "State", cell: (p) => <Badge state={p.State} /> },
+          { title: "State", cell: (p) => <Badge state={p.State} tone={toneOf(p.State === "live" ? "ok" : p.State)} /> },
           {
             title: "Address",
             cell: (p) =>
@@ -38,7 +38,7 @@ export function PreviewsSection({ stack }: { stack: Stack }) {
                 </p>
               )),
           },
-          { title: "Ends", kind: "text", cell: (p) => timestamp(p.EndsAt) },
+          { title: "Ends", kind: "text", cell: (p) => timestamp(p.EndsAt).slice(0, 16) },
         ]}
       />
     </Section>
