@@ -139,7 +139,8 @@ func (r *Run) Question() string {
 	if r.IsDrill() {
 		return "The drill puts the swarm's secrets and data on these machines. Go on?"
 	}
-	return "No old manager answers. Make sure that all old machines are off. Restore?"
+	return "No old manager answers, but a locked or cut-off one would not.\n" +
+		"Make sure that all old machines are off. Restore?"
 }
 
 // Begin makes the machine that has planned the swarm's first manager.
