@@ -186,6 +186,8 @@ func describeResult(s *swarm.Service, tasks []swarm.Task) string {
 	})
 
 	switch {
+	case cluster.Scheduled(&s.Spec) && s.Spec.Labels[cluster.LabelSuspend] == "true":
+		return "suspended"
 	case cluster.Scheduled(&s.Spec):
 		return "scheduled"
 	case status.IsJob(s), hasCompleted && !status.RestartsAlways(s) && strings.HasPrefix(count, "0/"):

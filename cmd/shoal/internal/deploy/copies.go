@@ -148,6 +148,9 @@ func (d *Deployment) sendCopies(ctx context.Context) error {
 
 // explainBind prints what becomes of a bind if that is new, and whenever tasks that may have written to a copy end.
 func (d *Deployment) explainBind(c files.Choice, isNew bool) {
+	if isNew && slices.Contains(d.preview.Copied, c.Mount.Source) {
+		c.Note = c.Bind.Target + " begins with a copy of production's data"
+	}
 	if isNew || c.LosesWrites() {
 		d.note(d.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
 	}

@@ -92,7 +92,11 @@ func (d *Deployment) openPreview(ctx context.Context) error {
 
 	err = daemon.SendJSON(ctx, d.cli, http.MethodPost, shoalapi.PathPreviews, d.opts.Preview, &d.preview)
 	d.opts.Compose.Preview, d.opts.Prune = &d.preview, len(d.opts.Services) == 0
-	return daemon.WithoutPreamble(daemon.ExplainOldManager(err, PreviewFeature))
+	err = daemon.WithoutPreamble(daemon.ExplainOldManager(err, PreviewFeature))
+	if errdefs.IsInvalidArgument(err) || errdefs.IsNotFound(err) || errdefs.IsConflict(err) {
+		return errors.New(progress.Wrap(err.Error(), "  "))
+	}
+	return err
 }
 
 // recognizePreview keeps production's values from a preview that is named as a stack, as in the console.

@@ -204,6 +204,7 @@ func showPreviews(ctx context.Context, dockerCLI command.Cli, parent, format str
 		switch rules, err := fetchPreviewRules(ctx, dockerCLI, parent); { // only admins see them
 		case err == nil:
 			printPreviewRules(w, rules)
+		case len(all) > 0 && all[0].ID == parent:
 		case errdefs.IsNotFound(err):
 			fmt.Fprintf(w, "Previews of stack %s are off.\n", parent)
 		case len(all) == 0:

@@ -145,7 +145,7 @@ func shrinkService(spec *swarm.ServiceSpec) (lost []string) {
 		lost = append(lost, "reservations")
 	}
 	if cluster.Scheduled(spec) {
-		spec.Labels["shoal.schedule.suspend"] = "true"
+		spec.Labels[cluster.LabelSuspend] = "true"
 		lost = append(lost, "schedule")
 	}
 	if len(spec.TaskTemplate.ContainerSpec.Secrets) > 0 {
@@ -174,7 +174,8 @@ func fitVolumes(p *cluster.Preview, c *swarm.ContainerSpec) (lost []string) {
 		}
 
 		o := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
-		if m.Source != p.OwnName(m.Source) || o.DriverConfig != nil {
+		isReplaced := m.Source != p.OwnName(m.Source) || o.DriverConfig != nil
+		if isReplaced && !slices.Contains(p.Copied, p.OwnName(m.Source)) {
 			lost = append(lost, "volume "+p.ShortName(m.Source))
 		} else if len(cluster.SettingLabels(m)) > 0 {
 			lost = append(lost, "backups or copies")
