@@ -52,8 +52,14 @@ func findScrubbed(snap *store.Snapshot, parent string, rules cluster.PreviewSpec
 // service's replicas it takes the first.
 func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*cluster.Volume, error) {
 	rules := snap.PreviewRules(p.Parent)
-	if _, err := findScrubbed(snap, p.Parent, rules); err != nil {
+	scrubbed, err := findScrubbed(snap, p.Parent, rules)
+	if err != nil {
 		return nil, err
+	}
+
+	var toScrub []string
+	for _, s := range scrubbed {
+		toScrub = append(toScrub, homes.Names(homes.NextTask(s, 1))...)
 	}
 
 	copies := map[string]*cluster.Volume{} // by the ID of the original
@@ -67,6 +73,8 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 				continue
 			case v == nil, slices.Contains(rules.Empty, p.ShortName(v.Name)), slices.Contains(rules.Empty, v.Name):
 				continue
+			case slices.Contains(toScrub, v.Name) && scrubbed[p.ShortName(s.Spec.Name)] == nil:
+				continue // it may be a namesake on another node, which no step would meet
 			}
 			if err := checkCopyable(snap, v); err != nil {
 				return nil, err

@@ -201,3 +201,27 @@ func TestAPreviewRunsOnlyPushedImagesOfItsParent(t *testing.T) {
 		}
 	}
 }
+
+func TestNoUnscrubbedNamesakeIsCopied(t *testing.T) {
+	w := newPreviewSwarm(t)
+	for _, name := range []string{"shop_one", "shop_two"} {
+		n := &cluster.Node{Level: cluster.Level5}
+		n.ID = name
+		w.put(store.Create(n))
+		w.want(w.deploy(w.root, name, withVolume("shop_data", "")), "")
+
+		v := &cluster.Volume{ID: name, Name: "shop_data", Home: n.ID}
+		v.Owners, v.Users = []string{"stack shop"}, []cluster.VolumeUser{{Service: name, Slot: 1}}
+		w.put(store.Create(v))
+	}
+
+	rules := previewRules
+	rules.Scrub = map[string]string{"one": "true"}
+	w.want(w.SetPreviewRules(w.root, "shop", rules), "")
+	w.want(errorOf(w.OpenPreview(w.root, shoalapi.PreviewRequest{Parent: "shop", Name: "b", IsRehearsal: true})), "")
+
+	copies := slices.Collect(w.Replica().VolumesByName("shop--b_data"))
+	if len(copies) != 1 || copies[0].Origin.Volume != "shop_one" {
+		t.Errorf("got %d copies, want only the one that is scrubbed", len(copies))
+	}
+}
