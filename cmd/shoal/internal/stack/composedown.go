@@ -51,7 +51,7 @@ func (p *project) runDown(cmd *cobra.Command) error {
 
 	exists, err := p.isDeployed(ctx)
 	var doomed []volume.OnNode
-	if err == nil && isSet(cmd.Flags(), "volumes") {
+	if err == nil && isSet(cmd.Flags(), "volumes") && !mayBePreview(ctx, p.cli, p.name) {
 		doomed, err = p.chooseVolumes(ctx)
 	}
 	if err != nil {
@@ -63,7 +63,7 @@ func (p *project) runDown(cmd *cobra.Command) error {
 	}
 
 	if !isSet(cmd.Flags(), "yes") {
-		if err := confirm(ctx, p.cli, wordRemoval(p.name, doomed), "--yes"); err != nil {
+		if err := confirm(ctx, p.cli, wordRemoval(ctx, p.cli, p.name, doomed), "--yes"); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,10 @@ func (p *project) isDeployed(ctx context.Context) (bool, error) {
 	return len(revisions) > 0, err
 }
 
-func wordRemoval(stack string, doomed []volume.OnNode) string {
+func wordRemoval(ctx context.Context, dockerCLI *dryrun.Cli, stack string, doomed []volume.OnNode) string {
+	if mayBePreview(ctx, dockerCLI, stack) {
+		return "Remove preview " + stack + " with its volumes?"
+	}
 	if len(doomed) == 0 {
 		return "Remove stack " + stack + "? Its volumes stay."
 	}

@@ -283,6 +283,16 @@ func addPreviewsToList(ls *cobra.Command, dockerCLI command.Cli) {
 	}
 }
 
+// mayBePreview reports whether a stack is a preview, or has such a name and the swarm does not answer.
+func mayBePreview(ctx context.Context, dockerCLI command.Cli, stack string) bool {
+	if !strings.Contains(stack, "--") {
+		return false
+	}
+
+	_, err := deploy.FetchPreview(ctx, dockerCLI, stack)
+	return !errdefs.IsNotFound(err) && !errdefs.IsNotImplemented(err)
+}
+
 // removePreviewsFirst makes `stack rm` leave previews to the swarm, which also deletes their volumes.
 func removePreviewsFirst(rm *cobra.Command, dockerCLI *dryrun.Cli) {
 	run := rm.RunE
@@ -291,11 +301,7 @@ func removePreviewsFirst(rm *cobra.Command, dockerCLI *dryrun.Cli) {
 
 		var ended, others []string
 		for _, stack := range args {
-			err := error(errdefs.ErrNotFound)
-			if strings.Contains(stack, "--") {
-				_, err = deploy.FetchPreview(ctx, dockerCLI, stack)
-			}
-			if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
+			if !mayBePreview(ctx, dockerCLI, stack) {
 				others = append(others, stack)
 				continue
 			}

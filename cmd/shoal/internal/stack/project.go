@@ -50,7 +50,7 @@ func defaultToFolder(c *cobra.Command, cli *dryrun.Cli) {
 			return fmt.Errorf("%w\n\nName a stack, or change to a folder with a compose.yaml", checkArgs(cmd, args))
 		}
 		if err == nil && cmd.Name() == "rm" {
-			err = confirm(cmd.Context(), cli, "Remove stack "+stack+"? Its volumes stay.", "naming the stack")
+			err = confirm(cmd.Context(), cli, wordRemoval(cmd.Context(), cli, stack, nil), "naming the stack")
 		}
 		if err != nil {
 			return err
