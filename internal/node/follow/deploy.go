@@ -314,14 +314,14 @@ func (d *deploy) noteFetched(ctx context.Context, subject string) {
 
 // chooseOrder decides what becomes of a loaded stack. It returns nil, and ends the child, if that has a result.
 func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.ChildOrder {
-	var order shoalapi.ChildOrder
+	var next shoalapi.ChildOrder
 	d.write(ctx, func(s *cluster.FollowStatus) {
 		if s.Digest != digest {
 			s.Digest, s.Changed = digest, s.Tried
 		}
 
-		order.Apply = s.Changed.State == cluster.FollowDeploying
-		order.Revision, d.warnings = s.Changed.Revision, s.Changed.Warnings
+		next.Apply = s.Changed.State == cluster.FollowDeploying
+		next.Revision, d.warnings = s.Changed.Revision, s.Changed.Warnings
 		d.isSettled = s.Changed.State.Ended()
 		if d.isSettled {
 			s.Tried = s.Changed
@@ -334,7 +334,7 @@ func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.Child
 		d.stop()
 		return nil
 	}
-	return &order
+	return &next
 }
 
 func (d *deploy) writeResult(ctx context.Context, result cluster.FollowResult) {
