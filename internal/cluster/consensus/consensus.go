@@ -153,6 +153,8 @@ func Open(cfg Config) (_ *Consensus, err error) {
 		return nil, errors.Join(fmt.Errorf("starting raft: %w", err), c.transport.Close())
 	}
 
+	go c.transport.receive(logs)
+
 	if s, err := c.Servers(); err == nil && isSoleVoter(s, cfg.NodeID) {
 		c.checkHeartbeatNow()
 	}

@@ -22,8 +22,9 @@ const peerGoneTimeout = 2 * rpcTimeout
 // size of requests, paces heartbeats, and detects when an unreachable member returns.
 type transport struct {
 	raft.Transport
-	idle idleGate
-	beat beatGate
+	idle  idleGate
+	beat  beatGate
+	inbox chan raft.RPC // unbuffered, so Raft has finished a request when it takes the next
 
 	mu          sync.Mutex
 	peers       map[raft.ServerID]contact
@@ -51,6 +52,7 @@ var _ raft.WithPreVote = (*transport)(nil)
 func newTransport(inner raft.Transport) *transport {
 	return &transport{
 		Transport:   inner,
+		inbox:       make(chan raft.RPC),
 		peers:       map[raft.ServerID]contact{},
 		heartbeats:  map[raft.ServerID]heartbeatState{},
 		addrChanged: make(chan struct{}),
