@@ -17,7 +17,7 @@ func (m *Machine) servesAsDocker(cfg daemonConfig) bool {
 	return dockersocket.IsClaimed(m.path(dockersocket.Path), m.toolsSocket(cfg))
 }
 
-// findSocketObstacle says what keeps Shoal from the path of Docker's socket, with the way out, or "".
+// findSocketObstacle returns what keeps Shoal from the path of Docker's socket, with the way out, or "".
 func (m *Machine) findSocketObstacle(ctx context.Context, cfg daemonConfig) string {
 	const switchOff = "\nmove what it runs with 'shoal takeover', and then\n" +
 		"run there: systemctl disable --now docker.service docker.socket"

@@ -34,7 +34,7 @@ type Facts struct {
 	Dormant bool `json:",omitempty"`
 	// Docker is nil unless the machine is in a Docker swarm.
 	Docker *DockerNode `json:",omitempty"`
-	// ServesAsDocker means that the path of Docker's socket is the daemon's. SocketObstacle says why it must not be.
+	// ServesAsDocker means that the path of Docker's socket is the daemon's. SocketObstacle is a reason against.
 	ServesAsDocker bool   `json:",omitempty"`
 	SocketObstacle string `json:",omitempty"`
 	// EncryptedPort is the port for volumes and encrypted networks that a new node would have.
