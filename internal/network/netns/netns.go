@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"runtime"
+	"sync/atomic"
 
 	vnetns "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
@@ -97,13 +98,31 @@ func Remove(path string) error {
 	return nil
 }
 
+// homeHandle is the namespace of every thread that is not locked. It stays open.
+var homeHandle atomic.Pointer[vnetns.NsHandle]
+
+// home returns homeHandle. The calling thread must be locked, and still be in that namespace.
+func home() (vnetns.NsHandle, error) {
+	if homeHandle.Load() == nil {
+		handle, err := vnetns.Get()
+		if err != nil {
+			return handle, err
+		}
+		if !homeHandle.CompareAndSwap(nil, &handle) {
+			_ = handle.Close()
+		}
+	}
+
+	return *homeHandle.Load(), nil
+}
+
 // onLockedThread runs fn on a locked thread and then restores the thread's namespace. If that fails, the thread stays
 // locked, so the runtime discards it when the goroutine exits.
 func onLockedThread(fn func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		original, err := vnetns.Get()
+		original, err := home()
 		if err != nil {
 			done <- err
 			return
@@ -114,7 +133,6 @@ func onLockedThread(fn func() error) error {
 			runtime.UnlockOSThread()
 		}
 
-		_ = original.Close()
 		done <- err
 	}()
 

@@ -118,14 +118,14 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 		}
 	}
 
-	redirect := func() error {
-		err := redirectDNS(ns, sb.dnsPorts, sb.ownNameRules())
+	redirect := func(c *ruleset.Conn) error {
+		err := redirectDNS(c, sb.dnsPorts, sb.ownNameRules())
 		if errors.Is(err, unix.ENOENT) { // the kernel lacks nft_socket
-			return redirectDNS(ns, sb.dnsPorts, nil)
+			return redirectDNS(c, sb.dnsPorts, nil)
 		}
 		return err
 	}
-	if err := sb.writeRules(ns, redirect); err != nil {
+	if err := sb.rulesBaseline.Write(ns, sandboxTables(), redirect); err != nil {
 		return fmt.Errorf("name server: %w", err)
 	}
 
@@ -202,7 +202,7 @@ func portOf(a net.Addr) uint16 {
 
 // redirectDNS replaces the DNAT rules that send 127.0.0.11:53 to a UDP and a TCP port. The rules for the
 // container's own name share their table and transaction.
-func redirectDNS(ns *netns.Namespace, ports [2]uint16, ownName []rule.Rule) error {
+func redirectDNS(c *ruleset.Conn, ports [2]uint16, ownName []rule.Rule) error {
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
 	toServer, toPort := rule.IPv4.Dest().Is(addr), rule.DestPort.Is(rule.Port(dnsPort))
 	redirect := func(port uint16) rule.Part {
@@ -221,7 +221,7 @@ func redirectDNS(ns *netns.Namespace, ports [2]uint16, ownName []rule.Rule) erro
 		w.AddBaseChain("own-name", ruleset.NAT(ruleset.Prerouting, ruleset.DestNAT+10), ownName)
 	}
 
-	return ruleset.Commit(ns, &b)
+	return c.Commit(&b)
 }
 
 // stopDNS stops the sandbox's DNS server. The caller must hold sb.mu.

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/ruleset"
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
@@ -480,12 +481,12 @@ func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 	}
 	defer ns.Close()
 
-	write := func() error { return virtual.Apply(ns, vips) }
+	write := func(c *ruleset.Conn) error { return virtual.Apply(c, vips) }
 	if sb.vipsApplied {
-		write = func() error { return virtual.Change(ns, sb.vips, vips) }
+		write = func(c *ruleset.Conn) error { return virtual.Change(c, sb.vips, vips) }
 	}
 
-	if err := sb.writeRules(ns, write); err != nil {
+	if err := sb.rulesBaseline.Write(ns, sandboxTables(), write); err != nil {
 		return fmt.Errorf("virtual addresses of container %s: %w", sb.ID, err)
 	}
 

@@ -23,28 +23,6 @@ func sandboxTables() []ruleset.Table {
 	return append(virtual.Tables(), dnsTable)
 }
 
-// writeRules calls write and records the result as the new baseline. If the rules had drifted before, the baseline
-// stays invalid, so that the next repair rewrites them all. The caller must hold sb.mu.
-//
-// write runs outside the namespace: on a locked thread, each of the kernel's acknowledgements costs a thread switch.
-func (sb *sandbox) writeRules(ns *netns.Namespace, write func() error) error {
-	var intact bool
-	err := ns.Do(func() (err error) {
-		intact, err = sb.rulesBaseline.Intact(sandboxTables())
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	sb.rulesBaseline.Invalidate()
-	if err := write(); err != nil || !intact {
-		return err
-	}
-
-	return ns.Do(sb.rulesBaseline.Record)
-}
-
 // invalidateDriftedRules makes the next applyVIPs and ensureDNS rewrite their rules if another program has changed
 // them. The caller must hold sb.mu.
 func (sb *sandbox) invalidateDriftedRules(ns *netns.Namespace) error {

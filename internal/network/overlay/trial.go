@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/network/balance"
 	"shoal.dev/shoal/internal/network/framefilter"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/ruleset"
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
@@ -113,12 +114,18 @@ func (k *Kernel) tryRules(ctx context.Context) error {
 		return err
 	}
 
-	task := state.Mesh.Ports[0].Backends[0].Addr
-	vips := []network.VIP{{Addr: task.Next(), Backends: []netip.Addr{task}, Sticky: true}}
-	if err := virtual.Apply(k.host, vips); err != nil {
+	conn, err := ruleset.Connect(k.host)
+	if err != nil {
 		return err
 	}
-	if err := redirectDNS(k.host, [2]uint16{dnsPort, dnsPort}, nil); err != nil {
+	defer conn.Close()
+
+	task := state.Mesh.Ports[0].Backends[0].Addr
+	vips := []network.VIP{{Addr: task.Next(), Backends: []netip.Addr{task}, Sticky: true}}
+	if err := virtual.Apply(conn, vips); err != nil {
+		return err
+	}
+	if err := redirectDNS(conn, [2]uint16{dnsPort, dnsPort}, nil); err != nil {
 		return err
 	}
 

@@ -35,6 +35,8 @@ type Element struct {
 	Key, Value []byte
 	// Goto is the value in a map of [TypeVerdict]: the name of a chain.
 	Goto string
+	// Returns makes that a [Jump].
+	Returns bool
 	// End marks the first key behind a range.
 	End bool
 	// Packets and Bytes are what [Field.CountIn] has counted, and Expires is what is left of the set's timeout.

@@ -266,6 +266,10 @@ func encodeElement(e rule.Element) []byte {
 		attrs = append(attrs, nested(unix.NFTA_SET_ELEM_DATA, attribute(unix.NFTA_DATA_VALUE, e.Value)))
 	case e.Goto != "":
 		code := int32(unix.NFT_GOTO)
+		if e.Returns {
+			code = unix.NFT_JUMP
+		}
+
 		attrs = append(attrs, nested(unix.NFTA_SET_ELEM_DATA, nested(unix.NFTA_DATA_VERDICT,
 			number(unix.NFTA_VERDICT_CODE, uint32(code)), text(unix.NFTA_VERDICT_CHAIN, e.Goto))))
 	}

@@ -17,24 +17,29 @@ import (
 
 // Conn is a connection to the nftables of one namespace. It is not safe for concurrent use.
 type Conn struct {
+	ns     *netns.Namespace
 	socket *netlink.Conn
 	reader *nftables.Conn // on the same socket
 }
 
 // Connect opens a connection in ns. The caller must close it.
 func Connect(ns *netns.Namespace) (*Conn, error) {
-	c := &Conn{}
+	c := &Conn{ns: ns}
 	keepSocket := func(socket *netlink.Conn) error { c.socket = socket; return nil }
 
-	var err error
-	c.reader, err = nftables.New(
-		nftables.WithNetNSFd(ns.FD()), nftables.WithSockOptions(keepSocket), nftables.AsLasting())
+	err := ns.Do(func() (err error) {
+		c.reader, err = nftables.New(nftables.WithSockOptions(keepSocket), nftables.AsLasting())
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 
 	return c, nil
 }
+
+// Namespace returns the namespace in which the connection was opened.
+func (c *Conn) Namespace() *netns.Namespace { return c.ns }
 
 // Close closes the connection in the background. After a deletion the kernel takes 15 ms for that, twenty times a
 // usual change.

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
@@ -62,6 +63,34 @@ func (b *Baseline) Advance() (bool, error) {
 	previous := b.gen
 	err := b.Record()
 	return b.gen == previous+1, err
+}
+
+// Write calls write with a connection in ns, and makes the result the baseline. If the tables had drifted before, the
+// baseline stays invalid. Unlike the other methods, it may be called from any thread.
+func (b *Baseline) Write(ns *netns.Namespace, tables []Table, write func(*Conn) error) error {
+	c, err := Connect(ns)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	gen, err := generationOf(c.socket)
+	intact := b.valid
+	if err == nil && gen != b.gen {
+		err = ns.Do(func() (err error) { intact, err = b.Intact(tables); return err })
+	}
+	if err != nil {
+		return err
+	}
+
+	b.Invalidate()
+	if err := write(c); err != nil || !intact {
+		return err
+	}
+
+	gen, err = generationOf(c.socket)
+	*b = Baseline{gen: gen, valid: err == nil}
+	return err
 }
 
 // Invalidate makes Intact report false until the next Record.
@@ -132,14 +161,26 @@ func newRequest(kind, flags int, family byte, attrs ...*nl.RtAttr) *nl.NetlinkRe
 // Generation returns the number that the kernel increments on every nftables change in the calling thread's
 // namespace.
 func Generation() (uint32, error) {
-	req := newRequest(unix.NFT_MSG_GETGEN, unix.NLM_F_REQUEST|unix.NLM_F_ACK, unix.AF_UNSPEC)
-	msgs, err := req.Execute(unix.NETLINK_NETFILTER, 0)
+	socket, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return 0, fmt.Errorf("open nftables: %w", err)
+	}
+	defer socket.Close()
+
+	return generationOf(socket)
+}
+
+func generationOf(socket *netlink.Conn) (uint32, error) {
+	msgs, err := socket.Execute(netlink.Message{
+		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETGEN, Flags: netlink.Request},
+		Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0},
+	})
 	if err != nil {
 		return 0, fmt.Errorf("read the generation of nftables: %w", err)
 	}
 
 	for _, m := range msgs {
-		attrs, err := nl.ParseRouteAttr(m[nfHeaderSize:])
+		attrs, err := nl.ParseRouteAttr(m.Data[nfHeaderSize:])
 		if err != nil {
 			return 0, fmt.Errorf("read the generation of nftables: %w", err)
 		}

@@ -28,11 +28,12 @@ const maxServices = 1 << 16 // on the networks of one container
 
 // flushStaleFlows deletes the conntrack entries of UDP flows to vips that do not end at a current backend. newTable
 // means that the table was just recreated, so its dynamic sets miss older flows and must be refilled.
-func (w *writer) flushStaleFlows(ns *netns.Namespace, vips []network.VIP, newTable bool) error {
+func (w *writer) flushStaleFlows(vips []network.VIP, newTable bool) error {
 	if len(vips) == 0 {
 		return nil
 	}
 
+	ns := w.conn.Namespace()
 	if newTable {
 		if found, err := hasFlows(ns); err != nil || !found {
 			return err

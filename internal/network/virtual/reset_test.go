@@ -26,7 +26,7 @@ func TestOnlyConnectionsToATaskThatIsGoneAreReset(t *testing.T) {
 			next := []network.VIP{{Addr: vip}, {Addr: other}}
 			if rewrites {
 				sb.apply(next...)
-			} else if err := virtual.Change(sb.ns, old, next); err != nil {
+			} else if err := virtual.Change(sb.conn, old, next); err != nil {
 				t.Fatal(err)
 			}
 			if err := virtual.ResetConnections(sb.ns, tasks[:1], false); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -22,6 +23,7 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
+	"shoal.dev/shoal/internal/network/ruleset"
 	"shoal.dev/shoal/internal/network/virtual"
 	"shoal.dev/shoal/test/need"
 )
@@ -29,8 +31,9 @@ import (
 // sandbox is a container's namespace. Addresses on its loopback interface act as tasks, and respond with their
 // address.
 type sandbox struct {
-	t  *testing.T
-	ns *netns.Namespace
+	t    *testing.T
+	ns   *netns.Namespace
+	conn *ruleset.Conn
 }
 
 var (
@@ -57,11 +60,23 @@ func newNamespace(t testing.TB) *netns.Namespace {
 	return ns
 }
 
+func connect(t testing.TB, ns *netns.Namespace) *ruleset.Conn {
+	t.Helper()
+	conn, err := ruleset.Connect(ns)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(conn.Close)
+	return conn
+}
+
 func newSandbox(t *testing.T) *sandbox {
 	t.Helper()
 	need.Root(t)
 
 	sb := &sandbox{t: t, ns: newNamespace(t)}
+	sb.conn = connect(t, sb.ns)
 	h, err := sb.ns.Netlink(unix.NETLINK_ROUTE)
 	if err != nil {
 		t.Fatal(err)
@@ -154,7 +169,7 @@ func (sb *sandbox) serve(a netip.Addr) {
 
 func (sb *sandbox) apply(vips ...network.VIP) {
 	sb.t.Helper()
-	if err := virtual.Apply(sb.ns, vips); err != nil {
+	if err := virtual.Apply(sb.conn, vips); err != nil {
 		sb.t.Fatal(err)
 	}
 }
@@ -217,7 +232,7 @@ func TestSticky(t *testing.T) {
 		}
 	}
 
-	if err := virtual.Change(sb.ns, []network.VIP{{Addr: vip, Backends: tasks, Sticky: true}}, []network.VIP{{
+	if err := virtual.Change(sb.conn, []network.VIP{{Addr: vip, Backends: tasks, Sticky: true}}, []network.VIP{{
 		Addr:     vip,
 		Backends: left,
 		Sticky:   true,
@@ -296,7 +311,7 @@ func TestAConnectionStaysWithItsBackendAndADatagramMoves(t *testing.T) {
 		{{Addr: vip, Backends: tasks[1:2]}, {Addr: other, Backends: tasks[:1]}},
 		{{Addr: vip, Backends: tasks[:1]}, {Addr: other, Backends: tasks[2:]}},
 	} {
-		if err := virtual.Change(sb.ns, old, next); err != nil {
+		if err := virtual.Change(sb.conn, old, next); err != nil {
 			t.Fatal(err)
 		}
 
@@ -366,8 +381,8 @@ func TestNoConnectionIsLostWhileBackendsChange(t *testing.T) {
 
 	states := [][]network.VIP{{{Addr: vip, Backends: tasks}}, {{Addr: vip, Backends: []netip.Addr{tasks[2], tasks[1]}}}}
 	sb.apply(states[0]...)
-	for i := range 200 {
-		if err := virtual.Change(sb.ns, states[i%2], states[(i+1)%2]); err != nil {
+	for i := range 2000 {
+		if err := virtual.Change(sb.conn, states[i%2], states[(i+1)%2]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -445,7 +460,7 @@ func TestChange(t *testing.T) {
 		nil,
 		{{Addr: vip, Backends: tasks}},
 	} {
-		if err := virtual.Change(sb.ns, old, vips); err != nil {
+		if err := virtual.Change(sb.conn, old, vips); err != nil {
 			t.Fatal(err)
 		}
 
@@ -472,14 +487,50 @@ func TestChange(t *testing.T) {
 
 	// Change recreates a deleted table.
 	sb.apply()
-	if err := virtual.Change(sb.ns, old, []network.VIP{{Addr: vip, Backends: tasks[:1]}}); err != nil {
+	if err := virtual.Change(sb.conn, old, []network.VIP{{Addr: vip, Backends: tasks[:1]}}); err != nil {
 		t.Fatal(err)
 	}
 
 	sb.sampleBackends("tcp4", vip, 3)
 }
 
-// ruleset returns the sorted lines of the namespace's ruleset.
+// A refused difference would go unseen, since Change then writes a new table.
+func TestRandomChangesKeepTheTable(t *testing.T) {
+	sb, fresh := newSandbox(t), newSandbox(t)
+	old := []network.VIP{{Addr: vip}}
+	sb.apply(old...)
+
+	table := virtual.Tables()[0]
+	var mark ruleset.Batch
+	mark.In(table).AddChain("mark", nil)
+	if err := sb.conn.Commit(&mark); err != nil {
+		t.Fatal(err)
+	}
+
+	random := rand.New(rand.NewPCG(1, 1))
+	for step := range 60 {
+		var vips []network.VIP
+		for _, i := range random.Perm(4)[random.IntN(4):] {
+			vips = append(vips, network.VIP{
+				Addr:     netip.AddrFrom4([4]byte{10, 1, 0, byte(2 + i)}),
+				Backends: tasks[random.IntN(len(tasks)+1):],
+				Sticky:   random.IntN(8) == 0,
+			})
+		}
+
+		fresh.apply(vips...)
+		if err := errors.Join(virtual.Change(sb.conn, old, vips), fresh.conn.Commit(&mark)); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := sb.ruleset(), fresh.ruleset(); !slices.Equal(got, want) {
+			t.Fatalf("step %d, from %v to %v: %q, want %q", step, old, vips, got, want)
+		}
+
+		old = vips
+	}
+}
+
+// ruleset returns the sorted rules and elements of the namespace's ruleset.
 func (sb *sandbox) ruleset() []string {
 	sb.t.Helper()
 	var out []byte
@@ -487,7 +538,7 @@ func (sb *sandbox) ruleset() []string {
 	if err != nil {
 		sb.t.Fatal(err)
 	}
-	lines := strings.Split(contacted.ReplaceAllString(string(out), ""), "\n")
+	lines := regexp.MustCompile(`\s*[\n,{}]\s*`).Split(contacted.ReplaceAllString(string(out), ""), -1)
 	slices.Sort(lines)
 	return lines
 }
@@ -497,9 +548,9 @@ var contacted = regexp.MustCompile(`(?s)set contacted \{.*?\n\t\}`)
 
 // BenchmarkApply replaces a namespace's 50 services of 10 tasks.
 func BenchmarkApply(b *testing.B) {
-	ns, vips := benchFixture(b, 50, 10)
+	conn, vips := benchFixture(b, 50, 10)
 	for b.Loop() {
-		if err := virtual.Apply(ns, vips); err != nil {
+		if err := virtual.Apply(conn, vips); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -510,13 +561,13 @@ func BenchmarkChange(b *testing.B) {
 	for _, size := range []struct{ containers, services, tasks int }{{1, 50, 10},
 		{1, 1, 1000}, {50, 50, 10}, {50, 1, 1000}} {
 		b.Run(fmt.Sprintf("%dx%dx%d", size.containers, size.services, size.tasks), func(b *testing.B) {
-			var namespaces []*netns.Namespace
+			var namespaces []*ruleset.Conn
 			var vips []network.VIP
 			for range size.containers {
-				var ns *netns.Namespace
-				ns, vips = benchFixture(b, size.services, size.tasks)
-				namespaces = append(namespaces, ns)
-				if err := virtual.Apply(ns, vips); err != nil {
+				var conn *ruleset.Conn
+				conn, vips = benchFixture(b, size.services, size.tasks)
+				namespaces = append(namespaces, conn)
+				if err := virtual.Apply(conn, vips); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -525,8 +576,8 @@ func BenchmarkChange(b *testing.B) {
 			less[size.services/2].Backends = less[size.services/2].Backends[1:]
 			less = virtual.Arrange(vips, less)
 			for b.Loop() {
-				for _, ns := range namespaces {
-					if err := virtual.Change(ns, vips, less); err != nil {
+				for _, conn := range namespaces {
+					if err := virtual.Change(conn, vips, less); err != nil {
 						b.Fatal(err)
 					}
 				}
@@ -538,8 +589,7 @@ func BenchmarkChange(b *testing.B) {
 }
 
 // benchFixture returns a new namespace and VIPs with the given number of tasks each.
-func benchFixture(b *testing.B, services, tasks int) (*netns.Namespace, []network.VIP) {
-	ns := newNamespace(b)
+func benchFixture(b *testing.B, services, tasks int) (*ruleset.Conn, []network.VIP) {
 	var vips []network.VIP
 	for i := range services {
 		v := network.VIP{Addr: netip.AddrFrom4([4]byte{10, 2, 0, byte(i + 2)})}
@@ -550,5 +600,5 @@ func benchFixture(b *testing.B, services, tasks int) (*netns.Namespace, []networ
 		vips = append(vips, v)
 	}
 
-	return ns, vips
+	return connect(b, newNamespace(b)), vips
 }
