@@ -110,6 +110,7 @@ type logWriter struct {
 	muxed      bool
 	timestamps bool
 	details    bool
+	line       []byte // reused by writeLine, which one goroutine calls
 
 	mu             sync.Mutex
 	buf            *bufio.Writer
@@ -121,7 +122,7 @@ type logWriter struct {
 // writeLine writes a log line. If the client requested details, the text is prefixed with details or ll.Attrs;
 // only one of them may be set.
 func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
-	b := make([]byte, 0, len(ll.Line)+len(timestampFormat)+len(details)+2)
+	b := l.line[:0]
 	if l.timestamps {
 		b = append(ll.Time.UTC().AppendFormat(b, timestampFormat), ' ')
 	}
@@ -131,13 +132,13 @@ func (l *logWriter) writeLine(ll engine.LogLine, details string) error {
 		b = append(appendAttrs(b, ll.Attrs), ' ')
 	}
 
-	b = append(b, ll.Line...)
+	l.line = append(b, ll.Line...)
 	stream := byte(frameStdout)
 	if ll.Stream == "stderr" {
 		stream = frameStderr
 	}
 
-	return l.writeFrame(stream, b)
+	return l.writeFrame(stream, l.line)
 }
 
 // appendAttrs appends attributes as Docker does: sorted, URL-escaped and separated by commas.

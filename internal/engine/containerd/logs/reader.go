@@ -84,6 +84,7 @@ type reader struct {
 
 	file     *logFile
 	br       *bufio.Reader
+	decoder  shimdata.Decoder
 	partial  []byte // start of an incomplete entry
 	offset   int64  // bytes read from file
 	entryEnd int64  // offset after the last complete entry
@@ -276,8 +277,8 @@ func (r *reader) emitEntry(b []byte) error {
 		return nil
 	}
 
-	var e shimdata.Entry
-	if json.Unmarshal(b, &e) != nil {
+	e, ok := r.decoder.Entry(b)
+	if !ok {
 		return nil
 	}
 	if !r.opts.Until.IsZero() && e.Time.After(r.opts.Until) {
@@ -290,17 +291,26 @@ func (r *reader) emitEntry(b []byte) error {
 		return nil
 	}
 
-	line := engine.LogLine{
+	return r.onLine(engine.LogLine{
 		Stream:  e.Stream,
 		Time:    e.Time,
 		Line:    e.Line(),
+		Attrs:   decodeAttrs(e.Attrs),
 		Partial: engine.PartialLine(e.Partial),
-	}
-	if len(e.Attrs) > 0 && json.Unmarshal(e.Attrs, &line.Attrs) != nil {
-		line.Attrs = nil
+	})
+}
+
+// decodeAttrs returns nil if the attributes are absent or malformed.
+func decodeAttrs(raw json.RawMessage) map[string]string {
+	if len(raw) == 0 {
+		return nil
 	}
 
-	return r.onLine(line)
+	var attrs map[string]string
+	if json.Unmarshal(raw, &attrs) != nil {
+		return nil
+	}
+	return attrs
 }
 
 // position is a place in a log that stays valid across rotation and compression. It is stored as JSON.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/hex"
+	"encoding/json"
 	"iter"
 	"time"
 	"unicode/utf8"
@@ -115,6 +116,41 @@ func (d *Decoder) Decode(entry []byte) bool {
 	return ok
 }
 
+// Entry returns an entry with all its fields, or false if it is malformed.
+func (d *Decoder) Entry(entry []byte) (Entry, bool) {
+	if e, ok := d.plainEntry(entry); ok {
+		return e, true
+	}
+
+	var e Entry
+	err := json.Unmarshal(entry, &e)
+	return e, err == nil
+}
+
+// plainEntry decodes an entry that ends with its time, as nearly all do. Its Attrs are a part of entry.
+func (d *Decoder) plainEntry(entry []byte) (e Entry, ok bool) {
+	if !d.Decode(entry) || bytes.IndexByte(entry, 0) >= 0 { // a power failure can leave zeros anywhere
+		return e, false
+	}
+
+	e.Stream = "stdout"
+	if d.Stderr {
+		e.Stream = "stderr"
+	}
+
+	rest, hasStream := bytes.CutPrefix(d.rest, []byte(e.Stream+`"`))
+	between, stamp, _ := bytes.Cut(rest, []byte(timeKey))
+	if len(between) > 0 {
+		e.Attrs, ok = bytes.CutPrefix(between, []byte(`,"attrs":`))
+		if !ok || !json.Valid(e.Attrs) {
+			return e, false
+		}
+	}
+
+	e.Log = string(d.buf)
+	return e, hasStream && e.Time.UnmarshalText(bytes.TrimSuffix(stamp, []byte("\"}\n"))) == nil
+}
+
 // unquote undoes appendString into d.buf. It returns what follows the closing quote, or nil if s is malformed.
 func (d *Decoder) unquote(s []byte) []byte {
 	d.buf = d.buf[:0]
@@ -154,19 +190,20 @@ func (d *Decoder) unquote(s []byte) []byte {
 	}
 }
 
+const timeKey = `,"time":"`
+
 // Time returns the time of the decoded entry in Unix nanoseconds, or false if it has none.
 func (d *Decoder) Time() (int64, bool) {
-	const key = `,"time":"`
 	i := len(`stdout"`)
-	if len(d.rest) < i || !bytes.HasPrefix(d.rest[i:], []byte(key)) {
-		i = bytes.LastIndex(d.rest, []byte(key)) // attributes come first, and may have the same key
+	if len(d.rest) < i || !bytes.HasPrefix(d.rest[i:], []byte(timeKey)) {
+		i = bytes.LastIndex(d.rest, []byte(timeKey)) // attributes come first, and may have the same key
 	}
 	if i < 0 {
 		return 0, false
 	}
 
 	var t time.Time
-	stamp, _, _ := bytes.Cut(d.rest[i+len(key):], []byte(`"`))
+	stamp, _, _ := bytes.Cut(d.rest[i+len(timeKey):], []byte(`"`))
 	err := t.UnmarshalText(stamp)
 	return t.UnixNano(), err == nil
 }

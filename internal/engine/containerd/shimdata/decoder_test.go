@@ -2,6 +2,8 @@ package shimdata
 
 import (
 	"encoding/json"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +16,7 @@ func FuzzDecoderAgreesWithJSON(f *testing.F) {
 		var d Decoder
 		if d.Decode(line) { // anything may be in a damaged file
 			d.Time()
+			d.Entry(line)
 		}
 
 		var attrs json.RawMessage
@@ -32,5 +35,24 @@ func FuzzDecoderAgreesWithJSON(f *testing.F) {
 			at != want.Time.UnixNano() {
 			t.Fatalf("%s: got %q at %d", entry, d.Text, at)
 		}
+
+		plain := AppendEntry(nil, line, "stdout", nil, want.Time)
+		tagged := AppendEntry(nil, line, "stderr", json.RawMessage(`{"tag":"a"}`), want.Time)
+		for _, whole := range [][]byte{entry, plain, tagged} {
+			checkEntry(t, whole)
+			for cut := range min(len(whole)-1, 200) { // as a full disk and a power failure leave them
+				checkEntry(t, slices.Concat(whole[:cut], whole))
+				checkEntry(t, slices.Concat(whole[:cut], []byte{0}, whole[cut:]))
+			}
+		}
 	})
+}
+
+func checkEntry(t *testing.T, entry []byte) {
+	t.Helper()
+	var want Entry
+	err := json.Unmarshal(entry, &want)
+	if got, ok := new(Decoder).Entry(entry); ok != (err == nil) || ok && !reflect.DeepEqual(got, want) {
+		t.Fatalf("%q: got %+v, %t; want %+v, %v", entry, got, ok, want, err)
+	}
 }
