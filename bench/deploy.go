@@ -185,15 +185,24 @@ func (tb *testbed) deployApp(ctx context.Context) error {
 	}
 
 	for _, args := range commands {
-		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-		cmd.Dir = tb.appDir()
-		cmd.Env = append(os.Environ(),
-			"DOCKER_HOST=unix://"+tb.host(1).Socket,
-			"DOCKER_CONFIG="+filepath.Dir(tb.appDir()),
-			"DOCKER_BUILDKIT=0") // the default of the peer's version
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
+		if err := tb.runInApp(ctx, args...); err != nil {
+			return err
 		}
+	}
+
+	return nil
+}
+
+// runInApp runs a client of the first host in the application's folder.
+func (tb *testbed) runInApp(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir = tb.appDir()
+	cmd.Env = append(os.Environ(),
+		"DOCKER_HOST=unix://"+tb.host(1).Socket,
+		"DOCKER_CONFIG="+filepath.Dir(tb.appDir()),
+		"DOCKER_BUILDKIT=0") // the default of the peer's version
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
 	}
 
 	return nil

@@ -67,6 +67,7 @@ func measurements() []measurement {
 		{"stack", 3, 3, nil, measureStack},
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
+		{"guestbook", 1, 1, prepareGuestbook, measureGuestbook},
 		{"ssh", 1, 1, prepareSSH, measureSSH},
 		{"fan-out", 5, 3, nil, measureFanOut},
 		{"service logs", 3, 3, prepareServiceLogs, measureServiceLogs},
