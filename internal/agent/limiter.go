@@ -116,9 +116,9 @@ func (l *priorityLimiter) deactivateLocked(p *permit) {
 	l.grantLocked()
 }
 
-// isBusy reports whether all permits are taken.
-func (l *priorityLimiter) isBusy() bool {
+// backlog returns the number of calls that wait for a permit.
+func (l *priorityLimiter) backlog() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.active == l.limit
+	return len(l.waiters[priorityNormal]) + len(l.waiters[priorityUrgent])
 }

@@ -16,9 +16,11 @@ const (
 	// minStatusBackoff and maxStatusBackoff bound the delay before a failed request is retried.
 	minStatusBackoff = 100 * time.Millisecond
 	maxStatusBackoff = 2 * time.Second
-	// maxStatusDelay is how long a status that is not urgent waits for company. Every request costs each manager a write
-	// to its disk.
-	maxStatusDelay = 100 * time.Millisecond
+	// A status that is not urgent waits for company: minStatusDelay, and longer while calls queue for the engine. Every
+	// request costs each manager a write to its disk, and each node on the tasks' networks an update.
+	minStatusDelay     = 100 * time.Millisecond
+	maxStatusDelay     = 500 * time.Millisecond
+	statusDelayPerCall = 20 * time.Millisecond
 )
 
 // outbox holds the latest status of each task until a manager has acknowledged it.
@@ -40,19 +42,19 @@ func newOutbox() outbox {
 	return outbox{wake: make(chan struct{}, 1), pending: map[string]pendingStatus{}}
 }
 
-// put queues a status, replacing any pending one of the same task. Unless it is urgent, it leaves with the next one
-// that is, or after maxStatusDelay.
-func (o *outbox) put(s protocol.TaskStatus, urgent bool) {
+// put queues a status, replacing any pending one of the same task. All leave together, when one has no delay or that
+// of the oldest is over.
+func (o *outbox) put(s protocol.TaskStatus, delay time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	o.serial++
 	o.pending[s.TaskID] = pendingStatus{s, o.serial}
 	switch {
-	case urgent:
+	case delay == 0:
 		o.wakeSender()
 	case o.delay == nil:
-		o.delay = time.AfterFunc(maxStatusDelay, o.wakeSender)
+		o.delay = time.AfterFunc(delay, o.wakeSender)
 	}
 }
 

@@ -20,7 +20,8 @@ func TestUrgentStates(t *testing.T) {
 		{swarm.TaskStatePreparing, running, false, false},
 		{ready, running, false, false},
 		{ready, ready, true, true},
-		{swarm.TaskStateStarting, running, true, true},
+		{swarm.TaskStateStarting, running, false, true},
+		{swarm.TaskStateStarting, running, true, false},
 		{running, running, false, true},
 		{running, running, true, false},
 		{swarm.TaskStateFailed, running, true, true},
@@ -51,18 +52,18 @@ func TestStatusesShareRequests(t *testing.T) {
 			}
 		}
 
-		box.put(protocol.TaskStatus{TaskID: "waits"}, false)
+		box.put(protocol.TaskStatus{TaskID: "waits"}, maxStatusDelay)
 		time.Sleep(maxStatusDelay / 2)
-		box.put(protocol.TaskStatus{TaskID: "urgent"}, true)
+		box.put(protocol.TaskStatus{TaskID: "urgent"}, 0)
 		expect(0, 2)
 
-		box.put(protocol.TaskStatus{TaskID: "first"}, false)
+		box.put(protocol.TaskStatus{TaskID: "first"}, maxStatusDelay)
 		time.Sleep(maxStatusDelay / 4)
-		box.put(protocol.TaskStatus{TaskID: "second"}, false)
+		box.put(protocol.TaskStatus{TaskID: "second"}, maxStatusDelay)
 		expect(maxStatusDelay*3/4, 2)
 
 		for i := range protocol.MaxStatuses + 1 {
-			box.put(protocol.TaskStatus{TaskID: strconv.Itoa(i)}, false)
+			box.put(protocol.TaskStatus{TaskID: strconv.Itoa(i)}, maxStatusDelay)
 		}
 
 		expect(maxStatusDelay, protocol.MaxStatuses)
@@ -73,11 +74,11 @@ func TestStatusesShareRequests(t *testing.T) {
 func TestStatusQueuedDuringARequestIsSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		box := newOutbox()
-		box.put(protocol.TaskStatus{TaskID: "a"}, true)
+		box.put(protocol.TaskStatus{TaskID: "a"}, 0)
 		<-box.wake
 		inFlight := box.nextBatch()
 
-		box.put(protocol.TaskStatus{TaskID: "a"}, false)
+		box.put(protocol.TaskStatus{TaskID: "a"}, maxStatusDelay)
 		box.acknowledge(inFlight)
 		if delay, size := nextRequest(&box); delay != maxStatusDelay || size != 1 {
 			t.Errorf("%d statuses left after %s", size, delay)

@@ -175,18 +175,27 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 
 func (r *runner) queueStatusLocked() {
 	status := protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed}
-	urgent := r.client != nil || isUrgent(r.status.State, r.task.DesiredState, r.agent.limiter.isBusy())
-	r.agent.outbox.put(status, urgent)
+	backlog := r.agent.limiter.backlog()
+	delay := min(minStatusDelay+time.Duration(backlog)*statusDelayPerCall, maxStatusDelay)
+
+	// Managers spare a task that is meant to end, such as a migration, once they know that it has started.
+	policy := r.task.Spec.RestartPolicy
+	endless := policy == nil || policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny
+	if r.client != nil || isUrgent(r.status.State, r.task.DesiredState, backlog > 0 && endless) {
+		delay = 0
+	}
+
+	r.agent.outbox.put(status, delay)
 }
 
-// isUrgent reports whether the managers need a state at once. busy is true while the engine has no capacity left.
+// isUrgent reports whether the managers need a state at once. busy is true while calls queue for the engine.
 func isUrgent(state, desired swarm.TaskState, busy bool) bool {
 	switch state {
 	case swarm.TaskStateAccepted, swarm.TaskStatePreparing:
 		return false
 	case swarm.TaskStateReady: // if the task is due, "starting" follows
 		return desired == swarm.TaskStateReady
-	case swarm.TaskStateRunning: // the statuses of other tasks follow
+	case swarm.TaskStateStarting, swarm.TaskStateRunning: // the statuses of other tasks follow
 		return !busy
 	}
 

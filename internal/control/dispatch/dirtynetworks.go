@@ -3,6 +3,8 @@ package dispatch
 import (
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
@@ -83,16 +85,24 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	case cluster.KindTask:
 		before, existed := e.Old.(*cluster.Task)
 		after, exists := e.New.(*cluster.Task)
-		if existed && exists && before.Version == after.Version && before.Status.State == after.Status.State {
+		if existed && exists && before.Version == after.Version && phaseOf(before) == phaseOf(after) {
 			return
 		}
 
 		for _, task := range []*cluster.Task{before, after} {
-			if task != nil {
+			if task != nil && task.NodeID != "" {
 				d.addTask(task)
 			}
 		}
 	}
+}
+
+// phaseOf returns a task's state, with those before its start as one: no network tells them apart.
+func phaseOf(t *cluster.Task) swarm.TaskState {
+	if cluster.StateBefore(t.Status.State, swarm.TaskStateStarting) {
+		return swarm.TaskStateNew
+	}
+	return t.Status.State
 }
 
 // isSamePeer reports whether two records of a node agree in everything that networks are derived from.

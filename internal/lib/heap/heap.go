@@ -30,10 +30,12 @@ const (
 
 	// The room for garbage lasts for collectionInterval. It is at least calmPercent of the live data and minRoomBytes,
 	// below which there is too little to gain. It is at most fullPercent, and beyond largeBytes at most busyPercent.
+	// A heap below minRoomBytes has fullPercent, and in a burst up to minRoomBytes and burstPercent.
 	collectionInterval = 10 * time.Second
 	calmPercent        = 25
 	busyPercent        = 50
 	fullPercent        = 100
+	burstPercent       = 400
 	minRoomBytes       = 32 << 20
 	largeBytes         = 192 << 20
 
@@ -153,8 +155,9 @@ func watchUsage(ctx context.Context, gc collector) {
 // roomPercent returns the room for garbage, as GOGC states it, for a process that allocates rate bytes a second.
 func roomPercent(live uint64, rate float64) int {
 	percentOf := func(bytes float64) float64 { return 100 * bytes / float64(max(live, 1)) }
-	least := max(calmPercent, percentOf(minRoomBytes))
+	least := min(fullPercent, max(calmPercent, percentOf(minRoomBytes)))
 	most := min(fullPercent, max(busyPercent, percentOf(largeBytes)))
+	most = max(most, min(burstPercent, percentOf(minRoomBytes)))
 
 	return int(min(most, max(least, percentOf(rate*collectionInterval.Seconds()))))
 }

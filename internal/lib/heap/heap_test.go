@@ -68,6 +68,9 @@ func TestRoomFollowsAllocation(t *testing.T) {
 		want            int32
 	}{
 		{"small and idle", 10 * mb, 0, false, 100},
+		{"small and busy", 16 * mb, 900 * mb, false, 200},
+		{"tiny and busy", 4 * mb, 900 * mb, false, 400},
+		{"tiny and idle again", 4 * mb, mb / 2, false, 100},
 		{"medium and idle", 80 * mb, 0, false, 40},
 		{"medium and busy", 80 * mb, 900 * mb, false, 100},
 		{"grown in that burst", 256 * mb, 0, true, 75},
