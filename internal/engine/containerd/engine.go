@@ -302,6 +302,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 func (e *Engine) restore(ctx context.Context) (err error) {
 	e.images, err = images.New(images.Config{
 		Client:     e.client,
+		Transact:   e.server.Transact,
 		Namespace:  e.cfg.Namespace,
 		Ledger:     e.ledger,
 		Registries: e.cfg.registryConfig(),

@@ -186,10 +186,8 @@ func (s *Service) leaseWhole(ctx context.Context, img engine.ImageContent, fetch
 // leaseStored adds the stored blobs of an image to the lease in ctx, and returns NotFound unless they are all.
 func (s *Service) leaseStored(ctx context.Context, img engine.ImageContent) error {
 	blobs, _ := s.listStoredBlobs(ctx, img) // the second call reports the error
-	for _, b := range blobs {
-		if err := s.leaseContent(ctx, b); err != nil {
-			return err
-		}
+	if err := s.leaseContent(ctx, blobs...); err != nil {
+		return err
 	}
 
 	// The collector may have been faster, and a pull may have added some.

@@ -84,7 +84,13 @@ func (fx *fixture) start() error {
 	fx.registry = srv.Listener.Addr().String()
 	fx.cleanups = append(fx.cleanups, server.Stop, srv.Close)
 
-	fx.service, err = New(Config{Client: client, Namespace: "shoalt-images", Ledger: ledger.New(), Log: slog.Default()})
+	fx.service, err = New(Config{
+		Client:    client,
+		Transact:  server.Transact,
+		Namespace: "shoalt-images",
+		Ledger:    ledger.New(),
+		Log:       slog.Default(),
+	})
 	if err != nil {
 		return err
 	}

@@ -106,6 +106,10 @@ func (e noPeerError) Unwrap() error { return e.error }
 
 // addToLease keeps a stored blob for as long as the lease in ctx lasts, which opening a writer does.
 func (f *peerFetch) addToLease(ctx context.Context, ref string, d ocispec.Descriptor) error {
+	if c8dimages.IsLayerType(d.MediaType) {
+		return nil // its manifest is leased, and refers to it already
+	}
+
 	w, err := content.OpenWriter(ctx, f.store, content.WithRef(ref), content.WithDescriptor(d))
 	if errdefs.IsAlreadyExists(err) {
 		return nil

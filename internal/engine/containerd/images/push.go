@@ -167,15 +167,21 @@ func (s *Service) pushTarget(
 	return info.desc, nil
 }
 
-// leaseContent adds target to the lease of ctx, which protects it and its children from garbage collection.
-func (s *Service) leaseContent(ctx context.Context, target ocispec.Descriptor) error {
+// leaseContent adds blobs to the lease of ctx, which protects them and their children from garbage collection.
+func (s *Service) leaseContent(ctx context.Context, blobs ...ocispec.Descriptor) error {
 	id, ok := leases.FromContext(ctx)
-	if !ok {
+	if !ok || len(blobs) == 0 {
 		return nil
 	}
-	return s.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, leases.Resource{
-		ID:   target.Digest.String(),
-		Type: "content",
+
+	return s.transact(ctx, func(ctx context.Context) error {
+		for _, b := range blobs {
+			resource := leases.Resource{ID: b.Digest.String(), Type: "content"}
+			if err := s.client.LeasesService().AddResource(ctx, leases.Lease{ID: id}, resource); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 

@@ -46,11 +46,14 @@ type Config struct {
 	Ledger     Ledger
 	Registries RegistryConfig
 	Log        *slog.Logger
+	// Transact makes several changes through Client one write.
+	Transact func(context.Context, func(context.Context) error) error
 }
 
 // Service manages the images in one containerd namespace. It is safe for concurrent use.
 type Service struct {
 	client     *client.Client
+	transact   func(context.Context, func(context.Context) error) error
 	namespace  string
 	records    c8dimages.Store
 	snapshots  snapshots.Snapshotter
@@ -79,6 +82,7 @@ func New(cfg Config) (*Service, error) {
 
 	return &Service{
 		client:     cfg.Client,
+		transact:   cfg.Transact,
 		namespace:  cfg.Namespace,
 		records:    cfg.Client.ImageService(),
 		snapshots:  cfg.Client.SnapshotService(Snapshotter),

@@ -12,6 +12,8 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/server"
 	srvconfig "github.com/containerd/containerd/v2/cmd/containerd/server/config"
+	"github.com/containerd/containerd/v2/core/metadata"
+	"github.com/containerd/containerd/v2/core/metadata/boltutil"
 	"github.com/containerd/containerd/v2/plugins"
 	_ "github.com/containerd/containerd/v2/plugins/content/local/plugin"
 	_ "github.com/containerd/containerd/v2/plugins/diff/walking/plugin"
@@ -37,6 +39,7 @@ import (
 	_ "github.com/containerd/containerd/v2/plugins/snapshots/overlay/plugin"
 	"github.com/containerd/plugin"
 	"github.com/containerd/plugin/registry"
+	bolt "go.etcd.io/bbolt"
 	"google.golang.org/grpc"
 )
 
@@ -48,6 +51,7 @@ var handoff struct {
 	mu     sync.Mutex // held while a server starts, since the registry and configuration are process-wide
 	client *client.Client
 	store  []grpcService
+	db     *metadata.DB
 }
 
 type grpcService interface{ Register(*grpc.Server) error }
@@ -56,6 +60,13 @@ type grpcService interface{ Register(*grpc.Server) error }
 type Server struct {
 	*server.Server
 	store []grpcService
+	db    *metadata.DB
+}
+
+// Transact makes the client's calls with fn's context one transaction, and so one synced write. They must be brief
+// changes of records, from one goroutine.
+func (s *Server) Transact(ctx context.Context, fn func(context.Context) error) error {
+	return s.db.Update(func(tx *bolt.Tx) error { return fn(boltutil.WithTransaction(ctx, tx)) })
 }
 
 // RegisterStore adds the services for images and snapshots to a server, for another process.
@@ -92,9 +103,15 @@ func Start(ctx context.Context, root, state, snapshotter string) (*Server, *clie
 			ID:   clientPlugin,
 			Requires: []plugin.Type{
 				plugins.EventPlugin, plugins.LeasePlugin, plugins.ServicePlugin, plugins.GRPCPlugin,
+				plugins.MetadataPlugin,
 			},
 			InitFn: func(ic *plugin.InitContext) (any, error) {
-				var err error
+				db, err := ic.GetSingle(plugins.MetadataPlugin)
+				if err != nil {
+					return nil, err
+				}
+
+				handoff.db = db.(*metadata.DB)
 				handoff.store, err = findStore(ic)
 				if err != nil {
 					return nil, err
@@ -147,14 +164,14 @@ func Start(ctx context.Context, root, state, snapshotter string) (*Server, *clie
 	}
 
 	s.Wait()
-	cl, store := handoff.client, handoff.store
-	handoff.client, handoff.store = nil, nil
+	cl, store, db := handoff.client, handoff.store, handoff.db
+	handoff.client, handoff.store, handoff.db = nil, nil, nil
 	if cl == nil {
 		s.Stop()
 		return nil, nil, errors.New("start containerd: its client plugin did not start")
 	}
 
-	return &Server{s, store}, cl, nil
+	return &Server{s, store, db}, cl, nil
 }
 
 // EventSocket returns the path at which containerd accepts the events of shims.
