@@ -200,14 +200,14 @@ from-source: ## go install of a release, and go build in a clone
 
 ##@ Measure and record
 
-bench: prereqs bin/docker bin/sshd build images clients ## the figures of bench/README.md, on the lab
+bench: prereqs bin/docker bin/sshd build host-programs images clients ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
-cost: prereqs bin/docker bin/sshd build images clients ## what containers and tasks cost, beside a build: BASE=DIR
+cost: prereqs bin/docker bin/sshd build host-programs images clients ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
@@ -229,7 +229,7 @@ packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd
 	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
 	@for runc in $(wildcard bin/shoal-runc bin/linux_*/shoal-runc); do \
 		[ "$$(go version $$runc)" = "$$runc: $$(go env GOVERSION)" ] || rm $$runc; done
-	@$(MAKE) --no-print-directory compile programs bin/shoal-runc-sources.tar bin/nfpm
+	@$(MAKE) --no-print-directory compile programs bin/shoal-runtime-sources.tar bin/nfpm
 	rm -rf dist/out
 	bin/pack -key '$(SIGNING_KEY)' $(if $(filter 1,$(SIGN_UNCHECKED)),-sign-unchecked) $(TARGETS)
 	@ls -1sh dist/out

@@ -310,7 +310,7 @@ Resources:
           Fn::Base64: !Sub |
             ## template: jinja
             #cloud-config
-            packages: [ca-certificates, crun, curl, zstd]
+            packages: [ca-certificates, curl, zstd]
             write_files:
               - path: /etc/shoal/daemon.json
                 content: |
@@ -356,7 +356,7 @@ Resources:
           Fn::Base64: !Sub |
             ## template: jinja
             #cloud-config
-            packages: [ca-certificates, crun, curl, zstd]
+            packages: [ca-certificates, curl, zstd]
             write_files:
               - path: /etc/shoal/daemon.json
                 content: |

@@ -3,7 +3,7 @@
 CLIENT  ?= $(HOST_TARGET)
 SERVERS ?= amd64 arm64
 
-# Where the makers of runc and restic publish them.
+# Where the makers of runc, crun and restic publish them.
 PROGRAMS_SITE ?= https://github.com
 
 HOST_TARGET = $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH)
@@ -19,7 +19,7 @@ client: toolchain ## your client with the daemon, into bin/client: SERVERS=amd64
 	@set -e; carried=bin/fetched; servers='$(SERVERS:%=linux/%)'; \
 	bin/fetch '$(PROGRAMS_SITE)' $$carried $(SERVERS) || { \
 		[ $$? = 75 ] && command -v apt-get >/dev/null || exit 1; \
-		echo "Making runc and restic as a release does instead."; \
+		echo "Making runc, crun and restic as a release does instead."; \
 		carried=; $(MAKE) --no-print-directory programs TARGETS="$$servers"; }; \
 	$(MAKE) --no-print-directory compile bin/nfpm TARGETS="$(CLIENT) $$servers"; \
 	echo "Packing"; rm -rf bin/client; \

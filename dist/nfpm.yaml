@@ -8,9 +8,9 @@ section: admin
 maintainer: The Shoal authors
 license: Apache-2.0
 
-recommends: [crun, ca-certificates]
-# Older versions brought these. A suggestion keeps apt autoremove from taking them, and runc from running containers.
-suggests: [runc, nftables, restic]
+recommends: [ca-certificates]
+# Older versions brought these. A suggestion keeps apt autoremove from taking a running container's runtime.
+suggests: [runc, crun, nftables, restic]
 
 # dpkg passes these scripts an action, and rpm the number of versions that will be installed.
 scripts:
@@ -25,4 +25,4 @@ rpm:
 
 overrides:
   rpm:
-    recommends: [crun, ca-certificates, "(container-selinux if selinux-policy-targeted)"]
+    recommends: [ca-certificates, "(container-selinux if selinux-policy-targeted)"]

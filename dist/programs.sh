@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes what dist/programs.mk asks for: programs.sh shoal-runc|shoal-restic|licenses|sources GOARCH OUTPUT.
+# Makes what dist/programs.mk asks for: programs.sh shoal-runc|shoal-crun|shoal-restic|licenses|sources GOARCH OUTPUT.
 # For the tests, programs.sh packages GOARCH OUTPUT PACKAGE... unpacks any packages of DEBIAN_SUITE.
 #
 # Debian's packages come from the machine's own mirror, or from DEBIAN_MIRROR, and are verified by Debian's archive
@@ -68,29 +68,80 @@ unpack() {
 # field prints a field of an unpacked package.
 field() { dpkg-deb -f "$work/debs/$1"_*.deb "$2"; }
 
-runc_tags=seccomp,netgo,osusergo,urfave_cli_no_docs,runc_nocriu
+# source_of prints the name and version of an unpacked package's source.
+source_of() { dpkg-deb -W --showformat '${source:Package} ${source:Version}' "$work/debs/$1"_*.deb; }
 
-make_runc() {
-	echo "Building shoal-runc for $arch."
+# make_sysroot unpacks glibc, libseccomp and the given packages. It sets cflags and ldflags, with which $triplet-gcc
+# uses them in place of the machine's, and libraries, which names the versions of the first two.
+make_sysroot() {
 	compiler=gcc
 	[ "$arch" = "$(go env GOHOSTARCH)" ] || compiler=gcc-$(echo $triplet | tr _ -)
 	sh lab/install-missing.sh "$triplet-gcc:$compiler"
 
-	open_archive deb
-	unpack libc6 libc6-dev linux-libc-dev libseccomp-dev
+	unpack libc6 libc6-dev linux-libc-dev libseccomp-dev "$@"
 	ln -s usr/lib "$work/root/lib"
 	ln -s usr/lib64 "$work/root/lib64"
-	libraries="glibc $(field libc6-dev Version), libseccomp $(field libseccomp-dev Version)"
+
+	include=$work/root/usr/include lib=$work/root/usr/lib/$triplet
+	cflags="-O2 --sysroot=$work/root -isystem $include/$triplet -isystem $include"
+	ldflags="--sysroot=$work/root -B$lib -L$lib"
+	libraries="$(source_of libc6-dev), $(source_of libseccomp-dev)"
+}
+
+runc_tags=seccomp,netgo,osusergo,urfave_cli_no_docs,runc_nocriu
+
+make_runc() {
+	echo "Building shoal-runc for $arch."
+	open_archive deb
+	make_sysroot
 
 	# Only the build IDs would tell where the libraries were unpacked, so there are none. go install refuses GOBIN for
 	# another architecture, hence the GOPATH.
-	include=$work/root/usr/include lib=$work/root/usr/lib/$triplet
 	GOMODCACHE=$(go env GOMODCACHE) GOPATH=$work/go GOBIN= GOARCH=$arch CGO_ENABLED=1 CC=$triplet-gcc PKG_CONFIG=true \
-		CGO_CFLAGS="-O2 --sysroot=$work/root -isystem $include/$triplet -isystem $include" \
-		CGO_LDFLAGS="--sysroot=$work/root -B$lib -L$lib -l:libseccomp.a" \
+		CGO_CFLAGS=$cflags CGO_LDFLAGS="$ldflags -l:libseccomp.a" \
 		go install -trimpath -buildmode=pie -tags $runc_tags -ldflags "-s -w -buildid= -linkmode external \
 			-extldflags '-static-pie -Wl,--build-id=none' -X 'main.gitCommit=${RUNC#*@}, with $libraries of Debian'" "$RUNC"
 	install -m 0755 "$(find "$work/go/bin" -name runc)" "$out"
+}
+
+crun_libraries="libsystemd-dev libcap-dev libyajl-dev"
+
+# unpack_crun puts the source of crun, as its makers released it, into $work/crun.
+unpack_crun() {
+	(cd "$work" && apt source --download-only --tar-only crun)
+	tarball=$work/crun_${CRUN_SOURCE%-*}.orig.tar.gz
+	[ -f "$tarball" ] || fail "Debian $DEBIAN_SUITE no longer has crun ${CRUN_SOURCE%-*}. Change dist/programs.mk."
+
+	mkdir "$work/crun"
+	tar -xf "$tarball" -C "$work/crun" --strip-components 1 --no-same-owner
+}
+
+make_crun() {
+	echo "Building shoal-crun for $arch."
+	open_archive deb deb-src
+	make_sysroot $crun_libraries
+	for package in $crun_libraries; do
+		libraries="$libraries, $(source_of "$package")"
+	done
+
+	unpack_crun
+	cd "$work/crun"
+	echo "#define GIT_VERSION \"${CRUN_SOURCE%-*}, with $libraries of Debian\"" >git-version.h
+	ln -s libyajl_s.a "$lib/libyajl.a"
+
+	# configure only has to write config.h. It must run nothing that it compiles, and Python generates nothing anew.
+	./configure --no-recursion --host=$triplet --disable-dl --disable-criu --disable-dependency-tracking \
+		cross_compiling=yes PYTHON=true PKG_CONFIG=true CC=$triplet-gcc CFLAGS="$cflags" \
+		LDFLAGS="$ldflags -static-pie" >log 2>&1 || fail "$(tail log)"
+
+	# libtool cannot link a static PIE. The sources are named in one order everywhere, so that builds are equal.
+	spec=libocispec/src/ocispec
+	$triplet-gcc $cflags -w -fPIE -fstack-protector-strong -fstack-clash-protection -D_FORTIFY_SOURCE=2 \
+		-DHAVE_CONFIG_H -DCRUN_LIBDIR='"/nonexistent"' -I. -Isrc -Ilibocispec/src -ffunction-sections -fdata-sections \
+		$(LC_ALL=C ls src/*.c src/libcrun/*.c src/libcrun/*/*.c $spec/runtime_*.c $spec/json_common.c $spec/read-file.c) \
+		$ldflags -static-pie -s -Wl,--gc-sections,--build-id=none,-z,relro,-z,now -lsystemd -lseccomp -lcap -lyajl -lm \
+		-o crun >log 2>&1 || fail "$(tail log)"
+	install -m 0755 crun "$out"
 }
 
 make_restic() {
@@ -150,6 +201,13 @@ make_licenses() {
 		copyrights LGPL-2.1
 	} >"$out/shoal-runc.txt"
 
+	unpack crun $crun_libraries
+	{
+		echo "shoal-crun is crun $CRUN_SOURCE. These are its licenses, and those of what is linked into it."
+		echo "Those of glibc and libseccomp are in shoal-runc.txt."
+		copyrights GPL-2 GPL-3 LGPL-2.1 Apache-2.0 CC0-1.0
+	} >"$out/shoal-crun.txt"
+
 	unpack restic
 	unpack_sources_of $(field restic Built-Using | sed 's/([^)]*),*//g')
 	{
@@ -160,20 +218,27 @@ make_licenses() {
 	} >"$out/shoal-restic.txt"
 }
 
-# make_sources packs all that it takes to link shoal-runc anew, as the LGPL asks.
+# make_sources packs all that it takes to build shoal-runc and shoal-crun anew, as the LGPL and the GPL ask.
 make_sources() {
 	open_archive deb deb-src
 	unpack restic
 	grep -qF "restic $(field restic Version)." dist/licenses/shoal-restic.txt ||
 		fail "Debian has built restic anew. Remove bin/shoal-restic and bin/*/shoal-restic, and run: make licenses"
 
-	dir=$work/shoal-runc-sources
+	unpack crun
+	[ "$(source_of crun)" = "crun $CRUN_SOURCE" ] ||
+		fail "Debian has $(source_of crun) now. See whether shoal-crun needs its patches, then change dist/programs.mk."
+
+	dir=$work/shoal-runtime-sources
 	mkdir "$dir"
 
-	libraries=$(bin/shoal-runc --version | sed -n 's/.*glibc \(.*\), libseccomp \(.*\) of Debian/glibc=\1 libseccomp=\2/p')
+	libraries=$(grep -aho 'with glibc [[:print:]]* of Debian' bin/shoal-runc bin/shoal-crun |
+		sed 's/^with //; s/ of Debian.*//; s/, /\n/g' | tr ' ' = | sort -u)
 	(cd "$dir" && apt source --download-only $libraries) ||
-		fail "Debian has replaced one of $libraries. Remove bin/shoal-runc and bin/*/shoal-runc, and build again."
+		fail "Debian has replaced one of" $libraries". Remove shoal-runc and shoal-crun from bin and bin/*, and build again."
 
+	unpack_crun
+	cp "$tarball" "$dir"
 	cp -r "$(module_dir "$RUNC")" "$dir/runc"
 	chmod -R u+w "$dir/runc"
 	cp dist/programs.mk dist/programs.sh dist/licenses/README "$dir"
@@ -184,6 +249,7 @@ case $what in
 licenses) make_licenses ;;
 sources) make_sources ;;
 shoal-runc) make_runc ;;
+shoal-crun) make_crun ;;
 shoal-restic) make_restic ;;
 packages)
 	shift 3

@@ -21,6 +21,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
@@ -69,11 +70,22 @@ func (c *container) create(ctx context.Context, l *launcher, r *taskapi.CreateTa
 }
 
 func (c *container) createProcess(ctx context.Context) error {
+	var spec containerSpec
+	if err := readJSON(filepath.Join(c.runtime.bundle, "config.json"), &spec); err != nil {
+		return err
+	}
+
+	if c.runtime.isCrun() {
+		if err := crun.CheckMountPoints(filepath.Join(c.runtime.bundle, "rootfs"), spec.Mounts); err != nil {
+			return verbError("create", err)
+		}
+	}
+
 	child, err := c.runtime.create(ctx, c.main.streams)
 	if err != nil {
 		return verbError("create", err)
 	}
-	if err := c.supervise(child); err != nil {
+	if err := c.supervise(child, &spec); err != nil {
 		child.kill()
 		return err
 	}
@@ -82,14 +94,9 @@ func (c *container) createProcess(ctx context.Context) error {
 }
 
 // supervise takes charge of the main process, which has not run anything of the image yet.
-func (c *container) supervise(child *child) (err error) {
-	var spec containerSpec
-	if err := readJSON(filepath.Join(c.runtime.bundle, "config.json"), &spec); err != nil {
-		return err
-	}
-
+func (c *container) supervise(child *child, spec *containerSpec) (err error) {
 	if c.runtime.isCrun() {
-		if err := confineLikeRunc(child.pid, &spec); err != nil {
+		if err := confineLikeRunc(child.pid, spec); err != nil {
 			return verbError("create", err)
 		}
 	}
@@ -116,6 +123,7 @@ func (c *container) supervise(child *child) (err error) {
 // containerSpec holds the parts of an OCI spec that the shim uses.
 type containerSpec struct {
 	Process struct{ OOMScoreAdj *int }
+	Mounts  []specs.Mount
 	Linux   struct {
 		Namespaces    []specs.LinuxNamespace
 		ReadonlyPaths []string

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxCopiedProgram leaves out static builds, which take more memory and have no libraries to load.
-const maxCopiedProgram = 1 << 20
+// maxCopiedProgram bounds what a copy costs each shim. A static crun has 2 to 4 MB.
+const maxCopiedProgram = 4 << 20
 
 // sealedProgram keeps an immutable copy of a program in memory, until the program changes. It is safe for concurrent
 // use.

@@ -1,9 +1,9 @@
-// Command fetch downloads runc and restic from their makers' releases, for `make client`.
+// Command fetch downloads runc, crun and restic from their makers' releases, for `make client`.
 //
 //	fetch SITE DIR ARCH...
 //
-// It writes DIR/ARCH/shoal-runc and shoal-restic. The file pins has a line for each: the name, the architecture, the
-// SHA-256 of the download, and its path on SITE. The exit code is 75 if SITE does not deliver.
+// It writes DIR/ARCH/shoal-NAME. The file pins has a line for each: that name, the architecture, the SHA-256 of the
+// download, and its path on SITE. The exit code is 75 if SITE does not deliver.
 package main
 
 import (

@@ -38,7 +38,7 @@ func TestFetch(t *testing.T) {
 }
 
 func TestPins(t *testing.T) {
-	if !regexp.MustCompile(`^(shoal-\w+ +(amd64|arm64) [0-9a-f]{64} \S+\r?\n){4}$`).MatchString(pinsFile) {
+	if !regexp.MustCompile(`^(shoal-\w+ +(amd64|arm64) [0-9a-f]{64} \S+\r?\n){6}$`).MatchString(pinsFile) {
 		t.Errorf("the pins are malformed:\n%s", pinsFile)
 	}
 }

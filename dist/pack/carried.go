@@ -1,7 +1,7 @@
 package main
 
 import (
-	"debug/buildinfo"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,10 +19,10 @@ const licensesDir = "dist/licenses"
 // resticHeading matches the beginning of restic's licenses: its version, and a line for each package that is in it.
 const resticHeading = `build of restic (\S+)\. .*\n((?:\t.*\n)+)`
 
-// listCarried returns entries for shoal-runc and shoal-restic, their licenses, and the list of their parts.
+// listCarried returns entries for the carried programs, their licenses, and the list of their parts.
 func (p *packer) listCarried(t target) ([]entry, error) {
 	var entries []entry
-	for _, c := range []release.Carried{release.Runc, release.Restic} {
+	for _, c := range []release.Carried{release.Runc, release.Crun, release.Restic} {
 		path := p.programPath(t, c.FileName())
 		if p.carriedDir != "" {
 			path = filepath.Join(p.carriedDir, t.arch, c.FileName())
@@ -51,7 +51,7 @@ func (p *packer) listCarried(t target) ([]entry, error) {
 		entries = append(entries, dataEntry("share/doc/shoal/licenses/"+f.Name(), filepath.Join(licensesDir, f.Name())))
 	}
 
-	parts, err := describeCarried(p.programPath(t, release.Runc.FileName()))
+	parts, err := p.describeCarried(t)
 	if err != nil {
 		return nil, err
 	}
@@ -62,14 +62,14 @@ func (p *packer) listCarried(t target) ([]entry, error) {
 
 // describeCarried returns a line for each part of the carried programs that Go's build data does not describe: the
 // program, the part, its version, its license and its package URL.
-func describeCarried(runcPath string) (string, error) {
-	runc, err := buildinfo.ReadFile(runcPath)
+func (p *packer) describeCarried(t target) (string, error) {
+	runc, err := describeRuntime(p.programPath(t, release.Runc.FileName()), "runc",
+		"pkg:golang/github.com/opencontainers/runc@v")
 	if err != nil {
 		return "", err
 	}
 
-	// dist/programs.sh stamps the program with these words.
-	libraries, err := findInFile(runcPath, `with glibc (\S+), libseccomp (\S+) of Debian`)
+	crun, err := describeRuntime(p.programPath(t, release.Crun.FileName()), "crun", "pkg:github/containers/crun@")
 	if err != nil {
 		return "", err
 	}
@@ -79,17 +79,43 @@ func describeCarried(runcPath string) (string, error) {
 		return "", err
 	}
 
-	parts := fmt.Sprintf(`shoal-runc runc %[1]s Apache-2.0 pkg:golang/%[2]s@v%[1]s
-shoal-runc glibc %[3]s LGPL-2.1-or-later pkg:deb/debian/glibc@%[3]s
-shoal-runc libseccomp %[4]s LGPL-2.1-only pkg:deb/debian/libseccomp@%[4]s
-shoal-restic restic %[5]s BSD-2-Clause pkg:deb/debian/restic@%[5]s
-`, strings.TrimPrefix(runc.Main.Version, "v"), runc.Main.Path, libraries[0], libraries[1], restic[0])
-
+	parts := runc + crun + fmt.Sprintf("shoal-restic restic %[1]s BSD-2-Clause pkg:deb/debian/restic@%[1]s\n", restic[0])
 	for line := range strings.Lines(string(restic[1])) {
 		name, version, _ := strings.Cut(strings.TrimSpace(line), " ")
 		parts += fmt.Sprintf("shoal-restic %[1]s %[2]s NOASSERTION pkg:deb/debian/%[1]s@%[2]s\n", name, version)
 	}
 
+	return parts, nil
+}
+
+// runtimeLicenses has the licenses of the runtimes, and of the libraries in them by Debian's source package.
+var runtimeLicenses = map[string]string{
+	"runc":       "Apache-2.0",
+	"crun":       "GPL-2.0-or-later",
+	"glibc":      "LGPL-2.1-or-later",
+	"libcap2":    "BSD-3-Clause",
+	"libseccomp": "LGPL-2.1-only",
+	"systemd":    "LGPL-2.1-or-later",
+	"yajl":       "ISC",
+}
+
+// describeRuntime returns the lines of describeCarried for a runtime. url is its package URL up to the version.
+func describeRuntime(path, name, url string) (string, error) {
+	// dist/programs.sh stamps the program with these words.
+	stamp, err := findInFile(path, `([0-9.]+), with (glibc [ -~]+?) of Debian`)
+	if err != nil {
+		return "", err
+	}
+
+	describe := func(part, version, url string) string {
+		return fmt.Sprintln(filepath.Base(path), part, version, cmp.Or(runtimeLicenses[part], "NOASSERTION"), url+version)
+	}
+
+	parts := describe(name, string(stamp[0]), url)
+	for library := range strings.SplitSeq(string(stamp[1]), ", ") {
+		part, version, _ := strings.Cut(library, " ")
+		parts += describe(part, version, "pkg:deb/debian/"+part+"@")
+	}
 	return parts, nil
 }
 
@@ -107,10 +133,10 @@ func findInFile(path, pattern string) ([][]byte, error) {
 	return match[1:], nil
 }
 
-// packSources adds the sources that the license of shoal-runc's libraries has a release offer, and returns their path.
+// packSources adds the sources that the runtimes' licenses have a release offer, and returns their path.
 // Only `make packages` fetches them.
 func (p *packer) packSources() ([]string, error) {
-	sources, err := os.ReadFile(filepath.Join(p.binDir, "shoal-runc-sources.tar"))
+	sources, err := os.ReadFile(filepath.Join(p.binDir, "shoal-runtime-sources.tar"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -118,6 +144,6 @@ func (p *packer) packSources() ([]string, error) {
 		return nil, err
 	}
 
-	file := filepath.Join(p.outDir, "shoal-runc-sources_"+p.version+".tar")
+	file := filepath.Join(p.outDir, "shoal-runtime-sources_"+p.version+".tar")
 	return []string{file}, os.WriteFile(file, sources, 0o644)
 }

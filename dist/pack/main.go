@@ -65,7 +65,7 @@ func parseCommandLine(args []string) (*packer, error) {
 	flags.StringVar(&p.version, "version", release.Version(), "version of the programs")
 	flags.StringVar(&p.key, "key", "", "`file` of the SSH key that signs the checksums; without it they are not signed")
 	flags.BoolVar(&p.signUnchecked, "sign-unchecked", false, "sign even without the database of vulnerabilities")
-	flags.BoolVar(&p.fast, "fast", false, "for tests: compress less, and do without shoal-runc and shoal-restic if missing")
+	flags.BoolVar(&p.fast, "fast", false, "for tests: compress less, and do without carried programs that are missing")
 	flags.StringVar(&p.carriedDir, "carried", "", "`directory` with what dist/fetch has downloaded, for -client")
 	client := flags.String("client", "", "write only the bundle of this `OS/ARCH`, unpacked")
 	formats := flags.String("formats", "tar.zst,deb,rpm,client", "kinds of file to write")

@@ -220,7 +220,7 @@ func TestOnlyAClient(t *testing.T) {
 	t.Chdir("../..")
 	p := newFakePacker(t)
 	p.onlyClient, p.carriedDir = &target{"darwin", "arm64"}, t.TempDir()
-	shell(t, p.carriedDir, "for a in amd64 arm64; do mkdir $a; echo $a | tee $a/shoal-runc $a/shoal-restic; done")
+	shell(t, p.carriedDir, "for a in amd64 arm64; do mkdir $a; touch $a/shoal-runc $a/shoal-crun $a/shoal-restic; done")
 	must(t, p.run())
 
 	got := shell(t, p.outDir, "ls; cd machines; sha256sum -c SHA256SUMS; tail -1 ../shoal")
@@ -229,7 +229,7 @@ func TestOnlyAClient(t *testing.T) {
 	}
 
 	carried, err := p.listCarried(target{"linux", "arm64"})
-	if len(carried) != 2 || carried[0].source != p.carriedDir+"/arm64/shoal-runc" {
+	if len(carried) != 3 || carried[0].source != p.carriedDir+"/arm64/shoal-runc" {
 		t.Errorf("it carries %v (%v)", carried, err)
 	}
 }

@@ -115,7 +115,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	containerd.DescribeHost(&info, containerdNamespace)
 
 	info.Runtimes = map[string]system.RuntimeWithStatus{runcName: {Runtime: system.Runtime{Path: n.cfg.Runtime}}}
-	if path, err := exec.LookPath("crun"); err == nil {
+	if path, err := exec.LookPath(containerd.FindCrun(n.cfg.Runtime)); err == nil {
 		info.Runtimes["crun"] = system.RuntimeWithStatus{Runtime: system.Runtime{Path: path}}
 	}
 

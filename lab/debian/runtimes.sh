@@ -4,7 +4,7 @@ state() { shoal inspect "$1" --format '{{.HostConfig.Runtime}} {{.State.Status}}
 watches() { echo "[$(ls -l "/proc/$1/fd" | grep -c inotify)]"; }
 remains() { echo "[$(find /sys/fs/cgroup -name "*$1*"; systemctl list-units --all --no-legend "*$1*"; grep "$1" /proc/mounts)]"; }
 
-check "crun is installed (if not, remove bin/debian)" "crun version" crun --version
+check "crun is the release's" shoal-crun shoal info --format '{{(index .Runtimes "crun").Path}}'
 check "and is the default" crun shoal info --format '{{.DefaultRuntime}}'
 modprobe tun
 for rt in runc crun; do
@@ -46,6 +46,24 @@ for rt in runc crun; do
 	shoal rm "$one" "$two" >/dev/null
 done
 
-shoal run -d --name limited --runtime crun -m 64m busybox:latest sleep 100000 >/dev/null
-check "runc takes a container with limits" "runc running" state limited
+# crun's limits are on the unit, and on a cgroup below it.
+limits() {
+	systemctl daemon-reload
+	for group in .. .; do
+		for file in memory.max cpu.max pids.max; do cgroup limited $group/$file; done
+	done | xargs
+}
+must shoal run -d --name limited -m 64m --memory-swap 96m --cpu-quota 50000 --cpu-period 100000 --pids-limit 30 \
+	busybox:latest sleep 100000
+check "crun takes a container with limits" "crun running" state limited
+check "and sets them" "30 67108864 50000 100000 30" limits
+check "that of swap too" 33554432 cgroup limited memory.swap.max
+check "the statistics know them" "/ 64MiB" shoal stats --no-stream limited
+must shoal update -m 80m --cpu-quota 70000 --pids-limit 40 limited
+check "they are raised" "83886080 70000 100000 40 83886080 70000 100000 40" limits
+must shoal update --cpu-quota -1 --pids-limit -1 limited
+check "and lifted" "83886080 max 100000 max 83886080 max 100000 max" limits
+must shoal update --cpu-shares 512 limited
+must shoal restart -t 0 limited
+check "runc takes a container with shares" "runc running" state limited
 shoal rm -f limited >/dev/null

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
@@ -117,10 +116,6 @@ func run(ctx context.Context) (err error) {
 func shoalSides(runtimes, bases []string) ([]bench.Side, error) {
 	var sides []bench.Side
 	for _, runtime := range runtimes {
-		if _, err := exec.LookPath(runtime); err != nil {
-			return nil, fmt.Errorf("-runtimes: %w; install it or leave it out", err)
-		}
-
 		sides = append(sides, bench.Side{Name: "Shoal, " + runtime, Runtime: runtime})
 	}
 

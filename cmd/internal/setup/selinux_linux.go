@@ -27,7 +27,7 @@ const (
 
 // labeledPrograms start containers, and so run as the container engine. The package has a pattern for containerd*,
 // but whether that wins over the one for all of /usr/bin depends on the policy.
-var labeledPrograms = []string{"containerd-shim-shoal-v1", "shoald", "shoal-runc"}
+var labeledPrograms = []string{"containerd-shim-shoal-v1", "shoald", "shoal-runc", "shoal-crun"}
 
 // hasSELinux reports whether SELinux is on, be it enforcing or permissive.
 func (m *Machine) hasSELinux() bool { return m.exists("/sys/fs/selinux/enforce") }

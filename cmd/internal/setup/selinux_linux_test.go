@@ -179,6 +179,7 @@ func TestPolicyModuleInRealStore(t *testing.T) {
 	wantLabels([][3]string{
 		{"file", "/usr/bin/shoald", runtimeType},
 		{"file", "/usr/bin/shoal-runc", runtimeType},
+		{"file", "/usr/bin/shoal-crun", runtimeType},
 		{"file", "/usr/bin/containerd-shim-shoal-v1", runtimeType},
 		{"file", "/usr/local/bin/shoald", runtimeType},
 		{"file", "/usr/local/bin/shoal-runc", runtimeType},

@@ -21,7 +21,7 @@ import (
 
 func crunFixture(t *testing.T) *fixture {
 	t.Helper()
-	if err := crun.Check(false); err != nil {
+	if err := crun.Check(FindCrun(testRunc), false); err != nil {
 		if errors.Is(err, exec.ErrNotFound) {
 			need.Missing(t, "%v (make prereqs installs it)", err)
 		}
@@ -159,9 +159,9 @@ func TestRuntimeIsLaunchedOnlyToCreate(t *testing.T) {
 	fx.checkLeaks(t)
 	ctx := fx.engine.withNamespace(t.Context())
 
-	for _, runtime := range []string{"runc", "crun"} {
+	for runtime, program := range map[string]string{"runc": testRunc, "crun": FindCrun(testRunc)} {
 		spy := filepath.Join(t.TempDir(), runtime)
-		must(0, os.WriteFile(spy, []byte("#!/bin/sh\n"+`echo "$@" >>"$0.log"; exec `+runtime+` "$@"`), 0o700))
+		must(0, os.WriteFile(spy, []byte("#!/bin/sh\n"+`echo "$@" >>"$0.log"; exec `+program+` "$@"`), 0o700))
 
 		req := fx.taskRequest(t)
 		req.Spec = crun.Adapt(req.Spec, false)
@@ -240,5 +240,35 @@ func TestChooseRuntime(t *testing.T) {
 		if test.cfg.ChooseRuntime(); test.cfg.DefaultRuntime != test.want {
 			t.Errorf("%s: %q, want %q", name, test.cfg.DefaultRuntime, test.want)
 		}
+	}
+}
+
+func TestTheReleasesCrunGoesWithItsRunc(t *testing.T) {
+	state := t.TempDir()
+	for range 2 { // the programs move when a package replaces an archive
+		dir := t.TempDir()
+		cfg := Config{State: state, Runtime: filepath.Join(dir, "shoal-runc")}
+		if got := must(cfg.linkCrun()); got != "crun" {
+			t.Errorf("without shoal-crun: got %s, want the host's", got)
+		}
+
+		carried := filepath.Join(dir, "shoal-crun")
+		must(0, os.WriteFile(carried, nil, 0o700))
+		if link := must(cfg.linkCrun()); filepath.Base(link) != "crun" || must(os.Readlink(link)) != carried {
+			t.Errorf("got %s, want a link named crun to %s", link, carried)
+		}
+		if got := FindCrun(filepath.Join(dir, "runc")); got != "crun" {
+			t.Errorf("with another runc: got %s, want the host's", got)
+		}
+	}
+}
+
+func TestRuncTakesAMountInAVolume(t *testing.T) {
+	fx := crunFixture(t)
+	fx.checkLeaks(t)
+
+	nested := &container.HostConfig{Runtime: "crun", Binds: []string{t.TempDir() + ":/a", t.TempDir() + ":/a/b"}}
+	if got := fx.runtimeOf(t, fx.startScript(t, engine.Spec{HostConfig: nested}, "sleep 1000")); got != "runc" {
+		t.Errorf("it runs with %s, want runc", got)
 	}
 }

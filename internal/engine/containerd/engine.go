@@ -213,6 +213,7 @@ type Engine struct {
 	kept    *logstore.Store
 
 	options     sync.Map // container ID to *containerOptions
+	crunPath    string   // as shims run it
 	filters     crun.Filters
 	sources     sourceProbes
 	execs       ledger.Execs
@@ -250,6 +251,11 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 
+	crunPath, err := cfg.linkCrun()
+	if err != nil {
+		return nil, err
+	}
+
 	// Remove the exec FIFOs of the previous daemon, which have lost their reader.
 	if err := os.RemoveAll(cfg.execsDir()); err != nil {
 		return nil, err
@@ -275,6 +281,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		tasks:      tasks,
 		snapshots:  cl.SnapshotService(images.Snapshotter),
 		ledger:     ledger.New(),
+		crunPath:   crunPath,
 		host:       ocispec.ProbeHost(cfg.Runtime),
 		gcDue:      make(chan struct{}, 1),
 	}

@@ -73,7 +73,7 @@ func (e *Engine) createWithCrun(ctx context.Context, c *ledger.Container, req sh
 	}
 
 	c.State.Runtime = crun.Name
-	req.Runtime = e.cfg.runtimeOptions(crun.Name)
+	req.Runtime = e.cfg.runtimeOptions(e.crunPath)
 	req.Runtime.Root = filepath.Join(e.cfg.State, crun.Name)
 
 	for {

@@ -133,8 +133,8 @@ func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConf
 func (e *Engine) updateTask(ctx context.Context, c *ledger.Container, want *specs.LinuxResources) error {
 	want.Devices = nil // leave device access unchanged
 	err := e.tasks.Update(ctx, c.ID, want)
-	if err == nil && c.State.Runtime == crun.Name && e.cfg.SystemdCgroup && want.CPU != nil && want.CPU.Shares != nil {
-		return crun.SetUnitShares(ctx, unitPrefix+"-"+c.ID+".scope", *want.CPU.Shares)
+	if err == nil && c.State.Runtime == crun.Name && e.cfg.SystemdCgroup {
+		return crun.UpdateUnit(ctx, unitPrefix+"-"+c.ID+".scope", want)
 	}
 	return err
 }

@@ -78,7 +78,7 @@ func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) 
 	}
 
 	if e.cfg.prefersCrun(h.Runtime) && !e.cfg.prefersCrun("") { // the default was checked at startup
-		if err := crun.Check(e.cfg.SystemdCgroup); err != nil {
+		if err := crun.Check(FindCrun(e.cfg.Runtime), e.cfg.SystemdCgroup); err != nil {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
 		}
 	}

@@ -208,7 +208,7 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 	case isAlive(task):
 		updated := *c
 		updated.State.Pid = int(task.Pid)
-		if program, _ := shimrunc.ReadRuntime(task.Bundle); task.Bundle != "" && program == crun.Name {
+		if program, _ := shimrunc.ReadRuntime(task.Bundle); task.Bundle != "" && filepath.Base(program) == crun.Name {
 			updated.State.Runtime = crun.Name // an older daemon drops it from the record
 		}
 

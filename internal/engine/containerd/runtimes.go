@@ -37,17 +37,55 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 // ChooseRuntime makes crun the default where it suits the host, unless c names a default or another program for runc.
 func (c *Config) ChooseRuntime() {
 	usesRunc := c.Runtime == string(release.Runc) || c.carriedRunc() != ""
-	if c.DefaultRuntime == "" && usesRunc && c.Runtimes[crun.Name] == nil && crun.Suits(c.SystemdCgroup) {
+	isOpen := c.DefaultRuntime == "" && usesRunc && c.Runtimes[crun.Name] == nil
+	if isOpen && crun.Suits(FindCrun(c.Runtime), c.SystemdCgroup) {
 		c.DefaultRuntime = crun.Name
 	}
 }
 
 // carriedRunc returns c.Runtime if that is the path of shoal-runc, and otherwise "".
 func (c *Config) carriedRunc() string {
-	if filepath.IsAbs(c.Runtime) && filepath.Base(c.Runtime) == release.Runc.FileName() {
+	if isCarriedRunc(c.Runtime) {
 		return c.Runtime
 	}
 	return ""
+}
+
+func isCarriedRunc(path string) bool {
+	return filepath.IsAbs(path) && filepath.Base(path) == release.Runc.FileName()
+}
+
+// FindCrun returns the crun that goes with a runc: the release's with the release's, and otherwise the name of the
+// host's, which may be missing.
+func FindCrun(runc string) string {
+	if !isCarriedRunc(runc) {
+		return crun.Name
+	}
+
+	program, _ := release.Crun.FindIn(filepath.Dir(runc))
+	return program
+}
+
+// linkCrun returns the program that shims run as crun. For shoal-crun, it makes a link named crun: only by that name
+// does the shim of an older version know to confine the container, and a downgrade installs one under a running daemon.
+func (c *Config) linkCrun() (string, error) {
+	program := FindCrun(c.Runtime)
+	if program == crun.Name {
+		return program, nil
+	}
+
+	link := filepath.Join(c.State, "bin", crun.Name)
+	if target, _ := os.Readlink(link); target == program {
+		return link, nil
+	}
+
+	if err := os.MkdirAll(filepath.Dir(link), 0o700); err != nil {
+		return "", err
+	}
+	if err := os.RemoveAll(link); err != nil {
+		return "", err
+	}
+	return link, os.Symlink(program, link)
 }
 
 // prefersCrun reports whether containers with this runtime setting run with crun where they can. An entry "crun" in
@@ -89,7 +127,7 @@ func (c *Config) checkRuntimes() error {
 		return fmt.Errorf("specified default runtime '%s' does not exist", c.DefaultRuntime)
 	}
 	if c.prefersCrun("") {
-		if err := crun.Check(c.SystemdCgroup); err != nil {
+		if err := crun.Check(FindCrun(c.Runtime), c.SystemdCgroup); err != nil {
 			return fmt.Errorf("default-runtime: %w", err)
 		}
 	}

@@ -9,9 +9,10 @@ import (
 // Carried is another project's program that a release carries beside shoald. Its value is its name on a host.
 type Carried string
 
-// The programs that a release carries. A plain `make build` has neither.
+// The programs that a release carries. A plain `make build` has none.
 const (
 	Runc   Carried = "runc"
+	Crun   Carried = "crun"
 	Restic Carried = "restic"
 )
 

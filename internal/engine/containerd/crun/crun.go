@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -38,19 +37,20 @@ var tun = specs.LinuxDeviceCgroup{
 	Access: "rwm",
 }
 
-// Suits reports whether crun should run the containers that name no runtime. systemd is the cgroup driver.
-func Suits(systemd bool) bool {
+// Suits reports whether program should run the containers that name no runtime. systemd is the cgroup driver.
+func Suits(program string, systemd bool) bool {
 	// On cgroup v1, systemd owns the list of devices, and crun 1.8 does not tell it the container's.
-	return (!systemd || cgroups.Mode() == cgroups.Unified) && Check(systemd) == nil
+	return (!systemd || cgroups.Mode() == cgroups.Unified) && Check(program, systemd) == nil
 }
 
-// Check returns an error unless crun 1.8 or later is installed and can use this host's cgroups. systemd is the cgroup
+// Check returns an error unless program is crun 1.8 or later and can use this host's cgroups. systemd is the cgroup
 // driver.
-func Check(systemd bool) error {
+func Check(program string, systemd bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), versionTimeout)
 	defer cancel()
 
-	out, err := exec.CommandContext(ctx, Name, "--version").Output()
+	// Without a root, crun would create /run/crun.
+	out, err := exec.CommandContext(ctx, program, "--root", "/run", "--version").Output()
 	if err != nil {
 		return fmt.Errorf("cannot run crun: %w; install it or choose the runtime runc", err)
 	}
@@ -112,8 +112,7 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 	limits.Devices = append(slices.Clip(limits.Devices), tun)
 	adapted.Linux.Resources = &limits
 
-	// Under systemd, crun sets limits on the unit and on a cgroup below it, and 1.8 updates only the latter.
-	if !isOrdinary(spec) || systemd && hasLimits(&limits) {
+	if !isOrdinary(spec) || systemd && !suitsUnit(&limits) {
 		return nil
 	}
 
@@ -193,13 +192,6 @@ func isOrdinary(spec *specs.Spec) bool {
 // with AppArmor 4. The container's processes could then not signal each other.
 func isStackedOnCrun(p *specs.Process) bool {
 	return p != nil && p.NoNewPrivileges && p.ApparmorProfile != "" && p.ApparmorProfile != "unconfined"
-}
-
-func hasLimits(r *specs.LinuxResources) bool {
-	memory := r.Memory != nil && (r.Memory.Limit != nil || r.Memory.Reservation != nil)
-	cpu := r.CPU != nil && *r.CPU != specs.LinuxCPU{}
-	disk := r.BlockIO != nil && !reflect.ValueOf(*r.BlockIO).IsZero()
-	return memory || cpu || disk || r.Pids != nil
 }
 
 // cloneSpec copies spec and its Linux section, but not what they point to.

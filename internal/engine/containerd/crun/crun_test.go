@@ -34,7 +34,8 @@ func TestAdapt(t *testing.T) {
 	}{
 		"plain":            {func(*specs.Spec) {}, true, true},
 		"secret":           {mount("bind", os.Args[0], "bind"), true, true},
-		"memory limit":     {func(s *specs.Spec) { s.Linux.Resources.Memory.Limit = new(int64(1)) }, true, false},
+		"memory limit":     {func(s *specs.Spec) { s.Linux.Resources.Memory.Limit = new(int64(1)) }, true, true},
+		"processors":       {func(s *specs.Spec) { s.Linux.Resources.CPU = &specs.LinuxCPU{Cpus: "0"} }, true, false},
 		"flat bind":        {change: mount("bind", "/", "bind")},
 		"read-only bind":   {change: mount("bind", "/", "rro")},
 		"tmpfs":            {change: mount("tmpfs", "tmpfs", "rw")},

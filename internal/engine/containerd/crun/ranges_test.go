@@ -168,7 +168,7 @@ func FuzzMergeRanges(f *testing.F) {
 // compileDefaultProfile returns the filter that crun makes of Docker's default profile.
 func compileDefaultProfile(t *testing.T) []unix.SockFilter {
 	need.Root(t)
-	if err := Check(false); err != nil {
+	if err := Check(Name, false); err != nil {
 		t.Skipf("needs crun: %v", err)
 	}
 
