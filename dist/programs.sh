@@ -129,6 +129,9 @@ make_crun() {
 	echo "#define GIT_VERSION \"${CRUN_SOURCE%-*}, with $libraries of Debian\"" >git-version.h
 	ln -s libyajl_s.a "$lib/libyajl.a"
 
+	# The one change: crun looks for SELinux in the list of mounts at every exec, and that grows with each container.
+	sed -i '/^libcrun_initialize_selinux/,/^}/s,/proc/mounts,/proc/filesystems,' src/libcrun/utils.c
+
 	# configure only has to write config.h. It must run nothing that it compiles, and Python generates nothing anew.
 	./configure --no-recursion --host=$triplet --disable-dl --disable-criu --disable-dependency-tracking \
 		cross_compiling=yes PYTHON=true PKG_CONFIG=true CC=$triplet-gcc CFLAGS="$cflags" \

@@ -42,7 +42,7 @@ func (c *container) create(ctx context.Context, l *launcher, r *taskapi.CreateTa
 		return err
 	}
 
-	s, err := openStreams(r.Terminal, c.target.Stdin)
+	s, err := openStreams(r.Terminal, c.target.Stdin, false)
 	if err != nil {
 		return err
 	}

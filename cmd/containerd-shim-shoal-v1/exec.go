@@ -13,6 +13,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
 // execStartTimeout bounds the start of an exec, which its caller cannot cancel.
@@ -21,9 +23,10 @@ const execStartTimeout = 2 * time.Minute
 // execProcess is a further process in a container. Its streams are copied from and to FIFOs of the daemon.
 type execProcess struct {
 	process
-	spec      specs.Process
-	stdinPath string
-	outPaths  map[string]string // by stream
+	spec        specs.Process
+	stdinPath   string
+	outPaths    map[string]string // by stream
+	mergeOutput bool              // both streams go to one FIFO
 }
 
 func newExecProcess(r *taskapi.ExecProcessRequest) (*execProcess, error) {
@@ -34,6 +37,11 @@ func newExecProcess(r *taskapi.ExecProcessRequest) (*execProcess, error) {
 	}
 	if err := json.Unmarshal(r.Spec.GetValue(), &e.spec); err != nil {
 		return nil, fmt.Errorf("%w: the spec of exec %s: %w", errdefs.ErrInvalidArgument, r.ExecID, err)
+	}
+
+	if r.Stderr == r.Stdout {
+		e.mergeOutput = true
+		delete(e.outPaths, "stderr")
 	}
 
 	e.spec.Terminal = r.Terminal
@@ -66,7 +74,7 @@ func (e *execProcess) spawnLocked(ctx context.Context, c *container) error {
 		return fmt.Errorf("container %s init process is not running: %w", c.id, errdefs.ErrFailedPrecondition)
 	}
 
-	s, err := openStreams(e.spec.Terminal, e.stdinPath != "")
+	s, err := openStreams(e.spec.Terminal, e.stdinPath != "", e.mergeOutput)
 	if err != nil {
 		return err
 	}
@@ -140,8 +148,7 @@ func (f *execFIFOs) copyOutput(name string, r io.Reader) error {
 		to = fifo
 	}
 
-	_, err := io.Copy(to, r)
-	return err
+	return shimdata.Copy(to, r)
 }
 
 // end kills the exec if it runs, and waits until it has ended.

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"shoal.dev/shoal/internal/engine/containerd/crun"
+	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
 // launcher runs OCI runtimes. Package os/exec cannot, because the reaper takes every exit. It is safe for concurrent
@@ -20,6 +21,7 @@ type launcher struct {
 	reaper   *reaper
 	programs keptPrograms
 	crun     sealedProgram
+	null     readOnlyNull
 }
 
 // command is one run of an OCI runtime.
@@ -37,7 +39,11 @@ func (l *launcher) run(ctx context.Context, program string, cmd command) (int, e
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
-	process, err := l.start(program, cmd)
+	var process *child
+	err := timerslack.Without(func() (err error) {
+		process, err = l.start(program, cmd)
+		return err
+	})
 	if err != nil { // by these words, the daemon tells a missing runtime from a container's missing command
 		return 0, fmt.Errorf("unable to retrieve OCI runtime error: %w", err)
 	}
@@ -61,6 +67,8 @@ func (l *launcher) start(program string, cmd command) (*child, error) {
 		return nil, err
 	}
 
+	nullPath := os.DevNull
+
 	// A container must not be able to overwrite crun through /proc/PID/exe (CVE-2019-5736). So crun executes itself
 	// again from a read-only file, and loads its libraries twice, unless it finds that it is sealed already.
 	if filepath.Base(program) == crun.Name {
@@ -68,9 +76,14 @@ func (l *launcher) start(program string, cmd command) (*child, error) {
 			defer sealed.Close()
 			path = sealed.Name()
 		}
+
+		nullPath, err = l.null.path()
+		if err != nil {
+			return nil, err
+		}
 	}
 
-	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	null, err := os.OpenFile(nullPath, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -50,7 +50,7 @@ func spawnScript(command string) string {
 
 func openTestStreams(t *testing.T) *streams {
 	t.Helper()
-	s, err := openStreams(false, false)
+	s, err := openStreams(false, false, false)
 	check(t, err)
 	t.Cleanup(s.close)
 	return s

@@ -27,8 +27,8 @@ type streams struct {
 	copies  sync.WaitGroup
 }
 
-// openStreams prepares the streams of a process. The caller must close them.
-func openStreams(hasTerminal, hasInput bool) (_ *streams, err error) {
+// openStreams prepares the streams of a process. With merge, stderr is stdout. The caller must close them.
+func openStreams(hasTerminal, hasInput, merge bool) (_ *streams, err error) {
 	s := &streams{outputs: map[string]io.Reader{}, hasInput: hasInput}
 	if hasTerminal {
 		s.socket, err = runc.NewTempConsoleSocket()
@@ -47,7 +47,10 @@ func openStreams(hasTerminal, hasInput bool) (_ *streams, err error) {
 	}
 
 	s.outputs["stdout"], s.stdout = pipe()
-	s.outputs["stderr"], s.stderr = pipe()
+	s.stderr = s.stdout
+	if !merge {
+		s.outputs["stderr"], s.stderr = pipe()
+	}
 	if hasInput {
 		s.stdin, s.input = pipe()
 	}

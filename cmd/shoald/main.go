@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/teardown"
+	"shoal.dev/shoal/internal/lib/timerslack"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
 )
@@ -85,5 +86,6 @@ func run(args []string) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 
+	timerslack.Raise()
 	return node.Run(ctx, cfg, release.Version(), log, node.Reloader{Signals: hup, Load: load, Level: &level})
 }

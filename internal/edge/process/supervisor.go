@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
 // checkInterval is how often the supervisor checks that the edge runs and that its program is unchanged.
@@ -271,7 +272,7 @@ func (s *Supervisor) startEdge(c *httproute.Config) error {
 	if err != nil {
 		return err
 	}
-	if err := cmd.Start(); err != nil {
+	if err := timerslack.Without(cmd.Start); err != nil {
 		return fmt.Errorf("%w: install shoal-edge beside shoald", err)
 	}
 

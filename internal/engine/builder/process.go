@@ -20,6 +20,8 @@ import (
 	"github.com/moby/buildkit/executor/oci"
 	"github.com/moby/moby/api/types/container"
 	"google.golang.org/grpc"
+
+	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
 const (
@@ -174,7 +176,7 @@ func (bk *instance) spawn(tempDir string) (stdout io.Reader, err error) {
 		return nil, err
 	}
 
-	return stdout, bk.cmd.Start()
+	return stdout, timerslack.Without(bk.cmd.Start)
 }
 
 // awaitStart gives the process its settings, and returns its answer.

@@ -272,3 +272,17 @@ func TestRuncTakesAMountInAVolume(t *testing.T) {
 		t.Errorf("it runs with %s, want runc", got)
 	}
 }
+
+func TestExecGetsNothingOfTheShim(t *testing.T) {
+	fx := crunFixture(t)
+	want := "0\n" + string(must(exec.CommandContext(t.Context(), "cat", "/proc/self/timerslack_ns").Output()))
+
+	for _, runtime := range []string{"runc", "crun"} {
+		id := fx.startScript(t, engine.Spec{HostConfig: &container.HostConfig{Runtime: runtime}}, "sleep 1000")
+		show := []string{"sh", "-c", "stat -L -c %u /dev/stdin; cat /dev/stdin /proc/self/timerslack_ns"}
+		got, _ := fx.exec(t, id, container.ExecCreateRequest{User: "fish", Cmd: show}, engine.ExecStart{}, nil)
+		if got != want {
+			t.Errorf("%s: the owner of /dev/null and the timer slack are %q, want %q", runtime, got, want)
+		}
+	}
+}

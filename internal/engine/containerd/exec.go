@@ -112,7 +112,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 
 	// The command keeps running if the caller cancels or disconnects.
 	runCtx := e.withNamespace(e.runCtx)
-	p, err := e.launchExec(runCtx, ex, o, streams)
+	p, err := e.launchExec(runCtx, ex, execLaunch{streams: streams, consoleSize: o.ConsoleSize})
 	if err != nil {
 		err = e.conflictIfExited(ex.Container, execError(ex, err))
 		ex.MarkFailed(execExitCode(err))
@@ -166,13 +166,15 @@ func (e *Engine) closeStdin(ctx context.Context, ex *ledger.Exec) {
 	_ = e.tasks.CloseStdin(ctx, ex.Container.ID, ex.ID)
 }
 
+// execLaunch says what an exec is connected to.
+type execLaunch struct {
+	streams     engine.Streams
+	mergeOutput bool // stderr goes to streams.Stdout
+	consoleSize *[2]uint
+}
+
 // launchExec starts the command with its standard streams connected to FIFOs.
-func (e *Engine) launchExec(
-	ctx context.Context,
-	ex *ledger.Exec,
-	o engine.ExecStart,
-	s engine.Streams,
-) (_ *execPipes, err error) {
+func (e *Engine) launchExec(ctx context.Context, ex *ledger.Exec, o execLaunch) (_ *execPipes, err error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
@@ -185,7 +187,7 @@ func (e *Engine) launchExec(
 		return nil, fmt.Errorf("OCI runtime exec failed: exec failed: %w", err)
 	}
 
-	if size := o.ConsoleSize; size != nil && ex.Request.Tty {
+	if size := o.consoleSize; size != nil && ex.Request.Tty {
 		proc.ConsoleSize = &specs.Box{Height: size[0], Width: size[1]}
 	}
 
@@ -195,7 +197,7 @@ func (e *Engine) launchExec(
 	}
 
 	dir := filepath.Join(e.cfg.execsDir(), ex.ID)
-	p, err := openPipes(dir, ex.Request.Tty, s)
+	p, err := openPipes(dir, ex.Request.Tty, o.mergeOutput, o.streams)
 	if err != nil {
 		return nil, fmt.Errorf("streams of exec %s: %w", ex.ID, err)
 	}

@@ -56,7 +56,8 @@ func (cw *clientWriter) Write(b []byte) (int, error) {
 }
 
 // openPipes creates dir with the FIFOs for an exec and starts copying output to s. A TTY has no separate stderr.
-func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error) {
+// With merge, stderr shares the FIFO and the writer of stdout.
+func openPipes(dir string, tty, merge bool, s engine.Streams) (_ *execPipes, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -83,6 +84,10 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 		if tty && out.name == "stderr" {
 			continue
 		}
+		if merge && out.name == "stderr" {
+			p.paths["stderr"] = p.paths["stdout"]
+			continue
+		}
 
 		path := filepath.Join(dir, out.name)
 		p.paths[out.name] = path
@@ -104,25 +109,23 @@ func openPipes(dir string, tty bool, s engine.Streams) (_ *execPipes, err error)
 		p.writers = append(p.writers, w)
 		to := &clientWriter{w: out.to}
 		p.clients = append(p.clients, to)
-		p.copies.Go(func() { p.copyOutput(to, r) })
+		p.copies.Go(func() { _ = shimdata.Copy(to, outputReader{r, &p.exited}) }) // any error is the end
 	}
 
 	return p, nil
 }
 
-func (p *execPipes) copyOutput(to *clientWriter, r *os.File) {
-	buf := make([]byte, 32<<10)
-	for {
-		if p.exited.Load() {
-			_ = r.SetReadDeadline(time.Now().Add(drainIdleTimeout))
-		}
+// outputReader reads a FIFO. Once the command has exited, each read waits at most drainIdleTimeout.
+type outputReader struct {
+	fifo   *os.File
+	exited *atomic.Bool
+}
 
-		n, err := r.Read(buf)
-		_, _ = to.Write(buf[:n]) // never fails
-		if err != nil {
-			return
-		}
+func (r outputReader) Read(b []byte) (int, error) {
+	if r.exited.Load() {
+		_ = r.fifo.SetReadDeadline(time.Now().Add(drainIdleTimeout))
 	}
+	return r.fifo.Read(b)
 }
 
 // closeWriters closes the placeholder writers. Call it once the shim has opened the FIFOs.
@@ -183,6 +186,9 @@ func (p *execPipes) close() {
 			p.stdin.Close()
 		}
 
-		os.RemoveAll(p.dir)
+		for _, path := range p.paths {
+			_ = syscall.Unlink(path) // much cheaper than to search the directory
+		}
+		_ = syscall.Rmdir(p.dir)
 	})
 }

@@ -127,7 +127,7 @@ func (e *Engine) runProbe(
 
 	// Do not cancel a launch halfway, which would leave the process in an unknown state.
 	runCtx := e.withNamespace(e.runCtx)
-	p, err := e.launchExec(runCtx, ex, engine.ExecStart{}, engine.Streams{Stdout: out, Stderr: out})
+	p, err := e.launchExec(runCtx, ex, execLaunch{streams: engine.Streams{Stdout: out}, mergeOutput: true})
 	if err != nil {
 		err = execError(ex, err)
 		ex.MarkFailed(execExitCode(err))

@@ -23,6 +23,8 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
 const (
@@ -348,7 +350,7 @@ func (l *Link) Start(ctx context.Context, program, namespace string) error {
 	cmd := exec.Command(program, namespace, l.Name, l.socket())
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	if err := timerslack.Without(cmd.Start); err != nil {
 		return err
 	}
 

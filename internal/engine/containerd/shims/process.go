@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
+	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
 const (
@@ -82,7 +83,7 @@ func (c *Config) startProcess(name string, listener *os.File) (lease *os.File, e
 	cmd.Stderr = stderr
 	cmd.ExtraFiles = []*os.File{listener}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	if err := timerslack.Without(cmd.Start); err != nil {
 		return nil, errors.Join(err, lease.Close())
 	}
 
