@@ -41,6 +41,7 @@ TEST_NEEDS += /usr/lib/python3/dist-packages/dbus:python3-dbus /usr/lib/python3/
 NEED = sh lab/install-missing.sh
 
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
+COUNTED = sh dist/progress.sh env
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
 	-X shoal.dev/shoal/internal/lib/release.commit=$(shell git rev-parse HEAD 2>/dev/null | cut -c1-8) \
 	-X shoal.dev/shoal/internal/lib/release.commitTime=$(shell TZ=UTC0 git log -1 --format=%cd --date=format-local:%FT%TZ 2>/dev/null)
@@ -127,13 +128,16 @@ check: lint quick ## both
 test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 	@$(CRUN) env $(TESTRUN) -speed test -labs $(LABS) -run '$(value RUN)'
 
-# Every test at its full size. They measure time, so they run one after another, unless LABS=3 asks for more.
+test-ci: ci-tools ## also the race detector, all foreign clients and the rarer paths
+	@$(CRUN) env $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
+
+# Every test at its full size. A stopped run resumes on the same commit.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_SECOND=$(CURDIR)/bin/second SHOAL_OLD=$(CURDIR)/bin/released
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: test-tools bin/seaweedfs bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools bin/seaweedfs bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -221,8 +225,8 @@ screenshots: web-tools ## the console's pictures in docs/console
 
 build: toolchain ## the programs and the lab's, into bin/
 	@mkdir -p bin
-	@echo "Building the programs into bin/; the first time, that takes some minutes."
-	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
+	@echo "Building the programs into bin/; the first time, that compiles some 1,900 packages."
+	@$(COUNTED) $(GOBUILD) -v -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
 
 packages: export GOTOOLCHAIN = $(RELEASE_GO)
 packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
@@ -263,7 +267,10 @@ prereqs: lab-prereqs ## the Debian packages that are missing
 lab-prereqs:
 	@$(NEED) $(LAB_NEEDS)
 
-test-tools: root prereqs web-tools bin/docker bin/sshd bin/bind9 bin/postgres bin/ufw bin/firewalld build host-programs bin/nfpm images software clients
+# What make test needs is compiled from the packages of make build. Other modules and other flags belong to ci-tools.
+test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres bin/ufw build images software docker-client
+
+ci-tools: test-tools bin/docker bin/firewalld host-programs bin/nfpm clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -281,18 +288,19 @@ bin/software/.made: $(filter-out %_test.go,$(wildcard lab/images/*.go)) $(shell 
 		$$build || { echo "Trying again with a fresh list of packages."; apt-get -qq update && $$build; }
 	@touch $@
 
-# Versions are pinned in go.mod, compat/compose and compat/testdata. docker/cli has no go.mod, so its language
-# version is set by hand. The first build takes some minutes.
-clients: bin/prometheus ## Docker's client, buildx, Compose, Traefik, cAdvisor and Prometheus
+# docker/cli has no go.mod, so its language version is set by hand.
+docker-client:
+	@$(GOBUILD) -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.26 -o bin/clients/docker github.com/docker/cli/cmd/docker
+
+# Versions are pinned in go.mod, compat/compose and compat/testdata. The first build takes some minutes.
+clients: docker-client bin/prometheus ## Docker's client, buildx, Compose, Traefik, cAdvisor and Prometheus
 	@echo "Building the foreign clients into bin/clients."
-	@mkdir -p bin/clients
 	@ln -sf ../prometheus/usr/bin/prometheus ../prometheus/usr/bin/promtool bin/clients
-	@CGO_ENABLED=0 go build -trimpath -buildvcs=false -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.26 -o bin/clients/docker github.com/docker/cli/cmd/docker
-	@GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/compose github.com/docker/compose/v2/cmd
-	@GOWORK=off CGO_ENABLED=0 go build -C compat/compose -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
+	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/compose -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/compose github.com/docker/compose/v2/cmd
+	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/compose -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
 		-ldflags "-X github.com/docker/buildx/version.Version=$$(GOWORK=off go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
-	@GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/traefik -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
-	@GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/cadvisor -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/cadvisor .
+	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/traefik -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
+	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/cadvisor -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/cadvisor .
 
 # Only the checks of the console's page need these. Building it does not.
 web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core

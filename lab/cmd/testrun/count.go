@@ -39,6 +39,7 @@ type counter struct {
 	tests                   map[string]int   // number of tests by package
 	times                   []testDuration
 	costs                   []string // one line for each job
+	verdict                 string   // on the commit, after a run of all the long tests
 }
 
 // testDuration is the running time of a test.
@@ -205,6 +206,13 @@ func (c *counter) addFailure(k testKey, output string) {
 
 	text := oneLine(output)
 	c.failures = append(c.failures, fmt.Sprintf("%s %s: %.*s", k.pkg, k.test, maxFailureText, text))
+}
+
+// addError counts a job that ended badly without reporting a failure, as when it was killed.
+func (c *counter) addError(name string, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.addFailure(testKey{pkg: name}, err.Error())
 }
 
 // listFailed repeats the failures, so that the end of a long log names them all.

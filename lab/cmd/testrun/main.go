@@ -1,4 +1,4 @@
-// Command testrun runs the repository's tests at one of three speeds, and counts the results. The Makefile calls it;
+// Command testrun runs the repository's tests at one of four speeds, and counts the results. The Makefile calls it;
 // docs/internals/testing.md describes the speeds.
 //
 // The lab's tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages. Test
@@ -17,6 +17,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"strings"
+	"syscall"
 
 	"shoal.dev/shoal/lab"
 )
@@ -28,12 +29,12 @@ const (
 )
 
 func main() {
-	speed := flag.String("speed", usual, "quick, test or test-long")
+	speed := flag.String("speed", usual, "quick, test, test-ci or test-long")
 	pattern := flag.String("run", "", "run only the tests that match this `expression`, as in go test")
 	labs := flag.Uint("labs", 0, "run this `number` of labs at once, beside the other packages")
 	flag.Parse()
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 
 	c := newCounter(os.Stdout)
@@ -52,6 +53,7 @@ func main() {
 	}
 
 	c.listFailed()
+	fmt.Print(c.verdict)
 	fmt.Println(c)
 	if c.failed > 0 || c.passed == 0 {
 		os.Exit(1)
@@ -62,8 +64,8 @@ func run(ctx context.Context, c *counter, speed, pattern string, labsAtOnce int)
 	switch {
 	case speed == quick:
 		return runQuick(ctx, c)
-	case speed != usual && speed != thorough:
-		return fmt.Errorf("the speed is %s, %s or %s, not %q", quick, usual, thorough, speed)
+	case speed != usual && speed != full && speed != thorough:
+		return fmt.Errorf("the speed is %s, %s, %s or %s, not %q", quick, usual, full, thorough, speed)
 	}
 
 	s, err := readSuite(ctx)
@@ -72,11 +74,14 @@ func run(ctx context.Context, c *counter, speed, pattern string, labsAtOnce int)
 	}
 
 	s.race = hasCompiler(ctx)
-	if !s.race {
+	if !s.race && speed != usual {
 		fmt.Println("The race detector needs a C compiler and there is none: running without it.")
 	}
 
-	if speed == usual {
+	switch speed {
+	case usual:
+		fmt.Printf("The race detector and %s are left to make test-ci, and %s to make test-long.\n", ciFile, longFile)
+	case full:
 		fmt.Printf("What %s lists is left to make test-long.\n", longFile)
 	}
 
@@ -88,7 +93,16 @@ func run(ctx context.Context, c *counter, speed, pattern string, labsAtOnce int)
 		return fmt.Errorf("no test of make %s matches %q", speed, pattern)
 	}
 
-	return runJobs(ctx, c, jobs, speed, labsAtOnce)
+	r, err := newRunner(ctx, c, speed, labsAtOnce)
+	if err != nil {
+		return err
+	}
+
+	if speed == thorough && pattern == "" {
+		return r.resumeJobs(ctx, jobs)
+	}
+
+	return r.runJobs(ctx, jobs)
 }
 
 func readSuite(ctx context.Context) (suite, error) {
@@ -102,18 +116,24 @@ func readSuite(ctx context.Context) (suite, error) {
 		return suite{}, err
 	}
 
-	text, err := os.ReadFile(longFile)
-	if err != nil {
-		return suite{}, err
-	}
-
 	s := suite{packages: packages}
 	for _, page := range pages {
 		s.pages = append(s.pages, page.Name)
 	}
 
-	s.long, err = parseLong(string(text), packages)
-	return s, err
+	for file, list := range map[string]*testList{ciFile: &s.ci, longFile: &s.long, aloneFile: &s.alone} {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return suite{}, err
+		}
+
+		*list, err = parseList(file, string(text), packages)
+		if err != nil {
+			return suite{}, err
+		}
+	}
+
+	return s, nil
 }
 
 // hasCompiler reports whether the C compiler that the race detector needs is installed.

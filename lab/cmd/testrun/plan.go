@@ -12,6 +12,7 @@ import (
 const (
 	quick    = "quick"
 	usual    = "test"
+	full     = "test-ci"
 	thorough = "test-long"
 )
 
@@ -25,7 +26,9 @@ const (
 type suite struct {
 	packages []pkg
 	pages    []string // the subtests of TestPages, each of which has a lab of its own
-	long     longTests
+	ci       testList
+	long     testList
+	alone    testList
 	race     bool // the race detector is available
 }
 
@@ -34,6 +37,7 @@ type job struct {
 	name      string
 	pkg       pkg
 	race      bool
+	alone     bool   // nothing else may run meanwhile
 	run, skip string // as the flags of go test
 }
 
@@ -48,8 +52,7 @@ func (j job) program() string {
 
 func (j job) isLab() bool { return j.pkg.dir == labDir || j.pkg.dir == twinDir }
 
-// planJobs returns the jobs for the tests that match run, as go test's flag of that name does. The usual speed leaves
-// out the long ones, and uses the race detector only on packages with goroutines.
+// planJobs returns the jobs for the tests that match run, as go test's flag of that name does.
 func (s suite) planJobs(speed, run string) ([]job, error) {
 	top, below, _ := strings.Cut(run, "/")
 	selected, err := regexp.Compile(top)
@@ -65,36 +68,76 @@ func (s suite) planJobs(speed, run string) ([]job, error) {
 
 	var jobs []job
 	for _, p := range s.packages {
-		var long []string
-		if speed == usual {
-			long = s.long[p.dir]
-		}
-
+		omitted := s.listOmitted(speed, p)
 		tests := filter(p.tests, func(name string) bool {
-			return selected.MatchString(name) && !slices.Contains(long, name)
+			return selected.MatchString(name) && !slices.Contains(omitted, name)
 		})
 		if len(tests) == 0 {
 			continue
 		}
 
+		alone := filter(tests, func(name string) bool {
+			return speed == thorough && slices.Contains(s.alone[p.dir], name)
+		})
+		tests = filter(tests, func(name string) bool { return !slices.Contains(alone, name) })
+
 		j := job{
 			name: p.dir,
 			pkg:  p,
-			race: s.race && (p.concurrent || speed == thorough) && !slices.Contains(long, raceOnly),
+			race: s.usesRace(speed, p),
 			run:  run,
-			skip: matchExactly(filter(long, func(name string) bool { return name != raceOnly })...),
+			skip: matchExactly(slices.Concat(omitted, alone)...),
 		}
 		if j.isLab() {
 			pages := filter(s.pages, func(page string) bool {
-				return selectedPage.MatchString(page) && !slices.Contains(long, pagesTest+"/"+page)
+				return selectedPage.MatchString(page) && !slices.Contains(omitted, pagesTest+"/"+page)
 			})
 			jobs = append(jobs, splitLab(j, tests, below, pages)...)
-		} else {
+		} else if len(tests) > 0 {
 			jobs = append(jobs, splitByRace(j, tests, below)...)
 		}
+
+		jobs = append(jobs, planAlone(p, alone, below)...)
 	}
 
 	return jobs, nil
+}
+
+// listOmitted returns the tests and subtests of a package that a speed leaves out.
+func (s suite) listOmitted(speed string, p pkg) []string {
+	var names []string
+	switch speed {
+	case usual:
+		names = slices.Concat(s.ci[p.dir], s.long[p.dir])
+	case full:
+		names = s.long[p.dir]
+	}
+
+	return filter(names, func(name string) bool { return name != raceOnly })
+}
+
+// usesRace reports whether a package gets the race detector. At the usual speed none does, since all that it imports
+// would be compiled a second time.
+func (s suite) usesRace(speed string, p pkg) bool {
+	if speed == full {
+		return s.race && p.concurrent && !slices.Contains(s.long[p.dir], raceOnly)
+	}
+	return s.race && speed == thorough
+}
+
+// planAlone returns a job for each of the tests. They measure time or fill the machine, so the race detector is off.
+func planAlone(p pkg, tests []string, below string) []job {
+	var jobs []job
+	for _, name := range tests {
+		jobs = append(jobs, job{
+			name:  p.dir + ":" + name,
+			pkg:   p,
+			alone: true,
+			run:   matchAny([]string{name}, below),
+		})
+	}
+
+	return jobs
 }
 
 // splitLab returns a job for each test of the lab and for each page. below selects among the tests' subtests.
@@ -170,6 +213,6 @@ func matchExactly(names ...string) string {
 	return strings.Join(patterns, "|")
 }
 
-func filter(names []string, keep func(string) bool) []string {
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !keep(name) })
+func filter[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
 }

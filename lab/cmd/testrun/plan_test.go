@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,7 +57,8 @@ func exampleSuite(race bool) suite {
 			{dir: "lab", base: "lab", tests: []string{"TestEdge", "TestChaos", "TestPages"}, concurrent: true},
 		},
 		pages: []string{"tutorial", "zones"},
-		long: longTests{
+		ci:    testList{"b/busy": {"TestHeavy"}, "a/busy": {"TestBusy/rare"}},
+		long: testList{
 			"pure":   {"TestSlow"},
 			"b/busy": {raceOnly},
 			"lab":    {raceOnly, "TestChaos", "TestPages/zones"},
@@ -73,6 +75,12 @@ func TestPlanJobs(t *testing.T) {
 		want             []string
 	}{
 		{"usual", usual, "", true, []string{
+			"plain0/pure.test run= skip=^TestSlow$",
+			"plain0/busy.test run= skip=^TestBusy$/^rare$",
+			"plain0/lab.test run=^(TestEdge)$" + labSkip,
+			"plain0/lab.test run=^TestPages$/^tutorial$" + labSkip,
+		}},
+		{"CI", full, "", true, []string{
 			"plain0/pure.test run= skip=^TestSlow$",
 			"race0/busy.test run= skip=",
 			"plain0/busy.test run=^(TestBubble)$ skip=",
@@ -91,10 +99,10 @@ func TestPlanJobs(t *testing.T) {
 			"race0/lab.test run=^TestPages$/^zones$ skip=",
 		}},
 		{"no compiler", thorough, "Bu", false, []string{"plain0/busy.test run=Bu skip="}},
-		{"one without the detector", usual, "Bubble", true, []string{"plain0/busy.test run=^(TestBubble)$ skip="}},
+		{"one without the detector", full, "Bubble", true, []string{"plain0/busy.test run=^(TestBubble)$ skip="}},
 		{"one page", thorough, "TestPages/zones", true, []string{"race0/lab.test run=^TestPages$/^zones$ skip="}},
 		{"a subtest", thorough, "Edge/http", true, []string{"race0/lab.test run=^(TestEdge)$/http skip="}},
-		{"a long one", usual, "TestChaos", true, nil},
+		{"a long one", full, "TestChaos", true, nil},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -115,8 +123,29 @@ func TestPlanJobs(t *testing.T) {
 	}
 }
 
+func TestPlanJobsAlone(t *testing.T) {
+	s := exampleSuite(true)
+	s.alone = testList{"pure": {"TestSlow"}, "b/busy": {"TestHeavy"}, "lab": {"TestEdge"}}
+	for speed, want := range map[string][]string{
+		full:     {"pure false ^TestSlow$", "b/busy false ", "lab:TestEdge false ^TestChaos$|^TestPages$/^zones$"},
+		thorough: {"pure false ^TestSlow$", "pure:TestSlow true ", "b/busy:TestHeavy true ", "lab:TestEdge true "},
+	} {
+		jobs, err := s.planJobs(speed, "Pure|Slow|Heavy|Edge")
+		check(t, err)
+
+		var got []string
+		for _, j := range jobs {
+			got = append(got, fmt.Sprintf("%s %t %s", j.name, j.alone, j.skip))
+		}
+
+		if d := cmp.Diff(want, got); d != "" {
+			t.Errorf("%s: %s", speed, d)
+		}
+	}
+}
+
 func TestPlanBuilds(t *testing.T) {
-	jobs, err := exampleSuite(true).planJobs(usual, "")
+	jobs, err := exampleSuite(true).planJobs(full, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,10 +165,11 @@ func TestPlanBuilds(t *testing.T) {
 	}
 }
 
-func TestParseLong(t *testing.T) {
+func TestParseList(t *testing.T) {
 	packages := exampleSuite(true).packages
-	long, err := parseLong("# Why.\n\nlab  TestPages/zones  # 40 s\r\npure TestPure\npure -race", packages)
-	if want := (longTests{"lab": {"TestPages/zones"}, "pure": {"TestPure", raceOnly}}); !cmp.Equal(long, want) {
+	long, err := parseList(longFile, "# Why.\n\nlab  TestPages/zones  # 40 s\r\npure *\npure -race", packages)
+	want := testList{"lab": {"TestPages/zones"}, "pure": {"TestPure", "TestSlow", raceOnly}}
+	if !cmp.Equal(long, want) {
 		t.Errorf("got %v, %v; want %v", long, err, want)
 	}
 
@@ -148,7 +178,7 @@ func TestParseLong(t *testing.T) {
 		"pure TestGone": "pure has no test TestGone",
 		"gone -race":    "gone has no test",
 	} {
-		if _, err := parseLong(line, packages); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseList(longFile, line, packages); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", line, err, want)
 		}
 	}

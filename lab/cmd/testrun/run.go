@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,59 +19,123 @@ import (
 
 // runner runs tests and counts their results.
 type runner struct {
-	counter   *counter
-	root      string
-	test2json string // the path of Go's tool
-	timeout   string // of one job
+	counter      *counter
+	root         string
+	test2json    string // the path of Go's tool
+	timeout      string // of one job
+	labs, others int    // how many jobs of each kind run at once
+	journal      *journal
+	progress     jobProgress
 }
 
 // runQuick leaves all to go test, which caches results.
 func runQuick(ctx context.Context, c *counter) error {
-	return countEvents(c, "all", command(ctx, "go", "test", "-json", "-vet=off", "-short", "./..."))
+	_, err := countEvents(c, "all", command(ctx, "go", "test", "-json", "-vet=off", "-short", "./..."), io.Discard)
+	return err
 }
 
-// runJobs builds the jobs' programs and runs them, up to labsAtOnce labs beside the other packages. If that is 0, the
-// speed decides: the long tests measure time, so they run one after another.
-func runJobs(ctx context.Context, c *counter, jobs []job, speed string, labsAtOnce int) error {
-	fmt.Println("Building the tests; the first time, that takes some minutes.")
-	for _, args := range planBuilds(jobs) {
-		build := command(ctx, args...)
-		build.Stdout = os.Stdout
-		if err := build.Run(); err != nil {
-			return fmt.Errorf("building the tests: %w", err)
-		}
-	}
-
+// newRunner returns a runner of labsAtOnce labs beside the other packages or, if that is 0, of one for each core.
+func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*runner, error) {
 	root, err := os.Getwd()
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	tool, err := command(ctx, "go", "tool", "-n", "test2json").Output()
 	if err != nil {
-		return fmt.Errorf("go tool test2json: %w", err)
+		return nil, fmt.Errorf("go tool test2json: %w", err)
 	}
 
-	r := runner{counter: c, root: root, test2json: strings.TrimSpace(string(tool))}
-	r.timeout = "15m"
-	atOnce := min(runtime.NumCPU(), 8)
+	cores := min(runtime.NumCPU(), 8)
+	r := &runner{
+		counter:   c,
+		root:      root,
+		test2json: strings.TrimSpace(string(tool)),
+		timeout:   "30m",
+		labs:      cmp.Or(labsAtOnce, cores),
+		others:    cores,
+	}
 	if speed == thorough {
-		r.timeout, atOnce = "3h", 1
-		if labsAtOnce == 0 {
-			return r.runAll(ctx, jobs, 1)
-		}
+		r.timeout = "3h"
 	}
 
-	labs := slices.DeleteFunc(slices.Clone(jobs), func(j job) bool { return !j.isLab() })
-	others := slices.DeleteFunc(slices.Clone(jobs), job.isLab)
-
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return r.runAll(ctx, labs, cmp.Or(labsAtOnce, atOnce)) })
-	g.Go(func() error { return r.runAll(ctx, others, atOnce) })
-	return g.Wait()
+	return r, nil
 }
 
-func (r runner) runAll(ctx context.Context, jobs []job, atOnce int) error {
+// resumeJobs runs the jobs that have not yet passed on this commit, and gives the counter a verdict on it.
+func (r *runner) resumeJobs(ctx context.Context, jobs []job) error {
+	jn, err := openJournal(ctx, r.root)
+	if err != nil {
+		return err
+	}
+
+	if jn == nil {
+		r.counter.verdict = "The files are not those of a commit, so this run proves none and cannot be resumed.\n"
+		fmt.Print(r.counter.verdict)
+		return r.runJobs(ctx, jobs)
+	}
+
+	left, err := jn.replay(r.counter, jobs)
+	if err != nil {
+		return err
+	}
+
+	if passed := len(jobs) - len(left); passed > 0 {
+		fmt.Printf("These %d of %d jobs have passed before. To repeat them, remove %s.\n", passed, len(jobs), jn.dir())
+	}
+
+	r.journal = jn
+	err = r.runJobs(ctx, left)
+	r.counter.verdict = jn.formatVerdict(jobs)
+	return err
+}
+
+// runJobs builds the jobs' programs and runs them: the labs beside the other packages, then those that must be alone.
+func (r *runner) runJobs(ctx context.Context, jobs []job) error {
+	if err := r.buildPrograms(ctx, jobs); err != nil {
+		return fmt.Errorf("building the tests: %w", err)
+	}
+
+	r.progress.total = len(jobs)
+	stop := showProgress(ctx, r.counter, r.progress.String)
+	defer stop()
+
+	alone := filter(jobs, func(j job) bool { return j.alone })
+	labs := filter(jobs, func(j job) bool { return !j.alone && j.isLab() })
+	others := filter(jobs, func(j job) bool { return !j.alone && !j.isLab() })
+
+	g, shared := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.runAll(shared, labs, r.labs) })
+	g.Go(func() error { return r.runAll(shared, others, r.others) })
+	if err := g.Wait(); err != nil {
+		return err
+	}
+
+	return r.runAll(ctx, alone, 1)
+}
+
+func (r *runner) buildPrograms(ctx context.Context, jobs []job) error {
+	fmt.Println("Building the tests; the first time, that takes some minutes.")
+	began := time.Now()
+	stop := showProgress(ctx, r.counter, func() string { return describeBuild(jobs, began) })
+	defer stop()
+
+	var cpu time.Duration
+	for _, args := range planBuilds(jobs) {
+		build := command(ctx, args...)
+		build.Stdout = os.Stdout
+		if err := build.Run(); err != nil {
+			return err
+		}
+
+		cpu += build.ProcessState.UserTime() + build.ProcessState.SystemTime()
+	}
+
+	r.counter.addCost("building the tests", cpu)
+	return nil
+}
+
+func (r *runner) runAll(ctx context.Context, jobs []job, atOnce int) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(atOnce)
 	for _, j := range jobs {
@@ -79,7 +144,25 @@ func (r runner) runAll(ctx context.Context, jobs []job, atOnce int) error {
 	return g.Wait()
 }
 
-func (r runner) runJob(ctx context.Context, j job) error {
+// runJob returns an error only if the whole run must end.
+func (r *runner) runJob(ctx context.Context, j job) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	r.progress.begin(j)
+	defer r.progress.end(j)
+
+	return r.journal.record(ctx, j, func(events io.Writer) bool {
+		passed, err := countEvents(r.counter, j.name, r.newJobCommand(ctx, j), events)
+		if err != nil && ctx.Err() == nil {
+			r.counter.addError(j.name, err)
+		}
+		return passed
+	})
+}
+
+func (r *runner) newJobCommand(ctx context.Context, j job) *exec.Cmd {
 	wrapper := []string{"nice"} // the labs have deadlines, so all else yields to them
 	if j.isLab() {
 		wrapper = []string{filepath.Join(r.root, "bin", "lab"), "apart"}
@@ -90,7 +173,7 @@ func (r runner) runJob(ctx context.Context, j job) error {
 		"-test.run="+j.run, "-test.skip="+j.skip)...)
 	cmd.Dir = filepath.Join(r.root, j.pkg.dir)
 	cmd.Env = append(cmd.Env, "PWD="+cmd.Dir)
-	return countEvents(r.counter, j.name, cmd)
+	return cmd
 }
 
 // command returns a command whose builds share the cache with those of the Makefile.
@@ -109,28 +192,29 @@ func command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// countEvents runs a command that prints the events of go test -json. Failed tests are not an error; failing to run
-// them is.
-func countEvents(c *counter, name string, cmd *exec.Cmd) error {
+// countEvents runs a command that prints the events of go test -json, and copies them to events. Failed tests are not
+// an error; failing to run them is.
+func countEvents(c *counter, name string, cmd *exec.Cmd, events io.Writer) (passed bool, err error) {
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return err
+		return false, err
 	}
 	if err := cmd.Start(); err != nil {
-		return err
+		return false, err
 	}
 
-	failed, readErr := c.read(out)
+	failed, readErr := c.read(io.TeeReader(out, events))
+	out.Close() // or, after an error, the command would wait for a reader
 	err = cmd.Wait()
 	if readErr != nil {
-		return readErr
+		return false, readErr
 	}
 
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || !failed) {
-		return fmt.Errorf("%s: %w", name, err)
+		return false, err
 	}
 
 	c.addCost(name, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
-	return nil
+	return !failed, nil
 }
