@@ -157,6 +157,12 @@ func (p *Page) SeeIn(selector string, texts ...string) {
 	p.await("see", append([]string{selector}, texts...)...)
 }
 
+// SeeMessage waits for a message about an action, after those already seen. It may have faded since.
+func (p *Page) SeeMessage(text string) {
+	p.t.Helper()
+	p.await("seeMessage", text)
+}
+
 // SeeNo waits until the page does not show a text.
 func (p *Page) SeeNo(text string) {
 	p.t.Helper()

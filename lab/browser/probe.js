@@ -20,6 +20,18 @@ const find = (kind, name) => {
   return found;
 };
 
+// Messages fade by the clock, and a busy machine may not look in time. So they are noted as they appear.
+if (!window.messagesShown) {
+  window.messagesShown = [];
+  let last;
+  new MutationObserver(() => {
+    const toast = document.querySelector(".toast");
+    const text = toast?.checkVisibility() && squeeze(toast.innerText);
+    if (text && text !== last) messagesShown.push(text);
+    last = text;
+  }).observe(document, { subtree: true, childList: true, characterData: true });
+}
+
 const probe = {
   text: (selector) => squeeze(document.querySelector(selector).innerText),
   box: (selector) => document.querySelector(selector).getBoundingClientRect().toJSON(),
@@ -37,6 +49,12 @@ const probe = {
   see(selector, ...texts) {
     const missing = texts.find((text) => !probe.text(selector).includes(text));
     if (missing) throw new Error(`"${missing}" is not shown`);
+  },
+
+  seeMessage(text) {
+    const at = messagesShown.findIndex((message) => message.includes(text));
+    if (at < 0) throw new Error(`the messages were ${JSON.stringify(messagesShown)}`);
+    messagesShown.splice(0, at + 1);
   },
 
   seeNo(text) {

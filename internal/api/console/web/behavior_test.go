@@ -114,14 +114,15 @@ func testOvertakenEdit(t *testing.T, s *fakeServer, p *browser.Page) {
 func testSlowActions(_ *testing.T, s *fakeServer, p *browser.Page) {
 	s.update(func(st *state) { st.stalled = true })
 	p.Press("shop", "Edit", "Show changes", "Deploy this change", "Alerts")
-	p.See("Add a silence") // or the page would have to load before the message fades
+	p.See("Add a silence")
 	s.update(func(st *state) { st.stalled = false })
-	p.See("Applied deploy", "Add a silence") // the user stays where they went
+	p.SeeMessage("Applied deploy")
+	p.See("Add a silence") // the user stays where they went
 
 	s.update(func(st *state) { st.stalled = true })
 	p.Press("Add a silence", "Silence", "Close")
 	s.update(func(st *state) { st.stalled, st.actionError = false, "no leader" })
-	p.SeeIn(".toast", "Add a silence: no leader")
+	p.SeeMessage("Add a silence: no leader")
 }
 
 func testEditor(_ *testing.T, _ *fakeServer, p *browser.Page) {
@@ -312,7 +313,7 @@ func testTokens(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Visit("#/settings")
 	p.See("grafana operator:shop", "expired", "https://gitlab.com")
 	p.Press("Remove token grafana", "Remove")
-	p.See("Applied remove-token")
+	p.SeeMessage("Applied remove-token")
 	wantApplied(t, s, wire.Input{Target: "grafana"})
 }
 
@@ -321,6 +322,6 @@ func testGit(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.See("git@github.com:acme/shop.git#main", "Raise the card timeout", "<b>no rule</b>")
 	p.See("Revision 12 failed " + typical.commit(1).ShortID() + " Retry refused payments")
 	p.Press("Sync shop", "Sync")
-	p.See("Applied sync-stack")
+	p.SeeMessage("Applied sync-stack")
 	wantApplied(t, s, wire.Input{Target: "shop"})
 }

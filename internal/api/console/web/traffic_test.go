@@ -192,7 +192,7 @@ func TestCanaryIsFollowedAndPromoted(t *testing.T) {
 	p.See("2,222")
 
 	p.Press("Promote shop_web", "Promote")
-	p.See("Applied promote")
+	p.SeeMessage("Applied promote")
 	if got := server.current().applied[0]; got.Target != "shop_web" || got.Basis != ago(2).Format(time.RFC3339) {
 		t.Errorf("got %+v, want the service and the start of its trial", got)
 	}
@@ -215,7 +215,7 @@ func TestRuleFormOffersEveryMeasure(t *testing.T) {
 	p.Fill("Named", "shop_*")
 	p.Type("\tLatency, p95\t\t500ms")
 	p.Press("Save")
-	p.See("Applied add-rule")
+	p.SeeMessage("Applied add-rule")
 	if got := server.current().applied[0].Rule; got.Service != "shop_*" || got.Above != "p95=500ms" {
 		t.Errorf("got %+v, want shop_* above p95=500ms", got)
 	}
