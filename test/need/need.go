@@ -25,7 +25,7 @@ func Programs(t testing.TB, names ...string) {
 	t.Helper()
 	for _, name := range names {
 		if _, err := exec.LookPath(name); err != nil {
-			Missing(t, "%s is not installed: run make test-tools", name)
+			Missing(t, "%s is not installed: run make ci-tools", name)
 		}
 	}
 }

@@ -26,6 +26,10 @@ type runner struct {
 	labs, others int    // how many jobs of each kind run at once
 	journal      *journal
 	progress     jobProgress
+
+	// yieldToLabs keeps the race detector's load from the labs, which have deadlines. Beside other work on the machine
+	// it would starve the tests, so make test does without.
+	yieldToLabs bool
 }
 
 // runQuick leaves all to go test, which caches results.
@@ -48,12 +52,13 @@ func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*
 
 	cores := min(runtime.NumCPU(), 8)
 	r := &runner{
-		counter:   c,
-		root:      root,
-		test2json: strings.TrimSpace(string(tool)),
-		timeout:   "30m",
-		labs:      cmp.Or(labsAtOnce, cores),
-		others:    cores,
+		counter:     c,
+		root:        root,
+		test2json:   strings.TrimSpace(string(tool)),
+		timeout:     "30m",
+		labs:        cmp.Or(labsAtOnce, cores),
+		others:      cores,
+		yieldToLabs: speed != usual,
 	}
 	if speed == thorough {
 		r.timeout = "3h"
@@ -163,9 +168,12 @@ func (r *runner) runJob(ctx context.Context, j job) error {
 }
 
 func (r *runner) newJobCommand(ctx context.Context, j job) *exec.Cmd {
-	wrapper := []string{"nice"} // the labs have deadlines, so all else yields to them
-	if j.isLab() {
+	var wrapper []string
+	switch {
+	case j.isLab():
 		wrapper = []string{filepath.Join(r.root, "bin", "lab"), "apart"}
+	case r.yieldToLabs && !j.alone:
+		wrapper = []string{"nice"}
 	}
 
 	cmd := command(ctx, append(wrapper, r.test2json, "-t", "-p", j.name, filepath.Join(r.root, j.program()),
