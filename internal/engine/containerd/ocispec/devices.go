@@ -138,7 +138,7 @@ func findDevices(hostPath, containerPath string) ([]specs.LinuxDevice, error) {
 			return nil // removed meanwhile
 		}
 
-		if d, derr := oci.DeviceFromPath(p); derr == nil {
+		if d, derr := oci.DeviceFromPath(p); derr == nil && d.Type != "p" { // runc refuses a FIFO
 			d.Path = path.Join(containerPath, strings.TrimPrefix(p, resolved))
 			list = append(list, *d)
 		}
