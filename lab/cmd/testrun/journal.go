@@ -18,7 +18,7 @@ const (
 	failedSuffix  = ".failed"
 )
 
-// journal keeps the events of each job of one commit, so that a stopped run can be resumed. A nil journal keeps nothing.
+// journal keeps the events of each job of one commit, so that a stopped run can resume. A nil journal keeps nothing.
 type journal struct {
 	root, commit string
 }

@@ -108,7 +108,7 @@ func (s suite) listOmitted(speed string, p pkg) []string {
 	var names []string
 	switch speed {
 	case usual:
-		names = slices.Concat(s.ci[p.dir], s.long[p.dir])
+		names = slices.Concat(s.ci[p.dir], s.long[p.dir]) // -skip heeds the first match, so the wider list leads
 	case full:
 		names = s.long[p.dir]
 	}
