@@ -102,11 +102,16 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 	adapted.Version = "1.0.2" // crun 1.8 refuses later ones
 
 	limits := *spec.Linux.Resources
-	if isUnlimited(limits.Pids) {
-		limits.Pids = nil // a new cgroup has no limit, but a new unit has
-		if systemd {
-			adapted.Annotations = map[string]string{"org.systemd.property.TasksMax": fmt.Sprint("uint64 ", maxPids)}
+	if systemd && limits.Pids != nil { // crun 1.8 would leave the unit at systemd's default, which may be lower
+		tasks := maxPids
+		if limit := limits.Pids.Limit; limit != nil && *limit > 0 {
+			tasks = *limit
 		}
+		adapted.Annotations = map[string]string{"org.systemd.property.TasksMax": fmt.Sprint("uint64 ", tasks)}
+	}
+
+	if isUnlimited(limits.Pids) {
+		limits.Pids = nil // a new cgroup has no limit
 	}
 	limits.CPU = withoutUnlimitedQuota(limits.CPU)
 	limits.Devices = append(slices.Clip(limits.Devices), tun)
