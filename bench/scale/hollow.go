@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/bench"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // HollowOptions configures the benchmark with hollow nodes, which are simulated workers that run no containers.
@@ -27,7 +29,13 @@ type HollowOptions struct {
 	Profile string
 	// Storm replaces the measurements of one manager by a storm on three.
 	Storm bool
-	Out   io.Writer
+	// Base is the directory with another build's shoald, or "". That build makes the swarm and is measured at rest.
+	// This one then takes its place, and only its restart and its rest are measured.
+	Base string
+	// Busy is the number of busy loops that run during the restart. With any, nothing else is measured of this build
+	// but its rest.
+	Busy int
+	Out  io.Writer
 }
 
 // The addresses exist only in the benchmark's network namespace.
@@ -40,6 +48,8 @@ const (
 const (
 	// settleTime is how long a manager is left alone before its memory counts as steady.
 	settleTime = 15 * time.Second
+	// restTime is how long its CPU is measured after that.
+	restTime = 20 * time.Second
 	// readyTimeout limits the wait for a manager to start, and for the nodes to have their sessions.
 	readyTimeout = 3 * time.Minute
 )
@@ -66,6 +76,9 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	}
 	defer func() { err = errors.Join(err, m.close()) }()
 
+	if o.Base != "" {
+		m.shoald = filepath.Join(o.Base, "shoald")
+	}
 	if err := m.start(ctx); err != nil {
 		return err
 	}
@@ -80,6 +93,10 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	if err := m.startTasks(ctx, o, r); err != nil {
 		return err
 	}
+	if o.Base != "" || o.Busy > 0 {
+		return m.measureBriefly(ctx, o, r)
+	}
+
 	if err := m.measureIdle(ctx, o, r, "after the start"); err != nil {
 		return err
 	}
@@ -91,6 +108,43 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	}
 
 	return m.measureIdle(ctx, o, r, "after a restart")
+}
+
+// measureBriefly measures the base at rest, if there is one, and then this build's restart and rest.
+func (m *hollowManager) measureBriefly(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
+	var base float64
+	if o.Base != "" {
+		base, err = m.measureRest(ctx, o, r, "after the start")
+		if err != nil {
+			return err
+		}
+	}
+
+	m.shoald, o.Base = "", ""
+	if err := m.measureRestart(ctx, o, r); err != nil {
+		return err
+	}
+
+	own, err := m.measureRest(ctx, o, r, "after a restart")
+	if err != nil || base == 0 {
+		return err
+	}
+
+	r.Add(o.side(), "CPU of the idle manager over the base's", "", own/base)
+	return nil
+}
+
+// startBusyLoops starts n processes that use all the CPU they get, until ctx is done.
+func startBusyLoops(ctx context.Context, n int) error {
+	for range n {
+		loop := exec.CommandContext(ctx, "sh", "-c", "while kill -0 $PPID; do :; done")
+		if err := loop.Start(); err != nil {
+			return err
+		}
+
+		go func() { _ = loop.Wait() }() // reports the signal
+	}
+	return nil
 }
 
 // runIP runs ip(8) once for each line of arguments.
@@ -132,7 +186,14 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 		return err
 	}
 
-	restart := phase{began: time.Now()}
+	busy, endLoops := context.WithCancel(ctx)
+	defer endLoops()
+
+	if err := startBusyLoops(busy, o.Busy); err != nil {
+		return err
+	}
+
+	restart, links := phase{began: time.Now()}, m.progress.links.Load()
 	if err := m.start(ctx); err != nil {
 		return err
 	}
@@ -146,6 +207,12 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 		return err
 	}
 
+	// A node that has lost its session again would be marked down only now.
+	if err := wait.Sleep(ctx, maxSilentPeriods*protocol.DefaultHeartbeatPeriod); err != nil {
+		return err
+	}
+
+	r.Add(o.side(), "links opened after the restart", "", float64(m.progress.links.Load()-links))
 	down := map[string]bool{}
 	err := m.addDownNodes(ctx, restart.began, down)
 	r.Add(o.side(), "nodes marked down by the restart", "", float64(len(down)))
@@ -153,6 +220,9 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 }
 
 func (o HollowOptions) side() string {
+	if o.Base != "" {
+		return "the base"
+	}
 	return fmt.Sprintf("%d nodes, %d services, %d tasks", o.Nodes, o.Services, o.Tasks)
 }
 
@@ -179,7 +249,10 @@ func (m *hollowManager) joinNodes(ctx context.Context, o HollowOptions, r *bench
 	}
 
 	m.nodes = make([]*hollowNode, o.Nodes)
-	joins, joinCtx := errgroup.WithContext(ctx)
+	joinCtx, cancel := context.WithTimeout(ctx, 2*readyTimeout)
+	defer cancel()
+
+	joins, joinCtx := errgroup.WithContext(joinCtx)
 	joins.SetLimit(8)
 	for i := range o.Nodes {
 		joins.Go(func() error {
@@ -309,23 +382,29 @@ func (m *hollowManager) countReadyWorkers(ctx context.Context) (ready int, err e
 	return ready, err
 }
 
-// measureRest lets the manager settle, and measures its CPU in the last third of that time and then its memory.
-func (m *hollowManager) measureRest(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
-	if err := wait.Sleep(ctx, settleTime*2/3); err != nil {
-		return err
+// measureRest lets the manager settle, and measures its CPU and then its memory. It returns its share of a core.
+func (m *hollowManager) measureRest(
+	ctx context.Context,
+	o HollowOptions,
+	r *bench.Report,
+	when string,
+) (float64, error) {
+	fmt.Fprintf(o.Out, "measuring %s\n", when)
+	if err := wait.Sleep(ctx, settleTime); err != nil {
+		return 0, err
 	}
 
 	from, err := m.beginPhase()
 	if err != nil {
-		return err
+		return 0, err
 	}
-	if err := wait.Sleep(ctx, settleTime/3); err != nil {
-		return err
+	if err := wait.Sleep(ctx, restTime); err != nil {
+		return 0, err
 	}
 
 	to, err := m.beginPhase()
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	share := (to.used - from.used).Seconds() / to.began.Sub(from.began).Seconds()
@@ -333,23 +412,22 @@ func (m *hollowManager) measureRest(ctx context.Context, o HollowOptions, r *ben
 
 	mb, err := bench.PSS(m.cmd.Process.Pid)
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	r.Add(o.side(), "memory of the manager (PSS) "+when, "MB", mb)
 	mb, err = m.peakMemory()
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	r.Add(o.side(), "peak memory of the manager (RSS) "+when, "MB", mb)
-	return nil
+	return share, nil
 }
 
 // measureIdle measures the idle manager and the latency of list requests.
 func (m *hollowManager) measureIdle(ctx context.Context, o HollowOptions, r *bench.Report, when string) error {
-	fmt.Fprintf(o.Out, "measuring %s\n", when)
-	if err := m.measureRest(ctx, o, r, when); err != nil {
+	if _, err := m.measureRest(ctx, o, r, when); err != nil {
 		return err
 	}
 

@@ -31,6 +31,7 @@ type hollowManager struct {
 	addr    string
 	dir     string
 	profile string // the directory for its profiles and its log, or ""
+	shoald  string // the program of another build, or "" for this build
 	network *netns.Namespace
 	cgroup  *memoryCgroup // may be nil
 	cmd     *exec.Cmd
@@ -162,6 +163,15 @@ func (m *hollowManager) start(ctx context.Context) error {
 	}
 
 	m.cmd = exec.Command(self, ManagerCommand, m.dir, m.profile)
+	if m.shoald != "" {
+		settings := filepath.Join(m.dir, "daemon.json")
+		if err := os.WriteFile(settings, []byte("{}"), 0o600); err != nil {
+			return err
+		}
+
+		m.cmd = exec.Command(m.shoald, "-config-file", settings, "-host", "unix://"+filepath.Join(m.dir, "s"),
+			"-data-root", filepath.Join(m.dir, "data"), "-exec-root", filepath.Join(m.dir, "x"), "-pidfile=")
+	}
 	if m.cgroup != nil {
 		m.cmd = m.cgroup.command(m.cmd.Args)
 	}

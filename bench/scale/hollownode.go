@@ -55,6 +55,7 @@ func newHollowNode(i int, p *progress) *hollowNode {
 // progress counts what the hollow nodes do with their tasks.
 type progress struct {
 	changes atomic.Int64 // tasks that were started or stopped
+	links   atomic.Int64 // links that were opened
 
 	mu           sync.Mutex
 	lastReport   time.Time

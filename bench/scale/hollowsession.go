@@ -126,6 +126,7 @@ func (h *hollowNode) runSession(ctx context.Context) error {
 	}
 	defer l.Close()
 
+	h.progress.links.Add(1)
 	h.manager.Store(l.RemoteAddr().String())
 	ctx, cancel := context.WithCancel(ctx)
 	var senders sync.WaitGroup
@@ -163,7 +164,7 @@ func (h *hollowNode) runSession(ctx context.Context) error {
 			return err
 		}
 
-		watchdog.Reset(maxSilentPeriods * protocol.DefaultHeartbeatPeriod)
+		watchdog.Reset(maxSilentPeriods*protocol.DefaultHeartbeatPeriod + f.Pause)
 		h.applyFrame(s, f)
 		if f.Complete {
 			h.sessionSince.Store(time.Now().UnixNano())
@@ -230,6 +231,9 @@ func (h *hollowNode) sendHeartbeats(ctx context.Context, s *hollowSession) {
 	timer := time.NewTimer(rand.N(period))
 	defer timer.Stop()
 
+	sender := protocol.HeartbeatSender{Manager: s.link}
+	defer sender.Close()
+
 	var failures int64
 	for {
 		var req protocol.HeartbeatRequest
@@ -243,8 +247,8 @@ func (h *hollowNode) sendHeartbeats(ctx context.Context, s *hollowSession) {
 
 		timer.Reset(period * 9 / 10)
 		req.Applied, req.Clock = h.version.Load(), time.Now()
-		beatCtx, cancel := context.WithTimeout(ctx, period)
-		_, err := protocol.SendHeartbeat(beatCtx, s.link, req)
+		beatCtx, cancel := context.WithTimeout(ctx, minFailureLimit*period)
+		_, err := sender.Send(beatCtx, req)
 		cancel()
 		if err == nil {
 			failures = 0
@@ -252,7 +256,7 @@ func (h *hollowNode) sendHeartbeats(ctx context.Context, s *hollowSession) {
 			continue
 		}
 
-		failures++
+		failures += max(1, int64(time.Since(req.Clock)/period))
 		if limit := h.failureLimit.Load(); failures >= limit && ctx.Err() == nil {
 			h.failureLimit.Store(min(2*limit, maxFailureLimit))
 			s.end()

@@ -169,7 +169,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 		}
 
 		body.unreported = 0
-		watchdog.Reset(maxSilentPeriods * period)
+		watchdog.Reset(maxSilentPeriods*period + f.Pause)
 		if first {
 			a.log.Info("opened a session with a manager", "version", f.Version, "tasks", len(f.Tasks))
 			senders.Go(func() { a.outbox.sendLoop(ctx, s.RoundTripper, a.cfg.NodeID, a.log) })
@@ -191,17 +191,6 @@ func causeOr(ctx context.Context, err error) error {
 	return err
 }
 
-func postHeartbeat(
-	ctx context.Context,
-	rt http.RoundTripper,
-	timeout time.Duration,
-	req protocol.HeartbeatRequest,
-) (protocol.HeartbeatResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	return protocol.SendHeartbeat(ctx, rt, req)
-}
-
 // heartbeatInterval returns the time between heartbeats. It is 10% shorter than the period, so that three missed
 // heartbeats and the time to detect them fit within three periods.
 func heartbeatInterval(period time.Duration) time.Duration { return period * 9 / 10 }
@@ -215,6 +204,9 @@ func (a *Agent) sendHeartbeats(
 	periodChanges <-chan time.Duration,
 	endSession context.CancelCauseFunc,
 ) {
+	sender := protocol.HeartbeatSender{Manager: rt}
+	defer sender.Close()
+
 	failures := 0
 	timer := time.NewTimer(rand.N(period)) // jitter keeps nodes from sending in lockstep
 	defer timer.Stop()
@@ -235,11 +227,14 @@ func (a *Agent) sendHeartbeats(
 		timer.Reset(heartbeatInterval(period))
 		st, _ := a.applier.watchStatus()
 		sent := time.Now()
-		resp, err := postHeartbeat(ctx, rt, period, protocol.HeartbeatRequest{
+		beatCtx, cancel := context.WithTimeout(ctx, minFailureLimit*period) // a slow manager is no reason to leave
+		resp, err := sender.Send(beatCtx, protocol.HeartbeatRequest{
 			Applied: st.applied,
 			Changed: networkChanged,
 			Clock:   sent,
 		})
+		cancel()
+
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -254,7 +249,7 @@ func (a *Agent) sendHeartbeats(
 				a.cfg.Membership.OnCertificate(*resp.Certificate)
 			}
 		default:
-			failures++
+			failures += max(1, int(time.Since(sent)/period)) // one for each period without a response
 			if failures >= int(a.failureLimit.Load()) {
 				a.failureLimit.Store(min(2*a.failureLimit.Load(), maxFailureLimit))
 				endSession(fmt.Errorf("%w: %w", errHeartbeatsRejected, err))

@@ -65,8 +65,24 @@ func (c *trackedConn) closeReason() error {
 	}
 }
 
-func (c *trackedConn) lastReceived() time.Time {
-	return c.createdAt.Add(time.Duration(c.lastRead.Load()))
+// silence returns the time since the peer last sent data. If that seems to reach limit, it asks the kernel, which
+// may hold data that a starved process has not read yet.
+func (c *trackedConn) silence(limit time.Duration) time.Duration {
+	idle := time.Since(c.createdAt) - time.Duration(c.lastRead.Load())
+	t, ok := c.Conn.(*net.TCPConn)
+	if !ok || idle < limit {
+		return idle
+	}
+
+	if rc, err := t.SyscallConn(); err == nil {
+		_ = rc.Control(func(fd uintptr) { // fails if the connection is closed
+			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+				idle = min(idle, time.Duration(info.Last_data_recv)*time.Millisecond)
+			}
+		})
+	}
+
+	return idle
 }
 
 // muxConn is the connection under yamux. yamux writes a frame's header and body separately; muxConn coalesces small

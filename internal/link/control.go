@@ -124,6 +124,10 @@ func (k *keepAliveTimer) setPeerTimeout(timeout time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	k.interval = max(min(keepAliveInterval, timeout/4), time.Millisecond)
+	k.interval = keepAliveInterval
+	if timeout < defaultDeadTimeout {
+		k.interval = max(timeout/4, time.Millisecond)
+	}
+
 	k.timer.Reset(k.interval)
 }

@@ -28,8 +28,8 @@ const (
 	// defaultDeadTimeout is how long a peer may be silent before its link is closed.
 	defaultDeadTimeout = 5 * time.Second
 	// keepAliveInterval is the longest that a link stays silent. A peer with a short timeout hears from it sooner.
-	// It exceeds the second at which idle managers send frames and reports, so that those replace keep-alives.
-	keepAliveInterval = defaultDeadTimeout / 4
+	// It exceeds the 1.8 s between an agent's heartbeats, so that those and their responses replace keep-alives.
+	keepAliveInterval = 2 * time.Second
 	// handshakeTimeout limits the setup before the first request.
 	handshakeTimeout = 10 * time.Second
 	// maxStreams is how many requests a peer may have open at once; further ones wait.

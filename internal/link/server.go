@@ -65,6 +65,7 @@ type Server struct {
 	listener   net.Listener
 	join       *joinServer
 	handshakes *connLimiter
+	gate       *handshakeGate
 	conns      sync.WaitGroup
 
 	mu    sync.Mutex
@@ -99,6 +100,7 @@ func NewServer(c ServerConfig) (*Server, error) {
 		listener:   l,
 		join:       newJoinServer(c.Join, c.Log),
 		handshakes: newConnLimiter(),
+		gate:       newHandshakeGate(),
 		links:      map[string][]*Link{},
 		raftConns:  map[*raftConn]struct{}{},
 	}, nil
@@ -117,6 +119,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}()
 
 	s.conns.Go(func() { s.join.run(ctx) })
+	s.conns.Go(func() { s.gate.run(ctx) })
 	backoff := time.Millisecond
 	for {
 		c, err := s.listener.Accept()
@@ -176,6 +179,12 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 		MinVersion: tls.VersionTLS13,
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			protos = h.SupportedProtos
+			if slices.Contains(protos, protoLink) { // Raft must not wait behind the workers
+				if err := s.gate.wait(ctx); err != nil {
+					return nil, err
+				}
+			}
+
 			return s.serverTLS(id, h)
 		},
 	})

@@ -161,7 +161,7 @@ func (l *Link) watchLiveness(deadTimeout time.Duration, expiresAt time.Time) {
 	for {
 		select {
 		case <-silence.C:
-			idle := time.Since(l.conn.lastReceived())
+			idle := l.conn.silence(deadTimeout)
 			if idle >= deadTimeout {
 				l.closeWithCause(fmt.Errorf("node %s at %s has been silent for %s",
 					l.peer.NodeID, l.conn.RemoteAddr(), idle.Round(10*time.Millisecond)))

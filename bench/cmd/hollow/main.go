@@ -42,11 +42,17 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.Tasks, "tasks", 100_000, "total number of tasks")
 	flag.IntVar(&o.Runs, "runs", 5, "number of times each request is timed")
 	flag.StringVar(&o.Profile, "profile", "", "`directory` for profiles of the manager")
+	flag.StringVar(&o.Base, "base", "", "`directory` with an older shoald, to compare the managers at rest")
+	flag.IntVar(&o.Busy, "busy", 0, "number of busy loops beside the restart; skips the timing of requests")
 	flag.BoolVar(&o.Storm, "storm", false,
 		"kill the leader of three managers, restart all, and fail unless nodes and tasks are unharmed")
 	results := flag.String("results", filepath.Join("bench", "results"),
 		"`directory` for the JSON report; empty for none")
 	flag.Parse()
+
+	if o.Storm && (o.Base != "" || o.Busy > 0) {
+		return errors.New("-storm takes neither -base nor -busy")
+	}
 
 	if os.Getenv(envIsolated) == "" {
 		self, err := os.Executable()

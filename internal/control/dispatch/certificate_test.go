@@ -37,7 +37,7 @@ func TestHeartbeatsSayWhichCertificate(t *testing.T) {
 		srv := w.startLeader()
 		certificateOf := func(id string) protocol.Certificate {
 			t.Helper()
-			resp, err := protocol.SendHeartbeat(t.Context(), w.dial(srv, id), protocol.HeartbeatRequest{})
+			resp, err := sendHeartbeat(t, w.dial(srv, id), protocol.HeartbeatRequest{})
 			if err != nil || resp.Certificate == nil {
 				t.Fatalf("%s: %+v, %v", id, resp, err)
 			}

@@ -15,7 +15,7 @@ func TestClocksOfNodesAreCompared(t *testing.T) {
 		for _, tt := range []struct{ ahead, want time.Duration }{
 			{29 * time.Second, 0}, {10 * time.Minute, 10 * time.Minute}, {-10 * time.Minute, -10 * time.Minute}, {0, 0},
 		} {
-			resp, err := protocol.SendHeartbeat(t.Context(), w.dial(srv, "n1"),
+			resp, err := sendHeartbeat(t, w.dial(srv, "n1"),
 				protocol.HeartbeatRequest{Clock: time.Now().Add(tt.ahead)})
 			if err != nil || resp.Clock.IsZero() {
 				t.Fatalf("%+v, %v", resp, err)

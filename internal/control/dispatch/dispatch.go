@@ -45,6 +45,8 @@ type Config struct {
 	// after two silent heartbeat periods, its session began or ended, or its kernel has applied a newer version. It
 	// must not block.
 	Notify func(nodeID string)
+	// IsCrowded, if set, reports whether more nodes connect to this manager than it has time for.
+	IsCrowded func() bool
 	// FetchSecret fetches a secret's value for one task from the secret's driver. svc is the task's service, or nil if
 	// that was removed. The error is shown to the user. If FetchSecret is nil, secrets with a driver fail.
 	FetchSecret func(ctx context.Context, s *cluster.Secret, svc *cluster.Service, t *cluster.Task) ([]byte, error)
@@ -80,6 +82,10 @@ func New(cfg Config) *Server {
 
 	if cfg.Notify == nil {
 		cfg.Notify = func(string) {}
+	}
+
+	if cfg.IsCrowded == nil {
+		cfg.IsCrowded = func() bool { return false }
 	}
 
 	if cfg.WaitCurrent == nil {
@@ -136,6 +142,7 @@ func (s *Server) Run(ctx context.Context) error {
 	g.Go(func() error { return s.runViews(ctx) })
 	g.Go(func() error { return s.runReports(ctx) })
 	g.Go(func() error { return s.runLivenessReports(ctx) })
+	g.Go(func() error { return s.runHearingChecks(ctx) })
 	err := g.Wait()
 	s.cancelSessions(errStopping)
 	return err

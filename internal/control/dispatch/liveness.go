@@ -2,9 +2,10 @@ package dispatch
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -44,6 +45,9 @@ type livenessTracker struct {
 	wake        chan struct{}        // capacity 1; requests an urgent report
 	backlog     backlogSigns
 	census      census
+
+	deaf           deafClock
+	deafBeforeTerm time.Duration // its reading at leaderSince
 }
 
 // nodeContact is the latest sign of life from a node.
@@ -53,6 +57,7 @@ type nodeContact struct {
 	via         string        // the follower that reported it; empty if it was received directly
 	clockOffset time.Duration // how far its clock is ahead
 	farewell    farewell
+	deafBefore  time.Duration // the reading of the deaf clock
 }
 
 // farewell is what a node's last message said about the silence that follows.
@@ -107,6 +112,10 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, via
 	}
 
 	silence := at.Sub(contact.at)
+	if time.Since(at) < 2*livenessReportInterval { // a follower repeats old contacts in each report
+		contact.deafBefore = l.deaf.read(time.Now())
+	}
+
 	contact.at = at
 	contact.via = via
 	contact.farewell = f
@@ -145,7 +154,9 @@ func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
 func (s *Server) BecomeLeader() {
 	s.liveness.mu.Lock()
 	defer s.liveness.mu.Unlock()
+
 	s.liveness.leaderSince = time.Now()
+	s.liveness.deafBeforeTerm = s.liveness.deaf.read(time.Now())
 }
 
 // LastHeard returns when any manager last heard from the node, in swarm time. ok is false if none has since this
@@ -226,57 +237,18 @@ func (s *Server) serveFarewell(f farewell) http.HandlerFunc {
 	}
 }
 
-func (s *Server) serveHeartbeat(w http.ResponseWriter, r *http.Request) {
-	peer, ok := link.PeerFrom(r.Context())
-	if !ok {
-		writeError(w, http.StatusForbidden, errNoPeer)
-		return
-	}
-
-	var req protocol.HeartbeatRequest
-	if err := protocol.DecodeRequest(w, r, &req); err != nil {
-		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a heartbeat: %w", err))
-		return
-	}
-
-	snap := s.cfg.Store.Snapshot()
-	node, ok := store.Get[*cluster.Node](snap, peer.NodeID)
-	if !ok {
-		writeError(w, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", peer.NodeID))
-		return
-	}
-
-	s.recordContact(peer.NodeID, &req.Applied, false)
-	s.compareClock(peer.NodeID, req.Clock)
-	if req.Changed {
-		s.liveness.reportNow()
-		s.cfg.Notify(peer.NodeID)
-	}
-
-	if s.isCutOff(cutOffPeriods * heartbeatPeriod(snap)) {
-		writeError(w, http.StatusServiceUnavailable, errors.New("this manager cannot reach the leader of the swarm"))
-		return
-	}
-
-	b, err := store.Marshal(protocol.HeartbeatResponse{
-		Role:        node.Spec.Role,
-		Certificate: s.certificateStatus(snap, node),
-		Clock:       time.Now(),
-		Measure:     s.servicesToMeasure(snap, peer.NodeID),
-	})
-	if err != nil {
-		writeError(w, http.StatusInternalServerError, err)
-		return
-	}
-
-	_, _ = w.Write(b) // the node is gone if this fails
-}
-
 // isCutOff reports whether this manager has failed to reach the leader for longer than timeout.
 func (s *Server) isCutOff(timeout time.Duration) bool {
 	s.liveness.mu.Lock()
-	defer s.liveness.mu.Unlock()
-	return time.Since(s.liveness.lastReport) > max(timeout, 2*livenessReportInterval)
+	overdue := time.Since(s.liveness.lastReport) > max(timeout, 2*livenessReportInterval)
+	s.liveness.mu.Unlock()
+
+	if !overdue {
+		return false
+	}
+
+	_, self, err := s.cfg.Leader() // a starved leader is late with its own report
+	return err != nil || !self
 }
 
 func isMember(snap *store.Snapshot, node string) bool {
@@ -328,7 +300,7 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		s.setClockOffset(contact.NodeID, contact.ClockOffset)
 	}
 
-	s.liveness.noteFollower(peer.NodeID, now)
+	s.liveness.noteFollower(peer.NodeID, now, req.Crowded)
 	w.WriteHeader(http.StatusNoContent)
 }
 
@@ -365,7 +337,7 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 		return err
 	}
 
-	req := s.liveness.buildReport()
+	s.liveness.forgetSilent()
 	if self {
 		return nil
 	}
@@ -373,10 +345,9 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderCallTimeout)
 	defer cancel()
 
-	for len(req.Nodes) > 0 {
-		part := req.Nodes[:min(len(req.Nodes), maxNodesPerReport)]
-		req.Nodes = req.Nodes[len(part):]
-		if err := protocol.Post(ctx, rt, protocol.PathLiveness, protocol.LivenessRequest{Nodes: part}); err != nil {
+	for part := range slices.Chunk(s.liveness.listDirectContacts(), maxNodesPerReport) {
+		req := protocol.LivenessRequest{Nodes: part, Crowded: s.cfg.IsCrowded()}
+		if err := protocol.Post(ctx, rt, protocol.PathLiveness, req); err != nil {
 			return err
 		}
 	}
@@ -387,21 +358,26 @@ func (s *Server) reportLiveness(ctx context.Context) error {
 // maxNodesPerReport keeps a liveness report, at 80 bytes a node, well below the protocol's request size limit.
 const maxNodesPerReport = 20_000
 
-// buildReport lists the nodes in direct contact with this manager. It also forgets those past livenessRetention.
-func (l *livenessTracker) buildReport() protocol.LivenessRequest {
+// forgetSilent forgets the nodes past livenessRetention.
+func (l *livenessTracker) forgetSilent() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	var req protocol.LivenessRequest
+	oldest := time.Now().Add(-livenessRetention)
+	maps.DeleteFunc(l.nodes, func(_ string, c *nodeContact) bool { return c.at.Before(oldest) })
+}
+
+// listDirectContacts lists the nodes in direct contact with this manager.
+func (l *livenessTracker) listDirectContacts() []protocol.NodeContact {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	contacts := make([]protocol.NodeContact, 0, len(l.nodes))
 	for id, contact := range l.nodes {
-		age := time.Since(contact.at)
-		switch {
-		case age > livenessRetention:
-			delete(l.nodes, id)
-		case contact.via == "":
-			req.Nodes = append(req.Nodes, protocol.NodeContact{
+		if contact.via == "" {
+			contacts = append(contacts, protocol.NodeContact{
 				NodeID:      id,
-				Age:         age,
+				Age:         time.Since(contact.at),
 				Applied:     contact.applied,
 				ClockOffset: contact.clockOffset,
 				Gone:        contact.farewell == farewellLeft,
@@ -410,5 +386,5 @@ func (l *livenessTracker) buildReport() protocol.LivenessRequest {
 		}
 	}
 
-	return req
+	return contacts
 }

@@ -20,9 +20,13 @@ func managerLossTime(period time.Duration) time.Duration {
 }
 
 // noteFollower notes when a follower has reported. It also forgets the followers past livenessRetention.
-func (l *livenessTracker) noteFollower(id string, at time.Time) {
+func (l *livenessTracker) noteFollower(id string, at time.Time, crowded bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	if crowded {
+		l.deaf.crowdedAt = at
+	}
 
 	l.followers[id] = at
 	maps.DeleteFunc(l.followers, func(_ string, at time.Time) bool { return time.Since(at) > livenessRetention })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -30,6 +31,9 @@ const (
 	framePieceBytes = 8 << 10
 	// maxSilentPeriods is how many heartbeat periods a node may be silent before its session is closed.
 	maxSilentPeriods = 10
+	// A manager with manySessions puts each keep-alive off by up to restPause while the swarm's version stands still.
+	manySessions = 100
+	restPause    = 20 * time.Second
 )
 
 var (
@@ -279,10 +283,18 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 	keepAlive := time.NewTimer(sess.period / 2)
 	defer keepAlive.Stop()
 
+	var (
+		sentVersion uint64
+		outdated    <-chan struct{} // set during a pause
+	)
 	for {
 		idle := false
 		select {
 		case <-sess.wake:
+		case <-outdated: // planners wait for the node to confirm the new version
+			outdated = nil
+			keepAlive.Reset(rand.N(sess.period / 2))
+			continue
 		case <-keepAlive.C:
 			idle = true
 			if age, ok := s.liveness.age(sess.node); ok && age > maxSilentPeriods*sess.period {
@@ -295,6 +307,7 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 		s.mu.Lock()
 		v, dirty := s.view, sess.dirty
 		sess.dirty = nil // take ownership of the map
+		mayPause := len(s.sessions) >= manySessions && sess.level >= cluster.Level5
 		s.mu.Unlock()
 
 		f, changed, err := sess.incrementalFrame(v, dirty)
@@ -306,11 +319,17 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 		} else if !idle {
 			continue
 		}
+
+		outdated = nil
+		if mayPause && !changed && v.version == sentVersion {
+			f.Pause, outdated = restPause/2+rand.N(restPause/2), v.outdated
+		}
 		if err := s.sendFrame(ctx, w, sess, f); err != nil {
 			return err
 		}
 
-		keepAlive.Reset(sess.period / 2)
+		sentVersion = v.version
+		keepAlive.Reset(sess.period/2 + f.Pause)
 	}
 }
 

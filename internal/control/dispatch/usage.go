@@ -28,6 +28,7 @@ type usageTracker struct {
 	tasks        map[string]cluster.Usage // At has a monotonic reading
 	lastSweep    time.Time
 	autoscaledAt time.Time       // when autoscaled was computed
+	autoscaledOf uint64          // and from which version of the store
 	autoscaled   map[string]bool // by service ID
 }
 
@@ -62,8 +63,8 @@ func (s *Server) Usage(taskID string) (cluster.Usage, bool) {
 // servicesToMeasure returns the IDs of the autoscaled services with tasks on the node.
 func (s *Server) servicesToMeasure(snap *store.Snapshot, node string) []string {
 	s.usage.mu.Lock()
-	if time.Since(s.usage.autoscaledAt) > autoscaledCacheTTL {
-		s.usage.autoscaledAt = time.Now()
+	if s.usage.autoscaledOf != snap.Index() && time.Since(s.usage.autoscaledAt) > autoscaledCacheTTL {
+		s.usage.autoscaledAt, s.usage.autoscaledOf = time.Now(), snap.Index()
 		s.usage.autoscaled = map[string]bool{}
 		for svc := range store.List[*cluster.Service](snap) {
 			if cluster.Autoscales(&svc.Spec) {

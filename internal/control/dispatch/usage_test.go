@@ -85,7 +85,7 @@ func TestNodesAreToldWhatToMeasure(t *testing.T) {
 		toMeasure := func(node string) []string {
 			t.Helper()
 			time.Sleep(2 * time.Second)
-			r, err := protocol.SendHeartbeat(t.Context(), w.dial(leader, node), protocol.HeartbeatRequest{})
+			r, err := sendHeartbeat(t, w.dial(leader, node), protocol.HeartbeatRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}

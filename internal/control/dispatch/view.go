@@ -21,7 +21,8 @@ import (
 // view is the consistent, immutable state from which all sessions build their frames.
 type view struct {
 	snap          *store.Snapshot
-	version       uint64 // changes up to here are marked in the sessions; snap may be newer
+	version       uint64        // changes up to here are marked in the sessions; snap may be newer
+	outdated      chan struct{} // closed when a view of another version is published
 	epoch         uint64
 	period        time.Duration
 	managers      []swarm.Peer
@@ -281,6 +282,13 @@ func (s *Server) publishView(v *view, events []store.Event) {
 	var removed []*session
 	s.mu.Lock()
 	old := s.view
+	v.outdated = make(chan struct{})
+	if old != nil && old.version == v.version {
+		v.outdated = old.outdated
+	} else if old != nil {
+		close(old.outdated)
+	}
+
 	s.view = v
 	close(s.viewChanged)
 	s.viewChanged = make(chan struct{})

@@ -90,6 +90,8 @@ type DepartureObserver interface {
 type BacklogObserver interface {
 	// HasBacklog reports whether live nodes may be silent because the managers have not got to them yet.
 	HasBacklog() bool
+	// DeafTime returns for how much of a node's present silence the managers were too slow to hear it.
+	DeafTime(nodeID string) time.Duration
 	// MayBeMoving reports whether a silent node may be on its way from a lost manager to another.
 	MayBeMoving(n *cluster.Node) bool
 }

@@ -82,6 +82,8 @@ type Frame struct {
 	Version uint64
 	// Now is the swarm time at which the frame was sent.
 	Now time.Time
+	// Pause is how much later than usual the next keep-alive may come, from level 5.
+	Pause time.Duration `json:",omitempty"`
 	// HeartbeatPeriod and Managers are set when they have changed.
 	HeartbeatPeriod time.Duration `json:",omitempty"`
 	Managers        []swarm.Peer  `json:",omitempty"`
@@ -305,7 +307,11 @@ type TaskUsage struct {
 }
 
 // LivenessRequest reports to the leader which nodes are in contact with a follower.
-type LivenessRequest struct{ Nodes []NodeContact }
+type LivenessRequest struct {
+	Nodes []NodeContact
+	// Crowded means that more nodes connect to the follower than it has time for. Leaders below level 5 ignore it.
+	Crowded bool `json:",omitempty"`
+}
 
 // NodeContact describes a manager's latest contact with a node.
 type NodeContact struct {
@@ -390,6 +396,17 @@ func IsRefused(err error) bool {
 // Open sends a request and returns the response, or a [*StatusError] if it is not 2xx. The caller must close the
 // body.
 func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*http.Response, error) {
+	resp, err := send(ctx, rt, path, "", msg)
+	if err != nil || resp.StatusCode/100 == 2 {
+		return resp, err
+	}
+	defer resp.Body.Close()
+
+	return nil, readStatusError(resp)
+}
+
+// send sends a request. Unless upgrade is empty, it asks to switch to that protocol.
+func send(ctx context.Context, rt http.RoundTripper, path, upgrade string, msg any) (*http.Response, error) {
 	b, err := store.Marshal(msg)
 	if err != nil {
 		return nil, fmt.Errorf("encoding a request: %w", err)
@@ -401,17 +418,17 @@ func Open(ctx context.Context, rt http.RoundTripper, path string, msg any) (*htt
 	}
 
 	req.Header.Set("Content-Type", "application/cbor")
-	resp, err := rt.RoundTrip(req)
-	if err != nil {
-		return nil, err
+	if upgrade != "" {
+		req.Header.Set("Connection", "Upgrade")
+		req.Header.Set("Upgrade", upgrade)
 	}
-	if resp.StatusCode/100 == 2 {
-		return resp, nil
-	}
-	defer resp.Body.Close()
 
+	return rt.RoundTrip(req)
+}
+
+func readStatusError(resp *http.Response) error {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4096))
-	return nil, &StatusError{resp.StatusCode, strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))}
+	return &StatusError{resp.StatusCode, strings.TrimSpace(strings.ToValidUTF8(string(text), "?"))}
 }
 
 // Post sends a request like [Open] and discards the response.
@@ -423,26 +440,6 @@ func Post(ctx context.Context, rt http.RoundTripper, path string, msg any) error
 
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, 4096)) // drain, so the connection can be reused
 	return errors.Join(err, resp.Body.Close())
-}
-
-// maxHeartbeatResponseBytes fits the IDs of [MaxMeasured] services with room to spare.
-const maxHeartbeatResponseBytes = 64 << 10
-
-// SendHeartbeat sends a heartbeat.
-func SendHeartbeat(ctx context.Context, rt http.RoundTripper, req HeartbeatRequest) (HeartbeatResponse, error) {
-	var out HeartbeatResponse
-	resp, err := Open(ctx, rt, PathHeartbeat, req)
-	if err != nil {
-		return out, err
-	}
-
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxHeartbeatResponseBytes))
-	err = errors.Join(err, resp.Body.Close())
-	if err != nil || len(b) == 0 { // an empty response is valid
-		return out, err
-	}
-
-	return out, store.Unmarshal(b, &out)
 }
 
 // DecodeRequest decodes a request's body into msg, enforcing the size limit.

@@ -205,6 +205,7 @@ func Open(cfg Config) (*Manager, error) {
 		DataPathPort: cfg.DataPathPort,
 		Managers:     m.Managers,
 		Notify:       m.replanForNode,
+		IsCrowded:    func() bool { return m.server.IsCrowded() },
 		WaitCurrent:  m.sessionBarrier,
 		ReadBarrier:  m.readBarrier,
 		FetchSecret:  secretdriver.New(secretdriver.DefaultSocketDir, secretdriver.DefaultSpecDirs()).FetchSecret,

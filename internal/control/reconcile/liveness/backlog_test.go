@@ -10,23 +10,39 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
-// busySwarm reports that its managers have a backlog.
-type busySwarm struct{ *plantest.Swarm }
+// busySwarm reports its managers' troubles.
+type busySwarm struct {
+	*plantest.Swarm
+	backlog bool
+	deaf    time.Duration
+}
 
-func (busySwarm) HasBacklog() bool { return true }
+func (s busySwarm) HasBacklog() bool { return s.backlog }
+
+func (s busySwarm) DeafTime(string) time.Duration { return s.deaf }
 
 func (busySwarm) MayBeMoving(*cluster.Node) bool { return false }
 
-func TestABacklogPutsOffTheVerdictForAMinute(t *testing.T) {
-	for silence, wantDown := range map[time.Duration]bool{time.Minute: false, 70 * time.Second: true} {
+func TestBusyManagersPutOffTheVerdict(t *testing.T) {
+	for _, tt := range []struct {
+		silence, deaf     time.Duration
+		backlog, wantDown bool
+	}{
+		{time.Minute, 0, true, false},
+		{70 * time.Second, 0, true, true},
+		{105 * time.Second, 100 * time.Second, false, false},
+		{106 * time.Second, 100 * time.Second, false, true},
+		{160 * time.Second, 100 * time.Second, true, false},
+		{6 * time.Minute, 6 * time.Minute, false, true},
+	} {
 		s := plantest.New(t)
 		s.Node("a")
-		s.Heard["a"] = s.Now.Add(-silence)
+		s.Heard["a"] = s.Now.Add(-tt.silence)
 
-		env := reconcile.Env{Now: s.Now, NewID: s.NewID, Observed: busySwarm{s}}
+		env := reconcile.Env{Now: s.Now, NewID: s.NewID, Observed: busySwarm{s, tt.backlog, tt.deaf}}
 		plan := liveness.Planner{}.Plan(s.Store.Snapshot(), "a", env)
-		if down := len(plan.Groups) > 0; down != wantDown || !plan.ReplanAt.After(s.Now) {
-			t.Errorf("after %v: down = %v, want %v; looks again at %v", silence, down, wantDown, plan.ReplanAt)
+		if down := len(plan.Groups) > 0; down != tt.wantDown || !plan.ReplanAt.After(s.Now) {
+			t.Errorf("%+v: down = %v; looks again at %v", tt, down, plan.ReplanAt)
 		}
 	}
 }

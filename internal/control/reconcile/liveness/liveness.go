@@ -28,6 +28,8 @@ const (
 	pollInterval = 250 * time.Millisecond
 	// maxBacklogWait is how much longer a node may be silent while the managers have a backlog.
 	maxBacklogWait = time.Minute
+	// maxDeafTime limits how much of a silence is put down to the managers' slowness, which may never end.
+	maxDeafTime = 5 * time.Minute
 )
 
 // Planner updates the status of nodes. Its keys are node IDs.
@@ -116,7 +118,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		plan := planStatus(n, swarm.NodeStateDown, cluster.NodeLeftMessage, "it announced its departure")
 		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
-	case !env.Now.Before(deadline) && env.Now.Before(deadline.Add(maxBacklogWait)) && mayBeHeldUp(n, env):
+	case !env.Now.Before(deadline) && mayBeHeldUp(n, deadline, env):
 		return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 	case !env.Now.Before(deadline):
 		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
@@ -128,7 +130,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 			plan.Groups = append(service.TakeBackTasks(snap, n, env), plan.Groups...)
 		}
 
-		plan.ReplanAt = deadline
+		plan.ReplanAt = nextLook(deadline, env.Now)
 		return plan
 	case n.Status.State == swarm.NodeStateReady:
 		return reconcile.Plan{ReplanAt: deadline}
@@ -137,10 +139,24 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 }
 
-// mayBeHeldUp reports whether the node's silence may be the managers' fault.
-func mayBeHeldUp(n *cluster.Node, env reconcile.Env) bool {
+// nextLook returns the last whole second before a deadline, and after that the deadline itself. A live node has been
+// heard again by then, so one round a second serves them all.
+func nextLook(deadline, now time.Time) time.Time {
+	if early := deadline.Truncate(time.Second); early.After(now) {
+		return early
+	}
+	return deadline
+}
+
+// mayBeHeldUp reports whether it may be the managers' fault that the node has missed its deadline.
+func mayBeHeldUp(n *cluster.Node, deadline time.Time, env reconcile.Env) bool {
 	backlog, ok := env.Observed.(reconcile.BacklogObserver)
-	return ok && (backlog.MayBeMoving(n) || backlog.HasBacklog())
+	if !ok {
+		return false
+	}
+
+	overdue := env.Now.Sub(deadline) - min(backlog.DeafTime(n.ID), maxDeafTime)
+	return overdue < 0 || overdue < maxBacklogWait && (backlog.MayBeMoving(n) || backlog.HasBacklog())
 }
 
 // planStatus returns a plan that sets the node's state, or an empty one if it is up to date.
