@@ -25,6 +25,7 @@ import (
 // A hollow node has the timing of a real one. Packages agent and node explain these, under the same names.
 const (
 	dialStagger       = 500 * time.Millisecond
+	connectTimeout    = 10 * time.Second
 	firstFrameTimeout = 10 * time.Second
 	minReconnectDelay = 100 * time.Millisecond
 	maxReconnectDelay = time.Second
@@ -72,13 +73,14 @@ func (h *hollowNode) hasSession(since time.Time, lost []string) bool {
 // connect returns a link to the first manager that responds. Each call begins with another one, and dials the next
 // after a failure or after dialStagger.
 func (h *hollowNode) connect(ctx context.Context) (*link.Link, error) {
-	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: h.source.AsSlice()}}
 	cfg := link.DialConfig{
-		Identity: h.identity,
-		Log:      slog.New(slog.DiscardHandler),
+		Identity:  h.identity,
+		ConnectBy: time.Now().Add(rpc.DialTimeout),
+		Log:       slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", addr)
 		},

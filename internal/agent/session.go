@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// connectTimeout bounds dialing a manager.
-	connectTimeout = 5 * time.Second
+	// connectTimeout bounds dialing a manager, with the handshake of one that is crowded.
+	connectTimeout = 10 * time.Second
 	// firstFrameTimeout bounds the wait for the first frame. The manager may have to catch up with the leader first.
 	firstFrameTimeout = 10 * time.Second
 	// minReconnectDelay and maxReconnectDelay bound the random delay between sessions.

@@ -69,20 +69,32 @@ func (c *trackedConn) closeReason() error {
 // may hold data that a starved process has not read yet.
 func (c *trackedConn) silence(limit time.Duration) time.Duration {
 	idle := time.Since(c.createdAt) - time.Duration(c.lastRead.Load())
-	t, ok := c.Conn.(*net.TCPConn)
-	if !ok || idle < limit {
+	if idle < limit {
 		return idle
 	}
 
+	if info := c.kernelState(); info != nil {
+		return min(idle, time.Duration(info.Last_data_recv)*time.Millisecond)
+	}
+	return idle
+}
+
+// kernelState returns what the kernel knows of the connection, or nil if that is closed or not TCP.
+func (c *trackedConn) kernelState() (state *unix.TCPInfo) {
+	t, ok := c.Conn.(*net.TCPConn)
+	if !ok {
+		return nil
+	}
+
 	if rc, err := t.SyscallConn(); err == nil {
-		_ = rc.Control(func(fd uintptr) { // fails if the connection is closed
+		_ = rc.Control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-				idle = min(idle, time.Duration(info.Last_data_recv)*time.Millisecond)
+				state = info
 			}
 		})
 	}
 
-	return idle
+	return state
 }
 
 // muxConn is the connection under yamux. yamux writes a frame's header and body separately; muxConn coalesces small

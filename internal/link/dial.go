@@ -27,8 +27,11 @@ type DialConfig struct {
 	Handler http.Handler
 	// DeadTimeout is how long the manager may be silent before the link is closed; 0 means 5 s.
 	DeadTimeout time.Duration
-	Dial        Dialer
-	Log         *slog.Logger
+	// ConnectBy, if set, is when to give up on a machine that has not accepted the connection. One that has is there,
+	// and may be too busy for a quick handshake: starting over would only add to its work.
+	ConnectBy time.Time
+	Dial      Dialer
+	Log       *slog.Logger
 }
 
 // Dial opens a link to addr (host:port) and verifies that the peer is a manager of this swarm. ctx applies only to
@@ -48,7 +51,16 @@ func dialLink(ctx context.Context, to remote, c DialConfig) (*Link, error) {
 		c.DeadTimeout = defaultDeadTimeout
 	}
 
-	conn, err := dialPeer(ctx, c.Dial, to, protoLink, c.Identity.Get(), c.DeadTimeout, bootPrefix+c.Boot)
+	dial := c.Dial
+	if !c.ConnectBy.IsZero() {
+		dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			ctx, cancel := context.WithDeadline(ctx, c.ConnectBy)
+			defer cancel()
+			return c.Dial.dial(ctx, addr)
+		}
+	}
+
+	conn, err := dialPeer(ctx, dial, to, protoLink, c.Identity.Get(), c.DeadTimeout, bootPrefix+c.Boot)
 	if err != nil {
 		return nil, err
 	}

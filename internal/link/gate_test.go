@@ -91,3 +91,18 @@ func TestAStarvedServerGetsThroughAStorm(t *testing.T) {
 		}
 	})
 }
+
+func TestANodeThatFindsNoRoomIsHeldBack(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s, w := newSwarm(t, "sw1"), newWire()
+		srv := startServer(t, ServerConfig{Identity: s.manager("m1"), Listener: w})
+		srv.gate.waiting = make([]chan struct{}, maxWaiting)
+
+		began := time.Now()
+		cfg := DialConfig{Identity: s.worker("w1"), Dial: w.dial, ConnectBy: began.Add(parkTime / 2)}
+		_, err := Dial(t.Context(), w.Addr().String(), cfg)
+		if took := time.Since(began); err == nil || took != parkTime || !srv.IsCrowded() {
+			t.Errorf("got %v after %v, want an error after %v; crowded: %v", err, took, parkTime, srv.IsCrowded())
+		}
+	})
+}

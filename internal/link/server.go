@@ -155,7 +155,9 @@ func (s *Server) Run(ctx context.Context) error {
 		s.conns.Go(func() {
 			defer s.handshakes.release(host)
 
-			if err := s.handleConn(ctx, c); err != nil {
+			if err := s.handleConn(ctx, c); errors.Is(err, errCrowded) {
+				s.gate.park(c)
+			} else if err != nil {
 				s.cfg.Log.Debug("a connection was refused", "from", c.RemoteAddr().String(), "error", err)
 				_ = c.Close()
 			}
@@ -180,7 +182,7 @@ func (s *Server) handleConn(ctx context.Context, c net.Conn) error {
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			protos = h.SupportedProtos
 			if slices.Contains(protos, protoLink) { // Raft must not wait behind the workers
-				if err := s.gate.wait(ctx); err != nil {
+				if err := s.gate.admit(ctx, raw); err != nil {
 					return nil, err
 				}
 			}

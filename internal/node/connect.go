@@ -18,9 +18,7 @@ const dialStagger = 500 * time.Millisecond
 
 // connect opens the agent's link to the first manager that responds.
 func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, error) {
-	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
-	defer cancel()
-
+	connectBy := time.Now().Add(rpc.DialTimeout)
 	addrs := m.rotateManagerAddrs()
 	var fallbacks []string
 	if attempt := m.connectAttempts.Add(1); m.manager == nil && attempt > fallbackAfterFailures {
@@ -36,11 +34,12 @@ func (m *member) connect(ctx context.Context, n *localNode) (agent.Session, erro
 
 	l, err := dialFirst(ctx, addrs, func(ctx context.Context, addr string) (*link.Link, error) {
 		l, err := link.Dial(ctx, addr, link.DialConfig{
-			Identity: m.identity,
-			Boot:     m.announcedBoot(n),
-			Handler:  n.linkHandler(),
-			Dial:     n.machine.Dial,
-			Log:      n.log,
+			Identity:  m.identity,
+			Boot:      m.announcedBoot(n),
+			Handler:   n.linkHandler(),
+			ConnectBy: connectBy,
+			Dial:      n.machine.Dial,
+			Log:       n.log,
 		})
 		if err == nil || !slices.Contains(fallbacks, addr) {
 			m.recordContact(n, err)
