@@ -8,6 +8,7 @@ import (
 	"io"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -93,7 +94,7 @@ func Hollow(ctx context.Context, o HollowOptions, r *bench.Report) (err error) {
 	if err := m.startTasks(ctx, o, r); err != nil {
 		return err
 	}
-	if o.Base != "" || o.Busy > 0 {
+	if o.isBrief() {
 		return m.measureBriefly(ctx, o, r)
 	}
 
@@ -219,6 +220,9 @@ func (m *hollowManager) measureRestart(ctx context.Context, o HollowOptions, r *
 	return err
 }
 
+// isBrief reports whether only the restart and the rest matter.
+func (o HollowOptions) isBrief() bool { return o.Base != "" || o.Busy > 0 }
+
 func (o HollowOptions) side() string {
 	if o.Base != "" {
 		return "the base"
@@ -262,7 +266,9 @@ func (m *hollowManager) joinNodes(ctx context.Context, o HollowOptions, r *bench
 			}
 
 			m.nodes[i] = h
-			go h.run(ctx)
+			if !o.isBrief() {
+				go h.run(ctx)
+			}
 			return nil
 		})
 	}
@@ -270,11 +276,36 @@ func (m *hollowManager) joinNodes(ctx context.Context, o HollowOptions, r *bench
 	if err := joins.Wait(); err != nil {
 		return err
 	}
+	if o.isBrief() { // no node has had to hear of every other's joining
+		if err := m.connectInGroups(ctx); err != nil {
+			return err
+		}
+	}
 	if err := m.waitReady(ctx, m.nodes, joining.began); err != nil {
 		return err
 	}
 
 	return m.reportPhase(joining, o, r, "joining until every node is ready")
+}
+
+// connectInGroups runs the nodes, a group at a time, so that an older manager is not overrun.
+func (m *hollowManager) connectInGroups(ctx context.Context) error {
+	waiting, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+
+	for group := range slices.Chunk(m.nodes, 200) {
+		for _, h := range group {
+			go h.run(ctx)
+		}
+
+		for slices.ContainsFunc(group, func(h *hollowNode) bool { return h.version.Load() == 0 }) {
+			if err := wait.Sleep(waiting, 20*time.Millisecond); err != nil {
+				return fmt.Errorf("waiting for the nodes' first sessions: %w", err)
+			}
+		}
+	}
+
+	return nil
 }
 
 // startTasks creates the services and waits until all tasks run.
