@@ -15,6 +15,8 @@ import (
 const (
 	// handshakesPerCPU is how many handshakes begin, for each CPU, before all other work has had a turn.
 	handshakesPerCPU = 2
+	// startingPause is the time between those batches while the server is starting.
+	startingPause = 250 * time.Millisecond
 	// maxGateWait is how long a handshake may wait to begin. It leaves some of handshakeTimeout to finish.
 	maxGateWait = 7 * time.Second
 	// maxWaiting limits the waiting handshakes, so that some of maxConns are left for Raft.
@@ -53,8 +55,8 @@ func newHandshakeGate() *handshakeGate {
 	}
 }
 
-// run admits handshakes until ctx is done.
-func (g *handshakeGate) run(ctx context.Context) {
+// run admits handshakes until ctx is done. isStarting may be nil.
+func (g *handshakeGate) run(ctx context.Context, isStarting func() bool) {
 	for {
 		select {
 		case <-g.wake:
@@ -64,6 +66,15 @@ func (g *handshakeGate) run(ctx context.Context) {
 
 		for g.admitBatch() {
 			g.yield()
+			if isStarting == nil || !isStarting() {
+				continue
+			}
+
+			select {
+			case <-time.After(startingPause):
+			case <-ctx.Done():
+				return
+			}
 		}
 	}
 }

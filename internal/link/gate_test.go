@@ -106,3 +106,18 @@ func TestANodeThatFindsNoRoomIsHeldBack(t *testing.T) {
 		}
 	})
 }
+
+func TestAStartingServerAdmitsFewLinks(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s, w := newSwarm(t, "sw1"), newWire()
+		startServer(t, ServerConfig{Identity: s.manager("m1"), Listener: w, IsStarting: func() bool { return true }})
+
+		began := time.Now()
+		for range 3 {
+			mustDial(t, w.Addr().String(), DialConfig{Identity: s.worker("w1"), Dial: w.dial})
+		}
+		if took := time.Since(began); took != 2*startingPause {
+			t.Errorf("three links in a row took %v, want %v", took, 2*startingPause)
+		}
+	})
+}

@@ -52,6 +52,9 @@ type ServerConfig struct {
 	Epoch func() uint64
 	// OnSuperseded, if set, is called when the manager at addr rejects this one for its epoch. It must not block.
 	OnSuperseded func(addr, reason string)
+	// IsStarting, if set, reports whether the manager is still replaying its log. Few links begin meanwhile: they could
+	// get no session, and would take the CPU from the replay. It must not block.
+	IsStarting func() bool
 	// DeadTimeout is how long a peer may be silent before the link is closed; 0 means 5 s.
 	DeadTimeout time.Duration
 	// Dial opens the connections of RaftLayer.
@@ -119,7 +122,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}()
 
 	s.conns.Go(func() { s.join.run(ctx) })
-	s.conns.Go(func() { s.gate.run(ctx) })
+	s.conns.Go(func() { s.gate.run(ctx, s.cfg.IsStarting) })
 	backoff := time.Millisecond
 	for {
 		c, err := s.listener.Accept()

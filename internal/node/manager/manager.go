@@ -220,6 +220,7 @@ func Open(cfg Config) (*Manager, error) {
 		AdvertiseAddr: cfg.AdvertiseAddr,
 		Identity:      cfg.Identity,
 		Root:          m.rootCert,
+		IsStarting:    func() bool { return !m.synced.Load() && m.raft.IsLeader() },
 		Handler:       m.routes(),
 		Join:          m.joinRoutes(),
 		Admit:         m.admitPeer,
