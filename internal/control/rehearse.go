@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
 
@@ -151,6 +152,11 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 		action, c.ID = "update service", old.ID
 		c.Spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
 		planRepeat(snap, c, old, sub.RunsJobs)
+
+		// The rollout's first move repeats a failed step, which new replicas alone would not. It too may be refused.
+		if r.IsStaged && old.Held != nil && old.Held.Failed && !reflect.DeepEqual(c.Spec.Mode, old.Spec.Mode) {
+			_, _ = d.writeService(ctx, sub.stack, r, c, rollout.Interim(c.Spec, &old.Spec), sub.lookups[c.Name])
+		}
 	}
 
 	warnings, err := d.writeService(ctx, sub.stack, r, c, *c.Spec, sub.lookups[c.Name])
