@@ -93,7 +93,7 @@ func newLogsReader(
 	f.BoolVarP(&o.Follow, "follow", "f", false, "Follow log output")
 	f.StringVar(&o.Since, "since", "",
 		`Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
-	f.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the logs of each service")
+	f.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the log of each task")
 	f.BoolVarP(&timestamps, "timestamps", "t", false, "Show timestamps")
 	f.BoolVar(&noColor, "no-color", false, "Do not color service names")
 	return cmd
