@@ -204,14 +204,14 @@ from-source: ## go install of a release, and go build in a clone
 
 ##@ Measure and record
 
-bench: prereqs bin/docker bin/sshd build host-programs images clients ## the figures of bench/README.md, on the lab
+bench: prereqs bin/docker bin/sshd build host-programs images software clients ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
-cost: prereqs bin/docker bin/sshd build host-programs images clients ## what containers and tasks cost, beside a build: BASE=DIR
+cost: prereqs bin/docker bin/sshd build host-programs images software clients ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
