@@ -166,7 +166,7 @@ func (e *Engine) closeStdin(ctx context.Context, ex *ledger.Exec) {
 	_ = e.tasks.CloseStdin(ctx, ex.Container.ID, ex.ID)
 }
 
-// execLaunch says what an exec is connected to.
+// execLaunch holds what an exec is connected to.
 type execLaunch struct {
 	streams     engine.Streams
 	mergeOutput bool // stderr goes to streams.Stdout

@@ -113,7 +113,7 @@ func (jn *journal) record(ctx context.Context, j job, run func(events io.Writer)
 	return os.Rename(events.Name(), jn.path(j, suffix))
 }
 
-// formatVerdict says whether all jobs have passed, and which of them had failed before.
+// formatVerdict returns the closing lines: whether all jobs have passed, and which of them had failed before.
 func (jn *journal) formatVerdict(jobs []job) string {
 	var text strings.Builder
 	passed, failed := 0, 0
