@@ -136,7 +136,7 @@ func (d *disaster) keepSigning(ctx context.Context) {
 		resp.Body.Close()
 		if resp.StatusCode == http.StatusOK {
 			d.mu.Lock()
-			d.signed = append(d.signed, post{text, time.Now()})
+			d.signed = append(d.signed, post{title: text, at: time.Now()})
 			d.mu.Unlock()
 		}
 	}

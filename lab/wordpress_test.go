@@ -157,7 +157,8 @@ func (b *blog) checkData(event string, begin time.Time) {
 			continue
 		}
 		if !b.forget(p) {
-			b.t.Fatalf("the %s has lost %s, which was confirmed at %s", event, p.title, p.at.Format(time.StampMilli))
+			b.t.Fatalf("the %s has lost %s, which was under way from %s to %s; it may lose only those from %s to %s",
+				event, p.title, p.sent.Sub(begin), p.at.Sub(begin), b.unsafeFrom.Sub(begin), b.unsafeUntil.Sub(begin))
 		}
 		lost++
 	}
@@ -247,8 +248,8 @@ func (b *blog) cutPower() {
 
 	copied := b.waitForCopies(b.via, "blog_data", "blog_dump", "blog_html")
 	b.check(b.Kill(b.t.Context(), host))
-	b.waitNodeStatus(b.via, host, "Down", time.Minute)
 	b.mayLose(copied, time.Now())
+	b.waitNodeStatus(b.via, host, "Down", time.Minute)
 
 	b.run("volume", "recover", "--yes", "blog_data")
 	if webHost == host {

@@ -34,14 +34,14 @@ type author struct {
 	mu        sync.Mutex
 	confirmed []post
 	lastErr   error
-	// The posts that were confirmed between these two times may be lost.
+	// The posts that may have been stored between these two times may be lost.
 	unsafeFrom, unsafeUntil time.Time
 }
 
 // post is a post that WordPress has confirmed.
 type post struct {
-	title string
-	at    time.Time
+	title    string
+	sent, at time.Time
 }
 
 var (
@@ -136,7 +136,7 @@ func (a *author) install(ctx context.Context) {
 func (a *author) keepPosting(ctx context.Context) {
 	pace := rate.NewLimiter(postsPerSecond, 1)
 	for n := 1; pace.Wait(ctx) == nil; n++ {
-		title := fmt.Sprint("post-", n)
+		title, sent := fmt.Sprint("post-", n), time.Now()
 		attempt, cancel := context.WithTimeout(ctx, 10*time.Second)
 		_, err := a.call(attempt, postID, "wp.newPost", "post_title", title)
 		cancel()
@@ -144,7 +144,7 @@ func (a *author) keepPosting(ctx context.Context) {
 		a.mu.Lock()
 		a.lastErr = err
 		if err == nil {
-			a.confirmed = append(a.confirmed, post{title, time.Now()})
+			a.confirmed = append(a.confirmed, post{title, sent, time.Now()})
 		}
 		a.mu.Unlock()
 	}
@@ -168,7 +168,8 @@ func (a *author) waitForPosts() (all []post) {
 	return all
 }
 
-// mayLose allows the loss of the posts that were confirmed in a span of time.
+// mayLose allows the loss of the posts whose requests overlap a span of time. WordPress can confirm a post seconds after
+// it has stored it: if its database dies in between, it waits for the next one and goes on.
 func (a *author) mayLose(from, until time.Time) { a.unsafeFrom, a.unsafeUntil = from, until }
 
 // forget stops expecting a post, and reports whether its loss is allowed.
@@ -177,7 +178,7 @@ func (a *author) forget(p post) bool {
 	defer a.mu.Unlock()
 
 	a.confirmed = slices.DeleteFunc(a.confirmed, func(other post) bool { return other == p })
-	return p.at.After(a.unsafeFrom) && p.at.Before(a.unsafeUntil)
+	return p.at.After(a.unsafeFrom) && p.sent.Before(a.unsafeUntil)
 }
 
 func (a *author) checkUpload() {
