@@ -168,8 +168,8 @@ func (a *author) waitForPosts() (all []post) {
 	return all
 }
 
-// mayLose allows the loss of the posts whose requests overlap a span of time. WordPress can confirm a post seconds after
-// it has stored it: if its database dies in between, it waits for the next one and goes on.
+// mayLose allows the loss of the posts whose requests overlap a span of time. WordPress can confirm a post seconds
+// after it has stored it: if its database dies in between, it waits for the next one and goes on.
 func (a *author) mayLose(from, until time.Time) { a.unsafeFrom, a.unsafeUntil = from, until }
 
 // forget stops expecting a post, and reports whether its loss is allowed.
