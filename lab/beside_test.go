@@ -126,7 +126,7 @@ func checkDockerPaths(lt laptop) {
 		sed -i '1a "docker-paths": "shoal",' /etc/shoal/daemon.json
 		systemctl reload shoal`)
 	lt.await("the bind gets Shoal's socket",
-		`test $(`+boundID+`) = $(ssh root@198.18.0.1 stat -c %i /run/shoal.sock)`)
+		`test $(`+boundID+`) = $(ssh root@198.18.0.1 stat -c %i /run/shoal/tools.sock)`)
 }
 
 func checkImportFromDocker(lt laptop) {
