@@ -200,14 +200,15 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 	}
 
 	ways := planWays(*k.want)
-	if !full && slices.Equal(enc.peers, peers) && enc.ways.equal(ways) {
+	if !slices.Equal(enc.peers, peers) || !enc.ways.equal(ways) {
+		enc.peers = nil
+	} else if !full {
 		return nil
 	}
 
-	enc.peers = nil
 	err := k.ensureEncryption(ctx, peers, ways)
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
-		return err // interrupted by a newer desired state; the host is not at fault
+		return err // interrupted by another caller; the host is not at fault, and unchanged peers are still there
 	}
 
 	k.encryptErr = err
@@ -222,6 +223,7 @@ func (k *Kernel) applyEncryption(ctx context.Context, full bool) error {
 		k.cfg.Log.Error("encrypted networks do not work on this host", "error", err)
 	}
 
+	enc.peers = nil
 	enc.status.Store(&encryptionStatus{err: err, failedAt: time.Now()})
 	return nil
 }

@@ -1,6 +1,8 @@
 package overlay
 
 import (
+	"context"
+	"errors"
 	"net/netip"
 	"strings"
 	"testing"
@@ -85,4 +87,20 @@ func TestSwitchKeepsIPv6OnASmallLink(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "encryption leaves 1270") {
 		t.Errorf("got %v, want a refusal", err)
 	}
+}
+
+// The question for a tunnel itself interrupts the repair that is under way.
+func TestAnInterruptedRepairKeepsTheTunnels(t *testing.T) {
+	l, _, id := newEncryptedLab(t, 2)
+	l.prepare(id, network.SwitchShrinking-1)
+	kernel := l.hosts[0].kernel
+
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := kernel.Check(interrupted); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the repair ended with %v, want it interrupted", err)
+	}
+
+	_, err := kernel.TunnelTo(t.Context(), l.hosts[1].id, true)
+	l.must(err)
 }

@@ -168,6 +168,10 @@ func withClient[T any](ctx context.Context, fn func(*wgctrl.Client) (T, error)) 
 	}
 
 	var zero T
+	if ctx.Err() != nil {
+		return zero, ctx.Err()
+	}
+
 	c, err := wgctrl.New() // its sockets stay in this thread's namespace, whichever goroutine uses them
 	if err != nil {
 		return zero, err
