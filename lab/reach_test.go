@@ -34,6 +34,7 @@ func TestReach(t *testing.T) {
 func TestReachThroughRelay(t *testing.T) {
 	rl := newReachLab(newTestLab(t, relayNode))
 	rl.deploy("listed")
+	rl.deployPreviews()
 	rl.wantTable("through a relay")
 }
 
@@ -211,10 +212,11 @@ func (rl reachLab) deployPreviews() {
 	rl.check(os.WriteFile(file, []byte("#:x"), 0o600))
 
 	deploy := []string{"deploy", "-p", "site", "-f", "lab/testdata/reach/site.yaml"}
-	rl.shoal(1, append(deploy, "db")...)
-	rl.shoal(1, "stack", "previews", "site", "--domain", "preview.example.test", "--scrub", "db="+file, "--login", file)
-	rl.shoal(1, append(deploy, "--preview", "a")...)
-	rl.shoal(1, append(deploy, "--preview", "b", "--with-data")...)
+	rl.shoal(rl.manager, append(deploy, "db")...)
+	rl.shoal(rl.manager, "stack", "previews", "site", "--domain", "preview.example.test",
+		"--scrub", "db="+file, "--login", file)
+	rl.shoal(rl.manager, append(deploy, "--preview", "a")...)
+	rl.shoal(rl.manager, append(deploy, "--preview", "b", "--with-data")...)
 }
 
 func (rl reachLab) waitNetworks() {
