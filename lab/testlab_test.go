@@ -58,6 +58,7 @@ func openTestLab(t *testing.T) *testLab {
 
 	requireLab(t, l)
 	tl := &testLab{Lab: l, t: t}
+	t.TempDir() // the first call orders the removal of all, which must follow the end of the tasks that write to them
 	t.Cleanup(func() {
 		if t.Failed() {
 			tl.showLogs()
