@@ -16,7 +16,8 @@ check "a task says so, with the command" "run: firewall-cmd --permanent --zone=t
 	shoal service ps web --no-trunc --format '{{.Error}}'
 firewall-cmd -q --permanent --zone=trusted --add-interface=shoal+
 check "and so are the edge's ports" "--add-port=80/tcp --add-port=443/tcp" shoal doctor
-firewall-cmd -q --permanent --add-port=2377/tcp --add-port=4789/udp --add-port=7946/tcp --add-port=80/tcp --add-port=443/tcp
+firewall-cmd -q --permanent --add-port=2377/tcp --add-port=4789/udp --add-port=7946/tcp
+firewall-cmd -q --permanent --add-port=80/tcp --add-port=443/tcp
 for how in reload complete-reload; do
 	firewall-cmd -q --$how
 	answers "after firewalld's $how"
