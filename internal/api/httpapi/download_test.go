@@ -35,7 +35,7 @@ func TestDownload(t *testing.T) {
 		{s.URL + "/good", "all of it", "", time.Minute},
 		{host + "/good", "all of it", "", time.Minute},
 		{s.URL + "/gone", "", "failed to GET " + s.URL + "/gone with status 404 Not Found", time.Minute},
-		{s.URL + "/stuck", "half", host + " has been silent for 50ms", 50 * time.Millisecond},
+		{s.URL + "/stuck", "half", host + " has been silent for 1m0s", time.Minute},
 		{s.URL + "/silent", "", host + " has been silent for 50ms", 50 * time.Millisecond},
 		{"file:///etc/passwd", "", "must be '-' or an http or https URL", time.Minute},
 		{"", "", "must be '-' or an http or https URL", time.Minute},
@@ -44,6 +44,10 @@ func TestDownload(t *testing.T) {
 			var got []byte
 			r, err := download(t.Context(), c.src, c.stall)
 			if err == nil {
+				if strings.HasSuffix(c.src, "/stuck") { // only the wait after the first data is short
+					r.(*stallReader).timeout = time.Millisecond
+				}
+
 				got, err = io.ReadAll(r)
 				r.Close()
 			}
