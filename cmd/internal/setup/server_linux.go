@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/url"
 	"os"
 	"strconv"
 	"sync"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/hashicorp/yamux"
 
+	"shoal.dev/shoal/internal/lib/httpbody"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -71,14 +71,17 @@ func Listen(conn io.ReadWriteCloser, patience time.Duration) (net.Listener, erro
 
 // NewProxy returns a handler that passes requests on to the Engine API that dial leads to.
 func NewProxy(dial func(context.Context, string, string) (net.Conn, error)) *httputil.ReverseProxy {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "shoald"})
-	proxy.Transport = &http.Transport{DialContext: dial, DisableKeepAlives: true}
-	proxy.ErrorLog = log.New(io.Discard, "", 0)
-	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, err error) {
-		http.Error(w, err.Error(), http.StatusBadGateway)
+	return &httputil.ReverseProxy{
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.URL.RawQuery = "http", "shoald", p.In.URL.RawQuery
+			httpbody.KeepEnd(p.Out)
+		},
+		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
+		ErrorLog:  log.New(io.Discard, "", 0),
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			http.Error(w, err.Error(), http.StatusBadGateway)
+		},
 	}
-
-	return proxy
 }
 
 // server holds the state of one session.

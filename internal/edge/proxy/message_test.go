@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -18,6 +20,8 @@ import (
 	"golang.org/x/net/http/httpguts"
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
 func TestBodiesAroundTheLimitOfTheDirectPath(t *testing.T) {
@@ -210,4 +214,17 @@ func describeOnlyRequest(t *testing.T, message []byte) string {
 	}
 
 	return fmt.Sprint(r.Method, r.RequestURI, r.Host, r.Header, body)
+}
+
+// The transport reads once more after the last byte, which may be after the response has begun.
+func TestAResponseDoesNotBreakTheUploadBeforeIt(t *testing.T) {
+	incoming := &struct{ io.Reader }{strings.NewReader("upload")}
+	r := httptest.NewRequest(http.MethodPost, "/", incoming)
+
+	newUpstream(httproute.Upstream{Scheme: "http"}).rewrite(&httputil.ProxyRequest{In: r, Out: r})
+	must(io.ReadAll(r.Body))
+	incoming.Reader = iotest.ErrReader(http.ErrBodyReadAfterClose)
+	if _, err := r.Body.Read(make([]byte, 1)); err != io.EOF {
+		t.Errorf("a read after the end: got %v, want EOF", err)
+	}
 }

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/httpbody"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -124,6 +125,7 @@ func (u *upstream) rewrite(r *httputil.ProxyRequest) {
 		moveWebSocketHeaders(r.Out.Header, r.Out.Header)
 	}
 
+	httpbody.KeepEnd(r.Out)
 	r.Out.URL.RawQuery = r.In.URL.RawQuery
 	if u.spec.ReplaceHost {
 		r.Out.Host = ""

@@ -1,10 +1,11 @@
 package rpc
 
 import (
-	"io"
 	"net/http"
 	"net/http/httputil"
 	"strings"
+
+	"shoal.dev/shoal/internal/lib/httpbody"
 )
 
 // NewProxy returns a streaming proxy that sends requests to path on the node behind transport.
@@ -13,9 +14,7 @@ func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "node", "node"
 			p.Out.URL.Path, p.Out.URL.RawPath = path, ""
-			if p.Out.ContentLength > 0 {
-				p.Out.Body = sizedBody{io.LimitReader(p.Out.Body, p.Out.ContentLength), p.Out.Body}
-			}
+			httpbody.KeepEnd(p.Out)
 
 			// The proxy has dropped those that the caller names in Connection. Ours may name that caller.
 			for name, values := range p.In.Header {
@@ -29,11 +28,4 @@ func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 		ModifyResponse: ExplainBrokenStream,
 		ErrorHandler:   func(w http.ResponseWriter, _ *http.Request, err error) { RespondUnavailable(w, err.Error()) },
 	}
-}
-
-// sizedBody is a request's body that reports its end by itself. The transport reads once more after the last byte. If
-// the response has begun by then, net/http has closed the incoming body, and that error would cut the response off.
-type sizedBody struct {
-	io.Reader
-	io.Closer
 }

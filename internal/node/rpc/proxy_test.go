@@ -11,12 +11,13 @@ import (
 )
 
 func TestProxyDoesNotReadPastTheBody(t *testing.T) {
-	closedAtItsEnd := io.MultiReader(strings.NewReader("{}"), iotest.ErrReader(http.ErrBodyReadAfterClose))
-	r := httptest.NewRequest(http.MethodPost, "/", closedAtItsEnd)
-	r.ContentLength = 2
+	incoming := &struct{ io.Reader }{strings.NewReader("{}")}
+	r := httptest.NewRequest(http.MethodPost, "/", incoming)
 
 	NewProxy(nil, "/").Rewrite(&httputil.ProxyRequest{In: r, Out: r})
-	if got, err := io.ReadAll(r.Body); string(got) != "{}" || err != nil {
+	got, _ := io.ReadAll(r.Body)
+	incoming.Reader = iotest.ErrReader(http.ErrBodyReadAfterClose)
+	if _, err := r.Body.Read(make([]byte, 1)); string(got) != "{}" || err != io.EOF {
 		t.Errorf("got %q, %v; want the body and its end", got, err)
 	}
 }

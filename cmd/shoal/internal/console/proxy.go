@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/httpbody"
 )
 
 const (
@@ -75,6 +76,7 @@ func rewriteRequest(r *httputil.ProxyRequest) {
 		}
 	}
 	r.Out.Header = header
+	httpbody.KeepEnd(r.Out)
 }
 
 func (p *proxy) unreachable(err error) error {
