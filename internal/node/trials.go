@@ -31,6 +31,8 @@ func TryKernel(ctx context.Context) *doctor.KernelTrial {
 	switch {
 	case !errors.As(overlay.TryKernel(ctx), &failure):
 		return &doctor.KernelTrial{WireGuard: true}
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return &doctor.KernelTrial{Step: string(failure.Step), Error: failure.Err.Error(), TimedOut: true}
 	case failure.Step == overlay.StepWireGuard: // the last step; shoal-wireguard stands in
 		return &doctor.KernelTrial{}
 	}

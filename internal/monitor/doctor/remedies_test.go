@@ -50,6 +50,12 @@ func TestNoEgressHookInEachSystemsWords(t *testing.T) {
 	}
 }
 
+func TestALateTrialDoesNotBlameTheKernel(t *testing.T) {
+	f := DefaultFacts()
+	f.Trial = &KernelTrial{Step: "nftables", Error: "context deadline exceeded", TimedOut: true}
+	wantFinding(t, healthyHost().Examine(t.Context(), f).Findings, CheckRules, Failure, "less busy; run: uptime")
+}
+
 func TestConfigurationOnlyExplainsAFailure(t *testing.T) {
 	h, f := healthyHost(), DefaultFacts()
 	f.Trial = &KernelTrial{Step: "VXLAN", Error: "not supported"}

@@ -19,6 +19,8 @@ type KernelTrial struct {
 	Error string
 	// NoEgressHook means that the cause is a kernel without the egress hook of nftables.
 	NoEgressHook bool
+	// TimedOut means that the time ran out at Step, which says nothing about the kernel.
+	TimedOut bool
 	// WireGuard means that the kernel's own WireGuard works.
 	WireGuard bool
 }
@@ -42,6 +44,9 @@ func (h *Host) checkRules(_ context.Context, f *Facts) []Finding {
 	switch trial := f.Trial; {
 	case trial == nil:
 		return nil
+	case trial.TimedOut:
+		return finding(CheckRules, Failure, "uptime",
+			"the trial ran out of time at the step %s; try again when the machine is less busy", trial.Step)
 	case trial.NoEgressHook:
 		advice, command := h.System().kernelRemedy()
 		return finding(CheckRules, Failure, command,
