@@ -26,17 +26,42 @@ func (s *Server) certificateStatus(snap *store.Snapshot, node *cluster.Node) *pr
 		return nil
 	}
 
-	c := &protocol.Certificate{Have: protocol.TLSDigest(node.Description.TLSInfo), Spread: s.renewalSpread()}
-	if node.Spec.Role == swarm.NodeRoleManager || s.managersRotated(snap, sw) {
-		c.Want = protocol.TLSDigest(sw.TLSInfo)
+	issuer := s.issuerOf(snap, sw)
+	c := &protocol.Certificate{Have: issuer.digest, Spread: s.renewalSpread(issuer.managers)}
+	if !node.HasCurrentIssuer(sw) || node.Description.TLSInfo.TrustRoot != sw.TLSInfo.TrustRoot {
+		c.Have = protocol.TLSDigest(node.Description.TLSInfo)
+	}
+	if node.Spec.Role == swarm.NodeRoleManager || issuer.managersRotated {
+		c.Want = issuer.digest
 	}
 
 	return c
 }
 
-// managersRotated reports whether all ready managers have certificates from the swarm's desired issuer.
-func (s *Server) managersRotated(snap *store.Snapshot, sw *cluster.Swarm) bool {
-	for _, p := range s.cfg.Managers() {
+// issuerStatus is the part of a certificate's status that is the same for all nodes.
+type issuerStatus struct {
+	index           uint64 // of the store
+	digest          []byte
+	managers        int
+	managersRotated bool
+}
+
+// issuerOf computes the status once for each index. While workers wait it does so each time, since the manager that
+// they wait for may leave without a write.
+func (s *Server) issuerOf(snap *store.Snapshot, sw *cluster.Swarm) *issuerStatus {
+	if last := s.issuer.Load(); last != nil && last.index == snap.Index() && last.managersRotated {
+		return last
+	}
+
+	managers := s.cfg.Managers()
+	status := &issuerStatus{snap.Index(), protocol.TLSDigest(sw.TLSInfo), len(managers), haveRotated(snap, sw, managers)}
+	s.issuer.Store(status)
+	return status
+}
+
+// haveRotated reports whether all ready managers have certificates from the swarm's desired issuer.
+func haveRotated(snap *store.Snapshot, sw *cluster.Swarm, managers []swarm.Peer) bool {
+	for _, p := range managers {
 		n, ok := store.Get[*cluster.Node](snap, p.NodeID)
 		if ok && n.Status.State == swarm.NodeStateReady && !n.HasCurrentIssuer(sw) {
 			return false
@@ -47,9 +72,9 @@ func (s *Server) managersRotated(snap *store.Snapshot, sw *cluster.Swarm) bool {
 
 // renewalSpread returns the window over which nodes spread their renewals. It estimates the swarm's size by assuming
 // that every manager has as many sessions as this one.
-func (s *Server) renewalSpread() time.Duration {
+func (s *Server) renewalSpread(managers int) time.Duration {
 	s.mu.Lock()
 	n := len(s.sessions)
 	s.mu.Unlock()
-	return min(max(minSpread, time.Duration(n*len(s.cfg.Managers()))*spreadPerNode), maxSpread)
+	return min(max(minSpread, time.Duration(n*managers)*spreadPerNode), maxSpread)
 }

@@ -61,6 +61,7 @@ type Server struct {
 	reports  reportQueue
 	usage    usageTracker
 	opening  sessionQueue
+	issuer   atomic.Pointer[issuerStatus]
 
 	mu          sync.Mutex          // guards view, viewChanged and sessions
 	view        *view               // nil before Run
