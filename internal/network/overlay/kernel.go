@@ -75,6 +75,7 @@ type Kernel struct {
 	want           *network.Desired         // nil until the first Apply
 	saved          savedPortLists           // as on disk
 	appliedMesh    *mesh                    // as last applied; nil forces a full reconcile
+	peersReadAt    time.Time                // when the mesh's peers were last read from the kernel
 	encryptErr     error                    // why encrypted networks do not work
 	changes        []network.Finding        // kernel changes since the last full reconcile began
 	transports     map[netip.Addr]transport // by underlay address; a cache that applyEncryption resets
@@ -268,7 +269,7 @@ func (k *Kernel) Run(ctx context.Context) error {
 		mustFinish := yielded
 		yielded, err = k.mu.runYielding(ctx, mustFinish, func(ctx context.Context) error {
 			defer func() { repairs = k.changes }()
-			return k.reconcile(ctx)
+			return k.reconcileSparing(ctx, manyPeersInterval)
 		})
 		if yielded {
 			err = nil
@@ -348,10 +349,13 @@ func (k *Kernel) Down(ctx context.Context) error {
 }
 
 // reconcile reads the whole state from the kernel and corrects every difference. The caller must hold k.mu.
-func (k *Kernel) reconcile(ctx context.Context) error {
+func (k *Kernel) reconcile(ctx context.Context) error { return k.reconcileSparing(ctx, 0) }
+
+// reconcileSparing is like reconcile, but does not read the entries of [manyPeers] again within peersInterval.
+func (k *Kernel) reconcileSparing(ctx context.Context, peersInterval time.Duration) error {
 	k.changes = nil
 	k.sandboxes.failures.beginPass()
-	if err := k.ensureAll(ctx); err != nil {
+	if err := k.ensureAll(ctx, peersInterval); err != nil {
 		return err
 	}
 
@@ -359,8 +363,8 @@ func (k *Kernel) reconcile(ctx context.Context) error {
 	return nil
 }
 
-// ensureAll does the work of reconcile.
-func (k *Kernel) ensureAll(ctx context.Context) error {
+// ensureAll does the work of reconcileSparing.
+func (k *Kernel) ensureAll(ctx context.Context, peersInterval time.Duration) error {
 	if !k.bridgeSubnet.IsValid() {
 		return errDown()
 	}
@@ -404,8 +408,12 @@ func (k *Kernel) ensureAll(ctx context.Context) error {
 		return err
 	}
 
+	if len(k.changes) > 0 || time.Since(k.peersReadAt) >= peersInterval {
+		previous = nil
+	}
+
 	want := desiredMesh(*k.want, k.ipv6, k.encryptErr)
-	have, err := k.readMesh(want)
+	have, err := k.readMesh(want, previous)
 	if err != nil {
 		return err
 	}

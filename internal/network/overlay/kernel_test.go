@@ -221,6 +221,43 @@ func TestDriftIsRepaired(t *testing.T) {
 	}
 }
 
+func TestManyPeersAreReadLessOften(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	d := l.desired(h)
+	d.Ingress.Subnet, d.Ingress.Subnet6 = netip.MustParsePrefix("10.77.0.0/16"), netip.Prefix{}
+	for i := range manyPeers {
+		d.Ingress.Nodes = append(d.Ingress.Nodes, network.Node{
+			ID:       fmt.Sprint("peer", i),
+			Index:    uint16(2 + i),
+			Underlay: netip.AddrFrom4([4]byte{198, 19, byte(i / 200), byte(1 + i%200)}),
+			Addr:     netip.AddrFrom4([4]byte{10, 77, byte(1 + i/200), byte(1 + i%200)}),
+		})
+	}
+	l.must(h.kernel.Apply(t.Context(), d))
+
+	for _, step := range []struct {
+		damage     string
+		interval   time.Duration
+		isRepaired bool
+	}{
+		{"ip link set shoal-vx down", time.Hour, true},
+		{"ip link del shoal-vx", time.Hour, true},
+		{"ip neigh del 10.77.1.1 dev shoal-vx", time.Hour, false},
+		{"true", time.Nanosecond, true},
+	} {
+		l.sh(h.Namespace, strings.Fields(step.damage)...)
+		h.kernel.mu.Lock()
+		err := h.kernel.reconcileSparing(t.Context(), step.interval)
+		h.kernel.mu.Unlock()
+		l.must(err)
+
+		if got := strings.Contains(l.sh(h.Namespace, "ip", "neigh"), "10.77.1.1 "); got != step.isRepaired {
+			t.Errorf("after %q: a peer has its entry: %v, want %v", step.damage, got, step.isRepaired)
+		}
+	}
+}
+
 // normalizeDump removes the details that differ between equivalent kernel states.
 func normalizeDump(dump string) string {
 	for _, re := range []struct{ find, put string }{

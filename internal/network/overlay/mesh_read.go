@@ -3,6 +3,7 @@ package overlay
 import (
 	"fmt"
 	"net/netip"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -11,9 +12,16 @@ import (
 	"shoal.dev/shoal/internal/network/balance"
 )
 
+// With manyPeers, reading their entries is most of a repair's cost, so Run does it only every manyPeersInterval.
+const (
+	manyPeers         = 500
+	manyPeersInterval = 30 * time.Second
+)
+
 // readMesh reads the observed mesh from the kernel, including leftovers of an older one. It leaves the links' indexes
-// zero, so that applyMesh always has ensureMeshTunnel check the device.
-func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
+// zero, so that applyMesh always has ensureMeshTunnel check the device. It takes [manyPeers] from applied, if that
+// is not nil and the device has been up since.
+func (k *Kernel) readMesh(want, applied *mesh) (*mesh, error) {
 	m := &mesh{ingress: &network.Ingress{}, routes: map[netip.Addr]netip.Addr{}, fallback: map[netip.Prefix]bool{}}
 	if want.ingress == nil {
 		return m, nil
@@ -44,12 +52,6 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 		return m, nil
 	}
 
-	var err error
-	m.peers, err = k.readMeshPeers(links.tunnel)
-	if err != nil {
-		return nil, err
-	}
-
 	m.replyPath = true
 	for _, f := range want.families() {
 		ok, err := k.hasReplyPath(f, links.tunnel)
@@ -57,8 +59,25 @@ func (k *Kernel) readMesh(want *mesh) (*mesh, error) {
 			return nil, err
 		}
 
+		m.replyPath = m.replyPath && ok
+	}
+
+	// A device that goes down loses the route for replies together with its neighbors.
+	if m.replyPath && applied != nil && applied.links.tunnel == links.tunnel && len(applied.peers) >= manyPeers {
+		m.peers = applied.peers
+		return m, nil
+	}
+
+	var err error
+	m.peers, err = k.readMeshPeers(links.tunnel)
+	if err != nil {
+		return nil, err
+	}
+
+	k.peersReadAt = time.Now()
+	for _, f := range want.families() {
 		_, anycast := m.peers[balance.AnycastHop(f)]
-		m.replyPath = m.replyPath && ok && anycast
+		m.replyPath = m.replyPath && anycast
 	}
 
 	for _, f := range network.Families {
