@@ -8,18 +8,15 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/volume/keeper"
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
-const (
-	// placeTimeout limits an API request's work on a backup place.
-	placeTimeout = 5 * time.Minute
-	// maxPlaceRequests limits how many restic processes the API runs at a time.
-	maxPlaceRequests = 2
-)
+// maxPlaceRequests limits how many restic processes the API runs at a time.
+const maxPlaceRequests = 2
 
 // backupBackend implements [httpapi.Backups].
 type backupBackend struct {
@@ -35,9 +32,9 @@ func newBackupBackend(n *localNode) backupBackend {
 // resticCache returns the directory with which a listing reads only the snapshots that are new.
 func (n *localNode) resticCache() string { return filepath.Join(n.cfg.DataRoot, "restic-cache") }
 
-// contact runs work on a place within the limits above.
+// contact runs work on a place within [httpapi.PlaceTimeout] and maxPlaceRequests.
 func (b backupBackend) contact(ctx context.Context, place string, work func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.PlaceTimeout)
 	defer cancel()
 
 	select {
@@ -108,7 +105,7 @@ func (b backupBackend) ListBackups(
 		all, err = repo.List(ctx, q)
 		if err != nil && ctx.Err() != nil {
 			return fmt.Errorf("listing its backups takes more than %s. Repeat the command: it goes on from there",
-				placeTimeout)
+				httpapi.PlaceTimeout)
 		}
 
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -205,7 +206,7 @@ func surveyPlaces(
 }
 
 func surveyOtherPlace(ctx context.Context, access cluster.BackupAccess, plan *cluster.RestorePlan) restic.Contents {
-	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.PlaceTimeout)
 	defer cancel()
 
 	access.ReadOnly = true

@@ -3,10 +3,14 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
+
+// PlaceTimeout is how long [Backups] may work on a place for one request.
+const PlaceTimeout = 5 * time.Minute
 
 // Backups manages backup places and reaches into them. Errors are as for [Control].
 type Backups interface {
@@ -27,15 +31,16 @@ type backupPlaces interface {
 
 func (a *api) backupRoutes() []route {
 	with := requireBackend(a.Backups != nil, "backup places")
+	const slow = PlaceTimeout + requestTimeout
 	return []route{
 		get(shoalapi.PathPlaces, with(a.listBackupPlaces)),
-		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader().previewable(),
-		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader().previewable(),
+		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader().previewable().withTimeout(slow),
+		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader().previewable().withTimeout(slow),
 		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader().previewable(),
 
-		get(shoalapi.PathPlaceBackups, with(a.listBackups)),
+		get(shoalapi.PathPlaceBackups, with(a.listBackups)).withTimeout(slow),
 		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)).onThisNode(),
-		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode().previewable(),
+		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode().previewable().withTimeout(slow),
 	}
 }
 
