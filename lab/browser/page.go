@@ -107,7 +107,8 @@ func (p *Page) retry(what string, step func(context.Context) error) {
 	defer cancel()
 
 	if err := lab.Wait(ctx, what, step); err != nil {
-		p.t.Fatalf("%v\nThe page reads: %.3000s", err, run(p, probe[string]("text", "body")))
+		const inFront = "dialog[open], body:not(:has(dialog[open]))"
+		p.t.Fatalf("%v\nThe page reads: %.3000s", err, run(p, probe[string]("text", inFront)))
 	}
 }
 
@@ -221,11 +222,14 @@ func (p *Page) Drag(selector string, from, to float64) {
 // Type sends keys to the element that has the focus.
 func (p *Page) Type(keys string) {
 	p.t.Helper()
+
+	// All bear one time, since a list forgets what was typed into it after a pause of a second.
+	now := input.TimeSinceEpoch(float64(time.Now().UnixMilli()) / 1000)
 	for _, key := range keys {
 		// The character goes with the key's press, so that a page can suppress it as it can a real one.
 		events := kb.Encode(key)
 		down, up := *events[0], *events[len(events)-1]
-		down.Text = events[1].Text
+		down.Text, down.Timestamp = events[1].Text, now
 
 		call(p, input.DispatchKeyEvent, down)
 		call(p, input.DispatchKeyEvent, up)
