@@ -242,11 +242,12 @@ func TestManyPeersAreReadLessOften(t *testing.T) {
 		isRepaired bool
 	}{
 		{"ip link set shoal-vx down", time.Hour, true},
+		{"ip link set shoal-vx down && ip link set shoal-vx up", time.Hour, true},
 		{"ip link del shoal-vx", time.Hour, true},
 		{"ip neigh del 10.77.1.1 dev shoal-vx", time.Hour, false},
 		{"true", time.Nanosecond, true},
 	} {
-		l.sh(h.Namespace, strings.Fields(step.damage)...)
+		l.sh(h.Namespace, "sh", "-c", step.damage)
 		h.kernel.mu.Lock()
 		err := h.kernel.reconcileSparing(t.Context(), step.interval)
 		h.kernel.mu.Unlock()
