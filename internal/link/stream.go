@@ -42,10 +42,11 @@ func (s *stream) Read(p []byte) (int, error) {
 
 	n, err := s.Stream.Read(p)
 	switch {
+	case s.closed.Load():
+		// This may be the peer's reaction to the close, such as the empty 200 of a handler that gave up.
+		return 0, net.ErrClosed
 	case err == nil:
 		return n, nil
-	case s.closed.Load():
-		return n, net.ErrClosed
 	case err == io.EOF && s.link.mux.IsClosed():
 		// yamux also returns io.EOF when the connection breaks, which must not pass for a clean close.
 		return n, s.link.brokenError()

@@ -13,6 +13,8 @@ import (
 	"net/url"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/yamux"
 )
 
 // echoUpgrade hijacks the connection, echoes until the client half-closes, and then sends the byte count.
@@ -168,6 +170,37 @@ func TestWhatWasWrittenBeforeACloseArrives(t *testing.T) {
 		}
 
 		resp.Body.Close()
+	}
+}
+
+// A handler that returns because its request was cancelled sends an empty 200, which must not pass for its answer.
+func TestWhatAnswersACloseIsNotRead(t *testing.T) {
+	here, there := net.Pipe()
+	client, _ := yamux.Client(here, nil)
+	server, _ := yamux.Server(there, nil)
+	defer client.Close()
+	defer server.Close()
+
+	go func() {
+		peer, _ := server.Accept()
+		io.Copy(io.Discard, peer)
+		fmt.Fprint(peer, "HTTP/1.1 200 OK\r\n\r\n")
+	}()
+
+	opened, err := client.OpenStream()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s := &stream{Stream: opened, link: &Link{mux: client}}
+	go func() { // Close, held up before it interrupts the read
+		client.Ping() // the read begins meanwhile
+		s.closed.Store(true)
+		s.CloseWrite()
+	}()
+
+	if n, err := s.Read(make([]byte, 64)); n != 0 || !errors.Is(err, net.ErrClosed) {
+		t.Errorf("read %d bytes, %v", n, err)
 	}
 }
 
