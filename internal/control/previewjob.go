@@ -116,10 +116,16 @@ func (d draft) removePreview(ctx context.Context, p *cluster.Preview) error {
 	if services := slices.Concat(snap.StackServices(p.ID), listScrubs(snap, p)); len(services) > 0 {
 		return d.removeServices(ctx, services)
 	}
+
+	removed := map[string]bool{} // the services that still have tasks, as on a node that is down
 	for t := range store.List[*cluster.Task](snap) {
-		if t.PreviewStack() == p.ID && snap.MayBeRunning(t) {
+		if t.PreviewStack() != p.ID {
+			continue
+		}
+		if snap.MayBeRunning(t) {
 			return nil
 		}
+		removed[t.ServiceName] = true
 	}
 
 	var errs []error
@@ -136,7 +142,7 @@ func (d draft) removePreview(ctx context.Context, p *cluster.Preview) error {
 	d.put(func(tx *store.Tx) {
 		deleteAll(tx, listOfStack[*cluster.Volume](snap, p.ID))
 		deleteAll(tx, listOfStack[*cluster.Stack](snap, p.ID))
-		releaseImages(tx, p.ID)
+		releaseImages(tx, p.ID, removed)
 		deleteCertificates(tx, p)
 
 		// An admin may have given one of its objects to something else.
@@ -159,14 +165,16 @@ func (d draft) removeServices(ctx context.Context, services []*cluster.Service) 
 	return nil
 }
 
-// releaseImages takes a stack's names from the swarm's images, and deletes those that nothing else names or uses.
-func releaseImages(tx *store.Tx, stack string) {
+// releaseImages takes a stack's names from the swarm's images, and deletes those that nothing else names or uses. The
+// tasks of its removed services are no users.
+func releaseImages(tx *store.Tx, stack string, removed map[string]bool) {
 	users := tx.ImageUsers()
+	isLeft := func(user string) bool { return !removed[user] }
 	isOthers := func(name string) bool { return !strings.HasPrefix(name, cluster.StackRepository(stack)) }
 
 	for _, old := range slices.Collect(store.List[*cluster.Image](tx.Snapshot)) {
 		img := old.WithNames(isOthers)
-		if len(img.Names) == len(old.Names) || len(img.Names) == 0 && len(users[img.ID]) > 0 {
+		if len(img.Names) == len(old.Names) || len(img.Names) == 0 && slices.ContainsFunc(users[img.ID], isLeft) {
 			continue
 		}
 
