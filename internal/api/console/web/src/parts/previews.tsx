@@ -29,6 +29,7 @@ export function PreviewsSection({ stack }: { stack: Stack }) {
           { title: "State", cell: (p) => <Badge state={p.State} tone={toneOf(p.State === "live" ? "ok" : p.State)} /> },
           {
             title: "Address",
+            kind: "text",
             cell: (p) =>
               p.URLs?.map((url) => (
                 <p key={url}>
