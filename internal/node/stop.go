@@ -11,8 +11,8 @@ import (
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
-// initSystemTimeout bounds a question to the init system.
-const initSystemTimeout = time.Second
+// initSystemTimeout bounds a question to the init system, which is at its busiest during a shutdown.
+const initSystemTimeout = 10 * time.Second
 
 // announceStop tells a manager that this daemon stops and its tasks go on, unless they end with the machine. The
 // membership must have stopped, so that no heartbeat follows.
