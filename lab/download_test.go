@@ -1,10 +1,7 @@
 package lab_test
 
 import (
-	"bytes"
 	"fmt"
-	"os"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
@@ -40,13 +37,8 @@ func TestUpgradeFromSite(t *testing.T) {
 		newer = "9" + before + "+" + strings.ReplaceAll(after, "+", ".")
 	}
 
-	daemon, err := os.ReadFile(filepath.Join(lt.Root, "bin", "shoald"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
 	env := fmt.Sprintf("export SHOAL_PUBLISHER=~/publisher.conf V=%s ARCH=%s; ", newer, runtime.GOARCH)
-	lt.writeFile("newer-bin/shoald", bytes.ReplaceAll(daemon, []byte(current), []byte(newer)))
+	lt.writeFile("newer-bin/shoald", lt.daemonWithVersion(newer))
 	lt.run(env + publish)
 
 	server := lt.command(t.Context(), "exec busybox httpd -f -p 127.0.0.1:8000 -h site")

@@ -103,21 +103,27 @@ func (lt laptop) pack(bin, version, out string) {
 		out, bin, version, runtime.GOARCH))
 }
 
+// daemonWithVersion returns the built daemon with another version of the same length, much faster than the linker.
+func (lt laptop) daemonWithVersion(version string) []byte {
+	lt.t.Helper()
+	built, err := os.ReadFile(filepath.Join(lt.Root, "bin", "shoald"))
+	if err != nil {
+		lt.t.Fatal(err)
+	}
+
+	// The linker ends the version with a zero byte, which tells it from other strings that contain 1.2.3.
+	return bytes.ReplaceAll(built, []byte(lt.version()+"\x00"), []byte(version+"\x00"))
+}
+
 // packNewer makes a release of a higher version in the directory out, and returns the version. Its daemon is script, if
 // that is not empty.
 func (lt laptop) packNewer(out, script string) string {
 	lt.t.Helper()
-	current := lt.version()
-	newer := "9" + current[1:]
+	newer := "9" + lt.version()[1:]
 
 	daemon := []byte(script)
 	if script == "" {
-		built, err := os.ReadFile(filepath.Join(lt.Root, "bin", "shoald"))
-		if err != nil {
-			lt.t.Fatal(err)
-		}
-
-		daemon = bytes.ReplaceAll(built, []byte(current), []byte(newer)) // much faster than linking
+		daemon = lt.daemonWithVersion(newer)
 	}
 
 	lt.writeFile(out+"-bin/shoald", daemon)

@@ -19,10 +19,11 @@ current=$(bin/shoal --version | cut -d' ' -f3)
 newer=9${current#?}
 
 # make_newer DIRECTORY copies the programs, and raises their version. That is much faster than linking.
+# The linker ends the version with a zero byte, which tells it from other strings that contain 1.2.3.
 make_newer() {
 	rm -rf "$1" && mkdir -p "$1"
 	cp bin/*shoal* bin/nfpm "$1"
-	LC_ALL=C sed -i "s/$current/$newer/g" "$1/shoald" "$1/shoal"
+	LC_ALL=C sed -i "s/$(echo "$current" | sed 's/\./[.]/g')\x00/$newer\x00/g" "$1/shoald" "$1/shoal"
 }
 
 # run_apart PART runs it in namespaces of its own, which have no route out and end all that it starts.
