@@ -11,8 +11,10 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/tagcheck"
+	"shoal.dev/shoal/internal/lib/verdict"
 )
 
 var goingBack = onFailure(swarm.UpdateFailureActionRollback)
@@ -118,6 +120,34 @@ func TestRevisionGoesBackAsAWhole(t *testing.T) {
 			r.Errorf("got %+v, want that all but s_db went back for s_web", o)
 		}
 	})
+}
+
+func TestFailedCanariesHaveOneReason(t *testing.T) {
+	for _, when := range []swarm.UpdateState{swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted} {
+		t.Run(string(when), func(t *testing.T) {
+			withStacks(t, func(r stacks) {
+				r.submit(part("web", 1, tried))
+				r.submit(part("web", 2, tried))
+
+				r.Standings[r.service("s_web").Canary.StartedAt] = verdict.Standing{Failure: "they are slow"}
+				r.Plan(service.Planner{})
+				if when == swarm.UpdateStateRollbackCompleted {
+					r.settle()
+				}
+				if got := r.service("s_web").UpdateStatus.State; got != when {
+					r.Fatalf("the update is %s, want %s", got, when)
+				}
+
+				r.lead()
+				r.pass()
+
+				const want = "service s_web: its update has failed\nrolled back: they are slow"
+				if got := r.wantHistory("1=live 2=failed").Revisions[1].Reason; got != want {
+					r.Errorf("got the reason %q, want %q", got, want)
+				}
+			})
+		})
+	}
 }
 
 func TestPrunedServiceGivesWayAndReturns(t *testing.T) {

@@ -68,15 +68,19 @@ func (r stacks) pass() {
 	for quiet := 0; quiet < 2; quiet++ {
 		before := r.Store.Index()
 		r.settle()
-
-		term, cancel := context.WithTimeout(r.Context(), 6*time.Second)
-		r.control.RunRollouts(term, r.Store, slog.New(slog.NewTextHandler(r.Output(), nil)))
-		cancel()
-
+		r.lead()
 		if r.Store.Index() != before {
 			quiet = -1
 		}
 	}
+}
+
+// lead runs the rollouts for one term, without the planners.
+func (r stacks) lead() {
+	term, cancel := context.WithTimeout(r.Context(), 6*time.Second)
+	defer cancel()
+
+	r.control.RunRollouts(term, r.Store, slog.New(slog.NewTextHandler(r.Output(), nil)))
 }
 
 func (r stacks) submitAll(s shoalapi.Submission) *shoalapi.Submitted {

@@ -84,6 +84,10 @@ func (v *View) findFailure(c *cluster.ServiceChange) (t *Trouble) {
 		return nil
 	}
 
+	if verdict.State == status.Updating { // it is on its way back
+		verdict.Reason = status.DescribeFailedUpdate(&s.Service)
+	}
+
 	t = FailedBy(c.Name, verdict.Reason)
 	t.GoesBack = v.isStaged() && c.Before != nil && (IsRollingBack(s) || v.rollout.FollowsTags)
 	if verdict.State != status.Failed && !v.isStaged() {

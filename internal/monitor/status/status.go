@@ -70,7 +70,7 @@ func Judge(s Service, now time.Time, p Patience) Verdict {
 	case cluster.Scheduled(&s.Spec) && hasFailedRun(api):
 		return Verdict{State: Up}
 	case UpdateFailed(api):
-		return Verdict{State: Failed, Reason: describeFailedUpdate(api)}
+		return Verdict{State: Failed, Reason: DescribeFailedUpdate(api)}
 	case IsUpdating(api): // an update has its own policy for failures
 		return Verdict{State: Updating, Reason: s.UpdateStatus.Message}
 	case cluster.Scheduled(&s.Spec):
@@ -191,14 +191,19 @@ func (s Service) describeShortage() string {
 	return reason + ": " + s.Tasks[i].Status.Err
 }
 
-// describeFailedUpdate also covers a task that has failed for good, which the daemon reports as a paused update.
-func describeFailedUpdate(s *swarm.Service) string {
-	u := s.UpdateStatus
-	if u.State == swarm.UpdateStateRollbackCompleted && cluster.WantsCanaries(&s.Spec) {
+// DescribeFailedUpdate returns why the service's last update was paused or goes back. That also covers a task that has
+// failed for good, which the daemon reports as a paused update.
+func DescribeFailedUpdate(s *swarm.Service) string {
+	switch u := s.UpdateStatus; {
+	case cluster.WantsCanaries(&s.Spec) &&
+		HasUpdateState(s, swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted):
 		_, why, _ := strings.Cut(u.Message, ": ")
 		return "its update has failed\nrolled back: " + cmp.Or(why, u.Message)
+	case u.State == swarm.UpdateStateRollbackStarted:
+		return u.Message
+	default:
+		return fmt.Sprintf("%s: %s", u.State, u.Message)
 	}
-	return fmt.Sprintf("%s: %s", u.State, u.Message)
 }
 
 func latest(a, b time.Time) time.Time {
