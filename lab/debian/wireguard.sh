@@ -30,8 +30,10 @@ must shoal exec -d plain-to.1 sh -c 'wget -q -O - "http://plain-from/zeros?bytes
 	while [ "$(head -c 100000 | wc -c)" = 100000 ]; do echo >>/parts; sleep 0.1; done'
 parts() { shoal exec plain-to.1 sh -c 'cat /parts | wc -l'; }
 show shoal swarm update --encrypt
-goal=$(($(parts) + 200)) # more than the sockets hold
-reached() { holds test "$(parts)" -gt $goal; }
-check "a connection goes on through the switch" yes reached
+
+# 200 parts are more than the sockets hold. An emulator may need more than a check's minute for them.
+first=$(parts)
+reached() { got=$(($(parts) - first)); if [ $got -ge "$1" ]; then echo yes; else echo "only $got"; fi; }
+for goal in 50 100 150 200; do check "a connection goes on through the switch, for $goal parts" yes reached $goal; done
 check "after which that network is encrypted" "sealed [7946]" wire plain
 must shoal service rm plain-from plain-to sealed-from sealed-to
