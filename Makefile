@@ -131,19 +131,23 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 test-ci: ci-tools ## also the race detector, all foreign clients and the rarer paths
 	@$(CRUN) env $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
 
+# The releases from which the long tests upgrade, as VERSION=COMMIT.
+RELEASES       = 0.1.0=e2472d3d 0.2.0=c7b18bf9 0.3.0=3f53b719
+RELEASE_CLONES = $(foreach r,$(RELEASES),bin/releases/$(firstword $(subst =, ,$r)))
+
 # Every test at its full size. A stopped run resumes on the same commit.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
-FULL_SIZE += SHOAL_FIRST=$(CURDIR)/bin/first SHOAL_SECOND=$(CURDIR)/bin/second SHOAL_OLD=$(CURDIR)/bin/released
+FULL_SIZE += SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: ci-tools bin/seaweedfs bin/first bin/second bin/released bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools bin/seaweedfs $(RELEASE_CLONES) bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
 ##@ Long tests, with their figures
 
-chaos churn updates volumes upgrades flood edge aws sites networks browser: export SHOAL_TIMED = 1
+chaos churn updates volumes flood edge aws sites networks browser: export SHOAL_TIMED = 1
 
 chaos: prereqs build images software ## random faults under load, then in releases: DURATION=1h each, SEED=number
 	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run '$(or $(value RUN),TestChaos)' -count=1 -v -timeout 0
@@ -156,9 +160,6 @@ updates: prereqs build images ## fifty rolling updates under load; no request ma
 
 volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL through 50 moves and 20 lost nodes
 	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'Test(Databases|Moves)Survive' -count=1 -v -timeout 60m
-
-upgrades: prereqs bin/sshd build images ## five nodes under load, from a built clone: OLD=DIR
-	SHOAL_REQUIRE_LAB=1 SHOAL_OLD=$(abspath $(or $(OLD),$(error name the clone with OLD=DIRECTORY))) go test ./lab -run 'TestUpgradeFromRelease$$' -count=1 -v
 
 flood: prereqs build images ## a task logs 3 GB, and must push out no other logs
 	SHOAL_REQUIRE_LAB=1 SHOAL_FLOOD=1 go test ./lab -run 'TestLogFlood$$' -count=1 -v -timeout 20m
@@ -350,13 +351,9 @@ bin/firewalld:
 bin/old-nft:
 	@DEBIAN_SUITE=bullseye sh dist/programs.sh packages $(notdir $(HOST)) $@ nftables libnftables1 libnftnl11
 
-# The releases from which the long tests upgrade: 0.1.0, 0.2.0 and the last. They get today's versions of the modules
-# that a proxy may refuse.
-RELEASED = 3f53b719
-bin/first: RELEASED = e2472d3d
-bin/second: RELEASED = c7b18bf9
-bin/first bin/second bin/released:
-	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(RELEASED)
+# Old releases get today's versions of the modules that a proxy may refuse.
+bin/releases/%:
+	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(patsubst $*=%,%,$(filter $*=%,$(RELEASES)))
 	cp -r go.work go.work.sum $@.tmp && cp -r dist/rosetta $@.tmp/dist
 	for module in go.etcd.io/etcd/raft/v3 github.com/hashicorp/raft github.com/hashicorp/go-metrics; do \
 		go work edit -replace "$$module=$$(go list -m -f '{{.Path}}@{{.Version}}' $$module)" $@.tmp/go.work || exit; done

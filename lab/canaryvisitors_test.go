@@ -69,11 +69,7 @@ func TestCanariesSeeWhatVisitorsSee(t *testing.T) {
 
 // TestCanariesAfterUpgradeOfOneManager has the edge of 0.3.0 beside the current one, which takes over its counts.
 func TestCanariesAfterUpgradeOfOneManager(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.3.0")
 	tl := openTestLab(t)
 	current := filepath.Join(tl.Root, tl.Shoald)
 	tl.Shoald = filepath.Join(old, "bin", "shoald")

@@ -10,14 +10,10 @@ import (
 	"shoal.dev/shoal/test/need"
 )
 
-// TestCarriedRuntimes takes a machine from the last release and the host's crun to an archive's programs alone, and
-// back. Its containers run on, and pass their health checks.
+// TestCarriedRuntimes takes a machine from 0.3.0 and the host's crun to an archive's programs alone, and back.
+// Its containers run on, and pass their health checks.
 func TestCarriedRuntimes(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.3.0")
 	lt := newTestLabWith(t, lab.Options{Nodes: 1, Off: true}).bootBare(1)
 	redis := filepath.Join(lt.Root, "bin/software/redis-7")
 	if _, err := os.Stat(redis); err != nil {

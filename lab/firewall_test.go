@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -90,11 +89,7 @@ func TestBehindUfw(t *testing.T) {
 
 // TestUpgradeNamesClosedPorts upgrades two nodes whose accepts pass over the admin's rules.
 func TestUpgradeNamesClosedPorts(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.3.0")
 	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootBare(2)
 	for n := 1; n <= 2; n++ {
 		lt.onMachine(n, fmt.Sprintf(`make -s -C %q install

@@ -64,11 +64,7 @@ func TestReachLasts(t *testing.T) {
 
 // TestReachAfterUpgrade begins with 0.3.0, which also shows that the probes find what is open.
 func TestReachAfterUpgrade(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.3.0")
 	tl := openTestLab(t)
 	current := filepath.Join(tl.Root, tl.Shoald)
 	tl.Shoald = filepath.Join(old, "bin", "shoald")

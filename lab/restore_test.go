@@ -232,21 +232,17 @@ func (d diaryLab) serveOutside() *atomic.Int32 {
 	return &calls
 }
 
-// TestRestoreFromReleases restores what 0.2.0 and the last release have saved with their own programs.
+// TestRestoreFromReleases restores what the releases from 0.2.0 on have saved with their own programs.
 func TestRestoreFromReleases(t *testing.T) {
-	for _, release := range []string{"second", "released"} {
+	for _, release := range listReleases(t)[1:] {
 		t.Run(release, func(t *testing.T) {
 			tl := openTestLab(t)
-			bin, current := filepath.Join(tl.Root, "bin", release, "bin"), tl.Shoald
-			if _, err := os.Stat(bin); err != nil {
-				t.Skip("make test-long runs this")
-			}
-
+			bin, current := filepath.Join(releaseClone(t, release), "bin"), tl.Shoald
 			tl.Shoald = filepath.Join(bin, "shoald")
 			tl.check(tl.Up(t.Context(), lab.Options{Nodes: 2}))
 			d := newDiaryLab(tl, "1")
 			old := bin + "/" + d.on(1)
-			if release == "released" {
+			if release != "0.2.0" {
 				d.writeFile("app/Dockerfile", []byte("FROM busybox:latest\nRUN touch /built\nCMD sleep 1000"))
 				d.writeFile("app/compose.yaml", []byte("services: {web: {build: .}}"))
 				d.run("cd app && " + old + "deploy")

@@ -3,7 +3,6 @@ package lab_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -139,13 +138,9 @@ volumes: {aa: {}, bb: {}, 0many: {}}
 	f.waitFrom("writer", "sub", "ls /data")
 }
 
-// TestUpgradeLeavesFolderRunning deploys with 0.3.0, which SHOAL_OLD has built, the keys whose meaning has changed since.
+// TestUpgradeLeavesFolderRunning deploys with 0.3.0 the keys whose meaning has changed since.
 func TestUpgradeLeavesFolderRunning(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.3.0")
 	tl := openTestLab(t)
 	tl.Shoald = filepath.Join(old, "bin", "shoald")
 	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3}))

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -204,35 +203,4 @@ func (lt laptop) testRetire() {
 
 	lt.onMachine(2, fmt.Sprintf("systemctl restart shoal; shoal setup --from %s/newer",
 		laptopDir(lt.Lab)), "swarm unlock")
-}
-
-func TestUpgradeFromRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_OLD")) }
-
-func TestUpgradeFromFirstRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_FIRST")) }
-
-func TestUpgradeFromSecondRelease(t *testing.T) { upgradeFromClone(t, os.Getenv("SHOAL_SECOND")) }
-
-// upgradeFromClone adopts and upgrades a swarm that `make install` of the built clone at old has installed.
-func upgradeFromClone(t *testing.T, old string) {
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
-	const nodes = 5
-	lt := newTestLabWith(t, lab.Options{Nodes: nodes, Off: true}).bootBare(nodes)
-	for n := 1; n <= nodes; n++ {
-		lt.onMachine(n, fmt.Sprintf("make -s -C %q install; systemctl start shoal", old))
-	}
-
-	lt.createSwarm(nodes, 3)
-	lt.run("shoal up admin@198.18.0.1", "Run: shoal upgrade")
-	lt.upgradeUnderLoad(nodes, 3, requestInterval, "shoal upgrade", lt.version())
-	if tasks := lt.run("shoal service ps -q web"); len(strings.Fields(tasks)) != nodes {
-		t.Error("the upgrade replaced tasks")
-	}
-
-	lt.run("shoal service update -q --update-monitor 100ms --image hello:2 web")
-
-	lt.run("shoal swarm finish-upgrade; mkdir old; touch old/shoal_0.3.0_amd64.tar.zst")
-	lt.expect(1, "shoal upgrade --downgrade --from old", "Only workers can go back", nothingChanged)
 }

@@ -28,14 +28,10 @@ volumes: {data: {}}
 configs: {page: {content: %[1]s}}
 `
 
-// TestUpgradeKeepsHistory upgrades a swarm whose stacks 0.3.0 has deployed, which SHOAL_OLD has built. Before and after
-// the upgrade is finished, a stack keeps its history, rolls back into it, and takes deploys from both clients.
+// TestUpgradeKeepsHistory upgrades a swarm whose stacks 0.3.0 has deployed. Before and after the upgrade is finished,
+// a stack keeps its history, rolls back into it, and takes deploys from both clients.
 func TestUpgradeKeepsHistory(t *testing.T) {
-	old := os.Getenv("SHOAL_OLD")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.3.0")
 	tl := openTestLab(t)
 	tl.Shoald = filepath.Join(old, "bin", "shoald")
 	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 1}))

@@ -21,15 +21,11 @@ var (
 	deployMisread = []string{"stack", "deploy", "--detach", "-c", "lab/testdata/upgrade/misread.yaml", "misread"}
 )
 
-// TestUpgradeKeepsStacks takes three managers from 0.2.0, which SHOAL_SECOND has built, to this version and back.
-// Neither that nor a deploy of unchanged files may replace a task, save a revision or raise the level. New features are
-// refused while a manager is old, and pass an old worker by.
+// TestUpgradeKeepsStacks takes three managers from 0.2.0 to this version and back. Neither that nor a deploy of
+// unchanged files may replace a task, save a revision or raise the level. New features are refused while a manager is
+// old, and pass an old worker by.
 func TestUpgradeKeepsStacks(t *testing.T) {
-	old := os.Getenv("SHOAL_SECOND")
-	if old == "" {
-		t.Skip("make test-long runs this")
-	}
-
+	old := releaseClone(t, "0.2.0")
 	tl := openTestLab(t)
 	tl.Shoald = filepath.Join(old, "bin", "shoald")
 	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3}))
