@@ -258,8 +258,10 @@ func TestRestoreFromReleases(t *testing.T) {
 			}))
 
 			d.run(d.restoreOn(2)+" && "+d.on(2)+"exec diary.1 cat /data/dump", "dumped")
-			d.expect(1, d.on(2)+"backup status", "shoal backup update --records far")
-			d.shoal(2, "backup", "update", "--records", "far")
+			if release == "0.2.0" || release == "0.3.0" { // their places kept only volumes
+				d.expect(1, d.on(2)+"backup status", "shoal backup update --records far")
+				d.shoal(2, "backup", "update", "--records", "far")
+			}
 			d.waitSaved(2)
 		})
 	}
