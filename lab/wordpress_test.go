@@ -285,6 +285,7 @@ func (b *blog) restore() {
 	task, host := b.task("blog_db")
 	old := fmt.Sprint("old-dump-", b.round)
 	b.run("volume", "restore", "--yes", "--id", dump, "--to", task.Node, old)
+	b.run("service", "scale", "blog_web=0")
 
 	load := b.Command(b.t.Context(), host, "bash", "-o", "pipefail", "-c", "bin/shoal run --rm -v "+old+
 		":/dump busybox cat /dump/wordpress.sql | bin/shoal exec -i blog_db.1 mariadb -proot")
@@ -293,5 +294,6 @@ func (b *blog) restore() {
 		b.t.Fatalf("loading the dump: %v: %s", err, out)
 	}
 
+	b.run("service", "scale", "blog_web=1")
 	b.run("volume", "restore", "--yes", "--id", html, "blog_html")
 }
