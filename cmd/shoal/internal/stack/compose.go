@@ -165,7 +165,7 @@ func (p *project) recreate(ctx context.Context, names []string, deploy func() er
 
 func (p *project) newLogsCommand() *cobra.Command {
 	cmd := newLogsReader(p.cli, func(ctx context.Context, names []string) (map[string]swarm.Service, error) {
-		services, err := p.findServices(ctx, names)
+		services, err := p.findServices(ctx, cluster.RoleViewer, names)
 		byName := map[string]swarm.Service{}
 		for _, s := range services {
 			s.Spec.Name = p.shorten(s.Spec.Name)

@@ -56,7 +56,7 @@ func (p *project) newPowerCommands() []*cobra.Command {
 
 // findLasting is findServices without jobs. A service that is done, such as a migration, counts only if it is named.
 func (p *project) findLasting(ctx context.Context, names []string) (lasting []swarm.Service, _ error) {
-	services, err := p.findServices(ctx, names)
+	services, err := p.findServices(ctx, cluster.RoleOperator, names)
 	if err != nil {
 		return nil, err
 	}
@@ -266,7 +266,7 @@ func (p *project) await(ctx context.Context, look func(context.Context) (pending
 
 // areDone reports whether the named services, or else all, are known to have completed.
 func (p *project) areDone(ctx context.Context, names []string) bool {
-	services, err := p.findServices(ctx, names)
+	services, err := p.findServices(ctx, cluster.RoleViewer, names)
 	if err != nil {
 		return false
 	}

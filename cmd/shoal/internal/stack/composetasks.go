@@ -26,7 +26,7 @@ func (p *project) newPsCommand() *cobra.Command {
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "Print only the IDs of their containers")
 
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
-		services, err := p.findServices(cmd.Context(), names)
+		services, err := p.findServices(cmd.Context(), cluster.RoleViewer, names)
 		if err != nil {
 			return err
 		}
@@ -92,7 +92,7 @@ func (p *project) newExecCommand() *cobra.Command {
 	index := cmd.Flags().Int("index", 0, "Number of the replica (default the first that runs)")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		services, err := p.findServices(cmd.Context(), args[:1])
+		services, err := p.findServices(cmd.Context(), cluster.RoleOperator, args[:1])
 		if err != nil {
 			return err
 		}
@@ -124,7 +124,7 @@ func (p *project) newRunCommand(deployFlags *pflag.FlagSet) *cobra.Command {
 				return err
 			}
 
-			services, err := p.findServices(cmd.Context(), args[:1])
+			services, err := p.findServices(cmd.Context(), cluster.RoleOperator, args[:1])
 			if err != nil {
 				return err
 			}

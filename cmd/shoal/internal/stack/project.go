@@ -122,12 +122,13 @@ func (p *project) load() (*compose.Stack, error) {
 // shorten returns a service's name in the files.
 func (p *project) shorten(service string) string { return strings.TrimPrefix(service, p.name+"_") }
 
-// findServices returns the deployed services with these short names, or else all, sorted by name.
-func (p *project) findServices(ctx context.Context, names []string) ([]swarm.Service, error) {
+// findServices returns the deployed services with these short names, or else all, sorted by name. role is
+// what the command takes.
+func (p *project) findServices(ctx context.Context, role cluster.Role, names []string) ([]swarm.Service, error) {
 	if err := p.find(); err != nil {
 		return nil, err
 	}
-	if err := daemon.CheckRole(ctx, p.cli, cluster.RoleViewer, p.name); err != nil {
+	if err := daemon.CheckRole(ctx, p.cli, role, p.name); err != nil {
 		return nil, err
 	}
 
