@@ -37,8 +37,12 @@ func newPlacesCommand(dockerCLI command.Cli) *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "backup",
 		Short: "Back up the swarm, and see what would be lost",
-		Args:  cli.NoArgs,
-		RunE:  command.ShowHelp(dockerCLI.Err()),
+		Long: `Back up the swarm, and see what would be lost.
+
+To get a volume's data back, run "shoal volume restore". To get the whole swarm
+back, run "shoal up --restore".`,
+		Args: cli.NoArgs,
+		RunE: command.ShowHelp(dockerCLI.Err()),
 	}
 	parent.AddCommand(newPlaceCreateCommand(dockerCLI), newPlaceUpdateCommand(dockerCLI),
 		newPlaceListCommand(dockerCLI), newPasswordCommand(dockerCLI), newPlaceRemoveCommand(dockerCLI),
