@@ -1,13 +1,17 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/docker/cli/cli"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // helpGroups lists the commands that the first help page describes, in the order in which a user needs them. It only
@@ -83,4 +87,28 @@ func suggestCommand(err error, root *cobra.Command, args []string) error {
 
 	path := parent.CommandPath() + " "
 	return fmt.Errorf("%w\n\nYou may mean '%s%s'", err, path, strings.Join(found, "' or '"+path))
+}
+
+// suggestFlag returns Docker's error for a flag, and adds to that for an unknown one what may have been meant.
+func suggestFlag(cmd *cobra.Command, cause error) error {
+	const shortest = 4 // two slips turn a shorter name into many others
+
+	err := cli.FlagErrorFunc(cmd, cause)
+	unknown, isUnknown := errors.AsType[*pflag.NotExistError](cause)
+	if !isUnknown || len(unknown.GetSpecifiedName()) < shortest {
+		return err
+	}
+
+	var names []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
+
+	typed := unknown.GetSpecifiedName()
+	if nearest := text.Nearest(typed, names); text.IsNear(typed, nearest) {
+		return fmt.Errorf("%w\n\nYou may mean '--%s'", err, nearest)
+	}
+	return err
 }
