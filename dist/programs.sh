@@ -129,8 +129,14 @@ make_crun() {
 	echo "#define GIT_VERSION \"${CRUN_SOURCE%-*}, with $libraries of Debian\"" >git-version.h
 	ln -s libyajl_s.a "$lib/libyajl.a"
 
-	# The one change: crun looks for SELinux in the list of mounts at every exec, and that grows with each container.
+	# crun looks for SELinux in the list of mounts at every exec, and that grows with each container.
 	sed -i '/^libcrun_initialize_selinux/,/^}/s,/proc/mounts,/proc/filesystems,' src/libcrun/utils.c
+
+	# crun sizes an exec's terminal from the parent, while the command may already run. The child does it first.
+	size='libcrun_terminal_setup_size (0, process->console_size->height, process->console_size->width, err)'
+	step="if (process->terminal \&\& process->console_size \&\& $size < 0) crun_error_release (err);"
+	sed -i "/^  *exec_process_entrypoint (/s/^ */&$step\n&/" src/libcrun/container.c
+	grep -qF "$size" src/libcrun/container.c || fail "crun starts an exec in another way now. Change make_crun."
 
 	# configure only has to write config.h. It must run nothing that it compiles, and Python generates nothing anew.
 	./configure --no-recursion --host=$triplet --disable-dl --disable-criu --disable-dependency-tracking \
