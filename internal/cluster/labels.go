@@ -47,7 +47,7 @@ var knownLabels = map[LabelPlace][]string{
 	OnService: {
 		"alert", "balancer", "data", "data.overlap", "depends-on", "devices", "dns", "edge", "http", "http.raw-path",
 		"logs.keep", "privileged", "publish.address", "publish.masquerade", "reading",
-		"corrections", "rebalance", "shared", "sticky",
+		"corrections", "behavior", "ready.port", "ready.timeout", "rebalance", "shared", "sticky",
 		"schedule", "schedule.concurrency", "schedule.deadline", "schedule.suspend", "schedule.timezone",
 		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
 		"policy", "autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",

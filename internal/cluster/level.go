@@ -20,6 +20,9 @@ import (
 //
 // A hint is a field whose loss only brings back what the older version does. It raises no level, and is written
 // whenever all managers support it, so that what keeps data safe does not wait for the end of an upgrade.
+//
+// A released level is closed, because its managers would drop whatever is added to it. testdata/levels lists the stored
+// fields of each level, and a test compares the records with those lists.
 const (
 	// Level1 is the level of a new swarm, and of versions that report none.
 	Level1 = 1
@@ -29,8 +32,10 @@ const (
 	Level3 = 3
 	// Level4 adds all that is new in version 0.3.0.
 	Level4 = 4
-	// Level5 adds all that is new since version 0.3.0.
+	// Level5 adds all that is new in version 0.4.0.
 	Level5 = 5
+	// Level6 is the open level: every new record, field and message belongs to it until version 0.5.0 is released.
+	Level6 = 6
 )
 
 // FeatureLevel returns the highest feature level that the node supports.

@@ -146,6 +146,22 @@ type Task struct {
 	// its health check from ending it before it has passed once. Both are hints of [Level5].
 	KeepsData bool `json:",omitempty"`
 	IsPatient bool `json:",omitempty"`
+
+	// The fields from here on are hints of [Level6].
+
+	// AwaitedPorts holds the TCP ports that must listen on a reachable address before the task counts as running.
+	AwaitedPorts []uint16 `json:",omitempty"`
+	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
+	// image, whose entry point may be migrating data.
+	IsSpared bool `json:",omitempty"`
+	// Recheck, when it rises, asks the node to run the task's health check at once. Rechecked, which is state, is the
+	// highest such request after which a check has passed. A task without a health check always passes.
+	Recheck   uint64 `json:",omitempty"`
+	Rechecked uint64 `json:",omitempty"`
+	// Finding is the node's reason why the task is not ready, or has failed. It is state.
+	Finding *Finding `json:",omitempty"`
+	// Sockets is nil unless the node has looked at what the container listens on. It is state.
+	Sockets *Sockets `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.
@@ -261,6 +277,9 @@ func (t *Task) MergeState(from Object) {
 	t.RunningAt = f.RunningAt
 	t.EndedAt = f.EndedAt
 	t.ExposedPort = f.ExposedPort
+	t.Rechecked = f.Rechecked
+	t.Finding = f.Finding
+	t.Sockets = f.Sockets
 }
 
 // SetStatus records a status that was reported at the given swarm time.

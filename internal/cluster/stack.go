@@ -96,6 +96,9 @@ type Outcome struct {
 	// WentBack means that the services which it had changed have their earlier specs again, but for those in Stayed.
 	WentBack bool     `json:",omitempty"`
 	Stayed   []string `json:",omitempty"`
+	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
+	// hint of [Level6].
+	Migrated []string `json:",omitempty"`
 	// WasLive means that all its services have run. A rollback looks for such a revision.
 	WasLive bool `json:",omitempty"`
 	// WasWritten means that it was superseded with nothing failed, and nothing left to do but to start tasks.
@@ -113,16 +116,29 @@ type Rollout struct {
 	// FollowsTags means that checks of tags have begun it.
 	FollowsTags bool `json:",omitempty"`
 
+	// Preparation is set until the nodes have the new images. Until then no service changes. It needs [Level6].
+	Preparation *Preparation `json:",omitempty"`
 	// Changes has each service behind those that it depends on.
 	Changes []*ServiceChange
 	// Unchanged names the revision's other services. They too must be up for it to be live.
 	Unchanged []string `json:",omitempty"`
+	// Healthy names the unchanged services that were up at the submission. If one of them fails, the revision has broken
+	// it. Recheck is set once their tasks have been asked for a health check. Both are hints of [Level6].
+	Healthy []string `json:",omitempty"`
+	Recheck *Recheck `json:",omitempty"`
 	// Undo is set while a revision that has failed is being taken back.
 	Undo []*ServiceChange `json:",omitempty"`
 
 	StartedAt time.Time
 	// BaseIndex is the last entry of the log before the submission.
 	BaseIndex uint64
+}
+
+// Recheck is a rollout's request for a health check of the services that it has not changed.
+type Recheck struct {
+	// Number is the [Task.Recheck] of the tasks that were asked.
+	Number  uint64
+	AskedAt time.Time
 }
 
 // Author is the person behind a [Rollout]. The zero value is the swarm itself.
@@ -137,6 +153,7 @@ type Stage string
 
 // The stages, in their order.
 const (
+	StagePreparation  Stage = "preparation"  // nodes pull the new images
 	StageDependencies Stage = "dependencies" // what the steps depend on
 	StageSteps        Stage = "steps"        // pre_start, and services whose completion others await
 	StageCanaries     Stage = "canaries"     // with what they depend on
@@ -184,4 +201,6 @@ type ServiceChange struct {
 	After []string `json:",omitempty"`
 
 	Progress Progress `json:",omitempty"`
+	// MovedAt is when Progress last advanced, in swarm time. It is a hint of [Level6].
+	MovedAt time.Time `json:"MovedAt,omitzero"`
 }

@@ -112,7 +112,10 @@ type Stage struct {
 type Stack struct {
 	// TakesSubmissions is false while the swarm's upgrade to [cluster.Level5] is unfinished.
 	TakesSubmissions bool
-	Revisions        []StackRevision // oldest first
+	// SupportsSafeDeploys is false while the upgrade to [cluster.Level6] is unfinished; see [cluster.DeploysSafely].
+	SupportsSafeDeploys bool `json:",omitempty"`
+
+	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.
 	RollbackTarget int `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.

@@ -72,6 +72,7 @@ var allowedLabels = []string{
 	"shoal.corrections", "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 	cluster.LabelTogether, cluster.LabelVolumesFrom,
+	cluster.LabelBehavior, cluster.LabelReadyPort, cluster.LabelReadyTimeout,
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.

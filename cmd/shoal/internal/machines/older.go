@@ -17,7 +17,11 @@ import (
 )
 
 // firstWithLevel holds the first version that supports each feature level. Every release with files supports level 3.
-var firstWithLevel = map[int]string{cluster.Level4: "0.3.0-dev", cluster.Level5: "0.4.0-dev"}
+var firstWithLevel = map[int]string{
+	cluster.Level4: "0.3.0-dev",
+	cluster.Level5: "0.4.0-dev",
+	cluster.Level6: "0.5.0-dev",
+}
 
 // featureLevel returns the highest level that the source's version supports, of those that this client knows.
 func (s *source) featureLevel() int {

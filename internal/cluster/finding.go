@@ -1,0 +1,33 @@
+package cluster
+
+// Finding is one reason why a task or a service does not serve. Programs read Kind, and people read Message.
+type Finding struct {
+	Kind FindingKind
+	// Message continues the name of the service, as in "listens on 127.0.0.1:8000, which is unreachable from outside the
+	// container: bind to 0.0.0.0". It names the values involved, and what to do.
+	Message string
+	// IsOverdue means that the task is past its [ReadyTimeout], and was left running because of [Task.IsSpared].
+	IsOverdue bool `json:",omitempty"`
+}
+
+// FindingKind classifies a [Finding].
+type FindingKind string
+
+// The kinds of finding that nodes report.
+const (
+	FindingLoopback     FindingKind = "loopback"      // the port listens only on a loopback address
+	FindingWrongPort    FindingKind = "wrong-port"    // the program listens, but on other ports
+	FindingNotListening FindingKind = "not-listening" // the program listens on no port
+	FindingHealthCheck  FindingKind = "health-check"  // the last health check failed
+	FindingOutOfMemory  FindingKind = "out-of-memory"
+	FindingNoProgram    FindingKind = "no-program" // the command is missing from the image, or is not executable
+	FindingNoUser       FindingKind = "no-user"    // the user or group is missing from the image
+	FindingPlatform     FindingKind = "platform"   // the image was built for another CPU or operating system
+	FindingImage        FindingKind = "image"      // the image cannot be pulled
+)
+
+// IsPermanent reports whether every further task with the same spec will fail in the same way, so that waiting is of
+// no use.
+func (k FindingKind) IsPermanent() bool {
+	return k == FindingNoProgram || k == FindingNoUser || k == FindingPlatform
+}

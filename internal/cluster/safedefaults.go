@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/lib/timespec"
+)
+
+// The service labels that adjust what [DeploysSafely] turns on.
+const (
+	// LabelReadyPort, if false, lets a task count as ready although nothing listens on its routed or published ports.
+	LabelReadyPort = "shoal.ready.port"
+	// LabelReadyTimeout is how long a task may take from its start until it is ready.
+	LabelReadyTimeout = "shoal.ready.timeout"
+	// LabelOverlap, if true, lets several tasks and versions of a service write to one volume at once.
+	LabelOverlap = "shoal.data.overlap"
+)
+
+const (
+	// DefaultReadyTimeout applies to a service without [LabelReadyTimeout].
+	DefaultReadyTimeout = 10 * time.Minute
+
+	minReadyTimeout = time.Second
+	maxReadyTimeout = 24 * time.Hour
+)
+
+// WaitsForPorts reports whether the labels of a service or task leave the check of its listening ports on.
+func WaitsForPorts(serviceLabels map[string]string) bool {
+	isOn, err := strconv.ParseBool(serviceLabels[LabelReadyPort])
+	return isOn || err != nil
+}
+
+// ReadyTimeout returns how long a task with these service labels may take to pass its health check and to listen.
+func ReadyTimeout(serviceLabels map[string]string) time.Duration {
+	timeout, err := timespec.Duration(serviceLabels[LabelReadyTimeout])
+	if err != nil || timeout < minReadyTimeout {
+		return DefaultReadyTimeout
+	}
+	return min(timeout, maxReadyTimeout)
+}
+
+func validateReadyLabels(s *swarm.ServiceSpec) error {
+	if value, ok := s.Labels[LabelReadyPort]; ok {
+		if _, err := strconv.ParseBool(value); err != nil {
+			return invalidArgument("invalid value %q of label %s: must be true or false", value, LabelReadyPort)
+		}
+	}
+
+	if value, ok := s.Labels[LabelReadyTimeout]; ok {
+		timeout, err := timespec.Duration(value)
+		if err != nil || timeout < minReadyTimeout || timeout > maxReadyTimeout {
+			return invalidArgument("invalid value %q of label %s: must be a duration from 1s to 24h, such as 90s",
+				value, LabelReadyTimeout)
+		}
+	}
+	return nil
+}
+
+// AllowsOverlap reports whether a service has [LabelOverlap] set to true.
+func AllowsOverlap(spec *swarm.ServiceSpec) bool {
+	allowed, _ := strconv.ParseBool(spec.Labels[LabelOverlap]) // validated with the spec
+	return allowed
+}
+
+// DefaultsToStartFirst reports whether a service that sets no update order starts a new task before it stops the old
+// task, given room for both. That requires a route, and nothing that only one task can have at a time.
+func DefaultsToStartFirst(spec *swarm.ServiceSpec) bool {
+	isExclusive := ownsData(spec) || len(HostPorts(spec.EndpointSpec)) > 0 || HasFixedAddress(&spec.TaskTemplate)
+	return DeploysSafely(spec.Labels) && labels.WantEdge(spec.Labels) && !isExclusive
+}
+
+// MayHaveUpgradedData reports whether a task of the spec after may leave files that the program of the spec before
+// cannot read. Once such a task has started, only the user can decide to go back. before may be nil.
+func MayHaveUpgradedData(before, after *swarm.ServiceSpec) bool {
+	return ownsData(after) && (before == nil || !sameImage(ImageOf(before), ImageOf(after)))
+}
+
+// sameImage reports whether two references name the same image. Two tags with one digest do.
+func sameImage(a, b string) bool {
+	_, digestA := SplitDigest(a)
+	_, digestB := SplitDigest(b)
+	return a == b || (digestA != "" && digestA == digestB)
+}
+
+// ownsData reports whether a service writes to files that outlast its tasks, and that two versions may not share.
+func ownsData(spec *swarm.ServiceSpec) bool {
+	isLastingAndWritable := func(m mount.Mount) bool {
+		isNamedVolume := m.Type == mount.TypeVolume && m.Source != ""
+		return !m.ReadOnly && (isNamedVolume || m.Type == mount.TypeBind)
+	}
+
+	c := spec.TaskTemplate.ContainerSpec
+	return c != nil && !AllowsOverlap(spec) && slices.ContainsFunc(c.Mounts, isLastingAndWritable)
+}
