@@ -119,7 +119,7 @@ func (l *Lab) ServeRegistry(ctx context.Context, addr, dir string) error {
 		return err
 	}
 
-	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
+	srv := &http.Server{Handler: injectFaults(h), ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(listener) }()
 
