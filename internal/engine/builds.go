@@ -118,6 +118,7 @@ type BuildProgress struct {
 	Step     string // a step that has begun, or was found in the cache
 	Status   string // what the build is doing
 	Output   string // what a step has printed
+	Warning  string // what the user should know even if the build succeeds
 }
 
 // BuildError is the failure of a [CappedBuild] that has begun.

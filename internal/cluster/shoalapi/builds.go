@@ -116,6 +116,8 @@ type BuildEvent struct {
 	Status string `json:",omitempty"`
 	// Output is what a step has printed.
 	Output string `json:",omitempty"`
+	// Warning is what the user should know even if the build succeeds.
+	Warning string `json:",omitempty"`
 	// Digest names the image, whose content the node keeps for an hour; see [AddImage].
 	Digest  string        `json:",omitempty"`
 	Failure *BuildFailure `json:",omitempty"`

@@ -99,6 +99,8 @@ type Submitted struct {
 	Actions  []string `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
 	Stages   []Stage  `json:",omitempty"`
+	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
+	DetachWarnings []string `json:",omitempty"`
 }
 
 // Stage is a part of a rollout. A service with steps is in two.
