@@ -61,7 +61,7 @@ func stopFirstSteps(tx *store.Tx, old *cluster.Service, now time.Time) {
 func manualRollbackStatus(now time.Time) *swarm.UpdateStatus {
 	return &swarm.UpdateStatus{
 		State:     swarm.UpdateStateRollbackStarted,
-		Message:   "manually requested rollback",
+		Message:   string(cluster.RollbackRequested),
 		StartedAt: &now,
 	}
 }
@@ -89,7 +89,7 @@ func inspectSteps(view visible.View, snap *store.Snapshot, s *cluster.Service) s
 		out.WaitsFor, out.BlockedBy = wait.For, wait.BlockedBy
 		for t := range snap.SideTasks(s.ID) {
 			if t.IsStep() && !t.Ended() && snap.MayBeRunning(t) {
-				out.WaitsFor = append(out.WaitsFor, "an earlier update's pre_start "+t.SideCommand())
+				out.WaitsFor = append(out.WaitsFor, "an earlier update's "+cluster.DescribeHook(t))
 			}
 		}
 		return view.Steps(snap, stack, out)

@@ -247,7 +247,7 @@ func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.Updat
 		return nil
 	}
 
-	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: "update in progress", StartedAt: &now}
+	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: string(cluster.UpdateInProgress), StartedAt: &now}
 }
 
 // sameTemplate reports whether two task templates are equal once defaults are filled in.

@@ -18,7 +18,6 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -120,11 +119,10 @@ func Get[T cluster.Object](v View, snap *store.Snapshot, id string) (o T, ok boo
 // Message returns what the person gets of a text on the state of a service in the stack. For a viewer it ends where it
 // would quote a step's command.
 func (v View) Message(stack, text string) string {
-	const step = "pre_start "
-	if before, _, found := strings.Cut(text, step); found && !v.SeesValues(stack) {
-		return before + step + "…"
+	if v.SeesValues(stack) {
+		return text
 	}
-	return text
+	return cluster.HideHookCommand(text)
 }
 
 // Hidden stands in a message for the name of a record that does not exist for its reader.

@@ -72,7 +72,7 @@ func Withdraw(s *cluster.Service, now time.Time) {
 	if s.PreviousSpec == nil {
 		s.Held.Failed, s.Held.Gated = true, false
 		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, StartedAt: &now}
-		s.UpdateStatus.Message = paused + ": its revision did not go live"
+		s.UpdateStatus.Message = cluster.UpdatePaused.Message("its revision did not go live")
 		return
 	}
 
@@ -134,7 +134,7 @@ func waitingStatus(s *cluster.Service, now time.Time) *swarm.UpdateStatus {
 		return s.UpdateStatus
 	}
 
-	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: inProgress, StartedAt: &now}
+	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: string(cluster.UpdateInProgress), StartedAt: &now}
 }
 
 func startsRun(s, old *cluster.Service) bool {

@@ -15,13 +15,6 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// The beginnings of the messages in a service's UpdateStatus, which are Docker's.
-const (
-	inProgress = "update in progress"
-	paused     = "update paused"
-	rolledBack = "update rolled back"
-)
-
 // hold plans the next change of one held service.
 type hold struct {
 	snap *store.Snapshot
@@ -80,7 +73,7 @@ func (h hold) awaitEarlierSteps() (plan reconcile.Plan, waits bool) {
 		case t.DesiredState == swarm.TaskStateReady:
 			return planGroup("the step is outdated", setDesiredState(t, swarm.TaskStateShutdown)), true
 		case h.snap.MayBeRunning(t):
-			return h.note("waits for " + describeStep(t) + " of an earlier update to end"), true
+			return h.note("waits for " + cluster.DescribeHook(t) + " of an earlier update to end"), true
 		}
 	}
 
@@ -113,7 +106,7 @@ func (h hold) startNextStep() reconcile.Plan {
 		Run:     s.Held.Run,
 		Gated:   s.Held.Gated,
 	}
-	s.UpdateStatus = h.progressStatus(describeStep(t))
+	s.UpdateStatus = h.progressStatus(cluster.DescribeHook(t))
 	return planGroup(fmt.Sprintf("step %d begins", number), store.Create(t), store.PutState(s))
 }
 
@@ -131,13 +124,13 @@ func (h hold) followStep() reconcile.Plan {
 
 	switch failure := StepFailure(h.snap, t); {
 	case failure != "":
-		return h.fail(describeStep(t) + " failed" + where + ": " + failure)
+		return h.fail(cluster.DescribeHook(t) + " failed" + where + ": " + failure)
 	case t.Status.State == swarm.TaskStateComplete:
 		return h.startNextStep()
 	case t.DesiredState == swarm.TaskStateReady && t.Status.State == swarm.TaskStateReady && !h.hasRival(t):
 		// Writing the service makes this conflict with an update that has just outdated the step.
 		s := cluster.ShallowCopy(h.svc)
-		s.UpdateStatus = h.progressStatus(describeStep(t) + where)
+		s.UpdateStatus = h.progressStatus(cluster.DescribeHook(t) + where)
 		return planGroup("the step may start", setDesiredState(t, swarm.TaskStateComplete), store.PutState(s))
 	}
 
@@ -187,7 +180,7 @@ func (h hold) fail(reason string) reconcile.Plan {
 		return planGroup("a step has failed", store.PutState(h.failed(s, reason)))
 	}
 
-	s = s.RolledBack(rolledBack+": "+reason, h.env.Now)
+	s = s.RolledBack(cluster.UpdateRolledBack.Message(reason), h.env.Now)
 	s.Held = nil
 	return planGroup("a step has failed: rolling back", append(h.failDependents("rolled back"), store.PutBoth(s))...)
 }
@@ -246,7 +239,7 @@ func (h hold) released() *cluster.Service {
 	case s.JobStatus != nil, s.PreviousSpec == nil:
 		s.UpdateStatus = nil
 	case !hasState(s, swarm.UpdateStateRollbackStarted):
-		s.UpdateStatus = h.status(s, swarm.UpdateStateUpdating, inProgress)
+		s.UpdateStatus = h.status(s, swarm.UpdateStateUpdating, string(cluster.UpdateInProgress))
 	}
 	return s
 }
@@ -265,11 +258,11 @@ func (h hold) setStatus(status *swarm.UpdateStatus) reconcile.Plan {
 }
 
 func (h hold) progressStatus(activity string) *swarm.UpdateStatus {
-	return h.status(h.svc, swarm.UpdateStateUpdating, inProgress+": "+activity)
+	return h.status(h.svc, swarm.UpdateStateUpdating, cluster.UpdateInProgress.Message(activity))
 }
 
 func (h hold) pausedStatus(s *cluster.Service, reason string) *swarm.UpdateStatus {
-	return h.status(s, swarm.UpdateStatePaused, paused+": "+reason)
+	return h.status(s, swarm.UpdateStatePaused, cluster.UpdatePaused.Message(reason))
 }
 
 // status returns a status that keeps the start of the service's present one.
@@ -277,8 +270,6 @@ func (h hold) status(s *cluster.Service, state swarm.UpdateState, message string
 	startedAt := cmp.Or(cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{}).StartedAt, &h.env.Now)
 	return &swarm.UpdateStatus{State: state, Message: message, StartedAt: startedAt}
 }
-
-func describeStep(t *cluster.Task) string { return "pre_start " + t.SideCommand() }
 
 func setDesiredState(t *cluster.Task, state swarm.TaskState) store.Change {
 	c := cluster.ShallowCopy(t)

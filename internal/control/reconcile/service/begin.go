@@ -109,10 +109,7 @@ func Promote(s *cluster.Service, how string, now time.Time) *cluster.Service {
 
 // updatingStatus returns the status of an update. The activity may be empty.
 func updatingStatus(activity string, startedAt time.Time) *swarm.UpdateStatus {
-	message := "update in progress"
-	if activity != "" {
-		message += ": " + activity
-	}
+	message := cluster.UpdateInProgress.Message(activity)
 	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: message, StartedAt: &startedAt}
 }
 

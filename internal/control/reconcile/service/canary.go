@@ -124,7 +124,7 @@ func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
 	}
 
 	if reason := b.findTrialFailure(canaries, standing); reason != "" {
-		rolledBack := b.stored.RolledBack("update rolled back: "+reason, b.env.Now)
+		rolledBack := b.stored.RolledBack(cluster.UpdateRolledBack.Message(reason), b.env.Now)
 		b.addGroup("the canaries have failed: rolling back", store.PutBoth(rolledBack))
 		return 0
 	}

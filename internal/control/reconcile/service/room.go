@@ -72,7 +72,9 @@ func (b *planBuilder) reserveSuccessor(old *cluster.Task) (obstacle string) {
 func (b *planBuilder) noteRoomWait(obstacle string) {
 	if status := *b.svc.UpdateStatus; cluster.RoomWait(&status) != obstacle && !b.noted {
 		b.noted = true
-		status.Message = cluster.WithRoomWait(status.Message, obstacle)
+		message := cluster.ParseUpdateMessage(&status)
+		message.RoomWait = obstacle
+		status.Message = message.String()
 		b.setUpdateStatus("the rollout's room has changed", status)
 	}
 }

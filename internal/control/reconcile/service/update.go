@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -120,25 +119,26 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 // failRollout pauses or rolls back a rollout in which too many tasks failed. t is the first of them.
 func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 	status := *b.svc.UpdateStatus
-	reason := "due to failure or early termination of task " + t.ID
+	message := cluster.UpdateMessage{Reason: cluster.UpdatePaused, FailedTask: t.ID} // in Swarm, also of a rollback
 	prev := b.svc.PreviousSpec
 	canRollBack := prev != nil && !reflect.DeepEqual(prev.TaskTemplate, b.svc.Spec.TaskTemplate)
 
 	switch {
 	case b.isRollback():
 		status.State = swarm.UpdateStateRollbackPaused
-		status.Message = "update paused " + reason // Swarm's wording, even for a rollback
 		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
-			status.Message = "rollback paused " + reason // a rollback cannot itself be rolled back
+			message.Reason = cluster.RollbackPaused // a rollback cannot itself be rolled back
 		}
 	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
-		svc := b.svc.RolledBack("update rolled back "+reason, b.env.Now)
+		message.Reason = cluster.UpdateRolledBack
+		svc := b.svc.RolledBack(message.String(), b.env.Now)
 		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
 		return
 	default:
-		status.State, status.Message = swarm.UpdateStatePaused, "update paused "+reason
+		status.State = swarm.UpdateStatePaused
 	}
 
+	status.Message = message.String()
 	b.setUpdateStatus("too many tasks have failed", status)
 }
 
@@ -325,21 +325,22 @@ func hasOverlap(s *slot) bool {
 func (b *planBuilder) completeRollout() {
 	status := *b.svc.UpdateStatus
 	status.CompletedAt = &b.env.Now
-	status.State, status.Message = swarm.UpdateStateCompleted, "update completed"
+	status.State = swarm.UpdateStateCompleted
+	message := cluster.UpdateMessage{Reason: cluster.UpdateCompleted}
 	if b.isRollback() {
-		status.State, status.Message = swarm.UpdateStateRollbackCompleted, "rollback completed"
+		status.State, message.Reason = swarm.UpdateStateRollbackCompleted, cluster.RollbackCompleted
 	}
 
 	// A rollback after a failed step or canary has nothing to replace, and is over before any client has
 	// read its reason.
-	message := cluster.WithRoomWait(b.svc.UpdateStatus.Message, "")
-	if reason, ok := strings.CutPrefix(message, "update rolled back: "); ok {
-		status.Message += ": " + reason
+	if earlier := cluster.ParseUpdateMessage(b.svc.UpdateStatus); earlier.Reason == cluster.UpdateRolledBack {
+		message.Detail = earlier.Detail
 	}
 	if canary := b.svc.Canary; canary != nil {
-		status.Message += ": " + canary.Promotion
+		message.Detail = canary.Promotion
 	}
 
+	status.Message = message.String()
 	b.setUpdateStatus("all tasks are up to date", status)
 }
 

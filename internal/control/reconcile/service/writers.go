@@ -2,7 +2,6 @@ package service
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -44,10 +43,11 @@ func (b *planBuilder) noteWriters(active []*slot) {
 
 // noteStopFirst says in the rollout's status why it does not start first. The first reason stays.
 func (b *planBuilder) noteStopFirst(reason string) {
-	const opening = " (stop-first, because "
-	if status := *b.svc.UpdateStatus; !strings.Contains(status.Message, opening) && !b.noted {
+	status := *b.svc.UpdateStatus
+	if message := cluster.ParseUpdateMessage(&status); message.StopFirst == "" && !b.noted {
 		b.noted = true
-		status.Message = cluster.WithRoomWait(status.Message, "") + opening + reason + ")"
+		message.StopFirst, message.RoomWait = reason, ""
+		status.Message = message.String()
 		b.setUpdateStatus("the rollout falls back to stop-first", status)
 	}
 }
