@@ -149,6 +149,13 @@ type Task struct {
 
 	// The fields from here on are hints of [Level6].
 
+	// Predecessor is the ID of the task that keeps serving until this one is prepared, and stops before this one starts.
+	// The two may therefore be given the same room on a node. It is cleared when this task is allowed to start.
+	Predecessor string `json:",omitempty"`
+	// IsProbe marks a task that is prepared but never started, because the real container cannot be created while the
+	// Predecessor runs. The task that then replaces the probe prefers its node, which is ProbedNode.
+	IsProbe    bool   `json:",omitempty"`
+	ProbedNode string `json:",omitempty"`
 	// AwaitedPorts holds the TCP ports that must listen on a reachable address before the task counts as running.
 	AwaitedPorts []uint16 `json:",omitempty"`
 	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed

@@ -12,6 +12,7 @@ type Load struct {
 	NodeID                string
 	Tasks                 int
 	NanoCPUs, MemoryBytes int64 // reserved
+	Successors            int   // tasks with a [cluster.Task.Predecessor]
 }
 
 // Loads returns the load of every node that has one, ordered by node ID.
@@ -46,6 +47,9 @@ func (l loadDeltas) add(o cluster.Object, sign int) {
 	d.Tasks += sign
 	d.NanoCPUs += int64(sign) * r.NanoCPUs
 	d.MemoryBytes += int64(sign) * r.MemoryBytes
+	if t.Predecessor != "" {
+		d.Successors += sign
+	}
 }
 
 // applyTo adds the deltas to the loads in t. They must not be used afterwards.
@@ -53,6 +57,7 @@ func (l loadDeltas) applyTo(t *tables) {
 	for id, d := range l {
 		if current, ok := t.loads.Get(id); ok {
 			d.Tasks += current.Tasks
+			d.Successors += current.Successors
 			d.NanoCPUs += current.NanoCPUs
 			d.MemoryBytes += current.MemoryBytes
 		}
