@@ -21,6 +21,8 @@ type Explanation struct {
 	Waiting []WaitingTasks
 	// Failures groups the failed and rejected tasks in the history by node, error and exit code, latest first.
 	Failures []TaskFailures
+	// Findings says what is wrong with the service, the most telling first.
+	Findings []Finding `json:",omitempty"`
 	// Data describes where the service's volumes are, or that they would be left behind.
 	Data []string `json:",omitempty"`
 	// Image describes the checks of the image's tag, if the service follows it.

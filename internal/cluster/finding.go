@@ -8,6 +8,15 @@ type Finding struct {
 	Message string
 	// IsOverdue means that the task is past its [ReadyTimeout], and was left running because of [Task.IsSpared].
 	IsOverdue bool `json:",omitempty"`
+
+	// Only the diagnosis of a service sets the remaining fields.
+
+	// TaskID names one of the tasks that the finding is about, if any.
+	TaskID string `json:",omitempty"`
+	// IsOutdated means that this task has another spec than its service has now, so the finding says nothing about the
+	// current spec. WasRolledBack means that the task also belongs to an update that was undone.
+	IsOutdated    bool `json:",omitempty"`
+	WasRolledBack bool `json:",omitempty"`
 }
 
 // FindingKind classifies a [Finding].

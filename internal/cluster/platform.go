@@ -18,6 +18,9 @@ func SupportsPlatform(image []swarm.Platform, node swarm.Platform) bool {
 	})
 }
 
+// DescribePlatform returns a platform as the option --platform takes it, such as "linux/amd64".
+func DescribePlatform(p swarm.Platform) string { return p.OS + "/" + normalizeArch(p.Architecture) }
+
 // normalizeArch converts uname's name for an architecture to Go's. Nodes and images use either.
 func normalizeArch(arch string) string {
 	switch arch {

@@ -140,6 +140,10 @@ type StackService struct {
 	// State and Reason are the verdict of package status.
 	State  string
 	Reason string `json:",omitempty"`
+	// Findings says what is wrong with the service, the most telling first.
+	Findings []cluster.Finding `json:",omitempty"`
+	// IsDown means that the service should serve, and has no task that runs and can be reached.
+	IsDown bool `json:",omitempty"`
 	// WaitsFor says what the rollout waits for before it changes the service.
 	WaitsFor string `json:",omitempty"`
 	// Revision is the number of the newest revision with the spec that its replicas get. It is 0 if the service was

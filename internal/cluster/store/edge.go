@@ -14,3 +14,8 @@ func (s *Snapshot) Edge() *cluster.Edge {
 func (s *Snapshot) NeedsMesh(svc *cluster.Service) bool {
 	return svc.PublishesOnMesh() || s.Edge() != nil && svc.WantsEdge()
 }
+
+// Certificate returns the record of the certificate that the edge orders for a host name.
+func (s *Snapshot) Certificate(host string) (*cluster.Certificate, bool) {
+	return Get[*cluster.Certificate](s, host)
+}

@@ -80,7 +80,7 @@ func (set *nodeSet) requirementsOf(t *cluster.Task) requirements {
 		ports:        cluster.FixedHostPorts(t.HostPorts),
 		plugins:      requiredPlugins(&t.Spec),
 		gpus:         cluster.GPUsOf(&t.Spec),
-		platforms:    findPlatforms(set.snap, &t.Spec),
+		platforms:    set.snap.TaskPlatforms(&t.Spec),
 		denied:       accessDenied(set.snap, t),
 		level:        t.NodeFeature().Level,
 	}

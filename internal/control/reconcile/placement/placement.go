@@ -209,3 +209,10 @@ func sameRequirements(a, b *cluster.Task) bool {
 		(x.Placement == y.Placement || reflect.DeepEqual(x.Placement, y.Placement)) &&
 		(x.Resources == y.Resources || reflect.DeepEqual(cluster.Reservations(x), cluster.Reservations(y)))
 }
+
+func swarmImageID(t *swarm.TaskSpec) string {
+	if t.ContainerSpec == nil {
+		return ""
+	}
+	return cluster.SwarmImageID(t.ContainerSpec.Image)
+}
