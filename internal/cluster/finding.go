@@ -24,7 +24,7 @@ type FindingKind string
 
 // The kinds of finding that nodes report.
 const (
-	FindingLoopback     FindingKind = "loopback"      // the port listens only on a loopback address
+	FindingLoopback     FindingKind = "loopback"      // the port listens only on an unreachable address
 	FindingWrongPort    FindingKind = "wrong-port"    // the program listens, but on other ports
 	FindingNotListening FindingKind = "not-listening" // the program listens on no port
 	FindingHealthCheck  FindingKind = "health-check"  // the last health check failed

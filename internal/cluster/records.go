@@ -156,7 +156,10 @@ type Task struct {
 	// Predecessor runs. The task that then replaces the probe prefers its node, which is ProbedNode.
 	IsProbe    bool   `json:",omitempty"`
 	ProbedNode string `json:",omitempty"`
-	// AwaitedPorts holds the TCP ports that must listen on a reachable address before the task counts as running.
+	// Readiness is only sent to the node, and never stored.
+	Readiness *Readiness `json:",omitempty"`
+	// AwaitedPorts holds the targets of the published TCP ports that had a listener before the task's update. Like its
+	// routed ports, they must listen on a reachable address before the task counts as running; see [Readiness].
 	AwaitedPorts []uint16 `json:",omitempty"`
 	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
 	// image, whose entry point may be migrating data.

@@ -228,6 +228,10 @@ type TaskStatus struct {
 	Status swarm.TaskStatus
 	// ExposedPort is for [cluster.Task.ExposedPort]. Managers below level 2 ignore it.
 	ExposedPort uint16 `json:",omitempty"`
+	// Finding, Sockets and Rechecked are for the same fields of [cluster.Task]. Managers below level 6 ignore them.
+	Finding   *cluster.Finding `json:",omitempty"`
+	Sockets   *cluster.Sockets `json:",omitempty"`
+	Rechecked uint64           `json:",omitempty"`
 }
 
 // NodeReport holds the observed state of a node and its tasks.
