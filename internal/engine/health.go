@@ -13,4 +13,8 @@ type HealthChecks interface {
 	// returns immediately. The status is "none" without a health check, and an exited container keeps its last
 	// status. It returns NotFound if the container does not exist or is removed.
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
+	// ProbeHealth runs the container's health check once, as soon as no other probe is running, and returns the
+	// result. The probe does not count: it changes neither the health status nor the log. It returns Conflict unless
+	// the container is running and has a health check.
+	ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error)
 }

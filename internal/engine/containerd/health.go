@@ -39,6 +39,15 @@ func (e *Engine) WaitHealth(
 	return e.ledger.WaitHealth(ctx, name, known)
 }
 
+// ProbeHealth implements engine.HealthChecks.
+func (e *Engine) ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error) {
+	c, err := e.ledger.Find(name)
+	if err != nil {
+		return nil, err
+	}
+	return e.probes.ProbeNow(ctx, c.ID)
+}
+
 // watchHealth starts c's health checks if it is running, and stops them otherwise. The caller holds c's lock, unless
 // the engine is still opening.
 func (e *Engine) watchHealth(c *ledger.Container) {

@@ -246,7 +246,11 @@ func startError(err error) error {
 	class := error(errdefs.ErrInternal)
 	if code := exitCodeForError(text); code == 126 || code == 127 {
 		class = errdefs.ErrInvalidArgument
+		if strings.Contains(text, `exec: "`) { // a mount or a working directory fails with the same codes
+			class = engine.ErrNoProgram
+		}
 	}
+
 	return ledger.Errorf(class, "failed to create task for container: %s", text)
 }
 

@@ -96,6 +96,7 @@ func Run(t *testing.T, open func(t *testing.T) Fixture) {
 		{"Healthy", testHealthy},
 		{"Unhealthy", testUnhealthy},
 		{"HealthProbeHangs", testProbeHangs},
+		{"HealthProbeOnRequest", testProbeOnRequest},
 		{"HealthPaused", testProbePaused},
 		{"HealthBadInput", testHealthBadInput},
 		{"Volumes", testVolumes},

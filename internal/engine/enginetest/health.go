@@ -217,3 +217,23 @@ func testHealthBadInput(s *suite) {
 		s.Errorf("inspect: %+v", h)
 	}
 }
+
+func testProbeOnRequest(s *suite) {
+	check := fastHealthcheck(append([]string{"CMD"}, s.Command("print broken", "exit 1")...)...)
+	check.Interval = time.Hour
+	id := s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: check}})
+
+	r, err := s.Engine.ProbeHealth(s.ctx, id)
+	if err != nil {
+		s.Fatalf("probe: %v", err)
+	}
+
+	s.equal("result", []any{r.ExitCode, r.Output}, []any{1, "broken\n"})
+	h := s.inspect(id).State.Health
+	s.equal("health", []any{h.Status, h.FailingStreak, len(h.Log)}, []any{container.Starting, 0, 0})
+
+	unchecked := s.startSleeper(engine.Spec{Config: &container.Config{}})
+	if _, err := s.Engine.ProbeHealth(s.ctx, unchecked); !errdefs.IsConflict(err) {
+		s.Errorf("without a health check: got %v, want a conflict", err)
+	}
+}

@@ -21,6 +21,15 @@ func (e *Engine) WaitHealth(
 	return e.ledger.WaitHealth(ctx, name, known)
 }
 
+// ProbeHealth implements engine.HealthChecks.
+func (e *Engine) ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error) {
+	c, err := e.ledger.Find(name)
+	if err != nil {
+		return nil, err
+	}
+	return e.watches.ProbeNow(ctx, c.ID)
+}
+
 // watchHealth starts c's health check if c is running and stops it otherwise. The caller must hold c's lock.
 func (e *Engine) watchHealth(c *ledger.Container) {
 	healthCheck := health.FromConfig(c.Config)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 )
 
@@ -36,6 +37,8 @@ type Watch struct {
 	Publish func(ctx context.Context, h *container.Health)
 
 	stuck <-chan probeResult // result of a probe that outlived killTimeout
+	// requests asks for a probe that does not count. Each request is a channel with room for the result.
+	requests chan chan<- *container.HealthcheckResult
 }
 
 type probeResult struct {
@@ -50,6 +53,12 @@ func (w *Watch) run(ctx context.Context) {
 	for {
 		select {
 		case <-t.C:
+		case reply := <-w.requests:
+			if r := w.probeOnce(ctx); ctx.Err() == nil {
+				reply <- r
+			}
+
+			continue
 		case <-ctx.Done():
 			return
 		}
@@ -172,8 +181,15 @@ func (b *limitedBuffer) String() string {
 // use.
 type Watches struct {
 	mu      sync.Mutex
-	stop    map[string]context.CancelFunc // by container ID
+	active  map[string]activeWatch // by container ID
 	running sync.WaitGroup
+}
+
+// activeWatch controls the goroutine of a [Watch].
+type activeWatch struct {
+	stop     context.CancelFunc
+	stopped  <-chan struct{}
+	requests chan<- chan<- *container.HealthcheckResult
 }
 
 // Start probes a container until Stop is called or ctx is done. It replaces any earlier watch of that container.
@@ -181,8 +197,8 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if stop := w.stop[id]; stop != nil {
-		stop()
+	if earlier, ok := w.active[id]; ok {
+		earlier.stop()
 	}
 
 	if ctx.Err() != nil {
@@ -190,12 +206,41 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 	}
 
 	ctx, stop := context.WithCancel(ctx)
-	if w.stop == nil {
-		w.stop = map[string]context.CancelFunc{}
+	if w.active == nil {
+		w.active = map[string]activeWatch{}
 	}
 
-	w.stop[id] = stop
+	watch.requests = make(chan chan<- *container.HealthcheckResult)
+	w.active[id] = activeWatch{stop: stop, stopped: ctx.Done(), requests: watch.requests}
 	w.running.Go(func() { watch.run(ctx) })
+}
+
+// ProbeNow runs a probe outside the container's schedule and returns its result, which it does not publish. It first
+// waits for a probe in progress. It returns Conflict if the container is not watched.
+func (w *Watches) ProbeNow(ctx context.Context, id string) (*container.HealthcheckResult, error) {
+	w.mu.Lock()
+	watch, ok := w.active[id]
+	w.mu.Unlock()
+
+	notWatched := errdefs.ErrConflict.WithMessage("container " + id + " is not running, or has no health check")
+	if !ok {
+		return nil, notWatched
+	}
+
+	requests := watch.requests
+	reply := make(chan *container.HealthcheckResult, 1)
+	for {
+		select {
+		case requests <- reply:
+			requests = nil // ask only once
+		case result := <-reply:
+			return result, nil
+		case <-watch.stopped:
+			return nil, notWatched
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
 }
 
 // Stop cancels a container's watch without waiting for it. Once the watch notices, it kills any running probe and
@@ -203,9 +248,9 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 func (w *Watches) Stop(id string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if stop := w.stop[id]; stop != nil {
-		stop()
-		delete(w.stop, id)
+	if watch, ok := w.active[id]; ok {
+		watch.stop()
+		delete(w.active, id)
 	}
 }
 
@@ -213,9 +258,9 @@ func (w *Watches) Stop(id string) {
 func (w *Watches) StopAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for id, stop := range w.stop {
-		stop()
-		delete(w.stop, id)
+	for id, watch := range w.active {
+		watch.stop()
+		delete(w.active, id)
 	}
 }
 

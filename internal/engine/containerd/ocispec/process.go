@@ -8,11 +8,11 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/sys/user"
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -64,12 +64,12 @@ func (b *Builder) buildProcess(c *ledger.Container, layers []string) (*specs.Pro
 
 	u, err := user.GetExecUser(c.Config.User, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
 	if err != nil {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
+		return nil, ledger.Errorf(engine.ErrNoUser, "%s", err) // "unable to find user …"
 	}
 
 	extraGroups, err := user.GetAdditionalGroups(h.GroupAdd, strings.NewReader(group))
 	if err != nil {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find group …"
+		return nil, ledger.Errorf(engine.ErrNoUser, "%s", err) // "unable to find group …"
 	}
 
 	p.User = specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: h.Umask}
