@@ -99,6 +99,9 @@ type Outcome struct {
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
 	// hint of [Level6].
 	Migrated []string `json:",omitempty"`
+	// KeptRestrictions describes its restrictions that stay in force although it went back, because an automatic rollback
+	// opens nothing. It is a hint of [Level6].
+	KeptRestrictions []string `json:",omitempty"`
 	// WasLive means that all its services have run. A rollback looks for such a revision.
 	WasLive bool `json:",omitempty"`
 	// WasWritten means that it was superseded with nothing failed, and nothing left to do but to start tasks.
