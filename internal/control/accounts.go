@@ -87,7 +87,7 @@ func (c *Control) editAccount(ctx context.Context, name string, edit func(*store
 		return err
 	}
 
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if err := tx.RequireLevel(cluster.Level3, teamFeature); err != nil {
 			return err
 		}
@@ -113,7 +113,7 @@ func setGrants(tx *store.Tx, a *cluster.Account, texts []string) (err error) {
 }
 
 func (c *Control) invite(tx *store.Tx, a *cluster.Account, invitation string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	switch {
 	case err != nil:
 		return err

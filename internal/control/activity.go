@@ -73,7 +73,7 @@ func (c *Control) AllowShell(ctx context.Context, ref string) error {
 // allowInside checks the right to a shell in the task, and records the action for which it is used.
 func (c *Control) allowInside(ctx context.Context, ref, action, detail string) error {
 	who, _ := roles.PersonFrom(ctx)
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		t, err := findVisible(ctx, tx.Snapshot, "task", ref, taskName)
 		if err != nil {
 			return err
@@ -93,8 +93,8 @@ func (c *Control) allowInside(ctx context.Context, ref, action, detail string) e
 	})
 }
 
-// write runs [Manager.Update] after a read barrier, for changes that succeed without writing if there is nothing to do.
-func (c *Control) write(ctx context.Context, fn func(*store.Tx) error) error {
+// Write runs [Manager.Update] after a read barrier, for changes that succeed without writing if there is nothing to do.
+func (c *Control) Write(ctx context.Context, fn func(*store.Tx) error) error {
 	m, _, err := c.readSnapshot(ctx)
 	if err != nil {
 		return err

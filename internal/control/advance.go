@@ -139,11 +139,11 @@ func (d draft) makeMove(ctx context.Context, stack *cluster.Stack, move rollout.
 	isWhole := move.To == cluster.ChangeMade
 	if !isWhole {
 		// The old ports and routes may not fit the new template, as after a change to the host's network.
-		_, err := d.writeService(ctx, stack.ID, r, c, rollout.Interim(c.Spec, present), lookups{})
+		_, err := d.writeService(ctx, stack.ID, r, c, rollout.Interim(c.Spec, present), Lookups{})
 		isWhole = err != nil
 	}
 	if isWhole {
-		if _, err := d.writeService(ctx, stack.ID, r, c, *c.Spec, lookups{}); err != nil {
+		if _, err := d.writeService(ctx, stack.ID, r, c, *c.Spec, Lookups{}); err != nil {
 			return err
 		}
 	}
@@ -175,26 +175,21 @@ func (d draft) writeService(
 	r *cluster.Rollout,
 	c *cluster.ServiceChange,
 	spec swarm.ServiceSpec,
-	found lookups,
+	found Lookups,
 ) (warnings []string, err error) {
 	if r.IsRollback || len(r.Undo) > 0 {
 		ctx = AsRollback(ctx)
 	}
 
-	spec = withStoredDefaults(*cluster.CloneSpec(&spec))
-	if err := checkServiceSpec(spec, c.Login); err != nil {
+	spec = *cluster.CloneSpec(&spec)
+	if err := CheckServiceSpec(spec, c.Login); err != nil {
 		return nil, err
 	}
 
-	old, exists := findInStack(d.snapshot(), stack, c.Name)
-	if !exists {
-		created, err := d.m.createService(ctx, spec, false, c.Login, found)
-		return created.Warnings, err
-	}
-
-	opts := UpdateOptions{EncodedAuth: c.Login, IfChanged: !c.Repeats, isDeploy: true}
-	opts.followsTag = r.FollowsTags && len(r.Undo) == 0
-	return d.m.updateService(ctx, old.ID, old.Version.Index, spec, opts, found)
+	old, _ := findInStack(d.snapshot(), stack, c.Name)
+	opts := UpdateOptions{EncodedAuth: c.Login, IfChanged: !c.Repeats}
+	opts.FollowsTag = r.FollowsTags && len(r.Undo) == 0
+	return d.m.WriteService(ctx, old, spec, opts, found)
 }
 
 // stop ends a rollout in trouble, or turns it back.
@@ -257,7 +252,7 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 	if hasReturned {
 		spec.TaskTemplate = old.Spec.TaskTemplate
 	}
-	if _, err := d.writeService(ctx, stack.ID, stack.Rollout, c, spec, lookups{}); err != nil || old == nil {
+	if _, err := d.writeService(ctx, stack.ID, stack.Rollout, c, spec, Lookups{}); err != nil || old == nil {
 		return err
 	}
 
@@ -268,8 +263,11 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 		case s.Held == nil && s.Version != old.Version:
 			s.PreviousSpec = nil // as after its own failure_action, no rollback leads to the failed spec
 			if s.JobStatus == nil {
-				s.UpdateStatus = manualRollbackStatus(d.m.Store.Now())
-				s.UpdateStatus.Message = "update rolled back: " + stack.Latest().Service + " has failed"
+				s.UpdateStatus = &swarm.UpdateStatus{
+					State:     swarm.UpdateStateRollbackStarted,
+					Message:   "update rolled back: " + stack.Latest().Service + " has failed",
+					StartedAt: new(d.m.Store.Now()),
+				}
 			}
 		}
 	})

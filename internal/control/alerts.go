@@ -140,7 +140,7 @@ func (c *Control) Silences(ctx context.Context) (active []cluster.Silence, err e
 
 // CreateSilence starts a silence and returns its ID.
 func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (string, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -231,7 +231,7 @@ func (c *Control) writeAlertSettings(ctx context.Context, write func(*store.Tx) 
 }
 
 func (c *Control) writeAtLevel(ctx context.Context, level int, feature string, write func(*store.Tx) error) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

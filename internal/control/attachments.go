@@ -24,7 +24,7 @@ const attachCleanupTimeout = 5 * time.Second
 // Attach attaches a container on the given node to an attachable network and waits for its address. The container's
 // other attachments to that network are released. It must run on the leader.
 func (c *Control) Attach(ctx context.Context, nodeID string, r cluster.AttachRequest) (*cluster.Attachment, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (m *Manager) waitAttached(ctx context.Context, taskID string) (*cluster.Att
 
 // Detach releases attachments of a node's containers, ignoring unknown IDs. It must run on the leader.
 func (c *Control) Detach(ctx context.Context, nodeID string, taskIDs []string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func applyManualScale(s, old *cluster.Service, isDeploy bool, now time.Time) (wa
 	case isDeploy && wasScaling && requested == 1:
 		s.Scale = cmp.Or(s.Scale, &cluster.ScaleStatus{Replicas: old.Replicas()})
 		return ""
-	case isRepeated && s.Spec.Labels[cluster.LabelStack] != "" && !sameSpec(s.Spec, old.Spec):
+	case isRepeated && s.Spec.Labels[cluster.LabelStack] != "" && !SameSpec(s.Spec, old.Spec):
 		// Docker's `stack deploy` cannot be told from a `service update` that also scales.
 		return fmt.Sprintf("service %s keeps its autoscaler's %d replicas: change that with 'shoal service scale'",
 			s.Spec.Name, old.Replicas())

@@ -72,7 +72,7 @@ func (c *Control) PutBackupPlace(
 	create bool,
 	prepare func(cluster.BackupAccess) (cluster.BackupPlaceResult, error),
 ) (result cluster.BackupPlaceResult, err error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return result, err
 	}
@@ -200,7 +200,7 @@ func checkNewBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest) error {
 
 // RemoveBackupPlace forgets a place that no volume uses. The repository stays as it is.
 func (c *Control) RemoveBackupPlace(ctx context.Context, name string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -272,7 +272,7 @@ func checkBackupChange(snap *store.Snapshot, old, next cluster.BackupSettings) e
 
 // BackUpVolume asks a volume's home for a backup now, and returns the request's number. It does not wait.
 func (c *Control) BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (uint64, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return 0, err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/registry"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/registryauth"
 )
@@ -19,7 +20,7 @@ const maxLentLogins = 16
 // on a worker, and to a person who may not deploy the stack.
 func (c *Control) LendToBuild(ctx context.Context, stack string, bases []string) (lent []string) {
 	m := c.manager.Load()
-	if m == nil || checkMayDeploy(ctx, stack) != nil {
+	if m == nil || roles.Require(ctx, roles.Deploy, stack) != nil {
 		return nil
 	}
 

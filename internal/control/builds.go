@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/order"
 )
 
@@ -25,7 +26,7 @@ func (*Control) CheckFiles(ctx context.Context, stack string) error {
 	if stack == "" || len(stack) > maxImageText {
 		return invalidArgument("files need a stack, whose name may have %d bytes", maxImageText)
 	}
-	return checkMayDeploy(ctx, stack)
+	return roles.Require(ctx, roles.Deploy, stack)
 }
 
 // CheckBuild returns an error unless the person in ctx may ask for the build, and reports whether it must be fenced.
@@ -43,7 +44,7 @@ func (c *Control) Builders(ctx context.Context, stack string, constraints []stri
 	if err != nil {
 		return nil, err
 	}
-	if err := checkMayDeploy(ctx, stack); err != nil {
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return nil, err
 	}
 
@@ -71,7 +72,7 @@ func (c *Control) AllowBuilder(ctx context.Context, nodeID, stack, service strin
 	if err != nil {
 		return err
 	}
-	if err := checkMayDeploy(ctx, stack); err != nil {
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return err
 	}
 
@@ -103,7 +104,7 @@ func (c *Control) AllowBuilder(ctx context.Context, nodeID, stack, service strin
 // that node out. It binds admins too, and works without a leader.
 func (c *Control) ConfineBuild(ctx context.Context, nodeID, stack string) (egress string, err error) {
 	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
-	if err := cmp.Or(err, checkMayDeploy(ctx, stack)); err != nil {
+	if err := cmp.Or(err, roles.Require(ctx, roles.Deploy, stack)); err != nil {
 		return "", err
 	}
 

@@ -51,7 +51,7 @@ func hasUpdateState(s *cluster.Service, state swarm.UpdateState) bool {
 // PromoteService lets the update of a service go on from its canaries to all its tasks. If the service is held, that
 // happens when the hold ends. A second promotion changes nothing.
 func (c *Control) PromoteService(ctx context.Context, ref string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -89,10 +89,11 @@ func (c *Control) CanaryProgress(ctx context.Context, ref string) (*cluster.Cana
 		return nil, err
 	}
 
-	return inspectCanaries(visible.To(ctx), snap, s), nil
+	return InspectCanaries(visible.To(ctx), snap, s), nil
 }
 
-func inspectCanaries(view visible.View, snap *store.Snapshot, s *cluster.Service) *cluster.CanaryProgress {
+// InspectCanaries returns what a view shows of a service's canaries, or nil if it has none.
+func InspectCanaries(view visible.View, snap *store.Snapshot, s *cluster.Service) *cluster.CanaryProgress {
 	if s.Canary == nil {
 		return nil
 	}

@@ -157,7 +157,7 @@ func enableConsole(tx *store.Tx, old cluster.Console, spec cluster.ConsoleSpec) 
 // StopConsole stops serving a team's console, ends all sessions and tokens, and discards the CA. It keeps the settings
 // and the people's accounts.
 func (c *Control) StopConsole(ctx context.Context) error {
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if tx.Console() == nil {
 			return nil
 		}

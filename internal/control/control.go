@@ -103,8 +103,8 @@ func (c *Control) Deactivate(reason string) {
 	c.manager.Store(nil)
 }
 
-// activeManager returns the manager, or an Unavailable error if c is inactive.
-func (c *Control) activeManager() (*Manager, error) {
+// ActiveManager returns the manager, or an Unavailable error if c is inactive.
+func (c *Control) ActiveManager() (*Manager, error) {
 	if m := c.manager.Load(); m != nil {
 		return m, nil
 	}
@@ -114,7 +114,7 @@ func (c *Control) activeManager() (*Manager, error) {
 // readSnapshot returns the manager and a snapshot that includes every acknowledged write. See [AllowStale] for the
 // exception.
 func (c *Control) readSnapshot(ctx context.Context) (*Manager, *store.Snapshot, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, nil, err
 	}

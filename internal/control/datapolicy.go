@@ -19,7 +19,7 @@ import (
 // FinishUpgrade raises the swarm's feature level to this version's, which turns on the features that need no request.
 // Managers cannot be downgraded afterwards.
 func (c *Control) FinishUpgrade(ctx context.Context) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func checkZoneSecret(snap *store.Snapshot, spec cluster.DNSZoneSpec) error {
 
 // RemoveDNSZone removes a zone in which the swarm has no records. With force, it leaves them behind.
 func (c *Control) RemoveDNSZone(ctx context.Context, name string, force bool) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

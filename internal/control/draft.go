@@ -23,7 +23,7 @@ type draft struct {
 // inOneGroup lets fn make any number of requests, each with its own checks and audit entries, and commits them as one
 // group. If fn fails, nothing is written. It runs again after a conflict, so it should ask no registry or node.
 func (c *Control) inOneGroup(ctx context.Context, fn func(context.Context, draft) error) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -45,15 +45,15 @@ func (c *Control) inOneGroup(ctx context.Context, fn func(context.Context, draft
 }
 
 func (d draft) onStore(records *store.Store) draft {
-	c := d.withStore(d.m, records, d.m.isFork)
-	return draft{c, c.manager.Load(), d.err}
+	c, m := d.WithStore(d.m, records)
+	return draft{c, m, d.err}
 }
 
 func (d draft) snapshot() *store.Snapshot { return d.m.Store.Snapshot() }
 
 // put makes writes of the swarm's own, which need no role and get no audit entry.
 func (d draft) put(write func(*store.Tx)) {
-	err := d.m.transact(context.Background(), func(tx *store.Tx) error { // it works in memory
+	err := d.m.Update(context.Background(), func(tx *store.Tx) error { // it works in memory
 		write(tx)
 		return nil
 	})

@@ -18,7 +18,7 @@ import (
 
 // EnableEdge enables the edge or replaces its settings. Failed orders are retried at once.
 func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func describeLabelError(s *cluster.Service, err error) string {
 
 // DisableEdge stops the edge and frees its ports. It keeps the settings and certificates.
 func (c *Control) DisableEdge(ctx context.Context) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

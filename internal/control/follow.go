@@ -97,7 +97,7 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		return err
 	}
 
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if err := tx.RequireLevel(spec.Feature().Level, spec.Feature().Name); err != nil {
 			return err
 		}
@@ -116,8 +116,8 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		f, write := cluster.Follow{ID: stack}, store.Create
 		if old, ok := store.Get[*cluster.Follow](tx.Snapshot, stack); ok {
 			f, write = *old, store.PutBoth
-		} else if err := checkRoom[*cluster.Follow](tx, "stacks that follow Git", maxFollows); err != nil {
-			return err
+		} else if tx.Count(cluster.KindFollow) >= maxFollows {
+			return invalidArgument("a swarm can have %d stacks that follow Git: remove one first", maxFollows)
 		}
 
 		status := cluster.FollowStatus{HostKey: spec.HostKey}
@@ -177,7 +177,7 @@ func ownerOf(snap *store.Snapshot, who roles.Person) (cluster.FollowOwner, error
 
 // SyncFollow makes the leader forget what it has tried for a stack, so that it deploys the newest commit.
 func (c *Control) SyncFollow(ctx context.Context, stack string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func (c *Control) SyncFollow(ctx context.Context, stack string) error {
 
 // Unfollow ends a stack's following, and leaves its services as they are.
 func (c *Control) Unfollow(ctx context.Context, stack string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -213,14 +213,4 @@ func (c *Control) Unfollow(ctx context.Context, stack string) error {
 		}
 		return err
 	})
-}
-
-// checkNoFollowUses returns an error if a stack reaches Git, or checks its webhook, with the secret of this name.
-func checkNoFollowUses(snap *store.Snapshot, secret string) error {
-	for f := range store.List[*cluster.Follow](snap) {
-		if f.Spec.Secret == secret || f.Spec.HookSecret == secret {
-			return invalidArgument("secret '%s' is in use to follow Git: see 'shoal stack unfollow %s'", secret, f.ID)
-		}
-	}
-	return nil
 }

@@ -19,11 +19,16 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 		return nil, err
 	}
 
-	return c.withStore(m, m.Store.Fork(), true), nil
+	forked, manager := c.WithStore(m, m.Store.Fork())
+	manager.isFork = true
+	return forked, nil
 }
 
-// withStore returns a Control like c that works on other records.
-func (c *Control) withStore(m *Manager, records *store.Store, isFork bool) *Control {
+// IsFork reports whether m belongs to a dry run, whose writes are never committed; see [Control.Fork].
+func (m *Manager) IsFork() bool { return m.isFork }
+
+// WithStore returns a Control like c and its Manager, which is like m. Both work on other records.
+func (c *Control) WithStore(m *Manager, records *store.Store) (*Control, *Manager) {
 	f := New(c.images)
 	f.Helpers = c.Helpers
 	f.Activate(&Manager{
@@ -38,9 +43,9 @@ func (c *Control) withStore(m *Manager, records *store.Store, isFork bool) *Cont
 		DescribeImage:    m.DescribeImage,
 		DockerPorts:      m.DockerPorts,
 		CheckNetworkName: m.CheckNetworkName,
-		isFork:           isFork,
+		isFork:           m.isFork,
 	})
-	return f
+	return f, f.manager.Load()
 }
 
 // checkDemoteByRecords stands in for [Manager.CheckDemote], which works only on the leader and knows nothing of a

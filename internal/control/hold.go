@@ -78,10 +78,11 @@ func (c *Control) ServiceSteps(ctx context.Context, ref string) (*shoalapi.Steps
 		return nil, err
 	}
 
-	return new(inspectSteps(visible.To(ctx), snap, s)), nil
+	return new(InspectSteps(visible.To(ctx), snap, s)), nil
 }
 
-func inspectSteps(view visible.View, snap *store.Snapshot, s *cluster.Service) shoalapi.Steps {
+// InspectSteps returns what a view shows of a service's pre-start hooks.
+func InspectSteps(view visible.View, snap *store.Snapshot, s *cluster.Service) shoalapi.Steps {
 	_, stack := s.Subject()
 	out := shoalapi.Steps{Held: s.Held != nil}
 	if s.Held != nil && s.Held.Started == 0 {

@@ -108,7 +108,7 @@ func inspectNetwork(n *cluster.Network) apinetwork.Inspect {
 
 // CreateNetwork creates an overlay network and allocates its subnets and VNI.
 func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest) (id string, err error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -232,7 +232,7 @@ func describeTask(ctx context.Context, snap *store.Snapshot, t *cluster.Task) st
 // RemoveNetwork removes a network that no service, task or container uses. Unless prune is set, it waits briefly for
 // containers that have just exited to detach.
 func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

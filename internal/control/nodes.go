@@ -101,7 +101,7 @@ func (m *Manager) inspectNode(n *cluster.Node, stale bool) swarm.Node {
 // UpdateNode replaces a node's labels, availability and role if version is current. A new role takes effect within
 // seconds; see package node.
 func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, spec swarm.NodeSpec) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 // RemoveNode therefore waits for a recent demotion to finish: the other managers may need the node's vote to remove
 // it from the Raft group.
 func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ const (
 
 // StartCommand creates the side task of a one-off command, from the service's template in force, and returns its ID.
 func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi.Command) (task string, err error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -161,7 +161,7 @@ func programOf(command shoalapi.Command) string {
 
 // StopCommand stops the task of a one-off command, unless that has ended.
 func (c *Control) StopCommand(ctx context.Context, task string) error {
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		old, err := findTarget(ctx, tx.Snapshot, "task", task, taskName)
 		switch {
 		case err != nil:

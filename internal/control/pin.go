@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/distribution/reference"
+	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -44,7 +45,7 @@ func (c *Control) pinImage(
 		return err
 	})
 	if err != nil {
-		return errNotPinned(image)
+		return NotPinnedError(image)
 	}
 
 	pinned, err := reference.WithDigest(tagged, di.Descriptor.Digest)
@@ -97,7 +98,8 @@ func needsPin(old *cluster.Service, spec *swarm.ServiceSpec, isRequested bool) b
 	return currentImage(old) != cluster.ImageOf(spec) && (isRequested || wasPinned(old))
 }
 
-func errNotPinned(image string) error {
+// NotPinnedError returns Docker's warning about an image whose digest could not be looked up.
+func NotPinnedError(image string) error {
 	return fmt.Errorf("image %s could not be accessed on a registry to record its digest. "+
 		"Each node will access %[1]s independently, "+
 		"possibly leading to different nodes running different versions of the image", image)
@@ -113,4 +115,23 @@ func hasDigest(image string) bool {
 	named, err := reference.ParseNormalizedNamed(image)
 	_, ok := named.(reference.Digested)
 	return err == nil && ok
+}
+
+// DescribeTag returns an image's digest and platforms, or nil if they are not to be had.
+func (c *Control) DescribeTag(ctx context.Context, image, login string) *registry.DistributionInspect {
+	found, err := c.DescribePushed(ctx, image)
+	if found != nil || err != nil {
+		return found
+	}
+
+	var own *registry.AuthConfig
+	if login != "" {
+		own, _ = authconfig.Decode(login) // validated with the spec
+	}
+
+	_ = c.TryLogins(ctx, image, own, func(auth *registry.AuthConfig) (err error) {
+		found, err = c.images.Distribution(ctx, image, auth)
+		return err
+	})
+	return found
 }

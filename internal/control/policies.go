@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -37,11 +38,11 @@ func (c *Control) Policies(ctx context.Context) ([]shoalapi.Policy, error) {
 // PutPolicy adds a policy, or replaces the one with its pattern. It changes no service.
 func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) error {
 	spec, err := req.Normalized()
-	if err := cmp.Or(checkAdmin(ctx), err); err != nil {
+	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), err); err != nil {
 		return err
 	}
 
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		old, exists := store.Get[*cluster.Policy](tx.Snapshot, spec.Stacks)
 		switch {
 		case exists && reflect.DeepEqual(old.Spec, spec):
@@ -68,11 +69,11 @@ func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) err
 
 // RemovePolicy removes the policy with the pattern. Services keep its settings until their next update.
 func (c *Control) RemovePolicy(ctx context.Context, stacks string) error {
-	if err := checkAdmin(ctx); err != nil {
+	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
 		return err
 	}
 
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		p, ok := store.Get[*cluster.Policy](tx.Snapshot, stacks)
 		if !ok {
 			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("there is no policy %q: see 'shoal policy ls'", stacks))
@@ -86,14 +87,14 @@ func (c *Control) RemovePolicy(ctx context.Context, stacks string) error {
 // admitUpdate brings an updated service under its policy. One that is only scaled down is left as it is, so that
 // making room is always possible and restarts nothing.
 func admitUpdate(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service, opts UpdateOptions) error {
-	if checkMayDeploy(ctx, s.Spec.Labels[cluster.LabelStack]) != nil {
+	if roles.Require(ctx, roles.Deploy, s.Spec.Labels[cluster.LabelStack]) != nil {
 		return nil // the fence refuses the update, and tells nothing of that stack's policy
 	}
 
 	unscaled := s.Spec
 	unscaled.Mode = old.Spec.Mode
 	isDeploy := opts.IfChanged // whose repetition must find nothing left to do
-	if !isDeploy && s.ConcurrentTasks() < old.ConcurrentTasks() && sameSpec(unscaled, old.Spec) {
+	if !isDeploy && s.ConcurrentTasks() < old.ConcurrentTasks() && SameSpec(unscaled, old.Spec) {
 		return nil
 	}
 	return policy.Admit(snap, s)
@@ -101,7 +102,7 @@ func admitUpdate(ctx context.Context, snap *store.Snapshot, s, old *cluster.Serv
 
 // checkQuota is [policy.CheckQuota] for a person who may know the answer. The fence refuses all others.
 func checkQuota(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) error {
-	if checkMayDeploy(ctx, s.Spec.Labels[cluster.LabelStack]) != nil {
+	if roles.Require(ctx, roles.Deploy, s.Spec.Labels[cluster.LabelStack]) != nil {
 		return nil
 	}
 	return policy.CheckQuota(snap, s, old)
@@ -127,7 +128,7 @@ func policyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 	switch p := policy.For(snap, s.Spec.Labels[cluster.LabelStack]); {
 	case p == nil:
 		return []string{fmt.Sprintf("service %s also loses the settings of its former policy", s.Spec.Name)}
-	case !sameSpec(policy.Fill(p, old.Spec), old.Spec):
+	case !SameSpec(policy.Fill(p, old.Spec), old.Spec):
 		return []string{fmt.Sprintf("service %s also gets the settings of policy %s", s.Spec.Name, p.Stacks)}
 	}
 	return nil

@@ -209,11 +209,11 @@ func (d draft) startScrub(ctx context.Context, p *cluster.Preview, of *cluster.S
 		return err
 	}
 	for _, r := range fileReferences(&spec) {
-		*r.id = cmp.Or(*r.id, r.latest(d.snapshot()).id)
+		*r.id = cmp.Or(*r.id, r.latest(d.snapshot()).ID)
 	}
 
 	login := cmp.Or(snap.EncodedLogins(of.ID, original.Image))
-	_, err := d.m.createService(ctx, withStoredDefaults(spec), false, login, lookups{})
+	_, err := d.m.WriteService(ctx, nil, spec, UpdateOptions{EncodedAuth: login}, Lookups{})
 	return err
 }
 

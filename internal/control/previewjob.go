@@ -5,7 +5,6 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -142,7 +141,7 @@ func (d draft) removePreview(ctx context.Context, p *cluster.Preview) error {
 	d.put(func(tx *store.Tx) {
 		deleteAll(tx, listOfStack[*cluster.Volume](snap, p.ID))
 		deleteAll(tx, listOfStack[*cluster.Stack](snap, p.ID))
-		releaseImages(tx, p.ID, removed)
+		ReleaseImages(tx, p.ID, removed)
 		deleteCertificates(tx, p)
 
 		// An admin may have given one of its objects to something else.
@@ -163,37 +162,6 @@ func (d draft) removeServices(ctx context.Context, services []*cluster.Service) 
 		}
 	}
 	return nil
-}
-
-// releaseImages takes a stack's names from the swarm's images, and deletes those that nothing else names or uses. The
-// tasks of its removed services are no users.
-func releaseImages(tx *store.Tx, stack string, removed map[string]bool) {
-	users := tx.ImageUsers()
-	isLeft := func(user string) bool { return !removed[user] }
-	isOthers := func(name string) bool { return !strings.HasPrefix(name, cluster.StackRepository(stack)) }
-
-	for _, old := range slices.Collect(store.List[*cluster.Image](tx.Snapshot)) {
-		img := old.WithNames(isOthers)
-		if len(img.Names) == len(old.Names) || len(img.Names) == 0 && slices.ContainsFunc(users[img.ID], isLeft) {
-			continue
-		}
-
-		for _, name := range slices.DeleteFunc(slices.Clone(old.Names), isOthers) {
-			releaseClaim(tx, cluster.ClaimName(cluster.KindImage, name), img.ID)
-		}
-		if len(img.Names) == 0 {
-			tx.Write(store.Delete(old))
-			continue
-		}
-
-		img.Sources = slices.DeleteFunc(slices.Clone(img.Sources), func(source string) bool {
-			return strings.HasPrefix(source, cluster.ClaimedSource(stack, ""))
-		})
-		if img.Stack == stack {
-			img.Stack = cluster.StackOfImageName(img.Names[0])
-		}
-		tx.Write(store.PutSpec(img))
-	}
 }
 
 func deleteCertificates(tx *store.Tx, p *cluster.Preview) {

@@ -29,7 +29,7 @@ const rehearsalTTL = 15 * time.Minute
 // PreviewRules returns the rules for a stack's previews.
 func (c *Control) PreviewRules(ctx context.Context, parent string) (*cluster.PreviewSpec, error) {
 	_, snap, err := c.readSnapshot(ctx)
-	if err := cmp.Or(checkAdmin(ctx), err); err != nil {
+	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), err); err != nil {
 		return nil, err
 	}
 
@@ -52,11 +52,11 @@ func findPreviewRules(snap *store.Snapshot, parent string) (*cluster.PreviewRule
 
 // SetPreviewRules allows previews of a stack, or replaces their rules.
 func (c *Control) SetPreviewRules(ctx context.Context, parent string, spec cluster.PreviewSpec) error {
-	if err := cmp.Or(checkAdmin(ctx), spec.Normalize(parent)); err != nil {
+	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), spec.Normalize(parent)); err != nil {
 		return err
 	}
 
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if err := checkPreviewRules(tx.Snapshot, parent, spec); err != nil {
 			return err
 		}
@@ -95,9 +95,9 @@ func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.Preview
 
 // RemovePreviewRules ends a stack's previews, and allows no more.
 func (c *Control) RemovePreviewRules(ctx context.Context, parent string) error {
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		rules, err := findPreviewRules(tx.Snapshot, parent)
-		if err := cmp.Or(checkAdmin(ctx), err); err != nil {
+		if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), err); err != nil {
 			return err
 		}
 
@@ -239,7 +239,7 @@ func (d draft) openPreview(ctx context.Context, r shoalapi.PreviewRequest, branc
 		}
 	}
 
-	if d.m.isFork { // a dry run copies nothing, and goes on to the services
+	if d.m.IsFork() { // a dry run copies nothing, and goes on to the services
 		p.State, copies = cluster.PreviewReady, nil
 	}
 
@@ -349,7 +349,7 @@ func checkPreviewRoom(snap *store.Snapshot, rules *cluster.PreviewRules, isRehea
 
 // EndPreview makes the leader remove a preview, with its volumes.
 func (c *Control) EndPreview(ctx context.Context, stack string) error {
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		p, ok := visible.Get[*cluster.Preview](visible.To(ctx), tx.Snapshot, stack)
 		if !ok {
 			return notFound("preview", stack)

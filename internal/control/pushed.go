@@ -35,7 +35,7 @@ type Push struct {
 // PushImage makes a pushed image the swarm's, or adds a name to one that is. The time for which it is kept without a
 // user begins anew.
 func (c *Control) PushImage(ctx context.Context, p Push) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -27,7 +28,7 @@ const (
 
 // RegistryLogins lists the swarm's logins by prefix, without their passwords.
 func (c *Control) RegistryLogins(ctx context.Context) ([]shoalapi.RegistryLogin, error) {
-	if err := checkAdmin(ctx); err != nil {
+	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
 		return nil, err
 	}
 
@@ -66,7 +67,7 @@ func servicesByLogin(snap *store.Snapshot) map[string][]string {
 // PutRegistryLogin adds a login, or replaces the one with its prefix and stack. It tries the login at the registry once
 // nothing else stands in the way, and writes it only if that succeeds.
 func (c *Control) PutRegistryLogin(ctx context.Context, spec cluster.RegistryLoginSpec, password string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -77,7 +78,7 @@ func (c *Control) PutRegistryLogin(ctx context.Context, spec cluster.RegistryLog
 	}
 
 	login := &cluster.RegistryLogin{Spec: spec, Password: password}
-	if err := cmp.Or(checkAdmin(ctx), checkCredentials(login)); err != nil {
+	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), checkCredentials(login)); err != nil {
 		return err
 	}
 
@@ -143,11 +144,11 @@ func (c *Control) RemoveRegistryLogin(
 	spec cluster.RegistryLoginSpec,
 ) (removed shoalapi.RegistryLogin, err error) {
 	spec, err = spec.Normalized()
-	if err := cmp.Or(checkAdmin(ctx), err); err != nil {
+	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), err); err != nil {
 		return removed, err
 	}
 
-	err = c.write(ctx, func(tx *store.Tx) error {
+	err = c.Write(ctx, func(tx *store.Tx) error {
 		l, ok := store.Get[*cluster.RegistryLogin](tx.Snapshot, spec.Key())
 		if !ok {
 			return errNoRegistryLogin(tx.Snapshot, spec)

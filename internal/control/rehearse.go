@@ -13,7 +13,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -48,7 +47,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		names, logins[s.Spec.Name] = append(names, s.Spec.Name), s.Login
 	}
 
-	whole := stackSpecs(d.snapshot(), sub.stack)
+	whole := StackSpecs(d.snapshot(), sub.stack)
 	maps.Copy(whole, all)
 	awaited := whole.Awaited()
 
@@ -88,7 +87,7 @@ func (d draft) postponeAdditions(ctx context.Context, stack string, s *shoalapi.
 
 	plain, whole := s.Spec, s.Spec.TaskTemplate
 	plain.TaskTemplate = *s.Plain
-	plain = withStoredDefaults(*cluster.CloneSpec(&plain))
+	plain = *cluster.CloneSpec(&plain)
 
 	t, c := &plain.TaskTemplate, plain.TaskTemplate.ContainerSpec
 	c.Image, c.Secrets, c.Configs = whole.ContainerSpec.Image, whole.ContainerSpec.Secrets, whole.ContainerSpec.Configs
@@ -97,12 +96,8 @@ func (d draft) postponeAdditions(ctx context.Context, stack string, s *shoalapi.
 		t.Placement.Platforms = whole.Placement.Platforms
 	}
 
-	if checkServiceSpec(plain, "") == nil && resolveNetworks(ctx, snap, &plain, old) == nil {
-		filled := policy.Fill(policy.For(snap, stack), plain)
-		filled.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, filled.TaskTemplate)
-		if cluster.SameTasks(&filled, &old.Spec) {
-			s.Spec = plain
-		}
+	if resolved, ok := KeepsTasks(ctx, snap, old, plain); ok {
+		s.Spec = resolved
 	}
 }
 
@@ -240,7 +235,7 @@ func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (se
 		}
 
 		isBusy := status.IsUpdating(&s.Service) || c.IsAwaited && !hold.HasCompleted(snap, s)
-		if isBusy || c.Repeats || c.Before != nil || !sameSpec(*c.Spec, s.Spec) {
+		if isBusy || c.Repeats || c.Before != nil || !SameSpec(*c.Spec, s.Spec) {
 			return false
 		}
 

@@ -16,36 +16,38 @@ import (
 // maxRetired is the number of replaced contents that a secret or config remembers.
 const maxRetired = 32
 
-// fileVersion is what versions of secrets and of configs have in common.
-type fileVersion struct {
+// FileVersion is what versions of secrets and of configs have in common.
+type FileVersion struct {
 	cluster.Versioned
-	kind, id, name string
-	data           []byte // nil for a secret that a driver provides
+	ID string
+
+	kind, name string
+	data       []byte // nil for a secret that a driver provides
 }
 
-func secretVersion(snap *store.Snapshot, s *cluster.Secret) fileVersion {
-	v := fileVersion{Versioned: s.Versioned, kind: "secret"}
-	v.id, v.name = s.ID, s.BaseName(s.Spec.Name)
+func secretVersion(snap *store.Snapshot, s *cluster.Secret) FileVersion {
+	v := FileVersion{Versioned: s.Versioned, kind: "secret"}
+	v.ID, v.name = s.ID, s.BaseName(s.Spec.Name)
 	if stored, ok := store.Get[*cluster.SecretData](snap, s.ID); ok {
 		v.data = stored.Data
 	}
 	return v
 }
 
-func configVersion(c *cluster.Config) fileVersion {
-	v := fileVersion{Versioned: c.Versioned, kind: "config"}
-	v.id, v.name, v.data = c.ID, c.BaseName(c.Spec.Name), c.Spec.Data
+func configVersion(c *cluster.Config) FileVersion {
+	v := FileVersion{Versioned: c.Versioned, kind: "config"}
+	v.ID, v.name, v.data = c.ID, c.BaseName(c.Spec.Name), c.Spec.Data
 	return v
 }
 
 // digest identifies a content of v. With the name in it, equal values of two secrets do not show.
-func (v fileVersion) digest(data []byte) string {
+func (v FileVersion) digest(data []byte) string {
 	sum := sha256.Sum256(slices.Concat([]byte(v.name+"\x00"), data))
 	return hex.EncodeToString(sum[:16])
 }
 
 // nextLineage returns the lineage of the version with the given content that supersedes v.
-func (v fileVersion) nextLineage(snap *store.Snapshot, madeBy string, data []byte) cluster.Lineage {
+func (v FileVersion) nextLineage(snap *store.Snapshot, madeBy string, data []byte) cluster.Lineage {
 	if !snap.ManagersSupport(cluster.Level4) {
 		return cluster.Lineage{}
 	}
@@ -74,46 +76,52 @@ func confirmByDeploy(l *cluster.Lineage, labels map[string]string, data []byte) 
 }
 
 // retiredDigests returns the digests of the contents that rotations have replaced, up to the latest version v.
-func (v fileVersion) retiredDigests(snap *store.Snapshot) []string {
+func (v FileVersion) retiredDigests(snap *store.Snapshot) []string {
 	if v.Lineage.MadeBy != "" || v.VersionNumber() == 1 {
 		return slices.Clone(v.Lineage.Retired)
 	}
 
 	// Without a lineage, the revisions of its stack tell: a deploy would have saved one that keeps v.
-	var deployed fileVersion
+	var deployed FileVersion
 	for c := range store.List[*cluster.Config](snap) {
 		for id := range c.KeptIDs() {
-			kept := findVersion(snap, id)
+			kept := FindVersion(snap, id)
 			if kept.kind == v.kind && kept.name == v.name && kept.Number >= deployed.Number {
 				deployed = kept
 			}
 		}
 	}
-	if deployed.id == "" || bytes.Equal(deployed.data, v.data) {
+	if deployed.ID == "" || bytes.Equal(deployed.data, v.data) {
 		return nil
 	}
 
 	return []string{v.digest(deployed.data)}
 }
 
-// findVersion returns the secret or config with the given ID, or the zero value.
-func findVersion(snap *store.Snapshot, id string) fileVersion {
+// FindVersion returns the secret or config with the given ID, or the zero value.
+func FindVersion(snap *store.Snapshot, id string) FileVersion {
 	if s, ok := store.Get[*cluster.Secret](snap, id); ok {
 		return secretVersion(snap, s)
 	}
 	if c, ok := store.Get[*cluster.Config](snap, id); ok {
 		return configVersion(c)
 	}
-	return fileVersion{}
+	return FileVersion{}
 }
 
 // hasRetired reports whether a rotation has replaced the content, up to the latest version v.
-func (v fileVersion) hasRetired(snap *store.Snapshot, data []byte) bool {
+func (v FileVersion) hasRetired(snap *store.Snapshot, data []byte) bool {
 	return data != nil && slices.Contains(v.retiredDigests(snap), v.digest(data))
 }
 
+// HasRotatedOut reports whether a rotation has replaced the content of an earlier version, up to the latest version v.
+func (v FileVersion) HasRotatedOut(snap *store.Snapshot, earlier FileVersion) bool {
+	isRotation := v.Lineage.MadeBy == cluster.MadeByRotate && !bytes.Equal(v.data, earlier.data)
+	return isRotation || v.hasRetired(snap, earlier.data)
+}
+
 // checkRedeploy returns an error unless an update with these labels and content may supersede v, which has oldLabels.
-func (v fileVersion) checkRedeploy(snap *store.Snapshot, oldLabels, labels map[string]string, data []byte) error {
+func (v FileVersion) checkRedeploy(snap *store.Snapshot, oldLabels, labels map[string]string, data []byte) error {
 	if !isStackRedeploy(oldLabels, labels, v.Versioned) {
 		return errOnlyLabels()
 	}

@@ -91,7 +91,7 @@ func hasSpecOf(snap *store.Snapshot, r cluster.Revision, spec *swarm.ServiceSpec
 		s = cluster.CloneSpec(s)
 		for _, ref := range fileReferences(s) {
 			if latest := ref.latest(snap); latest.Lineage.MadeBy == cluster.MadeByRotate {
-				*ref.id = latest.id
+				*ref.id = latest.ID
 			}
 		}
 		if cluster.Autoscales(s) {
@@ -101,7 +101,7 @@ func hasSpecOf(snap *store.Snapshot, r cluster.Revision, spec *swarm.ServiceSpec
 	}
 
 	kept, ok := r.Services[spec.Name]
-	return ok && sameSpec(neutral(&kept), neutral(spec))
+	return ok && SameSpec(neutral(&kept), neutral(spec))
 }
 
 // listOutcomes returns an outcome for each of a stack's revisions, oldest first. It infers those that the record lacks.
@@ -145,7 +145,7 @@ func hasMissed(snap *store.Snapshot, stack string, r cluster.Revision) bool {
 		}
 
 		isHeld := s.KeepsPrevious() && s.UpdateStatus != nil
-		return isHeld || hasUpdateState(s, swarm.UpdateStatePaused) && !runsSpec(snap, s)
+		return isHeld || status.HasUpdateState(&s.Service, swarm.UpdateStatePaused) && !runsSpec(snap, s)
 	})
 }
 
@@ -209,7 +209,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	stack.Outcomes = listOutcomes(snap, stack)
 	if config, ok := store.Get[*cluster.Config](snap, stack.Latest().ID); ok {
 		latest := readRevision(config)
-		if maps.EqualFunc(latest.Services, r.Services, sameSpec) {
+		if maps.EqualFunc(latest.Services, r.Services, SameSpec) {
 			return false, nil
 		}
 

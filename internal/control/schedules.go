@@ -33,7 +33,7 @@ func startNextRun(s *cluster.Service, now time.Time) {
 // RunService runs a job now, regardless of its schedule, and returns the run number. It fails if a run is active and
 // the schedule's concurrency policy forbids replacing it.
 func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return 0, err
 	}

@@ -111,7 +111,7 @@ func (c *Control) Config(ctx context.Context, ref string) (*swarm.Config, error)
 
 // CreateSecret creates a secret and returns its ID.
 func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (string, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -152,7 +152,7 @@ func createSecretData(tx *store.Tx, id string, spec swarm.SecretSpec) {
 
 // CreateConfig creates a config and returns its ID.
 func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (string, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -189,7 +189,7 @@ func errOnlyLabels() error { return invalidArgument("only updates to Labels are 
 // As in Docker, a different payload is rejected, with one exception: redeploying the secret's own stack creates a new
 // version, unless a rotation has replaced that payload. The deploy then updates the services itself.
 func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 
 // UpdateConfig replaces a config's labels if version is current. It treats new data as [Control.UpdateSecret] does.
 func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, spec swarm.ConfigSpec) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 
 // RemoveSecret removes a secret and its payload, unless a service uses it.
 func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -317,7 +317,7 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 
 // RemoveConfig removes a config that no service uses.
 func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -430,4 +430,14 @@ func touchNameClaims(tx *store.Tx, kind cluster.Kind, names map[string]string) {
 			tx.Write(store.PutSpec(cl.Clone()))
 		}
 	}
+}
+
+// checkNoFollowUses returns an error if a stack reaches Git, or checks its webhook, with the secret of this name.
+func checkNoFollowUses(snap *store.Snapshot, secret string) error {
+	for f := range store.List[*cluster.Follow](snap) {
+		if f.Spec.Secret == secret || f.Spec.HookSecret == secret {
+			return invalidArgument("secret '%s' is in use to follow Git: see 'shoal stack unfollow %s'", secret, f.ID)
+		}
+	}
+	return nil
 }

@@ -187,3 +187,34 @@ func shareLocalImage(tx *store.Tx, l localImage, isNewToService bool) (notice st
 	}
 	return notice, putImage(tx, l.record, time.Time{})
 }
+
+// ReleaseImages takes a stack's names from the swarm's images, and deletes those that nothing else names or uses. The
+// tasks of its removed services are no users.
+func ReleaseImages(tx *store.Tx, stack string, removed map[string]bool) {
+	users := tx.ImageUsers()
+	isLeft := func(user string) bool { return !removed[user] }
+	isOthers := func(name string) bool { return !strings.HasPrefix(name, cluster.StackRepository(stack)) }
+
+	for _, old := range slices.Collect(store.List[*cluster.Image](tx.Snapshot)) {
+		img := old.WithNames(isOthers)
+		if len(img.Names) == len(old.Names) || len(img.Names) == 0 && slices.ContainsFunc(users[img.ID], isLeft) {
+			continue
+		}
+
+		for _, name := range slices.DeleteFunc(slices.Clone(old.Names), isOthers) {
+			releaseClaim(tx, cluster.ClaimName(cluster.KindImage, name), img.ID)
+		}
+		if len(img.Names) == 0 {
+			tx.Write(store.Delete(old))
+			continue
+		}
+
+		img.Sources = slices.DeleteFunc(slices.Clone(img.Sources), func(source string) bool {
+			return strings.HasPrefix(source, cluster.ClaimedSource(stack, ""))
+		})
+		if img.Stack == stack {
+			img.Stack = cluster.StackOfImageName(img.Names[0])
+		}
+		tx.Write(store.PutSpec(img))
+	}
+}

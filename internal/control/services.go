@@ -88,7 +88,7 @@ func (c *Control) CreateService(
 	auth string,
 	queryRegistry bool,
 ) (*swarm.ServiceCreateResponse, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, err
 	}
@@ -99,33 +99,36 @@ func (c *Control) CreateService(
 	}
 
 	spec = withStoredDefaults(spec)
-	if err := checkServiceSpec(spec, auth); err != nil {
+	if err := CheckServiceSpec(spec, auth); err != nil {
 		return nil, err
 	}
 
-	found, err := c.lookUp(ctx, m, nil, &spec, auth, queryRegistry)
+	found, err := c.LookUp(ctx, m, nil, &spec, auth, queryRegistry)
 	if err != nil {
 		return nil, err
 	}
 	return m.createService(ctx, spec, unnamed, auth, found)
 }
 
-// lookups holds what registries and nodes have said about a spec. A transaction cannot ask them.
-type lookups struct {
+// Lookups holds what registries and nodes have said about a spec. A transaction cannot ask them.
+type Lookups struct {
 	local         []localImage
 	warnings      []string
 	takenByDocker error // reported after the errors that take no question to nodes
 }
 
-// lookUp pins the image of spec, if that is called for, and asks all else that its write needs. old may be nil.
-func (c *Control) lookUp(
+// HasLocalImages reports whether the spec names an image that only a manager has, which its write shares.
+func (l Lookups) HasLocalImages() bool { return len(l.local) > 0 }
+
+// LookUp pins the image of spec, if that is called for, and asks all else that its write needs. old may be nil.
+func (c *Control) LookUp(
 	ctx context.Context,
 	m *Manager,
 	old *cluster.Service,
 	spec *swarm.ServiceSpec,
 	auth string,
 	queryRegistry bool,
-) (found lookups, err error) {
+) (found Lookups, err error) {
 	id := cmp.Or(old, &cluster.Service{}).ID
 	found.local = m.findLocalImages(ctx, spec)
 	if needsPin(old, spec, queryRegistry) {
@@ -147,7 +150,7 @@ func (m *Manager) createService(
 	spec swarm.ServiceSpec,
 	unnamed bool,
 	auth string,
-	found lookups,
+	found Lookups,
 ) (out *swarm.ServiceCreateResponse, err error) {
 	out = &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: append([]string{}, found.warnings...)}
 	s := &cluster.Service{}
@@ -250,7 +253,9 @@ func (m *Manager) createService(
 	return out, nil
 }
 
-func checkServiceSpec(spec swarm.ServiceSpec, auth string) error {
+// CheckServiceSpec makes the checks of a spec and its X-Registry-Auth header that need no cluster state.
+func CheckServiceSpec(spec swarm.ServiceSpec, auth string) error {
+	spec = withStoredDefaults(spec)
 	if err := cluster.ValidateServiceSpec(spec); err != nil {
 		return err
 	}
@@ -336,7 +341,7 @@ func portProtocol(p swarm.PortConfig) string {
 
 // RemoveService removes a service and releases its name and ports. The planners stop its tasks.
 func (c *Control) RemoveService(ctx context.Context, ref string) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

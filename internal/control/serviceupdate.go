@@ -24,9 +24,10 @@ type UpdateOptions struct {
 	QueryRegistry    bool
 	// IfChanged leaves a service that has the spec already as it is: no job runs, and no paused update resumes.
 	IfChanged bool
+	// FollowsTag marks an automatic image update, for which no registry or node is asked.
+	FollowsTag bool
 
-	followsTag bool // see [Control.FollowTags]
-	isDeploy   bool // see applyManualScale
+	isDeploy bool // see applyManualScale
 }
 
 // UpdateService replaces a service's spec if version is current.
@@ -37,7 +38,7 @@ func (c *Control) UpdateService(
 	spec swarm.ServiceSpec,
 	opts UpdateOptions,
 ) (*swarm.ServiceUpdateResponse, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, err
 	}
@@ -52,10 +53,10 @@ func (c *Control) UpdateService(
 		}
 	}
 
-	opts.isDeploy = opts.IfChanged || opts.followsTag || omitsReplicas(spec)
+	opts.isDeploy = opts.IfChanged || opts.FollowsTag || omitsReplicas(spec)
 	if !rollback {
 		spec = withStoredDefaults(spec)
-		if err := checkServiceSpec(spec, opts.EncodedAuth); err != nil {
+		if err := CheckServiceSpec(spec, opts.EncodedAuth); err != nil {
 			return nil, err
 		}
 	}
@@ -65,13 +66,13 @@ func (c *Control) UpdateService(
 		old = nil
 	}
 
-	var found lookups
+	var found Lookups
 	switch {
 	case rollback && old != nil && old.PreviousSpec != nil:
 		found.takenByDocker = m.checkClearOfDocker(ctx, *old.PreviousSpec, old)
-	case rollback, opts.followsTag: // a check acts as an admin, on a spec that an operator may have written
+	case rollback, opts.FollowsTag: // a check acts as an admin, on a spec that an operator may have written
 	default:
-		found, err = c.lookUp(ctx, m, old, &spec, opts.EncodedAuth, opts.QueryRegistry && old != nil)
+		found, err = c.LookUp(ctx, m, old, &spec, opts.EncodedAuth, opts.QueryRegistry && old != nil)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +89,7 @@ func (m *Manager) updateService(
 	version uint64,
 	spec swarm.ServiceSpec,
 	opts UpdateOptions,
-	found lookups,
+	found Lookups,
 ) (warnings []string, err error) {
 	rollback := opts.Rollback == "previous"
 	err = m.Update(ctx, func(tx *store.Tx) error {
@@ -165,7 +166,7 @@ func (m *Manager) updateService(
 			return err
 		}
 
-		isUnchanged := opts.IfChanged && !rollback && sameSpec(s.Spec, prev)
+		isUnchanged := opts.IfChanged && !rollback && SameSpec(s.Spec, prev)
 		if !isUnchanged { // this check writes
 			if err := checkFileReferences(ctx, tx, &s.Spec, old); err != nil {
 				return err
@@ -225,7 +226,7 @@ func (m *Manager) updateService(
 		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
 
 		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
-		if rollback || old.PreviousSpec == nil || !sameSpec(s.Spec, prev) {
+		if rollback || old.PreviousSpec == nil || !SameSpec(s.Spec, prev) {
 			s.PreviousSpec = &prev
 		}
 
@@ -243,7 +244,7 @@ func (m *Manager) updateService(
 // rollout if tasks are outdated. A changed endpoint may outdate none, but in Docker it does, so scripts wait for the
 // status "completed". The planner sets that as soon as it finds nothing to replace.
 func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.UpdateStatus {
-	if sameSpec(swarm.ServiceSpec{EndpointSpec: from.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: to.EndpointSpec}) {
+	if SameSpec(swarm.ServiceSpec{EndpointSpec: from.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: to.EndpointSpec}) {
 		return nil
 	}
 
@@ -252,11 +253,11 @@ func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.Updat
 
 // sameTemplate reports whether two task templates are equal once defaults are filled in.
 func sameTemplate(a, b swarm.TaskSpec) bool {
-	return sameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
+	return SameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
 }
 
-// sameSpec reports whether two specs are equal once defaults are filled in.
-func sameSpec(a, b swarm.ServiceSpec) bool {
+// SameSpec reports whether two specs are equal once defaults are filled in.
+func SameSpec(a, b swarm.ServiceSpec) bool {
 	setAllDefaults(&a)
 	setAllDefaults(&b)
 	x, errX := store.Marshal(a)

@@ -21,7 +21,7 @@ const maxSessions = 20
 // SignIn creates a session. It fails if what the person was checked against has changed since. A new password
 // ends their other sessions.
 func (c *Control) SignIn(ctx context.Context, r cluster.SignIn) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (c *Control) EndSessions(ctx context.Context, r cluster.AccountRequest) err
 		return invalidArgument("a token cannot sign in again: run 'shoal token rm %s'", tokenName(id))
 	}
 
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		ended := deleteSessions(tx, func(s *cluster.Session) bool {
 			named := s.ID == r.Name || strings.EqualFold(s.Name, r.Name) || slices.Contains(s.Accounts, id)
 			return named && !s.IsToken()

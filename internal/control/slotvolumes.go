@@ -21,25 +21,25 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// imageVolumes holds the paths that a service's image declares as volumes.
-type imageVolumes struct {
-	paths []string
-	// isUnknown means that the image could not be read. paths then has those of the service's present image.
-	isUnknown bool
+// ImageVolumes holds the paths that a service's image declares as volumes.
+type ImageVolumes struct {
+	Paths []string
+	// IsUnknown means that the image could not be read. Paths then has those of the service's present image.
+	IsUnknown bool
 }
 
-// findImageVolumes asks a node that has a service's image, or else its registry. old may be nil.
-func (c *Control) findImageVolumes(
+// FindImageVolumes asks a node that has a service's image, or else its registry. old may be nil.
+func (c *Control) FindImageVolumes(
 	ctx context.Context,
 	m *Manager,
 	s *shoalapi.SubmittedService,
 	old *cluster.Service,
-	found lookups,
-) (present imageVolumes) {
+	found Lookups,
+) (present ImageVolumes) {
 	image, snap := cluster.ImageOf(&s.Spec), m.Store.Snapshot()
 	hasImage := old != nil && currentImage(old) == image
 	if old != nil {
-		present.paths = cluster.SlotVolumePaths(old.Spec.Name, &old.Spec.TaskTemplate)
+		present.Paths = cluster.SlotVolumePaths(old.Spec.Name, &old.Spec.TaskTemplate)
 	}
 
 	// An unchanged service stays so, whoever answers today.
@@ -67,7 +67,7 @@ func (c *Control) findImageVolumes(
 	for _, id := range nodes {
 		if n, ok := snap.Node(id); ok && n.FeatureLevel() >= cluster.Level5 {
 			if stored, err := m.findImageOn(ctx, n, ref); err == nil {
-				return imageVolumes{paths: stored.Volumes}
+				return ImageVolumes{Paths: stored.Volumes}
 			}
 		}
 	}
@@ -75,11 +75,11 @@ func (c *Control) findImageVolumes(
 	if !cluster.IsSwarmImage(image) {
 		logins := loginsForSpec(snap, cmp.Or(old, &cluster.Service{}).ID, &s.Spec, image, s.Login)
 		if paths, err := c.fetchImageVolumes(ctx, image, logins); err == nil {
-			return imageVolumes{paths: paths}
+			return ImageVolumes{Paths: paths}
 		}
 	}
 
-	present.isUnknown = !m.isFork || !cluster.IsSwarmImage(image) // a plan builds nothing
+	present.IsUnknown = !m.isFork || !cluster.IsSwarmImage(image) // a plan builds nothing
 	return present
 }
 
@@ -110,7 +110,7 @@ func namedTargets(spec *swarm.ServiceSpec) (targets []string) {
 
 // addSlotVolumes gives the services of a deploy their slot volumes. Their tasks then wait for the data's node, so a
 // stack without the corrections is only told. declared has an element for each service.
-func (s *submission) addSlotVolumes(declared []imageVolumes) {
+func (s *submission) addSlotVolumes(declared []ImageVolumes) {
 	var unread, unfollowed, shields []string
 	for i := range s.Services {
 		spec := &s.Services[i].Spec
@@ -119,7 +119,7 @@ func (s *submission) addSlotVolumes(declared []imageVolumes) {
 		}
 
 		c := spec.TaskTemplate.ContainerSpec
-		mounts := cluster.WithSlotVolumes(spec.Name, s.stack, c, declared[i].paths)
+		mounts := cluster.WithSlotVolumes(spec.Name, s.stack, c, declared[i].Paths)
 		for _, m := range mounts {
 			if cluster.MayShieldData(c, m.Target) {
 				shields = append(shields, m.Target+" of "+spec.Name)
@@ -128,7 +128,7 @@ func (s *submission) addSlotVolumes(declared []imageVolumes) {
 
 		if cluster.IsCorrected(spec.Labels) {
 			c.Mounts = mounts
-			if declared[i].isUnknown {
+			if declared[i].IsUnknown {
 				unread = append(unread, spec.Name)
 			}
 			continue
@@ -174,7 +174,7 @@ func checkAdoption(snap *store.Snapshot, s, old *cluster.Service) error {
 
 // inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.
 func (s *submission) inheritSlotVolumes(snap *store.Snapshot) error {
-	all := stackSpecs(snap, s.stack)
+	all := StackSpecs(snap, s.stack)
 	maps.Copy(all, s.specs())
 
 	for _, service := range s.Services {

@@ -11,7 +11,7 @@ import (
 // An operator can make a stack grow to these bounds. Every manager keeps all records in its memory, so without them a
 // pipeline in a loop would leave a swarm that no manager can load.
 const (
-	maxStackRecords = 2000 // services, networks, secrets and configs, with their versions
+	MaxStackRecords = 2000 // services, networks, secrets and configs, with their versions
 	maxStackBytes   = 128 << 20
 )
 
@@ -103,9 +103,9 @@ func checkStackLimits(snap *store.Snapshot, e store.Event) error {
 
 	maxTaskBytes := cluster.MaxTaskBytes(snap.Swarm(), store.List[*cluster.Node](snap))
 	switch {
-	case after.records > before.records && total.records > maxStackRecords:
+	case after.records > before.records && total.records > MaxStackRecords:
 		return refusal("an operator can give stack %s %d services, networks, secrets and configs: "+
-			"remove some, or ask an admin", stack, maxStackRecords)
+			"remove some, or ask an admin", stack, MaxStackRecords)
 	case after.bytes > before.bytes && total.bytes > maxStackBytes:
 		return refusal("an operator can give stack %s %d MiB of specs, secrets and configs: "+
 			"remove some, or ask an admin", stack, maxStackBytes>>20)

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 )
@@ -24,10 +24,10 @@ func (c *Control) RollBackStack(ctx context.Context, stack string, r shoalapi.Ro
 	if err != nil {
 		return nil, err
 	}
-	if err := checkMayDeploy(ctx, stack); err != nil {
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return nil, err
 	}
-	if r.IsExact && !m.isFork {
+	if r.IsExact && !m.IsFork() {
 		return nil, invalidArgument("IsExact is only for a dry run")
 	}
 
@@ -93,17 +93,16 @@ func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Conf
 
 // chooseVersion returns the ID for a revision's reference: its own, unless that is gone or a rotation has come since.
 func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isExact bool) string {
-	switch kept, latest := findVersion(snap, *ref.id), ref.latest(snap); {
-	case latest.id == "" || latest.id == kept.id: // the service's write refuses one that is missing
-	case kept.id == "":
+	switch kept, latest := FindVersion(snap, *ref.id), ref.latest(snap); {
+	case latest.ID == "" || latest.ID == kept.ID: // the service's write refuses one that is missing
+	case kept.ID == "":
 		s.warn("%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
-		return latest.id
+		return latest.ID
 	case isExact:
-	case latest.hasRetired(snap, kept.data),
-		latest.Lineage.MadeBy == cluster.MadeByRotate && !bytes.Equal(latest.data, kept.data):
+	case latest.HasRotatedOut(snap, kept):
 		s.warn("%[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the revision's version %[4]d: "+
 			"to go back, rotate it to the old value", ref.kind, ref.name, latest.VersionNumber(), kept.VersionNumber())
-		return latest.id
+		return latest.ID
 	default:
 		s.act("Restoring version %d of %s %s", kept.VersionNumber(), ref.kind, ref.name)
 	}
@@ -114,7 +113,7 @@ func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isEx
 // migration must not meet newer tables.
 func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSpec) {
 	old, exists := findInStack(snap, s.stack, spec.Name)
-	if exists && sameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && hold.HasCompleted(snap, old) {
+	if exists && SameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && hold.HasCompleted(snap, old) {
 		return
 	}
 

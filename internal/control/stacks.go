@@ -68,8 +68,8 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 			Reason:   verdict.Reason,
 			Revision: findRevisionOf(snap, s, outcomes, revisions),
 			Ports:    s.Endpoint.Ports,
-			Steps:    inspectSteps(reader, snap, s),
-			Canary:   inspectCanaries(reader, snap, s),
+			Steps:    InspectSteps(reader, snap, s),
+			Canary:   InspectCanaries(reader, snap, s),
 		})
 	}
 
@@ -116,12 +116,4 @@ func addWaits(services []shoalapi.StackService, r *cluster.Rollout, view *rollou
 	}
 	slices.SortFunc(services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
 	return services
-}
-
-func stackSpecs(snap *store.Snapshot, stack string) rollout.Specs {
-	specs := rollout.Specs{}
-	for _, s := range snap.StackServices(stack) {
-		specs[s.Spec.Name] = s.Spec
-	}
-	return specs
 }

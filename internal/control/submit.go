@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
@@ -31,7 +30,7 @@ type submission struct {
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
 
-	lookups map[string]lookups // by service
+	lookups map[string]Lookups // by service
 	out     shoalapi.Submitted
 }
 
@@ -112,15 +111,15 @@ func (c *Control) submit(ctx context.Context, sub *submission) (*shoalapi.Submit
 
 // check refuses what no state of the stack would make acceptable.
 func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
-	if err := checkMayDeploy(ctx, s.stack); err != nil {
+	if err := roles.Require(ctx, roles.Deploy, s.stack); err != nil {
 		return err
 	}
 	if !takesSubmissions(snap) {
 		return refusal("the swarm takes a stack as a whole only after its upgrade: run 'shoal swarm finish-upgrade'")
 	}
-	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > maxStackRecords {
+	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > MaxStackRecords {
 		return invalidArgument("stack %s has %d services, networks, secrets and configs, and a deploy may have %d: "+
-			"split it", s.stack, n, maxStackRecords)
+			"split it", s.stack, n, MaxStackRecords)
 	}
 
 	for _, guard := range s.Allow {
@@ -166,7 +165,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	if !d.m.isFork {
+	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
 	}
 	if err := d.storeObjects(ctx, sub); err != nil {
@@ -174,7 +173,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	}
 
 	rehearsal := d
-	if !d.m.isFork {
+	if !d.m.IsFork() {
 		rehearsal = d.onStore(d.m.Store.Fork())
 	}
 
@@ -190,7 +189,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	rollout.Order(r, revision.Services)
 	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
 
-	if d.m.isFork {
+	if d.m.IsFork() {
 		_, _, err := revision.Config(sub.stack, 0)
 		return err
 	}
@@ -203,7 +202,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 func (s *submission) checkNumber(snap *store.Snapshot) error {
 	for _, read := range s.plannedOn {
 		if now, ok := store.Get[*cluster.Service](snap, read.ID); !ok || now.Version != read.Version {
-			return errOutOfSequence()
+			return errdefs.ErrUnknown.WithMessage("update out of sequence")
 		}
 	}
 
@@ -252,7 +251,7 @@ func (s *submission) checkRisks(snap *store.Snapshot) error {
 // the settled services. It also makes the group conflict with a rotation or removal of what the changes refer to.
 func (d draft) reserve(ctx context.Context, sub *submission, r *cluster.Rollout, settled []*cluster.ServiceChange) error {
 	for _, c := range settled {
-		if l := sub.lookups[c.Name]; c.Login != "" || len(l.local) > 0 {
+		if l := sub.lookups[c.Name]; c.Login != "" || l.HasLocalImages() {
 			if _, err := d.writeService(ctx, sub.stack, r, c, *c.Spec, l); err != nil {
 				return err
 			}
@@ -264,19 +263,7 @@ func (d draft) reserve(ctx context.Context, sub *submission, r *cluster.Rollout,
 			continue
 		}
 
-		err := d.m.Update(ctx, func(tx *store.Tx) error {
-			if cluster.IsSwarmImage(cluster.ImageOf(c.Spec)) || holdsOwnToken(tx.Snapshot, c.Login) {
-				c.Login = "" // see storeCredentials
-			}
-
-			old, _ := store.Get[*cluster.Service](tx.Snapshot, c.ID)
-			s := &cluster.Service{Service: swarm.Service{Spec: *c.Spec}}
-			if _, err := d.m.useImages(ctx, tx, s, old, sub.lookups[c.Name].local); err != nil {
-				return err
-			}
-			return checkFileReferences(ctx, tx, c.Spec, old)
-		})
-		if err != nil {
+		if err := d.m.ReserveChange(ctx, c, sub.lookups[c.Name]); err != nil {
 			return err
 		}
 	}

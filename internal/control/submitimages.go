@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/distribution/reference"
-	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
@@ -20,7 +20,7 @@ const (
 	// maxLookups limits the services of a submission about which registries and nodes are asked at a time.
 	maxLookups = 8
 	// pinningTimeout bounds the lookups of all digests of a submission, and leaves its request time for the write.
-	pinningTimeout = 3 * registryTimeout
+	pinningTimeout = 30 * time.Second
 )
 
 // lookUpServices validates the services of a submission, and asks registries and nodes all that their writes need.
@@ -40,7 +40,7 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 		for _, r := range fileReferences(&s.Spec) {
 			*r.id = cmp.Or(*r.id, r.name)
 		}
-		if err := checkServiceSpec(withStoredDefaults(s.Spec), s.Login); err != nil {
+		if err := CheckServiceSpec(s.Spec, s.Login); err != nil {
 			return failed(i, err)
 		}
 	}
@@ -51,24 +51,24 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 		c.pinImages(ctx, sub, olds)
 	}
 
-	found, errs := make([]lookups, len(olds)), make([]error, len(olds))
-	declared := make([]imageVolumes, len(olds))
+	found, errs := make([]Lookups, len(olds)), make([]error, len(olds))
+	declared := make([]ImageVolumes, len(olds))
 
 	var asking errgroup.Group
 	asking.SetLimit(maxLookups)
 	for i, old := range olds {
 		asking.Go(func() error {
 			s := &sub.Services[i]
-			found[i], errs[i] = c.lookUp(ctx, m, old, &s.Spec, s.Login, false)
+			found[i], errs[i] = c.LookUp(ctx, m, old, &s.Spec, s.Login, false)
 			if errs[i] == nil && sub.isDeploy() && cluster.WantsSlotVolumes(&s.Spec) {
-				declared[i] = c.findImageVolumes(ctx, m, s, old, found[i])
+				declared[i] = c.FindImageVolumes(ctx, m, s, old, found[i])
 			}
 			return nil
 		})
 	}
 	_ = asking.Wait() // errs keeps the order of the services
 
-	sub.lookups = map[string]lookups{}
+	sub.lookups = map[string]Lookups{}
 	for i, old := range olds {
 		if errs[i] != nil {
 			return failed(i, errs[i])
@@ -105,7 +105,7 @@ func (c *Control) pinImages(ctx context.Context, sub *submission, olds []*cluste
 		}
 
 		if q := (question{container.Image, s.Login}); s.Resolve && answers[q] == nil {
-			answer := sync.OnceValue(func() *registry.DistributionInspect { return c.describeTag(ctx, q.image, q.login) })
+			answer := sync.OnceValue(func() *registry.DistributionInspect { return c.DescribeTag(ctx, q.image, q.login) })
 			answers[q] = answer
 			asking.Go(func() error {
 				answer()
@@ -125,34 +125,15 @@ func (c *Control) pinImages(ctx context.Context, sub *submission, olds []*cluste
 		if found := answers[question{image, s.Login}](); found != nil {
 			pinTo(&s.Spec.TaskTemplate, found)
 		} else if olds[i] != nil || !sub.RunsJobs { // Docker's deploy is silent about a new service
-			sub.warn("%s", errNotPinned(image))
+			sub.warn("%s", NotPinnedError(image))
 		}
 	}
-}
-
-// describeTag returns an image's digest and platforms, or nil if they are not to be had.
-func (c *Control) describeTag(ctx context.Context, image, login string) *registry.DistributionInspect {
-	found, err := c.DescribePushed(ctx, image)
-	if found != nil || err != nil {
-		return found
-	}
-
-	var own *registry.AuthConfig
-	if login != "" {
-		own, _ = authconfig.Decode(login) // validated with the spec
-	}
-
-	_ = c.TryLogins(ctx, image, own, func(auth *registry.AuthConfig) (err error) {
-		found, err = c.images.Distribution(ctx, image, auth)
-		return err
-	})
-	return found
 }
 
 // pinTo adds an image's digest and platforms to a template that lacks them. The result must equal that of Docker's
 // client, or a change of clients would replace the tasks.
 func pinTo(t *swarm.TaskSpec, image *registry.DistributionInspect) {
-	if !hasDigest(t.ContainerSpec.Image) {
+	if _, digest := cluster.SplitDigest(t.ContainerSpec.Image); digest == "" {
 		t.ContainerSpec.Image += "@" + image.Descriptor.Digest.String()
 	}
 

@@ -50,7 +50,7 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 	for i, s := range sub.Services {
 		sub.Services[i].Spec = *cluster.CloneSpec(&s.Spec)
 		for _, r := range fileReferences(&sub.Services[i].Spec) {
-			*r.id = cmp.Or(r.latest(snap).id, r.name) // the service's write refuses one that is missing or hidden
+			*r.id = cmp.Or(r.latest(snap).ID, r.name) // the service's write refuses one that is missing or hidden
 		}
 	}
 	return nil
@@ -139,12 +139,12 @@ func fileReferences(spec *swarm.ServiceSpec) (all []fileReference) {
 }
 
 // latest returns the version that has the reference's name now, or the zero value.
-func (r fileReference) latest(snap *store.Snapshot) fileVersion {
+func (r fileReference) latest(snap *store.Snapshot) FileVersion {
 	if s, ok := snap.SecretByName(r.name); ok && r.kind == "secret" {
-		return secretVersion(snap, s)
+		return FindVersion(snap, s.ID)
 	}
 	if c, ok := snap.ConfigByName(r.name); ok && r.kind == "config" {
-		return configVersion(c)
+		return FindVersion(snap, c.ID)
 	}
-	return fileVersion{}
+	return FileVersion{}
 }

@@ -36,7 +36,7 @@ type RotateFlags struct {
 
 // UpdateSwarm replaces the swarm's settings if version is current, and rotates the selected tokens and keys.
 func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Spec, rotate RotateFlags) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}

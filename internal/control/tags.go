@@ -118,7 +118,7 @@ func (c *Control) updateToTags(ctx context.Context, found []tagcheck.Finding) er
 	}
 
 	for _, name := range specs.WithDependencies(slices.Sorted(maps.Keys(specs))...) {
-		s, opts := services[name], UpdateOptions{followsTag: true}
+		s, opts := services[name], UpdateOptions{FollowsTag: true}
 		if _, err := c.UpdateService(ctx, s.ID, s.Version.Index, specs[name], opts); err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (c *Control) submitTags(ctx context.Context, snap *store.Snapshot, stack st
 		}
 	}
 
-	services, awaited := snap.StackServices(stack), stackSpecs(snap, stack).Awaited()
+	services, awaited := snap.StackServices(stack), StackSpecs(snap, stack).Awaited()
 	for _, s := range services {
 		isBusy := isUpdating(s) && !awaited[s.Spec.Name] // a failed migration is what the next image mends
 		if cluster.FollowsTag(&s.Spec) && (isBusy || slices.Contains(s.TagStatus().Rejected, digests[tagOf(s)])) {
@@ -176,7 +176,7 @@ func isUpdating(s *cluster.Service) bool {
 
 // NoteTagFailure implements [tagcheck.Tags].
 func (c *Control) NoteTagFailure(ctx context.Context, s *cluster.Service, failure error) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (c *Control) writeTagStatus(
 	serviceID string,
 	change func(*store.Snapshot, *cluster.Service, *cluster.TagStatus),
 ) error {
-	return c.write(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		s, ok := store.Get[*cluster.Service](tx.Snapshot, serviceID)
 		if !ok {
 			return nil
@@ -226,7 +226,7 @@ func updateTagStatus(ctx context.Context, tx *store.Tx, s, old *cluster.Service,
 	tag, _ := cluster.SplitDigest(currentImage(s))
 	oldTag, _ := cluster.SplitDigest(currentImage(old))
 	switch status := old.TagStatus(); {
-	case opts.followsTag:
+	case opts.FollowsTag:
 		s.Tag = &cluster.TagStatus{Applied: currentImage(s), Rejected: status.Rejected}
 	case old.Tag != nil && (tag != oldTag || !cluster.FollowsTag(&s.Spec)):
 		s.Tag = &cluster.TagStatus{Rejected: status.Rejected}

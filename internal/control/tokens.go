@@ -15,7 +15,7 @@ import (
 
 // CreateToken creates a token's account, and the one session that it has.
 func (c *Control) CreateToken(ctx context.Context, r cluster.TokenRequest) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func requireListenerAPI(tx *store.Tx) error {
 
 // Tokens lists the tokens by name, including those that have expired.
 func (c *Control) Tokens(ctx context.Context) ([]cluster.TokenStatus, error) {
-	if err := checkAdmin(ctx); err != nil {
+	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
 		return nil, err
 	}
 

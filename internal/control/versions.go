@@ -114,7 +114,7 @@ func (c *Control) runRotation(
 	ctx context.Context,
 	fn func(tx *store.Tx, id string) (*shoalapi.Rotation, error),
 ) (out *shoalapi.Rotation, err error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, err
 	}
@@ -301,8 +301,13 @@ func spareRuns(tx *store.Tx, s, old *cluster.Service) bool {
 		return false
 	}
 
-	stack := loadStack(tx.Snapshot, s.Spec.Labels[cluster.LabelStack])
-	isAwaited := stackSpecs(tx.Snapshot, stack.ID).Awaited()[s.Spec.Name] ||
+	name := s.Spec.Labels[cluster.LabelStack]
+	stack, hasRecord := store.Get[*cluster.Stack](tx.Snapshot, name)
+	if !hasRecord {
+		stack = &cluster.Stack{ID: name}
+	}
+
+	isAwaited := StackSpecs(tx.Snapshot, stack.ID).Awaited()[s.Spec.Name] ||
 		slices.ContainsFunc(cmp.Or(stack.Rollout, &cluster.Rollout{}).Changes, func(c *cluster.ServiceChange) bool {
 			return c.ID == s.ID && c.IsAwaited // by a service that the rollout has yet to reach
 		})
@@ -383,7 +388,7 @@ func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]shoalapi.Fi
 func annotateVersions(view visible.View, snap *store.Snapshot, list []shoalapi.FileVersion) []shoalapi.FileVersion {
 	slices.SortFunc(list, func(a, b shoalapi.FileVersion) int { return int(b.Version) - int(a.Version) })
 	for i := range list {
-		list[i].Retired = findVersion(snap, list[0].ID).hasRetired(snap, findVersion(snap, list[i].ID).data)
+		list[i].Retired = FindVersion(snap, list[0].ID).hasRetired(snap, FindVersion(snap, list[i].ID).data)
 		list[i].Services = []string{}
 		for s := range visible.List[*cluster.Service](view, snap) {
 			for id := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {

@@ -151,7 +151,7 @@ func (c *Control) MoveVolume(ctx context.Context, req cluster.VolumeRequest) (st
 // RecoverVolume starts to make a node's copy the data of a lost volume, along with the node's copies of the volumes
 // that share tasks with it. It returns the move's ID.
 func (c *Control) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -178,7 +178,7 @@ func (c *Control) beginMove(
 	source cluster.MoveSource,
 	prepare func(tx *store.Tx, g *homes.Group, to *cluster.Node) error,
 ) (string, error) {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return "", err
 	}
@@ -219,7 +219,7 @@ func (c *Control) beginMove(
 
 // CancelVolumeMove ends the move of a volume, along with its group. The data stays at home.
 func (c *Control) CancelVolumeMove(ctx context.Context, req cluster.VolumeRequest) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (c *Control) CancelVolumeMove(ctx context.Context, req cluster.VolumeReques
 
 // UpdateVolume changes the settings of a volume. A name alone covers all replicas of a service.
 func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -288,7 +288,7 @@ func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) er
 
 // createVolume records a volume without an owner. restore, if not nil, is the move that is to fill it.
 func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, restore *cluster.VolumeMove) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -372,7 +372,7 @@ func inheritUsers(v *cluster.Volume) []cluster.VolumeUser {
 
 // ForgetVolume deletes a volume's record, so that tasks no longer wait for its data. The home keeps its files.
 func (c *Control) ForgetVolume(ctx context.Context, req cluster.VolumeRequest) error {
-	m, err := c.activeManager()
+	m, err := c.ActiveManager()
 	if err != nil {
 		return err
 	}
