@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/network/local"
 )
 
@@ -55,7 +56,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Control:    ctl,
 		Upgrades:   ctl,
 		Policies:   ctl,
-		Stacks:     ctl,
+		Stacks:     stacks.New(ctl),
 		Networks:   &swarmNetworks{control: ctl},
 		Alerts:     alertSettings{ctl},
 		DryRuns:    runs,

@@ -28,6 +28,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/edge/owncert/certtest"
 	"shoal.dev/shoal/internal/link/pki"
 )
@@ -267,7 +268,7 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 		Upgrades:   ctl,
 		DNS:        ctl,
 		Edge:       edgeWithoutNodes{ctl},
-		Follows:    ctl,
+		Follows:    stacks.New(ctl),
 		Logins:     ctl,
 		Policies:   ctl,
 		Team:       uncheckedTeam{ctl},

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/rebalance"
+	"shoal.dev/shoal/internal/control/stacks"
 )
 
 // TestGreenMeansGood runs the scripts in testdata/green. Each brings a swarm of two nodes into some trouble, and checks
@@ -35,7 +36,7 @@ func TestGreenMeansGood(t *testing.T) {
 		e.Values["store"] = as.store
 
 		config := apitest.Config(apitest.NewEngine(), apitest.NewSwarm(apitest.Manager))
-		config.Control, config.Jobs, config.Stacks = as.control, as.control, as.control
+		config.Control, config.Jobs, config.Stacks = as.control, as.control, stacks.New(as.control)
 		config.Networks = &swarmNetworks{control: as.control}
 		config.Scheduler = realScheduler{config.Scheduler, as}
 

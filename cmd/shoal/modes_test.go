@@ -32,6 +32,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/schedule"
 	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/stacks"
 )
 
 // TestModes runs the scripts in testdata/modes with both clients against a toy swarm.
@@ -139,7 +140,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 func runRollouts(ctl *control.Control, s *store.Store) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { ctl.RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
+	running.Go(func() { stacks.New(ctl).RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
 	return func() { cancel(); running.Wait() }
 }
 

@@ -9,11 +9,12 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // Services request devices and privileges while the swarm's setting is off, on and off again.
 func TestPrivilegesRequireSwarmSetting(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	withLabel := func(name string, replicas uint64, label, value string) swarm.ServiceSpec {
 		sp := spec(name, replicas)
 		if label != "" {

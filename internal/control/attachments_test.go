@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // startFakeAllocator assigns addresses to new attachments, like the address planner, until the test ends.
@@ -59,7 +60,7 @@ func startFakeAllocator(t *testing.T, s *store.Store) {
 }
 
 func TestAttachments(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	for _, r := range []apinetwork.CreateRequest{
 		overlayRequest("team", withSubnet("10.5.0.0/24"), func(r *apinetwork.CreateRequest) {
 			r.Attachable = true

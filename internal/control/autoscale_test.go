@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -25,7 +26,7 @@ func autoscaledSpec(replicas uint64, labels ...string) swarm.ServiceSpec {
 }
 
 func TestAutoscalingIsChecked(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	for _, tc := range []struct {
 		name string
 		spec swarm.ServiceSpec
@@ -70,7 +71,7 @@ func TestAutoscalingIsChecked(t *testing.T) {
 
 // The API shows the autoscaler's replica count. An update keeps it unless it sets a different one.
 func TestScalingByHandAndByUsage(t *testing.T) {
-	c, st := newControl(t, fakeRegistry{})
+	c, st := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, autoscaledSpec(1, "min=2", "max=8", "cpu=50"))
 	update := func(change func(*swarm.ServiceSpec)) []string {
 		t.Helper()

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
@@ -42,7 +43,7 @@ func newTrial(t *testing.T, options ...specOption) *releases {
 func (r *releases) judge(standing verdict.Standing) {
 	r.Helper()
 	r.Standings[r.service("web").Canary.StartedAt] = standing
-	r.settle()
+	r.Settle()
 }
 
 func (r *releases) promote() {
@@ -50,13 +51,13 @@ func (r *releases) promote() {
 	if err := r.control.PromoteService(r.Context(), "web"); err != nil {
 		r.Fatal(err)
 	}
-	r.settle()
+	r.Settle()
 }
 
 func (r *releases) changeNodeOf(task string, change func(*cluster.Node)) {
 	r.Helper()
 	plantest.Change(r.Swarm, r.task(task).NodeID, change)
-	r.settle()
+	r.Settle()
 }
 
 func drain(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain }
@@ -110,9 +111,9 @@ func TestEventsOfATrial(t *testing.T) {
 		{"the canary's node is drained", nil, func(r *releases) { r.changeNodeOf("web.3", drain) }, trying, waiting},
 		{"the canary's node is lost", nil, func(r *releases) { r.changeNodeOf("web.3", lose) }, trying, waiting},
 		{"the canary's node reboots", never, func(r *releases) {
-			r.report(r.task("web.3").ID,
+			r.Report(r.task("web.3").ID,
 				swarm.TaskStatus{State: swarm.TaskStateFailed, Message: cluster.TaskUnwatchedMessage})
-			r.settle()
+			r.Settle()
 		}, trying, waiting},
 		{"scaled up", nil, deploy(2, oneCanary, withReplicas(3)), trying + " web.4=1", waiting},
 		{"scaled down", nil, deploy(2, oneCanary), "web.1=1 web.3=2", waiting},
@@ -220,7 +221,7 @@ func TestAnAutoscalerAddsThePreviousVersion(t *testing.T) {
 	plantest.Change(r.Swarm, r.service("web").ID, func(s *cluster.Service) {
 		s.Scale = &cluster.ScaleStatus{Replicas: 3}
 	})
-	r.settle()
+	r.Settle()
 	r.want("web.1=1 web.2=1 web.3=2 web.4=1")
 }
 
@@ -358,10 +359,10 @@ func TestAFollowedTagWaitsForItsCanaries(t *testing.T) {
 	follow := func(r *releases, c string) {
 		r.Helper()
 		found := []tagcheck.Finding{{Service: r.service("web"), Digest: digest(c)}}
-		if err := r.control.FollowTags(r.Context(), found); err != nil {
+		if err := stacks.New(r.control).FollowTags(r.Context(), found); err != nil {
 			r.Fatal(err)
 		}
-		r.settle()
+		r.Settle()
 	}
 
 	r := newReleases(t)
@@ -430,7 +431,7 @@ func TestARotationStartsTheTrialAgain(t *testing.T) {
 	if _, err := r.control.RotateSecret(r.Context(), "key", []byte("2")); err != nil {
 		t.Fatal(err)
 	}
-	r.settle()
+	r.Settle()
 	r.want("web.1=1 web.2=2")
 	if r.task("web.2").ID == first {
 		t.Error("the canary has kept the old secret")

@@ -26,7 +26,7 @@ func TestOnlyCanariesHaveAVersionOnTrial(t *testing.T) {
 		deploy(1)
 
 		for range rapid.IntRange(1, 8).Draw(rt, "events") {
-			task := rapid.SampledFrom(r.running()).Draw(rt, "task")
+			task := rapid.SampledFrom(r.Running()).Draw(rt, "task")
 			switch event := rapid.IntRange(0, 8).Draw(rt, "event"); {
 			case event == 0:
 				replicas = rapid.IntRange(1, 3).Draw(rt, "replicas")
@@ -66,7 +66,7 @@ func TestOnlyCanariesHaveAVersionOnTrial(t *testing.T) {
 			if tried > 0 {
 				want[fmt.Sprint("v:", tried, " true")] = canaries
 			}
-			for _, task := range r.running() {
+			for _, task := range r.Running() {
 				got[fmt.Sprint(task.Spec.ContainerSpec.Image, " ", task.IsCanary())]++
 			}
 			if fmt.Sprint(got) != fmt.Sprint(want) {

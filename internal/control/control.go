@@ -5,6 +5,9 @@
 // records. It owns the spec part of Service and Swarm records, the user's part of Node records, and the claims on
 // names and user-chosen ports.
 //
+// Package stacks builds deploys of whole stacks on it. For that, the write of a service is also offered in two halves:
+// the lookups, and the transaction (stackservices.go).
+//
 // It finds and shows only what package visible lets the person in the context see (lookup.go).
 //
 // It contacts other nodes only through [Manager.DescribeImage] and [Manager.DockerPorts]. Reads are as fresh as

@@ -3,7 +3,6 @@ package control_test
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -16,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 type fakeRegistry struct {
@@ -36,39 +36,6 @@ func (f fakeRegistry) Distribution(
 	d := &registry.DistributionInspect{}
 	d.Descriptor.Digest = testDigest
 	return d, nil
-}
-
-func newControl(t testing.TB, reg control.Registries) (*control.Control, *store.Store) {
-	t.Helper()
-	s := store.New()
-	store.NewLocal(s)
-	node := &cluster.Node{}
-	node.ID, node.Description.Hostname = "node1id", "node1"
-	node.Spec = swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive}
-	node.Status.State = swarm.NodeStateReady
-	node.ManagerStatus = &swarm.ManagerStatus{Addr: "198.18.0.1:2377"}
-	sw := &cluster.Swarm{}
-	sw.ID = "swarmid"
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		tx.Write(store.Create(node))
-		tx.Write(store.Create(sw))
-		tx.Write(store.Create(control.NewIngress(netip.MustParsePrefix("10.255.0.0/16"), sw.ID)))
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
-
-	c := control.New(reg)
-	c.Activate(&control.Manager{
-		NodeID:      "node1id",
-		Store:       s,
-		ReadBarrier: func(context.Context) error { return nil },
-		Leader:      func() string { return "node1id" },
-		CheckDemote: func(string) error {
-			return errdefs.ErrFailedPrecondition.WithMessage("attempting to demote the last manager of the swarm")
-		},
-	})
-	return c, s
 }
 
 func spec(name string, replicas uint64, ports ...swarm.PortConfig) swarm.ServiceSpec {
@@ -101,7 +68,7 @@ func mustCreate(t *testing.T, c *control.Control, s swarm.ServiceSpec) string {
 }
 
 func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	id := mustCreate(t, c, spec("web", 1, port(8080, 80)))
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil {
@@ -176,7 +143,7 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 }
 
 func TestAPortIsFreeAgainAfterItsService(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 1, port(8080, 80), port(8081, 81)))
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil {
@@ -210,7 +177,7 @@ func TestAPortIsFreeAgainAfterItsService(t *testing.T) {
 }
 
 func TestScale(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 1))
 	svc, err := c.Service(t.Context(), "web", true) // as the client reads it before it writes
 	if err != nil {
@@ -234,7 +201,7 @@ func TestScale(t *testing.T) {
 // "service update NAME" resumes a paused update. A later rollback must still restore the spec from before that
 // update.
 func TestNoOpUpdateKeepsPreviousSpec(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 1))
 	next := spec("web", 1)
 	next.TaskTemplate.ContainerSpec.Image = "hello:2"
@@ -256,7 +223,7 @@ func TestNoOpUpdateKeepsPreviousSpec(t *testing.T) {
 }
 
 func TestImageIsPinnedOrWarnedOf(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	r, err := c.CreateService(t.Context(), spec("web", 1), "", true)
 	if err != nil || len(r.Warnings) != 0 {
 		t.Fatal(r, err)
@@ -271,7 +238,7 @@ func TestImageIsPinnedOrWarnedOf(t *testing.T) {
 		t.Errorf("image %q, want %q", svc.Spec.TaskTemplate.ContainerSpec.Image, want)
 	}
 
-	c, _ = newControl(t, fakeRegistry{err: errors.New("no route")})
+	c, _ = controltest.New(t, fakeRegistry{err: errors.New("no route")})
 	r, err = c.CreateService(t.Context(), spec("web", 1), "", true)
 	if err != nil || len(r.Warnings) != 1 ||
 		!strings.Contains(r.Warnings[0], "image hello:1 could not be accessed on a registry to record its digest") {
@@ -291,7 +258,7 @@ func TestNoManagerSaysHowToBecomeOne(t *testing.T) {
 }
 
 func TestTokensNeverComeBackAfterRotation(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	s, err := c.Swarm(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -311,7 +278,7 @@ func TestTokensNeverComeBackAfterRotation(t *testing.T) {
 }
 
 func TestUpdateAndRollback(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	id := mustCreate(t, c, spec("web", 1, port(8080, 80)))
 	get := func() *cluster.Service {
 		v, _ := store.Get[*cluster.Service](s.Snapshot(), id)
@@ -380,7 +347,7 @@ func TestUpdateAndRollback(t *testing.T) {
 }
 
 func TestTasksThatAreUpToDate(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	id := mustCreate(t, c, spec("web", 2))
 	svc, _ := s.Snapshot().ServiceByName("web")
 

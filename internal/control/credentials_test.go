@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func encodedAuth(user string) string {
@@ -22,7 +23,7 @@ func encodedAuth(user string) string {
 
 // TestCredentialsOfAService follows a service's stored credentials through a series of updates.
 func TestCredentialsOfAService(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	sp := spec("web", 1)
 	withImage := func(image string) swarm.ServiceSpec {
 		n := sp
@@ -193,7 +194,7 @@ func TestWhenAnUpdatePins(t *testing.T) {
 			want:  "hello:2" + pinned,
 		},
 	} {
-		_, s := newControl(t, fakeRegistry{})
+		_, s := controltest.New(t, fakeRegistry{})
 		c := control.New(singleUserRegistry{user: "one"})
 		c.Activate(&control.Manager{
 			NodeID:      "node1id",

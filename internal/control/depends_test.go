@@ -7,10 +7,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestDependencyCycles(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	create := func(name, on string) error {
 		sp := spec("shop_"+name, 1)
 		sp.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": on}

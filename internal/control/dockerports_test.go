@@ -12,11 +12,12 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
 func TestPortsThatDockerHolds(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("earlier", 1, port(8080, 80)))
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		n, _ := store.Get[*cluster.Node](tx.Snapshot, "node1id")
@@ -108,7 +109,7 @@ func TestPortsThatDockerHolds(t *testing.T) {
 
 // An import writes the port that Docker chose into the spec, and the next deploy leaves it open again.
 func TestAnExplicitPortStaysAsChosen(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	id := mustCreate(t, c, spec("web", 1, port(30001, 80)))
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error { // as the address planner does
 		svc, _ := store.Get[*cluster.Service](tx.Snapshot, id)

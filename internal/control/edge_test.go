@@ -9,13 +9,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 var edgeSpec = cluster.EdgeSpec{Email: "ops@example.test", CA: "https://ca.test/dir"}
 
 // newEdgeControl returns a swarm with managers of the given feature level.
 func newEdgeControl(t *testing.T, level int) (*control.Control, *store.Store) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		for n := range store.List[*cluster.Node](tx.Snapshot) {
 			tx.Write(store.Delete(n))

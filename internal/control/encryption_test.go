@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // switchRig is a plain swarm of one public node of this version, with the networks ingress and app.
@@ -21,7 +22,7 @@ type switchRig struct {
 }
 
 func newSwitchRig(t *testing.T) switchRig {
-	c, s := newControl(t, nil)
+	c, s := controltest.New(t, nil)
 	r := switchRig{t, c, s}
 	r.changeNode(func(n *cluster.Node) {
 		n.Level, n.DataPathAddr = cluster.Level4, netip.MustParseAddr("203.0.113.1")

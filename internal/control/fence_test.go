@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -35,7 +36,7 @@ func newTwoStacks(t *testing.T) *twoStacks {
 	w.anna = roles.WithPerson(t.Context(), roles.Person{Name: "anna", Grants: []cluster.Grant{"operator:shop"}})
 	w.vera = roles.WithPerson(t.Context(),
 		roles.Person{Name: "vera", Grants: []cluster.Grant{"operator:shop", "viewer"}})
-	w.Control, w.store = newControl(t, fakeRegistry{})
+	w.Control, w.store = controltest.New(t, fakeRegistry{})
 
 	sw := *w.store.Snapshot().Swarm()
 	sw.Level = cluster.Level3

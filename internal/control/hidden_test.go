@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -143,7 +144,7 @@ func TestTasksMoveWithTheirService(t *testing.T) {
 
 // BenchmarkListServices lists 10 services of the stack shop among 2,000 of others.
 func BenchmarkListServices(b *testing.B) {
-	c, records := newControl(b, fakeRegistry{})
+	c, records := controltest.New(b, fakeRegistry{})
 	_, err := records.Update(b.Context(), func(tx *store.Tx) error {
 		for i := range 2010 {
 			s := &cluster.Service{Service: swarm.Service{ID: cluster.NewID(), Spec: spec(fmt.Sprint("s", i), 1)}}

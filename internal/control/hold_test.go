@@ -3,7 +3,6 @@ package control_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,32 +15,20 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
-	"shoal.dev/shoal/internal/control/reconcile/reap"
-	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/control/reconcile/volume"
 )
 
-// releases is a swarm of two workers whose tasks do at once what they are told, and run until a test ends them.
+// releases deploys single services to two workers.
 type releases struct {
-	*plantest.Swarm
+	*controltest.Workers
 	control *control.Control
 }
 
 func newReleases(t *testing.T) *releases {
-	r := &releases{Swarm: plantest.New(t)}
-	r.control, r.Store = newControl(t, volumeRegistry{})
-	plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.FounderLevel = cluster.Level })
-	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) {
-		n.Level, n.Spec.Availability = cluster.Level, swarm.NodeAvailabilityDrain
-	})
-	for _, id := range []string{"a", "b"} {
-		r.Node(id, func(n *cluster.Node) { n.Level = cluster.Level })
-	}
+	r := &releases{}
+	r.control, r.Workers = controltest.NewWorkers(t, fakeRegistry{})
 	return r
 }
 
@@ -102,7 +89,7 @@ func (r *releases) send(ctx context.Context, name string, version int, options .
 func (r *releases) deploy(name string, version int, options ...specOption) {
 	r.Helper()
 	r.send(r.Context(), name, version, options...)
-	r.settle()
+	r.Settle()
 }
 
 func (r *releases) rollBack(name string) {
@@ -112,55 +99,7 @@ func (r *releases) rollBack(name string) {
 	if _, err := r.control.UpdateService(r.Context(), name, s.Version.Index, s.Spec, options); err != nil {
 		r.Fatal(err)
 	}
-	r.settle()
-}
-
-// settle runs the planners and the nodes until nothing changes. To the planners, all delays have passed.
-func (r *releases) settle() {
-	r.Helper()
-	planners := []reconcile.Planner{
-		service.Planner{}, address.Planner{}, hold.Planner{}, placement.Planner{}, volume.Planner{}, reap.Planner{},
-	}
-	for range 100 {
-		before := r.Store.Index()
-		for _, p := range planners {
-			r.Now = r.Store.Now()
-			r.Plan(p)
-		}
-
-		r.runNodes()
-		if r.Store.Index() == before {
-			r.Now = r.Store.Now().Add(10 * time.Second)
-			r.Plan(service.Planner{})
-			r.Plan(address.Planner{})
-		}
-		if r.Store.Index() == before {
-			return
-		}
-	}
-	r.Fatal("the swarm does not settle")
-}
-
-func (r *releases) runNodes() {
-	for t := range store.List[*cluster.Task](r.Store.Snapshot()) {
-		state := swarm.TaskStateRunning
-		switch {
-		case !t.WantsToRun():
-			state = swarm.TaskStateShutdown
-		case t.DesiredState == swarm.TaskStateReady:
-			state = swarm.TaskStateReady
-		}
-
-		if r.Store.Snapshot().MayBeRunning(t) && cluster.StateBefore(t.Status.State, state) {
-			r.report(t.ID, swarm.TaskStatus{State: state})
-		}
-	}
-}
-
-func (r *releases) report(id string, status swarm.TaskStatus) {
-	t := cluster.ShallowCopy(plantest.Get[*cluster.Task](r.Swarm, id))
-	t.SetStatus(status, r.Store.Now())
-	_, _, _ = r.Store.Propose(r.Context(), []store.Group{{Changes: []store.Change{store.PutState(t)}}})
+	r.Settle()
 }
 
 func (r *releases) service(name string) *cluster.Service {
@@ -168,19 +107,9 @@ func (r *releases) service(name string) *cluster.Service {
 	return s
 }
 
-// running returns the tasks that run and are meant to, sorted by name.
-func (r *releases) running() []*cluster.Task {
-	tasks := slices.Collect(store.List[*cluster.Task](r.Store.Snapshot()))
-	tasks = slices.DeleteFunc(tasks, func(t *cluster.Task) bool {
-		return t.Status.State != swarm.TaskStateRunning || !t.WantsToRun()
-	})
-	slices.SortFunc(tasks, func(a, b *cluster.Task) int { return strings.Compare(a.Name(), b.Name()) })
-	return tasks
-}
-
 func (r *releases) task(name string) *cluster.Task {
 	r.Helper()
-	for _, t := range r.running() {
+	for _, t := range r.Running() {
 		if strings.HasPrefix(t.Name(), name) {
 			return t
 		}
@@ -196,15 +125,15 @@ func (r *releases) exit(name string, code int) {
 	if code != 0 {
 		status.State = swarm.TaskStateFailed
 	}
-	r.report(r.task(name).ID, status)
-	r.settle()
+	r.Report(r.task(name).ID, status)
+	r.Settle()
 }
 
 // want compares what runs, as NAME=VERSION.
 func (r *releases) want(want string) {
 	r.Helper()
 	var got []string
-	for _, t := range r.running() {
+	for _, t := range r.Running() {
 		got = append(got, t.Name()+"="+strings.TrimPrefix(t.Spec.ContainerSpec.Image, "v:"))
 	}
 	if strings.Join(got, " ") != want {
@@ -231,11 +160,6 @@ func (r *releases) startWeb(options ...specOption) {
 	r.deploy("web", 1, options...)
 	r.exit("web.pre-start.1", 0)
 	r.deploy("web", 2, options...)
-}
-
-func (r *releases) setNodeState(id string, state swarm.NodeState) {
-	plantest.Change(r.Swarm, id, func(n *cluster.Node) { n.Status.State = state })
-	r.settle()
 }
 
 func TestHolds(t *testing.T) {
@@ -287,9 +211,9 @@ func TestHolds(t *testing.T) {
 		"a lost step is not repeated": func(r *releases) {
 			r.startWeb()
 			node := r.task("web.pre-start.1").NodeID
-			r.setNodeState(node, swarm.NodeStateDown)
+			r.SetNodeState(node, swarm.NodeStateDown)
 			r.wantStatus("web", "update paused: pre_start migrate failed on NODE: its node was lost")
-			r.setNodeState(node, swarm.NodeStateReady)
+			r.SetNodeState(node, swarm.NodeStateReady)
 			r.want("web.1=1")
 		},
 		"a step finishes on a drained node": func(r *releases) {
@@ -297,7 +221,7 @@ func TestHolds(t *testing.T) {
 			plantest.Change(r.Swarm, r.task("web.pre-start.1").NodeID, func(n *cluster.Node) {
 				n.Spec.Availability = swarm.NodeAvailabilityDrain
 			})
-			r.settle()
+			r.Settle()
 			r.want("web.1=1 web.pre-start.1=2")
 		},
 		"a deploy waits for the running step": func(r *releases) {
@@ -328,7 +252,7 @@ func TestHolds(t *testing.T) {
 			r.startWeb()
 			r.send(control.AsRollback(r.Context()), "web", 0, migrating)
 			r.send(control.AsRollback(r.Context()), "gone", 0, migrating)
-			r.settle()
+			r.Settle()
 			r.want("gone.1=0 web.1=0")
 		},
 		"the template in force needs no step": func(r *releases) {
@@ -371,7 +295,7 @@ func TestHolds(t *testing.T) {
 			if _, err := r.control.RunService(r.Context(), "web"); err != nil {
 				r.Fatal(err)
 			}
-			r.settle()
+			r.Settle()
 			if tasks := r.Tasks(r.service("web").ID); len(tasks) != 1 || tasks[0].Spec.ContainerSpec.Image != "v:1" {
 				r.Errorf("got the tasks %+v, want one of version 1", tasks)
 			}
@@ -572,7 +496,7 @@ func TestNoTaskHasATemplateBeforeItsSteps(t *testing.T) {
 		r := newReleases(t)
 		migrated := map[string]bool{}
 		for range rapid.IntRange(1, 12).Draw(rt, "events") {
-			running := r.running()
+			running := r.Running()
 			switch event := rapid.IntRange(0, 4).Draw(rt, "event"); {
 			case event == 0 && r.service("web") != nil && r.service("web").PreviousSpec != nil:
 				r.rollBack("web")
@@ -588,7 +512,7 @@ func TestNoTaskHasATemplateBeforeItsSteps(t *testing.T) {
 				r.deploy("web", rapid.IntRange(1, 3).Draw(rt, "version"), migrating, onFailure(action), replicas)
 			}
 
-			for _, task := range r.running() {
+			for _, task := range r.Running() {
 				if image := task.Spec.ContainerSpec.Image; !task.IsSide() && !migrated[image] {
 					rt.Fatalf("%s runs %s, whose step has not succeeded", task.Name(), image)
 				}

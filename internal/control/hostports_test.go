@@ -10,11 +10,12 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // Services can share a host-mode port with each other, but not with the routing mesh.
 func TestHostPortConflicts(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	host := func(published, target uint32) swarm.PortConfig {
 		p := port(published, target)
 		p.PublishMode = swarm.PortConfigPublishModeHost
@@ -62,7 +63,7 @@ func TestHostPortConflicts(t *testing.T) {
 }
 
 func TestTheMeshCannotTakeAManagersPort(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	_, err := c.CreateService(t.Context(), spec("range", 1, port(2376, 80), port(2377, 81)), "", false)
 	if err == nil || !strings.Contains(err.Error(), "port '2377' is already in use by manager node1") {
 		t.Errorf("got %v", err)

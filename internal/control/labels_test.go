@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -65,7 +66,7 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelSide) // a task's
 	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelCanaryTask)
 
-	c, _ := newControl(t, nil)
+	c, _ := controltest.New(t, nil)
 	created, err := c.CreateService(t.Context(), web, "", false)
 	if err != nil || len(created.Warnings) == 0 {
 		t.Fatalf("got %v, %v; want warnings", created, err)

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func wantInvalid(t *testing.T, err error, text string) {
@@ -44,7 +45,7 @@ func storeUnchecked(t *testing.T, s *store.Store, sp swarm.ServiceSpec) {
 }
 
 func TestTaskLimit(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	create := func(sp swarm.ServiceSpec) error {
 		_, err := c.CreateService(t.Context(), sp, "", false)
 		return err
@@ -85,7 +86,7 @@ func TestTaskLimit(t *testing.T) {
 }
 
 func TestServiceOverTheLimitCanShrink(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	storeUnchecked(t, s, spec("web", 1e9))
 	wantInvalid(t, replaceSpec(t, c, spec("web", 2e9), control.UpdateOptions{}), "at most 10000")
 

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func specWithMode(name string, m swarm.ServiceMode) swarm.ServiceSpec {
@@ -22,7 +23,7 @@ func specWithMode(name string, m swarm.ServiceMode) swarm.ServiceSpec {
 func uint64Ptr(n uint64) *uint64 { return &n }
 
 func TestModesAreFilledIn(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	for name, tc := range map[string]struct{ in, want swarm.ServiceMode }{
 		"none": {swarm.ServiceMode{}, swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: uint64Ptr(1)}}},
 		"replicated": {swarm.ServiceMode{Replicated: &swarm.ReplicatedService{}},
@@ -60,7 +61,7 @@ func TestModesAreFilledIn(t *testing.T) {
 }
 
 func TestAModeNeverChanges(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, specWithMode("web", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
 	svc, err := c.Service(t.Context(), "web", false)
 	if err != nil {
@@ -75,7 +76,7 @@ func TestAModeNeverChanges(t *testing.T) {
 
 // Every update of a job starts a run, even a no-op or a rollback. An inspected spec can be sent back unchanged.
 func TestAnUpdateRunsAJobAgain(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c,
 		specWithMode("web", swarm.ServiceMode{ReplicatedJob: &swarm.ReplicatedJob{TotalCompletions: uint64Ptr(3)}}))
 	last := swarm.JobStatus{}
@@ -111,7 +112,7 @@ func TestAnUpdateRunsAJobAgain(t *testing.T) {
 
 // As in Docker, lists show the defaults that Swarm stores.
 func TestStoredDefaults(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	sp := spec("web", 1)
 	sp.UpdateConfig = &swarm.UpdateConfig{Parallelism: 2}
 	sp.RollbackConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
@@ -141,7 +142,7 @@ func TestStoredDefaults(t *testing.T) {
 }
 
 func TestServiceStatus(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	addTask := func(service string, slot int, node string, state, desired swarm.TaskState, run int) {
 		rec := &cluster.Task{ServiceName: service, Global: node != ""}
 		rec.ID = cluster.NewID()

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func overlayRequest(name string, change ...func(*apinetwork.CreateRequest)) apinetwork.CreateRequest {
@@ -45,7 +46,7 @@ func mustGetNetwork(t *testing.T, s *store.Store, name string) *cluster.Network 
 }
 
 func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	for _, r := range []apinetwork.CreateRequest{
 		overlayRequest("a"), overlayRequest("mine", withSubnet("10.0.2.0/23")),
 		overlayRequest("b"), overlayRequest("c"),
@@ -93,7 +94,7 @@ func TestNetworksGetSubnetsAndIdentifiersOfTheirOwn(t *testing.T) {
 
 // Once a small pool is exhausted, freed subnets are reused.
 func TestPoolsWrapAround(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	sw := s.Snapshot().Swarm().Clone().(*cluster.Swarm)
 	sw.DefaultAddrPool = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/23"), netip.MustParsePrefix("10.8.0.0/24")}
 	sw.SubnetSize = 24
@@ -137,7 +138,7 @@ func TestPoolsWrapAround(t *testing.T) {
 }
 
 func TestSubnetAvoidsNodeAddresses(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	n := store.List[*cluster.Node](s.Snapshot())
 	for node := range n {
 		k := node.Clone().(*cluster.Node)
@@ -159,7 +160,7 @@ func TestSubnetAvoidsNodeAddresses(t *testing.T) {
 
 // Destinations that the manager's host has routes to must stay reachable from containers.
 func TestSubnetAvoidsHostRoutes(t *testing.T) {
-	_, s := newControl(t, fakeRegistry{})
+	_, s := controltest.New(t, fakeRegistry{})
 	c := control.New(nil)
 	c.Activate(&control.Manager{
 		NodeID:      "node1id",
@@ -191,7 +192,7 @@ func TestSubnetAvoidsHostRoutes(t *testing.T) {
 }
 
 func TestRefusedNetworks(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {
 		t.Fatal(err)
 	}
@@ -331,7 +332,7 @@ func TestRefusedNetworks(t *testing.T) {
 }
 
 func TestReservedAddresses(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	aux := func(a string) func(*apinetwork.CreateRequest) {
 		return func(r *apinetwork.CreateRequest) {
 			r.IPAM = &apinetwork.IPAM{Config: []apinetwork.IPAMConfig{{
@@ -376,7 +377,7 @@ func TestReservedAddresses(t *testing.T) {
 
 // TestIngress replaces the ingress network. There can be only one, and it cannot be removed while a service needs it.
 func TestIngress(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	mesh := func(r *apinetwork.CreateRequest) { r.Ingress = true }
 	first := mustGetNetwork(t, s, "ingress").ID
 	_, err := c.CreateNetwork(t.Context(), overlayRequest("mine", mesh))
@@ -443,7 +444,7 @@ func TestIngress(t *testing.T) {
 }
 
 func TestVerboseNetwork(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	id, err := c.CreateNetwork(t.Context(), overlayRequest("a"))
 	if err != nil {
 		t.Fatal(err)
@@ -486,7 +487,7 @@ func TestVerboseNetwork(t *testing.T) {
 
 // TestNetworkFamilies checks which IPv4 and IPv6 subnets each kind of request yields.
 func TestNetworkFamilies(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	yes, no := true, false
 	subnets := func(six *bool, list ...string) string {
 		t.Helper()
@@ -543,7 +544,7 @@ func TestNetworkFamilies(t *testing.T) {
 }
 
 func TestAnyValueEncrypts(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	for _, value := range []string{"", "yes", "on", "true", "false", "0"} {
 		_, err := c.CreateNetwork(t.Context(), overlayRequest("n"+value, withOption("encrypted", value)))
 		if err != nil {
@@ -563,7 +564,7 @@ func TestAnyValueEncrypts(t *testing.T) {
 }
 
 func TestIPAMOptionsAreKept(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	r := overlayRequest("a")
 	r.IPAM = &apinetwork.IPAM{Options: map[string]string{"foo": "bar"}}
 	id, err := c.CreateNetwork(t.Context(), r)

@@ -10,10 +10,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestFiltersOfNodes(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		for id, host := range map[string]string{"aaa1": "web1", "aaa2": "web2", "bbb1": "db1"} {
 			n := &cluster.Node{}
@@ -88,7 +89,7 @@ func TestFiltersOfNodes(t *testing.T) {
 }
 
 func TestNodeSpecIsCaseInsensitive(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	n, err := c.Node(t.Context(), "node1")
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // The fields of Docker's specs by type, in three lists. [TestSettingsWithoutEffectAreNamed] has the combinations in
@@ -231,7 +232,7 @@ func TestStoredSettingsWithoutEffectAreFound(t *testing.T) {
 }
 
 func TestMountWithoutTypeIsABind(t *testing.T) {
-	c, _ := newControl(t, nil)
+	c, _ := controltest.New(t, nil)
 	web := spec("web", 1)
 	web.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Source: "/srv", Target: "/data"}}
 	if _, err := c.CreateService(t.Context(), web, "", false); err != nil {

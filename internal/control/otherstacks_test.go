@@ -112,3 +112,10 @@ func TestAStacksRoutesHaveALimit(t *testing.T) {
 	w.want(w.deploy(w.root, "shop_e", large("e", 900_000)...), "")
 	w.want(w.deploy(w.anna, "shop_e", large("e", 800_000)...), "")
 }
+
+func (w *twoStacks) wantFailure(err error, want string) {
+	w.t.Helper()
+	if !strings.Contains(fmt.Sprint(err), want) {
+		w.t.Errorf("got %v, want %q", err, want)
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func withPortRange(sp swarm.ServiceSpec, count uint32) swarm.ServiceSpec {
@@ -23,7 +24,7 @@ func withPortRange(sp swarm.ServiceSpec, count uint32) swarm.ServiceSpec {
 
 func TestPortRangeLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // a write's deadline must not depend on the machine's speed
-		c, s := newControl(t, fakeRegistry{})
+		c, s := controltest.New(t, fakeRegistry{})
 		update := func(name string, replicas uint64, ports uint32) error {
 			return replaceSpec(t, c, withPortRange(spec(name, replicas), ports), control.UpdateOptions{})
 		}

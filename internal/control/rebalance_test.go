@@ -8,10 +8,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestRebalanceService(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 3))
 	mustCreate(t, c, specWithMode("everywhere", swarm.ServiceMode{Global: &swarm.GlobalService{}}))
 	web, err := c.Service(t.Context(), "web", false)

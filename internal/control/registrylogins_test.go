@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -55,7 +56,7 @@ var shopLogin = cluster.RegistryLoginSpec{Prefix: "r.test/acme", Stack: "shop*",
 
 func newControlWithLogin(t *testing.T) (*control.Control, *store.Store, *privateRegistry) {
 	reg := &privateRegistry{}
-	c, s := newControl(t, reg)
+	c, s := controltest.New(t, reg)
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		n, _ := store.Get[*cluster.Node](tx.Snapshot, "node1id")
 		n = cluster.ShallowCopy(n)
@@ -229,7 +230,7 @@ func TestNoLoginIsStoredForTheSwarmsOwnImages(t *testing.T) {
 
 func TestAFollowerTriesALoginThatIsAMomentOld(t *testing.T) {
 	const image = "r.test/acme/web"
-	c, s := newControl(t, &privateRegistry{})
+	c, s := controltest.New(t, &privateRegistry{})
 	c.Activate(&control.Manager{Store: s, ReadBarrier: func(ctx context.Context) error {
 		_, err := s.Update(ctx, func(tx *store.Tx) error {
 			tx.Write(store.Create(&cluster.RegistryLogin{Spec: shopLogin, Password: "canary1"}))

@@ -9,10 +9,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestDeployDoesNotUndoARotation(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		manager, _ := store.Get[*cluster.Node](tx.Snapshot, "node1id")
 		manager = manager.Clone().(*cluster.Node)
@@ -76,7 +77,7 @@ func TestDeployDoesNotUndoARotation(t *testing.T) {
 
 // The fixture's manager has an older version, so no lineage is recorded.
 func TestRevisionTellsOfARotationWithoutLineage(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	spec := swarm.SecretSpec{Data: []byte("old")}
 	spec.Name, spec.Labels = "s_pw", map[string]string{cluster.LabelStack: "s"}
 	id, err := c.CreateSecret(t.Context(), spec)

@@ -18,11 +18,12 @@ import (
 	"shoal.dev/shoal/internal/cluster/once/oncetest"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // Retrying a request whose outcome is unknown applies it at most once.
 func TestRetriedCreateAppliesOnce(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	first := once.Request{ID: cluster.NewID(), Since: s.Index()}
 	retry := first
 	retry.Attempt = 1
@@ -121,7 +122,7 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 
 // A retried rotation returns the result of the first attempt.
 func TestRetriedRotationAppliesOnce(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	pass := mustSecret(t, c, "pass")
 	sp := spec("web", 1)
 	sp.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(pass, "pass", "pass")}
@@ -141,7 +142,7 @@ func TestRetriedRotationAppliesOnce(t *testing.T) {
 
 // A retried run request returns the run that the first attempt started.
 func TestRetriedRunStartsOnce(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, scheduledSpec("nightly", "=@daily"))
 	ctx := oncetest.WithRequest(t.Context(), once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1})
 	for range 2 {
@@ -156,7 +157,7 @@ func TestRetriedRunStartsOnce(t *testing.T) {
 func TestLateAttemptIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := slowRegistry{called: make(chan struct{}), unblock: make(chan struct{})}
-		c, s := newControl(t, reg)
+		c, s := controltest.New(t, reg)
 		other := mustCreate(t, c, spec("web", 1))
 		r := once.Request{ID: cluster.NewID(), Since: s.Index()}
 		first := make(chan error, 1)
@@ -204,7 +205,7 @@ func (r slowRegistry) Distribution(
 // A manager restored from a snapshot after the first attempt cannot tell whether it was applied, so it rejects the
 // retry.
 func TestRetryAfterRestoreIsRejected(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	req := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	mustCreate(t, c, spec("other", 1))
 	restoreFromSnapshot(t, s)

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -54,7 +55,7 @@ func TestAnUpdateStopsNoTaskWithoutRoomForItsSuccessor(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newReleases(t)
 			r.deploy("web", 1, tt.mode)
-			before := r.running()
+			before := r.Running()
 
 			s := r.service("web").Clone().(*cluster.Service)
 			tt.change(&s.Spec)
@@ -64,11 +65,11 @@ func TestAnUpdateStopsNoTaskWithoutRoomForItsSuccessor(t *testing.T) {
 				t.Errorf("got the warnings %q and %v, want %q", got, err, tt.want)
 			}
 
-			r.settle()
+			r.Settle()
 			r.wantRoomWait("web", tt.want)
 			r.rollBack("web")
 			r.wantStatus("web", "rollback completed")
-			if after := r.running(); !slices.Equal(after, before) {
+			if after := r.Running(); !slices.Equal(after, before) {
 				t.Errorf("got the tasks %v, want %v", after, before)
 			}
 		})
@@ -85,7 +86,7 @@ func TestAnUpdateGoesAsFarAsThereIsRoom(t *testing.T) {
 	r.wantRoomWait("web", "insufficient resources")
 
 	r.changeWorkers(func(n *cluster.Node) { n.Description.Resources.MemoryBytes = 10 << 30 })
-	r.settle()
+	r.Settle()
 	r.want("web.1=2 web.2=2")
 	r.wantStatus("web", "update completed")
 }
@@ -137,8 +138,8 @@ func (archRegistry) Distribution(
 }
 
 func TestAnUpdateLearnsThatItsImageFitsNoNode(t *testing.T) {
-	r := &releases{Swarm: plantest.New(t)}
-	r.control, r.Store = newControl(t, archRegistry{})
+	r := &releases{Workers: &controltest.Workers{Swarm: plantest.New(t)}}
+	r.control, r.Store = controltest.New(t, archRegistry{})
 	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) {
 		n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestSettingsThatWorkOnNoNode(t *testing.T) {
@@ -89,7 +90,7 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 			s.TaskTemplate.Placement = &swarm.Placement{Preferences: make([]swarm.PlacementPreference, 65)}
 		}, "the maximum is 64"},
 	} {
-		c, s := newControl(t, fakeRegistry{})
+		c, s := controltest.New(t, fakeRegistry{})
 		changed := func(name string, replicas uint64) S {
 			sp := spec(name, replicas)
 			tc.change(&sp)
@@ -114,7 +115,7 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 }
 
 func TestUnsupportedDefaultLogDriver(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	sp := swarm.Spec{TaskDefaults: swarm.TaskDefaults{LogDriver: &swarm.Driver{Name: "awslogs"}}}
 	updateErr := c.UpdateSwarm(t.Context(), s.Snapshot().Swarm().Version.Index, sp, control.RotateFlags{})
 
@@ -138,7 +139,7 @@ func TestRaftTicksAreAccepted(t *testing.T) {
 }
 
 func TestRollbackToSettingsThatAreNowRefused(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	stored := spec("web", 1)
 	stored.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
 	stored.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishMode: "host", TargetPort: 80}}}
@@ -152,7 +153,7 @@ func TestRollbackToSettingsThatAreNowRefused(t *testing.T) {
 }
 
 func TestChangedVolumeOptionsAreNamed(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	withDevice := func(device string) swarm.ServiceSpec {
 		m := mount.Mount{Type: "volume", Source: "data", Target: "/v"}
 		m.VolumeOptions = &mount.VolumeOptions{

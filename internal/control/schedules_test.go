@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func scheduledSpec(name string, labels ...string) swarm.ServiceSpec {
@@ -23,7 +24,7 @@ func scheduledSpec(name string, labels ...string) swarm.ServiceSpec {
 }
 
 func TestSchedulesAreChecked(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	for _, tc := range []struct {
 		name string
 		spec swarm.ServiceSpec
@@ -59,7 +60,7 @@ func TestSchedulesAreChecked(t *testing.T) {
 
 // Updating a scheduled job starts a run only if forced.
 func TestAScheduledJobWaits(t *testing.T) {
-	c, st := newControl(t, fakeRegistry{})
+	c, st := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, scheduledSpec("nightly", "=0 3 * * *"))
 	get := func() *swarm.Service {
 		t.Helper()

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func mustSecret(t *testing.T, c *control.Control, name string) string {
@@ -66,7 +67,7 @@ func configRef(id, name, target string) *swarm.ConfigReference {
 }
 
 func TestReferencesToSecretsAndConfigs(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	pass, page := mustSecret(t, c, "pass"), mustConfig(t, c, "page")
 	before := s.Index()
 	for _, tc := range []struct {
@@ -119,7 +120,7 @@ func TestReferencesToSecretsAndConfigs(t *testing.T) {
 }
 
 func TestSecretsAndConfigsInUse(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	pass, page := mustSecret(t, c, "pass"), mustConfig(t, c, "page")
 	for _, name := range []string{"web", "api"} {
 		sp := spec(name, 1)
@@ -181,7 +182,7 @@ func TestSecretsAndConfigsInUse(t *testing.T) {
 
 // A service is created after the removal of its secret has checked for users, but before the removal is written.
 func TestSecretRemovalRacesServiceCreate(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	pass := mustSecret(t, c, "pass")
 	sp := spec("web", 1)
 	sp.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{secretRef(pass, "pass", "pass")}

@@ -8,11 +8,12 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // A secret's payload is stored only in SecretData, and inspect does not return it.
 func TestSecretPayloadIsStoredSeparately(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	canary := []byte("canary-5b1e0c")
 	id, err := c.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: swarm.Annotations{Name: "pass"}, Data: canary})
 	if err != nil {

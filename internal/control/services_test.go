@@ -8,13 +8,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/monitor/tasklog"
 )
 
 func TestServicesWithoutAName(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	names := map[string]bool{"": true}
 	for range 200 { // enough for random names to collide
 		id := mustCreate(t, c, spec("", 1))
@@ -28,7 +29,7 @@ func TestServicesWithoutAName(t *testing.T) {
 }
 
 func TestChangeOfPortsCompletes(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	sw := plantest.New(t)
 	sw.Store = s
 	id := mustCreate(t, c, spec("web", 2, port(8080, 80)))
@@ -53,7 +54,7 @@ func TestChangeOfPortsCompletes(t *testing.T) {
 }
 
 func TestTaskBySlot(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	sw := plantest.New(t)
 	sw.Store = s
 	mustCreate(t, c, spec("web", 2))
@@ -78,7 +79,7 @@ func TestTaskBySlot(t *testing.T) {
 }
 
 func TestRollbackChecksCredentials(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("web", 1))
 	err := replaceSpec(t, c, spec("web", 1), control.UpdateOptions{Rollback: "previous", EncodedAuth: "!"})
 	wantInvalid(t, err, "invalid X-Registry-Auth header")

@@ -29,7 +29,7 @@ func TestAOneOffCommandWithoutANodeEnds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.settle()
+		r.Settle()
 		return id
 	}
 	placed, pending := start("web"), start("nowhere")
@@ -41,7 +41,7 @@ func TestAOneOffCommandWithoutANodeEnds(t *testing.T) {
 
 	r.Now = r.Store.Now().Add(time.Minute)
 	r.Plan(service.Planner{})
-	r.settle()
+	r.Settle()
 	r.want("web.1=1 web.run=1")
 	task, ok := store.Get[*cluster.Task](r.Store.Snapshot(), pending)
 	if ok && !task.Ended() || r.task("web.run").ID != placed {
@@ -103,7 +103,7 @@ func TestARotationDuringAHoldReleasesNoTemplate(t *testing.T) {
 		}
 	}
 
-	r.settle()
+	r.Settle()
 	r.want("web.1=1 web.pre-start.1=2")
 	wantValue("web.1", "old")
 
@@ -131,7 +131,7 @@ func TestAMoveWaitsForTheStepOnItsVolume(t *testing.T) {
 		plantest.Change(r.Swarm, id, func(v *cluster.Volume) {
 			v.Reports = map[string]cluster.VolumeReport{target: {Move: move, Done: done}}
 		})
-		r.settle()
+		r.Settle()
 	}
 
 	finish(cluster.StepCopying)

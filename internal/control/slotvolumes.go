@@ -3,10 +3,8 @@ package control
 import (
 	"cmp"
 	"context"
-	"maps"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/registry"
@@ -16,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/registryauth"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -108,53 +105,6 @@ func namedTargets(spec *swarm.ServiceSpec) (targets []string) {
 	return targets
 }
 
-// addSlotVolumes gives the services of a deploy their slot volumes. Their tasks then wait for the data's node, so a
-// stack without the corrections is only told. declared has an element for each service.
-func (s *submission) addSlotVolumes(declared []ImageVolumes) {
-	var unread, unfollowed, shields []string
-	for i := range s.Services {
-		spec := &s.Services[i].Spec
-		if !cluster.WantsSlotVolumes(spec) {
-			continue
-		}
-
-		c := spec.TaskTemplate.ContainerSpec
-		mounts := cluster.WithSlotVolumes(spec.Name, s.stack, c, declared[i].Paths)
-		for _, m := range mounts {
-			if cluster.MayShieldData(c, m.Target) {
-				shields = append(shields, m.Target+" of "+spec.Name)
-			}
-		}
-
-		if cluster.IsCorrected(spec.Labels) {
-			c.Mounts = mounts
-			if declared[i].IsUnknown {
-				unread = append(unread, spec.Name)
-			}
-			continue
-		}
-
-		for _, m := range mounts {
-			if cluster.IsSlotVolume(spec.Name, m) {
-				unfollowed = append(unfollowed, m.Target+" of "+spec.Name)
-			}
-		}
-	}
-
-	if len(shields) > 0 {
-		s.warn("%s seems to shield a folder of the image, so each task gets that anew: if it holds data, name the volume",
-			text.ListSome(shields, 5))
-	}
-	if len(unread) > 0 {
-		s.warn("the image of %s cannot be read, so the data of a VOLUME in it would not follow its task to another "+
-			"node: name a volume for it", text.ListSome(unread, 5))
-	}
-	if len(unfollowed) > 0 {
-		s.warn("the data in %s is left behind when a task moves or starts beside the old one: "+
-			"--accept-corrections=%s makes tasks stay with it", text.ListSome(unfollowed, 5), cluster.Corrections)
-	}
-}
-
 // checkAdoption refuses a new slot volume while a task runs on a node that would not give it the task's data.
 func checkAdoption(snap *store.Snapshot, s, old *cluster.Service) error {
 	had := cluster.SlotVolumePaths(old.Spec.Name, &old.Spec.TaskTemplate)
@@ -170,44 +120,4 @@ func checkAdoption(snap *store.Snapshot, s, old *cluster.Service) error {
 		}
 	}
 	return nil
-}
-
-// inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.
-func (s *submission) inheritSlotVolumes(snap *store.Snapshot) error {
-	all := StackSpecs(snap, s.stack)
-	maps.Copy(all, s.specs())
-
-	for _, service := range s.Services {
-		heir := service.Spec
-		for _, entry := range strings.Fields(strings.ReplaceAll(heir.Labels[cluster.LabelVolumesFrom], ",", " ")) {
-			name, mode, _ := strings.Cut(entry, ":")
-			from, ok := all[s.stack+"_"+name]
-			if !ok || !cluster.WantsSlotVolumes(&from) || from.Mode.Global != nil {
-				return invalidArgument("%s cannot have the volumes of %s, which is missing, global or a job, or has %s=%s: "+
-					"mount a named volume in both", heir.Name, name, cluster.LabelData, cluster.DataAny)
-			}
-
-			for _, m := range slices.Clone(from.TaskTemplate.ContainerSpec.Mounts) {
-				switch {
-				case cluster.IsSlotVolume(from.Name, m):
-					m.Source, m.ReadOnly = strings.Replace(m.Source, "{{.Task.Slot}}", "1", 1), mode == "ro"
-					inheritMount(&heir, m)
-				case m.Type == mount.TypeVolume && m.Source == "":
-					s.warn("%s does not get %s of %s, which each task has anew: name the volume", heir.Name, m.Target, name)
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// inheritMount adds a mount to a service, unless that names another source for the path.
-func inheritMount(heir *swarm.ServiceSpec, m mount.Mount) {
-	c := heir.TaskTemplate.ContainerSpec
-	i := slices.IndexFunc(c.Mounts, func(own mount.Mount) bool { return path.Clean(own.Target) == path.Clean(m.Target) })
-	if i < 0 {
-		c.Mounts = append(c.Mounts, m)
-	} else if cluster.IsSlotVolume(heir.Name, c.Mounts[i]) {
-		c.Mounts = append(slices.Delete(c.Mounts, i, i+1), m)
-	}
 }

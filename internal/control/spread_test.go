@@ -7,10 +7,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestOnlyServicesCreatedAfterAnUpgradeSpreadOverZones(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	mustCreate(t, c, spec("old", 1))
 
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
@@ -32,7 +33,7 @@ func TestOnlyServicesCreatedAfterAnUpgradeSpreadOverZones(t *testing.T) {
 }
 
 func TestBalancerLabelIsChecked(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	web := spec("web", 1)
 	web.Labels = map[string]string{cluster.LabelBalancer: "no"}
 	if _, err := c.CreateService(t.Context(), web, "", false); !errdefs.IsInvalidArgument(err) {

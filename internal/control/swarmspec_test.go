@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func prefixes(all ...string) (out []netip.Prefix) {
@@ -77,7 +78,7 @@ func TestAddressPools(t *testing.T) {
 
 // TestNetworksComeFromTheSwarmsPools creates networks until the pool is exhausted.
 func TestNetworksComeFromTheSwarmsPools(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		sw := tx.Swarm().Clone().(*cluster.Swarm)
 		sw.DefaultAddrPool, sw.SubnetSize = prefixes("192.168.9.0/24"), 26
@@ -133,7 +134,7 @@ func TestDataPathPort(t *testing.T) {
 }
 
 func TestInvalidSwarmSettings(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	for _, tc := range []struct {
 		name   string
 		change func(*swarm.Spec)
@@ -181,7 +182,7 @@ func TestInvalidSwarmSettings(t *testing.T) {
 }
 
 func TestAnUpdateOfTheSwarmFillsInDefaults(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	s, err := c.Swarm(t.Context())
 	if err != nil {
 		t.Fatal(err)

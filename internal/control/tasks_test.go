@@ -7,10 +7,11 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestARemovedStackListsOnlyTasksThatHaveYetToEnd(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	id := mustCreate(t, c, spec("web", 1))
 	for _, state := range []swarm.TaskState{swarm.TaskStateRunning, swarm.TaskStateShutdown} {
 		task := &cluster.Task{ServiceName: "web"}

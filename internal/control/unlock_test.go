@@ -7,10 +7,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 func TestTheUnlockKeyFollowsTheSwarmsSetting(t *testing.T) {
-	c, _ := newControl(t, fakeRegistry{})
+	c, _ := controltest.New(t, fakeRegistry{})
 	update := func(lock, rotate bool) string {
 		t.Helper()
 		s, err := c.Swarm(t.Context())

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 )
 
 // secretNames returns the sorted names of all secrets.
@@ -25,7 +26,7 @@ func secretNames(s *store.Store) []string {
 }
 
 func TestRotate(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	first := mustSecret(t, c, "pass")
 	other := mustSecret(t, c, "other")
 	for name, id := range map[string]string{"web": first, "api": first} {
@@ -115,7 +116,7 @@ func TestRotate(t *testing.T) {
 
 // `stack deploy` may change the data of its own config. Outside a stack, the same request gets Docker's error.
 func TestStackDeployCreatesConfigVersion(t *testing.T) {
-	c, s := newControl(t, fakeRegistry{})
+	c, s := controltest.New(t, fakeRegistry{})
 	labels := map[string]string{cluster.LabelStack: "shop"}
 	configSpec := func(name, data string, l map[string]string) swarm.ConfigSpec {
 		return swarm.ConfigSpec{Annotations: swarm.Annotations{Name: name, Labels: l}, Data: []byte(data)}
@@ -180,7 +181,7 @@ func TestARotationResumesOnlyAnEarlierRotation(t *testing.T) {
 		}
 
 		id = rotation.ID
-		r.settle()
+		r.Settle()
 		if got := r.service("web").UpdateStatus; got.State != want {
 			t.Fatalf("after the value %q, got the status %+v, want %s", value, got, want)
 		}

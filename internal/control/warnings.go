@@ -148,3 +148,7 @@ func isOnPublicAddress(snap *store.Snapshot, options *cluster.Publishing) bool {
 	}
 	return false
 }
+
+func isAmong(names []string) func(string) bool {
+	return func(name string) bool { return slices.Contains(names, name) }
+}

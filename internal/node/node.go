@@ -34,6 +34,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/edge/cloud"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
@@ -370,11 +371,11 @@ func (n *localNode) wireAPI(m Machine) {
 		Homes:       n.control,
 		Upgrades:    n.control,
 		DNS:         n.control,
-		Follows:     followBackend{n.control, n},
+		Follows:     followBackend{stacks.New(n.control), n},
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,
-		Stacks:      n.control,
+		Stacks:      stacks.New(n.control),
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/monitor/tasklog"
 )
@@ -39,12 +40,12 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 	return httpapi.New(httpapi.Config{
 		Control:     forked,
 		Jobs:        forked,
-		Follows:     s,
+		Follows:     followStandIn{stacks.New(forked), outside},
 		Upgrades:    forked,
 		SwarmImages: forked,
 		Logins:      forked,
 		Policies:    forked,
-		Stacks:      forked,
+		Stacks:      stacks.New(forked),
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,
@@ -179,15 +180,21 @@ func (s standIn) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error
 	return err
 }
 
-func (s standIn) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error {
-	return s.noteDeployFromGit(stack, s.Control.Follow(ctx, stack, spec))
+// followStandIn notes the deploys that a change of a Git deployment would start.
+type followStandIn struct {
+	*stacks.Controller
+	outside *journal
 }
 
-func (s standIn) SyncFollow(ctx context.Context, stack string) error {
-	return s.noteDeployFromGit(stack, s.Control.SyncFollow(ctx, stack))
+func (s followStandIn) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error {
+	return s.noteDeployFromGit(stack, s.Controller.Follow(ctx, stack, spec))
 }
 
-func (s standIn) noteDeployFromGit(stack string, err error) error {
+func (s followStandIn) SyncFollow(ctx context.Context, stack string) error {
+	return s.noteDeployFromGit(stack, s.Controller.SyncFollow(ctx, stack))
+}
+
+func (s followStandIn) noteDeployFromGit(stack string, err error) error {
 	if err == nil {
 		s.outside.add(shoalapi.DryRunChange{
 			Kind:   "stack",

@@ -43,6 +43,10 @@ type Tags interface {
 	// ChooseDigest returns the digest that the service has, or has last rolled back, if its nodes would run the same
 	// with the one that was found. Otherwise it returns that one, or an error if none of them can run it.
 	ChooseDigest(ctx context.Context, snap *store.Snapshot, s *cluster.Service, found string) (string, error)
+}
+
+// Updates acts on the results of checks.
+type Updates interface {
 	// FollowTags acts on what a round has found for one stack, or for one service that is in none.
 	FollowTags(ctx context.Context, found []Finding) error
 	// NoteTagFailure records why a check has failed.
@@ -57,9 +61,10 @@ type Finding struct {
 
 // Checker runs the checks of one term.
 type Checker struct {
-	Store *store.Store
-	Tags  Tags
-	Log   *slog.Logger
+	Store   *store.Store
+	Tags    Tags
+	Updates Updates
+	Log     *slog.Logger
 
 	followers map[string]*follower // by service ID
 }
@@ -210,7 +215,7 @@ func (c *Checker) followFindings(ctx context.Context) {
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(groups)) {
-		err := c.Tags.FollowTags(ctx, groups[key])
+		err := c.Updates.FollowTags(ctx, groups[key])
 		for _, f := range groups[key] {
 			c.noteFailure(ctx, f.Service, err)
 		}
@@ -224,7 +229,7 @@ func (c *Checker) noteFailure(ctx context.Context, s *cluster.Service, err error
 	}
 
 	c.followers[s.ID].due = c.Store.Now().Add(retryDelay(s.TagStatus(), err, c.Store.Now()))
-	if err := c.Tags.NoteTagFailure(ctx, s, err); err != nil {
+	if err := c.Updates.NoteTagFailure(ctx, s, err); err != nil {
 		c.Log.Warn("failed to record a failed check of a tag", "service", s.Spec.Name, "error", err)
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -76,7 +77,12 @@ func runWorld(t *testing.T, test func(w *world)) {
 func (w *world) beginTerm() {
 	ctx, cancel := context.WithCancel(w.Context())
 	var running sync.WaitGroup
-	checker := &tagcheck.Checker{Store: w.store, Tags: w.control, Log: slog.New(slog.DiscardHandler)}
+	checker := &tagcheck.Checker{
+		Store:   w.store,
+		Tags:    w.control,
+		Updates: stacks.New(w.control),
+		Log:     slog.New(slog.DiscardHandler),
+	}
 	running.Go(func() { checker.Run(ctx) })
 	w.endTerm = func() {
 		cancel()

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"shoal.dev/shoal/internal/api/child"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/node/follow"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -22,7 +23,7 @@ func (m *Manager) newFollower() *follow.Follower {
 		Store:        m.store,
 		API:          m.cfg.Gate,
 		RunChild:     program.Run,
-		SyncBranches: m.cfg.Control.SyncBranches,
+		SyncBranches: stacks.New(m.cfg.Control).SyncBranches,
 		Log:          m.log,
 	})
 }

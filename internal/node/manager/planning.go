@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/edge/acme"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -65,12 +66,20 @@ type leaderJob func(ctx context.Context)
 // leaderJobs lists all that runs on the leader alone. A new job belongs in the first list, which waits for the end of a
 // restore and never runs in a drill.
 func (m *Manager) leaderJobs() []leaderJob {
+	deploys := stacks.New(m.cfg.Control)
+	tagChecker := &tagcheck.Checker{
+		Store:   m.store,
+		Tags:    m.cfg.Control,
+		Updates: deploys,
+		Log:     m.log,
+	}
+
 	jobs := []leaderJob{
 		m.dns.Run,
 		m.Sender().Run,
 		m.issueCertificates,
 		m.follower.Run,
-		(&tagcheck.Checker{Store: m.store, Tags: m.cfg.Control, Log: m.log}).Run,
+		tagChecker.Run,
 		swarmbackup.Job{Store: m.store, Places: m.cfg.Places, Log: m.log}.Run,
 	}
 	for i, job := range jobs {
@@ -78,8 +87,8 @@ func (m *Manager) leaderJobs() []leaderJob {
 	}
 
 	// These reach nothing but the swarm's own records and nodes.
-	runRollouts := func(ctx context.Context) { m.cfg.Control.RunRollouts(ctx, m.store, m.log) }
-	runPreviews := func(ctx context.Context) { m.cfg.Control.RunPreviews(ctx, m.store, m.log) }
+	runRollouts := func(ctx context.Context) { deploys.RunRollouts(ctx, m.store, m.log) }
+	runPreviews := func(ctx context.Context) { deploys.RunPreviews(ctx, m.store, m.log) }
 	return append(jobs, runPreviews, m.runPlanners, m.watchDemotions, m.runSwitches,
 		m.postpone(runRollouts, (*cluster.Swarm).IsRestoring))
 }

@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -52,7 +52,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 // addRollout adds what the API says of the stack's revisions, and which of them its services run.
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
-	stack := control.InspectStack(ctx, r.Records, out.Name, r.Now, false)
+	stack := stacks.InspectStack(ctx, r.Records, out.Name, r.Now, false)
 	if len(stack.Revisions) == 0 {
 		return
 	}

@@ -1,6 +1,6 @@
 //go:build !race
 
-package control_test
+package stacks_test
 
 import (
 	"log/slog"

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/lib/wait"
 )
@@ -22,7 +23,7 @@ const (
 
 // RunPreviews is the leader's job that gives previews their data, counts their time down and removes them, until ctx
 // is done. Each step follows from the records. Without a preview it has no timer.
-func (c *Control) RunPreviews(ctx context.Context, records *store.Store, log *slog.Logger) {
+func (c *Controller) RunPreviews(ctx context.Context, records *store.Store, log *slog.Logger) {
 	watcher, _ := records.Watch()
 	defer watcher.Close()
 
@@ -141,7 +142,7 @@ func (d draft) removePreview(ctx context.Context, p *cluster.Preview) error {
 	d.put(func(tx *store.Tx) {
 		deleteAll(tx, listOfStack[*cluster.Volume](snap, p.ID))
 		deleteAll(tx, listOfStack[*cluster.Stack](snap, p.ID))
-		ReleaseImages(tx, p.ID, removed)
+		control.ReleaseImages(tx, p.ID, removed)
 		deleteCertificates(tx, p)
 
 		// An admin may have given one of its objects to something else.

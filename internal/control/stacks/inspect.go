@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -9,13 +9,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // Stack returns the state of a stack; see [shoalapi.PathStack].
-func (c *Control) Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error) {
+func (c *Controller) Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -68,8 +69,8 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 			Reason:   verdict.Reason,
 			Revision: findRevisionOf(snap, s, outcomes, revisions),
 			Ports:    s.Endpoint.Ports,
-			Steps:    InspectSteps(reader, snap, s),
-			Canary:   InspectCanaries(reader, snap, s),
+			Steps:    control.InspectSteps(reader, snap, s),
+			Canary:   control.InspectCanaries(reader, snap, s),
 		})
 	}
 

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 )
@@ -30,7 +31,7 @@ type submission struct {
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
 
-	lookups map[string]Lookups // by service
+	lookups map[string]control.Lookups // by service
 	out     shoalapi.Submitted
 }
 
@@ -53,8 +54,12 @@ func (s *submission) specs() rollout.Specs {
 }
 
 // SubmitStack makes a stack's next revision, and begins its rollout. It checks all of it first, and then writes one
-// group. [Control.RunRollouts] does the rest.
-func (c *Control) SubmitStack(ctx context.Context, stack string, r shoalapi.Submission) (*shoalapi.Submitted, error) {
+// group. [Controller.RunRollouts] does the rest.
+func (c *Controller) SubmitStack(
+	ctx context.Context,
+	stack string,
+	r shoalapi.Submission,
+) (*shoalapi.Submitted, error) {
 	who, _ := roles.PersonFrom(ctx)
 	sub := &submission{Submission: r, stack: stack, origin: who.Name}
 	if r.Commit != nil {
@@ -67,7 +72,7 @@ func (c *Control) SubmitStack(ctx context.Context, stack string, r shoalapi.Subm
 	return c.submit(ctx, sub)
 }
 
-func (c *Control) submit(ctx context.Context, sub *submission) (*shoalapi.Submitted, error) {
+func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Submitted, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -117,9 +122,9 @@ func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
 	if !takesSubmissions(snap) {
 		return refusal("the swarm takes a stack as a whole only after its upgrade: run 'shoal swarm finish-upgrade'")
 	}
-	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > MaxStackRecords {
+	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > control.MaxStackRecords {
 		return invalidArgument("stack %s has %d services, networks, secrets and configs, and a deploy may have %d: "+
-			"split it", s.stack, n, MaxStackRecords)
+			"split it", s.stack, n, control.MaxStackRecords)
 	}
 
 	for _, guard := range s.Allow {

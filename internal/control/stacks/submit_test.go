@@ -1,4 +1,4 @@
-package control_test
+package stacks_test
 
 import (
 	"context"
@@ -16,13 +16,20 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 )
 
 // stacks is [releases] with a leader that rolls out the stack "s".
-type stacks struct{ *releases }
+type stackRig struct {
+	*releases
+	stacks *stacks.Controller
+}
 
-func withStacks(t *testing.T, test func(stacks)) {
-	synctest.Test(t, func(t *testing.T) { test(stacks{newReleases(t)}) })
+func withStacks(t *testing.T, test func(stackRig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReleases(t)
+		test(stackRig{r, stacks.New(r.control)})
+	})
 }
 
 // part returns the service s_NAME with the image v:VERSION, in the reading compose.
@@ -63,11 +70,11 @@ func runningOnce(s *swarm.ServiceSpec) {
 func readAsSwarm(s *swarm.ServiceSpec) { delete(s.Labels, cluster.LabelReading) }
 
 // pass lets time go by. Each round has a new leader.
-func (r stacks) pass() {
+func (r stackRig) pass() {
 	r.Helper()
 	for quiet := 0; quiet < 2; quiet++ {
 		before := r.Store.Index()
-		r.settle()
+		r.Settle()
 		r.lead()
 		if r.Store.Index() != before {
 			quiet = -1
@@ -76,16 +83,16 @@ func (r stacks) pass() {
 }
 
 // lead runs the rollouts for one term, without the planners.
-func (r stacks) lead() {
+func (r stackRig) lead() {
 	term, cancel := context.WithTimeout(r.Context(), 6*time.Second)
 	defer cancel()
 
-	r.control.RunRollouts(term, r.Store, slog.New(slog.NewTextHandler(r.Output(), nil)))
+	r.stacks.RunRollouts(term, r.Store, slog.New(slog.NewTextHandler(r.Output(), nil)))
 }
 
-func (r stacks) submitAll(s shoalapi.Submission) *shoalapi.Submitted {
+func (r stackRig) submitAll(s shoalapi.Submission) *shoalapi.Submitted {
 	r.Helper()
-	out, err := r.control.SubmitStack(r.Context(), "s", s)
+	out, err := r.stacks.SubmitStack(r.Context(), "s", s)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -94,29 +101,29 @@ func (r stacks) submitAll(s shoalapi.Submission) *shoalapi.Submitted {
 	return out
 }
 
-func (r stacks) submit(parts ...shoalapi.SubmittedService) *shoalapi.Submitted {
+func (r stackRig) submit(parts ...shoalapi.SubmittedService) *shoalapi.Submitted {
 	r.Helper()
 	return r.submitAll(stackOf(parts...))
 }
 
-func (r stacks) end(task string, code int) {
+func (r stackRig) end(task string, code int) {
 	r.Helper()
 	r.exit(task, code)
 	r.pass()
 }
 
-func (r stacks) rollBackStack() {
+func (r stackRig) rollBackStack() {
 	r.Helper()
-	if _, err := r.control.RollBackStack(r.Context(), "s", shoalapi.Rollback{}); err != nil {
+	if _, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{}); err != nil {
 		r.Fatal(err)
 	}
 	r.pass()
 }
 
 // wantHistory compares the revisions, as NUMBER=STATE, and returns the stack.
-func (r stacks) wantHistory(want string) *shoalapi.Stack {
+func (r stackRig) wantHistory(want string) *shoalapi.Stack {
 	r.Helper()
-	stack, err := r.control.Stack(r.Context(), "s", false)
+	stack, err := r.stacks.Stack(r.Context(), "s", false)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -131,10 +138,10 @@ func (r stacks) wantHistory(want string) *shoalapi.Stack {
 	return stack
 }
 
-func (r stacks) wantRefusal(ctx context.Context, s shoalapi.Submission, want string) {
+func (r stackRig) wantRefusal(ctx context.Context, s shoalapi.Submission, want string) {
 	r.Helper()
 	before := r.Store.Index()
-	if _, err := r.control.SubmitStack(ctx, "s", s); err == nil || !strings.Contains(err.Error(), want) {
+	if _, err := r.stacks.SubmitStack(ctx, "s", s); err == nil || !strings.Contains(err.Error(), want) {
 		r.Errorf("got the error %v, want %q", err, want)
 	}
 	if r.Store.Index() != before {
@@ -143,7 +150,7 @@ func (r stacks) wantRefusal(ctx context.Context, s shoalapi.Submission, want str
 }
 
 func TestSubmissionIsOneEntry(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		many := func(version int) (s shoalapi.Submission) {
 			for i := range 200 {
 				s.Services = append(s.Services, part(fmt.Sprint(i), version, withReplicas(0)))
@@ -153,7 +160,7 @@ func TestSubmissionIsOneEntry(t *testing.T) {
 
 		for i, entries := range []uint64{1, 1, 0} {
 			before := r.Store.Index()
-			out, err := r.control.SubmitStack(r.Context(), "s", many(min(i, 1)))
+			out, err := r.stacks.SubmitStack(r.Context(), "s", many(min(i, 1)))
 			if got := r.Store.Index() - before; err != nil || got != entries || out.IsUnchanged != (entries == 0) {
 				r.Fatalf("submission %d took %d entries, want %d; error: %v", i, got, entries, err)
 			}
@@ -163,7 +170,7 @@ func TestSubmissionIsOneEntry(t *testing.T) {
 }
 
 func TestLargestStackTakesSeveralEntries(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		large := func(version, size int) (s shoalapi.Submission) {
 			for i := range 30 {
 				padding := withVariable("A=" + strings.Repeat("a", size))
@@ -184,7 +191,7 @@ func TestLargestStackTakesSeveralEntries(t *testing.T) {
 }
 
 func TestRefusedSubmissionChangesNothing(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		db := func(name, volume, variable string) shoalapi.Submission {
 			return shoalapi.Submission{Services: stackOf(part(name, 1, mounting(volume), withVariable(variable))).Services}
 		}
@@ -218,7 +225,7 @@ func TestRefusedSubmissionChangesNothing(t *testing.T) {
 }
 
 func TestFenceCoversLaterStages(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		as := func(grant cluster.Grant) context.Context {
 			return roles.WithPerson(r.Context(), roles.Person{Name: "anna", Grants: []cluster.Grant{grant}})
 		}
@@ -239,7 +246,7 @@ func TestFenceCoversLaterStages(t *testing.T) {
 
 		r.end("s_web.pre-start.1", 1)
 		for grant, mayKnow := range map[cluster.Grant]bool{"operator:s": true, "viewer:s": false, "operator:t": false} {
-			stack, err := r.control.Stack(as(grant), "s", false)
+			stack, err := r.stacks.Stack(as(grant), "s", false)
 			if err != nil || strings.Contains(fmt.Sprint(stack), "migrate") != mayKnow {
 				r.Errorf("%s got %+v and the error %v; want the step's command: %t", grant, stack, err, mayKnow)
 			}
@@ -257,7 +264,7 @@ func keyOfStack(value string) []swarm.SecretSpec {
 }
 
 func TestFailedRevisionsLeaveTheLiveOnes(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		for version := 1; version <= 14; version++ {
 			r.submit(part("web", version, migrating))
 			r.end("s_web.pre-start.1", min(version/4, 1))
@@ -276,7 +283,7 @@ func TestRollbackPastATaskWithoutANode(t *testing.T) {
 	}
 
 	for _, wasEverLive := range []bool{false, true} {
-		withStacks(t, func(r stacks) {
+		withStacks(t, func(r stackRig) {
 			want := "s_web.1=2"
 			if wasEverLive {
 				want = "s_web.1=1"
@@ -292,7 +299,7 @@ func TestRollbackPastATaskWithoutANode(t *testing.T) {
 }
 
 func TestRemovedStackLeavesNoRecord(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1, migrating), part("worker", 1))
 		if err := r.control.RemoveService(r.Context(), "s_web"); err != nil {
 			r.Fatal(err)

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 )
 
 // lookUpServices validates the services of a submission, and asks registries and nodes all that their writes need.
-func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submission) error {
+func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub *submission) error {
 	snap := m.Store.Snapshot()
 	olds := make([]*cluster.Service, len(sub.Services))
 	failed := func(i int, err error) error {
@@ -40,7 +41,7 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 		for _, r := range fileReferences(&s.Spec) {
 			*r.id = cmp.Or(*r.id, r.name)
 		}
-		if err := CheckServiceSpec(s.Spec, s.Login); err != nil {
+		if err := control.CheckServiceSpec(s.Spec, s.Login); err != nil {
 			return failed(i, err)
 		}
 	}
@@ -51,24 +52,24 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 		c.pinImages(ctx, sub, olds)
 	}
 
-	found, errs := make([]Lookups, len(olds)), make([]error, len(olds))
-	declared := make([]ImageVolumes, len(olds))
+	found, errs := make([]control.Lookups, len(olds)), make([]error, len(olds))
+	declared := make([]control.ImageVolumes, len(olds))
 
 	var asking errgroup.Group
 	asking.SetLimit(maxLookups)
 	for i, old := range olds {
 		asking.Go(func() error {
 			s := &sub.Services[i]
-			found[i], errs[i] = c.LookUp(ctx, m, old, &s.Spec, s.Login, false)
+			found[i], errs[i] = c.control.LookUp(ctx, m, old, &s.Spec, s.Login, false)
 			if errs[i] == nil && sub.isDeploy() && cluster.WantsSlotVolumes(&s.Spec) {
-				declared[i] = c.FindImageVolumes(ctx, m, s, old, found[i])
+				declared[i] = c.control.FindImageVolumes(ctx, m, s, old, found[i])
 			}
 			return nil
 		})
 	}
 	_ = asking.Wait() // errs keeps the order of the services
 
-	sub.lookups = map[string]Lookups{}
+	sub.lookups = map[string]control.Lookups{}
 	for i, old := range olds {
 		if errs[i] != nil {
 			return failed(i, errs[i])
@@ -89,7 +90,7 @@ func (c *Control) lookUpServices(ctx context.Context, m *Manager, sub *submissio
 }
 
 // pinImages does for a submission what Docker's client does before it sends a service, with one question for each image.
-func (c *Control) pinImages(ctx context.Context, sub *submission, olds []*cluster.Service) {
+func (c *Controller) pinImages(ctx context.Context, sub *submission, olds []*cluster.Service) {
 	ctx, cancel := context.WithTimeout(ctx, pinningTimeout)
 	defer cancel()
 
@@ -105,7 +106,9 @@ func (c *Control) pinImages(ctx context.Context, sub *submission, olds []*cluste
 		}
 
 		if q := (question{container.Image, s.Login}); s.Resolve && answers[q] == nil {
-			answer := sync.OnceValue(func() *registry.DistributionInspect { return c.DescribeTag(ctx, q.image, q.login) })
+			answer := sync.OnceValue(func() *registry.DistributionInspect {
+				return c.control.DescribeTag(ctx, q.image, q.login)
+			})
 			answers[q] = answer
 			asking.Go(func() error {
 				answer()
@@ -125,7 +128,7 @@ func (c *Control) pinImages(ctx context.Context, sub *submission, olds []*cluste
 		if found := answers[question{image, s.Login}](); found != nil {
 			pinTo(&s.Spec.TaskTemplate, found)
 		} else if olds[i] != nil || !sub.RunsJobs { // Docker's deploy is silent about a new service
-			sub.warn("%s", NotPinnedError(image))
+			sub.warn("%s", control.NotPinnedError(image))
 		}
 	}
 }
@@ -178,14 +181,14 @@ func (s *submission) joinFollowers(olds []*cluster.Service) {
 // change would bring that back.
 func (s *submission) skipRejectedImage(spec *swarm.ServiceSpec, old *cluster.Service) {
 	tag, digest := cluster.SplitDigest(cluster.ImageOf(spec))
-	oldTag, running := cluster.SplitDigest(currentImage(old))
+	oldTag, running := cluster.SplitDigest(cluster.ImageOf(&old.Spec))
 	isWritten := cluster.HasWrittenDigest(spec)
 	if !cluster.FollowsTag(&old.Spec) || tag != oldTag || digest == running || isWritten ||
 		!slices.Contains(old.TagStatus().Rejected, digest) {
 		return
 	}
 
-	spec.TaskTemplate.ContainerSpec.Image = currentImage(old)
+	spec.TaskTemplate.ContainerSpec.Image = cluster.ImageOf(&old.Spec)
 	if placement, had := spec.TaskTemplate.Placement, old.Spec.TaskTemplate.Placement; placement != nil && had != nil {
 		placement.Platforms = had.Platforms
 	}

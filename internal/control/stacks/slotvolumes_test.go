@@ -1,4 +1,4 @@
-package control_test
+package stacks_test
 
 import (
 	"context"
@@ -48,7 +48,7 @@ func TestWhoGetsSlotVolumes(t *testing.T) {
 		"a job":         {asJob, nil},
 		"as in Swarm":   {readAsSwarm, nil},
 	} {
-		withStacks(t, func(r stacks) {
+		withStacks(t, func(r stackRig) {
 			r.submit(part("db", 100, corrected, c.option))
 
 			var got []string
@@ -63,7 +63,7 @@ func TestWhoGetsSlotVolumes(t *testing.T) {
 }
 
 func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		withAddition := func(version int, options ...specOption) shoalapi.SubmittedService {
 			s := part("db", version, append(options, withVariable("ADDED=1"))...)
 			s.Plain = new(part("db", version).Spec.TaskTemplate)
@@ -88,7 +88,7 @@ func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
 }
 
 func TestSlotVolumeIsNotLeftBehind(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("db", 1, corrected, mounting("")))
 		r.wantRefusal(r.Context(), stackOf(part("db", 1, corrected, mounting("named"))), "`name: s_db.1.d`")
 		r.wantRefusal(r.Context(), stackOf(part("pg", 1, corrected, mounting(""))), "`name: s_db.1.d`")
@@ -102,7 +102,7 @@ func TestSlotVolumeIsNotLeftBehind(t *testing.T) {
 }
 
 func TestDeployStartsAStoppedServerButNoSeed(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		byDefault := func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure}
 		}

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -123,9 +124,11 @@ func checkCopyable(snap *store.Snapshot, v *cluster.Volume) error {
 	case homes.IsLost(snap, v) || v.Moving != nil:
 		return refusal("volume %s is lost or moving, and cannot be copied: see 'shoal volume ls --swarm'", v.Name)
 	case home.FeatureLevel() < cluster.Level5:
-		return refusal("a copy of volume %s needs a newer version of Shoal on %s", v.Name, nodeName(home))
+		return refusal("a copy of volume %s needs a newer version of Shoal on %s",
+			v.Name, home.Description.Hostname)
 	case home.DiskFull != 0:
-		return refusal("the disk of %s is too full for a copy of volume %s: make room there", nodeName(home), v.Name)
+		return refusal("the disk of %s is too full for a copy of volume %s: make room there",
+			home.Description.Hostname, v.Name)
 	}
 	return nil
 }
@@ -213,7 +216,7 @@ func (d draft) startScrub(ctx context.Context, p *cluster.Preview, of *cluster.S
 	}
 
 	login := cmp.Or(snap.EncodedLogins(of.ID, original.Image))
-	_, err := d.m.WriteService(ctx, nil, spec, UpdateOptions{EncodedAuth: login}, Lookups{})
+	_, err := d.m.WriteService(ctx, nil, spec, control.UpdateOptions{EncodedAuth: login}, control.Lookups{})
 	return err
 }
 

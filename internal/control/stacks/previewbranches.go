@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 
 // SyncBranches gives each of the branches that a followed stack's repository has a preview, and a [cluster.Follow]
 // that deploys it. It ends those of other branches. A Follow outlasts its preview's time, so only a push brings that back.
-func (c *Control) SyncBranches(ctx context.Context, looked *cluster.Follow, branches []string) error {
+func (c *Controller) SyncBranches(ctx context.Context, looked *cluster.Follow, branches []string) error {
 	return c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
 		parent, ok := store.Get[*cluster.Follow](d.snapshot(), looked.ID)
 		if !ok || parent.Version != looked.Version {

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -27,8 +27,8 @@ import (
 const rehearsalTTL = 15 * time.Minute
 
 // PreviewRules returns the rules for a stack's previews.
-func (c *Control) PreviewRules(ctx context.Context, parent string) (*cluster.PreviewSpec, error) {
-	_, snap, err := c.readSnapshot(ctx)
+func (c *Controller) PreviewRules(ctx context.Context, parent string) (*cluster.PreviewSpec, error) {
+	snap, err := c.control.Snapshot(ctx)
 	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), err); err != nil {
 		return nil, err
 	}
@@ -51,12 +51,12 @@ func findPreviewRules(snap *store.Snapshot, parent string) (*cluster.PreviewRule
 }
 
 // SetPreviewRules allows previews of a stack, or replaces their rules.
-func (c *Control) SetPreviewRules(ctx context.Context, parent string, spec cluster.PreviewSpec) error {
+func (c *Controller) SetPreviewRules(ctx context.Context, parent string, spec cluster.PreviewSpec) error {
 	if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), spec.Normalize(parent)); err != nil {
 		return err
 	}
 
-	return c.Write(ctx, func(tx *store.Tx) error {
+	return c.control.Write(ctx, func(tx *store.Tx) error {
 		if err := checkPreviewRules(tx.Snapshot, parent, spec); err != nil {
 			return err
 		}
@@ -94,8 +94,8 @@ func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.Preview
 }
 
 // RemovePreviewRules ends a stack's previews, and allows no more.
-func (c *Control) RemovePreviewRules(ctx context.Context, parent string) error {
-	return c.Write(ctx, func(tx *store.Tx) error {
+func (c *Controller) RemovePreviewRules(ctx context.Context, parent string) error {
+	return c.control.Write(ctx, func(tx *store.Tx) error {
 		rules, err := findPreviewRules(tx.Snapshot, parent)
 		if err := cmp.Or(roles.Require(ctx, roles.Administer, ""), err); err != nil {
 			return err
@@ -118,8 +118,8 @@ func putPreviewState(tx *store.Tx, old *cluster.Preview, state cluster.PreviewSt
 }
 
 // Previews lists the previews that the person in ctx sees.
-func (c *Control) Previews(ctx context.Context) ([]shoalapi.Preview, error) {
-	_, snap, err := c.readSnapshot(ctx)
+func (c *Controller) Previews(ctx context.Context) ([]shoalapi.Preview, error) {
+	snap, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -132,8 +132,8 @@ func (c *Control) Previews(ctx context.Context) ([]shoalapi.Preview, error) {
 }
 
 // Preview describes the preview with that stack.
-func (c *Control) Preview(ctx context.Context, stack string) (*shoalapi.Preview, error) {
-	_, snap, err := c.readSnapshot(ctx)
+func (c *Controller) Preview(ctx context.Context, stack string) (*shoalapi.Preview, error) {
+	snap, err := c.control.Snapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -190,8 +190,9 @@ func judgePreview(snap *store.Snapshot, p *cluster.Preview) string {
 	return "empty"
 }
 
-// OpenPreview makes a preview, which [Control.RunPreviews] then gives its data, or renews the time of one that exists.
-func (c *Control) OpenPreview(ctx context.Context, r shoalapi.PreviewRequest) (*shoalapi.Preview, error) {
+// OpenPreview makes a preview, which [Controller.RunPreviews] then gives its data, or renews the time of one that
+// exists.
+func (c *Controller) OpenPreview(ctx context.Context, r shoalapi.PreviewRequest) (*shoalapi.Preview, error) {
 	if who, ok := roles.PersonFrom(ctx); ok {
 		if err := who.CheckPreviewer(r.Parent); err != nil {
 			return nil, err
@@ -348,8 +349,8 @@ func checkPreviewRoom(snap *store.Snapshot, rules *cluster.PreviewRules, isRehea
 }
 
 // EndPreview makes the leader remove a preview, with its volumes.
-func (c *Control) EndPreview(ctx context.Context, stack string) error {
-	return c.Write(ctx, func(tx *store.Tx) error {
+func (c *Controller) EndPreview(ctx context.Context, stack string) error {
+	return c.control.Write(ctx, func(tx *store.Tx) error {
 		p, ok := visible.Get[*cluster.Preview](visible.To(ctx), tx.Snapshot, stack)
 		if !ok {
 			return notFound("preview", stack)
@@ -404,4 +405,9 @@ func readNamedSecret(snap *store.Snapshot, parent, name string) ([]byte, error) 
 		return nil, invalidArgument("secret %s belongs to a stack or a driver: create another for previews", name)
 	}
 	return data.Data, nil
+}
+
+// addSorted returns a sorted list of the distinct values.
+func addSorted(list []string, values ...string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(list, values))))
 }

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -47,7 +48,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		names, logins[s.Spec.Name] = append(names, s.Spec.Name), s.Login
 	}
 
-	whole := StackSpecs(d.snapshot(), sub.stack)
+	whole := control.StackSpecs(d.snapshot(), sub.stack)
 	maps.Copy(whole, all)
 	awaited := whole.Awaited()
 
@@ -96,7 +97,7 @@ func (d draft) postponeAdditions(ctx context.Context, stack string, s *shoalapi.
 		t.Placement.Platforms = whole.Placement.Platforms
 	}
 
-	if resolved, ok := KeepsTasks(ctx, snap, old, plain); ok {
+	if resolved, ok := control.KeepsTasks(ctx, snap, old, plain); ok {
 		s.Spec = resolved
 	}
 }
@@ -235,7 +236,7 @@ func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (se
 		}
 
 		isBusy := status.IsUpdating(&s.Service) || c.IsAwaited && !hold.HasCompleted(snap, s)
-		if isBusy || c.Repeats || c.Before != nil || !SameSpec(*c.Spec, s.Spec) {
+		if isBusy || c.Repeats || c.Before != nil || !control.SameSpec(*c.Spec, s.Spec) {
 			return false
 		}
 

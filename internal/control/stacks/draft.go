@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -8,29 +8,30 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
-// draft is a Control on a copy of the records; see [Control.inOneGroup].
+// draft is a [control.Control] on a copy of the records; see [Controller.inOneGroup].
 type draft struct {
-	*Control
-	m *Manager
+	*control.Control
+	m *control.Manager
 	// err is the first error of put, which fails the whole group.
 	err *error
 }
 
 // inOneGroup lets fn make any number of requests, each with its own checks and audit entries, and commits them as one
 // group. If fn fails, nothing is written. It runs again after a conflict, so it should ask no registry or node.
-func (c *Control) inOneGroup(ctx context.Context, fn func(context.Context, draft) error) error {
-	m, err := c.ActiveManager()
+func (c *Controller) inOneGroup(ctx context.Context, fn func(context.Context, draft) error) error {
+	m, err := c.control.ActiveManager()
 	if err != nil {
 		return err
 	}
 
 	return m.Update(roles.WithoutPerson(ctx), func(tx *store.Tx) error {
 		records := m.Store.Draft()
-		d := draft{c, m, new(error)}.onStore(records.Store)
+		d := draft{c.control, m, new(error)}.onStore(records.Store)
 		if err := fn(once.WithoutRequest(ctx), d); err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -139,12 +140,12 @@ func fileReferences(spec *swarm.ServiceSpec) (all []fileReference) {
 }
 
 // latest returns the version that has the reference's name now, or the zero value.
-func (r fileReference) latest(snap *store.Snapshot) FileVersion {
+func (r fileReference) latest(snap *store.Snapshot) control.FileVersion {
 	if s, ok := snap.SecretByName(r.name); ok && r.kind == "secret" {
-		return FindVersion(snap, s.ID)
+		return control.FindVersion(snap, s.ID)
 	}
 	if c, ok := snap.ConfigByName(r.name); ok && r.kind == "config" {
-		return FindVersion(snap, c.ID)
+		return control.FindVersion(snap, c.ID)
 	}
-	return FileVersion{}
+	return control.FileVersion{}
 }

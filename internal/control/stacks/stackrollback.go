@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -19,7 +20,11 @@ import (
 )
 
 // RollBackStack submits an earlier revision as a new one. Its services change side by side, and no step runs.
-func (c *Control) RollBackStack(ctx context.Context, stack string, r shoalapi.Rollback) (*shoalapi.Submitted, error) {
+func (c *Controller) RollBackStack(
+	ctx context.Context,
+	stack string,
+	r shoalapi.Rollback,
+) (*shoalapi.Submitted, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -93,7 +98,7 @@ func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Conf
 
 // chooseVersion returns the ID for a revision's reference: its own, unless that is gone or a rotation has come since.
 func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isExact bool) string {
-	switch kept, latest := FindVersion(snap, *ref.id), ref.latest(snap); {
+	switch kept, latest := control.FindVersion(snap, *ref.id), ref.latest(snap); {
 	case latest.ID == "" || latest.ID == kept.ID: // the service's write refuses one that is missing
 	case kept.ID == "":
 		s.warn("%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
@@ -113,7 +118,7 @@ func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isEx
 // migration must not meet newer tables.
 func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSpec) {
 	old, exists := findInStack(snap, s.stack, spec.Name)
-	if exists && SameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && hold.HasCompleted(snap, old) {
+	if exists && control.SameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && hold.HasCompleted(snap, old) {
 		return
 	}
 

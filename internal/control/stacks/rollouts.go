@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -28,7 +28,7 @@ const (
 
 // RunRollouts is the leader's job that takes stacks to their latest revisions, until ctx is done. It keeps nothing that a
 // new leader would miss. Without a rollout it has no timer.
-func (c *Control) RunRollouts(ctx context.Context, records *store.Store, log *slog.Logger) {
+func (c *Controller) RunRollouts(ctx context.Context, records *store.Store, log *slog.Logger) {
 	watcher, snap := records.Watch()
 	defer watcher.Close()
 
@@ -86,7 +86,7 @@ func markDue(due map[string]time.Time, snap *store.Snapshot, e store.Event) {
 }
 
 // advanceDue advances the stacks that are due, and sets their next times.
-func (c *Control) advanceDue(ctx context.Context, due map[string]time.Time, log *slog.Logger) {
+func (c *Controller) advanceDue(ctx context.Context, due map[string]time.Time, log *slog.Logger) {
 	var rest time.Duration
 	for _, name := range slices.Sorted(maps.Keys(due)) {
 		if time.Now().Before(due[name]) {

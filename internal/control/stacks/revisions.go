@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -101,7 +102,7 @@ func hasSpecOf(snap *store.Snapshot, r cluster.Revision, spec *swarm.ServiceSpec
 	}
 
 	kept, ok := r.Services[spec.Name]
-	return ok && SameSpec(neutral(&kept), neutral(spec))
+	return ok && control.SameSpec(neutral(&kept), neutral(spec))
 }
 
 // listOutcomes returns an outcome for each of a stack's revisions, oldest first. It infers those that the record lacks.
@@ -209,7 +210,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	stack.Outcomes = listOutcomes(snap, stack)
 	if config, ok := store.Get[*cluster.Config](snap, stack.Latest().ID); ok {
 		latest := readRevision(config)
-		if maps.EqualFunc(latest.Services, r.Services, SameSpec) {
+		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) {
 			return false, nil
 		}
 

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -139,11 +140,11 @@ func (d draft) makeMove(ctx context.Context, stack *cluster.Stack, move rollout.
 	isWhole := move.To == cluster.ChangeMade
 	if !isWhole {
 		// The old ports and routes may not fit the new template, as after a change to the host's network.
-		_, err := d.writeService(ctx, stack.ID, r, c, rollout.Interim(c.Spec, present), Lookups{})
+		_, err := d.writeService(ctx, stack.ID, r, c, rollout.Interim(c.Spec, present), control.Lookups{})
 		isWhole = err != nil
 	}
 	if isWhole {
-		if _, err := d.writeService(ctx, stack.ID, r, c, *c.Spec, Lookups{}); err != nil {
+		if _, err := d.writeService(ctx, stack.ID, r, c, *c.Spec, control.Lookups{}); err != nil {
 			return err
 		}
 	}
@@ -175,19 +176,19 @@ func (d draft) writeService(
 	r *cluster.Rollout,
 	c *cluster.ServiceChange,
 	spec swarm.ServiceSpec,
-	found Lookups,
+	found control.Lookups,
 ) (warnings []string, err error) {
 	if r.IsRollback || len(r.Undo) > 0 {
-		ctx = AsRollback(ctx)
+		ctx = control.AsRollback(ctx)
 	}
 
 	spec = *cluster.CloneSpec(&spec)
-	if err := CheckServiceSpec(spec, c.Login); err != nil {
+	if err := control.CheckServiceSpec(spec, c.Login); err != nil {
 		return nil, err
 	}
 
 	old, _ := findInStack(d.snapshot(), stack, c.Name)
-	opts := UpdateOptions{EncodedAuth: c.Login, IfChanged: !c.Repeats}
+	opts := control.UpdateOptions{EncodedAuth: c.Login, IfChanged: !c.Repeats}
 	opts.FollowsTag = r.FollowsTags && len(r.Undo) == 0
 	return d.m.WriteService(ctx, old, spec, opts, found)
 }
@@ -252,7 +253,7 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 	if hasReturned {
 		spec.TaskTemplate = old.Spec.TaskTemplate
 	}
-	if _, err := d.writeService(ctx, stack.ID, stack.Rollout, c, spec, Lookups{}); err != nil || old == nil {
+	if _, err := d.writeService(ctx, stack.ID, stack.Rollout, c, spec, control.Lookups{}); err != nil || old == nil {
 		return err
 	}
 

@@ -1,4 +1,4 @@
-package control
+package stacks
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
@@ -18,7 +19,7 @@ import (
 const maxFollows = 1000
 
 // Follows describes the stacks that follow Git, and that the person in ctx may see.
-func (c *Control) Follows(ctx context.Context) ([]shoalapi.Following, error) {
+func (c *Controller) Follows(ctx context.Context) ([]shoalapi.Following, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -26,13 +27,13 @@ func (c *Control) Follows(ctx context.Context) ([]shoalapi.Following, error) {
 
 	all := []shoalapi.Following{}
 	for f := range visible.List[*cluster.Follow](visible.To(ctx), snap) {
-		all = append(all, m.describeFollow(ctx, snap, f))
+		all = append(all, describeFollow(ctx, m, snap, f))
 	}
 	return all, nil
 }
 
 // Following describes one stack that follows Git, without its output.
-func (c *Control) Following(ctx context.Context, stack string) (*shoalapi.Following, error) {
+func (c *Controller) Following(ctx context.Context, stack string) (*shoalapi.Following, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -43,7 +44,7 @@ func (c *Control) Following(ctx context.Context, stack string) (*shoalapi.Follow
 		return nil, err
 	}
 
-	out := m.describeFollow(ctx, snap, f)
+	out := describeFollow(ctx, m, snap, f)
 	return &out, nil
 }
 
@@ -56,7 +57,12 @@ func findFollow(ctx context.Context, snap *store.Snapshot, stack string) (*clust
 	return f, nil
 }
 
-func (m *Manager) describeFollow(ctx context.Context, snap *store.Snapshot, f *cluster.Follow) shoalapi.Following {
+func describeFollow(
+	ctx context.Context,
+	m *control.Manager,
+	snap *store.Snapshot,
+	f *cluster.Follow,
+) shoalapi.Following {
 	out := shoalapi.Following{
 		Stack:     f.ID,
 		Spec:      f.Spec,
@@ -76,7 +82,7 @@ func (m *Manager) describeFollow(ctx context.Context, snap *store.Snapshot, f *c
 }
 
 // Follow makes a stack follow a repository, in the name of the person in ctx. The leader then deploys it.
-func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error {
+func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error {
 	if err := spec.Normalize(stack); err != nil {
 		return err
 	}
@@ -97,7 +103,7 @@ func (c *Control) Follow(ctx context.Context, stack string, spec cluster.FollowS
 		return err
 	}
 
-	return c.Write(ctx, func(tx *store.Tx) error {
+	return c.control.Write(ctx, func(tx *store.Tx) error {
 		if err := tx.RequireLevel(spec.Feature().Level, spec.Feature().Name); err != nil {
 			return err
 		}
@@ -176,8 +182,8 @@ func ownerOf(snap *store.Snapshot, who roles.Person) (cluster.FollowOwner, error
 }
 
 // SyncFollow makes the leader forget what it has tried for a stack, so that it deploys the newest commit.
-func (c *Control) SyncFollow(ctx context.Context, stack string) error {
-	m, err := c.ActiveManager()
+func (c *Controller) SyncFollow(ctx context.Context, stack string) error {
+	m, err := c.control.ActiveManager()
 	if err != nil {
 		return err
 	}
@@ -199,8 +205,8 @@ func (c *Control) SyncFollow(ctx context.Context, stack string) error {
 }
 
 // Unfollow ends a stack's following, and leaves its services as they are.
-func (c *Control) Unfollow(ctx context.Context, stack string) error {
-	m, err := c.ActiveManager()
+func (c *Controller) Unfollow(ctx context.Context, stack string) error {
+	m, err := c.control.ActiveManager()
 	if err != nil {
 		return err
 	}

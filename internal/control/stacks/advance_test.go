@@ -1,4 +1,4 @@
-package control_test
+package stacks_test
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ func tried(s *swarm.ServiceSpec) {
 	s.Labels[cluster.LabelCanary], s.Labels[cluster.LabelCanaryPromote] = "1", cluster.PromoteManually
 }
 
-func (r stacks) wantTarget(name string, want uint32) {
+func (r stackRig) wantTarget(name string, want uint32) {
 	r.Helper()
 	if got := r.service(name).Endpoint.Ports; len(got) != 1 || got[0].TargetPort != want {
 		r.Fatalf("got the ports %v of %s, want the target %d", got, name, want)
@@ -31,7 +31,7 @@ func (r stacks) wantTarget(name string, want uint32) {
 }
 
 func TestStagesInOrder(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("db", 1), part("web", 1, serving(80)), part("api", 1), part("worker", 1), part("old", 1))
 		out := r.submit(part("worker", 2), part("web", 2, migrating, dependingOn("db"), serving(81), tried),
 			part("api", 2, migrating), part("db", 2))
@@ -65,7 +65,7 @@ func TestStagesInOrder(t *testing.T) {
 }
 
 func TestFailedStepReachesNothingElse(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1, serving(80)), part("api", 1), part("worker", 1), part("old", 1))
 		next := func() { r.submit(part("web", 2, migrating, serving(81)), part("api", 2, migrating), part("worker", 2)) }
 		next()
@@ -89,7 +89,7 @@ func TestFailedStepReachesNothingElse(t *testing.T) {
 }
 
 func TestPausedUpdateLeavesOldTasksTheirPort(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		slowly := func(s *swarm.ServiceSpec) {
 			s.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Delay: time.Hour, Monitor: time.Hour}
 		}
@@ -104,7 +104,7 @@ func TestPausedUpdateLeavesOldTasksTheirPort(t *testing.T) {
 }
 
 func TestRevisionGoesBackAsAWhole(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("db", 1, mounting("data")), part("cache", 1), part("web", 1))
 		for version := 2; version <= 3; version++ { // the way back outlasts a revision that is superseded
 			r.submit(part("db", 2, mounting("data")), part("cache", 2),
@@ -125,14 +125,14 @@ func TestRevisionGoesBackAsAWhole(t *testing.T) {
 func TestFailedCanariesHaveOneReason(t *testing.T) {
 	for _, when := range []swarm.UpdateState{swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted} {
 		t.Run(string(when), func(t *testing.T) {
-			withStacks(t, func(r stacks) {
+			withStacks(t, func(r stackRig) {
 				r.submit(part("web", 1, tried))
 				r.submit(part("web", 2, tried))
 
 				r.Standings[r.service("s_web").Canary.StartedAt] = verdict.Standing{Failure: "they are slow"}
 				r.Plan(service.Planner{})
 				if when == swarm.UpdateStateRollbackCompleted {
-					r.settle()
+					r.Settle()
 				}
 				if got := r.service("s_web").UpdateStatus.State; got != when {
 					r.Fatalf("the update is %s, want %s", got, when)
@@ -153,10 +153,10 @@ func TestFailedCanariesHaveOneReason(t *testing.T) {
 func TestPrunedServiceGivesWayAndReturns(t *testing.T) {
 	for name, shared := range map[string]specOption{"volume": mounting("data"), "port": serving(5432)} {
 		t.Run(name, func(t *testing.T) {
-			withStacks(t, func(r stacks) {
+			withStacks(t, func(r stackRig) {
 				r.submit(part("db", 1, shared), part("web", 1))
 				next := stackOf(part("pg", 2, shared), part("web", 2, migrating, dependingOn("pg")))
-				if _, err := r.control.SubmitStack(r.Context(), "s", next); err != nil {
+				if _, err := r.stacks.SubmitStack(r.Context(), "s", next); err != nil {
 					r.Fatal(err)
 				}
 				if name == "volume" && r.service("s_pg") != nil {
@@ -174,18 +174,18 @@ func TestPrunedServiceGivesWayAndReturns(t *testing.T) {
 }
 
 func TestAwaitedServiceFailsWithItsNode(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		release := func() {
 			r.submit(part("web", 1, dependingOn("migrate:"+cluster.ServiceCompleted)), part("migrate", 1, runningOnce))
 		}
 		release()
 
 		node := r.task("s_migrate").NodeID
-		r.setNodeState(node, swarm.NodeStateDown)
+		r.SetNodeState(node, swarm.NodeStateDown)
 		r.pass()
 		r.wantHistory("1=failed")
 
-		r.setNodeState(node, swarm.NodeStateReady)
+		r.SetNodeState(node, swarm.NodeStateReady)
 		release()
 		r.end("s_migrate", 0)
 		r.wantHistory("1=live")
@@ -193,7 +193,7 @@ func TestAwaitedServiceFailsWithItsNode(t *testing.T) {
 }
 
 func TestEarlierFailureOfAnAwaitedServiceFailsNoRetry(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		release := func(version int) {
 			r.submit(part("web", version, dependingOn("migrate:"+cluster.ServiceCompleted)),
 				part("migrate", version, runningOnce))
@@ -215,7 +215,7 @@ func TestEarlierFailureOfAnAwaitedServiceFailsNoRetry(t *testing.T) {
 func TestAwaitedServiceIsAStep(t *testing.T) {
 	for name, reading := range map[string]specOption{"compose": withReplicas(1), "swarm": readAsSwarm} {
 		t.Run(name, func(t *testing.T) {
-			withStacks(t, func(r stacks) {
+			withStacks(t, func(r stackRig) {
 				release := func(version int) {
 					r.submit(part("web", version, reading, dependingOn("migrate:"+cluster.ServiceCompleted)),
 						part("migrate", version, reading, runningOnce))
@@ -247,7 +247,7 @@ func TestAwaitedServiceIsAStep(t *testing.T) {
 }
 
 func TestNoStepBesideAnEarlierOne(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1), part("api", 1))
 		r.submit(part("web", 2, migrating), part("api", 1))
 		r.submit(part("web", 1), part("api", 3, migrating))
@@ -262,7 +262,7 @@ func TestNoStepBesideAnEarlierOne(t *testing.T) {
 }
 
 func TestRepeatedDeployKeepsItsStep(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		database := func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "db:1" }
 		for range 2 {
 			r.submit(part("web", 1, migrating, serving(80)), part("worker", 1), part("db", 1, database, mounting("data")),
@@ -278,7 +278,7 @@ func TestRepeatedDeployKeepsItsStep(t *testing.T) {
 }
 
 func TestChangeByHandEndsARollout(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1), part("worker", 1))
 		r.submit(part("web", 2, migrating), part("worker", 2))
 		r.deploy("s_web", 7, func(s *swarm.ServiceSpec) { s.Labels = part("web", 7).Spec.Labels })
@@ -292,7 +292,7 @@ func TestChangeByHandEndsARollout(t *testing.T) {
 }
 
 func TestRotationReachesEveryKeptSpec(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		for version, value := range []string{"one", "two"} {
 			s := stackOf(part("web", version, migrating, readingKey), part("worker", version, readingKey))
 			s.Secrets = keyOfStack(value)
@@ -308,7 +308,7 @@ func TestRotationReachesEveryKeptSpec(t *testing.T) {
 		}
 		wantRotated := func(tasks string) {
 			r.want(tasks)
-			for _, task := range r.running() {
+			for _, task := range r.Running() {
 				if got := task.Spec.ContainerSpec.Secrets[0].SecretID; got != rotated.ID {
 					r.Errorf("%s of %s has the secret %s, want %s", task.Name(), tasks, got, rotated.ID)
 				}
@@ -324,11 +324,11 @@ func TestRotationReachesEveryKeptSpec(t *testing.T) {
 }
 
 func TestFollowedTagIsARevision(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		following := func(s *swarm.ServiceSpec) { s.Labels[cluster.LabelImageCheck] = "1h" }
 		push := func(digit string) (image string) {
 			found := tagcheck.Finding{Service: r.service("s_a"), Digest: "sha256:" + strings.Repeat(digit, 64)}
-			if err := r.control.FollowTags(r.Context(), []tagcheck.Finding{found}); err != nil {
+			if err := r.stacks.FollowTags(r.Context(), []tagcheck.Finding{found}); err != nil {
 				r.Fatal(err)
 			}
 			r.pass()
@@ -352,7 +352,7 @@ func TestFollowedTagIsARevision(t *testing.T) {
 }
 
 func TestNewFollowerTakesTheImageOfTheOthers(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		pin := func(digit string) string { return "@sha256:" + strings.Repeat(digit, 64) }
 		following := func(digit string) specOption {
 			return func(s *swarm.ServiceSpec) {
@@ -368,12 +368,12 @@ func TestNewFollowerTakesTheImageOfTheOthers(t *testing.T) {
 }
 
 func TestRollbackWaitsForAPrunedWriter(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		r.submit(part("db", 1, mounting("data")))
-		if _, err := r.control.SubmitStack(r.Context(), "s", stackOf(part("pg", 2, mounting("data")))); err != nil {
+		if _, err := r.stacks.SubmitStack(r.Context(), "s", stackOf(part("pg", 2, mounting("data")))); err != nil {
 			r.Fatal(err)
 		}
-		if _, err := r.control.RollBackStack(r.Context(), "s", shoalapi.Rollback{}); err != nil {
+		if _, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{}); err != nil {
 			r.Fatal(err)
 		}
 		if r.service("s_db") != nil {
@@ -387,7 +387,7 @@ func TestRollbackWaitsForAPrunedWriter(t *testing.T) {
 }
 
 func TestRotationRunsNoMigration(t *testing.T) {
-	withStacks(t, func(r stacks) {
+	withStacks(t, func(r stackRig) {
 		s := stackOf(part("migrate", 1, runningOnce, readingKey),
 			part("web", 1, dependingOn("migrate:"+cluster.ServiceCompleted)))
 		s.Secrets = keyOfStack("one")
@@ -413,16 +413,16 @@ func TestRotationRunsNoMigration(t *testing.T) {
 }
 
 func TestHoldOutlastsItsMigration(t *testing.T) {
-	for name, takeAway := range map[string]func(stacks){
-		"removed": func(r stacks) { _ = r.control.RemoveService(r.Context(), "s_migrate") }, // or it still runs below
-		"rolled back, and run again": func(r stacks) {
+	for name, takeAway := range map[string]func(stackRig){
+		"removed": func(r stackRig) { _ = r.control.RemoveService(r.Context(), "s_migrate") }, // or it still runs below
+		"rolled back, and run again": func(r stackRig) {
 			r.rollBack("s_migrate")
 			r.deploy("s_migrate", 1, runningOnce, withVariable("A=1"))
 			r.end("s_migrate", 0)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withStacks(t, func(r stacks) {
+			withStacks(t, func(r stackRig) {
 				release := func(version int) {
 					r.submit(part("web", version, readAsSwarm, dependingOn("migrate:"+cluster.ServiceCompleted)),
 						part("migrate", version, readAsSwarm, runningOnce))
