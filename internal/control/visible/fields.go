@@ -88,7 +88,8 @@ var publicFields = map[string]string{
 	"verdict.Side":           "Requests Errors Refusals Timed Slow",
 
 	"cluster.Explanation": "ServiceID ServiceName Rebalancing RebalanceNote Waiting Failures Data Image RolledBack " +
-		"Canary",
+		"Canary Findings",
+	"cluster.Finding":      "Kind Message IsOverdue TaskID IsOutdated WasRolledBack",
 	"cluster.WaitingTasks": "Reason Tasks",
 	"cluster.TaskFailures": "NodeID Hostname State Err ExitCode Count Last LastTask",
 
@@ -116,11 +117,11 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack":         "TakesSubmissions Revisions RollbackTarget Stages Services",
+	"shoalapi.Stack":         "TakesSubmissions SupportsSafeDeploys Revisions RollbackTarget Stages Services",
 	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
-	"shoalapi.StackService":  "Name ID State Reason WaitsFor Revision Ports Steps Canary",
+	"shoalapi.StackService":  "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary",
 	"shoalapi.Stage":         "Name Services State",
-	"cluster.Outcome":        "Number ID Origin State Service WentBack Stayed WasLive WasWritten",
+	"cluster.Outcome":        "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten",
 
 	"shoalapi.Preview": "Preview Status URLs EndsAt",
 	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",

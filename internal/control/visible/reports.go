@@ -86,6 +86,7 @@ func (v View) Event(e engine.Event) (engine.Event, bool) {
 // the labels of nodes.
 func (v View) Explanation(stack string, e cluster.Explanation) cluster.Explanation {
 	shown := Public(v, e)
+	shown.Findings = v.Findings(stack, e.Findings)
 	for i, w := range shown.Waiting {
 		shown.Waiting[i].Reason = v.Message(stack, w.Reason)
 	}
@@ -165,6 +166,9 @@ func (v View) Alerts(list cluster.AlertList) cluster.AlertList {
 func (v View) AlertCause(a *cluster.AlertInfo) string {
 	if a.Subject.Kind == cluster.KindFollow && !v.SeesValues(a.Subject.Stack) {
 		return ""
+	}
+	if a.Subject.Kind == cluster.KindService && !v.SeesValues(a.Subject.Stack) {
+		return v.Message(a.Subject.Stack, hideCheckOutput(a.Why))
 	}
 	return v.Message(a.Subject.Stack, a.Why)
 }

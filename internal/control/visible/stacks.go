@@ -11,6 +11,7 @@ func (v View) Stack(name string, s shoalapi.Stack) shoalapi.Stack {
 	shown := onlyPublic(s)
 	for i, service := range shown.Services {
 		shown.Services[i].Reason = v.Message(name, service.Reason)
+		shown.Services[i].Findings = v.Findings(name, service.Findings)
 	}
 	return shown
 }

@@ -95,3 +95,29 @@ func TestLinesOfAStackInAnotherCaseAreDropped(t *testing.T) {
 		t.Errorf("got %+v, want the line of shop and the summary", got)
 	}
 }
+
+func TestViewersGetNoValuesFromFindings(t *testing.T) {
+	findings := []cluster.Finding{
+		{Kind: cluster.FindingHealthCheck, Message: "fails its health check: hunter2"},
+		{Kind: cluster.FindingCertificate, Message: "has no certificate: hunter2"},
+		{Kind: cluster.FindingWaiting, Message: "pre_start migrate hunter2"},
+	}
+	stack := shoalapi.Stack{Services: []shoalapi.StackService{{Findings: findings}}}
+	alert := cluster.AlertInfo{Why: findings[0].Message}
+	alert.Subject = cluster.AlertSubject{Kind: cluster.KindService, Stack: "shop"}
+
+	for role, want := range map[string]bool{"viewer:shop": false, "operator:shop": true} {
+		v := viewOf(role)
+		texts := []string{v.AlertCause(&alert)}
+		for i := range findings {
+			texts = append(texts, v.Stack("shop", stack).Services[0].Findings[i].Message,
+				v.Explanation("shop", cluster.Explanation{Findings: findings}).Findings[i].Message)
+		}
+
+		for _, text := range texts {
+			if got := strings.Contains(text, "hunter2"); got != want {
+				t.Errorf("%s gets %q; want the value shown: %t", role, text, want)
+			}
+		}
+	}
+}

@@ -14,7 +14,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 const (
@@ -60,14 +64,46 @@ func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err 
 	wg.Wait()
 
 	if i := slices.Index(results, stranger); i >= 0 {
-		return false, fmt.Errorf("another server responds at %s: point the name only at nodes with the edge", addrs[i])
+		return false, fmt.Errorf("another server responds at %s: point the name only at %s",
+			addrs[i], is.describeEdgeAddress())
 	}
 	if slices.Max(results) == nobody {
-		return false, fmt.Errorf("nothing responds at %s: check the DNS record and open port 80; "+
-			"if only the leader cannot reach it, run 'shoal edge enable --skip-dns-check'", addrs[0])
+		return false, fmt.Errorf("nothing responds at %s: check that the name points at %s, and open port 80; "+
+			"if only the leader cannot reach it, run 'shoal edge enable --skip-dns-check'",
+			addrs[0], is.describeEdgeAddress())
 	}
 
 	return !slices.Contains(results, edgeOverTLS), nil
+}
+
+// describeEdgeAddress returns an address to put into DNS. A node in a cloud often knows only its private address, and is
+// named instead.
+func (is *issuer) describeEdgeAddress() string {
+	snap, spec := is.Store.Snapshot(), is.settings.Spec
+	floating := slices.DeleteFunc(snap.Swarm().FloatingAddresses(), cluster.IsPrivate)
+	if len(floating) > 0 && len(spec.Constraints) == 0 { // only managers take a floating address
+		return floating[0].String()
+	}
+
+	var public, names []string
+	for n := range store.List[*cluster.Node](snap) {
+		if !spec.Selects(n) || n.Status.State == swarm.NodeStateDown || n.IsBehindNAT() {
+			continue
+		}
+
+		names = append(names, n.Description.Hostname)
+		if addr, err := netip.ParseAddr(n.Status.Addr); err == nil && !cluster.IsPrivate(addr) {
+			public = append(public, addr.String())
+		}
+	}
+
+	switch {
+	case len(public) > 0:
+		return slices.Min(public)
+	case len(names) > 0:
+		return "the public address of " + slices.Min(names)
+	}
+	return "a node with the edge"
 }
 
 func (is *issuer) resolver() *net.Resolver {
@@ -87,7 +123,7 @@ func (is *issuer) resolve(ctx context.Context, host string) ([]netip.Addr, error
 
 	addrs, err := is.resolver().LookupNetIP(ctx, "ip", host+".")
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
-		return nil, errors.New("the name is not in DNS: add an A or AAAA record for a node with the edge")
+		return nil, fmt.Errorf("the name is not in DNS: add an A or AAAA record for %s", is.describeEdgeAddress())
 	}
 	if len(addrs) == 0 {
 		return nil, errors.New("the leader's DNS lookup fails: pick a server with 'shoal edge enable --dns-server'")

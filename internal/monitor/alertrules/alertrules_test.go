@@ -106,6 +106,18 @@ func (f *fixture) expect(want ...string) {
 	}
 }
 
+func TestAlertNamesWhyARunningServiceIsUnreachable(t *testing.T) {
+	f := newFixture(t)
+	f.Put(&cluster.Edge{Enabled: true})
+	f.web(func(s *cluster.Service) { s.Spec.Labels = map[string]string{"shoal.http": "a.test=80"} })
+	for _, id := range []string{"web1", "web2"} {
+		plantest.Change(f.Swarm, id, func(t *cluster.Task) { t.Sockets = &cluster.Sockets{} })
+	}
+
+	f.pass(time.Hour)
+	f.expect("service-down: is unreachable: shoal.http names port 80, but nothing listens on it")
+}
+
 func describe(rule Rule, v Verdict) string {
 	text := rule.Spec.Name
 	if v.Critical {

@@ -16,8 +16,6 @@ import (
 const (
 	// deployGrace is how long a new or updated service may take to pull its image and start.
 	deployGrace = 5 * time.Minute
-	// rollbackMemory is how long an automatic rollback counts as a problem.
-	rollbackMemory = time.Hour
 
 	maxLimitShare = 0.95
 )
@@ -26,7 +24,7 @@ func serviceDown(w *World, s *service) Verdict {
 	switch {
 	case s.JobStatus != nil || s.Wanted == 0:
 		return fine("needs no tasks now")
-	case s.Running > 0:
+	case s.Running > 0 && !s.IsUnreachable:
 		return fine("runs again")
 	}
 	return w.describeShortage(s)
@@ -38,7 +36,7 @@ func serviceShort(w *World, s *service) Verdict {
 		return fine("needs no tasks now")
 	case s.Running >= s.Wanted:
 		return fine("has all its tasks again")
-	case s.Running == 0: // service-down takes over
+	case s.Running == 0, s.IsUnreachable: // service-down takes over
 		return unknown()
 	case status.IsUpdating(&s.Service.Service) && !s.IsStuck: // a long update always lacks a task
 		return unknown()
@@ -48,11 +46,18 @@ func serviceShort(w *World, s *service) Verdict {
 
 func (w *World) describeShortage(s *service) Verdict {
 	v := problem("has %d of %d tasks", s.Running, s.Wanted)
+	if s.IsUnreachable {
+		v = problem("is unreachable")
+	}
 	if w.now.Sub(s.UpdatedAt) < deployGrace {
 		v.Wait = deployGrace
 	}
 
-	return v.because(s.Lack)
+	return v.because(w.describeCause(s))
+}
+
+func (w *World) describeCause(s *service) string {
+	return status.DescribeCause(w.snap, s.Service, w.now)
 }
 
 func taskMemory(_ *World, s *service) Verdict {
@@ -87,7 +92,9 @@ const roomPatience = 5 * time.Minute
 
 func updateFailed(w *World, s *service) Verdict {
 	u := cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{})
-	hint := func() string { return fmt.Sprintf("%s; see 'shoal service explain %s'", u.Message, s.Spec.Name) }
+	hint := func() string {
+		return fmt.Sprintf("%s; see 'shoal service explain %s'", cmp.Or(w.describeCause(s), u.Message), s.Spec.Name)
+	}
 
 	if cluster.RoomWait(u) != "" && u.StartedAt != nil && w.now.Sub(*u.StartedAt) > roomPatience {
 		return problem("has an update that waits for room").because(hint())
@@ -100,7 +107,7 @@ func updateFailed(w *World, s *service) Verdict {
 		return problem("has a paused rollback").because(hint())
 	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted:
 		automatic := s.PreviousSpec == nil // a user's rollback swaps the specs
-		if automatic && w.now.Sub(s.UpdatedAt) < rollbackMemory {
+		if automatic && w.now.Sub(s.UpdatedAt) < status.RollbackMemory {
 			return problem("was rolled back after a failed update").because(hint())
 		}
 		return fine("is on its previous version")

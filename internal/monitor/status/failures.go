@@ -69,6 +69,24 @@ func (s Service) FindMissing(since time.Time) (failed, waiting []*cluster.Task) 
 	return failed, waiting
 }
 
+// findStoppedServer returns a task that has exited with 0 and is not restarted, although the service
+// [cluster.MustKeepRunning]. It returns nil if there is none.
+func (s Service) findStoppedServer() *cluster.Task {
+	if RestartsAlways(&s.Service) || !cluster.MustKeepRunning(&s.Spec) {
+		return nil
+	}
+
+	hasNewer := map[slotID]bool{}
+	for _, t := range s.Tasks {
+		isScaledAway := t.DesiredState == swarm.TaskStateRemove
+		if t.Status.State == swarm.TaskStateComplete && !hasNewer[slotOf(t)] && !isScaledAway {
+			return t
+		}
+		hasNewer[slotOf(t)] = true
+	}
+	return nil
+}
+
 // findCrashLoop describes the last exit of a slot that has used up the patience, or returns "".
 func (s Service) findCrashLoop(p Patience) string {
 	if p.Exits == 0 {
@@ -91,7 +109,7 @@ func (s Service) findCrashLoop(p Patience) string {
 		hasOutrunHistory := newest.Attempt >= uint64(p.Exits) && tasks[len(tasks)-1].CreatedAt.Sub(p.Since) >= blindTime
 		switch {
 		case f.Count >= p.Exits, f.AtLeast && hasOutrunHistory:
-			return DescribeExit(f.Last.Task)
+			return DescribeExit(&s.Service, f.Last.Task)
 		case len(tasks) == 1 && hasOutrunHistory:
 			return "the swarm keeps no task history that says why"
 		}

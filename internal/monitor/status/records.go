@@ -5,15 +5,11 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 )
-
-// jobEnded begins the message by which [ShowFinal] reports a job's failed run.
-const jobEnded = "the job has ended: "
 
 // Records is the part of a store's snapshot that the judge reads. The client, which also judges, links no store.
 type Records interface {
@@ -43,7 +39,7 @@ func FromRecords(snap Records, s *cluster.Service) Service {
 
 // hasFailedRun reports whether a job's UpdateStatus speaks of its run, and not of its steps.
 func hasFailedRun(s *swarm.Service) bool {
-	return s.UpdateStatus != nil && strings.HasPrefix(s.UpdateStatus.Message, jobEnded)
+	return cluster.ParseUpdateMessage(s.UpdateStatus).Reason == cluster.JobRunFailed
 }
 
 // CountTasks counts a service's tasks as Docker does, except that tasks on down nodes do not count as running. For
@@ -110,7 +106,7 @@ func ShowFinal(out *swarm.Service, snap Records, s *cluster.Service) {
 	out.UpdateStatus = &swarm.UpdateStatus{
 		State:     swarm.UpdateStatePaused,
 		StartedAt: &startedAt,
-		Message:   fmt.Sprintf(jobEnded+"%d of %d tasks failed for good", failed, total),
+		Message:   cluster.JobRunFailed.Message(fmt.Sprintf("%d of %d tasks failed for good", failed, total)),
 	}
 }
 

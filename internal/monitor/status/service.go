@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"time"
 
@@ -50,7 +51,8 @@ func FromAPI(s swarm.Service, tasks []swarm.Task) Service {
 func (s Service) Wanted() uint64 {
 	wanted := s.ServiceStatus.DesiredTasks
 	for _, t := range s.Tasks {
-		if s.Spec.Mode.Global != nil && t.DesiredState == swarm.TaskStateReady {
+		// A task that is prepared beside its predecessor shares a node that is counted already.
+		if s.Spec.Mode.Global != nil && t.DesiredState == swarm.TaskStateReady && t.Predecessor == "" {
 			wanted++
 		}
 	}
@@ -99,13 +101,30 @@ func MonitorPeriod(s *swarm.Service) time.Duration {
 
 // HasExited reports whether a task's program has ended although it should not have.
 func HasExited(s *swarm.Service, t swarm.Task) bool {
-	return t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateComplete && RestartsAlways(s)
+	if t.Status.State == swarm.TaskStateComplete {
+		return RestartsAlways(s) || cluster.MustKeepRunning(&s.Spec)
+	}
+	return t.Status.State == swarm.TaskStateFailed
 }
 
-// DescribeExit returns how a task that [HasExited] has ended.
-func DescribeExit(t swarm.Task) string {
-	return cmp.Or(t.Status.Err, `exit 0; if it is to run once, set restart: "no"`)
+// DescribeExit returns how a task of the service that [HasExited] has ended.
+func DescribeExit(s *swarm.Service, t swarm.Task) string {
+	return cmp.Or(shortenError(t.Status.Err), "exit 0; "+adviseOnCleanExit(&cluster.Service{Service: *s}))
 }
+
+// adviseOnCleanExit says what to do about a program that has exited with 0 and should not have.
+func adviseOnCleanExit(s *cluster.Service) string {
+	if isServer(s) {
+		return "it has a route or a published port, so its program must stay in the foreground " +
+			"(or set the label " + cluster.LabelReadyPort + "=false)"
+	}
+	return `if it is to run once, set restart: "no"`
+}
+
+// runtimePreamble matches what containerd and runc put before the reason why a container did not start.
+var runtimePreamble = regexp.MustCompile(`^failed to create task for .*unable to start container process: `)
+
+func shortenError(message string) string { return runtimePreamble.ReplaceAllString(message, "") }
 
 // IsJob reports whether the service is a replicated or a global job.
 func IsJob(s *swarm.Service) bool {

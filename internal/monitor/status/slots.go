@@ -27,18 +27,19 @@ type Standing struct {
 	// Running and Wanted count slots. One that has completed, or rests between two runs, is not wanted.
 	Running, Wanted int
 
-	// Lack explains a slot without a running task, and LackSince is when that began, if it is known.
-	Lack      string
-	LackSince time.Time
-	// IsStuck means that this slot is not merely starting.
-	IsStuck bool
+	// IsStuck means that a slot has no running task, and is not merely starting. [Diagnose] says why. StuckSince is when
+	// that began, if it is known.
+	IsStuck    bool
+	StuckSince time.Time
+	// IsUnreachable means that tasks run, but none of them listens where the service's routes lead.
+	IsUnreachable bool
 
 	// Restarts is of the slot that has failed most often of late, if that has used up the patience.
 	Restarts Failures
 }
 
 // JudgeStanding returns the standing of a service.
-func JudgeStanding(snap Records, s *cluster.Service, now time.Time, p Patience) Standing {
+func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience) Standing {
 	st := Standing{Slots: listSlots(snap, s)}
 	replicas := 0
 	for _, slot := range st.Slots {
@@ -54,13 +55,10 @@ func JudgeStanding(snap Records, s *cluster.Service, now time.Time, p Patience) 
 		switch {
 		case slot.FindRunning(snap) != nil:
 			st.Running++
-		case slot.isExcused(snap, now):
+		case slot.isExcused(snap, s, now):
 			continue
-		case !st.IsStuck:
-			if stuck := slot.isStuck(snap, now.Add(-p.Start)); stuck || st.Lack == "" {
-				t := slot.FindCause()
-				st.IsStuck, st.Lack, st.LackSince = stuck, DescribeTask(snap, t), findLackTime(snap, t)
-			}
+		case !st.IsStuck && slot.isStuck(snap, now.Add(-p.Start)):
+			st.IsStuck, st.StuckSince = true, findLackTime(snap, slot.FindCause())
 		}
 		st.Wanted++
 	}
@@ -69,9 +67,11 @@ func JudgeStanding(snap Records, s *cluster.Service, now time.Time, p Patience) 
 		uncreated := max(0, int(s.Replicas())-replicas)
 		st.Wanted = min(st.Wanted+uncreated, int(s.Replicas()))
 	}
-	if wait := describeWait(s); wait != "" {
-		st.Lack, st.LackSince, st.IsStuck = wait, s.UpdatedAt, now.Sub(s.UpdatedAt) > p.Start
+	if describeWait(s) != "" {
+		st.IsStuck, st.StuckSince = now.Sub(s.UpdatedAt) > p.Start, s.UpdatedAt
 	}
+
+	st.IsUnreachable = st.Running > 0 && isUnreachable(snap, s, st.Slots)
 	return st
 }
 
@@ -147,8 +147,10 @@ func (s Slot) find(match func(*cluster.Task) bool) *cluster.Task {
 }
 
 // isExcused reports whether a slot has no running task on purpose.
-func (s Slot) isExcused(snap Records, now time.Time) bool {
+func (s Slot) isExcused(snap Records, service *cluster.Service, now time.Time) bool {
 	switch newest := s[0]; {
+	case newest.Status.State == swarm.TaskStateComplete && isServer(service):
+		return false
 	case newest.Global && !newest.WantsToRun():
 		n, _ := snap.Node(newest.NodeID)
 		inUse := !isOnDownNode(snap, newest) && n != nil && n.Spec.Availability == swarm.NodeAvailabilityActive
@@ -160,6 +162,13 @@ func (s Slot) isExcused(snap Records, now time.Time) bool {
 	}
 }
 
+// isServer reports whether visitors notice if the service's program ends. In a stack without the behavior changes of
+// 0.5 such an exit fails no deploy, but is still reported for a service with a route.
+func isServer(s *cluster.Service) bool {
+	hasRoute := s.WantsEdge() && cluster.WaitsForPorts(s.Spec.Labels) && !IsJob(&s.Service)
+	return hasRoute || cluster.MustKeepRunning(&s.Spec)
+}
+
 // isPeriodic reports whether a task that exits with 0 rests for long before the next one starts.
 func isPeriodic(spec *swarm.TaskSpec) bool {
 	policy := spec.RestartPolicy
@@ -169,7 +178,8 @@ func isPeriodic(spec *swarm.TaskSpec) bool {
 // isStuck reports whether a slot lacks its task for another reason than a replacement since the given time.
 func (s Slot) isStuck(snap Records, since time.Time) bool {
 	t := s.FindCause()
-	return t.Ended() || t.Attempt > 0 || t.Status.Err != "" || isOnDownNode(snap, t) || !t.CreatedAt.After(since)
+	hasProblem := t.Status.Err != "" || t.Finding != nil
+	return t.Ended() || t.Attempt > 0 || hasProblem || isOnDownNode(snap, t) || !t.CreatedAt.After(since)
 }
 
 func findLackTime(snap Records, t *cluster.Task) time.Time {
@@ -197,7 +207,7 @@ func DescribeTask(snap Records, t *cluster.Task) string {
 
 	switch {
 	case HasFailed(t):
-		return fmt.Sprintf("%s failed on %s: %s", name, node, t.Status.Err)
+		return fmt.Sprintf("%s failed on %s: %s", name, node, shortenError(t.Status.Err))
 	case t.Status.State == swarm.TaskStateComplete:
 		return fmt.Sprintf("%s exited on %s with code 0", name, node)
 	case t.Ended():

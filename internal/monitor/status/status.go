@@ -6,13 +6,13 @@
 // and how often a slot has failed are read from the tasks' times.
 //
 // That verdict is on the service's current spec. [JudgeStanding] says how well it serves meanwhile, with any spec.
+// [Diagnose] says why it does not, in the words that every command, the console and the alerts show.
 package status
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -79,6 +79,10 @@ func Judge(s Service, now time.Time, p Patience) Verdict {
 		return Verdict{State: Starting, Reason: "its tasks were not counted"}
 	case IsJob(api):
 		return s.judgeJob()
+	}
+
+	if t := s.findStoppedServer(); t != nil && s.Wanted() > 0 {
+		return Verdict{State: Failed, Reason: DescribeExit(&s.Service, t.Task)}
 	}
 
 	v := s.judgeSlots(now)
@@ -197,8 +201,7 @@ func DescribeFailedUpdate(s *swarm.Service) string {
 	switch u := s.UpdateStatus; {
 	case cluster.WantsCanaries(&s.Spec) &&
 		HasUpdateState(s, swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted):
-		_, why, _ := strings.Cut(u.Message, ": ")
-		return "its update has failed\nrolled back: " + cmp.Or(why, u.Message)
+		return "its update has failed\nrolled back: " + cmp.Or(cluster.ParseUpdateMessage(u).Detail, u.Message)
 	case u.State == swarm.UpdateStateRollbackStarted:
 		return u.Message
 	default:

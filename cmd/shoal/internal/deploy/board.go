@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -233,15 +232,11 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 	return count + columnGap + describeState(s, t)
 }
 
-// runtimePreamble matches what containerd and runc put before the reason why a container did not start. It is longer
-// than a row.
-var runtimePreamble = regexp.MustCompile(`^failed to create task for .*unable to start container process: `)
-
 // describeState returns why a task does not run.
 func describeState(s *swarm.Service, t swarm.Task) string {
 	switch {
 	case t.Status.Err != "", status.HasExited(s, t):
-		return runtimePreamble.ReplaceAllString(status.DescribeExit(t), "")
+		return status.DescribeExit(s, t)
 	case t.Status.State == swarm.TaskStateReady:
 		return "stopping an old task"
 	case t.Status.State == swarm.TaskStateStarting && status.HasHealthCheck(s):

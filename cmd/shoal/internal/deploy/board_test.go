@@ -23,7 +23,7 @@ func TestRowSaysWhyATaskDoesNotRun(t *testing.T) {
 		"no such program": {
 			ready, {Status: swarm.TaskStatus{State: swarm.TaskStateFailed, Err: notFound}},
 		},
-		status.DescribeExit(swarm.Task{}): {ready, {Status: swarm.TaskStatus{State: swarm.TaskStateComplete}}},
+		status.DescribeExit(s, swarm.Task{}): {ready, {Status: swarm.TaskStatus{State: swarm.TaskStateComplete}}},
 	} {
 		if got := describeProgress(s, tasks); got != "0/1"+columnGap+want {
 			t.Errorf("got %q, want %q", got, want)

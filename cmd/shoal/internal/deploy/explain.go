@@ -177,7 +177,7 @@ func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view s
 			t.DesiredState == swarm.TaskStateShutdown
 		uninformative := t.Status.Err == "" && (expected || failed)
 		if status.HasExited(&s.Service, t) {
-			reason, uninformative = status.DescribeExit(t), false
+			reason, uninformative = status.DescribeExit(&s.Service, t), false
 		}
 		if uninformative || seen[reason] {
 			continue

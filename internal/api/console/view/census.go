@@ -105,8 +105,8 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 	for _, slot := range standing.Slots {
 		s.countOnNode(slot)
 	}
-	if standing.IsStuck {
-		sum.trouble = trouble{standing.Lack, standing.LackSince}
+	if standing.IsStuck || standing.IsUnreachable {
+		sum.trouble = trouble{status.DescribeCause(s.Records, svc, s.Now), standing.StuckSince}
 	}
 	if f := standing.Restarts; f.Count > 0 {
 		sum.Restarts = &wire.Restarts{
@@ -120,7 +120,7 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 	if svc.JobStatus != nil {
 		sum.State = s.jobState(svc, &sum)
 	} else {
-		sum.State = serviceState(svc, &sum, standing.Running < standing.Wanted)
+		sum.State = serviceState(svc, &sum, standing)
 	}
 	if sum.State == "ok" && len(s.census.concerns[sum.Name]) > 0 {
 		sum.State = "warning"
@@ -190,8 +190,11 @@ func (s *Swarm) countOnNode(slot status.Slot) {
 }
 
 // serviceState returns the console's word for the standing of a service.
-func serviceState(svc *cluster.Service, sum *serviceSummary, short bool) string {
+func serviceState(svc *cluster.Service, sum *serviceSummary, standing status.Standing) string {
+	short := standing.Running < standing.Wanted
 	switch {
+	case standing.IsUnreachable:
+		return "down"
 	case short && sum.trouble.why != "" && sum.Running == 0:
 		return "down"
 	case short && sum.trouble.why != "":

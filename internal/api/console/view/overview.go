@@ -232,12 +232,14 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 		switch {
 		case cluster.AlertsOff(svc.Spec.Labels):
 			continue
+		case sum.State == "down" && sum.Running > 0:
+			a.Rule, a.What = "service-short", sum.Name+" is unreachable"
 		case sum.State == "down", sum.State == "short":
 			a.Rule = "service-short"
 			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, text.Count(sum.Desired, "task"))
 		case sum.State == "restarting":
 			a.Rule, a.What = "service-short", sum.Name+" keeps restarting"
-			a.Why, a.Since = sum.Restarts.Error, sum.Restarts.At
+			a.Why, a.Since = status.DescribeCause(s.Records, svc, s.Now), sum.Restarts.At
 		case sum.State == "stuck":
 			a.Rule, a.What = "service-short", "the run of "+sum.Name+" makes no progress"
 		case sum.State == "failed":
@@ -246,7 +248,7 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 		case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 			a.Rule = "update-failed"
 			a.What = "the update of " + sum.Name + " is paused"
-			a.Why = svc.UpdateStatus.Message
+			a.Why = cmp.Or(status.DescribeCause(s.Records, svc, s.Now), svc.UpdateStatus.Message)
 		default:
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // Service returns a service with its tasks and settings.
@@ -43,6 +44,7 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 		out.Update = visible.For(r.Person).Message(stackOf(svc), cmp.Or(u.Message, string(u.State)))
 	}
 
+	out.Findings = visible.For(r.Person).Findings(stackOf(svc), status.Diagnose(r.Records, svc, r.Now))
 	out.Settings = r.listSettings(svc)
 	return out, nil
 }

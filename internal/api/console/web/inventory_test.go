@@ -331,6 +331,10 @@ func (v inventory) views() map[string]any {
 		"join":   wire.Join{Worker: "shoal swarm join --token " + strings.Repeat("x", 85) + " 192.0.2.11:2377"},
 		"source": wire.Source{Revision: 12, Latest: 12, Files: []wire.File{{Name: "shop.yaml", Text: composeFile}}},
 		"explain": cluster.Explanation{
+			Findings: []cluster.Finding{{
+				Message: "listens on 127.0.0.1:8000, which is unreachable from outside the container: bind to 0.0.0.0",
+				TaskID:  id(1),
+			}},
 			Waiting:  []cluster.WaitingTasks{{Reason: "no suitable node", Tasks: []string{id(0)}}},
 			Failures: []cluster.TaskFailures{{Hostname: "node1", ExitCode: 3, Count: 5, LastTask: id(1)}},
 			Nodes: list(v.nodes, func(i int) cluster.NodeVerdict {

@@ -133,6 +133,7 @@ type Setting struct{ Path, Value string }
 type Service struct {
 	ServiceRow
 	TaskList
+	Findings    []cluster.Finding `json:",omitempty"`
 	Problems    []Problem
 	UpdatedAt   time.Time
 	Update      string      // the state of the latest update, as a phrase

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -43,6 +44,7 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		Nodes:       []cluster.NodeVerdict{},
 		Waiting:     []cluster.WaitingTasks{},
 		Failures:    summarizeFailures(snap, svc.ID),
+		Findings:    status.Diagnose(snap, svc, now),
 		Data:        homes.Explain(snap, svc),
 		Image:       svc.ExplainTag(snap.Swarm(), now),
 		RolledBack:  svc.TagStatus().Rejected,

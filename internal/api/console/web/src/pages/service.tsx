@@ -6,7 +6,7 @@ import { CanarySection } from "../parts/canary";
 import { Field } from "../parts/form";
 import { Usage } from "../parts/graph";
 import { LatestLogs } from "../parts/loglines";
-import { Problems } from "../parts/problems";
+import { Findings, Problems } from "../parts/problems";
 import { useMetrics } from "../parts/range";
 import { RequestsSection } from "../parts/requests";
 import { countRestarts, SiteLink } from "../parts/services";
@@ -74,6 +74,7 @@ function Content({ service: s }: { service: Service }) {
       actions={<ActionButtons actions={actions.filter((action) => !s.Trial || action !== rollback)} can={s.Can} />}
     >
       <Problems list={s.Problems} />
+      <Findings list={s.Findings} beside={s.Problems} />
       {s.Trial && <CanarySection service={s} rollback={rollback} />}
       {s.Routed && <RequestsSection service={s} />}
       <Usage of="services" id={s.ID} deploys={s.Deploys} limits={{ Cores: s.CPULimit, Memory: s.MemoryLimit }} />

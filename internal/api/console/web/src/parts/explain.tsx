@@ -9,6 +9,7 @@ import type { Explanation, NodeVerdict, TaskFailures } from "../wire";
 import { Ago, Badge, Loaded, Notice, Section } from "./basics";
 import { Dialog } from "./dialog";
 import { LogLines } from "./loglines";
+import { Findings } from "./problems";
 import { type Column, Table } from "./table";
 import { taskQuery } from "./tasks";
 
@@ -43,12 +44,14 @@ function LastLines({ task }: { task: string }) {
   );
 }
 
-function Content({ Waiting, Failures, Nodes }: Explanation) {
+function Content({ Findings: findings, Waiting, Failures, Nodes }: Explanation) {
   const waiting = Boolean(Waiting?.length);
   const failure = Failures?.[0];
+  const others = findings?.filter((f) => !Waiting?.some((w) => w.Reason === f.Message));
 
   return (
     <>
+      <Findings list={others} />
       {Waiting?.map((w) => (
         <Notice tone="warning">
           {count(w.Tasks?.length ?? 0, "task")} waiting: {w.Reason}
@@ -57,7 +60,7 @@ function Content({ Waiting, Failures, Nodes }: Explanation) {
       {waiting && <Table label="Nodes" columns={verdictColumns} rows={Nodes ?? []} rowKey={(n) => n.ID} />}
       <Table label="Failures" columns={failureColumns} rows={Failures ?? []} pageSize={5} />
       {failure && <LastLines task={failure.LastTask} />}
-      {!waiting && !failure && <p>No task is waiting for a node, and none has failed.</p>}
+      {!waiting && !failure && !findings?.length && <p>No task is waiting for a node, and none has failed.</p>}
     </>
   );
 }

@@ -4,8 +4,8 @@ import { useState } from "preact/hooks";
 import { integer, type Maybe } from "../format";
 import { openDeferred } from "../loader";
 import { link } from "../router";
-import type { Problem } from "../wire";
-import { Ago, Prose } from "./basics";
+import type { Finding, Problem } from "../wire";
+import { Ago, Notice, Prose } from "./basics";
 import { Icon } from "./icon";
 
 const firstProblems = 4;
@@ -60,5 +60,20 @@ export function Problems({ list, omitted = 0 }: { list: Maybe<Problem[]>; omitte
         </div>
       )}
     </div>
+  );
+}
+
+/** Shows the diagnosis of a service, without the findings that one of the problems beside it already names. */
+export function Findings({ list, beside }: { list: Maybe<Finding[]>; beside?: Maybe<Problem[]> }) {
+  const shown = list?.filter((f) => !beside?.some((problem) => problem.Why.includes(f.Message)));
+  return (
+    <>
+      {shown?.map((f) => (
+        <Notice tone="warning">
+          {f.WasRolledBack && "before the rollback: "}
+          {f.Message} {f.TaskID && <a href={link("task", f.TaskID)}>Show the task</a>}
+        </Notice>
+      ))}
+    </>
   );
 }

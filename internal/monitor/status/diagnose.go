@@ -1,0 +1,157 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+const (
+	// maxFindings bounds a diagnosis. Each of a thousand replicas may fail with its own words.
+	maxFindings = 5
+	// RollbackMemory is how long the failure of an update is reported after its rollback.
+	RollbackMemory = time.Hour
+)
+
+// Evidence is the part of a store's snapshot that a diagnosis reads.
+type Evidence interface {
+	Records
+	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
+	NodePlatforms() []swarm.Platform
+	Edge() *cluster.Edge
+	Certificate(host string) (*cluster.Certificate, bool)
+}
+
+// Diagnose returns what is wrong with a service, the most telling finding first. It returns nothing for a service that
+// serves, or whose tasks are merely starting. A caller that judges the service's current spec must skip the findings
+// that are [cluster.Finding.IsOutdated].
+func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Finding {
+	d := &diagnosis{snap: snap, service: s, now: now}
+	d.ports = findExpectedPorts(snap, s)
+	slots := listSlots(snap, s)
+
+	d.checkRolledBackTasks(slots)
+	d.checkUpdate()
+	if wait := describeWait(s); wait != "" {
+		d.add(cluster.FindingWaiting, wait) // each pending task would only repeat it
+	} else {
+		for _, slot := range slots {
+			d.checkSlot(slot)
+		}
+	}
+	d.checkLastRun()
+	d.checkCertificates()
+
+	slices.SortStableFunc(d.findings, func(a, b cluster.Finding) int { return cmp.Compare(rank(a), rank(b)) })
+	return d.findings[:min(len(d.findings), maxFindings)]
+}
+
+// DescribeCause returns the most telling finding about a service's tasks, or "". It is for alerts, which have one line.
+func DescribeCause(snap Evidence, s *cluster.Service, now time.Time) string {
+	for _, f := range Diagnose(snap, s, now) {
+		if IsCause(f) {
+			return f.String()
+		}
+	}
+	return ""
+}
+
+// IsCause reports whether a finding can explain why a service lacks a task that serves.
+func IsCause(f cluster.Finding) bool { return rank(f) < rankRemark }
+
+// The ranks of findings. A lower one comes first.
+const (
+	rankCause = iota // it says what to change
+	rankExit
+	rankNodeDown
+	rankScheduling
+	rankOutdated
+	rankWaiting
+	rankRemark // it explains no missing task
+)
+
+func rank(f cluster.Finding) int {
+	switch {
+	case f.Kind == cluster.FindingCertificate, f.Kind == cluster.FindingIdlePort, f.Kind == cluster.FindingFailedRun:
+		return rankRemark
+	case f.Kind == cluster.FindingWaiting:
+		return rankWaiting
+	case f.IsOutdated:
+		return rankOutdated
+	case f.Kind == cluster.FindingScheduling:
+		return rankScheduling
+	case f.Kind == cluster.FindingNodeDown:
+		return rankNodeDown
+	case f.Kind == cluster.FindingExit:
+		return rankExit
+	}
+	return rankCause
+}
+
+// diagnosis collects the findings of one service.
+type diagnosis struct {
+	snap     Evidence
+	service  *cluster.Service
+	now      time.Time
+	ports    expectedPorts
+	findings []cluster.Finding
+
+	// causes holds what tasks have reported so far, so that replicas with one cause yield one finding.
+	causes map[taskCause]bool
+	// nodePlatforms is read on first use, since that takes a pass over all nodes.
+	nodePlatforms []swarm.Platform
+}
+
+func (d *diagnosis) add(kind cluster.FindingKind, message string) {
+	d.findings = append(d.findings, cluster.Finding{Kind: kind, Message: message})
+}
+
+// checkUpdate adds why an update creates no task, which leaves no task to ask.
+func (d *diagnosis) checkUpdate() {
+	reason := cluster.RoomWait(d.service.UpdateStatus)
+	if reason == "" {
+		return
+	}
+
+	if mismatch := d.describePlatformMismatch(&d.service.Spec.TaskTemplate); mismatch != "" {
+		d.add(cluster.FindingPlatform, mismatch)
+		return
+	}
+	d.add(cluster.FindingScheduling, "its update waits for room: "+reason)
+}
+
+// checkLastRun adds the failure of a scheduled job's last finished run.
+func (d *diagnosis) checkLastRun() {
+	if d.service.Schedule == nil {
+		return
+	}
+
+	for _, run := range slices.Backward(d.service.Schedule.Runs) {
+		switch run.Result {
+		case cluster.RunComplete:
+			return
+		case cluster.RunFailed:
+			d.add(cluster.FindingFailedRun, fmt.Sprintf("its last run (number %d) failed: %s", run.Run, run.Reason))
+			return
+		}
+	}
+}
+
+// checkCertificates adds the host names for which browsers get no valid certificate, once the edge knows why.
+func (d *diagnosis) checkCertificates() {
+	if d.snap.Edge() == nil {
+		return
+	}
+
+	for _, host := range d.service.HTTPSHosts() {
+		cert, ok := d.snap.Certificate(host)
+		if ok && cert.Problem != "" && d.now.After(cert.NotAfter) {
+			d.add(cluster.FindingCertificate, fmt.Sprintf("has no certificate for %s: %s", host, cert.Problem))
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package status_test
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// site is a swarm with the edge, one node, and the routed service web, which has two replicas and no tasks yet.
+type site struct{ *plantest.Swarm }
+
+func newSite(t *testing.T) site {
+	s := site{plantest.New(t)}
+	s.Store.SetClock(func() time.Time { return s.Now })
+	s.Put(&cluster.Edge{Enabled: true})
+	s.Node("a", func(n *cluster.Node) { n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"} })
+	s.Service("web", 2, func(web *cluster.Service) { web.Spec.Labels = map[string]string{"shoal.http": "a.test=80"} })
+	return s
+}
+
+func (s site) web() *cluster.Service { return plantest.Get[*cluster.Service](s.Swarm, "web") }
+
+func (s site) change(change func(*cluster.Service)) { plantest.Change(s.Swarm, "web", change) }
+
+func (s site) setImage(image string) {
+	s.change(func(web *cluster.Service) { web.Spec.TaskTemplate.ContainerSpec.Image = image })
+}
+
+// addTask adds the newest task of a slot, with the service's current spec.
+func (s site) addTask(slot int, state swarm.TaskState, changes ...func(*cluster.Task)) {
+	s.Now = s.Now.Add(time.Second)
+	t := &cluster.Task{ServiceName: "web", SpecVersion: s.web().Version.Index}
+	t.ID, t.ServiceID, t.NodeID, t.Slot = s.NewID(), "web", "a", slot
+	t.Spec, t.DesiredState, t.Status.State = s.web().Spec.TaskTemplate, swarm.TaskStateRunning, state
+	if t.Ended() {
+		t.DesiredState, t.EndedAt = swarm.TaskStateShutdown, s.Now
+	}
+
+	for _, change := range changes {
+		change(t)
+	}
+	s.Put(t)
+}
+
+// expect compares the beginning of each finding, which it writes as "KIND: MESSAGE".
+func (s site) expect(want ...string) {
+	s.Helper()
+	var got []string
+	for _, f := range status.Diagnose(s.Store.Snapshot(), s.web(), s.Now) {
+		line := fmt.Sprintf("%s: %s", f.Kind, f)
+		if f.IsOutdated {
+			line = "outdated " + line
+		}
+		got = append(got, line)
+	}
+
+	if !slices.EqualFunc(got, want, strings.HasPrefix) {
+		s.Errorf("got the findings %q, want %q", got, want)
+	}
+}
+
+func (s site) expectDown(want bool) {
+	s.Helper()
+	if got := status.IsDown(s.Store.Snapshot(), s.web(), s.Now); got != want {
+		s.Errorf("IsDown is %t, want %t", got, want)
+	}
+}
+
+func listensOn(address string) func(*cluster.Task) {
+	return func(t *cluster.Task) {
+		t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(address)}}
+	}
+}
+
+func hasError(message string) func(*cluster.Task) {
+	return func(t *cluster.Task) { t.Status.Err = message }
+}
+
+func hasFinding(kind cluster.FindingKind, message string) func(*cluster.Task) {
+	return func(t *cluster.Task) { t.Finding = &cluster.Finding{Kind: kind, Message: message} }
+}
+
+func TestStartingIsNoFindingUntilItTakesLong(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateRunning, listensOn("0.0.0.0:80"))
+	s.addTask(2, swarm.TaskStatePreparing)
+	s.expect()
+	s.expectDown(false)
+
+	s.Now = s.Now.Add(time.Hour)
+	s.expect("waiting: web.2 is still preparing")
+}
+
+func TestFindingsAreMergedAndRanked(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateFailed, hasError("exit 3"))
+	s.addTask(2, swarm.TaskStateFailed, hasError("exit 3"))
+	s.expect("exit: web.1 failed on host-a: exit 3")
+	s.expectDown(true)
+
+	s.addTask(2, swarm.TaskStateStarting, hasFinding(cluster.FindingHealthCheck, "curl: not found"))
+	s.expect("health-check: curl: not found", "exit: web.1")
+}
+
+func TestRunningTasksMustServeTheirPorts(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateRunning, listensOn("127.0.0.1:80"))
+	s.expect("loopback: listens on 127.0.0.1:80")
+	s.expectDown(true)
+
+	// A published port may be idle on purpose.
+	s.change(func(web *cluster.Service) {
+		delete(web.Spec.Labels, "shoal.http")
+		web.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 81}}}
+	})
+	s.expect("idle-port: publishes container port 81")
+	s.expectDown(false)
+
+	s.change(func(web *cluster.Service) { web.Spec.Labels = map[string]string{cluster.LabelReadyPort: "false"} })
+	s.expect()
+}
+
+func TestPlatformFindingNeedsAllNodesToDiffer(t *testing.T) {
+	s, arm := newSite(t), swarm.Platform{OS: "linux", Architecture: "arm64"}
+	s.change(func(web *cluster.Service) {
+		web.Spec.TaskTemplate.Placement = &swarm.Placement{Platforms: []swarm.Platform{arm}}
+	})
+	s.addTask(1, swarm.TaskStatePending, hasError("no suitable node"))
+	s.expect("platform: has an image for linux/arm64, but the nodes run linux/amd64")
+
+	s.Node("b", func(n *cluster.Node) { n.Description.Platform, n.Status.State = arm, swarm.NodeStateDown })
+	s.expect("scheduling: no suitable node")
+}
+
+func TestLostNodeTakesTheServiceDown(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateRunning)
+	plantest.Change(s.Swarm, "a", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
+	s.expect("node-down: node host-a is down")
+	s.expectDown(true)
+}
+
+func TestFindingsOfOtherSpecsAreMarked(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateFailed, hasFinding(cluster.FindingNoUser, "first mistake"))
+	s.setImage("second")
+	s.expect("outdated no-user: first mistake")
+
+	s.addTask(1, swarm.TaskStateFailed, hasFinding(cluster.FindingNoProgram, "second mistake"))
+	s.setImage("good")
+	s.change(func(web *cluster.Service) {
+		web.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackCompleted}
+	})
+	s.addTask(1, swarm.TaskStateRunning)
+	s.expect("outdated no-program: before the rollback: second mistake")
+
+	s.Now = s.Now.Add(2 * status.RollbackMemory)
+	s.expect()
+}
+
+func TestServerIsNotDoneWhenItExitsWithZero(t *testing.T) {
+	s := newSite(t)
+	expectState := func(want status.State) {
+		t.Helper()
+		got := status.Judge(status.FromRecords(s.Store.Snapshot(), s.web()), s.Now, status.Patience{})
+		if got.State != want {
+			t.Errorf("got the verdict %+v, want %s", got, want)
+		}
+	}
+
+	s.change(func(web *cluster.Service) {
+		web.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure}
+	})
+	s.addTask(1, swarm.TaskStateComplete)
+	s.addTask(2, swarm.TaskStateComplete)
+	expectState(status.Up)
+	s.expect("exit: web.1 exited on host-a with code 0; it has a route")
+
+	s.change(func(web *cluster.Service) {
+		web.Spec.Labels[cluster.LabelReading] = "compose"
+		web.Spec.Labels[cluster.LabelCorrections] = cluster.Corrections
+		web.Spec.Labels[cluster.LabelBehavior] = "0.5"
+	})
+	expectState(status.Failed)
+	s.expectDown(true)
+}
+
+func TestFailedRunIsShownUntilOneCompletes(t *testing.T) {
+	s := newSite(t)
+	s.change(func(web *cluster.Service) {
+		runs := []cluster.JobRun{{Run: 1, Result: cluster.RunFailed, Reason: "exit 3"}, {Run: 2}}
+		web.Schedule = &cluster.ScheduleStatus{Runs: runs}
+	})
+	s.expect("failed-run: its last run (number 1) failed: exit 3")
+
+	s.change(func(web *cluster.Service) { web.Schedule.Runs[1].Result = cluster.RunComplete })
+	s.expect()
+}
+
+func TestMissingCertificateIsNoCauseOfAnOutage(t *testing.T) {
+	s := newSite(t)
+	s.Put(&cluster.Certificate{ID: "a.test", Problem: "the name is not in DNS"})
+	s.expect("certificate: has no certificate for a.test: the name is not in DNS")
+	if got := status.DescribeCause(s.Store.Snapshot(), s.web(), s.Now); got != "" {
+		t.Errorf("got the cause %q, want none", got)
+	}
+}
