@@ -203,7 +203,7 @@ func TestFollowGit(t *testing.T) {
 	fl.waitServes(1, "/version", "one")
 
 	broken := push("Break it", map[string]string{"Dockerfile": "FROM busybox\nCMD echo no stock; exit 3\n"})
-	fl.waitPrints(1, "stack following shop", "Commit: "+broken, "State: failed", "was taken back")
+	fl.waitPrints(1, "stack following shop", "Commit: "+broken, "State: failed", "was rolled back")
 	fl.waitPrints(1, "alert ls", "stack-follow", "stack shop has failed with commit "+broken)
 	fl.waitServes(1, "/version", "one")
 

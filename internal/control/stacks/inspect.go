@@ -27,6 +27,7 @@ func (c *Controller) Stack(ctx context.Context, name string, isBrief bool) (*sho
 // InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent.
 func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now time.Time, isBrief bool) *shoalapi.Stack {
 	reader, out := visible.To(ctx), shoalapi.Stack{TakesSubmissions: takesSubmissions(snap)}
+	out.SupportsSafeDeploys = snap.HasLevel(cluster.Level6) || snap.MayTakeLevel(cluster.Level6)
 	if !reader.SeesStack(name) {
 		return &out
 	}
@@ -67,6 +68,8 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 			ID:       s.ID,
 			State:    string(verdict.State),
 			Reason:   verdict.Reason,
+			Findings: status.Diagnose(snap, s, now),
+			IsDown:   status.IsDown(snap, s, now),
 			Revision: findRevisionOf(snap, s, outcomes, revisions),
 			Ports:    s.Endpoint.Ports,
 			Steps:    control.InspectSteps(reader, snap, s),

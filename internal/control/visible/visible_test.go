@@ -106,7 +106,7 @@ func TestViewersGetNoValuesFromFindings(t *testing.T) {
 	alert := cluster.AlertInfo{Why: findings[0].Message}
 	alert.Subject = cluster.AlertSubject{Kind: cluster.KindService, Stack: "shop"}
 
-	for role, want := range map[string]bool{"viewer:shop": false, "operator:shop": true} {
+	for role, want := range map[cluster.Grant]bool{"viewer:shop": false, "operator:shop": true} {
 		v := viewOf(role)
 		texts := []string{v.AlertCause(&alert)}
 		for i := range findings {

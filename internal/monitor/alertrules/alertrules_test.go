@@ -218,7 +218,7 @@ func TestUpdatesAndRuns(t *testing.T) {
 	f.expect("update-failed: has a paused update")
 	f.update(swarm.UpdateStateRollbackCompleted)
 	f.expect("update-failed: was rolled back")
-	f.pass(2 * rollbackMemory)
+	f.pass(2 * status.RollbackMemory)
 	f.expect()
 	f.web(func(s *cluster.Service) { s.PreviousSpec = &swarm.ServiceSpec{} }) // by hand
 	f.expect()

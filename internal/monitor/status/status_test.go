@@ -201,7 +201,10 @@ func TestScheduledJobIsUpWhateverItsRunsDo(t *testing.T) {
 	s.Spec.Labels = map[string]string{cluster.LabelSchedule: "0 3 * * *"}
 	expect("", "")
 
-	s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: jobEnded + "1 of 1"}
+	s.UpdateStatus = &swarm.UpdateStatus{
+		State:   swarm.UpdateStatePaused,
+		Message: "the job has ended: " + "1 of 1",
+	}
 	expect("", "")
 
 	s.UpdateStatus.Message = "its step has failed"

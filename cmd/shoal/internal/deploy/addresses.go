@@ -38,6 +38,8 @@ type addressBook struct {
 	routes    []cluster.EdgeRoute
 	lacksEdge bool
 	nodes     []swarm.Node // read when needed
+	// isForPrograms lists all addresses, and no remarks.
+	isForPrograms bool
 }
 
 func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
@@ -106,6 +108,9 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 		}
 	}
 
+	if b.isForPrograms {
+		return all
+	}
 	if more := len(all) - maxAddresses; more > 1 {
 		all = append(all[:maxAddresses], fmt.Sprintf("and %d more", more))
 	}
@@ -126,7 +131,7 @@ func (b *addressBook) describeRoute(route cluster.EdgeRoute) string {
 	}
 
 	address := daemon.Printable(scheme + host + strings.TrimSuffix(route.Path, "/"))
-	if route.Certificate == cluster.CertificateWaiting {
+	if route.Certificate == cluster.CertificateWaiting && !b.isForPrograms {
 		return address + " (no certificate yet)"
 	}
 	return address

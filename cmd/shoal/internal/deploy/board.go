@@ -31,6 +31,8 @@ type board struct {
 	rows    map[string]*progress.Step // by service name
 	printed map[string]bool           // by service name, by a step's task, and for a promotion
 	copying *progress.Step
+	// logTails holds the last lines of the failed tasks that are shown, by service name and task ID.
+	logTails map[string]map[string]string
 }
 
 func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *board {
@@ -39,6 +41,7 @@ func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *
 		addresses: readAddressBook(ctx, cli),
 		cli:       cli,
 		rows:      map[string]*progress.Step{},
+		logTails:  map[string]map[string]string{},
 		printed:   map[string]bool{},
 	}
 }
@@ -87,16 +90,23 @@ func (b *board) show(ctx context.Context, title string, view serviceView) {
 	if b.rows[name] == nil {
 		b.rows[name] = b.printer.StartQuietly(title)
 	}
+
+	b.rows[name].SetDetails("")
 	switch {
+	case view.isPulling:
+		b.rows[name].Status("pulling its image; no service has changed yet")
 	case lastStep(steps).Failure != "": // the explanation of the failure has it
 	case view.WaitsFor != "" && !trial.IsOpen() && (lastStep(steps).Task == "" || !lastStep(steps).Ended.IsZero()):
 		b.rows[name].Status("waits for %s", view.WaitsFor)
 	case steps.Held:
 		b.rows[name].Status("%s", describeHold(steps))
 	case trial.IsOpen():
+		b.rows[name].SetDetails(b.describeFindings(ctx, view))
 		b.rows[name].Status("%s", trial.Status())
 	default:
-		b.rows[name].Status("%s", describeProgress(&s, tasks))
+		findings := b.describeFindings(ctx, view)
+		b.rows[name].SetDetails(findings)
+		b.rows[name].Status("%s", describeProgress(&s, tasks, findings != ""))
 	}
 }
 
@@ -166,15 +176,18 @@ func describeHold(steps shoalapi.Steps) string {
 
 // countRunning returns "2/3" for a service that should have three tasks, of which two run with its spec.
 func countRunning(s *swarm.Service, tasks []swarm.Task) (count string, all bool) {
-	running := uint64(0)
+	running := countRunningTasks(tasks)
+	wanted := cmp.Or(s.ServiceStatus, &swarm.ServiceStatus{}).DesiredTasks
+	return fmt.Sprintf("%d/%d", running, wanted), running >= wanted
+}
+
+func countRunningTasks(tasks []swarm.Task) (running uint64) {
 	for _, t := range tasks {
 		if t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning {
 			running++
 		}
 	}
-
-	wanted := cmp.Or(s.ServiceStatus, &swarm.ServiceStatus{}).DesiredTasks
-	return fmt.Sprintf("%d/%d", running, wanted), running >= wanted
+	return running
 }
 
 // describeResult describes a service that has converged.
@@ -198,10 +211,11 @@ func describeResult(s *swarm.Service, tasks []swarm.Task) string {
 }
 
 // describeProgress describes a service on its way, by the task that has changed last among those that do not run.
-func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
+// It leaves the reasons out if findings are shown below it.
+func describeProgress(s *swarm.Service, tasks []swarm.Task, hasFindings bool) string {
 	count, all := countRunning(s, tasks)
 	switch {
-	case cluster.RoomWait(s.UpdateStatus) != "":
+	case cluster.RoomWait(s.UpdateStatus) != "" && !hasFindings:
 		return count + columnGap + "waits for room: " + cluster.RoomWait(s.UpdateStatus)
 	case status.HasUpdateState(s, swarm.UpdateStateRollbackStarted):
 		return count + columnGap + "rolling back"
@@ -211,6 +225,8 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task) string {
 		return count
 	case all:
 		return count + columnGap + "must stay up for " + progress.Seconds(status.MonitorPeriod(s))
+	case hasFindings:
+		return count
 	}
 
 	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool {

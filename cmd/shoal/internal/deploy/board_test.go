@@ -25,7 +25,7 @@ func TestRowSaysWhyATaskDoesNotRun(t *testing.T) {
 		},
 		status.DescribeExit(s, swarm.Task{}): {ready, {Status: swarm.TaskStatus{State: swarm.TaskStateComplete}}},
 	} {
-		if got := describeProgress(s, tasks); got != "0/1"+columnGap+want {
+		if got := describeProgress(s, tasks, false); got != "0/1"+columnGap+want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -13,14 +13,14 @@ import (
 // verdictDelay is how long after the end of the canaries' time the leader may learn of it.
 const verdictDelay = 2 * usage.Interval
 
-// deadline ends a wait after its timeout, to which the canaries' time is added.
+// deadline ends a wait after its timeout, to which the time of canaries and of starting tasks is added.
 type deadline struct {
 	timeout time.Duration
 	began   time.Time
 	timer   *time.Timer
 	cancel  context.CancelCauseFunc
 
-	granted    map[string]bool // by service ID
+	granted    map[string]bool // by the key given to grant
 	pausedTill time.Time       // the end of the latest time that was granted
 }
 
@@ -47,12 +47,12 @@ func (d *deadline) stop() {
 	d.cancel(nil)
 }
 
-// grant adds the time of a service's canaries, once. Trials that run side by side share their time.
-func (d *deadline) grant(serviceID string, length time.Duration) {
-	if d.granted[serviceID] {
+// grant adds time for what the key names, once. Grants that run side by side share their time.
+func (d *deadline) grant(key string, length time.Duration) {
+	if d.granted[key] {
 		return
 	}
-	d.granted[serviceID] = true
+	d.granted[key] = true
 
 	now := time.Now()
 	covered := max(d.pausedTill.Sub(now), 0)

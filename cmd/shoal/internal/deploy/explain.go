@@ -1,19 +1,15 @@
 package deploy
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
@@ -21,16 +17,12 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
 	// reportTimeout limits the time spent explaining a failed wait.
 	reportTimeout = 10 * time.Second
-	// logTailLines and maxLogTailSize (in bytes) limit the log excerpt shown for a failed task.
-	logTailLines   = 5
-	maxLogTailSize = 16 << 10
 	// unhealthyContainer ends the error of a task that has failed its health check, as in Docker.
 	unhealthyContainer = "unhealthy container"
 )
@@ -39,6 +31,10 @@ const (
 func (r *rollout) explain(ctx context.Context, cause error) error {
 	api, stderr := r.cli.Client(), r.cli.Err()
 	cause = fmt.Errorf("stack %s did not converge: %w", r.stack, cause)
+	if r.board != nil { // `stack deploy` keeps the one line that scripts may read
+		cause = wrappedError{cause}
+	}
+
 	hasFailed := r.outcome.State == cluster.RevisionFailed
 	stepFailed := slices.ContainsFunc(r.services, func(s serviceView) bool { return lastStep(s.Steps).Failure != "" })
 
@@ -58,7 +54,7 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 			if s.Canary.Running < s.Canary.Tasks {
 				explainTasks(ctx, stderr, api, s, r.now())
 			}
-		case s.WaitsFor != "", s.ID == "":
+		case s.WaitsFor != "", s.ID == "", s.isPulling:
 			stuck = append(stuck, s)
 		case s.isUp(), stepFailed, hasFailed && s.ID != r.before[s.Name].ID && r.before[s.Name].ID != "", // it has returned
 			hasFailed && counts.RunningTasks == counts.DesiredTasks:
@@ -67,13 +63,27 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 		}
 	}
 
+	stack, _ := Inspect(ctx, r.cli, r.stack) // the advice is only less exact without it
 	switch {
 	case r.board == nil && !r.outcome.WentBack && (len(stuck) == 0 || othersFailed && len(r.submitted.Stages) < 2):
 		return cause
 	case hasFailed && stepFailed && !othersFailed:
-		return errors.New(r.advise(ctx, stuck))
+		return errors.New(r.advise(stack, stuck))
 	}
-	return fmt.Errorf("%w\n%s", cause, r.advise(ctx, stuck))
+	return fmt.Errorf("%w\n%s", cause, r.advise(stack, stuck))
+}
+
+// wrappedError breaks the message of an error into lines of 80 columns.
+type wrappedError struct{ error }
+
+func (e wrappedError) Unwrap() error { return e.error }
+
+func (e wrappedError) Error() string {
+	lines := strings.Split(e.error.Error(), "\n")
+	for i, line := range lines {
+		lines[i] = progress.Wrap(line, "  ")
+	}
+	return strings.Join(lines, "\n")
 }
 
 func (r *rollout) explainHold(ctx context.Context, s serviceView) {
@@ -82,70 +92,11 @@ func (r *rollout) explainHold(ctx context.Context, s serviceView) {
 		fmt.Fprintln(r.cli.Err(), progress.Wrap(titleOf(s.Name, r.services)+describeHold(s.Steps), "    "))
 	}
 	if step.Task != "" {
-		printLogTail(ctx, r.cli.Err(), r.cli.Client(), step.Task)
+		fmt.Fprint(r.cli.Err(), readLogTail(ctx, r.cli.Client(), step.Task))
 	}
 }
 
-// advise returns what the stuck services run, and the ways out.
-func (r *rollout) advise(ctx context.Context, stuck []serviceView) (advice string) {
-	say := func(names []string, singular, plural, rest string) {
-		if len(names) > 0 {
-			advice += progress.Wrap(subjectWithVerb(names, singular, plural)+" "+rest+".", "") + "\n"
-		}
-	}
-
-	stack, _ := Inspect(ctx, r.cli, r.stack) // the advice is only less exact without it
-	versions := map[string]string{}
-	for _, s := range stack.Services {
-		if s.Revision > 0 {
-			versions[s.Name] = fmt.Sprint("revision ", s.Revision)
-		}
-	}
-
-	stuck = slices.DeleteFunc(stuck, func(s serviceView) bool { // it went back, or its turn came first
-		return r.outcome.WentBack && s.Name != r.outcome.Service ||
-			versions[s.Name] == fmt.Sprint("revision ", r.outcome.Number)
-	})
-
-	var unstarted []string
-	old := map[string][]string{}
-	for _, s := range stuck {
-		if s.ID == "" || s.Steps.Held && s.api.PreviousSpec == nil {
-			unstarted = append(unstarted, s.Name)
-			continue
-		}
-
-		version := cmp.Or(versions[s.Name], "the earlier version")
-		old[version] = append(old[version], s.Name)
-	}
-
-	say(unstarted, "has", "have", "not started")
-	for _, version := range slices.Sorted(maps.Keys(old)) {
-		say(old[version], "still runs", "still run", version)
-	}
-	if r.outcome.WentBack {
-		advice += fmt.Sprintf("Revision %d was taken back.\n", r.outcome.Number)
-		say(r.outcome.Stayed, "keeps", "keep", "it, since an older program may not read the new data")
-	}
-
-	if !r.outcome.State.HasEnded() {
-		advice += fmt.Sprintf("The swarm goes on with revision %d.\n", r.submitted.Number)
-	}
-
-	if stack.RollbackTarget == 0 || r.outcome.WentBack || len(old) == 0 && len(unstarted) > 0 {
-		return advice + "Deploy again once that is mended."
-	}
-	return advice + "Deploy again, or: shoal stack rollback " + r.stack
-}
-
-func subjectWithVerb(names []string, singular, plural string) string {
-	if len(names) == 1 {
-		return names[0] + " " + singular
-	}
-	return text.List(names) + " " + plural
-}
-
-// explainTasks prints the task errors and last log lines of a service that is not up. It skips whatever it cannot
+// explainTasks prints the findings and last log lines of a service that is not up. It skips whatever it cannot
 // read, because the caller is already reporting an error.
 func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view serviceView, now time.Time) {
 	s, name := status.FromAPI(view.api, view.tasks), view.Name
@@ -154,6 +105,12 @@ func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view s
 	}
 
 	fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, s.ServiceStatus.RunningTasks, s.Wanted())
+	printFindings(ctx, w, api, view.Findings)
+	if slices.ContainsFunc(view.Findings, status.IsCause) {
+		return
+	}
+
+	// The tasks are merely starting, or the daemon is of a version that makes no diagnosis.
 	if reason := cluster.RoomWait(s.UpdateStatus); reason != "" {
 		fmt.Fprintln(w, progress.Wrap("  its update waits for room: "+reason, "    "))
 	}
@@ -185,7 +142,7 @@ func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view s
 
 		seen[reason] = true
 		fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, reason)
-		printLogTail(ctx, w, api, t.ID)
+		fmt.Fprint(w, readLogTail(ctx, api, t.ID))
 		printFailedCheck(ctx, w, api, t)
 	}
 }
@@ -233,19 +190,3 @@ func describeTask(ctx context.Context, api client.APIClient, service string, t s
 }
 
 func isSideTask(t swarm.Task) bool { return t.Labels[cluster.LabelSide] != "" }
-
-// printLogTail prints the last lines of a task's log, if it can be read.
-func printLogTail(ctx context.Context, w io.Writer, api client.APIClient, task string) {
-	options := client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: strconv.Itoa(logTailLines)}
-	logs, err := api.TaskLogs(ctx, task, options)
-	if err != nil {
-		return
-	}
-	defer logs.Close()
-
-	var out bytes.Buffer
-	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLogTailSize)) // partial output is fine
-	for line := range strings.Lines(out.String()) {
-		fmt.Fprintln(w, progress.Quote(line))
-	}
-}

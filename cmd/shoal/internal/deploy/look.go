@@ -25,13 +25,19 @@ type serviceView struct {
 	trial canary.Trial
 
 	lastChange time.Time // before this rollout
+	isPulling  bool      // nodes pull its new image, before any service changes
 }
 
 func (s serviceView) is(state status.State) bool { return s.State == string(state) }
 
 // isUp reports whether the rollout is done with the service.
 func (s serviceView) isUp() bool {
-	return s.is(status.Up) && s.WaitsFor == "" && !s.Steps.Held && !s.trial.IsOpen()
+	return s.is(status.Up) && s.WaitsFor == "" && !s.Steps.Held && !s.trial.IsOpen() && !s.isPulling
+}
+
+// hasOldTasks reports whether tasks of an earlier spec still run.
+func (s serviceView) hasOldTasks() bool {
+	return s.api.ServiceStatus != nil && s.api.ServiceStatus.RunningTasks > countRunningTasks(s.tasks)
 }
 
 // look reads the revision's outcome and the stack's services.
@@ -69,6 +75,7 @@ func (r *rollout) look(ctx context.Context) error {
 			}
 		}
 		views[i] = r.newView(s, byName[s.Name], tasks[s.ID])
+		views[i].isPulling = isPulling(stack.Stages, s.Name)
 	}
 	slices.SortFunc(views, func(a, b serviceView) int { return cmp.Compare(a.Name, b.Name) })
 
@@ -77,6 +84,13 @@ func (r *rollout) look(ctx context.Context) error {
 		r.outcome, err = stepwise.FindOutcome(ctx, r.cli, r.stack, r.submitted, stack.Services)
 	}
 	return err
+}
+
+// isPulling reports whether the preparation is under way, and includes the service.
+func isPulling(stages []shoalapi.Stage, service string) bool {
+	return slices.ContainsFunc(stages, func(stage shoalapi.Stage) bool {
+		return stage.Name == cluster.StagePreparation && stage.State == "running" && slices.Contains(stage.Services, service)
+	})
 }
 
 // markUnreached lets the services of the stages that a failure has stopped go on waiting, also those that do not exist.

@@ -85,6 +85,8 @@ type Options struct {
 	// Timeout limits the wait. With OutlastsUpdates it begins anew as long as a service is being updated.
 	Timeout         time.Duration
 	OutlastsUpdates bool
+	// IsTimeoutGiven means that the user chose Timeout. Otherwise the time that tasks have to become ready is added.
+	IsTimeoutGiven bool
 	// Finish, if set, wraps the sending of the changes; see [daemon.Finish].
 	Finish func(ctx context.Context, cli command.Cli, send func(context.Context) error) error
 }

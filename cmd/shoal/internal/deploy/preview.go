@@ -174,7 +174,7 @@ func (d *Deployment) awaitData(ctx context.Context) error {
 	}
 
 	if p.FailedTask != "" {
-		printLogTail(ctx, d.cli.Err(), d.cli.Client(), p.FailedTask)
+		fmt.Fprint(d.cli.Err(), readLogTail(ctx, d.cli.Client(), p.FailedTask))
 	}
 	if !p.KeepsVolumes() {
 		problem := cmp.Or(daemon.Printable(p.Problem), "preview "+p.ID+" has ended")

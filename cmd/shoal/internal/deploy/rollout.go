@@ -43,13 +43,19 @@ func (d *Deployment) Wait(ctx context.Context) error {
 		submitted:       d.submitted,
 		isStepwise:      !d.state.TakesSubmissions,
 		outlastsUpdates: d.opts.OutlastsUpdates,
+		isTimeoutGiven:  d.opts.IsTimeoutGiven,
 		before:          d.current,
 	}
 	if d.opts.ShowsProgress {
 		r.board = newBoard(ctx, d.cli, d.progress)
 	}
-	if err := r.await(ctx, d.opts.Timeout); err != nil || r.board == nil {
+	if err := r.await(ctx, d.opts.Timeout); err != nil {
 		return err
+	}
+
+	r.warnOfFindings(d.progress)
+	if r.board == nil {
+		return nil
 	}
 
 	printer := d.progress
@@ -94,6 +100,7 @@ type rollout struct {
 	submitted       shoalapi.Submitted
 	isStepwise      bool // the swarm keeps no outcome
 	outlastsUpdates bool
+	isTimeoutGiven  bool
 	before          map[string]swarm.Service // the services before the changes, by name
 	board           *board                   // nil to show no progress
 
@@ -192,10 +199,27 @@ func (r *rollout) showProgress(ctx context.Context) {
 		if s.trial.IsOpen() && s.Canary.PromoteAfter > 0 {
 			r.deadline.grant(s.ID, s.Canary.PromoteAfter+verdictDelay)
 		}
+		if !r.isTimeoutGiven {
+			r.grantReadyTime(s)
+		}
 		if r.outlastsUpdates && s.is(status.Updating) {
 			r.deadline.restart()
 		}
 	}
+}
+
+// grantReadyTime extends the wait, so that it does not end before the swarm has judged the service.
+func (r *rollout) grantReadyTime(s serviceView) {
+	if s.isPulling {
+		r.deadline.grant("preparation", cluster.DefaultReadyTimeout)
+	}
+	if !cluster.DeploysSafely(s.api.Spec.Labels) || s.isUp() || s.WaitsFor != "" {
+		return
+	}
+
+	// Each replica has the whole time, and so has a rollback. Restarts get no more, or the wait might never end.
+	phase := fmt.Sprintf("%s version %d with %d running", s.ID, s.api.Version.Index, countRunningTasks(s.tasks))
+	r.deadline.grant(phase, cluster.ReadyTimeout(s.api.Spec.Labels))
 }
 
 // bearSilence returns the error of a request only once the daemon has failed to answer for too long.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -80,6 +81,22 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 	}
 }
 
+// OfferSafeDeploys prints how a stack in the mode compose gets the behavior changes of 0.5, if it lacks them.
+func (s *Survey) OfferSafeDeploys(w io.Writer) {
+	isCompose := false
+	for _, service := range s.services {
+		if cluster.DeploysSafely(service.Spec.Labels) {
+			return
+		}
+		isCompose = isCompose || cluster.ReadsAsCompose(service.Spec.Labels)
+	}
+
+	if isCompose && s.SupportsSafeDeploys {
+		fmt.Fprintf(w, "\nTo make deploys wait until tasks are reachable, and roll back if they fail:\n"+
+			"  shoal deploy --accept-corrections=%s\n", cluster.Behavior)
+	}
+}
+
 func (s *Survey) describeRevision() string {
 	latest := deployed.Latest(s.Stack)
 	if latest.Number == 0 {
@@ -91,9 +108,6 @@ func (s *Survey) describeRevision() string {
 	lines := []string{fmt.Sprintf("Stack %s, revision %d: %s (from %s ago)", s.name, latest.Number, state, age)}
 	if latest.Reason != "" {
 		lines = append(lines, strings.Split(latest.Reason, "\n")...)
-	}
-	if latest.WentBack {
-		lines = append(lines, "It was taken back.")
 	}
 
 	var stages []string
@@ -107,7 +121,7 @@ func (s *Survey) describeRevision() string {
 	for i, line := range lines {
 		lines[i] = progress.Wrap(line, "  ")
 	}
-	return strings.Join(lines, "\n")
+	return strings.Join(append(lines, describeUndo(s.name, latest.Outcome)...), "\n")
 }
 
 // describeState returns the verdict on a service, or a better word for one that rightly runs nothing.
@@ -115,6 +129,8 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 	switch api := s.services[service.Name]; {
 	case api.ServiceStatus == nil:
 		return "waiting"
+	case service.IsDown && len(service.Findings) > 0 && service.State != string(status.Failed):
+		return "down"
 	case service.State != string(status.Up) || api.ServiceStatus.RunningTasks > 0:
 		return service.State
 	case cluster.Scheduled(&api.Spec):
@@ -133,10 +149,20 @@ func (s *Survey) IsDone(name string) bool {
 }
 
 func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
-	if service.State != string(status.Up) && service.ID != "" {
-		notes = append(notes, s.FindCause(service))
-	} else if service.Reason != "" {
+	isExplained := slices.ContainsFunc(service.Findings, status.IsCause) && !service.Steps.Held
+	switch {
+	case service.State == string(status.Up) && service.Reason != "":
 		notes = append(notes, service.Reason)
+	case service.State != string(status.Up) && service.ID != "" && !isExplained:
+		notes = append(notes, s.FindCause(service))
+	}
+
+	for _, f := range service.Findings {
+		repeatsHold := service.Steps.Held && f.Kind == cluster.FindingWaiting
+		repeatsReason := len(notes) > 0 && strings.HasSuffix(notes[0], f.Message)
+		if !repeatsHold && !repeatsReason {
+			notes = append(notes, f.String())
+		}
 	}
 	if service.WaitsFor != "" {
 		notes = append(notes, "waits for "+service.WaitsFor)
@@ -152,12 +178,17 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	return notes
 }
 
-// FindCause says why a service is not up, with the latest error of its tasks.
+// FindCause says why a service is not up.
 func (s *Survey) FindCause(service shoalapi.StackService) string {
 	if service.Steps.Held {
 		return describeHold(service.Steps)
 	}
 
+	if i := slices.IndexFunc(service.Findings, status.IsCause); i >= 0 {
+		return service.Findings[i].String()
+	}
+
+	// A daemon of an older version makes no diagnosis.
 	var last swarm.TaskStatus
 	for _, t := range s.tasks[service.ID] {
 		if t.Status.Err != "" && !t.Status.Timestamp.Before(last.Timestamp) {
@@ -172,17 +203,29 @@ func (s *Survey) FindCause(service shoalapi.StackService) string {
 	return cause
 }
 
-// Verdict returns an error with the ways on if the latest revision or a service has failed.
+// Verdict returns an error that says what to do if the latest revision or a service has failed, or if a service that
+// should serve does not.
 func (s *Survey) Verdict() error {
 	latest := deployed.Latest(s.Stack)
-	hasFailed := func(service shoalapi.StackService) bool { return service.State == string(status.Failed) }
-	switch {
-	case latest.State != cluster.RevisionFailed && !slices.ContainsFunc(s.Services, hasFailed):
-		return nil
-	case s.RollbackTarget == 0 || latest.WentBack:
-		return fmt.Errorf("stack %s has a failure: mend it and deploy again", s.name)
+	hasFailure := latest.State == cluster.RevisionFailed
+
+	var down []string
+	for _, service := range s.Services {
+		hasFailure = hasFailure || service.State == string(status.Failed)
+		if service.IsDown {
+			down = append(down, service.Name)
+		}
 	}
 
-	return fmt.Errorf("stack %s has a failure: mend it and deploy again,\nor return to revision %d: "+
-		"shoal stack rollback %[1]s", s.name, s.RollbackTarget)
+	isUndone := latest.WentBack && len(latest.Stayed) == 0
+	switch {
+	case hasFailure && (s.RollbackTarget == 0 || isUndone):
+		return fmt.Errorf("stack %s has a failure: fix it and deploy again", s.name)
+	case hasFailure:
+		return fmt.Errorf("stack %s has a failure: fix it and deploy again,\nor return to revision %d: "+
+			"shoal stack rollback %[1]s", s.name, s.RollbackTarget)
+	case len(down) > 0:
+		return wrappedError{fmt.Errorf("stack %s does not serve: %s down", s.name, subjectWithVerb(down, "is", "are"))}
+	}
+	return nil
 }

@@ -83,8 +83,10 @@ type Step struct {
 	status   string
 	logged   string // the status that a log has last got
 	loggedAt time.Time
-	partial  string   // output after the last newline
-	lines    []string // the last lines of output
+	// details holds the lines below the status, and loggedDetails those that a log has last got.
+	details, loggedDetails string
+	partial                string   // output after the last newline
+	lines                  []string // the last lines of output
 }
 
 // Start begins a step with a title such as "Building web on node2 (linux/amd64)".
@@ -117,11 +119,25 @@ func (s *Step) Status(format string, args ...any) {
 
 	s.status = daemon.Printable(fmt.Sprintf(format, args...))
 	age := p.now().Sub(s.loggedAt)
-	isDue := age >= repeatInterval || age >= logInterval && s.status != s.logged
+	hasNews := s.status != s.logged || s.details != s.loggedDetails
+	isDue := age >= repeatInterval || age >= logInterval && hasNews
 	if p.size == nil && isDue && slices.Contains(p.steps, s) {
 		s.logged, s.loggedAt = s.status, p.now()
 		fmt.Fprintln(p.out, s.describe())
+		if s.details != s.loggedDetails {
+			s.loggedDetails = s.details
+			fmt.Fprint(p.out, s.details)
+		}
 	}
+}
+
+// SetDetails sets the lines below the step's status. Each must be printable, and end with a newline. A log gets them
+// once, with a later call of [Step.Status].
+func (s *Step) SetDetails(lines string) {
+	s.p.mu.Lock()
+	defer s.p.mu.Unlock()
+
+	s.details = lines
 }
 
 // Write takes the output of a program. A log gets all of it. A terminal shows the last line, and more at a failure.
@@ -229,6 +245,9 @@ func (p *Printer) draw() {
 	for _, s := range p.steps {
 		clock := " (" + Seconds(p.now().Sub(s.started).Truncate(time.Second)) + ")"
 		lines = append(lines, cut(s.describe(), int(width)-1-len(clock))+clock)
+		for line := range strings.Lines(s.details) {
+			lines = append(lines, cut(strings.TrimSuffix(line, "\n"), int(width)))
+		}
 		if n := len(s.lines); n > 0 {
 			lines = append(lines, cut(s.lines[n-1], int(width)-1))
 		}

@@ -84,3 +84,17 @@ func TestWrap(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestLogGetsDetailsOnce(t *testing.T) {
+	p, out, now := newTestPrinter()
+	s := p.StartQuietly("web")
+	for _, details := range []string{"", "  cause\n", "  cause\n"} {
+		*now = now.Add(logInterval)
+		s.SetDetails(details)
+		s.Status("0/1")
+	}
+
+	if want := "web: 0/1\nweb: 0/1\n  cause\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out, want)
+	}
+}

@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -31,9 +32,9 @@ func newExplainCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain [OPTIONS] SERVICE",
 		Short: "Explain the placement, delays and failures of a service's tasks",
-		Long: `Show where the scheduler would place the service's next task, how each node
-scored, which nodes are ruled out and why, why tasks are pending, and which
-tasks failed recently.`,
+		Long: `Show what is wrong with a service, where the scheduler would place its next
+task, how each node scored, which nodes are ruled out and why, why tasks are
+pending, and which tasks failed recently.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runExplain(cmd.Context(), dockerCLI, args[0], format)
@@ -70,6 +71,14 @@ func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (
 }
 
 func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
+	if len(e.Findings) > 0 {
+		fmt.Fprintln(w, "Diagnosis:")
+		for _, f := range e.Findings {
+			fmt.Fprintln(w, progress.Wrap("  "+f.String(), "    "))
+		}
+		fmt.Fprintln(w)
+	}
+
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	if len(e.Nodes) == 0 { // a swarm has one at least
 		fmt.Fprintln(t, "The nodes' ranks are not shown: that takes the role viewer for all stacks.")

@@ -70,6 +70,7 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	addFileFlags(cmd)
 	addAllowFlag(flags, deploy.AllowUntracked)
 	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
+	flags.Lookup("timeout").Usage = "Maximum time to wait; if not given, " + cluster.LabelReadyTimeout + " is added"
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
 	flags.String("accept-corrections", "", "Also change values that an older client misread; with ="+cluster.Corrections+
 		", follow Compose where that `version` first did")
@@ -79,6 +80,7 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	flags.Bool("pull", false, "Take newer images, also as the base of builds")
 	flags.Bool("plan", false, "Show what would change and ask for confirmation")
 
+	var report deploy.Report
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := cmp.Or(checkDeployFlags(flags), checkPreviewFlags(flags)); err != nil {
 			return err
@@ -104,12 +106,21 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 		ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
 		defer closeConnections()
 
-		return runDeploy(ctx, dockerCLI, flags, opts)
+		if wantsJSON(cmd) {
+			return runDeploy(ctx, dryrun.NewCli(stderrCli{dockerCLI.Cli}), flags, opts, &report)
+		}
+		return runDeploy(ctx, dockerCLI, flags, opts, nil)
+	}
+
+	if defaults.ShowsProgress { // `stack deploy` shares its flags with `stack plan`, which has a --format of its own
+		addJSONFormat(cmd, dockerCLI, &report)
 	}
 }
 
-// runDeploy deploys, and waits as the flags ask.
-func runDeploy(ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options) error {
+// runDeploy deploys, and waits as the flags ask. It fills in report unless that is nil.
+func runDeploy(
+	ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options, report *deploy.Report,
+) error {
 	if isSet(flags, "rehearse") {
 		return deploy.Rehearse(ctx, dockerCLI, opts)
 	}
@@ -122,6 +133,10 @@ func runDeploy(ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet,
 	waitsAsDocker := !waits && !opts.ShowsProgress && !isSet(flags, "detach")
 	opts.OutlastsUpdates = waitsAsDocker
 	d := deploy.New(dockerCLI, opts)
+	if report != nil {
+		defer func() { *report = d.Report(ctx) }()
+	}
+
 	switch err := d.Start(ctx); {
 	case errors.Is(err, deploy.ErrNothingToConfirm):
 		return nil
@@ -209,6 +224,7 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	o.Preview.WithData = isSet(flags, "with-data")
 	o.IsQuiet, o.Confirms = isSet(flags, "quiet"), isSet(flags, "plan")
 	o.Timeout, o.Finish = cmp.Or(timeoutOf(flags), o.Timeout), daemon.Finish
+	o.IsTimeoutGiven = flags.Changed("timeout")
 
 	accepted, _ := flags.GetString("accept-corrections")
 	o.AcceptsReading = accepted == cluster.Corrections || accepted == cluster.Corrections+".0"

@@ -73,7 +73,7 @@ func (p *project) newUpCommand(deploy *cobra.Command) *cobra.Command {
 	flags.Bool("remove-orphans", false, "Remove the services that are not in the files")
 	pull := flags.String("pull", "missing", `When to take newer images ("always", "missing")`)
 	deploy.Flags().VisitAll(func(f *pflag.Flag) {
-		if flags.Lookup(f.Name) == nil {
+		if flags.Lookup(f.Name) == nil && f.Name != "format" { // the logs would follow the JSON
 			flags.AddFlag(f)
 		}
 	})

@@ -37,6 +37,7 @@ value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 			defer closeConnections()
 
 			opts := deploy.Options{Stack: args[0], Timeout: timeoutOf(cmd.Flags()), Finish: daemon.Finish}
+			opts.IsTimeoutGiven = cmd.Flags().Changed("timeout")
 			d := deploy.New(dockerCLI, opts)
 			if err := d.RollBack(ctx, to); err != nil || !wait {
 				return err

@@ -18,25 +18,45 @@ import (
 )
 
 func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
+	var report deploy.Report
 	cmd := managerCommand(&cobra.Command{
-		Use:   "status STACK",
+		Use:   "status [OPTIONS] STACK",
 		Short: "Show the state of this folder's stack",
 		Long: `Show a stack's latest revision, its services with their addresses and what is
 wrong with them, and its volumes with their last backups.
 
-The exit code is 1 if that revision or a service has failed.`,
+The exit code is 1 if that revision or a service has failed, and while a service
+that should serve does not.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
 			defer closeConnections()
 
+			if wantsJSON(cmd) {
+				return reportStatus(ctx, dockerCLI, args[0], &report)
+			}
 			return printStatus(ctx, dockerCLI, args[0])
 		},
 	})
 
 	checkRoleFirst(cmd, dockerCLI, cluster.RoleViewer)
 	defaultToFolder(cmd, dockerCLI)
+	addJSONFormat(cmd, dockerCLI, &report)
 	return cmd
+}
+
+func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, report *deploy.Report) error {
+	report.Stack = stack
+	survey, err := deploy.TakeSurvey(ctx, dockerCLI, stack)
+	if err != nil {
+		return err
+	}
+	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
+		return errNotDeployed(stack)
+	}
+
+	*report = survey.Report(ctx, dockerCLI)
+	return survey.Verdict()
 }
 
 func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error {
@@ -63,6 +83,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 
 	printPreviews(dockerCLI.Out(), previews)
 	if len(previews) == 0 || previews[0].ID != stack {
+		survey.OfferSafeDeploys(dockerCLI.Out())
 		volume.PointToBackups(ctx, dockerCLI)
 	}
 	return survey.Verdict()

@@ -101,7 +101,7 @@ func (o *Options) findFiles() error {
 			return nil
 		}
 		if absolute == filepath.Dir(absolute) {
-			return ErrNoProject
+			return explainNoProject()
 		}
 
 		absolute = filepath.Dir(absolute)

@@ -1,0 +1,59 @@
+package deploy
+
+import (
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func TestFailedDeploySaysWhatServes(t *testing.T) {
+	for name, c := range map[string]struct {
+		outcome cluster.Outcome
+		web     shoalapi.StackService
+		want    string
+	}{
+		"rolled back past a migration": {
+			cluster.Outcome{WentBack: true, Migrated: []string{"web"}},
+			shoalapi.StackService{Revision: 3},
+			"Revision 4 was rolled back.\nThe data stays migrated: no rollback undoes the migration of web.\n" +
+				"web still runs revision 3.\nFix the cause, and deploy again.",
+		},
+		"rolled back in vain": {
+			cluster.Outcome{WentBack: true},
+			shoalapi.StackService{Revision: 3, IsDown: true},
+			"Revision 4 was rolled back.\nweb is down.\nFix the cause, and deploy again.",
+		},
+		"left to the user": {
+			cluster.Outcome{Stayed: []string{"web"}},
+			shoalapi.StackService{Revision: 4, IsDown: true},
+			"web stays at revision 4, because the older program may not read data that the\nnew one has written.\n" +
+				"web is down.\nTo return to revision 3 anyway: shoal stack rollback shop\n" +
+				"Or fix the cause, and run: shoal deploy",
+		},
+	} {
+		c.web.Name, c.web.ID = "web", "id"
+		c.outcome.Number, c.outcome.State, c.outcome.Service = 4, cluster.RevisionFailed, "web"
+		r := &rollout{stack: "shop", outcome: c.outcome, services: []serviceView{{StackService: c.web}}}
+
+		stack := shoalapi.Stack{RollbackTarget: 3, Services: []shoalapi.StackService{c.web}}
+		if got := r.advise(stack, nil); got != c.want {
+			t.Errorf("%s: got\n%s\nwant\n%s", name, got, c.want)
+		}
+	}
+}
+
+func TestLogOfARefusedLocalhostGetsAHint(t *testing.T) {
+	for log, want := range map[string]bool{
+		"dial tcp 127.0.0.1:5432: connect: connection refused":                  true,
+		"Error: connect ECONNREFUSED ::1:6379":                                  true,
+		"Can't connect to MySQL server on 'localhost'":                          true,
+		"dial tcp [fd00::1]:5432: connection refused":                           false,
+		"listening on localhost:80\ndial tcp 10.0.1.2:5432: connection refused": false,
+	} {
+		if got := strings.Contains(quoteLog(log), "that container itself"); got != want {
+			t.Errorf("%q has the hint: got %t, want %t", log, got, want)
+		}
+	}
+}

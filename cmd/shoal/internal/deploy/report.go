@@ -1,0 +1,93 @@
+package deploy
+
+import (
+	"context"
+
+	"github.com/docker/cli/cli/command"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Report is what `status` and `deploy` print with --format json.
+type Report struct {
+	// Stack is empty if the command failed before it knew the name.
+	Stack string
+	// OK means that the command exits with 0. Otherwise Error has its message.
+	OK    bool
+	Error string `json:",omitempty"`
+	// Revision is the stack's latest or, after a deploy, the one that it submitted. It is nil if there is none.
+	Revision *cluster.Outcome
+	Services []ServiceReport
+}
+
+// ServiceReport is the state of one service in a [Report].
+type ServiceReport struct {
+	Name string
+	// State is the word that `status` shows, and Reason says why it is not "up".
+	State  string
+	Reason string `json:",omitempty"`
+	// IsDown means that the service should serve, and does not.
+	IsDown           bool
+	Running, Desired uint64
+	// Revision is the number of the revision whose spec the service has, or 0 if it was changed by hand.
+	Revision  int
+	Addresses []string
+	Findings  []cluster.Finding
+}
+
+// Report returns the survey for programs. The caller sets OK and Error.
+func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
+	report := Report{Stack: s.name}
+	if latest := deployed.Latest(s.Stack); latest.Number > 0 {
+		report.Revision = &latest.Outcome
+	}
+
+	book := readAddressBook(ctx, cli)
+	book.isForPrograms = true
+	for _, service := range s.Services {
+		api := s.services[service.Name]
+		row := ServiceReport{
+			Name:      service.Name,
+			State:     s.describeState(service),
+			Reason:    service.Reason,
+			IsDown:    service.IsDown,
+			Revision:  service.Revision,
+			Addresses: append([]string{}, book.find(ctx, &api, s.tasks[api.ID])...), // a script expects no null
+			Findings:  append([]cluster.Finding{}, service.Findings...),
+		}
+		if counts := api.ServiceStatus; counts != nil {
+			row.Running, row.Desired = counts.RunningTasks, counts.DesiredTasks
+		}
+
+		report.Services = append(report.Services, row)
+	}
+	return report
+}
+
+// Report returns what has become of the deployment, at whichever step it has ended. It lists no services if the swarm
+// does not answer. The caller sets OK and Error.
+func (d *Deployment) Report(ctx context.Context) Report {
+	report := Report{Stack: d.opts.Stack}
+	if d.submitted.Number > 0 {
+		report.Revision = &cluster.Outcome{Number: d.submitted.Number, ID: d.submitted.ID}
+	}
+	if d.current == nil { // it has never reached the swarm
+		return report
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
+	defer cancel()
+
+	survey, err := TakeSurvey(ctx, d.cli, d.opts.Stack)
+	if err != nil {
+		d.progress.Warnf("cannot read the state of stack %s: %v", d.opts.Stack, err)
+		return report
+	}
+
+	report.Services = survey.Report(ctx, d.cli).Services
+	if outcome := findOutcome(survey.Stack, d.submitted.ID); outcome.ID != "" {
+		report.Revision = &outcome
+	}
+	return report
+}
