@@ -33,9 +33,9 @@ func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 		return err
 	}
 
-	if v, ok := s.Spec.Labels[homes.LabelOverlap]; ok {
+	if v, ok := s.Spec.Labels[cluster.LabelOverlap]; ok {
 		if _, err := strconv.ParseBool(v); err != nil {
-			return invalidArgument("invalid value %q of label %s: must be true or false", v, homes.LabelOverlap)
+			return invalidArgument("invalid value %q of label %s: must be true or false", v, cluster.LabelOverlap)
 		}
 	}
 

@@ -72,10 +72,13 @@ func showAllDefaults(snap *store.Snapshot, s *swarm.ServiceSpec) {
 
 // withStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the
 // update failure action and order, the endpoint mode, each port's protocol and publish mode, and each mount's type.
+//
+// A service that deploys safely has other defaults for the failure action and the order. They stay empty, because a
+// value that was filled in could not be told from the user's own.
 func withStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	s.Mode = modeWithDefaults(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
-		if *u != nil {
+		if *u != nil && !cluster.DeploysSafely(s.Labels) {
 			c := **u
 			c.FailureAction = cmp.Or(c.FailureAction, swarm.UpdateFailureActionPause)
 			c.Order = cmp.Or(c.Order, swarm.UpdateOrderStopFirst)

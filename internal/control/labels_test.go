@@ -8,7 +8,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/controltest"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
 func TestUnknownAndMisplacedLabelsAreNamed(t *testing.T) {
@@ -83,7 +82,7 @@ func TestTheOverlapLabelIsABoolean(t *testing.T) {
 	c, _ := newEdgeControl(t, cluster.Level)
 	for _, value := range []string{"yes", ""} {
 		db := specWithVolume("db", "data", nil)
-		db.Labels = map[string]string{homes.LabelOverlap: value}
+		db.Labels = map[string]string{cluster.LabelOverlap: value}
 		_, err := c.CreateService(t.Context(), db, "", false)
 		if err == nil || !strings.Contains(err.Error(), "must be true or false") {
 			t.Errorf("%q: got %v, want a refusal", value, err)

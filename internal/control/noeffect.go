@@ -12,7 +12,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // SettingsWithoutEffect names the stored labels, options and fields that do nothing. Docker's API has no room for a
@@ -155,8 +154,8 @@ func idleAttachments(networks []swarm.NetworkAttachmentConfig) (idle []idleSetti
 }
 
 func idleDataLabels(spec *swarm.ServiceSpec) []idleSetting {
-	if _, ok := spec.Labels[homes.LabelOverlap]; ok && len(spec.TaskTemplate.ContainerSpec.Mounts) == 0 {
-		return []idleSetting{{"label " + homes.LabelOverlap, "it mounts nothing"}}
+	if _, ok := spec.Labels[cluster.LabelOverlap]; ok && len(spec.TaskTemplate.ContainerSpec.Mounts) == 0 {
+		return []idleSetting{{"label " + cluster.LabelOverlap, "it mounts nothing"}}
 	}
 	return nil
 }

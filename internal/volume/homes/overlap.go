@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
@@ -15,16 +14,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// LabelOverlap is the service label, a boolean, that lets several of its tasks write to one volume at once.
-const LabelOverlap = "shoal.data.overlap"
-
 // allowOverlap is the way out that messages name.
-const allowOverlap = "label " + LabelOverlap + "=true"
-
-func allowsOverlap(svc *cluster.Service) bool {
-	allowed, _ := strconv.ParseBool(svc.Spec.Labels[LabelOverlap]) // validated with the spec
-	return allowed
-}
+const allowOverlap = "label " + cluster.LabelOverlap + "=true"
 
 // Contested returns the volumes that keep two tasks of one slot from running at once: those to which both would
 // write, on the node to which both are bound. See ADR 30.
@@ -32,7 +23,7 @@ func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) [
 	if adopted := slices.Concat(adoptedNames(a, b), adoptedNames(b, a)); len(adopted) > 0 {
 		return adopted
 	}
-	if !HasVolumes(&a.Spec) || !HasVolumes(&b.Spec) || allowsOverlap(svc) || !staysWithData(snap, svc) {
+	if !HasVolumes(&a.Spec) || !HasVolumes(&b.Spec) || cluster.AllowsOverlap(&svc.Spec) || !staysWithData(snap, svc) {
 		return nil
 	}
 
@@ -131,7 +122,7 @@ func (r Risk) String() string { return r.Text + "; " + r.Remedy }
 
 // OrderRisks returns what start-first means for the service's data: it is not obeyed, or it makes two writers.
 func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
-	if !startsFirst(svc.Spec.UpdateConfig) && !startsFirst(svc.Spec.RollbackConfig) || allowsOverlap(svc) {
+	if !startsFirst(svc.Spec.UpdateConfig) && !startsFirst(svc.Spec.RollbackConfig) || cluster.AllowsOverlap(&svc.Spec) {
 		return nil
 	}
 

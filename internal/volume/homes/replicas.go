@@ -96,7 +96,7 @@ func countNodes(snap *store.Snapshot, svc *cluster.Service) (count int) {
 // crowdingRisks reports replicas that have to share a node, and with it a volume.
 func crowdingRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	p := svc.Spec.TaskTemplate.Placement
-	if svc.Replicas() < 2 || allowsOverlap(svc) || p != nil && p.MaxReplicas == 1 {
+	if svc.Replicas() < 2 || cluster.AllowsOverlap(&svc.Spec) || p != nil && p.MaxReplicas == 1 {
 		return nil
 	}
 

@@ -65,7 +65,7 @@ func TestScalingSaysWhatBecomesOfTheData(t *testing.T) {
 		{"up by slots", "data{{.Task.Slot}}", 1, 5, plain, []string{"4 tasks start with an empty volume"}},
 		{"beyond the nodes", "data", 2, 4, plain, []string{"1 task starts with", "4 replicas for 3 nodes"}},
 		{"pinned", "data", 1, 2, pinned, []string{"2 replicas for 1 node, so several write to volume data"}},
-		{"sharing on purpose", "data", 3, 4, withLabel(homes.LabelOverlap, "true"), nil},
+		{"sharing on purpose", "data", 3, 4, withLabel(cluster.LabelOverlap, "true"), nil},
 		{"without data yet", "data", 0, 3, plain, nil},
 		{"unchanged", "data", 2, 2, plain, nil},
 		{"down", "data", 3, 1, plain, []string{"the data on host-b, host-c is no longer used (volume data)"}},
@@ -88,9 +88,9 @@ func TestStandingRisksEndWhenTheUserAcceptsThem(t *testing.T) {
 		want     []string
 	}{
 		{"following", 1, withLabel("a", "b"), []string{"is updated stop-first"}},
-		{"overlap", 1, withLabel(homes.LabelOverlap, "true"), nil},
+		{"overlap", 1, withLabel(cluster.LabelOverlap, "true"), nil},
 		{"any node", 1, withLabel(cluster.LabelData, cluster.DataAny), []string{"may write to data at once"}},
-		{"split", 2, withLabel(homes.LabelOverlap, "true"), []string{"different data in volume data on host-a, host-b"}},
+		{"split", 2, withLabel(cluster.LabelOverlap, "true"), []string{"different data in volume data on host-a, host-b"}},
 		{"split on purpose", 2, withLabel(cluster.LabelData, cluster.DataFollow), []string{"is updated stop-first"}},
 	} {
 		s := newReplicas(t, tt.replicas, "data", func(v *cluster.Service) {

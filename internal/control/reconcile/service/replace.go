@@ -114,7 +114,7 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 		return nil
 	}
 
-	startFirst := b.rolloutConfig().Order == swarm.UpdateOrderStartFirst
+	startFirst := b.startsFirst()
 	var best *cluster.Task
 	for _, t := range s.tasks {
 		running := t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning

@@ -17,7 +17,8 @@ import (
 // failure of the update.
 const defaultMonitorPeriod = 5 * time.Second
 
-// rolloutConfig returns the service's UpdateConfig, or its RollbackConfig for a rollback, with defaults applied.
+// rolloutConfig returns the service's UpdateConfig, or its RollbackConfig for a rollback, with defaults applied. For
+// the order, see startsFirst.
 func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
 	cfg := b.svc.Spec.UpdateConfig
 	if b.isRollback() {
@@ -178,7 +179,7 @@ func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
 	var first *cluster.Task
 	for _, t := range s.tasks {
 		exitedEarly := t.RunningAt.IsZero() || t.EndedAt.Sub(t.RunningAt) <= monitor
-		if hasFailed(t) && exitedEarly && b.isFromRollout(t) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
+		if b.hasFailed(t) && exitedEarly && b.isFromRollout(t) && (first == nil || t.CreatedAt.Before(first.CreatedAt)) {
 			first = t
 		}
 	}
@@ -187,13 +188,15 @@ func (b *planBuilder) firstFailure(s *slot) *cluster.Task {
 }
 
 // hasFailed reports whether the task has ended against its user's will. Exit code 0 counts only for a task that is
-// meant to run forever.
-func hasFailed(t *cluster.Task) bool {
+// meant to run forever: by its restart policy, or because its service deploys safely and has a route or a port.
+func (b *planBuilder) hasFailed(t *cluster.Task) bool {
 	switch t.Status.State {
 	case swarm.TaskStateFailed, swarm.TaskStateRejected:
 		return true
 	case swarm.TaskStateComplete:
-		return restartCondition(t) == swarm.RestartPolicyConditionAny
+		hasClients := b.svc.WantsEdge() || len(cluster.PortsOf(&b.svc.Spec)) > 0
+		mustServe := hasClients && cluster.DeploysSafely(b.svc.Spec.Labels)
+		return mustServe || restartCondition(t) == swarm.RestartPolicyConditionAny
 	}
 
 	return false
@@ -349,7 +352,7 @@ func (b *planBuilder) completeRollout() {
 func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
-	if b.isServing(cur) && b.rolloutConfig().Order == swarm.UpdateOrderStartFirst && !b.excludes(t, cur) {
+	if b.isServing(cur) && b.startsFirst() && !b.excludes(t, cur) {
 		b.deferToWriters(s, t)
 		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
 		return

@@ -3,8 +3,6 @@ package service
 import (
 	"slices"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -25,7 +23,7 @@ func (b *planBuilder) deferToWriters(s *slot, t *cluster.Task) {
 
 // noteWriters says in the status of a start-first rollout that it has to stop a writer first, if it has to.
 func (b *planBuilder) noteWriters(active []*slot) {
-	if b.rolloutConfig().Order != swarm.UpdateOrderStartFirst {
+	if !b.startsFirst() {
 		return
 	}
 

@@ -11,7 +11,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
 var (
@@ -59,8 +58,8 @@ func TestStartFirstMakesNoSecondWriter(t *testing.T) {
 		{"a volume", dataVolume, dataVolume, asItIs, true},
 		{"a volume of the slot", slotVolume, slotVolume, asItIs, true},
 		{"a global service", dataVolume, dataVolume, global, true},
-		{"the label says false", dataVolume, dataVolume, labelled(homes.LabelOverlap, "false"), true},
-		{"the label says true", dataVolume, dataVolume, labelled(homes.LabelOverlap, "true"), false},
+		{"the label says false", dataVolume, dataVolume, labelled(cluster.LabelOverlap, "false"), true},
+		{"the label says true", dataVolume, dataVolume, labelled(cluster.LabelOverlap, "true"), false},
 		{"any node", dataVolume, dataVolume, labelled(cluster.LabelData, cluster.DataAny), false},
 		{"the new one only reads", dataVolume, readOnlyVolume, asItIs, false},
 		{"the old one only reads", readOnlyVolume, dataVolume, asItIs, false},
@@ -133,7 +132,7 @@ func TestNoSequenceOfUpdatesMakesASecondWriter(t *testing.T) {
 
 func TestAllowingTheOverlapRestartsNothing(t *testing.T) {
 	r := newDataRollout(t, 1, mounting(dataVolume))
-	plantest.Change(r.Swarm, "web", labelled(homes.LabelOverlap, "true"))
+	plantest.Change(r.Swarm, "web", labelled(cluster.LabelOverlap, "true"))
 	r.settle()
 
 	if got := describeTasks(r.Swarm, "web"); !slices.Equal(got, []string{"1 running/running n2"}) {
