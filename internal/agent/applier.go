@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +16,17 @@ const (
 	// minApplyBackoff and maxApplyBackoff bound the delay before a failed call is retried.
 	minApplyBackoff = 100 * time.Millisecond
 	maxApplyBackoff = 10 * time.Second
+	// busyPollInterval is how often the edge is asked whether the open requests of removed tasks have ended.
+	busyPollInterval = 50 * time.Millisecond
+	// maxBusyTasks keeps a heartbeat within its size limit. Further tasks stop without waiting for their requests.
+	maxBusyTasks = 1000
 )
+
+// RequestTracker is an optional interface of a [Network] that has an edge.
+type RequestTracker interface {
+	// BusyTasks returns the sorted IDs of the tasks that Apply has removed, and that still have open requests.
+	BusyTasks() []string
+}
 
 // networkApplier applies the latest desired network state in the background, one call at a time. States that are
 // superseded in the meantime are skipped.
@@ -34,8 +45,9 @@ type networkApplier struct {
 
 // networkStatus describes the progress of a networkApplier.
 type networkStatus struct {
-	applied uint64 // the version in effect in the kernel
-	err     error  // the error of the last attempt
+	applied   uint64   // the version in effect in the kernel
+	err       error    // the error of the last attempt
+	busyTasks []string // see [RequestTracker]
 }
 
 func newNetworkApplier(n Network) networkApplier {
@@ -108,10 +120,17 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 			return nil
 		}
 
+		// A version is reported together with the tasks that it leaves busy, or the leader would stop them at once.
+		busy := n.listBusyTasks()
 		retry = nil
+		if len(busy) > 0 {
+			retry = time.After(busyPollInterval)
+		}
+
 		n.mu.Lock()
 		before := n.status
 		n.status.err = err
+		n.status.busyTasks = busy
 		if err == nil {
 			n.status.applied = d.Version
 		} else {
@@ -125,7 +144,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 		n.mu.Unlock()
 
 		if err == nil {
-			if dirty {
+			if dirty || !slices.Equal(busy, before.busyTasks) {
 				select {
 				case n.kernelUpdated <- struct{}{}:
 				default:
@@ -149,6 +168,16 @@ func (n *networkApplier) apply(ctx context.Context, d network.Desired) error {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
 	return n.net.Apply(ctx, d)
+}
+
+func (n *networkApplier) listBusyTasks() []string {
+	tracker, ok := n.net.(RequestTracker)
+	if !ok {
+		return nil
+	}
+
+	busy := tracker.BusyTasks()
+	return busy[:min(len(busy), maxBusyTasks)]
 }
 
 // desiredState returns the latest desired network state.

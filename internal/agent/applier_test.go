@@ -38,3 +38,39 @@ func TestApplierLogsEachChangeOfErrorOnce(t *testing.T) {
 		}
 	})
 }
+
+// busyNetwork has an open request to the task "old" until it is closed.
+type busyNetwork chan struct{}
+
+func (busyNetwork) Apply(context.Context, network.Desired) error { return nil }
+
+func (b busyNetwork) BusyTasks() []string {
+	select {
+	case <-b:
+		return nil
+	default:
+		return []string{"old"}
+	}
+}
+
+func TestApplierReportsBusyTasksWithoutWaitingForThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		request := make(busyNetwork)
+		applier := newNetworkApplier(request)
+		go func() { _ = applier.run(t.Context(), slog.New(slog.DiscardHandler)) }()
+
+		for _, version := range []uint64{1, 2} {
+			applier.setDesired(network.Desired{Version: version}, true, false)
+			<-applier.kernelUpdated
+			if got, _ := applier.watchStatus(); got.applied != version || len(got.busyTasks) != 1 {
+				t.Errorf("got %+v, want version %d with a busy task", got, version)
+			}
+		}
+
+		close(request)
+		<-applier.kernelUpdated
+		if got, _ := applier.watchStatus(); len(got.busyTasks) != 0 {
+			t.Errorf("got %+v, want no busy task", got)
+		}
+	})
+}

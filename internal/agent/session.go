@@ -229,9 +229,10 @@ func (a *Agent) sendHeartbeats(
 		sent := time.Now()
 		beatCtx, cancel := context.WithTimeout(ctx, minFailureLimit*period) // a slow manager is no reason to leave
 		resp, err := sender.Send(beatCtx, protocol.HeartbeatRequest{
-			Applied: st.applied,
-			Changed: networkChanged,
-			Clock:   sent,
+			Applied:   st.applied,
+			BusyTasks: st.busyTasks,
+			Changed:   networkChanged,
+			Clock:     sent,
 		})
 		cancel()
 

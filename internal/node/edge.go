@@ -31,6 +31,14 @@ func (h hostNetwork) Apply(ctx context.Context, d network.Desired) error {
 	return err
 }
 
+// BusyTasks implements [agent.RequestTracker].
+func (h hostNetwork) BusyTasks() []string {
+	if e := h.node.machine.Edge; e != nil {
+		return e.BusyTasks()
+	}
+	return nil
+}
+
 func isEdgeList(l network.PortList) bool {
 	return l.IsListener && slices.Contains(cluster.EdgePorts(), l.Port)
 }

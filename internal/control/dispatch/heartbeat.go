@@ -85,7 +85,7 @@ func (s *Server) acceptHeartbeat(id string, req *protocol.HeartbeatRequest) (*pr
 		return nil, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", id)
 	}
 
-	s.recordContact(id, &req.Applied, false)
+	s.recordContact(id, &routing{req.Applied, req.BusyTasks}, false)
 	s.compareClock(id, req.Clock)
 	if req.Changed {
 		s.liveness.reportNow()

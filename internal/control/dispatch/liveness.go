@@ -52,12 +52,18 @@ type livenessTracker struct {
 
 // nodeContact is the latest sign of life from a node.
 type nodeContact struct {
+	routing
 	at          time.Time
-	applied     uint64        // store version that its kernel has applied
 	via         string        // the follower that reported it; empty if it was received directly
 	clockOffset time.Duration // how far its clock is ahead
 	farewell    farewell
 	deafBefore  time.Duration // the reading of the deaf clock
+}
+
+// routing is what a heartbeat tells about the tasks that a node may still send traffic to.
+type routing struct {
+	applied   uint64   // store version that its kernel has applied
+	busyTasks []string // see [protocol.HeartbeatRequest]
 }
 
 // farewell is what a node's last message said about the silence that follows.
@@ -97,7 +103,7 @@ func (l *livenessTracker) reportNow() {
 }
 
 // record notes a contact with a node, unless a later one is known. It returns how long the node had been silent.
-func (l *livenessTracker) record(node string, at time.Time, applied *uint64, via string, f farewell) time.Duration {
+func (l *livenessTracker) record(node string, at time.Time, r *routing, via string, f farewell) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -107,7 +113,13 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, via
 		l.nodes[node] = contact
 	}
 
-	if at.Before(contact.at) {
+	// One follower's reports arrive in order, even if the delay of the first makes its contact look like the later one.
+	isOlder := at.Before(contact.at)
+	isSameFollower := via != "" && via == contact.via
+	if r != nil && (!isOlder || isSameFollower) {
+		contact.routing = *r
+	}
+	if isOlder {
 		return 0
 	}
 
@@ -119,9 +131,6 @@ func (l *livenessTracker) record(node string, at time.Time, applied *uint64, via
 	contact.at = at
 	contact.via = via
 	contact.farewell = f
-	if applied != nil {
-		contact.applied = *applied
-	}
 
 	return silence
 }
@@ -138,9 +147,9 @@ func (l *livenessTracker) age(node string) (time.Duration, bool) {
 	return time.Since(contact.at), true
 }
 
-// recordContact notes a request from a node to this manager. applied is nil if the request does not include it.
-func (s *Server) recordContact(node string, applied *uint64, newSession bool) {
-	silence := s.liveness.record(node, time.Now(), applied, "", farewellNone)
+// recordContact notes a request from a node to this manager. r is nil if the request does not include it.
+func (s *Server) recordContact(node string, r *routing, newSession bool) {
+	silence := s.liveness.record(node, time.Now(), r, "", farewellNone)
 	period := heartbeatPeriod(s.cfg.Store.Snapshot())
 	s.liveness.noteSilence(node, silence, period)
 	if newSession || silence > missedPeriods*period {
@@ -192,6 +201,17 @@ func (s *Server) Applied(nodeID string) uint64 {
 		return contact.applied
 	}
 	return 0
+}
+
+// BusyTasks returns the IDs of the tasks that the node's edge no longer routes to, but still has open requests with.
+func (s *Server) BusyTasks(nodeID string) []string {
+	s.liveness.mu.Lock()
+	defer s.liveness.mu.Unlock()
+
+	if contact := s.liveness.nodes[nodeID]; contact != nil {
+		return contact.busyTasks
+	}
+	return nil
 }
 
 // lastFarewell returns the farewell in a node's last message, and that message's age.
@@ -288,10 +308,12 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 
-		advanced := contact.Applied > s.Applied(contact.NodeID)
+		advanced := contact.Applied > s.Applied(contact.NodeID) ||
+			!slices.Equal(contact.BusyTasks, s.BusyTasks(contact.NodeID))
 		known, _ := s.liveness.lastFarewell(contact.NodeID)
 		said := farewellOf(contact)
-		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), &contact.Applied, peer.NodeID, said)
+		reported := &routing{contact.Applied, contact.BusyTasks}
+		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), reported, peer.NodeID, said)
 		s.liveness.noteSilence(contact.NodeID, silence, period)
 		if silence > missedPeriods*period || advanced || said != farewellNone && said != known {
 			s.cfg.Notify(contact.NodeID)
@@ -379,6 +401,7 @@ func (l *livenessTracker) listDirectContacts() []protocol.NodeContact {
 				NodeID:      id,
 				Age:         time.Since(contact.at),
 				Applied:     contact.applied,
+				BusyTasks:   contact.busyTasks,
 				ClockOffset: contact.clockOffset,
 				Gone:        contact.farewell == farewellLeft,
 				Stopped:     contact.farewell == farewellStopped,

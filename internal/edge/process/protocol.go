@@ -58,6 +58,8 @@ type response struct {
 	Extended bool `json:",omitempty"`
 	// Instance identifies the edge's process. One that sends it knows request.Change and opLog.
 	Instance string `json:",omitempty"`
+	// BusyTasks lists the removed tasks that still have open requests.
+	BusyTasks []string `json:",omitempty"`
 	// Counts is the response to opCounts.
 	Counts *usage.EdgeCounts `json:",omitempty"`
 }

@@ -33,6 +33,7 @@ const (
 type Proxy interface {
 	Configure(*httproute.Config) error
 	Health() httproute.Health
+	BusyTasks() []string
 	KeepCountsIn(path string) error
 	Counts() *usage.EdgeCounts
 	SendLog(ctx context.Context, w io.Writer) error
@@ -267,10 +268,11 @@ func (in *instance) configure(req request) (err error) {
 
 func (in *instance) newResponse(err error) response {
 	resp := response{
-		Program:  in.program,
-		Health:   in.proxy.Health(),
-		Extended: true,
-		Instance: in.id,
+		Program:   in.program,
+		Health:    in.proxy.Health(),
+		Extended:  true,
+		Instance:  in.id,
+		BusyTasks: in.proxy.BusyTasks(),
 	}
 	if err != nil {
 		resp.Error = err.Error()

@@ -47,6 +47,7 @@ type Supervisor struct {
 	failing bool              // no edge accepted the last configuration
 	synced  bool              // health describes an edge that should run
 	health  httproute.Health
+	busy    []string // see BusyTasks
 
 	syncMu   sync.Mutex        // held during sync
 	applied  *httproute.Config // guarded by syncMu
@@ -100,6 +101,25 @@ func (s *Supervisor) Health() httproute.Health {
 	return s.health
 }
 
+// BusyTasks returns the IDs of the tasks that the edge no longer routes to, but still has open requests with. A
+// failing edge has none.
+func (s *Supervisor) BusyTasks() []string {
+	s.mu.Lock()
+	hadBusyTasks := len(s.busy) > 0
+	s.mu.Unlock()
+
+	// Only a new configuration adds to the list, so an empty one needs no call.
+	if !hadBusyTasks {
+		return nil
+	}
+
+	s.sync()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.busy
+}
+
 // Run restarts the edge if it exits or hangs and replaces it if its program changes, until ctx is done. The edge keeps
 // running. On a node without an edge, Run only waits.
 func (s *Supervisor) Run(ctx context.Context) error {
@@ -133,17 +153,19 @@ func (s *Supervisor) sync() {
 	desired := s.desired
 	s.mu.Unlock()
 
-	var health httproute.Health
+	var edge response
 	var err error
 	if desired == nil {
 		err = s.stopEdge()
 	} else {
-		health, err = s.ensureEdge(desired)
+		edge, err = s.ensureEdge(desired)
 	}
 
+	health := edge.Health
 	s.applied = desired
 	if err != nil {
 		s.applied = nil
+		edge.BusyTasks = nil
 		health.Problem = err.Error()
 	}
 
@@ -156,6 +178,7 @@ func (s *Supervisor) sync() {
 
 	s.failing = err != nil
 	s.health = health
+	s.busy = edge.BusyTasks
 	s.synced = desired != nil
 }
 
@@ -171,7 +194,7 @@ func (s *Supervisor) stopEdge() error {
 	return os.Remove(s.control)
 }
 
-func (s *Supervisor) ensureEdge(c *httproute.Config) (httproute.Health, error) {
+func (s *Supervisor) ensureEdge(c *httproute.Config) (response, error) {
 	resp, err := s.call(request{Op: opSync})
 	s.accessLog.ensure(s.control, resp.Instance)
 	if err == nil && (c != s.applied || resp.Instance != s.instance) {
@@ -179,20 +202,20 @@ func (s *Supervisor) ensureEdge(c *httproute.Config) (httproute.Health, error) {
 		s.instance = resp.Instance
 	}
 	if errors.Is(err, errNotRunning) {
-		return httproute.Health{}, s.startEdge(c)
+		return response{}, s.startEdge(c)
 	}
 
 	installed, statErr := identifyProgram(s.program)
 	if resp.Program == "" || statErr != nil || resp.Program == installed {
-		return resp.Health, err
+		return resp, err
 	}
 
 	if startErr := s.startEdge(c); startErr != nil {
 		resp.Health.Problem = "the former version keeps serving: " + startErr.Error()
-		return resp.Health, err
+		return resp, err
 	}
 
-	return httproute.Health{}, nil
+	return response{}, nil
 }
 
 // newSyncRequest returns the request that gives c to the edge that has responded. An older edge outlives the upgrade

@@ -51,6 +51,8 @@ type backend struct {
 	upgrades  *http.Transport       // always HTTP/1.1
 	tally     atomic.Pointer[tally] // that of the task's version
 
+	openRequests atomic.Int64 // see [exchange.occupyBackend]
+
 	connected  atomic.Bool               // a connection has succeeded at some time
 	failedAt   atomic.Pointer[time.Time] // nil unless the last connection failed
 	unhealthy  atomic.Pointer[string]    // why the last health check failed, or nil
@@ -117,6 +119,10 @@ func (b *backend) suspect() bool {
 
 // roundTrip sends r to the task. It leaves r intact and an unread body open, for another attempt.
 func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
+	if x, ok := r.Context().Value(exchangeKey{}).(*exchange); ok {
+		x.occupyBackend(b)
+	}
+
 	resp, err := b.chooseAndSend(r)
 	noteAttempt(r, b, resp, err)
 	return resp, err

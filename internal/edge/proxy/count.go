@@ -28,6 +28,13 @@ func noteAttempt(r *http.Request, b *backend, resp *http.Response, err error) {
 		return
 	}
 
+	switch {
+	case err != nil || isEndless(resp):
+		x.occupyBackend(nil)
+	case x.occupied != b: // the response of an earlier attempt is used after all
+		x.occupyBackend(b)
+	}
+
 	x.backend, x.err = b, err
 	switch {
 	case err == nil && resp.StatusCode == http.StatusSwitchingProtocols: // it bypasses WriteHeader

@@ -43,6 +43,7 @@ type exchange struct {
 	chunked   bool
 	body      *timedBody // nil if there is none
 	held      []*heldBody
+	occupied  *backend // where the request counts as open, or nil
 	responded bool
 	written   int
 }
@@ -82,6 +83,7 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 
 // finish ends a request, however it went.
 func (x *exchange) finish() {
+	x.occupyBackend(nil)
 	x.count(0)
 	x.writeLog()
 

@@ -5,7 +5,7 @@
 // upstream.go (which task) and backend.go (connections to it). healthcheck.go finds the tasks to leave out, and shed.go
 // chooses which clients to drop when memory or connections run out. count.go counts each request, in the memory
 // that tally.go keeps. canary.go draws between a service's canaries and its old tasks. log.go gives each request
-// an ID, and a line in the access log.
+// an ID, and a line in the access log. busy.go tells which removed tasks still have open requests.
 //
 // # The direct path
 //
@@ -57,6 +57,7 @@ type Proxy struct {
 	hasQUIC   atomic.Bool // responses advertise HTTP/3
 
 	configureMu sync.Mutex
+	removed     map[*backend]string // the task IDs of former backends with open requests; guarded by configureMu
 }
 
 // table is an immutable, compiled Config.
@@ -82,6 +83,7 @@ type route struct {
 // New returns a proxy without routes.
 func New(log *slog.Logger) *Proxy {
 	p := &Proxy{log: log, bodies: newBodySpace(), accessLog: accesslog.NewBuffer()}
+	p.removed = map[*backend]string{}
 	p.table.Store(&table{config: &httproute.Config{}})
 	return p
 }
@@ -103,8 +105,13 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	p.table.Store(t)
 
 	for key, b := range old.backends {
-		if t.backends[key] == nil {
-			b.close()
+		if t.backends[key] != nil {
+			continue
+		}
+
+		b.close()
+		if task, isKnown := old.config.Tasks[key.addr.Addr()]; isKnown && b.openRequests.Load() > 0 {
+			p.removed[b] = task.ID
 		}
 	}
 

@@ -271,7 +271,10 @@ type StatusRequest struct {
 type HeartbeatRequest struct {
 	// Applied is the store version of the network configuration in the node's kernel, or 0 if there is none yet.
 	Applied uint64
-	// Changed means that this configuration has just changed. A task may be waiting for that before it stops.
+	// BusyTasks lists the IDs of the tasks that the node's edge no longer routes to, but still has open requests with.
+	// Managers below level 6 ignore it.
+	BusyTasks []string `json:",omitempty"`
+	// Changed means that one of the above has just changed. A task may be waiting for that before it stops.
 	Changed bool `json:",omitempty"`
 	// Clock is the node's current time.
 	Clock time.Time `json:"Clock,omitzero"`
@@ -323,6 +326,8 @@ type NodeContact struct {
 	// Age is the time since the contact, by the reporting manager's clock.
 	Age     time.Duration
 	Applied uint64
+	// BusyTasks is that of the node's last [HeartbeatRequest].
+	BusyTasks []string `json:",omitempty"`
 	// ClockOffset is how far the node's clock is ahead of the reporting manager's.
 	ClockOffset time.Duration `json:",omitempty"`
 	// Gone means that the node announced it is leaving the swarm.

@@ -35,6 +35,7 @@ type observer struct {
 
 var (
 	_ alert.SignalObserver      = observer{}
+	_ reconcile.RequestObserver = observer{}
 	_ reconcile.StopObserver    = observer{}
 	_ reconcile.BacklogObserver = observer{}
 )

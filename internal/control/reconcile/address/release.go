@@ -132,20 +132,52 @@ func minAppliedVersion(snap *store.Snapshot, env reconcile.Env, includeRejoining
 // lagging node must not keep a service from stopping.
 const drainTimeout = 3 * time.Second
 
-// planDraining lets draining tasks stop once no ready node routes connections to them.
+// findBusyTasks returns the IDs of the tasks with which the edge of a ready node still has open requests.
+func findBusyTasks(snap *store.Snapshot, env reconcile.Env) map[string]bool {
+	observer, ok := env.Observed.(reconcile.RequestObserver)
+	if !ok {
+		return nil
+	}
+
+	busy := map[string]bool{}
+	for n := range store.List[*cluster.Node](snap) {
+		if n.Status.State != swarm.NodeStateReady {
+			continue
+		}
+
+		for _, id := range observer.BusyTasks(n.ID) {
+			busy[id] = true
+		}
+	}
+
+	return busy
+}
+
+// planDraining lets draining tasks stop once no ready node routes connections to them, and their requests through the
+// edge have ended.
 func planDraining(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 	var plan reconcile.Plan
 	var applied uint64
+	var busy map[string]bool
 	computed := false
 	for t := range snap.DrainingTasks() {
 		if !computed {
 			computed = true
 			applied = minAppliedVersion(snap, env, false)
+			busy = findBusyTasks(snap, env) // second, so that it covers what the applied versions have removed
 		}
 
 		// The task left the mesh when its desired state changed, which set UpdatedAt and Version.
-		deadline := t.UpdatedAt.Add(drainTimeout)
-		if applied < t.Version.Index && env.Now.Before(deadline) {
+		var wait time.Duration
+		if applied < t.Version.Index {
+			wait = drainTimeout
+		}
+		if busy[t.ID] {
+			wait = max(wait, t.StopGracePeriod())
+		}
+
+		deadline := t.UpdatedAt.Add(wait)
+		if wait > 0 && env.Now.Before(deadline) {
 			if plan.ReplanAt.IsZero() || deadline.Before(plan.ReplanAt) {
 				plan.ReplanAt = deadline
 			}

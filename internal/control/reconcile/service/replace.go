@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -290,7 +291,7 @@ func (b *planBuilder) deferStart(t *cluster.Task) {
 
 // stopDeadline returns until when to wait for a task that was told to stop at the given time.
 func stopDeadline(t *cluster.Task, since time.Time) time.Time {
-	return since.Add(t.StopGracePeriod() + stopTimeout)
+	return since.Add(reconcile.LongestStop(t) + stopTimeout)
 }
 
 // hasStoppingTask reports whether a task of the slot was told to stop but may still be running.

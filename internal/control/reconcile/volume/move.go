@@ -159,7 +159,7 @@ func (b *planBuilder) stepLimit(m *move) time.Duration {
 		expected = max(expected, 2*v.Reports[m.To].Pause)
 	}
 	for _, t := range b.tasksAtHome(m) {
-		expected = max(expected, t.StopGracePeriod())
+		expected = max(expected, reconcile.LongestStop(t))
 	}
 	return stepTimeout + expected
 }
