@@ -28,7 +28,8 @@
 // [Agent.Run] starts the background loops. session.go receives frames, and assign.go hands each task to a runner, one
 // goroutine per task (runner.go). lifecycle.go has the runner's steps from pull to removal, and container.go
 // translates a task into a container spec. Statuses go back through outbox.go, while applier.go programs the network.
-// Each remaining file adds one feature.
+// monitor.go decides when a started task is ready, and findings.go explains a failure. Each remaining file adds one
+// feature.
 package agent
 
 import (
@@ -66,6 +67,8 @@ type Engine interface {
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
 	Measure(ctx context.Context, name string) (usage.Counters, error)
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
+	ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error)
+	Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error
 	Inspect(ctx context.Context, name string) (*container.InspectResponse, error)
 	List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
 	Events(ctx context.Context) <-chan engine.Event

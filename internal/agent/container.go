@@ -79,7 +79,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 			ExposedPorts: exposed,
 		},
 		HostConfig: host,
-		Ingress:    meshAddr(t),
+		Ingress:    t.MeshAddr(),
 		Egress:     egress,
 		Owned:      owned,
 		Fills:      fills,

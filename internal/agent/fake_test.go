@@ -42,7 +42,9 @@ type fakeEngine struct {
 	registrySilent      bool                            // Pull reports no progress
 	starting, maxStart  int
 	onStart             func(name string)
-	stopCode            int // exit code of a stopped container
+	stopCode            int    // exit code of a stopped container
+	architecture        string // of every image
+	logLine             string
 }
 
 type fakeContainer struct {
@@ -145,6 +147,7 @@ func (e *fakeEngine) Start(ctx context.Context, name string) error {
 
 	e.serial++
 	s := container.State{Status: container.StateRunning, Running: true, Pid: 1000 + e.serial}
+	s.StartedAt = time.Now().Format(time.RFC3339Nano)
 	if c.spec.Config.Healthcheck != nil {
 		s.Health = &container.Health{Status: container.Starting}
 	}
@@ -276,10 +279,11 @@ func (e *fakeEngine) Inspect(ctx context.Context, name string) (*container.Inspe
 
 	s := c.state
 	return &container.InspectResponse{
-		ID:     c.id,
-		Name:   "/" + c.spec.Name,
-		State:  &s,
-		Config: c.spec.Config,
+		ID:         c.id,
+		Name:       "/" + c.spec.Name,
+		State:      &s,
+		Config:     c.spec.Config,
+		HostConfig: c.spec.HostConfig,
 	}, nil
 }
 
@@ -344,7 +348,7 @@ func (e *fakeEngine) InspectImage(
 	if !e.images[ref] {
 		return nil, errdefs.ErrNotFound.WithMessage("No such image: " + ref)
 	}
-	return &image.InspectResponse{ID: ref}, nil
+	return &image.InspectResponse{ID: ref, Os: "linux", Architecture: e.architecture}, nil
 }
 
 func (e *fakeEngine) WaitHealth(
@@ -380,6 +384,20 @@ func (e *fakeEngine) WaitHealth(
 			return "", ctx.Err()
 		}
 	}
+}
+
+// ProbeHealth fails, with the injected fault as its output, if there is one.
+func (e *fakeEngine) ProbeHealth(_ context.Context, name string) (*container.HealthcheckResult, error) {
+	defer e.mu.Unlock()
+	if err := e.beginCall("ProbeHealth", name); err != nil {
+		return &container.HealthcheckResult{Start: time.Now(), ExitCode: 1, Output: err.Error()}, nil
+	}
+	return &container.HealthcheckResult{Start: time.Now()}, nil
+}
+
+// Logs delivers e.logLine for every container.
+func (e *fakeEngine) Logs(_ context.Context, _ string, _ engine.LogOptions, each func(engine.LogLine) error) error {
+	return each(engine.LogLine{Line: []byte(e.logLine)})
 }
 
 // Events delivers no events.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/netip"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -40,6 +41,10 @@ type fixture struct {
 	counterReads atomic.Uint64 // number of Host.Connections calls
 	// firewallWarning holds the result of Host.FirewallWarning.
 	firewallWarning atomic.Value
+
+	sockets     atomic.Value // a string with the addresses for Host.ListSockets
+	socketReads atomic.Int64
+	forwards    atomic.Bool // result of Host.Accepts
 
 	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error)
 	listens      func(pid int) (bool, error) // overrides Host.Listens if not nil
@@ -154,6 +159,17 @@ func (h fixtureHost) Listens(pid int) (bool, error) {
 
 	return h.fixture.listens(pid)
 }
+
+func (h fixtureHost) ListSockets(int) (list []netip.AddrPort, err error) {
+	h.fixture.socketReads.Add(1)
+	sockets, _ := h.fixture.sockets.Load().(string)
+	for socket := range strings.FieldsSeq(sockets) {
+		list = append(list, netip.MustParseAddrPort(socket))
+	}
+	return list, nil
+}
+
+func (h fixtureHost) Accepts(context.Context, netip.AddrPort) bool { return h.fixture.forwards.Load() }
 
 // Connections counts ten more with each call.
 func (h fixtureHost) Connections() (map[netip.Addr]uint64, error) {
@@ -270,11 +286,16 @@ func (f *fixture) deleteTask(id string) {
 
 func (f *fixture) status(id string) swarm.TaskStatus {
 	f.t.Helper()
+	return f.task(id).Status
+}
+
+func (f *fixture) task(id string) *cluster.Task {
+	f.t.Helper()
 	t, ok := store.Get[*cluster.Task](f.store.Snapshot(), id)
 	if !ok {
 		f.t.Fatalf("no task %s", id)
 	}
-	return t.Status
+	return t
 }
 
 // waitForState waits until the task is in the given state and returns its status.

@@ -2,132 +2,211 @@ package agent
 
 import (
 	"context"
-	"sync/atomic"
+	"fmt"
+	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // unhealthyContainer is Docker's error text for a task that failed its health check.
 const unhealthyContainer = "dockerexec: unhealthy container"
 
-// healthResult records whether a container was stopped for being unhealthy.
-type healthResult struct{ unhealthy atomic.Bool }
-
-// startHealthMonitor runs monitorHealth in a goroutine. The caller must call stop, which waits for it to exit.
-func (r *runner) startHealthMonitor(ctx context.Context) (result *healthResult, stop func()) {
-	result = &healthResult{}
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-
-	go func() {
-		defer close(done)
-		r.monitorHealth(ctx, result)
-	}()
-
-	return result, func() {
-		cancel()
-		<-done
-	}
-}
-
-// monitorHealth reports the task as running once its container is healthy, and stops the container if it becomes
-// unhealthy.
-func (r *runner) monitorHealth(ctx context.Context, result *healthResult) {
-	known := container.HealthStatus("")
-	backoff := minEngineBackoff
-	for {
-		health, err := r.agent.cfg.Engine.WaitHealth(ctx, r.containerID, known)
-		switch {
-		case ctx.Err() != nil || errdefs.IsNotFound(err):
-			return
-		case err != nil:
-			r.log.Warn("cannot watch the container's health",
-				"container", r.containerID, "error", err, "again", backoff)
-			if wait.Sleep(ctx, backoff) != nil {
-				return
-			}
-
-			backoff = min(2*backoff, maxEngineBackoff)
-			continue
-		}
-
-		backoff = minEngineBackoff
-		known = health
-		switch health {
-		case container.NoHealthcheck:
-			return
-		case container.Healthy:
-			// A task that is already running, perhaps since before a daemon restart, keeps its timestamp.
-			if cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
-				r.report(swarm.TaskStateRunning, r.startedMessage(), "", nil)
-			}
-		case container.Unhealthy:
-			if r.recoversInTime(ctx) {
-				continue
-			}
-
-			// As in Docker, the task fails only after its container has exited, so that the replacement finds the
-			// slot, ports and volumes free.
-			result.unhealthy.Store(true)
-			r.log.Warn("stopping the unhealthy container", "container", r.containerID)
-			r.stopContainer(ctx, r.gracePeriod())
-			return
-		}
-	}
-}
-
-// firstHealthTimeout is how long a patient task may stay unhealthy before it has passed its first check.
-const firstHealthTimeout = 10 * time.Minute
-
-// recoversInTime waits for a slow starter, as Compose does. It returns false if the task is to be stopped.
-func (r *runner) recoversInTime(ctx context.Context) bool {
-	if !r.currentTask().IsPatient || !cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
-		return false
-	}
-
-	r.report(swarm.TaskStateStarting, r.message(), "its health check has not passed yet", nil)
-	patience, cancel := context.WithTimeout(ctx, firstHealthTimeout)
-	defer cancel()
-
-	_, err := r.agent.cfg.Engine.WaitHealth(patience, r.containerID, container.Unhealthy)
-	return err == nil || ctx.Err() != nil
-}
-
+// The pause after a probe outside the health check's schedule doubles each time, within these bounds.
 const (
-	// listenTimeout is how long a container without a health check gets to start listening. Most need milliseconds.
-	// The limit is short because some never listen, and Docker does not wait at all.
-	listenTimeout = time.Second
-	// The pause between two checks of the container's sockets grows by half each time, within these bounds. A check
-	// walks the kernel's socket tables, so a steady pace would cost a slow server more than its start.
-	minListenBackoff = 5 * time.Millisecond
-	maxListenBackoff = 100 * time.Millisecond
+	minProbeBackoff = 2 * time.Second
+	maxProbeBackoff = time.Minute
 )
 
-// waitUntilListening waits briefly for the container to accept connections. The routing mesh sends a task traffic as
-// soon as it is reported running, so an earlier report would cause refused connections. It skips tasks that are not
-// on the mesh or have a health check.
-func (r *runner) waitUntilListening(taskCtx context.Context, info *container.InspectResponse) {
-	if info.State.Health != nil || !meshAddr(r.currentTask()).IsValid() {
+// healthState is what a [monitor] knows about its container's health check.
+type healthState struct {
+	status    container.HealthStatus
+	changedAt time.Time
+	statuses  chan container.HealthStatus // nil without a health check
+	isNoted   bool                        // the task's status says that the container is unhealthy
+
+	latest *container.HealthcheckResult // of any probe; nil before the first
+	hasLog bool                         // a scheduled probe has ended
+
+	// These fields concern extra probes, which do not count toward the check's retries.
+	probe        chan *container.HealthcheckResult // nil unless one is running
+	probeBackoff time.Duration
+	nextProbeAt  time.Time
+
+	recheck   uint64 // the highest [cluster.Task.Recheck] seen
+	recheckAt time.Time
+}
+
+func (h *healthState) setStatus(status container.HealthStatus) {
+	h.status = status
+	h.changedAt = time.Now()
+}
+
+// isPassing reports whether the container is healthy, or has no health check.
+func (h *healthState) isPassing() bool {
+	return h.status == container.Healthy || h.status == container.NoHealthcheck
+}
+
+// noteResult keeps a probe's result, unless a later one is known.
+func (h *healthState) noteResult(result *container.HealthcheckResult) {
+	if h.latest == nil || !result.Start.Before(h.latest.Start) {
+		h.latest = result
+	}
+}
+
+// finishProbe takes the result of an extra probe, which is nil if the engine could not run it.
+func (h *healthState) finishProbe(result *container.HealthcheckResult) {
+	h.probe = nil
+	if result != nil {
+		h.noteResult(result)
+	}
+}
+
+func (h *healthState) hasProbedSinceRecheck() bool {
+	return h.latest != nil && !h.latest.Start.Before(h.recheckAt)
+}
+
+// finding describes the latest probe if it has failed, and is otherwise nil.
+func (h *healthState) finding() *cluster.Finding {
+	if h.latest == nil || h.latest.ExitCode == 0 {
+		return nil
+	}
+
+	// Programs print their error last. A progress meter, such as curl's, ends its lines with a carriage return.
+	output := strings.TrimSpace(h.latest.Output)
+	output = cluster.AlertText(output[strings.LastIndexAny(output, "\r\n")+1:])
+	if output == "" {
+		output = fmt.Sprintf("exit code %d, with no output", h.latest.ExitCode)
+	}
+
+	return &cluster.Finding{Kind: cluster.FindingHealthCheck, Message: "fails its health check: " + output}
+}
+
+// lateHealthFinding describes a task whose deadline has come before its health check's next verdict.
+func lateHealthFinding(timeout time.Duration) *cluster.Finding {
+	return &cluster.Finding{Kind: cluster.FindingHealthCheck, Message: fmt.Sprintf(
+		"has not passed its health check within %s: shorten the check's interval, or raise %s",
+		timeout, cluster.LabelReadyTimeout)}
+}
+
+// followHealth sets the container's health status, and starts a goroutine that delivers its changes.
+func (m *monitor) followHealth(ctx context.Context) {
+	if m.info.State.Health == nil {
+		m.health.setStatus(container.NoHealthcheck)
 		return
 	}
 
-	r.report(swarm.TaskStateStarting, "starting", "", runningStatus(info))
-	ctx, cancel := context.WithTimeout(taskCtx, listenTimeout)
-	defer cancel()
+	statuses := make(chan container.HealthStatus)
+	known := m.info.State.Health.Status
+	m.health.statuses = statuses
+	m.health.setStatus(known)
 
-	for backoff := minListenBackoff; ; backoff = min(backoff*3/2, maxListenBackoff) {
-		// Give up on an error: the container may have exited.
-		if ok, err := r.agent.cfg.Host.Listens(info.State.Pid); ok || err != nil {
-			return
-		}
-		if wait.Sleep(ctx, backoff) != nil {
-			return
+	r := m.runner
+	deliverChanges := func() error {
+		for {
+			status, err := r.agent.cfg.Engine.WaitHealth(ctx, r.containerID, known)
+			if err != nil || status == container.NoHealthcheck {
+				return err
+			}
+
+			select {
+			case statuses <- status:
+				known = status
+			case <-ctx.Done():
+				return nil
+			}
 		}
 	}
+	m.helpers.Go(func() { r.retryUntilDone(ctx, "watch the health of", deliverChanges) })
+}
+
+// readHealthLog takes the result of the latest scheduled probe from the engine. After an error, the earlier one stays.
+func (m *monitor) readHealthLog(ctx context.Context) {
+	if m.health.status == container.NoHealthcheck {
+		return
+	}
+
+	info, err := m.runner.inspectContainer(ctx)
+	if err != nil || !info.State.Running || info.State.Health == nil {
+		return
+	}
+
+	if log := info.State.Health.Log; len(log) > 0 {
+		m.health.hasLog = true
+		m.health.noteResult(log[len(log)-1])
+	}
+}
+
+// startProbe starts an extra probe, unless one is running or the last one is too recent.
+func (m *monitor) startProbe(ctx context.Context) {
+	h, r := &m.health, m.runner
+	if h.probe != nil || time.Now().Before(h.nextProbeAt) {
+		return
+	}
+
+	h.probeBackoff = min(max(2*h.probeBackoff, minProbeBackoff), maxProbeBackoff)
+	h.nextProbeAt = time.Now().Add(h.probeBackoff)
+
+	done := make(chan *container.HealthcheckResult, 1)
+	h.probe = done
+	m.helpers.Go(func() {
+		result, err := r.agent.cfg.Engine.ProbeHealth(ctx, r.containerID) // the check's own timeout bounds it
+		if err != nil {
+			r.log.Debug("cannot run the health check", "container", r.containerID, "error", err)
+		}
+
+		done <- result
+	})
+}
+
+// explainHealth finds out early why a starting task's health check fails, and notes in the task's status when the
+// check has used up its retries.
+func (m *monitor) explainHealth(ctx context.Context, age time.Duration) {
+	h, r := &m.health, m.runner
+
+	// By default the first scheduled probe comes after 30 s, which is a long wait for "curl: not found".
+	awaitsFirstProbe := h.status == container.Starting && !h.hasLog
+	hasPassed := h.latest != nil && h.latest.ExitCode == 0
+	if awaitsFirstProbe && !hasPassed && age >= findingDelay {
+		m.startProbe(ctx)
+	}
+
+	isUnhealthy := h.status == container.Unhealthy
+	if isUnhealthy == h.isNoted {
+		return
+	}
+
+	note := ""
+	if isUnhealthy {
+		note = "its health check has not passed yet"
+	}
+
+	h.isNoted = isUnhealthy
+	r.report(swarm.TaskStateStarting, r.message(), note, nil)
+}
+
+// answerRecheck probes the container while [cluster.Task.Recheck] is unanswered, and answers it once a probe that began
+// after the request has passed.
+func (m *monitor) answerRecheck(ctx context.Context, t *cluster.Task) {
+	h, r := &m.health, m.runner
+	if t.Recheck <= r.currentDiagnosis().rechecked {
+		return
+	}
+
+	if t.Recheck > h.recheck {
+		h.recheck, h.recheckAt = t.Recheck, time.Now()
+		h.probeBackoff, h.nextProbeAt = 0, time.Time{}
+	}
+
+	hasPassed := h.hasProbedSinceRecheck() && h.latest.ExitCode == 0
+	if hasPassed || h.status == container.NoHealthcheck {
+		r.reportRechecked(t.Recheck)
+		return
+	}
+
+	m.startProbe(ctx)
+	m.checkAgainIn(pollInterval)
 }

@@ -30,6 +30,11 @@ type Host interface {
 	FirewallWarning() string
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens(pid int) (bool, error)
+	// ListSockets returns the listening TCP sockets in the container of process pid, sorted. The caller may modify the
+	// list. A simulated host returns [errors.ErrUnsupported], and its tasks then wait for no port.
+	ListSockets(pid int) ([]netip.AddrPort, error)
+	// Accepts reports whether a TCP connection to a local container succeeds.
+	Accepts(ctx context.Context, addr netip.AddrPort) bool
 	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.
 	Reachable(ctx context.Context, addr netip.AddrPort) bool
 }

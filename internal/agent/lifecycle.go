@@ -130,7 +130,7 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 
 	spec.Config.Image, err = r.ensureImage(taskCtx, t)
 	if err != nil {
-		return err
+		return imageError{err}
 	}
 	if err := r.waitForMountedImages(taskCtx, t); err != nil {
 		return err
@@ -248,12 +248,13 @@ func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.Inspec
 	return r.inspectContainer(ctx)
 }
 
-// reportStarted reports the task as running, or as starting if it has yet to pass its health check.
+// reportStarted reports the task as running, or as starting if it has yet to pass its health check or to listen.
 func (r *runner) reportStarted(info *container.InspectResponse) {
 	r.recordPorts(info)
 
 	awaitsHealth := info.State.Health != nil && info.State.Health.Status != container.Healthy
-	if awaitsHealth && cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
+	isUnready := awaitsHealth || awaitsPorts(r.currentTask())
+	if isUnready && cluster.StateBefore(r.state(), swarm.TaskStateRunning) {
 		// Repeating an unchanged status would reset its timestamp.
 		if r.state() != swarm.TaskStateStarting || !r.alreadyReported(info) {
 			r.report(swarm.TaskStateStarting, "starting", "", runningStatus(info))
@@ -342,7 +343,7 @@ func (r *runner) waitUntilDue(taskCtx context.Context) error {
 		case delay > 0:
 			timer = time.After(delay)
 		default:
-			return r.waitForNetwork(taskCtx, meshAddr(t).IsValid())
+			return r.waitForNetwork(taskCtx, t.MeshAddr().IsValid())
 		}
 
 		select {
@@ -381,10 +382,10 @@ func (r *runner) waitForNetwork(taskCtx context.Context, onMesh bool) error {
 	}
 }
 
-// waitForExit waits for the container to exit, and monitors its health in the meantime.
+// waitForExit waits for the container to exit, and monitors it in the meantime.
 func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 	r.hasStarted.Store(true)
-	health, stopMonitor := r.startHealthMonitor(taskCtx)
+	stopMonitor := r.startMonitor(taskCtx)
 	defer stopMonitor()
 
 	backoff := minEngineBackoff
@@ -395,7 +396,7 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 			case res := <-ch:
 				err = res.Err
 				if err == nil {
-					return r.handleExit(ctx, res.ExitCode, health.unhealthy.Load())
+					return r.handleExit(ctx, res.ExitCode, stopMonitor())
 				}
 			case <-taskCtx.Done():
 			}
@@ -417,10 +418,11 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 	}
 }
 
-// handleExit reports the task as complete after a clean exit. Otherwise it returns an *exitError.
-func (r *runner) handleExit(ctx context.Context, code int, unhealthy bool) error {
-	if unhealthy {
-		return &exitError{code: code, reason: unhealthyContainer}
+// handleExit reports the task as complete after a clean exit. Otherwise it returns an *exitError. stopReason is why
+// the monitor has stopped the container, or "".
+func (r *runner) handleExit(ctx context.Context, code int, stopReason string) error {
+	if stopReason != "" {
+		return &exitError{code: code, reason: stopReason}
 	}
 
 	if code == 0 && r.wasEndedByMachine(ctx) {

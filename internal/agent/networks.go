@@ -2,7 +2,6 @@ package agent
 
 import (
 	"maps"
-	"net/netip"
 	"slices"
 
 	"github.com/moby/moby/api/types/container"
@@ -12,18 +11,6 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
 )
-
-// meshAddr returns the task's address on the routing mesh, or the zero address. The mesh is the only network that a
-// task is attached to without naming it in its spec.
-func meshAddr(t *cluster.Task) netip.Addr {
-	targets := cluster.SwarmNetworkIDs(&t.Spec)
-	for _, a := range t.NetworksAttachments {
-		if len(a.Addresses) > 0 && !slices.Contains(targets, a.Network.ID) {
-			return a.Addresses[0].Addr()
-		}
-	}
-	return netip.Addr{}
-}
 
 // addNetworks adds the task's networks to a container spec, with the addresses that the swarm allocated. The
 // container also stays on the host's default bridge for outbound traffic, unless all its networks are internal.

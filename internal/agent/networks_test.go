@@ -61,7 +61,7 @@ func TestWhichNetworksAContainerIsOn(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			task := taskOn(tc.targets, tc.attached)
-			s := engine.Spec{HostConfig: &container.HostConfig{}, Ingress: meshAddr(task)}
+			s := engine.Spec{HostConfig: &container.HostConfig{}, Ingress: task.MeshAddr()}
 			addNetworks(task, &s, known)
 			if got := s.Ingress; tc.ingress == "" && got.IsValid() || tc.ingress != "" && got.String() != tc.ingress {
 				t.Errorf("on the mesh at %v, want %q", got, tc.ingress)

@@ -36,10 +36,13 @@ type runner struct {
 	cancelTask context.CancelCauseFunc // interrupts execute; nil outside of it
 	changed    chan struct{}           // closed and replaced when task or deleted changes
 	exposed    uint16                  // see [cluster.Task.ExposedPort]
-	status     swarm.TaskStatus        // the latest status
+	diagnosis  diagnosis
+	status     swarm.TaskStatus // the latest status
 
 	containerID string // empty if there is no container; written only by the goroutine of run
 	pullErr     error  // why the image could not be pulled; written before the container is created
+
+	socketHistory socketHistory // used by the goroutine of run until the monitor starts, and then by that
 
 	hasStarted atomic.Bool   // this daemon has seen its container run
 	stopped    chan struct{} // closed once the task has ended and its container has exited
@@ -55,6 +58,7 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 		task:        t,
 		version:     version,
 		status:      t.Status,
+		diagnosis:   diagnosis{finding: t.Finding, sockets: t.Sockets, rechecked: t.Rechecked},
 		containerID: containerID,
 		changed:     make(chan struct{}),
 		stopped:     make(chan struct{}),
@@ -161,6 +165,10 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 		ports = swarm.PortStatus{} // the host ports have been released
 	}
 
+	if state == swarm.TaskStateRunning && r.status.State != state {
+		r.diagnosis.finding = nil // it said why the task was not ready
+	}
+
 	r.status = swarm.TaskStatus{
 		Timestamp:       at,
 		State:           state,
@@ -173,8 +181,18 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	r.log.Debug("task state", "state", state, "error", errText)
 }
 
+func (r *runner) statusMessageLocked() protocol.TaskStatus {
+	return protocol.TaskStatus{
+		TaskID:      r.id,
+		Status:      r.status,
+		ExposedPort: r.exposed,
+		Finding:     r.diagnosis.finding,
+		Sockets:     r.diagnosis.sockets,
+		Rechecked:   r.diagnosis.rechecked,
+	}
+}
+
 func (r *runner) queueStatusLocked() {
-	status := protocol.TaskStatus{TaskID: r.id, Status: r.status, ExposedPort: r.exposed}
 	backlog := r.agent.limiter.backlog()
 	delay := min(minStatusDelay+time.Duration(backlog)*statusDelayPerCall, maxStatusDelay)
 
@@ -185,7 +203,7 @@ func (r *runner) queueStatusLocked() {
 		delay = 0
 	}
 
-	r.agent.outbox.put(status, delay)
+	r.agent.outbox.put(r.statusMessageLocked(), delay)
 }
 
 // isUrgent reports whether the managers need a state at once. busy is true while calls queue for the engine.
@@ -246,6 +264,7 @@ func (r *runner) run(ctx context.Context) {
 		}
 
 		if err != nil && !errors.Is(err, errStopRequested) {
+			r.reportFinding(r.explainFailure(ctx, err))
 			r.reportFailure(err)
 		}
 	}
@@ -305,7 +324,7 @@ func (r *runner) message() string {
 	return r.status.Message
 }
 
-// exitError describes a container that exited with a non-zero code or was stopped for being unhealthy.
+// exitError describes a container that exited with a non-zero code or was stopped by its monitor.
 type exitError struct {
 	code      int
 	reason    string

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"time"
 
@@ -46,6 +47,18 @@ func (h agentHost) Listens(pid int) (bool, error) {
 	}
 
 	return h.node.machine.Listens(pid)
+}
+
+func (h agentHost) ListSockets(pid int) ([]netip.AddrPort, error) {
+	if h.node.machine.ListSockets == nil {
+		return nil, errors.ErrUnsupported
+	}
+
+	return h.node.machine.ListSockets(pid)
+}
+
+func (h agentHost) Accepts(ctx context.Context, addr netip.AddrPort) bool {
+	return h.node.machine.Accepts == nil || h.node.machine.Accepts(ctx, addr)
 }
 
 func (h agentHost) Reachable(ctx context.Context, addr netip.AddrPort) bool {

@@ -46,6 +46,10 @@ type Machine struct {
 	Blobs   engine.Blobs
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
+	// ListSockets returns the listening TCP sockets in the container of process pid.
+	ListSockets func(pid int) ([]netip.AddrPort, error)
+	// Accepts reports whether a TCP connection to a local container succeeds.
+	Accepts func(context.Context, netip.AddrPort) bool
 	// DockerPorts returns the listeners of a Docker daemon on the host.
 	DockerPorts func() []sockets.Listener
 	// SetDockerPaths applies daemon.json's docker-paths.
@@ -179,6 +183,15 @@ func probeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	}
 	_ = c.Close()
 	return true
+}
+
+// acceptsTCP reports whether a connection to addr succeeds.
+func acceptsTCP(ctx context.Context, addr netip.AddrPort) bool {
+	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr.String())
+	if err == nil {
+		_ = c.Close()
+	}
+	return err == nil
 }
 
 func (m *Machine) listen(addr string) (net.Listener, error) {

@@ -304,6 +304,8 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Kernel:         kernel,
 		Attach:         sandboxes,
 		Listens:        sockets.Listens,
+		ListSockets:    sockets.ListTCP,
+		Accepts:        acceptsTCP,
 		DockerPorts:    sockets.HeldByDocker,
 		SetDockerPaths: eng.SetDockerPaths,
 		Tools:          eng,

@@ -3,6 +3,7 @@ package agenttest
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"time"
 
@@ -31,6 +32,8 @@ func (Host) Addrs() []netip.Addr                              { return nil }
 func (Host) Connections() (map[netip.Addr]uint64, error)      { return nil, nil }
 func (Host) FirewallWarning() string                          { return "" }
 func (Host) Listens(int) (bool, error)                        { return true, nil }
+func (Host) ListSockets(int) ([]netip.AddrPort, error)        { return nil, errors.ErrUnsupported }
+func (Host) Accepts(context.Context, netip.AddrPort) bool     { return true }
 func (Host) Reachable(context.Context, netip.AddrPort) bool   { return true }
 
 // ConnectFunc is an [agent.Membership] that connects by calling itself and ignores all notifications.

@@ -299,6 +299,7 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Group {
 	tasks := map[string]*cluster.Task{}
 	keepsHints := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
+	keepsDiagnosis := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level6) })
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
@@ -338,6 +339,9 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			t.SetStatus(st.Status, now)
 			if st.ExposedPort != 0 && snap.Edge() != nil { // the edge has raised the feature level
 				t.ExposedPort = st.ExposedPort
+			}
+			if keepsDiagnosis() {
+				setDiagnosis(t, &st)
 			}
 		}
 

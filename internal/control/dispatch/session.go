@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -53,7 +54,7 @@ type session struct {
 	cancel context.CancelCauseFunc
 	dirty  map[string]struct{} // tasks that may have changed; guarded by Server.mu
 
-	sent     map[string]uint64 // version of each task as it was sent
+	sent     map[string]sentTask // by ID
 	files    fileTracker
 	lists    portListTracker
 	mesh     meshView
@@ -63,6 +64,29 @@ type session struct {
 	images   *protocol.KeptImages
 	managers []swarm.Peer
 	period   time.Duration
+}
+
+// sentTask is what decides whether a task must be sent again.
+type sentTask struct {
+	version   uint64
+	readiness *cluster.Readiness
+}
+
+// addTask adds a task to a frame, unless the agent has it as it is.
+func (sess *session) addTask(v *view, f *protocol.Frame, t *cluster.Task) {
+	readiness := v.readinessOf(t)
+	sent, ok := sess.sent[t.ID]
+	if ok && sent.version == t.Version.Index && reflect.DeepEqual(sent.readiness, readiness) {
+		return
+	}
+
+	sess.sent[t.ID] = sentTask{version: t.Version.Index, readiness: readiness}
+	if readiness != nil {
+		t = cluster.ShallowCopy(t)
+		t.Readiness = readiness
+	}
+
+	f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
 }
 
 // markDirtyLocked makes the session reexamine a task. The caller must hold Server.mu.
@@ -104,7 +128,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		level:  req.Level,
 		wake:   make(chan struct{}, 1),
 		cancel: cancel,
-		sent:   map[string]uint64{},
+		sent:   map[string]sentTask{},
 	}
 	sess.files.drivers = newDriverSecrets(ctx, s.fetchFromDriver, sess.notify)
 
@@ -358,8 +382,7 @@ func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
 		}
 
 		t = sess.admitTask(v, t)
-		f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
-		sess.sent[t.ID] = t.Version.Index
+		sess.addTask(v, f, t)
 		sess.files.updateTask(v.snap, t.ID, t)
 	}
 
@@ -399,7 +422,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	f := &protocol.Frame{Epoch: v.epoch, Version: v.version}
 	for id := range dirty {
 		t, ok := store.Get[*cluster.Task](v.snap, id)
-		sentVersion, sent := sess.sent[id]
+		_, sent := sess.sent[id]
 		assigned := ok && t.NodeID == sess.node && isAssigned(t)
 		if assigned {
 			t = sess.admitTask(v, t)
@@ -410,10 +433,7 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 
 		switch {
 		case assigned:
-			if !sent || sentVersion != t.Version.Index {
-				f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
-				sess.sent[id] = t.Version.Index
-			}
+			sess.addTask(v, f, t)
 		case sent:
 			f.Removed = append(f.Removed, id)
 			delete(sess.sent, id)

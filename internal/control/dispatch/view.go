@@ -35,6 +35,9 @@ type view struct {
 	overlaySerial uint64        // changes with the overlays
 	logDriver     *swarm.Driver // the swarm's default, or nil
 	isDrill       bool
+
+	readinessInputs readinessInputs
+	readiness       sync.Map // caches a *cluster.Readiness by *swarm.ServiceSpec, since that takes parsing labels
 }
 
 // meshView is the routing mesh in a view. Its serial changes whenever the mesh does.
@@ -143,6 +146,8 @@ func (s *Server) buildView(
 		period:   heartbeatPeriod(snap),
 		managers: slices.Clone(s.cfg.Managers()),
 		overlays: overlaySet{},
+
+		readinessInputs: readinessInputsOf(snap),
 	}
 	if sw := snap.Swarm(); sw != nil {
 		v.epoch, v.isDrill = sw.Epoch, sw.IsDrill()
@@ -293,6 +298,7 @@ func (s *Server) publishView(v *view, events []store.Event) {
 	close(s.viewChanged)
 	s.viewChanged = make(chan struct{})
 
+	s.notifyReadinessLocked(old, v, events)
 	for _, e := range events {
 		s.notifyPortListsLocked(v.snap, e)
 		switch e.Kind {

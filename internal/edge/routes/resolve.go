@@ -174,7 +174,7 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 	}
 
 	route.Upstream = httproute.Upstream{
-		Port:        cmp.Or(balancer.Server.Port, defaultPort(owners[0].service)),
+		Port:        cmp.Or(balancer.Server.Port, cluster.DefaultRoutedPort(&owners[0].service.Spec)),
 		Scheme:      cmp.Or(balancer.Server.Scheme, "http"),
 		ReplaceHost: balancer.PassHostHeader != nil && !*balancer.PassHostHeader,
 		HealthCheck: balancer.HealthCheck,
@@ -195,14 +195,6 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 	}
 
 	return nil
-}
-
-// defaultPort returns the target of the service's only published TCP port, or else 80.
-func defaultPort(svc *cluster.Service) uint16 {
-	if e := svc.Spec.EndpointSpec; e != nil && len(e.Ports) == 1 && cmp.Or(e.Ports[0].Protocol, "tcp") == "tcp" {
-		return uint16(e.Ports[0].TargetPort)
-	}
-	return 80
 }
 
 // addMiddlewares appends the named middlewares to route, each chain followed by its members.

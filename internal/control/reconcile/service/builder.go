@@ -2,6 +2,7 @@ package service
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -35,6 +36,8 @@ type planBuilder struct {
 	writingSteps []*cluster.Task
 	// meeting is nil unless the service has companions.
 	meeting *homes.Meeting
+	// lastReady returns the task that has become ready most recently, or nil. It searches once.
+	lastReady func() *cluster.Task
 	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim
 	// constraints caches parsed placement constraints by their text.
@@ -52,6 +55,7 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 		meeting:      homes.FindMeeting(snap, svc),
 		usesMesh:     snap.NeedsMesh(svc),
 		writingSteps: findWritingSteps(snap, svc),
+		lastReady:    sync.OnceValue(func() *cluster.Task { return findLastReady(snap, svc) }),
 	}, hasTemplate
 }
 
@@ -105,6 +109,11 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	if cluster.ReadsAsCompose(t.Labels) && b.snap.ManagersSupport(cluster.Level5) {
 		t.KeepsData = cluster.WantsSlotVolumes(&svc.Spec) && !mayOverlap(&svc.Spec)
 		t.IsPatient = cluster.IsCorrected(t.Labels) && !isOnProbation(svc)
+	}
+
+	if cluster.DeploysSafely(t.Labels) && svc.JobStatus == nil {
+		t.AwaitedPorts = b.findAwaitedPorts(svc)
+		t.IsSpared = mayBeMigrating(svc)
 	}
 
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}

@@ -1,0 +1,165 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine"
+)
+
+// diagnosis is what a node reports about a task besides its status; see the same fields of [cluster.Task].
+type diagnosis struct {
+	finding   *cluster.Finding
+	sockets   *cluster.Sockets
+	rechecked uint64
+}
+
+func (r *runner) currentDiagnosis() diagnosis {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.diagnosis
+}
+
+// reportFinding replaces the task's finding with f, which may be nil.
+func (r *runner) reportFinding(f *cluster.Finding) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if !reflect.DeepEqual(f, r.diagnosis.finding) {
+		r.diagnosis.finding = f
+		r.queueDiagnosisLocked(minStatusDelay)
+	}
+}
+
+func (r *runner) reportSockets(s *cluster.Sockets) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if !sameSockets(s, r.diagnosis.sockets) {
+		r.diagnosis.sockets = s
+		r.queueDiagnosisLocked(minStatusDelay)
+	}
+}
+
+// reportRechecked answers a request for a health check, for which a rollout is waiting.
+func (r *runner) reportRechecked(request uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.diagnosis.rechecked = request
+	if r.status.State == swarm.TaskStateRunning {
+		r.diagnosis.finding = nil
+	}
+
+	r.queueDiagnosisLocked(0)
+}
+
+// queueDiagnosisLocked queues a changed diagnosis. A delay lets it share a request with a state that follows.
+func (r *runner) queueDiagnosisLocked(delay time.Duration) {
+	if r.deleted {
+		return
+	}
+
+	// Managers order reports by their timestamps, but users read one as the time at which the state began.
+	r.status.Timestamp = r.status.Timestamp.Add(time.Nanosecond)
+	r.agent.outbox.put(r.statusMessageLocked(), delay)
+}
+
+// imageError is the error of a task whose node could not get its image.
+type imageError struct{ error }
+
+func (e imageError) Unwrap() error { return e.error }
+
+// explainFailure returns the finding for a task that has failed with err, or nil if err itself says all that is known.
+func (r *runner) explainFailure(ctx context.Context, err error) *cluster.Finding {
+	if _, ok := errors.AsType[imageError](err); ok {
+		return newFinding(cluster.FindingImage, "cannot get its image: %s", err)
+	}
+	if errors.Is(err, engine.ErrNoUser) {
+		return newFinding(cluster.FindingNoUser, "cannot start: %s; use a name from the image, or a numeric ID", err)
+	}
+
+	if errors.Is(err, engine.ErrNoProgram) {
+		_, cause, _ := strings.Cut(err.Error(), "exec: ") // before that, each layer of the runtime names itself
+		return newFinding(cluster.FindingNoProgram,
+			"cannot run %s; check its command and entry point", cmp.Or(cause, err.Error()))
+	}
+
+	exit, hasExited := errors.AsType[*exitError](err)
+	if !hasExited {
+		return nil
+	}
+	if f := r.explainExit(ctx); f != nil {
+		return f
+	}
+
+	// That a program had not begun to listen does not explain why it crashed.
+	earlier := r.currentDiagnosis().finding
+	hasCrashed := exit.reason == ""
+	if hasCrashed && earlier != nil && earlier.Kind == cluster.FindingNotListening {
+		return nil
+	}
+
+	return earlier
+}
+
+// explainExit returns the finding for a container that ran out of memory or is for another CPU, or else nil.
+func (r *runner) explainExit(ctx context.Context) *cluster.Finding {
+	info, err := r.inspectContainer(ctx)
+	if err != nil {
+		return nil
+	}
+
+	if !info.State.OOMKilled {
+		return r.checkPlatform(ctx, info)
+	}
+	if info.HostConfig == nil || info.HostConfig.Memory == 0 {
+		return newFinding(cluster.FindingOutOfMemory, "was killed because its node ran out of memory")
+	}
+
+	limit := units.BytesSize(float64(info.HostConfig.Memory))
+	return newFinding(cluster.FindingOutOfMemory, "ran out of memory at its limit of %s: raise the limit", limit)
+}
+
+// checkPlatform returns a finding if the container has failed because its image is for another CPU.
+func (r *runner) checkPlatform(ctx context.Context, info *container.InspectResponse) *cluster.Finding {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+
+	img, err := r.agent.cfg.Engine.InspectImage(ctx, info.Config.Image, nil)
+	if err != nil || img.Architecture == "" || img.Architecture == runtime.GOARCH {
+		return nil
+	}
+
+	// The node may emulate that CPU. If it does not, the only trace is what the runtime writes to the container's log.
+	isRefused := false
+	lastLines := engine.LogOptions{Stdout: true, Stderr: true, Tail: 2}
+	err = r.agent.cfg.Engine.Logs(ctx, info.ID, lastLines, func(l engine.LogLine) error {
+		isRefused = isRefused || bytes.Contains(bytes.ToLower(l.Line), []byte("exec format error"))
+		return nil
+	})
+	if err != nil || !isRefused {
+		return nil
+	}
+
+	return newFinding(cluster.FindingPlatform,
+		"has an image for %s/%s, but its node is linux/%s: use an image for that platform",
+		img.Os, img.Architecture, runtime.GOARCH)
+}
+
+// newFinding returns a finding whose message is one printable line of bounded length.
+func newFinding(kind cluster.FindingKind, format string, args ...any) *cluster.Finding {
+	return &cluster.Finding{Kind: kind, Message: cluster.AlertText(fmt.Sprintf(format, args...))}
+}

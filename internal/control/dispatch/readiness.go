@@ -1,0 +1,166 @@
+package dispatch
+
+import (
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/protocol"
+)
+
+// readinessInputs is what the [cluster.Readiness] of every task depends on, besides its service.
+type readinessInputs struct {
+	storesDiagnosis bool // all managers keep what the nodes report about it
+	hasEdge         bool // without the edge, no label defines a route
+}
+
+func readinessInputsOf(snap *store.Snapshot) readinessInputs {
+	return readinessInputs{storesDiagnosis: snap.ManagersSupport(cluster.Level6), hasEdge: snap.Edge() != nil}
+}
+
+// readinessOf returns what the task's node must know to judge whether it is ready, or nil if there is nothing.
+func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
+	isReplica := !t.IsSide() && t.JobIteration == nil
+	if !isReplica || !v.readinessInputs.storesDiagnosis {
+		return nil
+	}
+
+	svc, ok := store.Get[*cluster.Service](v.snap, t.ServiceID)
+	if !ok {
+		return nil
+	}
+
+	spec := specToServe(v.snap, svc, t)
+	if cached, ok := v.readiness.Load(spec); ok {
+		return cached.(*cluster.Readiness)
+	}
+
+	readiness := v.deriveReadiness(spec)
+	v.readiness.Store(spec, readiness)
+	return readiness
+}
+
+// specToServe returns the spec whose routes and ports a task must serve. That is its service's, unless a rollout has
+// given the service the task's template ahead of the routes that belong to it, as it does for canaries.
+func specToServe(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) *swarm.ServiceSpec {
+	stack, ok := store.Get[*cluster.Stack](snap, svc.Spec.Labels[cluster.LabelStack])
+	if !ok || !stack.IsRollingOut() {
+		return &svc.Spec
+	}
+
+	for _, c := range stack.Rollout.Changes {
+		isHalfMade := c.Progress > cluster.ChangeWaits && c.Progress < cluster.ChangeMade
+		if c.ID == svc.ID && c.Spec != nil && isHalfMade && t.MatchesService(svc) {
+			return c.Spec
+		}
+	}
+
+	return &svc.Spec
+}
+
+func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
+	r := &cluster.Readiness{}
+	if _, ok := spec.Labels[cluster.LabelReadyTimeout]; ok {
+		r.Timeout = cluster.ReadyTimeout(spec.Labels)
+	}
+
+	// A task on the host's network would report the sockets of the whole machine.
+	if !cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
+		r.Published = cluster.PublishedTargets(spec)
+		if v.readinessInputs.hasEdge {
+			r.Routed = cluster.RoutedPorts(spec)
+		}
+	}
+
+	hasPorts := len(r.Routed)+len(r.Published) > 0
+	if !hasPorts && r.Timeout == 0 {
+		return nil
+	}
+
+	wantsToWait := cluster.DeploysSafely(spec.Labels) && cluster.WaitsForPorts(spec.Labels)
+	r.AwaitsPorts = wantsToWait && !sharesNetworkNamespace(v.snap, spec)
+	return r
+}
+
+// sharesNetworkNamespace reports whether another service runs in this one's network namespace, as behind a VPN. The
+// listener may then belong to that service, which starts only once this one is running.
+func sharesNetworkNamespace(snap *store.Snapshot, spec *swarm.ServiceSpec) bool {
+	name := spec.Labels[cluster.LabelStack]
+
+	var others []*swarm.ServiceSpec
+	for _, svc := range snap.StackServices(name) {
+		others = append(others, &svc.Spec)
+	}
+	if stack, ok := store.Get[*cluster.Stack](snap, name); ok {
+		others = slices.AppendSeq(others, stack.Specs()) // the rollout may not have created it yet
+	}
+
+	return slices.ContainsFunc(others, func(other *swarm.ServiceSpec) bool {
+		c := other.TaskTemplate.ContainerSpec
+		return c != nil && name+"_"+c.Labels[cluster.LabelNetworkOf] == spec.Name
+	})
+}
+
+// notifyReadinessLocked marks the tasks as dirty whose [cluster.Readiness] may differ between two views. old may be nil.
+func (s *Server) notifyReadinessLocked(old, v *view, events []store.Event) {
+	markTasks := func(serviceID string) {
+		for t := range v.snap.TasksByService(serviceID) {
+			if sess := s.sessions[t.NodeID]; sess != nil && !t.Ended() {
+				sess.markDirtyLocked(t.ID)
+			}
+		}
+	}
+
+	if old != nil && old.readinessInputs != v.readinessInputs {
+		for svc := range store.List[*cluster.Service](v.snap) {
+			markTasks(svc.ID)
+		}
+
+		return
+	}
+
+	for _, e := range events {
+		before, existed := e.Old.(*cluster.Service)
+		after, exists := e.New.(*cluster.Service)
+		if existed && exists && !sameLabelsAndPorts(&before.Spec, &after.Spec) {
+			markTasks(after.ID)
+		}
+
+		// A new revision may correct the route that a canary is waiting for, and leave its service as it is.
+		if stack, ok := e.New.(*cluster.Stack); ok {
+			for _, svc := range v.snap.StackServices(stack.ID) {
+				markTasks(svc.ID)
+			}
+		}
+	}
+}
+
+func sameLabelsAndPorts(a, b *swarm.ServiceSpec) bool {
+	return maps.Equal(a.Labels, b.Labels) && reflect.DeepEqual(a.EndpointSpec, b.EndpointSpec)
+}
+
+// setDiagnosis copies a report's finding, sockets and answer to a recheck into the task, within their size limits.
+func setDiagnosis(t *cluster.Task, st *protocol.TaskStatus) {
+	t.Rechecked = st.Rechecked
+	t.Finding, t.Sockets = nil, nil
+
+	if f := st.Finding; f != nil {
+		kind := cluster.FindingKind(cluster.AlertText(string(f.Kind)))
+		t.Finding = &cluster.Finding{Kind: kind, Message: cluster.AlertText(f.Message), IsOverdue: f.IsOverdue}
+	}
+
+	s := st.Sockets
+	if s == nil || max(len(s.Listening), len(s.Forwarded), len(s.Only)) > cluster.MaxSockets {
+		return
+	}
+
+	// The zone of an IPv6 address can be any text, and messages quote these addresses.
+	if !slices.ContainsFunc(s.Listening, func(a netip.AddrPort) bool { return a.Addr().Zone() != "" }) {
+		t.Sockets = s
+	}
+}
