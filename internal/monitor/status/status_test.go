@@ -203,7 +203,7 @@ func TestScheduledJobIsUpWhateverItsRunsDo(t *testing.T) {
 
 	s.UpdateStatus = &swarm.UpdateStatus{
 		State:   swarm.UpdateStatePaused,
-		Message: "the job has ended: " + "1 of 1",
+		Message: "the job has ended: 1 of 1",
 	}
 	expect("", "")
 

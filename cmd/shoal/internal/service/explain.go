@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -70,14 +71,23 @@ func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (
 	return &e, body, err
 }
 
-func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
-	if len(e.Findings) > 0 {
-		fmt.Fprintln(w, "Diagnosis:")
-		for _, f := range e.Findings {
-			fmt.Fprintln(w, progress.Wrap("  "+f.String(), "    "))
+// printDiagnosis prints the findings, except those that the list of waiting tasks has word for word.
+func printDiagnosis(w io.Writer, e *cluster.Explanation) {
+	var lines []string
+	for _, f := range e.Findings {
+		isListed := slices.ContainsFunc(e.Waiting, func(tasks cluster.WaitingTasks) bool { return tasks.Reason == f.Message })
+		if !isListed {
+			lines = append(lines, progress.Wrap("  "+f.String(), "    "))
 		}
-		fmt.Fprintln(w)
 	}
+
+	if len(lines) > 0 {
+		fmt.Fprintf(w, "Diagnosis:\n%s\n\n", strings.Join(lines, "\n"))
+	}
+}
+
+func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
+	printDiagnosis(w, e)
 
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	if len(e.Nodes) == 0 { // a swarm has one at least

@@ -225,6 +225,7 @@ export interface Explanation {
   Nodes?: NodeVerdict[] | null;
   Waiting?: WaitingTasks[] | null;
   Failures?: TaskFailures[] | null;
+  Findings?: Finding[];
   Data?: string[];
   Image?: string[];
   RolledBack?: string[];
@@ -240,6 +241,15 @@ export interface Field {
 export interface File {
   Name: string;
   Text: string;
+}
+
+export interface Finding {
+  Kind: string;
+  Message: string;
+  IsOverdue?: boolean;
+  TaskID?: string;
+  IsOutdated?: boolean;
+  WasRolledBack?: boolean;
 }
 
 export interface Follow {
@@ -573,6 +583,7 @@ export interface Service {
   Disk?: (number | null);
   Tasks?: Record<string, TaskRow> | null;
   MoreTasks: number;
+  Findings?: Finding[];
   Problems?: Problem[] | null;
   UpdatedAt: string;
   Update: string;
