@@ -61,12 +61,16 @@ func New(t testing.TB, reg control.Registries) (*control.Control, *store.Store) 
 
 // Workers is a swarm with the workers a and b, whose tasks do at once what they are told, and run until a test ends
 // them.
-type Workers struct{ *plantest.Swarm }
+type Workers struct {
+	*plantest.Swarm
+	// Stalls, if set, selects tasks that stay starting until the test reports otherwise.
+	Stalls func(*cluster.Task) bool
+}
 
 // NewWorkers returns an active Control and its swarm, whose manager is drained.
 func NewWorkers(t *testing.T, reg control.Registries) (*control.Control, *Workers) {
 	c, records := New(t, reg)
-	r := &Workers{plantest.New(t)}
+	r := &Workers{Swarm: plantest.New(t)}
 	r.Store = records
 
 	plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.FounderLevel = cluster.Level })
@@ -114,6 +118,8 @@ func (r *Workers) RunNodes() {
 			state = swarm.TaskStateShutdown
 		case t.DesiredState == swarm.TaskStateReady:
 			state = swarm.TaskStateReady
+		case r.Stalls != nil && r.Stalls(t):
+			state = swarm.TaskStateStarting
 		}
 
 		if r.Store.Snapshot().MayBeRunning(t) && cluster.StateBefore(t.Status.State, state) {

@@ -3,11 +3,13 @@
 //
 //  1. A submission passes the guards for data ([FindRisks]), and becomes a [cluster.Rollout] with a change for each
 //     service that differs ([Order]).
-//  2. The leader takes a [View] whenever the stack's services or tasks change, and makes the [View.Moves] whose turn
-//     has come. A service that is not reached has nothing of the revision, so no restart can release it.
+//  2. Once the nodes have the new images ([cluster.Preparation]), the leader takes a [View] whenever the stack's
+//     services or tasks change, and makes the [View.Moves] whose turn has come. A service that is not reached has
+//     nothing of the revision, so no restart can release it.
 //  3. A service with steps or canaries gets its template first ([Interim]). Packages hold and service run them. It gets
 //     its ports, routes and replicas when they have passed.
-//  4. [View.Trouble] ends the rollout, after the moves of [View.Undo]. Otherwise the revision is live once all is up.
+//  4. The services that did not change must still pass their health checks ([View.TasksToRecheck]).
+//  5. [View.Trouble] ends the rollout, after the moves of [View.Undo]. Otherwise the revision is live once all is up.
 package rollout
 
 import (
@@ -27,7 +29,7 @@ import (
 
 // View is a stack's rollout at one moment.
 type View struct {
-	// ChangesAt is when a verdict may change although no record does, or zero.
+	// ChangesAt is when a verdict may change although no record does, or zero. [View.Trouble] adds its deadlines.
 	ChangesAt time.Time
 
 	snap     *store.Snapshot
@@ -36,6 +38,8 @@ type View struct {
 	changes  map[string]*cluster.ServiceChange
 	services map[string]*cluster.Service
 	verdicts map[string]status.Verdict
+	// hasFallback means that a revision of the stack has been live, so there is something to go back to.
+	hasFallback bool
 }
 
 // Look judges a stack's services. The stack need not have a rollout.
@@ -54,6 +58,7 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	for _, c := range v.rollout.Changes {
 		v.changes[c.Name] = c
 	}
+	v.hasFallback = slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool { return o.WasLive })
 
 	patience := status.Patience{Since: now.Add(-status.RecentTime), Exits: status.DeployExits}
 	if stack.IsRollingOut() {
@@ -79,12 +84,41 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 
 	for i, verdict := range status.JudgeAll(together, now, patience) {
 		v.verdicts[together[i].Spec.Name] = verdict
-		if at := verdict.ChangesAt; !at.IsZero() && (v.ChangesAt.IsZero() || at.Before(v.ChangesAt)) {
-			v.ChangesAt = at
+		if !verdict.ChangesAt.IsZero() {
+			v.lookAgainAt(verdict.ChangesAt)
 		}
 	}
 	return v
 }
+
+func (v *View) lookAgainAt(at time.Time) {
+	if v.ChangesAt.IsZero() || at.Before(v.ChangesAt) {
+		v.ChangesAt = at
+	}
+}
+
+// hasPassed reports whether a deadline has passed. If not, the leader looks again when it does.
+func (v *View) hasPassed(deadline time.Time) bool {
+	if v.now.Before(deadline) {
+		v.lookAgainAt(deadline)
+		return false
+	}
+	return true
+}
+
+// tasksOf returns the replicas and canaries that have a service's current spec, the newest first.
+func (v *View) tasksOf(name string) []*cluster.Task {
+	s := v.services[name]
+	if s == nil {
+		return nil
+	}
+
+	tasks := slices.SortedFunc(v.snap.TasksByService(s.ID), status.NewestFirst)
+	return slices.DeleteFunc(tasks, func(t *cluster.Task) bool { return !t.MatchesService(s) })
+}
+
+// isPreparing reports whether the rollout waits for nodes to pull its images.
+func (v *View) isPreparing() bool { return v.rollout.Preparation != nil && len(v.rollout.Undo) == 0 }
 
 // Verdict returns the judgement of a service, which is zero if it does not exist.
 func (v *View) Verdict(name string) status.Verdict { return v.verdicts[name] }
@@ -109,6 +143,10 @@ func (v *View) isStaged() bool { return v.rollout.IsStaged && len(v.rollout.Undo
 
 // Moves returns what to do now, in order.
 func (v *View) Moves() (moves []Move) {
+	if v.isPreparing() {
+		return nil
+	}
+
 	pruned := v.Prunings()
 	if len(pruned) > 0 && (!v.isStaged() || len(v.listUnfinished()) == 0) {
 		return pruned
@@ -161,6 +199,8 @@ func (v *View) WaitsFor(name string) string {
 	switch c := v.changes[name]; {
 	case c == nil || c.Progress == cluster.ChangeMade || len(v.rollout.Undo) > 0 || v.isBusy(c):
 		return ""
+	case v.isPreparing():
+		return "the image of " + listSome(v.rollout.Preparation.Services)
 	case c.Spec == nil:
 		return listSome(v.listUnfinished())
 	case v.findTurn(c) != "":
@@ -329,13 +369,15 @@ func (v *View) IsMoving() bool {
 func (v *View) State() cluster.RevisionState {
 	isDown := func(name string) bool { return v.services[name] != nil && v.verdicts[name].State != status.Up }
 	switch steps, canaries := v.listOpen(); {
-	case len(v.rollout.Undo) > 0:
+	case len(v.rollout.Undo) > 0, v.isPreparing():
 		return cluster.RevisionRolling
 	case len(steps) > 0:
 		return cluster.RevisionMigrating
 	case len(canaries) > 0:
 		return cluster.RevisionTrial
 	case len(v.listUnfinished()) > 0, len(v.Prunings()) > 0, slices.ContainsFunc(v.rollout.Unchanged, isDown):
+		return cluster.RevisionRolling
+	case slices.ContainsFunc(v.rollout.Healthy, v.awaitsRecheck):
 		return cluster.RevisionRolling
 	}
 	return cluster.RevisionLive

@@ -9,6 +9,11 @@ import (
 
 // Stages describes the rollout to people. o is the outcome of its revision.
 func (v *View) Stages(o *cluster.Outcome) (list []shoalapi.Stage) {
+	preparation := v.rollout.Preparation
+	if preparation != nil {
+		list = append(list, describePreparation(preparation, o))
+	}
+
 	for _, name := range stages {
 		stage := shoalapi.Stage{Name: name, State: "waiting"}
 		hasBegun, isDone, hasFailed := false, true, false
@@ -26,7 +31,7 @@ func (v *View) Stages(o *cluster.Outcome) (list []shoalapi.Stage) {
 		switch {
 		case len(stage.Services) == 0:
 			continue
-		case hasFailed:
+		case hasFailed && preparation == nil:
 			stage.State = "failed"
 		case isDone:
 			stage.State = "done"
@@ -40,6 +45,21 @@ func (v *View) Stages(o *cluster.Outcome) (list []shoalapi.Stage) {
 		list = append(list, stage)
 	}
 	return list
+}
+
+func describePreparation(p *cluster.Preparation, o *cluster.Outcome) shoalapi.Stage {
+	stage := shoalapi.Stage{Name: cluster.StagePreparation, Services: p.Services}
+	switch {
+	case o.State == "": // a plan
+		stage.State = "waiting"
+	case p.Failure != "":
+		stage.State = "failed"
+	case o.Reason != "":
+		stage.State = "stopped"
+	default:
+		stage.State = "running"
+	}
+	return stage
 }
 
 // progressIn reports whether a change has begun its part in a stage, and whether it has done it.

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"maps"
 	"reflect"
 	"slices"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -38,13 +36,23 @@ func (v *View) Trouble() *Trouble {
 		}
 	}
 
+	if p := v.rollout.Preparation; p != nil {
+		return v.findFailedPull(p)
+	}
+
 	// Services that change side by side do so whatever becomes of the others.
 	if !v.isStaged() && !v.IsWritten() {
 		return nil
 	}
 	for _, c := range v.rollout.Changes {
-		if t := v.findFailure(c); t != nil {
+		if t := cmp.Or(v.findDeadPort(c), v.findFailure(c)); t != nil {
 			return t
+		}
+	}
+
+	for _, name := range v.rollout.Healthy {
+		if reason := v.findBreakage(name); reason != "" {
+			return v.Fail(name, "was healthy before this revision, which does not change it: "+reason)
 		}
 	}
 
@@ -53,11 +61,27 @@ func (v *View) Trouble() *Trouble {
 		switch verdict := v.verdicts[name]; {
 		case v.services[name] == nil:
 			return supersededBy(name, "was removed")
+		case slices.Contains(v.rollout.Healthy, name): // findBreakage judges it
 		case verdict.State == status.Failed && v.IsWritten() && len(v.listUnfinished()) == 0:
-			return FailedBy(name, verdict.Reason)
+			return failedBy(name, verdict.Reason)
 		}
 	}
 	return nil
+}
+
+// findFailedPull returns the trouble of a rollout whose images cannot be pulled, or nil.
+func (v *View) findFailedPull(p *cluster.Preparation) *Trouble {
+	if p.Failure == "" {
+		return nil
+	}
+
+	// No service has changed, so the earlier revision is still whole, unless this rollout has taken over from another.
+	hasTakenOver := slices.ContainsFunc(v.rollout.Changes, func(c *cluster.ServiceChange) bool {
+		return c.Spec != nil && c.Before != nil
+	})
+	t := v.Fail(p.FailedService, p.Failure)
+	t.GoesBack = t.GoesBack || (v.hasFallback && !hasTakenOver)
+	return t
 }
 
 // findInterference returns the trouble with a service that somebody has removed, or has changed after the rollout.
@@ -75,25 +99,72 @@ func (v *View) findInterference(c *cluster.ServiceChange) *Trouble {
 	return nil
 }
 
-func (v *View) findFailure(c *cluster.ServiceChange) (t *Trouble) {
+// findFailure returns the trouble with a service whose change has begun and cannot succeed, or nil.
+func (v *View) findFailure(c *cluster.ServiceChange) *Trouble {
+	if c.Spec == nil || c.Progress == cluster.ChangeWaits {
+		return nil
+	}
+
 	s, verdict := v.services[c.Name], v.verdicts[c.Name]
 	if verdict.State == status.Starting && WasCutShort(v.snap, s) {
 		verdict = status.Verdict{State: status.Failed, Reason: "its task has lost its node, and is not to restart"}
 	}
-	if c.Spec == nil || c.Progress == cluster.ChangeWaits || verdict.State != status.Failed && !IsRollingBack(s) {
-		return nil
-	}
 
-	if verdict.State == status.Updating { // it is on its way back
+	switch {
+	case verdict.State == status.Failed:
+	case !IsRollingBack(s):
+		return v.findHopelessStart(c)
+	case !v.isStaged():
+		return nil // nothing waits, and the end of the rollback is part of the verdict
+	case verdict.State == status.Updating: // it is on its way back
 		verdict.Reason = status.DescribeFailedUpdate(&s.Service)
 	}
 
-	t = FailedBy(c.Name, verdict.Reason)
-	t.GoesBack = v.isStaged() && c.Before != nil && (IsRollingBack(s) || v.rollout.FollowsTags)
-	if verdict.State != status.Failed && !v.isStaged() {
-		return nil // nothing waits, and the end of the rollback is part of the verdict
-	}
+	t := v.Fail(c.Name, cmp.Or(v.describeFailedTask(s), verdict.Reason))
+	wasAskedFor := IsRollingBack(s) || v.rollout.FollowsTags
+	t.GoesBack = t.GoesBack || (wasAskedFor && v.isStaged() && c.Before != nil)
 	return t
+}
+
+// describeFailedTask returns why the task that has ended an update failed, or "". The update's message has only the
+// task's ID, and the stack's history outlasts the task. The mode "swarm" keeps Docker's words.
+func (v *View) describeFailedTask(s *cluster.Service) string {
+	if !cluster.ReadsAsCompose(s.Spec.Labels) || cluster.ParseUpdateMessage(s.UpdateStatus).FailedTask == "" {
+		return ""
+	}
+
+	for _, finding := range v.listCauses(s) {
+		if t, ok := store.Get[*cluster.Task](v.snap, finding.TaskID); ok && t.Ended() {
+			return finding.Message
+		}
+	}
+	return ""
+}
+
+// Fail returns the trouble of a rollout in which a service has failed. The revision goes back if the service deploys
+// safely and asks for nothing else, and an earlier revision has been live.
+func (v *View) Fail(service, reason string) *Trouble {
+	t := failedBy(service, reason)
+	if !v.isStaged() || !v.hasFallback {
+		return t
+	}
+
+	if c := v.changes[service]; c != nil {
+		t.GoesBack = allowsRollback(c)
+		return t
+	}
+
+	// The service is unchanged, so any of the changes may have broken it.
+	t.GoesBack = !slices.ContainsFunc(v.rollout.Changes, func(c *cluster.ServiceChange) bool { return !allowsRollback(c) })
+	return t
+}
+
+// allowsRollback reports whether the failure action of a change is rollback, by default or in so many words.
+func allowsRollback(c *cluster.ServiceChange) bool {
+	spec := cmp.Or(c.Spec, c.Before)
+	action := cmp.Or(spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction
+	isExplicit := cluster.DeploysSafely(spec.Labels) && action == swarm.UpdateFailureActionRollback
+	return isExplicit || cluster.RollsBackByDefault(spec)
 }
 
 // WasCutShort reports whether a service that never restarts has a slot whose task was given up, as when its node is
@@ -122,8 +193,8 @@ func WasCutShort(snap *store.Snapshot, s *cluster.Service) bool {
 	return false
 }
 
-// FailedBy returns the trouble of a rollout in which a service has failed.
-func FailedBy(service, reason string) *Trouble {
+// failedBy returns the trouble of a rollout that stops where it is.
+func failedBy(service, reason string) *Trouble {
 	return &Trouble{State: cluster.RevisionFailed, Service: service, Reason: "service " + service + ": " + reason}
 }
 
@@ -148,69 +219,6 @@ func (v *View) IsOnlyStarting() bool {
 		}
 	}
 	return len(unfinished) == 0 || v.now.Sub(v.rollout.StartedAt) < usualStart
-}
-
-// Undo returns the changes that follow a failure. Pruned services return in any case, and those that took their volumes
-// or ports give way. stayed names the services that would go back, but have data which an old program may not read.
-func (v *View) Undo(t *Trouble) (undo []*cluster.ServiceChange, stayed []string) {
-	if !v.isStaged() || t.State != cluster.RevisionFailed || v.changes[t.Service] == nil {
-		return nil, nil
-	}
-
-	pruned := slices.DeleteFunc(slices.Clone(v.rollout.Changes), func(c *cluster.ServiceChange) bool {
-		return !c.Returns || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
-	})
-
-	for _, c := range v.rollout.Changes {
-		s := v.services[c.Name]
-		if c.Spec == nil || s == nil || c.Progress == cluster.ChangeWaits && c.Before == nil {
-			continue
-		}
-
-		inForce, back := SpecInForce(s), cluster.CloneSpec(c.Before)
-		hasNewTasks := inForce != nil && (c.Before == nil || !sameTemplate(inForce, c.Before))
-		switch isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
-			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
-		}); {
-		case isInTheWay:
-		case !t.GoesBack && c.Name == t.Service && v.strandsOldTasks(s, c.Before):
-			back = new(Interim(&s.Spec, c.Before))
-			back.Mode = s.Spec.Mode
-		case !t.GoesBack:
-			continue
-		case c.IsAwaited && v.rollout.FollowsTags && back != nil && TaskCount(back) != nil:
-			*TaskCount(back) = 0 // the next deploy would keep the rejected image
-		case c.IsAwaited, status.IsJob(&s.Service) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
-			continue
-		case hasNewTasks && len(writtenVolumes(inForce)) > 0:
-			stayed = append(stayed, c.Name)
-			continue
-		}
-
-		undo = append(undo, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back})
-		if c.Before == nil {
-			undo[len(undo)-1].Before = &s.Spec
-		}
-	}
-
-	for _, p := range pruned {
-		undo = append(undo, &cluster.ServiceChange{Name: p.Name, Spec: p.Before, Login: p.Login})
-	}
-	return undo, stayed
-}
-
-// strandsOldTasks reports whether a paused update has taken ports or routes from old tasks that still serve. before
-// may be nil.
-func (v *View) strandsOldTasks(s *cluster.Service, before *swarm.ServiceSpec) (hasOld bool) {
-	if before == nil || s.KeepsPrevious() || slices.Equal(cluster.PortsOf(&s.Spec), cluster.PortsOf(before)) &&
-		maps.Equal(labels.OfRoutes(s.Spec.Labels), labels.OfRoutes(before.Labels)) {
-		return false
-	}
-
-	for t := range v.snap.TasksByService(s.ID) {
-		hasOld = hasOld || status.IsRunning(v.snap, t) && !t.MatchesService(s)
-	}
-	return hasOld
 }
 
 // IsRollingBack reports whether the service's latest update is a rollback, ended or not.

@@ -33,7 +33,8 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 	room := maxGroupSpecs
 	for goesOn := true; goesOn && room > 0 && stack.IsRollingOut(); {
 		view := rollout.Look(d.snapshot(), stack, d.m.Store.Now())
-		next, goesOn = view.ChangesAt, d.takeTurn(ctx, stack, view, &room)
+		goesOn = d.takeTurn(ctx, stack, view, &room)
+		next = view.ChangesAt
 	}
 
 	if !stack.IsRollingOut() && stack.Rollout != nil {
@@ -54,11 +55,16 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 		return true
 	}
 
-	hasMoved, refused := d.makeMoves(ctx, stack, view.Moves(), room)
+	if tasks, isDue := view.TasksToRecheck(); isDue {
+		d.askForHealthChecks(stack.Rollout, tasks)
+		return true
+	}
+
+	hasMoved, refused := d.makeMoves(ctx, stack, view, view.Moves(), room)
 	isStuck := !hasMoved && (!view.IsMoving() || !stack.Rollout.IsStaged)
 	if refused != nil && isStuck {
 		// What is to be pruned may have the route, or the share of a policy's total, that was refused.
-		hasMoved, _ = d.makeMoves(ctx, stack, view.Prunings(), room)
+		hasMoved, _ = d.makeMoves(ctx, stack, view, view.Prunings(), room)
 	}
 
 	o, isGoingBack := stack.Latest(), len(stack.Rollout.Undo) > 0
@@ -81,6 +87,22 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 	return false
 }
 
+// askForHealthChecks has the nodes run the health checks of tasks at once.
+func (d draft) askForHealthChecks(r *cluster.Rollout, tasks []*cluster.Task) {
+	r.Recheck = &cluster.Recheck{Number: 1, AskedAt: d.m.Store.Now()}
+	for _, t := range tasks {
+		r.Recheck.Number = max(r.Recheck.Number, t.Recheck+1, t.Rechecked+1)
+	}
+
+	d.put(func(tx *store.Tx) {
+		for _, t := range tasks {
+			asked := cluster.ShallowCopy(t)
+			asked.Recheck = r.Recheck.Number
+			tx.Write(store.PutSpec(asked))
+		}
+	})
+}
+
 // findSuccessor returns the trouble of a rollout whose revision is not the stack's latest, or nil. Older clients save
 // revisions by themselves, and every client's `stack rm` removes them.
 func findSuccessor(snap *store.Snapshot, stack *cluster.Stack) *rollout.Trouble {
@@ -98,22 +120,28 @@ func describeSuccessor(number int) string {
 }
 
 // makeMoves makes the moves for which there is room. It returns the first refusal, which a later move may lift.
-func (d draft) makeMoves(ctx context.Context, stack *cluster.Stack, moves []rollout.Move, room *int) (
-	hasMoved bool,
-	refused *rollout.Trouble,
-) {
+func (d draft) makeMoves(
+	ctx context.Context,
+	stack *cluster.Stack,
+	view *rollout.View,
+	moves []rollout.Move,
+	room *int,
+) (hasMoved bool, refused *rollout.Trouble) {
 	for _, move := range moves {
 		if *room <= 0 {
 			break
 		}
 
 		if err := d.makeMove(ctx, stack, move); err != nil {
-			refused = cmp.Or(refused, rollout.FailedBy(move.Name, err.Error()))
+			refused = cmp.Or(refused, view.Fail(move.Name, err.Error()))
 			continue
 		}
 
 		encoded, _ := store.Marshal(move.Spec) // it has just been stored
 		move.Progress, hasMoved = move.To, true
+		if d.snapshot().ManagersSupport(cluster.Level6) {
+			move.MovedAt = d.m.Store.Now()
+		}
 		*room -= len(encoded)
 	}
 	return hasMoved, refused
@@ -201,13 +229,14 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 		return
 	}
 
-	if r.FollowsTags && t.GoesBack {
+	// An image that could not be pulled was never tried, and its registry may be back at the next check.
+	if r.FollowsTags && t.GoesBack && r.Preparation == nil {
 		for _, c := range r.Changes {
 			d.editService(c.ID, func(s *cluster.Service) { s.RejectImage(c.Spec) })
 		}
 	}
 
-	undo, stayed := view.Undo(t)
+	undo := view.Undo(t)
 	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
 	for _, s := range d.snapshot().StackServices(stack.ID) {
 		if s.Held != nil {
@@ -215,9 +244,13 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 		}
 	}
 
-	r.Undo, o.Stayed = undo, stayed
+	r.Undo, o.Stayed = undo.Changes, undo.Stayed
+	if d.snapshot().ManagersSupport(cluster.Level6) {
+		o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
+	}
+
 	o.State, o.Service, o.Reason, o.WentBack = t.State, t.Service, shorten(t.Reason), t.GoesBack
-	if len(undo) > 0 {
+	if len(r.Undo) > 0 {
 		o.State = cluster.RevisionRolling
 	}
 }
@@ -266,7 +299,7 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 			if s.JobStatus == nil {
 				s.UpdateStatus = &swarm.UpdateStatus{
 					State:     swarm.UpdateStateRollbackStarted,
-					Message:   "update rolled back: " + stack.Latest().Service + " has failed",
+					Message:   cluster.UpdateRolledBack.Message(stack.Latest().Service + " has failed"),
 					StartedAt: new(d.m.Store.Now()),
 				}
 			}

@@ -38,6 +38,9 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		return nil, err
 	}
 
+	if sub.isDeploy() {
+		keepBehavior(d.snapshot(), sub)
+	}
 	for i := range sub.Services {
 		d.postponeAdditions(ctx, sub.stack, &sub.Services[i])
 	}
@@ -76,6 +79,22 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	}
 
 	return r, nil
+}
+
+// keepBehavior gives the submitted services the stack's [cluster.LabelBehavior]. A client of 0.4.0 does not know that
+// label, and its deploy must not turn automatic rollbacks off.
+func keepBehavior(snap *store.Snapshot, sub *submission) {
+	deployed := snap.StackServices(sub.stack)
+	i := slices.IndexFunc(deployed, func(s *cluster.Service) bool { return cluster.DeploysSafely(s.Spec.Labels) })
+	if i < 0 {
+		return
+	}
+
+	for _, s := range sub.Services {
+		if cluster.IsCorrected(s.Spec.Labels) && !cluster.DeploysSafely(s.Spec.Labels) {
+			s.Spec.Labels[cluster.LabelBehavior] = deployed[i].Spec.Labels[cluster.LabelBehavior]
+		}
+	}
 }
 
 // postponeAdditions gives a submitted service its plain template if it has that one now.
@@ -132,6 +151,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			spec := cluster.CloneSpec(&s.Spec)
 			delete(spec.Labels, cluster.LabelReading)
 			delete(spec.Labels, cluster.LabelCorrections)
+			delete(spec.Labels, cluster.LabelBehavior)
 			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
 		default:
 			r.Unchanged = append(r.Unchanged, s.Spec.Name)

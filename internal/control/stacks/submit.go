@@ -297,7 +297,9 @@ func (d draft) begin(
 
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
+	o.Migrated, o.KeptRestrictions = nil, nil
 	stack.Rollout = r
+	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
 	sub.out.Number, sub.out.ID = o.Number, o.ID
 	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0
 

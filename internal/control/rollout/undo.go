@@ -1,0 +1,160 @@
+package rollout
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// UndoPlan is what follows the failure of a revision.
+type UndoPlan struct {
+	Changes []*cluster.ServiceChange
+	// Stayed names the services that would go back, but have data which an old program may not read.
+	Stayed []string
+	// KeptRestrictions describes the restrictions of the failed revision that stay in force, such as "egress list of
+	// shop_web".
+	KeptRestrictions []string
+}
+
+// Undo returns the changes that follow a failure. Pruned services return in any case, and those that took their volumes
+// or ports give way.
+func (v *View) Undo(t *Trouble) (plan UndoPlan) {
+	isRevisionsFault := t.GoesBack || v.changes[t.Service] != nil
+	if !v.isStaged() || t.State != cluster.RevisionFailed || !isRevisionsFault {
+		return plan
+	}
+
+	pruned := slices.DeleteFunc(slices.Clone(v.rollout.Changes), func(c *cluster.ServiceChange) bool {
+		return !c.Returns || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
+	})
+
+	for _, c := range v.rollout.Changes {
+		s := v.services[c.Name]
+		if c.Spec == nil || s == nil || c.Progress == cluster.ChangeWaits && c.Before == nil {
+			continue
+		}
+
+		back := cluster.CloneSpec(c.Before)
+		switch isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
+			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
+		}); {
+		case isInTheWay:
+		case !t.GoesBack && c.Name == t.Service && v.strandsOldTasks(s, c.Before):
+			back = new(Interim(&s.Spec, c.Before))
+			back.Mode = s.Spec.Mode
+		case !t.GoesBack:
+			continue
+		case c.IsAwaited && v.rollout.FollowsTags && back != nil && TaskCount(back) != nil:
+			*TaskCount(back) = 0 // the next deploy would keep the rejected image
+		case c.IsAwaited, status.IsJob(&s.Service) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
+			continue
+		case v.mustKeepNewProgram(c):
+			plan.Stayed = append(plan.Stayed, c.Name)
+			continue
+		}
+
+		undo := &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back}
+		plan.Changes = append(plan.Changes, undo)
+		if back == nil {
+			undo.Before = &s.Spec
+			continue
+		}
+
+		for _, restriction := range keepRestrictions(back, restrictionsOf(c, s)) {
+			plan.KeptRestrictions = append(plan.KeptRestrictions, restriction+" of "+c.Name)
+		}
+	}
+
+	for _, p := range pruned {
+		plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: p.Name, Spec: p.Before, Login: p.Login})
+	}
+	return plan
+}
+
+// restrictionsOf returns the spec with the restrictions that a changed service had when its revision failed.
+func restrictionsOf(c *cluster.ServiceChange, s *cluster.Service) *swarm.ServiceSpec {
+	if c.Progress == cluster.ChangeMade && IsRollingBack(s) {
+		// Its own failure_action has restored most of the earlier labels already.
+		spec := cluster.CloneSpec(&s.Spec)
+		keepRestrictions(spec, c.Spec)
+		return spec
+	}
+
+	inForce, _ := s.InForce()
+	return &inForce.Spec
+}
+
+// strandsOldTasks reports whether a paused update has taken ports or routes from old tasks that still serve. before
+// may be nil.
+func (v *View) strandsOldTasks(s *cluster.Service, before *swarm.ServiceSpec) (hasOld bool) {
+	if before == nil || s.KeepsPrevious() || slices.Equal(cluster.PortsOf(&s.Spec), cluster.PortsOf(before)) &&
+		maps.Equal(labels.OfRoutes(s.Spec.Labels), labels.OfRoutes(before.Labels)) {
+		return false
+	}
+
+	for t := range v.snap.TasksByService(s.ID) {
+		hasOld = hasOld || status.IsRunning(v.snap, t) && !t.MatchesService(s)
+	}
+	return hasOld
+}
+
+// mustKeepNewProgram reports whether going back could give the old program files that the new program has upgraded.
+func (v *View) mustKeepNewProgram(c *cluster.ServiceChange) bool {
+	s := v.services[c.Name]
+	inForce := SpecInForce(s)
+	hasNewTasks := inForce != nil && (c.Before == nil || !sameTemplate(inForce, c.Before))
+	if !hasNewTasks {
+		return false
+	}
+	if !cluster.DeploysSafely(c.Spec.Labels) {
+		return len(writtenVolumes(inForce)) > 0
+	}
+
+	// If one task cannot execute its program, neither can the others that are starting with the same spec.
+	cannotStart := slices.ContainsFunc(v.listCauses(s), func(f cluster.Finding) bool { return f.Kind.IsPermanent() })
+
+	// A revision that this one has superseded may have started the new image, so tasks of any spec count. The search
+	// ends in each slot at the last task that ran the old image, which has then read whatever came before.
+	hasRunOld := map[string]bool{}
+	for _, t := range slices.SortedFunc(v.snap.TasksByService(s.ID), status.NewestFirst) {
+		ran := *inForce
+		ran.TaskTemplate = t.Spec
+		switch {
+		case hasRunOld[t.SlotClaim()]:
+		case !cluster.MayHaveUpgradedData(c.Before, &ran):
+			hasRunOld[t.SlotClaim()] = !t.RunningAt.IsZero()
+		case cannotStart && t.MatchesService(s) && t.RunningAt.IsZero():
+		case t.HasStarted() || mayBeStarting(t):
+			return true
+		}
+	}
+	return false
+}
+
+// mayBeStarting reports whether a task's node was told to start it, and may have done so without a report yet. A restart
+// does not count, because it will fare like the task before it.
+func mayBeStarting(t *cluster.Task) bool {
+	return t.DesiredState == swarm.TaskStateRunning && t.OccupiesNode() && t.Attempt == 0
+}
+
+// ListMigrated names the services whose migrations have succeeded in this rollout.
+func (v *View) ListMigrated() (names []string) {
+	hasSucceeded := func(t *cluster.Task) bool {
+		return t.SpecVersion > v.rollout.BaseIndex && t.Status.State == swarm.TaskStateComplete
+	}
+	isSuccessfulHook := func(t *cluster.Task) bool { return t.IsStep() && hasSucceeded(t) }
+
+	for _, c := range v.rollout.Changes {
+		ranHook := slices.ContainsFunc(slices.Collect(v.snap.SideTasks(c.ID)), isSuccessfulHook)
+		ranItself := c.IsAwaited && slices.ContainsFunc(v.tasksOf(c.Name), hasSucceeded)
+		if ranHook || ranItself {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
