@@ -77,6 +77,8 @@ type Options struct {
 	// AcceptsCorrections changes values that older clients misread. AcceptsReading takes the corrections of the reading
 	// "compose"; see [cluster.LabelCorrections].
 	AcceptsCorrections, AcceptsReading bool
+	// AcceptsBehavior also takes the behavior changes of [cluster.LabelBehavior]. It implies AcceptsReading.
+	AcceptsBehavior bool
 
 	// ShowsProgress prints a plan and each service's progress in place of Docker's lines. IsQuiet drops them.
 	ShowsProgress, IsQuiet bool

@@ -55,19 +55,25 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 
 // recordReading puts the reading into the labels of the stack's services.
 func (d *Deployment) recordReading(context.Context) error {
-	opts := d.opts.Compose
+	opts, accepted := d.opts.Compose, cluster.Corrections
+	if d.opts.AcceptsBehavior {
+		accepted = cluster.Behavior
+	}
+
 	switch {
 	case !d.opts.AcceptsReading:
 	case opts.Reading != compose.ReadingCompose:
-		return fmt.Errorf("the corrections of %s are for the reading compose: add --reading compose", cluster.Corrections)
-	case opts.IsUncorrected:
+		return fmt.Errorf("the corrections of %s are for the reading compose: add --reading compose", accepted)
+	case opts.IsUncorrected, d.opts.AcceptsBehavior && !d.state.SupportsSafeDeploys:
 		return fmt.Errorf("the corrections of %s need a swarm of that version: "+
-			"run 'shoal upgrade', then 'shoal swarm finish-upgrade'", cluster.Corrections)
+			"run 'shoal upgrade', then 'shoal swarm finish-upgrade'", accepted)
 	}
 
+	deploysSafely := d.deploysSafely()
 	for _, spec := range d.stack.Services {
 		delete(spec.Labels, cluster.LabelReading)
 		delete(spec.Labels, cluster.LabelCorrections)
+		delete(spec.Labels, cluster.LabelBehavior)
 		if opts.Reading != compose.ReadingCompose {
 			continue
 		}
@@ -76,8 +82,23 @@ func (d *Deployment) recordReading(context.Context) error {
 		if !opts.IsUncorrected {
 			spec.Labels[cluster.LabelCorrections] = cluster.Corrections
 		}
+		if deploysSafely {
+			spec.Labels[cluster.LabelBehavior] = cluster.Behavior
+		}
 	}
 	return nil
+}
+
+// deploysSafely reports whether the stack gets [cluster.LabelBehavior]: it has it already, accepts it now, or is new.
+func (d *Deployment) deploysSafely() bool {
+	for _, s := range d.current {
+		if cluster.DeploysSafely(s.Spec.Labels) {
+			return true
+		}
+	}
+
+	wantsIt := len(d.current) == 0 || d.opts.AcceptsBehavior
+	return wantsIt && d.state.SupportsSafeDeploys
 }
 
 // warnOfCorrections names the differences from Compose that the stack keeps.

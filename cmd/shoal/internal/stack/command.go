@@ -72,8 +72,8 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
 	flags.Lookup("timeout").Usage = "Maximum time to wait; if not given, " + cluster.LabelReadyTimeout + " is added"
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
-	flags.String("accept-corrections", "", "Also change values that an older client misread; with ="+cluster.Corrections+
-		", follow Compose where that `version` first did")
+	flags.String("accept-corrections", "", "Give an older stack the behavior changes of a `version`: ="+
+		cluster.Corrections+" or ="+cluster.Behavior+". Without a value, fix values that an older client misread")
 	flags.Lookup("accept-corrections").NoOptDefVal = "true"
 	flags.Bool("build", defaults.Compose.Build, "Also build the services that name an image")
 	flags.Bool("no-cache", false, "Build anew, without the cache")
@@ -227,11 +227,14 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	o.IsTimeoutGiven = flags.Changed("timeout")
 
 	accepted, _ := flags.GetString("accept-corrections")
-	o.AcceptsReading = accepted == cluster.Corrections || accepted == cluster.Corrections+".0"
+	version := strings.TrimSuffix(accepted, ".0")
+	o.AcceptsBehavior = version == cluster.Behavior
+	o.AcceptsReading = version == cluster.Corrections || o.AcceptsBehavior
 	if accepted != "" && !o.AcceptsReading {
 		o.AcceptsCorrections, err = strconv.ParseBool(accepted)
 		if err != nil {
-			return o, fmt.Errorf("invalid --accept-corrections=%s: give it %s, or no value", accepted, cluster.Corrections)
+			return o, fmt.Errorf("invalid --accept-corrections=%s: give it %s, %s, or no value",
+				accepted, cluster.Corrections, cluster.Behavior)
 		}
 	}
 
