@@ -1,0 +1,75 @@
+package lab_test
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+// deployLimitsPage lists the mutants that may do harm, in the last column of its tables.
+const deployLimitsPage = "docs/reference/deploy-limits.md"
+
+// deployLimit is one pattern of that page. It matches the beginning of a mutant's name, with or without the project.
+type deployLimit struct {
+	text      string // * stands for anything
+	pattern   *regexp.Regexp
+	verdict   mutantVerdict
+	wasNeeded atomic.Bool
+}
+
+func readDeployLimits(t *testing.T) (limits []*deployLimit) {
+	page, err := os.ReadFile("../" + deployLimitsPage)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	code := regexp.MustCompile("`([^`]+)`")
+	for section := range strings.SplitSeq(string(page), "\n## ") {
+		verdict := verdictSurvivor
+		if heading, _, _ := strings.Cut(section, "\n"); strings.Contains(heading, string(verdictLoss)) {
+			verdict = verdictLoss
+		}
+
+		for line := range strings.Lines(section) {
+			if !strings.HasPrefix(line, "| ") {
+				continue
+			}
+
+			for _, match := range code.FindAllStringSubmatch(line[strings.LastIndex(line, "| "):], -1) {
+				pattern := regexp.MustCompile(`^(\S+ )?` + strings.ReplaceAll(regexp.QuoteMeta(match[1]), `\*`, ".*"))
+				limits = append(limits, &deployLimit{text: match[1], pattern: pattern, verdict: verdict})
+			}
+		}
+	}
+
+	return limits
+}
+
+// findDeployLimit returns the verdict of the first limit that matches a mutant, and marks that limit as needed.
+func findDeployLimit(limits []*deployLimit, mutant string) (mutantVerdict, bool) {
+	for _, limit := range limits {
+		if limit.pattern.MatchString(mutant) {
+			limit.wasNeeded.Store(true)
+			return limit.verdict, true
+		}
+	}
+	return "", false
+}
+
+func TestDeployLimitsNameMutants(t *testing.T) {
+	var names []string
+	for _, p := range listMutatedProjects() {
+		for _, m := range p.listMutations(t) {
+			names = append(names, m.Name)
+		}
+	}
+
+	for _, limit := range readDeployLimits(t) {
+		if !slices.ContainsFunc(names, limit.pattern.MatchString) {
+			t.Errorf("%s lists `%s`, which matches none of %d mutants", deployLimitsPage, limit.text, len(names))
+		}
+	}
+}

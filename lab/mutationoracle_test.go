@@ -1,0 +1,267 @@
+package lab_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/lab"
+)
+
+// mutantVerdict is what became of a mutant.
+type mutantVerdict string
+
+const (
+	verdictEqual    mutantVerdict = "equal"    // to the original or to another mutant, and so not deployed
+	verdictRefused  mutantVerdict = "refused"  // before there was a revision
+	verdictCaught   mutantVerdict = "caught"   // its revision failed, and the old one serves
+	verdictHarmless mutantVerdict = "harmless" // it is live, and serves the old rows
+	verdictSurvivor mutantVerdict = "survivor" // it did harm, as the manual says
+	verdictLoss     mutantVerdict = "needs the check for losses"
+	verdictBug      mutantVerdict = "BUG"
+)
+
+// stackState is what a stack runs at one moment.
+type stackState struct {
+	latest   cluster.Outcome
+	services map[string]serviceState // by their names in the file
+}
+
+type serviceState struct {
+	spec    string   // of its containers
+	running []string // the same, of each running task
+	taskIDs []string
+}
+
+func (s *mutatedSite) readState() (stackState, error) {
+	socket := s.lab.Host(s.node()).Socket
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", socket)
+		},
+	}}
+	defer client.CloseIdleConnections()
+
+	var stack shoalapi.Stack
+	var services []swarm.Service
+	var tasks []swarm.Task
+	ofStack := "?filters=" + url.QueryEscape(`{"label":{"com.docker.stack.namespace=`+s.stack+`":true}}`)
+	for path, result := range map[string]any{
+		"/shoal/v1/stacks/" + s.stack: &stack,
+		"/services" + ofStack:         &services,
+		"/tasks" + ofStack:            &tasks,
+	} {
+		page, err := readPage(client.Get("http://localhost" + path))
+		if err != nil {
+			return stackState{}, err
+		}
+		if err := json.Unmarshal([]byte(page), result); err != nil {
+			return stackState{}, err
+		}
+	}
+
+	state := stackState{stack.Revisions[len(stack.Revisions)-1].Outcome, map[string]serviceState{}}
+	for _, service := range services {
+		state.services[strings.TrimPrefix(service.Spec.Name, s.stack+"_")] = newServiceState(service, tasks)
+	}
+	return state, nil
+}
+
+func newServiceState(service swarm.Service, tasks []swarm.Task) serviceState {
+	describe := func(spec swarm.TaskSpec) string {
+		text, _ := json.MarshalIndent(spec.ContainerSpec, "", " ") // it came from JSON
+		return string(text)
+	}
+
+	state := serviceState{spec: describe(service.Spec.TaskTemplate)}
+	for _, t := range tasks {
+		serves := t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning
+		if t.ServiceID == service.ID && serves {
+			state.running = append(state.running, describe(t.Spec))
+			state.taskIDs = append(state.taskIDs, t.ID)
+		}
+	}
+
+	slices.Sort(state.taskIDs)
+	return state
+}
+
+// deployment is all that was observed of a mutant's deploy.
+type deployment struct {
+	mutation
+	stateful        []string // see [mutatedProject]
+	hasFailed       bool     // the exit code is not 0
+	stdout, message string   // the latter is the standard error of a failure
+	before, after   stackState
+	visits          siteVisits
+	outage          error // why the site does not serve its old rows afterwards
+
+	// These count the requests to the registry: all, and those before the site's first failed request.
+	pulls, pullsBeforeOutage int
+}
+
+// deployMutation deploys a mutant under steady requests. An error means that the test could not observe it.
+func (s *mutatedSite) deployMutation(m mutation) (d deployment, err error) {
+	d = deployment{mutation: m, stateful: s.project.stateful}
+	d.before, err = s.readState()
+	if err != nil {
+		return d, err
+	}
+
+	change, registry := m.Mutant, registryMutation{}
+	if m.registry != nil {
+		registry = *m.registry
+	}
+	if registry.isNewImage {
+		change, err = s.releaseImage()
+		if err != nil {
+			return d, err
+		}
+	}
+	if err := s.setRegistryFault(registry.fault); err != nil {
+		return d, err
+	}
+
+	stopVisits := s.keepVisiting(func() { d.pullsBeforeOutage = s.countRegistryRequests() })
+	d.stdout, err = s.deploy(change, append([]string{"--timeout", "3m"}, registry.flags...)...)
+	d.visits = stopVisits()
+	if failure, ok := errors.AsType[*lab.ClientError](err); ok {
+		d.hasFailed, d.message = true, failure.Output
+	} else if err != nil {
+		return d, err
+	}
+
+	// Nothing is waited for: what the exit code says must hold when the command returns.
+	d.after, err = s.readState()
+	if err != nil {
+		return d, err
+	}
+
+	d.outage = s.checkRows()
+	d.pulls = s.countRegistryRequests()
+	return d, s.setRegistryFault(lab.RegistryFault{})
+}
+
+// judge returns the verdict on a deploy, and for a bug its reasons. A limit excuses only the harm of a revision that
+// went live; a deploy that fails must always leave the site up.
+func (d deployment) judge(limits []*deployLimit) (mutantVerdict, []string) {
+	harm, problems := d.findHarm(), d.findProblems()
+	if len(harm) > 0 && len(problems) == 0 && !d.hasFailed {
+		if verdict, isListed := findDeployLimit(limits, d.Name); isListed {
+			return verdict, nil
+		}
+	}
+
+	switch {
+	case len(harm)+len(problems) > 0:
+		return verdictBug, append(harm, problems...)
+	case !d.hasFailed:
+		return verdictHarmless, nil
+	case d.after.latest.ID == d.before.latest.ID:
+		return verdictRefused, nil
+	}
+	return verdictCaught, nil
+}
+
+// findHarm checks that the site serves its old rows, and was interrupted only to replace a task with a volume.
+func (d deployment) findHarm() []string {
+	replacedData := slices.ContainsFunc(d.stateful, func(service string) bool {
+		return !slices.Equal(d.before.services[service].taskIDs, d.after.services[service].taskIDs)
+	})
+	concernsImage := d.registry != nil || strings.Contains(d.Name, ".image:")
+	getsNewImage := d.registry != nil && d.registry.isNewImage && !d.hasFailed
+
+	switch {
+	case d.outage != nil:
+		return []string{fmt.Sprint("the site does not serve its old rows: ", d.outage)}
+	case replacedData && concernsImage && !getsNewImage:
+		return []string{"a task was stopped, although there was no new image to run"}
+	case d.visits.failed > 0 && !replacedData:
+		return []string{fmt.Sprint("a request failed ", d.visits.firstErr)}
+	case d.visits.failed > 0 && d.pulls > d.pullsBeforeOutage:
+		return []string{"the site was down while a node still asked the registry"}
+	}
+	return nil
+}
+
+// findProblems checks that the exit code says which revision serves, and that a failure is explained.
+func (d deployment) findProblems() (problems []string) {
+	latest := d.after.latest
+	wantState := cluster.RevisionLive
+	if d.hasFailed && latest.ID != d.before.latest.ID {
+		wantState = cluster.RevisionFailed
+	}
+	if latest.State != wantState {
+		problems = append(problems, fmt.Sprintf("revision %d is %s, want %s", latest.Number, latest.State, wantState))
+	}
+
+	isOnlySlow := d.registry != nil && d.registry.fault.Status == 0
+	if isOnlySlow && d.pulls > registryRequests {
+		problems = append(problems, fmt.Sprintf("the registry got %d requests: raise registryRequests", d.pulls))
+	}
+
+	if d.hasFailed {
+		return slices.Concat(problems, d.checkOldRevisionRuns(), d.checkMessage())
+	}
+
+	for name, service := range d.after.services {
+		for _, running := range service.running {
+			if diff := cmp.Diff(service.spec, running); diff != "" {
+				problems = append(problems, "the exit code is 0, but "+name+" runs another spec:\n"+diff)
+			}
+		}
+	}
+
+	return problems
+}
+
+func (d deployment) checkOldRevisionRuns() (problems []string) {
+	for name, old := range d.before.services {
+		now := d.after.services[name]
+		if len(now.running) != len(old.running) {
+			problems = append(problems, fmt.Sprintf("%s runs %d tasks, want %d", name, len(now.running), len(old.running)))
+		} else if diff := cmp.Diff(old.running, now.running) + cmp.Diff(old.spec, now.spec); diff != "" {
+			problems = append(problems, "the deploy failed, but "+name+" lacks its old spec:\n"+diff)
+		}
+	}
+	return problems
+}
+
+var (
+	serviceInMessage = regexp.MustCompile(`(\b|_)(web|db)x?\b`)
+	lineInMessage    = regexp.MustCompile(`(compose\.yaml|Dockerfile):\d+`)
+	// A mistake that shows only at run time is explained by what the program printed or did.
+	symptomInMessage = regexp.MustCompile(`(?m)^ +\| \S|listens on`)
+)
+
+// checkMessage checks that a failure names the service, or the line of a refused file, and the cause.
+func (d deployment) checkMessage() (problems []string) {
+	isRefused := d.after.latest.ID == d.before.latest.ID
+	isOutsideServices := d.File == "compose.yaml" && !strings.Contains(d.Name, " services.")
+	needsService := !isRefused || !isOutsideServices && !lineInMessage.MatchString(d.message)
+	if needsService && !serviceInMessage.MatchString(d.message) {
+		problems = append(problems, "the message names no service")
+	}
+
+	hasClue := slices.ContainsFunc(d.Clues, func(clue string) bool {
+		return regexp.MustCompile(`(?i)(^|\W)` + regexp.QuoteMeta(clue) + `(\W|$)`).MatchString(d.message)
+	})
+	if !hasClue && !symptomInMessage.MatchString(d.message) {
+		problems = append(problems, fmt.Sprintf("the message has neither a symptom nor one of %q", d.Clues))
+	}
+
+	return problems
+}
