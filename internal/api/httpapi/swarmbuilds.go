@@ -268,6 +268,7 @@ func (w *buildEventWriter) sendProgress(p engine.BuildProgress) {
 		Step:     p.Step,
 		Status:   p.Status,
 		Output:   p.Output,
+		Warning:  p.Warning,
 	})
 }
 

@@ -2,11 +2,13 @@ package builder
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
+	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	controlapi "github.com/moby/buildkit/api/services/control"
@@ -15,6 +17,7 @@ import (
 	"github.com/moby/buildkit/solver"
 	"github.com/moby/buildkit/solver/pb"
 	"github.com/moby/moby/api/types/registry"
+	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/registryauth"
@@ -28,6 +31,8 @@ type cappedRun struct {
 	lease string
 	// hostname is that of all steps, if the build is fenced or has an egress list.
 	hostname string
+	// cache may be nil: every base then needs its registry.
+	cache *baseCache
 }
 
 // beginCapped makes the build that has the turn known to the frontend and the worker. The caller must call end.
@@ -44,9 +49,11 @@ func (b *Builder) beginCapped(
 	}
 
 	run := &cappedRun{options: o, session: request.Session, lease: lease.ID}
+	run.cache = &baseCache{blobs: b.cfg.Containerd.ContentStore(), leases: manager, namespace: b.cfg.Namespace}
 	switch {
 	case o.Capped.IsFenced:
 		run.hostname = fence(request, o)
+		run.cache.scope = "fenced " + o.Capped.Owner
 	case o.Capped.Egress != nil: // not the fenced builds' name, which would share their cache
 		run.hostname = nameSteps(request, "unfenced "+o.Capped.Owner)
 	}
@@ -59,7 +66,8 @@ func (b *Builder) beginCapped(
 }
 
 // fetchBase stores a base as the registry serves it to one of the build's logins, and returns the digest of its
-// manifest, and its config. BuildKit then finds it by that digest.
+// manifest, and its config. BuildKit then finds it by that digest. While the registry is unreachable, it returns
+// the base of an earlier build, unless this one must pull.
 //
 // BuildKit itself gets only the client's logins: it keeps one for a whole registry, and shares tokens between builds.
 func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *call) (base reply, err error) {
@@ -82,13 +90,50 @@ func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *call) (base r
 	} else {
 		err = capped.TryLogins(ctx, name.String(), &own, use)
 	}
-	return base, err
+	if err == nil {
+		r.rememberBase(ctx, cfg, c, base.Manifest)
+		return base, nil
+	}
+
+	// A registry that denies access, or no longer has the tag, has given an answer.
+	isUnreachable := errdefs.IsUnavailable(err) || errdefs.IsResourceExhausted(err) || errdefs.IsDeadlineExceeded(err)
+	if !isUnreachable || r.options.Pull || r.cache == nil {
+		return reply{}, err
+	}
+
+	cached, cacheErr := r.cache.load(ctx, c, r.lease)
+	if cacheErr != nil {
+		return reply{}, err // the registry's error is the one that the user can act on
+	}
+
+	capped.OnProgress(engine.BuildProgress{Warning: fmt.Sprintf(
+		"using the cached base image %s, because its registry is unavailable: %s", reference.FamiliarString(name), err)})
+	return cached, nil
+}
+
+// rememberBase records what a base has resolved to. A failure does not affect this build.
+func (r *cappedRun) rememberBase(ctx context.Context, cfg *Config, c *call, root digest.Digest) {
+	if r.cache == nil {
+		return
+	}
+	if err := r.cache.remember(ctx, c, root); err != nil {
+		cfg.Log.Warn("cannot record a base image for builds during a registry outage", "image", c.Name, "error", err)
+	}
+}
+
+// findUnfencedRun returns the capped build that has made a call, or nil if there is none or it is fenced.
+func (b *Builder) findUnfencedRun(c *call) *cappedRun {
+	run := b.capped.Load()
+	if run == nil || !slices.Contains(c.Sessions, run.session) || run.options.Capped.IsFenced {
+		return nil
+	}
+	return run
 }
 
 // retryBase answers [callRetryBase].
 func (b *Builder) retryBase(ctx context.Context, c *call) (reply, error) {
-	run := b.capped.Load()
-	if run == nil || !slices.Contains(c.Sessions, run.session) || run.options.Capped.IsFenced {
+	run := b.findUnfencedRun(c)
+	if run == nil {
 		return reply{}, nil
 	}
 
@@ -110,7 +155,7 @@ func newBaseCall(kind callKind, sessions []string, name reference.Named, opt sou
 }
 
 // ResolveSourceMetadata implements worker.Worker. An image that BuildKit cannot find for a capped build gets a second
-// chance with that build's other logins. Every frontend looks its images up here.
+// chance with that build's other logins, and in the [baseCache]. Every frontend looks its images up here.
 func (w *engineWorker) ResolveSourceMetadata(
 	ctx context.Context,
 	op *pb.SourceOp,
@@ -119,17 +164,26 @@ func (w *engineWorker) ResolveSourceMetadata(
 	job solver.JobContext,
 ) (*sourceresolver.MetaResponse, error) {
 	found, firstErr := w.Worker.ResolveSourceMetadata(ctx, op, opt, sessions, job)
-	if firstErr == nil || job == nil {
+	if job == nil {
 		return found, firstErr
 	}
 
 	ref, isImage := strings.CutPrefix(op.Identifier, "docker-image://")
 	name, err := reference.ParseNormalizedNamed(ref)
 	if !isImage || err != nil || reference.Domain(name) == engine.SwarmHost {
-		return nil, firstErr
+		return found, firstErr
 	}
 
-	base, err := w.daemon.ask(ctx, newBaseCall(callRetryBase, session.AllSessionIDs(job.Session()), name, opt))
+	c := newBaseCall(callRetryBase, session.AllSessionIDs(job.Session()), name, opt)
+	if firstErr == nil {
+		if found.Image != nil {
+			c.Kind, c.Target.Digest = callFoundBase, found.Image.Digest
+			_, _ = w.daemon.ask(ctx, c) // only later builds need it
+		}
+		return found, nil
+	}
+
+	base, err := w.daemon.ask(ctx, c)
 	if err != nil {
 		return nil, err
 	}

@@ -33,6 +33,7 @@ const (
 	callFence                      // the host name for the fenced build of Sessions
 	callBase                       // fetch the image Name for Platform, as a base of that build
 	callRetryBase                  // the same for a capped build without a fence; no Manifest if that does not help
+	callFoundBase                  // BuildKit itself has resolved such a base to Target
 	callSandbox                    // lend a network namespace to a step with the host name Name, until the call ends
 	callContext                    // send the uploaded context Name, in replies of which the last has no Data
 )
@@ -103,6 +104,11 @@ func (b *Builder) answerCall(ctx context.Context, c *call, replies *gob.Encoder)
 		return b.answerFenced(ctx, c)
 	case callRetryBase:
 		return b.retryBase(ctx, c)
+	case callFoundBase:
+		if run := b.findUnfencedRun(c); run != nil {
+			run.rememberBase(ctx, &b.cfg, c, c.Target.Digest)
+		}
+		return reply{}, nil
 	case callSandbox:
 		return reply{}, b.lendSandbox(ctx, c.Name, replies)
 	case callContext:

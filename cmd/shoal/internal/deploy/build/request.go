@@ -39,6 +39,7 @@ type request struct {
 	// isPartial means that the tree has only what the Dockerfile names.
 	isPartial bool
 	step      *progress.Step
+	out       *progress.Printer // for warnings, which outlast the step
 }
 
 // refusedError is the answer of a node that has not begun a build. Another may be asked.
@@ -126,6 +127,8 @@ func (r *request) follow(events io.Reader, up *upload, onEvent func()) (digest s
 			return "", errNeedsAll
 		case e.WaitsFor != "":
 			fmt.Fprintf(r.step, "Waiting for %s: a node builds one image at a time\n", e.WaitsFor)
+		case e.Warning != "":
+			r.out.Warnf("%s", e.Warning)
 		case e.Step != "":
 			fmt.Fprintln(r.step, e.Step)
 			r.step.Status("%s", e.Step)

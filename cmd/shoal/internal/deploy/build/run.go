@@ -285,6 +285,7 @@ func (p *Plan) buildOn(
 		tree:      j.tree,
 		isPartial: !j.IsRemote() && !j.folder.needs.allPaths,
 		step:      out.Start(title),
+		out:       out,
 	}
 
 	digest, err := r.run(ctx, p.cli)
@@ -335,7 +336,8 @@ func (j *Job) explain(err error, node shoalapi.Builder) error {
 		at = compose.Position{File: source.ShortPath(j.folder.dockerfilePath), Line: failure.Line}
 	}
 
-	message := cmp.Or(j.adviseOnSwarmImage(failure.Message, node.Name), failure.Message)
+	advice := cmp.Or(j.adviseOnSwarmImage(failure.Message, node.Name), j.adviseOnIgnoredPath(failure.BuildFailure))
+	message := cmp.Or(advice, failure.Message)
 	headline := errorAt(at, j.section, "the build failed on %s%s: %s", node.Name, where, message)
 	lines := []string{headline.Error()}
 	if failure.Step != "" {
