@@ -57,6 +57,8 @@ type Manager struct {
 	DNS DNSPublisher
 	// DescribeImage may be nil: the swarm then takes no image.
 	DescribeImage DescribeImageFunc
+	// PullImage may be nil: rollouts then have no [cluster.Preparation].
+	PullImage PullImageFunc
 	// DockerPorts returns the listeners of a Docker daemon on a node. It may be nil.
 	DockerPorts func(ctx context.Context, nodeID string) ([]sockets.Listener, error)
 

@@ -41,6 +41,7 @@ func (c *Control) WithStore(m *Manager, records *store.Store) (*Control, *Manage
 		CheckFloating:    m.CheckFloating,
 		DNS:              m.DNS,
 		DescribeImage:    m.DescribeImage,
+		PullImage:        m.PullImage,
 		DockerPorts:      m.DockerPorts,
 		CheckNetworkName: m.CheckNetworkName,
 		isFork:           m.isFork,

@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// pinImage appends the digest from the registry to the spec's image. On failure it returns Docker's warning as the
-// error. serviceID and encodedAuth are as in [loginsForSpec].
+// pinImage appends the digest from the registry to the spec's image. serviceID and encodedAuth are as in
+// [loginsForSpec].
 func (c *Control) pinImage(
 	ctx context.Context,
 	snap *store.Snapshot,
@@ -45,7 +45,7 @@ func (c *Control) pinImage(
 		return err
 	})
 	if err != nil {
-		return NotPinnedError(image)
+		return err
 	}
 
 	pinned, err := reference.WithDigest(tagged, di.Descriptor.Digest)
@@ -98,13 +98,6 @@ func needsPin(old *cluster.Service, spec *swarm.ServiceSpec, isRequested bool) b
 	return currentImage(old) != cluster.ImageOf(spec) && (isRequested || wasPinned(old))
 }
 
-// NotPinnedError returns Docker's warning about an image whose digest could not be looked up.
-func NotPinnedError(image string) error {
-	return fmt.Errorf("image %s could not be accessed on a registry to record its digest. "+
-		"Each node will access %[1]s independently, "+
-		"possibly leading to different nodes running different versions of the image", image)
-}
-
 // wasPinned reports whether the service's current or previous image has a digest. The previous one matters after an
 // update to an image that was not found.
 func wasPinned(s *cluster.Service) bool {
@@ -117,11 +110,11 @@ func hasDigest(image string) bool {
 	return err == nil && ok
 }
 
-// DescribeTag returns an image's digest and platforms, or nil if they are not to be had.
-func (c *Control) DescribeTag(ctx context.Context, image, login string) *registry.DistributionInspect {
+// DescribeTag returns an image's digest and platforms.
+func (c *Control) DescribeTag(ctx context.Context, image, login string) (*registry.DistributionInspect, error) {
 	found, err := c.DescribePushed(ctx, image)
 	if found != nil || err != nil {
-		return found
+		return found, err
 	}
 
 	var own *registry.AuthConfig
@@ -129,9 +122,9 @@ func (c *Control) DescribeTag(ctx context.Context, image, login string) *registr
 		own, _ = authconfig.Decode(login) // validated with the spec
 	}
 
-	_ = c.TryLogins(ctx, image, own, func(auth *registry.AuthConfig) (err error) {
+	err = c.TryLogins(ctx, image, own, func(auth *registry.AuthConfig) (err error) {
 		found, err = c.images.Distribution(ctx, image, auth)
 		return err
 	})
-	return found
+	return found, err
 }

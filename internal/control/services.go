@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -103,7 +104,7 @@ func (c *Control) CreateService(
 		return nil, err
 	}
 
-	found, err := c.LookUp(ctx, m, nil, &spec, auth, queryRegistry)
+	found, err := c.lookUpForRequest(ctx, m, nil, &spec, auth, queryRegistry)
 	if err != nil {
 		return nil, err
 	}
@@ -112,6 +113,13 @@ func (c *Control) CreateService(
 
 // Lookups holds what registries and nodes have said about a spec. A transaction cannot ask them.
 type Lookups struct {
+	// Failure is set if the image's lookup has failed, and the service had no digest to keep.
+	Failure *LookupFailure
+
+	// After a Failure, isShared means that the swarm has the image, and onNode is the copy of an eligible node.
+	isShared bool
+	onNode   *engine.StoredImage
+
 	local         []localImage
 	warnings      []string
 	takenByDocker error // reported after the errors that take no question to nodes
@@ -120,6 +128,32 @@ type Lookups struct {
 // HasLocalImages reports whether the spec names an image that only a manager has, which its write shares.
 func (l Lookups) HasLocalImages() bool { return len(l.local) > 0 }
 
+// IsImageOnNode reports whether the registry has not served the image, but a node has it under its plain tag.
+func (l Lookups) IsImageOnNode() bool { return l.onNode != nil }
+
+// IsImageMissing reports whether the image was looked for, and found neither in its registry nor in the swarm.
+func (l Lookups) IsImageMissing() bool { return l.Failure != nil && !l.isShared && l.onNode == nil }
+
+// lookUpForRequest is [Control.LookUp] for a request about one service. As in Docker, an image that cannot run is only
+// a warning.
+func (c *Control) lookUpForRequest(
+	ctx context.Context,
+	m *Manager,
+	old *cluster.Service,
+	spec *swarm.ServiceSpec,
+	auth string,
+	queryRegistry bool,
+) (Lookups, error) {
+	found, err := c.LookUp(ctx, m, old, spec, auth, ImageQuery{IsRequested: queryRegistry})
+	if found.Failure != nil {
+		found.warnings = append(found.warnings, found.Failure.Warning())
+	}
+	if mismatch := DescribePlatformMismatch(m.Store.Snapshot(), spec, old); mismatch != "" {
+		found.warnings = append(found.warnings, mismatch)
+	}
+	return found, err
+}
+
 // LookUp pins the image of spec, if that is called for, and asks all else that its write needs. old may be nil.
 func (c *Control) LookUp(
 	ctx context.Context,
@@ -127,17 +161,20 @@ func (c *Control) LookUp(
 	old *cluster.Service,
 	spec *swarm.ServiceSpec,
 	auth string,
-	queryRegistry bool,
+	query ImageQuery,
 ) (found Lookups, err error) {
 	id := cmp.Or(old, &cluster.Service{}).ID
 	found.local = m.findLocalImages(ctx, spec)
-	if needsPin(old, spec, queryRegistry) {
-		if err := c.pinImage(ctx, m.Store.Snapshot(), id, spec, auth); err != nil {
-			found.warnings = []string{err.Error()}
-		}
-	}
+	found.isShared = isSharedTag(m.Store.Snapshot(), cluster.ImageOf(spec), found.local)
+
+	query.isShared = found.isShared
+	found.Failure, found.warnings = c.lookUpImage(ctx, m.Store.Snapshot(), old, spec, auth, query)
 	if err := c.checkOthersImages(ctx, m.Store.Snapshot(), id, spec, auth); err != nil {
 		return found, err
+	}
+
+	if found.IsImageMissing() && !hasDigest(found.Failure.Image) {
+		found.onNode = m.FindImageOnAny(ctx, EligibleNodes(m.Store.Snapshot(), spec), found.Failure.Image)
 	}
 
 	found.takenByDocker = m.checkClearOfDocker(ctx, *spec, old)

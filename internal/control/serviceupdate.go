@@ -72,7 +72,7 @@ func (c *Control) UpdateService(
 		found.takenByDocker = m.checkClearOfDocker(ctx, *old.PreviousSpec, old)
 	case rollback, opts.FollowsTag: // a check acts as an admin, on a spec that an operator may have written
 	default:
-		found, err = c.LookUp(ctx, m, old, &spec, opts.EncodedAuth, opts.QueryRegistry && old != nil)
+		found, err = c.lookUpForRequest(ctx, m, old, &spec, opts.EncodedAuth, opts.QueryRegistry && old != nil)
 		if err != nil {
 			return nil, err
 		}

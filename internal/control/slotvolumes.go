@@ -5,6 +5,7 @@ import (
 	"context"
 	"path"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/registry"
@@ -23,6 +24,8 @@ type ImageVolumes struct {
 	Paths []string
 	// IsUnknown means that the image could not be read. Paths then has those of the service's present image.
 	IsUnknown bool
+	// Missed has the paths of an unchanged image that are not in Paths, as after a deploy that could not read it.
+	Missed []string
 }
 
 // FindImageVolumes asks a node that has a service's image, or else its registry. old may be nil.
@@ -39,9 +42,10 @@ func (c *Control) FindImageVolumes(
 		present.Paths = cluster.SlotVolumePaths(old.Spec.Name, &old.Spec.TaskTemplate)
 	}
 
-	// An unchanged service stays so, whoever answers today.
+	// An unchanged service stays so, whoever answers today, and needs no registry.
 	if hasImage && hasDigest(image) && cluster.IsCorrected(old.Spec.Labels) && cluster.WantsSlotVolumes(&old.Spec) &&
 		slices.Equal(namedTargets(&old.Spec), namedTargets(&s.Spec)) {
+		present.Missed = m.findMissedVolumes(ctx, snap, old)
 		return present
 	}
 
@@ -53,12 +57,7 @@ func (c *Control) FindImageVolumes(
 		ref, nodes = image, []string{m.calledManager(ctx)}
 	}
 	if hasImage {
-		for t := range snap.TasksByService(old.ID) {
-			if status.IsRunning(snap, t) {
-				nodes = append(nodes, t.NodeID)
-				break
-			}
-		}
+		nodes = append(nodes, findRunningNode(snap, old))
 	}
 
 	for _, id := range nodes {
@@ -69,7 +68,11 @@ func (c *Control) FindImageVolumes(
 		}
 	}
 
-	if !cluster.IsSwarmImage(image) {
+	if found.onNode != nil {
+		return ImageVolumes{Paths: found.onNode.Volumes}
+	}
+
+	if !cluster.IsSwarmImage(image) && found.Failure == nil {
 		logins := loginsForSpec(snap, cmp.Or(old, &cluster.Service{}).ID, &s.Spec, image, s.Login)
 		if paths, err := c.fetchImageVolumes(ctx, image, logins); err == nil {
 			return ImageVolumes{Paths: paths}
@@ -78,6 +81,43 @@ func (c *Control) FindImageVolumes(
 
 	present.IsUnknown = !m.isFork || !cluster.IsSwarmImage(image) // a plan builds nothing
 	return present
+}
+
+// missedVolumesTimeout is short, because every deploy asks, and the next one may get the answer.
+const missedVolumesTimeout = 2 * time.Second
+
+// findMissedVolumes asks a node that runs a service for the volumes of its image, and returns those that should be slot
+// volumes and are not.
+func (m *Manager) findMissedVolumes(ctx context.Context, snap *store.Snapshot, s *cluster.Service) (missed []string) {
+	ctx, cancel := context.WithTimeout(ctx, missedVolumesTimeout)
+	defer cancel()
+
+	node, ok := snap.Node(findRunningNode(snap, s))
+	if !ok {
+		return nil
+	}
+
+	stored, err := m.findImageOn(ctx, node, currentImage(s))
+	if err != nil {
+		return nil
+	}
+
+	c := s.Spec.TaskTemplate.ContainerSpec
+	complete := cluster.WithSlotVolumes(s.Spec.Name, s.Spec.Labels[cluster.LabelStack], c, stored.Volumes)
+	for _, added := range complete[len(c.Mounts):] {
+		missed = append(missed, added.Target)
+	}
+	return missed
+}
+
+// findRunningNode returns the ID of a node that runs a task of the service, or "".
+func findRunningNode(snap *store.Snapshot, s *cluster.Service) string {
+	for t := range snap.TasksByService(s.ID) {
+		if status.IsRunning(snap, t) {
+			return t.NodeID
+		}
+	}
+	return ""
 }
 
 func (c *Control) fetchImageVolumes(ctx context.Context, image string, logins []registryauth.Login) (

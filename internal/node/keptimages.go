@@ -3,14 +3,20 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/rpc"
 )
+
+// maxPullFailure limits the characters of a pull's error, which quotes the registry and must fit into a response.
+const maxPullFailure = 2000
 
 // describeImage returns what this node has stored of an image.
 func (n *localNode) describeImage(ctx context.Context, ref string) (*engine.StoredImage, error) {
@@ -31,6 +37,35 @@ func (n *localNode) handleDescribeImage(w http.ResponseWriter, r *http.Request) 
 	if rpc.ReadRequest(w, r, &ref) {
 		stored, err := n.describeImage(r.Context(), ref)
 		rpc.Respond(w, stored, err)
+	}
+}
+
+// pullImage pulls an image for a rollout, unless this node has it. It returns an error only if the node cannot try.
+func (n *localNode) pullImage(ctx context.Context, image protocol.Image) (control.PullResult, error) {
+	m := n.member.Load()
+	if m == nil || m.agent.Load() == nil {
+		return control.PullResult{}, errdefs.ErrUnavailable.WithMessage("the node is starting or leaving the swarm")
+	}
+
+	err := m.agent.Load().FetchImage(ctx, image)
+	isInterrupted := ctx.Err() != nil || errdefs.IsCanceled(err) // as by the daemon's shutdown
+	if err == nil || isInterrupted {
+		return control.PullResult{}, err
+	}
+	return control.PullResult{Failure: fmt.Sprintf("%.*s", maxPullFailure, err), IsAbsent: errdefs.IsNotFound(err)}, nil
+}
+
+// handlePullImage serves [rpc.PathPullImage] to a manager.
+func (n *localNode) handlePullImage(w http.ResponseWriter, r *http.Request) {
+	if p, _ := link.PeerFrom(r.Context()); !n.isManagerPeer(p) {
+		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may have a node pull an image"))
+		return
+	}
+
+	var image protocol.Image
+	if rpc.ReadRequest(w, r, &image) {
+		result, err := n.pullImage(r.Context(), image)
+		rpc.Respond(w, result, err)
 	}
 }
 

@@ -58,6 +58,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Floating:         n.machine.Floating,
 		Probe:            n.machine.Probe,
 		DescribeImage:    n.describeImage,
+		PullImage:        n.pullImage,
 		DockerPorts:      n.machine.DockerPorts,
 	}
 }

@@ -30,6 +30,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
 	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)
 	mux.HandleFunc("POST "+rpc.PathDescribeImage, n.handleDescribeImage)
+	mux.HandleFunc("POST "+rpc.PathPullImage, n.handlePullImage)
 	mux.HandleFunc("POST "+rpc.PathBoot, n.handleBoot)
 	mux.HandleFunc("POST "+rpc.PathDockerPorts, n.handleDockerPorts)
 	mux.HandleFunc("POST "+imageshare.PathGrant, n.handleImageShare)

@@ -32,6 +32,9 @@ func (c *Controller) RunRollouts(ctx context.Context, records *store.Store, log 
 	watcher, snap := records.Watch()
 	defer watcher.Close()
 
+	preparing := &preparer{stacks: c, log: log, running: map[string]runningPreparation{}}
+	defer preparing.workers.Wait()
+
 	due := map[string]time.Time{} // by stack
 	markDue(due, snap, store.Event{Reset: true})
 	for ctx.Err() == nil {
@@ -52,6 +55,8 @@ func (c *Controller) RunRollouts(ctx context.Context, records *store.Store, log 
 				markDue(due, snap, e)
 			}
 		}
+
+		preparing.update(ctx, records.Snapshot(), due)
 		c.advanceDue(ctx, due, log)
 	}
 }

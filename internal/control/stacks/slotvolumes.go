@@ -1,6 +1,7 @@
 package stacks
 
 import (
+	"fmt"
 	"maps"
 	"path"
 	"slices"
@@ -10,15 +11,18 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
 // addSlotVolumes gives the services of a deploy their slot volumes. Their tasks then wait for the data's node, so a
 // stack without the corrections is only told. declared has an element for each service.
 func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
-	var unread, unfollowed, shields []string
+	var missed, unfollowed, shields []string
 	for i := range s.Services {
 		spec := &s.Services[i].Spec
 		if !cluster.WantsSlotVolumes(spec) {
@@ -34,9 +38,20 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 		}
 
 		if cluster.IsCorrected(spec.Labels) {
+			if len(declared[i].Missed) > 0 {
+				// The plain template stays in force while nothing else changes, so an unchanged file restarts nothing.
+				plain := cluster.CloneSpec(spec).TaskTemplate
+				plain.ContainerSpec.Mounts = mounts
+				s.Services[i].Plain = &plain
+
+				all := slices.Concat(declared[i].Paths, declared[i].Missed)
+				mounts = cluster.WithSlotVolumes(spec.Name, s.stack, c, all)
+				missed = append(missed, text.List(declared[i].Missed)+" of "+spec.Name)
+			}
+
 			c.Mounts = mounts
 			if declared[i].IsUnknown {
-				unread = append(unread, spec.Name)
+				s.unreadVolumes = append(s.unreadVolumes, spec.Name)
 			}
 			continue
 		}
@@ -52,14 +67,81 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 		s.warn("%s seems to shield a folder of the image, so each task gets that anew: if it holds data, name the volume",
 			text.ListSome(shields, 5))
 	}
-	if len(unread) > 0 {
-		s.warn("the image of %s cannot be read, so the data of a VOLUME in it would not follow its task to another "+
-			"node: name a volume for it", text.ListSome(unread, 5))
+	if len(missed) > 0 {
+		s.warn("an earlier deploy could not read the VOLUME %s, so a task could move away from its data: "+
+			"any deploy that replaces the service's tasks fixes that, and keeps the data", text.ListSome(missed, 5))
 	}
 	if len(unfollowed) > 0 {
 		s.warn("the data in %s is left behind when a task moves or starts beside the old one: "+
 			"--accept-corrections=%s makes tasks stay with it", text.ListSome(unfollowed, 5), cluster.Corrections)
 	}
+}
+
+func describeUnreadVolumes(services []string) string {
+	return fmt.Sprintf("the image of %s cannot be read, so the data of a VOLUME in it would not follow its task to "+
+		"another node: name a volume for it", text.ListSome(services, 5))
+}
+
+// addPulledVolumes adds the slot volumes of the images that only a preparation could read, to a stack's pending changes
+// and to its revision. images has an element for each pull, which is nil if no node has described the image.
+func (d draft) addPulledVolumes(stack *cluster.Stack, images []*engine.StoredImage) error {
+	var unread []string
+	hasAdded := false
+	for i, pull := range stack.Rollout.Preparation.Pulls {
+		switch {
+		case !pull.ReadsVolumes:
+		case images[i] == nil:
+			unread = append(unread, pull.Service)
+		case len(images[i].Volumes) > 0:
+			c := findChange(stack.Rollout, pull.Service).Spec.TaskTemplate.ContainerSpec
+			c.Mounts = cluster.WithSlotVolumes(pull.Service, stack.ID, c, images[i].Volumes)
+			hasAdded = true
+		}
+	}
+
+	if o := stack.Latest(); len(unread) > 0 && len(o.Warnings) < maxKeptWarnings {
+		o.Warnings = append(o.Warnings, describeUnreadVolumes(unread))
+	}
+	if !hasAdded {
+		return nil
+	}
+
+	// These specs share their containers with the changes, which so get the inherited mounts.
+	changed := &submission{stack: stack.ID}
+	for _, c := range stack.Rollout.Changes {
+		if c.Spec != nil {
+			changed.Services = append(changed.Services, shoalapi.SubmittedService{Spec: *c.Spec})
+		}
+	}
+	if err := changed.inheritSlotVolumes(d.snapshot()); err != nil {
+		return err
+	}
+	return d.updateRevisionMounts(stack, changed.specs())
+}
+
+// updateRevisionMounts copies the mounts of specs into a stack's latest revision, so that a rollback to it keeps them.
+func (d draft) updateRevisionMounts(stack *cluster.Stack, specs rollout.Specs) error {
+	stored, ok := store.Get[*cluster.Config](d.snapshot(), stack.Latest().ID)
+	if !ok {
+		return nil // the stack is being removed, which ends its rollout
+	}
+
+	revision := readRevision(stored)
+	for name, spec := range specs {
+		if c := revision.Services[name].TaskTemplate.ContainerSpec; c != nil {
+			c.Mounts = spec.TaskTemplate.ContainerSpec.Mounts
+		}
+	}
+
+	updated, _, err := revision.Config(stack.ID, stack.Latest().Number)
+	if err != nil {
+		return err
+	}
+
+	config := stored.Clone().(*cluster.Config)
+	config.Spec.Data = updated.Data
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(config)) })
+	return nil
 }
 
 // inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.

@@ -14,6 +14,9 @@
 //     revision is live, has failed or is superseded (advance.go). Progress is committed together with each change, so
 //     a new leader goes on where the last one stopped.
 //
+// A rollout with new images may begin with a preparation (pullplan.go). No service changes until the leader has had
+// nodes pull them (prepare.go, pull.go), and a pull that fails ends the revision.
+//
 // # Previews and Git deployments
 //
 // A preview is a short-lived stack beside its parent. [Controller.OpenPreview] writes its record, and

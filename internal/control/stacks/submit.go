@@ -31,6 +31,9 @@ type submission struct {
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
 
+	// unreadVolumes names the services whose images could not be asked for their volumes.
+	unreadVolumes []string
+
 	lookups map[string]control.Lookups // by service
 	out     shoalapi.Submitted
 }
@@ -172,6 +175,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 
 	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
+		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
 	}
 	if err := d.storeObjects(ctx, sub); err != nil {
 		return err
@@ -195,12 +199,16 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
 
 	if d.m.IsFork() {
+		sub.warnOfFailedLookups(before, nil)
 		_, _, err := revision.Config(sub.stack, 0)
 		return err
 	}
 	if err := d.reserve(ctx, sub, r, settled); err != nil {
 		return err
 	}
+
+	r.Preparation = d.planPreparation(sub, r)
+	sub.warnOfFailedLookups(before, r.Preparation)
 	return d.begin(ctx, sub, stack, revision, r)
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 )
 
@@ -48,8 +49,10 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 	if sub.followsTags { // it acts as an admin, on specs that an operator may have written
 		return nil
 	}
+
+	var unpinned map[string]error
 	if sub.isDeploy() {
-		c.pinImages(ctx, sub, olds)
+		unpinned = c.pinImages(ctx, sub)
 	}
 
 	found, errs := make([]control.Lookups, len(olds)), make([]error, len(olds))
@@ -60,7 +63,8 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 	for i, old := range olds {
 		asking.Go(func() error {
 			s := &sub.Services[i]
-			found[i], errs[i] = c.control.LookUp(ctx, m, old, &s.Spec, s.Login, false)
+			query := control.ImageQuery{Err: unpinned[s.Spec.Name]}
+			found[i], errs[i] = c.control.LookUp(ctx, m, old, &s.Spec, s.Login, query)
 			if errs[i] == nil && sub.isDeploy() && cluster.WantsSlotVolumes(&s.Spec) {
 				declared[i] = c.control.FindImageVolumes(ctx, m, s, old, found[i])
 			}
@@ -79,6 +83,9 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 		if old != nil && sub.isDeploy() && !sub.TakesRejected {
 			sub.skipRejectedImage(&sub.Services[i].Spec, old)
 		}
+		if err := sub.checkPlatform(snap, &sub.Services[i].Spec, old); err != nil {
+			return failed(i, err)
+		}
 	}
 
 	if sub.isDeploy() {
@@ -89,13 +96,27 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 	return nil
 }
 
+// checkPlatform refuses a new image that none of the service's nodes can run. Docker's deploy accepts one, and so gets
+// a warning. old may be nil.
+func (s *submission) checkPlatform(snap *store.Snapshot, spec *swarm.ServiceSpec, old *cluster.Service) error {
+	switch mismatch := control.DescribePlatformMismatch(snap, spec, old); {
+	case mismatch == "":
+	case s.RunsJobs, s.isRollback, isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
+		s.warn("%s", mismatch)
+	default:
+		return refusal("%s", mismatch)
+	}
+	return nil
+}
+
 // pinImages does for a submission what Docker's client does before it sends a service, with one question for each image.
-func (c *Controller) pinImages(ctx context.Context, sub *submission, olds []*cluster.Service) {
+// It returns the errors of the failed lookups, by service.
+func (c *Controller) pinImages(ctx context.Context, sub *submission) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, pinningTimeout)
 	defer cancel()
 
 	type question struct{ image, login string }
-	answers := map[question]func() *registry.DistributionInspect{}
+	answers := map[question]func() (*registry.DistributionInspect, error){}
 
 	var asking errgroup.Group
 	asking.SetLimit(maxLookups)
@@ -106,18 +127,19 @@ func (c *Controller) pinImages(ctx context.Context, sub *submission, olds []*clu
 		}
 
 		if q := (question{container.Image, s.Login}); s.Resolve && answers[q] == nil {
-			answer := sync.OnceValue(func() *registry.DistributionInspect {
+			answer := sync.OnceValues(func() (*registry.DistributionInspect, error) {
 				return c.control.DescribeTag(ctx, q.image, q.login)
 			})
 			answers[q] = answer
 			asking.Go(func() error {
-				answer()
+				_, _ = answer() // read below
 				return nil
 			})
 		}
 	}
 	_ = asking.Wait() // none returns an error
 
+	errs := map[string]error{}
 	for i := range sub.Services {
 		s := &sub.Services[i]
 		if !s.Resolve {
@@ -125,12 +147,13 @@ func (c *Controller) pinImages(ctx context.Context, sub *submission, olds []*clu
 		}
 
 		image := cluster.ImageOf(&s.Spec)
-		if found := answers[question{image, s.Login}](); found != nil {
+		if found, err := answers[question{image, s.Login}](); err == nil {
 			pinTo(&s.Spec.TaskTemplate, found)
-		} else if olds[i] != nil || !sub.RunsJobs { // Docker's deploy is silent about a new service
-			sub.warn("%s", control.NotPinnedError(image))
+		} else {
+			errs[s.Spec.Name] = err
 		}
 	}
+	return errs
 }
 
 // pinTo adds an image's digest and platforms to a template that lacks them. The result must equal that of Docker's

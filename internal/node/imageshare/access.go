@@ -127,11 +127,18 @@ func mayMean(ref, pinned string) bool {
 	return sameDigest && !cluster.IsSwarmImage(ref) && cluster.Repository(ref) == cluster.Repository(pinned)
 }
 
-// workOf yields the service IDs and specs of a node's unfinished tasks, and of those whose data is moving to it.
+// workOf yields the service IDs and specs of a node's unfinished tasks, of those whose data is moving to it, and of
+// those whose images it pulls for a rollout.
 func workOf(snap *store.Snapshot, nodeID string) iter.Seq2[string, *swarm.TaskSpec] {
 	return func(yield func(string, *swarm.TaskSpec) bool) {
 		for t := range snap.TasksByNode(nodeID) {
 			if !cluster.Terminal(t.Status.State) && !yield(t.ServiceID, &t.Spec) {
+				return
+			}
+		}
+
+		for _, c := range listPreparedChanges(snap, nodeID) {
+			if !yield(c.ID, &c.Spec.TaskTemplate) {
 				return
 			}
 		}
@@ -154,6 +161,29 @@ func workOf(snap *store.Snapshot, nodeID string) iter.Seq2[string, *swarm.TaskSp
 			}
 		}
 	}
+}
+
+// listPreparedChanges returns the pending changes of services for which a node has been told to pull images.
+func listPreparedChanges(snap *store.Snapshot, nodeID string) (changes []*cluster.ServiceChange) {
+	for stack := range store.List[*cluster.Stack](snap) {
+		if !stack.IsRollingOut() || stack.Rollout.Preparation == nil {
+			continue
+		}
+
+		isPulled := map[string]bool{} // by service
+		for _, pull := range stack.Rollout.Preparation.Pulls {
+			if slices.Contains(pull.Nodes, nodeID) {
+				isPulled[pull.Service] = true
+			}
+		}
+
+		for _, c := range stack.Rollout.Changes {
+			if c.Spec != nil && isPulled[c.Name] {
+				changes = append(changes, c)
+			}
+		}
+	}
+	return changes
 }
 
 // imagesOf yields the references of the containers' images in a node's work for one service.

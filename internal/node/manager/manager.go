@@ -46,6 +46,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/follow"
@@ -94,6 +95,8 @@ type Config struct {
 	Cloud *cloud.Connector
 	// DescribeImage returns what this node has stored of an image.
 	DescribeImage func(ctx context.Context, ref string) (*engine.StoredImage, error)
+	// PullImage pulls an image onto this node; see [control.PullImageFunc].
+	PullImage func(context.Context, protocol.Image) (control.PullResult, error)
 	// DockerPorts returns the listeners of Docker on this host. If it is nil, no node is asked for its own.
 	DockerPorts func() []sockets.Listener
 	// Blobs, FetchBlobs and CheckRoomForPush serve the registry; see [push.Config]. Without Blobs there is none.
@@ -190,6 +193,7 @@ func Open(cfg Config) (*Manager, error) {
 		CheckNetworkName: cfg.CheckNetworkName,
 		DNS:              m.dns,
 		DescribeImage:    m.describeImage,
+		PullImage:        m.pullImage,
 		DockerPorts:      m.listDockerPorts,
 		CheckFloating:    m.checkFloatingAddress,
 		Leader: func() string {

@@ -53,6 +53,9 @@ const PathEdgeHealth = shoalapi.Prefix + "/edge-health"
 // PathDescribeImage asks a node what it has of the image with the given reference: an [engine.StoredImage].
 const PathDescribeImage = shoalapi.Prefix + "/describe-image"
 
+// PathPullImage asks a node of level 6 to pull a protocol.Image, unless it has it. The answer is a control.PullResult.
+const PathPullImage = shoalapi.Prefix + "/pull-image"
+
 // PathDockerPorts asks a node for the listeners of a Docker daemon beside it: a list of sockets.Listener.
 const PathDockerPorts = shoalapi.Prefix + "/docker-ports"
 

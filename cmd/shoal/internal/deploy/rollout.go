@@ -75,6 +75,7 @@ func (d *Deployment) Wait(ctx context.Context) error {
 
 // Detach prints the last line of a deploy that does not wait.
 func (d *Deployment) Detach() {
+	d.printWarnings(d.submitted.DetachWarnings)
 	if d.opts.ShowsProgress {
 		d.printOutcome("is being rolled out: shoal stack ps " + d.opts.Stack)
 	}

@@ -130,7 +130,7 @@ func (s *Service) DeclaredVolumes(ctx context.Context, ref string, auth *registr
 		return nil, err
 	}
 
-	next, read, err := s.openRemote(withoutRetries(ctx), name, auth)
+	next, read, err := s.openRemote(ctx, name, auth)
 	if err != nil {
 		return nil, pullError(name, nil, err)
 	}
