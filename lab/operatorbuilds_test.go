@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/lab"
 )
 
 // buildingLab has a token for the operator of each of the stacks shop and blog.
@@ -31,6 +34,7 @@ func TestAnOperatorBuilds(t *testing.T) {
 	b.deployWithFiles()
 	b.keepCachesApart()
 	b.buildFromContexts()
+	b.keepCachedBasesApart()
 	b.refuseOthersImages()
 	b.removeTokenInABuild()
 }
@@ -99,6 +103,24 @@ RUN --mount=type=secret,id=s --mount=type=cache,target=/c cat /run/secrets/s >>/
 			b.t.Errorf("the step of %s printed %s, want only its own secret", stack, out)
 		}
 	}
+}
+
+// keepCachedBasesApart builds while the registry is down, from a base that it has served to only one of the stacks.
+func (b *buildingLab) keepCachedBasesApart() {
+	const dockerfile = "FROM " + lab.Registry + "/busybox\nCOPY page /"
+	b.shoal(1, "node", "update", "--label-add", "shoal.builder=true", b.Host(1).Name)
+	defer b.shoal(1, "node", "update", "--label-rm", "shoal.builder", b.Host(1).Name)
+	b.wantDeploy("shop", dockerfile+"first", buildOnly, "")
+
+	_, err := b.SetRegistryFault(b.t.Context(), "busybox", lab.RegistryFault{Status: http.StatusServiceUnavailable})
+	b.check(err)
+	if out := b.wantDeploy("shop", dockerfile+"second", buildOnly, ""); !strings.Contains(out, "cached base") {
+		b.t.Errorf("got %s, want a warning about the cached base", out)
+	}
+	b.wantDeploy("blog", dockerfile+"second", buildOnly, "503")
+
+	_, err = b.SetRegistryFault(b.t.Context(), "busybox", lab.RegistryFault{})
+	b.check(err)
 }
 
 func (b *buildingLab) refuseOthersImages() {
