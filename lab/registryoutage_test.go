@@ -23,8 +23,8 @@ func TestDeploysSurviveTheRegistry(t *testing.T) {
 			"STOPSIGNAL SIGKILL\nCMD [\"sleep\", \"infinity\"]\n", tag))
 		tl.shoal(1, "build", "--quiet", "-t", image+":"+tag, f.dir)
 		tl.shoal(1, "push", image+":"+tag)
-		tl.shoal(1, "rmi", image+":"+tag)
 	}
+	tl.shoal(1, "rmi", image+":1") // the manager keeps the other, so that its lookup needs no blob
 
 	setFault := func(fault lab.RegistryFault) {
 		_, err := tl.SetRegistryFault(t.Context(), "outage", fault)
@@ -58,9 +58,10 @@ func TestDeploysSurviveTheRegistry(t *testing.T) {
 
 	// Every lookup is refused, so only the node can tell of the VOLUME.
 	setFault(lab.RegistryFault{Status: http.StatusTooManyRequests})
-	deploy(tagged("1"), true, "could not be accessed", "--detach")
+	deploy(tagged("1"), true, "the registry answered 429", "--detach")
 	setFault(lab.RegistryFault{})
 	tl.waitOutput(1, "shop_db.{{.Task.Slot}}.data", "service", "inspect", "shop_db")
+	tl.waitOutput(1, image+":1@sha256:", "service", "inspect", "shop_db")
 	tl.waitOutput(1, "kept", "exec", "shop_db.1", "sh", "-c", "echo kept | tee /data/row")
 
 	wantNoChange(func() {
@@ -69,11 +70,10 @@ func TestDeploysSurviveTheRegistry(t *testing.T) {
 		}
 
 		setFault(lab.RegistryFault{Delay: time.Hour, OnlyBlobs: true})
-		deploy(tagged("2"), false, "", "--timeout", "2s")
+		deploy(tagged("2"), false, "timed out", "--timeout", "2s")
 	})
 	setFault(lab.RegistryFault{})
 	tl.waitOutput(1, "2\nkept", "exec", "shop_db.1", "cat", "/version", "/data/row")
-	deploy(tagged("2"), true, "", "--pull")
 
 	wantNoChange(func() {
 		setFault(lab.RegistryFault{Status: http.StatusServiceUnavailable})
@@ -81,7 +81,7 @@ func TestDeploysSurviveTheRegistry(t *testing.T) {
 	})
 
 	setFault(lab.RegistryFault{})
-	f.write("Dockerfile", "FROM "+image+":2\nCOPY version /\n")
+	f.write("Dockerfile", "FROM "+image+":1\nCOPY version /\n")
 	f.write("version", "3")
 	deploy("build: .", true, "is live")
 

@@ -19,6 +19,8 @@ type ImagePull struct {
 	Nodes []string
 	// NeedsOne means that Nodes are only candidates, which are tried in order until one has the image.
 	NeedsOne bool `json:",omitempty"`
+	// NeedsDigest means that the lookup of the tag got no answer, and is repeated after the pull.
+	NeedsDigest bool `json:",omitempty"`
 	// ReadsVolumes means that the image's VOLUME list is still unknown, and is read on a node after the pull.
 	ReadsVolumes bool `json:",omitempty"`
 }

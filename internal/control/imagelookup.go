@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -29,23 +30,33 @@ func (f *LookupFailure) IsAbsent() bool {
 	return errdefs.IsNotFound(f.Err) || registryauth.IsRefusal(f.Err)
 }
 
-func (f *LookupFailure) cause() string {
+// Cause returns the registry's answer, or why there is none.
+func (f *LookupFailure) Cause() string {
 	if errdefs.IsDeadlineExceeded(f.Err) {
 		return "the registry did not answer in time"
 	}
-	return registryauth.WithWayOut(f.Err).Error()
+	return TrimPullPrefix(registryauth.WithWayOut(f.Err).Error())
+}
+
+// TrimPullPrefix removes the "cannot pull IMAGE: " with which some of the engine's errors begin, for a message that
+// names the image itself.
+func TrimPullPrefix(message string) string {
+	if prefix, cause, ok := strings.Cut(message, ": "); ok && strings.HasPrefix(prefix, "cannot pull ") {
+		return cause
+	}
+	return message
 }
 
 // Warning describes the failure for a service that goes on with the plain tag. If the result is unknown, it begins
 // with Docker's words.
 func (f *LookupFailure) Warning() string {
 	if f.IsAbsent() {
-		return fmt.Sprintf("image %s cannot be pulled: %s", f.Image, f.cause())
+		return fmt.Sprintf("image %s cannot be pulled: %s", f.Image, f.Cause())
 	}
 
 	return fmt.Sprintf("image %s could not be accessed on a registry to record its digest. "+
 		"Each node will access %[1]s independently, "+
-		"possibly leading to different nodes running different versions of the image (%s)", f.Image, f.cause())
+		"possibly leading to different nodes running different versions of the image (%s)", f.Image, f.Cause())
 }
 
 // ImageQuery says how [Control.LookUp] is to resolve the image of a spec.
@@ -99,7 +110,7 @@ func (c *Control) lookUpImage(
 
 	keepImage(spec, old)
 	return nil, []string{fmt.Sprintf("%s keeps its current image (%s), because %s cannot be looked up: %s",
-		spec.Name, cluster.ShortDigest(digest), image, failure.cause())}
+		spec.Name, cluster.ShortDigest(digest), image, failure.Cause())}
 }
 
 // keepImage gives spec the image of old, and the platforms that came with it unless spec names its own.

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/registryauth"
 )
 
 // pinImage appends the digest from the registry to the spec's image. serviceID and encodedAuth are as in
@@ -35,15 +36,7 @@ func (c *Control) pinImage(
 	}
 
 	tagged := reference.TagNameOnly(named)
-	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
-	defer cancel()
-
-	var di *registry.DistributionInspect
-	logins := loginsForSpec(snap, serviceID, spec, image, encodedAuth)
-	err = c.Helpers.Try(ctx, image, logins, func(auth *registry.AuthConfig) (err error) {
-		di, err = c.images.Distribution(ctx, tagged.String(), auth)
-		return err
-	})
+	di, err := c.DescribeWithLogins(ctx, tagged.String(), loginsForSpec(snap, serviceID, spec, image, encodedAuth))
 	if err != nil {
 		return err
 	}
@@ -58,6 +51,21 @@ func (c *Control) pinImage(
 	spec.TaskTemplate.ContainerSpec = &cs
 	renewPlatforms(snap, serviceID, spec, di.Platforms)
 	return nil
+}
+
+// DescribeWithLogins asks an image's registry for its digest and platforms, with the credentials of a service.
+func (c *Control) DescribeWithLogins(ctx context.Context, image string, logins []registryauth.Login) (
+	found *registry.DistributionInspect,
+	err error,
+) {
+	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
+	defer cancel()
+
+	err = c.Helpers.Try(ctx, image, logins, func(auth *registry.AuthConfig) (err error) {
+		found, err = c.images.Distribution(ctx, image, auth)
+		return err
+	})
+	return found, err
 }
 
 // renewPlatforms gives an update the platforms of its new image, if it still has those of the old one and no node has

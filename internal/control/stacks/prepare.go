@@ -12,7 +12,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -83,12 +82,12 @@ func (c *Controller) prepare(ctx context.Context, name string, r *cluster.Rollou
 	}
 
 	pulls := r.Preparation.Pulls
-	images := make([]*engine.StoredImage, len(pulls))
+	images := make([]pulledImage, len(pulls))
 	pulling, pullCtx := errgroup.WithContext(ctx)
 	pulling.SetLimit(maxParallelPulls)
 	for i, pull := range pulls {
 		pulling.Go(func() (err error) {
-			images[i], err = newPuller(m, findChange(r, pull.Service), pull).run(pullCtx)
+			images[i], err = c.pullAndInspect(pullCtx, m, findChange(r, pull.Service), pull)
 			return err
 		})
 	}
@@ -107,7 +106,7 @@ func (c *Controller) prepare(ctx context.Context, name string, r *cluster.Rollou
 		p := stack.Rollout.Preparation
 		if hasFailed {
 			p.FailedService, p.Failure = failure.service, shorten(failure.message)
-		} else if err := d.addPulledVolumes(stack, images); err != nil {
+		} else if err := d.completeSpecs(stack, images); err != nil {
 			p.FailedService, p.Failure = p.Services[0], shorten(err.Error())
 		} else {
 			stack.Rollout.Preparation = nil

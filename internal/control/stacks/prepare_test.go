@@ -160,7 +160,7 @@ func TestMistypedTagChangesNoService(t *testing.T) {
 
 			images.lookupErr, images.pullErr = errNoSuchTag, errNoSuchTag
 			out := r.submit(resolved("web", 11, mode, migrating))
-			r.wantOneWarning(out.DetachWarnings, "image v:11 cannot be pulled: manifest unknown")
+			r.wantOneWarning(out.DetachWarnings, "cannot look up image v:11: manifest unknown")
 			r.wantTag("s_web", "v:1")
 			r.wantTag("s_old", "v:1")
 
@@ -251,6 +251,23 @@ func TestFailedPullIsRetriedAndCanBeRedeployed(t *testing.T) {
 		images.pullErr = nil
 		r.submit(resolved("web", 2))
 		r.wantHistory("1=superseded 2=live")
+	})
+}
+
+func TestImageIsPinnedOnceTheRegistryIsBack(t *testing.T) {
+	withImages(t, func(r stackRig, images *mockImages) {
+		r.submit(resolved("web", 1))
+
+		images.lookupErr = errOutage
+		if _, err := r.stacks.SubmitStack(r.Context(), "s", stackOf(resolved("web", 2))); err != nil {
+			r.Fatal(err)
+		}
+
+		images.lookupErr = nil
+		r.pass()
+		if out := r.submit(resolved("web", 2)); !out.IsUnchanged {
+			r.Errorf("got %+v, want the same revision as without the outage", out)
+		}
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -119,16 +118,8 @@ func (p *puller) describeFailure(tag string) *pullError {
 		node = n.Description.Hostname
 	}
 
-	cause := trimPullPrefix(p.results[i].Failure)
+	cause := control.TrimPullPrefix(p.results[i].Failure)
 	return &pullError{p.Service, fmt.Sprintf("cannot pull %s on %s: %s", tag, node, cause)}
-}
-
-// trimPullPrefix removes the "cannot pull IMAGE: " with which some of the engine's errors begin.
-func trimPullPrefix(message string) string {
-	if prefix, cause, ok := strings.Cut(message, ": "); ok && strings.HasPrefix(prefix, "cannot pull ") {
-		return cause
-	}
-	return message
 }
 
 // askNodes asks the nodes whose last result is selected: all at once or, with NeedsOne, until the first succeeds.

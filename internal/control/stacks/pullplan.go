@@ -107,14 +107,20 @@ func (s *submission) planPulls(snap *store.Snapshot, c *cluster.ServiceChange, n
 		return nil
 	}
 
+	// A followed tag gets its digest from its next check, which knows the ones that were rolled back.
+	failure := s.lookups[c.Name].Failure
+	isUnknown := failure != nil && !failure.IsAbsent() && !cluster.FollowsTag(c.Spec)
+
 	var pulls []cluster.ImagePull
 	for _, image := range images {
+		isOfContainer := image == cluster.ImageOf(c.Spec)
 		pulls = append(pulls, cluster.ImagePull{
 			Service:      c.Name,
 			Image:        image,
 			Nodes:        nodes,
 			NeedsOne:     areCandidates,
-			ReadsVolumes: image == cluster.ImageOf(c.Spec) && slices.Contains(s.unreadVolumes, c.Name),
+			NeedsDigest:  isOfContainer && isUnknown,
+			ReadsVolumes: isOfContainer && slices.Contains(s.unreadVolumes, c.Name),
 		})
 	}
 	return pulls
@@ -172,7 +178,7 @@ func (s *submission) warnOfFailedLookups(snap *store.Snapshot, p *cluster.Prepar
 		case failure == nil:
 		case isPulled && s.RunsJobs: // Docker's deploy does not wait by default
 			s.warn("%s", describeDoubt(failure))
-		case isPulled && failure.IsAbsent():
+		case isPulled:
 			s.out.DetachWarnings = append(s.out.DetachWarnings, describeDoubt(failure))
 		case failure.IsAbsent() && s.lookups[name].IsImageOnNode():
 			if exists || !s.RunsJobs {
@@ -194,5 +200,6 @@ func (s *submission) warnOfFailedLookups(snap *store.Snapshot, p *cluster.Prepar
 }
 
 func describeDoubt(failure *control.LookupFailure) string {
-	return fmt.Sprintf("%s. Unless a node gets the image, the revision fails and no service changes", failure.Warning())
+	return fmt.Sprintf("cannot look up image %s: %s. Unless a node can pull it, "+
+		"the revision fails and no service changes", failure.Image, failure.Cause())
 }

@@ -11,11 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/rollout"
-	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -80,68 +77,6 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 func describeUnreadVolumes(services []string) string {
 	return fmt.Sprintf("the image of %s cannot be read, so the data of a VOLUME in it would not follow its task to "+
 		"another node: name a volume for it", text.ListSome(services, 5))
-}
-
-// addPulledVolumes adds the slot volumes of the images that only a preparation could read, to a stack's pending changes
-// and to its revision. images has an element for each pull, which is nil if no node has described the image.
-func (d draft) addPulledVolumes(stack *cluster.Stack, images []*engine.StoredImage) error {
-	var unread []string
-	hasAdded := false
-	for i, pull := range stack.Rollout.Preparation.Pulls {
-		switch {
-		case !pull.ReadsVolumes:
-		case images[i] == nil:
-			unread = append(unread, pull.Service)
-		case len(images[i].Volumes) > 0:
-			c := findChange(stack.Rollout, pull.Service).Spec.TaskTemplate.ContainerSpec
-			c.Mounts = cluster.WithSlotVolumes(pull.Service, stack.ID, c, images[i].Volumes)
-			hasAdded = true
-		}
-	}
-
-	if o := stack.Latest(); len(unread) > 0 && len(o.Warnings) < maxKeptWarnings {
-		o.Warnings = append(o.Warnings, describeUnreadVolumes(unread))
-	}
-	if !hasAdded {
-		return nil
-	}
-
-	// These specs share their containers with the changes, which so get the inherited mounts.
-	changed := &submission{stack: stack.ID}
-	for _, c := range stack.Rollout.Changes {
-		if c.Spec != nil {
-			changed.Services = append(changed.Services, shoalapi.SubmittedService{Spec: *c.Spec})
-		}
-	}
-	if err := changed.inheritSlotVolumes(d.snapshot()); err != nil {
-		return err
-	}
-	return d.updateRevisionMounts(stack, changed.specs())
-}
-
-// updateRevisionMounts copies the mounts of specs into a stack's latest revision, so that a rollback to it keeps them.
-func (d draft) updateRevisionMounts(stack *cluster.Stack, specs rollout.Specs) error {
-	stored, ok := store.Get[*cluster.Config](d.snapshot(), stack.Latest().ID)
-	if !ok {
-		return nil // the stack is being removed, which ends its rollout
-	}
-
-	revision := readRevision(stored)
-	for name, spec := range specs {
-		if c := revision.Services[name].TaskTemplate.ContainerSpec; c != nil {
-			c.Mounts = spec.TaskTemplate.ContainerSpec.Mounts
-		}
-	}
-
-	updated, _, err := revision.Config(stack.ID, stack.Latest().Number)
-	if err != nil {
-		return err
-	}
-
-	config := stored.Clone().(*cluster.Config)
-	config.Spec.Data = updated.Data
-	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(config)) })
-	return nil
 }
 
 // inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.

@@ -48,6 +48,12 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 			reference.FamiliarName(name), text)}
 	}
 
+	// containerd names the request's URL twice, and the status last. What follows it says when to try again.
+	if status, ok := errors.AsType[remoteerrors.ErrUnexpectedStatus](err); ok && isTransientStatus(status.StatusCode) {
+		_, advice, _ := strings.Cut(text, status.Error())
+		text = "the registry answered " + status.Status + advice
+	}
+
 	if regErr := registryError(err); regErr != nil {
 		if !errdefs.IsUnknown(regErr) {
 			return regErr
