@@ -138,6 +138,8 @@ type Preview struct {
 	// Copied names the volumes that began as copies, and Uncopied the parent's mounts with data that did not.
 	Copied   []string `json:",omitempty"`
 	Uncopied []string `json:",omitempty"`
+	// Dumps names the parent's volumes that were not copied because they have a [LabelBefore]. It is a hint of [Level6].
+	Dumps []string `json:",omitempty"`
 
 	State   PreviewState
 	Problem string `json:",omitempty"`

@@ -149,6 +149,9 @@ type Author struct {
 	Name   string  `json:",omitempty"`
 	Via    string  `json:",omitempty"`
 	Grants []Grant `json:",omitempty"`
+	// Accounts names the accounts that gave the grants. The rollout stops when they lose the role. It is empty for users
+	// of the Engine API, who have no account. It is a hint of [Level6].
+	Accounts []string `json:",omitempty"`
 }
 
 // Stage is a place in the order of a staged [Rollout].
@@ -206,4 +209,7 @@ type ServiceChange struct {
 	Progress Progress `json:",omitempty"`
 	// MovedAt is when Progress last advanced, in swarm time. It is a hint of [Level6].
 	MovedAt time.Time `json:"MovedAt,omitzero"`
+	// AccessDigest is a hash of the service's ports, routes and egress list as the rollout found or last wrote them. It
+	// shows whether another command has changed them since. It is a hint of [Level6].
+	AccessDigest string `json:",omitempty"`
 }

@@ -32,6 +32,8 @@ type Preview struct {
 	EndsAt time.Time
 	// Shared is that of the rules.
 	Shared []string `json:",omitempty"`
+	// Egress is the widest egress list that its services may have. Managers of 0.4.0 leave it empty.
+	Egress string `json:",omitempty"`
 	// FailedTask is the ID of a scrub step's task. Its log may show what was to be scrubbed, and is in no stack.
 	FailedTask string `json:",omitempty"`
 }
