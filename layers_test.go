@@ -105,6 +105,8 @@ var limits = []limit{
 	// A takeover's containers run the client on the machines themselves.
 	{"cmd/shoal/internal/takeover/...",
 		client("cmd/internal/setup", "internal/monitor/doctor", "internal/network/sockets", "internal/volume/treecopy")},
+	{"cmd/shoal/internal/manual", client("docs")},
+	{"cmd/shoal/internal/manual/book", nil},
 	{"cmd/shoal/...", client()},
 	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi"}},
 	{"cmd/internal/*", []string{"cmd/internal/setup", "internal/monitor/doctor"}},
@@ -118,6 +120,7 @@ var limits = []limit{
 	{"dist/site/sitetest", []string{"dist/site", "test/need"}},
 	{"dist/site/mksite", []string{"dist/site"}},
 	{"dist/*", nil},
+	{"docs", nil},
 	{"test/need", nil},
 	{"test/firewalls", []string{"test/need"}},
 
@@ -162,6 +165,7 @@ var foreign = []struct {
 	{"github.com/coreos/go-oidc/v3", []string{"internal/api/console/team"}},
 	{"github.com/go-git", []string{"cmd/shoal/internal/deploy/git"}},
 	{"github.com/evanw/esbuild", []string{"internal/api/console/web/bundle"}},
+	{"github.com/yuin/goldmark/v2", []string{"cmd/shoal/internal/manual/book"}},
 	{"github.com/chromedp", []string{"lab/browser"}},
 	{"github.com/tidwall/btree", []string{"internal/cluster/store"}},
 	{"github.com/hashicorp/yamux", []string{"internal/link", "internal/lib/tunnel", "cmd/internal/setup", "cmd/shoal/internal/multiplex"}},
