@@ -35,7 +35,7 @@ import (
 
 // The commands that need no --dry-run. A name that ends in * stands for all commands of a group.
 const (
-	readOnlyCommands = `version, info, events, inspect, ps, stats, top, doctor, search, completion *, manuals,
+	readOnlyCommands = `version, info, events, inspect, ps, stats, top, doctor, search, completion *, manuals, docs,
 		system df, system events, system info, compose validate, network check, network inspect, network ls,
 		volume inspect, volume ls, console activity, console user ls, alert ls, alert receiver ls, alert rule ls,
 		alert silence ls, backup ls, backup password, backup status,

@@ -20,6 +20,7 @@ var helpGroups = []struct{ title, names string }{
 	{"Your application", "deploy status compose console edge backup alert debug port-forward"},
 	{"Machines", "up node doctor upgrade takeover setup uninstall"},
 	{"The swarm", "stack service secret config volume network ports top dns registry token policy swarm"},
+	{"Help", "docs"},
 }
 
 const rootUsage = `Usage:  shoal [OPTIONS] COMMAND
@@ -38,6 +39,7 @@ var meant = map[string]string{
 	"down":     "compose down",
 	"init":     "swarm init",
 	"join":     "swarm join",
+	"manual":   "docs",
 	"plan":     "deploy --dry-run",
 	"restore":  "up --restore",
 	"rollback": "stack rollback",

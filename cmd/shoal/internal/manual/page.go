@@ -20,8 +20,8 @@ var zeroDefaults = []string{"", "0", "0s", "false", "[]", "map[]", "<nil>"}
 // page builds a man page in roff. cobra's own generator reads help as Markdown, which drops placeholders such as <ip>.
 type page struct{ strings.Builder }
 
-// renderPage returns the man page of c.
-func renderPage(c *cobra.Command) string {
+// renderPage returns the man page of c. guide is the page of the manual that explains c, or "".
+func renderPage(c *cobra.Command, guide string) string {
 	var p page
 	p.addMacro(fmt.Sprintf(`TH %s 1 "" "Shoal %s" "Shoal Manual"`, strings.ToUpper(pageName(c)), c.Root().Version))
 	p.addMacro("nh")   // no hyphenation
@@ -37,6 +37,9 @@ func renderPage(c *cobra.Command) string {
 	p.addCommands(c)
 	p.addOptions(c)
 	p.addSection("EXAMPLES", c.Example)
+	if guide != "" {
+		p.addSection("GUIDE", "shoal docs "+guide)
+	}
 	if c.HasParent() {
 		p.addSection("SEE ALSO", pageName(c.Parent())+"(1)")
 	}
@@ -80,7 +83,7 @@ func (p *page) addSection(title, text string) {
 	p.addMacro("SH " + title)
 	for paragraph := range strings.SplitSeq(strings.Trim(text, "\n"), "\n\n") {
 		p.addMacro("PP")
-		if strings.Contains("\n"+paragraph, "\n ") || strings.HasPrefix(paragraph, "$ ") {
+		if isPreformatted(paragraph) {
 			p.addMacro("nf")
 			p.addText(paragraph)
 			p.addMacro("fi")
@@ -88,6 +91,10 @@ func (p *page) addSection(title, text string) {
 			p.addText(paragraph)
 		}
 	}
+}
+
+func isPreformatted(paragraph string) bool {
+	return strings.Contains("\n"+paragraph, "\n ") || strings.HasPrefix(paragraph, "$ ")
 }
 
 // addItem adds a list item: a bold term, a plain suffix and an indented description.
@@ -114,6 +121,16 @@ func (p *page) addOptions(c *cobra.Command) {
 	}
 
 	p.addMacro("SH OPTIONS")
+	for _, o := range listOptions(c) {
+		p.addItem(o.names, o.value, o.usage)
+	}
+}
+
+// option describes a flag. Its value is the placeholder after the names, with a leading space, or "".
+type option struct{ names, value, usage string }
+
+func listOptions(c *cobra.Command) []option {
+	var options []option
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Hidden {
 			return
@@ -130,6 +147,7 @@ func (p *page) addOptions(c *cobra.Command) {
 			usage += " (default " + strings.Replace(f.DefValue, config.Dir(), "~/.shoal", 1) + ")"
 		}
 
-		p.addItem(names, strings.TrimRight(" "+value, " "), usage)
+		options = append(options, option{names, strings.TrimRight(" "+value, " "), usage})
 	})
+	return options
 }

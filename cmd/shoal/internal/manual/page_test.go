@@ -43,11 +43,14 @@ Everything
 .TP
 \fB\-H, \-\-host\fR name
 An <ip> or a name (default here)
+.SH GUIDE
+.PP
+shoal docs things
 .SH SEE ALSO
 .PP
 shoal(1)
 `
-	if diff := cmp.Diff(want, renderPage(c)); diff != "" {
+	if diff := cmp.Diff(want, renderPage(c, "things")); diff != "" {
 		t.Error(diff)
 	}
 }

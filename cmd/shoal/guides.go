@@ -1,0 +1,87 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/spf13/cobra"
+)
+
+// guidePrefix begins a line that points to a page of the manual.
+const guidePrefix = "Guide: shoal docs "
+
+// rolesGuide says what each role may do.
+const rolesGuide = "team"
+
+// guides names the page of the manual that explains each command. A subcommand without a row has its parent's page.
+var guides = []struct{ page, commands string }{
+	{"alerts", "alert"},
+	{"backups", "backup, volume backup, volume restore, swarm backup, swarm restore"},
+	{"builds", "compose build"},
+	{"canaries", "service promote"},
+	{"certificates", "edge cert"},
+	{"ci", "context token"},
+	{"console", "console"},
+	{"deploy", "deploy, compose, status"},
+	{"disaster", "backup status"},
+	{"edge", "edge"},
+	{"failover", "dns"},
+	{"git", "stack follow, stack following, stack sync, stack unfollow"},
+	{"logs-and-metrics", "compose logs, service logs, stack logs, top"},
+	{"machines", "up, setup, node retire, node reboot"},
+	{"moving", "takeover, swarm import"},
+	{"networks", "network"},
+	{"one-off", "debug, port-forward, service run, compose run, compose exec"},
+	{"policies", "policy"},
+	{"ports", "ports"},
+	{"previews", "stack previews"},
+	{"reference/compose", "compose config, compose validate"},
+	{"reference/doctor", "doctor"},
+	{"registries", "registry"},
+	{"rolling-updates", "service update, service rollback"},
+	{"scaling", "service scale, service autoscale"},
+	{"scheduled-jobs", "service schedule"},
+	{"scheduling", "service explain, service rebalance"},
+	{"services", "service"},
+	{"several-swarms", "context"},
+	{"signing-in", "context login, context logout"},
+	{"stacks", "stack, secret, config"},
+	{"swarm", "swarm, node"},
+	{rolesGuide, "console serve, console stop, console user, console grant, console logout, console activity"},
+	{"tokens", "token, console ca"},
+	{"uninstall", "uninstall"},
+	{"upgrading", "upgrade, swarm finish-upgrade"},
+	{"volumes", "volume"},
+}
+
+// findGuide returns the page that explains c, or "" if there is none.
+func findGuide(c *cobra.Command) string {
+	for ; c.HasParent(); c = c.Parent() {
+		path := strings.TrimPrefix(c.CommandPath(), "shoal ")
+		for _, row := range guides {
+			for name := range strings.SplitSeq(row.commands, ", ") {
+				if name == path {
+					return row.page
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// printGuide ends the help of c with a pointer to its guide.
+func printGuide(c *cobra.Command) {
+	if page := findGuide(c); page != "" {
+		fmt.Fprintf(c.OutOrStdout(), "\n%s%s\n", guidePrefix, page)
+	}
+}
+
+// pointToRolesGuide adds a pointer to the error of a request that the remote API has forbidden. Only callers of the
+// remote API have a role.
+func pointToRolesGuide(err error) error {
+	if !errdefs.IsPermissionDenied(err) {
+		return err
+	}
+	return fmt.Errorf("%w\n%s%s", err, guidePrefix, rolesGuide)
+}
