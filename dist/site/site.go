@@ -4,9 +4,11 @@
 //	latest             the highest version that is no pre-release
 //	install.sh         installs the client's bundle
 //	apt/, rpm/         the repositories, each with the channels "stable" and "prerelease"
+//	docs/              the manual of the latest release
 //
-// The releases are the site's only state. A run adds one and never changes another. It verifies them all, and derives
-// the rest from them anew, so it never signs a file that was added to the directory by other means.
+// The releases and the manual are the site's only state. A run adds one release and never changes another. It verifies
+// them all, and derives the rest from them anew, so it never signs a file that was added to the directory by other
+// means.
 package site
 
 import (
@@ -35,6 +37,8 @@ const InstallScript = "install.sh"
 // stagingDir holds what a run has made, until all of it is ready. It also keeps a second run out.
 const stagingDir = ".staging"
 
+const manualDir = "docs"
+
 //go:embed install.sh
 var installTemplate string
 
@@ -56,6 +60,8 @@ type Site struct {
 	ConsoleLockFile string
 	// AllowPartial accepts a release that lacks some systems or formats. A pre-release always may.
 	AllowPartial bool
+	// Manual is the directory that `make docs` wrote, or "". ManualVersion is the version that it describes.
+	Manual, ManualVersion string
 }
 
 // Publish adds the signed release in the directory from, and returns its version and that of `latest`, if there is
@@ -103,7 +109,20 @@ func (s Site) Publish(ctx context.Context, from string) (version, latest string,
 		}
 	}
 
+	if s.PublishesManual(latest) {
+		if err := os.CopyFS(filepath.Join(staging, manualDir), os.DirFS(s.Manual)); err != nil {
+			return "", "", fmt.Errorf("copying the manual from %s: %w", s.Manual, err)
+		}
+	}
+
 	return version, latest, s.commit(staging, version)
+}
+
+// PublishesManual reports whether the manual replaces that of a site with this latest release. The site describes
+// what install.sh installs, so a pre-release or a patch of an older series leaves the manual as it is.
+func (s Site) PublishesManual(latest string) bool {
+	describesLatest := latest == "" || latest == s.ManualVersion
+	return s.Manual != "" && describesLatest
 }
 
 // checkSettings names everything that is missing at once.
@@ -182,7 +201,7 @@ func (s Site) commit(staging, version string) error {
 		return err
 	}
 
-	names := []string{aptDir, rpmDir, InstallScript, release.LatestFile}
+	names := []string{aptDir, rpmDir, manualDir, InstallScript, release.LatestFile}
 	if version != "" {
 		names = slices.Insert(names, 0, filepath.Join(release.ReleasesDir, version))
 	}

@@ -105,6 +105,21 @@ func checkRefused(t *testing.T, s site.Site, from, want string) {
 	checkUnchanged(t, s.Dir, before)
 }
 
+func TestManualIsOfTheLatestRelease(t *testing.T) {
+	s := sitetest.New(t)
+	for _, step := range []struct{ version, want string }{
+		{"1.0.0-rc.1", "1.0.0-rc.1"}, {"1.1.0", "1.1.0"}, {"1.0.1", "1.1.0"}, {"1.2.0-rc.1", "1.1.0"},
+	} {
+		s.Manual, s.ManualVersion = t.TempDir(), step.version
+		write(t, filepath.Join(s.Manual, "index.html"), step.version)
+		publishClients(t, s, step.version)
+
+		if got := read(t, filepath.Join(s.Dir, "docs", "index.html")); got != step.want {
+			t.Errorf("after %s the site has the manual of %s, want %s", step.version, got, step.want)
+		}
+	}
+}
+
 func TestLatestIsTheHighestStableRelease(t *testing.T) {
 	s := sitetest.New(t)
 	kept := map[string]string{}

@@ -31,6 +31,8 @@ func run() error {
 	flag.StringVar(&s.Dir, "dir", "", "the site's `directory`, with all earlier releases")
 	flag.StringVar(&s.SigningKey, "key", "", "`file` of the SSH key that signs the checksums")
 	flag.BoolVar(&s.AllowPartial, "partial", false, "accept a release that lacks some systems or formats")
+	flag.StringVar(&s.Manual, "manual", "", "`directory` of the manual's static site; empty for none")
+	flag.StringVar(&s.ManualVersion, "manual-version", "", "the `version` that the manual describes")
 	openPGPKeys := flag.String("openpgp-keys", "", "`fingerprints` of the key for apt and dnf, and of its spares")
 	from := flag.String("from", "dist/out", "`directory` of the release to add; empty for none")
 	flag.Parse()
@@ -59,6 +61,10 @@ func run() error {
 		fmt.Println("The site has only pre-releases, and so no latest release.")
 	} else {
 		fmt.Printf("The latest release is %s.\n", latest)
+	}
+
+	if s.Manual != "" && !s.PublishesManual(latest) {
+		fmt.Printf("docs/ is unchanged, because this clone has the manual of %s.\n", s.ManualVersion)
 	}
 
 	fmt.Printf("Upload the directory to %s, releases/ first.\n", s.Publisher.Site)
