@@ -90,6 +90,10 @@ func (r *runner) listSlotVolumes(ctx context.Context, t *cluster.Task, image str
 
 // adopt gives a slot volume's name to the anonymous volume at its path in the slot's last container, once that has exited.
 func (r *runner) adopt(ctx context.Context, m mount.Mount) error {
+	if err := r.waitForAnonymousVolume(ctx, m.Target); err != nil {
+		return err
+	}
+
 	last := r.findLastInSlot()
 	if last == nil || r.currentTask().Mark != "" { // a preview takes only volumes that were created for it
 		return nil

@@ -2,9 +2,11 @@ package agent
 
 import (
 	"context"
+	"path"
 	"slices"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -28,6 +30,37 @@ func (r *runner) waitForPredecessors(taskCtx context.Context) error {
 			return context.Cause(taskCtx)
 		}
 	}
+}
+
+// waitForAnonymousVolume waits for the handover if the task's [cluster.Task.Predecessor] has a volume at the path of a
+// slot volume that does not exist yet. A container that was created earlier would get an empty volume. The managers
+// send a probe where they foresee this, but only the node knows what the old container has mounted.
+func (r *runner) waitForAnonymousVolume(taskCtx context.Context, target string) error {
+	id := r.currentTask().Predecessor
+	r.agent.mu.Lock()
+	old := r.agent.runners[id]
+	r.agent.mu.Unlock()
+	if old == nil {
+		return nil
+	}
+
+	info, err := r.inspectByName(taskCtx, taskName(old.currentTask()))
+	if errdefs.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	isAtTarget := func(p container.MountPoint) bool {
+		return p.Type == mount.TypeVolume && p.Destination == path.Clean(target)
+	}
+	if !slices.ContainsFunc(info.Mounts, isAtTarget) {
+		return nil
+	}
+
+	r.report(swarm.TaskStateReady, "waiting for task "+taskName(old.currentTask())+" to stop", "", nil)
+	return r.waitUntilDue(taskCtx)
 }
 
 // findPredecessor returns a runner that must stop before r starts, or nil. Holding the agent's lock ensures that it

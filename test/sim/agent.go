@@ -14,6 +14,12 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
+// Some pulls are slow, so that other events meet an update that waits for one.
+const (
+	slowPullPercent = 10
+	slowPullTime    = 20 * time.Second
+)
+
 // agent simulates a node: the containers it runs and the routes in its kernel.
 type agent struct {
 	world         *world
@@ -42,6 +48,7 @@ type localTask struct {
 	desired  swarm.TaskState
 	draining bool // it keeps running although it should stop
 	reported swarm.TaskState
+	pulledAt time.Time // when its image has arrived, while faults are enabled
 	exitAt   time.Time // zero: never
 	volumes  []string
 	slot     string // the ID of its claim
@@ -222,6 +229,13 @@ func (a *agent) advanceTask(task *localTask, now time.Time) {
 			}
 
 			if task.state == swarm.TaskStateStarting && a.isStoppingSlot(task.slot) {
+				break
+			}
+
+			if task.state == swarm.TaskStateAccepted && w.faultChance(slowPullPercent) {
+				task.pulledAt = now.Add(slowPullTime)
+			}
+			if task.state == swarm.TaskStatePreparing && w.faults && now.Before(task.pulledAt) {
 				break
 			}
 

@@ -102,6 +102,7 @@ func (ck *checker) checkTaskEvent(before, after *store.Snapshot, e store.Event) 
 			if !w.opts.Volumes { // a move stops tasks outside of an update's pace
 				ck.checkParallelism(before, after, svc, t)
 			}
+			ck.checkOrder(before, svc, t)
 			ck.checkNewTask(before, svc, t)
 		}
 
@@ -175,7 +176,9 @@ func (ck *checker) checkPlacement(snap *store.Snapshot, t *cluster.Task) {
 
 	var replicas uint64
 	for o := range snap.TasksByNode(n.ID) {
-		if o.ServiceID == t.ServiceID && !o.IsSide() && isPlaced(o) && o.WantsToRun() && !o.Ended() {
+		old := snap.PredecessorOf(o)
+		sharesPlace := old != nil && old.NodeID == n.ID && old.WantsToRun() // the two count as one
+		if o.ServiceID == t.ServiceID && !o.IsSide() && isPlaced(o) && o.WantsToRun() && !o.Ended() && !sharesPlace {
 			replicas++
 		}
 	}
@@ -292,7 +295,8 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 			continue
 		}
 
-		if isPlaced(t) && t.Spec.Resources != nil && t.Spec.Resources.Reservations != nil {
+		takesRoom := isPlaced(t) && !needsNoRoom(snap, t)
+		if takesRoom && t.Spec.Resources != nil && t.Spec.Resources.Reservations != nil {
 			used[t.NodeID] += t.Spec.Resources.Reservations.NanoCPUs
 			for _, r := range t.GenericResources {
 				gpu := t.NodeID + "/" + r.NamedResourceSpec.Value
@@ -306,11 +310,11 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 
 		for _, p := range t.HostPorts {
 			port := fmt.Sprint(t.NodeID, " ", p.Protocol, p.PublishedPort)
-			if other := onPort[port]; isPlaced(t) && other != "" && !w.opts.Late {
+			if other := onPort[port]; takesRoom && other != "" && !w.opts.Late {
 				w.failf("tasks %s and %s share a host port: %s", other, t.ID, port)
 			}
 
-			if isPlaced(t) {
+			if takesRoom {
 				onPort[port] = t.ID
 			}
 		}

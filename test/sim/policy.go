@@ -71,14 +71,24 @@ func exceedsTotal(snap *store.Snapshot, t *cluster.Task, counts func(*cluster.Ta
 		return false
 	}
 
-	var sum int64
+	pidsOf := func(t *cluster.Task) int64 {
+		if limits := t.Spec.Resources.Limits; limits != nil {
+			return limits.Pids
+		}
+		return p.Spec.Default.Pids
+	}
+
+	addedBy := func(t *cluster.Task) int64 {
+		if old := taskOf(snap, t.Predecessor); old != nil && counts(old) { // the two never run at once
+			return max(pidsOf(t)-pidsOf(old), 0)
+		}
+		return pidsOf(t)
+	}
+
+	sum := addedBy(t) // it may not be stored yet
 	for o := range store.List[*cluster.Task](snap) {
-		switch limits := o.Spec.Resources.Limits; {
-		case o.ID != t.ID && !(isCovered(o) && counts(o)):
-		case limits == nil:
-			sum += p.Spec.Default.Pids
-		default:
-			sum += limits.Pids
+		if o.ID != t.ID && isCovered(o) && counts(o) {
+			sum += addedBy(o)
 		}
 	}
 	return sum > p.Spec.Total.Pids

@@ -149,7 +149,7 @@ func (w *world) unsettledTask(snap *store.Snapshot, t *cluster.Task) string {
 
 // fitsOnNode reports whether the node could run the task. It is deliberately independent of package placement.
 func fitsOnNode(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task, n *cluster.Node) bool {
-	return fitsWithout(snap, svc, t, n, func(*cluster.Task) bool { return false })
+	return fitsWithout(snap, svc, t, n, func(o *cluster.Task) bool { return o.ID == t.Predecessor })
 }
 
 // fitsWithout is [fitsOnNode] once some tasks are gone.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -153,57 +154,99 @@ func (ck *checker) stoppedByUpdate(before, after *store.Snapshot, svc *cluster.S
 	if c, ok := store.Get[*cluster.Claim](after, t.SlotClaim()); ok && c.Owner != t.ID {
 		o := taskOf(after, c.Owner)
 		if oldClaim, ok := store.Get[*cluster.Claim](before, c.ID); ok && oldClaim.Owner != t.ID {
-			// The task was covering for its successor. That must be running or finished, unless the order has
-			// changed or there is no room for both.
-			return o == nil || !o.WantsToRun() || o.Status.State == swarm.TaskStateRunning ||
-				updateRules(svc).Order != swarm.UpdateOrderStartFirst || ck.lacksRoom(before, svc, o)
+			ck.checkHandover(before, old, taskOf(before, oldClaim.Owner))
+			return true
+		}
+		if o != nil && taskOf(before, o.ID) != nil {
+			return mayReturnSlot(svc, old, o)
+		}
+		if o != nil && o.Predecessor != "" && !isPlaced(old) {
+			return ck.lacksRoom(before, svc, old) // start-first has fallen back to stop-first
 		}
 
 		successor = o != nil && o.WantsToRun()
 	}
 
-	if !successor || sameTemplate(svc, t) {
+	if !successor || sameTemplate(svc, t) || !isUpdating(svc) {
 		return false
 	}
-	if !isUpdating(svc) {
-		return updateRules(svc).Order == swarm.UpdateOrderStartFirst // a failed successor gave the slot back
-	}
-	if old.Status.State != swarm.TaskStateRunning {
-		return true
-	}
-
-	ck.checkSuccessor(before, after, svc, old)
-	rules := updateRules(svc)
-	if rules.Order == swarm.UpdateOrderStartFirst && len(t.Spec.ContainerSpec.Mounts) == 0 {
-		ck.world.failf("task %s of %s.%s was stopped before its successor runs", t.ID, t.ServiceID, slotName(t))
+	if old.Status.State == swarm.TaskStateRunning && !ck.changedSinceRound(old) {
+		ck.world.failf("task %s of %s.%s was stopped before its successor has a node and an image",
+			t.ID, t.ServiceID, slotName(t))
 	}
 
 	return true
 }
 
-// checkSuccessor checks that an update stops a running task only if some node could take its successor.
-func (ck *checker) checkSuccessor(before, after *store.Snapshot, svc *cluster.Service, old *cluster.Task) {
-	claim, _ := store.Get[*cluster.Claim](after, old.SlotClaim())
-	next := taskOf(after, claim.Owner)
-	isGone := func(t *cluster.Task) bool { // or too new for the planner to know
-		now := taskOf(after, t.ID)
-		return now == nil || !now.WantsToRun() || ck.changedSinceRound(t) || !holdsSlot(after, t)
+// checkHandover checks the stop of a task that was covering for its successor. The successor's node must have its
+// image and its container. With start-first, the successor must also have started.
+func (ck *checker) checkHandover(snap *store.Snapshot, old, next *cluster.Task) {
+	if next == nil || ck.changedSinceRound(next) {
+		return
+	}
+	if next.Status.State == swarm.TaskStateNew && strings.HasPrefix(next.Status.Err, "could not find an available IP") {
+		return // in a full subnet, the successor can get no node before it has the old task's address
 	}
 
-	for n := range store.List[*cluster.Node](before) {
-		if (!old.Global || n.ID == old.NodeID) && (ck.changedSinceRound(n) || fitsWithout(before, svc, next, n, isGone)) {
-			return
-		}
+	mayTakeOver := next.Status.State == swarm.TaskStateReady && snap.MayBeRunning(next)
+	if next.Predecessor == "" {
+		hasFinished := !next.WantsToRun() && next.Ended() && next.Status.State != swarm.TaskStateRejected
+		mayTakeOver = next.Status.State == swarm.TaskStateRunning || hasFinished
 	}
-
-	if !ck.changedSinceRound(old) {
-		ck.world.failf("task %s of %s.%s was stopped, but no node can take its successor", old.ID, svc.ID, slotName(old))
+	if !mayTakeOver {
+		ck.world.failf("task %s of %s.%s was stopped while its successor %s is %s",
+			old.ID, old.ServiceID, slotName(old), next.ID, next.Status.State)
 	}
 }
 
-func holdsSlot(snap *store.Snapshot, t *cluster.Task) bool {
-	claim, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
-	return ok && claim.Owner == t.ID
+// mayReturnSlot reports whether a new task may be given up in favor of the one that was covering for it.
+func mayReturnSlot(svc *cluster.Service, t, standIn *cluster.Task) bool {
+	switch {
+	case !standIn.WantsToRun():
+		return false
+	case !sameTemplate(svc, t):
+		return true
+	case t.Predecessor != "":
+		return !isUpdating(svc) || svc.KeepsPrevious()
+	}
+	return updateRules(svc).Order != swarm.UpdateOrderStartFirst
+}
+
+// checkOrder checks that a new task waits for its predecessor's stop only if the service's order or its data ask for
+// that. A later fallback for lack of room is checked in stoppedByUpdate.
+func (ck *checker) checkOrder(before *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
+	claim, ok := store.Get[*cluster.Claim](before, t.SlotClaim())
+	if !ok || claim.Owner != t.Predecessor || ck.changedSinceRound(svc) || ck.world.opts.Late {
+		return
+	}
+	if updateRules(svc).Order == swarm.UpdateOrderStartFirst && len(t.Spec.ContainerSpec.Mounts) == 0 {
+		ck.world.failf("task %s of %s.%s waits for a stop although the order is start-first", t.ID, svc.ID, slotName(t))
+	}
+}
+
+// waitsInRoomOf reports whether t cannot start before old has stopped, so that the two need their room only once.
+func waitsInRoomOf(t, old *cluster.Task) bool {
+	if t.ID == old.ID || t.SlotClaim() != old.SlotClaim() || !old.OccupiesNode() {
+		return false
+	}
+
+	// The managers give up waiting for a stop after a while, but the node does not.
+	nodeWaits := t.NodeID == old.NodeID && !old.WantsToRun() && old.Predecessor == "" && old.CreatedAt.Before(t.CreatedAt)
+	return t.Predecessor == old.ID || nodeWaits
+}
+
+// needsNoRoom reports whether a placed task has the room of another on its node, or was given up before it could start.
+func needsNoRoom(snap *store.Snapshot, t *cluster.Task) bool {
+	if t.Predecessor != "" && !t.WantsToRun() {
+		return true
+	}
+
+	for old := range snap.TasksInSlot(t.ServiceID, t.Slot) {
+		if old.NodeID == t.NodeID && waitsInRoomOf(t, old) {
+			return true
+		}
+	}
+	return false
 }
 
 // waitsForRoom reports whether the service says that its update waits for room, and is right.
@@ -335,7 +378,10 @@ func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 		}
 	}
 
-	if a.Moving || b.Moving {
+	waitsFor := func(t, old *cluster.Task) bool {
+		return t.Predecessor == old.ID && t.DesiredState == swarm.TaskStateReady
+	}
+	if a.Moving || b.Moving || waitsFor(a, b) || waitsFor(b, a) {
 		return holders == 2
 	}
 	if holders > 2 || !exists {

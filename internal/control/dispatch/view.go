@@ -201,6 +201,11 @@ func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
 		t.Mark = p.Mark
 	}
 
+	if t.IsProbe {
+		t = cluster.ShallowCopy(t)
+		t.Spec, t.KeepsData = t.ProbeSpec(), false
+	}
+
 	if v.isDrill {
 		return drill.Confine(t)
 	}

@@ -42,7 +42,7 @@ func (l *Ledger) WaitReason(t *cluster.Task) string {
 		return ""
 	}
 
-	exceeded := listExceeded(p, l.loadUse(p).Plus(Cost(p, &t.Spec)))
+	exceeded := listExceeded(p, l.loadUse(p).Plus(l.addedCost(p, t)))
 	if len(exceeded) == 0 {
 		return ""
 	}
@@ -69,8 +69,19 @@ func (l *Ledger) Remove(t *cluster.Task) {
 func (l *Ledger) Add(t *cluster.Task) {
 	if p := l.findPolicy(t); hasTotals(p) {
 		used := l.loadUse(p)
-		l.used[p.Stacks] = used.Plus(Cost(p, &t.Spec))
+		l.used[p.Stacks] = used.Plus(l.addedCost(p, t))
 	}
+}
+
+// addedCost returns what a task adds to its policy's use. It never runs at the same time as its predecessor, so it adds
+// only what it needs beyond that.
+func (l *Ledger) addedCost(p *cluster.PolicySpec, t *cluster.Task) cluster.Amounts {
+	cost := Cost(p, &t.Spec)
+	old := l.snap.PredecessorOf(t)
+	if old == nil || !l.snap.MayBeRunning(old) || old.Labels[cluster.LabelStack] != t.Labels[cluster.LabelStack] {
+		return cost
+	}
+	return cost.Minus(Cost(p, &old.Spec))
 }
 
 func (l *Ledger) findPolicy(t *cluster.Task) *cluster.PolicySpec {

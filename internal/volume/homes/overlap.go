@@ -31,6 +31,13 @@ func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) [
 	return slices.DeleteFunc(writtenNames(a), func(name string) bool { return !slices.Contains(others, name) })
 }
 
+// AdoptsData reports whether a task's node may have to turn anonymous volumes of old, the slot's previous task, into
+// slot volumes.
+func AdoptsData(t, old *cluster.Task) bool {
+	beginsToKeep := t.KeepsData && !old.KeepsData
+	return beginsToKeep || len(adoptedNames(t, old)) > 0
+}
+
 // adoptedNames returns the slot volumes of a replica whose data another of its slot may have without naming them.
 func adoptedNames(t, other *cluster.Task) (names []string) {
 	if t.IsSide() || other.IsSide() || t.Slot != other.Slot {

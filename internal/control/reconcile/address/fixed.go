@@ -12,7 +12,7 @@ import (
 // findFixedAddress returns the address that a replica's template asks for on a network, or the zero address.
 func findFixedAddress(t *cluster.Task, networkID string) netip.Addr {
 	for _, n := range t.Spec.Networks {
-		if n.Target == networkID && !t.IsSide() {
+		if n.Target == networkID && !t.IsSide() && !t.IsProbe {
 			return cluster.FixedAddress(n)
 		}
 	}

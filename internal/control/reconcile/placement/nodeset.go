@@ -27,6 +27,8 @@ type nodeSet struct {
 	homes    *homes.Map                // loaded on first use
 	meetings map[string]*homes.Meeting // by service ID
 	fields   map[string]*field         // by their printed requirements
+	// successors holds the tasks that wait for a predecessor, by the ID of that.
+	successors map[string]*cluster.Task
 	// hasZones is whether ready nodes are in several zones; nil until first use.
 	hasZones *bool
 	// placements counts the tasks placed so far.
@@ -37,7 +39,7 @@ type nodeSet struct {
 // others' placements.
 type serviceCounts struct {
 	active   map[string]int   // tasks that are meant to run and are not moving away
-	leaving  map[string]int   // tasks that are moving away
+	leaving  map[string]int   // tasks that are moving away, or whose successor may go elsewhere
 	failures map[string]int   // tasks that failed within failureWindow
 	owners   map[int][]string // see ownersOf; nil until first use
 }
@@ -63,11 +65,12 @@ type nodeDetails struct {
 
 func newNodeSet(snap *store.Snapshot) *nodeSet {
 	set := &nodeSet{
-		snap:     snap,
-		nodes:    make([]nodeInfo, 0, snap.Count(cluster.KindNode)),
-		services: map[string]*serviceCounts{},
-		meetings: map[string]*homes.Meeting{},
-		fields:   map[string]*field{},
+		snap:       snap,
+		nodes:      make([]nodeInfo, 0, snap.Count(cluster.KindNode)),
+		services:   map[string]*serviceCounts{},
+		meetings:   map[string]*homes.Meeting{},
+		fields:     map[string]*field{},
+		successors: map[string]*cluster.Task{},
 	}
 	for n := range store.List[*cluster.Node](snap) {
 		h := fnv.New64a()
@@ -85,6 +88,9 @@ func newNodeSet(snap *store.Snapshot) *nodeSet {
 			info.cpu -= l.NanoCPUs
 			info.memory -= l.MemoryBytes
 			info.liveTasks = l.Tasks
+			if l.Successors > 0 {
+				set.shareRoomOn(info)
+			}
 		}
 	}
 
@@ -148,15 +154,23 @@ func (set *nodeSet) countTasks(id string, now time.Time) *serviceCounts {
 	c := &serviceCounts{active: map[string]int{}, leaving: map[string]int{}, failures: map[string]int{}}
 	set.services[id] = c
 	for t := range set.snap.TasksByService(id) {
+		set.noteSuccessor(t)
+	}
+
+	for t := range set.snap.TasksByService(id) {
 		if !isPlaced(t) {
 			continue
 		}
 
 		failed := t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
+		isLive := t.WantsToRun() && !t.Ended()
+		next := set.successors[t.ID]
+		isLeaving := t.Moving || next != nil
 		switch {
-		case t.WantsToRun() && !t.Ended() && t.Moving:
+		case isLive && next != nil && isPlaced(next) && next.NodeID == t.NodeID: // the two count as one
+		case isLive && isLeaving:
 			c.leaving[t.NodeID]++
-		case t.WantsToRun() && !t.Ended():
+		case isLive:
 			c.active[t.NodeID]++
 		case failed && t.Status.Timestamp.After(now.Add(-failureWindow)):
 			c.failures[t.NodeID]++

@@ -133,6 +133,10 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		}
 	}
 
+	for _, t := range tasks[stored:] { // the snapshot lacks these
+		nodes.noteSuccessor(t)
+	}
+
 	successorsFirst(snap, tasks)
 	deps := dependencyCache{snap: snap}
 	quotas := policy.NewLedger(snap)

@@ -122,6 +122,9 @@ func (pl *placer) placeTask(t *cluster.Task) (*cluster.Node, []swarm.GenericReso
 		meeting.Node = cmp.Or(meeting.Node, best.ID)
 	}
 
+	if old := pl.nodes.snap.PredecessorOf(t); old != nil && old.NodeID == best.ID {
+		return best.Node, pl.reserveInPlaceOf(old, best, t)
+	}
 	return best.Node, pl.reserveOn(best, t)
 }
 
@@ -140,6 +143,10 @@ func (pl *placer) reserveOn(cand *candidate, t *cluster.Task) []swarm.GenericRes
 
 // bestCandidate returns the node to place the task on, or nil.
 func (pl *placer) bestCandidate(t *cluster.Task) *candidate {
+	if old := pl.nodes.snap.PredecessorOf(t); old != nil {
+		return pl.bestForSuccessor(t, old)
+	}
+
 	allowed := pl.candidatesFor(t)
 	if best := pl.bestAmong(allowed); best != nil {
 		return best
@@ -171,7 +178,7 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 	}
 
 	data := pl.nodes.resolveData(t)
-	allowed := pl.candidatesForData(data)
+	allowed := pl.preferProbedNode(t, pl.candidatesForData(data))
 	if len(data.Volumes) == 0 {
 		return pl.preferNeighbors(t, pl.preferLastNode(t, allowed))
 	}

@@ -32,6 +32,8 @@ type planBuilder struct {
 	noted bool
 	// forecast is made when a rollout is about to replace a serving task.
 	forecast *placement.Forecast
+	// startingSlots counts the slots that are down until a new task runs. It is nil until reserveLateHandover needs it.
+	startingSlots *uint64
 	// writingSteps holds the steps with which no replica may share a volume.
 	writingSteps []*cluster.Task
 	// meeting is nil unless the service has companions.

@@ -2,6 +2,7 @@ package service_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -22,18 +23,18 @@ func TestAChangeOfPlacementAlone(t *testing.T) {
 		"a higher limit":        {&swarm.Placement{MaxReplicas: 3}, true},
 		"a lower limit":         {&swarm.Placement{MaxReplicas: 1}, false},
 	} {
-		t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newRollout(t, 1, swarm.UpdateConfig{}, func(v *cluster.Service) {
 				v.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id!=x"}, MaxReplicas: 2}
 			})
 			r.Node("other")
 			id := r.Tasks("web")[0].ID
 			plantest.Change(r.Swarm, "web", func(v *cluster.Service) { v.Spec.TaskTemplate.Placement = tt.placement })
-			r.settle()
+			r.runWithPulls(2, pullSucceeds)
 
 			task, svc := plantest.Get[*cluster.Task](r.Swarm, id), plantest.Get[*cluster.Service](r.Swarm, "web")
 			if task.WantsToRun() != tt.stays || task.MatchesService(svc) != tt.stays {
-				t.Errorf("got %v, want the task to stay and match: %v", describeTasks(r.Swarm, "web"), tt.stays)
+				t.Errorf("%s: got %v, want the task to stay and match: %v", name, describeTasks(r.Swarm, "web"), tt.stays)
 			}
 		})
 	}

@@ -79,8 +79,7 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 		return true
 	}
 
-	if standIn != nil && b.isOutdated(s.current) && !b.isOutdated(standIn) {
-		// The service was rolled back to the stand-in's spec, so the stand-in can simply stay.
+	if standIn != nil && b.returnsToStandIn(s, standIn) {
 		changes := []store.Change{b.claimChange(s, standIn)}
 		if s.current.WantsToRun() {
 			changes = append(changes, desiredStateChange(s.current, swarm.TaskStateShutdown))
@@ -101,21 +100,16 @@ func (b *planBuilder) resolveOverlap(s *slot) bool {
 	return changed
 }
 
-// findStandIn returns the task that should keep serving until the slot's current task runs, or nil. A running task
-// qualifies if the order is start-first or it is being relocated, unless the two write to one volume. It also does if
-// a rollback has made it up to date again, whatever the order, because it then needs no replacement.
+// findStandIn returns the task that still serves in place of the slot's current task, or nil. None is needed once the
+// current task has taken over, unless a rollback has made the older task up to date again.
 func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	cur := s.current
-	st := b.svc.UpdateStatus
-	paused := st != nil && (st.State == swarm.UpdateStatePaused || st.State == swarm.UpdateStateRollbackPaused)
 
-	// No stand-in is needed once the current task runs, or if the restart policy has given up on the slot.
-	finished := !cur.WantsToRun() && !b.isOutdated(cur) && !paused && !isRelocating(s)
-	if cur.Status.State == swarm.TaskStateRunning || finished {
-		return nil
-	}
+	// A task that has run and that the restart policy does not replace has finished the slot's work.
+	isOver := !cur.WantsToRun() && cur.HasStarted()
+	finished := isOver && !b.isOutdated(cur) && !b.isPaused() && !isRelocating(s)
+	hasTakenOver := cur.Status.State == swarm.TaskStateRunning || finished
 
-	startFirst := b.startsFirst()
 	var best *cluster.Task
 	for _, t := range s.tasks {
 		running := t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
@@ -123,9 +117,8 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 			continue
 		}
 
-		mayOverlap := (startFirst || t.Moving) && !(cur.WantsToRun() && b.excludes(t, cur))
 		rolledBack := b.isOutdated(cur) && !b.isOutdated(t)
-		if !mayOverlap && !rolledBack {
+		if hasTakenOver && !rolledBack {
 			continue
 		}
 
@@ -260,7 +253,8 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 	cur := s.current
 	// In Compose, restart: "no" is about the end of the program or its machine, and servers have it too.
 	isMoved := cluster.IsCorrected(cur.Labels) && cur.JobIteration == nil && !cur.Ended() && b.isOnReadyNode(cur)
-	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isMoved {
+	isAwaited := b.isRolling() && b.findStandIn(s) != nil
+	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isMoved && !isAwaited {
 		b.addGroup(s.String()+" has finished: "+reason, desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
 	}
@@ -304,6 +298,7 @@ func (b *planBuilder) hasStoppingTask(s *slot) bool {
 
 // replaceTask atomically shuts down the slot's current task, creates t and gives it the claim.
 func (b *planBuilder) replaceTask(s *slot, t *cluster.Task, reason string) {
+	b.keepStandIn(s, t)
 	b.deferToWriters(s, t)
 	b.addGroup(s.String()+": "+reason,
 		desiredStateChange(s.current, swarm.TaskStateShutdown), store.Create(t), b.claimChange(s, t))
@@ -318,8 +313,22 @@ func (b *planBuilder) promoteTask(s *slot) {
 		return
 	}
 
+	if old := b.findStandIn(s); old != nil && cur.Predecessor != "" {
+		b.handOver(s, old)
+		return
+	}
+	if cur.IsProbe { // its predecessor has ended by itself
+		b.replaceProbe(s)
+		return
+	}
+
 	for _, t := range s.tasks {
-		deadline := stopDeadline(t, cur.CreatedAt)
+		toldToStop := cur.CreatedAt
+		if t.ID == cur.Predecessor { // it went on serving while cur was prepared
+			toldToStop = t.UpdatedAt
+		}
+
+		deadline := stopDeadline(t, toldToStop)
 		if !t.WantsToRun() && b.snap.MayBeRunning(t) && b.env.Now.Before(deadline) {
 			b.replanAt(deadline)
 			return
@@ -338,7 +347,9 @@ func (b *planBuilder) promoteTask(s *slot) {
 		return
 	}
 
-	b.addGroup(s.String()+" may start", desiredStateChange(cur, b.targetState()))
+	promoted := cluster.ShallowCopy(cur)
+	promoted.DesiredState, promoted.Predecessor = b.targetState(), ""
+	b.addGroup(s.String()+" may start", store.PutSpec(promoted))
 }
 
 func restartCondition(t *cluster.Task) swarm.RestartPolicyCondition {

@@ -25,9 +25,13 @@ func (b *planBuilder) makeRoom(active []*slot) {
 	var waiting []*slot
 	roomExpected := false
 	for _, s := range active {
+		old := b.findStandIn(s)
+		startsFirst := old != nil && hasOverlap(s) && s.current.Predecessor == "" && !b.returnsToStandIn(s, old)
 		switch {
-		case isRefused(s.current) && hasOverlap(s) && !b.isOutdated(s.current):
+		case startsFirst && isRefused(s.current):
 			waiting = append(waiting, s)
+		case startsFirst && b.rolloutConfig().Order == "" && b.needsAddressOf(s.current, old):
+			b.fallBackToStopFirst(s, old, "its network has no address for a second task")
 		case !s.current.Global && s.current.NodeID != "" && (hasOverlap(s) || b.hasStoppingTask(s)):
 			roomExpected = true
 		}
@@ -45,10 +49,24 @@ func (b *planBuilder) makeRoom(active []*slot) {
 	isBlockedBy := placement.BlockedBy(b.snap, waiting[0].current, b.env.Now)
 	for _, s := range waiting {
 		if old := b.findStandIn(s); old != nil && isBlockedBy(s.current, old) {
-			b.addGroup(s.String()+" has no room for two tasks", desiredStateChange(old, swarm.TaskStateShutdown))
-			b.noteStopFirst("no node has room for a second task")
+			b.fallBackToStopFirst(s, old, "no node has room for a second task")
 		}
 	}
+}
+
+// fallBackToStopFirst exchanges the slot's current task, which has no node, for one that may have the room of old.
+func (b *planBuilder) fallBackToStopFirst(s *slot, old *cluster.Task, reason string) {
+	why := s.String() + " has no room for two tasks"
+	b.noteStopFirst(reason)
+	if !b.canPrepareSuccessors() {
+		b.addGroup(why, desiredStateChange(old, swarm.TaskStateShutdown))
+		return
+	}
+
+	t := b.newTask(s.slotID)
+	t.Attempt = s.current.Attempt
+	b.makeSuccessor(t, old)
+	b.addGroup(why, desiredStateChange(s.current, swarm.TaskStateRemove), store.Create(t), b.claimChange(s, t))
 }
 
 // reserveSuccessor returns why a serving task must not be replaced yet: its successor would get no node. If it

@@ -20,13 +20,6 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 			v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{p}}
 		}
 	}
-	memory := func(gib int64) func(*cluster.Service) {
-		return func(v *cluster.Service) {
-			v.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{
-				Reservations: &swarm.Resources{MemoryBytes: gib << 30},
-			}
-		}
-	}
 	onePerNode := func(v *cluster.Service) { v.Spec.TaskTemplate.Placement = &swarm.Placement{MaxReplicas: 1} }
 	quota := func(v *cluster.Service) { v.Spec.Labels = map[string]string{cluster.LabelStack: "shop"} }
 	force := func(v *cluster.Service) { v.Spec.TaskTemplate.ForceUpdate++ }
@@ -43,12 +36,12 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 		{"another host port", 3, 1, port(8080), port(9090), 3, "completed"},
 		{"one per node", 3, 1, onePerNode, force, 2, "completed"},
 		{"one per node, two at a time", 3, 2, onePerNode, force, 1, "completed"},
-		{"memory", 3, 1, memory(5), force, 2, "completed"},
-		{"memory and a spare node, two at a time", 2, 2, memory(5), force, 2, "completed"},
-		{"global", 3, 1, func(v *cluster.Service) { global(v); memory(5)(v) }, force, 2, "completed"},
+		{"memory", 3, 1, reserving(5), force, 2, "completed"},
+		{"memory and a spare node, two at a time", 2, 2, reserving(5), force, 2, "completed"},
+		{"global", 3, 1, func(v *cluster.Service) { global(v); reserving(5)(v) }, force, 2, "completed"},
 		{"a full quota", 3, 1, quota, force, 2, "completed"},
 		{"a quota with room", 2, 1, quota, force, 2, "completed"},
-		{"stopping would not help", 3, 1, memory(5), memory(9), 3, "updating"},
+		{"stopping would not help", 3, 1, reserving(5), reserving(9), 3, "updating"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRollout(t, tt.replicas, swarm.UpdateConfig{
@@ -71,8 +64,8 @@ func TestStartFirstWithoutRoom(t *testing.T) {
 					switch {
 					case !task.WantsToRun():
 						r.setState(task, swarm.TaskStateShutdown)
-					case task.Status.State == swarm.TaskStateAssigned:
-						r.setState(task, swarm.TaskStateRunning)
+					case task.Status.State == swarm.TaskStateAssigned, task.Status.State == swarm.TaskStateReady:
+						r.setState(task, task.DesiredState)
 					case task.Status.State == swarm.TaskStateRunning:
 						serving++
 					}

@@ -18,7 +18,8 @@
 //     cannot both fill the slot.
 //   - A task is outdated if it no longer matches its service's spec. A rollout, which is an update or a rollback,
 //     replaces outdated tasks.
-//   - A stand-in is an old task that keeps serving until its replacement runs, as in a start-first update.
+//   - A stand-in is an old task that keeps serving until its replacement runs or, in a stop-first update, until
+//     that is prepared.
 //   - A replacement that must wait is created with the desired state ready, and later promoted to running.
 //   - A task is meant to run ([cluster.Task.WantsToRun]) until its desired state becomes shutdown or remove. It is
 //     serving if it is also running and may stay on its node.
@@ -35,8 +36,8 @@
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
 // (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
-// slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node; relocate.go,
-// side.go and takeback.go cover special cases.
+// slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
+// handover.go one whose successor is not prepared; relocate.go, side.go and takeback.go cover special cases.
 package service
 
 import (
@@ -182,9 +183,12 @@ func serviceChanged(old, svc *cluster.Service) bool {
 
 // taskChanged reports whether a task changed in a way that affects its service's plan.
 func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
-	refused := t.Status.State == swarm.TaskStatePending && old.Status.Err != t.Status.Err // see makeRoom
+	isUnplaced := cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
+	refused := isUnplaced && old.Status.Err != t.Status.Err                   // see makeRoom
+	prepared := t.Predecessor != "" && t.Status.State == swarm.TaskStateReady // see handOver
 	return old.DesiredState != t.DesiredState ||
 		old.Moving != t.Moving ||
+		prepared ||
 		t.IsStep() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||
 		old.Ended() != t.Ended() ||
 		((old.RunningAt != t.RunningAt || refused) && awaitsRunningTasks(snap, t))

@@ -241,8 +241,12 @@ func TestPlan(t *testing.T) {
 				v.Spec.TaskTemplate.ContainerSpec.StopGracePeriod = nil
 			})
 			s.Settle(p)
+			plantest.Change(s, s.Tasks("web")[1].ID, func(t *cluster.Task) {
+				t.NodeID, t.Status.State = "n2", swarm.TaskStateReady
+			})
+			s.Settle(p)
 			s.Now = s.Now.Add(time.Hour)
-		}, []string{"1 pending/ready", "1 running/shutdown n1"}},
+		}, []string{"1 ready/ready n2", "1 running/shutdown n1"}},
 		{"a task on an overlay network is replaced for the first published port", func(s *plantest.Swarm) {
 			s.Service("web", 1, func(v *cluster.Service) {
 				v.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
@@ -255,7 +259,7 @@ func TestPlan(t *testing.T) {
 			plantest.Change(s, "web", func(v *cluster.Service) {
 				v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
 			})
-		}, []string{"1 new/ready", "1 running/shutdown n1"}},
+		}, []string{"1 new/ready", "1 running/running n1"}},
 		{"node paused: nothing", func(s *plantest.Swarm) {
 			s.Service("web", 1)
 			s.Plan(p)

@@ -159,6 +159,7 @@ func (b *planBuilder) fillSlotWith(s *slot, t *cluster.Task) {
 		b.deferStart(t)
 	}
 
+	b.keepStandIn(s, t)
 	b.deferToWriters(s, t)
 	b.addGroup(s.String()+" has no task", store.Create(t), b.claimChange(s, t))
 }

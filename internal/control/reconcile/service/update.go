@@ -43,16 +43,22 @@ func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
 
 // isRollback reports whether the latest rollout is a rollback.
 func (b *planBuilder) isRollback() bool {
-	if b.svc.UpdateStatus == nil {
-		return false
-	}
+	return b.hasUpdateState(
+		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
+}
 
-	switch b.svc.UpdateStatus.State {
-	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted:
-		return true
-	}
+// isRolling reports whether a rollout is replacing tasks.
+func (b *planBuilder) isRolling() bool {
+	return !b.svc.KeepsPrevious() && b.hasUpdateState(swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
+}
 
-	return false
+// isPaused reports whether the latest rollout has failed, and waits for a user or for its stack.
+func (b *planBuilder) isPaused() bool {
+	return b.hasUpdateState(swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused)
+}
+
+func (b *planBuilder) hasUpdateState(states ...swarm.UpdateState) bool {
+	return b.svc.UpdateStatus != nil && slices.Contains(states, b.svc.UpdateStatus.State)
 }
 
 // isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
@@ -92,7 +98,7 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 		}
 
 		return false, true // replace tasks in the next plan, once StartedAt is stored
-	case status.State == swarm.UpdateStatePaused, status.State == swarm.UpdateStateRollbackPaused:
+	case b.isPaused():
 		return false, true
 	}
 
@@ -206,7 +212,9 @@ func (b *planBuilder) hasFailed(t *cluster.Task) bool {
 // has yet to run. After that, until is the end of the update delay, or zero once that has passed.
 func (b *planBuilder) busyUntil(s *slot, delay time.Duration) (until time.Time, starting bool) {
 	for _, t := range s.tasks {
-		if !b.isFromRollout(t) || t.Attempt > 0 { // restarts do not hold up the rollout
+		awaitsHandover := t.Predecessor != "" && t.WantsToRun() // perhaps since before the rollout began anew
+		isNew := b.isFromRollout(t) || awaitsHandover
+		if !isNew || t.Attempt > 0 { // restarts do not hold up the rollout
 			continue
 		}
 
@@ -297,7 +305,7 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 
 	switch {
 	case done:
-		b.completeRollout()
+		b.endRollout(active)
 	case inProgress > 0: // that may make room
 		b.noteRoomWait("")
 	default:
@@ -325,6 +333,19 @@ func hasOverlap(s *slot) bool {
 	return false
 }
 
+// endRollout completes a rollout that has nothing left to do. It fails instead if a slot still runs its old task,
+// because the new one never started and the restart policy allows no further attempt.
+func (b *planBuilder) endRollout(active []*slot) {
+	for _, s := range active {
+		if b.findStandIn(s) != nil {
+			b.failRollout(b.rolloutConfig(), s.current)
+			return
+		}
+	}
+
+	b.completeRollout()
+}
+
 func (b *planBuilder) completeRollout() {
 	status := *b.svc.UpdateStatus
 	status.CompletedAt = &b.env.Now
@@ -347,14 +368,20 @@ func (b *planBuilder) completeRollout() {
 	b.setUpdateStatus("all tasks are up to date", status)
 }
 
-// updateSlot replaces the slot's task with one built from the current spec. With start-first, a serving task stays as
-// a stand-in, unless both would write to one volume; otherwise it is stopped first.
+// updateSlot replaces the slot's task with one built from the current spec. A serving task stays as a stand-in: with
+// start-first until the new task runs, unless both would write to one volume, and otherwise until that is prepared.
 func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
 	if b.isServing(cur) && b.startsFirst() && !b.excludes(t, cur) {
 		b.deferToWriters(s, t)
 		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
+		return
+	}
+
+	if b.isServing(cur) && b.canPrepareSuccessors() {
+		b.makeSuccessor(t, cur)
+		b.addGroup(s.String()+" is being updated (stop-first)", store.Create(t), b.claimChange(s, t))
 		return
 	}
 

@@ -25,7 +25,7 @@ type rollout struct {
 func newRollout(t testing.TB, replicas uint64, c swarm.UpdateConfig, change ...func(*cluster.Service)) *rollout {
 	r := &rollout{plantest.New(t)}
 	for _, n := range []string{"n1", "n2", "n3"} {
-		r.Node(n)
+		r.Node(n, func(n *cluster.Node) { n.Level = cluster.Level })
 	}
 
 	r.Service("web", replicas, func(v *cluster.Service) {
@@ -60,7 +60,7 @@ func (r *rollout) setImage(name string) {
 	r.settle()
 }
 
-// runAgents moves every task to its desired state, but rejects those with badImage.
+// runAgents moves every task to its desired state, but rejects those with badImage when they are due to start.
 func (r *rollout) runAgents(badImage string) {
 	r.Helper()
 	for _, t := range r.Tasks("web") {
@@ -148,12 +148,14 @@ func TestRollout(t *testing.T) {
 		says   string
 	}{
 		{"one after the other, stop first", c(func(*swarm.UpdateConfig) {}), false,
-			[]string{"2 hello:1", "2 hello:1", "1 hello:1, 1 hello:2", "1 hello:1, 1 hello:2", "2 hello:2"},
+			[]string{"3 hello:1", "2 hello:1", "2 hello:1", "2 hello:1, 1 hello:2", "1 hello:1, 1 hello:2",
+				"1 hello:1, 1 hello:2", "1 hello:1, 2 hello:2", "2 hello:2"},
 			swarm.UpdateStateUpdating, "update in progress"},
 		{"all at once", c(func(c *swarm.UpdateConfig) { c.Parallelism = 0 }), false,
-			[]string{"", "", "3 hello:2"}, swarm.UpdateStateCompleted, "update completed"},
+			[]string{"3 hello:1", "", "", "3 hello:2"}, swarm.UpdateStateCompleted, "update completed"},
 		{"two at once", c(func(c *swarm.UpdateConfig) { c.Parallelism = 2 }), false,
-			[]string{"1 hello:1", "1 hello:1", "2 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
+			[]string{"3 hello:1", "1 hello:1", "1 hello:1", "1 hello:1, 2 hello:2", "2 hello:2"},
+			swarm.UpdateStateUpdating, "update in progress"},
 		{"start first", c(func(c *swarm.UpdateConfig) {
 			c.Parallelism, c.Order = 0, swarm.UpdateOrderStartFirst
 		}), false,
@@ -171,20 +173,21 @@ func TestRollout(t *testing.T) {
 		}), false,
 			[]string{"3 hello:1", "3 hello:2", "3 hello:2"}, swarm.UpdateStateUpdating, "update in progress"},
 		{"fails and pauses", c(func(*swarm.UpdateConfig) {}), true,
-			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "2 hello:1"},
+			[]string{"3 hello:1", "2 hello:1", "2 hello:1", "2 hello:1", "2 hello:1"},
 			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
 		{"fails and continues", c(func(c *swarm.UpdateConfig) {
 			c.FailureAction = swarm.UpdateFailureActionContinue
 		}), true,
-			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "", "", "", ""},
+			[]string{"3 hello:1", "2 hello:1", "2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1",
+				"", "", "", ""},
 			swarm.UpdateStateCompleted, "update completed"},
 		{"one of three may fail", c(func(c *swarm.UpdateConfig) { c.MaxFailureRatio = 0.4 }), true,
-			[]string{"2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1"},
+			[]string{"3 hello:1", "2 hello:1", "2 hello:1", "2 hello:1", "1 hello:1", "1 hello:1", "1 hello:1"},
 			swarm.UpdateStatePaused, "update paused due to failure or early termination of task id"},
 		{"fails and rolls back", c(func(c *swarm.UpdateConfig) {
 			c.FailureAction = swarm.UpdateFailureActionRollback
 		}), true,
-			[]string{"2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"},
+			[]string{"3 hello:1", "2 hello:1", "2 hello:1", "2 hello:1", "3 hello:1", "3 hello:1"},
 			swarm.UpdateStateRollbackCompleted, "rollback completed"},
 		{"fails and rolls back, start first", c(func(c *swarm.UpdateConfig) {
 			c.FailureAction = swarm.UpdateFailureActionRollback
