@@ -24,7 +24,7 @@ func TestShownDefaultsDoNotPassForTheUsersOwn(t *testing.T) {
 		if !cluster.RollsBackByDefault(&shown) || cluster.RollbackOrderOf(&shown) != swarm.UpdateOrderStartFirst {
 			t.Errorf("%+v is shown as %+v, want no failure action and no order", config, shown.UpdateConfig)
 		}
-		if !sameSpec(spec, shown) {
+		if !SameSpec(spec, shown) {
 			t.Errorf("%+v counts as changed once it has been shown", config)
 		}
 	}
