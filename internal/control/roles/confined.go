@@ -32,14 +32,28 @@ func (f fence) checkConfined(spec *swarm.ServiceSpec) error {
 
 // checkNotJoined refuses a service in whose namespaces another runs, since it reaches that one's processes or sockets.
 func (f fence) checkNotJoined(spec *swarm.ServiceSpec) error {
-	name := strings.TrimPrefix(spec.Name, f.stack+"_")
-	joins := func(t *swarm.TaskSpec) bool { return slices.Contains(cluster.Donors(t), name) }
 	for _, s := range f.snap.StackServices(f.stack) {
-		if inForce, _ := s.InForce(); joins(&s.Spec.TaskTemplate) || joins(&inForce.Spec.TaskTemplate) {
+		inForce, _ := s.InForce()
+		if f.joins(&s.Spec.TaskTemplate, spec.Name) || f.joins(&inForce.Spec.TaskTemplate, spec.Name) {
 			return fmt.Errorf("service %q runs in one of its namespaces", s.Spec.Name)
 		}
 	}
 	return nil
+}
+
+// checkNoJoinedTask is checkNotJoined for tasks, which may still run after their service was changed or removed.
+func (f fence) checkNoJoinedTask(service string) error {
+	for t := range store.List[*cluster.Task](f.snap) {
+		if f.owns(t.Labels) && f.joins(&t.Spec, service) && f.snap.MayBeRunning(t) {
+			return fmt.Errorf("task %s runs in one of its namespaces", t.Name())
+		}
+	}
+	return nil
+}
+
+// joins reports whether the tasks of a template run in a namespace of the stack's service with that full name.
+func (f fence) joins(t *swarm.TaskSpec, service string) bool {
+	return slices.Contains(cluster.Donors(t), strings.TrimPrefix(service, f.stack+"_"))
 }
 
 func checkHostAccess(spec *swarm.ServiceSpec) error {

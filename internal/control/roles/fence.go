@@ -127,7 +127,10 @@ func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
 	}
 
 	spec := &swarm.ServiceSpec{Annotations: t.Annotations, TaskTemplate: t.Spec}
-	if err := (fence{snap, stack}).checkConfined(spec); err != nil {
+	spec.Name = t.ServiceName // a task's annotations have only the service's labels
+
+	f := fence{snap, stack}
+	if err := cmp.Or(f.checkConfined(spec), f.checkNoJoinedTask(t.ServiceName)); err != nil {
 		return denied("a shell in task %s needs an admin: %s", t.Name(), err)
 	}
 
