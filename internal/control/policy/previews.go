@@ -2,20 +2,20 @@ package policy
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// forPreview returns what all previews of a stack share: their own policy, or else the parent's. The fence decides on
-// their hosts and ports, and their rules on egress.
+// forPreview returns what all previews of a stack share: the parent's policy, with their own merged over it. The fence
+// decides on their hosts and ports, and their rules on egress.
 func forPreview(snap *store.Snapshot, preview *cluster.Preview, hasData bool) *cluster.PolicySpec {
-	p := cluster.PolicySpec{Stacks: cluster.PreviewStack(preview.Parent, "*")}
-	if own, ok := store.Get[*cluster.Policy](snap, p.Stacks); ok {
-		p = own.Spec
-	} else if inherited := For(snap, preview.Parent); inherited != nil {
-		p = *inherited
+	pattern := cluster.PreviewStack(preview.Parent, "*")
+	p := *cmp.Or(For(snap, preview.Parent), &cluster.PolicySpec{Stacks: pattern})
+	if own, ok := store.Get[*cluster.Policy](snap, pattern); ok {
+		p = merge(p, own.Spec)
 	}
 
 	rules, usual := snap.PreviewRules(preview.Parent), "public"
@@ -28,6 +28,31 @@ func forPreview(snap *store.Snapshot, preview *cluster.Preview, hasData bool) *c
 		p.Egress = cmp.Or(rules.DataEgress, "none")
 	}
 	return &p
+}
+
+// merge returns the previews' own policy, with the parent's settings for all that it leaves open.
+func merge(parent, own cluster.PolicySpec) cluster.PolicySpec {
+	merged := own
+	merged.Egress = cmp.Or(own.Egress, parent.Egress)
+	for _, r := range cluster.Resources {
+		*r.In(&merged.Default) = cmp.Or(*r.In(&own.Default), *r.In(&parent.Default))
+		*r.In(&merged.Total) = cmp.Or(*r.In(&own.Total), *r.In(&parent.Total))
+	}
+
+	inherited := slices.DeleteFunc(slices.Clone(parent.Constraints), func(ofParent string) bool {
+		return slices.ContainsFunc(own.Constraints, func(c string) bool { return overrides(c, ofParent) })
+	})
+	merged.Constraints = append(inherited, own.Constraints...)
+	return merged
+}
+
+// overrides reports whether a constraint repeats or contradicts an inherited one, as when previews have their own
+// nodes.
+func overrides(own, inherited string) bool {
+	a, _ := cluster.ParseConstraint(own) // both were validated with their policies
+	b, _ := cluster.ParseConstraint(inherited)
+	bothRequireValue := !a.Not && !b.Not
+	return a.Key == b.Key && (bothRequireValue || strings.EqualFold(a.Value, b.Value))
 }
 
 // ForBuilds is [For] for a stack's builds, which see none of a preview's data.

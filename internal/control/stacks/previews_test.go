@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/edge/routes"
@@ -223,5 +224,29 @@ func TestNoUnscrubbedNamesakeIsCopied(t *testing.T) {
 	copies := slices.Collect(w.Replica().VolumesByName("shop--b_data"))
 	if len(copies) != 1 || copies[0].Origin.Volume != "shop_one" {
 		t.Errorf("got %d copies, want only the one that is scrubbed", len(copies))
+	}
+}
+
+func TestAPreviewsPolicyAddsToItsParents(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.want(w.setPolicy(fivePIDs+`,"Constraints":["node.role==worker","node.hostname==w1"],"Egress":"10.0.0.5"`), "")
+
+	for own, want := range map[string]string{
+		``:                    "node.role==worker node.hostname==w1",
+		`"node.role==worker"`: "node.hostname==w1 node.role==worker",
+		`"node.hostname!=w2"`: "node.role==worker node.hostname==w1 node.hostname!=w2",
+		`"node.hostname==w2"`: "node.role==worker node.hostname==w2",
+		`"node.hostname!=w1"`: "node.role==worker node.hostname!=w1",
+	} {
+		w.want(w.setPolicy(`"Stacks":"shop--*","Default":{"MemoryBytes":9000000},"Constraints":[`+own+`]`), "")
+		snap, limits := w.Replica(), cluster.Amounts{MemoryBytes: 9000000, Pids: 1}
+		for _, p := range []*cluster.PolicySpec{policy.For(snap, "shop--a"), policy.ForBuilds(snap, "shop--a")} {
+			if got := strings.Join(p.Constraints, " "); got != want {
+				t.Errorf("with [%s]: got the constraints %q, want %q", own, got, want)
+			}
+			if p.Egress != "none" || p.Default != limits || p.Total.Pids != 5 {
+				t.Errorf("got %+v, want no egress, its own memory and the parent's PIDs", p)
+			}
+		}
 	}
 }
