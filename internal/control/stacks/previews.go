@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
@@ -152,6 +153,9 @@ func DescribePreview(view visible.View, snap *store.Snapshot, p *cluster.Preview
 		Status:  judgePreview(snap, p),
 		EndsAt:  p.UpdatedAt.Add(p.Left),
 		Shared:  snap.PreviewRules(p.Parent).Shared,
+	}
+	if allowed := policy.For(snap, p.ID); allowed != nil {
+		out.Egress = allowed.Egress
 	}
 
 	for _, s := range snap.StackServices(p.ID) {

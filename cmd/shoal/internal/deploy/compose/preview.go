@@ -21,7 +21,7 @@ import (
 const previewSuffix = ".preview"
 
 // productionLabels lists Shoal's labels, each with those below it, that a preview's services lose.
-var productionLabels = strings.Fields("autoscale balancer canary dns egress image logs publish shared")
+var productionLabels = strings.Fields("autoscale balancer canary dns image logs publish shared")
 
 // AddPreviewFile adds the compose.preview.yaml beside the first file, if there is one.
 func (o *Options) AddPreviewFile() {
@@ -103,7 +103,8 @@ func (s *Stack) FitPreview(servesHTTP func(port uint32) bool, note func(service,
 		}
 
 		routes.rewrite(spec)
-		if lost := slices.Concat(shrinkService(spec), fitVolumes(&p.Preview, c)); len(lost) > 0 {
+		lost := slices.Concat(shrinkService(spec), fitEgress(p, spec.Labels), fitVolumes(&p.Preview, c))
+		if len(lost) > 0 {
 			note(spec.Name, "without production's "+text.List(slices.Compact(lost)))
 		}
 		s.Services[i] = *spec
@@ -154,8 +155,8 @@ func shrinkService(spec *swarm.ServiceSpec) (lost []string) {
 
 	for _, family := range productionLabels {
 		family = "shoal." + family
-		for key, value := range spec.Labels {
-			if strings.HasPrefix(key+".", family+".") && (key != cluster.LabelEgress || value != "none") {
+		for key := range spec.Labels {
+			if strings.HasPrefix(key+".", family+".") {
 				delete(spec.Labels, key)
 				lost = append(lost, family)
 			}

@@ -64,3 +64,57 @@ MODE=trial`)
 		t.Errorf("got %s, want nothing of production's", got)
 	}
 }
+
+// fitOneService returns the labels that a service with the settings gets in a preview that allows the egress list.
+func fitOneService(t *testing.T, settings, egress string) map[string]string {
+	t.Helper()
+	p := &shoalapi.Preview{Preview: cluster.Preview{ID: "s--a", Parent: "s", Name: "a", Domain: "p.test"}}
+	p.Egress = egress
+	files := writeProject(t, "-- 1.yaml --\nservices: {web: {image: a, "+settings+"}}")
+	s, err := Load(p.ID, Options{Files: files, Reading: ReadingCompose, Preview: p}, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s.FitPreview(func(uint32) bool { return true }, func(string, string) {})
+	return s.Services[0].Labels
+}
+
+func TestPreviewRoutesOnlyPublicPorts(t *testing.T) {
+	for _, tt := range []struct{ ports, labels, want string }{
+		{`"81:80"`, "", "web-a.p.test=80"},
+		{`"0.0.0.0:81:80"`, "", "web-a.p.test=80"},
+		{`"127.0.0.1:81:80"`, "", ""},
+		{`"127.0.0.1:81:80", "82:3000"`, "", "web-a.p.test=3000"},
+		{`"81:80"`, "shoal.publish.address: 10.0.0.0/8", ""},
+		{`"81:80"`, "shoal.publish.from: 203.0.113.7", ""},
+		{`"81:80"`, "shoal.publish.from: any", "web-a.p.test=80"},
+		{`"81:80", "82:3000"`, "shoal.publish.from.81: none", "web-a.p.test=3000"},
+		{`"127.0.0.1:81:80"`, "shoal.http: shop.test", "web-a.p.test=80"},
+	} {
+		labels := fitOneService(t, "ports: ["+tt.ports+"], deploy: {labels: {"+tt.labels+"}}", "public")
+		if got := labels["shoal.http"]; got != tt.want {
+			t.Errorf("%s with {%s}: got the route %q, want %q", tt.ports, tt.labels, got, tt.want)
+		}
+	}
+}
+
+func TestPreviewNeverWidensEgress(t *testing.T) {
+	// Without a label, a service gets what the preview allows.
+	for _, tt := range []struct{ own, allowed, want string }{
+		{"any", "public", ""},
+		{"none", "public", "none"},
+		{"none", "none", "none"},
+		{"public", "none", ""},
+		{"public,10.0.0.5", "public", ""},
+		{"10.0.0.5:5432", "public", "none"},
+		{"10.0.0.5:5432", "", "none"},
+		{"public", "public,10.0.0.5", "public"},
+		{"10.0.0.5:5432,10.1.0.0/16", "public,10.0.0.0/24,10.1.0.9", "10.0.0.5:5432,10.1.0.9"},
+	} {
+		labels := fitOneService(t, `deploy: {labels: {shoal.egress: "`+tt.own+`"}}`, tt.allowed)
+		if got := labels[cluster.LabelEgress]; got != tt.want {
+			t.Errorf("%q within %q: got %q, want %q", tt.own, tt.allowed, got, tt.want)
+		}
+	}
+}

@@ -24,12 +24,14 @@ var (
 )
 
 // routePorts writes into the services' routes what the edge would learn from their published ports. If there is no
-// route at all, each service that publishes a web server's port gets one.
+// route at all, each service that publishes a web server's port to everybody gets one.
 func routePorts(services []swarm.ServiceSpec, servesHTTP func(port uint32) bool) {
 	hasRoutes := slices.ContainsFunc(services, func(s swarm.ServiceSpec) bool { return labels.WantEdge(s.Labels) })
 	for i, s := range services {
 		ports := s.EndpointSpec.Ports
-		web := slices.IndexFunc(ports, func(p swarm.PortConfig) bool { return servesHTTP(p.TargetPort) })
+		web := slices.IndexFunc(ports, func(p swarm.PortConfig) bool {
+			return servesHTTP(p.TargetPort) && isPublicPort(s.Labels, p)
+		})
 		if !hasRoutes && web >= 0 {
 			s.Labels[labels.HTTP] = fmt.Sprintf("site%d.invalid=%d", i, ports[web].TargetPort)
 		}
