@@ -63,6 +63,7 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 		toScrub = append(toScrub, homes.Names(homes.NextTask(s, 1))...)
 	}
 
+	var dumps []string
 	copies := map[string]*cluster.Volume{} // by the ID of the original
 	for _, s := range snap.StackServices(p.Parent) {
 		s, _ = s.InForce()
@@ -73,6 +74,10 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 				p.Uncopied = append(p.Uncopied, m.Target+" of "+s.Spec.Name)
 				continue
 			case v == nil, slices.Contains(rules.Empty, p.ShortName(v.Name)), slices.Contains(rules.Empty, v.Name):
+				continue
+			case v.Settings.Backup.Before != "":
+				// The hook writes a dump, which still has all that a script scrubs from the database.
+				dumps = addSorted(dumps, v.Name)
 				continue
 			case slices.Contains(toScrub, v.Name) && scrubbed[p.ShortName(s.Spec.Name)] == nil:
 				continue // it may be a namesake on another node, which no step would meet
@@ -95,6 +100,14 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 		}
 	}
 
+	if snap.ManagersSupport(cluster.Level6) {
+		p.Dumps = dumps
+	}
+
+	if len(copies) == 0 && len(dumps) > 0 {
+		return nil, refusal("stack %s has no volume to copy, because %s has a dump hook (%s): "+
+			"write dumps to a separate volume", p.Parent, dumps[0], cluster.LabelBefore)
+	}
 	if len(copies) == 0 {
 		return nil, refusal("stack %s has no volume to copy: see 'shoal volume ls --swarm'", p.Parent)
 	}

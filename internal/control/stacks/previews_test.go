@@ -250,3 +250,25 @@ func TestAPreviewsPolicyAddsToItsParents(t *testing.T) {
 		}
 	}
 }
+
+func TestNoDumpIsCopied(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.want(w.deploy(w.root, "shop_db", onContainer(`"Mounts":[{"Type":"volume","Source":"shop_data","Target":"/data"},`+
+		`{"Type":"volume","Source":"shop_dump","Target":"/dump"}]`)), "")
+	for name, hook := range map[string]string{"shop_data": "", "shop_dump": "pg_dumpall -f /dump/all.sql"} {
+		v := &cluster.Volume{ID: name, Name: name, Home: "w1"}
+		v.Owners, v.Users = []string{"stack shop"}, []cluster.VolumeUser{{Service: "shop_db", Slot: 1}}
+		v.Settings.Backup.Before = hook
+		w.put(store.Create(v))
+	}
+
+	rules := previewRules
+	rules.Scrub = map[string]string{"db": "true"}
+	w.want(w.SetPreviewRules(w.root, "shop", rules), "")
+	p, err := w.OpenPreview(w.root, shoalapi.PreviewRequest{Parent: "shop", Name: "b", IsRehearsal: true})
+	w.want(err, "")
+
+	if !slices.Equal(p.Copied, []string{"shop--b_data"}) || !slices.Equal(p.Dumps, []string{"shop_dump"}) {
+		t.Errorf("got the copies %q and the dumps %q, want only shop_data copied", p.Copied, p.Dumps)
+	}
+}

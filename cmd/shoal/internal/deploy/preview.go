@@ -135,6 +135,10 @@ func (d *Deployment) fitPreview(context.Context) error {
 		}
 	}
 
+	for _, volume := range d.preview.Dumps {
+		d.progress.Warnf("volume %s starts empty in the preview: it has a dump hook (%s), and dumps are not scrubbed",
+			d.preview.ShortName(volume), cluster.LabelBefore)
+	}
 	if len(d.preview.Uncopied) > 0 {
 		d.progress.Warnf("the data in %s is not copied: it is no local volume of the stack alone",
 			text.List(d.preview.Uncopied))
