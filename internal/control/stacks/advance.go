@@ -50,7 +50,8 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 
 // takeTurn does the next thing in a rollout, and reports whether there may be more.
 func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
-	if t := cmp.Or(findSuccessor(d.snapshot(), stack), view.Trouble()); t != nil {
+	snap := d.snapshot()
+	if t := cmp.Or(findSuccessor(snap, stack), view.Trouble(), findRevocation(snap, stack, view)); t != nil {
 		d.stop(stack, view, t)
 		return true
 	}
@@ -297,9 +298,10 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 		case s.Held == nil && s.Version != old.Version:
 			s.PreviousSpec = nil // as after its own failure_action, no rollback leads to the failed spec
 			if s.JobStatus == nil {
+				cause := cmp.Or(stack.Latest().Service, "its revision")
 				s.UpdateStatus = &swarm.UpdateStatus{
 					State:     swarm.UpdateStateRollbackStarted,
-					Message:   cluster.UpdateRolledBack.Message(stack.Latest().Service + " has failed"),
+					Message:   cluster.UpdateRolledBack.Message(cause + " has failed"),
 					StartedAt: new(d.m.Store.Now()),
 				}
 			}

@@ -27,7 +27,11 @@ const longestSeed = time.Hour
 // with a change for each, in the order in which they were accepted.
 func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout, error) {
 	who, _ := roles.PersonFrom(ctx)
-	author := cluster.Author{Name: who.Name, Via: who.Via, Grants: who.Grants}
+	author, err := authorOf(d.snapshot(), who, sub.stack)
+	if err != nil {
+		return nil, err
+	}
+
 	r := &cluster.Rollout{Author: author, IsRollback: sub.isRollback, FollowsTags: sub.followsTags}
 	readsAsCompose := slices.ContainsFunc(sub.Services, func(s shoalapi.SubmittedService) bool {
 		return cluster.ReadsAsCompose(s.Spec.Labels)

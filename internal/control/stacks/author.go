@@ -1,0 +1,81 @@
+package stacks
+
+import (
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// authorOf returns the author of a rollout that a person submits, with the accounts that give them their roles.
+func authorOf(snap *store.Snapshot, who roles.Person, stack string) (cluster.Author, error) {
+	author := cluster.Author{Name: who.Name, Via: who.Via, Grants: who.Grants}
+	if !snap.ManagersSupport(cluster.Level6) {
+		return author, nil
+	}
+
+	switch who.Via {
+	case "git":
+		// A Git deployment and its previews act for whoever has set it up.
+		if preview := snap.Preview(stack); preview != nil {
+			stack = preview.Parent
+		}
+		if f, ok := store.Get[*cluster.Follow](snap, stack); ok {
+			author.Accounts = f.Owner.Accounts
+		}
+	case "token", "CI", "OIDC", "password":
+		// A request does not say which of the person's sessions it came with.
+		for s := range store.List[*cluster.Session](snap) {
+			if s.Name == who.Name && s.Via() == who.Via {
+				author.Accounts = addSorted(author.Accounts, s.Accounts...)
+			}
+		}
+
+		// The session has ended during the request, and no revocation could stop this rollout.
+		if len(author.Accounts) == 0 && snap.Console() != nil {
+			return author, errdefs.ErrPermissionDenied.WithMessage(who.Name + " is not signed in")
+		}
+	}
+	return author, nil
+}
+
+// findRevocation returns the trouble of a rollout whose author has lost the role for its remaining changes, or nil.
+func findRevocation(snap *store.Snapshot, stack *cluster.Stack, view *rollout.View) *rollout.Trouble {
+	r := stack.Rollout
+	isGoingBack := r.IsRollback || len(r.Undo) > 0
+	if len(r.Author.Accounts) == 0 || isGoingBack || view.IsWritten() {
+		return nil
+	}
+
+	// The changes are made with the grants of the submission, so an admin's rollout needs an admin to its end.
+	now := roles.Person{Grants: listCurrentGrants(snap, r), Records: func() *store.Snapshot { return snap }}
+	wasAdmin := roles.Person{Grants: r.Author.Grants}.May(roles.Administer, "")
+	isDemoted := wasAdmin && !now.May(roles.Administer, "")
+	if now.May(roles.Deploy, stack.ID) && !isDemoted {
+		return nil
+	}
+
+	t := view.Fail("", "")
+	t.Reason = "the token or role with which " + r.Author.Name + " deployed it was revoked"
+	return t
+}
+
+// listCurrentGrants returns what the accounts of a rollout's author grant now. Expiry does not count: a rollout may
+// outlast the short-lived credentials that began it.
+func listCurrentGrants(snap *store.Snapshot, r *cluster.Rollout) (grants []cluster.Grant) {
+	for _, name := range r.Author.Accounts {
+		a, ok := store.Get[*cluster.Account](snap, name)
+		if !ok {
+			continue
+		}
+
+		// A younger account has only the name of a removed one. The index guards against a clock that was set back.
+		isReplacement := a.Version.Index > r.BaseIndex && a.CreatedAt.After(r.StartedAt)
+		if !isReplacement {
+			grants = append(grants, a.Grants...)
+		}
+	}
+	return grants
+}
