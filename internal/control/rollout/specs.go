@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 )
 
 // SpecInForce returns the spec from which a service's replicas are made, or nil if it has been held since its creation.
@@ -53,8 +52,7 @@ func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 	}
 
 	isKept := func(key, _ string) bool {
-		return key == labels.HTTP || strings.HasPrefix(strings.ToLower(key), "traefik.") ||
-			keepsPorts && strings.HasPrefix(key, "shoal.publish.")
+		return isRouteLabel(key) || (keepsPorts && strings.HasPrefix(key, "shoal.publish."))
 	}
 	maps.DeleteFunc(out.Labels, isKept)
 	for key, value := range old.Labels {

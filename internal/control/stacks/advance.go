@@ -30,6 +30,16 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 		ctx = roles.WithRecords(ctx, d.snapshot)
 	}
 
+	if stack.IsRollingOut() {
+		for _, c := range stack.Rollout.Changes {
+			// A service that rolls an earlier update back changes its labels without anybody's command.
+			s, exists := findInStack(d.snapshot(), stack.ID, c.Name)
+			if exists && (c.AccessDigest == "" || rollout.IsRollingBack(s)) {
+				d.noteAccess(c)
+			}
+		}
+	}
+
 	room := maxGroupSpecs
 	for goesOn := true; goesOn && room > 0 && stack.IsRollingOut(); {
 		view := rollout.Look(d.snapshot(), stack, d.m.Store.Now())
@@ -51,7 +61,8 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 // takeTurn does the next thing in a rollout, and reports whether there may be more.
 func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
 	snap := d.snapshot()
-	if t := cmp.Or(findSuccessor(snap, stack), view.Trouble(), findRevocation(snap, stack, view)); t != nil {
+	t := cmp.Or(findSuccessor(snap, stack), view.Trouble(), view.FindChangedAccess(), findRevocation(snap, stack, view))
+	if t != nil {
 		d.stop(stack, view, t)
 		return true
 	}
@@ -86,6 +97,16 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 		o.State = view.State()
 	}
 	return false
+}
+
+// noteAccess sets the [cluster.ServiceChange.AccessDigest] of a change that will still write its service.
+func (d draft) noteAccess(c *cluster.ServiceChange) {
+	c.AccessDigest = ""
+	s, exists := store.Get[*cluster.Service](d.snapshot(), c.ID)
+	willWrite := c.Spec != nil && c.Progress != cluster.ChangeMade
+	if exists && willWrite && d.snapshot().ManagersSupport(cluster.Level6) {
+		c.AccessDigest = rollout.AccessDigest(&s.Spec)
+	}
 }
 
 // askForHealthChecks has the nodes run the health checks of tasks at once.
@@ -143,6 +164,7 @@ func (d draft) makeMoves(
 		if d.snapshot().ManagersSupport(cluster.Level6) {
 			move.MovedAt = d.m.Store.Now()
 		}
+		d.noteAccess(move.ServiceChange)
 		*room -= len(encoded)
 	}
 	return hasMoved, refused
@@ -272,7 +294,10 @@ func (d draft) withdraw(stack *cluster.Stack, isExempt func(*cluster.Service) bo
 			continue
 		}
 
-		d.editService(s.ID, func(s *cluster.Service) { hold.Withdraw(s, d.m.Store.Now()) })
+		d.editService(s.ID, func(edited *cluster.Service) {
+			hold.Withdraw(edited, d.m.Store.Now())
+			rollout.KeepChangedAccess(c, &edited.Spec, &s.Spec)
+		})
 	}
 }
 
