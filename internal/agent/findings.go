@@ -105,14 +105,11 @@ func (r *runner) explainFailure(ctx context.Context, err error) *cluster.Finding
 		return f
 	}
 
-	// That a program had not begun to listen does not explain why it crashed.
-	earlier := r.currentDiagnosis().finding
-	hasCrashed := exit.reason == ""
-	if hasCrashed && earlier != nil && earlier.Kind == cluster.FindingNotListening {
+	// That a program was not ready yet does not explain why it crashed.
+	if hasCrashed := exit.reason == ""; hasCrashed {
 		return nil
 	}
-
-	return earlier
+	return r.currentDiagnosis().finding
 }
 
 // explainExit returns the finding for a container that ran out of memory or is for another CPU, or else nil.

@@ -88,7 +88,7 @@ func (h *healthState) finding() *cluster.Finding {
 // lateHealthFinding describes a task whose deadline has come before its health check's next verdict.
 func lateHealthFinding(timeout time.Duration) *cluster.Finding {
 	return &cluster.Finding{Kind: cluster.FindingHealthCheck, Message: fmt.Sprintf(
-		"has not passed its health check within %s: shorten the check's interval, or raise %s",
+		"has not passed its health check within %s: the check hangs or runs too rarely; fix it, or raise %s",
 		timeout, cluster.LabelReadyTimeout)}
 }
 

@@ -262,10 +262,10 @@ func TestFindingsOfTasksThatExit(t *testing.T) {
 		{true, "", "out-of-memory: ran out of memory at its limit of 64MiB"},
 		{false, "exec /app: exec format error",
 			"platform: has an image for linux/sparc, but its node is linux/" + runtime.GOARCH},
-		{false, "a crash in an emulator, before it listens", "none"},
+		{false, "a crash in an emulator, before it is reachable", "none"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f, task := newRoutedFixture(t, "")
+			f, task := newRoutedFixture(t, "127.0.0.1:3000")
 			task.Spec.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{MemoryBytes: 64 << 20}}
 			f.eng.architecture, f.eng.logLine = "sparc", tc.logLine
 			f.startAgent()
