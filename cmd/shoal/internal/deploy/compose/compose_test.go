@@ -125,6 +125,14 @@ func TestValidate(t *testing.T) {
 				`:7: error: service a: undefined volume "data"`,
 			},
 		},
+		"a reference without a source": {
+			text: "services:\n  a:\n    image: x\n    secrets: [{sorce: s}]\n",
+			want: []string{":4: error: service a: an entry of secrets has no name"},
+		},
+		"a secret without a file": {
+			text: "services:\n  a: {image: x}\nsecrets:\n  s: {}\n",
+			want: []string{":4: error: secret s: `file` must name the file with its content"},
+		},
 		"an unset secret": {
 			text: "services:\n  a: {image: x}\nsecrets:\n  s:\n    environment: NOT_SET\n",
 			want: []string{`:5: error: environment variable "NOT_SET" required by secret "s" is not set`},

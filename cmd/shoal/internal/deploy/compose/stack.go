@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/distribution/reference"
 	"github.com/docker/cli/cli/compose/convert"
@@ -218,7 +219,7 @@ func (s *Stack) addSecret(name string) error {
 
 	specs, err := convert.Secrets(s.namespace, map[string]types.SecretConfig{name: secret})
 	if len(specs) == 0 {
-		return objectError("secret", name, err)
+		return objectError("secret", name, explainFolder(err))
 	}
 
 	if secret.File == os.DevNull {
@@ -238,7 +239,7 @@ func (s *Stack) addConfig(name string) error {
 
 	specs, err := convert.Configs(s.namespace, map[string]types.ConfigObjConfig{name: config})
 	if len(specs) == 0 {
-		return objectError("config", name, err)
+		return objectError("config", name, explainFolder(err))
 	}
 
 	if config.File == os.DevNull {
@@ -249,14 +250,38 @@ func (s *Stack) addConfig(name string) error {
 	return objectError("config", name, cluster.ValidateConfigSpec(specs[0]))
 }
 
+// explainFolder adds advice to the error for a secret or config whose file is a folder. That is also the error for
+// one without a file, since docker/cli then reads the project's folder.
+func explainFolder(err error) error {
+	if errors.Is(err, syscall.EISDIR) {
+		return fmt.Errorf("`file` must name the file with its content: %w", err)
+	}
+	return err
+}
+
+// checkSources refuses a reference to a secret or config that does not say which one it means.
+func checkSources(svc types.ServiceConfig) error {
+	const format = "service %s: an entry of %s has no name: write the name, or set `source` to it"
+	if slices.ContainsFunc(svc.Secrets, func(s types.ServiceSecretConfig) bool { return s.Source == "" }) {
+		return fmt.Errorf(format, svc.Name, "secrets")
+	}
+	if slices.ContainsFunc(svc.Configs, func(c types.ServiceConfigObjConfig) bool { return c.Source == "" }) {
+		return fmt.Errorf(format, svc.Name, "configs")
+	}
+	return nil
+}
+
 func (s *Stack) addService(name string) error {
 	i := slices.IndexFunc(s.config.Services, func(svc types.ServiceConfig) bool { return svc.Name == name })
 	svc := s.config.Services[i]
 	if svc.Image == "" {
-		return fmt.Errorf("%w for service %s: no image specified", errImage, name)
+		return fmt.Errorf("%w for service %s: no image specified: set `image` or `build`", errImage, name)
 	}
 	if _, err := reference.ParseAnyReference(svc.Image); err != nil {
 		return fmt.Errorf("%w for service %s: %w", errImage, name, err)
+	}
+	if err := checkSources(svc); err != nil {
+		return err
 	}
 	if err := s.adapter.checkBindSources(svc); err != nil {
 		return err
