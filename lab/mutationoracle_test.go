@@ -82,6 +82,12 @@ func (s *mutatedSite) readState() (stackState, error) {
 
 func newServiceState(service swarm.Service, tasks []swarm.Task) serviceState {
 	describe := func(spec swarm.TaskSpec) string {
+		for _, m := range spec.ContainerSpec.Mounts {
+			if m.VolumeOptions != nil {
+				m.VolumeOptions.Labels = nil // they may change without a new task
+			}
+		}
+
 		text, _ := json.MarshalIndent(spec.ContainerSpec, "", " ") // it came from JSON
 		return string(text)
 	}
@@ -156,10 +162,16 @@ func (s *mutatedSite) deployMutation(m mutation) (d deployment, err error) {
 }
 
 // judge returns the verdict on a deploy, and for a bug its reasons. A limit excuses only the harm of a revision that
-// went live; a deploy that fails must always leave the site up.
+// went live, or a rollback that is left to the user. A deploy that fails must always leave the site up.
 func (d deployment) judge(limits []*deployLimit) (mutantVerdict, []string) {
 	harm, problems := d.findHarm(), d.findProblems()
-	if len(harm) > 0 && len(problems) == 0 && !d.hasFailed {
+	isExcusable := len(harm) > 0 && !d.hasFailed
+	if stayed := d.after.latest.Stayed; len(harm) == 0 && len(stayed) > 0 {
+		harm = []string{fmt.Sprint("the rollback has left out ", stayed)}
+		isExcusable = true
+	}
+
+	if isExcusable && len(problems) == 0 {
 		if verdict, isListed := findDeployLimit(limits, d.Name); isListed {
 			return verdict, nil
 		}
@@ -231,6 +243,10 @@ func (d deployment) findProblems() (problems []string) {
 func (d deployment) checkOldRevisionRuns() (problems []string) {
 	for name, old := range d.before.services {
 		now := d.after.services[name]
+		if slices.ContainsFunc(d.after.latest.Stayed, func(s string) bool { return strings.HasSuffix(s, "_"+name) }) {
+			now.spec = old.spec // judge requires a limit for that; the old tasks must still be the ones that serve
+		}
+
 		if len(now.running) != len(old.running) {
 			problems = append(problems, fmt.Sprintf("%s runs %d tasks, want %d", name, len(now.running), len(old.running)))
 		} else if diff := cmp.Diff(old.running, now.running) + cmp.Diff(old.spec, now.spec); diff != "" {
@@ -243,8 +259,9 @@ func (d deployment) checkOldRevisionRuns() (problems []string) {
 var (
 	serviceInMessage = regexp.MustCompile(`(\b|_)(web|db)x?\b`)
 	lineInMessage    = regexp.MustCompile(`(compose\.yaml|Dockerfile):\d+`)
-	// A mistake that shows only at run time is explained by what the program printed or did.
-	symptomInMessage = regexp.MustCompile(`(?m)^ +\| \S|listens on`)
+	// A mistake that shows only at run time is explained by the last words of a program that has exited, by its
+	// sockets, or by its health check.
+	symptomInMessage = regexp.MustCompile(`exit[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d`)
 )
 
 // checkMessage checks that a failure names the service, or the line of a refused file, and the cause.
@@ -256,10 +273,11 @@ func (d deployment) checkMessage() (problems []string) {
 		problems = append(problems, "the message names no service")
 	}
 
+	unwrapped := strings.Join(strings.Fields(d.message), " ")
 	hasClue := slices.ContainsFunc(d.Clues, func(clue string) bool {
-		return regexp.MustCompile(`(?i)(^|\W)` + regexp.QuoteMeta(clue) + `(\W|$)`).MatchString(d.message)
+		return regexp.MustCompile(`(?i)(^|\W|_)` + regexp.QuoteMeta(clue) + `(\W|$)`).MatchString(unwrapped)
 	})
-	if !hasClue && !symptomInMessage.MatchString(d.message) {
+	if !hasClue && !symptomInMessage.MatchString(unwrapped) {
 		problems = append(problems, fmt.Sprintf("the message has neither a symptom nor one of %q", d.Clues))
 	}
 

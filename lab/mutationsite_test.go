@@ -147,6 +147,8 @@ func (s *mutatedSite) writeFiles(m mutants.Mutant) error {
 		".example.test", "."+s.stack+".example.test",
 		`"808`, `"`+s.portPrefix(),
 		"FROM ", "FROM "+s.imagePrefix(),
+		// The lab's Python has no compiled modules, which would cost each task seconds.
+		"WORKDIR ", "RUN python -c 'import flask, psycopg, gunicorn.app.wsgiapp, gunicorn.workers.sync'\nWORKDIR ",
 		"image: ", "image: "+s.imagePrefix())
 	for name, text := range files {
 		text = names.Replace(text)

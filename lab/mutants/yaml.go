@@ -42,7 +42,7 @@ func (w *yamlWalker) visit(n *yaml.Node, path []string, key string) {
 	case yaml.SequenceNode:
 		for i, item := range n.Content {
 			inner := append(slices.Clone(path), strconv.Itoa(i))
-			w.try(n, without(n, i, i+1), inner, "delete", key)
+			w.try(n, without(n, i, i+1), inner, "delete", append(listNames(item), key)...)
 			w.visit(item, inner, key)
 		}
 	case yaml.ScalarNode:
@@ -65,15 +65,17 @@ func (w *yamlWalker) try(n *yaml.Node, changed yaml.Node, path []string, change 
 	w.add(strings.Join(path, "."), change, string(text), clues...)
 }
 
-// listNames returns the names by which the rest of the document may refer to n: its anchor and its keys.
+// listNames returns the names by which a message may refer to n: its anchor, its keys, or the words of its values.
 func listNames(n *yaml.Node) (names []string) {
 	if n.Anchor != "" {
 		names = append(names, n.Anchor)
 	}
-	for i := 0; n.Kind == yaml.MappingNode && i < len(n.Content); i += 2 {
-		names = append(names, n.Content[i].Value)
+	for i, inner := range n.Content {
+		if n.Kind == yaml.SequenceNode || i%2 == 0 {
+			names = append(names, listNames(inner)...)
+		}
 	}
-	return names
+	return append(names, wordPattern.FindAllString(n.Value, -1)...)
 }
 
 func without(n *yaml.Node, from, to int) yaml.Node {
