@@ -359,7 +359,9 @@ func (v *View) IsMoving() bool {
 	return slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool {
 		if len(v.rollout.Undo) > 0 {
 			waits := c.Progress != cluster.ChangeMade && v.findFormerWriter(c) != ""
-			return waits || v.verdicts[c.Name].State == status.Updating
+			s := v.services[c.Name]
+			isLeavingHold := s != nil && s.Held != nil && s.Held.Abandoned // until then, its failed hook is not listed
+			return waits || isLeavingHold || v.verdicts[c.Name].State == status.Updating
 		}
 		return v.isBusy(c) || c.Progress == cluster.ChangeMade && !v.hasFinished(c)
 	})

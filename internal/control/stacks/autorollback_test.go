@@ -107,6 +107,18 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 			r.Errorf("got %+v, want no migration", o)
 		}
 	})
+	withStallingTasks(t, "the verdict comes with the failed migration", func(r stackRig) {
+		r.submit(safePart("web", 1))
+		r.submit(safePart("web", 2, migrating))
+		r.exit("s_web.pre-start.1", 1)
+		r.lead()
+		r.wantHistory("1=superseded 2=rolling") // the planners have yet to end the hold
+
+		r.pass()
+		if steps := r.wantHistory("1=live 2=failed").Services[0].Steps.Steps; len(steps) != 1 {
+			r.Errorf("got the hooks %+v, want the one that has failed", steps)
+		}
+	})
 	withStallingTasks(t, "the old migration service does not run again", func(r stackRig) {
 		for version, code := range []int{0, 1} {
 			r.submit(safePart("migrate", version, runningOnce),

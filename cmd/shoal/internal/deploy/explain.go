@@ -46,6 +46,9 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 		case s.Steps.Held, step.Failure != "":
 			stuck = append(stuck, s)
 			r.explainHold(ctx, s)
+		case s.Name == r.outcome.Service && r.outcome.WentBack && !slices.Contains(r.outcome.Stayed, s.Name):
+			othersFailed = true
+			r.explainUndone(ctx, s)
 		case s.is(status.Failed), s.Name == r.outcome.Service:
 			othersFailed = true
 			explainTasks(ctx, stderr, api, s, r.now())
@@ -93,6 +96,20 @@ func (r *rollout) explainHold(ctx context.Context, s serviceView) {
 	}
 	if step.Task != "" {
 		fmt.Fprint(r.cli.Err(), readLogTail(ctx, r.cli.Client(), step.Task))
+	}
+}
+
+// explainUndone prints the findings and last log lines of a service that has failed, and has its earlier spec. A count
+// of its tasks would be that of the old ones.
+func (r *rollout) explainUndone(ctx context.Context, s serviceView) {
+	isUntouched := s.api.Version == r.before[s.Name].Version
+	switch {
+	case isUntouched && s.isUp(): // it has no failed task of this deploy, and the revision's reason says all
+	case slices.ContainsFunc(s.Findings, status.IsCause):
+		fmt.Fprintf(r.cli.Err(), "service %s has failed:\n", s.Name)
+		printFindings(ctx, r.cli.Err(), r.cli.Client(), s.Findings)
+	default:
+		explainTasks(ctx, r.cli.Err(), r.cli.Client(), s, r.now())
 	}
 }
 
