@@ -12,11 +12,16 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // waitForPredecessors blocks until the containers that the task succeeds on this node have exited. The managers
 // cannot guarantee that: they do not wait for a node that is down, nor for the tasks of another service.
 func (r *runner) waitForPredecessors(taskCtx context.Context) error {
+	if err := r.waitForImageVolumes(taskCtx); err != nil {
+		return err
+	}
+
 	for {
 		old := r.findPredecessor()
 		if old == nil {
@@ -30,6 +35,74 @@ func (r *runner) waitForPredecessors(taskCtx context.Context) error {
 			return context.Cause(taskCtx)
 		}
 	}
+}
+
+// waitForImageVolumes waits for the stop of any started task in the same slot that writes to one of the task's volumes.
+// A service starts first by default if its spec has no volume, but its image may have gained one since its last deploy.
+func (r *runner) waitForImageVolumes(taskCtx context.Context) error {
+	t := r.currentTask()
+	mayShare := cluster.AllowsOverlap(&swarm.ServiceSpec{Annotations: t.Annotations})
+	if !t.KeepsData || !cluster.DeploysSafely(t.Labels) || mayShare {
+		return nil
+	}
+
+	old := r.findServingInSlot()
+	if old == nil {
+		return nil
+	}
+
+	own, err := r.listWrittenVolumes(taskCtx)
+	if err != nil || len(own) == 0 {
+		return err
+	}
+	taken, err := old.listWrittenVolumes(taskCtx)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(own, func(name string) bool { return slices.Contains(taken, name) }) {
+		return nil
+	}
+
+	r.report(swarm.TaskStateReady, protocol.MessageNeedsVolume, "", nil)
+	select {
+	case <-old.stopped:
+		return nil
+	case <-taskCtx.Done():
+		return context.Cause(taskCtx)
+	}
+}
+
+// findServingInSlot returns another runner of the task's slot whose task runs and is meant to, or nil.
+func (r *runner) findServingInSlot() *runner {
+	r.agent.mu.Lock()
+	defer r.agent.mu.Unlock()
+
+	slot := r.currentTask().SlotClaim()
+	for _, other := range r.agent.runners {
+		t := other.currentTask()
+		if other != r && t.WantsToRun() && other.state() == swarm.TaskStateRunning && t.SlotClaim() == slot {
+			return other
+		}
+	}
+	return nil
+}
+
+// listWrittenVolumes returns the named volumes to which the task's container may write, if it has one.
+func (r *runner) listWrittenVolumes(ctx context.Context) (names []string, err error) {
+	info, err := r.inspectByName(ctx, taskName(r.currentTask()))
+	if errdefs.IsNotFound(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	for _, m := range info.HostConfig.Mounts {
+		if m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly {
+			names = append(names, m.Source)
+		}
+	}
+	return names, nil
 }
 
 // waitForAnonymousVolume waits for the handover if the task's [cluster.Task.Predecessor] has a volume at the path of a

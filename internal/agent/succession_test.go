@@ -8,6 +8,9 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 func TestSuccessorWaitsForPredecessor(t *testing.T) {
@@ -58,6 +61,36 @@ func TestSuccessorWaitsForPredecessor(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTheDefaultOrderMakesNoSecondWriter(t *testing.T) {
+	newWriter := func(id string) *cluster.Task {
+		task := newTask(id, 0)
+		task.KeepsData = true
+		task.Labels = map[string]string{
+			cluster.LabelReading:     "compose",
+			cluster.LabelCorrections: cluster.Corrections,
+			cluster.LabelBehavior:    cluster.Behavior,
+		}
+		task.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
+		return task
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newWriter("a"))
+		f.waitForState("a", swarm.TaskStateRunning)
+
+		f.createTasks(newWriter("b"))
+		settle(time.Minute)
+		if got := f.status("b"); got.State != swarm.TaskStateReady || got.Message != protocol.MessageNeedsVolume {
+			t.Errorf("got %+v, want the task to ask for the volume", got)
+		}
+
+		f.setDesired("a", swarm.TaskStateShutdown)
+		f.waitForState("b", swarm.TaskStateRunning)
+	})
 }
 
 // Only a container that was restarted after its task's exit is killed at once.

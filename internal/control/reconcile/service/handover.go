@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -44,6 +45,11 @@ func needsProbe(t, old *cluster.Task) bool {
 	return cluster.HasFixedAddress(&t.Spec) || len(cluster.Donors(&t.Spec)) > 0 || homes.AdoptsData(t, old)
 }
 
+// waitsForVolume reports whether a task was meant to start first, but its node has found that it needs a handover.
+func waitsForVolume(t *cluster.Task) bool {
+	return t.Status.State == swarm.TaskStateReady && t.Status.Message == protocol.MessageNeedsVolume
+}
+
 // keepStandIn lets a new task wait for the handover if the task that it replaces was waiting for one.
 func (b *planBuilder) keepStandIn(s *slot, t *cluster.Task) {
 	if s.current == nil || s.current.Predecessor == "" {
@@ -64,7 +70,7 @@ func (b *planBuilder) returnsToStandIn(s *slot, standIn *cluster.Task) bool {
 		return !b.isRolling()
 	case cur.IsProbe && cur.OccupiesNode() && b.isOnPausedNode(cur): // the real task would not get that node
 		return true
-	case cur.Predecessor != "":
+	case cur.Predecessor != "", waitsForVolume(cur) && !standIn.Moving:
 		return !b.isRolling()
 	case cur.Ended() && b.isPaused() && cluster.DeploysSafely(b.svc.Spec.Labels):
 		return true // a further attempt might run just long enough to displace the stand-in

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // The states in which the pull of a new task's image may leave it.
@@ -203,6 +204,36 @@ func TestAProbeNeverStarts(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStartFirstYieldsToAVolumeOfTheImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollout(t, 1, swarm.UpdateConfig{}, safelyRouted)
+		r.setImage("hello:2")
+		r.runWithPulls(2, pullSucceeds)
+		r.expect(swarm.UpdateStateUpdating, "1 hello:1")
+
+		plantest.Change(r.Swarm, r.Tasks("web")[1].ID, func(t *cluster.Task) {
+			t.Status.Message = protocol.MessageNeedsVolume
+		})
+		r.settle()
+		r.expect(swarm.UpdateStateUpdating, "")
+	})
+}
+
+func TestAllNodesPullAtOnceAfterAFailedUpdate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollout(t, 3, swarm.UpdateConfig{}, global, withHostPort, mounting(dataVolume))
+		r.setImage("hello:nope")
+		r.runWithPulls(3, pullFails)
+		r.setImage("hello:2")
+		r.runWithPulls(3, pullHangs)
+
+		pulling := slices.DeleteFunc(r.wantedTasks(), func(t *cluster.Task) bool { return t.Status.State != pullHangs })
+		if len(pulling) != 3 {
+			t.Errorf("got %q, want a pull on each node", describeTasks(r.Swarm, "web"))
+		}
+	})
 }
 
 func TestWithAnOlderManagerTheOldTaskStopsAtOnce(t *testing.T) {

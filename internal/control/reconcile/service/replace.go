@@ -57,6 +57,13 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 		return
 	}
 
+	if waitsForVolume(cur) {
+		if old := b.findStandIn(s); old != nil {
+			b.handOver(s, old)
+		}
+		return
+	}
+
 	if cur.Moving && b.isServing(cur) && !rolling && !b.isOutdated(cur) && !homes.IsStopped(b.snap, cur.NodeID) {
 		b.relocateTask(s)
 	}

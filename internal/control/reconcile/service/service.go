@@ -188,7 +188,7 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 	prepared := t.Predecessor != "" && t.Status.State == swarm.TaskStateReady // see handOver
 	return old.DesiredState != t.DesiredState ||
 		old.Moving != t.Moving ||
-		prepared ||
+		prepared || waitsForVolume(t) ||
 		t.IsStep() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||
 		old.Ended() != t.Ended() ||
 		((old.RunningAt != t.RunningAt || refused) && awaitsRunningTasks(snap, t))
