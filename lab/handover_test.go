@@ -22,8 +22,9 @@ func TestStopFirstWaitsForTheImage(t *testing.T) {
 	_, err := tl.SetRegistryFault(t.Context(), "hello", lab.RegistryFault{Delay: time.Hour, OnlyBlobs: true})
 	tl.check(err)
 	tl.shoal(1, "service", "update", "-d", "--no-resolve-image", "--image", "hello:2", "hello")
-	tl.waitOutput(1, "Preparing\nPreparing", "service", "ps", "hello",
-		"--filter", "desired-state=ready", "--format", `{{index (split .CurrentState " ") 0}}`)
+	for _, node := range []string{"node1", "node2"} {
+		tl.waitOutput(1, "Preparing", "service", "ps", "--filter", "node="+node, "hello")
+	}
 	tl.waitVersion("1", 1)
 
 	_, err = tl.SetRegistryFault(t.Context(), "hello", lab.RegistryFault{})
