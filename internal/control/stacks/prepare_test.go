@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/opencontainers/go-digest"
@@ -43,6 +44,7 @@ type mockImages struct {
 
 	mu    sync.Mutex
 	pulls int
+	last  protocol.Image
 }
 
 func (m *mockImages) Distribution(_ context.Context, ref string, _ *registry.AuthConfig) (
@@ -68,9 +70,10 @@ func (m *mockImages) describe(_ context.Context, node, _ string) (*engine.Stored
 	return &engine.StoredImage{ImageContent: content, Sizes: []int64{1}, Volumes: m.volumes}, nil
 }
 
-func (m *mockImages) pull(ctx context.Context, node string, _ protocol.Image) (control.PullResult, error) {
+func (m *mockImages) pull(ctx context.Context, node string, image protocol.Image) (control.PullResult, error) {
 	m.mu.Lock()
 	m.pulls++
+	m.last = image
 	m.mu.Unlock()
 
 	switch {
@@ -251,6 +254,30 @@ func TestFailedPullIsRetriedAndCanBeRedeployed(t *testing.T) {
 		images.pullErr = nil
 		r.submit(resolved("web", 2))
 		r.wantHistory("1=superseded 2=live")
+	})
+}
+
+func TestPullGetsTheCredentialsOfItsRegistryOnly(t *testing.T) {
+	withImages(t, func(r stackRig, images *mockImages) {
+		login, err := authconfig.Encode(registry.AuthConfig{Username: "anna", Password: "secret"})
+		if err != nil {
+			r.Fatal(err)
+		}
+
+		r.submit(resolved("web", 1))
+		for _, c := range []struct{ image, sent, want string }{
+			{"one.example/web:1", login, login},
+			{"one.example/web:2", "", login},
+			{"one.example/renamed:2", "", login},
+			{"two.example/renamed:2", "", ""},
+		} {
+			s := resolved("web", 1)
+			s.Spec.TaskTemplate.ContainerSpec.Image, s.Login = c.image, c.sent
+			r.submit(s)
+			if got := images.last; !strings.HasPrefix(got.Ref, c.image) || got.Auth != c.want {
+				r.Errorf("got the pull %+v, want one of %s with the credentials %q", got, c.image, c.want)
+			}
+		}
 	})
 }
 
