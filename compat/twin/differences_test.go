@@ -58,7 +58,7 @@ var differences = []*difference{
 	{
 		what:    "A `./` source with `:ro`",
 		docker:  "Has its owner and mode",
-		shoal:   "Is [a copy](../guides/files.md#what-a-copy-holds) that all can read",
+		shoal:   "Is [a copy](../guides/files.md#size-limits-and-file-permissions) that all can read",
 		lines:   `app owner:/etc/app.conf: .* => 0:0 644`,
 		shownBy: "folders",
 	},
