@@ -75,6 +75,20 @@ func (s site) expectDown(want bool) {
 	}
 }
 
+func (s site) expectState(want status.State) {
+	s.Helper()
+	patience := status.Patience{Exits: status.DeployExits}
+	if got := status.Judge(status.FromRecords(s.Store.Snapshot(), s.web()), s.Now, patience); got.State != want {
+		s.Errorf("got the verdict %+v, want %s", got, want)
+	}
+}
+
+func deploySafely(web *cluster.Service) {
+	web.Spec.Labels[cluster.LabelReading] = "compose"
+	web.Spec.Labels[cluster.LabelCorrections] = cluster.Corrections
+	web.Spec.Labels[cluster.LabelBehavior] = cluster.Behavior
+}
+
 func listensOn(address string) func(*cluster.Task) {
 	return func(t *cluster.Task) {
 		t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(address)}}
@@ -169,28 +183,16 @@ func TestFindingsOfOtherSpecsAreMarked(t *testing.T) {
 
 func TestServerIsNotDoneWhenItExitsWithZero(t *testing.T) {
 	s := newSite(t)
-	expectState := func(want status.State) {
-		t.Helper()
-		got := status.Judge(status.FromRecords(s.Store.Snapshot(), s.web()), s.Now, status.Patience{})
-		if got.State != want {
-			t.Errorf("got the verdict %+v, want %s", got, want)
-		}
-	}
-
 	s.change(func(web *cluster.Service) {
 		web.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure}
 	})
 	s.addTask(1, swarm.TaskStateComplete)
 	s.addTask(2, swarm.TaskStateComplete)
-	expectState(status.Up)
+	s.expectState(status.Up)
 	s.expect("exit: web.1 exited on host-a with code 0; it has a route")
 
-	s.change(func(web *cluster.Service) {
-		web.Spec.Labels[cluster.LabelReading] = "compose"
-		web.Spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-		web.Spec.Labels[cluster.LabelBehavior] = "0.5"
-	})
-	expectState(status.Failed)
+	s.change(deploySafely)
+	s.expectState(status.Failed)
 	s.expectDown(true)
 }
 
@@ -213,4 +215,18 @@ func TestMissingCertificateIsNoCauseOfAnOutage(t *testing.T) {
 	if got := status.DescribeCause(s.Store.Snapshot(), s.web(), s.Now); got != "" {
 		t.Errorf("got the cause %q, want none", got)
 	}
+}
+
+func TestNewServiceFailsAtItsFirstReadyTimeout(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateFailed, hasFinding(cluster.FindingLoopback, "listens on 127.0.0.1:80"),
+		func(t *cluster.Task) { t.EndedAt = s.Now.Add(cluster.DefaultReadyTimeout + time.Second) })
+	s.addTask(1, swarm.TaskStateStarting)
+	s.expectState(status.Starting)
+
+	s.change(deploySafely)
+	s.expectState(status.Failed)
+
+	s.addTask(1, swarm.TaskStateRunning, func(t *cluster.Task) { t.RunningAt = s.Now })
+	s.expectState(status.Starting)
 }

@@ -87,6 +87,29 @@ func (s Service) findStoppedServer() *cluster.Task {
 	return nil
 }
 
+// findTimedOutTask returns a task that its node has ended at the ready timeout, or nil. One is enough for a failure:
+// counting them like quick exits would multiply that timeout.
+func (s Service) findTimedOutTask(p Patience) *cluster.Task {
+	if p.Exits == 0 || !cluster.DeploysSafely(s.Spec.Labels) {
+		return nil
+	}
+
+	timeout := cluster.ReadyTimeout(s.Spec.Labels)
+	hasRunSince := map[slotID]bool{}
+	for _, t := range s.Tasks {
+		if !t.RunningAt.IsZero() {
+			hasRunSince[slotOf(t)] = true
+		}
+
+		// A task that has crashed by itself, perhaps after a long wait for its node, has no finding.
+		wasNeverReady := t.Status.State == swarm.TaskStateFailed && t.Finding != nil && !hasRunSince[slotOf(t)]
+		if wasNeverReady && t.EndedAt.After(p.Since) && t.EndedAt.Sub(t.CreatedAt) >= timeout {
+			return t
+		}
+	}
+	return nil
+}
+
 // findCrashLoop describes the last exit of a slot that has used up the patience, or returns "".
 func (s Service) findCrashLoop(p Patience) string {
 	if p.Exits == 0 {

@@ -89,6 +89,9 @@ func Judge(s Service, now time.Time, p Patience) Verdict {
 	if v.State == Up {
 		return v
 	}
+	if t := s.findTimedOutTask(p); t != nil {
+		return Verdict{State: Failed, Reason: DescribeExit(&s.Service, t.Task), Young: v.Young}
+	}
 	if exit := s.findCrashLoop(p); exit != "" {
 		return Verdict{State: Failed, Reason: "its tasks keep exiting: " + exit, Young: v.Young}
 	}

@@ -24,6 +24,8 @@ import (
 const (
 	// pollInterval is how often a wait asks, if that is quick.
 	pollInterval = 100 * time.Millisecond
+	// preparationTime is how long the swarm lets the pull of an image take.
+	preparationTime = time.Hour
 	// safeCopies is the number of copies that an image needs to outlast a node.
 	safeCopies = 2
 )
@@ -212,7 +214,7 @@ func (r *rollout) showProgress(ctx context.Context) {
 // grantReadyTime extends the wait, so that it does not end before the swarm has judged the service.
 func (r *rollout) grantReadyTime(s serviceView) {
 	if s.isPulling {
-		r.deadline.grant("preparation", cluster.DefaultReadyTimeout)
+		r.deadline.grant("preparation", preparationTime)
 	}
 	if !cluster.DeploysSafely(s.api.Spec.Labels) || s.isUp() || s.WaitsFor != "" {
 		return
