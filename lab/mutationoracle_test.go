@@ -166,8 +166,8 @@ func (s *mutatedSite) deployMutation(m mutation) (d deployment, err error) {
 func (d deployment) judge(limits []*deployLimit) (mutantVerdict, []string) {
 	harm, problems := d.findHarm(), d.findProblems()
 	isExcusable := len(harm) > 0 && !d.hasFailed
-	if stayed := d.after.latest.Stayed; len(harm) == 0 && len(stayed) > 0 {
-		harm = []string{fmt.Sprint("the rollback has left out ", stayed)}
+	if len(harm) == 0 && d.leavesRollbackToUser() {
+		harm = []string{"the revision was not rolled back"}
 		isExcusable = true
 	}
 
@@ -186,6 +186,10 @@ func (d deployment) judge(limits []*deployLimit) (mutantVerdict, []string) {
 		return verdictRefused, nil
 	}
 	return verdictCaught, nil
+}
+
+func (d deployment) leavesRollbackToUser() bool {
+	return strings.Contains(d.message, "anyway: shoal stack rollback")
 }
 
 // findHarm checks that the site serves its old rows, and was interrupted only to replace a task with a volume.
@@ -221,6 +225,9 @@ func (d deployment) findProblems() (problems []string) {
 	}
 
 	isOnlySlow := d.registry != nil && d.registry.fault.Status == 0
+	if isOnlySlow && d.hasFailed {
+		problems = append(problems, "the deploy failed, although the registry was only slow")
+	}
 	if isOnlySlow && d.pulls > registryRequests {
 		problems = append(problems, fmt.Sprintf("the registry got %d requests: raise registryRequests", d.pulls))
 	}
@@ -243,7 +250,7 @@ func (d deployment) findProblems() (problems []string) {
 func (d deployment) checkOldRevisionRuns() (problems []string) {
 	for name, old := range d.before.services {
 		now := d.after.services[name]
-		if slices.ContainsFunc(d.after.latest.Stayed, func(s string) bool { return strings.HasSuffix(s, "_"+name) }) {
+		if d.leavesRollbackToUser() {
 			now.spec = old.spec // judge requires a limit for that; the old tasks must still be the ones that serve
 		}
 
