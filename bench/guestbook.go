@@ -62,10 +62,10 @@ func prepareGuestbook(ctx context.Context, tb *testbed, _ *Report) error {
 		return err
 	}
 
-	return tb.deployGuestbook(ctx)
+	return tb.deployProject(ctx)
 }
 
-func (tb *testbed) deployGuestbook(ctx context.Context) error {
+func (tb *testbed) deployProject(ctx context.Context) error {
 	if tb.needsRegistry {
 		return tb.runInApp(ctx, filepath.Join(tb.lab.Root, "bin", "clients", "compose"), "up", "--build", "--wait")
 	}
@@ -88,7 +88,7 @@ func measureGuestbook(ctx context.Context, tb *testbed, r *Report, run int) erro
 	var returned, served time.Duration
 	deployed := make(chan error, 1)
 	go func() {
-		err := tb.deployGuestbook(ctx)
+		err := tb.deployProject(ctx)
 		returned = time.Since(begin)
 		deployed <- err
 	}()
@@ -97,7 +97,7 @@ func measureGuestbook(ctx context.Context, tb *testbed, r *Report, run int) erro
 	var deployErr error
 	err = poll(ctx, visitInterval, func() error {
 		isLast := len(deployed) > 0
-		got, err := tb.visitGuestbook(ctx)
+		got, err := tb.visitProject(ctx)
 		visits++
 		if err != nil {
 			failures++
@@ -126,8 +126,8 @@ func measureGuestbook(ctx context.Context, tb *testbed, r *Report, run int) erro
 	return nil
 }
 
-// visitGuestbook gets the page from outside, over a new connection.
-func (tb *testbed) visitGuestbook(ctx context.Context) (string, error) {
+// visitProject gets the page from outside, over a new connection.
+func (tb *testbed) visitProject(ctx context.Context) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+tb.host(1).Addr+":8080", nil)
 	if err != nil {
 		return "", err

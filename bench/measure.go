@@ -68,6 +68,7 @@ func measurements() []measurement {
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
 		{"guestbook", 1, 1, prepareGuestbook, measureGuestbook},
+		{"slow registry", 1, 1, prepareSlowRegistry, measureSlowRegistry},
 		{"ssh", 1, 1, prepareSSH, measureSSH},
 		{"fan-out", 5, 3, nil, measureFanOut},
 		{"service logs", 3, 3, prepareServiceLogs, measureServiceLogs},
