@@ -12,7 +12,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
-	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // waitForPredecessors blocks until the containers that the task succeeds on this node have exited. The managers
@@ -63,7 +62,7 @@ func (r *runner) waitForImageVolumes(taskCtx context.Context) error {
 		return nil
 	}
 
-	r.report(swarm.TaskStateReady, protocol.MessageNeedsVolume, "", nil)
+	r.report(swarm.TaskStateReady, cluster.MessageNeedsVolume, "", nil)
 	select {
 	case <-old.stopped:
 		return nil

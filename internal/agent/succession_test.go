@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/link/protocol"
 )
 
 func TestSuccessorWaitsForPredecessor(t *testing.T) {
@@ -84,7 +83,7 @@ func TestTheDefaultOrderMakesNoSecondWriter(t *testing.T) {
 
 		f.createTasks(newWriter("b"))
 		settle(time.Minute)
-		if got := f.status("b"); got.State != swarm.TaskStateReady || got.Message != protocol.MessageNeedsVolume {
+		if got := f.status("b"); got.State != swarm.TaskStateReady || got.Message != cluster.MessageNeedsVolume {
 			t.Errorf("got %+v, want the task to ask for the volume", got)
 		}
 

@@ -7,7 +7,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -47,7 +46,7 @@ func needsProbe(t, old *cluster.Task) bool {
 
 // waitsForVolume reports whether a task was meant to start first, but its node has found that it needs a handover.
 func waitsForVolume(t *cluster.Task) bool {
-	return t.Status.State == swarm.TaskStateReady && t.Status.Message == protocol.MessageNeedsVolume
+	return t.Status.State == swarm.TaskStateReady && t.Status.Message == cluster.MessageNeedsVolume
 }
 
 // keepStandIn lets a new task wait for the handover if the task that it replaces was waiting for one.

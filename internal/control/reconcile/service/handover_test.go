@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // The states in which the pull of a new task's image may leave it.
@@ -214,7 +213,7 @@ func TestStartFirstYieldsToAVolumeOfTheImage(t *testing.T) {
 		r.expect(swarm.UpdateStateUpdating, "1 hello:1")
 
 		plantest.Change(r.Swarm, r.Tasks("web")[1].ID, func(t *cluster.Task) {
-			t.Status.Message = protocol.MessageNeedsVolume
+			t.Status.Message = cluster.MessageNeedsVolume
 		})
 		r.settle()
 		r.expect(swarm.UpdateStateUpdating, "")
