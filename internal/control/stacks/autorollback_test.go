@@ -96,6 +96,12 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 		if o := r.wantFailure("1=live 2=failed", "s_web: the cause"); !slices.Equal(o.Migrated, []string{"s_web"}) {
 			r.Errorf("got %+v, want that s_web has migrated", o)
 		}
+
+		r.submit(safePart("web", 3, migrating), safePart("worker", 1))
+		r.end("s_web.pre-start.1", 1)
+		if findings := r.wantHistory("1=live 2=failed 3=failed").Services[0].Findings; len(findings) > 0 {
+			r.Errorf("got the findings %+v, want none of revision 2", findings)
+		}
 	})
 	withStallingTasks(t, "a migration fails", func(r stackRig) {
 		r.submit(safePart("db", 1), safePart("web", 1))

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -21,6 +22,7 @@ const (
 // Evidence is the part of a store's snapshot that a diagnosis reads.
 type Evidence interface {
 	Records
+	SideTasks(serviceID string) iter.Seq[*cluster.Task]
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
 	Edge() *cluster.Edge

@@ -56,6 +56,14 @@ func (d *diagnosis) checkRolledBackTasks(slots []Slot) {
 		return t.MatchesService(d.service)
 	})
 	slices.SortFunc(others, NewestFirst)
+
+	// An update whose migration failed has made no replica, so the replicas before it belong to earlier updates.
+	for hook := range d.snap.SideTasks(d.service.ID) {
+		if hook.IsStep() {
+			others = slices.DeleteFunc(others, func(t *cluster.Task) bool { return t.SpecVersion < hook.SpecVersion })
+		}
+	}
+
 	for _, t := range others {
 		if t.SpecVersion != others[0].SpecVersion { // the history also has the tasks of earlier updates
 			break
