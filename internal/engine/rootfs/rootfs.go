@@ -61,22 +61,24 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 		how.Mode = 0o600
 	}
 
-	// The kernel returns EAGAIN if a concurrent rename kept it from verifying "..". Limit the retries in case the
-	// container renames continuously.
+	fd, err := Openat2(dir, name, &how)
+	if err != nil {
+		return -1, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+	return fd, nil
+}
+
+// Openat2 is [unix.Openat2] with retries. The kernel returns EAGAIN if a rename or mount anywhere on the host kept it
+// from verifying a "..". The retries are limited in case a container renames continuously.
+func Openat2(dir int, name string, how *unix.OpenHow) (fd int, err error) {
 	const maxAttempts = 128
-	var err error
 	for range maxAttempts {
-		var fd int
-		fd, err = unix.Openat2(dir, name, &how)
-		if err == nil {
-			return fd, nil
-		}
+		fd, err = unix.Openat2(dir, name, how)
 		if err != unix.EAGAIN && err != unix.EINTR {
 			break
 		}
 	}
-
-	return -1, &fs.PathError{Op: "open", Path: name, Err: err}
+	return fd, err
 }
 
 // cleanPath makes p absolute and clean. It keeps a trailing "/" or "/.", which asks to follow a final symlink.

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
 // Claim creates the volumes that mounts need and marks them as used by container id until [Store.Release]. It returns
@@ -427,7 +428,7 @@ func openSubpath(dir, subpath string) (int, error) {
 	}
 	defer unix.Close(base)
 
-	fd, err := unix.Openat2(base, subpath, &unix.OpenHow{
+	fd, err := rootfs.Openat2(base, subpath, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 	})

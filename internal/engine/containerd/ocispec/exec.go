@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
 // maxUserDBSize limits how many bytes of a container's passwd and group files are read.
@@ -114,7 +115,7 @@ func readContainerFile(pid int, name string) (string, error) {
 	}
 	defer unix.Close(root)
 
-	fd, err := unix.Openat2(root, name, &unix.OpenHow{
+	fd, err := rootfs.Openat2(root, name, &unix.OpenHow{
 		Flags:   unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY,
 		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
 	})

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/rootfs"
 )
 
 // A secret variable must be in no OCI spec, since runtimes and containerd write specs to the disk. So each process
@@ -112,7 +113,7 @@ func checkExecutable(root int, file string) error {
 		return nil
 	}
 
-	fd, err := unix.Openat2(root, file, &unix.OpenHow{
+	fd, err := rootfs.Openat2(root, file, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
 	})
