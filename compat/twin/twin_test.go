@@ -2,6 +2,7 @@ package twin
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -103,6 +104,9 @@ func (tw *twins) runStages(ctx context.Context) {
 
 	check(tw.t, tw.onBoth(up))
 	runs := tw.compare(ctx, "start", nil)
+	if !tw.asStack {
+		tw.checkNoFindings(ctx)
+	}
 
 	_ = tw.onBoth(func(s *side) error { // the command may end with its container, and compare waits for a new run
 		_, err := s.run(ctx, s.enter, crashing, "probe crash")
@@ -122,6 +126,25 @@ func (tw *twins) runStages(ctx context.Context) {
 	for _, d := range differences {
 		if d.shownBy == tw.name && !tw.asStack && !tw.seen[d] {
 			tw.t.Errorf("the sides no longer differ in %q: remove it from the list", d.what)
+		}
+	}
+}
+
+// checkNoFindings checks that Shoal finds nothing wrong with a project that runs as it does under Compose.
+func (tw *twins) checkNoFindings(ctx context.Context) {
+	out, err := tw.shoal.run(ctx, "shoal status --format json")
+	check(tw.t, err)
+
+	var status struct {
+		Services []struct {
+			Name     string
+			Findings []struct{ Message string }
+		}
+	}
+	check(tw.t, json.Unmarshal([]byte(out), &status))
+	for _, s := range status.Services {
+		if len(s.Findings) > 0 {
+			tw.t.Errorf("service %s has the findings %q, want none", s.Name, s.Findings)
 		}
 	}
 }
