@@ -103,6 +103,19 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 			r.Errorf("got the findings %+v, want none of revision 2", findings)
 		}
 	})
+	withStallingTasks(t, "the next revision does not show the earlier cause", func(r stackRig) {
+		r.submit(safePart("db", 1), safePart("web", 1))
+		r.submit(safePart("db", 1), safePart("web", 2, stalling))
+		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
+		if findings := r.wantHistory("1=live 2=failed").Services[1].Findings; len(findings) != 1 {
+			r.Errorf("got the findings %+v, want that of the failed task", findings)
+		}
+
+		r.submit(safePart("db", 3, stalling), safePart("web", 3, dependingOn("db")))
+		if findings := r.wantHistory("1=superseded 2=failed 3=rolling").Services[1].Findings; len(findings) > 0 {
+			r.Errorf("got the findings %+v, want none of revision 2", findings)
+		}
+	})
 	withStallingTasks(t, "a migration fails", func(r stackRig) {
 		r.submit(safePart("db", 1), safePart("web", 1))
 		r.submit(safePart("db", 2), safePart("web", 2, migrating, dependingOn("db")))

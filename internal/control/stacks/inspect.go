@@ -68,7 +68,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 			ID:       s.ID,
 			State:    string(verdict.State),
 			Reason:   verdict.Reason,
-			Findings: status.Diagnose(snap, s, now),
+			Findings: diagnose(snap, stack, s, now),
 			IsDown:   status.IsDown(snap, s, now),
 			Revision: findRevisionOf(snap, s, outcomes, revisions),
 			Ports:    s.Endpoint.Ports,
@@ -81,6 +81,15 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 		out.Services = addWaits(out.Services, stack.Rollout, view)
 	}
 	return new(reader.Stack(name, out))
+}
+
+// diagnose returns the findings of a stack's service. If the latest rollout has not touched the service, an earlier
+// rollback is left out, because its cause would pass for that of the latest revision.
+func diagnose(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Service, now time.Time) []cluster.Finding {
+	isUntouched := stack.Rollout != nil && s.Version.Index <= stack.Rollout.BaseIndex
+	return slices.DeleteFunc(status.Diagnose(snap, s, now), func(f cluster.Finding) bool {
+		return isUntouched && f.WasRolledBack
+	})
 }
 
 // describeRestarts returns what the console holds against a service that is up, or "".

@@ -96,7 +96,10 @@ func (r *rollout) groupByVersion(stack shoalapi.Stack, stuck []serviceView) ([]s
 
 // describeUndo returns sentences on what the swarm has undone of a failed revision, and on what it could not.
 func describeUndo(stack string, o cluster.Outcome) (lines []string) {
-	if o.WentBack {
+	switch {
+	case o.WentBack && len(o.Stayed) > 0:
+		lines = append(lines, fmt.Sprintf("Revision %d could not be rolled back completely.", o.Number))
+	case o.WentBack:
 		lines = append(lines, fmt.Sprintf("Revision %d was rolled back.", o.Number))
 	}
 

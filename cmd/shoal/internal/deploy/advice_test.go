@@ -26,9 +26,10 @@ func TestFailedDeploySaysWhatServes(t *testing.T) {
 			"Revision 4 was rolled back.\nweb is down.\nFix the cause, and deploy again.",
 		},
 		"left to the user": {
-			cluster.Outcome{Stayed: []string{"web"}},
+			cluster.Outcome{WentBack: true, Stayed: []string{"web"}},
 			shoalapi.StackService{Revision: 4, IsDown: true},
-			"web stays at revision 4, because the older program may not read data that the\nnew one has written.\n" +
+			"Revision 4 could not be rolled back completely.\n" +
+				"web stays at revision 4, because the older program may not read data that the\nnew one has written.\n" +
 				"web is down.\nTo return to revision 3 anyway: shoal stack rollback shop\n" +
 				"Or fix the cause, and run: shoal deploy",
 		},

@@ -104,10 +104,10 @@ func (r *rollout) explainHold(ctx context.Context, s serviceView) {
 func (r *rollout) explainUndone(ctx context.Context, s serviceView) {
 	isUntouched := s.api.Version == r.before[s.Name].Version
 	switch {
-	case isUntouched && s.isUp(): // it has no failed task of this deploy, and the revision's reason says all
 	case slices.ContainsFunc(s.Findings, status.IsCause):
 		fmt.Fprintf(r.cli.Err(), "service %s has failed:\n", s.Name)
 		printFindings(ctx, r.cli.Err(), r.cli.Client(), s.Findings)
+	case isUntouched: // it has no failed task of this deploy, and the revision's reason says all
 	default:
 		explainTasks(ctx, r.cli.Err(), r.cli.Client(), s, r.now())
 	}
