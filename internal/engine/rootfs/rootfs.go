@@ -61,16 +61,16 @@ func openat2(dir int, name string, flags, resolve uint64) (int, error) {
 		how.Mode = 0o600
 	}
 
-	fd, err := Openat2(dir, name, &how)
+	fd, err := OpenConfined(dir, name, &how)
 	if err != nil {
 		return -1, &fs.PathError{Op: "open", Path: name, Err: err}
 	}
 	return fd, nil
 }
 
-// Openat2 is [unix.Openat2] with retries. The kernel returns EAGAIN if a rename or mount anywhere on the host kept it
+// OpenConfined is [unix.Openat2] with retries. The kernel returns EAGAIN if any rename or mount on the host kept it
 // from verifying a "..". The retries are limited in case a container renames continuously.
-func Openat2(dir int, name string, how *unix.OpenHow) (fd int, err error) {
+func OpenConfined(dir int, name string, how *unix.OpenHow) (fd int, err error) {
 	const maxAttempts = 128
 	for range maxAttempts {
 		fd, err = unix.Openat2(dir, name, how)

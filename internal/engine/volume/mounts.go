@@ -428,7 +428,7 @@ func openSubpath(dir, subpath string) (int, error) {
 	}
 	defer unix.Close(base)
 
-	fd, err := rootfs.Openat2(base, subpath, &unix.OpenHow{
+	fd, err := rootfs.OpenConfined(base, subpath, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 	})

@@ -115,7 +115,7 @@ func readContainerFile(pid int, name string) (string, error) {
 	}
 	defer unix.Close(root)
 
-	fd, err := rootfs.Openat2(root, name, &unix.OpenHow{
+	fd, err := rootfs.OpenConfined(root, name, &unix.OpenHow{
 		Flags:   unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY,
 		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
 	})

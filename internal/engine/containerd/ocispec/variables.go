@@ -113,7 +113,7 @@ func checkExecutable(root int, file string) error {
 		return nil
 	}
 
-	fd, err := rootfs.Openat2(root, file, &unix.OpenHow{
+	fd, err := rootfs.OpenConfined(root, file, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
 	})
