@@ -37,7 +37,8 @@ func TestLabelsPageMatchesTheCode(t *testing.T) {
 			return row == label || strings.HasSuffix(label, ".") && strings.HasPrefix(row, label)
 		}
 		if !slices.ContainsFunc(documented, covers) {
-			t.Errorf("%s: %s has no row for the label %s", known[label], labelsPage, label)
+			t.Errorf("%s: %s has no row for the label %s: add it to cluster.LabelTable, and run go generate ./docs",
+				known[label], labelsPage, label)
 		}
 	}
 
@@ -52,7 +53,9 @@ func TestLabelsPageMatchesTheCode(t *testing.T) {
 func findLabels(t *testing.T) map[string]token.Position {
 	t.Helper()
 	programs := slices.DeleteFunc(productSources(t), func(s source) bool {
-		return !fitsAny([]string{"cmd/*", "internal/*"}, s.pkg)
+		// The page is generated from the table, so a row there does not show that any code reads the label.
+		isTable := strings.HasPrefix(s.name, "internal/cluster/labeltable")
+		return isTable || !fitsAny([]string{"cmd/*", "internal/*"}, s.pkg)
 	})
 
 	declared := map[string]ast.Expr{} // by package and name

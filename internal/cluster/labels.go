@@ -40,34 +40,20 @@ const (
 	OnNetwork   LabelPlace = "a network"
 	OnSecret    LabelPlace = "a secret"
 	OnConfig    LabelPlace = "a config"
+	OnTask      LabelPlace = "a task"
 )
 
-// knownLabels holds Shoal's labels without [labelPrefix], by the place on which they have an effect.
-var knownLabels = map[LabelPlace][]string{
-	OnService: {
-		"alert", "balancer", "data", "data.overlap", "depends-on", "devices", "dns", "edge", "http", "http.raw-path",
-		"logs.keep", "privileged", "publish.address", "publish.masquerade", "reading",
-		"corrections", "behavior", "ready.port", "ready.timeout", "rebalance", "shared", "sticky",
-		"schedule", "schedule.concurrency", "schedule.deadline", "schedule.suspend", "schedule.timezone",
-		"autoscale.connections", "autoscale.cpu", "autoscale.memory", "autoscale.max", "autoscale.min",
-		"policy", "autoscale.down-step", "autoscale.down-window", "autoscale.up-step", "autoscale.up-window",
-		"autoscale.tolerance", "http.log", "image.check", "image.action",
-		"canary", "canary.share", "canary.promote", "takeover", "publish.from", "egress", "together", "volumes-from", "scrub",
-	},
-	OnVolume: {
-		"backup", "before", "before-in", "copies", "every", "freeze", "keep", "live", "owner", "recover-after",
-		"fill", "shared",
-	},
-	OnContainer: {"gpus", "post-start", "pre-start", "pre-stop", "network-of", "pid-of"},
-	OnSwarm:     {"allow-privileged", "data", "encrypt", "floating-address", "max-replicas", "share-images"},
-	OnNode:      {"alert", "builder", "meets"},
-	OnEngine:    {"ending", "instance"},
-	OnNetwork:   {"shared"},
-	OnSecret:    {"shared"},
-	OnConfig:    {"keeps", "shared", "stack.revision", "takeover"},
+// listKnownLabels returns the names, without [labelPrefix] and ports, of the labels that have an effect on place.
+func listKnownLabels(place LabelPlace) (names []string) {
+	for _, group := range LabelTable() {
+		for _, label := range group.LabelsOn(place) {
+			names = append(names, strings.TrimPrefix(WithoutPorts(label.Name), labelPrefix))
+		}
+	}
+	return names
 }
 
-// labelPlaces lists the keys of knownLabels, the likeliest first.
+// labelPlaces lists the places where a user can set labels, the likeliest first.
 var labelPlaces = []LabelPlace{
 	OnService, OnVolume, OnSwarm, OnNode, OnEngine, OnNetwork, OnSecret, OnConfig, OnContainer,
 }
@@ -132,12 +118,12 @@ func adviseOnLabel(key string, place LabelPlace) string {
 
 	var all []string
 	for _, p := range slices.Concat([]LabelPlace{place}, labelPlaces) {
-		all = append(all, knownLabels[p]...)
+		all = append(all, listKnownLabels(p)...)
 	}
 
 	name := text.Nearest(strings.ToLower(key)[len(labelPrefix):], all)
 	isKnown := key == labelPrefix+name
-	if slices.Contains(knownLabels[place], name) {
+	if slices.Contains(listKnownLabels(place), name) {
 		if isKnown {
 			return ""
 		}
@@ -149,7 +135,8 @@ func adviseOnLabel(key string, place LabelPlace) string {
 		places = slices.Concat([]LabelPlace{OnNode}, places)
 	}
 
-	right := places[slices.IndexFunc(places, func(p LabelPlace) bool { return slices.Contains(knownLabels[p], name) })]
+	hasLabel := func(p LabelPlace) bool { return slices.Contains(listKnownLabels(p), name) }
+	right := places[slices.IndexFunc(places, hasLabel)]
 	if isKnown {
 		return "put it on " + string(right)
 	}

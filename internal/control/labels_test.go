@@ -73,7 +73,7 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 
 	for _, warning := range created.Warnings {
 		if !strings.Contains(warning, "put it on") {
-			t.Errorf("knownLabels lacks a label: %s", warning)
+			t.Errorf("the label table lacks a label: %s", warning)
 		}
 	}
 }
