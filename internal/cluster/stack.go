@@ -22,6 +22,9 @@ type Stack struct {
 	Outcomes []Outcome
 	// Rollout belongs to the last outcome. It is nil once that is live.
 	Rollout *Rollout `json:",omitempty"`
+	// IsProtected means that the stack cannot be removed, and refuses changes that take something away from it. It needs
+	// [Level6].
+	IsProtected bool `json:",omitempty"`
 }
 
 func (*Stack) Kind() Kind                      { return KindStack }
@@ -88,6 +91,9 @@ type Outcome struct {
 	// Origin says who or what has made it, such as "anna", "commit 1a2b3c4", "tag shop:1" or "rollback to 3".
 	Origin   string   `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
+	// Inputs is kept only for the latest revision, and for the one that applies again if that is rolled back
+	// automatically. It is a hint of [Level6].
+	Inputs *Inputs `json:",omitempty"`
 
 	State RevisionState
 	// Reason says why it has failed or was superseded, and Service names the service at fault, if there is one.

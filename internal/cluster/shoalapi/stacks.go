@@ -23,12 +23,6 @@ const (
 // stores more than that ahead, by Docker's routes, which changes no service.
 const MaxSubmittedData = 256 << 10
 
-// The guards for data that a [Submission] can pass by name.
-const (
-	AllowEmptyValues = "empty-values" // a deployed variable becomes empty
-	AllowNewPaths    = "new-paths"    // a ./ mount with data gets another path, and with it an empty volume
-)
-
 // Submission is a whole stack. The swarm takes all of it or nothing.
 type Submission struct {
 	// PlannedOn is the number of the stack's latest revision when the plan was made, or 0 if it had none. If there is
@@ -52,9 +46,15 @@ type Submission struct {
 	RunsJobs bool `json:",omitempty"`
 	// TakesRejected lets a followed tag resolve to a digest that was rolled back.
 	TakesRejected bool `json:",omitempty"`
-	// Allow names the guards for data that only warn. With OnlyWarns all do.
+	// Allow names the [LossKinds] that only warn. With OnlyWarns all do, unless the stack is protected.
 	Allow     []string `json:",omitempty"`
 	OnlyWarns bool     `json:",omitempty"`
+	// ListsLosses makes a dry run return refused losses in [Submitted.Losses] instead of failing.
+	ListsLosses bool `json:",omitempty"`
+	// IsUnfinished marks a dry run before the builds and copies. Its tmpfs mounts may be placeholders for bind mounts.
+	IsUnfinished bool `json:",omitempty"`
+	// Inputs is nil if the client does not know them. The stack then keeps those of its last deploy.
+	Inputs *cluster.Inputs `json:",omitempty"`
 
 	// These are kept with the revision. Warnings are the client's own.
 	Files       []cluster.File  `json:",omitempty"`
@@ -82,6 +82,9 @@ type Rollback struct {
 	To int `json:",omitempty"`
 	// IsExact is for comparing, in a dry run: it also restores what a rotation has replaced, and awaited services.
 	IsExact bool `json:",omitempty"`
+	// Allow and ListsLosses are as in a [Submission].
+	Allow       []string `json:",omitempty"`
+	ListsLosses bool     `json:",omitempty"`
 }
 
 // Submitted describes an accepted [Submission] or [Rollback].
@@ -99,6 +102,8 @@ type Submitted struct {
 	Actions  []string `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
 	Stages   []Stage  `json:",omitempty"`
+	// Losses is what the change takes away. Warnings repeats the text of each, for clients that know no losses.
+	Losses []Loss `json:",omitempty"`
 	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
 	DetachWarnings []string `json:",omitempty"`
 }
@@ -116,6 +121,8 @@ type Stack struct {
 	TakesSubmissions bool
 	// SupportsSafeDeploys is false while the upgrade to [cluster.Level6] is unfinished; see [cluster.DeploysSafely].
 	SupportsSafeDeploys bool `json:",omitempty"`
+	// IsProtected is set by a [Protection].
+	IsProtected bool `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.

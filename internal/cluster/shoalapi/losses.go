@@ -1,0 +1,47 @@
+package shoalapi
+
+// PathStackProtection takes the POST of a [Protection].
+const PathStackProtection Pattern = Prefix + "/stacks/{id}/protection"
+
+// Protection says whether a stack refuses every [Loss] that a deploy does not allow, and its own removal.
+type Protection struct {
+	IsProtected bool
+}
+
+// The kinds of [Loss], which are the values of --allow.
+const (
+	AllowData         = "data"         // a path gets other data or none, or another stack writes to the same volume
+	AllowRoutes       = "routes"       // a route disappears, or would be shared
+	AllowInputs       = "inputs"       // an env file or a variable is missing, or a stored value is overridden
+	AllowSecrets      = "secrets"      // a secret of a service with a volume gets another value
+	AllowRestrictions = "restrictions" // a bind address, an IP allowlist, an egress list or a login gets wider
+	AllowOrigin       = "origin"       // the files come from another repository, or another folder of it
+
+	AllowEmptyValues = "empty-values" // the part of AllowInputs in which a variable loses its value
+	AllowNewPaths    = "new-paths"    // the part of AllowData in which a ./ mount or an unnamed volume is replaced
+)
+
+// LossKinds lists what a [Submission] or a [Rollback] can allow.
+var LossKinds = []string{
+	AllowData, AllowRoutes, AllowInputs, AllowSecrets, AllowRestrictions, AllowOrigin, AllowEmptyValues, AllowNewPaths,
+}
+
+// Loss is something that a change takes away from a stack.
+type Loss struct {
+	// Kind is the one of [LossKinds] that allows it, or "" if none does.
+	Kind string `json:",omitempty"`
+	// Text states the loss in one sentence, and Advice says how to avoid it. Neither quotes a secret.
+	Text    string
+	Advice  string `json:",omitempty"`
+	Verdict LossVerdict
+}
+
+// LossVerdict is what follows from a [Loss].
+type LossVerdict string
+
+// The values of [LossVerdict].
+const (
+	LossWarns   LossVerdict = "warning"  // it is allowed, or the stack asks no questions
+	LossAsks    LossVerdict = "question" // a client asks its user if it can, and otherwise warns
+	LossRefused LossVerdict = "refused"  // the change is refused unless it allows the kind
+)
