@@ -262,8 +262,8 @@ func (s BackupSettings) Due(state BackupState) time.Time {
 func CheckBackupPlaceName(name string) error {
 	valid, _ := regexp.MatchString(`^[a-zA-Z][\w.-]{0,63}$`, name)
 	if !valid || strings.EqualFold(name, noBackupPlace) {
-		return invalidArgument("invalid name %q of a backup place: use a letter, then up to 63 letters, digits "+
-			"and _.-, but not %q", name, noBackupPlace)
+		return invalidArgument("invalid name %q of a backup repository: use a letter, then up to 63 letters, "+
+			"digits and _.-, but not %q", name, noBackupPlace)
 	}
 	return nil
 }
@@ -276,12 +276,13 @@ func setBackup(s *VolumeSettings, value string) error {
 		return nil
 	}
 	if CheckBackupPlaceName(words[0]) != nil {
-		return errors.New("must begin with the name of a backup place, as in 'offsite 0 2 * * *'")
+		return errors.New("must begin with the name of a backup repository, as in 'offsite 0 2 * * *'")
 	}
 
 	schedule := cmp.Or(strings.Join(words[1:], " "), DefaultBackupSchedule)
 	if _, err := cron.Parse(schedule, ""); err != nil {
-		return fmt.Errorf("the place must be followed by a schedule, such as '0 2 * * *' or @hourly: %w", err)
+		return fmt.Errorf("the repository's name must be followed by a schedule, such as '0 2 * * *' or @hourly: %w",
+			err)
 	}
 
 	s.Backup.Place, s.Backup.Schedule = words[0], cron.Plain(schedule)

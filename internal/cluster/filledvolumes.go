@@ -12,7 +12,7 @@ import (
 // image's files into the volume. See ADR 79.
 const LabelFill = "shoal.fill"
 
-var fillFeature = Feature{"a volume that is filled from a folder", Level5}
+var fillFeature = Feature{"a volume that is seeded from a folder", Level5}
 
 // FilledFrom returns a mount's [LabelFill], or "".
 func FilledFrom(m mount.Mount) string {

@@ -58,8 +58,8 @@ func ParseGitURL(text string) (GitURL, error) {
 		return GitURL{}, invalid
 	}
 	if _, hasPassword := u.User.Password(); hasPassword || u.User != nil && !out.IsSSH {
-		return GitURL{}, invalidArgument("the Git URL has a login, which viewers could read: " +
-			"put USER:TOKEN into a secret, and give that with --secret")
+		return GitURL{}, invalidArgument("the Git URL contains credentials, which viewers could read: " +
+			"put USER:TOKEN into a secret, and name the secret with --secret")
 	}
 
 	out.Port = uint16(port)

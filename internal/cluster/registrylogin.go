@@ -112,7 +112,7 @@ func ParseLoginPrefix(text string) (string, error) {
 	case named.String() != prefix+"/a/b":
 		return "", invalidArgument("invalid prefix %q: begin with the registry, as in docker.io/%s", text, prefix)
 	case reference.Domain(named) == SwarmImageHost:
-		return "", invalidArgument("invalid prefix %q: the swarm's own images need no login", text)
+		return "", invalidArgument("invalid prefix %q: the swarm's own images need no credentials", text)
 	}
 
 	return prefix, nil

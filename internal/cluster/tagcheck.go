@@ -81,7 +81,8 @@ func TagCheckOf(spec *swarm.ServiceSpec) (*TagCheck, error) {
 
 	check.Tag, _ = SplitDigest(ImageOf(spec))
 	if check.Tag == "" {
-		return nil, invalidArgument("label %s: image %s has no tag to follow: name it by a tag, or remove the label",
+		return nil, invalidArgument(
+			"label %s: image %s has no tag to check for updates: name the image by a tag, or remove the label",
 			LabelImageCheck, ImageOf(spec))
 	}
 

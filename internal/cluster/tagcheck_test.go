@@ -42,8 +42,8 @@ func TestTagCheckOf(t *testing.T) {
 		{"db:17", "true", nil, "neither an interval"},
 		{"db:17", "1h", with(LabelImageAction, "tell"), "must be update or notify"},
 		{"db:17", "1h", asJob, "would run job web again"},
-		{"db@" + numberedDigest(1), "1h", nil, "has no tag to follow"},
-		{numberedDigest(1), "1h", nil, "has no tag to follow"},
+		{"db@" + numberedDigest(1), "1h", nil, "has no tag to check"},
+		{numberedDigest(1), "1h", nil, "has no tag to check"},
 	} {
 		spec := followingSpec(c.image, c.check)
 		if c.change != nil {

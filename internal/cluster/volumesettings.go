@@ -124,7 +124,7 @@ func (s *VolumeSettings) Apply(labels map[string]string) error {
 	}
 
 	if s.RecoverAfter > 0 && s.Copies == 0 {
-		return invalidArgument("%s needs a copy to recover from: set %s too", LabelRecoverAfter, LabelCopies)
+		return invalidArgument("%s needs a volume replica to recover from: set %s too", LabelRecoverAfter, LabelCopies)
 	}
 
 	return nil

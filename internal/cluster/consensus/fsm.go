@@ -55,7 +55,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
-		return nil, fmt.Errorf("the records need feature level %d, but this version of Shoal supports level %d",
+		return nil, fmt.Errorf("the cluster state needs feature level %d, but this version of Shoal supports level %d",
 			s.FeatureLevel(), cluster.Level)
 	}
 	return fsmSnapshot{snap}, nil

@@ -51,7 +51,7 @@ func (s *Snapshot) Backup(w io.Writer) error {
 		return err
 	}
 	if !bytes.Equal(restoredSum.Sum(nil), sum.Sum(nil)) {
-		return errors.New("the backup failed verification: the records read back differ from those written")
+		return errors.New("the backup failed verification: the cluster state read back differs from what was written")
 	}
 
 	_, err = w.Write(sum.Sum(nil))

@@ -29,7 +29,7 @@ func splitList(list string) ([]string, error) {
 
 	switch {
 	case len(entries) == 0: // an unset variable must not open anything
-		return nil, errors.New(`the list is empty: write "any" or "none" if you mean that`)
+		return nil, errors.New(`the IP allowlist is empty: write "any" or "none" if you mean that`)
 	case len(entries) > MaxEntries:
 		return nil, fmt.Errorf("%d entries are more than the limit of %d: use subnets", len(entries), MaxEntries)
 	}
