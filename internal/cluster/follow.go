@@ -37,8 +37,10 @@ type Follow struct {
 	Owner FollowOwner
 	// PreviewOf names the stack whose following has made this one, for a branch. It needs [Level5].
 	PreviewOf string `json:",omitempty"`
-	// Status is the state part.
+	// Status and Attempts are the state part.
 	Status FollowStatus
+	// Attempts lists the last deploys, oldest first. Unlike Status, it outlasts `stack sync`. It is a hint of [Level6].
+	Attempts []FollowAttempt `json:",omitempty"`
 }
 
 // FollowSpec holds the options of `stack follow`.
@@ -70,10 +72,33 @@ type FollowSpec struct {
 	// Previews is the pattern of the branches that get a preview; see [MatchesBranch]. WithData gives each a copy.
 	Previews string `json:",omitempty"`
 	WithData bool   `json:",omitempty"`
+
+	// ConfirmHostKey turns off trust on first use: an SSH server is not read until a user has given its HostKey.
+	ConfirmHostKey bool `json:",omitempty"`
+	// RequireVariables fails a commit that uses an unset variable without a default. Otherwise that is a warning.
+	RequireVariables bool `json:",omitempty"`
+
+	// Report is the API that gets commit statuses, and ReportSecret names the secret with its token.
+	Report       GitHostKind `json:",omitempty"`
+	ReportSecret string      `json:",omitempty"`
+	// ReportURL is the Git host's web address, if URL does not tell its port or its path. The host name is URL's.
+	ReportURL string `json:",omitempty"`
+}
+
+// Secrets returns the names of the secrets that the spec uses.
+func (s *FollowSpec) Secrets() []string {
+	names := []string{s.Secret, s.HookSecret, s.ReportSecret}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
 // Feature returns what the managers must know to follow by this spec.
 func (s *FollowSpec) Feature() Feature {
+	if s.Report != "" {
+		return Feature{Name: "reporting commit statuses", Level: Level6}
+	}
+	if s.ConfirmHostKey || s.RequireVariables {
+		return Feature{Name: "a Git deployment that waits for a host key or for variables", Level: Level6}
+	}
 	if s.Previews != "" {
 		return Feature{Name: "a preview", Level: Level5}
 	}
@@ -109,10 +134,14 @@ const (
 	FollowOnTrial    FollowState = "on trial" // its canaries wait for a user, or for longer than a deploy may take
 	FollowDeployed   FollowState = "deployed"
 	FollowFailed     FollowState = "failed"
+	// FollowSuperseded is only for a [FollowAttempt]: a new commit, a sync or a new leader came before its result.
+	FollowSuperseded FollowState = "superseded"
 )
 
 // Ended reports whether nothing more happens to the commit.
-func (s FollowState) Ended() bool { return s == FollowDeployed || s == FollowFailed }
+func (s FollowState) Ended() bool {
+	return s == FollowDeployed || s == FollowFailed || s == FollowSuperseded
+}
 
 // FollowResult is what has become of a commit.
 type FollowResult struct {
@@ -147,6 +176,16 @@ type FollowStatus struct {
 
 	// Skipped names the matching branches that have no preview, and the reason.
 	Skipped string `json:",omitempty"`
+
+	// OfferedHostKey is the fingerprint of an SSH server that is not trusted: its key is unconfirmed, or has changed.
+	// It is a hint of [Level6].
+	OfferedHostKey string `json:",omitempty"`
+	// AllowOnce lists, with commas, what `stack sync --allow` permits to the commit AllowCommit. If the user has named
+	// no commit, the leader fills in the first that it tries. Both are hints of [Level6].
+	AllowOnce   string `json:",omitempty"`
+	AllowCommit string `json:",omitempty"`
+	// ReportError says why the last commit status could not be posted.
+	ReportError string `json:",omitempty"`
 }
 
 // Source returns URL#REF, as `stack follow` takes it.
@@ -175,7 +214,7 @@ func (s *FollowSpec) Normalize(stack string) error {
 		return invalidArgument("--with-data is for previews: add --previews PATTERN")
 	case u.IsSSH && s.Secret == "":
 		return invalidArgument("SSH needs a key: give the secret that holds it with --secret, or use an https:// URL")
-	case u.IsSSH && s.CACert != "":
+	case u.IsSSH && s.CACert != "" && s.Report == "":
 		return invalidArgument("--ca is for https:// URLs: an SSH server is known by its --host-key")
 	case !u.IsSSH && s.HostKey != "":
 		return invalidArgument("--host-key is for SSH: an HTTPS server is known by its certificate, or its --ca")
@@ -185,6 +224,9 @@ func (s *FollowSpec) Normalize(stack string) error {
 		return invalidArgument("invalid CA certificate: give a PEM file of up to %d KB", maxFollowCA>>10)
 	}
 
+	if err := s.checkReport(); err != nil {
+		return err
+	}
 	return s.normalizeFiles()
 }
 
@@ -241,4 +283,9 @@ func (f *Follow) Key() string              { return f.ID }
 func (f *Follow) GetMeta() *swarm.Meta     { return &f.Meta }
 func (f *Follow) GetStateVersion() *uint64 { return &f.StateVersion }
 func (f *Follow) Clone() Object            { return deepCopy(f) }
-func (f *Follow) MergeState(from Object)   { f.Status = from.(*Follow).Status }
+
+// MergeState copies the state part of another version of the record.
+func (f *Follow) MergeState(from Object) {
+	f.Status = from.(*Follow).Status
+	f.Attempts = from.(*Follow).Attempts
+}

@@ -11,8 +11,13 @@ const (
 	// PathFollows returns a list of [Following].
 	PathFollows = Prefix + "/follows"
 	// PathFollow returns a [Following], takes a [cluster.FollowSpec] by POST, and can be deleted.
-	PathFollow     Pattern = Prefix + "/follows/{id}"
+	PathFollow Pattern = Prefix + "/follows/{id}"
+	// PathFollowSync takes an optional [FollowSync] by POST.
 	PathFollowSync Pattern = Prefix + "/follows/{id}/sync"
+	// PathFollowKey returns the stack's [DeployKey] by POST, and creates the key if there is none.
+	PathFollowKey Pattern = Prefix + "/follows/{id}/key"
+	// PathFollowLog returns the [FollowLog] of ?attempt=ID, or of the newest attempt, from the byte ?offset=N on.
+	PathFollowLog Pattern = Prefix + "/follows/{id}/log"
 
 	// PathHook is a stack's webhook on the team's listener.
 	PathHook Pattern = "/hooks/{id}"
@@ -31,6 +36,37 @@ type Following struct {
 	Hook string `json:",omitempty"`
 	// Output is set for one stack, and for its operators.
 	Output FollowOutput `json:"Output,omitzero"`
+	// Attempts lists the last deploys, oldest first. It is set for one stack.
+	Attempts []cluster.FollowAttempt `json:",omitempty"`
+	// DeployKey is the public half of Spec.Secret, if the swarm has created that key. It is set for one stack.
+	DeployKey string `json:",omitempty"`
+}
+
+// FollowSync holds the options of `stack sync`.
+type FollowSync struct {
+	// Allow names the kinds of loss that this one deploy may cause.
+	Allow []string `json:",omitempty"`
+	// Commit is the full ID of the commit that Allow is for. If it is empty, Allow is for the newest commit.
+	Commit string `json:",omitempty"`
+}
+
+// DeployKey is an SSH key that the swarm has created for a stack.
+type DeployKey struct {
+	// Secret names the stack's secret with the private half.
+	Secret string
+	// PublicKey is a line for authorized_keys, which is what Git hosts ask for.
+	PublicKey string
+}
+
+// FollowLog is a part of an attempt's log.
+type FollowLog struct {
+	Attempt string
+	// Offset counts the bytes before Text. It exceeds the requested offset if the start of a long log was dropped.
+	Offset int
+	Text   string
+	// Next is the offset for the next request, and IsRunning means that more text may come.
+	Next      int
+	IsRunning bool `json:",omitempty"`
 }
 
 // FollowOutput is the end of what the last deploy has printed. Only the leader that ran it has that.
@@ -93,6 +129,8 @@ type GitRemote struct {
 	IsShared bool `json:",omitempty"`
 	// Branches is the pattern of the other branches that a look lists.
 	Branches string `json:",omitempty"`
+	// NeedsHostKey refuses an SSH server while HostKey is empty.
+	NeedsHostKey bool `json:",omitempty"`
 }
 
 // GitDeploy asks for the deploy of a commit.
@@ -104,6 +142,8 @@ type GitDeploy struct {
 	Profiles []string `json:",omitempty"`
 	Build    bool     `json:",omitempty"`
 	Allow    []string `json:",omitempty"`
+	// RequireVariables is as in [cluster.FollowSpec].
+	RequireVariables bool `json:",omitempty"`
 	// Preview is set if Stack is one.
 	Preview *PreviewRequest `json:",omitempty"`
 }
@@ -125,6 +165,11 @@ type ChildReport struct {
 	Error     string `json:",omitempty"`
 	// IsTransient goes with an Error that is not the commit's fault, such as the loss of its builder.
 	IsTransient bool `json:",omitempty"`
+	// MissingVariables goes with Digest or Error, NeedsAllow with Error, and Address with Converged. See
+	// [cluster.FollowAttempt].
+	MissingVariables []string `json:",omitempty"`
+	NeedsAllow       []string `json:",omitempty"`
+	Address          string   `json:",omitempty"`
 }
 
 // GitHead is where a ref points, or why that is unknown.
@@ -133,6 +178,8 @@ type GitHead struct {
 	Commit  string `json:",omitempty"`
 	HostKey string `json:",omitempty"`
 	Error   string `json:",omitempty"`
+	// OfferedHostKey goes with the Error of an SSH server whose key is not trusted.
+	OfferedHostKey string `json:",omitempty"`
 	// Branches has all that match [GitRemote.Branches], unless there is an Error.
 	Branches []string `json:",omitempty"`
 	// RetryAfter is how long the server wants to be left alone.

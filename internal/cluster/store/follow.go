@@ -17,8 +17,8 @@ func (s *Snapshot) FollowObstacle(f *cluster.Follow, now time.Time) string {
 		return fmt.Sprintf("%s set it up and no longer has the role: repeat 'shoal stack follow'", f.Owner.Name)
 	}
 
-	for _, name := range []string{f.Spec.Secret, f.Spec.HookSecret} {
-		if name != "" && !s.MayFollowWith(name, f.ID, s.ownerHas(f, cluster.RoleAdmin, now)) {
+	for _, name := range f.Spec.Secrets() {
+		if !s.MayFollowWith(name, f.ID, s.ownerHas(f, cluster.RoleAdmin, now)) {
 			return fmt.Sprintf("secret %s is not the stack's: repeat 'shoal stack follow'", name)
 		}
 	}
