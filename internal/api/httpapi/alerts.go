@@ -42,22 +42,46 @@ type alertSilences interface {
 func (a *api) alertRoutes() []route {
 	b, with := a.Alerts, requireBackend(a.Alerts != nil, "alerts")
 	return []route{
-		get(shoalapi.PathAlerts, with(a.listAlerts)).showsDefaultFeatures(),
+		get(shoalapi.PathAlerts, with(a.listAlerts)).showsDefaultFeatures().
+			describe("listAlerts", "Lists the alerts").
+			query(boolParam("all", "Adds the cleared alerts")).
+			returns(cluster.AlertList{}),
 
-		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).showsDefaultFeatures(),
-		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader().previewable(),
-		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))).onLeader().previewable(),
-		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader().previewable(),
+		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).showsDefaultFeatures().
+			describe("listAlertRules", "Lists the alert rules").
+			returns([]cluster.AlertRuleStatus{}),
+		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader().previewable().
+			describe("createAlertRule", "Creates an alert rule").
+			takes(cluster.AlertRuleSpec{}).returns(shoalapi.Created{}),
+		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))).onLeader().previewable().
+			describe("updateAlertRule", "Replaces an alert rule's spec").
+			takes(cluster.AlertRuleSpec{}),
+		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader().previewable().
+			describe("removeAlertRule", "Removes your own rule, or resets a built-in rule"),
 
-		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).showsDefaultFeatures(),
-		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader().previewable(),
-		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader().previewable(),
-		post(shoalapi.PathReceiverTest, with(a.testReceiver)).onLeader().previewable(),
-		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader().previewable(),
+		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).showsDefaultFeatures().
+			describe("listReceivers", "Lists the receivers of alerts").
+			returns([]cluster.ReceiverStatus{}),
+		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader().previewable().
+			describe("createReceiver", "Creates a receiver").
+			takes(cluster.ReceiverSpec{}).returns(shoalapi.Created{}),
+		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader().previewable().
+			describe("updateReceiver", "Replaces a receiver's spec").
+			takes(cluster.ReceiverSpec{}),
+		post(shoalapi.PathReceiverTest, with(a.testReceiver)).onLeader().previewable().
+			describe("testReceiver", "Sends a test message. The result has `Response` or `Problem`").
+			returns(cluster.ReceiverTest{}),
+		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader().previewable().
+			describe("removeReceiver", "Removes a receiver"),
 
-		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).showsDefaultFeatures(),
-		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader().previewable(),
-		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))).onLeader().previewable(),
+		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).showsDefaultFeatures().
+			describe("listSilences", "Lists the silences").
+			returns([]cluster.Silence{}),
+		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader().previewable().
+			describe("createSilence", "Creates a silence").
+			takes(cluster.SilenceSpec{}).returns(shoalapi.Created{}),
+		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))).onLeader().previewable().
+			describe("removeSilence", "Ends a silence"),
 	}
 }
 

@@ -70,7 +70,7 @@ func (a *api) getArchive(c *call, path string) error {
 			return nil, err
 		}
 
-		c.w.Header().Set("Content-Type", "application/x-tar")
+		c.w.Header().Set("Content-Type", mediaTypeTar)
 		if !acceptsGzip(c.Header) {
 			return c.w, nil
 		}

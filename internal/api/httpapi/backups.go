@@ -33,14 +33,35 @@ func (a *api) backupRoutes() []route {
 	with := requireBackend(a.Backups != nil, "backup places")
 	const slow = PlaceTimeout + requestTimeout
 	return []route{
-		get(shoalapi.PathPlaces, with(a.listBackupPlaces)),
-		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader().previewable().withTimeout(slow),
-		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader().previewable().withTimeout(slow),
-		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader().previewable(),
+		get(shoalapi.PathPlaces, with(a.listBackupPlaces)).
+			describe("listBackupRepositories", "Lists the backup repositories").
+			returns([]cluster.BackupPlaceSpec{}),
+		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader().previewable().withTimeout(slow).
+			describe("createBackupRepository", "Adds a backup repository, if it can be opened").
+			takes(cluster.BackupPlaceRequest{}).returns(cluster.BackupPlaceResult{}),
+		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader().previewable().withTimeout(slow).
+			describe("updateBackupRepository", "Updates a backup repository, if it can be opened").
+			takes(cluster.BackupPlaceRequest{}).returns(cluster.BackupPlaceResult{}),
+		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader().previewable().
+			describe("removeBackupRepository", "Removes a backup repository from the swarm").
+			returns(struct{}{}),
 
-		get(shoalapi.PathPlaceBackups, with(a.listBackups)).withTimeout(slow),
-		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)).onThisNode(),
-		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode().previewable().withTimeout(slow),
+		get(shoalapi.PathPlaceBackups, with(a.listBackups)).withTimeout(slow).
+			describe("listBackups",
+				"Lists a repository's volume backups, the oldest first. A backup is listed if it matches either "+
+					"parameter. In a repository with over 500 snapshots, a match of `id` is returned alone, as "+
+					"`Unchecked`").
+			query(
+				textParam("id", "A prefix of the backup's ID"),
+				textParam("volume", "The volume's name"),
+			).
+			returns([]cluster.Backup{}),
+		post(shoalapi.PathPlacePassword, with(a.showBackupPassword)).onThisNode().
+			describe("getBackupPassword", "Returns a backup repository's password").
+			returns(shoalapi.PlacePassword{}),
+		post(shoalapi.PathPlaceSwarm, with(a.backUpSwarmToPlace)).onThisNode().previewable().withTimeout(slow).
+			describe("storeSwarmBackup", "Stores the cluster state in a backup repository").
+			returns(shoalapi.Created{}),
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/api/types"
 	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/jsonstream"
@@ -29,7 +30,18 @@ func (a *api) buildRoutes() []route {
 	forSwarm := requireBackend(a.Builder != nil && a.SwarmImages != nil, "builds")
 	return []route{
 		post("/build", with(a.buildImage)).onThisNode().upload(),
-		post(shoalapi.PathBuild, forSwarm(a.buildForSwarm)).onThisNode().upload(),
+		post(shoalapi.PathBuild, forSwarm(a.buildForSwarm)).onThisNode().upload().
+			describe("buildImage",
+				"Runs a [build with resource limits](../guides/builds.md#memory-cpu-and-disk-limits). The request "+
+					"and the response are [streams](api.md#builds)").
+			query(
+				textParam("stack", "The service's stack"),
+				textParam("service", "The service to build"),
+				listParam("base", "An image that the Dockerfile names"),
+			).
+			takesMedia("application/octet-stream").
+			returnsLines(types.MediaTypeJSON, shoalapi.BuildEvent{}).
+			worksOnAnyNode(),
 		post("/build/cancel", with(a.cancelBuild)).onThisNode(),
 		post("/build/prune", with(a.pruneBuilds)).onThisNode().noTimeout(),
 		post("/session", with(func(c *call) error {

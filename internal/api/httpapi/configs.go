@@ -15,8 +15,12 @@ func (a *api) configRoutes() []route {
 		get("/configs/{id}", a.withControl(a.inspectConfig)).previewable(),
 		del("/configs/{id}", a.withControl(a.removeConfig)).onLeader().previewable(),
 		post("/configs/{id}/update", a.withControl(a.updateConfig)).onLeader().previewable(),
-		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)).onLeader().previewable(),
-		get(shoalapi.PathConfigVersions, a.withControl(a.listConfigVersions)).previewable(),
+		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)).onLeader().previewable().
+			describe("rotateConfig", "Stores a new version of a config, and updates the services that use it").
+			takes(shoalapi.RotateRequest{}).returns(shoalapi.Rotation{}),
+		get(shoalapi.PathConfigVersions, a.withControl(a.listConfigVersions)).previewable().
+			describe("listConfigVersions", "Lists a config's versions, the newest first").
+			returns([]shoalapi.FileVersion{}),
 	}
 }
 

@@ -26,12 +26,22 @@ type Disasters interface {
 func (a *api) disasterRoutes() []route {
 	with := requireBackend(a.Disasters != nil, "backup places")
 	return []route{
-		get(shoalapi.PathBackupStatus, with(a.showBackupStatus)),
-		get(shoalapi.PathRestoreStatus, with(a.showRestoreStatus)),
+		get(shoalapi.PathBackupStatus, with(a.showBackupStatus)).
+			describe("getBackupStatus", "Returns what you would lose if all machines were lost").
+			returns(shoalapi.BackupStatus{}),
+		get(shoalapi.PathRestoreStatus, with(a.showRestoreStatus)).
+			describe("getRestoreStatus", "Returns the progress of a restore").
+			returns(shoalapi.RestoreStatus{}).worksOnAnyNode(),
 		post(shoalapi.PathRestorePlan, with(a.planRestore)).onThisNode().endsWithClient().previewable().
-			withTimeout(restorePlanTimeout),
+			withTimeout(restorePlanTimeout).
+			describe("planRestore", "Reads a backup repository, and plans the restore of a swarm").
+			takes(shoalapi.RestoreRequest{}).returns(cluster.RestorePlan{}).worksOnAnyNode(),
 		post(shoalapi.PathRestoreBegin, with(a.beginRestore)).onThisNode().endsWithClient().
-			withTimeout(imageBackupTimeout),
+			withTimeout(imageBackupTimeout).
+			describe("beginRestore",
+				"Starts the planned restore on a node that is not in a swarm. Makes the node the first manager, and "+
+					"returns warnings").
+			takes(shoalapi.RestoreRequest{}).returns([]string{}).worksOnAnyNode(),
 	}
 }
 

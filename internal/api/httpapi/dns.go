@@ -20,9 +20,15 @@ type DNS interface {
 func (a *api) dnsRoutes() []route {
 	with := requireBackend(a.DNS != nil, "DNS zones")
 	return []route{
-		get(shoalapi.PathDNS, with(a.inspectDNS)).onLeader(),
-		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader().previewable(),
-		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader().previewable(),
+		get(shoalapi.PathDNS, with(a.inspectDNS)).onLeader().
+			describe("getDNS", "Returns the DNS zones and names").
+			returns(cluster.DNSStatus{}),
+		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader().previewable().
+			describe("setDNSZone", "Adds a DNS zone, or replaces its settings").
+			takes(cluster.DNSZoneSpec{}),
+		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader().previewable().
+			describe("removeDNSZone", "Removes a DNS zone").
+			query(boolParam("force", "Removes the zone even if it has records of the swarm")),
 	}
 }
 

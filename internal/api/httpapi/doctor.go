@@ -31,10 +31,28 @@ type Doctor interface {
 
 func (a *api) doctorRoutes() []route {
 	return []route{
-		get(shoalapi.PathDoctor, a.examineHost),
+		get(shoalapi.PathDoctor, a.examineHost).
+			describe("checkHost", "Runs the [host checks](doctor.md) that only read").
+			query(
+				listParam("peer", "A `HOST` or `HOST:PORT` to probe"),
+				boolParam("firewall", "Runs only the firewall checks"),
+			).
+			returns(doctor.Report{}).worksOnAnyNode(),
 		// A POST, so that a proxy that lets a monitor only read keeps it from starting containers.
-		post(shoalapi.PathDoctor, a.examineHost).onThisNode().endsWithClient().withTimeout(trialsTimeout),
-		post(shoalapi.PathTunnels, a.checkTunnels).onThisNode().readOnly().endsWithClient(),
+		post(shoalapi.PathDoctor, a.examineHost).onThisNode().endsWithClient().withTimeout(trialsTimeout).
+			describe("testHost", "Runs the host checks, including [the active checks](doctor.md#active-checks)").
+			query(
+				listParam("peer", "A `HOST` or `HOST:PORT` to probe"),
+				boolParam("firewall", "Runs only the firewall checks"),
+			).
+			returns(doctor.Report{}).worksOnAnyNode(),
+		post(shoalapi.PathTunnels, a.checkTunnels).onThisNode().readOnly().endsWithClient().
+			describe("checkTunnels", "Tests [the tunnels](doctor.md) between pairs of nodes").
+			query(
+				listParam("node", "Selects nodes"),
+				boolParam("wireguard", "Tests the WireGuard interfaces instead"),
+			).
+			returns([]shoalapi.Tunnel{}),
 	}
 }
 

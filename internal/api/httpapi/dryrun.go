@@ -26,13 +26,23 @@ type DryRuns interface {
 func (a *api) dryRunRoutes() []route {
 	with := requireBackend(a.DryRuns != nil, "dry runs")
 	return []route{
-		post(shoalapi.PathDryRuns, with(a.openDryRun(DryRuns.Open))).onThisNode(),
-		post(shoalapi.PathNodeDryRuns, with(a.openDryRun(DryRuns.OpenOnNode))).onThisNode(),
-		get(shoalapi.PathDryRun, with(a.listDryRunChanges)),
+		post(shoalapi.PathDryRuns, with(a.openDryRun(DryRuns.Open))).onThisNode().
+			describe("openDryRun", "Opens a dry run").
+			returns(shoalapi.Created{}),
+		post(shoalapi.PathNodeDryRuns, with(a.openDryRun(DryRuns.OpenOnNode))).onThisNode().
+			describe("openNodeDryRun",
+				"Opens a dry run without cluster state, for `init`, `join`, `leave` and `restore`").
+			returns(shoalapi.Created{}).worksOnAnyNode(),
+		get(shoalapi.PathDryRun, with(a.listDryRunChanges)).
+			describe("listDryRunChanges", "Lists the objects that would change").
+			query(boolParam("readable", "Words the fields for people")).
+			returns([]shoalapi.DryRunChange{}),
 		del(shoalapi.PathDryRun, with(func(c *call) error {
 			a.DryRuns.End(c.Context(), c.pathParam)
 			return c.writeJSON(http.StatusOK, struct{}{})
-		})).onThisNode(),
+		})).onThisNode().
+			describe("discardDryRun", "Discards a dry run").
+			returns(struct{}{}),
 	}
 }
 

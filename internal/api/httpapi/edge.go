@@ -26,12 +26,23 @@ type Edge interface {
 func (a *api) edgeRoutes() []route {
 	with := requireBackend(a.Edge != nil, "edge routes")
 	return []route{
-		get(shoalapi.PathEdge, with(a.inspectEdge)).previewable(),
-		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader().previewable(),
-		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable(),
-		get(shoalapi.PathEdgeCertificates, with(a.listEdgeCertificates)).previewable(),
-		post(shoalapi.PathEdgeCertificate, with(a.addEdgeCertificate)).onLeader().previewable(),
-		del(shoalapi.PathEdgeCertificate, with(a.removeEdgeCertificate)).onLeader().previewable(),
+		get(shoalapi.PathEdge, with(a.inspectEdge)).previewable().
+			describe("getEdge", "Returns the settings, routes and certificates of the edge, Shoal's reverse proxy").
+			query(boolParam("check", "Also asks the nodes")).
+			returns(cluster.EdgeStatus{}),
+		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader().previewable().
+			describe("enableEdge", "Enables the edge, or replaces its settings").
+			takes(cluster.EdgeSpec{}),
+		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable().
+			describe("disableEdge", "Disables the edge"),
+		get(shoalapi.PathEdgeCertificates, with(a.listEdgeCertificates)).previewable().
+			describe("listCertificates", "Lists the custom certificates").
+			returns([]shoalapi.EdgeCertificate{}),
+		post(shoalapi.PathEdgeCertificate, with(a.addEdgeCertificate)).onLeader().previewable().
+			describe("addCertificate", "Serves the certificate in the secret with this name").
+			returns(shoalapi.EdgeCertificate{}),
+		del(shoalapi.PathEdgeCertificate, with(a.removeEdgeCertificate)).onLeader().previewable().
+			describe("removeCertificate", "Stops serving a custom certificate"),
 	}
 }
 

@@ -21,11 +21,19 @@ type Follows interface {
 func (a *api) followRoutes() []route {
 	with := requireBackend(a.Follows != nil, "following Git")
 	return []route{
-		get(shoalapi.PathFollows, with(a.listFollows)).previewable(),
-		get(shoalapi.PathFollow, with(a.inspectFollow)).onLeader(), // which has the deploy's output
-		post(shoalapi.PathFollow, with(a.follow)).onLeader().previewable(),
-		post(shoalapi.PathFollowSync, with(a.syncFollow)).onLeader().previewable(),
-		del(shoalapi.PathFollow, with(a.unfollow)).onLeader().previewable(),
+		get(shoalapi.PathFollows, with(a.listFollows)).previewable().
+			describe("listGitDeployments", "Lists the stacks that are deployed from Git").
+			returns([]shoalapi.Following{}),
+		get(shoalapi.PathFollow, with(a.inspectFollow)).onLeader(). // which has the deploy's output
+										describe("getGitDeployment", "Returns a stack's Git deployment, with the end of its last deploy's output").
+										returns(shoalapi.Following{}),
+		post(shoalapi.PathFollow, with(a.follow)).onLeader().previewable().
+			describe("setGitDeployment", "Starts deploying a stack from a repository, or replaces the options").
+			takes(cluster.FollowSpec{}),
+		post(shoalapi.PathFollowSync, with(a.syncFollow)).onLeader().previewable().
+			describe("syncGitDeployment", "Deploys the newest commit, even if it was tried before"),
+		del(shoalapi.PathFollow, with(a.unfollow)).onLeader().previewable().
+			describe("removeGitDeployment", "Stops deploying from Git, and leaves the services running"),
 	}
 }
 

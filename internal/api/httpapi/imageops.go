@@ -138,7 +138,7 @@ func (a *api) saveImage(c *call) error {
 		return err
 	}
 
-	c.w.Header().Set("Content-Type", "application/x-tar")
+	c.w.Header().Set("Content-Type", mediaTypeTar)
 	return a.Images.Save(c.Context(), all, want, c.w)
 }
 

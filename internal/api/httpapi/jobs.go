@@ -23,9 +23,15 @@ type Jobs interface {
 func (a *api) jobRoutes() []route {
 	with := requireBackend(a.Jobs != nil, "schedules")
 	return []route{
-		get(shoalapi.PathSchedules, with(a.listSchedules)),
-		get(shoalapi.PathServiceSchedule, with(a.inspectSchedule)),
-		post(shoalapi.PathServiceRun, with(a.runService)).onLeader().previewable(),
+		get(shoalapi.PathSchedules, with(a.listSchedules)).
+			describe("listSchedules", "Lists the scheduled jobs").
+			returns([]shoalapi.JobSchedule{}),
+		get(shoalapi.PathServiceSchedule, with(a.inspectSchedule)).
+			describe("getSchedule", "Returns a job's schedule and recent runs").
+			returns(shoalapi.JobSchedule{}),
+		post(shoalapi.PathServiceRun, with(a.runService)).onLeader().previewable().
+			describe("runJob", "Runs a job now").
+			returns(shoalapi.RunStarted{}),
 	}
 }
 

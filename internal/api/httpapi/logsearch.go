@@ -24,8 +24,19 @@ type LogSearch interface {
 func (a *api) logSearchRoutes() []route {
 	with := requireBackend(a.LogSearch != nil, "log search")
 	return []route{
-		get(shoalapi.PathLogs, with(a.searchLogs)).noTimeout(),
-		del(shoalapi.PathLogs, with(a.forgetLogs)).onThisNode().previewable(),
+		get(shoalapi.PathLogs, with(a.searchLogs)).noTimeout().
+			describe("searchLogs", "[Searches the logs](log-search.md#api) of all nodes").
+			query(
+				listParam("query", "A part of the search query"),
+				intParam("limit", "The maximum number of lines"),
+				textParam("before", "The previous page's `Before`"),
+				boolParam("follow", "Continues with new lines"),
+			).
+			returnsLines(types.MediaTypeNDJSON, logquery.Message{}),
+		del(shoalapi.PathLogs, with(a.forgetLogs)).onThisNode().previewable().
+			describe("deleteLogs", "Deletes stored logs").
+			query(listParam("query", "Selects the logs").required()).
+			returns(logquery.Forgotten{}),
 	}
 }
 

@@ -53,17 +53,45 @@ type RestoreRequest struct {
 func (a *api) maintenanceRoutes() []route {
 	with := requireBackend(a.Maintenance != nil, "swarms")
 	return []route{
-		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)),
-		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)),
-		get(shoalapi.PathPorts, with(a.listPorts)),
-		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().previewable().noTimeout(),
-		post(shoalapi.PathBackupImages, with(a.backupImages)).onThisNode().readOnly().withTimeout(imageBackupTimeout),
-		post(shoalapi.PathPlaceImages, with(a.backupImagesTo)).onThisNode().withTimeout(imageBackupTimeout),
-		get(shoalapi.PathSwarmBackup, refuseBackupByGet),
+		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)).
+			describe("getSwarmHealth", "Asks all managers for the swarm's health. Works without a quorum").
+			returns(shoalapi.SwarmHealth{}),
+		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)).
+			describe("checkNetworks", "Compares the networks with each node's kernel").
+			query(textParam("network", "Selects one network")).
+			returns(shoalapi.NetworkCheck{}),
+		get(shoalapi.PathPorts, with(a.listPorts)).
+			describe("listPorts", "Lists the open ports of all nodes, their IP allowlists and the dropped packets").
+			returns(shoalapi.Ports{}),
+		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().previewable().noTimeout().
+			describe("backUpSwarm", "Returns a backup of the cluster state, with keys and secrets unencrypted").
+			returnsMedia(shoalapi.MediaTypeBackup),
+		post(shoalapi.PathBackupImages, with(a.backupImages)).onThisNode().readOnly().withTimeout(imageBackupTimeout).
+			describe("backUpImages", "Returns an archive with the images of current specs that only the swarm has").
+			returnsMedia(mediaTypeTar),
+		post(shoalapi.PathPlaceImages, with(a.backupImagesTo)).onThisNode().withTimeout(imageBackupTimeout).
+			describe("storeImageBackup", "Stores the archive of `/swarm/backup/images` in a backup repository").
+			returns(shoalapi.Created{}),
+		get(shoalapi.PathSwarmBackup, refuseBackupByGet).
+			describe("refuseBackupByGet",
+				"Tells an old client to use POST. Always responds with 405, because read-only proxies of the socket "+
+					"let every GET pass").
+			worksOnAnyNode().internal(),
 		post(shoalapi.PathSwarmAddress, with(a.readdress)).onThisNode().previewable().
-			withTimeout(membershipTimeout),
+			withTimeout(membershipTimeout).
+			describe("changeManagerAddress", "Changes this manager's address").
+			query(textParam("advertise", "The new address").required()),
 		post(shoalapi.PathSwarmRestore, with(a.restoreSwarm)).onThisNode().previewable().
-			withTimeout(membershipTimeout),
+			withTimeout(membershipTimeout).
+			describe("restoreSwarm",
+				"Restores a backup on a node that is not in a swarm. Makes the node the only manager, and returns "+
+					"its ID").
+			query(
+				textParam("advertise", "The address at which other nodes reach this node"),
+				textParam("listen", "The address on which the node listens"),
+				textParam("datapath", "The address for traffic between containers"),
+			).
+			takesMedia(shoalapi.MediaTypeBackup).returns("").worksOnAnyNode(),
 	}
 }
 
@@ -111,7 +139,7 @@ func (a *api) backupSwarm(c *call) error {
 }
 
 func (a *api) backupImages(c *call) error {
-	c.w.Header().Set("Content-Type", "application/x-tar")
+	c.w.Header().Set("Content-Type", mediaTypeTar)
 	return a.Maintenance.BackupImages(c.Context(), c.w)
 }
 

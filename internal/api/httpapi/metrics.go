@@ -23,8 +23,23 @@ type Metrics interface {
 func (a *api) metricsRoutes() []route {
 	with := requireBackend(a.Metrics != nil, "metrics")
 	return []route{
-		get(shoalapi.PathMetrics, with(a.queryMetrics)),
-		get(shoalapi.PathRequests, with(a.listRequests)),
+		get(shoalapi.PathMetrics, with(a.queryMetrics)).
+			describe("getMetrics", "Returns [past resource usage](metrics.md#api)").
+			query(
+				textParam("of", "`services` (the default), `nodes`, `canaries` or `tasks`"),
+				textParam("name", "Selects an object by name or ID"),
+				listParam("measure", "Selects metrics"),
+				textParam("since", "The start, as a Unix time, an RFC 3339 time or a duration before now"),
+				textParam("until", "The end, in the same formats"),
+				textParam("step", "The minimum duration of a data point"),
+				intParam("points", "The maximum number of data points"),
+			).
+			returns(usage.Result{}),
+		get(shoalapi.PathRequests, with(a.listRequests)).
+			describe("getRequests",
+				"Returns [the last minute's requests](metrics.md#current-requests) by service and version").
+			query(textParam("service", "Selects one service")).
+			returns(shoalapi.Requests{}),
 	}
 }
 

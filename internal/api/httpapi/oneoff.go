@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/moby/moby/api/types"
+
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/tunnel"
 )
@@ -28,12 +30,29 @@ type OneOff interface {
 func (a *api) oneOffRoutes() []route {
 	with := requireBackend(a.OneOff != nil, "one-off commands")
 	return []route{
-		post(shoalapi.PathServiceCommands, with(a.startCommand)).onLeader(),
-		del(shoalapi.PathCommand, with(a.stopCommand)).onLeader(),
-		post(shoalapi.PathCommandKeep, with(a.keepCommand)).onThisNode(),
-		post(shoalapi.PathTaskForward, with(a.allowForward)).onLeader(),
-		post(shoalapi.PathTaskDebug, with(a.allowDebug)).onLeader(),
-		post(shoalapi.PathContainerTunnel, with(a.withContainers(a.serveTunnel))).onThisNode().noTimeout(),
+		post(shoalapi.PathServiceCommands, with(a.startCommand)).onLeader().
+			describe("startCommand",
+				"Creates the task of a [one-off command](../guides/one-off.md). Attach to its container when the "+
+					"task is ready").
+			takes(shoalapi.Command{}).returns(shoalapi.CommandStarted{}),
+		del(shoalapi.PathCommand, with(a.stopCommand)).onLeader().
+			describe("stopCommand", "Stops a task's one-off command"),
+		post(shoalapi.PathCommandKeep, with(a.keepCommand)).onThisNode().
+			describe("keepCommand", "Keeps a task's one-off command for another 30 s. Send this to the task's node").
+			query(boolParam("attached", "Lets the command start")).
+			worksOnAnyNode(),
+		post(shoalapi.PathTaskForward, with(a.allowForward)).onLeader().
+			describe("authorizeTunnel", "Authorizes and audits a tunnel that a manager relays").
+			query(intParam("port", "The task's port").required()).
+			internal(),
+		post(shoalapi.PathTaskDebug, with(a.allowDebug)).onLeader().
+			describe("authorizeDebug", "Authorizes and audits a `debug` container").
+			query(textParam("image", "The container's image").required()).
+			internal(),
+		post(shoalapi.PathContainerTunnel, with(a.withContainers(a.serveTunnel))).onThisNode().noTimeout().
+			describe("openTunnel", "Turns the connection into a tunnel to a container, for `port-forward`").
+			query(intParam("port", "The container's port").required()).
+			returnsMedia(types.MediaTypeRawStream).worksOnAnyNode().internal(),
 	}
 }
 

@@ -17,9 +17,16 @@ type Policies interface {
 func (a *api) policyRoutes() []route {
 	with := requireBackend(a.Policies != nil, "policies")
 	return []route{
-		get(shoalapi.PathPolicies, with(a.listPolicies)).previewable(),
-		post(shoalapi.PathPolicies, with(a.putPolicy)).onLeader().previewable(),
-		del(shoalapi.PathPolicies, with(a.removePolicy)).onLeader().previewable(),
+		get(shoalapi.PathPolicies, with(a.listPolicies)).previewable().
+			describe("listPolicies", "Lists the [policies](../guides/policies.md), with their current usage").
+			returns([]shoalapi.Policy{}),
+		post(shoalapi.PathPolicies, with(a.putPolicy)).onLeader().previewable().
+			describe("setPolicy", "Adds or replaces a policy").
+			takes(shoalapi.PolicyRequest{}).returns(struct{}{}),
+		del(shoalapi.PathPolicies, with(a.removePolicy)).onLeader().previewable().
+			describe("removePolicy", "Removes a policy").
+			query(textParam("stacks", "The policy's pattern of stack names").required()).
+			returns(struct{}{}),
 	}
 }
 

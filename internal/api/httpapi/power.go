@@ -18,8 +18,15 @@ type Power interface {
 func (a *api) powerRoutes() []route {
 	with := requireBackend(a.Power != nil, "reboots")
 	return []route{
-		get(shoalapi.PathBoot, with(a.inspectBoot)),
-		post(shoalapi.PathReboot, with(a.reboot)).onThisNode(),
+		get(shoalapi.PathBoot, with(a.inspectBoot)).
+			describe("getBoot", "Returns the machine's boot ID, and what would prevent a reboot").
+			returns(shoalapi.Boot{}).worksOnAnyNode(),
+		post(shoalapi.PathReboot, with(a.reboot)).onThisNode().
+			describe("reboot", "Reboots the machine").
+			query(
+				textParam("boot", "The current boot ID, so that a repeated request does not reboot twice").required(),
+			).
+			worksOnAnyNode(),
 	}
 }
 

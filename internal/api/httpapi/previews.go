@@ -23,13 +23,27 @@ type Previews interface {
 func (a *api) previewRoutes() []route {
 	with := requireBackend(a.Stacks != nil, "previews")
 	return []route{
-		get(shoalapi.PathPreviewRules, with(a.inspectPreviewRules)).previewable(),
-		post(shoalapi.PathPreviewRules, with(a.setPreviewRules)).onLeader().previewable(),
-		del(shoalapi.PathPreviewRules, with(a.removePreviewRules)).onLeader().previewable(),
-		get(shoalapi.PathPreviews, with(a.listPreviews)).previewable(),
-		post(shoalapi.PathPreviews, with(a.openPreview)).onLeader().previewable(),
-		get(shoalapi.PathPreview, with(a.inspectPreview)).previewable(),
-		del(shoalapi.PathPreview, with(a.endPreview)).onLeader().previewable(),
+		get(shoalapi.PathPreviewRules, with(a.inspectPreviewRules)).previewable().
+			describe("getPreviewSettings", "Returns the settings for a stack's [previews](../guides/previews.md)").
+			returns(cluster.PreviewSpec{}),
+		post(shoalapi.PathPreviewRules, with(a.setPreviewRules)).onLeader().previewable().
+			describe("setPreviewSettings", "Replaces the settings for a stack's previews").
+			takes(cluster.PreviewSpec{}).returns(struct{}{}),
+		del(shoalapi.PathPreviewRules, with(a.removePreviewRules)).onLeader().previewable().
+			describe("removePreviewSettings", "Removes a stack's previews and their settings").
+			returns(struct{}{}),
+		get(shoalapi.PathPreviews, with(a.listPreviews)).previewable().
+			describe("listPreviews", "Lists the previews").
+			returns([]shoalapi.Preview{}),
+		post(shoalapi.PathPreviews, with(a.openPreview)).onLeader().previewable().
+			describe("openPreview", "Creates or renews a preview").
+			takes(shoalapi.PreviewRequest{}).returns(shoalapi.Preview{}),
+		get(shoalapi.PathPreview, with(a.inspectPreview)).previewable().
+			describe("getPreview", "Returns a preview by the name of its own stack").
+			returns(shoalapi.Preview{}),
+		del(shoalapi.PathPreview, with(a.endPreview)).onLeader().previewable().
+			describe("removePreview", "Removes a preview").
+			returns(struct{}{}),
 	}
 }
 

@@ -27,9 +27,19 @@ type Logins interface {
 func (a *api) registryLoginRoutes() []route {
 	with := requireBackend(a.Logins != nil, "registry logins")
 	return []route{
-		get(shoalapi.PathRegistryLogins, with(a.listRegistryLogins)),
-		post(shoalapi.PathRegistryLogins, with(a.putRegistryLogin)).onLeader().previewable(),
-		del(shoalapi.PathRegistryLogins, with(a.removeRegistryLogin)).onLeader().previewable(),
+		get(shoalapi.PathRegistryLogins, with(a.listRegistryLogins)).
+			describe("listRegistryCredentials", "Lists the registry credentials, without their passwords").
+			returns([]shoalapi.RegistryLogin{}),
+		post(shoalapi.PathRegistryLogins, with(a.putRegistryLogin)).onLeader().previewable().
+			describe("setRegistryCredentials", "Adds or replaces credentials, if the registry accepts them").
+			takes(shoalapi.RegistryLoginRequest{}).returns(struct{}{}),
+		del(shoalapi.PathRegistryLogins, with(a.removeRegistryLogin)).onLeader().previewable().
+			describe("removeRegistryCredentials", "Removes credentials, and returns their entry").
+			query(
+				textParam("prefix", "The registry or image prefix of the credentials").required(),
+				textParam("stack", "The stack to which the credentials are limited"),
+			).
+			returns(shoalapi.RegistryLogin{}),
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 //	get("/services", a.listServices).previewable()
 //	post("/services/create", a.createService).onLeader().previewable()
 //	post("/images/load", a.loadImage).onThisNode().upload()
+//
+// A route that Shoal adds to Docker's ends with its description; see describe.go.
 type route struct {
 	method   string
 	pattern  string
@@ -22,6 +24,7 @@ type route struct {
 	// outlivesClient means that the handler's context is not canceled when the client disconnects.
 	outlivesClient bool
 	needs          Needs
+	operation      Operation
 }
 
 // Needs is what a route asks of the handlers that the daemon puts in front of this package's.

@@ -25,10 +25,19 @@ type Scheduler interface {
 func (a *api) schedulerRoutes() []route {
 	with := requireBackend(a.Scheduler != nil, "services")
 	return []route{
-		get(shoalapi.PathServiceExplain, with(a.explainService)),
-		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader().previewable(),
-		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)).onLeader(),
-		get(shoalapi.PathServiceCanary, with(a.inspectCanaries)).onLeader(),
+		get(shoalapi.PathServiceExplain, with(a.explainService)).
+			describe("explainService",
+				"Returns a service's diagnosis. Says where the next task would go, and why tasks wait or fail").
+			returns(cluster.Explanation{}),
+		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader().previewable().
+			describe("rebalanceService", "Starts to spread a service's tasks evenly"),
+		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)).onLeader().
+			describe("getAutoscaling", "Returns the autoscaler's targets and decisions").
+			returns(shoalapi.ServiceScale{}),
+		get(shoalapi.PathServiceCanary, with(a.inspectCanaries)).onLeader().
+			describe("getCanaryProgress",
+				"Returns the canaries' counts and time, or `null` without an update that has canaries").
+			returns(&cluster.CanaryProgress{}),
 	}
 }
 

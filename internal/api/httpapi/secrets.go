@@ -15,8 +15,12 @@ func (a *api) secretRoutes() []route {
 		get("/secrets/{id}", a.withControl(a.inspectSecret)).previewable(),
 		del("/secrets/{id}", a.withControl(a.removeSecret)).onLeader().previewable(),
 		post("/secrets/{id}/update", a.withControl(a.updateSecret)).onLeader().previewable(),
-		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)).onLeader().previewable(),
-		get(shoalapi.PathSecretVersions, a.withControl(a.listSecretVersions)).previewable(),
+		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)).onLeader().previewable().
+			describe("rotateSecret", "Stores a new version of a secret, and updates the services that use it").
+			takes(shoalapi.RotateRequest{}).returns(shoalapi.Rotation{}),
+		get(shoalapi.PathSecretVersions, a.withControl(a.listSecretVersions)).previewable().
+			describe("listSecretVersions", "Lists a secret's versions, the newest first").
+			returns([]shoalapi.FileVersion{}),
 	}
 }
 

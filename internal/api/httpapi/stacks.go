@@ -19,9 +19,18 @@ type Stacks interface {
 func (a *api) stackRoutes() []route {
 	with := requireBackend(a.Stacks != nil, "stacks")
 	return []route{
-		get(shoalapi.PathStack, with(a.inspectStack)).previewable(),
-		post(shoalapi.PathStackRevisions, with(a.submitStack)).onLeader().previewable(),
-		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable(),
+		get(shoalapi.PathStack, with(a.inspectStack)).previewable().
+			describe("getStack",
+				"Returns a stack's revisions with their outcomes, its stages and its services. Each service has its "+
+					"state, `IsDown`, and its diagnosis in `Findings`").
+			query(boolParam("brief", "Skips the content of the revisions")).
+			returns(shoalapi.Stack{}),
+		post(shoalapi.PathStackRevisions, with(a.submitStack)).onLeader().previewable().
+			describe("submitRevision", "Accepts or refuses a revision as a whole, and begins its rollout").
+			takes(shoalapi.Submission{}).returns(shoalapi.Submitted{}),
+		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable().
+			describe("rollBackStack", "Deploys an earlier revision").
+			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
 	}
 }
 

@@ -32,11 +32,32 @@ type SwarmImages interface {
 func (a *api) swarmImageRoutes() []route {
 	with := requireBackend(a.SwarmImages != nil, "the swarm's images")
 	return []route{
-		get(shoalapi.PathImages, with(a.listSwarmImages)).previewable(),
-		post(shoalapi.PathImages, with(a.addSwarmImage)).onLeader().previewable(),
-		get(shoalapi.PathBuilders, with(a.listBuilders)).previewable(),
-		post(shoalapi.PathBuilderUse, with(a.allowBuilder)).onLeader(),
-		post(shoalapi.PathFiles, with(a.importFiles)).onThisNode().upload(),
+		get(shoalapi.PathImages, with(a.listSwarmImages)).previewable().
+			describe("listImages", "Lists the swarm's images, with their copies and users").
+			query(textParam("stack", "Selects the images of one stack")).
+			returns([]shoalapi.SwarmImage{}),
+		post(shoalapi.PathImages, with(a.addSwarmImage)).onLeader().previewable().
+			describe("addImage", "Adds an image whose parts are on nodes to the swarm's images").
+			takes(shoalapi.AddImage{}).returns(shoalapi.SwarmImage{}),
+		get(shoalapi.PathBuilders, with(a.listBuilders)).previewable().
+			describe("listBuilders",
+				"Returns the platforms that a service needs, and the nodes that may build its image").
+			query(
+				textParam("stack", "The service's stack"),
+				listParam("constraint", "A placement constraint of the service"),
+			).
+			returns(shoalapi.Builders{}),
+		post(shoalapi.PathBuilderUse, with(a.allowBuilder)).onLeader().
+			describe("authorizeBuild", "Authorizes and audits a build on a node").
+			query(
+				textParam("stack", "The service's stack"),
+				textParam("service", "The service to build"),
+			).
+			internal(),
+		post(shoalapi.PathFiles, with(a.importFiles)).onThisNode().upload().
+			describe("importFiles", "Turns a tar archive of up to 1 GiB into an image without a name or platform").
+			query(textParam("stack", "The stack that will use the files")).
+			takesMedia(mediaTypeTar).returns(shoalapi.AddImagePart{}).worksOnAnyNode(),
 	}
 }
 

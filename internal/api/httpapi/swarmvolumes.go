@@ -36,15 +36,36 @@ type VolumeMoves interface {
 func (a *api) swarmVolumeRoutes() []route {
 	with := requireBackend(a.Homes != nil, "the swarm's volumes")
 	return []route{
-		get(shoalapi.PathVolumes, with(a.listSwarmVolumes)),
-		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader().previewable(),
-		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))).onLeader().previewable(),
-		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader().previewable(),
-		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader().previewable(),
-		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader().previewable(),
-		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))).onLeader().previewable(),
-		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))).onLeader().previewable(),
-		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)).onLeader().previewable(),
+		get(shoalapi.PathVolumes, with(a.listSwarmVolumes)).
+			describe("listVolumes", "Lists the swarm's volumes").
+			query(textParam("volume", "Selects one volume")).
+			returns([]cluster.VolumeStatus{}),
+		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader().previewable().
+			describe("updateVolume", "Changes a volume's `Settings`").
+			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))).onLeader().previewable().
+			describe("adoptVolume",
+				"Makes the swarm track a volume that exists on `Node`. `Slots`, such as `[\"db.2\"]`, names the "+
+					"replicas whose data it is").
+			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader().previewable().
+			describe("forgetVolume", "Makes the swarm forget where a volume's data is").
+			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader().previewable().
+			describe("cancelVolumeMove", "Cancels a volume's move").
+			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader().previewable().
+			describe("moveVolume", "Starts to move a volume to `Node`").
+			takes(cluster.VolumeRequest{}).returns(shoalapi.MoveStarted{}),
+		post(shoalapi.PathVolumeRecover, with(a.beginMove(SwarmVolumes.RecoverVolume))).onLeader().previewable().
+			describe("recoverVolume", "Starts a recovery from a volume replica").
+			takes(cluster.VolumeRequest{}).returns(shoalapi.MoveStarted{}),
+		post(shoalapi.PathVolumeRestore, with(a.beginMove(SwarmVolumes.RestoreVolume))).onLeader().previewable().
+			describe("restoreVolume", "Starts to restore a volume from `Backup`").
+			takes(cluster.VolumeRequest{}).returns(shoalapi.MoveStarted{}),
+		post(shoalapi.PathVolumeBackup, with(a.backUpVolume)).onLeader().previewable().
+			describe("backUpVolume", "Asks for a backup of a volume").
+			takes(cluster.VolumeRequest{}).returns(shoalapi.BackupRequested{}),
 	}
 }
 

@@ -44,19 +44,53 @@ type teamSessions interface {
 func (a *api) teamRoutes() []route {
 	with := requireBackend(a.Team != nil, "team routes")
 	return []route{
-		get(shoalapi.PathTeam, with(a.inspectTeam)).previewable(),
-		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))).onLeader().previewable(),
-		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader().previewable(),
-		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader().previewable(),
-		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))).onLeader().previewable(),
-		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))).onLeader().previewable(),
-		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))).onLeader().previewable(),
-		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))).onLeader().previewable(),
-		get(shoalapi.PathTokens, with(a.listTokens)).previewable(),
-		post(shoalapi.PathTokens, with(changeTeam(a, Team.CreateToken))).onLeader().previewable(),
-		del(shoalapi.PathToken, with(a.removeToken)).onLeader().previewable(),
-		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader(),
-		get(shoalapi.PathActivity, with(a.listActivity)).showsDefaultFeatures(),
+		get(shoalapi.PathTeam, with(a.inspectTeam)).previewable().
+			describe("getTeam", "Returns the console's settings, accounts, addresses and CA").
+			query(boolParam("check", "Also asks each manager whether it serves the console")).
+			returns(cluster.Team{}),
+		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))).onLeader().previewable().
+			describe("serveConsole", "Serves the console and the remote API").
+			takes(cluster.ConsoleSpec{}),
+		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader().previewable().
+			describe("stopConsole", "Stops serving the console, and removes the tokens"),
+		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader().previewable().
+			describe("createUser", "Creates a user with an invitation").
+			takes(cluster.AccountRequest{}),
+		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))).onLeader().previewable().
+			describe("resetUser", "Replaces a user's password and sessions with an invitation").
+			takes(cluster.AccountRequest{}),
+		post(shoalapi.PathTeamGrant, with(changeTeam(a, Team.GrantRoles))).onLeader().previewable().
+			describe("grantRoles",
+				"Replaces the roles of a user, group, mail address or pipeline. `CI` replaces a pipeline's issuer "+
+					"and claims").
+			takes(cluster.AccountRequest{}),
+		post(shoalapi.PathTeamRemove, with(changeTeam(a, Team.RemoveAccount))).onLeader().previewable().
+			describe("removeAccount", "Takes away an account's roles, and ends its sessions").
+			takes(cluster.AccountRequest{}),
+		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))).onLeader().previewable().
+			describe("endSessions", "Ends an account's sessions").
+			takes(cluster.AccountRequest{}),
+		get(shoalapi.PathTokens, with(a.listTokens)).previewable().
+			describe("listTokens", "Lists [the API tokens](../guides/tokens.md)").
+			returns([]cluster.TokenStatus{}),
+		post(shoalapi.PathTokens, with(changeTeam(a, Team.CreateToken))).onLeader().previewable().
+			describe("createToken", "Creates an API token. The request has only the digest of the token's secret").
+			takes(cluster.TokenRequest{}),
+		del(shoalapi.PathToken, with(a.removeToken)).onLeader().previewable().
+			describe("removeToken", "Removes the API token with this name"),
+		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader().
+			describe("authorizeShell", "Authorizes and audits a shell in a task, without opening the shell").
+			internal(),
+		get(shoalapi.PathActivity, with(a.listActivity)).showsDefaultFeatures().
+			describe("listAuditEntries", "Returns the audit log").
+			query(
+				textParam("stack", "Selects one stack"),
+				textParam("who", "Selects one user or token"),
+				textParam("since", "The earliest time, in RFC 3339"),
+				intParam("limit", "The maximum number of entries"),
+				textParam("before", "Returns the entries before the entry with this ID"),
+			).
+			returns([]cluster.Audit{}),
 	}
 }
 

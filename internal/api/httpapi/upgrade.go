@@ -22,9 +22,20 @@ type Upgrades interface {
 func (a *api) upgradeRoutes() []route {
 	with := requireBackend(a.Upgrades != nil, "upgrades")
 	return []route{
-		get(shoalapi.PathLevel, with(a.checkLevel)).previewable(),
-		post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable(),
-		get(shoalapi.PathSwarmEncryption, with(a.swarmEncryption)).previewable(),
+		get(shoalapi.PathLevel, with(a.checkLevel)).previewable().
+			describe("checkFeatureLevel",
+				"Returns the feature level. Also lists the managers that are too old for a level, and says whether "+
+					"using that level would end an upgrade").
+			query(intParam("needs", "The level to check, by default the newest")).
+			returns(shoalapi.LevelCheck{}),
+		post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable().
+			describe("finishUpgrade", "Raises the feature level, which rules out a downgrade").
+			returns(shoalapi.FinishedUpgrade{}),
+		get(shoalapi.PathSwarmEncryption, with(a.swarmEncryption)).previewable().
+			describe("getEncryption",
+				"Returns the state of network encryption. Lists the unencrypted networks, the public nodes, and the "+
+					"progress or failures of a change that the label `shoal.encrypt` started").
+			returns(shoalapi.SwarmEncryption{}),
 	}
 }
 

@@ -16,7 +16,15 @@ type VolumeKeeper interface {
 }
 
 func (a *api) keeperRoutes() []route {
-	return []route{get(shoalapi.PathVolumeProgress, a.getVolumeProgress)}
+	return []route{
+		get(shoalapi.PathVolumeProgress, a.getVolumeProgress).
+			describe("listVolumeProgress", "Returns the progress of each move to this node").
+			query(
+				boolParam("sizes", "Also measures the volumes whose primary node this is"),
+				listParam("id", "Selects volumes"),
+			).
+			returns([]cluster.VolumeProgress{}).worksOnAnyNode(),
+	}
 }
 
 func (a *api) getVolumeProgress(c *call) error {
