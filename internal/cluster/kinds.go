@@ -40,6 +40,7 @@ var kindTable = []struct {
 	{KindStack, func() Object { return &Stack{} }, Level5},
 	{KindPreviewRules, func() Object { return &PreviewRules{} }, Level5},
 	{KindPreview, func() Object { return &Preview{} }, Level5},
+	{KindVariables, func() Object { return &Variables{} }, Level6},
 }
 
 // Kinds lists every kind of record.

@@ -21,6 +21,8 @@ type Revision struct {
 	Files []File `json:",omitempty"`
 	// Attachments holds the Compose files that those include or extend.
 	Attachments []File `json:",omitempty"`
+	// Variables says how the files were read. It is nil if the client or the swarm was older than [Level6].
+	Variables *VariableUse `json:",omitempty"`
 	// Services holds the result of [PortableSpec] for each service, by name.
 	Services map[string]swarm.ServiceSpec
 	// Corrected names the services whose files were read by the Compose specification; see ADR 34.
@@ -66,7 +68,7 @@ func (r Revision) Config(stack string, number int) (spec swarm.ConfigSpec, warni
 	spec.Data, err = json.Marshal(r)
 	if len(spec.Data) >= maxConfigSize {
 		warnings = []string{fmt.Sprintf("revision %d is saved without its files, which are too large", number)}
-		r.Files, r.Attachments = nil, nil
+		r.Files, r.Attachments, r.Variables = nil, nil, nil
 		spec.Data, err = json.Marshal(r)
 	}
 	if len(spec.Data) >= maxConfigSize {

@@ -102,6 +102,8 @@ type StackEdit struct {
 	Stack    string
 	Remove   bool      `json:",omitempty"`
 	Rollback *Rollback `json:",omitempty"`
+	// Variables asks for a change of the stored variables, in place of a deploy of Files.
+	Variables *VariableEdit `json:",omitempty"`
 
 	Files, Attachments []cluster.File
 	Prune              bool     `json:",omitempty"`

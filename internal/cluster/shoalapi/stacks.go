@@ -40,6 +40,16 @@ type Submission struct {
 	// Prune removes the stack's other services.
 	Prune bool `json:",omitempty"`
 
+	// GeneratedSecrets have no data. The swarm creates a value for each that has never had one.
+	GeneratedSecrets []swarm.SecretSpec `json:",omitempty"`
+	// Variables is kept with the revision. If the stored variables have another number by now, that is a conflict.
+	Variables *cluster.VariableUse `json:",omitempty"`
+	// VariableChange is stored with the submission, and taken back by its automatic rollback.
+	VariableChange *cluster.VariableChange `json:",omitempty"`
+	// BasedOn is the number of the revision whose stored files were read again, or 0. Secrets and configs that are not
+	// submitted get that revision's versions.
+	BasedOn int `json:",omitempty"`
+
 	// OnlyRepeats has the submission refused unless it is the live revision.
 	OnlyRepeats bool `json:",omitempty"`
 	// RunsJobs runs unchanged jobs again, as Docker's deploy does.
@@ -80,6 +90,9 @@ type SubmittedService struct {
 type Rollback struct {
 	// To is its number. 0 means the last one before the latest that was live.
 	To int `json:",omitempty"`
+	// WithVariables holds that revision's files, read with the stored variables of today. Without it, the services get
+	// the values that the revision had.
+	WithVariables *Submission `json:",omitempty"`
 	// IsExact is for comparing, in a dry run: it also restores what a rotation has replaced, and awaited services.
 	IsExact bool `json:",omitempty"`
 	// Allow and ListsLosses are as in a [Submission].
@@ -119,6 +132,8 @@ type Stage struct {
 type Stack struct {
 	// TakesSubmissions is false while the swarm's upgrade to [cluster.Level5] is unfinished.
 	TakesSubmissions bool
+	// HasVariables means that a deploy must read [PathStackVariables].
+	HasVariables bool `json:",omitempty"`
 	// SupportsSafeDeploys is false while the upgrade to [cluster.Level6] is unfinished; see [cluster.DeploysSafely].
 	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].

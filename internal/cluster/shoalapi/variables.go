@@ -1,0 +1,27 @@
+package shoalapi
+
+import "shoal.dev/shoal/internal/cluster"
+
+// PathStackVariables returns a stack's [Variables], with their values if the query has values=1. A POST of a
+// [cluster.VariableChange] stores it without deploying, and returns the result without values. DELETE removes all
+// variables and generated secrets. The query previews=1 selects the set for the stack's previews, which is also what a
+// GET for a preview returns.
+const PathStackVariables Pattern = Prefix + "/stacks/{id}/variables"
+
+// Variables describes what the swarm stores for a stack.
+type Variables struct {
+	cluster.VariableSet
+	// GeneratedSecrets has the full names of the secrets whose values the swarm has created.
+	GeneratedSecrets []string `json:",omitempty"`
+}
+
+// VariableEdit is a change of variables as `shoal env` makes it.
+type VariableEdit struct {
+	cluster.VariableChange
+	// Import is the content of an env file, whose variables are added to Set.
+	Import []byte `json:",omitempty"`
+	// OnlyStores leaves the services as they are. Otherwise the live revision, if any, is deployed with the change.
+	OnlyStores bool `json:",omitempty"`
+	// ForPreviews changes the set for the stack's previews, and implies OnlyStores.
+	ForPreviews bool `json:",omitempty"`
+}

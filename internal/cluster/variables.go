@@ -1,0 +1,348 @@
+package cluster
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// KindVariables holds the variables and generated secrets that the swarm stores for a stack.
+const KindVariables Kind = "variables"
+
+// DotEnv is the [VariableID.File] of the variables that fill in the placeholders of a Compose file.
+const DotEnv = ".env"
+
+// The limits of one stack's variables. A change and its undo must fit into one log entry, beside a deploy.
+const (
+	MaxVariables     = 500
+	MaxVariablesSize = 64 << 10 // bytes of all names, paths and values
+	maxVariableFiles = 50
+	maxVariableName  = 200 // bytes of a name or a path
+)
+
+// Variables is the record of a stack's stored variables. It can exist before the stack's first deploy, and outlives
+// `stack rm`. No node receives it. See ADR 89.
+type Variables struct {
+	swarm.Meta
+	StateVersion uint64 `json:",omitempty"`
+
+	Stack string
+	// ForPreviews means that the stack's previews get these variables, and the stack itself does not.
+	ForPreviews bool `json:",omitempty"`
+	VariableSet
+	// Secrets holds the values of the secrets with `x-generate`, by full name, for a deploy after `stack rm`.
+	Secrets map[string][]byte `json:",omitempty"`
+	// Undo is set while a revision that has changed variables is rolling out.
+	Undo *VariablesUndo `json:",omitempty"`
+}
+
+// VariablesKey returns the key of a [Variables] record.
+func VariablesKey(stack string, forPreviews bool) string {
+	if forPreviews {
+		return "previews/" + stack
+	}
+	return "stack/" + stack
+}
+
+func (*Variables) Kind() Kind                      { return KindVariables }
+func (v *Variables) Key() string                   { return VariablesKey(v.Stack, v.ForPreviews) }
+func (v *Variables) GetMeta() *swarm.Meta          { return &v.Meta }
+func (v *Variables) GetStateVersion() *uint64      { return &v.StateVersion }
+func (v *Variables) Clone() Object                 { return deepCopy(v) }
+func (v *Variables) Subject() (name, stack string) { return v.Stack, v.Stack }
+
+// MergeState does nothing, because the record has no state part.
+func (*Variables) MergeState(Object) {}
+
+// String describes the record without revealing a value.
+func (v *Variables) String() string { return "variables " + v.Key() }
+
+// GoString keeps the values out of %#v.
+func (v *Variables) GoString() string { return v.String() }
+
+// VariableSet is one version of a stack's variables.
+type VariableSet struct {
+	// Number counts the changes.
+	Number uint64 `json:",omitempty"`
+	// Variables is sorted by file and name.
+	Variables []Variable `json:",omitempty"`
+	// Files lists the env files that the set replaces. A file stays listed after its last variable is removed.
+	Files []string `json:",omitempty"`
+}
+
+// VariableID identifies a variable of a stack. Two env files may give one name different values.
+type VariableID struct {
+	// File is [DotEnv], or the path of an `env_file` from the folder of the first Compose file, with slashes.
+	File string
+	Name string
+}
+
+// String returns the name, and the file unless that is [DotEnv].
+func (id VariableID) String() string {
+	if id.File == DotEnv {
+		return id.Name
+	}
+	return fmt.Sprintf("%s (%s)", id.Name, id.File)
+}
+
+// Compare orders variables by file and name.
+func (id VariableID) Compare(other VariableID) int {
+	return cmp.Or(cmp.Compare(id.File, other.File), cmp.Compare(id.Name, other.Name))
+}
+
+// Variable is a stored variable.
+type Variable struct {
+	VariableID
+	Value string `json:",omitempty"`
+	// ChangedIn is the [VariableSet.Number] that gave it this value.
+	ChangedIn uint64
+	ChangedBy string    `json:",omitempty"`
+	ChangedAt time.Time `json:"ChangedAt,omitzero"`
+}
+
+// VariablesUndo lets an automatic rollback take back the variables that its revision has changed.
+type VariablesUndo struct {
+	// Revision is the [Outcome.ID], and Number the [VariableSet.Number] that the revision has made.
+	Revision string
+	Number   uint64
+	// Before holds the variables that the revision has replaced or removed.
+	Before []Variable `json:",omitempty"`
+}
+
+// VariableChange asks for a change of a [VariableSet].
+type VariableChange struct {
+	// File is the [VariableID.File] of all names below. If it is empty, see [VariableSet.Resolve].
+	File string            `json:",omitempty"`
+	Set  map[string]string `json:",omitempty"`
+	// Generate names variables that get a random value, unless they exist.
+	Generate []string `json:",omitempty"`
+	Remove   []string `json:",omitempty"`
+}
+
+// VariableUse records how a revision's files were read, so that they can be read again with other values.
+type VariableUse struct {
+	// Number is the [VariableSet.Number] that the deploy has read.
+	Number uint64 `json:",omitempty"`
+	// Stored lists the variables that had the swarm's value, and Local those whose value only the client had.
+	Stored []VariableID `json:",omitempty"`
+	Local  []VariableID `json:",omitempty"`
+	// Unset names the placeholders that had no value, and EnvFiles the paths of the `env_file` entries.
+	Unset    []string `json:",omitempty"`
+	EnvFiles []string `json:",omitempty"`
+	// Committed holds the env files that a Git deployment has read from its commit. Those named in GivenFiles came from
+	// --env-file.
+	Committed  []File   `json:",omitempty"`
+	GivenFiles []string `json:",omitempty"`
+	// CommitID is the value of ${SHOAL_COMMIT}, if the files use it.
+	CommitID string `json:",omitempty"`
+
+	// Profiles and Replicas are the deploy's --profile and --scale.
+	Profiles []string          `json:",omitempty"`
+	Replicas map[string]uint64 `json:",omitempty"`
+	// IsPartial means that the deploy named some services, so the others may come from earlier files.
+	IsPartial bool `json:",omitempty"`
+}
+
+// Find returns a variable, and whether the set has it.
+func (s VariableSet) Find(id VariableID) (Variable, bool) {
+	for _, v := range s.Variables {
+		if v.VariableID == id {
+			return v, true
+		}
+	}
+	return Variable{}, false
+}
+
+// Resolve returns the variable that a user means by a name. Without a file, that is the one of [DotEnv], unless only
+// another file has the name.
+func (s VariableSet) Resolve(file, name string) (VariableID, error) {
+	if file != "" {
+		return VariableID{File: file, Name: name}, nil
+	}
+
+	var files []string
+	for _, v := range s.Variables {
+		if v.Name == name {
+			files = append(files, v.File)
+		}
+	}
+
+	switch len(files) {
+	case 0:
+		return VariableID{File: DotEnv, Name: name}, nil
+	case 1:
+		return VariableID{File: files[0], Name: name}, nil
+	}
+	return VariableID{}, invalidArgument("variable %s is stored for several files (%s): choose one with --for",
+		name, strings.Join(files, ", "))
+}
+
+// Apply returns the set after a change by somebody. If nothing differs, the number stays. No error quotes a value.
+func (s VariableSet) Apply(change VariableChange, by string, at time.Time) (VariableSet, error) {
+	if err := change.validate(); err != nil {
+		return s, err
+	}
+
+	next := VariableSet{Number: s.Number + 1, Variables: slices.Clone(s.Variables), Files: slices.Clone(s.Files)}
+	for _, name := range change.Names() {
+		id, err := s.Resolve(change.File, name)
+		if err != nil {
+			return s, err
+		}
+
+		old, exists := s.Find(id)
+		value, isSet := change.Set[name]
+		isRemoved := slices.Contains(change.Remove, name)
+		switch {
+		case isRemoved && !exists:
+			return s, invalidArgument("variable %s is not stored: see 'shoal env ls'", id)
+		case isRemoved:
+			next.remove(id)
+		case isSet && (!exists || value != old.Value):
+			next.put(Variable{id, value, next.Number, by, at})
+		case !exists:
+			next.put(Variable{id, GenerateValue(), next.Number, by, at})
+		}
+	}
+
+	if change.File != "" { // an imported file may be empty
+		next.addFile(change.File)
+	}
+	if slices.Equal(next.Variables, s.Variables) && slices.Equal(next.Files, s.Files) {
+		return s, nil
+	}
+	return next, next.checkSize()
+}
+
+// Revert returns the set without the changes of a revision. A variable that was changed again since then stays.
+func (s VariableSet) Revert(undo VariablesUndo) VariableSet {
+	next := VariableSet{Number: s.Number + 1, Files: slices.Clone(s.Files)}
+	for _, v := range s.Variables {
+		if v.ChangedIn != undo.Number {
+			next.put(v)
+		}
+	}
+
+	for _, v := range undo.Before {
+		if _, isNewer := next.Find(v.VariableID); !isNewer {
+			next.put(v)
+		}
+	}
+	return next
+}
+
+// ChangedSince returns the variables that may give a revision's files other values than the revision had.
+func (s VariableSet) ChangedSince(use VariableUse) (changed []VariableID) {
+	for _, v := range s.Variables {
+		hadValue := slices.Contains(use.Stored, v.VariableID) || slices.Contains(use.Local, v.VariableID)
+		wasUnset := v.File == DotEnv && slices.Contains(use.Unset, v.Name)
+		isUsed := hadValue || wasUnset || slices.Contains(use.EnvFiles, v.File)
+		if isUsed && v.ChangedIn > use.Number {
+			changed = append(changed, v.VariableID)
+		}
+	}
+
+	for _, id := range use.Stored {
+		if _, exists := s.Find(id); !exists {
+			changed = append(changed, id)
+		}
+	}
+	return changed
+}
+
+func (s *VariableSet) put(v Variable) {
+	s.remove(v.VariableID)
+	i, _ := slices.BinarySearchFunc(s.Variables, v.VariableID, Variable.Compare)
+	s.Variables = slices.Insert(s.Variables, i, v)
+	s.addFile(v.File)
+}
+
+func (s *VariableSet) remove(id VariableID) {
+	s.Variables = slices.DeleteFunc(s.Variables, func(v Variable) bool { return v.VariableID == id })
+}
+
+func (s *VariableSet) addFile(file string) {
+	if i, isListed := slices.BinarySearch(s.Files, file); !isListed {
+		s.Files = slices.Insert(s.Files, i, file)
+	}
+}
+
+func (s VariableSet) checkSize() error {
+	size := 0
+	for _, v := range s.Variables {
+		size += len(v.File) + len(v.Name) + len(v.Value)
+	}
+
+	switch {
+	case len(s.Variables) > MaxVariables:
+		return errTooManyVariables(len(s.Variables))
+	case len(s.Files) > maxVariableFiles:
+		return invalidArgument("a stack can store variables for %d env files: merge some files", maxVariableFiles)
+	case size > MaxVariablesSize:
+		return invalidArgument("the variables would take %d bytes, and a stack can store %d KiB:\n"+
+			"move long values into secrets or configs", size, MaxVariablesSize>>10)
+	}
+	return nil
+}
+
+func errTooManyVariables(count int) error {
+	return invalidArgument("a stack can store %d variables, not %d: move some into a config", MaxVariables, count)
+}
+
+// Names returns the sorted names of the variables that the change mentions.
+func (c VariableChange) Names() []string {
+	names := slices.Concat(c.Generate, c.Remove)
+	for name := range c.Set {
+		names = append(names, name)
+	}
+
+	slices.Sort(names)
+	return names
+}
+
+// storedVariableName matches the names that Compose accepts in an env file.
+var storedVariableName = regexp.MustCompile(`^[\pL\pN_.\[\]-]+$`)
+
+func (c VariableChange) validate() error {
+	isPlainPath := c.File == path.Clean(c.File) && !strings.ContainsFunc(c.File, unicode.IsControl)
+	if c.File != "" && (!isPlainPath || len(c.File) > maxVariableName) {
+		return invalidArgument("invalid path %.70q of an env file: write it like config/web.env", c.File)
+	}
+
+	names := c.Names()
+	if len(names) > MaxVariables {
+		return errTooManyVariables(len(names))
+	}
+
+	for i, name := range names {
+		value := c.Set[name]
+		switch {
+		case !storedVariableName.MatchString(name) || len(name) > maxVariableName:
+			start, _, _ := strings.Cut(name, "=") // the rest would be a value
+			return invalidArgument("invalid variable name %.40q: use only letters, digits and _", start)
+		case i > 0 && name == names[i-1]:
+			return invalidArgument("variable %s is given twice: give it once", name)
+		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
+			return invalidArgument("the value of %s is not UTF-8 text: convert it, or use a secret", name)
+		}
+	}
+	return nil
+}
+
+// GenerateValue returns a random password of 64 hexadecimal digits. Some programs want a key of that form, and it needs
+// no quoting in a URL or a shell.
+func GenerateValue() string {
+	random := make([]byte, 32)
+	_, _ = rand.Read(random) // it never fails
+	return hex.EncodeToString(random)
+}
