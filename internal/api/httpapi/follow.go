@@ -24,9 +24,9 @@ func (a *api) followRoutes() []route {
 		get(shoalapi.PathFollows, with(a.listFollows)).previewable().
 			describe("listGitDeployments", "Lists the stacks that are deployed from Git").
 			returns([]shoalapi.Following{}),
-		get(shoalapi.PathFollow, with(a.inspectFollow)).onLeader(). // which has the deploy's output
-										describe("getGitDeployment", "Returns a stack's Git deployment, with the end of its last deploy's output").
-										returns(shoalapi.Following{}),
+		get(shoalapi.PathFollow, with(a.inspectFollow)).onLeader().
+			describe("getGitDeployment", "Returns a stack's Git deployment, with the end of its last deploy's output").
+			returns(shoalapi.Following{}),
 		post(shoalapi.PathFollow, with(a.follow)).onLeader().previewable().
 			describe("setGitDeployment", "Starts deploying a stack from a repository, or replaces the options").
 			takes(cluster.FollowSpec{}),
