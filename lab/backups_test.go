@@ -35,7 +35,7 @@ func TestBackupsOutliveTheSwarm(t *testing.T) {
 	lt.shoal(worker, "swarm", "join", "--token", token, lt.Host(manager).Addr+":2377")
 	lt.shoal(manager, "backup", "create", "--key-secret", "key", "offsite", address)
 	lt.writeFile("password", []byte("\uFEFF"+lt.shoal(manager, "backup", "password", "offsite")+"\r\n"))
-	lt.wantRefusal(manager, []string{"backup place offsite"}, "secret", "rm", "key")
+	lt.wantRefusal(manager, []string{"backup repository offsite"}, "secret", "rm", "key")
 
 	lt.createDiary(manager, worker, ",volume-label=shoal.backup=offsite @every 24h,"+
 		"volume-label=shoal.before=echo dumped >/data/dump; chown 70 /data")

@@ -62,12 +62,12 @@ func TestAnOperatorStepsIn(t *testing.T) {
 	o.want(125, "a plain container", "run", "busybox")
 	o.want(1, "may not choose a node", "events", "--swarm")
 	o.want(1, "shoal stack ps STACK", "ps")
-	o.want(1, "takes the role operator:blog, and you have operator:shop", "stack", "rm", "blog")
-	o.want(1, "takes the role operator:shpo, and you have operator:shop", "deploy", "-p", "shpo")
-	o.want(1, "takes the role viewer:blog", "stack", "services", "blog")
-	o.want(1, "takes the role viewer:blog", "compose", "-p", "blog", "ps")
-	o.want(1, "takes the role operator:blog", "compose", "-p", "blog", "exec", "web", "id")
-	o.want(1, "takes the role operator:blog", "compose", "-p", "blog", "stop")
+	o.want(1, "requires the role operator:blog, and you have operator:shop", "stack", "rm", "blog")
+	o.want(1, "requires the role operator:shpo, and you have operator:shop", "deploy", "-p", "shpo")
+	o.want(1, "requires the role viewer:blog", "stack", "services", "blog")
+	o.want(1, "requires the role viewer:blog", "compose", "-p", "blog", "ps")
+	o.want(1, "requires the role operator:blog", "compose", "-p", "blog", "exec", "web", "id")
+	o.want(1, "requires the role operator:blog", "compose", "-p", "blog", "stop")
 
 	// Each of these takes another way to the leader, which must learn who asks.
 	const blog = "--label=com.docker.stack.namespace=blog"

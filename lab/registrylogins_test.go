@@ -111,7 +111,7 @@ func (l *loginLab) logIn(password string) (string, error) {
 
 func TestRegistryLogins(t *testing.T) {
 	l := newLoginLab(t, 3)
-	if out, err := l.logIn("wrong"); err == nil || !strings.Contains(out, "refuses the login of bot") {
+	if out, err := l.logIn("wrong"); err == nil || !strings.Contains(out, "refuses the credentials of bot") {
 		t.Errorf("a wrong password: got %s and %v", out, err)
 	}
 

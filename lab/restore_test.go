@@ -71,8 +71,8 @@ func TestRestoreMeetsTrouble(t *testing.T) {
 	d.check(d.Kill(t.Context(), 1))
 
 	d.expect(1, "echo wrong | "+d.restoreOn(2)+" --password-file -", "another password")
-	d.expect(1, d.restoreOn(2)+" --place $PWD/nothing", "does not open")
-	d.expect(1, d.restoreOn(2)+" --at 2001-01-01", "no records for that --at")
+	d.expect(1, d.restoreOn(2)+" --place $PWD/nothing", "cannot open the backup repository")
+	d.expect(1, d.restoreOn(2)+" --at 2001-01-01", "no cluster state for that --at")
 	d.expect(1, d.restoreOn(2)+" --yes=false", "Restore? [y/N]", "nothing was changed")
 	d.run(d.restoreOn(2)+" --dry-run", "volume diary", "disk=ssd shoal.meets=node.hostname==node1")
 

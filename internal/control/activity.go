@@ -58,7 +58,7 @@ func (c *Control) Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluste
 		return nil, err
 	}
 	if !snap.HasLevel(cluster.Level3) {
-		return nil, invalidArgument("activity is not recorded until you run 'shoal swarm finish-upgrade'")
+		return nil, invalidArgument("the audit log is off until you run 'shoal swarm finish-upgrade'")
 	}
 
 	reader, _ := roles.PersonFrom(ctx)

@@ -56,7 +56,7 @@ func findBackupPlace(snap *store.Snapshot, name string) (*cluster.BackupPlace, e
 	p, ok := store.Get[*cluster.BackupPlace](snap, name)
 	if !ok {
 		return nil, errdefs.ErrNotFound.WithMessage(
-			fmt.Sprintf("there is no backup place %q: see shoal backup ls, or shoal backup create", name))
+			fmt.Sprintf("there is no backup repository %q: see shoal backup ls, or shoal backup create", name))
 	}
 	return p, nil
 }
@@ -133,9 +133,9 @@ func writeBackupPlace(
 
 	tx.Write(write(p))
 	if p.Cover != (cluster.BackupCover{}) || p.Generation != 0 || req.TakeBack {
-		return p, tx.RequireLevel(cluster.Level5, "a place for the whole swarm")
+		return p, tx.RequireLevel(cluster.Level5, "a backup repository for the whole swarm")
 	}
-	return p, tx.RequireLevel(cluster.Level3, "a backup place")
+	return p, tx.RequireLevel(cluster.Level3, "a backup repository")
 }
 
 // draftBackupPlace returns a copy of the place's record, or a new one. That keeps the swarm's records, unless it would
@@ -189,13 +189,13 @@ func checkNewBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest) error {
 	}
 	if _, ok := store.Get[*cluster.BackupPlace](tx.Snapshot, req.Name); ok {
 		return errdefs.ErrAlreadyExists.WithMessage(
-			"backup place " + req.Name + " already exists: change it with shoal backup update")
+			"backup repository " + req.Name + " already exists: change it with shoal backup update")
 	}
 	if p := req.Password; p == "" || len(p) > maxBackupPasswordBytes || strings.ContainsFunc(p, unicode.IsControl) {
 		return invalidArgument("the password must be one line of 1 to %d bytes in UTF-8", maxBackupPasswordBytes)
 	}
 
-	return checkRoom[*cluster.BackupPlace](tx, "backup places", maxBackupPlaces)
+	return checkRoom[*cluster.BackupPlace](tx, "backup repositories", maxBackupPlaces)
 }
 
 // RemoveBackupPlace forgets a place that no volume uses. The repository stays as it is.
@@ -229,8 +229,8 @@ func (c *Control) RemoveBackupPlace(ctx context.Context, name string) error {
 func checkNoBackupPlaceUses(snap *store.Snapshot, secret string) error {
 	for p := range store.List[*cluster.BackupPlace](snap) {
 		if p.Spec.KeySecret == secret {
-			return invalidArgument("secret '%s' is in use by backup place %s: "+
-				"remove that first, or run 'shoal secret rotate'", secret, p.Spec.Name)
+			return invalidArgument("secret '%s' is in use by backup repository %s: remove the repository first, "+
+				"or run 'shoal secret rotate'", secret, p.Spec.Name)
 		}
 	}
 	return nil
@@ -312,7 +312,8 @@ func checkCanBackUp(snap *store.Snapshot, v *cluster.Volume) error {
 	case snap.Swarm().IsDrill():
 		return errors.New("gets no backups in a drill")
 	case v.Settings.Backup.Place == "":
-		return fmt.Errorf("has no backup place. To set one: shoal volume update --backup PLACE %s", homes.Ref(snap, v))
+		return fmt.Errorf("has no backup repository. To set one: shoal volume update --backup PLACE %s",
+			homes.Ref(snap, v))
 	case homes.IsLost(snap, v):
 		return errors.New(homes.DescribeLoss(snap, v))
 	case v.Moving != nil:
@@ -352,7 +353,7 @@ func prepareRestore(tx *store.Tx, g *homes.Group, to *cluster.Node) error {
 	isUp := func(node string) bool { return homes.IsUp(tx.Snapshot, node) }
 	switch lost := homes.IsLost(tx.Snapshot, v); {
 	case lost && slices.ContainsFunc(homes.CopyNodes(v), isUp):
-		return errors.New("that would overwrite the copies, which are all that is left of its latest data; " +
+		return errors.New("that would overwrite the volume replicas, which are all that is left of its latest data; " +
 			"run shoal volume recover first")
 	case !isUp(to.ID):
 		return errors.New("that node is down; choose another with --to")

@@ -42,7 +42,7 @@ func TestBackupRequests(t *testing.T) {
 	expect(put("None", "first", true, nil), "invalid name")
 	expect(put("off", "", true, nil), "password")
 	expect(put("off", "first", true, errors.New("unreachable")), "unreachable")
-	expect(set(cluster.LabelBackup, "off"), "no backup place")
+	expect(set(cluster.LabelBackup, "off"), "no backup repository")
 	expect(put("off", "first", true, nil), "")
 	expect(put("off", "second", true, nil), "already exists")
 	expect(put("off", "third", false, nil), "")
@@ -55,7 +55,7 @@ func TestBackupRequests(t *testing.T) {
 	expect(c.RemoveBackupPlace(ctx, "off"), "--backup none a:data")
 	expect(set(cluster.LabelBackup, "none"), "")
 
-	expect(restore("db", "c", false), "would overwrite the copies")
+	expect(restore("db", "c", false), "would overwrite the volume replicas")
 	expect(restore("a:data", "c", false), "without --to")
 	expect(restore("data", "a", true), "already")
 	expect(restore("new", "c", true), "")

@@ -45,7 +45,7 @@ func TestFenceAroundABuildsOptions(t *testing.T) {
 	}
 
 	w.want(errorOf(w.CheckBuild(w.anna, "bank", &shoalapi.Build{})), "operator:bank")
-	w.want(errorOf(w.CheckBuild(w.anna, "", &shoalapi.Build{})), "the role admin")
+	w.want(errorOf(w.CheckBuild(w.anna, "", &shoalapi.Build{})), "the admin role")
 	w.want(w.CheckFiles(w.anna, "bank"), "operator:bank")
 	w.want(w.CheckFiles(w.anna, "shop"), "")
 }

@@ -139,7 +139,8 @@ func admitLogin(
 		return encoded, warnOfErasedLogin(snap, s, encoded)
 	}
 
-	return "", []string{fmt.Sprintf("service %s is outside the fence, so only an admin can change its registry login",
+	return "", []string{fmt.Sprintf(
+		"service %s is beyond the operator restrictions, so only an admin can change its registry credentials",
 		s.Spec.Name)}
 }
 
@@ -151,8 +152,9 @@ func warnOfErasedLogin(snap *store.Snapshot, s *cluster.Service, encoded string)
 		return nil
 	}
 
-	return []string{fmt.Sprintf("service %s loses its stored login for %s, since --with-registry-auth found none: "+
-		"if nodes need one, log in and repeat the command", s.Spec.Name, repository)}
+	return []string{fmt.Sprintf("service %s loses its stored credentials for %s, "+
+		"since --with-registry-auth found none: if nodes need credentials, log in and repeat the command",
+		s.Spec.Name, repository)}
 }
 
 func currentImage(s *cluster.Service) string { return cluster.ImageOf(&s.Spec) }

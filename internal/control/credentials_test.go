@@ -86,7 +86,7 @@ func TestCredentialsOfAService(t *testing.T) {
 	stored, _ := store.Get[*cluster.Service](s.Snapshot(), r.ID)
 	erased, err := c.UpdateService(t.Context(), r.ID, stored.Version.Index, withImage("b.example/y:2"),
 		control.UpdateOptions{EncodedAuth: noLogin, IfChanged: true})
-	if err != nil || !strings.Contains(strings.Join(erased.Warnings, ""), "loses its stored login for b.example/y") {
+	if err != nil || !strings.Contains(strings.Join(erased.Warnings, ""), "loses its stored credentials for b.example/y") {
 		t.Errorf("got %v and %v, want a warning of the erased login", erased, err)
 	}
 

@@ -49,7 +49,7 @@ func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 
 	asked := configured || s.Spec.Labels[cluster.LabelData] == cluster.DataFollow
 	if asked {
-		if err := tx.RequireLevel(cluster.Level3, "following a volume's data"); err != nil {
+		if err := tx.RequireLevel(cluster.Level3, "volume affinity"); err != nil {
 			return err
 		}
 	}
@@ -127,12 +127,13 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service, c
 
 	if !s.FollowsData(snap.Swarm()) {
 		if created && len(homes.Unfollowed(snap, s)) > 0 {
-			return []string{fmt.Sprintf("on another node, %s starts without its data (%s); new services follow their "+
-				"data once all managers are upgraded and you run shoal swarm finish-upgrade",
+			return []string{fmt.Sprintf("on another node, %s starts without its data (%s); "+
+				"new services stay with their data once all managers are upgraded and you run shoal swarm "+
+				"finish-upgrade",
 				s.Spec.Name, strings.Join(names, ", "))}
 		}
 		if configured, _ := checkVolumeLabels(s); configured {
-			return []string{fmt.Sprintf("service %s is global or has %s=%s, so its volumes get no copies or backups",
+			return []string{fmt.Sprintf("service %s is global or has %s=%s, so its volumes get no replicas or backups",
 				s.Spec.Name, cluster.LabelData, cluster.DataAny)}
 		}
 		return nil

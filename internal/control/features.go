@@ -85,7 +85,7 @@ func olderNodeWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 	}
 	if cluster.HasPortLists(s.Spec.Labels) {
 		older, _ := splitNodesByVersion(snap, &swarm.TaskSpec{}, cluster.PortListFeature.Level)
-		warn("publishes no port with a list", cluster.PortListFeature, older)
+		warn("publishes no port with an IP allowlist", cluster.PortListFeature, older)
 	}
 
 	return warnings

@@ -112,7 +112,7 @@ func TestAClientWithoutReadingsHidesNoData(t *testing.T) {
 	}
 
 	got, err := w.update("shop_db", mounts("volume", "shop_bind-data"))
-	if err != nil || !strings.Contains(got, "loses the reading compose") {
+	if err != nil || !strings.Contains(got, "leaves the compatibility mode compose") {
 		t.Errorf("with the volume named, got %q, %v, want a warning", got, err)
 	}
 }

@@ -334,7 +334,7 @@ func TestFenceAroundOtherChanges(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_web", label(cluster.LabelStack, "bank")), "move it")
 	w.want(w.deploy(w.vera, "bank_db", label(cluster.LabelStack, "shop")), "operator:bank")
 	w.want(errorOf(w.RotateSecret(w.anna, "common", []byte("x"))), "no stack")
-	w.want(w.GrantRoles(w.anna, cluster.AccountRequest{Name: "group:x", Roles: []string{"admin"}}), "role admin")
+	w.want(w.GrantRoles(w.anna, cluster.AccountRequest{Name: "group:x", Roles: []string{"admin"}}), "admin role")
 
 	request := network.CreateRequest{Name: "shop_new", Driver: "overlay", Labels: inStack("shop")}
 	request.Options = map[string]string{cluster.OptionVNI: "5000"}

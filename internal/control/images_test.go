@@ -182,7 +182,7 @@ func TestAddImage(t *testing.T) {
 		"node gone not found":         errorOf(add(w.root, name, "", part{Node: "gone", Digest: arm.Digest})),
 		"are for linux/amd64":         errorOf(add(w.root, name, "", amd, amd)),
 		"cannot be joined":            errorOf(add(w.root, name, "", amd, files)),
-		"that takes the role admin":   errorOf(add(w.anna, name, "", amd)),
+		"that requires the admin role":   errorOf(add(w.anna, name, "", amd)),
 		"linux/amd64, not for s390x":  errorOf(add(w.root, name, "", part{Digest: amd.Digest, Platform: "s390x"})),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -12,7 +12,7 @@ import (
 )
 
 func TestANodeWithWhatIsLeftOfAVolumeIsNotRemoved(t *testing.T) {
-	const refusal = "has a copy of db, whose home is lost"
+	const refusal = "has a replica of db, whose primary node is lost"
 	complete := cluster.VolumeReport{Epoch: 2, CopyEpoch: 2}
 
 	for name, tt := range map[string]struct {

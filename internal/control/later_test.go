@@ -64,8 +64,8 @@ func TestOperatorCannotMoveATagThatRunsOutsideTheFence(t *testing.T) {
 		isUnfenced bool
 		refusal    string
 	}{
-		"followed":        {[]string{image, bindMount, followingTag}, false, "outside the fence"},
-		"by unfenced Git": {[]string{image, bindMount}, true, "outside the fence"},
+		"followed":        {[]string{image, bindMount, followingTag}, false, "beyond the operator restrictions"},
+		"by unfenced Git": {[]string{image, bindMount}, true, "beyond the operator restrictions"},
 		"pinned":          {[]string{image, bindMount}, false, ""},
 		"notifying":       {[]string{image, bindMount, followingTag, notifying}, false, ""},
 		"inside":          {[]string{image, followingTag}, true, ""},
@@ -87,7 +87,7 @@ func TestOperatorCannotMoveTheTagOfAStepOutsideTheFence(t *testing.T) {
 	w, _ := newPushSwarm(t)
 	w.build("node1id", "swarm.alt/shop/setup:1", "built by an admin", "amd64")
 	w.want(w.deploy(w.root, "shop_agent", bindMount, withStep("swarm.alt/shop/setup:1")), "")
-	w.want(w.pushAs(w.anna, "shop/setup:1", "other"), "outside the fence")
+	w.want(w.pushAs(w.anna, "shop/setup:1", "other"), "beyond the operator restrictions")
 }
 
 func TestACheckOfATagSharesNoImageOfTheLeader(t *testing.T) {

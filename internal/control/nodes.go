@@ -147,8 +147,8 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 			}
 			if s := tx.Swarm(); s != nil && old.FeatureLevel() < s.FeatureLevel() {
 				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-					"node %s cannot become a manager: its version of Shoal supports feature level %d "+
-						"and the swarm's records are of level %d; install a newer version on it",
+					"node %s cannot become a manager: its version of Shoal supports feature level %d and the cluster "+
+						"state is at level %d; install a newer version on it",
 					old.ID, old.FeatureLevel(), s.FeatureLevel()))
 			}
 		}

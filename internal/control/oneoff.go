@@ -49,8 +49,8 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		inForce, ok := s.InForce()
 		if !ok {
 			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
-				"service %s has never run: it is held for its pre_start "+
-					"steps or its dependencies; see 'shoal service ps %[1]s'", s.Spec.Name))
+				"service %s has never run: it is waiting for its pre_start hooks or its dependencies; "+
+					"see 'shoal service ps %[1]s'", s.Spec.Name))
 		}
 		if countCommands(tx.Snapshot, s.ID) >= maxCommands {
 			return errdefs.ErrConflict.WithMessage(fmt.Sprintf(

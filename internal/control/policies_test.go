@@ -110,8 +110,8 @@ func TestAWrongPolicyChangesNothing(t *testing.T) {
 
 	stale := shoalapi.PolicyRequest{PolicySpec: cluster.PolicySpec{Stacks: "shop*"}}
 	w.wantOutcome("changed meanwhile", func() error { return w.PutPolicy(w.root, stale) })
-	w.want(w.PutPolicy(w.anna, stale), "role admin")
-	w.want(w.RemovePolicy(w.anna, "shop*"), "role admin")
+	w.want(w.PutPolicy(w.anna, stale), "admin role")
+	w.want(w.RemovePolicy(w.anna, "shop*"), "admin role")
 }
 
 func TestAPolicyWaitsForOlderManagers(t *testing.T) {

@@ -44,6 +44,7 @@ func readingWarnings(s, old *cluster.Service) []string {
 	if !losesReading(s, old) {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s loses the reading compose: ./ files are not copied, and container_name, links "+
-		"and security_opt are ignored; to undo that: shoal deploy --reading compose", s.Spec.Name)}
+	return []string{fmt.Sprintf("%s leaves the compatibility mode compose: ./ files are not copied, "+
+		"and container_name, links and security_opt are ignored; to undo that: shoal deploy --reading compose",
+		s.Spec.Name)}
 }

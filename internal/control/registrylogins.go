@@ -113,10 +113,12 @@ func (c *Control) tryRegistryLogin(ctx context.Context, l *cluster.RegistryLogin
 	case err == nil:
 		return nil
 	case errdefs.IsUnauthorized(err):
-		return invalidArgument("%s refuses the login of %s, so nothing is stored: check the user and the password: %s",
+		return invalidArgument(
+			"%s refuses the credentials of %s, so nothing is stored: check the user and the password: %s",
 			host, l.Spec.Username, err)
 	default:
-		return refusal("the login cannot be tried, so nothing is stored: the leader must reach %s: %s", host, err)
+		return refusal("the credentials cannot be checked, so nothing is stored: the leader must reach %s: %s",
+			host, err)
 	}
 }
 
@@ -173,5 +175,5 @@ func errNoRegistryLogin(snap *store.Snapshot, spec cluster.RegistryLoginSpec) er
 	if len(others) > 0 {
 		wayOut = "that prefix has one with " + text.ListSome(others, 3)
 	}
-	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm has no login %s: %s", spec.Key(), wayOut))
+	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm has no credentials %s: %s", spec.Key(), wayOut))
 }

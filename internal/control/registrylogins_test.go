@@ -86,7 +86,7 @@ func TestRegistryLogins(t *testing.T) {
 
 	admin := withGrant(t, "admin")
 	for _, tc := range []struct{ prefix, stack, user, password, want string }{
-		{"r.test/acme", "shop*", "bot", "expired", "r.test refuses the login of bot"},
+		{"r.test/acme", "shop*", "bot", "expired", "r.test refuses the credentials of bot"},
 		{"down.test", "", "bot", "canary", "the leader must reach down.test"},
 		{"acme", "", "bot", "canary", "docker.io/acme"},
 		{"r.test", "a b", "bot", "canary", "invalid --stack"},

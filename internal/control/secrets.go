@@ -436,7 +436,8 @@ func touchNameClaims(tx *store.Tx, kind cluster.Kind, names map[string]string) {
 func checkNoFollowUses(snap *store.Snapshot, secret string) error {
 	for f := range store.List[*cluster.Follow](snap) {
 		if f.Spec.Secret == secret || f.Spec.HookSecret == secret {
-			return invalidArgument("secret '%s' is in use to follow Git: see 'shoal stack unfollow %s'", secret, f.ID)
+			return invalidArgument("secret '%s' is in use by a Git deployment: see 'shoal stack unfollow %s'",
+				secret, f.ID)
 		}
 	}
 	return nil

@@ -61,8 +61,9 @@ func updateTagStatus(ctx context.Context, tx *store.Tx, s, old *cluster.Service,
 func tagWarnings(s *cluster.Service) []string {
 	check, _ := cluster.TagCheckOf(&s.Spec) // validated with the spec
 	if check != nil && cluster.HasWrittenDigest(&s.Spec) && s.Spec.Labels[cluster.LabelImageAction] != "notify" {
-		return []string{fmt.Sprintf("service %s keeps the digest that its file names, and a newer image of %s only "+
-			"raises an alert: remove the digest to follow the tag", s.Spec.Name, check.Tag)}
+		return []string{fmt.Sprintf("service %s keeps the digest that its file names, "+
+			"and a newer image of %s only raises an alert: remove the digest to get automatic image updates",
+			s.Spec.Name, check.Tag)}
 	}
 	if check == nil || hasDigest(currentImage(s)) {
 		return nil

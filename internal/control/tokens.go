@@ -68,8 +68,8 @@ func requireListenerAPI(tx *store.Tx) error {
 
 	switch settings := tx.Console(); {
 	case settings == nil:
-		return invalidArgument("tokens need the team's listener, which is off:\n" +
-			"run 'shoal console serve --self-signed', or with a public name '--host NAME'")
+		return invalidArgument("tokens need the remote API, which is off:\nrun 'shoal console serve --self-signed', " +
+			"or with a public name '--host NAME'")
 	case !settings.ServesAPI:
 		return invalidArgument("the console dates from an older version and serves no API:\n" +
 			"run 'shoal console serve' again")

@@ -419,8 +419,8 @@ func checkHoldsNoData(snap *store.Snapshot, n *cluster.Node) error {
 	slices.Sort(copies)
 	switch {
 	case len(copies) > 0:
-		return refusal("node %s has a copy of %s, whose home is lost: recover or forget it with shoal volume, "+
-			"or use --force", nodeName(n), strings.Join(copies, ", "))
+		return refusal("node %s has a replica of %s, whose primary node is lost: "+
+			"recover or forget it with shoal volume, or use --force", nodeName(n), strings.Join(copies, ", "))
 	case len(own) > 0:
 		return refusal("node %s has the data of %s: move, recover or forget it with shoal volume, or use --force",
 			nodeName(n), strings.Join(own, ", "))

@@ -173,7 +173,7 @@ func TestVolumeRequests(t *testing.T) {
 		{c.AdoptVolume, "../data", "c", "invalid volume name"},
 		{c.AdoptVolume, "data", "c", ""},
 		{removeNode, "", "dead", "has the data of db"},
-		{recovery, "db", "a", "a has no complete copy"},
+		{recovery, "db", "a", "a has no complete replica"},
 		{recovery, "db", "b", ""},
 	} {
 		before := s.Index()
@@ -211,7 +211,7 @@ func TestRecoveryRefusesCopiesOfDifferentMoments(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for node, want := range map[string]string{"a": "wal, of which that node has no copy", "b": "copied 5s apart"} {
+	for node, want := range map[string]string{"a": "wal, of which that node has no replica", "b": "copied 5s apart"} {
 		_, err := c.RecoverVolume(t.Context(), cluster.VolumeRequest{Volume: "tables", Node: node})
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--from c") {
 			t.Errorf("on %s: %v, want %q and node c", node, err, want)

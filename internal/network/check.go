@@ -109,11 +109,11 @@ func describeDiff[T any](kind string, want, have []T, key func(T) string) []stri
 		h, onNode := b[k]
 		switch {
 		case !onNode:
-			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node received nothing", kind, k, w))
+			out = append(out, fmt.Sprintf("%s %s: the cluster state has %s, the node received nothing", kind, k, w))
 		case !inRecords:
-			out = append(out, fmt.Sprintf("%s %s: the records have nothing, the node received %s", kind, k, h))
+			out = append(out, fmt.Sprintf("%s %s: the cluster state has nothing, the node received %s", kind, k, h))
 		case w != h:
-			out = append(out, fmt.Sprintf("%s %s: the records have %s, the node received %s", kind, k, w, h))
+			out = append(out, fmt.Sprintf("%s %s: the cluster state has %s, the node received %s", kind, k, w, h))
 		}
 	}
 

@@ -57,7 +57,7 @@ func (n *localNode) BackupImagesTo(ctx context.Context, place string) (id string
 
 	id, err = swarmPlaces{n}.SaveImages(ctx, access, snap, restic.SwarmFile{})
 	if err != nil && !errdefs.IsNotFound(err) {
-		return "", errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup place %s: %v", place, err))
+		return "", errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup repository %s: %v", place, err))
 	}
 	return id, err
 }

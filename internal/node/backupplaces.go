@@ -41,11 +41,11 @@ func (b backupBackend) contact(ctx context.Context, place string, work func(cont
 	case b.running <- struct{}{}:
 		defer func() { <-b.running }()
 	case <-ctx.Done():
-		return fmt.Errorf("waiting for other requests to backup places: %w", ctx.Err())
+		return fmt.Errorf("waiting for other requests to backup repositories: %w", ctx.Err())
 	}
 
 	if err := work(ctx); err != nil {
-		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup place %s: %v", place, err))
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup repository %s: %v", place, err))
 	}
 	return nil
 }

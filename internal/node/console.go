@@ -55,7 +55,7 @@ func (n *localNode) observeSwarm() (*view.Swarm, error) {
 		}
 		return s, nil
 	case m != nil:
-		reason = "This manager has not received the swarm's records yet."
+		reason = "This manager has not received the cluster state yet."
 	case n.member.Load() != nil:
 		reason = `This node is a worker. Open the console of a manager: "shoal info" lists them.`
 	case n.suspended.Load() != nil:

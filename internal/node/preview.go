@@ -36,7 +36,7 @@ func (n *localNode) PreviewInit(ctx context.Context, r swarm.InitRequest) (none 
 			return none, err
 		}
 		return describeFounding("recover", &next,
-			"This node would become the only manager, with the records that it has."), nil
+			"This node would become the only manager, with the cluster state that it has."), nil
 	}
 
 	st, _, err := n.planInit(&r)

@@ -48,7 +48,7 @@ func TestADryRunLeavesTheMembershipAsItIs(t *testing.T) {
 		{bare.preview("/swarm/join", swarm.JoinRequest{RemoteAddrs: join.RemoteAddrs}), "valid join token"},
 		{bare.preview("/swarm/leave", nil), "not part of a swarm"},
 		{bare.preview(restore, backup, "Content-Type", shoalapi.MediaTypeBackup), "0 services and 1 node"},
-		{bare.preview("/services/create", swarm.ServiceSpec{}), "no copy of the swarm's records"},
+		{bare.preview("/services/create", swarm.ServiceSpec{}), "no copy of the cluster state"},
 		{manager.preview("/swarm/init", found), "already part of a swarm"},
 		{manager.preview("/swarm/init", swarm.InitRequest{ForceNewCluster: true}), "would become the only manager"},
 		{manager.preview("/swarm/leave", nil), "Use `--force`"},

@@ -35,7 +35,8 @@ func addressesOf(req shoalapi.RestoreRequest) httpapi.RestoreRequest {
 func (n *localNode) checkRestoreRequest(req shoalapi.RestoreRequest) error {
 	switch {
 	case req.Password == "":
-		return errdefs.ErrInvalidArgument.WithMessage("the place's password is missing: give it with --password-file")
+		return errdefs.ErrInvalidArgument.WithMessage(
+			"the backup repository's password is missing: give it with --password-file")
 	case req.Plan.Drill && n.cfg.Cloud != nil:
 		return errdefs.ErrFailedPrecondition.WithMessage(
 			`a drill must not talk to a cloud: remove "cloud" from this machine's daemon.json`)

@@ -72,7 +72,7 @@ func (n *localNode) completePlan(ctx context.Context, req shoalapi.RestoreReques
 	snap, err := n.findRecords(ctx, req, plan)
 	surveying.Wait()
 	if surveyErr != nil {
-		return fmt.Errorf("the place does not open: %w", surveyErr)
+		return fmt.Errorf("cannot open the backup repository: %w", surveyErr)
 	}
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (n *localNode) findRecords(
 
 	files, err := repo.ListFiles(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("listing the swarm's records: %w", err)
+		return nil, fmt.Errorf("listing the backups of the cluster state: %w", err)
 	}
 
 	chosen, err := chooseRecords(files, req.Swarm, plan.At)
@@ -136,8 +136,8 @@ func chooseRecords(files []restic.SwarmFile, swarmID string, end time.Time) (non
 	isOther := func(f restic.SwarmFile) bool { return f.Name != restic.RecordsFile }
 	files = slices.DeleteFunc(slices.Clone(files), isOther)
 	if len(files) == 0 {
-		return none, errors.New("the place has no records of a swarm. To get its volumes, make a new swarm, " +
-			"add the place with shoal backup create --password-file, and use shoal volume restore")
+		return none, errors.New("the backup repository has no cluster state. To get its volumes, make a new swarm, " +
+			"add the repository with shoal backup create --password-file, and use shoal volume restore")
 	}
 
 	first, latest := map[string]time.Time{}, map[string]time.Time{}
@@ -153,9 +153,9 @@ func chooseRecords(files []restic.SwarmFile, swarmID string, end time.Time) (non
 		return slices.Collect(maps.Values(fitting))[0], nil
 	}
 
-	lines := []string{"the place has the records of several swarms; choose one:"}
+	lines := []string{"the backup repository has the cluster state of several swarms; choose one:"}
 	if len(fitting) == 0 {
-		lines = []string{"the place has no records for that --at or --swarm. It has:"}
+		lines = []string{"the backup repository has no cluster state for that --at or --swarm. It has:"}
 	}
 	for _, id := range slices.Sorted(maps.Keys(latest)) {
 		lines = append(lines, fmt.Sprintf("  --swarm %.12s, from %s to %s",
@@ -170,7 +170,8 @@ func readRecords(ctx context.Context, repo *restic.Repository, b cluster.Backup)
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("the records of backup %.8s cannot be read: %w\nFor earlier ones, add: --at %s",
+		return nil, fmt.Errorf(
+			"the cluster state in backup %.8s cannot be read: %w\nFor an earlier backup, add: --at %s",
 			b.ID, err, b.At.Add(-time.Second).UTC().Format(time.RFC3339))
 	}
 	if err := checkRestorable(records.Snapshot()); err != nil {

@@ -73,7 +73,7 @@ check "debug reads the files of a task without a profile" root:x:0 shoal debug f
 must shoal service rm free
 
 dockerfile "RUN $waste"
-too_much="the build needs more memory than the node's cap of 64MiB"
+too_much="the build needs more memory than the node's limit of 64MiB"
 deploy_unwrapped() { shoal deploy 2>&1 | tr -s '\n ' ' '; }
 check "a step past the cap fails" "$too_much" deploy_unwrapped
 systemctl daemon-reload

@@ -193,7 +193,8 @@ func (in *installation) switchVersion(ctx context.Context, activate func(context
 func (in *installation) admit(ctx context.Context) error {
 	in.trials = in.startTrials(ctx, in.incomingPrograms())
 	if err := in.judge(in.checkRules(ctx, in.trials), in.request.Force); err != nil {
-		return fmt.Errorf("version %s did not pass its trial here, so it was not installed\n%w", in.request.Version, err)
+		return fmt.Errorf("version %s did not pass its self-test here, so it was not installed\n%w",
+			in.request.Version, err)
 	}
 
 	needs := map[string]string{}

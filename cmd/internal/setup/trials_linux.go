@@ -28,7 +28,7 @@ func (m *Machine) startTrials(ctx context.Context, dir string) trials {
 		m.warnings = append(m.warnings, doctor.Finding{
 			Check: doctor.CheckRules + ", " + doctor.CheckContainer,
 			Level: doctor.Warning,
-			Found: "not tried, since this version's shoald makes no trials",
+			Found: "not tried, since this version's shoald has no self-test",
 		})
 		return trials{}
 	}

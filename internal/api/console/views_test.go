@@ -112,7 +112,7 @@ func TestStatesAndProblems(t *testing.T) {
 			v := &cluster.Volume{Name: "data", Home: "node1id", Epoch: 1}
 			v.ID, v.Settings.Copies, v.Users = "v", 1, []cluster.VolumeUser{{Service: "shop_api", Slot: 1}}
 			f.write(store.Create(v))
-		}, "warning; volume data has 0 of 1 copies: no other node can keep one: "},
+		}, "warning; volume data has 0 of 1 replicas: no other node can keep one: "},
 		"a job that cannot start": {func(f *fixture) {
 			edit(f, f.service("shop_api").ID, func(s *cluster.Service) { s.JobStatus = &swarm.JobStatus{} })
 			edit(f, "shop_api-1", func(t *cluster.Task) {

@@ -106,7 +106,7 @@ func (r *Runs) Open(ctx context.Context) (id string, err error) {
 // OpenOnNode implements httpapi.DryRuns.
 func (r *Runs) OpenOnNode(ctx context.Context) (id string, err error) {
 	noRecords := control.New(nil)
-	noRecords.Deactivate("this dry run has no copy of the swarm's records")
+	noRecords.Deactivate("this dry run has no copy of the cluster state")
 	return r.start(ctx, noRecords, nil)
 }
 

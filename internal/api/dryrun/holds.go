@@ -21,7 +21,7 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 	steps := cluster.HooksOf(&svc.Spec.TaskTemplate, cluster.LabelPreStart)
 	switch held := svc.Held; {
 	case held.Abandoned, svc.IsReverted():
-		return []string{"Its held update would end, and no pre_start step run."}
+		return []string{"Its update would stop waiting, and no pre_start hook would run."}
 	case held.Failed:
 		return []string{"Its update would stay paused."}
 	case held.Started > 0:

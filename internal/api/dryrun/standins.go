@@ -161,12 +161,13 @@ func (s standIn) BackUpSwarm(ctx context.Context, place string) (id string, err 
 		return "", err
 	}
 
-	s.outside.add(newSwarmBackup("to the place "+place, "Not checked: whether the place can be reached."))
+	s.outside.add(newSwarmBackup("to the backup repository "+place,
+		"Not checked: whether the repository can be reached."))
 	return "", nil
 }
 
 func newSwarmBackup(where, unchecked string) shoalapi.DryRunChange {
-	what := "All records, with keys and secrets, would be saved " + where + "."
+	what := "The whole cluster state, with keys and secrets, would be saved " + where + "."
 	return shoalapi.DryRunChange{Kind: "swarm", Action: "back up", Notes: []string{what, unchecked}}
 }
 
@@ -249,7 +250,8 @@ func (s standIn) RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (
 	for _, v := range found {
 		for _, c := range v.Copies {
 			if c.NodeID == req.Node {
-				s.outside.note(kindVolume, v.ID, "The copy is of "+c.At.UTC().Format(time.DateTime)+" UTC.")
+				s.outside.note(kindVolume, v.ID,
+					"The volume replica dates from "+c.At.UTC().Format(time.DateTime)+" UTC.")
 			}
 		}
 		if v.MayWrite {

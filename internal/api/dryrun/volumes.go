@@ -62,8 +62,8 @@ func (c comparison) describeWork(v *cluster.Volume) (work shoalapi.DryRunChange)
 	case v.BackupRequests.Count != old.BackupRequests.Count:
 		work.Action = "back up"
 		work.Notes = []string{
-			fmt.Sprintf("%s would save it to the place %s.", home, v.Settings.Backup.Place),
-			"Not checked: whether the node reaches the place, and whether the command of --before works.",
+			fmt.Sprintf("%s would save it to the backup repository %s.", home, v.Settings.Backup.Place),
+			"Not checked: whether the node reaches the repository, and whether the command of --before works.",
 		}
 	case existed && homes.MustMove(c.after, v) && !homes.MustMove(c.before, v):
 		work.Action = "move" // the planner chooses the new home later
@@ -77,7 +77,7 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 	switch m.Source {
 	case cluster.SourceCopy:
 		work.Action = "recover"
-		work.Notes = []string{"Writes since the copy would be missing."}
+		work.Notes = []string{"Writes since the volume replica was last refreshed would be missing."}
 	case cluster.SourceBackup:
 		work.Action = "restore"
 		work.Fields = []shoalapi.DryRunField{

@@ -135,7 +135,7 @@ func (rt route) admit(who roles.Person, r *http.Request, pattern string) error {
 	action := r.Method + " " + httpapi.WithoutVersion(r.URL.Path)
 	switch {
 	case rt.role == "" && slices.Contains(inspections, r.Method+" "+pattern):
-		return denied("%s is not supported for %s: that takes the role admin", action, who.Name)
+		return denied("%s is not supported for %s: that requires the admin role", action, who.Name)
 	case rt.role == "" && alternatives[r.Method+" "+pattern] != "":
 		return fmt.Errorf("%w\n%s", needsAdmin(who, "call "+action), alternatives[r.Method+" "+pattern])
 	case rt.role == "":
@@ -181,7 +181,7 @@ func suggestGrant(who roles.Person, role cluster.Role) string {
 
 // needsAdmin returns the refusal of an action, which completes "anna may not …".
 func needsAdmin(who roles.Person, action string) error {
-	return denied("%s may not %s: that takes the role admin", who.Name, action)
+	return denied("%s may not %s: that requires the admin role", who.Name, action)
 }
 
 func denied(format string, args ...any) error {

@@ -179,7 +179,7 @@ func TestHeaders(t *testing.T) {
 
 func TestClosedParameter(t *testing.T) {
 	for _, query := range []string{"check=1", "a=b&%63heck=1", "check=&check=1"} {
-		newFixture(t).mustRefuse(operator, "GET /shoal/v1/edge?"+query, 403, "takes the role admin")
+		newFixture(t).mustRefuse(operator, "GET /shoal/v1/edge?"+query, 403, "requires the admin role")
 	}
 }
 

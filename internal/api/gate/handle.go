@@ -31,7 +31,7 @@ const signatureSize = 16
 func (r *request) newHandle(kind handleKind, t target, id string) (string, error) {
 	authority, ok := store.Get[*cluster.Authority](t.snap, cluster.SingletonID)
 	if !ok || len(authority.PrivateKey) == 0 {
-		return "", errdefs.ErrUnavailable.WithMessage("this manager has not received the swarm's records yet")
+		return "", errdefs.ErrUnavailable.WithMessage("this manager has not received the cluster state yet")
 	}
 
 	mac := hmac.New(sha256.New, authority.PrivateKey)

@@ -84,11 +84,11 @@ func (f *fixture) tryRoute(method, pattern, role string) {
 	request, headers, isOnNode := f.newRequest(method, pattern)
 	f.mustPass(admin, request, headers...)
 	f.mustRefuse(nil, request, 401, "not signed in", headers...)
-	f.mustRefuse(person("former"), request, 403, "the role", headers...)
+	f.mustRefuse(person("former"), request, 403, " role", headers...)
 
 	if role == "" {
 		for _, who := range []*roles.Person{viewer, operator, stranger, person("all", "viewer", "operator")} {
-			f.mustRefuse(who, request, 403, "takes the role admin", headers...)
+			f.mustRefuse(who, request, 403, "requires the admin role", headers...)
 		}
 		return
 	}

@@ -70,7 +70,7 @@ func TestEntryIsRefused(t *testing.T) {
 
 	f.mustRefuse(operator, `POST /containers/shop_web.1/exec {"privileged": true}`, 403, "a privileged command")
 	for _, action := range []string{"attach", "kill", "resize", "wait", "start"} {
-		f.mustRefuse(operator, "POST /containers/shop_web.1/"+action, 403, "takes the role admin")
+		f.mustRefuse(operator, "POST /containers/shop_web.1/"+action, 403, "requires the admin role")
 	}
 }
 
@@ -117,7 +117,7 @@ func TestExecIsItsCreatorsAlone(t *testing.T) {
 
 	f.mustRefuse(person("colleague", "operator:shop"), "POST /exec/"+id+"/start {}", 404, "No such exec instance")
 	f.mustRefuse(person(operator.Name, "operator:blog", "viewer"), "POST /exec/"+id+"/start {}", 403, "operator:shop")
-	f.mustRefuse(operator, "POST /containers/"+id+"/start", 403, "takes the role admin")
+	f.mustRefuse(operator, "POST /containers/"+id+"/start", 403, "requires the admin role")
 }
 
 func TestDebugContainerHasOnlyImageAndCommand(t *testing.T) {
@@ -159,7 +159,7 @@ func TestDebugIsRefused(t *testing.T) {
 
 	f.mustRefuse(operator, `POST /containers/create {"Image": "tools"}`, 403, "may not create a plain container")
 	f.mustRefuse(operator, `POST /containers/create {"Image": "sh"}`, 403, "the bind mount", beside("shop_proxy.1")...)
-	f.mustRefuse(operator, "POST /images/create?fromImage=a&tag=1", 403, "takes the role admin")
+	f.mustRefuse(operator, "POST /images/create?fromImage=a&tag=1", 403, "requires the admin role")
 	for _, query := range []string{"fromSrc=-&repo=a&tag=1", "fromImage=a"} {
 		f.mustRefuse(operator, "POST /images/create?"+query, 400, "fromImage and tag", web...)
 	}

@@ -30,7 +30,7 @@ type backupPlaces interface {
 }
 
 func (a *api) backupRoutes() []route {
-	with := requireBackend(a.Backups != nil, "backup places")
+	with := requireBackend(a.Backups != nil, "backup repositories")
 	const slow = PlaceTimeout + requestTimeout
 	return []route{
 		get(shoalapi.PathPlaces, with(a.listBackupPlaces)).

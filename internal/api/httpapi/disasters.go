@@ -24,7 +24,7 @@ type Disasters interface {
 }
 
 func (a *api) disasterRoutes() []route {
-	with := requireBackend(a.Disasters != nil, "backup places")
+	with := requireBackend(a.Disasters != nil, "backup repositories")
 	return []route{
 		get(shoalapi.PathBackupStatus, with(a.showBackupStatus)).
 			describe("getBackupStatus", "Returns what you would lose if all machines were lost").
@@ -80,7 +80,8 @@ func (a *api) beginRestore(c *call) error {
 		return err
 	}
 	if req.Plan.Records.ID == "" || len(req.Plan.Machines) == 0 {
-		return invalidArgument("the plan has no records or no machines: get one from %s", shoalapi.PathRestorePlan)
+		return invalidArgument("the plan has no cluster state or no machines: get a plan from %s",
+			shoalapi.PathRestorePlan)
 	}
 
 	warnings, err := a.Disasters.BeginRestore(c.Context(), req)

@@ -33,7 +33,7 @@ func TestRegistryLoginRoutes(t *testing.T) {
 	}{
 		{"GET", path, "", 200, "[]"},
 		{"GET", lookup, "", 401, "wants credentials"},
-		{"POST", path, `{"Prefix":"docker.io/secret","Username":"bot","Password":"wrong"}`, 400, "refuses the login"},
+		{"POST", path, `{"Prefix":"docker.io/secret","Username":"bot","Password":"wrong"}`, 400, "refuses the credentials"},
 		{"POST", path, `{"Prefix":"secret","Username":"bot","Password":"canary"}`, 400, "invalid prefix"},
 		{"POST", path, `{"Prefix":7,"Password":"canary"}`, 400, ""},
 		{"POST", path, `{"Prefix":"index.docker.io/secret","Username":"bot","Password":"canary"}`, 200, "{}"},

@@ -28,7 +28,7 @@ func (a *api) keeperRoutes() []route {
 }
 
 func (a *api) getVolumeProgress(c *call) error {
-	if err := checkBackend(a.Keeper != nil, "copies of volumes"); err != nil {
+	if err := checkBackend(a.Keeper != nil, "volume replicas"); err != nil {
 		return err
 	}
 

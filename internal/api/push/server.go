@@ -164,7 +164,8 @@ func checkRequest(r *request) error {
 	case handlers[r.Method+" "+r.endpoint] == nil:
 		return unsupported.errorf("%s is not allowed for %s", r.Method, r.endpoint)
 	case err != nil && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-		return nameUnknown.errorf("%s has no repository %s: it takes the role operator:%s", who.Name, r.name, r.stack)
+		return nameUnknown.errorf("%s has no repository %s: access requires the role operator:%s",
+			who.Name, r.name, r.stack)
 	}
 	return err
 }

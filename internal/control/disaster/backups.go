@@ -25,7 +25,7 @@ const (
 const (
 	riskNoBackup = "no backup"
 	riskByHand   = "saved only by hand"
-	riskOwnDisk  = "the place is on the swarm's own disk"
+	riskOwnDisk  = "the backup repository is on the swarm's own disk"
 )
 
 const riskNotYet = "not saved yet"
@@ -173,7 +173,7 @@ func summarize(atRisk []shoalapi.BackupPart) string {
 
 	var names []string
 	if counts[partRecords] > 0 {
-		names = append(names, "the swarm's records")
+		names = append(names, "the cluster state")
 	}
 	if counts[partImages] > 0 {
 		names = append(names, "the built images")
@@ -206,7 +206,7 @@ func advise(snap *store.Snapshot, atRisk []shoalapi.BackupPart, ownDisks map[str
 	case has(riskNoBackup) && homes.PlaceForAll(snap) == nil:
 		advice = append(advice, "To back up everything: shoal backup update --all "+place)
 	case has(riskByHand):
-		advice = append(advice, "To keep the records and images: shoal backup update --records "+place)
+		advice = append(advice, "To back up the cluster state and images: shoal backup update --records "+place)
 	}
 
 	if i := slices.IndexFunc(atRisk, func(p shoalapi.BackupPart) bool { return p.Risk == riskOwnDisk }); i >= 0 {

@@ -230,7 +230,7 @@ func listWarnings(snap *store.Snapshot, plan *cluster.RestorePlan) (warnings []s
 
 	if addrs := snap.Swarm().FloatingAddresses(); len(addrs) > 0 && !plan.Drill {
 		warnings = append(warnings, fmt.Sprintf("the managers take the floating address %s if it is in their subnet. "+
-			"Names that lead there need no new records", addrs[0]))
+			"Names that point to it need no new DNS records", addrs[0]))
 	}
 
 	if snap.Swarm().Spec.EncryptionConfig.AutoLockManagers {
@@ -254,7 +254,7 @@ func warnOfLaterVolumes(snap *store.Snapshot, plan *cluster.RestorePlan, backups
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("the records lack volumes that were saved later (%s): see shoal volume restore",
+	return []string{fmt.Sprintf("the cluster state lacks volumes that were saved later (%s): see shoal volume restore",
 		text.ListSome(slices.Sorted(maps.Keys(names)), namesShown))}
 }
 

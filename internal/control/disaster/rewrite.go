@@ -89,7 +89,7 @@ func write(ctx context.Context, records *store.Store, changes []store.Change) er
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("preparing the backup's records: %w", err)
+			return fmt.Errorf("preparing the backup's cluster state: %w", err)
 		}
 	}
 	return nil

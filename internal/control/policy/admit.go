@@ -36,10 +36,13 @@ func Admit(snap *store.Snapshot, s *cluster.Service) error {
 	}
 
 	if err := cmp.Or(err, checkService(snap, p, s)); err != nil {
-		return refusal("service %s does not fit policy %s: %s", s.Spec.Name, p.Stacks, err)
+		return refusal("service %s does not fit policy %s: %s"+guidePointer, s.Spec.Name, p.Stacks, err)
 	}
 	return nil
 }
+
+// guidePointer ends the refusal of a service by a policy.
+const guidePointer = "\nGuide: shoal docs policies"
 
 func refusal(format string, args ...any) error {
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))

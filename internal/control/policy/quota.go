@@ -140,7 +140,7 @@ func checkHeldGrowth(snap *store.Snapshot, p *cluster.PolicySpec, s, old *cluste
 	}
 
 	return refusal("service %s can get no more replicas while its tasks lack the %s of policy %s: "+
-		"let an update finish first", s.Spec.Name, lack, p.Stacks)
+		"let an update finish first"+guidePointer, s.Spec.Name, lack, p.Stacks)
 }
 
 // CheckRoom returns an error unless the totals of p, which may be nil, have room for something beside the services.
@@ -162,6 +162,6 @@ func refuseExcess(p *cluster.PolicySpec, r cluster.Resource, subject string, own
 	left := p.Total.Minus(all.Minus(own))
 	return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
 		"%s exceeds the %s of policy %s: it needs %s, and %s of %s are left: "+
-			"lower limits or replicas, or ask an admin; see 'shoal policy inspect'",
+			"lower limits or replicas, or ask an admin; see 'shoal policy inspect'"+guidePointer,
 		subject, r.Title, p.Stacks, r.Format(*r.In(&own)), r.Format(*r.In(&left)), r.Format(*r.In(&p.Total))))
 }

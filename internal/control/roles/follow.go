@@ -21,7 +21,7 @@ func (p Person) checkFollow(e store.Event) error {
 
 	isSync := old != nil && f != nil && sameEncoding(old.Spec, f.Spec) && sameEncoding(old.Owner, f.Owner)
 	if !isSync && (old != nil && old.Spec.Unfenced || f != nil && f.Spec.Unfenced) {
-		return denied("stack %s: only an admin may begin, change or end following with --unfenced", stack)
+		return denied("stack %s: only an admin may start, change or stop a Git deployment with --unfenced", stack)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (f fence) checkFollowedTag(old, spec *swarm.ServiceSpec) error {
 	if was != nil && was.Tag == check.Tag && (check.OnlyNotifies || !was.OnlyNotifies) {
 		return nil
 	}
-	return fmt.Errorf("following the tag %s, which is not the stack's", check.Tag)
+	return fmt.Errorf("automatic updates of the tag %s, which is not the stack's", check.Tag)
 }
 
 // isPlanned reports whether a reference without a record is one that a dry run makes up for an image of the stack.
@@ -140,7 +140,8 @@ func (p Person) checkImageChange(snap *store.Snapshot, e store.Event) error {
 			return denied("image %s needs an admin: the name is not the stack's", name)
 		}
 		if !slices.Contains(old.Names, name) && isTakenOutside(snap, name) {
-			return denied("image %s needs an admin: a service outside the fence would run it: use another tag", name)
+			return denied("image %s needs an admin: a service beyond the operator restrictions would run it: "+
+				"use another tag", name)
 		}
 	}
 

@@ -67,7 +67,7 @@ func (f fence) checkNewVersion(o cluster.Object) error {
 			return errors.New("a new version would change another stack's service too")
 		}
 		if err := checkInside(f.snap, s); err != nil {
-			return fmt.Errorf("service %s uses it, and is outside the fence: %w", s.Spec.Name, err)
+			return fmt.Errorf("service %s uses it, and is beyond the operator restrictions: %w", s.Spec.Name, err)
 		}
 	}
 	return nil

@@ -115,7 +115,7 @@ func (p Person) checkPreviewChange(snap *store.Snapshot, e store.Event, preview 
 	}
 
 	if err != nil {
-		return denied("%s %s is outside a preview's fence: %s", e.Kind, name, err)
+		return denied("%s %s is not allowed in a preview: %s", e.Kind, name, err)
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func checkPreviewService(preview *cluster.Preview, spec *swarm.ServiceSpec) erro
 	}
 	for _, m := range containerOf(spec).Mounts {
 		if len(cluster.SettingLabels(m)) > 0 {
-			return fmt.Errorf("copies or backups of volume %q", m.Source)
+			return fmt.Errorf("replicas or backups of volume %q", m.Source)
 		}
 	}
 

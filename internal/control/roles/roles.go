@@ -78,7 +78,7 @@ func (p Person) Check(a Action, stack string) error {
 	case p.May(a, stack):
 		return nil
 	case role == cluster.RoleAdmin:
-		return denied("%s may not %s the swarm: that takes the role admin", p.Name, a)
+		return denied("%s may not %s the swarm: that requires the admin role", p.Name, a)
 	case stack == "" && a == Deploy && p.onlyStack() != "":
 		return denied("%s may not %s what belongs to no stack: name it %[3]s_… and give it the label %s=%[3]s, "+
 			"or ask an admin for the role %[5]s", p.Name, a, p.onlyStack(), cluster.LabelStack, role)

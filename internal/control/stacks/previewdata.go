@@ -163,7 +163,7 @@ func (d draft) awaitCopies(ctx context.Context, p *cluster.Preview) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(scrubbed)) {
 		if err := d.startScrub(ctx, p, scrubbed[name]); err != nil {
-			return fmt.Errorf("the scrub step of %s cannot start: %w", name, err)
+			return fmt.Errorf("the scrub script of %s cannot start: %w", name, err)
 		}
 	}
 
@@ -270,7 +270,7 @@ func judgeScrubs(snap *store.Snapshot, p *cluster.Preview) (isDone bool, failedT
 
 			if failure != "" {
 				name := strings.TrimPrefix(s.Spec.Name, fmt.Sprintf("scrub-%.8s-", p.Mark))
-				return false, t.ID, fmt.Errorf("the scrub step of %s has failed: %s", name, failure)
+				return false, t.ID, fmt.Errorf("the scrub script of %s has failed: %s", name, failure)
 			}
 			if t.Status.State == swarm.TaskStateComplete {
 				done[s.ID] = true
@@ -279,7 +279,7 @@ func judgeScrubs(snap *store.Snapshot, p *cluster.Preview) (isDone bool, failedT
 	}
 
 	if len(jobs) == 0 || len(jobs) < len(snap.PreviewRules(p.Parent).Scrub) {
-		return false, "", errors.New("a scrub step was removed or added meanwhile")
+		return false, "", errors.New("a scrub script was removed or added meanwhile")
 	}
 	return len(done) == len(jobs), "", nil
 }

@@ -46,7 +46,7 @@ func TestAPreviewsFenceHoldsForAdmins(t *testing.T) {
 	for _, c := range [][2]string{
 		{withVolume("shop_data", ""), "does not start with shop--a_"},
 		{withVolume("shop_data", `"Labels":{"shoal.shared":"true"}`), "shoal.shared"},
-		{withVolume("shop--a_data", `"Labels":{"shoal.copies":"1"}`), "copies or backups"},
+		{withVolume("shop--a_data", `"Labels":{"shoal.copies":"1"}`), "replicas or backups"},
 		{onContainer(`"Mounts":[{"Type":"bind","Source":"/srv","Target":"/v"}]`), "bind mount"},
 		{onTask(`"Networks":[{"Target":"shop_own"}]`), "--share shop_own"},
 		{onTask(`"Networks":[{"Target":"common"}]`), "--share common"},

@@ -75,8 +75,8 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 }
 
 func describeUnreadVolumes(services []string) string {
-	return fmt.Sprintf("the image of %s cannot be read, so the data of a VOLUME in it would not follow its task to "+
-		"another node: name a volume for it", text.ListSome(services, 5))
+	return fmt.Sprintf("the image of %s cannot be read, so the data of a VOLUME in it would not move with its task "+
+		"to another node: name a volume for it", text.ListSome(services, 5))
 }
 
 // inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.

@@ -20,7 +20,7 @@ func (v View) Info(i system.Info) system.Info {
 	}
 
 	shown := onlyPublic(i)
-	shown.Warnings = []string{"WARNING: the host's figures and settings are left out: they take the role admin"}
+	shown.Warnings = []string{"WARNING: the host's figures and settings are left out: they require the admin role"}
 	return shown
 }
 

@@ -28,7 +28,7 @@ const (
 	maxParallelBatches = 4
 )
 
-var errLeaseLost = errors.New("the provider accepted this site's lease, but the zone does not have it: " +
+var errLeaseLost = errors.New("the provider accepted this cluster's lease, but the zone does not have it: " +
 	"check that the provider manages this zone, and that nothing else rewrites it")
 
 // nameState holds the outcome of a name's rounds.

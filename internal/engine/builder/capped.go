@@ -96,7 +96,7 @@ func (b *Builder) solveCapped(
 	case ctx.Err() != nil:
 		failure.Message = context.Cause(ctx).Error()
 	case group.ranOutOfMemory():
-		failure.Message = fmt.Sprintf("the build needs more memory than the node's cap of %s: "+
+		failure.Message = fmt.Sprintf("the build needs more memory than the node's limit of %s: "+
 			"raise builder.memory in its daemon.json, or %s", units.BytesSize(float64(group.memory)), elsewhere)
 	}
 

@@ -20,7 +20,7 @@ func stackFollow(w *World, f *cluster.Follow) (cluster.AlertSubject, Verdict) {
 	case f.PreviewOf != "":
 		return subject, fine("is a preview")
 	case obstacle != "":
-		return subject, problem("has stopped following Git").because(obstacle)
+		return subject, problem("has stopped deploying from Git").because(obstacle)
 	case status.Unreachable != "" && w.now.Sub(status.UnreachableSince) >= gitPatience:
 		return subject, problem("cannot read its repository").because(status.Unreachable)
 	case status.Tried.State == cluster.FollowFailed:

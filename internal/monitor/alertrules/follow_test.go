@@ -29,5 +29,5 @@ func TestStackFollow(t *testing.T) {
 	}
 
 	change(func(s *cluster.Follow) { s.Owner = cluster.FollowOwner{Name: "anna", Accounts: []string{"anna"}} })
-	f.expect("stack-follow: has stopped following Git: anna set it up")
+	f.expect("stack-follow: has stopped deploying from Git: anna set it up")
 }

@@ -33,11 +33,12 @@ func swarmUnsaved(w *World, p *cluster.BackupPlace) (cluster.AlertSubject, Verdi
 	switch lapse := homes.DescribeLapse(p.Saves.Records.BackupOutcome, w.now); {
 	case !p.Cover.Records:
 	case lapse != "":
-		return subject, problem("lacks the swarm's records").because(lapse)
+		return subject, problem("lacks the cluster state").because(lapse)
 	case p.Saves.Images.Err != "":
 		return subject, problem("lacks the swarm's images").because(p.Saves.Images.Err)
 	case p.Saves.Pruned.Err != "":
-		return subject, problem("has old records that cannot be deleted").because(p.Saves.Pruned.Err)
+		return subject, problem(
+			"has old backups of the cluster state that cannot be deleted").because(p.Saves.Pruned.Err)
 	}
 	return subject, fine("has no backup problem any more")
 }

@@ -46,7 +46,7 @@ func (h *Host) checkRules(_ context.Context, f *Facts) []Finding {
 		return nil
 	case trial.TimedOut:
 		return finding(CheckRules, Failure, "uptime",
-			"the trial ran out of time at the step %s; try again when the machine is less busy", trial.Step)
+			"the test ran out of time at the step %s; try again when the machine is less busy", trial.Step)
 	case trial.NoEgressHook:
 		advice, command := h.System().kernelRemedy()
 		return finding(CheckRules, Failure, command,

@@ -32,7 +32,8 @@ func (c *Config) validateCredentialHelpers() error {
 		}
 
 		if _, err := exec.LookPath(helperProgram(name)); err != nil {
-			c.warnings = append(c.warnings, fmt.Sprintf("credential-helpers: %s gets no login until %s is installed",
+			c.warnings = append(c.warnings, fmt.Sprintf(
+				"credential-helpers: %s gets no credentials until %s is installed",
 				pattern, helperProgram(name)))
 		}
 	}

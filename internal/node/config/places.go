@@ -26,7 +26,7 @@ func (c CommandLine) LoadPlaces() (Config, error) {
 	var settings map[string]json.RawMessage
 	err = json.Unmarshal(data, &settings)
 	if err != nil && bytes.Contains(data, []byte("-root")) {
-		return Config{}, fmt.Errorf("%s is invalid, so the place of the data is unknown: %w; correct the file",
+		return Config{}, fmt.Errorf("%s is invalid, so the location of the data is unknown: %w; correct the file",
 			c.file, err)
 	}
 

@@ -23,7 +23,7 @@ func (m *Manager) watchFeatureLevel(ctx context.Context) error {
 	for {
 		if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
 			return fmt.Errorf(
-				"the swarm's records are of feature level %d and this version of shoald knows level %d: "+
+				"the cluster state is at feature level %d and this version of shoald knows level %d: "+
 					"it is older than the swarm, install the newer one again", s.FeatureLevel(), cluster.Level)
 		}
 		if _, _, err := w.Next(ctx); err != nil {
@@ -45,7 +45,7 @@ func checkFeatureLevel(s *cluster.Swarm, role swarm.NodeRole, level int) error {
 	}
 
 	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
-		"this node's version of Shoal supports feature level %d and the swarm's records are of level %d: "+
+		"this node's version of Shoal supports feature level %d and the cluster state is at level %d: "+
 			"install a newer version to join as a manager", level, s.FeatureLevel()))
 }
 

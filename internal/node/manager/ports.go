@@ -64,7 +64,7 @@ func (m *Manager) fetchPortReport(ctx context.Context, n *cluster.Node) (report 
 	case n.Status.State == swarm.NodeStateDown:
 		return report, errors.New("it is down")
 	case n.FeatureLevel() < cluster.Level5:
-		return report, errors.New("it opens no port with a list until you run 'shoal upgrade'")
+		return report, errors.New("it opens no port with an IP allowlist until you run 'shoal upgrade'")
 	}
 
 	transport, err := m.Reach(ctx, n.ID)

@@ -97,7 +97,7 @@ func Recover(ctx context.Context, cfg Config) error {
 		_, err := s.Update(ctx, func(tx *store.Tx) error {
 			old, ok := store.Get[*cluster.Node](tx.Snapshot, cfg.NodeID)
 			if !ok {
-				return fmt.Errorf("the swarm's records do not have this node, %s", cfg.NodeID)
+				return fmt.Errorf("the cluster state does not have this node, %s", cfg.NodeID)
 			}
 
 			self := old.Clone().(*cluster.Node)

@@ -35,7 +35,7 @@ func (m *Manager) volumeRelay(limiter *rate.Limiter) http.Handler {
 
 		home, err := m.Reach(r.Context(), v.Home)
 		if err != nil {
-			rpc.RespondUnavailable(w, "the volume's home is not available: "+err.Error())
+			rpc.RespondUnavailable(w, "the volume's primary node is not available: "+err.Error())
 			return
 		}
 

@@ -66,7 +66,7 @@ func describeLaterHome(snap *store.Snapshot, v *cluster.Volume) string {
 		node = Hostname(snap, laterHome(v))
 	}
 
-	return fmt.Sprintf("has moved since the swarm's records were saved. Scale its services to 0, then: "+
+	return fmt.Sprintf("has moved since the cluster state was saved. Scale its services to 0, then: "+
 		"shoal volume adopt %s %s && shoal volume forget %s", node, v.Name, v.ID)
 }
 

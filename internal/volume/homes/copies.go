@@ -86,7 +86,7 @@ func (g *Group) CheckMoment(nodeID string) error {
 	for _, v := range g.Volumes {
 		c, ok := RecoverableOn(v, nodeID)
 		if !ok {
-			return fmt.Errorf("its tasks also use %s, of which that node has no copy", v.Name)
+			return fmt.Errorf("its tasks also use %s, of which that node has no replica", v.Name)
 		}
 		if gap := c.At.Sub(first.At).Abs(); gap > 0 {
 			return fmt.Errorf("its tasks also use %s, and the two were copied %s apart",

@@ -113,7 +113,8 @@ func (g *Group) CheckTasks() error {
 			switch {
 			case !IsLive(t):
 			case !Follows(snap, t):
-				return fmt.Errorf("service %s uses volume %s too, and does not follow its data", t.ServiceName, v.Name)
+				return fmt.Errorf("service %s uses volume %s too, and does not have --data follow",
+					t.ServiceName, v.Name)
 			case policy != nil && policy.Condition == swarm.RestartPolicyConditionNone && !t.IsSide():
 				return fmt.Errorf("%s would not start again: its restart condition is none", t.Name())
 			}

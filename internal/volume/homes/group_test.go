@@ -53,7 +53,7 @@ func TestWhyAMoveFromAToBIsRefused(t *testing.T) {
 		"a is older":   {func(w world) { w.changeNode("a", older) }, "a needs a newer version"},
 		"it is on NFS": {func(w world) { w.changeVolume("a:data", external) }, "was created with options"},
 		"a task would not stop": {
-			func(w world) { w.deploy("cache", dataAny); w.run("cache", 1, "a") }, "does not follow its data"},
+			func(w world) { w.deploy("cache", dataAny); w.run("cache", 1, "a") }, "does not have --data follow"},
 		"but a drain stops it": {
 			func(w world) { w.deploy("cache", dataAny); w.run("cache", 1, "a"); w.drain("a") }, ""},
 		"a task would not start": {func(w world) { w.run("db", 1, "a", neverRestarts) }, "would not start again"},
@@ -90,8 +90,8 @@ func TestCopiesMustShowOneMoment(t *testing.T) {
 		"the same moment": {copiedTo("b", longAgo), ""},
 		"a later one":     {copiedTo("b", longAgo.Add(time.Second)), "were copied 1s apart"},
 		"an earlier one":  {copiedTo("b", longAgo.Add(-time.Second)), "were copied 1s apart"},
-		"on another node": {copiedTo("c", longAgo), "wal, of which that node has no copy"},
-		"incomplete":      {func(v *cluster.Volume) { v.CopyOn = []string{"b"} }, "has no copy"},
+		"on another node": {copiedTo("c", longAgo), "wal, of which that node has no replica"},
+		"incomplete":      {func(v *cluster.Volume) { v.CopyOn = []string{"b"} }, "has no replica"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)

@@ -60,7 +60,7 @@ func (g *Group) recoverableOn(n *cluster.Node) (*Group, error) {
 	case !IsLost(snap, v):
 		return nil, fmt.Errorf("%s is up and has all its data; use shoal volume move", Hostname(snap, v.Home))
 	case !hasCopy(v):
-		return nil, fmt.Errorf("%s has no complete copy", Hostname(snap, n.ID))
+		return nil, fmt.Errorf("%s has no complete replica", Hostname(snap, n.ID))
 	}
 
 	part := g.Only(func(v *cluster.Volume) bool { return IsLost(snap, v) && hasCopy(v) })
@@ -101,7 +101,7 @@ func listWays(ways []string) string {
 
 // describeCopy says what the node has of the group's first volume, and how old that is.
 func (g *Group) describeCopy(nodeID string, now time.Time) string {
-	v, what := g.Volumes[0], "the copy"
+	v, what := g.Volumes[0], "the replica"
 	c, _ := RecoverableOn(v, nodeID)
 	if c.Epoch != v.Epoch {
 		what = "the data from before a move"
@@ -150,14 +150,15 @@ func describeWayOut(snap *store.Snapshot, v *cluster.Volume) string {
 		case !IsUp(snap, c.Node) && v.BackupState().ID != "":
 			firstStep = "start " + Hostname(snap, c.Node)
 		default:
-			return "go on with a copy: shoal volume recover " + ref
+			return "continue from a volume replica: shoal volume recover " + ref
 		}
 	}
 
 	if len(copies) == 0 {
 		return lastResort
 	}
-	return fmt.Sprintf("go on with a copy: %s, then shoal volume recover %s. Or %s", firstStep, ref, lastResort)
+	return fmt.Sprintf("continue from a volume replica: %s, then shoal volume recover %s. Or %s",
+		firstStep, ref, lastResort)
 }
 
 // describeClearing returns the command that frees the volume's name on its home.

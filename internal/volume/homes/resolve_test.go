@@ -71,7 +71,7 @@ func TestWhatATaskDoesAboutItsHome(t *testing.T) {
 		"down, with a copy": {
 			given:   func(w world) { w.changeVolume("a:data", copiedTo("b", w.Now)); w.setDown("a") },
 			volumes: "a:data",
-			wait:    "go on with a copy: shoal volume recover data",
+			wait:    "continue from a volume replica: shoal volume recover data",
 		},
 		"down and drained": {
 			given:   func(w world) { w.drain("a"); w.setDown("a") },
@@ -95,7 +95,7 @@ func TestWhatATaskDoesAboutItsHome(t *testing.T) {
 		"up, after volume rm, with copies": {
 			given:   func(w world) { w.changeVolume("a:data", removed, copiedTo("b", w.Now)) },
 			volumes: "a:data",
-			wait:    "was removed from a. To go on with a copy",
+			wait:    "was removed from a. To continue from a volume replica",
 			avoid:   "a",
 		},
 		"up, after volume rm, with backups": {

@@ -28,8 +28,8 @@ func Warnings(snap *store.Snapshot, svc *cluster.Service) (warnings []string) {
 
 	for _, v := range records {
 		if straysFrom(snap, svc, v) && (v.Settings.Backup.Place != "" || v.Settings.Copies > 0) {
-			warnings = append(warnings, fmt.Sprintf("%s does not follow volume %s, whose copies and backups go stale "+
-				"once a task runs on another node", svc.Spec.Name, v.Name))
+			warnings = append(warnings, fmt.Sprintf("%s is not tied to the node of volume %s, "+
+				"whose replicas and backups go stale once a task runs on another node", svc.Spec.Name, v.Name))
 		}
 	}
 
@@ -67,7 +67,7 @@ func warnOfPartialCopies(svc *cluster.Service, records []*cluster.Volume) []stri
 	}
 
 	slices.Sort(uncopied)
-	return []string{fmt.Sprintf("%s has copies of %s but not of %s, and a recovery needs all of a task's volumes: "+
+	return []string{fmt.Sprintf("%s has replicas of %s but not of %s, and a recovery needs all of a task's volumes: "+
 		"give each the label %s (0 if you can do without it)",
 		svc.Spec.Name, copied[0], strings.Join(slices.Compact(uncopied), ", "), cluster.LabelCopies)}
 }
@@ -87,8 +87,8 @@ func straysFrom(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) b
 func describeStraying(snap *store.Snapshot, v *cluster.Volume) string {
 	for svc := range store.List[*cluster.Service](snap) {
 		if straysFrom(snap, svc, v) {
-			return fmt.Sprintf("may be stale, since %[1]s mounts it without following it. "+
-				"To change that: shoal service update --data follow %[1]s", svc.Spec.Name)
+			return fmt.Sprintf("may be stale, since %[1]s mounts it without volume affinity. To change that: "+
+				"shoal service update --data follow %[1]s", svc.Spec.Name)
 		}
 	}
 	return ""
@@ -110,8 +110,8 @@ func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 			}
 
 			if other.Settings.Copies == 0 && other.Declared[cluster.LabelCopies] == "" {
-				return fmt.Sprintf(verdict+"%s also uses %s, which has no copies. "+
-					"To add one: shoal volume update --copies 1 %s", t.ServiceName, name, Ref(snap, other))
+				return fmt.Sprintf(verdict+"%s also uses %s, which has no replicas. To add one: "+
+					"shoal volume update --copies 1 %s", t.ServiceName, name, Ref(snap, other))
 			}
 			names = append(names, name)
 		}
@@ -125,11 +125,11 @@ func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 		}
 	}
 
-	wayOut := "Add a node that can keep the copy"
+	wayOut := "Add a node that can keep the volume replica"
 	if isLeftOver(snap, obstacle) {
 		wayOut = "No task uses that: " + describeClearing(snap, obstacle)
 	}
-	return fmt.Sprintf(verdict+"its copy is on %s, which has another volume named %s. %s",
+	return fmt.Sprintf(verdict+"its replica is on %s, which has another volume named %s. %s",
 		Hostname(snap, obstacle.Home), obstacle.Name, wayOut)
 }
 
@@ -160,7 +160,7 @@ func describeFutileLease(snap *store.Snapshot, v *cluster.Volume) string {
 		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
 		mayRun := func(id string) bool { return !mustLeave(snap, svc, id) && findObstacle(snap, id, Names(t)) == nil }
 		if !slices.ContainsFunc(v.CopyOn, mayRun) {
-			return verdict + "no node with a copy may run " + t.ServiceName
+			return verdict + "no node with a volume replica may run " + t.ServiceName
 		}
 	}
 

@@ -28,7 +28,7 @@ func onAnyNode(s *cluster.Service) { s.Spec.Labels[cluster.LabelData] = cluster.
 func global(s *cluster.Service)    { s.Spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}} }
 
 func TestADeployWarnsOfWeakProtection(t *testing.T) {
-	const partial = "db has copies of data but not of dump"
+	const partial = "db has replicas of data but not of dump"
 	labeled := func(values ...string) func(world) { return func(w world) { w.update("db", withCopies(values...)) } }
 
 	for name, tt := range map[string]struct {
@@ -44,7 +44,7 @@ func TestADeployWarnsOfWeakProtection(t *testing.T) {
 		"a label and volume update": {
 			func(w world) { labeled("1")(w); w.record("a", "dump", copiedTo("b", w.Now)) }, ""},
 		"backups that are not followed": {
-			func(w world) { w.record("a", "data", backedUp); w.update("db", onAnyNode) }, "does not follow volume data"},
+			func(w world) { w.record("a", "data", backedUp); w.update("db", onAnyNode) }, "is not tied to the node of volume data"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -58,7 +58,7 @@ func TestADeployWarnsOfWeakProtection(t *testing.T) {
 }
 
 func TestProtectionThatWouldFailIsAProblem(t *testing.T) {
-	const strays = "mounts it without following it"
+	const strays = "mounts it without volume affinity"
 	copied := func(w world) { w.changeVolume("a:data", copiedTo("b", w.Now)) }
 	withDump := func(w world, options ...volumeOption) {
 		copied(w)
@@ -138,7 +138,7 @@ func TestAMismatchOffersBothWaysWithTheirAges(t *testing.T) {
 
 	copies := homes.List(w.snapshot(), w.Now)[0].Copies
 	for _, want := range []string{
-		"--force: the copy on b, 34 seconds old",
+		"--force: the replica on b, 34 seconds old",
 		"still wait for dump",
 		"--from c: the data from before a move on c, 23 hours old",
 	} {

@@ -187,11 +187,11 @@ func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time
 	case err != nil && v.IsLeased():
 		return "has lost its lease, which freezes its containers: " + err.Error()
 	case err != nil && v.Settings.Copies > 0:
-		return "has no copy: " + err.Error()
+		return "has no replica: " + err.Error()
 	}
 
 	if len(v.CopyOn) < v.Settings.Copies {
-		return fmt.Sprintf("has %d of %d copies: no other node can keep one", len(v.CopyOn), v.Settings.Copies)
+		return fmt.Sprintf("has %d of %d replicas: no other node can keep one", len(v.CopyOn), v.Settings.Copies)
 	}
 
 	for _, id := range v.CopyOn {

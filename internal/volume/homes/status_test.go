@@ -32,7 +32,7 @@ func TestProblems(t *testing.T) {
 		"a late copy":      {copiedAgo(25 * time.Minute), "", ""},
 		"an overdue copy":  {copiedAgo(26 * time.Minute), cluster.VolumeUncopied, "was last copied to b"},
 		"too few copies": {
-			change(func(v *cluster.Volume) { v.Settings.Copies = 1 }), cluster.VolumeUncopied, "has 0 of 1 copies"},
+			change(func(v *cluster.Volume) { v.Settings.Copies = 1 }), cluster.VolumeUncopied, "has 0 of 1 replicas"},
 		"a failed backup": {
 			change(backedUp, homeReports(cluster.VolumeReport{Backup: failedBackup})),
 			cluster.VolumeUnsaved, "cannot be backed up to offsite. On a: no route"},

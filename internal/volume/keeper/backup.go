@@ -210,7 +210,7 @@ func (b *backupMaker) withRepository(
 func (k *Keeper) openRepository(volumeID, place, cacheDir string) (Repository, error) {
 	access := k.latestRecords()[volumeID].Place
 	if access.Name != place {
-		return nil, fmt.Errorf("there is no backup place %s: see shoal backup ls", place)
+		return nil, fmt.Errorf("there is no backup repository %s: see shoal backup ls", place)
 	}
 	return k.cfg.OpenRepository(access, cacheDir)
 }

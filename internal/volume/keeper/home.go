@@ -197,7 +197,7 @@ func (h *volumeHome) checkUsable() error {
 	case h.orders.Closed:
 		return errors.New("it is being moved or restored")
 	case h.orders.Lease != "" && time.Until(h.keeper.store.LeaseEnd(h.orders.Name)) < leaseInterval:
-		return errors.New("no manager has confirmed that this node is still its home")
+		return errors.New("no manager has confirmed that this node is still its primary node")
 	}
 
 	return nil

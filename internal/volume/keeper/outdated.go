@@ -9,8 +9,8 @@ import (
 
 // errMovedOn means that the record is older than the node's disk, as after `swarm restore` or `--force-new-cluster`.
 // Only a user settles that: on a node's word alone, any node could take a volume for itself.
-var errMovedOn = errors.New("its data has moved to another node since the swarm's records were saved: " +
-	"see shoal volume ls --swarm")
+var errMovedOn = errors.New(
+	"its data has moved to another node since the cluster state was saved: see shoal volume ls --swarm")
 
 // hasLaterData reports whether the node has data of an epoch after that of the orders, without being its home.
 func (k *Keeper) hasLaterData(o orders) bool {

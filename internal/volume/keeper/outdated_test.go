@@ -23,7 +23,7 @@ func TestAnOutdatedRecordLeadsToTheData(t *testing.T) {
 	}
 
 	s.beginMove(s.b, cluster.SourceBackup)
-	s.b.waitReport("the restore is refused", func(r report) bool { return strings.Contains(r.MoveErr, "later data") })
+	s.b.waitReport("the restore is refused", func(r report) bool { return strings.Contains(r.MoveErr, "newer data") })
 }
 
 func TestEpochsCanRepeat(t *testing.T) {

@@ -108,8 +108,9 @@ func (k *Keeper) Warnings() (warnings []string) {
 		}
 
 		if v := k.strandedCopy(d.Name()); v != nil {
-			warnings = append(warnings, fmt.Sprintf("%s holds a volume's copy of %s, from before this node last "+
-				"joined or was upgraded. If shoal volume ls --swarm shows no lost volume, you can remove it",
+			warnings = append(warnings, fmt.Sprintf("%s holds a volume replica of %s, "+
+				"from before this node last joined or was upgraded. If shoal volume ls --swarm shows no lost volume, "+
+				"you can remove it",
 				filepath.Join(k.store.CopiesDir(), d.Name()), v.At.UTC().Format(time.RFC3339)))
 		}
 	}

@@ -22,7 +22,8 @@ const (
 	reserveBytes    = 1 << 20
 )
 
-var errNoRoom = errors.New(`the disk of the copy's node would be fuller than "disk-full" in its daemon.json allows`)
+var errNoRoom = errors.New(
+	"the disk of the volume replica's node would be fuller than \"disk-full\" in its daemon.json allows")
 
 func isFull(err error) bool { return errors.Is(err, errNoRoom) || errors.Is(err, unix.ENOSPC) }
 

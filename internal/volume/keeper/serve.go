@@ -222,9 +222,9 @@ func (h *volumeHome) checkRequest(ctx context.Context, pullerID string, req requ
 	case req.Members > len(h.keeper.latestRecords()):
 		return local, fmt.Errorf("a round of %d volumes is more than this node has", req.Members)
 	case errors.Is(err, errVanished):
-		return local, fmt.Errorf("volume %s has vanished from its home", h.orders.Name)
+		return local, fmt.Errorf("volume %s has vanished from its primary node", h.orders.Name)
 	case err != nil:
-		return local, fmt.Errorf("volume %s was removed from its home, or is damaged", h.orders.Name)
+		return local, fmt.Errorf("volume %s was removed from its primary node, or is damaged", h.orders.Name)
 	case local.External:
 		return local, fmt.Errorf("volume %s mounts another file system", h.orders.Name)
 	case req.Kind == kindLast && (!ofMove || !local.Closed):

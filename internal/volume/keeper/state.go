@@ -146,7 +146,7 @@ func (s *volumeState) lockCopy(ctx context.Context) (err error) {
 	if err != nil {
 		s.copy = nil
 		s.copyMu.unlock()
-		return fmt.Errorf("cannot open the copy, which is made again if you remove it: %w", err)
+		return fmt.Errorf("cannot open the volume replica, which is made again if you remove it: %w", err)
 	}
 
 	s.copy.Room = s.room

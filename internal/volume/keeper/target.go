@@ -87,7 +87,8 @@ func (t *moveTarget) checkFinalCopy(ctx context.Context) error {
 	defer t.state.unlockCopy(t.orders)
 
 	if !t.puller.hasFinalCopy() {
-		return fmt.Errorf("the target has lost its copy of volume %s: see whether its disk is mounted", t.orders.Name)
+		return fmt.Errorf("the target has lost its replica of volume %s: see whether its disk is mounted",
+			t.orders.Name)
 	}
 	return nil
 }
@@ -99,7 +100,7 @@ func (t *moveTarget) checkNameFree(ctx context.Context) error {
 		return nil
 	}
 	if t.keeper.hasLaterData(t.orders) {
-		return errors.New("the target has later data than the swarm's records know of: see shoal volume adopt --help")
+		return errors.New("the target has newer data than the cluster state knows of: see shoal volume adopt --help")
 	}
 	if name := t.keeper.findRunning(ctx, other, false); name != "" {
 		return fmt.Errorf("the target has another volume %s, which container %s uses", t.orders.Name, name)
@@ -245,7 +246,7 @@ func (t *moveTarget) finalizeCopy() error {
 
 	v := t.state.copy.Version
 	if v == nil || v.Epoch == 0 {
-		return fmt.Errorf("the target has no complete copy of volume %s; old data counts only until it is mounted",
+		return fmt.Errorf("the target has no complete replica of volume %s; old data counts only until it is mounted",
 			t.orders.Name)
 	}
 

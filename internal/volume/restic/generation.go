@@ -16,7 +16,7 @@ import (
 // it. Its tags "swarm" and "at" hold the swarm's ID and generation.
 const tagRestored = "shoal-restored"
 
-var errReadOnly = errors.New("this swarm is a drill, and writes to no backup place")
+var errReadOnly = errors.New("this swarm is a drill, so it does not write to backup repositories")
 
 // ReplacedError means that the place belongs to a later generation of the swarm.
 type ReplacedError struct {

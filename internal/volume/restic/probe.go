@@ -30,7 +30,7 @@ func (r *Repository) inspect(ctx context.Context, create bool) (result cluster.B
 		result.Created = true
 		err = r.checkFolder()
 	case create && errors.Is(err, errWrongPassword):
-		err = fmt.Errorf("%w: give that with --password-file, or choose an empty place", err)
+		err = fmt.Errorf("%w: give that with --password-file, or choose an empty location", err)
 	}
 	if err != nil {
 		return result, err

@@ -252,7 +252,7 @@ func runLogout(ctx context.Context, dockerCLI command.Cli, name string) error {
 	}
 	if s.Token != "" {
 		if err := revoke(ctx, s.newTransport(), s.Token); err != nil {
-			return fmt.Errorf("%w\nThe bearer is deleted here, but a copy would work until %s.\n"+
+			return fmt.Errorf("%w\nThe token is deleted here, but a copy would work until %s.\n"+
 				"An admin can end it with 'shoal console logout NAME'", err, daemon.FormatTime(s.EndsAt))
 		}
 	}

@@ -97,7 +97,8 @@ func (p *proxy) fetchStatus(ctx context.Context) (*wire.Status, error) {
 	defer resp.Body.Close()
 
 	if resp.StatusCode == http.StatusForbidden {
-		return nil, fmt.Errorf("the console of %s takes the role admin this way: open its URL in a browser",
+		return nil, fmt.Errorf(
+			"opening the console of %s with this command requires the admin role: open its URL in a browser",
 			p.swarm.Host)
 	}
 	if resp.StatusCode != http.StatusOK {

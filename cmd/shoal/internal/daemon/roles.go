@@ -33,7 +33,7 @@ func CheckRole(ctx context.Context, cli command.Cli, role cluster.Role, stacks .
 		}
 		if len(held) > 0 && !slices.ContainsFunc(held, isEnough) {
 			return errdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf(
-				"this takes the role %s:%s, and you have %s:\ncheck the stack's name, or ask an admin for that role",
+				"this requires the role %s:%s, and you have %s:\ncheck the stack's name, or ask an admin for that role",
 				role, stack, Printable(strings.Join(held, ", "))))
 		}
 	}

@@ -156,7 +156,7 @@ func (b *board) close() {
 // describeHold returns what a held service waits for, or how its step has failed.
 func describeHold(steps shoalapi.Steps) string {
 	if len(steps.Steps) == 0 {
-		return "waits for " + cmp.Or(text.List(steps.WaitsFor), "its pre_start steps")
+		return "waits for " + cmp.Or(text.List(steps.WaitsFor), "its pre_start hooks")
 	}
 
 	step := lastStep(steps)

@@ -46,7 +46,7 @@ func (d *Deployment) selectServices(context.Context) error {
 		return fmt.Errorf("the version needs an equals sign: write --accept-corrections=%s", d.opts.Services[0])
 	case d.opts.AcceptsCorrections, d.opts.AcceptsReading,
 		len(d.current) > 0 && readingOf(d.current) != d.opts.Compose.Reading:
-		return errors.New("only a deploy of the whole stack changes its reading: name no service")
+		return errors.New("only a deploy of the whole stack changes its compatibility mode: name no service")
 	}
 
 	chosen, err := d.chooseServices()

@@ -75,7 +75,7 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 	}
 
 	if status.Enabled && status.Spec.Email == "" && !flags.Changed("email") { // only an admin gets the settings
-		return errors.New("changing the edge takes the role admin")
+		return errors.New("changing the edge requires the admin role")
 	}
 
 	spec, err := applyFlags(status.Spec, flags)

@@ -42,7 +42,7 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 				rows = append(rows, r)
 			}
 
-			problems := []string{"Not checked: the nodes that serve these. That takes the role admin."}
+			problems := []string{"Not checked: the nodes that serve these. That requires the admin role."}
 			if showsNodes {
 				problems = nodeProblems(status)
 			}

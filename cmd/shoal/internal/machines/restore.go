@@ -15,7 +15,7 @@ func (u *upRun) readRestoreOptions() error {
 		return err
 	}
 	if u.restore.Request.Password == "" {
-		return errors.New("--restore needs the place's password: add --password-file FILE")
+		return errors.New("--restore needs the backup repository's password: add --password-file FILE")
 	}
 
 	u.isNew = true // the current context's swarm is lost, or must be left alone

@@ -132,8 +132,9 @@ func describePurge(out io.Writer, s teardown.Survey) {
 		fmt.Fprintf(out, "It deletes %s:\n  %s\n", text.Count(len(deleted), "volume"), strings.Join(deleted, "\n  "))
 	}
 	if len(s.Copies) > 0 {
-		fmt.Fprintf(out, "It deletes its copies of %s, which are the last data if their node is lost:\n  %s\n"+
-			"For their names, run on a manager: shoal volume ls --swarm --format '{{.ID}} {{.Name}}'\n",
+		fmt.Fprintf(out,
+			"It deletes its replicas of %s, which are the last data if their node is lost:\n  %s\nFor their names, "+
+				"run on a manager: shoal volume ls --swarm --format '{{.ID}} {{.Name}}'\n",
 			text.Count(len(s.Copies), "volume"), strings.Join(s.Copies, "\n  "))
 	}
 	if len(kept) > 0 {

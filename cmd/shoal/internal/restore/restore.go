@@ -101,7 +101,7 @@ func FetchStatus(ctx context.Context, cli command.Cli) (s shoalapi.RestoreStatus
 
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathRestoreStatus, daemon.MaxLongResponse, &s)
 	if daemon.LacksRoute(err) {
-		return s, errors.New("its version of Shoal cannot restore from a place: upgrade it")
+		return s, errors.New("its version of Shoal cannot restore from a backup repository: upgrade it")
 	}
 	return s, err
 }
@@ -145,7 +145,7 @@ func (r *Run) Question() string {
 
 // Begin makes the machine that has planned the swarm's first manager.
 func (r *Run) Begin(ctx context.Context, cli command.Cli) error {
-	fmt.Fprintln(cli.Out(), "Fetching the records and images.")
+	fmt.Fprintln(cli.Out(), "Fetching the cluster state and images.")
 	r.beganAt = time.Now()
 
 	var warnings []string

@@ -91,7 +91,7 @@ func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
 
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	if len(e.Nodes) == 0 { // a swarm has one at least
-		fmt.Fprintln(t, "The nodes' ranks are not shown: that takes the role viewer for all stacks.")
+		fmt.Fprintln(t, "The nodes' ranks are not shown: that requires the viewer role for all stacks.")
 	} else {
 		fmt.Fprintln(t, "NODE\tRANK\tOF SERVICE\tOF ALL\tSPREAD\tWHY NOT")
 	}

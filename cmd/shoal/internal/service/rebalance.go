@@ -144,6 +144,6 @@ func checkSpread(e *cluster.Explanation) error {
 		return nil
 	}
 	return fmt.Errorf("%s is not balanced: %s has %d of its tasks and %s has %d\n"+
-		"tasks do not move if they follow their data or are never restarted",
+		"tasks do not move if they are tied to a volume or are never restarted",
 		e.ServiceName, most.Hostname, most.Score.Own, least.Hostname, least.Score.Own)
 }

@@ -175,7 +175,8 @@ func (p *project) restart(ctx context.Context, services []swarm.Service) error {
 			err = p.stopAndStart(ctx, s)
 		default:
 			if hasSteps {
-				fmt.Fprintf(p.cli.Err(), "WARNING: %s is global, so its pre_start steps run again\n", p.shorten(s.Spec.Name))
+				fmt.Fprintf(p.cli.Err(), "WARNING: %s is global, so its pre_start hooks run again\n",
+					p.shorten(s.Spec.Name))
 			}
 			err = p.edit(ctx, s, "Restarting", func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ForceUpdate++ })
 		}

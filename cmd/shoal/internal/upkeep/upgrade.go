@@ -58,7 +58,7 @@ func describeFinish(levels shoalapi.FinishedUpgrade) string {
 	text := fmt.Sprintf("The upgrade is finished: the swarm's feature level rose from %d to %d.\n",
 		levels.From, levels.To)
 	if levels.From < cluster.Level3 {
-		text += "Alerts and activity are recorded. New services follow their volumes' data and\nspread over zones.\n"
+		text += "Alerts and the audit log are on. New services stay with their volumes' data and\nspread over zones.\n"
 	}
 	if levels.To == cluster.Level4 {
 		return text + "Managers can no longer be downgraded to 0.2.0 or earlier."

@@ -177,7 +177,7 @@ func describeStep(names string, v cluster.VolumeStatus) string {
 	case m.Source == cluster.SourceCopy && m.Step == cluster.StepLast && v.Settings.RecoverAfter > 0:
 		return fmt.Sprintf("Waiting for the lease of %s to run out.", v.Home)
 	case m.Source == cluster.SourceCopy:
-		return fmt.Sprintf("Preparing the copy of %s on %s.", names, m.Node)
+		return fmt.Sprintf("Preparing the replica of %s on %s.", names, m.Node)
 	case m.Source == cluster.SourceBackup && m.Step == cluster.StepCopying:
 		return fmt.Sprintf("Fetching the backup to %s.", m.Node)
 	case m.Source == cluster.SourceBackup:

@@ -152,7 +152,7 @@ func ReadSecretFile(in io.Reader, file string) (string, error) {
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
 	if req.All != nil && *req.All || req.Records != nil && *req.Records || req.Keep != "" || req.TakeBack {
 		// An older leader would ignore these.
-		feature := cluster.Feature{Name: "a place for the whole swarm", Level: cluster.Level5}
+		feature := cluster.Feature{Name: "a backup repository for the whole swarm", Level: cluster.Level5}
 		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req clust
 	}
 
 	if result.Created {
-		fmt.Fprintf(dockerCLI.Out(), "Backup place %s has a new, empty repository.\n", req.Name)
+		fmt.Fprintf(dockerCLI.Out(), "Backup repository %s is new and empty.\n", req.Name)
 	} else {
 		fmt.Fprintf(dockerCLI.Out(), "Opened the repository. To see its backups: shoal backup ls %s\n", req.Name)
 	}
@@ -182,9 +182,9 @@ func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req clust
 
 func printCover(w io.Writer, place string, cover cluster.BackupCover) {
 	if cover.Records {
-		fmt.Fprintln(w, "The swarm's records and images go there every night, and after each change.")
+		fmt.Fprintln(w, "The cluster state and images go there every night, and after each change.")
 	} else {
-		fmt.Fprintln(w, "To keep the swarm's records and images there: shoal backup update --records", place)
+		fmt.Fprintln(w, "To keep the cluster state and images there: shoal backup update --records", place)
 	}
 
 	if cover.All {
@@ -241,11 +241,11 @@ func fetchPlace(ctx context.Context, dockerCLI command.Cli, name string) (none c
 	case i >= 0:
 		return all[i], nil
 	case len(all) == 0:
-		return none, errors.New("the swarm has no backup place: add one with shoal backup create")
+		return none, errors.New("the swarm has no backup repository: add one with shoal backup create")
 	case name != "":
-		return none, fmt.Errorf("there is no backup place %q: see shoal backup ls", name)
+		return none, fmt.Errorf("there is no backup repository %q: see shoal backup ls", name)
 	case len(all) > 1:
-		return none, errors.New("the swarm has several backup places: choose one with --from")
+		return none, errors.New("the swarm has several backup repositories: choose one with --from")
 	}
 
 	return all[0], nil

@@ -155,7 +155,7 @@ be recovered.`,
 			if !yes {
 				question := fmt.Sprintf("Tasks will start without the data of %s on %s.", v.Name, v.Home)
 				if len(v.Copies) > 0 {
-					question += "\nIts copies can no longer be recovered."
+					question += "\nIts replicas can no longer be recovered."
 				}
 				if err := Confirm(cmd.Context(), dockerCLI, question+" Go on?"); err != nil {
 					return err
@@ -215,7 +215,7 @@ func checkHoldsNoData(all []cluster.VolumeStatus, nodeID string) error {
 	const force = "or add --force to leave it behind"
 	switch {
 	case len(copies) > 0:
-		return fmt.Errorf("it has a copy of %s, whose home is lost\nrun 'shoal volume recover %s', %s",
+		return fmt.Errorf("it has a replica of %s, whose primary node is lost\nrun 'shoal volume recover %s', %s",
 			strings.Join(copies, ", "), copies[0], force)
 	case len(own) > 0:
 		return fmt.Errorf("it still has the data of %s\nrun 'shoal volume move %s NODE', %s",

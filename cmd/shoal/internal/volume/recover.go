@@ -41,7 +41,7 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 				return err
 			}
 
-			fmt.Fprintf(dockerCLI.Out(), "%s has a copy of %s (%s).\n",
+			fmt.Fprintf(dockerCLI.Out(), "%s has a replica of %s (%s).\n",
 				source.Node, source.At.Local().Format(time.DateTime), FormatAge(source.At, time.Now()))
 			if !yes {
 				if err := Confirm(cmd.Context(), dockerCLI, recoveryQuestion(v)); err != nil {
@@ -90,14 +90,15 @@ func chooseCopy(v *cluster.VolumeStatus, from string) (cluster.CopyStatus, error
 
 	copies := formatCopies(v.Copies, time.Now())
 	if from != "" {
-		return cluster.CopyStatus{}, fmt.Errorf("%s has no usable copy of volume %s (copies: %s)", from, v.Name, copies)
+		return cluster.CopyStatus{}, fmt.Errorf("%s has no usable replica of volume %s (replicas: %s)",
+			from, v.Name, copies)
 	}
 
 	wayOut := "start empty: shoal volume forget"
 	if v.Backup.ID != "" {
 		wayOut = "use a backup: shoal volume restore --to NODE"
 	}
-	return cluster.CopyStatus{}, fmt.Errorf("volume %s has no usable copy (copies: %s). Bring back %s, or %s %s",
+	return cluster.CopyStatus{}, fmt.Errorf("volume %s has no usable replica (replicas: %s). Bring back %s, or %s %s",
 		v.Name, copies, v.Home, wayOut, v.Ref)
 }
 
@@ -141,7 +142,7 @@ func checkCompanions(all []cluster.VolumeStatus, v *cluster.VolumeStatus, source
 		_, errOnNewest := chooseCopy(v, newest.NodeID)
 		if err == nil && newest.At.After(taken.At) && errOnNewest != nil {
 			now := time.Now()
-			return fmt.Errorf("%s would go back to its data on %s (%s),\nalthough %s has a newer copy (%s).\n"+
+			return fmt.Errorf("%s would go back to its data on %s (%s),\nalthough %s has a newer replica (%s).\n"+
 				"Run 'shoal volume recover %s' to see your choices, or add --from %[2]s",
 				other.Name, taken.Node, FormatAge(taken.At, now), newest.Node, FormatAge(newest.At, now), other.Ref)
 		}

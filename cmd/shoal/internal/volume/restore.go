@@ -161,7 +161,7 @@ func withoutMisdated(all []cluster.Backup, v *cluster.VolumeStatus, now time.Tim
 func restoreQuestion(v *cluster.VolumeStatus) string {
 	switch {
 	case v.Lost && len(v.Copies) > 0:
-		return "The volume's copies will be overwritten.\n" + recoveryQuestion(v)
+		return "The volume's replicas will be overwritten.\n" + recoveryQuestion(v)
 	case v.Lost:
 		return recoveryQuestion(v)
 	}

@@ -74,7 +74,7 @@ func TestAVolumesOwnLabelsAreNamedUntilItsSettingsAgree(t *testing.T) {
 		settings cluster.VolumeSettings
 		want     string
 	}{
-		{both, cluster.VolumeSettings{}, "gets no copies or backups"},
+		{both, cluster.VolumeSettings{}, "gets no replicas or backups"},
 		{both, cluster.VolumeSettings{Copies: 2}, "shoal volume update --backup PLACE v"},
 		{both, cluster.VolumeSettings{Copies: 2, Backup: cluster.BackupSettings{Place: "near"}}, ""},
 		{map[string]string{cluster.LabelCopies: "0", cluster.LabelBackup: "none"}, cluster.VolumeSettings{}, ""},

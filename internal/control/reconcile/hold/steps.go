@@ -114,7 +114,7 @@ func (h hold) startNextStep() reconcile.Plan {
 func (h hold) followStep() reconcile.Plan {
 	t, exists := store.Get[*cluster.Task](h.snap, h.svc.Held.Task)
 	if !exists {
-		return h.fail(fmt.Sprintf("pre_start step %d failed: its task is gone", h.svc.Held.Started))
+		return h.fail(fmt.Sprintf("pre_start hook %d failed: its task is gone", h.svc.Held.Started))
 	}
 
 	where := ""

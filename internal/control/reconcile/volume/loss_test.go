@@ -110,7 +110,7 @@ func TestALostVolumeIsRecoveredFromAMachineThatJoinsAgain(t *testing.T) {
 
 			f.report(f.volume(), again, cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
 			f.wait(time.Hour)
-			f.wantWaiting("db", 1, "go on with a copy: shoal volume recover data") // but not without a user
+			f.wantWaiting("db", 1, "continue from a volume replica: shoal volume recover data") // but not without a user
 			if copies := homes.List(f.Store.Snapshot(), f.Now)[0].Copies; len(copies) != 1 || copies[0].Down {
 				t.Errorf("the copies are listed as %+v", copies)
 			}

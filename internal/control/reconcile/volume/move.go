@@ -97,7 +97,7 @@ func (b *planBuilder) checkMove(m *move, needs []need) error {
 	}
 
 	if limit := b.stepLimit(m); m.Step != cluster.StepCopying && b.hasPassed(m.Since.Add(limit)) {
-		return fmt.Errorf("the step %q took more than %s", m.Step, limit.Round(time.Second))
+		return fmt.Errorf("the phase %q took more than %s", m.Step, limit.Round(time.Second))
 	}
 
 	return nil

@@ -362,14 +362,14 @@ func TestANewHomeThatDiesLeavesTheOldData(t *testing.T) {
 
 func TestALeaseWithoutARecoveryIsAProblem(t *testing.T) {
 	for want, cause := range map[string]option{
-		"log, which has no copies": mounts("data", "log"),
+		"log, which has no replicas": mounts("data", "log"),
 		"log, which needs --recover-after": func(s *cluster.Service) {
 			mounts("data", "log")(s)
 			protected("1", "")(s)
 			m := s.Spec.TaskTemplate.ContainerSpec.Mounts
 			m[1].VolumeOptions = m[0].VolumeOptions
 		},
-		"no node with a copy may run db": constraint("node.id==a"),
+		"no node with a volume replica may run db": constraint("node.id==a"),
 		"a has not confirmed the lease":  mounts("data"),
 	} {
 		f := newDatabase(t, cause, protected("1", "10m"))

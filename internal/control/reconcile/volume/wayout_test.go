@@ -27,7 +27,7 @@ func TestAFormerHomeOfALostVolumeMayMissItsDiskForABoot(t *testing.T) {
 
 	f.report(f.volume(), "a", withOldData)
 	f.run()
-	f.wantProblem(f.volume(), "go on with a copy")
+	f.wantProblem(f.volume(), "continue from a volume replica")
 
 	f.report(f.volume(), "a", cluster.VolumeReport{})
 	f.setState("b", swarm.NodeStateReady)

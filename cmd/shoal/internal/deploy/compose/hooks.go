@@ -84,7 +84,8 @@ func (a *adapter) parseHook(entry any, name, key, index string) (hook cluster.Ho
 			hook.Privileged = a.parseBool(castValue(v, asBool), at...)
 		case field == "per_replica" && key == "pre_start":
 			if a.parseBool(castValue(v, asBool), at...) {
-				refuse("per_replica is refused: a step runs once for the service; use post_start for each task", field)
+				refuse("per_replica is refused: a pre_start hook runs once for the service; "+
+					"use post_start for each task", field)
 			}
 		default:
 			refuse(field+" is refused: the keys are command, user, working_dir, environment, privileged "+

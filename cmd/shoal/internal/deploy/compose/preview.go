@@ -179,7 +179,7 @@ func fitVolumes(p *cluster.Preview, c *swarm.ContainerSpec) (lost []string) {
 		if isReplaced && !slices.Contains(p.Copied, p.OwnName(m.Source)) {
 			lost = append(lost, "volume "+p.ShortName(m.Source))
 		} else if len(cluster.SettingLabels(m)) > 0 {
-			lost = append(lost, "backups or copies")
+			lost = append(lost, "backups or volume replicas")
 		}
 
 		kept := map[string]string{cluster.LabelStack: p.ID}

@@ -33,7 +33,8 @@ func (a *adapter) readPullPolicy(name string) {
 	case a.Reading == ReadingCompose && (policy == "missing" || policy == "if_not_present"),
 		isBuilt && (policy == "build" || policy == "never"): // as a deploy does anyway
 	case !isPeriodic:
-		ignore("only daily, weekly and every_… follow a tag; for a newer image now, deploy with --pull")
+		ignore(
+			"only daily, weekly and every_… turn on automatic image updates; for a newer image now, deploy with --pull")
 	case hasLabel:
 		ignore("the label " + cluster.LabelImageCheck + " decides")
 	case a.Reading != ReadingCompose:

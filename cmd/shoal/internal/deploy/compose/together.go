@@ -86,7 +86,8 @@ func (a *adapter) convertVolumesFrom(name string) []string {
 
 	e, entries := a.extrasOf(name), a.takeList(name, "volumes_from")
 	if a.IsUncorrected {
-		a.refuse(fmt.Sprintf("services.%s.volumes_from needs the corrections of %s: deploy with --accept-corrections=%[2]s",
+		a.refuse(fmt.Sprintf(
+			"services.%s.volumes_from needs the behavior changes of %s: deploy with --accept-corrections=%[2]s",
 			name, cluster.Corrections), name, "volumes_from")
 		return nil
 	}

@@ -149,8 +149,9 @@ func CheckBindsKept(stack Stack) error {
 	var errs []error
 	for _, b := range stack.Binds {
 		if m := stack.findDeployed(b); m.Type == mount.TypeVolume && cluster.IsFromFolder(stack.Name, m) {
-			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, which a bind would "+
-				"not show: name that volume, or keep the reading %s", b.Service, compose.SpellPath(b.Source), m.Source,
+			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, "+
+				"which a bind would not show: name that volume, or keep the compatibility mode %s",
+				b.Service, compose.SpellPath(b.Source), m.Source,
 				compose.ReadingCompose))
 		}
 	}

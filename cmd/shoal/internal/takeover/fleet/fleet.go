@@ -204,7 +204,7 @@ func (f *Fleet) addNode(n swarm.Node) error {
 	name := n.Description.Hostname
 	version := n.Description.Engine.EngineVersion
 	if version == "" { // other roles do not see it
-		return errors.New("a takeover needs the role admin, since it runs as root on every machine")
+		return errors.New("a takeover requires the admin role, since it runs as root on every machine")
 	}
 	if version != release.Version() {
 		return fmt.Errorf("node %s runs Shoal %s, and this client is %s: run 'shoal upgrade' first",
