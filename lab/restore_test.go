@@ -113,7 +113,7 @@ func TestRestoreSurvivesKills(t *testing.T) {
 	d.protect()
 	d.check(d.Kill(t.Context(), 1))
 
-	for _, step := range []string{"MACHINE", "Fetching the records", "Fetching diary", "Starting diary"} {
+	for _, step := range []string{"MACHINE", "Fetching the cluster state", "Fetching diary", "Starting diary"} {
 		d.killAt(d.restoreOn(2), step)
 		d.check(d.Kill(t.Context(), 2))
 		d.check(d.Start(t.Context(), 2))

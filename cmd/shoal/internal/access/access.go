@@ -148,11 +148,13 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 	maxReplicas := c.Flags().Uint64(flagMaxReplicas, 0,
 		"Maximum number of tasks of one service (0 for the default: 10000, or 500 per node if that is more)")
 	floating := c.Flags().StringSlice(flagFloating, nil,
-		"Keep this `list` of unused addresses of the managers' subnet on a live manager; \"\" unsets it")
+		"Floating IP addresses that move to a live manager: a `list` of unused addresses in the managers' subnet; "+
+			"\"\" unsets it")
 	data := c.Flags().String(flagData, "",
-		`By default, keep tasks with their volumes' data, or use any node ("follow", "any"); "" unsets it`)
+		"Default volume affinity: \"follow\" keeps tasks on the node with their data, \"any\" allows any node; "+
+			"\"\" unsets it")
 	share := c.Flags().Bool(flagShareImages, true,
-		"Let nodes get plain tags and the images of registries from each other (true|false)")
+		"Let nodes fetch registry images and locally tagged images from each other (true|false)")
 
 	run := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {

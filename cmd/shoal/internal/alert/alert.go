@@ -33,7 +33,7 @@ type commands struct{ command.Cli }
 // AddCommands adds `alert` to root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	c := commands{dockerCLI}
-	root.AddCommand(c.newGroup("alert", "Be notified when something is wrong",
+	root.AddCommand(c.newGroup("alert", "Manage alerts and notifications",
 		c.newAlertList(), c.newTest(), c.newRuleGroup(), c.newReceiverGroup(), c.newSilenceGroup()))
 }
 

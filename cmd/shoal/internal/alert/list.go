@@ -17,7 +17,7 @@ import (
 
 func (c commands) newAlertList() *cobra.Command {
 	var all bool
-	cmd := newList("List alerts, with their causes", func(ctx context.Context, format string) error {
+	cmd := newList("List alerts and their causes", func(ctx context.Context, format string) error {
 		var list cluster.AlertList
 		body, err := c.get(ctx, fmt.Sprint(shoalapi.PathAlerts, "?all=", all), &list)
 		if err != nil {

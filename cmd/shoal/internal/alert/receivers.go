@@ -27,27 +27,29 @@ func (c commands) newReceiverGroup() *cobra.Command {
 			"shoal alert receiver create ops --slack --url-secret chat-url",
 		RunE: c.createReceiver,
 	}
-	create.Flags().Bool("webhook", false, "Post Alertmanager's JSON")
+	create.Flags().Bool("webhook", false, "Post alerts to a webhook, in Alertmanager's JSON format")
 	create.Flags().Bool("slack", false, "Post to Slack or Mattermost")
-	create.Flags().Bool("heartbeat", false, "Send no alerts, but call the URL every minute")
-	update := &cobra.Command{Use: "update [OPTIONS] RECEIVER", Short: "Change a receiver", RunE: c.updateReceiver}
+	create.Flags().Bool("heartbeat", false,
+		"Call the URL every minute instead of sending alerts, for an uptime monitor")
+	update := &cobra.Command{Use: "update [OPTIONS] RECEIVER", Short: "Change the settings of an alert receiver",
+		RunE: c.updateReceiver}
 
 	for _, cmd := range []*cobra.Command{create, update} {
 		cmd.Args = cli.ExactArgs(1)
 		cmd.Flags().StringSlice("mail", nil, "Send mail to these `addresses`")
 		addFlag(cmd, "url-secret", "The `secret` that holds the URL")
-		addFlag(cmd, "smtp", "The mail server, as `host:port`; "+
-			"after smtps:// with TLS from the start, after plain:// without")
-		addFlag(cmd, "from", "The sender's `address` (default: the first of --mail)")
-		addFlag(cmd, "user", "The mail account's `name` (default: the sender)")
-		addFlag(cmd, "password-secret", "The `secret` that holds its password")
-		addFlag(cmd, "ca-cert", "Trust the authority in this PEM `file`")
-		addFlag(cmd, "stack", "Only alerts of the stack of this `name`; * matches any text")
-		addFlag(cmd, "level", "Only alerts from this `level`: warning or critical")
+		addFlag(cmd, "smtp",
+			"SMTP server, as `host:port`; prefix it with smtps:// for implicit TLS, or with plain:// for no TLS")
+		addFlag(cmd, "from", "Sender `address` (default: the first address in --mail)")
+		addFlag(cmd, "user", "SMTP user `name` (default: the sender)")
+		addFlag(cmd, "password-secret", "The `secret` that holds the SMTP password")
+		addFlag(cmd, "ca-cert", "Trust the CA certificate in this PEM `file`")
+		addFlag(cmd, "stack", "Send only the alerts of the stack with this `name`; * matches any text")
+		addFlag(cmd, "level", "Send only alerts of at least this `level`: warning or critical")
 	}
 
 	return c.newGroup("receiver", "Manage where alerts are sent", create, update,
-		newSettingsList(c, "List receivers, with their problems", shoalapi.PathReceivers, printReceivers),
+		newSettingsList(c, "List alert receivers and their delivery problems", shoalapi.PathReceivers, printReceivers),
 		c.newRemove("RECEIVER", "Remove receivers", shoalapi.PathReceiver))
 }
 

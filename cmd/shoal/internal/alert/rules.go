@@ -24,7 +24,7 @@ const defaultRuleDuration = 5 * time.Minute
 func (c commands) newRuleGroup() *cobra.Command {
 	create := &cobra.Command{
 		Use:     "create [OPTIONS] RULE",
-		Short:   "Alert when a measurement passes a value",
+		Short:   "Create a rule that alerts when a metric crosses a threshold",
 		Example: "shoal alert rule create busy --service 'shop_*' --above cpu=1.5 --for 10m",
 		RunE:    c.createRule,
 	}
@@ -35,17 +35,17 @@ func (c commands) newRuleGroup() *cobra.Command {
 
 	for _, cmd := range []*cobra.Command{create, update} {
 		cmd.Args = cli.ExactArgs(1)
-		addFlag(cmd, "service", "Watch the services of this `name`; * matches any text")
-		addFlag(cmd, "node", "Watch the nodes of this `name`; * matches any text")
+		addFlag(cmd, "service", "Watch the services with this `name`; * matches any text")
+		addFlag(cmd, "node", "Watch the nodes with this `name`; * matches any text")
 		addFlag(cmd, "above", "Alert above this `limit`, such as cpu=1.5 or memory=2G")
 		addFlag(cmd, "below", "Alert below this `limit`, such as tasks=3")
-		addFlag(cmd, "for", "Fire after this `duration` (5m for a new rule)")
+		addFlag(cmd, "for", "Alert once the condition has lasted for this `duration` (5m for a new rule)")
 		addFlag(cmd, "level", "warning (for a new rule) or critical")
 	}
 
-	return c.newGroup("rule", "Manage what counts as a problem", create, update,
+	return c.newGroup("rule", "Manage alert rules", create, update,
 		newSettingsList(c, "List the built-in rules and your own", shoalapi.PathRules, printRules),
-		c.newRemove("RULE", "Remove your own rules, or reset built-in ones", shoalapi.PathRule))
+		c.newRemove("RULE", "Remove your own rules, or reset built-in rules", shoalapi.PathRule))
 }
 
 func (c commands) createRule(cmd *cobra.Command, args []string) error {

@@ -18,15 +18,15 @@ import (
 func (c commands) newSilenceGroup() *cobra.Command {
 	create := &cobra.Command{
 		Use:     "create [OPTIONS]",
-		Short:   "Hold back the notices of some alerts for a time",
+		Short:   "Mute the notifications of matching alerts for a while",
 		Example: `shoal alert silence create --stack shop --for 2h --why "moving the database"`,
 		Args:    cli.NoArgs,
 		RunE:    c.createSilence,
 	}
 	for _, kind := range []string{"rule", "stack", "service", "node"} {
-		addFlag(create, kind, "Only the "+kind+" of this `name`; * matches any text")
+		addFlag(create, kind, "Mute only the "+kind+" with this `name`; * matches any text")
 	}
-	addFlag(create, "for", "End after this `duration`, such as 2h or 7d")
+	addFlag(create, "for", "End the silence after this `duration`, such as 2h or 7d")
 	addFlag(create, "why", "A `note` for your colleagues")
 
 	return c.newGroup("silence", "Manage silences", create,

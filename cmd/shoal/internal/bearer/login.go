@@ -39,11 +39,12 @@ func newLoginCommand(dockerCLI command.Cli) *cobra.Command {
 	var opts loginOptions
 	cmd := &cobra.Command{
 		Use:   "login [OPTIONS] [URL]",
-		Short: "Sign in at a team's console, and use that swarm",
-		Long: `Sign in at the console with this URL, and make a context for it the current one.
-You confirm in a browser. The sign-in has your roles, and lasts 24 hours.
+		Short: "Sign in to a swarm through its web console",
+		Long: `Sign in to the swarm whose web console is at URL, create a context for the
+swarm, and switch to that context. You confirm the sign-in in a browser. The
+session has your roles and lasts 24 hours.
 
-Without a URL, sign in again for the current context.`,
+Without a URL, the command signs you in again to the current context.`,
 		Args:                  cli.RequiresMaxArgs(1),
 		DisableFlagsInUseLine: true,
 		ValidArgsFunction:     cobra.NoFileCompletions,
@@ -54,9 +55,10 @@ Without a URL, sign in again for the current context.`,
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&opts.name, "name", "", "The context's `name` (default: the host's)")
-	flags.StringVar(&opts.pin, "pin", "", "The `digest` of a self-signed console's CA")
-	flags.BoolVar(&opts.noOpen, "no-open", false, "Print a link for any browser, and read its code")
+	flags.StringVar(&opts.name, "name", "", "Context `name` (default: the console's host name)")
+	flags.StringVar(&opts.pin, "pin", "", "Trust a self-signed console whose CA has this `digest`")
+	flags.BoolVar(&opts.noOpen, "no-open", false,
+		"Print a link instead of opening a browser, and ask for the code that the page shows")
 	return cmd
 }
 
@@ -206,9 +208,10 @@ func revoke(ctx context.Context, swarm *transport, token string) error {
 func newTokenCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "token",
-		Short: "Print the bearer that your commands send",
-		Long: `Print the bearer of the current context, of SHOAL_TOKEN or of a CI's job, for
-other clients of the API or the registry. Whoever has it has your roles.`,
+		Short: "Print the bearer token that your commands send",
+		Long: `Print the bearer token of the current context, of SHOAL_TOKEN or of a CI job.
+Use the token with other clients of the API or the registry. Anyone who has
+the token can act with your roles.`,
 		Args:              cli.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -230,7 +233,7 @@ other clients of the API or the registry. Whoever has it has your roles.`,
 func newLogoutCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:                   "logout [CONTEXT]",
-		Short:                 "End the sign-in of a context",
+		Short:                 "Sign out of a context",
 		Args:                  cli.RequiresMaxArgs(1),
 		DisableFlagsInUseLine: true,
 		ValidArgsFunction:     cobra.NoFileCompletions,

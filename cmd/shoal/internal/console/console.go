@@ -42,11 +42,11 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli, listSwarms func() (
 	cmd := &cobra.Command{
 		Use:   "console [OPTIONS]",
 		Short: "Open the swarm's console in a browser",
-		Long: `Open the console of the current context in a browser. Its Swarms page leads to
-the other contexts.
+		Long: `Open the web console of the current context in a browser. The console's Swarms
+page links to your other contexts.
 
-The console listens on 127.0.0.1 until you stop the command. Its link works
-once.`,
+The console listens on 127.0.0.1 until you stop the command. The link that the
+command prints works only once.`,
 		Args:                  cli.NoArgs,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -63,8 +63,8 @@ once.`,
 		},
 	}
 
-	cmd.Flags().Uint16Var(&opts.port, "port", 0, "Port for the current context (default: any free one)")
-	cmd.Flags().BoolVar(&opts.noOpen, "no-open", false, "Only print the link")
+	cmd.Flags().Uint16Var(&opts.port, "port", 0, "Local port for the current context (default: any free port)")
+	cmd.Flags().BoolVar(&opts.noOpen, "no-open", false, "Print the link without opening a browser")
 	cmd.AddCommand(team.Commands(dockerCLI)...)
 	root.AddCommand(cmd, team.NewTokenCommand(dockerCLI))
 }

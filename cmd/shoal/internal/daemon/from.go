@@ -15,7 +15,7 @@ import (
 // AddFromFlag adds --from, which lists who may reach a listener of the swarm.
 func AddFromFlag(flags *pflag.FlagSet) {
 	flags.StringArray("from", nil,
-		"Admit only these `clients`: addresses, subnets, \"private\" or \"cloudflare\"; \"any\" resets it")
+		"Allow only these `clients`: IP addresses, subnets, \"private\" or \"cloudflare\"; \"any\" allows everyone")
 }
 
 // ApplyFromFlag sets from to the value of --from, if that is given and all managers know it.

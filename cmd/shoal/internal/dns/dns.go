@@ -28,7 +28,7 @@ const maxStatusBytes = 16 << 20
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:   "dns",
-		Short: "Publish services' names in DNS, from one swarm or several",
+		Short: "Manage public DNS records and DNS failover",
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
@@ -52,9 +52,9 @@ func fetchStatus(ctx context.Context, dockerCLI command.Cli) (*cluster.DNSStatus
 func newAddCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add [OPTIONS] ZONE",
-		Short: "Add a zone, or change its settings",
-		Long: `Let the swarm change records in a zone: the addresses of services with
---dns-name, and the challenges for the edge's certificates.
+		Short: "Add a DNS zone, or change its settings",
+		Long: `Let Shoal manage records in a DNS zone. Shoal publishes the addresses of
+services that have --dns-name, and answers DNS challenges for certificates.
 
 PROVIDER    --server                        CREDENTIALS
 cloudflare  none                            --secret, with an API token
@@ -62,8 +62,8 @@ rfc2136     HOST[:PORT] of the primary      --secret, as tsig-keygen prints it
 route53     ID of the zone (optional)       the managers' IAM role
 webhook     URL of an external-dns webhook  the webhook's own
 
-Run it again to change settings. Omitted options keep their values, and ""
-resets one.`,
+Run the command again to change settings. Omitted options keep their values,
+and "" resets an option.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runAdd(cmd.Context(), dockerCLI, args[0], cmd.Flags())
@@ -71,12 +71,14 @@ resets one.`,
 	}
 
 	flags := cmd.Flags()
-	flags.String("provider", "", `How to change the zone ("cloudflare", "rfc2136", "route53", "webhook")`)
-	flags.String("server", "", "Where to send changes")
+	flags.String("provider", "", `DNS provider ("cloudflare", "rfc2136", "route53", "webhook")`)
+	flags.String("server", "", "Name server, zone ID or webhook URL, depending on the provider")
 	flags.String("secret", "", "Secret that holds the TSIG key or the API token")
-	flags.String("site", "", `This swarm's name among those in the zone (default "default")`)
-	flags.StringSlice("address", nil, "Publish this `list` of addresses, or those of a host name, not the managers'")
-	flags.String("ttl", "", "Let records be cached, and a lost site stay, for this `duration` (default 1m)")
+	flags.String("site", "", `Name of this cluster, if several clusters share the zone (default "default")`)
+	flags.StringSlice("address", nil,
+		"Publish this `list` of addresses, or a host name's addresses, instead of the managers' addresses")
+	flags.String("ttl", "",
+		"The `duration` for which records are cached, and a failed cluster stays in DNS (default 1m)")
 	return cmd
 }
 
@@ -155,7 +157,7 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rm [OPTIONS] ZONE",
 		Aliases: []string{"remove"},
-		Short:   "Stop changing a zone",
+		Short:   "Stop managing a DNS zone",
 		Args:    cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			zone, err := cluster.ParseZoneName(args[0])
@@ -174,6 +176,6 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		},
 	}
 
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Leave the swarm's records in the zone")
+	cmd.Flags().BoolVarP(&force, "force", "f", false, "Leave the swarm's DNS records in the zone")
 	return cmd
 }

@@ -20,14 +20,14 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := newTableCommand(dockerCLI, func(s *cluster.DNSStatus) []cluster.DNSName { return s.Names }, printNames)
 	cmd.Use = "ls [OPTIONS]"
 	cmd.Aliases = []string{"list"}
-	cmd.Short = "List names with their sites, addresses and problems"
+	cmd.Short = "List DNS names with their clusters, addresses and problems"
 	return cmd
 }
 
 func newZonesCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := newTableCommand(dockerCLI, func(s *cluster.DNSStatus) []cluster.DNSZoneSpec { return s.Zones }, printZones)
 	cmd.Use = "zones [OPTIONS]"
-	cmd.Short = "List zones with their settings"
+	cmd.Short = "List DNS zones and their settings"
 	return cmd
 }
 

@@ -55,9 +55,9 @@ programs, swarm ports, other programs' firewalls, IP forwarding, conntrack
 table, MTU, clock, disk, and connectivity to the managers and to each --peer.
 Each check prints its status, what was found and, if needed, a command to run.
 
-Trials load Shoal's rules in a namespace of their own, run a container, and
-send full-sized packets through the tunnels to up to ten other nodes. They
-leave nothing behind.
+Active tests load Shoal's firewall rules in a separate namespace, run a
+container, and send full-sized packets through the tunnels to up to ten other
+nodes. The tests leave nothing behind.
 
 If no daemon is running on this host, the client runs the checks itself.
 
@@ -74,7 +74,7 @@ The exit code is 1 if a check fails. Warnings do not affect it.`,
 	f.StringArrayVar(&o.peers, "peer", nil,
 		`Host that must be reachable on the swarm's ports (format: "HOST[:PORT]")`)
 	f.StringVar(&o.dataRoot, "data-root", defaults.DataRoot, "Data directory to check if no daemon is running")
-	f.BoolVar(&o.readOnly, "read-only", false, "Leave out the trials")
+	f.BoolVar(&o.readOnly, "read-only", false, "Skip the active tests")
 	daemon.AddFormatFlag(cmd, &o.format)
 	return cmd
 }

@@ -23,7 +23,7 @@ func (c *Cli) newPlanCommand(deploy *cobra.Command) *cobra.Command {
 		Use:   "plan [OPTIONS] [STACK]",
 		Short: "Show what deploying a stack would change",
 		Long: `Show what deploying a stack would change, object by object and field by field.
-Nothing is changed. Without a name, the plan is that of 'shoal deploy'.
+Nothing is changed. Without a stack name, you see what 'shoal deploy' would do.
 
 The exit code is 0 if there are no changes, 2 if there are changes, and 1 if
 the deploy would be refused.`,

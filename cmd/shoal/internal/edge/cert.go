@@ -31,7 +31,7 @@ const (
 func newCertCommand(dockerCLI command.Cli) *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "cert",
-		Short: "Serve your own certificates",
+		Short: "Manage your own TLS certificates",
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
@@ -48,14 +48,15 @@ func newCertCommand(dockerCLI command.Cli) *cobra.Command {
 func newCertAddCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add [OPTIONS] SECRET",
-		Short: "Serve the certificate in a secret",
-		Long: `Serve a certificate for the names in it, and order none for them. The secret
-holds the certificate, its issuers and its key, in PEM and in any order:
+		Short: "Serve a TLS certificate that is stored in a secret",
+		Long: `Serve your own TLS certificate. Shoal stops requesting certificates for the
+host names that your certificate covers. The secret must hold the certificate,
+its chain and its private key, in PEM format and in any order:
 
   cat chain.pem key.pem | shoal secret create site-tls -
   shoal edge cert add site-tls
 
-Replace it with 'shoal secret rotate'.`,
+To renew the certificate, run 'shoal secret rotate'.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return runCertAdd(cmd.Context(), dockerCLI, args[0]) },
 	}
@@ -145,8 +146,9 @@ func newCertRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:     "rm [OPTIONS] SECRET [SECRET...]",
 		Aliases: []string{"remove"},
 		Short:   "Stop serving certificates",
-		Long:    "Stop serving certificates, and order others for their hosts. The secrets stay.",
-		Args:    cli.RequiresMinArgs(1),
+		Long: "Stop serving your own certificates. Shoal requests certificates for their host\nnames instead. " +
+			"The secrets are not removed.",
+		Args: cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var errs []error
 			for _, secret := range args {

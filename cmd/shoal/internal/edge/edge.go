@@ -32,7 +32,7 @@ const (
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:   "edge",
-		Short: "Serve services by host name, over HTTPS",
+		Short: "Manage the reverse proxy and its HTTPS certificates",
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
 	parent.AddCommand(newEnableCommand(dockerCLI), newDisableCommand(dockerCLI), newListCommand(dockerCLI))
@@ -72,7 +72,7 @@ func fetchStatus(ctx context.Context, dockerCLI command.Cli, path string) (*clus
 func newDisableCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable",
-		Short: "Stop the edge and free ports 80 and 443",
+		Short: "Stop the reverse proxy and free ports 80 and 443",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathEdgeDisable, "", nil)
 			if err != nil {

@@ -36,35 +36,37 @@ const (
 func newEnableCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "enable [OPTIONS]",
-		Short: "Start the edge, or change its settings",
-		Long: `Serve ports 80 and 443 on the managers, for services with --http or Traefik's
-labels. Existing ones that publish no port get a rolling update.
+		Short: "Start the reverse proxy, or change its settings",
+		Long: `Start the edge, Shoal's reverse proxy, on ports 80 and 443 of the managers.
+The edge routes requests to services that have --http or Traefik labels. If
+such a service already exists and does not publish a port, it gets a rolling
+update.
 
-Certificates are ordered and renewed automatically. By enabling the edge you
+Shoal requests and renews certificates automatically. By enabling the edge you
 accept the terms of the certificate authority.
 
-Run it again to change settings, or to retry failed orders at once. Omitted
-options keep their values, and "" resets one.`,
+Run the command again to change settings, or to retry failed certificate
+requests at once. Omitted options keep their values, and "" resets an option.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runEnable(cmd.Context(), dockerCLI, cmd.Flags()) },
 	}
 
 	flags := cmd.Flags()
 	flags.String("email", "", "Contact address for the certificate authority")
 	flags.String("ca", "", "`URL` of an ACME directory (default Let's Encrypt)")
-	flags.String("ca-cert", "", "PEM `file` with the root of a private authority's server")
-	flags.String("eab-kid", "", "Key `ID` of your account at an authority that needs one")
-	flags.String("eab-secret", "", "The `secret` with that account's HMAC key")
-	flags.StringArray("constraint", nil, "Serve on the nodes that meet this `rule` instead of the managers")
+	flags.String("ca-cert", "", "PEM `file` with the root certificate of a private ACME server")
+	flags.String("eab-kid", "", "Key `ID` for external account binding, if the certificate authority requires it")
+	flags.String("eab-secret", "", "The `secret` with the HMAC key for external account binding")
+	flags.StringArray("constraint", nil, "Run on the nodes that match this placement `rule` instead of on the managers")
 	flags.StringSlice("trusted-proxy", nil,
 		"Accept X-Forwarded-* and the PROXY protocol from these `subnets`, or the client's address from \"cloudflare\"")
 	daemon.AddFromFlag(flags)
-	flags.String("traefik-config", "", "Read the middlewares NAME@file from this `config` of the swarm")
-	flags.StringSlice("http-entrypoint", nil, "More `names` of Traefik's entry points for port 80")
-	flags.StringSlice("https-entrypoint", nil, "More `names` of Traefik's entry points for port 443")
+	flags.String("traefik-config", "", "Read Traefik's NAME@file middlewares from this swarm `config`")
+	flags.StringSlice("http-entrypoint", nil, "Additional Traefik entry point `names` for port 80")
+	flags.StringSlice("https-entrypoint", nil, "Additional Traefik entry point `names` for port 443")
 	flags.String("dns-server", "", "Check names with the DNS server at this `address`")
-	flags.Bool("skip-dns-check", false, "Order without checking that a name leads to the edge")
-	flags.String("access-log", "", "Log these `requests`: all (as a new edge does), errors or off")
-	flags.Bool("log-addresses", false, "Log clients' whole addresses instead of their /24 or /48")
+	flags.Bool("skip-dns-check", false, "Request certificates without checking that DNS points to the edge")
+	flags.String("access-log", "", "Which `requests` to log: all, errors or off (a new edge logs all)")
+	flags.Bool("log-addresses", false, "Log full client IP addresses instead of their /24 or /48")
 	return cmd
 }
 

@@ -133,7 +133,7 @@ func AddInitFlag(initCmd *cobra.Command, cli command.Cli) {
 // AddUpdateFlag adds --encrypt to `swarm update`.
 func AddUpdateFlag(update *cobra.Command, cli command.Cli) {
 	on := update.Flags().Bool(Flag, false,
-		"Encrypt all networks, without restarting tasks; false affects only new ones (true|false)")
+		"Encrypt all networks without restarting tasks; false affects only new networks (true|false)")
 
 	run := update.RunE
 	update.RunE = func(cmd *cobra.Command, args []string) error {

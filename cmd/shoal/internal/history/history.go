@@ -48,12 +48,13 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 
 	var o options
 	flags := top.Flags()
-	flags.StringVar(&o.since, "since", "", "Show past usage, of all or of one service, node or task (e.g. 22:00, 7d)")
+	flags.StringVar(&o.since, "since", "",
+		"Show usage since this time (e.g. 22:00, 7d), for the swarm or for one service, node or task")
 	flags.StringVar(&o.until, "until", "", "With --since: end of the range (default now)")
-	flags.StringVar(&o.sort, "sort", "", "With --since: measure to sort by, such as cpu or sent (default memory)")
-	flags.StringVar(&o.measure, "measure", "", "With --since: measure to draw (default that of --sort)")
+	flags.StringVar(&o.sort, "sort", "", "With --since: metric to sort by, such as cpu or sent (default memory)")
+	flags.StringVar(&o.measure, "measure", "", "With --since: metric to draw (default: the metric of --sort)")
 	flags.BoolVar(&o.requests, "requests", false,
-		"Show the edge's requests, errors and latency, of all services or one")
+		"Show HTTP requests, errors and latency, for all services or for one service")
 
 	showPresent := top.RunE
 	top.RunE = func(c *cobra.Command, args []string) error {

@@ -34,7 +34,7 @@ func AddFlags(root *cobra.Command, cli command.Cli) {
 
 func addSwarmFlag(ls *cobra.Command, cli command.Cli) {
 	run := ls.RunE
-	swarm := ls.Flags().Bool("swarm", false, "List the images that the swarm keeps")
+	swarm := ls.Flags().Bool("swarm", false, "List the images that are stored in the swarm")
 	ls.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*swarm {
 			return run(cmd, args)

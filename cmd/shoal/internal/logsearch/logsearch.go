@@ -73,7 +73,7 @@ func extendLogs(c *cobra.Command, dockerCLI command.Cli) {
 	var o options
 	c.Long = help
 	c.Flags().BoolVar(&o.swarm, "swarm", false, "Search the logs of all tasks of the swarm")
-	c.Flags().BoolVar(&o.forget, "forget", false, "With --swarm, delete the kept logs of a service, stack or task")
+	c.Flags().BoolVar(&o.forget, "forget", false, "With --swarm, delete the stored logs of a service, stack or task")
 	c.Flags().StringVar(&o.format, "format", "", "With --swarm, format each line: 'json' or a Go template")
 
 	checkArgs, run := c.Args, c.RunE

@@ -44,11 +44,13 @@ func newRebootCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reboot [OPTIONS] [NODE...]",
 		Short: "Reboot machines, one at a time",
-		Long: `Reboot the named machines, or all, with the workers first. The next one goes
-down once the last is back, the managers are healthy, and the services have
-their tasks again. The command stops at the first that does not return.
+		Long: `Reboot the named machines, or all machines, starting with the workers. Before
+each reboot, Shoal waits until the previous machine is back, the managers are
+healthy, and the services have their tasks again. The command stops if a
+machine does not come back.
 
-Nodes are not drained: tasks start on other nodes, or wait for their data.`,
+Nodes are not drained first. Their tasks start on other nodes, except that a
+task with a volume waits for the node that has its data.`,
 		Example:               "  shoal node reboot --all",
 		RunE:                  func(cmd *cobra.Command, args []string) error { return r.run(cmd.Context(), args) },
 		Annotations:           daemon.ManagerAnnotations(),
@@ -57,10 +59,11 @@ Nodes are not drained: tasks start on other nodes, or wait for their data.`,
 
 	f := cmd.Flags()
 	f.BoolVarP(&r.all, "all", "a", false, "Reboot every node")
-	f.BoolVarP(&r.yes, "yes", "y", false, "Do not ask")
-	f.BoolVarP(&r.force, "force", "f", false, "Reboot a manager even if the others have no majority")
-	f.BoolVar(&r.dryRun, "dry-run", false, "List the nodes in their order without rebooting them")
-	f.Var(timespec.NewFlag(&r.timeout, 10*time.Minute), "timeout", "Time for each node and its tasks to return")
+	f.BoolVarP(&r.yes, "yes", "y", false, "Do not ask for confirmation")
+	f.BoolVarP(&r.force, "force", "f", false, "Reboot a manager even if the swarm loses its quorum")
+	f.BoolVar(&r.dryRun, "dry-run", false, "List the nodes in order, without rebooting them")
+	f.Var(timespec.NewFlag(&r.timeout, 10*time.Minute), "timeout",
+		"Maximum time to wait for each node and its tasks to come back")
 	return cmd
 }
 

@@ -37,18 +37,22 @@ func newRetireCommand(dockerCLI command.Cli) *cobra.Command {
 	r := &retirement{cli: dockerCLI}
 	cmd := &cobra.Command{
 		Use:   "retire [OPTIONS] NODE",
-		Short: "Move a node's tasks away and take it out of the swarm",
-		Long: `Drain a node, wait until its tasks run elsewhere, demote it if it is a manager,
-make it leave the swarm, and remove it from the list of nodes. Tasks that follow
-their data take it along. Shoal, other volumes and plain containers stay on the
-machine. Running the command again continues.`,
+		Short: "Move a node's tasks away and remove the node from the swarm",
+		Long: `Remove a node from the swarm safely. Shoal drains the node, waits until its
+tasks run elsewhere, demotes the node if it is a manager, makes it leave the
+swarm, and removes it from the node list.
+
+Tasks with volume affinity (--data follow) take their volumes with them. Other
+volumes, standalone containers and Shoal itself stay on the machine. If the
+command is interrupted, run it again to continue.`,
 		Args:                  cli.ExactArgs(1),
 		RunE:                  func(cmd *cobra.Command, args []string) error { return r.run(cmd.Context(), args[0]) },
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 
-	cmd.Flags().Var(timespec.NewFlag(&r.timeout, 5*time.Minute), "timeout", "Time for the tasks to move")
+	cmd.Flags().Var(timespec.NewFlag(&r.timeout, 5*time.Minute), "timeout",
+		"Maximum time to wait for the tasks to move")
 	cmd.Flags().BoolVarP(&r.force, "force", "f", false, "Do not wait for tasks to run elsewhere; leave data behind")
 	return cmd
 }

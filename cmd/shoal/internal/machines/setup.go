@@ -26,9 +26,11 @@ func newSetupCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "setup [OPTIONS]",
 		Short: "Install or upgrade Shoal on this machine",
-		Long: `Check this machine, install Shoal and what it needs, and start it, as 'shoal up'
-does over SSH. Run it as root; the user who calls sudo gets access to the
-daemon. If a new version does not come up, the previous one is restored.`,
+		Long: `Check this machine, install Shoal and its dependencies, and start the daemon.
+'shoal up' does the same over SSH.
+
+Run the command as root. If you use sudo, your user gets access to the daemon.
+If a new version fails to start, Shoal restores the previous version.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.selinux != "" {
@@ -43,9 +45,9 @@ daemon. If a new version does not come up, the previous one is restored.`,
 	f := cmd.Flags()
 	f.StringVar(&o.from, "from", "", fromUsage)
 	f.StringVar(&o.zone, "zone", "", `Value of the engine label "zone"`)
-	f.Var(timespec.NewFlag(&o.timeout, defaultStartTimeout), "timeout", "Time for the daemon to come up")
-	f.BoolVar(&o.force, "force", false, "Install even if checks fail, or this version is running")
-	f.BoolVar(&o.downgrade, "downgrade", false, "Allow a version older than the running one")
+	f.Var(timespec.NewFlag(&o.timeout, defaultStartTimeout), "timeout", "Maximum time to wait for the daemon to start")
+	f.BoolVar(&o.force, "force", false, "Install even if checks fail or this version is already running")
+	f.BoolVar(&o.downgrade, "downgrade", false, "Allow a version older than the running version")
 	f.StringVar(&o.selinux, "selinux", "", `Only "load" or "remove" the SELinux labels of Shoal's files`)
 
 	// `up` and `upgrade` use these.

@@ -17,10 +17,12 @@ func newUninstallCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "uninstall [OPTIONS]",
 		Short: "Remove Shoal from this machine",
-		Long: `Stop the daemon and its containers, and remove Shoal's interfaces, firewall
-rules, unit and programs, or its package. It works on the machine that it runs
-on, whatever the context, and needs root. The data and daemon.json stay for a
-later installation, unless you add --purge. Running it again continues.`,
+		Long: `Stop the daemon and its containers, and remove Shoal's network interfaces,
+firewall rules, systemd unit and programs, or its package. The command
+requires root, and always acts on this machine, whatever the current context.
+
+Your data and daemon.json are kept unless you add --purge. If the command is
+interrupted, run it again to continue.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runUninstall(cmd, dockerCLI, o)
@@ -29,8 +31,8 @@ later installation, unless you add --purge. Running it again continues.`,
 	}
 
 	f := cmd.Flags()
-	f.BoolVar(&o.purge, "purge", false, "Also delete volumes, images, the swarm's records and daemon.json")
-	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask before --purge deletes them")
-	f.BoolVarP(&o.force, "force", "f", false, "Uninstall even if the machine is in a swarm with others")
+	f.BoolVar(&o.purge, "purge", false, "Also delete volumes, images, the cluster state and daemon.json")
+	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask for confirmation of --purge")
+	f.BoolVarP(&o.force, "force", "f", false, "Uninstall even if the machine's swarm has other nodes")
 	return cmd
 }

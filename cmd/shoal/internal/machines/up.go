@@ -54,20 +54,24 @@ func newUpCommand(dockerCLI command.Cli) *cobra.Command {
 	u := &upRun{cli: dockerCLI, prompts: prompter{streams: dockerCLI}}
 	cmd := &cobra.Command{
 		Use:   "up [OPTIONS] [USER@]HOST[:PORT][,KEY=VALUE...]...",
-		Short: "Create or grow a swarm on machines that you reach by SSH",
-		Long: `Install Shoal on machines over SSH, make a swarm of them, and point the current
-context at it. If that context has a swarm already, the machines join it.
-Running the command again does only what is left to do.
+		Short: "Create a swarm, or add machines to it, over SSH",
+		Long: `Install Shoal on machines over SSH, create a swarm from them, and point the
+current context at the swarm. If the context already has a swarm, the machines
+join that swarm. You can safely run the command again: it skips finished work.
 
-A machine needs Linux with systemd, and root or sudo. Settings follow its name:
+Each machine needs Linux with systemd, and root or sudo access. You can add
+settings after a machine's name, separated by commas:
+
   role=manager|worker       By default, a swarm gets three managers if it can
-  zone=NAME                 The engine label "zone"
-  addr=IP|INTERFACE[:PORT]  Where the other nodes reach it
+  zone=NAME                 The availability zone (engine label "zone")
+  addr=IP|INTERFACE[:PORT]  The address at which other nodes reach the machine
 
-A machine in a Docker swarm keeps its role and address, and gets other ports.
-One behind NAT becomes a worker, and reaches others like it through a manager.
+A machine that is in a Docker swarm keeps its role and address, and Shoal uses
+different ports there. A machine behind NAT becomes a worker, and reaches
+other machines behind NAT through a manager.
 
-With --restore, the machines become the swarm whose backups are in that place.`,
+With --restore, Shoal rebuilds a lost swarm on the machines from a backup
+repository.`,
 		Example:               "  shoal up root@198.51.100.1 root@198.51.100.2 admin@db1,zone=b",
 		Args:                  cli.RequiresMinArgs(1),
 		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
@@ -77,11 +81,11 @@ With --restore, the machines become the swarm whose backups are in that place.`,
 	f := cmd.Flags()
 	f.StringVar(&u.from, "from", "", fromUsage)
 	f.StringVar(&u.name, "name", "", "Name of the context (default: the first manager's host)")
-	f.BoolVar(&u.isNew, "new", false, "Create a swarm even if the current context has one")
+	f.BoolVar(&u.isNew, "new", false, "Create a new swarm even if the current context has a swarm")
 	f.BoolVarP(&u.yes, "yes", "y", false, "Join or restore a swarm without confirmation")
 	f.BoolVar(&u.dryRun, "dry-run", false, "Check the machines and show their roles without changing them")
-	f.BoolVar(&u.force, "force", false, "Go on even if checks of the machines or of their tunnels fail")
-	f.BoolVar(&u.asDocker, "as-docker", false, "Serve /var/run/docker.sock too, for other tools")
+	f.BoolVar(&u.force, "force", false, "Continue even if checks of the machines or their tunnels fail")
+	f.BoolVar(&u.asDocker, "as-docker", false, "Also listen on /var/run/docker.sock, for third-party tools")
 	u.addEncryptFlag(f)
 	u.restore.AddFlags(f, "restore")
 	f.BoolVar(&u.prompts.passwordStdin, "sudo-password-stdin", false, "Read sudo's password from standard input")

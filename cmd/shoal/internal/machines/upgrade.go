@@ -45,13 +45,14 @@ func newUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
 	u := &upgradeRun{cli: dockerCLI}
 	cmd := &cobra.Command{
 		Use:   "upgrade [OPTIONS] [NODE...]",
-		Short: "Bring the swarm's nodes to this client's version",
-		Long: `Bring all nodes, or the named ones, to this client's version or to that in
---to or --from: one at a time, workers first and the leader last. Containers
-keep running. The files travel through the manager, so nodes need no SSH access.
+		Short: "Upgrade Shoal on the swarm's nodes",
+		Long: `Upgrade all nodes, or the named nodes, to this client's version or to the
+version given by --to or --from. Shoal upgrades one node at a time, workers
+first and the leader last. Containers keep running. The files are sent through
+the manager, so you do not need SSH access to the nodes.
 
-A node that does not come up returns to its previous version, and the upgrade
-stops there. Running the command again continues it.`,
+If the new version fails to start on a node, the node returns to its previous
+version and the upgrade stops. Run the command again to continue.`,
 		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
@@ -60,9 +61,10 @@ stops there. Running the command again continues it.`,
 	f := cmd.Flags()
 	f.StringVar(&u.from, "from", "", fromUsage)
 	f.StringVar(&u.to, "to", "", `Download this version, or "latest", and check its signature`)
-	f.Var(timespec.NewFlag(&u.timeout, defaultStartTimeout), "timeout", "Time for each node to come up")
-	f.BoolVar(&u.downgrade, "downgrade", false, "Allow a version older than a node's")
-	f.BoolVar(&u.dryRun, "dry-run", false, "List the nodes in their order without changing them")
+	f.Var(timespec.NewFlag(&u.timeout, defaultStartTimeout), "timeout",
+		"Maximum time to wait for each node to come back")
+	f.BoolVar(&u.downgrade, "downgrade", false, "Allow a version older than the version that a node runs")
+	f.BoolVar(&u.dryRun, "dry-run", false, "List the nodes in order, without changing them")
 	return cmd
 }
 

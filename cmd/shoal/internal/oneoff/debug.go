@@ -19,17 +19,18 @@ func newDebugCommand(dockerCLI command.Cli) *cobra.Command {
 	var image, user string
 	cmd := &cobra.Command{
 		Use:   "debug [OPTIONS] SERVICE|TASK [COMMAND] [ARG...]",
-		Short: "Open a shell with tools beside a task",
-		Long: `Run a container with tools on a task's node. It shares the task's processes and
-network, and has the task's files under /proc/1/root. This also works for an
-image without a shell. The container is removed when its command ends.`,
+		Short: "Open a shell with debugging tools next to a task",
+		Long: `Start a container with debugging tools on a task's node. The container shares
+the task's processes and network, and you find the task's files under
+/proc/1/root. This works even if the task's image has no shell. Shoal removes
+the container when its command ends.`,
 		Example: `  shoal debug shop_web.2
   shoal debug --image nicolaka/netshoot shop_web tcpdump -n port 80`,
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
 
-	cmd.Flags().StringVar(&image, "image", "busybox", "Image with the tools")
+	cmd.Flags().StringVar(&image, "image", "busybox", "Image that provides the debugging tools")
 	cmd.Flags().StringVarP(&user, "user", "u", "", `Username or UID (format: "<name|uid>[:<group|gid>]")`)
 	arguments := parseFlagsAroundFirst(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -28,10 +28,13 @@ const taskTimeout = 30 * time.Second
 func newForwardCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "port-forward SERVICE|TASK [LOCAL:]PORT [[LOCAL:]PORT...]",
-		Short: "Reach a task's unpublished port from this machine",
-		Long: `Listen on 127.0.0.1, and pass each TCP connection to a running task, until
-Ctrl-C. When that task is replaced, new connections go to its successor. The
-local port is PORT unless LOCAL is given; 0 takes a free one.`,
+		Short: "Forward a local port to a task",
+		Long: `Listen on 127.0.0.1 and forward each TCP connection to a running task until
+you press Ctrl-C. The task's port does not have to be published. If the task
+is replaced, new connections go to the new task.
+
+The local port is the same as PORT unless you give LOCAL. Use 0 to pick a free
+port.`,
 		Example: `  shoal port-forward shop_db 5432
   shoal port-forward shop_web.2 8080:80`,
 		Args: cli.RequiresMinArgs(2),

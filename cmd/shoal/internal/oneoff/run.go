@@ -37,10 +37,10 @@ const (
 // extendRun lets `service run` take a command and flags. Without either it stays the command that runs a job.
 func extendRun(run *cobra.Command, dockerCLI command.Cli) {
 	run.Use = "run [OPTIONS] SERVICE [COMMAND] [ARG...]"
-	run.Short = "Run a one-off command in a new task, or a job now"
+	run.Short = "Run a one-off command in a new task, or run a job now"
 	run.Long = `Run a command in a new task with the service's image, environment, secrets,
-networks and volumes, and exit with its exit code. The task serves no traffic,
-and ends 30 seconds after this client is gone.
+networks and volumes, and exit with its exit code. The task does not receive
+traffic. If this client disconnects, the task is stopped after 30 seconds.
 
 Without a command or an option:
 ` + run.Long

@@ -19,9 +19,10 @@ import (
 func newApplyCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "apply [OPTIONS] PATTERN|STACK",
-		Short: "Update the services that are not under their policy yet",
-		Long: `Update the services that are not under their policy yet. Each replaces its
-tasks as in any update, with its steps and canaries. The command does not wait.`,
+		Short: "Apply a policy to existing services",
+		Long: `Update the services that do not have their policy's settings yet. Each service
+gets a normal rolling update, including its pre-start hooks and canaries. The
+command does not wait for the updates to finish.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return runApply(cmd.Context(), dockerCLI, args[0]) },
 	}

@@ -30,7 +30,7 @@ const (
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:   "policy",
-		Short: "Manage what stacks may use: quotas, nodes, names and egress",
+		Short: "Manage quotas and other limits for stacks",
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}

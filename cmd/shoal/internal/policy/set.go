@@ -27,12 +27,13 @@ const unrestricted = "any"
 func newSetCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "set [OPTIONS] PATTERN",
-		Short: "Create or change the policy of a stack or a pattern of stacks",
-		Long: `Create or change the policy of a stack, or of a pattern such as 'shop*'.
-Settings that you do not name stay, and the value "any" lifts one.
+		Short: "Create or change the policy for one or more stacks",
+		Long: `Create or change the policy for a stack, or for all stacks that match a
+pattern such as 'shop*'. Omitted options keep their values, and the value
+"any" removes a restriction.
 
-No task is restarted: services come under the policy with their next update,
-or with 'shoal policy apply'.`,
+The command does not restart tasks. The policy applies to an existing service
+at its next update, or when you run 'shoal policy apply'.`,
 		Example: `  shoal policy set 'shop*' --default-memory 256M --total-memory 4G
   shoal policy set 'shop*' --constraint node.role==worker --egress public
   shoal policy set 'shop*' --hosts '*.shop.example.com' --ports 8000-8099`,
@@ -51,7 +52,8 @@ or with 'shoal policy apply'.`,
 	flags.StringSlice("constraint", nil, "A `rule` for the nodes of tasks and builds")
 	flags.StringSlice("hosts", nil, "A `list` of host names for routes, or none")
 	flags.StringSlice("ports", nil, "A `list` of ports and ranges to publish, or none")
-	flags.String("egress", "", "Where tasks and operators' builds may connect: a `list` as in shoal.egress")
+	flags.String("egress", "",
+		"Outbound access for tasks and operators' builds: a `list` in the format of the label shoal.egress")
 	return cmd
 }
 

@@ -24,7 +24,7 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "ls [OPTIONS]",
 		Aliases: []string{"list"},
-		Short:   "List the policies, with their use against their totals",
+		Short:   "List policies and their quota usage",
 		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			all, err := fetchAll(cmd.Context(), dockerCLI)

@@ -39,7 +39,7 @@ const (
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 	parent := &cobra.Command{
 		Use:   "registry",
-		Short: "Manage the logins with which the swarm pulls images",
+		Short: "Manage the swarm's credentials for private registries",
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
@@ -58,11 +58,12 @@ func newLoginCommand(dockerCLI command.Cli) *cobra.Command {
 	var fromStdin bool
 	cmd := &cobra.Command{
 		Use:   "login [OPTIONS] REGISTRY[/PATH]",
-		Short: "Give the swarm a login for a registry, or renew one",
-		Long: `Give the swarm a login for the images whose names begin with REGISTRY/PATH,
-such as ghcr.io/acme or docker.io/acme. The leader tries it before it stores it.
+		Short: "Store or replace the swarm's credentials for a registry",
+		Long: `Store credentials for pulling the images whose names begin with REGISTRY/PATH,
+such as ghcr.io/acme or docker.io/acme. Shoal checks the credentials with the
+registry before it stores them.
 
-Run it again to renew the login. No task is restarted.`,
+Run the command again to replace the credentials. Tasks are not restarted.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			spec.Prefix = args[0]
@@ -71,7 +72,8 @@ Run it again to renew the login. No task is restarted.`,
 	}
 
 	flags := cmd.Flags()
-	flags.StringVar(&spec.Stack, "stack", "", "Use it only for this stack, or for a `pattern` such as 'shop*'")
+	flags.StringVar(&spec.Stack, "stack", "",
+		"Use the credentials only for this stack, or for a `pattern` such as 'shop*'")
 	flags.StringVarP(&spec.Username, "username", "u", "", "Username")
 	flags.BoolVar(&fromStdin, "password-stdin", false, "Take the password or token from standard input")
 	return cmd
@@ -123,7 +125,7 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "ls [OPTIONS]",
 		Aliases: []string{"list"},
-		Short:   "List the swarm's logins, and the services that they are for",
+		Short:   "List stored credentials and the services that use them",
 		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all []shoalapi.RegistryLogin
@@ -156,14 +158,14 @@ func newLogoutCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "logout [OPTIONS] REGISTRY[/PATH]",
 		Aliases: []string{"rm"},
-		Short:   "Remove a login of the swarm",
+		Short:   "Remove the swarm's credentials for a registry",
 		Args:    cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runLogout(cmd.Context(), dockerCLI, cluster.RegistryLoginSpec{Prefix: args[0], Stack: stack})
 		},
 	}
 
-	cmd.Flags().StringVar(&stack, "stack", "", "The `pattern` with which the login was given")
+	cmd.Flags().StringVar(&stack, "stack", "", "The stack `pattern` for which the credentials were stored")
 	return cmd
 }
 

@@ -44,14 +44,18 @@ type Run struct {
 // AddFlags adds the options of a restore, and the named one for the place's address.
 func (r *Run) AddFlags(to *pflag.FlagSet, placeFlag string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
-	f.StringVar(&r.Request.Plan.Address, placeFlag, "", "Restore a lost swarm from the backup place at this `address`")
-	f.StringVar(&r.passwordFile, "password-file", "", "The `file` with the place's password")
-	f.StringVar(&r.keyFile, "key-file", "", "The `file` with the place's S3 or SSH key")
-	f.StringVar(&r.at, "at", "", "Take the last backups up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
-	f.StringVar(&r.Request.Swarm, "swarm", "", "The swarm's `ID`, if the place has several")
-	f.BoolVar(&r.Request.Plan.Drill, "drill", false, "Rehearse while the swarm lives: the copy reaches nothing outside")
-	f.BoolVar(&r.Request.WithoutImages, "without-images", false, "Leave out the images, if their backup is damaged")
-	f.Var(timespec.NewFlag(&r.timeout, defaultTimeout), "timeout", "Time for the restored services to come up")
+	f.StringVar(&r.Request.Plan.Address, placeFlag, "",
+		"Restore a lost swarm from the backup repository at this `address`")
+	f.StringVar(&r.passwordFile, "password-file", "", "The `file` with the backup repository's password")
+	f.StringVar(&r.keyFile, "key-file", "", "The `file` with the backup repository's S3 or SSH key")
+	f.StringVar(&r.at, "at", "", "Restore the last backups up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
+	f.StringVar(&r.Request.Swarm, "swarm", "", "The swarm's `ID`, if the repository has backups of several swarms")
+	f.BoolVar(&r.Request.Plan.Drill, "drill", false,
+		"Test the restore while production is live; the restored swarm is cut off from the outside")
+	f.BoolVar(&r.Request.WithoutImages, "without-images", false,
+		"Skip the images, for example if their backup is damaged")
+	f.Var(timespec.NewFlag(&r.timeout, defaultTimeout), "timeout",
+		"Maximum time to wait for the restored services to start")
 
 	r.flags, r.placeFlag = f, placeFlag
 	to.AddFlagSet(f)

@@ -66,8 +66,8 @@ The new version takes over the name. Each service follows its own update
 policy, and 'service rollback' returns it to the previous version. If the
 content is unchanged, nothing is updated. Unused versions are removed.
 
-No deploy or rollback of a stack brings the replaced value back. To return to
-it, rotate again.`,
+Deploying or rolling back a stack does not restore the old value. To restore
+the old value, rotate again.`,
 		Args:                  cli.ExactArgs(2),
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,

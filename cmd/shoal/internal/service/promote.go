@@ -20,9 +20,9 @@ func newPromoteCommand(dockerCLI command.Cli) *cobra.Command {
 	var detach, quiet bool
 	cmd := &cobra.Command{
 		Use:   "promote [OPTIONS] SERVICE [SERVICE...]",
-		Short: "Roll out the version that a service's canaries are trying",
-		Long: `End the trial of a service's canaries, and give their version to all its tasks.
-To remove the canaries instead, use 'service rollback'.
+		Short: "Roll out the canary version of a service",
+		Long: `End the canary phase of a service, and update all its tasks to the canaries'
+version. To remove the canaries instead, use 'service rollback'.
 
 The exit code is 0 only if the update has completed.`,
 		Args: cli.RequiresMinArgs(1),

@@ -32,8 +32,8 @@ func newRebalanceCommand(dockerCLI command.Cli) *cobra.Command {
 		Long: `Move tasks of replicated services until they are spread over the nodes as new
 tasks would be. The service's update parallelism sets how many move at a time.
 Each replacement starts first, unless the update order is stop-first, or the
-service has a writable mount and no update order. Tasks that follow their data
-stay where it is.
+service has a writable mount and no update order. Tasks with volume affinity
+(--data follow) stay on the node that has their data.
 
 A service with the label shoal.rebalance=auto is rebalanced automatically when
 a node joins or comes back.`,

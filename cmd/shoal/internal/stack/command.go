@@ -36,30 +36,33 @@ func newDeployCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "deploy [OPTIONS] [SERVICE...]",
 		Short: "Build and deploy the Compose file of this folder",
-		Long: `Deploy the Compose file of this folder as a stack: build its images on the
-swarm, show the plan, wait until all services run, and print their addresses.
-With names, deploy only those services and what they depend on.
+		Long: `Deploy the Compose file of this folder as a stack. Shoal builds the images on
+the swarm, shows the plan, waits until all services run, and prints their
+addresses. If you name services, Shoal deploys only those services and their
+dependencies.
 
-Files and name are found as Compose finds them. The exit code is 0 only if its
-revision is live, or waits for you to promote its canaries.`,
+Shoal finds the files and the stack's name just as Compose does. The exit
+code is 0 only if the new revision is live, or is waiting for you to promote
+its canaries.`,
 	})
 
 	flags := cmd.Flags()
 	flags.StringArrayP("file", "f", nil, `Compose file, or "-" to read from stdin (default compose.yaml)`)
 	_ = cmd.MarkFlagFilename("file", "yaml", "yml") // the flag exists
 	flags.StringP("project-name", "p", "", "Name of the stack (default the file's name key, or the folder's name)")
-	flags.Bool("with-registry-auth", true, "Send the logins that this client has to the nodes")
+	flags.Bool("with-registry-auth", true, "Send this client's registry credentials to the nodes")
 	flags.Bool("prune", false, "Remove the services that are not in the files")
 	flags.String("resolve-image", deploy.ResolveChanged, `When to query the registry ("always", "changed", "never")`)
 	flags.BoolP("detach", "d", false, "Exit without waiting for the stack to converge")
 	flags.BoolP("quiet", "q", false, "Print only warnings and errors")
-	flags.Bool("no-deps", false, "Leave out what the named services depend on")
+	flags.Bool("no-deps", false, "Do not deploy the dependencies of the named services")
 	flags.StringArray("scale", nil, "Override the replicas of a service, as `SERVICE=NUMBER`")
 	flags.Bool("watch", false, "Deploy again whenever a file changes")
 
-	flags.String("preview", "", "Deploy to the stack's preview of this `name`")
-	flags.Bool("with-data", false, "Begin the preview with a scrubbed copy of the stack's volumes")
-	flags.Bool("rehearse", false, "Only try the release on a scrubbed copy of the stack's volumes")
+	flags.String("preview", "", "Deploy to the preview environment with this `name`")
+	flags.Bool("with-data", false, "Start the preview with a scrubbed copy of the stack's volumes")
+	flags.Bool("rehearse", false,
+		"Test the release on a scrubbed copy of the stack's volumes, without changing the stack")
 	setUpDeploy(cmd, dockerCLI, deploy.Defaults(deploy.FromFolder))
 	return cmd
 }
@@ -76,8 +79,8 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 		cluster.Corrections+" or ="+cluster.Behavior+". Without a value, fix values that an older client misread")
 	flags.Lookup("accept-corrections").NoOptDefVal = "true"
 	flags.Bool("build", defaults.Compose.Build, "Also build the services that name an image")
-	flags.Bool("no-cache", false, "Build anew, without the cache")
-	flags.Bool("pull", false, "Take newer images, also as the base of builds")
+	flags.Bool("no-cache", false, "Build without using the cache")
+	flags.Bool("pull", false, "Pull newer images, including the base images of builds")
 	flags.Bool("plan", false, "Show what would change and ask for confirmation")
 
 	var report deploy.Report
@@ -182,7 +185,8 @@ func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployme
 var guards = []string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths}
 
 func addAllowFlag(flags *pflag.FlagSet, more ...string) {
-	flags.StringSlice("allow", nil, "Pass a `guard` with a warning: "+strings.Join(slices.Concat(guards, more), ", "))
+	flags.StringSlice("allow", nil,
+		"Turn this safety `check` into a warning: "+strings.Join(slices.Concat(guards, more), ", "))
 }
 
 // readAllowFlag returns the guards that --allow names.
@@ -290,8 +294,9 @@ func readScaleFlag(flags *pflag.FlagSet) (map[string]uint64, error) {
 // addFileFlags adds the flags that set how Compose files are read.
 func addFileFlags(cmd *cobra.Command) {
 	cmd.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
-	cmd.Flags().StringArray("env-file", nil, "Take variables from this file instead of .env")
-	cmd.Flags().String("reading", "", `Read the files as "compose" or as "swarm" does (default the stack's)`)
+	cmd.Flags().StringArray("env-file", nil, "Read variables from this file instead of .env")
+	cmd.Flags().String("reading", "",
+		"Compatibility mode: \"compose\" or \"swarm\" (default: the stack's current mode)")
 }
 
 // filesOf returns the Compose files that the flags name.

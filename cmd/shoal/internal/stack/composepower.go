@@ -48,9 +48,9 @@ func (p *project) newPowerCommands() []*cobra.Command {
 	}
 
 	return []*cobra.Command{
-		newCommand("stop", "Scale services to 0", p.stop),
-		newCommand("start", "Give stopped services the replicas that they were deployed with", p.start),
-		newCommand("restart", "Replace the tasks of services, without their pre_start steps", p.restart),
+		newCommand("stop", "Stop services by scaling them to 0", p.stop),
+		newCommand("start", "Start stopped services with their deployed number of replicas", p.start),
+		newCommand("restart", "Restart services without running their pre_start hooks", p.restart),
 	}
 }
 

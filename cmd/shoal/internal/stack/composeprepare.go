@@ -57,7 +57,8 @@ func (p *project) newBuildCommand(deployFlags *pflag.FlagSet) *cobra.Command {
 }
 
 func (p *project) newPullCommand() *cobra.Command {
-	cmd := managerCommand(&cobra.Command{Use: "pull [OPTIONS] [SERVICE...]", Short: "Tell how the stack gets its images"})
+	cmd := managerCommand(&cobra.Command{Use: "pull [OPTIONS] [SERVICE...]", Short: "Explain how to update the " +
+		"stack's images"})
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "Print only errors")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

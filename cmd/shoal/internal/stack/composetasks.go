@@ -23,7 +23,7 @@ import (
 func (p *project) newPsCommand() *cobra.Command {
 	cmd := managerCommand(&cobra.Command{Use: "ps [OPTIONS] [SERVICE...]", Short: "List the tasks on all nodes"})
 	all := cmd.Flags().BoolP("all", "a", false, "Also show the tasks that have ended")
-	quiet := cmd.Flags().BoolP("quiet", "q", false, "Print only the IDs of their containers")
+	quiet := cmd.Flags().BoolP("quiet", "q", false, "Print only container IDs")
 
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		services, err := p.findServices(cmd.Context(), cluster.RoleViewer, names)
@@ -84,12 +84,12 @@ func (p *project) printTasks(ctx context.Context, services []swarm.Service, task
 func (p *project) newExecCommand() *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "exec [OPTIONS] SERVICE COMMAND [ARG...]",
-		Short: "Run a command in a running task, on whichever node",
+		Short: "Run a command in a running task on any node",
 		Args:  cli.RequiresMinArgs(2),
 	})
 	addProcessFlags(cmd.Flags())
 	cmd.Flags().BoolP("detach", "d", false, "Run the command in the background")
-	index := cmd.Flags().Int("index", 0, "Number of the replica (default the first that runs)")
+	index := cmd.Flags().Int("index", 0, "Number of the replica (default: the first running replica)")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		services, err := p.findServices(cmd.Context(), cluster.RoleOperator, args[:1])
@@ -135,7 +135,7 @@ func (p *project) newRunCommand(deployFlags *pflag.FlagSet) *cobra.Command {
 	})
 	addProcessFlags(cmd.Flags())
 	cmd.Flags().String("entrypoint", "", "Overwrite the entrypoint of the service and its image")
-	cmd.Flags().Bool("rm", false, "Remove the task afterwards (always so)")
+	cmd.Flags().Bool("rm", false, "Accepted for compatibility; the task is always removed")
 	cmd.Flags().AddFlag(deployFlags.Lookup("no-deps"))
 	cmd.Flags().AddFlag(deployFlags.Lookup("allow"))
 	addRefusedRunFlags(cmd.Flags())
@@ -149,7 +149,7 @@ func addProcessFlags(flags *pflag.FlagSet) {
 		return pflag.NormalizedName(strings.ToLower(name)) // Compose has also spelled it --no-TTY
 	})
 
-	flags.BoolP("no-tty", "T", false, "Allocate no pseudo-TTY")
+	flags.BoolP("no-tty", "T", false, "Do not allocate a pseudo-TTY")
 	flags.BoolP("tty", "t", true, "Allocate a pseudo-TTY in a terminal")
 	flags.BoolP("interactive", "i", true, "Pass standard input to the command")
 	flags.StringArrayP("env", "e", nil, "Set environment variables")

@@ -42,9 +42,10 @@ func newPreviewsCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var format string
 	cmd := managerCommand(&cobra.Command{
 		Use:   "previews [OPTIONS] STACK",
-		Short: "List the previews of a stack, or set their rules",
-		Long: `List the previews of a stack. With options, an admin allows them or changes their
-rules. Settings that you do not name stay, and the value "none" empties a list.`,
+		Short: "List or configure a stack's preview environments",
+		Long: `List the preview environments of a stack. With options, the command turns
+previews on or changes their settings, which requires the admin role. Omitted
+options keep their values, and the value "none" empties a list.`,
 		Example: `  shoal stack previews shop --domain preview.example.org
   shoal stack previews shop --scrub db=scrub.sh --login logins.txt`,
 		Args: cli.ExactArgs(1),
@@ -68,17 +69,19 @@ rules. Settings that you do not name stay, and the value "none" empties a list.`
 
 	flags := cmd.Flags()
 	flags.String("domain", "", "Domain of the previews' host names")
-	flags.Int("max", cluster.DefaultPreviews, "Most previews at a time")
+	flags.Int("max", cluster.DefaultPreviews, "Maximum number of previews at a time")
 	flags.Var(timespec.NewFlag(new(time.Duration), cluster.DefaultPreviewTTL), "ttl",
-		"Time from its last deploy to a preview's end")
-	flags.StringSlice("secret", nil, "Give a secret of the files the value of another, as `NAME=SECRET`")
-	flags.StringSlice("share", nil, "Let previews use the shared object, or build secret, of this `name`")
-	flags.String("login", "", "Ask visitors for one of the lines USER:PASSWORD in this `file`")
-	flags.String("egress", "", "Where builds and previews without data may connect (default public)")
-	flags.String("data-egress", "", "Where previews with data may connect (default none)")
-	flags.StringSlice("scrub", nil, "Allow data, and first run a shell script on it, as `SERVICE=FILE`")
+		"Remove a preview this long after its last deploy")
+	flags.StringSlice("secret", nil,
+		"In previews, give the Compose file's secret NAME the value of SECRET, as `NAME=SECRET`")
+	flags.StringSlice("share", nil, "Let previews use the shared object or build secret with this `name`")
+	flags.String("login", "", "Require visitors to sign in with one of the USER:PASSWORD lines in this `file`")
+	flags.String("egress", "", "Outbound access for builds and for previews without data (default public)")
+	flags.String("data-egress", "", "Outbound access for previews with data (default none)")
+	flags.StringSlice("scrub", nil,
+		"Allow previews with production data, which this shell script scrubs first, as `SERVICE=FILE`")
 	flags.StringSlice("empty", nil, "Do not copy this `volume`")
-	flags.Bool("off", false, "Remove all previews with their volumes, and allow no more")
+	flags.Bool("off", false, "Turn previews off, and remove all previews and their volumes")
 	daemon.AddFormatFlag(cmd, &format)
 	return cmd
 }

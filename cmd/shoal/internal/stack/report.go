@@ -15,7 +15,7 @@ import (
 // addJSONFormat adds --format to a command that fills in report when [wantsJSON]. The report is printed however the
 // command ends, so that a script can always parse its standard output.
 func addJSONFormat(cmd *cobra.Command, dockerCLI command.Cli, report *deploy.Report) {
-	format := cmd.Flags().String("format", "", `With "json", print the result as JSON, and all else to stderr`)
+	format := cmd.Flags().String("format", "", `With "json", print the result as JSON and other output to stderr`)
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *format == "" {

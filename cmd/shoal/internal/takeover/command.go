@@ -49,19 +49,20 @@ func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "takeover [OPTIONS] [STACK...]",
-		Short: "Take over from a Docker swarm on the same machines, or go back",
+		Short: "Migrate from a Docker swarm on the same machines, or go back",
 		Long: `Move stacks from Docker to Shoal on the same machines, with their networks,
-configs, secrets, logins, images and the data of their volumes. Install Shoal
-there first, with "shoal up". Without a name, everything moves.
+configs, secrets, registry credentials, images and volume data. First install
+Shoal on the machines with "shoal up". If you do not name a stack, everything
+moves. You can also name a service that belongs to no stack.
 
-The command shows its plan and asks. It copies while Docker serves, stops the
-stack there, starts it in Shoal and checks it. If the stack does not come up, it
-goes back to Docker. Stacks that share a network, a volume or a folder move
-together. A service outside of any stack is named like one.
+The command shows its plan and asks for confirmation. Shoal copies the data
+while Docker is still serving, stops the stack in Docker, and then starts and
+checks the stack. If the stack fails to start, Shoal moves it back to Docker.
+Stacks that share a network, a volume or a folder move together.
 
-The work goes on without the client. After any interruption, run the same
-command again. Nothing is removed from Docker, and --undo goes back to it with
-the data as it is by then.`,
+The takeover continues if the client disconnects. After any interruption, run
+the same command again. Nothing is removed from Docker, and --undo moves a
+stack back to Docker with its current data.`,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.part != "" {
@@ -81,17 +82,18 @@ the data as it is by then.`,
 	}
 
 	f, r := cmd.Flags(), &o.request
-	f.BoolVar(&r.Undo, "undo", false, "Go back to Docker, with the changed data")
-	f.BoolVar(&r.DiscardChanges, "discard-changes", false, "With --undo, copy no data back")
+	f.BoolVar(&r.Undo, "undo", false, "Move back to Docker, including the data that has changed")
+	f.BoolVar(&r.DiscardChanges, "discard-changes", false, "With --undo, do not copy changed data back")
 	f.StringArrayVar(&o.projects, "project", nil, "Move the containers of a Compose project")
 	f.StringArrayVar(&o.containers, "container", nil, "Move a container, with its project if it has one")
-	f.StringArrayVar(&r.Apart, "apart", nil, "Do not move stacks together for sharing this network")
+	f.StringArrayVar(&r.Apart, "apart", nil, "Move stacks separately even though they share this network")
 	f.StringArrayVar(&r.Move, "move", nil, "Rename this volume instead of copying it")
 	f.StringVar(&o.secretsDir, "secrets", "", "Directory with a file for each secret that is a template")
-	f.Var(timespec.NewFlag(&r.Timeout, defaultTimeout), "timeout", "Time for the stop, and for the start")
+	f.Var(timespec.NewFlag(&r.Timeout, defaultTimeout), "timeout",
+		"Maximum time for a stack to stop, and again for it to start")
 	f.StringVar(&o.failureAction, "failure-action", actionRollback, `Action on failure ("rollback", "pause")`)
 	f.BoolVar(&o.dryRun, "dry-run", false, "Only show the plan")
-	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask")
+	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask for confirmation")
 	f.BoolVar(&r.Force, "force", false, "Accept the losses and risks that the plan names")
 
 	f.StringVar(&o.part, "part", "", "Do the work of one of a takeover's containers")

@@ -34,7 +34,7 @@ func newActivityCommand(dockerCLI command.Cli) *cobra.Command {
 	var o activityOptions
 	cmd := &cobra.Command{
 		Use:   "activity [OPTIONS]",
-		Short: "Show who changed what, in the console or by command",
+		Short: "Show the audit log of who changed what",
 		Args:  cli.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return runActivity(cmd.Context(), dockerCLI, o) },
 	}

@@ -37,13 +37,14 @@ func newGrantCommand(dockerCLI command.Cli) *cobra.Command {
 	var opts trustOptions
 	cmd := &cobra.Command{
 		Use:   "grant [OPTIONS] NAME ROLE...",
-		Short: "Set the roles of a user, an OIDC group, a mail address or a pipeline",
-		Long: `Replace the roles of a user, of token:NAME, or of everybody whom the OIDC
-provider reports with group:GROUP or a verified mail:ADDRESS.
+		Short: "Set the roles of a user, OIDC group, mail address or CI job",
+		Long: `Replace the roles of a user or of an API token (token:NAME). For single
+sign-on, name a group of the OIDC provider (group:GROUP) or a verified mail
+address (mail:ADDRESS).
 
-ci:NAME stands for the jobs whose ID token is from --issuer and has every
---claim. One claim must be repository_id, project_id or sub. Without these
-options, an existing ci:NAME keeps its issuer and claims.
+ci:NAME stands for the CI jobs whose ID token comes from --issuer and matches
+every --claim. One claim must be repository_id, project_id or sub. Without
+these options, an existing ci:NAME keeps its issuer and claims.
 
 ` + rolesHelp,
 		Args: cli.RequiresMinArgs(2),

@@ -19,13 +19,14 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const rolesHelp = `Roles are viewer, operator and admin. The first two can be limited to a stack,
-as in operator:shop, or to several, as in 'viewer:shop-*'.`
+const rolesHelp = `The roles are viewer, operator and admin. You can limit a viewer or an
+operator to one stack, as in operator:shop, or to several stacks, as in
+'viewer:shop-*'.`
 
 func newUserCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "user",
-		Short: "Manage the people of a team's console",
+		Short: "Manage the users of the web console",
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
@@ -38,9 +39,11 @@ func newCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	var roles []string
 	cmd := &cobra.Command{
 		Use:   "create --role ROLE USER",
-		Short: "Create a user and print their invitation",
-		Long:  "Create a user and print the link by which they choose a password.\n\n" + rolesHelp,
-		Args:  cli.ExactArgs(1),
+		Short: "Create a user and print an invitation link",
+		Long: `Create a user and print a link where the user can choose a password.
+
+` + rolesHelp,
+		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(roles) == 0 {
 				return fmt.Errorf("a user needs a role: add --role ROLE\n%s", rolesHelp)
@@ -58,7 +61,7 @@ func newCreateCommand(dockerCLI command.Cli) *cobra.Command {
 func newResetCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "reset USER",
-		Short: "Replace a user's password and sessions with an invitation",
+		Short: "Reset a user's password and sessions, and print a new invitation",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return invite(cmd.Context(), dockerCLI, shoalapi.PathTeamReset, cluster.AccountRequest{Name: args[0]})
@@ -88,7 +91,7 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm USER|group:GROUP|mail:ADDRESS|ci:NAME",
 		Aliases: []string{"remove"},
-		Short:   "Take away all roles and end the sessions",
+		Short:   "Remove a user's roles and end their sessions",
 		Args:    cli.ExactArgs(1),
 		RunE:    changeAccount(dockerCLI, shoalapi.PathTeamRemove, "%s is removed.\n"),
 	}
@@ -97,7 +100,7 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 func newLogoutCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "logout PERSON|group:GROUP",
-		Short: "End a person's sessions, with their streams and shells",
+		Short: "Sign a user out, and close their log streams and shells",
 		Args:  cli.ExactArgs(1),
 		RunE:  changeAccount(dockerCLI, shoalapi.PathTeamLogout, "%s is signed out.\n"),
 	}

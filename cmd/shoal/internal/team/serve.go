@@ -26,16 +26,17 @@ const discoveryPath = "/.well-known/openid-configuration"
 func newServeCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve [OPTIONS]",
-		Short: "Serve the console to a team, on every manager",
-		Long: `Serve the console over HTTPS on every manager, behind a sign-in, and the API
-to tokens. Its host name must lead to the managers and serve nothing else. The
-edge orders its certificate, unless you give one with --cert-secret.
+		Short: "Serve the web console and the remote API on every manager",
+		Long: `Serve the web console and the remote API over HTTPS on every manager. Users
+must sign in, and scripts need an API token. The host name must point to the
+managers, and must not be used for anything else. The edge, Shoal's reverse
+proxy, requests the certificate unless you provide one with --cert-secret.
 
-Without a public name, use --self-signed. Add --host ADDRESS if clients reach
-the swarm at an address that no manager advertises.
+If you have no public host name, use --self-signed. Add --host ADDRESS if
+clients reach the swarm at an address that no manager advertises.
 
-Run it again to check the console or to change settings. Omitted options keep
-their values, and "" resets one.`,
+Run the command again to check the console or to change settings. Omitted
+options keep their values, and "" resets an option.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runServe(cmd.Context(), dockerCLI, cmd.Flags()) },
 	}
@@ -45,14 +46,14 @@ their values, and "" resets one.`,
 	flags.Int("port", cluster.DefaultConsolePort, "TCP `port`")
 	daemon.AddFromFlag(flags)
 	flags.String("cert-secret", "", "The `secret` with a certificate chain and its key")
-	flags.Bool("self-signed", false, "Sign the certificates with a CA of the console's own")
-	flags.String("oidc-issuer", "", "Let people sign in at the provider with this `URL`")
-	flags.String("oidc-client-id", "", "The console's `ID` at the provider")
-	flags.String("oidc-secret", "", "The `secret` with the client secret")
+	flags.Bool("self-signed", false, "Use certificates signed by the console's own CA")
+	flags.String("oidc-issuer", "", "Enable single sign-on with the OIDC provider at this `URL`")
+	flags.String("oidc-client-id", "", "The console's client `ID` at the OIDC provider")
+	flags.String("oidc-secret", "", "The `secret` that holds the OIDC client secret")
 	flags.String("oidc-groups-claim", "", "The `claim` with a person's groups (default \"groups\")")
 	flags.String("oidc-scopes", "", "The `scopes` to ask for, as in email,profile")
-	flags.Bool("oidc-trust-mail", false, "Take the provider's mail addresses as verified")
-	flags.String("oidc-ca-cert", "", "PEM `file` with the root of the provider's certificate")
+	flags.Bool("oidc-trust-mail", false, "Treat the provider's mail addresses as verified")
+	flags.String("oidc-ca-cert", "", "PEM `file` with the OIDC provider's root certificate")
 	return cmd
 }
 

@@ -22,9 +22,10 @@ func newStopCommand(dockerCLI command.Cli) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "stop [OPTIONS]",
-		Short: "Stop serving the console to a team",
-		Long: `Stop serving the console and the API to a team. This signs everybody out, removes
-all tokens and discards a self-signed CA. Settings and people are kept.`,
+		Short: "Stop serving the web console and the remote API",
+		Long: `Stop serving the web console and the remote API. This signs everybody out,
+removes all API tokens and discards a self-signed CA. Settings and users are
+kept.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !yes && !dryrun.IsActive(dockerCLI) {

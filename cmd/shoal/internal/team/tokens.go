@@ -28,7 +28,7 @@ const defaultTokenLifetime = 90 * 24 * time.Hour
 func NewTokenCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:         "token",
-		Short:       "Manage the tokens of pipelines and scripts",
+		Short:       "Manage API tokens for CI pipelines and scripts",
 		Args:        cli.NoArgs,
 		RunE:        command.ShowHelp(dockerCLI.Err()),
 		Annotations: daemon.ManagerAnnotations(),
@@ -46,9 +46,10 @@ func newTokenCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	var request cluster.TokenRequest
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] --role ROLE NAME",
-		Short: "Create a token and print it, once",
-		Long: `Create a token and print it, once. With it in SHOAL_TOKEN, shoal reaches this
-swarm from anywhere, through the listener of 'shoal console serve'.
+		Short: "Create an API token and print it",
+		Long: `Create an API token and print it. You cannot display the token again. Set
+SHOAL_TOKEN to the token to use this swarm from another machine. Tokens require
+the remote API, which 'shoal console serve' turns on.
 
 ` + rolesHelp,
 		Args: cli.ExactArgs(1),
@@ -64,7 +65,8 @@ swarm from anywhere, through the listener of 'shoal console serve'.
 
 	flags := cmd.Flags()
 	flags.StringArrayVar(&request.Roles, "role", nil, "A `role` of the token; may be repeated")
-	flags.Var(timespec.NewFlag(&request.Lifetime, defaultTokenLifetime), "expires", "How long it lasts, up to 365d")
+	flags.Var(timespec.NewFlag(&request.Lifetime, defaultTokenLifetime), "expires",
+		"How long the token is valid, up to 365d")
 	flags.Lookup("expires").DefValue = "90d"
 	return cmd
 }
@@ -154,7 +156,7 @@ func newTokenRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME [NAME...]",
 		Aliases: []string{"remove"},
-		Short:   "Remove tokens, and end their open requests",
+		Short:   "Revoke tokens and close their open requests",
 		Args:    cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			var failures []error

@@ -35,17 +35,17 @@ func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 	var withImages bool
 	cmd := &cobra.Command{
 		Use:   "backup FILE|-|--to PLACE",
-		Short: "Save the swarm's state to a file or a backup place",
-		Long: `Save all of the swarm's state to a file: services, networks, secrets, configs,
-nodes, settings, tokens and the certificate authority. It works on any manager
-and interrupts nothing. Both the daemon and the client verify the backup by
-reading it back.
+		Short: "Save the cluster state to a file or a backup repository",
+		Long: `Save the cluster state to a file: services, networks, secrets, configs, nodes,
+settings, tokens and the certificate authority. The command works on any
+manager and does not interrupt the swarm. Both the daemon and the client
+verify the backup by reading it back.
 
 The file is not encrypted and holds the swarm's private keys and every secret.
-Only its owner can read it. In a backup place it is encrypted.
+Only its owner can read it. A backup in a repository (--to) is encrypted.
 
-The services' images that only the swarm has go to FILE.images with
---with-images, and always to a backup place.`,
+With --with-images, the services' images that exist only in the swarm are
+saved to FILE.images. A backup in a repository always includes these images.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if place != "" {
 				return cli.NoArgs(cmd, args)
@@ -61,7 +61,7 @@ The services' images that only the swarm has go to FILE.images with
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 	}
-	cmd.Flags().StringVar(&place, "to", "", "Save it in this backup `place`")
+	cmd.Flags().StringVar(&place, "to", "", "Save to this backup `repository` instead of a file")
 	cmd.Flags().BoolVar(&withImages, "with-images", false, "Also save the swarm's images, to FILE.images")
 	return cmd
 }
@@ -225,16 +225,18 @@ func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [OPTIONS] --place ADDRESS|FILE",
 		Short: "Restore a swarm from a backup",
-		Long: `Restore a swarm from a backup, with this node as its only manager. The node must
-not be part of a swarm.
+		Long: `Restore a swarm from a backup, with this node as its only manager. The node
+must not be part of a swarm.
 
-With --place, it replaces all old machines, and gets the images and volumes too.
-Repeat the command after a break. For several machines, see shoal up --restore.
+With --place, Shoal restores the cluster state, images and volumes from a
+backup repository, and this node replaces all the old machines. If the command
+is interrupted, run it again. To restore onto several machines, use 'shoal up
+--restore'.
 
-A FILE has only the records. The old managers are listed as workers until they
-join again. The old workers remain members if they know this node's address as
-that of a manager. Do not restore while the old swarm is still running: you
-would have two swarms.`,
+A FILE holds only the cluster state. The old managers are listed as workers
+until they join again. The old workers remain members if this node has the
+address of a manager that they know. Do not restore while the old swarm is
+still running: you would have two swarms.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("place") {
 				return cli.NoArgs(cmd, args)

@@ -21,13 +21,15 @@ func newPortsCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "ports [OPTIONS]",
-		Short: "List the swarm's open ports, and who may reach them",
-		Long: `List the ports that Shoal opens, who may reach them, and how many packets their
-lists have dropped. The label shoal.publish.from gives a service's ports a list,
-and --from those of the edge and the console.
+		Short: "List the swarm's open ports and their IP allowlists",
+		Long: `List the ports that Shoal opens, who may connect to them, and how many packets
+their IP allowlists have dropped. Set a service's allowlist with the label
+shoal.publish.from. For the reverse proxy and the web console, use the --from
+option of 'shoal edge enable' and 'shoal console serve'.
 
-A machine's own firewall may close more, which 'shoal doctor' shows. Containers
-on the network host open their ports themselves, and are not listed.`,
+A machine's own firewall may block more traffic, which 'shoal doctor' reports.
+Containers on the host network open their ports themselves, and are not
+listed.`,
 		Example: `  shoal service update --label-add shoal.publish.from=203.0.113.7 db
   shoal ports`,
 		Args: cli.NoArgs,

@@ -19,11 +19,14 @@ import (
 func newFinishUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "finish-upgrade",
-		Short: "Turn on the defaults of a new version, and give up the way back",
-		Long: `After an upgrade the swarm stores nothing that the previous version could not
-read, so managers can be downgraded. This raises the swarm's feature level to
-that of its managers, as the first use of a new feature also does. Defaults
-that wait for a level then apply. Existing services do not change.`,
+		Short: "Turn on a new version's defaults, which rules out a downgrade",
+		Long: `After an upgrade, the swarm stores only data that the previous version can
+read, so you can still downgrade the managers. This command raises the swarm's
+feature level to the level that its managers support, and turns on the new
+version's defaults. Afterwards you cannot downgrade the managers.
+
+Using a new feature for the first time also raises the level. Existing
+services do not change.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathFinishUpgrade, "", nil)

@@ -23,8 +23,9 @@ func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup [OPTIONS] VOLUME",
 		Short: "Back up a volume now",
-		Long:  `Back up a volume now, to the place that "volume update --backup" has set.`,
-		Args:  cli.ExactArgs(1),
+		Long: `Back up a volume now, to the backup repository that you have set with "volume
+update --backup".`,
+		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := cluster.VolumeRequest{Volume: args[0], Test: test}
 			if detach {
@@ -34,7 +35,7 @@ func newBackupCommand(dockerCLI command.Cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
-	cmd.Flags().BoolVar(&test, "test", false, "Also restore it beside the volume and compare")
+	cmd.Flags().BoolVar(&test, "test", false, "Verify the backup by restoring it next to the volume and comparing")
 	return cmd
 }
 

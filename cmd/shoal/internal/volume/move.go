@@ -31,10 +31,12 @@ func newMoveCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "move [OPTIONS] VOLUME NODE",
 		Short: "Move a volume's data and its tasks to another node",
 		Long: `Move a volume's data and its tasks to another node, along with the other
-volumes of these tasks. The data is copied while the tasks run; they stop only
-for the last changes. If anything fails, they go on where they were.
+volumes of these tasks. Shoal copies the data while the tasks run, and stops
+the tasks only to copy the last changes. If the move fails, the tasks continue
+on the old node.
 
-If several nodes have a volume of that name, write HOME:VOLUME.`,
+If several nodes have a volume with that name, put the name of the volume's
+primary node in front, as in node1:VOLUME.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if cancel {
 				return cli.ExactArgs(1)(cmd, args)
@@ -52,7 +54,7 @@ If several nodes have a volume of that name, write HOME:VOLUME.`,
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
-	cmd.Flags().BoolVar(&cancel, "cancel", false, "Cancel the volume's move; takes no NODE")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "Cancel the volume's move (omit NODE)")
 	return cmd
 }
 

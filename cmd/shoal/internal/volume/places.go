@@ -36,11 +36,12 @@ const (
 func newPlacesCommand(dockerCLI command.Cli) *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "backup",
-		Short: "Back up the swarm, and see what would be lost",
-		Long: `Back up the swarm, and see what would be lost.
+		Short: "Manage backups and backup repositories",
+		Long: `Manage backups of your volumes, images and cluster state. In these commands,
+PLACE is the name of a backup repository.
 
-To get a volume's data back, run "shoal volume restore". To get the whole swarm
-back, run "shoal up --restore".`,
+To restore a volume, run "shoal volume restore". To restore the whole swarm,
+run "shoal up --restore".`,
 		Args: cli.NoArgs,
 		RunE: command.ShowHelp(dockerCLI.Err()),
 	}
@@ -61,9 +62,10 @@ func newPlaceCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	var passwordFile string
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] PLACE ADDRESS",
-		Short: "Add a place for backups",
-		Long: `Add a place for backups. It is a restic repository. It keeps the swarm's records
-and the images that only the swarm has, and with --all every volume.
+		Short: "Add a backup repository",
+		Long: `Add a backup repository named PLACE, in restic's format. Shoal backs up the
+cluster state there, and the images that exist only in the swarm. With --all,
+Shoal also backs up every volume.
 
   ADDRESS                         The secret of --key-secret holds
   s3:https://HOST/BUCKET[/PATH]   ID:SECRET
@@ -93,9 +95,10 @@ func addCoverFlags(f *pflag.FlagSet, req *cluster.BackupPlaceRequest) {
 		}
 	}
 
-	f.BoolFunc("all", "Back up every volume here, present and future, and the records", setter(&req.All))
-	f.BoolFunc("records", "Keep the swarm's records and images here, as a new place does", setter(&req.Records))
-	f.StringVar(&req.Keep, "keep", "", "How long the records are kept, and volumes that --all adds (default 7d,4w,12m)")
+	f.BoolFunc("all", "Back up the cluster state and all current and future volumes", setter(&req.All))
+	f.BoolFunc("records", "Back up the cluster state and images (on for a new repository)", setter(&req.Records))
+	f.StringVar(&req.Keep, "keep", "",
+		"Retention for the cluster state, and for volumes added by --all (default 7d,4w,12m)")
 }
 
 func runPlaceCreate(
@@ -200,9 +203,12 @@ func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
 	var req cluster.BackupPlaceRequest
 	cmd := &cobra.Command{
 		Use:   "update [OPTIONS] PLACE",
-		Short: "Change what a place takes, or how it is reached",
-		Long: `Change what a place takes, or how it is reached. Nothing changes unless its
-repository opens. After --all=false, the volumes that it has added keep it.`,
+		Short: "Change the settings of a backup repository",
+		Long: `Change what is backed up to a repository, or how Shoal connects to the
+repository. Nothing changes if Shoal cannot open the repository.
+
+After --all=false, the volumes that --all has already added are still backed
+up.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			spec, err := fetchPlace(cmd.Context(), dockerCLI, args[0])
@@ -222,10 +228,11 @@ repository opens. After --all=false, the volumes that it has added keep it.`,
 			return putPlace(cmd.Context(), dockerCLI, shoalapi.PathPlaceUpdate, req)
 		},
 	}
-	cmd.Flags().StringVar(&address, "address", "", "Where the repository is now")
+	cmd.Flags().StringVar(&address, "address", "", "New address of the repository")
 	cmd.Flags().StringVar(&secret, "key-secret", "", keySecretUsage)
-	cmd.Flags().BoolVar(&newHostKey, "new-host-key", false, "Trust the key that the SFTP server has now")
-	cmd.Flags().BoolVar(&req.TakeBack, "take-back", false, "Write here again after the swarm was restored elsewhere")
+	cmd.Flags().BoolVar(&newHostKey, "new-host-key", false, "Trust the SFTP server's current host key")
+	cmd.Flags().BoolVar(&req.TakeBack, "take-back", false,
+		"Resume backups from this swarm after it was restored elsewhere")
 	addCoverFlags(cmd.Flags(), &req)
 	return cmd
 }
@@ -256,7 +263,7 @@ func newPlaceListCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "ls [OPTIONS] [PLACE]",
 		Aliases: []string{"list"},
-		Short:   "List the places, or the backups of volumes in one",
+		Short:   "List backup repositories, or the volume backups in a repository",
 		Args:    cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -296,7 +303,7 @@ func printPlaces(w io.Writer, all []cluster.BackupPlaceSpec) {
 func newPasswordCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "password PLACE",
-		Short: "Print the password of a place's backups",
+		Short: "Print the encryption password of a backup repository",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var out shoalapi.PlacePassword
@@ -315,7 +322,7 @@ func newPlaceRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rm [OPTIONS] PLACE",
 		Aliases: []string{"remove"},
-		Short:   "Forget a place and its password; the backups stay",
+		Short:   "Forget a repository and its password, but keep its backups",
 		Args:    cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, err := fetchPlace(cmd.Context(), dockerCLI, args[0])

@@ -19,30 +19,32 @@ import (
 
 // settingFlags lists the flags of `volume update`. Each is named after its label, and the daemon parses its value.
 var settingFlags = []struct{ label, usage string }{
-	{cluster.LabelCopies, "Keep a copy on this `number` of other nodes"},
-	{cluster.LabelEvery, "The `duration` between copies (default 5m)"},
-	{cluster.LabelFreeze, "Freeze containers for a copy for this `duration` at most (default 2s)"},
-	{cluster.LabelRecoverAfter, "Go on with a copy once the node has been lost for this `duration` (default never)"},
-	{cluster.LabelBackup, "Back up to this `place`, or none. A schedule in UTC may follow (default 0 2 * * *)"},
-	{cluster.LabelKeep, "Keep one backup for each of these `periods`, such as 7d,4w,12m (default all)"},
+	{cluster.LabelCopies, "Keep a volume replica on this `number` of other nodes"},
+	{cluster.LabelEvery, "The `duration` between refreshes of the replicas (default 5m)"},
+	{cluster.LabelFreeze, "Maximum `duration` for which containers are paused to take a consistent copy (default 2s)"},
+	{cluster.LabelRecoverAfter,
+		"Fail over to a replica once the primary node has been down for this `duration` (default never)"},
+	{cluster.LabelBackup,
+		"Back up to this `repository`, or none. You can append a cron schedule in UTC (default 0 2 * * *)"},
+	{cluster.LabelKeep, "Retention: keep one backup for each of these `periods`, such as 7d,4w,12m (default all)"},
 	{cluster.LabelBefore, "Run this shell `command` in the task before each backup"},
-	{cluster.LabelBeforeIn, "The `service` for --before, if several use the volume"},
-	{cluster.LabelLive, "Back up files as they change, not a copy of one moment"},
+	{cluster.LabelBeforeIn, "The `service` that runs --before, if several services use the volume"},
+	{cluster.LabelLive, "Back up the live files instead of a consistent copy"},
 }
 
 func flagName(label string) string { return strings.TrimPrefix(label, "shoal.") }
 
 // addSettingFlags adds [settingFlags] to `volume update`, which Docker has only for CSI volumes.
 func addSettingFlags(update *cobra.Command, dockerCLI command.Cli) {
-	update.Short = "Change how a service's volume is protected"
+	update.Short = "Change a volume's replication and backup settings"
 	update.Long = update.Short + `.
 
 Each option is also a label, such as shoal.copies=1, for the volume in a Compose
 file or a service's --mount. On "volume create" such a label has no effect.
 
---recover-after has a price. So that two nodes never write at once, the
+Use --recover-after with care. To keep two nodes from writing at once, the
 volume's containers freeze when their node has not reached a majority of the
-managers for 30 seconds, even if nothing else is wrong with it.`
+managers for 30 seconds, even if nothing else is wrong with the node.`
 	update.Use = "update [OPTIONS] VOLUME"
 	update.Args = cli.ExactArgs(1)
 	for _, s := range settingFlags {
@@ -89,16 +91,16 @@ func newAdoptCommand(dockerCLI command.Cli) *cobra.Command {
 	var req cluster.VolumeRequest
 	cmd := &cobra.Command{
 		Use:   "adopt [OPTIONS] NODE VOLUME",
-		Short: "Tell the swarm about a volume that you filled by hand",
-		Long: `Tell the swarm about a volume that you filled by hand. The next task that
-mounts this name and has no data of its own goes to that node.`,
+		Short: "Register a volume whose data you copied to a node yourself",
+		Long: `Register a volume whose data you copied to a node yourself. The next task that
+mounts a volume with this name, and has no data yet, starts on that node.`,
 		Args: cli.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Node, req.Volume = args[0], args[1]
 			return runAdopt(cmd.Context(), dockerCLI, req)
 		},
 	}
-	cmd.Flags().StringSliceVar(&req.Slots, "slot", nil, "Make it the data of this `replica`, such as db.2")
+	cmd.Flags().StringSliceVar(&req.Slots, "slot", nil, "Assign the volume to this service `replica`, such as db.2")
 	return cmd
 }
 
@@ -142,9 +144,9 @@ func newForgetCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forget [OPTIONS] VOLUME",
 		Short: "Let tasks start without a volume's data",
-		Long: `Let tasks start without a volume's data, on any node. The volume's node keeps
-its files, and "volume adopt" makes them known again. Its copies can no longer
-be recovered.`,
+		Long: `Let tasks start on any node without a volume's data. The files stay on the
+volume's node, and you can register them again with "volume adopt". You can no
+longer recover the volume from its replicas.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := fetchUnambiguous(cmd.Context(), dockerCLI, args[0])

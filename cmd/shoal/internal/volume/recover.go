@@ -25,10 +25,13 @@ func newRecoverCommand(dockerCLI command.Cli) *cobra.Command {
 	var from string
 	cmd := &cobra.Command{
 		Use:   "recover [OPTIONS] VOLUME",
-		Short: "Go on with a copy of a volume whose node is lost",
-		Long: `Go on with the newest copy of a volume whose node is lost, and with that node's
-copies of its tasks' other volumes. Writes since the copy are missing. If the
-lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
+		Short: "Fail over to a replica of a volume whose node is lost",
+		Long: `Fail over to the newest replica of a volume whose primary node is lost. If the
+volume's tasks use other volumes, those volumes fail over to the same node.
+Data written since the replica was last refreshed is missing.
+
+If the lost node comes back, it stops its tasks and keeps its old data as
+VOLUME@NUMBER.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := fetchVolume(cmd.Context(), dockerCLI, args[0])
@@ -69,8 +72,9 @@ lost node returns, it stops its tasks and keeps its data as VOLUME@NUMBER.`,
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "Go on even if the volumes of a task do not fit together")
-	cmd.Flags().StringVar(&from, "from", "", "Use the copy on this node")
+	cmd.Flags().BoolVarP(&force, "force", "f", false,
+		"Continue even if a task's volumes are not consistent with each other")
+	cmd.Flags().StringVar(&from, "from", "", "Use the volume replica on this node")
 	return cmd
 }
 

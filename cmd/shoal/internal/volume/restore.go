@@ -32,12 +32,14 @@ func newRestoreCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [OPTIONS] VOLUME",
 		Short: "Replace a volume's data with a backup",
-		Long: `Replace a volume's data with a backup, by default the newest. Its tasks restart
-once the backup is fetched and verified. The present data stays on its node as
-VOLUME@NUMBER until you remove it. The command ends when the tasks run again.
+		Long: `Replace a volume's data with a backup, by default the newest backup. Shoal
+fetches and verifies the backup, restarts the volume's tasks, and waits until
+they run. The replaced data stays on the node as VOLUME@NUMBER until you
+remove it.
 
-A volume that the swarm does not know is created on the node of --to. With --id
-it can have any name, so you can look at a backup without stopping anything.`,
+If the volume does not exist in the swarm, Shoal creates it on the node that
+you name with --to. With --id you can choose any volume name, so you can
+inspect a backup without stopping anything.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for _, name := range []string{"at", "id"} { // a script's unset variable must not choose the newest
@@ -50,10 +52,11 @@ it can have any name, so you can look at a backup without stopping anything.`,
 	}
 
 	f := cmd.Flags()
-	f.StringVar(&o.at, "at", "", "Take the last backup up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
-	f.StringVar(&o.id, "id", "", `Take this backup of "shoal backup ls PLACE"`)
-	f.StringVar(&o.from, "from", "", "The backup `place` (default: the volume's, or the only one)")
-	f.StringVar(&o.to, "to", "", "The `node` for a volume that is new or lost")
+	f.StringVar(&o.at, "at", "", "Restore the last backup up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
+	f.StringVar(&o.id, "id", "", `Restore the backup with this ID, as listed by "shoal backup ls PLACE"`)
+	f.StringVar(&o.from, "from", "",
+		"Backup `repository` (default: the volume's repository, or the swarm's only repository)")
+	f.StringVar(&o.to, "to", "", "The `node` on which to restore a new or lost volume")
 	f.BoolVarP(&o.yes, "yes", "y", false, "Do not ask for confirmation")
 	f.BoolVarP(&o.detach, "detach", "d", false, detachUsage)
 	cmd.MarkFlagsMutuallyExclusive("at", "id")

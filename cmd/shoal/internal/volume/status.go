@@ -25,12 +25,12 @@ func newStatusCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use:   "status [OPTIONS]",
-		Short: "Show what would be lost with all machines",
-		Long: `List the swarm's records, its images and each volume, with the age of the last
-backup and of its test.
+		Short: "Show what is backed up and what is at risk",
+		Long: `List the cluster state, the swarm's images and each volume, with the time
+since the last backup and the last restore test.
 
-The exit code is 1 if one of them has no backup outside the swarm, or one that
-has failed or is late.`,
+The exit code is 1 if an item has no backup outside the swarm, or if its
+backup has failed or is overdue.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s shoalapi.BackupStatus
