@@ -98,7 +98,9 @@ func TestPush(t *testing.T) {
 	if !strings.Contains(out, "Layer already exists") {
 		t.Errorf("the base was sent again:\n%s", out)
 	}
-	if out := p.run(1, "%s; shoal service inspect -f '%s' shop_web", deploy, imageFormat); strings.Contains(out, first) {
+	// This deploy waits, because the service changes only after the nodes have fetched the new image.
+	out = p.run(1, "%s=false; shoal service inspect -f '%s' shop_web", deploy, imageFormat)
+	if strings.Contains(out, first) {
 		t.Errorf("after the second push:\n%s", out)
 	}
 
