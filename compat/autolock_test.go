@@ -1,9 +1,7 @@
 package compat
 
 import (
-	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,18 +17,9 @@ const lockedMessage = `Swarm is encrypted and needs to be unlocked before it can
 // restartDaemon stops a host's daemon with sig and starts it again.
 func restartDaemon(t *testing.T, s *lab.Solo, sig syscall.Signal) {
 	t.Helper()
-	if err := s.Signal(sig); err != nil {
+	if err := s.Stop(t.Context(), sig); err != nil {
 		t.Fatal(err)
 	}
-
-	eventually(t, "shoald ends", func() error {
-		c, err := net.Dial("unix", s.Socket)
-		if err != nil {
-			return nil
-		}
-
-		return errors.Join(errors.New("it answers"), c.Close())
-	})
 	if err := s.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -117,17 +117,13 @@ func TestTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := s.Signal(syscall.SIGTERM); err != nil {
+		if err := s.Stop(t.Context(), syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
+		if _, err := os.Stat(s.PIDFile); !os.IsNotExist(err) {
+			t.Errorf("the pidfile outlasts the daemon (%v)", err)
+		}
 
-		eventually(t, "shoald ends", func() error {
-			if _, err := os.Stat(s.PIDFile); !os.IsNotExist(err) {
-				return fmt.Errorf("its pidfile is there (%v)", err)
-			}
-
-			return nil
-		})
 		return s.Start(t.Context())
 	}
 	if err := restart(map[string]any{"hosts": hosts}); err == nil || !strings.Contains(err.Error(), "whoever reaches the API is root on this machine") {

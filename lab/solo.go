@@ -28,6 +28,7 @@ type Solo struct {
 	Registry string // host and port, as used in image names
 	lab      *Lab
 	cgroup   string
+	exited   <-chan error // of the latest daemon
 }
 
 // NewSolo creates a standalone host and starts shoald on it. name must be unique on the machine and at most twelve
@@ -113,6 +114,8 @@ func (s *Solo) Start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	s.exited = exited
 	return s.waitReady(ctx, "shoald", s.Log, exited, func(ctx context.Context) error { return ping(ctx, s.Socket) })
 }
 
@@ -180,6 +183,24 @@ func (s *Solo) Signal(sig syscall.Signal) error {
 	}
 
 	return syscall.Kill(pid, sig)
+}
+
+// Stop sends the running daemon a signal, and waits until its process has exited. The daemon closes its socket and
+// removes its pidfile earlier, while it may still hold locks that its successor needs.
+func (s *Solo) Stop(ctx context.Context, sig syscall.Signal) error {
+	if err := s.Signal(sig); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+
+	select {
+	case <-s.exited:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("shoald on %s does not exit: %w\nThe end of %s:\n%s", s.Name, ctx.Err(), s.Log, tail(s.Log, 30))
+	}
 }
 
 // Command returns a command line that runs args in the host's network namespace.
