@@ -47,9 +47,12 @@ func (w *writer) addEmptyTable() {
 		{rule.Drop},
 	})
 	w.AddBaseChain("refuse", ruleset.Filter(ruleset.Output, ruleset.Filtering), []rule.Rule{
-		{w.Dest().NotIn(w.idle()), rule.Accept},
-		{rule.TCP, rule.Reset},
-		{w.Refuse},
+		{rule.TCP, w.Dest().In(w.idle()), rule.Reset},
+		{w.Dest().In(w.idle()), w.Refuse},
+		// The service got its first backend after this packet had passed the NAT chain. Conntrack would remember
+		// the connection as untranslated, and every retransmission would be lost.
+		{rule.New, rule.TCP, w.Dest().In(w.served()), rule.Reset},
+		{rule.New, w.Dest().In(w.served()), rule.Drop},
 	})
 	w.addContactTracking()
 }
