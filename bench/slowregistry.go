@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
 	"shoal.dev/shoal/lab"
 )
 
@@ -41,7 +44,13 @@ func measureSlowRegistry(ctx context.Context, tb *testbed, r *Report, run int) e
 		return err
 	}
 
-	fault := lab.RegistryFault{Delay: slowPullTime, Count: 1, OnlyBlobs: true}
+	// A layer is delayed, because the lookup of a tag also reads a blob: the image's config.
+	layer, err := findTopLayer(ctx, image)
+	if err != nil {
+		return err
+	}
+
+	fault := lab.RegistryFault{Delay: slowPullTime, OnlyDigest: layer}
 	if _, err := tb.lab.SetRegistryFault(ctx, slowRepository, fault); err != nil {
 		return err
 	}
@@ -52,7 +61,7 @@ func measureSlowRegistry(ctx context.Context, tb *testbed, r *Report, run int) e
 
 	var outage time.Duration
 	answeredAt := begin
-	err := poll(ctx, outageVisitInterval, func() error {
+	err = poll(ctx, outageVisitInterval, func() error {
 		visitCtx, cancel := context.WithTimeout(ctx, outageVisitTimeout)
 		defer cancel()
 
@@ -72,7 +81,31 @@ func measureSlowRegistry(ctx context.Context, tb *testbed, r *Report, run int) e
 		return err
 	}
 
+	if took := time.Since(begin); took < slowPullTime {
+		return fmt.Errorf("the deploy took %s, so it has not waited for the slow layer", took)
+	}
+
 	r.record("slow registry, longest time without an answer", "s", outage.Seconds())
 	r.record("slow registry, until the command returns", "s", time.Since(begin).Seconds())
 	return nil
+}
+
+// findTopLayer returns the digest of the last layer of an image in the lab's registry.
+func findTopLayer(ctx context.Context, image string) (string, error) {
+	ref, err := name.ParseReference(image, name.Insecure)
+	if err != nil {
+		return "", err
+	}
+
+	transport := lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport
+	img, err := remote.Image(ref, remote.WithContext(ctx), remote.WithTransport(transport))
+	if err != nil {
+		return "", err
+	}
+
+	manifest, err := img.Manifest()
+	if err != nil {
+		return "", err
+	}
+	return manifest.Layers[len(manifest.Layers)-1].Digest.String(), nil
 }

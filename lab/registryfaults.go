@@ -30,6 +30,8 @@ type RegistryFault struct {
 
 	// OnlyBlobs lets manifests pass uncounted, so that a tag resolves and only its pull suffers.
 	OnlyBlobs bool
+	// OnlyDigest, if set, lets the requests for everything else pass uncounted.
+	OnlyDigest string
 }
 
 // RegistryRequests counts the requests for a repository since its fault was set.
@@ -137,7 +139,8 @@ func (f *faultyRegistry) countRequest(path string) activeFault {
 
 	repository, isBlob := match[1], match[2] == "blobs"
 	fault, isSet := f.faults[repository]
-	if !isSet || fault.OnlyBlobs && !isBlob {
+	isExempt := (fault.OnlyBlobs && !isBlob) || !strings.HasSuffix(path, fault.OnlyDigest)
+	if !isSet || isExempt {
 		return activeFault{}
 	}
 

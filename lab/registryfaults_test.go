@@ -27,6 +27,7 @@ func TestRegistryFaultsHitTheChosenRequests(t *testing.T) {
 		{`{"Status":429,"Skip":1}`, []int{200, 200, 429, 429}, `{"Total":3,"Affected":2}`},
 		{`{"Status":429,"Skip":1,"Count":1}`, []int{200, 200, 429, 200}, `{"Total":3,"Affected":1}`},
 		{`{"Status":503,"OnlyBlobs":true}`, []int{200, 200, 503, 503}, `{"Total":2,"Affected":2}`},
+		{`{"Status":503,"OnlyDigest":"b"}`, []int{200, 200, 200, 503}, `{"Total":1,"Affected":1}`},
 		{`{"Status":418}`, []int{200, 200, 200, 200}, `{"Total":0,"Affected":0}`},
 	} {
 		h := injectFaults(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
