@@ -27,7 +27,7 @@ const (
 	// defaultCommitTimeout is how long an idle leader waits before it tells followers the commit index, randomized up
 	// to double. Agents and readers on followers see a change that much later. A rolling update waits for that three
 	// times per task. Repetitions wait at the [idleGate], so a short timeout costs an idle manager nothing.
-	defaultCommitTimeout = 5 * time.Millisecond
+	defaultCommitTimeout = 2 * time.Millisecond
 	// defaultSnapshotInterval is Swarm's default, in entries.
 	defaultSnapshotInterval = 10_000
 	// defaultSnapshotCheckInterval is how often Raft checks whether a snapshot is due, randomized up to double. At
@@ -57,7 +57,7 @@ type Tuning struct {
 	// Lease is how long a leader may go without a quorum before it steps down (1 s). It must not exceed Heartbeat,
 	// and should span several gaps between heartbeats, each up to Heartbeat/5.
 	Lease time.Duration
-	// Commit is how long an idle leader waits before it announces the commit index (5 ms).
+	// Commit is how long an idle leader waits before it announces the commit index (2 ms).
 	Commit time.Duration
 	// SnapshotCheck is how often Raft checks whether a snapshot is due (10 s).
 	SnapshotCheck time.Duration
