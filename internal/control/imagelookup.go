@@ -162,9 +162,12 @@ func DescribePlatformMismatch(snap *store.Snapshot, spec *swarm.ServiceSpec, old
 		return ""
 	}
 
-	tag, _ := cluster.SplitDigest(cluster.ImageOf(spec))
-	return fmt.Sprintf("image %s is for %s, but the nodes for %s are %s: use an image for their platform",
-		tag, describePlatforms(placement.Platforms), spec.Name, describePlatforms(ofNodes))
+	image := "the image to build" // it has no name yet when the client checks the file
+	if tag, _ := cluster.SplitDigest(cluster.ImageOf(spec)); tag != "" {
+		image = "image " + tag
+	}
+	return fmt.Sprintf("%s is for %s, but the nodes for %s are %s: use an image for their platform",
+		image, describePlatforms(placement.Platforms), spec.Name, describePlatforms(ofNodes))
 }
 
 func describePlatforms(platforms []swarm.Platform) string {
