@@ -116,6 +116,19 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 			r.Errorf("got the findings %+v, want none of revision 2", findings)
 		}
 	})
+	withStallingTasks(t, "a task that never took over is forgotten", func(r stackRig) {
+		startingFirst := func(s *swarm.ServiceSpec) {
+			s.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
+		}
+		r.submit(safePart("web", 1, startingFirst))
+		r.submit(safePart("web", 2, startingFirst, stalling))
+		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
+
+		r.submit(safePart("web", 1, startingFirst, labeled("owner", "ann")))
+		if findings := r.wantHistory("1=superseded 2=failed 3=live").Services[0].Findings; len(findings) > 0 {
+			r.Errorf("got the findings %+v, want none of revision 2", findings)
+		}
+	})
 	withStallingTasks(t, "a migration fails", func(r stackRig) {
 		r.submit(safePart("db", 1), safePart("web", 1))
 		r.submit(safePart("db", 2), safePart("web", 2, migrating, dependingOn("db")))

@@ -23,7 +23,11 @@ func (d *diagnosis) checkSlot(slot Slot) {
 		d.checkSockets(running)
 	}
 
+	// After a rollback, the failed task may remain the slot's newest for months.
+	isAbandoned := running != nil && running.MatchesService(d.service) && !newest.MatchesService(d.service)
+
 	switch {
+	case isAbandoned: // checkRolledBackTasks reports it while it matters
 	case running == newest:
 		// A task that keeps crashing also runs now and then.
 		failures := countSince(slot, d.now.Add(-RecentTime), HasFailed)
