@@ -121,6 +121,7 @@ var limits = []limit{
 	{"dist/site/mksite", []string{"dist/site"}},
 	{"dist/*", nil},
 	{"docs", nil},
+	{"docs/generate", []string{"internal/api/httpapi", "internal/api/httpapi/openapi", "internal/cluster"}},
 	{"test/need", nil},
 	{"test/firewalls", []string{"test/need"}},
 

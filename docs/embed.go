@@ -8,3 +8,15 @@ import "embed"
 //
 //go:embed *.md guides/*.md reference/*.md releases/*.md *.svg console/*.png
 var Pages embed.FS
+
+//go:generate go run ./generate
+
+// OpenAPI is the OpenAPI description of the routes that Shoal adds to Docker's.
+//
+//go:embed reference/openapi.json
+var OpenAPI string
+
+// ComposeSchema is the JSON schema of Compose files, with Shoal's labels.
+//
+//go:embed reference/compose.schema.json
+var ComposeSchema string

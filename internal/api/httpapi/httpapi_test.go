@@ -44,7 +44,11 @@ func request(
 	}
 
 	w := httptest.NewRecorder()
-	h.ServeHTTP(w, r)
+	var contract apitest.Contract
+	contract.Wrap(h).ServeHTTP(w, r)
+	if err := contract.Err(); err != nil {
+		t.Error(err)
+	}
 	return w
 }
 
