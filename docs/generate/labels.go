@@ -114,7 +114,8 @@ func describeLabels(place cluster.LabelPlace) []object {
 		}
 
 		for _, label := range group.LabelsOn(place) {
-			value := object{"type": scalar, "description": explainLabel(label)}
+			// With a list of the scalar types, editors would suggest true, false and null for every label.
+			value := object{"not": object{"type": []string{"object", "array"}}, "description": explainLabel(label)}
 			if len(label.Choices) > 0 {
 				value["examples"] = label.Choices
 			}

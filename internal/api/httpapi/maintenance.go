@@ -63,6 +63,7 @@ func (a *api) maintenanceRoutes() []route {
 		get(shoalapi.PathPorts, with(a.listPorts)).
 			describe("listPorts", "Lists the open ports of all nodes, their IP allowlists and the dropped packets").
 			returns(shoalapi.Ports{}),
+
 		post(shoalapi.PathSwarmBackup, with(a.backupSwarm)).onThisNode().readOnly().previewable().noTimeout().
 			describe("backUpSwarm", "Returns a backup of the cluster state, with keys and secrets unencrypted").
 			returnsMedia(shoalapi.MediaTypeBackup),
@@ -77,6 +78,7 @@ func (a *api) maintenanceRoutes() []route {
 				"Tells an old client to use POST. Always responds with 405, because read-only proxies of the socket "+
 					"let every GET pass").
 			worksOnAnyNode().internal(),
+
 		post(shoalapi.PathSwarmAddress, with(a.readdress)).onThisNode().previewable().
 			withTimeout(membershipTimeout).
 			describe("changeManagerAddress", "Changes this manager's address").

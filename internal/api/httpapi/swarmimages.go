@@ -39,6 +39,7 @@ func (a *api) swarmImageRoutes() []route {
 		post(shoalapi.PathImages, with(a.addSwarmImage)).onLeader().previewable().
 			describe("addImage", "Adds an image whose parts are on nodes to the swarm's images").
 			takes(shoalapi.AddImage{}).returns(shoalapi.SwarmImage{}),
+
 		get(shoalapi.PathBuilders, with(a.listBuilders)).previewable().
 			describe("listBuilders",
 				"Returns the platforms that a service needs, and the nodes that may build its image").

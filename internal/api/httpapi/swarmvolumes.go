@@ -54,6 +54,7 @@ func (a *api) swarmVolumeRoutes() []route {
 		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader().previewable().
 			describe("cancelVolumeMove", "Cancels a volume's move").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+
 		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader().previewable().
 			describe("moveVolume", "Starts to move a volume to `Node`").
 			takes(cluster.VolumeRequest{}).returns(shoalapi.MoveStarted{}),

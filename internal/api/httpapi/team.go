@@ -53,6 +53,7 @@ func (a *api) teamRoutes() []route {
 			takes(cluster.ConsoleSpec{}),
 		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader().previewable().
 			describe("stopConsole", "Stops serving the console, and removes the tokens"),
+
 		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader().previewable().
 			describe("createUser", "Creates a user with an invitation").
 			takes(cluster.AccountRequest{}),
@@ -70,6 +71,7 @@ func (a *api) teamRoutes() []route {
 		post(shoalapi.PathTeamLogout, with(changeTeam(a, Team.EndSessions))).onLeader().previewable().
 			describe("endSessions", "Ends an account's sessions").
 			takes(cluster.AccountRequest{}),
+
 		get(shoalapi.PathTokens, with(a.listTokens)).previewable().
 			describe("listTokens", "Lists [the API tokens](../guides/tokens.md)").
 			returns([]cluster.TokenStatus{}),
@@ -78,6 +80,7 @@ func (a *api) teamRoutes() []route {
 			takes(cluster.TokenRequest{}),
 		del(shoalapi.PathToken, with(a.removeToken)).onLeader().previewable().
 			describe("removeToken", "Removes the API token with this name"),
+
 		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader().
 			describe("authorizeShell", "Authorizes and audits a shell in a task, without opening the shell").
 			internal(),

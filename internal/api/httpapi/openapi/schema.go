@@ -27,21 +27,21 @@ type schemaBuilder struct {
 	errs      []error
 }
 
-// SchemaName returns the name of a struct type in the description.
+// SchemaName returns the name of a struct type in the description. Outside the API's main packages, it begins with
+// the package's name, because a name such as Result or Driver is neither clear nor unique.
 func SchemaName(t reflect.Type) string {
-	pkg := path.Base(t.PkgPath())
-	name := capitalize(t.Name())
-	if pkg == "cluster" || pkg == "shoalapi" {
-		return name
-	}
+	name, pkg := capitalize(t.Name()), capitalize(path.Base(t.PkgPath()))
+	qualified := pkg + strings.TrimPrefix(name, pkg)
 
-	if !strings.HasPrefix(name, capitalize(pkg)) {
-		name = capitalize(pkg) + name
+	switch {
+	case pkg == "Cluster", pkg == "Shoalapi", pkg == "Common":
+		return name
+	case strings.HasPrefix(t.PkgPath(), "shoal.dev/"):
+		return qualified
+	case pkg == "Mount", pkg == "Network":
+		return "Docker" + qualified
 	}
-	if strings.HasPrefix(t.PkgPath(), "github.com/moby/") {
-		name = "Docker" + name
-	}
-	return name
+	return "Docker" + name // all other foreign types are parts of Docker's specs
 }
 
 func capitalize(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
