@@ -106,6 +106,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/takeover/...",
 		client("cmd/internal/setup", "internal/monitor/doctor", "internal/network/sockets", "internal/volume/treecopy")},
 	{"cmd/shoal/internal/manual", client("docs")},
+	{"cmd/shoal/internal/stack", client("docs")},
 	{"cmd/shoal/internal/manual/book", nil},
 	{"cmd/shoal/...", client()},
 	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi"}},

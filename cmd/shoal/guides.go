@@ -43,6 +43,7 @@ var guides = []struct{ page, commands string }{
 	{"scaling", "service scale, service autoscale"},
 	{"scheduled-jobs", "service schedule"},
 	{"scheduling", "service explain, service rebalance"},
+	{"scripts", "compose schema"},
 	{"services", "service"},
 	{"several-swarms", "context"},
 	{"signing-in", "context login, context logout"},

@@ -92,7 +92,8 @@ func setupScript(e *testscript.Env, client string, sw *apitest.Swarm, ctl *contr
 	return os.Mkdir(filepath.Join(e.WorkDir, "home"), 0o700)
 }
 
-// serveSocket serves an API until the script ends, and returns the socket's path.
+// serveSocket serves an API until the script ends, and returns the socket's path. The script fails if its traffic
+// differs from the routes' descriptions.
 func serveSocket(e *testscript.Env, api http.Handler) (string, error) {
 	dir, err := os.MkdirTemp("", "shoal")
 	if err != nil {
@@ -105,13 +106,17 @@ func serveSocket(e *testscript.Env, api http.Handler) (string, error) {
 		return "", err
 	}
 
-	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: api}
+	var contract apitest.Contract
+	s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: contract.Wrap(api)}
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	e.Defer(func() {
 		s.Close()
 		<-done
 		os.RemoveAll(dir)
+		if err := contract.Err(); err != nil {
+			e.T().Fatal(err)
+		}
 	})
 	return sock, nil
 }

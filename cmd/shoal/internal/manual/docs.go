@@ -26,10 +26,11 @@ Open a browser:   shoal docs --web
 `
 
 type docsOptions struct {
-	search bool
-	web    bool
-	noOpen bool
-	port   uint16
+	search  bool
+	web     bool
+	noOpen  bool
+	port    uint16
+	openAPI bool
 }
 
 func newDocsCommand(tree Tree) *cobra.Command {
@@ -46,7 +47,8 @@ and exits with 1 if no section matches.`,
 		Example: `  shoal docs
   shoal docs backups | less
   shoal docs audit log
-  shoal docs --web`,
+  shoal docs --web
+  shoal docs --openapi > openapi.json`,
 		DisableFlagsInUseLine: true,
 		ValidArgsFunction:     completePages,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -59,6 +61,7 @@ and exits with 1 if no section matches.`,
 	flags.BoolVar(&opts.web, "web", false, "Serve the manual on 127.0.0.1 and open a browser")
 	flags.Uint16Var(&opts.port, "port", 0, "Port for --web (default: any free port)")
 	flags.BoolVar(&opts.noOpen, "no-open", false, "With --web, print the address but open no browser")
+	flags.BoolVar(&opts.openAPI, "openapi", false, "Print the OpenAPI description of the HTTP API, as JSON")
 	return cmd
 }
 
@@ -71,6 +74,10 @@ func completePages(_ *cobra.Command, args []string, _ string) ([]string, cobra.S
 }
 
 func runDocs(cmd *cobra.Command, tree Tree, query string, opts docsOptions) error {
+	if opts.openAPI {
+		return printOpenAPI(cmd.OutOrStdout(), query, opts)
+	}
+
 	if hasWebOptions := opts.noOpen || opts.port != 0; hasWebOptions && !opts.web {
 		return errors.New("--port and --no-open require --web")
 	}
@@ -92,6 +99,15 @@ func runDocs(cmd *cobra.Command, tree Tree, query string, opts docsOptions) erro
 		return err
 	}
 	_, err = io.WriteString(cmd.OutOrStdout(), answer)
+	return err
+}
+
+func printOpenAPI(out io.Writer, query string, opts docsOptions) error {
+	if query != "" || opts != (docsOptions{openAPI: true}) {
+		return errors.New("--openapi cannot be combined with a page, a search or other options")
+	}
+
+	_, err := io.WriteString(out, docs.OpenAPI)
 	return err
 }
 

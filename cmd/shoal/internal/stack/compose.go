@@ -42,6 +42,7 @@ func newComposeCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	parent.AddCommand(p.newPsCommand(), p.newLogsCommand(), p.newExecCommand(), p.newRunCommand(deploy.Flags()))
 	parent.AddCommand(p.newBuildCommand(deploy.Flags()), p.newPullCommand())
 	parent.AddCommand(p.newPowerCommands()...)
+	parent.AddCommand(newSchemaCommand())
 	return parent
 }
 
