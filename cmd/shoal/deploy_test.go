@@ -11,9 +11,11 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -39,7 +41,7 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	if s.isOld.Load() && strings.HasPrefix(r.URL.Path, shoalapi.Prefix+"/stacks/") {
-		http.NotFound(w, r)
+		httpapi.RespondError(w, r, errdefs.ErrNotFound.WithMessage("page not found"))
 		return
 	}
 

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -208,7 +209,7 @@ func (s *watchedSwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !isOld:
 	case path == shoalapi.PathNodeDryRuns:
-		http.Error(w, `{"message":"page not found"}`, http.StatusNotFound)
+		httpapi.RespondError(w, r, errdefs.ErrNotFound.WithMessage("page not found"))
 		return
 	case isPreview && !previewableOfOld.MatchString(path):
 		w.Header().Set("Content-Type", "application/json")
