@@ -140,8 +140,9 @@ func (m mixedSwarm) checkDeploys(n int) {
 	m.runClient(m.current, n, deployShopShort...)
 	m.checkUnchanged(fmt.Sprintf("`shoal deploy` through node%d", n))
 
-	m.wantRefusal(n, []string{"Env[PASSWORD]", "--accept-corrections"}, deployMisread...)
-	m.wantRefusal(n, []string{"Env[PASSWORD]"}, "deploy", "-f", "lab/testdata/upgrade/misread.yaml", "-p", "misread")
+	m.wantRefusal(n, []string{"environment[PASSWORD]", "--accept-corrections"}, deployMisread...)
+	m.wantRefusal(n, []string{"environment[PASSWORD]"},
+		"deploy", "-f", "lab/testdata/upgrade/misread.yaml", "-p", "misread")
 	m.checkUnchanged(fmt.Sprintf("a refused deploy through node%d", n))
 }
 

@@ -31,13 +31,13 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 		want   string // From shows that the step before has been applied
 	}{
 		{"scale", wire.Input{Target: "shop_api", Replicas: new(uint64(5))},
-			"service update shop_api [{Replicas 2 5}] 3 tasks started"},
+			"service update shop_api [{deploy.replicas 2 5}] 3 tasks started"},
 		{"rollback", wire.Input{Target: "shop_api"},
-			"service update shop_api [{Replicas 5 2}] no task is touched"},
+			"service update shop_api [{deploy.replicas 5 2}] no task is touched"},
 		{"image", wire.Input{Target: "shop_api", Image: " api:2\n"},
-			"service update shop_api [{Image api:1 api:2}] 2 tasks replaced, 1 at a time"},
+			"service update shop_api [{image api:1 api:2}] 2 tasks replaced, 1 at a time"},
 		{"restart", wire.Input{Target: "bank_api"},
-			"service update bank_api [{ForceUpdate 0 1}] 2 tasks replaced, 1 at a time"},
+			"service update bank_api [{force_update 0 1}] 2 tasks replaced, 1 at a time"},
 		{"run", wire.Input{Target: "shop_job"}, "service update shop_job [] the job runs"},
 		{"drain", wire.Input{Target: "node1"},
 			"node update node1 [{Availability active drain}] 4 tasks stopped, and no other node is active"},
@@ -68,7 +68,7 @@ func TestChangeAfterPreviewIsShown(t *testing.T) {
 	edit(f, f.service("shop_api").ID, func(s *cluster.Service) { s.Spec.TaskTemplate.ContainerSpec.Image = "api:3" })
 
 	refusal := decode[wire.Error](t, f.post("admin", "image", in), http.StatusConflict)
-	wantText(t, refusal.Preview.Changes[0].Fields, "[{Image api:3 api:2}]")
+	wantText(t, refusal.Preview.Changes[0].Fields, "[{image api:3 api:2}]")
 	wantText(t, f.service("shop_api").Spec.TaskTemplate.ContainerSpec.Image, "api:3")
 
 	// Tasks and other services do not matter.

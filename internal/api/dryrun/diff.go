@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/lib/composekey"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
@@ -28,10 +29,19 @@ const (
 	kindReceiver = "alert receiver"
 )
 
+// wording is how the fields of a change are named, and their values spelled.
+type wording int
+
+const (
+	byJSONPaths   wording = iota // exact, for programs
+	byFieldNames                 // for people; clients before 0.5 recognize some of these names
+	byComposeKeys                // the same, but a service's settings have their keys in a Compose file
+)
+
 // comparison finds the changes from before to after.
 type comparison struct {
 	before, after *store.Snapshot
-	readable      bool          // whether fields are worded for people
+	wording       wording
 	operator      *roles.Person // who reads them; nil for an admin
 }
 
@@ -106,6 +116,7 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 	for i := range out {
 		out[i].Tasks = countTaskChanges(c.before, c.after, out[i].ID)
 		out[i].Notes = append(out[i].Notes, describeStay(c.before, c.after, out[i].ID)...)
+		out[i].Notes = append(out[i].Notes, describeUpdateOrder(c.after, out[i])...)
 		out[i].Notes = append(out[i].Notes, describeHold(c.after, out[i].ID)...)
 		out[i].Notes = append(out[i].Notes, describeCanaries(c.before, c.after, out[i].ID)...)
 	}
@@ -117,7 +128,7 @@ func (c comparison) summarizeService(s *cluster.Service) (name string, summary a
 	spec := s.Spec
 	if _, existed := store.Get[*cluster.Service](c.before, s.ID); existed { // clients send the defaults back
 		spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
-	} else if c.readable {
+	} else if c.wording != byJSONPaths {
 		spec.TaskTemplate.Networks = withoutOwnAlias(&spec)
 	}
 	return spec.Name, spec
@@ -314,21 +325,24 @@ func startsJobRun(before *store.Snapshot, s *cluster.Service) bool {
 // diffSummaries returns the fields that differ. from is nil for a new record.
 func (c comparison) diffSummaries(from, to any) ([]shoalapi.DryRunField, error) {
 	exact, err := diffFields(from, to)
-	if err != nil || !c.readable || len(exact) == 0 {
+	if err != nil || c.wording == byJSONPaths || len(exact) == 0 {
 		return exact, err
 	}
 
-	d := describer{[]*store.Snapshot{c.after, c.before}}
+	d := newDescriber(to, c.wording, c.after, c.before)
 	if from == nil {
 		return listNew(d.describe(to)), nil
 	}
-	if fields := compareParts(d.describe(from), d.describe(to), "", ""); len(fields) > 0 {
+	if fields := compareParts(d.describe(from), d.describe(to), ""); len(fields) > 0 {
 		return fields, nil
 	}
 
 	// What the wording leaves out is all that differs, and may be why tasks are replaced.
 	for i, f := range exact {
 		exact[i].From, exact[i].To = d.findName(f.From), d.findName(f.To)
+		if d.usesComposeKeys {
+			exact[i].Path = composekey.Of(f.Path)
+		}
 	}
 	return exact, nil
 }

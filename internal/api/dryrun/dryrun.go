@@ -166,16 +166,21 @@ func (r *Runs) checkRoomLocked(owner string) error {
 
 // Changes implements httpapi.DryRuns.
 func (r *Runs) Changes(ctx context.Context, id string) ([]shoalapi.DryRunChange, error) {
-	return r.listChanges(ctx, id, false)
+	return r.listChanges(ctx, id, byJSONPaths)
 }
 
 // Plan implements httpapi.DryRuns. The fields name none of the IDs that the dry run made up, so equal runs have equal
 // fields.
 func (r *Runs) Plan(ctx context.Context, id string) ([]shoalapi.DryRunChange, error) {
-	return r.listChanges(ctx, id, true)
+	return r.listChanges(ctx, id, byComposeKeys)
 }
 
-func (r *Runs) listChanges(ctx context.Context, id string, readable bool) ([]shoalapi.DryRunChange, error) {
+// PlanByFieldNames implements httpapi.DryRuns.
+func (r *Runs) PlanByFieldNames(ctx context.Context, id string) ([]shoalapi.DryRunChange, error) {
+	return r.listChanges(ctx, id, byFieldNames)
+}
+
+func (r *Runs) listChanges(ctx context.Context, id string, w wording) ([]shoalapi.DryRunChange, error) {
 	dryRun, err := r.lookupRun(ctx, id)
 	if err != nil {
 		return nil, err
@@ -189,7 +194,7 @@ func (r *Runs) listChanges(ctx context.Context, id string, readable bool) ([]sho
 		return nil, err
 	}
 
-	c := comparison{before: dryRun.base, after: after, readable: readable}
+	c := comparison{before: dryRun.base, after: after, wording: w}
 	if who, ok := roles.PersonFrom(ctx); ok && !who.May(roles.Administer, "") {
 		c.operator = &who
 	}

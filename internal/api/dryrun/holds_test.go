@@ -27,7 +27,7 @@ func TestChangesOfCanariesAreShown(t *testing.T) {
 		before := s.Store.Snapshot()
 		plantest.Change(s, "web", change)
 
-		changes, err := comparison{before, s.Store.Snapshot(), true, nil}.diffServices()
+		changes, err := comparison{before, s.Store.Snapshot(), byComposeKeys, nil}.diffServices()
 		if err != nil || len(changes) != 1 {
 			t.Fatalf("got %+v and %v, want one change", changes, err)
 		}

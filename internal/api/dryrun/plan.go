@@ -70,7 +70,8 @@ func (s setting) withoutDefaults(key string) setting {
 	var kept []setting
 	for _, part := range s.parts {
 		part = part.withoutDefaults(part.key(key))
-		if part.isSet() && (len(part.parts) > 0 || part.value != defaults[part.key(key)]) {
+		part.fallback = defaults[part.key(key)]
+		if part.isSet() && (len(part.parts) > 0 || part.value != part.fallback) {
 			kept = append(kept, part)
 		}
 	}
@@ -114,15 +115,15 @@ func (s setting) inlineParts(prefix string) (out []string) {
 // listNew returns a field for each top-level setting of a new object, except for its name.
 func listNew(spec setting) (fields []shoalapi.DryRunField) {
 	for _, part := range spec.parts {
-		if part.name != "Name" {
+		if !strings.EqualFold(part.name, "name") {
 			fields = append(fields, shoalapi.DryRunField{Path: part.name, To: part.inline()})
 		}
 	}
 	return fields
 }
 
-// compareParts returns the settings that differ between from and to, which have this path and key.
-func compareParts(from, to setting, path, key string) (fields []shoalapi.DryRunField) {
+// compareParts returns the settings that differ between from and to, which have this path.
+func compareParts(from, to setting, path string) (fields []shoalapi.DryRunField) {
 	var names []string
 	for _, part := range slices.Concat(to.parts, from.parts) {
 		if !slices.Contains(names, part.name) {
@@ -140,14 +141,14 @@ func compareParts(from, to setting, path, key string) (fields []shoalapi.DryRunF
 		}
 
 		if a.value != b.value {
-			unset := defaults[a.key(key)]
+			unset := cmp.Or(a.fallback, b.fallback)
 			if !a.isVariable && (a.value == "true" || b.value == "true") {
 				unset = "false"
 			}
 			field.From, field.To = cmp.Or(a.value, unset), cmp.Or(b.value, unset)
 			fields = append(fields, field)
 		}
-		fields = append(fields, compareParts(a, b, field.Path, a.key(key))...)
+		fields = append(fields, compareParts(a, b, field.Path)...)
 	}
 
 	return fields
@@ -155,6 +156,6 @@ func compareParts(from, to setting, path, key string) (fields []shoalapi.DryRunF
 
 // ListSettings returns the settings of a spec that differ from their defaults, as a plan words them. Only To counts.
 func ListSettings(spec any, snap *store.Snapshot) []shoalapi.DryRunField {
-	fields := compareParts(setting{}, describer{[]*store.Snapshot{snap}}.describe(spec), "", "")
-	return slices.DeleteFunc(fields, func(f shoalapi.DryRunField) bool { return f.Path == "Name" })
+	fields := compareParts(setting{}, newDescriber(spec, byComposeKeys, snap).describe(spec), "")
+	return slices.DeleteFunc(fields, func(f shoalapi.DryRunField) bool { return strings.EqualFold(f.Path, "name") })
 }

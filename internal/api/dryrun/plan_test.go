@@ -38,7 +38,7 @@ func newDatabaseSpec() swarm.ServiceSpec {
 	return s
 }
 
-func formatPlan(t *testing.T, from, to any) string {
+func formatPlan(t *testing.T, w wording, from, to any) string {
 	t.Helper()
 	s := store.New()
 	store.NewLocal(s)
@@ -53,7 +53,7 @@ func formatPlan(t *testing.T, from, to any) string {
 		t.Fatal(err)
 	}
 
-	fields, err := comparison{s.Snapshot(), s.Snapshot(), true, nil}.diffSummaries(from, to)
+	fields, err := comparison{s.Snapshot(), s.Snapshot(), w, nil}.diffSummaries(from, to)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ Secrets:  → blog_pw as pw
 Limits:  → CPUs=0.5, Memory=512MiB
 Networks:  → blog_default
 Ports:  → 3307:3306`
-	if diff := cmp.Diff(want, formatPlan(t, nil, newDatabaseSpec())); diff != "" {
+	if diff := cmp.Diff(want, formatPlan(t, byFieldNames, nil, newDatabaseSpec())); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -105,9 +105,43 @@ func TestChangesAreWordedForPeople(t *testing.T) {
 	} {
 		to := newDatabaseSpec()
 		change(&to)
-		if got := formatPlan(t, newDatabaseSpec(), to); got != want {
+		if got := formatPlan(t, byFieldNames, newDatabaseSpec(), to); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestSettingsHaveTheirComposeKeys(t *testing.T) {
+	to := newDatabaseSpec()
+	*to.Mode.Replicated.Replicas = 2
+	c := to.TaskTemplate.ContainerSpec
+	c.Labels = map[string]string{cluster.LabelPreStart: "[]", "Tier": "db"}
+	c.DNSConfig = &swarm.DNSConfig{Search: []string{"lan"}}
+	c.Secrets[0].File.Mode = 0o400
+
+	const wantNew = `image:  → mariadb:11@sha256:aaaaaaaaaaaa…
+deploy.replicas:  → 2
+labels:  → Tier=db
+pre_start:  → []
+environment:  → A=1, B=""
+volumes:  → data:/data
+healthcheck:  → test=CMD-SHELL "ping db", interval=5s
+dns_search:  → lan
+secrets:  → blog_pw as pw (mode=0400)
+deploy.resources.limits:  → cpus=0.5, memory=512MiB
+networks:  → blog_default
+ports:  → 3307:3306`
+	if diff := cmp.Diff(wantNew, formatPlan(t, byComposeKeys, nil, to)); diff != "" {
+		t.Error(diff)
+	}
+
+	const wantUpdate = `deploy.replicas: 1 → 2
+labels[Tier]:  → db
+pre_start:  → []
+dns_search:  → lan
+secrets[pw].mode: 0444 → 0400`
+	if diff := cmp.Diff(wantUpdate, formatPlan(t, byComposeKeys, newDatabaseSpec(), to)); diff != "" {
+		t.Error(diff)
 	}
 }
 
@@ -147,8 +181,8 @@ func TestNoSettingIsALongNumber(t *testing.T) {
 		}
 	}
 
-	counts := []string{"Healthcheck.Retries", "Ulimits[0]", "OomScoreAdj", "Limits.Pids",
-		"Reservations.GenericResources[0]", "MemorySwappiness"}
+	counts := []string{"healthcheck.retries", "ulimits[0]", "oom_score_adj", "deploy.resources.limits.pids",
+		"deploy.resources.reservations.generic_resources[0]", "mem_swappiness"}
 	if diff := cmp.Diff(counts, got); diff != "" {
 		t.Error(diff)
 	}

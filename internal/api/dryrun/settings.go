@@ -26,6 +26,8 @@ type setting struct {
 	name  string
 	value string
 	parts []setting
+	// fallback is the value that applies while the setting is unset.
+	fallback string
 	// isVariable means that the key is needed to understand the value, as in an environment.
 	isVariable bool
 }
@@ -59,7 +61,16 @@ var renamed = map[string]string{
 var hiddenLabels = []string{cluster.LabelStack, "com.docker.stack.image"}
 
 // describer words specs. It takes the name for an ID from the first snapshot that has the record.
-type describer struct{ snaps []*store.Snapshot }
+type describer struct {
+	snaps           []*store.Snapshot
+	usesComposeKeys bool
+}
+
+// newDescriber returns a describer for specs of the same type as spec.
+func newDescriber(spec any, w wording, snaps ...*store.Snapshot) describer {
+	_, isService := spec.(swarm.ServiceSpec)
+	return describer{snaps: snaps, usesComposeKeys: isService && w == byComposeKeys}
+}
 
 // describe returns the settings of a spec, which may be nil, with the most telling ones first.
 func (d describer) describe(spec any) setting {
@@ -67,6 +78,9 @@ func (d describer) describe(spec any) setting {
 
 	rank := map[string]int{"Image": -3, "Mode": -2, "Replicas": -1, "Labels": 1}
 	slices.SortStableFunc(out.parts, func(a, b setting) int { return cmp.Compare(rank[a.name], rank[b.name]) })
+	if d.usesComposeKeys {
+		return out.withComposeKeys()
+	}
 	return out
 }
 

@@ -19,6 +19,8 @@ type DryRuns interface {
 	// discarded or expired dry run. Plan does the same with fields that are worded for people.
 	Changes(ctx context.Context, id string) ([]shoalapi.DryRunChange, error)
 	Plan(ctx context.Context, id string) ([]shoalapi.DryRunChange, error)
+	// PlanByFieldNames is Plan with the names of the spec's fields in place of a service's Compose keys.
+	PlanByFieldNames(ctx context.Context, id string) ([]shoalapi.DryRunChange, error)
 	// End discards a dry run.
 	End(ctx context.Context, id string)
 }
@@ -35,7 +37,8 @@ func (a *api) dryRunRoutes() []route {
 			returns(shoalapi.Created{}).worksOnAnyNode(),
 		get(shoalapi.PathDryRun, with(a.listDryRunChanges)).
 			describe("listDryRunChanges", "Lists the objects that would change").
-			query(boolParam("readable", "Words the fields for people")).
+			query(boolParam("readable", "Words the fields for people"),
+				boolParam("composekeys", "With readable, names the settings of a service by their Compose keys")).
 			returns([]shoalapi.DryRunChange{}),
 		del(shoalapi.PathDryRun, with(func(c *call) error {
 			a.DryRuns.End(c.Context(), c.pathParam)
@@ -58,8 +61,11 @@ func (a *api) openDryRun(open func(DryRuns, context.Context) (string, error)) ha
 
 func (a *api) listDryRunChanges(c *call) error {
 	list := a.DryRuns.Changes
-	if c.queryBool("readable") {
+	switch isReadable := c.queryBool("readable"); {
+	case isReadable && c.queryBool("composekeys"):
 		list = a.DryRuns.Plan
+	case isReadable:
+		list = a.DryRuns.PlanByFieldNames
 	}
 
 	changes, err := list(c.Context(), c.pathParam)

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/composekey"
 )
 
 // checkCorrections refuses a deploy that would change a deployed value because the Compose specification reads the
@@ -114,6 +115,9 @@ func (c comparison) correctedFields(formerSpec, spec swarm.ServiceSpec) (fields 
 		}
 	}
 
+	for i, field := range fields {
+		fields[i] = composekey.Of(field)
+	}
 	if !corrected {
 		fields = append(fields, c.correctedContents(c.deployed[spec.Name].TaskTemplate.ContainerSpec)...)
 	}

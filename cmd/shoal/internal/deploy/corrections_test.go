@@ -36,30 +36,30 @@ func TestFindCorrections(t *testing.T) {
 	}{
 		"no such form":    {files: service("user: $A") + "---" + service("user: '${C:-c}'")},
 		"a plain change":  {files: service("user: $A"), before: service("user: $B")},
-		"a password":      {files: password, want: "Env[PW]"},
+		"a password":      {files: password, want: "environment[PW]"},
 		"already correct": {files: password, before: service("environment: {PW: a}")},
 		"a new variable":  {files: password, before: service("")},
 		"beside a form that was refused": {
 			files:  service("environment: {PW: '${A:?non-empty}', C: '${A:+c}'}, deploy: {replicas: '2'}"),
 			before: password,
-			want:   "Env[PW]",
+			want:   "environment[PW]",
 		},
-		"an image":        {files: "services: {a: {image: 'x:${A:?a-b}'}}", want: "Labels[com.docker.stack.image]"},
-		"a volume's name": {files: volume + "volumes: {vol: {name: prod}}---volumes: {vol: }", want: "Mounts[/v].Source"},
+		"an image":        {files: "services: {a: {image: 'x:${A:?a-b}'}}", want: "image"},
+		"a volume's name": {files: volume + "volumes: {vol: {name: prod}}---volumes: {vol: }", want: "volumes[/v].source"},
 		"a volume's label": {
 			files: volume + "volumes: {vol: {labels: {a: b}}}---volumes: {vol: }",
-			want:  "Mounts[/v].VolumeOptions.Labels[a]",
+			want:  "volumes[/v].volume.labels[a]",
 		},
 		"a secret's name": {
 			files: secret + "secrets: {p: {external: true, name: '${A:?a-b}'}}",
-			want:  "Secrets[p].SecretName",
+			want:  "secrets[p].source",
 		},
 		"a config's content": {
 			files: service("configs: [c]") + "configs: {c: {content: '${A:-${B}}'}}",
 			want:  "the content of config s_c",
 		},
-		"a zero value": {files: service("read_only: true") + "---" + service("read_only: false"), want: "ReadOnly"},
-		"a port":       {files: service("ports: ['80:80']") + "---" + service("ports: !reset []"), want: "EndpointSpec.Ports[80/tcp]"},
+		"a zero value": {files: service("read_only: true") + "---" + service("read_only: false"), want: "read_only"},
+		"a port":       {files: service("ports: ['80:80']") + "---" + service("ports: !reset []"), want: "ports[80/tcp]"},
 		"a service":    {files: "services: {a: {image: x}, b: {image: x}}---services: {a: !reset {}}", want: "is removed"},
 	} {
 		next := load(t, c.files)

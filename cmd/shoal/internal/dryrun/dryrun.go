@@ -150,7 +150,7 @@ func (c *Cli) listChanges(ctx context.Context, run func() error, o options) ([]s
 }
 
 func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes []shoalapi.DryRunChange, err error) {
-	path := fmt.Sprintf("%s?readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
+	path := fmt.Sprintf("%s?composekeys=true&readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
 	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxChangesSize, &changes)
 	for i, change := range changes {
 		if change.Kind == "service" && change.Action != "remove" {

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/composekey"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -68,11 +69,11 @@ func PrintOutline(w io.Writer, changes []shoalapi.DryRunChange) {
 		fmt.Fprintln(w, describeObject(c)+describeTaskChanges(c))
 		var paths []string
 		for _, f := range c.Fields {
-			switch {
+			switch key := composekey.Of(f.Path); { // an older daemon sends the names of fields
 			case c.Action != "update":
-			case f.Path == "Image" && cluster.IsSwarmImage(f.To) && !cluster.IsSwarmTag(f.To):
-				fmt.Fprintln(w, fieldIndent+"Image: new build")
-			case f.Path == "Image", f.Path == "Replicas":
+			case key == "image" && cluster.IsSwarmImage(f.To) && !cluster.IsSwarmTag(f.To):
+				fmt.Fprintln(w, fieldIndent+"image: new build")
+			case key == "image", key == "deploy.replicas":
 				printWrapped(w, describeField(f), fieldIndent, wrapIndent)
 			default:
 				paths = append(paths, f.Path)
