@@ -26,6 +26,8 @@ type ImageVolumes struct {
 	IsUnknown bool
 	// Missed has the paths of an unchanged image that are not in Paths, as after a deploy that could not read it.
 	Missed []string
+	// Transient is the result of [Manager.FindTransientVolumes].
+	Transient []string
 }
 
 // FindImageVolumes asks a node that has a service's image, or else its registry. old may be nil.
@@ -81,6 +83,16 @@ func (c *Control) FindImageVolumes(
 
 	present.IsUnknown = !m.isFork || !cluster.IsSwarmImage(image) // a plan builds nothing
 	return present
+}
+
+// FindTransientVolumes returns the paths of an image's VOLUMEs whose data ends with each task, because the service
+// stays in the compatibility mode "swarm". It asks only a node that runs the service. old may be nil.
+func (m *Manager) FindTransientVolumes(ctx context.Context, spec *swarm.ServiceSpec, old *cluster.Service) []string {
+	isDisposable := old == nil || status.IsJob(&old.Service) || spec.Labels[cluster.LabelData] == cluster.DataAny
+	if isDisposable || cluster.ReadsAsCompose(spec.Labels) {
+		return nil
+	}
+	return slices.DeleteFunc(m.findMissedVolumes(ctx, m.Store.Snapshot(), old), isAmong(namedTargets(spec)))
 }
 
 // missedVolumesTimeout is short, because every deploy asks, and the next one may get the answer.

@@ -74,6 +74,22 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 	}
 }
 
+// warnOfTransientVolumes names the data that Compose would keep, and that the stack's compatibility mode does not.
+func (s *submission) warnOfTransientVolumes(declared []control.ImageVolumes) {
+	var places []string
+	for i, service := range s.Services {
+		for _, target := range declared[i].Transient {
+			places = append(places, target+" of "+service.Spec.Name)
+		}
+	}
+
+	if len(places) > 0 {
+		s.warn("the data in the VOLUME %s is lost whenever its task is replaced: to keep the data, deploy once with "+
+			"'shoal deploy -p %s --reading compose --accept-corrections=%s'; for a cache, set %s=%s under deploy.labels",
+			text.ListSome(places, 5), s.stack, cluster.Behavior, cluster.LabelData, cluster.DataAny)
+	}
+}
+
 func describeUnreadVolumes(services []string) string {
 	return fmt.Sprintf("the image of %s cannot be read, so the data of a VOLUME in it would not move with its task "+
 		"to another node: name a volume for it", text.ListSome(services, 5))

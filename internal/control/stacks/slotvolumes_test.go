@@ -116,3 +116,21 @@ func TestDeployStartsAStoppedServerButNoSeed(t *testing.T) {
 		r.want("s_db.1=1")
 	})
 }
+
+func TestSwarmModeWarnsOfAnImagesVolume(t *testing.T) {
+	withImages(t, func(r stackRig, images *mockImages) {
+		r.submit(resolved("db", 1, readAsSwarm))
+		images.volumes, images.holders = []string{"/d"}, []string{r.task("s_db").NodeID}
+
+		out := r.submit(resolved("db", 1, readAsSwarm))
+		r.wantOneWarning(out.Warnings, "the VOLUME /d of s_db is lost")
+		if !out.IsUnchanged {
+			r.Errorf("got %+v, want no change", out)
+		}
+
+		asCache := func(s *swarm.ServiceSpec) { s.Labels[cluster.LabelData] = cluster.DataAny }
+		if out := r.submit(resolved("db", 1, readAsSwarm, asCache)); len(out.Warnings) > 0 {
+			r.Errorf("a cache got the warnings %q, want none", out.Warnings)
+		}
+	})
+}

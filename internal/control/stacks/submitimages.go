@@ -65,8 +65,12 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 			s := &sub.Services[i]
 			query := control.ImageQuery{Err: unpinned[s.Spec.Name]}
 			found[i], errs[i] = c.control.LookUp(ctx, m, old, &s.Spec, s.Login, query)
-			if errs[i] == nil && sub.isDeploy() && cluster.WantsSlotVolumes(&s.Spec) {
+			switch {
+			case errs[i] != nil, !sub.isDeploy():
+			case cluster.WantsSlotVolumes(&s.Spec):
 				declared[i] = c.control.FindImageVolumes(ctx, m, s, old, found[i])
+			default:
+				declared[i].Transient = m.FindTransientVolumes(ctx, &s.Spec, old)
 			}
 			return nil
 		})
@@ -91,6 +95,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 	if sub.isDeploy() {
 		sub.joinFollowers(olds)
 		sub.addSlotVolumes(declared)
+		sub.warnOfTransientVolumes(declared)
 		return sub.inheritSlotVolumes(snap)
 	}
 	return nil
