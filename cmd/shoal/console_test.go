@@ -97,7 +97,8 @@ func TestConsoleChangesStacks(t *testing.T) {
 	c.expect("actions/deploy/preview", onHost, `"Status":400`, "network")
 	c.expect("views/stack/shop", nil, "not found")
 
-	c.apply("deploy", shopStack("image: 'api:1', mem_limit: 1g", key), `"To":"shop_default"`, "memory=1GiB")
+	c.apply("deploy", shopStack("image: 'api:1', mem_limit: 1g", key), `"To":"shop_default"`, "memory=1GiB",
+		"shoal.reading=compose")
 	c.expect("views/source/shop", nil, `"Latest":1`, "mem_limit")
 	c.expect("actions/deploy/preview", shopStack("image: 'api:1', mem_limit: 1g"), `"Changes":[]`)
 

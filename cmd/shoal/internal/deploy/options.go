@@ -68,8 +68,8 @@ type Options struct {
 	Replicas map[string]uint64
 
 	Prune bool
-	// RunsJobs runs unchanged jobs again.
-	RunsJobs bool
+	// RunsJobs runs unchanged jobs again. RunsJobsInSwarmReading does so only for a stack in that mode.
+	RunsJobs, RunsJobsInSwarmReading bool
 
 	// Allow names the guards for data that only warn. With WarnsInSwarmReading, all do in that reading.
 	Allow               []string
@@ -107,19 +107,20 @@ const (
 // Defaults returns the options of a way to deploy. The ways differ in nothing else.
 func Defaults(way Way) Options {
 	o := Options{
-		FirstReading: compose.ReadingSwarm,
+		FirstReading: compose.ReadingCompose,
 		Resolve:      ResolveChanged,
 		Timeout:      DefaultTimeout,
 	}
 
 	switch way {
 	case FromFolder, FromGit:
-		o.FindsProject, o.FirstReading, o.Compose.Build = true, compose.ReadingCompose, true
+		o.FindsProject, o.Compose.Build = true, true
 		o.TakesPushes, o.Logins, o.ShowsProgress = true, SendKnownLogins, true
 	case AsDocker:
+		o.FirstReading = compose.ReadingSwarm
 		o.Resolve, o.RunsJobs, o.WarnsInSwarmReading = ResolveAlways, true, true
 	case FromConsole:
-		o.HasNoFolder, o.RunsJobs = true, true
+		o.HasNoFolder, o.RunsJobsInSwarmReading = true, true
 	}
 
 	if way == FromGit { // nobody is there to give a slow update more time

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -12,6 +13,38 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
+
+// swarmLookupTimeout bounds the wait for a swarm in commands that also work without one.
+const swarmLookupTimeout = 5 * time.Second
+
+// FileOptions returns the options with which [Deployment.Load] would read the stack's files. Commands that only
+// read the files use it to agree with a deploy. If no swarm answers, the stack counts as new.
+func (d *Deployment) FileOptions(ctx context.Context) (compose.Options, error) {
+	if err := d.findFiles(ctx); err != nil {
+		return compose.Options{}, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, swarmLookupTimeout)
+	defer cancel()
+
+	if err := d.readSwarm(ctx); err != nil {
+		if ctx.Err() != nil {
+			d.progress.Warnf("the swarm does not answer, so the files are read as for a new stack")
+		}
+		return d.opts.FileOptionsOfNewStack(), nil
+	}
+
+	d.chooseReading()
+	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
+	return d.opts.Compose, nil
+}
+
+// FileOptionsOfNewStack returns the options with which a first deploy to an up-to-date swarm reads the files.
+func (o Options) FileOptionsOfNewStack() compose.Options {
+	d := Deployment{opts: o, state: shoalapi.Stack{TakesSubmissions: true, SupportsSafeDeploys: true}}
+	d.chooseReading()
+	return d.opts.Compose
+}
 
 // readingOf returns the reading of a stack that has these services.
 func readingOf(services map[string]swarm.Service) compose.Reading {
@@ -23,7 +56,8 @@ func readingOf(services map[string]swarm.Service) compose.Reading {
 	return compose.ReadingSwarm
 }
 
-// chooseReading settles the reading: the one asked for, else the stack's, else that for a new stack.
+// chooseReading decides the compatibility mode, and the defaults that follow from it, for every way to deploy or check
+// a project. The mode is the requested one, or else the deployed stack's, or else [Options.FirstReading].
 func (d *Deployment) chooseReading() {
 	opts, usual := &d.opts.Compose, d.opts.FirstReading
 	if len(d.current) > 0 {
@@ -36,10 +70,15 @@ func (d *Deployment) chooseReading() {
 		isCorrected = isCorrected || cluster.IsCorrected(s.Spec.Labels)
 	}
 	opts.IsUncorrected = !isCorrected || !d.state.TakesSubmissions
+	opts.KeepsOldBehavior = len(d.current) > 0 && !d.deploysSafely()
 
 	if opts.Reading == compose.ReadingCompose {
 		opts.SetProjectName(d.opts.Stack)
-	} else if len(d.current) > 0 && !d.opts.InsistsOnBuild && !hasBuiltImage(d.current) {
+		return
+	}
+
+	d.opts.RunsJobs = d.opts.RunsJobs || d.opts.RunsJobsInSwarmReading
+	if len(d.current) > 0 && !d.opts.InsistsOnBuild && !hasBuiltImage(d.current) {
 		opts.Build = false // the stack runs what its files name as `image`, and a build would replace its tasks
 	}
 }

@@ -260,6 +260,7 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 		err = d.RollBack(cmd.Context(), job.Rollback.To)
 	default:
 		err = d.Start(cmd.Context())
+		d.Detach()
 	}
 
 	if err == nil {

@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +37,7 @@ func newComposeCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	}
 
 	p := &project{cli: dockerCLI, flags: parent.Flags()}
-	parent.AddCommand(p.newUpCommand(deploy), p.newDownCommand(), p.newConfigCommand(), newValidateCommand(dockerCLI))
+	parent.AddCommand(p.newUpCommand(deploy), p.newDownCommand(), p.newConfigCommand(), p.newValidateCommand())
 	parent.AddCommand(p.newPsCommand(), p.newLogsCommand(), p.newExecCommand(), p.newRunCommand(deploy.Flags()))
 	parent.AddCommand(p.newBuildCommand(deploy.Flags()), p.newPullCommand())
 	parent.AddCommand(p.newPowerCommands()...)
@@ -188,15 +187,16 @@ func (p *project) newConfigCommand() *cobra.Command {
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "Only check the files")
 	lists := cmd.Flags().Bool("services", false, "Print the names of the services")
 
-	cmd.RunE = func(*cobra.Command, []string) error {
-		if err := p.find(); err != nil || len(p.files.Files) == 0 {
-			return cmp.Or(err, compose.ErrNoProject)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		files, err := p.findFileOptions(cmd.Context(), "")
+		if err != nil {
+			return err
 		}
 		if !*quiet && !*lists {
-			return compose.PrintConfig(p.files, p.cli.Out(), p.cli.Err())
+			return compose.PrintConfig(files, p.cli.Out(), p.cli.Err())
 		}
 
-		stack, err := compose.Load(p.name, p.files, p.cli.Err())
+		stack, err := compose.Load(p.name, files, p.cli.Err())
 		if err != nil || *quiet {
 			return err
 		}

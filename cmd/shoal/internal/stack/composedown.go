@@ -103,7 +103,7 @@ func wordRemoval(ctx context.Context, dockerCLI *dryrun.Cli, stack string, doome
 
 // chooseVolumes returns the volumes that --volumes deletes, and names the stack's others.
 func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
-	stack, err := p.load()
+	stack, err := p.load(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
@@ -103,20 +104,34 @@ func (p *project) find() (err error) {
 	if errors.Is(err, compose.ErrNoProject) && given != "" {
 		p.name, err = given, nil
 	}
-
-	p.files.Reading = compose.ReadingCompose
-	p.files.SetProjectName(p.name)
 	return err
 }
 
-// load reads the files without their warnings, which a deploy has shown.
-func (p *project) load() (*compose.Stack, error) {
-	if len(p.files.Files) == 0 {
-		return nil, compose.ErrNoProject
+// findFileOptions returns the options with which `compose up` would read the files. mode may be empty.
+func (p *project) findFileOptions(ctx context.Context, mode compose.Reading) (compose.Options, error) {
+	if err := p.find(); err != nil || len(p.files.Files) == 0 {
+		return p.files, cmp.Or(err, compose.ErrNoProject)
 	}
 
-	p.files.IsDeployed = func(string) bool { return true }
-	return compose.Load(p.name, p.files, io.Discard)
+	opts := deploy.Defaults(deploy.FromFolder)
+	files := p.files
+	files.Build, files.Reading = opts.Compose.Build, mode
+	opts.Stack, opts.Compose, opts.IsQuiet = p.name, files, true
+
+	return deploy.New(p.cli, opts).FileOptions(ctx)
+}
+
+// load reads the files without their warnings, which a deploy has shown.
+func (p *project) load(ctx context.Context) (*compose.Stack, error) {
+	files, err := p.findFileOptions(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+
+	// What only a build or a new stack requires must not prevent a removal.
+	files.Build, files.KeepsOldBehavior = false, true
+	files.IsDeployed = func(string) bool { return true }
+	return compose.Load(p.name, files, io.Discard)
 }
 
 // shorten returns a service's name in the files.

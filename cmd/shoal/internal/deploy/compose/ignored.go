@@ -92,6 +92,8 @@ func (a *adapter) checkKeys(name string) {
 			}
 		}
 
+		a.checkReferenceKeys(name, "secrets", s["secrets"])
+		a.checkReferenceKeys(name, "configs", s["configs"])
 		for i, mount := range asList(s["volumes"]) {
 			a.checkMountOptions(mount, "services", name, "volumes", strconv.Itoa(i))
 		}

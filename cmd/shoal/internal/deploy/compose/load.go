@@ -32,6 +32,8 @@ type Options struct {
 	Build             bool // also build the services that name an image
 	// IsUncorrected is set for a stack from before the corrections of the reading "compose", until it accepts them.
 	IsUncorrected bool
+	// KeepsOldBehavior is set for a deployed stack that has not accepted [cluster.LabelBehavior].
+	KeepsOldBehavior bool
 	// Edge, if set, returns the settings by which the edge reads labels, or nil while it is disabled.
 	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.

@@ -214,19 +214,6 @@ func TestKeysThatTheDockerCLILacks(t *testing.T) {
 	}
 }
 
-func TestValidateWithoutFilesReadsAsDeployDoes(t *testing.T) {
-	writeProject(t, "-- compose.yaml --\nservices: {a: {image: x, container_name: b}}")
-	for _, c := range []struct {
-		reading  string
-		files    []string
-		warnings int
-	}{{"", nil, 0}, {"swarm", nil, 1}, {"", []string{"compose.yaml"}, 1}, {"compose", []string{"compose.yaml"}, 0}} {
-		if found, err := validateProject(c.reading, Options{Files: c.files}); err != nil || len(found) != c.warnings {
-			t.Errorf("%+v: got %v, %v", c, found, err)
-		}
-	}
-}
-
 func TestAbsoluteSourceInTheProjectGetsAWarning(t *testing.T) {
 	files := writeProject(t, "-- 1.yaml --\nservices: {a: {image: x, volumes: ['${PWD}/conf:/a', '/srv:/b']}}\n")
 	dir, _ := os.Getwd()

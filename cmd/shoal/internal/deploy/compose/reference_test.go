@@ -18,6 +18,8 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 )
 
+const anyStack = "s"
+
 const referencePage = "../../../../../docs/reference/compose.md"
 
 // surroundings is the file into which the page's examples are put. It defines what they refer to.
