@@ -27,7 +27,7 @@ const surroundings = `
 services:
   web: {image: nginx}
   db: {image: postgres, networks: [back], volumes: ["data:/data"], secrets: [password], configs: [settings]}
-networks: {back: {}}
+networks: {back: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}
 volumes: {data: {}}
 secrets: {password: {external: true}}
 configs: {settings: {external: true}}
@@ -54,9 +54,11 @@ const (
 var opaqueKeys = []string{"build", "credential_spec", "x-cluster-spec"}
 
 // harmlessKeys may go without both an effect and a warning. They describe, or ask for what a swarm does anyway.
-var harmlessKeys = []string{"version", "name", "expose", "app_protocol", "driver", "enable_ipv4"}
+var harmlessKeys = []string{
+	"version", "name", "expose", "app_protocol", "driver", "enable_ipv4", "develop", "watch", "bind", "create_host_path",
+}
 
-// example is a row of the page.
+// example is a row of the page, with the column of one compatibility mode.
 type example struct {
 	text, support string
 	place         []string
@@ -64,7 +66,7 @@ type example struct {
 	reading       Reading
 }
 
-var exampleRow = regexp.MustCompile("^\\| `([^`]+)` \\| ([a-z ]+) \\|")
+var exampleRow = regexp.MustCompile("^\\| `([^`]+)` \\| ([a-z ]+) \\| ([a-z ]+) \\|")
 
 func readExamples(t *testing.T) (all []example) {
 	t.Helper()
@@ -73,8 +75,17 @@ func readExamples(t *testing.T) (all []example) {
 		if heading, ok := strings.CutPrefix(line, "## "); ok {
 			place = places[strings.TrimSpace(heading)]
 		}
-		if m := exampleRow.FindStringSubmatch(line); m != nil && place != nil {
-			all = append(all, example{m[1], m[2], place, parseMapping(t, "{"+m[1]+"}"), ReadingSwarm})
+		if place == nil || !strings.HasPrefix(line, "| `") {
+			continue
+		}
+
+		m := exampleRow.FindStringSubmatch(line)
+		if m == nil {
+			t.Fatalf("got the row %q, want a column for each mode", line)
+		}
+		for i, mode := range []Reading{ReadingCompose, ReadingSwarm} {
+			name := fmt.Sprintf("%s (mode %s)", m[1], mode)
+			all = append(all, example{name, m[2+i], place, parseMapping(t, "{"+m[1]+"}"), mode})
 		}
 	}
 
@@ -87,6 +98,7 @@ func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 		"db/compose.yaml": "services: {cache: {image: redis, user: '${GREETING:-}', " +
 			"env_file: [{path: e, required: false}]}}",
 		"app.labels":   "tier=front",
+		"Dockerfile":   "FROM nginx",
 		"db/e":         "A=1",
 		"app.env":      `GREETING=hello`,
 		"quoted.env":   `GREETING="hello"`,
@@ -96,14 +108,6 @@ func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 
 	for _, e := range examples {
 		want := strings.Replace(e.support, "extension", "yes", 1)
-		if e.support == "reading" {
-			if _, found := e.load(t); !strings.Contains(fmt.Sprint(found), switchReading) {
-				t.Errorf("%s: the reading swarm does not name the other; findings: %v", e.text, found)
-			}
-
-			want, e.reading = "yes", ReadingCompose
-		}
-
 		if got, found := e.findSupport(t); got != want {
 			t.Errorf("%s: the support is %q, and the page says %q; findings: %v", e.text, got, e.support, found)
 		}
@@ -183,14 +187,27 @@ func (e example) load(t *testing.T) (string, []finding) {
 	}
 	maps.Copy(parent, e.keys)
 
-	opts := optionsFor(t, file)
+	name, opts := anyStack, optionsFor(t, file)
 	opts.Reading = e.reading
-	stack, found, err := validate(anyStack, opts)
+	if e.reading == ReadingCompose { // `shoal deploy` also builds, and takes the stack's name from the project
+		project, err := FindProject(&opts, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		name, opts.Build = project, true
+	}
+
+	stack, found, err := validate(name, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return string(toJSON(t, stack)), found
+	if stack == nil {
+		return "", found
+	}
+
+	isBuilt := slices.ContainsFunc(stack.Builds(), func(b *Build) bool { return !b.IsIgnored })
+	return string(toJSON(t, []any{stack, isBuilt})), found
 }
 
 func TestReferenceHasEveryKey(t *testing.T) {
