@@ -127,7 +127,7 @@ func TestValidate(t *testing.T) {
 		},
 		"a reference without a source": {
 			text: "services:\n  a:\n    image: x\n    secrets: [{sorce: s}]\n",
-			want: []string{":4: error: service a: an entry of secrets has no name"},
+			want: []string{":4: error: service a: an entry of secrets has no name", ":4: warning: services.a.secrets.0.sorce"},
 		},
 		"a secret without a file": {
 			text: "services:\n  a: {image: x}\nsecrets:\n  s: {}\n",
