@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -166,10 +167,26 @@ func TestSearch(t *testing.T) {
 	}
 }
 
+func TestSearchFindsOtherSpellings(t *testing.T) {
+	const guide = "# Apples\n\nSee [cider](#juice).\n\n## Wind falls\n\n## Applesauce\n\n## Pollination\n\n## Juice\n"
+	index := loadSample("# Manual", guide).BuildIndex()
+	for query, want := range map[string]string{
+		"windfall":    "apples#wind-falls",
+		"apple sauce": "apples#applesauce",
+		"poll":        "apples#pollination",
+		"cider":       "apples#juice",
+	} {
+		results := index.Search(query)
+		if !slices.ContainsFunc(results, func(r Result) bool { return r.Reference == want }) {
+			t.Errorf("%s: got %v, want %s among them", query, results, want)
+		}
+	}
+}
+
 func TestFormsOfAWordShareAStem(t *testing.T) {
 	for _, forms := range []string{
 		"deploy deploys deployed deployments", "policy policies", "log logs logging", "address addresses",
-		"migrate migrating migrations", "recover recovery", "status statuses",
+		"migrate migrating migrations", "recover recovery", "status statuses", "fail failed failures", "remote remotely",
 	} {
 		words := strings.Fields(forms)
 		for _, word := range words[1:] {

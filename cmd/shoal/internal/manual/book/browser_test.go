@@ -46,7 +46,9 @@ func TestSiteInBrowser(t *testing.T) {
 			tab.See("Nothing matches")
 
 			var results []Result
-			for _, query := range []string{"pre_start", "How are Policies logging?", "restoring a volume's backups"} {
+			for _, query := range []string{
+				"pre_start", "How are Policies logging?", "postgres healthcheck roll back", "restoring a volume's backups",
+			} {
 				results = index.Search(query)
 				var want []string
 				for _, r := range results {

@@ -18,25 +18,38 @@ const (
 
 // A term's weight in a section is the sum of these, for each part that has the term.
 const (
-	titleWeight       = 1.5 // for the page's introduction
+	titleWeight       = 1.2 // for the page's introduction
 	headingWeight     = 1.1
-	bodyWeight        = 1.0 // the limit for very many occurrences
-	descriptionWeight = 0.4 // the page's name and its line in the table of contents, for the introduction
-	contextWeight     = 0.6 // the page's title, for its other sections
+	bodyWeight        = 1.0  // the limit for very many occurrences
+	descriptionWeight = 0.4  // the page's name and its line in the table of contents, for the introduction
+	linkWeight        = 0.3  // the labels of links to the section
+	contextWeight     = 0.45 // the page's title, for its other sections
 )
 
-// phraseWeight scales the score for two words in a row, which is added to the scores of the single words.
-const phraseWeight = 0.4
+// referenceFactor scales the scores of pages that are not guides, because most searches ask how to do something.
+const referenceFactor = 0.8
 
-// The usual parameters of the ranking function BM25, which weighs the occurrences in a section's body.
+// The percentage of a term's score that counts, by how the term matches the query.
+const (
+	exactShare  = 100
+	joinedShare = 50 // "healthcheck", for each word of "health check"
+	prefixShare = 50 // "postgresql", for "postgres"
+	phraseShare = 40 // two words in a row, in addition to their single scores
+)
+
+// minPrefix is the length from which a word also matches the longer words that begin with it.
+const minPrefix = 4
+
+// The parameters of the ranking function BM25, which weighs the occurrences in a section's body. The penalty is
+// below the usual 0.75, so that a key in a long table is still found.
 const (
 	saturation    = 1.2
-	lengthPenalty = 0.75
+	lengthPenalty = 0.5
 )
 
 // stopWords say nothing about the topic of a question.
 const stopWords = "a an and are as at be by can do does for from how i if in into is it its me my of on or s that " +
-	"the this to what when where which why with you your"
+	"the this to vs what when where which why with you your"
 
 // minStem is the number of bytes that must remain of a word when it loses a suffix.
 const minStem = 3
@@ -44,7 +57,7 @@ const minStem = 3
 // suffixSteps reduces the forms of an English word to one stem. Each step replaces the first suffix that matches.
 var suffixSteps = [][][2]string{
 	{{"ies", "y"}, {"ied", "y"}, {"ss", "ss"}, {"us", "us"}, {"s", ""}},
-	{{"ically", "ic"}, {"ment", ""}, {"ing", ""}, {"ion", ""}, {"ed", ""}, {"ery", "er"}},
+	{{"ically", "ic"}, {"ment", ""}, {"ing", ""}, {"ion", ""}, {"ed", ""}, {"ery", "er"}, {"ely", "e"}, {"ure", ""}},
 	{{"e", ""}, {"gg", "g"}, {"nn", "n"}, {"pp", "p"}, {"tt", "t"}},
 }
 
@@ -86,8 +99,10 @@ func (b *Book) BuildIndex() *Index {
 
 	weights := make([]map[string]float64, len(sections))
 	sectionsWith := map[string]int{}
+	linkLabels := b.collectLinkLabels(sections)
 	for i, s := range sections {
 		weights[i] = weighBody(bodies[i], averageLength)
+		x.addWeight(weights[i], linkLabels[x.Sections[i].Reference], linkWeight)
 		if s.isIntroduction() {
 			x.addWeight(weights[i], s.page.title(), titleWeight)
 			x.addWeight(weights[i], s.page.name()+descriptions[s.page], descriptionWeight)
@@ -100,13 +115,35 @@ func (b *Book) BuildIndex() *Index {
 		}
 	}
 
-	for i := range sections {
+	for i, s := range sections {
+		factor := 1.0
+		if !strings.HasPrefix(s.page.file, "guides/") {
+			factor = referenceFactor
+		}
 		for term, weight := range weights[i] {
-			rarity := math.Log(1 + float64(len(sections))/float64(sectionsWith[term]))
-			x.setScore(term, i, weight*rarity)
+			x.setScore(term, i, factor*weight*x.rarity(sectionsWith[term]))
 		}
 	}
 	return x
+}
+
+// rarity returns how much a term that occurs in count sections tells about a section.
+func (x *Index) rarity(count int) float64 {
+	return math.Log(1 + float64(len(x.Sections))/float64(count))
+}
+
+// collectLinkLabels returns the labels of all links by the reference of their target. A label often describes a
+// section in other words than its heading.
+func (b *Book) collectLinkLabels(sections []*section) map[string]string {
+	labels := map[string]string{}
+	for _, s := range sections {
+		for _, link := range findAll[*ast.Link](s.blocks...) {
+			if t := b.resolveLink(s.page, link.Destination.Value(s.page.source)); t.page != nil {
+				labels[t.page.name()+t.fragment] += " " + s.page.plainText(link)
+			}
+		}
+	}
+	return labels
 }
 
 // listSearchedSections leaves out the table of contents, which would match every query.
@@ -142,9 +179,6 @@ func (x *Index) addWeight(weights map[string]float64, words string, weight float
 
 // setScore stores a whole number, which is short in JSON and adds up alike in Go and JavaScript.
 func (x *Index) setScore(term string, position int, score float64) {
-	if isPhrase(term) {
-		score *= phraseWeight
-	}
 	if x.Scores[term] == nil {
 		x.Scores[term] = map[int]int{}
 	}
@@ -169,18 +203,23 @@ func describeSection(s *section) Result {
 
 // Search returns the sections that match a query best, the best first.
 func (x *Index) Search(query string) []Result {
-	sums, matchedWords := map[int]int{}, map[int]int{}
-	for _, term := range x.distinctTerms(query) {
-		for i, score := range x.Scores[term] {
+	sums, coverage := map[int]int{}, map[int]int{}
+	words := x.splitWords(query)
+	for n, word := range words {
+		scores := x.scoreWord(words, n)
+		for i, score := range scores {
 			sums[i] += score
-			if !isPhrase(term) {
-				matchedWords[i]++
+			coverage[i] += int(math.Ceil(10 * x.rarity(len(scores))))
+		}
+		if n > 0 {
+			for i, score := range x.Scores[makePhrase(words[n-1], word)] {
+				sums[i] += phraseShare * score
 			}
 		}
 	}
 
-	// A section with all the words is a better answer than a section with one of them in its heading.
-	rank := func(i int) int { return sums[i] * (1 + matchedWords[i]) }
+	// A section with all the words, above all the rare words, is better than a section with one word in its heading.
+	rank := func(i int) int { return sums[i] * coverage[i] }
 	order := slices.SortedFunc(maps.Keys(sums), func(i, j int) int { return cmp.Or(rank(j)-rank(i), i-j) })
 
 	var results []Result
@@ -195,15 +234,47 @@ func (x *Index) Search(query string) []Result {
 	return results
 }
 
+// scoreWord returns each section's score for the best spelling of words[n]: as typed, as the beginning of a longer
+// word, split in two, or joined to a neighbor.
+func (x *Index) scoreWord(words []string, n int) map[int]int {
+	scores := map[int]int{}
+	try := func(term string, share int) {
+		for i, score := range x.Scores[term] {
+			scores[i] = max(scores[i], share*score)
+		}
+	}
+
+	word := words[n]
+	try(stemWord(word), exactShare)
+	for term := range x.Scores {
+		if len(word) >= minPrefix && strings.HasPrefix(term, word) && !isPhrase(term) {
+			try(term, prefixShare)
+		}
+	}
+
+	for cut := minStem; cut < len(word); cut++ {
+		try(makePhrase(word[:cut], word[cut:]), exactShare)
+	}
+	if n > 0 {
+		try(stemWord(words[n-1]+word), joinedShare)
+	}
+	if n+1 < len(words) {
+		try(stemWord(word+words[n+1]), joinedShare)
+	}
+	return scores
+}
+
+// splitWords returns the words of a text in lower case, without the stop words.
+func (x *Index) splitWords(text string) []string {
+	words := strings.FieldsFunc(strings.ToLower(text), isSeparator)
+	return slices.DeleteFunc(words, func(word string) bool { return slices.Contains(x.StopWords, word) })
+}
+
 // splitTerms returns the stem of each word, and a phrase for each two stems in a row.
 func (x *Index) splitTerms(words string) []string {
 	var terms []string
 	previous := ""
-	for word := range strings.FieldsFuncSeq(strings.ToLower(words), isSeparator) {
-		if slices.Contains(x.StopWords, word) {
-			continue
-		}
-
+	for _, word := range x.splitWords(words) {
 		stem := stemWord(word)
 		terms = append(terms, stem)
 		if previous != "" {
@@ -222,6 +293,8 @@ func (x *Index) distinctTerms(words string) []string {
 
 // isSeparator also splits keys such as env_file, so that "env file" finds them.
 func isSeparator(r rune) bool { return r == '_' || !isWordCharacter(r) }
+
+func makePhrase(first, second string) string { return stemWord(first) + " " + stemWord(second) }
 
 func isPhrase(term string) bool { return strings.Contains(term, " ") }
 

@@ -4,6 +4,8 @@
 const maxResults = 5;
 const maxPerPage = 2;
 const minStem = 3;
+const minPrefix = 4;
+const shares = { exact: 100, joined: 50, prefix: 50, phrase: 40 };
 
 const siteRoot = new URL(".", document.currentScript.src);
 const field = document.querySelector("input[name=q]");
@@ -23,22 +25,58 @@ function stemWord(index, word) {
   return word;
 }
 
+function makePhrase(index, first, second) {
+  return `${stemWord(index, first)} ${stemWord(index, second)}`;
+}
+
+function listScores(index, term) {
+  return Object.entries(index.scores[term] ?? {});
+}
+
+// Returns each section's score for the best spelling of words[n].
+function scoreWord(index, words, n) {
+  const scores = new Map();
+  const tryTerm = (term, share) => {
+    for (const [position, score] of listScores(index, term)) {
+      scores.set(position, Math.max(scores.get(position) ?? 0, share * score));
+    }
+  };
+
+  const word = words[n];
+  tryTerm(stemWord(index, word), shares.exact);
+  for (const term of Object.keys(index.scores)) {
+    if (word.length >= minPrefix && term.startsWith(word) && !term.includes(" ")) tryTerm(term, shares.prefix);
+  }
+
+  for (let cut = minStem; cut < word.length; cut++) {
+    tryTerm(makePhrase(index, word.slice(0, cut), word.slice(cut)), shares.exact);
+  }
+  if (n > 0) tryTerm(stemWord(index, words[n - 1] + word), shares.joined);
+  if (n + 1 < words.length) tryTerm(stemWord(index, word + words[n + 1]), shares.joined);
+  return scores;
+}
+
 function search(index, query) {
-  const words = query.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
-  const stems = words.filter((word) => !index.stopWords.includes(word)).map((word) => stemWord(index, word));
-  const phrases = stems.slice(1).map((stem, i) => `${stems[i]} ${stem}`);
+  const allWords = query.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? [];
+  const words = allWords.filter((word) => !index.stopWords.includes(word));
 
   const matches = new Map();
-  for (const term of new Set([...stems, ...phrases])) {
-    for (const [position, score] of Object.entries(index.scores[term] ?? {})) {
-      const match = matches.get(position) ?? { position: Number(position), sum: 0, words: 0 };
+  for (const [n, word] of words.entries()) {
+    const scores = scoreWord(index, words, n);
+    for (const [position, score] of scores) {
+      const match = matches.get(position) ?? { position: Number(position), sum: 0, coverage: 0 };
       match.sum += score;
-      if (stems.includes(term)) match.words++;
+      match.coverage += Math.ceil(10 * Math.log(1 + index.sections.length / scores.size));
       matches.set(position, match);
+    }
+    if (n === 0) continue;
+
+    for (const [position, score] of listScores(index, makePhrase(index, words[n - 1], word))) {
+      matches.get(position).sum += shares.phrase * score;
     }
   }
 
-  const rank = (match) => match.sum * (1 + match.words);
+  const rank = (match) => match.sum * match.coverage;
   const order = [...matches.values()].sort((a, b) => rank(b) - rank(a) || a.position - b.position);
 
   const results = [];
