@@ -35,7 +35,7 @@ type Overlay struct {
 	Endpoints []Endpoint
 	// VIPs are the services' virtual addresses, sorted by address.
 	VIPs []VIP `json:",omitempty"`
-	// Names are the network's DNS names, in lower case and sorted.
+	// Names are the network's DNS names, in lower case and sorted. Some hold for one stack; see [Name.Scope].
 	Names []Name `json:",omitempty"`
 }
 
@@ -134,6 +134,7 @@ func (n Name) Equal(m Name) bool {
 //   - A task's name resolves to the task. So do its hostname and short container ID, unless a service or another
 //     container has that name.
 //   - A plain container's names resolve to the container.
+//   - For the tasks of a stack, the aliases of its own services come before those of others.
 func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	d := derivation{nodes: map[string]peerState{}, networks: map[string]*overlayBuilder{}}
 	for _, n := range networks {
@@ -157,6 +158,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			names:    map[string][]netip.Addr{},
 			aliases:  map[string]bool{},
 			hosts:    map[string][]netip.Addr{},
+			byStack:  stackNames{},
 			overlay: Overlay{
 				ID:        n.ID,
 				Name:      n.Spec.Name,
@@ -247,6 +249,7 @@ type overlayBuilder struct {
 	names    map[string][]netip.Addr
 	aliases  map[string]bool         // names that were only ever added as an alias
 	hosts    map[string][]netip.Addr // by hostname and short container ID
+	byStack  stackNames
 }
 
 func (d *derivation) addTask(t *cluster.Task) {
@@ -283,6 +286,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 			Lost:   lost,
 		})
 		ob.peers[t.NodeID] = peer
+		ob.byStack.add(t.Labels[cluster.LabelStack], "", addr)
 		if !t.WantsToRun() || lost || t.IsSide() {
 			continue
 		}
@@ -387,6 +391,11 @@ func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
 		ob.addName(n, n != s.Spec.Name, addrs...)
 		ob.addName("tasks."+n, true, running...)
 	}
+
+	for _, alias := range aliases {
+		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], alias, addrs...)
+		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], "tasks."+alias, running...)
+	}
 }
 
 // build returns the finished, sorted Overlay.
@@ -406,6 +415,7 @@ func (ob *overlayBuilder) build() *Overlay {
 		slices.SortFunc(addrs, netip.Addr.Compare)
 		o.Names = append(o.Names, Name{name, slices.Compact(addrs), ob.aliases[name]})
 	}
+	o.Names = append(o.Names, ob.byStack.list()...)
 
 	slices.SortFunc(o.Peers, func(a, b Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	slices.SortFunc(o.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })

@@ -7,6 +7,7 @@
 package dns
 
 import (
+	"cmp"
 	"encoding/hex"
 	"maps"
 	"net/netip"
@@ -22,6 +23,9 @@ type Record struct {
 	Names []string
 	// Addrs may be empty; the names still exist.
 	Addrs []netip.Addr
+	// Stack, if set, limits the names to that stack's containers, for which they come first. The empty name lists those
+	// containers. Only a network that a stack shares with others has such records.
+	Stack string
 }
 
 // Names is an immutable table of names.
@@ -34,6 +38,35 @@ type zone struct {
 	name  string // network name in lower case
 	addrs map[string][]netip.Addr
 	names map[netip.Addr]string
+
+	// Both are empty unless a stack shares the network with others.
+	stackAddrs map[stackName][]netip.Addr
+	stacks     map[netip.Addr]string // of each container
+}
+
+type stackName struct{ stack, name string }
+
+func newZone(network string) *zone {
+	return &zone{
+		name:       strings.ToLower(network),
+		addrs:      map[string][]netip.Addr{},
+		names:      map[netip.Addr]string{},
+		stackAddrs: map[stackName][]netip.Addr{},
+		stacks:     map[netip.Addr]string{},
+	}
+}
+
+func (z *zone) addForStack(r Record) {
+	for _, name := range r.Names {
+		if name != "" {
+			z.stackAddrs[stackName{r.Stack, strings.ToLower(name)}] = r.Addrs
+			continue
+		}
+
+		for _, a := range r.Addrs {
+			z.stacks[a] = r.Stack
+		}
+	}
 }
 
 // NewNames builds a table. Names are case-insensitive. A name in several records of a network resolves to all their
@@ -43,8 +76,12 @@ func NewNames(records []Record) *Names {
 	for _, r := range records {
 		z := n.zones[r.Network]
 		if z == nil {
-			z = &zone{strings.ToLower(r.NetworkName), map[string][]netip.Addr{}, map[netip.Addr]string{}}
+			z = newZone(r.NetworkName)
 			n.zones[r.Network] = z
+		}
+		if r.Stack != "" {
+			z.addForStack(r)
+			continue
 		}
 
 		for i, name := range r.Names {
@@ -100,8 +137,11 @@ func Join(parts ...*Names) *Names {
 
 // View defines which names a container can resolve.
 type View struct {
-	// Networks lists the IDs of the container's networks. The first one that has a name wins.
+	// Networks lists the IDs of the container's networks. The first one that has a name wins, unless another has it in
+	// the container's own stack.
 	Networks []string
+	// Addrs lists the container's addresses on these networks, which tell its stack.
+	Addrs []netip.Addr
 	// Subnets lists the subnets of these networks. Reverse lookups in them are never forwarded.
 	Subnets []netip.Prefix
 	// Links maps the container's private aliases to names.
@@ -125,11 +165,16 @@ func (n *Names) lookup(view *View, name string) (addrs []netip.Addr, known bool)
 	var zones []*zone
 	for _, id := range view.Networks {
 		if z := n.zones[id]; z != nil {
-			if addrs, known := z.addrs[name]; known {
-				return addrs, true
-			}
-
 			zones = append(zones, z)
+		}
+	}
+
+	if addrs, known := lookupInOwnStack(zones, view.Addrs, name); known {
+		return addrs, true
+	}
+	for _, z := range zones {
+		if addrs, known := z.addrs[name]; known {
+			return addrs, true
 		}
 	}
 
@@ -145,6 +190,32 @@ func (n *Names) lookup(view *View, name string) (addrs []netip.Addr, known bool)
 		}
 	}
 
+	return nil, false
+}
+
+// lookupInOwnStack resolves a name within the stack of the container with the given addresses, if that shares a network
+// with others. Otherwise production's "api" could be staging's.
+func lookupInOwnStack(zones []*zone, asker []netip.Addr, name string) (addrs []netip.Addr, known bool) {
+	stack := ""
+	for _, z := range zones {
+		for _, a := range asker {
+			stack = cmp.Or(stack, z.stacks[a])
+		}
+	}
+	if stack == "" {
+		return nil, false
+	}
+
+	for _, z := range zones {
+		if isShared := len(z.stacks) > 0; isShared {
+			addrs, known = z.stackAddrs[stackName{stack, name}]
+		} else {
+			addrs, known = z.addrs[name]
+		}
+		if known {
+			return addrs, true
+		}
+	}
 	return nil, false
 }
 

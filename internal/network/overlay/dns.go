@@ -50,6 +50,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 		if ep.net.HasDNS() {
 			view.Networks = append(view.Networks, ep.NetworkID)
 			view.Subnets = append(view.Subnets, ep.net.Subnets()...)
+			view.Addrs = append(view.Addrs, addrsOf(ep)...)
 		}
 
 		for alias, to := range ep.Links {

@@ -90,10 +90,12 @@ func (s *segmentSet) dnsNames() (out []*dns.Names) {
 func dnsNamesOf(o *network.Overlay) *dns.Names {
 	var out, aliases []dns.Record
 	for _, n := range o.Names {
+		name, stack := n.Scope()
 		r := dns.Record{
 			Network:     o.ID,
 			NetworkName: o.Name,
-			Names:       []string{n.Name},
+			Names:       []string{name},
+			Stack:       stack,
 			Addrs:       n.Addrs,
 		}
 		if n.Alias {
