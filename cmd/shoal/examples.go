@@ -122,6 +122,8 @@ var exampleArgs = map[string][]string{
 	"stack logs":      {"--follow --since 10m shop"},
 	"stack plan":      {"-c compose.yaml shop"},
 	"stack rollback":  {"shop", "--to 3 --wait shop"},
+	"stack protect":   {"shop"},
+	"stack unprotect": {"shop"},
 	"stack sync":      {"shop"},
 	"stack unfollow":  {"shop"},
 

@@ -36,6 +36,7 @@ var guides = []struct{ page, commands string }{
 	{"policies", "policy"},
 	{"ports", "ports"},
 	{"previews", "stack previews"},
+	{"protect", "stack protect, stack unprotect"},
 	{"reference/compose", "compose config, compose validate"},
 	{"reference/doctor", "doctor"},
 	{"registries", "registry"},

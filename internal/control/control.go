@@ -64,6 +64,8 @@ type Manager struct {
 
 	gate   once.Gate
 	isFork bool
+	// isDeploy means that its requests are parts of a deploy, which has passed the check for losses as a whole.
+	isDeploy bool
 }
 
 // Docker's error messages for a node that cannot serve swarm requests.

@@ -20,14 +20,15 @@ func (c *Control) Fork(ctx context.Context) (*Control, error) {
 	}
 
 	forked, manager := c.WithStore(m, m.Store.Fork())
-	manager.isFork = true
+	manager.isFork, manager.isDeploy = true, false
 	return forked, nil
 }
 
 // IsFork reports whether m belongs to a dry run, whose writes are never committed; see [Control.Fork].
 func (m *Manager) IsFork() bool { return m.isFork }
 
-// WithStore returns a Control like c and its Manager, which is like m. Both work on other records.
+// WithStore returns a Control like c and its Manager, which is like m. Both work on other records, for a deploy: a
+// stack's protection refuses none of their requests.
 func (c *Control) WithStore(m *Manager, records *store.Store) (*Control, *Manager) {
 	f := New(c.images)
 	f.Helpers = c.Helpers
@@ -45,6 +46,7 @@ func (c *Control) WithStore(m *Manager, records *store.Store) (*Control, *Manage
 		DockerPorts:      m.DockerPorts,
 		CheckNetworkName: m.CheckNetworkName,
 		isFork:           m.isFork,
+		isDeploy:         true,
 	})
 	return f, f.manager.Load()
 }

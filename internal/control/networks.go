@@ -241,7 +241,7 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 		m.waitDetached(ctx, ref)
 	}
 
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
 		n, err := findTarget(ctx, tx.Snapshot, "network", ref, networkName)
 		if err != nil {
 			return err

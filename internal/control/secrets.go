@@ -195,7 +195,7 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 	}
 
 	newID := cluster.NewID() // used only if a new version is created
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
 		old, err := findSecretToChange(ctx, tx.Snapshot, ref)
 		if err != nil {
 			return err
@@ -276,7 +276,7 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		return err
 	}
 
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
 		s, err := findTarget(ctx, tx.Snapshot, "secret", ref, secretName)
 		if err != nil {
 			return err
@@ -322,7 +322,7 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 		return err
 	}
 
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
 		cfg, err := findTarget(ctx, tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return err

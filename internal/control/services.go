@@ -202,7 +202,7 @@ func (m *Manager) createService(
 	}
 
 	var notices []string // from the last attempt
-	err = m.Update(ctx, func(tx *store.Tx) (err error) {
+	err = m.updateUnlessProtected(ctx, func(tx *store.Tx) (err error) {
 		if _, taken := tx.ServiceByName(spec.Name); taken && unnamed {
 			spec.Name += "_" + s.ID[len(s.ID)-6:]
 			s.Spec.Name = spec.Name
@@ -383,7 +383,7 @@ func (c *Control) RemoveService(ctx context.Context, ref string) error {
 		return err
 	}
 
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
 		s, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err

@@ -92,7 +92,7 @@ func (m *Manager) updateService(
 	found Lookups,
 ) (warnings []string, err error) {
 	rollback := opts.Rollback == "previous"
-	err = m.Update(ctx, func(tx *store.Tx) error {
+	err = m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
 		warnings = slices.Clone(found.warnings)
 		old, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
 		if err != nil {

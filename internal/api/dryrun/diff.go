@@ -65,6 +65,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "policy", summarizePolicy)),
 		add(diffRecords(c, "previews of", summarizePreviewRules)),
 		add(diffRecords(c, "preview", summarizePreview)),
+		add(c.diffProtections(), nil),
 		add(c.diffServices()),
 		add(c.diffVolumes()),
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),

@@ -14,6 +14,7 @@ type Stacks interface {
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
+	ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error
 }
 
 func (a *api) stackRoutes() []route {
@@ -31,6 +32,9 @@ func (a *api) stackRoutes() []route {
 		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable().
 			describe("rollBackStack", "Deploys an earlier revision").
 			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
+		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
+			describe("protectStack", "Turns the protection of a stack on or off").
+			takes(shoalapi.Protection{}).returns(struct{}{}),
 	}
 }
 
@@ -53,6 +57,18 @@ func (a *api) submitStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, submitted)
+}
+
+func (a *api) protectStack(c *call) error {
+	var p shoalapi.Protection
+	if err := c.readJSON(&p); err != nil {
+		return err
+	}
+
+	if err := a.Stacks.ProtectStack(c.Context(), c.pathParam, p); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
 }
 
 func (a *api) rollBackStack(c *call) error {

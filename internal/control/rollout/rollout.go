@@ -1,7 +1,7 @@
 // Package rollout decides how a stack comes to its latest revision. It only reads snapshots: package control makes the
 // changes, with all the checks of a user's request. See ADR 76.
 //
-//  1. A submission passes the guards for data ([FindRisks]), and becomes a [cluster.Rollout] with a change for each
+//  1. A submission passes the check of package losses, and becomes a [cluster.Rollout] with a change for each
 //     service that differs ([Order]).
 //  2. Once the nodes have the new images ([cluster.Preparation]), the leader takes a [View] whenever the stack's
 //     services or tasks change, and makes the [View.Moves] whose turn has come. A service that is not reached has

@@ -34,7 +34,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 
 	stack := loadStack(snap, name)
 	outcomes := markReplaced(listOutcomes(snap, stack))
-	out.RollbackTarget = findRollbackTarget(outcomes)
+	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
 
 	revisions := make([]cluster.Revision, len(outcomes))
 	for i, config := range snap.Revisions(name) {

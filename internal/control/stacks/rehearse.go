@@ -133,7 +133,12 @@ func isAmong(names []string) func(string) bool {
 func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluster.Rollout) error {
 	submitted, snap := sub.specs(), d.snapshot()
 	for _, s := range snap.StackServices(sub.stack) {
-		switch _, isSubmitted := submitted[s.Spec.Name]; {
+		_, isSubmitted := submitted[s.Spec.Name]
+		if !isSubmitted && !sub.Prune {
+			sub.leftovers = append(sub.leftovers, s.Spec.Name)
+		}
+
+		switch {
 		case isSubmitted:
 		case sub.Prune:
 			if err := d.RemoveService(ctx, s.ID); err != nil {

@@ -50,10 +50,11 @@ func putStack(tx *store.Tx, stack *cluster.Stack) {
 		stack.Rollout = nil
 	}
 
+	isEmpty := len(stack.Outcomes) == 0 && !stack.IsProtected
 	switch old, exists := store.Get[*cluster.Stack](tx.Snapshot, stack.ID); {
-	case len(stack.Outcomes) == 0 && exists:
+	case isEmpty && exists:
 		tx.Write(store.Delete(old))
-	case len(stack.Outcomes) == 0:
+	case isEmpty:
 	case !exists:
 		tx.Write(store.Create(stack))
 	case !reflect.DeepEqual(old, stack):

@@ -50,6 +50,7 @@ func (c *Controller) RollBackStack(
 	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
 	sub.origin = fmt.Sprint("rollback to ", sub.out.RolledBackTo)
 	sub.PlannedOn, sub.Prune = new(latestNumber(snap, stack)), true
+	sub.Allow, sub.ListsLosses, sub.isComparison = r.Allow, r.ListsLosses, r.IsExact
 	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
 
 	awaited, chosen := rollout.Specs(revision.Services).Awaited(), map[string]string{}

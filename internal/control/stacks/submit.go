@@ -3,7 +3,6 @@ package stacks
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -16,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // submission is a new revision of a stack: from a deploy, a rollback, or checks of tags.
@@ -26,8 +26,12 @@ type submission struct {
 	// corrected is [cluster.Revision.Corrected], to which a deploy adds that of the latest revision.
 	corrected []string
 
-	// With either of these the specs are the swarm's own: they have their references' IDs, and pass no guard.
+	// With either of these the specs are the swarm's own: they have their references' IDs.
 	isRollback, followsTags bool
+	// isComparison marks the dry run of a rollback that only shows differences.
+	isComparison bool
+	// leftovers names the stack's services that it neither updates nor removes.
+	leftovers []string
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
 
@@ -130,10 +134,9 @@ func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
 			"split it", s.stack, n, control.MaxStackRecords)
 	}
 
-	for _, guard := range s.Allow {
-		if guard != shoalapi.AllowEmptyValues && guard != shoalapi.AllowNewPaths {
-			return invalidArgument("cannot allow %q: give %s or %s",
-				guard, shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths)
+	for _, kind := range s.Allow {
+		if !slices.Contains(shoalapi.LossKinds, kind) {
+			return invalidArgument("cannot allow %q: the kinds are %s", kind, text.List(shoalapi.LossKinds))
 		}
 	}
 
@@ -169,7 +172,7 @@ func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*sh
 // submit writes all that a submission changes at once. In a dry run, that is all that it ever would.
 func (d draft) submit(ctx context.Context, sub *submission) error {
 	before := d.snapshot()
-	if err := cmp.Or(sub.checkNumber(before), sub.checkRisks(before)); err != nil {
+	if err := sub.checkNumber(before); err != nil {
 		return err
 	}
 
@@ -193,6 +196,10 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 
 	stack := loadStack(before, sub.stack)
 	revision := sub.newRevision(ctx, rehearsal.snapshot())
+	if err := rehearsal.checkLosses(ctx, sub, before, revision.Services); err != nil {
+		return err
+	}
+
 	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
 	settled := sortOut(before, r, stack)
 	rollout.Order(r, revision.Services)
@@ -238,28 +245,6 @@ func (s *submission) checkNumber(snap *store.Snapshot) error {
 		latest, s.stack))
 }
 
-// checkRisks applies the guards for data.
-func (s *submission) checkRisks(snap *store.Snapshot) error {
-	if !s.isDeploy() {
-		return nil
-	}
-
-	deployed := rollout.Specs{}
-	for _, service := range snap.StackServices(s.stack) {
-		deployed[service.Spec.Name] = *cmp.Or(rollout.SpecInForce(service), &service.Spec)
-	}
-
-	var errs []error
-	for _, risk := range rollout.FindRisks(deployed, s.specs(), s.Prune) {
-		if s.OnlyWarns || slices.Contains(s.Allow, risk.Guard) {
-			s.warn("%s", risk.What)
-		} else {
-			errs = append(errs, refusal("%s: %s", risk.What, risk.WayOut))
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // reserve writes what a submission needs besides its services: the images that only a manager has, and the logins of
 // the settled services. It also makes the group conflict with a rotation or removal of what the changes refer to.
 func (d draft) reserve(ctx context.Context, sub *submission, r *cluster.Rollout, settled []*cluster.ServiceChange) error {
@@ -292,6 +277,7 @@ func (d draft) begin(
 	r *cluster.Rollout,
 ) error {
 	wasLive := stack.Rollout == nil || findSuccessor(d.snapshot(), stack) != nil
+	inputs := stack.InputsInForce()
 	isNew, err := d.saveRevision(ctx, sub, stack, revision)
 	if err != nil {
 		return err
@@ -303,6 +289,7 @@ func (d draft) begin(
 		})
 	})
 
+	d.recordInputs(sub, stack, inputs)
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
 	o.Migrated, o.KeptRestrictions = nil, nil

@@ -117,7 +117,7 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack":         "TakesSubmissions SupportsSafeDeploys Revisions RollbackTarget Stages Services",
+	"shoalapi.Stack":         "TakesSubmissions SupportsSafeDeploys IsProtected Revisions RollbackTarget Stages Services",
 	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
 	"shoalapi.StackService":  "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary",
 	"shoalapi.Stage":         "Name Services State",

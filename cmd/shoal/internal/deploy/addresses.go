@@ -84,7 +84,7 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 	}
 
 	for _, route := range b.routes {
-		if route.Service == s.Spec.Name {
+		if slices.Contains(strings.Split(route.Service, ","), s.Spec.Name) { // services can share a route
 			add(b.describeRoute(route))
 		}
 	}

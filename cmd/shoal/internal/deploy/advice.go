@@ -113,7 +113,8 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 	if len(o.KeptRestrictions) > 0 {
 		sentence := "An automatic rollback never widens access, so this stays in force: the " +
 			text.List(o.KeptRestrictions) + "."
-		lines = append(lines, progress.Wrap(sentence, ""), "To undo that too: shoal stack rollback "+stack)
+		undo := "To undo that too: shoal stack rollback " + stack + " --allow restrictions"
+		lines = append(lines, progress.Wrap(sentence, ""), undo)
 	}
 	return lines
 }

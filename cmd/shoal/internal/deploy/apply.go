@@ -62,7 +62,10 @@ func (d *Deployment) RollBack(ctx context.Context, to int) error {
 		return err
 	}
 
-	request := shoalapi.Rollback{To: to}
+	request := shoalapi.Rollback{To: to, Allow: d.opts.Allow, ListsLosses: d.opts.ListsLosses}
+	if err := d.confirmRollback(ctx, &request); err != nil {
+		return err
+	}
 	if !d.state.TakesSubmissions {
 		err := d.cli.CheckRights(ctx, func() error {
 			_, err := d.submitRollback(ctx, request)
@@ -150,6 +153,7 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 		sub.Secrets, sub.Configs = nil, nil
 	}
 
+	sub.Inputs = d.describeInputs(ctx)
 	result, err = d.post(ctx, shoalapi.PathStackRevisions, sub)
 	if err != nil {
 		return result, err

@@ -59,8 +59,9 @@ type Deployment struct {
 	binds  bindChoices         // what becomes of the relative binds
 	logins map[string]string   // by registry
 
-	preview      shoalapi.Preview // zero unless the stack is one
-	isNewPreview bool
+	preview         shoalapi.Preview // zero unless the stack is one
+	isNewPreview    bool
+	parentLosesData bool // see checkParent
 
 	hasShownPlan bool
 	hasEmptyPlan bool

@@ -50,6 +50,8 @@ type Options struct {
 	HasNoFolder bool
 	// Commit is set if the files are a checkout.
 	Commit *cluster.Commit
+	// Origin is where that checkout comes from. For a user's own folder, Git is asked.
+	Origin cluster.ProjectOrigin
 	// Commands runs the x-command of secrets.
 	Commands secretcommand.Runner
 
@@ -74,6 +76,10 @@ type Options struct {
 	// Allow names the guards for data that only warn. With WarnsInSwarmReading, all do in that reading.
 	Allow               []string
 	WarnsInSwarmReading bool
+	// Ask puts a yes-or-no question about a loss to the user. Without it, such a loss is a warning.
+	Ask func(ctx context.Context, question string) (bool, error)
+	// ListsLosses makes a dry run report refused losses in [Deployment.Submitted] instead of failing.
+	ListsLosses bool
 	// AcceptsCorrections changes values that older clients misread. AcceptsReading takes the corrections of the reading
 	// "compose"; see [cluster.LabelCorrections].
 	AcceptsCorrections, AcceptsReading bool

@@ -63,14 +63,16 @@ func fillInUnmade(c *swarm.ContainerSpec) {
 // checkPlan submits the stack to a copy of the swarm, and shows the changes if the options call for that.
 func (d *Deployment) checkPlan(ctx context.Context) error {
 	d.cli.NoteOnServices(d.notes)
+	mayAsk := d.opts.Ask != nil && d.opts.Compose.Reading == compose.ReadingCompose
+	needsPlan := d.opts.ShowsProgress || mayAsk
 	switch {
 	case d.isDryRun:
 		return nil
 	case d.opts.Confirms:
 		return d.confirmPlan(ctx)
-	case !d.opts.ShowsProgress && d.state.TakesSubmissions && !d.hasLargeFiles(): // a refusal changes nothing
+	case !needsPlan && d.state.TakesSubmissions && !d.hasLargeFiles(): // a refusal changes nothing
 		return nil
-	case d.tryRepeat(ctx):
+	case d.opts.ShowsProgress && d.tryRepeat(ctx):
 		d.showOutline(nil, nil)
 		return nil
 	}
@@ -86,12 +88,14 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 		planned, err = d.submit(ctx, p)
 		return err
 	})
-	if err != nil || !ok || !d.opts.ShowsProgress {
+	if err != nil || !ok {
 		return err
 	}
 
-	d.showOutline(changes, planned.Stages)
-	return nil
+	if d.opts.ShowsProgress {
+		d.showOutline(changes, planned.Stages)
+	}
+	return d.confirmLosses(ctx, planned.Losses)
 }
 
 func (d *Deployment) showOutline(changes []shoalapi.DryRunChange, stages []shoalapi.Stage) {

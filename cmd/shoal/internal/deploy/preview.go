@@ -1,11 +1,13 @@
 package deploy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -203,6 +205,12 @@ func (d *Deployment) dropPreview(ctx context.Context) {
 
 // Rehearse deploys to a preview with data and without an address, tells how that went, and ends the preview.
 func Rehearse(ctx context.Context, cli *dryrun.Cli, opts Options) error {
+	forParent := opts
+	if opts.Compose.Stdin != nil { // the files are read twice
+		var read bytes.Buffer
+		opts.Compose.Stdin, forParent.Compose.Stdin = io.TeeReader(opts.Compose.Stdin, &read), &read
+	}
+
 	opts.Preview = shoalapi.PreviewRequest{Name: "try-" + strings.ToLower(rand.Text()[:5]), IsRehearsal: true}
 	d := New(cli, opts)
 	defer d.dropPreview(ctx)
@@ -224,7 +232,8 @@ func Rehearse(ctx context.Context, cli *dryrun.Cli, opts Options) error {
 		}
 	})
 
-	if err := runSteps(ctx, d.Plan, d.Apply, d.Wait, d.printRehearsal); err != nil {
+	checkParent := func(ctx context.Context) error { return d.checkParent(ctx, forParent) }
+	if err := runSteps(ctx, checkParent, d.Plan, d.Apply, d.Wait, d.printRehearsal); err != nil {
 		return fmt.Errorf("%w\nThe rehearsal has failed. Stack %s is unchanged", err, d.preview.Parent)
 	}
 	return nil
@@ -257,9 +266,14 @@ func (d *Deployment) printRehearsal(ctx context.Context) error {
 		}
 	}
 
+	// Services that the user has left out are not expected to mount their copies.
+	needsAll := len(d.opts.Services) == 0 || d.parentLosesData
 	switch {
 	case len(unused) == len(d.preview.Copied):
 		return fmt.Errorf("no service mounts %s, so the release has met none of today's data", text.List(unused))
+	case len(unused) > 0 && needsAll && !slices.Contains(d.opts.Allow, shoalapi.AllowData):
+		return errors.New(progress.Wrap("no service mounts the copy "+text.List(unused)+", so the release was not tried "+
+			"on that data: if it needs none of it, add --allow "+shoalapi.AllowData, "  "))
 	case len(unused) > 0:
 		d.progress.Warnf("no service mounts the copy %s", text.List(unused))
 	}

@@ -40,6 +40,8 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		TakesRejected: d.opts.Resolve == ResolveAlways,
 		Allow:         slices.DeleteFunc(slices.Clone(d.opts.Allow), isOwnGuard),
 		OnlyWarns:     d.opts.WarnsInSwarmReading && d.opts.Compose.Reading != compose.ReadingCompose,
+		ListsLosses:   d.opts.ListsLosses,
+		IsUnfinished:  p == forRefusals,
 		Commit:        d.opts.Commit,
 		Warnings:      d.Warnings(),
 	}

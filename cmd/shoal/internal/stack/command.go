@@ -181,17 +181,14 @@ func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployme
 	return d.Wait(ctx)
 }
 
-// guards lists those for data that --allow takes in every deploy.
-var guards = []string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths}
-
 func addAllowFlag(flags *pflag.FlagSet, more ...string) {
-	flags.StringSlice("allow", nil,
-		"Turn this safety `check` into a warning: "+strings.Join(slices.Concat(guards, more), ", "))
+	kinds := strings.Join(slices.Concat(shoalapi.LossKinds, more), ", ")
+	flags.StringSlice("allow", nil, "Pass the safety check for a `kind` of change: "+kinds)
 }
 
-// readAllowFlag returns the guards that --allow names.
+// readAllowFlag returns the kinds that --allow names.
 func readAllowFlag(flags *pflag.FlagSet, more ...string) ([]string, error) {
-	known := slices.Concat(guards, more)
+	known := slices.Concat(shoalapi.LossKinds, more)
 	names, _ := flags.GetStringSlice("allow")
 	for _, name := range names {
 		if !slices.Contains(known, name) {
@@ -262,6 +259,9 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 		o.Commands.Terminal = os.Stdin
 	}
 
+	if !isSet(flags, "watch") {
+		o.Ask = askAboutLosses(dockerCLI)
+	}
 	o.Allow, err = readAllowFlag(flags, deploy.AllowUntracked)
 	if err != nil {
 		return o, err

@@ -48,6 +48,9 @@ func (p *project) runDown(cmd *cobra.Command) error {
 	if err := daemon.CheckRole(ctx, p.cli, cluster.RoleOperator, p.name); err != nil {
 		return err
 	}
+	if err := checkRemovable(ctx, p.cli, p.name); err != nil {
+		return err
+	}
 
 	exists, err := p.isDeployed(ctx)
 	var doomed []volume.OnNode

@@ -33,11 +33,17 @@ value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 				return errNoTimeout
 			}
 
+			allow, err := readAllowFlag(cmd.Flags())
+			if err != nil {
+				return err
+			}
+
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
 			defer closeConnections()
 
 			opts := deploy.Options{Stack: args[0], Timeout: timeoutOf(cmd.Flags()), Finish: daemon.Finish}
 			opts.IsTimeoutGiven = cmd.Flags().Changed("timeout")
+			opts.Allow, opts.Ask = allow, askAboutLosses(dockerCLI)
 			d := deploy.New(dockerCLI, opts)
 			if err := d.RollBack(ctx, to); err != nil || !wait {
 				return err
@@ -46,6 +52,7 @@ value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
+	addAllowFlag(cmd.Flags())
 	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not")
 	return cmd
 }

@@ -38,11 +38,13 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				addRemoveWait(sub, cli)
 				checkRightsFirst(sub, cli)
 				removePreviewsFirst(sub, cli)
+				checkProtectionFirst(sub, cli)
 			}
 		}
 
 		c.AddCommand(newHistoryCommand(cli), newRollbackCommand(cli), newDiffCommand(cli), newLogsCommand(cli))
 		c.AddCommand(newFollowCommand(cli), newSyncCommand(cli), newUnfollowCommand(cli), newFollowingCommand(cli))
+		c.AddCommand(newProtectCommand(cli), newUnprotectCommand(cli))
 		c.AddCommand(newPreviewsCommand(cli), newChildCommand(cli))
 
 		for _, sub := range c.Commands() {

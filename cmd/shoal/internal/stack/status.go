@@ -84,6 +84,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 	printPreviews(dockerCLI.Out(), previews)
 	if len(previews) == 0 || previews[0].ID != stack {
 		survey.OfferSafeDeploys(dockerCLI.Out())
+		survey.OfferProtection(dockerCLI.Out())
 		volume.PointToBackups(ctx, dockerCLI)
 	}
 	return survey.Verdict()

@@ -1,0 +1,118 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// confirmLosses states what a plan takes away. If the swarm wants a question and there is a user to ask, it returns an
+// error unless they agree.
+func (d *Deployment) confirmLosses(ctx context.Context, losses []shoalapi.Loss) error {
+	for _, loss := range losses {
+		d.printWarnings([]string{loss.Text})
+	}
+
+	kinds := listKinds(losses, shoalapi.LossAsks)
+	if len(kinds) == 0 || d.opts.Ask == nil {
+		return nil
+	}
+
+	if yes, err := d.opts.Ask(ctx, "Continue anyway?"); yes || err != nil {
+		return err
+	}
+	return errors.New("nothing was changed: to skip the question, add --allow " + strings.Join(kinds, ","))
+}
+
+// listKinds returns the sorted kinds of the losses with a verdict.
+func listKinds(losses []shoalapi.Loss, verdict shoalapi.LossVerdict) (kinds []string) {
+	for _, loss := range losses {
+		if loss.Verdict == verdict {
+			kinds = append(kinds, loss.Kind)
+		}
+	}
+
+	slices.Sort(kinds)
+	return slices.Compact(kinds)
+}
+
+// confirmRollback asks about the losses of a rollback, and fixes its target to the one that the user has agreed to.
+func (d *Deployment) confirmRollback(ctx context.Context, request *shoalapi.Rollback) error {
+	if d.opts.Ask == nil || d.isDryRun || !d.state.TakesSubmissions {
+		return nil
+	}
+
+	var planned shoalapi.Submitted
+	_, ok, err := d.cli.Preflight(ctx, func() (err error) {
+		planned, err = d.submitRollback(ctx, *request)
+		return err
+	})
+	if err != nil || !ok {
+		return err
+	}
+
+	request.To = planned.RolledBackTo
+	return d.confirmLosses(ctx, planned.Losses)
+}
+
+// planLosses returns what a deploy with these options would take away, and whether the stack is protected. It builds
+// nothing, and runs no secret's command.
+func planLosses(ctx context.Context, cli *dryrun.Cli, opts Options) (losses []shoalapi.Loss, isProtected bool, err error) {
+	opts.ListsLosses, opts.IsQuiet = true, true
+	_, _, err = cli.Preflight(ctx, func() error {
+		d := New(cli, opts)
+		if err := runSteps(ctx, d.Load, d.buildImages, d.sendCopies); err != nil {
+			return err
+		}
+
+		planned, err := d.submit(ctx, forOutline)
+		losses, isProtected = planned.Losses, d.state.IsProtected
+		return err
+	})
+	return losses, isProtected, err
+}
+
+// checkParent states what the release of a rehearsal would take away from the real stack, for which opts are meant. It
+// fails only if that is protected, because a rehearsal may well run where production's .env is absent.
+func (d *Deployment) checkParent(ctx context.Context, opts Options) error {
+	losses, isProtected, err := planLosses(ctx, d.cli, opts)
+	if err != nil {
+		d.progress.Warnf("cannot tell what this release would take away from stack %s: %v", d.preview.Parent, err)
+		return ctx.Err()
+	}
+
+	for _, loss := range losses {
+		d.printWarnings([]string{"in a real deploy, " + loss.Text})
+		if loss.Kind == shoalapi.AllowData || loss.Kind == shoalapi.AllowNewPaths {
+			d.parentLosesData = true
+		}
+	}
+	if kinds := listKinds(losses, shoalapi.LossRefused); isProtected && len(kinds) > 0 {
+		flag := "--allow " + strings.Join(kinds, ",")
+		if kinds[0] == "" { // a leftover is in the way
+			flag = "--prune"
+		}
+		return fmt.Errorf("stack %s is protected, and would refuse this release.\nIf you mean it, add %s\n%s",
+			d.preview.Parent, flag, ProtectionGuide)
+	}
+	return nil
+}
+
+// ProtectionGuide ends a refusal that a stack's protection causes.
+const ProtectionGuide = "Guide: shoal docs protect"
+
+// OfferProtection says that the stack is protected, or how to protect it.
+func (s *Survey) OfferProtection(w io.Writer) {
+	switch {
+	case s.IsProtected:
+		fmt.Fprintf(w, "\nStack %s is protected.\n", s.name)
+	case s.SupportsSafeDeploys:
+		fmt.Fprintf(w, "\nTo refuse changes that would lose data, routes or variables:\n  shoal stack protect %s\n", s.name)
+	}
+}

@@ -1,0 +1,236 @@
+package losses
+
+import (
+	"bytes"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// location identifies data: a volume with an optional subpath, or a folder of the host.
+type location struct{ volume, folder string }
+
+func (l location) String() string {
+	if l.volume == "" {
+		return "folder " + l.folder
+	}
+	return "volume " + path.Join(l.volume, l.folder)
+}
+
+// storage is the data that a service sees at one path.
+type storage struct {
+	location
+	isWritten bool
+	// isFromFolder marks the volume of a ./ mount, and isUnnamed that of an anonymous mount or an image's VOLUME.
+	isFromFolder, isUnnamed bool
+}
+
+func deriveData(spec *swarm.ServiceSpec) map[string]storage {
+	data := map[string]storage{}
+	for _, m := range containerOf(spec).Mounts {
+		s := storage{isWritten: !m.ReadOnly}
+		switch {
+		case strings.HasPrefix(m.Target, "/.shoal/"): // an empty volume that ties a service to its bind's node
+			continue
+		case m.Type == mount.TypeVolume && m.Source != "":
+			// That is how another service would name it.
+			s.volume = strings.NewReplacer("{{.Task.Slot}}", "1", "{{.Service.Name}}", spec.Name).Replace(m.Source)
+			s.isFromFolder = cluster.IsFromFolder(spec.Labels[cluster.LabelStack], m)
+			s.isUnnamed = cluster.IsSlotVolume(spec.Name, m)
+			if m.VolumeOptions != nil {
+				s.folder = m.VolumeOptions.Subpath
+			}
+		case m.Type == mount.TypeBind && s.isWritten && path.Ext(m.Source) != ".sock":
+			// A read-only bind holds settings or code, which a release may well take from another folder.
+			s.folder = path.Clean(m.Source)
+		default:
+			continue
+		}
+		data[path.Clean(m.Target)] = s
+	}
+	return data
+}
+
+// compareData finds the paths that get other data, or none.
+func compareData(before, after *Inventory) (found []Loss) {
+	for _, old := range before.services {
+		for _, target := range sortedKeys(old.data) {
+			if loss, isLost := comparePath(old, target, before, after); isLost {
+				found = append(found, loss)
+			}
+		}
+	}
+	return found
+}
+
+func comparePath(old *service, target string, before, after *Inventory) (_ Loss, isLost bool) {
+	had, same := old.data[target], after.find(old.name)
+	successors := findSuccessors(old, before, after)
+	if slices.ContainsFunc(successors, func(s *service) bool { return s.data[target].location == had.location }) {
+		return Loss{}, false
+	}
+
+	stays := fmt.Sprintf("the data that %s has at %s stays in %s, and ", old.name, target, had)
+	loss := Loss{Kind: shoalapi.AllowData, Advice: "mount the old data there"}
+	for _, s := range successors {
+		gets, isMounted := s.data[target]
+
+		// No file names these volumes, so the user cannot see that the data does not come along.
+		isRenamedFolder := had.isFromFolder && gets.isFromFolder
+		isImplicit := isRenamedFolder || had.isUnnamed || gets.isUnnamed
+		if !isMounted || (s != same && !isImplicit) {
+			continue
+		}
+
+		loss.Text = stays + s.name + " gets " + gets.String()
+		if isRenamedFolder {
+			loss.Text, loss.Advice = stays+"its new ./ path gives it "+gets.String(), "keep the old path"
+		} else if had.volume != "" && had.volume != gets.volume {
+			loss.Advice = "mount a volume with `name: " + had.volume + "` there"
+		}
+
+		isCertain := s == same || runsSameProgram(old, s)
+		if isImplicit && isCertain && had.isWrittenVolume() && gets.isWrittenVolume() {
+			loss.Kind, loss.IsSevere = shoalapi.AllowNewPaths, true
+		}
+		return loss, true
+	}
+
+	loss.IsUnmounted = true
+	if same != nil {
+		loss.Text = stays + "that path is no longer mounted"
+		return loss, !same.isLeftover
+	}
+
+	// A removed service leaves nothing behind if it has only read the data, or another service still writes to it.
+	loss.Text, loss.Advice = stays+"the service is removed", "keep the service"
+	return loss, had.isWritten && !after.writes(had.location)
+}
+
+func (s storage) isWrittenVolume() bool { return s.isWritten && s.volume != "" }
+
+func (v *Inventory) writes(l location) bool {
+	for _, s := range v.services {
+		for _, d := range s.data {
+			if d.isWritten && d.location == l {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// findSecondWriters finds the services that begin to write to the data of a leftover or of a neighbor, at the same
+// path. That is most likely the same program twice, which corrupts a database.
+func findSecondWriters(before, after *Inventory) (found []Loss) {
+	for _, s := range after.services {
+		for _, target := range sortedKeys(s.data) {
+			d := s.data[target]
+			if !d.isWritten {
+				continue
+			}
+
+			if before.find(s.name) == nil && d.volume != "" {
+				found = append(found, findLeftoverWriter(s, target, after)...)
+			}
+
+			isPerTask := strings.Contains(d.volume, "{{.Task.")
+			if !isPerTask && !before.writes(d.location) {
+				found = append(found, findNeighborWriters(s, target, after)...)
+			}
+		}
+	}
+	return found
+}
+
+func (s *service) writesAt(target string, l location) bool {
+	return s.data[target].isWritten && s.data[target].location == l
+}
+
+func findLeftoverWriter(s *service, target string, after *Inventory) []Loss {
+	l := s.data[target].location
+	for _, left := range after.services {
+		if left.isLeftover && !left.isStopped() && left.writesAt(target, l) {
+			return []Loss{{
+				Text: fmt.Sprintf("the new service %s would write to %s beside %s, which is not part of this deploy",
+					s.name, l, left.name),
+				Advice:   "if it replaces that one, add --prune; otherwise deploy both",
+				IsSevere: true,
+			}}
+		}
+	}
+	return nil
+}
+
+func findNeighborWriters(s *service, target string, after *Inventory) (found []Loss) {
+	l := s.data[target].location
+	for _, n := range after.neighbors() {
+		isOutOfTheWay := n.isStopped() && !n.isProtected
+		if !n.writesAt(target, l) || isOutOfTheWay || cluster.AllowsOverlap(n.spec) {
+			continue
+		}
+
+		// Unrelated programs share folders of the host on purpose, such as /var/log.
+		isCopy := s.shortName() == n.shortName() && mayRunSameProgram(s, n)
+		if l.volume == "" && !isCopy {
+			continue
+		}
+
+		found = append(found, Loss{
+			Kind:           shoalapi.AllowData,
+			Text:           fmt.Sprintf("%s would write to %s beside %s, which can corrupt the data", s.name, l, n.name),
+			Advice:         "if both are one project, name its stack with -p; otherwise give this one its own data",
+			IsSevere:       isCopy && l.volume != "",
+			HarmsProtected: n.isProtected,
+		})
+	}
+	return found
+}
+
+type secret struct {
+	name  string
+	value []byte
+}
+
+func deriveSecrets(spec *swarm.ServiceSpec, values map[string][]byte) map[string]secret {
+	secrets := map[string]secret{}
+	for _, r := range containerOf(spec).Secrets {
+		if r != nil && r.File != nil && values[r.SecretID] != nil {
+			secrets[r.File.Name] = secret{r.SecretName, values[r.SecretID]}
+		}
+	}
+	return secrets
+}
+
+// compareSecrets finds the secrets that change for a service with data. A database keeps the password that it was
+// created with. A rotation is not seen here, because it updates the services itself.
+func compareSecrets(before, after *Inventory) (found []Loss) {
+	for _, old := range before.services {
+		for _, s := range findSuccessors(old, before, after) {
+			keepsData := func(target string) bool { return s.writesAt(target, old.data[target].location) }
+			if !slices.ContainsFunc(sortedKeys(old.data), keepsData) {
+				continue
+			}
+
+			for _, target := range sortedKeys(old.secrets) {
+				had := old.secrets[target]
+				if gets, ok := s.secrets[target]; ok && !bytes.Equal(had.value, gets.value) {
+					found = append(found, Loss{
+						Kind: shoalapi.AllowSecrets,
+						Text: fmt.Sprintf("%s gets another value for secret %s, but its data may need the old one",
+							s.name, had.name),
+						Advice: "keep the deployed value, or change it with 'shoal secret rotate'",
+					})
+				}
+			}
+		}
+	}
+	return found
+}

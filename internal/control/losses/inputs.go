@@ -1,0 +1,203 @@
+package losses
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// compareOrigins finds an unrelated project that has the stack's name. Files without a remote may be any project's.
+func compareOrigins(before, after *cluster.Inputs) []Loss {
+	if before == nil || after == nil || len(before.Origin.Remotes) == 0 || len(after.Origin.Remotes) == 0 {
+		return nil
+	}
+
+	for _, old := range before.Origin.Remotes {
+		isSame := func(remote string) bool { return strings.EqualFold(withoutHost(remote), withoutHost(old)) }
+		if before.Origin.Path == after.Origin.Path && slices.ContainsFunc(after.Origin.Remotes, isSame) {
+			return nil
+		}
+	}
+
+	return []Loss{{
+		Kind: shoalapi.AllowOrigin,
+		Text: fmt.Sprintf("the stack was deployed from %s, and would be replaced by the project in %s",
+			describeOrigin(before.Origin), describeOrigin(after.Origin)),
+		Advice: "give this project its own name with `name:` or -p",
+	}}
+}
+
+// withoutHost returns the path of a remote. Its host differs between colleagues who use SSH aliases or a mirror.
+func withoutHost(remote string) string {
+	_, path, _ := strings.Cut(remote, "/")
+	return path
+}
+
+func describeOrigin(o cluster.ProjectOrigin) string {
+	if o.Path == "" {
+		return o.Remotes[0]
+	}
+	return "folder " + o.Path + " of " + o.Remotes[0]
+}
+
+func compareInputs(before, after *Inventory) (found []Loss) {
+	if after.inputs == nil {
+		return nil
+	}
+	if before.inputs != nil {
+		found = slices.Concat(findUnsetVariables(before.inputs, after.inputs), compareServiceEnvFiles(before, after))
+	}
+
+	var overridden []string
+	for _, v := range after.inputs.Variables {
+		if v.OverridesStored {
+			overridden = append(overridden, v.Name)
+		}
+	}
+	return appendForNames(found, overridden, Loss{
+		Kind:   shoalapi.AllowInputs,
+		Text:   "the shell or --env-file overrides what the swarm stores for ",
+		Advice: "unset the local value, or store it with 'shoal env set'",
+	})
+}
+
+// appendForNames appends the loss with the names at the end of its text, if there are any.
+func appendForNames(found []Loss, names []string, loss Loss) []Loss {
+	if len(names) == 0 {
+		return found
+	}
+
+	loss.Text += text.ListSome(names, maxNames)
+	return append(found, loss)
+}
+
+// findUnsetVariables finds the variables that had values, are still used, and are no longer set anywhere.
+func findUnsetVariables(before, after *cluster.Inputs) (found []Loss) {
+	sources := map[string]cluster.InputSource{}
+	for _, v := range before.Variables {
+		if !v.IsEmpty {
+			sources[v.Name] = v.Source
+		}
+	}
+
+	missingFile := findMissingFile(before, after)
+	var ofMissingFile, emptied, defaulted []string
+	for _, v := range after.Variables {
+		switch {
+		case v.Source != cluster.InputUnset, sources[v.Name] == cluster.InputUnset:
+		case missingFile != "" && sources[v.Name] == cluster.InputFromFile:
+			ofMissingFile = append(ofMissingFile, v.Name)
+		case v.HasDefault:
+			defaulted = append(defaulted, v.Name)
+		default:
+			emptied = append(emptied, v.Name)
+		}
+	}
+
+	const setAgain = "set the value again, or store it with 'shoal env set'"
+	found = appendForNames(found, ofMissingFile, Loss{
+		Kind:     shoalapi.AllowEmptyValues,
+		Text:     missingFile + " is missing, from which the last deploy took ",
+		Advice:   "restore the file, or store it in the swarm with 'shoal env import'",
+		IsSevere: true,
+	})
+	found = appendForNames(found, emptied, Loss{
+		Kind:     shoalapi.AllowEmptyValues,
+		Text:     "unlike the last deploy, this one has no value for ",
+		Advice:   setAgain,
+		IsSevere: true,
+	})
+	return appendForNames(found, defaulted, Loss{
+		Kind:   shoalapi.AllowInputs,
+		Text:   "the Compose file's default replaces the deployed value of ",
+		Advice: setAgain,
+	})
+}
+
+// findMissingFile returns a file for interpolation that is no longer read, and that no other replaces, or "".
+func findMissingFile(before, after *cluster.Inputs) string {
+	list := func(in *cluster.Inputs) (paths []string) {
+		for _, f := range in.EnvFiles {
+			if !f.IsForServices {
+				paths = append(paths, f.Path)
+			}
+		}
+		return paths
+	}
+
+	had, has := list(before), list(after)
+	for _, path := range had {
+		if len(has) < len(had) && !slices.Contains(has, path) {
+			return path
+		}
+	}
+	return ""
+}
+
+// compareServiceEnvFiles finds the variables that a service loses because its env_file no longer has them. An entry
+// that has left the Compose file was removed on purpose.
+func compareServiceEnvFiles(before, after *Inventory) (found []Loss) {
+	dropped := map[string]bool{}
+	for _, old := range before.services {
+		if s := after.find(old.name); s != nil {
+			has := s.environment()
+			for name, value := range old.environment() {
+				if _, isSet := has[name]; !isSet && value != "" {
+					dropped[name] = true
+				}
+			}
+		}
+	}
+
+	for _, old := range before.inputs.EnvFiles {
+		isSame := func(f cluster.InputFile) bool { return f.IsForServices && f.Path == old.Path }
+		i := slices.IndexFunc(after.inputs.EnvFiles, isSame)
+		if i < 0 {
+			continue
+		}
+
+		gone := slices.DeleteFunc(slices.Clone(old.Names), func(name string) bool {
+			return !dropped[name] || slices.Contains(after.inputs.EnvFiles[i].Names, name)
+		})
+		found = appendForNames(found, gone, Loss{
+			Kind:   shoalapi.AllowInputs,
+			Text:   "the env file " + old.Path + " no longer sets ",
+			Advice: "get the current file, or store it in the swarm with 'shoal env import'",
+		})
+	}
+	return found
+}
+
+// findEmptiedValues finds the environment variables that become empty. It needs no inputs, so it also covers older
+// clients and stacks, and a CI system that turns a missing secret into an empty string.
+func findEmptiedValues(before, after *Inventory) (found []Loss) {
+	for _, old := range before.services {
+		s := after.find(old.name)
+		if s == nil {
+			continue
+		}
+
+		had, has := old.environment(), s.environment()
+		emptied := slices.DeleteFunc(sortedKeys(has), func(name string) bool { return has[name] != "" || had[name] == "" })
+		found = appendForNames(found, emptied, Loss{
+			Kind:     shoalapi.AllowEmptyValues,
+			Text:     s.name + " loses the value of ",
+			Advice:   "set what the file refers to",
+			IsSevere: true,
+		})
+	}
+	return found
+}
+
+func (s *service) environment() map[string]string {
+	values := map[string]string{}
+	for _, variable := range containerOf(s.spec).Env {
+		name, value, _ := strings.Cut(variable, "=")
+		values[name] = value
+	}
+	return values
+}

@@ -1,0 +1,193 @@
+// Package losses finds what a change takes away from a stack. It is pure.
+//
+// [Derive] says what a stack has: its data, routes, inputs, secrets, restrictions and origin. [Compare] lists what one
+// such result has and the next one lacks. [Rules.Judge] decides whether a loss is a warning, a question or a refusal.
+//
+// Package stacks applies them to deploys and rollbacks, package control to single requests that concern a protected
+// stack, and package rollout to the restrictions that an automatic rollback must keep. See ADR 88.
+package losses
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// maxNames is how many names one sentence lists.
+const maxNames = 5
+
+// Stack is a stack before or after a change.
+type Stack struct {
+	// Specs holds its services by name.
+	Specs map[string]swarm.ServiceSpec
+	// Leftovers names those that are not part of the deploy, and keep running.
+	Leftovers []string
+	// Inputs is nil if they are unknown.
+	Inputs *cluster.Inputs
+	// Secrets holds the values of its services' secrets by ID. A secret that is absent is not compared.
+	Secrets map[string][]byte
+	// Neighbors lists the swarm's other services. Only those after a change matter.
+	Neighbors []Neighbor
+}
+
+// Neighbor is a service outside the stack.
+type Neighbor struct {
+	Spec *swarm.ServiceSpec
+	// IsProtected means that its stack is protected, and IsHidden that the user may not learn its name.
+	IsProtected, IsHidden bool
+}
+
+// Inventory is what a stack has.
+type Inventory struct {
+	services []*service // sorted by name
+	inputs   *cluster.Inputs
+	// neighbors is derived on demand, because only a new route or volume can collide with them.
+	neighbors func() []*service
+}
+
+// service is one service's part of an [Inventory].
+type service struct {
+	spec *swarm.ServiceSpec
+	// name is how messages refer to it.
+	name                    string
+	isLeftover, isProtected bool
+
+	data    map[string]storage // by path
+	secrets map[string]secret  // by the file or variable that holds it
+	routes  []*route
+	// sharedChecks holds the access checks of the middlewares that it defines and does not use itself, by name.
+	sharedChecks map[string][]accessCheck
+}
+
+// Loss is something that a change takes away.
+type Loss struct {
+	// Kind is the value of --allow that passes it, or "" if none does.
+	Kind         string
+	Text, Advice string
+	// IsSevere means that it is refused even if no stack is protected.
+	IsSevere bool
+	// HarmsProtected means that another stack suffers it, and that one is protected.
+	HarmsProtected bool
+	// IsUnmounted means that a path gets no data at all.
+	IsUnmounted bool
+}
+
+// Derive returns what a stack has. The result refers to the specs, which must not change while it is in use.
+func Derive(stack Stack) *Inventory {
+	has := &Inventory{inputs: stack.Inputs}
+	for _, name := range sortedKeys(stack.Specs) {
+		spec := new(stack.Specs[name])
+		has.services = append(has.services, &service{
+			spec:       spec,
+			name:       name,
+			isLeftover: slices.Contains(stack.Leftovers, name),
+			data:       deriveData(spec),
+			secrets:    deriveSecrets(spec, stack.Secrets),
+		})
+	}
+	deriveRoutes(has.services...)
+
+	has.neighbors = sync.OnceValue(func() (all []*service) {
+		for _, n := range stack.Neighbors {
+			s := &service{
+				spec:        n.Spec,
+				name:        n.describe(),
+				isProtected: n.IsProtected,
+				data:        deriveData(n.Spec),
+			}
+			deriveRoutes(s)
+			all = append(all, s)
+		}
+		return all
+	})
+	return has
+}
+
+// Compare returns what a stack loses by a change, and what it takes from its neighbors. Likely causes come before their
+// effects: a missing .env before the route that it has named.
+func Compare(before, after *Inventory) []Loss {
+	return slices.Concat(
+		compareOrigins(before.inputs, after.inputs),
+		compareInputs(before, after),
+		findEmptiedValues(before, after),
+		compareData(before, after),
+		findSecondWriters(before, after),
+		compareSecrets(before, after),
+		compareRoutes(before, after),
+		findSharedRoutes(before, after),
+		compareRestrictions(before, after),
+	)
+}
+
+func (n Neighbor) describe() string {
+	switch {
+	case n.IsHidden:
+		return "a service of another stack"
+	case n.IsProtected:
+		return n.Spec.Name + " of the protected stack " + n.Spec.Labels[cluster.LabelStack]
+	}
+	return n.Spec.Name
+}
+
+// find returns the service with that name, or nil.
+func (v *Inventory) find(name string) *service {
+	i, ok := slices.BinarySearchFunc(v.services, name, func(s *service, name string) int {
+		return strings.Compare(s.name, name)
+	})
+	if !ok {
+		return nil
+	}
+	return v.services[i]
+}
+
+// findSuccessors returns the services that take the place of old: itself, or, if it has left the files, the new
+// services that may be it under another name.
+func findSuccessors(old *service, before, after *Inventory) (all []*service) {
+	if same := after.find(old.name); same != nil && !same.isLeftover {
+		return []*service{same}
+	}
+
+	for _, s := range after.services {
+		if before.find(s.name) == nil && mayRunSameProgram(old, s) {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// runsSameProgram reports whether two services have images of one repository, or the very same built image.
+func runsSameProgram(a, b *service) bool {
+	imageA, imageB := cluster.ImageOf(a.spec), cluster.ImageOf(b.spec)
+	id := cluster.SwarmImageID(imageA)
+	isBuilt := strings.Trim(strings.TrimPrefix(id, "sha256:"), "0") != "" // a plan has zeros until the build
+	isSameBuild := isBuilt && id == cluster.SwarmImageID(imageB)
+	return isSameBuild || cluster.Repository(imageA) == cluster.Repository(imageB)
+}
+
+// mayRunSameProgram also accepts any two built images, whose repositories are named after their services.
+func mayRunSameProgram(a, b *service) bool {
+	areBuilt := cluster.IsSwarmImage(cluster.ImageOf(a.spec)) && cluster.IsSwarmImage(cluster.ImageOf(b.spec))
+	return areBuilt || runsSameProgram(a, b)
+}
+
+func (s *service) isStopped() bool {
+	r := s.spec.Mode.Replicated
+	return r != nil && r.Replicas != nil && *r.Replicas == 0
+}
+
+// shortName returns the service's name in its Compose file.
+func (s *service) shortName() string {
+	return strings.TrimPrefix(s.spec.Name, s.spec.Labels[cluster.LabelStack]+"_")
+}
+
+func containerOf(spec *swarm.ServiceSpec) *swarm.ContainerSpec {
+	return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+}
+
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -1,0 +1,159 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// IsProtected reports whether the named stack is protected.
+func IsProtected(snap *store.Snapshot, name string) bool {
+	stack, ok := store.Get[*cluster.Stack](snap, name)
+	return ok && stack.IsProtected
+}
+
+// DescribeStack returns what the check for losses needs to know of the named stack, if it has these specs.
+func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs rollout.Specs) losses.Stack {
+	stack := losses.Stack{Specs: specs, Secrets: map[string][]byte{}}
+	for _, spec := range specs {
+		for id := range cluster.SecretAndConfigIDs(&spec.TaskTemplate) {
+			if secret, ok := store.Get[*cluster.SecretData](snap, id); ok {
+				stack.Secrets[id] = secret.Data
+			}
+		}
+	}
+
+	view := visible.To(ctx)
+	for s := range store.List[*cluster.Service](snap) {
+		if other := s.Spec.Labels[cluster.LabelStack]; other != name {
+			stack.Neighbors = append(stack.Neighbors, losses.Neighbor{
+				Spec:        &s.Spec,
+				IsProtected: IsProtected(snap, other),
+				IsHidden:    !view.SeesStack(other),
+			})
+		}
+	}
+	return stack
+}
+
+// updateUnlessProtected is [Manager.Update] for a request about a single object, as Docker's client sends them. It
+// refuses one that takes something away from a protected stack.
+func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) error) error {
+	return m.Update(ctx, func(tx *store.Tx) error {
+		// A deploy is checked as a whole, with what its user allows.
+		if err := fn(tx); err != nil || m.isDeploy || !hasProtectedStack(tx.Snapshot) {
+			return err
+		}
+
+		for _, e := range tx.Events() {
+			if err := checkProtection(ctx, tx.Snapshot, e); err != nil {
+				return cmp.Or(checkRole(ctx, tx.Snapshot, e), err)
+			}
+		}
+		return nil
+	})
+}
+
+// checkRole returns the refusal of a change by the user's role. That comes first, since a loss names settings.
+func checkRole(ctx context.Context, snap *store.Snapshot, e store.Event) error {
+	if who, isFenced := fencedPerson(ctx); isFenced {
+		if err := who.CheckChange(snap, e); err != nil {
+			return withoutHiddenNames(who, snap, e, err)
+		}
+	}
+	return nil
+}
+
+func hasProtectedStack(snap *store.Snapshot) bool {
+	for stack := range store.List[*cluster.Stack](snap) {
+		if stack.IsProtected {
+			return true
+		}
+	}
+	return false
+}
+
+// stackKinds lists the records that `stack rm` removes.
+var stackKinds = []cluster.Kind{cluster.KindService, cluster.KindNetwork, cluster.KindSecret, cluster.KindConfig}
+
+// checkProtection checks one write, which snap includes.
+func checkProtection(ctx context.Context, snap *store.Snapshot, e store.Event) error {
+	if e.Old != nil && slices.Contains(stackKinds, e.Kind) {
+		name, stack := cluster.SubjectOf(e.Old)
+		leavesStack := e.New == nil || visible.StackOf(snap, e.New) != stack
+		if leavesStack && IsProtected(snap, stack) {
+			return refusal("%s %s belongs to the protected stack %s:\nto remove it, first run "+
+				"'shoal stack unprotect %[3]s'\n%s", e.Kind, name, stack, losses.Guide)
+		}
+	}
+
+	switch record := e.New.(type) {
+	case *cluster.Service:
+		old, _ := e.Old.(*cluster.Service)
+		return checkServiceLosses(ctx, snap, old, record)
+	case *cluster.Secret:
+		if e.Old == nil {
+			return checkSecretLosses(ctx, snap, record)
+		}
+	}
+	return nil
+}
+
+// checkServiceLosses checks the creation of a service, for which old is nil, or its update.
+func checkServiceLosses(ctx context.Context, snap *store.Snapshot, old, s *cluster.Service) error {
+	stack, name := s.Spec.Labels[cluster.LabelStack], s.Spec.Name
+	before, after := rollout.Specs{}, rollout.Specs{name: s.Spec}
+	if stack != "" {
+		before, after = StackSpecs(snap, stack), StackSpecs(snap, stack)
+	}
+
+	changed := DescribeStack(ctx, snap, stack, after)
+	for other := range after {
+		if other != name {
+			changed.Leftovers = append(changed.Leftovers, other)
+		}
+	}
+
+	delete(before, name)
+	if old != nil {
+		before[name] = old.Spec
+
+		// Whoever aborts a canary phase returns to the spec that has served all along.
+		if inForce := rollout.SpecInForce(old); inForce != nil && SameSpec(*inForce, s.Spec) {
+			return nil
+		}
+	}
+	return refuseLosses(snap, stack, DescribeStack(ctx, snap, stack, before), changed)
+}
+
+// checkSecretLosses checks a new version of a secret as if the stack's services had it already. Docker's deploy stores
+// it first, and it would stay the current one even if their updates were refused.
+func checkSecretLosses(ctx context.Context, snap *store.Snapshot, version *cluster.Secret) error {
+	stack := version.Spec.Labels[cluster.LabelStack]
+	specs := StackSpecs(snap, stack)
+
+	changed := DescribeStack(ctx, snap, stack, specs)
+	for id := range changed.Secrets {
+		if FindVersion(snap, id).name == version.Spec.Name {
+			changed.Secrets[id] = secretVersion(snap, version).data
+		}
+	}
+	return refuseLosses(snap, stack, DescribeStack(ctx, snap, stack, specs), changed)
+}
+
+func refuseLosses(snap *store.Snapshot, stack string, before, after losses.Stack) error {
+	rules := losses.Rules{IsProtected: IsProtected(snap, stack)}
+
+	var judged []shoalapi.Loss
+	for _, loss := range losses.Compare(losses.Derive(before), losses.Derive(after)) {
+		judged = append(judged, rules.Judge(loss))
+	}
+	return rules.Refusal(stack, judged, "If you mean it, change the Compose file and run:\n  shoal deploy")
+}

@@ -1,0 +1,169 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// maxInputsSize bounds the bytes of the inputs in a stack's record, which every move of a rollout writes.
+const maxInputsSize = 64 << 10
+
+// ProtectStack turns the protection of a stack on or off.
+func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error {
+	m, err := c.control.ActiveManager()
+	if err != nil {
+		return err
+	}
+	if err := roles.Require(ctx, roles.Deploy, name); err != nil {
+		return err
+	}
+
+	return m.Update(ctx, func(tx *store.Tx) error {
+		stack := loadStack(tx.Snapshot, name)
+		exists := stack.IsProtected || len(stack.Outcomes) > 0 || len(tx.StackServices(name)) > 0
+		switch {
+		case !exists:
+			return notFound("stack", name)
+		case stack.IsProtected == p.IsProtected:
+			return nil
+		case tx.Preview(name) != nil:
+			return refusal("%s is a preview, which the swarm removes by itself: protect its parent instead", name)
+		}
+
+		if err := tx.RequireLevel(cluster.Level6, "protecting a stack"); err != nil {
+			return err
+		}
+
+		stack.IsProtected = p.IsProtected
+		putStack(tx, stack)
+
+		entry := cluster.Audit{
+			Action: "protect",
+			Object: cluster.KindStack,
+			Name:   name,
+			Stack:  name,
+		}
+		if !p.IsProtected {
+			entry.Action = "unprotect"
+		}
+		if who, ok := roles.PersonFrom(ctx); ok {
+			audit.Write(tx, who, entry)
+		}
+		return nil
+	})
+}
+
+// checkLosses compares a stack with the specs that a submission gives it, and reports or refuses what it loses. before
+// is the cluster state without the submission, and d has all of it.
+func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.Snapshot, specs rollout.Specs) error {
+	if sub.followsTags || sub.isComparison { // the one changes only digests, and the other nothing
+		return nil
+	}
+
+	stack := loadStack(before, sub.stack)
+	deployed := rollout.Specs{}
+	for _, s := range before.StackServices(sub.stack) {
+		deployed[s.Spec.Name] = *cmp.Or(rollout.SpecInForce(s), &s.Spec)
+	}
+
+	had := control.DescribeStack(ctx, before, sub.stack, deployed)
+	has := control.DescribeStack(ctx, d.snapshot(), sub.stack, specs)
+	had.Inputs, has.Inputs, has.Leftovers = sub.withoutRemovedVariables(stack.InputsInForce()), sub.Inputs, sub.leftovers
+
+	// Scripts rely on a rollback to go through, so only protection refuses one.
+	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow, RefusesSevere: !sub.OnlyWarns && sub.isDeploy()}
+	rules.Asks = before.Preview(sub.stack) == nil && (deploysSafely(deployed) || deploysSafely(specs))
+
+	// Clients of 0.4.0 also plan with placeholders for mounts, but do not say so. They send no inputs.
+	isOlderClient := sub.isDeploy() && sub.Inputs == nil
+	mayLackMounts := d.m.IsFork() && (sub.IsUnfinished || isOlderClient)
+	for _, loss := range losses.Compare(losses.Derive(had), losses.Derive(has)) {
+		if !loss.IsUnmounted || !mayLackMounts {
+			sub.reportLoss(rules.Judge(loss))
+		}
+	}
+
+	switch {
+	case sub.ListsLosses && d.m.IsFork():
+		return nil
+	case sub.OnlyRepeats && len(sub.out.Losses) > 0: // the client has had no chance to ask
+		return refusal("that is not the live revision of stack %s", sub.stack)
+	}
+	return rules.Refusal(sub.stack, sub.out.Losses, "If you mean it, add")
+}
+
+// withoutRemovedVariables returns the inputs without the stored variables that the user removes on purpose.
+func (s *submission) withoutRemovedVariables(inputs *cluster.Inputs) *cluster.Inputs {
+	if inputs == nil || s.VariableChange == nil {
+		return inputs
+	}
+
+	isRemoved := func(name string) bool { return slices.Contains(s.VariableChange.Remove, name) }
+	kept := &cluster.Inputs{Origin: inputs.Origin}
+	for _, v := range inputs.Variables {
+		if !isRemoved(v.Name) {
+			kept.Variables = append(kept.Variables, v)
+		}
+	}
+	for _, f := range inputs.EnvFiles {
+		f.Names = slices.DeleteFunc(slices.Clone(f.Names), isRemoved)
+		kept.EnvFiles = append(kept.EnvFiles, f)
+	}
+	return kept
+}
+
+func deploysSafely(specs rollout.Specs) bool {
+	for _, spec := range specs {
+		if cluster.DeploysSafely(spec.Labels) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *submission) reportLoss(loss shoalapi.Loss) {
+	s.out.Losses = append(s.out.Losses, loss)
+	s.warn("%s", loss.Text)
+
+	// A client that has shown it with the plan sends it among its own warnings, and the revision would keep it twice.
+	s.Warnings = slices.DeleteFunc(slices.Clone(s.Warnings), func(warning string) bool { return warning == loss.Text })
+}
+
+// recordInputs gives the stack's latest outcome the inputs of its submission. If that has none, those in force stay.
+func (d draft) recordInputs(sub *submission, stack *cluster.Stack, inForce *cluster.Inputs) {
+	if !d.snapshot().ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	next := cmp.Or(sub.Inputs, inForce)
+	if inForce != nil && len(next.Origin.Remotes) == 0 { // an edit in the console does not make it another project
+		next = new(*next)
+		next.Origin = inForce.Origin
+	}
+	if encoded, _ := json.Marshal(next); len(encoded) > maxInputsSize { // it is plain data
+		sub.warn("the names of the stack's variables exceed %d KB, so the next deploy cannot notice a missing one",
+			maxInputsSize>>10)
+		next = &cluster.Inputs{}
+	}
+
+	// One earlier set stays, which applies again if this revision is rolled back automatically.
+	stack.Latest().Inputs = nil
+	earlier := stack.InputsInForce()
+	for i, o := range stack.Outcomes {
+		if o.Inputs != earlier {
+			stack.Outcomes[i].Inputs = nil
+		}
+	}
+	stack.Latest().Inputs = next
+}

@@ -1,0 +1,56 @@
+package stacks_test
+
+import (
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func TestInputsOutlastWritersThatHaveNone(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		deploy := func(version int, source cluster.InputSource, remotes ...string) shoalapi.Submission {
+			s := stackOf(part("web", version))
+			s.Inputs = &cluster.Inputs{Variables: []cluster.InputVariable{{Name: "PW", Source: source}}}
+			s.Inputs.Origin.Remotes = remotes
+			return s
+		}
+
+		r.submit(part("web", 1))
+		r.submitAll(deploy(1, cluster.InputFromShell, "h/blog")) // it makes no revision
+		r.submitAll(deploy(2, cluster.InputFromSwarm))
+		for version := range cluster.MaxRevisions {
+			r.submit(part("web", 3+version))
+		}
+		r.rollBackStack()
+
+		r.wantRefusal(r.Context(), deploy(1, cluster.InputUnset), "no value for PW")
+		got := r.submitAll(deploy(1, cluster.InputFromShell, "h/wiki")).Losses
+		if len(got) != 1 || got[0].Kind != shoalapi.AllowOrigin || got[0].Verdict != shoalapi.LossWarns {
+			r.Errorf("got the losses %+v, want a warning about the origin", got)
+		}
+	})
+}
+
+func TestAllowedLossPassesLaterStages(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.submit(part("web", 1), part("db", 1, mounting("data")))
+		if err := r.stacks.ProtectStack(r.Context(), "s", shoalapi.Protection{IsProtected: true}); err != nil {
+			r.Fatal(err)
+		}
+
+		pruning := stackOf(part("web", 2))
+		pruning.OnlyWarns, pruning.ListsLosses = true, true
+		r.wantRefusal(r.Context(), pruning, "stack s is protected")
+
+		pruning.Allow = []string{shoalapi.AllowData}
+		r.submitAll(pruning)
+		if got := r.wantHistory("1=superseded 2=live"); len(got.Services) != 1 || !got.IsProtected {
+			r.Errorf("got %+v, want a protected stack with one service", got)
+		}
+		if err := r.control.RemoveService(r.Context(), "s_web"); err == nil || !strings.Contains(err.Error(), "protected") {
+			r.Errorf("removing a service: got %v, want a refusal", err)
+		}
+	})
+}
