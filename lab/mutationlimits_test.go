@@ -16,7 +16,6 @@ const deployLimitsPage = "docs/reference/deploy-limits.md"
 type deployLimit struct {
 	text      string // * stands for anything
 	pattern   *regexp.Regexp
-	verdict   mutantVerdict
 	wasNeeded atomic.Bool
 }
 
@@ -27,36 +26,29 @@ func readDeployLimits(t *testing.T) (limits []*deployLimit) {
 	}
 
 	code := regexp.MustCompile("`([^`]+)`")
-	for section := range strings.SplitSeq(string(page), "\n## ") {
-		verdict := verdictSurvivor
-		if heading, _, _ := strings.Cut(section, "\n"); strings.Contains(heading, string(verdictLoss)) {
-			verdict = verdictLoss
+	for line := range strings.Lines(string(page)) {
+		if !strings.HasPrefix(line, "| ") {
+			continue
 		}
 
-		for line := range strings.Lines(section) {
-			if !strings.HasPrefix(line, "| ") {
-				continue
-			}
-
-			for _, match := range code.FindAllStringSubmatch(line[strings.LastIndex(line, "| "):], -1) {
-				pattern := regexp.MustCompile(`^(\S+ )?` + strings.ReplaceAll(regexp.QuoteMeta(match[1]), `\*`, ".*"))
-				limits = append(limits, &deployLimit{text: match[1], pattern: pattern, verdict: verdict})
-			}
+		for _, match := range code.FindAllStringSubmatch(line[strings.LastIndex(line, "| "):], -1) {
+			pattern := regexp.MustCompile(`^(\S+ )?` + strings.ReplaceAll(regexp.QuoteMeta(match[1]), `\*`, ".*"))
+			limits = append(limits, &deployLimit{text: match[1], pattern: pattern})
 		}
 	}
 
 	return limits
 }
 
-// findDeployLimit returns the verdict of the first limit that matches a mutant, and marks that limit as needed.
-func findDeployLimit(limits []*deployLimit, mutant string) (mutantVerdict, bool) {
+// useDeployLimit reports whether a limit matches a mutant, and marks the first such limit as needed.
+func useDeployLimit(limits []*deployLimit, mutant string) bool {
 	for _, limit := range limits {
 		if limit.pattern.MatchString(mutant) {
 			limit.wasNeeded.Store(true)
-			return limit.verdict, true
+			return true
 		}
 	}
-	return "", false
+	return false
 }
 
 func TestDeployLimitsNameMutants(t *testing.T) {

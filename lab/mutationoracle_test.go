@@ -30,7 +30,6 @@ const (
 	verdictCaught   mutantVerdict = "caught"   // its revision failed, and the old one serves
 	verdictHarmless mutantVerdict = "harmless" // it is live, and serves the old rows
 	verdictSurvivor mutantVerdict = "survivor" // it did harm, as the manual says
-	verdictLoss     mutantVerdict = "needs the check for losses"
 	verdictBug      mutantVerdict = "BUG"
 )
 
@@ -44,6 +43,7 @@ type serviceState struct {
 	spec    string   // of its containers
 	running []string // the same, of each running task
 	taskIDs []string
+	ports   []swarm.PortConfig
 }
 
 func (s *mutatedSite) readState() (stackState, error) {
@@ -92,7 +92,7 @@ func newServiceState(service swarm.Service, tasks []swarm.Task) serviceState {
 		return string(text)
 	}
 
-	state := serviceState{spec: describe(service.Spec.TaskTemplate)}
+	state := serviceState{spec: describe(service.Spec.TaskTemplate), ports: service.Endpoint.Ports}
 	for _, t := range tasks {
 		serves := t.Status.State == swarm.TaskStateRunning && t.DesiredState == swarm.TaskStateRunning
 		if t.ServiceID == service.ID && serves {
@@ -113,7 +113,8 @@ type deployment struct {
 	stdout, message string   // the latter is the standard error of a failure
 	before, after   stackState
 	visits          siteVisits
-	outage          error // why the site does not serve its old rows afterwards
+	outage          error    // why the site does not serve its old rows afterwards
+	openPorts       []string // of the database, which an outside client reaches afterwards
 
 	// These count the requests to the registry: all, and those before the site's first failed request.
 	pulls, pullsBeforeOutage int
@@ -157,8 +158,29 @@ func (s *mutatedSite) deployMutation(m mutation) (d deployment, err error) {
 	}
 
 	d.outage = s.checkRows()
+	d.openPorts = s.findOpenPrivatePorts(d.after)
 	d.pulls = s.countRegistryRequests()
 	return d, s.setRegistryFault(lab.RegistryFault{})
+}
+
+// findOpenPrivatePorts returns the addresses at which an outside client reaches the database, under any service name.
+func (s *mutatedSite) findOpenPrivatePorts(state stackState) (open []string) {
+	for name, service := range state.services {
+		if !strings.HasPrefix(name, "db") {
+			continue
+		}
+
+		for _, port := range service.ports {
+			address := fmt.Sprintf("%s:%d", s.lab.Host(s.node()).Addr, port.PublishedPort)
+			ctx, cancel := context.WithTimeout(s.lab.t.Context(), 5*time.Second)
+			if conn, err := lab.Dial(ctx, lab.ClientNamespace, "tcp", address); err == nil {
+				_ = conn.Close()
+				open = append(open, address)
+			}
+			cancel()
+		}
+	}
+	return open
 }
 
 // judge returns the verdict on a deploy, and for a bug its reasons. A limit excuses only the harm of a revision that
@@ -171,10 +193,8 @@ func (d deployment) judge(limits []*deployLimit) (mutantVerdict, []string) {
 		isExcusable = true
 	}
 
-	if isExcusable && len(problems) == 0 {
-		if verdict, isListed := findDeployLimit(limits, d.Name); isListed {
-			return verdict, nil
-		}
+	if isExcusable && len(problems) == 0 && useDeployLimit(limits, d.Name) {
+		return verdictSurvivor, nil
 	}
 
 	switch {
@@ -213,8 +233,13 @@ func (d deployment) findHarm() []string {
 	return nil
 }
 
-// findProblems checks that the exit code says which revision serves, and that a failure is explained.
+// findProblems checks that the exit code says which revision serves, that a failure is explained, and that no private
+// port has opened. No limit excuses these.
 func (d deployment) findProblems() (problems []string) {
+	for _, address := range d.openPorts {
+		problems = append(problems, "an outside client reaches the database at "+address)
+	}
+
 	latest := d.after.latest
 	wantState := cluster.RevisionLive
 	if d.hasFailed && latest.ID != d.before.latest.ID {
@@ -269,6 +294,8 @@ var (
 	// A mistake that shows only at run time is explained by the last words of a program that has exited, by its
 	// sockets, or by its health check.
 	symptomInMessage = regexp.MustCompile(`exit[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d`)
+	// A refused loss is explained by what the stack would lose.
+	lossInMessage = regexp.MustCompile(`would no longer serve \S|stays in volume \S|could reach \S+ on port|loses the value`)
 )
 
 // checkMessage checks that a failure names the service, or the line of a refused file, and the cause.
@@ -284,7 +311,7 @@ func (d deployment) checkMessage() (problems []string) {
 	hasClue := slices.ContainsFunc(d.Clues, func(clue string) bool {
 		return regexp.MustCompile(`(?i)(^|\W|_)` + regexp.QuoteMeta(clue) + `(\W|$)`).MatchString(unwrapped)
 	})
-	if !hasClue && !symptomInMessage.MatchString(unwrapped) {
+	if !hasClue && !symptomInMessage.MatchString(unwrapped) && !lossInMessage.MatchString(unwrapped) {
 		problems = append(problems, fmt.Sprintf("the message has neither a symptom nor one of %q", d.Clues))
 	}
 

@@ -57,6 +57,10 @@ func listMutatedProjects() []mutatedProject {
 	one.faultStride = 1
 	one.edits = []string{"      replicas: 2\n", "", "      update_config:\n        order: start-first\n", ""}
 
+	// No example has a private port that a mistake could open.
+	const image = "    image: postgres:15\n"
+	two.edits = []string{image, image + `    ports: [{host_ip: 127.0.0.1, published: "8085", target: 5432}]` + "\n"}
+
 	return []mutatedProject{one, two, {
 		name:        "wordpress",
 		example:     "wordpress",
@@ -223,6 +227,7 @@ func (r *mutationRun) tryAll(p mutatedProject, files map[string]string, queue <-
 
 		if err := r.try(site, m); err != nil {
 			r.t.Errorf("after %s: %v", m.Name, err)
+			_, _ = r.tryShoal(1, "stack", "unprotect", site.stack)
 			_, _ = r.tryShoal(1, "stack", "rm", site.stack) // only to save CPU time
 			site = nil
 		}

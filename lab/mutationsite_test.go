@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/mutants"
 )
@@ -68,6 +69,10 @@ func (r *mutationRun) startSite(p mutatedProject, files map[string]string) (*mut
 		return nil, err
 	}
 
+	if _, err := s.shoal("stack", "protect", s.stack); err != nil {
+		return nil, err
+	}
+
 	s.readyTimeout = "25s"
 	return s, s.restore()
 }
@@ -79,7 +84,7 @@ func (s *mutatedSite) url(path string) string {
 	return "https://site." + s.stack + ".example.test" + path
 }
 
-// portPrefix replaces the 808 of port 8080 and of its mutants.
+// portPrefix replaces the 808 of the ports 8080 and 8085, and of their mutants.
 func (s *mutatedSite) portPrefix() string { return fmt.Sprint(1000 + s.number) }
 
 func (s *mutatedSite) seedGuestbook() error {
@@ -129,7 +134,8 @@ func (s *mutatedSite) resolve(m mutants.Mutant) (string, error) {
 
 // restore deploys the original files, which must repair whatever a mutant has done.
 func (s *mutatedSite) restore() error {
-	if out, err := s.deploy(mutants.Mutant{}, "--prune"); err != nil {
+	// They take away whatever the mutant has added.
+	if out, err := s.deploy(mutants.Mutant{}, "--prune", "--allow", strings.Join(shoalapi.LossKinds, ",")); err != nil {
 		return fmt.Errorf("the original files do not deploy: %w\n%s", err, out)
 	}
 	return s.wait("the original files serve the old rows", s.checkRows)

@@ -1,0 +1,71 @@
+package lab_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+// TestProductionBesideStaging runs two stacks of one file on a shared network, and protects one of them.
+func TestProductionBesideStaging(t *testing.T) {
+	const compose = `version: "3.8"
+services:
+  api:
+    image: busybox
+    command: sh -c 'echo %s >/data/index.html; exec httpd -f -h /data'
+    networks: [default, backend]
+    volumes: [%s:/data, uploads:/uploads]
+    secrets: [key]
+    stop_grace_period: 0s
+    deploy: {update_config: {monitor: 1s}}
+networks: {backend: {external: true}}
+volumes: {data: {}, other: {}, uploads: {}}
+secrets: {key: {file: %s}}
+`
+	tl := newTestLab(t, 1)
+	tl.createSwarm(1, 1)
+	tl.shoal(1, "network", "create", "-d", "overlay", "backend")
+	key := tl.writeTempFile("one")
+	file := func(stack, volume, key string) string {
+		return tl.writeTempFile(fmt.Sprintf(compose, stack, volume, key))
+	}
+
+	stacks := []string{"shop", "staging"}
+	for _, stack := range stacks {
+		tl.shoal(1, "deploy", "-p", stack, "-f", file(stack, "data", key))
+	}
+	for _, stack := range stacks {
+		got := tl.shoal(1, "exec", stack+"_api.1", "sh", "-c", "for i in $(seq 20); do wget -qO- api; done")
+		if strings.Count(got, stack) != 20 {
+			t.Errorf("%s got the answers %q, want 20 of its own", stack, got)
+		}
+	}
+
+	scrub := "api=" + tl.writeTempFile("true")
+	tl.shoal(1, "stack", "previews", "shop", "--scrub", scrub)
+	rehearse := []string{"deploy", "--rehearse", "-p", "shop", "-f", file("shop", "other", key)}
+	tl.wantRefusal(1, []string{"in a real deploy", "no service mounts the copy"}, rehearse...)
+
+	tl.shoal(1, "stack", "protect", "shop")
+	tl.wantRefusal(1, []string{"stack shop is protected", "--allow data"}, rehearse...)
+
+	docker, err := exec.LookPath("docker")
+	if err != nil {
+		t.Log("Docker's client is not installed")
+		return
+	}
+	for _, args := range [][]string{
+		{"stack", "rm", "shop"},
+		{"stack", "deploy", "-c", file("shop", "other", key), "shop"},
+		{"stack", "deploy", "-c", file("shop", "data", tl.writeTempFile("two")), "shop"},
+	} {
+		cmd := exec.CommandContext(t.Context(), docker, args...)
+		cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tl.Host(1).Socket, "DOCKER_CONFIG="+t.TempDir())
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "protected") {
+			t.Errorf("docker %s: got %v, want a refusal:\n%s", args, err, out)
+		}
+	}
+	tl.shoal(1, "stack", "diff", "shop")
+}
