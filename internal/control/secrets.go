@@ -308,11 +308,31 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		tx.Write(store.Delete(s))
 		if data, ok := store.Get[*cluster.SecretData](tx.Snapshot, s.ID); ok {
 			tx.Write(store.Delete(data))
+			keepGeneratedValue(tx, s, data.Data)
 		}
 
 		releaseClaim(tx, cluster.ClaimName(cluster.KindSecret, s.Spec.Name), s.ID)
 		return nil
 	})
+}
+
+// maxKeptSecret is the size limit of a value in [cluster.Variables.Secrets], in bytes.
+const maxKeptSecret = 4 << 10
+
+// keepGeneratedValue saves the last value of a generated secret that is being removed, since it may have been rotated.
+func keepGeneratedValue(tx *store.Tx, s *cluster.Secret, value []byte) {
+	old := tx.Variables(s.Spec.Labels[cluster.LabelStack], false)
+	kept, isGenerated := old.Secrets[s.Spec.Name]
+	if !isGenerated || bytes.Equal(kept, value) {
+		return
+	}
+
+	record := old.Clone().(*cluster.Variables)
+	record.Secrets[s.Spec.Name] = value
+	if len(value) > maxKeptSecret { // it has come from a file, and the retired value must not return
+		delete(record.Secrets, s.Spec.Name)
+	}
+	tx.Write(store.PutSpec(record))
 }
 
 // RemoveConfig removes a config that no service uses.

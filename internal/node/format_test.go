@@ -129,6 +129,13 @@ func sampleRecords() []cluster.Object {
 			Egress:      "public",
 		}},
 		&cluster.PreviewRules{ID: "shop", Spec: cluster.PreviewSpec{Domain: "preview.test", Max: 1, TTL: time.Hour}},
+		&cluster.Variables{
+			Stack:   "shop",
+			Secrets: map[string][]byte{"shop_key": {0xff}},
+			VariableSet: cluster.VariableSet{Number: 2, Files: []string{".env"}, Variables: []cluster.Variable{
+				{VariableID: cluster.VariableID{File: ".env", Name: "A"}, Value: "b\n", ChangedIn: 2, ChangedAt: at},
+			}},
+		},
 		&cluster.Preview{ID: "shop--a", Parent: "shop", Left: time.Hour},
 		sampleStack(at), sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
 }
@@ -351,6 +358,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.PreviewRules](snap, add)
 	addAll[*cluster.Preview](snap, add)
 	addAll[*cluster.OwnCertificate](snap, add)
+	addAll[*cluster.Variables](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {

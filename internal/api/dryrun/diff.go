@@ -57,6 +57,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 	}
 
 	err := cmp.Or(
+		add(c.diffVariables(), nil),
 		add(diffRecords(c, "network", func(n *cluster.Network) (string, any) { return n.Spec.Name, n.Spec })),
 		add(diffRecords(c, "secret", summarizeSecret)),
 		add(diffRecords(c, "config", summarizeConfig)),

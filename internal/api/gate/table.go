@@ -47,6 +47,9 @@ func openRoutes() []route {
 		viewer("GET", shoalapi.PathPreview),
 		operator("POST", shoalapi.PathPreviews),
 		operator("DELETE", shoalapi.PathPreview),
+		viewer("GET", shoalapi.PathStackVariables),
+		operator("POST", shoalapi.PathStackVariables),
+		operator("DELETE", shoalapi.PathStackVariables),
 
 		viewer("GET", "/services"),
 		viewer("GET", "/services/{id}"),

@@ -125,6 +125,7 @@ func (a *api) routes() []route {
 	all = append(all, a.policyRoutes()...)
 	all = append(all, a.previewRoutes()...)
 	all = append(all, a.stackRoutes()...)
+	all = append(all, a.variableRoutes()...)
 	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)
 	all = append(all, a.maintenanceRoutes()...)

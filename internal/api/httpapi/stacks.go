@@ -10,6 +10,7 @@ import (
 // Stacks takes stacks as a whole. Errors are as for [Control].
 type Stacks interface {
 	Previews
+	Variables
 
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)

@@ -37,6 +37,8 @@ func describe(e store.Event) (a cluster.Audit) {
 	}
 
 	switch {
+	case e.Kind == cluster.KindVariables:
+		a.Action, a.Detail = describeVariables(e)
 	case e.New == nil:
 		a.Action = "remove"
 	case e.Old == nil:

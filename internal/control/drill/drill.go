@@ -20,7 +20,7 @@ var (
 	keptKinds = []cluster.Kind{
 		cluster.KindSwarm, cluster.KindAuthority, cluster.KindUnlockKey, cluster.KindClaim, cluster.KindNetwork,
 		cluster.KindService, cluster.KindTask, cluster.KindStack, cluster.KindPolicy, cluster.KindAudit,
-		cluster.KindSecret, cluster.KindSecretData, cluster.KindConfig,
+		cluster.KindSecret, cluster.KindSecretData, cluster.KindConfig, cluster.KindVariables,
 		cluster.KindImage, cluster.KindCredentials, cluster.KindRegistryLogin,
 		cluster.KindVolume, cluster.KindBackupPlace,
 		cluster.KindEdge, cluster.KindCertificate, cluster.KindOwnCertificate, cluster.KindPreview,

@@ -57,6 +57,8 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		return p.CheckPreviewer(cmp.Or(e.New, e.Old).(*cluster.Preview).Parent)
 	case cluster.KindFollow:
 		return p.checkFollow(e)
+	case cluster.KindVariables:
+		return p.Check(Deploy, cmp.Or(e.New, e.Old).(*cluster.Variables).Stack)
 	case cluster.KindSilence:
 		_, stack := cluster.SubjectOf(cmp.Or(e.Old, e.New))
 		if own := p.onlyStack(); stack == "" && own != "" {

@@ -36,6 +36,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 	outcomes := markReplaced(listOutcomes(snap, stack))
 	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
 
+	out.HasVariables = hasVariables(snap, name)
 	revisions := make([]cluster.Revision, len(outcomes))
 	for i, config := range snap.Revisions(name) {
 		if !isBrief {

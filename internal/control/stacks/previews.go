@@ -3,8 +3,6 @@ package stacks
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -320,7 +318,7 @@ func checkPreviewAllowed(snap *store.Snapshot, r shoalapi.PreviewRequest) error 
 func checkNameUnused(snap *store.Snapshot, stack string) error {
 	for _, kind := range []cluster.Kind{
 		cluster.KindService, cluster.KindNetwork, cluster.KindSecret, cluster.KindConfig, cluster.KindVolume,
-		cluster.KindFollow,
+		cluster.KindFollow, cluster.KindVariables,
 	} {
 		for o := range snap.OfKind(kind) {
 			if f, ok := o.(*cluster.Follow); ok && f.PreviewOf != "" {
@@ -378,8 +376,7 @@ func (d draft) storePreviewSecrets(ctx context.Context, p *cluster.Preview, spec
 			continue
 		}
 
-		// Some programs want a key of 64 hexadecimal digits, and few refuse one.
-		secret := swarm.SecretSpec{Data: fmt.Appendf(nil, "%x", sha256.Sum256([]byte(rand.Text())))}
+		secret := swarm.SecretSpec{Data: []byte(cluster.GenerateValue())}
 		secret.Name, secret.Labels = r.name, map[string]string{cluster.LabelStack: p.ID}
 
 		var err error

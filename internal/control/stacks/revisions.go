@@ -178,7 +178,7 @@ func findRollbackTarget(outcomes []cluster.Outcome) int {
 // newRevision returns the revision with the services that the stack has in snap.
 func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) cluster.Revision {
 	r := cluster.Revision{Files: s.Files, Attachments: s.Attachments, Commit: s.Commit}
-	r.Services, r.Corrected = s.specs(), s.corrected
+	r.Services, r.Corrected, r.Variables = s.specs(), s.corrected, s.Variables
 	for _, service := range snap.StackServices(s.stack) {
 		spec := &service.Spec
 		if _, isSubmitted := r.Services[spec.Name]; !isSubmitted {
@@ -212,6 +212,9 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	if config, ok := store.Get[*cluster.Config](snap, stack.Latest().ID); ok {
 		latest := readRevision(config)
 		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) {
+			if sub.isDeploy() {
+				d.refreshSources(config, r)
+			}
 			return false, nil
 		}
 
@@ -222,6 +225,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 		}
 		if sub.followsTags {
 			r.Files, r.Attachments, r.Commit = latest.Files, latest.Attachments, latest.Commit
+			r.Variables = latest.Variables
 		}
 	}
 

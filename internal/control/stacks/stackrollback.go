@@ -69,6 +69,7 @@ func (c *Controller) RollBackStack(
 		sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: spec})
 	}
 
+	sub.keepCurrentVariables(snap, revision, r)
 	return c.submit(ctx, sub)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -34,6 +35,9 @@ type submission struct {
 	leftovers []string
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
+
+	// undo is set if the submission has changed stored variables.
+	undo *cluster.VariablesUndo
 
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
@@ -71,6 +75,9 @@ func (c *Controller) SubmitStack(
 	sub := &submission{Submission: r, stack: stack, origin: who.Name}
 	if r.Commit != nil {
 		sub.origin = "commit " + r.Commit.ShortID()
+	}
+	if r.VariableChange != nil {
+		sub.origin = strings.TrimSpace(who.Name + " (variables)")
 	}
 
 	for _, s := range r.Services {
@@ -296,6 +303,7 @@ func (d draft) begin(
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
 	sub.out.Number, sub.out.ID = o.Number, o.ID
+	d.keepVariablesUndo(sub)
 	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0
 
 	_, err = d.advance(ctx, stack)

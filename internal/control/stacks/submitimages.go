@@ -51,7 +51,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 	}
 
 	var unpinned map[string]error
-	if sub.isDeploy() {
+	if sub.isFromFiles() {
 		unpinned = c.pinImages(ctx, sub)
 	}
 
@@ -66,7 +66,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 			query := control.ImageQuery{Err: unpinned[s.Spec.Name]}
 			found[i], errs[i] = c.control.LookUp(ctx, m, old, &s.Spec, s.Login, query)
 			switch {
-			case errs[i] != nil, !sub.isDeploy():
+			case errs[i] != nil, !sub.isFromFiles():
 			case cluster.WantsSlotVolumes(&s.Spec):
 				declared[i] = c.control.FindImageVolumes(ctx, m, s, old, found[i])
 			default:
@@ -84,7 +84,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 		}
 
 		sub.lookups[sub.Services[i].Spec.Name] = found[i]
-		if old != nil && sub.isDeploy() && !sub.TakesRejected {
+		if old != nil && sub.isFromFiles() && !sub.TakesRejected {
 			sub.skipRejectedImage(&sub.Services[i].Spec, old)
 		}
 		if err := sub.checkPlatform(snap, &sub.Services[i].Spec, old); err != nil {
@@ -92,7 +92,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 		}
 	}
 
-	if sub.isDeploy() {
+	if sub.isFromFiles() {
 		sub.joinFollowers(olds)
 		sub.addSlotVolumes(declared)
 		sub.warnOfTransientVolumes(declared)

@@ -3,6 +3,7 @@ package stacks
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -16,8 +17,11 @@ import (
 // storeObjects writes the networks, secrets and configs of a deploy, and gives its services their IDs. No task gets a
 // new version before the rollout has come to its service.
 func (d draft) storeObjects(ctx context.Context, sub *submission) error {
-	if !sub.isDeploy() {
+	if !sub.isFromFiles() {
 		return nil
+	}
+	if err := d.storeVariables(ctx, sub); err != nil {
+		return err
 	}
 
 	if p := d.snapshot().Preview(sub.stack); p != nil {
@@ -34,7 +38,16 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 			return err
 		}
 	}
-	for _, spec := range sub.Secrets {
+
+	secrets := slices.Clone(sub.Secrets)
+	for _, spec := range sub.GeneratedSecrets {
+		if err := d.generateSecret(ctx, sub.stack, &spec); err != nil {
+			return failedTo("generate secret", spec.Name, err)
+		}
+		secrets = append(secrets, spec)
+	}
+
+	for _, spec := range secrets {
 		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).SecretByName, d.CreateSecret, d.UpdateSecret)
 		if err != nil {
 			return err
@@ -48,10 +61,16 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 	}
 
 	snap := d.snapshot()
+	base, err := sub.findBaseVersions(snap)
+	if err != nil {
+		return err
+	}
+
 	for i, s := range sub.Services {
 		sub.Services[i].Spec = *cluster.CloneSpec(&s.Spec)
 		for _, r := range fileReferences(&sub.Services[i].Spec) {
-			*r.id = cmp.Or(r.latest(snap).ID, r.name) // the service's write refuses one that is missing or hidden
+			// The service's write refuses one that is missing or hidden.
+			*r.id = cmp.Or(base[fileName{r.kind, r.name}], r.latest(snap).ID, r.name)
 		}
 	}
 	return nil

@@ -1,0 +1,224 @@
+package stacks
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// maxGeneratedSecrets limits the values that one stack's [cluster.Variables.Secrets] keeps.
+const maxGeneratedSecrets = 50
+
+// isFromFiles reports whether a client has made the specs from Compose files, so that the swarm must complete them.
+func (s *submission) isFromFiles() bool { return s.isDeploy() || s.BasedOn != 0 }
+
+// storeVariables checks that the client has read the current variables, and writes the submission's change of them.
+func (d draft) storeVariables(ctx context.Context, sub *submission) error {
+	old := d.snapshot().VariablesForDeploy(sub.stack)
+	switch {
+	case sub.Variables == nil && sub.VariableChange != nil:
+		return invalidArgument("a submission with a VariableChange also needs Variables")
+	case sub.Variables == nil:
+		if len(old.Variables) > 0 {
+			sub.warn("this client has not read the variables that the swarm stores for %s: upgrade it", sub.stack)
+		}
+		return nil
+	case sub.Variables.Number != old.Number:
+		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+			"the variables of stack %s were changed meanwhile, so nothing was deployed: repeat the command", sub.stack))
+	case sub.VariableChange == nil:
+		return nil
+	}
+
+	if err := d.changeVariables(ctx, d.snapshot().Variables(sub.stack, false), *sub.VariableChange); err != nil {
+		return err
+	}
+
+	changed := d.snapshot().VariablesForDeploy(sub.stack)
+	if changed.Number == old.Number {
+		return nil
+	}
+
+	sub.Variables = new(*sub.Variables) // another attempt needs the client's number
+	sub.Variables.Number = changed.Number
+	sub.undo = &cluster.VariablesUndo{Number: changed.Number}
+	for _, v := range old.Variables {
+		if now, _ := changed.Find(v.VariableID); now.ChangedIn != v.ChangedIn {
+			sub.undo.Before = append(sub.undo.Before, v)
+		}
+	}
+	return nil
+}
+
+// keepVariablesUndo stores what [draft.settleVariables] needs, once the submission has its revision.
+func (d draft) keepVariablesUndo(sub *submission) {
+	if sub.undo == nil {
+		return
+	}
+
+	record := cluster.ShallowCopy(d.snapshot().Variables(sub.stack, false))
+	record.Undo = sub.undo
+	record.Undo.Revision = sub.out.ID
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
+}
+
+// settleVariables takes back the variables of a revision that is rolled back automatically. If the revision ends in any
+// other way, it forgets the earlier values.
+func (d draft) settleVariables(stack *cluster.Stack) {
+	record := cluster.ShallowCopy(d.snapshot().Variables(stack.ID, false))
+	if record.Undo == nil {
+		return
+	}
+
+	switch latest := stack.Latest(); {
+	case latest.ID != record.Undo.Revision: // a later revision has been made with the new values
+	case latest.WentBack:
+		record.VariableSet = record.Revert(*record.Undo)
+	case stack.IsRollingOut():
+		return
+	}
+
+	record.Undo = nil
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
+}
+
+// generateSecret gives the spec of a missing secret the value that it had before `stack rm`, or else a new value.
+func (d draft) generateSecret(ctx context.Context, stack string, spec *swarm.SecretSpec) error {
+	spec.Data = nil
+	if _, exists := d.snapshot().SecretByName(spec.Name); exists {
+		return nil
+	}
+
+	record := d.snapshot().Variables(stack, false).Clone().(*cluster.Variables)
+	spec.Data = record.Secrets[spec.Name]
+	switch {
+	case spec.Data != nil:
+		return nil
+	case len(record.Secrets) >= maxGeneratedSecrets:
+		return invalidArgument("a stack can have %d generated secrets: give this secret a file", maxGeneratedSecrets)
+	case record.Secrets == nil:
+		record.Secrets = map[string][]byte{}
+	}
+
+	spec.Data = []byte(cluster.GenerateValue())
+	record.Secrets[spec.Name] = spec.Data
+	return d.writeVariables(ctx, record)
+}
+
+// fileName identifies a secret or config, whatever its version.
+type fileName struct{ kind, name string }
+
+// findBaseVersions returns the IDs for the secrets and configs that a submission takes from the revision that it is
+// based on. Their newest versions may belong to a later revision.
+func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string, error) {
+	ids := map[fileName]string{}
+	if s.BasedOn == 0 {
+		return ids, nil
+	}
+
+	config, err := findRollback(snap, s.stack, s.BasedOn)
+	if err != nil {
+		return nil, err
+	}
+
+	isSubmitted := map[fileName]bool{}
+	for _, spec := range s.Secrets {
+		isSubmitted[fileName{"secret", spec.Name}] = true
+	}
+	for _, spec := range s.Configs {
+		isSubmitted[fileName{"config", spec.Name}] = true
+	}
+
+	for _, spec := range readRevision(config).Services {
+		for _, ref := range fileReferences(&spec) {
+			if name := (fileName{ref.kind, ref.name}); !isSubmitted[name] && ids[name] == "" {
+				ids[name] = s.chooseVersion(snap, ref, false)
+			}
+		}
+	}
+	return ids, nil
+}
+
+// keepCurrentVariables gives a rollback the specs that the client has made with today's variables, if there are any,
+// and names the variables that have changed since the revision. One of them may be a password that was rotated.
+func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster.Revision, r shoalapi.Rollback) {
+	s.Variables = revision.Variables
+	if revision.Variables == nil || r.IsExact {
+		return
+	}
+
+	var names []string
+	for _, id := range snap.VariablesForDeploy(s.stack).ChangedSince(*revision.Variables) {
+		names = append(names, id.String())
+	}
+	if len(names) == 0 {
+		return
+	}
+
+	current, number := r.WithVariables, s.out.RolledBackTo
+	if current == nil {
+		s.warn("the services get the values that revision %d had for %s; the next deploy uses the stored values again",
+			number, text.ListSome(names, 10))
+		return
+	}
+
+	s.out.Actions = nil // findBaseVersions says which versions are restored
+	s.BasedOn, s.Variables, s.Secrets, s.Configs = number, current.Variables, current.Secrets, current.Configs
+	s.warn("the rollback does not undo what was stored for %s after revision %d: to go back, use 'shoal env set'",
+		text.ListSome(names, 10), number)
+
+	awaited := rollout.Specs(revision.Services).Awaited()
+	for _, service := range current.Services {
+		name := service.Spec.Name
+		i := slices.IndexFunc(s.Services, func(old shoalapi.SubmittedService) bool { return old.Spec.Name == name })
+		if i < 0 {
+			continue
+		}
+
+		if awaited[name] {
+			s.keepFromRunning(snap, &service.Spec)
+		}
+		s.Services[i] = service
+	}
+}
+
+// refreshSources gives the latest revision the files of a deploy that has changed no service. If a value was replaced by
+// a placeholder, a later change of that variable must find the placeholder.
+func (d draft) refreshSources(config *cluster.Config, next cluster.Revision) {
+	use := next.Variables
+	if use == nil || use.IsPartial || len(next.Files) == 0 {
+		return
+	}
+
+	kept := readRevision(config)
+	if kept.Variables != nil && !usesVariables(kept.Variables) && !usesVariables(use) {
+		return
+	}
+
+	kept.Files, kept.Attachments, kept.Variables = next.Files, next.Attachments, use
+	spec, warnings, err := kept.Config(config.Spec.Labels[cluster.LabelStack], cluster.RevisionNumber(&config.Spec))
+	isTooLarge := err != nil || len(warnings) > 0
+	if isTooLarge || bytes.Equal(spec.Data, config.Spec.Data) {
+		return
+	}
+
+	refreshed := cluster.ShallowCopy(config)
+	refreshed.Spec.Data = spec.Data
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(refreshed)) })
+}
+
+// usesVariables reports whether a change of variables could affect a revision, or would be refused for it.
+func usesVariables(use *cluster.VariableUse) bool {
+	count := len(use.Stored) + len(use.Local) + len(use.Unset) + len(use.EnvFiles) + len(use.Committed)
+	return count > 0 || use.IsPartial
+}

@@ -1,0 +1,171 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"regexp"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// maxVariableRecords limits the sets of variables in a swarm, since a set outlives its stack.
+const maxVariableRecords = 2000
+
+var validStackName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]{0,60}$`)
+
+// Variables returns what is stored for a stack or for its previews; see [shoalapi.PathStackVariables].
+func (c *Controller) Variables(
+	ctx context.Context,
+	stack string,
+	forPreviews, withValues bool,
+) (*shoalapi.Variables, error) {
+	snap, err := c.control.Snapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if withValues {
+		if err := roles.Require(ctx, roles.SeeValues, stack); err != nil {
+			return nil, err
+		}
+	}
+	if !visible.To(ctx).SeesStack(stack) {
+		return &shoalapi.Variables{}, nil
+	}
+
+	record := snap.VariablesForDeploy(stack)
+	if forPreviews {
+		record = snap.Variables(stack, true)
+	}
+
+	out := &shoalapi.Variables{
+		VariableSet:      record.Clone().(*cluster.Variables).VariableSet,
+		GeneratedSecrets: slices.Sorted(maps.Keys(record.Secrets)),
+	}
+	if !withValues {
+		for i := range out.Variables {
+			out.Variables[i].Value = ""
+		}
+	}
+	return out, nil
+}
+
+// ChangeVariables stores a change, which the next deploy uses. It returns the variables without their values.
+func (c *Controller) ChangeVariables(
+	ctx context.Context,
+	stack string,
+	forPreviews bool,
+	change cluster.VariableChange,
+) (*shoalapi.Variables, error) {
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
+		return nil, err
+	}
+
+	err := c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
+		return d.changeVariables(ctx, d.snapshot().Variables(stack, forPreviews), change)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c.Variables(ctx, stack, forPreviews, false)
+}
+
+// RemoveVariables deletes all variables and generated secrets of a stack that has been removed, or of its previews.
+func (c *Controller) RemoveVariables(ctx context.Context, stack string, forPreviews bool) error {
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
+		return err
+	}
+
+	return c.control.Write(ctx, func(tx *store.Tx) error {
+		record, exists := store.Get[*cluster.Variables](tx.Snapshot, cluster.VariablesKey(stack, forPreviews))
+		switch {
+		case !exists:
+			return notFound("variables of stack", stack)
+		case !forPreviews && control.IsProtected(tx.Snapshot, stack):
+			return refusal("stack %s is protected: run 'shoal stack unprotect %[1]s' first\nGuide: shoal docs protect", stack)
+		case !forPreviews && len(tx.StackServices(stack)) > 0:
+			return refusal("stack %s is deployed: name the variables to remove, or remove the stack first", stack)
+		}
+
+		tx.Write(store.Delete(record))
+		return nil
+	})
+}
+
+// changeVariables writes the record old with a change, in the name of the person in ctx.
+func (d draft) changeVariables(ctx context.Context, old *cluster.Variables, change cluster.VariableChange) error {
+	snap := d.snapshot()
+	if err := checkNoLocalValue(snap, old, change); err != nil {
+		return err
+	}
+
+	// Revisions may remember the numbers of a set that was deleted, so a new set starts above them.
+	set := old.VariableSet
+	set.Number = cmp.Or(set.Number, snap.Index())
+
+	who, _ := roles.PersonFrom(ctx)
+	changed, err := set.Apply(change, who.Name, d.m.Store.Now())
+	if err != nil || changed.Number == set.Number {
+		return err
+	}
+
+	record := cluster.ShallowCopy(old)
+	record.VariableSet = changed
+	return d.writeVariables(ctx, record)
+}
+
+// checkNoLocalValue refuses to generate a variable that the stack has from somebody's env file or shell. The new value
+// would take precedence, and lock the stack out of its database.
+func checkNoLocalValue(snap *store.Snapshot, record *cluster.Variables, change cluster.VariableChange) error {
+	revisions := snap.Revisions(record.Stack)
+	if len(change.Generate) == 0 || len(revisions) == 0 || record.ForPreviews {
+		return nil
+	}
+
+	use := cmp.Or(readRevision(revisions[len(revisions)-1]).Variables, &cluster.VariableUse{})
+	for _, id := range use.Local {
+		if _, isStored := record.Find(id); !isStored && slices.Contains(change.Generate, id.Name) {
+			return refusal("stack %s already has a value for %s, and --generate never overwrites:\n"+
+				"store that value with 'shoal env import'", record.Stack, id)
+		}
+	}
+	return nil
+}
+
+// writeVariables creates or replaces a record, with the permission check and audit entry of the person in ctx.
+func (d draft) writeVariables(ctx context.Context, record *cluster.Variables) error {
+	snap := d.snapshot()
+	_, exists := store.Get[*cluster.Variables](snap, record.Key())
+	switch preview := snap.Preview(record.Stack); {
+	case !snap.HasLevel(cluster.Level6) && !snap.MayTakeLevel(cluster.Level6):
+		return refusal("the swarm stores variables only after its upgrade: run 'shoal swarm finish-upgrade'")
+	case !validStackName.MatchString(record.Stack):
+		return invalidArgument("invalid stack name %.70q: use up to 61 of a-z, 0-9, _ and -", record.Stack)
+	case preview != nil:
+		return refusal("%s is a preview, and all previews of a stack share their variables:\n"+
+			"use 'shoal env set --previews -p %s'", preview.ID, preview.Parent)
+	case !exists && snap.Count(cluster.KindVariables) >= maxVariableRecords:
+		return refusal("a swarm can store variables for %d stacks: run 'shoal env rm --all' for removed stacks",
+			maxVariableRecords)
+	}
+
+	if !d.m.IsFork() {
+		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
+	}
+	return d.m.Update(ctx, func(tx *store.Tx) error {
+		tx.Write(store.PutSpec(record))
+		return nil
+	})
+}
+
+// hasVariables reports whether anything is stored that a deploy of the stack must read.
+func hasVariables(snap *store.Snapshot, stack string) bool {
+	record := snap.VariablesForDeploy(stack)
+	return record.Number > 0 || len(record.Secrets) > 0
+}
