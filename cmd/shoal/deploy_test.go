@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/pkg/authconfig"
@@ -32,6 +33,8 @@ type deploySwarm struct {
 	requests atomic.Int32
 	// isOld hides the routes of stacks, which 0.3.0 lacks.
 	isOld atomic.Bool
+	// meeting, if set, makes the next requests for a stack's state and for its variables wait for each other.
+	meeting atomic.Pointer[chan struct{}]
 }
 
 func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -45,8 +48,32 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	if !s.meet(r) {
+		http.Error(w, "the stack's variables took a round trip of their own", http.StatusBadRequest)
+		return
+	}
+
 	s.requests.Add(1)
 	s.api.ServeHTTP(w, r)
+}
+
+// meet reports false if a request has waited in vain for the other request of s.meeting.
+func (s *deploySwarm) meet(r *http.Request) bool {
+	meeting := s.meeting.Load()
+	takesPart := r.URL.Query().Has("brief") || strings.HasSuffix(r.URL.Path, "/variables")
+	if meeting == nil || !takesPart {
+		return true
+	}
+
+	select {
+	case *meeting <- struct{}{}:
+	case <-*meeting:
+	case <-time.After(20 * time.Second):
+		return false
+	}
+
+	s.meeting.Store(nil)
+	return true
 }
 
 // TestDeploy runs the scripts in testdata/deploy. They have these commands:
@@ -55,6 +82,7 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 //	login SERVICE USER    checks whose login is stored for a service
 //	elect                 makes the next requests of a wait fail
 //	old                   makes the daemon one without the routes of stacks; with !, upgrades it
+//	together              fails the next deploy unless it asks for the state and the variables in one round trip
 //	requests N            prints how many requests two deploys of N services take, with a secret for each
 func TestDeploy(t *testing.T) {
 	swarmOf := func(ts *testscript.TestScript) *deploySwarm { return ts.Value("swarm").(*deploySwarm) }
@@ -68,6 +96,9 @@ func TestDeploy(t *testing.T) {
 		"until": cmdUntil,
 		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
 		"old":   func(ts *testscript.TestScript, upgrades bool, _ []string) { swarmOf(ts).isOld.Store(!upgrades) },
+		"together": func(ts *testscript.TestScript, _ bool, _ []string) {
+			swarmOf(ts).meeting.Store(new(make(chan struct{})))
+		},
 		"requests": func(ts *testscript.TestScript, _ bool, args []string) {
 			n, err := strconv.Atoi(args[0])
 			ts.Check(err)
@@ -145,6 +176,7 @@ func listSpecVersions(snap *store.Snapshot) map[string]uint64 {
 	addSpecVersions[*cluster.Network](versions, snap)
 	addSpecVersions[*cluster.Secret](versions, snap)
 	addSpecVersions[*cluster.Config](versions, snap)
+	addSpecVersions[*cluster.Variables](versions, snap)
 	return versions
 }
 

@@ -40,7 +40,7 @@ const (
 		system df, system events, system info, compose validate, network check, network inspect, network ls,
 		volume inspect, volume ls, console activity, console user ls, alert ls, alert receiver ls, alert rule ls,
 		alert silence ls, backup ls, backup password, backup status,
-		compose schema, dns ls, dns zones, edge ls, node inspect, node ls, node ps,
+		env get, env ls, compose schema, dns ls, dns zones, edge ls, node inspect, node ls, node ps,
 		config inspect, config ls, config versions, secret inspect, secret ls, secret versions, swarm health,
 		service autoscale, service explain, service inspect, service logs, service ls, service ps, service schedule,
 		stack following, policy ls, policy inspect, ports, status, compose ps, compose logs, compose config,

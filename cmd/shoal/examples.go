@@ -104,6 +104,12 @@ var exampleArgs = map[string][]string{
 	"registry logout": {"ghcr.io/acme"},
 	"registry ls":     {""},
 
+	"env get":    {"SITE"},
+	"env import": {".env", "--previews .env.preview"},
+	"env ls":     {"-p shop"},
+	"env rm":     {"LOG_LEVEL", "--all -p shop"},
+	"env set":    {"SITE=shop.example.org", "--generate DB_PASSWORD"},
+
 	"secret rotate":   {"shop_password password.txt"},
 	"secret versions": {"shop_password"},
 

@@ -26,6 +26,7 @@ var guides = []struct{ page, commands string }{
 	{"deploy", "deploy, compose, status"},
 	{"disaster", "backup status"},
 	{"edge", "edge"},
+	{"environment", "env"},
 	{"failover", "dns"},
 	{"git", "stack follow, stack following, stack sync, stack unfollow"},
 	{"logs-and-metrics", "compose logs, service logs, stack logs, top"},

@@ -17,7 +17,7 @@ import (
 // helpGroups lists the commands that the first help page describes, in the order in which a user needs them. It only
 // names the others, which are Docker's.
 var helpGroups = []struct{ title, names string }{
-	{"Your application", "deploy status compose console edge backup alert debug port-forward"},
+	{"Your application", "deploy status compose env console edge backup alert debug port-forward"},
 	{"Machines", "up node doctor upgrade takeover setup uninstall"},
 	{"The swarm", "stack service secret config volume network ports top dns registry token policy swarm"},
 	{"Help", "docs"},

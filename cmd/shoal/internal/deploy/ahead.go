@@ -35,6 +35,7 @@ func (d *Deployment) readAhead(ctx context.Context) {
 			_, _ = deployed.Tasks(ctx, api, slices.Collect(maps.Values(services)))
 		},
 		func(ctx context.Context) { _, _ = fetchBrief(ctx, cli, stack) },
+		func(ctx context.Context) { _, _ = VariableStore{Cli: cli, Stack: stack}.Fetch(ctx, true) },
 		func(ctx context.Context) { _, _ = deployed.Specs(ctx, api, nil) },
 		func(ctx context.Context) { _, _ = deployed.Revisions(ctx, api, stack) },
 		func(ctx context.Context) { _, _ = source.ListImages(ctx, cli, stack) },

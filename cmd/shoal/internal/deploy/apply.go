@@ -63,6 +63,9 @@ func (d *Deployment) RollBack(ctx context.Context, to int) error {
 	}
 
 	request := shoalapi.Rollback{To: to, Allow: d.opts.Allow, ListsLosses: d.opts.ListsLosses}
+	if err := d.keepCurrentVariables(ctx, &request); err != nil {
+		return err
+	}
 	if err := d.confirmRollback(ctx, &request); err != nil {
 		return err
 	}
@@ -81,7 +84,7 @@ func (d *Deployment) RollBack(ctx context.Context, to int) error {
 
 // Compare returns the changes that would give the stack's services exactly the specs of a revision.
 func (d *Deployment) Compare(ctx context.Context, number int) ([]shoalapi.DryRunChange, error) {
-	if err := d.readSwarm(ctx); err != nil {
+	if err := runSteps(ctx, d.readSwarm, d.readVariables); err != nil {
 		return nil, err
 	}
 

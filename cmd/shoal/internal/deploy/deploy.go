@@ -63,6 +63,9 @@ type Deployment struct {
 	isNewPreview    bool
 	parentLosesData bool // see checkParent
 
+	missingVariables []string
+	redeploy         *redeploy // set if the files are those of a revision
+
 	hasShownPlan bool
 	hasEmptyPlan bool
 	submitted    shoalapi.Submitted
@@ -116,7 +119,7 @@ func (d *Deployment) Load(ctx context.Context) error {
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.awaitData, d.buildImages, d.sendCopies, d.checkPlan))
+		d.awaitData, d.buildImages, d.sendCopies, d.checkPlan, d.suggestImport))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.
@@ -160,6 +163,10 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 
 	// Errors in the files come first, since they need no swarm.
 	swarmErr := d.readSwarm(ctx)
+	if err := d.readVariables(ctx); err != nil {
+		return err
+	}
+
 	d.chooseReading()
 	d.opts.Compose.Named = d.opts.Services
 	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }

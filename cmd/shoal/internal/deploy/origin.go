@@ -55,7 +55,7 @@ func (d *Deployment) describeInputs(ctx context.Context) *cluster.Inputs {
 		d.opts.Origin = originOf(files.FindRemotes(ctx, d.opts.Compose.Files[0]))
 	}
 
-	inputs := cluster.Inputs{}
+	inputs := d.stack.Inputs()
 	inputs.Origin = d.opts.Origin
 	return &inputs
 }

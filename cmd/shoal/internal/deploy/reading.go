@@ -33,6 +33,9 @@ func (d *Deployment) FileOptions(ctx context.Context) (compose.Options, error) {
 		}
 		return d.opts.FileOptionsOfNewStack(), nil
 	}
+	if err := d.readVariables(ctx); err != nil { // a viewer may still check the files
+		d.progress.Warnf("the files are read without the stored variables: %v", err)
+	}
 
 	d.chooseReading()
 	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }

@@ -53,6 +53,10 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		sub.PlannedOn = new(deployed.Latest(d.state).Number)
 	}
 
+	if err := d.addVariables(&sub); err != nil {
+		return sub, err
+	}
+
 	for _, name := range slices.Sorted(maps.Keys(d.stack.Networks)) {
 		n := d.stack.Networks[name]
 		sub.Networks = append(sub.Networks, network.CreateRequest{

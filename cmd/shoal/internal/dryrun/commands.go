@@ -32,6 +32,7 @@ var changingCommands = []struct {
 	{group: "stack", names: "deploy rm rollback follow sync unfollow previews protect unprotect"},
 	{group: "secret", names: "create rotate rm"},
 	{group: "config", names: "create rotate rm"},
+	{group: "env", names: "import set rm"},
 	{group: "node", names: "update promote demote rm retire"},
 	{group: "network", names: "create"},
 	{group: "network", names: "rm prune", options: options{confirms: true}},

@@ -47,6 +47,7 @@ type Cli struct {
 
 	notes        []string            // see [Note]
 	serviceNotes map[string][]string // see [Cli.NoteOnServices]
+	hidesValues  bool                // see [Cli.HideValuesFromScripts]
 }
 
 // NewCli wraps c.
@@ -153,6 +154,9 @@ func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes [
 	path := fmt.Sprintf("%s?composekeys=true&readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
 	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxChangesSize, &changes)
 	for i, change := range changes {
+		if c.hidesValues {
+			hideValues(change)
+		}
 		if change.Kind == "service" && change.Action != "remove" {
 			changes[i].Notes = append(change.Notes, c.serviceNotes[change.Name]...)
 		}

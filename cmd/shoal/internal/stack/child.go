@@ -256,6 +256,8 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 		rm, _, _ := cmd.Parent().Find([]string{"rm"}) // docker/cli exports only the command
 		rm.SetContext(cmd.Context())
 		err = rm.RunE(rm, []string{job.Stack})
+	case job.Variables != nil:
+		_, err = d.EditVariables(cmd.Context(), *job.Variables)
 	case job.Rollback != nil:
 		err = d.RollBack(cmd.Context(), job.Rollback.To)
 	default:

@@ -16,9 +16,9 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
-// AddCommands adds `deploy`, `status` and `compose`, and extends `stack` under root.
+// AddCommands adds `deploy`, `status`, `compose` and `env`, and extends `stack` under root.
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
-	root.AddCommand(newDeployCommand(cli), newStatusCommand(cli), newComposeCommand(cli))
+	root.AddCommand(newDeployCommand(cli), newStatusCommand(cli), newComposeCommand(cli), newEnvCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() != "stack" {
 			continue
@@ -36,6 +36,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 			case "rm":
 				finishRemove(sub, cli)
 				addRemoveWait(sub, cli)
+				noteKeptVariables(sub, cli)
 				checkRightsFirst(sub, cli)
 				removePreviewsFirst(sub, cli)
 				checkProtectionFirst(sub, cli)

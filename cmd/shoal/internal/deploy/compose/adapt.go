@@ -29,6 +29,7 @@ type adapter struct {
 	withheld []string          // the environment files that a preview has not read
 	dir      string            // base directory of relative paths
 	dotEnv   map[string]string // variables of the .env file
+	inputs   inputLog
 
 	given, referenced []sourceFile // the files of the options, and those that are included or extended
 	// sources lists where values come from, in merge order: the given and included files, and extended services.
@@ -61,9 +62,10 @@ type adapter struct {
 	inline map[string]inlineContent // by "secret/NAME" or "config/NAME"
 
 	// A deploy acts on these before it sends the stack.
-	builds   []*Build
-	binds    []Bind
-	commands []SecretCommand
+	builds    []*Build
+	binds     []Bind
+	commands  []SecretCommand
+	generated []string // the secrets with x-generate
 
 	hostFolders []hostFolder
 
@@ -80,6 +82,7 @@ type dependency struct {
 
 func newAdapter(opts Options, dir string) *adapter {
 	return &adapter{
+		inputs:       newInputLog(),
 		postponed:    map[string][]string{},
 		additions:    map[string][]func(*swarm.TaskSpec){},
 		Options:      opts,
@@ -193,13 +196,18 @@ func (a *adapter) parseBool(v any, path ...string) bool {
 	return on
 }
 
+// splitProfiles returns the profiles in a value of COMPOSE_PROFILES.
+func splitProfiles(list string) (profiles []string) {
+	for p := range strings.SplitSeq(list, ",") {
+		profiles = append(profiles, strings.TrimSpace(p))
+	}
+	return profiles
+}
+
 // applyProfiles removes the services whose profiles are all inactive.
 func (a *adapter) applyProfiles() {
-	active := slices.Clone(a.Profiles)
 	fromEnv, _ := a.lookup("COMPOSE_PROFILES")
-	for p := range strings.SplitSeq(fromEnv, ",") {
-		active = append(active, strings.TrimSpace(p))
-	}
+	active := append(splitProfiles(fromEnv), a.Profiles...)
 
 	byService := map[string][]string{}
 	for _, name := range a.serviceNames() {

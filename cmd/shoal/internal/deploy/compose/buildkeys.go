@@ -66,7 +66,7 @@ func (r buildReader) readKey(key string, v any) {
 	case "target":
 		recipe.Target = r.scalar(v, key)
 	case "args":
-		recipe.Args = r.readPairs(v, key, r.lookup)
+		recipe.Args = r.readPairs(v, key, r.lookupArg)
 	case "additional_contexts":
 		r.readContexts(v, key)
 	case "labels":

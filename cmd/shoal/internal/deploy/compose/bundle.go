@@ -33,6 +33,15 @@ func (b *Bundle) Options() Options {
 	return opts
 }
 
+// Reread returns the options that read a revision's stored files as its deploy did. Its Variables must be set.
+func Reread(r cluster.Revision) Options {
+	use := r.Variables
+	opts := (&Bundle{Files: r.Files, Attachments: slices.Concat(r.Attachments, use.Committed)}).Options()
+	opts.rereads, opts.Profiles, opts.EnvFiles = use, use.Profiles, use.GivenFiles
+	opts.FindCommit = func(string) string { return use.CommitID }
+	return opts
+}
+
 func (b *Bundle) readFile(name string) ([]byte, error) {
 	for _, f := range slices.Concat(b.Files, b.Attachments) {
 		if filepath.Clean(f.Name) == filepath.Clean(name) {

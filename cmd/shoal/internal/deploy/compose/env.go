@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"golang.org/x/text/transform"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // Environment returns the process's environment as a map, for interpolation. It leaves out the client's own
@@ -43,20 +43,39 @@ func isCredential(name, value string) bool {
 // envCommit has the commit's ID, unless the user sets it.
 const envCommit = "SHOAL_COMMIT"
 
-// lookup returns a variable from the environment, or else from the .env file, or else from the current scope.
+// lookup returns a variable's value, and whether it is set.
 func (a *adapter) lookup(name string) (string, bool) {
+	value, source := a.findVariable(name)
+	return value, source != cluster.InputUnset
+}
+
+// findVariable returns a variable from the first of these that has it: the shell, --env-file, the swarm, .env, and the
+// env files of the included project that is being read.
+func (a *adapter) findVariable(name string) (string, cluster.InputSource) {
 	if value, ok := a.Env[name]; ok {
-		return value, true
+		return value, cluster.InputFromShell
 	}
-	if value, ok := a.dotEnv[name]; ok {
-		return value, true
+
+	local, isLocal := a.dotEnv[name]
+	if isLocal && a.hasGivenEnvFiles() {
+		return local, cluster.InputFromFile
 	}
-	value, ok := a.scope.vars[name]
-	if !ok && name == envCommit && a.FindCommit != nil {
-		value = a.FindCommit(a.dir)
-		ok = value != ""
+	if value, ok := a.findStored(name); ok {
+		return value, cluster.InputFromSwarm
 	}
-	return value, ok
+	if isLocal {
+		return local, cluster.InputFromFile
+	}
+	if value, ok := a.scope.vars[name]; ok {
+		return value, cluster.InputFromFile
+	}
+
+	if name == envCommit && a.FindCommit != nil {
+		if id := a.FindCommit(a.dir); id != "" {
+			return id, cluster.InputFromShell
+		}
+	}
+	return "", cluster.InputUnset
 }
 
 // readDotEnv reads the .env file beside the first Compose file. It may belong to another program, so a bad one is
@@ -88,10 +107,10 @@ func (a *adapter) readDotEnv() {
 // readGivenEnvFiles reads the files that replace .env. The user has named them, so a bad one is an error.
 func (a *adapter) readGivenEnvFiles() {
 	vars := map[string]string{}
+	a.dotEnv = vars // a reference to an earlier line must not get the swarm's value
 	for _, name := range a.EnvFiles {
-		path, _ := filepath.Abs(name) // without a working directory, reading it fails
 		warning := ""
-		text, err := a.readVariables(path)
+		text, err := a.readVariables(a.givenPath(name))
 		if err == nil {
 			warning, err = a.parseEnv(name, text, vars)
 		}
@@ -102,8 +121,15 @@ func (a *adapter) readGivenEnvFiles() {
 			a.findings = append(a.findings, finding{file: name, text: warning})
 		}
 	}
+}
 
-	a.dotEnv = vars
+// readInput returns the text of a file with variables, and records it.
+func (a *adapter) readInput(path string) (string, error) {
+	text, err := a.readEnvFile(path)
+	if err == nil {
+		a.inputs.texts[a.storedPath(path)] = text
+	}
+	return text, err
 }
 
 // readEnvFile returns the text of an environment file.
@@ -113,9 +139,17 @@ func (a *adapter) readEnvFile(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	return decodeEnvFile(path, data)
+}
 
-	data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data) // PowerShell writes UTF-16
-	return string(data), objectError("file", path, err)
+// decodeEnvFile returns the text of an environment file, however an editor has saved it.
+func decodeEnvFile(path string, data []byte) (string, error) {
+	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // PowerShell writes UTF-16
+	text := string(data)
+	if !strings.Contains(text, "\n") { // in any other file with `format: raw`, a CR within a line is part of a value
+		text = lineEnds.Replace(text)
+	}
+	return text, objectError("file", path, err)
 }
 
 // maxSubstituted limits the bytes that one file copies from its own variables, which can double with each line.
@@ -135,7 +169,11 @@ func (a *adapter) parseEnv(path, text string, vars map[string]string) (warning s
 			return "", true
 		}
 
-		return a.lookup(name)
+		value, source := a.findVariable(name)
+		if source == cluster.InputFromSwarm {
+			a.noteVariable(name, true)
+		}
+		return value, source != cluster.InputUnset
 	}
 	parse := func(text string) error {
 		return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), path, vars, lookup, "")
@@ -191,14 +229,20 @@ func (a *adapter) parseRawEnv(path, text string, vars map[string]string) error {
 	return nil
 }
 
-// loadEnvFile adds the variables of an env_file to vars. The file may have been written for the Docker CLI, so it
-// returns a warning if Compose's syntax changes a value that the service's environment does not override. Values
-// may be passwords, so the warning shows none.
+// loadEnvFile adds the variables of an env_file to vars, and then those that the swarm stores for it.
 func (a *adapter) loadEnvFile(path string, raw bool, environment any, vars map[string]string) (string, error) {
+	before, warning := maps.Clone(vars), ""
 	text, err := a.readVariables(path)
-	if err != nil {
-		return "", err
+	if err == nil {
+		warning, err = a.parseEnvFile(path, text, raw, environment, vars)
 	}
+	return warning, a.addStored(path, before, vars, err)
+}
+
+// parseEnvFile adds the variables in an env_file's text to vars. The file may have been written for the Docker CLI, so
+// it returns a warning if Compose's syntax changes a value that the service's environment does not override. Values
+// may be passwords, so the warning shows none.
+func (a *adapter) parseEnvFile(path, text string, raw bool, environment any, vars map[string]string) (string, error) {
 	if raw {
 		return "", a.parseRawEnv(path, text, vars)
 	}

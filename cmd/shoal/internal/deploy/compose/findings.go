@@ -29,6 +29,7 @@ type finding struct {
 	line, column int // 0 if unknown
 	text         string
 	fatal        bool
+	variable     string // the name of a variable that lacks a value
 }
 
 func (f finding) String() string {

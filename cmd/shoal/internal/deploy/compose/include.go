@@ -130,7 +130,7 @@ func (a *adapter) readProject(r referrer, in inclusion, chain []string) map[stri
 // readProjectVariables returns the variables of an inclusion's env_file, or else of the .env file in dir.
 func (a *adapter) readProjectVariables(r referrer, in inclusion, dir string) map[string]string {
 	vars := map[string]string{}
-	read := func(path string) error {
+	readLocal := func(path string) error {
 		text, err := a.readVariables(path)
 		if err != nil {
 			return err
@@ -141,6 +141,15 @@ func (a *adapter) readProjectVariables(r referrer, in inclusion, dir string) map
 			a.record(finding{text: "include: " + path + ": " + warning}, []sourceFile{r.file}, r.path...)
 		}
 
+		return err
+	}
+
+	read := func(path string) error {
+		before, file := maps.Clone(vars), a.storedPath(path)
+		err := a.addStored(path, before, vars, readLocal(path))
+		for _, name := range a.inputs.entries[file] {
+			a.inputs.included[name] = file
+		}
 		return err
 	}
 
@@ -185,6 +194,11 @@ func (a *adapter) addProject(r referrer, all, doc map[string]any) {
 
 // lookupFor returns a variable as the project that defines an object sees it.
 func (a *adapter) lookupFor(section, object, name string) (string, bool) {
+	// A secret or config never changes because its variable is missing, so only a stored variable counts as an input.
+	if _, isStored := a.findStored(name); isStored || section == "services" {
+		a.noteVariable(name, true)
+	}
+
 	if value, ok := a.lookup(name); ok {
 		return value, true
 	}

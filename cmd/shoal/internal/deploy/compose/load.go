@@ -45,10 +45,17 @@ type Options struct {
 	// FindCommit, if set, returns the ID of the commit that a folder is a checkout of, or "".
 	FindCommit func(dir string) string
 
+	// Stored holds the swarm's variables for the stack, and DeployedSecrets the full names of its services' secrets.
+	Stored          shoalapi.Variables
+	DeployedSecrets []string
+	// OnMissingVariables, if set, is told the variables that have neither a value nor a default.
+	OnMissingVariables func(names []string)
+
 	// Preview is set if the stack is one. Then no secret is read, and other environment files; see [Stack.FitPreview].
 	Preview *shoalapi.Preview
 
-	bundle *Bundle // if set, the only source of files
+	bundle  *Bundle              // if set, the only source of files
+	rereads *cluster.VariableUse // set if the bundle holds a revision's files; see [Reread]
 }
 
 // Load reads Compose files as the named stack and writes warnings to w. The error lists every problem that can be
@@ -70,6 +77,9 @@ func validate(name string, opts Options) (*Stack, []finding, error) {
 	}
 
 	stack := a.buildStack(name)
+	if opts.OnMissingVariables != nil {
+		opts.OnMissingVariables(a.listMissingVariables())
+	}
 	return stack, a.sortedFindings(), nil
 }
 
@@ -121,6 +131,10 @@ func readFiles(opts Options) (*adapter, error) {
 	}
 
 	a.readDotEnv()
+	if !a.hasGivenEnvFiles() {
+		a.warnOfOverrides(cluster.DotEnv, a.dotEnv)
+	}
+
 	a.resolve()
 	a.adapt()
 	return a, nil
@@ -190,7 +204,10 @@ func (a *adapter) loadConfig() (*types.Config, error) {
 		a.extrasOf(s.Name).applyAliases(s)
 		a.order[s.Name].sortMounts(s.Volumes)
 		for name := range s.Environment {
-			if value, ok := a.lookupFor("services", s.Name, name); ok && s.Environment[name] == nil {
+			if s.Environment[name] != nil {
+				continue
+			}
+			if value, ok := a.lookupFor("services", s.Name, name); ok {
 				s.Environment[name] = &value
 			}
 		}

@@ -36,18 +36,18 @@ func (o *Options) AddPreviewFile() {
 // readVariables returns the text of a file with variables. They may be production's, so a preview reads another.
 func (a *adapter) readVariables(path string) (string, error) {
 	if a.Preview == nil || strings.HasSuffix(path, previewSuffix) {
-		return a.readEnvFile(path)
+		return a.readInput(path)
 	}
 
-	isNew := !slices.Contains(a.withheld, a.hostPath(path))
+	warns := !slices.Contains(a.withheld, a.hostPath(path)) && !slices.Contains(a.Stored.Files, a.storedPath(path))
 	a.withheld = append(a.withheld, a.hostPath(path))
 
-	content, err := a.readEnvFile(path + previewSuffix)
+	content, err := a.readInput(path + previewSuffix)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return content, err
 	}
 
-	if _, err := a.readEnvFile(path); isNew && (err == nil || filepath.Base(path) != ".env") {
+	if _, err := a.readEnvFile(path); warns && (err == nil || filepath.Base(path) != ".env") {
 		name := filepath.Base(path)
 		warning := "a preview does not read it: put the values for previews into " + name + previewSuffix
 		a.findings = append(a.findings, finding{file: name, text: warning})

@@ -104,7 +104,7 @@ func (a *adapter) restoreExtras(cfg *types.Config) {
 	}
 
 	for name, o := range cfg.Secrets {
-		if a.hasCommand(name) {
+		if a.hasCommand(name) || slices.Contains(a.generated, name) && o.File == os.DevNull {
 			o.File = ""
 		}
 		cfg.Secrets[name] = types.SecretConfig(a.restoreInline("secret/"+name, types.FileObjectConfig(o)))

@@ -32,6 +32,7 @@ func (a *adapter) convertComposeSpec() {
 		a.takeIPv6(f)
 		a.takePools(f)
 		a.convertBridges(f)
+		a.takeGeneratedSecrets(f)
 		a.takeSecretCommands(f)
 		a.takeInlineContents(f, "secret")
 		a.takeInlineContents(f, "config")

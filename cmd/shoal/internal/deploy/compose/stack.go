@@ -31,6 +31,8 @@ type Stack struct {
 	ExternalNetworks []string
 	Secrets          []swarm.SecretSpec
 	Configs          []swarm.ConfigSpec
+	// GeneratedSecrets have no data, which the swarm creates.
+	GeneratedSecrets []swarm.SecretSpec
 	// Services has placeholders for the IDs of secrets and configs.
 	Services []swarm.ServiceSpec
 
@@ -211,6 +213,10 @@ func (s *Stack) addNetwork(name string) error {
 }
 
 func (s *Stack) addSecret(name string) error {
+	if isFromSwarm, err := s.takeFromSwarm(name); isFromSwarm {
+		return objectError("secret", name, err)
+	}
+
 	secret := s.config.Secrets[name]
 	data, ok := s.adapter.takeSecretContent(name, &secret)
 	if !ok {

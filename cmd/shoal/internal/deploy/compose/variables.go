@@ -36,6 +36,7 @@ func (a *adapter) substituteAll(file sourceFile, v any, substitute substitution,
 		}
 	case string:
 		text, found := substitute(v)
+		a.noteReferences(v, found, path)
 		for _, f := range found {
 			a.variableFindings = append(a.variableFindings, variableFinding{f, file, slices.Clone(path)})
 		}
@@ -117,36 +118,43 @@ func applyTemplate(text string, lookup template.Mapping) (string, error) {
 }
 
 func (a *adapter) unsetVariable(name string) finding {
-	if a.bundle != nil {
+	wasUnset := a.rereads != nil && slices.Contains(a.rereads.Unset, name)
+	if a.rereads != nil && !wasUnset {
+		const msg = "variable %s is still used here, and has no default: change the Compose file first"
+		return finding{text: fmt.Sprintf(msg, name), variable: name, fatal: true}
+	}
+
+	if a.bundle != nil && !wasUnset {
 		const msg = "variable %s is not set: set it in .env, or write $$ for a plain $"
-		return finding{text: fmt.Sprintf(msg, name), fatal: true}
+		return finding{text: fmt.Sprintf(msg, name), variable: name, fatal: true}
 	}
 
 	if isCredential(name, os.Getenv(name)) {
 		const msg = "variable %s is the client's own credential and becomes empty: to pass it on, copy it to another"
-		return finding{text: fmt.Sprintf(msg, name)}
+		return finding{text: fmt.Sprintf(msg, name), variable: name}
 	}
 
 	const msg = "variable %s is not set and becomes empty: set it, or write $$ for a plain $"
-	return finding{text: fmt.Sprintf(msg, name)}
+	return finding{text: fmt.Sprintf(msg, name), variable: name}
 }
 
 func requiredVariable(name, reason string) finding {
 	reason = cmp.Or(reason, "set it in the environment or in .env")
-	return finding{text: fmt.Sprintf("variable %s is required: %s", name, reason), fatal: true}
+	return finding{text: fmt.Sprintf("variable %s is required: %s", name, reason), variable: name, fatal: true}
 }
 
 // reportVariables records the findings about variables, except in what is not deployed. It reports whether all values
 // are known.
 func (a *adapter) reportVariables() (ok bool) {
+	a.inputs.references = slices.DeleteFunc(a.inputs.references, func(ref variableReference) bool {
+		// A service that the stack does not have is one that others extend.
+		return a.isLeftOut(ref.path) && mappingAt(a.resolved, "services", ref.path[1]) != nil
+	})
+
 	ok = true
 	for _, f := range a.variableFindings {
-		if len(f.path) > 2 && f.path[0] == "services" {
-			_, disabled := a.disabled[f.path[1]]
-			unbuilt := f.path[2] == "build" && !a.isBuilt(f.path[1])
-			if disabled || unbuilt || slices.Contains(composeOnlyKeys, f.path[2]) {
-				continue
-			}
+		if a.isLeftOut(f.path) {
+			continue
 		}
 
 		a.record(f.finding, []sourceFile{f.source}, f.path...)
@@ -154,6 +162,17 @@ func (a *adapter) reportVariables() (ok bool) {
 	}
 
 	return ok
+}
+
+// isLeftOut reports whether the value at a path of a file is not deployed.
+func (a *adapter) isLeftOut(path []string) bool {
+	if len(path) < 3 || path[0] != "services" {
+		return false
+	}
+
+	_, disabled := a.disabled[path[1]]
+	unbuilt := path[2] == "build" && !a.isBuilt(path[1])
+	return disabled || unbuilt || slices.Contains(composeOnlyKeys, path[2])
 }
 
 // text formats a scalar whose value the adapter needs, even if the files' variables are to stay as written.

@@ -126,3 +126,8 @@ func isRepository(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, ".git"))
 	return err == nil
 }
+
+// IsUntracked reports whether a file is in a Git repository that does not track it.
+func IsUntracked(ctx context.Context, file string) bool {
+	return errors.Is(checkTracked(ctx, file, regularFile), errUntracked)
+}

@@ -1,0 +1,335 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// maxListedVariables is how many names a message lists.
+const maxListedVariables = 10
+
+// redeploy describes a deploy of a revision's stored files with other values.
+type redeploy struct {
+	// number is that of the revision, and latest that of the stack's newest revision when it was chosen.
+	number, latest int
+	change         *cluster.VariableChange // nil for a rollback
+}
+
+// EditVariables changes the stack's stored variables, in place of Load, Plan and Apply. Unless the edit only stores
+// them or no revision is live, it deploys the live revision with the change, and reports that there is one to wait for.
+func (d *Deployment) EditVariables(ctx context.Context, edit shoalapi.VariableEdit) (hasDeployed bool, err error) {
+	if err := daemon.CheckRole(ctx, d.cli, cluster.RoleOperator, d.opts.Stack); err != nil {
+		return false, err
+	}
+	if err := runSteps(ctx, d.recognizePreview, d.readSwarm); err != nil {
+		return false, err
+	}
+
+	store := VariableStore{Cli: d.cli, Stack: d.opts.Stack, ForPreviews: edit.ForPreviews}
+	stored, err := store.Fetch(ctx, true)
+	if err != nil {
+		return false, err
+	}
+
+	change, err := d.completeChange(edit, stored)
+	if err != nil {
+		return false, err
+	}
+
+	changed, err := stored.Apply(change, "", time.Time{})
+	if err != nil {
+		return false, err
+	}
+
+	base, err := d.findLiveRevision(ctx)
+	onlyStores := edit.OnlyStores || edit.ForPreviews || d.preview.ID != "" // the swarm refuses it for a preview
+	if onlyStores || err == nil && base == 0 {
+		return false, d.storeVariables(ctx, store, change)
+	}
+	if err != nil {
+		return false, err
+	}
+
+	d.cli.HideValuesFromScripts()
+	d.redeploy = &redeploy{number: base, latest: deployed.Latest(d.state).Number, change: &change}
+	if err := d.reread(ctx, stored, changed); err != nil {
+		return false, fmt.Errorf("%w\nNothing was stored or deployed.\nGuide: shoal docs environment", err)
+	}
+
+	fixGeneratedValues(&change, changed)
+	d.warnOfUnused(change, changed)
+	return true, runSteps(ctx, d.Plan, d.Apply)
+}
+
+// DescribeFailedEdit says what has become of the change of [Deployment.EditVariables] after Wait has failed.
+func (d *Deployment) DescribeFailedEdit(ctx context.Context) string {
+	stack, err := fetchBrief(ctx, d.cli, d.opts.Stack)
+	switch outcome := findOutcome(stack, d.submitted.ID); {
+	case err != nil || !outcome.State.HasEnded() && !outcome.WentBack:
+		return "The change of variables stays stored, unless the revision is rolled back."
+	case outcome.WentBack:
+		return "The change of variables was undone too."
+	}
+	return "The change of variables stays stored: correct it with 'shoal env set'."
+}
+
+// completeChange returns an edit's change with the variables of its env file. It says what will not be generated.
+func (d *Deployment) completeChange(edit shoalapi.VariableEdit, stored shoalapi.Variables) (cluster.VariableChange, error) {
+	change := edit.VariableChange
+	change.Set = map[string]string{}
+	if edit.Import != nil {
+		imported, warning, err := compose.EnvImport{Data: edit.Import, For: edit.File}.Parse(compose.Options{Stored: stored})
+		if err != nil {
+			return change, err
+		}
+		if warning != "" {
+			d.progress.Warnf("%s", warning)
+		}
+
+		change.File, change.Set = imported.File, imported.Set
+	}
+	maps.Copy(change.Set, edit.Set)
+
+	for _, name := range change.Generate {
+		id, _ := stored.Resolve(change.File, name) // Apply reports the error
+		if _, exists := stored.Find(id); exists {
+			d.progress.Printf("%s is already stored, and keeps its value.", id)
+		}
+	}
+	return change, nil
+}
+
+// fixGeneratedValues makes the swarm store the random values with which the files were read.
+func fixGeneratedValues(change *cluster.VariableChange, changed cluster.VariableSet) {
+	for _, name := range change.Generate {
+		id, _ := changed.Resolve(change.File, name) // Apply has resolved it before
+		v, _ := changed.Find(id)
+		change.Set[name] = v.Value
+	}
+	change.Generate = nil
+}
+
+func (d *Deployment) storeVariables(ctx context.Context, store VariableStore, change cluster.VariableChange) error {
+	if err := daemon.SendJSON(ctx, d.cli, http.MethodPost, store.path(), change, nil); err != nil {
+		return explainVariablesError(err)
+	}
+
+	verb, owner := "Stored", "stack "+store.Stack
+	if len(change.Set)+len(change.Generate) == 0 && len(change.Remove) > 0 {
+		verb = "Removed"
+	}
+	if store.ForPreviews {
+		owner = "the previews of " + owner
+	}
+	if change.File != "" && change.File != cluster.DotEnv {
+		owner = change.File + " of " + owner
+	}
+
+	line := fmt.Sprintf("%s %s for %s. This applies from the next deploy.",
+		verb, text.Count(len(change.Names()), "variable"), owner)
+	d.progress.Printf("%s", progress.Wrap(line, "  "))
+	return nil
+}
+
+// findLiveRevision returns the number of the last revision that went live, or 0. It refuses to undo a deploy that is
+// still rolling out, unless that differs only in its variables: the user may be correcting a value.
+func (d *Deployment) findLiveRevision(ctx context.Context) (number int, err error) {
+	for _, r := range d.state.Revisions {
+		if r.WasLive {
+			number = r.Number
+		}
+	}
+
+	latest := deployed.Latest(d.state)
+	if number == 0 || latest.Number == number || latest.State.HasEnded() {
+		return number, nil
+	}
+
+	live, liveErr := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, number)
+	rolling, err := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, latest.Number)
+	if err := cmp.Or(liveErr, err); err != nil || hasSameSources(live, rolling) {
+		return number, err
+	}
+
+	return 0, fmt.Errorf("revision %d of stack %s is still rolling out, so nothing was stored:\n"+
+		"wait for it, or add --no-deploy", latest.Number, d.opts.Stack)
+}
+
+// hasSameSources reports whether next has the files and built images of live, and later variables.
+func hasSameSources(live, next cluster.Revision) bool {
+	if live.Variables == nil || next.Variables == nil || next.Variables.Number == live.Variables.Number {
+		return false
+	}
+
+	hasSameImages := maps.EqualFunc(live.Services, next.Services, func(a, b swarm.ServiceSpec) bool {
+		return slices.Equal(slices.Collect(cluster.SwarmImageIDs(&a.TaskTemplate)),
+			slices.Collect(cluster.SwarmImageIDs(&b.TaskTemplate)))
+	})
+	return hasSameImages && slices.Equal(live.Files, next.Files) && slices.Equal(live.Attachments, next.Attachments)
+}
+
+// reread loads the stored files of the revision in d.redeploy with the variables changed, in place of Load. stored is
+// what the swarm has now.
+func (d *Deployment) reread(ctx context.Context, stored shoalapi.Variables, changed cluster.VariableSet) error {
+	revision, err := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, d.redeploy.number)
+	if err != nil {
+		return err
+	}
+	if err := d.redeploy.checkComplete(revision, stored.VariableSet); err != nil {
+		return errors.New(progress.Wrap(err.Error(), ""))
+	}
+
+	// Built images, digests and copies of files come from that revision, even if a later one has replaced them.
+	for name, spec := range revision.Services {
+		service := d.current[name]
+		service.Spec = spec
+		d.current[name] = service
+	}
+
+	o, preview := &d.opts, d.opts.Compose.Preview
+	o.HasNoFolder, o.FindsProject, o.TakesPushes, o.Prune = true, false, false, false
+	o.Resolve, o.Commit, o.Replicas = ResolveChanged, revision.Commit, revision.Variables.Replicas
+	o.Compose = compose.Reread(revision)
+	o.Compose.Preview, o.Compose.Stored, o.Compose.Build = preview, stored, hasBuiltImage(d.current)
+	o.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
+	d.chooseReading()
+	o.RunsJobs = false
+
+	// The number stays that of the swarm. The revision's own deploy has shown the warnings.
+	o.Compose.Stored.Variables, o.Compose.Stored.Files = changed.Variables, changed.Files
+	d.stack, err = compose.Load(o.Stack, o.Compose, io.Discard)
+	if err != nil {
+		return err
+	}
+
+	if err := d.checkBuildsKept(); err != nil {
+		return err
+	}
+	if err := checkVolumes(d.current, d.stack.Services); err != nil {
+		return err
+	}
+	return runSteps(ctx, d.fitPreview, d.scaleServices, d.recordReading, d.planCopies)
+}
+
+// checkComplete returns an error unless the swarm has all that the revision was made from.
+func (r *redeploy) checkComplete(revision cluster.Revision, stored cluster.VariableSet) error {
+	use := revision.Variables
+	if use == nil || use.IsPartial || len(revision.Files) == 0 {
+		return fmt.Errorf("the swarm does not have the complete files of revision %d: "+
+			"deploy the whole stack from its folder once", r.number)
+	}
+
+	change := cmp.Or(r.change, &cluster.VariableChange{})
+	var lacking []string
+	for _, id := range use.Local {
+		// A value that was stored before the revision is one that the client has overridden.
+		v, _ := stored.Find(id)
+		meant, _ := stored.Resolve(change.File, id.Name)
+		_, isSet := change.Set[id.Name]
+		isSupplied := isSet && meant == id
+		if v.ChangedIn <= use.Number && !isSupplied {
+			lacking = append(lacking, id.String())
+		}
+	}
+
+	if len(lacking) > 0 {
+		return fmt.Errorf("revision %d used values that the swarm does not have, for %s: "+
+			"store them with 'shoal env import FILE' or 'shoal env set'",
+			r.number, text.ListSome(lacking, maxListedVariables))
+	}
+	return nil
+}
+
+// checkBuildsKept refuses a change of a variable that a build uses, because the swarm has no source to build from.
+func (d *Deployment) checkBuildsKept() error {
+	for _, b := range d.stack.Builds() {
+		if image, _ := d.deployedBuild(b.Service); image == "" && b.Image != "" {
+			b.IsIgnored = true // the revision was deployed with --build=false
+		}
+		if b.IsIgnored || d.redeploy.change == nil { // a rollback returns to the image as it was built
+			continue
+		}
+
+		for _, name := range d.redeploy.change.Names() {
+			if !b.UsesVariable(name) {
+				continue
+			}
+
+			next := "'shoal deploy' in the project's folder"
+			if d.opts.Commit != nil {
+				next = "'shoal stack sync " + d.opts.Stack + "'"
+			}
+			return errors.New(progress.Wrap(fmt.Sprintf("the build of service %s uses %s, and needs the source code: "+
+				"store the change with --no-deploy, then run %s", b.Service, name, next), ""))
+		}
+	}
+	return nil
+}
+
+// warnOfUnused names the changed variables that reach no service, as after a typing error.
+func (d *Deployment) warnOfUnused(change cluster.VariableChange, changed cluster.VariableSet) {
+	use := d.stack.VariableUse(d.opts.Commit != nil)
+	var unused []string
+	for _, name := range slices.Sorted(maps.Keys(change.Set)) {
+		id, _ := changed.Resolve(change.File, name) // Apply has resolved it before
+		if !slices.Contains(use.Stored, id) && name != "COMPOSE_PROFILES" {
+			unused = append(unused, id.String())
+		}
+	}
+
+	if len(unused) > 0 {
+		d.progress.Warnf("revision %d does not use what is stored for %s: "+
+			"check the name, or add a placeholder to the Compose file",
+			d.redeploy.number, text.ListSome(unused, maxListedVariables))
+	}
+}
+
+// keepCurrentVariables completes a rollback whose revision had other values than the swarm stores now. If the
+// revision's files cannot be read again, the rollback goes ahead with the revision's values, and the swarm names them.
+func (d *Deployment) keepCurrentVariables(ctx context.Context, request *shoalapi.Rollback) error {
+	number := cmp.Or(request.To, d.state.RollbackTarget)
+	if !d.state.HasVariables || number == 0 {
+		return nil
+	}
+	if err := d.readVariables(ctx); err != nil {
+		return err
+	}
+
+	stored := d.opts.Compose.Stored
+	revision, err := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, number)
+	if err != nil || revision.Variables == nil || len(stored.ChangedSince(*revision.Variables)) == 0 {
+		return err
+	}
+
+	reader := New(d.cli, Options{Stack: d.opts.Stack, IsQuiet: true})
+	reader.state, reader.current, reader.redeploy = d.state, map[string]swarm.Service{}, &redeploy{number: number}
+	reread := func(ctx context.Context) error { return reader.reread(ctx, stored, stored.VariableSet) }
+	err = runSteps(ctx, reader.recognizePreview, reread, reader.runSecretCommands, reader.buildImages, reader.sendCopies)
+	if err != nil {
+		reason := strings.Join(strings.Fields(err.Error()), " ")
+		d.progress.Warnf("the rollback cannot use the current variables: %s", reason)
+		return context.Cause(ctx)
+	}
+
+	sub, err := reader.newSubmission(forReal)
+	request.To, request.WithVariables = number, &sub
+	return err
+}

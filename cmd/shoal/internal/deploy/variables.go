@@ -1,0 +1,125 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// VariableStore is the swarm's set of variables for a stack, or for the stack's previews.
+type VariableStore struct {
+	Cli         command.Cli
+	Stack       string
+	ForPreviews bool
+}
+
+func (s VariableStore) path() string {
+	return fmt.Sprintf("%s?previews=%t", shoalapi.PathStackVariables.For(s.Stack), s.ForPreviews)
+}
+
+// Fetch returns the variables. Their values require the operator role.
+func (s VariableStore) Fetch(ctx context.Context, withValues bool) (stored shoalapi.Variables, err error) {
+	path := fmt.Sprintf("%s&values=%t", s.path(), withValues)
+	_, err = daemon.DoJSON(ctx, s.Cli, http.MethodGet, path, daemon.MaxLongResponse, &stored)
+	return stored, explainVariablesError(err)
+}
+
+// RemoveAll deletes the variables and the generated secrets.
+func (s VariableStore) RemoveAll(ctx context.Context) error {
+	return explainVariablesError(daemon.SendJSON(ctx, s.Cli, http.MethodDelete, s.path(), nil, nil))
+}
+
+func explainVariablesError(err error) error {
+	return daemon.WithoutPreamble(daemon.ExplainOldManager(err, "storing variables"))
+}
+
+// readVariables gives the loader what the swarm has of the stack's variables and secrets. It follows readSwarm, which
+// tells whether a request is needed.
+func (d *Deployment) readVariables(ctx context.Context) (err error) {
+	opts := &d.opts.Compose
+	opts.OnMissingVariables = func(names []string) { d.missingVariables = names }
+	for _, s := range d.current {
+		for _, ref := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Secrets {
+			opts.DeployedSecrets = append(opts.DeployedSecrets, ref.SecretName)
+		}
+	}
+
+	if d.state.HasVariables {
+		opts.Stored, err = VariableStore{Cli: d.cli, Stack: d.opts.Stack}.Fetch(ctx, true)
+	}
+	if len(opts.Stored.Files) > 0 {
+		d.cli.HideValuesFromScripts()
+	}
+	return err
+}
+
+// MissingVariables returns the names that Load has found without a value or a default, also if it has failed.
+func (d *Deployment) MissingVariables() []string { return d.missingVariables }
+
+// addVariables completes a submission with its generated secrets, and with how its files were read.
+func (d *Deployment) addVariables(sub *shoalapi.Submission) error {
+	if d.preview.ID == "" {
+		sub.GeneratedSecrets = d.stack.GeneratedSecrets
+	}
+	if !d.state.SupportsSafeDeploys {
+		if len(sub.GeneratedSecrets) > 0 {
+			return errors.New("x-generate needs a swarm of version 0.5: create the file of secret " +
+				sub.GeneratedSecrets[0].Name + ",\nor run 'shoal upgrade', then 'shoal swarm finish-upgrade'")
+		}
+		return nil
+	}
+
+	use := d.stack.VariableUse(d.opts.Commit != nil)
+	use.Number, use.Replicas, use.IsPartial = d.opts.Compose.Stored.Number, d.opts.Replicas, len(d.opts.Services) > 0
+	sub.Variables = &use
+
+	if r := d.redeploy; r != nil {
+		sub.BasedOn, sub.VariableChange = r.number, r.change
+		if sub.PlannedOn != nil { // planning again would undo a deploy that has come between
+			sub.PlannedOn = &r.latest
+		}
+	}
+	return nil
+}
+
+// suggestImport tells the first deploy that reads an untracked env file that other clones will lack it.
+func (d *Deployment) suggestImport(ctx context.Context) error {
+	isFromFolder := d.opts.FindsProject && d.opts.Commit == nil && d.preview.ID == ""
+	if !isFromFolder || !d.state.SupportsSafeDeploys || d.hasEmptyPlan {
+		return nil
+	}
+	if len(d.stack.VariableUse(false).Local) == 0 || d.hasUsedLocalValues(ctx) {
+		return nil
+	}
+
+	paths := d.stack.LocalEnvFiles()
+	if i := slices.IndexFunc(paths, func(path string) bool { return files.IsUntracked(ctx, path) }); i >= 0 {
+		d.progress.Printf("%s", progress.Wrap(fmt.Sprintf("%s is not in Git. To let others deploy this stack, "+
+			"store its variables in the swarm: shoal env import %[1]s", source.ShortPath(paths[i])), "  "))
+	}
+	return nil
+}
+
+// hasUsedLocalValues reports whether the stack's latest revision had values that only its client knew.
+func (d *Deployment) hasUsedLocalValues(ctx context.Context) bool {
+	number := deployed.Latest(d.state).Number
+	if number == 0 {
+		return false
+	}
+
+	latest, _ := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, number) // at worst, the hint is repeated
+	return latest.Variables != nil && len(latest.Variables.Local) > 0
+}
