@@ -38,6 +38,7 @@ services:
 secrets:
   db_password:
     file: db_password.txt
+    x-generate: true
 
 volumes:
   data:

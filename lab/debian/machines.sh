@@ -36,7 +36,6 @@ done
 
 # The example application
 cp -r examples/guestbook "$HOME" && cd "$HOME/guestbook" || exit 1
-head -c 18 /dev/urandom | base64 >db_password.txt
 show shoal deploy --timeout 10m
 cd "$OLDPWD" || exit 1
 
