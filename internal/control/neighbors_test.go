@@ -67,7 +67,7 @@ func TestAServicesLoginIsFencedAndRecorded(t *testing.T) {
 
 			login, _ := w.store.Snapshot().EncodedLogins(old.ID, image)
 			entries, _ := w.Activity(w.anna, cluster.AuditQuery{Who: "anna"})
-			isRecorded := len(entries) == 1 && entries[0].Detail == "registry credentials"
+			isRecorded := len(entries) == 1 && entries[0].Detail == "registry login"
 			if (login != admins) != isInside || isRecorded != isInside {
 				t.Errorf("%s with %+v: changed %v and recorded %v, want %v",
 					setting, opts, login != admins, isRecorded, isInside)

@@ -292,5 +292,5 @@ func TestWhatWouldBeLost(t *testing.T) {
 	want(true, "--address")
 
 	l.Now = l.Now.Add(48 * time.Hour)
-	want(false, "records would be lost")
+	want(false, "cluster state would be lost")
 }

@@ -22,7 +22,7 @@ func TestVolumeRules(t *testing.T) {
 	change := func(fn func(*cluster.Volume)) { plantest.Change(f.Swarm, "v", fn) }
 
 	change(func(v *cluster.Volume) { v.Settings.Copies, v.Stuck = 1, "no room" })
-	f.expect("volume-stuck: cannot leave host-a: no room", "volume-copies: has 0 of 1 copies")
+	f.expect("volume-stuck: cannot leave host-a: no room", "volume-copies: has 0 of 1 replicas")
 
 	change(func(v *cluster.Volume) {
 		v.Stuck, v.CopyOn = "", []string{"b"}

@@ -166,7 +166,7 @@ func fetchLabeled(ctx context.Context, cli command.Cli) map[string]map[string]st
 func describeIdleLabels(ref string, labels map[string]string, settings cluster.VolumeSettings) string {
 	var lacks, flags []string
 	if n := labels[cluster.LabelCopies]; n != "" && n != "0" && settings.Copies == 0 {
-		lacks, flags = append(lacks, "copies"), append(flags, "--copies N")
+		lacks, flags = append(lacks, "replicas"), append(flags, "--copies N")
 	}
 	if place := labels[cluster.LabelBackup]; place != "" && place != "none" && settings.Backup.Place == "" {
 		lacks, flags = append(lacks, "backups"), append(flags, "--backup PLACE")
