@@ -38,6 +38,8 @@ type Call struct {
 	API http.Handler
 	// Output gets what the child prints, and Errors the part of it that is warnings and explanations. Both are needed.
 	Output, Errors io.Writer
+	// Hidden lists the values to replace with *** in the output, and in the reports' errors and warnings. It may be nil.
+	Hidden func() []string
 	// OnReport is called for one report at a time. What it returns is sent to the child, unless it is nil.
 	OnReport func(shoalapi.ChildReport) *shoalapi.ChildOrder
 }
@@ -79,7 +81,7 @@ func (p *Program) Run(ctx context.Context, c Call) error {
 	var stderr subprocess.Head
 	cmd.Stdout = c.Output
 	cmd.Stderr = io.MultiWriter(&untilCrash{w: io.MultiWriter(c.Output, c.Errors)}, &stderr)
-	switch err := converse(cmd, c); {
+	switch err := converseMasked(cmd, c); {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
@@ -129,6 +131,23 @@ func (u *untilCrash) Write(p []byte) (int, error) {
 		}
 	}
 	return len(p), nil
+}
+
+// converseMasked is converse without the values that the call hides.
+func converseMasked(cmd *exec.Cmd, c Call) error {
+	if c.Hidden == nil {
+		return converse(cmd, c)
+	}
+
+	m := newMask(c.Hidden)
+	stdout, stderr := &maskedWriter{mask: m, w: cmd.Stdout}, &maskedWriter{mask: m, w: cmd.Stderr}
+	cmd.Stdout, cmd.Stderr = stdout, stderr
+	defer stdout.flush()
+	defer stderr.flush()
+
+	onReport := c.OnReport
+	c.OnReport = func(r shoalapi.ChildReport) *shoalapi.ChildOrder { return onReport(m.hideInReport(r)) }
+	return converse(cmd, c)
 }
 
 // converse runs cmd, gives it the job once its memory is limited, and answers its reports.
