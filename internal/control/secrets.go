@@ -455,7 +455,7 @@ func touchNameClaims(tx *store.Tx, kind cluster.Kind, names map[string]string) {
 // checkNoFollowUses returns an error if a stack reaches Git, or checks its webhook, with the secret of this name.
 func checkNoFollowUses(snap *store.Snapshot, secret string) error {
 	for f := range store.List[*cluster.Follow](snap) {
-		if f.Spec.Secret == secret || f.Spec.HookSecret == secret {
+		if slices.Contains(f.Spec.Secrets(), secret) {
 			return invalidArgument("secret '%s' is in use by a Git deployment: see 'shoal stack unfollow %s'",
 				secret, f.ID)
 		}

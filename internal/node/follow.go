@@ -3,12 +3,15 @@ package node
 import (
 	"context"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/node/follow"
 )
 
-// followBackend implements [httpapi.Follows].
+// followBackend implements [httpapi.Follows] and [httpapi.FollowLogs].
 type followBackend struct {
 	*stacks.Controller
 	node *localNode
@@ -21,4 +24,24 @@ func (b followBackend) Following(ctx context.Context, stack string) (*shoalapi.F
 		f.Output = m.Follower().Output(stack)
 	}
 	return f, err
+}
+
+// FollowLog returns an attempt's log from whichever manager has it.
+func (b followBackend) FollowLog(ctx context.Context, stack, id string, offset int) (*shoalapi.FollowLog, error) {
+	attempt, err := b.FindAttempt(ctx, stack, id)
+	if err != nil {
+		return nil, err
+	}
+
+	m := b.node.manager()
+	if m == nil {
+		return nil, errdefs.ErrUnavailable.WithMessage("this node is no longer a manager")
+	}
+
+	part, err := m.FollowLogs().Read(ctx, follow.LogRequest{Attempt: attempt.ID, Offset: offset})
+	if err != nil {
+		return nil, errdefs.ErrNotFound.WithMessage("no reachable manager has this log of commit " +
+			attempt.Result.Commit.ShortID() + ", which was written on node " + attempt.NodeID)
+	}
+	return &part, nil
 }

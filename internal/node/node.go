@@ -374,6 +374,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Upgrades:    n.control,
 		DNS:         n.control,
 		Follows:     followBackend{stacks.New(n.control), n},
+		FollowLogs:  followBackend{stacks.New(n.control), n},
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,

@@ -191,8 +191,8 @@ func (s followStandIn) Follow(ctx context.Context, stack string, spec cluster.Fo
 	return s.noteDeployFromGit(stack, s.Controller.Follow(ctx, stack, spec))
 }
 
-func (s followStandIn) SyncFollow(ctx context.Context, stack string) error {
-	return s.noteDeployFromGit(stack, s.Controller.SyncFollow(ctx, stack))
+func (s followStandIn) SyncFollow(ctx context.Context, stack string, options shoalapi.FollowSync) error {
+	return s.noteDeployFromGit(stack, s.Controller.SyncFollow(ctx, stack, options))
 }
 
 func (s followStandIn) noteDeployFromGit(stack string, err error) error {

@@ -77,6 +77,8 @@ func openRoutes() []route {
 		viewer("GET", shoalapi.PathFollow),
 		operator("POST", shoalapi.PathFollow),
 		operator("POST", shoalapi.PathFollowSync),
+		operator("POST", shoalapi.PathFollowKey),
+		operator("GET", shoalapi.PathFollowLog),
 		operator("DELETE", shoalapi.PathFollow),
 
 		viewer("GET", "/tasks"),

@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"strconv"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -14,12 +16,20 @@ type Follows interface {
 	Following(ctx context.Context, stack string) (*shoalapi.Following, error)
 	// Follow begins to follow a repository, or replaces the stack's options.
 	Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error
-	SyncFollow(ctx context.Context, stack string) error
+	SyncFollow(ctx context.Context, stack string, options shoalapi.FollowSync) error
+	EnsureDeployKey(ctx context.Context, stack string) (*shoalapi.DeployKey, error)
 	Unfollow(ctx context.Context, stack string) error
+}
+
+// FollowLogs reads the logs of deploys from Git.
+type FollowLogs interface {
+	// FollowLog returns an attempt's log from a byte on. An empty attempt stands for the newest.
+	FollowLog(ctx context.Context, stack, attempt string, offset int) (*shoalapi.FollowLog, error)
 }
 
 func (a *api) followRoutes() []route {
 	with := requireBackend(a.Follows != nil, "following Git")
+	withLogs := requireBackend(a.FollowLogs != nil, "the logs of Git deployments")
 	return []route{
 		get(shoalapi.PathFollows, with(a.listFollows)).previewable().
 			describe("listGitDeployments", "Lists the stacks that are deployed from Git").
@@ -31,7 +41,16 @@ func (a *api) followRoutes() []route {
 			describe("setGitDeployment", "Starts deploying a stack from a repository, or replaces the options").
 			takes(cluster.FollowSpec{}),
 		post(shoalapi.PathFollowSync, with(a.syncFollow)).onLeader().previewable().
-			describe("syncGitDeployment", "Deploys the newest commit, even if it was tried before"),
+			describe("syncGitDeployment", "Deploys the newest commit, even if it was tried before").
+			takes(shoalapi.FollowSync{}),
+		post(shoalapi.PathFollowKey, with(a.ensureDeployKey)).onLeader().previewable().
+			describe("ensureDeployKey", "Returns the public half of a stack's deploy key, and creates a missing key").
+			returns(shoalapi.DeployKey{}),
+		get(shoalapi.PathFollowLog, withLogs(a.readFollowLog)).
+			describe("getGitDeployLog", "Returns the log of an attempt to deploy a commit, also while it runs").
+			query(textParam("attempt", "Selects an attempt by its ID, instead of the newest"),
+				intParam("offset", "Skips this many bytes. Pass the last response's Next to follow a log")).
+			returns(shoalapi.FollowLog{}),
 		del(shoalapi.PathFollow, with(a.unfollow)).onLeader().previewable().
 			describe("removeGitDeployment", "Stops deploying from Git, and leaves the services running"),
 	}
@@ -61,6 +80,35 @@ func (a *api) follow(c *call) error {
 	return a.Follows.Follow(c.Context(), c.pathParam, spec)
 }
 
-func (a *api) syncFollow(c *call) error { return a.Follows.SyncFollow(c.Context(), c.pathParam) }
+func (a *api) syncFollow(c *call) error {
+	var options shoalapi.FollowSync
+	if c.ContentLength != 0 { // a request without a body may have any Content-Type
+		if err := c.readJSON(&options); err != nil {
+			return err
+		}
+	}
+	return a.Follows.SyncFollow(c.Context(), c.pathParam, options)
+}
+
+func (a *api) ensureDeployKey(c *call) error {
+	key, err := a.Follows.EnsureDeployKey(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, key)
+}
+
+func (a *api) readFollowLog(c *call) error {
+	offset, err := strconv.Atoi(cmp.Or(c.query.Get("offset"), "0"))
+	if err != nil || offset < 0 {
+		return invalidArgument("invalid offset %.30q: give a number of bytes", c.query.Get("offset"))
+	}
+
+	part, err := a.FollowLogs.FollowLog(c.Context(), c.pathParam, c.query.Get("attempt"), offset)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, part)
+}
 
 func (a *api) unfollow(c *call) error { return a.Follows.Unfollow(c.Context(), c.pathParam) }

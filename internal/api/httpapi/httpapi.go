@@ -73,6 +73,7 @@ type Config struct {
 	Upgrades    Upgrades
 	DNS         DNS
 	Follows     Follows
+	FollowLogs  FollowLogs
 	Team        Team
 	SwarmImages SwarmImages
 	Logins      Logins

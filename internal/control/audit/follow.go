@@ -15,6 +15,9 @@ func describeFollow(e store.Event) (action, detail string) {
 	case f == nil:
 		return "unfollow", old.Spec.Source()
 	case old != nil && reflect.DeepEqual(old.Spec, f.Spec) && reflect.DeepEqual(old.Owner, f.Owner):
+		if f.Status.AllowOnce != "" {
+			return "sync", "allowing " + f.Status.AllowOnce + ", " + f.Spec.Source()
+		}
 		return "sync", f.Spec.Source()
 	case f.Spec.Unfenced:
 		return "follow", "unfenced, " + f.Spec.Source()

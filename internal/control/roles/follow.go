@@ -23,5 +23,8 @@ func (p Person) checkFollow(e store.Event) error {
 	if !isSync && (old != nil && old.Spec.Unfenced || f != nil && f.Spec.Unfenced) {
 		return denied("stack %s: only an admin may start, change or stop a Git deployment with --unfenced", stack)
 	}
+	if isSync && f.Spec.Unfenced && f.Status.AllowOnce != "" {
+		return denied("stack %s deploys with --unfenced, so --allow requires the admin role", stack)
+	}
 	return nil
 }

@@ -1,8 +1,11 @@
 package stacks
 
 import (
+	"cmp"
 	"context"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 
@@ -18,6 +21,8 @@ import (
 // maxFollows bounds the leader's work in each minute.
 const maxFollows = 1000
 
+var fullCommitID = regexp.MustCompile(`^[0-9a-f]{40}$`)
+
 // Follows describes the stacks that follow Git, and that the person in ctx may see.
 func (c *Controller) Follows(ctx context.Context) ([]shoalapi.Following, error) {
 	m, snap, err := c.readSnapshot(ctx)
@@ -27,7 +32,9 @@ func (c *Controller) Follows(ctx context.Context) ([]shoalapi.Following, error) 
 
 	all := []shoalapi.Following{}
 	for f := range visible.List[*cluster.Follow](visible.To(ctx), snap) {
-		all = append(all, describeFollow(ctx, m, snap, f))
+		one := describeFollow(ctx, m, snap, f)
+		one.Attempts = nil // a thousand stacks would have many megabytes
+		all = append(all, one)
 	}
 	return all, nil
 }
@@ -45,7 +52,34 @@ func (c *Controller) Following(ctx context.Context, stack string) (*shoalapi.Fol
 	}
 
 	out := describeFollow(ctx, m, snap, f)
+	if f.Spec.Secret == nameDeployKey(stack) && visible.To(ctx).SeesValues(stack) {
+		out.DeployKey = findDeployKey(snap, stack)
+	}
 	return &out, nil
+}
+
+// FindAttempt returns an attempt whose log the person in ctx may read. An empty id stands for the newest.
+func (c *Controller) FindAttempt(ctx context.Context, stack, id string) (*cluster.FollowAttempt, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	f, err := findFollow(ctx, snap, stack)
+	if err != nil {
+		return nil, err
+	}
+	if !visible.To(ctx).SeesValues(stack) {
+		return nil, errdefs.ErrPermissionDenied.WithMessage(
+			"the deploy logs of stack " + stack + " require the operator role\nGuide: shoal docs team")
+	}
+
+	i := f.FindAttempt(cmp.Or(id, f.LastAttempt().ID))
+	if i < 0 {
+		return nil, errdefs.ErrNotFound.WithMessage(
+			"stack " + stack + " has no such deploy attempt: see 'shoal stack following " + stack + "'")
+	}
+	return new(f.Attempts[i]), nil
 }
 
 func findFollow(ctx context.Context, snap *store.Snapshot, stack string) (*cluster.Follow, error) {
@@ -69,6 +103,7 @@ func describeFollow(
 		Owner:     f.Owner.Name,
 		PreviewOf: f.PreviewOf,
 		Status:    f.Status,
+		Attempts:  f.Attempts,
 		Stopped:   snap.FollowObstacle(f, m.Store.Now()),
 	}
 	if console := snap.Console(); console != nil && console.ServesAPI && f.Spec.HookSecret != "" {
@@ -81,18 +116,21 @@ func describeFollow(
 	return out
 }
 
-// Follow makes a stack follow a repository, in the name of the person in ctx. The leader then deploys it.
-func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error {
+// Follow makes a stack follow a repository, in the name of the person in ctx. The leader then deploys it. An SSH URL
+// without a secret gets the stack's deploy key, which is created if there is none.
+func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) (err error) {
+	repository, _ := cluster.ParseGitURL(spec.URL) // Normalize reports the error
+	needsKey := repository.IsSSH && spec.Secret == ""
+	if needsKey {
+		spec.Secret = nameDeployKey(stack)
+	}
 	if err := spec.Normalize(stack); err != nil {
 		return err
 	}
 
-	guards := append([]string{shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths}, shoalapi.GitGuards...)
-	spec.Allow = slices.Compact(slices.Sorted(slices.Values(spec.Allow)))
-	for _, name := range spec.Allow {
-		if !slices.Contains(guards, name) {
-			return invalidArgument("there is no guard %q to allow, only %s", name, text.List(guards))
-		}
+	spec.Allow, err = normalizeAllow(spec.Allow, slices.Concat(shoalapi.LossKinds, shoalapi.GitGuards))
+	if err != nil {
+		return err
 	}
 
 	who, ok := roles.PersonFrom(ctx)
@@ -103,41 +141,80 @@ func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.Foll
 		return err
 	}
 
-	return c.control.Write(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(spec.Feature().Level, spec.Feature().Name); err != nil {
-			return err
+	return c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
+		if needsKey {
+			if err := d.ensureDeployKey(ctx, stack); err != nil {
+				return err
+			}
 		}
-		if err := checkFollowsPreviews(tx.Snapshot, stack, spec); err != nil {
-			return err
-		}
-		if err := checkFollowSecrets(tx.Snapshot, who, stack, spec); err != nil {
-			return err
-		}
-
-		owner, err := ownerOf(tx.Snapshot, who)
-		if err != nil {
-			return err
-		}
-
-		f, write := cluster.Follow{ID: stack}, store.Create
-		if old, ok := store.Get[*cluster.Follow](tx.Snapshot, stack); ok {
-			f, write = *old, store.PutBoth
-		} else if tx.Count(cluster.KindFollow) >= maxFollows {
-			return invalidArgument("a swarm can have %d stacks that follow Git: remove one first", maxFollows)
-		}
-
-		status := cluster.FollowStatus{HostKey: spec.HostKey}
-		if spec.HostKey == "" && isSameSSHServer(f.Spec.URL, spec.URL) {
-			status.HostKey = f.Status.HostKey
-		}
-
-		f.Spec = spec
-		f.Owner = owner
-		f.Status = status
-		tx.Write(write(&f))
-		dropBranches(tx, stack) // the next look finds them again
-		return nil
+		return d.Write(ctx, func(tx *store.Tx) error { return d.putFollow(tx, who, stack, spec) })
 	})
+}
+
+// normalizeAllow returns the sorted values of --allow, which must be among the known ones.
+func normalizeAllow(allow, known []string) ([]string, error) {
+	for _, name := range allow {
+		if !slices.Contains(known, name) {
+			return nil, invalidArgument("invalid value %.50q for --allow: it takes %s", name, text.List(known))
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(allow))), nil
+}
+
+// requireFollowLevel keeps a spec from a swarm whose next leader might not understand it.
+func requireFollowLevel(tx *store.Tx, spec cluster.FollowSpec) error {
+	ofLevel5 := []string{
+		shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths, shoalapi.AllowUnbuilt, shoalapi.AllowSubmodules,
+	}
+	for _, name := range spec.Allow {
+		if !slices.Contains(ofLevel5, name) {
+			return tx.RequireLevel(cluster.Level6, "stack follow --allow "+name)
+		}
+	}
+	return tx.RequireLevel(spec.Feature().Level, spec.Feature().Name)
+}
+
+func (d draft) putFollow(tx *store.Tx, who roles.Person, stack string, spec cluster.FollowSpec) error {
+	if err := requireFollowLevel(tx, spec); err != nil {
+		return err
+	}
+	if err := checkFollowsPreviews(tx.Snapshot, stack, spec); err != nil {
+		return err
+	}
+	if err := checkFollowSecrets(tx.Snapshot, who, stack, spec); err != nil {
+		return err
+	}
+
+	owner, err := ownerOf(tx.Snapshot, who)
+	if err != nil {
+		return err
+	}
+
+	f, write := cluster.Follow{ID: stack}, store.Create
+	if old, ok := store.Get[*cluster.Follow](tx.Snapshot, stack); ok {
+		f, write = *old, store.PutBoth
+	} else if tx.Count(cluster.KindFollow) >= maxFollows {
+		return invalidArgument("a swarm can have %d stacks that follow Git: remove one first", maxFollows)
+	}
+
+	status := cluster.FollowStatus{HostKey: spec.HostKey}
+	if spec.HostKey == "" && isSameSSHServer(f.Spec.URL, spec.URL) {
+		status.HostKey = f.Status.HostKey
+	}
+
+	f.SupersedeAttempts(d.m.Store.Now())
+	if spec.Report == "" || spec.URL != f.Spec.URL { // another repository does not have the earlier commits
+		for i := range f.Attempts {
+			f.Attempts[i].IsReportDue = false
+		}
+	}
+
+	f.Spec = spec
+	f.Owner = owner
+	f.Status = status
+	tx.Write(write(&f))
+	dropBranches(tx, stack) // the next look finds them again
+	return nil
 }
 
 func isSameSSHServer(oldURL, newURL string) bool {
@@ -148,10 +225,7 @@ func isSameSSHServer(oldURL, newURL string) bool {
 
 // checkFollowSecrets words a secret of another stack like a missing one.
 func checkFollowSecrets(snap *store.Snapshot, who roles.Person, stack string, spec cluster.FollowSpec) error {
-	for _, name := range []string{spec.Secret, spec.HookSecret} {
-		if name == "" {
-			continue
-		}
+	for _, name := range spec.Secrets() {
 		if !snap.MayFollowWith(name, stack, who.May(roles.Administer, "")) {
 			return invalidArgument("stack %s has no secret %.70s: create it with\n"+
 				"  shoal secret create -l %s=%s NAME FILE", stack, name, cluster.LabelStack, stack)
@@ -182,7 +256,16 @@ func ownerOf(snap *store.Snapshot, who roles.Person) (cluster.FollowOwner, error
 }
 
 // SyncFollow makes the leader forget what it has tried for a stack, so that it deploys the newest commit.
-func (c *Controller) SyncFollow(ctx context.Context, stack string) error {
+func (c *Controller) SyncFollow(ctx context.Context, stack string, options shoalapi.FollowSync) error {
+	// The options of Git itself are left out: with "submodules", an operator could widen the use of an admin's secret.
+	allow, err := normalizeAllow(options.Allow, shoalapi.LossKinds)
+	if err != nil {
+		return err
+	}
+	if options.Commit != "" && !fullCommitID.MatchString(options.Commit) {
+		return invalidArgument("invalid commit %.50q: give all 40 digits of its ID", options.Commit)
+	}
+
 	m, err := c.control.ActiveManager()
 	if err != nil {
 		return err
@@ -199,6 +282,14 @@ func (c *Controller) SyncFollow(ctx context.Context, stack string) error {
 
 		f := *old
 		f.Status = cluster.FollowStatus{HostKey: old.Status.HostKey}
+		f.SupersedeAttempts(m.Store.Now())
+		if len(allow) > 0 {
+			if !tx.ManagersSupport(cluster.Level6) {
+				return refusal("stack sync --allow needs a newer version of Shoal on every manager: run 'shoal upgrade'")
+			}
+			f.Status.AllowOnce, f.Status.AllowCommit = strings.Join(allow, ","), options.Commit
+		}
+
 		tx.Write(store.PutBoth(&f))
 		return nil
 	})

@@ -6,12 +6,17 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/crypto/ssh"
+
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
 const shopURL = "git@git.test:acme/shop.git"
+
+var plainSync shoalapi.FollowSync
 
 // newFollowingStacks signs anna in through a group, and gives the secrets content.
 func newFollowingStacks(t *testing.T) *twoStacks {
@@ -66,11 +71,11 @@ func TestWhoMayFollowWithWhat(t *testing.T) {
 		w.wantFailure(w.Follow(c.who, c.stack, c.spec), c.want)
 	}
 
-	w.want(w.SyncFollow(w.anna, "shop"), "")
+	w.want(w.SyncFollow(w.anna, "shop", plainSync), "")
 	w.want(w.Unfollow(w.anna, "shop"), "only an admin")
-	w.want(w.SyncFollow(w.vera, "bank"), "may not change stack bank")
+	w.want(w.SyncFollow(w.vera, "bank", plainSync), "may not change stack bank")
 	for _, err := range []error{
-		w.SyncFollow(w.anna, "bank"), w.Unfollow(w.anna, "bank"), errorOf(w.Following(w.anna, "bank")),
+		w.SyncFollow(w.anna, "bank", plainSync), w.Unfollow(w.anna, "bank"), errorOf(w.Following(w.anna, "bank")),
 	} {
 		w.wantFailure(err, "stack bank follows no repository")
 	}
@@ -98,16 +103,16 @@ func TestFollowingStopsWithItsOwnersRole(t *testing.T) {
 
 	session, _ := store.Get[*cluster.Session](w.store.Snapshot(), "s")
 	w.put(store.Delete(session))
-	w.want(w.SyncFollow(w.root, "shop"), "")
+	w.want(w.SyncFollow(w.root, "shop", plainSync), "")
 
 	group, _ := store.Get[*cluster.Account](w.store.Snapshot(), "group:dev")
 	expired := *group
 	expired.ExpiresAt = w.store.Now()
 	w.put(store.PutSpec(&expired))
-	w.wantFailure(w.SyncFollow(w.root, "shop"), "anna set it up and no longer has the role")
+	w.wantFailure(w.SyncFollow(w.root, "shop", plainSync), "anna set it up and no longer has the role")
 
 	w.want(w.Follow(w.root, "shop", spec), "")
-	w.want(w.SyncFollow(w.root, "shop"), "")
+	w.want(w.SyncFollow(w.root, "shop", plainSync), "")
 }
 
 func TestFollowingDoesNotReturnWithItsOwnersName(t *testing.T) {
@@ -118,7 +123,7 @@ func TestFollowingDoesNotReturnWithItsOwnersName(t *testing.T) {
 	w.want(w.RemoveAccount(w.root, group), "")
 	w.want(w.GrantRoles(w.root, group), "")
 	w.setFollowStatus(cluster.FollowStatus{Digest: "of a deploy that was under way"})
-	w.wantFailure(w.SyncFollow(w.root, "shop"), "anna set it up and no longer has the role")
+	w.wantFailure(w.SyncFollow(w.root, "shop", plainSync), "anna set it up and no longer has the role")
 }
 
 func TestAHostKeyStaysPinned(t *testing.T) {
@@ -126,7 +131,7 @@ func TestAHostKeyStaysPinned(t *testing.T) {
 	other := "SHA256:" + strings.Repeat("b", 43)
 	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
 	w.setFollowStatus(cluster.FollowStatus{HostKey: "first", Digest: "d"})
-	w.want(w.SyncFollow(w.root, "shop"), "")
+	w.want(w.SyncFollow(w.root, "shop", plainSync), "")
 
 	for _, c := range []struct{ url, hostKey, want string }{
 		{"ssh://git.test/acme/other.git", "", "first"},
@@ -150,5 +155,73 @@ func TestAViewerGetsNoErrorOfACommit(t *testing.T) {
 	f, err := w.Following(viewer, "shop")
 	if got := fmt.Sprint(f, err); strings.Contains(got, "hush") || !strings.Contains(got, "failed") {
 		t.Errorf("got %s, want the state alone", got)
+	}
+}
+
+func TestAnOperatorGetsADeployKeyForHerOwnStack(t *testing.T) {
+	w := newFollowingStacks(t)
+	w.wantFailure(errorOf(w.EnsureDeployKey(w.anna, "bank")), "may not change stack bank")
+	w.wantFailure(w.Follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL, Unfenced: true}), "only an admin")
+	if _, exists := w.store.Snapshot().SecretByName("shop_git_deploy_key"); exists {
+		t.Fatal("a refused request has left a key")
+	}
+
+	w.want(w.Follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL}), "")
+	f, _ := w.Following(w.anna, "shop")
+	signer, err := ssh.ParsePrivateKey([]byte(w.store.Snapshot().SecretText(f.Spec.Secret)))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(signer.PublicKey()))) + " shoal-shop"
+	again, err := w.EnsureDeployKey(w.anna, "shop")
+	if err != nil || f.DeployKey != want || again.PublicKey != want {
+		t.Errorf("got %q, then %v and %v, want %q both times", f.DeployKey, again, err, want)
+	}
+}
+
+func TestATokenForStatusesMustBeTheStacks(t *testing.T) {
+	w := newFollowingStacks(t)
+	spec := cluster.FollowSpec{URL: "https://git.test/acme/shop", Report: cluster.Gitea}
+	for _, spec.ReportSecret = range []string{"bank_own", "loose"} {
+		w.wantFailure(w.Follow(w.anna, "shop", spec), "shop has no secret "+spec.ReportSecret)
+	}
+
+	w.want(w.Follow(w.root, "shop", spec), "")
+	w.wantFailure(w.RemoveSecret(w.root, "loose"), "stack unfollow shop")
+}
+
+func TestWhatASyncMayAllow(t *testing.T) {
+	w := newFollowingStacks(t)
+	allow := func(kinds ...string) error { return w.SyncFollow(w.anna, "shop", shoalapi.FollowSync{Allow: kinds}) }
+
+	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose"}), "")
+	w.wantFailure(allow(shoalapi.AllowSubmodules), `invalid value "submodules" for --allow`)
+	w.want(allow("routes", "data"), "")
+	if f, _ := w.Following(w.anna, "shop"); f.Status.AllowOnce != "data,routes" || len(f.Spec.Allow) > 0 {
+		t.Errorf("got %+v, want both kinds allowed once", f)
+	}
+
+	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose", Unfenced: true}), "")
+	w.want(allow("data"), "requires the admin role")
+}
+
+func TestAttemptsOutlastASyncAndTheirLogsAreForOperators(t *testing.T) {
+	w := newFollowingStacks(t)
+	running := cluster.FollowAttempt{ID: "a", Result: cluster.FollowResult{State: cluster.FollowDeploying, Error: "hush"}}
+	for _, stack := range []string{"shop", "bank"} {
+		w.put(store.Create(&cluster.Follow{ID: stack, Attempts: []cluster.FollowAttempt{running}}))
+	}
+
+	w.want(w.SyncFollow(w.anna, "shop", plainSync), "")
+	w.want(errorOf(w.FindAttempt(w.anna, "shop", "a")), "")
+	w.wantFailure(errorOf(w.FindAttempt(w.anna, "shop", "b")), "no such deploy attempt")
+	w.wantFailure(errorOf(w.FindAttempt(w.anna, "bank", "a")), "follows no repository")
+
+	viewer := roles.WithPerson(t.Context(), roles.Person{Name: "vic", Grants: []cluster.Grant{"viewer"}})
+	w.wantFailure(errorOf(w.FindAttempt(viewer, "shop", "")), "require the operator role")
+	got := fmt.Sprint(w.Following(viewer, "shop"))
+	if strings.Contains(got, "hush") || !strings.Contains(got, "superseded") {
+		t.Errorf("got %s, want the superseded attempt without its error", got)
 	}
 }

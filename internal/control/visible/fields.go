@@ -127,11 +127,13 @@ var publicFields = map[string]string{
 	"shoalapi.Preview": "Preview Status URLs EndsAt",
 	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",
 
-	"shoalapi.Following":   "Stack Spec Owner Status PreviewOf Stopped Hook",
-	"cluster.FollowSpec":   "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build Previews WithData",
-	"cluster.FollowStatus": "Tried Starts Changed HostKey Unreachable UnreachableSince Skipped",
-	"cluster.FollowResult": "Commit State At",
-	"cluster.Commit":       "ID Subject",
+	"shoalapi.Following": "Stack Spec Owner Status PreviewOf Stopped Hook Attempts",
+	"cluster.FollowSpec": "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build Previews WithData " +
+		"ConfirmHostKey RequireVariables Report ReportSecret ReportURL",
+	"cluster.FollowStatus":  "Tried Starts Changed HostKey Unreachable UnreachableSince Skipped OfferedHostKey",
+	"cluster.FollowResult":  "Commit State At",
+	"cluster.FollowAttempt": "ID StartedAt Result MissingVariables NeedsAllow",
+	"cluster.Commit":        "ID Subject",
 
 	"cluster.AlertList":    "Now Alerts Warnings",
 	"cluster.AlertStatus":  "AlertInfo SilencedBy",

@@ -52,6 +52,11 @@ type deploy struct {
 	result    error // the child's; errNoResult until it reports one
 
 	revision, warnings string // see [cluster.FollowResult]
+
+	attempt      cluster.FollowAttempt // without its result, which is the status's
+	isFetched    bool
+	sharesResult bool     // of an earlier commit with the same digest
+	allowed      []string // by `stack sync --allow`
 }
 
 // cancel ends the child of d, which may be nil, and records nothing.
@@ -83,8 +88,9 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 			return true
 		}
 
-		return s.head == tried.Commit.ID &&
-			(tried.State.Ended() || tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID))
+		isFinal := tried.State.Ended() && !hasGainedVariables(snap, record)
+		awaitsCanaries := tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID)
+		return s.head == tried.Commit.ID && (isFinal || awaitsCanaries)
 	})
 	slices.SortStableFunc(waiting, func(a, b *cluster.Follow) int {
 		return cmp.Or(order.TrueFirst(a.PreviewOf == "", b.PreviewOf == ""),
@@ -104,15 +110,22 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 			record:   record,
 			commit:   cluster.Commit{ID: s.head},
 			stop:     stop,
-			output:   newOutput(),
-			details:  newOutput(),
+			output:   newOutput(maxLog),
+			details:  newOutput(maxOutput),
 			result:   errNoResult,
 		}
+
+		d.attempt = cluster.FollowAttempt{ID: d.output.run, StartedAt: f.cfg.Store.Now(), NodeID: f.cfg.NodeID}
+		d.attempt.Variables = versionOf(snap.VariablesForDeploy(record.ID))
 
 		s.deploy, s.output = d, d.output
 		f.children.Go(func() {
 			defer f.endDeploy(s)
+
+			f.cfg.Logs.begin(d.output)
 			d.run(ctx, remoteOf(snap, record))
+			f.cfg.Logs.end(record.ID, d.output)
+			d.output.shrink()
 		})
 	}
 }
@@ -154,7 +167,9 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 		EnvFiles: spec.EnvFiles,
 		Profiles: spec.Profiles,
 		Build:    spec.Build,
-		Allow:    spec.Allow,
+		Allow:    slices.Concat(spec.Allow, d.allowed),
+
+		RequireVariables: spec.RequireVariables,
 	}
 	if name, ok := strings.CutPrefix(job.Stack, cluster.PreviewStack(d.record.PreviewOf, "")); ok {
 		parent, isFollowed := store.Get[*cluster.Follow](d.follower.cfg.Store.Snapshot(), d.record.PreviewOf)
@@ -171,6 +186,7 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 		API:      d.newAPI(),
 		Output:   d.output,
 		Errors:   d.details,
+		Hidden:   d.listHiddenValues,
 		OnReport: func(r shoalapi.ChildReport) *shoalapi.ChildOrder { return d.handleReport(ctx, r) },
 	})
 	if ctx.Err() != nil || d.isSettled {
@@ -204,7 +220,15 @@ func (d *deploy) isNotLive(snap *store.Snapshot) bool {
 
 // write changes the status. If it cannot, the deploy ends: a later one must know all that this one has done.
 func (d *deploy) write(ctx context.Context, change func(*cluster.FollowStatus)) {
-	if ctx.Err() == nil && d.follower.writeStatus(ctx, d.record, change) != nil {
+	if ctx.Err() != nil {
+		return
+	}
+
+	err := d.follower.writeState(ctx, d.record, func(next *cluster.Follow) {
+		change(&next.Status)
+		d.recordAttempt(next)
+	})
+	if err != nil {
 		d.stop()
 	}
 }
@@ -218,10 +242,11 @@ func (d *deploy) resultNow(state cluster.FollowState) cluster.FollowResult {
 }
 
 func (d *deploy) countStart(s *cluster.FollowStatus) {
-	if s.Tried.Commit.ID != d.commit.ID {
+	if s.Tried.Commit.ID != d.commit.ID || s.Tried.State.Ended() {
 		s.Starts = 0
 	}
 
+	d.allowed = claimAllowance(s, d.commit.ID)
 	d.isSettled = s.Starts >= maxStarts
 	if d.isSettled {
 		s.Tried.State = cluster.FollowFailed
@@ -264,6 +289,10 @@ func (d *deploy) newAPI() http.Handler {
 }
 
 func (d *deploy) handleReport(ctx context.Context, r shoalapi.ChildReport) *shoalapi.ChildOrder {
+	if len(r.MissingVariables) > 0 {
+		d.attempt.MissingVariables = limitNames(r.MissingVariables)
+	}
+
 	f := d.follower
 	switch {
 	case r.Head != nil: // the ref has moved on, or its server has failed
@@ -281,12 +310,14 @@ func (d *deploy) handleReport(ctx context.Context, r shoalapi.ChildReport) *shoa
 		f.edit(d.record, func(*stack) { d.isApplied = true })
 	case r.Converged:
 		d.result = nil
+		d.attempt.Address = cluster.AlertText(r.Address)
 	case r.IsTransient && d.starts < maxStarts:
 		d.isSettled = true
 		fmt.Fprintf(d.output, "%s\nThe leader tries again in %s.\n", r.Error, retryPause)
 		f.edit(d.record, func(s *stack) { s.wanted, s.busyUntil = true, time.Now().Add(retryPause) })
 	default:
 		d.result = errors.New(r.Error)
+		d.attempt.NeedsAllow = limitNames(r.NeedsAllow)
 	}
 	return nil
 }
@@ -304,7 +335,7 @@ func joinWarnings(warnings []string) (lines string) {
 
 func (d *deploy) noteFetched(ctx context.Context, subject string) {
 	d.follower.edit(d.record, func(s *stack) { s.failures, s.pausedUntil = 0, time.Time{} })
-	d.commit.Subject = subject
+	d.commit.Subject, d.isFetched = subject, true
 	fmt.Fprintln(d.output, "Commit", d.commit.ShortID(), subject)
 	d.write(ctx, func(s *cluster.FollowStatus) {
 		s.Tried.Commit = d.commit
@@ -315,6 +346,7 @@ func (d *deploy) noteFetched(ctx context.Context, subject string) {
 // chooseOrder decides what becomes of a loaded stack. It returns nil, and ends the child, if that has a result.
 func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.ChildOrder {
 	var next shoalapi.ChildOrder
+	var first cluster.Commit
 	d.write(ctx, func(s *cluster.FollowStatus) {
 		if s.Digest != digest {
 			s.Digest, s.Changed = digest, s.Tried
@@ -323,11 +355,16 @@ func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.Child
 		next.Apply = s.Changed.State == cluster.FollowDeploying
 		next.Revision, d.warnings = s.Changed.Revision, s.Changed.Warnings
 		d.isSettled = s.Changed.State.Ended()
+		d.sharesResult, first = d.isSettled, s.Changed.Commit
 		if d.isSettled {
 			s.Tried = s.Changed
 			s.Tried.Commit = d.commit
 		}
 	})
+
+	if d.sharesResult {
+		fmt.Fprintf(d.output, "The stack is the same as at commit %s, so that commit's result stands.\n", first.ShortID())
+	}
 
 	d.hasDigest = true
 	if d.isSettled || ctx.Err() != nil {
@@ -354,6 +391,9 @@ func (d *deploy) finish(ctx context.Context) {
 		result.State = cluster.FollowFailed
 		result.Details = d.details.tail(maxErrorBytes)
 		result.Error = strings.ToValidUTF8(fmt.Sprintf("%.*s", maxErrorBytes, d.result), "?")
+		if len(d.result.Error()) > maxErrorBytes { // the record has only its start
+			fmt.Fprintln(d.output, d.result)
+		}
 	}
 
 	d.follower.cfg.Log.Info("tried a commit", "stack", d.record.ID, "commit", d.commit.ID, "result", result.State)

@@ -12,7 +12,10 @@
 // any other, but for its turn: it waits behind those that are no previews, and leaves them room.
 //
 // It writes the state part of [cluster.Follow], before each step that a new leader must know of. Package control
-// writes the rest, and a change of that ends the stack's child. Pauses and the deploys' output are not replicated.
+// writes the rest, and a change of that ends the stack's child. Pauses are not replicated.
+//
+// Each deploy is an attempt in the record (attempts.go). Every manager keeps the attempts' logs (logs.go), and the
+// leader posts their results to the Git host (report.go). See ADR 90.
 package follow
 
 import (
@@ -20,6 +23,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +33,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/node/follow/commitstatus"
 )
 
 const (
@@ -53,7 +58,11 @@ type Config struct {
 	SyncBranches func(ctx context.Context, record *cluster.Follow, branches []string) error
 	// RunChild runs a child until it or ctx ends; see [child.Program.Run].
 	RunChild func(ctx context.Context, c child.Call) error
-	Log      *slog.Logger
+	// PostStatus is [commitstatus.Post].
+	PostStatus func(context.Context, commitstatus.Status) error
+	NodeID     string
+	Logs       *Logs
+	Log        *slog.Logger
 }
 
 // Follower deploys the stacks that follow Git while [Follower.Run] runs. It is safe for concurrent use.
@@ -80,6 +89,8 @@ type stack struct {
 	pausedUntil time.Time // for rounds
 	busyUntil   time.Time // for webhooks too
 
+	retried string // the last attempt whose new variables have brought a look forward
+
 	head    string // the commit that waits for a deploy, if any
 	movedAt time.Time
 	deploy  *deploy // running
@@ -98,8 +109,9 @@ func (f *Follower) Run(ctx context.Context) {
 	defer f.forget()
 	defer f.children.Wait()
 
+	f.children.Go(func() { f.reportStatuses(ctx) })
 	for ctx.Err() == nil {
-		f.awaitWork(ctx, watcher, f.startDue(ctx))
+		awaitChange(ctx, watcher, f.wake, f.startDue(ctx), cluster.KindFollow, cluster.KindAccount, cluster.KindVariables)
 	}
 }
 
@@ -108,30 +120,6 @@ func (f *Follower) forget() {
 	defer f.mu.Unlock()
 
 	f.stacks, f.nextRound = map[string]*stack{}, time.Time{}
-}
-
-// awaitWork waits until something has changed, or until next unless that is zero.
-func (f *Follower) awaitWork(ctx context.Context, watcher *store.Watcher, next time.Time) {
-	var due <-chan time.Time
-	if !next.IsZero() {
-		due = time.After(time.Until(next))
-	}
-
-	matters := func(e store.Event) bool {
-		return e.Reset || e.Kind == cluster.KindFollow || e.Kind == cluster.KindAccount
-	}
-	for {
-		select {
-		case <-watcher.Ready():
-			if events, _ := watcher.Take(); !slices.ContainsFunc(events, matters) {
-				continue
-			}
-		case <-f.wake:
-		case <-due:
-		case <-ctx.Done():
-		}
-		return
-	}
 }
 
 // startDue starts and ends children as the records and the time ask. It returns when to call it again, or zero.
@@ -167,6 +155,11 @@ func (f *Follower) syncStacks(snap *store.Snapshot) (active []*cluster.Follow) {
 			s.deploy.cancel()
 			*s = stack{version: record.Version.Index, wanted: true, deploy: s.deploy}
 			s.previewOf = record.PreviewOf
+		}
+
+		s, last := f.stacks[record.ID], record.LastAttempt().ID
+		if s.deploy == nil && s.retried != last && hasGainedVariables(snap, record) {
+			s.wanted, s.retried = true, last
 		}
 	}
 
@@ -220,15 +213,15 @@ func (f *Follower) Output(name string) shoalapi.FollowOutput {
 
 	record, ok := store.Get[*cluster.Follow](f.cfg.Store.Snapshot(), name)
 	if s := f.stacks[name]; ok && s != nil && s.version == record.Version.Index && s.output != nil {
-		return s.output.read()
+		return s.output.read(0, maxOutput)
 	}
 	return shoalapi.FollowOutput{}
 }
 
 var errReplaced = errors.New("the stack no longer follows Git in this way")
 
-// writeStatus changes the status of a record whose spec is still the same. It writes nothing if nothing changes.
-func (f *Follower) writeStatus(ctx context.Context, record *cluster.Follow, change func(*cluster.FollowStatus)) error {
+// writeState changes the state part of a record whose spec is still the same. It writes nothing if nothing changes.
+func (f *Follower) writeState(ctx context.Context, record *cluster.Follow, change func(*cluster.Follow)) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
@@ -239,8 +232,9 @@ func (f *Follower) writeStatus(ctx context.Context, record *cluster.Follow, chan
 		}
 
 		next := *old
-		change(&next.Status)
-		if next.Status != old.Status {
+		next.Attempts = slices.Clone(old.Attempts)
+		change(&next)
+		if next.Status != old.Status || !reflect.DeepEqual(next.Attempts, old.Attempts) {
 			tx.Write(store.PutState(&next))
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/lab/gitserver"
 )
 
 // The times that the children of a [world] take.
@@ -32,7 +34,7 @@ const (
 
 // world is a leader whose children are fakes. A commit is named "STACK/N": those with one first part describe one
 // stack. "bad" does not converge, "invalid" does not load, "crash" ends the child, and "lost" loses its builder.
-// "slow" is rolled out for a day.
+// "slow" is rolled out for a day, and "needy" does not load without the stored value hunter2.
 type world struct {
 	t        *testing.T
 	store    *store.Store
@@ -45,12 +47,18 @@ type world struct {
 	counts   map[string]int              // of what children have done
 	person   roles.Person                // of the last request
 	api      http.Handler                // of the last deploy
+	allowed  []string                    // to the last deploy
+
+	host *gitserver.StatusAPI
+	logs *Logs
 }
 
 func inWorld(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, store: store.New(), heads: map[string]shoalapi.GitHead{}, counts: map[string]int{}}
 		store.NewLocal(w.store)
+		w.host = &gitserver.StatusAPI{Token: "token"}
+		w.logs = w.newLogs(nil)
 		w.lead()
 		defer func() { w.stop() }()
 		test(w)
@@ -61,7 +69,14 @@ func (w *world) lead() {
 	api := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		w.person, _ = roles.PersonFrom(r.Context())
 	})
-	w.follower = New(Config{Store: w.store, API: api, RunChild: w.runChild, Log: slog.New(slog.DiscardHandler)})
+	w.follower = New(Config{
+		Store:      w.store,
+		API:        api,
+		RunChild:   w.runChild,
+		PostStatus: w.postStatus,
+		Logs:       w.logs,
+		Log:        slog.New(slog.DiscardHandler),
+	})
 
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var running sync.WaitGroup
@@ -96,7 +111,7 @@ func (w *world) runChild(ctx context.Context, c child.Call) error {
 	}
 
 	count("fetches")
-	w.locked(func() { w.api = c.API })
+	w.locked(func() { w.api, w.allowed = c.API, c.Job.Deploy.Allow })
 	head := heads[c.Job.Remotes[0].URL]
 	if fetching != "" {
 		head = shoalapi.GitHead{Error: fetching}
@@ -111,6 +126,11 @@ func (w *world) runChild(ctx context.Context, c child.Call) error {
 	switch digest {
 	case "crash":
 		return errors.New("signal: killed")
+	case "needy":
+		if !slices.Contains(c.Hidden(), "hunter2") {
+			c.OnReport(shoalapi.ChildReport{Error: "PW is not set", MissingVariables: []string{"PW"}})
+			return nil
+		}
 	case "invalid":
 		c.OnReport(shoalapi.ChildReport{Error: "compose.yaml:1: invalid"})
 		return nil
@@ -144,7 +164,7 @@ func (w *world) runChild(ctx context.Context, c child.Call) error {
 		c.OnReport(shoalapi.ChildReport{Error: "rollback_completed"})
 		return nil
 	}
-	c.OnReport(shoalapi.ChildReport{Converged: true})
+	c.OnReport(shoalapi.ChildReport{Converged: true, Address: "https://shop.test"})
 	return nil
 }
 
@@ -457,9 +477,9 @@ func TestUnfollowEndsTheChild(t *testing.T) {
 }
 
 func TestOutputKeepsItsOffsets(t *testing.T) {
-	o := newOutput()
+	o := newOutput(maxOutput)
 	fmt.Fprint(o, strings.Repeat("ä\n", maxOutput), "\xff\nhalf a line")
-	got := o.read()
+	got := o.read(0, maxOutput)
 	if !utf8.ValidString(got.Text) || got.Skipped+len(got.Text) != 3*maxOutput+2 || o.tail(6) != "ä\n?\n" {
 		t.Errorf("got %d+%d bytes that end in %q", got.Skipped, len(got.Text), o.tail(6))
 	}

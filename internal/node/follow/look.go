@@ -73,8 +73,9 @@ func remoteOf(snap *store.Snapshot, record *cluster.Follow) shoalapi.GitRemote {
 		HostKey: record.Status.HostKey,
 		CACert:  record.Spec.CACert,
 
-		IsShared: record.Spec.Secret != "" && !snap.MayFollowWith(record.Spec.Secret, record.ID, false),
-		Branches: record.Spec.Previews,
+		IsShared:     record.Spec.Secret != "" && !snap.MayFollowWith(record.Spec.Secret, record.ID, false),
+		Branches:     record.Spec.Previews,
+		NeedsHostKey: record.Spec.ConfirmHostKey,
 	}
 }
 
@@ -134,9 +135,14 @@ func (f *Follower) noteHead(ctx context.Context, record *cluster.Follow, head sh
 	}
 
 	isPending := false
-	err := f.writeStatus(ctx, record, func(s *cluster.FollowStatus) {
+	err := f.writeState(ctx, record, func(next *cluster.Follow) {
+		s, snap := &next.Status, f.cfg.Store.Snapshot()
+		if snap.ManagersSupport(cluster.Level6) {
+			s.OfferedHostKey = cluster.AlertText(head.OfferedHostKey)
+		}
+
 		s.HostKey = cmp.Or(s.HostKey, cluster.AlertText(head.HostKey))
-		isPending = head.Commit != s.Tried.Commit.ID || !s.Tried.State.Ended()
+		isPending = head.Commit != s.Tried.Commit.ID || !s.Tried.State.Ended() || hasGainedVariables(snap, next)
 		switch {
 		case head.Error != "":
 			s.Unreachable = cluster.AlertText(head.Error)
@@ -165,9 +171,9 @@ func (f *Follower) noteHead(ctx context.Context, record *cluster.Follow, head sh
 
 // pause doubles the time to the next look with each failure, from one round on.
 func (s *stack) pause(retryAfter time.Duration) {
-	backoff := min(lookInterval<<min(s.failures, 10), maxBackoff)
+	length := min(lookInterval<<min(s.failures, 10), maxBackoff)
 	s.failures++
 	s.head = ""
-	s.pausedUntil = s.lookedAt.Add(backoff)
+	s.pausedUntil = s.lookedAt.Add(length)
 	s.busyUntil = time.Now().Add(min(retryAfter, maxRetryAfter))
 }

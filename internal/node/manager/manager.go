@@ -151,6 +151,8 @@ type Manager struct {
 	floating *floating.Keeper
 	usage    usageBoard
 
+	followLogs *follow.Logs
+
 	runner   atomic.Pointer[reconcile.Runner]  // nil unless this manager leads
 	canaries atomic.Pointer[canaryscore.Board] // nil unless this manager leads
 	synced   atomic.Bool                       // a read barrier has succeeded since Open
@@ -281,6 +283,10 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.keepFloatingAddresses(ctx) })
 	group.Go(func() error { return m.collectUsage(ctx) })
 	group.Go(func() error { return m.publishEvents(ctx, m.cfg.OnEvent) })
+	group.Go(func() error {
+		m.followLogs.Run(ctx)
+		return nil
+	})
 	group.Go(func() error {
 		m.persistRevocations(ctx, changes)
 		return nil

@@ -51,6 +51,7 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+pathSession, m.managersOnly(m.handleSession))
 	mux.Handle("POST "+pathConsole, m.managersOnly(m.handleConsole))
 	mux.Handle("POST "+pathHurry, m.managersOnly(m.handleHurry))
+	mux.Handle("POST "+pathFollowLog, m.managersOnly(m.handleFollowLog))
 	mux.Handle("POST "+pathHealth, m.managersOnly(m.handleHealth))
 	mux.Handle("POST "+pathReports, m.managersOnly(m.handleReports))
 	mux.Handle("POST "+pathExport, m.managersOnly(link.LongLived(m.handleExport)))

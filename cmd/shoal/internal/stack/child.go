@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -36,6 +37,8 @@ type child struct {
 	orders chan shoalapi.ChildOrder
 	commit cluster.Commit
 	gaps   git.Gaps
+	// See [cluster.FollowAttempt].
+	missingVariables, needsAllow []string
 
 	mu      sync.Mutex
 	reports *json.Encoder
@@ -107,10 +110,7 @@ func (c *child) follow(ctx context.Context, job shoalapi.ChildJob) {
 	c.report(shoalapi.ChildReport{Fetched: &c.commit})
 	if err == nil {
 		debug.FreeOSMemory() // the pack
-		err = c.deployCommit(ctx, job.Deploy)
-	}
-	if err == nil {
-		c.report(shoalapi.ChildReport{Converged: true})
+		err = c.deployCommit(ctx, job.Deploy, job.Remotes[0].URL)
 	}
 	c.reportFailure(err)
 }
@@ -119,7 +119,12 @@ func (c *child) follow(ctx context.Context, job shoalapi.ChildJob) {
 func (c *child) reportFailure(err error) {
 	if err != nil {
 		message := strings.NewReplacer("Error response from daemon: ", "", checkoutDir+"/", "").Replace(err.Error())
-		c.report(shoalapi.ChildReport{Error: message, IsTransient: errdefs.IsUnavailable(err)})
+		c.report(shoalapi.ChildReport{
+			Error:            message,
+			IsTransient:      errdefs.IsUnavailable(err),
+			MissingVariables: c.missingVariables,
+			NeedsAllow:       c.needsAllow,
+		})
 	}
 }
 
@@ -141,12 +146,12 @@ func (c *child) checkOut(ctx context.Context, snapshot *git.Snapshot) (err error
 }
 
 // deployCommit deploys the checkout if it has changed the stack, and waits for its revision.
-func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy) error {
+func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy, gitURL string) error {
 	if err := c.gaps.Check(checkoutDir, job.Files); err != nil {
 		return err
 	}
 
-	opts, err := enterProject(job)
+	opts, err := enterProject(job, gitURL)
 	if err != nil {
 		return err
 	}
@@ -154,14 +159,7 @@ func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy) error
 	opts.Commit = &c.commit
 	opts.Compose.FindCommit = func(string) string { return c.commit.ID }
 	d := deploy.New(c.cli, opts)
-	err = d.Load(ctx)
-	if len(c.gaps) > 0 { // a gap explains the error that it causes
-		err = cmp.Or(c.gaps.Check(checkoutDir, d.Inputs(ctx)), err)
-	}
-	if err != nil {
-		return err
-	}
-	if err := checkFollowed(d.Stack(), job); err != nil {
+	if err := c.loadCommit(ctx, d, job); err != nil {
 		return err
 	}
 
@@ -170,13 +168,37 @@ func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy) error
 		return err
 	}
 
-	c.report(shoalapi.ChildReport{Digest: digest})
+	c.report(shoalapi.ChildReport{Digest: digest, MissingVariables: c.missingVariables})
 	if err := obey(ctx, d, <-c.orders); err != nil {
+		if errdefs.IsInvalidArgument(err) { // as the swarm's refusals are
+			c.needsAllow = deploy.ListRefusedKinds(ctx, c.cli, opts)
+		}
 		return err
 	}
 
 	c.report(shoalapi.ChildReport{Applied: true, Revision: d.Submitted().ID, Warnings: d.Warnings()})
-	return d.Wait(ctx)
+	if err := d.Wait(ctx); err != nil {
+		return err
+	}
+
+	c.report(shoalapi.ChildReport{Converged: true, Address: d.FindSiteAddress(ctx)})
+	return nil
+}
+
+// loadCommit reads the commit's files, and refuses what must not be built or deployed.
+func (c *child) loadCommit(ctx context.Context, d *deploy.Deployment, job *shoalapi.GitDeploy) error {
+	err := d.Load(ctx)
+	c.missingVariables = d.MissingVariables()
+	if job.RequireVariables && len(c.missingVariables) > 0 {
+		err = errors.Join(err, errors.New("these variables need a value: "+strings.Join(c.missingVariables, ", ")))
+	}
+	if len(c.gaps) > 0 { // a gap explains the error that it causes
+		err = cmp.Or(c.gaps.Check(checkoutDir, d.Inputs(ctx)), err)
+	}
+	if err != nil {
+		return err
+	}
+	return checkFollowed(d.Stack(), job)
 }
 
 func obey(ctx context.Context, d *deploy.Deployment, order shoalapi.ChildOrder) error {
@@ -190,7 +212,7 @@ func obey(ctx context.Context, d *deploy.Deployment, order shoalapi.ChildOrder) 
 }
 
 // enterProject changes into the job's folder, if it names one, and returns the options of its deploy.
-func enterProject(job *shoalapi.GitDeploy) (opts deploy.Options, err error) {
+func enterProject(job *shoalapi.GitDeploy, gitURL string) (opts deploy.Options, err error) {
 	files, dir := job.Files, "."
 	if len(files) == 1 {
 		if info, err := os.Stat(files[0]); err == nil && info.IsDir() {
@@ -210,7 +232,12 @@ func enterProject(job *shoalapi.GitDeploy) (opts deploy.Options, err error) {
 		return opts, fmt.Errorf("the commit has no compose.yaml %s: add one, or name it with -f", where)
 	}
 
+	if len(files) > 0 {
+		dir = path.Dir(files[0])
+	}
+
 	opts = deploy.Defaults(deploy.FromGit)
+	opts.Origin = deploy.NewOrigin(gitURL, dir)
 	opts.Stack, opts.InsistsOnBuild = job.Stack, job.Build
 	isOfGit := func(guard string) bool { return slices.Contains(shoalapi.GitGuards, guard) }
 	opts.Allow = slices.DeleteFunc(slices.Clone(job.Allow), isOfGit)

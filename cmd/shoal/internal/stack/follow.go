@@ -15,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
@@ -38,14 +39,15 @@ func newFollowCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Use:   "follow [OPTIONS] --git URL[#REF] STACK",
 		Short: "Deploy a stack from Git, now and at each push",
 		Long: `Deploy a stack from a branch or tag of a Git repository, and again whenever a
-commit changes it. The leader looks every minute, and at once after a webhook.
+commit changes the stack. Shoal checks the repository every minute, and
+immediately after a webhook.
 
 URL                     --secret HOLDS
-https://HOST/PATH       TOKEN or USER:TOKEN; none for a public repository
-USER@HOST:PATH          a private key without a passphrase
+https://HOST/PATH       TOKEN or USER:TOKEN; not needed for a public repository
+USER@HOST:PATH          a private key; without one, Shoal creates a deploy key
 
-Services that leave the Compose file are removed. Run it again, with all
-options, to change them.`,
+Shoal removes services that you delete from the Compose file. To change an
+option, repeat the command with all its options.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if source == "" {
@@ -78,44 +80,77 @@ options, to change them.`,
 			if spec.Unfenced {
 				fmt.Fprintln(dockerCLI.Err(), "WARNING: whoever can push to it is root on every node")
 			}
+			if spec.Secret == "" {
+				showDeployKey(cmd.Context(), dockerCLI, args[0])
+			}
 			return awaitFollow(cmd, dockerCLI, args[0], true)
 		},
 	})
 
 	flags := cmd.Flags()
+	addFollowFlags(flags, &spec)
+	flags.StringVar(&caFile, "ca", "", "Trust the CA in this PEM `file` for the Git host's HTTPS")
 	flags.StringVar(&source, "git", "", "Repository, as `URL[#REF]` (default REF is its default branch)")
+	flags.BoolP("detach", "d", false, "Exit without waiting for the first deploy")
+	return cmd
+}
+
+func addFollowFlags(flags *pflag.FlagSet, spec *cluster.FollowSpec) {
 	flags.StringVar(&spec.Secret, "secret", "", "Secret with the key or token that reads the repository")
-	flags.StringVar(&spec.HookSecret, "hook-secret", "", "Secret that the repository's webhook must prove")
-	flags.StringArrayVarP(&spec.Files, "file", "f", nil, "Compose file or its folder, from the repository's top")
+	flags.StringVar(&spec.HookSecret, "hook-secret", "", "Secret that authenticates the repository's webhook")
+	flags.StringArrayVarP(&spec.Files, "file", "f", nil, "Compose file or its folder, from the repository's root")
 	flags.StringArrayVar(&spec.EnvFiles, "env-file", nil, "Take variables from this file of the repository, not .env")
 	flags.StringArrayVar(&spec.Profiles, "profile", nil, "Also include the services of this profile")
 	flags.StringVar(&spec.HostKey, "host-key", "", "Fingerprint of the SSH server (default the first that is seen)")
-	flags.StringVar(&caFile, "ca", "", "PEM `file` with the CA of the HTTPS server")
+	flags.BoolVar(&spec.ConfirmHostKey, "confirm-host-key", false, "Show an unknown SSH host key instead of trusting it")
+	flags.BoolVar(&spec.RequireVariables, "require-variables", false, "Fail a commit that uses an unset variable")
+	flags.StringVar((*string)(&spec.Report), "report", "", "Post commit statuses to this `API`: github, gitlab or gitea")
+	flags.StringVar(&spec.ReportSecret, "report-secret", "", "Secret with the API token for commit statuses")
+	flags.StringVar(&spec.ReportURL, "report-url", "", "Web address of the Git host, if it has another port or a path")
 	flags.BoolVar(&spec.Build, "build", false, "Also build the services that have run a named image so far")
 	addAllowFlag(flags, shoalapi.GitGuards...)
 	flags.StringVar(&spec.Previews, "previews", "", "Give each branch that matches this `pattern` a preview")
 	flags.BoolVar(&spec.WithData, "with-data", false, "Begin each preview with a scrubbed copy of the stack's volumes")
 	flags.BoolVar(&spec.Unfenced, "unfenced", false, "Deploy as an admin, which makes everyone who can push root")
-	flags.BoolP("detach", "d", false, "Exit without waiting for the first deploy")
-	return cmd
+}
+
+// showDeployKey prints the public key that the swarm has created for a stack, if it uses one.
+func showDeployKey(ctx context.Context, dockerCLI command.Cli, stack string) {
+	f, _ := fetchFollowing(ctx, dockerCLI, stack) // `stack following` shows the key too
+	if f.DeployKey != "" {
+		fmt.Fprintln(dockerCLI.Out(), "The repository needs this deploy key, with read-only access:")
+		fmt.Fprintln(dockerCLI.Out(), daemon.Printable(f.DeployKey))
+	}
 }
 
 func newSyncCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "sync [OPTIONS] STACK",
-		Short: "Deploy a stack from the Git repository that it follows",
-		Long: `Deploy the newest commit of the repository that a stack follows, also if it has
-been tried before. That undoes a rollback, and any change by hand.`,
+		Short: "Deploy the newest commit of a stack's Git repository",
+		Long: `Deploy the newest commit of a stack's Git repository, even if Shoal has tried
+that commit before. This undoes a rollback and any other manual change.
+
+If a safety check has refused the commit, --allow lets this one commit pass.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			allow, err := readAllowFlag(cmd.Flags())
+			if err == nil && len(allow) > 0 { // an older manager would ignore it
+				feature := cluster.Feature{Name: "stack sync --allow", Level: cluster.Level6}
+				_, err = daemon.CheckFeature(cmd.Context(), dockerCLI, feature)
+			}
+			if err != nil {
+				return err
+			}
+
 			path := shoalapi.PathFollowSync.For(args[0])
-			err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, nil, nil)
+			err = daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, shoalapi.FollowSync{Allow: allow}, nil)
 			if err != nil || dockerCLI.InDryRun() {
 				return daemon.ExplainOldManager(err, followFeature)
 			}
 			return awaitFollow(cmd, dockerCLI, args[0], false)
 		},
 	})
+	addAllowFlag(cmd.Flags())
 	cmd.Flags().BoolP("detach", "d", false, "Exit without waiting for the deploy")
 	return cmd
 }
@@ -123,7 +158,7 @@ been tried before. That undoes a rollback, and any change by hand.`,
 func newUnfollowCommand(dockerCLI command.Cli) *cobra.Command {
 	return managerCommand(&cobra.Command{
 		Use:   "unfollow [OPTIONS] STACK",
-		Short: "Stop following Git, and leave the stack as it is",
+		Short: "Stop deploying from Git, and leave the stack running",
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := unfollow(cmd.Context(), dockerCLI, args[0]); err != nil {
@@ -209,8 +244,7 @@ func awaitFollow(cmd *cobra.Command, dockerCLI command.Cli, stack string, isNew 
 
 // look prints what is new, and reports whether there is a result.
 func (w *followWatch) look(ctx context.Context, stack string) (done bool, err error) {
-	var f shoalapi.Following
-	_, err = daemon.DoJSON(ctx, w.cli, http.MethodGet, shoalapi.PathFollow.For(stack), daemon.MaxLongResponse, &f)
+	f, err := fetchFollowing(ctx, w.cli, stack)
 	if err != nil {
 		w.silentSince = cmp.Or(w.silentSince, time.Now())
 		isRefusal := errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err)
@@ -255,7 +289,8 @@ func (w *followWatch) verdict() error {
 	case f.Stopped != "":
 		return errors.New(progress.Wrap("following has stopped: "+daemon.Printable(f.Stopped), "  "))
 	case isOutOfReach(f):
-		return fmt.Errorf("%s\nThe swarm keeps trying. To end that: shoal stack unfollow %s",
+		return fmt.Errorf("%s\nThe swarm keeps trying. To try again now: shoal stack sync %s\n"+
+			"To stop: shoal stack unfollow %[2]s",
 			progress.Wrap("cannot read the repository: "+daemon.Printable(f.Status.Unreachable), "  "), f.Stack)
 	case tried.State != cluster.FollowFailed:
 		return nil
@@ -266,6 +301,5 @@ func (w *followWatch) verdict() error {
 	}
 
 	printLines(w.cli.Err(), "", tried.Error)
-	return fmt.Errorf("commit %s has failed: push another, or run 'shoal stack sync %s'",
-		tried.Commit.ShortID(), f.Stack)
+	return fmt.Errorf("commit %s has failed: %s", tried.Commit.ShortID(), adviseOnFailure(f))
 }

@@ -27,7 +27,7 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := managerCommand(&cobra.Command{
 		Use:   "following [OPTIONS] [STACK]",
-		Short: "List the stacks that follow Git, or describe one",
+		Short: "List the stacks that deploy from Git, or describe one",
 		Args:  cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			fetch := func(path string, out any) ([]byte, error) {
@@ -43,7 +43,10 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 				}
 
 				stack, _ := deploy.Inspect(cmd.Context(), dockerCLI, f.Stack) // it adds only a line
-				return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printFollowing(w, f, stack) }, f)
+				return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
+					printFollowing(w, f, stack)
+					printAttempts(w, f)
+				}, f)
 			}
 
 			var all []shoalapi.Following
@@ -103,8 +106,13 @@ func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 	row("Previews", f.Spec.Previews)
 	row("No preview", f.Status.Skipped)
 	row("Secret", f.Spec.Secret)
+	if f.DeployKey != "" { // on one line, to be copied
+		fmt.Fprintln(w, "Deploy key: ", daemon.Printable(f.DeployKey))
+	}
 	row("Host key", f.Status.HostKey)
-	row("Webhook", cmp.Or(describeHook(f), "none without --hook-secret; the leader looks every minute"))
+	row("Webhook", cmp.Or(describeHook(f), "none without --hook-secret; Shoal checks every minute"))
+	row("Reports to", string(f.Spec.Report))
+	row("Not posted", f.Status.ReportError)
 	row("Deploys as", role+", set up by "+f.Owner)
 	row("Stopped", f.Stopped)
 	if f.Status.Unreachable != "" {

@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
@@ -24,20 +25,30 @@ import (
 
 func newHistoryCommand(dockerCLI command.Cli) *cobra.Command {
 	var show int
+	var commit string
 	cmd := managerCommand(&cobra.Command{
 		Use:   "history [OPTIONS] STACK",
 		Short: "List the revisions of a stack",
 		Long: `List the revisions of a stack, newest first.
 
 Each deploy or rollback that changes the stack creates a revision. Ten are
-kept, and always the last two that were live.`,
+kept, and always the last two that were live.
+
+For a stack that deploys from Git, --log prints the log of a commit, including
+its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("log") {
+				return showCommitLog(cmd.Context(), dockerCLI, args[0], commit)
+			}
 			if show != 0 {
 				return showFiles(cmd.Context(), dockerCLI, args[0], show)
 			}
 
 			stack, err := deploy.Inspect(cmd.Context(), dockerCLI, args[0])
+			if err == nil || errdefs.IsNotFound(err) {
+				defer noteFailedCommits(cmd.Context(), dockerCLI, args[0])
+			}
 			if len(stack.Revisions) == 0 || err != nil {
 				return cmp.Or(err, deployed.NoRevisionsError(args[0]))
 			}
@@ -55,6 +66,8 @@ kept, and always the last two that were live.`,
 		},
 	})
 	cmd.Flags().IntVar(&show, "show", 0, "Print the Compose files of a revision")
+	cmd.Flags().StringVar(&commit, "log", "", "Print the deploy log of a `commit`, and follow it while it runs")
+	cmd.MarkFlagsMutuallyExclusive("show", "log")
 	return cmd
 }
 

@@ -180,6 +180,9 @@ func describeHead(s *session, ref string, err error) (head shoalapi.GitHead) {
 	if err != nil {
 		head.Error = err.Error()
 	}
+	if untrusted, ok := errors.AsType[hostKeyError](err); ok {
+		head.OfferedHostKey = untrusted.offered
+	}
 	if busy, ok := errors.AsType[busyError](err); ok {
 		head.RetryAfter = busy.retryAfter
 	}

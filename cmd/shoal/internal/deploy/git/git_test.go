@@ -277,6 +277,11 @@ func TestSSH(t *testing.T) {
 	missing.URL += "-of-nobody"
 	f.wantError(missing, "does not appear to be a git repository")
 
+	remote.HostKey, remote.NeedsHostKey = "", true
+	if head := f.wantError(remote, "nobody has confirmed"); head.HostKey != "" || head.OfferedHostKey != first {
+		t.Errorf("got %+v, want %s offered, and no key to pin", head, first)
+	}
+
 	remote.HostKey = "SHA256:old"
 	if head := f.wantError(remote, "has the host key "+first+", and not SHA256:old"); head.HostKey != "" {
 		t.Errorf("got %+v, want no key to pin", head)

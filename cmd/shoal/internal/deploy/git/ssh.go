@@ -83,7 +83,7 @@ func (c *Client) logIn(ctx context.Context, u cluster.GitURL, remote shoalapi.Gi
 	for len(algorithms) > 0 {
 		config := &ssh.ClientConfig{User: u.User, Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)}}
 		config.HostKeyAlgorithms = algorithms
-		client, key, err := c.shakeHands(ctx, u.Server(), config, remote.HostKey)
+		client, key, err := c.shakeHands(ctx, u.Server(), config, remote)
 		if key == nil {
 			if _, noKeyLeft := errors.AsType[*ssh.AlgorithmNegotiationError](err); noKeyLeft {
 				err = cmp.Or(mismatch, err)
@@ -103,8 +103,11 @@ func (c *Client) logIn(ctx context.Context, u cluster.GitURL, remote shoalapi.Gi
 				u.Host, u.User, ssh.FingerprintSHA256(signer.PublicKey()))
 		}
 
-		mismatch = cmp.Or(mismatch, fmt.Errorf("%s has the host key %s, and not %s: "+
-			"if that is right, repeat 'shoal stack follow' with --host-key", u.Host, found, remote.HostKey))
+		mismatch = cmp.Or(mismatch, error(hostKeyError{host: u.Host, offered: found, pinned: remote.HostKey}))
+		if remote.HostKey == "" {
+			break
+		}
+
 		algorithms = slices.DeleteFunc(algorithms, func(name string) bool {
 			return name == key.Type() || key.Type() == ssh.KeyAlgoRSA && strings.HasPrefix(name, "rsa-")
 		})
@@ -134,8 +137,19 @@ func parseKey(secret string) (ssh.Signer, error) {
 
 var errOtherHostKey = errors.New("the host key is not the pinned one")
 
+// hostKeyError is the refusal of a server whose key has changed, or has yet to be confirmed.
+type hostKeyError struct{ host, offered, pinned string }
+
+func (e hostKeyError) Error() string {
+	const advice = "if that is right, repeat 'shoal stack follow' with --host-key"
+	if e.pinned == "" {
+		return fmt.Sprintf("%s has the host key %s, which nobody has confirmed: %s", e.host, e.offered, advice)
+	}
+	return fmt.Sprintf("%s has the host key %s, and not %s: %s", e.host, e.offered, e.pinned, advice)
+}
+
 // shakeHands returns the server's key if it has shown one, also with an error.
-func (c *Client) shakeHands(ctx context.Context, server string, config *ssh.ClientConfig, pin string) (
+func (c *Client) shakeHands(ctx context.Context, server string, config *ssh.ClientConfig, remote shoalapi.GitRemote) (
 	_ *ssh.Client,
 	shown ssh.PublicKey,
 	_ error,
@@ -153,7 +167,8 @@ func (c *Client) shakeHands(ctx context.Context, server string, config *ssh.Clie
 		default: // a long session exchanges keys again
 		}
 
-		if pin != "" && ssh.FingerprintSHA256(key) != pin {
+		trustsFirstKey := remote.HostKey == "" && !remote.NeedsHostKey
+		if !trustsFirstKey && ssh.FingerprintSHA256(key) != remote.HostKey {
 			return errOtherHostKey
 		}
 		return nil

@@ -1,0 +1,58 @@
+package deploy
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// ListRefusedKinds returns the values of --allow with which a deploy would pass the safety checks. It returns nil if
+// they refuse nothing, if no value would help, or if the deploy fails for another reason.
+func ListRefusedKinds(ctx context.Context, cli *dryrun.Cli, opts Options) []string {
+	losses, _, err := planLosses(ctx, cli, opts)
+	kinds := listKinds(losses, shoalapi.LossRefused)
+	if err != nil || slices.Contains(kinds, "") {
+		return nil
+	}
+	return kinds
+}
+
+// FindSiteAddress returns the URL that best stands for the deployed stack, or "" if it has none. HTTPS comes before
+// HTTP, a host name of the reverse proxy before a published port, and then the shortest URL wins.
+func (d *Deployment) FindSiteAddress(ctx context.Context) string {
+	var all []string
+	for _, service := range d.Report(ctx).Services {
+		all = append(all, service.Addresses...)
+	}
+	return chooseSiteAddress(all)
+}
+
+func chooseSiteAddress(addresses []string) (best string) {
+	bestRank := 0
+	for _, address := range addresses {
+		rank := rankSiteAddress(address)
+		isShorter := rank == bestRank && len(address) < len(best)
+		if rank > bestRank || isShorter {
+			best, bestRank = address, rank
+		}
+	}
+	return best
+}
+
+// rankSiteAddress returns more for a better address, and 0 for one that a browser cannot open.
+func rankSiteAddress(address string) int {
+	u, err := url.Parse(address)
+	switch {
+	case err != nil || u.Host == "" || strings.Contains(u.Host, "*"):
+		return 0
+	case u.Port() != "":
+		return 1
+	case u.Scheme == "http":
+		return 2
+	}
+	return 3
+}
