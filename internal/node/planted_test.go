@@ -43,6 +43,7 @@ var viewersFields = strings.Fields(`
 	Follow_Spec_Previews Follow_Status_Skipped Follow_PreviewOf
 	Preview_Name Preview_Domain Preview_Branch Preview_Copied Preview_State
 	Policy_Spec
+	Variables_Files Variables_Variables_File Variables_Variables_Name Variables_Variables_ChangedBy
 `)
 
 // nodeFields lists those of a node that everybody gets.

@@ -44,9 +44,9 @@ func (c *Controller) Variables(
 		record = snap.Variables(stack, true)
 	}
 
-	out := &shoalapi.Variables{
-		VariableSet:      record.Clone().(*cluster.Variables).VariableSet,
-		GeneratedSecrets: slices.Sorted(maps.Keys(record.Secrets)),
+	out := &shoalapi.Variables{VariableSet: record.Clone().(*cluster.Variables).VariableSet}
+	if visible.To(ctx).SeesValues(stack) {
+		out.GeneratedSecrets = slices.Sorted(maps.Keys(record.Secrets))
 	}
 	if !withValues {
 		for i := range out.Variables {

@@ -146,7 +146,9 @@ func (a *adapter) readEnvFile(path string) (string, error) {
 func decodeEnvFile(path string, data []byte) (string, error) {
 	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // PowerShell writes UTF-16
 	text := string(data)
-	if !strings.Contains(text, "\n") { // in any other file with `format: raw`, a CR within a line is part of a value
+
+	// With `format: raw`, a CR within a line is part of a value, unless the file ends its lines that way.
+	if strings.HasSuffix(text, "\r") && !strings.Contains(text, "\n") {
 		text = lineEnds.Replace(text)
 	}
 	return text, objectError("file", path, err)
