@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -102,10 +103,8 @@ func findObject(value any, location string) object {
 	return found
 }
 
-// describeLabels returns the schemas of an object's labels as a mapping and as a list. They suggest values and refuse
-// none, because any value can be a variable such as ${STICKY}.
+// describeLabels returns the schemas of an object's labels as a mapping and as a list. Other labels stay allowed.
 func describeLabels(place cluster.LabelPlace) []object {
-	scalar := []string{"string", "number", "boolean", "null"}
 	properties, patterns := object{}, object{}
 	var listItems []string
 	for _, group := range cluster.LabelTable() {
@@ -114,12 +113,7 @@ func describeLabels(place cluster.LabelPlace) []object {
 		}
 
 		for _, label := range group.LabelsOn(place) {
-			// With a list of the scalar types, editors would suggest true, false and null for every label.
-			value := object{"not": object{"type": []string{"object", "array"}}, "description": explainLabel(label)}
-			if len(label.Choices) > 0 {
-				value["examples"] = label.Choices
-			}
-
+			value := describeValue(label)
 			if name, hasPort := strings.CutSuffix(label.Name, cluster.LabelPortPlaceholder); hasPort {
 				patterns["^"+regexp.QuoteMeta(name+".")+"[0-9]"] = value
 				continue
@@ -130,14 +124,25 @@ func describeLabels(place cluster.LabelPlace) []object {
 	}
 
 	return []object{
-		{
-			"type":                 "object",
-			"properties":           properties,
-			"patternProperties":    patterns,
-			"additionalProperties": object{"type": scalar},
-		},
+		{"type": "object", "properties": properties, "patternProperties": patterns},
 		{"type": "array", "uniqueItems": true, "items": object{"type": "string", "examples": listItems}},
 	}
+}
+
+// describeValue returns the schema of a label's value. It suggests the choices but allows any text, because a value
+// can be a variable such as ${STICKY}.
+func describeValue(label cluster.LabelInfo) object {
+	// Editors suggest true and false wherever a boolean is allowed, so only switches get that type.
+	types := []string{"string", "number"}
+	if slices.Contains(label.Choices, "true") || slices.Contains(label.Choices, "on") {
+		types = append(types, "boolean")
+	}
+
+	value := object{"type": types, "description": explainLabel(label)}
+	if len(label.Choices) > 0 {
+		value["examples"] = label.Choices
+	}
+	return value
 }
 
 // pageLink matches a link to a page of the manual, and captures the page and the section.
