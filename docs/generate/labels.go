@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -72,7 +73,7 @@ func generateComposeSchema() ([]byte, error) {
 	delete(root, "$id") // an editor may know the original by that name
 	root["title"] = "Compose file for Shoal"
 	root["$comment"] = "Generated from the schema of the Compose Specification (github.com/compose-spec/compose-go, " +
-		"Apache License 2.0), with Shoal's labels added."
+		"Apache License 2.0), with Shoal's labels and keys added."
 
 	for owner, place := range labelOwners {
 		labels := findObject(root, "$defs/"+owner+"/properties/labels")
@@ -83,7 +84,21 @@ func generateComposeSchema() ([]byte, error) {
 		delete(labels, "$ref")
 		labels["oneOf"] = describeLabels(place)
 	}
+
+	maps.Copy(findObject(root, "$defs/secret/properties"), secretExtensions)
 	return encodeJSON(root)
+}
+
+// secretExtensions holds the keys that Shoal adds to a secret.
+var secretExtensions = object{
+	"x-command": object{
+		"type":        []string{"string", "array"},
+		"description": "A command whose output is the secret's value.",
+	},
+	"x-generate": object{
+		"type":        []string{"boolean", "string"},
+		"description": "With true, Shoal generates a random value for the secret, and keeps that value.",
+	},
 }
 
 // findObject returns the object at a path of keys and indexes in decoded JSON, or nil.

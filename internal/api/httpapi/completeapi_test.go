@@ -34,7 +34,7 @@ func newCompleteAPI(t *testing.T) http.Handler {
 	c.Stacks, c.Follows = stacks.New(sw.Control), stacks.New(sw.Control)
 	c.Alerts, c.Backups, c.Disasters, c.DNS, c.DryRuns, c.Edge = node, node, node, node, node, node
 	c.Keeper, c.LogSearch, c.Metrics, c.OneOff, c.Power, c.Team = node, node, node, node, node, node
-	c.Control, c.SwarmImages = node, node
+	c.Control, c.FollowLogs, c.SwarmImages = node, node, node
 	c.Builder, c.Doctor = &apitest.Builder{}, &mockDoctor{}
 	c.Maintenance, c.Scheduler = mockManager{sw}, mockManager{sw}
 	return httpapi.New(c)
@@ -137,6 +137,14 @@ func (mockNode) Changes(context.Context, string) ([]shoalapi.DryRunChange, error
 
 func (mockNode) Plan(context.Context, string) ([]shoalapi.DryRunChange, error) {
 	return newSample[[]shoalapi.DryRunChange](), nil
+}
+
+func (mockNode) PlanByFieldNames(context.Context, string) ([]shoalapi.DryRunChange, error) {
+	return newSample[[]shoalapi.DryRunChange](), nil
+}
+
+func (mockNode) FollowLog(context.Context, string, string, int) (*shoalapi.FollowLog, error) {
+	return newSample[*shoalapi.FollowLog](), nil
 }
 
 func (mockNode) CheckEdge(context.Context) (*cluster.EdgeStatus, error) {
