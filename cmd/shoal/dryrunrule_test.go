@@ -109,6 +109,7 @@ func TestEveryCommandThatChangesTheSwarmTakesDryRun(t *testing.T) {
 func TestDryRunsChangeNothing(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["dry"] = cmdDry
+	cmds["protect"] = cmdProtect
 	cmds["has-run"] = cmdHasRun
 	cmds["grow-old"] = func(ts *testscript.TestScript, _ bool, _ []string) { ts.Value("swarm").(*watchedSwarm).growOld() }
 	cert, key := certtest.New(t, 30, "www.example.org")
@@ -396,4 +397,14 @@ type noExplanation struct{ httpapi.Scheduler }
 
 func (noExplanation) Explain(context.Context, string) (*cluster.Explanation, error) {
 	return &cluster.Explanation{}, nil
+}
+
+// cmdProtect protects a stack in the store, because this swarm serves the routes of stacks only in dry runs.
+func cmdProtect(ts *testscript.TestScript, _ bool, args []string) {
+	_, err := ts.Value("swarm").(*watchedSwarm).store.Update(context.Background(), func(tx *store.Tx) error {
+		err := tx.RequireLevel(cluster.Level6, "protection")
+		tx.Write(store.Create(&cluster.Stack{ID: args[0], IsProtected: true}))
+		return err
+	})
+	ts.Check(err)
 }
