@@ -134,7 +134,7 @@ func signInByBrowser(tl *testLab, pin string) {
 
 	p := b.Open(tl.t, atSecond(invitation), browser.Options{})
 	p.Fill("Password", storyPassword)
-	p.Fill("Repeat it", storyPassword)
+	p.Fill("Repeat the password", storyPassword)
 	p.Press("Save and sign in")
 	p.Press("Settings", "Sign out")
 	p.SeeIn("h1", "Sign in")

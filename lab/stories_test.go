@@ -209,7 +209,7 @@ func (s story) deploy() {
 	s.waitGreeting("hello")
 
 	s.Press("Deploy this change")
-	s.See("History")
+	s.See("Deploys")
 	s.waitGreeting(s.name)
 }
 
@@ -282,7 +282,7 @@ func (s story) startChat() (url string, received func() string) {
 func (s story) getAlert() {
 	s.Press("Alerts", "Add a rule")
 	s.Fill("Name", s.name)
-	s.Fill("Named", "shop_worker")
+	s.Fill("Matching name", "shop_worker")
 	s.Type("\tTasks\tBelow\t3")
 	s.Fill("Fires after", "0")
 	s.Press("Save", "Add a receiver")
@@ -301,7 +301,7 @@ func (s story) getAlert() {
 	s.SeeIn("[aria-label='Open alerts']", "shop_worker", "warning")
 	s.Inspect()
 	s.Press("Remove rule "+s.name, "Remove", "Remove receiver "+s.name, "Remove")
-	s.See("Nobody is told")
+	s.See("No notifications")
 }
 
 func (s story) switchSwarm() {
@@ -362,7 +362,7 @@ func (s story) drainNode() {
 
 	s.tl.shoal(1, "exec", "--tty", "shop_report.1", "true")
 	s.tl.shoal(1, "exec", "shop_report.1", "true")
-	s.Press("Activity")
+	s.Press("Audit log")
 	s.See("node node2", "service blog_web")
 	s.Until(`document.body.innerText.match(/task shop_report.1\s+shell\s+root/g)?.length === 1`)
 	s.Inspect()

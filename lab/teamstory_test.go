@@ -60,7 +60,7 @@ func (s story) shareStack(admin string) {
 	s.See("the password is wrong")
 	s.Audit()
 	s.Fill("Password", storyPassword)
-	s.Press("Sign in", "Activity")
+	s.Press("Sign in", "Audit log")
 	s.Until(fmt.Sprintf(`[...document.querySelectorAll("tr")].some((row) =>
 		[%q, "restart", "blog_web"].every((text) => row.textContent.includes(text)))`, s.name))
 
@@ -76,7 +76,7 @@ func (s story) shareStack(admin string) {
 
 func (s story) acceptInvitation() {
 	s.Fill("Password", storyPassword)
-	s.Fill("Repeat it", storyPassword)
+	s.Fill("Repeat the password", storyPassword)
 	s.Inspect()
 	s.Press("Save and sign in")
 	s.See("blog")

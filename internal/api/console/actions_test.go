@@ -33,7 +33,7 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 		{"scale", wire.Input{Target: "shop_api", Replicas: new(uint64(5))},
 			"service update shop_api [{deploy.replicas 2 5}] 3 tasks started"},
 		{"rollback", wire.Input{Target: "shop_api"},
-			"service update shop_api [{deploy.replicas 5 2}] no task is touched"},
+			"service update shop_api [{deploy.replicas 5 2}] no task restarts"},
 		{"image", wire.Input{Target: "shop_api", Image: " api:2\n"},
 			"service update shop_api [{image api:1 api:2}] 2 tasks replaced, 1 at a time"},
 		{"restart", wire.Input{Target: "bank_api"},

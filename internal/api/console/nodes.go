@@ -37,7 +37,7 @@ func drainNode(ctx context.Context, c *call) (string, error) {
 
 func activateNode(ctx context.Context, c *call) (string, error) {
 	err := c.updateNode(ctx, func(spec *swarm.NodeSpec) { spec.Availability = swarm.NodeAvailabilityActive })
-	return c.target.name + " takes tasks again", err
+	return c.target.name + " accepts tasks again", err
 }
 
 func labelNode(ctx context.Context, c *call) (string, error) {

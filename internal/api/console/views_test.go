@@ -70,10 +70,10 @@ func TestStatesAndProblems(t *testing.T) {
 		"running":   {func(*fixture) {}, "ok"},
 		"starting":  {setStatus(swarm.TaskStatePreparing, ""), "starting"},
 		"completed": {setStatus(swarm.TaskStateComplete, ""), "ok"},
-		"unplaced":  {setStatus(swarm.TaskStatePending, "no room"), "short; shop_api has 1 of 2 tasks: no room"},
+		"unplaced":  {setStatus(swarm.TaskStatePending, "no room"), "degraded; shop_api has 1 of 2 tasks: no room"},
 		"failed": {
 			setStatus(swarm.TaskStateFailed, "exit 3"),
-			"short; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3",
+			"degraded; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3",
 		},
 		"node down": {func(f *fixture) {
 			edit(f, "node1id", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
@@ -81,7 +81,7 @@ func TestStatesAndProblems(t *testing.T) {
 		"a crash loop is one problem": {func(f *fixture) {
 			f.failTask("shop_api-1")
 			f.fireAlert("shop_api", "task-restarts")
-		}, "short; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3"},
+		}, "degraded; shop_api has 1 of 2 tasks: shop_api.1 failed on node1: exit 3"},
 		"between two crashes": {
 			func(f *fixture) { f.restartTask("shop_api-1") },
 			"restarting; shop_api keeps restarting: shop_api.1 failed on node1: exit 3",
@@ -123,7 +123,7 @@ func TestStatesAndProblems(t *testing.T) {
 			f.failTask("shop_api-1")
 			f.fireAlert("shop_api", "service-short")
 			f.fireAlert("shop_api", "task-memory")
-		}, "short; service-short: ; task-memory: "},
+		}, "degraded; service-short: ; task-memory: "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

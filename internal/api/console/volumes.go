@@ -89,7 +89,7 @@ func (s *Server) fetchProgress(
 // fetchBackups returns the view "backups", which only admins get.
 func (s *Server) fetchBackups(ctx context.Context, r view.Reader) (*shoalapi.BackupStatus, error) {
 	if !r.Person.May(roles.Administer, "") {
-		return nil, errdefs.ErrPermissionDenied.WithMessage("only an admin sees the backups of the whole swarm")
+		return nil, errdefs.ErrPermissionDenied.WithMessage("listing the swarm's backups requires the admin role")
 	}
 
 	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathBackupStatus, nil, http.Header{})

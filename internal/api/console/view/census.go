@@ -198,7 +198,7 @@ func serviceState(svc *cluster.Service, sum *serviceSummary, standing status.Sta
 	case short && sum.trouble.why != "" && sum.Running == 0:
 		return "down"
 	case short && sum.trouble.why != "":
-		return "short"
+		return "degraded"
 	case sum.Restarts != nil:
 		return "restarting"
 	case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):

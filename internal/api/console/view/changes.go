@@ -90,10 +90,10 @@ func describeEffect(c shoalapi.DryRunChange, before, after *store.Snapshot) stri
 	}
 
 	if len(parts) == 0 && c.Action == "update" {
-		return "no task is touched"
+		return "no task restarts"
 	}
 	if svc, ok := store.Get[*cluster.Service](after, c.ID); ok && svc.Held != nil && !svc.Held.Abandoned {
-		parts = append(parts, "once its pre_start steps and dependencies allow")
+		parts = append(parts, "after its pre-start hooks and dependencies")
 	}
 	return strings.Join(parts, ", ")
 }
@@ -136,7 +136,7 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 		}
 	}
 	if stopped == 0 {
-		return "no task is touched"
+		return "no task restarts"
 	}
 
 	effect := text.Count(stopped, "task") + " stopped"

@@ -37,7 +37,7 @@ func (r Reader) CountInto(out *wire.Status) {
 		}
 
 		out.Services++
-		if s.State == "short" || s.State == "down" {
+		if s.State == "degraded" || s.State == "down" {
 			out.ServicesShort++
 		}
 	}
@@ -234,7 +234,7 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 			continue
 		case sum.State == "down" && sum.Running > 0:
 			a.Rule, a.What = "service-short", sum.Name+" is unreachable"
-		case sum.State == "down", sum.State == "short":
+		case sum.State == "down", sum.State == "degraded":
 			a.Rule = "service-short"
 			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, text.Count(sum.Desired, "task"))
 		case sum.State == "restarting":

@@ -40,7 +40,7 @@ func TestBehavior(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := serve(t, typical.state())
 			p := b.Open(t, s.url, browser.Options{Zone: "Europe/Berlin"})
-			p.See("2 things need you")
+			p.See("2 problems need attention")
 			test(t, s, p)
 		})
 	}
@@ -58,7 +58,7 @@ func wantApplied(t *testing.T, s *fakeServer, want ...wire.Input) {
 func testPatches(_ *testing.T, s *fakeServer, p *browser.Page) {
 	patch := `{"Problems": null, "Services": {"` + id(0) + `": {"Running": 1}, "` + id(1) + `": null}}`
 	s.update(func(st *state) { st.views["overview"] = json.RawMessage(patch) })
-	p.See("Nothing needs you", "shop_api ok 1/3") // a node is still down
+	p.See("Nothing needs attention", "shop_api ok 1/3") // a node is still down
 	p.SeeNo("shop_db")
 }
 
@@ -127,7 +127,7 @@ func testSlowActions(_ *testing.T, s *fakeServer, p *browser.Page) {
 
 func testEditor(_ *testing.T, _ *fakeServer, p *browser.Page) {
 	p.Press("New stack", "Show changes")
-	p.See("Give the stack a name")
+	p.See("Enter a name")
 	p.Fill("Name of the stack", "blog")
 	p.Press("Show changes")
 	p.See("Deploy this change")
@@ -144,7 +144,7 @@ func testEditor(_ *testing.T, _ *fakeServer, p *browser.Page) {
 
 func testShortcuts(_ *testing.T, _ *fakeServer, p *browser.Page) {
 	p.Type("gs")
-	p.See("1 short")
+	p.See("1 degraded")
 	p.Type("jjk" + browser.Enter)
 	p.Until(`location.hash === "#/stack/shop"`)
 	p.See("History")
@@ -211,7 +211,7 @@ func testForms(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Press("Silence")
 	p.See(`"soon" is not a duration`)
 	p.Fill("For", "1H 30 min")
-	p.Press("Silence", "Change rule service-short", "Switched off", "Save")
+	p.Press("Silence", "Change rule service-short", "Disabled", "Save")
 	p.Until(noDialog)
 
 	wantApplied(t, s,

@@ -118,7 +118,7 @@ func (v inventory) service(i int) wire.ServiceRow {
 		s.URLs = []string{"https://" + stack + ".example.org"}
 	}
 	if i == 3 {
-		s.State, s.Running = "short", v.others-1
+		s.State, s.Running = "degraded", v.others-1
 	}
 	if i == 8 {
 		s.State = "restarting"

@@ -16,22 +16,22 @@ import (
 
 // pages lists every page, with a text that it shows with data and one that it shows without.
 var pages = []struct{ name, address, full, empty string }{
-	{"overview", "#/", "things need you", "No services yet"},
+	{"overview", "#/", "problems need attention", "No services yet"},
 	{"night", "#/?since=night", "Peak memory", "All is well"},
-	{"stacks", "#/stacks", "1 short", "No stacks yet"},
+	{"stacks", "#/stacks", "1 degraded", "No stacks yet"},
 	{"stack", "#/stack/shop", "card_key", "No revisions"},
 	{"edit", "#/edit/shop", "From revision 12", "Show changes"},
 	{"service", "#/service/shop_api", "ran out of memory", "No task is running"},
-	{"canary", "#/service/shop_web", "b07e22", "The time stands still"},
-	{"sites", "#/sites", "does not resolve", "The edge is off"},
+	{"canary", "#/service/shop_web", "b07e22", "The timer is paused"},
+	{"sites", "#/sites", "does not resolve", "The reverse proxy is disabled"},
 	{"volumes", "#/volumes", "shoal volume recover", "No volumes yet"},
-	{"images", "#/images", "Has 2 of 3 copies", "The swarm keeps no images"},
+	{"images", "#/images", "Has 2 of 3 copies", "No images are stored"},
 	{"task", "#/task/1", "Exit code 137", "Nothing has been logged yet"},
-	{"nodes", "#/nodes", "192.0.2.11", "only to roles for all stacks"},
+	{"nodes", "#/nodes", "192.0.2.11", "a role for all stacks"},
 	{"node", "#/node/1", "linux/amd64", "Nothing was measured"},
 	{"logs", "#/logs", "Missing from this result: node5", "No lines found"},
-	{"activity", "#/activity", "scaled to 3", "No activity yet"},
-	{"alerts", "#/alerts", "moving the database", "Nobody is told"},
+	{"activity", "#/activity", "scaled to 3", "The audit log is empty"},
+	{"alerts", "#/alerts", "moving the database", "No notifications"},
 	{"swarms", "#/swarms", "unreachable", "0 services"},
 	{"settings", "#/settings", "project_id=42", "No tokens"},
 }
@@ -185,13 +185,13 @@ func TestCost(t *testing.T) {
 
 		return p.MeasureCPU(func() {
 			server.update(func(s *state) { s.views["overview"] = overview })
-			p.SeeIn("h1", fmt.Sprint(100+round, " things"))
+			p.SeeIn("h1", fmt.Sprint(100+round, " problems"))
 		})
 	})
 
 	loads := list(5, func(int) time.Duration {
 		p.Load(server.url)
-		p.SeeIn("h1", "things need you")
+		p.SeeIn("h1", "problems need attention")
 		took, _ := time.ParseDuration(p.Eval(`performance.now().toFixed() + "ms"`))
 		return took
 	})

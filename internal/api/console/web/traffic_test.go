@@ -170,7 +170,7 @@ func (v inventory) trafficViews() map[string]any {
 func TestSiteLeadsToItsLog(t *testing.T) {
 	server := serve(t, typical.state())
 	p := browser.Start(t).Open(t, server.url, browser.Options{})
-	p.See("things need you")
+	p.See("problems need attention")
 	p.Type("gt")
 	p.Press("Log of api.example.org/v2")
 	p.See("150 lines")
@@ -212,7 +212,7 @@ func TestRuleFormOffersEveryMeasure(t *testing.T) {
 	}
 	offers(usage.Services)
 
-	p.Fill("Named", "shop_*")
+	p.Fill("Matching name", "shop_*")
 	p.Type("\tLatency, p95\t\t500ms")
 	p.Press("Save")
 	p.SeeMessage("Applied add-rule")

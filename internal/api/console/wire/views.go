@@ -86,7 +86,7 @@ type ServiceRow struct {
 	ID, Name string
 	Stack    string
 	Mode     string // replicated, global, replicated-job or global-job
-	// State is ok, starting, canary, updating, warning, update paused, restarting, short, down or stopped. Of a job it
+	// State is ok, starting, canary, updating, warning, update paused, restarting, degraded, down or stopped. Of a job it
 	// is running, restarting, stuck, done, failed, scheduled or suspended.
 	State            string
 	Running, Desired int

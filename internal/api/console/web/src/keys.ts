@@ -14,7 +14,7 @@ export const sections = [
   { page: "images", title: "Images", key: "i" },
   { page: "nodes", title: "Nodes", key: "n", below: ["node"] },
   { page: "logs", title: "Logs", key: "l" },
-  { page: "activity", title: "Activity", key: "y" },
+  { page: "activity", title: "Audit log", key: "y" },
   { page: "alerts", title: "Alerts", key: "a" },
   { page: "swarms", title: "Swarms", key: "w" },
   { page: "settings", title: "Settings", key: "e" },

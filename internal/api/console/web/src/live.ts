@@ -63,8 +63,8 @@ export function useSwarmName(): string {
 /** Returns why nothing can be changed at present, if so. */
 export function useObstacle(): string | undefined {
   const status = useStatus();
-  if (live.value.failure) return "Changes need a connection to the swarm.";
-  if (status?.NoLeaderSince) return "Changes need a majority of the managers.";
+  if (live.value.failure) return "You cannot make changes without a connection to the swarm.";
+  if (status?.NoLeaderSince) return "You cannot make changes until a majority of the managers is reachable.";
 }
 
 function wantedQuery(): string {

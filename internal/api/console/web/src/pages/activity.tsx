@@ -30,18 +30,18 @@ const byDay = {
 export function ActivityPage({ name }: { name: string }) {
   const { filter } = useParams();
   const empty = filter ? (
-    <Empty title={`Nothing recent matches "${filter}"`} />
+    <Empty title={`No recent entry matches "${filter}"`} />
   ) : (
-    <Empty title="No activity yet">Changes to the swarm appear here, with who made them.</Empty>
+    <Empty title="The audit log is empty">Each change to the swarm appears here, with the user who made it.</Empty>
   );
 
   return (
     <Loaded from={useView<Activity>(name ? "activity/" + name : "activity")}>
       {({ Entries, Warning }) => (
         <Page
-          title={name ? "Activity in " + name : "Activity"}
+          title={name ? "Audit log of " + name : "Audit log"}
           crumbs={name ? stackCrumbs(name) : undefined}
-          actions={<Filter label="Filter activity" />}
+          actions={<Filter label="Filter the audit log" />}
         >
           {Warning && (
             <Notice tone="warning">
@@ -49,15 +49,14 @@ export function ActivityPage({ name }: { name: string }) {
             </Notice>
           )}
           <Table
-            label="Activity"
+            label="Audit log"
             columns={columns}
             groups={byDay}
             rows={(Entries ?? []).filter((e) => matches(filter, e.Who, e.Kind, e.Name, e.What))}
             empty={empty}
           />
           <p class="muted">
-            These are the latest entries; <code>shoal console activity</code> has older ones. Changes from before the
-            first use of the console or of alerts may not be recorded.
+            This page shows the latest entries. For older entries, run <code>shoal console activity</code>. Changes made before the console or alerts were first used may be missing.
           </p>
         </Page>
       )}

@@ -47,7 +47,7 @@ function AlertState({ alert }: { alert: AlertStatus }) {
 const openColumns: Column<AlertStatus>[] = [
   { title: "Alert", cell: (a) => <Description alert={a} /> },
   { title: "State", cell: (a) => <AlertState alert={a} /> },
-  { title: "Began", cell: (a) => <Ago time={a.Since} /> },
+  { title: "Started", cell: (a) => <Ago time={a.Since} /> },
 ];
 
 const silenceButton: Column<AlertStatus> = {
@@ -63,9 +63,9 @@ const silenceButton: Column<AlertStatus> = {
 
 const pastColumns: Column<AlertStatus>[] = [
   openColumns[0],
-  { title: "Began", cell: (a) => a.Since && dateTime(a.Since) },
+  { title: "Started", cell: (a) => a.Since && dateTime(a.Since) },
   {
-    title: "Lasted",
+    title: "Duration",
     kind: "number",
     cell: (a) => a.Since && duration(Date.parse(a.EndedAt ?? a.ClearedAt!) - Date.parse(a.Since)),
   },
@@ -78,7 +78,7 @@ function scopeOf({ Spec }: Silence): string {
 
 const silenceColumns: Column<Silence>[] = [
   {
-    title: "Covers",
+    title: "Applies to",
     cell: (s) => (
       <>
         {scopeOf(s)}
@@ -95,7 +95,7 @@ const silenceColumns: Column<Silence>[] = [
         kind="silence"
         id={s.ID}
         name={"of " + scopeOf(s)}
-        effect="Receivers are told of these alerts again."
+        effect="Shoal will send notifications for these alerts again."
       />
     ),
   },
@@ -127,7 +127,7 @@ const receiverColumns: Column<ReceiverStatus>[] = [
   { title: "Receiver", cell: (r) => r.Spec.Name },
   { title: "Type", cell: (r) => r.Spec.Type },
   {
-    title: "Gets",
+    title: "Receives",
     kind: "text",
     cell: ({ Spec }) =>
       Spec.Type === "heartbeat"
@@ -147,7 +147,7 @@ const receiverColumns: Column<ReceiverStatus>[] = [
           kind="receiver"
           id={Name}
           name={Name}
-          effect="It gets no further alerts. The secret with its URL or password stays."
+          effect="Shoal stops sending alerts to this receiver. The secret that holds its URL or password is kept."
         />
       </>
     ),
@@ -156,8 +156,8 @@ const receiverColumns: Column<ReceiverStatus>[] = [
 
 const ruleColumns: Column<AlertRuleStatus>[] = [
   { title: "Rule", cell: (r) => r.Spec.Name },
-  { title: "Holds when", kind: "text", cell: (r) => r.Condition },
-  { title: "Fires", cell: (r) => (r.Spec.For ? "after " + formatSpan(r.Spec.For) : "at once") },
+  { title: "Condition", kind: "text", cell: (r) => r.Condition },
+  { title: "Fires", cell: (r) => (r.Spec.For ? "after " + formatSpan(r.Spec.For) : "immediately") },
   { title: "Level", cell: (r) => (r.Spec.Off ? <Badge state="off" tone="idle" /> : r.Spec.Level) },
   {
     title: "Actions",
@@ -165,7 +165,7 @@ const ruleColumns: Column<AlertRuleStatus>[] = [
     cell: (r) => (
       <>
         {!r.BuiltIn && (
-          <RemoveButton kind="rule" id={r.Spec.Name} name={r.Spec.Name} effect="It raises no further alerts." />
+          <RemoveButton kind="rule" id={r.Spec.Name} name={r.Spec.Name} effect="This rule will no longer raise alerts." />
         )}
         <DialogButton text="Change" label={"Change rule " + r.Spec.Name}>
           <RuleDialog rule={r} />
@@ -192,8 +192,8 @@ function Administration({ view }: { view: Alerts }) {
           rows={view.Receivers ?? []}
           rowKey={(r) => r.ID}
           empty={
-            <Empty title="Nobody is told when something breaks">
-              Add a receiver to get alerts in a chat, by mail or at a webhook.
+            <Empty title="No notifications are set up">
+              Add a receiver to get alerts in a chat, by email or through a webhook.
             </Empty>
           }
         />
@@ -242,7 +242,7 @@ function Content({ view }: { view: Alerts }) {
         rowKey={(a) => a.ID}
         empty={
           <Empty title="No open alerts">
-            {past.length === 0 && "A swarm may not have been watched before the first use of the console or of alerts."}
+            {past.length === 0 && "Problems from before the console or alerts were first used may be missing."}
           </Empty>
         }
       />

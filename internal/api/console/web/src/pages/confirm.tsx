@@ -16,9 +16,9 @@ function Code({ code }: { code: string }) {
   return (
     <Page title={title}>
       <div class="card padded column">
-        <p>Paste this code into your terminal. It works once, within 5 minutes.</p>
+        <p>Paste this code into your terminal. The code works once, and expires in 5 minutes.</p>
         <Command text={code} />
-        <Notice tone="warning">Give it to nobody. Whoever made this link could act as you with it.</Notice>
+        <Notice tone="warning">Do not share this code. With it, the person who created this link can act as you.</Notice>
       </div>
     </Page>
   );
@@ -41,7 +41,7 @@ export function ConfirmLogin() {
   if (!challenge) {
     return (
       <Page title={title}>
-        <Notice tone="critical">This link is incomplete. Copy all of it from the terminal.</Notice>
+        <Notice tone="critical">This link is incomplete. Copy the whole link from the terminal.</Notice>
       </Page>
     );
   }

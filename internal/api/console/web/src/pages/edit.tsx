@@ -53,7 +53,7 @@ function newDraft(name: string, base: Source): Draft {
 }
 
 function toInput({ base, name, files, variables, attachments, prune, acceptCorrections, allow }: Draft): Input {
-  if (!name.trim()) throw new Failure("Give the stack a name.");
+  if (!name.trim()) throw new Failure("Enter a name for the stack.");
 
   const env = variables ? [{ Name: ".env", Text: variables }] : [];
   return {
@@ -108,7 +108,7 @@ function Attachments({ draft: { variables, attachments }, update }: DraftProps) 
       <div class="column">
         <TextField
           label="Variables"
-          hint="One NAME=value a line, for ${NAME}. They are not kept for the next edit."
+          hint="One NAME=value per line, as in a .env file. These values apply to this deploy only."
           value={variables}
           onInput={(event) => update({ variables: event.currentTarget.value })}
         />
@@ -215,7 +215,7 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
     >
       {name && !source.Files?.length && (
         <Notice tone="warning">
-          The swarm has no Compose file of this stack. Paste it below, and it is kept from now on.
+          Shoal has no stored Compose file for this stack. Paste the file below, and Shoal stores it when you deploy.
         </Notice>
       )}
       {overtaken && <Overtaken draft={draft} update={update} source={source} />}
@@ -248,7 +248,7 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
                   checked={draft.acceptCorrections}
                   onChange={(event) => update({ acceptCorrections: event.currentTarget.checked })}
                 />
-                Accept the corrections
+                Accept the behavior changes
               </label>
             )}
             {Object.entries(guards)
@@ -272,7 +272,7 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
             {button ? (
               <div class="controls end">{button}</div>
             ) : (
-              <p class="muted">Nothing is deployed until you have seen what it does to the swarm.</p>
+              <p class="muted">You can review the changes before anything is deployed.</p>
             )}
           </Section>
         </div>

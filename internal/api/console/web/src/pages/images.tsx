@@ -18,9 +18,9 @@ const lacksCopies = (image: ImageRow) => Boolean(image.Problem || (image.Current
 
 function stateOf(image: ImageRow): [state: string, tone: string] {
   const { Current, Services, Revisions, Copies } = image;
-  if (lacksCopies(image)) return Copies > 0 ? ["lacks copies", "warning"] : ["unavailable", "critical"];
+  if (lacksCopies(image)) return Copies > 0 ? ["too few copies", "warning"] : ["unavailable", "critical"];
   if (Current) return ["in use", "good"];
-  return [Services || Revisions ? "for a rollback" : "unused", "idle"];
+  return [Services || Revisions ? "kept for rollback" : "unused", "idle"];
 }
 
 function Names(image: ImageRow) {
@@ -75,7 +75,7 @@ function Content({ Images }: Images) {
   );
   const selected = (image: ImageRow) =>
     matches(filter, image.Reference, image.Stack, stateOf(image)[0], ...namesOf(image), image.Services?.join(" "));
-  const summary = all.length > 0 && `${count(all.length, "image")} that the swarm keeps`;
+  const summary = all.length > 0 && `${count(all.length, "image")} stored in the swarm`;
 
   return (
     <Page title="Images" summary={summary} actions={all.length > 0 && <Filter label="Filter images" />}>
@@ -89,8 +89,8 @@ function Content({ Images }: Images) {
           all.length > 0 ? (
             <Empty title={`No image matches "${filter}"`} />
           ) : (
-            <Empty title="The swarm keeps no images" command="shoal deploy">
-              What a deploy builds, or you push to the swarm, appears here. Images from a registry do not.
+            <Empty title="No images are stored in the swarm" command="shoal deploy">
+              This page lists the images that a deploy builds or that you push to the swarm. It does not list images from a registry.
             </Empty>
           )
         }

@@ -12,15 +12,15 @@ const pageSize = 200;
 const buckets = 80;
 
 const examples = {
-  "A whole word, in any case": "7f3a9c",
+  "A whole word, ignoring case": "7f3a9c",
   "Exactly this text": '"timed out"',
   "A regular expression": "/5\\d\\d [0-9]+ms/",
   "A field of a JSON line": "status=502",
   "Lines without a term": "-healthz",
-  "Where it was written": "stack:shop service:shop_* task:shop_api.2 node:node3 stream:stderr",
-  "The edge's requests": "stream:access status=502",
-  "A request, with its task's lines": "stream:all 9c1e42",
-  "When it was written": "since:7d until:2026-12-20T08:00",
+  "Filter by source": "stack:shop service:shop_* task:shop_api.2 node:node3 stream:stderr",
+  "The reverse proxy's access log": "stream:access status=502",
+  "All lines with a request ID": "stream:all 9c1e42",
+  "Filter by time": "since:7d until:2026-12-20T08:00",
 };
 
 function SyntaxDialog() {
@@ -68,9 +68,9 @@ function Results(search: Search) {
   const [found, loadOlder] = useSearch(search);
   const { lines, before, busy, error } = found;
   const hint = /\bstream:access\b/i.test(search.query)
-    ? "The access log may be off. An admin switches it on with `shoal edge enable --access-log all`."
+    ? "The access log may be disabled. An admin can enable it with `shoal edge enable --access-log all`."
     : !search.follow &&
-      "A word must match whole; put it in quotes to find it within others. Tasks that are gone were searched too.";
+      "The search matches whole words. To find part of a word, put it in quotes. The search includes removed tasks.";
   const empty = (
     <Empty title={search.follow ? "Waiting for lines" : "No lines found"}>{hint && <Prose text={hint} />}</Empty>
   );

@@ -48,7 +48,7 @@ function JoinDialog() {
       <Loaded from={useView<Join>("join")}>
         {(join) => (
           <>
-            <p>Run this on a machine that has Shoal. Keep it secret: whoever has it can join the swarm.</p>
+            <p>Run this command on a machine where Shoal is installed. Keep the token secret, because anyone who has it can join the swarm.</p>
             <Command text={join.Worker} />
             <details>
               <summary>As a manager</summary>
@@ -88,7 +88,7 @@ export function NodesPage() {
             rows={sortedByName(Nodes).filter(selected)}
             rowKey={(n) => n.ID}
             empty={
-              <Empty title={filter ? `No node matches "${filter}"` : "Nodes are shown only to roles for all stacks"} />
+              <Empty title={filter ? `No node matches "${filter}"` : "To see nodes, you need a role for all stacks"} />
             }
           />
         </Page>
@@ -124,7 +124,7 @@ function nodeActions(node: Node): Action[] {
   const actions: Action[] = [
     {
       ...action("label", "Label"),
-      fields: <TextField label="Labels" name="labels" hint="One key=value a line." defaultValue={formatLabels(node)} />,
+      fields: <TextField label="Labels" name="labels" hint="One key=value per line." defaultValue={formatLabels(node)} />,
       read: (values) => ({ Labels: parseLabels(values.labels) }),
     },
   ];

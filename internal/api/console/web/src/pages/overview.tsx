@@ -50,7 +50,7 @@ function NodeCard({ node }: { node: NodeRow }) {
           <Meter label="Memory" used={node.Memory} size={node.MemorySize} />
         </>
       ) : (
-        <small>No figures while it cannot be reached.</small>
+        <small>No metrics while the node is unreachable.</small>
       )}
     </li>
   );
@@ -128,9 +128,9 @@ export function NewStackButton({ overview }: { overview: Overview }) {
 
 /** Says "All is well" only if no row is in trouble: one that is drained or exempt from alerts is no problem. */
 function headline(problems: number, outdated: boolean, states: string[]): string {
-  if (problems > 0) return `${count(problems, "thing")} ${problems === 1 ? "needs" : "need"} you`;
+  if (problems > 0) return `${count(problems, "problem")} ${problems === 1 ? "needs" : "need"} attention`;
   if (outdated) return "Last known state";
-  return states.some((state) => ["warning", "critical"].includes(toneOf(state))) ? "Nothing needs you" : "All is well";
+  return states.some((state) => ["warning", "critical"].includes(toneOf(state))) ? "Nothing needs attention" : "All is well";
 }
 
 function Content({ overview }: { overview: Overview }) {

@@ -9,7 +9,7 @@ import { People } from "../parts/people";
 import { theme } from "../theme";
 import { changeSession, PasswordDialog } from "./signin";
 
-const themes = { system: "As the system", light: "Light", dark: "Dark" };
+const themes = { system: "System", light: "Light", dark: "Dark" };
 
 function Preferences() {
   const chosen = useCell(theme);

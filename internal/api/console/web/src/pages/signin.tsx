@@ -40,13 +40,13 @@ function NewPasswordFields({ label }: { label: string }) {
         autocomplete="new-password"
         required
       />
-      <Field label="Repeat it" name="Repeated" type="password" autocomplete="new-password" required />
+      <Field label="Repeat the password" name="Repeated" type="password" autocomplete="new-password" required />
     </>
   );
 }
 
 function readNewPassword({ Chosen, Repeated }: Values): string {
-  if (Chosen !== Repeated) throw new Failure("The two passwords differ.");
+  if (Chosen !== Repeated) throw new Failure("The passwords do not match.");
   return Chosen;
 }
 
@@ -90,7 +90,7 @@ function Ways({ Password, Provider, Refusal }: SignInOptions) {
       {Refusal && <Notice tone="critical">{Refusal}</Notice>}
       {Provider && (
         <a class="button" href={"auth/oidc?page=" + encodeURIComponent(location.hash.slice(1))}>
-          Sign in at {Provider}
+          Sign in with {Provider}
         </a>
       )}
       {Password && (
@@ -103,7 +103,7 @@ function Ways({ Password, Provider, Refusal }: SignInOptions) {
       )}
       {!Password && !Provider && (
         <Empty title="Nobody can sign in yet" command="shoal console user create --role admin NAME">
-          On a manager, this prints the first invitation:
+          To create the first invitation, run this command on a manager:
         </Empty>
       )}
     </Page>
@@ -127,8 +127,7 @@ export function SignInPage() {
   return (
     <Page title="Sign in">
       <Empty title="This page needs a new link" command="shoal console">
-        A link works once, and lasts as long as the command that printed it. For another, press Enter where that runs,
-        or start it again:
+        Each link works once, and only while the command that printed it is running. To get a new link, press Enter in that terminal, or run the command again:
       </Empty>
     </Page>
   );

@@ -33,7 +33,7 @@ function Certificate({ Certificate: state, CertificateSource, CertificateProblem
 
   const usualTone = { valid: "good", waiting: "busy" }[state] ?? "warning";
   const tone = state === "expired" ? "critical" : CertificateProblem ? "warning" : usualTone;
-  const source = { own: "own" + (Issuer ? ", by " + Issuer : ""), ordered: "by ACME" }[CertificateSource ?? ""];
+  const source = { own: "custom" + (Issuer ? ", issued by " + Issuer : ""), ordered: "automatic (ACME)" }[CertificateSource ?? ""];
   const next = NextOrder && `${CertificateProblem ? "next try" : "renewal"} ${timeUntil(NextOrder)}`;
   return (
     <div>
@@ -116,14 +116,14 @@ const nodeColumns: Column<EdgeNode>[] = [
 
 function EdgeNodes({ nodes }: { nodes: EdgeNode[] }) {
   return (
-    <Section title="Nodes of the edge">
+    <Section title="Reverse proxy nodes">
       <Table
-        label="Nodes of the edge"
+        label="Reverse proxy nodes"
         pageSize={10}
         columns={nodeColumns}
         rows={nodes.toSorted((a, b) => +Boolean(b.Problem) - +Boolean(a.Problem))}
         rowKey={(n) => n.ID}
-        empty={<Empty title="No node meets the edge's constraints" />}
+        empty={<Empty title="No node matches the reverse proxy's placement constraints" />}
       />
     </Section>
   );
@@ -139,8 +139,8 @@ function NoSites({ enabled, admin }: { enabled: boolean; admin?: boolean }) {
   }
 
   return (
-    <Empty title="The edge is off" command={admin ? "shoal edge enable --email ops@example.org" : undefined}>
-      It serves your services by host name, with HTTPS.{!admin && " An admin can switch it on."}
+    <Empty title="The reverse proxy is disabled" command={admin ? "shoal edge enable --email ops@example.org" : undefined}>
+      The edge, Shoal's reverse proxy, serves your services by host name, with HTTPS.{!admin && " An admin can enable it."}
     </Empty>
   );
 }
@@ -160,7 +160,7 @@ function Content({ Enabled, Sites, Nodes, Warnings }: Sites) {
     <>
       <span>{count(all.length, "site")}</span>
       {troubled > 0 && <Badge state={integer(troubled) + " with a problem"} tone="warning" />}
-      <span>Requests are those of the whole service, in the last minute.</span>
+      <span>Request metrics cover the whole service over the last minute.</span>
     </>
   );
 

@@ -38,7 +38,7 @@ function groupByStack(overview: Overview): StackRow[] {
 const worstFirst = [
   "down",
   "failed",
-  "short",
+  "degraded",
   "restarting",
   "stuck",
   "update paused",
@@ -86,7 +86,7 @@ export function StacksPage() {
     <Empty title={`No stack matches "${filter}"`} />
   ) : (
     <Empty title="No stacks yet" command="shoal deploy">
-      A stack is the services of one Compose file.
+      A stack is a group of services that are deployed from a Compose file.
     </Empty>
   );
 
@@ -175,7 +175,7 @@ function History({ stack }: { stack: Stack }) {
         ]}
         empty={
           <Empty title="No revisions">
-            Each deploy with shoal or from this page adds one. Docker's client adds none.
+            Each deploy from the shoal command, Git or the console creates a revision. Deploys with Docker's client do not.
           </Empty>
         }
       />
@@ -187,7 +187,7 @@ const valueField = {
   label: "New value",
   name: "data",
   required: true,
-  hint: "It is stored as typed, with any line break at its end.",
+  hint: "The value is stored exactly as you type it, including a trailing line break.",
 };
 
 /** Starts from the config's content. The diff is live, so it also shows another user's change in between. */
@@ -240,7 +240,7 @@ function Resources({ stack }: { stack: Stack }) {
             cell: (r) => <ActionButtons actions={[rotateAction(r.kind, r.name)]} can={stack.Can} />,
           },
         ]}
-        empty={<Empty title="This stack has none of its own" />}
+        empty={<Empty title="This stack has no networks, secrets or configs" />}
       />
     </Section>
   );
@@ -262,9 +262,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       <a class="button" href={link("logs", "", { q: "stack:" + Name })}>
         Logs
       </a>
-      <a class="button" href={link("activity", Name)}>
-        Activity
-      </a>
+      <a class="button" href={link("activity", Name)}>Audit log</a>
       <ActionButtons actions={[remove]} can={Can} />
       {Can?.includes("deploy") && (
         <a class="button primary" href={link("edit", Name)}>

@@ -33,11 +33,11 @@ function useSwarms(): Loadable<Record<string, SwarmCard>> {
 
 function Health({ card: { Status, Error } }: { card: SwarmCard }) {
   if (Error) return <Badge state="unreachable" tone="critical" />;
-  if (!Status) return <Badge state="asking" />;
-  if (Status.Unavailable) return <Badge state="nothing to show" tone="idle" />;
+  if (!Status) return <Badge state="connecting" />;
+  if (Status.Unavailable) return <Badge state="unavailable" tone="idle" />;
   if (Status.NoLeaderSince) return <Badge state="no leader" tone="critical" />;
   const { Problems, Alerts, NodesDown, ServicesShort } = Status; // an older swarm counts no problems
-  if (Problems || Alerts || NodesDown || ServicesShort) return <Badge state="needs you" tone="warning" />;
+  if (Problems || Alerts || NodesDown || ServicesShort) return <Badge state="needs attention" tone="warning" />;
   return <Badge state="ok" />;
 }
 
@@ -51,7 +51,7 @@ function Card({ card }: { card: SwarmCard }) {
         <div class="heading">
           <h2>
             {card.Current || card.URL ? <a href={card.Current ? "#/" : card.URL}>{card.Name}</a> : card.Name}{" "}
-            {card.Current && <small>this one</small>}
+            {card.Current && <small>current</small>}
           </h2>
           <Health card={card} />
         </div>
@@ -65,7 +65,7 @@ function Card({ card }: { card: SwarmCard }) {
             {count(status.Managers, "manager")}
           </li>
           <li>
-            {count(status.Services, "service")}, {integer(status.ServicesShort)} short of tasks
+            {count(status.Services, "service")}, {integer(status.ServicesShort)} with missing tasks
           </li>
           <li>{count(status.Alerts, "open alert")}</li>
         </ul>
@@ -83,9 +83,9 @@ function Card({ card }: { card: SwarmCard }) {
 function AddDialog() {
   return (
     <Dialog title="Add a swarm">
-      <p>To create one from machines that you reach by SSH, run this in a terminal:</p>
+      <p>To create a swarm on machines that you can reach over SSH, run:</p>
       <Command text="shoal up root@HOST1 root@HOST2 root@HOST3" />
-      <p>To adopt one that exists, name one of its managers:</p>
+      <p>To add an existing swarm, give the address of one of its managers:</p>
       <Command text="shoal up root@MANAGER" />
       <p>
         Then start <code>shoal console</code> again.
@@ -99,8 +99,8 @@ export function SwarmsPage() {
   if (swarms.error?.status === 404) {
     return (
       <Page title="Swarms">
-        <Empty title="A team's console shows one swarm" command="shoal console">
-          To see all your contexts on one page, run this on your own machine.
+        <Empty title="A shared console shows only its own swarm" command="shoal console">
+          To see all your contexts on one page, run this command on your own computer.
         </Empty>
       </Page>
     );

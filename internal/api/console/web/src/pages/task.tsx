@@ -48,7 +48,7 @@ export function TaskPage({ name }: { name: string }) {
     return (
       <Page
         title="Task not found"
-        summary="The swarm remembers only the latest tasks of a service. Their logs stay longer."
+        summary="Shoal keeps only a service's most recent tasks. The logs of older tasks may still be available."
       >
         <LatestLogs query={taskQuery(name)} />
       </Page>

@@ -19,7 +19,7 @@ import type {
 
 type Row = VolumeRow & { received?: number };
 
-const unsafe = "no copy, no backup";
+const unsafe = "no replica or backup";
 
 /** Goes by what exists, and not by what is set up. */
 const isUnsafe = (v: VolumeRow) => !v.Copies?.some((copy) => copy.At) && !v.Backup.Saved?.At;
@@ -47,7 +47,7 @@ function Copy({ Node, At, Down }: CopyStatus) {
 
 function Outcome({ of }: { of?: BackupOutcome }) {
   if (!of?.Err) return of?.At ? <Ago time={of.At} /> : <>not yet</>;
-  return <>failed{of.At && <>, last good {<Ago time={of.At} />}</>}</>;
+  return <>failed{of.At && <>, last successful {<Ago time={of.At} />}</>}</>;
 }
 
 function Backup({ Backup: { Place, Paused, Needs, Saved, Tested } }: Row) {
@@ -57,7 +57,7 @@ function Backup({ Backup: { Place, Paused, Needs, Saved, Tested } }: Row) {
       {Place}
       {Paused && " (paused)"}, <Outcome of={Saved} />
       <p class="muted">
-        {Needs && !Tested?.Err ? "read, not restored" : "restore test"}: <Outcome of={Tested} />
+        {Needs && !Tested?.Err ? "read test only" : "restore test"}: <Outcome of={Tested} />
       </p>
     </div>
   );
@@ -68,11 +68,11 @@ const servicesOf = (v: Row) => [...new Set(v.UsedBy?.map((slot) => slot.replace(
 const columns: Column<Row>[] = [
   { title: "Volume", cell: (v) => <strong>{v.Name}</strong>, sort: (v) => v.Name },
   { title: "State", cell: (v) => <Badge state={stateOf(v)[0]} tone={stateOf(v)[1]} /> },
-  { title: "Home", kind: "text", cell: (v) => v.Home, sort: (v) => v.Home },
+  { title: "Primary node", kind: "text", cell: (v) => v.Home, sort: (v) => v.Home },
   { title: "Size", kind: "number", cell: (v) => bytes(v.Size || undefined), sort: (v) => v.Size },
   { title: "Used by", kind: "text", cell: (v) => <ServiceLinks names={servicesOf(v)} /> },
   {
-    title: "Copies",
+    title: "Replicas",
     kind: "text",
     cell: (v) => (v.Copies?.length ? <div>{v.Copies.map(Copy)}</div> : <span class="muted">none</span>),
   },
@@ -81,8 +81,8 @@ const columns: Column<Row>[] = [
 
 function Move({ Moving, Size, received }: Row) {
   const { Node, Source, Step, Since, Pause = 0 } = Moving!;
-  const from = { backup: "Restoring a backup on", copy: "Recovering from the copy on" }[Source] ?? "Moving to";
-  const step = { copying: "copying while tasks run", stopping: "stopping the tasks" }[Step] ?? "the last step";
+  const from = { backup: "Restoring a backup on", copy: "Recovering from the replica on" }[Source] ?? "Moving to";
+  const step = { copying: "copying while tasks run", stopping: "stopping the tasks" }[Step] ?? "finishing";
   const fetching = Step === "copying" && Boolean(received);
 
   return (
@@ -99,12 +99,12 @@ const markCommands = (text: string) =>
   text.replace(/\bshoal (--node|volume|service|backup) .*?(?=[,;]|\. |\.?$)/g, "`$&`");
 
 function adviseProtection({ Ref }: Row, status: Maybe<Status>, places: string[] = []): string {
-  if (!status?.Admin) return 'For a copy, give the volume the label `shoal.copies: "1"` in the Compose file.';
+  if (!status?.Admin) return 'To keep a replica on another node, give the volume the label `shoal.copies: "1"` in the Compose file.';
 
   const update = (flag: string) => `\`shoal volume update ${flag} ${Ref}\``;
-  const backup = update("--backup " + (places.length === 1 ? places[0] : "PLACE"));
+  const backup = update("--backup " + (places.length === 1 ? places[0] : "REPOSITORY"));
   const ways = status.Nodes > 1 ? `${update("--copies 1")} or ${backup}` : backup;
-  return `Run ${ways}${places.length === 0 ? ", with a place from `shoal backup create`" : ""}`;
+  return `Run ${ways}${places.length === 0 ? ". To add a backup repository, run `shoal backup create`" : ""}`;
 }
 
 function listRemarks(v: Row, advice: string): Children[] {
@@ -122,21 +122,21 @@ function listRemarks(v: Row, advice: string): Children[] {
   ];
 }
 
-const nameOfPart = (p: BackupPart) => p.Name || { records: "The swarm's records", images: "Built images" }[p.Kind];
+const nameOfPart = (p: BackupPart) => p.Name || { records: "Cluster state", images: "Built images" }[p.Kind];
 const ageOf = (time?: string) => (time ? <Ago time={time} /> : <span class="muted">never</span>);
 
 function PartState({ Risk, SavedAt }: BackupPart) {
   if (Risk) return <Badge state="at risk" tone="warning" />;
-  return SavedAt ? <Badge state="saved" tone="good" /> : <Badge state="left out" tone="idle" />;
+  return SavedAt ? <Badge state="backed up" tone="good" /> : <Badge state="excluded" tone="idle" />;
 }
 
 const partColumns: Column<BackupPart>[] = [
-  { title: "Part", cell: (p) => <strong>{nameOfPart(p)}</strong> },
+  { title: "Data", cell: (p) => <strong>{nameOfPart(p)}</strong> },
   { title: "State", cell: PartState },
-  { title: "Place", kind: "text", cell: (p) => p.Place || <span class="muted">none</span> },
+  { title: "Backup repository", kind: "text", cell: (p) => p.Place || <span class="muted">none</span> },
   { title: "Last backup", kind: "text", cell: (p) => ageOf(p.SavedAt) },
   { title: "Tested", kind: "text", cell: (p) => ageOf(p.TestedAt) },
-  { title: "Remark", kind: "text", cell: (p) => p.Risk || p.Note },
+  { title: "Note", kind: "text", cell: (p) => p.Risk || p.Note },
 ];
 
 /** What `shoal backup status` prints. */
@@ -147,7 +147,7 @@ function Backups() {
 
   const parts = (data.Parts ?? []).map((p, i) => ({ ...p, key: String(i) }));
   return (
-    <Section title="If all machines were lost">
+    <Section title="Disaster recovery">
       {data.Summary && <Remark tone="warning" text={`Today, ${data.Summary}.`} />}
       {data.Advice?.map((advice) => (
         <Remark tone="idle" text={markCommands(advice)} />
@@ -194,7 +194,7 @@ function Content({ Volumes, Places }: Volumes) {
             <Empty title={`No volume matches "${filter}"`} />
           ) : (
             <Empty title="No volumes yet">
-              Give a replicated service a named volume, and its home, copies and backups appear here.
+              Give a replicated service a named volume, and its primary node, replicas and backups appear here.
             </Empty>
           )
         }

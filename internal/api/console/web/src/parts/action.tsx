@@ -126,7 +126,7 @@ export function PlanView({ plan: { preview, error, busy, obstacle } }: { plan: R
         ) : (
           <p class="muted">This changes nothing.</p>
         ))}
-      {busy && <p class="muted">{preview ? "Applying…" : "Working out what will change…"}</p>}
+      {busy && <p class="muted">{preview ? "Applying…" : "Calculating the changes…"}</p>}
     </div>
   );
 }

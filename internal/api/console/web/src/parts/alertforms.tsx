@@ -29,9 +29,9 @@ export function SilenceDialog({ alert }: { alert?: AlertStatus }) {
 
   return (
     <FormDialog title="Add a silence" verb="Silence" onSubmit={submit}>
-      <Field label="For" name="For" required defaultValue="2h" />
-      <Field label="Why" name="Why" />
-      <p class="muted">Receivers are not told of alerts that match all that you fill in below. A * matches any text.</p>
+      <Field label="Duration" name="For" required defaultValue="2h" />
+      <Field label="Reason" name="Why" />
+      <p class="muted">Shoal does not send notifications for alerts that match every field that you fill in below. A * matches any text.</p>
       <div class="halves">
         <Field label="Stack" name="Stack" defaultValue={alert?.Subject.Stack} />
         <Field label="Service" name="Service" defaultValue={nameOf("service")} />
@@ -45,7 +45,7 @@ export function SilenceDialog({ alert }: { alert?: AlertStatus }) {
 const receiverTypes = {
   slack: "Slack or Mattermost",
   mail: "Mail",
-  webhook: "Webhook, in Alertmanager's form",
+  webhook: "Webhook, in Alertmanager's format",
   heartbeat: "Heartbeat, a request every minute",
 };
 
@@ -78,12 +78,12 @@ export function ReceiverDialog() {
       {type === "mail" ? (
         <MailFields />
       ) : (
-        <Field label="URL" name="Data" type="url" required hint="It is stored as a secret of the swarm." />
+        <Field label="URL" name="Data" type="url" required hint="The URL is stored as a secret." />
       )}
       {type !== "heartbeat" && (
         <div class="halves">
-          <Choice label="Gets" name="Level" options={{ "": "All alerts", critical: "Critical alerts" }} />
-          <Field label="Of the stack" name="Stack" placeholder="any" />
+          <Choice label="Receives" name="Level" options={{ "": "All alerts", critical: "Critical alerts" }} />
+          <Field label="Only for stack" name="Stack" placeholder="any" />
         </div>
       )}
     </FormDialog>
@@ -97,10 +97,10 @@ const commonMeasures = {
   memory: ["Memory", "2G"],
   memory_peak: ["Memory, peak", "2G"],
   tasks: ["Tasks", "10"],
-  received: ["Bytes received a second", "10M"],
-  sent: ["Bytes sent a second", "10M"],
-  read: ["Bytes read a second", "10M"],
-  written: ["Bytes written a second", "10M"],
+  received: ["Bytes received per second", "10M"],
+  sent: ["Bytes sent per second", "10M"],
+  read: ["Bytes read per second", "10M"],
+  written: ["Bytes written per second", "10M"],
 };
 
 const measures: Record<string, Record<string, string[]>> = {
@@ -110,7 +110,7 @@ const measures: Record<string, Record<string, string[]>> = {
     task_cpu_peak: ["Cores of the busiest task", "1.5"],
     task_memory_peak: ["Memory of the largest task", "2G"],
     limit_peak: ["Share of a task's memory limit", "80%"],
-    requests: ["Requests a second", "100"],
+    requests: ["Requests per second", "100"],
     error_share: ["Share of failed requests", "5%"],
     p50: ["Latency, p50", "100ms"],
     p95: ["Latency, p95", "500ms"],
@@ -142,17 +142,17 @@ function ConditionFields({ spec }: { spec?: AlertRuleSpec }) {
         initial={subject}
         onChoose={setSubject}
       />
-      <Field label="Named" name="pattern" required defaultValue={spec?.Service ?? spec?.Node ?? "*"} />
+      <Field label="Matching name" name="pattern" required defaultValue={spec?.Service ?? spec?.Node ?? "*"} />
       <Choice
         key={subject}
-        label="Measure"
+        label="Metric"
         name="measure"
         options={Object.fromEntries(Object.entries(measures[subject]).map(([name, [text]]) => [name, text]))}
         initial={measure}
         onChoose={setChosen}
       />
       <Choice
-        label="For a value"
+        label="Comparison"
         name="comparison"
         options={{ Above: "Above", Below: "Below" }}
         initial={spec?.Below && "Below"}
@@ -194,7 +194,7 @@ export function RuleDialog({ rule }: { rule?: AlertRuleStatus }) {
       </div>
       <label class="check">
         <input type="checkbox" name="Off" defaultChecked={spec?.Off} />
-        Switched off
+        Disabled
       </label>
     </FormDialog>
   );

@@ -32,7 +32,7 @@ export function Page({ title, tab = title, crumbs, summary, actions, children }:
       <div class="heading">
         <div>
           {crumbs && (
-            <nav class="crumbs" aria-label="Pages above">
+            <nav class="crumbs" aria-label="Breadcrumbs">
               {crumbs.map(([text, href]) => (
                 <a href={href}>{text}</a>
               ))}
@@ -67,7 +67,7 @@ export function Loaded<T>({ from: { data, error }, children }: { from: Loadable<
       <>
         {error && (
           <Notice tone="warning">
-            This is out of date: <Prose text={error.message} />
+            This page is out of date: <Prose text={error.message} />
           </Notice>
         )}
         {children(data)}
@@ -77,7 +77,7 @@ export function Loaded<T>({ from: { data, error }, children }: { from: Loadable<
 
   return (
     <div class="card empty" role="alert">
-      <h1>{{ 403: "Not allowed", 404: "Not found" }[error.status] ?? "This cannot be shown"}</h1>
+      <h1>{{ 403: "Not allowed", 404: "Not found" }[error.status] ?? "This page cannot be shown"}</h1>
       <p>
         <Prose text={error.message} />
       </p>
@@ -186,7 +186,7 @@ const statesByTone = {
   good: ["ok", "running", "ready", "done", "complete"],
   warning: [
     "warning",
-    "short",
+    "degraded",
     "restarting",
     "update paused",
     "stuck",

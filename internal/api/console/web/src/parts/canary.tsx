@@ -43,7 +43,7 @@ function listColumns(slowAbove: Maybe<number>, hasRefusals: boolean): Column<Row
 
   return [
     {
-      title: "Counted so far",
+      title: "Version",
       cell: (side) => (
         <>
           <strong>{side.name}</strong>
@@ -68,9 +68,8 @@ export function PromoteDialog({ name }: { name: string }) {
   return (
     <FormDialog title={"Promote " + name} verb="Promote" onSubmit={submit}>
       <p>
-        All tasks are replaced by the canaries' version
-        {shown.current && <>, with {<code>{shown.current.Image}</code>}</>}. From then on, failed requests no longer
-        roll it back.
+        Shoal updates all tasks to the canary version
+        {shown.current && <>, with {<code>{shown.current.Image}</code>}</>}. After that, failed requests no longer cause a rollback.
       </p>
     </FormDialog>
   );
@@ -83,17 +82,17 @@ function Promotion({ PromoteAfter, Standing: { Watched, Why, Failure, NoEdge } }
       <div class="summary">
         {PromoteAfter > 0 ? (
           <>
-            <span>Promotion in {span(Math.max(0, PromoteAfter - Watched))}, unless the new version does worse</span>
+            <span>Promotion in {span(Math.max(0, PromoteAfter - Watched))}, unless the new version performs worse</span>
             <Meter used={Math.min(Watched, PromoteAfter)} size={PromoteAfter} plain />
           </>
         ) : (
-          <span>Watched for {span(Watched)}. The update waits until somebody promotes it.</span>
+          <span>Monitored for {span(Watched)}. The update waits until somebody promotes it.</span>
         )}
       </div>
-      {NoEdge && <Notice tone="warning">No edge sends requests to the canaries, so only their health counts.</Notice>}
+      {NoEdge && <Notice tone="warning">The reverse proxy does not send requests to the canaries, so Shoal checks only their health.</Notice>}
       {Why && (
         <Notice tone="busy">
-          The time stands still: <Prose text={Why} />
+          The timer is paused: <Prose text={Why} />
         </Notice>
       )}
     </>
@@ -130,7 +129,7 @@ export function CanarySection({ service, rollback }: { service: Service; rollbac
       <ErrorNotice error={error} />
       {progress && <Promotion {...progress} />}
       <Table
-        label="Requests of the trial"
+        label="Requests during the canary phase"
         columns={listColumns(progress?.Standing.SlowAbove, !!progress?.Standing.Canary.Refusals)}
         rows={rows}
       />

@@ -16,7 +16,7 @@ import { taskQuery } from "./tasks";
 const failureColumns: Column<TaskFailures>[] = [
   { title: "Failure", cell: (f) => <a href={link("task", f.LastTask)}>{f.Err || `exit code ${f.ExitCode}`}</a> },
   { title: "Node", kind: "text", cell: (f) => f.Hostname },
-  { title: "Times", kind: "number", cell: (f) => f.Count },
+  { title: "Count", kind: "number", cell: (f) => f.Count },
   { title: "Last", cell: (f) => <Ago time={f.Last} /> },
 ];
 
@@ -28,9 +28,9 @@ const verdictColumns: Column<NodeVerdict>[] = [
       n.Rank ? <Badge tone="good" state={`choice ${n.Rank}`} /> : <Badge tone="critical" state="refused" />,
   },
   {
-    title: "Why",
+    title: "Reason",
     kind: "text",
-    cell: (n) => n.Refusal ?? `has ${count(n.Score.Own, "task")} of this service, and ${n.Score.Tasks} in all`,
+    cell: (n) => n.Refusal ?? `has ${count(n.Score.Own, "task")} of this service, and ${n.Score.Tasks} in total`,
   },
 ];
 
@@ -39,7 +39,7 @@ function LastLines({ task }: { task: string }) {
   const [found] = useSearch({ query: taskQuery(first), limit: 30 });
   return (
     <Section title="Last lines of the failed task">
-      <LogLines found={found} query="" empty={<p class="muted">There are none.</p>} />
+      <LogLines found={found} query="" empty={<p class="muted">The task did not log anything.</p>} />
     </Section>
   );
 }
@@ -67,7 +67,7 @@ function Content({ Findings: findings, Waiting, Failures, Nodes }: Explanation) 
 
 export function ExplainDialog({ name }: { name: string }) {
   return (
-    <Dialog title={"What holds up " + name} wide>
+    <Dialog title={"Diagnosis of " + name} wide>
       <Loaded from={useView<Explanation>("explain/" + name)}>{(explanation) => <Content {...explanation} />}</Loaded>
     </Dialog>
   );

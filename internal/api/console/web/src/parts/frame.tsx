@@ -65,7 +65,7 @@ export function Banner() {
             This page shows the swarm as of {clock(heardAt)}
             <span aria-hidden="true">, {duration(now() - heardAt)} ago</span>.
           </strong>{" "}
-          <Prose text={failure.message} /> The page keeps trying.
+          <Prose text={failure.message} /> Trying to reconnect.
         </Notice>
       </div>
     );
@@ -76,7 +76,7 @@ export function Banner() {
     <div class="banner">
       <Notice tone="critical">
         <strong>The managers have had no leader since {clock(leaderless)}.</strong> Tasks keep running, but nothing can
-        be changed and this page may be out of date. <code>shoal swarm health</code> shows the way out.
+        be changed and this page may be out of date. Run <code>shoal swarm health</code> to see how to recover.
       </Notice>
     </div>
   );

@@ -121,7 +121,7 @@ export function KeyHelp() {
         ])}
       />
       <p class="muted">
-        They can be switched off in the settings. <kbd>Ctrl</kbd>
+        You can disable these shortcuts in Settings. <kbd>Ctrl</kbd>
         <kbd>k</kbd> always opens Go to.
       </p>
     </Dialog>

@@ -12,7 +12,7 @@ import { Field, Form, FormDialog, type Values } from "./form";
 import { type Column, Table } from "./table";
 
 function RolesField({ initial }: { initial?: string }) {
-  const hint = "viewer, operator or admin. For some stacks only: operator:shop viewer:shop-*";
+  const hint = "viewer, operator or admin. To limit a role to some stacks: operator:shop viewer:shop-*";
   return <Field label="Roles" name="Roles" hint={hint} defaultValue={initial} required />;
 }
 
@@ -35,7 +35,7 @@ function InvitationDialog({ title, action, target, children }: InvitationProps) 
     <Dialog title={title}>
       {link ? (
         <>
-          <Notice tone="good">Send them this link. It is not shown again, and works once, within 24 hours.</Notice>
+          <Notice tone="good">Send this link to the user. The link works once, expires in 24 hours, and is not shown again.</Notice>
           <Command text={link} />
         </>
       ) : (
@@ -65,16 +65,16 @@ function AccountActions({ Name, Grants, SignIn, SignedIn, CI }: AccountStatus) {
   return (
     <>
       {Boolean(SignedIn?.length) &&
-        button("Sign out", `Sign out ${Name}`, "logout", <p>Open pages and shells end at once.</p>)}
+        button("Sign out", `Sign out ${Name}`, "logout", <p>The user's open pages and shells close immediately.</p>)}
       {!CI && button("Roles", `Roles of ${Name}`, "grant", <RolesField initial={Grants?.join(" ")} />)}
       {SignIn !== "OIDC" && !CI && !own && (
         <DialogButton text="Reset" label={`Reset ${Name}`}>
           <InvitationDialog title={`Reset ${Name}`} action="reset" target={Name}>
-            <p>Their password and sessions stop working. With the link they choose a new password.</p>
+            <p>The user's password and sessions stop working. The link lets the user choose a new password.</p>
           </InvitationDialog>
         </DialogButton>
       )}
-      {button("Remove", `Remove ${Name}`, "remove-account", <p>Their sessions end. The activity keeps their name.</p>)}
+      {button("Remove", `Remove ${Name}`, "remove-account", <p>The account's sessions end. Its entries stay in the audit log.</p>)}
     </>
   );
 }
@@ -110,13 +110,13 @@ function AddButtons({ Spec }: PeopleView) {
 
 function describeCertificate({ CertSecret, SelfSigned }: PeopleView["Spec"]) {
   if (SelfSigned) return "self-signed";
-  return CertSecret ? `secret ${CertSecret}` : "ordered by the edge";
+  return CertSecret ? `secret ${CertSecret}` : "automatic (ACME)";
 }
 
 function TeamDetails({ Enabled, Spec, Problems, Accounts }: PeopleView) {
   if (!Enabled) {
     return (
-      <Empty title="The console is not served to a team" command="shoal console serve --host console.example.org">
+      <Empty title="The console is not shared with a team" command="shoal console serve --host console.example.org">
         Colleagues can sign in with roles for their stacks, and need no access to the machines.
       </Empty>
     );
@@ -169,7 +169,7 @@ function RemoveToken({ Name }: TokenStatus) {
   return (
     <DialogButton text="Remove" label={title}>
       <FormDialog title={title} verb="Remove" danger onSubmit={() => perform("remove-token", { Target: Name })}>
-        <p>It stops working at once, and its open streams and builds end. The activity keeps its name.</p>
+        <p>The token stops working immediately, and its open streams and builds end. Its entries stay in the audit log.</p>
       </FormDialog>
     </DialogButton>
   );
@@ -223,7 +223,7 @@ function Programs({ Enabled, Tokens, Accounts }: PeopleView) {
             rowKey={(token) => token.Name}
             empty={
               <Empty title="No tokens" command="shoal token create --role operator:shop ci">
-                With a token, a script deploys its stacks from anywhere, and is root nowhere.
+                A token lets a script deploy its stacks through the remote API, without root access to any machine.
               </Empty>
             }
           />

@@ -32,7 +32,7 @@ function Quotas({ Spec, Used, Own }: Policy) {
         { title: "Default for a task", kind: "number", cell: (r) => show(r, Spec.Default) },
         { title: "This stack", kind: "number", cell: (r) => show(r, Own) },
         {
-          title: "Whole policy",
+          title: "All stacks of the policy",
           kind: "number",
           cell: (r) => show(r, Used) + (total(r) ? " of " + show(r, Spec.Total) : ""),
         },
@@ -51,7 +51,7 @@ export function PolicySection({ stack }: { stack: Stack }) {
     <Section title={"Policy " + Spec.Stacks}>
       {Outside && (
         <Notice tone="warning">
-          <p>The policy does not hold for {count(Outside.length, "service")} yet. Deploy the stack again.</p>
+          <p>The policy does not apply to {count(Outside.length, "service")} yet. Deploy the stack again.</p>
           {Outside.map((line) => (
             <p key={line}>{line}</p>
           ))}

@@ -39,7 +39,7 @@ export function PreviewsSection({ stack }: { stack: Stack }) {
                 </p>
               )),
           },
-          { title: "Ends", kind: "text", cell: (p) => timestamp(p.EndsAt).slice(0, 16) },
+          { title: "Expires", kind: "text", cell: (p) => timestamp(p.EndsAt).slice(0, 16) },
         ]}
       />
     </Section>

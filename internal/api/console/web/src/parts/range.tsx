@@ -21,7 +21,7 @@ function RangeDialog({ since, until }: Params) {
   }
 
   return (
-    <FormDialog title="Range of time" verb="Show" onSubmit={submit}>
+    <FormDialog title="Time range" verb="Show" onSubmit={submit}>
       <Field
         label="From"
         name="since"
@@ -41,7 +41,7 @@ export function RangePicker({ unset }: { unset?: string }) {
   const custom = Boolean(until) || !(since in options);
 
   return (
-    <div class="segments" role="group" aria-label="Range of time">
+    <div class="segments" role="group" aria-label="Time range">
       {Object.entries(options).map(([value, text]) => (
         <button type="button" aria-pressed={!custom && value === since} onClick={() => setRange(value)}>
           {text}

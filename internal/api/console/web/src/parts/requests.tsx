@@ -58,7 +58,7 @@ export function figureColumns<T>(
 }
 
 function Version({ Version, Current, Canary }: VersionRequests) {
-  if (!Version) return <span class="muted">no task was tried</span>;
+  if (!Version) return <span class="muted">not sent to a task</span>;
   return (
     <>
       <code>{Version}</code> {Canary ? <Badge state="canary" /> : Current && <small>current</small>}

@@ -94,7 +94,7 @@ export function Tasks({ of, onOneNode, usage }: TasksProps) {
       )}
       {of.MoreTasks > 0 && (
         <p class="muted">
-          Not listed: {count(of.MoreTasks, "task")}. <code>shoal {onOneNode ? "node" : "service"} ps</code> lists all.
+          Not listed: {count(of.MoreTasks, "task")}. <code>shoal {onOneNode ? "node" : "service"} ps</code> lists all tasks.
         </p>
       )}
     </Section>
