@@ -58,6 +58,9 @@ func allActions() map[string]action {
 		"rotate-secret":  {roles.Operate, findSecret, rotate("secret", shoalapi.PathSecretRotate), previewed},
 		"rotate-config":  {roles.Operate, findConfig, rotate("config", shoalapi.PathConfigRotate), previewed},
 
+		"back-up-volume": {roles.Administer, findVolume, backUpVolume, direct},
+		"restore-volume": {roles.Administer, findVolume, restoreVolume, direct},
+
 		"drain":    {roles.Administer, findNode, drainNode, previewed},
 		"activate": {roles.Administer, findNode, activateNode, previewed},
 		"label":    {roles.Administer, findNode, labelNode, previewed},

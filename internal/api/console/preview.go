@@ -79,7 +79,7 @@ func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Chang
 		}
 	}
 	for _, change := range described {
-		change.Effect = ""
+		change.Effect, change.Notes = "", nil
 		basis = append(basis, change)
 	}
 

@@ -46,6 +46,8 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return r.Stack(arg)
 	case "source":
 		return r.Source(arg)
+	case "changes":
+		return r.RevisionChanges(arg)
 	case "config":
 		return r.ConfigText(arg)
 	case "service":

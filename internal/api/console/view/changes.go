@@ -32,6 +32,7 @@ func DescribeChanges(changes []shoalapi.DryRunChange, before, after *store.Snaps
 			Action: c.Action,
 			Name:   c.Name,
 			Effect: describeEffect(c, before, after),
+			Notes:  c.Notes,
 		}
 		for _, f := range c.Fields {
 			change.Fields = append(change.Fields, wire.Field(f))

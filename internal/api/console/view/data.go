@@ -45,12 +45,22 @@ func (r Reader) Volumes() *wire.Volumes {
 		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack}
 	}
 
+	out.Can = r.Allowed("", "back-up-volume", "restore-volume")
 	if view.IsWhole() {
 		for place := range store.List[*cluster.BackupPlace](r.Records) {
 			out.Places = append(out.Places, place.Spec.Name)
 		}
 	}
 	return out
+}
+
+// FindVolume returns the volume with this ID. A volume that the person may not see is not found.
+func (r Reader) FindVolume(id string) (*cluster.Volume, error) {
+	v, ok := visible.Get[*cluster.Volume](visible.For(r.Person), r.Records, id)
+	if !ok {
+		return nil, notFound("volume", id)
+	}
+	return v, nil
 }
 
 // VolumesByHome returns the IDs of the volumes that the person sees, by the ID of their home if that is up.

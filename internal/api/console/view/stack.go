@@ -3,22 +3,18 @@ package view
 import (
 	"context"
 	"fmt"
-	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stacks"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 // Stack returns a stack's objects and revisions.
@@ -37,7 +33,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 	}
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
-	out.Revisions = describeRevisions(r.listRevisions(name))
+	out.Revisions = r.describeRevisions(name)
 	r.addAuthors(out)
 	r.addRollout(out)
 	r.addPreviews(out)
@@ -131,21 +127,6 @@ func (s *Swarm) listRevisions(stack string) []*cluster.Config {
 	return revisions
 }
 
-func describeRevisions(configs []*cluster.Config) []wire.Revision {
-	out := make([]wire.Revision, len(configs))
-	var previous map[string]swarm.ServiceSpec
-	for i, c := range slices.Backward(configs) {
-		stored, err := cluster.ParseRevision(&c.Spec)
-		out[i] = wire.Revision{Number: cluster.RevisionNumber(&c.Spec), CreatedAt: c.CreatedAt, Summary: "unreadable"}
-		if err == nil {
-			out[i].Summary = summarizeRevision(previous, stored.Services)
-			out[i].Commit = stored.Commit
-		}
-		previous = stored.Services
-	}
-	return out
-}
-
 // addAuthors finds the audit entry of each revision, which was written along with it.
 func (s *Swarm) addAuthors(stack *wire.Stack) {
 	missing := map[string]*wire.Revision{}
@@ -162,37 +143,6 @@ func (s *Swarm) addAuthors(stack *wire.Stack) {
 			delete(missing, a.Detail)
 		}
 	}
-}
-
-// maxSummaryParts limits the services that a revision's summary names.
-const maxSummaryParts = 3
-
-func summarizeRevision(from, to map[string]swarm.ServiceSpec) string {
-	if from == nil {
-		return text.Count(len(to), "service")
-	}
-
-	all := maps.Clone(from)
-	maps.Copy(all, to)
-	var parts []string
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		old, existed := from[name]
-		switch spec, exists := to[name]; {
-		case !existed:
-			parts = append(parts, name+" added")
-		case !exists:
-			parts = append(parts, name+" removed")
-		case imageOf(&old.TaskTemplate) != imageOf(&spec.TaskTemplate):
-			parts = append(parts, name+" to "+imageOf(&spec.TaskTemplate))
-		case !reflect.DeepEqual(old, spec):
-			parts = append(parts, name+" changed")
-		}
-	}
-
-	if more := len(parts) - maxSummaryParts; more > 0 {
-		parts = append(parts[:maxSummaryParts], fmt.Sprint("and ", more, " more"))
-	}
-	return strings.Join(parts, ", ")
 }
 
 // LatestRevision returns the number of a stack's newest revision, or 0.

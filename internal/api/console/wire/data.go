@@ -21,7 +21,11 @@ type Volumes struct {
 	Volumes map[string]VolumeRow
 	// Places names the places for backups, to admins.
 	Places []string `json:",omitempty"`
+	Can    []string
 }
+
+// VolumeBackups lists the backups from which a volume can be restored, newest first.
+type VolumeBackups struct{ Backups []cluster.Backup }
 
 // VolumeRow describes a volume that the swarm keeps track of.
 type VolumeRow struct {

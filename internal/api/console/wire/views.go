@@ -247,6 +247,12 @@ type Revision struct {
 	Warnings                      []string `json:",omitempty"`
 }
 
+// RevisionChanges is the view "changes/STACK/REVISION": how the revision differs from the revision Previous.
+type RevisionChanges struct {
+	Previous int
+	Changes  []Change
+}
+
 // Source is the view "source/STACK" or "source/STACK/REVISION": the files for the editor. There are none if the stack
 // is new, or was deployed by Docker's client or from standard input.
 type Source struct {

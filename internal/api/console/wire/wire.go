@@ -6,6 +6,7 @@
 //	GET  /api/views/V                 one view, once
 //	GET  /api/metrics                 as shoalapi.PathMetrics
 //	GET  /api/logs                    as shoalapi.PathLogs
+//	GET  /api/backups/VOLUME          [VolumeBackups], for admins
 //	POST /api/actions/A/preview       [Input]; returns [Preview]
 //	POST /api/actions/A               [Input]; returns [Outcome]
 //	GET  /api/shell?task=&cols=&rows= a WebSocket; see [ShellMessage]
@@ -49,7 +50,8 @@ type Input struct {
 	// Target is the name or ID of a service (scale, restart, image, rollback, promote, run), a stack (deploy,
 	// rollback-stack, remove-stack), a node (drain, activate, label), a secret or config (rotate-secret,
 	// rotate-config), a silence (unsilence), a rule (remove-rule), a receiver (test-receiver, remove-receiver), an
-	// account (invite, reset, grant, logout, remove-account) or a token (remove-token).
+	// account (invite, reset, grant, logout, remove-account), a token (remove-token) or a volume (back-up-volume,
+	// restore-volume).
 	Target string
 	// Basis is that of the preview that the user confirmed. The actions on alerts and accounts need none. For
 	// promote it is the StartedAt of the [Trial] that the user saw.
@@ -60,6 +62,7 @@ type Input struct {
 	Labels   map[string]string `json:",omitempty"` // label: replaces all
 	Data     string            `json:",omitempty"` // rotate-secret, rotate-config
 	Roles    string            `json:",omitempty"` // invite, grant
+	Backup   string            `json:",omitempty"` // restore-volume: the ID of a backup
 	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).
 	Revision int    `json:",omitempty"`
 	Files    []File `json:",omitempty"` // deploy: the Compose files, in merge order
@@ -94,7 +97,8 @@ type Change struct {
 	Action string // create, update, rotate, move or remove
 	Name   string
 	Fields []Field
-	Effect string // such as "3 tasks replaced, 1 at a time"
+	Effect string   // such as "3 tasks replaced, 1 at a time"
+	Notes  []string `json:",omitempty"`
 }
 
 // Field is a changed setting. An empty value means unset.

@@ -120,3 +120,16 @@ export function usePolled<T>(key: string, path: () => string, interval: number):
 
   return state.key === key ? state : {};
 }
+
+/** Loads something once, when the component appears. */
+export function useLoaded<T>(load: () => Promise<T>): Loadable<T> {
+  const [state, setState] = useState<Loadable<T>>({});
+  useEffect(() => {
+    load().then(
+      (data) => setState({ data }),
+      (error) => setState({ error: asFailure(error) }),
+    );
+  }, []);
+
+  return state;
+}

@@ -1,7 +1,7 @@
 // The way into a team's console. Under `shoal console` there is none but a new link.
 
-import { useEffect, useState } from "preact/hooks";
-import { asFailure, Failure, get, type Loadable, post } from "../api";
+
+import { Failure, get, post, useLoaded } from "../api";
 import { useCell } from "../cell";
 import { live } from "../live";
 import { Empty, Loaded, Notice, Page } from "../parts/basics";
@@ -10,17 +10,7 @@ import { route } from "../router";
 import type { SignInForm, SignInOptions } from "../wire";
 import { ConfirmLogin } from "./confirm";
 
-function useLoaded<T>(load: () => Promise<T>): Loadable<T> {
-  const [state, setState] = useState<Loadable<T>>({});
-  useEffect(() => {
-    load().then(
-      (data) => setState({ data }),
-      (error) => setState({ error: asFailure(error) }),
-    );
-  }, []);
 
-  return state;
-}
 
 /** Starts or ends a session, and loads the page anew so that nothing of the previous person stays. */
 export async function changeSession(step: string, form: SignInForm, address = location.hash) {

@@ -7,7 +7,7 @@ import { accessLogLink, figureColumns, isAlarming, RequestNotices, useRequests }
 import { isServiceName, ServiceLinks } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { link, useParams } from "../router";
-import type { EdgeNode, EdgeRoute, ServiceRequests, Sites } from "../wire";
+import type { EdgeNode, EdgeRoute, ServiceRequests, Sites, Stack } from "../wire";
 
 type Row = EdgeRoute & { key: string; figures?: Partial<ServiceRequests> };
 
@@ -99,6 +99,7 @@ function listProblems({ Problems = [], CertificateProblem: own }: EdgeRoute): st
 }
 
 const markCommands = (text: string) => text.replace(/'(shoal [^']+)'/g, "`$1`");
+const listRemarks = (site: Row) => listProblems(site).map((text) => <Remark tone="warning" text={markCommands(text)} />);
 const isTroubled = (site: Row) =>
   isDown(site) ||
   isAlarming(site.figures?.ErrorShare) ||
@@ -172,7 +173,7 @@ function Content({ Enabled, Sites, Nodes, Warnings }: Sites) {
         columns={columns}
         rows={all.filter((site) => matches(filter, site.Host + site.Path, site.Service, site.Certificate))}
         rowKey={(site) => site.key}
-        remarks={(site) => listProblems(site).map((text) => <Remark tone="warning" text={markCommands(text)} />)}
+        remarks={listRemarks}
         empty={
           all.length > 0 ? <Empty title={`No site matches "${filter}"`} /> : <NoSites enabled={Enabled} admin={admin} />
         }
@@ -183,6 +184,31 @@ function Content({ Enabled, Sites, Nodes, Warnings }: Sites) {
       {admin && Enabled && <EdgeNodes nodes={Nodes ?? []} />}
     </Page>
   );
+}
+
+const addressColumns: Column<Row>[] = [
+{ title: "Address", cell: Address },
+{ title: "Service", kind: "text", cell: (site) => <ServiceLinks names={servicesOf(site)} /> },
+{ title: "Certificate", kind: "text", cell: Certificate },
+];
+
+/** Lists the host names and the published ports of a stack, on the stack's page. */
+export function AddressesSection({ stack }: { stack: Stack }) {
+const view = useView<Sites>("sites").data;
+const services = Object.values(stack.Services ?? {});
+const rows = Object.entries(view?.Sites ?? {})
+  .map(([key, site]): Row => ({ ...site, key }))
+  .filter((site) => services.some((s) => servicesOf(site).includes(s.Name)))
+  .sort((a, b) => compareText(a.key, b.key));
+const ports = services.flatMap((s) => (s.Ports ?? []).map((port) => `${port} (${s.Name})`));
+const lacksProxy = view?.Enabled === false && services.some((s) => s.URLs);
+if (rows.length + ports.length === 0 && !lacksProxy) return null;
+
+return <Section title="Addresses">
+<Table label="Addresses" columns={addressColumns} rows={rows} rowKey={(site) => site.key} pageSize={10} remarks={listRemarks} />
+{lacksProxy && <Remark tone="warning" text="The stack's host names do not work, because the reverse proxy is disabled. An admin can enable it with `shoal edge enable`." />}
+{ports.length > 0 && <p class="muted">Published ports: {ports.sort(compareText).join(", ")}</p>}
+</Section>;
 }
 
 export function SitesPage() {

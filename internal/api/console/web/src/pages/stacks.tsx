@@ -2,19 +2,22 @@ import { useState } from "preact/hooks";
 import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
-import { Ago, Badge, Empty, ErrorNotice, Filter, Loaded, Page, Remark, Section, toneOf } from "../parts/basics";
+import { Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section, toneOf } from "../parts/basics";
+import { DeploysSection } from "../parts/deploys";
 import { Diff } from "../parts/diff";
-import { CommitLine, FollowSection } from "../parts/follow";
+import { FollowSection } from "../parts/follow";
 import { TextField } from "../parts/form";
 import { PolicySection } from "../parts/policy";
 import { PreviewsSection } from "../parts/previews";
 import { Problems } from "../parts/problems";
-import { RevisionState, RolloutSection } from "../parts/rollout";
+import { RolloutSection } from "../parts/rollout";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { link, navigate, useParams } from "../router";
-import type { File as TextFile, Overview, Revision, ServiceRow, Stack } from "../wire";
+import type { File as TextFile, Overview, ServiceRow, Stack } from "../wire";
 import { NewStackButton } from "./overview";
+import { AddressesSection } from "./sites";
+import { VolumesSection } from "./volumes";
 
 interface StackRow {
   name: string;
@@ -112,74 +115,6 @@ export function StacksPage() {
         </Page>
       )}
     </Loaded>
-  );
-}
-
-function History({ stack }: { stack: Stack }) {
-  const revisions = stack.Revisions ?? [];
-  const rollBack = ({ Number }: Revision): Action => ({
-    name: "rollback-stack",
-    verb: "Roll back",
-    title: `Roll back to revision ${Number}`,
-    target: stack.Name,
-    read: () => ({ Revision: Number }),
-  });
-  const title = ({ Number }: Revision) =>
-    stack.Can?.includes("deploy") ? (
-      <a href={link("edit", stack.Name, { revision: String(Number) })}>Revision {Number}</a>
-    ) : (
-      `Revision ${Number}`
-    );
-
-  return (
-    <Section title="History">
-      <Table
-        label="Revisions"
-        rows={revisions}
-        rowKey={(r) => r.Number}
-        columns={[
-          {
-            title: "Revision",
-            cell: (r) => (
-              <>
-                {title(r)} <RevisionState {...r} />
-                {r.Commit && (
-                  <p>
-                    <CommitLine {...r.Commit} />
-                  </p>
-                )}
-                <p class="muted">{r.Summary}</p>
-                {r !== revisions[0] && r.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />}
-                {r === revisions[0] && r.Warnings?.map((text) => <Remark tone="warning" text={text} />)}
-              </>
-            ),
-          },
-          {
-            title: "Deployed",
-            kind: "text",
-            cell: (r) => (
-              <>
-                <Ago time={r.CreatedAt} />
-                {r.Who && <p class="muted">by {r.Who}</p>}
-                {r.Origin && r.Origin !== r.Who && !r.Commit && <p class="muted">{r.Origin}</p>}
-              </>
-            ),
-          },
-          {
-            title: "Actions",
-            kind: "actions",
-            cell: (r) =>
-              r !== revisions[0] &&
-              (r.WasLive || r.WasWritten) && <ActionButtons actions={[rollBack(r)]} can={stack.Can} />,
-          },
-        ]}
-        empty={
-          <Empty title="No revisions">
-            Each deploy from the shoal command, Git or the console creates a revision. Deploys with Docker's client do not.
-          </Empty>
-        }
-      />
-    </Section>
   );
 }
 
@@ -281,14 +216,14 @@ function StackDetails({ stack }: { stack: Stack }) {
     >
       <Problems list={stack.Problems} />
       <RolloutSection stack={stack} />
-      <FollowSection stack={stack} />
-      <Services services={services} stack={Name} />
-      <PreviewsSection stack={stack} />
-      <PolicySection stack={stack} />
-      <div class="halves">
-        <History stack={stack} />
-        <Resources stack={stack} />
-      </div>
+      <AddressesSection stack={stack} />
+<FollowSection stack={stack} />
+<Services services={services} stack={Name} />
+<VolumesSection stack={Name} />
+<DeploysSection stack={stack} />
+<PreviewsSection stack={stack} />
+<PolicySection stack={stack} />
+<Resources stack={stack} />
     </Page>
   );
 }

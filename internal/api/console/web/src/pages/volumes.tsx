@@ -1,10 +1,11 @@
-// The swarm's volumes, and how safe their data is. The page changes nothing, but shows the commands that do.
+// The swarm's volumes, and how safe their data is. 
 
 import { bytes, count, duration, integer, matches, type Maybe, sortedByName, sum } from "../format";
 import { now, usePolledView, useStatus, useView } from "../live";
+import { BackupButtons } from "../parts/backups";
 import { Ago, Badge, type Children, Empty, Filter, Loaded, Meter, Page, Remark, Section } from "../parts/basics";
 import { ServiceLinks } from "../parts/services";
-import { type Column, Table } from "../parts/table";
+import { type Column, Table, unsorted } from "../parts/table";
 import { useParams } from "../router";
 import type {
   BackupOutcome,
@@ -162,17 +163,39 @@ function Backups() {
   );
 }
 
-function Content({ Volumes, Places }: Volumes) {
-  const { filter } = useParams();
-  const status = useStatus();
-  const all = sortedByName(Volumes);
-  const sizes = usePolledView<Progress>(all.length > 0 && "progress/sizes", 60_000).data?.Bytes;
+/** Adds the sizes and the progress of moves, and puts the volumes with problems first. */
+function useRows(all: VolumeRow[]): Row[] {
+const sizes = usePolledView<Progress>(all.length > 0 && "progress/sizes", 60_000).data?.Bytes;
   const moves = usePolledView<Progress>(all.some((v) => v.Moving) && "progress/moves", 2000).data?.Bytes;
 
-  const rows = all
+  return all
     .map((v): Row => ({ ...v, Size: sizes?.[v.ID] || v.Size, received: moves?.[v.ID] }))
     .sort((a, b) => urgency(b) - urgency(a));
-  const unsafeCount = rows.filter(isUnsafe).length;
+  }
+
+function VolumeTable({ view, rows, columns, empty }: { view: Volumes; rows: Row[]; columns: Column<Row>[]; empty?: Children }) {
+const status = useStatus();
+const buttons: Column<Row> = { title: "Actions", kind: "actions", cell: (v) => <BackupButtons volume={v} can={view.Can} /> };
+
+return <Table label="Volumes" columns={view.Can?.length ? [...columns, buttons] : columns} rows={rows} rowKey={(v) => v.ID}
+ remarks={(v) => listRemarks(v, adviseProtection(v, status, view.Places))} empty={empty} />;
+}
+
+/** Lists a stack's volumes, on the stack's page. */
+export function VolumesSection({ stack }: { stack: string }) {
+const view = useView<Volumes>("volumes").data;
+const rows = useRows(sortedByName(view?.Volumes).filter((v) => v.Stack === stack));
+if (!view || rows.length === 0) return null;
+
+return <Section title="Volumes"><VolumeTable view={view} rows={rows} columns={unsorted(columns)} />
+{!view.Can?.length && <p class="muted">Backing up and restoring a volume require the admin role.</p>}</Section>;
+}
+
+function Content(view: Volumes) {
+const { filter } = useParams();
+const status = useStatus();
+const rows = useRows(sortedByName(view.Volumes));
+const unsafeCount = rows.filter(isUnsafe).length;
   const summary = rows.length > 0 && (
     <>
       <span>{count(rows.length, "volume")}</span>
@@ -183,12 +206,8 @@ function Content({ Volumes, Places }: Volumes) {
 
   return (
     <Page title="Volumes" summary={summary} actions={rows.length > 0 && <Filter label="Filter volumes" />}>
-      <Table
-        label="Volumes"
-        columns={columns}
-        rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.UsedBy?.join(" ")))}
-        rowKey={(v) => v.ID}
-        remarks={(v) => listRemarks(v, adviseProtection(v, status, Places))}
+      <VolumeTable view={view} columns={columns} rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.UsedBy?.join(" ")))}
+        
         empty={
           rows.length > 0 ? (
             <Empty title={`No volume matches "${filter}"`} />

@@ -102,8 +102,14 @@ function ChangeItem({ change }: { change: Change }) {
         </p>
       ))}
       {change.Effect && <p>{change.Effect}</p>}
+{change.Notes?.map((text) => <p class="muted">{text}</p>)}
     </li>
   );
+}
+
+export function Changes({ list }: { list?: Change[] | null }) {
+if (!list?.length) return null;
+return <ul class="card changes">{list.map((change) => <ChangeItem change={change} />)}</ul>;
 }
 
 export function PlanView({ plan: { preview, error, busy, obstacle } }: { plan: ReturnType<typeof usePlan> }) {
@@ -116,16 +122,8 @@ export function PlanView({ plan: { preview, error, busy, obstacle } }: { plan: R
           <Prose text={text} />
         </Notice>
       ))}
-      {preview &&
-        (preview.Changes?.length ? (
-          <ul class="card changes">
-            {preview.Changes.map((change) => (
-              <ChangeItem change={change} />
-            ))}
-          </ul>
-        ) : (
-          <p class="muted">This changes nothing.</p>
-        ))}
+      <Changes list={preview?.Changes} />
+{preview && !preview.Changes?.length && <p class="muted">This changes nothing.</p>}
       {busy && <p class="muted">{preview ? "Applying…" : "Calculating the changes…"}</p>}
     </div>
   );

@@ -26,6 +26,9 @@ interface TableProps<T> {
   pageSize?: number;
 }
 
+/** Returns columns for a page on which another table is the sortable one. */
+export const unsorted = <T,>(columns: Column<T>[]) => columns.map((column) => ({ ...column, sort: undefined }));
+
 function sortRows<T>(rows: T[], value: NonNullable<Column<T>["sort"]>, reverse: boolean): T[] {
   const sorted = rows.toSorted((first, second) => {
     const a = value(first) ?? -1;
