@@ -54,9 +54,15 @@ func allActions() map[string]action {
 		"deploy":         {roles.Deploy, findStack, deployStack, previewed},
 		"rollback-stack": {roles.Deploy, findStack, rollBackStack, previewed},
 		"remove-stack":   {roles.Operate, findStack, removeStack, previewed},
-		"sync-stack":     {roles.Deploy, findStack, syncStack, direct},
+		"protect-stack":  {roles.Deploy, findStack, protectStack, direct},
 		"rotate-secret":  {roles.Operate, findSecret, rotate("secret", shoalapi.PathSecretRotate), previewed},
 		"rotate-config":  {roles.Operate, findConfig, rotate("config", shoalapi.PathConfigRotate), previewed},
+
+		"change-variables":    {roles.Deploy, findStack, changeVariables, previewed},
+		"create-from-git":     {roles.Deploy, findStack, createFromGit, direct},
+		"change-git-settings": {roles.Deploy, findStack, changeGitSettings, direct},
+		"disconnect-git":      {roles.Deploy, findStack, disconnectGit, direct},
+		"sync-stack":          {roles.Deploy, findStack, syncStack, direct},
 
 		"back-up-volume": {roles.Administer, findVolume, backUpVolume, direct},
 		"restore-volume": {roles.Administer, findVolume, restoreVolume, direct},
@@ -96,7 +102,9 @@ type call struct {
 
 	api      engineClient
 	base     *view.Swarm // the state that the run starts from
+	isDryRun bool
 	warnings []string
+	losses   []shoalapi.Loss
 }
 
 func (s *Server) servePreview(w http.ResponseWriter, r *http.Request) error {

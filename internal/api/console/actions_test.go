@@ -99,13 +99,15 @@ func TestRolesOfActions(t *testing.T) {
 	must(f.control.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: named, Data: []byte("x")}))
 	must(f.control.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: named, Data: []byte("x")}))
 	f.write(store.Create(&cluster.Silence{ID: "shop", Spec: cluster.SilenceSpec{Stack: "shop"}}))
+	f.write(store.Create(&cluster.Volume{ID: "node1", Name: "shop_db", Home: "node1id"}))
 
 	// The actions of operators, with a target in their stack. All others, also new ones, must be for admins.
 	targets := map[string]string{
 		"scale": "shop_api", "restart": "shop_api", "run": "shop_api", "image": "shop_api", "rollback": "shop_api",
 		"rotate-secret": "shop_api", "rotate-config": "shop_api",
 		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
-		"sync-stack": "shop", "promote": "shop_api",
+		"sync-stack": "shop", "promote": "shop_api", "protect-stack": "shop", "change-variables": "shop",
+		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop",
 	}
 	operators := []string{"operator", "operator:shop", "operator:sh*"}
 	others := []string{"admin", "viewer", "viewer:shop", "operator:bank", "viewer,operator:bank", ""}

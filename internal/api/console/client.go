@@ -19,6 +19,7 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	var last shoalapi.ChildReport
 	var details subprocess.Head
 	edit.Stack = c.target.name
+	edit.Allow, edit.ListsLosses = c.input.Allow, c.isDryRun
 	program := child.Program{Path: c.server.cfg.Client, Dir: cmp.Or(c.server.cfg.TempDir, os.TempDir())}
 	err := program.Run(ctx, child.Call{
 		Job:    shoalapi.ChildJob{Edit: &edit},
@@ -34,6 +35,7 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	switch {
 	case last.Applied:
 		c.warnings = append(c.warnings, last.Warnings...)
+		c.losses = last.Losses
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the change of the stack took longer than %s: check what state it is in", actionTimeout)

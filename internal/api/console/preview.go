@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 
@@ -37,6 +38,7 @@ func (c *call) rehearse(ctx context.Context) (*wire.Preview, error) {
 	c.base = &view.Swarm{Records: before}
 
 	trial := *c
+	trial.isDryRun = true
 	trial.api.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set(shoalapi.HeaderDryRun, id)
 		c.server.cfg.API.ServeHTTP(w, r)
@@ -58,7 +60,16 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 	if err != nil {
 		return nil, err
 	}
-	p := &wire.Preview{Changes: view.DescribeChanges(changes, c.base.Records, after), Warnings: c.warnings}
+
+	// The page shows a loss as a question, and need not repeat it as a warning.
+	warnings := slices.DeleteFunc(c.warnings, func(warning string) bool {
+		return slices.ContainsFunc(c.losses, func(l shoalapi.Loss) bool { return strings.Contains(warning, l.Text) })
+	})
+	p := &wire.Preview{
+		Changes:  view.DescribeChanges(changes, c.base.Records, after),
+		Warnings: warnings,
+		Losses:   c.losses,
+	}
 
 	p.Basis, err = c.hashBasis(changes, p.Changes)
 	return p, err
@@ -67,8 +78,12 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 // hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
 func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Change) (string, error) {
 	input := c.input
-	input.Basis = ""
+	input.Basis, input.Allow = "", nil // the user answers the questions after the preview
 	basis := []any{input}
+	for _, loss := range c.losses {
+		basis = append(basis, loss.Text)
+	}
+
 	versions := specVersions(c.base.Records)
 	for _, change := range changes {
 		if version, ok := versions[change.ID]; ok {
@@ -101,6 +116,12 @@ func (c *call) confirm(ctx context.Context) error {
 	if p.Basis != c.input.Basis {
 		message := c.target.name + " has changed since the preview, so nothing was applied: review the new changes"
 		return &wire.Error{Status: http.StatusConflict, Message: message, Preview: p}
+	}
+
+	for _, loss := range p.Losses {
+		if loss.Verdict != shoalapi.LossWarns {
+			return invalidArgument("nothing was applied, because you have not allowed this: %s", loss.Text)
+		}
 	}
 
 	c.api.handler = &versionGuard{api: c.api, expected: specVersions(c.base.Records)}

@@ -37,7 +37,6 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 		Files:             in.Files,
 		Attachments:       in.Attachments,
 		Prune:             in.Prune,
-		Allow:             in.Allow,
 		AcceptCorrections: in.AcceptCorrections,
 	})
 	return "Deploying " + c.target.name, err
@@ -52,9 +51,14 @@ func removeStack(ctx context.Context, c *call) (string, error) {
 	return "Removing " + c.target.name, c.editStack(ctx, shoalapi.StackEdit{Remove: true})
 }
 
-func syncStack(ctx context.Context, c *call) (string, error) {
-	err := c.api.do(ctx, http.MethodPost, shoalapi.PathFollowSync.For(c.target.name), nil, nil)
-	return "Syncing " + c.target.name, err
+func protectStack(ctx context.Context, c *call) (string, error) {
+	message := c.target.name + " is no longer protected"
+	if c.input.Protect {
+		message = c.target.name + " is protected"
+	}
+
+	request := shoalapi.Protection{IsProtected: c.input.Protect}
+	return message, c.api.do(ctx, http.MethodPost, shoalapi.PathStackProtection.For(c.target.name), request, nil)
 }
 
 func findSecret(r view.Reader, in *wire.Input) (target, error) {

@@ -48,6 +48,12 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return r.Source(arg)
 	case "changes":
 		return r.RevisionChanges(arg)
+	case "values":
+		return s.fetchValues(ctx, r, arg)
+	case "deploy-key":
+		return s.fetchDeployKey(ctx, r, arg)
+	case "build-log":
+		return s.fetchBuildLog(ctx, r, arg)
 	case "config":
 		return r.ConfigText(arg)
 	case "service":

@@ -29,11 +29,13 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		Follow:   r.describeFollow(name),
 		Policy:   r.describePolicy(name),
 		Can: r.Allowed(name,
-			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config"),
+			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config",
+			"protect-stack", "change-variables", "change-git-settings", "disconnect-git"),
 	}
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
 	out.Revisions = r.describeRevisions(name)
+	out.Variables = r.listVariables(name)
 	r.addAuthors(out)
 	r.addRollout(out)
 	r.addPreviews(out)
@@ -49,6 +51,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
 	stack := stacks.InspectStack(ctx, r.Records, out.Name, r.Now, false)
+	out.IsProtected = stack.IsProtected
 	if len(stack.Revisions) == 0 {
 		return
 	}
@@ -72,30 +75,12 @@ func (r Reader) addRollout(out *wire.Stack) {
 	}
 }
 
-// describeFollow returns nil unless the stack follows Git.
-func (r Reader) describeFollow(stack string) *wire.Follow {
-	f, ok := store.Get[*cluster.Follow](r.Records, stack)
-	if !ok {
-		return nil
+// listVariables returns a stack's stored variables, without their values.
+func (s *Swarm) listVariables(stack string) (rows []wire.VariableRow) {
+	for _, v := range s.Records.VariablesForDeploy(stack).Variables {
+		rows = append(rows, wire.VariableRow{VariableID: v.VariableID, ChangedBy: v.ChangedBy, ChangedAt: v.ChangedAt})
 	}
-
-	out := &wire.Follow{
-		Source:      f.Spec.Source(),
-		Owner:       f.Owner.Name,
-		Unfenced:    f.Spec.Unfenced,
-		Tried:       f.Status.Tried,
-		Changed:     f.Status.Changed,
-		Stopped:     r.Records.FollowObstacle(f, r.Now),
-		Unreachable: f.Status.Unreachable,
-	}
-
-	// An error can quote a Compose file, or what a build has printed.
-	if !r.Person.May(roles.SeeValues, stack) {
-		out.Tried.Error, out.Changed.Error = "", ""
-		out.Tried.Details, out.Changed.Details = "", ""
-		out.Tried.Warnings, out.Changed.Warnings = "", ""
-	}
-	return out
+	return rows
 }
 
 func (s *Swarm) addStackObjects(stack *wire.Stack) {

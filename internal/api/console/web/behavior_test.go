@@ -35,6 +35,10 @@ func TestBehavior(t *testing.T) {
 		"tokens":           testTokens,
 		"git":              testGit,
 		"config":           testConfig,
+		"losses":           testLosses,
+		"generated value":  testGeneratedVariable,
+		"refused commit":   testRefusedCommit,
+		"commit status":    testCommitStatus,
 		"viewer's buttons": testViewer,
 	} {
 		t.Run(name, func(t *testing.T) {

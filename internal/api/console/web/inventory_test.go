@@ -36,7 +36,8 @@ secrets:
 `
 
 var allActions = strings.Fields(`scale restart image rollback run shell deploy rollback-stack remove-stack drain
-	activate label rotate-secret rotate-config silence add-receiver sync-stack promote`)
+	activate label rotate-secret rotate-config silence add-receiver sync-stack promote protect-stack change-variables
+	change-git-settings disconnect-git back-up-volume restore-volume`)
 
 func ago(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 
@@ -226,7 +227,7 @@ func (v inventory) stack() wire.Stack {
 			}
 			return r
 		}),
-		Follow: v.follow(), Policy: v.policy(),
+		Follow: v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
 		Previews: []wire.StackPreview{{
 			Stack:   "shop--pr-12",
 			State:   "live",
@@ -269,7 +270,7 @@ func (v inventory) policy() *wire.Policy {
 }
 
 func (v inventory) commit(i int) cluster.Commit {
-	subject := v.name(i, "Raise the card timeout", "Retry refused payments", "Mend the README", "Add the basket")
+	subject := v.name(i, "Raise the card timeout", "Retry refused payments", "Fix the README", "Add the basket")
 	return cluster.Commit{ID: fmt.Sprintf("%.20x", sha256.Sum256([]byte(subject))), Subject: subject}
 }
 
@@ -283,6 +284,11 @@ func (v inventory) follow() *wire.Follow {
 	f.Tried = cluster.FollowResult{Commit: v.commit(0), State: cluster.FollowFailed, At: ago(4)}
 	f.Tried.Error = "Dockerfile:5: error: service api: the build failed on node2: exit code 2\n" +
 		"  [3/3] RUN make" + v.suffix + "\n    | <b>no rule</b> to make target 'all'"
+	f.Spec = &cluster.FollowSpec{URL: "git@github.com:acme/shop.git", Ref: "main", HookSecret: "shop_hook"}
+	f.Attempts = []wire.Attempt{
+		{ID: "b", StartedAt: ago(5), Result: f.Tried},
+		{ID: "a", StartedAt: ago(20), Result: f.Changed},
+	}
 	if v.suffix != "" {
 		f.Unfenced, f.Stopped, f.Unreachable = true, "anna set it up and no longer has the role", "timed out"+v.suffix
 	}
@@ -361,7 +367,7 @@ func (v inventory) state() state {
 	}
 
 	return state{
-		views:   v.views(),
+		views:   addStackViews(v.views(), change),
 		preview: wire.Preview{Changes: []wire.Change{change}, Basis: "first"},
 		logs:    list(min(50*v.others, 1000), v.logLine),
 		missing: list(v.nodes/5, func(i int) logquery.Missing {

@@ -159,7 +159,7 @@ func (v inventory) trafficViews() map[string]any {
 		"requests":         v.requests(),
 		"service/shop_web": v.canaryService(),
 		"canary":           v.canary(),
-		"volumes":          wire.Volumes{Volumes: byID(n, v.volume), Places: []string{"offsite"}},
+		"volumes":          wire.Volumes{Volumes: byID(n, v.volume), Places: []string{"offsite"}, Can: allActions},
 		"backups":          v.backups(n),
 		"progress/sizes":   wire.Progress{},
 		"progress/moves":   wire.Progress{Bytes: map[string]int64{id(3): 4e9}},

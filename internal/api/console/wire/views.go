@@ -13,7 +13,9 @@ import (
 // cluster.Explanation, and "config/NAME" a [File].
 //
 // A page polls the views that wait for other nodes, so that they hold up no stream: "requests" and "requests/SERVICE",
-// a shoalapi.Requests; "canary/SERVICE", a cluster.CanaryProgress or null; and [Progress].
+// a shoalapi.Requests; "canary/SERVICE", a cluster.CanaryProgress or null; and [Progress]. For operators there are
+// also "values/STACK", a shoalapi.Variables; "deploy-key/STACK", a shoalapi.DeployKey; and
+// "build-log/STACK/ATTEMPT/OFFSET", a shoalapi.FollowLog.
 
 // Status is the view "status". It works on any host; the other views need a manager.
 type Status struct {
@@ -196,10 +198,20 @@ type Stack struct {
 	Changed []string `json:",omitempty"`
 	Follow  *Follow  `json:",omitempty"`
 	Policy  *Policy  `json:",omitempty"`
+	// IsProtected is set by `shoal stack protect`.
+	IsProtected bool          `json:",omitempty"`
+	Variables   []VariableRow `json:",omitempty"`
 	// Parent is set if the stack is a preview. Previews then has only itself.
 	Parent   string         `json:",omitempty"`
 	Previews []StackPreview `json:",omitempty"`
 	Can      []string
+}
+
+// VariableRow describes a stored variable, without its value.
+type VariableRow struct {
+	cluster.VariableID
+	ChangedBy string
+	ChangedAt time.Time
 }
 
 // StackPreview describes a preview of a stack.
@@ -227,8 +239,21 @@ type Follow struct {
 	// Tried is about the last commit that was tried, and Changed about the last that changed the stack.
 	Tried, Changed cluster.FollowResult
 	// Stopped says why no commit is deployed any more, and Unreachable why the repository cannot be read.
-	Stopped     string `json:",omitempty"`
-	Unreachable string `json:",omitempty"`
+	Stopped     string    `json:",omitempty"`
+	Unreachable string    `json:",omitempty"`
+	Attempts    []Attempt `json:",omitempty"` // newest first
+
+	// Viewers do not get the fields below. Except for Spec, they are as in [cluster.FollowStatus].
+	Spec                                 *cluster.FollowSpec `json:",omitempty"`
+	HostKey, OfferedHostKey, ReportError string              `json:",omitempty"`
+}
+
+// Attempt holds what the page shows of a [cluster.FollowAttempt].
+type Attempt struct {
+	ID                           string
+	StartedAt                    time.Time
+	Result                       cluster.FollowResult
+	MissingVariables, NeedsAllow []string `json:",omitempty"`
 }
 
 // Revision summarizes a deploy of a stack.

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Error describes a failed request or view.
@@ -72,8 +73,17 @@ type Input struct {
 	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
 	// AcceptCorrections is --accept-corrections (deploy).
 	AcceptCorrections bool `json:",omitempty"`
-	// Allow names the guards for data that only warn.
-	Allow []string `json:",omitempty"`
+	// Allow names the kinds of loss that the user has accepted (deploy, rollback-stack, change-variables, sync-stack).
+	Allow   []string `json:",omitempty"`
+	Commit  string   `json:",omitempty"` // sync-stack: the commit that Allow is for
+	Protect bool     `json:",omitempty"` // protect-stack
+
+	// Variables and OnlyStores are for change-variables. Data holds an env file to import, also for create-from-git.
+	Variables  cluster.VariableChange `json:",omitzero"`
+	OnlyStores bool                   `json:",omitempty"`
+	// Git is for create-from-git and change-git-settings. Each token that is set becomes a secret of the stack.
+	Git                   cluster.FollowSpec `json:",omitzero"`
+	GitToken, ReportToken string             `json:",omitempty"`
 
 	Silence cluster.SilenceSpec   `json:",omitzero"` // silence
 	Rule    cluster.AlertRuleSpec `json:",omitzero"` // add-rule, update-rule
@@ -89,6 +99,8 @@ type Preview struct {
 	Changes  []Change // empty if nothing would change
 	Warnings []string
 	Basis    string // identifies the changes and the state that they start from
+	// Losses lists what the change takes away. Input.Allow must name the kind of each that is not just a warning.
+	Losses []shoalapi.Loss `json:",omitempty"`
 }
 
 // Change describes the change to one object.

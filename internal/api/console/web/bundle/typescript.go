@@ -24,7 +24,7 @@ var messages = []any{
 	wire.Frame{}, wire.Input{}, wire.Outcome{}, wire.ShellMessage{}, wire.SwarmCard{},
 	wire.Overview{}, wire.Service{}, wire.Task{}, wire.Node{}, wire.Join{}, wire.Stack{}, wire.Source{},
 	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{},
-	wire.RevisionChanges{}, wire.VolumeBackups{},
+	wire.RevisionChanges{}, wire.VolumeBackups{}, shoalapi.Variables{}, shoalapi.DeployKey{}, shoalapi.FollowLog{},
 	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
 	wire.SignInOptions{}, wire.SignInForm{}, wire.People{}, shoalapi.BackupStatus{},
 	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{},

@@ -3,6 +3,7 @@
 import type { ComponentType } from "preact";
 import { ActivityPage } from "./pages/activity";
 import { AlertsPage } from "./pages/alerts";
+import { ConnectPage } from "./pages/connect";
 import { EditPage } from "./pages/edit";
 import { ImagesPage } from "./pages/images";
 import { LogsPage } from "./pages/logs";
@@ -23,6 +24,7 @@ export { KeyHelp, Palette } from "./parts/palette";
 const pages: Record<string, ComponentType<{ name: string }>> = {
   activity: ActivityPage,
   alerts: AlertsPage,
+  connect: ConnectPage,
   edit: EditPage,
   images: ImagesPage,
   logs: LogsPage,

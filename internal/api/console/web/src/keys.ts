@@ -8,7 +8,7 @@ export const shortcuts = storedCell("shortcuts", "on");
 /** The entries of the navigation. The key follows "g"; below lists the pages that belong to an entry. */
 export const sections = [
   { page: "", title: "Overview", key: "o" },
-  { page: "stacks", title: "Stacks", key: "s", below: ["stack", "edit", "service", "task"] },
+  { page: "stacks", title: "Stacks", key: "s", below: ["stack", "edit", "connect", "service", "task"] },
   { page: "sites", title: "Sites", key: "t" },
   { page: "volumes", title: "Volumes", key: "v" },
   { page: "images", title: "Images", key: "i" },

@@ -85,6 +85,28 @@ export interface AsideStatus {
   Diverged: boolean;
 }
 
+export interface Attempt {
+  ID: string;
+  StartedAt: string;
+  Result: FollowResult;
+  MissingVariables?: string[];
+  NeedsAllow?: string[];
+}
+
+export interface Backup {
+  ID: string;
+  At: string;
+  Volume: string;
+  VolumeID: string;
+  Epoch: number;
+  Slot: string;
+  Size: number;
+  Incomplete: boolean;
+  Unconfirmed: boolean;
+  Needs?: number;
+  Unchecked?: boolean;
+}
+
 export interface BackupOutcome {
   At?: string;
   Err?: string;
@@ -156,6 +178,7 @@ export interface Change {
   Name: string;
   Fields?: Field[] | null;
   Effect: string;
+  Notes?: string[];
 }
 
 export interface Commit {
@@ -184,6 +207,11 @@ export interface CopyStatus {
 export interface Delivery {
   SentAt?: string;
   Problem?: string;
+}
+
+export interface DeployKey {
+  Secret: string;
+  PublicKey: string;
 }
 
 export interface EdgeNode {
@@ -260,6 +288,19 @@ export interface Follow {
   Changed: FollowResult;
   Stopped?: string;
   Unreachable?: string;
+  Attempts?: Attempt[];
+  Spec?: FollowSpec;
+  HostKey?: string;
+  OfferedHostKey?: string;
+  ReportError?: string;
+}
+
+export interface FollowLog {
+  Attempt: string;
+  Offset: number;
+  Text: string;
+  Next: number;
+  IsRunning?: boolean;
 }
 
 export interface FollowResult {
@@ -270,6 +311,28 @@ export interface FollowResult {
   Details?: string;
   Warnings?: string;
   Revision?: string;
+}
+
+export interface FollowSpec {
+  URL: string;
+  Ref?: string;
+  Files?: string[];
+  EnvFiles?: string[];
+  Profiles?: string[];
+  Secret?: string;
+  HookSecret?: string;
+  HostKey?: string;
+  CACert?: string;
+  Unfenced?: boolean;
+  Build?: boolean;
+  Allow?: string[];
+  Previews?: string;
+  WithData?: boolean;
+  ConfirmHostKey?: boolean;
+  RequireVariables?: boolean;
+  Report?: string;
+  ReportSecret?: string;
+  ReportURL?: string;
 }
 
 export interface Frame {
@@ -308,12 +371,20 @@ export interface Input {
   Labels?: Record<string, string>;
   Data?: string;
   Roles?: string;
+  Backup?: string;
   Revision?: number;
   Files?: File[];
   Attachments?: File[];
   Prune?: boolean;
   AcceptCorrections?: boolean;
   Allow?: string[];
+  Commit?: string;
+  Protect?: boolean;
+  Variables?: VariableChange;
+  OnlyStores?: boolean;
+  Git?: FollowSpec;
+  GitToken?: string;
+  ReportToken?: string;
   Silence?: SilenceSpec;
   Rule?: AlertRuleSpec;
   Receiver?: ReceiverSpec;
@@ -344,6 +415,13 @@ export interface LogMissing {
 export interface LogSummary {
   Before: string;
   Missing?: LogMissing[] | null;
+}
+
+export interface Loss {
+  Kind?: string;
+  Text: string;
+  Advice?: string;
+  Verdict: string;
 }
 
 export interface MoveStatus {
@@ -482,6 +560,7 @@ export interface Preview {
   Changes?: Change[] | null;
   Warnings?: string[] | null;
   Basis: string;
+  Losses?: Loss[];
 }
 
 export interface Problem {
@@ -564,6 +643,11 @@ export interface Revision {
   WasWritten?: boolean;
   WentBack?: boolean;
   Warnings?: string[];
+}
+
+export interface RevisionChanges {
+  Previous: number;
+  Changes?: Change[] | null;
 }
 
 export interface Service {
@@ -706,6 +790,8 @@ export interface Stack {
   Changed?: string[];
   Follow?: Follow;
   Policy?: Policy;
+  IsProtected?: boolean;
+  Variables?: VariableRow[];
   Parent?: string;
   Previews?: StackPreview[];
   Can?: string[] | null;
@@ -860,6 +946,36 @@ export interface UsageSeries {
   Values?: Record<string, (number | null)[]> | null;
 }
 
+export interface Variable {
+  File: string;
+  Name: string;
+  Value?: string;
+  ChangedIn: number;
+  ChangedBy?: string;
+  ChangedAt?: string;
+}
+
+export interface VariableChange {
+  File?: string;
+  Set?: Record<string, string>;
+  Generate?: string[];
+  Remove?: string[];
+}
+
+export interface VariableRow {
+  File: string;
+  Name: string;
+  ChangedBy: string;
+  ChangedAt: string;
+}
+
+export interface Variables {
+  Number?: number;
+  Variables?: Variable[];
+  Files?: string[];
+  GeneratedSecrets?: string[];
+}
+
 export interface VerdictSide {
   Requests: number;
   Errors: number;
@@ -895,6 +1011,10 @@ export interface VersionRequests {
   P50: (number | null);
   P95: (number | null);
   P99: (number | null);
+}
+
+export interface VolumeBackups {
+  Backups?: Backup[] | null;
 }
 
 export interface VolumeProblem {
@@ -934,6 +1054,7 @@ export interface VolumeSettings {
 export interface Volumes {
   Volumes?: Record<string, VolumeRow> | null;
   Places?: string[];
+  Can?: string[] | null;
 }
 
 export interface WaitingTasks {

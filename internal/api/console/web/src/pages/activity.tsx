@@ -56,7 +56,8 @@ export function ActivityPage({ name }: { name: string }) {
             empty={empty}
           />
           <p class="muted">
-            This page shows the latest entries. For older entries, run <code>shoal console activity</code>. Changes made before the console or alerts were first used may be missing.
+            This page shows the latest entries. For older entries, run <code>shoal console activity</code>. Changes made
+            before the console or alerts were first used may be missing.
           </p>
         </Page>
       )}

@@ -165,7 +165,12 @@ const ruleColumns: Column<AlertRuleStatus>[] = [
     cell: (r) => (
       <>
         {!r.BuiltIn && (
-          <RemoveButton kind="rule" id={r.Spec.Name} name={r.Spec.Name} effect="This rule will no longer raise alerts." />
+          <RemoveButton
+            kind="rule"
+            id={r.Spec.Name}
+            name={r.Spec.Name}
+            effect="This rule will no longer raise alerts."
+          />
         )}
         <DialogButton text="Change" label={"Change rule " + r.Spec.Name}>
           <RuleDialog rule={r} />

@@ -18,7 +18,9 @@ function Code({ code }: { code: string }) {
       <div class="card padded column">
         <p>Paste this code into your terminal. The code works once, and expires in 5 minutes.</p>
         <Command text={code} />
-        <Notice tone="warning">Do not share this code. With it, the person who created this link can act as you.</Notice>
+        <Notice tone="warning">
+          Do not share this code. With it, the person who created this link can act as you.
+        </Notice>
       </div>
     </Page>
   );

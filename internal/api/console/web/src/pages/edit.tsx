@@ -10,6 +10,7 @@ import { Editor } from "../parts/editor";
 import { Field, TextField } from "../parts/form";
 import { link, navigate, useParams } from "../router";
 import type { File as TextFile, Input, Source } from "../wire";
+import { SourcePicker } from "./connect";
 import { stackCrumbs } from "./service";
 
 const example = 'services:\n  web:\n    image: nginx:alpine\n    ports:\n      - "8080:80"\n';
@@ -24,11 +25,7 @@ interface Draft {
   attachments: TextFile[];
   prune: boolean;
   acceptCorrections: boolean;
-  allow: string[];
 }
-
-/** The guards for data, by the names that their refusals give. */
-const guards = { "empty-values": "Let these values become empty", "new-paths": "Start with an empty volume" };
 
 interface DraftProps {
   draft: Draft;
@@ -49,10 +46,10 @@ const baseName = (path: string) => path.split(/[/\\]/).at(-1)!;
 function newDraft(name: string, base: Source): Draft {
   const files = base.Files?.length ? filesOf(base) : [{ Name: "compose.yaml", Text: name ? "" : example }];
   const attachments = base.Attachments ?? [];
-  return { base, name, files, variables: "", attachments, prune: false, acceptCorrections: false, allow: [] };
+  return { base, name, files, variables: "", attachments, prune: false, acceptCorrections: false };
 }
 
-function toInput({ base, name, files, variables, attachments, prune, acceptCorrections, allow }: Draft): Input {
+function toInput({ base, name, files, variables, attachments, prune, acceptCorrections }: Draft): Input {
   if (!name.trim()) throw new Failure("Enter a name for the stack.");
 
   const env = variables ? [{ Name: ".env", Text: variables }] : [];
@@ -62,7 +59,7 @@ function toInput({ base, name, files, variables, attachments, prune, acceptCorre
     Files: files,
     Attachments: [...attachments, ...env],
     Prune: prune,
-    Allow: allow.length > 0 ? allow : undefined,
+
     AcceptCorrections: acceptCorrections,
   };
 }
@@ -108,7 +105,7 @@ function Attachments({ draft: { variables, attachments }, update }: DraftProps) 
       <div class="column">
         <TextField
           label="Variables"
-          hint="One NAME=value per line, as in a .env file. These values apply to this deploy only."
+          hint="One NAME=value per line, as in a .env file. These values apply to this deploy only, and the stack's stored variables override them."
           value={variables}
           onInput={(event) => update({ variables: event.currentTarget.value })}
         />
@@ -213,6 +210,7 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
       summary={draft.base.Revision > 0 && `From revision ${draft.base.Revision}`}
       actions={drafts.has(view) && <button onClick={discard}>Discard my edits</button>}
     >
+      {!name && <SourcePicker current="edit" />}
       {name && !source.Files?.length && (
         <Notice tone="warning">
           Shoal has no stored Compose file for this stack. Paste the file below, and Shoal stores it when you deploy.
@@ -251,24 +249,7 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
                 Accept the behavior changes
               </label>
             )}
-            {Object.entries(guards)
-              .filter(([guard]) => draft.allow.includes(guard) || plan.error?.message.includes("--allow " + guard))
-              .map(([guard, label]) => (
-                <label class="check" key={guard}>
-                  <input
-                    type="checkbox"
-                    checked={draft.allow.includes(guard)}
-                    onChange={(event) =>
-                      update({
-                        allow: event.currentTarget.checked
-                          ? [...draft.allow, guard]
-                          : draft.allow.filter((g) => g !== guard),
-                      })
-                    }
-                  />
-                  {label}
-                </label>
-              ))}
+
             {button ? (
               <div class="controls end">{button}</div>
             ) : (

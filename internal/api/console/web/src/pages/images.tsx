@@ -90,7 +90,8 @@ function Content({ Images }: Images) {
             <Empty title={`No image matches "${filter}"`} />
           ) : (
             <Empty title="No images are stored in the swarm" command="shoal deploy">
-              This page lists the images that a deploy builds or that you push to the swarm. It does not list images from a registry.
+              This page lists the images that a deploy builds or that you push to the swarm. It does not list images
+              from a registry.
             </Empty>
           )
         }

@@ -48,7 +48,10 @@ function JoinDialog() {
       <Loaded from={useView<Join>("join")}>
         {(join) => (
           <>
-            <p>Run this command on a machine where Shoal is installed. Keep the token secret, because anyone who has it can join the swarm.</p>
+            <p>
+              Run this command on a machine where Shoal is installed. Keep the token secret, because anyone who has it
+              can join the swarm.
+            </p>
             <Command text={join.Worker} />
             <details>
               <summary>As a manager</summary>
@@ -124,7 +127,9 @@ function nodeActions(node: Node): Action[] {
   const actions: Action[] = [
     {
       ...action("label", "Label"),
-      fields: <TextField label="Labels" name="labels" hint="One key=value per line." defaultValue={formatLabels(node)} />,
+      fields: (
+        <TextField label="Labels" name="labels" hint="One key=value per line." defaultValue={formatLabels(node)} />
+      ),
       read: (values) => ({ Labels: parseLabels(values.labels) }),
     },
   ];

@@ -130,7 +130,9 @@ export function NewStackButton({ overview }: { overview: Overview }) {
 function headline(problems: number, outdated: boolean, states: string[]): string {
   if (problems > 0) return `${count(problems, "problem")} ${problems === 1 ? "needs" : "need"} attention`;
   if (outdated) return "Last known state";
-  return states.some((state) => ["warning", "critical"].includes(toneOf(state))) ? "Nothing needs attention" : "All is well";
+  return states.some((state) => ["warning", "critical"].includes(toneOf(state)))
+    ? "Nothing needs attention"
+    : "All is well";
 }
 
 function Content({ overview }: { overview: Overview }) {

@@ -1,6 +1,5 @@
 // The way into a team's console. Under `shoal console` there is none but a new link.
 
-
 import { Failure, get, post, useLoaded } from "../api";
 import { useCell } from "../cell";
 import { live } from "../live";
@@ -9,8 +8,6 @@ import { Field, Form, FormDialog, type Values } from "../parts/form";
 import { route } from "../router";
 import type { SignInForm, SignInOptions } from "../wire";
 import { ConfirmLogin } from "./confirm";
-
-
 
 /** Starts or ends a session, and loads the page anew so that nothing of the previous person stays. */
 export async function changeSession(step: string, form: SignInForm, address = location.hash) {
@@ -117,7 +114,8 @@ export function SignInPage() {
   return (
     <Page title="Sign in">
       <Empty title="This page needs a new link" command="shoal console">
-        Each link works once, and only while the command that printed it is running. To get a new link, press Enter in that terminal, or run the command again:
+        Each link works once, and only while the command that printed it is running. To get a new link, press Enter in
+        that terminal, or run the command again:
       </Empty>
     </Page>
   );

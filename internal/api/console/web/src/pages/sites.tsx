@@ -33,7 +33,9 @@ function Certificate({ Certificate: state, CertificateSource, CertificateProblem
 
   const usualTone = { valid: "good", waiting: "busy" }[state] ?? "warning";
   const tone = state === "expired" ? "critical" : CertificateProblem ? "warning" : usualTone;
-  const source = { own: "custom" + (Issuer ? ", issued by " + Issuer : ""), ordered: "automatic (ACME)" }[CertificateSource ?? ""];
+  const source = { own: "custom" + (Issuer ? ", issued by " + Issuer : ""), ordered: "automatic (ACME)" }[
+    CertificateSource ?? ""
+  ];
   const next = NextOrder && `${CertificateProblem ? "next try" : "renewal"} ${timeUntil(NextOrder)}`;
   return (
     <div>
@@ -99,7 +101,8 @@ function listProblems({ Problems = [], CertificateProblem: own }: EdgeRoute): st
 }
 
 const markCommands = (text: string) => text.replace(/'(shoal [^']+)'/g, "`$1`");
-const listRemarks = (site: Row) => listProblems(site).map((text) => <Remark tone="warning" text={markCommands(text)} />);
+const listRemarks = (site: Row) =>
+  listProblems(site).map((text) => <Remark tone="warning" text={markCommands(text)} />);
 const isTroubled = (site: Row) =>
   isDown(site) ||
   isAlarming(site.figures?.ErrorShare) ||
@@ -140,8 +143,12 @@ function NoSites({ enabled, admin }: { enabled: boolean; admin?: boolean }) {
   }
 
   return (
-    <Empty title="The reverse proxy is disabled" command={admin ? "shoal edge enable --email ops@example.org" : undefined}>
-      The edge, Shoal's reverse proxy, serves your services by host name, with HTTPS.{!admin && " An admin can enable it."}
+    <Empty
+      title="The reverse proxy is disabled"
+      command={admin ? "shoal edge enable --email ops@example.org" : undefined}
+    >
+      The edge, Shoal's reverse proxy, serves your services by host name, with HTTPS.
+      {!admin && " An admin can enable it."}
     </Empty>
   );
 }
@@ -187,28 +194,42 @@ function Content({ Enabled, Sites, Nodes, Warnings }: Sites) {
 }
 
 const addressColumns: Column<Row>[] = [
-{ title: "Address", cell: Address },
-{ title: "Service", kind: "text", cell: (site) => <ServiceLinks names={servicesOf(site)} /> },
-{ title: "Certificate", kind: "text", cell: Certificate },
+  { title: "Address", cell: Address },
+  { title: "Service", kind: "text", cell: (site) => <ServiceLinks names={servicesOf(site)} /> },
+  { title: "Certificate", kind: "text", cell: Certificate },
 ];
 
 /** Lists the host names and the published ports of a stack, on the stack's page. */
 export function AddressesSection({ stack }: { stack: Stack }) {
-const view = useView<Sites>("sites").data;
-const services = Object.values(stack.Services ?? {});
-const rows = Object.entries(view?.Sites ?? {})
-  .map(([key, site]): Row => ({ ...site, key }))
-  .filter((site) => services.some((s) => servicesOf(site).includes(s.Name)))
-  .sort((a, b) => compareText(a.key, b.key));
-const ports = services.flatMap((s) => (s.Ports ?? []).map((port) => `${port} (${s.Name})`));
-const lacksProxy = view?.Enabled === false && services.some((s) => s.URLs);
-if (rows.length + ports.length === 0 && !lacksProxy) return null;
+  const view = useView<Sites>("sites").data;
+  const services = Object.values(stack.Services ?? {});
+  const rows = Object.entries(view?.Sites ?? {})
+    .map(([key, site]): Row => ({ ...site, key }))
+    .filter((site) => services.some((s) => servicesOf(site).includes(s.Name)))
+    .sort((a, b) => compareText(a.key, b.key));
+  const ports = services.flatMap((s) => (s.Ports ?? []).map((port) => `${port} (${s.Name})`));
+  const lacksProxy = view?.Enabled === false && services.some((s) => s.URLs);
+  if (rows.length + ports.length === 0 && !lacksProxy) return null;
 
-return <Section title="Addresses">
-<Table label="Addresses" columns={addressColumns} rows={rows} rowKey={(site) => site.key} pageSize={10} remarks={listRemarks} />
-{lacksProxy && <Remark tone="warning" text="The stack's host names do not work, because the reverse proxy is disabled. An admin can enable it with `shoal edge enable`." />}
-{ports.length > 0 && <p class="muted">Published ports: {ports.sort(compareText).join(", ")}</p>}
-</Section>;
+  return (
+    <Section title="Addresses">
+      <Table
+        label="Addresses"
+        columns={addressColumns}
+        rows={rows}
+        rowKey={(site) => site.key}
+        pageSize={10}
+        remarks={listRemarks}
+      />
+      {lacksProxy && (
+        <Remark
+          tone="warning"
+          text="The stack's host names do not work, because the reverse proxy is disabled. An admin can enable it with `shoal edge enable`."
+        />
+      )}
+      {ports.length > 0 && <p class="muted">Published ports: {ports.sort(compareText).join(", ")}</p>}
+    </Section>
+  );
 }
 
 export function SitesPage() {

@@ -1,18 +1,20 @@
 import { useState } from "preact/hooks";
 import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
-import { type Action, ActionButtons } from "../parts/action";
+import { type Action, ActionButtons, perform } from "../parts/action";
 import { Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section, toneOf } from "../parts/basics";
 import { DeploysSection } from "../parts/deploys";
+import { DialogButton } from "../parts/dialog";
 import { Diff } from "../parts/diff";
 import { FollowSection } from "../parts/follow";
-import { TextField } from "../parts/form";
+import { FormDialog, TextField } from "../parts/form";
 import { PolicySection } from "../parts/policy";
 import { PreviewsSection } from "../parts/previews";
 import { Problems } from "../parts/problems";
 import { RolloutSection } from "../parts/rollout";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
+import { VariablesSection } from "../parts/variables";
 import { link, navigate, useParams } from "../router";
 import type { File as TextFile, Overview, ServiceRow, Stack } from "../wire";
 import { NewStackButton } from "./overview";
@@ -181,9 +183,31 @@ function Resources({ stack }: { stack: Stack }) {
   );
 }
 
+function ProtectButton({ Name, IsProtected }: Stack) {
+  const verb = IsProtected ? "Unprotect" : "Protect";
+  const title = `${verb} ${Name}`;
+  return (
+    <DialogButton text={verb} label={title}>
+      <FormDialog
+        title={title}
+        verb={verb}
+        danger={IsProtected}
+        onSubmit={() => perform("protect-stack", { Target: Name, Protect: !IsProtected })}
+      >
+        <p>
+          A protected stack cannot be removed. Shoal also refuses a deploy that would take away data, a route, a
+          variable or an access restriction, unless you allow that for the deploy.
+        </p>
+        <p>Without protection, deploys from Git and from scripts only warn about most of these changes.</p>
+      </FormDialog>
+    </DialogButton>
+  );
+}
+
 function StackDetails({ stack }: { stack: Stack }) {
   const { Name, Can } = stack;
   const services = Object.values(stack.Services ?? {});
+  const canBeProtected = stack.IsProtected || (!stack.Parent && services.length > 0);
   const remove: Action = {
     name: "remove-stack",
     verb: "Remove",
@@ -197,8 +221,11 @@ function StackDetails({ stack }: { stack: Stack }) {
       <a class="button" href={link("logs", "", { q: "stack:" + Name })}>
         Logs
       </a>
-      <a class="button" href={link("activity", Name)}>Audit log</a>
-      <ActionButtons actions={[remove]} can={Can} />
+      <a class="button" href={link("activity", Name)}>
+        Audit log
+      </a>
+      {Can?.includes("protect-stack") && canBeProtected && <ProtectButton {...stack} />}
+      {!stack.IsProtected && <ActionButtons actions={[remove]} can={Can} />}
       {Can?.includes("deploy") && (
         <a class="button primary" href={link("edit", Name)}>
           Edit
@@ -211,19 +238,25 @@ function StackDetails({ stack }: { stack: Stack }) {
     <Page
       title={Name}
       crumbs={[["Stacks", link("stacks")]]}
-      summary={<StackState services={services} />}
+      summary={
+        <>
+          <StackState services={services} />
+          {stack.IsProtected && <Badge state="protected" tone="good" />}
+        </>
+      }
       actions={actions}
     >
       <Problems list={stack.Problems} />
       <RolloutSection stack={stack} />
       <AddressesSection stack={stack} />
-<FollowSection stack={stack} />
-<Services services={services} stack={Name} />
-<VolumesSection stack={Name} />
-<DeploysSection stack={stack} />
-<PreviewsSection stack={stack} />
-<PolicySection stack={stack} />
-<Resources stack={stack} />
+      <FollowSection stack={stack} />
+      <Services services={services} stack={Name} />
+      <VariablesSection stack={stack} />
+      <VolumesSection stack={Name} />
+      <DeploysSection stack={stack} />
+      <PreviewsSection stack={stack} />
+      <PolicySection stack={stack} />
+      <Resources stack={stack} />
     </Page>
   );
 }

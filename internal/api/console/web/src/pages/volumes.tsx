@@ -1,4 +1,4 @@
-// The swarm's volumes, and how safe their data is. 
+// The swarm's volumes, and how safe their data is.
 
 import { bytes, count, duration, integer, matches, type Maybe, sortedByName, sum } from "../format";
 import { now, usePolledView, useStatus, useView } from "../live";
@@ -100,7 +100,8 @@ const markCommands = (text: string) =>
   text.replace(/\bshoal (--node|volume|service|backup) .*?(?=[,;]|\. |\.?$)/g, "`$&`");
 
 function adviseProtection({ Ref }: Row, status: Maybe<Status>, places: string[] = []): string {
-  if (!status?.Admin) return 'To keep a replica on another node, give the volume the label `shoal.copies: "1"` in the Compose file.';
+  if (!status?.Admin)
+    return 'To keep a replica on another node, give the volume the label `shoal.copies: "1"` in the Compose file.';
 
   const update = (flag: string) => `\`shoal volume update ${flag} ${Ref}\``;
   const backup = update("--backup " + (places.length === 1 ? places[0] : "REPOSITORY"));
@@ -165,37 +166,63 @@ function Backups() {
 
 /** Adds the sizes and the progress of moves, and puts the volumes with problems first. */
 function useRows(all: VolumeRow[]): Row[] {
-const sizes = usePolledView<Progress>(all.length > 0 && "progress/sizes", 60_000).data?.Bytes;
+  const sizes = usePolledView<Progress>(all.length > 0 && "progress/sizes", 60_000).data?.Bytes;
   const moves = usePolledView<Progress>(all.some((v) => v.Moving) && "progress/moves", 2000).data?.Bytes;
 
   return all
     .map((v): Row => ({ ...v, Size: sizes?.[v.ID] || v.Size, received: moves?.[v.ID] }))
     .sort((a, b) => urgency(b) - urgency(a));
-  }
+}
 
-function VolumeTable({ view, rows, columns, empty }: { view: Volumes; rows: Row[]; columns: Column<Row>[]; empty?: Children }) {
-const status = useStatus();
-const buttons: Column<Row> = { title: "Actions", kind: "actions", cell: (v) => <BackupButtons volume={v} can={view.Can} /> };
+function VolumeTable({
+  view,
+  rows,
+  columns,
+  empty,
+}: {
+  view: Volumes;
+  rows: Row[];
+  columns: Column<Row>[];
+  empty?: Children;
+}) {
+  const status = useStatus();
+  const buttons: Column<Row> = {
+    title: "Actions",
+    kind: "actions",
+    cell: (v) => <BackupButtons volume={v} can={view.Can} />,
+  };
 
-return <Table label="Volumes" columns={view.Can?.length ? [...columns, buttons] : columns} rows={rows} rowKey={(v) => v.ID}
- remarks={(v) => listRemarks(v, adviseProtection(v, status, view.Places))} empty={empty} />;
+  return (
+    <Table
+      label="Volumes"
+      columns={view.Can?.length ? [...columns, buttons] : columns}
+      rows={rows}
+      rowKey={(v) => v.ID}
+      remarks={(v) => listRemarks(v, adviseProtection(v, status, view.Places))}
+      empty={empty}
+    />
+  );
 }
 
 /** Lists a stack's volumes, on the stack's page. */
 export function VolumesSection({ stack }: { stack: string }) {
-const view = useView<Volumes>("volumes").data;
-const rows = useRows(sortedByName(view?.Volumes).filter((v) => v.Stack === stack));
-if (!view || rows.length === 0) return null;
+  const view = useView<Volumes>("volumes").data;
+  const rows = useRows(sortedByName(view?.Volumes).filter((v) => v.Stack === stack));
+  if (!view || rows.length === 0) return null;
 
-return <Section title="Volumes"><VolumeTable view={view} rows={rows} columns={unsorted(columns)} />
-{!view.Can?.length && <p class="muted">Backing up and restoring a volume require the admin role.</p>}</Section>;
+  return (
+    <Section title="Volumes">
+      <VolumeTable view={view} rows={rows} columns={unsorted(columns)} />
+      {!view.Can?.length && <p class="muted">Backing up and restoring a volume require the admin role.</p>}
+    </Section>
+  );
 }
 
 function Content(view: Volumes) {
-const { filter } = useParams();
-const status = useStatus();
-const rows = useRows(sortedByName(view.Volumes));
-const unsafeCount = rows.filter(isUnsafe).length;
+  const { filter } = useParams();
+  const status = useStatus();
+  const rows = useRows(sortedByName(view.Volumes));
+  const unsafeCount = rows.filter(isUnsafe).length;
   const summary = rows.length > 0 && (
     <>
       <span>{count(rows.length, "volume")}</span>
@@ -206,8 +233,11 @@ const unsafeCount = rows.filter(isUnsafe).length;
 
   return (
     <Page title="Volumes" summary={summary} actions={rows.length > 0 && <Filter label="Filter volumes" />}>
-      <VolumeTable view={view} columns={columns} rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.UsedBy?.join(" ")))}
-        
+      <VolumeTable
+        view={view}
+        columns={columns}
+        rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.UsedBy?.join(" ")))}
+
         empty={
           rows.length > 0 ? (
             <Empty title={`No volume matches "${filter}"`} />

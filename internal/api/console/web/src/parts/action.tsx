@@ -7,6 +7,7 @@ import type { Change, Input, Outcome, Preview } from "../wire";
 import { type Children, ErrorNotice, Notice, Prose } from "./basics";
 import { closeDialog, Dialog, openDialog, showToast } from "./dialog";
 import { readForm, type Values } from "./form";
+import { Losses, needsConsent } from "./losses";
 
 const typingPause = 300;
 
@@ -15,6 +16,8 @@ interface Plan {
   preview?: Preview | null;
   error?: Failure;
   busy?: boolean;
+  /** The kinds of loss that the user has accepted in this preview. */
+  allowed?: string[];
 }
 
 /** Applies an action and reports its outcome. */
@@ -39,7 +42,12 @@ export function usePlan(action: string) {
   useEffect(() => () => latest.current.abort(), []);
 
   const obstacle = useObstacle();
-  const ready = Boolean(plan.preview?.Changes?.length) && !plan.busy && !obstacle;
+  const hasOpenQuestion = plan.preview?.Losses?.some(
+    (loss) => needsConsent(loss) && !plan.allowed?.includes(loss.Kind ?? ""),
+  );
+  const ready = Boolean(plan.preview?.Changes?.length) && !hasOpenQuestion && !plan.busy && !obstacle;
+
+  const allow = (allowed: string[]) => setPlan({ ...plan, allowed });
 
   function discard() {
     latest.current.abort();
@@ -73,10 +81,10 @@ export function usePlan(action: string) {
   async function apply(): Promise<boolean> {
     if (!ready) return false;
 
-    const { input, preview } = plan;
-    const finish = begin({ input, preview });
+    const { input, preview, allowed } = plan;
+    const finish = begin({ input, preview, allowed });
     try {
-      await perform(action, { ...input, Basis: preview!.Basis });
+      await perform(action, { ...input, Basis: preview!.Basis, Allow: allowed });
       return true;
     } catch (thrown) {
       const error = asFailure(thrown);
@@ -86,7 +94,7 @@ export function usePlan(action: string) {
     }
   }
 
-  return { ...plan, obstacle, ready, discard, request, apply };
+  return { ...plan, obstacle, ready, allow, discard, request, apply };
 }
 
 function ChangeItem({ change }: { change: Change }) {
@@ -102,28 +110,41 @@ function ChangeItem({ change }: { change: Change }) {
         </p>
       ))}
       {change.Effect && <p>{change.Effect}</p>}
-{change.Notes?.map((text) => <p class="muted">{text}</p>)}
+      {change.Notes?.map((text) => (
+        <p class="muted">{text}</p>
+      ))}
     </li>
   );
 }
 
 export function Changes({ list }: { list?: Change[] | null }) {
-if (!list?.length) return null;
-return <ul class="card changes">{list.map((change) => <ChangeItem change={change} />)}</ul>;
+  if (!list?.length) return null;
+  return (
+    <ul class="card changes">
+      {list.map((change) => (
+        <ChangeItem change={change} />
+      ))}
+    </ul>
+  );
 }
 
-export function PlanView({ plan: { preview, error, busy, obstacle } }: { plan: ReturnType<typeof usePlan> }) {
+export function PlanView({
+  plan: { preview, error, busy, obstacle, allowed = [], allow },
+}: {
+  plan: ReturnType<typeof usePlan>;
+}) {
   return (
     <div class="column" aria-live="polite">
       {obstacle && <Notice tone="warning">{obstacle}</Notice>}
       <ErrorNotice error={error} />
+      <Losses losses={preview?.Losses ?? []} allowed={allowed} onAllow={allow} />
       {preview?.Warnings?.map((text) => (
         <Notice tone="warning">
           <Prose text={text} />
         </Notice>
       ))}
       <Changes list={preview?.Changes} />
-{preview && !preview.Changes?.length && <p class="muted">This changes nothing.</p>}
+      {preview && !preview.Changes?.length && <p class="muted">This changes nothing.</p>}
       {busy && <p class="muted">{preview ? "Applying…" : "Calculating the changes…"}</p>}
     </div>
   );
@@ -196,7 +217,7 @@ export function ActionButtons({ actions, can }: { actions: Action[]; can?: strin
       {actions
         .filter((action) => can?.includes(action.name))
         .map((action) => (
-          <button key={action.name} aria-label={action.title} title={obstacle} onClick={() => openAction(action)}>
+          <button key={action.title} aria-label={action.title} title={obstacle} onClick={() => openAction(action)}>
             {action.verb}
           </button>
         ))}

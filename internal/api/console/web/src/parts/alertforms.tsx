@@ -31,7 +31,10 @@ export function SilenceDialog({ alert }: { alert?: AlertStatus }) {
     <FormDialog title="Add a silence" verb="Silence" onSubmit={submit}>
       <Field label="Duration" name="For" required defaultValue="2h" />
       <Field label="Reason" name="Why" />
-      <p class="muted">Shoal does not send notifications for alerts that match every field that you fill in below. A * matches any text.</p>
+      <p class="muted">
+        Shoal does not send notifications for alerts that match every field that you fill in below. A * matches any
+        text.
+      </p>
       <div class="halves">
         <Field label="Stack" name="Stack" defaultValue={alert?.Subject.Stack} />
         <Field label="Service" name="Service" defaultValue={nameOf("service")} />

@@ -15,17 +15,27 @@ function RestoreDialog({ ID, Name, Home, Epoch, Backup }: VolumeRow) {
     return (
       <Dialog title={title}>
         <ErrorNotice error={error} />
-        {!error && <p role="status">{data ? `${Backup.Place} has no complete backup of this volume.` : "Reading the backup repository…"}</p>}
+        {!error && (
+          <p role="status">
+            {data ? `${Backup.Place} has no complete backup of this volume.` : "Reading the backup repository…"}
+          </p>
+        )}
       </Dialog>
     );
   }
 
   const options = Object.fromEntries(data.Backups.map((b) => [b.ID, `${dateTime(b.At)} (${bytes(b.Size)})`]));
   return (
-    <FormDialog title={title} verb="Restore" danger onSubmit={(values) => perform("restore-volume", { Target: ID, ...values })}>
+    <FormDialog
+      title={title}
+      verb="Restore"
+      danger
+      onSubmit={(values) => perform("restore-volume", { Target: ID, ...values })}
+    >
       <Choice label="Backup" name="Backup" options={options} />
       <Notice tone="warning">
-        The tasks that use this volume restart with the backup's data. {Home} keeps the current data as <code>{`${Name}@${Epoch}`}</code> until you remove it.
+        The tasks that use this volume restart with the backup's data. {Home} keeps the current data as{" "}
+        <code>{`${Name}@${Epoch}`}</code> until you remove it.
       </Notice>
     </FormDialog>
   );

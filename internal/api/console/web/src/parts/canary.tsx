@@ -69,7 +69,8 @@ export function PromoteDialog({ name }: { name: string }) {
     <FormDialog title={"Promote " + name} verb="Promote" onSubmit={submit}>
       <p>
         Shoal updates all tasks to the canary version
-        {shown.current && <>, with {<code>{shown.current.Image}</code>}</>}. After that, failed requests no longer cause a rollback.
+        {shown.current && <>, with {<code>{shown.current.Image}</code>}</>}. After that, failed requests no longer cause
+        a rollback.
       </p>
     </FormDialog>
   );
@@ -89,7 +90,11 @@ function Promotion({ PromoteAfter, Standing: { Watched, Why, Failure, NoEdge } }
           <span>Monitored for {span(Watched)}. The update waits until somebody promotes it.</span>
         )}
       </div>
-      {NoEdge && <Notice tone="warning">The reverse proxy does not send requests to the canaries, so Shoal checks only their health.</Notice>}
+      {NoEdge && (
+        <Notice tone="warning">
+          The reverse proxy does not send requests to the canaries, so Shoal checks only their health.
+        </Notice>
+      )}
       {Why && (
         <Notice tone="busy">
           The timer is paused: <Prose text={Why} />

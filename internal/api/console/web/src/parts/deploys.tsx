@@ -13,11 +13,18 @@ import { type Column, Table } from "./table";
 function ChangesDialog({ stack, revision: { Number, Commit } }: { stack: string; revision: Revision }) {
   return (
     <Dialog title={`Changes in revision ${Number}`}>
-      {Commit && <p><CommitLine {...Commit} /></p>}
+      {Commit && (
+        <p>
+          <CommitLine {...Commit} />
+        </p>
+      )}
       <Loaded from={useView<RevisionChanges>(`changes/${stack}/${Number}`)}>
         {({ Previous, Changes: changes }) => (
           <>
-            <p class="muted">Compared with revision {Previous}{changes?.length ? ":" : ", no service has changed."}</p>
+            <p class="muted">
+              Compared with revision {Previous}
+              {changes?.length ? ":" : ", no service has changed."}
+            </p>
             <Changes list={changes} />
           </>
         )}
@@ -53,11 +60,24 @@ function RevisionActions({ stack, revision }: { stack: Stack; revision: Revision
 export function DeploysSection({ stack }: { stack: Stack }) {
   const revisions = stack.Revisions ?? [];
   const title = ({ Number }: Revision) =>
-    stack.Can?.includes("deploy") ? <a href={link("edit", stack.Name, { revision: String(Number) })}>Revision {Number}</a> : `Revision ${Number}`;
+    stack.Can?.includes("deploy") ? (
+      <a href={link("edit", stack.Name, { revision: String(Number) })}>Revision {Number}</a>
+    ) : (
+      `Revision ${Number}`
+    );
   const columns: Column<Revision>[] = [
     {
       title: "Revision",
-      cell: (r) => <>{title(r)} <RevisionState {...r} />{r.Commit && <p><CommitLine {...r.Commit} /></p>}</>,
+      cell: (r) => (
+        <>
+          {title(r)} <RevisionState {...r} />
+          {r.Commit && (
+            <p>
+              <CommitLine {...r.Commit} />
+            </p>
+          )}
+        </>
+      ),
     },
     { title: "Changes", kind: "text", cell: (r) => r.Summary },
     {
@@ -82,8 +102,18 @@ export function DeploysSection({ stack }: { stack: Stack }) {
 
   return (
     <Section title="Deploys">
-      <Table label="Revisions" rows={revisions} rowKey={(r) => r.Number} columns={columns} remarks={remarks}
-        empty={<Empty title="No revisions">Each deploy from the shoal command, Git or the console creates a revision. Deploys with Docker's client do not.</Empty>}
+      <Table
+        label="Revisions"
+        rows={revisions}
+        rowKey={(r) => r.Number}
+        columns={columns}
+        remarks={remarks}
+        empty={
+          <Empty title="No revisions">
+            Each deploy from the shoal command, Git or the console creates a revision. Deploys with Docker's client do
+            not.
+          </Empty>
+        }
       />
     </Section>
   );

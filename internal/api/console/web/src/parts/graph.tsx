@@ -204,7 +204,9 @@ export function Usage({ of, id, limits, deploys }: UsageProps) {
       <MissingNodes nodes={data?.Missing} />
       {!data && !error && <Outline />}
       {data && !series && (
-        <Empty title="Nothing was measured in this range">Shoal collects metrics from running tasks every 10 seconds.</Empty>
+        <Empty title="Nothing was measured in this range">
+          Shoal collects metrics from running tasks every 10 seconds.
+        </Empty>
       )}
       {series && (
         <div class="halves">

@@ -28,7 +28,8 @@ function contextOf(line: LogLine): { q: string; title: string } {
 }
 
 /** Returns a line's text without a terminal's colors and control characters. */
-export const plainText = (line: LogLine) => line.Text.replace(/\x1b\[[0-?]*[ -/]*[@-~]|[\0-\x08\x0b-\x1f\x7f]/g, "");
+export const plainText = (line: { Text: string }) =>
+  line.Text.replace(/\x1b\[[0-?]*[ -/]*[@-~]|[\0-\x08\x0b-\x1f\x7f]/g, "");
 
 /** Returns a pattern for a query's words and texts. Its regular expressions could hang the browser's engine. */
 function highlightPattern(query: string): RegExp | undefined {

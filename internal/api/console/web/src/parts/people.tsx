@@ -35,7 +35,9 @@ function InvitationDialog({ title, action, target, children }: InvitationProps) 
     <Dialog title={title}>
       {link ? (
         <>
-          <Notice tone="good">Send this link to the user. The link works once, expires in 24 hours, and is not shown again.</Notice>
+          <Notice tone="good">
+            Send this link to the user. The link works once, expires in 24 hours, and is not shown again.
+          </Notice>
           <Command text={link} />
         </>
       ) : (
@@ -74,7 +76,12 @@ function AccountActions({ Name, Grants, SignIn, SignedIn, CI }: AccountStatus) {
           </InvitationDialog>
         </DialogButton>
       )}
-      {button("Remove", `Remove ${Name}`, "remove-account", <p>The account's sessions end. Its entries stay in the audit log.</p>)}
+      {button(
+        "Remove",
+        `Remove ${Name}`,
+        "remove-account",
+        <p>The account's sessions end. Its entries stay in the audit log.</p>,
+      )}
     </>
   );
 }
@@ -169,7 +176,9 @@ function RemoveToken({ Name }: TokenStatus) {
   return (
     <DialogButton text="Remove" label={title}>
       <FormDialog title={title} verb="Remove" danger onSubmit={() => perform("remove-token", { Target: Name })}>
-        <p>The token stops working immediately, and its open streams and builds end. Its entries stay in the audit log.</p>
+        <p>
+          The token stops working immediately, and its open streams and builds end. Its entries stay in the audit log.
+        </p>
       </FormDialog>
     </DialogButton>
   );

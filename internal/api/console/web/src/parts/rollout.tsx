@@ -45,8 +45,8 @@ function Differences({ Name, Behind = {}, Changed }: Stack) {
       ))}
       {Changed && (
         <p>
-          Changed outside of a deploy: <ServiceLinks names={Changed} />. The next deploy undoes these changes. To see them, run{" "}
-          <code>shoal stack diff {Name}</code>.
+          Changed outside of a deploy: <ServiceLinks names={Changed} />. The next deploy undoes these changes. To see
+          them, run <code>shoal stack diff {Name}</code>.
         </p>
       )}
     </Notice>
@@ -66,7 +66,11 @@ export function RolloutSection({ stack }: { stack: Stack }) {
         <Notice tone={latest.State === "superseded" ? "warning" : "critical"}>
           <Prose text={latest.Reason} />
           {hasEnded && (
-            <p>{latest.WentBack ? "Shoal rolled this revision back." : "Deploy again, or roll back to a revision that was live."}</p>
+            <p>
+              {latest.WentBack
+                ? "Shoal rolled this revision back."
+                : "Deploy again, or roll back to a revision that was live."}
+            </p>
           )}
         </Notice>
       )}

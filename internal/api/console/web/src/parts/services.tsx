@@ -158,8 +158,8 @@ export function Services({ services, stack }: { services: ServiceRow[]; stack?: 
           filter ? (
             <Empty title={`No service matches "${filter}"`} />
           ) : (
-            <Empty title="No services yet" command="shoal deploy">
-              Deploy a Compose file, and its services appear here.
+            <Empty title="No services yet" command={stack ? undefined : "shoal deploy"}>
+              The services of a Compose file appear here after you deploy it.
             </Empty>
           )
         }

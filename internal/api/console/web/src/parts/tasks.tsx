@@ -94,7 +94,8 @@ export function Tasks({ of, onOneNode, usage }: TasksProps) {
       )}
       {of.MoreTasks > 0 && (
         <p class="muted">
-          Not listed: {count(of.MoreTasks, "task")}. <code>shoal {onOneNode ? "node" : "service"} ps</code> lists all tasks.
+          Not listed: {count(of.MoreTasks, "task")}. <code>shoal {onOneNode ? "node" : "service"} ps</code> lists all
+          tasks.
         </p>
       )}
     </Section>

@@ -1,0 +1,66 @@
+// What a change takes away from a stack, as questions that the user must answer before it is applied.
+
+import { capitalize } from "../format";
+import type { Loss } from "../wire";
+import { Notice, Prose } from "./basics";
+
+const consents: Record<string, string> = {
+  data: "Allow this change to the data",
+  routes: "Allow this change to the routes",
+  inputs: "Allow this change to the variables",
+  secrets: "Allow this change to the secrets",
+  restrictions: "Allow wider access",
+  origin: "Allow a deploy from another project",
+  "empty-values": "Allow these values to become empty",
+  "new-paths": "Allow starting with an empty volume",
+};
+
+export const needsConsent = (loss: Loss) => loss.Verdict !== "warning";
+
+interface LossesProps {
+  losses: Loss[];
+  allowed: string[];
+  onAllow: (kinds: string[]) => void;
+}
+
+/** Shows the losses by kind, because a deploy allows all losses of a kind or none. */
+export function Losses({ losses, allowed, onAllow }: LossesProps) {
+  function toggle(event: Event, kind: string) {
+    event.stopPropagation(); // an answer is not an edit of the form around it, which would discard the plan
+    onAllow(allowed.includes(kind) ? allowed.filter((other) => other !== kind) : [...allowed, kind]);
+  }
+
+  return (
+    <>
+      {[...new Set(losses.map((loss) => loss.Kind))].map((kind) => {
+        const group = losses.filter((loss) => loss.Kind === kind);
+        const isQuestion = group.some(needsConsent);
+        return (
+          <Notice key={kind} tone={group.some((loss) => loss.Verdict === "refused") ? "critical" : "warning"}>
+            {group.map(({ Text, Advice }) => (
+              <>
+                <p>
+                  <strong>
+                    <Prose text={capitalize(Text)} />
+                  </strong>
+                </p>
+                {Advice && (
+                  <p>
+                    <Prose text={capitalize(Advice)} />
+                  </p>
+                )}
+              </>
+            ))}
+            {isQuestion && !kind && <p>Shoal cannot apply this change.</p>}
+            {isQuestion && kind && (
+              <label class="check">
+                <input type="checkbox" checked={allowed.includes(kind)} onInput={(event) => toggle(event, kind)} />
+                {consents[kind] ?? "Allow " + kind}
+              </label>
+            )}
+          </Notice>
+        );
+      })}
+    </>
+  );
+}

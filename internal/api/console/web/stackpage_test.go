@@ -1,0 +1,96 @@
+package web_test
+
+import (
+	"testing"
+
+	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/lab/browser"
+)
+
+// addStackViews adds the views that the dialogs of a stack's page fetch.
+func addStackViews(views map[string]any, change wire.Change) map[string]any {
+	var values shoalapi.Variables
+	values.Variables = []cluster.Variable{
+		{VariableID: cluster.VariableID{File: cluster.DotEnv, Name: "SITE"}, Value: "shop.example.org"},
+	}
+
+	views["values"] = values
+	views["changes"] = wire.RevisionChanges{Previous: 11, Changes: []wire.Change{change}}
+	views["deploy-key"] = shoalapi.DeployKey{PublicKey: "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 shop"}
+	views["build-log"] = shoalapi.FollowLog{Text: "\x1b[1m[2/3]\x1b[0m COPY . .\n[3/3] RUN make\n"}
+	return views
+}
+
+func (v inventory) variable(i int) wire.VariableRow {
+	id := cluster.VariableID{File: cluster.DotEnv, Name: v.name(i, "CARD_TIMEOUT", "MAIL_PASSWORD", "SITE")}
+	return wire.VariableRow{VariableID: id, ChangedBy: "anna", ChangedAt: ago(90 + 2000*i)}
+}
+
+func testLosses(t *testing.T, s *fakeServer, p *browser.Page) {
+	s.update(func(st *state) {
+		st.preview.Losses = []shoalapi.Loss{
+			{Kind: shoalapi.AllowRoutes, Text: "shop.example.org disappears", Verdict: shoalapi.LossAsks},
+			{Kind: shoalapi.AllowData, Text: "/data gets another volume", Verdict: shoalapi.LossRefused},
+			{Kind: shoalapi.AllowSecrets, Text: "the key changes", Verdict: shoalapi.LossWarns},
+		}
+	})
+
+	p.Visit("#/stack/shop")
+	p.Press("Roll back to revision 11", "Allow this change to the routes")
+	p.Audit()
+	p.Until(`document.querySelector("dialog .primary").ariaDisabled === "true"`)
+	p.Press("Allow this change to the data", "Roll back")
+	p.Until(noDialog)
+	wantApplied(t, s, wire.Input{Target: "shop", Basis: "first", Revision: 11, Allow: []string{"routes", "data"}})
+
+	// In the editor, a new plan asks again.
+	p.Press("Edit", "Show changes", "Allow this change to the routes", "Allow this change to the data")
+	p.Until(`document.querySelector(".review .end button").ariaDisabled === "false"`)
+	p.Press("Show changes")
+	p.Until(`document.querySelector(".review .end button")?.ariaDisabled === "true"`)
+}
+
+func testGeneratedVariable(t *testing.T, s *fakeServer, p *browser.Page) {
+	p.Visit("#/stack/shop")
+	p.Press("Add a variable", "Generate Value")
+	p.Fill("Name", "MAIL_PASSWORD")
+	p.SeeIn("dialog", "already exists")
+	p.Fill("Name", "KEY")
+	p.Press("Add")
+	p.Until(noDialog)
+
+	if got := s.current().applied[0].Variables.Set; len(got) != 1 || len(got["KEY"]) != 64 {
+		t.Errorf("got %q, want KEY with 64 digits", got)
+	}
+}
+
+func testRefusedCommit(t *testing.T, s *fakeServer, p *browser.Page) {
+	s.update(func(st *state) {
+		follow := typical.follow()
+		follow.Attempts[0].NeedsAllow = []string{"routes"}
+		st.views["stack"] = wire.Stack{Name: "shop", Follow: follow, Can: allActions}
+	})
+
+	p.Visit("#/stack/shop")
+	p.Press("Deploy anyway")
+	p.SeeIn("dialog", "for this commit only")
+	p.Press("Deploy anyway")
+	p.Until(noDialog)
+	wantApplied(t, s, wire.Input{Target: "shop", Allow: []string{"routes"}, Commit: typical.commit(0).ID})
+}
+
+func testCommitStatus(t *testing.T, s *fakeServer, p *browser.Page) {
+	p.Visit("#/stack/shop")
+	p.Press("Git settings")
+	p.Fill("Compose files or folder", "a.yaml, b.yaml")
+	p.Type("\tGitH")
+	p.Fill("API token", "sesame")
+	p.Press("Save and deploy")
+	p.Until(noDialog)
+
+	want := *typical.follow().Spec
+	want.Files, want.Report = []string{"a.yaml", "b.yaml"}, cluster.GitHub
+	wantApplied(t, s, wire.Input{Target: "shop", Git: want, ReportToken: "sesame"})
+}
