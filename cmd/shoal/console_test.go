@@ -133,12 +133,13 @@ func TestConsoleKeepsToTheGuards(t *testing.T) {
 	}
 
 	c.apply("deploy", edit("db", "x"))
-	c.expect("actions/deploy/preview", edit("pg", "x"), `"Status":400`, "would write to volume shop_data")
+	c.expect("actions/deploy/preview", edit("pg", "x"), `"Verdict":"refused"`, "would write to volume shop_data")
 
 	emptied := edit("db", "")
-	c.expect("actions/deploy/preview", emptied, `"Status":400`, "--allow empty-values")
+	emptied.Basis = c.expect("actions/deploy/preview", emptied, `"Kind":"empty-values"`, "loses the value of PW")
+	c.expect("actions/deploy", emptied, `"Status":400`, "you have not allowed")
 	emptied.Allow = []string{"empty-values"}
-	c.apply("deploy", emptied, "loses the value of PW")
+	c.expect("actions/deploy", emptied, `{"Message":`)
 	c.expect("views/stack/shop", nil, `"Origin":"anna"`, "loses the value of PW")
 
 	ran := filepath.Join(t.TempDir(), "ran")

@@ -276,6 +276,7 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 	opts := deploy.Defaults(deploy.FromConsole)
 	opts.Stack, opts.Prune, opts.Allow, opts.AcceptsCorrections = job.Stack, job.Prune, job.Allow, job.AcceptCorrections
 	opts.Compose = (&compose.Bundle{Files: job.Files, Attachments: job.Attachments}).Options()
+	opts.ListsLosses = job.ListsLosses
 
 	d := deploy.New(c.cli, opts)
 	switch {
@@ -293,7 +294,8 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 	}
 
 	if err == nil {
-		c.report(shoalapi.ChildReport{Applied: true, Revision: d.Submitted().ID, Warnings: d.Warnings()})
+		done := d.Submitted()
+		c.report(shoalapi.ChildReport{Applied: true, Revision: done.ID, Warnings: d.Warnings(), Losses: done.Losses})
 	}
 	return err
 }
