@@ -90,6 +90,7 @@ func (c colleague) deployInsideTheFence() {
 			"Revision":    revision,
 			"Files":       []map[string]string{{"Name": "a.yaml", "Text": strings.Replace(operatorsFile, from, to, 1)}},
 			"Attachments": []map[string]string{{"Name": "key.txt", "Text": "key " + to}},
+			"Allow":       []string{"secrets"}, // the service has a volume
 		}
 	}
 
@@ -98,7 +99,7 @@ func (c colleague) deployInsideTheFence() {
 
 	c.perform("deploy", input(0, "", ""))
 	c.perform("deploy", input(1, "hello:1", "hello:2"))
-	c.perform("rollback-stack", map[string]any{"Target": "shop", "Revision": 1})
+	c.perform("rollback-stack", map[string]any{"Target": "shop", "Revision": 1, "Allow": []string{"secrets"}})
 	c.perform("remove-stack", map[string]any{"Target": "shop"})
 }
 
