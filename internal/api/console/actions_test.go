@@ -47,7 +47,7 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 	} {
 		index := f.store.Index()
 		p := f.preview(step.action, step.in)
-		wantText(t, p.Changes, "[{"+step.want+"}]")
+		wantText(t, p.Changes, "[{"+step.want+" []}]")
 		decode[wire.Error](t, f.post("admin", step.action, step.in), http.StatusBadRequest)
 		if f.store.Index() != index {
 			t.Fatalf("%s wrote before it was confirmed", step.action)
@@ -200,6 +200,6 @@ func TestRotationReadsAsOneChange(t *testing.T) {
 
 	for _, kind := range []string{"secret", "config"} {
 		p := f.preview("rotate-"+kind, wire.Input{Target: "shop_key", Data: "2"})
-		wantText(t, p.Changes, "[{"+kind+" rotate shop_key [{Version 1 2}] the old content becomes shop_key.v1}]")
+		wantText(t, p.Changes, "[{"+kind+" rotate shop_key [{Version 1 2}] the old content becomes shop_key.v1 []}]")
 	}
 }

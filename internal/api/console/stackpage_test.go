@@ -21,6 +21,9 @@ func TestGitTokens(t *testing.T) {
 	f.stubs.HandleFunc("POST "+string(shoalapi.PathFollow), func(w http.ResponseWriter, r *http.Request) {
 		spec = cluster.FollowSpec{}
 		_ = json.NewDecoder(r.Body).Decode(&spec)
+		if f.store.Snapshot().Count(cluster.KindFollow) > 0 {
+			edit(f, "blog", func(record *cluster.Follow) { record.Spec = spec })
+		}
 		w.WriteHeader(status)
 	})
 	create := func(stack, url string) int {
@@ -44,10 +47,11 @@ func TestGitTokens(t *testing.T) {
 	wantText(t, f.store.Snapshot().SecretText(spec.Secret), "sesame")
 
 	in.Git.URL = "https://other.example/acme/blog"
-	decode[wire.Outcome](t, f.post("admin", "change-git-settings", in), http.StatusOK)
+	decode[wire.Outcome](t, f.post("operator", "change-git-settings", in), http.StatusOK)
 	if spec.Secret != "" {
 		t.Errorf("got the secret %s for another server, want none", spec.Secret)
 	}
+	wantText(t, f.store.Snapshot().Count(cluster.KindSecret), "0")
 }
 
 func TestViewersSeeNoValuesOrLogs(t *testing.T) {

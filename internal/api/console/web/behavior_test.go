@@ -111,7 +111,7 @@ func testOvertakenEdit(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.See("- replicas: 9 + replicas: 3", "3 tasks replaced")
 	inspect(t, p, true)
 	p.Press("Deploy this change")
-	p.See("History")
+	p.See("Deploys")
 	wantApplied(t, s, wire.Input{Target: "shop", Basis: "first", Revision: 13, Files: mine, Attachments: []wire.File{}})
 }
 
@@ -151,7 +151,7 @@ func testShortcuts(_ *testing.T, _ *fakeServer, p *browser.Page) {
 	p.See("1 degraded")
 	p.Type("jjk" + browser.Enter)
 	p.Until(`location.hash === "#/stack/shop"`)
-	p.See("History")
+	p.See("Deploys")
 	p.Type(browser.Escape)
 	p.SeeIn("h1", "Stacks")
 
@@ -211,10 +211,10 @@ func testForms(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Until(noDialog)
 
 	p.Press("Alerts", "Silence node5 is down")
-	p.Fill("For", "soon")
+	p.Fill("Duration", "soon")
 	p.Press("Silence")
 	p.See(`"soon" is not a duration`)
-	p.Fill("For", "1H 30 min")
+	p.Fill("Duration", "1H 30 min")
 	p.Press("Silence", "Change rule service-short", "Disabled", "Save")
 	p.Until(noDialog)
 
@@ -295,7 +295,7 @@ func testAttachments(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Eval(fmt.Sprintf(choose, `"by mistake"`))
 	p.Press("Remove file 2")
 	p.Press("Remove services that are not in the file", "Show changes", "Deploy this change")
-	p.See("History")
+	p.See("Deploys")
 
 	wantApplied(t, s, wire.Input{
 		Target: "shop", Basis: "first", Revision: 12, Prune: true,

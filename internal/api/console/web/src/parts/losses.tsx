@@ -41,7 +41,7 @@ export function Losses({ losses, allowed, onAllow }: LossesProps) {
               <>
                 <p>
                   <strong>
-                    <Prose text={capitalize(Text)} />
+                    <Prose text={Text} />
                   </strong>
                 </p>
                 {Advice && (

@@ -82,7 +82,7 @@ export function RolloutSection({ stack }: { stack: Stack }) {
           rowKey={(s) => s.Name}
           empty={null}
           columns={[
-            { title: "Stage", cell: (s) => s.Name },
+            { title: "Stage", cell: (s) => (s.Name === "steps" ? "pre-start hooks" : s.Name) },
             { title: "State", cell: (s) => <Badge state={s.State} tone={tones[s.State]} /> },
             { title: "Services", kind: "text", cell: (s) => s.Services?.join(", ") },
           ]}
