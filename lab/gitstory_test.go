@@ -104,7 +104,8 @@ func (s *gitStory) connectRepository() {
 	s.look("deploy key")
 
 	// The operator copies the key into the Git host's settings.
-	key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.Eval(`document.querySelector("form .command code").innerText`)))
+	shown := s.Eval(`document.querySelector("form .command code").innerText`)
+	key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(shown))
 	s.pl.check(err)
 	before.Close()
 	after := s.pl.listenIn(lab.ClientNamespace, before.Addr().String())

@@ -29,7 +29,7 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 
 	if latest := c.base.LatestRevision(c.target.name); latest > in.Revision {
 		c.warnings = append(c.warnings, fmt.Sprintf(
-			"stack %s is at revision %d, which is newer than the file that you edited: check that you do not undo its changes",
+			"stack %s is at revision %d, which is newer than your file: check that you do not undo its changes",
 			c.target.name, latest))
 	}
 

@@ -78,7 +78,11 @@ func (r Reader) addRollout(out *wire.Stack) {
 // listVariables returns a stack's stored variables, without their values.
 func (s *Swarm) listVariables(stack string) (rows []wire.VariableRow) {
 	for _, v := range s.Records.VariablesForDeploy(stack).Variables {
-		rows = append(rows, wire.VariableRow{VariableID: v.VariableID, ChangedBy: v.ChangedBy, ChangedAt: v.ChangedAt})
+		rows = append(rows, wire.VariableRow{
+			VariableID: v.VariableID,
+			ChangedBy:  v.ChangedBy,
+			ChangedAt:  v.ChangedAt,
+		})
 	}
 	return rows
 }

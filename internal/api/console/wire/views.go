@@ -88,8 +88,8 @@ type ServiceRow struct {
 	ID, Name string
 	Stack    string
 	Mode     string // replicated, global, replicated-job or global-job
-	// State is ok, starting, canary, updating, warning, update paused, restarting, degraded, down or stopped. Of a job it
-	// is running, restarting, stuck, done, failed, scheduled or suspended.
+	// State is ok, starting, canary, updating, warning, update paused, restarting, degraded, down or stopped. Of a job
+	// it is running, restarting, stuck, done, failed, scheduled or suspended.
 	State            string
 	Running, Desired int
 	Image            string    // without the digest
