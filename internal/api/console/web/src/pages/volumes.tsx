@@ -51,7 +51,8 @@ function Outcome({ of }: { of?: BackupOutcome }) {
   return <>failed{of.At && <>, last successful {<Ago time={of.At} />}</>}</>;
 }
 
-function Backup({ Backup: { Place, Paused, Needs, Saved, Tested } }: Row) {
+function Backup({ volume, can }: { volume: Row; can: Maybe<string[]> }) {
+  const { Place, Paused, Needs, Saved, Tested } = volume.Backup;
   if (!Place) return <span class="muted">none</span>;
   return (
     <div>
@@ -60,6 +61,7 @@ function Backup({ Backup: { Place, Paused, Needs, Saved, Tested } }: Row) {
       <p class="muted">
         {Needs && !Tested?.Err ? "read test only" : "restore test"}: <Outcome of={Tested} />
       </p>
+      <BackupButtons volume={volume} can={can} />
     </div>
   );
 }
@@ -77,7 +79,6 @@ const columns: Column<Row>[] = [
     kind: "text",
     cell: (v) => (v.Copies?.length ? <div>{v.Copies.map(Copy)}</div> : <span class="muted">none</span>),
   },
-  { title: "Backup", kind: "text", cell: Backup },
 ];
 
 function Move({ Moving, Size, received }: Row) {
@@ -186,16 +187,12 @@ function VolumeTable({
   empty?: Children;
 }) {
   const status = useStatus();
-  const buttons: Column<Row> = {
-    title: "Actions",
-    kind: "actions",
-    cell: (v) => <BackupButtons volume={v} can={view.Can} />,
-  };
+  const backup: Column<Row> = { title: "Backup", kind: "text", cell: (v) => <Backup volume={v} can={view.Can} /> };
 
   return (
     <Table
       label="Volumes"
-      columns={view.Can?.length ? [...columns, buttons] : columns}
+      columns={[...columns, backup]}
       rows={rows}
       rowKey={(v) => v.ID}
       remarks={(v) => listRemarks(v, adviseProtection(v, status, view.Places))}

@@ -47,7 +47,7 @@ export function BackupButtons({ volume, can }: { volume: VolumeRow; can: Maybe<s
 
   const title = "Back up " + Name;
   return (
-    <>
+    <div class="controls">
       {can?.includes("back-up-volume") && !Backup.Paused && (
         <DialogButton text="Back up" label={title}>
           <FormDialog title={title} verb="Back up" onSubmit={() => perform("back-up-volume", { Target: ID })}>
@@ -60,6 +60,6 @@ export function BackupButtons({ volume, can }: { volume: VolumeRow; can: Maybe<s
           <RestoreDialog {...volume} />
         </DialogButton>
       )}
-    </>
+    </div>
   );
 }
