@@ -141,7 +141,7 @@ FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES
 FULL_SIZE += SHOAL_MUTANTS=. SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: ci-tools bin/seaweedfs $(RELEASE_CLONES) bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -319,9 +319,9 @@ $(LAB):
 	@mkdir -p bin
 	$(GOBUILD) -o $@ ./lab/cmd/lab
 
-# A real S3 server, which Debian lacks. Without micromamba, its test is skipped.
-bin/seaweedfs:
-	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge seaweedfs
+# A real S3 server and a real Git host, which Debian lacks. Without micromamba, their tests are skipped.
+bin/seaweedfs bin/gitea:
+	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge $(@F)
 
 bin/nfpm:
 	CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath -ldflags '-s -w' $(NFPM)

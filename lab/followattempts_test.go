@@ -1,0 +1,60 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// waitDeployLogs waits until the hosts' disks have this many logs of deploys from Git in all.
+func (fl followLab) waitDeployLogs(want int, hosts ...int) {
+	fl.t.Helper()
+	fl.waitFor(time.Minute, "the deploy logs", func(context.Context) error {
+		var all []string
+		for _, n := range hosts {
+			files, _ := filepath.Glob(filepath.Join(fl.Host(n).Data, "swarm/raft/deploy-logs/*.json"))
+			all = append(all, files...)
+		}
+		if len(all) != want {
+			return fmt.Errorf("got %q, want %d files", all, want)
+		}
+		return nil
+	})
+}
+
+// TestFollowGitKeepsLogs reads a failed build's log after the next push, and after its leader has lost power.
+func TestFollowGitKeepsLogs(t *testing.T) {
+	fl := newFollowLab(t, 3)
+	fl.createSecret("shop", "shop_git", gitToken)
+	fl.shoal(1, "env", "set", "-p", "shop", "PASSWORD=marked-value")
+	broken := fl.commit("shop", "Break it", map[string]string{
+		"compose.yaml": "services: {web: {build: {context: ., args: [PASSWORD]}}}",
+		"Dockerfile":   "FROM busybox\nARG PASSWORD\nRUN echo cause $((6*7)) $PASSWORD; seq 9000; echo $PASSWORD; false\n",
+	})
+	fl.wantRefusal(2, []string{"stack history --log " + broken},
+		"stack", "follow", "--git", fl.url+"shop", "--secret", "shop_git", "--ca", fl.caFile, "shop")
+
+	fl.commit("shop", "Fix it", map[string]string{
+		"compose.yaml": "services: {web: {image: 'hello:1', deploy: {replicas: 0}}}",
+	})
+	fl.shoal(2, "stack", "sync", "shop")
+	fl.waitDeployLogs(6, 1, 2, 3)
+
+	leader := fl.waitLeader(1, time.Minute)
+	others := []int{leader%3 + 1, (leader+1)%3 + 1}
+	fl.check(fl.Kill(t.Context(), leader))
+	for _, n := range others {
+		fl.waitPrints(n, "stack following shop", "failed "+broken+" Break it")
+		out := fl.shoal(n, "stack", "history", "--log", broken, "shop") +
+			fl.shoal(n, "stack", "following", "--format", "json", "shop")
+		if !strings.Contains(out, "cause 42 ***") || strings.Contains(out, "marked-value") {
+			t.Errorf("on node%d: got %.2000s, want the cause without the variable's value", n, out)
+		}
+	}
+
+	fl.shoal(others[0], "stack", "rm", "shop")
+	fl.waitDeployLogs(0, others...)
+}
