@@ -236,6 +236,7 @@ export function FollowSection({ stack }: { stack: Stack }) {
   if (!follow) return null;
 
   const { Source, Spec, Owner, Unfenced, Tried, Changed } = follow;
+  const live = stack.Revisions?.find((r) => r.State === "live"); // after a rollback, not the last deployed commit
   const differs = Changed.Commit && Changed.Commit.ID !== Tried.Commit?.ID;
   return (
     <Section title="Git" actions={<GitButtons stack={stack} follow={follow} />}>
@@ -245,6 +246,14 @@ export function FollowSection({ stack }: { stack: Stack }) {
       <Attempts stack={stack} follow={follow} />
       <Facts
         of={[
+          [
+            "Live now",
+            live && (
+              <>
+                Revision {live.Number}, {live.Commit ? <CommitLine {...live.Commit} /> : "not from Git"}
+              </>
+            ),
+          ],
           ["Repository", Source],
           ["Last commit", !follow.Attempts && <Result {...Tried} />],
           ["Last commit that changed the stack", differs && <Result {...Changed} />],
