@@ -295,7 +295,12 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 
 	if err == nil {
 		done := d.Submitted()
-		c.report(shoalapi.ChildReport{Applied: true, Revision: done.ID, Warnings: d.Warnings(), Losses: done.Losses})
+		c.report(shoalapi.ChildReport{
+			Applied:  true,
+			Revision: done.ID,
+			Warnings: d.Warnings(),
+			Losses:   done.Losses,
+		})
 	}
 	return err
 }
