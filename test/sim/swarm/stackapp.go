@@ -101,6 +101,8 @@ type release struct {
 	Database string // its service's name
 	Tuning   int    // a setting of the database
 	IsTooBig bool   // no node has the memory for web
+
+	MistypesVolume bool // the database would start with an empty volume
 }
 
 // listServers returns the services that run the application's code all the time.
@@ -153,10 +155,14 @@ func (a application) writeCompose(r release) ([]byte, error) {
 
 		services[r.Database] = mapping{"image": "database:1", "volumes": []string{"data:/data"}}
 		setKey(services[r.Database], "environment/TUNING", fmt.Sprint(r.Tuning))
+		if r.MistypesVolume {
+			services[r.Database]["volumes"] = []string{"date:/data"}
+		}
 	}
 
 	file := mapping{"services": services}
 	setKey(file, "volumes/data", mapping{})
+	setKey(file, "volumes/date", mapping{})
 	setKey(file, "secrets/password/external", true)
 	setKey(file, "configs/page/file", "./page")
 	return json.MarshalIndent(file, "", "  ")
@@ -166,6 +172,7 @@ func (a application) writeCompose(r release) ([]byte, error) {
 func (a application) describeService(r release) mapping {
 	s := mapping{"image": fmt.Sprint("app:", r.Code), "secrets": []string{"password"}, "configs": []string{"page"}}
 	setKey(s, "labels/serial", fmt.Sprint(r.Serial))
+	setKey(s, "labels/color", "${COLOR:-none}")
 	setKey(s, "deploy/update_config/failure_action", a.FailureAction)
 	if a.FollowsTag {
 		s["image"] = "app:latest"

@@ -23,6 +23,7 @@ type appContainer struct {
 	version
 	task        string
 	service     string // without the stack's name
+	color       string // the value of a variable
 	isMigration bool
 	isCanary    bool
 }
@@ -30,6 +31,7 @@ type appContainer struct {
 func (o *stackOracle) parseContainer(image string, labels map[string]string) appContainer {
 	c := appContainer{
 		task:    labels["com.docker.swarm.task.name"],
+		color:   labels["color"],
 		service: strings.TrimPrefix(labels["com.docker.swarm.service.name"], stackName+"_"),
 	}
 	if _, short, ok := strings.Cut(c.service, "_"); ok && c.isOfPreview() {

@@ -22,6 +22,8 @@ var stackSteps = map[string]func(*stackUser, serving){
 	"rotation":         (*stackUser).rotateSecret,
 	"stock update":     (*stackUser).forceUpdate,
 	"preview":          (*stackUser).tryPreview,
+	"variable":         (*stackUser).changeVariable,
+	"protection":       (*stackUser).protectStack,
 	"meddling":         (*stackUser).meddle,
 	"removal":          (*stackUser).removeMeanwhile,
 	"failure, and use": (*stackUser).useAfterFailure,
