@@ -164,12 +164,7 @@ func (p *sharedProject) runIn(folder, token string, args ...string) (string, err
 	}
 
 	out, err := cmd.CombinedOutput()
-	checked := string(out) // it may end in a CI log
-	if token != p.viewer.token {
-		// A known leak: whoever deploys is shown the start of a hook's command, with its variables filled in.
-		checked = strings.ReplaceAll(checked, "pre_start true "+markedValue, "")
-	}
-	p.wantNoMark("the output of shoal "+strings.Join(args, " "), checked)
+	p.wantNoMark("the output of shoal "+strings.Join(args, " "), string(out)) // it may end in a CI log
 	return string(out), err
 }
 

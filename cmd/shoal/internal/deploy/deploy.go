@@ -64,6 +64,7 @@ type Deployment struct {
 	parentLosesData bool // see checkParent
 
 	missingVariables []string
+	mask             hookMask
 	redeploy         *redeploy // set if the files are those of a revision
 
 	hasShownPlan bool

@@ -62,6 +62,7 @@ func (r *rollout) look(ctx context.Context) error {
 		return err
 	}
 
+	r.mask.hideInStack(&stack)
 	if findOutcome(stack, r.submitted.ID).State == cluster.RevisionFailed {
 		markUnreached(&stack)
 	}

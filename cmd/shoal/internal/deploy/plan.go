@@ -63,6 +63,8 @@ func fillInUnmade(c *swarm.ContainerSpec) {
 // checkPlan submits the stack to a copy of the swarm, and shows the changes if the options call for that.
 func (d *Deployment) checkPlan(ctx context.Context) error {
 	d.cli.NoteOnServices(d.notes)
+	d.maskHooks()
+
 	mayAsk := d.opts.Ask != nil && d.opts.Compose.Reading == compose.ReadingCompose
 	needsPlan := d.opts.ShowsProgress || mayAsk
 	switch {

@@ -47,6 +47,7 @@ func (d *Deployment) Wait(ctx context.Context) error {
 		outlastsUpdates: d.opts.OutlastsUpdates,
 		isTimeoutGiven:  d.opts.IsTimeoutGiven,
 		before:          d.current,
+		mask:            d.mask,
 	}
 	if d.opts.ShowsProgress {
 		r.board = newBoard(ctx, d.cli, d.progress)
@@ -106,6 +107,7 @@ type rollout struct {
 	isTimeoutGiven  bool
 	before          map[string]swarm.Service // the services before the changes, by name
 	board           *board                   // nil to show no progress
+	mask            hookMask
 
 	// These are what the last look has seen.
 	outcome  cluster.Outcome

@@ -48,6 +48,7 @@ type Cli struct {
 	notes        []string            // see [Note]
 	serviceNotes map[string][]string // see [Cli.NoteOnServices]
 	hidesValues  bool                // see [Cli.HideValuesFromScripts]
+	maskNote     func(string) string // nil unless [Cli.MaskNotes] has set it
 }
 
 // NewCli wraps c.
@@ -154,6 +155,7 @@ func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes [
 	path := fmt.Sprintf("%s?composekeys=true&readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
 	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxChangesSize, &changes)
 	for i, change := range changes {
+		c.maskNotes(change)
 		if c.hidesValues {
 			hideValues(change)
 		}

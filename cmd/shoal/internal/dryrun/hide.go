@@ -26,3 +26,15 @@ func hideValues(change shoalapi.DryRunChange) {
 		}
 	}
 }
+
+// MaskNotes makes the plans that follow pass their notes through mask.
+func (c *Cli) MaskNotes(mask func(note string) string) { c.maskNote = mask }
+
+func (c *Cli) maskNotes(change shoalapi.DryRunChange) {
+	if c.maskNote == nil {
+		return
+	}
+	for i, note := range change.Notes {
+		change.Notes[i] = c.maskNote(note)
+	}
+}

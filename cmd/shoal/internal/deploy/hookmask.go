@@ -1,0 +1,75 @@
+package deploy
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// minMaskedValue is the length of the shortest value that is masked. A "1" or an "on" is no secret.
+const minMaskedValue = 4
+
+// hookMask keeps stored variables out of a deploy's output, which often ends in a CI log. The swarm names a hook by
+// the start of its command, which may end in the middle of a value. So the mask replaces these names as a whole: it
+// has pairs of a name and its replacement. The zero value hides nothing.
+type hookMask []string
+
+func newHookMask(services []swarm.ServiceSpec, stored []cluster.Variable) (mask hookMask) {
+	// A value must be replaced before a shorter one that it contains.
+	longestFirst := func(a, b cluster.Variable) int { return cmp.Compare(len(b.Value), len(a.Value)) }
+
+	var pairs []string
+	for _, v := range slices.SortedFunc(slices.Values(stored), longestFirst) {
+		if len(v.Value) >= minMaskedValue {
+			pairs = append(pairs, v.Value, "${"+v.Name+"}")
+		}
+	}
+	placeholders := strings.NewReplacer(pairs...)
+
+	for _, s := range services {
+		for _, label := range cluster.HookLabels {
+			for _, hook := range cluster.HooksOf(&s.TaskTemplate, label) {
+				masked := hook
+				masked.Command = []string{placeholders.Replace(strings.Join(hook.Command, " "))}
+				if masked.String() != hook.String() {
+					mask = append(mask, hook.String(), masked.String())
+				}
+			}
+		}
+	}
+	return mask
+}
+
+// maskHooks sets the deployment's mask, once its files are read.
+func (d *Deployment) maskHooks() {
+	d.mask = newHookMask(d.stack.Services, d.opts.Compose.Stored.Variables)
+	d.cli.MaskNotes(d.mask.hide)
+}
+
+func (m hookMask) hide(text string) string { return strings.NewReplacer(m...).Replace(text) }
+
+// hideInStack masks the texts of a stack's state that can name a hook.
+func (m hookMask) hideInStack(stack *shoalapi.Stack) {
+	if len(m) == 0 {
+		return
+	}
+
+	for i, r := range stack.Revisions {
+		stack.Revisions[i].Reason = m.hide(r.Reason)
+	}
+
+	for i, s := range stack.Services {
+		stack.Services[i].Reason = m.hide(s.Reason)
+		for j, step := range s.Steps.Steps {
+			s.Steps.Steps[j].Command = m.hide(step.Command)
+		}
+		for j, f := range s.Findings {
+			s.Findings[j].Message = m.hide(f.Message)
+		}
+	}
+}
