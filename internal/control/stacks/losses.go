@@ -94,6 +94,10 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 		}
 	}
 
+	if isOlderClient && sub.Variables == nil && len(before.VariablesForDeploy(sub.stack).Variables) > 0 {
+		sub.reportLoss(rules.Judge(losses.IgnoredVariables()))
+	}
+
 	switch {
 	case sub.ListsLosses && d.m.IsFork():
 		return nil

@@ -54,3 +54,20 @@ func TestAllowedLossPassesLaterStages(t *testing.T) {
 		}
 	})
 }
+
+func TestOlderClientCannotResetStoredVariables(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.submit(part("web", 1))
+		change := cluster.VariableChange{Set: map[string]string{"SITE": "shop.example.org"}}
+		if err := r.stacks.ChangeVariables(r.Context(), "s", false, change); err != nil {
+			r.Fatal(err)
+		}
+
+		fromOlderClient := stackOf(part("web", 2))
+		r.wantRefusal(r.Context(), fromOlderClient, "this client does not read the variables")
+
+		fromOlderClient.Allow = []string{shoalapi.AllowEmptyValues}
+		r.submitAll(fromOlderClient)
+		r.wantHistory("1=superseded 2=live")
+	})
+}
