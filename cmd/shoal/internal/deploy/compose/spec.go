@@ -72,17 +72,22 @@ func convertSections(f map[string]any) {
 
 // dropProjectName removes the Compose project name and the object names derived from it. A stack gets its name at
 // deploy time, and its objects are named after that.
-func dropProjectName(f map[string]any) {
+func (a *adapter) dropProjectName(f map[string]any) {
 	project, ok := f["name"]
 	if !ok {
 		return
 	}
 
+	// Earlier versions also dropped the name of an external volume. Their stacks may have data under its key by now.
+	keepsExternalNames := a.Reading == ReadingCompose && !a.KeepsOldBehavior
+
 	dropKeys(f, "name")
 	for _, kind := range objectSections {
 		all, _ := f[kind].(map[string]any)
 		for key, v := range all {
-			if o, _ := v.(map[string]any); o["name"] == fmt.Sprintf("%v_%s", project, key) {
+			o, _ := v.(map[string]any)
+			isKept := keepsExternalNames && o["external"] == true
+			if !isKept && o["name"] == fmt.Sprintf("%v_%s", project, key) {
 				dropKeys(o, "name")
 			}
 		}
