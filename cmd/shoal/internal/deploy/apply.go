@@ -156,7 +156,7 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 		sub.Secrets, sub.Configs = nil, nil
 	}
 
-	sub.Inputs = d.describeInputs(ctx)
+	sub.Inputs = d.describeInputs()
 	result, err = d.post(ctx, shoalapi.PathStackRevisions, sub)
 	if err != nil {
 		return result, err

@@ -65,7 +65,8 @@ type Deployment struct {
 
 	missingVariables []string
 	mask             hookMask
-	redeploy         *redeploy // set if the files are those of a revision
+	awaitOrigin      func() cluster.ProjectOrigin // nil unless the files are in the user's own folder
+	redeploy         *redeploy                    // set if the files are those of a revision
 
 	hasShownPlan bool
 	hasEmptyPlan bool
@@ -113,8 +114,8 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 
 // Load reads the files, and checks them against what is deployed. It changes nothing, but opens a preview.
 func (d *Deployment) Load(ctx context.Context) error {
-	return runSteps(ctx, d.findFiles, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed, d.scaleServices,
-		d.recordReading, d.planCopies, d.selectServices)
+	return runSteps(ctx, d.findFiles, d.startFindingOrigin, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed,
+		d.scaleServices, d.recordReading, d.planCopies, d.selectServices)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.

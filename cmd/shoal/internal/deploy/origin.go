@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/internal/cluster"
@@ -48,14 +49,26 @@ func normalizeRemote(gitURL string) string {
 	return strings.ToLower(u.Hostname()) + strings.TrimSuffix(path.Join("/", u.Path), ".git")
 }
 
-// describeInputs returns what the swarm compares with the last deploy.
-func (d *Deployment) describeInputs(ctx context.Context) *cluster.Inputs {
-	isOwnFolder := !d.opts.HasNoFolder && d.opts.Commit == nil && !slices.Contains(d.opts.Compose.Files, "-")
-	if isOwnFolder && len(d.opts.Origin.Remotes) == 0 && len(d.opts.Compose.Files) > 0 {
-		d.opts.Origin = originOf(files.FindRemotes(ctx, d.opts.Compose.Files[0]))
+// startFindingOrigin asks Git for the project's remotes, while the deploy goes on to ask the swarm.
+func (d *Deployment) startFindingOrigin(ctx context.Context) error {
+	paths := d.opts.Compose.Files
+	isOwnFolder := !d.opts.HasNoFolder && d.opts.Commit == nil && len(paths) > 0 && !slices.Contains(paths, "-")
+	if !isOwnFolder || len(d.opts.Origin.Remotes) > 0 {
+		return nil
 	}
 
+	first := paths[0]
+	d.awaitOrigin = sync.OnceValue(func() cluster.ProjectOrigin { return originOf(files.FindRemotes(ctx, first)) })
+	go d.awaitOrigin() // Git ends with ctx
+	return nil
+}
+
+// describeInputs returns what the swarm compares with the last deploy.
+func (d *Deployment) describeInputs() *cluster.Inputs {
 	inputs := d.stack.Inputs()
 	inputs.Origin = d.opts.Origin
+	if d.awaitOrigin != nil {
+		inputs.Origin = d.awaitOrigin()
+	}
 	return &inputs
 }
