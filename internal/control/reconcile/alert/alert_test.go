@@ -299,3 +299,18 @@ func TestNoticesAlternate(t *testing.T) {
 		}
 	})
 }
+
+func TestGitAlertNamesTheLatestAttemptsCause(t *testing.T) {
+	f := newFixture(t)
+	f.Put(&cluster.Follow{ID: "shop"})
+	for _, cause := range []string{"no compose.yaml", "the port is taken"} {
+		plantest.Change(f.Swarm, "shop", func(follow *cluster.Follow) {
+			follow.Status.Tried = cluster.FollowResult{State: cluster.FollowFailed, Error: cause}
+		})
+		f.pass(interval)
+
+		if got := f.alerts(); len(got) != 1 || got[0].Why != cause {
+			t.Errorf("got %+v, want one alert because of %q", got, cause)
+		}
+	}
+}

@@ -142,7 +142,9 @@ func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
 	a.AlertInfo = info
 	a.Notified = b.notify(&a)
 
-	if b.env.Now.Sub(old.UpdatedAt) < rewordInterval {
+	// A Git deployment's cause changes only with a new attempt, whose result somebody is waiting for.
+	mayFluctuate := info.Subject.Kind != cluster.KindFollow
+	if mayFluctuate && b.env.Now.Sub(old.UpdatedAt) < rewordInterval {
 		info.What, info.Why = old.What, old.Why
 	}
 
