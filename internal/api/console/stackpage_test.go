@@ -62,7 +62,7 @@ func TestViewersSeeNoValuesOrLogs(t *testing.T) {
 	failed := cluster.FollowResult{Error: "hunter2", Details: "hunter2", Warnings: "hunter2"}
 	f.write(store.Create(&cluster.Follow{ID: "shop", Attempts: []cluster.FollowAttempt{{Result: failed}}}))
 
-	for _, number := range []string{"1", "2"} {
+	for _, number := range []string{"1", "2", "3"} {
 		spec := newSpec("shop_api")
 		spec.TaskTemplate.ContainerSpec.Env = []string{"CARD_KEY=hunter" + number}
 		revision := cluster.Revision{Services: map[string]swarm.ServiceSpec{"shop_api": spec}}
@@ -85,6 +85,11 @@ func TestViewersSeeNoValuesOrLogs(t *testing.T) {
 
 	changes := decode[wire.RevisionChanges](t, f.get("operator:shop", "views/changes/shop/2"), http.StatusOK)
 	wantText(t, changes.Changes[0].Fields, "[{environment[CARD_KEY] hunter1 hunter2}]")
+
+	// A revision that was rolled back is not what the next one has changed.
+	f.write(store.Create(&cluster.Stack{ID: "shop", Outcomes: []cluster.Outcome{{Number: 2, WentBack: true}}}))
+	changes = decode[wire.RevisionChanges](t, f.get("operator:shop", "views/changes/shop/3"), http.StatusOK)
+	wantText(t, changes.Changes[0].Fields, "[{environment[CARD_KEY] hunter1 hunter3}]")
 }
 
 func TestVolumeBackups(t *testing.T) {

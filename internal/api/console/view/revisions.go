@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/api/dryrun"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -32,9 +33,19 @@ func (r Reader) describeRevisions(stack string) []wire.Revision {
 			out[i].Summary = r.summarizeRevision(stack, previous, stored.Services)
 			out[i].Commit = stored.Commit
 		}
-		previous = stored.Services
+		if previous == nil || !r.wasUndone(stack, c) {
+			previous = stored.Services
+		}
 	}
 	return out
+}
+
+// wasUndone reports whether the swarm has rolled a revision back, so that the next one did not start from it.
+func (r Reader) wasUndone(name string, revision *cluster.Config) bool {
+	stack, exists := store.Get[*cluster.Stack](r.Records, name)
+	return exists && slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool {
+		return o.WentBack && o.Number == cluster.RevisionNumber(&revision.Spec)
+	})
 }
 
 func (r Reader) summarizeRevision(stack string, from, to map[string]swarm.ServiceSpec) string {
@@ -75,7 +86,7 @@ func joinFirst(parts []string, separator string) string {
 	return strings.Join(parts, separator)
 }
 
-// RevisionChanges returns how STACK/REVISION differs from the stored revision before it.
+// RevisionChanges returns how STACK/REVISION differs from the last revision before it that was not undone.
 func (r Reader) RevisionChanges(ref string) (*wire.RevisionChanges, error) {
 	stack, number, _ := strings.Cut(ref, "/")
 	configs := r.Records.Revisions(stack)
@@ -86,7 +97,12 @@ func (r Reader) RevisionChanges(ref string) (*wire.RevisionChanges, error) {
 		return nil, notFound("revision", "before "+number+" of stack "+stack)
 	}
 
-	from, err := cluster.ParseRevision(&configs[i-1].Spec)
+	previous := i - 1
+	for previous > 0 && r.wasUndone(stack, configs[previous]) {
+		previous--
+	}
+
+	from, err := cluster.ParseRevision(&configs[previous].Spec)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +113,7 @@ func (r Reader) RevisionChanges(ref string) (*wire.RevisionChanges, error) {
 	}
 
 	return &wire.RevisionChanges{
-		Previous: cluster.RevisionNumber(&configs[i-1].Spec),
+		Previous: cluster.RevisionNumber(&configs[previous].Spec),
 		Changes:  r.compareRevisions(stack, from.Services, to.Services),
 	}, nil
 }
