@@ -110,6 +110,7 @@ func TestDryRunsChangeNothing(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["dry"] = cmdDry
 	cmds["protect"] = cmdProtect
+	cmds["store-variable"] = cmdStoreVariable
 	cmds["has-run"] = cmdHasRun
 	cmds["grow-old"] = func(ts *testscript.TestScript, _ bool, _ []string) { ts.Value("swarm").(*watchedSwarm).growOld() }
 	cert, key := certtest.New(t, 30, "www.example.org")
@@ -176,8 +177,9 @@ func cmdDry(ts *testscript.TestScript, refused bool, args []string) {
 
 // watchedSwarm is a manager that lists the writes that reach its real API, and so its records or the outside.
 type watchedSwarm struct {
-	store *store.Store
-	api   http.Handler
+	store  *store.Store
+	api    http.Handler
+	stacks *stacks.Controller
 
 	mu     sync.Mutex
 	writes []string
@@ -248,6 +250,7 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 		DNS:         quietOutside{},
 	})
 
+	s.stacks = stacks.New(ctl)
 	runs := serverdryrun.New(serverdryrun.Config{
 		Control: ctl,
 		Host:    func() []network.Inspect { return nil },
@@ -270,7 +273,7 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 		Upgrades:   ctl,
 		DNS:        ctl,
 		Edge:       edgeWithoutNodes{ctl},
-		Follows:    stacks.New(ctl),
+		Follows:    s.stacks,
 		Logins:     ctl,
 		Policies:   ctl,
 		Team:       uncheckedTeam{ctl},
@@ -406,5 +409,12 @@ func cmdProtect(ts *testscript.TestScript, _ bool, args []string) {
 		tx.Write(store.Create(&cluster.Stack{ID: args[0], IsProtected: true}))
 		return err
 	})
+	ts.Check(err)
+}
+
+// cmdStoreVariable takes a stack, a name and a value. It exists for the same reason as cmdProtect.
+func cmdStoreVariable(ts *testscript.TestScript, _ bool, args []string) {
+	change := cluster.VariableChange{Set: map[string]string{args[1]: args[2]}}
+	_, err := ts.Value("swarm").(*watchedSwarm).stacks.ChangeVariables(context.Background(), args[0], false, change)
 	ts.Check(err)
 }

@@ -117,6 +117,8 @@ var troubleTests = map[string]string{
 	"stack sync":        "../../lab/follow_test.go",
 	"secret rotate":     "testdata/green/rotate.txt",
 	"config rotate":     "testdata/green/rotate.txt",
+	"env set":           "testdata/deploy/env.txt",
+	"env rm":            "testdata/deploy/env.txt",
 	"swarm health":      "testdata/shoal/health.txt",
 	"doctor":            "testdata/shoal/doctor.txt",
 	"network check":     "../../lab/netcheck_test.go",

@@ -79,7 +79,10 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 
 	had := control.DescribeStack(ctx, before, sub.stack, deployed)
 	has := control.DescribeStack(ctx, d.snapshot(), sub.stack, specs)
-	had.Inputs, has.Inputs, has.Leftovers = sub.withoutRemovedVariables(stack.InputsInForce()), sub.Inputs, sub.leftovers
+	had.Inputs, has.Inputs, has.Leftovers = stack.InputsInForce(), sub.Inputs, sub.leftovers
+	if !stack.IsProtected { // whoever removes a variable may not know that the file has a default for it
+		had.Inputs = sub.withoutRemovedVariables(had.Inputs)
+	}
 
 	// Scripts rely on a rollback to go through, so only protection refuses one.
 	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow, RefusesSevere: !sub.OnlyWarns && sub.isDeploy()}

@@ -59,7 +59,7 @@ func TestOlderClientCannotResetStoredVariables(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1))
 		change := cluster.VariableChange{Set: map[string]string{"SITE": "shop.example.org"}}
-		if err := r.stacks.ChangeVariables(r.Context(), "s", false, change); err != nil {
+		if _, err := r.stacks.ChangeVariables(r.Context(), "s", false, change); err != nil {
 			r.Fatal(err)
 		}
 

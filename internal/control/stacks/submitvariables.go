@@ -28,10 +28,7 @@ func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 	switch {
 	case sub.Variables == nil && sub.VariableChange != nil:
 		return invalidArgument("a submission with a VariableChange also needs Variables")
-	case sub.Variables == nil:
-		if len(old.Variables) > 0 {
-			sub.warn("this client has not read the variables that the swarm stores for %s: upgrade it", sub.stack)
-		}
+	case sub.Variables == nil: // checkLosses judges a client that has not read them
 		return nil
 	case sub.Variables.Number != old.Number:
 		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
