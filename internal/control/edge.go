@@ -182,7 +182,7 @@ func checkEdge(snap *store.Snapshot, s *cluster.Service) error {
 	}
 	if port, ok := findEdgePort(s); ok {
 		return invalidArgument("port '%d' is already in use by the edge: "+
-			"give the service a host name with --http, or run 'shoal edge disable'", port.Port)
+			"give the service a host name instead (the label shoal.http, or --http), or run 'shoal edge disable'", port.Port)
 	}
 	if !s.WantsEdge() {
 		return nil

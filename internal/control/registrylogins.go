@@ -175,5 +175,5 @@ func errNoRegistryLogin(snap *store.Snapshot, spec cluster.RegistryLoginSpec) er
 	if len(others) > 0 {
 		wayOut = "that prefix has one with " + text.ListSome(others, 3)
 	}
-	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm has no credentials %s: %s", spec.Key(), wayOut))
+	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm has no credentials for %s: %s", spec.Key(), wayOut))
 }

@@ -229,7 +229,8 @@ func enterProject(job *shoalapi.GitDeploy, gitURL string) (opts deploy.Options, 
 		if dir != "." {
 			where = "in " + dir
 		}
-		return opts, fmt.Errorf("the commit has no compose.yaml %s: add one, or name it with -f", where)
+		return opts, fmt.Errorf("the commit has no compose.yaml %s: add one, or name it with -f "+
+			"(in the console: Git settings)", where)
 	}
 
 	if len(files) > 0 {
