@@ -348,9 +348,10 @@ func (d *deploy) chooseOrder(ctx context.Context, digest string) *shoalapi.Child
 	var next shoalapi.ChildOrder
 	var first cluster.Commit
 	d.write(ctx, func(s *cluster.FollowStatus) {
-		if s.Digest != digest {
-			s.Digest, s.Changed = digest, s.Tried
+		if changesStack(s, digest) {
+			s.Changed = s.Tried
 		}
+		s.Digest = digest
 
 		next.Apply = s.Changed.State == cluster.FollowDeploying
 		next.Revision, d.warnings = s.Changed.Revision, s.Changed.Warnings

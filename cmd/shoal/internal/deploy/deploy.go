@@ -12,8 +12,6 @@ package deploy
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -29,7 +27,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
@@ -283,31 +280,4 @@ func (d *Deployment) suggestPrune(err error) error {
 		}
 	}
 	return err
-}
-
-// Digest returns a hash of all that the files give the stack. Builds count by their sources, so it needs none to
-// run, and does not depend on the images that the swarm has at the time.
-func (d *Deployment) Digest(ctx context.Context) (string, error) {
-	s := d.stack
-	parts := []any{s.Services, s.Networks, slices.Sorted(slices.Values(s.ExternalNetworks)), s.Secrets, s.Configs}
-	if d.preview.ID != "" { // one that has begun anew has nothing of the last commit
-		parts = append(parts, d.preview.Mark)
-	}
-	for _, c := range d.binds {
-		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash)
-	}
-
-	if slices.ContainsFunc(s.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
-		plan, err := build.Prepare(ctx, d.cli, build.Options{Stack: s, Deployed: d.current})
-		if err != nil {
-			return "", err
-		}
-		for _, job := range plan.Jobs {
-			parts = append(parts, job.Services, job.Source)
-		}
-	}
-
-	hash := sha256.New()
-	err := json.NewEncoder(hash).Encode(parts)
-	return fmt.Sprintf("sha256:%x", hash.Sum(nil)), err
 }

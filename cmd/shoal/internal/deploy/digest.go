@@ -1,0 +1,55 @@
+package deploy
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+)
+
+// Digest returns a hash of all that the files give the stack. Builds count by their sources, so it needs none to
+// run, and does not depend on the images that the swarm has at the time.
+//
+// In a swarm that stores variables, two more words follow: a hash that does not depend on the stored values, and the
+// version of these. By them the leader tells a changed commit from a changed variable.
+func (d *Deployment) Digest(ctx context.Context) (string, error) {
+	s := d.stack
+	parts := []any{s.Secrets, s.Configs}
+	if d.preview.ID != "" { // one that has begun anew has nothing of the last commit
+		parts = append(parts, d.preview.Mark)
+	}
+	for _, c := range d.binds {
+		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash)
+	}
+
+	if slices.ContainsFunc(s.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
+		plan, err := build.Prepare(ctx, d.cli, build.Options{Stack: s, Deployed: d.current})
+		if err != nil {
+			return "", err
+		}
+		for _, job := range plan.Jobs {
+			parts = append(parts, job.Services, job.Source)
+		}
+	}
+
+	specs := []any{s.Services, s.Networks, slices.Sorted(slices.Values(s.ExternalNetworks))}
+	ofSpecs, err := hashJSON(slices.Concat(specs, parts))
+	if err != nil || !d.state.SupportsSafeDeploys {
+		return ofSpecs, err
+	}
+
+	given, referenced := s.Files()
+	use := s.VariableUse(true)
+	ofFiles, err := hashJSON(append(parts, given, referenced, use.Committed, use.CommitID))
+	return fmt.Sprintf("%s %s %d", ofSpecs, ofFiles, d.opts.Compose.Stored.Number), err
+}
+
+func hashJSON(value any) (string, error) {
+	hash := sha256.New()
+	err := json.NewEncoder(hash).Encode(value)
+	return fmt.Sprintf("sha256:%x", hash.Sum(nil)), err
+}
