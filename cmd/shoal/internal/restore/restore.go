@@ -48,7 +48,8 @@ func (r *Run) AddFlags(to *pflag.FlagSet, placeFlag string) {
 		"Restore a lost swarm from the backup repository at this `address`")
 	f.StringVar(&r.passwordFile, "password-file", "", "The `file` with the backup repository's password")
 	f.StringVar(&r.keyFile, "key-file", "", "The `file` with the backup repository's S3 or SSH key")
-	f.StringVar(&r.at, "at", "", "Restore the last backups up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
+	f.StringVar(&r.at, "at", "",
+		"Restore the last backups up to the end of this local `time`: 2026-12-17, or '2026-12-17 14:30[:00]'")
 	f.StringVar(&r.Request.Swarm, "swarm", "", "The swarm's `ID`, if the repository has backups of several swarms")
 	f.BoolVar(&r.Request.Plan.Drill, "drill", false,
 		"Test the restore while production is live; the restored swarm is cut off from the outside")

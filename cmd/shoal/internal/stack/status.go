@@ -26,7 +26,8 @@ func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 wrong with them, and its volumes with their last backups.
 
 The exit code is 1 if that revision or a service has failed, and while a service
-that should serve does not.`,
+that should serve does not. A scheduled job's failed run is shown, but does not
+change the exit code.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())

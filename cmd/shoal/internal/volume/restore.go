@@ -52,7 +52,8 @@ inspect a backup without stopping anything.`,
 	}
 
 	f := cmd.Flags()
-	f.StringVar(&o.at, "at", "", "Restore the last backup up to this local `time`: 2026-12-17, or '2026-12-17 14:30'")
+	f.StringVar(&o.at, "at", "",
+		"Restore the last backup up to the end of this local `time`: 2026-12-17, or '2026-12-17 14:30[:00]'")
 	f.StringVar(&o.id, "id", "", `Restore the backup with this ID, as listed by "shoal backup ls PLACE"`)
 	f.StringVar(&o.from, "from", "",
 		"Backup `repository` (default: the volume's repository, or the swarm's only repository)")
