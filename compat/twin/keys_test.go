@@ -13,6 +13,7 @@ const unseen = "no program sees it"
 
 // keysWithoutCase holds the reason for each key of a service that has an effect, and no case.
 var keysWithoutCase = map[string]string{
+	"develop":    "only `compose watch` reads it",
 	"gpus":       "the lab has no GPU that dockerd could use",
 	"isolation":  "Linux has only one",
 	"label_file": unseen,
