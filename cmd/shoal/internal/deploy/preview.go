@@ -113,7 +113,7 @@ func (d *Deployment) recognizePreview(ctx context.Context) (err error) {
 	}
 
 	d.opts.Compose.Preview = &d.preview
-	if d.opts.FindsProject {
+	if d.opts.FindsProject && len(d.opts.Compose.Files) > 0 { // a change of variables reads no folder
 		d.opts.Compose.AddPreviewFile()
 	}
 	return err

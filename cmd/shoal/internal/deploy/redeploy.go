@@ -108,6 +108,12 @@ func (d *Deployment) completeChange(edit shoalapi.VariableEdit, stored shoalapi.
 	}
 	maps.Copy(change.Set, edit.Set)
 
+	if edit.Import != nil || d.opts.ImportsVariables {
+		if err := d.checkReplacedValues(change, stored, edit.ForPreviews); err != nil {
+			return change, err
+		}
+	}
+
 	for _, name := range change.Generate {
 		id, _ := stored.Resolve(change.File, name) // Apply reports the error
 		if _, exists := stored.Find(id); exists {

@@ -250,6 +250,7 @@ func (e *envCommand) edit(ctx context.Context, edit shoalapi.VariableEdit) (err 
 
 	opts := deploy.Defaults(deploy.FromFolder)
 	opts.Stack, opts.Finish, opts.Ask = e.store.Stack, daemon.Finish, askAboutLosses(e.cli)
+	opts.ImportsVariables = e.cmd.Name() == "import"
 	if flags.Changed("timeout") {
 		opts.Timeout, opts.IsTimeoutGiven = timeoutOf(flags), true
 	}
