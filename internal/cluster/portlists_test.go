@@ -40,7 +40,7 @@ func TestListsThatWouldCloseNothingAreRefused(t *testing.T) {
 
 	for want, s := range map[string]swarm.ServiceSpec{
 		`"office" of label shoal.publish.from.80`: listedSpec("publish.from.80=office", 80),
-		"the IP allowlist is empty":                       listedSpec("publish.from=", 80),
+		"the IP allowlist is empty":               listedSpec("publish.from=", 80),
 		"from.5432 names no published port":       listedSpec("publish.from.5432=private", 15432),
 		"name the same port":                      listedSpec("publish.from.80=none publish.from.79-81=any", 80),
 		`form.80" would close nothing`:            listedSpec("publish.form.80=none", 80),

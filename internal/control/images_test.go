@@ -175,15 +175,15 @@ func TestAddImage(t *testing.T) {
 
 	const name = "swarm.alt/shop/web"
 	for want, err := range map[string]error{
-		"1 to 16 parts":               errorOf(add(w.root, name, "")),
-		"invalid image name":          errorOf(add(w.root, "swarm.alt/Shop", "", amd)),
-		"invalid digest":              errorOf(add(w.root, name, "", part{Digest: "abc"})),
-		"No such image on node node1": errorOf(add(w.root, name, "", part{Digest: arm.Digest})),
-		"node gone not found":         errorOf(add(w.root, name, "", part{Node: "gone", Digest: arm.Digest})),
-		"are for linux/amd64":         errorOf(add(w.root, name, "", amd, amd)),
-		"cannot be joined":            errorOf(add(w.root, name, "", amd, files)),
-		"that requires the admin role":   errorOf(add(w.anna, name, "", amd)),
-		"linux/amd64, not for s390x":  errorOf(add(w.root, name, "", part{Digest: amd.Digest, Platform: "s390x"})),
+		"1 to 16 parts":                errorOf(add(w.root, name, "")),
+		"invalid image name":           errorOf(add(w.root, "swarm.alt/Shop", "", amd)),
+		"invalid digest":               errorOf(add(w.root, name, "", part{Digest: "abc"})),
+		"No such image on node node1":  errorOf(add(w.root, name, "", part{Digest: arm.Digest})),
+		"node gone not found":          errorOf(add(w.root, name, "", part{Node: "gone", Digest: arm.Digest})),
+		"are for linux/amd64":          errorOf(add(w.root, name, "", amd, amd)),
+		"cannot be joined":             errorOf(add(w.root, name, "", amd, files)),
+		"that requires the admin role": errorOf(add(w.anna, name, "", amd)),
+		"linux/amd64, not for s390x":   errorOf(add(w.root, name, "", part{Digest: amd.Digest, Platform: "s390x"})),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)

@@ -102,7 +102,7 @@ func TestRefusedDataLabels(t *testing.T) {
 		"a number from 0 to 8":    specWithVolume("db", "data", map[string]string{cluster.LabelCopies: "-1"}),
 		"a duration such as":      specWithVolume("db", "data", map[string]string{cluster.LabelEvery: "5"}),
 		"of up to 20s":            specWithVolume("db", "data", map[string]string{cluster.LabelFreeze: "1m"}),
-		"needs a volume replica":            specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
+		"needs a volume replica":  specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
 	} {
 		before := s.Index()
 		_, err := c.CreateService(t.Context(), spec, "", false)

@@ -370,7 +370,7 @@ func TestALeaseWithoutARecoveryIsAProblem(t *testing.T) {
 			m[1].VolumeOptions = m[0].VolumeOptions
 		},
 		"no node with a volume replica may run db": constraint("node.id==a"),
-		"a has not confirmed the lease":  mounts("data"),
+		"a has not confirmed the lease":            mounts("data"),
 	} {
 		f := newDatabase(t, cause, protected("1", "10m"))
 		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
