@@ -155,7 +155,7 @@ func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes [
 	path := fmt.Sprintf("%s?composekeys=true&readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
 	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxChangesSize, &changes)
 	for i, change := range changes {
-		c.maskNotes(change)
+		c.applyMask(change)
 		if c.hidesValues {
 			hideValues(change)
 		}

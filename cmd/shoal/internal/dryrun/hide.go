@@ -30,7 +30,7 @@ func hideValues(change shoalapi.DryRunChange) {
 // MaskNotes makes the plans that follow pass their notes through mask.
 func (c *Cli) MaskNotes(mask func(note string) string) { c.maskNote = mask }
 
-func (c *Cli) maskNotes(change shoalapi.DryRunChange) {
+func (c *Cli) applyMask(change shoalapi.DryRunChange) {
 	if c.maskNote == nil {
 		return
 	}
