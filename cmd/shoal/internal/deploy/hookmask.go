@@ -14,17 +14,17 @@ import (
 // minMaskedValue is the length of the shortest value that is masked. A "1" or an "on" is no secret.
 const minMaskedValue = 4
 
-// hookMask keeps stored variables out of a deploy's output, which often ends in a CI log. The swarm names a hook by
+// hookMask keeps variables' values out of a deploy's output, which often ends in a CI log. The swarm names a hook by
 // the start of its command, which may end in the middle of a value. So the mask replaces these names as a whole: it
 // has pairs of a name and its replacement. The zero value hides nothing.
 type hookMask []string
 
-func newHookMask(services []swarm.ServiceSpec, stored []cluster.Variable) (mask hookMask) {
+func newHookMask(services []swarm.ServiceSpec, variables []cluster.Variable) (mask hookMask) {
 	// A value must be replaced before a shorter one that it contains.
 	longestFirst := func(a, b cluster.Variable) int { return cmp.Compare(len(b.Value), len(a.Value)) }
 
 	var pairs []string
-	for _, v := range slices.SortedFunc(slices.Values(stored), longestFirst) {
+	for _, v := range slices.SortedFunc(slices.Values(variables), longestFirst) {
 		if len(v.Value) >= minMaskedValue {
 			pairs = append(pairs, v.Value, "${"+v.Name+"}")
 		}
@@ -47,7 +47,7 @@ func newHookMask(services []swarm.ServiceSpec, stored []cluster.Variable) (mask 
 
 // maskHooks sets the deployment's mask, once its files are read.
 func (d *Deployment) maskHooks() {
-	d.mask = newHookMask(d.stack.Services, d.opts.Compose.Stored.Variables)
+	d.mask = newHookMask(d.stack.Services, d.stack.ConfidentialVariables())
 	d.cli.MaskNotes(d.mask.hide)
 }
 

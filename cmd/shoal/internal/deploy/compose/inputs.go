@@ -184,6 +184,17 @@ func (s *Stack) Inputs() cluster.Inputs {
 	return inputs
 }
 
+// ConfidentialVariables returns the stored variables, and the placeholders whose values come from an env file.
+func (s *Stack) ConfidentialVariables() []cluster.Variable {
+	all := slices.Clone(s.adapter.Stored.Variables)
+	for _, v := range s.adapter.listInputVariables() {
+		if value, source := s.adapter.findVariable(v.Name); source == cluster.InputFromFile {
+			all = append(all, cluster.Variable{VariableID: cluster.VariableID{Name: v.Name}, Value: value})
+		}
+	}
+	return all
+}
+
 // LocalEnvFiles returns the paths on this host of the env files that were read.
 func (s *Stack) LocalEnvFiles() (paths []string) {
 	for _, file := range slices.Sorted(maps.Keys(s.adapter.inputs.texts)) {
