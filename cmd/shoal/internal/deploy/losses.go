@@ -107,7 +107,7 @@ func (d *Deployment) checkParent(ctx context.Context, opts Options) error {
 // ProtectionGuide ends a refusal that a stack's protection causes.
 const ProtectionGuide = "Guide: shoal docs protect"
 
-// OfferProtection says that the stack is protected, or how to protect it.
+// OfferProtection prints that the stack is protected, or how to protect it.
 func (s *Survey) OfferProtection(w io.Writer) {
 	switch {
 	case s.IsProtected:

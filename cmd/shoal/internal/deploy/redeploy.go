@@ -79,7 +79,7 @@ func (d *Deployment) EditVariables(ctx context.Context, edit shoalapi.VariableEd
 	return true, runSteps(ctx, d.Plan, d.Apply)
 }
 
-// DescribeFailedEdit says what has become of the change of [Deployment.EditVariables] after Wait has failed.
+// DescribeFailedEdit returns what has become of the change of [Deployment.EditVariables] after Wait has failed.
 func (d *Deployment) DescribeFailedEdit(ctx context.Context) string {
 	stack, err := fetchBrief(ctx, d.cli, d.opts.Stack)
 	switch outcome := findOutcome(stack, d.submitted.ID); {
@@ -91,7 +91,7 @@ func (d *Deployment) DescribeFailedEdit(ctx context.Context) string {
 	return "The change of variables stays stored: correct it with 'shoal env set'."
 }
 
-// completeChange returns an edit's change with the variables of its env file. It says what will not be generated.
+// completeChange returns an edit's change with the variables of its env file. It prints what is not generated.
 func (d *Deployment) completeChange(edit shoalapi.VariableEdit, stored shoalapi.Variables) (cluster.VariableChange, error) {
 	change := edit.VariableChange
 	change.Set = map[string]string{}
