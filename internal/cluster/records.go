@@ -156,6 +156,9 @@ type Task struct {
 	// Predecessor runs. The task that then replaces the probe prefers its node, which is ProbedNode.
 	IsProbe    bool   `json:",omitempty"`
 	ProbedNode string `json:",omitempty"`
+	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
+	// have one slot, and never run at the same time. It needs [Level6]. See ADR 92.
+	TakesVIP bool `json:",omitempty"`
 	// Readiness is only sent to the node, and never stored.
 	Readiness *Readiness `json:",omitempty"`
 	// AwaitedPorts holds the targets of the published TCP ports that had a listener before the task's update. Like its
