@@ -61,6 +61,19 @@ func ParseDependencies(labels map[string]string) ([]Dependency, error) {
 	return out, nil
 }
 
+// DropDependencies removes from a service's labels the dependencies on the services for which isDropped is true.
+func DropDependencies(labels map[string]string, isDropped func(service string) bool) {
+	terms := slices.DeleteFunc(strings.Split(labels[labelDependsOn], ","), func(term string) bool {
+		service, _, _ := strings.Cut(strings.TrimSpace(term), ":")
+		return service == "" || isDropped(service)
+	})
+
+	delete(labels, labelDependsOn)
+	if len(terms) > 0 {
+		labels[labelDependsOn] = strings.Join(terms, ",")
+	}
+}
+
 func validateDependencies(s *swarm.ServiceSpec) error {
 	_, err := ParseDependencies(s.Labels)
 	return err

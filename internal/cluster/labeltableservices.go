@@ -99,6 +99,11 @@ var taskLabels = []LabelInfo{
 		Summary: "Set by a deploy for `volumes_from`",
 	},
 	{
+		Name:    "shoal.container-name",
+		Values:  "A name",
+		Summary: "Set by a deploy for `container_name`. Commands such as `shoal exec` accept this name",
+	},
+	{
 		Name: "shoal.depends-on",
 		Values: "List of `SERVICE[:CONDITION]`, with `service_started`, `service_healthy` or " +
 			"`service_completed_successfully`",

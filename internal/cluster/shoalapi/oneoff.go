@@ -19,6 +19,8 @@ const KeepInterval = 2 * time.Second
 
 // Command describes how a one-off command differs from its service's tasks.
 type Command struct {
+	// Image replaces the service's. It has a digest, and is a build of the service or from the same repository.
+	Image string `json:",omitempty"`
 	// Args replace the service's, unless they and Entrypoint are empty.
 	Args []string `json:",omitempty"`
 	// Entrypoint replaces the service's and the image's. One empty word means none.

@@ -37,8 +37,9 @@ type Submission struct {
 	Secrets  []swarm.SecretSpec `json:",omitempty"`
 	Configs  []swarm.ConfigSpec `json:",omitempty"`
 	Services []SubmittedService
-	// Prune removes the stack's other services.
-	Prune bool `json:",omitempty"`
+	// Prune removes the stack's other services, except those whose full names are in Keep.
+	Prune bool     `json:",omitempty"`
+	Keep  []string `json:",omitempty"`
 
 	// GeneratedSecrets have no data. The swarm creates a value for each that has never had one.
 	GeneratedSecrets []swarm.SecretSpec `json:",omitempty"`
