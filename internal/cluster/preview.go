@@ -71,6 +71,11 @@ type PreviewSpec struct {
 	Scrub map[string]string `json:",omitempty"`
 	// Empty has the short names of the volumes that are not copied.
 	Empty []string `json:",omitempty"`
+	// Volumes has the short names of the volumes without a dump hook that the stack had when data was allowed. The
+	// swarm sets it, and ignores it in a request. It is a hint of [Level6].
+	Volumes []string `json:",omitempty"`
+	// Copy has the short names of further volumes to copy, even if they have a dump hook. It needs [Level6].
+	Copy []string `json:",omitempty"`
 }
 
 // Normalize checks the rules for the previews of a stack, and gives them their stored form.
@@ -140,6 +145,12 @@ type Preview struct {
 	Uncopied []string `json:",omitempty"`
 	// Dumps names the parent's volumes that were not copied because they have a [LabelBefore]. It is a hint of [Level6].
 	Dumps []string `json:",omitempty"`
+	// Unlisted names the parent's volumes that were not copied because they were added after data was allowed.
+	// Unscrubbed names the copies that hold a dump, or that no scrub script has mounted. Both are hints of [Level6].
+	Unlisted   []string `json:",omitempty"`
+	Unscrubbed []string `json:",omitempty"`
+	// IsDerived is false for a preview that has not been deployed since 0.4.0. It is a hint of [Level6].
+	IsDerived bool `json:",omitempty"`
 
 	State   PreviewState
 	Problem string `json:",omitempty"`
@@ -160,11 +171,14 @@ func (p *Preview) HasData() bool { return len(p.Copied) > 0 }
 func (p *Preview) KeepsVolumes() bool { return p.State != PreviewFailed && p.State != PreviewEnding }
 
 // Host returns one of the preview's host names, such as web-pr-12.preview.example.org.
-func (p *Preview) Host(service string) string { return slug(service) + "-" + p.Name + "." + p.Domain }
+func (p *Preview) Host(service string) string { return slug(service) + p.HostSuffix() }
+
+// HostSuffix returns the end of all the preview's host names, such as -pr-12.preview.example.org.
+func (p *Preview) HostSuffix() string { return "-" + p.Name + "." + p.Domain }
 
 // OwnsHost reports whether [Preview.Host] can return the name.
 func (p *Preview) OwnsHost(host string) bool {
-	service, ok := strings.CutSuffix(host, "-"+p.Name+"."+p.Domain)
+	service, ok := strings.CutSuffix(host, p.HostSuffix())
 	return ok && p.Domain != "" && previewName.MatchString(service)
 }
 

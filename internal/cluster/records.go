@@ -138,6 +138,8 @@ type Task struct {
 	Refusal string `json:",omitempty"`
 	// Mark is the [Preview.Mark] of its volumes. It too is only sent.
 	Mark string `json:",omitempty"`
+	// PreviewHosts is the [Preview.HostSuffix] of the routes that it may call. It too is only sent, as a hint.
+	PreviewHosts string `json:",omitempty"`
 	// Side is set for a task that is no replica of its service.
 	Side *Side `json:",omitempty"`
 	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].

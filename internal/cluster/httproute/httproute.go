@@ -116,6 +116,17 @@ type Route struct {
 	// Blocked makes the route respond with 503. Leaving out a route whose login is missing would pass its requests to
 	// a broader route that has none.
 	Blocked bool `json:",omitempty"`
+	// Preview is set for the routes of a preview. An edge that ignores it asks each request for the password.
+	Preview Preview `json:",omitzero"`
+}
+
+// Preview describes the preview to which a route belongs.
+type Preview struct {
+	Stack string
+	// HostSuffix is the end of all its host names, such as -pr-12.preview.example.org.
+	HostSuffix string
+	// CookieKey is set if the route's first middleware is the preview's login. It is part of the key of its cookies.
+	CookieKey string `json:",omitempty"`
 }
 
 // OwnerOf returns the service whose labels define the route with this name, which is SERVICE/ROUTER.

@@ -34,6 +34,10 @@ type Preview struct {
 	Shared []string `json:",omitempty"`
 	// Egress is the widest egress list that its services may have. Managers of 0.4.0 leave it empty.
 	Egress string `json:",omitempty"`
+	// ParentHosts lists the host names of the parent's routes.
+	ParentHosts []string `json:",omitempty"`
+	// Warnings says where the preview is more open than a new one would be.
+	Warnings []string `json:",omitempty"`
 	// FailedTask is the ID of a scrub step's task. Its log may show what was to be scrubbed, and is in no stack.
 	FailedTask string `json:",omitempty"`
 }

@@ -15,7 +15,12 @@ type Egress struct {
 	// Public admits every address but the nodes' and those of [NonPublicSubnets].
 	Public  bool
 	Targets []Target // sorted
+	// Preview is set for a task of a preview, which may call that preview's routes. It is no part of the list's text.
+	Preview Preview `json:",omitzero"`
 }
+
+// Preview identifies a preview's routes by its stack, and by the end of their host names.
+type Preview struct{ Stack, HostSuffix string }
 
 // Target is a subnet to which a container may connect.
 type Target struct {
