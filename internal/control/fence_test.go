@@ -203,7 +203,7 @@ func TestFenceAroundANewService(t *testing.T) {
 		{onContainer(`"Env":["A=b"],"Privileges":{"NoNewPrivileges":true},"CapabilityAdd":[],"Init":true`), ""},
 		{onContainer(`"Healthcheck":{"Test":["CMD","true"]},"Ulimits":[{"Name":"nofile","Soft":99,"Hard":99}]`), ""},
 		{onContainer(`"DNSConfig":{"Nameservers":["192.0.2.1"]},"Sysctls":{"net.core.somaxconn":"9"}`), ""},
-		{onContainer(`"CapabilityAdd":["CAP_SYS_ADMIN"]`), "CapabilityAdd"},
+		{onContainer(`"CapabilityAdd":["CAP_SYS_ADMIN"]`), "the capability CAP_SYS_ADMIN"},
 		{onContainer(`"Privileges":{"Seccomp":{"Mode":"unconfined"}}`), "Seccomp"},
 		{onContainer(`"Privileges":{"AppArmor":{"Mode":"disabled"}}`), "AppArmor"},
 		{onContainer(`"OomScoreAdj":-1000`), "OomScoreAdj"},
@@ -233,7 +233,7 @@ func TestFenceAroundANewService(t *testing.T) {
 
 		{onTask(`"Networks":[{"Target":"shop_own","Aliases":["db"]},{"Target":"common","Aliases":["web"]}]`), ""},
 		{onTask(`"Networks":[{"Target":"bank_own"}]`), "shoal.shared"},
-		{onTask(`"Networks":[{"Target":"host"}]`), `"host"`},
+		{onTask(`"Networks":[{"Target":"host"}]`), "the host's network"},
 		{onTask(`"Networks":[{"Target":"common","Aliases":["DB"]}]`), `"db" on network common`},
 		{onTask(`"Networks":[{"Target":"common"}],"ContainerSpec":{"Hostname":"pay.test"}`), `"pay.test"`},
 		{hostPort(8080), ""},

@@ -3,35 +3,23 @@
 package drill
 
 import (
-	"cmp"
 	"maps"
-	"path"
 	"slices"
-	"strings"
 
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/volume/homes"
+	"shoal.dev/shoal/internal/control/privilege"
 )
 
-var (
-	keptKinds = []cluster.Kind{
-		cluster.KindSwarm, cluster.KindAuthority, cluster.KindUnlockKey, cluster.KindClaim, cluster.KindNetwork,
-		cluster.KindService, cluster.KindTask, cluster.KindStack, cluster.KindPolicy, cluster.KindAudit,
-		cluster.KindSecret, cluster.KindSecretData, cluster.KindConfig, cluster.KindVariables,
-		cluster.KindImage, cluster.KindCredentials, cluster.KindRegistryLogin,
-		cluster.KindVolume, cluster.KindBackupPlace,
-		cluster.KindEdge, cluster.KindCertificate, cluster.KindOwnCertificate, cluster.KindPreview,
-	}
-
-	// harmlessCapabilities has those that every container gets, and those that databases ask for.
-	harmlessCapabilities = strings.Fields(`AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE
-		NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT IPC_LOCK SYS_NICE SYS_RESOURCE`)
-	// harmlessBinds are neither a socket nor a share.
-	harmlessBinds = []string{"/etc/localtime", "/etc/timezone", "/etc/ssl/certs", "/usr/share/zoneinfo"}
-)
+var keptKinds = []cluster.Kind{
+	cluster.KindSwarm, cluster.KindAuthority, cluster.KindUnlockKey, cluster.KindClaim, cluster.KindNetwork,
+	cluster.KindService, cluster.KindTask, cluster.KindStack, cluster.KindPolicy, cluster.KindAudit,
+	cluster.KindSecret, cluster.KindSecretData, cluster.KindConfig, cluster.KindVariables,
+	cluster.KindImage, cluster.KindCredentials, cluster.KindRegistryLogin,
+	cluster.KindVolume, cluster.KindBackupPlace,
+	cluster.KindEdge, cluster.KindCertificate, cluster.KindOwnCertificate, cluster.KindPreview,
+}
 
 // Keeps reports whether a drill gets the backup's records of a kind.
 func Keeps(k cluster.Kind) bool { return slices.Contains(keptKinds, k) }
@@ -53,43 +41,10 @@ func Confine(stored *cluster.Task) *cluster.Task {
 
 // FindRefusal returns why a drill does not run the task, or "".
 func FindRefusal(t *cluster.Task) string {
-	if way := findWayOut(t); way != "" {
-		return "a drill does not run it, because " + way + " could lead outside"
-	}
-	return ""
-}
-
-func findWayOut(t *cluster.Task) string {
-	switch {
-	case cluster.UsesNetwork(&t.Spec, cluster.HostNetwork):
-		return "the host's network"
-	case t.Access != nil:
-		return "its privileges or devices"
-	}
-
-	c := cmp.Or(t.Spec.ContainerSpec, &swarm.ContainerSpec{})
-	for _, name := range c.CapabilityAdd {
-		if !slices.Contains(harmlessCapabilities, strings.TrimPrefix(strings.ToUpper(name), "CAP_")) {
-			return "the capability " + name
-		}
-	}
-
-	for _, m := range c.Mounts {
-		if !staysInside(m) {
-			return "its mount at " + m.Target
+	for _, p := range privilege.OfTask(t) {
+		if p.CanLeadOutside {
+			return "a drill does not run it, because " + p.Text + " could lead outside"
 		}
 	}
 	return ""
-}
-
-func staysInside(m mount.Mount) bool {
-	switch m.Type {
-	case mount.TypeTmpfs, mount.TypeImage:
-		return true
-	case mount.TypeVolume:
-		return homes.HasLocalDriver(m)
-	case mount.TypeBind:
-		return slices.Contains(harmlessBinds, path.Clean(m.Source))
-	}
-	return false
 }

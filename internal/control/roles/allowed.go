@@ -79,7 +79,6 @@ var allowedLabels = []string{
 var allowedLabelFamilies = []string{"shoal.autoscale", "shoal.schedule", cluster.LabelPublishFrom}
 
 var (
-	allowedUlimits = []string{"core", "memlock", "nofile", "nproc", "stack"}
 	// The other log drivers make the daemon connect to an address of the user's choice.
 	allowedLogDrivers     = []string{"json-file", "local", "none"}
 	allowedNetworkOptions = []string{"encrypted", "com.docker.network.driver.mtu"}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/privilege"
 )
 
 // allowedBuildArgs lists the arguments that an operator may give BuildKit itself. The builder checks the syntax.
@@ -45,7 +46,7 @@ func checkBuildOptions(b *shoalapi.Build) error {
 	}
 
 	for _, u := range b.Ulimits {
-		if u != nil && !slices.Contains(allowedUlimits, u.Name) {
+		if u != nil && !privilege.IsOrdinaryUlimit(u.Name) {
 			return fmt.Errorf("the ulimit %q", u.Name)
 		}
 	}

@@ -2,6 +2,7 @@ package roles
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,12 +12,13 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/privilege"
 )
 
 // checkConfined returns an error if code in the service's containers could reach the host, or what another stack has
 // not shared.
 func (f fence) checkConfined(spec *swarm.ServiceSpec) error {
-	if err := checkHostAccess(spec); err != nil {
+	if err := cmp.Or(checkHostAccess(spec), f.checkNotJoined(spec)); err != nil {
 		return err
 	}
 
@@ -27,7 +29,7 @@ func (f fence) checkConfined(spec *swarm.ServiceSpec) error {
 		}
 	}
 
-	return cmp.Or(f.checkNetworks(spec), f.checkFiles(c), f.checkNotJoined(spec))
+	return cmp.Or(f.checkNetworks(spec), f.checkFiles(c))
 }
 
 // checkNotJoined refuses a service in whose namespaces another runs, since it reaches that one's processes or sockets.
@@ -56,32 +58,26 @@ func (f fence) joins(t *swarm.TaskSpec, service string) bool {
 	return slices.Contains(cluster.Donors(t), strings.TrimPrefix(service, f.stack+"_"))
 }
 
+// checkHostAccess returns an error for a privilege, and for a setting that is not known to be harmless.
 func checkHostAccess(spec *swarm.ServiceSpec) error {
-	if access, err := cluster.ParseAccess(spec.Labels); access != nil || err != nil {
-		return fmt.Errorf("privileges or devices (%s, %s)", cluster.LabelPrivileged, cluster.LabelDevices)
-	}
-
-	if label := cluster.FindPrivilegedHook(&spec.TaskTemplate); label != "" {
-		return fmt.Errorf("a privileged hook (%s)", label)
+	if err := checkUnprivileged(privilege.OfService(spec)); err != nil {
+		return err
 	}
 
 	c := containerOf(spec)
-	if c.Labels[cluster.LabelGPUs] != "" { // their specs mount the host's devices and run its programs
-		return fmt.Errorf("GPUs (%s)", cluster.LabelGPUs)
-	}
-	if donors := cluster.Donors(&spec.TaskTemplate); len(donors) > 0 { // it gets whatever an admin gives that one
-		return fmt.Errorf("a namespace of service %q", donors[0])
-	}
 	if slices.Contains(c.Secrets, nil) || slices.Contains(c.Configs, nil) || slices.Contains(c.Ulimits, nil) {
 		return fmt.Errorf("an empty reference in service %q", spec.Name)
 	}
-	for _, m := range c.Mounts {
-		if m.Type != mount.TypeVolume && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage {
-			return fmt.Errorf("the %s mount of %q", cmp.Or(m.Type, mount.TypeBind), m.Source)
+	return checkFields(spec)
+}
+
+func checkUnprivileged(privileges []privilege.Privilege) error {
+	for _, p := range privileges {
+		if p.Kind != privilege.VolumeDriver { // an admin can share such a volume, so checkVolume decides
+			return errors.New(p.Text)
 		}
 	}
-
-	return cmp.Or(checkFields(spec), checkKernelSettings(c))
+	return nil
 }
 
 func containerOf(spec *swarm.ServiceSpec) *swarm.ContainerSpec {
@@ -90,22 +86,6 @@ func containerOf(spec *swarm.ServiceSpec) *swarm.ContainerSpec {
 
 func volumeOptionsOf(m mount.Mount) *mount.VolumeOptions {
 	return cmp.Or(m.VolumeOptions, &mount.VolumeOptions{})
-}
-
-func checkKernelSettings(c *swarm.ContainerSpec) error {
-	for _, key := range sortedKeys(c.Sysctls) {
-		if !strings.HasPrefix(key, "net.") || strings.Contains(key, "/") {
-			return fmt.Errorf("the sysctl %q", key)
-		}
-	}
-
-	for _, u := range c.Ulimits {
-		if !slices.Contains(allowedUlimits, u.Name) {
-			return fmt.Errorf("the ulimit %q", u.Name)
-		}
-	}
-
-	return nil
 }
 
 func (f fence) checkNetworks(spec *swarm.ServiceSpec) error {
@@ -166,6 +146,7 @@ func (f fence) checkMount(m mount.Mount) error {
 
 // checkVolume trusts the label shoal.shared, since [checkVolumeLabels] lets no operator add or move it.
 func (f fence) checkVolume(m mount.Mount) error {
+	driver, hasDriver := privilege.OfMount(m)
 	switch {
 	case m.Type == mount.TypeTmpfs:
 		return nil
@@ -177,8 +158,8 @@ func (f fence) checkVolume(m mount.Mount) error {
 			return fmt.Errorf("a template in the shared volume %q", m.Source)
 		}
 		return nil
-	case hasDriver(m):
-		return fmt.Errorf("the driver or driver options of volume %q", m.Source)
+	case hasDriver:
+		return errors.New(driver.Text)
 	case m.Source == "":
 		return nil
 	case hasTemplate(m.Source):
@@ -207,11 +188,6 @@ func hasTemplate(text string) bool {
 	return strings.Contains(strings.ReplaceAll(text, "{{.Task.Slot}}", "1"), "{{")
 }
 
-func hasDriver(m mount.Mount) bool {
-	d := volumeOptionsOf(m).DriverConfig
-	return d != nil && (len(d.Options) > 0 || cmp.Or(d.Name, "local") != "local")
-}
-
 // checkOtherUsers looks at other mounts of the volume, because a node reuses an existing volume of that name whatever
 // its options are, and a privileged service may run what it finds there.
 func (f fence) checkOtherUsers(volume string) error {
@@ -230,7 +206,7 @@ func (f fence) checkOtherUser(s *cluster.Service, volume string) error {
 			continue
 		}
 
-		if hasDriver(m) || f.owns(s.Spec.Labels) && checkHostAccess(&s.Spec) != nil {
+		if _, hasDriver := privilege.OfMount(m); hasDriver || f.reachesNode(&s.Spec) {
 			return fmt.Errorf("volume %q is also mounted by a service with access to its node", volume)
 		}
 		if _, stack := s.Subject(); stack != "" && stack != f.stack && strings.HasPrefix(m.Source, stack+"_") {
@@ -238,6 +214,11 @@ func (f fence) checkOtherUser(s *cluster.Service, volume string) error {
 		}
 	}
 	return nil
+}
+
+// reachesNode reports whether a service is the stack's, and has access to its node by itself or through a sidecar.
+func (f fence) reachesNode(spec *swarm.ServiceSpec) bool {
+	return f.owns(spec.Labels) && (checkHostAccess(spec) != nil || f.checkNotJoined(spec) != nil)
 }
 
 // mayBeSameVolume compares names up to their first template.

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/privilege"
 )
 
 // LabelShared opens an object to the operators of other stacks. Only an admin can set it.
@@ -132,7 +133,14 @@ func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
 	spec.Name = t.ServiceName // a task's annotations have only the service's labels
 
 	f := fence{snap, stack}
-	if err := cmp.Or(f.checkConfined(spec), f.checkNoJoinedTask(t.ServiceName)); err != nil {
+	err := cmp.Or(checkUnprivileged(privilege.OfTask(t)), f.checkConfined(spec), f.checkNoJoinedTask(t.ServiceName))
+
+	// A side task has its service's secrets and networks, but not the hooks that may make the service an admin's.
+	if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && t.IsSide() {
+		inForce, _ := s.InForce()
+		err = cmp.Or(err, checkUnprivileged(privilege.OfService(&inForce.Spec)))
+	}
+	if err != nil {
 		return denied("a shell in task %s needs an admin: %s", t.Name(), err)
 	}
 
