@@ -59,6 +59,8 @@ func NodeFeatureOf(s *swarm.ServiceSpec) Feature {
 
 func findNodeFeature(t *swarm.TaskSpec, labels map[string]string, hostPorts []swarm.PortConfig) Feature {
 	switch newest, name := findLevel5Feature(t), FindLevel4Feature(t); {
+	case hasVolumeModes(t):
+		return modeFeature
 	case newest.Level > 0:
 		return newest
 	case limitsEgress(labels):
@@ -88,6 +90,8 @@ func FindListFeature(spec *swarm.ServiceSpec) Feature {
 // zero for a new service. A list always counts, since an older leader may have stored it without closing anything.
 func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
+	case FindNameFeature(spec).Level > 0:
+		return FindNameFeature(spec)
 	case lists.Level > 0:
 		return lists
 	case FindTogetherFeature(spec).Level > 0:

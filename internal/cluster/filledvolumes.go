@@ -14,6 +14,17 @@ const LabelFill = "shoal.fill"
 
 var fillFeature = Feature{"a volume that is seeded from a folder", Level5}
 
+// LabelMode on a mount's volume is the octal mode of the volume's top folder. Together with [LabelOwner], it applies
+// while that folder is empty, or still has the owner and the mode with which it was created.
+const LabelMode = "shoal.mode"
+
+var modeFeature = Feature{"the mode of a ./ folder", Level6}
+
+func hasVolumeModes(t *swarm.TaskSpec) bool {
+	hasMode := func(m mount.Mount) bool { return m.VolumeOptions != nil && m.VolumeOptions.Labels[LabelMode] != "" }
+	return t.ContainerSpec != nil && slices.ContainsFunc(t.ContainerSpec.Mounts, hasMode)
+}
+
 // FilledFrom returns a mount's [LabelFill], or "".
 func FilledFrom(m mount.Mount) string {
 	if m.Type != mount.TypeVolume || m.VolumeOptions == nil {

@@ -277,6 +277,13 @@ var managedLabels = []LabelInfo{
 			"kept](../guides/files.md#how-relative-paths-are-mounted)",
 	},
 	{
+		Name:   "shoal.mode",
+		On:     []LabelPlace{OnVolume},
+		Values: "An octal mode",
+		Summary: "The mode of the volume that [a relative source " +
+			"becomes](../guides/files.md#how-relative-paths-are-mounted)",
+	},
+	{
 		Name:   "shoal.owner",
 		On:     []LabelPlace{OnVolume},
 		Values: "`UID:GID`",

@@ -53,7 +53,7 @@ func validateName(s *swarm.ServiceSpec) error {
 	switch {
 	case s.Name == "":
 		return invalidArgument("meta: name must be provided")
-	case !dnsName.MatchString(s.Name):
+	case !isValidServiceName(s):
 		return invalidArgument("name must be valid as a DNS name component")
 	case len(s.Name) > maxNameLength:
 		return invalidArgument("name must be 63 characters or fewer")

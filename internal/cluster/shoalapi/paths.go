@@ -30,6 +30,7 @@ const (
 	PathBackupImages  = Prefix + "/swarm/backup/images"
 	PathSwarmRestore  = Prefix + "/swarm/restore"
 	PathBoot          = Prefix + "/boot"
+	PathHostPath      = Prefix + "/host-path"
 	PathReboot        = Prefix + "/reboot"
 	PathSwarmAddress  = Prefix + "/swarm/address"
 	PathFinishUpgrade = Prefix + "/swarm/finish-upgrade"
