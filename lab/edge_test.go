@@ -229,14 +229,31 @@ func (el edgeLab) edgePID(n int) (pid int) {
 	return pid
 }
 
+// copyEdgeProgram returns a copy of shoal-edge that a test may change. A change to the original would replace the
+// edges of the labs that run beside this one.
+func copyEdgeProgram(t *testing.T) string {
+	t.Helper()
+	program, err := os.ReadFile("../bin/shoal-edge")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	path := filepath.Join(t.TempDir(), "shoal-edge")
+	if err := os.WriteFile(path, program, 0o755); err != nil {
+		t.Fatal(err)
+	}
+
+	return path
+}
+
 // upgradeEdges makes the program look replaced, and waits until the hosts have handed over.
-func (el edgeLab) upgradeEdges(hosts []int) {
+func (el edgeLab) upgradeEdges(program string, hosts []int) {
 	old := map[int]int{}
 	for _, n := range hosts {
 		old[n] = el.edgePID(n)
 	}
 
-	if err := os.Chtimes(filepath.Join(el.Root, "bin", "shoal-edge"), time.Time{}, time.Now()); err != nil {
+	if err := os.Chtimes(program, time.Time{}, time.Now()); err != nil {
 		el.t.Fatal(err)
 	}
 
@@ -337,7 +354,9 @@ func TestEdge(t *testing.T) {
 		updates, upgrades = 50, 20
 	}
 
-	tl := newTestLab(t, 3)
+	tl := openTestLab(t)
+	program := copyEdgeProgram(t)
+	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3, LogLevel: "debug", EdgePath: program}))
 	tl.createSwarm(3, 3)
 	all := []int{1, 2, 3}
 
@@ -388,7 +407,7 @@ func TestEdge(t *testing.T) {
 
 	el.underRequests(fmt.Sprint(upgrades, " upgrades of each edge"), all, false, func() {
 		for range upgrades {
-			el.upgradeEdges(all)
+			el.upgradeEdges(program, all)
 		}
 	})
 

@@ -24,7 +24,7 @@ const (
 	killTimeout = 15 * time.Second
 )
 
-// daemonConfig is a host's daemon.json. It uses only keys that dockerd knows too.
+// daemonConfig is a host's daemon.json. But for edge-path, it uses only keys that dockerd knows too.
 type daemonConfig struct {
 	Hosts              []string `json:"hosts"`
 	DataRoot           string   `json:"data-root"`
@@ -36,6 +36,7 @@ type daemonConfig struct {
 	LogLevel           string   `json:"log-level"`
 	Labels             []string `json:"labels"`
 	Runtime            string   `json:"default-runtime,omitempty"`
+	EdgePath           string   `json:"edge-path,omitempty"`
 }
 
 // writeConfig creates a host's directories and writes its daemon.json.
@@ -62,6 +63,7 @@ func writeConfig(h Host, o Options) error {
 		CgroupParent:       h.cgroup(),
 		LogLevel:           o.LogLevel,
 		Runtime:            o.Runtimes[h.N],
+		EdgePath:           o.EdgePath,
 		Labels:             []string{"lab.host=" + h.Name},
 	}
 

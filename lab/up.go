@@ -23,6 +23,8 @@ type Options struct {
 	Daemons map[int]string
 	// Runtimes maps host numbers to the OCI runtime that shoald uses instead of its default.
 	Runtimes map[int]string
+	// EdgePath is the program that the daemons run instead of bin/shoal-edge, which all labs share.
+	EdgePath string
 	// Off leaves the hosts powered off, to be started with [Lab.Boot].
 	Off bool
 	// Homes lists the hosts behind each NAT router, from home 1 on. They do not have their [Host].Addr.
