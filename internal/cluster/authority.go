@@ -23,6 +23,15 @@ type Authority struct {
 	// Next is the incoming root during a rotation, and nil otherwise. It already signs certificates, and replaces
 	// this root once every node has one of them.
 	Next *NextRoot `json:",omitempty"`
+	// KeyRotation is set from the replacement of all keys until a client has reported the result. It needs [Level6].
+	KeyRotation *KeyRotation `json:",omitempty"`
+}
+
+// KeyRotation lets an interrupted `swarm rotate-keys` continue, instead of replacing the keys once more.
+type KeyRotation struct {
+	// Began is the Unix time at which the keys were replaced, and Epoch the swarm's epoch at that time.
+	Began int64
+	Epoch uint64 `json:",omitempty"`
 }
 
 // NextRoot is the incoming root of a CA rotation.

@@ -40,11 +40,20 @@ const (
 type BackupPlaceSpec struct {
 	Name    string
 	Address string
-	// KeySecret names the secret with the S3 or SSH key.
+	// KeySecret names the secret with the S3, SSH or REST key.
 	KeySecret string `json:",omitempty"`
 	// HostKey is the known_hosts line of an SFTP server, as first seen.
 	HostKey string `json:",omitempty"`
+	// AppendOnly means that the server refuses to delete, so the swarm does not prune. In a request, it makes any
+	// other server an error. It needs [Level6].
+	AppendOnly bool `json:",omitempty"`
+	// Retired means that a key rotation has replaced the repository, which the swarm now only reads. A request cannot
+	// change it. It needs [Level6].
+	Retired bool `json:",omitempty"`
 }
+
+// UsesREST reports whether the repository is on a server with restic's REST protocol, which needs [Level6].
+func (s BackupPlaceSpec) UsesREST() bool { return strings.HasPrefix(s.Address, "rest:") }
 
 // BackupPlace is the record of a repository. Its key is its name.
 type BackupPlace struct {
@@ -118,6 +127,8 @@ type BackupPlaceResult struct {
 	Cover      BackupCover `json:"Cover,omitzero"`
 	// OwnDisk means that the place would be lost with the swarm's machines.
 	OwnDisk bool `json:",omitempty"`
+	// AppendOnly means that the server has refused to delete a probe object.
+	AppendOnly bool `json:",omitempty"`
 }
 
 // BackupAccess holds all that it takes to open a place. Nodes keep it only in memory.
@@ -191,6 +202,15 @@ type Retention struct {
 	Weeks  int `json:",omitempty"`
 	Months int `json:",omitempty"`
 	Years  int `json:",omitempty"`
+}
+
+// ParseRetention parses a value of [LabelKeep].
+func ParseRetention(value string) (Retention, error) {
+	var s VolumeSettings
+	if err := setKeep(&s, value); err != nil {
+		return Retention{}, err
+	}
+	return s.Backup.Keep, nil
 }
 
 // BackupRequests counts the backups that users have asked for.

@@ -13,6 +13,18 @@ type BackupStatus struct {
 	Summary string
 	// Advice has the commands that would end those risks.
 	Advice []string
+	// Probes has an entry for each repository on a REST server, if the request asks for probes.
+	Probes []DeletionProbe `json:",omitempty"`
+}
+
+// DeletionProbe is the result of an attempt to delete a probe object from a backup repository with the swarm's key.
+type DeletionProbe struct {
+	Place string
+	// AppendOnly means that the server is expected to refuse.
+	AppendOnly bool
+	Refused    bool
+	// Err is why the probe has no result.
+	Err string `json:",omitempty"`
 }
 
 // BackupPart describes the backups of the records, the images or one volume.
