@@ -161,6 +161,10 @@ type Task struct {
 	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
 	// have one slot, and never run at the same time. It needs [Level6]. See ADR 92.
 	TakesVIP bool `json:",omitempty"`
+	// Hostname is the replica's lasting host name, if the template sets none; see [KeepsIdentity].
+	Hostname string `json:",omitempty"`
+	// Files is zero unless the service [KeepsFiles].
+	Files TaskFiles `json:",omitzero"`
 	// Readiness is only sent to the node, and never stored.
 	Readiness *Readiness `json:",omitempty"`
 	// AwaitedPorts holds the targets of the published TCP ports that had a listener before the task's update. Like its

@@ -90,10 +90,10 @@ func Container(t *cluster.Task, n Node) (*swarm.ContainerSpec, error) {
 	return &c, nil
 }
 
-// Hostname returns the task's expanded hostname, or "" if it is unset or its template is invalid.
+// Hostname returns the task's lasting or expanded hostname, or "" if it is unset or its template is invalid.
 func Hostname(t *cluster.Task, n Node) string {
-	if t.Spec.ContainerSpec == nil {
-		return ""
+	if t.Hostname != "" || t.Spec.ContainerSpec == nil {
+		return t.Hostname
 	}
 
 	h, err := expand(factsOf(t, n), t.Spec.ContainerSpec.Hostname, nil)

@@ -286,3 +286,23 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 
 	return list, nil
 }
+
+// MoveFiles implements engine.Engine.
+func (e *Engine) MoveFiles(ctx context.Context, from, to string) error {
+	return e.ledger.MoveFiles(ctx, from, to, ledger.LayerHooks{
+		MovedTo: func(c *ledger.Container) (string, error) {
+			e.mu.Lock()
+			defer e.mu.Unlock()
+			return e.movedTo[c.ID], nil
+		},
+		Move: func(from, to *ledger.Container) error {
+			e.mu.Lock()
+			defer e.mu.Unlock()
+
+			e.trees[from.ID], e.trees[to.ID] = e.trees[to.ID], e.trees[from.ID]
+			e.movedTo[from.ID] = to.ID
+			delete(e.movedTo, to.ID)
+			return nil
+		},
+	})
+}

@@ -68,6 +68,7 @@ type Engine struct {
 	startErr  error
 	nextPid   int
 	trees     map[string]fileTree        // by container ID, once it has written files
+	movedTo   map[string]string          // container ID -> ID of the container that has received its files
 	committed map[string]*committedImage // by image ID
 }
 
@@ -86,6 +87,7 @@ func New() *Engine {
 		meta:      map[string]*imageMeta{},
 		nextPid:   100,
 		trees:     map[string]fileTree{},
+		movedTo:   map[string]string{},
 		committed: map[string]*committedImage{},
 	}
 }

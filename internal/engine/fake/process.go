@@ -271,6 +271,7 @@ func (e *Engine) dropContainer(c *ledger.Container, volumes bool) {
 	defer e.mu.Unlock()
 	delete(e.files, c.ID)
 	delete(e.trees, c.ID)
+	delete(e.movedTo, c.ID)
 	if proc := e.processes[c.ID]; proc != nil {
 		if proc.timer != nil {
 			proc.timer.Stop()

@@ -265,6 +265,9 @@ func (l *Ledger) findLocked(name string) (*entry, error) {
 	}
 
 	if found == nil {
+		found = l.findByHostnameLocked(name)
+	}
+	if found == nil {
 		return nil, Errorf(errdefs.ErrNotFound, "No such container: %s", name)
 	}
 

@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"reflect"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// Compose starts the same container again where a swarm creates a new task. In the compatibility mode "compose", a new
+// task therefore takes over the host name and the container's files of the previous task in its slot. See ADR 91.
+
+// HostnameLength is the length of a lasting host name, which looks like a container's short ID.
+const HostnameLength = 12
+
+// restartStep is what a restart adds to a template's ForceUpdate. Every other forced update adds 1, so the remainder
+// counts the requests for a fresh container.
+const restartStep = 1_000_000
+
+// TaskFiles says which earlier container's files a task starts with. It names tasks of the same slot by their IDs.
+type TaskFiles struct {
+	// From is the last task that is known to have had the files. It is empty for a fresh container.
+	From string `json:",omitempty"`
+	// Failures counts the tasks in a row before this one that failed soon after their start.
+	Failures int `json:",omitempty"`
+	// SetAside is the task whose files were given up after too many failures. Its container is kept for the user.
+	SetAside string `json:",omitempty"`
+}
+
+// KeepsIdentity reports whether each replica of a service keeps its host name from task to task. That needs
+// stop-first updates, or two tasks would have one name.
+func KeepsIdentity(spec *swarm.ServiceSpec) bool {
+	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
+	return ReadsAsCompose(spec.Labels) && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
+}
+
+// KeepsFiles reports whether each replica of a service also keeps its container's files, as long as its node and its
+// template stay the same.
+func KeepsFiles(spec *swarm.ServiceSpec) bool {
+	return DeploysSafely(spec.Labels) && KeepsIdentity(spec)
+}
+
+// RequestRestart changes a template so that its tasks are replaced, but keep their files where [KeepsFiles] allows.
+func RequestRestart(template *swarm.TaskSpec) { template.ForceUpdate += restartStep }
+
+// SameContainer reports whether two templates differ in nothing but restarts, placement and the settings of volumes.
+func SameContainer(a, b *swarm.TaskSpec) bool {
+	normalize := func(template *swarm.TaskSpec) swarm.TaskSpec {
+		normal := WithoutVolumeSettings(*template)
+		normal.ForceUpdate %= restartStep
+		normal.Placement = nil
+		return normal
+	}
+	return reflect.DeepEqual(normalize(a), normalize(b))
+}
+
+// DerivedHostname returns the host name of a replica that has not inherited one. replica is its [Task.Name]. Programs
+// name their data after the result, so the formula must never change.
+func DerivedHostname(replica string) string {
+	sum := sha256.Sum256([]byte(replica))
+	return hex.EncodeToString(sum[:])[:HostnameLength]
+}
+
+// ClaimHostname returns the ID of the claim whose OwnerName is the host name that a replica has inherited from a
+// container's ID. replica is its [Task.Name]. The claim outlasts the service, like the data in volumes and backups.
+func ClaimHostname(replica string) string { return "hostname/" + replica }
+
+// IsKnownToHaveRun reports whether the status proves that the task's container was started. Unlike [Task.HasStarted],
+// it reports false where the status does not tell.
+func (t *Task) IsKnownToHaveRun() bool {
+	if !t.RunningAt.IsZero() || t.Status.State == swarm.TaskStateComplete {
+		return true
+	}
+
+	c := t.Status.ContainerStatus
+	return c != nil && (c.PID != 0 || c.ExitCode != 0)
+}
+
+// The values of Status.Message for a task that was ended from outside. They must never change.
+const (
+	MessageRestarted   = "its container was restarted"
+	MessageMachineDown = "its machine was shut down or lost power"
+)
+
+// WasInterrupted reports whether the task was ended from outside, so that it has neither completed nor failed.
+func (t *Task) WasInterrupted() bool {
+	message := t.Status.Message
+	return t.Status.State == swarm.TaskStateShutdown && (message == MessageRestarted || message == MessageMachineDown)
+}
