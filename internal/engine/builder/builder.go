@@ -6,7 +6,8 @@
 //
 // BuildKit runs in a child process of the daemon's own binary, since it panics in goroutines of its own. A crash fails
 // the builds that are running, and the next build starts a new process (process.go). The child (child.go, worker.go)
-// reaches containerd through a socket, and asks the daemon for all else (calls.go).
+// reaches containerd through a socket, and asks the daemon for all else (calls.go). Of the host's files, it sees only
+// what builds need (confine.go).
 //
 // A build for the swarm is capped (capped.go): it waits for its turn, its steps share one limited cgroup (cgroup.go),
 // it ends before the disk is full, and its result is kept by a lease instead of a name. It fetches only the files
@@ -48,6 +49,7 @@ type Config struct {
 	Containerd  *client.Client
 	Namespace   string
 	Snapshotter string
+	Snapshots   string // the directory in which Snapshotter keeps the layers
 	// RegisterStore adds Containerd's services for images and snapshots to a server.
 	RegisterStore func(*grpc.Server) error
 	// Registries returns the current settings for registries.
@@ -97,7 +99,12 @@ func New(ctx context.Context, cfg Config) *Builder {
 		sandboxes: newSandboxPool(cfg.Sandboxes),
 		turn:      newTurn(),
 	}
-	if err := errors.Join(cfg.removeLeftovers(ctx), b.sandboxes.detachAll(ctx)); err != nil {
+
+	err := cfg.killPredecessor(ctx)
+	if err == nil {
+		err = cfg.removeLeftovers()
+	}
+	if err := errors.Join(err, b.sandboxes.detachAll(ctx)); err != nil {
 		cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)
 	}
 	return b
@@ -127,7 +134,7 @@ func (b *Builder) ensureStarted() (*instance, error) {
 		case <-b.running.exited:
 			<-b.running.cleaned
 		default:
-			return b.running, nil
+			return b.running, b.refreshHostFiles()
 		}
 	}
 
@@ -137,7 +144,14 @@ func (b *Builder) ensureStarted() (*instance, error) {
 	}
 
 	b.running = bk
-	return bk, nil
+	return bk, b.refreshHostFiles()
+}
+
+func (b *Builder) refreshHostFiles() error {
+	if err := b.running.hostFiles.refresh(b.cfg.Registries().CertsDirs); err != nil {
+		return fmt.Errorf("give BuildKit the host's DNS settings and certificates: %w", err)
+	}
+	return nil
 }
 
 // ServeBuildKit implements engine.Builder.

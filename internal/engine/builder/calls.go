@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"runtime/debug"
 	"time"
 
@@ -54,7 +55,6 @@ type reply struct {
 	Hostname   string
 	Manifest   digest.Digest
 	Data       []byte // a base's config, or a part of a context
-	NetNS      string
 }
 
 func (r *reply) asError() error {
@@ -62,6 +62,27 @@ func (r *reply) asError() error {
 		return nil
 	}
 	return errors.New(r.Err)
+}
+
+// replySender sends the replies to one call.
+type replySender struct {
+	*gob.Encoder
+	conn *fileConn
+}
+
+// sendFile sends an empty reply together with an open file, or without one if path is "".
+func (s replySender) sendFile(path string) error {
+	if path != "" {
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+
+		s.conn.toSend = file
+	}
+
+	return s.Encode(reply{})
 }
 
 // serveCall answers the call on conn, in the daemon.
@@ -85,7 +106,8 @@ func (b *Builder) serveCall(conn net.Conn) {
 		cancel()
 	}()
 
-	replies := gob.NewEncoder(conn)
+	sender := &fileConn{UnixConn: conn.(*net.UnixConn)}
+	replies := replySender{gob.NewEncoder(sender), sender}
 	last, err := b.answerCall(ctx, &c, replies)
 	if err != nil {
 		last = reply{Err: err.Error()}
@@ -94,7 +116,7 @@ func (b *Builder) serveCall(conn net.Conn) {
 }
 
 // answerCall returns the last reply to a call, and sends those before it.
-func (b *Builder) answerCall(ctx context.Context, c *call, replies *gob.Encoder) (reply, error) {
+func (b *Builder) answerCall(ctx context.Context, c *call, replies replySender) (reply, error) {
 	switch c.Kind {
 	case callRegistries:
 		return reply{Registries: b.cfg.Registries()}, nil
@@ -112,15 +134,16 @@ func (b *Builder) answerCall(ctx context.Context, c *call, replies *gob.Encoder)
 	case callSandbox:
 		return reply{}, b.lendSandbox(ctx, c.Name, replies)
 	case callContext:
-		return reply{}, b.contexts.send(ctx, c.Name, replies)
+		return reply{}, b.contexts.send(ctx, c.Name, replies.Encoder)
 	}
 	return reply{}, fmt.Errorf("unknown call %d", c.Kind)
 }
 
-// lendSandbox sends the namespace of a sandbox, and takes it back when ctx ends.
-func (b *Builder) lendSandbox(ctx context.Context, hostname string, replies *gob.Encoder) error {
+// lendSandbox sends the namespace of a sandbox, and takes it back when ctx ends. It goes as an open file, since
+// BuildKit does not see the host's mounts.
+func (b *Builder) lendSandbox(ctx context.Context, hostname string, replies replySender) error {
 	return b.sandboxes.lend(ctx, b.egressOfStep(hostname), func(netNS string) error {
-		if err := replies.Encode(reply{NetNS: netNS}); err != nil {
+		if err := replies.sendFile(netNS); err != nil {
 			return err
 		}
 
@@ -134,7 +157,7 @@ type daemonClient struct{ sockets socketDir }
 
 // openCall is a call that may have further replies.
 type openCall struct {
-	conn    *net.UnixConn
+	conn    *fileConn
 	replies *gob.Decoder
 }
 
@@ -146,13 +169,14 @@ func (d daemonClient) open(ctx context.Context, c call) (*openCall, reply, error
 	}
 
 	var first reply
-	open := &openCall{conn.(*net.UnixConn), gob.NewDecoder(conn)}
+	receiver := &fileConn{UnixConn: conn.(*net.UnixConn)}
+	open := &openCall{receiver, gob.NewDecoder(receiver)}
 	err = gob.NewEncoder(conn).Encode(c)
 	if err == nil {
 		first, err = open.receive(ctx)
 	}
 	if err != nil {
-		_ = conn.Close() // the call's error counts
+		_ = receiver.Close() // the call's error counts
 		return nil, reply{}, err
 	}
 
@@ -205,11 +229,16 @@ type sandboxBorrower struct{ daemon daemonClient }
 
 // New implements network.Provider.
 func (s sandboxBorrower) New(ctx context.Context, host string, _ network.NamespaceOptions) (network.Namespace, error) {
-	open, r, err := s.daemon.open(ctx, call{Kind: callSandbox, Name: host})
+	open, _, err := s.daemon.open(ctx, call{Kind: callSandbox, Name: host})
 	if err != nil {
 		return nil, err
 	}
-	return &borrowedSandbox{open, r.NetNS}, nil
+
+	sandbox := &borrowedSandbox{call: open}
+	if file := open.conn.received; file != nil {
+		sandbox.netNS = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), file.Fd())
+	}
+	return sandbox, nil
 }
 
 // Close implements network.Provider.

@@ -48,7 +48,7 @@ type cgroupSetting struct {
 
 // limitCgroup creates the cgroup below parent if it is missing, and sets its limits. The caller must call its close.
 func limitCgroup(parent string, limits engine.BuildCap) (*cappedCgroup, error) {
-	g := &cappedCgroup{path: path.Join("/", expandSlice(parent), "build"), memory: limits.Memory, close: func() {}}
+	g := &cappedCgroup{path: cappedCgroupPath(parent), memory: limits.Memory, close: func() {}}
 	if g.memory == 0 {
 		info, err := readCounters("/proc/meminfo")
 		if err != nil {
@@ -64,6 +64,8 @@ func limitCgroup(parent string, limits engine.BuildCap) (*cappedCgroup, error) {
 	}
 	return g, g.limitV1(cgroupMount, quota)
 }
+
+func cappedCgroupPath(parent string) string { return path.Join("/", expandSlice(parent), "build") }
 
 // expandSlice returns the path of a cgroup parent. The name of a slice says where it is: a-b.slice is in a.slice, and
 // -.slice is the root.

@@ -34,6 +34,9 @@ const (
 // childSettings is what BuildKit's process reads from its standard input. See [Config].
 type childSettings struct {
 	Root, StepsDir string
+	TempDir        string
+	Snapshots      string
+	NewRoot        string // see [childSettings.confine]
 	Sockets        socketDir
 	Namespace      string
 	Snapshotter    string
@@ -74,7 +77,7 @@ func RunChild() error {
 		_, _ = io.Copy(io.Discard, os.Stdin) // any end counts
 		cancel()
 
-		// A daemon that has died cannot kill this process, whose locks the next one needs.
+		// A daemon that has died cannot kill this process, and no other may follow.
 		time.Sleep(stopTimeout)
 		ended <- fmt.Errorf("BuildKit did not stop within %s", stopTimeout)
 	}()
@@ -99,6 +102,14 @@ func (c *child) serve(ctx context.Context) error {
 
 // start assembles BuildKit and serves its sockets. After an error, the process's end releases what is open.
 func (c *child) start(ctx context.Context) (stop func() error, err error) {
+	if err := holdLock(c.cfg.NewRoot); err != nil {
+		return nil, fmt.Errorf("lock %s: %w", c.cfg.NewRoot, err)
+	}
+	if err := c.cfg.confine(); err != nil {
+		return nil, fmt.Errorf("confine its process: %w", err)
+	}
+	go reapOrphans(ctx)
+
 	sessions, err := session.NewManager()
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"sync"
 	"syscall"
 	"time"
@@ -29,8 +30,6 @@ const (
 	startTimeout = 2 * time.Minute
 	// stopTimeout is how long the process may take to end.
 	stopTimeout = 5 * time.Second
-	// maxTempDirLen leaves room for the socket that BuildKit puts below it for RUN --mount=type=ssh.
-	maxTempDirLen = 64
 )
 
 // instance is the daemon's handle on one process of BuildKit.
@@ -40,6 +39,7 @@ type instance struct {
 	stdin     io.WriteCloser // the process ends when it closes, so also when the daemon dies
 	client    *buildkit.Client
 	transport *http.Transport // to socketControl
+	hostFiles hostFileCopies  // guarded by [Builder.mu]
 
 	exited  chan struct{} // closed when the process has ended
 	cleaned chan struct{} // closed when its steps, mounts and sandboxes are gone too
@@ -58,7 +58,8 @@ func (b *Builder) startInstance() (*instance, error) {
 	}
 
 	bk := &instance{sockets: settings.Sockets, exited: make(chan struct{}), cleaned: make(chan struct{})}
-	stdout, err := bk.spawn(b.cfg.tempDir())
+	bk.hostFiles.root = settings.NewRoot
+	stdout, err := bk.spawn()
 	if err != nil {
 		stopServing()
 		return nil, err
@@ -80,7 +81,7 @@ func (b *Builder) startInstance() (*instance, error) {
 
 // prepareChild makes the directories and the profile that BuildKit needs, and returns its settings.
 func (b *Builder) prepareChild() (*childSettings, error) {
-	for _, dir := range []string{b.cfg.stepsDir(), b.cfg.State} {
+	for _, dir := range []string{b.cfg.stepsDir(), b.cfg.tempDir(), b.cfg.newRootDir(), b.cfg.State} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
@@ -91,13 +92,24 @@ func (b *Builder) prepareChild() (*childSettings, error) {
 		return nil, err
 	}
 
+	runtime, err := exec.LookPath(b.cfg.Runtime)
+	if err == nil {
+		runtime, err = filepath.EvalSymlinks(runtime)
+	}
+	if err != nil {
+		return nil, err
+	}
+
 	return &childSettings{
 		Root:         b.cfg.Root,
 		StepsDir:     b.cfg.stepsDir(),
+		TempDir:      b.cfg.tempDir(),
+		Snapshots:    b.cfg.Snapshots,
+		NewRoot:      b.cfg.newRootDir(),
 		Sockets:      socketDir(b.cfg.State),
 		Namespace:    b.cfg.Namespace,
 		Snapshotter:  b.cfg.Snapshotter,
-		Runtime:      b.cfg.Runtime,
+		Runtime:      runtime,
 		CgroupParent: b.cfg.CgroupParent,
 		AppArmor:     profile,
 		HostGateways: b.hostGateways(),
@@ -155,16 +167,16 @@ func (b *Builder) serveChild(sockets socketDir) (stop func(), err error) {
 
 // spawn runs this very program again, even if an upgrade has replaced its file. Its log and the trace of a panic go
 // where the daemon's do.
-func (bk *instance) spawn(tempDir string) (stdout io.Reader, err error) {
+func (bk *instance) spawn() (stdout io.Reader, err error) {
 	bk.cmd = exec.Command("/proc/self/exe", ChildArg)
 	bk.cmd.Args[0] = childName
 	bk.cmd.Stderr = os.Stderr
-	bk.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 
-	// BuildKit mounts in its temporary directory. In one of its own, what a crash leaves can be found.
-	if len(tempDir) <= maxTempDirLen && os.MkdirAll(tempDir, 0o700) == nil {
-		bk.cmd.Env = append(os.Environ(), "TMPDIR="+tempDir)
-	}
+	// With XDG_RUNTIME_DIR, runc could look for its state elsewhere than in /run/runc.
+	bk.cmd.Env = append(os.Environ(), "TMPDIR="+confinedTempDir, "XDG_RUNTIME_DIR=")
+
+	// Without a PID namespace, /proc/1/root would lead out of the process's own root.
+	bk.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID}
 
 	bk.stdin, err = bk.cmd.StdinPipe()
 	if err != nil {
@@ -216,7 +228,7 @@ func (b *Builder) cleanUpAfter(bk *instance, stopServing func()) {
 		_ = bk.client.Close() // its connection is broken
 	}
 
-	if err := b.cfg.removeLeftovers(context.Background()); err != nil {
+	if err := b.cfg.removeLeftovers(); err != nil {
 		b.cfg.Log.Warn("cannot clean up after an interrupted build", "error", err)
 	}
 

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // The sockets between the daemon and BuildKit's process, in a directory that only root can enter.
@@ -90,4 +92,56 @@ func (c *cancelOnErrorConn) Read(b []byte) (int, error) {
 		c.cancel()
 	}
 	return n, err
+}
+
+// fileConn is a connection that can carry an open file beside its data.
+type fileConn struct {
+	*net.UnixConn
+	// toSend, if set, goes out with the next write.
+	toSend *os.File
+	// received is the file that has arrived, if any. Closing the connection closes it.
+	received *os.File
+}
+
+func (c *fileConn) Write(b []byte) (int, error) {
+	if c.toSend == nil || len(b) == 0 {
+		return c.UnixConn.Write(b)
+	}
+
+	// Unlike Write, WriteMsgUnix may send only a part of its data.
+	if _, _, err := c.WriteMsgUnix(b[:1], unix.UnixRights(int(c.toSend.Fd())), nil); err != nil {
+		return 0, err
+	}
+
+	c.toSend = nil
+	n, err := c.UnixConn.Write(b[1:])
+	return n + 1, err
+}
+
+func (c *fileConn) Read(b []byte) (int, error) {
+	control := make([]byte, unix.CmsgSpace(4))
+	n, controlLen, _, _, err := c.ReadMsgUnix(b, control)
+	if err != nil || controlLen == 0 {
+		return max(n, 0), err
+	}
+
+	messages, err := unix.ParseSocketControlMessage(control[:controlLen])
+	if err != nil {
+		return n, err
+	}
+
+	fds, err := unix.ParseUnixRights(&messages[0])
+	if err != nil {
+		return n, err
+	}
+
+	c.received = os.NewFile(uintptr(fds[0]), "received")
+	return n, nil
+}
+
+func (c *fileConn) Close() error {
+	if c.received != nil {
+		_ = c.received.Close() // it was only held open
+	}
+	return c.UnixConn.Close()
 }

@@ -170,7 +170,7 @@ func (c *child) workerOpt() (base.WorkerOpt, error) {
 
 	executor, err := runcexecutor.New(runcexecutor.Opt{
 		Root:                c.cfg.StepsDir,
-		CommandCandidates:   []string{c.cfg.Runtime},
+		CommandCandidates:   []string{filepath.Join(confinedRuntimeDir, filepath.Base(c.cfg.Runtime))},
 		DefaultCgroupParent: expandSlice(c.cfg.CgroupParent),
 		ProcessMode:         oci.ProcessSandbox,
 		ApparmorProfile:     c.cfg.AppArmor,

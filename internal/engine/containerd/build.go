@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/builder"
 	"shoal.dev/shoal/internal/engine/containerd/images"
+	"shoal.dev/shoal/internal/engine/containerd/inprocess"
 )
 
 // Builder returns the engine's image builder. It is closed when Run returns.
@@ -23,6 +24,7 @@ func (e *Engine) builderConfig(root string) builder.Config {
 		Containerd:    e.client,
 		Namespace:     e.cfg.Namespace,
 		Snapshotter:   images.Snapshotter,
+		Snapshots:     inprocess.SnapshotsDir(e.cfg.Root, images.Snapshotter),
 		RegisterStore: e.server.RegisterStore,
 		Registries:    e.images.RegistryConfig,
 		Name:          e.images.TagBuilt,

@@ -9,8 +9,10 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/cgi"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -20,6 +22,7 @@ import (
 	"time"
 
 	controlapi "github.com/moby/buildkit/api/services/control"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -103,6 +106,70 @@ func TestBuildKitsCrashFailsOnlyTheRunningBuild(t *testing.T) {
 	_, out, err := fx.build(t, engine.BuildOptions{}, map[string]string{"Dockerfile": "FROM busybox:test\nRUN true"})
 	if err != nil {
 		t.Errorf("the next build: %v\n%s", err, out)
+	}
+}
+
+func TestBuildKitSeesOnlyWhatBuildsNeed(t *testing.T) {
+	fx := sharedFixture(t)
+	files := map[string]string{"Dockerfile": "FROM busybox:test\nRUN true"}
+	if _, out, err := fx.build(t, engine.BuildOptions{}, files); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	cfg := fx.engine.cfg
+	root := fmt.Sprintf("/proc/%d/root", findBuildKit(t))
+	for _, dir := range []string{cfg.Root, cfg.Root + "/containerd", cfg.State, t.TempDir()} {
+		marker := filepath.Join(dir, "marker")
+		if err := os.WriteFile(marker, nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		defer os.Remove(marker)
+
+		for _, view := range append(must(filepath.Glob(root+"/proc/[0-9]*/root")), root) {
+			if _, err := os.Stat(view + marker); err == nil {
+				t.Errorf("BuildKit sees %s through %s", marker, view)
+			}
+		}
+	}
+
+	for path, want := range map[string]error{
+		"/":                             syscall.EROFS,
+		"/etc/hosts":                    syscall.EROFS,
+		"/etc/shadow":                   syscall.ENOENT,
+		"/proc/sys/kernel/core_pattern": syscall.EROFS,
+		"/runtime":                      syscall.EROFS,
+		"/sys/kernel":                   syscall.EROFS,
+		"/usr/bin":                      syscall.EROFS,
+		cfg.Root:                        syscall.EROFS,
+		cfg.Root + "/build":             nil,
+	} {
+		if got := unix.Access(root+path, unix.W_OK); !errors.Is(got, want) {
+			t.Errorf("write access to %s: got %v, want %v", path, got, want)
+		}
+	}
+}
+
+// BuildKit runs the host's git, with the helpers and libraries that it needs.
+func TestBuildAddsAGitRepository(t *testing.T) {
+	dir := t.TempDir()
+	create := exec.Command("sh", "-ec", `git init -q app.git; cd app.git; echo from git >file; git add file
+		git -c user.name=a -c user.email=a@example.test commit -qm first`)
+	create.Dir = dir
+	if out, err := create.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	server := httptest.NewServer(&cgi.Handler{
+		Path: must(exec.LookPath("git")),
+		Args: []string{"http-backend"},
+		Env:  []string{"GIT_PROJECT_ROOT=" + dir, "GIT_HTTP_EXPORT_ALL=1"},
+	})
+	defer server.Close()
+
+	files := map[string]string{"Dockerfile": "FROM busybox:test\nADD " + server.URL + "/app.git /\nRUN cat /file"}
+	_, out, err := sharedFixture(t).build(t, engine.BuildOptions{}, files)
+	if err != nil || !strings.Contains(out, "from git") {
+		t.Errorf("got %v, want the repository's file in\n%s", err, out)
 	}
 }
 

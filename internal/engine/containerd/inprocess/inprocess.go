@@ -94,6 +94,11 @@ func findStore(ic *plugin.InitContext) (store []grpcService, err error) {
 
 const clientPlugin = "shoal-client"
 
+// SnapshotsDir returns the directory in which a containerd that was started with root keeps its unpacked layers.
+func SnapshotsDir(root, snapshotter string) string {
+	return filepath.Join(root, "containerd", "io.containerd.snapshotter.v1."+snapshotter, "snapshots")
+}
+
 // Start starts containerd and returns a client that calls it directly. Persistent data goes below root; sockets and
 // runtime state go below state.
 func Start(ctx context.Context, root, state, snapshotter string) (*Server, *client.Client, error) {
