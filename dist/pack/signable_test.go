@@ -56,6 +56,7 @@ func TestSigningNeedsTheCheckForVulnerabilities(t *testing.T) {
 		{offline + "false", true, "<nil>"},
 		{stated + "false", false, "<nil>"},
 		{stated + "echo 'Vulnerability #2: GO-2000-1'; false", true, "Update what has GO-2000-1,"},
+		{"[ $3 != ./dist/advisories ] || { echo crun has CVE-2000-1; false; }", true, "crun has CVE-2000-1"},
 		{"echo syntax error; false", true, "syntax error"},
 	} {
 		must(t, os.WriteFile(filepath.Join(p.binDir, "go"), []byte("#!/bin/sh\n"+tc.govulncheck), 0o700))
