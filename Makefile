@@ -141,7 +141,7 @@ FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES
 FULL_SIZE += SHOAL_MUTANTS=. SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: ci-tools bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -290,6 +290,10 @@ software: bin/software/.made ## real servers and Python, as images for the lab
 bin/software/.made: $(filter-out %_test.go,$(wildcard lab/images/*.go)) $(shell find lab/images/software -type f)
 	@build='env CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab software'; \
 		$$build || { echo "Trying again with a fresh list of packages."; apt-get -qq update && $$build; }
+	@touch $@
+
+bin/software/.made-long: bin/software/.made
+	@CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab software -long
 	@touch $@
 
 # docker/cli has no go.mod, so its language version is set by hand.

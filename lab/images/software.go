@@ -26,6 +26,7 @@ type recipe struct {
 	without  []string // dependencies that this image does not need
 	extra    []entry  // what the packages' scripts would have made
 	config   v1.Config
+	long     bool // only the long tests use it
 }
 
 var base = recipe{
@@ -102,13 +103,33 @@ var recipes = []recipe{
 			StopSignal:   "SIGWINCH",
 		},
 	},
+	{
+		name:     "rabbitmq:3",
+		packages: []string{"rabbitmq-server", "amqp-tools"},
+		extra: []entry{
+			// Debian's wrappers of these programs need su.
+			link("usr/sbin/rabbitmq-server", "/usr/lib/rabbitmq/bin/rabbitmq-server"),
+			link("usr/sbin/rabbitmq-plugins", "/usr/lib/rabbitmq/bin/rabbitmq-plugins"),
+			link("usr/sbin/rabbitmqctl", "/usr/lib/rabbitmq/bin/rabbitmqctl"),
+			link("usr/sbin/rabbitmq-env", "/usr/lib/rabbitmq/bin/rabbitmq-env"),
+		},
+		config: v1.Config{
+			Entrypoint:   []string{"entrypoint"},
+			Cmd:          []string{"rabbitmq-server"},
+			Env:          []string{"HOME=/var/lib/rabbitmq", "LANG=C.UTF-8", "RABBITMQ_LOGS=-"},
+			Volumes:      setOf("/var/lib/rabbitmq"),
+			ExposedPorts: setOf("5672/tcp"),
+		},
+		long: true,
+	},
 }
 
 func setOf(name string) map[string]struct{} { return map[string]struct{}{name: {}} }
 
 // WriteSoftware builds nginx, Redis, PostgreSQL, Python, MariaDB and WordPress on one base layer, and writes them to
-// dir like [Write]. It downloads their packages with apt-get, and installs nothing.
-func WriteSoftware(ctx context.Context, dir string, progress func(image string)) error {
+// dir like [Write]. It downloads their packages with apt-get, and installs nothing. With long, it builds instead
+// the images that only the long tests use: RabbitMQ.
+func WriteSoftware(ctx context.Context, dir string, long bool, progress func(image string)) error {
 	inBase, err := resolvePackages(ctx, base.packages)
 	if err != nil {
 		return err
@@ -120,6 +141,10 @@ func WriteSoftware(ctx context.Context, dir string, progress func(image string))
 	}
 
 	for _, r := range recipes {
+		if r.long != long {
+			continue
+		}
+
 		progress(r.name)
 		img, err := r.buildOn(ctx, baseLayer, inBase)
 		if err != nil {

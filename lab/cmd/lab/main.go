@@ -310,9 +310,10 @@ func imagesCmd(fs *flag.FlagSet) action {
 	}
 }
 
-func softwareCmd(*flag.FlagSet) action {
+func softwareCmd(fs *flag.FlagSet) action {
+	long := fs.Bool("long", false, "build the images that only the long tests use")
 	return func(ctx context.Context, l *lab.Lab) error {
-		return images.WriteSoftware(ctx, filepath.Join(l.Root, lab.Software), func(image string) {
+		return images.WriteSoftware(ctx, filepath.Join(l.Root, lab.Software), *long, func(image string) {
 			fmt.Println("Building the image", image)
 		})
 	}
