@@ -96,6 +96,9 @@ func (e *Engine) handOver(ctx context.Context, c *ledger.Container, i int, owner
 	switch m := c.Mounts[i]; {
 	case m.Type == mount.TypeImage:
 		return e.withMountedImage(ctx, c, i, func(top string) error {
+			if !m.RW {
+				return refill.HandOverPrivate(ctx, filepath.Dir(top), filepath.Base(top), owner.UID, owner.GID)
+			}
 			return refill.HandOver(ctx, filepath.Dir(top), filepath.Base(top), owner.UID, owner.GID)
 		})
 	case isFilled:

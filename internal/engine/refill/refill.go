@@ -48,6 +48,8 @@ const (
 type record struct {
 	Version string            // "" during a fill
 	Sums    map[string]string // by path in the volume
+	// Access has the entries whose mode or owner is not the default.
+	Access map[string]access `json:",omitempty"`
 	// WasUsed is set once a fill has ended, so that containers may have written.
 	WasUsed bool
 }
@@ -57,6 +59,7 @@ type filler struct {
 	source   *os.Root // the source's parent
 	top      string   // its name there
 	last     record
+	access   map[string]access // of the source's files and folders, by path in the volume
 	uid, gid int
 	aside    string // the folder for this fill's replaced files
 	replaced []string
@@ -83,8 +86,14 @@ func Apply(ctx context.Context, dir, source, version string) (replaced []string,
 	defer f.source.Close()
 
 	next := map[string]string{}
-	err = walk(ctx, f.source, f.top, func(name string, _ fs.FileInfo) (err error) {
-		next[Subpath+strings.TrimPrefix(name, f.top)], err = sumEntry(f.source, name)
+	f.access = map[string]access{}
+	err = walk(ctx, f.source, f.top, func(name string, info fs.FileInfo) (err error) {
+		inVolume := Subpath + strings.TrimPrefix(name, f.top)
+		if info.Mode().Type() != fs.ModeSymlink {
+			f.access[inVolume] = accessOf(info)
+		}
+
+		next[inVolume], err = sumEntry(f.source, name)
 		return err
 	})
 	if err != nil {
@@ -94,7 +103,16 @@ func Apply(ctx context.Context, dir, source, version string) (replaced []string,
 	if err := f.applyChanges(ctx, next); err != nil {
 		return f.replaced, err
 	}
-	return f.replaced, f.writeRecord(record{Version: version, Sums: next, WasUsed: true})
+	if err := f.applyAccessChanges(ctx); err != nil {
+		return f.replaced, err
+	}
+
+	return f.replaced, f.writeRecord(record{
+		Version: version,
+		Sums:    next,
+		Access:  f.listUnusualAccess(),
+		WasUsed: true,
+	})
 }
 
 // readRecord reads the last fill and the owner. Without a readable record, every file counts as changed.
@@ -125,7 +143,7 @@ func (f *filler) writeRecord(r record) error {
 	if err != nil {
 		return err
 	}
-	if err := f.stage(bytes.NewReader(data), 0o600); err != nil {
+	if err := f.stage(bytes.NewReader(data), access{Mode: 0o600}); err != nil {
 		return err
 	}
 	if err := durable.SyncTree(f.volume.Name()); err != nil {
@@ -150,7 +168,7 @@ func (f *filler) applyChanges(ctx context.Context, next map[string]string) error
 	}
 
 	// After a crash, a fill of any version must look at these again.
-	if err := f.writeRecord(record{Sums: during, WasUsed: f.last.WasUsed}); err != nil {
+	if err := f.writeRecord(record{Sums: during, Access: f.last.Access, WasUsed: f.last.WasUsed}); err != nil {
 		return err
 	}
 
@@ -257,7 +275,7 @@ func (f *filler) makeFolder(name string) error {
 	}
 	defer dir.Close()
 
-	return f.setAccess(dir, 0o755)
+	return f.setAccess(dir, f.access[name])
 }
 
 // copyEntry copies a file or a link of the source.
@@ -286,11 +304,11 @@ func (f *filler) stageFile(from string) error {
 	if err != nil {
 		return err
 	}
-	return f.stage(file, info.Mode().Perm())
+	return f.stage(file, accessOf(info))
 }
 
 // stage writes the file that is to be renamed into its place.
-func (f *filler) stage(content io.Reader, mode fs.FileMode) error {
+func (f *filler) stage(content io.Reader, a access) error {
 	_ = f.volume.Remove(stagedName) // left by a crash
 	file, err := f.volume.OpenFile(stagedName, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -299,16 +317,9 @@ func (f *filler) stage(content io.Reader, mode fs.FileMode) error {
 
 	_, err = io.Copy(file, content)
 	if err == nil {
-		err = f.setAccess(file, mode)
+		err = f.setAccess(file, a)
 	}
 	return errors.Join(err, file.Close())
-}
-
-func (f *filler) setAccess(file *os.File, mode fs.FileMode) error {
-	if err := file.Chmod(mode); err != nil || f.uid == 0 {
-		return err
-	}
-	return file.Chown(f.uid, f.gid)
 }
 
 // sumEntry returns a text that changes with an entry's kind and content, or "" if there is none.

@@ -75,3 +75,29 @@ func TestApply(t *testing.T) {
 		})
 	}
 }
+
+func TestModesFollowOnlyChangesOfTheSource(t *testing.T) {
+	volume, source := t.TempDir(), write(t, t.TempDir(), "d/key=1 other=1")
+	want := func(name string, mode fs.FileMode) {
+		t.Helper()
+		info, err := os.Stat(filepath.Join(volume, Subpath, name))
+		check(t, err)
+		if got := info.Mode().Perm(); got != mode {
+			t.Errorf("%s: got %o, want %o", name, got, mode)
+		}
+	}
+
+	check(t, os.Chmod(filepath.Join(source, "d"), 0o777))
+	_, err := Apply(t.Context(), volume, source, "1")
+	check(t, err)
+	want("d", 0o777)
+
+	check(t, os.Chmod(filepath.Join(volume, Subpath, "other"), 0o660))
+	check(t, os.Chmod(filepath.Join(source, "d"), 0o755))
+	check(t, os.Chmod(filepath.Join(source, "d/key"), 0o400))
+	_, err = Apply(t.Context(), volume, source, "2")
+	check(t, err)
+	want("d", 0o755)
+	want("d/key", 0o400)
+	want("other", 0o660)
+}

@@ -26,7 +26,7 @@ func HandOver(ctx context.Context, dir, top string, uid, gid int) error {
 	}
 
 	return walk(ctx, root, top, func(name string, info fs.FileInfo) error {
-		if !BelongsToRoot(info) {
+		if !accessOf(info).isRoots() { // a group other than root's was chosen on purpose
 			return nil
 		}
 		return root.Lchown(name, uid, gid)

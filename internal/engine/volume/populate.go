@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"syscall"
 
@@ -21,8 +22,11 @@ import (
 	"shoal.dev/shoal/internal/lib/durable"
 )
 
-// labelOwner names the user who gets an empty volume; see internal/cluster.
-const labelOwner = "shoal.owner"
+// These give the owner and the mode of an empty volume; see internal/cluster.
+const (
+	labelOwner = "shoal.owner"
+	labelMode  = "shoal.mode"
+)
 
 // Populate seeds empty volumes and subpaths with the image's content at their destinations, preserving owners, modes
 // and links. It calls withRootfs at most once to get access to the image's files.
@@ -39,23 +43,35 @@ func (s *Store) Populate(
 
 	subpaths := Subpaths(mounts)
 	var todo []container.MountPoint
-	owners := map[string]string{} // by volume
+	var unused []int // the mounts whose labels apply
 	for i, m := range mounts {
-		if m.Type != mount.TypeVolume || m.nocopy {
+		if m.Type != mount.TypeVolume {
 			continue
 		}
 
 		empty, err := isEmpty(s.dataDir(points[i].Name))
-		if err != nil || empty || subpaths[m.Destination] != "" {
+		if mayNeedFiles := err != nil || empty || subpaths[m.Destination] != ""; mayNeedFiles && !m.nocopy {
 			todo = append(todo, points[i])
 		}
-		if err == nil && empty && m.Options != nil && m.Options.Labels[labelOwner] != "" {
-			owners[points[i].Name] = m.Options.Labels[labelOwner]
+		if err != nil || m.Options == nil {
+			continue
+		}
+		if empty || m.Options.Labels[labelMode] != "" && s.hasInitialAccess(points[i].Name) {
+			unused = append(unused, i)
 		}
 	}
 
-	if len(todo) == 0 {
+	// This comes after the copy, which gives a volume the owner and the mode of the image's folder.
+	applyLabels := func() error {
+		for _, i := range unused {
+			if err := s.setAccess(points[i].Name, mounts[i].Options.Labels); err != nil {
+				return err
+			}
+		}
 		return nil
+	}
+	if len(todo) == 0 {
+		return applyLabels()
 	}
 
 	err := withRootfs(func(root string) error {
@@ -84,12 +100,32 @@ func (s *Store) Populate(
 		return err
 	}
 
-	for name, owner := range owners {
-		if err := s.setOwner(name, owner); err != nil {
+	return applyLabels()
+}
+
+// hasInitialAccess reports whether a volume's top folder still has the owner and the mode of a new volume.
+func (s *Store) hasInitialAccess(name string) bool {
+	info, err := os.Lstat(s.dataDir(name))
+	return err == nil && info.Mode().Perm() == 0o755 && info.Sys().(*syscall.Stat_t).Uid == 0
+}
+
+// setAccess applies a mount's labels to its volume's top folder.
+func (s *Store) setAccess(name string, labels map[string]string) error {
+	if text := labels[labelMode]; text != "" {
+		mode, err := strconv.ParseUint(text, 8, 9)
+		if err != nil {
+			return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: label %s is %q, not an octal mode up to 0777",
+				name, labelMode, text)
+		}
+		if err := os.Chmod(s.dataDir(name), os.FileMode(mode)); err != nil {
 			return err
 		}
 	}
-	return nil
+
+	if labels[labelOwner] == "" {
+		return nil
+	}
+	return s.setOwner(name, labels[labelOwner])
 }
 
 // setOwner gives a volume's top folder to the owner, which is "UID:GID".
