@@ -53,6 +53,7 @@ func (a *api) doctorRoutes() []route {
 				boolParam("wireguard", "Tests the WireGuard interfaces instead"),
 			).
 			returns([]shoalapi.Tunnel{}),
+		a.hostPathRoute(),
 	}
 }
 
