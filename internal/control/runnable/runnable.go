@@ -17,12 +17,14 @@ import (
 )
 
 const (
-	// maxMeshPorts keeps a service within one entry of the Raft log, where its record lists each port four times.
-	maxMeshPorts = 12_000
+	// MaxMeshPorts keeps a service within one entry of the Raft log, where its record lists each port four times.
+	MaxMeshPorts = 12_000
 	// maxHostPorts leaves room for the 10,000 ports of a media server, in two protocols.
 	maxHostPorts = 20_480
 	// maxEntries limits the lists whose entries cost work for each task or node.
 	maxEntries = 1000
+	// maxArgument is the longest argument or NAME=VALUE with which Linux starts a program, on pages of 4 KiB.
+	maxArgument = 128<<10 - 1
 )
 
 // Problems returns an error for each such setting.
@@ -35,6 +37,7 @@ func Problems(spec *swarm.ServiceSpec) []error {
 	if c := spec.TaskTemplate.ContainerSpec; c != nil {
 		errs = append(errs, checkContainerOptions(c))
 		errs = append(errs, findHostSysctls(c.Sysctls)...)
+		errs = append(errs, findLongArguments(c)...)
 
 		targets := map[string]bool{}
 		for _, m := range c.Mounts {
@@ -108,7 +111,7 @@ func findLongLists(spec *swarm.ServiceSpec) (errs []error) {
 
 	if e := spec.EndpointSpec; e != nil {
 		onHost := len(cluster.HostPorts(e))
-		check("ports on the routing mesh", len(e.Ports)-onHost, maxMeshPorts, "; use the host's network")
+		check("ports on the routing mesh", len(e.Ports)-onHost, MaxMeshPorts, "; use the host's network")
 		check("host-mode ports", onHost, maxHostPorts, "; use the host's network")
 	}
 
@@ -130,5 +133,24 @@ func findLongLists(spec *swarm.ServiceSpec) (errs []error) {
 		check("aliases on a network", len(n.Aliases), maxEntries, "")
 	}
 
+	return errs
+}
+
+// findLongArguments returns an error for each variable or argument that fails with "Argument list too long".
+func findLongArguments(c *swarm.ContainerSpec) (errs []error) {
+	check := func(what, text string) {
+		if len(text) > maxArgument {
+			errs = append(errs, fmt.Errorf("%s has %d bytes, and Linux allows %d: pass it as a file, in a config or a secret",
+				what, len(text), maxArgument))
+		}
+	}
+
+	for _, entry := range c.Env {
+		name, _, _ := strings.Cut(entry, "=")
+		check(fmt.Sprintf("variable %.80s", name), entry)
+	}
+	for _, argument := range slices.Concat(c.Command, c.Args) {
+		check("an argument of the command", argument)
+	}
 	return errs
 }
