@@ -1,13 +1,11 @@
 package daemon
 
 import (
-	"bytes"
 	"fmt"
-	"os"
 	"regexp"
+	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // ReadCertificates reads a PEM file of roots for a setting that is not secret. It returns "" for an empty path.
@@ -16,14 +14,12 @@ func ReadCertificates(path string) (string, error) {
 		return "", nil
 	}
 
-	data, err := os.ReadFile(path)
-	if err == nil {
-		data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data) // PowerShell writes UTF-16
-	}
-	if err == nil && (len(data) == 0 || bytes.Contains(data, []byte("PRIVATE KEY"))) {
+	const maxSize = 4 << 20 // bytes; many times a system's whole bundle
+	data, err := textfile.Read(path, maxSize)
+	if err == nil && (len(data) == 0 || strings.Contains(data, "PRIVATE KEY")) {
 		return "", fmt.Errorf("%s must hold a certificate and no private key", path)
 	}
 
 	// encoding/pem skips a block that is indented, as one from a YAML file is.
-	return regexp.MustCompile(`(?m)^[ \t]+`).ReplaceAllString(string(data), ""), err
+	return regexp.MustCompile(`(?m)^[ \t]+`).ReplaceAllString(data, ""), err
 }

@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
@@ -81,7 +82,7 @@ func (f *folder) readDockerfile(name string) (err error) {
 		f.dockerfilePath = lower // as in Docker
 	}
 
-	text, err := readText(f.dockerfilePath)
+	text, err := readDockerfileText(f.dockerfilePath)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%s does not exist: write it, or name another file in build.dockerfile",
@@ -103,17 +104,16 @@ func (f *folder) readIgnoreFile() error {
 		f.ignorePath = filepath.Join(f.dir, ".dockerignore")
 	}
 
-	text, err := readText(f.ignorePath)
+	text, err := textfile.Read(f.ignorePath, maxTextSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	text = compose.PlainText(text)
-	if bytes.IndexByte(text, 0) >= 0 {
+	if strings.ContainsRune(text, 0) {
 		return errors.New("it is not text in UTF-8: save it as that")
 	}
 
-	patterns, err := ignorefile.ReadAll(bytes.NewReader(text))
+	patterns, err := ignorefile.ReadAll(strings.NewReader(text))
 	if err != nil {
 		return err
 	}
@@ -135,18 +135,13 @@ func isFile(name string) bool {
 	return err == nil && !info.IsDir()
 }
 
-func readText(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
+// readDockerfileText decodes only a Dockerfile that the builder could not read. Any other stays as it is, since a change
+// of its line ends would cause a new build.
+func readDockerfileText(name string) ([]byte, error) {
+	text, err := textfile.ReadBytes(name, maxTextSize)
+	if bytes.ContainsRune(text, 0) || !bytes.ContainsRune(text, '\n') {
+		text = []byte(textfile.Decode(text))
 	}
-	defer f.Close()
-
-	text, err := io.ReadAll(io.LimitReader(f, maxTextSize+1))
-	if len(text) > maxTextSize {
-		return nil, fmt.Errorf("%s has more than %d bytes", source.ShortPath(name), maxTextSize)
-	}
-
 	return text, err
 }
 

@@ -138,3 +138,16 @@ func FuzzReadNeeds(f *testing.F) {
 		}
 	})
 }
+
+func TestIgnoreFileWithBareCR(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFiles(t, map[string]string{".dockerignore": "# keys\r*.key\r*.pem\r"})
+
+	f := &folder{dir: "."}
+	if err := f.readIgnoreFile(); err != nil {
+		t.Fatal(err)
+	}
+	if isIgnored, err := f.ignore.MatchesOrParentMatches("a.key"); !isIgnored {
+		t.Errorf("got %v, want a.key to be ignored", err)
+	}
+}
