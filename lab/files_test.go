@@ -207,8 +207,8 @@ func (p filesProject) checkCopies() {
 
 		web := p.shoal(n, "ps", "-qf", "name=s_web")
 		_, err := p.tryShoal(n, "exec", web, "sh", "-c", "echo >>/etc/nginx/nginx.conf")
-		if err == nil || !strings.Contains(err.Error(), "Read-only file system") {
-			p.t.Errorf("on node%d, a write to an untracked file: got %v, want it to fail", n, err)
+		if err != nil {
+			p.t.Errorf("on node%d, a write to an untracked file: got %v, want it to work", n, err)
 		}
 	}
 }

@@ -54,10 +54,37 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 		return err
 	}
 
-	isTold := map[string]bool{}
-	d.binds, err = files.Plan(ctx, stack)
+	d.binds, _ = files.Plan(ctx, stack) // each choice has its own error
 	for _, c := range d.binds {
 		d.inputs = append(d.inputs, func() []string { return c.Inputs(context.WithoutCancel(ctx)) })
+	}
+
+	if len(d.opts.Services) > 0 {
+		return nil // checkSelection reports the binds that count
+	}
+	return d.reportBinds(ctx)
+}
+
+// checkSelection reports the errors and warnings that had to wait until a deploy of some services had chosen them.
+func (d *Deployment) checkSelection(ctx context.Context, chosen []string) error {
+	for _, b := range d.stack.Builds() {
+		if !b.IsIgnored { // a chosen service may use another's image
+			chosen = append(chosen, b.Service)
+		}
+	}
+
+	if err := d.stack.CheckServices(chosen, d.warnings); err != nil {
+		return err
+	}
+	return d.reportBinds(ctx)
+}
+
+// reportBinds prints the warnings about d.binds, and returns their errors.
+func (d *Deployment) reportBinds(ctx context.Context) error {
+	var errs []error
+	isTold := map[string]bool{}
+	for _, c := range d.binds {
+		errs = append(errs, c.Err)
 		for _, warning := range c.Warnings {
 			// Services with one source have the same to be told.
 			if _, text, _ := strings.Cut(warning, "service "+c.Bind.Service+": "); !isTold[text] {
@@ -67,6 +94,7 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 		}
 	}
 
+	err := errors.Join(errs...)
 	if err == nil || !d.opts.ShowsProgress {
 		return err
 	}
@@ -93,6 +121,14 @@ func (d *Deployment) describeBinds() files.Stack {
 		Spread:          map[string]string{},
 		NotCode:         map[string]bool{},
 		Corrects:        d.stack.Corrects,
+	}
+
+	if d.deploysSafely() {
+		composeFile := d.opts.Compose.Files[0]
+		if stack.HasNoFolder {
+			composeFile = ""
+		}
+		stack.Permissions = files.NewPermissions(d.stack.Permissions(), composeFile, stack.IsCheckout)
 	}
 
 	prefix := d.stack.Name + "_"

@@ -168,6 +168,8 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 
 	d.chooseReading()
 	d.opts.Compose.Named = d.opts.Services
+	d.opts.Compose.DefersUnnamed = len(d.opts.Services) > 0
+	d.opts.Compose.MeansProjectPath = d.matchProjectPaths(ctx)
 	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
 	d.stack, err = compose.Load(d.opts.Stack, d.opts.Compose, d.warnings)
 	if err == nil && swarmErr != nil {

@@ -24,6 +24,7 @@ func (d *Deployment) FileOptions(ctx context.Context) (compose.Options, error) {
 		return compose.Options{}, err
 	}
 
+	whileLoading := ctx
 	ctx, cancel := context.WithTimeout(ctx, swarmLookupTimeout)
 	defer cancel()
 
@@ -39,6 +40,7 @@ func (d *Deployment) FileOptions(ctx context.Context) (compose.Options, error) {
 
 	d.chooseReading()
 	d.opts.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
+	d.opts.Compose.MeansProjectPath = d.matchProjectPaths(whileLoading)
 	return d.opts.Compose, nil
 }
 

@@ -36,7 +36,7 @@ func (d *Deployment) scaleServices(context.Context) error {
 
 // selectServices narrows the deploy to [Options.Services]. It comes after the choices that look at the whole stack, so
 // that each service gets the spec that a whole deploy would give it.
-func (d *Deployment) selectServices(context.Context) error {
+func (d *Deployment) selectServices(ctx context.Context) error {
 	switch {
 	case len(d.opts.Services) == 0:
 		return nil
@@ -63,7 +63,7 @@ func (d *Deployment) selectServices(context.Context) error {
 	d.stack.Services = slices.DeleteFunc(d.stack.Services, func(s swarm.ServiceSpec) bool {
 		return !isChosen(strings.TrimPrefix(s.Name, d.stack.Name+"_"))
 	})
-	return nil
+	return d.checkSelection(ctx, chosen)
 }
 
 // chooseServices returns the named services and those that they depend on, by their names in the files.

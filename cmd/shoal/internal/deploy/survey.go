@@ -81,6 +81,19 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 	}
 }
 
+// behaviorOffer lists the behavior changes of [cluster.Behavior].
+const behaviorOffer = `
+This stack lacks the behavior changes of %[1]s:
+  - Deploys wait until tasks are reachable, and roll back if they fail.
+  - A restarted replica keeps its container's files.
+  - A single replica with a volume keeps its address.
+  - Tasks that write to one volume run on one node.
+  - Services with the same image prefer different nodes.
+  - Untracked ./ files keep their modes and owners.
+To get them, which may restart services:
+  shoal deploy --accept-corrections=%[1]s
+`
+
 // OfferSafeDeploys prints how a stack in the mode compose gets the behavior changes of 0.5, if it lacks them.
 func (s *Survey) OfferSafeDeploys(w io.Writer) {
 	isCompose := false
@@ -92,8 +105,7 @@ func (s *Survey) OfferSafeDeploys(w io.Writer) {
 	}
 
 	if isCompose && s.SupportsSafeDeploys {
-		fmt.Fprintf(w, "\nTo make deploys wait until tasks are reachable, and roll back if they fail:\n"+
-			"  shoal deploy --accept-corrections=%s\n", cluster.Behavior)
+		fmt.Fprintf(w, behaviorOffer, cluster.Behavior)
 	}
 }
 

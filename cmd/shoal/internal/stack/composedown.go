@@ -126,8 +126,8 @@ func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
 	}), err
 }
 
-// slotVolumeName captures the service in the name of a slot volume. A global service's slots are the IDs of nodes.
-var slotVolumeName = regexp.MustCompile(`^([^.]+)\.(\d+|[0-9a-z]{25})\.[^@]+$`)
+// slotInVolumeName matches what follows the service in a slot volume's name. A global service's slots are node IDs.
+var slotInVolumeName = regexp.MustCompile(`^\.(\d+|[0-9a-z]{25})\.[^@]+$`)
 
 // matchOwnVolumes returns a test for the named volumes and the slot volumes of the services in a stack's files. It
 // fails for a volume that any service mounts as an external one, or from outside the stack.
@@ -151,8 +151,10 @@ func matchOwnVolumes(stack string, inFiles []swarm.ServiceSpec, running []swarm.
 
 	return func(name string) bool {
 		name, _, _ = strings.Cut(name, "@") // what a move has set aside goes with its volume
-		slot := slotVolumeName.FindStringSubmatch(name)
-		isOfSlot := slot != nil && slices.ContainsFunc(inFiles, func(s swarm.ServiceSpec) bool { return s.Name == slot[1] })
+		isOfSlot := slices.ContainsFunc(inFiles, func(s swarm.ServiceSpec) bool {
+			rest, isOfService := strings.CutPrefix(name, s.Name)
+			return isOfService && slotInVolumeName.MatchString(rest)
+		})
 		return (named[name] || isOfSlot) && !foreign[name]
 	}
 }

@@ -130,8 +130,18 @@ func (p *project) load(ctx context.Context) (*compose.Stack, error) {
 
 	// What only a build or a new stack requires must not prevent a removal.
 	files.Build, files.KeepsOldBehavior = false, true
+	files.MeansProjectPath = nil
+
+	// Neither must the errors of services that are not deployed.
+	isDeployed := files.IsDeployed
+	files.DefersUnnamed = isDeployed != nil
 	files.IsDeployed = func(string) bool { return true }
-	return compose.Load(p.name, files, io.Discard)
+
+	stack, err := compose.Load(p.name, files, io.Discard)
+	if err != nil || isDeployed == nil {
+		return stack, err
+	}
+	return stack, stack.CheckDeployed(isDeployed)
 }
 
 // shorten returns a service's name in the files.

@@ -75,7 +75,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 	survey.Print(ctx, dockerCLI)
 	err = volume.PrintSummary(ctx, dockerCLI, func(slot string) bool {
 		return slices.ContainsFunc(survey.Services, func(s shoalapi.StackService) bool {
-			return strings.HasPrefix(slot, s.Name+".")
+			return slot[:max(strings.LastIndexByte(slot, '.'), 0)] == s.Name // a name may have dots too
 		})
 	})
 	if err != nil {

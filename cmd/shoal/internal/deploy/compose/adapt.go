@@ -49,6 +49,7 @@ type adapter struct {
 	former   bool
 
 	findings         []finding
+	deferred         []finding // see deferred.go
 	variableFindings []variableFinding
 	probes           int // counts towards maxProbes
 
@@ -68,6 +69,8 @@ type adapter struct {
 	generated []string // the secrets with x-generate
 
 	hostFolders []hostFolder
+	permissions []Permission
+	pwdSources  []string // see workingdir.go
 
 	// See corrections.go.
 	postponed map[string][]string                // services by effect
@@ -107,6 +110,7 @@ func (a *adapter) adapt() {
 	}
 
 	a.convertComposeSpec()
+	a.convertPWDSources()
 	for _, name := range a.serviceNames() {
 		a.takeBuild(name)
 		a.convertVolumesFrom(name)
@@ -125,6 +129,7 @@ func (a *adapter) adapt() {
 		a.checkKeys(name)
 	}
 
+	a.readPermissions()
 	a.applyReading()
 	a.labelCompanions()
 	a.refuseCycles()

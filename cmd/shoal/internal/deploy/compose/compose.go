@@ -14,6 +14,7 @@ import (
 
 // PrintFindings prints the errors and warnings that [Load] would report, and counts them.
 func PrintFindings(w io.Writer, name string, opts Options) (errs, all int, err error) {
+	opts.onlyValidates = true
 	_, found, err := validate(name, opts)
 	for _, f := range found {
 		fmt.Fprintln(w, f)

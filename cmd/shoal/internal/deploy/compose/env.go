@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,11 +15,11 @@ import (
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/docker/cli/pkg/kvfile"
 	"github.com/sirupsen/logrus"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	libtext "shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // Environment returns the process's environment as a map, for interpolation. It leaves out the client's own
@@ -139,19 +140,17 @@ func (a *adapter) readEnvFile(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return decodeEnvFile(path, data)
+	return decodeEnvFile(data), nil
 }
 
 // decodeEnvFile returns the text of an environment file, however an editor has saved it.
-func decodeEnvFile(path string, data []byte) (string, error) {
-	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // PowerShell writes UTF-16
-	text := string(data)
-
+func decodeEnvFile(data []byte) string {
 	// With `format: raw`, a CR within a line is part of a value, unless the file ends its lines that way.
+	text := string(textfile.ToUTF8(data))
 	if strings.HasSuffix(text, "\r") && !strings.Contains(text, "\n") {
-		text = lineEnds.Replace(text)
+		return textfile.Decode(data)
 	}
-	return text, objectError("file", path, err)
+	return text
 }
 
 // maxSubstituted limits the bytes that one file copies from its own variables, which can double with each line.
@@ -181,17 +180,43 @@ func (a *adapter) parseEnv(path, text string, vars map[string]string) (warning s
 		return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), path, vars, lookup, "")
 	}
 
-	text = lineEnds.Replace(text)
+	text = textfile.Decode([]byte(text))
 	switch {
 	case parse(text) != nil:
 		return "", locateEnvError(path, text, parse)
 	case substituted > maxSubstituted:
 		return "", fmt.Errorf("file %s: its variables expand to more than %d MiB", path, maxSubstituted>>20)
 	case logged.Len() > 0:
-		return "a value refers to an unset variable, which becomes empty: for a plain $, use 'single quotes'", nil
+		return "the value of " + a.nameIncompleteValues(text, vars) +
+			" refers to an unset variable, which becomes empty: for a plain $, use 'single quotes'", nil
 	}
 
 	return "", nil
+}
+
+// nameIncompleteValues lists the variables of an environment file whose values refer to an unset one. The unset name may
+// be the end of a password, so it is not shown. vars holds the parsed file.
+func (a *adapter) nameIncompleteValues(text string, vars map[string]string) string {
+	const unset = "SHOAL-UNSET-REFERENCE"
+	marked := referenceForm.ReplaceAllStringFunc(text, func(reference string) string {
+		m := referenceForm.FindStringSubmatch(reference)
+		name := cmp.Or(m[1], m[2])
+		_, isInFile := vars[name]
+		if _, isSet := a.lookup(name); name == "" || isSet || isInFile {
+			return reference
+		}
+		return "${" + name + "-" + unset + "}"
+	})
+
+	// Only the parser knows whether quotes protect a reference. If they do, the mark keeps its brace.
+	values, _ := dotenv.UnmarshalWithLookup(marked+"\n", func(name string) (string, bool) {
+		_, isInFile := vars[name]
+		return "set", isInFile || a.Env[name] != ""
+	})
+	maps.DeleteFunc(values, func(_, value string) bool {
+		return !strings.Contains(strings.ReplaceAll(value, "-"+unset+"}", ""), unset)
+	})
+	return cmp.Or(libtext.ListSome(slices.Sorted(maps.Keys(values)), 10), "a variable")
 }
 
 // maxValueLines is the longest quoted value that locateEnvError sees as one entry. A private key has about 50 lines.

@@ -1,7 +1,7 @@
 package compose
 
 import (
-	"io"
+	"strings"
 	"testing"
 )
 
@@ -11,11 +11,15 @@ func TestExternalVolumeKeepsANameThatBeginsWithTheProject(t *testing.T) {
 
 	for keepsOldBehavior, want := range map[bool]string{false: "shop_data", true: "data"} {
 		opts := Options{Files: files, Reading: ReadingCompose, KeepsOldBehavior: keepsOldBehavior}
-		stack, err := Load("shop", opts, io.Discard)
+		var warnings strings.Builder
+		stack, err := Load("shop", opts, &warnings)
 		if err != nil {
 			t.Fatal(err)
 		}
 
+		if warns := strings.Contains(warnings.String(), "uses data and not shop_data"); warns != keepsOldBehavior {
+			t.Errorf("got the warnings %q, want one: %t", &warnings, keepsOldBehavior)
+		}
 		if got := stack.Services[0].TaskTemplate.ContainerSpec.Mounts[0].Source; got != want {
 			t.Errorf("old behavior %t: got the volume %s, want %s", keepsOldBehavior, got, want)
 		}

@@ -30,6 +30,7 @@ type finding struct {
 	text         string
 	fatal        bool
 	variable     string // the name of a variable that lacks a value
+	about        object
 }
 
 func (f finding) String() string {
@@ -58,25 +59,27 @@ func report(found []finding, w io.Writer) error {
 	return errors.Join(errs...)
 }
 
-// keyOfService matches a warning about a key of a service, or about an element of it.
-var keyOfService = regexp.MustCompile(`^services\.([^. ]+)(?:\.depends_on\.[^. ]+)?(\.\w+)(?:\.\d+)?(.*)$`)
+// keyOfService matches what follows the service's name in a warning about a key, or about an element of it.
+var keyOfService = regexp.MustCompile(`^(?:\.depends_on\.[^. ]+)?(\.\w+)(?:\.\d+)?(.*)$`)
 
 // groupWarnings keeps the first of the warnings that differ only in their place, and names the other services in it.
 func groupWarnings(found []finding) (kept []finding) {
 	first, services := map[string]int{}, map[string][]string{}
 	for _, f := range found {
-		m := keyOfService.FindStringSubmatch(f.text)
-		if f.fatal || m == nil {
+		service := f.about.name
+		rest, isOfService := strings.CutPrefix(f.text, "services."+service)
+		m := keyOfService.FindStringSubmatch(rest)
+		if f.fatal || !isOfService || m == nil {
 			kept = append(kept, f)
 			continue
 		}
 
-		kind := m[2] + m[3]
+		kind := m[1] + m[2]
 		if services[kind] == nil {
 			first[kind], kept = len(kept), append(kept, f)
 		}
-		if !slices.Contains(services[kind], m[1]) {
-			services[kind] = append(services[kind], m[1])
+		if !slices.Contains(services[kind], service) {
+			services[kind] = append(services[kind], service)
 		}
 	}
 
@@ -94,7 +97,7 @@ func (a *adapter) sortedFindings() []finding {
 		byFile := cmp.Compare(slices.Index(a.Files, x.file), slices.Index(a.Files, y.file))
 		return cmp.Or(byFile, cmp.Compare(x.file, y.file), cmp.Compare(x.line, y.line), cmp.Compare(x.text, y.text))
 	})
-	return slices.Compact(a.findings)
+	return slices.CompactFunc(a.findings, func(x, y finding) bool { return x.String() == y.String() })
 }
 
 // refuse records an error about the key at path, which is relative to "services".
@@ -111,6 +114,7 @@ func (a *adapter) warn(text string, path ...string) {
 func (a *adapter) record(f finding, files []sourceFile, path ...string) {
 	at := a.locate(files, path)
 	f.file, f.line = at.File, at.Line
+	f.about = objectAt(path)
 	a.findings = append(a.findings, f)
 }
 
@@ -182,7 +186,7 @@ func (a *adapter) collectFailures(check func(*types.Config) *failure) {
 		return // the findings say why
 	}
 
-	for range maxFailures {
+	for failures := 0; failures < maxFailures; {
 		var f *failure
 		if cfg, err := a.loadConfig(); err != nil {
 			f = a.isolateFailure(err)
@@ -200,6 +204,13 @@ func (a *adapter) collectFailures(check func(*types.Config) *failure) {
 			return
 		}
 
+		if f.section == "services" && a.isDeferred(object{f.section, f.name}) {
+			a.disabled[f.name] = nil
+			a.removeCause(f, nil) // the whole service, so that it fails only once
+			continue
+		}
+
+		failures++
 		a.removeCause(f, path)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -15,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // maxFileSize is the size limit of a Compose or environment file, in bytes.
@@ -34,6 +34,11 @@ type Options struct {
 	IsUncorrected bool
 	// KeepsOldBehavior is set for a deployed stack that has not accepted [cluster.LabelBehavior].
 	KeepsOldBehavior bool
+	// DefersUnnamed holds back the findings about what Named does not use. The caller must then pass the services that
+	// it deploys to [Stack.CheckServices].
+	DefersUnnamed bool
+	// MeansProjectPath, if set, reports whether a source that starts with ${PWD} is to be read as a relative one.
+	MeansProjectPath func(Bind) (bool, error)
 	// Edge, if set, returns the settings by which the edge reads labels, or nil while it is disabled.
 	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.
@@ -54,8 +59,9 @@ type Options struct {
 	// Preview is set if the stack is one. Then no secret is read, and other environment files; see [Stack.FitPreview].
 	Preview *shoalapi.Preview
 
-	bundle  *Bundle              // if set, the only source of files
-	rereads *cluster.VariableUse // set if the bundle holds a revision's files; see [Reread]
+	onlyValidates bool                 // no manager will see the stack
+	bundle        *Bundle              // if set, the only source of files
+	rereads       *cluster.VariableUse // set if the bundle holds a revision's files; see [Reread]
 }
 
 // Load reads Compose files as the named stack and writes warnings to w. The error lists every problem that can be
@@ -77,6 +83,9 @@ func validate(name string, opts Options) (*Stack, []finding, error) {
 	}
 
 	stack := a.buildStack(name)
+	if stack != nil {
+		a.deferFindings()
+	}
 	if opts.OnMissingVariables != nil {
 		opts.OnMissingVariables(a.listMissingVariables())
 	}
@@ -122,6 +131,12 @@ func readFiles(opts Options) (*adapter, error) {
 		a.given = append(a.given, s)
 	}
 
+	// An override may have nothing but comments.
+	if !slices.ContainsFunc(a.given, func(s sourceFile) bool { return !s.isEmpty }) {
+		f := finding{text: "the file is empty: a Compose file needs a `services` section", fatal: true}
+		f.file, f.line = opts.Files[0], 1
+		a.findings = append(a.findings, f)
+	}
 	if len(a.findings) > 0 {
 		return a, nil
 	}
@@ -147,23 +162,10 @@ func (a *adapter) readFile(name string) ([]byte, error) {
 	}
 
 	a.noteRead(name)
-	r := a.Stdin
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-
-		r = f
+	if name == "-" {
+		return textfile.ReadAll(a.Stdin, name, maxFileSize)
 	}
-
-	text, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
-	if err == nil && len(text) > maxFileSize {
-		err = fmt.Errorf("%s has more than %d bytes", name, maxFileSize)
-	}
-
-	return text, err
+	return textfile.ReadBytes(name, maxFileSize)
 }
 
 // runLoader passes adapted files through docker/cli's loader.

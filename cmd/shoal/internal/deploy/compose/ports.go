@@ -15,6 +15,7 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/runnable"
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
@@ -116,10 +117,9 @@ func (a *adapter) takeAddresses(name string, s map[string]any) map[portKey][]str
 	}
 
 	addresses := map[portKey][]string{}
-	kept := []any{}
+	kept, inRanges := []any{}, 0
 	for i, entry := range entries {
 		entry = a.portText(entry)
-		_, parsed := parsePorts(entry)
 		host, port := splitAddress(entry)
 		addr, err := netip.ParseAddr(cmp.Or(strings.Trim(host, "[]"), "::"))
 		if err != nil {
@@ -135,14 +135,22 @@ func (a *adapter) takeAddresses(name string, s map[string]any) map[portKey][]str
 		// One port on two addresses leaves two equal entries.
 		if !slices.ContainsFunc(kept, func(e any) bool { return reflect.DeepEqual(e, port) }) {
 			kept = append(kept, port)
+			inRanges += parseRange(port).size
+		}
+		if inRanges > runnable.MaxMeshPorts { // before the work of listing them
+			a.refuse(fmt.Sprintf("service %s: %d ports on the routing mesh are too many: the maximum is %d; "+
+				"use the host's network", name, inRanges, runnable.MaxMeshPorts), name, "ports", strconv.Itoa(i))
+			delete(s, "ports")
+			return nil
 		}
 
+		_, parsed := parsePorts(entry)
 		for _, p := range parsed {
 			addresses[portKeyOf(p)] = append(addresses[portKeyOf(p)], host)
 		}
 	}
 
-	s["ports"] = kept
+	s["ports"] = splitRanges(kept)
 	return addresses
 }
 
@@ -194,6 +202,6 @@ func splitAddress(entry any) (host string, port any) {
 // parsePorts returns the address and the ports of an entry of ports. A malformed entry has none.
 func parsePorts(entry any) (host string, ports []types.ServicePortConfig) {
 	host, port := splitAddress(entry)
-	_ = loader.Transform([]any{port}, &ports) // the loader reports the error
+	_ = loader.Transform(splitRanges([]any{port}), &ports) // the loader reports the error
 	return host, ports
 }

@@ -61,6 +61,11 @@ var tabBlock = regexp.MustCompile(`([-:] \|)([-+]?\n +\t)`)
 
 // restoreExtras puts the settings that bypass the loader back into cfg, so that its text deploys the same stack.
 func (a *adapter) restoreExtras(cfg *types.Config) {
+	if len(a.permissions) > 0 {
+		delete(cfg.Extras, PermissionsKey) // that of the last file
+		cfg.Extras = withEntry(cfg.Extras, PermissionsKey, a.spellPermissions())
+	}
+
 	for i := range cfg.Services {
 		s := &cfg.Services[i]
 		extra := a.extrasOf(s.Name)

@@ -49,7 +49,8 @@ func (a *adapter) expandFile(file sourceFile, chain []string) map[string]any {
 // prepare does to a file what depends on no other file.
 func (a *adapter) prepare(file *sourceFile) {
 	delete(file.dict, "version") // Compose ignores it too; the loader's newest schema is a superset
-	a.dropProjectName(file.dict)
+	a.dropProjectName(file)
+	a.notePWDSources(file)
 	switch {
 	case a.SkipInterpolation:
 	case a.former:

@@ -6,17 +6,13 @@ import (
 	"fmt"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // PlainText returns a text without what Windows adds: UTF-16, a byte order mark, and the CR of its last line.
 func PlainText(data []byte) []byte {
-	if decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil {
-		data = decoded
-	}
+	data = textfile.ToUTF8(data)
 	if line, ok := bytes.CutSuffix(data, []byte("\r\n")); ok {
 		return append(bytes.Clone(line), '\n')
 	}

@@ -72,7 +72,8 @@ func convertSections(f map[string]any) {
 
 // dropProjectName removes the Compose project name and the object names derived from it. A stack gets its name at
 // deploy time, and its objects are named after that.
-func (a *adapter) dropProjectName(f map[string]any) {
+func (a *adapter) dropProjectName(file *sourceFile) {
+	f := file.dict
 	project, ok := f["name"]
 	if !ok {
 		return
@@ -87,9 +88,16 @@ func (a *adapter) dropProjectName(f map[string]any) {
 		for key, v := range all {
 			o, _ := v.(map[string]any)
 			isKept := keepsExternalNames && o["external"] == true
-			if !isKept && o["name"] == fmt.Sprintf("%v_%s", project, key) {
-				dropKeys(o, "name")
+			if isKept || o["name"] != fmt.Sprintf("%v_%s", project, key) {
+				continue
 			}
+
+			if o["external"] == true {
+				text := fmt.Sprintf("%s.%s.name is ignored, so this stack uses %[2]s and not %[3]s: "+
+					"to use %[3]s, write `external: {name: %[3]s}` instead", kind, key, o["name"])
+				a.record(finding{text: text}, []sourceFile{*file}, kind, key, "name")
+			}
+			dropKeys(o, "name")
 		}
 	}
 }

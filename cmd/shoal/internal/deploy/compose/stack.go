@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/distribution/reference"
@@ -22,6 +23,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/runnable"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // Stack holds the swarm objects that Compose files describe, under their full names.
@@ -123,6 +125,11 @@ func (s *Stack) convertObjects() *failure {
 				continue
 			}
 
+			if a := s.adapter; a.isDeferred(object{kind.section, name}) {
+				a.record(finding{text: f.err.Error(), fatal: true}, a.sources, kind.section, name)
+				continue
+			}
+
 			if !kind.readsFile {
 				f.retry = func() error {
 					cfg, err := s.adapter.loadConfig()
@@ -159,7 +166,7 @@ func (s *Stack) checkVolumeLabels(mounted []string) {
 			if err != nil && ownErr != nil && ownErr.Error() == err.Error() {
 				badKey = key
 			}
-			if len(warnings) > 0 && a.IsDeployed == nil { // in a deploy, the manager warns
+			if len(warnings) > 0 && (a.IsDeployed == nil || a.onlyValidates) { // in a deploy, the manager warns
 				a.record(finding{text: warnings[0]}, a.sources, "volumes", name, "labels", key)
 			}
 		}
@@ -180,6 +187,7 @@ func objectError(kind, name string, err error) error {
 }
 
 func (s *Stack) addNetwork(name string) error {
+	s.warnAboutLabels(s.config.Networks[name].Labels, cluster.OnNetwork, "network "+name, "networks", name)
 	for _, pool := range s.config.Networks[name].Ipam.Config {
 		if _, err := netip.ParsePrefix(pool.Subnet); err != nil && pool.Subnet != "" { // docker/cli would drop it
 			return fmt.Errorf("network %s: invalid subnet %q: write it like 10.1.0.0/24", name, pool.Subnet)
@@ -213,6 +221,7 @@ func (s *Stack) addNetwork(name string) error {
 }
 
 func (s *Stack) addSecret(name string) error {
+	s.warnAboutLabels(s.config.Secrets[name].Labels, cluster.OnSecret, "secret "+name, "secrets", name)
 	if isFromSwarm, err := s.takeFromSwarm(name); isFromSwarm {
 		return objectError("secret", name, err)
 	}
@@ -221,6 +230,11 @@ func (s *Stack) addSecret(name string) error {
 	data, ok := s.adapter.takeSecretContent(name, &secret)
 	if !ok {
 		return nil
+	}
+
+	data, err := readContent((*types.FileObjectConfig)(&secret), data)
+	if err != nil {
+		return objectError("secret", name, err)
 	}
 
 	specs, err := convert.Secrets(s.namespace, map[string]types.SecretConfig{name: secret})
@@ -238,9 +252,15 @@ func (s *Stack) addSecret(name string) error {
 
 func (s *Stack) addConfig(name string) error {
 	config := s.config.Configs[name]
+	s.warnAboutLabels(config.Labels, cluster.OnConfig, "config "+name, "configs", name)
 	data, ok := s.adapter.takeContent("config", name, (*types.FileObjectConfig)(&config))
 	if !ok {
 		return nil
+	}
+
+	data, err := readContent((*types.FileObjectConfig)(&config), data)
+	if err != nil {
+		return objectError("config", name, err)
 	}
 
 	specs, err := convert.Configs(s.namespace, map[string]types.ConfigObjConfig{name: config})
@@ -254,6 +274,18 @@ func (s *Stack) addConfig(name string) error {
 
 	s.Configs = append(s.Configs, specs[0])
 	return objectError("config", name, cluster.ValidateConfigSpec(specs[0]))
+}
+
+// readContent returns the content of a secret's or config's file, or inline if it has none. It points o at an empty file,
+// because docker/cli would read one of any size.
+func readContent(o *types.FileObjectConfig, inline []byte) ([]byte, error) {
+	if o.External.External || o.Driver != "" || o.File == "" || o.File == os.DevNull {
+		return inline, nil
+	}
+
+	data, err := textfile.ReadBytes(o.File, maxFileSize)
+	o.File = os.DevNull
+	return data, explainFolder(err)
 }
 
 // explainFolder adds advice to the error for a secret or config whose file is a folder. That is also the error for
@@ -304,12 +336,38 @@ func (s *Stack) addService(name string) error {
 	}
 
 	s.warnAboutSubpaths(svc)
+	s.warnAboutLabels(spec.Labels, cluster.OnService, "service "+name, "services", name, "deploy")
+	s.warnAboutLabels(svc.Labels, cluster.OnContainer, "the containers of "+name, "services", name)
 	portErr := s.claimPorts(name, spec.EndpointSpec.Ports)
 	s.Services = append(s.Services, spec)
-	err = cmp.Or(cluster.ValidateServiceSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
+	err = cmp.Or(s.validateSpec(spec), template.Check(&spec), cluster.CheckServiceSupported(spec))
 	_, accessErr := cluster.ParseAccess(spec.Labels)
 	err = cmp.Or(err, accessErr, portErr, s.checkRunnable(&spec), s.checkEdgeLabels(&spec))
 	return objectError("service", name, err)
+}
+
+// validateSpec checks a service as the manager will, once the deploy has labeled it with its compatibility mode.
+func (s *Stack) validateSpec(spec swarm.ServiceSpec) error {
+	if s.Reading() == ReadingCompose {
+		spec.Labels = maps.Clone(spec.Labels)
+		spec.Labels[cluster.LabelReading] = string(ReadingCompose)
+	} else if strings.Contains(s.namespace.Descope(spec.Name), ".") {
+		return errors.New("name must be valid as a DNS name component: remove the dot, or " + switchReading)
+	}
+	return cluster.ValidateServiceSpec(spec)
+}
+
+// warnAboutLabels names the misspelled and misplaced labels of the object at path. A deploy warns about them later.
+func (s *Stack) warnAboutLabels(labels map[string]string, place cluster.LabelPlace, owner string, path ...string) {
+	if !s.adapter.onlyValidates {
+		return
+	}
+
+	for key, value := range labels {
+		for _, warning := range cluster.LabelWarnings(map[string]string{key: value}, place, owner) {
+			s.adapter.record(finding{text: warning}, s.adapter.sources, append(path, "labels", key)...)
+		}
+	}
 }
 
 // checkRunnable leaves an existing service to the manager, which lets it keep settings that predate their check.
@@ -332,6 +390,10 @@ func (s *Stack) checkEdgeLabels(spec *swarm.ServiceSpec) error {
 
 // claimPorts returns errPortInUse if an earlier service publishes one of the ports in the routing mesh too.
 func (s *Stack) claimPorts(service string, ports []swarm.PortConfig) error {
+	if s.adapter.isDeferred(object{"services", service}) {
+		return nil // if the service is deployed after all, the manager checks its ports
+	}
+
 	for _, p := range ports {
 		if p.PublishedPort == 0 || p.PublishMode == swarm.PortConfigPublishModeHost {
 			continue

@@ -113,11 +113,7 @@ func (in EnvImport) Parse(project Options) (change cluster.VariableChange, warni
 	change.File = cmp.Or(change.File, cluster.DotEnv)
 
 	name := cmp.Or(in.Path, change.File)
-	content, err := decodeEnvFile(name, in.Data)
-	if err != nil {
-		return change, "", err
-	}
-
+	content := decodeEnvFile(in.Data)
 	if change.File == cluster.DotEnv {
 		a.EnvFiles, a.dotEnv = []string{}, change.Set // its references mean its own values, not those that they replace
 		warning, err = a.parseEnv(name, content, change.Set)

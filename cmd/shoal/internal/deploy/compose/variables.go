@@ -158,7 +158,7 @@ func (a *adapter) reportVariables() (ok bool) {
 		}
 
 		a.record(f.finding, []sourceFile{f.source}, f.path...)
-		ok = ok && !f.fatal
+		ok = ok && (!f.fatal || a.isDeferred(objectAt(f.path)))
 	}
 
 	return ok

@@ -10,14 +10,17 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // sourceFile is a parsed Compose file.
 type sourceFile struct {
-	name string // as the user can open it
-	path string // from the first file's folder, if the file is included or extended
-	text string
-	root *yaml.Node // syntax tree, for line numbers and tags
+	name    string // as the user can open it
+	path    string // from the first file's folder, if the file is included or extended
+	text    string
+	isEmpty bool       // it has comments at most
+	root    *yaml.Node // syntax tree, for line numbers and tags
 	// written is the decoded content. dict starts as a copy, in which variables are then substituted.
 	written, dict map[string]any
 	scope         scope
@@ -28,11 +31,10 @@ type sourceFile struct {
 }
 
 var (
-	lineEnds     = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 	errorPrefix  = regexp.MustCompile(`^yaml: (unmarshal errors:\s+)?(line (\d+): )?`)
 	falseSpace   = regexp.MustCompile(`^([ -]*(?:[\w.-]+:)?)([\x{a0}\x{2000}-\x{200b}\x{202f}\x{3000}])`)
 	leadingTab   = regexp.MustCompile(`^[ -]*\t`)
-	markdownLine = regexp.MustCompile("^\ufeff? *(```|~~~)")
+	markdownLine = regexp.MustCompile("^ *(```|~~~)")
 )
 
 // parseFile parses a Compose file. If it is not a YAML mapping, the finding has the place and the cause.
@@ -43,7 +45,7 @@ func parseFile(name string, text []byte) (sourceFile, *finding) {
 		root:      &yaml.Node{},
 		respelled: map[string]string{},
 	}
-	lines := strings.SplitAfter(lineEnds.Replace(string(text)), "\n")
+	lines := strings.SplitAfter(textfile.Decode(text), "\n")
 	fail := func(line int, msg string) (sourceFile, *finding) {
 		f := explainSyntax(lines, line, msg)
 		f.file, f.fatal = name, true
@@ -65,7 +67,8 @@ func parseFile(name string, text []byte) (sourceFile, *finding) {
 
 	switch top := resolveNode(s.root); {
 	case top.IsZero() || top.Tag == "!!null":
-		return fail(1, "the file is empty: a Compose file needs a `services` section")
+		s.isEmpty = true
+		s.root = &yaml.Node{Kind: yaml.MappingNode}
 	case top.Kind != yaml.MappingNode:
 		return fail(top.Line, "top-level object must be a mapping")
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/mount"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 )
 
@@ -21,6 +22,8 @@ const (
 	maxSize = 500 * units.MB
 	// whiteoutPrefix begins the names that stand for a deleted file in an image's layer.
 	whiteoutPrefix = ".wh."
+
+	defaultFolderMode = fs.ModeDir | 0o755
 )
 
 // Copy describes what goes into the image of one source. Equal values give equal content.
@@ -31,6 +34,7 @@ type Copy struct {
 	isFile       bool
 	omitsIgnored bool // what Git ignores stays out
 	uid, gid     int
+	permissions  *Permissions // see [Stack.Permissions]
 }
 
 // ownerOf returns the IDs of a service's numeric user, or root's. The node knows a name, and the image's user.
@@ -54,8 +58,16 @@ type listing struct {
 	taken   []string // the names that were not left out on purpose
 	ignored []string // left out by Git's rules
 
-	isIgnored map[string]bool
-	gitErr    error
+	isIgnored    map[string]bool
+	gitErr       error
+	repositories []string // the folders inside that have their own Git repository
+
+	// See permissions.go.
+	topMode      fs.FileMode
+	owners       map[string]compose.Owner // by name in the image, where that is not the container's user
+	isHiddenSite bool
+	dropped      []droppedSetting
+	opened       []string // the untracked entries that become readable for all
 }
 
 // list reads the names in the source. Its error is worded to follow the source's name, and comes with those read.
@@ -78,14 +90,13 @@ func (c Copy) list(ctx context.Context) (*listing, error) {
 	}
 
 	l.tree = tree
-	for i, e := range tree.Entries {
-		tree.Entries[i].Mode = packedMode(e.Mode)
+	for _, e := range tree.Entries {
 		if name := l.nameInImage(e.Path); strings.Contains("/"+name, "/"+whiteoutPrefix) {
 			return l, fmt.Errorf("cannot be copied: in an image, a name like %q marks a deleted file; rename it", name)
 		}
 	}
 
-	return l, nil
+	return l, l.applyPermissions(ctx)
 }
 
 func (l *listing) filter(ctx context.Context, name string, isDir bool) source.Choice {
@@ -97,8 +108,11 @@ func (l *listing) filter(ctx context.Context, name string, isDir bool) source.Ch
 	case l.isIgnored[name]:
 		l.ignored = append(l.ignored, name)
 		return source.Skip
-	case isDir && l.omitsIgnored && isRepository(l.localPath(name)):
-		l.noteIgnored(ctx, name)
+	case isDir && isRepository(l.localPath(name)):
+		l.repositories = append(l.repositories, name)
+		if l.omitsIgnored {
+			l.noteIgnored(ctx, name)
+		}
 	}
 
 	l.taken = append(l.taken, name)
@@ -154,7 +168,12 @@ func packedMode(mode fs.FileMode) fs.FileMode {
 }
 
 // describeReadError words err to follow the name of a source.
-func describeReadError(err error) error { return fmt.Errorf("cannot be read: %w", err) }
+func describeReadError(err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("cannot be read: %w: make it your own, and set its owner in %s", err, compose.PermissionsKey)
+	}
+	return fmt.Errorf("cannot be read: %w", err)
+}
 
 // findSpecial returns the names of the sockets, pipes and devices, which a tree leaves out.
 func (l *listing) findSpecial() (names []string) {

@@ -19,12 +19,25 @@ import (
 
 // warnAboutData warns if a bind without :ro becomes a copy, and has parts that its user may expect to be kept.
 func (p *planner) warnAboutData(c *Choice, l *listing) {
-	fate := "are lost when a task ends"
+	fate, advice := "are lost when a task ends", "mount a volume there, or add :ro"
 	if c.Mount.ReadOnly {
-		fate = "fail"
+		fate, advice = "fail", advice+", or "+p.adviseOnUntracked(c.Bind)
 	}
 	if found := p.findWrittenData(c.Bind, l); len(found) > 0 {
-		c.warn("%s looks like data, and writes to a copy %s: mount a volume there, or add :ro", listSome(found), fate)
+		c.warn("%s looks like data, and writes to a copy %s: %s", listSome(found), fate, advice)
+	}
+}
+
+// warnAboutEnvFile warns if a folder is copied without the .env that its program probably reads. The .env beside the
+// Compose file is for that file.
+func (p *planner) warnAboutEnvFile(c *Choice, l *listing) {
+	file, target := compose.SpellPath(path.Join(l.Source, cluster.DotEnv)), path.Join(c.Bind.Target, cluster.DotEnv)
+	isMounted := slices.ContainsFunc(p.stack.Containers[c.Bind.Service].Mounts, func(m mount.Mount) bool {
+		return path.Clean(m.Target) == target
+	})
+
+	if l.Source != "." && slices.Contains(l.ignored, cluster.DotEnv) && !isMounted {
+		c.warn("%s is not copied, because Git ignores it: if the program reads it, also mount %[1]s:%s:ro", file, target)
 	}
 }
 

@@ -8,7 +8,7 @@
 //   - an empty read-only tmpfs, if it holds nothing and nobody writes to it.
 //
 // [Plan] chooses (plan.go) from what is on the disk (disk.go), what Git knows of it (git.go) and what is deployed.
-// It warns where data seems to be at stake (data.go).
+// It warns where data seems to be at stake (data.go). [Permissions] decides modes and owners.
 // A [Copy] lists its files (copy.go) and packs them (pack.go), and a [Sender] gives them to the swarm (send.go).
 package files
 
@@ -38,6 +38,11 @@ func subpathOf(source string) string {
 // isCopyOf reports whether a mount shows a copy of the source.
 func isCopyOf(m mount.Mount, source string) bool {
 	return m.Type == mount.TypeImage && m.ImageOptions != nil && m.ImageOptions.Subpath == subpathOf(source)
+}
+
+// IsMountOf reports whether a mount is the copy or the volume that a deploy of the stack has made of a source.
+func IsMountOf(stack, source string, m mount.Mount) bool {
+	return isCopyOf(m, source) || m.Source == volumeName(stack, source) || m.Source == filledName(stack, source)
 }
 
 // listSome joins the first few names, and counts the others.

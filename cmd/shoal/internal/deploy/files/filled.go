@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 
 	"github.com/moby/moby/api/types/mount"
@@ -76,7 +77,7 @@ func (p *planner) considerFilling(ctx context.Context, b compose.Bind, s origin)
 	if s.err != nil || !hasWriter && hasContent {
 		return s
 	}
-	if hasContent && !p.stack.IsCheckout {
+	if hasContent && !p.stack.IsCheckout && !p.isNewDataFile(b) {
 		s.untracked = checkTracked(ctx, b.Path, s.kind)
 	}
 
@@ -149,6 +150,7 @@ func (p *planner) adviseOnUntracked(b compose.Bind) string {
 // describeFilling returns the copy that fills a volume. It is the same for all binds of the source.
 func (p *planner) describeFilling(b compose.Bind, s origin) Copy {
 	c := Copy{Source: b.Source, Path: b.Path, isFile: s.kind == regularFile}
+	c.permissions = p.stack.Permissions
 	c.omitsIgnored = !c.isFile && !p.stack.IsCheckout && s.untracked == nil
 	return c
 }
@@ -172,8 +174,7 @@ func (p *planner) chooseFilled(ctx context.Context, c *Choice, s origin) error {
 			return err
 		}
 	case hasContent && isFirst:
-		l, err := p.readCopy(ctx, p.describeFilling(c.Bind, s))
-		if s.kind == fullFolder && (err != nil || !p.stack.HasSource(s.deployedCopy.Source, l.sourceHash)) {
+		if s.kind == fullFolder && !p.isAsDeployed(ctx, c.Bind, s) {
 			return fmt.Errorf("is not as deployed, and may be data, as %w: bring its changes into the volume %s with "+
 				"--allow %s, or move it away to leave that as it is", s.untracked, s.volume, AllowUntracked)
 		}
@@ -192,6 +193,28 @@ func (p *planner) chooseFilled(ctx context.Context, c *Choice, s origin) error {
 		}
 	}
 	return nil
+}
+
+// isAsDeployed reports whether a source has the content of its deployed copy, which may be from before the stack kept
+// permissions.
+func (p *planner) isAsDeployed(ctx context.Context, b compose.Bind, s origin) bool {
+	filling := p.describeFilling(b, s)
+	return slices.ContainsFunc([]*Permissions{p.stack.Permissions, nil}, func(permissions *Permissions) bool {
+		filling.permissions = permissions
+		l, err := p.readCopy(ctx, filling)
+		return err == nil && p.stack.HasSource(s.deployedCopy.Source, l.sourceHash)
+	})
+}
+
+// isNewDataFile reports whether a source is an empty file that can seed a volume, as after `touch acme.json`. Git need
+// not vouch for it, since it has none of this machine's data.
+func (p *planner) isNewDataFile(b compose.Bind) bool {
+	if _, spread := p.findSpread(p.listBinds(b.Source)); p.stack.Permissions == nil || spread != "" {
+		return false
+	}
+
+	info, err := os.Stat(b.Path)
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0 && datafile.Matches(b.Source)
 }
 
 // readFilling gives c the copy that fills its volume.
@@ -217,6 +240,8 @@ func (p *planner) readFilling(ctx context.Context, c *Choice, s origin) error {
 		c.Note += "; your changes replace the tasks', which are set aside"
 	}
 
+	describePermissions(c, l.listing)
+	p.warnAboutEnvFile(c, l.listing)
 	p.warnAboutLeftovers(c, s)
 	return p.checkSecrets(c, l.listing)
 }

@@ -20,8 +20,12 @@ func (l *listing) hash(ctx context.Context) (string, error) {
 
 // sourceOf adds to a tree's hash what else decides the image's files. A change here would replace the tasks of every
 // service with a copy.
-func (c Copy) sourceOf(treeHash string) (string, error) {
-	return source.Of(treeHash, []any{"files", subpathOf(c.Source), c.isFile, c.uid, c.gid})
+func (l *listing) sourceOf(treeHash string) (string, error) {
+	options := []any{"files", subpathOf(l.Source), l.isFile, l.uid, l.gid}
+	if l.topMode != defaultFolderMode || len(l.owners) > 0 {
+		options = append(options, l.topMode, l.owners)
+	}
+	return source.Of(treeHash, options)
 }
 
 // writeLayer writes the files as an image's layer, all with the given time, and returns their Source hash.
@@ -29,12 +33,15 @@ func (l *listing) writeLayer(w io.Writer, at time.Time) (string, error) {
 	adjust := func(h *tar.Header) {
 		h.Name = l.nameInImage(h.Name)
 		h.Uid, h.Gid = l.uid, l.gid
+		if owner, ok := l.owners[h.Name]; ok {
+			h.Uid, h.Gid = owner.UID, owner.GID
+		}
 		h.ModTime = at
 	}
 
 	layer := tar.NewWriter(w)
 	if !l.isFile {
-		top := &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}
+		top := &tar.Header{Typeflag: tar.TypeDir, Mode: int64(l.topMode.Perm())}
 		adjust(top)
 		if err := layer.WriteHeader(top); err != nil {
 			return "", err

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/datafile"
 )
 
 // Stack is what [Plan] needs to know of a stack. Services are named as in the file.
@@ -43,6 +44,8 @@ type Stack struct {
 	NotCode map[string]bool
 	// Corrects is [compose.Stack.Corrects]. If it is nil, no source becomes a filled volume.
 	Corrects func(service, effect string) bool
+	// Permissions is nil for a stack without the behavior changes of 0.5, whose files all get 0644 or 0755.
+	Permissions *Permissions
 }
 
 // Choice is what becomes of one bind.
@@ -59,6 +62,8 @@ type Choice struct {
 	// Note is a line for the plan.
 	Note     string
 	Warnings []string
+	// Err is set if the bind is refused.
+	Err error
 }
 
 // origin is what the binds of one file or folder have in common.
@@ -104,7 +109,8 @@ func Plan(ctx context.Context, stack Stack) ([]Choice, error) {
 		c := &choices[i]
 		c.Bind = b
 		if err := p.choose(ctx, c); err != nil {
-			errs = append(errs, b.Position.Errorf("service %s: %s %w", b.Service, compose.SpellPath(b.Source), err))
+			c.Err = b.Position.Errorf("service %s: %s %w", b.Service, compose.SpellPath(b.Source), err)
+			errs = append(errs, c.Err)
 		}
 	}
 
@@ -163,6 +169,7 @@ func (p *planner) choose(ctx context.Context, c *Choice) error {
 		err = p.chooseFilled(ctx, c, s)
 	case s.volume != "":
 		p.chooseVolume(c, s)
+		err = p.imitateFolder(ctx, c, s)
 	case s.deployedCopy.Type != "" && (s.kind == missing || isVacant && !b.ReadOnly):
 		p.keepCopy(c, s, deployed)
 	case p.stack.HasNoFolder && (deployed.Type != mount.TypeTmpfs || !b.ReadOnly):
@@ -287,6 +294,11 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 		// Where Git cannot be asked, as in a CI job without the repository, a file stays what it is.
 		wasWritable := isCopyOf(deployed, b.Source) && !deployed.ReadOnly
 		writable = err == nil || wasWritable && !errors.Is(err, errUntracked)
+
+		// Entry points chown and edit such files. For a database, a failed write is better than a lost one.
+		if p.stack.Permissions != nil && !datafile.Matches(b.Source) {
+			writable = true
+		}
 	}
 
 	c.Mount = mount.Mount{
@@ -296,6 +308,7 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 		ImageOptions: &mount.ImageOptions{Subpath: subpathOf(b.Source)},
 	}
 	c.Copy = &Copy{Source: b.Source, Path: b.Path, isFile: s.kind == regularFile}
+	c.Copy.permissions = p.stack.Permissions
 	c.Copy.omitsIgnored = writable && !c.Copy.isFile && !p.stack.IsCheckout
 	c.Copy.uid, c.Copy.gid = ownerOf(p.stack.Containers[b.Service].User)
 
@@ -306,6 +319,8 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 
 	c.Hash = l.sourceHash
 	describeCopy(c, l.listing)
+	describePermissions(c, l.listing)
+	p.warnAboutEnvFile(c, l.listing)
 	p.warnAboutData(c, l.listing)
 	return p.checkSecrets(c, l.listing)
 }

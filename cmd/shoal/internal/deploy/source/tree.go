@@ -42,11 +42,12 @@ type Tree struct {
 
 // Entry is a file, a folder or a symbolic link.
 type Entry struct {
-	Path    string // with slashes
-	Mode    fs.FileMode
-	Size    int64  // of a file
-	Link    string // the target of a link, with slashes
-	ModTime time.Time
+	Path     string // with slashes
+	Mode     fs.FileMode
+	Size     int64  // of a file
+	Link     string // the target of a link, with slashes
+	ModTime  time.Time
+	UID, GID int
 
 	changed int64 // see changeTime
 }
@@ -139,6 +140,7 @@ func (s *scanner) add(ctx context.Context, name string, d fs.DirEntry, choice Ch
 
 	t := s.tree
 	e := Entry{Path: name, Mode: portableMode(info.Mode(), runtime.GOOS), ModTime: info.ModTime()}
+	e.UID, e.GID = OwnerOf(info)
 	switch info.Mode().Type() {
 	case 0:
 		e.Size, e.changed = info.Size(), changeTime(info)
