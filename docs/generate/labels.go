@@ -86,7 +86,21 @@ func generateComposeSchema() ([]byte, error) {
 	}
 
 	maps.Copy(findObject(root, "$defs/secret/properties"), secretExtensions)
+	findObject(root, "properties")["x-shoal-permissions"] = permissionsExtension
 	return encodeJSON(root)
+}
+
+var permissionsExtension = object{
+	"type":        "object",
+	"description": "The modes and owners that the project's files get in containers, by relative path.",
+	"additionalProperties": object{
+		"type":                 "object",
+		"additionalProperties": false,
+		"properties": object{
+			"mode":  object{"type": []string{"string", "integer"}, "description": "An octal mode, such as 0600."},
+			"owner": object{"type": []string{"string", "integer"}, "description": "UID or UID:GID."},
+		},
+	},
 }
 
 // secretExtensions holds the keys that Shoal adds to a secret.
