@@ -129,7 +129,8 @@ func (n Name) Equal(m Name) bool {
 // A task has an endpoint from its assignment until it exits. It is a VIP backend and in DNS while its observed and
 // desired states are running and its node is not down. Names resolve as follows:
 //
-//   - A service's name and aliases resolve to its VIP, or to its tasks if it has none.
+//   - A service's name and aliases resolve to its VIP, or to its tasks if it has none. While the first replica has
+//     taken the VIP, they also resolve to any further replicas.
 //   - tasks.NAME always resolves to the tasks.
 //   - A task's name resolves to the task. So do its hostname and short container ID, unless a service or another
 //     container has that name.
@@ -159,6 +160,10 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			aliases:  map[string]bool{},
 			hosts:    map[string][]netip.Addr{},
 			byStack:  stackNames{},
+
+			takenVIPs: map[netip.Addr]addressUse{},
+			further:   map[string][]netip.Addr{},
+
 			overlay: Overlay{
 				ID:        n.ID,
 				Name:      n.Spec.Name,
@@ -187,14 +192,14 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 		}
 	}
 
-	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), compareTasks) {
+	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), d.compareByAddressUse) {
 		d.addTask(t)
 	}
 
 	for _, s := range slices.SortedFunc(slices.Values(in.Services), compareServices) {
 		for _, n := range s.Networks() {
 			if ob := d.networks[n.Target]; ob != nil {
-				ob.addService(s, n.Aliases)
+				ob.addService(s, n)
 			}
 		}
 	}
@@ -250,6 +255,9 @@ type overlayBuilder struct {
 	aliases  map[string]bool         // names that were only ever added as an alias
 	hosts    map[string][]netip.Addr // by hostname and short container ID
 	byStack  stackNames
+
+	takenVIPs map[netip.Addr]addressUse // the endpoints of tasks with TakesVIP
+	further   map[string][]netip.Addr   // by service ID: the backends above the first slot
 }
 
 func (d *derivation) addTask(t *cluster.Task) {
@@ -262,12 +270,19 @@ func (d *derivation) addTask(t *cluster.Task) {
 	for _, a := range t.NetworksAttachments {
 		ob := d.networks[a.Network.ID]
 		addr := t.Address(a.Network.ID)
-		if ob == nil || !addr.IsValid() || ob.taken[addr] { // claims should prevent duplicates
+		if ob == nil || !addr.IsValid() {
 			continue
 		}
 
 		peer, ok := n.peerFor(&ob.overlay)
 		if !ok {
+			continue
+		}
+
+		if ob.taken[addr] { // claims prevent this, except for a VIP that another task of the slot has
+			if t.TakesVIP {
+				ob.peers[t.NodeID] = peer // its node sets the network up all the same
+			}
 			continue
 		}
 
@@ -277,6 +292,12 @@ func (d *derivation) addTask(t *cluster.Task) {
 		if addr6.IsValid() && !ob.taken[addr6] {
 			ob.taken[addr6] = true
 			addrs = append(addrs, addr6)
+		}
+
+		if t.TakesVIP {
+			for _, a := range addrs {
+				ob.takenVIPs[a] = d.addressUseOf(t)
+			}
 		}
 
 		ob.overlay.Endpoints = append(ob.overlay.Endpoints, Endpoint{
@@ -310,6 +331,10 @@ func (d *derivation) addTask(t *cluster.Task) {
 		}
 
 		ob.running[t.ServiceID] = append(ob.running[t.ServiceID], addrs...)
+		if t.Slot > 1 && cluster.DeploysSafely(t.Labels) {
+			ob.further[t.ServiceID] = append(ob.further[t.ServiceID], addrs...)
+		}
+
 		slot := strconv.Itoa(t.Slot)
 		if t.Slot == 0 {
 			slot = t.NodeID
@@ -358,33 +383,18 @@ func (ob *overlayBuilder) addName(name string, alias bool, addrs ...netip.Addr) 
 }
 
 // addService adds the VIPs and names of a service.
-func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
-	o := &ob.overlay
+func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.NetworkAttachmentConfig) {
+	aliases := attachment.Aliases
 	running := slices.SortedFunc(slices.Values(ob.running[s.ID]), netip.Addr.Compare)
 	if len(running) == 0 {
 		running = slices.SortedFunc(slices.Values(ob.starting[s.ID]), netip.Addr.Compare)
 	}
 
-	var addrs []netip.Addr
-	for _, v := range s.Endpoint.VirtualIPs {
-		addr := v.Addr.Addr()
-		if v.NetworkID == o.ID && v.Addr.IsValid() && !ob.taken[addr] {
-			ob.taken[addr] = true
-			addrs = append(addrs, addr)
-			publishing, _ := cluster.PublishingOf(s.Spec.Labels)
-			v := VIP{Addr: addr, Sticky: publishing != nil && publishing.Sticky}
-			for _, a := range running {
-				if a.BitLen() == addr.BitLen() {
-					v.Backends = append(v.Backends, a)
-				}
-			}
-
-			o.VIPs = append(o.VIPs, v)
-		}
-	}
-
+	addrs := ob.addVIPs(s, running)
 	if addrs == nil {
 		addrs = running
+	} else if cluster.DeploysSafely(s.Spec.Labels) {
+		addrs = withFixedAddress(addrs, cluster.FixedAddress(attachment), running)
 	}
 
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(aliases), s.Spec.Name)))) {
@@ -396,6 +406,40 @@ func (ob *overlayBuilder) addService(s *cluster.Service, aliases []string) {
 		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], alias, addrs...)
 		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], "tasks."+alias, running...)
 	}
+}
+
+// addVIPs adds the VIPs of a service. It returns the addresses for the service's names, or nil if it has no VIP.
+func (ob *overlayBuilder) addVIPs(s *cluster.Service, running []netip.Addr) (addrs []netip.Addr) {
+	isBalanced := true
+	for _, v := range s.Endpoint.VirtualIPs {
+		addr := v.Addr.Addr()
+		_, isOfReplica := ob.takenVIPs[addr]
+		isDuplicate := ob.taken[addr] && !isOfReplica
+		if v.NetworkID != ob.overlay.ID || !v.Addr.IsValid() || isDuplicate {
+			continue
+		}
+
+		ob.taken[addr] = true
+		addrs = append(addrs, addr)
+		publishing, _ := cluster.PublishingOf(s.Spec.Labels)
+		vip := VIP{Addr: addr, Sticky: publishing != nil && publishing.Sticky}
+		for _, a := range running {
+			if a.BitLen() == addr.BitLen() && a != addr {
+				vip.Backends = append(vip.Backends, a)
+			}
+		}
+
+		if ob.leavesVIPToTask(vip) {
+			isBalanced = false
+			continue
+		}
+		ob.overlay.VIPs = append(ob.overlay.VIPs, vip)
+	}
+
+	if !isBalanced { // after scaling up, clients find the other replicas by DNS, as under Compose
+		addrs = append(addrs, ob.further[s.ID]...)
+	}
+	return addrs
 }
 
 // build returns the finished, sorted Overlay.

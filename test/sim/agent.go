@@ -33,7 +33,7 @@ type agent struct {
 	lastHeartbeat time.Time
 	version       uint64 // store version of its assignments
 	tasks         map[string]*localTask
-	routes        map[string]string // task ID by address
+	routes        map[string]string // the owner's ID by address
 	disks         map[string]*disk  // by volume name
 }
 
@@ -182,7 +182,7 @@ func (a *agent) fetchAssignments() {
 		if isPlaced(t) && !t.Ended() {
 			for _, n := range t.NetworksAttachments {
 				for _, p := range n.Addresses {
-					a.routes[p.Addr().String()] = t.ID
+					a.routes[p.Addr().String()] = addressOwner(t, n.Network.ID)
 				}
 			}
 		}

@@ -66,6 +66,7 @@ func (ck *checker) apply(index uint64, entry []byte) *store.Result {
 	}
 
 	ck.checkState(after)
+	ck.world.checkTakenVIPs(after)
 	return res
 }
 
@@ -195,6 +196,9 @@ func (ck *checker) checkStop(snap, after *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
+	if t.IsProbe { // it never serves, and makes way for the real task
+		return
+	}
 	if m := homes.FindMeeting(snap, svc); m != nil && m.Node != t.NodeID {
 		return
 	}
@@ -326,13 +330,13 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 
 			for _, p := range a.Addresses {
 				addr := p.Addr()
-				if other := addrs[addr.String()]; other != "" {
+				if other := addrs[addr.String()]; other != "" && !takeTurnsWithVIP(t, taskOf(snap, other)) {
 					w.failf("tasks %s and %s share address %s", other, t.ID, addr)
 				}
 
 				addrs[addr.String()] = t.ID
 				c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(a.Network.ID, addr))
-				if !ok || c.Owner != t.ID || c.ReleasedAt != 0 {
+				if !ok || c.Owner != addressOwner(t, a.Network.ID) || c.ReleasedAt != 0 {
 					w.failf("task %s has address %s without its claim: %+v", t.ID, addr, c)
 				}
 			}
@@ -421,7 +425,7 @@ func (w *world) checkContainers(a *agent, task *localTask) {
 
 	for _, b := range w.sortedAgents() {
 		for _, o := range b.tasks {
-			if o != task && o.running() && o.addr == task.addr && b.alive {
+			if o != task && o.running() && o.addr == task.addr && b.alive && !w.hasLostVIP(o) && !w.hasLostVIP(task) {
 				w.failf("containers of tasks %s on %s and %s on %s run with address %s",
 					task.id, a.id, o.id, b.id, task.addr)
 			}

@@ -27,6 +27,8 @@ type Options struct {
 	Late bool
 	// Volumes replaces the random services with a stack whose volumes are moved, lost and recovered.
 	Volumes bool
+	// Compose gives that stack a network and the behavior changes of 0.5.
+	Compose bool
 	// Hooks replaces the random services with a stack that has steps and dependencies. With Volumes, it gives steps to
 	// that stack instead.
 	Hooks bool
@@ -88,6 +90,7 @@ type Stats struct {
 	Writes    int    // writes to volumes
 	Rehomed   int    // volumes moved
 	Recovered int    // volumes recovered from a copy
+	TakenVIPs int    // checks of a task that has taken its VIP
 	Steps     int    // tasks of pre_start steps
 	Promoted  int    // trials that ended in a promotion by time
 	Condemned int    // trials that the planner rolled back
@@ -121,6 +124,7 @@ func (s *Stats) Add(o Stats) {
 	s.Relayed += o.Relayed
 	s.Rehomed += o.Rehomed
 	s.Recovered += o.Recovered
+	s.TakenVIPs += o.TakenVIPs
 	for i, n := range o.Modes {
 		s.Modes[i] += n
 	}

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -37,6 +38,7 @@ func newNetworks(small bool) []*cluster.Network {
 	overlay := &cluster.Network{}
 	overlay.ID = overlayID
 	overlay.Spec.Name = "overlay"
+	overlay.DriverState.Options = map[string]string{cluster.OptionVNI: "4097"}
 	overlay.IPAMOptions = &swarm.IPAMOptions{
 		Configs: []swarm.IPAMConfig{subnet("10.1.0.0", bits), subnet("fd00::", bits6)},
 	}
@@ -321,7 +323,7 @@ func (w *world) removeService(id string) {
 
 		tx.Write(store.Delete(s))
 		for c := range store.List[*cluster.Claim](tx.Snapshot) {
-			if c.Owner == id {
+			if c.Owner == id && !strings.HasPrefix(c.ID, "addr/") { // the address planner releases VIPs
 				tx.Write(store.Delete(c))
 			}
 		}

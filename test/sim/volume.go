@@ -50,6 +50,12 @@ func (w *world) deployDataService(d dataService, constraint string) {
 	if d.name == "web" || d.name == "proxy" {
 		spec.Labels[cluster.LabelTogether] = "proxy"
 	}
+	if w.opts.Compose {
+		spec.Labels[cluster.LabelReading] = "compose"
+		spec.Labels[cluster.LabelCorrections] = cluster.Corrections
+		spec.Labels[cluster.LabelBehavior] = cluster.Behavior
+		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}
+	}
 	if constraint != "" {
 		spec.TaskTemplate.Placement.Constraints = []string{constraint}
 	}

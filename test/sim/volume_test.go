@@ -15,7 +15,8 @@ import (
 )
 
 func runVolumes(t *testing.T, seed uint64, all []reconcile.Planner) (stats sim.Stats, err error) {
-	synctest.Test(t, func(*testing.T) { stats, err = sim.Run(seed, sim.Options{Volumes: true, Planners: all}) })
+	opts := sim.Options{Volumes: true, Compose: seed%2 == 0, Planners: all}
+	synctest.Test(t, func(*testing.T) { stats, err = sim.Run(seed, opts) })
 	return stats, err
 }
 
@@ -35,7 +36,7 @@ func TestSimulatorWithVolumes(t *testing.T) {
 	}
 
 	t.Logf("%d writes, %d volumes moved, %d recovered", sum.Writes, sum.Rehomed, sum.Recovered)
-	if last-first >= 4 && (sum.Rehomed == 0 || sum.Recovered == 0) {
+	if last-first >= 4 && (sum.Rehomed == 0 || sum.Recovered == 0 || sum.TakenVIPs == 0) {
 		t.Error("the runs exercised too little to be meaningful")
 	}
 }

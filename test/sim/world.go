@@ -108,6 +108,9 @@ func (w *world) boot() {
 	if w.opts.Policies {
 		s.Level = cluster.Level5
 	}
+	if w.opts.Compose {
+		s.Level = cluster.Level6
+	}
 	if n := int64(w.rng.IntN(4)); n < 3 {
 		s.Spec.Orchestration.TaskHistoryRetentionLimit = &n
 	}

@@ -52,7 +52,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindNode:
 		return nodeKeys(snap, e)
 	case cluster.KindService:
-		return serviceKeys(e)
+		return serviceKeys(snap, e)
 	case cluster.KindNetwork:
 		if e.New == nil {
 			return claimKeys(snap, "addr/"+e.ID+"/")
@@ -80,7 +80,7 @@ func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return nil
 }
 
-func serviceKeys(e store.Event) []reconcile.Key {
+func serviceKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
 	var keys []reconcile.Key
@@ -90,6 +90,10 @@ func serviceKeys(e store.Event) []reconcile.Key {
 
 	if old == nil {
 		return keys
+	}
+
+	if awaitsVIP(snap, e.ID) {
+		keys = append(keys, keyTasks)
 	}
 
 	for _, v := range old.Endpoint.VirtualIPs {

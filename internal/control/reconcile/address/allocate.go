@@ -46,7 +46,7 @@ type allocator struct {
 	snap     *store.Snapshot
 	onMesh   map[string]bool    // by service ID
 	pools    map[string][]*pool // by network ID
-	freeSoon bool               // the last requested address is taken, but about to be freed
+	freeSoon bool               // the last requested address is not available yet, but about to be
 }
 
 // allocateTask plans all of a task's addresses. If one is unavailable, it claims none and returns the problem.
@@ -67,24 +67,19 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 	var claims []store.Change
 	var allocated []string
 	for _, n := range networks {
-		fixed := findFixedAddress(t, n.ID)
-		addrs, why := a.allocateAddrs(n, t.ID, cmp.Or(fixed, t.Asked), t.Asked6)
+		addrs, changes, why := a.claimAddrs(t, n)
 		if why != "" {
-			problem = cmp.Or(a.explainTaken(n.ID, fixed), why)
+			problem = why
 			break
 		}
 
+		claims = append(claims, changes...)
 		c.NetworksAttachments = append(slices.Clip(c.NetworksAttachments), swarm.NetworkAttachment{
 			Network:   swarm.Network{ID: n.ID},
 			Addresses: addrs,
 		})
 		for _, p := range addrs {
 			allocated = append(allocated, p.Addr().String())
-			claims = append(claims, store.Create(&cluster.Claim{
-				ID:        cluster.ClaimAddr(n.ID, p.Addr()),
-				Owner:     t.ID,
-				OwnerName: t.Name(),
-			}))
 		}
 	}
 
@@ -103,6 +98,31 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 		Why:     "gets address " + strings.Join(allocated, ", "),
 		Changes: append([]store.Change{store.PutBoth(c)}, claims...),
 	}, ""
+}
+
+// claimAddrs returns a task's addresses on one network, and the changes that claim them.
+func (a *allocator) claimAddrs(
+	t *cluster.Task,
+	n *cluster.Network,
+) (addrs []netip.Prefix, claims []store.Change, problem string) {
+	if svc := a.findVIPOwner(t, n); svc != nil {
+		return a.takeVIPs(svc, n.ID)
+	}
+
+	fixed := findFixedAddress(t, n.ID)
+	addrs, problem = a.allocateAddrs(n, t.ID, cmp.Or(fixed, t.Asked), t.Asked6)
+	if problem != "" {
+		return nil, nil, cmp.Or(a.explainTaken(n.ID, fixed), problem)
+	}
+
+	for _, p := range addrs {
+		claims = append(claims, store.Create(&cluster.Claim{
+			ID:        cluster.ClaimAddr(n.ID, p.Addr()),
+			Owner:     t.ID,
+			OwnerName: t.Name(),
+		}))
+	}
+	return addrs, claims, ""
 }
 
 // requiredNetworks returns the networks on which the task needs an address, the routing mesh first.

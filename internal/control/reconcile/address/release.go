@@ -62,8 +62,10 @@ func inUse(snap *store.Snapshot, c *cluster.Claim) bool {
 			return true
 		}
 		if t, ok := store.Get[*cluster.Task](snap, c.Owner); ok {
-			return !t.Ended() &&
-				slices.ContainsFunc(t.Addresses(network), func(p netip.Prefix) bool { return p.Addr() == addr })
+			return usesAddress(t, network, addr)
+		}
+		if isTakenByTask(snap, c.Owner, network, addr) {
+			return true
 		}
 		if s, ok := store.Get[*cluster.Service](snap, c.Owner); ok {
 			return slices.ContainsFunc(s.Endpoint.VirtualIPs, func(v swarm.EndpointVirtualIP) bool {

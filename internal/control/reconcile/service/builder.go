@@ -116,6 +116,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	if cluster.DeploysSafely(t.Labels) && svc.JobStatus == nil {
 		t.AwaitedPorts = b.findAwaitedPorts(svc)
 		t.IsSpared = mayBeMigrating(svc)
+		t.TakesVIP = b.takesVIP(svc, t)
 	}
 
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}

@@ -7,9 +7,10 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// excludes reports whether two tasks of a slot must not run at once, because they write to one volume.
+// excludes reports whether two tasks of a slot must not run at once, because they share an address or a volume.
 func (b *planBuilder) excludes(t, other *cluster.Task) bool {
-	return len(homes.Contested(b.snap, b.svc, t, other)) > 0
+	sharesAddress := t.TakesVIP && other.TakesVIP
+	return sharesAddress || len(homes.Contested(b.snap, b.svc, t, other)) > 0
 }
 
 // deferToWriters holds back a new task while any other of its slot may still write to one of its volumes. That need

@@ -12,6 +12,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/rebalance"
@@ -42,7 +44,9 @@ func newDatabase(t *testing.T, options ...option) fixture {
 
 func (f fixture) join(nodes ...string) {
 	for _, id := range nodes {
-		f.Node(id, func(n *cluster.Node) { n.Level, n.Description.Hostname = cluster.Level3, id })
+		f.Node(id, func(n *cluster.Node) {
+			n.Level, n.Description.Hostname, n.Status.Addr = cluster.Level3, id, "192.0.2.1"
+		})
 	}
 	f.run()
 }
@@ -114,7 +118,11 @@ func (f fixture) setAvailability(node string, a swarm.NodeAvailability) {
 // plan runs the planners until they are content, without any progress on the nodes.
 func (f fixture) plan() {
 	f.Helper()
-	f.Settle(service.Planner{}, placement.Planner{}, rebalance.Planner{}, volume.Planner{})
+	planners := []reconcile.Planner{service.Planner{}, placement.Planner{}, rebalance.Planner{}, volume.Planner{}}
+	if f.Store.Snapshot().Count(cluster.KindNetwork) > 0 {
+		planners = slices.Insert(planners, 1, reconcile.Planner(address.Planner{}))
+	}
+	f.Settle(planners...)
 }
 
 // run plans, and takes the tasks of nodes that are up to their desired states, until nothing changes.
