@@ -81,12 +81,23 @@ func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []str
 		before = old.Replicas()
 	}
 
-	for _, risk := range slices.Concat(homes.OrderRisks(snap, s), homes.ScalingRisks(snap, s, before)) {
+	risks := slices.Concat(homes.OrderRisks(snap, s), homes.ScalingRisks(snap, s, before))
+	sharesFiles := false
+	if cluster.DeploysSafely(s.Spec.Labels) && homes.HasVolumes(&s.Spec.TaskTemplate) {
+		// Replicas can also begin to share without scaling, as when they get a volume.
+		data := homes.Load(snap)
+		sharesFiles = data.SharesFiles(s) && homes.HasCommonVolume(s)
+		if sharesFiles && (old == nil || !slices.Equal(data.WriterRisks(old), data.WriterRisks(s))) {
+			risks = append(risks, data.WriterRisks(s)...)
+		}
+	}
+
+	for _, risk := range slices.Compact(risks) {
 		warnings = append(warnings, risk.String())
 	}
 
 	beginsAutoscaling := cluster.Autoscales(&s.Spec) && (old == nil || !cluster.Autoscales(&old.Spec))
-	if beginsAutoscaling && homes.KeepsLowestSlots(snap, s) {
+	if beginsAutoscaling && homes.KeepsLowestSlots(snap, s) && !sharesFiles {
 		warnings = append(warnings, fmt.Sprintf("autoscaling %s starts tasks with an empty volume, "+
 			"and leaves their data unused when it scales down", s.Spec.Name))
 	}

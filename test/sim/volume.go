@@ -20,7 +20,7 @@ type dataService struct {
 	volumes  []string
 }
 
-// dataServices share no volume name between replicas, so each name has exactly one valid history of writes.
+// dataServices have one volume of each name, so each name has exactly one valid history of writes.
 var dataServices = []dataService{
 	{"db", 1, []string{"db"}},
 	{"web", 1, []string{"files"}},
@@ -51,6 +51,9 @@ func (w *world) deployDataService(d dataService, constraint string) {
 		spec.Labels[cluster.LabelTogether] = "proxy"
 	}
 	if w.opts.Compose {
+		if d.name == "web" {
+			d.replicas = 2 // they share their volume
+		}
 		spec.Labels[cluster.LabelReading] = "compose"
 		spec.Labels[cluster.LabelCorrections] = cluster.Corrections
 		spec.Labels[cluster.LabelBehavior] = cluster.Behavior

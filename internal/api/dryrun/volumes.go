@@ -137,6 +137,23 @@ func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 	return notes
 }
 
+// describeSharing tells what would change about which tasks see a service's files. On a single node they all do.
+func describeSharing(before, after *store.Snapshot, id string) []string {
+	s, exists := store.Get[*cluster.Service](after, id)
+	if !exists || !homes.HasVolumes(&s.Spec.TaskTemplate) || after.Count(cluster.KindNode) < 2 {
+		return nil
+	}
+
+	notes := homes.Load(after).DescribeSharing(s)
+	old, existed := store.Get[*cluster.Service](before, id)
+	if !existed || len(notes) == 0 {
+		return notes
+	}
+
+	known := homes.Load(before).DescribeSharing(old)
+	return slices.DeleteFunc(notes, func(note string) bool { return slices.Contains(known, note) })
+}
+
 func hasAnchor(s *cluster.Service) bool {
 	return slices.ContainsFunc(homes.Names(homes.NextTask(s, 1)), cluster.IsAnchor)
 }

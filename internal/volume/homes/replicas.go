@@ -31,7 +31,8 @@ func ScalingRisks(snap *store.Snapshot, svc *cluster.Service, from uint64) []Ris
 	follows := KeepsLowestSlots(snap, svc)
 	switch {
 	case to > from && follows:
-		return append(Load(snap).emptyStartRisks(svc), crowdingRisks(snap, svc)...)
+		m := Load(snap)
+		return append(m.emptyStartRisks(svc), m.WriterRisks(svc)...)
 	case to > from:
 		return crowdingRisks(snap, svc)
 	case follows:
@@ -48,7 +49,7 @@ func (m *Map) StandingRisks(svc *cluster.Service) []Risk {
 		return risks
 	}
 
-	risks = append(risks, crowdingRisks(m.snap, svc)...)
+	risks = append(risks, m.WriterRisks(svc)...)
 	if !KeepsLowestSlots(m.snap, svc) {
 		return risks
 	}
@@ -93,6 +94,14 @@ func countNodes(snap *store.Snapshot, svc *cluster.Service) (count int) {
 	return count
 }
 
+// WriterRisks reports replicas that write to one volume at once.
+func (m *Map) WriterRisks(svc *cluster.Service) []Risk {
+	if m.SharesFiles(svc) {
+		return sharedWriterRisks(svc)
+	}
+	return crowdingRisks(m.snap, svc)
+}
+
 // crowdingRisks reports replicas that have to share a node, and with it a volume.
 func crowdingRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	p := svc.Spec.TaskTemplate.Placement
@@ -133,6 +142,9 @@ func (m *Map) emptyStartRisks(svc *cluster.Service) []Risk {
 
 	// Under a common name, there is one volume for each node that gets a task.
 	nodes := min(len(kept)+len(added), countNodes(m.snap, svc))
+	if m.SharesFiles(svc) {
+		nodes = 1
+	}
 	for _, name := range common {
 		empty = max(empty, min(len(added), nodes-m.countHomes(svc, name)))
 	}

@@ -48,7 +48,7 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 		m.chooseVolume(t, name, &verdict)
 	}
 
-	verdict.Shared = len(verdict.Volumes) > 0 && !t.IsSide()
+	verdict.Shared = len(verdict.Volumes) > 0 && !t.IsSide() && !m.SharesFiles(m.serviceOf(t))
 	for _, v := range verdict.Volumes {
 		verdict.Shared = verdict.Shared && m.hasLiveSibling(t, v)
 		verdict.Wait = cmp.Or(verdict.Wait, m.waitReason(t, v))
@@ -95,7 +95,8 @@ func (m *Map) chooseVolume(t *cluster.Task, name string, verdict *Verdict) {
 }
 
 // candidates returns the volumes of that name that the task may take, best first: its slot's own, then any that no
-// other slot needs. None means that it starts with an empty one. near is the home of its other volumes, or "".
+// other slot needs, then the one that all slots share. None means that it starts with an empty one. near is the home of
+// its other volumes, or "".
 func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 	own := m.boundVolume(slotOf(t), name)
 	free, taken := m.otherVolumes(t, name, own)
@@ -108,6 +109,9 @@ func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 	}
 	if len(free) > 0 {
 		return free
+	}
+	if shared := m.findSharedVolume(t, name, taken); shared != nil {
+		return []*cluster.Volume{shared}
 	}
 
 	// All data is that of other slots. If none of it is in reach, the task waits with them: an empty replica must not

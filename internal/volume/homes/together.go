@@ -210,7 +210,8 @@ func (g *Group) addCompanions(svc *cluster.Service) {
 // other. It returns them, and the node that has one of their volumes, if any. Starting there saves a move.
 func (m *Map) FindNeighbors(t *cluster.Task) (services []*cluster.Service, home string) {
 	names := Names(t)
-	if t.DataSlot() > 1 || slices.ContainsFunc(names, func(name string) bool { return len(m.byName[name]) > 0 }) {
+	spreads := t.DataSlot() > 1 && !m.SharesFiles(m.serviceOf(t))
+	if spreads || slices.ContainsFunc(names, func(name string) bool { return len(m.byName[name]) > 0 }) {
 		return nil, ""
 	}
 

@@ -74,7 +74,8 @@ type placer struct {
 	task        *cluster.Task // a representative task
 	maxReplicas int
 	counts      *serviceCounts
-	groups      map[string]int // number of the service's tasks, by spread group
+	sameImage   []*serviceCounts // see countSameImage
+	groups      map[string]int   // number of the service's tasks, by spread group
 
 	ranking      *ranking // built on first use
 	rankingDepth int      // for how many placements the ranking was built
@@ -84,11 +85,12 @@ type placer struct {
 // newPlacer returns a placer for tasks like t.
 func (set *nodeSet) newPlacer(t *cluster.Task, now time.Time) *placer {
 	pl := &placer{
-		field:  set.fieldFor(t),
-		nodes:  set,
-		task:   t,
-		counts: set.countTasks(t.ServiceID, now),
-		groups: map[string]int{},
+		field:     set.fieldFor(t),
+		nodes:     set,
+		task:      t,
+		counts:    set.countTasks(t.ServiceID, now),
+		sameImage: set.countSameImage(t, now),
+		groups:    map[string]int{},
 	}
 	if p := t.Spec.Placement; p != nil {
 		pl.maxReplicas = int(min(p.MaxReplicas, 1<<31-1))

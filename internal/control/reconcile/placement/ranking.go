@@ -8,7 +8,7 @@ import (
 
 // ranking yields the best node for each successive task of a placer without scanning all nodes every time. It
 // prefers, in order: nodes on which the service does not keep failing, the spread group with the fewest of its tasks,
-// the node with the fewest of its tasks, and the node with the fewest tasks overall.
+// the node with the fewest of its tasks, and the node with the lowest loadScore.
 //
 // A plan only consumes capacity, so a node's rank can only get worse. The nodes are therefore ordered once and
 // corrected lazily: when a node reaches the top, its key is refreshed, and it is dropped if a filter now rejects it.
@@ -23,7 +23,7 @@ type ranking struct {
 // rankEntry is an element of the ranking tree: a single node, or a group of nodes.
 type rankEntry struct {
 	// key orders the entries of one level as of their last refresh; lower is better. For a node it holds the
-	// service's task count and the total task count. For a group it holds rank followed by the key of its best child.
+	// service's task count and the load score. For a group it holds rank followed by the key of its best child.
 	key      []int64
 	node     *candidate   // for a group, its best node
 	children rankHeap     // a group's children that have not been dropped
@@ -48,7 +48,7 @@ func newRanking(pl *placer, candidates []*candidate) *ranking {
 }
 
 // sortKey returns a node's full ranking key, even if a filter rejects it; lower is better. It holds a zero, the
-// failure score, the task count of each spread group, the service's tasks on the node, and all tasks on the node.
+// failure score, the task count of each spread group, the service's tasks on the node, and the load score.
 func (pl *placer) sortKey(cand *candidate) []int64 {
 	r := &ranking{placer: pl}
 	leaf := &rankEntry{node: cand, key: make([]int64, 2)}
@@ -107,7 +107,7 @@ func (r *ranking) best() *candidate {
 // refresh updates an entry's key. It returns false if the filters now reject all of the entry's nodes.
 func (r *ranking) refresh(e *rankEntry) bool {
 	if e.rank == nil {
-		e.key[0], e.key[1] = int64(r.placer.counts.active[e.node.ID]), int64(e.node.liveTasks)
+		e.key[0], e.key[1] = int64(r.placer.counts.active[e.node.ID]), r.placer.loadScore(e.node)
 		return r.placer.failingFilter(e.node) == noFilter
 	}
 

@@ -96,7 +96,8 @@ func (pl *placer) shortlist(queue *rankHeap, depth int) (nodes []*candidate, com
 		}
 
 		taken = append(taken, top)
-		if filter == noFilter && pl.counts.active[cand.ID] == 0 && pl.failureScore(cand) < maxFailures {
+		isUnused := pl.counts.active[cand.ID] == 0 && pl.sameImageTasks(cand) == 0
+		if filter == noFilter && isUnused && pl.failureScore(cand) < maxFailures {
 			ideal++
 		}
 	}

@@ -1,0 +1,70 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestReplicasShareFilesAndADatabaseKeepsItsAddress(t *testing.T) {
+	tl := newTestLab(t, 3)
+	tl.createSwarm(3, 1)
+
+	const file = idleService + `
+services:
+  db:
+    <<: *idle
+    command: sh -c 'echo %d >/data/index.html; exec httpd -f -h /data'
+    volumes: [data:/data]
+  web: {<<: *idle, volumes: [uploads:/up], deploy: {<<: *quick, replicas: 2}}
+  worker: {<<: *idle, volumes: [uploads:/up]}
+  client: {<<: *idle, deploy: {<<: *quick, replicas: 3, placement: {max_replicas_per_node: 1}}}
+volumes: {data: {}, uploads: {}}
+`
+	f := tl.newFolder()
+	f.wantText(f.deploy(fmt.Sprintf(file, 1)),
+		"its replicas share volume shop_uploads", "shares volume shop_uploads with web", "destroys a database")
+	tl.waitOutput(1, "photo", "exec", "shop_web.2", "sh", "-c", "echo photo | tee /up/f")
+	f.waitFrom("web", "photo", "cat /up/f")
+	f.waitFrom("worker", "photo", "cat /up/f")
+
+	addr := strings.TrimSpace(tl.shoal(1, "exec", "shop_db.1", "hostname", "-i"))
+	check := func(version string) {
+		t.Helper()
+		f.waitFrom("db", addr, "hostname -i")
+		f.waitFrom("db", version, "timeout 2 wget -qO- db")
+		for slot := 1; slot <= 3; slot++ { // from every node
+			script := fmt.Sprintf("ping -c1 -W1 db | grep -qF '(%s)' && timeout 2 wget -qO- db", addr)
+			tl.waitOutput(1, version, "exec", fmt.Sprint("shop_client.", slot), "sh", "-c", script)
+		}
+	}
+	check("1")
+
+	f.deploy(fmt.Sprintf(file, 2))
+	check("2")
+
+	for _, node := range []string{"node1", "node2"} {
+		if f.nodeOf("db") != node {
+			tl.shoal(1, "volume", "move", "shop_data", node)
+			check("2")
+		}
+	}
+
+	// The old container keeps running behind the partition. The data that the last move has left on node1 takes over.
+	f.waitFrom("db", "stale", "echo stale | tee /data/index.html")
+	tl.check(tl.Cut(t.Context(), 2))
+	tl.waitNodeStatus(1, 2, "Down", time.Minute)
+	tl.shoal(1, "volume", "recover", "-y", "shop_data")
+	f.waitFrom("db", addr, "hostname -i")
+	tl.waitFor(time.Minute, "the recovered database from node3", func(ctx context.Context) error {
+		id, _ := tl.Shoal(ctx, 3, "ps", "-q", "-f", "name=shop_client")
+		_, err := tl.Shoal(ctx, 3, "exec", strings.TrimSpace(id), "sh", "-c", "timeout 2 wget -qO- db | grep -x 2")
+		return err
+	})
+
+	tl.check(tl.Heal(t.Context(), 2))
+	tl.waitNodeStatus(1, 2, "Ready", time.Minute)
+	check("2")
+}
