@@ -195,6 +195,11 @@ func (e *fakeEngine) exit(name string, s container.State) {
 	c.set(s)
 }
 
+func (e *fakeEngine) MoveFiles(_ context.Context, _, to string) error {
+	defer e.mu.Unlock()
+	return e.beginCall("MoveFiles", to)
+}
+
 func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {
 	defer e.mu.Unlock()
 	if err := e.beginCall("Remove", name); err != nil {

@@ -45,6 +45,7 @@ type fixture struct {
 	sockets     atomic.Value // a string with the addresses for Host.ListSockets
 	socketReads atomic.Int64
 	forwards    atomic.Bool // result of Host.Accepts
+	wentDown    atomic.Bool // result of Config.WentDown
 
 	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error)
 	listens      func(pid int) (bool, error) // overrides Host.Listens if not nil
@@ -131,6 +132,7 @@ func (f *fixture) startAgent() (stop func()) {
 		Host:       fixtureHost{agenttest.NamedHost("host1"), f},
 		Membership: agenttest.ConnectFunc(f.connect),
 		Parallel:   4,
+		WentDown:   func(time.Time) bool { return f.wentDown.Load() },
 	})
 	f.agent = a
 	return runInBackground(f.t, a.Run)

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -34,7 +33,7 @@ const (
 	maxStartAttempts = 3
 )
 
-// execute starts or adopts the task's container and waits for it to exit. It returns nil if the task completed,
+// execute starts or adopts the task's container and waits for it to exit. It returns nil if it has reported the end,
 // errStopRequested if the task should stop, and otherwise the reason it failed.
 //
 // The steps in this file take two contexts. ctx is canceled when the agent shuts down; taskCtx is also canceled when
@@ -72,16 +71,18 @@ func (r *runner) execute(ctx, taskCtx context.Context) error {
 	}
 
 	if containerState == container.StateCreated {
+		isAdopted := r.containerID != ""
 		if err := r.prepareAndStart(ctx, taskCtx); err != nil {
+			// A reboot takes the secrets of a prepared container, and the namespaces that it was to join.
+			if isAdopted && taskCtx.Err() == nil && !r.mayHaveRun(ctx) && r.wasCreatedBeforeBoot(ctx) {
+				return r.endWithMachine(0)
+			}
 			return err
 		}
 	}
 
-	err := r.waitForExitWithDonors(ctx, taskCtx)
-	if exit, ok := errors.AsType[*exitError](err); ok {
-		exit.unwatched = containerState == container.StateExited
-	}
-	return err
+	r.wasFoundExited = containerState == container.StateExited
+	return r.waitForExitWithDonors(ctx, taskCtx)
 }
 
 func (r *runner) currentTask() *cluster.Task {
@@ -164,6 +165,10 @@ func (r *runner) createAndStart(ctx, taskCtx context.Context, spec engine.Spec) 
 			return err
 		}
 
+		if returnErr := r.returnFiles(ctx); returnErr != nil {
+			return errors.Join(err, returnErr)
+		}
+
 		r.log.Warn("cannot start the task; trying again", "error", err)
 		r.removeContainer(ctx)
 		r.containerID = ""
@@ -240,7 +245,12 @@ func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.Inspec
 	defer release()
 
 	r.report(swarm.TaskStateStarting, "starting", "", &swarm.ContainerStatus{ContainerID: r.containerID})
-	start := func(ctx context.Context) error { return r.agent.cfg.Engine.Start(ctx, r.containerID) }
+	start := func(ctx context.Context) error {
+		if err := r.takeOverFiles(ctx); err != nil {
+			return err
+		}
+		return r.agent.cfg.Engine.Start(ctx, r.containerID)
+	}
 	if err := r.retryWhileUnavailable(ctx, taskCtx, start); err != nil {
 		return nil, err
 	}
@@ -418,17 +428,18 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 	}
 }
 
-// handleExit reports the task as complete after a clean exit. Otherwise it returns an *exitError. stopReason is why
+// handleExit reports a clean exit or an end from outside. Otherwise it returns an *exitError. stopReason is why
 // the monitor has stopped the container, or "".
 func (r *runner) handleExit(ctx context.Context, code int, stopReason string) error {
-	if stopReason != "" {
+	switch {
+	case r.isRestarting.Load():
+		r.reportInterrupted(cluster.MessageRestarted, code)
+		return nil
+	case stopReason != "":
 		return &exitError{code: code, reason: stopReason}
-	}
-
-	if code == 0 && r.wasEndedByMachine(ctx) {
-		return &exitError{reason: "its machine was shut down"}
-	}
-	if code == 0 {
+	case r.wasEndedByMachine(ctx, code):
+		return r.endWithMachine(code)
+	case code == 0:
 		r.report(swarm.TaskStateComplete, "finished", "", &swarm.ContainerStatus{ContainerID: r.containerID})
 		return nil
 	}
@@ -445,24 +456,6 @@ func (r *runner) handleExit(ctx context.Context, code int, stopReason string) er
 	}
 
 	return e
-}
-
-// wasEndedByMachine reports whether a task that is done once it exits with 0 has only obeyed its machine's shutdown.
-func (r *runner) wasEndedByMachine(ctx context.Context) bool {
-	t := r.currentTask()
-	policy := cmp.Or(t.Spec.RestartPolicy, &swarm.RestartPolicy{})
-	if !cluster.IsCorrected(t.Labels) || policy.Condition != swarm.RestartPolicyConditionOnFailure ||
-		r.agent.cfg.WentDown == nil {
-		return false
-	}
-
-	info, err := r.inspectContainer(ctx)
-	if err != nil {
-		return true // the engine is stopping too
-	}
-
-	started, _ := time.Parse(time.RFC3339Nano, info.State.StartedAt)
-	return r.agent.cfg.WentDown(started)
 }
 
 func (r *runner) inspectContainer(ctx context.Context) (*container.InspectResponse, error) {

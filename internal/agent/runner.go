@@ -42,6 +42,12 @@ type runner struct {
 	containerID string // empty if there is no container; written only by the goroutine of run
 	pullErr     error  // why the image could not be pulled; written before the container is created
 
+	// These two are used only by the goroutine of run.
+	wasFoundExited bool // the container had exited before this daemon found it
+	hasTakenFiles  bool // the container has the files of an earlier one
+
+	isRestarting atomic.Bool // a user is restarting the container
+
 	socketHistory socketHistory // used by the goroutine of run until the monitor starts, and then by that
 
 	hasStarted atomic.Bool   // this daemon has seen its container run
@@ -309,7 +315,7 @@ func (r *runner) reportFailure(err error) {
 	message := r.message()
 	if errors.As(err, &exit) {
 		c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: exit.code}
-		if exit.unwatched {
+		if r.wasFoundExited {
 			message = cluster.TaskUnwatchedMessage
 		}
 	}
@@ -326,9 +332,8 @@ func (r *runner) message() string {
 
 // exitError describes a container that exited with a non-zero code or was stopped by its monitor.
 type exitError struct {
-	code      int
-	reason    string
-	unwatched bool // it had exited before this daemon found it
+	code   int
+	reason string
 }
 
 func (e *exitError) Error() string {

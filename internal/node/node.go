@@ -349,7 +349,7 @@ func (n *localNode) wireAPI(m Machine) {
 	})
 	n.api = httpapi.New(httpapi.Config{
 		Version:     n.version,
-		Containers:  taskGuard{eng, func() bool { return n.member.Load() != nil }},
+		Containers:  taskGuard{eng, n.member.Load},
 		Images:      eng,
 		Volumes:     eng,
 		Disk:        eng,

@@ -16,8 +16,8 @@ import (
 // volume together with its predecessor or successor.
 type taskGuard struct {
 	Engine
-	// hasAgent reports whether the swarm looks after the node's tasks, which it does not on a locked or damaged one.
-	hasAgent func() bool
+	// member returns nil unless the swarm looks after the node's tasks, which it does not on a locked or damaged one.
+	member func() *member
 }
 
 func (g taskGuard) Start(ctx context.Context, name string) error {
@@ -30,14 +30,36 @@ func (g taskGuard) Start(ctx context.Context, name string) error {
 
 func (g taskGuard) Restart(ctx context.Context, name string, o engine.StopOptions) error {
 	runsOnce, err := g.checkStart(ctx, name)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case runsOnce:
-		return g.Stop(ctx, name, o) // the swarm starts the successor
+	}
+	if isReplica, err := g.restartReplica(ctx, name, o); isReplica || err != nil {
+		return err
 	}
 
+	if runsOnce { // to stop it would end its task, perhaps for good
+		return errdefs.ErrConflict.WithMessage("container " + name + " cannot be restarted, because no new task " +
+			"would replace it: it runs a hook or a command, or its node has not reached a manager yet")
+	}
 	return g.Engine.Restart(ctx, name, o)
+}
+
+// restartReplica has the swarm replace the container if it is a running replica's, and reports whether it is.
+func (g taskGuard) restartReplica(ctx context.Context, name string, o engine.StopOptions) (bool, error) {
+	m := g.member()
+	if m == nil {
+		return false, nil
+	}
+	agent := m.agent.Load()
+	if agent == nil {
+		return false, nil
+	}
+
+	c, err := g.Inspect(ctx, name)
+	if err != nil {
+		return false, err
+	}
+	return agent.RestartTask(ctx, c, o)
 }
 
 // checkStart returns an error if the container must not start now, and reports whether it must not after it stops.
@@ -58,7 +80,7 @@ func (g taskGuard) checkStart(ctx context.Context, name string) (runsOnce bool, 
 			`: "shoal inspect ` + task + `" on a manager shows its state`)
 	}
 
-	runsOnce = g.hasAgent() && slices.ContainsFunc(c.Mounts, outlastsTask)
+	runsOnce = g.member() != nil && slices.ContainsFunc(c.Mounts, outlastsTask)
 	switch {
 	case c.State.Status == container.StateCreated:
 		err = refuse("the swarm has not started")

@@ -166,7 +166,7 @@ func findCanaries(snap *store.Snapshot, svc *cluster.Service, r *Round) (s canar
 		}
 
 		hasServed := t.WantsToRun() || t.UpdatedAt.After(r.start())
-		s.inDoubt = s.inDoubt || hasServed && (!r.Reported(t.NodeID) || t.FailedUnwatched())
+		s.inDoubt = s.inDoubt || hasServed && (!r.Reported(t.NodeID) || t.FailedUnwatched() || t.WasInterrupted())
 		if !t.WantsToRun() || t.Status.State != swarm.TaskStateRunning {
 			continue
 		}

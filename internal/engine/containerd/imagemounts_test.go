@@ -92,3 +92,34 @@ func TestMountedImages(t *testing.T) {
 		t.Errorf("missing image: %v", err)
 	}
 }
+
+// Moved files include those in a writable image mount, and outlast the container that wrote them.
+func TestMountedImagesMoveWithTheFiles(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx := t.Context()
+	h := container.HostConfig{Mounts: []mount.Mount{{Type: mount.TypeImage, Source: "busybox:test", Target: "/img"}}}
+	old, _, _ := fx.runShell(t, "busybox:test", "echo >/new; echo >/img/new", &h)
+
+	config := container.Config{Image: "busybox:test", Cmd: []string{"true"}}
+	id, _, err := fx.engine.Create(ctx, engine.Spec{Config: &config, HostConfig: &h})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = fx.engine.Remove(ctx, id, true) }()
+
+	if err := fx.engine.MoveFiles(ctx, old, id); err != nil {
+		t.Fatal(err)
+	}
+	if err := fx.engine.Remove(ctx, old, false); err != nil {
+		t.Fatal(err)
+	}
+	if err := fx.engine.images.CollectGarbage(fx.engine.withNamespace(ctx)); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, path := range []string{"/new", "/img/new"} {
+		if stat, err := fx.engine.StatFile(ctx, id, path); err != nil || stat.Size != 1 {
+			t.Errorf("%s: got %+v, %v; want a file of one byte", path, stat, err)
+		}
+	}
+}

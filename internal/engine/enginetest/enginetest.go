@@ -91,6 +91,8 @@ func Run(t *testing.T, open func(t *testing.T) Fixture) {
 		{"AttachRemoved", testAttachRemoved},
 		{"Archives", testArchives},
 		{"ArchivesBadInput", testArchivesBadInput},
+		{"MoveFiles", testMoveFiles},
+		{"FindTaskByHostname", testFindTaskByHostname},
 		{"Commit", testCommit},
 		{"CommitBadInput", testCommitBadInput},
 		{"Healthy", testHealthy},

@@ -210,6 +210,11 @@ func (b *planBuilder) meetsConstraints(p *swarm.Placement, n *cluster.Node) bool
 // replacement, it only shuts the task down.
 func (b *planBuilder) restartTask(s *slot) {
 	cur := s.current
+	if cur.WasInterrupted() {
+		b.evictTask(s, cur.Status.Message)
+		return
+	}
+
 	if endedWhileStranded(cur) {
 		b.evictTask(s, "the task ended while its node was down")
 		return
@@ -254,14 +259,15 @@ func (b *planBuilder) restartTask(s *slot) {
 	b.replaceTask(s, t, "the task has ended")
 }
 
-// evictTask replaces a task that must leave its node. The task did not fail, so there is no restart delay and no
-// attempt is counted.
+// evictTask replaces a task that must leave its node, or was ended from outside. The task did not fail, so there is
+// no restart delay and no attempt is counted.
 func (b *planBuilder) evictTask(s *slot, reason string) {
 	cur := s.current
 	// In Compose, restart: "no" is about the end of the program or its machine, and servers have it too.
 	isMoved := cluster.IsCorrected(cur.Labels) && cur.JobIteration == nil && !cur.Ended() && b.isOnReadyNode(cur)
 	isAwaited := b.isRolling() && b.findStandIn(s) != nil
-	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isMoved && !isAwaited {
+	isRestarted := cur.Status.Message == cluster.MessageRestarted
+	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isMoved && !isAwaited && !isRestarted {
 		b.addGroup(s.String()+" has finished: "+reason, desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
 	}
@@ -387,11 +393,14 @@ func (b *planBuilder) mayRestart(s *slot) bool {
 	}
 
 	// Count the restarts within the window. Package reap keeps enough task history for this.
-	var restarts uint64
-	for _, t := range s.tasks {
-		if t.Attempt > 0 && t.CreatedAt.After(b.env.Now.Add(-*policy.Window)) {
+	oldestFirst := func(a, b *cluster.Task) int { return a.CreatedAt.Compare(b.CreatedAt) }
+	var restarts, lastAttempt uint64
+	for _, t := range slices.SortedFunc(slices.Values(s.tasks), oldestFirst) {
+		isRestart := t.Attempt > 0 && t.Attempt != lastAttempt // evictTask repeats the number
+		if isRestart && t.CreatedAt.After(b.env.Now.Add(-*policy.Window)) {
 			restarts++
 		}
+		lastAttempt = t.Attempt
 	}
 
 	return restarts < *policy.MaxAttempts

@@ -254,10 +254,11 @@ func (b *planBuilder) advanceRollout(active []*slot, missing uint64) {
 		until, starting := b.busyUntil(s, cfg.Delay)
 		outdated := b.isOutdated(s.current)
 		serving := b.isServing(s.current)
+		isEvicted := s.current.WasInterrupted() || b.evictionReason(s.current) != ""
 		switch {
 		case outdated && serving:
 			candidates = append(candidates, s)
-		case outdated, starting, s.current.WantsToRun() && b.evictionReason(s.current) != "":
+		case outdated, starting, s.current.WantsToRun() && isEvicted:
 			// A replacement is under way, from reconcileSlot in this plan or from an earlier plan.
 			inProgress++
 			done = false
