@@ -15,6 +15,13 @@ func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
 		old.Placement = next.Placement
 	}
 
+	// A restart keeps the old form too. Otherwise it would count as a change, and cost the containers their files.
+	restarted := old
+	cluster.RequestRestart(&restarted)
+	if restarted.ForceUpdate == next.ForceUpdate {
+		old = restarted
+	}
+
 	switch {
 	case sameTemplate(old, next):
 		return old

@@ -40,6 +40,10 @@ func DigestRecords(snap *store.Snapshot) string {
 		}
 	}
 
+	for c := range store.ListPrefix[*cluster.Claim](snap, cluster.ClaimHostname("")) {
+		fmt.Fprintln(sum, c.ID, c.OwnerName)
+	}
+
 	fmt.Fprintln(sum, DigestImages(snap))
 	return fmt.Sprintf("%.12x", sum.Sum(nil))
 }

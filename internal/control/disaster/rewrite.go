@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/drill"
+	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -64,6 +65,7 @@ func Rewrite(ctx context.Context, records *store.Store, r *cluster.Restore, give
 	}
 
 	err := write(ctx, records, slices.Concat([]store.Change{store.PutBoth(sw)}, endPreviews(snap),
+		service.RecordHostnames(snap), // a backup of an older version has them only in its tasks
 		removeNodes(snap), removeTasks(snap), detachVolumes(snap, r), detachImages(snap), renewPlaces(snap, r, given)))
 	if err != nil {
 		return err

@@ -201,6 +201,12 @@ func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
 		t.Mark = p.Mark
 	}
 
+	if t.Hostname != "" { // in the template, nodes of every version apply it
+		t = cluster.ShallowCopy(t)
+		t.Spec.ContainerSpec = new(*t.Spec.ContainerSpec)
+		t.Spec.ContainerSpec.Hostname = t.Hostname
+	}
+
 	if t.IsProbe {
 		t = cluster.ShallowCopy(t)
 		t.Spec, t.KeepsData = t.ProbeSpec(), false

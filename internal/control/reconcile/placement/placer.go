@@ -181,6 +181,7 @@ func (pl *placer) candidatesFor(t *cluster.Task) []*candidate {
 
 	data := pl.nodes.resolveData(t)
 	allowed := pl.preferProbedNode(t, pl.candidatesForData(data))
+	allowed = pl.preferNodeWithFiles(t, allowed)
 	if len(data.Volumes) == 0 {
 		return pl.preferNeighbors(t, pl.preferLastNode(t, allowed))
 	}

@@ -1,6 +1,6 @@
 // Package reap is the planner that garbage-collects records. It deletes:
 //
-//   - terminated tasks that are marked for removal or exceed the task history limit;
+//   - terminated tasks that are marked for removal or exceed the task history limit, unless their files are needed;
 //   - the claims of empty slots;
 //   - the network attachments of deleted nodes;
 //   - the tombstones of removed nodes, once their certificates have expired;
@@ -52,6 +52,7 @@ func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconci
 		case t == nil:
 			return []reconcile.Key{taskKey(old)}
 		case t.IsAttachment() && old == nil: // its node may have been deleted concurrently
+		case t.Files.From != "" && old != nil && old.IsKnownToHaveRun() != t.IsKnownToHaveRun(): // it has the files now
 		case t.WantsToRun():
 			return nil
 		case old != nil && old.DesiredState == t.DesiredState && old.Ended() == t.Ended() && old.NodeID == t.NodeID:
@@ -86,7 +87,9 @@ func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconci
 	case cluster.KindService:
 		old, _ := e.Old.(*cluster.Service)
 		s, _ := e.New.(*cluster.Service)
-		if isUpdating(old) && !isUpdating(s) {
+		updateEnded := isUpdating(old) && !isUpdating(s)
+		mayDropFiles := old != nil && cluster.KeepsFiles(&old.Spec) && (s == nil || s.Version != old.Version)
+		if updateEnded || mayDropFiles {
 			return []reconcile.Key{reconcile.Key(e.ID)}
 		}
 	case cluster.KindSwarm:
@@ -222,6 +225,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		r.keep = 1 // the service planner counts the slots whose tasks failed
 	}
 
+	r.stoppedTemplate = findStoppedTemplate(snap, id)
+
 	slots := map[string][]*cluster.Task{} // by the ID of the slot's claim
 	for t := range snap.TasksByService(id) {
 		slots[t.SlotClaim()] = append(slots[t.SlotClaim()], t)
@@ -250,6 +255,8 @@ type reaper struct {
 	keep         int64           // see historyLimit
 	deletedNodes map[string]bool // cache of isNodeDeleted
 	plan         reconcile.Plan
+
+	stoppedTemplate *swarm.TaskSpec // see findStoppedTemplate
 }
 
 func (r *reaper) addGroup(why string, changes ...store.Change) {
@@ -258,6 +265,9 @@ func (r *reaper) addGroup(why string, changes ...store.Change) {
 
 // reapSlot plans the tasks of one slot and its claim, which may be nil.
 func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
+	keepers := r.findFileKeepers(tasks, claim)
+	isKeeper := func(t *cluster.Task) bool { return slices.Contains(keepers, t.ID) }
+
 	var toDelete, history []*cluster.Task
 	for _, t := range tasks {
 		if t.WantsToRun() {
@@ -267,7 +277,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 		// No agent reports on a task that is unassigned or whose node was deleted.
 		orphan := !t.Ended() && (neverAssigned(t) || r.isNodeDeleted(t.NodeID))
 		switch {
-		case t.DesiredState == swarm.TaskStateRemove:
+		case t.DesiredState == swarm.TaskStateRemove && !isKeeper(t):
 			if t.Ended() || orphan {
 				toDelete = append(toDelete, t)
 			}
@@ -279,7 +289,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 		}
 	}
 
-	toDelete = append(toDelete, r.excessHistory(history)...)
+	toDelete = append(toDelete, slices.DeleteFunc(r.excessHistory(history), isKeeper)...)
 	if len(toDelete) == 0 {
 		return
 	}

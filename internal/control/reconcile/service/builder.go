@@ -40,6 +40,8 @@ type planBuilder struct {
 	meeting *homes.Meeting
 	// lastReady returns the task that has become ready most recently, or nil. It searches once.
 	lastReady func() *cluster.Task
+	// presentHostnames returns the result of findPresentHostnames. It searches once.
+	presentHostnames func() map[string]string
 	// claims holds the claims of the service's slots, by claim ID.
 	claims map[string]*cluster.Claim
 	// constraints caches parsed placement constraints by their text.
@@ -58,6 +60,8 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 		usesMesh:     snap.NeedsMesh(svc),
 		writingSteps: findWritingSteps(snap, svc),
 		lastReady:    sync.OnceValue(func() *cluster.Task { return findLastReady(snap, svc) }),
+
+		presentHostnames: sync.OnceValue(func() map[string]string { return findPresentHostnames(snap, svc) }),
 	}, hasTemplate
 }
 
@@ -88,7 +92,11 @@ func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
 }
 
 // newTask returns a task built from the spec in force. It does not add it to the plan.
-func (b *planBuilder) newTask(id slotID) *cluster.Task { return b.newTaskOf(b.svc, id) }
+func (b *planBuilder) newTask(id slotID) *cluster.Task {
+	t := b.newTaskOf(b.svc, id)
+	b.inheritIdentity(t)
+	return t
+}
 
 func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	t := &cluster.Task{

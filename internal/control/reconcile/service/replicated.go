@@ -58,6 +58,14 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 		return b.vacantSlot(slotID{number: n}, removing)
 	}
 
+	for _, s := range b.listStoppedSlots(active, removing) {
+		if missing > 0 {
+			b.fillSlot(s)
+			taken[s.number] = true
+			missing--
+		}
+	}
+
 	for range missing {
 		b.fillSlot(nextVacant())
 	}

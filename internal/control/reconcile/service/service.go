@@ -38,6 +38,7 @@
 // (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
 // slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
 // handover.go one whose successor is not prepared; relocate.go, side.go and takeback.go cover special cases.
+// hostname.go and keptfiles.go say what a new task inherits from the previous one.
 package service
 
 import (
@@ -186,7 +187,9 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 	isUnplaced := cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
 	refused := isUnplaced && old.Status.Err != t.Status.Err                   // see makeRoom
 	prepared := t.Predecessor != "" && t.Status.State == swarm.TaskStateReady // see handOver
+	runsUnderID := old.RunningAt != t.RunningAt && t.Hostname == "" && cluster.ReadsAsCompose(t.Labels)
 	return old.DesiredState != t.DesiredState ||
+		runsUnderID || // see recordHostnames
 		old.Moving != t.Moving ||
 		prepared || waitsForVolume(t) ||
 		t.IsStep() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||
@@ -256,6 +259,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	b, hasTemplate := newPlanBuilder(snap, svc, env)
+	b.recordHostnames()
 	b.reconcileSideTasks()
 
 	switch m := svc.Spec.Mode; {

@@ -1,0 +1,30 @@
+package placement
+
+import (
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// preferNodeWithFiles narrows the candidates to the node that has the container whose files the task starts with, if
+// that node has room or is about to. The task does not wait for a node that is unavailable.
+func (pl *placer) preferNodeWithFiles(t *cluster.Task, allowed []*candidate) []*candidate {
+	if t.Files.From == "" {
+		return allowed
+	}
+
+	source, ok := store.Get[*cluster.Task](pl.nodes.snap, t.Files.From)
+	if !ok {
+		return allowed
+	}
+
+	only := onlyNode(allowed, source.NodeID)
+	if len(only) == 0 || pl.counts.failures[source.NodeID] >= maxFailures {
+		return allowed
+	}
+
+	isMakingRoom := only[0].blocked == noFilter && source.OccupiesNode() && !source.WantsToRun()
+	if pl.failingFilter(only[0]) == noFilter || isMakingRoom {
+		return only
+	}
+	return allowed
+}

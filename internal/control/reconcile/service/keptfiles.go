@@ -1,0 +1,97 @@
+package service
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+const (
+	// maxFailuresWithFiles is how many tasks in a row may fail early before the slot gets a fresh container. What a
+	// crash has left behind, such as a lock file, must not keep a service down.
+	maxFailuresWithFiles = 3
+	// provenRunTime is how long a task must run to show that its files do not prevent a start.
+	provenRunTime = time.Minute
+)
+
+// inheritIdentity gives a new task its replica's host name, and says whose files it starts with.
+func (b *planBuilder) inheritIdentity(t *cluster.Task) {
+	if !cluster.KeepsIdentity(&b.svc.Spec) || !b.snap.ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	t.Hostname = b.chooseHostname(t)
+
+	claim, ok := store.Get[*cluster.Claim](b.snap, t.SlotClaim())
+	if !ok || !cluster.KeepsFiles(&b.svc.Spec) {
+		return
+	}
+
+	previous, ok := store.Get[*cluster.Task](b.snap, claim.Owner)
+	if ok && !previous.Moving && !previous.IsCanary() && cluster.SameContainer(&previous.Spec, &t.Spec) {
+		t.Files = b.filesAfter(previous)
+	}
+}
+
+// filesAfter returns the files for the task that follows previous, and has the same template.
+func (b *planBuilder) filesAfter(previous *cluster.Task) cluster.TaskFiles {
+	files := previous.Files
+
+	// If it is unknown whether previous has taken the files over, the node finds them through their last known owner.
+	mayHaveOwnFiles := files.From == "" && previous.NodeID != "" && !previous.IsProbe &&
+		previous.Status.State != swarm.TaskStateRejected
+	if previous.IsKnownToHaveRun() || mayHaveOwnFiles {
+		files.From = previous.ID
+	}
+
+	hasCrashed := previous.Status.State == swarm.TaskStateFailed
+	hasQuit := previous.Status.State == swarm.TaskStateComplete && cluster.MustKeepRunning(&b.svc.Spec)
+	switch {
+	case hasWorked(previous):
+		files.Failures = 0
+	case hasCrashed, hasQuit:
+		files.Failures++
+		if isLastAttemptNext(previous) && files.Failures > 1 {
+			files.Failures = max(files.Failures, maxFailuresWithFiles)
+		}
+
+		// Only the first container of a series is worth keeping. The later ones are fresh, and fail too.
+		if files.Failures == maxFailuresWithFiles {
+			files.SetAside = files.From
+		}
+		if files.Failures >= maxFailuresWithFiles {
+			files.From = ""
+		}
+	}
+	return files
+}
+
+// hasWorked reports whether the task has run until it was stopped, or at least for provenRunTime.
+func hasWorked(t *cluster.Task) bool {
+	if t.RunningAt.IsZero() {
+		return false
+	}
+	return !t.Ended() || t.Status.State == swarm.TaskStateShutdown || t.EndedAt.Sub(t.RunningAt) >= provenRunTime
+}
+
+// isLastAttemptNext reports whether the restart policy allows only one more task after t.
+func isLastAttemptNext(t *cluster.Task) bool {
+	policy := t.Spec.RestartPolicy
+	return policy != nil && policy.MaxAttempts != nil && *policy.MaxAttempts == t.Attempt+1
+}
+
+// listStoppedSlots returns the slots that a stopped service fills first when it is started, since they have its files.
+func (b *planBuilder) listStoppedSlots(active []*slot, removing map[slotID]*slot) []*slot {
+	if len(active) > 0 || !cluster.KeepsFiles(&b.svc.Spec) || homes.KeepsLowestSlots(b.snap, b.svc) {
+		return nil
+	}
+
+	stopped := slices.SortedFunc(maps.Values(removing), compareSlots)
+	return slices.DeleteFunc(stopped, func(s *slot) bool { return s.current.IsCanary() || !s.current.Ended() })
+}
