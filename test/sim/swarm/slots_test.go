@@ -32,7 +32,7 @@ func disturbPinnedService(t *testing.T, w *world, mode swarm.ServiceMode) {
 	spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.role==worker"}}
 	spec.TaskTemplate.ContainerSpec.Args = []string{"stubborn; sleep"}
 	spec.TaskTemplate.ContainerSpec.StopGracePeriod = new(100 * time.Second)
-	spec.TaskTemplate.RestartPolicy.MaxAttempts = new(uint64(1)) // the container's restart uses it up
+	spec.TaskTemplate.RestartPolicy.MaxAttempts = new(uint64(1))
 
 	update := func() {
 		var s swarm.Service
