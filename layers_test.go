@@ -101,6 +101,8 @@ var limits = []limit{
 	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
 	{"cmd/shoal/internal/deploy/compose", deploying("internal/control/runnable", "internal/cluster/template")},
 	{"cmd/shoal/internal/deploy/...", deploying()},
+	// A prune runs restic on the admin's computer, with a key that no daemon may see.
+	{"cmd/shoal/internal/volume", client("internal/volume/restic")},
 	{"cmd/shoal/internal/console", client("internal/api/console/wire")},
 	// A takeover's containers run the client on the machines themselves.
 	{"cmd/shoal/internal/takeover/...",

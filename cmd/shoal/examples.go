@@ -38,6 +38,7 @@ var exampleArgs = map[string][]string{
 	"backup create":   {"--all --key-secret s3 offsite s3:https://example.org/b", "--all local /mnt/backups"},
 	"backup ls":       {"", "offsite"},
 	"backup password": {"offsite >password.txt"},
+	"backup prune":    {"--password-file password.txt --dry-run /srv/restic/shop"},
 	"backup rm":       {"offsite"},
 	"backup status":   {""},
 	"backup update":   {"--all offsite", "--keep 7d,4w,12m offsite"},

@@ -61,6 +61,19 @@ func findBackupPlace(snap *store.Snapshot, name string) (*cluster.BackupPlace, e
 	return p, nil
 }
 
+// checkTakesBackups returns an error unless the place exists, and the swarm still writes to it.
+func checkTakesBackups(snap *store.Snapshot, name string) error {
+	p, err := findBackupPlace(snap, name)
+	if err == nil && p.Spec.Retired {
+		return refuseRetiredPlace(name)
+	}
+	return err
+}
+
+func refuseRetiredPlace(name string) error {
+	return refusal("backup repository %s is read-only since a key rotation: choose another from shoal backup ls", name)
+}
+
 // errOnlyChecking ends a transaction that would have succeeded.
 var errOnlyChecking = errors.New("only checking")
 
@@ -97,7 +110,7 @@ func (c *Control) PutBackupPlace(
 		return result, err
 	}
 
-	req.HostKey, result.Cover = result.HostKey, cover
+	req.HostKey, req.AppendOnly, result.Cover = result.HostKey, result.AppendOnly, cover
 	return result, m.Update(ctx, func(tx *store.Tx) error {
 		_, err := writeBackupPlace(tx, req, create, result.Generation)
 		return err
@@ -126,12 +139,23 @@ func writeBackupPlace(
 		write, p.Saves = store.PutBoth, cluster.SwarmSaves{}
 	}
 
+	req.Retired = p.Spec.Retired
 	p.Spec, p.Generation = req.BackupPlaceSpec, max(p.Generation, generation)
 	if err := changeCover(tx.Snapshot, &p.Cover, req); err != nil {
 		return nil, err
 	}
 
+	switch {
+	case p.Spec.Retired && (p.Cover.Records || p.Cover.All):
+		return nil, refuseRetiredPlace(p.Spec.Name)
+	case p.Spec.AppendOnly && !p.Spec.UsesREST():
+		return nil, invalidArgument("--append-only needs an address of the form rest:https://HOST[/PATH]")
+	}
+
 	tx.Write(write(p))
+	if p.Spec.UsesREST() {
+		return p, tx.RequireLevel(cluster.Level6, "a backup repository on a REST server")
+	}
 	if p.Cover != (cluster.BackupCover{}) || p.Generation != 0 || req.TakeBack {
 		return p, tx.RequireLevel(cluster.Level5, "a backup repository for the whole swarm")
 	}
@@ -239,7 +263,7 @@ func checkNoBackupPlaceUses(snap *store.Snapshot, secret string) error {
 // checkBackupLabels refuses a place that does not exist, unless the service has named it before. old may be nil.
 func checkBackupLabels(snap *store.Snapshot, s, old *cluster.Service) error {
 	for _, place := range labeledPlaces(s) {
-		_, err := findBackupPlace(snap, place)
+		err := checkTakesBackups(snap, place)
 		if err != nil && (old == nil || !slices.Contains(labeledPlaces(old), place)) {
 			return invalidArgument("label %s: %v", cluster.LabelBackup, err)
 		}
@@ -262,8 +286,7 @@ func checkBackupChange(snap *store.Snapshot, old, next cluster.BackupSettings) e
 	switch {
 	case next == old:
 	case next.Place != "":
-		_, err := findBackupPlace(snap, next.Place)
-		return err
+		return checkTakesBackups(snap, next.Place)
 	case old.Place == "":
 		return invalidArgument("the volume is not backed up: add --backup PLACE")
 	}

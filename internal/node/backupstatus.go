@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -32,12 +33,42 @@ var (
 )
 
 // BackupStatus implements [httpapi.Disasters].
-func (n *localNode) BackupStatus(ctx context.Context) (shoalapi.BackupStatus, error) {
+func (n *localNode) BackupStatus(ctx context.Context, probe bool) (shoalapi.BackupStatus, error) {
 	snap, err := n.control.Snapshot(ctx)
 	if err != nil {
 		return shoalapi.BackupStatus{}, err
 	}
-	return describeBackups(snap, n.swarmTime()), nil
+
+	status := describeBackups(snap, n.swarmTime())
+	if probe {
+		status.Probes = probeDeletions(ctx, snap)
+	}
+	return status, nil
+}
+
+// probeDeletions probes the REST servers that the swarm writes to, all at once.
+func probeDeletions(ctx context.Context, snap *store.Snapshot) []shoalapi.DeletionProbe {
+	var places []cluster.BackupAccess
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if access := snap.BackupAccess(p); access.UsesREST() && !access.ReadOnly {
+			places = append(places, access)
+		}
+	}
+
+	probes := make([]shoalapi.DeletionProbe, len(places))
+	var probing sync.WaitGroup
+	for i, access := range places {
+		probing.Go(func() {
+			refused, err := restic.ProbeDeletion(ctx, access)
+			probes[i] = shoalapi.DeletionProbe{Place: access.Name, AppendOnly: access.AppendOnly, Refused: refused}
+			if err != nil {
+				probes[i].Err = err.Error()
+			}
+		})
+	}
+
+	probing.Wait()
+	return probes
 }
 
 func (n *localNode) swarmTime() time.Time {

@@ -111,7 +111,7 @@ func (mockNode) SetBackupPlace(context.Context, cluster.BackupPlaceRequest, bool
 	return newSample[cluster.BackupPlaceResult](), nil
 }
 
-func (mockNode) BackupStatus(context.Context) (shoalapi.BackupStatus, error) {
+func (mockNode) BackupStatus(context.Context, bool) (shoalapi.BackupStatus, error) {
 	return newSample[shoalapi.BackupStatus](), nil
 }
 

@@ -14,7 +14,8 @@ const restorePlanTimeout = time.Hour
 
 // Disasters tells what would be lost with all machines, and brings a swarm back from a backup place.
 type Disasters interface {
-	BackupStatus(ctx context.Context) (shoalapi.BackupStatus, error)
+	// BackupStatus contacts the repositories only with probe.
+	BackupStatus(ctx context.Context, probe bool) (shoalapi.BackupStatus, error)
 	// PlanRestore reads the place and changes nothing. Like BeginRestore, it returns Unavailable on a node in a swarm.
 	PlanRestore(ctx context.Context, req shoalapi.RestoreRequest) (*cluster.RestorePlan, error)
 	// BeginRestore makes this node the first manager of the plan's swarm, which does the rest by itself.
@@ -28,6 +29,7 @@ func (a *api) disasterRoutes() []route {
 	return []route{
 		get(shoalapi.PathBackupStatus, with(a.showBackupStatus)).
 			describe("getBackupStatus", "Returns what you would lose if all machines were lost").
+			query(boolParam("probe", "Also try to delete a probe object from each repository on a REST server")).
 			returns(shoalapi.BackupStatus{}),
 		get(shoalapi.PathRestoreStatus, with(a.showRestoreStatus)).
 			describe("getRestoreStatus", "Returns the progress of a restore").
@@ -46,7 +48,7 @@ func (a *api) disasterRoutes() []route {
 }
 
 func (a *api) showBackupStatus(c *call) error {
-	s, err := a.Disasters.BackupStatus(c.Context())
+	s, err := a.Disasters.BackupStatus(c.Context(), c.queryBool("probe"))
 	if err != nil {
 		return err
 	}

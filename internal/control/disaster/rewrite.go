@@ -60,6 +60,9 @@ func Rewrite(ctx context.Context, records *store.Store, r *cluster.Restore, give
 	snap := records.Snapshot()
 	sw := snap.Swarm().Clone().(*cluster.Swarm)
 	sw.Restore, sw.Level = r, max(sw.Level, cluster.Level5)
+	if given.UsesREST() {
+		sw.Level = max(sw.Level, cluster.Level6)
+	}
 	if r.Drill {
 		sw.ID = cluster.NewID() // certificates name it, so the nodes of the two swarms refuse each other
 	}
@@ -189,6 +192,7 @@ func renewPlaces(snap *store.Snapshot, r *cluster.Restore, given cluster.BackupA
 		p.Generation, p.Saves = r.Generation, cluster.SwarmSaves{}
 		if stored == opened {
 			p.Spec.Address, p.Spec.HostKey = given.Address, given.HostKey
+			p.Spec.AppendOnly = p.Spec.AppendOnly && given.UsesREST()
 			p.Saves.Images.ID = r.Images.ID // until the nodes have them all
 		}
 

@@ -139,6 +139,7 @@ func (s *saver) saveWhatIsDue(ctx context.Context, snap *store.Snapshot, p *clus
 	case (hasChanged || isDue(saves.Records.BackupOutcome)) && s.records.isOver():
 		s.attempt(ctx, recordsTimeout, &s.records, &saves.Records.BackupOutcome, func(ctx context.Context) error {
 			file := restic.SwarmFile{Automatic: true, Images: saves.Images.ID}
+			file.Lifetime = restic.Lifetime{Keep: p.Cover.Keep, Previous: p.Saves.Records.At}
 			id, err := s.Places.SaveRecords(ctx, s.access, snap, file)
 			if err == nil {
 				saves.Records.ID, saves.Records.Digest = id, s.recordsDigest

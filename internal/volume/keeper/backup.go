@@ -29,7 +29,7 @@ const (
 
 // Repository is an opened backup place; see [restic.Repository].
 type Repository interface {
-	Save(ctx context.Context, dir string, b cluster.Backup, settings any) (id string, err error)
+	Save(ctx context.Context, dir string, b cluster.Backup, life restic.Lifetime, settings any) (id string, err error)
 	ReadSettings(ctx context.Context, id string, into any) error
 	Restore(ctx context.Context, id, dir string, o restic.RestoreOptions) error
 	ReadBack(ctx context.Context, id string) error
@@ -246,7 +246,8 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 		return b.readData(ctx, func(dir string, v treecopy.Version) (err error) {
 			made.At, made.savedAt, made.Size = v.At, b.keeper.cfg.Now().UTC().Add(-time.Since(v.At)), v.Size
 			made.Unconfirmed = b.home.askManagers(ctx) != nil
-			made.ID, err = repo.Save(ctx, dir, made.Backup, local.Settings)
+			life := restic.Lifetime{Keep: b.orders.Settings.Backup.Keep, Previous: b.backupState().Saved.At}
+			made.ID, err = repo.Save(ctx, dir, made.Backup, life, local.Settings)
 			if err == nil && forTest && !b.orders.Settings.Backup.Live {
 				made.manifest, err = restic.NewManifest(ctx, dir)
 			}

@@ -50,7 +50,9 @@ func newPlace(t *testing.T) *testPlace {
 	return p
 }
 
-func (p *testPlace) Save(_ context.Context, dir string, b cluster.Backup, settings any) (string, error) {
+func (p *testPlace) Save(
+	_ context.Context, dir string, b cluster.Backup, _ restic.Lifetime, settings any,
+) (string, error) {
 	p.settings.Store(settings)
 	p.date.Store(b.At)
 	if b.Unconfirmed {

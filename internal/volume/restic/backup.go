@@ -8,7 +8,7 @@ package restic
 import (
 	"context"
 	"errors"
-	"os"
+	"io"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -23,7 +23,7 @@ type Repository struct {
 	env        []string
 	knownHosts string // a path, for SFTP
 	sshLog     string // the path of ssh's messages
-	files      []*os.File
+	files      []io.Closer
 }
 
 // Open checks the access without contacting the place. cacheDir may be empty. The caller must close the repository.
@@ -65,6 +65,10 @@ func Prepare(ctx context.Context, access cluster.BackupAccess, create bool) (clu
 	defer r.Close()
 
 	result, err := r.inspect(ctx, create)
+	if err == nil && access.UsesREST() && !access.ReadOnly {
+		// This comes first, so that a refusal leaves no repository whose password nobody has seen.
+		result.AppendOnly, err = checkAppendOnly(ctx, access)
+	}
 	if err == nil && result.Created {
 		err = r.initialize(ctx)
 	}

@@ -18,6 +18,13 @@ const tagRestored = "shoal-restored"
 
 var errReadOnly = errors.New("this swarm is a drill, so it does not write to backup repositories")
 
+func (r *Repository) explainReadOnly() error {
+	if r.access.Retired {
+		return errors.New("shoal swarm rotate-keys has replaced this repository, so the swarm only reads it")
+	}
+	return errReadOnly
+}
+
 // ReplacedError means that the place belongs to a later generation of the swarm.
 type ReplacedError struct {
 	Place      string

@@ -24,6 +24,7 @@ func Probe(ctx context.Context, access cluster.BackupAccess, create bool) (clust
 
 // inspect opens the repository. With create, it reports one that is missing and can be made as created.
 func (r *Repository) inspect(ctx context.Context, create bool) (result cluster.BackupPlaceResult, err error) {
+	result.AppendOnly = r.access.AppendOnly
 	err = r.probe(ctx)
 	switch {
 	case create && errors.Is(err, errNoRepository):

@@ -23,11 +23,16 @@ type program struct {
 	version string // such as "0.18.0"
 }
 
+// ProgramError means that this machine has no restic that Shoal can use.
+type ProgramError struct{ Cause error }
+
+func (e *ProgramError) Error() string {
+	return fmt.Sprintf("%v: on every node, install Shoal from a release, which has shoal-restic, "+
+		"or install restic %s or later", e.Cause, release.MinRestic)
+}
+
 // findProgram returns the preferred restic or, if that cannot run, the host's. shoal-restic needs glibc 2.34.
 func findProgram(preferred string) (program, error) {
-	const wayOut = "install Shoal from a release, which has shoal-restic, or install restic " + release.MinRestic +
-		" or later"
-
 	p, err := probeProgram(preferred)
 	if err != nil && preferred != string(release.Restic) {
 		hosts, hostsErr := probeProgram(string(release.Restic))
@@ -37,7 +42,7 @@ func findProgram(preferred string) (program, error) {
 		return hosts, nil
 	}
 	if err != nil {
-		return program{}, fmt.Errorf("%w: on every node, %s", err, wayOut)
+		return program{}, &ProgramError{Cause: err}
 	}
 
 	return p, nil

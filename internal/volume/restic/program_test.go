@@ -92,7 +92,7 @@ func TestHolesAndOlderNodes(t *testing.T) {
 	manifest, err := NewManifest(ctx, tree)
 	must(t, err)
 	saveAndRestore := func(from, to *Repository, disk Disk) (id string, size int64) {
-		id, err := from.Save(ctx, tree, cluster.Backup{VolumeID: "v", Size: 1 << 20}, nil)
+		id, err := from.Save(ctx, tree, cluster.Backup{VolumeID: "v", Size: 1 << 20}, Lifetime{}, nil)
 		must(t, err)
 
 		restored := emptyTree(t)

@@ -23,9 +23,10 @@ const (
 )
 
 // Prune deletes the backups of one volume that keep does not cover. It goes by the ID, since a replica or a new, empty
-// volume may have the same name. It returns [ErrLocked] rather than wait for other nodes.
+// volume may have the same name. It returns [ErrLocked] rather than wait for other nodes. It leaves an
+// append-only repository to a [Pruner].
 func (r *Repository) Prune(ctx context.Context, volumeID string, keep cluster.Retention) error {
-	if keep == (cluster.Retention{}) || ctx.Err() != nil {
+	if keep == (cluster.Retention{}) || r.access.AppendOnly || ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err := r.claim(ctx); err != nil {

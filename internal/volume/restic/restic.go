@@ -17,8 +17,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -30,7 +28,6 @@ const (
 	exitTimeout    = 10 * time.Second
 	maxOutputBytes = 64 << 20
 	maxStderrBytes = 16 << 10
-	backgroundNice = 10
 
 	noConfigPrefix = "unable to open config file: "
 )
@@ -96,14 +93,13 @@ func lockAge(message string) (age time.Duration) {
 
 func (r *Repository) runOnce(ctx context.Context, c command) error {
 	if r.access.ReadOnly && !c.onlyReads() {
-		return errReadOnly
+		return r.explainReadOnly()
 	}
 
 	cmd := exec.CommandContext(ctx, r.program.path, slices.Concat(r.options, c.args)...)
 	cmd.Dir, cmd.Env = c.dir, r.env
 	cmd.Stdout = c.stdout
-	cmd.SysProcAttr = &unix.SysProcAttr{Setsid: true, Pdeathsig: unix.SIGINT}
-	cmd.Cancel = func() error { return cmd.Process.Signal(unix.SIGINT) }
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = exitTimeout
 	if c.stdin != nil {
 		if _, err := c.stdin.Seek(0, io.SeekStart); err != nil {
@@ -113,7 +109,7 @@ func (r *Repository) runOnce(ctx context.Context, c command) error {
 	}
 
 	stderr, err := execute(cmd, c.background)
-	stderr = r.takeSSHLog() + stderr
+	stderr = r.takeSSHLog() + hideURLPasswords(stderr)
 	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("restic %s did not finish: %w. %s", c.args[0], context.Cause(ctx), summarize(stderr))
@@ -143,8 +139,8 @@ func execute(cmd *exec.Cmd, background bool) (string, error) {
 	}
 	defer pipe.Close()
 
-	// restic gets both ends. If the daemon dies, a broken pipe would kill it before it has removed its lock.
-	cmd.Stderr, cmd.ExtraFiles = w, []*os.File{pipe}
+	cmd.Stderr = w
+	endWithParent(cmd, pipe)
 	runtime.LockOSThread() // Pdeathsig fires when the thread ends
 	defer runtime.UnlockOSThread()
 
@@ -154,11 +150,7 @@ func execute(cmd *exec.Cmd, background bool) (string, error) {
 		return "", err
 	}
 
-	// restic would inherit the daemon's protection, and the kernel would kill a database in its place.
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", cmd.Process.Pid), []byte("1000"), 0)
-	if background {
-		_ = unix.Setpriority(unix.PRIO_PGRP, cmd.Process.Pid, backgroundNice)
-	}
+	lowerPriority(cmd.Process.Pid, background)
 
 	// This lasts until restic ends, which gives its ssh a pipe of its own.
 	stderr := readMessages(pipe, func() { _ = cmd.Cancel() })
@@ -246,23 +238,6 @@ func (t *Tail) String() string {
 	return strings.TrimSpace(string(t.kept))
 }
 
-// memoryFile returns the path of a file with the text, which is on no disk and lasts until the repository is closed.
-// The path leads through this process, because ssh closes the descriptors that it inherits.
-func (r *Repository) memoryFile(text string) (string, error) {
-	fd, err := unix.MemfdCreate("backup", unix.MFD_CLOEXEC)
-	if err != nil {
-		return "", fmt.Errorf("creating a file in memory: %w", err)
-	}
-
-	f := os.NewFile(uintptr(fd), "backup")
-	r.files = append(r.files, f)
-	if _, err := f.WriteString(text); err != nil {
-		return "", err
-	}
-
-	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), f.Chmod(0o600)
-}
-
 // configure sets restic's options and environment. Of the daemon's own, only the way to the network is passed on.
 func (r *Repository) configure(b backend, cacheDir string) error {
 	password, err := r.memoryFile(r.access.Password)
@@ -276,11 +251,18 @@ func (r *Repository) configure(b backend, cacheDir string) error {
 		cache = []string{"--cache-dir=" + cacheDir, "--cleanup-cache"}
 	}
 
-	r.options = append([]string{"--quiet", "--repo=" + r.access.Address, "--password-file=" + password}, cache...)
+	r.options = append([]string{"--quiet", "--password-file=" + password}, cache...)
 	r.env = append(b.env, "TZ=UTC")
+	if b.restURL != nil { // every user of the machine can read a command line
+		r.env = append(r.env, "RESTIC_REPOSITORY=rest:"+b.restURL.String())
+	} else {
+		r.options = append(r.options, "--repo="+r.access.Address)
+	}
+
 	for _, entry := range os.Environ() {
 		switch name, _, _ := strings.Cut(entry, "="); strings.ToUpper(name) {
-		case "PATH", "TMPDIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR":
+		case "PATH", "TMPDIR", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "SSL_CERT_FILE", "SSL_CERT_DIR",
+			"SYSTEMROOT", "TEMP": // the last two for a client on Windows
 			r.env = append(r.env, entry)
 		}
 	}

@@ -117,7 +117,7 @@ func save(t *testing.T, r *Repository, dir, volumeID string, daysAgo float64, co
 	t.Helper()
 	b := cluster.Backup{Volume: "db", VolumeID: volumeID, Epoch: 3}
 	b.At, b.Unconfirmed = ago(daysAgo), !confirmed
-	id, err := r.Save(t.Context(), dir, b, daysAgo)
+	id, err := r.Save(t.Context(), dir, b, Lifetime{}, daysAgo)
 	must(t, err)
 	return id[:8]
 }
@@ -191,7 +191,7 @@ func TestFaultsOfAPlace(t *testing.T) {
 	wantError(t, r.ReadBack(ctx, id), "restic: ")
 
 	shell(t, r.access.Address, "rm -rf ./*") // as if unmounted
-	_, err = r.Save(ctx, sampleTree(t), cluster.Backup{VolumeID: "v"}, nil)
+	_, err = r.Save(ctx, sampleTree(t), cluster.Backup{VolumeID: "v"}, Lifetime{}, nil)
 	wantError(t, err, "must be mounted")
 	_, err = SaveSwarm(ctx, r.access, "", SwarmFile{Name: RecordsFile}, strings.NewReader("records"))
 	wantError(t, err, "cannot open")
@@ -211,7 +211,7 @@ func TestAnIncompleteBackupDisplacesNoWholeOne(t *testing.T) {
 	must(t, root.MkdirAll(strings.Repeat(strings.Repeat("d", 250)+"/", 18), 0o700)) // too long a path, even for root
 
 	// Save writes nothing after this error, so it leaves what a crash would.
-	_, err = r.Save(t.Context(), dir, cluster.Backup{VolumeID: "v", At: ago(0)}, nil)
+	_, err = r.Save(t.Context(), dir, cluster.Backup{VolumeID: "v", At: ago(0)}, Lifetime{}, nil)
 	wantError(t, err, errIncomplete.Error())
 
 	must(t, r.Prune(t.Context(), "v", cluster.Retention{Days: 1}))
@@ -312,12 +312,16 @@ var addresses = []struct{ address, key, refusal string }{
 	{"s3:https://example.test/b", "export AWS_ACCESS_KEY_ID='id'\nexport AWS_SECRET_ACCESS_KEY=\"hush\"", ""},
 	{"sftp:u@example.test:backups", sampleSSHKey, ""},
 	{"sftp://u@example.test:23//srv", sampleSSHKey, ""},
+	{"rest:https://example.test:8000/shop/", "ann:hush", ""},
+	{"rest:http://[::1]", "", ""},
+	{"rest:https://example.test/shop", "hush", "USER:PASSWORD"},
+	{"rest:example.test/shop", "", "must be rest:https"},
 	{"backups", "", "must be s3:"},
 	{"/", "", "must be s3:"},
 	{"/mnt\r", "", "one line"},
 	{"s3://bucket", "id:hush", "must be s3:"},
 	{"s3:https://id:hush@example.test/b", "", "must be s3:"},
-	{"s3:example.test/b", "", "--key-secret"},
+	{"s3:example.test/b", "", "--key-file"},
 	{"s3:example.test/b", "hush", "ID:SECRET"},
 	{"s3:example.test/b", "aws_access_key_id=a\naws_secret_access_key=hush\naws_access_key_id=b", "one key"},
 	{"sftp:u@-v:/srv", sampleSSHKey, "must be s3:"},

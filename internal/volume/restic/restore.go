@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/docker/go-units"
-	"golang.org/x/sys/unix"
 )
 
 // diskCheckInterval is how often a restore that may not fit looks at the disk.
@@ -111,7 +111,7 @@ func (r *Repository) restoreIntoLessRoom(ctx context.Context, c command, id stri
 	<-watched
 
 	// Only its text tells why restic failed.
-	if errors.Is(context.Cause(ctx), noRoom) || err != nil && strings.Contains(err.Error(), unix.ENOSPC.Error()) {
+	if errors.Is(context.Cause(ctx), noRoom) || err != nil && strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
 		return noRoom
 	}
 	return err

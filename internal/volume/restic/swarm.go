@@ -36,6 +36,8 @@ type SwarmFile struct {
 	Automatic bool
 	// Images has the IDs of the archives that go with automatic records.
 	Images string
+	// Lifetime applies to automatic records.
+	Lifetime Lifetime
 
 	// The rest is set in a listing.
 	ID      string
@@ -74,7 +76,7 @@ func SaveSwarm(
 		background: f.Name == ImagesFile,
 	}
 	if f.Automatic {
-		save.args = append(save.args, "--tag="+tagAutomatic+",images="+f.Images)
+		save.args = append(save.args, "--tag="+tagAutomatic+",images="+f.Images+f.Lifetime.tags())
 	}
 
 	made, err := r.writeSnapshot(ctx, save)
@@ -134,14 +136,7 @@ func (r *Repository) ReadFile(ctx context.Context, id, name string, read func(io
 func (r *Repository) ListFiles(ctx context.Context) (all []SwarmFile, err error) {
 	err = r.stream(ctx, []string{"snapshots", "--no-lock", "--json"}, func(out io.Reader) error {
 		return decodeSnapshots(out, func(s snapshot) {
-			all = append(all, SwarmFile{
-				Name:      strings.TrimPrefix(strings.Join(s.Paths, " "), "/"),
-				Automatic: slices.Contains(s.Tags, tagAutomatic),
-				Images:    s.tag("images"),
-				ID:        s.ID,
-				At:        s.Time,
-				SwarmID:   s.Hostname,
-			})
+			all = append(all, s.asSwarmFile())
 		})
 	})
 	if errors.Is(err, errNoRepository) {
@@ -150,6 +145,17 @@ func (r *Repository) ListFiles(ctx context.Context) (all []SwarmFile, err error)
 
 	slices.SortStableFunc(all, func(a, b SwarmFile) int { return a.At.Compare(b.At) })
 	return all, err
+}
+
+func (s snapshot) asSwarmFile() SwarmFile {
+	return SwarmFile{
+		Name:      strings.TrimPrefix(strings.Join(s.Paths, " "), "/"),
+		Automatic: slices.Contains(s.Tags, tagAutomatic),
+		Images:    s.tag("images"),
+		ID:        s.ID,
+		At:        s.Time,
+		SwarmID:   s.Hostname,
+	}
 }
 
 // FindImages returns those of all files that have the images for these records. By hand, and up to version 0.3.0, they
@@ -170,7 +176,7 @@ func (f SwarmFile) FindImages(all []SwarmFile) (found []SwarmFile) {
 
 // PruneSwarm deletes the swarm's automatic records that keep does not cover, and the images that no records need.
 func PruneSwarm(ctx context.Context, access cluster.BackupAccess, cacheDir string, keep cluster.Retention) error {
-	if keep == (cluster.Retention{}) {
+	if keep == (cluster.Retention{}) || access.AppendOnly {
 		return nil
 	}
 

@@ -23,7 +23,9 @@ const lockWait = 2 * staleLockAge
 
 // Save backs up dir as b, and returns the backup's ID. settings is kept as JSON for [Repository.ReadSettings]. An
 // unconfirmed backup goes to a series of its own, so that it displaces none of the true home's.
-func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, settings any) (id string, err error) {
+func (r *Repository) Save(
+	ctx context.Context, dir string, b cluster.Backup, life Lifetime, settings any,
+) (id string, err error) {
 	dir, err = filepath.EvalSymlinks(dir) // restic would save the link
 	if err != nil {
 		return "", err
@@ -42,7 +44,7 @@ func (r *Repository) Save(ctx context.Context, dir string, b cluster.Backup, set
 	}
 
 	tags := fmt.Sprintf("%s,%s,id=%s,volume=%s,slot=%s,epoch=%d,size=%d",
-		tagBackup, tagNeedsReceipt, b.VolumeID, b.Volume, b.Slot, b.Epoch, b.Size)
+		tagBackup, tagNeedsReceipt, b.VolumeID, b.Volume, b.Slot, b.Epoch, b.Size) + life.tags()
 	made, err := r.writeSnapshot(ctx, command{
 		args:       []string{"--host=" + series, "--tag=" + tags, timeOption(b.At), "--", filepath.Base(dir)},
 		dir:        filepath.Dir(dir),

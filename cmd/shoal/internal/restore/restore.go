@@ -47,7 +47,7 @@ func (r *Run) AddFlags(to *pflag.FlagSet, placeFlag string) {
 	f.StringVar(&r.Request.Plan.Address, placeFlag, "",
 		"Restore a lost swarm from the backup repository at this `address`")
 	f.StringVar(&r.passwordFile, "password-file", "", "The `file` with the backup repository's password")
-	f.StringVar(&r.keyFile, "key-file", "", "The `file` with the backup repository's S3 or SSH key")
+	f.StringVar(&r.keyFile, "key-file", "", "The `file` with the backup repository's S3, SSH or REST key")
 	f.StringVar(&r.at, "at", "",
 		"Restore the last backups up to the end of this local `time`: 2026-12-17, or '2026-12-17 14:30[:00]'")
 	f.StringVar(&r.Request.Swarm, "swarm", "", "The swarm's `ID`, if the repository has backups of several swarms")

@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	keySecretUsage = "The `secret` with the S3 or SSH key"
+	keySecretUsage  = "The `secret` with the S3, SSH or REST key"
+	appendOnlyUsage = "Fail unless the REST server refuses to delete backups"
 	// maxPasswordFileBytes is more than the daemon accepts, so no password is cut short.
 	maxPasswordFileBytes = 64 << 10
 )
@@ -49,11 +50,15 @@ run "shoal up --restore".`,
 		newPlaceListCommand(dockerCLI), newPasswordCommand(dockerCLI), newPlaceRemoveCommand(dockerCLI),
 		newStatusCommand(dockerCLI))
 
-	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
+	for _, cmd := range parent.Commands() {
 		cmd.Annotations = daemon.ManagerAnnotations()
 		cmd.DisableFlagsInUseLine = true
 	}
 
+	// A prune needs no swarm. With an API version on its parent, the client would first ask a daemon.
+	parent.Annotations = map[string]string{"swarm": "manager"}
+	parent.AddCommand(newPruneCommand(dockerCLI))
+	parent.DisableFlagsInUseLine = true
 	return parent
 }
 
@@ -71,7 +76,11 @@ Shoal also backs up every volume.
   s3:https://HOST/BUCKET[/PATH]   ID:SECRET
   sftp:USER@HOST:/PATH            a private SSH key without a passphrase
   sftp://USER@HOST:PORT//PATH     the same
+  rest:https://HOST[/PATH]        USER:PASSWORD
   /PATH                           (none; all nodes must have it mounted)
+
+If a REST server is append-only, an intruder in the swarm cannot delete the
+backups. You then delete expired backups with "shoal backup prune".
 
 To use the backups of another swarm, give their password with --password-file.`,
 		Args: cli.ExactArgs(2),
@@ -82,6 +91,7 @@ To use the backups of another swarm, give their password with --password-file.`,
 	}
 	cmd.Flags().StringVar(&req.KeySecret, "key-secret", "", keySecretUsage)
 	cmd.Flags().StringVar(&passwordFile, "password-file", "", "Read the password from this `file`, or - for STDIN")
+	cmd.Flags().BoolVar(&req.AppendOnly, "append-only", false, appendOnlyUsage)
 	addCoverFlags(cmd.Flags(), &req)
 	return cmd
 }
@@ -161,6 +171,13 @@ func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req clust
 		}
 	}
 
+	if req.UsesREST() || req.AppendOnly {
+		feature := cluster.Feature{Name: "a backup repository on a REST server", Level: cluster.Level6}
+		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
+			return err
+		}
+	}
+
 	var result cluster.BackupPlaceResult
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, req, &result); err != nil {
 		return err
@@ -176,7 +193,14 @@ func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req clust
 		fmt.Fprintf(dockerCLI.Out(), "Opened the repository. To see its backups: shoal backup ls %s\n", req.Name)
 	}
 
+	if req.Retired {
+		return nil
+	}
+
 	printCover(dockerCLI.Out(), req.Name, result.Cover)
+	if result.AppendOnly {
+		fmt.Fprintln(dockerCLI.Out(), "It is append-only. To delete expired backups, see: shoal backup prune --help")
+	}
 	if result.OwnDisk {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING: it is on the swarm's own disk, and would be lost with the machines")
 	}
@@ -199,7 +223,7 @@ func printCover(w io.Writer, place string, cover cluster.BackupCover) {
 
 func newPlaceUpdateCommand(dockerCLI command.Cli) *cobra.Command {
 	var address, secret string
-	var newHostKey bool
+	var newHostKey, appendOnly bool
 	var req cluster.BackupPlaceRequest
 	cmd := &cobra.Command{
 		Use:   "update [OPTIONS] PLACE",
@@ -223,6 +247,11 @@ up.`,
 			if newHostKey || !strings.HasPrefix(spec.Address, "sftp:") {
 				spec.HostKey = ""
 			}
+			if cmd.Flags().Changed("append-only") {
+				spec.AppendOnly = appendOnly
+			} else if spec.AppendOnly && !spec.UsesREST() {
+				return errors.New("the new address is not append-only: to accept that, add --append-only=false")
+			}
 
 			req.BackupPlaceSpec = spec
 			return putPlace(cmd.Context(), dockerCLI, shoalapi.PathPlaceUpdate, req)
@@ -230,6 +259,7 @@ up.`,
 	}
 	cmd.Flags().StringVar(&address, "address", "", "New address of the repository")
 	cmd.Flags().StringVar(&secret, "key-secret", "", keySecretUsage)
+	cmd.Flags().BoolVar(&appendOnly, "append-only", false, appendOnlyUsage)
 	cmd.Flags().BoolVar(&newHostKey, "new-host-key", false, "Trust the SFTP server's current host key")
 	cmd.Flags().BoolVar(&req.TakeBack, "take-back", false,
 		"Resume backups from this swarm after it was restored elsewhere")

@@ -30,27 +30,68 @@ func newStatusCommand(dockerCLI command.Cli) *cobra.Command {
 since the last backup and the last restore test.
 
 The exit code is 1 if an item has no backup outside the swarm, or if its
-backup has failed or is overdue.`,
+backup has failed or is overdue.
+
+Shoal also tries to delete a probe object from each repository on a REST
+server. The exit code is 1 if an append-only repository does not refuse that.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s shoalapi.BackupStatus
-			ctx := cmd.Context()
-			body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
+			ctx, path := cmd.Context(), shoalapi.PathBackupStatus+"?probe=1"
+			body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &s)
 			if err != nil {
 				return daemon.ExplainOldManager(err, "shoal backup status")
 			}
 
-			err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { printParts(w, s.Parts) }, s.Parts...)
-			if err != nil || s.Summary == "" {
+			printText := func(w io.Writer) {
+				printParts(w, s.Parts)
+				printProbes(w, s.Probes)
+			}
+			if err := daemon.Print(dockerCLI, format, body, printText, s.Parts...); err != nil {
 				return err
 			}
-
-			summary := progress.Wrap("Today, "+s.Summary+".", "")
-			return errors.New(strings.Join(append([]string{summary}, s.Advice...), "\n"))
+			return checkRisks(s)
 		},
 	}
 	daemon.AddFormatFlag(cmd, &format)
 	return cmd
+}
+
+// checkRisks returns an error that says what is at risk, if anything is.
+func checkRisks(s shoalapi.BackupStatus) error {
+	var lines []string
+	if s.Summary != "" {
+		lines = append([]string{progress.Wrap("Today, "+s.Summary+".", "")}, s.Advice...)
+	}
+
+	for _, p := range s.Probes {
+		if p.AppendOnly && !p.Refused {
+			lines = append(lines, progress.Wrap("Backup repository "+p.Place+" should be append-only. "+
+				"Check that its server runs, and has the option --append-only.", ""))
+		}
+	}
+
+	if len(lines) == 0 {
+		return nil
+	}
+	return errors.New(strings.Join(lines, "\n"))
+}
+
+func printProbes(w io.Writer, probes []shoalapi.DeletionProbe) {
+	for _, p := range probes {
+		result := "is not append-only: the swarm can delete or overwrite a probe object."
+		switch {
+		case p.Err != "":
+			result = "could not be probed: " + daemon.Printable(p.Err)
+		case p.Refused:
+			result = "is append-only: deleting a probe object was refused."
+		}
+
+		fmt.Fprintf(w, "\n%s\n", progress.Wrap(p.Place+" "+result, "  "))
+		if p.Refused && !p.AppendOnly {
+			fmt.Fprintln(w, "To stop the nodes from pruning it: shoal backup update --append-only", p.Place)
+		}
+	}
 }
 
 func printParts(w io.Writer, parts []shoalapi.BackupPart) {
