@@ -63,7 +63,24 @@ func (n *localNode) forceNewCluster(ctx context.Context, m *member, r swarm.Init
 		return "", fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
 
+	if r.AutoLockManagers || r.Spec.EncryptionConfig.AutoLockManagers {
+		if err := n.enableAutolock(ctx); err != nil {
+			return "", fmt.Errorf("recovered, but not locked; run shoal swarm update --autolock: %w", err)
+		}
+	}
+
 	return next.NodeID, nil
+}
+
+func (n *localNode) enableAutolock(ctx context.Context) error {
+	current, err := n.control.Swarm(ctx)
+	if err != nil {
+		return err
+	}
+
+	spec := current.Spec
+	spec.EncryptionConfig.AutoLockManagers = true
+	return n.control.UpdateSwarm(ctx, current.Version.Index, spec, control.RotateFlags{})
 }
 
 // planNewCluster returns the state with which this manager would go on alone, if it may.
