@@ -141,7 +141,7 @@ FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES
 FULL_SIZE += SHOAL_MUTANTS=. SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: ci-tools bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -341,8 +341,9 @@ bin/postgres: DEBS = postgresql-$(shell ls /usr/lib/postgresql | sort -n | tail 
 bin/prometheus: DEBS = prometheus
 bin/docker: DEBS = docker.io containerd libdevmapper1.02.1
 bin/ufw: DEBS = ufw
+bin/rclone: DEBS = rclone
 bin/selinux: DEBS = policycoreutils selinux-utils selinux-policy-default
-bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux:
+bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux bin/rclone:
 	rm -rf $@.tmp && mkdir -p $@.tmp
 	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
 	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .

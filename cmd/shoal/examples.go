@@ -140,6 +140,7 @@ var exampleArgs = map[string][]string{
 	"swarm finish-upgrade": {""},
 	"swarm health":         {"--format json"},
 	"swarm import":         {"--dry-run --secrets ./secrets ssh://root@old-manager"},
+	"swarm rotate-keys":    {"", "--repository offsite=rest:https://example.org/b2"},
 	"swarm restore":        {"swarm.backup", "--place /mnt/backups --password-file password.txt"},
 
 	"takeover": {"--dry-run", "blog", "--undo blog"},

@@ -124,6 +124,7 @@ var troubleTests = map[string]string{
 	"network check":     "../../lab/netcheck_test.go",
 	"alert test":        "../../docs/guides/alerts.md",
 	"swarm ca":          "../../lab/rotation_test.go",
+	"swarm rotate-keys": "../../lab/breakin_test.go",
 	"volume move":       "internal/volume/volume_test.go",
 	"volume recover":    "internal/volume/volume_test.go",
 	"volume restore":    "internal/volume/restore_test.go",

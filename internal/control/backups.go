@@ -309,14 +309,7 @@ func (c *Control) BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (
 			return refusal("volume %s %v", stored.Name, err)
 		}
 
-		// After `swarm restore`, the home may have answered more requests than the record knows of.
-		v := cluster.ShallowCopy(stored)
-		v.BackupRequests.Count = max(v.BackupRequests.Count, v.BackupState().Answered) + 1
-		if req.Test {
-			v.BackupRequests.LastTest = v.BackupRequests.Count
-		}
-
-		tx.Write(store.PutSpec(v))
+		requestBackup(tx, stored, req.Test)
 		return nil
 	})
 	if err != nil {
@@ -328,6 +321,17 @@ func (c *Control) BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (
 		return 0, err
 	}
 	return v.BackupRequests.Count, nil
+}
+
+func requestBackup(tx *store.Tx, stored *cluster.Volume, withTest bool) {
+	// After `swarm restore`, the home may have answered more requests than the record knows of.
+	v := cluster.ShallowCopy(stored)
+	v.BackupRequests.Count = max(v.BackupRequests.Count, v.BackupState().Answered) + 1
+	if withTest {
+		v.BackupRequests.LastTest = v.BackupRequests.Count
+	}
+
+	tx.Write(store.PutSpec(v))
 }
 
 func checkCanBackUp(snap *store.Snapshot, v *cluster.Volume) error {

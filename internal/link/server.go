@@ -368,6 +368,9 @@ func (s *Server) Recheck() {
 	s.closeIf(func(peer Peer, proto string) bool { return s.admit(peer, proto) != nil })
 }
 
+// Disconnect closes every accepted link and every Raft connection, so that the peers show their certificates again.
+func (s *Server) Disconnect() { s.closeIf(func(Peer, string) bool { return true }) }
+
 func (s *Server) closeIf(match func(peer Peer, proto string) bool) {
 	for _, l := range s.Links() {
 		if match(l.peer, protoLink) {
@@ -392,7 +395,7 @@ func (s *Server) closeAll() {
 	layer := s.raft
 	s.mu.Unlock()
 
-	s.closeIf(func(Peer, string) bool { return true })
+	s.Disconnect()
 	if layer != nil {
 		_ = layer.Close()
 	}

@@ -21,12 +21,13 @@ const maxPlaceRequests = 2
 // backupBackend implements [httpapi.Backups].
 type backupBackend struct {
 	*control.Control
-	running chan struct{}
-	node    *localNode
+	running  chan struct{}
+	node     *localNode
+	rotation *keyRotator
 }
 
 func newBackupBackend(n *localNode) backupBackend {
-	return backupBackend{n.control, make(chan struct{}, maxPlaceRequests), n}
+	return backupBackend{n.control, make(chan struct{}, maxPlaceRequests), n, &keyRotator{}}
 }
 
 // resticCache returns the directory with which a listing reads only the snapshots that are new.
@@ -115,12 +116,13 @@ func (b backupBackend) ListBackups(
 }
 
 func (b backupBackend) BackUpSwarm(ctx context.Context, place string) (id string, err error) {
-	access, err := b.BackupAccess(ctx, place)
+	// In this order, records from after a key rotation cannot go to the repository from before it.
+	snap, err := b.Snapshot(ctx)
 	if err != nil {
 		return "", err
 	}
 
-	snap, err := b.Snapshot(ctx)
+	access, err := b.BackupAccess(ctx, place)
 	if err != nil {
 		return "", err
 	}

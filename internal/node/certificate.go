@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -196,8 +197,13 @@ func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.
 	if id.NodeID != m.state.NodeID || id.SwarmID != m.state.SwarmID {
 		return "", fmt.Errorf("the manager's response is a certificate of node %s of swarm %s", id.NodeID, id.SwarmID)
 	}
+
+	hasNewRoot := !bytes.Equal(id.RootPEM, m.identity.Get().RootPEM)
 	if err := m.saveIdentity(id); err != nil {
 		return "", err
+	}
+	if hasNewRoot && m.manager != nil {
+		m.manager.DistrustOldRoot()
 	}
 
 	return id.Role, nil

@@ -68,6 +68,10 @@ func (n *localNode) BeginRestore(ctx context.Context, req shoalapi.RestoreReques
 
 	snap := records.Snapshot()
 	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.Spec.Retired {
+			continue
+		}
+
 		limited, cancel := context.WithTimeout(ctx, markTimeout)
 		if err := restic.Claim(limited, snap.BackupAccess(p), n.resticCache()); err != nil {
 			warnings = append(warnings, fmt.Sprintf("until this swarm's first backup to %s, "+

@@ -191,6 +191,10 @@ func surveyPlaces(
 ) map[string][]cluster.Backup {
 	backups := map[string][]cluster.Backup{}
 	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.Spec.Retired { // an intruder may have written to it
+			continue
+		}
+
 		found := contents
 		if p != opened {
 			found = surveyOtherPlace(ctx, snap.BackupAccess(p), plan)

@@ -151,6 +151,15 @@ func (s standIn) SetBackupPlace(
 	return result, nil
 }
 
+func (s standIn) RotateKeys(ctx context.Context, req shoalapi.KeyRotationRequest) error {
+	return s.ReplaceKeys(ctx, req, func(a cluster.BackupAccess) (cluster.BackupAccess, error) {
+		a.Password = cluster.NewID()
+		s.outside.note(kindPlace, a.Name, "A new repository would be made there. Not checked: whether it takes writes.")
+		_, err := s.cfg.ProbePlace(ctx, a.Name, a, true)
+		return a, err
+	})
+}
+
 // ListBackups is never called: its route reads the real place.
 func (standIn) ListBackups(context.Context, string, cluster.BackupQuery) ([]cluster.Backup, error) {
 	return nil, errors.ErrUnsupported

@@ -15,6 +15,7 @@ const PlaceTimeout = 5 * time.Minute
 // Backups manages backup places and reaches into them. Errors are as for [Control].
 type Backups interface {
 	backupPlaces
+	keyRotations
 	// ListBackups returns the backups of volumes in a place, the oldest first.
 	ListBackups(ctx context.Context, place string, q cluster.BackupQuery) ([]cluster.Backup, error)
 	// BackUpSwarm stores the swarm's records in a place.

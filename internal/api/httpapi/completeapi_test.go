@@ -111,6 +111,8 @@ func (mockNode) SetBackupPlace(context.Context, cluster.BackupPlaceRequest, bool
 	return newSample[cluster.BackupPlaceResult](), nil
 }
 
+func (mockNode) RotateKeys(context.Context, shoalapi.KeyRotationRequest) error { return nil }
+
 func (mockNode) BackupStatus(context.Context, bool) (shoalapi.BackupStatus, error) {
 	return newSample[shoalapi.BackupStatus](), nil
 }

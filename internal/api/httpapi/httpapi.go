@@ -136,6 +136,7 @@ func (a *api) routes() []route {
 	all = append(all, a.keeperRoutes()...)
 	all = append(all, a.backupRoutes()...)
 	all = append(all, a.disasterRoutes()...)
+	all = append(all, a.keyRotationRoutes()...)
 	all = append(all, a.nodeRoutes()...)
 	all = append(all, a.serviceRoutes()...)
 	all = append(all, a.jobRoutes()...)

@@ -130,7 +130,7 @@ func describeVolume(snap *store.Snapshot, v *cluster.Volume, now time.Time) shoa
 	case part.Risk != "":
 	case state.Place == "":
 		part.Risk = riskNoBackup
-	case state.Saved.At.IsZero():
+	case state.Saved.At.IsZero(), awaitsFirstBackup(snap, v):
 		part.Risk = riskNotYet
 	case state.Paused:
 		part.Note = "paused while no service uses it"
@@ -195,7 +195,7 @@ func advise(snap *store.Snapshot, atRisk []shoalapi.BackupPart, ownDisks map[str
 
 	place := ""
 	for p := range store.List[*cluster.BackupPlace](snap) {
-		if place == "" || ownDisks[place] {
+		if wantsAnother := place == "" || ownDisks[place]; wantsAnother && !p.Spec.Retired {
 			place = p.Spec.Name
 		}
 	}

@@ -79,6 +79,15 @@ func (m *Manager) enforceAccess(ctx context.Context) error {
 	}
 }
 
+// DistrustOldRoot must be called when this manager has stopped trusting a CA. After a break-in, it closes all
+// connections, since the stolen CA may have signed any peer's certificate. A routine rotation interrupts nothing.
+func (m *Manager) DistrustOldRoot() {
+	if m.store.Snapshot().KeyRotation() != nil {
+		m.server.Disconnect()
+		m.peers.closeIf(func(*link.Link) bool { return true })
+	}
+}
+
 // persistRevocations takes a snapshot after nodes are demoted or removed. A restarted manager applies the log behind
 // its snapshot only once it has a leader, and would admit them until then. It closes w.
 func (m *Manager) persistRevocations(ctx context.Context, w *store.Watcher) {

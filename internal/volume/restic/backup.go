@@ -83,6 +83,15 @@ func Prepare(ctx context.Context, access cluster.BackupAccess, create bool) (clu
 	return result, r.admit(ctx, access.ForNodes())
 }
 
+// PrepareSuccessor is like [Prepare] for a repository that must not have existed under another password.
+func PrepareSuccessor(ctx context.Context, access cluster.BackupAccess) (cluster.BackupPlaceResult, error) {
+	result, err := Prepare(ctx, access, true)
+	if errors.Is(err, errWrongPassword) {
+		return result, errors.New(access.Address + " already holds a repository")
+	}
+	return result, err
+}
+
 func (r *Repository) probe(ctx context.Context) error {
 	return r.run(ctx, command{args: []string{"cat", "config", "--no-lock"}})
 }

@@ -34,8 +34,8 @@ func (h *history) plan(keep *cluster.Retention, now time.Time) PrunePlan {
 	return planPrune(h.volumes, h.swarm, keep, now)
 }
 
-// nightly returns a backup for each of the 100 days up to Tuesday, 30 June 2020. Its ID is its date.
-func nightly(keep cluster.Retention) *history {
+// nightlyHistory returns a backup for each of the 100 days up to Tuesday, 30 June 2020. Its ID is its date.
+func nightlyHistory(keep cluster.Retention) *history {
 	h, life := &history{}, Lifetime{Keep: keep}
 	for days := 99.0; days >= 0; days-- {
 		h.add(ago(days).Format("20060102"), ago(days), life)
@@ -56,7 +56,7 @@ func TestPrunePlanKeepsTheFirstOfEachPeriod(t *testing.T) {
 		"with another retention":   {&cluster.Retention{Years: 1}, ago(0), "0323 0629 0630"},
 		"with a clock that's late": {&cluster.Retention{Days: 1}, ago(2), "0627 0628 0629 0630"},
 	} {
-		plan := nightly(cluster.Retention{Days: 3, Weeks: 2, Months: 2}).plan(tc.keep, tc.now)
+		plan := nightlyHistory(cluster.Retention{Days: 3, Weeks: 2, Months: 2}).plan(tc.keep, tc.now)
 		for _, series := range plan.Series {
 			var kept []string
 			for _, b := range series.Kept {
@@ -73,7 +73,7 @@ func TestPrunePlanKeepsTheFirstOfEachPeriod(t *testing.T) {
 		}
 	}
 
-	if plan := nightly(cluster.Retention{}).plan(nil, ago(0)); len(plan.volumeIDs)+len(plan.swarmIDs) > 0 {
+	if plan := nightlyHistory(cluster.Retention{}).plan(nil, ago(0)); len(plan.volumeIDs)+len(plan.swarmIDs) > 0 {
 		t.Errorf("without a retention, the plan deletes %v and %v", plan.volumeIDs, plan.swarmIDs)
 	}
 }
@@ -81,7 +81,7 @@ func TestPrunePlanKeepsTheFirstOfEachPeriod(t *testing.T) {
 func TestForgedSnapshotsDisplaceNoBackup(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		count, date := rapid.IntRange(0, 8), rapid.Map(rapid.Float64Range(-30, 130), ago)
-		h := nightly(cluster.Retention{Days: count.Draw(t, "d"), Weeks: count.Draw(t, "w"), Months: count.Draw(t, "m")})
+		h := nightlyHistory(cluster.Retention{Days: count.Draw(t, "d"), Weeks: count.Draw(t, "w"), Months: count.Draw(t, "m")})
 		honest := h.plan(nil, ago(0))
 		expired := slices.Concat(honest.volumeIDs, honest.swarmIDs)
 

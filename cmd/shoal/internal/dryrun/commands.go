@@ -37,7 +37,7 @@ var changingCommands = []struct {
 	{group: "network", names: "create"},
 	{group: "network", names: "rm prune", options: options{confirms: true}},
 	{group: "system", names: "prune", options: options{confirms: true}},
-	{group: "swarm", names: "update import finish-upgrade backup"},
+	{group: "swarm", names: "update import finish-upgrade backup rotate-keys"},
 	{group: "swarm", names: "ca join-token unlock-key", options: options{needs: "rotate"}},
 	{group: "swarm", names: "init join leave restore", options: options{onNode: true}},
 	{group: "volume", names: "update adopt forget move recover restore backup"},

@@ -98,6 +98,10 @@ func describeResult(s shoalapi.RestoreStatus) string {
 		printProblem(t, v.RestoreVolume)
 	}
 
+	if !s.Restore.Drill {
+		printWrapped(t, "The old machines' keys still work. After a break-in or a theft, run: shoal swarm rotate-keys")
+	}
+
 	what := "The swarm is back"
 	if s.Restore.Drill {
 		what = "The drill has ended"

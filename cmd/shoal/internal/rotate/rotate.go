@@ -1,4 +1,4 @@
-// Package rotate adds `rotate` and `versions` to `secret` and `config`.
+// Package rotate adds `rotate` and `versions` to `secret` and `config`, and `rotate-keys` to `swarm`.
 //
 // The client only sends the new content and prints the result. The daemon creates the version and updates the
 // services in a single request.
@@ -39,10 +39,12 @@ const (
 	maxResponseSize = 16 << 20
 )
 
-// AddCommands adds the package's commands to `secret` and `config` under root.
+// AddCommands adds the package's commands to `swarm`, `secret` and `config` under root.
 func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 	for _, c := range root.Commands() {
 		switch kind := c.Name(); kind {
+		case "swarm":
+			c.AddCommand(newKeysCommand(dockerCLI))
 		case "secret":
 			c.AddCommand(newRotateCommand(dockerCLI, kind, shoalapi.PathSecretRotate))
 			c.AddCommand(newVersionsCommand(dockerCLI, kind, shoalapi.PathSecretVersions))

@@ -332,6 +332,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, file string, o resto
 	}
 
 	fmt.Fprintf(dockerCLI.Out(), "Swarm restored: current node (%s) is now its only manager.\n\n"+
-		"To add a manager, run 'shoal swarm join-token manager' and follow the instructions.\n", id)
+		"To add a manager, run 'shoal swarm join-token manager' and follow the instructions.\n"+
+		"The old keys still work. After a break-in, run 'shoal swarm rotate-keys'.\n", id)
 	return nil
 }

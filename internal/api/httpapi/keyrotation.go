@@ -1,0 +1,60 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// keyRotationTimeout covers the creation of several backup repositories.
+const keyRotationTimeout = 3 * PlaceTimeout
+
+// keyRotations replaces all keys after a break-in, including those of the backup repositories.
+type keyRotations interface {
+	KeyRotation(ctx context.Context) (shoalapi.KeyRotationStatus, error)
+	// RotateKeys changes nothing while an earlier rotation is unfinished.
+	RotateKeys(ctx context.Context, req shoalapi.KeyRotationRequest) error
+	FinishKeyRotation(ctx context.Context) error
+}
+
+func (a *api) keyRotationRoutes() []route {
+	with := requireBackend(a.Backups != nil, "key rotations")
+	return []route{
+		get(shoalapi.PathKeyRotation, with(a.showKeyRotation)).
+			describe("getKeyRotation", "Returns the progress of a key rotation, and the steps that are left to you").
+			returns(shoalapi.KeyRotationStatus{}),
+		post(shoalapi.PathKeyRotation, with(a.rotateKeys)).onLeader().previewable().withTimeout(keyRotationTimeout).
+			describe("rotateKeys", "Replaces all keys and backup repositories, unless a rotation is unfinished").
+			takes(shoalapi.KeyRotationRequest{}).returns(struct{}{}),
+		post(shoalapi.PathKeyRotationFinish, with(a.finishKeyRotation)).onLeader().previewable().
+			describe("finishKeyRotation", "Marks a key rotation as finished").
+			returns(struct{}{}),
+	}
+}
+
+func (a *api) showKeyRotation(c *call) error {
+	status, err := a.Backups.KeyRotation(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, status)
+}
+
+func (a *api) rotateKeys(c *call) error {
+	var req shoalapi.KeyRotationRequest
+	if err := c.readJSON(&req); err != nil {
+		return err
+	}
+	if err := a.Backups.RotateKeys(c.Context(), req); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
+func (a *api) finishKeyRotation(c *call) error {
+	if err := a.Backups.FinishKeyRotation(c.Context()); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}

@@ -1,0 +1,150 @@
+package disaster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// maxRotationAge is how long an interrupted key rotation can be continued.
+const maxRotationAge = 24 * time.Hour
+
+// UnfinishedKeyRotation returns the rotation that a repeated command continues, or nil. After a day, or the removal of
+// a node, the command may be the answer to another break-in, and has to replace the keys again.
+func UnfinishedKeyRotation(snap *store.Snapshot, now time.Time) *cluster.KeyRotation {
+	r := snap.KeyRotation()
+	if r == nil || now.Sub(time.Unix(r.Began, 0)).Abs() > maxRotationAge {
+		return nil
+	}
+
+	for claim := range store.List[*cluster.Claim](snap) {
+		if claim.ID == cluster.ClaimRemoved(claim.Owner) && claim.CreatedAt.Unix() > r.Began {
+			return nil
+		}
+	}
+	return r
+}
+
+// DescribeKeyRotation returns how far a rotation of all keys has come, and what it leaves to the user.
+func DescribeKeyRotation(snap *store.Snapshot, now time.Time) shoalapi.KeyRotationStatus {
+	s := shoalapi.KeyRotationStatus{Nodes: namesOf[*cluster.Node](snap, nil), ManualSteps: listManualSteps(snap)}
+	r := UnfinishedKeyRotation(snap, now)
+	if r == nil {
+		return s
+	}
+
+	s.BeganAt, s.Waiting = time.Unix(r.Began, 0).UTC(), listAwaitedCertificates(snap)
+	addBackup := func(name string, isAwaited bool, failure string) {
+		if isAwaited {
+			s.Waiting = append(s.Waiting, "the backup of "+name)
+		} else if failure != "" {
+			s.Failures = append(s.Failures, name+": "+failure)
+		}
+	}
+
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.Cover.Records {
+			records := p.Saves.Records
+			isAwaited := records.At.IsZero() && records.Err == ""
+			addBackup("the cluster state in "+p.Spec.Name, isAwaited, cmp.Or(records.Err, p.Saves.Images.Err))
+		}
+	}
+
+	for _, v := range listVolumes(snap) {
+		switch name, state := "volume "+homes.Ref(snap, v), v.BackupState(); {
+		case state.Place == "":
+		case homes.IsLost(snap, v):
+			addBackup(name, false, "its node is gone. See shoal volume ls --swarm, and shoal volume restore --from")
+		default:
+			addBackup(name, awaitsFirstBackup(snap, v), cmp.Or(state.Saved.Err, state.Tested.Err))
+		}
+	}
+	return s
+}
+
+// awaitsFirstBackup reports whether the volume's latest backup may be in a repository that a rotation has replaced.
+func awaitsFirstBackup(snap *store.Snapshot, v *cluster.Volume) bool {
+	return snap.KeyRotation() != nil && v.BackupRequests.Count > v.BackupState().Answered
+}
+
+// listAwaitedCertificates is empty once no node trusts the old CA.
+func listAwaitedCertificates(snap *store.Snapshot) (waiting []string) {
+	sw := snap.Swarm()
+	for n := range store.List[*cluster.Node](snap) {
+		if !n.HasCurrentIssuer(sw) || n.Description.TLSInfo.TrustRoot != sw.TLSInfo.TrustRoot {
+			waiting = append(waiting, fmt.Sprintf("the certificate of %s (%s)", n.Description.Hostname, n.Status.State))
+		}
+	}
+
+	if len(waiting) == 0 && sw.RootRotationInProgress {
+		return []string{"the switch to the new CA"}
+	}
+	return waiting
+}
+
+// listManualSteps returns the credentials that a manager holds, but that others have issued or must accept.
+func listManualSteps(snap *store.Snapshot) (steps []shoalapi.ManualStep) {
+	add := func(action, command string, names []string) {
+		if len(names) > 0 {
+			steps = append(steps, shoalapi.ManualStep{Action: action, Names: names, Command: command})
+		}
+	}
+
+	add("Revoke the storage keys of these backup repositories, and store new ones", "shoal secret rotate SECRET FILE",
+		namesOf(snap, func(p *cluster.BackupPlace) bool { return p.Spec.KeySecret != "" && !p.Spec.Retired }))
+	add("Change these secrets, also in the database or at the provider that accepts them",
+		"shoal secret rotate SECRET FILE", namesOf(snap, func(s *cluster.Secret) bool { return s.VersionOf == "" }))
+	add("Change the passwords among the stored variables of these stacks", "shoal env set -p STACK NAME=VALUE",
+		namesOf[*cluster.Variables](snap, nil))
+	add("Change the credentials for these registries", "shoal registry login REGISTRY",
+		namesOf[*cluster.RegistryLogin](snap, nil))
+	add("Change the registry credentials that were sent with these services",
+		"shoal service update --with-registry-auth SERVICE", namesOf(snap, func(s *cluster.Service) bool {
+			_, ok := store.Get[*cluster.Credentials](snap, s.ID)
+			return ok
+		}))
+	add("Replace the deploy keys, tokens and webhook secrets of these stacks at their Git hosts", "",
+		namesOf[*cluster.Follow](snap, nil))
+	add("Change the logins of these stacks' previews", "shoal stack previews STACK --login FILE",
+		namesOf(snap, func(r *cluster.PreviewRules) bool { return len(r.Spec.Logins) > 0 }))
+	add("Replace the keys of these DNS zones", "", namesOf[*cluster.DNSZone](snap, nil))
+	add("Replace the URLs or passwords of these alert receivers", "", namesOf[*cluster.Receiver](snap, nil))
+	add("Revoke and replace your own certificates", "", namesOf[*cluster.OwnCertificate](snap, nil))
+	add("Check that these hosts get new certificates, and have their CA revoke the old ones", "shoal edge ls",
+		namesOf(snap, (*cluster.Certificate).Issued))
+	if edge := snap.Edge(); edge != nil && edge.Spec.EABKeyID != "" {
+		add("Replace the external account at your ACME CA", "", []string{edge.Spec.EABKeyID})
+	}
+
+	add("Invite those of these users again whom you know, and remove the others", "shoal console user reset USER",
+		namesOf(snap, (*cluster.Account).IsUser))
+	add("Check these grants, which still work without a password", "shoal console user ls",
+		namesOf(snap, func(a *cluster.Account) bool { return !a.IsUser() && !a.IsToken() }))
+	if console := snap.Console(); console != nil {
+		add("Create new tokens for the clients of the remote API", "shoal token create", []string{console.Spec.Host})
+	}
+
+	return append(steps,
+		shoalapi.ManualStep{Action: "Change the passwords in Compose files and configs, and the SSH and cloud keys " +
+			"that were on the machines"},
+		shoalapi.ManualStep{Action: "Look for services, images and nodes that the intruder has added or changed"})
+}
+
+// namesOf returns the sorted names of the records that match, or of all if matches is nil.
+func namesOf[T cluster.Object](snap *store.Snapshot, matches func(T) bool) (names []string) {
+	for record := range store.List[T](snap) {
+		if matches == nil || matches(record) {
+			name, stack := cluster.SubjectOf(record)
+			names = append(names, cmp.Or(name, stack, record.Key()))
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"sync"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/volume/restic"
+)
+
+// keyRotator lets the requests for a key rotation take turns.
+type keyRotator struct {
+	mu sync.Mutex
+	// passwords holds those of the new repositories, by name, so that a repeated request can open what a failed one
+	// has created. In a record, they would be backed up to the old repositories.
+	passwords map[string]string
+}
+
+func (b backupBackend) RotateKeys(ctx context.Context, req shoalapi.KeyRotationRequest) error {
+	b.rotation.mu.Lock()
+	defer b.rotation.mu.Unlock()
+
+	err := b.ReplaceKeys(ctx, req, func(access cluster.BackupAccess) (cluster.BackupAccess, error) {
+		old, err := b.BackupAccess(ctx, access.Name)
+		if err != nil {
+			return access, err
+		}
+
+		access.Password = b.rotation.choosePassword(old)
+		err = b.contact(ctx, access.Name, func(ctx context.Context) error {
+			result, err := restic.PrepareSuccessor(ctx, access)
+			if err != nil {
+				return fmt.Errorf("cannot create its successor: %w", err)
+			}
+
+			access.HostKey, access.AppendOnly = result.HostKey, result.AppendOnly
+			return nil
+		})
+		return access, err
+	})
+	if err == nil {
+		b.rotation.passwords = nil
+	}
+	return err
+}
+
+// choosePassword returns the password for the successor of a repository.
+func (r *keyRotator) choosePassword(old cluster.BackupAccess) string {
+	if r.passwords == nil {
+		r.passwords = map[string]string{}
+	}
+
+	// A write that seemed to fail may have put the remembered password to use.
+	if remembered := r.passwords[old.Name]; remembered == "" || remembered == old.Password {
+		r.passwords[old.Name] = rand.Text()
+	}
+	return r.passwords[old.Name]
+}
