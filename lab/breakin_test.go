@@ -38,7 +38,7 @@ func TestBreakIn(t *testing.T) {
 	stop = d.serveREST(appendOnlyServer, swarmKey+" --append-only")
 	d.run(create+stolenRepository, "is new and empty", "It is append-only")
 	d.waitSaved(1)
-	t.Log(d.run(d.on(1)+"backup status", "deleting a probe object was refused"))
+	d.run(d.on(1)+"backup status", "deleting a probe object was refused")
 	d.checkPruneAmongForgeries()
 
 	stop()
@@ -115,7 +115,7 @@ func (d diaryLab) checkPruneAmongForgeries() {
 	d.expect(1, prune+"--yes --key-file swarm-key "+stolenRepository, "is append-only, so nothing was deleted")
 
 	prune += "--key-file admin-key rest:http://" + fullServer + "/shop"
-	d.t.Log(d.run(prune+" --dry-run --verbose", "delete  "+expired, "keep    "+kept, "1 backup would be deleted"))
+	d.run(prune+" --dry-run --verbose", "delete  "+expired, "keep    "+kept, "1 backup would be deleted")
 	d.expect(1, prune, "Delete 1 backup?", "nothing was changed")
 
 	d.run(`p=$(ls -S place/shop/data/*/* | head -1); echo $p >damaged; cp $p pack; ` +
@@ -127,26 +127,31 @@ func (d diaryLab) checkPruneAmongForgeries() {
 	}
 }
 
-// checkKeyRotation interrupts a rotation and continues it. It returns the new repository's address.
-func (d diaryLab) checkKeyRotation() string {
+// handOutKeys locks the swarm, and adds two nodes and an admin's token.
+func (d diaryLab) handOutKeys() (joinAsManager []string, token string) {
 	d.shoal(1, "swarm", "init", "--force-new-cluster", "--autolock")
 	join := func(token string) []string {
 		return []string{"swarm", "join", "--token", token, d.Host(1).Addr + ":2377"}
 	}
-	joinToken := d.shoal(1, "swarm", "join-token", "-q", "manager")
-	d.shoal(2, join(joinToken)...)
+	joinAsManager = join(d.shoal(1, "swarm", "join-token", "-q", "manager"))
+	d.shoal(2, joinAsManager...)
 	d.shoal(3, join(d.shoal(1, "swarm", "join-token", "-q", "worker"))...)
 	for n := 1; n <= 3; n++ {
 		d.waitNodeStatus(1, n, "Ready", time.Minute)
 	}
 
 	d.shoal(1, "console", "serve", "--self-signed")
-	token := d.createToken(1, "stolen", "admin")
+	token = d.createToken(1, "stolen", "admin")
 	out, _ := d.commandWithToken(d.t.Context(), 1, token, "swarm", "rotate-keys", "--yes").CombinedOutput()
 	if !strings.Contains(string(out), "your own token") {
 		d.t.Fatalf("with a token: got %s, want a refusal", out)
 	}
+	return joinAsManager, token
+}
 
+// checkKeyRotation interrupts a rotation and continues it. It returns the new repository's address.
+func (d diaryLab) checkKeyRotation() string {
+	joinAsManager, token := d.handOutKeys()
 	queries := []string{"swarm ca", "swarm unlock-key -q", "swarm join-token -q worker", "console ca", "backup password far"}
 	readKeys := func() (keys []string) {
 		for _, query := range queries {
@@ -157,18 +162,19 @@ func (d diaryLab) checkKeyRotation() string {
 
 	rotate, old, tasks := d.on(2)+"swarm rotate-keys --yes", readKeys(), d.taskIDs("diary")
 	d.expect(1, rotate+" --repository far="+stolenRepository, "already holds a repository", "No key was replaced")
-	d.t.Log(d.run(rotate+" --dry-run", "RootCA"))
+	d.run(rotate+" --dry-run", "RootCA")
 	if !slices.Equal(readKeys(), old) {
 		d.t.Fatal("a refusal or a dry run has replaced keys")
 	}
 
+	checkSite, links := d.watchSiteCertificate(), d.listLinks()
 	d.waitSaved(1)
 	d.expect(1, rotate+" --timeout 1ms", "Password:", "To continue")
-	snapshots := d.run("ls place/shop/snapshots place/shop/swarm/snapshots")
 	password := d.shoal(1, "backup", "password", "far")
 	d.writeFile("new-password", []byte(password))
 	result := d.run(rotate, "Continuing the rotation", password, "SWMKEY", "Revoke the storage keys")
-	d.t.Log(result)
+	checkSite()
+	d.wantLinksClosed(links)
 
 	for i, key := range readKeys() {
 		if key == old[i] {
@@ -178,12 +184,13 @@ func (d diaryLab) checkKeyRotation() string {
 	if d.commandWithToken(d.t.Context(), 1, token, "node", "ls").Run() == nil {
 		d.t.Error("the old token still works")
 	}
-	d.wantRefusal(4, []string{"does not match"}, join(joinToken)...)
+	d.wantRefusal(4, []string{"does not match"}, joinAsManager...)
 	d.check(d.commandWithToken(d.t.Context(), 1, d.createToken(1, "fresh", "admin"), "node", "ls").Run())
 	if now := d.taskIDs("diary"); !slices.Equal(now, tasks) {
 		d.t.Errorf("the tasks are %v, want %v as before", now, tasks)
 	}
 
+	snapshots := d.run("ls place/shop/snapshots place/shop/swarm/snapshots")
 	retired := regexp.MustCompile(`far-until-\S+`).FindString(result)
 	d.expect(1, d.on(1)+"swarm backup --to "+retired, "only reads it")
 	d.shoal(1, "exec", "diary.1", "rm", "/data/dump")
@@ -196,4 +203,34 @@ func (d diaryLab) checkKeyRotation() string {
 		d.t.Error("the swarm has written to the old repository after the rotation")
 	}
 	return regexp.MustCompile(`Address: +(\S+)`).FindStringSubmatch(result)[1]
+}
+
+// watchSiteCertificate starts a site. The returned function waits until it has another certificate, and removes it.
+func (d diaryLab) watchSiteCertificate() (check func()) {
+	edge := d.enableEdge(1)
+	d.shoal(1, "service", "create", "--detach", "--name", "site", "--http", edgeSite, "hello:1")
+	old := edge.waitSite(1, edgeSite)
+
+	return func() {
+		d.waitFor(2*time.Minute, "the site has a new certificate", func(context.Context) error {
+			serial, err := edge.fetchOnce(1, edgeSite)
+			if serial == old {
+				return fmt.Errorf("it still has the serial number %s", old)
+			}
+			return err
+		})
+		d.shoal(1, "service", "rm", "site")
+	}
+}
+
+// listLinks returns the remote ends of the connections to the first manager's port.
+func (d diaryLab) listLinks() []string {
+	return strings.Fields(d.runOn(1, "ss -Htn state established sport = :2377 | awk '{print $4}'"))
+}
+
+func (d diaryLab) wantLinksClosed(old []string) {
+	now := d.listLinks()
+	if len(old) == 0 || slices.ContainsFunc(now, func(link string) bool { return slices.Contains(old, link) }) {
+		d.t.Errorf("the connections are %v, want none of those from before the rotation, %v", now, old)
+	}
 }
