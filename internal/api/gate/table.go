@@ -91,6 +91,11 @@ func openRoutes() []route {
 		operator("POST", "/exec/{id}/start").by(useExec).with(upgrade...).onNode(),
 		operator("POST", "/exec/{id}/resize").by(useExec).onNode(),
 		operator("GET", "/exec/{id}/json").by(inspectExec).onNode(),
+		operator("POST", "/containers/{name*}/kill").by(actAsShell).onNode(),
+		operator("GET", "/containers/{name*}/top").by(lookInside).without("ps_args").onNode(), // ps runs on the host
+		operator("HEAD", "/containers/{name*}/archive").by(lookInside).onNode(),
+		operator("GET", "/containers/{name*}/archive").by(actAsShell).onNode(),
+		operator("PUT", "/containers/{name*}/archive").by(writeFiles).onNode(),
 		operator("POST", shoalapi.PathContainerTunnel).by(openTunnel).with(upgrade...).onNode(),
 
 		operator("POST", shoalapi.PathServiceCommands),
@@ -98,7 +103,6 @@ func openRoutes() []route {
 		operator("POST", shoalapi.PathCommandKeep).by(keepCommand).onNode(),
 		operator("POST", "/containers/{name*}/attach").by(attach).with(upgrade...).onNode(),
 		operator("POST", "/containers/{name*}/resize").by(useCommand).onNode(),
-		operator("POST", "/containers/{name*}/kill").by(useCommand).onNode(),
 		operator("POST", "/containers/{name*}/wait").by(useCommand).onNode(),
 
 		operator("POST", "/containers/create").by(createDebugContainer).with(debugHeaders...).onNode(),

@@ -62,14 +62,19 @@ func TestContainerKeepsValuesFromViewers(t *testing.T) {
 
 func TestEntryIsRefused(t *testing.T) {
 	f := newFixture(t)
-	for _, request := range []string{"POST /containers/%s/exec {}", "POST /shoal/v1/containers/%s/tunnel?port=80"} {
+	for _, request := range []string{
+		"POST /containers/%s/exec {}", "POST /shoal/v1/containers/%s/tunnel?port=80",
+		"POST /containers/%s/kill", "PUT /containers/%s/archive?path=/",
+	} {
 		f.mustRefuse(operator, fmt.Sprintf(request, "shop_proxy.1"), 403, "needs an admin: the bind mount")
 		f.mustRefuse(person("eve", "operator:blog", "viewer"), fmt.Sprintf(request, "shop_web.1"), 403, "operator:shop")
 		f.mustRefuse(operator, fmt.Sprintf(request, "shop_web.1"), 501, "a dry run", shoalapi.HeaderDryRun, "x")
 	}
 
 	f.mustRefuse(operator, `POST /containers/shop_web.1/exec {"privileged": true}`, 403, "a privileged command")
-	for _, action := range []string{"attach", "kill", "resize", "wait", "start"} {
+	f.mustRefuse(operator, "GET /containers/shop_proxy.1/archive?path=/", 403, "needs an admin: the bind mount")
+	f.mustRefuse(operator, "GET /containers/shop_web.1/top?ps_args=aux", 403, "requires the admin role")
+	for _, action := range []string{"attach", "resize", "wait", "start"} {
 		f.mustRefuse(operator, "POST /containers/shop_web.1/"+action, 403, "requires the admin role")
 	}
 }
@@ -77,6 +82,8 @@ func TestEntryIsRefused(t *testing.T) {
 func TestEntryIsAudited(t *testing.T) {
 	for request, announcement := range map[string]string{
 		"POST /containers/web-container/exec {}":                "POST /shoal/v1/tasks/web/shell",
+		"POST /containers/web-container/kill":                   "POST /shoal/v1/tasks/web/shell",
+		"GET /containers/web-container/archive?path=/":          "POST /shoal/v1/tasks/web/shell",
 		"POST /containers/run-container/attach?stdin=1":         "POST /shoal/v1/tasks/run/shell",
 		"POST /shoal/v1/containers/web-container/tunnel?port=1": "POST /shoal/v1/tasks/web/forward",
 	} {
