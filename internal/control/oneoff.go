@@ -38,6 +38,10 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		return "", err
 	}
 
+	if err := c.checkCommandImage(ctx, ref, command.Image); err != nil {
+		return "", err
+	}
+
 	id := once.RecordID(ctx)
 	who, _ := roles.PersonFrom(ctx)
 	return id, m.Update(ctx, func(tx *store.Tx) error {
@@ -66,7 +70,7 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 				"name a command", s.Spec.Name)
 		}
 
-		inForce, err = admitCommand(tx.Snapshot, inForce)
+		inForce, err = admitCommand(tx.Snapshot, withImage(inForce, command.Image))
 		if err != nil {
 			return err
 		}
@@ -92,6 +96,53 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		})
 		return nil
 	})
+}
+
+// checkCommandImage returns an error unless the image is empty, or another version of the service's image that the
+// person in ctx could also deploy.
+func (c *Control) checkCommandImage(ctx context.Context, service, image string) error {
+	if image == "" {
+		return nil
+	}
+
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	s, err := findTarget(ctx, snap, "service", service, serviceName)
+	if err != nil {
+		return err
+	}
+
+	stack := s.Spec.Labels[cluster.LabelStack]
+	who, _ := roles.PersonFrom(ctx)
+	if err := who.Check(roles.Deploy, stack); err != nil {
+		return err
+	}
+
+	isVersion := cluster.Repository(image) == cluster.Repository(currentImage(s))
+	if cluster.IsSwarmImage(image) {
+		build, exists := snap.ImageByRef(image)
+		isVersion = exists && build.BelongsTo(stack)
+	}
+	if _, digest := cluster.SplitDigest(image); digest == "" || !isVersion {
+		return invalidArgument("service %s cannot run a command in image %s: "+
+			"name a digest of its own repository or of its stack's builds, or deploy that image first", s.Spec.Name, image)
+	}
+
+	task := cluster.NewSideTask(s, cluster.Side{Kind: cluster.SideRun}, "", s.UpdatedAt)
+	return c.CheckDebugImage(ctx, snap, task, image)
+}
+
+// withImage returns a copy of the service with another image, or s if image is empty.
+func withImage(s *cluster.Service, image string) *cluster.Service {
+	if image == "" {
+		return s
+	}
+
+	changed := s.Clone().(*cluster.Service)
+	changed.Spec.TaskTemplate.ContainerSpec.Image = image
+	return changed
 }
 
 func checkCommand(c shoalapi.Command) error {

@@ -51,6 +51,27 @@ func TestOneOffCommandNeedsTheRightToAShell(t *testing.T) {
 		"anna run service shop_web command psql", "anna port-forward task shop_web.run port 5432")
 }
 
+func TestOneOffCommandInAnotherVersionOfTheImage(t *testing.T) {
+	w := newUpgradedStacks(t)
+	w.want(w.deploy(w.root, "shop_web", onContainer(`"Image":"app:1"`)), "")
+
+	digest := fmt.Sprintf("@sha256:%064d", 1)
+	for _, image := range []string{"app:2", "other" + digest, "swarm.alt/bank/web" + digest, "?"} {
+		_, err := w.StartCommand(w.anna, "shop_web", shoalapi.Command{Image: image})
+		if err == nil || !strings.Contains(err.Error(), "deploy that image first") {
+			t.Errorf("%s: got %v, want a refusal of the image", image, err)
+		}
+	}
+
+	id, err := w.StartCommand(w.anna, "shop_web", shoalapi.Command{Image: "app:2" + digest})
+	w.want(err, "")
+	task, _ := store.Get[*cluster.Task](w.store.Snapshot(), id)
+	service, _ := w.store.Snapshot().ServiceByName("shop_web")
+	if got := task.Spec.ContainerSpec.Image; got != "app:2"+digest || cluster.ImageOf(&service.Spec) == got {
+		t.Errorf("the task has %s and its service %s, want app:2 only for the task", got, cluster.ImageOf(&service.Spec))
+	}
+}
+
 func TestRefusedOneOffCommands(t *testing.T) {
 	w := newUpgradedStacks(t)
 	w.want(w.deploy(w.root, "shop_db", onContainer(`"Mounts":[{"Type":"volume","Source":"data","Target":"/d"}]`)), "")

@@ -57,6 +57,7 @@ Without a command or an option:
 	own.StringVarP(&c.User, "user", "u", "", `Username or UID (format: "<name|uid>[:<group|gid>]")`)
 	own.StringVarP(&c.WorkingDir, "workdir", "w", "", "Working directory inside the container")
 	entrypoint := own.String("entrypoint", "", "Overwrite the entrypoint of the service and its image")
+	own.StringVar(&c.Image, "image", "", "Run this image instead of the service's, as `NAME@DIGEST`")
 	own.BoolVar(&c.Init, "init", true, "Run an init inside the container that forwards signals")
 	run.Flags().AddFlagSet(own)
 
@@ -154,7 +155,24 @@ func runCommand(ctx context.Context, dockerCLI command.Cli, service string, c sh
 		return err
 	}
 
+	if err := checkImage(ctx, dockerCLI.Client(), task, c.Image); err != nil {
+		return err
+	}
 	return s.run(container)
+}
+
+// checkImage returns an error if an older manager has ignored the command's image. The command has not started yet.
+func checkImage(ctx context.Context, api client.APIClient, task, image string) error {
+	if image == "" {
+		return nil
+	}
+
+	t, err := inspectTask(ctx, api, task)
+	if err == nil && t.Spec.ContainerSpec.Image != image {
+		return errors.New("a manager before version 0.5 runs commands only in the deployed image:\n" +
+			"deploy the new image first, or run 'shoal upgrade'")
+	}
+	return err
 }
 
 func startCommand(ctx context.Context, dockerCLI command.Cli, service string, c shoalapi.Command) (string, error) {
