@@ -54,6 +54,7 @@ func NodeDisplayName(snap *store.Snapshot, id string) string {
 //     down, for its replacement
 //   - SERVICE.SLOT.TASK, the name of a task's container
 //   - a container ID or, if byTask is set, a task ID, in full or as a prefix of at least 12 characters
+//   - a service's container_name
 //
 // The error is NotFound if no task matches, and Conflict if the task has no container yet. Without a leader it uses
 // the local replica.
@@ -64,6 +65,9 @@ func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (Task
 	}
 
 	t, err := findContainer(visible.To(ctx), snap, ref, byTask)
+	if errdefs.IsNotFound(err) {
+		t, err = findByContainerName(visible.To(ctx), snap, ref)
+	}
 	if err != nil {
 		return TaskLocation{}, err
 	}

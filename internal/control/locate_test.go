@@ -84,6 +84,31 @@ func TestLocateTask(t *testing.T) {
 	}
 }
 
+func TestLocateTaskByContainerName(t *testing.T) {
+	w := newUpgradedStacks(t)
+	for _, stack := range []string{"shop", "bank"} {
+		service := &cluster.Service{}
+		service.ID, service.Spec.Name = stack+"-cache", stack+"_cache"
+		service.Spec.Labels = map[string]string{cluster.LabelStack: stack, cluster.LabelContainerName: "my.redis"}
+		w.put(store.Create(service))
+
+		task := &cluster.Task{ServiceName: service.Spec.Name}
+		task.ID, task.ServiceID, task.Slot, task.NodeID = stack+"-replica", service.ID, 1, "n1"
+		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: stack + "-container"}
+		w.put(store.Create(task))
+	}
+
+	if got, err := w.LocateTask(w.anna, "my.redis", true); got.ContainerID != "shop-container" {
+		t.Errorf("the operator of shop got %+v and %v, want shop-container", got, err)
+	}
+
+	for name, want := range map[string]string{"my.redis": "bank_cache.1 and shop_cache.1", "cache": "No such container"} {
+		if _, err := w.LocateTask(w.root, name, true); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want an error with %q", name, err, want)
+		}
+	}
+}
+
 func TestASlotsNameSkipsATaskOnALostNode(t *testing.T) {
 	s := plantest.New(t)
 	s.Put(&cluster.Swarm{})

@@ -71,7 +71,7 @@ var allowedLabels = []string{
 	"shoal.data.overlap", "shoal.http.raw-path", "shoal.reading", cluster.LabelMode,
 	"shoal.corrections", "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
-	cluster.LabelTogether, cluster.LabelVolumesFrom,
+	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName,
 	cluster.LabelBehavior, cluster.LabelReadyPort, cluster.LabelReadyTimeout,
 }
 
