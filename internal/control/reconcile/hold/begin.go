@@ -87,6 +87,8 @@ func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
 	switch {
 	case old != nil && cluster.SameTemplate(&s.Spec, &old.Spec):
 		return false
+	case old != nil && isRestart(s, old):
+		return false // its hooks have run for this template
 	case len(stepsOf(s)) > 0:
 		return true
 	case !isUnstarted(snap, old):
@@ -99,6 +101,13 @@ func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
 		target, ok := snap.ResolveDependency(s, d)
 		return ok && holdsDependents(target)
 	})
+}
+
+// isRestart reports whether the only change to the template is a [cluster.RequestRestart].
+func isRestart(s, old *cluster.Service) bool {
+	restarted := old.Spec
+	cluster.RequestRestart(&restarted.TaskTemplate)
+	return cluster.SameTemplate(&s.Spec, &restarted)
 }
 
 // isUnstarted reports whether the service is nil, or its first tasks still wait for its dependencies.
