@@ -127,6 +127,14 @@ func addWaits(services []shoalapi.StackService, r *cluster.Rollout, view *rollou
 
 	for i, s := range services {
 		services[i].WaitsFor = view.WaitsFor(s.Name)
+
+		// Until the leader has made a change that is due, "up" describes the earlier spec.
+		isDue := slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
+			return c.Name == s.Name && c.Progress == cluster.ChangeWaits
+		})
+		if isDue && len(r.Undo) == 0 && s.State == string(status.Up) {
+			services[i].WaitsFor = cmp.Or(services[i].WaitsFor, "its turn")
+		}
 	}
 	slices.SortFunc(services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
 	return services

@@ -134,13 +134,14 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 	submitted, snap := sub.specs(), d.snapshot()
 	for _, s := range snap.StackServices(sub.stack) {
 		_, isSubmitted := submitted[s.Spec.Name]
-		if !isSubmitted && !sub.Prune {
+		isPruned := sub.Prune && !slices.Contains(sub.Keep, s.Spec.Name)
+		if !isSubmitted && !isPruned {
 			sub.leftovers = append(sub.leftovers, s.Spec.Name)
 		}
 
 		switch {
 		case isSubmitted:
-		case sub.Prune:
+		case isPruned:
 			if err := d.RemoveService(ctx, s.ID); err != nil {
 				return failedTo("remove service", s.Spec.Name, err)
 			}
