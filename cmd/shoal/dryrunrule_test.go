@@ -45,10 +45,11 @@ const (
 		service autoscale, service explain, service inspect, service logs, service ls, service ps, service schedule,
 		stack following, policy ls, policy inspect, ports, status, compose ps, compose logs, compose config,
 		stack config, stack diff, stack history, stack logs, stack ls, stack plan, stack ps, stack services,
-		registry ls, edge cert ls, token ls, console ca, compose pull`
+		registry ls, edge cert ls, token ls, console ca, compose pull,
+		compose top, compose port, compose images, compose version`
 	// These change one host, or the client's own files.
 	oneHostCommands = `builder *, checkpoint *, container *, context *, image *, manifest *, plugin *,
-		compose exec, compose run, compose build,
+		compose exec, compose run, compose build, compose cp,
 		attach, build, commit, cp, create, diff, exec, export, history, images, import, kill, load, login, logout,
 		pause, port, pull, push, rename, restart, rm, rmi, run, save, start, stop, tag, unpause, update, wait,
 		network connect, network disconnect, volume create, volume prune, volume rm, system dial-stdio, setup,

@@ -102,6 +102,7 @@ func cmdLose(ts *testscript.TestScript, _ bool, args []string) {
 
 // troubleTests names, for each command that waits or gives a verdict, the test that shows it with a swarm in trouble.
 var troubleTests = map[string]string{
+	"compose start":     "testdata/deploy/commands.txt",
 	"compose up":        "testdata/deploy/folder.txt",
 	"service create":    "testdata/green/waits.txt",
 	"service update":    "testdata/green/waits.txt",

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -73,6 +74,10 @@ func listCommands(root *cobra.Command) string {
 
 // suggestCommand adds to the error for an unknown command what may have been meant.
 func suggestCommand(err error, root *cobra.Command, args []string) error {
+	if errdefs.IsNotImplemented(err) { // the command is known, and its refusal names the alternative
+		return err
+	}
+
 	parent, rest, _ := root.Find(args)
 	if parent == nil || !parent.HasSubCommands() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
 		return err

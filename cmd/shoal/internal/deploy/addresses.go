@@ -121,6 +121,21 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 	return all
 }
 
+// FindPortAddress returns the HOST:PORT of a published port. nodeID is the node of the task that has it in host mode.
+func FindPortAddress(
+	ctx context.Context, cli command.Cli, s *swarm.Service, nodeID string, port swarm.PortConfig,
+) string {
+	book := readAddressBook(ctx, cli)
+	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // the daemon has checked the labels
+	options, _ := publishing.For(port)
+
+	host := book.findMeshHost(ctx, options)
+	if port.PublishMode == swarm.PortConfigPublishModeHost {
+		host = book.findNodeAddress(ctx, func(n swarm.Node) bool { return n.ID == nodeID })
+	}
+	return net.JoinHostPort(cmp.Or(host, "0.0.0.0"), fmt.Sprint(port.PublishedPort))
+}
+
 func (b *addressBook) describeRoute(route cluster.EdgeRoute) string {
 	scheme, host := "https://", route.Host
 	if route.Certificate == cluster.CertificateNone {

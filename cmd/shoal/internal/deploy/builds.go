@@ -27,11 +27,13 @@ func (d *Deployment) buildImages(ctx context.Context) error {
 	d.inputs = append(d.inputs, func() []string { return build.Inputs(context.WithoutCancel(ctx), d.stack) })
 	plan, err := build.Prepare(ctx, d.cli, build.Options{
 		Stack:    d.stack,
-		Deployed: d.current,
+		Deployed: d.withPendingBuilds(),
 		Secrets:  secrets,
 		Withheld: d.withheldFiles(),
 		NoCache:  d.opts.NoCache,
 		Pull:     d.opts.Pull,
+
+		OnlyCompares: d.onlyCompares,
 	})
 	if err != nil || slices.ContainsFunc(plan.Jobs, func(j *build.Job) bool { return j.Image == nil }) {
 		err = cmp.Or(d.checkBeforeBuilds(ctx), err)
@@ -56,8 +58,12 @@ func (d *Deployment) buildImages(ctx context.Context) error {
 
 			// Only a dry run lacks the image.
 			d.note(d.stack.Name+"_"+service, "its image would be built")
-			_, platforms := d.deployedBuild(service)
-			d.useBuild(service, repository+"@"+job.Source, platforms)
+			image, platforms := d.deployedBuild(service)
+			cannotCompare := d.onlyCompares && job.IsRemote()
+			if image == "" || !cannotCompare {
+				image = repository + "@" + job.Source
+			}
+			d.useBuild(service, image, platforms)
 		}
 	}
 

@@ -70,6 +70,10 @@ type Deployment struct {
 	submitted    shoalapi.Submitted
 	repeated     *shoalapi.Submitted // see tryRepeat
 	onlyBuilds   bool
+	onlyCompares bool // see [FindDrift]
+
+	pending map[string]pendingImage // by the service's full name
+	spared  []string                // the services that a prune keeps; see planOrphans
 }
 
 // New returns a deployment that reaches its swarm, and prints, through cli. Nothing else may use cli meanwhile.
@@ -112,7 +116,7 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 // Load reads the files, and checks them against what is deployed. It changes nothing, but opens a preview.
 func (d *Deployment) Load(ctx context.Context) error {
 	return runSteps(ctx, d.findFiles, d.startFindingOrigin, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed,
-		d.scaleServices, d.recordReading, d.planCopies, d.selectServices)
+		d.scaleServices, d.recordReading, d.planCopies, d.selectServices, d.planOrphans, d.readPending)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
@@ -125,7 +129,7 @@ func (d *Deployment) Plan(ctx context.Context) error {
 func (d *Deployment) Build(ctx context.Context) error {
 	d.onlyBuilds = true
 	return runSteps(ctx, d.findFiles, d.recognizePreview, d.readFiles, d.selectServices, d.checkLevel,
-		d.runSecretCommands, d.buildImages)
+		d.readPending, d.runSecretCommands, d.buildImages, d.recordBuilds)
 }
 
 func (d *Deployment) findFiles(context.Context) (err error) {

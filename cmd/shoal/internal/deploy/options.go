@@ -62,14 +62,19 @@ type Options struct {
 	Resolve     string
 	TakesPushes bool
 	Logins      Logins
+	// PendingDir, if set, is where the client records the images that it has built or pulled, and not yet deployed.
+	PendingDir string
 
 	// Services, if any, are the only ones to deploy, with those that they depend on unless SkipsDependencies.
 	Services          []string
 	SkipsDependencies bool
+	// KeepsDependencies leaves the dependencies that are already deployed as they are.
+	KeepsDependencies bool
 	// Replicas overrides those of the files, by service.
 	Replicas map[string]uint64
 
-	Prune bool
+	// Prune removes the services that are not part of the deploy. RemovesOrphans spares those that the files declare.
+	Prune, RemovesOrphans bool
 	// RunsJobs runs unchanged jobs again. RunsJobsInSwarmReading does so only for a stack in that mode.
 	RunsJobs, RunsJobsInSwarmReading bool
 

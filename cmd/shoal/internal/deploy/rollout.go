@@ -56,6 +56,7 @@ func (d *Deployment) Wait(ctx context.Context) error {
 		return err
 	}
 
+	d.forgetPending()
 	r.warnOfFindings(d.progress)
 	if r.board == nil {
 		return nil
@@ -78,6 +79,7 @@ func (d *Deployment) Wait(ctx context.Context) error {
 
 // Detach prints the last line of a deploy that does not wait.
 func (d *Deployment) Detach() {
+	d.forgetPending()
 	d.printWarnings(d.submitted.DetachWarnings)
 	if d.opts.ShowsProgress {
 		d.printOutcome("is being rolled out: shoal stack ps " + d.opts.Stack)

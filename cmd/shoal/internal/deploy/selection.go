@@ -63,7 +63,45 @@ func (d *Deployment) selectServices(ctx context.Context) error {
 	d.stack.Services = slices.DeleteFunc(d.stack.Services, func(s swarm.ServiceSpec) bool {
 		return !isChosen(strings.TrimPrefix(s.Name, d.stack.Name+"_"))
 	})
+
+	// With --no-deps, a service would wait forever for a dependency that does not exist.
+	declared := d.stack.Outline().Keys("services")
+	for _, spec := range d.stack.Services {
+		cluster.DropDependencies(spec.Labels, func(service string) bool {
+			return slices.Contains(declared, service) && !isChosen(service) && !d.isDeployed(service)
+		})
+	}
+
 	return d.checkSelection(ctx, chosen)
+}
+
+// isDeployed reports whether the swarm has the service with this name in the files.
+func (d *Deployment) isDeployed(service string) bool {
+	return d.current[d.stack.Name+"_"+service].ID != ""
+}
+
+// planOrphans turns [Options.RemovesOrphans] into a prune that spares the services which the files declare.
+func (d *Deployment) planOrphans(context.Context) error {
+	if !d.opts.RemovesOrphans || d.opts.Prune {
+		return nil
+	}
+
+	var orphans []string
+	declared := d.stack.Outline().Keys("services")
+	for _, name := range d.leftovers() {
+		if slices.Contains(declared, strings.TrimPrefix(name, d.stack.Name+"_")) {
+			d.spared = append(d.spared, name)
+		} else {
+			orphans = append(orphans, name)
+		}
+	}
+
+	d.opts.Prune = len(orphans) > 0
+	if d.opts.Prune && len(d.spared) > 0 && !d.state.SupportsSafeDeploys {
+		return fmt.Errorf("a swarm before version 0.5 would also remove %s:\nupgrade it, or run 'shoal service rm %s'",
+			text.List(d.spared), strings.Join(orphans, " "))
+	}
+	return nil
 }
 
 // chooseServices returns the named services and those that they depend on, by their names in the files.
@@ -83,7 +121,8 @@ func (d *Deployment) chooseServices() ([]string, error) {
 
 	for i := 0; i < len(chosen) && !d.opts.SkipsDependencies; i++ {
 		for _, dependency := range needs[chosen[i]] {
-			if !slices.Contains(chosen, dependency.Service) {
+			isKept := d.opts.KeepsDependencies && d.isDeployed(dependency.Service)
+			if !isKept && !slices.Contains(chosen, dependency.Service) {
 				chosen = append(chosen, dependency.Service)
 			}
 		}
@@ -100,7 +139,7 @@ func (d *Deployment) addSharers(chosen []string) []string {
 			shares := slices.ContainsFunc(d.binds, func(c files.Choice) bool {
 				return c.Filling != nil && c.Bind.Service == chosen[i] && c.Bind.Source == other.Bind.Source
 			})
-			if shares && !slices.Contains(chosen, service) && d.current[d.stack.Name+"_"+service].ID != "" {
+			if shares && !slices.Contains(chosen, service) && d.isDeployed(service) {
 				chosen = append(chosen, service)
 			}
 		}

@@ -35,6 +35,7 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		Secrets:       d.stack.Secrets,
 		Configs:       d.stack.Configs,
 		Prune:         d.opts.Prune,
+		Keep:          d.spared,
 		OnlyRepeats:   p == forRepeat,
 		RunsJobs:      d.opts.RunsJobs,
 		TakesRejected: d.opts.Resolve == ResolveAlways,
@@ -96,6 +97,12 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 		fillInUnmade(c)
 	}
 
+	// An older manager would refuse the label to an operator. A preview must not make production's name ambiguous.
+	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
+	if name != "" && cluster.ReadsAsCompose(spec.Labels) && d.state.SupportsSafeDeploys && d.preview.ID == "" {
+		spec.Labels[cluster.LabelContainerName] = name
+	}
+
 	login, err := d.findLogin(c.Image)
 	resolve := d.chooseImage(&spec, p >= forOutline)
 	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
@@ -133,6 +140,10 @@ func (d *Deployment) findLogin(image string) (string, error) {
 
 // chooseImage applies [Options.Resolve] to spec. It reports whether the swarm is to ask the registry.
 func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) bool {
+	if d.usePulledImage(spec, skipsRegistry) {
+		return !skipsRegistry
+	}
+
 	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.opts.Resolve
 	isSame := old.Labels[convert.LabelImage] == c.Image
 

@@ -160,6 +160,23 @@ func (s *Survey) IsDone(name string) bool {
 	})
 }
 
+// Meets reports whether a service meets the condition of a dependency. Without a condition, the service must be up.
+func (s *Survey) Meets(service shoalapi.StackService, dependency cluster.Dependency) bool {
+	counts := s.services[service.Name].ServiceStatus
+	if service.State == string(status.Up) {
+		return !dependency.MustComplete() || counts == nil || counts.RunningTasks == 0
+	}
+
+	var started uint64
+	for _, t := range s.tasks[service.ID] {
+		isAlive := t.Status.State == swarm.TaskStateStarting || t.Status.State == swarm.TaskStateRunning
+		if isAlive && t.DesiredState == swarm.TaskStateRunning {
+			started++
+		}
+	}
+	return dependency.Condition == cluster.ServiceStarted && counts != nil && started >= counts.DesiredTasks
+}
+
 func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	isExplained := slices.ContainsFunc(service.Findings, status.IsCause) && !service.Steps.Held
 	switch {

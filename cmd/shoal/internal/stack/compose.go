@@ -36,27 +36,15 @@ func newComposeCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		parent.Flags().AddFlag(deploy.Flags().Lookup(name))
 	}
 
-	p := &project{cli: dockerCLI, flags: parent.Flags()}
+	p := &project{cli: dockerCLI, flags: parent.Flags(), deployFlags: deploy.Flags()}
 	parent.AddCommand(p.newUpCommand(deploy), p.newDownCommand(), p.newConfigCommand(), p.newValidateCommand())
-	parent.AddCommand(p.newPsCommand(), p.newLogsCommand(), p.newExecCommand(), p.newRunCommand(deploy.Flags()))
-	parent.AddCommand(p.newBuildCommand(deploy.Flags()), p.newPullCommand())
-	parent.AddCommand(p.newPowerCommands()...)
-	parent.AddCommand(newSchemaCommand())
+	parent.AddCommand(p.newPsCommand(), p.newLogsCommand(), p.newExecCommand(), p.newRunCommand())
+	parent.AddCommand(p.newBuildCommand(), p.newPullCommand(), p.newRemoveCommand())
+	parent.AddCommand(p.newStopCommand(), p.newKillCommand(), p.newStartCommand(), p.newRestartCommand())
+	parent.AddCommand(p.newCopyCommand(), p.newTopCommand(), p.newPortCommand(), p.newImagesCommand())
+	parent.AddCommand(p.newVersionCommand(), newSchemaCommand())
+	answerOtherFlags(parent)
 	return parent
-}
-
-// counterparts holds what to use in place of Docker Compose's other commands.
-var counterparts = map[string]string{
-	"watch": "shoal deploy --watch",
-	"ls":    "shoal stack ls",
-	"scale": "shoal service scale STACK_SERVICE=NUMBER",
-}
-
-func refuseOtherCommands(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 && counterparts[args[0]] != "" {
-		return fmt.Errorf("shoal: unknown command: shoal compose %s\n\nUse '%s'", args[0], counterparts[args[0]])
-	}
-	return cli.NoArgs(cmd, args)
 }
 
 func (p *project) newUpCommand(deploy *cobra.Command) *cobra.Command {
@@ -69,8 +57,13 @@ func (p *project) newUpCommand(deploy *cobra.Command) *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolP("detach", "d", false, "Exit once the services are up")
 	flags.Bool("wait", false, "The same as --detach")
-	flags.Bool("force-recreate", false, "Also restart the services that have not changed")
-	flags.Bool("remove-orphans", false, "Remove the services that are not in the files")
+	flags.Bool("force-recreate", false, "Also give new containers to the services that have not changed")
+	flags.Bool("no-color", false, "Do not color service names in the logs")
+	flags.Bool("no-log-prefix", false, "Do not print service names in the logs")
+	flags.Bool("timestamps", false, "Show timestamps in the logs")
+	p.addWaitTimeoutFlag(flags)
+	deploy.Flags().Bool("remove-orphans", false, "Remove the services that are in no profile of the files")
+	deploy.Flags().Lookup("watch").Shorthand = "w"
 	pull := flags.String("pull", "missing", `When to take newer images ("always", "missing")`)
 	deploy.Flags().VisitAll(func(f *pflag.Flag) {
 		if flags.Lookup(f.Name) == nil && f.Name != "format" { // the logs would follow the JSON
@@ -83,8 +76,9 @@ func (p *project) newUpCommand(deploy *cobra.Command) *cobra.Command {
 			return fmt.Errorf("invalid option %s for flag --pull: it takes always and missing", *pull)
 		}
 
-		prunes := isSet(flags, "remove-orphans") || isSet(flags, "prune")
-		_ = deploy.Flags().Set("prune", strconv.FormatBool(prunes)) // both exist
+		if p.waitSeconds > 0 {
+			_ = deploy.Flags().Set("timeout", fmt.Sprint(p.waitSeconds, "s")) // both flags exist
+		}
 		_ = deploy.Flags().Set("pull", strconv.FormatBool(*pull == "always"))
 		deploy.SetContext(cmd.Context())
 		return p.runUp(cmd, names, func() error { return deploy.RunE(deploy, names) })
@@ -99,7 +93,20 @@ func (p *project) runUp(cmd *cobra.Command, names []string, deploy func() error)
 		return errors.New("name the stack with -p, since a file from standard input can be read only once")
 	}
 
-	var err error
+	// Nothing is left of a rehearsal to recreate or follow.
+	hasLaterSteps := (follows || recreates) && !isSet(flags, "rehearse")
+	if !hasLaterSteps {
+		return deploy()
+	}
+
+	err := p.find()
+	if err != nil {
+		return err
+	}
+	if preview, _ := flags.GetString("preview"); preview != "" {
+		p.name = cluster.PreviewStack(p.name, preview)
+	}
+
 	if recreates {
 		err = p.recreate(ctx, names, deploy)
 	} else {
@@ -114,12 +121,12 @@ func (p *project) runUp(cmd *cobra.Command, names []string, deploy func() error)
 
 func (p *project) followLogs(cmd *cobra.Command, names []string) error {
 	ctx := cmd.Context()
-	err := p.find()
-	if err != nil {
-		return err
+	args := append([]string{"--tail=100"}, names...)
+	for _, name := range []string{"no-color", "no-log-prefix", "timestamps"} {
+		args = append(args, fmt.Sprintf("--%s=%t", name, isSet(cmd.Flags(), name)))
 	}
 	if p.areDone(ctx, names) {
-		return delegate(cmd, "compose logs", append([]string{"--tail=100"}, names...)...)
+		return delegate(cmd, "compose logs", args...)
 	}
 
 	// Compose ends with its last container.
@@ -132,19 +139,15 @@ func (p *project) followLogs(cmd *cobra.Command, names []string) error {
 	cmd.SetContext(ctx)
 
 	fmt.Fprintln(p.cli.Err(), "Following the logs. Ctrl-C ends this, and leaves the stack running.")
-	err = delegate(cmd, "compose logs", append([]string{"--follow", "--tail=100"}, names...)...)
+	err := delegate(cmd, "compose logs", append(args, "--follow")...)
 	if errors.Is(context.Cause(ctx), errAllDone) {
 		return nil
 	}
 	return err
 }
 
-// recreate deploys, and then restarts the services whose tasks that has not replaced.
+// recreate deploys, and then forces an update of the services whose tasks that has not replaced.
 func (p *project) recreate(ctx context.Context, names []string, deploy func() error) error {
-	if err := p.find(); err != nil {
-		return err
-	}
-
 	before, err := deployed.Services(ctx, p.cli.Client(), p.name)
 	if err != nil {
 		return err
@@ -157,10 +160,14 @@ func (p *project) recreate(ctx context.Context, names []string, deploy func() er
 	if err != nil {
 		return err
 	}
-	return p.restart(ctx, slices.DeleteFunc(services, func(s swarm.Service) bool {
+
+	unchanged := slices.DeleteFunc(services, func(s swarm.Service) bool {
 		old, existed := before[s.Spec.Name]
-		return !existed || !cluster.SameTemplate(&old.Spec, &s.Spec)
-	}))
+		return !existed || isStopped(s.Spec) || !cluster.SameTemplate(&old.Spec, &s.Spec)
+	})
+	return p.bringUp(ctx, unchanged, func(s swarm.Service) error {
+		return p.edit(ctx, s, "Recreating", func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ForceUpdate++ })
+	})
 }
 
 func (p *project) newLogsCommand() *cobra.Command {
@@ -185,14 +192,21 @@ func (p *project) newConfigCommand() *cobra.Command {
 		DisableFlagsInUseLine: true,
 	}
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "Only check the files")
-	lists := cmd.Flags().Bool("services", false, "Print the names of the services")
+	keepsVariables := cmd.Flags().Bool("no-interpolate", false, "Do not fill in the variables")
+	lists := []string{"services", "images", "volumes", "networks", "profiles"}
+	for _, name := range lists {
+		cmd.Flags().Bool(name, false, "Print the names of the "+name)
+	}
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		files, err := p.findFileOptions(cmd.Context(), "")
 		if err != nil {
 			return err
 		}
-		if !*quiet && !*lists {
+
+		asked := slices.IndexFunc(lists, func(name string) bool { return isSet(cmd.Flags(), name) })
+		if !*quiet && asked < 0 {
+			files.SkipInterpolation = *keepsVariables
 			return compose.PrintConfig(files, p.cli.Out(), p.cli.Err())
 		}
 
@@ -200,10 +214,30 @@ func (p *project) newConfigCommand() *cobra.Command {
 		if err != nil || *quiet {
 			return err
 		}
-		for _, s := range stack.Services {
-			fmt.Fprintln(p.cli.Out(), p.shorten(s.Name))
-		}
-		return nil
+		return p.printSorted(p.listDeclared(stack, lists[asked]))
 	}
 	return cmd
+}
+
+// listDeclared returns the names that the flag of `config` asks for.
+func (p *project) listDeclared(stack *compose.Stack, flag string) (names []string) {
+	switch flag {
+	case "services":
+		for _, s := range stack.Services {
+			names = append(names, p.shorten(s.Name))
+		}
+	case "images":
+		for _, s := range stack.Services {
+			names = append(names, cluster.ImageOf(&s))
+		}
+	case "profiles":
+		names = stack.Outline().Profiles()
+	default:
+		names = stack.Outline().Keys(flag)
+	}
+
+	if _, hasDefault := stack.Networks[p.name+"_default"]; hasDefault && flag == "networks" {
+		names = append(names, "default")
+	}
+	return names
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -24,16 +23,23 @@ import (
 
 func (p *project) newDownCommand() *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
-		Use:   "down [OPTIONS]",
+		Use:   "down [OPTIONS] [SERVICE...]",
 		Short: "Remove the stack, and keep its data",
 		Long: `Remove the stack after a question, and wait until its tasks have stopped.
+External secrets and configs stay. If you name services, Shoal removes only
+those services and their dependents.
 
 --volumes also deletes the files' named volumes and the anonymous ones, on all
 nodes. External volumes, those that another stack mounts, the data of ./ mounts
 and backups stay.`,
-		Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return p.runDown(cmd) },
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if len(names) > 0 {
+				return p.removeNamed(cmd, names)
+			}
+			return p.runDown(cmd)
+		},
 	})
+	addStopTimeoutFlag(cmd.Flags())
 	cmd.Flags().BoolP("volumes", "v", false, "Also delete its volumes, with their data")
 	cmd.Flags().BoolP("yes", "y", false, "Do not ask for confirmation")
 	cmd.Flags().Bool("remove-orphans", false, "Also remove the services that are not in the files (always so)")
@@ -71,7 +77,7 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		}
 	}
 	if exists {
-		if err := delegate(cmd, "stack rm", "--wait", "--", p.name); err != nil {
+		if err := p.removeStack(cmd); err != nil {
 			return err
 		}
 	}
@@ -120,7 +126,8 @@ func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
 	found, err := volume.FindOfStack(ctx, p.cli.Cli, p.name, isOwn) // a dry run's copy has no volumes
 	return slices.DeleteFunc(found, func(v volume.OnNode) bool {
 		if !isOwn(v.Name) {
-			fmt.Fprintf(p.cli.Out(), "Keeping volume %s on %s\n", v.Name, v.Node)
+			fmt.Fprintf(p.cli.Out(), "Keeping volume %s on %s\n  To delete it: shoal --node %[2]s volume rm %[1]s\n",
+				v.Name, v.Node)
 		}
 		return !isOwn(v.Name)
 	}), err

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
@@ -28,30 +29,82 @@ const (
 	maxEdits = 5
 )
 
-// newPowerCommands returns `compose stop`, `start` and `restart`.
-func (p *project) newPowerCommands() []*cobra.Command {
-	newCommand := func(name, short string, act func(context.Context, []swarm.Service) error) *cobra.Command {
-		return managerCommand(&cobra.Command{
-			Use:   name + " [OPTIONS] [SERVICE...]",
-			Short: short,
-			RunE: func(cmd *cobra.Command, names []string) error {
-				ctx, closeConnections := daemon.KeepConnections(cmd.Context(), p.cli.Client())
-				defer closeConnections()
+// newPowerCommand returns a command that acts on the services which are meant to keep running.
+func (p *project) newPowerCommand(
+	name, short string,
+	act func(context.Context, *pflag.FlagSet, []swarm.Service) error,
+) *cobra.Command {
+	return managerCommand(&cobra.Command{
+		Use:   name + " [OPTIONS] [SERVICE...]",
+		Short: short,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), p.cli.Client())
+			defer closeConnections()
 
-				services, err := p.findLasting(ctx, names)
-				if err != nil {
-					return err
-				}
-				return act(ctx, services)
-			},
+			services, err := p.findLasting(ctx, names)
+			if err != nil {
+				return err
+			}
+			return act(ctx, cmd.Flags(), services)
+		},
+	})
+}
+
+func (p *project) newStartCommand() *cobra.Command {
+	cmd := p.newPowerCommand("start", "Start stopped services, after their dependencies",
+		func(ctx context.Context, _ *pflag.FlagSet, services []swarm.Service) error {
+			all, err := p.listDeployed(ctx)
+			if err != nil {
+				return err
+			}
+			return p.start(ctx, append(services, all.findStoppedDependencies(services)...))
 		})
-	}
+	cmd.Flags().Bool("wait", true, "Accepted for compatibility; the command always waits")
+	p.addWaitTimeoutFlag(cmd.Flags())
+	return cmd
+}
 
-	return []*cobra.Command{
-		newCommand("stop", "Stop services by scaling them to 0", p.stop),
-		newCommand("start", "Start stopped services with their deployed number of replicas", p.start),
-		newCommand("restart", "Restart services without running their pre_start hooks", p.restart),
+func (p *project) addWaitTimeoutFlag(flags *pflag.FlagSet) {
+	flags.Uint32Var(&p.waitSeconds, "wait-timeout", 0, "Maximum time to wait for the services, in `seconds`")
+}
+
+func (p *project) newRestartCommand() *cobra.Command {
+	cmd := p.newPowerCommand("restart", "Restart services by their update policy, without their pre_start hooks",
+		func(ctx context.Context, flags *pflag.FlagSet, services []swarm.Service) error {
+			all, err := p.listDeployed(ctx)
+			if err != nil {
+				return err
+			}
+
+			var names []string
+			if flags.NArg() > 0 {
+				names = p.listNames(services)
+			}
+			if len(names) > 0 && !isSet(flags, "no-deps") {
+				services = p.addRestartedDependents(ctx, all, services)
+			}
+
+			p.warnOfDrift(ctx, names, "", "A restart does not apply the folder. ")
+			return p.restart(ctx, services)
+		})
+	cmd.Flags().Bool("no-deps", false, "Do not restart the dependents that have 'restart: true' in depends_on")
+	return cmd
+}
+
+// addRestartedDependents adds the services whose depends_on asks for a restart together with one of the given ones.
+func (p *project) addRestartedDependents(
+	ctx context.Context, all serviceGraph, services []swarm.Service,
+) []swarm.Service {
+	outline := p.readOutline(ctx)
+	for i := 0; i < len(services); i++ {
+		for _, s := range all.list() {
+			follows := outline.RestartsWith(p.shorten(s.Spec.Name), p.shorten(services[i].Spec.Name))
+			if follows && !status.IsJob(&s) && !hasService(services, s.Spec.Name) {
+				services = append(services, s)
+			}
+		}
 	}
+	return services
 }
 
 // findLasting is findServices without jobs. A service that is done, such as a migration, counts only if it is named.
@@ -79,64 +132,76 @@ func (p *project) findLasting(ctx context.Context, names []string) (lasting []sw
 	return lasting, nil
 }
 
-func (p *project) stop(ctx context.Context, services []swarm.Service) error {
-	for _, s := range services {
-		if s.Spec.Mode.Replicated == nil {
-			return fmt.Errorf("%s is global, and cannot be stopped: name the others, or use 'shoal compose down'",
-				p.shorten(s.Spec.Name))
-		}
-	}
-
-	for _, s := range services {
-		if err := p.scale(ctx, s, "Stopping", 0); err != nil {
-			return err
-		}
-	}
-
-	return p.await(ctx, func(ctx context.Context) (string, error) {
-		tasks, err := p.listTasks(ctx, services...)
-		for _, t := range tasks {
-			if isAlive(t) && !p.isNodeDown(ctx, t.NodeID) {
-				return fmt.Sprintf("task %s is %s", t.ID, t.Status.State), nil
-			}
-		}
-		return "", err
-	})
-}
-
-func (p *project) isNodeDown(ctx context.Context, id string) bool {
-	found, err := p.cli.Client().NodeInspect(ctx, id, client.NodeInspectOptions{})
-	return err == nil && found.Node.Status.State == swarm.NodeStateDown
-}
+var errNoReplicas = errors.New("not started, for lack of replicas in the latest revision")
 
 func (p *project) start(ctx context.Context, services []swarm.Service) error {
+	return p.bringUp(ctx, services, func(swarm.Service) error { return nil })
+}
+
+// bringUp starts the stopped services and calls renew for the others, each once its dependencies among them meet their
+// conditions. It then waits until all are up.
+func (p *project) bringUp(ctx context.Context, services []swarm.Service, renew func(swarm.Service) error) error {
+	all, err := p.listDeployed(ctx)
+	if err != nil {
+		return err
+	}
+
+	replicas, err := p.planStarts(ctx, services)
+	if err != nil {
+		return err
+	}
+
+	var goals []cluster.Dependency
+	for _, stage := range all.splitIntoStages(services) {
+		needed := slices.DeleteFunc(all.listDependencies(stage...), func(d cluster.Dependency) bool {
+			return !hasService(services, d.Service)
+		})
+		if err := p.awaitConditions(ctx, needed); err != nil {
+			return fmt.Errorf("%w\nShoal did not go on to %s", err, strings.Join(p.listNames(stage), ", "))
+		}
+
+		for _, s := range stage {
+			if !isStopped(s.Spec) {
+				err = renew(s)
+			} else if replicas[s.ID] > 0 {
+				err = p.scale(ctx, s, "Starting", replicas[s.ID])
+			}
+			if err != nil {
+				return err
+			}
+
+			goals = append(goals, cluster.Dependency{Service: s.Spec.Name})
+		}
+	}
+	return p.awaitConditions(ctx, goals)
+}
+
+// planStarts returns the deployed number of replicas for each stopped service, by ID.
+func (p *project) planStarts(ctx context.Context, services []swarm.Service) (_ map[string]uint64, err error) {
+	replicas := map[string]uint64{}
 	var idle []string
 	for _, s := range services {
 		if !isStopped(s.Spec) {
 			continue
 		}
 
-		replicas, err := p.findDeployedReplicas(ctx, s.Spec.Name)
+		replicas[s.ID], err = p.findDeployedReplicas(ctx, s.Spec.Name)
 		if err != nil {
-			return err
+			return nil, err
 		}
-
-		if replicas == 0 {
+		if replicas[s.ID] == 0 {
 			idle = append(idle, p.shorten(s.Spec.Name))
-		} else if err := p.scale(ctx, s, "Starting", replicas); err != nil {
-			return err
 		}
 	}
 
 	if len(idle) > 0 {
-		err := fmt.Errorf("not started, for lack of replicas in the latest revision: run 'shoal deploy %s'",
-			strings.Join(idle, " "))
+		err := fmt.Errorf("%w: run 'shoal deploy %s'", errNoReplicas, strings.Join(idle, " "))
 		if len(idle) == len(services) {
-			return err
+			return nil, err
 		}
 		fmt.Fprintln(p.cli.Err(), "WARNING:", err)
 	}
-	return p.awaitUp(ctx, services)
+	return replicas, nil
 }
 
 // findDeployedReplicas returns the number that the latest revision has for a service, or 0.
@@ -164,27 +229,25 @@ func replicasOf(spec swarm.ServiceSpec) uint64 {
 
 func isStopped(spec swarm.ServiceSpec) bool { return replicasOf(spec) == 0 }
 
-// restart forces an update of each service. That would run pre_start steps, so a service with some is stopped and
-// started instead.
+// restart replaces the tasks of each service by its update policy.
 func (p *project) restart(ctx context.Context, services []swarm.Service) error {
-	for _, s := range services {
-		var err error
-		switch hasSteps := len(cluster.HooksOf(&s.Spec.TaskTemplate, cluster.LabelPreStart)) > 0; {
-		case isStopped(s.Spec): // start sees to it
-		case hasSteps && s.Spec.Mode.Replicated != nil:
-			err = p.stopAndStart(ctx, s)
-		default:
-			if hasSteps {
-				fmt.Fprintf(p.cli.Err(), "WARNING: %s is global, so its pre_start hooks run again\n",
-					p.shorten(s.Spec.Name))
-			}
-			err = p.edit(ctx, s, "Restarting", func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ForceUpdate++ })
-		}
-		if err != nil {
-			return err
-		}
+	stack, err := deploy.Inspect(ctx, p.cli, p.name)
+	if err != nil {
+		return err
 	}
-	return p.start(ctx, services)
+
+	return p.bringUp(ctx, services, func(s swarm.Service) error {
+		// A manager before 0.5 takes a restart for an update.
+		wouldRunHooks := !stack.SupportsSafeDeploys && len(cluster.HooksOf(&s.Spec.TaskTemplate, cluster.LabelPreStart)) > 0
+		if wouldRunHooks && s.Spec.Mode.Replicated != nil {
+			return p.stopAndStart(ctx, s)
+		}
+		if wouldRunHooks {
+			fmt.Fprintf(p.cli.Err(), "WARNING: %s is global, so its pre_start hooks run again\n", p.shorten(s.Spec.Name))
+		}
+
+		return p.edit(ctx, s, "Restarting", func(spec *swarm.ServiceSpec) { cluster.RequestRestart(&spec.TaskTemplate) })
+	})
 }
 
 // stopAndStart gives the service its replicas back even after an interrupt.
@@ -222,7 +285,12 @@ func (p *project) edit(ctx context.Context, s swarm.Service, verb string, change
 	}
 }
 
-func (p *project) awaitUp(ctx context.Context, services []swarm.Service) error {
+// awaitConditions waits until each of the services is up or, if that is all that its condition asks for, has started.
+func (p *project) awaitConditions(ctx context.Context, goals []cluster.Dependency) error {
+	if len(goals) == 0 {
+		return nil
+	}
+
 	return p.await(ctx, func(ctx context.Context) (pending string, _ error) {
 		survey, err := deploy.TakeSurvey(ctx, p.cli, p.name)
 		if err != nil {
@@ -230,8 +298,10 @@ func (p *project) awaitUp(ctx context.Context, services []swarm.Service) error {
 		}
 
 		for _, s := range survey.Services {
-			isAwaited := slices.ContainsFunc(services, func(other swarm.Service) bool { return other.ID == s.ID })
-			if !isAwaited || s.State == string(status.Up) {
+			isAwaited := slices.ContainsFunc(goals, func(goal cluster.Dependency) bool {
+				return goal.Service == s.Name && !survey.Meets(s, goal)
+			})
+			if !isAwaited {
 				continue
 			}
 
@@ -250,7 +320,8 @@ func (p *project) await(ctx context.Context, look func(context.Context) (pending
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, deploy.DefaultTimeout)
+	timeout := cmp.Or(time.Duration(p.waitSeconds)*time.Second, deploy.DefaultTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	last := "the manager does not answer"
@@ -260,7 +331,7 @@ func (p *project) await(ctx context.Context, look func(context.Context) (pending
 		return pending == "", err
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("timed out after %s: %s", deploy.DefaultTimeout, last)
+		return fmt.Errorf("timed out after %s: %s", timeout, last)
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package stack
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,8 +25,15 @@ func (p *project) newPsCommand() *cobra.Command {
 	cmd := managerCommand(&cobra.Command{Use: "ps [OPTIONS] [SERVICE...]", Short: "List the tasks on all nodes"})
 	all := cmd.Flags().BoolP("all", "a", false, "Also show the tasks that have ended")
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "Print only container IDs")
+	listsServices := cmd.Flags().Bool("services", false, "Print only the names of the tasks' services")
+	cmd.Flags().String("format", "table", `Output format ("table", or "json" with one task on each line)`)
 
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		isJSON, err := asksForJSON(cmd)
+		if err != nil {
+			return err
+		}
+
 		services, err := p.findServices(cmd.Context(), cluster.RoleViewer, names)
 		if err != nil {
 			return err
@@ -39,8 +47,13 @@ func (p *project) newPsCommand() *cobra.Command {
 		tasks = slices.DeleteFunc(tasks, func(t swarm.Task) bool {
 			return !*all && (cluster.Terminal(t.Status.State) || !(&cluster.Task{Task: t}).WantsToRun())
 		})
+		if *listsServices {
+			return p.printSorted(p.listNames(slices.DeleteFunc(services, func(s swarm.Service) bool {
+				return !slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.ServiceID == s.ID })
+			})))
+		}
 		if !*quiet {
-			return p.printTasks(cmd.Context(), services, tasks)
+			return p.printTasks(cmd.Context(), services, tasks, isJSON)
 		}
 
 		for _, t := range tasks {
@@ -53,7 +66,10 @@ func (p *project) newPsCommand() *cobra.Command {
 	return cmd
 }
 
-func (p *project) printTasks(ctx context.Context, services []swarm.Service, tasks []swarm.Task) error {
+// taskRow is a line of `compose ps`. ID is that of the container, and State that of the task.
+type taskRow struct{ ID, Name, Service, Node, State, Status string }
+
+func (p *project) printTasks(ctx context.Context, services []swarm.Service, tasks []swarm.Task, isJSON bool) error {
 	nodes, err := p.cli.Client().NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return err
@@ -65,7 +81,10 @@ func (p *project) printTasks(ctx context.Context, services []swarm.Service, task
 	}
 
 	w := tabwriter.NewWriter(p.cli.Out(), 6, 1, 3, ' ', 0)
-	fmt.Fprintln(w, "NAME\tSERVICE\tNODE\tSTATUS")
+	if !isJSON {
+		fmt.Fprintln(w, "NAME\tSERVICE\tNODE\tSTATUS")
+	}
+
 	for _, s := range services {
 		for _, t := range tasks {
 			if t.ServiceID != s.ID {
@@ -74,8 +93,20 @@ func (p *project) printTasks(ctx context.Context, services []swarm.Service, task
 
 			age := strings.ToLower(units.HumanDuration(time.Since(t.Status.Timestamp)))
 			state := strings.TrimSuffix(fmt.Sprintf("%s (%s): %s", t.Status.State, age, t.Status.Err), ": ")
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", (&cluster.Task{Task: t, ServiceName: s.Spec.Name}).Name(),
-				p.shorten(s.Spec.Name), cmp.Or(hosts[t.NodeID], "-"), daemon.Printable(state))
+			row := taskRow{
+				ID:      containerOf(t),
+				Name:    (&cluster.Task{Task: t, ServiceName: s.Spec.Name}).Name(),
+				Service: p.shorten(s.Spec.Name),
+				Node:    hosts[t.NodeID],
+				State:   string(t.Status.State),
+				Status:  daemon.Printable(state),
+			}
+
+			if !isJSON {
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", row.Name, row.Service, cmp.Or(row.Node, "-"), row.Status)
+			} else if err := json.NewEncoder(w).Encode(row); err != nil {
+				return err
+			}
 		}
 	}
 	return w.Flush()
@@ -89,56 +120,16 @@ func (p *project) newExecCommand() *cobra.Command {
 	})
 	addProcessFlags(cmd.Flags())
 	cmd.Flags().BoolP("detach", "d", false, "Run the command in the background")
-	index := cmd.Flags().Int("index", 0, "Number of the replica (default: the first running replica)")
+	cmd.Flags().Bool("privileged", false, "Give extended privileges to the command")
+	cmd.Flags().Int("index", 0, "Number of the replica (default: the first running replica)")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		services, err := p.findServices(cmd.Context(), cluster.RoleOperator, args[:1])
+		tasks, err := p.findReplicas(cmd, cluster.RoleOperator, args[0])
 		if err != nil {
 			return err
 		}
-
-		tasks, err := p.listTasks(cmd.Context(), services...)
-		i := slices.IndexFunc(tasks, func(t swarm.Task) bool {
-			return isAlive(t) && (&cluster.Task{Task: t}).WantsToRun() && (*index == 0 || t.Slot == *index)
-		})
-		if i < 0 {
-			name := strings.TrimSuffix(fmt.Sprintf("%s.%d", args[0], *index), ".0")
-			return cmp.Or(err, fmt.Errorf("%s is not running: see 'shoal status %s'", name, p.name))
-		}
-
-		return delegate(cmd, "exec", p.passProcess(cmd.Flags(), tasks[i].Status.ContainerStatus.ContainerID, args[1:])...)
+		return delegate(cmd, "exec", p.passProcess(cmd.Flags(), containerOf(tasks[0].Task), args[1:])...)
 	}
-	return cmd
-}
-
-func (p *project) newRunCommand(deployFlags *pflag.FlagSet) *cobra.Command {
-	cmd := managerCommand(&cobra.Command{
-		Use:   "run [OPTIONS] SERVICE [COMMAND] [ARG...]",
-		Short: "Run a command in a new task of a service",
-		Args:  cli.RequiresMinArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := refuseRunFlags(cmd.Flags(), args[0]); err != nil {
-				return err
-			}
-			if err := p.prepareRun(cmd.Context(), deployFlags, args[0]); err != nil {
-				return err
-			}
-
-			services, err := p.findServices(cmd.Context(), cluster.RoleOperator, args[:1])
-			if err != nil {
-				return err
-			}
-
-			words := append([]string{"--"}, args[1:]...) // `service run` would take flags here
-			return delegate(cmd, "service run", p.passProcess(cmd.Flags(), services[0].Spec.Name, words)...)
-		},
-	})
-	addProcessFlags(cmd.Flags())
-	cmd.Flags().String("entrypoint", "", "Overwrite the entrypoint of the service and its image")
-	cmd.Flags().Bool("rm", false, "Accepted for compatibility; the task is always removed")
-	cmd.Flags().AddFlag(deployFlags.Lookup("no-deps"))
-	cmd.Flags().AddFlag(deployFlags.Lookup("allow"))
-	addRefusedRunFlags(cmd.Flags())
 	return cmd
 }
 
@@ -161,7 +152,7 @@ func addProcessFlags(flags *pflag.FlagSet) {
 func (p *project) passProcess(flags *pflag.FlagSet, target string, words []string) []string {
 	hasTTY := isSet(flags, "tty") && !isSet(flags, "no-tty") && p.cli.In().IsTerminal() && p.cli.Out().IsTerminal()
 	args := []string{fmt.Sprint("--tty=", hasTTY), fmt.Sprint("--interactive=", isSet(flags, "interactive"))}
-	for _, name := range []string{"user", "workdir", "entrypoint", "detach"} {
+	for _, name := range []string{"user", "workdir", "entrypoint", "detach", "privileged", "init"} {
 		if flags.Changed(name) {
 			args = append(args, "--"+name+"="+flags.Lookup(name).Value.String())
 		}

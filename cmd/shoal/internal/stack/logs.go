@@ -58,7 +58,7 @@ func newLogsReader(
 	find func(context.Context, []string) (map[string]swarm.Service, error),
 ) *cobra.Command {
 	var o client.ServiceLogsOptions
-	var noColor, timestamps bool
+	var noColor, noPrefix, timestamps bool
 	cmd := managerCommand(&cobra.Command{
 		RunE: func(cmd *cobra.Command, args []string) error {
 			services, err := find(cmd.Context(), args)
@@ -71,6 +71,7 @@ func newLogsReader(
 				out:        dockerCLI.Out(),
 				err:        dockerCLI.Err(),
 				timestamps: timestamps,
+				noPrefix:   noPrefix,
 				tasks:      map[string]string{},
 				color:      map[string]string{},
 			}
@@ -95,6 +96,7 @@ func newLogsReader(
 		`Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
 	f.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of the log of each task")
 	f.BoolVarP(&timestamps, "timestamps", "t", false, "Show timestamps")
+	f.BoolVar(&noPrefix, "no-log-prefix", false, "Do not print service names")
 	f.BoolVar(&noColor, "no-color", false, "Do not color service names")
 	return cmd
 }
@@ -290,6 +292,7 @@ type logPrinter struct {
 	api        client.APIClient
 	out, err   io.Writer
 	timestamps bool
+	noPrefix   bool
 	width      int               // length of the longest service name
 	color      map[string]string // by service
 	tasks      map[string]string // cache of task names by ID
@@ -317,8 +320,12 @@ func (p *logPrinter) print(ctx context.Context, l logLine) error {
 		prefix = "\x1b[" + c + "m" + prefix + "\x1b[0m"
 	}
 
+	prefix += " "
+	if p.noPrefix {
+		prefix = ""
+	}
 	if p.timestamps {
-		prefix += " " + l.timestamp
+		prefix += l.timestamp + " "
 	}
 
 	w := p.out
@@ -326,6 +333,6 @@ func (p *logPrinter) print(ctx context.Context, l logLine) error {
 		w = p.err
 	}
 
-	_, err := fmt.Fprintln(w, prefix, l.text)
+	_, err := fmt.Fprintln(w, prefix+l.text)
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -86,6 +87,11 @@ func errNotDeployed(stack string) error {
 type project struct {
 	cli   *dryrun.Cli
 	flags *pflag.FlagSet
+	// deployFlags are those of a `deploy`, of which `compose` and its subcommands share some.
+	deployFlags *pflag.FlagSet
+
+	waitSeconds uint32         // limits each wait, unless it is 0
+	killAfter   *time.Duration // if set, the client kills the tasks that take longer to stop
 
 	// find sets these.
 	name  string
@@ -144,6 +150,58 @@ func (p *project) load(ctx context.Context) (*compose.Stack, error) {
 	return stack, stack.CheckDeployed(isDeployed)
 }
 
+// readOutline returns what the folder's files declare, or nothing if they are missing or malformed.
+func (p *project) readOutline(ctx context.Context) (outline compose.Outline) {
+	if !p.hasFolder() {
+		return outline
+	}
+
+	if files, err := p.findFileOptions(ctx, ""); err == nil {
+		outline, _ = compose.ReadOutline(files)
+	}
+	return outline
+}
+
+// hasFolder reports whether find has found files that can be read more than once.
+func (p *project) hasFolder() bool {
+	return len(p.files.Files) > 0 && !slices.Contains(p.files.Files, "-")
+}
+
+// deployOptions returns the options of a deploy of only the named services, or else of all.
+func (p *project) deployOptions(names []string) (deploy.Options, error) {
+	opts, err := readOptions(p.deployFlags, p.cli, deploy.Defaults(deploy.FromFolder))
+	opts.Services, opts.SkipsDependencies = names, true
+	return opts, err
+}
+
+func (p *project) listDeployed(ctx context.Context) (serviceGraph, error) {
+	if err := p.find(); err != nil {
+		return nil, err
+	}
+	return deployed.Services(ctx, p.cli.Client(), p.name)
+}
+
+// listNames returns the services' names in the files.
+func (p *project) listNames(services []swarm.Service) (names []string) {
+	for _, s := range services {
+		names = append(names, p.shorten(s.Spec.Name))
+	}
+	return names
+}
+
+// resolveContainerNames replaces each container_name by its service's name, unless a service has that name itself.
+func (p *project) resolveContainerNames(all serviceGraph, names []string) []string {
+	names = slices.Clone(names)
+	for _, s := range all.list() {
+		alias := s.Spec.Labels[cluster.LabelContainerName]
+		_, isService := all[p.name+"_"+alias]
+		if i := slices.Index(names, alias); i >= 0 && alias != "" && !isService {
+			names[i] = p.shorten(s.Spec.Name)
+		}
+	}
+	return names
+}
+
 // shorten returns a service's name in the files.
 func (p *project) shorten(service string) string { return strings.TrimPrefix(service, p.name+"_") }
 
@@ -161,6 +219,8 @@ func (p *project) findServices(ctx context.Context, role cluster.Role, names []s
 	if len(all) == 0 {
 		return nil, cmp.Or(err, errNotDeployed(p.name))
 	}
+
+	names = p.resolveContainerNames(all, names)
 
 	var known []string
 	var found []swarm.Service

@@ -87,6 +87,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 		survey.OfferSafeDeploys(dockerCLI.Out())
 		survey.OfferProtection(dockerCLI.Out())
 		volume.PointToBackups(ctx, dockerCLI)
+		warnOfFolderDrift(ctx, dockerCLI, stack)
 	}
 	return survey.Verdict()
 }

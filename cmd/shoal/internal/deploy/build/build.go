@@ -39,6 +39,8 @@ type Options struct {
 	Withheld []string                 // the paths of the files that no context may have
 	// NoCache and Pull are as in a build section, for all. Either makes a job run although an image has its Source.
 	NoCache, Pull bool
+	// OnlyCompares finds the image with a job's Source even if its section asks for a build at every deploy.
+	OnlyCompares bool
 }
 
 // Plan is the builds of one deploy.
@@ -266,7 +268,8 @@ func (p *Plan) addPlatforms(ctx context.Context, j *Job, section *compose.Build,
 // findImage returns the image that makes a job needless, or nil. One with more platforms will do, so that the loss of
 // a node restarts nothing.
 func (p *Plan) findImage(j *Job) *shoalapi.SwarmImage {
-	if slices.ContainsFunc(j.withInputs(), func(j *Job) bool { return j.noCache || j.pull || j.IsRemote() }) {
+	alwaysRuns := slices.ContainsFunc(j.withInputs(), func(j *Job) bool { return j.noCache || j.pull || j.IsRemote() })
+	if alwaysRuns && !p.options.OnlyCompares {
 		return nil
 	}
 

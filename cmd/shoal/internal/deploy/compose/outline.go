@@ -1,0 +1,72 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+)
+
+// Outline is what the merged files declare, including the services of inactive profiles. The zero value is empty.
+type Outline struct{ document map[string]any }
+
+// ReadOutline merges the files without validating them, for commands that must also work on a faulty project.
+func ReadOutline(opts Options) (Outline, error) {
+	a, err := readFiles(opts)
+	if err != nil {
+		return Outline{}, err
+	}
+	if a.resolved == nil {
+		return Outline{}, report(a.sortedFindings(), io.Discard)
+	}
+	return Outline{a.resolved}, nil
+}
+
+// Outline returns what the stack's files declare.
+func (s *Stack) Outline() Outline { return Outline{s.adapter.resolved} }
+
+// Keys returns the sorted keys of a top-level section, such as "services".
+func (o Outline) Keys(section string) []string {
+	return slices.Sorted(maps.Keys(mappingAt(o.document, section)))
+}
+
+// Profiles returns the sorted profiles of all services.
+func (o Outline) Profiles() (profiles []string) {
+	for _, service := range o.Keys("services") {
+		listed, _ := mappingAt(o.document, "services", service)["profiles"].([]any)
+		for _, profile := range listed {
+			profiles = append(profiles, fmt.Sprint(profile))
+		}
+	}
+
+	slices.Sort(profiles)
+	return slices.Compact(profiles)
+}
+
+// ContainerName returns a service's container_name, or "".
+func (o Outline) ContainerName(service string) string {
+	name, _ := mappingAt(o.document, "services", service)["container_name"].(string)
+	return name
+}
+
+// RestartsWith reports whether a service's depends_on has `restart: true` for the dependency.
+func (o Outline) RestartsWith(service, dependency string) bool {
+	return fmt.Sprint(mappingAt(o.document, "services", service, "depends_on", dependency)["restart"]) == "true"
+}
+
+// SplitObjects returns the full names of the "secrets" or "configs" that a deploy creates, and whether the files also
+// declare an external one.
+func (o Outline) SplitObjects(stack, section string) (own []string, hasExternal bool) {
+	for _, key := range o.Keys(section) {
+		object := mappingAt(o.document, section, key)
+		if external := object["external"]; external != nil && fmt.Sprint(external) != "false" {
+			hasExternal = true
+			continue
+		}
+
+		name, _ := object["name"].(string)
+		own = append(own, cmp.Or(name, stack+"_"+key))
+	}
+	return own, hasExternal
+}

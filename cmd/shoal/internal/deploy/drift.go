@@ -1,0 +1,93 @@
+package deploy
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Drift is how a service in the files differs from the deployed service.
+type Drift struct {
+	// Service is its name in the files.
+	Service string
+	IsNew   bool
+	// Keys lists the settings that differ, by their Compose keys. It has no values, which may be confidential.
+	Keys []string
+	// Image is the image that a deploy would give the service.
+	Image string
+}
+
+// FindDrift returns the services that a deploy would create or change. It prints, builds and uploads nothing, and does
+// not run the commands of secrets.
+func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, error) {
+	opts.IsQuiet, opts.ListsLosses = true, true
+
+	var d *Deployment
+	changes, _, err := cli.Preflight(ctx, func() error {
+		d = New(cli, opts)
+		return d.submitForComparison(ctx)
+	})
+
+	var all []Drift
+	for _, change := range changes {
+		if change.Kind != "service" {
+			continue // a new version of a secret or config also changes its services
+		}
+
+		drift := Drift{
+			Service: strings.TrimPrefix(change.Name, d.stack.Name+"_"),
+			IsNew:   change.Action == "create",
+			Keys:    listChangedKeys(change.Fields),
+		}
+		if spec, isSubmitted := specsByName(d.stack.Services)[change.Name]; isSubmitted {
+			d.usePulledImage(&spec, true)
+			drift.Image = cluster.ImageOf(&spec)
+		}
+
+		if len(drift.Keys) > 0 {
+			all = append(all, drift)
+		}
+	}
+	return all, err
+}
+
+func (d *Deployment) submitForComparison(ctx context.Context) error {
+	d.onlyCompares = true
+	if err := d.Load(ctx); err != nil {
+		return err
+	}
+
+	for _, command := range d.stack.SecretCommands() {
+		d.stack.SetSecret(command.Secret, nil) // it keeps its content
+	}
+	if err := d.stack.CleanSecretVariables(); err != nil {
+		return err
+	}
+	if err := runSteps(ctx, d.buildImages, d.sendCopies); err != nil {
+		return err
+	}
+
+	_, err := d.submit(ctx, forOutline)
+	return err
+}
+
+// listChangedKeys returns the keys of a plan's fields, except for the changes that an unchanged folder makes too.
+func listChangedKeys(fields []shoalapi.DryRunField) (keys []string) {
+	for _, field := range fields {
+		startsAgain := field.Path == "deploy.replicas" && field.From == "0"
+		retriesFailure := field.Path == "ForceUpdate"
+		addsNameLabel := strings.Contains(field.Path, cluster.LabelContainerName) && field.From == ""
+		if startsAgain || retriesFailure || addsNameLabel {
+			continue
+		}
+
+		if key, _, _ := strings.Cut(field.Path, "["); !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}

@@ -1,0 +1,163 @@
+package stack
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/docker/cli/cli"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/internal/cluster"
+)
+
+func (p *project) newRunCommand() *cobra.Command {
+	cmd := managerCommand(&cobra.Command{
+		Use:   "run [OPTIONS] SERVICE [COMMAND] [ARG...]",
+		Short: "Run a command in a new task of a service",
+		Long: `Run a command in a new task of a service, after starting its dependencies.
+
+The task has the service's deployed settings, and the image of a preceding
+'build' or 'pull' in this folder. Shoal warns if the folder has other changes.`,
+		Args: cli.RequiresMinArgs(1),
+		RunE: p.runOneOff,
+	})
+
+	flags := cmd.Flags()
+	addProcessFlags(flags)
+	flags.String("entrypoint", "", "Overwrite the entrypoint of the service and its image")
+	flags.Bool("rm", false, "Accepted for compatibility; the task is always removed")
+	flags.Bool("build", false, "Build the service's image first")
+	flags.Bool("init", true, "Run an init inside the container that forwards signals")
+	for _, name := range []string{"no-deps", "allow", "quiet"} {
+		flags.AddFlag(p.deployFlags.Lookup(name))
+	}
+	return cmd
+}
+
+func (p *project) runOneOff(cmd *cobra.Command, args []string) error {
+	image, err := p.prepareRun(cmd.Context(), cmd.Flags(), args[0])
+	if err != nil {
+		return err
+	}
+
+	daemon.DropReadAhead(cmd.Context())
+	services, err := p.findServices(cmd.Context(), cluster.RoleOperator, args[:1])
+	if err != nil {
+		return err
+	}
+
+	words := append([]string{"--"}, args[1:]...) // `service run` would take flags here
+	words = p.passProcess(cmd.Flags(), services[0].Spec.Name, words)
+	return delegate(cmd, "service run", append([]string{"--image=" + image}, words...)...)
+}
+
+// prepareRun makes a service and its dependencies ready for a one-off command. It returns the image that replaces the
+// deployed one, or "".
+func (p *project) prepareRun(ctx context.Context, flags *pflag.FlagSet, name string) (image string, _ error) {
+	all, err := p.listDeployed(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	opts, err := p.deployOptions([]string{name})
+	if err != nil {
+		return "", err
+	}
+	opts.IsQuiet = opts.IsQuiet || !p.cli.Out().IsTerminal() // a pipe is for the command's output
+
+	service := all[p.name+"_"+name]
+	isIdle, err := p.isOnlyForCommands(ctx, service)
+	switch {
+	case err != nil:
+	case isIdle && len(p.files.Files) > 0:
+		opts.SkipsDependencies = isSet(flags, "no-deps")
+		err = p.deployForRun(ctx, opts, len(all) > 0)
+	case p.hasFolder() || isSet(flags, "build"):
+		image, err = p.chooseRunImage(ctx, opts, isSet(flags, "build"))
+	}
+
+	if err != nil || isSet(flags, "no-deps") {
+		return image, err
+	}
+	return image, p.startDependencies(ctx, name)
+}
+
+// isOnlyForCommands reports whether no deploy has given the service replicas. s is zero if it does not exist.
+func (p *project) isOnlyForCommands(ctx context.Context, s swarm.Service) (bool, error) {
+	if s.ID == "" || !isStopped(s.Spec) {
+		return s.ID == "", nil
+	}
+
+	replicas, err := p.findDeployedReplicas(ctx, s.Spec.Name)
+	return replicas == 0, err
+}
+
+// deployForRun deploys a service without replicas, and its missing dependencies. It changes no other service, because
+// the folder may be out of date.
+func (p *project) deployForRun(ctx context.Context, opts deploy.Options, isStackDeployed bool) error {
+	name := opts.Services[0]
+	opts.Replicas, opts.KeepsDependencies = map[string]uint64{name: 0}, true
+
+	if isStackDeployed && p.hasFolder() {
+		drifts, _ := deploy.FindDrift(ctx, p.cli, opts) // the deploy reports the error
+		for _, drift := range drifts {
+			if !drift.IsNew && drift.Service != name {
+				return fmt.Errorf("%s shares files with %s, which this folder would change (%s).\n"+
+					"Review and apply that first:\n  %s", name, drift.Service, strings.Join(drift.Keys, ", "),
+					p.spellUp("--plan", []string{drift.Service}))
+			}
+		}
+	}
+
+	return deploy.New(p.cli, opts).Run(ctx)
+}
+
+// chooseRunImage returns the image that this folder has built or pulled for a deployed service, or "". It warns about
+// the folder's other changes.
+func (p *project) chooseRunImage(ctx context.Context, opts deploy.Options, buildsFirst bool) (string, error) {
+	if buildsFirst {
+		if err := deploy.New(p.cli, opts).Build(ctx); err != nil {
+			return "", err
+		}
+		daemon.DropReadAhead(ctx)
+	}
+
+	opts.IsQuiet = true
+	image, err := deploy.New(p.cli, opts).FindPendingImage(ctx, p.name+"_"+opts.Services[0])
+	if err != nil {
+		return "", err
+	}
+	if image != "" {
+		fmt.Fprintln(p.cli.Err(), "Using the image of the last build or pull, which is not deployed yet.")
+	}
+
+	p.warnOfDrift(ctx, opts.Services, image, "The command runs without these changes. ")
+	return image, nil
+}
+
+// startDependencies starts the stopped services that the named one depends on.
+func (p *project) startDependencies(ctx context.Context, name string) error {
+	all, err := p.listDeployed(ctx)
+	if err != nil {
+		return err
+	}
+
+	stopped := all.findStoppedDependencies([]swarm.Service{all[p.name+"_"+name]})
+	if len(stopped) == 0 {
+		return nil
+	}
+
+	starter := *p
+	starter.cli = dryrun.NewCli(stderrCli{p.cli.Cli}) // standard output is for the command
+	if err := starter.start(ctx, stopped); !errors.Is(err, errNoReplicas) {
+		return err
+	}
+	return nil
+}
