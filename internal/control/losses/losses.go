@@ -4,7 +4,7 @@
 // such result has and the next one lacks. [Rules.Judge] decides whether a loss is a warning, a question or a refusal.
 //
 // Package stacks applies them to deploys and rollbacks, package control to single requests that concern a protected
-// stack, and package rollout to the restrictions that an automatic rollback must keep. See ADR 88.
+// stack, and automatic rollbacks to the restrictions that they must keep ([KeepRestrictions]). See ADR 88.
 package losses
 
 import (

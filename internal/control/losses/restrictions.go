@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // Widened says which restrictions of one service get wider.
-type Widened struct{ Ports, Egress, Routes bool }
+type Widened struct{ Ports, Balancer, Egress, Routes bool }
 
 // FindWidened is the part of [Compare] that concerns the restrictions of one service.
 func FindWidened(before, after *swarm.ServiceSpec) Widened {
@@ -23,9 +24,10 @@ func FindWidened(before, after *swarm.ServiceSpec) Widened {
 	opens := func(port swarm.PortConfig) bool { return opensPort(port, before, after) }
 
 	return Widened{
-		Ports:  slices.ContainsFunc(cluster.PortsOf(after), opens),
-		Egress: widensEgress(before, after),
-		Routes: len(findOpenedRoutes(derive(before), derive(after))) > 0,
+		Ports:    slices.ContainsFunc(cluster.PortsOf(after), opens),
+		Balancer: joinsBalancer(before, after),
+		Egress:   widensEgress(before, after),
+		Routes:   len(findOpenedRoutes(derive(before), derive(after))) > 0,
 	}
 }
 
@@ -48,6 +50,13 @@ func compareRestrictions(before, after *Inventory) (found []Loss) {
 	for _, old := range before.services {
 		for _, s := range findSuccessors(old, before, after) {
 			isReplaced := s.name == old.name || after.find(old.name) == nil
+			if isReplaced && joinsBalancer(old.spec, s.spec) && len(cluster.PortsOf(s.spec)) > 0 {
+				found = append(found, Loss{
+					Kind:   shoalapi.AllowRestrictions,
+					Text:   "the cloud's load balancer could forward to the ports of " + s.name,
+					Advice: "keep the label " + cluster.LabelBalancer + "=false",
+				})
+			}
 			if isReplaced && widensEgress(old.spec, s.spec) {
 				found = append(found, Loss{
 					Kind:   shoalapi.AllowRestrictions,
@@ -85,6 +94,15 @@ func findPublisher(before *Inventory, name string, port swarm.PortConfig) *servi
 	return same
 }
 
+// joinsBalancer reports whether before keeps its ports off the cloud's load balancer, and after does not.
+func joinsBalancer(before, after *swarm.ServiceSpec) bool {
+	optsOut := func(spec *swarm.ServiceSpec) bool {
+		isOn, err := strconv.ParseBool(spec.Labels[cluster.LabelBalancer])
+		return err == nil && !isOn
+	}
+	return optsOut(before) && !optsOut(after)
+}
+
 func widensEgress(before, after *swarm.ServiceSpec) bool {
 	// Both lists were validated with their specs.
 	had, _ := cluster.EgressOf(before.Labels)
@@ -97,8 +115,15 @@ func opensPort(port swarm.PortConfig, before, after *swarm.ServiceSpec) bool {
 	had, has := publishingOf(before, findCounterpart(port, before, after)), publishingOf(after, port)
 
 	admitsMore := !coversSubnets(had.From.Subnets(), has.From.Subnets())
+	return admitsMore || WidensAddress(port, before, after)
+}
+
+// WidensAddress reports whether after publishes a port on more of the nodes' addresses than before allows.
+func WidensAddress(port swarm.PortConfig, before, after *swarm.ServiceSpec) bool {
+	had, has := publishingOf(before, findCounterpart(port, before, after)), publishingOf(after, port)
+
 	staysOnAddresses := has.IsRestricted() && coversSubnets(had.At, has.At)
-	return admitsMore || (had.IsRestricted() && !staysOnAddresses)
+	return had.IsRestricted() && !staysOnAddresses
 }
 
 // findCounterpart returns the port that before publishes in place of a port of after. That is the port itself, unless

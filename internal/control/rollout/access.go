@@ -11,13 +11,14 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/control/losses"
 )
 
 // AccessDigest returns a hash of the settings that decide who can reach a service, and what the service can reach.
 func AccessDigest(spec *swarm.ServiceSpec) string {
 	var settings []string
 	for key, value := range spec.Labels {
-		if isRouteLabel(key) || isPortRestriction(key) || key == cluster.LabelEgress {
+		if isRouteLabel(key) || isPortLabel(key) || key == cluster.LabelEgress {
 			settings = append(settings, key+"="+value)
 		}
 	}
@@ -32,8 +33,12 @@ func AccessDigest(spec *swarm.ServiceSpec) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%q", settings)))
 }
 
+func isPortLabel(key string) bool {
+	return losses.IsPortRestriction(key) || key == cluster.LabelBalancer
+}
+
 func isRouteLabel(key string) bool {
-	return key == labels.HTTP || strings.HasPrefix(strings.ToLower(key), "traefik.")
+	return key == labels.HTTP || key == labels.Edge || strings.HasPrefix(strings.ToLower(key), "traefik.")
 }
 
 // hasChangedAccess reports whether another command has changed a service's access settings during the rollout.
@@ -64,11 +69,11 @@ func KeepChangedAccess(c *cluster.ServiceChange, back, current *swarm.ServiceSpe
 		return
 	}
 
-	copyLabels(back, current, isPortRestriction)
-	copyLabels(back, current, isRouteLabel)
+	losses.CopyLabels(back, current, isPortLabel)
+	losses.CopyLabels(back, current, isRouteLabel)
 
 	// Unlike its ports and routes, the revision's egress list is part of the interim spec.
 	if current.Labels[cluster.LabelEgress] != c.Spec.Labels[cluster.LabelEgress] {
-		copyLabels(back, current, func(key string) bool { return key == cluster.LabelEgress })
+		losses.CopyLabels(back, current, func(key string) bool { return key == cluster.LabelEgress })
 	}
 }

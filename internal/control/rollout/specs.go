@@ -52,7 +52,8 @@ func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 	}
 
 	isKept := func(key, _ string) bool {
-		return isRouteLabel(key) || (keepsPorts && strings.HasPrefix(key, "shoal.publish."))
+		concernsPorts := isPortLabel(key) || strings.HasPrefix(key, "shoal.publish.")
+		return isRouteLabel(key) || (keepsPorts && concernsPorts)
 	}
 	maps.DeleteFunc(out.Labels, isKept)
 	for key, value := range old.Labels {

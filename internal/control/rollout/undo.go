@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -65,7 +66,7 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			continue
 		}
 
-		for _, restriction := range keepRestrictions(back, restrictionsOf(c, s)) {
+		for _, restriction := range keepRestrictions(back, c, s) {
 			plan.KeptRestrictions = append(plan.KeptRestrictions, restriction+" of "+c.Name)
 		}
 	}
@@ -76,17 +77,15 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 	return plan
 }
 
-// restrictionsOf returns the spec with the restrictions that a changed service had when its revision failed.
-func restrictionsOf(c *cluster.ServiceChange, s *cluster.Service) *swarm.ServiceSpec {
-	if c.Progress == cluster.ChangeMade && IsRollingBack(s) {
-		// Its own failure_action has restored most of the earlier labels already.
-		spec := cluster.CloneSpec(&s.Spec)
-		keepRestrictions(spec, c.Spec)
-		return spec
+// keepRestrictions gives back, the spec to which a changed service returns, the restrictions that the service has now.
+// It returns their names.
+func keepRestrictions(back *swarm.ServiceSpec, c *cluster.ServiceChange, s *cluster.Service) (kept []string) {
+	if c.Progress == cluster.ChangeMade && !IsRollingBack(s) {
+		kept = losses.KeepClosed(back, c.Spec, &s.Spec)
 	}
 
 	inForce, _ := s.InForce()
-	return &inForce.Spec
+	return append(kept, losses.KeepRestrictions(back, &inForce.Spec)...)
 }
 
 // strandsOldTasks reports whether a paused update has taken ports or routes from old tasks that still serve. before

@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -180,7 +181,7 @@ func (h hold) fail(reason string) reconcile.Plan {
 		return planGroup("a step has failed", store.PutState(h.failed(s, reason)))
 	}
 
-	s = s.RolledBack(cluster.UpdateRolledBack.Message(reason), h.env.Now)
+	s = losses.RollBack(s, cluster.UpdateRolledBack.Message(reason), h.env.Now)
 	s.Held = nil
 	return planGroup("a step has failed: rolling back", append(h.failDependents("rolled back"), store.PutBoth(s))...)
 }

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/verdict"
@@ -124,7 +125,7 @@ func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
 	}
 
 	if reason := b.findTrialFailure(canaries, standing); reason != "" {
-		rolledBack := b.stored.RolledBack(cluster.UpdateRolledBack.Message(reason), b.env.Now)
+		rolledBack := losses.RollBack(b.stored, cluster.UpdateRolledBack.Message(reason), b.env.Now)
 		b.addGroup("the canaries have failed: rolling back", store.PutBoth(rolledBack))
 		return 0
 	}

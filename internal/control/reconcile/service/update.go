@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -138,7 +139,7 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 		}
 	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
 		message.Reason = cluster.UpdateRolledBack
-		svc := b.svc.RolledBack(message.String(), b.env.Now)
+		svc := losses.RollBack(b.svc, message.String(), b.env.Now)
 		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
 		return
 	default:

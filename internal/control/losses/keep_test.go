@@ -1,4 +1,4 @@
-package rollout
+package losses
 
 import (
 	"fmt"
@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// specOf builds a spec from words such as 8080:80 and label=value.
-func specOf(words string) *swarm.ServiceSpec {
+// specOfWords builds a spec from words such as 8080:80 and label=value.
+func specOfWords(words string) *swarm.ServiceSpec {
 	spec := &swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{}}
 	spec.Labels = map[string]string{}
 	for word := range strings.FieldsSeq(words) {
@@ -53,13 +53,23 @@ func TestAutomaticRollbackOpensNothing(t *testing.T) {
 		{"a login from elsewhere", "shoal.http=a.test", site + "80" + uses + "sso", site + "80" + uses + "sso"},
 		{"compression", site + "80", site + "80" + uses + "m traefik.http.middlewares.m.compress=true", site + "80"},
 	} {
-		got, want := specOf(c.back), specOf(c.want)
-		kept := keepRestrictions(got, specOf(c.current))
+		got, want := specOfWords(c.back), specOfWords(c.want)
+		kept := KeepRestrictions(got, specOfWords(c.current))
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %v %v, want %s", c.name, got.EndpointSpec.Ports, got.Labels, c.want)
 		}
 		if hasChanged := c.want != c.back; hasChanged != (len(kept) > 0) {
 			t.Errorf("%s: got the names %q, want some only if the spec has changed", c.name, kept)
 		}
+	}
+}
+
+func TestPortClosedByHandLosesItsAllowlist(t *testing.T) {
+	const both = "80:80 81:81 shoal.publish.from.80=private shoal.publish.from.81=private"
+	got, want := specOfWords(both), specOfWords("80:80 shoal.publish.from.80=private")
+
+	KeepClosed(got, specOfWords(both), want)
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v %v, want only port 80 and its allowlist", got.EndpointSpec.Ports, got.Labels)
 	}
 }
