@@ -393,3 +393,16 @@ func TestConsoleAndServicesDoNotSharePortsOrNames(t *testing.T) {
 	w.want(w.StopConsole(w.root), "")
 	w.want(w.deploy(w.root, "shop_web", hostPort(8443)), "")
 }
+
+func TestOperatorNarrowsABindAddressButCannotWidenIt(t *testing.T) {
+	w := newTwoStacks(t)
+	w.finishUpgrade()
+	at := func(address string) string { return label("shoal.publish.address.5433", address) }
+
+	w.want(w.deploy(w.anna, "shop_db", hostPort(5433), at("127.0.0.0/8")), "")
+	w.want(w.deploy(w.anna, "shop_db", hostPort(5433), at("127.0.0.1")), "")
+	w.want(w.deploy(w.anna, "shop_db", hostPort(5433), at("192.0.2.7")), "on more addresses")
+	w.want(w.deploy(w.anna, "shop_db", hostPort(5433)), "on more addresses")
+	w.want(w.deploy(w.anna, "shop_db", hostPort(5434), at("127.0.0.1")), "on more addresses")
+	w.want(w.deploy(w.anna, "shop_db"), "")
+}

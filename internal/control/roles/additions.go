@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -39,6 +40,7 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		f.checkBackupsFollowed(old, spec),
 		f.checkImages(old, spec),
 		f.checkPorts(old, spec),
+		checkBindAddresses(old, spec),
 		f.checkAliases(old, spec),
 		f.checkRoutes(old, spec),
 	)
@@ -152,6 +154,17 @@ func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
 			if slices.ContainsFunc(portsOf(&other.Spec), same) {
 				return fmt.Errorf("port %d, which another stack publishes", p.PublishedPort)
 			}
+		}
+	}
+	return nil
+}
+
+// checkBindAddresses lets an operator narrow the addresses on which a port is published, but not widen them.
+func checkBindAddresses(old, spec *swarm.ServiceSpec) error {
+	for _, p := range portsOf(spec) {
+		if losses.WidensAddress(p, old, spec) {
+			return fmt.Errorf("publishing port %d on more addresses than its label %s allows",
+				cmp.Or(p.PublishedPort, p.TargetPort), cluster.LabelPublishAddress)
 		}
 	}
 	return nil

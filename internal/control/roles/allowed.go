@@ -76,7 +76,9 @@ var allowedLabels = []string{
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.
-var allowedLabelFamilies = []string{"shoal.autoscale", "shoal.schedule", cluster.LabelPublishFrom}
+var allowedLabelFamilies = []string{
+	"shoal.autoscale", "shoal.schedule", cluster.LabelPublishFrom, cluster.LabelPublishAddress,
+}
 
 var (
 	// The other log drivers make the daemon connect to an address of the user's choice.
