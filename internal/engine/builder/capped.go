@@ -46,6 +46,10 @@ func (b *Builder) solveCapped(
 	o *engine.BuildOptions,
 ) (string, error) {
 	capped := o.Capped
+	if err := enforceEgress(request, o); err != nil {
+		return "", err
+	}
+
 	end, err := b.beginCapped(ctx, request, o)
 	if err != nil {
 		return "", err
@@ -95,6 +99,8 @@ func (b *Builder) solveCapped(
 	switch {
 	case ctx.Err() != nil:
 		failure.Message = context.Cause(ctx).Error()
+	case isDeniedSource(err):
+		failure.Message = errFetchPastEgress.Error()
 	case group.ranOutOfMemory():
 		failure.Message = fmt.Sprintf("the build needs more memory than the node's limit of %s: "+
 			"raise builder.memory in its daemon.json, or %s", units.BytesSize(float64(group.memory)), elsewhere)
