@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"cmp"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -55,21 +56,50 @@ func (m hookMask) hide(text string) string { return strings.NewReplacer(m...).Re
 
 // hideInStack masks the texts of a stack's state that can name a hook.
 func (m hookMask) hideInStack(stack *shoalapi.Stack) {
-	if len(m) == 0 {
-		return
+	if len(m) > 0 {
+		rewriteHookNames(stack, m.hide)
 	}
+}
 
+func rewriteHookNames(stack *shoalapi.Stack, hide func(string) string) {
 	for i, r := range stack.Revisions {
-		stack.Revisions[i].Reason = m.hide(r.Reason)
+		stack.Revisions[i].Reason = hide(r.Reason)
 	}
 
 	for i, s := range stack.Services {
-		stack.Services[i].Reason = m.hide(s.Reason)
+		stack.Services[i].Reason = hide(s.Reason)
 		for j, step := range s.Steps.Steps {
-			s.Steps.Steps[j].Command = m.hide(step.Command)
+			s.Steps.Steps[j].Command = hide(step.Command)
 		}
 		for j, f := range s.Findings {
-			s.Findings[j].Message = m.hide(f.Message)
+			s.Findings[j].Message = hide(f.Message)
+		}
+	}
+}
+
+// failedHook matches the report of a failed hook with arguments. After a rollback, that text is all that is left of it.
+var failedHook = regexp.MustCompile(`\b((?:pre_start|post_start|pre_stop) \S+) .{1,40}( failed(?: on \S+)?:)`)
+
+// HideHookArguments leaves only the program in the name of each hook. Without the files of the deploy, nothing tells
+// which arguments came from variables.
+func (s *Survey) HideHookArguments() {
+	var mask hookMask
+	for _, service := range s.Services {
+		for _, step := range service.Steps.Steps {
+			if program, _, hasArguments := strings.Cut(step.Command, " "); hasArguments {
+				mask = append(mask, step.Command, program+" …")
+			}
+		}
+		for i, awaited := range service.Steps.WaitsFor {
+			service.Steps.WaitsFor[i] = cluster.HideHookCommand(awaited)
+		}
+	}
+
+	hide := func(text string) string { return mask.hide(failedHook.ReplaceAllString(text, "$1 …$2")) }
+	rewriteHookNames(&s.Stack, hide)
+	for _, tasks := range s.tasks {
+		for i, t := range tasks {
+			tasks[i].Status.Err = hide(t.Status.Err)
 		}
 	}
 }

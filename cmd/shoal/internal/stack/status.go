@@ -56,6 +56,7 @@ func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, repo
 		return errNotDeployed(stack)
 	}
 
+	survey.HideHookArguments()
 	*report = survey.Report(ctx, dockerCLI)
 	return survey.Verdict()
 }
@@ -72,6 +73,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 		return errNotDeployed(stack)
 	}
 
+	survey.HideHookArguments()
 	survey.Print(ctx, dockerCLI)
 	err = volume.PrintSummary(ctx, dockerCLI, func(slot string) bool {
 		return slices.ContainsFunc(survey.Services, func(s shoalapi.StackService) bool {
