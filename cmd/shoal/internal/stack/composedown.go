@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -124,6 +125,10 @@ func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
 
 	isOwn := matchOwnVolumes(p.name, stack.Services, running.Items)
 	found, err := volume.FindOfStack(ctx, p.cli.Cli, p.name, isOwn) // a dry run's copy has no volumes
+	if errdefs.IsPermissionDenied(err) {
+		return nil, errors.New("deleting volumes requires the admin role: leave out --volumes, or ask an admin")
+	}
+
 	return slices.DeleteFunc(found, func(v volume.OnNode) bool {
 		if !isOwn(v.Name) {
 			fmt.Fprintf(p.cli.Out(), "Keeping volume %s on %s\n  To delete it: shoal --node %[2]s volume rm %[1]s\n",
