@@ -152,7 +152,7 @@ var exampleArgs = map[string][]string{
 
 	"takeover": {"--dry-run", "blog", "--undo blog"},
 
-	"token create": {"--role operator:shop --expires 90d ci"},
+	"token create": {"--role operator:shop --safe-policy ci"},
 	"token ls":     {""},
 	"token rm":     {"ci"},
 

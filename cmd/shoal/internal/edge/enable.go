@@ -96,6 +96,8 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
+	daemon.WarnOfDropped(dockerCLI.Err(), "constraint", status.Spec.Constraints, spec.Constraints)
+
 	admitsAuthority := func(entry string) bool { return entry == "any" || entry == "cloudflare" }
 	if flags.Changed("from") && !slices.ContainsFunc(spec.From.Entries(), admitsAuthority) {
 		fmt.Fprintln(dockerCLI.Err(), "WARNING: an authority that is not on the list cannot check names over HTTP.\n"+

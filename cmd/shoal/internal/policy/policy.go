@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -17,7 +16,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -72,26 +70,6 @@ func printNote(dockerCLI command.Cli, format string, args ...any) {
 	fmt.Fprintln(dockerCLI.Err(), progress.Wrap(line, "  "))
 }
 
-// NoteUnbounded says which of the roles let an operator deploy a stack that has no policy. It says nothing if the
-// daemon knows no policies.
-func NoteUnbounded(ctx context.Context, dockerCLI command.Cli, roles []string) {
-	all, err := fetchAll(ctx, dockerCLI)
-	if err != nil {
-		return
-	}
-
-	grants, _ := cluster.ParseGrants(roles...) // the daemon has accepted them
-	for _, g := range grants {
-		_, pattern, _ := strings.Cut(string(g), ":")
-		pattern = cmp.Or(pattern, "*")
-		isCovered := slices.ContainsFunc(all, func(p shoalapi.Policy) bool { return p.Covers(pattern) })
-		if g.Role() == cluster.RoleOperator && !isCovered {
-			printNote(dockerCLI, "No policy covers the role %s: its tasks may take all memory and CPUs of any node, "+
-				"and connect anywhere. See 'shoal policy set --help'.", g)
-		}
-	}
-}
-
 func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm [OPTIONS] PATTERN",
@@ -99,10 +77,8 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 		Short:   "Remove a policy",
 		Args:    cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path := shoalapi.PathPolicies + "?stacks=" + url.QueryEscape(args[0])
-			_, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodDelete, path, maxListBytes, &struct{}{})
-			if err != nil {
-				return daemon.ExplainOldManager(err, feature)
+			if err := removePolicy(cmd.Context(), dockerCLI, args[0]); err != nil {
+				return err
 			}
 
 			fmt.Fprintln(dockerCLI.Out(), args[0])
@@ -110,4 +86,10 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 			return nil
 		},
 	}
+}
+
+func removePolicy(ctx context.Context, dockerCLI command.Cli, stacks string) error {
+	path := shoalapi.PathPolicies + "?stacks=" + url.QueryEscape(stacks)
+	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodDelete, path, maxListBytes, &struct{}{})
+	return daemon.ExplainOldManager(err, feature)
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -52,8 +53,8 @@ at its next update, or when you run 'shoal policy apply'.`,
 	flags.StringSlice("constraint", nil, "A `rule` for the nodes of tasks and builds")
 	flags.StringSlice("hosts", nil, "A `list` of host names for routes, or none")
 	flags.StringSlice("ports", nil, "A `list` of ports and ranges to publish, or none")
-	flags.String("egress", "",
-		"Outbound access for tasks and operators' builds: a `list` in the format of the label shoal.egress")
+	flags.StringArray("egress", nil,
+		"Outbound access for tasks and builds: a `list` in the format of the label shoal.egress")
 	return cmd
 }
 
@@ -82,8 +83,8 @@ func readFlags(flags *pflag.FlagSet, spec *cluster.PolicySpec) error {
 	readList(flags, "constraint", &spec.Constraints)
 	readList(flags, "hosts", &spec.Hosts)
 	readList(flags, "ports", &spec.Ports)
-	if f := flags.Lookup("egress"); f.Changed {
-		spec.Egress = f.Value.String()
+	if lists, _ := flags.GetStringArray("egress"); len(lists) > 0 {
+		spec.Egress = strings.Join(lists, ",")
 	}
 	return nil
 }
@@ -148,6 +149,8 @@ func runSet(ctx context.Context, dockerCLI command.Cli, stacks string, edit func
 	if i := slices.IndexFunc(all, func(p shoalapi.Policy) bool { return p.Stacks == stacks }); i >= 0 {
 		req.PolicySpec, req.Version = all[i].PolicySpec, all[i].Version
 	}
+
+	earlier := req.Constraints
 	if err := edit(&req.PolicySpec); err != nil {
 		return err
 	}
@@ -161,6 +164,7 @@ func runSet(ctx context.Context, dockerCLI command.Cli, stacks string, edit func
 		return fmt.Errorf("the policy is set, but which services are outside it is unknown: %w", err)
 	}
 
+	daemon.WarnOfDropped(dockerCLI.Err(), "constraint", earlier, stored.Constraints)
 	warnOfOutside(dockerCLI, stored)
 	return nil
 }

@@ -122,7 +122,10 @@ func (v *rawValue) Type() string   { return v.kind }
 
 // Set replaces the value, or appends to it if the flag is a list.
 func (v *rawValue) Set(value string) error {
-	if v.kind == "list" && v.value != "" && value != "" {
+	if v.kind == "list" && v.value != "" {
+		if value == "" { // as from an unset variable
+			return fmt.Errorf("an empty value would drop %q: remove one of them", v.value)
+		}
 		value = v.value + "," + value
 	}
 

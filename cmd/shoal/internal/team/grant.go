@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/policy"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -35,6 +36,7 @@ type trustOptions struct {
 
 func newGrantCommand(dockerCLI command.Cli) *cobra.Command {
 	var opts trustOptions
+	var safe policy.SafeFlag
 	cmd := &cobra.Command{
 		Use:   "grant [OPTIONS] NAME ROLE...",
 		Short: "Set the roles of a user, OIDC group, mail address or CI job",
@@ -56,7 +58,9 @@ these options, an existing ci:NAME keeps its issuer and claims.
 			if trust != nil && !strings.Contains(args[0], ":") {
 				return fmt.Errorf("--issuer and --claim are for a pipeline: name it ci:%s", args[0])
 			}
-			return runGrant(cmd.Context(), dockerCLI, cluster.AccountRequest{Name: args[0], Roles: args[1:], CI: trust})
+
+			request := cluster.AccountRequest{Name: args[0], Roles: args[1:], CI: trust}
+			return runGrant(cmd.Context(), dockerCLI, request, safe)
 		},
 	}
 
@@ -64,6 +68,7 @@ these options, an existing ci:NAME keeps its issuer and claims.
 	flags.StringVar(&opts.issuer, "issuer", "", "The `URL` of the CI that signs the ID tokens")
 	flags.StringArrayVar(&opts.claims, "claim", nil, "A claim that must match, as `NAME=VALUE`")
 	flags.StringVar(&opts.caFile, "issuer-ca-cert", "", "PEM `file` with the issuer's root certificate")
+	safe.AddTo(flags)
 	return cmd
 }
 
@@ -91,13 +96,20 @@ func (o trustOptions) parse() (_ *cluster.CITrust, err error) {
 	return trust, trust.Validate()
 }
 
-func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.AccountRequest) error {
+func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.AccountRequest, safe policy.SafeFlag) error {
 	if request.CI != nil { // an older leader would ignore it
 		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "--issuer"); err != nil {
 			return err
 		}
 	}
-	if err := changeTeam(ctx, dockerCLI, shoalapi.PathTeamGrant, request); err != nil {
+
+	earlier, err := fetchClaimNames(ctx, dockerCLI, request)
+	if err != nil {
+		return err
+	}
+
+	grant := func() error { return changeTeam(ctx, dockerCLI, shoalapi.PathTeamGrant, request) }
+	if err := safe.Grant(ctx, dockerCLI, request.Roles, grant); err != nil {
 		return err
 	}
 
@@ -106,11 +118,31 @@ func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.Accoun
 		return nil
 	}
 
+	daemon.WarnOfDropped(dockerCLI.Err(), "claim", earlier, slices.Collect(maps.Keys(request.CI.Claims)))
 	warnOfWideTrust(dockerCLI.Err(), request.CI)
 	if dryrun.IsActive(dockerCLI) {
 		return nil
 	}
 	return reportPipelineSettings(ctx, dockerCLI)
+}
+
+// fetchClaimNames returns the names of the claims that a request would replace.
+func fetchClaimNames(ctx context.Context, dockerCLI command.Cli, request cluster.AccountRequest) ([]string, error) {
+	if request.CI == nil {
+		return nil, nil
+	}
+
+	team, _, err := fetchTeam(ctx, dockerCLI, "")
+	if err != nil {
+		return nil, err
+	}
+
+	for _, a := range team.Accounts {
+		if a.Name == request.Name && a.CI != nil {
+			return slices.Sorted(maps.Keys(a.CI.Claims)), nil
+		}
+	}
+	return nil, nil
 }
 
 // strangersEvents are those with which anybody can start a job on the main branch of a public repository on GitHub.

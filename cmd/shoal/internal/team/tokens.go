@@ -44,6 +44,7 @@ func NewTokenCommand(dockerCLI command.Cli) *cobra.Command {
 
 func newTokenCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	var request cluster.TokenRequest
+	var safe policy.SafeFlag
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] --role ROLE NAME",
 		Short: "Create an API token and print it",
@@ -59,7 +60,7 @@ the remote API, which 'shoal console serve' turns on.
 			}
 
 			request.Name = args[0]
-			return createToken(cmd.Context(), dockerCLI, request)
+			return createToken(cmd.Context(), dockerCLI, request, safe)
 		},
 	}
 
@@ -68,11 +69,12 @@ the remote API, which 'shoal console serve' turns on.
 	flags.Var(timespec.NewFlag(&request.Lifetime, defaultTokenLifetime), "expires",
 		"How long the token is valid, up to 365d")
 	flags.Lookup("expires").DefValue = "90d"
+	safe.AddTo(flags)
 	return cmd
 }
 
 // createToken prints only the token to standard output. Its secret never reaches the daemon.
-func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.TokenRequest) error {
+func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.TokenRequest, safe policy.SafeFlag) error {
 	team, _, err := fetchTeam(ctx, dockerCLI, "")
 	if err != nil {
 		return err
@@ -80,8 +82,11 @@ func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.Tok
 
 	token := cluster.NewToken(team.Addresses, team.Pin)
 	request.SessionID = token.SessionID()
-	if err := changeTeam(ctx, dockerCLI, shoalapi.PathTokens, request); err != nil || dryrun.IsActive(dockerCLI) {
-		return daemon.ExplainOldManager(err, "a token")
+	err = safe.Grant(ctx, dockerCLI, request.Roles, func() error {
+		return daemon.ExplainOldManager(changeTeam(ctx, dockerCLI, shoalapi.PathTokens, request), "a token")
+	})
+	if err != nil || dryrun.IsActive(dockerCLI) {
+		return err
 	}
 
 	policy.NoteUnbounded(ctx, dockerCLI, request.Roles)
@@ -156,7 +161,7 @@ func newTokenRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME [NAME...]",
 		Aliases: []string{"remove"},
-		Short:   "Revoke tokens and close their open requests",
+		Short:   "Revoke tokens, and stop their requests and deploys",
 		Args:    cli.RequiresMinArgs(1),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			var failures []error
