@@ -21,6 +21,7 @@ func TestAPolicyBindsAnOperator(t *testing.T) {
 	b.wantDeploy("shop", connecting, buildOnly, "exit code 1")
 	b.tokens["shop2"] = b.createToken(1, "boss", "admin")
 	b.wantDeploy("shop2", connecting, buildOnly, "exit code 1")
+	b.wantDeploy("shop2", "FROM busybox\nADD https://"+b.listenerAddress(1)+"/ /page", buildOnly, "bypass")
 	b.shoal(1, "policy", "set", "shop*", "--egress", b.listenerAddress(1))
 	b.wantDeploy("shop", connecting, buildOnly, "")
 

@@ -1,0 +1,187 @@
+package stacks_test
+
+import (
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/control/drill"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/tagcheck"
+	"shoal.dev/shoal/internal/lib/verdict"
+)
+
+// specPaths has the columns of the table of restrictions: each way in which Shoal writes or derives a spec. Each gives
+// s_web the restriction, which must still hold at its end.
+var specPaths = []struct {
+	name    string
+	run     func(stackRig, restriction)
+	exempts func(restriction) bool
+}{
+	{"later stage", stackRig.restrictBeforeAStage, nil},
+	{"automatic rollback past a command", stackRig.restrictDuringAFailingRevision, nil},
+	{"automatic rollback", stackRig.restrictInAFailingRevision, isRemoval},
+	{"failure_action", stackRig.restrictInAFailingUpdate, isRemoval},
+	{"failed hook", stackRig.restrictWithAFailingHook, isRemovalOrNotYetInForce},
+	{"failed canary", stackRig.restrictWithAFailingCanary, isRemovalOrNotYetInForce},
+	{"stack rollback", stackRig.restrictAndRollBack, isRemoval},
+	{"Git", stackRig.restrictAndPushAnOlderFile, isRemoval},
+	{"tag", stackRig.restrictAndPushATag, nil},
+	{"rotation", stackRig.restrictAndRotate, nil},
+	{"restore", func(r stackRig, x restriction) { r.restrictAndRestore(x, &cluster.Restore{}) }, nil},
+	{"drill", stackRig.restrictAndDrill, nil},
+}
+
+func isRemoval(x restriction) bool { return x.isRemoval }
+
+// A new egress list comes with new replicas, and those never start if a hook or a canary fails.
+func isRemovalOrNotYetInForce(x restriction) bool {
+	return x.isRemoval || x.name == cluster.LabelEgress
+}
+
+// web returns s_web with the route or the port that the restriction is about, still open.
+func (x restriction) web(version int, options ...specOption) shoalapi.SubmittedService {
+	open := serving(80)
+	if x.scope == ofRoute {
+		open = func(s *swarm.ServiceSpec) {
+			s.Labels["traefik.enable"] = "true"
+			s.Labels["traefik.http.routers.r.rule"] = "Host(`shop.test`)"
+			s.Labels["traefik.http.services.s.loadbalancer.server.port"] = "80"
+		}
+	}
+	return safePart("web", version, append([]specOption{open}, options...)...)
+}
+
+func (r stackRig) restrictBeforeAStage(x restriction) {
+	r.submit(x.web(1))
+	r.submit(x.web(2, migrating))
+	r.updateByHand("s_web", x.apply)
+	r.pass()
+	r.end("s_web.pre-start.1", 0)
+}
+
+func (r stackRig) restrictDuringAFailingRevision(x restriction) {
+	r.submit(x.web(1), safePart("api", 1))
+	r.submit(x.web(2), safePart("api", 2, stalling))
+	r.updateByHand("s_web", x.apply)
+	r.pass()
+	r.failTask("s_api", swarm.TaskStateStarting, cluster.FindingNoProgram)
+	r.want("s_api.1=1 s_web.1=1")
+}
+
+func (r stackRig) restrictInAFailingRevision(x restriction) {
+	r.submit(x.web(1))
+	r.submit(x.web(2, x.apply, stalling))
+	r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
+	r.want("s_web.1=1")
+}
+
+// updateWithoutRollout leaves an update to the planners, so that no rollout can repair what they write.
+func (r stackRig) updateWithoutRollout(x restriction, options ...specOption) {
+	r.submit(x.web(1))
+	r.updateByHand("s_web", func(s *swarm.ServiceSpec) { *s = x.web(2, append(options, x.apply, goingBack)...).Spec })
+	r.Settle()
+}
+
+func (r stackRig) restrictInAFailingUpdate(x restriction) {
+	r.updateWithoutRollout(x, stalling)
+	r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
+	r.want("s_web.1=1")
+}
+
+func (r stackRig) restrictWithAFailingHook(x restriction) {
+	r.updateWithoutRollout(x, migrating)
+	r.exit("s_web.pre-start.1", 1)
+	r.wantTag("s_web", "v:1")
+}
+
+func (r stackRig) restrictWithAFailingCanary(x restriction) {
+	r.updateWithoutRollout(x, tried)
+	r.Standings[r.service("s_web").Canary.StartedAt] = verdict.Standing{Failure: "they are slow"}
+	r.Settle()
+	r.wantTag("s_web", "v:1")
+}
+
+// restrictAndProtect prepares a request for a wider spec. What a protected stack refuses, any other states as a warning.
+func (r stackRig) restrictAndProtect(x restriction) {
+	r.submit(x.web(1))
+	r.submit(x.web(2, x.apply))
+	if err := r.stacks.ProtectStack(r.Context(), "s", shoalapi.Protection{IsProtected: true}); err != nil {
+		r.Fatal(err)
+	}
+}
+
+func (r stackRig) wantWideningRefused(x restriction, err error) {
+	r.Helper()
+	isRefused := err != nil && strings.Contains(err.Error(), "--allow restrictions")
+	if want := x.policy == nil; isRefused != want { // a policy fills in its settings again
+		r.Errorf("got %v, want a refusal for the restriction: %t", err, want)
+	}
+	r.pass()
+}
+
+func (r stackRig) restrictAndRollBack(x restriction) {
+	r.restrictAndProtect(x)
+	_, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{})
+	r.wantWideningRefused(x, err)
+}
+
+func (r stackRig) restrictAndPushAnOlderFile(x restriction) {
+	r.restrictAndProtect(x)
+	unfenced := roles.WithPerson(r.Context(), roles.Admin("git:s@1a2b3c4", "git"))
+	_, err := r.stacks.SubmitStack(unfenced, "s", stackOf(x.web(3)))
+	r.wantWideningRefused(x, err)
+}
+
+// restrictByHand gives s_web a restriction that its revision lacks.
+func (r stackRig) restrictByHand(x restriction, deployed shoalapi.Submission) {
+	r.submitAll(deployed)
+	r.updateByHand("s_web", x.apply)
+	r.pass()
+}
+
+func (r stackRig) restrictAndPushATag(x restriction) {
+	r.restrictByHand(x, stackOf(x.web(1, labeled(cluster.LabelImageCheck, "1h"))))
+
+	found := tagcheck.Finding{Service: r.service("s_web"), Digest: "sha256:" + strings.Repeat("2", 64)}
+	if err := r.stacks.FollowTags(r.Context(), []tagcheck.Finding{found}); err != nil {
+		r.Fatal(err)
+	}
+	r.pass()
+	r.want("s_web.1=1@" + found.Digest)
+}
+
+func (r stackRig) restrictAndRotate(x restriction) {
+	deployed := stackOf(x.web(1, readingKey))
+	deployed.Secrets = keyOfStack("old")
+	r.restrictByHand(x, deployed)
+
+	if _, err := r.control.RotateSecret(r.Context(), "s_key", []byte("new")); err != nil {
+		r.Fatal(err)
+	}
+	r.pass()
+}
+
+// restrictAndRestore returns the first task of the restored service.
+func (r stackRig) restrictAndRestore(x restriction, restore *cluster.Restore) *cluster.Task {
+	r.restrictByHand(x, stackOf(x.web(1)))
+	if err := disaster.Rewrite(r.Context(), r.Store, restore, cluster.BackupAccess{}); err != nil {
+		r.Fatal(err)
+	}
+
+	r.Settle()
+	return r.Tasks(r.service("s_web").ID)[0]
+}
+
+func (r stackRig) restrictAndDrill(x restriction) {
+	restore := &cluster.Restore{}
+	restore.Drill = true
+
+	task := drill.Confine(r.restrictAndRestore(x, restore))
+	if got := (&swarm.ServiceSpec{Annotations: task.Annotations, TaskTemplate: task.Spec}); !x.holds(got) {
+		r.Errorf("got a task with the labels %v, want the restriction", task.Labels)
+	}
+}
