@@ -255,7 +255,7 @@ func nextToyState(t *cluster.Task) swarm.TaskState {
 		return swarm.TaskStateRunning
 	case slices.Equal(t.Spec.ContainerSpec.Args, []string{"true"}):
 		return swarm.TaskStateComplete
-	case slices.Equal(t.Spec.ContainerSpec.Args, []string{"false"}):
+	case slices.Index(t.Spec.ContainerSpec.Args, "false") == 0:
 		return swarm.TaskStateFailed
 	case t.JobIteration == nil, slices.Equal(t.Spec.ContainerSpec.Args, []string{"sleep"}):
 		return state
