@@ -66,10 +66,10 @@ func (c *childSettings) listMounts() []mount.Mount {
 	mounts := []mount.Mount{
 		bindMount(c.NewRoot, "/"),
 		bindMount(c.TempDir, confinedTempDir, "nodev"),
-		{Type: "proc", Source: "proc", Target: "/proc"},
-		{Type: "sysfs", Source: "sysfs", Target: "/sys", Options: []string{"ro"}},
-		{Type: "bind", Source: cgroupMount, Target: cgroupMount, Options: []string{"rbind"}},
-		{Type: "tmpfs", Source: "tmpfs", Target: "/run/runc", Options: []string{"nodev", "mode=700"}},
+		newMount("proc", "/proc"),
+		newMount("sysfs", "/sys", "ro"),
+		bindMount(cgroupMount, cgroupMount, "rbind"),
+		newMount("tmpfs", "/run/runc", "nodev", "mode=700"),
 	}
 
 	// BuildKit and runc look into securityfs to learn whether AppArmor is on.
@@ -102,7 +102,7 @@ func listRuntimeMounts(runtime string) []mount.Mount {
 	for _, entry := range entries {
 		if entry.IsDir() {
 			target := filepath.Join(confinedRuntimeDir, entry.Name())
-			mounts = append(mounts, mount.Mount{Type: "tmpfs", Source: "tmpfs", Target: target, Options: []string{"ro"}})
+			mounts = append(mounts, newMount("tmpfs", target, "ro"))
 		}
 	}
 
@@ -124,9 +124,20 @@ func listKernelSettings() []mount.Mount {
 	return mounts
 }
 
-// bindMount returns a mount of source, without the mounts below it.
+// bindMount returns a mount of source, which has the mounts below it only with the option rbind.
 func bindMount(source, target string, options ...string) mount.Mount {
-	return mount.Mount{Type: "bind", Source: source, Target: target, Options: append(options, "bind")}
+	m := newMount("bind", target, append(options, "bind")...)
+	m.Source = source
+	return m
+}
+
+func newMount(fsType, target string, options ...string) mount.Mount {
+	return mount.Mount{
+		Type:    fsType,
+		Source:  fsType,
+		Target:  target,
+		Options: options,
+	}
 }
 
 // mountBelow creates the mount point of m below root, and mounts it.
