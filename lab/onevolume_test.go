@@ -3,6 +3,7 @@ package lab_test
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,8 +25,13 @@ services:
 volumes: {data: {}, uploads: {}}
 `
 	f := tl.newFolder()
-	f.wantText(f.deploy(fmt.Sprintf(file, 1)),
-		"its replicas share volume shop_uploads", "shares volume shop_uploads with web", "destroys a database")
+	f.write("compose.yaml", fmt.Sprintf(file, 1))
+	plan, err := mixedSwarm{testLab: tl}.tryClient(filepath.Join(tl.Root, "bin"), 1,
+		"deploy", "--dry-run", "-p", "shop", "-f", filepath.Join(f.dir, "compose.yaml"))
+	tl.check(err)
+	f.wantText(plan, "its replicas share volume shop_uploads", "shop_uploads with web", "destroys a database")
+
+	f.deploy(fmt.Sprintf(file, 1))
 	tl.waitOutput(1, "photo", "exec", "shop_web.2", "sh", "-c", "echo photo | tee /up/f")
 	f.waitFrom("web", "photo", "cat /up/f")
 	f.waitFrom("worker", "photo", "cat /up/f")
