@@ -73,9 +73,11 @@ func TestModesAndOwners(t *testing.T) {
 		t.Errorf("an unchanged folder replaced task %s by %s", before, after)
 	}
 
-	for _, command := range []string{"logs", "ps", "restart", "stop", "start"} {
+	for _, command := range []string{"logs", "ps", "top", "images", "restart", "stop", "start"} {
 		compose(command, "app.v1")
 	}
+	compose("cp", "app.v1:/s.key", t.TempDir())
 	compose("run", "--rm", "app.v1", "true")
+	compose("kill", "app.v1")
 	compose("down", "-v", "--yes")
 }
