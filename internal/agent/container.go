@@ -57,6 +57,10 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 		return engine.Spec{}, err
 	}
 
+	if egress != nil && t.PreviewHosts != "" {
+		egress.Preview.Stack, egress.Preview.HostSuffix = t.PreviewStack(), t.PreviewHosts
+	}
+
 	host.PortBindings = bindings
 	owned, fills := listFolders(t)
 	return engine.Spec{

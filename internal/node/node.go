@@ -263,6 +263,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return err
 	}
 
+	edge := process.NewSupervisor(n.cfg.EdgePath, edgeSocket(&n.cfg), n.log)
 	places := networkPlaces(&n.cfg)
 	kernel, err := overlay.Open(ctx, overlay.Config{
 		StateDir:      places.StateDir,
@@ -276,6 +277,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		IPv6:          n.cfg.IPv6,
 		Subnet6:       n.cfg.BridgeSubnet6(),
 		Resolvers:     n.cfg.DNS,
+		ServePreview:  edge.PassPreviewConn,
 		OnDamage:      n.recordDamage,
 	})
 	if err != nil {
@@ -290,7 +292,6 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return fmt.Errorf("opening the engine: %w", err)
 	}
 
-	edge := process.NewSupervisor(n.cfg.EdgePath, edgeSocket(&n.cfg), n.log)
 	edge.KeepLogIn(eng.LogStore())
 
 	n.wireAPI(Machine{

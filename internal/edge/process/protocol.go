@@ -39,6 +39,7 @@ const (
 	opSync    = "sync" // applies Config or Change, if there is one
 	opLog     = "log"  // has no response: the connection carries the access log from then on
 	opCounts  = "counts"
+	opPreview = "preview" // after the response, the supervisor sends the socket of a preview's connection
 	opSockets = "sockets"
 	opRetire  = "retire"
 	opStop    = "stop"
@@ -48,6 +49,9 @@ type request struct {
 	Op     string
 	Config *httproute.Config `json:",omitempty"`
 	Change *httproute.Change `json:",omitempty"`
+	// Stack and HasTLS describe the connection of opPreview.
+	Stack  string `json:",omitempty"`
+	HasTLS bool   `json:",omitempty"`
 }
 
 type response struct {

@@ -37,6 +37,8 @@ type Proxy interface {
 	KeepCountsIn(path string) error
 	Counts() *usage.EdgeCounts
 	SendLog(ctx context.Context, w io.Writer) error
+	// ServePreview takes over a connection from a preview's task, and returns at once.
+	ServePreview(conn net.Conn, stack string, hasTLS bool)
 	ServeTCP(ctx context.Context, plain, secure net.Listener) error
 	ServeQUIC(ctx context.Context, conn *net.UDPConn) error
 }
@@ -231,6 +233,9 @@ func (in *instance) serveRequests(conn *net.UnixConn) (lastOp string) {
 			err = in.configure(req)
 		case opLog:
 			return opLog
+		case opPreview:
+			in.receivePreviewConn(conn, req)
+			return ""
 		case opCounts:
 			_ = writeMessage(conn, response{Counts: in.proxy.Counts()}) // the next call makes up for a failure
 			return ""

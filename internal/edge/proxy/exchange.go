@@ -35,6 +35,9 @@ type exchange struct {
 	secure  bool    // the client uses HTTPS, perhaps to a trusted proxy
 	// forwardedFor is the X-Forwarded-For that a trusted proxy sent.
 	forwardedFor []string
+	// caller is the stack of the preview whose own task has sent the request, or "".
+	caller       string
+	loginCookies []string // those of previews, as NAME=VALUE
 	// editors change the response's headers, the last one first.
 	editors []func(http.Header)
 

@@ -56,6 +56,8 @@ type Proxy struct {
 	retiring  atomic.Bool // responses ask clients to reconnect
 	hasQUIC   atomic.Bool // responses advertise HTTP/3
 
+	plainCalls, secureCalls *previewListener
+
 	configureMu sync.Mutex
 	removed     map[*backend]string // the task IDs of former backends with open requests; guarded by configureMu
 }
@@ -83,6 +85,7 @@ type route struct {
 // New returns a proxy without routes.
 func New(log *slog.Logger) *Proxy {
 	p := &Proxy{log: log, bodies: newBodySpace(), accessLog: accesslog.NewBuffer()}
+	p.plainCalls, p.secureCalls = newPreviewListener(), newPreviewListener()
 	p.removed = map[*backend]string{}
 	p.table.Store(&table{config: &httproute.Config{}})
 	return p
@@ -161,7 +164,12 @@ func (r *route) compile(log *slog.Logger) (err error) {
 
 	onError := newErrorHandler(log.With("route", r.spec.Name))
 	r.handler = r.addUpstream(r.spec.Upstream).handler(onError)
-	for _, m := range slices.Backward(r.spec.Middlewares) {
+	for i, m := range slices.Backward(r.spec.Middlewares) {
+		if i == 0 && m.BasicAuth != nil && r.spec.Preview.CookieKey != "" {
+			r.handler = newPreviewLogin(r.spec.Preview, m.BasicAuth, r.handler)
+			continue
+		}
+
 		r.handler, err = r.wrap(m, r.handler, onError)
 		if err != nil {
 			return err
@@ -279,7 +287,9 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		growStack(0)
 	}
 
+	caller := ""
 	if c, ok := r.Context().Value(trackedConnKey{}).(*trackedConn); ok {
+		caller = c.preview
 		c.requests.Add(1)
 		defer c.requests.Add(-1)
 	}
@@ -287,6 +297,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x, r := p.newExchange(w, r)
 	defer x.finish()
 
+	x.caller = caller
 	x.serve(r)
 	x.returned = true
 }
@@ -302,12 +313,17 @@ func (x *exchange) serve(r *http.Request) {
 	}
 
 	r.Header[requestIDHeader] = x.id[:]
+	x.loginCookies = takeLoginCookies(r.Header)
 	if text, ok := x.table.wellKnown(&x.request); ok {
 		_, _ = io.WriteString(x, text)
 		return
 	}
 
 	x.route = x.table.choose(x, &x.request)
+	if x.caller != "" && x.route != nil && x.route.spec.Preview.Stack != x.caller {
+		x.route = nil // a preview's task reaches no other site this way
+	}
+
 	switch {
 	case !x.restoreEmptySegments(r.URL, sent):
 		respond(x, http.StatusBadRequest)

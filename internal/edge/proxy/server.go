@@ -69,6 +69,8 @@ func (p *Proxy) ServeTCP(ctx context.Context, plain, secure net.Listener) error 
 	for _, l := range []net.Listener{
 		&clientListener{plain, p, slots},
 		tls.NewListener(&clientListener{secure, p, slots}, p.tlsConfig()),
+		&clientListener{p.plainCalls, p, slots},
+		tls.NewListener(&clientListener{p.secureCalls, p, slots}, p.tlsConfig()),
 	} {
 		context.AfterFunc(ctx, func() {
 			p.retiring.Store(true)
@@ -244,6 +246,9 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 
 	l.proxy.admit(0, nil)
 	c.tracked = l.proxy.conns.add(client, c.abort)
+	if call, ok := conn.(previewConn); ok {
+		c.tracked.preview = call.stack
+	}
 	return c
 }
 

@@ -28,6 +28,7 @@ type connSet struct {
 // trackedConn is a member of a [connSet].
 type trackedConn struct {
 	client   netip.Addr // zero for a trusted proxy, whose connections count as different clients
+	preview  string     // see [Proxy.ServePreview]
 	serial   uint64
 	requests atomic.Int32 // in flight, including WebSockets
 	close    func()

@@ -85,10 +85,12 @@ func (r *resolver) addPreviewLogin(route *httproute.Route, src source) error {
 		return nil
 	}
 
+	route.Preview = httproute.Preview{Stack: p.ID, HostSuffix: p.HostSuffix()}
 	switch logins := r.snap.PreviewRules(p.Parent).Logins; {
 	case len(logins) > 0:
 		login := &httproute.BasicAuth{Users: logins, Realm: "previews of " + p.Parent, RemoveHeader: true}
 		route.Middlewares = append(route.Middlewares, httproute.Middleware{BasicAuth: login})
+		route.Preview.CookieKey = p.Mark
 	case p.HasData() || p.State == cluster.PreviewEnding:
 		return errors.New("its preview is ending")
 	}

@@ -146,6 +146,8 @@ type View struct {
 	Subnets []netip.Prefix
 	// Links maps the container's private aliases to names.
 	Links map[string]string
+	// LocalSuffix, if set, ends the names that resolve to [Addr]: the host names of the container's preview.
+	LocalSuffix string
 	// Upstreams resolve all other names.
 	Upstreams Upstreams
 	// BeforeAnswer, if set, is called before a response from the table is sent. Calls may overlap.
@@ -190,6 +192,9 @@ func (n *Names) lookup(view *View, name string) (addrs []netip.Addr, known bool)
 		}
 	}
 
+	if view.LocalSuffix != "" && strings.HasSuffix(name, view.LocalSuffix) {
+		return []netip.Addr{netip.MustParseAddr(Addr)}, true
+	}
 	return nil, false
 }
 

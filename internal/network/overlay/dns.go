@@ -58,6 +58,8 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 		}
 	}
 
+	view.LocalSuffix = set.previewOf(sb).HostSuffix
+
 	switch {
 	case sb.Egress.IsNone(): // a query could carry data out
 	case len(sb.Resolvers) > 0: // dial from the sandbox, which may reach them even without a gateway
@@ -114,15 +116,18 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	defer ns.Close()
 
 	if sb.dnsSession == nil {
+		if err := set.listenForPreview(sb, ns); err != nil {
+			return fmt.Errorf("listening for calls to the preview's address: %w", err)
+		}
 		if err := set.listenDNS(sb, ns); err != nil {
 			return fmt.Errorf("name server: %w", err)
 		}
 	}
 
 	redirect := func(c *ruleset.Conn) error {
-		err := redirectDNS(c, sb.dnsPorts, sb.ownNameRules())
+		err := redirectDNS(c, sb.dnsPorts, sb.ownNameRules(), sb.previewPorts...)
 		if errors.Is(err, unix.ENOENT) { // the kernel lacks nft_socket
-			return redirectDNS(c, sb.dnsPorts, nil)
+			return redirectDNS(c, sb.dnsPorts, nil, sb.previewPorts...)
 		}
 		return err
 	}
@@ -203,21 +208,27 @@ func portOf(a net.Addr) uint16 {
 
 // redirectDNS replaces the DNAT rules that send 127.0.0.11:53 to a UDP and a TCP port. The rules for the
 // container's own name share their table and transaction.
-func redirectDNS(c *ruleset.Conn, ports [2]uint16, ownName []rule.Rule) error {
+func redirectDNS(c *ruleset.Conn, ports [2]uint16, ownName []rule.Rule, previewPorts ...previewPort) error {
 	addr := netip.MustParseAddr(dns.Addr).AsSlice()
 	toServer, toPort := rule.IPv4.Dest().Is(addr), rule.DestPort.Is(rule.Port(dnsPort))
 	redirect := func(port uint16) rule.Part {
 		return rule.IPv4.DNAT(rule.Join(rule.Constant(addr), rule.Constant(rule.Port(port))))
 	}
 
+	rules := []rule.Rule{
+		{toServer, rule.UDP, toPort, redirect(ports[0])},
+		{toServer, rule.TCP, toPort, redirect(ports[1])},
+	}
+	for _, p := range previewPorts {
+		toEdge := rule.DestPort.Is(rule.Port(p.dialed))
+		rules = append(rules, rule.Rule{toServer, rule.TCP, toEdge, redirect(portOf(p.listener.Addr()))})
+	}
+
 	var b ruleset.Batch
 	w := b.In(dnsTable)
 	w.AddTable()
 	w.FlushTable() // a deletion would make the container's start wait 15 ms for the kernel
-	w.AddBaseChain("output", ruleset.NAT(ruleset.Output, ruleset.DestNAT), []rule.Rule{
-		{toServer, rule.UDP, toPort, redirect(ports[0])},
-		{toServer, rule.TCP, toPort, redirect(ports[1])},
-	})
+	w.AddBaseChain("output", ruleset.NAT(ruleset.Output, ruleset.DestNAT), rules)
 	if ownName != nil { // behind the rules of a container that forwards ports itself
 		w.AddBaseChain("own-name", ruleset.NAT(ruleset.Prerouting, ruleset.DestNAT+10), ownName)
 	}
@@ -227,6 +238,7 @@ func redirectDNS(c *ruleset.Conn, ports [2]uint16, ownName []rule.Rule) error {
 
 // stopDNS stops the sandbox's DNS server. The caller must hold sb.mu.
 func (sb *sandbox) stopDNS() {
+	sb.closePreviewPorts()
 	if sb.dnsSession != nil {
 		_ = sb.dnsSession.Close()
 		sb.dnsSession = nil

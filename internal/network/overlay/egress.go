@@ -23,7 +23,7 @@ func (set *sandboxSet) withResolvers(e *reach.Egress) *reach.Egress {
 		servers = append(servers, s.Addr().Unmap())
 	}
 
-	wider := &reach.Egress{Public: e.Public, Targets: slices.Clone(e.Targets)}
+	wider := &reach.Egress{Public: e.Public, Targets: slices.Clone(e.Targets), Preview: e.Preview}
 	for _, a := range slices.DeleteFunc(servers, netip.Addr.IsLoopback) {
 		wider.Targets = append(wider.Targets, reach.Target{
 			Subnet: netip.PrefixFrom(a, a.BitLen()),

@@ -41,6 +41,8 @@ type Config struct {
 	ResolvConf string
 	// Resolvers are the DNS servers that containers get in their place, if any.
 	Resolvers []netip.Addr
+	// ServePreview, if set, lets the tasks of previews call their own routes.
+	ServePreview PreviewServer
 	// NetNS is the path of the namespace that acts as the host. It defaults to the process's own.
 	NetNS string
 	// Encrypter is the path of shoal-wireguard, which is used if the kernel has no WireGuard.

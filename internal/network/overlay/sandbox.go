@@ -60,6 +60,7 @@ type sandbox struct {
 	vipGeneration atomic.Uint64    // the vipBatcher generation that vips includes
 	dnsSession    *dns.Session     // nil while the container has no embedded DNS server
 	dnsPorts      [2]uint16        // UDP and TCP port of dnsSession
+	previewPorts  []previewPort    // they open and close with dnsSession
 	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
 	dnsFlowsStale bool             // whether conntrack may still send queries elsewhere
 	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
