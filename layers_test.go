@@ -43,6 +43,7 @@ var limits = []limit{
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
 	{"internal/cluster/shoalapi", []string{"internal/cluster"}},
+	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/monitor/status", []string{"internal/cluster"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
@@ -109,7 +110,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/takeover/...",
 		client("cmd/internal/setup", "internal/monitor/doctor", "internal/network/sockets", "internal/volume/treecopy")},
 	{"cmd/shoal/internal/manual", client("docs")},
-	{"cmd/shoal/internal/stack", client("docs")},
+	{"cmd/shoal/internal/stack", client("docs", "internal/cluster/preview")},
 	{"cmd/shoal/internal/manual/book", nil},
 	{"cmd/shoal/...", client()},
 	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi"}},
@@ -153,7 +154,7 @@ func client(more ...string) []string {
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
 func deploying(more ...string) []string {
 	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
-		"internal/cluster/httproute/labels",
+		"internal/cluster/httproute/labels", "internal/cluster/preview",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
 		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status")
 }

@@ -205,7 +205,7 @@ func (rl reachLab) deploy(stack string) {
 // deployPreviews makes a preview without data, and one with it.
 func (rl reachLab) deployPreviews() {
 	file := filepath.Join(rl.t.TempDir(), "script and login")
-	rl.check(os.WriteFile(file, []byte("#:x"), 0o600))
+	rl.check(os.WriteFile(file, []byte("x=:y"), 0o600))
 
 	deploy := []string{"deploy", "-p", "site", "-f", "lab/testdata/reach/site.yaml"}
 	rl.shoal(rl.manager, append(deploy, "db")...)

@@ -115,8 +115,9 @@ func admitCommand(snap *store.Snapshot, inForce *cluster.Service) (*cluster.Serv
 		return nil, err
 	}
 
-	p := policy.For(snap, s.Spec.Labels[cluster.LabelStack])
-	return s, policy.CheckRoom(snap, p, "a one-off command of "+s.Spec.Name, policy.Cost(p, &s.Spec.TaskTemplate))
+	stack := s.Spec.Labels[cluster.LabelStack]
+	cost := policy.Cost(policy.For(snap, stack), &s.Spec.TaskTemplate)
+	return s, policy.CheckRoom(snap, stack, "a one-off command of "+s.Spec.Name, cost)
 }
 
 // policyWarnings tells that an update changes more than the user has asked for. old may be nil.

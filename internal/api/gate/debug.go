@@ -221,7 +221,7 @@ func checkDebugQuota(t target, taskIDs []string) error {
 			cost = cost.Plus(policy.Limits(p, &task.Spec))
 		}
 	}
-	return policy.CheckRoom(t.snap, p, "debugging "+t.task.Name(), cost)
+	return policy.CheckRoom(t.snap, t.task.Labels[cluster.LabelStack], "debugging "+t.task.Name(), cost)
 }
 
 // pullDebugImage passes the pull of one image, which a task of the stack could cause too.

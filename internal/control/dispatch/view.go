@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/drill"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -197,8 +198,7 @@ func (s *Server) buildView(
 // would make it differ from its service.
 func (v *view) withTaskDefaults(t *cluster.Task) *cluster.Task {
 	if p := v.snap.Preview(t.PreviewStack()); p != nil {
-		t = cluster.ShallowCopy(t)
-		t.Mark = p.Mark
+		t = preview.ForNode(p, t)
 	}
 
 	if t.Hostname != "" { // in the template, nodes of every version apply it

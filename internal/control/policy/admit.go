@@ -188,7 +188,7 @@ func CheckNew(snap *store.Snapshot, p *cluster.PolicySpec) error {
 	}
 
 	// Below what is in use, a task that ends would not be replaced.
-	used := sumUse(snap, p)
+	used := sumUse(snap, p, isForPreviews(snap, p))
 	for _, r := range listExceeded(p, used) {
 		if *r.In(&p.Total) != *r.In(&old.Total) || *r.In(&p.Default) != *r.In(&old.Default) {
 			return refusal("--total-%s %s is less than the %s that the services of %s would use: "+

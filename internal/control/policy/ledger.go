@@ -14,7 +14,13 @@ import (
 type Ledger struct {
 	snap    *store.Snapshot
 	byStack map[string]*cluster.PolicySpec
-	used    map[string]cluster.Amounts // by the policy's pattern
+	used    map[account]cluster.Amounts
+}
+
+// account names the tasks of a policy's previews, or its other tasks.
+type account struct {
+	pattern   string
+	isPreview bool
 }
 
 // NewLedger returns the ledger of a snapshot.
@@ -42,7 +48,7 @@ func (l *Ledger) WaitReason(t *cluster.Task) string {
 		return ""
 	}
 
-	exceeded := listExceeded(p, l.loadUse(p).Plus(l.addedCost(p, t)))
+	exceeded := listExceeded(p, l.useAgainst(p, t).Plus(l.addedCost(p, t)))
 	if len(exceeded) == 0 {
 		return ""
 	}
@@ -54,22 +60,25 @@ func (l *Ledger) WaitReason(t *cluster.Task) string {
 // FitsWithout reports whether t would have room once old, a running task of its service, has stopped.
 func (l *Ledger) FitsWithout(t, old *cluster.Task) bool {
 	p := l.findPolicy(t)
-	return !hasTotals(p) || len(listExceeded(p, l.loadUse(p).Minus(Cost(p, &old.Spec)).Plus(Cost(p, &t.Spec)))) == 0
+	if !hasTotals(p) {
+		return true
+	}
+	return len(listExceeded(p, l.useAgainst(p, t).Minus(Cost(p, &old.Spec)).Plus(Cost(p, &t.Spec)))) == 0
 }
 
 // Remove counts a running task as stopped.
 func (l *Ledger) Remove(t *cluster.Task) {
 	if p := l.findPolicy(t); hasTotals(p) {
-		used := l.loadUse(p)
-		l.used[p.Stacks] = used.Minus(Cost(p, &t.Spec))
+		used, own := l.loadUse(), l.accountOf(p, t)
+		used[own] = used[own].Minus(Cost(p, &t.Spec))
 	}
 }
 
 // Add counts a task that has been given a node.
 func (l *Ledger) Add(t *cluster.Task) {
 	if p := l.findPolicy(t); hasTotals(p) {
-		used := l.loadUse(p)
-		l.used[p.Stacks] = used.Plus(l.addedCost(p, t))
+		used, own := l.loadUse(), l.accountOf(p, t)
+		used[own] = used[own].Plus(l.addedCost(p, t))
 	}
 }
 
@@ -94,15 +103,29 @@ func (l *Ledger) findPolicy(t *cluster.Task) *cluster.PolicySpec {
 	return p
 }
 
+func (l *Ledger) accountOf(p *cluster.PolicySpec, t *cluster.Task) account {
+	return account{p.Stacks, l.snap.Preview(t.Labels[cluster.LabelStack]) != nil}
+}
+
+// useAgainst returns the use that counts against a task. Production never waits for the room that previews use.
+func (l *Ledger) useAgainst(p *cluster.PolicySpec, t *cluster.Task) cluster.Amounts {
+	used := l.loadUse()
+	production := used[account{pattern: p.Stacks}]
+	if own := l.accountOf(p, t); own.isPreview {
+		return production.Plus(used[own])
+	}
+	return production
+}
+
 // loadUse goes through all tasks, since those of a removed service take as long to stop as their author likes.
-func (l *Ledger) loadUse(p *cluster.PolicySpec) cluster.Amounts {
+func (l *Ledger) loadUse() map[account]cluster.Amounts {
 	if l.used == nil {
-		l.used = map[string]cluster.Amounts{}
+		l.used = map[account]cluster.Amounts{}
 		for t := range store.List[*cluster.Task](l.snap) {
 			if hasTotals(l.findPolicy(t)) && l.snap.MayBeRunning(t) {
 				l.Add(t)
 			}
 		}
 	}
-	return l.used[p.Stacks]
+	return l.used
 }

@@ -79,9 +79,12 @@ func countExtraTasks(spec *swarm.ServiceSpec, replicas uint64) (extra uint64) {
 	return extra
 }
 
-func sumUse(snap *store.Snapshot, p *cluster.PolicySpec) (sum cluster.Amounts) {
+// sumUse returns the use of the services under p. Previews get only the room that production leaves, so they count
+// against other previews and never against production.
+func sumUse(snap *store.Snapshot, p *cluster.PolicySpec, withPreviews bool) (sum cluster.Amounts) {
 	for s := range store.List[*cluster.Service](snap) {
-		if Governs(snap, p, stackOf(s)) {
+		isCounted := withPreviews || snap.PreviewOf(s) == nil
+		if isCounted && Governs(snap, p, stackOf(s)) {
 			_, used := measureUse(snap, p, s)
 			sum = sum.Plus(used)
 		}
@@ -121,7 +124,7 @@ func CheckQuota(snap *store.Snapshot, s, old *cluster.Service) error {
 		return nil
 	}
 
-	used := sumUse(snap, p)
+	used := sumUse(snap, p, snap.PreviewOf(s) != nil)
 	for _, r := range listExceeded(p, used) {
 		if *r.In(&growth) > 0 {
 			subject := fmt.Sprintf("service %s, with up to %s at a time,", s.Spec.Name, text.Count(int(tasks), "task"))
@@ -143,13 +146,14 @@ func checkHeldGrowth(snap *store.Snapshot, p *cluster.PolicySpec, s, old *cluste
 		"let an update finish first"+guidePointer, s.Spec.Name, lack, p.Stacks)
 }
 
-// CheckRoom returns an error unless the totals of p, which may be nil, have room for something beside the services.
-func CheckRoom(snap *store.Snapshot, p *cluster.PolicySpec, subject string, cost cluster.Amounts) error {
+// CheckRoom returns an error unless the totals of a stack's policy have room for something beside the services.
+func CheckRoom(snap *store.Snapshot, stack, subject string, cost cluster.Amounts) error {
+	p := For(snap, stack)
 	if !hasTotals(p) {
 		return nil
 	}
 
-	used := sumUse(snap, p).Plus(cost)
+	used := sumUse(snap, p, snap.Preview(stack) != nil).Plus(cost)
 	if exceeded := listExceeded(p, used); len(exceeded) > 0 {
 		return refuseExcess(p, exceeded[0], subject, cost, used)
 	}

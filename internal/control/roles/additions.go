@@ -204,7 +204,9 @@ func (f fence) checkAliases(old, spec *swarm.ServiceSpec) error {
 func (f fence) namesOfNeighbors(networkID string) map[string]bool {
 	reached := map[string]bool{}
 	for other := range f.otherServices {
-		if cluster.UsesNetwork(&other.Spec.TaskTemplate, networkID) {
+		// A preview must not keep its parent from deploying a service that was tried there first.
+		isOwnPreview := f.snap.ParentOr(other.Spec.Labels[cluster.LabelStack]) == f.stack
+		if !isOwnPreview && cluster.UsesNetwork(&other.Spec.TaskTemplate, networkID) {
 			for _, a := range other.Spec.TaskTemplate.Networks {
 				reached[a.Target] = true
 			}

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/derive"
 )
 
 // WithRecords gives the person in ctx, if there is one, these [Person.Records].
@@ -106,7 +107,11 @@ func (p Person) checkPreviewChange(snap *store.Snapshot, e store.Event, preview 
 	case e.Kind == cluster.KindSecret:
 		err = fmt.Errorf("a value that no admin has named with 'shoal stack previews %s --secret'", preview.Parent)
 	case e.Kind == cluster.KindService: // no admin has allowed what it had before
-		err = cmp.Or(f.checkService(nil, specOf(e.New)), checkPreviewService(preview, specOf(e.New)))
+		err = cmp.Or(f.checkService(nil, specOf(e.New)), checkPreviewService(preview, specOf(e.New)),
+			derive.CheckService(snap, preview, specOf(e.Old), specOf(e.New)))
+		if err != nil {
+			err = fmt.Errorf("%w\nTo change a service only in previews, use compose.preview.yaml", err)
+		}
 	default:
 		err = f.checkRecord(e)
 	}
@@ -121,10 +126,7 @@ func (p Person) checkPreviewChange(snap *store.Snapshot, e store.Event, preview 
 }
 
 func checkPreviewService(preview *cluster.Preview, spec *swarm.ServiceSpec) error {
-	switch {
-	case len(portsOf(spec)) > 0:
-		return errors.New("a published port")
-	case cluster.FollowsTag(spec):
+	if cluster.FollowsTag(spec) {
 		return fmt.Errorf("the label %s", cluster.LabelImageCheck)
 	}
 	for _, m := range containerOf(spec).Mounts {

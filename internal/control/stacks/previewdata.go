@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control"
@@ -52,7 +53,7 @@ func findScrubbed(snap *store.Snapshot, parent string, rules cluster.PreviewSpec
 // planCopies returns the records that ask the homes of the parent's volumes for copies, and notes them in p. Of a
 // service's replicas it takes the first.
 func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*cluster.Volume, error) {
-	rules := snap.PreviewRules(p.Parent)
+	rules := fixVolumes(snap, p.Parent, snap.PreviewRules(p.Parent))
 	scrubbed, err := findScrubbed(snap, p.Parent, rules)
 	if err != nil {
 		return nil, err
@@ -63,7 +64,7 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 		toScrub = append(toScrub, homes.Names(homes.NextTask(s, 1))...)
 	}
 
-	var dumps []string
+	var dumps, unlisted []string
 	copies := map[string]*cluster.Volume{} // by the ID of the original
 	for _, s := range snap.StackServices(p.Parent) {
 		s, _ = s.InForce()
@@ -73,13 +74,19 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 			case v == nil && !m.ReadOnly && m.Source != "" && m.Type != mount.TypeImage:
 				p.Uncopied = append(p.Uncopied, m.Target+" of "+s.Spec.Name)
 				continue
-			case v == nil, slices.Contains(rules.Empty, p.ShortName(v.Name)), slices.Contains(rules.Empty, v.Name):
+			case v == nil, preview.IsLeftEmpty(p.Parent, rules, p.ShortName(v.Name)):
 				continue
+			case slices.Contains(rules.Copy, p.ShortName(v.Name)):
 			case v.Settings.Backup.Before != "":
 				// The hook writes a dump, which still has all that a script scrubs from the database.
 				dumps = addSorted(dumps, v.Name)
 				continue
-			case slices.Contains(toScrub, v.Name) && scrubbed[p.ShortName(s.Spec.Name)] == nil:
+			case !slices.Contains(rules.Volumes, p.ShortName(v.Name)):
+				unlisted = addSorted(unlisted, v.Name)
+				continue
+			}
+
+			if slices.Contains(toScrub, v.Name) && scrubbed[p.ShortName(s.Spec.Name)] == nil {
 				continue // it may be a namesake on another node, which no step would meet
 			}
 			if err := checkCopyable(snap, v); err != nil {
@@ -101,12 +108,16 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 	}
 
 	if snap.ManagersSupport(cluster.Level6) {
-		p.Dumps = dumps
+		p.Dumps, p.Unlisted = dumps, unlisted
 	}
 
 	if len(copies) == 0 && len(dumps) > 0 {
 		return nil, refusal("stack %s has no volume to copy, because %s has a dump hook (%s): "+
 			"write dumps to a separate volume", p.Parent, dumps[0], cluster.LabelBefore)
+	}
+	if len(copies) == 0 && len(unlisted) > 0 {
+		return nil, refusal("stack %s has no volume that previews may copy: an admin adds one with "+
+			"'shoal stack previews %[1]s --copy %s'", p.Parent, p.ShortName(unlisted[0]))
 	}
 	if len(copies) == 0 {
 		return nil, refusal("stack %s has no volume to copy: see 'shoal volume ls --swarm'", p.Parent)
@@ -165,6 +176,12 @@ func (d draft) awaitCopies(ctx context.Context, p *cluster.Preview) error {
 		if err := d.startScrub(ctx, p, scrubbed[name]); err != nil {
 			return fmt.Errorf("the scrub script of %s cannot start: %w", name, err)
 		}
+	}
+
+	if snap.ManagersSupport(cluster.Level6) { // later changes of the rules do not change what was scrubbed
+		p = cluster.ShallowCopy(p)
+		p.Unscrubbed = listUnscrubbed(snap, p)
+		p.IsDerived = true
 	}
 
 	d.put(func(tx *store.Tx) {

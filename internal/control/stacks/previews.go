@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/policy"
@@ -36,7 +37,7 @@ func (c *Controller) PreviewRules(ctx context.Context, parent string) (*cluster.
 	if err != nil {
 		return nil, err
 	}
-	return &rules.Spec, nil
+	return new(fixVolumes(snap, parent, rules.Spec)), nil
 }
 
 func findPreviewRules(snap *store.Snapshot, parent string) (*cluster.PreviewRules, error) {
@@ -55,15 +56,27 @@ func (c *Controller) SetPreviewRules(ctx context.Context, parent string, spec cl
 		return err
 	}
 
+	var named []string
+	for _, name := range spec.Copy {
+		named = addSorted(named, preview.ShortVolumeName(parent, name))
+	}
+	spec.Copy = named
+
 	return c.control.Write(ctx, func(tx *store.Tx) error {
+		spec := fixVolumes(tx.Snapshot, parent, spec)
 		if err := checkPreviewRules(tx.Snapshot, parent, spec); err != nil {
 			return err
 		}
 
+		spec = storableRules(tx.Snapshot, spec)
 		if old, ok := store.Get[*cluster.PreviewRules](tx.Snapshot, parent); ok {
 			tx.Write(store.PutSpec(&cluster.PreviewRules{ID: parent, Meta: old.Meta, Spec: spec}))
 		} else {
 			tx.Write(store.Create(&cluster.PreviewRules{ID: parent, Spec: spec}))
+		}
+
+		if len(spec.Copy) > 0 {
+			return tx.RequireLevel(cluster.Level6, "--copy")
 		}
 		return tx.RequireLevel(cluster.Level5, "a preview")
 	})
@@ -88,8 +101,10 @@ func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.Preview
 		}
 	}
 
-	_, err := findScrubbed(snap, parent, spec)
-	return err
+	if _, err := findScrubbed(snap, parent, spec); err != nil {
+		return err
+	}
+	return checkCopiedVolumes(snap, parent, spec)
 }
 
 // RemovePreviewRules ends a stack's previews, and allows no more.
@@ -154,6 +169,11 @@ func DescribePreview(view visible.View, snap *store.Snapshot, p *cluster.Preview
 	}
 	if allowed := policy.For(snap, p.ID); allowed != nil {
 		out.Egress = allowed.Egress
+	}
+
+	out.Unscrubbed, out.Warnings = listUnscrubbed(snap, p), listPreviewWarnings(snap, p)
+	for _, s := range snap.StackServices(p.Parent) {
+		out.ParentHosts = addSorted(out.ParentHosts, preview.HostsOf(&s.Spec)...)
 	}
 
 	for _, s := range snap.StackServices(p.ID) {
@@ -246,8 +266,10 @@ func (d draft) openPreview(ctx context.Context, r shoalapi.PreviewRequest, branc
 		p.State, copies = cluster.PreviewReady, nil
 	}
 
+	rules = cluster.ShallowCopy(rules)
+	rules.Spec = storableRules(snap, fixVolumes(snap, r.Parent, rules.Spec))
 	d.put(func(tx *store.Tx) {
-		tx.Write(store.PutSpec(rules.Clone())) // so that of two requests for the last place, one conflicts
+		tx.Write(store.PutSpec(rules)) // so that of two requests for the last place, one conflicts
 		for _, v := range copies {
 			tx.Write(store.Create(v))
 		}
@@ -309,7 +331,6 @@ func checkPreviewAllowed(snap *store.Snapshot, r shoalapi.PreviewRequest) error 
 		return lacks("a preview", "--domain DOMAIN")
 	case r.WithData && len(rules.Logins) == 0:
 		return lacks("a preview with data", "--login FILE")
-
 	}
 	return nil
 }

@@ -52,7 +52,9 @@ func TestAPreviewsFenceHoldsForAdmins(t *testing.T) {
 		{onTask(`"Networks":[{"Target":"common"}]`), "--share common"},
 		{usingSecret("shop_own"), "--share shop_own"},
 		{usingSecret("common"), "--share common"},
-		{hostPort(9001), "a published port"},
+		{hostPort(9001), "its ports"},
+		{scaledTo(4), "its further replicas"},
+		{onTask(`"Resources":{"Reservations":{"NanoCPUs":1000000000}}`), "its reservations"},
 		{label("shoal.http", "shop.test"), "not the preview's"},
 		{label("shoal.http", "web-b.preview.test"), "not the preview's"},
 		{ownRule + router("r", "service", "shop"), `the name "shop"`},
@@ -108,12 +110,13 @@ func TestPreviewsShareAQuota(t *testing.T) {
 	})
 
 	w.want(w.setPolicy(fivePIDs), "")
-	w.want(w.deploy(w.root, "shop--a_web", scaledTo(3)), "")
-	w.wantOutcome("policy shop*", func() error { return w.deploy(w.root, "shop--b_web", scaledTo(2)) })
+	w.want(w.deploy(w.root, "shop--a_web", usingPIDs(3)), "")
+	w.wantOutcome("policy shop*", func() error { return w.deploy(w.root, "shop--b_web", usingPIDs(2)) })
+	w.want(w.deploy(w.root, "shop_web", scaledTo(4)), "") // the preview's share does not count against production
 
 	w.want(w.setPolicy(`"Stacks":"shop--*",`+fivePIDs), "")
-	w.wantOutcome("policy shop--*", func() error { return w.deploy(w.root, "shop--b_web", scaledTo(3)) })
-	w.want(w.deploy(w.root, "shop_web", scaledTo(4)), "")
+	w.wantOutcome("policy shop--*", func() error { return w.deploy(w.root, "shop--b_web", usingPIDs(3)) })
+	w.want(w.deploy(w.root, "shop--b_web", usingPIDs(2)), "")
 }
 
 func TestAPreviewGetsOnlyNamedSecrets(t *testing.T) {
@@ -248,27 +251,5 @@ func TestAPreviewsPolicyAddsToItsParents(t *testing.T) {
 				t.Errorf("got %+v, want no egress, its own memory and the parent's PIDs", p)
 			}
 		}
-	}
-}
-
-func TestNoDumpIsCopied(t *testing.T) {
-	w := newPreviewSwarm(t)
-	w.want(w.deploy(w.root, "shop_db", onContainer(`"Mounts":[{"Type":"volume","Source":"shop_data","Target":"/data"},`+
-		`{"Type":"volume","Source":"shop_dump","Target":"/dump"}]`)), "")
-	for name, hook := range map[string]string{"shop_data": "", "shop_dump": "pg_dumpall -f /dump/all.sql"} {
-		v := &cluster.Volume{ID: name, Name: name, Home: "w1"}
-		v.Owners, v.Users = []string{"stack shop"}, []cluster.VolumeUser{{Service: "shop_db", Slot: 1}}
-		v.Settings.Backup.Before = hook
-		w.put(store.Create(v))
-	}
-
-	rules := previewRules
-	rules.Scrub = map[string]string{"db": "true"}
-	w.want(w.SetPreviewRules(w.root, "shop", rules), "")
-	p, err := w.OpenPreview(w.root, shoalapi.PreviewRequest{Parent: "shop", Name: "b", IsRehearsal: true})
-	w.want(err, "")
-
-	if !slices.Equal(p.Copied, []string{"shop--b_data"}) || !slices.Equal(p.Dumps, []string{"shop_dump"}) {
-		t.Errorf("got the copies %q and the dumps %q, want only shop_data copied", p.Copied, p.Dumps)
 	}
 }

@@ -187,6 +187,8 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
 	}
+
+	d.derivePreview(sub)
 	if err := d.storeObjects(ctx, sub); err != nil {
 		return err
 	}

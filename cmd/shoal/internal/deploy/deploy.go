@@ -122,7 +122,7 @@ func (d *Deployment) Load(ctx context.Context) error {
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.awaitData, d.buildImages, d.sendCopies, d.checkPlan, d.suggestImport))
+		d.awaitData, d.buildImages, d.sendCopies, d.warnOfProductionValues, d.checkPlan, d.suggestImport))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.

@@ -24,6 +24,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -125,8 +126,12 @@ func (d *Deployment) fitPreview(context.Context) error {
 		return nil
 	}
 
-	d.stack.FitPreview(func(port uint32) bool { return schemes[port] == "http://" },
-		func(service, change string) { d.note(service, "%s", change) })
+	for _, spec := range d.stack.Services {
+		ofProduction := slices.DeleteFunc(preview.HostsOf(&spec), d.preview.OwnsHost)
+		d.preview.ParentHosts = append(d.preview.ParentHosts, ofProduction...)
+	}
+
+	d.stack.FitPreview(func(service, change string) { d.note(service, "%s", change) })
 
 	for _, b := range d.stack.Builds() {
 		for _, secret := range slices.Sorted(maps.Values(b.Secrets)) {
@@ -137,14 +142,7 @@ func (d *Deployment) fitPreview(context.Context) error {
 		}
 	}
 
-	for _, volume := range d.preview.Dumps {
-		d.progress.Warnf("volume %s starts empty in the preview: it has a dump hook (%s), and dumps are not scrubbed",
-			d.preview.ShortName(volume), cluster.LabelBefore)
-	}
-	if len(d.preview.Uncopied) > 0 {
-		d.progress.Warnf("the data in %s is not copied: it is no local volume of the stack alone",
-			text.List(d.preview.Uncopied))
-	}
+	d.describeCopies()
 	return nil
 }
 

@@ -112,6 +112,7 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 
 	if !u.dryRun {
 		fmt.Fprintf(out, "Upgraded %s to %s.\n", text.Count(len(nodes), "node"), u.source.version)
+		daemon.WarnOfPreviews(ctx, u.cli)
 		defer u.download.adviseOnClient(out) // after the line about the tunnels
 	}
 

@@ -9,7 +9,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -20,23 +19,16 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/crypto/bcrypt"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
-
-// clearValue is the value with which a flag of `stack previews` empties its setting.
-const clearValue = "none"
-
-// previewSettings lists the flags of `stack previews` that change the rules.
-var previewSettings = strings.Fields("domain max ttl secret share login egress data-egress scrub empty")
 
 func newPreviewsCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var format string
@@ -45,7 +37,8 @@ func newPreviewsCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Short: "List or configure a stack's preview environments",
 		Long: `List the preview environments of a stack. With options, the command turns
 previews on or changes their settings, which requires the admin role. Omitted
-options keep their values, and the value "none" empties a list.`,
+options keep their values, and the value "none" empties a list. --scrub,
+--copy and --empty add to their lists; to replace one, start it with "none".`,
 		Example: `  shoal stack previews shop --domain preview.example.org
   shoal stack previews shop --scrub db=scrub.sh --login logins.txt`,
 		Args: cli.ExactArgs(1),
@@ -76,10 +69,11 @@ options keep their values, and the value "none" empties a list.`,
 		"In previews, give the Compose file's secret NAME the value of SECRET, as `NAME=SECRET`")
 	flags.StringSlice("share", nil, "Let previews use the shared object or build secret with this `name`")
 	flags.String("login", "", "Require visitors to sign in with one of the USER:PASSWORD lines in this `file`")
-	flags.String("egress", "", "Outbound access for builds and for previews without data (default public)")
-	flags.String("data-egress", "", "Outbound access for previews with data (default none)")
+	flags.StringSlice("egress", nil, "Outbound access for builds and for previews without data (default public)")
+	flags.StringSlice("data-egress", nil, "Outbound access for previews with data (default none)")
 	flags.StringSlice("scrub", nil,
 		"Allow previews with production data, which this shell script scrubs first, as `SERVICE=FILE`")
+	flags.StringSlice("copy", nil, "Also copy this `volume`, which is new or has a dump hook")
 	flags.StringSlice("empty", nil, "Do not copy this `volume`")
 	flags.Bool("off", false, "Turn previews off, and remove all previews and their volumes")
 	daemon.AddFormatFlag(cmd, &format)
@@ -91,102 +85,6 @@ func fetchPreviewRules(ctx context.Context, dockerCLI command.Cli, parent string
 	path := shoalapi.PathPreviewRules.For(parent)
 	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &spec)
 	return spec, err
-}
-
-func setPreviewRules(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet, parent string) error {
-	spec, err := fetchPreviewRules(ctx, dockerCLI, parent)
-	if err != nil && !errdefs.IsNotFound(err) {
-		return err
-	}
-
-	for _, name := range previewSettings {
-		if !flags.Changed(name) {
-			continue
-		}
-		if err := readPreviewSetting(flags, name, &spec); err != nil {
-			return fmt.Errorf("invalid --%s: %w", name, err)
-		}
-	}
-	return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathPreviewRules.For(parent), spec, nil)
-}
-
-func readPreviewSetting(flags *pflag.FlagSet, name string, spec *cluster.PreviewSpec) (err error) {
-	value := flags.Lookup(name).Value.String()
-	if value == "" || value == "[]" { // an unset variable in a script must not lift a login
-		return errors.New("it has no value")
-	}
-
-	list, _ := flags.GetStringSlice(name)
-	if slices.Equal(list, []string{clearValue}) {
-		list = nil
-	}
-
-	switch name {
-	case "domain":
-		spec.Domain = value
-	case "max":
-		spec.Max, err = flags.GetInt(name)
-	case "ttl":
-		spec.TTL, err = timespec.Duration(value)
-	case "egress":
-		spec.Egress = value
-	case "data-egress":
-		spec.DataEgress = value
-	case "share":
-		spec.Shared = list
-	case "empty":
-		spec.Empty = list
-	case "login":
-		spec.Logins, err = readLogins(value)
-	case "secret":
-		spec.Secrets, err = readPairs(list, "NAME=SECRET", func(secret string) (string, error) { return secret, nil })
-	case "scrub":
-		spec.Scrub, err = readPairs(list, "SERVICE=FILE", readPlainText)
-	}
-	return err
-}
-
-func readPairs(list []string, form string, read func(string) (string, error)) (pairs map[string]string, err error) {
-	pairs = map[string]string{}
-	for _, pair := range list {
-		key, value, _ := strings.Cut(pair, "=")
-		if _, isRepeated := pairs[key]; key == "" || value == "" || isRepeated {
-			return nil, fmt.Errorf("write %q as %s, with each name once", pair, form)
-		}
-
-		pairs[key], err = read(value)
-		if err != nil {
-			return nil, err
-		}
-	}
-	return pairs, nil
-}
-
-func readPlainText(path string) (string, error) {
-	data, err := os.ReadFile(path)
-	return strings.ReplaceAll(string(compose.PlainText(data)), "\r\n", "\n"), err
-}
-
-// readLogins returns the lines USER:PASSWORD of a file, with hashes for the passwords.
-func readLogins(path string) (logins []string, _ error) {
-	if path == clearValue {
-		return nil, nil
-	}
-
-	lines, err := readPlainText(path)
-	if err != nil {
-		return nil, err
-	}
-
-	for i, line := range strings.Split(strings.TrimSpace(lines), "\n") {
-		user, password, _ := strings.Cut(line, ":")
-		hash, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.DefaultCost)
-		if user == "" || password == "" || err != nil {
-			return nil, fmt.Errorf("line %d of %s is not USER:PASSWORD, with a password of up to 72 bytes", i+1, path)
-		}
-		logins = append(logins, user+":"+string(hash))
-	}
-	return logins, nil
 }
 
 // listPreviews returns the previews of a stack, or for "" all, and the stack itself if it is one.
@@ -206,7 +104,7 @@ func showPreviews(ctx context.Context, dockerCLI command.Cli, parent, format str
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 		switch rules, err := fetchPreviewRules(ctx, dockerCLI, parent); { // only admins see them
 		case err == nil:
-			printPreviewRules(w, rules)
+			printPreviewRules(w, parent, rules)
 		case len(all) > 0 && all[0].ID == parent:
 		case errdefs.IsNotFound(err):
 			fmt.Fprintf(w, "Previews of stack %s are off.\n", parent)
@@ -217,7 +115,7 @@ func showPreviews(ctx context.Context, dockerCLI command.Cli, parent, format str
 	}, all...)
 }
 
-func printPreviewRules(w io.Writer, s cluster.PreviewSpec) {
+func printPreviewRules(w io.Writer, parent string, s cluster.PreviewSpec) {
 	row := func(name string, values ...string) {
 		if value := strings.Join(values, ", "); value != "" {
 			fmt.Fprintf(w, "%-13s%s\n", name+":", daemon.Printable(value))
@@ -240,6 +138,7 @@ func printPreviewRules(w io.Writer, s cluster.PreviewSpec) {
 	row("Shared", s.Shared...)
 	row("Egress", s.Egress)
 	row("Scrubs", slices.Sorted(maps.Keys(s.Scrub))...)
+	row("Copied", preview.AllowedVolumes(parent, s)...)
 	row("Not copied", s.Empty...)
 	row("Data egress", s.DataEgress)
 }
@@ -267,6 +166,9 @@ func printPreviews(w io.Writer, all []shoalapi.Preview) {
 	for _, p := range all {
 		if p.Problem != "" {
 			fmt.Fprintln(w, progress.Wrap(p.ID+": "+daemon.Printable(p.Problem), "  "))
+		}
+		for _, warning := range p.Warnings {
+			fmt.Fprintln(w, progress.Wrap("WARNING: "+daemon.Printable(warning), "  "))
 		}
 	}
 }

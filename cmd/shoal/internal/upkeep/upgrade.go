@@ -42,6 +42,7 @@ services do not change.`,
 			}
 
 			fmt.Fprintln(dockerCLI.Out(), describeFinish(levels))
+			daemon.WarnOfPreviews(cmd.Context(), dockerCLI)
 			return nil
 		},
 		Annotations:           daemon.ManagerAnnotations(),

@@ -71,6 +71,9 @@ func (a *adapter) findVariable(name string) (string, cluster.InputSource) {
 		return value, cluster.InputFromFile
 	}
 
+	if value, ok := a.findPreviewVariable(name); ok {
+		return value, cluster.InputFromShell
+	}
 	if name == envCommit && a.FindCommit != nil {
 		if id := a.FindCommit(a.dir); id != "" {
 			return id, cluster.InputFromShell

@@ -14,14 +14,27 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
 // previewSuffix makes the name of the file that a preview reads in place of an environment file.
 const previewSuffix = ".preview"
 
-// productionLabels lists Shoal's labels, each with those below it, that a preview's services lose.
-var productionLabels = strings.Fields("autoscale balancer canary dns image logs publish shared")
+// timeZonePaths lists the host's files that a preview does without, instead of being refused for their bind mounts.
+var timeZonePaths = []string{"/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"}
+
+// findPreviewVariable returns one of the variables from which files can build a preview's host names.
+func (a *adapter) findPreviewVariable(name string) (string, bool) {
+	switch {
+	case a.Preview == nil:
+	case name == "SHOAL_PREVIEW":
+		return a.Preview.Name, true
+	case name == "SHOAL_PREVIEW_DOMAIN":
+		return cmp.Or(a.Preview.Domain, "invalid"), true // a rehearsal has no domain
+	}
+	return "", false
+}
 
 // AddPreviewFile adds the compose.preview.yaml beside the first file, if there is one.
 func (o *Options) AddPreviewFile() {
@@ -65,12 +78,36 @@ func (s *Stack) WithheldFiles() []string {
 	if s.adapter.Preview == nil {
 		return nil
 	}
-	return slices.Concat(s.SecretFiles(), s.adapter.withheld)
+	return slices.Concat(s.SecretFiles(), s.adapter.withheld, s.adapter.listPrivateFiles())
 }
 
-// FitPreview changes the stack so that it passes the fence of its preview, and tells note what each service loses.
-// servesHTTP tells the ports that get a route if the stack has none.
-func (s *Stack) FitPreview(servesHTTP func(port uint32) bool, note func(service, change string)) {
+// listPrivateFiles returns the paths of all env files and secrets that any of the Compose files names. Production reads
+// them even if the preview does not, because of an override or a profile.
+func (a *adapter) listPrivateFiles() (paths []string) {
+	add := func(entry any) {
+		if path, ok := entry.(string); ok && path != "" && !strings.HasSuffix(path, previewSuffix) {
+			paths = append(paths, a.hostPath(path))
+		}
+	}
+
+	add(cluster.DotEnv)
+	for _, file := range a.sources {
+		for name := range mappingAt(file.dict, "services") {
+			for _, entry := range asList(mappingAt(file.dict, "services", name)["env_file"]) {
+				add(entry)
+				add(mappingOf(entry)["path"])
+			}
+		}
+		for name := range mappingAt(file.dict, "secrets") {
+			add(mappingAt(file.dict, "secrets", name)["file"])
+		}
+	}
+	return paths
+}
+
+// FitPreview gives the stack the preview's own objects and host names, and tells note what changes in each service.
+// The manager derives the services again, and may narrow them further.
+func (s *Stack) FitPreview(note func(service, change string)) {
 	p := s.adapter.Preview
 	ownName := func(name string) string {
 		if slices.Contains(p.Shared, name) || name == cluster.HostNetwork || name == "none" {
@@ -80,8 +117,15 @@ func (s *Stack) FitPreview(servesHTTP func(port uint32) bool, note func(service,
 	}
 
 	s.fitNetworks(ownName)
-	routePorts(s.Services, servesHTTP)
-	routes := planRoutes(&p.Preview, s.Services)
+
+	egress := "public" // a manager of 0.4.0 does not say what it allows, so assume its default
+	if p.HasData() {
+		egress = "none"
+	}
+
+	derived := preview.Derive(preview.Bounds{Preview: &p.Preview, Egress: cmp.Or(p.Egress, egress)}, s.Services)
+	s.Services = derived.Services
+	s.replaceHosts(derived.Hosts)
 
 	configs := map[string]string{}
 	for i, c := range s.Configs {
@@ -90,11 +134,9 @@ func (s *Stack) FitPreview(servesHTTP func(port uint32) bool, note func(service,
 	}
 
 	for i := range s.Services {
-		spec := cluster.CloneSpec(&s.Services[i]) // services share the labels of a volume
+		spec := &s.Services[i]
 		c := spec.TaskTemplate.ContainerSpec
-		for i, n := range spec.TaskTemplate.Networks {
-			spec.TaskTemplate.Networks[i].Target = ownName(n.Target)
-		}
+		s.attachOwnNetworks(&spec.TaskTemplate, ownName)
 		for _, r := range c.Secrets {
 			r.SecretName = ownName(r.SecretName)
 		}
@@ -102,12 +144,15 @@ func (s *Stack) FitPreview(servesHTTP func(port uint32) bool, note func(service,
 			r.ConfigName = cmp.Or(configs[r.ConfigName], r.ConfigName)
 		}
 
-		routes.rewrite(spec)
-		lost := slices.Concat(shrinkService(spec), fitEgress(p, spec.Labels), fitVolumes(&p.Preview, c))
+		lost := derived.Lost[spec.Name]
+		if len(c.Secrets) > 0 {
+			lost = append(lost, "secrets' values")
+		}
+
+		lost = append(lost, fitVolumes(&p.Preview, c)...)
 		if len(lost) > 0 {
 			note(spec.Name, "without production's "+text.List(slices.Compact(lost)))
 		}
-		s.Services[i] = *spec
 	}
 }
 
@@ -131,44 +176,48 @@ func (s *Stack) fitNetworks(ownName func(string) string) {
 	}
 }
 
-// shrinkService takes from a service what only production needs, and names that.
-func shrinkService(spec *swarm.ServiceSpec) (lost []string) {
-	if r := spec.Mode.Replicated; spec.Mode.Global != nil || r != nil && r.Replicas != nil && *r.Replicas > 1 {
-		spec.Mode = swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64(1))}}
-		lost = append(lost, "further replicas")
-	}
-	if len(spec.EndpointSpec.Ports) > 0 {
-		spec.EndpointSpec.Ports = nil
-		lost = append(lost, "ports")
-	}
-	if r := spec.TaskTemplate.Resources; r != nil && r.Reservations != nil {
-		r.Reservations = nil
-		lost = append(lost, "reservations")
-	}
-	if cluster.Scheduled(spec) {
-		spec.Labels[cluster.LabelSuspend] = "true"
-		lost = append(lost, "schedule")
-	}
-	if len(spec.TaskTemplate.ContainerSpec.Secrets) > 0 {
-		lost = append(lost, "secrets' values")
-	}
+// attachOwnNetworks moves a service to the preview's networks. On a shared network its aliases would take production's
+// requests, so they go to a second network that only the preview's services join.
+func (s *Stack) attachOwnNetworks(t *swarm.TaskSpec, ownName func(string) string) {
+	p := s.adapter.Preview
 
-	for _, family := range productionLabels {
-		family = "shoal." + family
-		for key := range spec.Labels {
-			if strings.HasPrefix(key+".", family+".") {
-				delete(spec.Labels, key)
-				lost = append(lost, family)
-			}
+	var shared []swarm.NetworkAttachmentConfig
+	for i, n := range t.Networks {
+		if !slices.Contains(p.Shared, n.Target) {
+			t.Networks[i].Target = ownName(n.Target)
+			continue
+		}
+
+		shared = append(shared, swarm.NetworkAttachmentConfig{Target: n.Target})
+		t.Networks[i].Target = p.OwnName(n.Target) + "-own"
+		s.Networks[t.Networks[i].Target] = client.NetworkCreateOptions{
+			Driver:   "overlay",
+			Internal: true, // it must not add a route to the outside
+			Labels:   map[string]string{cluster.LabelStack: s.Name},
 		}
 	}
 
-	spec.TaskTemplate.LogDriver, spec.Labels[cluster.LabelAlert] = nil, "off"
-	return lost
+	// A container's host name resolves on all its networks.
+	if c := t.ContainerSpec; len(shared) > 0 && c.Hostname != "" {
+		for i, n := range t.Networks {
+			if isTemplate := strings.Contains(c.Hostname, "{{"); !isTemplate && !slices.Contains(n.Aliases, c.Hostname) {
+				t.Networks[i].Aliases = append(n.Aliases, c.Hostname)
+			}
+		}
+		c.Hostname = ""
+	}
+
+	t.Networks = append(t.Networks, shared...)
 }
 
 // fitVolumes makes each volume a plain one of the preview, and names what is lost by that.
 func fitVolumes(p *cluster.Preview, c *swarm.ContainerSpec) (lost []string) {
+	isTimeZone := func(m mount.Mount) bool { return m.Type == mount.TypeBind && slices.Contains(timeZonePaths, m.Source) }
+	if slices.ContainsFunc(c.Mounts, isTimeZone) {
+		c.Mounts = slices.DeleteFunc(c.Mounts, isTimeZone)
+		lost = append(lost, "time zone (set TZ instead)")
+	}
+
 	for i, m := range c.Mounts {
 		if m.Type != mount.TypeVolume || m.Source == "" {
 			continue

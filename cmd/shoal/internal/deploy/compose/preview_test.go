@@ -2,6 +2,8 @@ package compose
 
 import (
 	"io"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +19,10 @@ services:
   api:
     image: a
     ports: ["81:3000"]
+    command: serve --url https://production.test
+    pre_start: [{command: "warm production.test"}]
+    environment: {COOKIE: .production.test, API: "api-${SHOAL_PREVIEW}.${SHOAL_PREVIEW_DOMAIN}"}
+    volumes: ["/etc/localtime:/production:ro"]
     deploy: {labels: {shoal.http: production.test/api, shoal.canary: "1"}}
   web:
     image: a
@@ -49,12 +55,13 @@ MODE=trial`)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.FitPreview(func(uint32) bool { return true }, func(string, string) {})
+	s.FitPreview(func(string, string) {})
 
 	got := string(toJSON(t, s))
 	for _, want := range []string{
 		"web-a.p.test/api=3000", "web2-a.p.test", "URL=https://web-a.p.test/x", "s--a_zip,sso@file", "MODE=trial",
 		"KEY=unset", `"s--a_pg"`, `"s--a_proxy"`, `"mail"`, `"s--a_outside"`, "routers.s--a_web.rule",
+		"COOKIE=.web-a.p.test", "API=api-a.p.test", `"s--a_mail-own"`,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got %s, want %s in it", got, want)
@@ -76,7 +83,7 @@ func fitOneService(t *testing.T, settings, egress string) map[string]string {
 		t.Fatal(err)
 	}
 
-	s.FitPreview(func(uint32) bool { return true }, func(string, string) {})
+	s.FitPreview(func(string, string) {})
 	return s.Services[0].Labels
 }
 
@@ -100,13 +107,12 @@ func TestPreviewRoutesOnlyPublicPorts(t *testing.T) {
 }
 
 func TestPreviewNeverWidensEgress(t *testing.T) {
-	// Without a label, a service gets what the preview allows.
 	for _, tt := range []struct{ own, allowed, want string }{
-		{"any", "public", ""},
+		{"any", "public", "public"},
 		{"none", "public", "none"},
 		{"none", "none", "none"},
-		{"public", "none", ""},
-		{"public,10.0.0.5", "public", ""},
+		{"public", "none", "none"},
+		{"public,10.0.0.5", "public", "public"},
 		{"10.0.0.5:5432", "public", "none"},
 		{"10.0.0.5:5432", "", "none"},
 		{"public", "public,10.0.0.5", "public"},
@@ -115,6 +121,45 @@ func TestPreviewNeverWidensEgress(t *testing.T) {
 		labels := fitOneService(t, `deploy: {labels: {shoal.egress: "`+tt.own+`"}}`, tt.allowed)
 		if got := labels[cluster.LabelEgress]; got != tt.want {
 			t.Errorf("%q within %q: got %q, want %q", tt.own, tt.allowed, got, tt.want)
+		}
+	}
+}
+
+func TestPreviewBuildsAndConfigsLackProductionsValues(t *testing.T) {
+	p := &shoalapi.Preview{Preview: cluster.Preview{ID: "s--a", Parent: "s", Name: "a", Domain: "p.test"}}
+	files := writeProject(t, `-- 1.yaml --
+services:
+  web:
+    build: {context: ., args: {API: "https://shop.test/api"}}
+    env_file: .env.prod
+    configs: [site]
+    deploy: {labels: {shoal.http: shop.test}}
+  backup: {image: a, profiles: [ops], env_file: [{path: backup.vars}]}
+configs: {site: {content: "server_name shop.test;"}}
+secrets: {key: {file: real.key}}
+-- 2.yaml --
+services: {web: {env_file: !override [.env.preview]}}
+secrets: {key: {file: test.key}}
+-- .env.preview --
+A=b`)
+
+	s, err := Load(p.ID, Options{Files: files, Reading: ReadingCompose, Preview: p}, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.FitPreview(func(string, string) {})
+
+	for _, place := range []string{"build argument API of web", "config site"} {
+		if got := s.Texts()[place]; !strings.Contains(got, "web-a.p.test") {
+			t.Errorf("%s is %q, want the preview's host name", place, got)
+		}
+	}
+
+	isWithheld := map[string]bool{".env.prod": true, "backup.vars": true, "real.key": true, ".env.preview": false}
+	for name, want := range isWithheld {
+		got := slices.ContainsFunc(s.WithheldFiles(), func(path string) bool { return filepath.Base(path) == name })
+		if got != want {
+			t.Errorf("%s is withheld: got %v, want %v", name, got, want)
 		}
 	}
 }

@@ -331,6 +331,10 @@ func (s *Stack) addService(name string) error {
 	}
 
 	if over := len(spec.Name) - maxServiceName; over > 0 && over < len(s.Name) {
+		if p := s.adapter.Preview; p != nil {
+			return fmt.Errorf("service %s: name must be %d characters or fewer, and the preview's name counts: "+
+				"shorten %q or the service's name by %d", name, maxServiceName, p.Name, over)
+		}
 		return fmt.Errorf("service %s: name must be %d characters or fewer, and the stack's name counts: "+
 			"give the stack one of at most %d, as with -p", name, maxServiceName, len(s.Name)-over)
 	}

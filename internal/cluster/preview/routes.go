@@ -1,4 +1,4 @@
-package compose
+package preview
 
 import (
 	"cmp"
@@ -23,14 +23,17 @@ var (
 	hostInSite = regexp.MustCompile(`(^|,)\s*(\w+://)?[^/=,\s]+`)
 )
 
+// webPorts lists the ports on which containers usually serve plain HTTP.
+var webPorts = []uint32{80, 3000, 4000, 5000, 8000, 8080, 8081, 8888}
+
 // routePorts writes into the services' routes what the edge would learn from their published ports. If there is no
 // route at all, each service that publishes a web server's port to everybody gets one.
-func routePorts(services []swarm.ServiceSpec, servesHTTP func(port uint32) bool) {
+func routePorts(services []swarm.ServiceSpec) {
 	hasRoutes := slices.ContainsFunc(services, func(s swarm.ServiceSpec) bool { return labels.WantEdge(s.Labels) })
 	for i, s := range services {
-		ports := s.EndpointSpec.Ports
+		ports := cluster.PortsOf(&s)
 		web := slices.IndexFunc(ports, func(p swarm.PortConfig) bool {
-			return servesHTTP(p.TargetPort) && isPublicPort(s.Labels, p)
+			return slices.Contains(webPorts, p.TargetPort) && isPublicPort(s.Labels, p)
 		})
 		if !hasRoutes && web >= 0 {
 			s.Labels[labels.HTTP] = fmt.Sprintf("site%d.invalid=%d", i, ports[web].TargetPort)
@@ -57,13 +60,17 @@ func routePorts(services []swarm.ServiceSpec, servesHTTP func(port uint32) bool)
 // previewRoutes moves a stack's routes into its preview's domain.
 type previewRoutes struct {
 	preview *cluster.Preview
-	hosts   map[string]string // the preview's, by those in the files
-	defined map[string]bool   // the names of the stack's load balancers and middlewares
+	hosts   Hosts
+	defined map[string]bool // the names of the stack's load balancers and middlewares
 }
 
 // planRoutes names each host after the service that serves all of it, or else a path.
 func planRoutes(p *cluster.Preview, services []swarm.ServiceSpec) previewRoutes {
-	r := previewRoutes{p, map[string]string{}, map[string]bool{}}
+	r := previewRoutes{p, Hosts{}, map[string]bool{}}
+	if p.Domain == "" {
+		return r
+	}
+
 	for _, withPaths := range []bool{false, true} {
 		for _, s := range services {
 			defs, _ := labels.Claimed(s.Labels)
@@ -98,13 +105,9 @@ func (r previewRoutes) addHosts(service string, router *labels.Router) {
 	}
 }
 
-// rewrite gives a service the preview's names in its routes, and its host names in its variables too. A rehearsal
-// loses its routes.
+// rewrite gives a service the preview's names in its routes. A rehearsal loses its routes.
 func (r previewRoutes) rewrite(spec *swarm.ServiceSpec) {
-	written := labels.OfRoutes(spec.Labels)
-	for key := range written {
-		delete(spec.Labels, key)
-	}
+	written := removeRoutes(spec)
 	if r.preview.Domain == "" {
 		return
 	}
@@ -115,20 +118,24 @@ func (r previewRoutes) rewrite(spec *swarm.ServiceSpec) {
 		case key == labels.HTTP:
 			spec.Labels[key] = hostInSite.ReplaceAllStringFunc(value, r.replaceHosts)
 		case m != nil && !strings.HasPrefix(strings.ToLower(m[3]), "tls.domains"):
-			key = fmt.Sprintf("traefik.http.%s.%s_%s.%s", m[1], r.preview.ID, m[2], m[3])
+			key = fmt.Sprintf("traefik.http.%s.%s.%s", m[1], r.ownName(m[2]), m[3])
 			spec.Labels[key] = r.replaceNames(strings.ToLower(m[3]), value)
 		}
 	}
+}
 
-	env := spec.TaskTemplate.ContainerSpec.Env
-	for i := range env {
-		env[i] = hostInText.ReplaceAllStringFunc(env[i], func(word string) string {
-			if !strings.Contains(word, ".") { // such as localhost
-				return word
-			}
-			return r.replaceHosts(word)
-		})
+// removeRoutes removes the labels of a service's routes, and returns them.
+func removeRoutes(spec *swarm.ServiceSpec) map[string]string {
+	written := labels.OfRoutes(spec.Labels)
+	for key := range written {
+		delete(spec.Labels, key)
 	}
+	return written
+}
+
+// ownName returns the preview's name for a router, a load balancer or a middleware.
+func (r previewRoutes) ownName(name string) string {
+	return r.preview.ID + "_" + strings.TrimPrefix(name, r.preview.ID+"_")
 }
 
 func (r previewRoutes) replaceHosts(value string) string {
@@ -147,7 +154,7 @@ func (r previewRoutes) replaceNames(setting, value string) string {
 	for i, name := range names {
 		name, provider, _ := strings.Cut(strings.TrimSpace(name), "@")
 		if r.defined[name] && "@"+provider != labels.FileSuffix {
-			names[i] = r.preview.ID + "_" + name
+			names[i] = r.ownName(name)
 		}
 	}
 	return strings.Join(names, ",")

@@ -1,0 +1,117 @@
+package deploy
+
+import (
+	"context"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/preview"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+const (
+	// maxSearchedFile is the size of the largest file that is searched for production's host names.
+	maxSearchedFile = 1 << 20
+	// shownPlaces is how many settings or files a warning lists.
+	shownPlaces = 5
+)
+
+var (
+	envFileName      = regexp.MustCompile(`^\.env(\.|$)|\.env$`)
+	harmlessFileName = regexp.MustCompile(`(?i)\.(preview|example|sample|template|dist|md)$|compose.*\.ya?ml$`)
+)
+
+// describeCopies says which of production's volumes the preview has, and which of them are not scrubbed.
+func (d *Deployment) describeCopies() {
+	p := d.preview
+	list := func(volumes []string) string {
+		var names []string
+		for _, volume := range volumes {
+			names = append(names, p.ShortName(volume))
+		}
+		return text.List(names)
+	}
+
+	if p.HasData() {
+		d.progress.Printf("%s", progress.Wrap("Volumes from "+p.Parent+": "+list(p.Copied), "  "))
+	}
+	if len(p.Unscrubbed) > 0 {
+		d.progress.Warnf("the preview has production's data unscrubbed in %s", list(p.Unscrubbed))
+	}
+
+	for _, volume := range p.Dumps {
+		d.progress.Warnf("volume %s starts empty in the preview: it has a dump hook (%s), and dumps are not scrubbed",
+			p.ShortName(volume), cluster.LabelBefore)
+	}
+	for _, volume := range p.Unlisted {
+		d.progress.Warnf("volume %s starts empty in the preview: to copy it into new previews, an admin runs "+
+			"'shoal stack previews %s --copy %[1]s'", p.ShortName(volume), p.Parent)
+	}
+	if len(p.Uncopied) > 0 {
+		d.progress.Warnf("the data in %s is not copied: it is no local volume of the stack alone", text.List(p.Uncopied))
+	}
+}
+
+// warnOfProductionValues names the settings and files of a preview that still have one of production's host names,
+// which a reviewer's browser would call. It also names the env files that builds and mounts have taken.
+func (d *Deployment) warnOfProductionValues(ctx context.Context) error {
+	if d.preview.ID == "" {
+		return nil
+	}
+
+	places := map[string][]string{} // by host name
+	search := func(place, content string) {
+		if host := preview.FindHost(&d.preview.Preview, d.preview.ParentHosts, content); host != "" {
+			places[host] = append(places[host], place)
+		}
+	}
+
+	texts := d.stack.Texts()
+	for _, place := range slices.Sorted(maps.Keys(texts)) {
+		search(place, texts[place])
+	}
+
+	var envFiles []string
+	for _, path := range d.listSentFiles() {
+		if envFileName.MatchString(filepath.Base(path)) {
+			envFiles = append(envFiles, source.ShortPath(path))
+		}
+
+		content, _ := os.ReadFile(path) // it has just been sent
+		search(source.ShortPath(path), string(content))
+	}
+
+	for _, host := range slices.Sorted(maps.Keys(places)) {
+		d.progress.Warnf("the preview still has production's host name %s in %s: see 'shoal docs previews'",
+			host, text.ListSome(places[host], shownPlaces))
+	}
+	if len(envFiles) > 0 {
+		d.progress.Warnf("the preview's builds or mounts get %s: keep files with production's values out, "+
+			"as with .dockerignore", text.ListSome(envFiles, shownPlaces))
+	}
+	return ctx.Err()
+}
+
+// listSentFiles returns the sorted paths of the small files that builds and mounts take, except for documentation.
+func (d *Deployment) listSentFiles() (paths []string) {
+	if d.opts.HasNoFolder || len(d.inputs) == 0 {
+		return nil
+	}
+
+	for _, list := range d.inputs[1:] { // the first has the files that the loader has read
+		paths = append(paths, list()...)
+	}
+
+	slices.Sort(paths)
+	return slices.DeleteFunc(slices.Compact(paths), func(path string) bool {
+		info, err := os.Lstat(path)
+		isSmallFile := err == nil && info.Mode().IsRegular() && info.Size() <= maxSearchedFile
+		return !isSmallFile || harmlessFileName.MatchString(filepath.Base(path))
+	})
+}

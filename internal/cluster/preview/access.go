@@ -1,0 +1,107 @@
+package preview
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/lib/reach"
+)
+
+// isPublicPort reports whether a service's labels publish the port to every client and on every address.
+func isPublicPort(serviceLabels map[string]string, port swarm.PortConfig) bool {
+	publishing, err := cluster.PortPublishingOf(serviceLabels)
+	isOnBalancer, _ := strconv.ParseBool(cmp.Or(serviceLabels[cluster.LabelBalancer], "true"))
+	if err != nil || !isOnBalancer {
+		return false
+	}
+
+	options, _ := publishing.For(port)
+	isWildcard := func(at netip.Prefix) bool { return at.Bits() == 0 }
+	isOnEveryAddress := !options.IsRestricted() || slices.ContainsFunc(options.At, isWildcard)
+	return isOnEveryAddress && options.Sources() == reach.Anyone
+}
+
+// LosesRoutes reports whether a service's routes would admit visitors whom its parent keeps out.
+func (b Bounds) LosesRoutes(spec *swarm.ServiceSpec) bool {
+	if b.HasLogin {
+		return false
+	}
+	return b.RoutesToPrivatePort(spec) || b.OpensRoutes != nil && b.OpensRoutes(spec)
+}
+
+// RoutesToPrivatePort reports whether a service has a route to a port that its parent offers only to some clients.
+func (b Bounds) RoutesToPrivatePort(spec *swarm.ServiceSpec) bool {
+	parent := b.Parents[spec.Name]
+	if parent == nil || len(HostsOf(parent)) > 0 || len(HostsOf(spec)) == 0 {
+		return false
+	}
+
+	isPublic := map[uint32]bool{} // by the container's port
+	for _, port := range cluster.PortsOf(parent) {
+		isPublic[port.TargetPort] = isPublic[port.TargetPort] || isPublicPort(parent.Labels, port)
+	}
+
+	defs, _ := labels.Claimed(spec.Labels)
+	for _, router := range defs.Routers {
+		routed := uint32(cmp.Or(defs.Services[router.Service], &labels.Service{}).LoadBalancer.Server.Port)
+		for port := range isPublic {
+			mayBeRouted := routed == port || routed == 0 // without a port, the image decides
+			if mayBeRouted && !isPublic[port] {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// narrowEgress limits a service to what its own egress list, its parent's and the preview allow, and names what is lost
+// by that. A service without a list gets its parent's, or else that of the policy.
+func narrowEgress(b Bounds, spec *swarm.ServiceSpec) (lost []string) {
+	allowed, _ := reach.ParseEgress(b.Egress) // an error gives a list that allows nothing
+	inherited, _ := cluster.EgressOf(cmp.Or(b.Parents[spec.Name], &swarm.ServiceSpec{}).Labels)
+
+	written, isSet := spec.Labels[cluster.LabelEgress]
+	if !isSet {
+		if !inherited.Covers(allowed) {
+			spec.Labels[cluster.LabelEgress] = intersectEgress(inherited, allowed).String()
+		}
+		return nil
+	}
+
+	if !b.IsEgressChosen {
+		allowed = intersectEgress(inherited, allowed)
+	}
+
+	own, err := reach.ParseEgress(written)
+	if err != nil || allowed.Covers(own) {
+		return nil // the service's validation refuses an invalid list
+	}
+
+	spec.Labels[cluster.LabelEgress] = intersectEgress(own, allowed).String()
+	return []string{"outbound access to " + own.String()}
+}
+
+// intersectEgress returns the entries of either list that both lists allow.
+func intersectEgress(own, allowed *reach.Egress) *reach.Egress {
+	if allowed.Covers(own) {
+		return own
+	}
+	if own.Covers(allowed) {
+		return allowed
+	}
+
+	both := &reach.Egress{Public: own.Public && allowed.Public}
+	for _, target := range slices.Concat(own.Targets, allowed.Targets) {
+		entry := &reach.Egress{Targets: []reach.Target{target}}
+		if own.Covers(entry) && allowed.Covers(entry) && !both.Covers(entry) {
+			both.Targets = append(both.Targets, target)
+		}
+	}
+	return both
+}

@@ -1,0 +1,70 @@
+package stacks
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/derive"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// derivePreview replaces the services of a submission with what they become in a preview, if the stack is one.
+func (d draft) derivePreview(sub *submission) {
+	snap := d.snapshot()
+	p := snap.Preview(sub.stack)
+	if p == nil || sub.isComparison {
+		return
+	}
+
+	var written []swarm.ServiceSpec
+	for _, s := range sub.Services {
+		written = append(written, s.Spec)
+	}
+
+	derived, lost := derive.Preview(snap, p, written)
+	for i, spec := range derived {
+		sub.Services[i].Spec = spec
+		if settings := lost[spec.Name]; len(settings) > 0 {
+			sub.warn("in a preview, service %s runs without its %s", spec.Name, text.List(settings))
+		}
+	}
+
+	if !p.IsDerived && snap.ManagersSupport(cluster.Level6) {
+		p = cluster.ShallowCopy(p)
+		p.Unscrubbed = listUnscrubbed(snap, p)
+		p.IsDerived = true
+		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(p)) })
+	}
+}
+
+// listPreviewWarnings says where a preview is more open than a new one would be: it was made by 0.4.0, or its parent
+// has changed since.
+func listPreviewWarnings(snap *store.Snapshot, p *cluster.Preview) (warnings []string) {
+	if !p.KeepsVolumes() {
+		return nil
+	}
+
+	bounds := derive.Bounds(snap, p)
+	for _, s := range snap.StackServices(p.ID) {
+		// Behind a login the files may ask for such a route, but 0.4.0 has added it without being asked.
+		wasAddedUnasked := !p.IsDerived && bounds.RoutesToPrivatePort(&s.Spec)
+		if wasAddedUnasked || bounds.LosesRoutes(&s.Spec) {
+			warnings = append(warnings, fmt.Sprintf("preview %s loses the route to %s at its next deploy, because "+
+				"production restricts access: deploy the preview now, or remove it", p.ID, p.ShortName(s.Spec.Name)))
+		}
+	}
+
+	rules, volumes := snap.PreviewRules(p.Parent), listParentVolumes(snap, p.Parent)
+	for _, name := range slices.Sorted(maps.Keys(volumes)) {
+		if volumes[name].hasDumpHook && slices.Contains(p.Copied, p.ID+"_"+name) && !slices.Contains(rules.Copy, name) {
+			warnings = append(warnings, fmt.Sprintf("preview %s holds a copy of production's dump in volume %s: "+
+				"remove the preview with 'shoal stack rm %[1]s'", p.ID, name))
+		}
+	}
+	return warnings
+}

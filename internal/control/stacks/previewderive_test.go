@@ -1,0 +1,153 @@
+package stacks_test
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/derive"
+	"shoal.dev/shoal/internal/control/policy"
+)
+
+func usingPIDs(count int) string {
+	return onTask(fmt.Sprintf(`"Resources":{"Limits":{"Pids":%d}}`, count))
+}
+
+const publishedWebPort = `"EndpointSpec":{"Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8123}]}`
+
+func TestTheManagerDerivesAPreview(t *testing.T) {
+	private := publishedWebPort + "," + label("shoal.publish.from", "203.0.113.7")
+	listed, ownRoute := label("shoal.egress", "10.0.0.5"), label("shoal.http", "web-a.preview.test=80")
+	traefik := router("r", "rule", "Host(`shop.test`)")
+	guarded := traefik + "," + router("r", "middlewares", "office") + "," +
+		label("traefik.http.middlewares.office.ipallowlist.sourcerange", "203.0.113.7")
+	const rule = "traefik.http.routers.shop--a_r.rule"
+
+	for name, c := range map[string]struct{ parent, submitted, label, want string }{
+		"a public port":          {publishedWebPort, publishedWebPort, "shoal.http", "web-a.preview.test=80"},
+		"a private port":         {private, private, "shoal.http", ""},
+		"an older file":          {private, publishedWebPort, "shoal.http", ""},
+		"a client of 0.4.0":      {private, ownRoute, "shoal.http", ""},
+		"off the balancer":       {publishedWebPort + "," + label("shoal.balancer", "false"), ownRoute, "shoal.http", ""},
+		"a dropped allowlist":    {guarded, traefik, rule, ""},
+		"a kept allowlist":       {guarded, guarded, rule, "Host(`web-a.preview.test`)"},
+		"no egress list":         {scaledTo(3), scaledTo(3), "shoal.egress", "public"},
+		"a dropped egress list":  {listed, scaledTo(1), "shoal.egress", "none"},
+		"a replaced egress list": {listed, label("shoal.egress", "public"), "shoal.egress", "none"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newPreviewSwarm(t)
+			w.putService("shop_web", c.parent)
+
+			sub := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop--a_web", c.submitted)})
+			w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
+
+			snap := w.Replica()
+			s, _ := snap.ServiceByName("shop--a_web")
+			if s.Spec.Labels[c.label] != c.want || s.Replicas() != 1 || len(cluster.PortsOf(&s.Spec)) > 0 {
+				t.Errorf("got %+v, want one replica without ports, and %s=%s", s.Spec, c.label, c.want)
+			}
+
+			again, lost := derive.Preview(snap, snap.Preview("shop--a"), []swarm.ServiceSpec{s.Spec})
+			if !reflect.DeepEqual(again[0], s.Spec) || len(lost[s.Spec.Name]) > 0 {
+				t.Errorf("deriving it again gives %+v and loses %q, want no change", again[0], lost)
+			}
+		})
+	}
+}
+
+// putService stores a service without any check, as an older version may have.
+func (w *twoStacks) putService(name, settings string) {
+	w.put(store.Create(&cluster.Service{Service: swarm.Service{ID: name, Spec: w.specWith(name, settings)}}))
+}
+
+// putVolumeUser gives the stack shop a service with a volume of the same name.
+func (w *twoStacks) putVolumeUser(short, dumpHook string) {
+	name := "shop_" + short
+	w.putService(name, withVolume(name, ""))
+
+	v := &cluster.Volume{ID: name, Name: name, Home: "w1"}
+	v.Owners, v.Users = []string{"stack shop"}, []cluster.VolumeUser{{Service: name, Slot: 1}}
+	v.Settings.Backup.Before = dumpHook
+	w.put(store.Create(v))
+}
+
+func TestPreviewsCopyOnlyListedVolumes(t *testing.T) {
+	w := newPreviewSwarm(t)
+	rules := previewRules
+	rules.Scrub = map[string]string{"db": "true"}
+	rehearse := func(name, want string) {
+		t.Helper()
+		w.want(w.SetPreviewRules(w.root, "shop", rules), "")
+		p, err := w.OpenPreview(w.root, shoalapi.PreviewRequest{Parent: "shop", Name: name, IsRehearsal: true})
+		w.want(err, "")
+
+		got := fmt.Sprint("copied", p.Copied, " unscrubbed", p.Unscrubbed, " dumps", p.Dumps, " later", p.Unlisted)
+		if got = strings.ReplaceAll(got, p.ID+"_", ""); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+
+	w.putVolumeUser("db", "")
+	w.putVolumeUser("uploads", "")
+	w.putVolumeUser("dump", "pg_dumpall")
+	w.want(w.SetPreviewRules(w.root, "shop", rules), "")
+
+	w.putVolumeUser("late", "")
+	rules.Volumes = []string{"late"} // only the swarm sets it
+	rehearse("b", "copied[db uploads] unscrubbed[uploads] dumps[shop_dump] later[shop_late]")
+
+	rules.Scrub = map[string]string{"db": "true", "late": "true", "dump": "true"}
+	w.wantOutcome("add --copy", func() error { return w.SetPreviewRules(w.root, "shop", rules) })
+	rules.Copy = []string{"typo"}
+	w.wantOutcome("mounts no volume", func() error { return w.SetPreviewRules(w.root, "shop", rules) })
+
+	rules.Copy, rules.Empty = []string{"shop_late", "dump"}, []string{"uploads"}
+	rehearse("c", "copied[db dump late] unscrubbed[dump] dumps[] later[]")
+}
+
+func TestAnOlderPreviewsRouteAndDumpAreNamed(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.putVolumeUser("dump", "pg_dumpall")
+	w.putService("shop_adminer", publishedWebPort+","+label("shoal.publish.address", "127.0.0.1"))
+	w.putService("shop--a_adminer", label("shoal.http", "adminer-a.preview.test=80"))
+
+	old := cluster.ShallowCopy(w.Replica().Preview("shop--a"))
+	old.Copied = []string{"shop--a_dump"}
+	w.put(store.PutSpec(old))
+
+	p, err := w.Preview(w.root, old.ID)
+	w.want(err, "")
+	for _, want := range []string{"shop--a loses the route to adminer", "shop--a holds a copy of production's dump"} {
+		if !strings.Contains(fmt.Sprint(p.Warnings), want) {
+			t.Errorf("got the warnings %q, want %q", p.Warnings, want)
+		}
+	}
+}
+
+func TestProductionDoesNotWaitForAPreviewsRoom(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.want(w.setPolicy(fivePIDs), "")
+	taskOf := func(stack string) *cluster.Task {
+		task := &cluster.Task{}
+		task.Labels, task.Spec = inStack(stack), w.specWith(stack+"_web", usingPIDs(3)).TaskTemplate
+		return task
+	}
+
+	for _, c := range []struct {
+		running, next string
+		waits         bool
+	}{{"shop--a", "shop", false}, {"shop", "shop--a", true}, {"shop--a", "shop--a", true}, {"shop", "shop", true}} {
+		ledger := policy.NewLedger(w.Replica())
+		ledger.Add(taskOf(c.running))
+		if reason := ledger.WaitReason(taskOf(c.next)); (reason != "") != c.waits {
+			t.Errorf("%+v: got the reason %q", c, reason)
+		}
+	}
+}
