@@ -150,6 +150,21 @@ func (pl previewLab) underGuests(what string, do func()) {
 	}
 }
 
+// checkOwnAddress has a preview's task call the preview's address, which needs no login and leads to no other site.
+func (pl previewLab) checkOwnAddress(name string) {
+	pl.t.Helper()
+	curl := []string{"exec", "cafe--" + name + "_web.1", "curl", "-sSkLi", "-m", "60"}
+	host := "web-" + name + previewDomain
+	if page := pl.shoal(1, append(curl, "http://"+host)...); !strings.Contains(page, scrubbedSecret) {
+		pl.t.Errorf("the preview's call to its own address got %q, want its page", page)
+	}
+
+	page := pl.shoal(1, append(curl, "-H", "Host: "+edgeSite, "https://"+host)...)
+	if !strings.Contains(page, "404 Not") {
+		pl.t.Errorf("the preview's call for production's site got %q, want 404", page)
+	}
+}
+
 // waitNothingLeft waits until no list and no disk has anything of a preview.
 func (pl previewLab) waitNothingLeft(nodes int) {
 	pl.waitFor(3*time.Minute, "the previews are gone", func(context.Context) error {
@@ -187,6 +202,7 @@ func TestPreviews(t *testing.T) {
 	if found := pl.shoal(1, "exec", "cafe--pr-1_db.1", "sh", "-c", search); found != "" {
 		t.Errorf("the preview has production's values in %s", found)
 	}
+	pl.checkOwnAddress("pr-1")
 	pl.waitPrints(1, "status cafe", "cafe--pr-1 live copy", "https://web-pr-1"+previewDomain)
 
 	pl.commit("cafe", "Once each", map[string]string{"migrations/2.sql": "create unique index on entries (text)"})
