@@ -44,7 +44,8 @@ func routePorts(services []swarm.ServiceSpec) {
 
 		port := fmt.Sprint(ports[0].TargetPort)
 		if defs, _ := labels.Claimed(s.Labels); len(defs.Routers) > 0 && len(defs.Services) == 0 {
-			s.Labels["traefik.http.services."+s.Name+".loadbalancer.server.port"] = port
+			balancer := strings.ReplaceAll(s.Name, ".", "-") // a dot would end the name
+			s.Labels["traefik.http.services."+balancer+".loadbalancer.server.port"] = port
 		}
 
 		sites := strings.Split(s.Labels[labels.HTTP], ",")

@@ -125,6 +125,10 @@ func crowdingRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 
 // emptyStartRisks reports the new slots that find no data, unless the service has none to miss.
 func (m *Map) emptyStartRisks(svc *cluster.Service) []Risk {
+	if m.snap.PreviewOf(svc) != nil {
+		return nil // it has one replica, and its deploy names the volumes that start empty
+	}
+
 	names := Names(NextTask(svc, 1))
 	if !slices.ContainsFunc(names, func(name string) bool { return m.countHomes(svc, name) > 0 }) {
 		return nil
