@@ -14,25 +14,35 @@ import (
 type Drift struct {
 	// Service is its name in the files.
 	Service string
-	IsNew   bool
+	// IsNew means that only the files have it, and IsOrphan that only the swarm does.
+	IsNew, IsOrphan bool
 	// Keys lists the settings that differ, by their Compose keys. It has no values, which may be confidential.
 	Keys []string
 	// Image is the image that a deploy would give the service.
 	Image string
 }
 
-// FindDrift returns the services that a deploy would create or change. It prints, builds and uploads nothing, and does
-// not run the commands of secrets.
+// FindDrift returns the services that a deploy would create or change and, unless opts name services, the orphans. It
+// prints, builds and uploads nothing, and does not run the commands of secrets.
 func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, error) {
 	opts.IsQuiet, opts.ListsLosses = true, true
 
 	var d *Deployment
-	changes, _, err := cli.Preflight(ctx, func() error {
+	changes, isCompared, err := cli.Preflight(ctx, func() error {
 		d = New(cli, opts)
 		return d.submitForComparison(ctx)
 	})
+	if !isCompared {
+		return nil, err
+	}
 
 	var all []Drift
+	if _, orphans := d.splitLeftovers(); len(opts.Services) == 0 {
+		for _, name := range orphans {
+			all = append(all, Drift{Service: strings.TrimPrefix(name, d.stack.Name+"_"), IsOrphan: true})
+		}
+	}
+
 	for _, change := range changes {
 		if change.Kind != "service" {
 			continue // a new version of a secret or config also changes its services
@@ -52,7 +62,7 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 			all = append(all, drift)
 		}
 	}
-	return all, err
+	return all, nil
 }
 
 func (d *Deployment) submitForComparison(ctx context.Context) error {

@@ -86,22 +86,27 @@ func (d *Deployment) planOrphans(context.Context) error {
 		return nil
 	}
 
-	var orphans []string
-	declared := d.stack.Outline().Keys("services")
-	for _, name := range d.leftovers() {
-		if slices.Contains(declared, strings.TrimPrefix(name, d.stack.Name+"_")) {
-			d.spared = append(d.spared, name)
-		} else {
-			orphans = append(orphans, name)
-		}
-	}
-
+	spared, orphans := d.splitLeftovers()
+	d.spared = spared
 	d.opts.Prune = len(orphans) > 0
 	if d.opts.Prune && len(d.spared) > 0 && !d.state.SupportsSafeDeploys {
 		return fmt.Errorf("a swarm before version 0.5 would also remove %s:\nupgrade it, or run 'shoal service rm %s'",
 			text.List(d.spared), strings.Join(orphans, " "))
 	}
 	return nil
+}
+
+// splitLeftovers divides the services that are not part of this deploy by whether the files declare them.
+func (d *Deployment) splitLeftovers() (declared, orphans []string) {
+	keys := d.stack.Outline().Keys("services")
+	for _, name := range d.leftovers() {
+		if slices.Contains(keys, strings.TrimPrefix(name, d.stack.Name+"_")) {
+			declared = append(declared, name)
+		} else {
+			orphans = append(orphans, name)
+		}
+	}
+	return declared, orphans
 }
 
 // chooseServices returns the named services and those that they depend on, by their names in the files.

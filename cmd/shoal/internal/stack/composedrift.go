@@ -62,6 +62,9 @@ func (p *project) describeDrift(ctx context.Context, names []string, usedImage s
 		if drift.IsNew {
 			keys = []string{"not deployed"}
 		}
+		if drift.IsOrphan {
+			keys = []string{"not in the files; --remove-orphans removes it"}
+		}
 		if len(keys) > 0 {
 			lines = append(lines, progress.Wrap("  "+drift.Service+": "+strings.Join(keys, ", "), "    "))
 		}
