@@ -22,7 +22,7 @@ services:
       - sh
       - -c
       - |
-        note() { echo $$1 $$(wget -qO- -T 20 db/page) >>/data/log; }
+        note() { echo $$1 $$(wget -qO- db/page) >>/data/log; }
         trap 'sleep 1; note stop; exit' TERM
         rm -f /ready; note start; touch /ready
         while :; do sleep 1 & wait; done

@@ -99,7 +99,7 @@ func (o *operatorLab) command(args ...string) *exec.Cmd {
 
 	cmd := o.commandWithToken(ctx, 2, o.token, args...)
 	cmd.Dir = o.dir
-	cmd.Env = append(cmd.Env, "HOME="+o.dir)
+	cmd.Env = append(cmd.Env, "HOME="+o.dir, "DOCKER_CONFIG="+filepath.Join(o.dir, ".shoal"))
 	return cmd
 }
 

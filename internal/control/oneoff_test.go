@@ -55,6 +55,8 @@ func TestOneOffCommandInAnotherVersionOfTheImage(t *testing.T) {
 	w := newUpgradedStacks(t)
 	w.want(w.deploy(w.root, "shop_web", onContainer(`"Image":"app:1"`)), "")
 
+	w.want(errorOf(w.StartCommand(w.root, "shop_web", shoalapi.Command{})), "") // only an admin raises the level
+
 	digest := fmt.Sprintf("@sha256:%064d", 1)
 	for _, image := range []string{"app:2", "other" + digest, "swarm.alt/bank/web" + digest, "?"} {
 		_, err := w.StartCommand(w.anna, "shop_web", shoalapi.Command{Image: image})
