@@ -182,7 +182,7 @@ func (a *agent) fetchAssignments() {
 		if isPlaced(t) && !t.Ended() {
 			for _, n := range t.NetworksAttachments {
 				for _, p := range n.Addresses {
-					a.routes[p.Addr().String()] = addressOwner(t, n.Network.ID)
+					a.routes[p.Addr().String()] = addressOwner(snap, t, n.Network.ID)
 				}
 			}
 		}

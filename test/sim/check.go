@@ -336,7 +336,7 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 
 				addrs[addr.String()] = t.ID
 				c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(a.Network.ID, addr))
-				if !ok || c.Owner != addressOwner(t, a.Network.ID) || c.ReleasedAt != 0 {
+				if !ok || c.Owner != addressOwner(snap, t, a.Network.ID) || c.ReleasedAt != 0 {
 					w.failf("task %s has address %s without its claim: %+v", t.ID, addr, c)
 				}
 			}

@@ -12,8 +12,10 @@ import (
 )
 
 // addressOwner returns the ID of the record that must own the claims of a task's addresses on a network.
-func addressOwner(t *cluster.Task, networkID string) string {
-	if t.TakesVIP && networkID == overlayID {
+func addressOwner(snap *store.Snapshot, t *cluster.Task, networkID string) string {
+	ingress, hasIngress := snap.IngressNetwork()
+	isIngress := hasIngress && ingress.ID == networkID
+	if t.TakesVIP && !isIngress {
 		return t.ServiceID
 	}
 	return t.ID
