@@ -37,8 +37,8 @@ var differences = []*difference{
 	{
 		what:    "A service's name",
 		docker:  "Resolves to its containers",
-		shoal:   "Resolves to a virtual address, unless it has `endpoint_mode: dnsrr`",
-		lines:   `address:app: 10.77.0.50 => 10.77.0.\d+`,
+		shoal:   "Resolves to a virtual address, unless it has `dnsrr`, `ipv4_address`, or one replica with a volume",
+		lines:   `addresses:pool: 2 => 1`,
 		shownBy: "names",
 	},
 	{
@@ -56,7 +56,7 @@ var differences = []*difference{
 		shownBy: "process",
 	},
 	{
-		what:    "A `./` source with `:ro`",
+		what:    "A `./` source that Git tracks",
 		docker:  "Has its owner and mode",
 		shoal:   "Is [a copy](../guides/files.md#size-limits-and-file-permissions) that all can read",
 		lines:   `app owner:/etc/app.conf: .* => 0:0 644`,
@@ -77,11 +77,37 @@ var differences = []*difference{
 		shownBy: "folders",
 	},
 	{
-		what:    "After a crash",
-		docker:  "The container starts again, with its own files and without `post_start`",
-		shoal:   "A new container starts, with the image's files and with `post_start`",
-		lines:   `container crash app (data:/dev/shm/hook:  => done|data:/own: .* => app:start1|owner:\S+ \S+ 755 => .*)`,
+		what:   "After a crash",
+		docker: "The container starts again, with its own files and without `post_start`",
+		shoal: "A new container starts with the same files, and runs `post_start`. It gets the image's files after three " +
+			"early failures in a row, or if the service is updated start-first",
+		lines:   `container crash app (data:/dev/shm/hook:  => done|owner:\S+ \S+ 755 => .*)`,
 		shownBy: "container",
+	},
+	{
+		what:   "A failing health check",
+		docker: "Marks the container as unhealthy; it keeps running and gets traffic",
+		shoal:  "Restarts the replica, which gets no traffic until the check passes",
+		lines:  `fail-check\S* worker.1 process: same => new`,
+	},
+	{
+		what:   "The host name, after a change or after `down` and `up`",
+		docker: "Is new",
+		shoal:  "Stays the same, if the service is updated stop-first",
+		lines:  ` (up|recreate|scale)\S* \S+ host: new => same`,
+	},
+	{
+		what:   "An edit of a `./` source",
+		docker: "Reaches the running container at once",
+		shoal:  "Applies at the next deploy, which replaces the container",
+		lines: ` ((edit-\w+|build|run|restart|stop-db|start|start-app|crash|fail-check|reboot)\S*\+file|edit-file\S*) ` +
+			`app.\w+ data:/app.conf: \d+ => \d+$| (up|scale)\+file app.1 (process: same => new|own: \d+ => )`,
+	},
+	{
+		what:   "`compose run` after an edit of the settings",
+		docker: "Uses the edited settings",
+		shoal:  "Uses the deployed settings, and says so",
+		lines:  ` run\+setting\S* app.run setting: \d+ => \d+`,
 	},
 	{
 		what:     "The limit on [open files](../guides/moving.md#open-files)",

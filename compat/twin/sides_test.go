@@ -30,8 +30,14 @@ const (
 	commandTimeout = 5 * time.Minute
 )
 
+// twinLab is a lab, with a place for the projects that Shoal's nodes must not see.
+type twinLab struct {
+	*lab.Lab
+	laptop *lab.Laptop
+}
+
 // startLab returns a lab with a swarm of Shoal, a swarm of one dockerd, and the cases' images.
-func startLab(t *testing.T) *lab.Lab {
+func startLab(t *testing.T) *twinLab {
 	need.Root(t)
 	root, err := lab.FindRoot()
 	check(t, err)
@@ -51,6 +57,10 @@ func startLab(t *testing.T) *lab.Lab {
 	programs := t.TempDir()
 	check(t, os.Symlink(filepath.Join(root, "bin", "shoal-init"), filepath.Join(programs, "docker-init")))
 	check(t, os.Setenv("PATH", programs+":"+os.Getenv("PATH"))) // t.Setenv forbids parallel cases
+
+	laptop, err := lab.OpenLaptop(t.TempDir())
+	check(t, err)
+	t.Cleanup(func() { check(t, laptop.Close()) })
 
 	t.Cleanup(func() { check(t, l.Down(context.Background())) })
 	check(t, l.Up(t.Context(), lab.Options{Nodes: dockerHost}))
@@ -76,7 +86,7 @@ func startLab(t *testing.T) *lab.Lab {
 		must(l.Docker(ctx, dockerHost, "build", "--target", target, "--tag", image+":"+target, source))
 		must(l.Docker(ctx, dockerHost, "push", image+":"+target))
 	}
-	return l
+	return &twinLab{Lab: l, laptop: laptop}
 }
 
 func check(t *testing.T, err error) {
@@ -90,17 +100,25 @@ func check(t *testing.T, err error) {
 type side struct {
 	name, dir string
 	env       []string
+	laptop    *lab.Laptop // where dir is, or nil if the hosts see dir
 	// up and down are scripts of a shell. enter is one that runs the command $2 in a container of the service $1.
 	up, down, enter string
 }
 
 // newSides returns the copies of a project for `docker compose` or, with asStack, for `docker stack deploy`.
-func newSides(t *testing.T, l *lab.Lab, p *project, asStack bool) (docker, shoal *side) {
-	docker = newSide(t, l, p, "Docker", l.Host(dockerHost).DockerSocket())
+func newSides(t *testing.T, l *twinLab, p *project, asStack bool) (docker, shoal *side) {
+	docker = newSide(t, l, p, "Docker", l.Host(dockerHost).DockerSocket(), nil)
+	docker.env = append(docker.env, "COMPOSE=compose")
 	docker.up, docker.down = "compose up --detach --build", "compose down"
 	docker.enter = "compose exec -T $1 $2"
 
-	shoal = newSide(t, l, p, "Shoal", l.Host(1).Socket)
+	laptop := l.laptop
+	if asStack {
+		laptop = nil // `docker stack deploy` uploads nothing
+	}
+
+	shoal = newSide(t, l, p, "Shoal", l.Host(1).Socket, laptop)
+	shoal.env = append(shoal.env, "COMPOSE=shoal compose")
 	shoal.up, shoal.down = "shoal deploy", "shoal compose down --yes"
 	shoal.enter = "shoal " + docker.enter
 	if !asStack {
@@ -119,7 +137,7 @@ func newSides(t *testing.T, l *lab.Lab, p *project, asStack bool) (docker, shoal
 }
 
 // newSide writes a checkout of the project that belongs to the images' user, as a developer's does.
-func newSide(t *testing.T, l *lab.Lab, p *project, name, socket string) *side {
+func newSide(t *testing.T, l *twinLab, p *project, name, socket string, laptop *lab.Laptop) *side {
 	home, bin := t.TempDir(), filepath.Join(l.Root, "bin")
 	s := &side{name: name, dir: filepath.Join(home, p.name), env: []string{
 		"PATH=" + bin + ":" + filepath.Join(bin, "clients") + ":" + os.Getenv("PATH"),
@@ -131,12 +149,18 @@ func newSide(t *testing.T, l *lab.Lab, p *project, name, socket string) *side {
 		"DOCKER_BUILDKIT=0", // the default of this dockerd
 	}}
 
+	folder := s.dir
+	if laptop != nil {
+		s.laptop, s.dir = laptop, filepath.Join(laptop.Dir, p.name)
+		folder = laptop.Reach(s.dir)
+	}
+
 	files, err := txtar.FS(p.archive)
 	check(t, err)
-	check(t, os.CopyFS(s.dir, files))
+	check(t, os.CopyFS(folder, files))
 	_, err = s.run(t.Context(), "git init --quiet && git add . && git config --global safe.directory '*'")
 	check(t, err)
-	check(t, filepath.WalkDir(s.dir, func(path string, _ fs.DirEntry, _ error) error {
+	check(t, filepath.WalkDir(folder, func(path string, _ fs.DirEntry, _ error) error {
 		return os.Chown(path, imageUser, imageUser)
 	}))
 	return s
@@ -144,17 +168,28 @@ func newSide(t *testing.T, l *lab.Lab, p *project, name, socket string) *side {
 
 // run runs a script in the project's folder, and returns its standard output.
 func (s *side) run(ctx context.Context, script string, args ...string) (string, error) {
+	stdout, _, err := s.capture(ctx, script, args...)
+	return stdout, err
+}
+
+// capture is like run, and also returns the standard error.
+func (s *side) capture(ctx context.Context, script string, args ...string) (stdout, stderr string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 
-	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "sh", slices.Concat([]string{"-c", script, "sh"}, args)...)
-	cmd.Dir, cmd.Env, cmd.Stderr, cmd.WaitDelay = s.dir, s.env, &stderr, time.Second
+	cmd.Dir, cmd.WaitDelay = s.dir, time.Second
+	if s.laptop != nil {
+		cmd = s.laptop.Command(ctx, s.dir, cmd.Args...)
+	}
+
+	var messages bytes.Buffer
+	cmd.Env, cmd.Stderr = s.env, &messages
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s: %s %s: %w\n%s%s", s.name, script, args, err, out, &stderr)
+		return "", "", fmt.Errorf("%s: %s %s: %w\n%s%s", s.name, script, args, err, out, &messages)
 	}
-	return string(out), nil
+	return string(out), messages.String(), nil
 }
 
 // remove takes the project down, and waits for the end of its networks.
@@ -174,6 +209,14 @@ func (s *side) remove(ctx context.Context) error {
 // facts holds the output of probes, by "SERVICE NAME".
 type facts map[string]string
 
+// add adds the lines that a service's probe has printed.
+func (f facts) add(service, output string) {
+	for line := range strings.Lines(output) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		f[service+" "+name] = value
+	}
+}
+
 func (s *side) probe(ctx context.Context, services []string) (facts, error) {
 	var group errgroup.Group
 	outputs := make([]string, len(services))
@@ -187,10 +230,7 @@ func (s *side) probe(ctx context.Context, services []string) (facts, error) {
 
 	all := facts{}
 	for i, out := range outputs {
-		for line := range strings.Lines(out) {
-			name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
-			all[services[i]+" "+name] = value
-		}
+		all.add(services[i], out)
 	}
 	return all, err
 }

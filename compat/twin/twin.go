@@ -6,4 +6,8 @@
 // from that list.
 //
 // The file "want" of a case has facts that Docker must show, so that two failures do not pass for equal.
+//
+// A sequence takes the project in testdata/sequence through edits, commands and accidents (steps_test.go), which a seed
+// draws. After each step, testdata/image/recall prints what every replica has kept, and the same list of differences
+// applies. Shoal's nodes cannot see the project's folder.
 package twin

@@ -68,20 +68,25 @@ func readProjects(t *testing.T) (all []*project) {
 	return all
 }
 
-func TestCompose(t *testing.T) { runProjects(t, false) }
-func TestStack(t *testing.T)   { runProjects(t, true) }
-
-func runProjects(t *testing.T, asStack bool) {
+func TestCompose(t *testing.T) {
 	l := startLab(t)
+	runProjects(t, l, false)
+	t.Run("sequence", func(t *testing.T) {
+		t.Parallel()
+		runSequence(t, l, "sequence", strings.Split(shortSequence, ","))
+	})
+}
+
+func TestStack(t *testing.T) { runProjects(t, startLab(t), true) }
+
+func runProjects(t *testing.T, l *twinLab, asStack bool) {
 	for _, p := range readProjects(t) {
 		if asStack && !p.isStack {
 			continue
 		}
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel()
-			tw := &twins{t: t, project: p, asStack: asStack, seen: map[*difference]bool{}}
-			tw.docker, tw.shoal = newSides(t, l, p, asStack)
-			tw.runStages(t.Context())
+			newTwins(t, l, p, asStack).runStages(t.Context())
 		})
 	}
 }
@@ -93,6 +98,12 @@ type twins struct {
 	docker, shoal *side
 	asStack       bool
 	seen          map[*difference]bool
+}
+
+func newTwins(t *testing.T, l *twinLab, p *project, asStack bool) *twins {
+	tw := &twins{t: t, project: p, asStack: asStack, seen: map[*difference]bool{}}
+	tw.docker, tw.shoal = newSides(t, l, p, asStack)
+	return tw
 }
 
 func (tw *twins) runStages(ctx context.Context) {
