@@ -53,7 +53,11 @@ services:
     volumes: [/state]
     tmpfs: ["/run:exec,uid=33"]
     networks: {default: {ipv4_address: 10.77.0.5}}
-  app: {<<: *idle, network_mode: "service:vpn", command: httpd -f -h /etc}
+  app:
+    <<: *idle
+    network_mode: "service:vpn"
+    command: httpd -f -h /etc
+    pre_start: [{command: [sh, -c, "ip addr | grep 10.77.0.5"]}]
   debug: {<<: *idle, pid: "service:vpn", volumes_from: ["vpn:ro"], stop_signal: KILL}
   client: *idle
 networks:
