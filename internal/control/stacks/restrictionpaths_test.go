@@ -6,7 +6,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/disaster"
 	"shoal.dev/shoal/internal/control/drill"
 	"shoal.dev/shoal/internal/control/roles"
@@ -31,6 +33,9 @@ var specPaths = []struct {
 	{"Git", stackRig.restrictAndPushAnOlderFile, isRemoval},
 	{"tag", stackRig.restrictAndPushATag, nil},
 	{"rotation", stackRig.restrictAndRotate, nil},
+	{"preview", stackRig.restrictAndPreview, nil},
+	{"preview of an older file", stackRig.restrictAndPreviewAnOlderFile, isRemoval},
+	{"rehearsal", stackRig.restrictAndRehearse, nil},
 	{"restore", func(r stackRig, x restriction) { r.restrictAndRestore(x, &cluster.Restore{}) }, nil},
 	{"drill", stackRig.restrictAndDrill, nil},
 }
@@ -183,5 +188,54 @@ func (r stackRig) restrictAndDrill(x restriction) {
 	task := drill.Confine(r.restrictAndRestore(x, restore))
 	if got := (&swarm.ServiceSpec{Annotations: task.Annotations, TaskTemplate: task.Spec}); !x.holds(got) {
 		r.Errorf("got a task with the labels %v, want the restriction", task.Labels)
+	}
+}
+
+func (r stackRig) restrictAndPreview(x restriction) {
+	r.wantNoMoreOpen(x, r.restrictAndOpenPreview(x), x.web(2, x.apply))
+}
+
+func (r stackRig) restrictAndPreviewAnOlderFile(x restriction) {
+	r.wantNoMoreOpen(x, r.restrictAndOpenPreview(x), x.web(2))
+}
+
+// restrictAndRehearse skips the copy of the data, which needs real nodes.
+func (r stackRig) restrictAndRehearse(x restriction) {
+	p := cluster.ShallowCopy(r.restrictAndOpenPreview(x))
+	p.Domain = "" // a rehearsal is a preview without host names
+	r.write(store.PutSpec(p))
+	r.wantNoMoreOpen(x, p, x.web(2))
+}
+
+func (r stackRig) restrictAndOpenPreview(x restriction) *cluster.Preview {
+	r.restrictByHand(x, stackOf(x.web(1)))
+	if err := r.stacks.SetPreviewRules(r.Context(), "s", previewRules); err != nil {
+		r.Fatal(err)
+	}
+	if _, err := r.stacks.OpenPreview(r.Context(), shoalapi.PreviewRequest{Parent: "s", Name: "a"}); err != nil {
+		r.Fatal(err)
+	}
+	return r.Store.Snapshot().Preview("s--a")
+}
+
+// wantNoMoreOpen deploys a service that was written for production to a preview, and checks what the swarm makes of it.
+func (r stackRig) wantNoMoreOpen(x restriction, p *cluster.Preview, web shoalapi.SubmittedService) {
+	web.Spec.Name, web.Spec.Labels[cluster.LabelStack] = p.ID+"_web", p.ID
+	if _, err := r.stacks.SubmitStack(r.Context(), p.ID, stackOf(web)); err != nil {
+		r.Fatal(err)
+	}
+	r.pass()
+
+	got := &r.service(web.Spec.Name).Spec
+	isReachable := len(cluster.PortsOf(got)) > 0
+	routes, _ := labels.Claimed(got.Labels)
+	for _, router := range routes.Routers {
+		isReachable = isReachable || len(router.Middlewares) == 0
+	}
+
+	// A preview turns ports into routes, and renames middlewares.
+	holds := map[restrictionScope]bool{ofPort: !isReachable, ofRoute: !isReachable || x.holds(got), ofTasks: x.holds(got)}
+	if !holds[x.scope] {
+		r.Errorf("got the labels %v and the ports %v in the preview, want the restriction", got.Labels, cluster.PortsOf(got))
 	}
 }
