@@ -71,14 +71,20 @@ networks:
 	check := func() {
 		t.Helper()
 		tl.waitFor(time.Minute, "app in the network of a new task of vpn", func(ctx context.Context) error {
+			// The host name stays, and the kernel reuses the numbers of namespaces, so only the start time is new.
+			started, err := tl.Shoal(ctx, 1, "exec", "shop_vpn.1", "awk", "{print $22}", "/proc/1/stat")
+			if err != nil || started == last {
+				return fmt.Errorf("got the start time %q and the error %v, want another than %q", started, err, last)
+			}
+
 			const script = "hostname; readlink /proc/self/ns/net"
 			got, _ := tl.Shoal(ctx, 1, "exec", "shop_app.1", "sh", "-c", script)
 			want, err := tl.Shoal(ctx, 1, "exec", "shop_vpn.1", "sh", "-c", script)
-			if err != nil || got != want || want == last {
-				return fmt.Errorf("got %q and the error %v, want %q, and not %q", got, err, want, last)
+			if err != nil || got != want {
+				return fmt.Errorf("got %q and the error %v, want %q", got, err, want)
 			}
 
-			last = want
+			last = started
 			return nil
 		})
 
