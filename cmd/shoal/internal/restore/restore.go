@@ -92,7 +92,7 @@ func (r *Run) ReadOptions(cli command.Cli) (err error) {
 		return fmt.Errorf("--password-file: %w", err)
 	}
 
-	r.Request.Key, err = volume.ReadSecretFile(cli.In(), r.keyFile)
+	r.Request.Key, err = volume.ReadKeyFile(cli.In(), r.keyFile)
 	if err != nil {
 		return fmt.Errorf("--key-file: %w", err)
 	}

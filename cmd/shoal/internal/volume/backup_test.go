@@ -21,6 +21,19 @@ func TestABackupThatFailsOrFailsItsTestFailsTheCommand(t *testing.T) {
 	}
 }
 
+func TestKeyFilesHaveAnyLineEndsAndALimit(t *testing.T) {
+	const file = "a\rb\r\nc"
+	if got, err := ReadKeyFile(strings.NewReader(file), "-"); got != "a\nb\nc" {
+		t.Errorf("got the key %q and %v, want three lines", got, err)
+	}
+	if got, err := ReadSecretFile(strings.NewReader(file), "-"); got != file {
+		t.Errorf("got the password %q and %v, want it unchanged", got, err)
+	}
+	if _, err := ReadKeyFile(strings.NewReader(strings.Repeat("a", maxPasswordFileBytes+1)), "-"); err == nil {
+		t.Error("got no error for a file above the limit")
+	}
+}
+
 func TestSecretFilesFromWindows(t *testing.T) {
 	for file, isValid := range map[string]bool{
 		"\ufeffpä\r\n":                      true,

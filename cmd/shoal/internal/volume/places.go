@@ -19,18 +19,17 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
 	keySecretUsage  = "The `secret` with the S3, SSH or REST key"
 	appendOnlyUsage = "Fail unless the REST server refuses to delete backups"
-	// maxPasswordFileBytes is more than the daemon accepts, so no password is cut short.
+	// maxPasswordFileBytes is more than the daemon accepts.
 	maxPasswordFileBytes = 64 << 10
 )
 
@@ -139,7 +138,7 @@ func runPlaceCreate(
 	return nil
 }
 
-// ReadSecretFile returns the password or key in a file, trimmed as restic does it, or "" without a file. "-" is in.
+// ReadSecretFile returns the password in a file, trimmed as restic does it, or "" without a file. "-" is in.
 func ReadSecretFile(in io.Reader, file string) (string, error) {
 	if file == "" {
 		return "", nil
@@ -154,12 +153,18 @@ func ReadSecretFile(in io.Reader, file string) (string, error) {
 		in = f
 	}
 
-	in = transform.NewReader(in, unicode.BOMOverride(transform.Nop)) // PowerShell writes UTF-16
-	text, err := io.ReadAll(io.LimitReader(in, maxPasswordFileBytes))
+	data, err := textfile.ReadAll(in, "the file", maxPasswordFileBytes)
+	text := textfile.ToUTF8(data)
 	if err == nil && !utf8.Valid(text) { // JSON would turn it into another password
 		err = errors.New("save the file as UTF-8")
 	}
 	return strings.TrimSpace(string(text)), err
+}
+
+// ReadKeyFile is like [ReadSecretFile] for a storage key. It also converts line ends, which would change a password.
+func ReadKeyFile(in io.Reader, file string) (string, error) {
+	key, err := ReadSecretFile(in, file)
+	return textfile.Decode([]byte(key)), err
 }
 
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
