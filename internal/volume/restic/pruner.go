@@ -5,7 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -17,8 +21,15 @@ const prunerLockWait = 5 * time.Minute
 // Pruner deletes expired backups from outside the swarm, with a key that the swarm does not have.
 type Pruner struct{ volumes, swarm *Repository }
 
-// OpenPruner is like [Open] for both repositories of a place.
-func OpenPruner(access cluster.BackupAccess) (*Pruner, error) {
+// OpenPruner is like [Open] for both repositories of a place. It trusts only the SFTP servers that the user knows.
+func OpenPruner(access cluster.BackupAccess) (_ *Pruner, err error) {
+	if strings.HasPrefix(access.Address, "sftp:") {
+		access.HostKey, err = readKnownHosts()
+		if err != nil {
+			return nil, fmt.Errorf("cannot check the server's host key: %w", err)
+		}
+	}
+
 	volumes, err := Open(access, "")
 	if err != nil {
 		return nil, err
@@ -32,6 +43,20 @@ func OpenPruner(access cluster.BackupAccess) (*Pruner, error) {
 	return &Pruner{volumes: volumes, swarm: swarm}, nil
 }
 
+// readKnownHosts returns the user's known_hosts file. The result is never empty, which would mean to trust any server.
+func readKnownHosts() (string, error) {
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", err
+	}
+
+	known, err := os.ReadFile(filepath.Join(home, ".ssh", "known_hosts"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	return string(known) + "\n", nil
+}
+
 // Close releases the keys.
 func (p *Pruner) Close() {
 	p.volumes.Close()
@@ -41,6 +66,10 @@ func (p *Pruner) Close() {
 // Plan reads the place and changes nothing. keep, if set, replaces the retention that each backup was made with.
 func (p *Pruner) Plan(ctx context.Context, keep *cluster.Retention, now time.Time) (PrunePlan, error) {
 	volumes, err := p.volumes.listSnapshots(ctx)
+	if errors.Is(err, errHostKey) {
+		return PrunePlan{}, fmt.Errorf("the host key of %s is not in ~/.ssh/known_hosts.\n"+
+			"Connect once with ssh or sftp, and check the fingerprint that it shows", HostOf(p.volumes.access.Address))
+	}
 	if err != nil {
 		return PrunePlan{}, err
 	}

@@ -39,6 +39,8 @@ var (
 	errNoRepository  = errors.New("cannot open the repository")
 	errWrongPassword = errors.New("the repository has another password")
 	errIncomplete    = errors.New("some files could not be read")
+
+	errHostKey = errors.New("the server has another host key; to trust it: shoal backup update --new-host-key PLACE")
 )
 
 // command is one call of restic.
@@ -197,7 +199,7 @@ func explain(exitCode int, stderr string) error {
 	case says("wrong password or no key found"):
 		return errWrongPassword
 	case says("HOST IDENTIFICATION HAS CHANGED"), says("Host key verification failed"):
-		return errors.New("the server has another host key; to trust it: shoal backup update --new-host-key PLACE")
+		return errHostKey
 	case says(noConfigPrefix):
 		_, cause, _ := strings.Cut(stderr, noConfigPrefix)
 		cause, _, _ = strings.Cut(cause, "\n")

@@ -38,7 +38,8 @@ func newPruneCommand(dockerCLI command.Cli) *cobra.Command {
 shows its plan, asks, and verifies all data before it deletes anything.
 
 Run it on your own computer, which needs restic. ADDRESS and --key-file must
-give full access to the repository. Neither is sent to the swarm.
+give full access to the repository. Neither is sent to the swarm. The host key
+of an SFTP server must be in ~/.ssh/known_hosts.
 
 Each backup expires by the retention that it was made with. Snapshots that an
 intruder has added cannot shorten that time.`,
@@ -128,7 +129,7 @@ func openPruner(in io.Reader, o pruneOptions) (_ *restic.Pruner, err error) {
 		return nil, errors.New("--password-file must name a file with the repository's password")
 	}
 
-	access.Key, err = ReadSecretFile(in, o.keyFile)
+	access.Key, err = ReadKeyFile(in, o.keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("--key-file: %w", err)
 	}
