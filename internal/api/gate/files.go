@@ -41,6 +41,11 @@ func lookInside(r *request) error {
 
 // writeFiles passes an archive on without what only the host's root may create, because the daemon unpacks it.
 func writeFiles(r *request) error {
+	// Replacing a folder with a file would detach the mounts below that folder.
+	query := r.URL.Query()
+	query.Set("noOverwriteDirNonDir", "true")
+	r.URL.RawQuery = query.Encode()
+
 	sent := r.Body
 	filtered, w := io.Pipe()
 

@@ -102,6 +102,13 @@ func TestEntryIsAudited(t *testing.T) {
 	}
 }
 
+func TestAnOperatorsCopyReplacesNoFolder(t *testing.T) {
+	got, _ := newFixture(t).mustPass(operator, "PUT /containers/web-container/archive?path=/&noOverwriteDirNonDir=0")
+	if got.URL.Query().Get("noOverwriteDirNonDir") != "true" {
+		t.Errorf("got %s, want noOverwriteDirNonDir=true", got.URL)
+	}
+}
+
 func TestExecIsItsCreatorsAlone(t *testing.T) {
 	f := newFixture(t)
 	id := f.mustCreate(operator, `POST /containers/shop_web.1/exec {"Cmd": "sh", "Capabilities": ["ALL"]}`)

@@ -189,6 +189,19 @@ func TestLinkTargets(t *testing.T) {
 	}
 }
 
+func TestUnpackLeavesAMountedFile(t *testing.T) {
+	j := newJail(t)
+	target := filepath.Join(j.dir, "etc", "mark")
+	j.must(unix.Mount(filepath.Join(j.outside, "secret"), target, "", unix.MS_BIND, ""))
+	defer unix.Unmount(target, unix.MNT_DETACH)
+
+	err := j.unpack("/etc", UnpackOptions{}, regular("mark"))
+	if err == nil || !strings.Contains(err.Error(), `"/etc/mark", which is mounted`) {
+		t.Errorf("got %v, want a refusal before the kernel is asked", err)
+	}
+	j.checkIntact()
+}
+
 // TestMagicLinks checks that the /proc links to a process's root and open files are refused.
 func TestMagicLinks(t *testing.T) {
 	host, err := os.Open("/")

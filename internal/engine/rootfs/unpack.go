@@ -232,6 +232,10 @@ func (u *unpacker) removeExisting(dir int, base, name string, isDir bool) (keptD
 	case isDir && u.options.KeepKinds:
 		return false, ledger.Errorf(errdefs.ErrInvalidArgument,
 			"cannot overwrite non-directory %q with directory %q", name, u.requestedPath)
+	case isMountPoint(dir, base):
+		// The kernel refuses this only inside the container. From here, it would detach even a read-only mount.
+		return false, ledger.Errorf(errdefs.ErrInvalidArgument,
+			"cannot replace %q, which is mounted into the container: change its source", path.Join(u.Path, name))
 	case !wasDir:
 		if err := unix.Unlinkat(dir, base, 0); err != nil && err != unix.ENOENT {
 			return false, &fs.PathError{Op: "remove", Path: name, Err: err}
@@ -247,6 +251,14 @@ func (u *unpacker) removeExisting(dir int, base, name string, isDir bool) (keptD
 	defer root.Close()
 
 	return false, root.RemoveAll(base)
+}
+
+func isMountPoint(dir int, base string) bool {
+	fd, err := openat2(dir, base, unix.O_PATH|unix.O_NOFOLLOW, unix.RESOLVE_NO_XDEV)
+	if err == nil {
+		unix.Close(fd)
+	}
+	return errors.Is(err, unix.EXDEV)
 }
 
 func (u *unpacker) createRegular(dir int, base string, h *tar.Header, content io.Reader) error {
