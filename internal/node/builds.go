@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console"
 	"shoal.dev/shoal/internal/api/httpapi"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
@@ -31,8 +32,21 @@ func (n *localNode) admitBuilds(next http.Handler) http.Handler {
 
 		query := r.URL.Query()
 		r.Header[shoalapi.HeaderLogin] = n.control.LendToBuild(r.Context(), query.Get("stack"), query["base"])
-		next.ServeHTTP(w, r)
+		next.ServeHTTP(w, n.withRoleInPreview(r))
 	})
+}
+
+// withRoleInPreview makes the sender of an admitted build the operator of just its preview, if another node builds it.
+// A worker knows no previews, so it would refuse a previewer, and would not restrict an admin.
+func (n *localNode) withRoleInPreview(r *http.Request) *http.Request {
+	m, builder, stack := n.manager(), r.Header.Get(shoalapi.HeaderNode), r.URL.Query().Get("stack")
+	if m == nil || builder == "" || builder == m.NodeID() || m.Store().Snapshot().Preview(stack) == nil {
+		return r
+	}
+
+	who, _ := roles.PersonFrom(r.Context())
+	who.Grants = []cluster.Grant{cluster.Grant(string(cluster.RoleOperator) + ":" + stack)}
+	return r.WithContext(roles.WithPerson(r.Context(), who))
 }
 
 // admitBuild holds a build to its stack's policy. It then has the leader check the node, and record the build. An
