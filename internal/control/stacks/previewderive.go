@@ -42,6 +42,24 @@ func (d draft) derivePreview(sub *submission) {
 	}
 }
 
+// checkLoginStays refuses rules that remove the login from a route that a preview has only because of that login.
+func checkLoginStays(snap *store.Snapshot, p *cluster.Preview, rules cluster.PreviewSpec) error {
+	bounds := derive.Bounds(snap, p)
+	removesLogin := bounds.HasLogin && len(rules.Logins) == 0
+	if !removesLogin || p.State == cluster.PreviewEnding {
+		return nil
+	}
+
+	bounds.HasLogin = false
+	for _, s := range snap.StackServices(p.ID) {
+		if bounds.LosesRoutes(&s.Spec) {
+			return refusal("without --login, anybody could reach %s, which production restricts.\n"+
+				"Remove that preview first: shoal stack rm %s", s.Spec.Name, p.ID)
+		}
+	}
+	return nil
+}
+
 // listPreviewWarnings says where a preview is more open than a new one would be: it was made by 0.4.0, or its parent
 // has changed since.
 func listPreviewWarnings(snap *store.Snapshot, p *cluster.Preview) (warnings []string) {

@@ -36,6 +36,7 @@ func TestTheManagerDerivesAPreview(t *testing.T) {
 		"a client of 0.4.0":      {private, ownRoute, "shoal.http", ""},
 		"off the balancer":       {publishedWebPort + "," + label("shoal.balancer", "false"), ownRoute, "shoal.http", ""},
 		"a dropped allowlist":    {guarded, traefik, rule, ""},
+		"another host name":      {guarded, label("shoal.http", "www-a.preview.test=80"), "shoal.http", ""},
 		"a kept allowlist":       {guarded, guarded, rule, "Host(`web-a.preview.test`)"},
 		"no egress list":         {scaledTo(3), scaledTo(3), "shoal.egress", "public"},
 		"a dropped egress list":  {listed, scaledTo(1), "shoal.egress", "none"},
@@ -110,6 +111,51 @@ func TestPreviewsCopyOnlyListedVolumes(t *testing.T) {
 
 	rules.Copy, rules.Empty = []string{"shop_late", "dump"}, []string{"uploads"}
 	rehearse("c", "copied[db dump late] unscrubbed[dump] dumps[] later[]")
+}
+
+func TestALaterDumpHookTakesAVolumeOffTheList(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.putVolumeUser("db", "")
+	w.putVolumeUser("dump", "")
+
+	rules := previewRules
+	rules.Scrub = map[string]string{"db": "true"}
+	w.want(w.SetPreviewRules(w.root, "shop", rules), "")
+
+	dump, _ := store.Get[*cluster.Volume](w.Replica(), "shop_dump")
+	dump = cluster.ShallowCopy(dump)
+	dump.Settings.Backup.Before = "pg_dumpall"
+	w.put(store.PutBoth(dump))
+
+	shown, err := w.PreviewRules(w.root, "shop")
+	w.want(err, "")
+	if got := fmt.Sprint(shown.Volumes); got != "[db]" {
+		t.Errorf("got the volumes %s, want only db", got)
+	}
+}
+
+func TestALoginStaysWhileItGuardsAPrivatePort(t *testing.T) {
+	w := newPreviewSwarm(t)
+	w.putService("shop_adminer", publishedWebPort+","+label("shoal.publish.address", "127.0.0.1"))
+
+	withLogin := previewRules
+	withLogin.Logins = []string{"kim:$2a$04$" + strings.Repeat("a", 53)}
+	removeLogin := func() error { return w.SetPreviewRules(w.root, "shop", previewRules) }
+
+	w.want(w.SetPreviewRules(w.root, "shop", withLogin), "")
+	w.wantOutcome("", removeLogin)
+
+	w.want(w.SetPreviewRules(w.root, "shop", withLogin), "")
+	w.want(w.deploy(w.root, "shop--a_adminer", label("shoal.http", "adminer-a.preview.test=80")), "")
+	w.wantOutcome("anybody could reach shop--a_adminer", removeLogin)
+}
+
+func TestAPreviewerCannotRemoveAnInheritedEgressList(t *testing.T) {
+	w := newPreviewSwarm(t)
+	previewer, closed := w.holding("previewer:shop"), label("shoal.egress", "none")
+	w.putService("shop_web", closed)
+	w.want(w.deploy(previewer, "shop--a_web", closed), "")
+	w.wantOutcome("outbound access", func() error { return w.deploy(previewer, "shop--a_web") })
 }
 
 func TestAnOlderPreviewsRouteAndDumpAreNamed(t *testing.T) {

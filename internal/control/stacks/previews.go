@@ -99,6 +99,9 @@ func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.Preview
 		if p.HasData() && p.KeepsVolumes() && (len(spec.Scrub) == 0 || p.Domain != "" && len(spec.Logins) == 0) {
 			return refusal("preview %s has data, for which --scrub and --login must stay: remove it first", p.ID)
 		}
+		if err := checkLoginStays(snap, p, spec); err != nil {
+			return err
+		}
 	}
 
 	if _, err := findScrubbed(snap, parent, spec); err != nil {

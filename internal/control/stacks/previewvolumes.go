@@ -43,7 +43,7 @@ func listParentVolumes(snap *store.Snapshot, parent string) map[string]parentVol
 }
 
 // fixVolumes returns the rules with the list of volumes that previews copy. The list is made when data is first
-// allowed, and then stays. For the rules of 0.4.0, it has the volumes that existed when these were last used.
+// allowed, and never grows. For the rules of 0.4.0, it has the volumes that existed when these were last used.
 func fixVolumes(snap *store.Snapshot, parent string, rules cluster.PreviewSpec) cluster.PreviewSpec {
 	old, exists := store.Get[*cluster.PreviewRules](snap, parent)
 	wasAllowed := exists && len(old.Spec.Scrub) > 0
@@ -52,7 +52,7 @@ func fixVolumes(snap *store.Snapshot, parent string, rules cluster.PreviewSpec) 
 	switch {
 	case len(rules.Scrub) == 0:
 	case wasAllowed && len(old.Spec.Volumes)+len(old.Spec.Copy) > 0:
-		rules.Volumes = old.Spec.Volumes
+		rules.Volumes = withoutDumps(old.Spec.Volumes, listParentVolumes(snap, parent))
 	default:
 		for name, v := range listParentVolumes(snap, parent) {
 			isLater := wasAllowed && v.createdAt.After(old.UpdatedAt)
@@ -62,6 +62,15 @@ func fixVolumes(snap *store.Snapshot, parent string, rules cluster.PreviewSpec) 
 		}
 	}
 	return rules
+}
+
+// withoutDumps returns the names without the volumes that have a dump hook by now.
+func withoutDumps(names []string, volumes map[string]parentVolume) []string {
+	rest := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return volumes[name].hasDumpHook })
+	if len(rest) == 0 {
+		return names // an empty list would be made anew, with later volumes; planCopies skips the dumps
+	}
+	return rest
 }
 
 // storableRules returns the rules without what an older manager would drop.
