@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"slices"
 
@@ -11,6 +12,8 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/overlay"
+	"shoal.dev/shoal/internal/node/previewcall"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -65,12 +68,46 @@ func (b edgeBackend) CheckEdge(ctx context.Context) (*cluster.EdgeStatus, error)
 }
 
 func (n *localNode) handleEdgeHealth(w http.ResponseWriter, r *http.Request) {
+	if n.admitToEdge(w, r) {
+		rpc.Respond(w, n.machine.Edge.Health(), nil)
+	}
+}
+
+// admitToEdge reports whether a peer's request may use this node's edge. If not, it responds.
+func (n *localNode) admitToEdge(w http.ResponseWriter, r *http.Request) bool {
 	switch p, ok := link.PeerFrom(r.Context()); {
 	case !ok || !n.isManagerPeer(p):
 		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
 	case n.machine.Edge == nil:
 		rpc.Respond(w, nil, errdefs.ErrNotImplemented.WithMessage("this machine has no edge"))
 	default:
-		rpc.Respond(w, n.machine.Edge.Health(), nil)
+		return true
+	}
+	return false
+}
+
+// newPreviewServer has a preview's connections served by this node's edge, or else by another node's.
+func (n *localNode) newPreviewServer(ownEdge overlay.PreviewServer) overlay.PreviewServer {
+	sender := &previewcall.Sender{Log: n.log}
+	return func(conn net.Conn, stack string, hasTLS bool) error {
+		err, m := ownEdge(conn, stack, hasTLS), n.member.Load()
+		if err == nil || m == nil {
+			return err
+		}
+
+		tcp, isTCP := conn.(*net.TCPConn)
+		if toManager := m.link.Load(); toManager != nil && isTCP {
+			return sender.Send(toManager, tcp, stack, hasTLS)
+		}
+		return err
+	}
+}
+
+func (n *localNode) handlePreviewCall(w http.ResponseWriter, r *http.Request) {
+	if !n.admitToEdge(w, r) {
+		return
+	}
+	if err := previewcall.Receive(w, r, n.machine.Edge.PassPreviewConn); err != nil {
+		rpc.Respond(w, nil, err)
 	}
 }

@@ -277,7 +277,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		IPv6:          n.cfg.IPv6,
 		Subnet6:       n.cfg.BridgeSubnet6(),
 		Resolvers:     n.cfg.DNS,
-		ServePreview:  edge.PassPreviewConn,
+		ServePreview:  n.newPreviewServer(edge.PassPreviewConn),
 		OnDamage:      n.recordDamage,
 	})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/monitor/tasklog"
 	"shoal.dev/shoal/internal/node/imageshare"
+	"shoal.dev/shoal/internal/node/previewcall"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -28,6 +29,7 @@ func (n *localNode) linkHandler() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathSwitchCheck, n.handleSwitchCheck)
 	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
 	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
+	mux.HandleFunc("POST "+previewcall.Path, n.handlePreviewCall)
 	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)
 	mux.HandleFunc("POST "+rpc.PathDescribeImage, n.handleDescribeImage)
 	mux.HandleFunc("POST "+rpc.PathPullImage, n.handlePullImage)

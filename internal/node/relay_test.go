@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/previewcall"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -21,6 +22,7 @@ func TestAWorkerDoesNotServeAFormerManager(t *testing.T) {
 		rpc.PathTaskHistory:                 http.StatusForbidden,
 		rpc.PathPortReport:                  http.StatusForbidden,
 		rpc.PathEdgeHealth:                  http.StatusForbidden,
+		previewcall.Path:                    http.StatusForbidden,
 		rpc.PathNetworkReport:               http.StatusForbidden,
 		rpc.PathTunnelWatch:                 http.StatusForbidden,
 		rpc.PathTunnelSend:                  http.StatusForbidden,

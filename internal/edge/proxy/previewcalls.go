@@ -29,6 +29,9 @@ type previewConn struct {
 	stack string
 }
 
+// RemoteAddr is always the loopback address, also for the Unix socket of a call from another node.
+func (previewConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
+
 // previewListener hands the connections of [Proxy.ServePreview] to the server.
 type previewListener struct {
 	conns     chan net.Conn

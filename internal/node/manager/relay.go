@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/internal/node/previewcall"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -53,6 +54,33 @@ func (m *Manager) handleRelay(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 
 	rpc.NewProxy(l, "/"+path).ServeHTTP(w, r.WithContext(ctx))
+}
+
+// relayPreviewCall passes a preview's call to its own address on to a node with the edge.
+func (m *Manager) relayPreviewCall(w http.ResponseWriter, r *http.Request) {
+	peer, ok := link.PeerFrom(r.Context())
+	if !ok {
+		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only nodes may ask this"))
+		return
+	}
+
+	nodeID, err := previewcall.ChooseEdge(m.store.Snapshot(), r.URL.Query().Get("stack"), peer.NodeID, m.cfg.NodeID)
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+
+	edge, err := m.Reach(r.Context(), nodeID)
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+
+	// The edge's node trusts this manager, so none of the sender's headers may reach it.
+	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"tcp"}}
+	proxy := rpc.NewProxy(edge, previewcall.Path)
+	proxy.ModifyResponse = nil // it would write a message into a broken stream
+	proxy.ServeHTTP(w, r)
 }
 
 // relayTransport sends requests to a node through another manager.

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/imageshare"
+	"shoal.dev/shoal/internal/node/previewcall"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
@@ -33,6 +34,7 @@ func (m *Manager) routes() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
 	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
 	mux.Handle("POST "+rpc.PathOwnTunnels, m.ownTunnelsHandler())
+	mux.Handle("POST "+previewcall.Path, link.LongLived(m.relayPreviewCall))
 
 	relayed := rate.NewLimiter(dataRelayRate, dataRelayBurst)
 	mux.Handle("POST "+keeper.PathData+"{id}", m.volumeRelay(relayed))
