@@ -98,8 +98,10 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	}
 
 	// An older manager would refuse the label to an operator. A preview must not make production's name ambiguous.
+	// An older stack's job would run again for a new label.
 	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
-	if name != "" && cluster.ReadsAsCompose(spec.Labels) && d.state.SupportsSafeDeploys && d.preview.ID == "" {
+	isOlderJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !d.deploysSafely()
+	if name != "" && !isOlderJob && cluster.ReadsAsCompose(spec.Labels) && d.state.SupportsSafeDeploys && d.preview.ID == "" {
 		spec.Labels[cluster.LabelContainerName] = name
 	}
 
