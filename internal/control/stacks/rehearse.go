@@ -220,8 +220,13 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	isWanted := c.IsAwaited || !runsJobs && restart.Condition == swarm.RestartPolicyConditionNone
 	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) ||
 		rollout.WasCutShort(snap, old)
-	if (isWanted && hasStopped || !c.IsAwaited && isStoppedServer(snap, old)) &&
-		!status.RestartsAlways(s) && !status.IsJob(s) {
+	needsNewTasks := isWanted && hasStopped || !c.IsAwaited && isStoppedServer(snap, old)
+	switch {
+	case !needsNewTasks, status.RestartsAlways(s), status.IsJob(s):
+	case cluster.KeepsFiles(&old.Spec) && !c.IsAwaited && !status.UpdateFailed(&old.Service):
+		// The server has only stopped, as in a reboot. Compose starts the same container again.
+		cluster.RequestRestart(&c.Spec.TaskTemplate)
+	default:
 		c.Spec.TaskTemplate.ForceUpdate++
 	}
 }

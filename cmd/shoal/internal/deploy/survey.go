@@ -160,6 +160,27 @@ func (s *Survey) IsDone(name string) bool {
 	})
 }
 
+// HasExited reports whether all tasks of the named service have ended, and its restart policy replaces none of them.
+func (s *Survey) HasExited(name string) bool {
+	service := s.services[name]
+	if service.ServiceStatus == nil || service.ServiceStatus.RunningTasks > 0 {
+		return false
+	}
+
+	hasExited := false
+	for _, t := range s.tasks[service.ID] {
+		isDone := t.Status.State == swarm.TaskStateComplete && !status.RestartsAlways(&service)
+		switch {
+		case t.DesiredState == swarm.TaskStateRemove: // it was scaled away
+		case t.DesiredState == swarm.TaskStateShutdown, isDone:
+			hasExited = true
+		default:
+			return false
+		}
+	}
+	return hasExited
+}
+
 // Meets reports whether a service meets the condition of a dependency. Without a condition, the service must be up.
 func (s *Survey) Meets(service shoalapi.StackService, dependency cluster.Dependency) bool {
 	counts := s.services[service.Name].ServiceStatus

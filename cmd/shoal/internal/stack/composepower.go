@@ -134,8 +134,20 @@ func (p *project) findLasting(ctx context.Context, names []string) (lasting []sw
 
 var errNoReplicas = errors.New("not started, for lack of replicas in the latest revision")
 
+// start starts the services that were stopped, and those whose tasks have exited for good.
 func (p *project) start(ctx context.Context, services []swarm.Service) error {
-	return p.bringUp(ctx, services, func(swarm.Service) error { return nil })
+	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
+	if err != nil {
+		return err
+	}
+
+	return p.bringUp(ctx, services, func(s swarm.Service) error {
+		// A manager before 0.5 would run the service's hooks again.
+		if !survey.SupportsSafeDeploys || !survey.HasExited(s.Spec.Name) {
+			return nil
+		}
+		return p.edit(ctx, s, "Starting", requestRestart)
+	})
 }
 
 // bringUp starts the stopped services and calls renew for the others, each once its dependencies among them meet their
@@ -246,9 +258,11 @@ func (p *project) restart(ctx context.Context, services []swarm.Service) error {
 			fmt.Fprintf(p.cli.Err(), "WARNING: %s is global, so its pre_start hooks run again\n", p.shorten(s.Spec.Name))
 		}
 
-		return p.edit(ctx, s, "Restarting", func(spec *swarm.ServiceSpec) { cluster.RequestRestart(&spec.TaskTemplate) })
+		return p.edit(ctx, s, "Restarting", requestRestart)
 	})
 }
+
+func requestRestart(spec *swarm.ServiceSpec) { cluster.RequestRestart(&spec.TaskTemplate) }
 
 // stopAndStart gives the service its replicas back even after an interrupt.
 func (p *project) stopAndStart(ctx context.Context, s swarm.Service) error {
