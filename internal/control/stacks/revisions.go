@@ -183,6 +183,7 @@ func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) clus
 		spec := &service.Spec
 		if _, isSubmitted := r.Services[spec.Name]; !isSubmitted {
 			spec = cmp.Or(rollout.SpecInForce(service), spec) // a rollback must not skip its steps
+			spec = withDeployedReplicas(snap, s.stack, spec)
 		}
 
 		kept := portable(visible.To(ctx), snap, *spec)
@@ -190,6 +191,26 @@ func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) clus
 		r.Services[spec.Name] = kept
 	}
 	return r
+}
+
+// withDeployedReplicas gives a stopped service the replicas that it has in the latest revision. `compose start` reads
+// them there, so a deploy of other services must pass them on.
+func withDeployedReplicas(snap *store.Snapshot, stack string, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
+	mode := spec.Mode.Replicated
+	isStopped := mode != nil && mode.Replicas != nil && *mode.Replicas == 0
+	if !isStopped || !cluster.DeploysSafely(spec.Labels) {
+		return spec
+	}
+
+	revisions := snap.Revisions(stack)
+	if len(revisions) == 0 {
+		return spec
+	}
+
+	deployed := readRevision(revisions[len(revisions)-1]).Services[spec.Name]
+	started := *spec
+	started.Mode.Replicated = cmp.Or(deployed.Mode.Replicated, mode)
+	return &started
 }
 
 // saveRevision makes r the stack's latest revision, with the last outcome, unless that has the same services. If the
