@@ -362,5 +362,5 @@ func describeAccess(m mount.Mount) string {
 	if m.ReadOnly {
 		return ", read-only"
 	}
-	return "; writes end with the task"
+	return "; writes to it are temporary"
 }

@@ -154,7 +154,7 @@ func TestPlan(t *testing.T) {
 		{"dot files, read-only", "x/.htpasswd", "x:ro", nil, "a=image ro", ""},
 		{"read-only", "x/f", "x:ro", nil, "a=image ro : ./x is copied, read-only", ""},
 		{"tracked folder", "+x/f x/new x/a.log", "x", nil,
-			"a=image rw : ./x is copied without what Git ignores (a.log); writes end with the task", ""},
+			"a=image rw : ./x is copied without what Git ignores (a.log); writes to it are temporary", ""},
 		{"tracked file", "+x", "x", nil, "a=image rw", ""},
 		{"tracked dot file", "+.x", ".x", nil, "a=image rw", ""},
 		{"tracked database", "+x.db", "x.db", nil, "a=image rw",
