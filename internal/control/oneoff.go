@@ -70,7 +70,7 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 				"name a command", s.Spec.Name)
 		}
 
-		inForce, err = admitCommand(tx.Snapshot, withImage(inForce, command.Image))
+		inForce, err = admitCommand(tx.Snapshot, copyWithImage(inForce, command.Image))
 		if err != nil {
 			return err
 		}
@@ -134,8 +134,8 @@ func (c *Control) checkCommandImage(ctx context.Context, service, image string) 
 	return c.CheckDebugImage(ctx, snap, task, image)
 }
 
-// withImage returns a copy of the service with another image, or s if image is empty.
-func withImage(s *cluster.Service, image string) *cluster.Service {
+// copyWithImage returns a copy of the service with another image, or s if image is empty.
+func copyWithImage(s *cluster.Service, image string) *cluster.Service {
 	if image == "" {
 		return s
 	}

@@ -139,7 +139,7 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// disconnect closes every connection from the node.
-func (s *Server) disconnect(nodeID string) {
+// dropConnections closes every connection from the node.
+func (s *Server) dropConnections(nodeID string) {
 	s.closeIf(func(p Peer, _ string) bool { return p.NodeID == nodeID })
 }

@@ -48,7 +48,7 @@ func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
 
 	second.Close()
 	eventually(t, "the older one counts again", func() bool { x, _ := srv.Link("w1"); return x == serverLink })
-	srv.disconnect("w1")
+	srv.dropConnections("w1")
 	<-l.Done()
 	if err := l.Err(); err == nil || !strings.Contains(err.Error(), "the link to node m1 ended") {
 		t.Errorf("Err: %v", err)
@@ -338,7 +338,7 @@ func TestRaftLayer(t *testing.T) {
 		t.Errorf("a worker: %v", err)
 	}
 
-	a.disconnect("m2")
+	a.dropConnections("m2")
 	if _, err := c.Read(got); err == nil {
 		t.Error("Disconnect left the connection open")
 	}

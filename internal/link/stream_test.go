@@ -240,7 +240,7 @@ func TestABrokenLinkIsNotTheOrderlyEndOfAStream(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	srv.disconnect("w1")
+	srv.dropConnections("w1")
 	if _, err := io.ReadAll(resp.Body); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v", err)
 	}
