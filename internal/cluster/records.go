@@ -115,11 +115,11 @@ type Task struct {
 	// Released is set once no node routes new connections to the task, so that it may be stopped; see
 	// [Task.Draining]. It is cleared only if the task is taken back.
 	Released bool `json:",omitempty"`
+	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
+	Moving bool `json:",omitempty"`
 	// Asked and Asked6 are the IPv4 and IPv6 addresses requested for an [Attachment]. Zero means any.
 	Asked  netip.Addr `json:"Asked,omitzero"`
 	Asked6 netip.Addr `json:"Asked6,omitzero"`
-	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
-	Moving bool `json:",omitempty"`
 	// HostPorts holds the service's host-mode ports as of the task's creation.
 	HostPorts []swarm.PortConfig `json:",omitempty"`
 	// Access holds the service's host access as of the task's creation.
@@ -149,18 +149,21 @@ type Task struct {
 	KeepsData bool `json:",omitempty"`
 	IsPatient bool `json:",omitempty"`
 
-	// The fields from here on are hints of [Level6].
+	// The fields from here on are hints of [Level6]. Their flags come first, which saves padding in every task.
 
-	// Predecessor is the ID of the task that keeps serving until this one is prepared, and stops before this one starts.
-	// The two may therefore be given the same room on a node. It is cleared when this task is allowed to start.
-	Predecessor string `json:",omitempty"`
+	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
+	// have one slot, and never run at the same time. It needs [Level6]. See ADR 92.
+	TakesVIP bool `json:",omitempty"`
+	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
+	// image, whose entry point may be migrating data.
+	IsSpared bool `json:",omitempty"`
 	// IsProbe marks a task that is prepared but never started, because the real container cannot be created while the
 	// Predecessor runs. The task that then replaces the probe prefers its node, which is ProbedNode.
 	IsProbe    bool   `json:",omitempty"`
 	ProbedNode string `json:",omitempty"`
-	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
-	// have one slot, and never run at the same time. It needs [Level6]. See ADR 92.
-	TakesVIP bool `json:",omitempty"`
+	// Predecessor is the ID of the task that keeps serving until this one is prepared, and stops before this one starts.
+	// The two may therefore be given the same room on a node. It is cleared when this task is allowed to start.
+	Predecessor string `json:",omitempty"`
 	// Hostname is the replica's lasting host name, if the template sets none; see [KeepsIdentity].
 	Hostname string `json:",omitempty"`
 	// Files is zero unless the service [KeepsFiles].
@@ -170,9 +173,6 @@ type Task struct {
 	// AwaitedPorts holds the targets of the published TCP ports that had a listener before the task's update. Like its
 	// routed ports, they must listen on a reachable address before the task counts as running; see [Readiness].
 	AwaitedPorts []uint16 `json:",omitempty"`
-	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
-	// image, whose entry point may be migrating data.
-	IsSpared bool `json:",omitempty"`
 	// Recheck, when it rises, asks the node to run the task's health check at once. Rechecked, which is state, is the
 	// highest such request after which a check has passed. A task without a health check always passes.
 	Recheck   uint64 `json:",omitempty"`
