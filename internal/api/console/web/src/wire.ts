@@ -153,6 +153,7 @@ export interface BackupStatus {
   Parts?: BackupPart[] | null;
   Summary: string;
   Advice?: string[] | null;
+  Probes?: DeletionProbe[];
 }
 
 export interface CITrust {
@@ -202,6 +203,13 @@ export interface CopyStatus {
   At?: string;
   Refusal?: string;
   Mismatch?: string;
+}
+
+export interface DeletionProbe {
+  Place: string;
+  AppendOnly: boolean;
+  Refused: boolean;
+  Err?: string;
 }
 
 export interface Delivery {
