@@ -58,6 +58,7 @@ func measurements() []measurement {
 		{"logs", 1, 0, nil, measureLogs},
 		{"ps", 1, 0, preparePS, measurePS},
 		{"pull", 1, 0, pushBigImage, measurePull},
+		{"build", 1, 0, prepareBuild, measureBuild},
 
 		{"idle", 3, 3, nil, measureIdle},
 		{"start 1", 3, 3, nil, measureStart(1)},
