@@ -153,7 +153,7 @@ func (r *reader) openFile(ref fileRef) (*logFile, error) {
 // it, it moves to the oldest.
 func (r *reader) openNext() (ok bool, err error) {
 	for range maxRotationRetries {
-		files, err := r.listFiles()
+		files, err := r.filesToRead()
 		if err != nil {
 			return false, err
 		}
@@ -235,11 +235,12 @@ func openLog(path string) (*logFile, error) {
 	}, nil
 }
 
-// countEntries reads to the end of the file and returns the number of entries.
-func (f *logFile) countEntries() (n int, err error) {
+// countEntries returns the number of entries in the first limit bytes of the file's text.
+func (f *logFile) countEntries(limit int64) (n int, err error) {
+	text := io.LimitReader(f.text, limit)
 	buf := make([]byte, 64<<10)
 	for {
-		k, err := f.text.Read(buf)
+		k, err := text.Read(buf)
 		n += bytes.Count(buf[:k], []byte{'\n'})
 		if errors.Is(err, io.EOF) || err != nil && f.compressed {
 			return n, nil

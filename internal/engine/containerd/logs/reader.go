@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"math"
 	"path/filepath"
 	"strconv"
 
@@ -38,7 +39,7 @@ func CheckReadable(cfg container.LogConfig) error {
 }
 
 // Read calls each for the lines of the named container's log that o selects. With o.Follow it continues until the
-// container exits.
+// container exits. Otherwise it reads what the log held when Read was called.
 func Read(
 	ctx context.Context,
 	containers Containers,
@@ -89,12 +90,21 @@ type reader struct {
 	offset   int64  // bytes read from file
 	entryEnd int64  // offset after the last complete entry
 	skip     int    // entries to skip before the tail starts
+
+	end position // where a read that does not follow the log stops; zero while following
 }
 
 var errPastUntil = errors.New("past the last line that was asked for")
 
 // run reads the log. If exited is not nil, it follows the log until that channel fires.
 func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error {
+	if exited == nil {
+		// A container may write faster than its log is read, so the end of the log may never be reached.
+		if found, err := r.markEnd(); err != nil || !found {
+			return err
+		}
+	}
+
 	if r.opts.Tail >= 0 {
 		if err := r.seekTail(r.opts.Tail); err != nil {
 			return err
@@ -139,10 +149,57 @@ func (r *reader) run(ctx context.Context, exited <-chan engine.WaitResult) error
 	}
 }
 
+// markEnd makes the reader stop where the log ends now. It reports whether the log has a file.
+func (r *reader) markEnd() (found bool, err error) {
+	files, err := r.listFiles()
+	if err != nil || len(files) == 0 {
+		return false, err
+	}
+
+	f, err := r.openFile(files[0])
+	if err != nil || f == nil {
+		return false, err
+	}
+	defer f.Close()
+
+	info, err := f.Stat()
+	if err != nil {
+		return false, err
+	}
+
+	r.end = position{File: f.id, Offset: info.Size()}
+	if f.compressed { // it never grows, and its size is not that of its text
+		r.end.Offset = math.MaxInt64
+	}
+	return true, nil
+}
+
+// bytesToRead returns how much of a file's text lies before the marked end.
+func (r *reader) bytesToRead(f *logFile) int64 {
+	if f.id == r.end.File {
+		return r.end.Offset
+	}
+	return math.MaxInt64
+}
+
+// filesToRead lists the log's files, newest first, without those that were begun after the marked end.
+func (r *reader) filesToRead() ([]fileRef, error) {
+	files, err := r.listFiles()
+	if err != nil || r.end.File == "" {
+		return files, err
+	}
+
+	last := indexOfFile(files, r.end.File)
+	if last < 0 { // rotation has deleted it, and all older files before it
+		return nil, nil
+	}
+	return files[last:], nil
+}
+
 // seekTail positions the reader at the last n entries, if the log has that many. The file stays open after counting,
 // so a rotation that deletes it cannot shorten the tail.
 func (r *reader) seekTail(n int) error {
-	files, err := r.listFiles()
+	files, err := r.filesToRead()
 	if err != nil {
 		return err
 	}
@@ -156,7 +213,7 @@ func (r *reader) seekTail(n int) error {
 			return nil
 		}
 
-		count, err := f.countEntries()
+		count, err := f.countEntries(r.bytesToRead(f))
 		if err == nil && count >= n {
 			err = f.rewind()
 			if err == nil {
@@ -245,11 +302,14 @@ func (r *reader) readAvailable(ctx context.Context) error {
 
 // readToEOF emits the remaining complete entries of the open file.
 func (r *reader) readToEOF(ctx context.Context) error {
+	limit := r.bytesToRead(r.file)
 	for {
 		b, err := r.br.ReadSlice('\n')
 		r.offset += int64(len(b))
 		r.partial = append(r.partial, b...)
 		switch {
+		case r.offset > limit:
+			return nil
 		case err == nil:
 			r.entryEnd = r.offset
 			if err := r.emitEntry(r.partial); err != nil {
