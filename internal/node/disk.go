@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -89,10 +90,10 @@ func diskUsed(dir string) (int, error) {
 	return d.Used, err
 }
 
-// buildLimit returns the usage of dir's file system, in percent, above which only [engine.DiskReserve] is left.
+// buildLimit returns the usage of dir's file system, in percent, above which only the headroom of the disk is left.
 func buildLimit(dir string) int {
 	d, err := doctor.DiskUsage(dir)
-	reserve := uint64(engine.DiskReserve(int64(d.Size)))
+	reserve := uint64(diskbudget.SharesOf(int64(d.Size)).Headroom)
 	if err != nil || d.Size < 2*reserve { // nobody builds there
 		return 0
 	}

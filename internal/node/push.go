@@ -5,7 +5,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
@@ -17,7 +17,7 @@ func (n *localNode) checkRoomForPush() error {
 		return err
 	}
 
-	if reserve := engine.DiskReserve(int64(disk.Size)); int64(disk.Free) < reserve {
+	if reserve := diskbudget.SharesOf(int64(disk.Size)).Headroom; int64(disk.Free) < reserve {
 		return errdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("the disk of the manager that takes this stack's "+
 			"images is nearly full, and a push must leave %s free: ask an admin to make room", text.Size(reserve)))
 	}

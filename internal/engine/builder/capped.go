@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 	// turnInterval is how often a waiting build looks who has the turn.
 	turnInterval = time.Second
 
-	// A capped build leaves [engine.DiskReserve] free, and looks every diskInterval.
+	// A capped build leaves the headroom of the disk free, and looks every diskInterval.
 	diskInterval = 50 * time.Millisecond
 	// Clearing the cache may take dropTimeout, of which releaseTimeout go to waiting for records that are in use.
 	dropTimeout    = time.Minute
@@ -157,7 +158,7 @@ func checkDisk(dir string) error {
 	}
 
 	size, free := int64(disk.Blocks)*int64(disk.Bsize), int64(disk.Bavail)*int64(disk.Bsize)
-	reserve := engine.DiskReserve(size)
+	reserve := diskbudget.SharesOf(size).Headroom
 	if free >= reserve {
 		return nil
 	}
