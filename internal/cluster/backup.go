@@ -236,6 +236,11 @@ type BackupState struct {
 	// Needs is set if the latest test has only read the backup: it is the room that the node lacked to restore it. It
 	// is a hint of [Level4].
 	Needs int64 `json:",omitempty"`
+	// Froze is how long the containers were paused for the latest backup. It is a hint of [Level6].
+	Froze time.Duration `json:",omitempty"`
+	// MaxSize is the largest volume, in bytes, that the node had room to hold and copy at the latest backup. It is 0 if
+	// that backup needed no copy. It is a hint of [Level6].
+	MaxSize int64 `json:",omitempty"`
 
 	Saved  BackupOutcome `json:"Saved,omitzero"`
 	Tested BackupOutcome `json:"Tested,omitzero"`

@@ -77,7 +77,7 @@ var volumeLabels = []LabelInfo{
 	},
 	{
 		Name:    "shoal.freeze",
-		Values:  "Up to `20s`",
+		Values:  "Up to `2m`, or `20s` with `shoal.recover-after`",
 		Default: "`2s`",
 		Summary: "Longest time that containers [are paused](volumes.md#the-pause-for-a-consistent-snapshot) for a " +
 			"snapshot",

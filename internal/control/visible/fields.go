@@ -109,7 +109,7 @@ var publicFields = map[string]string{
 	"cluster.MoveStatus":     "VolumeMove Node Pause",
 	"cluster.VolumeMove":     "ID To Source Step Since Requested Err",
 	"cluster.VolumeProblem":  "Kind Text",
-	"cluster.BackupState":    "Place Epoch Since Answered ID Paused Needs Saved Tested Pruned",
+	"cluster.BackupState":    "Place Epoch Since Answered ID Paused Needs Froze MaxSize Saved Tested Pruned",
 	"cluster.BackupOutcome":  "At Err",
 
 	"shoalapi.Policy":        "PolicySpec Version Used Services",
