@@ -296,4 +296,11 @@ var managedLabels = []LabelInfo{
 		Values:  "A time in RFC 3339",
 		Summary: "The machine is about to end [at AWS](../guides/aws.md), so its node is retired",
 	},
+	{
+		Name:   "shoal.readmit",
+		On:     []LabelPlace{OnNode},
+		Values: "`TIME[,ADDRESS]`",
+		Summary: "Until this time, the worker may [replace its expired " +
+			"certificate](swarm.md#certificates) once. `shoal node readmit` sets the label",
+	},
 }

@@ -55,6 +55,7 @@ type Report struct {
 	Kills       []Kill         `json:",omitempty"`
 	HistoryFull bool           `json:",omitempty"` // the node has no room for another series
 	Limits      *Limits        `json:",omitempty"` // nil from a node below feature level 3
+	Maintenance Maintenance    `json:",omitzero"`
 	// Edge is nil unless the node has an edge that counts, and that has responded.
 	Edge *EdgeCounts `json:",omitempty"`
 }

@@ -48,7 +48,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	correctAll(c, func(s *cluster.Secret) { c.event(&s.UnusedAt) })
 	correctAll(c, func(s *cluster.Config) { c.event(&s.UnusedAt) })
 	correctAll(c, func(i *cluster.Image) { c.event(&i.UnusedAt) })
-	correctAll(c, func(a *cluster.Alert) { c.event(&a.Since, &a.FiredAt, &a.EndedAt, &a.ClearedAt) })
+	correctAll(c, func(a *cluster.Alert) { c.event(&a.Since, &a.FiredAt, &a.EndedAt, &a.ClearedAt, &a.RepeatedAt) })
 	correctAll(c, func(r *cluster.Receiver) { c.event(&r.Delivery.SentAt) })
 	correctAll(c, func(n *cluster.Notice) { c.retry(&n.RetryAt, longestNoticeDelay) })
 	correctAll(c, func(s *cluster.Silence) { c.deadline(&s.Until, s.Spec.For) })
