@@ -170,6 +170,8 @@ type Backup struct {
 	Needs int64 `json:",omitempty"`
 	// Unchecked means that the backup was read by its ID alone, so it may be incomplete without saying so.
 	Unchecked bool `json:",omitempty"`
+	// Mark is the last migration that the data had seen. Backups of versions before 0.5 have none.
+	Mark DataMark `json:"Mark,omitzero"`
 }
 
 // BackupQuery selects the backups that match either field, or all if both are empty. From a place with very many
@@ -180,7 +182,12 @@ type BackupQuery struct {
 }
 
 // BackupRef names a backup.
-type BackupRef struct{ Place, ID string }
+type BackupRef struct {
+	Place, ID string
+	// Mark is the backup's mark or, without one, its time. If a request leaves it out, the manager reads it from the
+	// repository. It is a hint of [Level6].
+	Mark DataMark `json:"Mark,omitzero"`
+}
 
 // BackupSettings holds a user's choices for a volume's backups. Without a place there are none.
 type BackupSettings struct {

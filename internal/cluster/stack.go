@@ -20,6 +20,11 @@ type Stack struct {
 
 	// Outcomes is ordered by number. It lacks the revisions that clients have saved by themselves.
 	Outcomes []Outcome
+	// MigratedAt is the start of the last rollout whose migrations brought all the stack's data up to date, including
+	// data that had been restored. It is a hint of [Level6].
+	MigratedAt time.Time `json:"MigratedAt,omitzero"`
+	// PausesImageUpdates is set from a restore to an earlier time until the next deploy. It needs [Level6].
+	PausesImageUpdates bool `json:",omitempty"`
 	// Rollout belongs to the last outcome. It is nil once that is live.
 	Rollout *Rollout `json:",omitempty"`
 	// IsProtected means that the stack cannot be removed, and refuses changes that take something away from it. It needs
@@ -94,6 +99,9 @@ type Outcome struct {
 	// Inputs is kept only for the latest revision, and for the one that applies again if that is rolled back
 	// automatically. It is a hint of [Level6].
 	Inputs *Inputs `json:",omitempty"`
+	// DataMark is the last migration that its code needs: its own once that has succeeded, or else that of an earlier
+	// revision. It is a hint of [Level6].
+	DataMark DataMark `json:"DataMark,omitzero"`
 
 	State RevisionState
 	// Reason says why it has failed or was superseded, and Service names the service at fault, if there is one.

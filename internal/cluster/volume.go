@@ -58,6 +58,11 @@ type Volume struct {
 	DefaultPlace string `json:",omitempty"`
 	// FormerBackup is where the backups stood when the epoch began; see [Volume.BackupState].
 	FormerBackup BackupState `json:"FormerBackup,omitzero"`
+	// Restored describes the last restore or recovery of the data. It is a hint of [Level6].
+	Restored RestoredData `json:"Restored,omitzero"`
+	// HoldsDump means that the volume has a restored dump that a user has yet to load. Scheduled backups wait until the
+	// user asks for a backup, because their hook would overwrite the dump. It is a hint of [Level6].
+	HoldsDump bool `json:",omitempty"`
 
 	// Reports holds the latest report of each node in [Volume.Nodes], by node ID.
 	Reports map[string]VolumeReport `json:",omitempty"`

@@ -139,6 +139,12 @@ type Stack struct {
 	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].
 	IsProtected bool `json:",omitempty"`
+	// DataMark is the last migration that the running code needs. It is zero for a stack without migrations.
+	DataMark cluster.DataMark `json:"DataMark,omitzero"`
+	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.
+	Unmigrated []string `json:",omitempty"`
+	// Reminders says what waits for a user after a restore or a stop, such as paused Git deployments.
+	Reminders []string `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.

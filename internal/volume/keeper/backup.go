@@ -88,7 +88,7 @@ type backupStateFunc func(cluster.VolumeReport) cluster.BackupState
 func (b *backupMaker) keepSchedule(ctx context.Context) {
 	var saving, pruning retry
 	for {
-		paused := b.isPaused(ctx)
+		paused := b.isPaused(ctx) || b.keeper.latestRecords()[b.orders.ID].HoldsDump
 		if b.backupState().Paused != paused {
 			b.updateBackupState(func(s *cluster.BackupState) { s.Paused = paused })
 		}
@@ -239,6 +239,9 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 		if err != nil {
 			return err
 		}
+
+		// The mark is read first, so that it never names a migration that the saved data lacks.
+		made.Mark = b.keeper.latestRecords()[b.orders.ID].Mark
 		if err := b.runBefore(ctx, local); err != nil {
 			return err
 		}
