@@ -64,6 +64,9 @@ type Report struct {
 type Limits struct {
 	// Disk and Memory are the shares in use, from 0 to 1.
 	Disk, Memory Value
+	// Inodes is the share of the disk's inodes in use, or 0 if the file system or an older node does not count them.
+	Inodes    Value     `json:",omitempty"`
+	DiskFault DiskFault `json:",omitempty"`
 	// NotBefore and NotAfter are those of the node's certificate.
 	NotBefore, NotAfter time.Time
 }
