@@ -103,8 +103,7 @@ func (b *Builder) solveCapped(
 	case isDeniedSource(err):
 		failure.Message = errFetchPastEgress.Error()
 	case group.ranOutOfMemory():
-		failure.Message = fmt.Sprintf("the build needs more memory than the node's limit of %s: "+
-			"raise builder.memory in its daemon.json, or %s", units.BytesSize(float64(group.memory)), elsewhere)
+		failure.Message = group.describeShortage(b.cfg.Cap) + ", or " + elsewhere
 	}
 
 	if errdefs.IsResourceExhausted(context.Cause(ctx)) {
