@@ -68,12 +68,21 @@ func (b *Builder) BuildCache(ctx context.Context) ([]build.CacheRecord, error) {
 	if b.neverUsed() {
 		return nil, nil
 	}
+	if records, ok := b.cacheAtRest(ctx); ok {
+		return records, nil
+	}
 
-	bk, err := b.ensureStarted()
+	// Someone who asks every minute must not keep BuildKit running.
+	bk, release, err := b.acquireAndStay(0)
 	if err != nil {
 		return nil, err
 	}
+	defer release()
 
+	return bk.listCache(ctx)
+}
+
+func (bk *instance) listCache(ctx context.Context) ([]build.CacheRecord, error) {
 	all, err := bk.client.DiskUsage(ctx)
 	if err != nil {
 		return nil, err
@@ -105,10 +114,11 @@ func (b *Builder) PruneBuildCache(ctx context.Context, o engine.PruneBuildOption
 		return report, nil
 	}
 
-	bk, err := b.ensureStarted()
+	bk, release, err := b.acquire()
 	if err != nil {
 		return nil, err
 	}
+	defer release()
 
 	pruned := make(chan buildkit.UsageInfo)
 	done := make(chan error, 1)
