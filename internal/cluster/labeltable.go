@@ -83,6 +83,13 @@ var volumeLabels = []LabelInfo{
 			"snapshot",
 	},
 	{
+		Name:    "shoal.checkpoint",
+		Values:  "A duration, `0`",
+		Default: "`0`",
+		Summary: "Takes a [checkpoint](../guides/undo-a-release.md) before each migration or new image, and keeps the " +
+			"oldest for this long",
+	},
+	{
 		Name:    "shoal.recover-after",
 		Values:  "A duration, `never`",
 		Default: "`never`",

@@ -135,6 +135,9 @@ type Rollout struct {
 
 	// Preparation is set until the nodes have the new images. Until then no service changes. It needs [Level6].
 	Preparation *Preparation `json:",omitempty"`
+	// Checkpoint and Restore also come before the first change. Both need [Level6].
+	Checkpoint *CheckpointStage `json:",omitempty"`
+	Restore    *DataRestore     `json:",omitempty"`
 	// Changes has each service behind those that it depends on.
 	Changes []*ServiceChange
 	// Unchanged names the revision's other services. They too must be up for it to be live.
@@ -174,6 +177,10 @@ type Stage string
 // The stages, in their order.
 const (
 	StagePreparation  Stage = "preparation"  // nodes pull the new images
+	StageCheckpoint   Stage = "checkpoint"   // nodes copy the volumes
+	StageFetch        Stage = "fetch"        // a restore fetches the data,
+	StageStop         Stage = "stop"         // stops the services,
+	StageSwap         Stage = "swap"         // and replaces the volumes' data
 	StageDependencies Stage = "dependencies" // what the steps depend on
 	StageSteps        Stage = "steps"        // pre_start, and services whose completion others await
 	StageCanaries     Stage = "canaries"     // with what they depend on

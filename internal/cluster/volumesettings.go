@@ -57,6 +57,8 @@ type VolumeSettings struct {
 	Freeze time.Duration `json:",omitempty"`
 	// RecoverAfter is how long a lost home is waited for before a copy takes over. Zero leaves that to a user.
 	RecoverAfter time.Duration `json:",omitempty"`
+	// Checkpoint is the value of the label shoal.checkpoint. Zero means that deploys take no checkpoint.
+	Checkpoint time.Duration `json:",omitempty"`
 
 	Backup BackupSettings `json:"Backup,omitzero"`
 }
@@ -100,6 +102,9 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 			value = ""
 		}
 		return setInterval(&s.RecoverAfter, value, LeaseDuration)
+	},
+	LabelCheckpoint: func(s *VolumeSettings, value string) error {
+		return setInterval(&s.Checkpoint, value, time.Minute)
 	},
 	LabelBackup:   setBackup,
 	LabelKeep:     setKeep,

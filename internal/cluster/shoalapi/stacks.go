@@ -120,6 +120,10 @@ type Submitted struct {
 	Losses []Loss `json:",omitempty"`
 	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
 	DetachWarnings []string `json:",omitempty"`
+	// Checkpointed names the volumes that get a checkpoint first. Unprotected names the written volumes of a revision
+	// with a migration, if none of them has the label shoal.checkpoint.
+	Checkpointed []string `json:",omitempty"`
+	Unprotected  []string `json:",omitempty"`
 }
 
 // Stage is a part of a rollout. A service with steps is in two.
@@ -149,6 +153,8 @@ type Stack struct {
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.
 	RollbackTarget int `json:",omitempty"`
+	// Checkpoints lists the checkpoints that a [StackRestore] can choose, oldest first.
+	Checkpoints []StackCheckpoint `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages   []Stage `json:",omitempty"`
 	Services []StackService

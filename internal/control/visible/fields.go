@@ -100,7 +100,7 @@ var publicFields = map[string]string{
 
 	"cluster.VolumeStatus": "ID Name Ref Home HomeID Epoch Size UsedBy Settings Lost MayWrite Copies Aside Moving " +
 		"LastMove Problems Backup",
-	"cluster.VolumeSettings": "Copies Every Freeze RecoverAfter Backup",
+	"cluster.VolumeSettings": "Copies Every Freeze RecoverAfter Checkpoint Backup",
 	"cluster.BackupSettings": "Place Schedule Keep Live",
 	"cluster.Retention":      "Hours Days Weeks Months Years",
 	"cluster.CopyStatus":     "Node NodeID Down At",
