@@ -115,6 +115,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 
 	go heap.Manage(ctx)
+	go heap.UnmapProgramAtRest(ctx)
 
 	containerd.RedirectLogs(log)
 	n := &localNode{

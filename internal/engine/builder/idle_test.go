@@ -41,7 +41,7 @@ func TestIdleTimer(t *testing.T) {
 					at(r.to, func() { idle.end(r.stay * time.Second) })
 				}
 
-				time.Sleep(time.Hour)
+				<-time.After(time.Hour)
 				synctest.Wait()
 				if !slices.Equal(got, test.idleAt) {
 					t.Errorf("idle after %d seconds; want %d", got, test.idleAt)
