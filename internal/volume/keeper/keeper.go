@@ -83,6 +83,8 @@ type Keeper struct {
 	reportDue   chan struct{} // capacity 1
 	previewsDue chan struct{} // capacity 1
 
+	checkpointsDue chan struct{} // capacity 1
+
 	mu      sync.Mutex                 // also guards some fields of each volumeState and assignment
 	records map[string]protocol.Volume // by volume ID; replaced as a whole
 	volumes map[string]*volumeState    // by volume ID
@@ -110,6 +112,8 @@ func New(cfg Config) *Keeper {
 		previewsDue: make(chan struct{}, 1),
 		volumes:     map[string]*volumeState{},
 		blocked:     map[string]error{},
+
+		checkpointsDue: make(chan struct{}, 1),
 	}
 	k.port = cfg.Port.Use(PathData, k.ServeData)
 	return k
@@ -143,6 +147,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 	workers.Go(func() { k.sendReports(ctx) })
 	workers.Go(func() { k.sweepPreviews(ctx) })
+	workers.Go(func() { k.keepCheckpoints(ctx) })
 	defer k.port.AdmitNobody()
 
 	unused := map[string]time.Duration{}
@@ -166,6 +171,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		assigned := maps.Clone(k.volumes)
 		k.mu.Unlock()
 
+		wait.Wake(k.checkpointsDue)
 		again = time.After(sweepInterval)
 
 		// None of these three depends on another.
