@@ -53,7 +53,10 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	correctAll(c, func(n *cluster.Notice) { c.retry(&n.RetryAt, longestNoticeDelay) })
 	correctAll(c, func(s *cluster.Silence) { c.deadline(&s.Until, s.Spec.For) })
 	correctAll(c, func(f *cluster.Follow) { c.event(&f.Status.UnreachableSince) })
-	correctAll(c, func(s *cluster.Stack) { c.event(&cmp.Or(s.Rollout, &cluster.Rollout{}).StartedAt) })
+	correctAll(c, func(s *cluster.Stack) {
+		r := cmp.Or(s.Rollout, &cluster.Rollout{})
+		c.event(&r.StartedAt, &cmp.Or(r.Checkpoint, &cluster.CheckpointStage{}).AskedAt)
+	})
 	correctAll(c, c.correctSession)
 	correctAll(c, func(a *cluster.Account) {
 		c.deadline(&a.InvitedUntil, longestBackoff)
@@ -185,6 +188,9 @@ func (c *corrector) correctVolume(v *cluster.Volume) {
 		if move != nil {
 			c.event(&move.Since)
 		}
+	}
+	for i := range v.Checkpoints {
+		c.event(&v.Checkpoints[i].AskedAt)
 	}
 	for i := range v.Former {
 		c.event(&v.Former[i].StoppedAt)
