@@ -31,7 +31,7 @@ func newCompleteAPI(t *testing.T) http.Handler {
 
 	c, node := apitest.Config(eng, sw), mockNode{emptyNode{sw.Control}}
 	c.Logins, c.Policies, c.Homes = sw.Control, sw.Control, sw.Control
-	c.Stacks, c.Follows = stacks.New(sw.Control), stacks.New(sw.Control)
+	c.Stacks, c.Follows = mockRestores{stacks.New(sw.Control)}, stacks.New(sw.Control)
 	c.Alerts, c.Backups, c.Disasters, c.DNS, c.DryRuns, c.Edge = node, node, node, node, node, node
 	c.Keeper, c.LogSearch, c.Metrics, c.OneOff, c.Power, c.Team = node, node, node, node, node, node
 	c.Control, c.FollowLogs, c.SwarmImages = node, node, node
@@ -76,6 +76,13 @@ func seedSwarm(t *testing.T, sw *apitest.Swarm) {
 		Leader:      func() string { return apitest.NodeID },
 		DNS:         mockNode{},
 	})
+}
+
+// mockRestores stands in for the nodes that would have a stack's checkpoint.
+type mockRestores struct{ *stacks.Controller }
+
+func (mockRestores) RestoreStack(context.Context, string, shoalapi.StackRestore) (*shoalapi.RestorePlan, error) {
+	return newSample[*shoalapi.RestorePlan](), nil
 }
 
 // mockNode adds to the real control what needs a machine, other nodes or the outside world.

@@ -56,6 +56,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 		stack.Rollout = nil
 	}
 	view := rollout.Look(snap, stack, now)
+	out.Checkpoints = describeCheckpoints(snap, name)
 	out.Stages = view.Stages(stack.Latest())
 
 	for _, s := range snap.StackServices(name) {

@@ -70,6 +70,9 @@ func (c *Controller) RollBackStack(
 	}
 
 	sub.keepCurrentVariables(snap, revision, r)
+	if !r.IsExact {
+		sub.warnOfLastingMigration(snap)
+	}
 	return c.submit(ctx, sub)
 }
 

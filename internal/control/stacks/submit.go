@@ -31,6 +31,8 @@ type submission struct {
 	isRollback, followsTags bool
 	// isComparison marks the dry run of a rollback that only shows differences.
 	isComparison bool
+	// restore is set for a rollback that also replaces data.
+	restore *restoreRequest
 	// leftovers names the stack's services that it neither updates nor removes.
 	leftovers []string
 	// plannedOn holds the records from which checks of tags have made the specs.
@@ -182,6 +184,9 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if err := sub.checkNumber(before); err != nil {
 		return err
 	}
+	if err := sub.checkNotStopped(before); err != nil {
+		return err
+	}
 
 	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
@@ -189,6 +194,9 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	}
 
 	d.derivePreview(sub)
+	if err := d.prepareRestore(ctx, sub); err != nil {
+		return err
+	}
 	if err := d.storeObjects(ctx, sub); err != nil {
 		return err
 	}
@@ -212,6 +220,12 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
 	settled := sortOut(before, r, stack)
 	rollout.Order(r, revision.Services)
+	r.Checkpoint = sub.planCheckpoint(before, r, revision.Services)
+	r.Restore, err = sub.planRestore(before, r.StartedAt)
+	if err != nil {
+		return err
+	}
+
 	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
 
 	if d.m.IsFork() {
@@ -304,6 +318,7 @@ func (d draft) begin(
 	o.Migrated, o.KeptRestrictions = nil, nil
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
+	d.beginRestore(ctx, sub, stack)
 	sub.out.Number, sub.out.ID = o.Number, o.ID
 	d.keepVariablesUndo(sub)
 	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0
