@@ -69,6 +69,7 @@ type Deployment struct {
 	hasEmptyPlan bool
 	submitted    shoalapi.Submitted
 	repeated     *shoalapi.Submitted // see tryRepeat
+	nextSteps    []string            // see [Deployment.PrintNextSteps]
 	onlyBuilds   bool
 	onlyCompares bool // see [FindDrift]
 

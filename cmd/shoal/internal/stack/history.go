@@ -32,7 +32,8 @@ func newHistoryCommand(dockerCLI command.Cli) *cobra.Command {
 		Long: `List the revisions of a stack, newest first.
 
 Each deploy or rollback that changes the stack creates a revision. Ten are
-kept, and always the last two that were live.
+kept, and always the last two that were live. Checkpoints of the stack's volumes
+are listed below the revisions.
 
 For a stack that deploys from Git, --log prints the log of a commit, including
 its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`,
@@ -54,6 +55,7 @@ its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`
 			}
 
 			err = printHistory(dockerCLI.Out(), stack.Revisions)
+			printCheckpoints(dockerCLI.Err(), args[0], stack.Checkpoints)
 			latest := deployed.Latest(stack)
 			if latest.State == cluster.RevisionRolling {
 				latest.Reason = cmp.Or(latest.Reason, "it is being rolled out")
