@@ -56,6 +56,8 @@ type Machine struct {
 	SetDockerPaths func(toShoal bool)
 	// Tools backs the socket that stands in for Docker's.
 	Tools httpapi.ToolSupport
+	// PingNetwork returns unless a change to the network hangs.
+	PingNetwork func()
 	// NetworkErr returns why the overlay network with an ID is not as desired, or nil.
 	NetworkErr func(id string) error
 	// Routed returns the prefixes covered by the host's addresses and routes.

@@ -98,7 +98,7 @@ type localNode struct {
 
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
 func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
-	notifySocket := takeNotifySocket()
+	notifySocket, watchdogTimeout := takeNotifySocket(), takeWatchdogTimeout()
 	if err := setProxyEnv(&cfg); err != nil {
 		return err
 	}
@@ -189,6 +189,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		if err := notifyReady(notifySocket); err != nil {
 			log.Warn("cannot notify systemd that the daemon is ready", "error", err)
 		}
+		n.startWatchdog(notifySocket, watchdogTimeout)
 	})
 }
 
@@ -311,6 +312,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		DockerPorts:    sockets.HeldByDocker,
 		SetDockerPaths: eng.SetDockerPaths,
 		Tools:          eng,
+		PingNetwork:    kernel.Ping,
 		NetworkErr:     kernel.OverlayErr,
 		Routed:         kernel.HostPrefixes,
 		Addrs:          kernel.Addrs,
