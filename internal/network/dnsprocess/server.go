@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/network/dns"
 )
 
@@ -67,7 +68,10 @@ func Run() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 	syscall.Umask(0o077)
 	debug.SetGCPercent(gcPercent)
-	go debug.FreeOSMemory()
+	go func() { // gives back what the start of the daemon's packages has touched
+		debug.FreeOSMemory()
+		heap.UnmapProgram()
+	}()
 
 	s := newServer(socketPath)
 	for ; daemon != nil; daemon = s.awaitDaemon() {
