@@ -41,6 +41,7 @@ func (e *Engine) FreezeVolumes(
 				continue
 			}
 
+			defer e.probes.NoteFreeze(id)()
 			defer func() { err = cmp.Or(err, ctx.Err(), e.tasks.Thaw(context.WithoutCancel(ctx), id)) }()
 			if err := e.tasks.Freeze(ctx, id, deadline); err != nil {
 				return fmt.Errorf("cannot freeze container %.12s: %w", id, err)

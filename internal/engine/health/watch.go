@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -39,6 +40,7 @@ type Watch struct {
 	stuck <-chan probeResult // result of a probe that outlived killTimeout
 	// requests asks for a probe that does not count. Each request is a channel with room for the result.
 	requests chan chan<- *container.HealthcheckResult
+	frozen   *atomic.Bool
 }
 
 type probeResult struct {
@@ -68,8 +70,11 @@ func (w *Watch) run(ctx context.Context) {
 			return
 		}
 
-		w.Health = w.Check.applyResult(w.Health, r, w.Started)
-		w.Publish(ctx, w.Health)
+		// A frozen container cannot answer, which says nothing about its health.
+		if !w.frozen.Load() {
+			w.Health = w.Check.applyResult(w.Health, r, w.Started)
+			w.Publish(ctx, w.Health)
+		}
 		t.Reset(w.Check.nextDelay(w.Health.Status, time.Since(w.Started)))
 	}
 }
@@ -190,6 +195,7 @@ type activeWatch struct {
 	stop     context.CancelFunc
 	stopped  <-chan struct{}
 	requests chan<- chan<- *container.HealthcheckResult
+	frozen   *atomic.Bool
 }
 
 // Start probes a container until Stop is called or ctx is done. It replaces any earlier watch of that container.
@@ -211,8 +217,28 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 	}
 
 	watch.requests = make(chan chan<- *container.HealthcheckResult)
-	w.active[id] = activeWatch{stop: stop, stopped: ctx.Done(), requests: watch.requests}
+	watch.frozen = new(atomic.Bool)
+	w.active[id] = activeWatch{
+		stop:     stop,
+		stopped:  ctx.Done(),
+		requests: watch.requests,
+		frozen:   watch.frozen,
+	}
 	w.running.Go(func() { watch.run(ctx) })
+}
+
+// NoteFreeze discards the results of the container's probes until thawed is called.
+func (w *Watches) NoteFreeze(id string) (thawed func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	watch, ok := w.active[id]
+	if !ok {
+		return func() {}
+	}
+
+	watch.frozen.Store(true)
+	return func() { watch.frozen.Store(false) }
 }
 
 // ProbeNow runs a probe outside the container's schedule and returns its result, which it does not publish. It first
