@@ -23,6 +23,8 @@ const (
 
 	minRetryDelay = time.Minute
 	maxRetryDelay = time.Hour
+	// freezeRetryFactor turns the default freeze into minRetryDelay, and the longest into maxRetryDelay.
+	freezeRetryFactor = 30
 	// cacheDirName is restic's cache, beside the volumes' directories.
 	cacheDirName = "restic-cache"
 )
@@ -99,6 +101,9 @@ func (b *backupMaker) keepSchedule(ctx context.Context) {
 		case asked.Count > state.Answered, !paused && b.isDue(state) && uptime >= saving.at:
 			err := b.backUp(ctx, asked)
 			saving.schedule(err, b.keeper.cfg.Uptime())
+			if errors.Is(err, errFreezeTooShort) { // every attempt stalls the clients for the whole limit
+				saving.at = max(saving.at, b.keeper.cfg.Uptime()+freezeRetryFactor*b.orders.Settings.FreezeLimit())
+			}
 		case state.Tested.Err == "" && !state.Pruned.At.Equal(state.Tested.At) && uptime >= pruning.at:
 			err := b.prune(ctx, state.Tested.At)
 			pruning.schedule(err, b.keeper.cfg.Uptime())
