@@ -44,7 +44,10 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	correctAll(c, c.correctTask)
 	correctAll(c, c.correctService)
 	correctAll(c, c.correctVolume)
-	correctAll(c, func(n *cluster.Node) { c.event(&n.Stop.At) })
+	correctAll(c, func(n *cluster.Node) {
+		c.event(&n.Stop.At)
+		c.deadline(&n.MaintenanceUntil, cluster.MaxMaintenance)
+	})
 	correctAll(c, func(s *cluster.Secret) { c.event(&s.UnusedAt) })
 	correctAll(c, func(s *cluster.Config) { c.event(&s.UnusedAt) })
 	correctAll(c, func(i *cluster.Image) { c.event(&i.UnusedAt) })
