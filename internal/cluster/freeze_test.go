@@ -8,6 +8,10 @@ import (
 )
 
 func TestLongFreezeNeedsNewManagersAndNoLease(t *testing.T) {
+	if new(VolumeSettings).Apply(map[string]string{LabelFreeze: "121s"}) == nil {
+		t.Error("a freeze above the highest limit is accepted")
+	}
+
 	for freeze, level := range map[string]int{"": Level1, "20s": Level1, "21s": Level6, "2m": Level6} {
 		labels := map[string]string{LabelFreeze: freeze}
 		if err := new(VolumeSettings).Apply(labels); err != nil {

@@ -63,7 +63,7 @@ func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*local
 		largest := slices.MaxFunc(copies, func(a, b *localCopy) int { return cmp.Compare(a.size, b.size) }).original
 		mayFit := lastPass < largest.Settings.FreezeLimit()
 		if !errors.Is(err, errFreezeTooShort) || !mayFit || attempt == maxFreezeAttempts {
-			return at, err
+			return at, explainFreeze(err, lastPass, largest.Name, largest.Settings)
 		}
 	}
 }
