@@ -169,7 +169,7 @@ flood: prereqs build images ## a task logs 3 GB, and must push out no other logs
 
 edge: prereqs build images ## updates, upgrades and overload of the edge
 	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./cmd/shoal-edge ./lab -p 1 \
-		-run 'TestEdge$$|TestLargeUpload|MemoryCap' -count=1 -v -timeout 30m
+		-run 'TestEdge$$|TestLargeUpload|PortPasses|TestBusyTask|MemoryCap' -count=1 -v -timeout 30m
 
 aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (Node 20), and its machines
 	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
