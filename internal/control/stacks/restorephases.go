@@ -27,6 +27,7 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 	}
 
 	if t := cmp.Or(view.Trouble(), view.FindChangedAccess(), findRevocation(snap, stack, view)); t != nil {
+		t.GoesBack = view.FailBeforeChanges("", "").GoesBack // the earlier revision is untouched, whatever the cause
 		d.stop(stack, view, t)
 		return true
 	}

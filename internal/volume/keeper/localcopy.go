@@ -11,12 +11,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
-// maxFreezeAttempts is how often a copy that somebody waits for tries its freeze. A burst of writes or a busy machine
-// can make a single freeze run out.
-const maxFreezeAttempts = 3
+// maxFreezeAttempts is how often a copy that somebody waits for tries its freeze. A single freeze can fail because of
+// a burst of writes, a busy machine, or a container that is just starting or ending.
+const maxFreezeAttempts = 4
 
 // localCopy is a copy of one of the node's own volumes, for a preview or a checkpoint.
 type localCopy struct {
@@ -61,9 +62,12 @@ func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*local
 
 		// If even the pass before has taken longer than the limit, another freeze would only be another outage.
 		largest := slices.MaxFunc(copies, func(a, b *localCopy) int { return cmp.Compare(a.size, b.size) }).original
-		mayFit := lastPass < largest.Settings.FreezeLimit()
-		if !errors.Is(err, errFreezeTooShort) || !mayFit || attempt == maxFreezeAttempts {
+		isTooLarge := errors.Is(err, errFreezeTooShort) && lastPass >= largest.Settings.FreezeLimit()
+		if err == nil || isTooLarge || isFull(err) || attempt == maxFreezeAttempts {
 			return at, explainFreeze(err, lastPass, largest.Name, largest.Settings)
+		}
+		if err := wait.Sleep(ctx, time.Duration(attempt-1)*checkInterval); err != nil {
+			return at, err
 		}
 	}
 }
