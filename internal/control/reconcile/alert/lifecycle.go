@@ -140,6 +140,7 @@ func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
 
 	a := *old
 	a.AlertInfo = info
+	b.repeatIfDue(&a)
 	a.Notified = b.notify(&a)
 
 	// A Git deployment's cause changes only with a new attempt, whose result somebody is waiting for.
@@ -151,7 +152,7 @@ func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
 	switch {
 	case old.ID == "":
 		b.changes = append(b.changes, store.Create(&a))
-	case info != old.AlertInfo || !maps.Equal(a.Notified, old.Notified):
+	case info != old.AlertInfo || !maps.Equal(a.Notified, old.Notified) || !a.RepeatedAt.Equal(old.RepeatedAt):
 		b.changes = append(b.changes, store.PutSpec(&a))
 	}
 }
