@@ -74,6 +74,9 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		if isBystander && status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackCompleted) {
 			judged.UpdateStatus = nil // that failure was another revision's, or another service's
 		}
+		if (isBystander || !stack.IsRollingOut()) && status.HasHealedRestart(snap, s, now) {
+			judged.UpdateStatus = nil
+		}
 
 		if s.KeepsPrevious() || c != nil && c.Progress == cluster.ChangeWaits {
 			v.verdicts[s.Spec.Name] = status.Judge(judged, now, patience)

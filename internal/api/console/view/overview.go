@@ -245,6 +245,8 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 		case sum.State == "failed":
 			a.Rule = "job-failed"
 			a.What = "the last run of " + sum.Name + " failed"
+		case status.HasHealedRestart(s.Records, svc, s.Now):
+			continue
 		case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 			a.Rule = "update-failed"
 			a.What = "the update of " + sum.Name + " is paused"
