@@ -35,6 +35,7 @@ func builtIns() []Rule {
 		builtIn("certificate", warning, 10*minute, "a node's certificate expires soon", eachNode(nodeCertificate)),
 		builtIn("service-down", critical, minute/2, "no task of a service runs", eachService(serviceDown)),
 		builtIn("service-short", warning, 2*minute, "fewer tasks run than should", eachService(serviceShort)),
+		builtIn("service-exited", warning, minute, "a server has exited with code 0", eachService(serviceExited)),
 		builtIn("service-errors", warning, atOnce, "5 % of requests failed in 5 min", eachService(serviceErrors)),
 		builtIn("task-restarts", warning, atOnce, "a task failed 5 times in 10 min", eachService(taskRestarts)),
 		builtIn("task-memory", warning, 10*minute, "a task is over 95 % of its limit", eachService(taskMemory)),
@@ -63,6 +64,8 @@ func builtIns() []Rule {
 		builtIn("image-check", warning, time.Hour, "a watched tag cannot be checked", eachService(imageCheckFailed)),
 		builtIn("stack-follow", warning, atOnce, "a stack cannot deploy from Git", eachRecord(stackFollow)),
 		builtIn("token-expires", warning, atOnce, "a token has 14 days left", tokensExpire),
+		builtIn("ca-expires", warning, 10*minute, "a CA has 180 days left", authoritiesExpire),
+		builtIn("registry-login", warning, atOnce, "a registry refuses credentials", eachRecord(registryLoginRefused)),
 		builtIn("receiver-failed", warning, minute, "a receiver cannot be reached", eachRecord(receiverFailed)),
 	}
 }

@@ -22,12 +22,14 @@ const (
 	clockJumpWarning = time.Hour
 )
 
-func nodeDown(_ *World, n *cluster.Node) Verdict {
+func nodeDown(w *World, n *cluster.Node) Verdict {
 	switch {
 	case n.Status.State != swarm.NodeStateDown && !n.IsStopped():
 		return fine("is up again")
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return fine("is drained")
+	case w.signals.ExpiredWorkers[n.ID].IsValid():
+		return describeExpiredWorker(n, w.signals.ExpiredWorkers[n.ID])
 	case n.IsStopped():
 		return problem("has a stopped daemon").because("start it within two minutes, or its tasks are replaced")
 	}
