@@ -189,7 +189,8 @@ func exitReason(cmd *exec.Cmd) error {
 
 // daemonEnv returns the environment without DOCKER_* and NOTIFY_SOCKET.
 func daemonEnv() []string {
-	var env []string
+	// No output may depend on the age of the commit, or on whether this machine has a reboot due.
+	env := []string{"SHOAL_HOST_REMINDERS=off"}
 	for _, v := range os.Environ() {
 		if !strings.HasPrefix(v, "DOCKER_") && !strings.HasPrefix(v, "NOTIFY_SOCKET=") {
 			env = append(env, v)

@@ -171,6 +171,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 	report.Findings = append(report.Findings, n.copyFindings()...)
 	report.Findings = append(report.Findings, n.imageShareFindings()...)
 	report.Findings = append(report.Findings, n.asDockerFindings()...)
+	report.Findings = append(report.Findings, n.reminderFindings(ctx)...)
 	return report
 }
 

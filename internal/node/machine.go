@@ -73,6 +73,8 @@ type Machine struct {
 	TunnelTo func(ctx context.Context, nodeID string, wireGuard bool) (*probe.Tunnel, error)
 	// Measure reads the counters of the whole machine.
 	Measure func() usage.Counters
+	// Maintenance tells how up to date the host's software is.
+	Maintenance func() usage.Maintenance
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.
 	Attach *attach.Sandboxes
 	// Edge runs the HTTP proxy.

@@ -41,6 +41,7 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 	report := usage.Report{
 		Node:        sample.RowSince(&u.previous),
 		Services:    sums.Rows(),
+		Maintenance: u.node.machine.checkMaintenance(),
 		Kills:       round.Kills,
 		HistoryFull: u.member.history.Full(),
 		Limits:      newLimits(&sample.Counters, u.member.identity.Get()),

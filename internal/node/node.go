@@ -320,6 +320,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		ReachedNodes:   kernel.ReachedNodes,
 		Reachable:      probeTCP,
 		TunnelTo:       kernel.TunnelTo,
+		Maintenance:    newMaintenanceCheck(),
 		Floating:       floating.Kernel{},
 		Measure:        func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
 		Edge:           edge,

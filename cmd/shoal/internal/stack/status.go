@@ -88,6 +88,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 	if len(previews) == 0 || previews[0].ID != stack {
 		survey.OfferSafeDeploys(dockerCLI.Out())
 		survey.OfferProtection(dockerCLI.Out())
+		printReminders(ctx, dockerCLI)
 		volume.PointToBackups(ctx, dockerCLI)
 		warnOfFolderDrift(ctx, dockerCLI, stack)
 	}
