@@ -101,7 +101,8 @@ var exampleArgs = map[string][]string{
 
 	"network check": {"", "shop_default"},
 
-	"node retire": {"node4"},
+	"node readmit": {"node4", "--from 198.51.100.7 node4"},
+	"node retire":  {"node4"},
 
 	"policy apply":   {"'shop*'"},
 	"policy inspect": {"shop"},

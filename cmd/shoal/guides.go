@@ -40,6 +40,7 @@ var guides = []struct{ page, commands string }{
 	{"protect", "stack protect, stack unprotect"},
 	{"reference/compose", "compose config, compose validate"},
 	{"reference/doctor", "doctor"},
+	{"reference/swarm", "node readmit"},
 	{"registries", "registry"},
 	{"rolling-updates", "service update, service rollback"},
 	{"scaling", "service scale, service autoscale"},

@@ -128,6 +128,12 @@ func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 			return nil // shutting down
 		}
 
+		if m.needsReadmission() {
+			m.awaitReadmission(ctx, n)
+			at = renewalTime(m.identity.Get())
+			continue
+		}
+
 		role, err := m.renewCertificate(ctx, m.callAnyManager)
 		if err != nil && m.manager != nil && pki.ValidAt(m.identity.Get(), n.machine.now()) != nil {
 			role, err = m.renewFromReplica()

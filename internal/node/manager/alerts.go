@@ -49,6 +49,8 @@ func (o observer) Signals() alertrules.Signals {
 		}
 	}
 
+	s.ExpiredWorkers = m.expired.list()
+	s.RefusedLogins = m.logins.Refused()
 	s.ClockJump = m.store.LastClockJump()
 	s.Reports = m.UsageReports()
 	s.Requests.Recent = m.usage.requests.sum(usage.RecentWindow)

@@ -38,6 +38,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/canaryscore"
 	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/control/logincheck"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/secretdriver"
 	"shoal.dev/shoal/internal/edge/cloud"
@@ -150,6 +151,8 @@ type Manager struct {
 	follower *follow.Follower
 	floating *floating.Keeper
 	usage    usageBoard
+	expired  expiredWorkers
+	logins   logincheck.Checker
 
 	followLogs *follow.Logs
 
@@ -188,6 +191,7 @@ func Open(cfg Config) (*Manager, error) {
 	m.backend = &control.Manager{
 		NodeID:           cfg.NodeID,
 		Store:            m.store,
+		UsageReports:     m.UsageReports,
 		ReadBarrier:      m.readBarrier,
 		CheckDemote:      m.checkDemotion,
 		WaitDemoted:      m.waitDemoted,

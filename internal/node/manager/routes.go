@@ -44,6 +44,7 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+pathReadIndex, m.managersOnly(m.handleReadIndex))
 	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))
 	mux.Handle("POST "+rpc.PathReissue, m.managersOnly(m.handleReissue))
+	mux.Handle("POST "+rpc.PathReadmitForwarded, m.managersOnly(m.handleForwardedReadmit))
 	mux.Handle("POST "+pathLevel, m.managersOnly(m.handleLevel))
 	mux.Handle("POST "+pathVoter, m.managersOnly(m.handleVoter))
 	mux.Handle("POST "+pathAddress, m.managersOnly(m.handleAddress))

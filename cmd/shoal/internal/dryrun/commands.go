@@ -33,7 +33,7 @@ var changingCommands = []struct {
 	{group: "secret", names: "create rotate rm"},
 	{group: "config", names: "create rotate rm"},
 	{group: "env", names: "import set rm"},
-	{group: "node", names: "update promote demote rm retire"},
+	{group: "node", names: "update promote demote rm retire readmit"},
 	{group: "network", names: "create"},
 	{group: "network", names: "rm prune", options: options{confirms: true}},
 	{group: "system", names: "prune", options: options{confirms: true}},
