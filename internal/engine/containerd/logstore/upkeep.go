@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/lib/logquery"
@@ -25,6 +26,10 @@ const (
 
 // Run collects, indexes, packs and deletes files until ctx is done.
 func (s *Store) Run(ctx context.Context) {
+	var share sync.WaitGroup
+	defer share.Wait()
+	share.Go(func() { s.runShare(ctx) })
+
 	u := s.newUpkeep()
 	var warned time.Time
 	for pause := idleInterval; ; {
