@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/monitor/doctor"
@@ -61,7 +62,7 @@ func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 	facts.DataRoot = n.cfg.DataRoot
 	facts.CleanupPercent = n.cfg.DiskCleanup
 	facts.FullPercent = n.cfg.DiskFull
-	facts.FullHysteresis = diskHysteresis
+	facts.FullHysteresis = diskbudget.Hysteresis
 	facts.MaxOffset = protocol.MaxClockOffset
 	facts.FirewallManaged = n.currentConfig().ManagesFirewall()
 	facts.IPv6 = n.hasIPv6()

@@ -44,6 +44,7 @@ type Machine struct {
 	Kept    engine.KeptImages
 	Sharing engine.Sharing
 	Blobs   engine.Blobs
+	Storage Storage
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
 	// ListSockets returns the listening TCP sockets in the container of process pid.
@@ -96,14 +97,6 @@ type Machine struct {
 	DiskUsed func() (int, error)
 	// Probe observes a manager's Raft log.
 	Probe consensus.Probe
-}
-
-func (m *Machine) diskUsed(dir string) (int, error) {
-	if m.DiskUsed != nil {
-		return m.DiskUsed()
-	}
-
-	return diskUsed(dir)
 }
 
 func (m *Machine) now() time.Time {
@@ -236,5 +229,9 @@ func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, 
 	n.liveCfg.Store(&cfg)
 	n.wireAPI(m)
 	defer n.close()
+
+	if err := n.initDiskBudget(); err != nil {
+		return err
+	}
 	return n.run(ctx, ready)
 }

@@ -145,7 +145,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		state:        *st,
 		dir:          n.swarmDir(),
 		identity:     pki.NewHolder(id),
-		history:      history.New(n.historyDir(), n.cfg.HistoryBytes(), n.log),
+		history:      history.New(n.historyDir(), n.budget.History, n.log),
 		renewNow:     make(chan struct{}, 1),
 		nodesChanged: make(chan struct{}, 1),
 		done:         make(chan struct{}),
@@ -234,7 +234,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	}
 
 	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
-	disk := newDiskMonitor(n)
+	disk := newDiskMonitor(n, m)
 	group.Go(func() error { return disk.run(ctx) })
 
 	var volumes agent.Volumes

@@ -39,6 +39,7 @@ import (
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/registryauth"
@@ -82,6 +83,10 @@ type localNode struct {
 	cloud *cloud.Connector
 	// damaged lists the records that were unusable at startup. It does not change once the API is served.
 	damaged []durable.Damage
+
+	// budget divides the disk, at its size at startup. A member's diskMonitor serves roomRequests.
+	budget       diskbudget.Budget
+	roomRequests chan roomRequest
 
 	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
 	spawn func(func(context.Context) error)
@@ -260,10 +265,11 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	engineCfg.ChooseRuntime()
 	n.runtime = engineCfg.DefaultRuntime
 
-	engineCfg.KeptLogs, err = keptLogLimits(&n.cfg)
-	if err != nil {
+	if err := n.initDiskBudget(); err != nil {
 		return err
 	}
+	engineCfg.KeptLogs = logLimits(&n.cfg, n.budget)
+	engineCfg.BuildCache.Limits.MaxUsed = n.budget.BuildCache
 
 	edge := process.NewSupervisor(n.cfg.EdgePath, edgeSocket(&n.cfg), n.log)
 	places := networkPlaces(&n.cfg)
@@ -303,6 +309,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Volumes:        eng,
 		Kept:           eng.KeptImages(),
 		Blobs:          eng.Blobs(),
+		Storage:        eng,
 		Sharing:        eng.Sharing(),
 		Kernel:         kernel,
 		Attach:         sandboxes,
@@ -358,6 +365,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Images:      eng,
 		Volumes:     eng,
 		Disk:        eng,
+		DiskReport:  n,
 		Events:      eng,
 		Usage:       eng,
 		Builder:     m.Builder,

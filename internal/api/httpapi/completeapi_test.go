@@ -36,6 +36,7 @@ func newCompleteAPI(t *testing.T) http.Handler {
 	c.Keeper, c.LogSearch, c.Metrics, c.OneOff, c.Power, c.Team = node, node, node, node, node, node
 	c.Control, c.FollowLogs, c.SwarmImages = node, node, node
 	c.Builder, c.Doctor = &apitest.Builder{}, &mockDoctor{}
+	c.DiskReport = node
 	c.Maintenance, c.Scheduler = mockManager{sw}, mockManager{sw}
 	return httpapi.New(c)
 }
@@ -190,6 +191,13 @@ func (mockNode) PromoteService(context.Context, string) error { return nil }
 
 func (mockNode) Activity(context.Context, cluster.AuditQuery) ([]*cluster.Audit, error) {
 	return newSample[[]*cluster.Audit](), nil
+}
+
+func (mockNode) ReportDisk(context.Context) (*shoalapi.DiskReport, error) {
+	return &shoalapi.DiskReport{
+		Categories: []shoalapi.DiskCategory{{Name: "logs", Size: 1, Limit: 2}},
+		Stacks:     []shoalapi.StackDiskUsage{{Stack: "shop", Logs: 1, Total: 1}},
+	}, nil
 }
 
 type mockDoctor struct{ apitest.Doctor }

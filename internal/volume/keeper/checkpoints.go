@@ -198,7 +198,7 @@ func (s *volumeState) reportCheckpoint(result cluster.CheckpointReport) {
 // takeCheckpoint copies the volumes so that all copies show one moment.
 func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) error {
 	var copies []*localCopy
-	var total int64
+	var total, files int64
 	for _, part := range parts {
 		original, err := k.awaitOrders(ctx, part.volume.id)
 		if err != nil {
@@ -219,7 +219,7 @@ func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) e
 		}
 		defer unpin()
 
-		size, err := treecopy.Size(ctx, local.Dir)
+		size, err := part.volume.measureSource(ctx, local.Dir)
 		if err != nil {
 			return err
 		}
@@ -233,6 +233,8 @@ func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) e
 
 		// The states of checkpoints do not see each other's reservations, so each asks for the sum.
 		total += size
+		files += part.volume.files.Load()
+		state.files.Store(files)
 		if err := state.checkRoomFor(ctx, total); err != nil {
 			return explainLackOfRoom(err, total)
 		}

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
@@ -58,6 +59,8 @@ type Config struct {
 	FetchImage func(context.Context, protocol.Image) error
 	// FullPercent is the disk usage that copies must not exceed; 0 means 100.
 	FullPercent int
+	// MakeRoom, if set, deletes caches until an amount fits below FullPercent, or none are left.
+	MakeRoom func(context.Context, diskbudget.Amount)
 	// OpenRepository opens a backup place. An empty cacheDir means no cache.
 	OpenRepository func(access cluster.BackupAccess, cacheDir string) (Repository, error)
 	// Now returns the swarm time.

@@ -218,7 +218,7 @@ func (c *previewCopy) prepare(ctx context.Context, mark string) error {
 		return err
 	}
 
-	size, err := treecopy.Size(ctx, original.Dir)
+	size, err := c.state.measureSource(ctx, original.Dir)
 	if err != nil {
 		return err
 	}
