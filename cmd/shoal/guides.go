@@ -32,6 +32,7 @@ var guides = []struct{ page, commands string }{
 	{"logs-and-metrics", "compose logs, service logs, stack logs, top"},
 	{"machines", "up, setup, node retire, node reboot"},
 	{"moving", "takeover, swarm import"},
+	{"disk-space", "system df"},
 	{"networks", "network"},
 	{"one-off", "debug, port-forward, service run, compose run, compose exec"},
 	{"policies", "policy"},

@@ -30,6 +30,7 @@ var pages = []struct{ name, address, full, empty string }{
 	{"task", "#/task/1", "Exit code 137", "Nothing has been logged yet"},
 	{"nodes", "#/nodes", "192.0.2.11", "a role for all stacks"},
 	{"node", "#/node/1", "linux/amd64", "Nothing was measured"},
+	{"disk", "#/disk/1", "Container logs", "Container logs"},
 	{"logs", "#/logs", "Missing from this result: node5", "No lines found"},
 	{"activity", "#/activity", "scaled to 3", "The audit log is empty"},
 	{"alerts", "#/alerts", "moving the database", "No notifications"},

@@ -6,6 +6,7 @@
 //	GET  /api/views/V                 one view, once
 //	GET  /api/metrics                 as shoalapi.PathMetrics
 //	GET  /api/logs                    as shoalapi.PathLogs
+//	GET  /api/disk/NODE               a shoalapi.DiskReport, for admins
 //	GET  /api/backups/VOLUME          [VolumeBackups], for admins
 //	POST /api/actions/A/preview       [Input]; returns [Preview]
 //	POST /api/actions/A               [Input]; returns [Outcome]

@@ -105,6 +105,7 @@ export interface Backup {
   Unconfirmed: boolean;
   Needs?: number;
   Unchecked?: boolean;
+  Mark?: DataMark;
 }
 
 export interface BackupOutcome {
@@ -120,11 +121,13 @@ export interface BackupPart {
   TestedAt?: string;
   Risk: string;
   Note: string;
+  Warning?: string;
 }
 
 export interface BackupRef {
   Place: string;
   ID: string;
+  Mark?: DataMark;
 }
 
 export interface BackupSettings {
@@ -144,6 +147,8 @@ export interface BackupState {
   ID?: string;
   Paused?: boolean;
   Needs?: number;
+  Froze?: number;
+  MaxSize?: number;
   Saved?: BackupOutcome;
   Tested?: BackupOutcome;
   Pruned?: BackupOutcome;
@@ -205,6 +210,11 @@ export interface CopyStatus {
   Mismatch?: string;
 }
 
+export interface DataMark {
+  Revision?: number;
+  At: string;
+}
+
 export interface DeletionProbe {
   Place: string;
   AppendOnly: boolean;
@@ -220,6 +230,26 @@ export interface Delivery {
 export interface DeployKey {
   Secret: string;
   PublicKey: string;
+}
+
+export interface DiskCategory {
+  Name: string;
+  Title: string;
+  Size: number;
+  Inodes: number;
+  Limit?: number;
+}
+
+export interface DiskReport {
+  DataRoot: string;
+  Used: number;
+  Free: number;
+  UsedInodes: number;
+  FreeInodes: number;
+  Room: number;
+  NextBackup: number;
+  Categories?: DiskCategory[] | null;
+  Stacks?: StackDiskUsage[] | null;
 }
 
 export interface EdgeNode {
@@ -438,6 +468,8 @@ export interface MoveStatus {
   Source: string;
   Step: string;
   Backup?: BackupRef;
+  Checkpoint?: string;
+  Stack?: string;
   Since: string;
   Requested?: boolean;
   Err?: string;
@@ -805,6 +837,15 @@ export interface Stack {
   Can?: string[] | null;
 }
 
+export interface StackDiskUsage {
+  Stack: string;
+  Volumes: number;
+  Images: number;
+  Containers: number;
+  Logs: number;
+  Total: number;
+}
+
 export interface StackPreview {
   Stack: string;
   State: string;
@@ -1056,6 +1097,7 @@ export interface VolumeSettings {
   Every?: number;
   Freeze?: number;
   RecoverAfter?: number;
+  Checkpoint?: number;
   Backup?: BackupSettings;
 }
 
