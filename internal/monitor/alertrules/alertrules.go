@@ -17,6 +17,9 @@ import (
 // NoMajority names the rule that managers check themselves, because there is no leader while it holds.
 const NoMajority = "no-majority"
 
+// DiskRule names the rule that a manager checks itself while its disk keeps it from recording alerts.
+const DiskRule = "node-disk"
+
 // builtIns returns the built-in rules with their defaults. A new one needs a line here and a row in
 // docs/reference/alerts.md.
 func builtIns() []Rule {
@@ -28,7 +31,7 @@ func builtIns() []Rule {
 		builtIn("managers", warning, minute, "a manager cannot be reached", eachNode(managerUnreachable)),
 		builtIn("node-down", critical, minute, "a node is down and not drained", eachNode(nodeDown)),
 		builtIn("node-clone", warning, atOnce, "two machines claim to be one node", eachNode(nodeClone)),
-		builtIn("node-disk", warning, 5*minute, "a disk is over 85 % full", eachNode(nodeDisk)),
+		builtIn(DiskRule, warning, 5*minute, "a disk is over 85 % full", eachNode(nodeDisk)),
 		builtIn("node-memory", warning, 5*minute, "under 5 % of memory is available", eachNode(nodeMemory)),
 		builtIn("clock", warning, 10*minute, "a node's clock is over 30 s off", eachNode(nodeClock)),
 		builtIn("clock-jump", warning, atOnce, "the leader's clock jumped over 10 min", clockJumped),
@@ -91,6 +94,8 @@ type Verdict struct {
 	Critical bool
 	// Wait replaces the rule's duration if it is longer.
 	Wait time.Duration
+	// Urgent makes Wait replace the rule's duration even if it is shorter.
+	Urgent bool
 }
 
 // Known reports whether there was enough information for a verdict.

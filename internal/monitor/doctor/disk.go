@@ -3,6 +3,8 @@ package doctor
 import (
 	"context"
 	"fmt"
+
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 // maxInodePercent is the inode usage above which the disk check fails.
@@ -35,6 +37,8 @@ func (h *Host) checkDiskUsage(f *Facts, d Disk, where string) []Finding {
 	state := fmt.Sprintf("%s: %.1f of %.1f GB free, %d %% used",
 		where, float64(d.Free)/gb, float64(d.Size)/gb, d.Used)
 	switch {
+	case d.Fault == usage.DiskReadOnly, d.Fault == usage.DiskFailing:
+		return finding(check, Failure, "dmesg", "%s; the node %s: %s", state, d.Fault.Describe(), d.Fault.Advise())
 	case f.FullPercent > 0 && d.Used > f.FullPercent:
 		return finding(check, Failure, prune,
 			"%s; above %d %% the node takes no new tasks, until it is at %d %%",

@@ -101,7 +101,12 @@ func (b *planBuilder) describe(
 	if v.Critical {
 		a.Level = cluster.AlertCritical
 	}
-	if !a.Firing() && b.env.Now.Sub(a.Since) >= max(rule.For, v.Wait) {
+
+	delay := max(rule.For, v.Wait)
+	if v.Urgent {
+		delay = v.Wait
+	}
+	if !a.Firing() && b.env.Now.Sub(a.Since) >= delay {
 		a.FiredAt = b.env.Now
 	}
 
