@@ -269,7 +269,7 @@ func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
 		return nil, err
 	}
 
-	return id, pki.SaveIdentity(dir, id, st.identityKey())
+	return id, st.writeIdentity(dir, id)
 }
 
 // signOwnCertificate creates a key and a manager certificate, provided that snap lists this node as a manager.

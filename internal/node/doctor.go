@@ -251,7 +251,7 @@ func (n *localNode) recordDamage(d durable.Damage) {
 
 // damageFindings returns a warning for each record that was unusable at startup.
 func (n *localNode) damageFindings() []doctor.Finding {
-	var findings []doctor.Finding
+	findings := n.findSetAside()
 	for _, d := range n.damaged {
 		findings = append(findings, doctor.Finding{
 			Check:  "records",
@@ -282,7 +282,7 @@ func (n *localNode) daemonFinding() doctor.Finding {
 	case suspended != nil && suspended.damage != "":
 		finding.Level = doctor.Failure
 		finding.Found += ". " + suspended.damage
-		finding.Remedy = "shoal swarm leave --force"
+		finding.Remedy = n.adviseOnDamage(suspended)
 	case suspended != nil:
 		finding.Level = doctor.Failure
 		finding.Found += ", and is locked: swarm commands are unavailable"

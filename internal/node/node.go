@@ -51,6 +51,7 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/node/reserve"
 )
 
 // localNode is the running daemon.
@@ -79,6 +80,8 @@ type localNode struct {
 	planners []reconcile.Planner
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
 	firewall *firewall.Watcher
+	// reserve keeps the node working on a full disk. It is nil on a simulated machine.
+	reserve *reserve.Reserve
 	// cloud is nil unless one is configured.
 	cloud *cloud.Connector
 	// damaged lists the records that were unusable at startup. It does not change once the API is served.
@@ -102,7 +105,7 @@ type localNode struct {
 }
 
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
-func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
+func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) (err error) {
 	notifySocket, watchdogTimeout := takeNotifySocket(), takeWatchdogTimeout()
 	if err := setProxyEnv(&cfg); err != nil {
 		return err
@@ -129,6 +132,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		log:     log,
 	}
 	n.liveCfg.Store(&cfg)
+	n.reserve = reserve.Open(cfg.DataRoot, log)
 	n.firewall = n.newFirewallWatcher()
 	n.cloud = n.newCloudConnector()
 	n.versions = detectVersions(ctx, cfg.Runtime)
@@ -152,6 +156,16 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 	defer removePidfile()
 
+	// This runs once all that follows has been stopped.
+	hasStarted := false
+	defer func(ctx context.Context) {
+		if !hasStarted && n.isDiskError(err) {
+			err = n.waitForDisk(ctx, listeners, notifySocket, err)
+		}
+	}(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	unlockRoots, err := lockRoots(&cfg)
 	if err != nil {
 		return err
@@ -169,12 +183,14 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		return err
 	}
 
-	if err := n.openMachine(ctx); err != nil {
+	if err := n.openMachineWithReserve(ctx); err != nil {
 		return err
 	}
 	defer n.close()
 
 	return n.run(ctx, func(api http.Handler) {
+		hasStarted = true
+		n.spawn(n.reserve.Run)
 		n.spawn(n.firewall.Run)
 		n.spawn(serveMetrics)
 		n.spawn(func(ctx context.Context) error { return n.runReloads(ctx, reload) })
@@ -301,9 +317,10 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	}
 
 	edge.KeepLogIn(eng.LogStore())
+	n.reserve.Pause = eng.FreezeAll
 
 	n.wireAPI(Machine{
-		Engine:         eng,
+		Engine:         engineWithReserve{eng, n.reserve},
 		Builder:        eng.Builder(),
 		Logs:           eng.LogStore(),
 		Volumes:        eng,
@@ -311,7 +328,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Blobs:          eng.Blobs(),
 		Storage:        eng,
 		Sharing:        eng.Sharing(),
-		Kernel:         kernel,
+		Kernel:         kernelWithReserve{kernel, n.reserve},
 		Attach:         sandboxes,
 		Listens:        sockets.Listens,
 		ListSockets:    sockets.ListTCP,

@@ -58,3 +58,14 @@ func (s *logStore) preallocate(bytes int64) error {
 	})
 	return errors.Join(err, f.Close())
 }
+
+// checkCreatable returns an error if no file can be created in dir.
+func checkCreatable(dir string) error {
+	f, err := os.CreateTemp(dir, "probe")
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	return os.Remove(f.Name())
+}

@@ -94,7 +94,7 @@ func (m *Manager) reachableVoters() map[string]bool {
 	return voters
 }
 
-// watchMajority notifies the receivers when the swarm has no leader, which would otherwise do that.
+// watchMajority notifies the receivers when the swarm has no leader that can record an alert.
 func (m *Manager) watchMajority(ctx context.Context) error {
 	for {
 		select {
@@ -103,6 +103,7 @@ func (m *Manager) watchMajority(ctx context.Context) error {
 			return nil
 		}
 
+		m.reportBlockingFault(ctx)
 		if a, ok := m.checkMajority(ctx); ok {
 			m.Sender().ReportOutage(ctx, a, a.Subject.Name+" has a leader again", m.HasLeader)
 		}
