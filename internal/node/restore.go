@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -94,6 +95,23 @@ func (n *localNode) fetchSwarm(ctx context.Context, req shoalapi.RestoreRequest)
 	records, err := readRecords(ctx, repo, r.Records)
 	if err != nil {
 		return nil, err
+	}
+
+	if !r.At.IsZero() {
+		files, err := repo.ListFiles(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("listing the backups of the cluster state: %w", err)
+		}
+
+		_, warnings, err := keepRevoked(ctx, repo, files, r.Records.ID, records)
+		if err != nil {
+			return nil, err
+		}
+		for _, warning := range warnings {
+			if !slices.Contains(r.Warnings, warning) {
+				return nil, fmt.Errorf("the plan is out of date, so repeat the command: %s", warning)
+			}
+		}
 	}
 
 	for id := range strings.FieldsSeq(strings.ReplaceAll(r.Images.ID, restic.IDSeparator, " ")) {
