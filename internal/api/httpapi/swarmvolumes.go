@@ -128,6 +128,7 @@ func (a *api) beginMove(
 			return err
 		}
 
+		a.completeBackupRef(c.Context(), &req.Backup)
 		id, err := begin(a.Homes, c.Context(), req)
 		if err != nil {
 			return err

@@ -75,6 +75,8 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 	if view.AwaitsCheckpoint() && stack.Rollout.Preparation == nil {
 		return d.advanceCheckpoint(stack, view)
 	}
+
+	d.recordMigrations(stack, view)
 	if tasks, isDue := view.TasksToRecheck(); isDue {
 		d.askForHealthChecks(stack.Rollout, tasks)
 		return true

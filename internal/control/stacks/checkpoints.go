@@ -297,6 +297,7 @@ func findCheckpointPoint(snap *store.Snapshot, stack string, number int) (*resto
 		origin:   fmt.Sprintf("rollback to %d with data", c.Revision),
 		number:   c.Revision,
 		revision: revision,
+		dataMark: *markOfRevision(snap, config),
 		at:       c.volumes[0].CheckpointReport(c.ID).At,
 	}
 	for _, v := range c.volumes {

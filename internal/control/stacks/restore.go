@@ -25,7 +25,7 @@ type restorePoint struct {
 	number     int
 	revision   cluster.Revision
 	at         time.Time
-	// dataMark is the last migration that the revision's code needs. Zero means that the stack's history has it.
+	// dataMark is the last migration that the revision's code needs.
 	dataMark cluster.DataMark
 	volumes  []pointVolume
 	// notes are sentences for the plan.
@@ -154,6 +154,7 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest)
 		isRollback: true,
 		corrected:  revision.Corrected,
 		restore:    r,
+		dataMark:   &p.dataMark,
 	}
 	sub.out.RolledBackTo = p.number
 	sub.Allow, sub.ListsLosses, sub.Prune = r.Allow, r.OnlyPlans, true
@@ -219,6 +220,7 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 	}
 
 	stack.Rollout.Healthy = nil // they all restart, and are judged by that
+	d.pauseUpdates(stack)
 	d.put(func(tx *store.Tx) {
 		for _, v := range sub.restore.records {
 			if _, exists := store.Get[*cluster.Volume](tx.Snapshot, v.ID); exists {

@@ -81,6 +81,7 @@ func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.
 	}
 
 	r.writeNotes(s.specs(), dumps)
+	r.plan.Notes = append(r.plan.Notes, describePause(snap, s.stack)...)
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}

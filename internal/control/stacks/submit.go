@@ -41,6 +41,11 @@ type submission struct {
 	// undo is set if the submission has changed stored variables.
 	undo *cluster.VariablesUndo
 
+	// dataMark is what the code of a rollback or a restore needs. It is nil for other submissions.
+	dataMark *cluster.DataMark
+	// unmigrated names the volumes whose restored data lacks migrations of the running code.
+	unmigrated []string
+
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
 
@@ -193,6 +198,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
 	}
 
+	sub.unmigrated = rollout.ListUnmigrated(before, sub.stack)
 	d.derivePreview(sub)
 	if err := d.prepareRestore(ctx, sub); err != nil {
 		return err
@@ -313,6 +319,9 @@ func (d draft) begin(
 	})
 
 	d.recordInputs(sub, stack, inputs)
+	d.inheritDataMark(sub, stack)
+	d.resumeImageUpdates(sub, stack)
+
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
 	o.Migrated, o.KeptRestrictions = nil, nil

@@ -117,7 +117,8 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack":         "TakesSubmissions SupportsSafeDeploys IsProtected Revisions RollbackTarget Stages Services",
+	"shoalapi.Stack": "Unmigrated Reminders TakesSubmissions SupportsSafeDeploys IsProtected " +
+		"Revisions RollbackTarget Stages Services",
 	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
 	"shoalapi.StackService":  "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary",
 	"shoalapi.Stage":         "Name Services State",
@@ -127,7 +128,7 @@ var publicFields = map[string]string{
 	"shoalapi.Preview": "Preview Status URLs EndsAt",
 	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",
 
-	"shoalapi.Following": "Stack Spec Owner Status PreviewOf Stopped Hook Attempts",
+	"shoalapi.Following": "Stack Spec Owner Status PreviewOf Stopped Paused Hook Attempts",
 	"cluster.FollowSpec": "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build Previews WithData " +
 		"ConfirmHostKey RequireVariables Report ReportSecret ReportURL",
 	"cluster.FollowStatus":  "Tried Starts Changed HostKey Unreachable UnreachableSince Skipped OfferedHostKey",

@@ -25,9 +25,9 @@ func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Long: `Show a stack's latest revision, its services with their addresses and what is
 wrong with them, and its volumes with their last backups.
 
-The exit code is 1 if that revision or a service has failed, and while a service
-that should serve does not. A scheduled job's failed run is shown, but does not
-change the exit code.`,
+The exit code is 1 if that revision or a service has failed, while a service
+that should serve does not, and while restored data lacks migrations. A
+scheduled job's failed run is shown, but does not change the exit code.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())

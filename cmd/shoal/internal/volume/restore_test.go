@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -54,7 +55,7 @@ func TestWhichBackupIsRestored(t *testing.T) {
 		}
 	}
 
-	for _, at := range []string{" ", "17.12.2026", "2026-02-30", "2026", "yesterday"} {
+	for _, at := range []string{" ", "17.12.2026", "2026-02-30", "2026", "tomorrow", "yesterday 25:00"} {
 		if end, err := ParseEnd(at, zone); err == nil {
 			t.Errorf("%q was read as %s", at, end)
 		}
@@ -147,4 +148,13 @@ func TestARestoreNamesTheOtherLostVolume(t *testing.T) {
 			t.Errorf("%s: got %v, want an error: %v", slot, err, waits)
 		}
 	}
+}
+
+func TestParseEndOfYesterday(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // it is 2000-01-01
+		got, err := ParseEnd("Yesterday 18:00", time.UTC)
+		if want := time.Date(1999, 12, 31, 18, 1, 0, 0, time.UTC); err != nil || !got.Equal(want) {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
+	})
 }

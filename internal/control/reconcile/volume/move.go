@@ -269,6 +269,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 			v.FormerBackup = v.BackupState()
 		}
 
+		b.noteEarlierData(v)
 		v.Home = m.To
 		v.Epoch++
 		b.noteSwap(v)
@@ -284,4 +285,20 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 	}
 
 	return changes
+}
+
+// noteEarlierData records which migrations the data has seen that a restore or a recovery gives a volume.
+func (b *planBuilder) noteEarlierData(v *cluster.Volume) {
+	if !b.snap.ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	switch v.Moving.Source {
+	case cluster.SourceBackup:
+		v.NoteRestore(v.Moving.Backup.Mark, b.env.Now)
+	case cluster.SourceCopy:
+		if replica := (cluster.DataMark{At: v.Reports[v.Moving.To].CopiedAt}); replica.Lacks(b.snap.DataMarkOf(v)) {
+			v.NoteRestore(replica, b.env.Now)
+		}
+	}
 }
