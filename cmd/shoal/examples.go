@@ -136,6 +136,7 @@ var exampleArgs = map[string][]string{
 	"stack history":   {"shop", "--show 3 shop"},
 	"stack logs":      {"--follow --since 10m shop"},
 	"stack plan":      {"-c compose.yaml shop"},
+	"stack restore":   {"shop", "--at 'yesterday 18:00' shop"},
 	"stack rollback":  {"shop", "--to 3 --wait shop", "--with-data shop"},
 	"stack protect":   {"shop"},
 	"stack unprotect": {"shop"},

@@ -113,6 +113,7 @@ var troubleTests = map[string]string{
 	"service promote":   "testdata/green/canaries.txt",
 	"deploy":            "testdata/deploy/trouble.txt",
 	"stack deploy":      "testdata/green/stacks.txt",
+	"stack restore":     "../../internal/control/stacks/restore_test.go",
 	"stack rollback":    "testdata/green/stacks.txt",
 	"stack rm":          "testdata/green/stacks.txt",
 	"stack follow":      "../../lab/follow_test.go",

@@ -24,7 +24,7 @@ var guides = []struct{ page, commands string }{
 	{"ci", "context token"},
 	{"console", "console"},
 	{"deploy", "deploy, compose, status"},
-	{"disaster", "backup status, swarm rotate-keys"},
+	{"disaster", "backup status, stack restore, swarm rotate-keys"},
 	{"edge", "edge"},
 	{"environment", "env"},
 	{"failover", "dns"},

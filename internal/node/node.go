@@ -374,6 +374,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Node:       n,
 		Disasters:  n,
 		ProbePlace: backups.probePlace,
+		Backups:    backups,
 		Log:        n.log,
 	})
 	n.api = httpapi.New(httpapi.Config{
@@ -408,7 +409,7 @@ func (n *localNode) wireAPI(m Machine) {
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,
-		Stacks:      stacks.New(n.control),
+		Stacks:      stacks.New(n.control).WithBackups(backups),
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

@@ -118,7 +118,8 @@ func (a *api) completeBackupRef(ctx context.Context, ref *cluster.BackupRef) {
 	ctx, cancel := context.WithTimeout(ctx, markLookupTimeout)
 	defer cancel()
 
-	if found, err := a.Backups.ListBackups(ctx, ref.Place, cluster.BackupQuery{ID: ref.ID}); err == nil && len(found) == 1 {
+	found, err := a.Backups.ListBackups(ctx, ref.Place, cluster.BackupQuery{ID: ref.ID})
+	if err == nil && len(found) == 1 {
 		ref.Mark = found[0].DataMark()
 	}
 }

@@ -3,9 +3,13 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
+
+// stackRestoreTimeout leaves the manager time to load images from a backup repository.
+const stackRestoreTimeout = time.Hour
 
 // Stacks takes stacks as a whole. Errors are as for [Control].
 type Stacks interface {
@@ -34,7 +38,7 @@ func (a *api) stackRoutes() []route {
 		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable().
 			describe("rollBackStack", "Deploys an earlier revision").
 			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
-		post(shoalapi.PathStackRestore, with(a.restoreStack)).onLeader().previewable().
+		post(shoalapi.PathStackRestore, with(a.restoreStack)).onLeader().previewable().withTimeout(stackRestoreTimeout).
 			describe("restoreStack", "Plans or begins the return of a stack's services and volumes to a restore point").
 			takes(shoalapi.StackRestore{}).returns(shoalapi.RestorePlan{}),
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().

@@ -42,7 +42,7 @@ func Plan(snap *store.Snapshot, plan *cluster.RestorePlan, backups map[string][]
 
 	volumes := listVolumes(snap)
 	for _, v := range volumes {
-		plan.Volumes = append(plan.Volumes, chooseBackup(snap, v, backups, plan.At))
+		plan.Volumes = append(plan.Volumes, ChooseBackup(snap, v, backups, plan.At))
 	}
 
 	if plan.Images.ID != "" {
@@ -117,9 +117,9 @@ func NeededImages(snap *store.Snapshot) (all []*cluster.Image) {
 	return all
 }
 
-// chooseBackup takes the volume's last whole backup before end, which may be zero. It prefers those that continue the
+// ChooseBackup takes the volume's last whole backup before end, which may be zero. It prefers those that continue the
 // record: a home that was replaced may have gone on with old data.
-func chooseBackup(
+func ChooseBackup(
 	snap *store.Snapshot, v *cluster.Volume, backups map[string][]cluster.Backup, end time.Time,
 ) cluster.RestoreVolume {
 	recorded := v.BackupState().ID

@@ -183,7 +183,8 @@ func listPorts(snap *store.Snapshot, addr string) (sites []shoalapi.RestoredSite
 
 		publishing, _ := cluster.PortPublishingOf(svc.Spec.Labels) // validated with the spec
 		for _, p := range svc.Endpoint.Ports {
-			if options, _ := publishing.For(p); p.PublishedPort != 0 && p.PublishMode != "host" && !options.IsRestricted() {
+			options, _ := publishing.For(p)
+			if p.PublishedPort != 0 && p.PublishMode != "host" && !options.IsRestricted() {
 				at := net.JoinHostPort(addr, fmt.Sprint(p.PublishedPort))
 				url := fmt.Sprintf("%s/%s (%s)", at, p.Protocol, svc.Spec.Name)
 				sites = append(sites, shoalapi.RestoredSite{URL: url})

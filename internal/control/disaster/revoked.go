@@ -25,8 +25,9 @@ type revocations struct {
 	warnings []string
 }
 
-// KeepRevoked takes from the records of an earlier backup the access that the newest backup no longer gives, and returns
-// warnings that name it. It copies no account, role or password from the newest backup, which an intruder may have made.
+// KeepRevoked takes from the records of an earlier backup the access that the newest backup no longer gives, and
+// returns warnings that name it. It copies no account, role or password from the newest backup, which an intruder may
+// have made.
 func KeepRevoked(ctx context.Context, records *store.Store, newest *store.Snapshot) (warnings []string, err error) {
 	r := &revocations{earlier: records.Snapshot(), newest: newest}
 	r.revokeAccounts()
@@ -104,13 +105,15 @@ func (r *revocations) restrictListeners() {
 	var names []string
 	for old := range store.List[*cluster.Console](r.earlier) {
 		console := cluster.ShallowCopy(old)
-		if now, ok := store.Get[*cluster.Console](r.newest, old.Key()); ok && narrow(&console.Spec.From, now.Spec.From) {
+		now, ok := store.Get[*cluster.Console](r.newest, old.Key())
+		if ok && narrow(&console.Spec.From, now.Spec.From) {
 			r.changes, names = append(r.changes, store.PutSpec(console)), append(names, "the console")
 		}
 	}
 	for old := range store.List[*cluster.Edge](r.earlier) {
 		edge := cluster.ShallowCopy(old)
-		if now, ok := store.Get[*cluster.Edge](r.newest, old.Key()); ok && narrow(&edge.Spec.From, now.Spec.From) {
+		now, ok := store.Get[*cluster.Edge](r.newest, old.Key())
+		if ok && narrow(&edge.Spec.From, now.Spec.From) {
 			r.changes, names = append(r.changes, store.PutSpec(edge)), append(names, "the edge")
 		}
 	}
@@ -170,7 +173,7 @@ func (r *revocations) restrictServices() {
 		}
 	}
 
-	r.warnOf("later restrictions of ports, routes or outbound access stay in force for %s until you deploy again", names)
+	r.warnOf("later restrictions of ports, routes or outbound access stay in force for %s until a deploy", names)
 }
 
 // restrictSpec gives a spec the restrictions that its service had last, and reports whether it lacked any.

@@ -46,8 +46,12 @@ func TestRevokedAccessStaysRevoked(t *testing.T) {
 		}
 
 		l.Put(&cluster.Account{ID: "later", Grants: []cluster.Grant{"admin"}})
-		plantest.Change(l.Swarm, "anna", func(a *cluster.Account) { a.Grants = []cluster.Grant{"viewer:shop", "viewer:x"} })
-		plantest.Change(l.Swarm, "ben", func(a *cluster.Account) { a.Grants, a.PasswordHash = []cluster.Grant{"admin"}, "new" })
+		plantest.Change(l.Swarm, "anna", func(a *cluster.Account) {
+			a.Grants = []cluster.Grant{"viewer:shop", "viewer:x"}
+		})
+		plantest.Change(l.Swarm, "ben", func(a *cluster.Account) {
+			a.Grants, a.PasswordHash = []cluster.Grant{"admin"}, "new"
+		})
 		plantest.Change(l.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.JoinTokens.Manager = "rotated" })
 	})
 
@@ -93,7 +97,9 @@ func TestPortsGetNoWider(t *testing.T) {
 		publish := func(port uint32, labels map[string]string) {
 			plantest.Change(l.Swarm, "db-a", func(s *cluster.Service) {
 				s.Spec.Labels = labels
-				s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishedPort: port, TargetPort: 5432}}}
+				s.Spec.EndpointSpec = &swarm.EndpointSpec{
+					Ports: []swarm.PortConfig{{PublishedPort: port, TargetPort: 5432}},
+				}
 			})
 		}
 

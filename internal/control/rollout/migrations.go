@@ -17,6 +17,16 @@ func HasMigrationHooks(spec *swarm.ServiceSpec) bool {
 	return !cluster.Scheduled(spec) && len(cluster.HooksOf(&spec.TaskTemplate, cluster.LabelPreStart)) > 0
 }
 
+// HasMigrations reports whether a service has pre_start hooks, or other services wait for its completion.
+func (all Specs) HasMigrations() bool {
+	for _, spec := range all {
+		if HasMigrationHooks(&spec) {
+			return true
+		}
+	}
+	return len(all.Awaited()) > 0
+}
+
 // listMigrators returns a stack's services that have pre_start hooks, or whose completion other services wait for.
 func listMigrators(snap *store.Snapshot, stack string) (migrators []*cluster.Service) {
 	services, specs := snap.StackServices(stack), Specs{}

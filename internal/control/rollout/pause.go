@@ -12,7 +12,7 @@ import (
 // DescribeGitPause returns why a stack does not deploy new commits for now and how to resume, or "".
 func DescribeGitPause(snap *store.Snapshot, f *cluster.Follow) string {
 	if f.IsPaused {
-		return fmt.Sprintf("the stack was restored to an earlier time; fix the branch, then run 'shoal stack sync %s'", f.ID)
+		return "the stack was restored to an earlier time; fix the branch, then run 'shoal stack sync " + f.ID + "'"
 	}
 
 	// `stack sync` and `stack follow` clear the status, and a deploy that has begun goes on.

@@ -74,7 +74,10 @@ var migrationStyles = map[string]migrationStyle{
 		return []shoalapi.SubmittedService{part("db", 1, mounting("data")), part("web", version, migrating, needsDB)}
 	}},
 	"hook with automatic rollback": {"s_web.pre-start.1", func(version int) []shoalapi.SubmittedService {
-		return []shoalapi.SubmittedService{part("db", 1, mounting("data")), safePart("web", version, migrating, needsDB)}
+		return []shoalapi.SubmittedService{
+			part("db", 1, mounting("data")),
+			safePart("web", version, migrating, needsDB),
+		}
 	}},
 	"service": {"s_migrate.1", func(version int) []shoalapi.SubmittedService {
 		return []shoalapi.SubmittedService{
@@ -90,6 +93,11 @@ func (r stackRig) migrateTo(style migrationStyle, version, exitCode int) {
 	r.Helper()
 	r.submit(style.parts(version)...)
 	r.end(style.task, exitCode)
+
+	for _, task := range r.Running() { // unchanged services pass the rollout's health check
+		plantest.Change(r.Swarm, task.ID, func(t *cluster.Task) { t.Rechecked = t.Recheck })
+	}
+	r.pass()
 }
 
 func forEachMigrationStyle(t *testing.T, test func(stackRig, migrationStyle)) {
@@ -156,7 +164,8 @@ func TestBackupWithoutAMarkIsJudgedByTime(t *testing.T) {
 
 		plan := cluster.RestorePlan{Machines: []cluster.RestoreMachine{{Hostname: "x"}}}
 		err := disaster.Plan(r.Store.Snapshot(), &plan, map[string][]cluster.Backup{"far": {withoutTables}})
-		if want := "revision 1, judging by its time"; err != nil || !strings.Contains(strings.Join(plan.Warnings, ""), want) {
+		const want = "revision 1, judging by its time"
+		if err != nil || !strings.Contains(strings.Join(plan.Warnings, ""), want) {
 			r.Errorf("got the warnings %q and the error %v, want %q", plan.Warnings, err, want)
 		}
 
@@ -245,7 +254,9 @@ func TestRestoreNamesAnAddressThatNoNodeHas(t *testing.T) {
 		r.restoreSwarm(time.Time{})
 
 		for address, isMissing := range map[string]bool{"192.0.2.1": false, "192.0.2.2": true} {
-			plantest.Change(r.Swarm, "x", func(n *cluster.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr(address)} })
+			plantest.Change(r.Swarm, "x", func(n *cluster.Node) {
+				n.Addrs = []netip.Addr{netip.MustParseAddr(address)}
+			})
 			problem := disaster.DescribeRestore(r.Store.Snapshot(), r.Store.Now()).Services[0].Problem
 			for _, got := range []string{problem, fmt.Sprint(r.wantHistory("1=live").Services[0].Findings)} {
 				if strings.Contains(got, "port 8080 on 192.0.2.1, which no node has") != isMissing {
@@ -259,7 +270,8 @@ func TestRestoreNamesAnAddressThatNoNodeHas(t *testing.T) {
 // wantUpdatesPaused checks whether a commit would wait, and whether s_web takes a new image.
 func (r stackRig) wantUpdatesPaused(git, images bool) {
 	r.Helper()
-	if got := rollout.DescribeGitPause(r.Store.Snapshot(), plantest.Get[*cluster.Follow](r.Swarm, "s")); (got != "") != git {
+	got := rollout.DescribeGitPause(r.Store.Snapshot(), plantest.Get[*cluster.Follow](r.Swarm, "s"))
+	if (got != "") != git {
 		r.Errorf("got the pause %q of Git deployments, want one: %v", got, git)
 	}
 

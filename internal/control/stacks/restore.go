@@ -84,7 +84,7 @@ func (c *Controller) RestoreStack(
 		return nil, err
 	}
 	if r.Backup != nil {
-		return nil, refusal("this manager cannot restore a stack from backups")
+		return c.restoreFromBackups(ctx, stack, r)
 	}
 
 	_, snap, err := c.readSnapshot(ctx)

@@ -294,7 +294,8 @@ func listUntrackedPaths(specs rollout.Specs) (paths []string) {
 
 // describeDumpSteps tells a person how to load the dump in a volume.
 func describeDumpSteps(specs rollout.Specs, volume string) []string {
-	load := "The database does not have its data yet. Load the dump in " + volume + " with the database's client."
+	load := "The database does not have its data yet. Stop the services that write to it, and load the dump in " +
+		volume + " with the database's client."
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		mounts := specs[name].TaskTemplate.ContainerSpec.Mounts
 		if i := slices.IndexFunc(mounts, func(m mount.Mount) bool { return m.Source == volume }); i >= 0 {

@@ -53,6 +53,7 @@ import (
 // has no state of its own: any number of them may share a [control.Control].
 type Controller struct {
 	control *control.Control
+	backups BackupReader // may be nil
 }
 
 // New returns a Controller that works on the cluster state of c, and fails as c does while the node is no manager.

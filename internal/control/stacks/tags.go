@@ -145,7 +145,8 @@ func (c *Controller) submitTags(
 		}
 	}
 
-	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() || rollout.DescribeImagePause(snap, stack) != "" {
+	isPaused := rollout.DescribeImagePause(snap, stack) != ""
+	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() || isPaused {
 		return nil
 	}
 

@@ -67,7 +67,7 @@ func (d *deploy) cancel() {
 	}
 }
 
-// isPaused reports whether a commit has to wait for a user. A stop does not end the watch over a rollout that has begun.
+// isPaused reports whether a commit has to wait for a user. A stop does not hold up a commit that has begun.
 func isPaused(snap *store.Snapshot, record *cluster.Follow, commit string) bool {
 	tried := record.Status.Tried
 	hasBegun := commit == tried.Commit.ID && !tried.State.Ended()

@@ -285,7 +285,8 @@ func (s *Survey) Verdict() error {
 		return fmt.Errorf("stack %s has a failure: fix it and deploy again,\nor return to revision %d: "+
 			"shoal stack rollback %[1]s", s.name, s.RollbackTarget)
 	case len(s.Unmigrated) > 0:
-		return fmt.Errorf("stack %s has data that is older than its code:\ndeploy it again, which runs the migrations", s.name)
+		return fmt.Errorf("stack %s has data that is older than its code:\n"+
+			"deploy it again, which runs the migrations", s.name)
 	case len(down) > 0:
 		return wrappedError{fmt.Errorf("stack %s does not serve: %s down", s.name, subjectWithVerb(down, "is", "are"))}
 	}
