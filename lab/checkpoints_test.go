@@ -59,6 +59,7 @@ services:
 	expect("the plain rollback", out, "the migration of revision 3 stays")
 	expect("the plain rollback", out, "shoal stack rollback --with-data --to 2 cafe")
 	expect("the history", pl.runStackCommand("history", "cafe"), "Revision 2 at")
+	pl.checkUnconfirmedRollbacks()
 	pl.waitPage(edgeSite, "500")
 
 	var firstFailure, lastFailure time.Time
@@ -89,6 +90,12 @@ services:
 // runStackCommand runs `shoal stack`, and returns its output together with its warnings.
 func (pl previewLab) runStackCommand(args ...string) string {
 	pl.t.Helper()
+	out, err := pl.tryStackCommand(args...)
+	pl.check(err)
+	return out
+}
+
+func (pl previewLab) tryStackCommand(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(pl.t.Context(), 10*time.Minute)
 	defer cancel()
 
@@ -96,8 +103,25 @@ func (pl previewLab) runStackCommand(args ...string) string {
 	cmd.Env = append(cmd.Env[:2], "SHOAL_HOST=unix://"+pl.Host(1).Socket)
 	out, err := cmd.CombinedOutput()
 	pl.t.Logf("$ shoal stack %s\n%s", strings.Join(args, " "), out)
-	pl.check(err)
-	return string(out)
+	return string(out), err
+}
+
+// checkUnconfirmedRollbacks tries the ways in which a rollback with data must change nothing.
+func (pl previewLab) checkUnconfirmedRollbacks() {
+	pl.shoal(1, "stack", "protect", "cafe")
+	for flags, want := range map[string]string{
+		"--yes":                                 "--allow data",
+		"--allow data":                          "Continue? [y/N]",
+		"--allow data --dry-run":                "cafe goes back to revision 2.",
+		"--allow data --yes --keep-volume typo": "needs no choice",
+	} {
+		out, err := pl.tryStackCommand(strings.Fields("rollback --with-data " + flags + " cafe")...)
+		hasWronglySucceeded := err == nil && !strings.Contains(flags, "--dry-run")
+		if hasWronglySucceeded || !strings.Contains(out, want) {
+			pl.t.Errorf("%s: got %q and the error %v, want %q", flags, out, err, want)
+		}
+	}
+	pl.shoal(1, "stack", "unprotect", "cafe")
 }
 
 // keepVisiting passes a site's answers to check, until stop is called.
