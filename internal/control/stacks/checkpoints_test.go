@@ -184,3 +184,17 @@ func TestCheckpointKeepsItsRevision(t *testing.T) {
 		r.wantCheckpoints(history, "1 before 2, 10 before 11, 11 before 12")
 	})
 }
+
+func TestPlainRollbackSaysThatTheMigrationStays(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.releaseCafe(cafe(1), 0)
+		r.releaseCafe(cafe(2), 0)
+
+		out, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{})
+		if err != nil {
+			r.Fatal(err)
+		}
+		r.wantMention(out.Warnings, "the migration of revision 2 stays")
+		r.wantMention(out.Warnings, "shoal stack rollback --with-data --to 1 s")
+	})
+}
