@@ -82,8 +82,8 @@ func seedSwarm(t *testing.T, sw *apitest.Swarm) {
 // mockRestores stands in for the nodes that would have a stack's checkpoint.
 type mockRestores struct{ *stacks.Controller }
 
-func (mockRestores) RestoreStack(context.Context, string, shoalapi.StackRestore) (*shoalapi.RestorePlan, error) {
-	return newSample[*shoalapi.RestorePlan](), nil
+func (mockRestores) RestoreStack(context.Context, string, shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error) {
+	return newSample[*shoalapi.StackRestorePlan](), nil
 }
 
 // mockNode adds to the real control what needs a machine, other nodes or the outside world.

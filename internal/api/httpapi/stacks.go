@@ -19,7 +19,7 @@ type Stacks interface {
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
-	RestoreStack(ctx context.Context, name string, r shoalapi.StackRestore) (*shoalapi.RestorePlan, error)
+	RestoreStack(ctx context.Context, name string, r shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error)
 	ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error
 }
 
@@ -40,7 +40,7 @@ func (a *api) stackRoutes() []route {
 			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
 		post(shoalapi.PathStackRestore, with(a.restoreStack)).onLeader().previewable().withTimeout(stackRestoreTimeout).
 			describe("restoreStack", "Plans or begins the return of a stack's services and volumes to a restore point").
-			takes(shoalapi.StackRestore{}).returns(shoalapi.RestorePlan{}),
+			takes(shoalapi.StackRestore{}).returns(shoalapi.StackRestorePlan{}),
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
 			describe("protectStack", "Turns the protection of a stack on or off").
 			takes(shoalapi.Protection{}).returns(struct{}{}),

@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// PathStackRestore takes the POST of a [StackRestore], and returns a [RestorePlan].
+// PathStackRestore takes the POST of a [StackRestore], and returns a [StackRestorePlan].
 const PathStackRestore Pattern = Prefix + "/stacks/{id}/restore"
 
 // StackRestore takes a stack's services and volumes back to a restore point: a checkpoint, or a set of backups.
@@ -37,8 +37,8 @@ type BackupPoint struct {
 	From string `json:",omitempty"`
 }
 
-// RestorePlan describes a planned or accepted [StackRestore].
-type RestorePlan struct {
+// StackRestorePlan describes a planned or accepted [StackRestore].
+type StackRestorePlan struct {
 	Submitted
 	// Point identifies the restore point, and PlannedOn is the number of the stack's latest revision.
 	Point     string

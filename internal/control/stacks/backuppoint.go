@@ -34,7 +34,7 @@ func (c *Controller) restoreFromBackups(
 	ctx context.Context,
 	stack string,
 	r shoalapi.StackRestore,
-) (*shoalapi.RestorePlan, error) {
+) (*shoalapi.StackRestorePlan, error) {
 	// An earlier stack of this name may have been another team's.
 	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
 		return nil, err

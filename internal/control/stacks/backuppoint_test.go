@@ -115,7 +115,7 @@ func (r *backupRig) removeEverything() {
 }
 
 // restoreUntil plans a restore, confirms it, and lets the nodes do their part. It returns the plan.
-func (r *backupRig) restoreUntil(end time.Time, empty ...string) *shoalapi.RestorePlan {
+func (r *backupRig) restoreUntil(end time.Time, empty ...string) *shoalapi.StackRestorePlan {
 	r.Helper()
 	request := shoalapi.StackRestore{Backup: &shoalapi.BackupPoint{At: end}, Empty: empty, OnlyPlans: true}
 	before := r.Store.Index()

@@ -64,7 +64,7 @@ type restoreRequest struct {
 	shoalapi.StackRestore
 	point *restorePoint
 	// plan and records are the results of the last attempt. The records have their moves, and are not written yet.
-	plan    shoalapi.RestorePlan
+	plan    shoalapi.StackRestorePlan
 	records []*cluster.Volume
 }
 
@@ -79,7 +79,7 @@ func (c *Controller) RestoreStack(
 	ctx context.Context,
 	stack string,
 	r shoalapi.StackRestore,
-) (*shoalapi.RestorePlan, error) {
+) (*shoalapi.StackRestorePlan, error) {
 	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func (c *Controller) restore(
 	stack string,
 	p *restorePoint,
 	r shoalapi.StackRestore,
-) (*shoalapi.RestorePlan, error) {
+) (*shoalapi.StackRestorePlan, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err

@@ -26,7 +26,7 @@ func afterBadRelease(t *testing.T, test func(stackRig), dbOptions ...specOption)
 	})
 }
 
-func (r stackRig) goBack(ctx context.Context, request shoalapi.StackRestore) *shoalapi.RestorePlan {
+func (r stackRig) goBack(ctx context.Context, request shoalapi.StackRestore) *shoalapi.StackRestorePlan {
 	r.Helper()
 	plan, err := r.stacks.RestoreStack(ctx, "s", request)
 	if err != nil {

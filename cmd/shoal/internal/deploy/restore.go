@@ -75,7 +75,8 @@ func (d *Deployment) tryRestore(ctx context.Context, request shoalapi.StackResto
 	return err
 }
 
-func (d *Deployment) postRestore(ctx context.Context, r shoalapi.StackRestore) (plan shoalapi.RestorePlan, _ error) {
+func (d *Deployment) postRestore(ctx context.Context, r shoalapi.StackRestore) (shoalapi.StackRestorePlan, error) {
+	var plan shoalapi.StackRestorePlan
 	err := daemon.SendJSON(ctx, d.cli, http.MethodPost, shoalapi.PathStackRestore.For(d.opts.Stack), r, &plan)
 	return plan, daemon.WithoutPreamble(err)
 }
@@ -87,7 +88,7 @@ func (d *Deployment) PrintNextSteps() {
 	}
 }
 
-func printRestorePlan(w io.Writer, stack string, plan shoalapi.RestorePlan, now time.Time) {
+func printRestorePlan(w io.Writer, stack string, plan shoalapi.StackRestorePlan, now time.Time) {
 	say := func(format string, args ...any) {
 		fmt.Fprintln(w, progress.Wrap(daemon.Printable(fmt.Sprintf(format, args...)), "  "))
 	}
