@@ -36,7 +36,8 @@ const (
 // Storage is what the disk budget needs of the real engine, which documents the methods.
 type Storage interface {
 	DiskLayout(ctx context.Context) diskbudget.Layout
-	ImageSizesByStack(ctx context.Context, stacks map[string][]string) (map[string]int64, error)
+	ImageSizesByStack(ctx context.Context) (map[string]int64, error)
+	BuildLayersSize(ctx context.Context) (int64, error)
 	IsReplaceable(ctx context.Context, imageID string) bool
 	CollectGarbage(ctx context.Context) error
 }

@@ -6,15 +6,16 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/diskbudget"
 )
+
+// inCacheOfImages is the build cache from which present images were made. BuildKit does not count it toward its limit
+// until these images are gone.
+const inCacheOfImages diskbudget.Category = "build-cache-of-images"
 
 // diskTotals is the content of the data directory, by account.
 type diskTotals map[diskbudget.Account]diskbudget.Amount
@@ -65,12 +66,7 @@ func (n *localNode) diskLayout(ctx context.Context) diskbudget.Layout {
 
 // divideImages charges layers to the stacks and to the build cache. All layers lie in the same directories.
 func (n *localNode) divideImages(ctx context.Context, totals diskTotals) error {
-	stacks, err := n.findImageStacks(ctx)
-	if err != nil {
-		return err
-	}
-
-	sizes, err := n.machine.Storage.ImageSizesByStack(ctx, stacks)
+	sizes, err := n.machine.Storage.ImageSizesByStack(ctx)
 	if err != nil {
 		return err
 	}
@@ -78,48 +74,25 @@ func (n *localNode) divideImages(ctx context.Context, totals diskTotals) error {
 		totals.moveFromImages(diskbudget.Account{Category: diskbudget.InImages, Stack: stack}, size)
 	}
 
-	// BuildKit cannot start on a full disk, where the report matters most. Its layers then count as images.
-	cache, _ := n.machine.Builder.BuildCache(ctx)
+	buildLayers, err := n.machine.Storage.BuildLayersSize(ctx)
+	if err != nil {
+		return err
+	}
+
+	var unshared int64
+	cache, err := n.machine.Builder.BuildCache(ctx)
+	if err != nil { // BuildKit cannot start on a full disk, where the report matters most
+		unshared = buildLayers
+	}
 	for _, record := range cache {
 		if !record.Shared {
-			totals.moveFromImages(diskbudget.Account{Category: diskbudget.InBuildCache}, record.Size)
+			unshared += record.Size
 		}
 	}
+
+	totals.moveFromImages(diskbudget.Account{Category: diskbudget.InBuildCache}, unshared)
+	totals.moveFromImages(diskbudget.Account{Category: inCacheOfImages}, buildLayers-unshared)
 	return nil
-}
-
-// findImageStacks returns, by image ID, the stacks whose containers use an image or another version of it.
-func (n *localNode) findImageStacks(ctx context.Context) (map[string][]string, error) {
-	containers, err := n.engine.List(ctx, engine.ListOptions{All: true})
-	if err != nil {
-		return nil, err
-	}
-	images, err := n.engine.Images(ctx, engine.ImageListOptions{})
-	if err != nil {
-		return nil, err
-	}
-
-	stacks := map[string][]string{}
-	for _, c := range containers {
-		if stack := c.Labels[cluster.LabelStack]; stack != "" && !slices.Contains(stacks[c.ImageID], stack) {
-			stacks[c.ImageID] = append(stacks[c.ImageID], stack)
-		}
-	}
-
-	repositories, byRepository := map[string]string{}, map[string][]string{}
-	for _, img := range images {
-		if len(img.RepoDigests) > 0 {
-			repository, _, _ := strings.Cut(img.RepoDigests[0], "@")
-			repositories[img.ID] = repository
-			byRepository[repository] = append(byRepository[repository], stacks[img.ID]...)
-		}
-	}
-	for id, repository := range repositories {
-		if len(stacks[id]) == 0 {
-			stacks[id] = byRepository[repository]
-		}
-	}
-	return stacks, nil
 }
 
 // moveFromImages moves up to size bytes from the images of no stack to another account.
@@ -148,6 +121,7 @@ func (t diskTotals) byCategory(shares diskbudget.Shares) []shoalapi.DiskCategory
 		row(diskbudget.InCopies, "Replicas and checkpoints", 0),
 		row(diskbudget.InImages, "Image layers", 0),
 		row(diskbudget.InBuildCache, "Build cache", shares.BuildCache),
+		row(inCacheOfImages, "Build cache of images", 0),
 		row(diskbudget.InContainers, "Container files", 0),
 		row(diskbudget.InLogs, "Container logs", shares.Logs),
 		row(diskbudget.InRetainedLogs, "Retained logs", shares.RetainedLogs),

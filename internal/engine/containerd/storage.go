@@ -5,6 +5,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/opencontainers/go-digest"
+
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/lib/diskbudget"
 )
@@ -57,10 +60,29 @@ func (e *Engine) DiskLayout(ctx context.Context) diskbudget.Layout {
 	return layout
 }
 
-// ImageSizesByStack returns the bytes of the blobs and layers that only one stack's images have. stacks holds the
-// stacks that use each image, by image ID.
-func (e *Engine) ImageSizesByStack(ctx context.Context, stacks map[string][]string) (map[string]int64, error) {
-	return e.images.SizesByOwner(ctx, stacks)
+// ImageSizesByStack returns the bytes of the blobs and layers that only one stack's images have.
+func (e *Engine) ImageSizesByStack(ctx context.Context) (map[string]int64, error) {
+	return e.images.SizesByOwner(ctx, labelStack)
+}
+
+// BuildLayersSize returns the bytes of the layers that build steps have written. Images have their own copies.
+func (e *Engine) BuildLayersSize(ctx context.Context) (total int64, err error) {
+	ctx = e.withNamespace(ctx)
+
+	var names []string
+	err = e.snapshots.Walk(ctx, func(_ context.Context, info snapshots.Info) error {
+		// An image's layer is named by a digest, and a container's layer is never committed.
+		if info.Kind == snapshots.KindCommitted && digest.Digest(info.Name).Validate() != nil {
+			names = append(names, info.Name)
+		}
+		return nil
+	})
+
+	for _, name := range names {
+		usage, _ := e.snapshots.Usage(ctx, name) // zero if it was removed meanwhile
+		total += usage.Size
+	}
+	return total, err
 }
 
 // IsReplaceable reports whether an image came from a registry, another node or a deploy, and so was not made by hand.

@@ -3,6 +3,8 @@ package logstore
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -172,7 +174,11 @@ func (u *upkeep) indexLive(l liveLog) (more bool, err error) {
 	}
 
 	if i := slices.IndexFunc(files, u.needsIndexing); i >= 0 {
-		return true, u.index(files[i])
+		err := u.index(files[i])
+		if errors.Is(err, io.EOF) { // it was truncated meanwhile
+			return false, nil
+		}
+		return true, err
 	}
 
 	return false, nil
