@@ -53,7 +53,8 @@ func TestGuestbookComesBackFromItsBackup(t *testing.T) {
 
 	lt.run(shoal+"volume restore --yes cafe_data"+at, "WARNING: the backup has the migrations of revision 1")
 	lt.expect(1, shoal+"status", "revision 2: not migrated")
-	lt.run(shoal+"deploy", "Applying 999.sql", "Revision 2 is live")
+	lt.run(shoal+"deploy", "Revision 2 is live")
+	lt.run(visit, "<li>lost")
 
 	lt.run(shoal+"stack history", "shoal stack restore")
 	lt.expect(1, shoal+"stack restore"+at, "goes back to revision 1", "[y/N]")

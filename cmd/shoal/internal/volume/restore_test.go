@@ -158,3 +158,25 @@ func TestParseEndOfYesterday(t *testing.T) {
 		}
 	})
 }
+
+func TestAJobIsNotSaidToRunAgain(t *testing.T) {
+	var server, job, once swarm.Service
+	job.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
+	once.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+
+	for name, c := range map[string]struct {
+		service swarm.Service
+		state   swarm.TaskState
+		want    bool
+	}{
+		"a job":                    {job, swarm.TaskStateComplete, true},
+		"a finished service":       {once, swarm.TaskStateComplete, true},
+		"an unfinished service":    {once, swarm.TaskStateStarting, false},
+		"a server that has exited": {server, swarm.TaskStateComplete, false},
+	} {
+		tasks := []swarm.Task{{Status: swarm.TaskStatus{State: c.state}}}
+		if got := staysIdle(status.FromAPI(c.service, tasks)); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -36,7 +36,8 @@ func awaitTasks(ctx context.Context, cli command.Cli, volumeID string) error {
 		}
 
 		all[0].UsedBy = slices.DeleteFunc(all[0].UsedBy, func(slot string) bool {
-			return staysIdle(ctx, cli.Client(), slot)
+			s, err := inspectSlot(ctx, cli.Client(), slot)
+			return err == nil && staysIdle(s) // findIdleSlot reports an error
 		})
 		if len(all[0].UsedBy) == 0 {
 			return true, nil
@@ -82,12 +83,7 @@ func findIdleSlot(ctx context.Context, api client.APIClient, v cluster.VolumeSta
 }
 
 // staysIdle reports whether new data starts no task in a slot: it is a job's, or its task has run to completion.
-func staysIdle(ctx context.Context, api client.APIClient, slot string) bool {
-	s, err := inspectSlot(ctx, api, slot)
-	if err != nil { // findIdleSlot reports it
-		return false
-	}
-
+func staysIdle(s status.Service) bool {
 	hasCompleted := len(s.Tasks) > 0 && s.Tasks[0].Status.State == swarm.TaskStateComplete
 	return status.IsJob(&s.Service) || hasCompleted && !status.RestartsAlways(&s.Service)
 }
