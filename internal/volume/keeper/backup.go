@@ -90,15 +90,16 @@ type backupStateFunc func(cluster.VolumeReport) cluster.BackupState
 func (b *backupMaker) keepSchedule(ctx context.Context) {
 	var saving, pruning retry
 	for {
-		paused := b.isPaused(ctx) || b.keeper.latestRecords()[b.orders.ID].HoldsDump
+		paused := b.isPaused(ctx)
 		if b.backupState().Paused != paused {
 			b.updateBackupState(func(s *cluster.BackupState) { s.Paused = paused })
 		}
 
 		state, uptime := b.backupState(), b.keeper.cfg.Uptime()
-		asked := b.keeper.latestRecords()[b.orders.ID].BackupRequests
+		record := b.keeper.latestRecords()[b.orders.ID]
+		asked, followsSchedule := record.BackupRequests, !paused && !record.HoldsDump
 		switch {
-		case asked.Count > state.Answered, !paused && b.isDue(state) && uptime >= saving.at:
+		case asked.Count > state.Answered, followsSchedule && b.isDue(state) && uptime >= saving.at:
 			err := b.backUp(ctx, asked)
 			saving.schedule(err, b.keeper.cfg.Uptime())
 			if errors.Is(err, errFreezeTooShort) { // every attempt stalls the clients for the whole limit

@@ -90,7 +90,9 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 		survey.OfferProtection(dockerCLI.Out())
 		printReminders(ctx, dockerCLI)
 		volume.PointToBackups(ctx, dockerCLI)
-		warnOfFolderDrift(ctx, dockerCLI, stack)
+		if len(survey.Unmigrated) == 0 { // or the repetition of the migrations would pass for a changed file
+			warnOfFolderDrift(ctx, dockerCLI, stack)
+		}
 	}
 	return survey.Verdict()
 }
