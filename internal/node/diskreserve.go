@@ -2,11 +2,14 @@ package node
 
 import (
 	"context"
+	"errors"
 
 	"github.com/moby/moby/api/types/image"
+	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/node/reserve"
 )
 
@@ -76,10 +79,21 @@ func (e engineWithReserve) RemoveImage(ctx context.Context, ref string, force bo
 
 // kernelWithReserve is a kernel that can still record its networks on a full disk.
 type kernelWithReserve struct {
-	Kernel
+	*overlay.Kernel
 	reserve *reserve.Reserve
 }
 
 func (k kernelWithReserve) Apply(ctx context.Context, d network.Desired) error {
-	return k.reserve.Retry(ctx, reserve.Create, func() error { return k.Kernel.Apply(ctx, d) })
+	apply := func() error { return k.Kernel.Apply(ctx, d) }
+	err := apply()
+
+	// The failure of one overlay network is not an error of Apply.
+	lacksRoom := errors.Is(err, unix.ENOSPC)
+	for _, o := range d.Overlays {
+		lacksRoom = lacksRoom || errors.Is(k.OverlayErr(o.ID), unix.ENOSPC)
+	}
+	if lacksRoom {
+		return k.reserve.Lend(ctx, reserve.Create, apply)
+	}
+	return err
 }
