@@ -2,6 +2,7 @@ package lab_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -41,7 +42,8 @@ func TestYearByEvent(t *testing.T) {
 	y := newPolicySites(t)
 
 	// A service has five minutes after each change before it raises an alert. So nobody attends to this one.
-	y.shoal(1, "service", "create", "--detach", "--name", "forgotten", "--restart-condition", "none", "hello:1")
+	y.shoal(1, "service", "create", "--detach", "--name", "forgotten", "--restart-condition", "none",
+		"--publish", "8007:80", "hello:1")
 	y.waitRunning(1, "forgotten", 1, time.Minute)
 
 	// The disk's faults alternate with the others, during which their alerts have time to clear.
@@ -59,20 +61,23 @@ func TestYearByEvent(t *testing.T) {
 	for round := 1; round <= rounds; round++ {
 		for _, event := range events {
 			passed := t.Run(fmt.Sprintf("%s-%d", event.name, round), func(t *testing.T) {
-				y := yearLab{y.forSubtest(t), y.inbox}
-				event.happen(y)
-				y.attendToNeverSite()
+				event.happen(yearLab{y.forSubtest(t), y.inbox})
 			})
 			if !passed {
 				return
 			}
+			y.attendToNeverSite(event.name)
 		}
 	}
 
 	t.Run("forgotten", func(t *testing.T) {
 		eventually(t, 6*time.Minute, "the receiver knows why a service stays down", func(context.Context) error {
-			if alert := y.inbox.findLatest("service-down", "forgotten"); !alert.firesWith(cluster.MessageMachineDown) {
-				return fmt.Errorf("the last alert is %q", alert)
+			alert := y.inbox.findLatest("service-down", "forgotten")
+			if alert.Status == "" {
+				return errors.New("it has no alert")
+			}
+			if !alert.firesWith(cluster.MessageMachineDown) {
+				return lab.GiveUp(fmt.Errorf("got %q, want the cause %q", alert, cluster.MessageMachineDown))
 			}
 			return nil
 		})
@@ -121,23 +126,27 @@ func (y yearLab) waitPolicySites() {
 	}
 }
 
-// attendToNeverSite waits until the site without restarts answers, or says why not. Its owner then starts it again.
-func (y yearLab) attendToNeverSite() {
-	var isDown bool
-	y.waitFor(time.Minute, neverSite+" answers, or says why not", func(ctx context.Context) error {
-		isDown = y.askPort(neverSitePort) != nil
+// attendToNeverSite starts the site without restarts again if an event has ended it. Its task must name the cause.
+func (y yearLab) attendToNeverSite(event string) {
+	var ended *lab.Task
+	y.waitFor(time.Minute, neverSite+" answers, or its task has ended", func(ctx context.Context) error {
 		tasks, err := y.Tasks(ctx, 1, neverSite)
-		hasCause := len(tasks) > 0 && strings.Contains(tasks[0].Error, cluster.MessageMachineDown)
-		if isDown && !hasCause {
-			return fmt.Errorf("it is down, with the tasks %v and %v", tasks, err)
+		if err == nil && len(tasks) > 0 && tasks[0].Desired == "Shutdown" {
+			ended = &tasks[0]
+			return nil
 		}
-		return nil
+		return y.askPort(neverSitePort)
 	})
-
-	if isDown {
-		y.shoal(1, "service", "update", "--force", "--detach", neverSite)
-		y.waitNeverSite()
+	if ended == nil {
+		return
 	}
+
+	if !strings.Contains(ended.Error, cluster.MessageMachineDown) {
+		y.t.Errorf("after %s, %s is %q with the error %q, want %q",
+			event, neverSite, ended.State, ended.Error, cluster.MessageMachineDown)
+	}
+	y.shoal(1, "service", "update", "--force", "--detach", neverSite)
+	y.waitNeverSite()
 }
 
 func (y yearLab) waitNeverSite() {

@@ -93,7 +93,12 @@ type unattendedServer struct {
 const (
 	outageAlert = "service-down broken"
 	tokenAlert  = "token-expires ci"
+	jobAlert    = "job-failed nightly" // for the runs that the long break has skipped
 )
+
+func isFirstDayAfterBreak(start time.Time) bool {
+	return int((time.Since(start)-longBreak)/calendarDay) == *yearDays/2+1
+}
 
 func (s *unattendedServer) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 	var message struct {
@@ -115,7 +120,7 @@ func (s *unattendedServer) ServeHTTP(_ http.ResponseWriter, r *http.Request) {
 		switch {
 		case alert.Status != "firing":
 			delete(s.lastFiring, key)
-		case key == outageAlert || key == tokenAlert:
+		case key == outageAlert, key == tokenAlert, key == jobAlert && isFirstDayAfterBreak(s.world.start):
 			s.lastFiring[key] = time.Now()
 		default:
 			s.world.failf("got a false alarm at %v: %s: %v", time.Now(), key, alert.Annotations)
