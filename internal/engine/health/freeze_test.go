@@ -26,13 +26,14 @@ func TestAFrozenContainerDoesNotTurnUnhealthy(t *testing.T) {
 			Publish: func(_ context.Context, h *container.Health) { isUnhealthy.Store(h.Status == container.Unhealthy) },
 		})
 
-		thawed := w.NoteFreeze("db")
-		time.Sleep(2 * time.Minute)
+		thawed := w.NoteFreeze("db", time.Now().Add(2*time.Minute))
+		time.Sleep(50 * time.Second)
+		thawed()
+		time.Sleep(40 * time.Second)
 		if isUnhealthy.Load() {
-			t.Error("the container turned unhealthy during its freeze")
+			t.Error("the container turned unhealthy during its freeze, or right after it")
 		}
 
-		thawed()
 		time.Sleep(time.Minute)
 		if !isUnhealthy.Load() {
 			t.Error("the container still hangs after its freeze, but counts as healthy")

@@ -40,7 +40,8 @@ type Watch struct {
 	stuck <-chan probeResult // result of a probe that outlived killTimeout
 	// requests asks for a probe that does not count. Each request is a channel with room for the result.
 	requests chan chan<- *container.HealthcheckResult
-	frozen   *atomic.Bool
+	// excusedUntil is the time before which failed probes do not count, or nil.
+	excusedUntil *atomic.Pointer[time.Time]
 }
 
 type probeResult struct {
@@ -71,7 +72,9 @@ func (w *Watch) run(ctx context.Context) {
 		}
 
 		// A frozen container cannot answer, which says nothing about its health.
-		if !w.frozen.Load() {
+		until := w.excusedUntil.Load()
+		isExcused := r.ExitCode != 0 && until != nil && time.Now().Before(*until)
+		if !isExcused {
 			w.Health = w.Check.applyResult(w.Health, r, w.Started)
 			w.Publish(ctx, w.Health)
 		}
@@ -192,10 +195,10 @@ type Watches struct {
 
 // activeWatch controls the goroutine of a [Watch].
 type activeWatch struct {
-	stop     context.CancelFunc
-	stopped  <-chan struct{}
-	requests chan<- chan<- *container.HealthcheckResult
-	frozen   *atomic.Bool
+	stop         context.CancelFunc
+	stopped      <-chan struct{}
+	requests     chan<- chan<- *container.HealthcheckResult
+	excusedUntil *atomic.Pointer[time.Time]
 }
 
 // Start probes a container until Stop is called or ctx is done. It replaces any earlier watch of that container.
@@ -217,18 +220,19 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 	}
 
 	watch.requests = make(chan chan<- *container.HealthcheckResult)
-	watch.frozen = new(atomic.Bool)
+	watch.excusedUntil = new(atomic.Pointer[time.Time])
 	w.active[id] = activeWatch{
-		stop:     stop,
-		stopped:  ctx.Done(),
-		requests: watch.requests,
-		frozen:   watch.frozen,
+		stop:         stop,
+		stopped:      ctx.Done(),
+		requests:     watch.requests,
+		excusedUntil: watch.excusedUntil,
 	}
 	w.running.Go(func() { watch.run(ctx) })
 }
 
-// NoteFreeze discards the results of the container's probes until thawed is called.
-func (w *Watches) NoteFreeze(id string) (thawed func()) {
+// NoteFreeze discards the container's failed probes during a freeze that ends by the deadline, and for as long again
+// after thawed is called. A probe that the freeze has interrupted fails only then, and so may one that meets a backlog.
+func (w *Watches) NoteFreeze(id string, deadline time.Time) (thawed func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -237,8 +241,10 @@ func (w *Watches) NoteFreeze(id string) (thawed func()) {
 		return func() {}
 	}
 
-	watch.frozen.Store(true)
-	return func() { watch.frozen.Store(false) }
+	began := time.Now()
+	excuse := func(end time.Time) { watch.excusedUntil.Store(new(end.Add(end.Sub(began)))) }
+	excuse(deadline)
+	return func() { excuse(time.Now()) }
 }
 
 // ProbeNow runs a probe outside the container's schedule and returns its result, which it does not publish. It first
