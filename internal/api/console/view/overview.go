@@ -57,7 +57,7 @@ func (r Reader) Overview() *wire.Overview {
 	out := &wire.Overview{
 		Nodes:    r.nodeRows(),
 		Services: r.serviceRows(r.sees),
-		Can:      r.allowedInAnyStack("deploy"),
+		Can:      r.allowedInAnyStack("deploy", "restore-stack"),
 	}
 	out.Problems, out.MoreProblems = r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
 

@@ -119,6 +119,7 @@ func TestDialogs(t *testing.T) {
 		{"#/alerts", "Add a silence", "matches any text"},
 		{"#/swarms", "Add a swarm", "shoal up"},
 		{"#/stack/shop", "Sync shop", "undoes a rollback"},
+		{"#/stacks", "Restore from backups", "a stack that was removed"},
 		{"#/stack/shop", "Git settings", "ssh-ed25519"},
 		{"#/stack/shop", "Log of " + typical.commit(0).ShortID(), "[2/3] COPY"},
 		{"#/stack/shop", "Show SITE", "shop.example.org"},

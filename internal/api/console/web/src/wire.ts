@@ -124,6 +124,11 @@ export interface BackupPart {
   Warning?: string;
 }
 
+export interface BackupPoint {
+  At?: string;
+  From?: string;
+}
+
 export interface BackupRef {
   Place: string;
   ID: string;
@@ -418,6 +423,9 @@ export interface Input {
   Allow?: string[];
   Commit?: string;
   Protect?: boolean;
+  Point?: BackupPoint;
+  Keep?: string[];
+  Empty?: string[];
   Variables?: VariableChange;
   OnlyStores?: boolean;
   Git?: FollowSpec;
@@ -601,6 +609,7 @@ export interface Preview {
   Warnings?: string[] | null;
   Basis: string;
   Losses?: Loss[];
+  Restore?: RestorePreview;
 }
 
 export interface Problem {
@@ -660,6 +669,21 @@ export interface Restarts {
   AtLeast?: boolean;
   Error: string;
   At: string;
+}
+
+export interface RestorePreview {
+  Volumes?: RestoredVolume[] | null;
+  Uncovered?: string[] | null;
+  NextSteps?: string[] | null;
+}
+
+export interface RestoredVolume {
+  Name: string;
+  Node: string;
+  Source: string;
+  At?: string;
+  Size?: number;
+  KeptAs?: string;
 }
 
 export interface Retention {
@@ -825,6 +849,9 @@ export interface Stack {
   Secrets?: string[] | null;
   Configs?: string[] | null;
   Revisions?: Revision[] | null;
+  Unmigrated?: string[];
+  Reminders?: string[];
+  Checkpoints?: StackCheckpoint[];
   Stages?: Stage[];
   Behind?: Record<string, number>;
   Changed?: string[];
@@ -835,6 +862,15 @@ export interface Stack {
   Parent?: string;
   Previews?: StackPreview[];
   Can?: string[] | null;
+}
+
+export interface StackCheckpoint {
+  Revision: number;
+  Before: number;
+  HasMigration?: boolean;
+  At: string;
+  Took: number;
+  Volumes?: RestoredVolume[] | null;
 }
 
 export interface StackDiskUsage {
