@@ -42,6 +42,3 @@ secrets:
 
 volumes:
   data:
-    labels:
-      shoal.checkpoint: 24h
-      shoal.freeze: 20s

@@ -38,7 +38,6 @@ func loadWatermark(dir string) (watermark, error) {
 // persistWatermark saves the watermark once a second if it has changed, and a last time when ctx is done.
 func (a *Agent) persistWatermark(ctx context.Context) error {
 	var saved watermark
-	isFailing := false
 	for done := false; !done; {
 		select {
 		case <-wait.Tick(time.Second):
@@ -55,14 +54,11 @@ func (a *Agent) persistWatermark(ctx context.Context) error {
 		}
 
 		if err := watermarkFormat.Write(filepath.Join(a.cfg.StateDir, watermarkFile), current); err != nil {
-			if !isFailing { // a line each second would help to fill a full disk
-				a.log.Warn("cannot save the last seen swarm version", "error", err)
-			}
-			isFailing = true
+			a.log.Warn("cannot save the last seen swarm version", "error", err)
 			continue
 		}
 
-		saved, isFailing = current, false
+		saved = current
 	}
 
 	return nil

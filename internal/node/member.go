@@ -19,7 +19,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/history"
@@ -99,11 +98,11 @@ func (n *localNode) manager() *manager.Manager {
 }
 
 // resumeMembership starts the membership saved by the daemon's previous run, if any.
-func (n *localNode) resumeMembership(ctx context.Context) error {
+func (n *localNode) resumeMembership(context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	st, err := n.loadOrRestoreState()
+	st, err := loadState(n.swarmDir())
 	if err != nil {
 		n.suspendDamaged(&state{}, err)
 		return nil
@@ -122,17 +121,13 @@ func (n *localNode) resumeMembership(ctx context.Context) error {
 		return nil
 	}
 
-	id, err := n.loadOrRestoreIdentity(st)
+	id, err := pki.LoadIdentity(n.swarmDir(), st.RaftKey)
 	if err != nil {
 		n.suspendDamaged(st, err)
 		return nil
 	}
 
-	var m *member
-	err = n.retryWithReserve(ctx, func() (err error) {
-		m, err = n.startMembership(st, id)
-		return err
-	})
+	m, err := n.startMembership(st, id)
 	switch {
 	case err == nil:
 		m.resumeJoinRaft(n)
@@ -150,7 +145,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		state:        *st,
 		dir:          n.swarmDir(),
 		identity:     pki.NewHolder(id),
-		history:      history.New(n.historyDir(), n.budget.History, n.log),
+		history:      history.New(n.historyDir(), n.cfg.HistoryBytes(), n.log),
 		renewNow:     make(chan struct{}, 1),
 		nodesChanged: make(chan struct{}, 1),
 		done:         make(chan struct{}),
@@ -239,7 +234,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	}
 
 	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
-	disk := newDiskMonitor(n, m)
+	disk := newDiskMonitor(n)
 	group.Go(func() error { return disk.run(ctx) })
 
 	var volumes agent.Volumes
@@ -270,7 +265,6 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		StateDir:   m.dir,
 		Boot:       n.describeBoot,
 		Uplink:     func() cluster.Uplink { return m.describeUplink(n) },
-		DiskFault:  func() usage.DiskFault { return n.inspectDisk().Fault },
 		WentDown:   watchReboots(n.cfg.ExecRoot),
 		Log:        n.log,
 	})
@@ -318,7 +312,7 @@ func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() er
 	}
 
 	if err == nil {
-		err = errors.Join(st.writeIdentity(n.swarmDir(), id), st.save(n.swarmDir()))
+		err = errors.Join(pki.SaveIdentity(n.swarmDir(), id, st.identityKey()), st.save(n.swarmDir()))
 	}
 
 	if err == nil {

@@ -104,11 +104,8 @@ func takeNotifySocket() string {
 	return addr
 }
 
-// notifyReady tells systemd that the API is being served.
-func notifyReady(addr string) error { return notifySystemd(addr, "READY=1") }
-
-// notifySystemd sends a message of sd_notify(3). It does nothing if addr is empty.
-func notifySystemd(addr, message string) error {
+// notifyReady tells systemd that the API is being served; see sd_notify(3). It does nothing if addr is empty.
+func notifyReady(addr string) error {
 	if addr == "" {
 		return nil
 	}
@@ -123,7 +120,7 @@ func notifySystemd(addr, message string) error {
 		return err
 	}
 
-	_, err = conn.Write([]byte(message))
+	_, err = conn.Write([]byte("READY=1"))
 	return err
 }
 

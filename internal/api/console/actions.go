@@ -33,15 +33,13 @@ type action struct {
 	preview previewMode
 }
 
-type previewMode int
+type previewMode bool
 
 const (
 	// previewed actions run on a copy of the records first, and apply only what the user has confirmed.
-	previewed previewMode = iota
+	previewed previewMode = true
 	// direct actions have a form that says all there is to say. Their preview only checks the user's role.
-	direct
-	// planned actions get their preview from the route that they call. In a dry run, apply only sets the call's plan.
-	planned
+	direct previewMode = false
 )
 
 func allActions() map[string]action {
@@ -68,9 +66,6 @@ func allActions() map[string]action {
 
 		"back-up-volume": {roles.Administer, findVolume, backUpVolume, direct},
 		"restore-volume": {roles.Administer, findVolume, restoreVolume, direct},
-
-		"rollback-with-data": {roles.Deploy, findStack, rollBackWithData, planned},
-		"restore-stack":      {roles.Administer, findStack, restoreFromBackups, planned},
 
 		"drain":    {roles.Administer, findNode, drainNode, previewed},
 		"activate": {roles.Administer, findNode, activateNode, previewed},
@@ -110,18 +105,12 @@ type call struct {
 	isDryRun bool
 	warnings []string
 	losses   []shoalapi.Loss
-	plan     *wire.Preview // of a planned action
 }
 
 func (s *Server) servePreview(w http.ResponseWriter, r *http.Request) error {
 	return s.serveCall(w, r, func(ctx context.Context, c *call) (any, error) {
-		switch c.action.preview {
-		case direct:
+		if c.action.preview == direct {
 			return wire.Preview{}, nil
-		case planned:
-			c.isDryRun = true
-			_, err := c.action.apply(ctx, c)
-			return c.plan, err
 		}
 		return c.rehearse(ctx)
 	})

@@ -42,7 +42,6 @@ func openRoutes() []route {
 		viewer("GET", shoalapi.PathStack),
 		operator("POST", shoalapi.PathStackRevisions),
 		operator("POST", shoalapi.PathStackRollback),
-		operator("POST", shoalapi.PathStackRestore),
 		operator("POST", shoalapi.PathStackProtection),
 		viewer("GET", shoalapi.PathPreviews),
 		viewer("GET", shoalapi.PathPreview),

@@ -54,7 +54,6 @@ func (a *api) doctorRoutes() []route {
 			).
 			returns([]shoalapi.Tunnel{}),
 		a.hostPathRoute(),
-		a.diskReportRoute(),
 	}
 }
 

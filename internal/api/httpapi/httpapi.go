@@ -64,7 +64,6 @@ type Config struct {
 	Alerts      Alerts
 	DryRuns     DryRuns
 	Doctor      Doctor
-	DiskReport  DiskReporter
 	Power       Power
 	Edge        Edge
 	Keeper      VolumeKeeper

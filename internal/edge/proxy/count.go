@@ -64,8 +64,7 @@ func (x *exchange) count(status int) {
 		x.status = http.StatusBadGateway
 	}
 
-	// A task may answer the end of its client's connection with an error.
-	taskResponded := x.backend != nil && x.err == nil && x.ctx.Err() == nil
+	taskResponded := x.backend != nil && x.err == nil
 	if x.status >= http.StatusInternalServerError && (!taskResponded || status == 0) && x.clientFailed() {
 		x.status = 0
 	}

@@ -299,7 +299,6 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	x.caller = caller
 	x.serve(r)
-	x.awaitUpload()
 	x.returned = true
 }
 

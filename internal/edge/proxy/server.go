@@ -232,11 +232,10 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 		c.Conn = newSocket(tcp)
 	}
 
-	open, markClosed := context.WithCancel(context.Background())
-	c.released = open.Done()
+	c.released = make(chan struct{})
 	c.release = sync.OnceFunc(func() {
 		l.slots.Release(1)
-		markClosed()
+		close(c.released)
 	})
 
 	client, trusted := l.proxy.identify(conn.RemoteAddr())
@@ -247,7 +246,6 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 
 	l.proxy.admit(0, nil)
 	c.tracked = l.proxy.conns.add(client, c.abort)
-	c.tracked.open = open
 	if call, ok := conn.(previewConn); ok {
 		c.tracked.preview = call.stack
 	}
@@ -261,7 +259,7 @@ type clientConn struct {
 	proxy    *Proxy
 	tracked  *trackedConn
 	release  func()
-	released <-chan struct{}
+	released chan struct{}
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {

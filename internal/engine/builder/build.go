@@ -67,11 +67,10 @@ func (b *Builder) Build(
 		defer b.turn.release()
 	}
 
-	bk, release, err := b.acquire()
+	bk, err := b.ensureStarted()
 	if err != nil {
 		return "", err
 	}
-	defer release()
 
 	if o.Remote == "" && o.Capped == nil {
 		var done func()

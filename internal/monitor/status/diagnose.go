@@ -25,7 +25,6 @@ type Evidence interface {
 	SideTasks(serviceID string) iter.Seq[*cluster.Task]
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
-	DescribeMissingAddress(*cluster.Service) string
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)
 }
@@ -49,9 +48,6 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 	}
 	d.checkLastRun()
 	d.checkCertificates()
-	if missing := snap.DescribeMissingAddress(s); missing != "" {
-		d.add(cluster.FindingNoAddress, missing)
-	}
 
 	slices.SortStableFunc(d.findings, func(a, b cluster.Finding) int { return cmp.Compare(rank(a), rank(b)) })
 	return d.findings[:min(len(d.findings), maxFindings)]
@@ -83,8 +79,7 @@ const (
 
 func rank(f cluster.Finding) int {
 	switch {
-	case f.Kind == cluster.FindingCertificate, f.Kind == cluster.FindingIdlePort, f.Kind == cluster.FindingFailedRun,
-		f.Kind == cluster.FindingNoAddress:
+	case f.Kind == cluster.FindingCertificate, f.Kind == cluster.FindingIdlePort, f.Kind == cluster.FindingFailedRun:
 		return rankRemark
 	case f.Kind == cluster.FindingWaiting:
 		return rankWaiting

@@ -2,12 +2,11 @@ package overlay
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -15,7 +14,6 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
-	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/rule"
 	"shoal.dev/shoal/internal/network/ruleset"
@@ -26,24 +24,6 @@ var dnsTable = ruleset.Table{Family: unix.NFPROTO_IPV4, Name: "shoal-names"}
 
 const dnsPort = 53
 
-// dnsSocket returns the path of the DNS server's control socket.
-func dnsSocket(cfg Config) string {
-	return filepath.Join(filepath.Dir(cfg.NetnsDir), dnsprocess.Name+".sock")
-}
-
-// openDNS takes over the DNS server of the previous daemon. The names of overlay networks stay as they are until the
-// first Apply.
-func (set *sandboxSet) openDNS() {
-	set.dns = dnsprocess.Open(dnsprocess.Config{
-		Socket:     dnsSocket(set.cfg),
-		Host:       set.host,
-		Containers: slices.Collect(maps.Keys(set.byID)),
-		CatchUp:    set.catchUpContainer,
-		Log:        set.cfg.Log,
-	})
-	set.rebuildDNS()
-}
-
 // needsDNS reports whether the sandbox is on a network with name resolution.
 func (sb *sandbox) needsDNS() bool {
 	return slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.HasDNS() })
@@ -51,8 +31,8 @@ func (sb *sandbox) needsDNS() bool {
 
 // dnsView returns the networks, --link aliases and upstream servers for sb's queries. The default gateway's network
 // is first.
-func (set *sandboxSet) dnsView(sb *sandbox) dnsprocess.View {
-	view := dnsprocess.View{Links: map[string]string{}}
+func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
+	view := &dns.View{Links: map[string]string{}, BeforeAnswer: func() { set.catchUpVIPs(sb) }}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
 	list := slices.Clone(sb.Endpoints)
 	slices.SortStableFunc(list, func(a, b *endpoint) int {
@@ -83,29 +63,49 @@ func (set *sandboxSet) dnsView(sb *sandbox) dnsprocess.View {
 	switch {
 	case sb.Egress.IsNone(): // a query could carry data out
 	case len(sb.Resolvers) > 0: // dial from the sandbox, which may reach them even without a gateway
+		var servers []netip.AddrPort
 		for _, r := range sb.Resolvers {
-			view.Resolvers = append(view.Resolvers, netip.AddrPortFrom(r, dnsPort))
+			servers = append(servers, netip.AddrPortFrom(r, dnsPort))
+		}
+
+		path := set.netnsPath(sb)
+		view.Upstreams.List = func() []netip.AddrPort { return servers }
+		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
+			ns, err := netns.Open(path)
+			if err != nil {
+				return nil, err
+			}
+			defer ns.Close()
+
+			return dialIn(ctx, ns, proto, addr)
 		}
 	case gateway != nil: // dial from the host, whose servers may listen on its loopback
-		view.ResolvConf = set.cfg.ResolvConf
+		view.Upstreams.List = func() []netip.AddrPort { return dns.HostServers(set.cfg.ResolvConf) }
+		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
+			return dialIn(ctx, set.host, proto, addr)
+		}
 	}
 
 	return view
 }
 
-// ensureDNS has the DNS server answer the sandbox's queries, if it needs that. The caller must hold sb.mu.
+// dialIn opens a connection from inside a namespace.
+func dialIn(ctx context.Context, ns *netns.Namespace, proto, addr string) (c net.Conn, err error) {
+	err = ns.Do(func() (err error) {
+		c, err = new(net.Dialer).DialContext(ctx, proto, addr)
+		return err
+	})
+	return c, err
+}
+
+// ensureDNS starts or updates the sandbox's embedded DNS server, if it needs one. The caller must hold sb.mu.
 func (set *sandboxSet) ensureDNS(sb *sandbox) error {
-	if !sb.needsDNS() && !set.dns.HasContainer(sb.ID) {
-		return nil
-	}
-
-	ports, err := set.dns.PutContainer(sb.ID, set.netnsPath(sb), set.dnsView(sb))
-	if err != nil {
-		return fmt.Errorf("name server: %w", err)
-	}
-
-	set.dns.Flush()
-	if ports == sb.dnsPorts && sb.dnsRedirected {
+	if sb.dnsSession != nil {
+		sb.dnsSession.SetView(set.dnsView(sb))
+		if sb.dnsRedirected {
+			return nil
+		}
+	} else if !sb.needsDNS() {
 		return nil
 	}
 
@@ -115,11 +115,13 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	}
 	defer ns.Close()
 
-	if ports != sb.dnsPorts {
+	if sb.dnsSession == nil {
 		if err := set.listenForPreview(sb, ns); err != nil {
 			return fmt.Errorf("listening for calls to the preview's address: %w", err)
 		}
-		sb.dnsPorts, sb.dnsRedirected = ports, false
+		if err := set.listenDNS(sb, ns); err != nil {
+			return fmt.Errorf("name server: %w", err)
+		}
 	}
 
 	redirect := func(c *ruleset.Conn) error {
@@ -134,7 +136,7 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	}
 
 	if sb.dnsFlowsStale {
-		if err := forgetQueries(ns, ports[0]); err != nil {
+		if err := forgetQueries(ns); err != nil {
 			return fmt.Errorf("name server: delete old flows: %w", err)
 		}
 
@@ -145,28 +147,55 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	return nil
 }
 
-// forgetQueries deletes the UDP flows to the embedded server that do not lead to its port. A flow keeps its first
-// translation, so a resolver that asks from one port would go on reaching a socket that is gone.
-func forgetQueries(ns *netns.Namespace, port uint16) error {
+// forgetQueries deletes the UDP flows to the embedded server. A flow keeps its first translation, so a resolver that
+// asks from one port would go on reaching an earlier daemon's socket.
+func forgetQueries(ns *netns.Namespace) error {
 	h, err := ns.Netlink(unix.NETLINK_NETFILTER)
 	if err != nil {
 		return err
 	}
 	defer func() { go h.Close() }() // see ruleset.Conn.Close
 
-	_, err = h.DeleteFlows(unix.AF_INET, staleQueryFlows{port})
+	_, err = h.DeleteFlows(unix.AF_INET, queryFlows{})
 	return err
 }
 
-// staleQueryFlows selects the UDP flows to 127.0.0.11:53 that lead to another port than the server's. Deleting the
-// others would lose the responses that are on their way.
-type staleQueryFlows struct{ port uint16 }
+// queryFlows selects the UDP flows to 127.0.0.11:53.
+type queryFlows struct{}
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
-func (f staleQueryFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+func (queryFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	to := flow.Forward
-	isQuery := to.Protocol == unix.IPPROTO_UDP && to.DstPort == dnsPort && to.DstIP.String() == dns.Addr
-	return isQuery && flow.Reverse.SrcPort != f.port
+	return to.Protocol == unix.IPPROTO_UDP && to.DstPort == dnsPort && to.DstIP.String() == dns.Addr
+}
+
+// listenDNS starts serving DNS on sockets inside the sandbox. It does not redirect queries to them. The caller must
+// hold sb.mu.
+func (set *sandboxSet) listenDNS(sb *sandbox, ns *netns.Namespace) error {
+	var udp net.PacketConn
+	var tcp net.Listener
+	// Use ephemeral ports, because the container may run its own server on port 53.
+	err := ns.Do(func() (err error) {
+		udp, err = net.ListenPacket("udp4", dns.Addr+":0")
+		if err != nil {
+			return err
+		}
+
+		tcp, err = net.Listen("tcp4", dns.Addr+":0")
+		if err != nil {
+			_ = udp.Close()
+		}
+
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	sb.dnsPorts = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}
+	sb.dnsRedirected = false
+	sb.dnsSession = set.dns.Serve(set.dnsView(sb), udp, tcp)
+	return nil
 }
 
 func portOf(a net.Addr) uint16 {
@@ -207,22 +236,22 @@ func redirectDNS(c *ruleset.Conn, ports [2]uint16, ownName []rule.Rule, previewP
 	return c.Commit(&b)
 }
 
-// removeDNS undoes ensureDNS with the next flush. The caller must hold sb.mu.
-func (set *sandboxSet) removeDNS(sb *sandbox) {
+// stopDNS stops the sandbox's DNS server. The caller must hold sb.mu.
+func (sb *sandbox) stopDNS() {
 	sb.closePreviewPorts()
-	sb.dnsPorts = [2]uint16{}
-	set.dns.RemoveContainer(sb.ID)
+	if sb.dnsSession != nil {
+		_ = sb.dnsSession.Close()
+		sb.dnsSession = nil
+	}
 }
 
-// closeDNS closes the daemon's sockets in all sandboxes. The DNS server keeps its own.
-func (set *sandboxSet) closeDNS() {
+// stopDNS stops the DNS servers of all sandboxes.
+func (set *sandboxSet) stopDNS() {
 	for _, sb := range set.all() {
 		sb.mu.Lock()
-		sb.closePreviewPorts()
+		sb.stopDNS()
 		sb.mu.Unlock()
 	}
-
-	set.dns.Close()
 }
 
 func addrsOf(ep *endpoint) (out []netip.Addr) {
@@ -232,20 +261,14 @@ func addrsOf(ep *endpoint) (out []netip.Addr) {
 	return out
 }
 
-// rebuildDNSLocked sets the names of local networks from their endpoints, and drops those of removed networks. The
-// caller must hold set.mu, and flush set.dns after releasing it.
+// rebuildDNSLocked rebuilds the DNS table from the endpoints on local networks and the names of overlay networks. The
+// caller must hold set.mu.
 func (set *sandboxSet) rebuildDNSLocked() {
-	zones := map[string][]dns.Record{}
-	for _, id := range set.dns.Networks() {
-		if n, err := set.networks.Find(id); err != nil || !n.IsOverlay() {
-			zones[id] = nil
-		}
-	}
-
-	for _, id := range slices.Sorted(maps.Keys(set.byID)) { // in a fixed order, so that only changes are sent
-		for _, ep := range set.byID[id].Endpoints {
+	var list []dns.Record
+	for _, sb := range set.byID {
+		for _, ep := range sb.Endpoints {
 			if ep.net.HasDNS() && !ep.net.IsOverlay() {
-				zones[ep.NetworkID] = append(zones[ep.NetworkID], dns.Record{
+				list = append(list, dns.Record{
 					Network:     ep.NetworkID,
 					NetworkName: ep.net.Name,
 					Names:       ep.Names,
@@ -255,15 +278,11 @@ func (set *sandboxSet) rebuildDNSLocked() {
 		}
 	}
 
-	for id, records := range zones {
-		set.dns.SetNames(id, records)
-	}
+	set.dns.SetNames(dns.Join(append(set.segments.dnsNames(), dns.NewNames(list))...))
 }
 
 func (set *sandboxSet) rebuildDNS() {
 	set.mu.Lock()
+	defer set.mu.Unlock()
 	set.rebuildDNSLocked()
-	set.mu.Unlock()
-
-	set.dns.Flush()
 }

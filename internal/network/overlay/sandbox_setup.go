@@ -14,7 +14,6 @@ import (
 
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/netns"
 )
 
@@ -444,9 +443,7 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	}
 
 	set.removeMeshNeighbors(sb)
-	set.removeDNS(sb) // its sockets would keep the namespace alive
-	defer set.dns.Flush()
-
+	sb.stopDNS() // its sockets would keep the namespace alive
 	if err := netns.Remove(set.netnsPath(sb)); err != nil {
 		return err
 	}
@@ -527,7 +524,5 @@ func (set *sandboxSet) removeAll() error {
 		sb.mu.Unlock()
 	}
 
-	set.dns.Close()
-	errs = append(errs, dnsprocess.Stop(dnsSocket(set.cfg)))
 	return errors.Join(append(errs, os.RemoveAll(set.dir()))...)
 }

@@ -49,8 +49,6 @@ func (o observer) Signals() alertrules.Signals {
 		}
 	}
 
-	s.ExpiredWorkers = m.expired.list()
-	s.RefusedLogins = m.logins.Refused()
 	s.ClockJump = m.store.LastClockJump()
 	s.Reports = m.UsageReports()
 	s.Requests.Recent = m.usage.requests.sum(usage.RecentWindow)
@@ -94,7 +92,7 @@ func (m *Manager) reachableVoters() map[string]bool {
 	return voters
 }
 
-// watchMajority notifies the receivers when the swarm has no leader that can record an alert.
+// watchMajority notifies the receivers when the swarm has no leader, which would otherwise do that.
 func (m *Manager) watchMajority(ctx context.Context) error {
 	for {
 		select {
@@ -103,7 +101,6 @@ func (m *Manager) watchMajority(ctx context.Context) error {
 			return nil
 		}
 
-		m.reportBlockingFault(ctx)
 		if a, ok := m.checkMajority(ctx); ok {
 			m.Sender().ReportOutage(ctx, a, a.Subject.Name+" has a leader again", m.HasLeader)
 		}

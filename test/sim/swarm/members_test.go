@@ -192,7 +192,8 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 		var info struct{ Swarm swarm.Info }
 		err := worker.get(t.Context(), "/info", &info)
 		if err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
-			!strings.HasPrefix(info.Swarm.Error, "Swarm certificates have expired.") {
+			!strings.HasPrefix(info.Swarm.Error,
+				"Swarm certificates have expired. To replace them, leave the swarm and join again.") {
 			t.Errorf("the worker is %s and says %q, %v", info.Swarm.LocalNodeState, info.Swarm.Error, err)
 		}
 

@@ -30,8 +30,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		Policy:   r.describePolicy(name),
 		Can: r.Allowed(name,
 			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config",
-			"protect-stack", "change-variables", "change-git-settings", "disconnect-git",
-			"rollback-with-data", "restore-stack"),
+			"protect-stack", "change-variables", "change-git-settings", "disconnect-git"),
 	}
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
@@ -52,8 +51,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
 	stack := stacks.InspectStack(ctx, r.Records, out.Name, r.Now, false)
-	out.IsProtected, out.Checkpoints = stack.IsProtected, stack.Checkpoints
-	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
+	out.IsProtected = stack.IsProtected
 	if len(stack.Revisions) == 0 {
 		return
 	}

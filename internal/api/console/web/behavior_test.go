@@ -36,7 +36,6 @@ func TestBehavior(t *testing.T) {
 		"git":              testGit,
 		"config":           testConfig,
 		"losses":           testLosses,
-		"restore":          testRestore,
 		"generated value":  testGeneratedVariable,
 		"refused commit":   testRefusedCommit,
 		"commit status":    testCommitStatus,

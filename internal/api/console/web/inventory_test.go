@@ -37,7 +37,7 @@ secrets:
 
 var allActions = strings.Fields(`scale restart image rollback run shell deploy rollback-stack remove-stack drain
 	activate label rotate-secret rotate-config silence add-receiver sync-stack promote protect-stack change-variables
-	change-git-settings disconnect-git back-up-volume restore-volume restore-stack rollback-with-data`)
+	change-git-settings disconnect-git back-up-volume restore-volume`)
 
 func ago(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 
@@ -227,8 +227,7 @@ func (v inventory) stack() wire.Stack {
 			}
 			return r
 		}),
-		Checkpoints: []shoalapi.StackCheckpoint{{Revision: 11, Before: 12}},
-		Follow:      v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
+		Follow: v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
 		Previews: []wire.StackPreview{{
 			Stack:   "shop--pr-12",
 			State:   "live",

@@ -3,14 +3,11 @@ package logstore
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/lib/logquery"
@@ -28,10 +25,6 @@ const (
 
 // Run collects, indexes, packs and deletes files until ctx is done.
 func (s *Store) Run(ctx context.Context) {
-	var share sync.WaitGroup
-	defer share.Wait()
-	share.Go(func() { s.runShare(ctx) })
-
 	u := s.newUpkeep()
 	var warned time.Time
 	for pause := idleInterval; ; {
@@ -174,11 +167,7 @@ func (u *upkeep) indexLive(l liveLog) (more bool, err error) {
 	}
 
 	if i := slices.IndexFunc(files, u.needsIndexing); i >= 0 {
-		err := u.index(files[i])
-		if errors.Is(err, io.EOF) { // it was truncated meanwhile
-			return false, nil
-		}
-		return true, err
+		return true, u.index(files[i])
 	}
 
 	return false, nil
