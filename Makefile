@@ -36,7 +36,7 @@ TEST_NEEDS += /usr/include/stdlib.h:libc6-dev docker-compose:docker-compose /usr
 TEST_NEEDS += /usr/lib/python3/dist-packages/docker/__init__.py:python3-docker
 TEST_NEEDS += /usr/lib/python3/dist-packages/botocore:python3-botocore
 TEST_NEEDS += restic:restic sqlite3:sqlite3 psql:postgresql-client shasum:perl git:git skopeo:skopeo
-TEST_NEEDS += openssl:openssl dbus-daemon:dbus-daemon
+TEST_NEEDS += openssl:openssl dbus-daemon:dbus-daemon mke2fs:e2fsprogs
 TEST_NEEDS += /usr/lib/python3/dist-packages/dbus:python3-dbus /usr/lib/python3/dist-packages/gi:python3-gi
 NEED = sh lab/install-missing.sh
 
@@ -138,6 +138,7 @@ RELEASE_CLONES = $(foreach r,$(RELEASES),bin/releases/$(firstword $(subst =, ,$r
 # Every test at its full size. A stopped run resumes on the same commit.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
+FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS)
 FULL_SIZE += SHOAL_MUTANTS=. SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
@@ -169,7 +170,7 @@ flood: prereqs build images ## a task logs 3 GB, and must push out no other logs
 
 edge: prereqs build images ## updates, upgrades and overload of the edge
 	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./cmd/shoal-edge ./lab -p 1 \
-		-run 'TestEdge$$|TestLargeUpload|MemoryCap' -count=1 -v -timeout 30m
+		-run 'TestEdge$$|TestLargeUpload|PortPasses|TestBusyTask|MemoryCap' -count=1 -v -timeout 30m
 
 aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (Node 20), and its machines
 	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
@@ -185,6 +186,24 @@ browser: prereqs web-tools build images ## the console on every screen, by mouse
 	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./$(WEB)/... -count=1 -v -timeout 30m
 	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./lab -run TestConsoleStories -count=1 -v -timeout 30m
 
+DEPLOYS ?= 300
+DAYS    ?= 730
+ROUNDS  ?= 5
+
+year: year-count year-time year-events ## two years on one small server: DEPLOYS=300 DAYS=730 ROUNDS=5
+
+# Each lab runs apart, so that make -j3 year can run the parts side by side.
+YEAR_LAB = SHOAL_REQUIRE_LAB=1 CGO_ENABLED=0 $(CRUN) go test -trimpath ./lab -exec '$(CURDIR)/$(LAB) apart' -count=1 -v -timeout 0
+
+year-count: prereqs build images
+	SHOAL_YEAR_DEPLOYS=$(DEPLOYS) $(YEAR_LAB) -run TestYearByCount
+
+year-time:
+	GOGC=400 CGO_ENABLED=0 go test -trimpath ./test/sim/swarm -run TestYearByTime -count=1 -v -timeout 0 -swarm.days=$(DAYS)
+
+year-events: prereqs build images
+	SHOAL_YEAR_ROUNDS=$(ROUNDS) $(YEAR_LAB) -run 'TestYearByEvent/$(if $(value RUN),($(value RUN)))'
+
 soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
@@ -198,10 +217,10 @@ soak-stacks: ## more seeds of the simulated releases: DURATION=1h FIRST=1000
 		echo "seed $$seed: $$(head -3 bin/stacks.log | tail -1)"; done'; [ $$? = 124 ]
 	@! find bin/stacks-failed -type f | grep .
 
-debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features or takeover
+debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features, takeover or year
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap
 	@$(GOBUILD) -o bin/ ./dist/site/mksite
-	@sh lab/debian/run.sh $(or $(RUN),machines features takeover)
+	@sh lab/debian/run.sh $(or $(RUN),machines features takeover year)
 
 from-source: ## go install of a release, and go build in a clone
 	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m

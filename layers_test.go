@@ -94,9 +94,9 @@ var limits = []limit{
 	{"test/sim/swarm", []string{"internal/cluster/...", "internal/control", "internal/engine", "internal/engine/fake",
 		"internal/network/fake", "internal/node", "internal/node/config", "test/sim"}},
 
-	// shoald re-executes itself to mount network volumes.
+	// shoald re-executes itself to mount network volumes, and to serve DNS.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/containerd",
-		"internal/engine/volume"}},
+		"internal/engine/volume", "internal/network/dnsprocess"}},
 	// The client talks to the API and to nothing else, except: doctor also works without a daemon, machines installs
 	// one, and compose checks files as a manager would.
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},

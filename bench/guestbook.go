@@ -53,12 +53,16 @@ func prepareGuestbook(ctx context.Context, tb *testbed, _ *Report) error {
 		return err
 	}
 
-	file, text := "db_password.txt", "bench"
+	// The peer takes no checkpoints.
+	file, text := "compose.override.yaml", `volumes: {data: {labels: {shoal.checkpoint: "0"}}}`
 	tb.needsRegistry = !tb.buildsInSwarm(ctx)
 	if tb.needsRegistry {
 		file, text = "compose.yaml", guestbookForCompose
 	}
 	if err := tb.writeAppFile(file, text); err != nil {
+		return err
+	}
+	if err := tb.writeAppFile("db_password.txt", "bench"); err != nil {
 		return err
 	}
 

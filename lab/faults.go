@@ -2,10 +2,7 @@ package lab
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"syscall"
 )
 
@@ -170,52 +167,3 @@ func (l *Lab) ClearImpairment(ctx context.Context, n int) error {
 
 	return run(ctx, "tc", "-n", fabricNamespace, "qdisc", "del", "dev", portName(h.Namespace), "root")
 }
-
-func (h Host) diskDir() string { return filepath.Join(h.Dir, "disk") }
-
-// MountSmallDisk puts the swarm state of host n on a tmpfs of the given size, which survives [Lab.Kill]. The host
-// must not be in a swarm yet.
-func (l *Lab) MountSmallDisk(n int, bytes int) error {
-	h, err := l.lookupHost(n)
-	if err != nil {
-		return err
-	}
-	if err := os.Mkdir(h.diskDir(), 0o700); err != nil {
-		return err
-	}
-	if err := syscall.Mount("none", h.diskDir(), "tmpfs", 0, fmt.Sprintf("size=%d,mode=0700", bytes)); err != nil {
-		return fmt.Errorf("mount a disk for %s: %w", h.Name, err)
-	}
-
-	swarm := filepath.Join(h.Data, "swarm")
-	if err := os.Remove(swarm); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-
-	return os.Symlink(h.diskDir(), swarm)
-}
-
-// FillDisk uses up all space on the disk from [Lab.MountSmallDisk].
-func (l *Lab) FillDisk(n int) error {
-	f, err := os.OpenFile(l.ballastFile(n), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-
-	block := make([]byte, 4<<10)
-	for err == nil {
-		_, err = f.Write(block)
-	}
-
-	if !errors.Is(err, syscall.ENOSPC) {
-		return err
-	}
-
-	return nil
-}
-
-// FreeDisk undoes [Lab.FillDisk].
-func (l *Lab) FreeDisk(n int) error { return os.Remove(l.ballastFile(n)) }
-
-func (l *Lab) ballastFile(n int) string { return filepath.Join(l.Host(n).diskDir(), "ballast") }

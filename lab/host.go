@@ -90,7 +90,12 @@ func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Conte
 		return fmt.Errorf("network namespace of %s: %w", h.Name, err)
 	}
 
-	exited, err := l.spawn(h.Namespace, h.Log, daemon, "--config-file", h.Config)
+	args := []string{daemon, "--config-file", h.Config}
+	if h.isSmallServer() {
+		args = h.wrapForSmallServer(args)
+	}
+
+	exited, err := l.spawn(h.Namespace, h.Log, args...)
 	if err != nil {
 		return fmt.Errorf("start %s on %s: %w", filepath.Base(daemon), h.Name, err)
 	}
@@ -184,7 +189,8 @@ func exitReason(cmd *exec.Cmd) error {
 
 // daemonEnv returns the environment without DOCKER_* and NOTIFY_SOCKET.
 func daemonEnv() []string {
-	var env []string
+	// No output may depend on the age of the commit, or on whether this machine has a reboot due.
+	env := []string{"SHOAL_HOST_REMINDERS=off"}
 	for _, v := range os.Environ() {
 		if !strings.HasPrefix(v, "DOCKER_") && !strings.HasPrefix(v, "NOTIFY_SOCKET=") {
 			env = append(env, v)
@@ -384,6 +390,11 @@ func (h Host) boot(ctx context.Context) error {
 	}
 	if err := os.MkdirAll(h.Run, 0o711); err != nil {
 		return err
+	}
+	if h.isSmallServer() {
+		if err := h.bootSmallServer(ctx); err != nil {
+			return err
+		}
 	}
 	if err := os.Remove(h.offFile()); err != nil && !os.IsNotExist(err) {
 		return err

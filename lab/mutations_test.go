@@ -84,7 +84,10 @@ func (p mutatedProject) readFiles(t *testing.T) map[string]string {
 		}
 	}
 
-	files["compose.yaml"] = strings.NewReplacer(p.edits...).Replace(files["compose.yaml"])
+	// Checkpoints are optional, so a mistake must be harmless without them.
+	const checkpoints = "      shoal.checkpoint: 24h\n      shoal.freeze: 20s\n"
+	compose := strings.TrimSuffix(strings.ReplaceAll(files["compose.yaml"], checkpoints, ""), "    labels:\n")
+	files["compose.yaml"] = strings.NewReplacer(p.edits...).Replace(compose)
 	return files
 }
 

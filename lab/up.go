@@ -29,6 +29,8 @@ type Options struct {
 	Off bool
 	// Homes lists the hosts behind each NAT router, from home 1 on. They do not have their [Host].Addr.
 	Homes [][]int
+	// Small, if set, makes every host a small server.
+	Small *SmallServer
 }
 
 // Up removes any existing lab, creates the network, registry and hosts, and waits until every daemon responds. It
@@ -72,6 +74,12 @@ func (l *Lab) Up(ctx context.Context, o Options) error {
 		hosts[i] = l.Host(i + 1)
 		if err := writeConfig(hosts[i], o); err != nil {
 			return err
+		}
+
+		if o.Small != nil {
+			if err := hosts[i].createSmallServer(ctx, *o.Small); err != nil {
+				return err
+			}
 		}
 
 		if d := o.Daemons[i+1]; d != "" {

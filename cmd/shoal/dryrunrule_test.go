@@ -55,7 +55,7 @@ const (
 		network connect, network disconnect, volume create, volume prune, volume rm, system dial-stdio, setup,
 		uninstall, swarm unlock, stack follow-child, debug, port-forward`
 	// These need machines, so the lab tries their dry runs.
-	machineCommands = `up, upgrade, takeover, node reboot, backup prune`
+	machineCommands = `up, upgrade, takeover, node reboot, backup prune, stack restore`
 )
 
 func listHas(list, path string) bool {

@@ -101,7 +101,8 @@ var exampleArgs = map[string][]string{
 
 	"network check": {"", "shop_default"},
 
-	"node retire": {"node4"},
+	"node readmit": {"node4", "--from 198.51.100.7 node4"},
+	"node retire":  {"node4"},
 
 	"policy apply":   {"'shop*'"},
 	"policy inspect": {"shop"},
@@ -135,7 +136,8 @@ var exampleArgs = map[string][]string{
 	"stack history":   {"shop", "--show 3 shop"},
 	"stack logs":      {"--follow --since 10m shop"},
 	"stack plan":      {"-c compose.yaml shop"},
-	"stack rollback":  {"shop", "--to 3 --wait shop"},
+	"stack restore":   {"shop", "--at 'yesterday 18:00' shop"},
+	"stack rollback":  {"shop", "--to 3 --wait shop", "--with-data shop"},
 	"stack protect":   {"shop"},
 	"stack unprotect": {"shop"},
 	"stack sync":      {"shop"},

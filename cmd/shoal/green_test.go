@@ -88,6 +88,7 @@ func cmdLose(ts *testscript.TestScript, _ bool, args []string) {
 	_, err := ts.Value("store").(*store.Store).Update(context.Background(), func(tx *store.Tx) error {
 		n := &cluster.Node{}
 		n.ID, n.Description.Hostname, n.Status.State = args[0]+"id", args[0], swarm.NodeStateDown
+		n.Spec = swarm.NodeSpec{Role: swarm.NodeRoleWorker, Availability: swarm.NodeAvailabilityActive}
 		tx.Write(store.Create(n))
 
 		for old := range store.List[*cluster.Task](tx.Snapshot) {
@@ -112,6 +113,7 @@ var troubleTests = map[string]string{
 	"service promote":   "testdata/green/canaries.txt",
 	"deploy":            "testdata/deploy/trouble.txt",
 	"stack deploy":      "testdata/green/stacks.txt",
+	"stack restore":     "../../internal/control/stacks/restore_test.go",
 	"stack rollback":    "testdata/green/stacks.txt",
 	"stack rm":          "testdata/green/stacks.txt",
 	"stack follow":      "../../lab/follow_test.go",
@@ -122,6 +124,7 @@ var troubleTests = map[string]string{
 	"env rm":            "testdata/deploy/env.txt",
 	"swarm health":      "testdata/shoal/health.txt",
 	"doctor":            "testdata/shoal/doctor.txt",
+	"node readmit":      "testdata/green/readmit.txt",
 	"network check":     "../../lab/netcheck_test.go",
 	"alert test":        "../../docs/guides/alerts.md",
 	"swarm ca":          "../../lab/rotation_test.go",

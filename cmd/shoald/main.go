@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/teardown"
 	"shoal.dev/shoal/internal/lib/timerslack"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
 )
@@ -30,13 +31,17 @@ func main() {
 }
 
 func run(args []string) error {
-	// The daemon re-executes itself to mount volumes from network servers, and to run BuildKit.
+	// The daemon re-executes itself to mount volumes from network servers, and to run BuildKit and the DNS server.
 	if len(args) == 1 && args[0] == volume.MountHelperArg {
 		return volume.RunMountHelper(os.Stdin)
 	}
 
 	if len(args) == 1 && args[0] == containerd.BuildKitArg {
 		return containerd.RunBuildKit()
+	}
+
+	if len(args) == 1 && args[0] == dnsprocess.Arg {
+		return dnsprocess.Run()
 	}
 
 	// An installation, or a doctor without a daemon, asks whether this very program's rules load.

@@ -42,3 +42,6 @@ secrets:
 
 volumes:
   data:
+    labels:
+      shoal.checkpoint: 24h
+      shoal.freeze: 20s

@@ -48,17 +48,23 @@ services:
       test: mariadb-admin ping -h 127.0.0.1 -p"$$(cat /run/secrets/db_root_password)"
     deploy: *deploy
 
-# A task runs only where all of its volumes are, so each of them has a copy.
+# A task runs only where all of its volumes are, so each of them has a copy. The checkpoints can undo an upgrade.
 volumes:
   html:
     labels:
+      shoal.checkpoint: 24h
+      shoal.freeze: 20s
       shoal.copies: "1"
   data:
     labels:
+      shoal.checkpoint: 24h
+      shoal.freeze: 20s
       shoal.copies: "1"
       shoal.every: 1m
   dump:
     labels:
+      shoal.checkpoint: 24h
+      shoal.freeze: 20s
       shoal.copies: "1"
 
 secrets:

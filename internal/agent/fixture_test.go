@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/linktest"
 )
@@ -27,6 +28,8 @@ const pinnedImage = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7
 
 // fixture is a swarm of one leader and one worker, "n1".
 type fixture struct {
+	diskFault func() usage.DiskFault
+
 	agent *agent.Agent // the latest of startAgent
 
 	t            *testing.T
@@ -132,6 +135,7 @@ func (f *fixture) startAgent() (stop func()) {
 		Host:       fixtureHost{agenttest.NamedHost("host1"), f},
 		Membership: agenttest.ConnectFunc(f.connect),
 		Parallel:   4,
+		DiskFault:  f.diskFault,
 		WentDown:   func(time.Time) bool { return f.wentDown.Load() },
 	})
 	f.agent = a

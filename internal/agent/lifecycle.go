@@ -116,6 +116,10 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 		return r.startWhenDue(ctx, taskCtx)
 	}
 
+	if err := r.checkDiskForHandover(); err != nil {
+		return err
+	}
+
 	reportWaiting := func(reason string) { r.report(swarm.TaskStatePreparing, "preparing", reason, nil) }
 	if err := r.agent.files.waitForFiles(taskCtx, t, reportWaiting); err != nil {
 		return err

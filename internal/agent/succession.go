@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"path"
 	"slices"
 
@@ -69,6 +70,21 @@ func (r *runner) waitForImageVolumes(taskCtx context.Context) error {
 	case <-taskCtx.Done():
 		return context.Cause(taskCtx)
 	}
+}
+
+// checkDiskForHandover returns an error if a serving task would be stopped for this one although the disk takes no
+// writes. The disk reserve is enough to create the container, but most programs could not start in it.
+func (r *runner) checkDiskForHandover() error {
+	t := r.currentTask()
+	awaitsHandover := t.Predecessor != "" && t.DesiredState == swarm.TaskStateReady
+	if !awaitsHandover || r.agent.cfg.DiskFault == nil {
+		return nil
+	}
+
+	if fault := r.agent.cfg.DiskFault(); fault != "" && r.findServingInSlot() != nil {
+		return fmt.Errorf("the old task keeps running, because the node %s", fault.Describe())
+	}
+	return nil
 }
 
 // findServingInSlot returns another runner of the task's slot whose task runs and is meant to, or nil.

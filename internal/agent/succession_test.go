@@ -2,6 +2,7 @@ package agent_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 func TestSuccessorWaitsForPredecessor(t *testing.T) {
@@ -112,6 +114,24 @@ func TestFailedAdoptionKeepsGracePeriod(t *testing.T) {
 
 		if got := *f.eng.get(containerName("a")).timeout; got != 10*time.Second {
 			t.Errorf("stopped with a grace period of %s", got)
+		}
+	})
+}
+
+func TestNoHandoverOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.diskFault = func() usage.DiskFault { return usage.DiskNoInodes }
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning) // it displaces nothing
+
+		successor := newTask("b", 0)
+		successor.Predecessor, successor.DesiredState = "a", swarm.TaskStateReady
+		f.createTasks(successor)
+		f.waitForState("b", swarm.TaskStateRejected)
+		if got := f.status("b").Err; !strings.Contains(got, "no inodes left") {
+			t.Errorf("got the error %q, want one about inodes", got)
 		}
 	})
 }

@@ -38,6 +38,7 @@ func loadWatermark(dir string) (watermark, error) {
 // persistWatermark saves the watermark once a second if it has changed, and a last time when ctx is done.
 func (a *Agent) persistWatermark(ctx context.Context) error {
 	var saved watermark
+	isFailing := false
 	for done := false; !done; {
 		select {
 		case <-wait.Tick(time.Second):
@@ -54,11 +55,14 @@ func (a *Agent) persistWatermark(ctx context.Context) error {
 		}
 
 		if err := watermarkFormat.Write(filepath.Join(a.cfg.StateDir, watermarkFile), current); err != nil {
-			a.log.Warn("cannot save the last seen swarm version", "error", err)
+			if !isFailing { // a line each second would help to fill a full disk
+				a.log.Warn("cannot save the last seen swarm version", "error", err)
+			}
+			isFailing = true
 			continue
 		}
 
-		saved = current
+		saved, isFailing = current, false
 	}
 
 	return nil

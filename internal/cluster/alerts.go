@@ -76,7 +76,12 @@ type Alert struct {
 	StateVersion uint64 `json:",omitempty"`
 	// Notified holds the highest level of which each receiver was notified, by the receiver's ID.
 	Notified map[string]AlertLevel `json:",omitempty"`
+	// RepeatedAt is when a critical alert was last sent again. It is a hint of [Level6].
+	RepeatedAt time.Time `json:"RepeatedAt,omitzero"`
 }
+
+// AlertRepeatInterval is how often receivers are notified again while a critical alert fires.
+const AlertRepeatInterval = 24 * time.Hour
 
 // AlertRuleSpec holds the settings of a rule.
 type AlertRuleSpec struct {
@@ -230,6 +235,16 @@ type AlertList struct {
 	Warnings []string `json:",omitempty"`
 }
 
+// Reminder is maintenance that is due but not urgent, such as a reboot. Receivers are not notified of it.
+type Reminder struct {
+	// Topic is "alerts", "heartbeat", "reboot", "release", "root CAs" or "expiry".
+	Topic string
+	// Text says what is due, and why.
+	Text string
+	// Command does the maintenance, or explains how to do it.
+	Command string
+}
+
 // AlertStatus is the API's description of an alert.
 type AlertStatus struct {
 	AlertInfo
@@ -254,7 +269,7 @@ type ReceiverStatus struct {
 	Delivery Delivery
 	// Queued counts the notices that have yet to reach it.
 	Queued int
-	// Warning is set if the receiver's stack does not exist.
+	// Warning is set if the receiver's stack does not exist, or if its heartbeat is paused.
 	Warning string `json:",omitempty"`
 }
 

@@ -170,6 +170,8 @@ type Backup struct {
 	Needs int64 `json:",omitempty"`
 	// Unchecked means that the backup was read by its ID alone, so it may be incomplete without saying so.
 	Unchecked bool `json:",omitempty"`
+	// Mark is the last migration that the data had seen. Backups of versions before 0.5 have none.
+	Mark DataMark `json:"Mark,omitzero"`
 }
 
 // BackupQuery selects the backups that match either field, or all if both are empty. From a place with very many
@@ -180,7 +182,12 @@ type BackupQuery struct {
 }
 
 // BackupRef names a backup.
-type BackupRef struct{ Place, ID string }
+type BackupRef struct {
+	Place, ID string
+	// Mark is the backup's mark or, without one, its time. If a request leaves it out, the manager reads it from the
+	// repository. It is a hint of [Level6].
+	Mark DataMark `json:"Mark,omitzero"`
+}
 
 // BackupSettings holds a user's choices for a volume's backups. Without a place there are none.
 type BackupSettings struct {
@@ -236,6 +243,11 @@ type BackupState struct {
 	// Needs is set if the latest test has only read the backup: it is the room that the node lacked to restore it. It
 	// is a hint of [Level4].
 	Needs int64 `json:",omitempty"`
+	// Froze is how long the containers were paused for the latest backup. It is a hint of [Level6].
+	Froze time.Duration `json:",omitempty"`
+	// MaxSize is the largest volume, in bytes, that the node had room to hold and copy at the latest backup. It is 0 if
+	// that backup needed no copy. It is a hint of [Level6].
+	MaxSize int64 `json:",omitempty"`
 
 	Saved  BackupOutcome `json:"Saved,omitzero"`
 	Tested BackupOutcome `json:"Tested,omitzero"`

@@ -37,6 +37,8 @@ type Follow struct {
 	Owner FollowOwner
 	// PreviewOf names the stack whose following has made this one, for a branch. It needs [Level5].
 	PreviewOf string `json:",omitempty"`
+	// IsPaused is set from a restore to an earlier time until `stack sync` or `stack follow`. It needs [Level6].
+	IsPaused bool `json:",omitempty"`
 	// Status and Attempts are the state part.
 	Status FollowStatus
 	// Attempts lists the last deploys, oldest first. Unlike Status, it outlasts `stack sync`. It is a hint of [Level6].

@@ -77,10 +77,17 @@ var volumeLabels = []LabelInfo{
 	},
 	{
 		Name:    "shoal.freeze",
-		Values:  "Up to `20s`",
+		Values:  "Up to `2m`, or `20s` with `shoal.recover-after`",
 		Default: "`2s`",
 		Summary: "Longest time that containers [are paused](volumes.md#the-pause-for-a-consistent-snapshot) for a " +
 			"snapshot",
+	},
+	{
+		Name:    "shoal.checkpoint",
+		Values:  "A duration, `0`",
+		Default: "`0`",
+		Summary: "Takes a [checkpoint](../guides/undo-a-release.md) before each migration or new image, and keeps the " +
+			"oldest for this long",
 	},
 	{
 		Name:    "shoal.recover-after",
@@ -295,5 +302,12 @@ var managedLabels = []LabelInfo{
 		On:      []LabelPlace{OnEngine},
 		Values:  "A time in RFC 3339",
 		Summary: "The machine is about to end [at AWS](../guides/aws.md), so its node is retired",
+	},
+	{
+		Name:   "shoal.readmit",
+		On:     []LabelPlace{OnNode},
+		Values: "`TIME[,ADDRESS]`",
+		Summary: "Until this time, the worker may [replace its expired " +
+			"certificate](swarm.md#certificates) once. `shoal node readmit` sets the label",
 	},
 }

@@ -56,7 +56,13 @@ type Node struct {
 	Boot NodeBoot `json:"Boot,omitzero"`
 	// Uplink is a hint of [Level5].
 	Uplink Uplink `json:"Uplink,omitzero"`
+	// MaintenanceUntil ends the window of a reboot or an upgrade, in swarm time. An outage that begins before then is
+	// planned, however long it lasts, so the node's volumes do not fail over. It is a hint of [Level6].
+	MaintenanceUntil time.Time `json:"MaintenanceUntil,omitzero"`
 }
+
+// MaxMaintenance is the furthest that [Node.MaintenanceUntil] may lie ahead.
+const MaxMaintenance = 24 * time.Hour
 
 // NodeBoot tells the machine that is a node from those that have a copy of its disk.
 type NodeBoot struct {

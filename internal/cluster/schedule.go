@@ -104,6 +104,10 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 
 // SpellingLevel returns the feature level that a leader needs to read the times in the labels of a valid spec.
 func SpellingLevel(spec *swarm.ServiceSpec) int {
+	if hasLongFreeze(spec) {
+		return Level6
+	}
+
 	for _, label := range []string{LabelDeadline, LabelScaleUpWindow, LabelScaleDownWindow} {
 		if value := spec.Labels[label]; timespec.Plain(value) != value {
 			return Level4

@@ -20,6 +20,11 @@ type Stack struct {
 
 	// Outcomes is ordered by number. It lacks the revisions that clients have saved by themselves.
 	Outcomes []Outcome
+	// MigratedAt is the start of the last rollout whose migrations brought all the stack's data up to date, including
+	// data that had been restored. It is a hint of [Level6].
+	MigratedAt time.Time `json:"MigratedAt,omitzero"`
+	// PausesImageUpdates is set from a restore to an earlier time until the next deploy. It needs [Level6].
+	PausesImageUpdates bool `json:",omitempty"`
 	// Rollout belongs to the last outcome. It is nil once that is live.
 	Rollout *Rollout `json:",omitempty"`
 	// IsProtected means that the stack cannot be removed, and refuses changes that take something away from it. It needs
@@ -94,6 +99,9 @@ type Outcome struct {
 	// Inputs is kept only for the latest revision, and for the one that applies again if that is rolled back
 	// automatically. It is a hint of [Level6].
 	Inputs *Inputs `json:",omitempty"`
+	// DataMark is the last migration that its code needs: its own once that has succeeded, or else that of an earlier
+	// revision. It is a hint of [Level6].
+	DataMark DataMark `json:"DataMark,omitzero"`
 
 	State RevisionState
 	// Reason says why it has failed or was superseded, and Service names the service at fault, if there is one.
@@ -127,6 +135,9 @@ type Rollout struct {
 
 	// Preparation is set until the nodes have the new images. Until then no service changes. It needs [Level6].
 	Preparation *Preparation `json:",omitempty"`
+	// Checkpoint and Restore also come before the first change. Both need [Level6].
+	Checkpoint *CheckpointStage `json:",omitempty"`
+	Restore    *DataRestore     `json:",omitempty"`
 	// Changes has each service behind those that it depends on.
 	Changes []*ServiceChange
 	// Unchanged names the revision's other services. They too must be up for it to be live.
@@ -166,6 +177,10 @@ type Stage string
 // The stages, in their order.
 const (
 	StagePreparation  Stage = "preparation"  // nodes pull the new images
+	StageCheckpoint   Stage = "checkpoint"   // nodes copy the volumes
+	StageFetch        Stage = "fetch"        // a restore fetches the data,
+	StageStop         Stage = "stop"         // stops the services,
+	StageSwap         Stage = "swap"         // and replaces the volumes' data
 	StageDependencies Stage = "dependencies" // what the steps depend on
 	StageSteps        Stage = "steps"        // pre_start, and services whose completion others await
 	StageCanaries     Stage = "canaries"     // with what they depend on

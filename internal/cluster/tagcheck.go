@@ -49,6 +49,9 @@ type TagStatus struct {
 	// Failure is why all checks have failed since FailingSince.
 	Failure      string    `json:",omitempty"`
 	FailingSince time.Time `json:"FailingSince,omitzero"`
+	// IsPaused is [Stack.PausesImageUpdates] for a service without such a record. A user's update of the service ends
+	// the pause. It needs [Level6].
+	IsPaused bool `json:",omitempty"`
 }
 
 // FollowsTag reports whether the service has the label that asks for checks of its tag.

@@ -51,6 +51,8 @@ type Volume struct {
 	Stuck string `json:",omitempty"`
 	// Former lists the earlier homes that may still have their data.
 	Former []FormerHome `json:",omitempty"`
+	// Checkpoints lists the checkpoints that the home should take and keep, oldest first. It needs [Level6].
+	Checkpoints []Checkpoint `json:",omitempty"`
 
 	BackupRequests BackupRequests `json:"BackupRequests,omitzero"`
 	// DefaultPlace is the place for all volumes as last applied to Settings. That happens once, so that `volume update`
@@ -58,6 +60,11 @@ type Volume struct {
 	DefaultPlace string `json:",omitempty"`
 	// FormerBackup is where the backups stood when the epoch began; see [Volume.BackupState].
 	FormerBackup BackupState `json:"FormerBackup,omitzero"`
+	// Restored describes the last restore or recovery of the data. It is a hint of [Level6].
+	Restored RestoredData `json:"Restored,omitzero"`
+	// HoldsDump means that the volume has a restored dump that a user has yet to load. Scheduled backups wait until the
+	// user asks for a backup, because their hook would overwrite the dump. It is a hint of [Level6].
+	HoldsDump bool `json:",omitempty"`
 
 	// Reports holds the latest report of each node in [Volume.Nodes], by node ID.
 	Reports map[string]VolumeReport `json:",omitempty"`
@@ -79,6 +86,10 @@ const (
 	SourceHome   MoveSource = "home"   // a planned move, which loses nothing
 	SourceCopy   MoveSource = "copy"   // a recovery, from the copy that the target holds
 	SourceBackup MoveSource = "backup" // a restore, whose target may be the home
+
+	// These two are for a [DataRestore], and need [Level6].
+	SourceCheckpoint MoveSource = "checkpoint" // one of the home's checkpoints
+	SourceEmpty      MoveSource = "empty"      // no files
 )
 
 // MoveStep is how far a move has come.
@@ -100,6 +111,10 @@ type VolumeMove struct {
 	Step   MoveStep
 	// Backup is the source of a restore.
 	Backup BackupRef `json:"Backup,omitzero"`
+	// Checkpoint is the ID for [SourceCheckpoint]. Stack is set if the move is part of that stack's [DataRestore]. Both
+	// need [Level6].
+	Checkpoint string `json:",omitempty"`
+	Stack      string `json:",omitempty"`
 	// Since is when the step began or, in [Volume.LastMove], when the move ended. It is in swarm time.
 	Since time.Time
 	// Requested means that a user asked for the move.
@@ -157,6 +172,8 @@ type VolumeReport struct {
 
 	// Aside lists the data of earlier epochs that the node keeps.
 	Aside []AsideData `json:",omitempty"`
+	// Checkpoints has the home's results for [Volume.Checkpoints].
+	Checkpoints []CheckpointReport `json:",omitempty"`
 
 	Backup BackupState `json:"Backup,omitzero"`
 }

@@ -38,8 +38,11 @@ const (
 	maxCopies           = 8
 	defaultCopyInterval = 5 * time.Minute
 	defaultFreeze       = 2 * time.Second
-	// maxFreeze is well within [LeaseDuration], because a lease is not renewed during a freeze.
-	maxFreeze = 20 * time.Second
+	// maxFreeze lets a disk of 100 MB/s read a database of about 10 GB.
+	maxFreeze = 2 * time.Minute
+	// maxLeasedFreeze is well within [LeaseDuration], because a lease is not renewed during a freeze. Below [Level6],
+	// it is the limit for all volumes.
+	maxLeasedFreeze = 20 * time.Second
 	// maxVolumeInterval keeps sums and multiples of the settings from overflowing.
 	maxVolumeInterval = 365 * 24 * time.Hour
 )
@@ -54,6 +57,8 @@ type VolumeSettings struct {
 	Freeze time.Duration `json:",omitempty"`
 	// RecoverAfter is how long a lost home is waited for before a copy takes over. Zero leaves that to a user.
 	RecoverAfter time.Duration `json:",omitempty"`
+	// Checkpoint is the value of the label shoal.checkpoint. Zero means that deploys take no checkpoint.
+	Checkpoint time.Duration `json:",omitempty"`
 
 	Backup BackupSettings `json:"Backup,omitzero"`
 }
@@ -63,6 +68,14 @@ func (s VolumeSettings) CopyInterval() time.Duration { return cmp.Or(s.Every, de
 
 // FreezeLimit returns the longest that containers may stand still for a copy.
 func (s VolumeSettings) FreezeLimit() time.Duration { return cmp.Or(s.Freeze, defaultFreeze) }
+
+// MaxFreeze returns the highest Freeze that the other settings allow.
+func (s VolumeSettings) MaxFreeze() time.Duration {
+	if s.RecoverAfter > 0 {
+		return maxLeasedFreeze
+	}
+	return maxFreeze
+}
 
 // volumeSetters parses each setting from its label. An empty value restores the default.
 var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
@@ -89,6 +102,9 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 			value = ""
 		}
 		return setInterval(&s.RecoverAfter, value, LeaseDuration)
+	},
+	LabelCheckpoint: func(s *VolumeSettings, value string) error {
+		return setInterval(&s.Checkpoint, value, time.Minute)
 	},
 	LabelBackup:   setBackup,
 	LabelKeep:     setKeep,
@@ -126,8 +142,24 @@ func (s *VolumeSettings) Apply(labels map[string]string) error {
 	if s.RecoverAfter > 0 && s.Copies == 0 {
 		return invalidArgument("%s needs a volume replica to recover from: set %s too", LabelRecoverAfter, LabelCopies)
 	}
+	if s.Freeze > s.MaxFreeze() {
+		return invalidArgument("%s is %s, but %s allows at most %s: lower the first, or remove the second",
+			LabelFreeze, s.Freeze, LabelRecoverAfter, s.MaxFreeze())
+	}
 
 	return nil
+}
+
+// hasLongFreeze reports whether a mount of the spec has a freeze that managers below [Level6] refuse. They would apply
+// none of that volume's settings.
+func hasLongFreeze(spec *swarm.ServiceSpec) bool {
+	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		freeze, err := timespec.Duration(strings.TrimSpace(SettingLabels(m)[LabelFreeze]))
+		if err == nil && freeze > maxLeasedFreeze {
+			return true
+		}
+	}
+	return false
 }
 
 // hasNewSpelling reports whether a mount of the spec has a time that managers below [Level4] cannot read. They

@@ -327,6 +327,7 @@ func requestBackup(tx *store.Tx, stored *cluster.Volume, withTest bool) {
 	// After `swarm restore`, the home may have answered more requests than the record knows of.
 	v := cluster.ShallowCopy(stored)
 	v.BackupRequests.Count = max(v.BackupRequests.Count, v.BackupState().Answered) + 1
+	v.HoldsDump = false
 	if withTest {
 		v.BackupRequests.LastTest = v.BackupRequests.Count
 	}

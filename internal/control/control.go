@@ -30,6 +30,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/registryauth"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
@@ -44,6 +45,8 @@ type Manager struct {
 	Leader func() string
 	// CheckDemote returns an error if the swarm cannot afford to lose the manager. It is called on the leader.
 	CheckDemote func(nodeID string) error
+	// UsageReports returns the latest report of each node, by ID. It may be nil.
+	UsageReports func() map[string]*usage.Report
 	// WaitDemoted waits until a demoted node has left the Raft group. It is called on the leader and may be nil.
 	WaitDemoted func(ctx context.Context, nodeID string) error
 	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation

@@ -26,6 +26,11 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 			return err
 		}
 	}
+	if f := cluster.FindCheckpointFeature(&s.Spec); f.Level > 0 {
+		if err := tx.RequireLevel(f.Level, f.Name); err != nil {
+			return err
+		}
+	}
 	if err := requireCanaryLevel(tx, s, old); err != nil {
 		return err
 	}

@@ -15,18 +15,24 @@ import (
 
 // Receivers lists the receivers by name.
 func (c *Control) Receivers(ctx context.Context) (all []cluster.ReceiverStatus, err error) {
-	_, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
+	unheard := notify.FindUnheardAlert(snap, m.Store.Now())
 	for r := range store.List[*cluster.Receiver](snap) {
+		warning := warnOfAlertNames(snap, cluster.SilenceSpec{Stack: r.Spec.Stack})
+		if r.Spec.Type == cluster.ReceiverHeartbeat && unheard != nil {
+			warning = "paused, because no receiver gets the critical alert: " + unheard.What
+		}
+
 		all = append(all, cluster.ReceiverStatus{
 			ID:       r.ID,
 			Spec:     r.Spec,
 			Delivery: r.Delivery,
 			Queued:   len(snap.Notices(r.ID)),
-			Warning:  warnOfAlertNames(snap, cluster.SilenceSpec{Stack: r.Spec.Stack}),
+			Warning:  warning,
 		})
 	}
 

@@ -106,10 +106,16 @@ func checkCredentials(l *cluster.RegistryLogin) error {
 	return nil
 }
 
+// LogInToRegistry returns an Unauthorized error if the registry refuses the credentials.
+func (c *Control) LogInToRegistry(ctx context.Context, l *cluster.RegistryLogin) error {
+	_, err := c.images.Login(ctx, l.Auth())
+	return err
+}
+
 // tryRegistryLogin never returns Unauthenticated, which a client would take for the end of its own session.
 func (c *Control) tryRegistryLogin(ctx context.Context, l *cluster.RegistryLogin) error {
 	host, _, _ := strings.Cut(l.Spec.Prefix, "/")
-	switch _, err := c.images.Login(ctx, l.Auth()); {
+	switch err := c.LogInToRegistry(ctx, l); {
 	case err == nil:
 		return nil
 	case errdefs.IsUnauthorized(err):

@@ -144,7 +144,10 @@ func inspectSchedule(s *cluster.Service) *shoalapi.JobSchedule {
 
 // checkSpelling refuses a time in a label that an older manager could not read, and would ignore when it leads.
 func checkSpelling(snap *store.Snapshot, s *cluster.Service) error {
-	if level := cluster.SpellingLevel(&s.Spec); level > cluster.Level1 {
+	switch level := cluster.SpellingLevel(&s.Spec); level {
+	case cluster.Level6:
+		return snap.CheckLevel(level, cluster.LabelFreeze+" above 20s")
+	case cluster.Level4:
 		return snap.CheckLevel(level, "Sunday as 7, CRON_TZ, or a duration in days or as 'never'")
 	}
 	return nil

@@ -48,7 +48,7 @@ func updateTagStatus(ctx context.Context, tx *store.Tx, s, old *cluster.Service,
 	case old.Tag != nil && (tag != oldTag || !cluster.FollowsTag(&s.Spec)):
 		s.Tag = &cluster.TagStatus{Rejected: status.Rejected}
 	case old.Tag != nil:
-		status.Applied = ""
+		status.Applied, status.IsPaused = "", false
 		s.Tag = &status
 	}
 

@@ -270,6 +270,11 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 			if err := v.Settings.Apply(req.Settings); err != nil {
 				return err
 			}
+			if v.Settings.Checkpoint > 0 {
+				if err := tx.RequireLevel(cluster.Level6, "a checkpoint"); err != nil {
+					return err
+				}
+			}
 			if err := checkBackupChange(tx.Snapshot, stored.Settings.Backup, v.Settings.Backup); err != nil {
 				return err
 			}

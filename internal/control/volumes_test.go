@@ -101,7 +101,7 @@ func TestRefusedDataLabels(t *testing.T) {
 		"neither the node":        specWithVolume("db", "{{.Node.ID}}", oneCopy),
 		"a number from 0 to 8":    specWithVolume("db", "data", map[string]string{cluster.LabelCopies: "-1"}),
 		"a duration such as":      specWithVolume("db", "data", map[string]string{cluster.LabelEvery: "5"}),
-		"of up to 20s":            specWithVolume("db", "data", map[string]string{cluster.LabelFreeze: "1m"}),
+		"above 20s needs a newer": specWithVolume("db", "data", map[string]string{cluster.LabelFreeze: "1m"}),
 		"needs a volume replica":  specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
 	} {
 		before := s.Index()

@@ -89,7 +89,7 @@ func (s *state) identityKey() []byte {
 // unlock key opens the files. The private key is encrypted before the plaintext RaftKey is removed, and decrypted
 // before RaftKey is discarded.
 func (s *state) saveSteps(dir string, id *pki.Identity) []func() error {
-	identity := func() error { return pki.SaveIdentity(dir, id, s.identityKey()) }
+	identity := func() error { return s.writeIdentity(dir, id) }
 	save := func() error { return s.save(dir) }
 	if len(s.UnlockKey) == 0 && len(s.RaftKey) > 0 {
 		return []func() error{save, identity}
@@ -149,7 +149,7 @@ func (m *member) saveIdentity(id *pki.Identity) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if err := pki.SaveIdentity(m.dir, id, m.state.identityKey()); err != nil {
+	if err := m.state.writeIdentity(m.dir, id); err != nil {
 		return err
 	}
 
@@ -229,27 +229,6 @@ func (n *localNode) suspendUntilUnlock(st *state) {
 		"node", st.NodeID)
 }
 
-// suspendDamaged keeps a node with an unusable state, identity or Raft log out of the swarm. Its tasks keep running,
-// and standalone containers still work. n.mu must be held.
-func (n *localNode) suspendDamaged(st *state, cause error) {
-	switch st.Role {
-	case swarm.NodeRoleManager:
-		st.damage = fmt.Sprintf("This manager takes no part in the swarm: %s. "+
-			`If others are left: "docker swarm leave --force" here, "docker node demote %s" and "docker node rm %s" `+
-			"there, and join again. If not, leave and restore a backup (shoal swarm restore).",
-			cause, st.NodeID, st.NodeID)
-	default: // a worker, or the role was lost with state.json
-		st.damage = fmt.Sprintf("This node takes no part in the swarm: %s. "+
-			`Run "docker swarm leave --force" here, remove the node on a manager, and join again. `+
-			"If no manager is left, leave and restore a backup (shoal swarm restore).", cause)
-	}
-
-	n.suspended.Store(st)
-	n.control.Deactivate(st.damage)
-	n.log.Error("this node's swarm files are unusable: its tasks keep running, but it takes no part in the swarm",
-		"node", st.NodeID, "error", cause)
-}
-
 // suspensionReason returns the error text for swarm requests to a suspended manager.
 func (s *state) suspensionReason() string {
 	if s.damage != "" {
@@ -287,7 +266,7 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 		return errdefs.ErrUnauthenticated.WithMessage("swarm could not be unlocked: invalid key provided")
 	}
 
-	id, err := pki.LoadIdentity(n.swarmDir(), unlocked.RaftKey)
+	id, err := n.loadOrRestoreIdentity(unlocked)
 	var m *member
 	if err == nil {
 		m, err = n.startMembership(unlocked, id)
@@ -302,8 +281,14 @@ func (n *localNode) Unlock(_ context.Context, r swarm.UnlockRequest) error {
 	return nil
 }
 
-// leaveSuspended removes a locked or damaged manager's swarm state. n.mu must be held.
+// leaveSuspended removes a locked or damaged node's swarm state, or sets a damaged manager's aside. n.mu must be held.
 func (n *localNode) leaveSuspended(ctx context.Context) error {
+	if n.suspended.Load().damage != "" && hasRaftDir(n.swarmDir()) {
+		if err := n.retryWithReserve(ctx, n.setSwarmFilesAside); err != nil {
+			return fmt.Errorf("setting this manager's files aside: %w", err)
+		}
+	}
+
 	n.control.Deactivate(control.NotInSwarm)
 	n.suspended.Store(nil)
 	return n.removeSwarmState(ctx)

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/disaster"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/volume/keeper"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
@@ -80,6 +80,15 @@ func (p swarmPlaces) SaveRecords(
 func (p swarmPlaces) SaveImages(
 	ctx context.Context, to cluster.BackupAccess, snap *store.Snapshot, f restic.SwarmFile,
 ) (string, error) {
+	var need diskbudget.Amount
+	for _, img := range disaster.NeededImages(snap) {
+		need.Bytes += img.Size
+	}
+	need = diskbudget.ForCopy(need)
+	if need.Bytes > p.node.diskRoom() {
+		p.node.makeRoom(ctx, need)
+	}
+
 	// A file without a name leaves nothing after a crash.
 	archive, err := os.CreateTemp(p.node.cfg.DataRoot, "swarm.images.*")
 	if err != nil {
@@ -115,5 +124,3 @@ func (f *boundedFile) Write(p []byte) (int, error) {
 	}
 	return f.file.Write(p)
 }
-
-func (n *localNode) diskRoom() int64 { return keeper.Room(n.cfg.DataRoot, n.cfg.DiskFull) }

@@ -128,6 +128,12 @@ func (m *member) runRenewals(ctx context.Context, n *localNode) error {
 			return nil // shutting down
 		}
 
+		if m.needsReadmission() {
+			m.awaitReadmission(ctx, n)
+			at = renewalTime(m.identity.Get())
+			continue
+		}
+
 		role, err := m.renewCertificate(ctx, m.callAnyManager)
 		if err != nil && m.manager != nil && pki.ValidAt(m.identity.Get(), n.machine.now()) != nil {
 			role, err = m.renewFromReplica()
@@ -263,7 +269,7 @@ func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
 		return nil, err
 	}
 
-	return id, pki.SaveIdentity(dir, id, st.identityKey())
+	return id, st.writeIdentity(dir, id)
 }
 
 // signOwnCertificate creates a key and a manager certificate, provided that snap lists this node as a manager.

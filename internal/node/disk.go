@@ -1,12 +1,12 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -18,317 +18,342 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 )
 
 const (
 	diskCheckInterval = time.Minute
 	// diskGlanceInterval is how often the usage alone is read. A few builds can fill a disk between two checks.
 	diskGlanceInterval = 5 * time.Second
-	// arrivalGrace is how long a new image stays in any case, since a task may be about to use it.
-	arrivalGrace = 10 * time.Second
 	// pruneTimeout limits the clearing of the build cache.
 	pruneTimeout = 2 * time.Minute
-	// minImageIdleTime is how long an image must be unused before it is removed from a disk that is not full.
-	minImageIdleTime = 24 * time.Hour
-	// diskHysteresis is how many percentage points below the limit usage must fall before a full node takes tasks
-	// again. It prevents flapping.
-	diskHysteresis = 5
+	// makeRoomTimeout limits the wait for room.
+	makeRoomTimeout = 5 * time.Minute
+	// minIdleTime is how long an image or a record of the build cache must be unused to count as idle.
+	minIdleTime = 24 * time.Hour
 )
 
-// diskMonitor watches a swarm member's disk usage. Above cleanupPercent it removes the images that it has seen unused
-// for [minImageIdleTime], longest unused first. Above fullPercent it removes the other unused images too, and if that
-// is not enough the node takes no new tasks. Running tasks and images that no registry has are not affected.
-// The build cache goes before the images, by the same rules, and kept logs after them.
-type diskMonitor struct {
-	cleanupPercent int // 0 disables cleanup
-	fullPercent    int // 0 disables the limit
-	// buildPercent is the usage from which builds are refused, or 0 if unknown. On a small disk it is the lower limit.
-	buildPercent int
+// Storage is what the disk budget needs of the real engine, which documents the methods.
+type Storage interface {
+	DiskLayout(ctx context.Context) diskbudget.Layout
+	ImageSizesByStack(ctx context.Context) (map[string]int64, error)
+	BuildLayersSize(ctx context.Context) (int64, error)
+	IsReplaceable(ctx context.Context, imageID string) bool
+	CollectGarbage(ctx context.Context) error
+}
 
+// diskMonitor carries out a swarm member's disk budget. It takes the steps that the budget finds due, periodically and
+// when something asks for room. If the disk is still full afterwards, the node takes no new tasks.
+type diskMonitor struct {
 	engine interface {
 		List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)
+		Remove(ctx context.Context, name string, force bool) error
 		Images(ctx context.Context, o engine.ImageListOptions) ([]imagetypes.Summary, error)
 		InspectImage(ctx context.Context, ref string, p *ocispec.Platform) (*imagetypes.InspectResponse, error)
 		RemoveImage(ctx context.Context, ref string, force bool) ([]imagetypes.DeleteResponse, error)
 	}
-	builder interface { // may be nil
-		PruneBuildCache(ctx context.Context, o engine.PruneBuildOptions) (*build.CachePruneReport, error)
-	}
-	logs LogStore // may be nil
-	used func() (percent int, err error)
-	now  func() time.Time
-	log  *slog.Logger
+	// A simulated machine may lack these four.
+	builder engine.Builder
+	logs    LogStore
+	storage Storage
+	kept    engine.KeptImages
 
-	fullAt    atomic.Int64         // see diskFull
+	budget       diskbudget.Budget
+	measure      func() (diskbudget.Disk, error)
+	nextBackup   func() diskbudget.Amount
+	askOldImages func(ctx context.Context, ids []string) ([]string, error)
+	now          func() time.Time
+	log          *slog.Logger
+
+	requests chan roomRequest
+	fullAt   atomic.Int64 // see diskFull
+
+	// Only run uses the rest.
+	unused    []imagetypes.Summary // as of the last check, the longest unused first
 	idleSince map[string]time.Time // by image ID, for unused images
 	arrivedAt map[string]time.Time // by image ID; zero for those of the first check, and those that have been used
+	trimmedAt time.Time            // see trimOldImages
 	checkedAt time.Time
 	lastUsed  int  // the usage after that check
 	hasSpared bool // it has left an image for its arrivalGrace
 }
 
-func newDiskMonitor(n *localNode) *diskMonitor {
+// roomRequest asks for a check that makes room for need. The monitor closes done afterwards.
+type roomRequest struct {
+	need diskbudget.Amount
+	done chan struct{}
+}
+
+func newDiskMonitor(n *localNode, m *member) *diskMonitor {
 	return &diskMonitor{
-		cleanupPercent: n.cfg.DiskCleanup,
-		fullPercent:    n.cfg.DiskFull,
-		buildPercent:   buildLimit(n.cfg.DataRoot),
-		engine:         n.engine,
-		builder:        n.machine.Builder,
-		logs:           n.machine.Logs,
-		used:           func() (int, error) { return n.machine.diskUsed(n.cfg.DataRoot) },
-		now:            time.Now,
-		log:            n.log,
+		engine:       n.engine,
+		builder:      n.machine.Builder,
+		logs:         n.machine.Logs,
+		storage:      n.machine.Storage,
+		kept:         n.machine.Kept,
+		budget:       n.budget,
+		measure:      n.measureDisk,
+		nextBackup:   n.nextBackupRoom,
+		askOldImages: m.askOldImages,
+		now:          time.Now,
+		log:          n.log,
+		requests:     n.roomRequests,
 	}
 }
 
-// diskUsed returns the usage of dir's file system as df does: in percent of the space available to non-root users,
-// rounded up.
-func diskUsed(dir string) (int, error) {
-	d, err := doctor.DiskUsage(dir)
-	return d.Used, err
+// initDiskBudget divides the disk of the data directory, which must exist.
+func (n *localNode) initDiskBudget() error {
+	disk, err := n.measureDisk()
+	n.budget = n.cfg.DiskBudget(disk.Size)
+	n.roomRequests = make(chan roomRequest)
+	return err
 }
 
-// buildLimit returns the usage of dir's file system, in percent, above which only [engine.DiskReserve] is left.
-func buildLimit(dir string) int {
-	d, err := doctor.DiskUsage(dir)
-	reserve := uint64(engine.DiskReserve(int64(d.Size)))
-	if err != nil || d.Size < 2*reserve { // nobody builds there
-		return 0
+// measureDisk returns the state of the data directory's disk.
+func (n *localNode) measureDisk() (diskbudget.Disk, error) {
+	if n.machine.DiskUsed == nil {
+		return diskbudget.Measure(n.cfg.DataRoot)
 	}
-	return int(100 * (d.Size - reserve) / d.Size)
+
+	percent, err := n.machine.DiskUsed()
+	return simulateDisk(100<<30, percent), err
 }
 
-// run checks the disk periodically until ctx is done.
+// simulateDisk returns a disk of size bytes, of which percent are used.
+func simulateDisk(size int64, percent int) diskbudget.Disk {
+	used := size * int64(percent) / 100
+	return diskbudget.Disk{Size: size, Used: diskbudget.Amount{Bytes: used}, Free: diskbudget.Amount{Bytes: size - used}}
+}
+
+// diskRoom returns how many bytes can be written before the node is full, or 0 if that is unknown.
+func (n *localNode) diskRoom() int64 {
+	disk, _ := n.measureDisk()
+	return disk.Room(n.cfg.DiskFull).Bytes
+}
+
+func (n *localNode) nextBackupRoom() diskbudget.Amount {
+	if k := n.keeper(); k != nil {
+		return k.NextBackupRoom()
+	}
+	return diskbudget.Amount{}
+}
+
+// makeRoom deletes what the budget allows until need fits below disk-full. The caller then checks whether it does.
+func (n *localNode) makeRoom(ctx context.Context, need diskbudget.Amount) {
+	m := n.member.Load()
+	if m == nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, makeRoomTimeout)
+	defer cancel()
+
+	request := roomRequest{need: need, done: make(chan struct{})}
+	select {
+	case n.roomRequests <- request:
+	case <-m.done:
+	case <-ctx.Done():
+	}
+
+	select {
+	case <-request.done:
+	case <-m.done:
+	case <-ctx.Done():
+	}
+}
+
+// run checks the disk periodically and on request, until ctx is done.
 func (m *diskMonitor) run(ctx context.Context) error {
 	tick := time.NewTicker(diskGlanceInterval)
 	defer tick.Stop()
 
-	for {
-		if err := m.checkIfDue(ctx); err != nil && ctx.Err() == nil {
+	for err := m.checkIfDue(ctx); ctx.Err() == nil; {
+		if err != nil {
 			m.log.Warn("failed to check or free disk space", "error", err)
 		}
 
 		select {
 		case <-tick.C:
+			err = m.checkIfDue(ctx)
+		case request := <-m.requests:
+			err = m.check(ctx, request.need)
+			close(request.done)
 		case <-ctx.Done():
-			return nil
 		}
 	}
+	return nil
 }
 
-// diskFull returns the disk usage, in percent, at which the node stopped accepting tasks, or 0 if it has room.
+// diskFull returns the usage of bytes or inodes, in percent, at which the node stopped accepting tasks, or 0.
 func (m *diskMonitor) diskFull() int { return int(m.fullAt.Load()) }
+
+func (m *diskMonitor) readState() (diskbudget.State, error) {
+	disk, err := m.measure()
+	return diskbudget.State{Disk: disk, WasFull: m.diskFull() > 0}, err
+}
 
 // checkIfDue checks after diskCheckInterval, or sooner if something has changed while room is short.
 func (m *diskMonitor) checkIfDue(ctx context.Context) error {
-	used, err := m.used()
-	isUrgent := err == nil && (used != m.lastUsed || m.hasSpared) && (m.isShort(used) || m.diskFull() > 0)
+	state, err := m.readState()
+	hasChanged := state.Percent() != m.lastUsed || m.hasSpared
+	isShort := state.WasFull || m.budget.IsShort(state)
+	isUrgent := err == nil && hasChanged && isShort
 	if !isUrgent && m.now().Sub(m.checkedAt) < diskCheckInterval {
 		return nil
 	}
-	return m.check(ctx)
+	return m.check(ctx, diskbudget.Amount{})
 }
 
-func (m *diskMonitor) check(ctx context.Context) error {
+// check takes all steps that are due, also after one has failed, and then decides whether the node is full.
+func (m *diskMonitor) check(ctx context.Context, request diskbudget.Amount) error {
 	m.checkedAt, m.hasSpared = m.now(), false
-	cacheErr := m.pruneBuildCache(ctx) // the rest may still help
-	used, err := m.used()
+	failures := []error{m.listUnusedImages(ctx)}
+	m.trimOldImages(ctx)
+
+	nextBackup := m.nextBackup()
+	for _, step := range diskbudget.Steps() {
+		isDue := func() bool {
+			state, err := m.readState()
+			state.NextBackup, state.Request = nextBackup, request
+			return err == nil && m.budget.IsDue(step, state)
+		}
+		if isDue() {
+			failures = append(failures, m.takeStep(ctx, step, isDue))
+		}
+	}
+
+	state, err := m.readState()
 	if err != nil {
 		return err
 	}
 
-	err = errors.Join(cacheErr, m.pruneImages(ctx, used), m.shrinkLogs())
-	if afterPrune, err := m.used(); err == nil {
-		used = afterPrune
-	}
-
-	m.lastUsed = used
-	fullAt := m.diskFull()
-	switch {
-	case m.isFull(used) && fullAt == 0:
-		m.fullAt.Store(int64(used))
-		m.log.Warn("the disk is nearly full: the node takes no new tasks", "used", used, "limit", m.fullPercent)
-	case !m.isFull(used) && fullAt > 0:
+	m.lastUsed = state.Percent()
+	switch isFull := m.budget.IsFull(state); {
+	case isFull && !state.WasFull:
+		m.fullAt.Store(int64(m.lastUsed))
+		m.log.Warn("the disk is nearly full: the node takes no new tasks",
+			"used", m.lastUsed, "limit", m.budget.FullPercent)
+	case !isFull && state.WasFull:
 		m.fullAt.Store(0)
-		m.log.Info("the disk has room: the node takes tasks again", "used", used)
+		m.log.Info("the disk has room: the node takes tasks again", "used", m.lastUsed)
 	}
 
-	return err
+	return errors.Join(failures...)
 }
 
-// pruneBuildCache clears the build cache, the longest unused first, until there is room.
-func (m *diskMonitor) pruneBuildCache(ctx context.Context) error {
+// takeStep deletes one kind of data for as long as isDue reports true.
+func (m *diskMonitor) takeStep(ctx context.Context, step diskbudget.Step, isDue func() bool) error {
+	switch step {
+	case diskbudget.OldImages:
+		m.removeImages(ctx, m.selectOld(ctx, m.selectReplaceable(ctx, cluster.ImageGrace)), isDue)
+	case diskbudget.IdleBuildCache:
+		return m.pruneBuildCache(ctx, minIdleTime)
+	case diskbudget.BuildCache:
+		if err := m.pruneBuildCache(ctx, time.Hour); err != nil || !isDue() {
+			return err
+		}
+		return m.pruneBuildCache(ctx, 0)
+	case diskbudget.UnpackedImages:
+		m.removeImages(ctx, m.selectUnpacked(ctx), isDue)
+	case diskbudget.IdleImages:
+		m.removeImages(ctx, m.selectFetchable(ctx, minIdleTime), isDue)
+	case diskbudget.UnusedImages:
+		m.removeImages(ctx, m.selectFetchable(ctx, 0), isDue)
+	case diskbudget.RetainedLogs:
+		if m.logs != nil {
+			return m.logs.Shrink(func() bool { return !isDue() })
+		}
+	case diskbudget.EndedContainers:
+		return m.removeEndedContainers(ctx, isDue)
+	}
+	return nil
+}
+
+// pruneBuildCache removes the build cache that has been unused for at least idle.
+func (m *diskMonitor) pruneBuildCache(ctx context.Context, idle time.Duration) error {
+	if m.builder == nil {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, pruneTimeout)
 	defer cancel()
 
-	for _, unused := range []time.Duration{minImageIdleTime, time.Hour, 0} {
-		used, err := m.used()
-		isDue := m.isShort(used) || used > m.cleanupPercent && unused >= minImageIdleTime
-		if err != nil || !isDue || m.cleanupPercent == 0 || m.builder == nil {
-			return err
-		}
+	// A prune starts BuildKit, which takes much of a small server's memory. A listing does not.
+	records, err := m.builder.BuildCache(ctx)
+	if err != nil || !hasIdleRecord(records, m.now().Add(-idle)) {
+		return err
+	}
 
-		report, err := m.builder.PruneBuildCache(ctx, engine.PruneBuildOptions{All: true, Unused: unused})
-		if err != nil {
-			return fmt.Errorf("clear the build cache: %w", err)
-		}
-		if report.SpaceReclaimed > 0 {
-			m.log.Info("cleared build cache: the disk is nearly full", "bytes", report.SpaceReclaimed, "used", used)
-		}
+	report, err := m.builder.PruneBuildCache(ctx, engine.PruneBuildOptions{All: true, Unused: idle})
+	if err != nil {
+		return fmt.Errorf("clear the build cache: %w", err)
+	}
+	if report.SpaceReclaimed > 0 {
+		m.log.Info("cleared build cache to free disk space", "bytes", report.SpaceReclaimed)
 	}
 	return nil
 }
 
-// shrinkLogs deletes kept logs while the usage is above cleanupPercent.
-func (m *diskMonitor) shrinkLogs() error {
-	if m.logs == nil || m.cleanupPercent == 0 {
-		return nil
+// hasIdleRecord reports whether a prune of what has been unused since a time would remove anything.
+func hasIdleRecord(records []build.CacheRecord, since time.Time) bool {
+	isParent := map[string]bool{}
+	for _, r := range records {
+		for _, id := range r.Parents {
+			isParent[id] = true
+		}
 	}
 
-	return m.logs.Shrink(func() bool {
-		used, err := m.used()
-		return err != nil || used <= m.cleanupPercent
+	return slices.ContainsFunc(records, func(r build.CacheRecord) bool {
+		isRecent := r.LastUsedAt != nil && r.LastUsedAt.After(since)
+		return !r.InUse && !isRecent && !isParent[r.ID]
 	})
 }
 
-// isFull reports whether the node must refuse tasks at the given usage.
-func (m *diskMonitor) isFull(used int) bool {
-	limit := m.fullPercent
-	if m.isSmall() {
-		limit = min(limit, m.buildPercent)
-	}
-	if m.diskFull() > 0 {
-		limit -= diskHysteresis
-	}
-
-	return m.fullPercent > 0 && used > limit
-}
-
-// isSmall reports whether what builds leave free is over a tenth of the disk.
-func (m *diskMonitor) isSmall() bool { return m.buildPercent > 0 && m.buildPercent < 90 }
-
-// isShort reports whether all that can be made or fetched again must go: the disk is full, or builds soon find it so.
-func (m *diskMonitor) isShort(used int) bool {
-	return m.isFull(used) || m.fullPercent > 0 && m.buildPercent > 0 && used > m.buildPercent-diskHysteresis
-}
-
-// noteArrivals updates arrivedAt.
-func (m *diskMonitor) noteArrivals(images []imagetypes.Summary, inUse map[string]bool) {
-	arrivals := map[string]time.Time{}
-	for _, img := range images {
-		at, isKnown := m.arrivedAt[img.ID]
-		switch {
-		case inUse[img.ID]:
-			at = time.Time{}
-		case !isKnown && m.arrivedAt != nil:
-			at = m.now()
-		}
-		arrivals[img.ID] = at
-	}
-	m.arrivedAt = arrivals
-}
-
-// pruneImages updates idleSince and removes unused images until there is room.
-func (m *diskMonitor) pruneImages(ctx context.Context, used int) error {
+// removeEndedContainers shortens the task history. The containers' volumes stay, and their logs are retained.
+func (m *diskMonitor) removeEndedContainers(ctx context.Context, isDue func() bool) error {
 	containers, err := m.engine.List(ctx, engine.ListOptions{All: true})
-	if err != nil {
+	if err != nil || m.storage == nil {
 		return err
 	}
 
-	inUse := map[string]bool{}
+	for _, id := range slices.Backward(findReplacedTwice(containers)) {
+		if !isDue() {
+			break
+		}
+		if err := m.engine.Remove(ctx, id, false); err != nil && !errdefs.IsNotFound(err) {
+			return err
+		}
+
+		m.log.Info("removed the container of a replaced task to free disk space", "container", id)
+		if err := m.storage.CollectGarbage(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findReplacedTwice returns the IDs of the ended containers whose slot has a running container and a later ended one.
+// containers and the result have the newest first.
+func findReplacedTwice(containers []container.Summary) (ids []string) {
+	runningImage, ended := map[string]string{}, map[string]int{} // by slot
 	for _, c := range containers {
-		inUse[c.ImageID] = true
-	}
-
-	images, err := m.engine.Images(ctx, engine.ImageListOptions{})
-	if err != nil {
-		return err
-	}
-
-	idle := map[string]time.Time{}
-	var unused []imagetypes.Summary
-	for _, img := range images {
-		if inUse[img.ID] {
+		slot, isTask := strings.CutSuffix(c.Labels["com.docker.swarm.task.name"], "."+c.Labels["com.docker.swarm.task.id"])
+		if !isTask || c.Labels[cluster.LabelSide] != "" {
+			continue
+		}
+		if c.State == container.StateRunning {
+			runningImage[slot] = c.ImageID
+		}
+		if c.State != container.StateExited || runningImage[slot] == "" {
 			continue
 		}
 
-		since, ok := m.idleSince[img.ID]
-		if !ok {
-			since = m.now()
-		}
-
-		idle[img.ID] = since
-		unused = append(unused, img)
-	}
-
-	m.idleSince = idle
-	m.noteArrivals(images, inUse)
-	if m.cleanupPercent == 0 {
-		return nil
-	}
-
-	slices.SortFunc(unused, func(a, b imagetypes.Summary) int {
-		return cmp.Or(idle[a.ID].Compare(idle[b.ID]), cmp.Compare(a.ID, b.ID))
-	})
-
-	for _, img := range unused {
-		due := used > m.cleanupPercent && m.now().Sub(idle[img.ID]) >= minImageIdleTime
-		if !due && !m.isShort(used) {
-			return nil
-		}
-		if m.now().Sub(m.arrivedAt[img.ID]) < arrivalGrace {
-			m.hasSpared = true
-			continue
-		}
-		if !isSwarmsCopy(img) && !m.isInRegistry(ctx, img.ID) {
-			continue
-		}
-
-		if err := m.removeImage(ctx, img); err != nil {
-			// A new container may be using it. Try the next image.
-			m.log.Warn("failed to remove an unused image", "image", img.ID, "error", err)
-			continue
-		}
-
-		m.log.Info("removed an unused image: the disk is nearly full",
-			"image", img.ID, "names", img.RepoTags, "used", used)
-		used, err = m.used()
-		if err != nil {
-			return err
+		// A container protects its image from the cleanup, and a rollback may need that image.
+		imageStays := c.ImageID == runningImage[slot] || cluster.IsSwarmImage(c.Image)
+		ended[slot]++
+		if ended[slot] > 1 && imageStays {
+			ids = append(ids, c.ID)
 		}
 	}
-
-	return nil
-}
-
-// isSwarmsCopy reports whether an image is only known as one that was fetched from the swarm. If the node is one of
-// its keepers, its blobs stay.
-func isSwarmsCopy(img imagetypes.Summary) bool {
-	isOwn := func(ref string) bool { return !cluster.IsSwarmImage(ref) }
-	return len(img.RepoTags) == 0 && len(img.RepoDigests) > 0 && !slices.ContainsFunc(img.RepoDigests, isOwn)
-}
-
-// isInRegistry reports whether an image is known to have been pulled or pushed. Any other may be the only copy.
-func (m *diskMonitor) isInRegistry(ctx context.Context, id string) bool {
-	img, err := m.engine.InspectImage(ctx, id, nil)
-	return err == nil && img.Identity != nil && len(img.Identity.Pull) > 0
-}
-
-// removeImage removes all references to an image. Images pinned by services often have only digests, possibly from
-// several repositories. It does not force, so an image that has come into use stays.
-func (m *diskMonitor) removeImage(ctx context.Context, img imagetypes.Summary) error {
-	refs := slices.Concat(img.RepoTags, img.RepoDigests)
-	if len(refs) == 0 {
-		refs = []string{img.ID}
-	}
-
-	for _, ref := range refs {
-		// Not found is expected: removing a repository's last tag also removes its digest.
-		if _, err := m.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
-			return err
-		}
-	}
-
-	return nil
+	return ids
 }

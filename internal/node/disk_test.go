@@ -17,21 +17,51 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 )
 
 // fakeDisk is an engine whose images take one percent of the disk each.
 type fakeDisk struct {
-	other   int // percent used by other data
-	cache   int // percent used by recent build cache
+	engine.Builder
+	engine.KeptImages
+	Storage
+
+	prunes  int
+	kept    []string // IDs of images whose blobs the node keeps
+	other   int      // percent used by other data
+	cache   int      // percent used by recent build cache
 	images  []imagetypes.Summary
 	using   []string // IDs of images in use
 	refuse  string   // the image that cannot be removed
 	removed []string // removed references, in order
 }
 
-func (d *fakeDisk) used() (int, error) { return d.other + d.cache + len(d.images), nil }
+// newMonitor returns a monitor of the disk, which has size bytes. The cluster state names every image.
+func (d *fakeDisk) newMonitor(size int64, now *time.Time) *diskMonitor {
+	return &diskMonitor{
+		engine:       d,
+		builder:      d,
+		storage:      d,
+		kept:         d,
+		budget:       diskbudget.Budget{Shares: diskbudget.SharesOf(size), CleanupPercent: 80, FullPercent: 90},
+		measure:      func() (diskbudget.Disk, error) { return simulateDisk(size, d.other+d.cache+len(d.images)), nil },
+		nextBackup:   func() diskbudget.Amount { return diskbudget.Amount{} },
+		askOldImages: func(context.Context, []string) ([]string, error) { return nil, nil },
+		now:          func() time.Time { return *now },
+		log:          slog.New(slog.DiscardHandler),
+	}
+}
+
+func (d *fakeDisk) KeptImageIDs(context.Context) ([]string, error) { return d.kept, nil }
+func (*fakeDisk) IsReplaceable(_ context.Context, id string) bool  { return id != "built" }
+func (*fakeDisk) Remove(context.Context, string, bool) error       { return errors.ErrUnsupported }
+
+func (d *fakeDisk) BuildCache(context.Context) ([]build.CacheRecord, error) {
+	return make([]build.CacheRecord, d.cache), nil
+}
 
 func (d *fakeDisk) PruneBuildCache(_ context.Context, o engine.PruneBuildOptions) (*build.CachePruneReport, error) {
+	d.prunes++
 	if o.Unused == 0 {
 		d.cache = 0
 	}
@@ -104,18 +134,11 @@ func TestDiskMonitor(t *testing.T) {
 		{ID: "untagged"},
 	}}
 	now := time.Now()
-	r := &diskMonitor{
-		cleanupPercent: 80,
-		fullPercent:    90,
-		engine:         d,
-		used:           d.used,
-		now:            func() time.Time { return now },
-		log:            slog.New(slog.DiscardHandler),
-	}
+	r := d.newMonitor(100<<30, &now)
 	step := func(after time.Duration, other int, using []string, full int, gone ...string) {
 		t.Helper()
 		now, d.other, d.using, d.removed = now.Add(after), other, using, nil
-		if err := r.check(t.Context()); err != nil {
+		if err := r.check(t.Context(), diskbudget.Amount{}); err != nil {
 			t.Fatal(err)
 		}
 
@@ -155,17 +178,8 @@ func TestDiskMonitor(t *testing.T) {
 	step(25*time.Hour, 95, nil, 96, "new2") // the only copy of an image stays
 
 	d.images = append(d.images, imagetypes.Summary{ID: "used"})
-	r.cleanupPercent, r.fullPercent = 0, 0
+	r.budget.CleanupPercent, r.budget.FullPercent = 0, 0
 	step(25*time.Hour, 97, used, 0) // both thresholds are disabled
-}
-
-func TestDiskUsed(t *testing.T) {
-	if used, err := diskUsed(t.TempDir()); err != nil || used < 0 || used > 100 {
-		t.Errorf("%d%%, %v", used, err)
-	}
-	if _, err := diskUsed("/does/not/exist"); err == nil {
-		t.Error("no error for a missing directory")
-	}
 }
 
 // fakeLogs are kept logs that make up a fakeDisk's other data.
@@ -184,15 +198,9 @@ func (l fakeLogs) Shrink(enough func() bool) error {
 
 func TestKeptLogsMakeRoom(t *testing.T) {
 	disk := &fakeDisk{other: 95}
-	m := &diskMonitor{
-		cleanupPercent: 80,
-		fullPercent:    90,
-		engine:         disk,
-		logs:           fakeLogs{disk: disk},
-		used:           disk.used,
-		now:            time.Now,
-	}
-	if err := m.check(t.Context()); err != nil || disk.other != 80 || m.diskFull() != 0 {
+	m := disk.newMonitor(100<<30, new(time.Now()))
+	m.logs = fakeLogs{disk: disk}
+	if err := m.check(t.Context(), diskbudget.Amount{}); err != nil || disk.other != 80 || m.diskFull() != 0 {
 		t.Errorf("%d%% used, full at %d, %v", disk.other, m.diskFull(), err)
 	}
 }
@@ -213,26 +221,17 @@ func TestDiskCleanupTakesOnlyFetchedCopiesOfTheSwarm(t *testing.T) {
 
 func TestDiskMonitorClearsTheBuildCacheFirst(t *testing.T) {
 	for name, tt := range map[string]struct {
-		buildPercent, other, cache int
-		want                       string
+		sizeMiB, other, cache int
+		want                  string
 	}{
-		"room":                {95, 77, 10, "cache 10, 2 images, full at 0"},
-		"the cache is enough": {95, 77, 14, "cache 0, 2 images, full at 0"},
-		"nothing is enough":   {95, 92, 3, "cache 0, 1 images, full at 93"},
-		"a small disk":        {83, 77, 3, "cache 0, 1 images, full at 0"},
-		"a small, full disk":  {83, 83, 3, "cache 0, 1 images, full at 84"},
+		"room":                {20000, 77, 10, "cache 10, 2 images, full at 0"},
+		"the cache is enough": {20000, 77, 14, "cache 0, 2 images, full at 0"},
+		"nothing is enough":   {20000, 92, 3, "cache 0, 1 images, full at 93"},
+		"a small disk":        {1550, 77, 3, "cache 0, 1 images, full at 0"},
+		"a small, full disk":  {1550, 83, 3, "cache 0, 1 images, full at 84"},
 	} {
 		d, now := &fakeDisk{images: []imagetypes.Summary{{ID: "old"}}}, time.Now()
-		m := &diskMonitor{
-			cleanupPercent: 80,
-			fullPercent:    90,
-			buildPercent:   tt.buildPercent,
-			builder:        d,
-			engine:         d,
-			used:           d.used,
-			now:            func() time.Time { return now },
-			log:            slog.New(slog.DiscardHandler),
-		}
+		m := d.newMonitor(int64(tt.sizeMiB)<<20, &now)
 		if err := m.checkIfDue(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -244,5 +243,77 @@ func TestDiskMonitorClearsTheBuildCacheFirst(t *testing.T) {
 		if got != tt.want || err != nil {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, tt.want)
 		}
+	}
+}
+
+func TestDiskMonitorTrimsOldImagesOnAnEmptyDisk(t *testing.T) {
+	d := &fakeDisk{images: []imagetypes.Summary{{ID: "built"}, {ID: "named"}, {ID: "a", RepoTags: []string{"a:1"}}}}
+	for i := range diskbudget.MaxOldImages + 2 {
+		d.images = append(d.images, imagetypes.Summary{ID: fmt.Sprint("old", i), Created: int64(i + 1)})
+	}
+
+	now := time.Now()
+	m := d.newMonitor(100<<30, &now)
+	step := func(after time.Duration, managerErr error, want ...string) {
+		t.Helper()
+		now = now.Add(after)
+		m.askOldImages = func(_ context.Context, ids []string) ([]string, error) {
+			return slices.DeleteFunc(ids, func(id string) bool { return id == "named" }), managerErr
+		}
+		if err := m.checkIfDue(t.Context()); err != nil || !slices.Equal(d.removed, want) {
+			t.Errorf("removed %v, want %v; %v", d.removed, want, err)
+		}
+	}
+
+	step(0, nil)
+	step(59*time.Minute, nil)
+	step(time.Hour, errdefs.ErrNotFound) // an older manager
+	step(time.Hour, nil, "old0", "old1")
+}
+
+func TestDiskMonitorMakesRoomWithoutHarmingARollback(t *testing.T) {
+	d := &fakeDisk{other: 60, cache: 15, kept: []string{"kept", "built"}, images: []imagetypes.Summary{
+		{ID: "kept", RepoDigests: []string{"swarm.alt/kept@1"}},
+		{ID: "built", RepoDigests: []string{"swarm.alt/built@1"}},
+		{ID: "pulled", RepoDigests: []string{"pulled@1"}},
+	}}
+	now := time.Now()
+	m := d.newMonitor(100<<30, &now)
+
+	for _, tt := range []struct {
+		gib  int64
+		want string
+	}{
+		{12, "cache 15 after 0 prunes, removed []"},
+		{20, "cache 0 after 3 prunes, removed []"},
+		{50, "cache 0 after 3 prunes, removed [swarm.alt/kept@1]"},
+	} {
+		now = now.Add(2 * minIdleTime)
+		err := m.check(t.Context(), diskbudget.Amount{Bytes: tt.gib << 30})
+		got := fmt.Sprintf("cache %d after %d prunes, removed %v", d.cache, d.prunes, d.removed)
+		if got != tt.want || err != nil {
+			t.Errorf("%d GiB: got %q and %v, want %q", tt.gib, got, err, tt.want)
+		}
+	}
+}
+
+func TestDiskCleanupTakesOnlyContainersThatWereReplacedTwice(t *testing.T) {
+	var containers []container.Summary
+	for _, line := range []string{
+		"a web.1 running v2", "b web.1 exited v2", "c web.1 exited v2", "d web.1 exited v1",
+		"e web.1 exited swarm.alt/web", "f db.1 exited v1", "g db.1 exited v1", "h db.1 exited v1",
+	} {
+		f := strings.Fields(line)
+		containers = append(containers, container.Summary{
+			ID:      f[0],
+			Labels:  map[string]string{"com.docker.swarm.task.id": f[0], "com.docker.swarm.task.name": f[1] + "." + f[0]},
+			State:   container.ContainerState(f[2]),
+			Image:   f[3],
+			ImageID: f[3],
+		})
+	}
+
+	if got, want := findReplacedTwice(containers), []string{"c", "e"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/monitor/doctor"
@@ -61,7 +62,7 @@ func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 	facts.DataRoot = n.cfg.DataRoot
 	facts.CleanupPercent = n.cfg.DiskCleanup
 	facts.FullPercent = n.cfg.DiskFull
-	facts.FullHysteresis = diskHysteresis
+	facts.FullHysteresis = diskbudget.Hysteresis
 	facts.MaxOffset = protocol.MaxClockOffset
 	facts.FirewallManaged = n.currentConfig().ManagesFirewall()
 	facts.IPv6 = n.hasIPv6()
@@ -171,6 +172,7 @@ func (n *localNode) Examine(ctx context.Context, peers []string, trials bool) *d
 	report.Findings = append(report.Findings, n.copyFindings()...)
 	report.Findings = append(report.Findings, n.imageShareFindings()...)
 	report.Findings = append(report.Findings, n.asDockerFindings()...)
+	report.Findings = append(report.Findings, n.reminderFindings(ctx)...)
 	return report
 }
 
@@ -249,7 +251,7 @@ func (n *localNode) recordDamage(d durable.Damage) {
 
 // damageFindings returns a warning for each record that was unusable at startup.
 func (n *localNode) damageFindings() []doctor.Finding {
-	var findings []doctor.Finding
+	findings := n.findSetAside()
 	for _, d := range n.damaged {
 		findings = append(findings, doctor.Finding{
 			Check:  "records",
@@ -280,7 +282,7 @@ func (n *localNode) daemonFinding() doctor.Finding {
 	case suspended != nil && suspended.damage != "":
 		finding.Level = doctor.Failure
 		finding.Found += ". " + suspended.damage
-		finding.Remedy = "shoal swarm leave --force"
+		finding.Remedy = n.adviseOnDamage(suspended)
 	case suspended != nil:
 		finding.Level = doctor.Failure
 		finding.Found += ", and is locked: swarm commands are unavailable"

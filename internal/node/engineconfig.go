@@ -1,15 +1,13 @@
 package node
 
 import (
-	"fmt"
 	"log/slog"
 	"path/filepath"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/containerd/logstore"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/node/config"
 )
@@ -99,15 +97,10 @@ func networkPlaces(cfg *config.Config) overlay.Config {
 	}
 }
 
-// keptLogLimits returns the limits of kept logs. DataRoot must exist.
-func keptLogLimits(cfg *config.Config) (logstore.Limits, error) {
-	var disk unix.Statfs_t
-	if err := unix.Statfs(cfg.DataRoot, &disk); err != nil {
-		return logstore.Limits{}, fmt.Errorf("measuring the disk of %s: %w", cfg.DataRoot, err)
-	}
-
+func logLimits(cfg *config.Config, budget diskbudget.Budget) logstore.Limits {
 	return logstore.Limits{
-		Bytes: cfg.LogKeepBytes(int64(disk.Blocks) * int64(disk.Bsize)),
-		Age:   time.Duration(cfg.LogKeepDays) * 24 * time.Hour,
-	}, nil
+		Bytes:     budget.RetainedLogs,
+		Age:       time.Duration(cfg.LogKeepDays) * 24 * time.Hour,
+		LiveBytes: budget.Logs,
+	}
 }

@@ -30,6 +30,7 @@ func (n *localNode) newKeeper(m *member, port *link.Port) *keeper.Keeper {
 		Port:        port,
 		Dial:        n.machine.Dial,
 		FullPercent: n.cfg.DiskFull,
+		MakeRoom:    n.makeRoom,
 		Now:         func() time.Time { return m.agent.Load().SwarmTime() },
 		Uptime:      n.machine.Uptime,
 		Log:         n.log,

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -132,8 +133,8 @@ func (n *localNode) removeTasks(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// clearSwarmDir empties the swarm directory. state.json goes first: without it the node is in no swarm, whatever else
-// a crash leaves.
+// clearSwarmDir empties the swarm directory, except for what was set aside. state.json goes first: without it the node
+// is in no swarm, whatever else a crash leaves.
 func clearSwarmDir(dir string) error {
 	if err := durable.Remove(statePath(dir)); err != nil {
 		return err
@@ -146,7 +147,9 @@ func clearSwarmDir(dir string) error {
 
 	var errs []error
 	for _, e := range entries {
-		errs = append(errs, os.RemoveAll(filepath.Join(dir, e.Name())))
+		if !strings.HasPrefix(e.Name(), setAsidePrefix) {
+			errs = append(errs, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
 	}
 
 	return errors.Join(errs...)

@@ -44,6 +44,7 @@ type Machine struct {
 	Kept    engine.KeptImages
 	Sharing engine.Sharing
 	Blobs   engine.Blobs
+	Storage Storage
 	// Listens reports whether the container of process pid accepts connections from outside.
 	Listens func(pid int) (bool, error)
 	// ListSockets returns the listening TCP sockets in the container of process pid.
@@ -56,6 +57,8 @@ type Machine struct {
 	SetDockerPaths func(toShoal bool)
 	// Tools backs the socket that stands in for Docker's.
 	Tools httpapi.ToolSupport
+	// PingNetwork returns unless a change to the network hangs.
+	PingNetwork func()
 	// NetworkErr returns why the overlay network with an ID is not as desired, or nil.
 	NetworkErr func(id string) error
 	// Routed returns the prefixes covered by the host's addresses and routes.
@@ -71,6 +74,8 @@ type Machine struct {
 	TunnelTo func(ctx context.Context, nodeID string, wireGuard bool) (*probe.Tunnel, error)
 	// Measure reads the counters of the whole machine.
 	Measure func() usage.Counters
+	// Maintenance tells how up to date the host's software is.
+	Maintenance func() usage.Maintenance
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.
 	Attach *attach.Sandboxes
 	// Edge runs the HTTP proxy.
@@ -92,14 +97,6 @@ type Machine struct {
 	DiskUsed func() (int, error)
 	// Probe observes a manager's Raft log.
 	Probe consensus.Probe
-}
-
-func (m *Machine) diskUsed(dir string) (int, error) {
-	if m.DiskUsed != nil {
-		return m.DiskUsed()
-	}
-
-	return diskUsed(dir)
 }
 
 func (m *Machine) now() time.Time {
@@ -232,5 +229,9 @@ func RunOn(ctx context.Context, m Machine, cfg config.Config, log *slog.Logger, 
 	n.liveCfg.Store(&cfg)
 	n.wireAPI(m)
 	defer n.close()
+
+	if err := n.initDiskBudget(); err != nil {
+		return err
+	}
 	return n.run(ctx, ready)
 }

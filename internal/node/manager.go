@@ -26,6 +26,7 @@ func (n *localNode) openManager(dir string, st *state, id *pki.Holder, h *histor
 	cfg.Blobs, cfg.FetchBlobs, cfg.CheckRoomForPush = n.machine.Blobs, n.fetchBlobs, n.checkRoomForPush
 	cfg.ClientPath = n.cfg.ClientPath
 	cfg.History = h
+	cfg.InspectDisk, cfg.RaftReserve = n.inspectDisk, n.raftReserve()
 	cfg.OnEvent = n.engine.Announce
 
 	return manager.Open(cfg)

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/history"
@@ -98,11 +99,11 @@ func (n *localNode) manager() *manager.Manager {
 }
 
 // resumeMembership starts the membership saved by the daemon's previous run, if any.
-func (n *localNode) resumeMembership(context.Context) error {
+func (n *localNode) resumeMembership(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	st, err := loadState(n.swarmDir())
+	st, err := n.loadOrRestoreState()
 	if err != nil {
 		n.suspendDamaged(&state{}, err)
 		return nil
@@ -121,13 +122,17 @@ func (n *localNode) resumeMembership(context.Context) error {
 		return nil
 	}
 
-	id, err := pki.LoadIdentity(n.swarmDir(), st.RaftKey)
+	id, err := n.loadOrRestoreIdentity(st)
 	if err != nil {
 		n.suspendDamaged(st, err)
 		return nil
 	}
 
-	m, err := n.startMembership(st, id)
+	var m *member
+	err = n.retryWithReserve(ctx, func() (err error) {
+		m, err = n.startMembership(st, id)
+		return err
+	})
 	switch {
 	case err == nil:
 		m.resumeJoinRaft(n)
@@ -145,7 +150,7 @@ func (n *localNode) startMembership(st *state, id *pki.Identity) (*member, error
 		state:        *st,
 		dir:          n.swarmDir(),
 		identity:     pki.NewHolder(id),
-		history:      history.New(n.historyDir(), n.cfg.HistoryBytes(), n.log),
+		history:      history.New(n.historyDir(), n.budget.History, n.log),
 		renewNow:     make(chan struct{}, 1),
 		nodesChanged: make(chan struct{}, 1),
 		done:         make(chan struct{}),
@@ -234,7 +239,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 	}
 
 	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
-	disk := newDiskMonitor(n)
+	disk := newDiskMonitor(n, m)
 	group.Go(func() error { return disk.run(ctx) })
 
 	var volumes agent.Volumes
@@ -265,6 +270,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		StateDir:   m.dir,
 		Boot:       n.describeBoot,
 		Uplink:     func() cluster.Uplink { return m.describeUplink(n) },
+		DiskFault:  func() usage.DiskFault { return n.inspectDisk().Fault },
 		WentDown:   watchReboots(n.cfg.ExecRoot),
 		Log:        n.log,
 	})
@@ -312,7 +318,7 @@ func (n *localNode) createMembership(st *state, id *pki.Identity, seed func() er
 	}
 
 	if err == nil {
-		err = errors.Join(pki.SaveIdentity(n.swarmDir(), id, st.identityKey()), st.save(n.swarmDir()))
+		err = errors.Join(st.writeIdentity(n.swarmDir(), id), st.save(n.swarmDir()))
 	}
 
 	if err == nil {

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/monitor/prometheus"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -41,9 +42,10 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 	report := usage.Report{
 		Node:        sample.RowSince(&u.previous),
 		Services:    sums.Rows(),
+		Maintenance: u.node.machine.checkMaintenance(),
 		Kills:       round.Kills,
 		HistoryFull: u.member.history.Full(),
-		Limits:      newLimits(&sample.Counters, u.member.identity.Get()),
+		Limits:      newLimits(&sample.Counters, u.node.inspectDisk(), u.member.identity.Get()),
 		Edge:        u.node.edgeCounts(ctx),
 	}
 	report.Node[usage.TaskCount] = usage.Value(len(round.Tasks))
@@ -68,10 +70,12 @@ func (n *localNode) edgeCounts(ctx context.Context) *usage.EdgeCounts {
 }
 
 // newLimits counts the disk as df does, without the space reserved for root.
-func newLimits(c *usage.Counters, id *pki.Identity) *usage.Limits {
+func newLimits(c *usage.Counters, disk doctor.Disk, id *pki.Identity) *usage.Limits {
 	return &usage.Limits{
 		Disk:      usage.Value(c[usage.DiskUsedBytes] / (c[usage.DiskUsedBytes] + c[usage.DiskFreeBytes])),
 		Memory:    usage.Value(c[usage.MemoryBytes] / c[usage.MemoryLimitBytes]),
+		Inodes:    usage.Value(disk.UsedInodes) / 100,
+		DiskFault: disk.Fault,
 		NotBefore: id.NotBefore(),
 		NotAfter:  id.NotAfter(),
 	}

@@ -39,6 +39,7 @@ import (
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/registryauth"
@@ -50,6 +51,7 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/node/reserve"
 )
 
 // localNode is the running daemon.
@@ -78,10 +80,16 @@ type localNode struct {
 	planners []reconcile.Planner
 	// firewall watches other programs' packet filters. It is nil on a simulated machine.
 	firewall *firewall.Watcher
+	// reserve keeps the node working on a full disk. It is nil on a simulated machine.
+	reserve *reserve.Reserve
 	// cloud is nil unless one is configured.
 	cloud *cloud.Connector
 	// damaged lists the records that were unusable at startup. It does not change once the API is served.
 	damaged []durable.Damage
+
+	// budget divides the disk, at its size at startup. A member's diskMonitor serves roomRequests.
+	budget       diskbudget.Budget
+	roomRequests chan roomRequest
 
 	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
 	spawn func(func(context.Context) error)
@@ -97,8 +105,8 @@ type localNode struct {
 }
 
 // Run runs a daemon until ctx is done. cfg must have been validated. Containers keep running after it returns.
-func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) error {
-	notifySocket := takeNotifySocket()
+func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logger, reload Reloader) (err error) {
+	notifySocket, watchdogTimeout := takeNotifySocket(), takeWatchdogTimeout()
 	if err := setProxyEnv(&cfg); err != nil {
 		return err
 	}
@@ -115,6 +123,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 
 	go heap.Manage(ctx)
+	go heap.UnmapProgramAtRest(ctx)
 
 	containerd.RedirectLogs(log)
 	n := &localNode{
@@ -123,6 +132,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		log:     log,
 	}
 	n.liveCfg.Store(&cfg)
+	n.reserve = reserve.Open(cfg.DataRoot, log)
 	n.firewall = n.newFirewallWatcher()
 	n.cloud = n.newCloudConnector()
 	n.versions = detectVersions(ctx, cfg.Runtime)
@@ -146,6 +156,16 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 	defer removePidfile()
 
+	// This runs once all that follows has been stopped.
+	hasStarted := false
+	defer func(ctx context.Context) {
+		if !hasStarted && n.isDiskError(err) {
+			err = n.waitForDisk(ctx, listeners, notifySocket, err)
+		}
+	}(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	unlockRoots, err := lockRoots(&cfg)
 	if err != nil {
 		return err
@@ -163,12 +183,14 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		return err
 	}
 
-	if err := n.openMachine(ctx); err != nil {
+	if err := n.openMachineWithReserve(ctx); err != nil {
 		return err
 	}
 	defer n.close()
 
 	return n.run(ctx, func(api http.Handler) {
+		hasStarted = true
+		n.spawn(n.reserve.Run)
 		n.spawn(n.firewall.Run)
 		n.spawn(serveMetrics)
 		n.spawn(func(ctx context.Context) error { return n.runReloads(ctx, reload) })
@@ -188,6 +210,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		if err := notifyReady(notifySocket); err != nil {
 			log.Warn("cannot notify systemd that the daemon is ready", "error", err)
 		}
+		n.startWatchdog(notifySocket, watchdogTimeout)
 	})
 }
 
@@ -258,10 +281,11 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	engineCfg.ChooseRuntime()
 	n.runtime = engineCfg.DefaultRuntime
 
-	engineCfg.KeptLogs, err = keptLogLimits(&n.cfg)
-	if err != nil {
+	if err := n.initDiskBudget(); err != nil {
 		return err
 	}
+	engineCfg.KeptLogs = logLimits(&n.cfg, n.budget)
+	engineCfg.BuildCache.Limits.MaxUsed = n.budget.BuildCache
 
 	edge := process.NewSupervisor(n.cfg.EdgePath, edgeSocket(&n.cfg), n.log)
 	places := networkPlaces(&n.cfg)
@@ -293,16 +317,18 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	}
 
 	edge.KeepLogIn(eng.LogStore())
+	n.reserve.Pause = eng.FreezeAll
 
 	n.wireAPI(Machine{
-		Engine:         eng,
+		Engine:         engineWithReserve{eng, n.reserve},
 		Builder:        eng.Builder(),
 		Logs:           eng.LogStore(),
 		Volumes:        eng,
 		Kept:           eng.KeptImages(),
 		Blobs:          eng.Blobs(),
+		Storage:        eng,
 		Sharing:        eng.Sharing(),
-		Kernel:         kernel,
+		Kernel:         kernelWithReserve{kernel, n.reserve},
 		Attach:         sandboxes,
 		Listens:        sockets.Listens,
 		ListSockets:    sockets.ListTCP,
@@ -310,6 +336,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		DockerPorts:    sockets.HeldByDocker,
 		SetDockerPaths: eng.SetDockerPaths,
 		Tools:          eng,
+		PingNetwork:    kernel.Ping,
 		NetworkErr:     kernel.OverlayErr,
 		Routed:         kernel.HostPrefixes,
 		Addrs:          kernel.Addrs,
@@ -317,6 +344,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		ReachedNodes:   kernel.ReachedNodes,
 		Reachable:      probeTCP,
 		TunnelTo:       kernel.TunnelTo,
+		Maintenance:    newMaintenanceCheck(),
 		Floating:       floating.Kernel{},
 		Measure:        func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
 		Edge:           edge,
@@ -346,6 +374,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Node:       n,
 		Disasters:  n,
 		ProbePlace: backups.probePlace,
+		Backups:    backups,
 		Log:        n.log,
 	})
 	n.api = httpapi.New(httpapi.Config{
@@ -354,6 +383,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Images:      eng,
 		Volumes:     eng,
 		Disk:        eng,
+		DiskReport:  n,
 		Events:      eng,
 		Usage:       eng,
 		Builder:     m.Builder,
@@ -379,7 +409,7 @@ func (n *localNode) wireAPI(m Machine) {
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,
-		Stacks:      stacks.New(n.control),
+		Stacks:      stacks.New(n.control).WithBackups(backups),
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

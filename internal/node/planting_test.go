@@ -232,6 +232,7 @@ func startPlantedDaemon(t *testing.T) *localNode {
 	eng, kernel := fakeEngine{Engine: fake.New()}, &networkfake.Network{}
 	eng.AnyImage, eng.Sandboxes = true, kernel
 	n := &localNode{cfg: cfg, log: slog.New(slog.DiscardHandler), id: planted(noStack, "engine")}
+	n.budget = cfg.DiskBudget(0)
 	n.liveCfg.Store(&cfg)
 	n.wireAPI(Machine{
 		Engine:       eng,

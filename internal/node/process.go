@@ -104,8 +104,11 @@ func takeNotifySocket() string {
 	return addr
 }
 
-// notifyReady tells systemd that the API is being served; see sd_notify(3). It does nothing if addr is empty.
-func notifyReady(addr string) error {
+// notifyReady tells systemd that the API is being served.
+func notifyReady(addr string) error { return notifySystemd(addr, "READY=1") }
+
+// notifySystemd sends a message of sd_notify(3). It does nothing if addr is empty.
+func notifySystemd(addr, message string) error {
 	if addr == "" {
 		return nil
 	}
@@ -120,7 +123,7 @@ func notifyReady(addr string) error {
 		return err
 	}
 
-	_, err = conn.Write([]byte("READY=1"))
+	_, err = conn.Write([]byte(message))
 	return err
 }
 

@@ -61,6 +61,11 @@ func (m *member) refusalMessage() string {
 	switch now := time.Now(); {
 	case m.manager != nil && reason == "":
 		return "" // a manager can renew its own expired certificate
+	case m.needsReadmission():
+		// Docker's advice to leave would cost the node its ID, to which its volumes are tied.
+		reason = fmt.Sprintf(`Swarm certificates have expired. This node's expired at %s. To keep its ID and volumes, `+
+			`run on a manager: "shoal node readmit %s". If the node was removed or has missed a CA rotation, `+
+			"it must join again.", id.NotAfter().UTC().Format(time.RFC3339), m.state.NodeID)
 	case now.After(id.NotAfter().Add(pki.Leeway)):
 		reason = fmt.Sprintf("%s This node's expired at %s.",
 			msgCertificatesExpired, id.NotAfter().UTC().Format(time.RFC3339))

@@ -74,7 +74,7 @@ func TestANodeSaysWhyTheSwarmDoesNotTakeIt(t *testing.T) {
 		"removed":      {good, refused, append(remedy, "Node n1 was removed from the swarm. ")},
 		"another root": {good, unknown, append(remedy, "of another root than this node knows")},
 		"expired": {expired, errors.New("no route to host"),
-			append(remedy, "Swarm certificates have expired. To replace them, leave the swarm and join again.")},
+			append(remedy, "Swarm certificates have expired.", "shoal node readmit n1")},
 		"expired, by him": {expired, refused, append(remedy, "Swarm certificates have expired.")},
 	} {
 		t.Run(name, func(t *testing.T) {

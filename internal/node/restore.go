@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -96,18 +97,43 @@ func (n *localNode) fetchSwarm(ctx context.Context, req shoalapi.RestoreRequest)
 		return nil, err
 	}
 
-	for id := range strings.FieldsSeq(strings.ReplaceAll(r.Images.ID, restic.IDSeparator, " ")) {
+	if !r.At.IsZero() {
+		files, err := repo.ListFiles(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("listing the backups of the cluster state: %w", err)
+		}
+
+		_, warnings, err := keepRevoked(ctx, repo, files, r.Records.ID, records)
+		if err != nil {
+			return nil, err
+		}
+		for _, warning := range warnings {
+			if !slices.Contains(r.Warnings, warning) {
+				return nil, fmt.Errorf("the plan is out of date, so repeat the command: %s", warning)
+			}
+		}
+	}
+
+	archives := strings.Fields(strings.ReplaceAll(r.Images.ID, restic.IDSeparator, " "))
+	if err := n.loadImageArchives(ctx, repo, archives); err != nil {
+		return nil, fmt.Errorf("%w\nChoose an earlier time with --at, or add --without-images and deploy again", err)
+	}
+
+	return records, disaster.Rewrite(ctx, records, r, givenAccess(req))
+}
+
+// loadImageArchives loads the backups of images with these IDs into the node's engine.
+func (n *localNode) loadImageArchives(ctx context.Context, repo *restic.Repository, ids []string) error {
+	for _, id := range ids {
 		err := repo.ReadFile(ctx, id, restic.ImagesFile, func(archive io.Reader) error {
 			_, err := n.engine.Load(ctx, archive)
 			return err
 		})
 		if err != nil {
-			return nil, fmt.Errorf("the images of backup %.8s cannot be loaded: %w\n"+
-				"Choose an earlier time with --at, or add --without-images and deploy again", id, err)
+			return fmt.Errorf("the images of backup %.8s cannot be loaded: %w", id, err)
 		}
 	}
-
-	return records, disaster.Rewrite(ctx, records, r, givenAccess(req))
+	return nil
 }
 
 func (n *localNode) foundRestored(ctx context.Context, req shoalapi.RestoreRequest, records *store.Store) error {

@@ -29,6 +29,9 @@ import (
 // oldManagerTimeout is how long a manager of the backup has to answer.
 const oldManagerTimeout = 2 * time.Second
 
+// maxDamagedRecords is how many unreadable backups the search for the newest cluster state skips.
+const maxDamagedRecords = 3
+
 // PlanRestore implements [httpapi.Disasters].
 func (n *localNode) PlanRestore(ctx context.Context, req shoalapi.RestoreRequest) (*cluster.RestorePlan, error) {
 	if err := n.checkRestoreRequest(req); err != nil {
@@ -115,19 +118,45 @@ func (n *localNode) findRecords(
 	if err != nil {
 		return nil, err
 	}
-	if plan.Drill {
-		return records.Snapshot(), nil
+
+	newest, warnings, err := keepRevoked(ctx, repo, files, chosen.ID, records)
+	plan.Warnings = append(plan.Warnings, warnings...)
+	if err != nil || plan.Drill {
+		return records.Snapshot(), err
 	}
 
-	// The swarm may have other managers by now. Damaged records must not bar the way to earlier ones.
-	if newest, err := chooseRecords(files, chosen.SwarmID, time.Time{}); err == nil && newest.ID != chosen.ID {
-		if later, err := readRecords(ctx, repo, cluster.Backup{ID: newest.ID}); err == nil {
-			if err := n.checkOldManagersGone(ctx, later.Snapshot()); err != nil {
-				return nil, err
-			}
+	if newest != nil { // the swarm may have other managers by now
+		if err := n.checkOldManagersGone(ctx, newest); err != nil {
+			return nil, err
 		}
 	}
 	return records.Snapshot(), n.checkOldManagersGone(ctx, records.Snapshot())
+}
+
+// keepRevoked applies [disaster.KeepRevoked] to the records of the backup chosenID. It returns the newest readable
+// cluster state after that backup, or nil. Damaged backups must not bar the way to earlier ones, so they only warn.
+func keepRevoked(
+	ctx context.Context, repo *restic.Repository, files []restic.SwarmFile, chosenID string, records *store.Store,
+) (newest *store.Snapshot, warnings []string, _ error) {
+	for _, f := range slices.Backward(files) {
+		if f.ID == chosenID || len(warnings) == maxDamagedRecords {
+			break
+		}
+		if f.Name != restic.RecordsFile || f.SwarmID != records.Snapshot().Swarm().ID {
+			continue
+		}
+
+		later, err := readRecords(ctx, repo, cluster.Backup{ID: f.ID})
+		if err != nil {
+			warnings = append(warnings, fmt.Sprintf("the later backup %.8s cannot be read, "+
+				"so revoked tokens and accounts may work again. Check them after the restore", f.ID))
+			continue
+		}
+
+		revoked, err := disaster.KeepRevoked(ctx, records, later.Snapshot())
+		return later.Snapshot(), append(warnings, revoked...), err
+	}
+	return nil, warnings, ctx.Err()
 }
 
 // chooseRecords returns the last records before end, which may be zero. It does not guess among several swarms: the

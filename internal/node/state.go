@@ -55,7 +55,7 @@ func newRaftKey() []byte {
 
 const stateFormat = durable.Format(1)
 
-func statePath(dir string) string { return filepath.Join(dir, "state.json") }
+func statePath(dir string) string { return filepath.Join(dir, stateFile) }
 
 // loadState reads state.json. It returns nil if the node is not in a swarm.
 func loadState(dir string) (*state, error) {
@@ -72,5 +72,10 @@ func loadState(dir string) (*state, error) {
 	return &s, nil
 }
 
-// save writes state.json. With autolock, RaftKey is stored encrypted.
-func (s *state) save(dir string) error { return stateFormat.Write(statePath(dir), s.onDisk()) }
+// save writes state.json and its spare. With autolock, RaftKey is stored encrypted.
+func (s *state) save(dir string) error {
+	if err := stateFormat.Write(statePath(dir), s.onDisk()); err != nil {
+		return err
+	}
+	return updateSpares(dir, stateFile)
+}

@@ -27,6 +27,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/monitor/doctor"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/firewall"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/node/config"
@@ -46,7 +47,7 @@ const (
 // helperNames returns the programs that outlive the daemon that starts them. A configured one that is not named after
 // Shoal is left out: as wireguard-go or containerd's shim, it may also serve others.
 func helperNames(cfg *config.Config) []string {
-	names := []string{"containerd-shim-shoal-v1", "shoal-edge", "shoal-wireguard", "shoal-aws"}
+	names := []string{"containerd-shim-shoal-v1", "shoal-edge", "shoal-wireguard", "shoal-aws", dnsprocess.Name}
 	for _, path := range []string{cfg.Shim, cfg.EdgePath, cfg.Encrypter} {
 		if name := filepath.Base(path); strings.Contains(name, "shoal") {
 			names = append(names, name)

@@ -1,10 +1,10 @@
 # Sourced by checks.sh, and by lab/package_test.go.
 
-# check NAME WANT COMMAND...: the command must print a line containing WANT within a minute.
+# check NAME WANT COMMAND...: the command must print a line containing WANT within a minute, or $patience seconds.
 check() {
 	name=$1 want=$2
 	shift 2
-	end=$(($(date +%s) + 60))
+	end=$(($(date +%s) + ${patience:-60}))
 	while [ "$(date +%s)" -lt $end ]; do
 		got=$("$@" 2>&1)
 		case "$got" in *"$want"*) echo "ok: $name: $want"; return ;; esac

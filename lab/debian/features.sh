@@ -27,16 +27,6 @@ rm -r $dir/programs
 
 cp --sparse=always $dir/disk.img $dir/run.img
 trap 'rm -f $dir/run.img' EXIT
-for round in first second; do
-	rm -f $dir/share/status
-	echo "== $round boot" >>$dir/share/log
-	(boot $dir debian systemd.wants=checks.service -nic none -no-reboot \
-		-drive file=$dir/run.img,if=virtio,format=raw,cache=unsafe \
-		-virtfs local,path=$dir/share,mount_tag=share,security_model=none) || true
-	if [ "$(cat $dir/share/status 2>/dev/null)" != 0 ]; then
-		cat $dir/share/log
-		echo "The $round boot failed; $dir/console.log has what the machine said." >&2
-		exit 1
-	fi
-done
+boot_checks $dir first
+boot_checks $dir second
 cat $dir/share/log

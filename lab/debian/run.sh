@@ -1,6 +1,6 @@
 #!/bin/sh
 # run.sh PART... tests Shoal on stock Debian in an emulator, for what namespaces on a developer's machine cannot show.
-# The parts are machines, features and takeover. It needs root, and keeps the disks in bin/debian.
+# The parts are machines, features, takeover and year. It needs root, and keeps the disks in bin/debian.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -13,6 +13,22 @@ boot() {
 	shift 3
 	exec timeout 90m qemu-system-x86_64 -M q35 -cpu max -accel $accel -m 3G -smp 2 -display none -monitor none \
 		-kernel "$machine/vmlinuz" -initrd "$machine/initrd" -append "$line" -serial "file:$machine/console.log" "$@"
+}
+
+# boot_checks DIRECTORY NAME QEMU-ARGUMENT... boots DIRECTORY/run.img without a network, and runs share/checks.sh in it.
+boot_checks() {
+	machine=$1 round=$2
+	shift 2
+	rm -f "$machine/share/status"
+	echo "== $round boot" >>"$machine/share/log"
+	(boot "$machine" debian systemd.wants=checks.service -nic none -no-reboot \
+		-drive "file=$machine/run.img,if=virtio,format=raw,cache=unsafe" \
+		-virtfs "local,path=$machine/share,mount_tag=share,security_model=none" "$@") || true
+	if [ "$(cat "$machine/share/status" 2>/dev/null)" != 0 ]; then
+		cat "$machine/share/log"
+		echo "The $round boot failed; $machine/console.log has what the machine said." >&2
+		exit 1
+	fi
 }
 
 current=$(bin/shoal --version | cut -d' ' -f3)
@@ -31,7 +47,7 @@ run_apart() { unshare --net --pid --fork --kill-child --mount-proc sh lab/debian
 
 for part; do
 	case $part in
-	features) (. lab/debian/features.sh) ;;
+	features | year) (. "lab/debian/$part.sh") ;;
 	machines)
 		sh lab/debian/disk.sh bin/debian/node1 bookworm
 		sh lab/debian/disk.sh bin/debian/node2 trixie
@@ -43,6 +59,6 @@ for part; do
 		run_apart takeover
 		;;
 	machines-apart | takeover-apart) . "lab/debian/${part%-apart}.sh" ;;
-	*) echo "There is no part $part: choose machines, features or takeover." >&2 && exit 1 ;;
+	*) echo "There is no part $part: choose machines, features, takeover or year." >&2 && exit 1 ;;
 	esac
 done

@@ -33,13 +33,15 @@ type action struct {
 	preview previewMode
 }
 
-type previewMode bool
+type previewMode int
 
 const (
 	// previewed actions run on a copy of the records first, and apply only what the user has confirmed.
-	previewed previewMode = true
+	previewed previewMode = iota
 	// direct actions have a form that says all there is to say. Their preview only checks the user's role.
-	direct previewMode = false
+	direct
+	// planned actions get their preview from the route that they call. In a dry run, apply only sets the call's plan.
+	planned
 )
 
 func allActions() map[string]action {
@@ -66,6 +68,9 @@ func allActions() map[string]action {
 
 		"back-up-volume": {roles.Administer, findVolume, backUpVolume, direct},
 		"restore-volume": {roles.Administer, findVolume, restoreVolume, direct},
+
+		"rollback-with-data": {roles.Deploy, findStack, rollBackWithData, planned},
+		"restore-stack":      {roles.Administer, findStack, restoreFromBackups, planned},
 
 		"drain":    {roles.Administer, findNode, drainNode, previewed},
 		"activate": {roles.Administer, findNode, activateNode, previewed},
@@ -105,12 +110,18 @@ type call struct {
 	isDryRun bool
 	warnings []string
 	losses   []shoalapi.Loss
+	plan     *wire.Preview // of a planned action
 }
 
 func (s *Server) servePreview(w http.ResponseWriter, r *http.Request) error {
 	return s.serveCall(w, r, func(ctx context.Context, c *call) (any, error) {
-		if c.action.preview == direct {
+		switch c.action.preview {
+		case direct:
 			return wire.Preview{}, nil
+		case planned:
+			c.isDryRun = true
+			_, err := c.action.apply(ctx, c)
+			return c.plan, err
 		}
 		return c.rehearse(ctx)
 	})

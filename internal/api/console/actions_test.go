@@ -107,7 +107,7 @@ func TestRolesOfActions(t *testing.T) {
 		"rotate-secret": "shop_api", "rotate-config": "shop_api",
 		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
 		"sync-stack": "shop", "promote": "shop_api", "protect-stack": "shop", "change-variables": "shop",
-		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop",
+		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop", "rollback-with-data": "shop",
 	}
 	operators := []string{"operator", "operator:shop", "operator:sh*"}
 	others := []string{"admin", "viewer", "viewer:shop", "operator:bank", "viewer,operator:bank", ""}

@@ -62,6 +62,7 @@ func New(cfg Config) *Server {
 	s.handle("GET /api/stream", s.serveStream)
 	s.handle("GET /api/views/{view...}", s.serveView)
 	s.handle("GET /api/metrics", s.serveMetrics)
+	s.handle("GET /api/disk/{node}", s.serveDisk)
 	s.handle("GET /api/logs", s.serveLogs)
 	s.handle("GET /api/backups/{volume}", s.serveVolumeBackups)
 	s.handle("GET /api/shell", s.serveShell)

@@ -61,18 +61,21 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		return nil, err
 	}
 
-	// The page shows a loss as a question, and need not repeat it as a warning.
-	warnings := slices.DeleteFunc(c.warnings, func(warning string) bool {
-		return slices.ContainsFunc(c.losses, func(l shoalapi.Loss) bool { return strings.Contains(warning, l.Text) })
-	})
 	p := &wire.Preview{
 		Changes:  view.DescribeChanges(changes, c.base.Records, after),
-		Warnings: warnings,
+		Warnings: dropLossWarnings(c.warnings, c.losses),
 		Losses:   c.losses,
 	}
 
 	p.Basis, err = c.hashBasis(changes, p.Changes)
 	return p, err
+}
+
+// dropLossWarnings removes the warnings that repeat a loss, which the page shows as a question.
+func dropLossWarnings(warnings []string, losses []shoalapi.Loss) []string {
+	return slices.DeleteFunc(warnings, func(warning string) bool {
+		return slices.ContainsFunc(losses, func(l shoalapi.Loss) bool { return strings.Contains(warning, l.Text) })
+	})
 }
 
 // hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
@@ -114,8 +117,7 @@ func (c *call) confirm(ctx context.Context) error {
 		return err
 	}
 	if p.Basis != c.input.Basis {
-		message := c.target.name + " has changed since the preview, so nothing was applied: review the new changes"
-		return &wire.Error{Status: http.StatusConflict, Message: message, Preview: p}
+		return c.refuseOutdated(p)
 	}
 
 	for _, loss := range p.Losses {
@@ -126,6 +128,12 @@ func (c *call) confirm(ctx context.Context) error {
 
 	c.api.handler = &versionGuard{api: c.api, expected: specVersions(c.base.Records)}
 	return nil
+}
+
+// refuseOutdated returns the error that makes the page show p instead of the preview that the user has confirmed.
+func (c *call) refuseOutdated(p *wire.Preview) error {
+	message := c.target.name + " has changed since the preview, so nothing was applied: review the new changes"
+	return &wire.Error{Status: http.StatusConflict, Message: message, Preview: p}
 }
 
 // specVersions returns the versions of all services and nodes, by ID.

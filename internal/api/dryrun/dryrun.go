@@ -30,6 +30,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 )
 
 const (
@@ -53,7 +54,9 @@ type Config struct {
 		cluster.BackupPlaceResult, error)
 	// Disasters is asked only for the plan of a restore.
 	Disasters httpapi.Disasters
-	Log       *slog.Logger
+	// Backups is needed only for the restore of a stack.
+	Backups stacks.BackupReader
+	Log     *slog.Logger
 }
 
 // Runs tracks a manager's dry runs. It is safe for concurrent use.

@@ -45,7 +45,7 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 		SwarmImages: forked,
 		Logins:      forked,
 		Policies:    forked,
-		Stacks:      stacks.New(forked),
+		Stacks:      stacks.New(forked).WithBackups(cfg.Backups),
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,
@@ -160,7 +160,7 @@ func (s standIn) RotateKeys(ctx context.Context, req shoalapi.KeyRotationRequest
 	})
 }
 
-// ListBackups is never called: its route reads the real place.
+// ListBackups is not needed: its route reads the real place, and a volume's restore can do without it.
 func (standIn) ListBackups(context.Context, string, cluster.BackupQuery) ([]cluster.Backup, error) {
 	return nil, errors.ErrUnsupported
 }

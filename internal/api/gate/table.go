@@ -42,6 +42,7 @@ func openRoutes() []route {
 		viewer("GET", shoalapi.PathStack),
 		operator("POST", shoalapi.PathStackRevisions),
 		operator("POST", shoalapi.PathStackRollback),
+		operator("POST", shoalapi.PathStackRestore),
 		operator("POST", shoalapi.PathStackProtection),
 		viewer("GET", shoalapi.PathPreviews),
 		viewer("GET", shoalapi.PathPreview),

@@ -11,6 +11,7 @@ import (
 // Alerts lists alerts and manages their settings. Errors are as for [Control].
 type Alerts interface {
 	Alerts(ctx context.Context, withCleared bool) (*cluster.AlertList, error)
+	Reminders(ctx context.Context) ([]cluster.Reminder, error)
 	alertRules
 	alertReceivers
 	alertSilences
@@ -46,6 +47,9 @@ func (a *api) alertRoutes() []route {
 			describe("listAlerts", "Lists the alerts").
 			query(boolParam("all", "Adds the cleared alerts")).
 			returns(cluster.AlertList{}),
+		get(shoalapi.PathReminders, with(listAlertSettings(b, Alerts.Reminders))).
+			describe("listReminders", "Lists the maintenance that is due").
+			returns([]cluster.Reminder{}),
 
 		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).showsDefaultFeatures().
 			describe("listAlertRules", "Lists the alert rules").

@@ -12,6 +12,9 @@ import (
 // PlaceTimeout is how long [Backups] may work on a place for one request.
 const PlaceTimeout = 5 * time.Minute
 
+// markLookupTimeout leaves the console, which waits 30 seconds, time for the restore's request.
+const markLookupTimeout = 15 * time.Second
+
 // Backups manages backup places and reaches into them. Errors are as for [Control].
 type Backups interface {
 	backupPlaces
@@ -103,6 +106,22 @@ func (a *api) listBackups(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, all)
+}
+
+// completeBackupRef reads the mark of a backup that a client has named only by its ID. If the manager cannot read the
+// repository, the mark stays unknown: the volume's node may still be able to.
+func (a *api) completeBackupRef(ctx context.Context, ref *cluster.BackupRef) {
+	if ref.ID == "" || !ref.Mark.IsZero() || a.Backups == nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, markLookupTimeout)
+	defer cancel()
+
+	found, err := a.Backups.ListBackups(ctx, ref.Place, cluster.BackupQuery{ID: ref.ID})
+	if err == nil && len(found) == 1 {
+		ref.Mark = found[0].DataMark()
+	}
 }
 
 func (a *api) showBackupPassword(c *call) error {

@@ -31,11 +31,12 @@ func newCompleteAPI(t *testing.T) http.Handler {
 
 	c, node := apitest.Config(eng, sw), mockNode{emptyNode{sw.Control}}
 	c.Logins, c.Policies, c.Homes = sw.Control, sw.Control, sw.Control
-	c.Stacks, c.Follows = stacks.New(sw.Control), stacks.New(sw.Control)
+	c.Stacks, c.Follows = mockRestores{stacks.New(sw.Control)}, stacks.New(sw.Control)
 	c.Alerts, c.Backups, c.Disasters, c.DNS, c.DryRuns, c.Edge = node, node, node, node, node, node
 	c.Keeper, c.LogSearch, c.Metrics, c.OneOff, c.Power, c.Team = node, node, node, node, node, node
 	c.Control, c.FollowLogs, c.SwarmImages = node, node, node
 	c.Builder, c.Doctor = &apitest.Builder{}, &mockDoctor{}
+	c.DiskReport = node
 	c.Maintenance, c.Scheduler = mockManager{sw}, mockManager{sw}
 	return httpapi.New(c)
 }
@@ -76,6 +77,13 @@ func seedSwarm(t *testing.T, sw *apitest.Swarm) {
 		Leader:      func() string { return apitest.NodeID },
 		DNS:         mockNode{},
 	})
+}
+
+// mockRestores stands in for the nodes that would have a stack's checkpoint.
+type mockRestores struct{ *stacks.Controller }
+
+func (mockRestores) RestoreStack(context.Context, string, shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error) {
+	return newSample[*shoalapi.StackRestorePlan](), nil
 }
 
 // mockNode adds to the real control what needs a machine, other nodes or the outside world.
@@ -183,6 +191,13 @@ func (mockNode) PromoteService(context.Context, string) error { return nil }
 
 func (mockNode) Activity(context.Context, cluster.AuditQuery) ([]*cluster.Audit, error) {
 	return newSample[[]*cluster.Audit](), nil
+}
+
+func (mockNode) ReportDisk(context.Context) (*shoalapi.DiskReport, error) {
+	return &shoalapi.DiskReport{
+		Categories: []shoalapi.DiskCategory{{Name: "logs", Size: 1, Limit: 2}},
+		Stacks:     []shoalapi.StackDiskUsage{{Stack: "shop", Logs: 1, Total: 1}},
+	}, nil
 }
 
 type mockDoctor struct{ apitest.Doctor }

@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"context"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
@@ -10,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"github.com/moby/moby/api/types/volume"
 
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -171,4 +174,30 @@ func summarizeBuildCache(cache []build.CacheRecord) *build.DiskUsage {
 	}
 
 	return u
+}
+
+// DiskReporter explains what uses the node's disk.
+type DiskReporter interface {
+	ReportDisk(ctx context.Context) (*shoalapi.DiskReport, error)
+}
+
+// diskReportTimeout is enough to visit millions of files.
+const diskReportTimeout = 10 * time.Minute
+
+func (a *api) diskReportRoute() route {
+	return get(shoalapi.PathDisk, a.reportDisk).withTimeout(diskReportTimeout).
+		describe("getDiskUsage", "Measures the node's data directory, by category and by stack").
+		returns(shoalapi.DiskReport{}).worksOnAnyNode()
+}
+
+func (a *api) reportDisk(c *call) error {
+	if err := checkBackend(a.DiskReport != nil, "disk usage reports"); err != nil {
+		return err
+	}
+
+	report, err := a.DiskReport.ReportDisk(c.Context())
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, report)
 }

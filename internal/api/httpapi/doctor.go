@@ -54,6 +54,7 @@ func (a *api) doctorRoutes() []route {
 			).
 			returns([]shoalapi.Tunnel{}),
 		a.hostPathRoute(),
+		a.diskReportRoute(),
 	}
 }
 

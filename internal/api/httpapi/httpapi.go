@@ -64,6 +64,7 @@ type Config struct {
 	Alerts      Alerts
 	DryRuns     DryRuns
 	Doctor      Doctor
+	DiskReport  DiskReporter
 	Power       Power
 	Edge        Edge
 	Keeper      VolumeKeeper

@@ -3,9 +3,13 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
+
+// stackRestoreTimeout leaves the manager time to load images from a backup repository.
+const stackRestoreTimeout = time.Hour
 
 // Stacks takes stacks as a whole. Errors are as for [Control].
 type Stacks interface {
@@ -15,6 +19,7 @@ type Stacks interface {
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
+	RestoreStack(ctx context.Context, name string, r shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error)
 	ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error
 }
 
@@ -33,6 +38,9 @@ func (a *api) stackRoutes() []route {
 		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable().
 			describe("rollBackStack", "Deploys an earlier revision").
 			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
+		post(shoalapi.PathStackRestore, with(a.restoreStack)).onLeader().previewable().withTimeout(stackRestoreTimeout).
+			describe("restoreStack", "Plans or begins the return of a stack's services and volumes to a restore point").
+			takes(shoalapi.StackRestore{}).returns(shoalapi.StackRestorePlan{}),
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
 			describe("protectStack", "Turns the protection of a stack on or off").
 			takes(shoalapi.Protection{}).returns(struct{}{}),
@@ -83,4 +91,17 @@ func (a *api) rollBackStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, submitted)
+}
+
+func (a *api) restoreStack(c *call) error {
+	var r shoalapi.StackRestore
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	plan, err := a.Stacks.RestoreStack(c.Context(), c.pathParam, r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, plan)
 }

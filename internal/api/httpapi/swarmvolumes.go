@@ -31,6 +31,7 @@ type VolumeMoves interface {
 	RecoverVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
 	RestoreVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
 	CancelVolumeMove(ctx context.Context, req cluster.VolumeRequest) error
+	SetMaintenance(ctx context.Context, req shoalapi.MaintenanceRequest) error
 }
 
 func (a *api) swarmVolumeRoutes() []route {
@@ -54,6 +55,9 @@ func (a *api) swarmVolumeRoutes() []route {
 		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader().previewable().
 			describe("cancelVolumeMove", "Cancels a volume's move").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+		post(shoalapi.PathVolumeMaintenance, with(a.setMaintenance)).onLeader().previewable().
+			describe("setMaintenance", "Keeps a node's volumes from failing over during a planned outage").
+			takes(shoalapi.MaintenanceRequest{}).returns(struct{}{}),
 
 		post(shoalapi.PathVolumeMove, with(a.beginMove(SwarmVolumes.MoveVolume))).onLeader().previewable().
 			describe("moveVolume", "Starts to move a volume to `Node`").
@@ -91,6 +95,17 @@ func (a *api) changeVolume(change func(SwarmVolumes, context.Context, cluster.Vo
 	}
 }
 
+func (a *api) setMaintenance(c *call) error {
+	var req shoalapi.MaintenanceRequest
+	if err := c.readJSON(&req); err != nil {
+		return err
+	}
+	if err := a.Homes.SetMaintenance(c.Context(), req); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
 func (a *api) backUpVolume(c *call) error {
 	var req cluster.VolumeRequest
 	if err := c.readJSON(&req); err != nil {
@@ -113,6 +128,7 @@ func (a *api) beginMove(
 			return err
 		}
 
+		a.completeBackupRef(c.Context(), &req.Backup)
 		id, err := begin(a.Homes, c.Context(), req)
 		if err != nil {
 			return err

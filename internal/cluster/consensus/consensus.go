@@ -40,6 +40,8 @@ type Config struct {
 	ExpectLog bool
 	// SnapshotInterval is the number of entries between two snapshots; 0 means 10,000, which is Swarm's default.
 	SnapshotInterval uint64
+	// Reserve is how many bytes of disk space the log keeps allocated in advance, so that it can grow on a full disk.
+	Reserve int64
 	// Tuning overrides the default timeouts.
 	Tuning Tuning
 	// Probe, if set, lets the simulator observe and intercept writes.

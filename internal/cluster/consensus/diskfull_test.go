@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -194,5 +195,70 @@ func TestATermIsKeptWhenThereIsRoomAgain(t *testing.T) {
 
 	if got, err := s.Get([]byte("term")); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("%d bytes, %v", len(got), err)
+	}
+}
+
+func startOnlyMember(t *testing.T, disk string) *member {
+	t.Helper()
+	m := startMember(t, "m0", "127.0.0.1:0", filepath.Join(disk, "raft"), nil)
+	if err := m.Bootstrap(); err != nil {
+		t.Fatal(err)
+	}
+
+	eventually(t, "it leads", m.IsLeader)
+	return m
+}
+
+func TestTheLogGrowsIntoItsReserveAndThenNamesTheCause(t *testing.T) {
+	disk := mountSmallDisk(t, 16<<20)
+	m := startOnlyMember(t, disk)
+	if err := m.logs.preallocate(1 << 20); err != nil {
+		t.Fatal(err)
+	}
+	fillDisk(t, disk)
+
+	write := func(id string, size int) error {
+		task := newTask(id)
+		task.ServiceName = strings.Repeat("x", size)
+		_, err := writeRecord(t.Context(), m, task)
+		return err
+	}
+	for i := range 50 {
+		if err := write(fmt.Sprint("t", i), 4<<10); err != nil {
+			t.Fatalf("write %d on a full disk: %v", i, err)
+		}
+	}
+
+	if err := write("large", 1<<20); err == nil {
+		t.Fatal("a write beyond the reserve succeeded")
+	}
+	if f := m.logs.failure.Load(); f == nil || !errors.Is(f.err, unix.ENOSPC) {
+		t.Errorf("the recorded failure is %v, want ENOSPC", f)
+	}
+}
+
+func TestRecordsAreReadFromAFullDisk(t *testing.T) {
+	disk := mountSmallDisk(t, 16<<20)
+	m := startOnlyMember(t, disk)
+	mustWrite(t, m, "in-snapshot")
+	if err := m.Snapshot(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	mustWrite(t, m, "in-log")
+	if err := m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	fillDisk(t, disk)
+
+	for range 2 { // the first call must leave the files intact
+		records, err := PeekRecords(t.Context(), m.cfg, t.TempDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range []string{"in-snapshot", "in-log"} {
+			if !hasTask(&member{store: records}, id) {
+				t.Errorf("task %s is missing", id)
+			}
+		}
 	}
 }

@@ -40,8 +40,11 @@ func (c *Consensus) watchLeader() {
 
 		now := time.Now()
 		_, leader := c.raft.LeaderWithID()
+
+		// A manager that cannot write wins elections, and steps down at its first entry.
+		leadsInVain := string(leader) == c.cfg.NodeID && c.WriteFailure() != nil
 		switch since := c.leaderlessSince.Load(); {
-		case leader != "":
+		case leader != "" && !leadsInVain:
 			c.leaderlessSince.Store(nil)
 		case since == nil:
 			c.leaderlessSince.Store(&now)

@@ -65,6 +65,7 @@ type logStore struct {
 	closing chan struct{}
 	// onStore, if set, receives the last index after each append. It must not block.
 	onStore func(last uint64)
+	failure atomic.Pointer[writeFailure] // the latest, or nil
 
 	mu          sync.RWMutex
 	first, last uint64
@@ -84,13 +85,7 @@ var (
 // openLogStore opens or creates the file. It verifies all of an existing file, which snapshots keep small, and
 // reports the first damage it finds.
 func openLogStore(path string, key []byte) (*logStore, error) {
-	s := &logStore{
-		path:    path,
-		key:     key,
-		ciphers: map[uint32]cipher.AEAD{},
-		log:     slog.New(slog.DiscardHandler),
-		closing: make(chan struct{}),
-	}
+	s := newLogStore(path, key)
 	if err := s.verify(); err != nil {
 		return nil, err
 	}
@@ -105,6 +100,55 @@ func openLogStore(path string, key []byte) (*logStore, error) {
 	}
 
 	return s, nil
+}
+
+// readLogStore is like openLogStore for an existing file, but never writes to the disk.
+func readLogStore(path string, key []byte) (*logStore, error) {
+	s := newLogStore(path, key)
+	if err := s.verify(); err != nil {
+		return nil, err
+	}
+	if len(s.ciphers) == 0 {
+		return nil, fmt.Errorf("the swarm's log %s is empty: it was lost or emptied", path)
+	}
+
+	var err error
+	s.db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, ReadOnly: true})
+	if err != nil {
+		return nil, s.openError(err)
+	}
+	if err := s.db.View(s.loadIndexes); err != nil {
+		return nil, errors.Join(err, s.db.Close())
+	}
+
+	return s, nil
+}
+
+func newLogStore(path string, key []byte) *logStore {
+	return &logStore{
+		path:    path,
+		key:     key,
+		ciphers: map[uint32]cipher.AEAD{},
+		log:     slog.New(slog.DiscardHandler),
+		closing: make(chan struct{}),
+	}
+}
+
+// loadIndexes sets the log's first and last index.
+func (s *logStore) loadIndexes(tx *bbolt.Tx) error {
+	entries := tx.Bucket(bucketLog)
+	if entries == nil {
+		return s.openError(berrors.ErrBucketNotFound)
+	}
+
+	c := entries.Cursor()
+	if k, _ := c.First(); k != nil {
+		s.first = binary.BigEndian.Uint64(k)
+	}
+	if k, _ := c.Last(); k != nil {
+		s.last = binary.BigEndian.Uint64(k)
+	}
+	return nil
 }
 
 func openBolt(path string) (*bbolt.DB, error) {
@@ -149,13 +193,8 @@ func (s *logStore) startEpoch() error {
 		}
 
 		s.aead = s.ciphers[s.epoch]
-		c := tx.Bucket(bucketLog).Cursor()
-		if k, _ := c.First(); k != nil {
-			s.first = binary.BigEndian.Uint64(k)
-		}
-
-		if k, _ := c.Last(); k != nil {
-			s.last = binary.BigEndian.Uint64(k)
+		if err := s.loadIndexes(tx); err != nil {
+			return err
 		}
 
 		check, err := newKeyCheck(s.key, salt)
@@ -241,7 +280,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 
 	first := logs[0].Index
 	gap := last != 0 && first > last+1
-	err := s.db.Update(func(tx *bbolt.Tx) error {
+	err := s.update(func(tx *bbolt.Tx) error {
 		if gap {
 			if err := tx.DeleteBucket(bucketLog); err != nil {
 				return err

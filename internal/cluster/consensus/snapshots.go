@@ -3,6 +3,7 @@ package consensus
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/cipher"
 	"crypto/rand"
 	"encoding/binary"
@@ -56,6 +57,8 @@ func openSnapshots(dir string, key []byte, log hclog.Logger) (*snapshotStore, er
 
 	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, minRetained, log)
 	if err != nil {
+		// Raft's error has lost its type, by which the daemon recognizes a full or read-only disk.
+		err = cmp.Or(checkCreatable(dir), err)
 		return nil, fmt.Errorf("opening the snapshot directory: %w", err)
 	}
 

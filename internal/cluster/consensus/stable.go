@@ -8,27 +8,27 @@ import (
 	"time"
 
 	"go.etcd.io/bbolt"
-	"golang.org/x/sys/unix"
+	berrors "go.etcd.io/bbolt/errors"
 )
 
-// diskFullRetryInterval is how often Set retries while the disk is full.
-const diskFullRetryInterval = time.Second
+// diskRetryInterval is how often Set retries while the disk refuses writes.
+const diskRetryInterval = time.Second
 
 // Set stores a value of Raft's stable store, such as the term or the vote. It is sealed so that corruption is
 // detected.
 //
-// On a full disk Set waits for space. Raft panics if it cannot store its term, which would take the node's agent down
-// too. A manager that blocks here is merely unresponsive, and the others carry on without it.
+// Set waits while the disk is full, read-only or failing. Raft panics if it cannot store its term, which would take the
+// node's agent down too. A manager that blocks here is merely unresponsive, and the others carry on without it.
 func (s *logStore) Set(key, val []byte) error {
 	err := s.putStable(key, val)
-	for waits := 0; isDiskFull(err); waits++ {
+	for waits := 0; err != nil && !errors.Is(err, berrors.ErrDatabaseNotOpen); waits++ {
 		if waits%60 == 0 {
-			s.log.Error("the disk is full: this manager takes no part in the swarm's decisions until there is room",
+			s.log.Error("cannot write to the disk: this manager takes no part in the swarm's decisions until it can",
 				"file", s.path, "error", err)
 		}
 
 		select {
-		case <-time.After(diskFullRetryInterval):
+		case <-time.After(diskRetryInterval):
 		case <-s.closing:
 			// Returning an error would make Raft panic during shutdown. Exiting the goroutine is safe, because Raft
 			// tracks its goroutines with defer.
@@ -37,7 +37,7 @@ func (s *logStore) Set(key, val []byte) error {
 
 		err = s.putStable(key, val)
 		if err == nil {
-			s.log.Info("the disk has room again: this manager takes part in the swarm's decisions", "file", s.path)
+			s.log.Info("the disk works again: this manager takes part in the swarm's decisions", "file", s.path)
 		}
 	}
 	if err != nil {
@@ -48,12 +48,10 @@ func (s *logStore) Set(key, val []byte) error {
 }
 
 func (s *logStore) putStable(key, val []byte) error {
-	return s.db.Update(func(tx *bbolt.Tx) error {
+	return s.update(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketStable).Put(key, s.sealBytes(val, stableBinding(key)))
 	})
 }
-
-func isDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 // Get returns a value of the stable store, or nil if it is not set.
 func (s *logStore) Get(key []byte) (val []byte, err error) {

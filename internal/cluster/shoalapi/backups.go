@@ -39,6 +39,8 @@ type BackupPart struct {
 	// Risk is why more would be lost than the changes since a backup that is on time. Note is what needs no action.
 	Risk string
 	Note string
+	// Warning is why later backups may fail as the volume grows, and what to do about that.
+	Warning string `json:",omitempty"`
 }
 
 // RestoreRequest is the body of [PathRestorePlan] and [PathRestoreBegin].

@@ -32,6 +32,8 @@ type Following struct {
 	PreviewOf string `json:",omitempty"`
 	// Stopped says why the swarm does not look at the repository.
 	Stopped string `json:",omitempty"`
+	// Paused says why the swarm does not deploy new commits for now, and how to resume.
+	Paused string `json:",omitempty"`
 	// Hook is the webhook's URL, if there is a secret for it and a listener that serves it.
 	Hook string `json:",omitempty"`
 	// Output is set for one stack, and for its operators.

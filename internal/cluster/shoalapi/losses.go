@@ -19,11 +19,14 @@ const (
 
 	AllowEmptyValues = "empty-values" // the part of AllowInputs in which a variable loses its value
 	AllowNewPaths    = "new-paths"    // the part of AllowData in which a ./ mount or an unnamed volume is replaced
+
+	AllowNoCheckpoint = "no-checkpoint" // a deploy goes on although its checkpoint has failed
 )
 
 // LossKinds lists what a [Submission] or a [Rollback] can allow.
 var LossKinds = []string{
 	AllowData, AllowRoutes, AllowInputs, AllowSecrets, AllowRestrictions, AllowOrigin, AllowEmptyValues, AllowNewPaths,
+	AllowNoCheckpoint,
 }
 
 // Loss is something that a change takes away from a stack.

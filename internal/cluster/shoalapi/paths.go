@@ -128,6 +128,7 @@ const (
 	PathAlerts    = Prefix + "/alerts"
 	PathRules     = Prefix + "/alerts/rules"
 	PathReceivers = Prefix + "/alerts/receivers"
+	PathReminders = Prefix + "/alerts/reminders"
 	PathSilences  = Prefix + "/alerts/silences"
 
 	PathRule           Pattern = Prefix + "/alerts/rules/{id}"

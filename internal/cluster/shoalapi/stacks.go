@@ -120,6 +120,10 @@ type Submitted struct {
 	Losses []Loss `json:",omitempty"`
 	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
 	DetachWarnings []string `json:",omitempty"`
+	// Checkpointed names the volumes that get a checkpoint first. Unprotected names the written volumes of a revision
+	// with a migration, if none of them has the label shoal.checkpoint.
+	Checkpointed []string `json:",omitempty"`
+	Unprotected  []string `json:",omitempty"`
 }
 
 // Stage is a part of a rollout. A service with steps is in two.
@@ -139,10 +143,18 @@ type Stack struct {
 	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].
 	IsProtected bool `json:",omitempty"`
+	// DataMark is the last migration that the running code needs. It is zero for a stack without migrations.
+	DataMark cluster.DataMark `json:"DataMark,omitzero"`
+	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.
+	Unmigrated []string `json:",omitempty"`
+	// Reminders says what waits for a user after a restore or a stop, such as paused Git deployments.
+	Reminders []string `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.
 	RollbackTarget int `json:",omitempty"`
+	// Checkpoints lists the checkpoints that a [StackRestore] can choose, oldest first.
+	Checkpoints []StackCheckpoint `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages   []Stage `json:",omitempty"`
 	Services []StackService

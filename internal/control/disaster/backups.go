@@ -137,6 +137,10 @@ func describeVolume(snap *store.Snapshot, v *cluster.Volume, now time.Time) shoa
 	case state.Needs > 0:
 		part.Note = "read, not restored: the test needs " + text.Size(state.Needs)
 	}
+
+	if part.Risk == "" {
+		part.Warning = homes.WarnOfGrowth(snap, v)
+	}
 	return part
 }
 

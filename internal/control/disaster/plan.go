@@ -21,6 +21,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -41,7 +42,7 @@ func Plan(snap *store.Snapshot, plan *cluster.RestorePlan, backups map[string][]
 
 	volumes := listVolumes(snap)
 	for _, v := range volumes {
-		plan.Volumes = append(plan.Volumes, chooseBackup(snap, v, backups, plan.At))
+		plan.Volumes = append(plan.Volumes, ChooseBackup(snap, v, backups, plan.At))
 	}
 
 	if plan.Images.ID != "" {
@@ -60,7 +61,8 @@ func Plan(snap *store.Snapshot, plan *cluster.RestorePlan, backups map[string][]
 	}
 
 	plan.Warnings = slices.Concat(plan.Warnings, listWarnings(snap, plan), warnOfLaterVolumes(snap, plan, backups))
-	plan.Warnings = append(plan.Warnings, warnOfLaterReleases(snap, plan, volumes)...)
+	_, pauses := pauseUpdates(snap, plan)
+	plan.Warnings = slices.Concat(plan.Warnings, warnOfMismatches(snap, plan, volumes), pauses)
 	return checkRoom(plan)
 }
 
@@ -115,9 +117,9 @@ func NeededImages(snap *store.Snapshot) (all []*cluster.Image) {
 	return all
 }
 
-// chooseBackup takes the volume's last whole backup before end, which may be zero. It prefers those that continue the
+// ChooseBackup takes the volume's last whole backup before end, which may be zero. It prefers those that continue the
 // record: a home that was replaced may have gone on with old data.
-func chooseBackup(
+func ChooseBackup(
 	snap *store.Snapshot, v *cluster.Volume, backups map[string][]cluster.Backup, end time.Time,
 ) cluster.RestoreVolume {
 	recorded := v.BackupState().ID
@@ -258,23 +260,37 @@ func warnOfLaterVolumes(snap *store.Snapshot, plan *cluster.RestorePlan, backups
 		text.ListSome(slices.Sorted(maps.Keys(names)), namesShown))}
 }
 
-// warnOfLaterReleases names the stacks with a revision that is newer than their data, which lacks its migrations.
-func warnOfLaterReleases(
-	snap *store.Snapshot, plan *cluster.RestorePlan, volumes []*cluster.Volume,
-) (warnings []string) {
+// warnOfMismatches names the stacks whose code does not match the backups of their volumes.
+func warnOfMismatches(snap *store.Snapshot, plan *cluster.RestorePlan, volumes []*cluster.Volume) (warnings []string) {
 	warned := map[string]bool{"": true}
 	for i, v := range volumes {
 		_, stack := v.Subject()
-		saved := plan.Volumes[i].Backup.At
-		isLater := func(revision *cluster.Config) bool { return revision.CreatedAt.After(saved) }
-		if warned[stack] || saved.IsZero() || !slices.ContainsFunc(snap.Revisions(stack), isLater) {
+		if warned[stack] || plan.Volumes[i].Backup.ID == "" {
 			continue
 		}
 
-		warned[stack] = true
-		warnings = append(warnings, fmt.Sprintf("stack %s was deployed after the backup of %s. "+
-			"If that ran a migration, repeat it with shoal service run, or choose a time before the deploy with --at",
-			stack, v.Name))
+		if warning := describeMismatch(snap, stack, v.Name, plan.Volumes[i].Backup); warning != "" {
+			warned[stack] = true
+			warnings = append(warnings, warning)
+		}
 	}
 	return warnings
+}
+
+func describeMismatch(snap *store.Snapshot, stack, volume string, b cluster.Backup) string {
+	needed := rollout.NeededMark(snap, stack)
+	isLater := func(revision *cluster.Config) bool { return revision.CreatedAt.After(b.At) }
+
+	switch mismatch := b.DataMark().DescribeMismatch(needed); {
+	case b.DataMark().Lacks(needed):
+		return fmt.Sprintf("the backup of %s %s. Deploy stack %s after the restore, which runs the migrations, "+
+			"or choose a time before that revision with --at", volume, mismatch, stack)
+	case mismatch != "":
+		return fmt.Sprintf("the backup of %s %s of stack %s", volume, mismatch, stack)
+	case needed.IsZero() && slices.ContainsFunc(snap.Revisions(stack), isLater): // it may migrate in its own way
+		return fmt.Sprintf("stack %s was deployed after the backup of %s. "+
+			"If that ran a migration, repeat it with shoal service run, or choose a time before the deploy with --at",
+			stack, volume)
+	}
+	return ""
 }

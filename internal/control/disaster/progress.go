@@ -66,27 +66,28 @@ func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time)
 	var judged []status.Service
 	lacksData := map[string]bool{} // by owner
 	for _, svc := range services {
-		judged = append(judged, status.FromRecords(snap, svc))
+		serving := describeServing(snap, svc)
+		judged = append(judged, serving)
+
+		// The rest of its stack may wait for such a service forever.
 		isBuilt := len(slices.Collect(cluster.SwarmImageIDs(&svc.Spec.TaskTemplate))) > 0
-		if lacks[svc.Spec.Name] != "" || isBuilt && snap.Swarm().Restore.Images.ID == "" {
+		lacksImage := isBuilt && snap.Swarm().Restore.Images.ID == ""
+		hasFailed := status.UpdateFailed(&serving.Service) && !cluster.Scheduled(&svc.Spec)
+		if lacks[svc.Spec.Name] != "" || lacksImage || hasFailed {
 			lacksData[cluster.DataOwner(&svc.Spec)] = true
 		}
 	}
 
 	patience := status.Patience{Since: snap.Swarm().Restore.BeganAt, Exits: status.DeployExits, CountsRejections: true}
-	for i := range judged {
-		if status.UpdateFailed(&judged[i].Service) && !status.IsJob(&judged[i].Service) {
-			judged[i].UpdateStatus = nil // that was before the backup
-		}
-	}
-
 	for i, verdict := range status.JudgeAll(judged, now, patience) {
 		svc := services[i]
 		s := shoalapi.RestoredService{Name: svc.Spec.Name}
 		switch refusal := drill.FindRefusal(homes.NextTask(svc, 1)); {
 		case snap.Swarm().IsDrill() && refusal != "":
 			s.Problem = refusal
+		case verdict.State == status.Up && snap.Swarm().IsDrill(): // production still has its addresses
 		case verdict.State == status.Up:
+			s.Problem = snap.DescribeMissingAddress(svc)
 		case lacks[s.Name] != "":
 			s.Problem = "waits for volume " + lacks[s.Name]
 		default: // without its database, it may never become healthy
@@ -98,6 +99,27 @@ func judgeServices(snap *store.Snapshot, lacks map[string]string, now time.Time)
 	}
 
 	return all
+}
+
+// describeServing returns a service as a restore judges it: by the spec that its replicas get, and without the failure
+// of an update. The failure stays if it has left the service with nothing to run.
+func describeServing(snap *store.Snapshot, svc *cluster.Service) status.Service {
+	judged := status.FromRecords(snap, svc)
+	hasFailed := status.UpdateFailed(&judged.Service)
+	inForce, hasSpec := svc.InForce()
+
+	waitsForUser := svc.AwaitsPromotion() && svc.Held == nil || svc.KeepsPrevious() && hasFailed
+	hasEnded := len(judged.Tasks) > 0 && !slices.ContainsFunc(judged.Tasks, (*cluster.Task).WantsToRun)
+	hasGivenUp := hasEnded && !status.RestartsAlways(&svc.Service) && status.HasFailed(judged.Tasks[0])
+	switch {
+	case !hasSpec, status.IsJob(&svc.Service):
+	case waitsForUser:
+		judged = status.FromRecords(snap, inForce)
+		judged.UpdateStatus = nil
+	case hasFailed && (!hasGivenUp || judged.Wanted() == 0):
+		judged.UpdateStatus = nil
+	}
+	return judged
 }
 
 // isOnItsWay reports whether a service is about to get its tasks, or one of its first tasks is getting on.
@@ -155,8 +177,14 @@ func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
 
 func listPorts(snap *store.Snapshot, addr string) (sites []shoalapi.RestoredSite) {
 	for svc := range store.List[*cluster.Service](snap) {
+		if missing := snap.DescribeMissingAddress(svc); missing != "" && snap.Swarm().IsDrill() {
+			sites = append(sites, shoalapi.RestoredSite{URL: svc.Spec.Name + " " + missing})
+		}
+
+		publishing, _ := cluster.PortPublishingOf(svc.Spec.Labels) // validated with the spec
 		for _, p := range svc.Endpoint.Ports {
-			if p.PublishedPort != 0 && p.PublishMode != "host" && svc.Spec.Labels[cluster.LabelPublishAddress] == "" {
+			options, _ := publishing.For(p)
+			if p.PublishedPort != 0 && p.PublishMode != "host" && !options.IsRestricted() {
 				at := net.JoinHostPort(addr, fmt.Sprint(p.PublishedPort))
 				url := fmt.Sprintf("%s/%s (%s)", at, p.Protocol, svc.Spec.Name)
 				sites = append(sites, shoalapi.RestoredSite{URL: url})

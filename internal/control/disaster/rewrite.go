@@ -60,14 +60,15 @@ func Rewrite(ctx context.Context, records *store.Store, r *cluster.Restore, give
 	snap := records.Snapshot()
 	sw := snap.Swarm().Clone().(*cluster.Swarm)
 	sw.Restore, sw.Level = r, max(sw.Level, cluster.Level5)
-	if given.UsesREST() {
+	pauses, _ := pauseUpdates(snap, &r.RestorePlan)
+	if given.UsesREST() || len(pauses) > 0 {
 		sw.Level = max(sw.Level, cluster.Level6)
 	}
 	if r.Drill {
 		sw.ID = cluster.NewID() // certificates name it, so the nodes of the two swarms refuse each other
 	}
 
-	err := write(ctx, records, slices.Concat([]store.Change{store.PutBoth(sw)}, endPreviews(snap),
+	err := write(ctx, records, slices.Concat([]store.Change{store.PutBoth(sw)}, endPreviews(snap), pauses,
 		service.RecordHostnames(snap), // a backup of an older version has them only in its tasks
 		removeNodes(snap), removeTasks(snap), detachVolumes(snap, r), detachImages(snap), renewPlaces(snap, r, given)))
 	if err != nil {

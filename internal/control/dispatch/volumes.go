@@ -43,6 +43,13 @@ func outdatesVolumes(e store.Event) bool {
 	switch e.Kind {
 	case cluster.KindService:
 		return mountsVolumes(e.Old) || mountsVolumes(e.New)
+	case cluster.KindStack:
+		old, _ := e.Old.(*cluster.Stack)
+		s, _ := e.New.(*cluster.Stack)
+		if old == nil || s == nil {
+			return true
+		}
+		return old.LastMigration() != s.LastMigration() || !old.MigratedAt.Equal(s.MigratedAt)
 	case cluster.KindNode:
 		old, _ := e.Old.(*cluster.Node)
 		n, _ := e.New.(*cluster.Node)
@@ -189,6 +196,7 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 
 	if p, ok := store.Get[*cluster.BackupPlace](snap, placeFor(v, node)); ok {
 		out.Place = snap.BackupAccess(p).ForNodes()
+		out.Mark = snap.DataMarkOf(v)
 		if len(v.Users) > 0 {
 			out.Slot = fmt.Sprintf("%s.%d", v.Users[0].Service, v.Users[0].Slot)
 		}

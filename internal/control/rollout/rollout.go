@@ -74,6 +74,9 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		if isBystander && status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackCompleted) {
 			judged.UpdateStatus = nil // that failure was another revision's, or another service's
 		}
+		if (isBystander || !stack.IsRollingOut()) && status.HasHealedRestart(snap, s, now) {
+			judged.UpdateStatus = nil
+		}
 
 		if s.KeepsPrevious() || c != nil && c.Progress == cluster.ChangeWaits {
 			v.verdicts[s.Spec.Name] = status.Judge(judged, now, patience)
@@ -143,7 +146,7 @@ func (v *View) isStaged() bool { return v.rollout.IsStaged && len(v.rollout.Undo
 
 // Moves returns what to do now, in order.
 func (v *View) Moves() (moves []Move) {
-	if v.isPreparing() {
+	if v.isPreparing() || v.awaitsData() {
 		return nil
 	}
 
@@ -197,10 +200,14 @@ func (v *View) nextMove(c *cluster.ServiceChange) Move {
 // WaitsFor returns what keeps the rollout from a service, or "". The service's own steps and canaries do not count.
 func (v *View) WaitsFor(name string) string {
 	switch c := v.changes[name]; {
+	case v.IsRestoring():
+		return v.describeRestoreWait()
 	case c == nil || c.Progress == cluster.ChangeMade || len(v.rollout.Undo) > 0 || v.isBusy(c):
 		return ""
 	case v.isPreparing():
 		return "the image of " + listSome(v.rollout.Preparation.Services)
+	case v.AwaitsCheckpoint():
+		return "the checkpoint"
 	case c.Spec == nil:
 		return listSome(v.listUnfinished())
 	case v.findTurn(c) != "":
@@ -371,7 +378,7 @@ func (v *View) IsMoving() bool {
 func (v *View) State() cluster.RevisionState {
 	isDown := func(name string) bool { return v.services[name] != nil && v.verdicts[name].State != status.Up }
 	switch steps, canaries := v.listOpen(); {
-	case len(v.rollout.Undo) > 0, v.isPreparing():
+	case len(v.rollout.Undo) > 0, v.isPreparing(), v.AwaitsCheckpoint(), v.IsRestoring():
 		return cluster.RevisionRolling
 	case len(steps) > 0:
 		return cluster.RevisionMigrating

@@ -13,6 +13,7 @@ func (v *View) Stages(o *cluster.Outcome) (list []shoalapi.Stage) {
 	if preparation != nil {
 		list = append(list, describePreparation(preparation, o))
 	}
+	list = append(list, v.describeDataStages(o)...)
 
 	for _, name := range stages {
 		stage := shoalapi.Stage{Name: name, State: "waiting"}

@@ -39,6 +39,9 @@ func (v *View) Trouble() *Trouble {
 	if p := v.rollout.Preparation; p != nil {
 		return v.findFailedPull(p)
 	}
+	if v.awaitsData() {
+		return nil
+	}
 
 	// Services that change side by side do so whatever becomes of the others.
 	if !v.isStaged() && !v.IsWritten() {
@@ -74,14 +77,7 @@ func (v *View) findFailedPull(p *cluster.Preparation) *Trouble {
 	if p.Failure == "" {
 		return nil
 	}
-
-	// No service has changed, so the earlier revision is still whole, unless this rollout has taken over from another.
-	hasTakenOver := slices.ContainsFunc(v.rollout.Changes, func(c *cluster.ServiceChange) bool {
-		return c.Spec != nil && c.Before != nil
-	})
-	t := v.Fail(p.FailedService, p.Failure)
-	t.GoesBack = t.GoesBack || (v.hasFallback && !hasTakenOver)
-	return t
+	return v.FailBeforeChanges(p.FailedService, p.Failure)
 }
 
 // findInterference returns the trouble with a service that somebody has removed, or has changed after the rollout.

@@ -61,6 +61,10 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 
 // takeTurn does the next thing in a rollout, and reports whether there may be more.
 func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
+	if view.IsRestoring() {
+		return d.advanceRestore(ctx, stack, view, room)
+	}
+
 	snap := d.snapshot()
 	t := cmp.Or(findSuccessor(snap, stack), view.Trouble(), view.FindChangedAccess(), findRevocation(snap, stack, view))
 	if t != nil {
@@ -68,6 +72,11 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 		return true
 	}
 
+	if view.AwaitsCheckpoint() && stack.Rollout.Preparation == nil {
+		return d.advanceCheckpoint(stack, view)
+	}
+
+	d.recordMigrations(stack, view)
 	if tasks, isDue := view.TasksToRecheck(); isDue {
 		d.askForHealthChecks(stack.Rollout, tasks)
 		return true
@@ -254,7 +263,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	}
 
 	// An image that could not be pulled was never tried, and its registry may be back at the next check.
-	if r.FollowsTags && t.GoesBack && r.Preparation == nil {
+	if r.FollowsTags && t.GoesBack && r.Preparation == nil && !view.AwaitsCheckpoint() {
 		for _, c := range r.Changes {
 			d.editService(c.ID, func(s *cluster.Service) { s.RejectImage(c.Spec) })
 		}

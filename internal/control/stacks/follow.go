@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -105,6 +106,7 @@ func describeFollow(
 		Status:    f.Status,
 		Attempts:  f.Attempts,
 		Stopped:   snap.FollowObstacle(f, m.Store.Now()),
+		Paused:    rollout.DescribeGitPause(snap, f),
 	}
 	if console := snap.Console(); console != nil && console.ServesAPI && f.Spec.HookSecret != "" {
 		out.Hook = console.Spec.Origin() + shoalapi.PathHook.For(f.ID)
@@ -211,6 +213,7 @@ func (d draft) putFollow(tx *store.Tx, who roles.Person, stack string, spec clus
 
 	f.Spec = spec
 	f.Owner = owner
+	f.IsPaused = false
 	f.Status = status
 	tx.Write(write(&f))
 	dropBranches(tx, stack) // the next look finds them again
@@ -281,6 +284,7 @@ func (c *Controller) SyncFollow(ctx context.Context, stack string, options shoal
 		}
 
 		f := *old
+		f.IsPaused = false
 		f.Status = cluster.FollowStatus{HostKey: old.Status.HostKey}
 		f.SupersedeAttempts(m.Store.Now())
 		if len(allow) > 0 {

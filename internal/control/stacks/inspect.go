@@ -36,6 +36,9 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 	outcomes := markReplaced(listOutcomes(snap, stack))
 	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
 
+	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
+	out.Reminders = listReminders(snap, name)
+
 	out.HasVariables = hasVariables(snap, name)
 	revisions := make([]cluster.Revision, len(outcomes))
 	for i, config := range snap.Revisions(name) {
@@ -56,6 +59,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 		stack.Rollout = nil
 	}
 	view := rollout.Look(snap, stack, now)
+	out.Checkpoints = describeCheckpoints(snap, name)
 	out.Stages = view.Stages(stack.Latest())
 
 	for _, s := range snap.StackServices(name) {

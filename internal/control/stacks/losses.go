@@ -91,7 +91,8 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 	// Clients of 0.4.0 also plan with placeholders for mounts, but do not say so. They send no inputs.
 	isOlderClient := sub.isDeploy() && sub.Inputs == nil
 	mayLackMounts := d.m.IsFork() && (sub.IsUnfinished || isOlderClient)
-	for _, loss := range losses.Compare(losses.Derive(had), losses.Derive(has)) {
+	found := losses.Compare(losses.Derive(had), losses.Derive(has))
+	for _, loss := range sub.adaptLosses(found, before, d.snapshot()) {
 		if !loss.IsUnmounted || !mayLackMounts {
 			sub.reportLoss(rules.Judge(loss))
 		}

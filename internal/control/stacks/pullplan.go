@@ -48,6 +48,9 @@ func (d draft) planPreparation(sub *submission, r *cluster.Rollout) *cluster.Pre
 // waits for the image of its successor.
 func (s *submission) needsPreparation(snap *store.Snapshot, r *cluster.Rollout) bool {
 	switch {
+	case r.Restore != nil:
+		// No service stops before everything that it needs is there.
+		return true
 	case r.IsRollback:
 		// It is urgent, and one missing image must not keep the other services from going back.
 		return false

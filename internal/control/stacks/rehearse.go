@@ -178,6 +178,7 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 		action, c.ID = "update service", old.ID
 		c.Spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
 		planRepeat(snap, c, old, sub.RunsJobs)
+		sub.repeatMigrations(c)
 
 		// The rollout's first move repeats a failed step, which new replicas alone would not. It too may be refused.
 		if r.IsStaged && old.Held != nil && old.Held.Failed && !reflect.DeepEqual(c.Spec.Mode, old.Spec.Mode) {

@@ -232,7 +232,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	stack.Outcomes = listOutcomes(snap, stack)
 	if config, ok := store.Get[*cluster.Config](snap, stack.Latest().ID); ok {
 		latest := readRevision(config)
-		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) {
+		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) && sub.restore == nil {
 			if sub.isDeploy() {
 				d.refreshSources(config, r)
 			}
@@ -262,7 +262,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	}
 
 	stack.Outcomes = append(stack.Outcomes, o)
-	d.dropOldRevisions(stack.Outcomes)
+	d.dropOldRevisions(stack)
 	return true, nil
 }
 
@@ -317,14 +317,17 @@ func (d draft) createRevision(ctx context.Context, sub *submission, r cluster.Re
 	return nil
 }
 
-// dropOldRevisions removes the oldest revisions beyond the limit, but none of the last that were live.
-func (d draft) dropOldRevisions(outcomes []cluster.Outcome) {
+// dropOldRevisions removes the oldest revisions beyond the limit, but none of the last that were live, and none
+// that has a checkpoint.
+func (d draft) dropOldRevisions(stack *cluster.Stack) {
+	outcomes, checkpoints := stack.Outcomes, listCheckpoints(d.snapshot(), stack.ID)
 	live := slices.DeleteFunc(slices.Clone(outcomes), func(o cluster.Outcome) bool { return !o.WasLive })
 	live = live[max(0, len(live)-keptLive):]
 
 	excess := len(outcomes) - cluster.MaxRevisions
 	for _, o := range outcomes {
-		if excess > 0 && !slices.ContainsFunc(live, func(l cluster.Outcome) bool { return l.ID == o.ID }) {
+		isLastLive := slices.ContainsFunc(live, func(l cluster.Outcome) bool { return l.ID == o.ID })
+		if excess > 0 && !isLastLive && findCheckpointOf(checkpoints, o.Number) == nil {
 			_ = d.RemoveConfig(context.Background(), o.ID) // in memory; one that a service has mounted stays
 			excess--
 		}

@@ -76,7 +76,7 @@ func markDue(due map[string]time.Time, snap *store.Snapshot, e store.Event) {
 		if cluster.RevisionNumber(&o.Spec) > 0 {
 			due[o.Spec.Labels[cluster.LabelStack]] = time.Time{}
 		}
-	case *cluster.Node, *cluster.Account:
+	case *cluster.Node, *cluster.Account, *cluster.Volume:
 		for stack := range due {
 			due[stack] = time.Time{}
 		}

@@ -48,6 +48,7 @@ func (c *Controller) RollBackStack(
 
 	sub := &submission{stack: stack, isRollback: true, corrected: revision.Corrected}
 	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
+	sub.dataMark = markOfRevision(snap, config)
 	sub.origin = fmt.Sprint("rollback to ", sub.out.RolledBackTo)
 	sub.PlannedOn, sub.Prune = new(latestNumber(snap, stack)), true
 	sub.Allow, sub.ListsLosses, sub.isComparison = r.Allow, r.ListsLosses, r.IsExact
@@ -70,6 +71,9 @@ func (c *Controller) RollBackStack(
 	}
 
 	sub.keepCurrentVariables(snap, revision, r)
+	if !r.IsExact {
+		sub.warnOfLastingMigration(snap)
+	}
 	return c.submit(ctx, sub)
 }
 

@@ -17,6 +17,12 @@
 // A rollout with new images may begin with a preparation (pullplan.go). No service changes until the leader has had
 // nodes pull them (prepare.go, pull.go), and a pull that fails ends the revision.
 //
+// # Checkpoints and restores
+//
+// Before a migration or a new image, a rollout has the nodes copy the volumes that opt in (checkpoints.go). A restore
+// is a rollback that also replaces the volumes' data, from such a checkpoint or from backups (restore.go). It is
+// checked as a whole (restoreplan.go), and then fetches, stops, swaps and starts (restorephases.go). See ADR 106.
+//
 // # Previews and Git deployments
 //
 // A preview is a short-lived stack beside its parent. [Controller.OpenPreview] writes its record, and
@@ -47,6 +53,7 @@ import (
 // has no state of its own: any number of them may share a [control.Control].
 type Controller struct {
 	control *control.Control
+	backups BackupReader // may be nil
 }
 
 // New returns a Controller that works on the cluster state of c, and fails as c does while the node is no manager.

@@ -31,6 +31,8 @@ type submission struct {
 	isRollback, followsTags bool
 	// isComparison marks the dry run of a rollback that only shows differences.
 	isComparison bool
+	// restore is set for a rollback that also replaces data.
+	restore *restoreRequest
 	// leftovers names the stack's services that it neither updates nor removes.
 	leftovers []string
 	// plannedOn holds the records from which checks of tags have made the specs.
@@ -38,6 +40,11 @@ type submission struct {
 
 	// undo is set if the submission has changed stored variables.
 	undo *cluster.VariablesUndo
+
+	// dataMark is what the code of a rollback or a restore needs. It is nil for other submissions.
+	dataMark *cluster.DataMark
+	// unmigrated names the volumes whose restored data lacks migrations of the running code.
+	unmigrated []string
 
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
@@ -182,13 +189,20 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if err := sub.checkNumber(before); err != nil {
 		return err
 	}
+	if err := sub.checkNotStopped(before); err != nil {
+		return err
+	}
 
 	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
 	}
 
+	sub.unmigrated = rollout.ListUnmigrated(before, sub.stack)
 	d.derivePreview(sub)
+	if err := d.prepareRestore(ctx, sub); err != nil {
+		return err
+	}
 	if err := d.storeObjects(ctx, sub); err != nil {
 		return err
 	}
@@ -212,6 +226,12 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
 	settled := sortOut(before, r, stack)
 	rollout.Order(r, revision.Services)
+	r.Checkpoint = sub.planCheckpoint(before, r, revision.Services)
+	r.Restore, err = sub.planRestore(before, r.StartedAt)
+	if err != nil {
+		return err
+	}
+
 	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
 
 	if d.m.IsFork() {
@@ -299,11 +319,15 @@ func (d draft) begin(
 	})
 
 	d.recordInputs(sub, stack, inputs)
+	d.inheritDataMark(sub, stack)
+	d.resumeImageUpdates(sub, stack)
+
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
 	o.Migrated, o.KeptRestrictions = nil, nil
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
+	d.beginRestore(ctx, sub, stack)
 	sub.out.Number, sub.out.ID = o.Number, o.ID
 	d.keepVariablesUndo(sub)
 	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0

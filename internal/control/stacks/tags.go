@@ -55,7 +55,7 @@ func (c *Controller) FollowTags(ctx context.Context, found []tagcheck.Finding) e
 // noteDigest records a check's success, and the digest if the service has not taken it.
 func (c *Controller) noteDigest(ctx context.Context, f tagcheck.Finding) error {
 	note := func(snap *store.Snapshot, s *cluster.Service, status *cluster.TagStatus) {
-		*status = cluster.TagStatus{Applied: status.Applied, Rejected: status.Rejected}
+		*status = cluster.TagStatus{Applied: status.Applied, Rejected: status.Rejected, IsPaused: status.IsPaused}
 		if isNewer(s, f.Digest) && !isOnItsWay(snap, s, f.Digest) {
 			status.Newer, status.NewerThan = f.Digest, cluster.ImageOf(&s.Spec)
 		}
@@ -79,7 +79,7 @@ func isOnItsWay(snap *store.Snapshot, s *cluster.Service, digest string) bool {
 // specWithDigest returns the spec to which a service is updated if its tag has the digest, or nil if it stays.
 func specWithDigest(s *cluster.Service, digest string) *swarm.ServiceSpec {
 	check, _ := cluster.TagCheckOf(&s.Spec)
-	if check == nil || check.OnlyNotifies || digest == "" || !isNewer(s, digest) {
+	if check == nil || check.OnlyNotifies || s.TagStatus().IsPaused || digest == "" || !isNewer(s, digest) {
 		return nil
 	}
 
@@ -145,7 +145,8 @@ func (c *Controller) submitTags(
 		}
 	}
 
-	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() {
+	isPaused := rollout.DescribeImagePause(snap, stack) != ""
+	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() || isPaused {
 		return nil
 	}
 

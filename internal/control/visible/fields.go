@@ -100,7 +100,7 @@ var publicFields = map[string]string{
 
 	"cluster.VolumeStatus": "ID Name Ref Home HomeID Epoch Size UsedBy Settings Lost MayWrite Copies Aside Moving " +
 		"LastMove Problems Backup",
-	"cluster.VolumeSettings": "Copies Every Freeze RecoverAfter Backup",
+	"cluster.VolumeSettings": "Copies Every Freeze RecoverAfter Checkpoint Backup",
 	"cluster.BackupSettings": "Place Schedule Keep Live",
 	"cluster.Retention":      "Hours Days Weeks Months Years",
 	"cluster.CopyStatus":     "Node NodeID Down At",
@@ -109,7 +109,7 @@ var publicFields = map[string]string{
 	"cluster.MoveStatus":     "VolumeMove Node Pause",
 	"cluster.VolumeMove":     "ID To Source Step Since Requested Err",
 	"cluster.VolumeProblem":  "Kind Text",
-	"cluster.BackupState":    "Place Epoch Since Answered ID Paused Needs Saved Tested Pruned",
+	"cluster.BackupState":    "Place Epoch Since Answered ID Paused Needs Froze MaxSize Saved Tested Pruned",
 	"cluster.BackupOutcome":  "At Err",
 
 	"shoalapi.Policy":        "PolicySpec Version Used Services",
@@ -117,7 +117,8 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack":         "TakesSubmissions SupportsSafeDeploys IsProtected Revisions RollbackTarget Stages Services",
+	"shoalapi.Stack": "Unmigrated Reminders TakesSubmissions SupportsSafeDeploys IsProtected " +
+		"Revisions RollbackTarget Stages Services",
 	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
 	"shoalapi.StackService":  "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary",
 	"shoalapi.Stage":         "Name Services State",
@@ -127,7 +128,7 @@ var publicFields = map[string]string{
 	"shoalapi.Preview": "Preview Status URLs EndsAt",
 	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",
 
-	"shoalapi.Following": "Stack Spec Owner Status PreviewOf Stopped Hook Attempts",
+	"shoalapi.Following": "Stack Spec Owner Status PreviewOf Stopped Paused Hook Attempts",
 	"cluster.FollowSpec": "URL Ref Files EnvFiles Profiles Secret HookSecret HostKey Unfenced Build Previews WithData " +
 		"ConfirmHostKey RequireVariables Report ReportSecret ReportURL",
 	"cluster.FollowStatus":  "Tried Starts Changed HostKey Unreachable UnreachableSince Skipped OfferedHostKey",

@@ -29,8 +29,9 @@ const (
 	maxResponseHeaderBytes = 1 << 20
 )
 
-// keepAlive detects a node that is lost while its task works on a request.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second}
+// keepAlive detects a node that is lost while its task works on a request. Count, which makes a minute, applies only
+// without [setAckTimeout].
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 28}
 
 var errNotConnected = errors.New("no connection to the task")
 
@@ -131,7 +132,7 @@ func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 // chooseAndSend sends r by the kind of connection that suits it.
 func (b *backend) chooseAndSend(r *http.Request) (*http.Response, error) {
 	isUpgrade := r.Header["Upgrade"] != nil
-	if b.scheme == "http" && !isUpgrade && isWhole(r) {
+	if b.scheme == "http" && !isUpgrade && isDirect(r) {
 		return b.roundTripDirect(r)
 	}
 

@@ -12,14 +12,14 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 )
 
 const (
 	// defaultMemBodyBytes is how much of one body is held in memory, as in Traefik.
 	defaultMemBodyBytes = 1 << 20
-	// maxHeldInMemory and maxHeldOnDisk limit all bodies together. What does not fit is passed on as it arrives.
+	// maxHeldInMemory limits all bodies together. What fits neither there nor on the disk is passed on as it arrives.
 	maxHeldInMemory = 8 << 20
-	maxHeldOnDisk   = 1 << 30
 	// spoolDir is on a disk, which /tmp often is not.
 	spoolDir = "/var/tmp"
 )
@@ -35,8 +35,14 @@ type bodySpace struct {
 	dir          string
 }
 
+// maxHeldOnDisk returns the bodies' share of the disk.
+func maxHeldOnDisk() int64 {
+	disk, _ := diskbudget.Measure(spoolDir) // no file can be written there after an error
+	return diskbudget.SharesOf(disk.Size).EdgeBuffers
+}
+
 func newBodySpace() bodySpace {
-	return bodySpace{semaphore.NewWeighted(maxHeldInMemory), semaphore.NewWeighted(maxHeldOnDisk), spoolDir}
+	return bodySpace{semaphore.NewWeighted(maxHeldInMemory), semaphore.NewWeighted(maxHeldOnDisk()), spoolDir}
 }
 
 // bufferRequest reads a request's body before next gets it. Only one of unknown length may go to disk, since nothing

@@ -64,7 +64,8 @@ func (x *exchange) count(status int) {
 		x.status = http.StatusBadGateway
 	}
 
-	taskResponded := x.backend != nil && x.err == nil
+	// A task may answer the end of its client's connection with an error.
+	taskResponded := x.backend != nil && x.err == nil && x.ctx.Err() == nil
 	if x.status >= http.StatusInternalServerError && (!taskResponded || status == 0) && x.clientFailed() {
 		x.status = 0
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 // directConn is an HTTP/1.1 connection to a task that the request's own goroutine writes and reads. [http.Transport]
-// wakes two more goroutines for each request, which costs a third of the proxy's CPU time. Only requests that are whole
-// in memory use it.
+// wakes two more goroutines for each request, which costs a third of the proxy's CPU time. It also ends a request's body
+// with the response, which a task that responds early does not expect.
 type directConn struct {
 	conn       *socket
 	limit      io.LimitedReader // of c; N counts down from maxResponseHeaderBytes while a response's head is read
@@ -31,11 +31,12 @@ type directConn struct {
 	step  func(fd uintptr) bool
 
 	// These belong to the current request.
-	request   *http.Request
-	host      string
-	sent      bool
-	uploading atomic.Bool         // a part of the request is unwritten
-	client    http.ResponseWriter // if set, it is flushed before a read waits
+	request *http.Request
+	host    string
+	sent    bool
+	onSent  func()                 // if set, it is called when the request has been written, or handed to upload
+	upload  atomic.Pointer[upload] // nil if the request went out in one write
+	client  http.ResponseWriter    // if set, it is flushed before a read waits
 }
 
 // roundTripDirect sends r over an idle connection. If the task turns out to have closed that, it sends r over another,
@@ -57,7 +58,8 @@ func (b *backend) roundTripDirect(r *http.Request) (*http.Response, error) {
 		break // the task closed the idle connection just as it was used
 	}
 
-	c, err := b.dialDirect(r.Context())
+	lifetime, _ := lifetimeOf(r)
+	c, err := b.dialDirect(lifetime)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +81,8 @@ func (b *backend) dialDirect(ctx context.Context) (*directConn, error) {
 	return c, nil
 }
 
-// setAckTimeout makes the kernel abort a TCP connection whose peer accepts no data for d.
+// setAckTimeout makes the kernel abort a TCP connection whose peer accepts no data for d. With 0, it aborts only one
+// whose peer does not answer at all.
 func setAckTimeout(conn net.Conn, d time.Duration) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -103,18 +106,27 @@ func (c *directConn) useAckTimeout(d time.Duration) {
 
 // send sends r over c, which it closes on an error. Otherwise the response's body owns c.
 func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
-	// A request that can go to another task gives up early. Any other must outlast lost packets and a full window.
-	if isRepeatable(r) {
+	_, isStreamed := r.Body.(*streamedBody)
+	switch {
+	case isRepeatable(r): // it can go to another task, so it gives up early
 		c.useAckTimeout(unreachableTimeout)
-	} else {
+	case isStreamed: // the timeout would also count while a busy task leaves its window full
+		c.useAckTimeout(0)
+	default: // it must outlast lost packets
 		c.useAckTimeout(stallTimeout)
 	}
 
-	stop := context.AfterFunc(r.Context(), c.abort)
+	c.onSent = nil
+	c.upload.Store(nil)
+	stop := c.followClient(r)
 	resp, err := c.roundTrip(r, cmp.Or(r.Host, b.addr))
+	u := c.upload.Load()
 	if err != nil {
 		stop()
 		c.close()
+		if u != nil && u.readErr.Load() != nil {
+			return nil, *u.readErr.Load()
+		}
 		if errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.EHOSTUNREACH) {
 			b.failedAt.Store(new(time.Now()))
 		}
@@ -122,17 +134,25 @@ func (b *backend) send(c *directConn, r *http.Request) (*http.Response, error) {
 	}
 
 	// No request can be repeated from here on.
-	if resp.ContentLength < 0 || resp.ContentLength > copyBufferBytes {
+	if !isStreamed && (resp.ContentLength < 0 || resp.ContentLength > copyBufferBytes) {
 		c.useAckTimeout(stallTimeout)
 	}
 
-	resp.Body = &directBody{
+	body := &directBody{
 		backend:  b,
 		conn:     c,
 		body:     resp.Body,
 		stop:     stop,
 		reusable: !resp.Close,
 	}
+	if u != nil && r.Body != nil {
+		u.noteResponse(r, resp)
+		if x, ok := r.Context().Value(exchangeKey{}).(*exchange); ok {
+			x.upload, body.awaited = u, u
+		}
+	}
+
+	resp.Body = body
 	return resp, nil
 }
 
@@ -152,8 +172,11 @@ func (c *directConn) roundTrip(r *http.Request, host string) (*http.Response, er
 		case resp.StatusCode >= http.StatusOK:
 			c.limit.N = math.MaxInt64
 			return resp, nil
-		case resp.StatusCode >= http.StatusContinue && !isSafe(r.Method):
+		case resp.StatusCode >= http.StatusContinue && !isRepeatable(r):
 			exchangeOf(r).inform(resp)
+			if u := c.upload.Load(); u != nil && resp.StatusCode == http.StatusContinue {
+				u.invite()
+			}
 		}
 	}
 }
@@ -191,20 +214,15 @@ func (c *directConn) tryToSend(fd uintptr) (done bool) {
 	buf.data = appendRequest(buf.data, c.request, c.host)
 	n, err := sendNow(fd, buf.data)
 	c.sent = n > 0 || err == nil
-	if c.sent && n < len(buf.data) {
-		c.upload(slices.Clone(buf.data[n:]))
+	_, isStreamed := c.request.Body.(*streamedBody)
+	if c.sent && (n < len(buf.data) || isStreamed) {
+		c.startUpload(slices.Clone(buf.data[n:]))
+	}
+	if c.onSent != nil {
+		c.onSent()
 	}
 
 	return err != nil
-}
-
-// upload writes what did not fit into the socket. It does not wait, because a task may respond without reading it.
-func (c *directConn) upload(rest []byte) {
-	c.uploading.Store(true)
-	go func() {
-		_, err := c.conn.Write(rest) // ends when c is closed
-		c.uploading.Store(err != nil)
-	}()
 }
 
 // Read reads from the task. Before it waits, the client gets what has come so far.
@@ -267,7 +285,8 @@ type directBody struct {
 	body     io.Reader
 	stop     func() bool // detaches conn from the request's context, and reports whether it is still open
 	reusable bool
-	err      error // set once released
+	awaited  *upload // the request's upload, if its exchange waits for that
+	err      error   // set once released
 }
 
 func (b *directBody) Read(p []byte) (n int, err error) {
@@ -291,11 +310,23 @@ func (b *directBody) Close() error {
 	return nil
 }
 
-// release keeps the connection for another request only if both messages have passed whole.
+// release gives up the connection or, while the task may still be reading the request, leaves that to the exchange.
 func (b *directBody) release(complete bool) {
+	b.conn.client = nil
+	if u := b.awaited; complete && u != nil && !isClosed(u.done) {
+		u.release = func() { b.keepOrClose(true) }
+		return
+	}
+	b.keepOrClose(complete)
+}
+
+// keepOrClose keeps the connection for another request only if both messages have passed whole.
+func (b *directBody) keepOrClose(complete bool) {
 	c := b.conn
-	c.client = nil
-	if !b.stop() || !complete || !b.reusable || c.uploading.Load() || !b.backend.putIdle(c) {
+	if u := c.upload.Load(); u != nil && !u.succeeded() {
+		complete = false
+	}
+	if !b.stop() || !complete || !b.reusable || !b.backend.putIdle(c) {
 		c.close()
 	}
 }

@@ -44,7 +44,9 @@ type exchange struct {
 	version   int // major version of HTTP
 	hasTLS    bool
 	chunked   bool
-	body      *timedBody // nil if there is none
+	body      *timedBody   // nil if there is none
+	trailer   *http.Header // where the server puts the request's, at the end of the body
+	upload    *upload      // nil if the request went to its task in one write
 	held      []*heldBody
 	occupied  *backend // where the request counts as open, or nil
 	responded bool
@@ -66,6 +68,7 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 		version:        r.ProtoMajor,
 		hasTLS:         r.TLS != nil,
 		chunked:        len(r.TransferEncoding) > 0,
+		trailer:        &r.Trailer,
 	}
 
 	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
@@ -86,6 +89,10 @@ func (p *Proxy) newExchange(w http.ResponseWriter, r *http.Request) (*exchange, 
 
 // finish ends a request, however it went.
 func (x *exchange) finish() {
+	if x.upload != nil && x.upload.release != nil {
+		x.upload.release()
+	}
+
 	x.occupyBackend(nil)
 	x.count(0)
 	x.writeLog()
@@ -129,6 +136,13 @@ func (x *exchange) completeHeader(h http.Header) {
 		edit(h)
 	}
 
+	// A task that responds early may still read. By default, the server of HTTP/1 would now discard the body. The
+	// connection then ends with this request, since the rest of the body may never be read.
+	if x.version == 1 && x.backend != nil && x.err == nil && !x.body.hasEnded() {
+		_ = http.NewResponseController(x.ResponseWriter).EnableFullDuplex() // that server supports it
+		h.Set("Connection", "close")
+	}
+
 	// A chunked request may also have had a Content-Length, by which a proxy in front may have framed it (RFC 9112,
 	// section 6.1). In HTTP/2, the header becomes a GOAWAY frame.
 	if x.chunked || x.version < 3 && x.proxy.retiring.Load() {
@@ -166,6 +180,7 @@ type timedBody struct {
 	io.ReadCloser
 	multiplexed bool        // a deadline resets the stream even between reads
 	broken      atomic.Bool // a read has failed
+	ended       atomic.Bool // it has been read to its end
 	stalled     *time.Timer // runs during a multiplexed read
 
 	mu      sync.Mutex
@@ -179,11 +194,17 @@ func (b *timedBody) Read(p []byte) (int, error) {
 	}
 
 	n, err := read(p)
+	if err == io.EOF {
+		b.ended.Store(true)
+	}
 	if err != nil && err != io.EOF && err != http.ErrBodyReadAfterClose {
 		b.broken.Store(true)
 	}
 	return n, err
 }
+
+// hasEnded reports whether nothing is left to read. b may be nil.
+func (b *timedBody) hasEnded() bool { return b == nil || b.ended.Load() }
 
 func (b *timedBody) readWithDeadline(p []byte) (int, error) {
 	b.setDeadline(time.Now().Add(stallTimeout))

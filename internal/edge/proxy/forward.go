@@ -8,15 +8,15 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// isSimple reports whether r can take the direct path. A client that expects 100 Continue leaves it to the task whether
-// the body is sent at all.
+// isSimple reports whether r can take the direct path. A DELETE of unknown length cannot: over HTTP/3 it usually has no
+// body, which [http.Transport] finds out before it announces chunks.
 func isSimple(r *http.Request) bool {
-	isShort := r.ContentLength > 0 && r.ContentLength <= maxWholeBodyBytes && r.Header["Expect"] == nil
-	return (r.ContentLength == 0 || isShort) && isCommonMethod(r.Method) && r.Header["Upgrade"] == nil
+	hasClearFraming := r.ContentLength >= 0 || expectsBody(r.Method)
+	return hasClearFraming && isCommonMethod(r.Method) && r.Header["Upgrade"] == nil
 }
 
-// forwardSimple forwards a request with at most a short body, as [httputil.ReverseProxy] would. Nothing refers to such
-// a request once it has its response, so neither needs to be copied.
+// forwardSimple forwards a request as [httputil.ReverseProxy] would. Nothing refers to its headers once it has its
+// response, so neither needs to be copied.
 func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError errorHandler) {
 	for name, values := range r.Header {
 		if name == "Te" && httpguts.HeaderValuesContainsToken(values, "trailers") {
@@ -30,7 +30,7 @@ func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError
 		r.Host = ""
 	}
 
-	resp, err := u.sendWhole(r)
+	resp, err := u.sendSimple(r)
 	if err == errWrongLength {
 		respond(w, http.StatusBadRequest)
 		return
@@ -56,10 +56,16 @@ func (u *upstream) forwardSimple(w http.ResponseWriter, r *http.Request, onError
 	}
 }
 
-// sendWhole reads the body of r, and then sends r to a task. No task sees a request whose client breaks off.
-func (u *upstream) sendWhole(r *http.Request) (*http.Response, error) {
+// sendSimple sends r to a task. It reads a short body first, so no task sees one that its client breaks off.
+func (u *upstream) sendSimple(r *http.Request) (*http.Response, error) {
 	if r.ContentLength == 0 {
 		r.Body = nil
+		return u.RoundTrip(r)
+	}
+
+	// A client that expects 100 Continue leaves it to the task whether the body is sent at all.
+	if r.ContentLength < 0 || r.ContentLength > maxWholeBodyBytes || r.Header["Expect"] != nil {
+		r.Body = exchangeOf(r).newStreamedBody(r)
 		return u.RoundTrip(r)
 	}
 

@@ -45,6 +45,9 @@ func (b *backend) attempt(r *http.Request, j *judged) (*http.Response, error) {
 	}
 
 	got := judgeHeader(resp)
+	if r.Context().Err() != nil { // the task has seen the end of its client's connection
+		got = resultAbandoned
+	}
 	j.count(b, got, time.Since(start))
 	if got != resultError {
 		j.setCookie(resp)

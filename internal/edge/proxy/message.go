@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxWholeBodyBytes is the largest body that is read whole, so that its request can take the direct path.
+	// maxWholeBodyBytes is the largest body that is read whole, so that its request is sent in one write.
 	maxWholeBodyBytes = 64 << 10
 	// minReadBytes is the room that a read of it gets at least.
 	minReadBytes = 4 << 10
@@ -54,10 +54,11 @@ func (b *messageBuffer) fill(body io.Reader, size int) error {
 	return errWrongLength
 }
 
-// isWhole reports whether [appendRequest] can write r. It names the methods, since HTTP/2 lets any text be one.
-func isWhole(r *http.Request) bool {
+// isDirect reports whether [appendRequest] can write r. It names the methods, since HTTP/2 lets any text be one.
+func isDirect(r *http.Request) bool {
 	_, inMemory := r.Body.(*wholeBody)
-	return (r.Body == nil || inMemory) && isCommonMethod(r.Method)
+	_, isStreamed := r.Body.(*streamedBody)
+	return (r.Body == nil || inMemory || isStreamed) && isCommonMethod(r.Method)
 }
 
 func isCommonMethod(method string) bool {
@@ -70,7 +71,7 @@ func expectsBody(method string) bool {
 
 // appendRequest appends r as HTTP/1.1. Its framing comes from the bytes of the body alone, never from a header. Unlike
 // [http.Request.Write], it neither sorts the headers nor validates their names, which the servers and package labels
-// have done.
+// have done. Of a streamed body, it appends only the announcement.
 func appendRequest(b []byte, r *http.Request, host string) []byte {
 	b = append(b, r.Method...)
 	b = append(b, ' ')
@@ -87,13 +88,25 @@ func appendRequest(b []byte, r *http.Request, host string) []byte {
 		}
 	}
 
-	var body []byte
-	if whole, ok := r.Body.(*wholeBody); ok {
-		body = whole.data
+	var (
+		body []byte
+		size int64
+	)
+	switch given := r.Body.(type) {
+	case *wholeBody:
+		body, size = given.data, int64(len(given.data))
+	case *streamedBody:
+		size = given.size
+		if len(given.trailerNames) > 0 {
+			b = appendField(b, "Trailer", strings.Join(given.trailerNames, ", "))
+		}
 	}
-	if len(body) > 0 || expectsBody(r.Method) {
+
+	if size < 0 {
+		b = appendField(b, "Transfer-Encoding", "chunked")
+	} else if size > 0 || expectsBody(r.Method) {
 		b = append(b, "Content-Length: "...)
-		b = strconv.AppendInt(b, int64(len(body)), 10)
+		b = strconv.AppendInt(b, size, 10)
 		b = append(b, "\r\n"...)
 	}
 

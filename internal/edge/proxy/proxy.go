@@ -299,6 +299,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	x.caller = caller
 	x.serve(r)
+	x.awaitUpload()
 	x.returned = true
 }
 

@@ -232,10 +232,11 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 		c.Conn = newSocket(tcp)
 	}
 
-	c.released = make(chan struct{})
+	open, markClosed := context.WithCancel(context.Background())
+	c.released = open.Done()
 	c.release = sync.OnceFunc(func() {
 		l.slots.Release(1)
-		close(c.released)
+		markClosed()
 	})
 
 	client, trusted := l.proxy.identify(conn.RemoteAddr())
@@ -246,6 +247,7 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 
 	l.proxy.admit(0, nil)
 	c.tracked = l.proxy.conns.add(client, c.abort)
+	c.tracked.open = open
 	if call, ok := conn.(previewConn); ok {
 		c.tracked.preview = call.stack
 	}
@@ -259,7 +261,7 @@ type clientConn struct {
 	proxy    *Proxy
 	tracked  *trackedConn
 	release  func()
-	released chan struct{}
+	released <-chan struct{}
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"context"
 	"net/netip"
 	"slices"
 	"sync"
@@ -32,6 +33,7 @@ type trackedConn struct {
 	serial   uint64
 	requests atomic.Int32 // in flight, including WebSockets
 	close    func()
+	open     context.Context // of a connection over TCP; done when the edge has closed it
 }
 
 type trackedConnKey struct{}

@@ -133,7 +133,7 @@ func TestBufferingOfRequests(t *testing.T) {
 	post("Content-Length: 10\n\n0123456789", "> Content-Length: 10\n", "0123456789")
 	post(chunked+"0\n\n", "> Content-Length: 3\n", "abc")
 	post(chunked+"7\n0123456\n0\n\n", "> Content-Length: 10\n", "abc0123456")
-	if !e.bodies.memory.TryAcquire(maxHeldInMemory) || !e.bodies.disk.TryAcquire(maxHeldOnDisk) {
+	if !e.bodies.memory.TryAcquire(maxHeldInMemory) || !e.bodies.disk.TryAcquire(maxHeldOnDisk()) {
 		t.Error("finished requests still hold room")
 	}
 

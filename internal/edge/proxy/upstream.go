@@ -210,7 +210,7 @@ func (u *upstream) tryTasks(r *http.Request, first bool) (*http.Response, error)
 			return resp, nil
 		}
 
-		if r.Context().Err() != nil || !errors.Is(err, errNotConnected) && !isRepeatable(r) {
+		if lifetime, _ := lifetimeOf(r); lifetime.Err() != nil || !errors.Is(err, errNotConnected) && !isRepeatable(r) {
 			return nil, err
 		}
 

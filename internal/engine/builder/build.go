@@ -67,10 +67,11 @@ func (b *Builder) Build(
 		defer b.turn.release()
 	}
 
-	bk, err := b.ensureStarted()
+	bk, release, err := b.acquire()
 	if err != nil {
 		return "", err
 	}
+	defer release()
 
 	if o.Remote == "" && o.Capped == nil {
 		var done func()

@@ -2,7 +2,7 @@
 //
 // BuildKit shares the engine's images and snapshots, runs build steps with runc on the default bridge network, and
 // hands each result to the engine to name. The package owns the build cache in its directory. It starts BuildKit on
-// first use and leaves all interpretation of Dockerfiles to it.
+// demand, ends it when it is idle (idle.go), and leaves all interpretation of Dockerfiles to it.
 //
 // BuildKit runs in a child process of the daemon's own binary, since it panics in goroutines of its own. A crash fails
 // the builds that are running, and the next build starts a new process (process.go). The child (child.go, worker.go)
@@ -26,6 +26,7 @@ import (
 	"net/url"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/errdefs"
@@ -71,7 +72,9 @@ type Config struct {
 	Defaults *container.HostConfig
 	// AppArmor loads the profile for build steps and returns its name, or "" for none.
 	AppArmor func() (string, error)
-	Log      *slog.Logger
+	// IdleTimeout is how long BuildKit stays after a build. Zero means two minutes.
+	IdleTimeout time.Duration
+	Log         *slog.Logger
 }
 
 // Builder implements engine.Builder.
@@ -82,9 +85,11 @@ type Builder struct {
 	turn      *turn // of capped builds
 	capped    atomic.Pointer[cappedRun]
 
-	mu      sync.Mutex
-	closed  bool
-	running *instance // nil until first use
+	mu          sync.Mutex
+	closed      bool
+	running     *instance // nil before the first use, and after an idle time
+	idle        idleTimer
+	lastListing *cacheListing // nil while BuildKit runs
 }
 
 var _ engine.Builder = (*Builder)(nil)
@@ -99,6 +104,7 @@ func New(ctx context.Context, cfg Config) *Builder {
 		sandboxes: newSandboxPool(cfg.Sandboxes),
 		turn:      newTurn(),
 	}
+	b.idle = idleTimer{mu: &b.mu, onIdle: b.stopIdle}
 
 	err := cfg.killPredecessor(ctx)
 	if err == nil {
@@ -116,16 +122,15 @@ func (b *Builder) Close() {
 	defer b.mu.Unlock()
 
 	b.closed = true
+	b.idle.stop()
 	if b.running != nil {
 		b.running.stop()
 	}
 }
 
-// ensureStarted returns the BuildKit instance, starting one if there is none or it has crashed.
+// ensureStarted returns the BuildKit instance, starting one if there is none or it has crashed. The caller must hold
+// [Builder.mu].
 func (b *Builder) ensureStarted() (*instance, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
 	if b.closed {
 		return nil, errStopping
 	}
@@ -156,10 +161,11 @@ func (b *Builder) refreshHostFiles() error {
 
 // ServeBuildKit implements engine.Builder.
 func (b *Builder) ServeBuildKit(ctx context.Context, conn net.Conn) error {
-	bk, err := b.ensureStarted()
+	bk, release, err := b.acquire()
 	if err != nil {
 		return err
 	}
+	defer release()
 
 	server, err := bk.sockets.dial(ctx, socketControl)
 	if err != nil {
@@ -172,10 +178,11 @@ func (b *Builder) ServeBuildKit(ctx context.Context, conn net.Conn) error {
 
 // ServeGRPC implements engine.Builder.
 func (b *Builder) ServeGRPC(w http.ResponseWriter, r *http.Request) error {
-	bk, err := b.ensureStarted()
+	bk, release, err := b.acquire()
 	if err != nil {
 		return err
 	}
+	defer release()
 
 	proxy := httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: childName}) },
@@ -188,10 +195,11 @@ func (b *Builder) ServeGRPC(w http.ResponseWriter, r *http.Request) error {
 
 // ServeSession implements engine.Builder.
 func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[string][]string) error {
-	bk, err := b.ensureStarted()
+	bk, release, err := b.acquire()
 	if err != nil {
 		return err
 	}
+	defer release()
 
 	caller, err := bk.dialSession(ctx, "", header)
 	if err != nil {

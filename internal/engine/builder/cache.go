@@ -12,7 +12,6 @@ import (
 
 // Limits for the automatic garbage collection of the build cache.
 const (
-	maxCacheSize  = 10 << 30 // bytes; Docker defaults to about a tenth of the disk
 	maxSourceAge  = 48 * time.Hour
 	maxSourceSize = 512 << 20 // bytes of contexts and RUN --mount caches older than maxSourceAge
 	maxCacheAge   = 60 * 24 * time.Hour
@@ -40,10 +39,6 @@ func gcPolicy(p engine.BuildCachePolicy) []buildkit.PruneInfo {
 }
 
 func defaultGCRules(limits engine.PruneBuildOptions) []engine.PruneBuildOptions {
-	if limits.Reserved == 0 && limits.MaxUsed == 0 && limits.MinFree == 0 {
-		limits.MaxUsed = maxCacheSize
-	}
-
 	sources := engine.PruneBuildOptions{
 		Filters: []string{"type==source.local,type==exec.cachemount,type==source.git.checkout"},
 		Unused:  maxSourceAge,
@@ -52,6 +47,9 @@ func defaultGCRules(limits engine.PruneBuildOptions) []engine.PruneBuildOptions 
 	old, all := limits, limits
 	old.Unused = maxCacheAge
 	all.All = true
+	if limits.Reserved == 0 && limits.MaxUsed == 0 && limits.MinFree == 0 {
+		return []engine.PruneBuildOptions{sources, old} // a rule without any limit would remove everything
+	}
 
 	return []engine.PruneBuildOptions{sources, old, limits, all}
 }
@@ -68,12 +66,21 @@ func (b *Builder) BuildCache(ctx context.Context) ([]build.CacheRecord, error) {
 	if b.neverUsed() {
 		return nil, nil
 	}
+	if records, ok := b.cacheAtRest(ctx); ok {
+		return records, nil
+	}
 
-	bk, err := b.ensureStarted()
+	// Someone who asks every minute must not keep BuildKit running.
+	bk, release, err := b.acquireAndStay(0)
 	if err != nil {
 		return nil, err
 	}
+	defer release()
 
+	return bk.listCache(ctx)
+}
+
+func (bk *instance) listCache(ctx context.Context) ([]build.CacheRecord, error) {
 	all, err := bk.client.DiskUsage(ctx)
 	if err != nil {
 		return nil, err
@@ -105,10 +112,11 @@ func (b *Builder) PruneBuildCache(ctx context.Context, o engine.PruneBuildOption
 		return report, nil
 	}
 
-	bk, err := b.ensureStarted()
+	bk, release, err := b.acquire()
 	if err != nil {
 		return nil, err
 	}
+	defer release()
 
 	pruned := make(chan buildkit.UsageInfo)
 	done := make(chan error, 1)

@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 	// turnInterval is how often a waiting build looks who has the turn.
 	turnInterval = time.Second
 
-	// A capped build leaves [engine.DiskReserve] free, and looks every diskInterval.
+	// A capped build leaves the headroom of the disk free, and looks every diskInterval.
 	diskInterval = 50 * time.Millisecond
 	// Clearing the cache may take dropTimeout, of which releaseTimeout go to waiting for records that are in use.
 	dropTimeout    = time.Minute
@@ -102,8 +103,7 @@ func (b *Builder) solveCapped(
 	case isDeniedSource(err):
 		failure.Message = errFetchPastEgress.Error()
 	case group.ranOutOfMemory():
-		failure.Message = fmt.Sprintf("the build needs more memory than the node's limit of %s: "+
-			"raise builder.memory in its daemon.json, or %s", units.BytesSize(float64(group.memory)), elsewhere)
+		failure.Message = group.describeShortage(b.cfg.Cap) + ", or " + elsewhere
 	}
 
 	if errdefs.IsResourceExhausted(context.Cause(ctx)) {
@@ -157,7 +157,7 @@ func checkDisk(dir string) error {
 	}
 
 	size, free := int64(disk.Blocks)*int64(disk.Bsize), int64(disk.Bavail)*int64(disk.Bsize)
-	reserve := engine.DiskReserve(size)
+	reserve := diskbudget.SharesOf(size).Headroom
 	if free >= reserve {
 		return nil
 	}

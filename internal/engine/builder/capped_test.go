@@ -20,12 +20,25 @@ func TestDefaultMemory(t *testing.T) {
 	for _, tc := range []struct{ total, available, want int64 }{
 		{8 * gb, 7 * gb, 4 * gb},
 		{8 * gb, 2 * gb, 1.5 * gb},
-		{1 * gb, gb / 2, minMemory},
+		{960 << 20, 586 << 20, 394 << 20},
+		{1 * gb, gb / 4, minMemory},
 		{gb / 4, gb / 8, gb / 8},
 	} {
 		if got := defaultMemory(tc.total, tc.available); got != tc.want {
 			t.Errorf("%+v: got %d", tc, got)
 		}
+	}
+}
+
+func TestShortageAdvisesSwapOnlyWhereItHelps(t *testing.T) {
+	g := &cappedCgroup{memory: 256 << 20, swap: defaultSwap(1 << 30)}
+	if got := g.describeShortage(engine.BuildCap{}); !strings.Contains(got, "256MiB and 768MiB of swap: add swap") {
+		t.Errorf("with the default limit: %s", got)
+	}
+
+	g.swap = 0
+	if got := g.describeShortage(engine.BuildCap{Memory: g.memory}); strings.Contains(got, "swap") {
+		t.Errorf("with builder.memory: %s", got)
 	}
 }
 
@@ -45,7 +58,7 @@ func TestExpandSlice(t *testing.T) {
 // The lab shows the limits only for the machine's own version of cgroups, and `make debian` those below systemd.
 func TestLimitsOfCgroupV2(t *testing.T) {
 	mount := t.TempDir()
-	g := &cappedCgroup{path: "/shoal.slice/build", memory: 1000}
+	g := &cappedCgroup{path: "/shoal.slice/build", memory: 1000, swap: 500}
 	if err := g.limitV2(mount, 0); err == nil || !strings.Contains(err.Error(), "no memory.max") {
 		t.Errorf("without the memory controller: got %v, want an error", err)
 	}
@@ -57,7 +70,7 @@ func TestLimitsOfCgroupV2(t *testing.T) {
 	}
 	want := map[string]string{
 		"memory.max":      "1000",
-		"memory.swap.max": "0",
+		"memory.swap.max": "500",
 		"cpu.weight":      "10",
 		"cpu.max":         "150000 100000",
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/containerd/cgroups/v3"
+	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
@@ -20,9 +21,12 @@ import (
 
 const (
 	cgroupMount = "/sys/fs/cgroup"
-	// By default a build leaves spareMemory of what is available, but gets at least minMemory. Both are in bytes.
-	spareMemory = 512 << 20
-	minMemory   = 256 << 20
+	// By default a build leaves a fifth of the host's memory available, up to maxSpareMemory, but gets at least
+	// minMemory. Both are in bytes.
+	maxSpareMemory = 512 << 20
+	minMemory      = 256 << 20
+	// kernelSwappiness is the kernel's default.
+	kernelSwappiness = 60
 	// cpuPeriod is the kernel's default period of a CPU quota, in microseconds.
 	cpuPeriod = 100_000
 	// maxProcesses keeps a build from taking all of the host's process IDs.
@@ -34,6 +38,7 @@ const (
 type cappedCgroup struct {
 	path   string // below the hierarchies' roots
 	memory int64  // the limit, in bytes
+	swap   int64  // what the steps may swap out beyond memory, in bytes
 	// ranOutOfMemory reports whether the steps have needed more than the limit.
 	ranOutOfMemory func() bool
 	close          func()
@@ -56,6 +61,7 @@ func limitCgroup(parent string, limits engine.BuildCap) (*cappedCgroup, error) {
 		}
 
 		g.memory = defaultMemory(info["MemTotal:"]<<10, info["MemAvailable:"]<<10)
+		g.swap = defaultSwap(info["SwapFree:"] << 10)
 	}
 
 	quota := int64(limits.CPUs * cpuPeriod)
@@ -86,7 +92,25 @@ func expandSlice(parent string) string {
 
 // defaultMemory returns the memory of a build on a host that has total bytes, in whole MiB.
 func defaultMemory(total, available int64) int64 {
-	return min(total/2, max(available-spareMemory, minMemory)) &^ (1<<20 - 1)
+	spare := min(total/5, maxSpareMemory)
+	return min(total/2, max(available-spare, minMemory)) &^ (1<<20 - 1)
+}
+
+// defaultSwap returns the swap of a build, in whole MiB. The rest of what is free is left for the tasks.
+func defaultSwap(free int64) int64 { return (free / 4 * 3) &^ (1<<20 - 1) }
+
+// describeShortage says that the steps have needed more than their limits, and how this node could give them more.
+func (g *cappedCgroup) describeShortage(limits engine.BuildCap) string {
+	limit := units.BytesSize(float64(g.memory))
+	if g.swap > 0 {
+		limit += " and " + units.BytesSize(float64(g.swap)) + " of swap"
+	}
+
+	remedy := "raise builder.memory in its daemon.json"
+	if limits.Memory == 0 { // a limit that the user has set includes swap
+		remedy = "add swap to the node, " + remedy
+	}
+	return fmt.Sprintf("the build needs more memory than the node's limit of %s: %s", limit, remedy)
 }
 
 // limitV2 sets the limits in the unified hierarchy. A quota of 0 is none.
@@ -114,7 +138,7 @@ func (g *cappedCgroup) limitV2(mount string, quota int64) error {
 
 	for _, s := range []cgroupSetting{
 		{"memory.max", g.memory, false},
-		{"memory.swap.max", 0, true},
+		{"memory.swap.max", g.swap, true},
 		{"cpu.weight", 10, true},
 		{"cpu.max", fmt.Sprint(cpuMax, " ", cpuPeriod), quota == 0},
 		{"io.weight", 10, true},
@@ -138,12 +162,17 @@ func (g *cappedCgroup) limitV2(mount string, quota int64) error {
 
 // limitV1 sets the limits in the hierarchy of each controller. A quota of 0 is none.
 func (g *cappedCgroup) limitV1(mount string, quota int64) error {
+	swappiness := 0 // forbids swap also where the kernel does not count it
+	if g.swap > 0 {
+		swappiness = kernelSwappiness
+	}
+
 	for _, s := range []cgroupSetting{
 		{"memory.use_hierarchy", 1, true},
 		{"memory.memsw.limit_in_bytes", -1, true}, // it may never be below the next
 		{"memory.limit_in_bytes", g.memory, false},
-		{"memory.memsw.limit_in_bytes", g.memory, true},
-		{"memory.swappiness", 0, true},
+		{"memory.memsw.limit_in_bytes", g.memory + g.swap, true},
+		{"memory.swappiness", swappiness, true},
 		{"cpu.shares", 102, true},
 		{"cpu.cfs_quota_us", cmp.Or(quota, -1), quota == 0},
 		{"blkio.weight", 50, true},

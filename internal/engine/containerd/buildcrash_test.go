@@ -29,6 +29,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/builder"
 )
 
 // BuildKit 0.33 panicked over these. A device is optional unless the step says otherwise.
@@ -42,18 +43,55 @@ func TestBuildWithUnknownDevice(t *testing.T) {
 	}
 }
 
-// findBuildKit returns the ID of this process's child that runs BuildKit.
-func findBuildKit(t *testing.T) int {
-	for _, file := range must(filepath.Glob("/proc/[0-9]*/status")) {
-		text, _ := os.ReadFile(file) // it may have ended
+// buildKitProcesses returns the IDs of this process's children that run BuildKit on the cache in root.
+func buildKitProcesses(root string) (pids []int) {
+	for _, dir := range must(filepath.Glob("/proc/[0-9]*")) {
+		text, _ := os.ReadFile(dir + "/status") // it may have ended
 		isChild := strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", os.Getpid()))
-		if isChild && strings.HasPrefix(string(text), "Name:\tshoal-buildkit\n") {
-			return must(strconv.Atoi(filepath.Base(filepath.Dir(file))))
+		isBuildKit := strings.HasPrefix(string(text), "Name:\tshoal-buildkit\n")
+		if isChild && isBuildKit && unix.Access(dir+"/root"+root, unix.F_OK) == nil {
+			pids = append(pids, must(strconv.Atoi(filepath.Base(dir))))
 		}
 	}
 
-	t.Fatal("BuildKit has no process")
-	return 0
+	return pids
+}
+
+// findBuildKit returns the process ID of the shared fixture's BuildKit.
+func findBuildKit(t *testing.T) int {
+	pids := buildKitProcesses(sharedFixture(t).engine.cfg.Root + "/build")
+	if len(pids) == 0 {
+		t.Fatal("BuildKit has no process")
+	}
+	return pids[0]
+}
+
+func TestIdleBuildKitEndsAndKeepsItsCache(t *testing.T) {
+	cfg := sharedFixture(t).engine.builderConfig(filepath.Join(t.TempDir(), "idle"))
+	cfg.IdleTimeout = time.Millisecond
+	b := builder.New(t.Context(), cfg)
+	defer b.Close()
+
+	for _, wantRun := range []bool{true, false} {
+		// The last step fails, so that no image stays.
+		var out strings.Builder
+		files := map[string]string{"Dockerfile": "FROM busybox:test\nRUN echo ran-$((6*7)) | tee /file\nRUN exit 3"}
+		_, err := b.Build(t.Context(), buildContext(t, files), engine.BuildOptions{}, &out)
+		if ran := strings.Contains(out.String(), "ran-42"); ran != wantRun || !strings.Contains(fmt.Sprint(err), "exit 3") {
+			t.Errorf("the first step ran: %v, want %v; %v\n%s", ran, wantRun, err, &out)
+		}
+
+		if !poll(time.Minute, func() bool { return len(buildKitProcesses(cfg.Root)) == 0 }) {
+			t.Fatal("BuildKit still runs")
+		}
+		if len(must(b.BuildCache(t.Context()))) == 0 {
+			t.Error("the cache is listed as empty")
+		}
+	}
+
+	if report := must(b.PruneBuildCache(t.Context(), engine.PruneBuildOptions{All: true})); report.SpaceReclaimed == 0 {
+		t.Error("a prune frees nothing")
+	}
 }
 
 func TestBuildKitsCrashFailsOnlyTheRunningBuild(t *testing.T) {

@@ -41,8 +41,12 @@ func (e *Engine) FreezeVolumes(
 				continue
 			}
 
+			defer e.probes.NoteFreeze(id, deadline)()
 			defer func() { err = cmp.Or(err, ctx.Err(), e.tasks.Thaw(context.WithoutCancel(ctx), id)) }()
 			if err := e.tasks.Freeze(ctx, id, deadline); err != nil {
+				if !time.Now().Before(deadline) {
+					err = context.DeadlineExceeded // the shim's own timeout arrives without its type
+				}
 				return fmt.Errorf("cannot freeze container %.12s: %w", id, err)
 			}
 		}

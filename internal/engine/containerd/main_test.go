@@ -35,6 +35,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/enginetest"
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	netfake "shoal.dev/shoal/internal/network/fake"
 	"shoal.dev/shoal/test/need"
 )
@@ -60,6 +61,13 @@ var shared fixture
 func TestMain(m *testing.M) {
 	if len(os.Args) == 2 && os.Args[1] == BuildKitArg {
 		if err := RunBuildKit(); err != nil {
+			panic(err)
+		}
+		return
+	}
+
+	if len(os.Args) == 2 && os.Args[1] == dnsprocess.Arg {
+		if err := dnsprocess.Run(); err != nil {
 			panic(err)
 		}
 		return

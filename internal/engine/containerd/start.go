@@ -207,6 +207,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	target.Exit = e.exitPath(c.ID)
 	target.Log = c.LogPath()
 	target.Keep = e.kept.Keeps(c)
+	e.kept.LimitTarget(&target)
 	target.Attach = e.cfg.attachPath(c.ID)
 	target.Stdin = c.Config.OpenStdin
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -39,6 +40,8 @@ type Watch struct {
 	stuck <-chan probeResult // result of a probe that outlived killTimeout
 	// requests asks for a probe that does not count. Each request is a channel with room for the result.
 	requests chan chan<- *container.HealthcheckResult
+	// excusedUntil is the time before which failed probes do not count, or nil.
+	excusedUntil *atomic.Pointer[time.Time]
 }
 
 type probeResult struct {
@@ -68,8 +71,13 @@ func (w *Watch) run(ctx context.Context) {
 			return
 		}
 
-		w.Health = w.Check.applyResult(w.Health, r, w.Started)
-		w.Publish(ctx, w.Health)
+		// A frozen container cannot answer, which says nothing about its health.
+		until := w.excusedUntil.Load()
+		isExcused := r.ExitCode != 0 && until != nil && time.Now().Before(*until)
+		if !isExcused {
+			w.Health = w.Check.applyResult(w.Health, r, w.Started)
+			w.Publish(ctx, w.Health)
+		}
 		t.Reset(w.Check.nextDelay(w.Health.Status, time.Since(w.Started)))
 	}
 }
@@ -187,9 +195,10 @@ type Watches struct {
 
 // activeWatch controls the goroutine of a [Watch].
 type activeWatch struct {
-	stop     context.CancelFunc
-	stopped  <-chan struct{}
-	requests chan<- chan<- *container.HealthcheckResult
+	stop         context.CancelFunc
+	stopped      <-chan struct{}
+	requests     chan<- chan<- *container.HealthcheckResult
+	excusedUntil *atomic.Pointer[time.Time]
 }
 
 // Start probes a container until Stop is called or ctx is done. It replaces any earlier watch of that container.
@@ -211,8 +220,31 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 	}
 
 	watch.requests = make(chan chan<- *container.HealthcheckResult)
-	w.active[id] = activeWatch{stop: stop, stopped: ctx.Done(), requests: watch.requests}
+	watch.excusedUntil = new(atomic.Pointer[time.Time])
+	w.active[id] = activeWatch{
+		stop:         stop,
+		stopped:      ctx.Done(),
+		requests:     watch.requests,
+		excusedUntil: watch.excusedUntil,
+	}
 	w.running.Go(func() { watch.run(ctx) })
+}
+
+// NoteFreeze discards the container's failed probes during a freeze that ends by the deadline, and for as long again
+// after thawed is called. A probe that the freeze has interrupted fails only then, and so may one that meets a backlog.
+func (w *Watches) NoteFreeze(id string, deadline time.Time) (thawed func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	watch, ok := w.active[id]
+	if !ok {
+		return func() {}
+	}
+
+	began := time.Now()
+	excuse := func(end time.Time) { watch.excusedUntil.Store(new(end.Add(end.Sub(began)))) }
+	excuse(deadline)
+	return func() { excuse(time.Now()) }
 }
 
 // ProbeNow runs a probe outside the container's schedule and returns its result, which it does not publish. It first

@@ -200,7 +200,7 @@ func VerifyPeer(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) 
 	default:
 		return Peer{}, fmt.Errorf("the certificate of node %s expired at %s and it is %s here: "+
 			"the node was away for too long, or a clock is wrong; "+
-			"set the clock, or let the node leave and join again", name, formatTime(cert.NotAfter), formatTime(now))
+			"set the clock, or run 'shoal node readmit'", name, formatTime(cert.NotAfter), formatTime(now))
 	}
 
 	_, err := cert.Verify(x509.VerifyOptions{

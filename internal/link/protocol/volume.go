@@ -33,6 +33,8 @@ type Volume struct {
 	Place cluster.BackupAccess `json:"Place,omitzero"`
 	// Slot is the [cluster.Backup.Slot] of the home's backups.
 	Slot string `json:",omitempty"`
+	// Mark is the [cluster.Backup.Mark] of the home's backups.
+	Mark cluster.DataMark `json:"Mark,omitzero"`
 }
 
 // Image names an image to pull.

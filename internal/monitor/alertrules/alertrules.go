@@ -17,6 +17,9 @@ import (
 // NoMajority names the rule that managers check themselves, because there is no leader while it holds.
 const NoMajority = "no-majority"
 
+// DiskRule names the rule that a manager checks itself while its disk keeps it from recording alerts.
+const DiskRule = "node-disk"
+
 // builtIns returns the built-in rules with their defaults. A new one needs a line here and a row in
 // docs/reference/alerts.md.
 func builtIns() []Rule {
@@ -28,13 +31,14 @@ func builtIns() []Rule {
 		builtIn("managers", warning, minute, "a manager cannot be reached", eachNode(managerUnreachable)),
 		builtIn("node-down", critical, minute, "a node is down and not drained", eachNode(nodeDown)),
 		builtIn("node-clone", warning, atOnce, "two machines claim to be one node", eachNode(nodeClone)),
-		builtIn("node-disk", warning, 5*minute, "a disk is over 85 % full", eachNode(nodeDisk)),
+		builtIn(DiskRule, warning, 5*minute, "a disk is over 85 % full", eachNode(nodeDisk)),
 		builtIn("node-memory", warning, 5*minute, "under 5 % of memory is available", eachNode(nodeMemory)),
 		builtIn("clock", warning, 10*minute, "a node's clock is over 30 s off", eachNode(nodeClock)),
 		builtIn("clock-jump", warning, atOnce, "the leader's clock jumped over 10 min", clockJumped),
 		builtIn("certificate", warning, 10*minute, "a node's certificate expires soon", eachNode(nodeCertificate)),
 		builtIn("service-down", critical, minute/2, "no task of a service runs", eachService(serviceDown)),
 		builtIn("service-short", warning, 2*minute, "fewer tasks run than should", eachService(serviceShort)),
+		builtIn("service-exited", warning, minute, "a server has exited with code 0", eachService(serviceExited)),
 		builtIn("service-errors", warning, atOnce, "5 % of requests failed in 5 min", eachService(serviceErrors)),
 		builtIn("task-restarts", warning, atOnce, "a task failed 5 times in 10 min", eachService(taskRestarts)),
 		builtIn("task-memory", warning, 10*minute, "a task is over 95 % of its limit", eachService(taskMemory)),
@@ -63,6 +67,8 @@ func builtIns() []Rule {
 		builtIn("image-check", warning, time.Hour, "a watched tag cannot be checked", eachService(imageCheckFailed)),
 		builtIn("stack-follow", warning, atOnce, "a stack cannot deploy from Git", eachRecord(stackFollow)),
 		builtIn("token-expires", warning, atOnce, "a token has 14 days left", tokensExpire),
+		builtIn("ca-expires", warning, 10*minute, "a CA has 180 days left", authoritiesExpire),
+		builtIn("registry-login", warning, atOnce, "a registry refuses credentials", eachRecord(registryLoginRefused)),
 		builtIn("receiver-failed", warning, minute, "a receiver cannot be reached", eachRecord(receiverFailed)),
 	}
 }
@@ -88,6 +94,8 @@ type Verdict struct {
 	Critical bool
 	// Wait replaces the rule's duration if it is longer.
 	Wait time.Duration
+	// Urgent makes Wait replace the rule's duration even if it is shorter.
+	Urgent bool
 }
 
 // Known reports whether there was enough information for a verdict.

@@ -244,7 +244,9 @@ func TestNodeDown(t *testing.T) {
 func TestSignals(t *testing.T) {
 	for want, change := range map[string]func(*fixture){
 		"node-disk: has used 86 %":   func(f *fixture) { f.report.Limits.Disk = 0.86 },
-		"node-disk!: has a full":     func(f *fixture) { f.node(func(n *cluster.Node) { n.DiskFull = 91 }) },
+		"node-disk: has used 88 %":   func(f *fixture) { f.report.Limits.Inodes = 0.88 },
+		"node-disk!: has a read":     func(f *fixture) { f.report.Limits.DiskFault = usage.DiskReadOnly },
+		"node-disk! after 20s: has":  func(f *fixture) { f.node(func(n *cluster.Node) { n.DiskFull = 91 }) },
 		"node-memory: has used 97 %": func(f *fixture) { f.report.Limits.Memory = 0.97 },
 		"certificate: has":           func(f *fixture) { f.pass(84 * day) },
 		"task-memory: has a task at": func(f *fixture) { f.report.Services["web"] = usage.Row{usage.LimitPeak: 0.96} },

@@ -22,12 +22,14 @@ const (
 	clockJumpWarning = time.Hour
 )
 
-func nodeDown(_ *World, n *cluster.Node) Verdict {
+func nodeDown(w *World, n *cluster.Node) Verdict {
 	switch {
 	case n.Status.State != swarm.NodeStateDown && !n.IsStopped():
 		return fine("is up again")
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return fine("is drained")
+	case w.signals.ExpiredWorkers[n.ID].IsValid():
+		return describeExpiredWorker(n, w.signals.ExpiredWorkers[n.ID])
 	case n.IsStopped():
 		return problem("has a stopped daemon").because("start it within two minutes, or its tasks are replaced")
 	}
@@ -75,15 +77,30 @@ func (w *World) limits(n *cluster.Node) *usage.Limits {
 }
 
 func nodeDisk(w *World, n *cluster.Node) Verdict {
-	hint := func() string { return fmt.Sprintf("see 'shoal --node %s system df'", nodeName(n)) }
 	limits := w.limits(n)
+	lacksInodes := limits != nil && limits.Inodes > maxDiskShare && limits.Inodes > limits.Disk
+	hint := func() string {
+		if lacksInodes {
+			return usage.DiskNoInodes.Advise()
+		}
+		return fmt.Sprintf("see 'shoal --node %s system df'", nodeName(n))
+	}
+
 	switch {
+	case limits != nil && limits.DiskFault != "":
+		v := problem("%s", limits.DiskFault.Describe()).because(limits.DiskFault.Advise())
+		v.Critical, v.Urgent = true, true
+		return v
 	case n.DiskFull > 0:
 		v := problem("has a full disk and takes no new tasks").because(hint())
 		v.Critical = true
+		// The node's next report tells whether bytes or inodes are short.
+		v.Urgent, v.Wait = limits != nil, 2*usage.Interval
 		return v
 	case limits == nil && n.FeatureLevel() >= cluster.Level3: // an older node reports only DiskFull
 		return unknown()
+	case lacksInodes:
+		return problem("has used %.0f %% of its disk's inodes", 100*limits.Inodes).because(hint())
 	case limits != nil && limits.Disk > maxDiskShare:
 		return problem("has used %.0f %% of its disk", 100*limits.Disk).because(hint())
 	}

@@ -11,7 +11,9 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 const (
@@ -54,8 +56,14 @@ func formatSpan(d time.Duration) string {
 	return fmt.Sprintf("%d s", d/time.Second)
 }
 
-// adviseOnErrors names a recent update and the command that takes it back, or else where the errors can be seen.
+// adviseOnErrors names the likeliest cause: a volume that is unavailable, or a recent update and the command that takes
+// it back. Without either, it says where the errors can be seen.
 func (w *World) adviseOnErrors(s *service) string {
+	if v := w.findLostData(s); v != nil {
+		return fmt.Sprintf("volume %s on %s is unavailable: see 'shoal volume ls --swarm'",
+			v.Name, homes.Hostname(w.snap, v.Home))
+	}
+
 	at, former := w.findUpdate(s)
 	if former == nil || w.now.Sub(at) > suspectUpdateAge {
 		return fmt.Sprintf("see 'shoal top --requests %s'", s.Spec.Name)
@@ -72,6 +80,23 @@ func (w *World) adviseOnErrors(s *service) string {
 		return update + " and changed since: deploy the former version again"
 	}
 	return fmt.Sprintf("%s: take that back with 'shoal service rollback %s'", update, s.Spec.Name)
+}
+
+// findLostData returns a lost volume that the service or another service of its stack needs, or nil.
+func (w *World) findLostData(s *service) *cluster.Volume {
+	stack := s.Spec.Labels[cluster.LabelStack]
+	isRelated := func(t *cluster.Task) bool {
+		user, ok := store.Get[*cluster.Service](w.snap, t.ServiceID)
+		isInStack := ok && stack != "" && user.Spec.Labels[cluster.LabelStack] == stack
+		return isInStack || t.ServiceID == s.ID
+	}
+
+	for v := range store.List[*cluster.Volume](w.snap) {
+		if homes.HoldsData(v) && homes.IsLost(w.snap, v) && slices.ContainsFunc(homes.Needs(w.snap, v), isRelated) {
+			return v
+		}
+	}
+	return nil
 }
 
 // findUpdate returns when the service's template began to reach its tasks, and a spec with the template before. That is

@@ -1,9 +1,11 @@
 package alertrules
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -129,4 +131,32 @@ func TestErrorsNameTheUpdateBeforeThem(t *testing.T) {
 
 	plantest.Change(f.Swarm, cluster.SingletonID, func(e *cluster.Edge) { e.Enabled = false })
 	f.expect()
+}
+
+func TestErrorsNameALostDatabaseInsteadOfAnUpdate(t *testing.T) {
+	for stack, want := range map[string]string{"shop": "volume data on gone is unavailable", "blog": "rollback web"} {
+		f := newRoutedFixture(t)
+		f.count(usage.ErrorWindow, false, 100, 20)
+		f.web(func(s *cluster.Service) {
+			s.Spec.Labels[cluster.LabelStack] = "shop"
+			s.PreviousSpec = new(s.Spec)
+			s.Spec.TaskTemplate = swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "shop:2"}}
+			s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: new(f.Now)}
+		})
+		f.Put(&cluster.Swarm{Level: cluster.Level3})
+		f.Service("db", 1, func(s *cluster.Service) {
+			s.DefaultData = cluster.DataFollow
+			s.Spec.Labels = map[string]string{cluster.LabelStack: stack}
+			s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
+		})
+		f.Put(&cluster.Volume{ID: "v", Name: "data", Home: "gone", Users: []cluster.VolumeUser{{Service: "db", Slot: 1}}})
+
+		got := ""
+		for _, v := range eachService(serviceErrors)(NewWorld(f.Store.Snapshot(), f.Now, f.signals)) {
+			got += describe(Rule{}, v)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("with the database in stack %s: got %q, want %q", stack, got, want)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -27,7 +28,25 @@ func serviceDown(w *World, s *service) Verdict {
 	case s.Running > 0 && !s.IsUnreachable:
 		return fine("runs again")
 	}
-	return w.describeShortage(s)
+
+	v := w.describeShortage(s)
+	if w.hasGoneLive(s) {
+		v.Wait = 0
+	}
+	return v
+}
+
+// hasGoneLive reports whether the deploy of the service's current spec has succeeded, so that it needs no more time to
+// start.
+func (w *World) hasGoneLive(s *service) bool {
+	stack, ok := store.Get[*cluster.Stack](w.snap, s.Spec.Labels[cluster.LabelStack])
+	if !ok || stack.Latest().State != cluster.RevisionLive || status.IsUpdating(&s.Service.Service) {
+		return false
+	}
+
+	// A `service update` may have changed the spec since the deploy.
+	hasRun := func(t *cluster.Task) bool { return !t.RunningAt.IsZero() && t.MatchesService(s.Service) }
+	return slices.ContainsFunc(s.Slots, func(slot status.Slot) bool { return slices.ContainsFunc(slot, hasRun) })
 }
 
 func serviceShort(w *World, s *service) Verdict {
@@ -102,6 +121,9 @@ func updateFailed(w *World, s *service) Verdict {
 
 	switch u.State {
 	case swarm.UpdateStatePaused:
+		if status.HasHealedRestart(w.snap, s.Service, w.now) {
+			return fine("is up after its restart")
+		}
 		return problem("has a paused update").because(hint())
 	case swarm.UpdateStateRollbackPaused:
 		return problem("has a paused rollback").because(hint())

@@ -2,6 +2,7 @@ package alertrules
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -25,6 +26,10 @@ type Signals struct {
 	ClockOffsets map[string]time.Duration
 	// ClockJump is the latest jump of this manager's clock.
 	ClockJump store.ClockJump
+	// ExpiredWorkers has the source address of each worker that asks to replace its expired certificate.
+	ExpiredWorkers map[string]netip.Addr
+	// RefusedLogins tells whether registries refuse the swarm's credentials, by the key of the record.
+	RefusedLogins map[string]bool
 
 	Outside  Outside
 	Requests Requests

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/usage"
 )
 
 // Level is the severity of a finding.
@@ -146,6 +147,7 @@ type Disk struct {
 	UsedInodes int    // percent
 	Free       uint64 // bytes
 	Size       uint64 // total size in bytes
+	Fault      usage.DiskFault
 }
 
 // Host gives the checks access to a machine. [ThisHost] returns the real one; tests substitute its fields.

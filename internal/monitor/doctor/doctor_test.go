@@ -368,19 +368,19 @@ func TestFindings(t *testing.T) {
 		},
 		"a disk to clean": {
 			host: func(h *Host) { h.Disk = diskWithUsage(81, 1) },
-			want: Finding{"disk", Warning, "above 80 % images", "shoal system prune --all"},
+			want: Finding{"disk", Warning, "above 80 % images", "shoal system df"},
 		},
 		"a disk that fills up": {
 			host: func(h *Host) { h.Disk = diskWithUsage(86, 1) },
-			want: Finding{"disk", Warning, "above 90 % the node takes no new tasks", "shoal system prune --all"},
+			want: Finding{"disk", Warning, "above 90 % the node takes no new tasks", "shoal system df"},
 		},
 		"a full disk": {
 			host: func(h *Host) { h.Disk = diskWithUsage(91, 1) },
-			want: Finding{"disk", Failure, "takes no new tasks, until it is at 85 %", "shoal system prune --all"},
+			want: Finding{"disk", Failure, "takes no new tasks, until it is at 85 %", "shoal system df"},
 		},
 		"no inodes": {
 			host: func(h *Host) { h.Disk = diskWithUsage(20, 99) },
-			want: Finding{"disk", Failure, "99 % of its inodes", "shoal system prune --all"},
+			want: Finding{"disk", Failure, "99 % of its inodes", "shoal system df"},
 		},
 		"limits that are off": {
 			host:  func(h *Host) { h.Disk = diskWithUsage(99, 1) },

@@ -49,6 +49,7 @@ func DiskUsage(dir string) (Disk, error) {
 		UsedInodes: percent(s.Files-s.Ffree, s.Ffree),
 		Free:       s.Bavail * uint64(s.Bsize),
 		Size:       s.Blocks * uint64(s.Bsize),
+		Fault:      findDiskFault(dir, &s),
 	}, nil
 }
 

@@ -102,6 +102,10 @@ func (s *Sender) deliver(ctx context.Context, r *cluster.Receiver, n cluster.Not
 
 // beat sends a heartbeat. It writes only when the outcome differs from the previous one.
 func (s *Sender) beat(ctx context.Context, r *cluster.Receiver) {
+	if FindUnheardAlert(s.Store.Snapshot(), s.Store.Now()) != nil {
+		return
+	}
+
 	_, err := s.send(ctx, r, cluster.NewID())
 	if r.Delivery == (cluster.Delivery{}) || describe(err) != r.Delivery.Problem {
 		s.commit(ctx, func(tx *store.Tx) { recordDelivery(tx, r.ID, err, s.Store.Now()) })

@@ -16,7 +16,7 @@ const (
 	maxClearAttempts = 6
 )
 
-// ReportOutage sends an alert without writing records, for a swarm that has no leader. Once isOver returns true, it
+// ReportOutage sends an alert without writing records, for a swarm that cannot write any. Once isOver returns true, it
 // clears the alert with the given outcome and returns.
 func (s *Sender) ReportOutage(ctx context.Context, a cluster.AlertInfo, outcome string, isOver func() bool) {
 	var wg sync.WaitGroup
@@ -32,18 +32,22 @@ func (s *Sender) ReportOutage(ctx context.Context, a cluster.AlertInfo, outcome 
 	wg.Wait()
 }
 
-// announceUntil waits for the end of the outage. Meanwhile it tries to send the alert once, and reports whether it did.
+// announceUntil waits for the end of the outage. Meanwhile it tries to send the alert, a critical one daily, and
+// reports whether it did.
 func (s *Sender) announceUntil(ctx context.Context, r *cluster.Receiver, a cluster.AlertInfo, isOver func() bool) bool {
-	id, sent := cluster.NewID(), false
+	id := cluster.NewID()
+	var sentAt time.Time
 	for !isOver() {
-		if !sent && s.Store.Snapshot().SilencedBy(&a, s.Store.Now()) == "" {
-			sent = s.sendUnrecorded(ctx, r, id, a)
+		needsRepeat := a.Level == cluster.AlertCritical && time.Since(sentAt) >= cluster.AlertRepeatInterval
+		isDue := sentAt.IsZero() || needsRepeat
+		if isDue && s.Store.Snapshot().SilencedBy(&a, s.Store.Now()) == "" && s.sendUnrecorded(ctx, r, id, a) {
+			id, sentAt = cluster.NewID(), time.Now()
 		}
 		if wait.Sleep(ctx, outageInterval) != nil {
 			return false
 		}
 	}
-	return sent
+	return !sentAt.IsZero()
 }
 
 func (s *Sender) announceEnd(ctx context.Context, r *cluster.Receiver, a cluster.AlertInfo, outcome string) {

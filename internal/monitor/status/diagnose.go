@@ -25,6 +25,7 @@ type Evidence interface {
 	SideTasks(serviceID string) iter.Seq[*cluster.Task]
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
+	DescribeMissingAddress(*cluster.Service) string
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)
 }
@@ -48,6 +49,9 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 	}
 	d.checkLastRun()
 	d.checkCertificates()
+	if missing := snap.DescribeMissingAddress(s); missing != "" {
+		d.add(cluster.FindingNoAddress, missing)
+	}
 
 	slices.SortStableFunc(d.findings, func(a, b cluster.Finding) int { return cmp.Compare(rank(a), rank(b)) })
 	return d.findings[:min(len(d.findings), maxFindings)]
@@ -79,7 +83,8 @@ const (
 
 func rank(f cluster.Finding) int {
 	switch {
-	case f.Kind == cluster.FindingCertificate, f.Kind == cluster.FindingIdlePort, f.Kind == cluster.FindingFailedRun:
+	case f.Kind == cluster.FindingCertificate, f.Kind == cluster.FindingIdlePort, f.Kind == cluster.FindingFailedRun,
+		f.Kind == cluster.FindingNoAddress:
 		return rankRemark
 	case f.Kind == cluster.FindingWaiting:
 		return rankWaiting

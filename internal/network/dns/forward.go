@@ -12,7 +12,8 @@ import (
 
 // Limits on forwarding. By default, a client retries after 5 s (resolv.conf(5)).
 const (
-	serverTimeout         = 2 * time.Second  // per upstream server
+	nextServerDelay       = 2 * time.Second  // until the next server is asked too
+	serverTimeout         = 5 * time.Second  // per upstream server
 	forwardTimeout        = 10 * time.Second // for all servers and rounds
 	forwardRounds         = 2
 	maxForwardsPerSession = 128  // concurrent queries per container
@@ -73,34 +74,60 @@ func (s *Session) forward(ctx context.Context, view *View, q *dns.Msg, overTCP b
 		return newErrorReply(q, dns.RcodeServerFailure)
 	}
 
-	var last *dns.Msg
-	for range forwardRounds {
-		for _, server := range servers {
-			r, err := exchange(ctx, view.Upstreams.Dial, server, q, overTCP)
-			if err != nil {
-				if ctx.Err() != nil {
-					break
-				}
+	r := askInTurn(ctx, servers, func(server netip.AddrPort) *dns.Msg {
+		r, err := exchange(ctx, view.Upstreams.Dial, server, q, overTCP)
+		if err != nil && ctx.Err() == nil {
+			s.server.cfg.Log.Debug("a name server does not answer", "server", server, "error", err)
+		}
+		return r
+	})
+	if r == nil {
+		return newErrorReply(q, dns.RcodeServerFailure)
+	}
 
-				s.server.cfg.Log.Debug("a name server does not answer", "server", server, "error", err)
-				continue
-			}
+	return r
+}
 
-			switch r.Rcode {
-			case dns.RcodeServerFailure, dns.RcodeRefused, dns.RcodeNotImplemented: // try the next server
-				last = r
-				continue
-			}
+// askInTurn returns the first usable response, else the last failure that a server has sent, else nil. It asks the next
+// server when one fails, or after nextServerDelay. A slow server's response still counts after that.
+func askInTurn(ctx context.Context, servers []netip.AddrPort, ask func(netip.AddrPort) *dns.Msg) *dns.Msg {
+	maxTries := forwardRounds * len(servers)
+	responses := make(chan *dns.Msg, maxTries)
 
-			return r
+	var failure *dns.Msg
+	for started, ended := 0, 0; ended < maxTries; {
+		if started < maxTries {
+			server := servers[started%len(servers)]
+			started++
+			go func() { responses <- ask(server) }()
 		}
 
-		if last != nil { // every server that responded has failed
-			return last
+		select {
+		case r := <-responses:
+			ended++
+			if r == nil {
+				continue
+			}
+			if !isServerFailure(r) {
+				return r
+			}
+
+			failure = r
+			if started <= len(servers) {
+				maxTries = len(servers) // a second round is only for lost packets
+			}
+		case <-time.After(nextServerDelay):
+		case <-ctx.Done():
+			return failure
 		}
 	}
 
-	return newErrorReply(q, dns.RcodeServerFailure)
+	return failure
+}
+
+// isServerFailure reports whether another server may give a better response than r.
+func isServerFailure(r *dns.Msg) bool {
+	return r.Rcode == dns.RcodeServerFailure || r.Rcode == dns.RcodeRefused || r.Rcode == dns.RcodeNotImplemented
 }
 
 // exchange sends q to one server under a fresh ID, and returns the response with q's ID. It rejects a response to a
@@ -125,7 +152,7 @@ func exchange(
 	}
 	defer c.Close()
 
-	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	defer stop()
 
 	query := q.Copy()

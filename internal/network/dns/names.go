@@ -3,7 +3,7 @@
 //
 // It decides which names a container can see and when a query is forwarded. The table is immutable: the caller
 // rebuilds it from the network state, so it cannot go stale. The package owns the sockets that it is given, but never
-// touches namespaces or rules. Package overlay redirects 127.0.0.11 to those sockets.
+// touches namespaces or rules. Package dnsprocess runs it, and package overlay redirects 127.0.0.11 to those sockets.
 package dns
 
 import (
@@ -26,6 +26,12 @@ type Record struct {
 	// Stack, if set, limits the names to that stack's containers, for which they come first. The empty name lists those
 	// containers. Only a network that a stack shares with others has such records.
 	Stack string
+}
+
+// Equal reports whether r and other are the same in every field.
+func (r Record) Equal(other Record) bool {
+	return r.Network == other.Network && r.NetworkName == other.NetworkName && r.Stack == other.Stack &&
+		slices.Equal(r.Names, other.Names) && slices.Equal(r.Addrs, other.Addrs)
 }
 
 // Names is an immutable table of names.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +18,7 @@ const Addr = "127.0.0.11"
 
 const (
 	idleTimeout    = 10 * time.Second // per TCP connection
-	udpReadTimeout = time.Hour        // the library's default would wake the daemon every 2 s per container
+	udpReadTimeout = time.Hour        // the library's default would wake the process every 2 s per container
 	maxConns       = 64               // per container
 )
 
@@ -49,6 +50,10 @@ type Session struct {
 	udp          net.PacketConn
 	tcp          net.Listener
 	cancel       context.CancelFunc
+
+	udpServer  *dns.Server
+	udpStarted chan struct{}
+	serving    sync.WaitGroup // until both servers have sent their last response
 }
 
 // Serve answers queries on the sockets until the session is closed. The session takes ownership of them.
@@ -60,6 +65,7 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 		udp:          udp,
 		tcp:          tcp,
 		cancel:       cancel,
+		udpStarted:   make(chan struct{}),
 	}
 	session.view.Store(view)
 
@@ -77,25 +83,26 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 		})
 	}
 
-	for _, srv := range []*dns.Server{
-		{
-			PacketConn:  udp,
-			Handler:     handler(false),
-			UDPSize:     maxUDPSize,
-			ReadTimeout: udpReadTimeout,
-		},
-		{
-			Listener:    netutil.LimitListener(tcp, maxConns),
-			Handler:     handler(true),
-			ReadTimeout: idleTimeout,
-			IdleTimeout: func() time.Duration { return idleTimeout },
-		},
-	} {
-		go func() {
+	session.udpServer = &dns.Server{
+		PacketConn:        udp,
+		Handler:           handler(false),
+		UDPSize:           maxUDPSize,
+		ReadTimeout:       udpReadTimeout,
+		NotifyStartedFunc: func() { close(session.udpStarted) },
+	}
+	tcpServer := &dns.Server{
+		Listener:    netutil.LimitListener(tcp, maxConns),
+		Handler:     handler(true),
+		ReadTimeout: idleTimeout,
+		IdleTimeout: func() time.Duration { return idleTimeout },
+	}
+
+	for _, srv := range []*dns.Server{session.udpServer, tcpServer} {
+		session.serving.Go(func() {
 			if err := srv.ActivateAndServe(); err != nil && ctx.Err() == nil && !errors.Is(err, net.ErrClosed) {
 				s.cfg.Log.Warn("a container's name server stopped", "error", err)
 			}
-		}()
+		})
 	}
 
 	return session
@@ -103,6 +110,28 @@ func (s *Server) Serve(view *View, udp net.PacketConn, tcp net.Listener) *Sessio
 
 // SetView replaces the container's view.
 func (s *Session) SetView(view *View) { s.view.Store(view) }
+
+// Drain stops reading from the sockets, waits until the queries that were read are answered, and closes the session.
+// Another process that has the same sockets gets all further queries.
+func (s *Session) Drain() {
+	defer s.Close()
+
+	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout)
+	defer cancel()
+	go func() {
+		s.serving.Wait()
+		cancel()
+	}()
+
+	_ = s.tcp.Close() // a shutdown would also drop the connections whose query is on its way
+	select {
+	case <-s.udpStarted:
+		_ = s.udpServer.ShutdownContext(ctx)
+	case <-ctx.Done():
+	}
+
+	<-ctx.Done()
+}
 
 // Close closes the sockets and cancels pending queries.
 func (s *Session) Close() error {

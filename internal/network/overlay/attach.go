@@ -60,6 +60,10 @@ func (k *Kernel) setUpSandbox(id string, req engine.Attachment, meshPorts []netw
 		return engine.Sandbox{}, fmt.Errorf("network of container %s: %w", id, err)
 	}
 
+	if err := k.sandboxes.dns.Err(); err != nil && sb.needsDNS() {
+		return engine.Sandbox{}, fmt.Errorf("network of container %s: %w", id, err)
+	}
+
 	return k.sandboxes.describe(sb), nil
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/balance"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/wireguard"
@@ -44,6 +45,10 @@ func Dismantle(ctx context.Context, cfg Config) (kept []string, err error) {
 	defer k.Close()
 
 	if err := k.openHost(unix.NETLINK_ROUTE); err != nil {
+		return nil, err
+	}
+
+	if err := dnsprocess.Stop(dnsSocket(cfg)); err != nil {
 		return nil, err
 	}
 

@@ -2,11 +2,12 @@ package overlay
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -14,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/rule"
 	"shoal.dev/shoal/internal/network/ruleset"
@@ -24,6 +26,24 @@ var dnsTable = ruleset.Table{Family: unix.NFPROTO_IPV4, Name: "shoal-names"}
 
 const dnsPort = 53
 
+// dnsSocket returns the path of the DNS server's control socket.
+func dnsSocket(cfg Config) string {
+	return filepath.Join(filepath.Dir(cfg.NetnsDir), dnsprocess.Name+".sock")
+}
+
+// openDNS takes over the DNS server of the previous daemon. The names of overlay networks stay as they are until the
+// first Apply.
+func (set *sandboxSet) openDNS() {
+	set.dns = dnsprocess.Open(dnsprocess.Config{
+		Socket:     dnsSocket(set.cfg),
+		Host:       set.host,
+		Containers: slices.Collect(maps.Keys(set.byID)),
+		CatchUp:    set.catchUpContainer,
+		Log:        set.cfg.Log,
+	})
+	set.rebuildDNS()
+}
+
 // needsDNS reports whether the sandbox is on a network with name resolution.
 func (sb *sandbox) needsDNS() bool {
 	return slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.HasDNS() })
@@ -31,8 +51,8 @@ func (sb *sandbox) needsDNS() bool {
 
 // dnsView returns the networks, --link aliases and upstream servers for sb's queries. The default gateway's network
 // is first.
-func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
-	view := &dns.View{Links: map[string]string{}, BeforeAnswer: func() { set.catchUpVIPs(sb) }}
+func (set *sandboxSet) dnsView(sb *sandbox) dnsprocess.View {
+	view := dnsprocess.View{Links: map[string]string{}}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
 	list := slices.Clone(sb.Endpoints)
 	slices.SortStableFunc(list, func(a, b *endpoint) int {
@@ -63,49 +83,29 @@ func (set *sandboxSet) dnsView(sb *sandbox) *dns.View {
 	switch {
 	case sb.Egress.IsNone(): // a query could carry data out
 	case len(sb.Resolvers) > 0: // dial from the sandbox, which may reach them even without a gateway
-		var servers []netip.AddrPort
 		for _, r := range sb.Resolvers {
-			servers = append(servers, netip.AddrPortFrom(r, dnsPort))
-		}
-
-		path := set.netnsPath(sb)
-		view.Upstreams.List = func() []netip.AddrPort { return servers }
-		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
-			ns, err := netns.Open(path)
-			if err != nil {
-				return nil, err
-			}
-			defer ns.Close()
-
-			return dialIn(ctx, ns, proto, addr)
+			view.Resolvers = append(view.Resolvers, netip.AddrPortFrom(r, dnsPort))
 		}
 	case gateway != nil: // dial from the host, whose servers may listen on its loopback
-		view.Upstreams.List = func() []netip.AddrPort { return dns.HostServers(set.cfg.ResolvConf) }
-		view.Upstreams.Dial = func(ctx context.Context, proto, addr string) (net.Conn, error) {
-			return dialIn(ctx, set.host, proto, addr)
-		}
+		view.ResolvConf = set.cfg.ResolvConf
 	}
 
 	return view
 }
 
-// dialIn opens a connection from inside a namespace.
-func dialIn(ctx context.Context, ns *netns.Namespace, proto, addr string) (c net.Conn, err error) {
-	err = ns.Do(func() (err error) {
-		c, err = new(net.Dialer).DialContext(ctx, proto, addr)
-		return err
-	})
-	return c, err
-}
-
-// ensureDNS starts or updates the sandbox's embedded DNS server, if it needs one. The caller must hold sb.mu.
+// ensureDNS has the DNS server answer the sandbox's queries, if it needs that. The caller must hold sb.mu.
 func (set *sandboxSet) ensureDNS(sb *sandbox) error {
-	if sb.dnsSession != nil {
-		sb.dnsSession.SetView(set.dnsView(sb))
-		if sb.dnsRedirected {
-			return nil
-		}
-	} else if !sb.needsDNS() {
+	if !sb.needsDNS() && !set.dns.HasContainer(sb.ID) {
+		return nil
+	}
+
+	ports, err := set.dns.PutContainer(sb.ID, set.netnsPath(sb), set.dnsView(sb))
+	if err != nil {
+		return fmt.Errorf("name server: %w", err)
+	}
+
+	set.dns.Flush()
+	if ports == sb.dnsPorts && sb.dnsRedirected {
 		return nil
 	}
 
@@ -115,13 +115,11 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	}
 	defer ns.Close()
 
-	if sb.dnsSession == nil {
+	if ports != sb.dnsPorts {
 		if err := set.listenForPreview(sb, ns); err != nil {
 			return fmt.Errorf("listening for calls to the preview's address: %w", err)
 		}
-		if err := set.listenDNS(sb, ns); err != nil {
-			return fmt.Errorf("name server: %w", err)
-		}
+		sb.dnsPorts, sb.dnsRedirected = ports, false
 	}
 
 	redirect := func(c *ruleset.Conn) error {
@@ -136,7 +134,7 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	}
 
 	if sb.dnsFlowsStale {
-		if err := forgetQueries(ns); err != nil {
+		if err := forgetQueries(ns, ports[0]); err != nil {
 			return fmt.Errorf("name server: delete old flows: %w", err)
 		}
 
@@ -147,55 +145,28 @@ func (set *sandboxSet) ensureDNS(sb *sandbox) error {
 	return nil
 }
 
-// forgetQueries deletes the UDP flows to the embedded server. A flow keeps its first translation, so a resolver that
-// asks from one port would go on reaching an earlier daemon's socket.
-func forgetQueries(ns *netns.Namespace) error {
+// forgetQueries deletes the UDP flows to the embedded server that do not lead to its port. A flow keeps its first
+// translation, so a resolver that asks from one port would go on reaching a socket that is gone.
+func forgetQueries(ns *netns.Namespace, port uint16) error {
 	h, err := ns.Netlink(unix.NETLINK_NETFILTER)
 	if err != nil {
 		return err
 	}
 	defer func() { go h.Close() }() // see ruleset.Conn.Close
 
-	_, err = h.DeleteFlows(unix.AF_INET, queryFlows{})
+	_, err = h.DeleteFlows(unix.AF_INET, staleQueryFlows{port})
 	return err
 }
 
-// queryFlows selects the UDP flows to 127.0.0.11:53.
-type queryFlows struct{}
+// staleQueryFlows selects the UDP flows to 127.0.0.11:53 that lead to another port than the server's. Deleting the
+// others would lose the responses that are on their way.
+type staleQueryFlows struct{ port uint16 }
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
-func (queryFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+func (f staleQueryFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	to := flow.Forward
-	return to.Protocol == unix.IPPROTO_UDP && to.DstPort == dnsPort && to.DstIP.String() == dns.Addr
-}
-
-// listenDNS starts serving DNS on sockets inside the sandbox. It does not redirect queries to them. The caller must
-// hold sb.mu.
-func (set *sandboxSet) listenDNS(sb *sandbox, ns *netns.Namespace) error {
-	var udp net.PacketConn
-	var tcp net.Listener
-	// Use ephemeral ports, because the container may run its own server on port 53.
-	err := ns.Do(func() (err error) {
-		udp, err = net.ListenPacket("udp4", dns.Addr+":0")
-		if err != nil {
-			return err
-		}
-
-		tcp, err = net.Listen("tcp4", dns.Addr+":0")
-		if err != nil {
-			_ = udp.Close()
-		}
-
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	sb.dnsPorts = [2]uint16{portOf(udp.LocalAddr()), portOf(tcp.Addr())}
-	sb.dnsRedirected = false
-	sb.dnsSession = set.dns.Serve(set.dnsView(sb), udp, tcp)
-	return nil
+	isQuery := to.Protocol == unix.IPPROTO_UDP && to.DstPort == dnsPort && to.DstIP.String() == dns.Addr
+	return isQuery && flow.Reverse.SrcPort != f.port
 }
 
 func portOf(a net.Addr) uint16 {
@@ -236,22 +207,22 @@ func redirectDNS(c *ruleset.Conn, ports [2]uint16, ownName []rule.Rule, previewP
 	return c.Commit(&b)
 }
 
-// stopDNS stops the sandbox's DNS server. The caller must hold sb.mu.
-func (sb *sandbox) stopDNS() {
+// removeDNS undoes ensureDNS with the next flush. The caller must hold sb.mu.
+func (set *sandboxSet) removeDNS(sb *sandbox) {
 	sb.closePreviewPorts()
-	if sb.dnsSession != nil {
-		_ = sb.dnsSession.Close()
-		sb.dnsSession = nil
-	}
+	sb.dnsPorts = [2]uint16{}
+	set.dns.RemoveContainer(sb.ID)
 }
 
-// stopDNS stops the DNS servers of all sandboxes.
-func (set *sandboxSet) stopDNS() {
+// closeDNS closes the daemon's sockets in all sandboxes. The DNS server keeps its own.
+func (set *sandboxSet) closeDNS() {
 	for _, sb := range set.all() {
 		sb.mu.Lock()
-		sb.stopDNS()
+		sb.closePreviewPorts()
 		sb.mu.Unlock()
 	}
+
+	set.dns.Close()
 }
 
 func addrsOf(ep *endpoint) (out []netip.Addr) {
@@ -261,14 +232,20 @@ func addrsOf(ep *endpoint) (out []netip.Addr) {
 	return out
 }
 
-// rebuildDNSLocked rebuilds the DNS table from the endpoints on local networks and the names of overlay networks. The
-// caller must hold set.mu.
+// rebuildDNSLocked sets the names of local networks from their endpoints, and drops those of removed networks. The
+// caller must hold set.mu, and flush set.dns after releasing it.
 func (set *sandboxSet) rebuildDNSLocked() {
-	var list []dns.Record
-	for _, sb := range set.byID {
-		for _, ep := range sb.Endpoints {
+	zones := map[string][]dns.Record{}
+	for _, id := range set.dns.Networks() {
+		if n, err := set.networks.Find(id); err != nil || !n.IsOverlay() {
+			zones[id] = nil
+		}
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(set.byID)) { // in a fixed order, so that only changes are sent
+		for _, ep := range set.byID[id].Endpoints {
 			if ep.net.HasDNS() && !ep.net.IsOverlay() {
-				list = append(list, dns.Record{
+				zones[ep.NetworkID] = append(zones[ep.NetworkID], dns.Record{
 					Network:     ep.NetworkID,
 					NetworkName: ep.net.Name,
 					Names:       ep.Names,
@@ -278,11 +255,15 @@ func (set *sandboxSet) rebuildDNSLocked() {
 		}
 	}
 
-	set.dns.SetNames(dns.Join(append(set.segments.dnsNames(), dns.NewNames(list))...))
+	for id, records := range zones {
+		set.dns.SetNames(id, records)
+	}
 }
 
 func (set *sandboxSet) rebuildDNS() {
 	set.mu.Lock()
-	defer set.mu.Unlock()
 	set.rebuildDNSLocked()
+	set.mu.Unlock()
+
+	set.dns.Flush()
 }

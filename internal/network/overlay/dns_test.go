@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,9 +18,22 @@ import (
 	apinetwork "github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/netns"
 )
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == dnsprocess.Arg {
+		if err := dnsprocess.Run(); err != nil {
+			panic(err)
+		}
+		return
+	}
+
+	m.Run()
+}
 
 // resolve queries a container's embedded DNS server and returns the response code and data.
 func resolve(ns *netns.Namespace, proto, name string, kind uint16) string {
@@ -176,12 +190,15 @@ func TestNames(t *testing.T) {
 	}
 
 	l.must(h.kernel.Close())
-	if got := resolve(two.Namespace, "udp", "web", mdns.TypeA); strings.HasPrefix(got, "NOERROR") {
-		t.Errorf("got a DNS response while the daemon is down: %q", got)
-	}
+	check("while the daemon is down")
 
 	l.open(h)
 	check("after a restart")
+
+	l.must(h.kernel.Close())
+	l.must(dnsprocess.Stop(dnsSocket(h.cfg)))
+	l.open(h)
+	check("after an upgrade from a release without the DNS process")
 
 	if _, err := h.kernel.Attach(t.Context(), "web", withNames("front", "renamed")); err != nil {
 		t.Fatal(err)
@@ -310,14 +327,43 @@ func TestAResolverWithOnePortOutlastsTheDaemon(t *testing.T) {
 
 	ask := func() error {
 		query := new(mdns.Msg).SetQuestion("web.", mdns.TypeA)
-		_, _, err := (&mdns.Client{Timeout: ioTimeout}).ExchangeWithConn(query, &mdns.Conn{Conn: conn})
+		_, _, err := (&mdns.Client{Timeout: time.Minute}).ExchangeWithConn(query, &mdns.Conn{Conn: conn})
 		return err
 	}
 	l.must(ask())
 
 	l.must(h.kernel.Close())
+	l.must(dnsprocess.Stop(dnsSocket(h.cfg))) // the next server has other ports
 	l.open(h)
 	if err := ask(); err != nil {
 		t.Errorf("after a restart: got %v, want an answer", err)
 	}
+}
+
+// A daemon that has just started does not know the names of overlay networks until it reaches a manager.
+func TestOverlayNamesOutlastTheDaemon(t *testing.T) {
+	l := newOverlayLab(t, 1)
+	h, id := l.hosts[0], l.addOverlay(1)
+	client := l.runIn(h, "client", id, "10.1.1.11")
+	setAddr := func(addr string) {
+		l.change(id, func(o *network.Overlay) {
+			o.Names = []network.Name{{Name: "db", Addrs: []netip.Addr{netip.MustParseAddr(addr)}}}
+		})
+	}
+	wantAddr := func(when, addr string) {
+		t.Helper()
+		if got := resolve(client.Namespace, "udp", "db", mdns.TypeA); got != "NOERROR "+addr {
+			t.Errorf("%s: got %q, want %s", when, got, addr)
+		}
+	}
+
+	setAddr("10.1.1.2")
+	l.must(h.kernel.Close())
+	wantAddr("while the daemon is down", "10.1.1.2")
+
+	l.open(h)
+	wantAddr("before the first Apply", "10.1.1.2")
+
+	setAddr("10.1.1.3")
+	wantAddr("after a change", "10.1.1.3")
 }

@@ -3,7 +3,7 @@
 //
 // A [Kernel] has two callers. The agent hands it the swarm's desired state with [Kernel.Apply]. The engine connects and
 // disconnects containers with [Kernel.Attach] and [Kernel.Detach]. In the background, [Kernel.Run] repairs drift, that
-// is, changes made by other programs. Traffic keeps flowing while the daemon is down; only DNS needs it.
+// is, changes made by other programs. Traffic keeps flowing and names resolve while the daemon is down.
 //
 // # Terms
 //
@@ -66,5 +66,5 @@
 // accept_ra so that the host keeps its routes. [Dismantle] takes all that back.
 //
 // It delegates the host's nftables rules to package balance, VIPs to package virtual, address and port allocation to
-// packages local and ports, and name resolution to package dns.
+// packages local and ports, and name resolution to package dnsprocess.
 package overlay

@@ -22,7 +22,7 @@ import (
 type Config struct {
 	// StateDir holds the networks, sandboxes and keys that must survive a restart.
 	StateDir string
-	// NetnsDir holds the mount points of the network namespaces.
+	// NetnsDir holds the mount points of the network namespaces. The DNS server's socket is beside it.
 	NetnsDir string
 	// BridgeName and TunnelName name the default bridge and the mesh tunnel. They default to shoal-gw and shoal-vx.
 	BridgeName, TunnelName string
@@ -86,6 +86,8 @@ type Kernel struct {
 
 // Open loads the saved state and sets up the bridges and rules that containers need to reach the outside. A routing
 // mesh left by the previous daemon keeps working, untouched, until the first Apply.
+//
+// The program must call dnsprocess.Run when it is started with dnsprocess.Arg.
 func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 	setDefaults(&cfg)
 	for _, dir := range []string{cfg.StateDir, cfg.NetnsDir} {
@@ -241,11 +243,21 @@ func (k *Kernel) Check(ctx context.Context) ([]network.Finding, error) {
 	found := append(k.changes, k.encryptionFindings(ctx)...)
 	found = append(found, k.sandboxes.failures.findings()...)
 	found = append(found, k.sandboxes.incompleteFindings()...)
+	if err := k.sandboxes.dns.Err(); err != nil {
+		found = append(found, network.Finding{What: err.Error()})
+	}
+
 	if k.want != nil {
 		found = append(found, k.meshConflicts(nil, k.want.Ingress)...)
 		found = append(found, nodesWithoutTunnel(*k.want)...)
 	}
 	return found, err
+}
+
+// Ping returns once no change or repair is in progress. It hangs if one of those does.
+func (k *Kernel) Ping() {
+	k.mu.mu.Lock() // k.mu.Lock would interrupt a repair
+	defer k.mu.mu.Unlock()
 }
 
 // Run repairs drift every [Config].RepairInterval until ctx is done. It always returns ctx.Err().
@@ -290,12 +302,11 @@ func (k *Kernel) Run(ctx context.Context) error {
 	}
 }
 
-// Close releases the Kernel's handles and changes nothing: containers and the routing mesh keep working. Only the
-// embedded DNS server is down until the next Open.
+// Close releases the Kernel's handles and changes nothing: containers, DNS and the routing mesh keep working.
 func (k *Kernel) Close() error {
 	var errs []error
 	if k.sandboxes != nil {
-		k.sandboxes.stopDNS()
+		k.sandboxes.closeDNS()
 	}
 
 	if k.rules != nil {

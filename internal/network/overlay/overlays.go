@@ -171,12 +171,15 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 		lostNow = seg.noteDepartures(o, k.want.Self)
 		seg.overlay = o
 		seg.vips = virtual.Arrange(seg.vips, o.VIPs)
-		seg.names = dnsNamesOf(o)
 	}
 	seg.mu.Unlock()
 
+	if postponed {
+		k.sandboxes.dns.SetPostponed(k.sandboxes.batcher.generation.Load())
+	}
 	if !same {
-		k.sandboxes.rebuildDNS()
+		k.sandboxes.dns.SetNames(o.ID, dnsNamesOf(o))
+		k.sandboxes.dns.Flush()
 	}
 
 	if !postponed {

@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/network"
-	"shoal.dev/shoal/internal/network/dns"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/ports"
@@ -58,9 +58,8 @@ type sandbox struct {
 	vips          []network.VIP    // VIPs programmed into the namespace
 	vipsApplied   bool             // whether vips is accurate
 	vipGeneration atomic.Uint64    // the vipBatcher generation that vips includes
-	dnsSession    *dns.Session     // nil while the container has no embedded DNS server
-	dnsPorts      [2]uint16        // UDP and TCP port of dnsSession
-	previewPorts  []previewPort    // they open and close with dnsSession
+	dnsPorts      [2]uint16        // UDP and TCP port of the DNS server; zero until ensureDNS
+	previewPorts  []previewPort    // they open and close with dnsPorts
 	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
 	dnsFlowsStale bool             // whether conntrack may still send queries elsewhere
 	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
@@ -72,7 +71,7 @@ type sandboxSet struct {
 	host     *netns.Namespace
 	ipv6     bool // whether the host has IPv6
 	nl       *netns.Handle
-	dns      *dns.Server
+	dns      *dnsprocess.Supervisor
 	segments *segmentSet
 	batcher  vipBatcher
 	failures failureSet
@@ -101,7 +100,6 @@ func loadSandboxes(
 		host:     host,
 		ipv6:     ipv6,
 		nl:       nl,
-		dns:      dns.New(dns.Config{Log: cfg.Log}),
 		segments: segs,
 		batcher:  vipBatcher{due: make(chan struct{}, 1)},
 		failures: failureSet{log: cfg.Log, byKey: map[failureKey]failure{}},
@@ -150,7 +148,7 @@ func loadSandboxes(
 	}
 
 	set.reportNetworkDamage(networkDamage)
-	set.rebuildDNSLocked()
+	set.openDNS()
 	return set, nil
 }
 

@@ -274,7 +274,7 @@ func (set *sandboxSet) repairSandbox(sb *sandbox, links *hostLinks, record recor
 		}
 	}
 
-	dnsMissing := sb.needsDNS() && sb.dnsSession == nil
+	dnsMissing := sb.needsDNS() && sb.dnsPorts == [2]uint16{}
 	if sb.addrsChanged || dnsMissing || !links.isAttached(sb) {
 		record("network of container %s", sb.ID)
 		return set.ensureSandbox(sb)

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/network/dnsprocess"
 	"shoal.dev/shoal/internal/network/netns"
 )
 
@@ -443,7 +444,9 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	}
 
 	set.removeMeshNeighbors(sb)
-	sb.stopDNS() // its sockets would keep the namespace alive
+	set.removeDNS(sb) // its sockets would keep the namespace alive
+	defer set.dns.Flush()
+
 	if err := netns.Remove(set.netnsPath(sb)); err != nil {
 		return err
 	}
@@ -524,5 +527,7 @@ func (set *sandboxSet) removeAll() error {
 		sb.mu.Unlock()
 	}
 
+	set.dns.Close()
+	errs = append(errs, dnsprocess.Stop(dnsSocket(set.cfg)))
 	return errors.Join(append(errs, os.RemoveAll(set.dir()))...)
 }

@@ -40,7 +40,6 @@ type segment struct {
 	overlay   *network.Overlay // nil until the first Apply
 	mtu       int
 	vips      []network.VIP           // the overlay's VIPs, in the backend order that sandboxes use
-	names     *dns.Names              // the overlay's DNS names
 	neighbors map[netip.Addr]neighbor // as last applied; nil if unknown
 	departed  map[netip.Addr]bool     // whose connections are yet to be reset; true if lost, false if ended
 
@@ -74,20 +73,8 @@ func (s *segmentSet) all() []*segment {
 	return out
 }
 
-// dnsNames returns the DNS tables of all segments.
-func (s *segmentSet) dnsNames() (out []*dns.Names) {
-	for _, seg := range s.all() {
-		seg.mu.Lock()
-		if seg.names != nil {
-			out = append(out, seg.names)
-		}
-		seg.mu.Unlock()
-	}
-	return out
-}
-
-// dnsNamesOf builds the DNS table of o. Aliases come last, so that reverse lookups prefer the canonical name.
-func dnsNamesOf(o *network.Overlay) *dns.Names {
+// dnsNamesOf returns the DNS records of o. Aliases come last, so that reverse lookups prefer the canonical name.
+func dnsNamesOf(o *network.Overlay) []dns.Record {
 	var out, aliases []dns.Record
 	for _, n := range o.Names {
 		name, stack := n.Scope()
@@ -105,7 +92,7 @@ func dnsNamesOf(o *network.Overlay) *dns.Names {
 		}
 	}
 
-	return dns.NewNames(append(out, aliases...))
+	return append(out, aliases...)
 }
 
 // lastApplied returns the network and its MTU as last applied, or nil and 0.

@@ -54,6 +54,7 @@ func (set *sandboxSet) runVIPBatches(ctx context.Context) {
 			return
 		}
 
+		generation := set.batcher.generation.Load()
 		all := set.all()
 		var group errgroup.Group
 		group.SetLimit(maxParallelUpdates)
@@ -62,11 +63,25 @@ func (set *sandboxSet) runVIPBatches(ctx context.Context) {
 		}
 		_ = group.Wait()
 
+		set.dns.SetApplied(generation)
+		set.dns.Flush()
+
 		select {
 		case <-time.After(min(time.Duration(len(all))*batchPausePerSandbox, maxBatchPause)):
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// catchUpContainer calls catchUpVIPs for the container with an ID, if it still exists.
+func (set *sandboxSet) catchUpContainer(id string) {
+	set.mu.Lock()
+	sb := set.byID[id]
+	set.mu.Unlock()
+
+	if sb != nil {
+		set.catchUpVIPs(sb)
 	}
 }
 

@@ -90,7 +90,7 @@ type Config struct {
 	// LogDriver and LogOpts apply to containers that specify no log driver. The default is json-file.
 	LogDriver string            `json:"log-driver"`
 	LogOpts   map[string]string `json:"log-opts"`
-	// LogKeepSize and LogKeepDays bound the kept logs of tasks; see [Config.LogKeepBytes].
+	// LogKeepSize and LogKeepDays bound the kept logs of tasks; see [Config.DiskBudget].
 	LogKeepSize string `json:"log-keep-size"`
 	LogKeepDays int    `json:"log-keep-days"`
 	// Init is the default for --init. InitPath is the init binary, by default shoal-init next to shoald.
@@ -211,7 +211,7 @@ func Default() Config {
 		LogLevel:          "info",
 		ContainersPerShim: 10,
 		SocketGroup:       "shoal",
-		HistorySize:       "1GB",
+		HistorySize:       autoSize,
 		LogKeepDays:       14,
 		DiskCleanup:       80,
 		DiskFull:          90,

@@ -7,22 +7,10 @@ import (
 )
 
 const (
-	// Kept logs take a twentieth of the disk by default, up to maxDefaultLogKeepBytes.
-	maxDefaultLogKeepBytes = 10 << 30
 	// minLogKeepBytes catches a size without a unit, which would delete everything.
 	minLogKeepBytes = 1 << 20
 	maxLogKeepDays  = 3650
 )
-
-// LogKeepBytes returns the size limit of kept logs on a disk of the given size. c must be valid.
-func (c *Config) LogKeepBytes(diskBytes int64) int64 {
-	if c.LogKeepSize == "" {
-		return min(diskBytes/20, maxDefaultLogKeepBytes)
-	}
-
-	n, _ := units.RAMInBytes(c.LogKeepSize)
-	return n
-}
 
 func (c *Config) validateLogKeeping() error {
 	n, err := units.RAMInBytes(c.LogKeepSize)

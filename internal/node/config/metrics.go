@@ -19,14 +19,13 @@ const minHistorySize = 1 << 20
 // tokenPattern matches text that fits into a header and is too long to guess.
 var tokenPattern = regexp.MustCompile(`^[!-~]{16,}$`)
 
-// HistoryBytes returns the limit of the metrics history, or 0 if none is kept. c must be valid.
-func (c *Config) HistoryBytes() int64 {
-	n, _ := units.RAMInBytes(c.HistorySize)
-	return max(n, 0)
-}
+// autoSize leaves a size to the disk budget.
+const autoSize = "auto"
 
 func (c *Config) validateMetrics() error {
-	if n, err := units.RAMInBytes(c.HistorySize); err != nil || n != 0 && n < minHistorySize {
+	size, err := units.RAMInBytes(c.HistorySize)
+	isValid := err == nil && (size == 0 || size >= minHistorySize)
+	if !isValid && c.HistorySize != autoSize {
 		return fmt.Errorf(`history-size: %q: give a size of at least "1MB", or "0" to keep no history`, c.HistorySize)
 	}
 	if c.MetricsAddr == "" {
@@ -44,7 +43,7 @@ func (c *Config) validateMetrics() error {
 			`set "metrics-token-file", or listen on 127.0.0.1`, c.MetricsAddr)
 	}
 
-	_, _, err := c.MetricsAccess()
+	_, _, err = c.MetricsAccess()
 	return err
 }
 

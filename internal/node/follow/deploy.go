@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/wait"
 )
@@ -66,6 +67,13 @@ func (d *deploy) cancel() {
 	}
 }
 
+// isPaused reports whether a commit has to wait for a user. A stop does not hold up a commit that has begun.
+func isPaused(snap *store.Snapshot, record *cluster.Follow, commit string) bool {
+	tried := record.Status.Tried
+	hasBegun := commit == tried.Commit.ID && !tried.State.Ended()
+	return record.IsPaused || !hasBegun && rollout.DescribeGitPause(snap, record) != ""
+}
+
 // startDeploys starts the stacks that have waited longest. A new commit ends the wait for the last one's rollout.
 func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, active []*cluster.Follow) {
 	children, deploys := 0, 0
@@ -84,7 +92,7 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 
 	waiting := slices.DeleteFunc(slices.Clone(active), func(record *cluster.Follow) bool {
 		s, tried := f.stacks[record.ID], record.Status.Tried
-		if s.head == "" || s.deploy != nil {
+		if s.head == "" || s.deploy != nil || isPaused(snap, record, s.head) {
 			return true
 		}
 

@@ -49,6 +49,8 @@ func (o observer) Signals() alertrules.Signals {
 		}
 	}
 
+	s.ExpiredWorkers = m.expired.list()
+	s.RefusedLogins = m.logins.Refused()
 	s.ClockJump = m.store.LastClockJump()
 	s.Reports = m.UsageReports()
 	s.Requests.Recent = m.usage.requests.sum(usage.RecentWindow)
@@ -92,7 +94,7 @@ func (m *Manager) reachableVoters() map[string]bool {
 	return voters
 }
 
-// watchMajority notifies the receivers when the swarm has no leader, which would otherwise do that.
+// watchMajority notifies the receivers when the swarm has no leader that can record an alert.
 func (m *Manager) watchMajority(ctx context.Context) error {
 	for {
 		select {
@@ -101,6 +103,7 @@ func (m *Manager) watchMajority(ctx context.Context) error {
 			return nil
 		}
 
+		m.reportBlockingFault(ctx)
 		if a, ok := m.checkMajority(ctx); ok {
 			m.Sender().ReportOutage(ctx, a, a.Subject.Name+" has a leader again", m.HasLeader)
 		}

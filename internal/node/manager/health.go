@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -45,6 +46,8 @@ type healthReport struct {
 	NotAfter    time.Time
 	DiskFree    uint64
 	DiskTotal   uint64
+	UsedInodes  int // percent
+	DiskFault   usage.DiskFault
 	Now         time.Time
 	Stall       string   // what holds up the leader's planners, if anything
 	Warnings    []string `json:",omitempty"`
@@ -73,6 +76,9 @@ func (m *Manager) localHealth() healthReport {
 	if runner := m.runner.Load(); runner != nil {
 		r.Stall = runner.DescribeStall()
 	}
+
+	disk := m.inspectDisk()
+	r.UsedInodes, r.DiskFault = disk.UsedInodes, disk.Fault
 
 	var fs unix.Statfs_t
 	if unix.Statfs(m.cfg.Dir, &fs) == nil {
@@ -212,6 +218,9 @@ func assessHealth(
 		m := &h.Managers[i]
 		m.Leader = m.ID == h.Leader
 		h.Reasons = append(h.Reasons, managerProblems(m)...)
+		if problem := reports[i].describeDisk(); problem != "" {
+			h.Reasons = append(h.Reasons, "manager "+m.Hostname+" "+problem)
+		}
 		if r := reports[i]; r != nil && r.Floating != "" {
 			h.Reasons = append(h.Reasons, "manager "+m.Hostname+" "+r.Floating)
 		}
@@ -238,6 +247,8 @@ func assessHealth(
 		h.Reasons = slices.Insert(h.Reasons, 0, fmt.Sprintf(
 			"%d of %d managers can be reached and %d are needed: changes are refused. %s",
 			h.Reachable, h.Voters, h.Quorum, lostQuorumAdvice))
+	case h.Leader == "" && len(reports) == 1 && reports[0].DiskFault != "":
+		h.Status = shoalapi.StatusNoQuorum // the reasons name the disk, and no election will help
 	case h.Leader == "":
 		h.Status = shoalapi.StatusNoQuorum
 		h.Reasons = slices.Insert(h.Reasons, 0, "no manager is the leader for a majority: an election may be under way")

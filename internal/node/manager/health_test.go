@@ -72,6 +72,11 @@ func TestAssessHealth(t *testing.T) {
 			shoalapi.StatusDegraded, 1, []string{"manager host-a has not renewed its certificate"}},
 		"a full disk": {three, func(r []*healthReport) { r[1].DiskFree = 9 },
 			shoalapi.StatusDegraded, 1, []string{"manager host-a has 9 % of its disk free"}},
+		"few inodes": {three, func(r []*healthReport) { r[1].UsedInodes = 97 },
+			shoalapi.StatusDegraded, 1, []string{"manager host-a has 3 % of its disk's inodes free"}},
+		"the only disk is read-only": {three[1:2], func(r []*healthReport) {
+			r[0].Leader, r[0].DiskFault = "", "read-only"
+		}, shoalapi.StatusNoQuorum, 0, []string{"manager host-a has a read-only disk"}},
 		"a clock that is off": {three, func(r []*healthReport) { r[2].Now = r[2].Now.Add(-10 * time.Minute) },
 			shoalapi.StatusDegraded, 1, []string{"manager host-b has a clock that is -10m0s off"}},
 		"one that catches up": {append(three[:3:3], consensus.Server{ID: "d", Addr: "4:1"}), func([]*healthReport) {},

@@ -29,9 +29,10 @@ import (
 // callbackTimeout allows for a lost packet. The join of a node behind NAT takes that much longer.
 const callbackTimeout = 2500 * time.Millisecond
 
-// joinRoutes returns the handler for clients without a certificate. They can only ask to join.
+// joinRoutes returns the handler for clients without a certificate. They can only ask to join or to be readmitted.
 func (m *Manager) joinRoutes() http.Handler {
 	mux := http.NewServeMux()
+	mux.HandleFunc("POST "+rpc.PathReadmit, m.handleReadmit)
 	mux.HandleFunc("POST "+rpc.PathJoin, func(w http.ResponseWriter, r *http.Request) {
 		var req rpc.JoinRequest
 		if !rpc.ReadRequest(w, r, &req) {

@@ -38,6 +38,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/canaryscore"
 	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/control/logincheck"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/secretdriver"
 	"shoal.dev/shoal/internal/edge/cloud"
@@ -47,6 +48,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/follow"
@@ -119,6 +121,10 @@ type Config struct {
 	CheckNetworkName func(name string) error
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
+	// InspectDisk returns the state of the node's disk. It may be nil.
+	InspectDisk func() doctor.Disk
+	// RaftReserve is described at [consensus.Config.Reserve].
+	RaftReserve int64
 	// Probe observes the Raft log. It may be nil.
 	Probe consensus.Probe
 }
@@ -150,6 +156,8 @@ type Manager struct {
 	follower *follow.Follower
 	floating *floating.Keeper
 	usage    usageBoard
+	expired  expiredWorkers
+	logins   logincheck.Checker
 
 	followLogs *follow.Logs
 
@@ -188,6 +196,7 @@ func Open(cfg Config) (*Manager, error) {
 	m.backend = &control.Manager{
 		NodeID:           cfg.NodeID,
 		Store:            m.store,
+		UsageReports:     m.UsageReports,
 		ReadBarrier:      m.readBarrier,
 		CheckDemote:      m.checkDemotion,
 		WaitDemoted:      m.waitDemoted,
@@ -244,6 +253,7 @@ func Open(cfg Config) (*Manager, error) {
 	raftCfg.Layer = m.server.RaftLayer()
 	raftCfg.Store = m.store
 	raftCfg.ExpectLog = cfg.HasLog
+	raftCfg.Reserve = cfg.RaftReserve
 	raftCfg.Probe = cfg.Probe
 	m.raft, err = consensus.Open(raftCfg)
 	if err != nil {

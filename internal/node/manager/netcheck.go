@@ -102,6 +102,11 @@ func (m *Manager) CheckNetworks(ctx context.Context, ref string) (*shoalapi.Netw
 	}
 
 	c.out.Warnings = AddressWarnings(m.store.Snapshot())
+	for s := range store.List[*cluster.Service](m.store.Snapshot()) {
+		if missing := m.store.Snapshot().DescribeMissingAddress(s); missing != "" {
+			c.out.Warnings = append(c.out.Warnings, "service "+s.Spec.Name+" "+missing)
+		}
+	}
 	return c.out, nil
 }
 

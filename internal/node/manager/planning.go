@@ -80,6 +80,7 @@ func (m *Manager) leaderJobs() []leaderJob {
 		m.issueCertificates,
 		m.follower.Run,
 		tagChecker.Run,
+		func(ctx context.Context) { m.logins.Run(ctx, m.store, m.cfg.Control.LogInToRegistry) },
 		swarmbackup.Job{Store: m.store, Places: m.cfg.Places, Log: m.log}.Run,
 	}
 	for i, job := range jobs {

@@ -25,6 +25,10 @@ const lostQuorumAdvice = "Bring the other managers back. If they are lost for go
 
 // noLeaderMessage returns the no-leader error text, with the number of managers reachable from here.
 func (m *Manager) noLeaderMessage(ctx context.Context) string {
+	if err := m.checkSoleDisk(); err != nil {
+		return err.Error()
+	}
+
 	servers, err := m.raft.Servers()
 	if err != nil || len(servers) == 0 {
 		return control.NoLeader
@@ -57,6 +61,9 @@ func (m *Manager) noLeaderMessage(ctx context.Context) string {
 		control.NoLeader, reachable.Load(), voters, quorum)
 	if int(reachable.Load()) < quorum {
 		message += ". " + lostQuorumAdvice
+	}
+	if fault := m.findBlockingFault(); fault != "" {
+		message += ". This manager " + fault.Describe()
 	}
 
 	return message

@@ -49,7 +49,7 @@ func (m *Manager) onSuperseded(addr, reason string) {
 		"node", m.cfg.NodeID, "there", addr, "reason", reason)
 }
 
-// CheckWritable returns an error if this manager has been superseded.
+// CheckWritable returns an error if this manager has been superseded, or is the only one and cannot write its log.
 func (m *Manager) CheckWritable() error {
 	if s := m.successor.Load(); s != nil {
 		return errdefs.ErrUnavailable.WithMessage("this manager was superseded: " +
@@ -57,7 +57,7 @@ func (m *Manager) CheckWritable() error {
 			"It will become a worker automatically; if it does not, leave (swarm leave --force) and join again")
 	}
 
-	return nil
+	return m.checkSoleDisk()
 }
 
 // CheckQuorumLost returns an error if the swarm has several managers and a leader. --force-new-cluster would then

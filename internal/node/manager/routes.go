@@ -33,6 +33,7 @@ func (m *Manager) routes() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathMove, m.handleMove)
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
 	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
+	mux.HandleFunc("POST "+rpc.PathOldImages, m.handleOldImages)
 	mux.Handle("POST "+rpc.PathOwnTunnels, m.ownTunnelsHandler())
 	mux.Handle("POST "+previewcall.Path, link.LongLived(m.relayPreviewCall))
 
@@ -44,6 +45,7 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+pathReadIndex, m.managersOnly(m.handleReadIndex))
 	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))
 	mux.Handle("POST "+rpc.PathReissue, m.managersOnly(m.handleReissue))
+	mux.Handle("POST "+rpc.PathReadmitForwarded, m.managersOnly(m.handleForwardedReadmit))
 	mux.Handle("POST "+pathLevel, m.managersOnly(m.handleLevel))
 	mux.Handle("POST "+pathVoter, m.managersOnly(m.handleVoter))
 	mux.Handle("POST "+pathAddress, m.managersOnly(m.handleAddress))

@@ -35,6 +35,8 @@ func describeLackOfBackups(snap *store.Snapshot, v *cluster.Volume, now time.Tim
 	}
 
 	switch due, ref := v.Settings.Backup.Due(state), Ref(snap, v); {
+	case v.HoldsDump:
+		return "gets no backups, which would overwrite its restored dump. Load it, then: shoal volume backup " + ref
 	case state.Saved.Err != "":
 		return fmt.Sprintf("cannot be backed up to %s. On %s: %s", state.Place, Hostname(snap, v.Home), state.Saved.Err)
 	case !state.Paused && !due.IsZero() && now.Sub(due) > backupSlack:

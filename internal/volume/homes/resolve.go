@@ -265,6 +265,9 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 			"or %s", home, wayOut)
 	case v.HomeReport().Missing:
 		return fmt.Sprintf("was removed from %s. To %s", home, wayOut)
+	case v.Settings.RecoverAfter > 0 && IsLossPlanned(snap, v):
+		return fmt.Sprintf("is on %s, which is down for a reboot or an upgrade, so it does not fail over. "+
+			"Wait for the node, or %s", home, wayOut)
 	}
 
 	return fmt.Sprintf("is on %s, which is down. Wait for it, or %s", home, wayOut)

@@ -124,6 +124,10 @@ func (a *assignment) run() {
 
 // work does the lengthy part of the assignment, if it has one.
 func (a *assignment) work(ctx context.Context) {
+	if a.home != nil {
+		a.home.discardFailedRestore(ctx)
+	}
+
 	switch {
 	case a.target != nil:
 		if err := a.target.receiveStep(ctx); err != nil {

@@ -23,6 +23,8 @@ const (
 
 	minRetryDelay = time.Minute
 	maxRetryDelay = time.Hour
+	// freezeRetryFactor turns the default freeze into minRetryDelay, and the longest into maxRetryDelay.
+	freezeRetryFactor = 30
 	// cacheDirName is restic's cache, beside the volumes' directories.
 	cacheDirName = "restic-cache"
 )
@@ -94,11 +96,15 @@ func (b *backupMaker) keepSchedule(ctx context.Context) {
 		}
 
 		state, uptime := b.backupState(), b.keeper.cfg.Uptime()
-		asked := b.keeper.latestRecords()[b.orders.ID].BackupRequests
+		record := b.keeper.latestRecords()[b.orders.ID]
+		asked, followsSchedule := record.BackupRequests, !paused && !record.HoldsDump
 		switch {
-		case asked.Count > state.Answered, !paused && b.isDue(state) && uptime >= saving.at:
+		case asked.Count > state.Answered, followsSchedule && b.isDue(state) && uptime >= saving.at:
 			err := b.backUp(ctx, asked)
 			saving.schedule(err, b.keeper.cfg.Uptime())
+			if errors.Is(err, errFreezeTooShort) { // every attempt stalls the clients for the whole limit
+				saving.at = max(saving.at, b.keeper.cfg.Uptime()+freezeRetryFactor*b.orders.Settings.FreezeLimit())
+			}
 		case state.Tested.Err == "" && !state.Pruned.At.Equal(state.Tested.At) && uptime >= pruning.at:
 			err := b.prune(ctx, state.Tested.At)
 			pruning.schedule(err, b.keeper.cfg.Uptime())
@@ -239,6 +245,9 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 		if err != nil {
 			return err
 		}
+
+		// The mark is read first, so that it never names a migration that the saved data lacks.
+		made.Mark = b.keeper.latestRecords()[b.orders.ID].Mark
 		if err := b.runBefore(ctx, local); err != nil {
 			return err
 		}

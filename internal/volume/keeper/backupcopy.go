@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
@@ -32,6 +33,7 @@ func (b *backupMaker) readData(ctx context.Context, read func(dir string, v tree
 	defer unpin()
 
 	if b.orders.Settings.Backup.Live {
+		b.updateBackupState(func(s *cluster.BackupState) { s.Froze, s.MaxSize = 0, 0 })
 		return read(local.Dir, treecopy.Version{At: time.Now(), Size: b.home.measure(ctx)})
 	}
 	return b.readLocalCopy(ctx, local.Dir, read)
@@ -84,19 +86,33 @@ func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 		return err
 	}
 
-	if _, err := catchUp(pull); err != nil {
+	lastPass, err := catchUp(pull)
+	if err != nil {
 		return err
 	}
 
+	var froze time.Duration
 	src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-		return b.keeper.freeze(ctx, frozenRead{b.orders.Name, b.orders.Settings.FreezeLimit(), read})
+		// Only the read is timed, since a freeze may first wait for that of another volume.
+		timedRead := func(ctx context.Context) error {
+			began := time.Now()
+			defer func() { froze = time.Since(began) }()
+			return read(ctx)
+		}
+		return b.keeper.freeze(ctx, frozenRead{b.orders.Name, b.orders.Settings.FreezeLimit(), timedRead})
 	}
 	if err := pull(); err != nil {
-		return err
+		return explainFreeze(err, lastPass, b.orders.Name, b.orders.Settings)
 	}
 
+	maxSize := estimateMaxSize(version.Size, b.state.room())
+	b.updateBackupState(func(s *cluster.BackupState) { s.Froze, s.MaxSize = froze, maxSize })
 	return b.state.copy.Commit(version)
 }
+
+// estimateMaxSize returns how large a volume can grow and still be copied. room is what the disk has left while it
+// holds the volume and its copy. A volume needs 2.2 times its size in all; see [volumeState.checkRoomFor].
+func estimateMaxSize(size, room int64) int64 { return (2*size + max(room, 0)) / 22 * 10 }
 
 // pullLocally receives one pass through a pipe.
 func (s *volumeState) pullLocally(ctx context.Context, src treecopy.Source) (treecopy.Pass, error) {

@@ -47,6 +47,11 @@
 // saves that with restic. Once a week it restores the new backup as a test, and only then prunes old ones.
 // Without a task for the command, backups pause.
 //
+// # A checkpoint
+//
+// The record lists the checkpoints that the home should have. It copies the volumes of a new one in one freeze, reports
+// the result, and deletes those no longer listed. A stack's restore fills the copy of a move from a checkpoint.
+//
 // # Clocks
 //
 // Swarm time dates the reports and drives the schedules. A backup's own date is the machine's. Delays and whatever ends
@@ -67,6 +72,7 @@
 //	olddata.go     data of earlier epochs; asideindex.go finds it
 //	backup.go      the schedule of backups; before.go runs the command, and backupcopy.go makes the copy
 //	previews.go    the volumes of previews: their marks, their copies of data, and their deletion
+//	checkpoints.go takes and deletes checkpoints; localcopy.go makes their copies, and those of previews
 //	room.go        full disks, and room that is reserved
 //	outdated.go    records that are older than the disk
 //	release.go     volumes in which the node no longer has a part

@@ -3,17 +3,41 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/volume/homes"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 // errFreezeTooShort arises on the home and reaches a holder in a pass. Do not reword it: see [treecopy.SourceError].
 const errFreezeTooShort = treecopy.SourceError("listing the files and reading those that changed takes longer than " +
 	"containers may be frozen: raise the volume's --freeze, keep a large database on XFS or btrfs, or copy its dumps")
+
+// freezeError is an [errFreezeTooShort] whose text has the volume's figures, and the command that helps.
+type freezeError struct{ text string }
+
+func (e freezeError) Error() string { return e.text }
+func (freezeError) Unwrap() error   { return errFreezeTooShort }
+
+// explainFreeze turns an [errFreezeTooShort] into a proposal, and returns other errors as they are. lastPass is how
+// long the pass before the freeze took. It read the same files, so it is an estimate of the pause.
+func explainFreeze(err error, lastPass time.Duration, volume string, s cluster.VolumeSettings) error {
+	if !errors.Is(err, errFreezeTooShort) {
+		return err
+	}
+
+	needed := "a longer pause"
+	if lastPass > s.FreezeLimit()+time.Second {
+		needed = "a pause of roughly " + lastPass.Round(time.Second).String()
+	}
+	return freezeError{fmt.Sprintf("the containers of %s may be paused for %s, but a snapshot needs %s. %s",
+		volume, s.FreezeLimit(), needed, homes.AdviseOnFreeze(volume, s, lastPass))}
+}
 
 // frozenRead reads one volume during a freeze.
 type frozenRead struct {

@@ -11,7 +11,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
-	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 // A size is kept for sizeCacheFactor times as long as it took to measure, up to maxSizeAge.
@@ -224,7 +223,7 @@ func (h *volumeHome) measure(ctx context.Context) int64 {
 		return h.state.size
 	}
 
-	size, err := treecopy.Size(h.lifetime, local.Dir) // if the caller gives up, the next one gets the result
+	size, err := h.state.measureSource(h.lifetime, local.Dir) // if the caller gives up, the next one gets the result
 	if err != nil {
 		return 0
 	}

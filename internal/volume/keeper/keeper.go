@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
@@ -58,6 +59,8 @@ type Config struct {
 	FetchImage func(context.Context, protocol.Image) error
 	// FullPercent is the disk usage that copies must not exceed; 0 means 100.
 	FullPercent int
+	// MakeRoom, if set, deletes caches until an amount fits below FullPercent, or none are left.
+	MakeRoom func(context.Context, diskbudget.Amount)
 	// OpenRepository opens a backup place. An empty cacheDir means no cache.
 	OpenRepository func(access cluster.BackupAccess, cacheDir string) (Repository, error)
 	// Now returns the swarm time.
@@ -82,6 +85,8 @@ type Keeper struct {
 	reassigned  chan struct{} // capacity 1
 	reportDue   chan struct{} // capacity 1
 	previewsDue chan struct{} // capacity 1
+
+	checkpointsDue chan struct{} // capacity 1
 
 	mu      sync.Mutex                 // also guards some fields of each volumeState and assignment
 	records map[string]protocol.Volume // by volume ID; replaced as a whole
@@ -110,6 +115,8 @@ func New(cfg Config) *Keeper {
 		previewsDue: make(chan struct{}, 1),
 		volumes:     map[string]*volumeState{},
 		blocked:     map[string]error{},
+
+		checkpointsDue: make(chan struct{}, 1),
 	}
 	k.port = cfg.Port.Use(PathData, k.ServeData)
 	return k
@@ -143,6 +150,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 	workers.Go(func() { k.sendReports(ctx) })
 	workers.Go(func() { k.sweepPreviews(ctx) })
+	workers.Go(func() { k.keepCheckpoints(ctx) })
 	defer k.port.AdmitNobody()
 
 	unused := map[string]time.Duration{}
@@ -166,6 +174,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		assigned := maps.Clone(k.volumes)
 		k.mu.Unlock()
 
+		wait.Wake(k.checkpointsDue)
 		again = time.After(sweepInterval)
 
 		// None of these three depends on another.

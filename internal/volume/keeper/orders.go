@@ -44,6 +44,8 @@ type moveOrders struct {
 	Source cluster.MoveSource
 	Step   cluster.MoveStep
 	Backup cluster.BackupRef
+
+	Checkpoint string
 }
 
 // ordersFor returns a node's orders, in a form in which equal ones are deeply equal: no time zone, no empty slice.
@@ -73,6 +75,8 @@ func ordersFor(node string, record protocol.Volume) orders {
 			Source: m.Source,
 			Step:   m.Step,
 			Backup: m.Backup,
+
+			Checkpoint: m.Checkpoint,
 		}
 	}
 

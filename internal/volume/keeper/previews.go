@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
@@ -113,11 +112,8 @@ func (k *Keeper) findUnrecorded() map[string][]func() error {
 
 // previewCopy is a new volume that is filled from another one of the node.
 type previewCopy struct {
-	state    *volumeState
+	localCopy
 	stack    string
-	original orders
-
-	source   treecopy.Source
 	settings volume.Settings
 }
 
@@ -166,7 +162,8 @@ func (k *Keeper) listPreviewCopies(mark string) (copies []*previewCopy, _ error)
 
 		_, stack := v.Subject()
 		original := ordersFor(k.cfg.NodeID, k.records[v.Origin.Volume])
-		copies = append(copies, &previewCopy{state: k.volumes[id], stack: stack, original: original})
+		local := localCopy{state: k.volumes[id], original: original}
+		copies = append(copies, &previewCopy{localCopy: local, stack: stack})
 	}
 	return copies, nil
 }
@@ -188,28 +185,11 @@ func (h *volumeHome) makePreviewCopies(ctx context.Context, copies []*previewCop
 		}
 	}
 
-	pullAll := func() error {
-		passes, ctx := errgroup.WithContext(ctx)
-		for _, c := range copies {
-			passes.Go(func() error {
-				_, err := c.state.pullLocally(ctx, c.source)
-				return err
-			})
-		}
-		return passes.Wait()
-	}
-	if _, err := catchUp(pullAll); err != nil {
-		return err
-	}
-
+	var parts []*localCopy
 	for _, c := range copies {
-		c.source.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-			part := frozenRead{c.original.Name, c.original.Settings.FreezeLimit(), read}
-			_, err := h.keeper.freezeTogether(ctx, h.orders.Origin.Mark, len(copies), part)
-			return err
-		}
+		parts = append(parts, &c.localCopy)
 	}
-	if err := pullAll(); err != nil {
+	if _, err := h.keeper.copyTogether(ctx, h.orders.Origin.Mark, parts); err != nil {
 		return err
 	}
 
@@ -238,7 +218,7 @@ func (c *previewCopy) prepare(ctx context.Context, mark string) error {
 		return err
 	}
 
-	size, err := treecopy.Size(ctx, original.Dir)
+	size, err := c.state.measureSource(ctx, original.Dir)
 	if err != nil {
 		return err
 	}

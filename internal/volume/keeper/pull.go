@@ -24,7 +24,7 @@ const (
 	maxErrorBytes       = 1 << 10
 	maxDescriptionBytes = 1 << 20
 
-	// Passes are repeated until one takes less than quickPass, or no less than the one before.
+	// Passes are repeated until one takes less than quickPass, or saves less than a tenth of the one before.
 	quickPass = 5 * time.Second
 )
 
@@ -194,7 +194,10 @@ func catchUp(pass func() error) (time.Duration, error) {
 		began := time.Now()
 		err := pass()
 		took := time.Since(began)
-		if err != nil || took < quickPass || before > 0 && took >= before {
+
+		// Every pass reads the files of a busy database in full, so their times differ only by chance.
+		hasLeveledOff := before > 0 && took > before-before/10
+		if err != nil || took < quickPass || hasLeveledOff {
 			return took, err
 		}
 

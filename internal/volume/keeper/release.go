@@ -123,6 +123,9 @@ func (s *volumeState) removeFiles() error {
 	if err := s.removeCopy(); err != nil {
 		return err
 	}
+	if err := os.RemoveAll(filepath.Join(s.dir, checkpointsDirName)); err != nil {
+		return err
+	}
 	if n, _ := s.readNotes(); n.Left != 0 {
 		return os.RemoveAll(filepath.Join(s.dir, indexesDirName))
 	}

@@ -108,3 +108,84 @@ func (s *volumeState) withRestoreDir(use func(dir string) error) error {
 
 	return use(dir)
 }
+
+// restoreCheckpoint fills the locked copy from a checkpoint. The checkpoint stays, so that a restore can be repeated.
+func (t *moveTarget) restoreCheckpoint(ctx context.Context, id string) error {
+	if t.state.readCheckpoint(id) == nil {
+		return errCheckpointGone
+	}
+
+	checkpoint, err := treecopy.OpenCopy(filepath.Join(t.state.checkpointState(id).dir, copyDirName))
+	if err != nil {
+		return err
+	}
+	if checkpoint.Version == nil { // only its record was left
+		return errCheckpointGone
+	}
+
+	size := checkpoint.Version.Size
+	if err := t.clearCopy(); err != nil {
+		return err
+	}
+	if err := t.state.checkRoomFor(ctx, size); err != nil {
+		return explainLackOfRoom(err, size)
+	}
+
+	source := treecopy.Source{
+		Dir:      checkpoint.Dir(),
+		IndexDir: filepath.Join(t.state.dir, indexesDirName, t.orders.Node),
+		Still:    true, // nothing writes to a checkpoint
+	}
+	defer os.RemoveAll(source.IndexDir)
+
+	if _, err := t.state.pullLocally(ctx, source); err != nil {
+		return explainLackOfRoom(err, size)
+	}
+	return t.state.copy.Commit(t.orders.finalVersion(treecopy.Version{}))
+}
+
+// restoreNothing makes the locked copy a volume without files.
+func (t *moveTarget) restoreNothing() error {
+	if err := t.clearCopy(); err != nil {
+		return err
+	}
+	return t.state.copy.Adopt(t.orders.finalVersion(treecopy.Version{}))
+}
+
+// clearCopy empties the locked copy, and gives it the labels and the quota of the home's volume.
+func (t *moveTarget) clearCopy() error {
+	if local, err := t.keeper.findStamped(t.orders); err == nil {
+		if err := t.state.saveSettings(local.Settings); err != nil {
+			return err
+		}
+	}
+
+	err := t.state.copy.Replace(treecopy.Version{}, func(dir string) error {
+		_ = t.state.prepareQuota(dir) // see installCopy
+		return os.Chmod(dir, 0o755)   // as in a new volume
+	})
+	if err != nil {
+		return err
+	}
+	return t.state.copy.Invalidate()
+}
+
+// discardFailedRestore deletes the data that a stack's restore had fetched before it failed.
+func (h *volumeHome) discardFailedRestore(ctx context.Context) {
+	record := h.keeper.latestRecords()[h.orders.ID]
+	last := record.LastMove
+	if h.orders.Moving != nil || last == nil || last.Stack == "" || last.Err == "" {
+		return
+	}
+	if h.state.lockCopy(ctx) != nil {
+		return
+	}
+	defer h.state.unlockCopy(h.orders)
+
+	if v := h.state.copy.Version; v != nil && v.Move != "" && v.Move != last.ID {
+		return // it is another move's
+	}
+	if err := h.state.removeCopy(); err != nil {
+		h.state.log.Warn("cannot delete the data of a failed restore", "error", err)
+	}
+}

@@ -1,17 +1,19 @@
 package keeper
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/docker/go-units"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
@@ -46,51 +48,127 @@ func (s *volumeState) freeSpace() error {
 // checkRoomFor reserves the room for the locked copy to grow to size and a fifth more, or returns errNoRoom. unlockCopy
 // releases it.
 func (s *volumeState) checkRoomFor(ctx context.Context, size int64) error {
-	present, err := treecopy.Size(ctx, s.copy.Dir())
-	if err == nil && !s.reserveRoom(size+size/5-present) {
-		return fmt.Errorf("%w: volume %s has %s, and needs a fifth more",
-			errNoRoom, s.name, units.HumanSize(float64(size)))
+	present, err := treecopy.Summarize(ctx, s.copy.Dir())
+	if err != nil {
+		return err
 	}
 
-	return err
+	files := s.files.Load()
+	need := diskbudget.ForCopy(diskbudget.Amount{Bytes: size, Inodes: files})
+	need.Bytes -= present.Size
+	need.Inodes -= int64(present.Files)
+
+	switch {
+	case s.reserve(ctx, need):
+		return nil
+	case !s.measureRoom().Covers(diskbudget.Amount{Inodes: need.Inodes}):
+		return fmt.Errorf("%w: too few inodes are free for the %d files of volume %s", errNoRoom, files, s.name)
+	}
+	return fmt.Errorf("%w: volume %s has %s, and needs a fifth more", errNoRoom, s.name, units.HumanSize(float64(size)))
 }
 
-// reserveRoom reports whether the disk has room for bytes beside what other volumes have reserved and not received
-// yet. If so, it reserves them until releaseRoom is called.
+// measureSource returns the size of the data in dir, and notes its number of files for checkRoomFor.
+func (s *volumeState) measureSource(ctx context.Context, dir string) (int64, error) {
+	summary, err := treecopy.Summarize(ctx, dir)
+	s.files.Store(int64(summary.Files))
+	return summary.Size, err
+}
+
+// reserveRoom is like reserve, for a caller that has no context.
 func (s *volumeState) reserveRoom(bytes int64) bool {
-	room := s.room()
+	return s.reserve(s.lifetime(), diskbudget.Amount{Bytes: bytes})
+}
+
+// lifetime returns the context of the volume's current work.
+func (s *volumeState) lifetime() context.Context {
+	s.keeper.mu.Lock()
+	defer s.keeper.mu.Unlock()
+
+	if s.assignment == nil {
+		return context.Background()
+	}
+	return s.assignment.lifetime
+}
+
+// reserve reports whether the disk has room for need, if necessary after the node has deleted caches. If so, it
+// reserves the bytes until releaseRoom is called.
+func (s *volumeState) reserve(ctx context.Context, need diskbudget.Amount) bool {
+	total, ok := s.tryReserve(need)
+	if !ok && s.keeper.cfg.MakeRoom != nil {
+		s.keeper.cfg.MakeRoom(ctx, total)
+		_, ok = s.tryReserve(need)
+	}
+	return ok
+}
+
+// tryReserve reserves need if total fits, which adds what other volumes have reserved and not received yet.
+func (s *volumeState) tryReserve(need diskbudget.Amount) (total diskbudget.Amount, ok bool) {
+	room := s.measureRoom()
 
 	s.keeper.mu.Lock()
 	defer s.keeper.mu.Unlock()
 
+	total = need
 	for _, other := range s.keeper.volumes {
 		if other != s {
-			room -= max(0, other.reserved.Load())
+			total.Bytes += max(0, other.reserved.Load())
 		}
 	}
-	if room < bytes {
-		return false
+	if room.Bytes < total.Bytes || !room.Covers(total) { // a full disk does not even take an empty volume
+		return total, false
 	}
 
-	s.reserved.Store(bytes)
-	return true
+	s.reserved.Store(need.Bytes)
+	return total, true
 }
 
 func (s *volumeState) releaseRoom() { s.reserved.Store(0) }
 
 // room returns how many bytes can be written before the disk reaches its limit.
-func (s *volumeState) room() int64 { return Room(s.dir, s.keeper.cfg.FullPercent) }
+func (s *volumeState) room() int64 { return s.measureRoom().Bytes }
 
-// Room returns how many bytes the disk of dir takes until it is that full. 0 percent stands for no limit.
-func Room(dir string, fullPercent int) int64 {
-	var fs unix.Statfs_t
-	if unix.Statfs(dir, &fs) != nil {
-		return 0
+func (s *volumeState) measureRoom() diskbudget.Amount {
+	disk, _ := diskbudget.Measure(s.dir) // a disk that cannot be measured has no room
+	return disk.Room(s.keeper.cfg.FullPercent)
+}
+
+// hasRoomFor reports whether bytes more fit on the disk, if necessary after the node has deleted caches.
+func (s *volumeState) hasRoomFor(bytes int64) bool {
+	if s.room() < bytes && s.keeper.cfg.MakeRoom != nil {
+		s.keeper.cfg.MakeRoom(s.lifetime(), diskbudget.Amount{Bytes: bytes + roomCheckBytes})
 	}
+	return s.room() >= bytes
+}
 
-	used := int64(fs.Blocks - fs.Bfree)
-	allowed := (used + int64(fs.Bavail)) * int64(cmp.Or(fullPercent, 100)) / 100
-	return (allowed - used) * int64(fs.Bsize)
+// NextBackupRoom returns the room for the largest temporary copy that a scheduled backup makes on this node, by the
+// volumes' last measured sizes. Backups run one at a time.
+func (k *Keeper) NextBackupRoom() diskbudget.Amount {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	var largest diskbudget.Amount
+	for id, state := range k.volumes {
+		record := k.records[id]
+		if backup := record.Settings.Backup; record.Home == k.cfg.NodeID && backup.Schedule != "" && !backup.Live {
+			largest.Bytes = max(largest.Bytes, state.report.Size)
+			largest.Inodes = max(largest.Inodes, state.files.Load())
+		}
+	}
+	return diskbudget.ForCopy(largest)
+}
+
+// DiskLayout returns the accounts of the directories that hold the copies of stacks' volumes.
+func (k *Keeper) DiskLayout() diskbudget.Layout {
+	layout := diskbudget.Layout{}
+	for id, record := range k.latestRecords() {
+		for _, owner := range record.Owners {
+			if stack, ok := strings.CutPrefix(owner, cluster.StackOwner("")); ok {
+				dir := filepath.Join(k.store.CopiesDir(), id)
+				layout[dir] = diskbudget.Account{Category: diskbudget.InCopies, Stack: stack}
+			}
+		}
+	}
+	return layout
 }
 
 // roomCheckBytes is how many bytes are received between two checks of the disk.
@@ -110,7 +188,7 @@ func (m *meteredPass) Read(b []byte) (int, error) {
 		if m.state.copy.Version != nil { // the pass goes to the journal first
 			toApply = m.read
 		}
-		if m.state.room() < toApply {
+		if !m.state.hasRoomFor(toApply) {
 			return 0, errNoRoom
 		}
 

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -60,14 +61,19 @@ func (rd *round) copyRunning(ctx context.Context) error {
 		_ = m.state.prepareQuota(m.state.copy.Dir()) // see installCopy
 	}
 
-	if _, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) }); err != nil {
+	lastPass, err := catchUp(func() error { return rd.pullAll(ctx, request{Kind: kindLive}) })
+	if err != nil {
 		return err
 	}
 
 	if slices.ContainsFunc(rd.passes, func(p treecopy.Pass) bool { return !p.Consistent }) {
 		frozen := request{Kind: kindFrozen, Round: rand.Text(), Members: len(rd.members)}
 		if err := rd.pullAll(ctx, frozen); err != nil {
-			return err
+			// The longest limit of the round's volumes is the one that has run out.
+			m := slices.MaxFunc(rd.members, func(a, b *puller) int {
+				return cmp.Compare(a.orders.Settings.FreezeLimit(), b.orders.Settings.FreezeLimit())
+			})
+			return explainFreeze(err, lastPass, m.orders.Name, m.orders.Settings)
 		}
 	}
 

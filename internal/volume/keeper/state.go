@@ -62,6 +62,7 @@ type volumeState struct {
 
 	received atomic.Int64 // bytes, since the last move began
 	reserved atomic.Int64 // bytes that are still to be written; see reserveRoom
+	files    atomic.Int64 // in the data that is copied, or 0 if that is on another node; see measureSource
 	lastExec string       // the latest command before a backup
 
 	// settingsUnread means that the latest restore could not read the backup's labels and quota.

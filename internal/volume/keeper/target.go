@@ -172,6 +172,10 @@ func (t *moveTarget) fillCopy(ctx context.Context, move moveOrders) (pause time.
 		return 0, t.finalizeCopy()
 	case move.Source == cluster.SourceBackup:
 		return 0, t.restoreCopy(ctx, move.Backup)
+	case move.Source == cluster.SourceCheckpoint:
+		return 0, t.restoreCheckpoint(ctx, move.Checkpoint)
+	case move.Source == cluster.SourceEmpty:
+		return 0, t.restoreNothing()
 	}
 
 	return 0, fmt.Errorf("this node cannot fetch data from a %s: upgrade it", move.Source)

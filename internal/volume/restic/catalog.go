@@ -62,12 +62,31 @@ func (s snapshot) asBackup(hasReceipt bool) cluster.Backup {
 		Volume:      s.tag("volume"),
 		VolumeID:    s.tag("id"),
 		Slot:        s.tag("slot"),
+		Mark:        s.dataMark(),
 		Incomplete:  s.tag("id") == "" || !hasReceipt && slices.Contains(s.Tags, tagNeedsReceipt),
 		Unconfirmed: strings.HasSuffix(s.Hostname, unconfirmedSuffix),
 	}
 	b.Epoch, _ = strconv.ParseUint(s.tag("epoch"), 10, 64) // 0 stands for unknown
 	b.Size, _ = strconv.ParseInt(s.tag("size"), 10, 64)
 	return b
+}
+
+// dataMarkTags returns the tags that hold a mark, with a leading comma.
+func dataMarkTags(m cluster.DataMark) string {
+	if m.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf(",revision=%d,migrated=%d", m.Revision, m.At.UnixNano())
+}
+
+// dataMark returns the mark in a backup's tags. It is zero if they are missing or invalid.
+func (s snapshot) dataMark() cluster.DataMark {
+	revision, revisionErr := strconv.ParseUint(s.tag("revision"), 10, 31)
+	nanoseconds, timeErr := strconv.ParseInt(s.tag("migrated"), 10, 64)
+	if revisionErr != nil || timeErr != nil {
+		return cluster.DataMark{}
+	}
+	return cluster.DataMark{Revision: int(revision), At: time.Unix(0, nanoseconds).UTC()}
 }
 
 // catalog holds some of a repository's snapshots.

@@ -44,7 +44,7 @@ func (r *Repository) Save(
 	}
 
 	tags := fmt.Sprintf("%s,%s,id=%s,volume=%s,slot=%s,epoch=%d,size=%d",
-		tagBackup, tagNeedsReceipt, b.VolumeID, b.Volume, b.Slot, b.Epoch, b.Size) + life.tags()
+		tagBackup, tagNeedsReceipt, b.VolumeID, b.Volume, b.Slot, b.Epoch, b.Size) + life.tags() + dataMarkTags(b.Mark)
 	made, err := r.writeSnapshot(ctx, command{
 		args:       []string{"--host=" + series, "--tag=" + tags, timeOption(b.At), "--", filepath.Base(dir)},
 		dir:        filepath.Dir(dir),

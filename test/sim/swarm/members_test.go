@@ -192,8 +192,7 @@ func TestCertificatesEndWhileAllAreOff(t *testing.T) {
 		var info struct{ Swarm swarm.Info }
 		err := worker.get(t.Context(), "/info", &info)
 		if err != nil || info.Swarm.LocalNodeState != swarm.LocalNodeStateError ||
-			!strings.HasPrefix(info.Swarm.Error,
-				"Swarm certificates have expired. To replace them, leave the swarm and join again.") {
+			!strings.HasPrefix(info.Swarm.Error, "Swarm certificates have expired.") {
 			t.Errorf("the worker is %s and says %q, %v", info.Swarm.LocalNodeState, info.Swarm.Error, err)
 		}
 

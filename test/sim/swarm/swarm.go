@@ -122,16 +122,13 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 	w.hist.ops = map[string][]porcupine.Operation{}
 	w.hist.valueByVersion = map[string]string{}
 	w.audit = sim.NewAudit(w.traceLocked, w.failLocked)
-	ctx, cancel := context.WithCancel(context.Background())
-	var helpers sync.WaitGroup
-	helpers.Go(func() { w.net.run(ctx) })
 	for i := range hosts {
 		h := newHost(w, i+1)
 		w.hosts = append(w.hosts, h)
 		h.start()
 	}
 
-	helpers.Go(func() { w.watchContainers(ctx) })
+	w.startPolling()
 	w.close = func() {
 		w.closed.Store(true)
 		for _, h := range w.hosts {
@@ -145,11 +142,23 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 			}
 		}
 
-		cancel()
-		helpers.Wait()
+		w.stopPolling()
 	}
 
 	return w
+}
+
+// startPolling starts the periodic checks of connections and containers, which run until stopPolling is called.
+func (w *world) startPolling() {
+	ctx, cancel := context.WithCancel(context.Background())
+	var helpers sync.WaitGroup
+	helpers.Go(func() { w.net.run(ctx) })
+	helpers.Go(func() { w.watchContainers(ctx) })
+
+	w.stopPolling = func() {
+		cancel()
+		helpers.Wait()
+	}
 }
 
 // createSwarm joins all hosts into a swarm. The first hosts become its managers.

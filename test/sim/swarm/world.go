@@ -37,6 +37,8 @@ type world struct {
 	onCommit   func(*store.Snapshot) // called with mu held
 	closed     atomic.Bool
 	close      func()
+
+	stopPolling func()
 }
 
 func (w *world) tracef(format string, args ...any) {

@@ -74,6 +74,9 @@ func (c *Cli) Wrap(root *cobra.Command) {
 				c.annotateList(cmd)
 			case "service logs":
 				c.nameSideLogs(cmd)
+
+			case "system df":
+				c.explainDisk(cmd)
 			case "swarm init":
 				c.sendEncryptFlag(cmd)
 				fallthrough

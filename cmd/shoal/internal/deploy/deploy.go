@@ -69,11 +69,14 @@ type Deployment struct {
 	hasEmptyPlan bool
 	submitted    shoalapi.Submitted
 	repeated     *shoalapi.Submitted // see tryRepeat
+	nextSteps    []string            // see [Deployment.PrintNextSteps]
 	onlyBuilds   bool
 	onlyCompares bool // see [FindDrift]
 
 	pending map[string]pendingImage // by the service's full name
 	spared  []string                // the services that a prune keeps; see planOrphans
+
+	skippedMigrations map[string][]string // see findSkippedMigrations
 }
 
 // New returns a deployment that reaches its swarm, and prints, through cli. Nothing else may use cli meanwhile.
@@ -122,7 +125,8 @@ func (d *Deployment) Load(ctx context.Context) error {
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(runSteps(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.awaitData, d.buildImages, d.sendCopies, d.warnOfProductionValues, d.checkPlan, d.suggestImport))
+		d.awaitData, d.buildImages, d.sendCopies, d.warnOfProductionValues, d.warnOfSkippedMigrations, d.checkPlan,
+		d.suggestImport))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.

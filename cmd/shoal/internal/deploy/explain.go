@@ -29,6 +29,10 @@ const (
 
 // explain prints why the revision is not live, and returns the error that ends the command.
 func (r *rollout) explain(ctx context.Context, cause error) error {
+	if r.hasFailedOnData() { // no service is at fault
+		return wrappedError{cause}
+	}
+
 	api, stderr := r.cli.Client(), r.cli.Err()
 	cause = fmt.Errorf("stack %s did not converge: %w", r.stack, cause)
 	if r.board != nil { // `stack deploy` keeps the one line that scripts may read

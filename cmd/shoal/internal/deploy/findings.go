@@ -102,7 +102,7 @@ func (r *rollout) warnOfFindings(printer *progress.Printer) {
 // lastingKinds lists the findings that hold although all tasks run.
 var lastingKinds = []cluster.FindingKind{
 	cluster.FindingLoopback, cluster.FindingWrongPort, cluster.FindingNotListening, cluster.FindingIdlePort,
-	cluster.FindingCertificate,
+	cluster.FindingCertificate, cluster.FindingNoAddress,
 }
 
 // readLogTail returns the last lines of a task's log as they are shown, or "" if it cannot be read.

@@ -96,6 +96,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 
 	if d.opts.ShowsProgress {
 		d.showOutline(changes, planned.Stages)
+		d.suggestCheckpoints(planned)
 	}
 	return d.confirmLosses(ctx, planned.Losses)
 }
@@ -130,6 +131,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 	}
 
 	d.printStages(d.cli.Out(), planned.Stages)
+	d.suggestCheckpoints(planned)
 	d.hasShownPlan = d.opts.ShowsProgress
 	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
 	if yes, err := prompt.ReadYes(ctx, d.cli.In()); yes || err != nil {

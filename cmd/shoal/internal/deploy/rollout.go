@@ -48,6 +48,8 @@ func (d *Deployment) Wait(ctx context.Context) error {
 		isTimeoutGiven:  d.opts.IsTimeoutGiven,
 		before:          d.current,
 		mask:            d.mask,
+
+		earlierCheckpoint: findNewestCheckpoint(d.state),
 	}
 	if d.opts.ShowsProgress {
 		r.board = newBoard(ctx, d.cli, d.progress)
@@ -112,8 +114,14 @@ type rollout struct {
 	mask            hookMask
 
 	// These are what the last look has seen.
-	outcome  cluster.Outcome
-	services []serviceView // by name
+	outcome     cluster.Outcome
+	services    []serviceView // by name
+	stages      []shoalapi.Stage
+	checkpoints []shoalapi.StackCheckpoint
+	lastLive    int // the number of the last live revision before the latest
+
+	earlierCheckpoint  time.Time // that of the newest checkpoint before the submission
+	hasShownCheckpoint bool
 
 	now         func() time.Time // by the daemon's clock
 	began       time.Time        // by the same
@@ -198,6 +206,8 @@ func (r *rollout) check(ctx context.Context) (done bool, err error) {
 
 // showProgress updates the board, and gives canaries and updates their time.
 func (r *rollout) showProgress(ctx context.Context) {
+	r.showCheckpoint()
+	r.grantTimeForData()
 	for _, s := range r.services {
 		if r.outcome.Reason == "" || s.is(status.Updating) { // what comes up after a failure may be the earlier revision
 			r.board.show(ctx, titleOf(s.Name, r.services), s)

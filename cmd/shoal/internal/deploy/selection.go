@@ -54,6 +54,8 @@ func (d *Deployment) selectServices(ctx context.Context) error {
 		return err
 	}
 
+	d.skippedMigrations = d.findSkippedMigrations(chosen)
+
 	isChosen := func(service string) bool { return slices.Contains(chosen, service) }
 	for _, b := range d.stack.Builds() {
 		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(d.stack, b), isChosen)

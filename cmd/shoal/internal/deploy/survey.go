@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -117,10 +118,19 @@ func (s *Survey) describeRevision() string {
 
 	age := strings.ToLower(units.HumanDuration(time.Since(latest.CreatedAt)))
 	state := cmp.Or(string(latest.State), "deployed")
+	if latest.State == cluster.RevisionLive && len(s.Unmigrated) > 0 {
+		state = "not migrated"
+	}
+
 	lines := []string{fmt.Sprintf("Stack %s, revision %d: %s (from %s ago)", s.name, latest.Number, state, age)}
 	if latest.Reason != "" {
 		lines = append(lines, strings.Split(latest.Reason, "\n")...)
 	}
+
+	if len(s.Unmigrated) > 0 {
+		lines = append(lines, "The restored data of "+text.List(s.Unmigrated)+" is older than the code.")
+	}
+	lines = append(lines, s.Reminders...)
 
 	var stages []string
 	for _, stage := range s.Stages {
@@ -274,6 +284,9 @@ func (s *Survey) Verdict() error {
 	case hasFailure:
 		return fmt.Errorf("stack %s has a failure: fix it and deploy again,\nor return to revision %d: "+
 			"shoal stack rollback %[1]s", s.name, s.RollbackTarget)
+	case len(s.Unmigrated) > 0:
+		return fmt.Errorf("stack %s has data that is older than its code:\n"+
+			"deploy it again, which runs the migrations", s.name)
 	case len(down) > 0:
 		return wrappedError{fmt.Errorf("stack %s does not serve: %s down", s.name, subjectWithVerb(down, "is", "are"))}
 	}

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/timespec"
@@ -50,7 +51,8 @@ healthy, and the services have their tasks again. The command stops if a
 machine does not come back.
 
 Nodes are not drained first. Their tasks start on other nodes, except that a
-task with a volume waits for the node that has its data.`,
+task with a volume waits for the node that has its data. Shoal lists those
+tasks first. Their volumes do not fail over, even with --recover-after.`,
 		Example:               "  shoal node reboot --all",
 		RunE:                  func(cmd *cobra.Command, args []string) error { return r.run(cmd.Context(), args) },
 		Annotations:           daemon.ManagerAnnotations(),
@@ -85,8 +87,8 @@ func (r *rebootRun) run(ctx context.Context, names []string) error {
 
 	out := r.cli.Out()
 	fmt.Fprintf(out, "To reboot, one at a time: %s\n", strings.Join(nodeNames(nodes), ", "))
-	if r.dryRun {
-		return nil
+	if err := volume.AnnounceOutages(ctx, r.cli, r.swarm.listOutages(nodes, true)); err != nil || r.dryRun {
+		return err
 	}
 	if err := r.confirm(ctx); err != nil {
 		return err
@@ -191,6 +193,11 @@ func (r *rebootRun) rebootNode(ctx context.Context, n swarm.Node) error {
 	if err != nil {
 		return err
 	}
+	return withoutFailover(ctx, r.cli, n, r.timeout, func() error { return r.endBoot(ctx, n, bootID) })
+}
+
+// endBoot asks a node to reboot, and waits for the node and the tasks.
+func (r *rebootRun) endBoot(ctx context.Context, n swarm.Node, bootID string) error {
 	before, err := countTasks(ctx, r.swarm.api)
 	if err != nil {
 		return err

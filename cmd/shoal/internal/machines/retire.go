@@ -64,6 +64,11 @@ func (r *retirement) run(ctx context.Context, ref string) error {
 	if err := r.findNode(ctx, ref); err != nil {
 		return err
 	}
+	if !r.force {
+		if err := volume.CheckStranded(ctx, r.cli, r.node.ID); err != nil {
+			return new(progress).explain(ctx, errorOn(nodeName(r.node), err), nothingChanged)
+		}
+	}
 
 	steps, err := r.steps(ctx)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
@@ -92,6 +93,10 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 		return nil
 	}
 
+	if err := volume.AnnounceOutages(ctx, u.cli, u.swarm.listOutages(nodes, false)); err != nil {
+		return new(progress).explain(ctx, err, nothingChanged)
+	}
+
 	recheckTunnels := u.watchTunnels(ctx, nodes)
 	p := progress{pending: nodeNames(nodes)}
 	for i, n := range nodes {
@@ -100,7 +105,9 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 		if u.dryRun {
 			continue
 		}
-		if err := u.upgradeNode(ctx, n); err != nil {
+
+		err := withoutFailover(ctx, u.cli, n, u.nodeTimeout(), func() error { return u.upgradeNode(ctx, n) })
+		if err != nil {
 			return p.explain(ctx, errorOn(nodeName(n), err), runAgain)
 		}
 
@@ -255,8 +262,11 @@ func checkHealth(ctx context.Context, cli command.Cli) error {
 	return nil
 }
 
+// nodeTimeout returns how long one node may take, including its return to the previous version.
+func (u *upgradeRun) nodeTimeout() time.Duration { return setup.InstallTimeout + 2*u.timeout }
+
 func (u *upgradeRun) upgradeNode(ctx context.Context, n swarm.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, setup.InstallTimeout+2*u.timeout)
+	ctx, cancel := context.WithTimeout(ctx, u.nodeTimeout())
 	defer cancel()
 
 	in, err := newInstaller(u.swarm, n)

@@ -74,7 +74,7 @@ func resume(ctx context.Context, cli command.Cli) error {
 		}
 
 		req := cluster.VolumeRequest{Volume: v.ID, Node: v.To}
-		req.Backup = cluster.BackupRef{Place: v.Place, ID: v.Backup.ID}
+		req.Backup = v.Backup.Ref(v.Place)
 		if err := daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathVolumeRestore, req, nil); err != nil {
 			return daemon.WithoutPreamble(err)
 		}

@@ -75,6 +75,8 @@ func stateOf(f shoalapi.Following) string {
 	switch {
 	case f.Stopped != "":
 		return "stopped"
+	case f.Paused != "":
+		return "paused"
 	case f.Status.Unreachable != "":
 		return "unreachable"
 	}
@@ -115,6 +117,7 @@ func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 	row("Not posted", f.Status.ReportError)
 	row("Deploys as", role+", set up by "+f.Owner)
 	row("Stopped", f.Stopped)
+	row("Paused", f.Paused)
 	if f.Status.Unreachable != "" {
 		row("Unreachable", "for "+ageOf(f.Status.UnreachableSince)+": "+f.Status.Unreachable)
 	}

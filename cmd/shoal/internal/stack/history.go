@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -32,7 +33,8 @@ func newHistoryCommand(dockerCLI command.Cli) *cobra.Command {
 		Long: `List the revisions of a stack, newest first.
 
 Each deploy or rollback that changes the stack creates a revision. Ten are
-kept, and always the last two that were live.
+kept, and always the last two that were live. Checkpoints of the stack's volumes
+and their newest backups are listed below the revisions.
 
 For a stack that deploys from Git, --log prints the log of a commit, including
 its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`,
@@ -54,6 +56,9 @@ its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`
 			}
 
 			err = printHistory(dockerCLI.Out(), stack.Revisions)
+			printCheckpoints(dockerCLI.Err(), args[0], stack.Checkpoints)
+			volume.PrintLastBackups(cmd.Context(), dockerCLI, args[0], stack.Services)
+
 			latest := deployed.Latest(stack)
 			if latest.State == cluster.RevisionRolling {
 				latest.Reason = cmp.Or(latest.Reason, "it is being rolled out")

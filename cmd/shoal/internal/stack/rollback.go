@@ -2,6 +2,7 @@ package stack
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/docker/cli/cli"
@@ -25,9 +26,20 @@ itself be rolled back. No pre_start step runs. The default skips a revision that
 did not go live, because its steps or its update failed.
 
 The networks, secrets and configs that the revision uses must still exist. A
-value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
+value that 'secret rotate' or 'config rotate' has replaced does not come back.
+
+A rollback does not undo a migration. With --with-data, the volumes go back too,
+to the checkpoint that a deploy took of them; see the label shoal.checkpoint.
+The command then shows its plan, asks, stops the stack briefly, and waits.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if isSet(cmd.Flags(), "with-data") {
+				return runRestore(cmd, dockerCLI, args[0], shoalapi.StackRestore{To: to})
+			}
+			if cmd.Flags().Changed("keep-volume") || cmd.Flags().Changed("empty-volume") {
+				return errors.New("--keep-volume and --empty-volume need --with-data")
+			}
+
 			wait := isSet(cmd.Flags(), "wait") && !dockerCLI.InDryRun()
 			if wait && timeoutOf(cmd.Flags()) <= 0 {
 				return errNoTimeout
@@ -52,6 +64,8 @@ value that 'secret rotate' or 'config rotate' has replaced does not come back.`,
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
+	cmd.Flags().Bool("with-data", false, "Also take the volumes back, to the newest checkpoint or that of --to")
+	addRestoreFlags(cmd)
 	addAllowFlag(cmd.Flags())
 	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not")
 	return cmd

@@ -25,9 +25,9 @@ func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Long: `Show a stack's latest revision, its services with their addresses and what is
 wrong with them, and its volumes with their last backups.
 
-The exit code is 1 if that revision or a service has failed, and while a service
-that should serve does not. A scheduled job's failed run is shown, but does not
-change the exit code.`,
+The exit code is 1 if that revision or a service has failed, while a service
+that should serve does not, and while restored data lacks migrations. A
+scheduled job's failed run is shown, but does not change the exit code.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
@@ -88,8 +88,11 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 	if len(previews) == 0 || previews[0].ID != stack {
 		survey.OfferSafeDeploys(dockerCLI.Out())
 		survey.OfferProtection(dockerCLI.Out())
+		printReminders(ctx, dockerCLI)
 		volume.PointToBackups(ctx, dockerCLI)
-		warnOfFolderDrift(ctx, dockerCLI, stack)
+		if len(survey.Unmigrated) == 0 { // or the repetition of the migrations would pass for a changed file
+			warnOfFolderDrift(ctx, dockerCLI, stack)
+		}
 	}
 	return survey.Verdict()
 }

@@ -1,5 +1,5 @@
 // Package upkeep adds the maintenance commands `swarm backup`, `swarm restore`, `swarm health`,
-// `swarm finish-upgrade` and `network check`, and the flag `swarm update --advertise-addr`.
+// `swarm finish-upgrade`, `node readmit` and `network check`, and the flag `swarm update --advertise-addr`.
 //
 // It treats a backup as opaque apart from its magic and digest. Only the daemon interprets the records.
 package upkeep
@@ -11,12 +11,16 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 )
 
-// AddCommands extends `swarm` and `network` under root.
+// AddCommands extends `swarm`, `node` and `network` under root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	root.AddCommand(newPortsCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() == "network" {
 			c.AddCommand(newCheckCommand(cli))
+		}
+
+		if c.Name() == "node" {
+			c.AddCommand(newReadmitCommand(cli))
 		}
 
 		if c.Name() == "swarm" {

@@ -134,7 +134,7 @@ func formatSize(bytes int64) string {
 
 func formatHome(v cluster.VolumeStatus) string {
 	switch {
-	case v.Moving != nil && v.Moving.Source == cluster.SourceBackup:
+	case v.Moving != nil && v.Moving.Source != cluster.SourceHome && v.Moving.Source != cluster.SourceCopy:
 		return v.Moving.Node + " (restoring)"
 	case v.Moving != nil:
 		return v.Home + " -> " + v.Moving.Node

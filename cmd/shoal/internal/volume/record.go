@@ -24,6 +24,7 @@ var settingFlags = []struct{ label, usage string }{
 	{cluster.LabelFreeze, "Maximum `duration` for which containers are paused to take a consistent copy (default 2s)"},
 	{cluster.LabelRecoverAfter,
 		"Fail over to a replica once the primary node has been down for this `duration` (default never)"},
+	{cluster.LabelCheckpoint, "Take a checkpoint before each release, and keep the oldest for this `duration`"},
 	{cluster.LabelBackup,
 		"Back up to this `repository`, or none. You can append a cron schedule in UTC (default 0 2 * * *)"},
 	{cluster.LabelKeep, "Retention: keep one backup for each of these `periods`, such as 7d,4w,12m (default all)"},

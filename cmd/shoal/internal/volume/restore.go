@@ -97,6 +97,8 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	if v.Settings.Backup.Place == "" {
 		fmt.Fprintln(dockerCLI.Err(), "New backups need the label shoal.backup, or shoal volume update --backup.")
 	}
+
+	warnOfMismatch(ctx, dockerCLI, v, b)
 	if !o.yes && !isNew {
 		if err := Confirm(ctx, dockerCLI, restoreQuestion(v)); err != nil {
 			return err
@@ -106,7 +108,7 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	err = runMove(ctx, dockerCLI, shoalapi.PathVolumeRestore, cluster.VolumeRequest{
 		Volume: ref,
 		Node:   cmp.Or(o.to, v.HomeID),
-		Backup: cluster.BackupRef{Place: place.Name, ID: b.ID},
+		Backup: b.Ref(place.Name),
 		New:    isNew,
 	}, o.detach)
 	if err != nil || o.detach || isNew {
@@ -255,13 +257,20 @@ func latestBackups(
 	return slices.SortedFunc(maps.Values(latest), func(a, b cluster.Backup) int { return a.At.Compare(b.At) })
 }
 
-// ParseEnd returns the end of the day, minute or second that text names, or zero for an empty text.
+// ParseEnd returns the end of the day, minute or second that text names, or zero for an empty text. The day may be
+// "today" or "yesterday".
 func ParseEnd(text string, zone *time.Location) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
 
-	normal := strings.ToUpper(strings.Join(strings.Fields(text), "T"))
+	today := time.Now().In(zone)
+	days := strings.NewReplacer(
+		"TODAY", today.Format(time.DateOnly),
+		"YESTERDAY", today.AddDate(0, 0, -1).Format(time.DateOnly),
+	)
+
+	normal := days.Replace(strings.ToUpper(strings.Join(strings.Fields(text), "T")))
 	if day, err := time.ParseInLocation("2006-1-2", normal, zone); err == nil {
 		return day.AddDate(0, 0, 1), nil
 	}

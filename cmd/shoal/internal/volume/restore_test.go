@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -54,7 +55,7 @@ func TestWhichBackupIsRestored(t *testing.T) {
 		}
 	}
 
-	for _, at := range []string{" ", "17.12.2026", "2026-02-30", "2026", "yesterday"} {
+	for _, at := range []string{" ", "17.12.2026", "2026-02-30", "2026", "tomorrow", "yesterday 25:00"} {
 		if end, err := ParseEnd(at, zone); err == nil {
 			t.Errorf("%q was read as %s", at, end)
 		}
@@ -145,6 +146,37 @@ func TestARestoreNamesTheOtherLostVolume(t *testing.T) {
 	for slot, waits := range map[string]bool{"db.1": true, "web.1": false} {
 		if err := checkNoOtherLost(&cluster.VolumeStatus{UsedBy: []string{slot}}, all); (err != nil) != waits {
 			t.Errorf("%s: got %v, want an error: %v", slot, err, waits)
+		}
+	}
+}
+
+func TestParseEndOfYesterday(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // it is 2000-01-01
+		got, err := ParseEnd("Yesterday 18:00", time.UTC)
+		if want := time.Date(1999, 12, 31, 18, 1, 0, 0, time.UTC); err != nil || !got.Equal(want) {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
+	})
+}
+
+func TestAJobIsNotSaidToRunAgain(t *testing.T) {
+	var server, job, once swarm.Service
+	job.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
+	once.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+
+	for name, c := range map[string]struct {
+		service swarm.Service
+		state   swarm.TaskState
+		want    bool
+	}{
+		"a job":                    {job, swarm.TaskStateComplete, true},
+		"a finished service":       {once, swarm.TaskStateComplete, true},
+		"an unfinished service":    {once, swarm.TaskStateStarting, false},
+		"a server that has exited": {server, swarm.TaskStateComplete, false},
+	} {
+		tasks := []swarm.Task{{Status: swarm.TaskStatus{State: c.state}}}
+		if got := staysIdle(status.FromAPI(c.service, tasks)); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }

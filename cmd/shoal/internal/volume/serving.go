@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -31,6 +32,14 @@ func awaitTasks(ctx context.Context, cli command.Cli, volumeID string) error {
 
 	return watchVolumes(ctx, cli, volumeID, "start of the tasks", func(all []cluster.VolumeStatus) (bool, error) {
 		if len(all) != 1 || len(all[0].UsedBy) == 0 || all[0].LastMove == nil {
+			return true, nil
+		}
+
+		all[0].UsedBy = slices.DeleteFunc(all[0].UsedBy, func(slot string) bool {
+			s, err := inspectSlot(ctx, cli.Client(), slot)
+			return err == nil && staysIdle(s) // findIdleSlot reports an error
+		})
+		if len(all[0].UsedBy) == 0 {
 			return true, nil
 		}
 
@@ -60,25 +69,38 @@ func findIdleSlot(ctx context.Context, api client.APIClient, v cluster.VolumeSta
 	failing bool,
 ) {
 	for _, slot := range v.UsedBy {
-		service, number := splitSlot(slot)
-		found, err := api.ServiceInspect(ctx, service, client.ServiceInspectOptions{})
+		s, err := inspectSlot(ctx, api, slot)
 		if err != nil {
 			return slot, err.Error(), false
 		}
 
-		options := client.TaskListOptions{Filters: make(client.Filters).Add("service", service)}
-		list, err := api.TaskList(ctx, options)
-		if err != nil {
-			return slot, err.Error(), false
-		}
-
-		s := status.FromAPI(found.Service, list.Items).Slot(number)
 		if reason, failing := judgeSlot(s, v.LastMove.Since, now); reason != "" {
 			return slot, reason, failing
 		}
 	}
 
 	return "", "", false
+}
+
+// staysIdle reports whether new data starts no task in a slot: it is a job's, or its task has run to completion.
+func staysIdle(s status.Service) bool {
+	hasCompleted := len(s.Tasks) > 0 && s.Tasks[0].Status.State == swarm.TaskStateComplete
+	return status.IsJob(&s.Service) || hasCompleted && !status.RestartsAlways(&s.Service)
+}
+
+// inspectSlot returns the service of SERVICE.SLOT, with only that slot's tasks.
+func inspectSlot(ctx context.Context, api client.APIClient, slot string) (status.Service, error) {
+	service, number := splitSlot(slot)
+	found, err := api.ServiceInspect(ctx, service, client.ServiceInspectOptions{})
+	if err != nil {
+		return status.Service{}, err
+	}
+
+	list, err := api.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", service)})
+	if err != nil {
+		return status.Service{}, err
+	}
+	return status.FromAPI(found.Service, list.Items).Slot(number), nil
 }
 
 // splitSlot splits SERVICE.SLOT.

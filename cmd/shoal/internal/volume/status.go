@@ -105,10 +105,20 @@ func printParts(w io.Writer, parts []shoalapi.BackupPart) {
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	fmt.Fprintln(t, "PART\tPLACE\tLAST BACKUP\tTESTED\tSTATE")
 	for _, p := range parts {
+		if p.Warning != "" {
+			p.Note = cmp.Or(p.Note, "near its limit")
+		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", daemon.Printable(strings.TrimSpace(p.Kind+" "+p.Name)),
 			cmp.Or(p.Place, "-"), age(p.SavedAt), age(p.TestedAt), daemon.Printable(cmp.Or(p.Risk, p.Note, "ok")))
 	}
 	_ = t.Flush() // w is a buffer
+
+	for _, p := range parts {
+		if p.Warning != "" {
+			warning := fmt.Sprintf("WARNING: volume %s is outgrowing its backup method. %s.", p.Name, p.Warning)
+			fmt.Fprintf(w, "\n%s\n", progress.Wrap(warning, "  "))
+		}
+	}
 }
 
 // PointToBackups prints a line if something would be lost with all machines. Only admins are told.

@@ -57,7 +57,7 @@ func (r Reader) Overview() *wire.Overview {
 	out := &wire.Overview{
 		Nodes:    r.nodeRows(),
 		Services: r.serviceRows(r.sees),
-		Can:      r.allowedInAnyStack("deploy"),
+		Can:      r.allowedInAnyStack("deploy", "restore-stack"),
 	}
 	out.Problems, out.MoreProblems = r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
 
@@ -245,6 +245,8 @@ func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 		case sum.State == "failed":
 			a.Rule = "job-failed"
 			a.What = "the last run of " + sum.Name + " failed"
+		case status.HasHealedRestart(s.Records, svc, s.Now):
+			continue
 		case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 			a.Rule = "update-failed"
 			a.What = "the update of " + sum.Name + " is paused"

@@ -30,7 +30,8 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		Policy:   r.describePolicy(name),
 		Can: r.Allowed(name,
 			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config",
-			"protect-stack", "change-variables", "change-git-settings", "disconnect-git"),
+			"protect-stack", "change-variables", "change-git-settings", "disconnect-git",
+			"rollback-with-data", "restore-stack"),
 	}
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
@@ -51,7 +52,8 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
 	stack := stacks.InspectStack(ctx, r.Records, out.Name, r.Now, false)
-	out.IsProtected = stack.IsProtected
+	out.IsProtected, out.Checkpoints = stack.IsProtected, stack.Checkpoints
+	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
 	if len(stack.Revisions) == 0 {
 		return
 	}

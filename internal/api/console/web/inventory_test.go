@@ -37,7 +37,7 @@ secrets:
 
 var allActions = strings.Fields(`scale restart image rollback run shell deploy rollback-stack remove-stack drain
 	activate label rotate-secret rotate-config silence add-receiver sync-stack promote protect-stack change-variables
-	change-git-settings disconnect-git back-up-volume restore-volume`)
+	change-git-settings disconnect-git back-up-volume restore-volume restore-stack rollback-with-data`)
 
 func ago(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 
@@ -227,7 +227,8 @@ func (v inventory) stack() wire.Stack {
 			}
 			return r
 		}),
-		Follow: v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
+		Checkpoints: []shoalapi.StackCheckpoint{{Revision: 11, Before: 12}},
+		Follow:      v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
 		Previews: []wire.StackPreview{{
 			Stack:   "shop--pr-12",
 			State:   "live",

@@ -70,6 +70,7 @@ func serve(t *testing.T, initial state) *fakeServer {
 		send(w, new(s.current()).view(r.PathValue("name")))
 	})
 	mux.HandleFunc("/api/metrics", s.serveMetrics)
+	mux.HandleFunc("/api/disk/{node}", serveDisk)
 	mux.HandleFunc("/api/logs", s.serveLogs)
 	mux.HandleFunc("/api/actions/{name}", s.serveAction)
 	mux.HandleFunc("/api/actions/{name}/preview", func(w http.ResponseWriter, _ *http.Request) {

@@ -94,3 +94,53 @@ func testCommitStatus(t *testing.T, s *fakeServer, p *browser.Page) {
 	want.Files, want.Report = []string{"a.yaml", "b.yaml"}, cluster.GitHub
 	wantApplied(t, s, wire.Input{Target: "shop", Git: want, ReportToken: "sesame"})
 }
+
+func testRestore(t *testing.T, s *fakeServer, p *browser.Page) {
+	setPlan := func(uncovered ...string) {
+		s.update(func(st *state) {
+			st.preview.Restore = &wire.RestorePreview{
+				Volumes:   []shoalapi.RestoredVolume{{Name: "shop_dump", At: ago(15), KeptAs: "shop_dump@1"}},
+				Uncovered: uncovered,
+				NextSteps: []string{"Load the dump."},
+			}
+		})
+	}
+	confirm := func(verb string) {
+		p.Until(`document.querySelector("dialog .danger")?.ariaDisabled === "false"`)
+		p.Press(verb)
+		p.SeeIn("dialog", "Load the dump.")
+		p.Press("Close")
+		p.Until(noDialog)
+	}
+
+	setPlan("shop_data")
+	p.Visit("#/stack/shop")
+	p.Press("Roll back with data to revision 11")
+	p.SeeIn("dialog", "2026-12-18 10:00:00", "shop_dump@1", "not in the restore point")
+	p.Until(`document.querySelector("dialog .danger").ariaDisabled === "true"`)
+	p.Audit()
+
+	setPlan()
+	p.Eval(`document.querySelector("dialog select").focus()`)
+	p.Type("S")
+	confirm("Roll back with data")
+
+	p.Press("Restore from backups")
+	p.Fill("Backup repository", "offsite")
+	p.Eval(`document.querySelector("dialog [name=time]").value = "2026-12-18T10:15"`)
+	p.Press("Show the plan")
+	confirm("Restore")
+
+	none, point := []string{}, shoalapi.BackupPoint{At: now, From: "offsite"}
+	wantApplied(t, s,
+		wire.Input{Target: "shop", Basis: "first", Revision: 11, Keep: none, Empty: []string{"shop_data"}},
+		wire.Input{Target: "shop", Basis: "first", Point: point, Keep: none, Empty: none})
+
+	s.update(func(st *state) {
+		stack := typical.stack()
+		stack.Revisions[0].State = cluster.RevisionLive
+		stack.Unmigrated, stack.Reminders = []string{"shop_data"}, []string{"Git deployments are paused."}
+		st.views["stack"] = stack
+	})
+	p.See("shop_data is older than the code", "not migrated", "Git deployments are paused.")
+}

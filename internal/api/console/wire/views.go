@@ -190,6 +190,10 @@ type Stack struct {
 	Problems                   []Problem
 	Networks, Secrets, Configs []string
 	Revisions                  []Revision // newest first
+	// Unmigrated and Reminders are those of [shoalapi.Stack].
+	Unmigrated, Reminders []string `json:",omitempty"`
+	// Checkpoints lists the revisions whose data can be rolled back.
+	Checkpoints []shoalapi.StackCheckpoint `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages []shoalapi.Stage `json:",omitempty"`
 	// Behind holds the services that run an earlier revision than the latest, with its number.

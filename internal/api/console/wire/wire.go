@@ -6,6 +6,7 @@
 //	GET  /api/views/V                 one view, once
 //	GET  /api/metrics                 as shoalapi.PathMetrics
 //	GET  /api/logs                    as shoalapi.PathLogs
+//	GET  /api/disk/NODE               a shoalapi.DiskReport, for admins
 //	GET  /api/backups/VOLUME          [VolumeBackups], for admins
 //	POST /api/actions/A/preview       [Input]; returns [Preview]
 //	POST /api/actions/A               [Input]; returns [Outcome]
@@ -78,6 +79,11 @@ type Input struct {
 	Commit  string   `json:",omitempty"` // sync-stack: the commit that Allow is for
 	Protect bool     `json:",omitempty"` // protect-stack
 
+	// Point chooses the backups of restore-stack, as Revision chooses the checkpoint of rollback-with-data. Keep and
+	// Empty are for both; see [shoalapi.StackRestore].
+	Point       shoalapi.BackupPoint `json:",omitzero"`
+	Keep, Empty []string             `json:",omitempty"`
+
 	// Variables and OnlyStores are for change-variables. Data holds an env file to import, also for create-from-git.
 	Variables  cluster.VariableChange `json:",omitzero"`
 	OnlyStores bool                   `json:",omitempty"`
@@ -101,12 +107,20 @@ type Preview struct {
 	Basis    string // identifies the changes and the state that they start from
 	// Losses lists what the change takes away. Input.Allow must name the kind of each that is not just a warning.
 	Losses []shoalapi.Loss `json:",omitempty"`
+	// Restore is set for restore-stack and rollback-with-data.
+	Restore *RestorePreview `json:",omitempty"`
+}
+
+// RestorePreview is the part of a [shoalapi.StackRestorePlan] that concerns the data.
+type RestorePreview struct {
+	Volumes              []shoalapi.RestoredVolume
+	Uncovered, NextSteps []string
 }
 
 // Change describes the change to one object.
 type Change struct {
-	Kind   string // service, network, secret, config, volume or node
-	Action string // create, update, rotate, move or remove
+	Kind   string // stack, service, network, secret, config, volume or node
+	Action string // create, update, rotate, move, restore or remove
 	Name   string
 	Fields []Field
 	Effect string   // such as "3 tasks replaced, 1 at a time"

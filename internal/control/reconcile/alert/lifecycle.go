@@ -101,7 +101,12 @@ func (b *planBuilder) describe(
 	if v.Critical {
 		a.Level = cluster.AlertCritical
 	}
-	if !a.Firing() && b.env.Now.Sub(a.Since) >= max(rule.For, v.Wait) {
+
+	delay := max(rule.For, v.Wait)
+	if v.Urgent {
+		delay = v.Wait
+	}
+	if !a.Firing() && b.env.Now.Sub(a.Since) >= delay {
 		a.FiredAt = b.env.Now
 	}
 
@@ -140,6 +145,7 @@ func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
 
 	a := *old
 	a.AlertInfo = info
+	b.repeatIfDue(&a)
 	a.Notified = b.notify(&a)
 
 	// A Git deployment's cause changes only with a new attempt, whose result somebody is waiting for.
@@ -151,7 +157,7 @@ func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
 	switch {
 	case old.ID == "":
 		b.changes = append(b.changes, store.Create(&a))
-	case info != old.AlertInfo || !maps.Equal(a.Notified, old.Notified):
+	case info != old.AlertInfo || !maps.Equal(a.Notified, old.Notified) || !a.RepeatedAt.Equal(old.RepeatedAt):
 		b.changes = append(b.changes, store.PutSpec(&a))
 	}
 }

@@ -1,6 +1,7 @@
 package alert
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
@@ -64,7 +65,7 @@ func openOutboxes(snap *store.Snapshot) (boxes []*outbox) {
 // notify adds an alert to the outboxes for which it is news, and returns its new Notified. A silence does not hold
 // back the end of an alert that a receiver knows of.
 func (b *planBuilder) notify(a *cluster.Alert) map[string]cluster.AlertLevel {
-	audible := a.Firing() && a.EndedAt.IsZero() && b.snap.SilencedBy(&a.AlertInfo, b.env.Now) == ""
+	audible := b.isAudible(a)
 	notified := map[string]cluster.AlertLevel{}
 	for _, box := range b.outboxes {
 		known := a.Notified[box.receiver.ID]
@@ -84,6 +85,25 @@ func (b *planBuilder) notify(a *cluster.Alert) map[string]cluster.AlertLevel {
 	}
 
 	return notified
+}
+
+func (b *planBuilder) isAudible(a *cluster.Alert) bool {
+	return a.Firing() && a.EndedAt.IsZero() && b.snap.SilencedBy(&a.AlertInfo, b.env.Now) == ""
+}
+
+// repeatIfDue makes a critical alert news again for its receivers, once a day.
+func (b *planBuilder) repeatIfDue(a *cluster.Alert) {
+	isDue := b.env.Now.Sub(cmp.Or(a.RepeatedAt, a.FiredAt)) >= cluster.AlertRepeatInterval
+	if !isDue || a.Level != cluster.AlertCritical || !b.isAudible(a) || !b.snap.ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	// A receiver that knows only of a warning gets the alert as soon as its outbox has room, and still learns of its end.
+	a.RepeatedAt = b.env.Now
+	a.Notified = maps.Clone(a.Notified)
+	for id := range a.Notified {
+		a.Notified[id] = cluster.AlertWarning
+	}
 }
 
 func (o *outbox) isFull() bool {

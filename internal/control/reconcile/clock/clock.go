@@ -44,16 +44,22 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	correctAll(c, c.correctTask)
 	correctAll(c, c.correctService)
 	correctAll(c, c.correctVolume)
-	correctAll(c, func(n *cluster.Node) { c.event(&n.Stop.At) })
+	correctAll(c, func(n *cluster.Node) {
+		c.event(&n.Stop.At)
+		c.deadline(&n.MaintenanceUntil, cluster.MaxMaintenance)
+	})
 	correctAll(c, func(s *cluster.Secret) { c.event(&s.UnusedAt) })
 	correctAll(c, func(s *cluster.Config) { c.event(&s.UnusedAt) })
 	correctAll(c, func(i *cluster.Image) { c.event(&i.UnusedAt) })
-	correctAll(c, func(a *cluster.Alert) { c.event(&a.Since, &a.FiredAt, &a.EndedAt, &a.ClearedAt) })
+	correctAll(c, func(a *cluster.Alert) { c.event(&a.Since, &a.FiredAt, &a.EndedAt, &a.ClearedAt, &a.RepeatedAt) })
 	correctAll(c, func(r *cluster.Receiver) { c.event(&r.Delivery.SentAt) })
 	correctAll(c, func(n *cluster.Notice) { c.retry(&n.RetryAt, longestNoticeDelay) })
 	correctAll(c, func(s *cluster.Silence) { c.deadline(&s.Until, s.Spec.For) })
 	correctAll(c, func(f *cluster.Follow) { c.event(&f.Status.UnreachableSince) })
-	correctAll(c, func(s *cluster.Stack) { c.event(&cmp.Or(s.Rollout, &cluster.Rollout{}).StartedAt) })
+	correctAll(c, func(s *cluster.Stack) {
+		r := cmp.Or(s.Rollout, &cluster.Rollout{})
+		c.event(&r.StartedAt, &cmp.Or(r.Checkpoint, &cluster.CheckpointStage{}).AskedAt)
+	})
 	correctAll(c, c.correctSession)
 	correctAll(c, func(a *cluster.Account) {
 		c.deadline(&a.InvitedUntil, longestBackoff)
@@ -185,6 +191,9 @@ func (c *corrector) correctVolume(v *cluster.Volume) {
 		if move != nil {
 			c.event(&move.Since)
 		}
+	}
+	for i := range v.Checkpoints {
+		c.event(&v.Checkpoints[i].AskedAt)
 	}
 	for i := range v.Former {
 		c.event(&v.Former[i].StoppedAt)

@@ -124,7 +124,7 @@ func handOver(snap *store.Snapshot, nodes map[string]*cluster.Node, env reconcil
 			To:        to.ID,
 			Source:    cluster.SourceBackup,
 			Step:      cluster.StepCopying,
-			Backup:    cluster.BackupRef{Place: planned.Place, ID: planned.Backup.ID},
+			Backup:    planned.Backup.Ref(planned.Place),
 			Since:     env.Now,
 			Requested: true,
 		}

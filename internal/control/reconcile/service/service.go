@@ -130,6 +130,8 @@ func ownKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		return []reconcile.Key{reconcile.Key(t.ServiceID)}
 	case cluster.KindVolume:
 		return volumeUsers(snap, e)
+	case cluster.KindStack:
+		return restoredServices(snap, e)
 	case cluster.KindSwarm:
 		return Planner{}.AllKeys(snap) // its labels may release tasks that stay for their data
 	case cluster.KindEdge:
@@ -259,6 +261,11 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	b, hasTemplate := newPlanBuilder(snap, svc, env)
+	if isStoppedForRestore(snap, svc) {
+		b.stopForRestore()
+		return b.plan
+	}
+
 	b.recordHostnames()
 	b.reconcileSideTasks()
 

@@ -265,7 +265,7 @@ func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
 
 // isRecoveryDue reports whether a recovery has to begin to be complete after the volume's RecoverAfter.
 func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
-	if v.Settings.RecoverAfter == 0 || v.LostAt.IsZero() || !homes.IsLost(b.snap, v) {
+	if v.Settings.RecoverAfter == 0 || v.LostAt.IsZero() || !homes.IsLost(b.snap, v) || homes.IsLossPlanned(b.snap, v) {
 		return false
 	}
 

@@ -49,6 +49,7 @@ func (b *planBuilder) advanceMoves(needs []need) {
 	}
 
 	interrupted := b.interruptedServices()
+	readyToSwap := map[string][]*move{} // by stack
 	for _, id := range slices.Sorted(maps.Keys(byID)) {
 		m := &move{*byID[id][0].Moving, byID[id]}
 		switch err := b.checkMove(m, needs); {
@@ -56,16 +57,23 @@ func (b *planBuilder) advanceMoves(needs []need) {
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
 			caughtUp := m.isDone(cluster.StepCopying, cluster.StepLast)
-			if caughtUp && !b.waitsForRollout(m) && !b.waitsForStep(m) &&
+			if caughtUp && !b.waitsForRollout(m) && !b.waitsForStep(m) && !b.waitsForStack(m) &&
 				(m.takeTurn(interrupted) || b.stopsNoTask(m)) {
 				b.setStep(m, cluster.StepStopping)
 			}
 		case !b.haveTasksStopped(m):
 		case m.Step == cluster.StepStopping:
 			b.setStep(m, cluster.StepLast)
-		case m.isDone(cluster.StepLast) && b.hasLeaseExpired(m):
-			b.commitMove(m)
+		case !m.isDone(cluster.StepLast) || !b.hasLeaseExpired(m):
+		case m.Stack != "":
+			readyToSwap[m.Stack] = append(readyToSwap[m.Stack], m)
+		default:
+			b.addGroup(fmt.Sprintf("volume %s has moved to node %s", m.volumes[0].Name, m.To), b.commitChanges(m)...)
 		}
+	}
+
+	for _, stack := range slices.Sorted(maps.Keys(readyToSwap)) {
+		b.commitRestore(stack, readyToSwap[stack])
 	}
 }
 
@@ -79,6 +87,10 @@ func (m *move) isDone(steps ...cluster.MoveStep) bool {
 
 // checkMove returns why a move has to end, or nil.
 func (b *planBuilder) checkMove(m *move, needs []need) error {
+	if err := b.checkRestore(m); err != nil {
+		return err
+	}
+
 	target, member := b.node(m.To)
 	if !member {
 		return fmt.Errorf("%s has left the swarm", homes.Hostname(b.snap, m.To))
@@ -238,9 +250,9 @@ func (b *planBuilder) abortMove(m *move, cause error) {
 	b.addGroup(fmt.Sprintf("the move of volume %s ends: %v", m.volumes[0].Name, cause), changes...)
 }
 
-// commitMove makes the target the home. Marking the old tasks in the same group makes it conflict with a plan that
-// takes them back because their node has returned.
-func (b *planBuilder) commitMove(m *move) {
+// commitChanges returns the changes that make the target the home. Marking the old tasks in the same group makes it
+// conflict with a plan that takes them back because their node has returned.
+func (b *planBuilder) commitChanges(m *move) []store.Change {
 	changes := b.editAll(m, func(v *cluster.Volume) {
 		v.Former = append(v.Former, cluster.FormerHome{
 			Node:       v.Home,
@@ -257,8 +269,10 @@ func (b *planBuilder) commitMove(m *move) {
 			v.FormerBackup = v.BackupState()
 		}
 
+		b.noteEarlierData(v)
 		v.Home = m.To
 		v.Epoch++
+		b.noteSwap(v)
 		v.LastMove, v.Moving = v.Moving, nil
 		v.LostAt = time.Time{}
 		b.resetLease(v)
@@ -270,5 +284,21 @@ func (b *planBuilder) commitMove(m *move) {
 		}
 	}
 
-	b.addGroup(fmt.Sprintf("volume %s has moved to node %s", m.volumes[0].Name, m.To), changes...)
+	return changes
+}
+
+// noteEarlierData records which migrations the data has seen that a restore or a recovery gives a volume.
+func (b *planBuilder) noteEarlierData(v *cluster.Volume) {
+	if !b.snap.ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	switch v.Moving.Source {
+	case cluster.SourceBackup:
+		v.NoteRestore(v.Moving.Backup.Mark, b.env.Now)
+	case cluster.SourceCopy:
+		if replica := (cluster.DataMark{At: v.Reports[v.Moving.To].CopiedAt}); replica.Lacks(b.snap.DataMarkOf(v)) {
+			v.NoteRestore(replica, b.env.Now)
+		}
+	}
 }

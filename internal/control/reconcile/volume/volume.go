@@ -37,7 +37,8 @@ func (Planner) Keys(_ *store.Snapshot, e store.Event) []reconcile.Key {
 	if isRoutineReport(e) {
 		return nil
 	}
-	if affectsVolumes(e.Old) || affectsVolumes(e.New) {
+	isRemovedStack := e.Kind == cluster.KindStack && e.New == nil // its checkpoints go too
+	if affectsVolumes(e.Old) || affectsVolumes(e.New) || isRemovedStack {
 		return []reconcile.Key{key}
 	}
 	return nil
@@ -63,6 +64,8 @@ func affectsVolumes(o cluster.Object) bool {
 		return true
 	case *cluster.Service:
 		return slices.ContainsFunc(o.Templates(), homes.HasVolumes) || o.Spec.Labels[cluster.LabelTogether] != ""
+	case *cluster.Stack:
+		return o.Rollout != nil && (o.Rollout.Checkpoint != nil || o.Rollout.Restore != nil)
 	case *cluster.Task:
 		return homes.HasVolumes(&o.Spec)
 	}
@@ -97,6 +100,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	b.recordHomes()
 	for _, v := range b.volumes {
 		b.maintainRecord(v)
+		b.pruneCheckpoints(v)
 	}
 
 	needs := b.findNeeds()

@@ -156,6 +156,8 @@ func (s *Service) nameIfDangling(ctx context.Context, img engine.ImageContent) e
 
 // leaseWhole adds every blob of an image to the lease in ctx, and calls fetch, which may be nil, for missing ones.
 func (s *Service) leaseWhole(ctx context.Context, img engine.ImageContent, fetch engine.FetchFunc) error {
+	defer s.noteFetch(ctx, img.Root.Digest)()
+
 	if len(img.Index) > 0 {
 		ingest := "shoal-index-" + ledger.NewID()
 		err := content.WriteBlob(ctx, s.client.ContentStore(), ingest, bytes.NewReader(img.Index), img.Root)

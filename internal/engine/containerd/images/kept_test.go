@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/images/archive"
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
@@ -183,4 +184,32 @@ func TestRemovingAKeptImageFreesItsUnpackedLayers(t *testing.T) {
 		t.Errorf("got %v for its snapshot, want none", err)
 	}
 	noError(t, s.ReleaseImage(ctx, img.ID))
+}
+
+func TestOnlyAFetchedCopyOfALoadedImageIsReplaceable(t *testing.T) {
+	fx := sharedFixture(t)
+	ctx, s := t.Context(), fx.service
+	img := fx.loadToKeep(t, "by-hand:1")
+	id := img.Root.Digest.String()
+
+	noError(t, s.KeepImage(ctx, img, nil))
+	if s.IsReplaceable(ctx, id) {
+		t.Error("the original is replaceable")
+	}
+
+	var saved bytes.Buffer
+	noError(t, s.SaveContent(ctx, []engine.ImageContent{img}, nil, &saved))
+	_, err := s.RemoveImage(ctx, id, true)
+	noError(t, err)
+	noError(t, s.ReleaseImage(ctx, id))
+	fx.wantBlobs(t, img, false)
+
+	noError(t, s.KeepImage(ctx, img, func(ctx context.Context, _ engine.ImageContent) error {
+		_, err := archive.ImportIndex(ctx, s.client.ContentStore(), &saved)
+		return err
+	}))
+	if !s.IsReplaceable(ctx, id) {
+		t.Error("the fetched copy is not replaceable")
+	}
+	noError(t, s.ReleaseImage(ctx, id))
 }

@@ -164,6 +164,7 @@ func (s *Service) fetchImage(
 		}
 	}()
 	defer s.cache.invalidate(from.target.Digest)
+	defer s.noteFetch(ctx, from.target.Digest)()
 
 	p := &pullProgress{store: s.client.ContentStore(), report: report, layers: map[digest.Digest]*layerDownload{}}
 	if from.peers != nil {

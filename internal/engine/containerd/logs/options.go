@@ -48,6 +48,11 @@ func WithDefaults(c, defaults container.LogConfig) container.LogConfig {
 	return c
 }
 
+// HasNoLimit reports whether a log with this configuration has no max-size, neither its own nor its driver's.
+func HasNoLimit(cfg container.LogConfig) bool {
+	return cfg.Type == driverJSON && cfg.Config["max-size"] == ""
+}
+
 // Options is a container's parsed log configuration.
 type Options struct {
 	target   shimdata.Target   // without paths and attributes

@@ -1,6 +1,6 @@
 // Package logstore keeps the logs of swarm tasks beyond their containers, and searches them.
 //
-// A log file is live while it is in its container's directory, where only the shim changes it. It is kept once the
+// A log file is live while it is in its container's directory, where the shim writes it. It is kept once the
 // store has moved it into its own directory: after rotation has dropped it, or when the container is removed. In the
 // background the store indexes both kinds, packs kept files into compressed pieces, and deletes what is over its
 // limits. A search waits for none of that.
@@ -43,10 +43,12 @@ const (
 	labelKeep     = "shoal.logs.keep"
 )
 
-// Limits bounds the kept logs. If either field is zero, nothing is kept.
+// Limits bounds the kept logs. If Bytes or Age is zero, nothing is kept.
 type Limits struct {
 	Bytes int64 // on the disk, with indexes
 	Age   time.Duration
+	// LiveBytes bounds the logs of all containers without max-size, tasks or not. Zero means no limit.
+	LiveBytes int64
 }
 
 // Store holds one node's kept logs. It is safe for concurrent use.

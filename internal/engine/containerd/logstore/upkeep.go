@@ -3,11 +3,14 @@ package logstore
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/lib/logquery"
@@ -25,6 +28,10 @@ const (
 
 // Run collects, indexes, packs and deletes files until ctx is done.
 func (s *Store) Run(ctx context.Context) {
+	var share sync.WaitGroup
+	defer share.Wait()
+	share.Go(func() { s.runShare(ctx) })
+
 	u := s.newUpkeep()
 	var warned time.Time
 	for pause := idleInterval; ; {
@@ -167,7 +174,11 @@ func (u *upkeep) indexLive(l liveLog) (more bool, err error) {
 	}
 
 	if i := slices.IndexFunc(files, u.needsIndexing); i >= 0 {
-		return true, u.index(files[i])
+		err := u.index(files[i])
+		if errors.Is(err, io.EOF) { // it was truncated meanwhile
+			return false, nil
+		}
+		return true, err
 	}
 
 	return false, nil

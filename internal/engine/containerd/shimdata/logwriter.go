@@ -211,8 +211,14 @@ func (w *LogWriter) rotate() error {
 	// A file must not be renamed while it is being compressed.
 	w.compressing.Wait()
 
+	// An earlier rotation could not create the new file, as on a disk without inodes. Renaming again at each write
+	// would push out the whole log.
+	if _, err := os.Lstat(w.target.Log); errors.Is(err, os.ErrNotExist) {
+		return w.reopen()
+	}
+
 	last := max(1, w.target.MaxFile) - 1
-	kept := w.target.Keep && w.hasRoomToSpool() && w.spool(name(last)) == nil
+	kept := w.target.Keep && HasRoomToSpool(w.target.Log, w.target.MaxSize) && w.spool(name(last)) == nil
 	if last == 0 && !kept {
 		err := w.file.Truncate(0)
 		w.size = 0
@@ -225,6 +231,11 @@ func (w *LogWriter) rotate() error {
 		}
 	}
 
+	return w.reopen()
+}
+
+// reopen replaces the open file, which has been renamed, with a new log.
+func (w *LogWriter) reopen() error {
 	old := w.file
 	if err := w.open(); err != nil {
 		w.file = old // keep writing to the old file rather than lose lines
@@ -232,7 +243,7 @@ func (w *LogWriter) rotate() error {
 	}
 
 	if w.target.Compress {
-		w.compressing.Go(func() { _ = compressFile(name(1)) }) // on failure the file stays uncompressed
+		w.compressing.Go(func() { _ = compressFile(w.target.Log + ".1") }) // on failure the file stays uncompressed
 	}
 
 	return old.Close()

@@ -227,7 +227,7 @@ func fitVolumes(p *cluster.Preview, c *swarm.ContainerSpec) (lost []string) {
 		isReplaced := m.Source != p.OwnName(m.Source) || o.DriverConfig != nil
 		if isReplaced && !slices.Contains(p.Copied, p.OwnName(m.Source)) {
 			lost = append(lost, "volume "+p.ShortName(m.Source))
-		} else if len(cluster.SettingLabels(m)) > 0 {
+		} else if hasBackupsOrReplicas(m) {
 			lost = append(lost, "backups or volume replicas")
 		}
 
@@ -239,4 +239,12 @@ func fitVolumes(p *cluster.Preview, c *swarm.ContainerSpec) (lost []string) {
 		c.Mounts[i].Source, c.Mounts[i].VolumeOptions = p.OwnName(m.Source), o
 	}
 	return lost
+}
+
+// hasBackupsOrReplicas reports whether a mount has other settings than those for checkpoints, which no preview misses.
+func hasBackupsOrReplicas(m mount.Mount) bool {
+	settings := cluster.SettingLabels(m)
+	delete(settings, cluster.LabelCheckpoint)
+	delete(settings, cluster.LabelFreeze)
+	return len(settings) > 0
 }

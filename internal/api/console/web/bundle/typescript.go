@@ -27,7 +27,7 @@ var messages = []any{
 	wire.RevisionChanges{}, wire.VolumeBackups{}, shoalapi.Variables{}, shoalapi.DeployKey{}, shoalapi.FollowLog{},
 	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
 	wire.SignInOptions{}, wire.SignInForm{}, wire.People{}, shoalapi.BackupStatus{},
-	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{},
+	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{}, shoalapi.DiskReport{},
 }
 
 // prefixes keep apart the types of different packages that have one name.

@@ -4,6 +4,7 @@ import type { ComponentType } from "preact";
 import { ActivityPage } from "./pages/activity";
 import { AlertsPage } from "./pages/alerts";
 import { ConnectPage } from "./pages/connect";
+import { DiskPage } from "./pages/disk";
 import { EditPage } from "./pages/edit";
 import { ImagesPage } from "./pages/images";
 import { LogsPage } from "./pages/logs";
@@ -25,6 +26,7 @@ const pages: Record<string, ComponentType<{ name: string }>> = {
   activity: ActivityPage,
   alerts: AlertsPage,
   connect: ConnectPage,
+  disk: DiskPage,
   edit: EditPage,
   images: ImagesPage,
   logs: LogsPage,

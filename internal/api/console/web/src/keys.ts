@@ -12,7 +12,7 @@ export const sections = [
   { page: "sites", title: "Sites", key: "t" },
   { page: "volumes", title: "Volumes", key: "v" },
   { page: "images", title: "Images", key: "i" },
-  { page: "nodes", title: "Nodes", key: "n", below: ["node"] },
+  { page: "nodes", title: "Nodes", key: "n", below: ["node", "disk"] },
   { page: "logs", title: "Logs", key: "l" },
   { page: "activity", title: "Audit log", key: "y" },
   { page: "alerts", title: "Alerts", key: "a" },

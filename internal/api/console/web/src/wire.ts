@@ -105,6 +105,7 @@ export interface Backup {
   Unconfirmed: boolean;
   Needs?: number;
   Unchecked?: boolean;
+  Mark?: DataMark;
 }
 
 export interface BackupOutcome {
@@ -120,11 +121,18 @@ export interface BackupPart {
   TestedAt?: string;
   Risk: string;
   Note: string;
+  Warning?: string;
+}
+
+export interface BackupPoint {
+  At?: string;
+  From?: string;
 }
 
 export interface BackupRef {
   Place: string;
   ID: string;
+  Mark?: DataMark;
 }
 
 export interface BackupSettings {
@@ -144,6 +152,8 @@ export interface BackupState {
   ID?: string;
   Paused?: boolean;
   Needs?: number;
+  Froze?: number;
+  MaxSize?: number;
   Saved?: BackupOutcome;
   Tested?: BackupOutcome;
   Pruned?: BackupOutcome;
@@ -205,6 +215,11 @@ export interface CopyStatus {
   Mismatch?: string;
 }
 
+export interface DataMark {
+  Revision?: number;
+  At: string;
+}
+
 export interface DeletionProbe {
   Place: string;
   AppendOnly: boolean;
@@ -220,6 +235,26 @@ export interface Delivery {
 export interface DeployKey {
   Secret: string;
   PublicKey: string;
+}
+
+export interface DiskCategory {
+  Name: string;
+  Title: string;
+  Size: number;
+  Inodes: number;
+  Limit?: number;
+}
+
+export interface DiskReport {
+  DataRoot: string;
+  Used: number;
+  Free: number;
+  UsedInodes: number;
+  FreeInodes: number;
+  Room: number;
+  NextBackup: number;
+  Categories?: DiskCategory[] | null;
+  Stacks?: StackDiskUsage[] | null;
 }
 
 export interface EdgeNode {
@@ -388,6 +423,9 @@ export interface Input {
   Allow?: string[];
   Commit?: string;
   Protect?: boolean;
+  Point?: BackupPoint;
+  Keep?: string[];
+  Empty?: string[];
   Variables?: VariableChange;
   OnlyStores?: boolean;
   Git?: FollowSpec;
@@ -438,6 +476,8 @@ export interface MoveStatus {
   Source: string;
   Step: string;
   Backup?: BackupRef;
+  Checkpoint?: string;
+  Stack?: string;
   Since: string;
   Requested?: boolean;
   Err?: string;
@@ -569,6 +609,7 @@ export interface Preview {
   Warnings?: string[] | null;
   Basis: string;
   Losses?: Loss[];
+  Restore?: RestorePreview;
 }
 
 export interface Problem {
@@ -628,6 +669,21 @@ export interface Restarts {
   AtLeast?: boolean;
   Error: string;
   At: string;
+}
+
+export interface RestorePreview {
+  Volumes?: RestoredVolume[] | null;
+  Uncovered?: string[] | null;
+  NextSteps?: string[] | null;
+}
+
+export interface RestoredVolume {
+  Name: string;
+  Node: string;
+  Source: string;
+  At?: string;
+  Size?: number;
+  KeptAs?: string;
 }
 
 export interface Retention {
@@ -793,6 +849,9 @@ export interface Stack {
   Secrets?: string[] | null;
   Configs?: string[] | null;
   Revisions?: Revision[] | null;
+  Unmigrated?: string[];
+  Reminders?: string[];
+  Checkpoints?: StackCheckpoint[];
   Stages?: Stage[];
   Behind?: Record<string, number>;
   Changed?: string[];
@@ -803,6 +862,24 @@ export interface Stack {
   Parent?: string;
   Previews?: StackPreview[];
   Can?: string[] | null;
+}
+
+export interface StackCheckpoint {
+  Revision: number;
+  Before: number;
+  HasMigration?: boolean;
+  At: string;
+  Took: number;
+  Volumes?: RestoredVolume[] | null;
+}
+
+export interface StackDiskUsage {
+  Stack: string;
+  Volumes: number;
+  Images: number;
+  Containers: number;
+  Logs: number;
+  Total: number;
 }
 
 export interface StackPreview {
@@ -1056,6 +1133,7 @@ export interface VolumeSettings {
   Every?: number;
   Freeze?: number;
   RecoverAfter?: number;
+  Checkpoint?: number;
   Backup?: BackupSettings;
 }
 

@@ -140,6 +140,7 @@ function nodeActions(node: Node): Action[] {
 }
 
 function NodeDetails({ node: n }: { node: Node }) {
+  const admin = useStatus()?.Admin;
   return (
     <Page
       title={n.Name}
@@ -156,6 +157,11 @@ function NodeDetails({ node: n }: { node: Node }) {
           <a class="button" href={link("logs", "", { q: "node:" + n.Name })}>
             Logs
           </a>
+          {admin && (
+            <a class="button" href={link("disk", n.ID)}>
+              Disk usage
+            </a>
+          )}
           <ActionButtons actions={nodeActions(n)} can={n.Can} />
         </>
       }

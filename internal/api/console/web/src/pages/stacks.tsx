@@ -11,6 +11,7 @@ import { FormDialog, TextField } from "../parts/form";
 import { PolicySection } from "../parts/policy";
 import { PreviewsSection } from "../parts/previews";
 import { Problems } from "../parts/problems";
+import { RestoreNotices, RestoreStackButton } from "../parts/restore";
 import { RolloutSection } from "../parts/rollout";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
@@ -103,6 +104,7 @@ export function StacksPage() {
           actions={
             <>
               <Filter label="Filter stacks" />
+              {overview.Can?.includes("restore-stack") && <RestoreStackButton />}
               <NewStackButton overview={overview} />
             </>
           }
@@ -247,6 +249,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       actions={actions}
     >
       <Problems list={stack.Problems} />
+      <RestoreNotices {...stack} />
       <RolloutSection stack={stack} />
       <AddressesSection stack={stack} />
       <FollowSection stack={stack} />

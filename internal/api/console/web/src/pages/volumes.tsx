@@ -128,8 +128,9 @@ function listRemarks(v: Row, advice: string): Children[] {
 const nameOfPart = (p: BackupPart) => p.Name || { records: "Cluster state", images: "Built images" }[p.Kind];
 const ageOf = (time?: string) => (time ? <Ago time={time} /> : <span class="muted">never</span>);
 
-function PartState({ Risk, SavedAt }: BackupPart) {
+function PartState({ Risk, Warning, SavedAt }: BackupPart) {
   if (Risk) return <Badge state="at risk" tone="warning" />;
+  if (Warning) return <Badge state="near its limit" tone="warning" />;
   return SavedAt ? <Badge state="backed up" tone="good" /> : <Badge state="excluded" tone="idle" />;
 }
 
@@ -139,7 +140,7 @@ const partColumns: Column<BackupPart>[] = [
   { title: "Backup repository", kind: "text", cell: (p) => p.Place || <span class="muted">none</span> },
   { title: "Last backup", kind: "text", cell: (p) => ageOf(p.SavedAt) },
   { title: "Tested", kind: "text", cell: (p) => ageOf(p.TestedAt) },
-  { title: "Note", kind: "text", cell: (p) => p.Risk || p.Note },
+  { title: "Note", kind: "text", cell: (p) => p.Risk || p.Warning || p.Note },
 ];
 
 /** What `shoal backup status` prints. */

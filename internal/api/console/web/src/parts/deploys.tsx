@@ -4,9 +4,10 @@ import { useView } from "../live";
 import { link } from "../router";
 import type { Revision, RevisionChanges, Stack } from "../wire";
 import { type Action, ActionButtons, Changes } from "./action";
-import { Ago, Empty, Loaded, Remark, Section } from "./basics";
+import { Ago, Badge, Empty, Loaded, Remark, Section } from "./basics";
 import { Dialog, DialogButton } from "./dialog";
 import { CommitLine } from "./follow";
+import { RestoreStackButton, RollBackWithDataButton } from "./restore";
 import { RevisionState } from "./rollout";
 import { type Column, Table } from "./table";
 
@@ -37,6 +38,7 @@ function RevisionActions({ stack, revision }: { stack: Stack; revision: Revision
   const { Number, WasLive, WasWritten } = revision;
   const isLatest = revision === stack.Revisions![0];
   const isOldest = revision === stack.Revisions!.at(-1);
+  const hasCheckpoint = stack.Checkpoints?.some((checkpoint) => checkpoint.Revision === Number);
   const rollBack: Action = {
     name: "rollback-stack",
     verb: "Roll back",
@@ -53,6 +55,9 @@ function RevisionActions({ stack, revision }: { stack: Stack; revision: Revision
         </DialogButton>
       )}
       {!isLatest && (WasLive || WasWritten) && <ActionButtons actions={[rollBack]} can={stack.Can} />}
+      {hasCheckpoint && stack.Can?.includes("rollback-with-data") && (
+        <RollBackWithDataButton stack={stack.Name} revision={Number} />
+      )}
     </>
   );
 }
@@ -70,7 +75,12 @@ export function DeploysSection({ stack }: { stack: Stack }) {
       title: "Revision",
       cell: (r) => (
         <>
-          {title(r)} <RevisionState {...r} />
+          {title(r)}{" "}
+          {r.State === "live" && stack.Unmigrated ? (
+            <Badge state="not migrated" tone="critical" />
+          ) : (
+            <RevisionState {...r} />
+          )}
           {r.Commit && (
             <p>
               <CommitLine {...r.Commit} />
@@ -100,8 +110,9 @@ export function DeploysSection({ stack }: { stack: Stack }) {
       ? (r.Warnings ?? []).map((text) => <Remark tone="warning" text={text} />)
       : [r.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />];
 
+  const canRestore = stack.Can?.includes("restore-stack") && !stack.Parent; // previews have no backups
   return (
-    <Section title="Deploys">
+    <Section title="Deploys" actions={canRestore && <RestoreStackButton stack={stack.Name} />}>
       <Table
         label="Revisions"
         rows={revisions}

@@ -1,0 +1,90 @@
+package stack
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// addRestoreFlags adds the flags that [runRestore] reads, besides those of addAllowFlag and addWaitFlags.
+func addRestoreFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringSlice("keep-volume", nil, "Keep today's data in a `volume` that has no earlier copy")
+	f.StringSlice("empty-volume", nil, "Start a `volume` that has no earlier copy empty, and set its data aside")
+	f.BoolP("yes", "y", false, "Do not ask before data is replaced")
+}
+
+// runRestore takes a stack back to a restore point. It waits for that, unless the user says --wait=false.
+func runRestore(cmd *cobra.Command, dockerCLI *dryrun.Cli, stack string, request shoalapi.StackRestore) error {
+	flags := cmd.Flags()
+	waits := isSet(flags, "wait") || !flags.Changed("wait")
+	if waits && timeoutOf(flags) <= 0 {
+		return errNoTimeout
+	}
+
+	allow, err := readAllowFlag(flags)
+	if err != nil {
+		return err
+	}
+	request.Keep, _ = flags.GetStringSlice("keep-volume")
+	request.Empty, _ = flags.GetStringSlice("empty-volume")
+
+	ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
+	defer closeConnections()
+
+	d := deploy.New(dockerCLI, deploy.Options{
+		Stack:          stack,
+		Allow:          allow,
+		Timeout:        timeoutOf(flags),
+		IsTimeoutGiven: flags.Changed("timeout"),
+		ShowsProgress:  true,
+		Finish:         daemon.Finish,
+	})
+	err = d.Restore(ctx, request, func() error {
+		if isSet(flags, "yes") || dockerCLI.InDryRun() {
+			return nil
+		}
+		return volume.Confirm(ctx, dockerCLI, "Continue?")
+	})
+	if err != nil || dockerCLI.InDryRun() {
+		return err
+	}
+
+	// A service may well fail until its dump is loaded, so the steps come before the wait.
+	d.PrintNextSteps()
+	if !waits {
+		d.Detach()
+		return nil
+	}
+	return d.Wait(ctx)
+}
+
+// printCheckpoints lists a stack's checkpoints, newest first.
+func printCheckpoints(w io.Writer, stack string, all []shoalapi.StackCheckpoint) {
+	if len(all) == 0 {
+		return
+	}
+
+	fmt.Fprintf(w, "\nCheckpoints, for 'shoal stack rollback --with-data --to REVISION %s':\n", stack)
+	for _, c := range slices.Backward(all) {
+		var volumes []string
+		for _, v := range c.Volumes {
+			volumes = append(volumes, fmt.Sprintf("%s (%s)", v.Name, text.Size(v.Size)))
+		}
+
+		at := deploy.DescribeMoment(c.At, time.Now())
+		line := fmt.Sprintf("Revision %d at %s: %s", c.Revision, at, text.List(volumes))
+		fmt.Fprintln(w, progress.Wrap(daemon.Printable(line), "  "))
+	}
+}

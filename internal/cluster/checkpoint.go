@@ -1,0 +1,141 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// LabelCheckpoint, on a volume, makes deploys take a [Checkpoint] of it. Its value is a duration; see [Checkpoint.Keep].
+const LabelCheckpoint = "shoal.checkpoint"
+
+// Checkpoint is a copy of a volume that its primary node takes before a deploy changes any service. It is lost with
+// that node, so it is no backup. It needs [Level6]. See ADR 106.
+type Checkpoint struct {
+	// ID is shared by the checkpoints that one deploy takes of a stack's volumes.
+	ID    string
+	Stack string
+	// Node is the ID of the node that has the copy.
+	Node string
+	// Revision and RevisionID identify the last live revision, to which the data belongs.
+	Revision   int
+	RevisionID string
+	// Before is the number of the revision whose deploy took the checkpoint. HasMigration means that it has a migration.
+	Before       int
+	HasMigration bool     `json:",omitempty"`
+	DataMark     DataMark `json:",omitzero"`
+
+	// IsTaken is set once all volumes have their copies. The deploy then goes on, so no node may take the copy again.
+	IsTaken bool `json:",omitempty"`
+	// AskedAt is in swarm time.
+	AskedAt time.Time
+	// Keep is for how long later checkpoints do not evict the oldest checkpoint.
+	Keep time.Duration
+	// Freeze is the longest that containers may be paused for the copy.
+	Freeze time.Duration
+}
+
+// CheckpointReport is a node's result for a [Checkpoint]: a complete copy, or an error.
+type CheckpointReport struct {
+	ID string
+	// At is the moment that the copy shows, in swarm time.
+	At   time.Time     `json:"At,omitzero"`
+	Size int64         `json:",omitempty"`
+	Took time.Duration `json:",omitempty"`
+	Err  string        `json:",omitempty"`
+}
+
+// IsComplete reports whether the node has the copy.
+func (r CheckpointReport) IsComplete() bool { return !r.At.IsZero() && r.Err == "" }
+
+// CheckpointReport returns what the primary node has reported of a checkpoint, or the zero value.
+func (v *Volume) CheckpointReport(id string) CheckpointReport {
+	for _, r := range v.Reports[v.Home].Checkpoints {
+		if r.ID == id {
+			return r
+		}
+	}
+	return CheckpointReport{}
+}
+
+// FindCheckpointFeature returns the feature of a service that mounts a volume with [LabelCheckpoint].
+func FindCheckpointFeature(spec *swarm.ServiceSpec) Feature {
+	if spec.TaskTemplate.ContainerSpec == nil {
+		return Feature{}
+	}
+
+	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
+		if SettingLabels(m)[LabelCheckpoint] != "" {
+			return Feature{"the label " + LabelCheckpoint, Level6}
+		}
+	}
+	return Feature{}
+}
+
+// CheckpointStage is the part of a [Rollout] that takes checkpoints. No service changes before it is done.
+type CheckpointStage struct {
+	// ID is the [Checkpoint.ID].
+	ID string
+	// Volumes has the IDs of the volumes, and Services names the services that mount them.
+	Volumes  []string
+	Services []string
+	// IsOptional means that the rollout goes on after a failure.
+	IsOptional bool `json:",omitempty"`
+	// AskedAt is zero until the images are ready and the nodes are asked.
+	AskedAt time.Time `json:"AskedAt,omitzero"`
+	IsDone  bool      `json:",omitempty"`
+}
+
+// DataRestore is the part of a [Rollout] that replaces the data of a stack's volumes, from checkpoints or backups.
+type DataRestore struct {
+	// Point identifies the restore point together with the user's choices, so that a repeated request is recognized.
+	Point   string
+	Phase   SwapPhase
+	Volumes []VolumeSwap
+}
+
+// SwapPhase is how far a [DataRestore] has come.
+type SwapPhase string
+
+// The phases of a [DataRestore], in order. A failure before PhaseInstalling leaves all data and specs as they were.
+const (
+	PhaseFetching   SwapPhase = "fetching"   // nodes fetch the data and the images while the services run
+	PhaseStopping   SwapPhase = "stopping"   // all tasks of the stack stop
+	PhaseSwapping   SwapPhase = "swapping"   // the volume planner gives all volumes their next epochs in one group
+	PhaseInstalling SwapPhase = "installing" // nodes rename the data into place, and the services get their specs
+	PhaseStarting   SwapPhase = "starting"   // tasks may run
+)
+
+// VolumeSwap is one volume of a [DataRestore].
+type VolumeSwap struct {
+	ID, Name string
+	// Move is the ID of the [VolumeMove] that fetches the data.
+	Move string
+	// HoldsDump means that the restored data is a dump which a person has yet to load.
+	HoldsDump bool `json:",omitempty"`
+}
+
+// HasSwapped reports whether the restored data counts, so that there is no way back but another restore.
+func (r *DataRestore) HasSwapped() bool {
+	return r.Phase == PhaseInstalling || r.Phase == PhaseStarting
+}
+
+// HasMove reports whether a move belongs to the restore, which may be nil.
+func (r *DataRestore) HasMove(id string) bool {
+	return r != nil && slices.ContainsFunc(r.Volumes, func(v VolumeSwap) bool { return v.Move == id })
+}
+
+// ActiveRestore returns the restore that the stack is rolling out, or nil. s may be nil.
+func (s *Stack) ActiveRestore() *DataRestore {
+	if s == nil || !s.IsRollingOut() {
+		return nil
+	}
+	return s.Rollout.Restore
+}
+
+// IsStoppedForRestore reports whether no task of the stack may run, because its data is being replaced. s may be nil.
+func (s *Stack) IsStoppedForRestore() bool {
+	r := s.ActiveRestore()
+	return r != nil && r.Phase != PhaseFetching && r.Phase != PhaseStarting
+}

@@ -1,0 +1,81 @@
+package shoalapi
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// PathStackRestore takes the POST of a [StackRestore], and returns a [StackRestorePlan].
+const PathStackRestore Pattern = Prefix + "/stacks/{id}/restore"
+
+// StackRestore takes a stack's services and volumes back to a restore point: a checkpoint, or a set of backups.
+type StackRestore struct {
+	// To is the number of the revision whose checkpoint is restored. 0 means the newest checkpoint.
+	To int `json:",omitempty"`
+	// Backup chooses backups instead of a checkpoint. It requires the admin role.
+	Backup *BackupPoint `json:",omitempty"`
+
+	// Keep and Empty name written volumes that the restore point lacks. They keep today's data, or start empty.
+	Keep  []string `json:",omitempty"`
+	Empty []string `json:",omitempty"`
+	// Allow is as in a [Submission]. A protected stack needs "data".
+	Allow []string `json:",omitempty"`
+
+	// OnlyPlans changes nothing. The plan then lists uncovered volumes and refused losses instead of failing.
+	OnlyPlans bool `json:",omitempty"`
+	// Point and PlannedOn, if set, come from the plan that a person has confirmed. If it is outdated, that is a conflict.
+	Point     string `json:",omitempty"`
+	PlannedOn *int   `json:",omitempty"`
+}
+
+// BackupPoint chooses the backups for a [StackRestore].
+type BackupPoint struct {
+	// At is the latest acceptable time. Zero means the newest backups.
+	At time.Time `json:"At,omitzero"`
+	// From names the backup repository. It may be empty if there is no choice.
+	From string `json:",omitempty"`
+}
+
+// StackRestorePlan describes a planned or accepted [StackRestore].
+type StackRestorePlan struct {
+	Submitted
+	// Point identifies the restore point, and PlannedOn is the number of the stack's latest revision.
+	Point     string
+	PlannedOn int
+	// Revision is the number of the revision that comes back, and At the time of the restore point.
+	Revision int
+	At       time.Time
+	Volumes  []RestoredVolume `json:",omitempty"`
+	// Uncovered names the written volumes that the restore point lacks, and for which the request makes no choice.
+	Uncovered []string `json:",omitempty"`
+	// Notes are sentences to show before the question, and NextSteps those to show after the restore.
+	Notes     []string `json:",omitempty"`
+	NextSteps []string `json:",omitempty"`
+	// IsUnderWay means that an earlier request has begun this very restore.
+	IsUnderWay bool `json:",omitempty"`
+}
+
+// RestoredVolume is a volume's data in a restore point.
+type RestoredVolume struct {
+	Name string
+	// Node is the host name of the node that has or gets the data.
+	Node   string
+	Source cluster.MoveSource
+	// At is the moment that the data shows. It is zero for a volume that starts empty.
+	At   time.Time `json:"At,omitzero"`
+	Size int64     `json:",omitempty"`
+	// KeptAs is the name under which the replaced data stays on its node. It is empty if there is no such data.
+	KeptAs string `json:",omitempty"`
+}
+
+// StackCheckpoint is a restore point on the nodes of a stack's volumes.
+type StackCheckpoint struct {
+	// Revision is the number of the revision that the data belongs to, and Before that of the deploy which took it.
+	Revision, Before int
+	// HasMigration means that the revision Before has a migration.
+	HasMigration bool `json:",omitempty"`
+	At           time.Time
+	Took         time.Duration
+	Volumes      []RestoredVolume
+}

@@ -1,0 +1,77 @@
+package volume_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+)
+
+func TestWhichCheckpointsStay(t *testing.T) {
+	// A checkpoint is REVISION:AGE, with the age in hours. Revision 9 is gone. A suffix says what else is special.
+	for _, test := range []struct{ name, label, have, want string }{
+		{"two hotfixes keep the good one", "24h", "1:3 2:2 3:1", "1:3 2:2 3:1"},
+		{"a third evicts one in between", "24h", "1:4 2:3 3:2 4:1", "1:4 3:2 4:1"},
+		{"the oldest expires", "24h", "1:25 2:3 3:2 4:1", "2:3 3:2 4:1"},
+		{"the last two stay at any age", "24h", "1:99 2:98 3:97", "2:98 3:97"},
+		{"a late retry keeps the first attempt's", "24h", "1:99 1:60 1:30", "1:99 1:30"},
+		{"without a migration the newer one will do", "24h", "1:99-image 1:30", "1:30"},
+		{"no label", "", "1:25 2:23", "2:23"},
+		{"turned off", "0", "1:2 2:1", ""},
+		{"its revision is gone", "24h", "9:2 2:1", "2:1"},
+		{"its deploy has ended first", "24h", "1:2 2:1-unfinished", "1:2"},
+		{"the volume has moved", "24h", "1:2-elsewhere 2:1", "2:1"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			labels := map[string]string{cluster.LabelCheckpoint: test.label}
+			f := newDatabase(t, volumeOptions(mount.VolumeOptions{Labels: labels}))
+			for revision := range 5 {
+				f.Put(&cluster.Config{Config: swarm.Config{ID: fmt.Sprint(revision)}})
+			}
+
+			plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) {
+				for id := range strings.FieldsSeq(test.have) {
+					v.Checkpoints = append(v.Checkpoints, f.parseCheckpoint(id))
+				}
+			})
+			f.run()
+
+			var got []string
+			for _, c := range f.volume().Checkpoints {
+				got = append(got, c.ID)
+			}
+			if strings.Join(got, " ") != test.want {
+				t.Errorf("got the checkpoints %q, want %q", got, test.want)
+			}
+		})
+	}
+}
+
+func (f fixture) parseCheckpoint(id string) cluster.Checkpoint {
+	revision, rest, _ := strings.Cut(id, ":")
+	hours, special, _ := strings.Cut(rest, "-")
+	age, err := time.ParseDuration(hours + "h")
+	if err != nil {
+		f.Fatal(err)
+	}
+
+	c := cluster.Checkpoint{
+		ID:           id,
+		Node:         "a",
+		RevisionID:   revision,
+		HasMigration: special != "image",
+		IsTaken:      special != "unfinished",
+		AskedAt:      f.Now.Add(-age),
+		Keep:         24 * time.Hour,
+	}
+	if special == "elsewhere" {
+		c.Node = "b"
+	}
+	return c
+}

@@ -1,0 +1,28 @@
+package control
+
+import (
+	"context"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/reminder"
+)
+
+// Reminders lists the maintenance that is due.
+func (c *Control) Reminders(ctx context.Context) ([]cluster.Reminder, error) {
+	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
+		return nil, err
+	}
+
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var reports map[string]*usage.Report
+	if m.UsageReports != nil {
+		reports = m.UsageReports()
+	}
+	return reminder.ForSwarm(snap, reports, m.Store.Now()), nil
+}

@@ -1,0 +1,75 @@
+package rollout
+
+import (
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// DescribeGitPause returns why a stack does not deploy new commits for now and how to resume, or "".
+func DescribeGitPause(snap *store.Snapshot, f *cluster.Follow) string {
+	if f.IsPaused {
+		return "the stack was restored to an earlier time; fix the branch, then run 'shoal stack sync " + f.ID + "'"
+	}
+
+	// `stack sync` and `stack follow` clear the status, and a deploy that has begun goes on.
+	if state := f.Status.Tried.State; state == "" || state == cluster.FollowDeploying {
+		return ""
+	}
+	return describeStop(snap, f.ID)
+}
+
+// DescribeImagePause returns why a stack does not take new images for now and how to resume, or "".
+func DescribeImagePause(snap *store.Snapshot, name string) string {
+	if stack, ok := store.Get[*cluster.Stack](snap, name); ok && stack.PausesImageUpdates {
+		return "the stack was restored to an earlier time; the next deploy resumes them"
+	}
+	return describeStop(snap, name)
+}
+
+// describeStop names the services that a user has scaled to 0 since their deploy, or returns "". An automatic deploy
+// would start them, or run a migration, in the middle of a repair.
+func describeStop(snap *store.Snapshot, name string) string {
+	stack, ok := store.Get[*cluster.Stack](snap, name)
+	if !ok {
+		return ""
+	}
+
+	var stopped []string
+	for _, s := range snap.StackServices(name) {
+		hasNoReplicas := s.Spec.Mode.Replicated != nil && s.Replicas() == 0
+		if hasNoReplicas && cluster.DeploysSafely(s.Spec.Labels) && isDeployedToRun(snap, stack, s.Spec.Name) {
+			stopped = append(stopped, s.Spec.Name)
+		}
+	}
+
+	if len(stopped) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("a user has stopped %s; run 'shoal compose -p %s start'", text.ListSome(stopped, 3), name)
+}
+
+// isDeployedToRun reports whether no deploy accounts for a service's lack of replicas: it has replicas in the last
+// revision that was live, and in all later ones, which may have been applied in part.
+func isDeployedToRun(snap *store.Snapshot, stack *cluster.Stack, service string) bool {
+	for _, o := range slices.Backward(stack.Outcomes) {
+		config, ok := store.Get[*cluster.Config](snap, o.ID)
+		if !ok {
+			return false
+		}
+
+		revision, _ := cluster.ParseRevision(&config.Spec) // an unreadable revision has no services
+		count := TaskCount(new(revision.Services[service]))
+		isMigration := Specs(revision.Services).Awaited()[service] // a rollback takes its replicas
+		if count == nil || *count == 0 || isMigration {
+			return false
+		}
+		if o.WasLive {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,268 @@
+package stacks
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// restoreObjects brings back the networks, secrets, configs, credentials and variables that a submission's specs need.
+// It is a [restorePoint]'s prepare.
+func (s *backupSearch) restoreObjects(ctx context.Context, d draft, sub *submission) error {
+	for i := range sub.Services {
+		service := &sub.Services[i]
+		for _, attachment := range service.Spec.TaskTemplate.Networks {
+			if err := s.restoreNetwork(ctx, d, sub, attachment.Target); err != nil {
+				return err
+			}
+		}
+
+		for _, ref := range fileReferences(&service.Spec) {
+			id, err := s.restoreFile(ctx, d, sub, ref)
+			if err != nil {
+				return failedTo("restore "+ref.kind, ref.name, err)
+			}
+			*ref.id = id
+		}
+
+		// A service that still exists keeps its credentials, which may be newer.
+		if last, snap := s.findLastService(service.Spec.Name); last != nil && snap != s.live {
+			service.Login, _ = snap.EncodedLogins(last.ID, cluster.ImageOf(&service.Spec))
+		}
+	}
+
+	return s.restoreVariables(ctx, d, sub)
+}
+
+// restoreNetwork creates a network again if it is missing. The service's write refuses one that no state has.
+func (s *backupSearch) restoreNetwork(ctx context.Context, d draft, sub *submission, name string) error {
+	if _, exists := d.snapshot().NetworkByName(name); exists {
+		return nil
+	}
+
+	for _, state := range s.states {
+		if n, ok := state.snap.NetworkByName(name); ok {
+			return d.storeNetwork(ctx, sub, newNetworkRequest(n))
+		}
+	}
+	return nil
+}
+
+// newNetworkRequest returns the request that created a network.
+func newNetworkRequest(n *cluster.Network) network.CreateRequest {
+	options := cmp.Or(n.Spec.IPAMOptions, &swarm.IPAMOptions{})
+	ipam := &network.IPAM{Options: options.Driver.Options}
+	for _, c := range options.Configs {
+		reserved := maps.Clone(n.Reserved)
+		maps.DeleteFunc(reserved, func(_ string, a netip.Addr) bool { return !c.Subnet.Contains(a) })
+		ipam.Config = append(ipam.Config, network.IPAMConfig{
+			Subnet:     c.Subnet,
+			IPRange:    c.Range,
+			Gateway:    c.Gateway,
+			AuxAddress: reserved,
+		})
+	}
+
+	return network.CreateRequest{
+		Name:       n.Spec.Name,
+		Driver:     "overlay",
+		Labels:     n.Spec.Labels,
+		Options:    cmp.Or(n.Spec.DriverConfiguration, &swarm.Driver{}).Options,
+		Internal:   n.Spec.Internal,
+		Attachable: n.Spec.Attachable,
+		EnableIPv6: new(n.Spec.IPv6Enabled),
+		IPAM:       ipam,
+	}
+}
+
+// savedFile is a version of a secret or config. One of secret and config is set.
+type savedFile struct {
+	id        string
+	createdAt time.Time
+	secret    *swarm.SecretSpec
+	config    *swarm.ConfigSpec
+	data      []byte
+}
+
+// readFile returns a copy of a version, with its data. The result is zero if the state lacks it.
+func readFile(snap *store.Snapshot, id string) (f savedFile) {
+	if c, ok := store.Get[*cluster.Config](snap, id); ok {
+		f.id, f.createdAt = id, c.CreatedAt
+		f.config, f.data = new(c.Spec), c.Spec.Data
+	}
+	if secret, ok := store.Get[*cluster.Secret](snap, id); ok {
+		f.id, f.createdAt, f.secret = id, secret.CreatedAt, new(secret.Spec)
+	}
+	if value, ok := store.Get[*cluster.SecretData](snap, id); ok {
+		f.data = value.Data
+	}
+	return f
+}
+
+// findFile returns the version that the services had at the restore point: the revision's own, or a rotation's since.
+func (s *backupSearch) findFile(ref fileReference) (found savedFile) {
+	for _, state := range s.states {
+		own, latest := readFile(state.snap, *ref.id), ref.latest(state.snap)
+		if found.id == "" {
+			found = own
+		}
+
+		wasRotated := own.id != "" && latest.HasRotatedOut(state.snap, control.FindVersion(state.snap, own.id))
+		rotated := readFile(state.snap, latest.ID)
+		if wasRotated && rotated.createdAt.Before(s.newest.At) && rotated.createdAt.After(found.createdAt) {
+			found = rotated
+		}
+	}
+	return found
+}
+
+// restoreFile returns the ID of a version with the value that a secret or config had, and creates it if there is none.
+func (s *backupSearch) restoreFile(ctx context.Context, d draft, sub *submission, ref fileReference) (string, error) {
+	snap, saved := d.snapshot(), s.findFile(ref)
+	current := ref.latest(snap)
+
+	switch {
+	case saved.id == "":
+		return sub.chooseVersion(snap, ref, true), nil
+	case readFile(snap, saved.id).id != "":
+		return saved.id, nil
+	case current.ID != "" && bytes.Equal(readFile(snap, current.ID).data, saved.data):
+		return current.ID, nil
+	case current.ID != "": // other stacks may use the current value, so it keeps the name
+		sub.act("Restoring an earlier version of %s %s", ref.kind, ref.name)
+		d.put(func(tx *store.Tx) { createEarlierVersion(tx, ref, saved) })
+		return saved.id, nil
+	}
+
+	sub.act("Creating %s %s", ref.kind, ref.name)
+	if saved.config != nil {
+		saved.config.Name = ref.name
+		return d.CreateConfig(ctx, *saved.config)
+	}
+
+	saved.secret.Name, saved.secret.Data = ref.name, saved.data
+	return d.CreateSecret(ctx, *saved.secret)
+}
+
+// createEarlierVersion writes a saved version as a superseded version of the reference's name, under a free number.
+func createEarlierVersion(tx *store.Tx, ref fileReference, saved savedFile) {
+	isTaken := func(number uint64) bool {
+		versioned := fileReference{kind: ref.kind, name: cluster.VersionedName(ref.name, number)}
+		return versioned.latest(tx.Snapshot).ID != "" || number == ref.latest(tx.Snapshot).VersionNumber()
+	}
+
+	version := cluster.Versioned{Number: 1, VersionOf: ref.name}
+	for isTaken(version.Number) {
+		version.Number++
+	}
+	name := cluster.VersionedName(ref.name, version.Number)
+
+	var record cluster.Object
+	if saved.config != nil {
+		saved.config.Name = name
+		record = &cluster.Config{Config: swarm.Config{ID: saved.id, Spec: *saved.config}, Versioned: version}
+	} else {
+		saved.secret.Name = name
+		record = &cluster.Secret{Secret: swarm.Secret{ID: saved.id, Spec: *saved.secret}, Versioned: version}
+	}
+
+	tx.Write(store.Create(record))
+	tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimName(record.Kind(), name), Owner: saved.id, OwnerName: name}))
+	if saved.secret != nil && saved.data != nil { // a driver's secret has no data
+		tx.Write(store.Create(&cluster.SecretData{ID: saved.id, Data: saved.data}))
+	}
+}
+
+// findVariables returns the stored variables that a revision has read and that have changed since, with their values of
+// that time. lost names those whose value no state has. use may be nil.
+func (s *backupSearch) findVariables(use *cluster.VariableUse) (changed []cluster.Variable, lost []string) {
+	for _, id := range cmp.Or(use, &cluster.VariableUse{}).Stored {
+		var saved cluster.Variable
+		for _, state := range s.states {
+			v, ok := state.snap.Variables(s.stack, false).Find(id)
+			if ok && v.ChangedIn <= use.Number && v.ChangedIn >= saved.ChangedIn {
+				saved = v
+			}
+		}
+
+		switch current, exists := s.live.Variables(s.stack, false).Find(id); {
+		case saved.Name == "":
+			lost = append(lost, id.String())
+		case !exists || current.Value != saved.Value:
+			changed = append(changed, saved)
+		}
+	}
+	return changed, lost
+}
+
+// describeVariables returns the plan's notes on the stored variables.
+func (s *backupSearch) describeVariables(use *cluster.VariableUse) (notes []string) {
+	changed, lost := s.findVariables(use)
+
+	var names []string
+	for _, v := range changed {
+		names = append(names, v.VariableID.String())
+	}
+	if len(names) > 0 {
+		notes = append(notes, "These stored variables get their earlier values: "+text.ListSome(names, 10)+".")
+	}
+	if len(lost) > 0 {
+		notes = append(notes, "The services get their earlier values of "+text.ListSome(lost, 10)+
+			", but the next deploy uses what is stored today.")
+	}
+	return notes
+}
+
+// restoreVariables stores the values that the revision has read, and the generated secrets that are missing. If the
+// restore fails before its swap, [draft.settleVariables] takes the values back.
+func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submission) error {
+	old := d.snapshot().Variables(s.stack, false)
+	record := cluster.ShallowCopy(old)
+
+	record.Secrets = map[string][]byte{}
+	for _, state := range slices.Backward(s.states) {
+		maps.Copy(record.Secrets, state.snap.Variables(s.stack, false).Secrets)
+	}
+	maps.Copy(record.Secrets, old.Secrets)
+
+	changed, _ := s.findVariables(sub.Variables)
+	if len(changed) == 0 && len(record.Secrets) == len(old.Secrets) {
+		return nil
+	}
+
+	who, _ := roles.PersonFrom(ctx)
+	number := cmp.Or(old.Number, d.snapshot().Index()) // as in changeVariables
+	undo := &cluster.VariablesUndo{Number: number + 1}
+	for _, v := range changed {
+		if before, existed := old.Find(v.VariableID); existed {
+			undo.Before = append(undo.Before, before)
+		}
+
+		record.Number = number // all of them are one change
+		change := cluster.VariableChange{File: v.File, Set: map[string]string{v.Name: v.Value}}
+		set, err := record.Apply(change, who.Name, d.m.Store.Now())
+		if err != nil {
+			return err
+		}
+		record.VariableSet = set
+	}
+
+	if len(changed) > 0 {
+		sub.Variables, sub.undo = new(*sub.Variables), undo // another attempt needs the revision's number
+		record.Number, sub.Variables.Number = undo.Number, undo.Number
+	}
+	return d.writeVariables(ctx, record)
+}

@@ -1,0 +1,309 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// maxSearchedStates limits the search for a stack that was removed before its volumes' last backups. Each step reads a
+// whole cluster state.
+const maxSearchedStates = 40
+
+// BackupReader reads backup repositories for the restore of a stack. It is safe for concurrent use.
+type BackupReader interface {
+	// ListContents returns the backups of volumes, and this swarm's cluster states. Both have the oldest first.
+	ListContents(ctx context.Context, from cluster.BackupAccess) ([]cluster.Backup, []SavedState, error)
+	ReadState(ctx context.Context, s SavedState) (*store.Snapshot, error)
+	// LoadImages gives this manager's engine the images that were saved with a state.
+	LoadImages(ctx context.Context, s SavedState) error
+}
+
+// SavedState is a backup of the cluster state.
+type SavedState struct {
+	From cluster.BackupAccess
+	ID   string
+	At   time.Time
+	// Images has the IDs of the archives with the images that its services needed.
+	Images []string
+}
+
+// knownState is a cluster state that has been read. The present one has a zero SavedState.
+type knownState struct {
+	SavedState
+	snap *store.Snapshot
+}
+
+// backupSearch finds what a stack consisted of when its volumes were backed up.
+//
+// The cluster state is saved some seconds after each change, and retention deletes most of those backups. So no single
+// state need show the moment of a volume's backup. The search reads the states on both sides of that moment, and
+// combines their histories with the present one.
+type backupSearch struct {
+	reader BackupReader
+	stack  string
+	// end is the time before which backups count, or zero.
+	end time.Time
+
+	live    *store.Snapshot
+	backups map[string][]cluster.Backup // by repository
+	saved   []SavedState                // the oldest first
+	states  []knownState                // the present one, and then the newest first
+	readIDs map[string]bool
+
+	// newest is the stack's last backup of a volume. If it has none, only At is set.
+	newest cluster.Backup
+}
+
+// savedRevision is a revision, and a cluster state that has it.
+type savedRevision struct {
+	config *cluster.Config
+	snap   *store.Snapshot
+	mark   cluster.DataMark
+}
+
+// savedVolume is the record of a volume, and its chosen backup.
+type savedVolume struct {
+	record *cluster.Volume
+	cluster.RestoreVolume
+}
+
+// newBackupSearch lists the named repository, or else all that take backups.
+func newBackupSearch(
+	ctx context.Context,
+	reader BackupReader,
+	live *store.Snapshot,
+	stack string,
+	point shoalapi.BackupPoint,
+) (*backupSearch, error) {
+	s := &backupSearch{
+		reader:  reader,
+		stack:   stack,
+		end:     point.At,
+		live:    live,
+		backups: map[string][]cluster.Backup{},
+		states:  []knownState{{snap: live}},
+		readIDs: map[string]bool{},
+	}
+
+	for p := range store.List[*cluster.BackupPlace](live) {
+		isDefault := point.From == "" && !p.Spec.Retired // an intruder may have written to a retired one
+		if !isDefault && p.Spec.Name != point.From {
+			continue
+		}
+
+		backups, saved, err := reader.ListContents(ctx, live.BackupAccess(p))
+		if err != nil {
+			return nil, fmt.Errorf("%w\nTo read only another repository, add --from", err)
+		}
+		s.backups[p.Spec.Name], s.saved = backups, append(s.saved, saved...)
+	}
+
+	switch {
+	case len(s.backups) == 0 && point.From != "":
+		return nil, refusal("there is no backup repository %.70q: see 'shoal backup ls'", point.From)
+	case len(s.backups) == 0:
+		return nil, refusal("the swarm has no backup repository.\n"+
+			"To restore a checkpoint: shoal stack rollback --with-data %s", stack)
+	}
+
+	slices.SortStableFunc(s.saved, func(a, b SavedState) int { return a.At.Compare(b.At) })
+	return s, nil
+}
+
+// findRevision reads cluster states until it has the revision that belongs to the stack's last backups.
+func (s *backupSearch) findRevision(ctx context.Context, now time.Time) (*savedRevision, error) {
+	latest := cluster.Backup{At: cmp.Or(s.end, now)}
+	guess := cmp.Or(s.guessNewestBackup(), latest)
+
+	// Only the records tell which volumes are the stack's, and the backups of those tell which records to read.
+	next := s.countSavedUntil(guess.At)
+	for i := next; i >= max(0, next-maxSearchedStates); i-- {
+		if err := s.readAround(ctx, i); err != nil {
+			return nil, err
+		}
+
+		s.newest = latest
+		if volumes := s.listVolumes(); len(volumes) > 0 {
+			s.newest = volumes[0].Backup
+		}
+		if err := s.readAround(ctx, s.countSavedUntil(s.newest.At)); err != nil {
+			return nil, err
+		}
+
+		if found := s.chooseRevision(); found != nil {
+			return found, nil
+		}
+	}
+
+	return nil, refusal("found no backup of stack %s from before %s.\n"+
+		"Check the name, and choose a time at which the stack was running with --at.\n"+
+		"'shoal backup ls REPOSITORY' lists the backups of volumes", s.stack, latest.At.UTC().Format(time.RFC3339))
+}
+
+// guessNewestBackup returns the last backup whose service is named like one of the stack, or a zero one.
+func (s *backupSearch) guessNewestBackup() (newest cluster.Backup) {
+	for _, backups := range s.backups {
+		for _, b := range backups {
+			counts := !b.Incomplete && (s.end.IsZero() || b.At.Before(s.end))
+			if counts && strings.HasPrefix(b.Slot, s.stack+"_") && b.At.After(newest.At) {
+				newest = b
+			}
+		}
+	}
+	return newest
+}
+
+func (s *backupSearch) countSavedUntil(at time.Time) int {
+	count, _ := slices.BinarySearchFunc(s.saved, at, func(saved SavedState, at time.Time) int {
+		return saved.At.Compare(at)
+	})
+	return count
+}
+
+// readAround reads the saved states before and at an index, and keeps those that have the stack.
+func (s *backupSearch) readAround(ctx context.Context, index int) error {
+	for _, saved := range s.saved[max(0, index-1):min(len(s.saved), index+1)] {
+		if s.readIDs[saved.ID] {
+			continue
+		}
+
+		snap, err := s.reader.ReadState(ctx, saved)
+		if err != nil {
+			return err
+		}
+
+		s.readIDs[saved.ID] = true
+		if s.hasRevisionUntilEnd(snap) {
+			s.states = append(s.states, knownState{saved, snap})
+		}
+	}
+
+	slices.SortStableFunc(s.states[1:], func(a, b knownState) int { return b.At.Compare(a.At) })
+	return nil
+}
+
+// readStateBeforeRemoval adds the last state in which a removed stack had its services, and so its last restrictions.
+func (s *backupSearch) readStateBeforeRemoval(ctx context.Context) error {
+	if len(s.live.StackServices(s.stack)) > 0 {
+		return nil
+	}
+
+	var last []knownState
+	for later := s.saved[s.countSavedUntil(s.newest.At):]; len(later) > 0; {
+		middle := len(later) / 2
+		snap, err := s.reader.ReadState(ctx, later[middle])
+		if err != nil {
+			return err
+		}
+
+		if len(snap.StackServices(s.stack)) == 0 {
+			later = later[:middle]
+			continue
+		}
+		last, later = []knownState{{later[middle], snap}}, later[middle+1:]
+	}
+
+	s.states = slices.Insert(s.states, 1, last...)
+	return nil
+}
+
+func (s *backupSearch) hasRevisionUntilEnd(snap *store.Snapshot) bool {
+	revisions := snap.Revisions(s.stack)
+	return len(revisions) > 0 && (s.end.IsZero() || revisions[0].CreatedAt.Before(s.end))
+}
+
+// listVolumes returns the stack's volumes that have a backup, with the newest backup first. Of a volume that was
+// removed and created again, only the record with the newer backup counts.
+func (s *backupSearch) listVolumes() (volumes []savedVolume) {
+	var all []savedVolume
+	for _, state := range s.states {
+		for v := range store.List[*cluster.Volume](state.snap) {
+			if !slices.Contains(v.Owners, cluster.StackOwner(s.stack)) {
+				continue
+			}
+			if chosen := disaster.ChooseBackup(state.snap, v, s.backups, s.end); chosen.Backup.ID != "" {
+				all = append(all, savedVolume{v, chosen})
+			}
+		}
+	}
+
+	slices.SortStableFunc(all, func(a, b savedVolume) int { return b.Backup.At.Compare(a.Backup.At) })
+	for _, v := range all {
+		replacesIt := func(newer savedVolume) bool { return servesSameSlot(newer.record, v.record) }
+		if !slices.ContainsFunc(volumes, replacesIt) {
+			volumes = append(volumes, v)
+		}
+	}
+	return volumes
+}
+
+// servesSameSlot reports whether two records stand for the same volume of a replica.
+func servesSameSlot(a, b *cluster.Volume) bool {
+	return a.ID == b.ID || a.Name == b.Name && (a.Home == b.Home || sharesUser(a, b))
+}
+
+// sharesUser reports whether one replica has run with both volumes.
+func sharesUser(a, b *cluster.Volume) bool {
+	for _, user := range a.Users {
+		isSame := func(other cluster.VolumeUser) bool {
+			return other.Service == user.Service && other.Slot == user.Slot
+		}
+		if slices.ContainsFunc(b.Users, isSame) {
+			return true
+		}
+	}
+	return false
+}
+
+// chooseRevision returns the last revision from before the newest backup whose migrations that backup has. If there is
+// none, as for a backup from before the first migration, it returns the last that has run at all, or nil.
+func (s *backupSearch) chooseRevision() *savedRevision {
+	data := s.newest.DataMark()
+
+	var all []*savedRevision
+	for _, state := range s.states {
+		stack := loadStack(state.snap, s.stack)
+		for _, o := range listOutcomes(state.snap, stack) {
+			config, _ := store.Get[*cluster.Config](state.snap, o.ID)
+			hasMigratedData := !o.State.HasEnded() && o.Number == data.Revision && o.DataMark.At.Equal(data.At)
+			hasRun := o.WasLive || o.WasWritten || hasMigratedData
+			if !hasRun || config.CreatedAt.After(s.newest.At) {
+				continue
+			}
+
+			mark := *markOfRevision(state.snap, config)
+			if o.ID == stack.OutcomeInForce().ID { // without a recorded mark, its tasks date the migration
+				mark = cmp.Or(rollout.NeededMark(state.snap, s.stack), mark)
+			}
+			all = append(all, &savedRevision{config, state.snap, mark})
+		}
+	}
+
+	slices.SortStableFunc(all, func(a, b *savedRevision) int { return b.config.CreatedAt.Compare(a.config.CreatedAt) })
+	for _, r := range all {
+		if !data.Lacks(r.mark) || !rollout.Specs(readRevision(r.config).Services).HasMigrations() {
+			return r
+		}
+	}
+	return cmp.Or(all...)
+}
+
+// findSaved returns a record from the newest state that has it.
+func findSaved[T cluster.Object](s *backupSearch, id string) (record T, ok bool) {
+	for _, state := range s.states {
+		if record, ok := store.Get[T](state.snap, id); ok {
+			return record, true
+		}
+	}
+	return record, false
+}

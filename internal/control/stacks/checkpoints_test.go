@@ -1,0 +1,200 @@
+package stacks_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+)
+
+// writingTo adds a mount, with the label for checkpoints unless keep is empty.
+func writingTo(name, keep string) specOption {
+	return func(s *swarm.ServiceSpec) {
+		options := &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: "s"}}
+		if keep != "" {
+			options.Labels[cluster.LabelCheckpoint] = keep
+		}
+
+		c := s.TaskTemplate.ContainerSpec
+		c.Mounts = append(c.Mounts, mount.Mount{
+			Type:          mount.TypeVolume,
+			Source:        name,
+			Target:        "/" + name,
+			VolumeOptions: options,
+		})
+	}
+}
+
+// cafe returns a database with checkpoints, and a version of a site that migrates it.
+func cafe(version int, dbOptions ...specOption) shoalapi.Submission {
+	db := safePart("db", 1, append(dbOptions, writingTo("s_data", "24h"))...)
+	return stackOf(db, safePart("web", version, migrating, dependingOn("db")))
+}
+
+func (r stackRig) volumeNamed(name string) *cluster.Volume {
+	return slices.Collect(r.Store.Snapshot().VolumesByName(name))[0]
+}
+
+// answerFor reports that a volume's node has done all that its record asks for, or has failed with problem.
+func (r stackRig) answerFor(name, problem string) {
+	plantest.Change(r.Swarm, r.volumeNamed(name).ID, func(v *cluster.Volume) {
+		report := cluster.VolumeReport{Epoch: v.Epoch}
+		if v.Moving != nil {
+			report.Move, report.Done, report.MoveErr = v.Moving.ID, cluster.StepLast, problem
+		}
+		for _, c := range v.Checkpoints {
+			result := v.CheckpointReport(c.ID)
+			if result.ID == "" {
+				result = cluster.CheckpointReport{ID: c.ID, At: r.Store.Now(), Err: problem}
+			}
+			report.Checkpoints = append(report.Checkpoints, result)
+		}
+		v.Reports = map[string]cluster.VolumeReport{v.Home: report}
+	})
+	r.pass()
+}
+
+func (r stackRig) answerForAll() {
+	for v := range store.List[*cluster.Volume](r.Store.Snapshot()) {
+		r.answerFor(v.Name, "")
+	}
+}
+
+// releaseCafe takes a submission through its checkpoint and its migration, which ends with the exit code.
+func (r stackRig) releaseCafe(s shoalapi.Submission, code int) {
+	r.Helper()
+	r.submitAll(s)
+	r.answerForAll()
+	r.endMigration(code)
+}
+
+// endMigration also answers the health check that the rollout then asks of the database.
+func (r stackRig) endMigration(code int) {
+	r.Helper()
+	r.end("s_web.pre", code)
+	plantest.Change(r.Swarm, r.task("s_db").ID, func(t *cluster.Task) { t.Rechecked = t.Recheck })
+	r.pass()
+}
+
+func (r stackRig) wantCheckpoints(history, want string) {
+	r.Helper()
+	var got []string
+	for _, c := range r.wantHistory(history).Checkpoints {
+		got = append(got, fmt.Sprint(c.Revision, " before ", c.Before))
+	}
+	if strings.Join(got, ", ") != want {
+		r.Fatalf("got the checkpoints %q, want %q", got, want)
+	}
+}
+
+func (r stackRig) wantMention(got any, want string) {
+	r.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		r.Errorf("got %q, want it to contain %q", fmt.Sprint(got), want)
+	}
+}
+
+func TestWhichDeploysTakeACheckpoint(t *testing.T) {
+	for name, test := range map[string]struct {
+		before, after string // the label
+		web           shoalapi.SubmittedService
+		want          string // the volumes with a checkpoint, and those for which the label is suggested
+	}{
+		"a migration":          {"1h", "1h", part("web", 1, migrating), "[s_data] []"},
+		"a new image":          {"1h", "1h", part("web", 2), "[s_data] []"},
+		"a variable":           {"1h", "1h", part("web", 1, withVariable("A=1")), "[] []"},
+		"the label is new":     {"", "1h", part("web", 2), "[s_data] []"},
+		"the label is removed": {"1h", "", part("web", 2), "[] []"},
+		"no label":             {"", "", part("web", 1, migrating), "[] [s_data]"},
+		"turned off":           {"0", "0", part("web", 1, migrating), "[] []"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				r.submit(part("db", 1, writingTo("s_data", test.before)), part("web", 1))
+				out := r.submit(part("db", 1, writingTo("s_data", test.after)), test.web)
+
+				asked := r.volumeNamed("s_data").Checkpoints
+				got := fmt.Sprint(out.Checkpointed, out.Unprotected)
+				if got != test.want || len(asked) != len(out.Checkpointed) {
+					r.Errorf("got %s and the checkpoints %+v, want %s", got, asked, test.want)
+				}
+				if len(asked) > 0 {
+					r.want("s_db.1=1 s_web.1=1")
+				}
+			})
+		})
+	}
+}
+
+func TestFailedCheckpointStopsTheDeploy(t *testing.T) {
+	for want, fail := range map[string]func(stackRig){
+		"no room": func(r stackRig) { r.answerFor("s_data", "no room") },
+		"needs a newer version": func(r stackRig) {
+			plantest.Change(r.Swarm, r.volumeNamed("s_data").Home, func(n *cluster.Node) { n.Level = cluster.Level5 })
+			r.pass()
+		},
+	} {
+		withStacks(t, func(r stackRig) {
+			r.releaseCafe(cafe(1), 0)
+			r.submitAll(cafe(2))
+			fail(r)
+			r.want("s_db.1=1 s_web.1=1")
+			reason := r.wantHistory("1=live 2=failed").Revisions[1].Reason
+			r.wantMention(reason, want)
+			r.wantMention(reason, "--allow no-checkpoint")
+
+			allowed := cafe(2)
+			allowed.Allow = []string{shoalapi.AllowNoCheckpoint}
+			r.submitAll(allowed)
+			fail(r)
+			r.endMigration(0)
+			r.wantMention(r.wantHistory("1=superseded 2=live").Revisions[1].Warnings, want)
+			if left := r.volumeNamed("s_data").Checkpoints; len(left) > 0 {
+				r.Errorf("got the checkpoints %+v, want none", left)
+			}
+		})
+	}
+}
+
+func TestRetryKeepsTheCheckpointOfTheFailedMigration(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.releaseCafe(cafe(1), 0)
+		r.releaseCafe(cafe(2), 1)
+		r.releaseCafe(cafe(2), 1)
+		r.releaseCafe(cafe(3), 0)
+		r.wantCheckpoints("1=superseded 2=failed 3=live", "1 before 2")
+	})
+}
+
+func TestCheckpointKeepsItsRevision(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		for version := 1; version <= 12; version++ {
+			r.releaseCafe(cafe(version), 0)
+		}
+
+		history := strings.ReplaceAll("1 4 5 6 7 8 9 10 11 12=live", " ", "=superseded ")
+		r.wantCheckpoints(history, "1 before 2, 10 before 11, 11 before 12")
+	})
+}
+
+func TestPlainRollbackSaysThatTheMigrationStays(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.releaseCafe(cafe(1), 0)
+		r.releaseCafe(cafe(2), 0)
+
+		out, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{})
+		if err != nil {
+			r.Fatal(err)
+		}
+		r.wantMention(out.Warnings, "the migration of revision 2 stays")
+		r.wantMention(out.Warnings, "shoal stack rollback --with-data --to 1 s")
+	})
+}

@@ -1,0 +1,67 @@
+package stacks
+
+import (
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// inheritDataMark gives the latest revision the mark that its code needs until it has run migrations of its own. The
+// draft must not have the stack's new record yet.
+func (d draft) inheritDataMark(sub *submission, stack *cluster.Stack) {
+	snap, latest := d.snapshot(), stack.Latest()
+	if !snap.ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	switch {
+	case sub.dataMark != nil:
+		latest.DataMark = *sub.dataMark
+	case latest.DataMark.IsZero():
+		latest.DataMark = rollout.NeededMark(snap, stack.ID)
+	}
+}
+
+// markOfRevision returns the mark that the code of an earlier revision needs. For a revision without a mark, only data
+// from before its deploy counts as too old.
+func markOfRevision(snap *store.Snapshot, revision *cluster.Config) *cluster.DataMark {
+	outcomes := loadStack(snap, revision.Spec.Labels[cluster.LabelStack]).Outcomes
+	i := slices.IndexFunc(outcomes, func(o cluster.Outcome) bool { return o.ID == revision.ID })
+	if i >= 0 && !outcomes[i].DataMark.IsZero() {
+		return &outcomes[i].DataMark
+	}
+	return &cluster.DataMark{Revision: cluster.RevisionNumber(&revision.Spec), At: revision.CreatedAt}
+}
+
+// recordMigrations marks the stack's data as migrated once all migrations of its rollout have succeeded.
+func (d draft) recordMigrations(stack *cluster.Stack, view *rollout.View) {
+	snap, latest := d.snapshot(), stack.Latest()
+	if !view.HasMigrated() || !snap.ManagersSupport(cluster.Level6) {
+		return
+	}
+
+	// Data that was too old before the rollout also lacks the migrations of the services that the rollout leaves out.
+	if view.RunsAllMigrations(stack.ID) || len(rollout.ListUnmigrated(snap, stack.ID)) == 0 {
+		stack.MigratedAt = stack.Rollout.StartedAt
+	}
+
+	// Running a revision's migrations again does not outdate the backups that were made after their first run.
+	revision, exists := store.Get[*cluster.Config](snap, latest.ID)
+	hasOwnMark := exists && latest.DataMark.Revision == latest.Number && !latest.DataMark.At.Before(revision.CreatedAt)
+	if !hasOwnMark {
+		latest.DataMark = cluster.DataMark{Revision: latest.Number, At: d.m.Store.Now().UTC()}
+	}
+}
+
+// repeatMigrations makes a deploy run a service's migrations although its spec stays, if restored data lacks them.
+func (s *submission) repeatMigrations(c *cluster.ServiceChange) {
+	isMigrator := c.IsAwaited || rollout.HasMigrationHooks(c.Spec)
+	if len(s.unmigrated) == 0 || !s.isDeploy() || !isMigrator {
+		return
+	}
+
+	c.Spec.TaskTemplate.ForceUpdate++
+	s.warn("%s runs its migrations, because the restored data of %s is older than the code", c.Name, s.unmigrated[0])
+}

@@ -1,0 +1,74 @@
+package stacks
+
+import (
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// pauseUpdates keeps Git and new images from undoing a restore. The caller writes the stack.
+func (d draft) pauseUpdates(stack *cluster.Stack) {
+	stack.PausesImageUpdates = true
+
+	d.put(func(tx *store.Tx) {
+		old, ok := store.Get[*cluster.Follow](tx.Snapshot, stack.ID)
+		if !ok || old.IsPaused {
+			return
+		}
+
+		// The new version of the record also ends a deploy that is under way.
+		f := old.Clone().(*cluster.Follow)
+		f.IsPaused = true
+		f.SupersedeAttempts(d.m.Store.Now())
+		tx.Write(store.PutBoth(f))
+	})
+}
+
+// describePause returns the lines of a restore's plan that announce [draft.pauseUpdates].
+func describePause(snap *store.Snapshot, stack string) (lines []string) {
+	if _, followsGit := store.Get[*cluster.Follow](snap, stack); followsGit {
+		lines = append(lines, "Git deployments pause until you run 'shoal stack sync "+stack+"'.")
+	}
+	if hasImageUpdates(snap, stack) {
+		lines = append(lines, "Automatic image updates pause until the next deploy.")
+	}
+	return lines
+}
+
+// resumeImageUpdates ends a pause of the stack's image updates if the submission is a deploy.
+func (d draft) resumeImageUpdates(sub *submission, stack *cluster.Stack) {
+	if !sub.isDeploy() {
+		return
+	}
+
+	stack.PausesImageUpdates = false
+	for _, s := range d.snapshot().StackServices(stack.ID) {
+		if s.TagStatus().IsPaused {
+			d.editService(s.ID, func(s *cluster.Service) { s.Tag.IsPaused = false })
+		}
+	}
+}
+
+// listReminders returns [shoalapi.Stack.Reminders].
+func listReminders(snap *store.Snapshot, stack string) (reminders []string) {
+	if f, followsGit := store.Get[*cluster.Follow](snap, stack); followsGit {
+		if reason := rollout.DescribeGitPause(snap, f); reason != "" {
+			reminders = append(reminders, "Git deployments are paused: "+reason+".")
+		}
+	}
+
+	if hasImageUpdates(snap, stack) {
+		if reason := rollout.DescribeImagePause(snap, stack); reason != "" {
+			reminders = append(reminders, "Automatic image updates are paused: "+reason+".")
+		}
+	}
+	return reminders
+}
+
+func hasImageUpdates(snap *store.Snapshot, stack string) bool {
+	return slices.ContainsFunc(snap.StackServices(stack), func(s *cluster.Service) bool {
+		return cluster.FollowsTag(&s.Spec)
+	})
+}

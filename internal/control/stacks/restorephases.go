@@ -1,0 +1,187 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// advanceRestore does the next thing in a rollout that has yet to start its services on the restored data, and reports
+// whether there may be more. The service planner stops the tasks, and the volume planner swaps the volumes.
+func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
+	snap, restore := d.snapshot(), stack.Rollout.Restore
+	if t := findSuccessor(snap, stack); t != nil {
+		d.stop(stack, view, t)
+		return true
+	}
+	if restore.HasSwapped() {
+		return d.finishRestore(ctx, stack, view, room)
+	}
+
+	if t := cmp.Or(view.Trouble(), view.FindChangedAccess(), findRevocation(snap, stack, view)); t != nil {
+		t.GoesBack = view.FailBeforeChanges("", "").GoesBack // the earlier revision is untouched, whatever the cause
+		d.stop(stack, view, t)
+		return true
+	}
+
+	next := restore.Phase
+	isFetched, err := judgeFetches(snap, stack)
+	switch {
+	case restore.Phase == cluster.PhaseFetching && isFetched && stack.Rollout.Preparation == nil:
+		next = cluster.PhaseStopping
+	case restore.Phase == cluster.PhaseStopping && !hasRunningTask(snap, stack.ID):
+		next = cluster.PhaseSwapping
+	}
+
+	// The fetch may have taken hours, in which a port was taken or a policy changed.
+	hasMoved := next != restore.Phase
+	if err == nil && hasMoved {
+		err = d.rehearseChanges(ctx, stack)
+	}
+	if err != nil {
+		reason := fmt.Sprintf("%.500s. No data was replaced: fix the cause, and repeat the command", err)
+		d.stop(stack, view, view.FailBeforeChanges("", reason))
+		return true
+	}
+
+	restore.Phase = next
+	return hasMoved
+}
+
+// judgeFetches reports whether all nodes have the data for the swap, or returns why there will be no swap.
+func judgeFetches(snap *store.Snapshot, stack *cluster.Stack) (isFetched bool, _ error) {
+	isFetched = true
+	for _, swap := range stack.Rollout.Restore.Volumes {
+		v, exists := store.Get[*cluster.Volume](snap, swap.ID)
+		var err error
+		switch {
+		case exists && v.Moving != nil && v.Moving.ID == swap.Move:
+			err = checkUnshared(snap, stack.ID, v)
+		case exists && v.LastMove != nil && v.LastMove.ID == swap.Move:
+			err = errors.New(v.LastMove.Err)
+		default:
+			err = errors.New("another command has changed the volume")
+		}
+		if err != nil {
+			return false, fmt.Errorf("volume %s cannot be restored: %w", swap.Name, err)
+		}
+
+		report := v.Reports[v.Moving.To]
+		isFetched = isFetched && report.Move == swap.Move && report.Done == cluster.StepLast && report.MoveErr == ""
+	}
+	return isFetched, nil
+}
+
+// hasRunningTask reports whether a task of the stack runs or may yet start. Tasks on nodes that are down do not count.
+func hasRunningTask(snap *store.Snapshot, stack string) bool {
+	for _, s := range snap.StackServices(stack) {
+		for t := range snap.AllTasksOf(s.ID) {
+			mayStart := t.WantsToRun() && !t.Ended()
+			if mayStart || snap.MayBeRunning(t) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// rehearseChanges returns an error if a service would be refused its spec after the swap.
+func (d draft) rehearseChanges(ctx context.Context, stack *cluster.Stack) error {
+	rehearsal, room := d.onStore(d.m.Store.Fork()), math.MaxInt
+	stack = stack.Clone().(*cluster.Stack)
+	stack.Rollout.Restore.Phase = cluster.PhaseInstalling
+
+	for { // each round completes a change, or is the last
+		view := rollout.Look(rehearsal.snapshot(), stack, d.m.Store.Now())
+		switch hasMoved, refused := rehearsal.makeMoves(ctx, stack, view, view.Moves(), &room); {
+		case hasMoved:
+		case refused != nil:
+			return errors.New(refused.Reason)
+		default:
+			return nil
+		}
+	}
+}
+
+// finishRestore gives the stopped services their specs, and starts them once every node has its data in place.
+func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
+	hasMoved, trouble := d.makeMoves(ctx, stack, view, view.Moves(), room)
+	if hasMoved {
+		return true
+	}
+
+	isInstalled, err := judgeInstallation(d.snapshot(), stack.Rollout.Restore)
+	if !isInstalled {
+		return false
+	}
+	if err != nil {
+		trouble = &rollout.Trouble{State: cluster.RevisionFailed, Reason: err.Error()}
+	}
+	if trouble != nil {
+		trouble.Reason += ". The restore is incomplete: restore the stack again"
+		d.stop(stack, view, trouble)
+		return true
+	}
+
+	// Until its hold has ended, a service would start with the template that it had before.
+	services := d.snapshot().StackServices(stack.ID)
+	isLeavingHold := func(s *cluster.Service) bool { return s.Held != nil && s.Held.Abandoned }
+	if !view.IsWritten() || slices.ContainsFunc(services, isLeavingHold) {
+		return false
+	}
+
+	for _, s := range services {
+		d.editService(s.ID, forgetEarlierStarts)
+	}
+
+	// Failures from before the restore must not count against it.
+	stack.Rollout.Restore.Phase, stack.Rollout.StartedAt = cluster.PhaseStarting, d.m.Store.Now()
+	return true
+}
+
+// forgetEarlierStarts lets a service start like a new one: after its dependencies, and without a previous spec. Its own
+// failure action would return to code that does not fit the data.
+func forgetEarlierStarts(s *cluster.Service) {
+	if s.KeepsPrevious() || s.JobStatus != nil {
+		return
+	}
+
+	s.PreviousSpec, s.UpdateStatus = nil, nil
+	for _, dependency := range s.Dependencies() {
+		if !dependency.MustComplete() { // migrations do not run again
+			s.Met = slices.DeleteFunc(s.Met, func(met string) bool { return met == dependency.String() })
+		}
+	}
+}
+
+// judgeInstallation reports whether no volume waits for its node any more. The error names a volume that will never
+// have its restored data.
+func judgeInstallation(snap *store.Snapshot, restore *cluster.DataRestore) (isOver bool, err error) {
+	for _, swap := range restore.Volumes {
+		switch v, exists := store.Get[*cluster.Volume](snap, swap.ID); {
+		case !exists:
+			err = fmt.Errorf("volume %s was given up after the swap", swap.Name)
+		case wasReplacedAgain(v, swap):
+			err = fmt.Errorf("volume %s got other data after the swap", swap.Name)
+		case v.HomeReport().Epoch == 0:
+			return false, nil
+		case v.HomeReport().Missing:
+			err = fmt.Errorf("%s has lost the restored data of volume %s", homes.Hostname(snap, v.Home), swap.Name)
+		}
+	}
+	return true, err
+}
+
+// wasReplacedAgain reports whether a recovery or another restore has followed a volume's swap.
+func wasReplacedAgain(v *cluster.Volume, swap cluster.VolumeSwap) bool {
+	last := v.LastMove
+	return last != nil && last.ID != swap.Move && last.Err == "" && last.Source != cluster.SourceHome
+}

@@ -1,0 +1,38 @@
+package doctor
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/lib/usage"
+)
+
+// A disk with less is exhausted. Both are more than the daemon releases from its reserve at a time.
+const (
+	minFreeBytes  = 4 << 20
+	minFreeInodes = 256
+)
+
+// findDiskFault returns why programs cannot write to the disk of a data root, or "". It writes nothing.
+func findDiskFault(dataRoot string, disk *unix.Statfs_t) usage.DiskFault {
+	// The mount's flags do not show that ext4 has stopped writing after an error, but opening a file does.
+	f, err := os.OpenFile(filepath.Join(dataRoot, "data-root.lock"), os.O_WRONLY, 0)
+	if err == nil {
+		defer f.Close()
+	}
+
+	switch {
+	case errors.Is(err, unix.EROFS):
+		return usage.DiskReadOnly
+	case errors.Is(err, unix.EIO):
+		return usage.DiskFailing
+	case disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < minFreeBytes:
+		return usage.DiskNoSpace
+	case disk.Files > 0 && disk.Ffree < minFreeInodes: // btrfs counts none
+		return usage.DiskNoInodes
+	}
+	return ""
+}

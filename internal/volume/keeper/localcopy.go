@@ -1,0 +1,82 @@
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/volume/treecopy"
+)
+
+// maxFreezeAttempts is how often a copy that somebody waits for tries its freeze. A single freeze can fail because of
+// a burst of writes, a busy machine, or a container that is just starting or ending.
+const maxFreezeAttempts = 4
+
+// localCopy is a copy of one of the node's own volumes, for a preview or a checkpoint.
+type localCopy struct {
+	state    *volumeState // its locked copy receives the data
+	original orders
+	source   treecopy.Source
+	size     int64 // as of the last pass
+}
+
+// copyTogether fills the copies while the containers run, and completes them in one freeze. It returns the swarm time
+// of that freeze. round must be unique to the call.
+func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*localCopy) (at time.Time, err error) {
+	pullAll := func(isFrozen bool) error {
+		passes, ctx := errgroup.WithContext(ctx)
+		for _, c := range copies {
+			source := c.source
+			if isFrozen {
+				source.Freeze = func(ctx context.Context, read func(context.Context) error) error {
+					part := frozenRead{c.original.Name, c.original.Settings.FreezeLimit(), read}
+					_, err := k.freezeTogether(ctx, round, len(copies), part)
+					return err
+				}
+			}
+
+			passes.Go(func() error {
+				pass, err := c.state.pullLocally(ctx, source)
+				c.size = cmp.Or(pass.Size, c.size)
+				return err
+			})
+		}
+		return passes.Wait()
+	}
+
+	for attempt := 1; ; attempt++ {
+		lastPass, err := catchUp(func() error { return pullAll(false) })
+		if err != nil {
+			return at, err
+		}
+
+		at = k.cfg.Now()
+		err = pullAll(true)
+
+		// If even the pass before has taken longer than the limit, another freeze would only be another outage.
+		largest := slices.MaxFunc(copies, func(a, b *localCopy) int { return cmp.Compare(a.size, b.size) }).original
+		isTooLarge := errors.Is(err, errFreezeTooShort) && lastPass >= largest.Settings.FreezeLimit()
+		if err == nil || isTooLarge || isFull(err) || attempt == maxFreezeAttempts {
+			return at, explainFreeze(err, lastPass, largest.Name, largest.Settings)
+		}
+		if err := wait.Sleep(ctx, time.Duration(attempt-1)*checkInterval); err != nil {
+			return at, err
+		}
+	}
+}
+
+// explainLackOfRoom words the error of a full disk for a local copy of that size. It passes other errors on.
+func explainLackOfRoom(err error, size int64) error {
+	if !isFull(err) {
+		return err
+	}
+	return fmt.Errorf("the disk has no room for a copy of %s and a fifth more: see 'shoal system df' there",
+		text.Size(size))
+}

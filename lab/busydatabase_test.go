@@ -1,0 +1,172 @@
+package lab_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
+)
+
+const pgbench = "/usr/lib/postgresql/15/bin/pgbench"
+
+// busyStack has few buffers, so that PostgreSQL writes to all its files within seconds, as it does after hours of load.
+const busyStack = `services:
+  db:
+    image: postgres:15
+    command: postgres -c shared_buffers=4MB -c max_wal_size=256MB
+    environment: {POSTGRES_PASSWORD: secret}
+    volumes: ["data:/var/lib/postgresql/data"]
+    healthcheck: {test: pg_isready -h 127.0.0.1, interval: 5s, timeout: 20s, start_period: 5m}
+  web:
+    image: hello:${VERSION:-1}
+volumes:
+  data:
+    labels: {shoal.checkpoint: 24h}
+`
+
+var proposedFreeze = regexp.MustCompile(`volume\s+update\s+--freeze\s+(\w+)`)
+
+// busyLab is a small server with a database under load.
+type busyLab struct{ *testLab }
+
+// TestABusyDatabaseStaysProtected backs up PostgreSQL and takes its checkpoint under pgbench, on ext4 with 1 GB of
+// memory. It raises --freeze only as Shoal proposes. SHOAL_DATABASE_MB sets the size; 5000 needs 16 GB of disk.
+func TestABusyDatabaseStaysProtected(t *testing.T) {
+	need.Programs(t, "restic")
+	megabytes, err := strconv.ParseInt(cmp.Or(os.Getenv("SHOAL_DATABASE_MB"), "150"), 10, 64)
+	if err != nil || megabytes < 15 {
+		t.Fatalf("SHOAL_DATABASE_MB must be a number from 15 up: got %d, %v", megabytes, err)
+	}
+
+	server := &lab.SmallServer{Disk: (megabytes*12/5 + 3000) << 20, Inodes: 1 << 17}
+	b := busyLab{newTestLabWith(t, lab.Options{Nodes: 1, Small: server})}
+	b.needSoftware()
+	b.createSwarm(1, 1)
+
+	file := filepath.Join(t.TempDir(), "compose.yaml")
+	b.check(os.WriteFile(file, []byte(busyStack), 0o644))
+	deploy := []string{"stack", "deploy", "--wait", "-c", file, "shop"}
+	b.followProposals(deploy...)
+	b.followProposals("exec", "shop_db.1", pgbench, "-U", "postgres", "-i", "-I", "dtGp",
+		"-s", fmt.Sprint(megabytes/15), "postgres")
+
+	b.shoal(1, "service", "create", "--name", "load", "--network", "shop_default", "--restart-condition", "none",
+		"--env", "PGPASSWORD=secret", "--entrypoint", pgbench, "postgres:15",
+		"-h", "db", "-U", "postgres", "-n", "-c", "4", "-R", "50", "-T", "86400", "-P", "5", "postgres")
+	b.waitForTransactions()
+
+	// A small database fits into the default freeze, so it gets one that nothing fits into.
+	isSmall, firstFreeze := megabytes <= 500, "2s"
+	if isSmall {
+		firstFreeze = "1ms"
+	}
+
+	b.shoal(1, "backup", "create", "local", filepath.Join(b.Host(1).Dir, "repo"))
+	b.shoal(1, "volume", "update", "--freeze", firstFreeze, "--backup", "local", "shop_data")
+	b.waitForFirstBackup()
+
+	if isSmall {
+		b.shoal(1, "volume", "update", "--freeze", firstFreeze, "shop_data")
+	}
+	t.Setenv("VERSION", "2")
+	b.followProposals(deploy...)
+	if history := b.shoal(1, "stack", "history", "shop"); !strings.Contains(strings.ToLower(history), "checkpoint") {
+		t.Errorf("the history names no checkpoint:\n%s", history)
+	}
+
+	b.waitForTransactions()
+	if log := b.readLog(1, "load"); regexp.MustCompile(`abort|error|[1-9]\d* failed`).MatchString(log) {
+		t.Fatalf("transactions have failed:\n%s", log)
+	}
+	b.shoal(1, "service", "rm", "load")
+
+	if isSmall { // the disk has no room for a third copy of a large database
+		b.followProposals("stack", "rollback", "--with-data", "--yes", "shop")
+		b.waitForBalancedBooks()
+		b.followProposals("volume", "restore", "--yes", "shop_data")
+		b.waitForBalancedBooks()
+	}
+}
+
+// followProposals runs a slow command, and repeats it with each freeze that its error proposes.
+func (b busyLab) followProposals(args ...string) {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.t.Context(), 30*time.Minute)
+	defer cancel()
+
+	for {
+		began := time.Now()
+		out, err := b.Shoal(ctx, 1, args...)
+		b.t.Logf("shoal %s %s took %s:\n%s", args[0], args[1], time.Since(began).Round(time.Second), out)
+		if err == nil {
+			return
+		}
+		b.acceptProposal(err.Error())
+	}
+}
+
+// acceptProposal sets the freeze that a failure proposes. Proposals rise, and end at the highest limit.
+func (b busyLab) acceptProposal(failure string) {
+	b.t.Helper()
+	match := proposedFreeze.FindStringSubmatch(failure)
+	if match == nil {
+		b.t.Fatalf("a failure without a proposal: %s", failure)
+	}
+
+	b.t.Log(failure)
+	b.shoal(1, "volume", "update", "--freeze", match[1], "shop_data")
+}
+
+func (b busyLab) waitForFirstBackup() {
+	show := func(format string) string { return b.shoal(1, "volume", "ls", "--swarm", "--format", format) }
+
+	lastFailure := ""
+	b.waitFor(30*time.Minute, "the first backup is tested", func(context.Context) error {
+		if failure := show("{{.Backup.Saved.Err}}{{.Backup.Tested.Err}}"); failure != "" && failure != lastFailure {
+			lastFailure = failure
+			b.acceptProposal(failure)
+		}
+		if show("{{if not .Backup.Tested.At.IsZero}}tested{{end}}") == "" {
+			return fmt.Errorf("the last failure is %q", lastFailure)
+		}
+		return nil
+	})
+	b.t.Logf("the backup paused the database for %s", show("{{with .Backup.Froze}}{{.}}{{end}}"))
+}
+
+func (b busyLab) query(sql string) (string, error) {
+	return b.tryShoal(1, "exec", "shop_db.1", "psql", "-U", "postgres", "-Atc", sql)
+}
+
+func (b busyLab) waitUntilTrue(what, sql string) {
+	b.t.Helper()
+	b.waitFor(3*time.Minute, what, func(context.Context) error {
+		if out, err := b.query(sql); out != "t" {
+			return fmt.Errorf("the query returns %q (%v)", out, err)
+		}
+		return nil
+	})
+}
+
+// waitForTransactions fails if pgbench has ended, as it does when it loses its connections.
+func (b busyLab) waitForTransactions() {
+	count, err := b.query("select count(*) from pgbench_history")
+	b.check(err)
+	b.t.Logf("%s transactions so far", count)
+	b.waitUntilTrue("pgbench goes on", "select count(*) > 300 + "+count+" from pgbench_history")
+}
+
+// waitForBalancedBooks checks that the data shows one moment: each transaction adds one amount to both tables.
+func (b busyLab) waitForBalancedBooks() {
+	b.waitUntilTrue("the accounts match their history",
+		"select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)")
+}

@@ -1,0 +1,158 @@
+package lab_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+const neighborSite = "neighbor.example.test"
+
+// TestUndoBadRelease takes the guestbook back after a migration that drops a column, while another stack fails no
+// request. SHOAL_CHECKPOINT_MB adds a file of that size to the database's volume, for the times in the log.
+func TestUndoBadRelease(t *testing.T) {
+	pl := newPreviewLab(t, 1)
+	pl.shoal(1, "stack", "deploy", "--wait", "-c", pl.writeFile("neighbor.yaml", `
+services:
+  web:
+    image: python:3.11
+    command: python -m http.server 8000
+    deploy:
+      labels: {shoal.http: "`+neighborSite+`=8000"}
+`), "neighbor")
+	pl.waitPage(neighborSite, "200 OK")
+	pl.waitPage(edgeSite, guestSecret)
+	pl.timePlainCopy(cmp.Or(os.Getenv("SHOAL_CHECKPOINT_MB"), "1"))
+
+	stopNeighbor := pl.keepVisiting(neighborSite, func(page string) {
+		if !strings.HasPrefix(page, "200") {
+			t.Errorf("the other stack answers %.200s", page)
+		}
+	})
+	defer stopNeighbor()
+
+	expect := func(what, got, want string) {
+		t.Helper()
+		if !strings.Contains(strings.Join(strings.Fields(got), " "), want) {
+			t.Errorf("%s: got %q, want it to contain %q", what, got, want)
+		}
+	}
+
+	pl.underGuests("a release with a checkpoint", func() {
+		pl.commit("cafe", "Add a column", map[string]string{"migrations/2.sql": "alter table entries add mood text;"})
+		expect("the deploy", pl.mustDeploy(""), "Checkpoint of cafe_data before the migration")
+	})
+
+	rows := pl.query("cafe", "select count(text) from entries")
+	pl.commit("cafe", "Drop a column", map[string]string{"migrations/3.sql": "alter table entries drop text;"})
+	pl.mustDeploy("")
+	pl.waitPage(edgeSite, "500")
+
+	out := pl.runStackCommand("rollback", "--wait", "cafe")
+	expect("the plain rollback", out, "the migration of revision 3 stays")
+	expect("the plain rollback", out, "shoal stack rollback --with-data --to 2 cafe")
+	expect("the history", pl.runStackCommand("history", "cafe"), "Revision 2 at")
+	pl.checkUnconfirmedRollbacks()
+	pl.waitPage(edgeSite, "500")
+
+	var firstFailure, lastFailure time.Time
+	stopTiming := pl.keepVisiting(edgeSite+"/health", func(page string) {
+		if !strings.HasPrefix(page, "200") {
+			firstFailure, lastFailure = cmp.Or(firstFailure, time.Now()), time.Now()
+		}
+	})
+	defer stopTiming()
+
+	expect("the rollback", pl.runStackCommand("rollback", "--with-data", "--yes", "cafe"), "kept in cafe_data@1")
+	pl.waitPage(edgeSite, "a release with a checkpoint")
+	stopTiming()
+	t.Logf("the stack was stopped for %s", lastFailure.Sub(firstFailure))
+
+	if got := pl.query("cafe", "select count(text) from entries"); got != rows {
+		t.Errorf("the guestbook has %s entries, want %s", got, rows)
+	}
+	expect("the volumes", pl.shoal(1, "volume", "ls"), "cafe_data@1")
+
+	// The restored data has never seen a migration of that name.
+	pl.commit("cafe", "Drop the right column", map[string]string{"migrations/3.sql": "alter table entries drop mood;"})
+	pl.mustDeploy("")
+	expect("the migrations", pl.query("cafe", "select max(name) from migrations"), "3.sql")
+	pl.waitPage(edgeSite, "200 OK")
+}
+
+// runStackCommand runs `shoal stack`, and returns its output together with its warnings.
+func (pl previewLab) runStackCommand(args ...string) string {
+	pl.t.Helper()
+	out, err := pl.tryStackCommand(args...)
+	pl.check(err)
+	return out
+}
+
+func (pl previewLab) tryStackCommand(args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(pl.t.Context(), 10*time.Minute)
+	defer cancel()
+
+	cmd := pl.commandWithToken(ctx, 1, "", append([]string{"stack"}, args...)...)
+	cmd.Env = append(cmd.Env[:2], "SHOAL_HOST=unix://"+pl.Host(1).Socket)
+	out, err := cmd.CombinedOutput()
+	pl.t.Logf("$ shoal stack %s\n%s", strings.Join(args, " "), out)
+	return string(out), err
+}
+
+// checkUnconfirmedRollbacks tries the ways in which a rollback with data must change nothing.
+func (pl previewLab) checkUnconfirmedRollbacks() {
+	pl.shoal(1, "stack", "protect", "cafe")
+	for flags, want := range map[string]string{
+		"--yes":                                 "--allow data",
+		"--allow data":                          "Continue? [y/N]",
+		"--allow data --dry-run":                "cafe goes back to revision 2.",
+		"--allow data --yes --keep-volume typo": "needs no choice",
+	} {
+		out, err := pl.tryStackCommand(strings.Fields("rollback --with-data " + flags + " cafe")...)
+		hasWronglySucceeded := err == nil && !strings.Contains(flags, "--dry-run")
+		if hasWronglySucceeded || !strings.Contains(out, want) {
+			pl.t.Errorf("%s: got %q and the error %v, want %q", flags, out, err, want)
+		}
+	}
+	pl.shoal(1, "stack", "unprotect", "cafe")
+}
+
+// keepVisiting passes a site's answers to check, until stop is called.
+func (pl previewLab) keepVisiting(site string, check func(page string)) (stop func()) {
+	ctx, cancel := context.WithCancel(pl.t.Context())
+
+	var visitor sync.WaitGroup
+	visitor.Go(func() {
+		for pace := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-pace {
+			check(pl.visit(site, ""))
+		}
+	})
+	return func() {
+		cancel()
+		visitor.Wait()
+	}
+}
+
+// timePlainCopy adds a file to the database's volume, and logs how long `cp -a` and `sync` take for the volume.
+func (pl previewLab) timePlainCopy(megabytes string) {
+	run := func(script string) {
+		cmd := exec.CommandContext(pl.t.Context(), "sh", "-ec", script)
+		cmd.Dir = filepath.Join(pl.Host(1).Data, "engine", "volumes", "cafe_data")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			pl.t.Logf("%s: %v: %s", script, err, out) // the database may delete a file meanwhile
+		}
+	}
+
+	run(fmt.Sprintf("head -c %sM /dev/urandom >_data/ballast; sync -f .", megabytes))
+	began := time.Now()
+	run("cp -a _data plain; sync -f .")
+	pl.t.Logf("cp -a and sync took %s", time.Since(began))
+	run("rm -r plain")
+}

@@ -1,0 +1,84 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab/browser"
+	"shoal.dev/shoal/test/need"
+)
+
+// schemaStack has a migration that leaves a line in its data.
+const schemaStack = `services:
+  db:
+    image: busybox:latest
+    command: sleep 9999
+    stop_signal: SIGKILL
+    volumes: ["data:/data"]
+    pre_start: [{command: [sh, -c, "echo ${SCHEMA} >>/data/schema"]}]
+volumes:
+  data:
+    labels: {shoal.checkpoint: 24h}
+`
+
+// TestTheConsoleRestoresAStack goes back to a checkpoint, and then brings the removed stack back from its backups.
+func TestTheConsoleRestoresAStack(t *testing.T) {
+	need.Programs(t, "restic")
+	tl := newTestLab(t, 1)
+	b := browser.Start(t)
+	tl.createSwarm(1, 1)
+
+	file := filepath.Join(t.TempDir(), "compose.yaml")
+	tl.check(os.WriteFile(file, []byte(schemaStack), 0o644))
+	for _, schema := range []string{"good", "bad"} {
+		t.Setenv("SCHEMA", schema)
+		tl.shoal(1, "stack", "deploy", "--wait", "-c", file, "shop")
+	}
+
+	p := b.Open(t, startPersonalConsole(tl), browser.Options{})
+	confirm := func(verb string) {
+		p.SeeIn("dialog", "Goes back to revision", "volume shop_data")
+		if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
+			p.Screenshot(filepath.Join(dir, verb+".png"), 900)
+		}
+
+		p.Press(verb)
+		tl.waitFor(2*time.Minute, "the stack is live with the good data", func(context.Context) error {
+			if out, err := tl.tryShoal(1, "exec", "shop_db.1", "sort", "-u", "/data/schema"); out != "good" {
+				return fmt.Errorf("the schema is %q (%v)", out, err)
+			}
+			if out, err := tl.tryShoal(1, "status", "shop"); !strings.Contains(out, ": live") {
+				return fmt.Errorf("the status is %q (%v)", out, err)
+			}
+			return nil
+		})
+	}
+
+	p.See("Nodes ready") // the sign-in ends on the overview
+	p.Visit("#/stack/shop")
+	p.Press("Roll back with data to revision 1")
+	confirm("Roll back with data")
+
+	tl.shoal(1, "backup", "create", "--all", "local", filepath.Join(tl.Host(1).Dir, "repo"))
+	tl.waitFor(3*time.Minute, "the cluster state and the volume are backed up", func(context.Context) error {
+		// The command fails, because the repository is on the swarm's own disk.
+		out, _ := tl.tryShoal(1, "backup", "status", "--format", "{{.SavedAt.IsZero}}{{.Note}}")
+		if out != "false\nfalse" {
+			return fmt.Errorf("the parts are unsaved: %q", out)
+		}
+		return nil
+	})
+	tl.shoal(1, "exec", "shop_db.1", "rm", "/data/schema")
+	tl.shoal(1, "stack", "rm", "--wait", "shop")
+
+	p.Visit("#/stacks")
+	p.Press("Restore from backups")
+	p.Fill("Stack", "shop")
+	p.Press("Show the plan")
+	confirm("Restore")
+}

@@ -1,0 +1,203 @@
+package lab_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+const (
+	daemonHang = 30 * time.Second
+	// outageRequestTimeout is shorter than daemonHang, so that a request which waits for the daemon fails.
+	outageRequestTimeout = 25 * time.Second
+)
+
+// outageLab is one server with the guestbook, and checks that must hold whatever happens to its daemon.
+type outageLab struct {
+	previewLab
+	checks map[string]func() error
+}
+
+// TestRequestsDoNotDependOnTheDaemon visits the guestbook, which resolves its database's name for every request, while
+// the daemon restarts, crashes, hangs and is upgraded. A task's egress list must hold meanwhile.
+func TestRequestsDoNotDependOnTheDaemon(t *testing.T) {
+	ol := newOutageLab(t)
+	ctx := t.Context()
+	first := ol.waitForDNSServer(0)
+
+	ol.wantNoFailure("restart", func() {
+		ol.check(ol.StopDaemon(ctx, 1))
+		ol.check(ol.Start(ctx, 1))
+	})
+	ol.wantNoFailure("kill -9", func() {
+		ol.check(ol.KillDaemon(ctx, 1))
+		<-time.After(2 * time.Second) // the unit's RestartSec
+		ol.check(ol.Start(ctx, 1))
+	})
+	ol.wantNoFailure("SIGSTOP", func() {
+		ol.check(ol.Freeze(1))
+		<-time.After(daemonHang)
+		ol.check(ol.Thaw(1))
+	})
+	if got := ol.waitForDNSServer(0); got != first {
+		t.Errorf("the DNS server is process %d, want %d as at first", got, first)
+	}
+
+	ol.wantNoFailure("upgrade", func() {
+		ol.check(ol.replaceDaemon(1, ol.copyDaemon()))
+		ol.waitForDNSServer(first)
+	})
+	ol.wantNoFailure("kill -9 of the DNS server", func() {
+		upgraded := ol.waitForDNSServer(first)
+		ol.check(syscall.Kill(upgraded, syscall.SIGKILL))
+		ol.waitForDNSServer(upgraded)
+	})
+}
+
+func newOutageLab(t *testing.T) outageLab {
+	ol := outageLab{newPreviewLab(t, 1), map[string]func() error{}}
+	addr := ol.Host(1).Addr
+	for url, client := range map[string]*http.Client{
+		"http://" + addr + ":8080": lab.HTTPClient(lab.ClientNamespace, outageRequestTimeout),
+		"https://" + edgeSite:      {Transport: ol.edge.transportTo(addr), Timeout: outageRequestTimeout},
+	} {
+		ol.checks[url] = func() error {
+			page, err := readPage(client.Get(url))
+			if err == nil && !strings.Contains(page, guestSecret) {
+				err = fmt.Errorf("the page lacks the database's rows: %s", page)
+			}
+			return err
+		}
+	}
+
+	ol.addEgressChecks()
+	for name, check := range ol.checks {
+		ol.waitFor(2*time.Minute, name, func(context.Context) error { return check() })
+	}
+	return ol
+}
+
+// addEgressChecks starts a task that may reach one of two ports on the lab's client.
+func (ol outageLab) addEgressChecks() {
+	allowed, forbidden := ol.listenOnClient(), ol.listenOnClient()
+	ol.shoal(1, "service", "create", "--quiet", "--detach", "--name", "limited", "--network", "cafe_default",
+		"--label", "shoal.egress="+allowed, "busybox", "sleep", "9999")
+	ol.waitRunning(1, "limited", 1, 2*time.Minute)
+
+	id := strings.TrimSpace(ol.shoal(1, "ps", "--quiet", "--filter", "name=limited"))
+	pid := strings.TrimSpace(ol.shoal(1, "inspect", "--format", "{{.State.Pid}}", id))
+	connect := func(addr string, timeout time.Duration) error {
+		return lab.Within("/proc/"+pid+"/ns/net", func() error {
+			conn, err := net.DialTimeout("tcp", addr, timeout)
+			if err != nil {
+				return err
+			}
+			return conn.Close()
+		})
+	}
+
+	ol.checks["allowed egress"] = func() error { return connect(allowed, outageRequestTimeout) }
+	ol.checks["forbidden egress"] = func() error {
+		if connect(forbidden, 100*time.Millisecond) == nil {
+			return errors.New("the task has connected")
+		}
+		return nil
+	}
+}
+
+// listenOnClient returns an address of the lab's client that accepts connections.
+func (ol outageLab) listenOnClient() string {
+	var listener net.Listener
+	ol.check(lab.Within("/run/netns/"+lab.ClientNamespace, func() (err error) {
+		listener, err = net.Listen("tcp", lab.ClientAddr+":0")
+		return err
+	}))
+
+	ol.t.Cleanup(func() { listener.Close() })
+	go func() { _ = http.Serve(listener, http.NotFoundHandler()) }()
+	return listener.Addr().String()
+}
+
+// wantNoFailure repeats all checks during an event, and until the daemon has run a task again.
+func (ol outageLab) wantNoFailure(event string, do func()) {
+	var checkers sync.WaitGroup
+	defer checkers.Wait()
+	var isOver atomic.Bool
+	defer isOver.Store(true)
+
+	for name, check := range ol.checks {
+		checkers.Go(func() {
+			count, slowest := 0, time.Duration(0)
+			for tick := time.Tick(100 * time.Millisecond); count < 20 || !isOver.Load(); <-tick {
+				begin := time.Now()
+				if err := check(); err != nil {
+					ol.t.Errorf("%s: %s failed at %s: %v", event, name, begin.Format(time.StampMilli), err)
+					return
+				}
+				count, slowest = count+1, max(slowest, time.Since(begin))
+			}
+			ol.t.Logf("%s: %s passed %d times, the slowest in %v", event, name, count, slowest)
+		})
+	}
+
+	do()
+	ol.waitFor(3*time.Minute, "a new task reaches the guestbook by name", func(context.Context) error {
+		_, err := ol.tryShoal(1, "service", "run", "limited", "wget", "-qO-", "http://cafe_web:8000/")
+		return err
+	})
+}
+
+// copyDaemon returns a copy of shoald with the other programs beside it. Like an upgraded one, it is another file.
+func (ol outageLab) copyDaemon() string {
+	dir := filepath.Join(ol.Host(1).Dir, "upgraded")
+	ol.check(os.Mkdir(dir, 0o755))
+	programs, err := filepath.Glob(filepath.Join(ol.Root, "bin", "*shoal*"))
+	ol.check(err)
+
+	for _, program := range programs {
+		if name := filepath.Base(program); name == "shoald" {
+			ol.check(exec.Command("cp", program, dir).Run())
+		} else {
+			ol.check(os.Symlink(program, filepath.Join(dir, name)))
+		}
+	}
+	return filepath.Join(dir, "shoald")
+}
+
+// waitForDNSServer waits until the host has exactly one DNS server, which is not the process old, and returns its ID.
+func (ol outageLab) waitForDNSServer(old int) (pid int) {
+	host, err := os.Stat("/run/netns/" + ol.Host(1).Namespace)
+	ol.check(err)
+
+	ol.waitFor(time.Minute, "the host has one DNS server", func(context.Context) error {
+		var found []int
+		processes, _ := filepath.Glob("/proc/[0-9]*")
+		for _, dir := range processes {
+			name, _ := os.ReadFile(dir + "/comm")
+			if ns, err := os.Stat(dir + "/ns/net"); err == nil && os.SameFile(ns, host) && string(name) == "shoal-dns\n" {
+				pid, _ = strconv.Atoi(filepath.Base(dir))
+				found = append(found, pid)
+			}
+		}
+
+		if len(found) != 1 || pid == old {
+			return fmt.Errorf("it has the processes %v", found)
+		}
+		return nil
+	})
+	return pid
+}

@@ -1,0 +1,79 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// TestASlowRebootLosesNoWrite keeps a volume's node away for longer than its --recover-after, while the replica lacks
+// the last write. Only a later, unplanned outage may fail over.
+func TestASlowRebootLosesNoWrite(t *testing.T) {
+	ctx, tl := t.Context(), newTestLab(t, 2)
+	request := filepath.Join(t.TempDir(), "reboot")
+	tl.restartWith(2, "reboot-command", []string{"touch", request})
+	tl.createSwarm(2, 1)
+
+	tl.shoal(1, "node", "update", "--availability", "pause", "node1")
+	tl.shoal(1, "service", "create", "--name", "db", "--stop-grace-period", "0s", "--mount", "src=data,dst=/data,"+
+		"volume-label=shoal.copies=1,volume-label=shoal.every=1h,volume-label=shoal.recover-after=30s",
+		"busybox:latest", "sleep", "9999")
+	tl.shoal(1, "node", "update", "--availability", "active", "node1")
+
+	shows := func(format, want string) func(context.Context) error {
+		return func(context.Context) error {
+			if got := tl.shoal(1, "volume", "ls", "--swarm", "--format", format); !strings.Contains(got, want) {
+				return fmt.Errorf("%s is %q, want %q", format, got, want)
+			}
+			return nil
+		}
+	}
+	tl.waitFor(time.Minute, "the volume has a replica", shows("{{range .Copies}}{{.At.IsZero}}{{end}}", "false"))
+	tl.shoal(1, "exec", "db.1", "sh", "-c", "echo confirmed >/data/row")
+
+	if plan := tl.shoal(1, "node", "reboot", "--dry-run", "node2"); !strings.Contains(plan, "db.1 (volume data)") {
+		t.Errorf("the plan does not name the database:\n%s", plan)
+	}
+
+	ended := make(chan error, 1)
+	go func() {
+		_, err := tl.Shoal(ctx, 1, "node", "reboot", "--yes", "node2")
+		ended <- err
+	}()
+	tl.waitFor(time.Minute, "the host asks for its reboot", func(context.Context) error { return os.Remove(request) })
+	tl.check(tl.Kill(ctx, 2))
+	tl.waitFor(time.Minute, "the volume waits", shows("{{.Problems}}", "down for a reboot"))
+
+	away, cancel := context.WithTimeout(ctx, 50*time.Second)
+	defer cancel()
+	if lab.WaitPatiently(away, "a failover", shows("{{.Home}}", "node1")) == nil {
+		t.Fatal("the volume has failed over during the reboot")
+	}
+
+	tl.check(tl.Start(ctx, 2))
+	tl.check(<-ended)
+	if got := tl.shoal(1, "exec", "db.1", "cat", "/data/row"); got != "confirmed" {
+		t.Errorf("after the reboot, the row is %q", got)
+	}
+
+	tl.check(tl.Kill(ctx, 2))
+	tl.waitFor(3*time.Minute, "an unplanned outage fails over", shows("{{.Home}}", "node1"))
+}
+
+func TestRetiringADeadNodeNamesItsData(t *testing.T) {
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+	tl.shoal(1, "service", "create", "--name", "db", "--constraint", "node.role==worker",
+		"--mount", "src=data,dst=/data", "busybox:latest", "sleep", "9999")
+	tl.check(tl.Kill(t.Context(), 2))
+	tl.waitNodeStatus(1, 2, "Down", time.Minute)
+
+	tl.wantRefusal(1, []string{"volume data is on node2", "Nothing was changed"}, "node", "retire", "node2")
+	tl.shoal(1, "node", "retire", "--force", "node2")
+}
