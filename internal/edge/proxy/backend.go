@@ -31,7 +31,12 @@ const (
 
 // keepAlive detects a node that is lost while its task works on a request. Count, which makes a minute, applies only
 // without [setAckTimeout].
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 28}
+var keepAlive = net.KeepAliveConfig{
+	Enable:   true,
+	Idle:     5 * time.Second,
+	Interval: 2 * time.Second,
+	Count:    28,
+}
 
 var errNotConnected = errors.New("no connection to the task")
 
