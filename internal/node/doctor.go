@@ -68,6 +68,9 @@ func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 	facts.IPv6 = n.hasIPv6()
 	facts.EncryptedPort = uint16(n.cfg.EncryptedPort)
 	facts.EncryptionProblem = n.encryption().Failure
+	if n.runcFallbacks != nil {
+		facts.RuncFallbacks = n.runcFallbacks().Reasons
+	}
 
 	containers, _ := n.engine.List(ctx, engine.ListOptions{}) // the trial of a container reports a broken engine
 	facts.Published = doctor.ListContainerPorts(containers)

@@ -119,6 +119,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		info.Runtimes["crun"] = system.RuntimeWithStatus{Runtime: system.Runtime{Path: path}}
 	}
 
+	n.addRuncFallbacks(&info)
 	for name, r := range n.cfg.Runtimes {
 		info.Runtimes[name] = system.RuntimeWithStatus{Runtime: r}
 	}
@@ -127,6 +128,23 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.Plugins.Log = slices.Sorted(slices.Values(append(logship.Drivers(), "json-file", "local", "none")))
 	info.Plugins.Volume = []string{"local"}
 	return info, nil
+}
+
+// addRuncFallbacks adds which containers use runc instead of crun. They work as well, so these are not warnings.
+func (n *localNode) addRuncFallbacks(info *system.Info) {
+	if n.runcFallbacks == nil {
+		return
+	}
+
+	fallbacks := n.runcFallbacks()
+	for _, reason := range fallbacks.Reasons {
+		info.SystemStatus = append(info.SystemStatus, [2]string{"Fallback to runc", reason}) // clients print each pair
+	}
+
+	if crun, ok := info.Runtimes["crun"]; ok && fallbacks.LastError != "" {
+		crun.Status = map[string]string{doctor.CrunErrorKey: fallbacks.LastError}
+		info.Runtimes["crun"] = crun
+	}
 }
 
 // addressWarnings returns a warning for each address that this node advertises but does not have, and one if

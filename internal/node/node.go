@@ -66,6 +66,8 @@ type localNode struct {
 	id       string // the engine's ID, for `info`
 	runtime  string // the engine's default, if that is not cfg.Runtime
 
+	runcFallbacks func() containerd.Fallbacks // nil without the real engine
+
 	machine Machine
 	engine  Engine // machine.Engine
 	kernel  Kernel // machine.Kernel
@@ -319,6 +321,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 	edge.KeepLogIn(eng.LogStore())
 	n.reserve.Pause = eng.FreezeAll
 
+	n.runcFallbacks = eng.Fallbacks
 	n.wireAPI(Machine{
 		Engine:         engineWithReserve{eng, n.reserve},
 		Builder:        eng.Builder(),

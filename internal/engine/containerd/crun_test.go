@@ -164,7 +164,7 @@ func TestRuntimeIsLaunchedOnlyToCreate(t *testing.T) {
 		must(0, os.WriteFile(spy, []byte("#!/bin/sh\n"+`echo "$@" >>"$0.log"; exec `+program+` "$@"`), 0o700))
 
 		req := fx.taskRequest(t)
-		req.Spec = crun.Adapt(req.Spec, false)
+		req.Spec = must(crun.Adapt(req.Spec, false))
 		req.Runtime = fx.engine.cfg.runtimeOptions(spy)
 		must(0, fx.engine.tasks.Create(ctx, req))
 		must(fx.engine.tasks.Start(ctx, req.ID, ""))

@@ -78,6 +78,7 @@ type Config struct {
 	// Runtimes maps the names of additional OCI runtimes to their executable and leading arguments.
 	Runtimes       map[string][]string
 	DefaultRuntime string // one of those, crun or runc; empty means runc
+	crunProblem    error  // why ChooseRuntime could not make crun the default
 
 	// Defaults, if set, supplies default values for ShmSize, Ulimits, DNS, DNSSearch, DNSOptions, CgroupnsMode and
 	// SecurityOpt. Its other fields are ignored.
@@ -212,8 +213,9 @@ type Engine struct {
 	shipper *logs.Shipper
 	kept    *logstore.Store
 
-	options     sync.Map // container ID to *containerOptions
-	crunPath    string   // as shims run it
+	options     sync.Map               // container ID to *containerOptions
+	crunPath    string                 // as shims run it
+	crunError   atomic.Pointer[string] // the latest for a container that runc could create
 	filters     crun.Filters
 	sources     sourceProbes
 	execs       ledger.Execs

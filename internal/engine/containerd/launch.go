@@ -48,23 +48,33 @@ func (e *Engine) launchTask(ctx context.Context, c *ledger.Container, req shims.
 // createTask creates c's task. If c is meant for crun, runc takes over whenever crun cannot run it, so errors are
 // always runc's. The container's command has not run by then.
 func (e *Engine) createTask(ctx context.Context, c *ledger.Container, req shims.Request) error {
-	if e.cfg.prefersCrun(c.HostConfig.Runtime) {
-		err := e.createWithCrun(ctx, c, req)
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-
-		e.cfg.Log.Debug("using runc instead of crun", "container", c.ID, "reason", err)
-		c.State.Runtime = ocispec.DefaultRuntime
+	c.State.RuncReason = ""
+	if !e.cfg.prefersCrun(c.HostConfig.Runtime) {
+		return e.saveAndCreate(ctx, c, req)
 	}
 
-	return e.saveAndCreate(ctx, c, req)
+	crunErr := e.createWithCrun(ctx, c, req)
+	if crunErr == nil || ctx.Err() != nil {
+		return crunErr
+	}
+
+	reason, isRefusal := explainFallback(crunErr)
+	c.State.Runtime, c.State.RuncReason = ocispec.DefaultRuntime, reason
+	if err := e.saveAndCreate(ctx, c, req); err != nil {
+		return err // the container is at fault, and not crun
+	}
+
+	if isRefusal {
+		e.crunError.Store(&reason)
+		e.cfg.Log.Info("using runc instead of crun", "container", c.ID, "reason", crunErr)
+	}
+	return nil
 }
 
 func (e *Engine) createWithCrun(ctx context.Context, c *ledger.Container, req shims.Request) error {
-	spec := crun.Adapt(req.Spec, e.cfg.SystemdCgroup)
-	if spec == nil {
-		return errors.New("its settings need runc")
+	spec, err := crun.Adapt(req.Spec, e.cfg.SystemdCgroup)
+	if err != nil {
+		return err
 	}
 
 	if !ocispec.HasHome(spec.Process, layerDirs(req.Rootfs)) {

@@ -38,7 +38,12 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 func (c *Config) ChooseRuntime() {
 	usesRunc := c.Runtime == string(release.Runc) || c.carriedRunc() != ""
 	isOpen := c.DefaultRuntime == "" && usesRunc && c.Runtimes[crun.Name] == nil
-	if isOpen && crun.Suits(FindCrun(c.Runtime), c.SystemdCgroup) {
+	if !isOpen {
+		return
+	}
+
+	c.crunProblem = crun.CheckAsDefault(FindCrun(c.Runtime), c.SystemdCgroup)
+	if c.crunProblem == nil {
 		c.DefaultRuntime = crun.Name
 	}
 }

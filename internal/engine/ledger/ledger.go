@@ -75,6 +75,8 @@ type State struct {
 	Keep       bool          // a user is restarting it, so AutoRemove does not apply to this exit
 	// Runtime is the OCI runtime of this run, if the engine had a choice.
 	Runtime string `json:",omitempty"`
+	// RuncReason says why this run uses runc although it was meant for crun.
+	RuncReason string `json:",omitempty"`
 	// Health holds the probe results and is immutable. It is nil before the first start or without a health check.
 	Health *container.Health `json:",omitempty"`
 }

@@ -81,7 +81,6 @@ func (t ContainerTrial) tryRuntimes(ctx context.Context) []Finding {
 
 	program := func(runtime string) string { return path.Base(cmp.Or(info.Runtimes[runtime].Path, runtime)) }
 	var worked []string
-	var note string
 	var warnings []Finding
 	needed, optional := runtimesToTry(info)
 	for _, runtime := range slices.Concat(needed, optional) {
@@ -92,7 +91,7 @@ func (t ContainerTrial) tryRuntimes(ctx context.Context) []Finding {
 
 		switch {
 		case err == nil && runtime == "crun" && used != runtime: // runc runs whatever crun refuses
-			note = ", which also stood in for crun"
+			warnings = append(warnings, t.explainCrunFailure(ctx)...)
 		case err == nil:
 			worked = append(worked, program(runtime))
 		case errors.Is(err, errCreate) && isStatus(err, http.StatusBadRequest) && isAlias(info, runtime):
@@ -114,7 +113,7 @@ func (t ContainerTrial) tryRuntimes(ctx context.Context) []Finding {
 		return warnings
 	}
 
-	return okFinding(CheckContainer, "ran with %s%s", text.List(worked), note)
+	return okFinding(CheckContainer, "ran with %s", text.List(worked))
 }
 
 // runtimesToTry returns the runtimes that run containers which name none, and those that daemon.json adds.

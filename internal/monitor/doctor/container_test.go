@@ -112,9 +112,16 @@ func TestTryContainer(t *testing.T) {
 }
 
 func TestCrunGetsNoCreditForRunc(t *testing.T) {
-	e := &fakeEngine{info: `{"DefaultRuntime": "crun"}`, noCrun: true, onStart: func() {}}
+	const info = `{"DefaultRuntime": "crun", "Runtimes": {"crun": {"status": {"lastError": "no eBPF"}}}}`
+	e := &fakeEngine{info: info, noCrun: true, onStart: func() {}}
 	findings := healthyHost().TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
-	wantFinding(t, findings, CheckContainer, OK, "ran with runc, which also stood in for crun")
+	wantFinding(t, findings, CheckContainer, Warning, "fall back to runc, which is slower: no eBPF")
+}
+
+func TestFallbacksToRuncAreListed(t *testing.T) {
+	facts := DefaultFacts()
+	facts.RuncFallbacks = []string{"web: a tmpfs mount requires runc"}
+	wantFinding(t, healthyHost().Examine(t.Context(), facts).Findings, "crun", OK, "to runc for web: a tmpfs mount")
 }
 
 func TestFailedContainerQuotesSELinux(t *testing.T) {

@@ -90,6 +90,8 @@ type Facts struct {
 	TunnelAddr netip.Addr
 	// Runtime is the OCI runtime's executable.
 	Runtime string
+	// RuncFallbacks says which containers use runc instead of crun, with a line for each reason.
+	RuncFallbacks []string
 	// Restic is restic's executable.
 	Restic string
 	// Trial is the outcome of trying the kernel, or nil if it was not tried.
@@ -181,7 +183,7 @@ const commandTimeout = 20 * time.Second
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
 		h.checkKernel, h.checkRules, h.checkDevNull, h.checkCgroups, h.checkSELinux,
-		h.checkRunc, h.checkRestic, h.checkNft,
+		h.checkRunc, checkCrun, h.checkRestic, h.checkNft,
 		h.checkPorts, h.checkEncryption, h.ExamineFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
 		h.checkClock, h.checkDisk, h.checkPeers,
 	}

@@ -7,6 +7,7 @@ package crun
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -37,10 +38,14 @@ var tun = specs.LinuxDeviceCgroup{
 	Access: "rwm",
 }
 
-// Suits reports whether program should run the containers that name no runtime. systemd is the cgroup driver.
-func Suits(program string, systemd bool) bool {
+// CheckAsDefault returns an error unless program should run the containers that name no runtime. systemd is the cgroup
+// driver.
+func CheckAsDefault(program string, systemd bool) error {
 	// On cgroup v1, systemd owns the list of devices, and crun 1.8 does not tell it the container's.
-	return (!systemd || cgroups.Mode() == cgroups.Unified) && Check(program, systemd) == nil
+	if systemd && cgroups.Mode() != cgroups.Unified {
+		return errors.New("crun is not used where systemd manages cgroup v1; boot with cgroup v2 to use it")
+	}
+	return Check(program, systemd)
 }
 
 // Check returns an error unless program is crun 1.8 or later and can use this host's cgroups. systemd is the cgroup
@@ -96,8 +101,20 @@ func checkVersion(text string) error {
 	return nil
 }
 
-// Adapt returns a copy of spec that crun accepts, or nil if the container needs runc. systemd is the cgroup driver.
-func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
+// NeedsRuncError is the error of [Adapt].
+type NeedsRuncError struct {
+	// Setting is what crun would handle differently, such as "a tmpfs mount".
+	Setting string
+}
+
+func (e NeedsRuncError) Error() string { return e.Setting + " requires runc" }
+
+// Adapt returns a copy of spec that crun accepts, or a [NeedsRuncError]. systemd is the cgroup driver.
+func Adapt(spec *specs.Spec, systemd bool) (*specs.Spec, error) {
+	if setting := findRuncSetting(spec); setting != "" {
+		return nil, NeedsRuncError{setting}
+	}
+
 	adapted := cloneSpec(spec)
 	adapted.Version = "1.0.2" // crun 1.8 refuses later ones
 
@@ -117,18 +134,18 @@ func Adapt(spec *specs.Spec, systemd bool) *specs.Spec {
 	limits.Devices = append(slices.Clip(limits.Devices), tun)
 	adapted.Linux.Resources = &limits
 
-	if !isOrdinary(spec) || systemd && !suitsUnit(&limits) {
-		return nil
+	if systemd && !suitsUnit(&limits) {
+		return nil, NeedsRuncError{"a CPU share, cpuset or disk I/O limit"}
 	}
 
 	adapted.Mounts = slices.Clone(spec.Mounts)
 	for i := range adapted.Mounts {
 		if !keepSourceFlags(&adapted.Mounts[i]) {
-			return nil
+			return nil, NeedsRuncError{"a bind mount from a read-only or nosymfollow file system"}
 		}
 	}
 
-	return adapted
+	return adapted, nil
 }
 
 // AdaptUpdate changes the new limits of a running container, in JSON, into ones that crun accepts. crun 1.8 cannot
@@ -175,22 +192,33 @@ func withoutUnlimitedQuota(cpu *specs.LinuxCPU) *specs.LinuxCPU {
 
 func isUnlimited(p *specs.LinuxPids) bool { return p != nil && p.Limit != nil && *p.Limit < 0 }
 
-// isOrdinary reports whether spec avoids the features in which crun differs from runc.
-func isOrdinary(spec *specs.Spec) bool {
+// findRuncSetting describes the first setting of spec in which crun differs from runc. It returns "" if there is none.
+func findRuncSetting(spec *specs.Spec) string {
 	switch {
 	case len(spec.Annotations) > 0: // crun obeys many; one replaces the seccomp profile
+		return "an annotation"
 	case spec.Hooks != nil, len(spec.Linux.Devices) > 0: // drivers and nested engines are made for runc
+		return "a device, a GPU or --privileged"
 	case len(spec.Linux.Resources.Devices) > 1: // the shim denies the host's console, whatever a rule says
+		return "a device rule"
 	case slices.ContainsFunc(spec.Linux.ReadonlyPaths, func(p string) bool { return !isBelow(p, "/proc") }):
+		return "a read-only path outside /proc"
 	case !slices.Contains(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.PIDNamespace}):
-	case spec.Linux.RootfsPropagation != "", slices.ContainsFunc(spec.Mounts, needsRunc):
+		return "a shared PID namespace"
+	case spec.Linux.RootfsPropagation != "":
+		return "mount propagation"
 	case isStackedOnCrun(spec.Process):
+		return "no-new-privileges with AppArmor"
 	case spec.Linux.Seccomp != nil && !isAllowList(spec.Linux.Seccomp):
-	default:
-		return true
+		return "the seccomp profile"
 	}
 
-	return false
+	for _, m := range spec.Mounts {
+		if kind, needsRunc := classifyMount(m); needsRunc {
+			return kind
+		}
+	}
+	return ""
 }
 
 // isStackedOnCrun reports whether crun 1.14 or later would add the process's AppArmor profile to its own, which it has

@@ -56,7 +56,9 @@ func TestAdapt(t *testing.T) {
 	} {
 		spec := plainSpec()
 		test.change(spec)
-		if a, b := Adapt(spec, false) != nil, Adapt(spec, true) != nil; a != test.cgroupfs || b != test.systemd {
+		_, cgroupfsErr := Adapt(spec, false)
+		_, systemdErr := Adapt(spec, true)
+		if a, b := cgroupfsErr == nil, systemdErr == nil; a != test.cgroupfs || b != test.systemd {
 			t.Errorf("%s: accepted: %t, with systemd: %t", name, a, b)
 		}
 		if spec.Version != "" || spec.Linux.Resources.Pids == nil {
@@ -65,9 +67,18 @@ func TestAdapt(t *testing.T) {
 	}
 }
 
+func mustAdapt(t *testing.T, spec *specs.Spec, systemd bool) *specs.Spec {
+	t.Helper()
+	adapted, err := Adapt(spec, systemd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return adapted
+}
+
 func TestAdaptAllowsTUN(t *testing.T) {
 	spec := plainSpec()
-	rules := Adapt(spec, false).Linux.Resources.Devices
+	rules := mustAdapt(t, spec, false).Linux.Resources.Devices
 	if len(rules) != 1 || !rules[0].Allow || *rules[0].Major != 10 || *rules[0].Minor != 200 {
 		t.Errorf("crun gets the rules %+v", rules)
 	}

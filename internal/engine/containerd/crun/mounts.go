@@ -19,21 +19,21 @@ var sourceFlags = []struct {
 	option string
 }{{unix.ST_NOSUID, "nosuid"}, {unix.ST_NODEV, "nodev"}, {unix.ST_NOEXEC, "noexec"}}
 
-// needsRunc reports whether crun would mount m differently.
-func needsRunc(m specs.Mount) bool {
+// classifyMount reports whether crun would mount m differently, and if so, what kind of mount m is.
+func classifyMount(m specs.Mount) (kind string, needsRunc bool) {
 	switch {
 	case m.Type == "cgroup":
-		return !slices.Contains(m.Options, "ro")
+		return "a writable cgroup mount", !slices.Contains(m.Options, "ro")
 	case m.Type == "tmpfs": // runc keeps the mode of the directory below it
-		return m.Destination != "/dev" && m.Destination != "/dev/shm"
+		return "a tmpfs mount", m.Destination != "/dev" && m.Destination != "/dev/shm"
 	case isBind(m) && (m.Destination == "/dev" || isBelow(m.Destination, "/proc") || isBelow(m.Destination, "/sys")):
-		return true // the shim changes what it finds there
+		return "a bind mount at /dev, /proc or /sys", true // the shim changes what it finds there
 	case slices.Contains(m.Options, "bind"): // crun includes submounts anyway
 		info, err := os.Stat(m.Source)
-		return err != nil || info.IsDir()
+		return "a non-recursive bind mount", err != nil || info.IsDir()
 	}
 
-	return slices.Contains(m.Options, "rro")
+	return "a read-only mount", slices.Contains(m.Options, "rro")
 }
 
 // isBelow reports whether path is dir or in it.

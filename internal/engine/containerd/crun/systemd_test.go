@@ -33,7 +33,7 @@ func TestUnitGetsTheLimitOfProcesses(t *testing.T) {
 	for limit, want := range map[int64]string{-1: "uint64 4194304", 9000: "uint64 9000"} {
 		spec := plainSpec()
 		spec.Linux.Resources.Pids.Limit = &limit
-		if got := Adapt(spec, true).Annotations["org.systemd.property.TasksMax"]; got != want {
+		if got := mustAdapt(t, spec, true).Annotations["org.systemd.property.TasksMax"]; got != want {
 			t.Errorf("limit %d: got %q, want %q", limit, got, want)
 		}
 	}
