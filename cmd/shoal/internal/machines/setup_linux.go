@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -155,12 +156,17 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 		fmt.Fprintln(streams.Err(), "WARNING:", text)
 	}
 
+	sudoShoal := "sudo shoal"
+	if facts.Format == release.Archive {
+		sudoShoal = "sudo /usr/local/bin/shoal" // sudo does not search there on RHEL and its relatives
+	}
+
 	fmt.Fprintf(streams.Out(), "Shoal %s is running.\n", src.version)
 	switch {
 	case m.IsLocked(ctx):
-		fmt.Fprintln(streams.Out(), "This manager is locked and has no vote. Run: sudo shoal swarm unlock")
+		fmt.Fprintf(streams.Out(), "This manager is locked and has no vote. Run:\n  %s swarm unlock\n", sudoShoal)
 	case !isMember:
-		fmt.Fprintln(streams.Out(), "To start a swarm, run: sudo shoal swarm init")
+		fmt.Fprintln(streams.Out(), "To start a swarm, run:", sudoShoal, "swarm init")
 	}
 
 	return nil
