@@ -221,15 +221,8 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 
 	stack.Rollout.Healthy = nil // they all restart, and are judged by that
 	d.pauseUpdates(stack)
+	d.beginMoves(sub)
 	d.put(func(tx *store.Tx) {
-		for _, v := range sub.restore.records {
-			if _, exists := store.Get[*cluster.Volume](tx.Snapshot, v.ID); exists {
-				tx.Write(store.PutSpec(v))
-			} else {
-				tx.Write(store.Create(v))
-			}
-		}
-
 		if who, ok := roles.PersonFrom(ctx); ok {
 			audit.Write(tx, who, cluster.Audit{
 				Action: "restore",
@@ -237,6 +230,23 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 				Name:   stack.ID,
 				Stack:  stack.ID,
 			})
+		}
+	})
+}
+
+// beginMoves writes the records of a restore's volumes, with their moves. It does nothing for other submissions.
+func (d draft) beginMoves(sub *submission) {
+	if sub.restore == nil || sub.restore.OnlyPlans {
+		return
+	}
+
+	d.put(func(tx *store.Tx) {
+		for _, v := range sub.restore.records {
+			if _, exists := store.Get[*cluster.Volume](tx.Snapshot, v.ID); exists {
+				tx.Write(store.PutSpec(v))
+			} else {
+				tx.Write(store.Create(v))
+			}
 		}
 	})
 }

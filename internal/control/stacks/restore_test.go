@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 )
 
 // afterBadRelease runs a test on a cafe whose second revision is live.
@@ -84,6 +85,27 @@ func TestRestoreFetchesStopsSwapsAndStarts(t *testing.T) {
 			r.Error("s_web could return to the code of revision 2")
 		}
 	}, writingTo("s_log", "1h"))
+}
+
+// A dry run shows the differences of its copy. Without the moves, it could end with "Nothing would change".
+func TestDryRunOfARestoreHasItsMoves(t *testing.T) {
+	afterBadRelease(t, func(r stackRig) {
+		fork, err := r.control.Fork(r.Context())
+		if err != nil {
+			r.Fatal(err)
+		}
+		if _, err := stacks.New(fork).RestoreStack(r.Context(), "s", shoalapi.StackRestore{}); err != nil {
+			r.Fatal(err)
+		}
+
+		copied, err := fork.SwarmVolumes(r.Context(), "s_data")
+		if err != nil || len(copied) != 1 || copied[0].Moving == nil {
+			r.Errorf("the copy has %+v (%v), want a volume with a move", copied, err)
+		}
+		if move := r.volumeNamed("s_data").Moving; move != nil {
+			r.Errorf("the real volume has the move %+v, want none", move)
+		}
+	})
 }
 
 func TestRestoreIsRefusedBeforeAnythingStops(t *testing.T) {

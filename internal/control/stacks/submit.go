@@ -235,6 +235,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
 
 	if d.m.IsFork() {
+		d.beginMoves(sub) // the dry run lists them, even if no service changes
 		sub.warnOfFailedLookups(before, nil)
 		_, _, err := revision.Config(sub.stack, 0)
 		return err
