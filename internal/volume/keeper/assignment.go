@@ -159,7 +159,7 @@ func (a *assignment) reconcile(ctx context.Context) error {
 	}
 
 	aside := a.oldData.expireAndDescribe(ctx)
-	if err := ctx.Err(); err != nil { // a size that was not measured would stay unknown
+	if err := ctx.Err(); err != nil { // the orders have changed meanwhile
 		return err
 	}
 

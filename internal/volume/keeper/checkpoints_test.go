@@ -60,6 +60,7 @@ func TestCheckpointOutlastsMissedFreezesAndRestores(t *testing.T) {
 		s.a.wantContent("db", "good")
 	}
 	s.a.wantContent("db@1", "damaged")
+	s.a.waitReport("the old data is measured", func(r report) bool { return hasAside(r) && r.Aside[0].Size > 0 })
 
 	s.restoreAtHome("third", cluster.SourceEmpty)
 	local, err := s.a.store.Describe("db")

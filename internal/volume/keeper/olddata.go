@@ -27,14 +27,17 @@ type oldData struct {
 	// former lists the former homes as they were when the assignment began. It lacks none, since one is added only with
 	// a new epoch. It may still have one whose data is gone.
 	former []cluster.FormerHome
+	// measured has the names of the old data that this assignment has tried to measure.
+	measured map[string]bool
 }
 
 func newOldData(a *assignment, former []cluster.FormerHome) *oldData {
 	return &oldData{
-		keeper: a.keeper,
-		state:  a.state,
-		orders: a.orders,
-		former: former,
+		keeper:   a.keeper,
+		state:    a.state,
+		orders:   a.orders,
+		former:   former,
+		measured: map[string]bool{},
 	}
 }
 
@@ -92,17 +95,27 @@ func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideDa
 			continue
 		}
 
+		// Measuring visits every file. After a restore, stopped services wait for the first report, so that has no size.
 		data := cluster.AsideData{Name: v.Name, Epoch: v.Epoch}
 		if i := slices.IndexFunc(known, func(a cluster.AsideData) bool { return a.Name == v.Name }); i >= 0 {
-			data.Size = known[i].Size
-		} else {
-			data.Size, _ = treecopy.Size(ctx, v.Dir) // 0 stands for unknown
+			data.Size = d.measureOnce(ctx, v, known[i].Size)
 		}
 
 		list = append(list, data)
 	}
 
 	return list
+}
+
+// measureOnce returns the size of old data. It measures only if no size is reported, and does not repeat a failure.
+func (d *oldData) measureOnce(ctx context.Context, v volume.Info, reported int64) int64 {
+	if reported > 0 || d.measured[v.Name] {
+		return reported
+	}
+
+	d.measured[v.Name] = true
+	size, _ := treecopy.Size(ctx, v.Dir) // 0 stands for unknown
+	return size
 }
 
 // expire deletes handed-over data once the volume has not been lost for keepTime, and reports whether it did. While the
