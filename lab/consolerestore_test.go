@@ -41,11 +41,14 @@ func TestTheConsoleRestoresAStack(t *testing.T) {
 	}
 
 	p := b.Open(t, startPersonalConsole(tl), browser.Options{})
+	screenshot := func(name string) {
+		if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
+			p.Screenshot(filepath.Join(dir, name+".png"), 1200)
+		}
+	}
 	confirm := func(verb string) {
 		p.SeeIn("dialog", "Goes back to revision", "volume shop_data")
-		if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
-			p.Screenshot(filepath.Join(dir, verb+".png"), 900)
-		}
+		screenshot(verb)
 
 		p.Press(verb)
 		tl.waitFor(2*time.Minute, "the stack is live with the good data", func(context.Context) error {
@@ -64,7 +67,7 @@ func TestTheConsoleRestoresAStack(t *testing.T) {
 	p.Press("Roll back with data to revision 1")
 	confirm("Roll back with data")
 
-	tl.shoal(1, "backup", "create", "--all", "local", filepath.Join(tl.Host(1).Dir, "repo"))
+	tl.shoal(1, "backup", "create", "--all", "--keep", "all", "local", filepath.Join(tl.Host(1).Dir, "repo"))
 	tl.waitFor(3*time.Minute, "the cluster state and the volume are backed up", func(context.Context) error {
 		// The command fails, because the repository is on the swarm's own disk.
 		out, _ := tl.tryShoal(1, "backup", "status", "--format", "{{.SavedAt.IsZero}}{{.Note}}")
@@ -81,4 +84,19 @@ func TestTheConsoleRestoresAStack(t *testing.T) {
 	p.Fill("Stack", "shop")
 	p.Press("Show the plan")
 	confirm("Restore")
+
+	// A restore of the volume alone puts the new code on the old data.
+	before := time.Now().Format(time.RFC3339)
+	tl.shoal(1, "stack", "deploy", "--wait", "-c", file, "shop")
+	tl.shoal(1, "volume", "restore", "--yes", "--at", before, "shop_data")
+
+	const problem = "shop_data is older than the code"
+	p.Visit("#/")
+	p.See("Nodes ready", problem)
+	p.Visit("#/stack/shop")
+	p.See(problem, "not migrated", "1 warning")
+	screenshot("Unmigrated")
+
+	tl.shoal(1, "stack", "deploy", "--wait", "-c", file, "shop")
+	p.SeeNo(problem)
 }

@@ -6,6 +6,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -39,18 +40,41 @@ func (s *Swarm) findConcerns() {
 	}
 
 	for v := range store.List[*cluster.Volume](s.Records) {
-		problems := homes.Problems(s.Records, v, s.Now)
+		problems := s.describeUnmigrated(v)
+		for _, p := range homes.Problems(s.Records, v, s.Now) {
+			problems = append(problems, describeVolumeProblem(v, p))
+		}
 		if len(problems) == 0 {
 			continue
 		}
 
-		for _, p := range problems {
-			c.volumeProblems = append(c.volumeProblems, describeVolumeProblem(v, p))
-		}
+		c.volumeProblems = append(c.volumeProblems, problems...)
 		for _, u := range v.Users {
 			c.concerns[u.Service] = append(c.concerns[u.Service], v.ID)
 		}
 	}
+}
+
+// describeUnmigrated returns a problem for each stack whose code is newer than the volume's restored data.
+func (s *Swarm) describeUnmigrated(v *cluster.Volume) (problems []cluster.AlertInfo) {
+	if v.Restored.At.IsZero() {
+		return nil
+	}
+
+	for _, owner := range v.Owners {
+		stack, isStack := strings.CutPrefix(owner, cluster.StackOwner(""))
+		if !isStack || !slices.Contains(rollout.ListUnmigrated(s.Records, stack), v.Name) {
+			continue
+		}
+
+		a := cluster.AlertInfo{Rule: "volume-unmigrated", Level: cluster.AlertCritical, Since: v.Restored.At}
+		a.Subject = cluster.AlertSubject{Kind: cluster.KindVolume, ID: v.ID}
+		a.Subject.Name, a.Subject.Stack = v.Name, stack
+		a.What = "The restored data of " + v.Name + " is older than the code"
+		a.Why = "Deploy " + stack + " again to run the migrations."
+		problems = append(problems, a)
+	}
+	return problems
 }
 
 func describeVolumeProblem(v *cluster.Volume, p cluster.VolumeProblem) cluster.AlertInfo {

@@ -142,5 +142,5 @@ func testRestore(t *testing.T, s *fakeServer, p *browser.Page) {
 		stack.Unmigrated, stack.Reminders = []string{"shop_data"}, []string{"Git deployments are paused."}
 		st.views["stack"] = stack
 	})
-	p.See("shop_data is older than the code", "not migrated", "Git deployments are paused.")
+	p.See("not migrated", "Git deployments are paused.")
 }

@@ -151,14 +151,9 @@ export function RestoreStackButton({ stack }: { stack?: string }) {
 }
 
 /** Says what a restore has left for the user to do. */
-export function RestoreNotices({ Unmigrated, Reminders }: Stack) {
+export function RestoreNotices({ Reminders }: Stack) {
   return (
     <>
-      {Unmigrated && (
-        <Notice tone="critical">
-          The restored data of {Unmigrated.join(", ")} is older than the code. Deploy again to run the migrations.
-        </Notice>
-      )}
       {Reminders?.map((text) => (
         <Notice tone="warning">
           <Prose text={text} />
