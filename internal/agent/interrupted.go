@@ -62,7 +62,16 @@ func (r *runner) wasEndedByMachine(ctx context.Context, code int) bool {
 // trustsCleanExit reports whether exit code 0 completes the task even during a shutdown, because it must not run twice.
 func trustsCleanExit(t *cluster.Task) bool {
 	isSwarmJob := t.JobIteration != nil && !cluster.IsCorrected(t.Labels)
-	return isSwarmJob || !returnsAfterReboot(t)
+	return isSwarmJob || (!returnsAfterReboot(t) && !isServer(t))
+}
+
+// isServer reports whether a port or a route leads to the task. Such a program exits with 0 because it was told to
+// stop, and not because its work is done.
+func isServer(t *cluster.Task) bool {
+	if t.IsSide() || t.JobIteration != nil || t.Readiness == nil {
+		return false
+	}
+	return len(t.Readiness.Routed) > 0 || len(t.Readiness.Published) > 0
 }
 
 // returnsAfterReboot reports whether the managers replace the task when its machine has gone down.

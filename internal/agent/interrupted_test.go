@@ -8,24 +8,29 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 func TestAnExitDuringAShutdown(t *testing.T) {
 	for _, tc := range []struct {
 		condition swarm.RestartPolicyCondition
 		code      int
+		ports     []uint16
 		want      swarm.TaskState
 	}{
-		{"any", 143, swarm.TaskStateShutdown},
-		{"on-failure", 0, swarm.TaskStateShutdown},
-		{"none", 0, swarm.TaskStateComplete},
-		{"none", 143, swarm.TaskStateFailed},
+		{"any", 143, nil, swarm.TaskStateShutdown},
+		{"on-failure", 0, nil, swarm.TaskStateShutdown},
+		{"none", 0, nil, swarm.TaskStateComplete},
+		{"none", 0, []uint16{80}, swarm.TaskStateFailed},
+		{"none", 143, nil, swarm.TaskStateFailed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
 			f.startAgent()
 			task := newTask("a", 1)
 			task.Spec.RestartPolicy = &swarm.RestartPolicy{Condition: tc.condition}
+			task.Readiness = &cluster.Readiness{Published: tc.ports}
 			f.createTasks(task)
 			f.waitForState("a", swarm.TaskStateRunning)
 
