@@ -125,7 +125,6 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 	}
 
 	go heap.Manage(ctx)
-	go heap.UnmapProgramAtRest(ctx)
 
 	containerd.RedirectLogs(log)
 	n := &localNode{

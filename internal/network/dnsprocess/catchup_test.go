@@ -11,7 +11,7 @@ func TestAnswersWaitOnlyForPostponedChanges(t *testing.T) {
 		var tracker *catchUpTracker
 		tracker = newCatchUpTracker(func(c catchUp) {
 			if c.Container == "served" {
-				<-time.After(time.Millisecond)
+				time.Sleep(time.Millisecond)
 				tracker.record(update{CaughtUp: []catchUp{c}})
 			}
 		})

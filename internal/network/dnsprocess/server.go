@@ -18,7 +18,6 @@ import (
 	"syscall"
 	"time"
 
-	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/network/dns"
 )
 
@@ -68,10 +67,7 @@ func Run() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 	syscall.Umask(0o077)
 	debug.SetGCPercent(gcPercent)
-	go func() { // gives back what the start of the daemon's packages has touched
-		debug.FreeOSMemory()
-		heap.UnmapProgram()
-	}()
+	go debug.FreeOSMemory()
 
 	s := newServer(socketPath)
 	for ; daemon != nil; daemon = s.awaitDaemon() {
