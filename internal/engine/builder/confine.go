@@ -28,6 +28,10 @@ var systemPaths = []string{
 	"/etc/pki/ca-trust", "/etc/pki/tls/certs", "/etc/ssl/certs", "/var/lib/ca-certificates",
 }
 
+// appArmorPaths tell BuildKit and runc that AppArmor is on. BuildKit never runs the parser, but refuses every step with
+// a profile unless that program exists.
+var appArmorPaths = []string{"/sys/kernel/security", "/sbin/apparmor_parser"}
+
 var harmlessDevices = []string{"/dev/null", "/dev/zero", "/dev/random", "/dev/urandom"}
 
 // confine replaces the root of this process with one that has only what builds need; see ADR 9. Paths stay the same,
@@ -72,8 +76,7 @@ func (c *childSettings) listMounts() []mount.Mount {
 		newMount("tmpfs", "/run/runc", "nodev", "mode=700"),
 	}
 
-	// BuildKit and runc look into securityfs to learn whether AppArmor is on.
-	readOnly := slices.Concat(systemPaths, []string{"/sys/kernel/security", os.Getenv("SSL_CERT_FILE")},
+	readOnly := slices.Concat(systemPaths, appArmorPaths, []string{os.Getenv("SSL_CERT_FILE")},
 		filepath.SplitList(os.Getenv("SSL_CERT_DIR")))
 	for _, path := range readOnly {
 		if filepath.IsAbs(path) && exists(path) {
