@@ -237,6 +237,10 @@ RUNTIMES ?= crun,runc
 cost: prereqs bin/docker bin/sshd build host-programs images software clients ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
+cost-systemd: ONLY = (probe|start 100)( with mounts)?|boot
+cost-systemd: prereqs bin/systemd-host build host-programs images software clients ## the same with systemd, beside Debian 13's Docker
+	go run ./bench/cmd/bench -systemd -runs $(RUNS) -base '$(BASE)' -only '^($(ONLY))$$'
+
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
 	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./lab -run 'TestPicture$$' -count=1 -v
 
@@ -367,6 +371,14 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux bi
 	cd $@.tmp && fetch='apt-get -qq download $(DEBS)' && { $$fetch 2>/dev/null || { apt-get -qq update && $$fetch; }; }
 	cd $@.tmp && for deb in *.deb; do dpkg -x $$deb . || exit; done && rm *.deb && chmod -R u-s .
 	find $@.tmp/usr/share -mindepth 1 -maxdepth 1 ! -name postgresql ! -name selinux ! -name ufw -exec rm -r {} +
+	mv $@.tmp $@
+
+# The root file system of the lab's hosts with systemd. The go.mod keeps Go's tools out of it.
+bin/systemd-host:
+	@$(NEED) debootstrap:debootstrap
+	rm -rf $@.tmp && mkdir -p bin
+	debootstrap --variant=minbase --include=systemd,dbus,docker.io,docker-cli,iptables,procps trixie $@.tmp >$@.log
+	cd $@.tmp && rm etc/hostname var/cache/apt/archives/*.deb && : >etc/resolv.conf && touch go.mod
 	mv $@.tmp $@
 
 # Debian 13's firewalld, which locks its table, with the libraries that it needs for that.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 )
 
@@ -134,17 +135,44 @@ const (
 	emptyLineBytes = 8 + 1
 )
 
+// containerKind is a variation of the measured container. Its suffix ends the names of its figures.
+type containerKind struct {
+	suffix string
+	mounts []mount.Mount
+}
+
+var (
+	plainContainer      = containerKind{}
+	containerWithMounts = containerKind{" with a tmpfs and a read-only bind", []mount.Mount{
+		{Type: mount.TypeTmpfs, Target: "/cache"},
+		{
+			Type:     mount.TypeBind,
+			Source:   "/usr/share/doc",
+			Target:   "/doc",
+			ReadOnly: true,
+		},
+	}}
+)
+
+func measureProbe(kind containerKind) func(context.Context, *testbed, *Report, int) error {
+	return func(ctx context.Context, tb *testbed, r *Report, _ int) error { return kind.measureProbe(ctx, tb, r) }
+}
+
 // measureProbe measures a health probe. Each probe writes a line to the container's log, where it is counted.
-func measureProbe(ctx context.Context, tb *testbed, r *Report, _ int) (err error) {
+func (kind containerKind) measureProbe(ctx context.Context, tb *testbed, r *Report) (err error) {
 	c := tb.clients[0]
-	created, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Config: &container.Config{
+	config := &container.Config{
 		Image: shellImage,
 		Cmd:   idleCommand,
 		Healthcheck: &container.HealthConfig{
 			Test:     []string{"CMD-SHELL", "echo >/proc/1/fd/1"},
 			Interval: 20 * time.Millisecond,
 		},
-	}})
+	}
+	created, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{
+		Config:     config,
+		HostConfig: &container.HostConfig{Mounts: kind.mounts},
+	})
 	if err != nil {
 		return err
 	}
@@ -173,6 +201,6 @@ func measureProbe(ctx context.Context, tb *testbed, r *Report, _ int) (err error
 		return err
 	}
 
-	r.recordCPU("health probe", spent, probesPerSample)
+	r.recordCPU("health probe"+kind.suffix, spent, probesPerSample)
 	return nil
 }

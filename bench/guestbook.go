@@ -27,12 +27,14 @@ services:
   web:
     image: cafe-web
     pull_policy: never
+    restart: always
     ports: ["8080:8000"]
     environment: *database
     depends_on: {migrate: {condition: service_completed_successfully}}
     healthcheck: {test: "curl -fsS http://localhost:8000/health", start_period: 1m, interval: 500ms}
   db:
     image: postgres:15
+    restart: always
     environment: {POSTGRES_PASSWORD: bench}
     volumes: ["data:/var/lib/postgresql/data"]
     healthcheck: {test: pg_isready -h localhost, start_period: 1m, interval: 10s}
@@ -48,6 +50,13 @@ const (
 
 // prepareGuestbook copies the example and deploys it once.
 func prepareGuestbook(ctx context.Context, tb *testbed, _ *Report) error {
+	if err := tb.copyGuestbook(ctx); err != nil {
+		return err
+	}
+	return tb.deployProject(ctx)
+}
+
+func (tb *testbed) copyGuestbook(ctx context.Context) error {
 	err := os.CopyFS(tb.appDir(), os.DirFS(filepath.Join(tb.lab.Root, "examples", "guestbook")))
 	if err != nil {
 		return err
@@ -62,11 +71,7 @@ func prepareGuestbook(ctx context.Context, tb *testbed, _ *Report) error {
 	if err := tb.writeAppFile(file, text); err != nil {
 		return err
 	}
-	if err := tb.writeAppFile("db_password.txt", "bench"); err != nil {
-		return err
-	}
-
-	return tb.deployProject(ctx)
+	return tb.writeAppFile("db_password.txt", "bench")
 }
 
 func (tb *testbed) deployProject(ctx context.Context) error {

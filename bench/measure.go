@@ -24,6 +24,8 @@ type Options struct {
 	Only  *regexp.Regexp // selects measurements by name; nil for all
 	Sides []Side         // daemons to compare; at least one
 	Out   io.Writer      // for progress
+	// Systemd gives all hosts systemd as PID 1, and its cgroup driver.
+	Systemd bool
 }
 
 // Side is one of the daemons being compared.
@@ -53,7 +55,8 @@ func measurements() []measurement {
 	return []measurement{
 		{"containers", 1, 0, nil, measureContainers},
 		{"phases", 1, 0, warmUp, measurePhases},
-		{"probe", 1, 0, nil, measureProbe},
+		{"probe", 1, 0, nil, measureProbe(plainContainer)},
+		{"probe with mounts", 1, 0, nil, measureProbe(containerWithMounts)},
 		{"memory", 1, 0, nil, measureMemory},
 		{"logs", 1, 0, nil, measureLogs},
 		{"ps", 1, 0, preparePS, measurePS},
@@ -61,14 +64,16 @@ func measurements() []measurement {
 		{"build", 1, 0, prepareBuild, measureBuild},
 
 		{"idle", 3, 3, nil, measureIdle},
-		{"start 1", 3, 3, nil, measureStart(1)},
-		{"start 10", 3, 3, nil, measureStart(10)},
-		{"start 100", 3, 3, nil, measureStart(100)},
+		{"start 1", 3, 3, nil, measureStart(1, plainContainer)},
+		{"start 10", 3, 3, nil, measureStart(10, plainContainer)},
+		{"start 100", 3, 3, nil, measureStart(100, plainContainer)},
+		{"start 100 with mounts", 3, 3, nil, measureStart(100, containerWithMounts)},
 		{"update", 3, 3, prepareUpdate, measureUpdate},
 		{"stack", 3, 3, nil, measureStack},
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
 		{"guestbook", 1, 1, prepareGuestbook, measureGuestbook},
+		{"boot", 1, 1, prepareBoot, measureBoot},
 		{"slow registry", 1, 1, prepareSlowRegistry, measureSlowRegistry},
 		{"ssh", 1, 1, prepareSSH, measureSSH},
 		{"fan-out", 5, 3, nil, measureFanOut},
@@ -104,6 +109,8 @@ func (m measurement) selectSides(all []Side) []Side {
 		return all[:1]
 	case "listener": // compares two ways into this version
 		return all[:1]
+	case "probe with mounts", "start 100 with mounts":
+		return all
 	case "containers", "phases", "probe", "start 1", "start 10", "start 100", "update", "anywhere":
 		return all
 	}
@@ -159,7 +166,7 @@ func (m measurement) runAll(ctx context.Context, l *lab.Lab, o Options, r *Repor
 	setupCtx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 
-	testbeds, err := newTestbeds(setupCtx, l, sides, m)
+	testbeds, err := newTestbeds(setupCtx, l, sides, m, o.Systemd)
 	defer func() {
 		for _, tb := range testbeds {
 			tb.close()
@@ -231,15 +238,19 @@ func measureIdle(ctx context.Context, tb *testbed, r *Report, _ int) error {
 
 // measureStart measures the time from creating a service until all its tasks run, and from removing it until all its
 // containers are gone. The image is already pulled.
-func measureStart(tasks int) func(context.Context, *testbed, *Report, int) error {
+func measureStart(tasks int, kind containerKind) func(context.Context, *testbed, *Report, int) error {
 	return func(ctx context.Context, tb *testbed, r *Report, run int) error {
+		spec := replicatedSpec(fmt.Sprintf("start-%d", run), uint64(tasks))
+		spec.TaskTemplate.ContainerSpec.Mounts = kind.mounts
+
 		var id string
-		start, err := tb.measureCost(func() (err error) {
-			id, err = tb.createService(ctx, 1, fmt.Sprintf("start-%d", run), uint64(tasks))
+		start, err := tb.measureCost(func() error {
+			created, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
 			if err != nil {
 				return err
 			}
 
+			id = created.ID
 			return tb.waitRunning(ctx, 1, id, tasks, nil)
 		})
 		if err != nil {
@@ -251,15 +262,16 @@ func measureStart(tasks int) func(context.Context, *testbed, *Report, int) error
 			return err
 		}
 
-		r.record(fmt.Sprintf("service create until %d run", tasks), "s", start.wall.Seconds())
-		r.record(fmt.Sprintf("service rm until %d are gone", tasks), "s", end.wall.Seconds())
+		count := fmt.Sprint(tasks, kind.suffix)
+		r.record("service create until "+count+" run", "s", start.wall.Seconds())
+		r.record("service rm until "+count+" are gone", "s", end.wall.Seconds())
 		if tasks == 1 { // answering the polls costs the daemons more than the task
 			return nil
 		}
 
-		r.recordCPU(fmt.Sprintf("task's start, of %d", tasks), start, tasks)
-		r.recordCPU(fmt.Sprintf("task's end, of %d", tasks), end, tasks)
-		r.recordCPU(fmt.Sprintf("task's start and end, of %d", tasks), start.plus(end), tasks)
+		r.recordCPU("task's start, of "+count, start, tasks)
+		r.recordCPU("task's end, of "+count, end, tasks)
+		r.recordCPU("task's start and end, of "+count, start.plus(end), tasks)
 		return nil
 	}
 }

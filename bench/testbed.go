@@ -30,10 +30,11 @@ type testbed struct {
 }
 
 // newTestbeds brings up a lab with m.nodes hosts per side and sets up each side.
-func newTestbeds(ctx context.Context, l *lab.Lab, sides []Side, m measurement) ([]*testbed, error) {
+func newTestbeds(ctx context.Context, l *lab.Lab, sides []Side, m measurement, systemd bool) ([]*testbed, error) {
 	o := lab.Options{
 		Nodes:    m.nodes * len(sides),
 		LogLevel: "warn",
+		Systemd:  systemd,
 		Daemons:  map[int]string{},
 		Runtimes: map[int]string{},
 	}
@@ -309,6 +310,10 @@ func poll(ctx context.Context, interval time.Duration, cond func() error) error 
 
 // daemonPIDs returns the PIDs of host n's daemon and of any containerd that it started.
 func (tb *testbed) daemonPIDs(n int) ([]int, error) {
+	if tb.host(n).HasSystemd() {
+		return findDaemonsInUnits(tb.host(n))
+	}
+
 	pid, err := tb.lab.DaemonPID(tb.base + n)
 	if err != nil {
 		return nil, err
@@ -326,14 +331,36 @@ func (tb *testbed) daemonPIDs(n int) ([]int, error) {
 			return nil, err
 		}
 
-		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", child))
-		if strings.TrimSpace(string(name)) == "containerd" {
+		if readProcessName(child) == "containerd" {
 			pids = append(pids, child)
 		}
 	}
 
 	return pids, nil
 }
+
+// findDaemonsInUnits returns the PIDs of the daemons on a host with systemd. Their units also hold the shims.
+func findDaemonsInUnits(h lab.Host) ([]int, error) {
+	var daemons []int
+	for unit, program := range map[string]string{"shoal": "shoald", "docker": "dockerd", "containerd": "containerd"} {
+		pids, err := h.UnitPIDs(unit + ".service")
+		if err != nil {
+			return nil, err
+		}
+
+		isDaemon := func(pid int) bool { return readProcessName(pid) == program }
+		if i := slices.IndexFunc(pids, isDaemon); i >= 0 {
+			daemons = append(daemons, pids[i])
+		}
+	}
+
+	if len(daemons) == 0 {
+		return nil, fmt.Errorf("no daemon runs on %s", h.Name)
+	}
+	return daemons, nil
+}
+
+func readProcessName(pid int) string { return procField(fmt.Sprintf("/proc/%d/status", pid), "Name") }
 
 // childPIDs returns the children of all threads of a process.
 func childPIDs(pid int) ([]string, error) {

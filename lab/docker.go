@@ -37,8 +37,12 @@ func (l *Lab) DockerVersion(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("%w (run make bin/docker)", err)
 	}
 
+	return parseDockerVersion(out), nil
+}
+
+func parseDockerVersion(out []byte) string {
 	version, _, _ := strings.Cut(strings.TrimPrefix(string(out), "Docker version "), ",")
-	return version, nil
+	return version
 }
 
 // DockerSocket returns the socket of the dockerd beside shoald. Within a fake cloud machine it is /run/docker.sock.

@@ -32,7 +32,7 @@ type daemonConfig struct {
 	PIDFile            string   `json:"pidfile"`
 	InsecureRegistries []string `json:"insecure-registries"`
 	RegistryMirrors    []string `json:"registry-mirrors"`
-	CgroupParent       string   `json:"cgroup-parent"`
+	CgroupParent       string   `json:"cgroup-parent,omitempty"`
 	LogLevel           string   `json:"log-level"`
 	Labels             []string `json:"labels"`
 	Runtime            string   `json:"default-runtime,omitempty"`
@@ -67,6 +67,13 @@ func writeConfig(h Host, o Options) error {
 		Labels:             []string{"lab.host=" + h.Name},
 	}
 
+	if o.Systemd {
+		c.CgroupParent = "" // the daemon's default is a slice
+		if err := os.Mkdir(h.systemdDir(), 0o755); err != nil {
+			return err
+		}
+	}
+
 	data, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
 		return err
@@ -93,6 +100,11 @@ func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Conte
 	args := []string{daemon, "--config-file", h.Config}
 	if h.isSmallServer() {
 		args = h.wrapForSmallServer(args)
+	}
+	if h.HasSystemd() {
+		if args, err = l.wrapForSystemd(h, args); err != nil {
+			return err
+		}
 	}
 
 	exited, err := l.spawn(h.Namespace, h.Log, args...)

@@ -31,6 +31,8 @@ type Options struct {
 	Homes [][]int
 	// Small, if set, makes every host a small server.
 	Small *SmallServer
+	// Systemd makes every host boot Debian 13, whose systemd starts the daemon and manages the cgroups.
+	Systemd bool
 }
 
 // Up removes any existing lab, creates the network, registry and hosts, and waits until every daemon responds. It

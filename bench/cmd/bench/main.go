@@ -33,11 +33,12 @@ func run(ctx context.Context) (err error) {
 	runtimes := flag.String("runtimes", "", "measure Shoal once with each of these comma-separated OCI `runtimes`")
 	bases := flag.String("base", "", "also measure the builds of Shoal in these comma-separated `directories`")
 	peer := flag.Bool("peer", true, "also measure Debian's Docker, from bin/docker")
+	systemd := flag.Bool("systemd", false, "boot the hosts with Debian 13's systemd, and take the peer from there")
 	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report")
 	keep := flag.Bool("keep", false, "leave the last lab up")
 	flag.Parse()
 
-	o := bench.Options{Runs: *runs, Out: os.Stderr}
+	o := bench.Options{Runs: *runs, Out: os.Stderr, Systemd: *systemd}
 	if *only != "" {
 		o.Only, err = regexp.Compile(*only)
 		if err != nil {
@@ -63,8 +64,19 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 
+	readPeerVersion := l.DockerVersion
+	if *systemd {
+		readPeerVersion = l.SystemdDockerVersion
+		controllers, err := lab.CgroupV2Controllers()
+		if err != nil {
+			return err
+		}
+
+		fmt.Printf("The hosts have systemd and cgroup v2, with the controllers %v.\n", controllers)
+	}
+
 	if *peer {
-		version, err := l.DockerVersion(ctx)
+		version, err := readPeerVersion(ctx)
 		if err != nil {
 			return fmt.Errorf("%w (with -peer=false Shoal is measured alone)", err)
 		}

@@ -1,0 +1,76 @@
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// With [Options.Systemd], each host boots the Debian in bin/systemd-host; see systemd.sh. Its daemon runs in a PID
+// namespace, so [Lab.DaemonPID] and the faults that signal the daemon do not work there.
+
+func (h Host) systemdDir() string { return filepath.Join(h.Dir, "systemd") }
+
+// HasSystemd reports whether systemd is the host's PID 1.
+func (h Host) HasSystemd() bool {
+	_, err := os.Stat(h.systemdDir())
+	return err == nil
+}
+
+// wrapForSystemd returns the command that boots a host, whose systemd then runs the daemon's command.
+func (l *Lab) wrapForSystemd(h Host, daemon []string) ([]string, error) {
+	tree, err := findCgroupV2()
+	if err != nil {
+		return nil, err
+	}
+
+	boot := []string{filepath.Join(l.Root, "lab", "systemd.sh"), filepath.Join(tree, h.cgroup()), h.Run}
+	return append(boot, daemon...), nil
+}
+
+// findCgroupV2 returns the mount point of the cgroup v2 hierarchy.
+func findCgroupV2() (tree string, err error) {
+	err = eachMount(func(point, kind string) {
+		if kind == "cgroup2" && tree == "" {
+			tree = point
+		}
+	})
+	if err == nil && tree == "" {
+		err = errors.New("a host with systemd needs cgroup v2, which this machine has not mounted")
+	}
+	return tree, err
+}
+
+// CgroupV2Controllers returns the controllers that hosts with systemd can use. Those of cgroup v1 are not among them.
+func CgroupV2Controllers() ([]string, error) {
+	tree, err := findCgroupV2()
+	if err != nil {
+		return nil, err
+	}
+
+	list, err := os.ReadFile(filepath.Join(tree, "cgroup.controllers"))
+	return strings.Fields(string(list)), err
+}
+
+// UnitPIDs returns the processes of a systemd unit on the host, such as docker.service.
+func (h Host) UnitPIDs(unit string) ([]int, error) {
+	tree, err := findCgroupV2()
+	if err != nil {
+		return nil, err
+	}
+	return cgroupProcesses(filepath.Join(tree, h.cgroup(), "system.slice", unit)), nil
+}
+
+// SystemdDockerVersion returns the version of Docker on hosts with systemd.
+func (l *Lab) SystemdDockerVersion(ctx context.Context) (string, error) {
+	out, err := exec.CommandContext(ctx, "chroot", filepath.Join(l.Root, "bin", "systemd-host"),
+		"/usr/sbin/dockerd", "--version").Output()
+	if err != nil {
+		return "", fmt.Errorf("%w (run make bin/systemd-host)", err)
+	}
+	return parseDockerVersion(out), nil
+}
