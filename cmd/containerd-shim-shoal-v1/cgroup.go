@@ -22,11 +22,13 @@ type cgroup struct {
 
 func findCgroup(pid int, controller string) (found cgroup) {
 	b, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup") // fails if the process is gone
+	// In a container with only cgroup v2, the file still lists the v1 hierarchies of the machine around it.
+	hasV1 := cgroups.Mode() != cgroups.Unified
 	for line := range strings.Lines(string(b)) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		switch {
 		case len(f) < 3:
-		case strings.Contains(","+f[1]+",", ","+controller+","):
+		case hasV1 && strings.Contains(","+f[1]+",", ","+controller+","):
 			return cgroup{dir: filepath.Join(cgroupRoot, controller, f[2]), v1: true}
 		case f[0] == "0" && f[1] == "":
 			found.dir = filepath.Join(cgroupRoot, f[2])
