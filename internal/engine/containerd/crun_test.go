@@ -123,6 +123,47 @@ func TestBindKeepsTheHostsFlags(t *testing.T) {
 	}
 }
 
+func TestCrunMountsTmpfsAndReadOnlyBindsLikeRunc(t *testing.T) {
+	fx := crunFixture(t)
+	dir := t.TempDir()
+	must(0, unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NOEXEC, ""))
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	must(0, os.WriteFile(dir+"/file", nil, 0o644))
+	must(0, os.Mkdir(dir+"/sub", 0o755))
+	must(0, unix.Mount("tmpfs", dir+"/sub", "tmpfs", unix.MS_NODEV, ""))
+
+	const survey = `exec 2>&1; for path in /data /data/sub /new /new/file /new/inner /root /tmp /own; do
+		stat -c '%n %a %u' $path; grep " $path " /proc/1/mountinfo | cut -d' ' -f6-; touch $path; done`
+
+	seen := map[string]string{}
+	for _, runtime := range []string{"runc", "crun"} {
+		id := fx.startScript(t, engine.Spec{Config: &container.Config{}, HostConfig: &container.HostConfig{
+			Runtime: runtime,
+			Binds:   []string{dir + ":/data:ro", dir + "/file:/new/file:ro"},
+			Tmpfs: map[string]string{
+				"/new":       "",
+				"/new/inner": "",
+				"/root":      "exec,size=1m",
+				"/tmp":       "",
+				"/own":       "mode=750,uid=7",
+			},
+		}}, "sleep 1000")
+		if got := fx.runtimeOf(t, id); got != runtime {
+			t.Fatalf("it runs with %s, want %s", got, runtime)
+		}
+
+		request := container.ExecCreateRequest{Cmd: []string{"sh", "-c", survey}}
+		seen[runtime], _ = fx.exec(t, id, request, engine.ExecStart{}, nil)
+	}
+
+	if got := strings.Count(seen["crun"], "Read-only file system"); got != 3 {
+		t.Errorf("got %d read-only paths, want 3:\n%s", got, seen["crun"])
+	}
+	if diff := cmp.Diff(seen["runc"], seen["crun"]); diff != "" {
+		t.Errorf("-runc +crun:\n%s", diff)
+	}
+}
+
 func TestDomainnameAndEmptyHome(t *testing.T) {
 	fx := crunFixture(t)
 	for _, runtime := range []string{"runc", "crun"} {

@@ -72,6 +72,7 @@ func (e *Engine) createTask(ctx context.Context, c *ledger.Container, req shims.
 }
 
 func (e *Engine) createWithCrun(ctx context.Context, c *ledger.Container, req shims.Request) error {
+	crun.SetTmpfsModes(req.Spec.Mounts, layerDirs(req.Rootfs)) // also for runc, if it has to take over
 	spec, err := crun.Adapt(req.Spec, e.cfg.SystemdCgroup)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -103,7 +104,7 @@ func checkVersion(text string) error {
 
 // NeedsRuncError is the error of [Adapt].
 type NeedsRuncError struct {
-	// Setting is what crun would handle differently, such as "a tmpfs mount".
+	// Setting is what crun would handle differently, such as "a device rule".
 	Setting string
 }
 
@@ -130,7 +131,9 @@ func Adapt(spec *specs.Spec, systemd bool) (*specs.Spec, error) {
 	if isUnlimited(limits.Pids) {
 		limits.Pids = nil // a new cgroup has no limit
 	}
-	limits.CPU = withoutUnlimitedQuota(limits.CPU)
+	// crun refuses even an empty section if the host lacks its controller.
+	limits.CPU = omitEmpty(withoutUnlimitedQuota(limits.CPU))
+	limits.Memory, limits.BlockIO = omitEmpty(limits.Memory), omitEmpty(limits.BlockIO)
 	limits.Devices = append(slices.Clip(limits.Devices), tun)
 	adapted.Linux.Resources = &limits
 
@@ -188,6 +191,13 @@ func withoutUnlimitedQuota(cpu *specs.LinuxCPU) *specs.LinuxCPU {
 	unlimited := *cpu
 	unlimited.Quota = nil
 	return &unlimited
+}
+
+func omitEmpty[T any](section *T) *T {
+	if section == nil || reflect.ValueOf(*section).IsZero() {
+		return nil
+	}
+	return section
 }
 
 func isUnlimited(p *specs.LinuxPids) bool { return p != nil && p.Limit != nil && *p.Limit < 0 }

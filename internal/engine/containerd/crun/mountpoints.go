@@ -19,22 +19,40 @@ const maxLinks = 40
 // /proc or /sys. crun follows links there while it still sees the host's files (CVE-2026-47766, CVE-2026-88264 and
 // CVE-2026-88265), which is harmless as long as each is the fresh file system that the spec asks for.
 func CheckMountPoints(rootfs string, mounts []specs.Mount) error {
-	var binds []string
+	tree := fileTree{layers: []string{rootfs}}
 	for _, m := range mounts {
-		point, err := resolveMountPoint(rootfs, m.Destination, binds)
+		point, err := tree.resolve(m.Destination)
+		if err == nil {
+			err = tree.mount(m, point)
+		}
 		if err != nil {
 			return fmt.Errorf("mount point %s: %w", m.Destination, err)
 		}
-		if !isBind(m) {
-			continue
-		}
-
-		if point == "/" || isKernelPath(point) && point != "/dev/shm" {
-			return fmt.Errorf("mount point %s: a bind would cover %s", m.Destination, point)
-		}
-		binds = append(binds, point)
 	}
 
+	return nil
+}
+
+// fileTree models a container's files while its runtime makes one mount after another.
+type fileTree struct {
+	layers []string // of an overlay file system, topmost first
+	binds  []string // resolved mount points
+	tmpfs  []string // the same; each hides the layers' files below it
+}
+
+// mount records a mount at its resolved point, unless it would cover a file system that the runtime relies on.
+func (t *fileTree) mount(m specs.Mount, point string) error {
+	isVital := point == "/" || isKernelPath(point) && point != "/dev/shm"
+	switch {
+	case isBind(m) && isVital:
+		return fmt.Errorf("a bind would cover %s", point)
+	case isBind(m):
+		t.binds = append(t.binds, point)
+	case m.Type == "tmpfs" && isVital && point != "/dev":
+		return fmt.Errorf("a tmpfs would cover %s", point)
+	case m.Type == "tmpfs":
+		t.tmpfs = append(t.tmpfs, point)
+	}
 	return nil
 }
 
@@ -44,18 +62,18 @@ func isKernelPath(path string) bool {
 	return top == "dev" || top == "proc" || top == "sys"
 }
 
-// resolveMountPoint follows the links in a container's path. It refuses a link from or to /dev, /proc or /sys, and a
-// way through one of binds, whose files others can change at any time.
-func resolveMountPoint(rootfs, path string, binds []string) (string, error) {
+// resolve follows the links in a container's path. It refuses a link from or to /dev, /proc or /sys, and a way through
+// a bind, whose files others can change at any time.
+func (t *fileTree) resolve(path string) (string, error) {
 	at, links := "/", 0
 	for path != "" {
-		if slices.Contains(binds, at) {
+		if slices.Contains(t.binds, at) {
 			return "", fmt.Errorf("it lies in the mount at %s", at)
 		}
 
 		name, rest, _ := strings.Cut(strings.TrimLeft(path, "/"), "/")
 		next := filepath.Join(at, name)
-		target, err := readLink(filepath.Join(rootfs, next))
+		target, err := t.readLink(next)
 
 		switch {
 		case err != nil:
@@ -79,10 +97,65 @@ func resolveMountPoint(rootfs, path string, binds []string) (string, error) {
 }
 
 // readLink returns the target of a link, or "" for another file or none.
-func readLink(path string) (string, error) {
-	target, err := os.Readlink(path)
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
+func (t *fileTree) readLink(path string) (string, error) {
+	file, err := t.find(path)
+	if err != nil || file == "" {
+		return "", err
+	}
+
+	target, err := os.Readlink(file)
+	if errors.Is(err, unix.EINVAL) {
 		return "", nil
 	}
 	return target, err
+}
+
+// find returns the host's path of a container's file, or "" if there is none. The file's directory must be resolved.
+func (t *fileTree) find(path string) (string, error) {
+	if slices.ContainsFunc(t.tmpfs, func(point string) bool { return isBelow(path, point) }) {
+		return "", nil
+	}
+
+	found := t.layers
+	for name := range strings.SplitSeq(path[1:], "/") {
+		var err error
+		if found, err = findInMergedDir(found, name); err != nil || len(found) == 0 {
+			return "", err
+		}
+	}
+	return found[0], nil
+}
+
+// findInMergedDir looks for a name in the layers of one directory, by the rules of overlayfs. It returns one file, the
+// layers of a subdirectory, or nothing.
+func findInMergedDir(dirs []string, name string) (found []string, err error) {
+	for _, dir := range dirs {
+		path := filepath.Join(dir, name)
+		var info unix.Stat_t
+		if err := unix.Lstat(path, &info); errors.Is(err, unix.ENOENT) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+
+		if kind := info.Mode & unix.S_IFMT; kind != unix.S_IFDIR { // it hides all lower layers
+			isWhiteout := kind == unix.S_IFCHR && info.Rdev == 0
+			if len(found) > 0 || isWhiteout {
+				return found, nil
+			}
+			return []string{path}, nil
+		}
+
+		found = append(found, path)
+		if len(dirs) > 1 && isOpaque(path) {
+			break
+		}
+	}
+	return found, nil
+}
+
+func isOpaque(dir string) bool {
+	var value [1]byte
+	_, err := unix.Lgetxattr(dir, "trusted.overlay.opaque", value[:])
+	return err == nil && value[0] == 'y'
 }

@@ -49,3 +49,21 @@ func TestCheckMountPoints(t *testing.T) {
 		}
 	}
 }
+
+func TestATmpfsHidesTheImagesLinks(t *testing.T) {
+	// In the image, /data leads to /a/dev. With an empty /run, it leads to /dev.
+	rootfs := makeLayer(t, "run/link>/a/b/c data>/run/link/../../dev")
+	bind := specs.Mount{Destination: "/data", Options: []string{"rbind"}}
+	if err := CheckMountPoints(rootfs, []specs.Mount{bind}); err != nil {
+		t.Errorf("without a tmpfs: %v", err)
+	}
+	if CheckMountPoints(rootfs, []specs.Mount{{Type: "tmpfs", Destination: "/run"}, bind}) == nil {
+		t.Error("a bind that covers /dev was accepted")
+	}
+
+	for _, path := range []string{"/", "/proc/sys", "/sys/fs/cgroup", "/dev/pts"} {
+		if CheckMountPoints(rootfs, []specs.Mount{{Type: "tmpfs", Destination: path}}) == nil {
+			t.Errorf("a tmpfs at %s was accepted", path)
+		}
+	}
+}

@@ -24,8 +24,8 @@ func classifyMount(m specs.Mount) (kind string, needsRunc bool) {
 	switch {
 	case m.Type == "cgroup":
 		return "a writable cgroup mount", !slices.Contains(m.Options, "ro")
-	case m.Type == "tmpfs": // runc keeps the mode of the directory below it
-		return "a tmpfs mount", m.Destination != "/dev" && m.Destination != "/dev/shm"
+	case m.Type == "tmpfs":
+		return "an unusual tmpfs mount", m.Destination != "/dev" && m.Destination != "/dev/shm" && !isCommonTmpfs(m)
 	case isBind(m) && (m.Destination == "/dev" || isBelow(m.Destination, "/proc") || isBelow(m.Destination, "/sys")):
 		return "a bind mount at /dev, /proc or /sys", true // the shim changes what it finds there
 	case slices.Contains(m.Options, "bind"): // crun includes submounts anyway
@@ -33,7 +33,7 @@ func classifyMount(m specs.Mount) (kind string, needsRunc bool) {
 		return "a non-recursive bind mount", err != nil || info.IsDir()
 	}
 
-	return "a read-only mount", slices.Contains(m.Options, "rro")
+	return "", false
 }
 
 // isBelow reports whether path is dir or in it.

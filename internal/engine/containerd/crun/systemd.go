@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"reflect"
 
 	"github.com/containerd/cgroups/v3/cgroup2"
 	systemd "github.com/coreos/go-systemd/v22/dbus"
@@ -21,7 +20,7 @@ const defaultCPUPeriod = 100_000
 // because crun before 1.23 turns them into another weight.
 func suitsUnit(r *specs.LinuxResources) bool {
 	onlyQuota := r.CPU == nil || *r.CPU == specs.LinuxCPU{Quota: r.CPU.Quota, Period: r.CPU.Period}
-	return onlyQuota && (r.BlockIO == nil || reflect.ValueOf(*r.BlockIO).IsZero())
+	return onlyQuota && r.BlockIO == nil
 }
 
 // UpdateUnit gives a container's unit the new limits. crun 1.8 changes none there, and later ones lift no quota.

@@ -38,3 +38,11 @@ func TestUnitGetsTheLimitOfProcesses(t *testing.T) {
 		}
 	}
 }
+
+func TestAdaptAsksForNoControllerWithoutALimit(t *testing.T) {
+	spec := plainSpec()
+	spec.Linux.Resources.CPU, spec.Linux.Resources.BlockIO = &specs.LinuxCPU{}, &specs.LinuxBlockIO{}
+	if got := mustAdapt(t, spec, true).Linux.Resources; got.CPU != nil || got.Memory != nil || got.BlockIO != nil {
+		t.Errorf("got the limits %+v, want only those on devices", got)
+	}
+}
