@@ -21,7 +21,8 @@ boot_checks() {
 	shift 2
 	rm -f "$machine/share/status"
 	echo "== $round boot" >>"$machine/share/log"
-	(boot "$machine" debian systemd.wants=checks.service -nic none -no-reboot \
+	(boot "$machine" debian "systemd.wants=checks.service systemd.mask=systemd-networkd-wait-online.service" \
+		-nic none -no-reboot \
 		-drive "file=$machine/run.img,if=virtio,format=raw,cache=unsafe" \
 		-virtfs "local,path=$machine/share,mount_tag=share,security_model=none" "$@") || true
 	if [ "$(cat "$machine/share/status" 2>/dev/null)" != 0 ]; then

@@ -1,4 +1,4 @@
-# Takes a Debian 12 with 1 GB of memory and a small data disk through the events of make year, without a network. Each
+# Takes a Debian 12 with one core, 1 GB and a small data disk through the events of make year, without a network. Each
 # boot runs one stage of yearchecks.sh. run.sh sources this.
 dir=bin/debian/year
 sh lab/debian/disk.sh $dir bookworm
@@ -14,6 +14,6 @@ mke2fs -q -F -t ext4 -N 8192 $dir/data.img 2G
 
 for stage in install power bytes inodes read-only repaired; do
 	echo $stage >$dir/share/stage
-	boot_checks $dir $stage -m 1G -drive file=$dir/data.img,if=virtio,format=raw,cache=unsafe
+	boot_checks $dir $stage -m 1G -smp 1 -drive file=$dir/data.img,if=virtio,format=raw,cache=unsafe
 done
 cat $dir/share/log
