@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/containerd/containerd/v2/contrib/apparmor"
@@ -23,6 +24,9 @@ const (
 	loadedProfilesFile = "/sys/kernel/security/apparmor/profiles"
 	parserTimeout      = time.Minute
 )
+
+// loadingProfile keeps the containers that start together after a boot from each compiling the profile.
+var loadingProfile sync.Mutex
 
 // LoadDefaultAppArmor loads the default AppArmor profile and returns its name, or "" if the host has no AppArmor.
 func (host *Host) LoadDefaultAppArmor() (string, error) {
@@ -46,6 +50,9 @@ func (host *Host) RefreshAppArmor() error {
 // loadAppArmor loads the default profile unless the kernel has it. It checks every time, because an upgrade of the
 // host's profiles may unload it.
 func loadAppArmor(name string) error {
+	loadingProfile.Lock()
+	defer loadingProfile.Unlock()
+
 	if isAppArmorLoaded(name) {
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -39,4 +40,23 @@ func TestTheParserGetsTheDefaultProfile(t *testing.T) {
 	if err := replaceAppArmor("shoal-default"); err == nil || !strings.HasSuffix(err.Error(), "exit status 1: no") {
 		t.Errorf("got %v, want the parser's words", err)
 	}
+}
+
+func TestOnlyOneParserRunsAtATime(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\n[ $1 != --replace ] || { mkdir $0.busy && cat && rmdir $0.busy; }\n"
+	if err := os.WriteFile(filepath.Join(dir, "apparmor_parser"), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+
+	var starts sync.WaitGroup
+	for range 10 {
+		starts.Go(func() {
+			if err := loadAppArmor("shoal-test"); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	starts.Wait()
 }
