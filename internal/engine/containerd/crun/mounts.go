@@ -62,3 +62,17 @@ func keepSourceFlags(m *specs.Mount) bool {
 	}
 	return true
 }
+
+// simplifyReadOnlyFile replaces "rro" with "ro" for a bind of a file, below which nothing can be mounted. crun 1.8
+// accepts "rro" only for a directory.
+func simplifyReadOnlyFile(m *specs.Mount) {
+	i := slices.Index(m.Options, "rro")
+	if i < 0 {
+		return
+	}
+
+	if info, err := os.Stat(m.Source); err == nil && !info.IsDir() {
+		m.Options = slices.Clone(m.Options)
+		m.Options[i] = "ro"
+	}
+}
