@@ -4,6 +4,7 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
+cpu=max,la57=off,svm=off # five levels of page tables and nested virtualization only slow the emulator down
 accel=tcg,thread=multi
 if grep -qwE 'vmx|svm' /proc/cpuinfo && [ -w /dev/kvm ]; then accel=kvm; fi # many times as fast
 
@@ -11,7 +12,7 @@ if grep -qwE 'vmx|svm' /proc/cpuinfo && [ -w /dev/kvm ]; then accel=kvm; fi # ma
 boot() {
 	machine=$1 line="root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.hostname=$2 $3"
 	shift 3
-	exec timeout 90m qemu-system-x86_64 -M q35 -cpu max -accel $accel -m 3G -smp 2 -display none -monitor none \
+	exec timeout 90m qemu-system-x86_64 -M q35 -cpu $cpu -accel $accel -m 3G -smp 2 -display none -monitor none \
 		-kernel "$machine/vmlinuz" -initrd "$machine/initrd" -append "$line" -serial "file:$machine/console.log" "$@"
 }
 
