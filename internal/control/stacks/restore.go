@@ -184,14 +184,21 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest)
 	return sub
 }
 
-// checkNotStopped refuses a submission for a stack in the middle of a swap. It would start tasks on a mix of data.
-func (s *submission) checkNotStopped(snap *store.Snapshot) error {
+// checkNotRestoring refuses a submission until a restore has swapped the stack's data. During the swap, it would start
+// tasks on a mix of data. Before the swap, it would cancel the restore unnoticed, which only another restore may do.
+func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 	stack, _ := store.Get[*cluster.Stack](snap, s.stack)
-	if !stack.IsStoppedForRestore() || s.isComparison {
+	switch active := stack.ActiveRestore(); {
+	case active == nil || s.isComparison:
 		return nil
+	case stack.IsStoppedForRestore():
+		return refusal("stack %s is stopped while its data is restored: wait for that.\n"+
+			"If a volume's node is lost for good, 'shoal volume forget' ends the restore", s.stack)
+	case active.Phase == cluster.PhaseFetching && s.restore == nil:
+		return refusal("stack %s is being restored, so nothing was changed: wait for that.\n"+
+			"To cancel the restore: shoal volume move --cancel %s", s.stack, active.Volumes[0].Name)
 	}
-	return refusal("stack %s is stopped while its data is restored: wait for that.\n"+
-		"If a volume's node is lost for good, 'shoal volume forget' ends the restore", s.stack)
+	return nil
 }
 
 // prepareRestore writes what the specs of a restore need. It does nothing for other submissions.

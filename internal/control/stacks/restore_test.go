@@ -197,6 +197,22 @@ func TestRestoreThatFailsBeforeTheSwapChangesNothing(t *testing.T) {
 	}
 }
 
+// A deploy of the same code would take over the restore's revision, which would then go live without its data.
+func TestDeployDoesNotCancelARestore(t *testing.T) {
+	afterBadRelease(t, func(r stackRig) {
+		r.goBack(r.Context(), shoalapi.StackRestore{})
+		r.wantRefusal(r.Context(), cafe(1), "is being restored")
+		r.wantRefusal(r.Context(), cafe(3), "shoal volume move --cancel s_data")
+
+		if err := r.control.CancelVolumeMove(r.Context(), cluster.VolumeRequest{Volume: "s_data"}); err != nil {
+			r.Fatal(err)
+		}
+		r.pass()
+		r.releaseCafe(cafe(3), 0)
+		r.want("s_db.1=1 s_web.1=3")
+	})
+}
+
 func TestForgettingALostVolumeEndsItsRestore(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		r.goBack(r.Context(), shoalapi.StackRestore{})

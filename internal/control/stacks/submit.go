@@ -189,7 +189,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if err := sub.checkNumber(before); err != nil {
 		return err
 	}
-	if err := sub.checkNotStopped(before); err != nil {
+	if err := sub.checkNotRestoring(before); err != nil {
 		return err
 	}
 
