@@ -100,6 +100,7 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager, mayWid
 		prepare:  s.restoreObjects,
 	}
 	p.origin = fmt.Sprint("restore of revision ", p.number)
+	p.notes = s.describeRecreatedVolumes(p)
 
 	if err := s.addVolumes(p); err != nil {
 		return nil, err

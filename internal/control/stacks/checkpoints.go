@@ -268,8 +268,12 @@ func (d draft) acceptCheckpoint(stage *cluster.CheckpointStage) {
 // findCheckpointPoint returns the restore point of a revision's checkpoint, or for 0 that of the newest checkpoint.
 func findCheckpointPoint(snap *store.Snapshot, stack string, number int) (*restorePoint, error) {
 	all := listCheckpoints(snap, stack)
+	if latestNumber(snap, stack) == 0 && len(snap.StackServices(stack)) == 0 {
+		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n"+
+			"A removed stack has no checkpoints, but 'shoal stack restore' reads its backups", stack)
+	}
 	if len(all) == 0 {
-		return nil, refusal("stack %s has no checkpoint.\nA deploy takes one of the volumes with the label %s.\n"+
+		return nil, refusal("stack %s has no checkpoint.\nDeploys take checkpoints of volumes with the label %s.\n"+
 			"To go back to a backup: shoal stack restore %[1]s", stack, cluster.LabelCheckpoint)
 	}
 

@@ -29,7 +29,8 @@ func (d draft) pauseUpdates(stack *cluster.Stack) {
 // describePause returns the lines of a restore's plan that announce [draft.pauseUpdates].
 func describePause(snap *store.Snapshot, stack string) (lines []string) {
 	if _, followsGit := store.Get[*cluster.Follow](snap, stack); followsGit {
-		lines = append(lines, "Git deployments pause until you run 'shoal stack sync "+stack+"'.")
+		lines = append(lines, "Git deployments pause until you run 'shoal stack sync "+stack+"'. "+
+			"Revert a bad commit first, or that deploys it again.")
 	}
 	if hasImageUpdates(snap, stack) {
 		lines = append(lines, "Automatic image updates pause until the next deploy.")
@@ -64,7 +65,7 @@ func listReminders(snap *store.Snapshot, stack string) (reminders []string) {
 			reminders = append(reminders, "Automatic image updates are paused: "+reason+".")
 		}
 	}
-	return reminders
+	return append(reminders, describeFullDisks(snap, stack)...)
 }
 
 func hasImageUpdates(snap *store.Snapshot, stack string) bool {

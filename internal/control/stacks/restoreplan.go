@@ -81,7 +81,8 @@ func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.
 	}
 
 	r.writeNotes(s.specs(), dumps)
-	r.plan.Notes = append(r.plan.Notes, describePause(snap, s.stack)...)
+	r.plan.Notes = slices.Concat(r.plan.Notes, describeStoppedServices(snap, s.stack, s.specs()),
+		describePause(snap, s.stack), describeRepetition(r.records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}
@@ -124,8 +125,10 @@ func (r *restoreRequest) chooseVolumes(snap *store.Snapshot, stack string, specs
 
 	for _, name := range slices.Concat(r.Keep, r.Empty) {
 		if !slices.Contains(lacking, name) {
-			return nil, invalidArgument("volume %.70q needs no choice: the restore point lacks %s",
-				name, cmp.Or(strings.Join(lacking, ", "), "no written volume"))
+			return nil, invalidArgument("volume %.70q needs no choice.\n"+
+				"--keep-volume and --empty-volume take the full name of a volume that has no\n"+
+				"checkpoint or backup to go back to. Such volumes: %s",
+				name, cmp.Or(strings.Join(lacking, ", "), "none"))
 		}
 	}
 	if len(r.plan.Uncovered) > 0 && !r.OnlyPlans {
