@@ -54,7 +54,8 @@ func (b *backupMaker) readLocalCopy(
 
 	err = b.copyLocally(ctx, from)
 	if isFull(err) || errors.Is(err, errFreezeTooShort) {
-		return fmt.Errorf("%w; --live backs up without a copy, but is not safe for a database's files", err)
+		return fmt.Errorf("%w; --live backs up without a copy, but is not safe for a database's files",
+			explainLackOfRoom(err))
 	}
 	if err != nil {
 		return err

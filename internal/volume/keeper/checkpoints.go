@@ -236,7 +236,7 @@ func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) e
 		files += part.volume.files.Load()
 		state.files.Store(files)
 		if err := state.checkRoomFor(ctx, total); err != nil {
-			return explainLackOfRoom(err, total)
+			return explainLackOfRoom(err)
 		}
 
 		original.Settings.Freeze = part.Freeze
@@ -247,7 +247,7 @@ func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) e
 
 	at, err := k.copyTogether(ctx, parts[0].ID, copies)
 	if err != nil {
-		return explainLackOfRoom(err, total)
+		return explainLackOfRoom(err)
 	}
 
 	for _, c := range copies {

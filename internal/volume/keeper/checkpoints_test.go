@@ -81,8 +81,9 @@ func TestCheckpointNeedsRoom(t *testing.T) {
 	s.a.cfg.FullPercent = -1
 	s.a.start()
 
-	if got := s.askForCheckpoint(false); !strings.Contains(got.Err, "no room") {
-		t.Errorf("got %+v, want a lack of room", got)
+	got := s.askForCheckpoint(false)
+	if !strings.Contains(got.Err, "no room") || !strings.Contains(got.Err, " free ") {
+		t.Errorf("got %+v, want a lack of room, and what to free", got)
 	}
 }
 

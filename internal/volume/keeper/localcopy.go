@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -72,11 +71,13 @@ func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*local
 	}
 }
 
-// explainLackOfRoom words the error of a full disk for a local copy of that size. It passes other errors on.
-func explainLackOfRoom(err error, size int64) error {
+// explainLackOfRoom words the error of a full disk for a local copy. It passes other errors on.
+func explainLackOfRoom(err error) error {
 	if !isFull(err) {
 		return err
 	}
-	return fmt.Errorf("the disk has no room for a copy of %s and a fifth more: see 'shoal system df' there",
-		text.Size(size))
+	if lack, ok := errors.AsType[*roomError](err); ok {
+		return fmt.Errorf("the disk has no room for a copy: %s. See 'shoal system df' there", lack.detail)
+	}
+	return errors.New("the disk has no room to finish the copy: see 'shoal system df' there")
 }

@@ -128,7 +128,7 @@ func (t *moveTarget) restoreCheckpoint(ctx context.Context, id string) error {
 		return err
 	}
 	if err := t.state.checkRoomFor(ctx, size); err != nil {
-		return explainLackOfRoom(err, size)
+		return explainLackOfRoom(err)
 	}
 
 	source := treecopy.Source{
@@ -139,7 +139,7 @@ func (t *moveTarget) restoreCheckpoint(ctx context.Context, id string) error {
 	defer os.RemoveAll(source.IndexDir)
 
 	if _, err := t.state.pullLocally(ctx, source); err != nil {
-		return explainLackOfRoom(err, size)
+		return explainLackOfRoom(err)
 	}
 	return t.state.copy.Commit(t.orders.finalVersion(treecopy.Version{}))
 }

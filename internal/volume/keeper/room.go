@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,12 @@ const (
 
 var errNoRoom = errors.New(
 	"the disk of the volume replica's node would be fuller than \"disk-full\" in its daemon.json allows")
+
+// roomError is an errNoRoom that says what is missing.
+type roomError struct{ detail string }
+
+func (e *roomError) Error() string { return errNoRoom.Error() + ": " + e.detail }
+func (e *roomError) Unwrap() error { return errNoRoom }
 
 func isFull(err error) bool { return errors.Is(err, errNoRoom) || errors.Is(err, unix.ENOSPC) }
 
@@ -58,13 +65,22 @@ func (s *volumeState) checkRoomFor(ctx context.Context, size int64) error {
 	need.Bytes -= present.Size
 	need.Inodes -= int64(present.Files)
 
-	switch {
-	case s.reserve(ctx, need):
+	if s.reserve(ctx, need) {
 		return nil
-	case !s.measureRoom().Covers(diskbudget.Amount{Inodes: need.Inodes}):
-		return fmt.Errorf("%w: too few inodes are free for the %d files of volume %s", errNoRoom, files, s.name)
 	}
-	return fmt.Errorf("%w: volume %s has %s, and needs a fifth more", errNoRoom, s.name, units.HumanSize(float64(size)))
+
+	room := s.measureRoom()
+	if !room.Covers(diskbudget.Amount{Inodes: need.Inodes}) {
+		return &roomError{fmt.Sprintf("too few inodes are free for the %d files of volume %s", files, s.name)}
+	}
+
+	// If nothing is missing, other copies have reserved the room.
+	detail := fmt.Sprintf("the data takes %s, and needs a fifth more", units.HumanSize(float64(size)))
+	if missing := need.Bytes - room.Bytes; missing > 0 {
+		detail += fmt.Sprintf("; free %s to stay below %d %% of the disk",
+			units.HumanSize(float64(missing)), cmp.Or(s.keeper.cfg.FullPercent, 100))
+	}
+	return &roomError{detail}
 }
 
 // measureSource returns the size of the data in dir, and notes its number of files for checkRoomFor.
