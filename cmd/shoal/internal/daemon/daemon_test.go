@@ -8,6 +8,8 @@ import (
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 type cliOfClient struct {
@@ -40,5 +42,25 @@ func TestKeptConnectionServesSeveralRequests(t *testing.T) {
 	}
 	if callers[0] != callers[1] {
 		t.Errorf("the requests came from %v, want one connection", callers)
+	}
+}
+
+func TestStaleResponseIsRecorded(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(shoalapi.HeaderStale, "no leader")
+		_, _ = w.Write([]byte("1"))
+	}))
+	defer server.Close()
+
+	api, err := client.New(client.WithHost("tcp://" + server.Listener.Addr().String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// This CLI has no error stream, so a printed warning would panic.
+	ctx, isStale := RecordStale(t.Context())
+	_, err = DoJSON(ctx, cliOfClient{api: api}, http.MethodGet, "/", 10, new(int))
+	if err != nil || !isStale.Load() {
+		t.Errorf("got the error %v and stale: %v, want a stale response", err, isStale.Load())
 	}
 }

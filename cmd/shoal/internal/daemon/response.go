@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -17,6 +18,14 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
+
+type staleKey struct{}
+
+// RecordStale returns a context in which [DoJSON] sets a flag for a stale response, instead of printing a warning.
+func RecordStale(ctx context.Context) (context.Context, *atomic.Bool) {
+	isStale := new(atomic.Bool)
+	return context.WithValue(ctx, staleKey{}, isStale), isStale
+}
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
 // If the daemon marks the response as stale, DoJSON prints a warning to stderr.
@@ -34,7 +43,11 @@ func DoJSON(
 	defer resp.Body.Close()
 
 	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" && !isReadingAhead(ctx) {
-		fmt.Fprintln(cli.Err(), "WARNING:", warning)
+		if isStale, ok := ctx.Value(staleKey{}).(*atomic.Bool); ok {
+			isStale.Store(true)
+		} else {
+			fmt.Fprintln(cli.Err(), "WARNING:", warning)
+		}
 	}
 
 	body, err = io.ReadAll(io.LimitReader(resp.Body, maxBytes))

@@ -62,6 +62,15 @@ func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, repo
 }
 
 func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error {
+	// Otherwise each request would print its own warning into the tables.
+	ctx, isStale := daemon.RecordStale(ctx)
+	defer func() {
+		if isStale.Load() {
+			fmt.Fprintln(dockerCLI.Err(), "WARNING: the swarm has no leader, so these states may be out of date.\n"+
+				"For the cause, run: shoal swarm health")
+		}
+	}()
+
 	survey, err := deploy.TakeSurvey(ctx, dockerCLI, stack)
 	if err != nil {
 		return err
