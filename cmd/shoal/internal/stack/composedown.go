@@ -16,10 +16,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 func (p *project) newDownCommand() *cobra.Command {
@@ -101,7 +103,8 @@ func wordRemoval(ctx context.Context, dockerCLI *dryrun.Cli, stack string, doome
 		return "Remove preview " + stack + " with its volumes?"
 	}
 	if len(doomed) == 0 {
-		return "Remove stack " + stack + "? Its volumes stay."
+		state, _ := deploy.Inspect(ctx, dockerCLI, stack) // a failure costs only the hint
+		return describeLostCheckpoints(stack, len(state.Checkpoints)) + "Remove stack " + stack + "? Its volumes stay."
 	}
 
 	question := "This deletes the data of:\n"
@@ -109,6 +112,15 @@ func wordRemoval(ctx context.Context, dockerCLI *dryrun.Cli, stack string, doome
 		question += "  " + v.Name + " on " + v.Node + "\n"
 	}
 	return question + "Remove stack " + stack + " and these volumes?"
+}
+
+// describeLostCheckpoints returns the lines that warn a user who tries `down` and `up` on a bad release, or "".
+func describeLostCheckpoints(stack string, count int) string {
+	if count == 0 {
+		return ""
+	}
+	return "This deletes the stack's " + text.Count(count, "checkpoint") + ". To undo a bad release instead:\n" +
+		"  shoal stack rollback --with-data " + stack + "\n"
 }
 
 // chooseVolumes returns the volumes that --volumes deletes, and names the stack's others.
