@@ -68,6 +68,9 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 	v, err := fetchVolume(ctx, dockerCLI, ref)
 	isNew := errdefs.IsNotFound(err)
 	switch {
+	case isNew && strings.Contains(ref, "@"):
+		return fmt.Errorf("%q names data that was set aside, which has no backups.\n"+
+			"To put that data back, see: shoal docs undo-a-release", ref)
 	case isNew && o.to == "":
 		return fmt.Errorf("the swarm knows no volume %q: to create it from a backup, add --to NODE", ref)
 	case isNew:
@@ -284,5 +287,6 @@ func ParseEnd(text string, zone *time.Location) (time.Time, error) {
 		}
 	}
 
-	return time.Time{}, fmt.Errorf("invalid --at %q: write 2026-12-17, '2026-12-17 14:30' or 2026-12-17T14:30Z", text)
+	return time.Time{}, fmt.Errorf("invalid --at %q: write 2026-12-17, '2026-12-17 14:30',\n"+
+		"'today 14:30', 'yesterday 14:30' or 2026-12-17T14:30Z", text)
 }
