@@ -6,6 +6,10 @@ SERVERS ?= amd64 arm64
 # Where the makers of runc, crun and restic publish them.
 PROGRAMS_SITE ?= https://github.com
 
+# build makes them as a release does, download takes the makers' binaries, and auto builds where it can.
+PROGRAMS_FROM ?= auto
+GET_CARRIED    = sh dist/carry.sh '$(PROGRAMS_FROM)' '$(PROGRAMS_SITE)'
+
 HOST_TARGET = $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH)
 
 ##@ For real machines
@@ -16,11 +20,7 @@ client: export GOTOOLCHAIN = $(RELEASE_GO)
 client: toolchain ## your client with the daemon, into bin/client: SERVERS=amd64
 	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
 	@$(GOBUILD) -o bin/ ./dist/fetch
-	@set -e; carried=bin/fetched; servers='$(SERVERS:%=linux/%)'; \
-	bin/fetch '$(PROGRAMS_SITE)' $$carried $(SERVERS) || { \
-		[ $$? = 75 ] && command -v apt-get >/dev/null || exit 1; \
-		echo "Making runc, crun and restic as a release does instead."; \
-		carried=; $(MAKE) --no-print-directory programs TARGETS="$$servers"; }; \
+	@set -e; carried=$$($(GET_CARRIED) $(SERVERS)); servers='$(SERVERS:%=linux/%)'; \
 	$(MAKE) --no-print-directory compile bin/nfpm TARGETS="$(CLIENT) $$servers"; \
 	echo "Packing"; rm -rf bin/client; \
 	bin/pack -client $(CLIENT) -carried "$$carried" -out bin/client $$servers
