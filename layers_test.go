@@ -124,6 +124,7 @@ var limits = []limit{
 		"internal/engine/containerd/mountns", "internal/engine/containerd/shimdata"}},
 	{"dist/site/sitetest", []string{"dist/site", "test/need"}},
 	{"dist/site/mksite", []string{"dist/site"}},
+	{"dist/image", []string{"internal/monitor/doctor"}},
 	{"dist/*", nil},
 	{"docs", nil},
 	{"docs/generate", []string{"internal/api/httpapi", "internal/api/httpapi/openapi", "internal/cluster"}},

@@ -10,11 +10,14 @@ PROGRAMS_SITE ?= https://github.com
 PROGRAMS_FROM ?= auto
 GET_CARRIED    = sh dist/carry.sh '$(PROGRAMS_FROM)' '$(PROGRAMS_SITE)'
 
+# The client with which make image builds, such as "sudo docker".
+DOCKER ?= docker
+
 HOST_TARGET = $(shell go env GOHOSTOS)/$(shell go env GOHOSTARCH)
 
 ##@ For real machines
 
-.PHONY: client compile
+.PHONY: client image compile
 
 client: export GOTOOLCHAIN = $(RELEASE_GO)
 client: toolchain ## your client with the daemon, into bin/client: SERVERS=amd64
@@ -25,6 +28,16 @@ client: toolchain ## your client with the daemon, into bin/client: SERVERS=amd64
 	echo "Packing"; rm -rf bin/client; \
 	bin/pack -client $(CLIENT) -carried "$$carried" -out bin/client $$servers
 	@echo 'Now: export PATH="$$PWD/bin/client:$$PATH"; shoal up root@HOST'
+
+image: toolchain ## the Docker image "shoal", a one-node swarm to try
+	@$(DOCKER) version >/dev/null || { echo "This needs Docker. If that needs root: DOCKER='sudo docker'" >&2; exit 1; }
+	@$(GOBUILD) -o bin/ ./dist/fetch
+	@set -e; arch=$(notdir $(HOST_TARGET)); fetched=$$($(GET_CARRIED) $$arch); \
+	$(MAKE) --no-print-directory compile TARGETS=linux/$$arch; \
+	if [ linux/$$arch = $(HOST_TARGET) ]; then programs=bin; else programs=bin/linux_$$arch; fi; \
+	if [ -n "$$fetched" ]; then carried=$$fetched/$$arch; else carried=$$programs; fi; \
+	sh dist/image/build.sh $$programs $$carried $(DOCKER)
+	@echo 'Now: $(DOCKER) run -it --name shoal --privileged -p 127.0.0.1:8080:8080 -p 127.0.0.1:9000:9000 shoal'
 
 # The programs of TARGETS, and those that pack them.
 compile:
