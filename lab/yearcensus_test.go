@@ -40,6 +40,8 @@ func (tl *testLab) takeCensus() map[string]int {
 	goroutines, err := strconv.Atoi(tl.shoal(1, "info", "--format", "{{.NGoroutines}}"))
 	tl.check(err)
 
+	// The counters of the last ten minutes' tasks expire by themselves.
+	ruleset := tl.runOn(1, "nft list ruleset | grep -v expires")
 	countIDs := func(args ...string) int { return len(strings.Fields(tl.shoal(1, append(args, "--quiet")...))) }
 	return map[string]int{
 		"goroutines":    goroutines,
@@ -48,7 +50,7 @@ func (tl *testLab) takeCensus() map[string]int {
 		"mounts":        strings.Count(string(mounts), " "+host.Run) + strings.Count(string(mounts), " "+host.Data),
 		"cgroups":       countFilesNamed(host.MemoryCgroup(), "cgroup.procs"),
 		"runtime files": countFilesNamed(host.Run, "*"),
-		"lines of nft":  strings.Count(tl.runOn(1, "nft list ruleset"), "\n"),
+		"lines of nft":  strings.Count(ruleset, "\n"),
 		"links":         strings.Count(tl.runOn(1, "ip -oneline link"), "link/"),
 		"containers":    countIDs("ps", "--all"),
 		"tasks":         countIDs("stack", "ps", "shop"),
