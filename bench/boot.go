@@ -65,7 +65,8 @@ func measureBoot(ctx context.Context, tb *testbed, r *Report, _ int) error {
 
 	ages := make([]time.Duration, len(pids))
 	for i, pid := range pids {
-		if ages[i], err = readProcessAge(pid); err != nil {
+		ages[i], err = readProcessAge(pid)
+		if err != nil {
 			return err
 		}
 	}

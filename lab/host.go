@@ -102,7 +102,8 @@ func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Conte
 		args = h.wrapForSmallServer(args)
 	}
 	if h.HasSystemd() {
-		if args, err = l.wrapForSystemd(h, args); err != nil {
+		args, err = l.wrapForSystemd(h, args)
+		if err != nil {
 			return err
 		}
 	}

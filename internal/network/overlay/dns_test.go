@@ -97,8 +97,8 @@ func (l *lab) startNameServer(ns *netns.Namespace, at, answer string) {
 	l.t.Cleanup(func() { _ = udp.Close(); _ = tcp.Close() })
 }
 
-func withNames(network string, names ...string) engine.Attachment {
-	req := onNetworks(network)
+func withNames(networkName string, names ...string) engine.Attachment {
+	req := onNetworks(networkName)
 	req.Networks[0].Names = names
 	return req
 }
@@ -292,13 +292,13 @@ func BenchmarkAttachNamed(b *testing.B) {
 	l := newLab(b, 1)
 	h := l.hosts[0]
 	l.createNetwork(h, apinetwork.CreateRequest{Name: "named"})
-	for _, network := range []string{"bridge", "named"} {
-		b.Run(network, func(b *testing.B) {
+	for _, networkName := range []string{"bridge", "named"} {
+		b.Run(networkName, func(b *testing.B) {
 			var attached time.Duration
 			for i := range b.N {
-				id := fmt.Sprint(network, i)
+				id := fmt.Sprint(networkName, i)
 				begin := time.Now()
-				if _, err := h.kernel.Attach(b.Context(), id, withNames(network, id)); err != nil {
+				if _, err := h.kernel.Attach(b.Context(), id, withNames(networkName, id)); err != nil {
 					b.Fatal(err)
 				}
 

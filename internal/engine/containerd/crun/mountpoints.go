@@ -119,7 +119,8 @@ func (t *fileTree) find(path string) (string, error) {
 	found := t.layers
 	for name := range strings.SplitSeq(path[1:], "/") {
 		var err error
-		if found, err = findInMergedDir(found, name); err != nil || len(found) == 0 {
+		found, err = findInMergedDir(found, name)
+		if err != nil || len(found) == 0 {
 			return "", err
 		}
 	}
