@@ -79,6 +79,8 @@ type State struct {
 
 	// PortLists says who may reach the ports that are not open to anyone, in a stable order.
 	PortLists []network.PortList
+	// HealthCheckers are the IPv4 subnets whose TCP health checks get an answer from those ports.
+	HealthCheckers []netip.Prefix
 	// Egress limits where containers may connect, sorted.
 	Egress []EgressLimit
 	// HasIPv6 means that clients may reach the host over IPv6.

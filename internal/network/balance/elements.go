@@ -172,7 +172,8 @@ func sameRules(a, b State) bool {
 	}
 
 	return a.Bridge == b.Bridge && a.Tunnel == b.Tunnel && a.TunnelPort == b.TunnelPort &&
-		slices.Equal(a.Bridges, b.Bridges) && len(a.families()) == len(b.families())
+		slices.Equal(a.Bridges, b.Bridges) && len(a.families()) == len(b.families()) &&
+		slices.Equal(a.HealthCheckers, b.HealthCheckers)
 }
 
 // sameElements reports whether a and b, which must have the same rules, also have the same elements.

@@ -21,7 +21,7 @@ import (
 // It stands behind the translation, and so cannot close a port that a process of the host has, such as SSH's.
 func (w writer) publishedCheckpoint(s State) checkpoint[subnets] {
 	port := rule.Join(rule.Protocol, rule.OriginalDestPort)
-	c, check := w.portCheckpoint(ruleset.Forward, port, w.publishedLists, w.publishedDrops)
+	c, check := w.portCheckpoint(s, ruleset.Forward, port, w.publishedLists, w.publishedDrops)
 	c.rules = []rule.Rule{
 		{rule.Reply, rule.Accept},
 		{rule.OutName.IsNot(rule.Name(s.Bridge)), rule.OutName.IsNot(rule.Name(s.Tunnel)), rule.Accept},
@@ -32,8 +32,8 @@ func (w writer) publishedCheckpoint(s State) checkpoint[subnets] {
 
 // listenerCheckpoint does the same for the ports of the edge and the console. It does not rely on their connections
 // being tracked.
-func (w writer) listenerCheckpoint() checkpoint[subnets] {
-	c, check := w.portCheckpoint(ruleset.Input, packetPort, w.listenerLists, w.listenerDrops)
+func (w writer) listenerCheckpoint(s State) checkpoint[subnets] {
+	c, check := w.portCheckpoint(s, ruleset.Input, packetPort, w.listenerLists, w.listenerDrops)
 	c.rules = []rule.Rule{
 		{rule.InName.Is(rule.Name("lo")), rule.Accept},
 		{rule.Reply, rule.Accept},
@@ -46,10 +46,14 @@ func (w writer) listenerCheckpoint() checkpoint[subnets] {
 //
 // A list's chain only accepts, since the kernel walks every rule whenever the table changes. A packet that it
 // does not accept returns to the chain that counts and drops.
-func (w writer) portCheckpoint(point uint32, port rule.Field, lists, drops rule.Set) (checkpoint[subnets], rule.Part) {
+func (w writer) portCheckpoint(
+	s State, point uint32, port rule.Field, lists, drops rule.Set,
+) (checkpoint[subnets], rule.Part) {
+	healthChains, healthRules := w.answerHealthChecks(lists.Name, s)
 	find := namedChain{lists.Name + "-find", append(forEachProtocol(port.Dispatch(lists)), rule.Rule{rule.Accept})}
 	check := namedChain{lists.Name + "-check", slices.Concat(
 		[]rule.Rule{{rule.Jump(find.name)}},
+		healthRules,
 		forEachProtocol(port.CountIn(drops)),
 		[]rule.Rule{{rule.Drop}}, // a rule of its own, since a full set ends the one that counts
 	)}
@@ -57,7 +61,7 @@ func (w writer) portCheckpoint(point uint32, port rule.Field, lists, drops rule.
 	return checkpoint[subnets]{
 		sets:      []rule.Set{lists, drops},
 		hook:      ruleset.Filter(point, ruleset.Filtering-2),
-		helpers:   []namedChain{find, check},
+		helpers:   append(healthChains, find, check),
 		listRules: w.acceptSources,
 	}, rule.Goto(check.name)
 }
@@ -106,7 +110,7 @@ func (f *family) listsByPort(all []network.PortList, ofListeners bool) map[strin
 // changePortLists writes the difference between the lists of two states.
 func (w writer) changePortLists(old, want State) {
 	w.publishedCheckpoint(want).change(w, w.listsByPort(old.PortLists, false), w.listsByPort(want.PortLists, false))
-	w.listenerCheckpoint().change(w, w.listsByPort(old.PortLists, true), w.listsByPort(want.PortLists, true))
+	w.listenerCheckpoint(want).change(w, w.listsByPort(old.PortLists, true), w.listsByPort(want.PortLists, true))
 }
 
 // dropSets returns the sets that count dropped packets in the ruleset for s.

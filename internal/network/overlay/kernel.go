@@ -76,6 +76,7 @@ type Kernel struct {
 	bridgeSubnet   netip.Prefix             // IPv4 subnet of the default bridge; zero after Down
 	want           *network.Desired         // nil until the first Apply
 	saved          savedPortLists           // as on disk
+	healthCheckers []netip.Prefix           // see SetHealthCheckers
 	appliedMesh    *mesh                    // as last applied; nil forces a full reconcile
 	peersReadAt    time.Time                // when the mesh's peers were last read from the kernel
 	encryptErr     error                    // why encrypted networks do not work
@@ -513,6 +514,8 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 		PortLists: k.portLists(m),
 		Egress:    k.sandboxes.egressLimits(),
 		HasIPv6:   k.ipv6,
+
+		HealthCheckers: k.healthCheckers,
 	}
 	if m.ingress != nil {
 		s.TunnelPort = m.ingress.Port // the same for all networks of the swarm

@@ -1,8 +1,10 @@
 package overlay
 
 import (
+	"context"
 	"errors"
 	"io/fs"
+	"net/netip"
 	"path/filepath"
 	"slices"
 
@@ -48,6 +50,18 @@ func (k *Kernel) portLists(m *mesh) []network.PortList {
 		return k.saved.Lists
 	}
 	return append(m.ingress.PortLists(), k.want.PortLists...)
+}
+
+// SetHealthCheckers sets the subnets whose TCP health checks get an answer from ports with an allowlist.
+func (k *Kernel) SetHealthCheckers(ctx context.Context, subnets []netip.Prefix) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.healthCheckers = subnets
+	if k.want == nil || k.appliedMesh == nil { // the next Apply or repair writes all rules
+		return nil
+	}
+	return k.rules.Apply(ctx, k.desiredRules(k.appliedMesh))
 }
 
 // DroppedPackets is described at [balance.Table.DroppedPackets].

@@ -53,7 +53,11 @@ var (
 	// Ethernet holds for a packet with MAC addresses.
 	Ethernet = meta(expr.MetaKeyIIFTYPE, 2).Is(binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER))
 	// SYN holds for a TCP segment that opens or accepts a connection.
-	SYN = All(TCP, Transport(tcpFlagsOffset, 1).masked([]byte{tcpSYN | tcpRST}).Is([]byte{tcpSYN}))
+	SYN = tcpFlags(tcpSYN|tcpRST, tcpSYN)
+	// FirstSYN holds only for a segment that opens a connection, FIN for one that closes it, and RST for a reset.
+	FirstSYN = tcpFlags(tcpSYN|tcpRST|tcpFIN|tcpACK, tcpSYN)
+	FIN      = tcpFlags(tcpFIN, tcpFIN)
+	RST      = tcpFlags(tcpRST, tcpRST)
 
 	// FromHost and ToHost hold if the source or the destination is an address of this host.
 	FromHost = addressType(expr.Fib{FlagSADDR: true}).Is(Number(unix.RTN_LOCAL))
@@ -78,8 +82,28 @@ var (
 const (
 	tcpFlagsOffset = 13
 	tcpSYN, tcpRST = 0x02, 0x04
+	tcpFIN, tcpACK = 0x01, 0x10
 	tcpOptionMSS   = 2
 )
+
+// tcpFlags holds for a TCP segment that has, of the flags in mask, exactly those in set.
+func tcpFlags(mask, set byte) Part {
+	return All(TCP, Transport(tcpFlagsOffset, 1).masked([]byte{mask}).Is([]byte{set}))
+}
+
+// HasTCPOption holds for a TCP segment with an option of this kind.
+func HasTCPOption(kind uint8) Part {
+	isPresent := Field{size: 1, load: func(r uint32) Part {
+		return encode(&expr.Exthdr{
+			DestRegister: r,
+			Op:           expr.ExthdrOpTcpopt,
+			Type:         kind,
+			Len:          1,
+			Flags:        unix.NFT_EXTHDR_F_PRESENT,
+		})
+	}}
+	return isPresent.Is([]byte{1})
+}
 
 // From uapi/linux/netfilter/nf_conntrack_common.h and nf_conntrack_tuple_common.h.
 const (
