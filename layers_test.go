@@ -43,6 +43,7 @@ var limits = []limit{
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
 	{"internal/cluster/shoalapi", []string{"internal/cluster"}},
+	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
 	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/monitor/status", []string{"internal/cluster"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
@@ -118,7 +119,7 @@ var limits = []limit{
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},
 	{"cmd/shoal-aws/...", []string{"cmd/shoal-aws/*", "cmd/internal/retire", "internal/cluster/shoalapi",
-		"internal/edge/cloud", "internal/edge/dnszone"}},
+		"internal/cluster/cloudinfo", "internal/edge/cloud", "internal/edge/dnszone"}},
 	{"cmd/shoal-wireguard", nil},
 	{"cmd/containerd-shim-shoal-v1", []string{"internal/engine/containerd/children", "internal/engine/containerd/crun",
 		"internal/engine/containerd/mountns", "internal/engine/containerd/shimdata"}},
@@ -149,13 +150,13 @@ func planner(more ...string) []string {
 // client returns what every command of the client may import, and more.
 func client(more ...string) []string {
 	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute",
-		"internal/cluster/shoalapi", "internal/monitor/status")
+		"internal/cluster/cloudinfo", "internal/cluster/shoalapi", "internal/monitor/status")
 }
 
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
 func deploying(more ...string) []string {
 	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
-		"internal/cluster/httproute/labels", "internal/cluster/preview",
+		"internal/cluster/cloudinfo", "internal/cluster/httproute/labels", "internal/cluster/preview",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
 		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status")
 }

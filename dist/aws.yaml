@@ -59,8 +59,14 @@ Parameters:
     Default: ""
     AllowedPattern: ([a-z0-9-]+(,[a-z0-9-]+){1,2})?
     ConstraintDescription: must be empty, or two or three zones such as us-west-1a,us-west-1c
+  Restore:
+    Type: String
+    Description: With "true", the machines of a new stack create no swarm, and wait for "shoal up --restore"
+    Default: "false"
+    AllowedValues: ["false", "true"]
 
 Conditions:
+  AwaitsRestore: !Equals [!Ref Restore, "true"]
   OpensAllPorts: !Equals [!Ref OpenPorts, all]
   HasHostedZone: !Not [!Equals [!Ref HostedZone, ""]]
   HasZones: !Not [!Equals [!Ref Zones, ""]]
@@ -181,6 +187,12 @@ Resources:
     Properties:
       {GroupId: !Ref Machines, SourceSecurityGroupId: !Ref Machines, IpProtocol: tcp, FromPort: 7946, ToPort: 7946}
 
+  # The manager that writes this parameter creates the swarm. If it exists before the machines, none of them does.
+  RestoreClaim:
+    Type: AWS::SSM::Parameter
+    Condition: AwaitsRestore
+    Properties: {Name: !Sub "/shoal/${AWS::StackName}-${Network}/first-1", Type: String, Value: restore}
+
   ManagerRole:
     Type: AWS::IAM::Role
     Properties:
@@ -272,6 +284,10 @@ Resources:
                 Action: ["ssm:GetParameter"]
                 Resource: !Sub "arn:${AWS::Partition}:ssm:${AWS::Region}:${AWS::AccountId}:parameter\
                   /shoal/${AWS::StackName}-${Network}/worker"
+              - Effect: Allow
+                Action: ["ssm:GetParameter"]
+                Resource: !Sub "arn:${AWS::Partition}:ssm:${AWS::Region}:${AWS::AccountId}:parameter\
+                  /shoal/${AWS::StackName}-${Network}/first-1"
               # Session Manager's policy, which many accounts attach to every instance, allows all parameters.
               - Effect: Deny
                 Action: ["ssm:GetParameter", "ssm:GetParameterHistory", "ssm:GetParameters"]
@@ -394,7 +410,8 @@ Resources:
   ManagerGroup:
     Type: AWS::AutoScaling::AutoScalingGroup
     DependsOn: [DefaultRoute, RoutesA, RoutesB, SwarmPort, TunnelPort, EncryptedTunnelPort, VolumePort]
-    Metadata: {DependsOn: !If [HasZoneC, !Ref RoutesC, ""]} # the real DependsOn takes no condition
+    Metadata: # the real DependsOn takes no condition
+      DependsOn: [!If [HasZoneC, !Ref RoutesC, ""], !If [AwaitsRestore, !Ref RestoreClaim, ""]]
     Properties:
       MinSize: !Ref Managers
       MaxSize: "7"

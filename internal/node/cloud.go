@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net/netip"
 	"path/filepath"
 
 	"shoal.dev/shoal/internal/cluster/store"
@@ -20,6 +21,9 @@ func (n *localNode) newCloudConnector() *cloud.Connector {
 		Records:      n.leaderSnapshot,
 		ReportLabels: n.reportDescription,
 		Log:          n.log,
+		SetHealthCheckers: func(ctx context.Context, subnets []netip.Prefix) error {
+			return n.overlay.SetHealthCheckers(ctx, subnets) // the network is opened after the connector is made
+		},
 	})
 }
 

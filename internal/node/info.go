@@ -100,6 +100,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 	info.RuncCommit.ID = n.versions.runtime
 	info.InitCommit.ID = n.version
 	info.HTTPProxy, info.HTTPSProxy, info.NoProxy = proxySettings()
+	info.SystemStatus = n.cloud.Machine().Rows()
 	info.NFd = countOpenFiles()
 	info.Debug = n.currentConfig().Debug
 	for _, w := range slices.Concat(n.cfg.SecurityWarnings(), n.addressWarnings(), n.cloud.Problems()) {

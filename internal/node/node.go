@@ -86,6 +86,8 @@ type localNode struct {
 	reserve *reserve.Reserve
 	// cloud is nil unless one is configured.
 	cloud *cloud.Connector
+	// overlay is the network of a real machine, and nil on a simulated one.
+	overlay *overlay.Kernel
 	// damaged lists the records that were unusable at startup. It does not change once the API is served.
 	damaged []durable.Damage
 
@@ -309,6 +311,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		return fmt.Errorf("opening the network: %w", err)
 	}
 
+	n.overlay = kernel
 	sandboxes := attach.New(kernel, n.log)
 	engineCfg.Sandboxes = sandboxes
 	engineCfg.OnDamage = n.recordDamage

@@ -160,6 +160,9 @@ func (n *localNode) RestoreStatus(ctx context.Context) (s shoalapi.RestoreStatus
 			return s, err
 		}
 		s = disaster.DescribeRestore(snap, n.swarmTime())
+		if balancer := n.cloud.BalancerHost(); balancer != "" && len(s.Sites) > 0 {
+			s.Sites = disaster.ListSites(snap, balancer)
+		}
 	}
 
 	self := n.describe(ctx)

@@ -99,7 +99,8 @@ def DetachLoadBalancerTargetGroups(AutoScalingGroupName, TargetGroupARNs):
 
 
 def DescribeLoadBalancers(LoadBalancerArns):
-    return {'LoadBalancers': [{'LoadBalancerArn': arn, 'VpcId': 'vpc-1'} for arn in LoadBalancerArns]}
+    return {'LoadBalancers': [{'LoadBalancerArn': arn, 'VpcId': 'vpc-1', 'DNSName': state['BalancerHost']}
+                              for arn in LoadBalancerArns]}
 
 
 def DescribeTags(ResourceArns):
@@ -114,9 +115,20 @@ def DescribeTargetGroups(Marker=None):
     return page('TargetGroups', found, 'NextMarker', Marker)
 
 
-def CreateTargetGroup(Name, VpcId, Port, Protocol, Tags, **_):
+def CreateTargetGroup(Name, VpcId, Port, Protocol, Tags, HealthCheckProtocol='TCP', HealthCheckPort='traffic-port',
+                      HealthCheckIntervalSeconds=30, HealthCheckTimeoutSeconds=10, HealthyThresholdCount=5,
+                      UnhealthyThresholdCount=2):
+    assert HealthCheckProtocol == 'TCP', 'the mock has only TCP health checks'
     require(re.fullmatch('[a-zA-Z0-9-]{1,32}', Name) and VpcId == 'vpc-1', 'ValidationError')
-    state['TargetGroups'].setdefault('arn:' + Name, {'Port': Port, 'Protocol': Protocol, 'Tag': tag_of(Tags)})
+    check = {
+        'Port': Port if HealthCheckPort == 'traffic-port' else int(HealthCheckPort),
+        'IntervalSeconds': HealthCheckIntervalSeconds,
+        'TimeoutSeconds': HealthCheckTimeoutSeconds,
+        'HealthyThreshold': HealthyThresholdCount,
+        'UnhealthyThreshold': UnhealthyThresholdCount,
+    }
+    group = {'Port': Port, 'Protocol': Protocol, 'Tag': tag_of(Tags), 'HealthCheck': check}
+    state['TargetGroups'].setdefault('arn:' + Name, group)
     return {'TargetGroups': [{'TargetGroupArn': 'arn:' + Name}]}
 
 

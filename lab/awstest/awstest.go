@@ -1,6 +1,7 @@
 // Package awstest is a stand-in for an AWS account in which dist/aws.yaml has been deployed. It checks each request
 // with AWS's own signing code and service models, from botocore, and against the actions that the template's roles
-// allow. What the operations do is our reading of AWS's documentation. It opens no connections.
+// allow. What the operations do is our reading of AWS's documentation. Only a [Network] opens connections,
+// and only within the lab.
 package awstest
 
 import (
@@ -34,6 +35,7 @@ type State struct {
 	Listeners    map[string]*Resource // by ARN
 	TargetGroups map[string]*Resource // by ARN
 	Records      map[string]string    // the record sets of example.test as JSON, by "NAME. TYPE"
+	BalancerHost string
 
 	Policies map[string][]Statement // by role
 	Calls    map[string]int         // by "ROLE ACTION"
@@ -67,11 +69,22 @@ type Group struct {
 
 // Resource is a listener or a target group.
 type Resource struct {
-	Port       int
-	Protocol   string
-	Tag        string
-	Target     string
-	Attributes map[string]string
+	Port        int
+	Protocol    string
+	Tag         string
+	Target      string
+	Attributes  map[string]string
+	HealthCheck HealthCheck
+}
+
+// HealthCheck holds the settings of a target group's TCP health check.
+type HealthCheck struct {
+	Port            int
+	IntervalSeconds int
+	TimeoutSeconds  int
+	// A target changes its state after this many checks in a row.
+	HealthyThreshold   int
+	UnhealthyThreshold int
 }
 
 // Account is a running stand-in. It is safe for concurrent use.
@@ -138,11 +151,17 @@ func (a *Account) Reset() {
 			Listeners:    map[string]*Resource{},
 			TargetGroups: map[string]*Resource{},
 			Records:      map[string]string{},
+			BalancerHost: BalancerHost,
 			Policies:     a.stack.policies,
 			Calls:        map[string]int{},
 			Faults:       map[string][]string{},
 		}
 	})
+}
+
+// DeployForRestore adds what the template creates with Restore=true.
+func (a *Account) DeployForRestore() {
+	a.Edit(func(s *State) { s.Parameters[a.stack.restoreClaim.Name] = a.stack.restoreClaim.Value })
 }
 
 // Edit changes the state while no request is served.

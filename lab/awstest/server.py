@@ -14,6 +14,9 @@ import protocol
 from account import require, state
 
 SECRET = 'stand-in'
+MAC = '02:00:00:00:00:01'
+# The second range has the lab's hosts, but not its client.
+VPC_RANGES = ['172.31.0.0/16', '198.18.0.0/25']
 lock = threading.Condition()
 
 # The further actions that AWS demands of an operation's caller. Each operation must be listed, so that whoever adds one
@@ -60,6 +63,8 @@ def read_metadata(address):
             'Terminated' if instance['Lifecycle'].startswith('Terminating') else 'InService',
         'meta-data/spot/instance-action':
             instance['SpotEnd'] and json.dumps({'action': 'terminate', 'time': instance['SpotEnd']}),
+        'meta-data/mac': MAC,
+        f'meta-data/network/interfaces/macs/{MAC}/vpc-ipv4-cidr-blocks': '\n'.join(VPC_RANGES),
         'meta-data/iam/security-credentials/': 'role',
         'meta-data/iam/security-credentials/role': json.dumps({
             'Code': 'Success',

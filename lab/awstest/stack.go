@@ -17,6 +17,8 @@ const (
 	Region   = "lab-test-1"
 	Swarm    = "shop-vpc-1"
 	Balancer = "arn:aws:elasticloadbalancing:" + Region + ":1:loadbalancer/net/shop/1"
+
+	BalancerHost = "shop-1.elb.example.test"
 )
 
 // stack holds the parts of dist/aws.yaml that machines depend on, by role.
@@ -24,6 +26,9 @@ type stack struct {
 	userData map[string]string
 	groups   map[string]*Group
 	policies map[string][]Statement
+
+	restoreClaim properties
+	ingress      map[string][]ingressRule // by security group
 }
 
 // Statement allows or denies actions.
@@ -38,6 +43,11 @@ type policy struct {
 }
 
 type properties struct {
+	Name  string        `yaml:"Name"`
+	Value string        `yaml:"Value"`
+	Rule  ingressRule   `yaml:",inline"`
+	Rules []ingressRule `yaml:"SecurityGroupIngress"`
+
 	Policy   policy              `yaml:"PolicyDocument"`
 	Policies []properties        `yaml:"Policies"`
 	Tags     []map[string]string `yaml:"Tags"`
@@ -56,7 +66,20 @@ func deployStack(t *testing.T, params map[string]string) *stack {
 	check(t, yaml.Unmarshal(expandTemplate(t, params), &template))
 	resource := func(name string) properties { return template.Resources[name].Properties }
 
-	s := &stack{map[string]string{}, map[string]*Group{}, map[string][]Statement{}}
+	s := &stack{
+		userData:     map[string]string{},
+		groups:       map[string]*Group{},
+		policies:     map[string][]Statement{},
+		restoreClaim: resource("RestoreClaim"),
+		ingress:      map[string][]ingressRule{},
+	}
+	for name, r := range template.Resources {
+		s.ingress[name] = append(s.ingress[name], r.Properties.Rules...)
+		if rule := r.Properties.Rule; rule.Group != "" { // as with OpenPorts=all
+			s.ingress[rule.Group] = append(s.ingress[rule.Group], rule)
+		}
+	}
+
 	for role, prefix := range map[string]string{"manager": "Manager", "worker": "Worker"} {
 		s.userData[role] = resource(prefix + "Template").Launch.UserData["Fn::Base64"]
 		for _, p := range append(resource(prefix+"Role").Policies, resource(prefix+"DNS")) {

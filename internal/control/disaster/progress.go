@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/drill"
@@ -53,7 +54,7 @@ func DescribeRestore(snap *store.Snapshot, now time.Time) (s shoalapi.RestoreSta
 	}
 
 	if s.Restore.Step == cluster.RestoreDone {
-		s.Services, s.Sites = judgeServices(snap, lacks, now), listSites(snap)
+		s.Services, s.Sites = judgeServices(snap, lacks, now), ListSites(snap, "")
 	}
 	return s
 }
@@ -134,8 +135,9 @@ func isOnItsWay(snap *store.Snapshot, s status.Service, now time.Time) bool {
 	})
 }
 
-// listSites returns the host names that the swarm serves, and then its published ports.
-func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
+// ListSites returns the host names that the swarm serves, and then its published ports. balancer is the host
+// name of the load balancer in front of the nodes, or "".
+func ListSites(snap *store.Snapshot, balancer string) (sites []shoalapi.RestoredSite) {
 	var edges, managers []string
 	for n := range store.List[*cluster.Node](snap) {
 		if e := snap.Edge(); e != nil && e.Spec.Selects(n) && !n.IsBehindNAT() {
@@ -147,6 +149,14 @@ func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
 	}
 	slices.Sort(edges)
 	slices.Sort(managers)
+
+	ports := listPorts(snap, cmp.Or(managers...), balancer)
+	if balancer != "" {
+		managers = []string{balancer}
+		if len(edges) > 0 {
+			edges = managers
+		}
+	}
 
 	byHost := map[string]shoalapi.RestoredSite{}
 	for _, e := range routes.Build(snap) {
@@ -172,20 +182,26 @@ func listSites(snap *store.Snapshot) (sites []shoalapi.RestoredSite) {
 		sites = append(sites, site)
 	}
 
-	return append(sites, listPorts(snap, cmp.Or(managers...))...)
+	return append(sites, ports...)
 }
 
-func listPorts(snap *store.Snapshot, addr string) (sites []shoalapi.RestoredSite) {
+func listPorts(snap *store.Snapshot, addr, balancer string) (sites []shoalapi.RestoredSite) {
 	for svc := range store.List[*cluster.Service](snap) {
 		if missing := snap.DescribeMissingAddress(svc); missing != "" && snap.Swarm().IsDrill() {
 			sites = append(sites, shoalapi.RestoredSite{URL: svc.Spec.Name + " " + missing})
 		}
 
 		publishing, _ := cluster.PortPublishingOf(svc.Spec.Labels) // validated with the spec
+		hasListener := cloudinfo.Listeners(&svc.Service)
 		for _, p := range svc.Endpoint.Ports {
 			options, _ := publishing.For(p)
 			if p.PublishedPort != 0 && p.PublishMode != "host" && !options.IsRestricted() {
-				at := net.JoinHostPort(addr, fmt.Sprint(p.PublishedPort))
+				host := addr
+				if balancer != "" && hasListener(p) {
+					host = balancer
+				}
+
+				at := net.JoinHostPort(host, fmt.Sprint(p.PublishedPort))
 				url := fmt.Sprintf("%s/%s (%s)", at, p.Protocol, svc.Spec.Name)
 				sites = append(sites, shoalapi.RestoredSite{URL: url})
 			}

@@ -36,6 +36,8 @@ type Config struct {
 	Applied func(nodeID string) uint64
 	// OpenZone returns the provider of one of the swarm's DNS zones.
 	OpenZone func(cluster.DNSZoneSpec) (dnszone.Provider, error)
+	// Balancer, if set, returns the host name of the load balancer in front of the edge, or "".
+	Balancer func() string
 	Log      *slog.Logger
 
 	// These replace 53, 80 and 443 in tests.

@@ -79,6 +79,10 @@ func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err 
 // describeEdgeAddress returns an address to put into DNS. A node in a cloud often knows only its private address, and is
 // named instead.
 func (is *issuer) describeEdgeAddress() string {
+	if is.Balancer != nil && is.Balancer() != "" {
+		return is.Balancer()
+	}
+
 	snap, spec := is.Store.Snapshot(), is.settings.Spec
 	floating := slices.DeleteFunc(snap.Swarm().FloatingAddresses(), cluster.IsPrivate)
 	if len(floating) > 0 && len(spec.Constraints) == 0 { // only managers take a floating address

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
@@ -36,7 +37,9 @@ type Daemon struct {
 	Records func(context.Context) *store.Snapshot
 	// ReportLabels sends the node's engine labels to the managers.
 	ReportLabels func(context.Context) error
-	Log          *slog.Logger
+	// SetHealthCheckers makes ports with an IP allowlist answer the health checks from these subnets.
+	SetHealthCheckers func(context.Context, []netip.Prefix) error
+	Log               *slog.Logger
 }
 
 // Connector is the daemon's side of the connection. It is safe for concurrent use.
@@ -46,6 +49,8 @@ type Connector struct {
 	jobs   Jobs
 	helper *helper // nil for a webhook
 	status atomic.Pointer[Status]
+
+	balancerHost atomic.Value // a string
 }
 
 // NewConnector returns a connector for a valid configuration.
@@ -69,7 +74,11 @@ func (c *Connector) Run(ctx context.Context) error {
 	if c.cfg.Balancer != "" {
 		wg.Go(func() { followRecords(ctx, c, "load balancer", c.readWanted, c.send) })
 	}
+	if c.helper != nil && c.cfg.Balancer != "" {
+		wg.Go(func() { c.jobs.Repeat(ctx, "finding the load balancer's address", lookupInterval, c.fetchBalancerHost) })
+	}
 	if c.cfg.Swarm != "" {
+		wg.Go(func() { c.followHealthCheckers(ctx) })
 		wg.Go(func() { followRecords(ctx, c, "protecting machines with volumes", homeInstances, c.protect) })
 	}
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +24,9 @@ const (
 	pathReadZone   = "/zone/read"
 	pathChangeZone = "/zone/change"
 	pathZoneInSync = "/zone/in-sync"
+
+	pathBalancerHost   = "/balancer-host"
+	pathHealthCheckers = "/health-checkers"
 )
 
 // maxMessage limits requests and responses, in bytes.
@@ -75,6 +79,10 @@ type Backend interface {
 	// Balance makes the load balancer serve exactly these ports. One that fails does not hold up the others, and
 	// the error is then a [PortErrors].
 	Balance(ctx context.Context, ports []Port) error
+	// BalancerHost returns the host name at which clients reach the load balancer.
+	BalancerHost(ctx context.Context) (string, error)
+	// HealthCheckers returns the subnets from which a load balancer may check this machine's ports.
+	HealthCheckers(ctx context.Context) ([]netip.Prefix, error)
 	// Protect keeps the cloud from choosing these machines when it needs fewer. It never lifts a protection, which
 	// could be the user's own.
 	Protect(ctx context.Context, ids []string) error
@@ -93,6 +101,8 @@ func NewHandler(b Backend, status func() Status) http.Handler {
 		}
 		return nil, err
 	})
+	handle(mux, pathBalancerHost, func(ctx context.Context, _ struct{}) (any, error) { return b.BalancerHost(ctx) })
+	handle(mux, pathHealthCheckers, func(ctx context.Context, _ struct{}) (any, error) { return b.HealthCheckers(ctx) })
 	handle(mux, pathProtect, func(ctx context.Context, ids []string) (any, error) { return nil, b.Protect(ctx, ids) })
 	handle(mux, pathReadZone, func(ctx context.Context, r zoneRequest) (any, error) {
 		return b.Zone(r.Name, r.ID).Read(ctx, r.Keys)

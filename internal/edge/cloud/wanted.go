@@ -3,11 +3,11 @@ package cloud
 import (
 	"cmp"
 	"slices"
-	"strconv"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -50,7 +50,7 @@ func wantedPorts(snap *store.Snapshot) []Port {
 	}
 
 	for s := range store.List[*cluster.Service](snap) {
-		for _, p := range balancedPorts(s) {
+		for _, p := range cloudinfo.BalancedPorts(&s.Service) {
 			if p.PublishedPort == 0 {
 				continue
 			}
@@ -66,24 +66,6 @@ func wantedPorts(snap *store.Snapshot) []Port {
 
 	slices.SortStableFunc(ports, func(a, b Port) int { return cmp.Compare(a.Port, b.Port) })
 	return ports
-}
-
-// balancedPorts returns the ports of s that belong on the balancer. Without the label, a port that the swarm picked or
-// that is restricted to some addresses is not meant for the public.
-func balancedPorts(s *cluster.Service) []swarm.PortConfig {
-	label, isLabeled := s.Spec.Labels[cluster.LabelBalancer]
-	if all, _ := strconv.ParseBool(label); all {
-		return s.Endpoint.Ports
-	}
-	if isLabeled || s.Spec.EndpointSpec == nil {
-		return nil
-	}
-
-	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated when the spec was stored
-	return slices.DeleteFunc(slices.Clone(s.Spec.EndpointSpec.Ports), func(p swarm.PortConfig) bool {
-		options, _ := publishing.For(p)
-		return options.IsRestricted()
-	})
 }
 
 func readyTargets(snap *store.Snapshot) []target {

@@ -176,6 +176,7 @@ func (m *Manager) issueCertificates(ctx context.Context) {
 		Store:    m.store,
 		Applied:  m.dispatch.Applied,
 		OpenZone: m.dns.OpenZone,
+		Balancer: m.cfg.Cloud.BalancerHost,
 		Log:      m.log,
 	})
 }

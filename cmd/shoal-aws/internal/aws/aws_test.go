@@ -97,6 +97,7 @@ func TestClient(t *testing.T) {
 		"heartbeats":        testHeartbeats,
 		"dependent actions": testDependentActions,
 		"endings":           testEndings,
+		"network":           testNetwork,
 		"gone":              testGone,
 		"protection":        testProtection,
 		"ports":             testPorts,
@@ -155,9 +156,28 @@ func testParameters(f *fixture) {
 	f.must(f.manager.Put(ctx, "worker", "three"))
 	want("three")
 
+	f.DeployForRestore()
+	if got, err := f.worker.Get(ctx, "first-1"); err != nil || got != "restore" {
+		f.Errorf("with Restore=true, the first claim is %q, %v, want restore", got, err)
+	}
+
 	_, err := f.worker.Get(ctx, "manager")
 	f.wantError(err, "GetParameter", "AccessDenied")
 	f.wantError(f.worker.Put(ctx, "worker", "four"), "AccessDenied")
+}
+
+func testNetwork(f *fixture) {
+	if got, err := f.manager.BalancerHost(f.Context()); err != nil || got != awstest.BalancerHost {
+		f.Errorf("got %q, %v, want %q", got, err, awstest.BalancerHost)
+	}
+
+	const want = "[172.31.0.0/16 198.18.0.0/25]"
+	if got, err := f.worker.HealthCheckers(f.Context()); err != nil || fmt.Sprint(got) != want {
+		f.Errorf("got %v, %v, want %s", got, err, want)
+	}
+
+	_, err := f.newClient(3, nil).HealthCheckers(f.Context())
+	f.wantError(err, "vpc-ipv4-cidr-blocks", "not a subnet")
 }
 
 func testCredentials(f *fixture) {

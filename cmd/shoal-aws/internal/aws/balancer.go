@@ -15,6 +15,7 @@ import (
 	elb "github.com/aws/aws-sdk-go-v2/service/elasticloadbalancingv2"
 	"github.com/aws/aws-sdk-go-v2/service/elasticloadbalancingv2/types"
 
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/edge/cloud"
 )
 
@@ -31,9 +32,6 @@ const (
 
 	optOut = "publish another port, or add the label shoal.balancer=false"
 )
-
-// machinePorts belong to sshd and the swarm, and never get a listener.
-var machinePorts = []string{"22/tcp", "2377/tcp", "4789/udp", "7946/tcp", "7946/udp"}
 
 // listener is a wanted listener, with a target group of its own.
 type listener struct {
@@ -80,7 +78,7 @@ func planListeners(ports []cloud.Port) (map[int32]listener, cloud.PortErrors) {
 				"publish fewer, or add the label shoal.balancer=false", p.Service, counts[p.Service], maxListeners))
 		case p.Protocol == "sctp":
 			failed.Add(p.Service, fmt.Errorf("port %s of %s: AWS does not balance SCTP; %s", name, p.Service, optOut))
-		case slices.Contains(machinePorts, name):
+		case cloudinfo.IsMachinePort(name):
 			failed.Add(p.Service, fmt.Errorf("port %s of %s: the machines use it; %s", name, p.Service, optOut))
 		default:
 			l := listener{int32(p.Port), types.ProtocolEnum(strings.ToUpper(p.Protocol)), p.Service}

@@ -49,15 +49,13 @@ func (c *Client) takeInventory(ctx context.Context) (*inventory, error) {
 }
 
 func (inv *inventory) readBalancer(ctx context.Context) error {
-	arn := inv.cfg.Balancer
-	out, err := inv.elb.DescribeLoadBalancers(ctx, &elb.DescribeLoadBalancersInput{LoadBalancerArns: []string{arn}})
+	balancer, err := inv.describeBalancer(ctx)
 	if err != nil {
 		return err
 	}
-	for _, balancer := range out.LoadBalancers {
-		inv.vpc = balancer.VpcId
-	}
+	inv.vpc = balancer.VpcId
 
+	arn := inv.cfg.Balancer
 	pages := elb.NewDescribeListenersPaginator(inv.elb, &elb.DescribeListenersInput{LoadBalancerArn: &arn})
 	return forEachPage(ctx, pages, func(p *elb.DescribeListenersOutput) {
 		for _, l := range p.Listeners {

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 )
 
 // ingress is a rule of a security group, or the group with its rules.
@@ -20,7 +22,7 @@ type ingress struct {
 	Rules    []ingress `yaml:"SecurityGroupIngress"`
 }
 
-// The lab has no security groups, so no other test notices a port that the template lacks.
+// Only long tests in the lab have security groups, and they do not use every port.
 func TestSwarmPortsAreOpenOnlyBetweenMachines(t *testing.T) {
 	row := regexp.MustCompile(`\| (\d+/\w+) \| (Between nodes|Nodes to managers) `)
 	rows := row.FindAllSubmatch(readFile(t, "docs/reference/daemon.md"), -1)
@@ -34,7 +36,7 @@ func TestSwarmPortsAreOpenOnlyBetweenMachines(t *testing.T) {
 		if !slices.Equal(sources[port], []string{"Machines"}) {
 			t.Errorf("%s is open to %q", port, sources[port])
 		}
-		if !slices.Contains(machinePorts, port) {
+		if !cloudinfo.IsMachinePort(port) {
 			t.Errorf("%s may get a listener", port)
 		}
 	}

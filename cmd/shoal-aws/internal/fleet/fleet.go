@@ -7,6 +7,7 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -65,6 +66,8 @@ type Member struct {
 	cfg    Config
 	jobs   cloud.Jobs
 	ending atomic.Pointer[time.Time]
+	// awaitsRestore is set while the stack has never had a swarm, and is meant for a restore.
+	awaitsRestore atomic.Bool
 
 	// Only tendMachine uses these.
 	released  bool
@@ -91,7 +94,7 @@ func (m *Member) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.jobs.Repeat(ctx, "swarm membership", 2*pollInterval, m.tendMachine) })
 
-	launch := &launch{Config: m.cfg}
+	launch := &launch{Config: m.cfg, awaitsRestore: m.awaitsRestore.Load}
 	publisher := &publisher{Config: m.cfg}
 	retirer := &retirer{Config: m.cfg, jobs: &m.jobs}
 	wg.Go(func() { m.jobs.Repeat(ctx, "reporting the machine as ready", pollInterval, launch.report) })
@@ -112,7 +115,9 @@ func (m *Member) tendMachine(ctx context.Context) error {
 	case err != nil || status.NodeState != swarm.LocalNodeStateInactive || m.released:
 		return err
 	case m.ending.Load() == nil:
-		return m.enterSwarm(ctx)
+		err = m.enterSwarm(ctx)
+		m.awaitsRestore.Store(errors.Is(err, errAwaitsRestore))
+		return err
 	}
 
 	err = m.cfg.Machines.Release(ctx)

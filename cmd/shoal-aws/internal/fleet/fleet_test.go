@@ -90,6 +90,27 @@ func TestAClaimHoldsUntilItsMachineIsGone(t *testing.T) {
 	})
 }
 
+func TestAStackForARestoreWaitsForIt(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.parameters[firstClaim] = restoreHolder
+		all := []*machine{w.launch("a", manager), w.launch("b", manager), w.launch("c", worker)}
+		for _, m := range all {
+			m.expect(2*claimTimeout, "")
+			m.expectProblem("shoal up --restore")
+			w.after(0, func() {
+				if !m.admitted {
+					w.t.Errorf("%s is not admitted, so its group would replace it", m.node.ID)
+				}
+			})
+		}
+
+		_, _ = all[1].SwarmInit(w.t.Context(), client.SwarmInitOptions{})
+		for _, m := range all {
+			m.expect(time.Minute, "b")
+		}
+	})
+}
+
 func TestLosingAllManagersMakesNoSecondSwarm(t *testing.T) {
 	simulate(t, func(w *world) {
 		w.after(0, w.found().destroy)

@@ -22,7 +22,16 @@ const (
 	republishInterval = time.Minute
 )
 
-var errNoSwarmYet = errors.New("waiting for the first manager to create the swarm")
+// With Restore=true, dist/aws.yaml gives the first claim to restoreHolder, so that no machine creates a swarm.
+const (
+	firstClaim    = "first-1"
+	restoreHolder = "restore"
+)
+
+var (
+	errNoSwarmYet    = errors.New("waiting for the first manager to create the swarm")
+	errAwaitsRestore = errors.New("waiting for 'shoal up --restore', because the stack has Restore=true")
+)
 
 // invitation is the value of the parameters "manager" and "worker". Machines of different versions read it.
 type invitation struct {
@@ -59,7 +68,7 @@ func (m *Member) enterSwarm(ctx context.Context) error {
 	case inv != nil:
 		return m.join(ctx, inv, addr)
 	case m.cfg.Role != swarm.NodeRoleManager:
-		return errNoSwarmYet
+		return m.explainWait(ctx)
 	}
 
 	if err := m.claimCreation(ctx, id); err != nil {
@@ -69,6 +78,15 @@ func (m *Member) enterSwarm(ctx context.Context) error {
 	m.cfg.Log.Info("creating the swarm")
 	_, err = m.cfg.API.SwarmInit(ctx, client.SwarmInitOptions{ListenAddr: listenAddr, AdvertiseAddr: addr})
 	return err
+}
+
+// explainWait returns why there is no swarm for a worker to join.
+func (m *Member) explainWait(ctx context.Context) error {
+	// The error does not matter: the workers of an older template may not read the claim.
+	if holder, _ := m.cfg.Parameters.Get(ctx, firstClaim); holder == restoreHolder {
+		return errAwaitsRestore
+	}
+	return errNoSwarmYet
 }
 
 func (m *Member) join(ctx context.Context, inv *invitation, addr string) error {
@@ -106,6 +124,8 @@ func (m *Member) claimCreation(ctx context.Context, id string) error {
 	switch {
 	case err != nil || holder == id:
 		return err
+	case holder == restoreHolder:
+		return errAwaitsRestore
 	case holder == "":
 		return errNoSwarmYet
 	}

@@ -17,6 +17,8 @@ const (
 // launch keeps the cloud from counting on a machine before it is in the swarm.
 type launch struct {
 	Config
+	awaitsRestore func() bool
+
 	isOver       bool
 	heartbeatDue time.Time
 	admitDue     time.Time
@@ -34,6 +36,8 @@ func (l *launch) report(ctx context.Context) error {
 	case err != nil:
 		return err
 	case status.NodeState == swarm.LocalNodeStateActive:
+		return l.admit(ctx)
+	case l.awaitsRestore(): // the stack has to complete, and keep its machines, before the restore begins
 		return l.admit(ctx)
 	case l.Role == swarm.NodeRoleManager:
 		return l.sendHeartbeat(ctx)

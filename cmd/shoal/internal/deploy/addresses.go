@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -35,6 +36,7 @@ var schemes = map[uint32]string{
 type addressBook struct {
 	api       client.APIClient
 	host      string // the manager's name or address
+	balancer  string // the host name of the AWS load balancer, if there is one
 	routes    []cluster.EdgeRoute
 	lacksEdge bool
 	nodes     []swarm.Node // read when needed
@@ -46,9 +48,11 @@ func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
-	book := &addressBook{api: cli.Client(), host: publicHost(cli.DockerEndpoint().Host)}
-	if book.host == "" {
-		book.host = daemon.ReadInfo(ctx, book.api).Swarm.NodeAddr
+	info := daemon.ReadInfo(ctx, cli.Client())
+	book := &addressBook{
+		api:      cli.Client(),
+		host:     cmp.Or(publicHost(cli.DockerEndpoint().Host), info.Swarm.NodeAddr),
+		balancer: daemon.Printable(cloudinfo.FromRows(info.SystemStatus).Balancer),
 	}
 
 	var edge cluster.EdgeStatus
@@ -83,6 +87,18 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 		}
 	}
 
+	hasListener := cloudinfo.Listeners(s)
+	addPort := func(node string, port swarm.PortConfig) {
+		switch {
+		case b.balancer != "" && hasListener(port):
+			add(formatPort(b.balancer, port))
+		case b.balancer != "" && !b.isForPrograms: // the template's security group closes such a port
+			add(formatPort(node, port) + " (not on the load balancer)")
+		default:
+			add(formatPort(node, port))
+		}
+	}
+
 	for _, route := range b.routes {
 		if slices.Contains(strings.Split(route.Service, ","), s.Spec.Name) { // services can share a route
 			add(b.describeRoute(route))
@@ -96,14 +112,14 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 	for _, port := range ports {
 		if port.PublishMode != swarm.PortConfigPublishModeHost {
 			options, _ := publishing.For(port)
-			add(formatPort(b.findMeshHost(ctx, options), port))
+			addPort(b.findMeshHost(ctx, options), port)
 		}
 	}
 
 	for _, t := range tasks {
 		for _, port := range t.Status.PortStatus.Ports {
 			if t.Status.State == swarm.TaskStateRunning && port.PublishMode == swarm.PortConfigPublishModeHost {
-				add(formatPort(b.findNodeAddress(ctx, func(n swarm.Node) bool { return n.ID == t.NodeID }), port))
+				addPort(b.findNodeAddress(ctx, func(n swarm.Node) bool { return n.ID == t.NodeID }), port)
 			}
 		}
 	}
@@ -133,6 +149,9 @@ func FindPortAddress(
 	if port.PublishMode == swarm.PortConfigPublishModeHost {
 		host = book.findNodeAddress(ctx, func(n swarm.Node) bool { return n.ID == nodeID })
 	}
+	if hasListener := cloudinfo.Listeners(s); hasListener(port) {
+		host = cmp.Or(book.balancer, host)
+	}
 	return net.JoinHostPort(cmp.Or(host, "0.0.0.0"), fmt.Sprint(port.PublishedPort))
 }
 
@@ -142,7 +161,7 @@ func (b *addressBook) describeRoute(route cluster.EdgeRoute) string {
 		scheme = "http://"
 	}
 	if host == "*" {
-		host = b.host
+		host = cmp.Or(b.balancer, b.host)
 	}
 
 	address := daemon.Printable(scheme + host + strings.TrimSuffix(route.Path, "/"))

@@ -56,3 +56,28 @@ func TestAddressesOfAService(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestAddressesBehindALoadBalancer(t *testing.T) {
+	book := &addressBook{host: "node", balancer: "nlb"}
+	s := &swarm.Service{}
+	s.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishedPort: 22}, {PublishedPort: 81}, {}}}
+	for _, port := range []uint32{22, 81, 30000} {
+		s.Endpoint.Ports = append(s.Endpoint.Ports, swarm.PortConfig{Protocol: "tcp", PublishedPort: port})
+	}
+
+	const off = " (not on the load balancer)"
+	for label, want := range map[string]string{
+		"":      "node:22" + off + ", nlb:81, node:30000" + off,
+		"true":  "node:22" + off + ", nlb:81, nlb:30000",
+		"false": "node:22" + off + ", node:81" + off + ", node:30000" + off,
+	} {
+		s.Spec.Labels = nil
+		if label != "" {
+			s.Spec.Labels = map[string]string{cluster.LabelBalancer: label}
+		}
+
+		if got := strings.Join(book.find(t.Context(), s, nil), ", "); got != want {
+			t.Errorf("with the label %q: got %s, want %s", label, got, want)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -34,6 +35,7 @@ type machine struct {
 	api        *client.Client
 	facts      setup.Facts
 	membership swarm.Info
+	cloudRole  swarm.NodeRole // empty unless it is in an Auto Scaling group
 
 	joinsAs swarm.NodeRole // empty if it was in the swarm already
 	force   bool           // failed checks are only warnings
@@ -113,6 +115,9 @@ func (m *machine) inspect(ctx context.Context) error {
 	if err == nil && m.facts.Version != "" {
 		err = m.refreshMembership(ctx)
 	}
+	if err == nil {
+		err = m.followCloudRole()
+	}
 	if err == nil && m.followDocker() {
 		return m.inspect(ctx) // with the other port
 	}
@@ -129,6 +134,7 @@ func (m *machine) refreshMembership(ctx context.Context) error {
 		return err
 	}
 
+	m.cloudRole = cloudinfo.FromRows(result.Info.SystemStatus).Role
 	m.membership = result.Info.Swarm
 	m.facts.NodeID = m.membership.NodeID
 	switch m.membership.LocalNodeState {

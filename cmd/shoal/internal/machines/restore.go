@@ -29,6 +29,9 @@ func (u *upRun) checkRestoreContinues(ctx context.Context) error {
 	}
 
 	s, err := restore.FetchStatus(ctx, managerCli{u.cli, u.swarm.api})
+	if err == nil && s.Restore == nil {
+		err = restore.CheckCloudStack(ctx, managerCli{u.cli, u.swarm.api})
+	}
 	if err == nil {
 		err = u.restore.CheckContinues(s.Restore)
 	}

@@ -237,7 +237,7 @@ func (u *upRun) plan(ctx context.Context) error {
 	}
 
 	guessNAT(u.machines, named) // for the founder
-	p, err := choosePlan(u.machines, named, current, u.isNew)
+	p, err := choosePlan(u.machines, named, current, u.isNew && !u.mayResumeCloudRestore())
 	if err != nil {
 		return err
 	}
@@ -388,7 +388,7 @@ func (u *upRun) formSwarm(ctx context.Context) error {
 // addMachine joins the machine unless it is a member, and waits until it is ready.
 func (u *upRun) addMachine(ctx context.Context, m *machine) error {
 	if m.isBare() {
-		if err := m.join(ctx, u.swarm); err != nil {
+		if err := m.ensureJoined(ctx, u.swarm); err != nil {
 			return errorOn(m.name(), u.adviseOnJoin(err))
 		}
 

@@ -143,6 +143,8 @@ func printRecords(w io.Writer, site shoalapi.RestoredSite) {
 		kind := "A"
 		if strings.Contains(addr, ":") {
 			kind = "AAAA"
+		} else if net.ParseIP(addr) == nil { // a load balancer's name
+			kind = "CNAME"
 		}
 
 		fmt.Fprintf(w, "%s\t%s %s %s\n", url, site.Host, kind, addr)

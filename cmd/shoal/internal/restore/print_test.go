@@ -35,3 +35,13 @@ func TestADrillFitsATerminal(t *testing.T) {
 		t.Errorf("the command lacks a line of its own:\n%s", out)
 	}
 }
+
+func TestDNSRecordsFitTheirAddresses(t *testing.T) {
+	var out strings.Builder
+	printRecords(&out, shoalapi.RestoredSite{Host: "www", Addrs: []string{"192.0.2.1", "2001:db8::1", "nlb.example"}})
+
+	want := "\twww A 192.0.2.1\n\twww AAAA 2001:db8::1\n\twww CNAME nlb.example\n"
+	if out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
+	}
+}

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
@@ -109,6 +111,18 @@ func FetchStatus(ctx context.Context, cli command.Cli) (s shoalapi.RestoreStatus
 		return s, errors.New("its version of Shoal cannot restore from a backup repository: upgrade it")
 	}
 	return s, err
+}
+
+// CheckCloudStack returns an error for a machine of an Auto Scaling group that is in a swarm. The usual advice, to
+// leave the swarm, would not help there.
+func CheckCloudStack(ctx context.Context, cli command.Cli) error {
+	info := daemon.ReadInfo(ctx, cli.Client())
+	if cloudinfo.FromRows(info.SystemStatus).Role == "" || info.Swarm.LocalNodeState != swarm.LocalNodeStateActive {
+		return nil
+	}
+
+	return errors.New("this AWS machine is already in a swarm, and would rejoin it after leaving.\n" +
+		"Create a new CloudFormation stack with Restore=true, and restore there")
 }
 
 // CheckContinues returns an error unless the command asks for the restore that a swarm has begun.

@@ -279,6 +279,10 @@ func runRestoreFromPlace(ctx context.Context, dockerCLI command.Cli, r *restore.
 		return r.Watch(ctx, dockerCLI)
 	}
 
+	if err := restore.CheckCloudStack(ctx, dockerCLI); err != nil {
+		return err
+	}
+
 	r.Request.AdvertiseAddr, r.Request.ListenAddr, r.Request.DataPathAddr = o.advertise, o.listen, o.dataPath
 	plan, err := r.Plan(ctx, dockerCLI, []cluster.RestoreMachine{s.Machine})
 	if err != nil {
