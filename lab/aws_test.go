@@ -27,6 +27,8 @@ const awsTimeout = 3 * time.Minute
 type awsLab struct {
 	*testLab
 	account *awstest.Account
+	// imageScript runs on each machine before the user data.
+	imageScript string
 }
 
 func newAWSLab(t *testing.T, nodes int) awsLab {
@@ -77,7 +79,9 @@ func (al awsLab) launch(role string, hosts ...int) {
 	for _, n := range hosts {
 		al.account.Launch(n, role)
 		userData := strings.ReplaceAll(al.account.UserData(role), "{{ v1.instance_id }}", fmt.Sprint("i-", n))
-		g.Go(func() error { return bootMachine(ctx, al.Lab, n, fmt.Sprint("zone-", n%3), userData) })
+		script, err := userScript(userData, fmt.Sprint("zone-", n%3))
+		al.must(err)
+		g.Go(func() error { return bootWithScript(ctx, al.Lab, n, al.imageScript+script) })
 	}
 
 	al.must(g.Wait())
