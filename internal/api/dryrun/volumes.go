@@ -78,6 +78,7 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 	case cluster.SourceCopy:
 		work.Action = "recover"
 		work.Notes = []string{"Writes since the volume replica was last refreshed would be missing."}
+
 	case cluster.SourceBackup:
 		work.Action = "restore"
 		work.Fields = []shoalapi.DryRunField{
@@ -87,15 +88,18 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 			work.Notes = []string{"Its tasks would restart with the backup's data."}
 		}
 		work.Notes = append(work.Notes, "Not checked: whether the backup is intact, and the node has room for it.")
+
 	case cluster.SourceCheckpoint:
 		work.Action = "restore"
 		work.Notes = []string{
 			"Its tasks would restart with the checkpoint's data.",
 			"Not checked: whether the node has room for another copy.",
 		}
+
 	case cluster.SourceEmpty:
 		work.Action = "empty"
 		work.Notes = []string{"Its tasks would restart with an empty volume."}
+
 	default:
 		work.Action = "move"
 		work.Notes = []string{
