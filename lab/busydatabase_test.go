@@ -3,20 +3,26 @@ package lab_test
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/need"
 )
 
 const pgbench = "/usr/lib/postgresql/15/bin/pgbench"
+
+// megabytesPerScale is what one unit of pgbench's scale takes with a fill factor of 10.
+const megabytesPerScale = 130
 
 // busyStack has few buffers, so that PostgreSQL writes to all its files within seconds, as it does after hours of load.
 const busyStack = `services:
@@ -56,8 +62,13 @@ func TestABusyDatabaseStaysProtected(t *testing.T) {
 	b.check(os.WriteFile(file, []byte(busyStack), 0o644))
 	deploy := []string{"stack", "deploy", "--wait", "-c", file, "shop"}
 	b.followProposals(deploy...)
-	b.followProposals("exec", "shop_db.1", pgbench, "-U", "postgres", "-i", "-I", "dtGp",
-		"-s", fmt.Sprint(megabytes/15), "postgres")
+
+	// The pause depends on the size of the files, which a low fill factor reaches with a tenth of the rows.
+	b.followProposals("exec", "shop_db.1", pgbench, "-U", "postgres", "-i", "-I", "dtGp", "--fillfactor", "10",
+		"-s", fmt.Sprint(max(1, megabytes/megabytesPerScale)), "postgres")
+	size, err := b.query("select pg_size_pretty(pg_database_size('postgres'))")
+	b.check(err)
+	t.Logf("the database has %s", size)
 
 	b.shoal(1, "service", "create", "--name", "load", "--network", "shop_default", "--restart-condition", "none",
 		"--env", "PGPASSWORD=secret", "--entrypoint", pgbench, "postgres:15",
@@ -79,9 +90,11 @@ func TestABusyDatabaseStaysProtected(t *testing.T) {
 	}
 	t.Setenv("VERSION", "2")
 	b.followProposals(deploy...)
-	if history := b.shoal(1, "stack", "history", "shop"); !strings.Contains(strings.ToLower(history), "checkpoint") {
-		t.Errorf("the history names no checkpoint:\n%s", history)
+	checkpoints := b.inspectShop(1).Checkpoints
+	if len(checkpoints) != 1 {
+		t.Fatalf("got the checkpoints %+v, want one", checkpoints)
 	}
+	t.Logf("the checkpoint took %s", checkpoints[0].Took)
 
 	b.waitForTransactions()
 	if log := b.readLog(1, "load"); regexp.MustCompile(`abort|error|[1-9]\d* failed`).MatchString(log) {
@@ -126,21 +139,27 @@ func (b busyLab) acceptProposal(failure string) {
 	b.shoal(1, "volume", "update", "--freeze", match[1], "shop_data")
 }
 
+// waitForFirstBackup asks the API, because a client in a loop would take the CPU from the backup.
 func (b busyLab) waitForFirstBackup() {
-	show := func(format string) string { return b.shoal(1, "volume", "ls", "--swarm", "--format", format) }
-
 	lastFailure := ""
 	b.waitFor(30*time.Minute, "the first backup is tested", func(context.Context) error {
-		if failure := show("{{.Backup.Saved.Err}}{{.Backup.Tested.Err}}"); failure != "" && failure != lastFailure {
+		var volumes []cluster.VolumeStatus
+		_, body := b.callAPI(1, http.MethodGet, "/shoal/v1/volumes", "")
+		b.check(json.Unmarshal([]byte(body), &volumes))
+
+		i := slices.IndexFunc(volumes, func(v cluster.VolumeStatus) bool { return v.Name == "shop_data" })
+		backup := volumes[i].Backup
+		if failure := backup.Saved.Err + backup.Tested.Err; failure != "" && failure != lastFailure {
 			lastFailure = failure
 			b.acceptProposal(failure)
 		}
-		if show("{{if not .Backup.Tested.At.IsZero}}tested{{end}}") == "" {
+		if backup.Tested.At.IsZero() {
 			return fmt.Errorf("the last failure is %q", lastFailure)
 		}
+
+		b.t.Logf("the backup paused the database for %s", backup.Froze)
 		return nil
 	})
-	b.t.Logf("the backup paused the database for %s", show("{{with .Backup.Froze}}{{.}}{{end}}"))
 }
 
 func (b busyLab) query(sql string) (string, error) {

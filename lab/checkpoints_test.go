@@ -19,23 +19,9 @@ const neighborSite = "neighbor.example.test"
 // request. SHOAL_CHECKPOINT_MB adds a file of that size to the database's volume, for the times in the log.
 func TestUndoBadRelease(t *testing.T) {
 	pl := newPreviewLab(t, 1)
-	pl.shoal(1, "stack", "deploy", "--wait", "-c", pl.writeFile("neighbor.yaml", `
-services:
-  web:
-    image: python:3.11
-    command: python -m http.server 8000
-    deploy:
-      labels: {shoal.http: "`+neighborSite+`=8000"}
-`), "neighbor")
-	pl.waitPage(neighborSite, "200 OK")
 	pl.waitPage(edgeSite, guestSecret)
-	pl.timePlainCopy(cmp.Or(os.Getenv("SHOAL_CHECKPOINT_MB"), "1"))
 
-	stopNeighbor := pl.keepVisiting(neighborSite, func(page string) {
-		if !strings.HasPrefix(page, "200") {
-			t.Errorf("the other stack answers %.200s", page)
-		}
-	})
+	stopNeighbor := pl.startNeighbor()
 	defer stopNeighbor()
 
 	expect := func(what, got, want string) {
@@ -46,6 +32,7 @@ services:
 	}
 
 	pl.underGuests("a release with a checkpoint", func() {
+		pl.timePlainCopy(cmp.Or(os.Getenv("SHOAL_CHECKPOINT_MB"), "1")) // under the same load as the checkpoint
 		pl.commit("cafe", "Add a column", map[string]string{"migrations/2.sql": "alter table entries add mood text;"})
 		expect("the deploy", pl.mustDeploy(""), "Checkpoint of cafe_data before the migration")
 	})
@@ -74,6 +61,7 @@ services:
 	pl.waitPage(edgeSite, "a release with a checkpoint")
 	stopTiming()
 	t.Logf("the stack was stopped for %s", lastFailure.Sub(firstFailure))
+	pl.logRestart(firstFailure)
 
 	if got := pl.query("cafe", "select count(text) from entries"); got != rows {
 		t.Errorf("the guestbook has %s entries, want %s", got, rows)
@@ -85,6 +73,77 @@ services:
 	pl.mustDeploy("")
 	expect("the migrations", pl.query("cafe", "select max(name) from migrations"), "3.sql")
 	pl.waitPage(edgeSite, "200 OK")
+}
+
+// badWordPress upgrades the files and the tables when it starts, as WordPress does, and breaks both. It stays healthy.
+const badWordPress = `FROM wordpress:6
+COPY upgrade.php /
+ENTRYPOINT ["bash", "-c", "cp /upgrade.php index.php; rm -rf wp-content/uploads; exec entrypoint apache2-foreground"]
+`
+
+// badWordPressUpgrade runs at the first visit.
+const badWordPressUpgrade = `<?php require 'wp-load.php';
+$wpdb->query('alter table wp_posts drop post_title');
+http_response_code(500);
+`
+
+// TestUndoWordPressUpgrade takes examples/wordpress back with one command, while another stack fails no request.
+func TestUndoWordPressUpgrade(t *testing.T) {
+	fl := newFollowLabOf(t, 2, 2)
+	fl.needSoftware()
+	pl := previewLab{fl, fl.enableEdge(1), filepath.Join(t.TempDir(), "blog")}
+	stopNeighbor := pl.startNeighbor()
+	defer stopNeighbor()
+
+	b := &blog{edgeLab: pl.edge, dir: pl.dir, via: 1}
+	b.check(os.CopyFS(b.dir, os.DirFS("../examples/wordpress")))
+	b.write(".env", "SITE="+edgeSite)
+	b.write("db_password.txt", "first")
+	b.write("db_root_password.txt", "root")
+	t.Cleanup(b.explainFailure)
+
+	pl.mustDeploy("")
+	b.author = startAuthor(b.edgeLab)
+	b.waitForPosts()
+
+	upgradedAt := time.Now()
+	b.write("Dockerfile", badWordPress)
+	b.write("upgrade.php", badWordPressUpgrade)
+	b.write("compose.override.yaml", "services: {web: {image: !reset null, build: .}}")
+	pl.mustDeploy("")
+	pl.waitPage(edgeSite, "500 Internal Server Error")
+	if column := b.query("show columns from wp_posts like 'post_title'"); column != "" {
+		t.Fatalf("the upgrade has left the column %s", column)
+	}
+	b.mayLose(upgradedAt, time.Now())
+
+	pl.runStackCommand("rollback", "--with-data", "--yes", "blog")
+	liveAt := time.Now()
+	if page := pl.visit(edgeSite, ""); !strings.HasPrefix(page, "200") {
+		t.Errorf("the stack is live, but the site answers %.300s", page)
+	}
+	t.Logf("the first page took %s", time.Since(liveAt))
+	b.checkData("rollback", upgradedAt)
+	b.waitForCopies(1, "blog_data")
+}
+
+// startNeighbor deploys another stack, which must answer every request until stop is called.
+func (pl previewLab) startNeighbor() (stop func()) {
+	pl.shoal(1, "stack", "deploy", "--wait", "-c", pl.writeFile("neighbor.yaml", `
+services:
+  web:
+    image: python:3.11
+    command: python -m http.server 8000
+    deploy:
+      labels: {shoal.http: "`+neighborSite+`=8000"}
+`), "neighbor")
+	pl.waitPage(neighborSite, "200 OK")
+
+	return pl.keepVisiting(neighborSite, func(page string) {
+		if !strings.HasPrefix(page, "200") {
+			pl.t.Errorf("the other stack answers %.200s", page)
+		}
+	})
 }
 
 // runStackCommand runs `shoal stack`, and returns its output together with its warnings.
@@ -112,7 +171,7 @@ func (pl previewLab) checkUnconfirmedRollbacks() {
 	for flags, want := range map[string]string{
 		"--yes":                                 "--allow data",
 		"--allow data":                          "Continue? [y/N]",
-		"--allow data --dry-run":                "cafe goes back to revision 2.",
+		"--allow data --dry-run":                "> volume cafe_data: restore",
 		"--allow data --yes --keep-volume typo": "needs no choice",
 	} {
 		out, err := pl.tryStackCommand(strings.Fields("rollback --with-data " + flags + " cafe")...)
@@ -155,4 +214,17 @@ func (pl previewLab) timePlainCopy(megabytes string) {
 	run("cp -a _data plain; sync -f .")
 	pl.t.Logf("cp -a and sync took %s", time.Since(began))
 	run("rm -r plain")
+}
+
+// logRestart logs the steps of the downtime. The swap lies between the last "die" and the first "create".
+func (pl previewLab) logRestart(since time.Time) {
+	events := pl.shoal(1, "events", "--since", fmt.Sprint(since.Unix()-1), "--until", "0s",
+		"--filter", "type=container", "--format", "{{.TimeNano}} {{.Actor.Attributes.name}} {{.Action}}")
+	for line := range strings.Lines(events) {
+		var at int64
+		var name, action string
+		if _, err := fmt.Sscan(line, &at, &name, &action); err == nil && !strings.HasPrefix(action, "exec") {
+			pl.t.Logf("%5.1f s: %.10s %s", time.Unix(0, at).Sub(since).Seconds(), name, action)
+		}
+	}
 }

@@ -77,3 +77,39 @@ func TestRetiringADeadNodeNamesItsData(t *testing.T) {
 	tl.wantRefusal(1, []string{"volume data is on node2", "Nothing was changed"}, "node", "retire", "node2")
 	tl.shoal(1, "node", "retire", "--force", "node2")
 }
+
+// TestAnUpgradeNamesOnlyWhatItMayPause upgrades the node of two databases, of which one has automatic failover.
+func TestAnUpgradeNamesOnlyWhatItMayPause(t *testing.T) {
+	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootBare(2)
+	lt.needSoftware()
+	lt.run("shoal up root@" + lt.Host(1).Addr + " root@" + lt.Host(2).Addr)
+
+	query := func(name, sql string) string {
+		return lt.shoal(1, "exec", name+".1", "psql", "-Upostgres", "-Atc", sql)
+	}
+	lt.run("shoal node update --availability pause node1")
+	for name, options := range map[string]string{
+		"plain":  "",
+		"leased": ",volume-label=shoal.copies=1,volume-label=shoal.every=1h,volume-label=shoal.recover-after=30s",
+	} {
+		lt.run("shoal service create -q -e POSTGRES_PASSWORD=secret --name " + name +
+			" --health-cmd 'pg_isready -h 127.0.0.1' --health-start-period 5m" +
+			" --mount dst=/var/lib/postgresql/data,volume-label=shoal.freeze=20s,src=" + name + options + " postgres:15")
+	}
+	lt.run("shoal node update --availability active node1")
+	lt.waitOutput(1, "false", "volume", "ls", "--swarm", "--format", "{{range .Copies}}{{.At.IsZero}}{{end}}")
+
+	const startTime = "select pg_postmaster_start_time()"
+	started := query("plain", startTime)
+	query("leased", "create table notes as select 'confirmed'") // the replica lacks it
+
+	lt.packNewer("newer", "")
+	lt.waitHealthy()
+	out := lt.run("shoal upgrade --from newer", "leased.1 (volume leased) may be paused", "Upgraded 2 nodes")
+	if now := query("plain", startTime); now != started || strings.Contains(out, "plain.1") {
+		t.Errorf("the other database runs since %s, want it unmentioned and running since %s", now, started)
+	}
+
+	lt.waitRunning(1, "leased", 1, 3*time.Minute)
+	lt.waitOutput(1, "confirmed", "exec", "leased.1", "psql", "-Upostgres", "-Atc", "table notes")
+}
