@@ -94,7 +94,8 @@ func TestAnUpgradeNamesOnlyWhatItMayPause(t *testing.T) {
 	} {
 		lt.run("shoal service create -q -e POSTGRES_PASSWORD=secret --name " + name +
 			" --health-cmd 'pg_isready -h 127.0.0.1' --health-start-period 5m" +
-			" --mount dst=/var/lib/postgresql/data,volume-label=shoal.freeze=20s,src=" + name + options + " postgres:15")
+			" --mount dst=/var/lib/postgresql/data,volume-label=shoal.freeze=20s,src=" + name + options +
+			" postgres:15")
 	}
 	lt.run("shoal node update --availability active node1")
 	lt.waitOutput(1, "false", "volume", "ls", "--swarm", "--format", "{{range .Copies}}{{.At.IsZero}}{{end}}")

@@ -95,7 +95,7 @@ func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideDa
 			continue
 		}
 
-		// Measuring visits every file. After a restore, stopped services wait for the first report, so that has no size.
+		// Measuring visits every file. After a restore, stopped services wait for the first report, so it has no size.
 		data := cluster.AsideData{Name: v.Name, Epoch: v.Epoch}
 		if i := slices.IndexFunc(known, func(a cluster.AsideData) bool { return a.Name == v.Name }); i >= 0 {
 			data.Size = d.measureOnce(ctx, v, known[i].Size)
