@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -33,6 +34,7 @@ func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanati
 	}
 
 	e := placement.Explain(snap, svc, m.Store().Now())
+	e.Image = rollout.ExplainImageUpdates(snap, svc, m.Store().Now())
 	if svc.Canary != nil {
 		e.Canary, err = n.CanaryProgress(ctx, svc.ID)
 		if err != nil {

@@ -3,6 +3,7 @@ package rollout
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -28,6 +29,29 @@ func DescribeImagePause(snap *store.Snapshot, name string) string {
 		return "the stack was restored to an earlier time; the next deploy resumes them"
 	}
 	return describeStop(snap, name)
+}
+
+// ExplainImageUpdates returns the lines of [cluster.Service.ExplainTag], with the reason if updates are paused.
+func ExplainImageUpdates(snap *store.Snapshot, s *cluster.Service, now time.Time) []string {
+	reason := DescribeImagePause(snap, s.Spec.Labels[cluster.LabelStack])
+	if s.TagStatus().IsPaused {
+		reason = "the swarm was restored to an earlier time; your next update of the service resumes them"
+	}
+
+	check, _ := cluster.TagCheckOf(&s.Spec) // ExplainTag reports the error
+	if reason == "" || check == nil || check.OnlyNotifies {
+		return s.ExplainTag(snap.Swarm(), now)
+	}
+
+	line := "updates are paused: " + reason
+	if newer := s.NewerDigest(); newer != "" {
+		line = cluster.ShortDigest(newer) + " is newer, but " + line
+
+		// ExplainTag sees only the service, and would blame an unfinished update.
+		s = s.Clone().(*cluster.Service)
+		s.Tag.Newer = ""
+	}
+	return append(s.ExplainTag(snap.Swarm(), now), line)
 }
 
 // describeStop names the services that a user has scaled to 0 since their deploy, or returns "". An automatic deploy

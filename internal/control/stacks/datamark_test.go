@@ -284,6 +284,12 @@ func (r stackRig) wantUpdatesPaused(git, images bool) {
 	if got := cluster.ImageOf(&r.service("s_web").Spec); strings.HasSuffix(got, found.Digest) == images {
 		r.Errorf("got the image %s after a push of %s, want a pause: %v", got, found.Digest, images)
 	}
+
+	explained := fmt.Sprint(rollout.ExplainImageUpdates(r.Store.Snapshot(), r.service("s_web"), r.Store.Now()))
+	namesPause := strings.Contains(explained, "is newer, but updates are paused")
+	if namesPause != images || strings.Contains(explained, "unfinished") {
+		r.Errorf("got the explanation %s, want a pause as the only reason: %v", explained, images)
+	}
 }
 
 func (r stackRig) deployWithAutomaticUpdates() {

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -113,7 +114,9 @@ func (r Reader) Explain(ref string) (*cluster.Explanation, error) {
 		return nil, err
 	}
 
-	return new(visible.For(r.Person).Explanation(stackOf(svc), placement.Explain(r.Records, svc, r.Now))), nil
+	e := placement.Explain(r.Records, svc, r.Now)
+	e.Image = rollout.ExplainImageUpdates(r.Records, svc, r.Now)
+	return new(visible.For(r.Person).Explanation(stackOf(svc), e)), nil
 }
 
 // Node returns a node with its tasks.

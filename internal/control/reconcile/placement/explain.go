@@ -35,7 +35,7 @@ var filterNames = [numFilters]string{
 }
 
 // Explain reports where the service's next task would be placed and why, and why its tasks are pending or have
-// failed. It uses the same code as the planner.
+// failed. It uses the same code as the planner. The caller adds the lines on image updates.
 func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.Explanation {
 	e := cluster.Explanation{
 		ServiceID:   svc.ID,
@@ -46,7 +46,6 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		Failures:    summarizeFailures(snap, svc.ID),
 		Findings:    status.Diagnose(snap, svc, now),
 		Data:        homes.Explain(snap, svc),
-		Image:       svc.ExplainTag(snap.Swarm(), now),
 		RolledBack:  svc.TagStatus().Rejected,
 	}
 
