@@ -19,8 +19,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// restoreObjects brings back the networks, secrets, configs, credentials and variables that a submission's specs need.
-// It is a [restorePoint]'s prepare.
+// restoreObjects brings back the networks, secrets, configs, credentials and variables that a submission's specs need,
+// and a removed stack's Git deployment. It is a [restorePoint]'s prepare.
 func (s *backupSearch) restoreObjects(ctx context.Context, d draft, sub *submission) error {
 	for i := range sub.Services {
 		service := &sub.Services[i]
@@ -44,6 +44,9 @@ func (s *backupSearch) restoreObjects(ctx context.Context, d draft, sub *submiss
 		}
 	}
 
+	if err := s.restoreFollow(ctx, d, sub); err != nil {
+		return err
+	}
 	return s.restoreVariables(ctx, d, sub)
 }
 

@@ -105,15 +105,15 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager, mayWid
 	if err := s.addVolumes(p); err != nil {
 		return nil, err
 	}
+	if err := s.readStateBeforeRemoval(ctx); err != nil {
+		return nil, err
+	}
 	if !mayWiden {
-		if err := s.readStateBeforeRemoval(ctx); err != nil {
-			return nil, err
-		}
 		s.keepRestrictions(p)
 	}
 
 	p.notes = slices.Concat(p.notes, describeMismatches(p), s.describeVariables(revision.Variables))
-	p.notes = append(p.notes, s.describeLeftOut(p)...)
+	p.notes = slices.Concat(p.notes, s.describeFollow(), describeUnpinnedImages(p))
 
 	parts := []string{found.config.ID}
 	for _, v := range p.volumes {
@@ -287,13 +287,8 @@ func describeMismatches(p *restorePoint) (notes []string) {
 	return notes
 }
 
-// describeLeftOut returns the plan's notes on what does not come back with the stack.
-func (s *backupSearch) describeLeftOut(p *restorePoint) (notes []string) {
-	_, follows := store.Get[*cluster.Follow](s.live, s.stack)
-	if _, followed := findSaved[*cluster.Follow](s, s.stack); followed && !follows {
-		notes = append(notes, "The stack no longer deploys from Git. To set that up again, use 'shoal stack follow'.")
-	}
-
+// describeUnpinnedImages returns the plan's note on images that do not come back with the stack.
+func describeUnpinnedImages(p *restorePoint) (notes []string) {
 	var tags []string
 	for _, spec := range p.revision.Services {
 		if tag, digest := cluster.SplitDigest(cluster.ImageOf(&spec)); digest == "" && tag != "" {

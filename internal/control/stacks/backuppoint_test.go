@@ -253,6 +253,42 @@ func TestRemovedStackKeepsItsLastRestrictions(t *testing.T) {
 	})
 }
 
+func TestRemovedStackGetsItsGitDeploymentBack(t *testing.T) {
+	for _, wasUnfollowed := range []bool{false, true} {
+		withRepository(t, func(r *backupRig) {
+			r.release(1, 0)
+			r.saveVolume("s_data")
+			if err := r.stacks.Follow(r.Context(), "s", cluster.FollowSpec{URL: "git@git.test:cafe"}); err != nil {
+				r.Fatal(err)
+			}
+			key := r.Store.Snapshot().SecretText("s_git_deploy_key")
+			r.saveState()
+
+			r.write(store.Delete(plantest.Get[*cluster.Follow](r.Swarm, "s")))
+			if wasUnfollowed {
+				r.saveState()
+			}
+			r.removeEverything()
+
+			notes := r.restoreUntil(time.Time{}).Notes
+			f, follows := store.Get[*cluster.Follow](r.Store.Snapshot(), "s")
+			hasKey := r.Store.Snapshot().SecretText("s_git_deploy_key") == key
+			if want := !wasUnfollowed; follows != want || hasKey != want {
+				r.Fatalf("got the Git deployment: %v, and its key: %v; want %v", follows, hasKey, want)
+			}
+			if wasUnfollowed {
+				r.wantMention(notes, "no longer deploys from Git")
+				return
+			}
+
+			r.wantMention(notes, "paused until you run 'shoal stack sync s'")
+			if err := r.stacks.SyncFollow(r.Context(), "s", shoalapi.FollowSync{}); err != nil || !f.IsPaused {
+				r.Errorf("got a pause: %v, and %v from a sync; want a pause that a sync ends", f.IsPaused, err)
+			}
+		})
+	}
+}
+
 func TestRestoredDumpWaitsToBeLoaded(t *testing.T) {
 	withRepository(t, func(r *backupRig) {
 		r.release(1, 0, writingTo("s_dump", ""))

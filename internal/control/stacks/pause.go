@@ -27,13 +27,15 @@ func (d draft) pauseUpdates(stack *cluster.Stack) {
 }
 
 // describePause returns the lines of a restore's plan that announce [draft.pauseUpdates].
-func describePause(snap *store.Snapshot, stack string) (lines []string) {
+func describePause(snap *store.Snapshot, stack string, specs rollout.Specs) (lines []string) {
 	if _, followsGit := store.Get[*cluster.Follow](snap, stack); followsGit {
 		lines = append(lines, "Git deployments pause until you run 'shoal stack sync "+stack+"'. "+
 			"Revert a bad commit first, or that deploys it again.")
 	}
-	if hasImageUpdates(snap, stack) {
-		lines = append(lines, "Automatic image updates pause until the next deploy.")
+	for _, spec := range specs {
+		if cluster.FollowsTag(&spec) {
+			return append(lines, "Automatic image updates pause until the next deploy.")
+		}
 	}
 	return lines
 }

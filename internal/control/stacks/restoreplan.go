@@ -82,7 +82,7 @@ func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.
 
 	r.writeNotes(s.specs(), dumps)
 	r.plan.Notes = slices.Concat(r.plan.Notes, describeStoppedServices(snap, s.stack, s.specs()),
-		describePause(snap, s.stack), describeRepetition(r.records))
+		describePause(snap, s.stack, s.specs()), describeRepetition(r.records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}
