@@ -27,6 +27,39 @@ func (all Specs) HasMigrations() bool {
 	return len(all.Awaited()) > 0
 }
 
+// FindReplacedVolume returns a volume that the earlier specs write to, and in whose place these have another, or "".
+func (all Specs) FindReplacedVolume(earlier Specs) string {
+	isWritten, hasVolume := map[string]bool{}, map[string]bool{}
+	for _, spec := range all {
+		for target, volume := range writtenVolumes(&spec) {
+			isWritten[volume], hasVolume[target] = true, true
+		}
+	}
+
+	found := ""
+	for name, spec := range earlier {
+		if _, stays := all[name]; !stays && !all.hasServiceBeyond(earlier) {
+			continue // it is removed or left out, and not renamed
+		}
+
+		for target, volume := range writtenVolumes(&spec) {
+			if hasVolume[target] && !isWritten[volume] {
+				found = max(found, volume) // the same one in any order
+			}
+		}
+	}
+	return found
+}
+
+func (all Specs) hasServiceBeyond(others Specs) bool {
+	for name := range all {
+		if _, exists := others[name]; !exists {
+			return true
+		}
+	}
+	return false
+}
+
 // listMigrators returns a stack's services that have pre_start hooks, or whose completion other services wait for.
 func listMigrators(snap *store.Snapshot, stack string) (migrators []*cluster.Service) {
 	services, specs := snap.StackServices(stack), Specs{}

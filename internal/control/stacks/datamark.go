@@ -55,13 +55,31 @@ func (d draft) recordMigrations(stack *cluster.Stack, view *rollout.View) {
 	}
 }
 
-// repeatMigrations makes a deploy run a service's migrations although its spec stays, if restored data lacks them.
+// findReasonToMigrate returns why the data that a submission's services get may lack their migrations, or "".
+func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
+	if volumes := rollout.ListUnmigrated(snap, s.stack); len(volumes) > 0 {
+		return "the restored data of " + volumes[0] + " is older than the code"
+	}
+
+	// The running specs would not do: after a failed migration, the database stays on its new volume.
+	live, exists := store.Get[*cluster.Config](snap, findLastLive(loadStack(snap, s.stack)).ID)
+	specs := s.specs()
+	if !exists || !deploysSafely(specs) || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
+		return ""
+	}
+	if volume := specs.FindReplacedVolume(readRevision(live).Services); volume != "" {
+		return "another volume replaces " + volume
+	}
+	return ""
+}
+
+// repeatMigrations makes a deploy run a service's migrations although its spec stays, if the data may lack them.
 func (s *submission) repeatMigrations(c *cluster.ServiceChange) {
 	isMigrator := c.IsAwaited || rollout.HasMigrationHooks(c.Spec)
-	if len(s.unmigrated) == 0 || !s.isDeploy() || !isMigrator {
+	if s.whyMigrate == "" || !s.isDeploy() || !isMigrator {
 		return
 	}
 
 	c.Spec.TaskTemplate.ForceUpdate++
-	s.warn("%s runs its migrations, because the restored data of %s is older than the code", c.Name, s.unmigrated[0])
+	s.warn("%s runs its migrations, because %s", c.Name, s.whyMigrate)
 }

@@ -135,6 +135,24 @@ func TestDeployMigratesRestoredData(t *testing.T) {
 	})
 }
 
+func TestDeployMigratesAnotherVolume(t *testing.T) {
+	forEachMigrationStyle(t, func(r stackRig, style migrationStyle) {
+		onVolume := func(name string) migrationStyle {
+			return migrationStyle{style.task, func(version int) []shoalapi.SubmittedService {
+				return append(style.parts(version)[1:], safePart("db", 1, mounting(name)))
+			}}
+		}
+		r.migrateTo(onVolume("data"), 1, 0)
+
+		// Each of these fails unless the migration starts.
+		r.migrateTo(onVolume("renamed"), 1, 1)
+		r.migrateTo(onVolume("renamed"), 1, 0)
+		if out := r.submit(onVolume("renamed").parts(1)...); !out.IsUnchanged {
+			r.Errorf("got %+v, want an unchanged deploy", out)
+		}
+	})
+}
+
 func TestEarlierCodeMatchesEarlierData(t *testing.T) {
 	forEachMigrationStyle(t, func(r stackRig, style migrationStyle) {
 		r.migrateTo(style, 1, 0)

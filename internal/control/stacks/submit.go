@@ -43,8 +43,8 @@ type submission struct {
 
 	// dataMark is what the code of a rollback or a restore needs. It is nil for other submissions.
 	dataMark *cluster.DataMark
-	// unmigrated names the volumes whose restored data lacks migrations of the running code.
-	unmigrated []string
+	// whyMigrate is the reason to run the migrations of unchanged services too, or "".
+	whyMigrate string
 
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
@@ -198,7 +198,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
 	}
 
-	sub.unmigrated = rollout.ListUnmigrated(before, sub.stack)
+	sub.whyMigrate = sub.findReasonToMigrate(before)
 	d.derivePreview(sub)
 	if err := d.prepareRestore(ctx, sub); err != nil {
 		return err
