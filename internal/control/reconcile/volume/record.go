@@ -22,12 +22,45 @@ func (b *planBuilder) recordHomes() {
 		}
 
 		v.ID = b.env.NewID()
+		b.noteEmptyStart(v)
 		b.addGroup("volume "+v.Name+" has a home", store.Create(v))
 	}
 
 	for _, t := range covered {
 		b.addGroup("the task's volumes are recorded", markTask(t, cluster.DataRecorded))
 	}
+}
+
+// noteEmptyStart marks a new record as older than all of its stack's migrations, if it replaces data that a user has
+// given up. The next deploy then runs the migrations again.
+func (b *planBuilder) noteEmptyStart(v *cluster.Volume) {
+	_, name := v.Subject()
+	stack := b.stack(name)
+	if stack == nil || !b.snap.ManagersSupport(cluster.Level6) || !b.replacesForgottenData(v) {
+		return
+	}
+
+	replacedAt := b.env.Now
+	if stack.IsRollingOut() && stack.MigratedAt.Before(stack.Rollout.StartedAt) { // its migrations are yet to end
+		replacedAt = stack.Rollout.StartedAt
+	}
+	v.NoteRestore(cluster.DataMark{At: stack.CreatedAt}, replacedAt)
+}
+
+// replacesForgottenData reports whether a new volume is the only one of its name, although its service has run with
+// such a volume on another node.
+func (b *planBuilder) replacesForgottenData(v *cluster.Volume) bool {
+	if cluster.IsAnchor(v.Name) || len(slices.Collect(b.snap.VolumesByName(v.Name))) > 0 {
+		return false
+	}
+
+	hadItElsewhere := func(t *cluster.Task) bool {
+		return t.Data == cluster.DataRecorded && t.NodeID != v.Home && slices.Contains(homes.Names(t), v.Name)
+	}
+	return slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool {
+		s, exists := b.snap.ServiceByName(u.Service)
+		return exists && slices.ContainsFunc(slices.Collect(b.snap.TasksByService(s.ID)), hadItElsewhere)
+	})
 }
 
 func markTask(t *cluster.Task, data cluster.TaskData) store.Change {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -134,6 +135,30 @@ func TestDataOutlastsItsServiceAndItsNode(t *testing.T) {
 	f.wantWaiting("renamed", 1, "has left the swarm. To start empty: shoal volume forget data")
 	f.remove(f.volume())
 	f.wantWaiting("renamed", 0, "its data")
+}
+
+func TestAnEmptyStartLacksTheMigrations(t *testing.T) {
+	f := newDatabase(t, inStack)
+	_, name := f.volume().Subject()
+	f.Put(&cluster.Stack{ID: name})
+	f.wait(time.Minute)
+	needed := cluster.DataMark{Revision: 1, At: f.Now}
+	plantest.Change(f.Swarm, name, func(s *cluster.Stack) { s.Outcomes = []cluster.Outcome{{DataMark: needed}} })
+
+	f.deploy("cache", 1, mounts("new"), inStack)
+	f.setState("a", swarm.NodeStateDown)
+	lost, _ := f.Store.Snapshot().VolumeAt("a", "data")
+	f.remove(lost)
+
+	var older []string
+	for _, v := range f.volumes() {
+		if f.Store.Snapshot().DataMarkOf(v).Lacks(needed) {
+			older = append(older, v.Name)
+		}
+	}
+	if !slices.Equal(older, []string{"data"}) {
+		t.Errorf("got %q as older than the code, want only the volume that was given up", older)
+	}
 }
 
 func TestAMachineThatJoinsAgain(t *testing.T) {
