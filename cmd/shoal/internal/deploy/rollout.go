@@ -60,6 +60,9 @@ func (d *Deployment) Wait(ctx context.Context) error {
 
 	d.forgetPending()
 	r.warnOfFindings(d.progress)
+	if err := r.checkMigrated(); err != nil {
+		return err
+	}
 	if r.board == nil {
 		return nil
 	}
@@ -118,6 +121,7 @@ type rollout struct {
 	services    []serviceView // by name
 	stages      []shoalapi.Stage
 	checkpoints []shoalapi.StackCheckpoint
+	unmigrated  []string
 	lastLive    int // the number of the last live revision before the latest
 
 	earlierCheckpoint  time.Time // that of the newest checkpoint before the submission
@@ -167,6 +171,15 @@ func (r *rollout) await(parent context.Context, timeout time.Duration) error {
 		_ = r.look(ctx) // err stands in any case
 	}
 	return r.explain(ctx, err)
+}
+
+// checkMigrated returns an error if the revision runs on data that lacks its migrations. A rollback does not run them.
+func (r *rollout) checkMigrated() error {
+	if r.outcome.State != cluster.RevisionLive || len(r.unmigrated) == 0 {
+		return nil
+	}
+	return fmt.Errorf("revision %d runs, but the data of %s is older than its code:\n"+
+		"deploy the whole stack, which runs the migrations", r.outcome.Number, text.List(r.unmigrated))
 }
 
 // check reports whether the wait is over, and returns an error if the revision will not go live.

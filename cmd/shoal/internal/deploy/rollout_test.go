@@ -102,3 +102,16 @@ func TestWaitGivesUpWithoutALeader(t *testing.T) {
 		})
 	}
 }
+
+func TestRevisionOnOlderDataIsNoSuccess(t *testing.T) {
+	r := &rollout{outcome: cluster.Outcome{Number: 4, State: cluster.RevisionLive}}
+	if err := r.checkMigrated(); err != nil {
+		t.Errorf("got %v for data that fits the code", err)
+	}
+
+	r.unmigrated = []string{"shop_data"}
+	const want = "revision 4 runs, but the data of shop_data is older"
+	if err := r.checkMigrated(); !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}
