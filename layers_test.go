@@ -93,7 +93,8 @@ var limits = []limit{
 		"internal/volume/homes"}},
 	// Its upper level runs whole daemons as they are wired, on engines and kernels that are fakes.
 	{"test/sim/swarm", []string{"internal/cluster/...", "internal/control", "internal/engine", "internal/engine/fake",
-		"internal/network/fake", "internal/node", "internal/node/config", "test/sim"}},
+		"internal/network/fake", "internal/node", "internal/node/config", "test/sim",
+		"internal/api/child", "internal/volume/homes", "internal/volume/restic"}},
 
 	// shoald re-executes itself to mount network volumes, and to serve DNS.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/containerd",

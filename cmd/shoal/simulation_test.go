@@ -30,11 +30,28 @@ var (
 	seedCount = flag.Uint64("stacks.seeds", 5, "how many seeds it runs")
 )
 
-func TestRandomStacks(t *testing.T) {
+func TestRandomStacks(t *testing.T) { runStackSeeds(t, *seedCount, swarm.CheckRandomStack) }
+
+func TestRandomStacksWithData(t *testing.T) {
+	count := *seedCount
+	if testing.Short() {
+		count = 1
+	}
+	runStackSeeds(t, count, swarm.CheckRandomStackWithData)
+}
+
+func TestStackRestoreOutlastsAKillAtEachStep(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs dozens of swarms")
+	}
+	swarm.CheckKillsInARestore(t, newSimulatedClient(t))
+}
+
+func runStackSeeds(t *testing.T, count uint64, check func(*testing.T, swarm.Client, uint64)) {
 	shoal := newSimulatedClient(t)
-	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
-		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { swarm.CheckRandomStack(t, shoal, seed) }) {
-			t.Logf("again: go test ./cmd/shoal -run RandomStacks -count=5 -stacks.seeds=1 -stacks.first=%d", seed)
+	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
+		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { check(t, shoal, seed) }) {
+			t.Logf("again: go test ./cmd/shoal -run '%s$' -count=5 -stacks.seeds=1 -stacks.first=%d", t.Name(), seed)
 		}
 	}
 }

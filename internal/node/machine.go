@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
@@ -95,6 +96,10 @@ type Machine struct {
 	ShuttingDown func() bool
 	// DiskUsed replaces measuring how full the data directory's disk is, in percent.
 	DiskUsed func() (int, error)
+	// Power replaces the init system for reboots.
+	Power httpapi.Power
+	// RunChild replaces the process that reads Git repositories and deploys their commits.
+	RunChild func(context.Context, child.Call) error
 	// Probe observes a manager's Raft log.
 	Probe consensus.Probe
 }

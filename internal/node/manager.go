@@ -24,7 +24,7 @@ func (n *localNode) openManager(dir string, st *state, id *pki.Holder, h *histor
 	cfg.Console = n.console
 	cfg.ListenForTeam = n.machine.Listen
 	cfg.Blobs, cfg.FetchBlobs, cfg.CheckRoomForPush = n.machine.Blobs, n.fetchBlobs, n.checkRoomForPush
-	cfg.ClientPath = n.cfg.ClientPath
+	cfg.ClientPath, cfg.RunChild = n.cfg.ClientPath, n.machine.RunChild
 	cfg.History = h
 	cfg.InspectDisk, cfg.RaftReserve = n.inspectDisk, n.raftReserve()
 	cfg.OnEvent = n.engine.Announce

@@ -15,6 +15,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -395,7 +396,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Host:        hostBackend{n},
 		Swarm:       n,
 		Maintenance: n,
-		Power:       n,
+		Power:       cmp.Or[httpapi.Power](n.machine.Power, n),
 		Metrics:     n,
 		Scheduler:   n,
 		Alerts:      alertBackend{n.control, n},

@@ -28,6 +28,11 @@ func (m *Manager) newFollower() *follow.Follower {
 		m.log.Warn("cannot remove the checkouts of followed stacks", "error", err)
 	}
 
+	runChild := m.cfg.RunChild
+	if runChild == nil {
+		runChild = program.Run
+	}
+
 	m.followLogs = &follow.Logs{
 		Dir:         filepath.Join(m.cfg.raftConfig().Dir, "deploy-logs"), // so that a demotion removes them with the records
 		Store:       m.store,
@@ -38,7 +43,7 @@ func (m *Manager) newFollower() *follow.Follower {
 	return follow.New(follow.Config{
 		Store:        m.store,
 		API:          m.cfg.Gate,
-		RunChild:     program.Run,
+		RunChild:     runChild,
 		SyncBranches: stacks.New(m.cfg.Control).SyncBranches,
 		PostStatus:   commitstatus.Post,
 		NodeID:       m.cfg.NodeID,

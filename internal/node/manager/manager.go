@@ -30,6 +30,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/api/console/team"
 	"shoal.dev/shoal/internal/api/push"
 	"shoal.dev/shoal/internal/cluster"
@@ -89,8 +90,9 @@ type Config struct {
 	// Console serves a team's browsers; see [team.Config]. ListenForTeam replaces TCP for them, and may be nil.
 	Console       http.Handler
 	ListenForTeam func(addr string) (net.Listener, error)
-	// ClientPath is the program that deploys stacks from Git.
+	// ClientPath is the program that deploys stacks from Git. RunChild replaces it, and may be nil.
 	ClientPath string
+	RunChild   func(context.Context, child.Call) error
 	// History keeps the resource usage of services and nodes. If nil, none is kept.
 	History *history.Store
 	// Cloud leads to Route 53, and knows the problems of the outer load balancer. It may be nil.

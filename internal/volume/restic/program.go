@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
@@ -21,6 +22,27 @@ const (
 type program struct {
 	path    string
 	version string // such as "0.18.0"
+	mock    Mock   // nil for a real program
+}
+
+// Mock does the work of a restic command without starting it. The text of its error counts as restic's message.
+type Mock func(ctx context.Context, cmd *exec.Cmd) error
+
+var mocked atomic.Pointer[program]
+
+// UseMock replaces restic in this process until undo is called. A simulation needs that, because a real process does
+// not run in virtual time.
+func UseMock(m Mock) (undo func()) {
+	mocked.Store(&program{path: string(release.Restic), version: sparseVersion, mock: m})
+	return func() { mocked.Store(nil) }
+}
+
+// execute runs a command, and returns the end of its standard error.
+func (p program) execute(ctx context.Context, cmd *exec.Cmd, background bool) (string, error) {
+	if p.mock != nil {
+		return "", p.mock(ctx, cmd)
+	}
+	return execute(cmd, background)
 }
 
 // ProgramError means that this machine has no restic that Shoal can use.
@@ -33,6 +55,10 @@ func (e *ProgramError) Error() string {
 
 // findProgram returns the preferred restic or, if that cannot run, the host's. shoal-restic needs glibc 2.34.
 func findProgram(preferred string) (program, error) {
+	if p := mocked.Load(); p != nil {
+		return *p, nil
+	}
+
 	p, err := probeProgram(preferred)
 	if err != nil && preferred != string(release.Restic) {
 		hosts, hostsErr := probeProgram(string(release.Restic))

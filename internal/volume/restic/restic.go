@@ -110,7 +110,7 @@ func (r *Repository) runOnce(ctx context.Context, c command) error {
 		cmd.Stdin = c.stdin
 	}
 
-	stderr, err := execute(cmd, c.background)
+	stderr, err := r.program.execute(ctx, cmd, c.background)
 	stderr = r.takeSSHLog() + hideURLPasswords(stderr)
 	switch {
 	case ctx.Err() != nil:

@@ -143,59 +143,14 @@ func (r *cafeRun) repeatUntilLive(path shoalapi.Pattern, body any) (failures int
 	return failures
 }
 
-// strikeAt cuts a host's power for a while, as soon as the cluster state has reached a step. wait returns once the host
-// is back.
-func (r *cafeRun) strikeAt(isAtStep func(*store.Snapshot) bool, victim *host, outage time.Duration) (wait func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	isBack := make(chan struct{})
-	r.onCommit = func(snap *store.Snapshot) {
-		if !isAtStep(snap) {
-			return
-		}
-
-		r.onCommit = nil
-		go func() {
-			defer close(isBack)
-			r.tracef("%s loses its power", victim.name)
-			r.downFor(outage, true, victim)
-		}()
-	}
-
-	return func() {
-		select {
-		case <-isBack:
-		case <-time.After(outage + time.Minute):
-			r.t.Error("the step was never reached")
-		}
-	}
-}
-
-// restoreSteps recognizes each step of a checkpoint and of a restore.
-var restoreSteps = map[string]func(*store.Snapshot) bool{
-	"checkpoint asked":  hasVolume(func(v *cluster.Volume) bool { return len(v.Checkpoints) > 0 }),
-	"checkpoint copied": hasVolume(func(v *cluster.Volume) bool { return len(v.HomeReport().Checkpoints) > 0 }),
-	"fetching":          isInPhase(cluster.PhaseFetching),
-	"fetched":           hasVolume(func(v *cluster.Volume) bool { return v.HomeReport().Done == cluster.StepLast }),
-	"stopping":          isInPhase(cluster.PhaseStopping),
-	"swapping":          isInPhase(cluster.PhaseSwapping),
-	"installing":        isInPhase(cluster.PhaseInstalling),
-	"installed":         hasVolume(func(v *cluster.Volume) bool { return v.HomeReport().Epoch > 1 }),
-	"starting":          isInPhase(cluster.PhaseStarting),
-}
-
-func hasVolume(matches func(*cluster.Volume) bool) func(*store.Snapshot) bool {
-	return func(snap *store.Snapshot) bool {
-		return slices.ContainsFunc(slices.Collect(snap.VolumesByName("cafe_data")), matches)
-	}
-}
-
-func isInPhase(phase cluster.SwapPhase) func(*store.Snapshot) bool {
-	return func(snap *store.Snapshot) bool {
-		restore := cafeStack(snap).ActiveRestore()
-		return restore != nil && restore.Phase == phase
-	}
+// listRollbackSteps returns the steps of a checkpoint and of a restore.
+func listRollbackSteps() map[string]stateCheck {
+	steps := listRestoreSteps("cafe")
+	steps["checkpoint asked"] = hasVolume("cafe", func(v *cluster.Volume) bool { return len(v.Checkpoints) > 0 })
+	steps["checkpoint copied"] = hasVolume("cafe", func(v *cluster.Volume) bool {
+		return len(v.HomeReport().Checkpoints) > 0
+	})
+	return steps
 }
 
 // undoBadRelease releases version 2 and goes back with the data, while a host loses its power at one step.
@@ -210,7 +165,7 @@ func (r *cafeRun) undoBadRelease(step, victim string) {
 	case "node briefly":
 		outage = time.Second
 	}
-	defer r.strikeAt(restoreSteps[step], h, outage)()
+	defer r.strikeAt(listRollbackSteps()[step], h, outage)()
 
 	r.repeatUntilLive(shoalapi.PathStackRevisions, r.submission(2))
 	r.isMigrated = true
@@ -242,7 +197,7 @@ func TestRollbackWithDataOutlastsAKillAtEachStep(t *testing.T) {
 		t.Skip("it runs 27 swarms")
 	}
 
-	for step := range restoreSteps {
+	for step := range listRollbackSteps() {
 		for _, victim := range []string{"leader", "node", "node briefly"} {
 			t.Run(step+"/"+victim, func(t *testing.T) {
 				managers := 1

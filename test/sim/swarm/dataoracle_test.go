@@ -204,8 +204,6 @@ func isScratch(v *cluster.Volume) bool {
 	return len(v.Users) == 1 && v.Users[0].Service == dbService && v.Users[0].Slot == 2
 }
 
-func (h *host) dataDir(volume string) string { return filepath.Join(h.volumesDir(), volume, "_data") }
-
 // listWrites returns what the host's mounted disks hold: in volumes, in old data and in complete copies.
 func (h *host) listWrites() (all []write) {
 	volumes, _ := os.ReadDir(h.volumesDir()) // the disk may be missing

@@ -56,6 +56,7 @@ type host struct {
 	clockOffset  atomic.Int64 // nanoseconds that the host's clock is ahead
 	shuttingDown atomic.Bool  // a daemon that stops is told that the machine goes down too
 	uptimeOffset atomic.Int64 // nanoseconds that have passed for old data on top of the real ones
+	boots        atomic.Int32
 	freezes      atomic.Int32 // while it is positive, no container writes
 }
 
@@ -92,6 +93,7 @@ func newHost(w *world, i int) *host {
 
 // powerOn boots the host with a fresh kernel and an empty engine.
 func (h *host) powerOn() {
+	h.boots.Add(1)
 	h.mu.Lock()
 	h.kernel = &networkfake.Network{}
 	h.engine = enginefake.New()
@@ -152,6 +154,8 @@ func (h *host) start() {
 		Listen: func(addr string) (net.Listener, error) { return h.world.net.listen(proc, addr) },
 		Clock:  func() time.Time { return time.Now().Add(time.Duration(h.clockOffset.Load())) },
 
+		Power:        h,
+		RunChild:     h.world.opts.RunChild,
 		ShuttingDown: h.shuttingDown.Load,
 		DiskUsed:     func() (int, error) { return int(h.diskUsed.Load()), nil },
 	}

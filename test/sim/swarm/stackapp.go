@@ -33,6 +33,11 @@ type application struct {
 	WorkersWait bool // for web, by depends_on
 	FollowsTag  bool // new code comes by a push, and not by a deploy
 	IsSwarmFile bool // it is deployed by `stack deploy`, whose services update side by side
+
+	// ProtectsData adds a service with uploads, and gives all volumes checkpoints and backups.
+	ProtectsData bool
+	HasReplicas  bool // of its volumes
+	FailsOver    bool // to such a replica, without a user
 }
 
 func drawApplication(rng *rand.Rand) application {
@@ -59,6 +64,7 @@ type trait string
 const (
 	works              trait = "works"
 	migratesSlowly     trait = "migrates slowly"
+	deletesRows        trait = "deletes the rows" // in its migration, which succeeds
 	failsItsRuns       trait = "fails its scheduled runs"
 	failsMigration     trait = "fails its migration"
 	failsMigrationLate trait = "fails its migration late" // after the update's monitor period
@@ -66,7 +72,9 @@ const (
 	crashesWorker      trait = "crashes in worker1"
 )
 
-func (t trait) isSound() bool { return t == works || t == migratesSlowly || t == failsItsRuns }
+func (t trait) isSound() bool {
+	return t == works || t == migratesSlowly || t == failsItsRuns || t == deletesRows
+}
 
 func (t trait) breaksMigration() bool { return t == failsMigration || t == failsMigrationLate }
 
@@ -99,10 +107,9 @@ type release struct {
 	Workers  int
 	Port     int    // inside web's containers
 	Database string // its service's name
+	Volume   string // the database's
 	Tuning   int    // a setting of the database
 	IsTooBig bool   // no node has the memory for web
-
-	MistypesVolume bool // the database would start with an empty volume
 }
 
 // listServers returns the services that run the application's code all the time.
@@ -153,19 +160,34 @@ func (a application) writeCompose(r release) ([]byte, error) {
 			setKey(services[name], "depends_on/"+r.Database+"/condition", "service_started")
 		}
 
-		services[r.Database] = mapping{"image": "database:1", "volumes": []string{"data:/data"}}
+		services[r.Database] = mapping{"image": "database:1", "volumes": []string{r.Volume + ":" + rowsPath}}
 		setKey(services[r.Database], "environment/TUNING", fmt.Sprint(r.Tuning))
-		if r.MistypesVolume {
-			services[r.Database]["volumes"] = []string{"date:/data"}
-		}
+	}
+	if a.ProtectsData {
+		services["files"] = mapping{"image": "files:1", "volumes": []string{"uploads:" + uploadsPath}}
 	}
 
 	file := mapping{"services": services}
-	setKey(file, "volumes/data", mapping{})
-	setKey(file, "volumes/date", mapping{})
+	setKey(file, "volumes/"+r.Volume, a.describeVolume())
+	setKey(file, "volumes/uploads", a.describeVolume())
 	setKey(file, "secrets/password/external", true)
 	setKey(file, "configs/page/file", "./page")
 	return json.MarshalIndent(file, "", "  ")
+}
+
+func (a application) describeVolume() mapping {
+	v := mapping{}
+	if a.ProtectsData {
+		setKey(v, "labels/shoal.checkpoint", "24h")
+		setKey(v, "labels/shoal.backup", "far")
+	}
+	if a.HasReplicas {
+		setKey(v, "labels/shoal.copies", "1")
+	}
+	if a.FailsOver {
+		setKey(v, "labels/shoal.recover-after", failoverDelay.String())
+	}
+	return v
 }
 
 // describeService returns what all services with the application's code have in common.

@@ -57,8 +57,9 @@ func parseCode(image string) int {
 }
 
 func (c appContainer) isDatabase() bool { return c.service == "db" || c.service == "pg" }
+func (c appContainer) isStorage() bool  { return c.isDatabase() || c.service == "files" }
 func (c appContainer) isServer() bool {
-	return !c.isDatabase() && !c.isMigration && c.service != "report"
+	return !c.isStorage() && !c.isMigration && c.service != "report"
 }
 
 // appEngine gives a host's engine the application's registry, and its images their behavior.

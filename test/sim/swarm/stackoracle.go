@@ -23,11 +23,11 @@ type stackOracle struct {
 	watched   map[*enginefake.Engine]bool
 	traits    []trait           // by version of the code
 	releases  []release         // by serial
-	migrated  map[int]bool      // by version of the code
 	askedFor  map[int]bool      // code to which the user has rolled a service back by hand
 	passwords map[string]string // by task
 	wholeAt   map[int]time.Time // by serial: when all servers of a release were last seen to run it
 	starts    int               // of containers, but for scheduled runs
+	data      appData
 }
 
 func newStackOracle(app application) *stackOracle {
@@ -36,7 +36,7 @@ func newStackOracle(app application) *stackOracle {
 		watched:   map[*enginefake.Engine]bool{},
 		traits:    []trait{works},
 		releases:  []release{{}},
-		migrated:  map[int]bool{},
+		data:      newAppData(),
 		askedFor:  map[int]bool{},
 		passwords: map[string]string{},
 		wholeAt:   map[int]time.Time{},
@@ -114,7 +114,7 @@ func (o *stackOracle) countStarts() int {
 
 // noteFiles checks that a new container has the config of its own release, and notes its secret.
 func (o *stackOracle) noteFiles(c appContainer, files map[string]string) {
-	if !c.isDatabase() && !c.isScrub() && files["/page"] != fmt.Sprint(c.serial) {
+	if !c.isStorage() && !c.isScrub() && files["/page"] != fmt.Sprint(c.serial) {
 		o.world.failf("%s of release %d has the config of release %q", c.task, c.serial, files["/page"])
 	}
 
@@ -164,7 +164,8 @@ func (o *stackOracle) checkEvent(e engine.Event) {
 	case e.Action == "start":
 		o.checkStartLocked(c)
 	case c.isMigration && e.Attributes["exitCode"] == "0":
-		o.migrated[c.code] = true
+		o.data.pending = append(o.data.pending, c.code)
+		o.updateSchemaLocked()
 	}
 }
 
@@ -173,12 +174,12 @@ func (o *stackOracle) checkStartLocked(c appContainer) {
 	if c.service != "report" {
 		o.starts++
 	}
-	if c.isDatabase() || c.isMigration || o.askedFor[c.code] || o.app.IsSwarmFile && c.service != "web" {
+	if c.isStorage() || c.isMigration || o.askedFor[c.code] || o.app.IsSwarmFile && c.service != "web" {
 		return
 	}
 
-	if o.app.Migration != "" && !o.migrated[c.code] {
-		o.world.failf("%s starts with code %d, whose migration has not succeeded", c.task, c.code)
+	if o.lacksMigrationLocked(c.code) && !o.data.mayBeOlder {
+		o.world.failf("%s starts with code %d, but the database has the migrations %v", c.task, c.code, o.data.schema)
 	}
 	if o.app.HasCanary && !c.isCanary && o.traits[c.code] == crashesWeb {
 		o.world.failf("%s starts with code %d, whose canaries crash", c.task, c.code)

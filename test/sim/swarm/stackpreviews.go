@@ -34,19 +34,17 @@ func (c appContainer) isScrub() bool { return strings.HasPrefix(c.task, "scrub-"
 
 // tryPreview deploys the folder to a preview or rehearses it, and lets that end in any way. The leader may die.
 func (u *stackUser) tryPreview(before serving) {
-	rows := u.writeRows()
 	script, ttl := drawOne(u.rng, "sleep 1s", "sleep 1s", "sleep 1s", "exit 1"), drawOne(u.rng, "1h", "1h", "40s")
 	rules := []string{"stack", "previews", stackName, "--domain=preview.test", "--ttl=" + ttl}
 	way := []string{"--preview=pr"}
-	if rows != "" {
+	if u.app.HasDatabase {
 		scrub := u.listRunning(appContainer.isDatabase)[0].service + "=" + u.writeFile("scrub", []byte(script))
 		rules = append(rules, "--scrub="+scrub, "--login="+u.writeFile("login", []byte("a:b")))
 		way = drawOne(u.rng, way, []string{"--preview=pr", "--with-data"}, []string{"--rehearse"})
 	}
 	u.mustRun(rules...)
 
-	u.prepareDeploy(u.folder)
-	file := filepath.Join(u.world.opts.Dir, "user", fmt.Sprint(u.folder.Serial), "compose.yaml")
+	file := u.writeFolder(u.folder)
 	deploy := u.start(commandLine{args: append([]string{"deploy", "-p", stackName, "-f", file}, way...)})
 
 	crash := u.rng.IntN(4)
@@ -78,23 +76,7 @@ func (u *stackUser) tryPreview(before serving) {
 	}
 
 	u.expectUnchanged(before, "a preview")
-	if data, err := os.ReadFile(rows); rows != "" && string(data) != "rows" {
-		u.world.failf("after a preview, production's data is %q, %v", data, err)
-	}
-}
-
-// writeRows puts a file into the database's volume, and returns its path, or "" if the stack has no database.
-func (u *stackUser) writeRows() string {
-	for _, h := range u.world.hosts {
-		if v, err := h.currentEngine().VolumeStore().Describe(stackName + "_data"); err == nil {
-			path := filepath.Join(v.Dir, "rows")
-			if err := os.WriteFile(path, []byte("rows"), 0o600); err != nil {
-				u.world.failf("%v", err)
-			}
-			return path
-		}
-	}
-	return ""
+	u.checkLosses()
 }
 
 // findPreviewRemains names a record, a container or a file that tells of a preview, or returns "".

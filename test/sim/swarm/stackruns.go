@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/node"
+	"shoal.dev/shoal/internal/volume/restic"
 )
 
 // stepsPerStack is how many steps a seed takes.
@@ -21,23 +23,37 @@ const stepsPerStack = 6
 // CheckRandomStack draws a stack from all features, and has the client take it through random steps.
 func CheckRandomStack(t *testing.T, client Client, seed uint64) {
 	app := drawApplication(rand.New(rand.NewPCG(seed, 0)))
-	runStack(t, client, seed, app, func(u *stackUser) {
-		u.mustDeploy(u.folder)
+	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackSteps) })
+}
 
-		// Two steps of three go round, so that five consecutive seeds take every kind.
-		names := slices.Sorted(maps.Keys(stackSteps))
-		for i := uint64(0); i < stepsPerStack && !u.world.hasFailed(); i++ {
-			name := drawOne(u.rng, names...)
-			if i%3 != 1 {
-				name = names[(seed*stepsPerStack+i)*2/3%uint64(len(names))]
-			}
+// CheckRandomStackWithData is like [CheckRandomStack], but most of its steps put the stack's data at risk.
+func CheckRandomStackWithData(t *testing.T, client Client, seed uint64) {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	app := drawApplication(rng)
+	app.HasDatabase, app.ProtectsData, app.IsSwarmFile = true, true, false
+	app.HasReplicas = rng.IntN(3) > 0
+	app.FailsOver = app.HasReplicas && rng.IntN(2) == 0
+	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackDataSteps) })
+}
 
-			before := u.observe()
-			u.world.tracef("step %q, while %s runs", name, before)
-			stackSteps[name](u, before)
-			u.checkCalmStack()
+// takeSteps deploys the stack and takes random steps. Two of three go round the given ones, so that five consecutive
+// seeds take every kind. The third may also be one of stackSteps.
+func (u *stackUser) takeSteps(steps map[string]func(*stackUser, serving)) {
+	u.mustDeploy(u.folder)
+
+	names, all := slices.Sorted(maps.Keys(steps)), maps.Clone(stackSteps)
+	maps.Copy(all, steps)
+	for i := uint64(0); i < stepsPerStack && !u.world.hasFailed(); i++ {
+		name := drawOne(u.rng, slices.Sorted(maps.Keys(all))...)
+		if i%3 != 1 {
+			name = names[(u.world.seed*stepsPerStack+i)*2/3%uint64(len(names))]
 		}
-	})
+
+		before := u.observe()
+		u.world.tracef("step %q, while %s runs", name, before)
+		all[name](u, before)
+		u.checkCalmStack()
+	}
 }
 
 // CheckSimultaneousDeploys has two clients deploy six services at once, again and again. One release must run each
@@ -99,6 +115,7 @@ var plainApplication = application{FailureAction: "pause", Order: "stop-first", 
 func runStack(t *testing.T, client Client, seed uint64, app application, use func(*stackUser)) {
 	dir, remove := makeDiskDir(t)
 	defer remove()
+	defer restic.UseMock(new(resticMock).run)()
 
 	u := &stackUser{stackOracle: newStackOracle(app), client: client, rng: rand.New(rand.NewPCG(seed, 1))}
 	u.folder = u.addRelease(release{
@@ -106,6 +123,7 @@ func runStack(t *testing.T, client Client, seed uint64, app application, use fun
 		Workers:  2,
 		Port:     80,
 		Database: "db",
+		Volume:   "data",
 	})
 
 	inBubble(t, func(t *testing.T) {
@@ -118,6 +136,7 @@ func runStack(t *testing.T, client Client, seed uint64, app application, use fun
 			Dir:         dir,
 			Volumes:     true,
 			StartsFirst: app.Order == "start-first",
+			RunChild:    u.runGitChild,
 			WrapEngine:  func(e machineEngine) node.Engine { return u.adoptEngine(ctx, e) },
 		})
 		defer u.world.close()
@@ -129,6 +148,12 @@ func runStack(t *testing.T, client Client, seed uint64, app application, use fun
 
 		u.watchAutoscaling()
 		u.sendPassword("secret", "create")
+		if app.ProtectsData {
+			u.mustRun("backup", "create", "far", filepath.Join(dir, "backups"))
+		}
+		if app.HasDatabase {
+			go u.runVisitors(ctx)
+		}
 		use(u)
 	})
 
@@ -161,6 +186,11 @@ func (u *stackUser) checkCalmStack() {
 	now, snap := u.observe(), u.world.snapshot()
 	if u.app.HasDatabase && len(u.listRunning(appContainer.isDatabase)) == 0 {
 		u.world.failf("no database runs")
+	}
+
+	u.checkLosses()
+	if u.app.ProtectsData {
+		u.askForStatus()
 	}
 
 	stack, ok := store.Get[*cluster.Stack](snap, stackName)

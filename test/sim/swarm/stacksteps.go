@@ -345,7 +345,7 @@ func (u *stackUser) meddle(serving) {
 	case 1:
 		_ = u.run("service", "update", "--detach", "--force", service)
 	case 2:
-		_ = u.run("volume", "move", stackName+"_data", drawOne(u.rng, u.world.hosts...).name)
+		_ = u.run("volume", "move", stackName+"_"+u.folder.Volume, drawOne(u.rng, u.world.hosts...).name)
 	case 3:
 		if s, ok := u.world.snapshot().ServiceByName(service); ok && s.PreviousSpec != nil {
 			u.excuseCode(parseCode(s.PreviousSpec.TaskTemplate.ContainerSpec.Image))

@@ -35,6 +35,7 @@ type stackUser struct {
 	*stackOracle
 	client Client
 	rng    *rand.Rand
+	git    gitHost
 
 	folder    release // the latest edit
 	password  string
@@ -44,7 +45,7 @@ type stackUser struct {
 
 // invocation is a client's process.
 type invocation struct {
-	world    *world
+	oracle   *stackOracle
 	name     string
 	kill     context.CancelFunc
 	requests atomic.Int64
@@ -56,7 +57,8 @@ type invocation struct {
 }
 
 func (in *invocation) Write(p []byte) (int, error) {
-	in.world.tracef("    %s says: %s", in.name, strings.TrimSpace(string(p)))
+	in.oracle.world.tracef("    %s says: %s", in.name, strings.TrimSpace(string(p)))
+	in.oracle.readOutput(string(p))
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -84,10 +86,10 @@ func (u *stackUser) start(c commandLine) *invocation {
 
 	ctx, kill := context.WithCancel(context.Background())
 	in := &invocation{
-		world: u.world,
-		name:  fmt.Sprintf("client %03d", u.rng.IntN(1000)),
-		kill:  kill,
-		done:  make(chan struct{}),
+		oracle: u.stackOracle,
+		name:   fmt.Sprintf("client %03d", u.rng.IntN(1000)),
+		kill:   kill,
+		done:   make(chan struct{}),
 	}
 	latency := time.Duration(1+u.rng.IntN(20)) * time.Millisecond
 	began, isLazy := time.Now(), u.rng.IntN(4) > 0 // most clients poll slowly, which saves much of the CPU time
@@ -166,15 +168,20 @@ func (u *stackUser) writeFile(name string, data []byte) string {
 
 var liveLine = regexp.MustCompile(`Revision (\d+) is live`)
 
-// prepareDeploy returns the command that deploys a release, and checks that its success is true.
-func (u *stackUser) prepareDeploy(r release) commandLine {
+// writeFolder writes the files of a release, and returns the path of its Compose file.
+func (u *stackUser) writeFolder(r release) string {
 	text, err := u.app.writeCompose(r)
 	if err != nil {
 		u.world.failf("%v", err)
 	}
 
 	u.writeFile(fmt.Sprint(r.Serial, "/page"), fmt.Append(nil, r.Serial))
-	file := u.writeFile(fmt.Sprint(r.Serial, "/compose.yaml"), text)
+	return u.writeFile(fmt.Sprint(r.Serial, "/compose.yaml"), text)
+}
+
+// prepareDeploy returns the command that deploys a release, and checks that its success is true.
+func (u *stackUser) prepareDeploy(r release) commandLine {
+	file := u.writeFolder(r)
 	args := []string{"deploy", "-p", stackName, "-f", file}
 	if u.app.IsSwarmFile {
 		args = []string{"stack", "deploy", "--wait", "--resolve-image=changed", "-c", file, stackName}

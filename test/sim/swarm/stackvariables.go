@@ -84,7 +84,7 @@ func (u *stackUser) protectStack(serving) {
 
 	wantRefusal("removal", u.run("stack", "rm", stackName), "protected")
 	if u.app.HasDatabase {
-		next.MistypesVolume = true
+		next.Volume = "date"
 		wantRefusal("change of the volume", u.startDeploy(u.addRelease(next)).wait(), "--allow data")
 	}
 

@@ -11,6 +11,7 @@
 //
 // [CheckRandomStack] has the real client deploy an application (stackapp.go) through random steps (stacksteps.go), and
 // compares what it says (stackuser.go) with the containers that run (stackoracle.go). Its test is in cmd/shoal.
+// [CheckRandomStackWithData] adds the steps that put data at risk (stackdatasteps.go), which stackdata.go judges.
 //
 // A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
 // one instant varies, so a failure may take several runs to reproduce.
@@ -29,6 +30,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/test/sim"
 )
@@ -49,6 +51,8 @@ type runOptions struct {
 	StartsFirst bool
 	// WrapEngine, if set, returns the engine that a daemon gets in place of its host's.
 	WrapEngine func(machineEngine) node.Engine
+	// RunChild, if set, does the work of the process that deploys from Git.
+	RunChild func(context.Context, child.Call) error
 	// Log receives the daemons' logs. It may be nil.
 	Log *slog.Logger
 	// OnLogWrite, if set, is called after each write to a host's Raft log.

@@ -17,6 +17,8 @@ const volumePort = 7946
 // directory, because the engine knows a volume's disk by its inode.
 func (h *host) volumesDir() string { return filepath.Join(h.world.opts.Dir, h.name+"-volumes") }
 
+func (h *host) dataDir(volume string) string { return filepath.Join(h.volumesDir(), volume, "_data") }
+
 // openVolumes gives the host's new engine its folder, in a run with [runOptions.Volumes].
 func (h *host) openVolumes() {
 	if !h.world.opts.Volumes {
