@@ -1,7 +1,9 @@
 package stacks
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -14,9 +16,14 @@ func (s *backupSearch) findRemovedFollow() (*cluster.Follow, *store.Snapshot) {
 		return nil, nil
 	}
 
+	var lastSeen time.Time
 	for _, state := range s.states {
-		if len(state.snap.StackServices(s.stack)) > 0 {
-			f, _ := store.Get[*cluster.Follow](state.snap, s.stack)
+		if len(state.snap.StackServices(s.stack)) == 0 {
+			continue
+		}
+
+		lastSeen = cmp.Or(lastSeen, state.At)
+		if f, follows := store.Get[*cluster.Follow](state.snap, s.stack); follows || !s.mayBeInRemoval(state, lastSeen) {
 			return f, state.snap
 		}
 	}

@@ -265,9 +265,12 @@ func TestRemovedStackGetsItsGitDeploymentBack(t *testing.T) {
 			r.saveState()
 
 			r.write(store.Delete(plantest.Get[*cluster.Follow](r.Swarm, "s")))
-			if wasUnfollowed {
-				r.saveState()
+			if !wasUnfollowed { // the next state is from the middle of the removal
+				if err := r.control.RemoveService(r.Context(), r.service("s_web").ID); err != nil {
+					r.Fatal(err)
+				}
 			}
+			r.saveState()
 			r.removeEverything()
 
 			notes := r.restoreUntil(time.Time{}).Notes

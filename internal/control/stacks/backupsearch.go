@@ -213,8 +213,37 @@ func (s *backupSearch) readStateBeforeRemoval(ctx context.Context) error {
 		last, later = []knownState{{later[middle], snap}}, later[middle+1:]
 	}
 
+	if len(last) == 0 {
+		return nil
+	}
+
+	// A removal takes several requests, and that state may be from the middle of them.
+	for _, saved := range slices.Backward(s.saved[:s.countSavedUntil(last[0].At)]) {
+		if !s.mayBeInRemoval(last[len(last)-1], last[0].At) {
+			break
+		}
+
+		snap, err := s.reader.ReadState(ctx, saved)
+		if err != nil {
+			return err
+		}
+		last = append(last, knownState{saved, snap})
+	}
+
 	s.states = slices.Insert(s.states, 1, last...)
 	return nil
+}
+
+// mayBeInRemoval reports whether a state lacks a service of the stack's live revision, shortly before the last state
+// that has any.
+func (s *backupSearch) mayBeInRemoval(state knownState, lastSeen time.Time) bool {
+	const longestRemoval = 5 * time.Minute
+
+	live, exists := store.Get[*cluster.Config](state.snap, findLastLive(loadStack(state.snap, s.stack)).ID)
+	if !exists || state.snap == s.live || lastSeen.Sub(state.At) > longestRemoval {
+		return false
+	}
+	return len(state.snap.StackServices(s.stack)) < len(readRevision(live).Services)
 }
 
 func (s *backupSearch) hasRevisionUntilEnd(snap *store.Snapshot) bool {
