@@ -19,6 +19,10 @@ func CheckKillsInARestore(t *testing.T, client Client) {
 	for step, isAtStep := range listRestoreSteps(stackName) {
 		for _, victim := range []string{"leader", "node", "node briefly"} {
 			for _, isDeleted := range []bool{false, true} {
+				if isDeleted && step == "stopping" { // it has nothing to stop
+					continue
+				}
+
 				t.Run(fmt.Sprintf("%s/%s/deleted=%v", step, victim, isDeleted), func(t *testing.T) {
 					runStack(t, client, 1, app, func(u *stackUser) { u.restoreDespiteKill(isAtStep, victim, isDeleted) })
 				})

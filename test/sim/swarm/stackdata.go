@@ -47,6 +47,8 @@ type ledger struct {
 	// back. Both are cleared after each step.
 	losses []rowsAtTime
 	agreed []time.Time
+	// restored has the losses of earlier steps.
+	restored []rowsAtTime
 }
 
 type rowsAtTime struct {
@@ -65,6 +67,13 @@ func (l *ledger) rowsAt(at time.Time) string {
 
 // hadAround reports whether these were the rows at about that time. Clients print whole seconds.
 func (l *ledger) hadAround(at time.Time, rows string) bool {
+	// Restored rows may be copied before the first visitor has seen them.
+	for _, found := range l.restored {
+		if found.rows == rows && l.rowsAt(at) == l.rowsAt(found.at.Add(-1)) {
+			return true
+		}
+	}
+
 	return l.rowsAt(at.Add(-time.Second)) == rows || slices.ContainsFunc(l.history, func(entry rowsAtTime) bool {
 		return entry.at.Sub(at).Abs() <= time.Second && entry.rows == rows
 	})
@@ -269,9 +278,12 @@ func (o *stackOracle) checkLosses() {
 		for _, loss := range l.losses {
 			if !slices.ContainsFunc(l.agreed, func(at time.Time) bool { return l.hadAround(at, loss.rows) }) {
 				o.world.failf("at %.0fs, %s had %s instead of the confirmed %s, and nobody had agreed to that",
-					loss.at.Sub(o.world.start).Seconds(), path, countRows(loss.rows), countRows(l.rowsAt(loss.at.Add(-1))))
+					loss.at.Sub(o.world.start).Seconds(), path, countRows(loss.rows),
+					countRows(l.rowsAt(loss.at.Add(-1))))
 			}
 		}
+
+		l.restored = append(l.restored, l.losses...)
 		l.losses, l.agreed = nil, nil
 	}
 }

@@ -189,7 +189,8 @@ func (u *stackUser) rebootNode(serving) {
 }
 
 func (u *stackUser) takeDown(options ...string) {
-	u.mustRun(append([]string{"compose", "-p", stackName, "down", "--yes"}, options...)...)
+	down := []string{"compose", "-p", stackName, "-f", u.writeFolder(u.folder), "down", "--yes"}
+	u.mustRun(append(down, options...)...)
 	u.expectUnchanged(serving{}, "compose down")
 	u.revisions.Clear()
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine"
-	enginefake "shoal.dev/shoal/internal/engine/fake"
 	"shoal.dev/shoal/internal/node"
 )
 
@@ -18,9 +17,10 @@ import (
 type stackOracle struct {
 	app   application
 	world *world
+	// watched has the engines as keys. It must not need mu, whose holder takes the locks of hosts.
+	watched sync.Map
 
 	mu        sync.Mutex
-	watched   map[*enginefake.Engine]bool
 	traits    []trait           // by version of the code
 	releases  []release         // by serial
 	askedFor  map[int]bool      // code to which the user has rolled a service back by hand
@@ -33,7 +33,6 @@ type stackOracle struct {
 func newStackOracle(app application) *stackOracle {
 	return &stackOracle{
 		app:       app,
-		watched:   map[*enginefake.Engine]bool{},
 		traits:    []trait{works},
 		releases:  []release{{}},
 		data:      newAppData(),
@@ -45,11 +44,7 @@ func newStackOracle(app application) *stackOracle {
 
 // adoptEngine watches an engine's containers until ctx is done, and returns the engine for a daemon to use.
 func (o *stackOracle) adoptEngine(ctx context.Context, e machineEngine) node.Engine {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	if !o.watched[e.Engine] {
-		o.watched[e.Engine] = true
+	if _, isWatched := o.watched.LoadOrStore(e.Engine, true); !isWatched {
 		events := e.Events(ctx)
 		go func() {
 			for event := range events {

@@ -23,7 +23,7 @@ const stepsPerStack = 6
 // CheckRandomStack draws a stack from all features, and has the client take it through random steps.
 func CheckRandomStack(t *testing.T, client Client, seed uint64) {
 	app := drawApplication(rand.New(rand.NewPCG(seed, 0)))
-	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackSteps) })
+	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackSteps, stepsPerStack) })
 }
 
 // CheckRandomStackWithData is like [CheckRandomStack], but most of its steps put the stack's data at risk.
@@ -33,17 +33,22 @@ func CheckRandomStackWithData(t *testing.T, client Client, seed uint64) {
 	app.HasDatabase, app.ProtectsData, app.IsSwarmFile = true, true, false
 	app.HasReplicas = rng.IntN(3) > 0
 	app.FailsOver = app.HasReplicas && rng.IntN(2) == 0
-	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackDataSteps) })
+
+	count := uint64(stepsPerStack)
+	if testing.Short() {
+		count = 1
+	}
+	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackDataSteps, count) })
 }
 
 // takeSteps deploys the stack and takes random steps. Two of three go round the given ones, so that five consecutive
 // seeds take every kind. The third may also be one of stackSteps.
-func (u *stackUser) takeSteps(steps map[string]func(*stackUser, serving)) {
+func (u *stackUser) takeSteps(steps map[string]func(*stackUser, serving), count uint64) {
 	u.mustDeploy(u.folder)
 
 	names, all := slices.Sorted(maps.Keys(steps)), maps.Clone(stackSteps)
 	maps.Copy(all, steps)
-	for i := uint64(0); i < stepsPerStack && !u.world.hasFailed(); i++ {
+	for i := uint64(0); i < count && !u.world.hasFailed(); i++ {
 		name := drawOne(u.rng, slices.Sorted(maps.Keys(all))...)
 		if i%3 != 1 {
 			name = names[(u.world.seed*stepsPerStack+i)*2/3%uint64(len(names))]
