@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
@@ -132,7 +133,7 @@ func TestCrunMountsTmpfsAndReadOnlyBindsLikeRunc(t *testing.T) {
 	must(0, os.Mkdir(dir+"/sub", 0o755))
 	must(0, unix.Mount("tmpfs", dir+"/sub", "tmpfs", unix.MS_NODEV, ""))
 
-	const survey = `exec 2>&1; for path in /data /data/sub /new /new/file /new/inner /root /tmp /own; do
+	const survey = `exec 2>&1; for path in /data /data/sub /new /new/file /new/inner /root /tmp /own /run; do
 		stat -c '%n %a %u' $path; grep " $path " /proc/1/mountinfo | cut -d' ' -f6-; touch $path; done`
 
 	seen := map[string]string{}
@@ -145,8 +146,13 @@ func TestCrunMountsTmpfsAndReadOnlyBindsLikeRunc(t *testing.T) {
 				"/new/inner": "",
 				"/root":      "exec,size=1m",
 				"/tmp":       "",
-				"/own":       "mode=750,uid=7",
+				"/own":       "mode=750,uid=7,suid,nosuid",
 			},
+			Mounts: []mount.Mount{{
+				Type:         mount.TypeTmpfs,
+				Target:       "/run",
+				TmpfsOptions: &mount.TmpfsOptions{Options: [][]string{{"exec"}}},
+			}},
 		}}, "sleep 1000")
 		if got := fx.runtimeOf(t, id); got != runtime {
 			t.Fatalf("it runs with %s, want %s", got, runtime)

@@ -218,15 +218,18 @@ func accessOption(writable bool) string {
 func tmpfsOptions(opts string) []string {
 	list := []string{"noexec", "nosuid", "nodev"}
 	for o := range strings.SplitSeq(opts, ",") {
-		if o == "" {
-			continue
+		if o != "" {
+			list = setOption(list, o)
 		}
-
-		// "exec" undoes "noexec".
-		list = append(slices.DeleteFunc(list, func(s string) bool { return s == o || s == "no"+o }), o)
 	}
 
 	return list
+}
+
+// setOption adds a mount option, and removes its opposite. Of "noexec,exec", runc obeys the last and crun the first.
+func setOption(list []string, option string) []string {
+	isReplaced := func(old string) bool { return strings.TrimPrefix(old, "no") == strings.TrimPrefix(option, "no") }
+	return append(slices.DeleteFunc(list, isReplaced), option)
 }
 
 // tmpfsMountOptions returns the options for --mount type=tmpfs.
@@ -242,7 +245,7 @@ func tmpfsMountOptions(m mounttypes.Mount) []string {
 		}
 
 		for _, kv := range o.Options {
-			list = append(list, strings.Join(kv, "="))
+			list = setOption(list, strings.Join(kv, "="))
 		}
 	}
 
