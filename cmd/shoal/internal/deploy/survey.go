@@ -279,8 +279,8 @@ func (s *Survey) Verdict() error {
 
 	isUndone := latest.WentBack && len(latest.Stayed) == 0
 	switch {
-	case hasFailure && (s.RollbackTarget == 0 || isUndone):
-		return fmt.Errorf("stack %s has a failure: fix it and deploy again", s.name)
+	case hasFailure && (s.RollbackTarget == 0 || isUndone): // a deploy, a rollback or a restore
+		return fmt.Errorf("stack %s has a failure: fix its cause and try again", s.name)
 	case hasFailure:
 		return fmt.Errorf("stack %s has a failure: fix it and deploy again,\nor return to revision %d: "+
 			"shoal stack rollback %[1]s", s.name, s.RollbackTarget)

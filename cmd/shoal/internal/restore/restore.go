@@ -88,6 +88,7 @@ func (r *Run) ReadOptions(cli command.Cli) (err error) {
 	if err != nil {
 		return err
 	}
+	volume.WarnIfAhead(cli.Err(), r.Request.Plan.At)
 
 	r.Request.Password, err = volume.ReadSecretFile(cli.In(), r.passwordFile)
 	if err != nil {

@@ -36,6 +36,7 @@ automatic image updates pause until you resume them.`,
 			if err != nil {
 				return err
 			}
+			volume.WarnIfAhead(dockerCLI.Err(), end)
 
 			request := shoalapi.StackRestore{Backup: &shoalapi.BackupPoint{At: end, From: from}}
 			return runRestore(cmd, dockerCLI, args[0], request)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -188,6 +189,7 @@ func findBackup(
 	if err != nil {
 		return none, err
 	}
+	WarnIfAhead(dockerCLI.Err(), end)
 
 	known, err := fetchVolumes(ctx, dockerCLI, "")
 	if err != nil {
@@ -289,4 +291,11 @@ func ParseEnd(text string, zone *time.Location) (time.Time, error) {
 
 	return time.Time{}, fmt.Errorf("invalid --at %q: write 2026-12-17, '2026-12-17 14:30',\n"+
 		"'today 14:30', 'yesterday 14:30' or 2026-12-17T14:30Z", text)
+}
+
+// WarnIfAhead warns if a result of [ParseEnd] excludes no backup, as after a slip between today and yesterday.
+func WarnIfAhead(w io.Writer, end time.Time) {
+	if time.Until(end) > time.Minute { // the current minute is no mistake
+		fmt.Fprintln(w, "WARNING: --at ends in the future, so it selects the newest backups.")
+	}
 }

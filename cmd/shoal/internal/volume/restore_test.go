@@ -159,6 +159,19 @@ func TestParseEndOfYesterday(t *testing.T) {
 	})
 }
 
+func TestATimeInTheFutureGetsAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // it is midnight
+		for at, want := range map[string]bool{"": false, "today 0:00": false, "today 18:00": true} {
+			var warning strings.Builder
+			end, err := ParseEnd(at, time.UTC)
+			WarnIfAhead(&warning, end)
+			if got := warning.Len() > 0; err != nil || got != want {
+				t.Errorf("--at %q: got %q and the error %v, want a warning: %t", at, warning.String(), err, want)
+			}
+		}
+	})
+}
+
 func TestAJobIsNotSaidToRunAgain(t *testing.T) {
 	var server, job, once swarm.Service
 	job.Spec.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
