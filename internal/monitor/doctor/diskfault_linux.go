@@ -16,12 +16,14 @@ const (
 	minFreeInodes = 256
 )
 
-// findDiskFault returns why programs cannot write to the disk of a data root, or "". It writes nothing.
+// findDiskFault returns why programs cannot write to the disk of a data root, or "". It changes nothing.
 func findDiskFault(dataRoot string, disk *unix.Statfs_t) usage.DiskFault {
-	// The mount's flags do not show that ext4 has stopped writing after an error, but opening a file does.
+	// The mount's flags do not show that ext4 has stopped writing after an error. Debian 12's kernel even opens a
+	// file for writing then, and refuses only what needs the journal, such as removing an attribute that does not exist.
 	f, err := os.OpenFile(filepath.Join(dataRoot, "data-root.lock"), os.O_WRONLY, 0)
 	if err == nil {
 		defer f.Close()
+		err = unix.Fremovexattr(int(f.Fd()), "user.shoal.none")
 	}
 
 	switch {
