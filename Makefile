@@ -12,6 +12,10 @@ VERSION ?= $(shell sh dist/version.sh)
 # Every directory of cmd/ but internal is a program that is built, installed and packaged.
 PROGRAMS = $(filter-out internal,$(notdir $(wildcard cmd/*)))
 
+# The shim is built apart from the others: containerd's tag no_grpc takes 6 of its 14 MB, but the daemon needs gRPC.
+SHIM          = -tags no_grpc ./cmd/containerd-shim-shoal-v1
+MAIN_PACKAGES = $(filter-out $(SHIM),$(PROGRAMS:%=./cmd/%))
+
 # What make packages builds.
 TARGETS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
@@ -253,7 +257,8 @@ screenshots: web-tools ## the console's pictures in docs/console
 build: toolchain ## the programs and the lab's, into bin/
 	@mkdir -p bin
 	@echo "Building the programs into bin/; the first time, that compiles some 1,900 packages."
-	@$(COUNTED) $(GOBUILD) -v -ldflags '$(LDFLAGS)' -o bin/ $(PROGRAMS:%=./cmd/%) ./lab/cmd/lab ./dist/pack
+	@$(COUNTED) $(GOBUILD) -v -ldflags '$(LDFLAGS)' -o bin/ $(MAIN_PACKAGES) ./lab/cmd/lab ./dist/pack
+	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(SHIM)
 
 packages: export GOTOOLCHAIN = $(RELEASE_GO)
 packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64

@@ -46,7 +46,8 @@ compile:
 	@set -e; for target in $(sort $(TARGETS)); do \
 		echo "Building $$target"; \
 		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
-		if [ $$GOOS = linux ]; then programs='$(PROGRAMS:%=./cmd/%)'; else programs=./cmd/shoal; fi; \
+		if [ $$GOOS = linux ]; then programs='$(MAIN_PACKAGES)'; else programs=./cmd/shoal; fi; \
 		if [ $$target = $(HOST_TARGET) ]; then out=bin; else out=bin/$${GOOS}_$$GOARCH; fi; \
 		$(GOBUILD) -ldflags '$(LDFLAGS)' -o $$out/ $$programs; \
+		[ $$GOOS != linux ] || $(GOBUILD) -ldflags '$(LDFLAGS)' -o $$out/ $(SHIM); \
 	done

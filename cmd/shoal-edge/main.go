@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/edge/proxy"
+	"shoal.dev/shoal/internal/lib/heap"
 )
 
 // heapFloorBytes is the size of an allocation that is never touched, and so takes no memory. It keeps a small heap from
@@ -50,6 +51,7 @@ func main() {
 	limit := max(memoryLimit(), minMemoryBytes)
 	debug.SetMemoryLimit(int64(limit))
 	go p.GuardMemory(ctx, limit)
+	go heap.ReleaseAtRest(ctx)
 
 	err := process.Run(ctx, p, o)
 	stop()

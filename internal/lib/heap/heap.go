@@ -39,6 +39,10 @@ const (
 	minRoomBytes       = 32 << 20
 	largeBytes         = 192 << 20
 
+	// On a small server, one part in roomParts of the limit takes the place of minRoomBytes. The few objects that survive
+	// a burst are scattered over all of its room, and keep much of it from going back to the kernel.
+	roomParts = 128
+
 	// limitPercent is the runtime's share of the available memory. The rest is for the program's code, the kernel's
 	// socket buffers and child processes.
 	limitPercent = 80
@@ -51,11 +55,17 @@ func Manage(ctx context.Context) {
 
 	watchUsage(ctx, collector{
 		read:       readUsage,
-		release:    debug.FreeOSMemory,
+		release:    release,
 		setPercent: func(percent int) { debug.SetGCPercent(percent) },
 		fitLimit:   fitLimit,
 		ran:        collected,
 	})
+}
+
+// release gives all free memory back to the kernel.
+func release() {
+	runtime.GC() // pooled buffers survive one collection
+	debug.FreeOSMemory()
 }
 
 // fitLimit sets the runtime's limit from the machine's memory or the cgroup's limit, whichever is less. Both can
@@ -123,7 +133,7 @@ func watchUsage(ctx context.Context, gc collector) {
 		case <-gc.ran: // a burst gets its room after one collection, without waiting for the check
 			now := gc.read()
 			current := float64(now.allocated-allocated) / max(time.Since(checkedAt), time.Second).Seconds()
-			setPercent(roomPercent(now.live, max(rate, current)))
+			setPercent(roomPercent(now.live, limit, max(rate, current)))
 			continue
 		case <-tick.C:
 		case <-ctx.Done():
@@ -133,7 +143,7 @@ func watchUsage(ctx context.Context, gc collector) {
 		now := gc.read()
 		recent := now.allocated - allocated
 		rate = float64(recent) / checkInterval.Seconds()
-		setPercent(roomPercent(now.live, rate))
+		setPercent(roomPercent(now.live, limit, rate))
 		if now.held > min(largeBytes, limit/2) { // a low limit keeps a process small, and may have been raised
 			limit = gc.fitLimit()
 		}
@@ -153,11 +163,12 @@ func watchUsage(ctx context.Context, gc collector) {
 }
 
 // roomPercent returns the room for garbage, as GOGC states it, for a process that allocates rate bytes a second.
-func roomPercent(live uint64, rate float64) int {
+func roomPercent(live, limit uint64, rate float64) int {
 	percentOf := func(bytes float64) float64 { return 100 * bytes / float64(max(live, 1)) }
-	least := min(fullPercent, max(calmPercent, percentOf(minRoomBytes)))
+	minRoom := percentOf(float64(min(minRoomBytes, limit/roomParts)))
+	least := min(fullPercent, max(calmPercent, minRoom))
 	most := min(fullPercent, max(busyPercent, percentOf(largeBytes)))
-	most = max(most, min(burstPercent, percentOf(minRoomBytes)))
+	most = max(most, min(burstPercent, minRoom))
 
 	return int(min(most, max(least, percentOf(rate*collectionInterval.Seconds()))))
 }

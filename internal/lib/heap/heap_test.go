@@ -200,3 +200,45 @@ func TestReadUsage(t *testing.T) {
 		t.Errorf("before %+v, with %d bytes %+v, after their release %+v", before, size, during, after)
 	}
 }
+
+func TestASmallServerHasLessRoom(t *testing.T) {
+	for limit, want := range map[uint64]int{800 * mb: 100, 3200 * mb: 250, 64_000 * mb: 320} {
+		if got := roomPercent(10*mb, limit, 100*mb); got != want {
+			t.Errorf("with %d MB, a burst has %d %% of room, want %d %%", limit/mb, got, want)
+		}
+	}
+}
+
+func TestReleaseAtRest(t *testing.T) {
+	steps := []struct {
+		name      string
+		allocates uint64
+		releases  bool
+	}{
+		{"at work", 50 * mb, false},
+		{"at rest", 0, true},
+		{"a little work", mb * 3 / 4, false},
+		{"which adds up", mb * 3 / 4, true},
+		{"still at rest", 0, false},
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		readings := make(chan usage)
+		var released atomic.Bool
+		go watchRest(t.Context(), collector{
+			read:    func() usage { return <-readings },
+			release: func() { released.Store(true) },
+		})
+
+		var allocated uint64
+		for _, s := range steps {
+			allocated += s.allocates
+			readings <- usage{allocated: allocated}
+			synctest.Wait()
+
+			if got := released.Swap(false); got != s.releases {
+				t.Errorf("%s: released = %t, want %t", s.name, got, s.releases)
+			}
+		}
+	})
+}
