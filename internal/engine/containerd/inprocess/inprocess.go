@@ -94,6 +94,10 @@ func findStore(ic *plugin.InitContext) (store []grpcService, err error) {
 
 const clientPlugin = "shoal-client"
 
+// pageBytes is the page size of new databases, and the least that bbolt supports. containerd gives each blob, lease and
+// snapshot a page of its own for a few hundred bytes, and reads them all in each collection.
+const pageBytes = 1024
+
 // SnapshotsDir returns the directory in which a containerd that was started with root keeps its unpacked layers.
 func SnapshotsDir(root, snapshotter string) string {
 	return filepath.Join(root, "containerd", "io.containerd.snapshotter.v1."+snapshotter, "snapshots")
@@ -103,6 +107,7 @@ func SnapshotsDir(root, snapshotter string) string {
 // runtime state go below state.
 func Start(ctx context.Context, root, state, snapshotter string) (*Server, *client.Client, error) {
 	handoff.once.Do(func() {
+		bolt.DefaultOptions.PageSize = pageBytes // containerd has no setting for it
 		registry.Register(&plugin.Registration{
 			Type: plugins.InternalPlugin,
 			ID:   clientPlugin,
