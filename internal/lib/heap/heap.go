@@ -41,7 +41,9 @@ const (
 
 	// On a small server, one part in roomParts of the limit takes the place of minRoomBytes. The few objects that survive
 	// a burst are scattered over all of its room, and keep much of it from going back to the kernel.
-	roomParts = 128
+	// Below smallLimitBytes, no heap gets more than that part or busyPercent.
+	roomParts       = 128
+	smallLimitBytes = 1 << 30
 
 	// limitPercent is the runtime's share of the available memory. The rest is for the program's code, the kernel's
 	// socket buffers and child processes.
@@ -168,6 +170,9 @@ func roomPercent(live, limit uint64, rate float64) int {
 	minRoom := percentOf(float64(min(minRoomBytes, limit/roomParts)))
 	least := min(fullPercent, max(calmPercent, minRoom))
 	most := min(fullPercent, max(busyPercent, percentOf(largeBytes)))
+	if limit < smallLimitBytes {
+		most = busyPercent
+	}
 	most = max(most, min(burstPercent, minRoom))
 
 	return int(min(most, max(least, percentOf(rate*collectionInterval.Seconds()))))

@@ -202,7 +202,7 @@ func TestReadUsage(t *testing.T) {
 }
 
 func TestASmallServerHasLessRoom(t *testing.T) {
-	for limit, want := range map[uint64]int{800 * mb: 100, 3200 * mb: 250, 64_000 * mb: 320} {
+	for limit, want := range map[uint64]int{800 * mb: 62, 3200 * mb: 250, 64_000 * mb: 320} {
 		if got := roomPercent(10*mb, limit, 100*mb); got != want {
 			t.Errorf("with %d MB, a burst has %d %% of room, want %d %%", limit/mb, got, want)
 		}
