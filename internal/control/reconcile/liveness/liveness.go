@@ -118,7 +118,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		plan := planStatus(n, swarm.NodeStateDown, cluster.NodeLeftMessage, "it announced its departure")
 		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
-	case !env.Now.Before(deadline) && mayBeHeldUp(n, deadline, env):
+	case !env.Now.Before(deadline) && mayBeHeldUp(snap, n, deadline, env):
 		return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 	case !env.Now.Before(deadline):
 		plan := planStatus(n, swarm.NodeStateDown, "heartbeat failure", "not heard in time")
@@ -149,7 +149,13 @@ func nextLook(deadline, now time.Time) time.Time {
 }
 
 // mayBeHeldUp reports whether it may be the managers' fault that the node has missed its deadline.
-func mayBeHeldUp(n *cluster.Node, deadline time.Time, env reconcile.Env) bool {
+func mayBeHeldUp(snap *store.Snapshot, n *cluster.Node, deadline time.Time, env reconcile.Env) bool {
+	// A single server runs this very planner. It is overloaded, and replacing its tasks would add to the load.
+	isSingleServer := n.Spec.Role == swarm.NodeRoleManager && snap.Count(cluster.KindNode) == 1
+	if isSingleServer && env.Now.Sub(deadline) < maxDeafTime {
+		return true
+	}
+
 	backlog, ok := env.Observed.(reconcile.BacklogObserver)
 	if !ok {
 		return false

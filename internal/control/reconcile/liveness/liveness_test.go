@@ -116,3 +116,27 @@ func TestANodeThatSaidGoodbyeIsDownAtOnce(t *testing.T) {
 		t.Error("planned again")
 	}
 }
+
+func TestASingleServerOutlastsAStall(t *testing.T) {
+	for name, test := range map[string]struct {
+		nodes   []string
+		silence time.Duration
+		want    swarm.NodeState
+	}{
+		"a stall":           {[]string{"a"}, 4 * time.Minute, swarm.NodeStateReady},
+		"a hung agent":      {[]string{"a"}, 6 * time.Minute, swarm.NodeStateDown},
+		"with another node": {[]string{"a", "b"}, time.Minute, swarm.NodeStateDown},
+	} {
+		s := plantest.New(t)
+		for _, id := range test.nodes {
+			s.Node(id, func(n *cluster.Node) { n.Spec.Role = swarm.NodeRoleManager })
+		}
+		s.Heard["a"] = s.Now
+		s.Now = s.Now.Add(test.silence)
+
+		s.Settle(liveness.Planner{})
+		if got := plantest.Get[*cluster.Node](s, "a").Status.State; got != test.want {
+			t.Errorf("%s: the node is %s, want %s", name, got, test.want)
+		}
+	}
+}
