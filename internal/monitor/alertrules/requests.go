@@ -64,8 +64,12 @@ func (w *World) adviseOnErrors(s *service) string {
 			v.Name, homes.Hostname(w.snap, v.Home))
 	}
 
+	// If the errors have stopped, the update may be what stopped them.
+	recent := w.signals.Requests.Recent.Services[s.ID].Sum()
+	hasRecovered := recent.Total() > 0 && recent.Errors() == 0
+
 	at, former := w.findUpdate(s)
-	if former == nil || w.now.Sub(at) > suspectUpdateAge {
+	if former == nil || hasRecovered || w.now.Sub(at) > suspectUpdateAge {
 		return fmt.Sprintf("see 'shoal top --requests %s'", s.Spec.Name)
 	}
 

@@ -119,6 +119,12 @@ func TestErrorsNameTheUpdateBeforeThem(t *testing.T) {
 	f.pass(14 * time.Minute)
 	f.expect(counts + "it was updated to shop:2 at 01:00 UTC: take that back with 'shoal service rollback web'")
 
+	failing := f.signals.Requests
+	f.count(usage.RecentWindow, false, 10, 0)
+	f.signals.Requests.ForErrors = failing.ForErrors
+	f.expect(counts + "see")
+	f.signals.Requests = failing
+
 	f.web(func(s *cluster.Service) { s.PreviousSpec, s.UpdateStatus = new(s.Spec), nil }) // as scaling does
 	f.expect(counts + "it was updated to shop:2 at 01:00 UTC and changed since: deploy the former version again")
 

@@ -20,6 +20,9 @@ func volumeProblem(kind, resolved string) Check {
 			}
 		}
 
+		if r := v.HomeReport(); kind == cluster.VolumeUnsaved && r.Missing && !r.Vanished {
+			return subject, fine("was removed")
+		}
 		if homes.IsLost(w.snap, v) && (kind != cluster.VolumeLost || v.Moving != nil) {
 			return subject, unknown()
 		}

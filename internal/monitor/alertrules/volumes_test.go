@@ -72,3 +72,16 @@ func TestBackupRule(t *testing.T) {
 	f.Now = f.Now.Add(2 * time.Hour)
 	f.expect("volume-backup: still lacks the backup")
 }
+
+func TestARemovedVolumeEndsItsBackupAlert(t *testing.T) {
+	for hasVanished, want := range map[bool]string{false: "fine", true: "unknown"} {
+		f := &fixture{Swarm: plantest.New(t)}
+		f.Node("a")
+		reports := map[string]cluster.VolumeReport{"a": {Missing: true, Vanished: hasVanished}}
+		f.Put(&cluster.Volume{ID: "v", Home: "a", Reports: reports})
+
+		if got := f.judge(volumeProblem(cluster.VolumeUnsaved, "is fine")); got != want {
+			t.Errorf("vanished %t: got %s, want %s", hasVanished, got, want)
+		}
+	}
+}

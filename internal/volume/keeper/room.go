@@ -165,7 +165,8 @@ func (k *Keeper) NextBackupRoom() diskbudget.Amount {
 	var largest diskbudget.Amount
 	for id, state := range k.volumes {
 		record := k.records[id]
-		if backup := record.Settings.Backup; record.Home == k.cfg.NodeID && backup.Schedule != "" && !backup.Live {
+		isHere := record.Home == k.cfg.NodeID && !state.report.Missing
+		if backup := record.Settings.Backup; isHere && backup.Schedule != "" && !backup.Live {
 			largest.Bytes = max(largest.Bytes, state.report.Size)
 			largest.Inodes = max(largest.Inodes, state.files.Load())
 		}

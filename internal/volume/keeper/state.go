@@ -147,7 +147,11 @@ func (s *volumeState) lockCopy(ctx context.Context) (err error) {
 	if err != nil {
 		s.copy = nil
 		s.copyMu.unlock()
-		return fmt.Errorf("cannot open the volume replica, which is made again if you remove it: %w", err)
+		if isFull(err) {
+			return fmt.Errorf("no room for a copy of the volume: %w", err)
+		}
+		return fmt.Errorf("cannot open a copy of the volume, which is made again if you remove %s: %w",
+			filepath.Join(s.dir, copyDirName), err)
 	}
 
 	s.copy.Room = s.room
