@@ -147,7 +147,7 @@ func (u *stackUser) restoreVolume(serving) {
 	}
 
 	u.allowOlderData(true)
-	u.mustRun("volume", "restore", "--yes", at, u.findMount(rowsPath).volume)
+	u.restoreNewest(at, u.findMount(rowsPath).volume)
 	u.migrateOlderData()
 }
 
@@ -222,7 +222,10 @@ func (u *stackUser) deleteAndRestore(serving) {
 func (u *stackUser) renameVolume(serving) {
 	u.mustDeploy(u.edit(works))
 	if u.rng.IntN(2) == 0 {
-		u.edit(works)
+		// With a new name and a new volume it would be another database, which may run beside the old one.
+		for name := u.folder.Database; u.edit(works).Database != name; {
+			u.folder.Database = name
+		}
 	}
 
 	old := u.folder.Volume
@@ -312,11 +315,26 @@ func (u *stackUser) recoverFromReplicas(h *host, lost map[string]string) {
 	}
 }
 
+// restoreNewest runs `volume restore`. If an earlier volume had the same name, the command lists the last backup of
+// each, and the user chooses the newest.
+func (u *stackUser) restoreNewest(args ...string) {
+	args = append([]string{"volume", "restore", "--yes"}, args...)
+	err := u.run(args...)
+	if err != nil && strings.Contains(err.Error(), "choose one with --id") {
+		rows := strings.Split(err.Error(), "\n")
+		args = slices.DeleteFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--at=") })
+		err = u.run(append(args, "--id="+strings.Fields(rows[len(rows)-1])[0])...)
+	}
+	if err != nil {
+		u.world.failf("shoal %s: %v", strings.Join(args, " "), err)
+	}
+}
+
 // recoverFromBackups restores the lost volumes one by one, or gives them up and restores the stack.
 func (u *stackUser) recoverFromBackups(h *host, lost map[string]string, at string) {
 	if u.rng.IntN(2) == 0 {
 		for _, name := range lost {
-			u.mustRun("volume", "restore", "--yes", "--to="+u.drawOtherHost(h).name, name)
+			u.restoreNewest("--to="+u.drawOtherHost(h).name, name)
 		}
 		return
 	}
