@@ -7,7 +7,7 @@ patience=240 # the watchdog alone takes two minutes
 
 data=/var/lib/shoal
 unit() { systemctl show --property="$1" --value shoal; }
-inbox() { grep '"status":"firing"' /root/inbox; }
+inbox() { grep --text '"status":"firing"' /root/inbox; } # the power cut can leave zeros in it
 ask_by_name() { curl -sm 20 127.0.0.1:8000/cgi-bin/ask; }
 has_disk_alert() { alerts=$(shoal alert ls) && echo "$alerts" | echo "[$(holds grep -q node-disk)]"; }
 
@@ -22,7 +22,7 @@ check_sites() {
 # The receiver keeps its messages on the root disk, which stays healthy.
 start_receiver() {
 	mkdir -p /root/receiver/cgi-bin && cp /share/busybox /root/receiver
-	printf '#!/bin/sh\n(cat; echo) >>/root/inbox\necho\necho ok\n' >/root/receiver/cgi-bin/hook
+	printf '#!/bin/sh\n(cat; echo) >>/root/inbox\nsync /root/inbox\necho\necho ok\n' >/root/receiver/cgi-bin/hook
 	chmod +x /root/receiver/cgi-bin/hook
 	cat >/etc/systemd/system/receiver.service <<-'UNIT'
 		[Unit]
@@ -138,7 +138,7 @@ read-only)
 repaired)
 	check_sites "after the disk's repair"
 	check "the receiver knows why the site without restarts is down" "shut down or lost power" \
-		grep sites_never /root/inbox
+		grep --text sites_never /root/inbox
 	check "no daemon has panicked" "[0]" sh -c 'echo "[$(journalctl -u shoal | grep -c "panic:")]"'
 	;;
 esac
