@@ -232,6 +232,24 @@ func (d diaryLab) serveOutside() *atomic.Int32 {
 	return &calls
 }
 
+// TestRestoreFromTheFirstRelease restores a backup file of 0.1.0, which had no backup repositories.
+func TestRestoreFromTheFirstRelease(t *testing.T) {
+	bin := filepath.Join(releaseClone(t, listReleases(t)[0]), "bin")
+	tl := openTestLab(t)
+	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 2, Daemons: map[int]string{1: filepath.Join(bin, "shoald")}}))
+
+	backup := filepath.Join(t.TempDir(), "backup")
+	tl.runOn(1, "set -e; s='"+bin+"/shoal -H unix://"+tl.Host(1).Socket+`'
+		$s swarm init --advertise-addr `+tl.Host(1).Addr+`
+		echo kept | $s secret create key -
+		$s service create --detach --name old --secret key busybox sleep 1d
+		$s swarm backup `+backup)
+	tl.check(tl.Kill(t.Context(), 1))
+
+	tl.shoal(2, "swarm", "restore", "--advertise-addr", tl.Host(2).Addr, backup)
+	tl.waitOutput(2, "kept", "exec", "old.1", "cat", "/run/secrets/key")
+}
+
 // TestRestoreFromReleases restores what the releases from 0.2.0 on have saved with their own programs.
 func TestRestoreFromReleases(t *testing.T) {
 	for _, release := range listReleases(t)[1:] {
