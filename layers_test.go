@@ -49,6 +49,9 @@ var limits = []limit{
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},
+	// BuildKit's server stays out of the daemon, whose memory it would take.
+	{"internal/engine/builder", []string{"internal/engine", "internal/engine/builder/wire",
+		"internal/engine/containerd/images", "internal/engine/ledger"}},
 	{"internal/engine/*", []string{"internal/engine/..."}},
 	{"internal/network", []string{"internal/cluster", "internal/cluster/httproute", "internal/cluster/template"}},
 	{"internal/network/attach", []string{"internal/cluster", "internal/engine", "internal/network/..."}},
@@ -97,8 +100,9 @@ var limits = []limit{
 		"internal/api/child", "internal/volume/homes", "internal/volume/restic"}},
 
 	// shoald re-executes itself to mount network volumes, and to serve DNS.
-	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/containerd",
-		"internal/engine/volume", "internal/network/dnsprocess"}},
+	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume",
+		"internal/network/dnsprocess"}},
+	{"cmd/shoal-buildkit", []string{"internal/engine/builder/child", "internal/engine/containerd/liblog"}},
 	// The client talks to the API and to nothing else, except: doctor also works without a daemon, machines installs
 	// one, and compose checks files as a manager would.
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
@@ -190,7 +194,7 @@ var foreign = []struct {
 	{"github.com/robfig/cron/v3", []string{"internal/lib/cron"}},
 	// BuildKit asks for credentials in docker/cli's form.
 	{"github.com/docker/cli", []string{"cmd/shoal", "cmd/shoal/*", "internal/engine/builder"}},
-	{"github.com/moby/buildkit", []string{"internal/engine/builder", "internal/engine/dockerfile"}},
+	{"github.com/moby/buildkit", []string{"internal/engine/builder/...", "internal/engine/dockerfile"}},
 	{"github.com/anishathalye/porcupine", []string{"test/sim/swarm"}},
 	{"github.com/google/go-containerregistry", []string{"lab", "lab/*", "bench"}},
 }

@@ -13,7 +13,6 @@ import (
 	"os/signal"
 	"syscall"
 
-	"shoal.dev/shoal/internal/engine/containerd"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/teardown"
@@ -31,13 +30,9 @@ func main() {
 }
 
 func run(args []string) error {
-	// The daemon re-executes itself to mount volumes from network servers, and to run BuildKit and the DNS server.
+	// The daemon re-executes itself to mount volumes from network servers, and to run the DNS server.
 	if len(args) == 1 && args[0] == volume.MountHelperArg {
 		return volume.RunMountHelper(os.Stdin)
-	}
-
-	if len(args) == 1 && args[0] == containerd.BuildKitArg {
-		return containerd.RunBuildKit()
 	}
 
 	if len(args) == 1 && args[0] == dnsprocess.Arg {

@@ -18,7 +18,7 @@ if [ -e /usr/local/bin/shoald ] || grep -qs '^ExecStart=/usr/local/' $unit; then
 		    rm -f /usr/local/bin/shoal-edge /usr/local/bin/shoal-init
 		    rm -f /usr/local/bin/shoal-wireguard /usr/local/bin/shoal-aws
 		    rm -f /usr/local/bin/shoal-runc /usr/local/bin/shoal-crun
-		    rm -f /usr/local/bin/shoal-restic
+		    rm -f /usr/local/bin/shoal-restic /usr/local/bin/shoal-buildkit
 		    rm -rf /usr/local/share/shoal /usr/local/share/doc/shoal
 		    rm -f /usr/local/share/man/man1/shoal*
 	EOF

@@ -59,6 +59,7 @@ func engineConfig(cfg *config.Config, log *slog.Logger) (containerd.Config, erro
 		ContainersPerShim:  cfg.ContainersPerShim,
 		Init:               cfg.Init,
 		InitPath:           cfg.InitPath,
+		BuildKit:           cfg.BuildKitPath,
 		Runtime:            cfg.Runtime,
 		Socket:             cfg.SocketPath(),
 		ToolsSocket:        cfg.ToolsSocket(),

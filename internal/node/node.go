@@ -40,6 +40,7 @@ import (
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine/containerd"
+	"shoal.dev/shoal/internal/engine/containerd/liblog"
 	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/heap"
@@ -129,7 +130,7 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 
 	go heap.Manage(ctx)
 
-	containerd.RedirectLogs(log)
+	liblog.Redirect(log)
 	n := &localNode{
 		cfg:     cfg,
 		version: version,

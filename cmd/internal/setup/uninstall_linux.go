@@ -36,7 +36,7 @@ var installedFiles = []string{
 	"share/bash-completion/completions/shoal", "share/fish/vendor_completions.d/shoal.fish",
 	"share/zsh/site-functions/_shoal",
 	"bin/containerd-shim-shoal-v1", "bin/shoal-aws", "bin/shoal-edge", "bin/shoal-init", "bin/shoal-restic",
-	"bin/shoal-crun", "bin/shoal-runc", "bin/shoal-wireguard", "bin/shoald", "bin/shoal",
+	"bin/shoal-buildkit", "bin/shoal-crun", "bin/shoal-runc", "bin/shoal-wireguard", "bin/shoald", "bin/shoal",
 }
 
 var (

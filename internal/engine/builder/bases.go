@@ -4,22 +4,17 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	controlapi "github.com/moby/buildkit/api/services/control"
-	"github.com/moby/buildkit/client/llb/sourceresolver"
-	"github.com/moby/buildkit/session"
-	"github.com/moby/buildkit/solver"
-	"github.com/moby/buildkit/solver/pb"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/builder/wire"
 	"shoal.dev/shoal/internal/lib/registryauth"
 )
 
@@ -70,10 +65,10 @@ func (b *Builder) beginCapped(
 // the base of an earlier build, unless this one must pull.
 //
 // BuildKit itself gets only the client's logins: it keeps one for a whole registry, and shares tokens between builds.
-func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *call) (base reply, err error) {
+func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *wire.Call) (base wire.Reply, err error) {
 	name, err := reference.ParseNormalizedNamed(c.Name)
 	if err != nil {
-		return reply{}, err
+		return wire.Reply{}, err
 	}
 
 	capped := r.options.Capped
@@ -98,12 +93,12 @@ func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *call) (base r
 	// A registry that denies access, or no longer has the tag, has given an answer.
 	isUnreachable := errdefs.IsUnavailable(err) || errdefs.IsResourceExhausted(err) || errdefs.IsDeadlineExceeded(err)
 	if !isUnreachable || r.options.Pull || r.cache == nil {
-		return reply{}, err
+		return wire.Reply{}, err
 	}
 
 	cached, cacheErr := r.cache.load(ctx, c, r.lease)
 	if cacheErr != nil {
-		return reply{}, err // the registry's error is the one that the user can act on
+		return wire.Reply{}, err // the registry's error is the one that the user can act on
 	}
 
 	capped.OnProgress(engine.BuildProgress{Warning: fmt.Sprintf(
@@ -112,7 +107,7 @@ func (r *cappedRun) fetchBase(ctx context.Context, cfg *Config, c *call) (base r
 }
 
 // rememberBase records what a base has resolved to. A failure does not affect this build.
-func (r *cappedRun) rememberBase(ctx context.Context, cfg *Config, c *call, root digest.Digest) {
+func (r *cappedRun) rememberBase(ctx context.Context, cfg *Config, c *wire.Call, root digest.Digest) {
 	if r.cache == nil {
 		return
 	}
@@ -122,7 +117,7 @@ func (r *cappedRun) rememberBase(ctx context.Context, cfg *Config, c *call, root
 }
 
 // findUnfencedRun returns the capped build that has made a call, or nil if there is none or it is fenced.
-func (b *Builder) findUnfencedRun(c *call) *cappedRun {
+func (b *Builder) findUnfencedRun(c *wire.Call) *cappedRun {
 	run := b.capped.Load()
 	if run == nil || !slices.Contains(c.Sessions, run.session) || run.options.Capped.IsFenced {
 		return nil
@@ -130,67 +125,16 @@ func (b *Builder) findUnfencedRun(c *call) *cappedRun {
 	return run
 }
 
-// retryBase answers [callRetryBase].
-func (b *Builder) retryBase(ctx context.Context, c *call) (reply, error) {
+// retryBase answers [wire.CallRetryBase].
+func (b *Builder) retryBase(ctx context.Context, c *wire.Call) (wire.Reply, error) {
 	run := b.findUnfencedRun(c)
 	if run == nil {
-		return reply{}, nil
+		return wire.Reply{}, nil
 	}
 
 	base, err := run.fetchBase(ctx, &b.cfg, c)
 	if err != nil && !registryauth.IsRefusal(err) { // a refusal says which logins were tried
-		return reply{}, nil
+		return wire.Reply{}, nil
 	}
 	return base, err
-}
-
-// newBaseCall returns a call for the image that a frontend looks up.
-func newBaseCall(kind callKind, sessions []string, name reference.Named, opt sourceresolver.Opt) call {
-	c := call{Kind: kind, Sessions: sessions, Name: name.String()}
-	c.Platform = platforms.DefaultSpec()
-	if opt.ImageOpt != nil && opt.ImageOpt.Platform != nil {
-		c.Platform = *opt.ImageOpt.Platform
-	}
-	return c
-}
-
-// ResolveSourceMetadata implements worker.Worker. An image that BuildKit cannot find for a capped build gets a second
-// chance with that build's other logins, and in the [baseCache]. Every frontend looks its images up here.
-func (w *engineWorker) ResolveSourceMetadata(
-	ctx context.Context,
-	op *pb.SourceOp,
-	opt sourceresolver.Opt,
-	sessions *session.Manager,
-	job solver.JobContext,
-) (*sourceresolver.MetaResponse, error) {
-	found, firstErr := w.Worker.ResolveSourceMetadata(ctx, op, opt, sessions, job)
-	if job == nil {
-		return found, firstErr
-	}
-
-	ref, isImage := strings.CutPrefix(op.Identifier, "docker-image://")
-	name, err := reference.ParseNormalizedNamed(ref)
-	if !isImage || err != nil || reference.Domain(name) == engine.SwarmHost {
-		return found, firstErr
-	}
-
-	c := newBaseCall(callRetryBase, session.AllSessionIDs(job.Session()), name, opt)
-	if firstErr == nil {
-		if found.Image != nil {
-			c.Kind, c.Target.Digest = callFoundBase, found.Image.Digest
-			_, _ = w.daemon.ask(ctx, c) // only later builds need it
-		}
-		return found, nil
-	}
-
-	base, err := w.daemon.ask(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	if base.Manifest == "" {
-		return nil, firstErr
-	}
-
-	image := &sourceresolver.ResolveImageResponse{Digest: base.Manifest, Config: base.Data}
-	return &sourceresolver.MetaResponse{Op: op, Image: image}, nil
 }

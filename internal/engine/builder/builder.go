@@ -4,10 +4,9 @@
 // hands each result to the engine to name. The package owns the build cache in its directory. It starts BuildKit on
 // demand, ends it when it is idle (idle.go), and leaves all interpretation of Dockerfiles to it.
 //
-// BuildKit runs in a child process of the daemon's own binary, since it panics in goroutines of its own. A crash fails
-// the builds that are running, and the next build starts a new process (process.go). The child (child.go, worker.go)
-// reaches containerd through a socket, and asks the daemon for all else (calls.go). Of the host's files, it sees only
-// what builds need (confine.go).
+// BuildKit runs in a child process, since it panics in goroutines of its own. A crash fails the builds that are
+// running, and the next build starts a new process (process.go). Package child is that process. It reaches containerd
+// through a socket, and asks the daemon for all else (calls.go), in the terms of package wire.
 //
 // A build for the swarm is capped (capped.go): it waits for its turn, its steps share one limited cgroup (cgroup.go),
 // it ends before the disk is full, and its result is kept by a lease instead of a name. It fetches only the files
@@ -18,12 +17,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,15 +38,17 @@ import (
 	"google.golang.org/grpc"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/builder/wire"
 	"shoal.dev/shoal/internal/engine/containerd/images"
 )
 
 // Config holds the builder's settings and dependencies.
 type Config struct {
-	Root  string // persistent directory for the build cache
-	State string // directory for sockets
-	Cache engine.BuildCachePolicy
-	Cap   engine.BuildCap
+	Program string // the path of shoal-buildkit
+	Root    string // persistent directory for the build cache
+	State   string // directory for sockets
+	Cache   engine.BuildCachePolicy
+	Cap     engine.BuildCap
 	// Containerd stores the images and snapshots, in Namespace.
 	Containerd  *client.Client
 	Namespace   string
@@ -87,6 +90,7 @@ type Builder struct {
 
 	mu          sync.Mutex
 	closed      bool
+	program     *os.File  // nil while the file is missing
 	running     *instance // nil before the first use, and after an idle time
 	idle        idleTimer
 	lastListing *cacheListing // nil while BuildKit runs
@@ -105,6 +109,7 @@ func New(ctx context.Context, cfg Config) *Builder {
 		turn:      newTurn(),
 	}
 	b.idle = idleTimer{mu: &b.mu, onIdle: b.stopIdle}
+	_ = b.openProgram() // a build tries again, and reports the error
 
 	err := cfg.killPredecessor(ctx)
 	if err == nil {
@@ -126,6 +131,7 @@ func (b *Builder) Close() {
 	if b.running != nil {
 		b.running.stop()
 	}
+	_ = b.program.Close() // it was only held open, if at all
 }
 
 // ensureStarted returns the BuildKit instance, starting one if there is none or it has crashed. The caller must hold
@@ -167,7 +173,7 @@ func (b *Builder) ServeBuildKit(ctx context.Context, conn net.Conn) error {
 	}
 	defer release()
 
-	server, err := bk.sockets.dial(ctx, socketControl)
+	server, err := bk.sockets.Dial(ctx, wire.SocketControl)
 	if err != nil {
 		return err
 	}
@@ -185,7 +191,7 @@ func (b *Builder) ServeGRPC(w http.ResponseWriter, r *http.Request) error {
 	defer release()
 
 	proxy := httputil.ReverseProxy{
-		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: childName}) },
+		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: wire.Program}) },
 		Transport: bk.transport,
 		ErrorLog:  slog.NewLogLogger(b.cfg.Log.Handler(), slog.LevelDebug),
 	}
@@ -208,4 +214,21 @@ func (b *Builder) ServeSession(ctx context.Context, conn net.Conn, header map[st
 
 	relay(ctx, conn, caller)
 	return nil
+}
+
+// relay copies between two connections until one of them or ctx ends, and closes both.
+func relay(ctx context.Context, a, b net.Conn) {
+	defer a.Close()
+	defer b.Close()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	forward := func(to, from net.Conn) {
+		_, _ = io.Copy(to, from) // the ends notice a broken connection
+		cancel()
+	}
+	go forward(a, b)
+	go forward(b, a)
+	<-ctx.Done()
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/moby/buildkit/util/imageutil"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"shoal.dev/shoal/internal/engine/builder/wire"
 )
 
 // baseCache remembers which image a base's name last resolved to, for builds during a registry outage.
@@ -28,7 +30,7 @@ type baseCache struct {
 	scope string
 }
 
-func (b *baseCache) labelFor(c *call) string {
+func (b *baseCache) labelFor(c *wire.Call) string {
 	key := fmt.Appendf(nil, "%q %q %q", b.scope, c.Name, platforms.Format(c.Platform))
 	return fmt.Sprintf("shoal/base.%x", sha256.Sum256(key))
 }
@@ -43,7 +45,7 @@ func (b *baseCache) findLabeled(ctx context.Context, label string) (found conten
 }
 
 // remember records that the base of a call resolves to root.
-func (b *baseCache) remember(ctx context.Context, c *call, root digest.Digest) error {
+func (b *baseCache) remember(ctx context.Context, c *wire.Call, root digest.Digest) error {
 	ctx = namespaces.WithNamespace(ctx, b.namespace)
 	label := b.labelFor(c)
 	if info, err := b.blobs.Info(ctx, root); err != nil || info.Labels[label] != "" {
@@ -66,11 +68,11 @@ func (b *baseCache) remember(ctx context.Context, c *call, root digest.Digest) e
 
 // load returns the remembered base of a call, and adds its blobs to a lease. It fails unless all of them are stored,
 // because BuildKit would ask the registry for the rest.
-func (b *baseCache) load(ctx context.Context, c *call, lease string) (reply, error) {
+func (b *baseCache) load(ctx context.Context, c *wire.Call, lease string) (wire.Reply, error) {
 	ctx = namespaces.WithNamespace(ctx, b.namespace)
 	root, err := b.findRoot(ctx, c)
 	if err != nil {
-		return reply{}, err
+		return wire.Reply{}, err
 	}
 
 	keep := images.HandlerFunc(func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
@@ -86,20 +88,20 @@ func (b *baseCache) load(ctx context.Context, c *call, lease string) (reply, err
 	platform := platforms.Only(c.Platform)
 	children := images.LimitManifests(images.FilterPlatforms(images.ChildrenHandler(b.blobs), platform), platform, 1)
 	if err := images.Walk(ctx, images.Handlers(keep, children), root); err != nil {
-		return reply{}, err
+		return wire.Reply{}, err
 	}
 
 	config, err := images.Config(ctx, b.blobs, root, platform)
 	if err != nil {
-		return reply{}, err
+		return wire.Reply{}, err
 	}
 
 	data, err := content.ReadBlob(ctx, b.blobs, config)
-	return reply{Manifest: root.Digest, Data: data}, err
+	return wire.Reply{Manifest: root.Digest, Data: data}, err
 }
 
 // findRoot returns the manifest or index that is remembered for the base of a call.
-func (b *baseCache) findRoot(ctx context.Context, c *call) (root ocispec.Descriptor, err error) {
+func (b *baseCache) findRoot(ctx context.Context, c *wire.Call) (root ocispec.Descriptor, err error) {
 	info, err := b.findLabeled(ctx, b.labelFor(c))
 	if err != nil {
 		return root, err

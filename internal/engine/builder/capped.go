@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/builder/wire"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/lib/diskbudget"
 )
@@ -81,7 +82,7 @@ func (b *Builder) solveCapped(
 	// daemon a fraction of gzip's time. The layers of the base image stay as they are.
 	request.Exporters = []*controlapi.Exporter{{Type: buildkit.ExporterImage, Attrs: map[string]string{
 		string(exptypes.OptKeyUnpack):           "false",
-		string(exptypes.OptKeyDanglingPrefix):   leasedPrefix,
+		string(exptypes.OptKeyDanglingPrefix):   wire.LeasedPrefix,
 		string(exptypes.OptKeyLayerCompression): "zstd",
 		string(exptypes.OptKeyOCITypes):         "true",
 	}}}

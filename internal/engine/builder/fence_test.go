@@ -8,10 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containerd/containerd/v2/client"
-	"github.com/containerd/containerd/v2/core/diff"
-	"github.com/containerd/containerd/v2/core/mount"
-	"github.com/containerd/containerd/v2/pkg/labels"
 	controlapi "github.com/moby/buildkit/api/services/control"
 	"github.com/moby/buildkit/frontend/dockerfile/dockerfile2llb"
 	"github.com/moby/buildkit/frontend/dockerui"
@@ -22,6 +18,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/builder/child"
+	"shoal.dev/shoal/internal/engine/builder/wire"
 )
 
 // willingBuildKit runs whatever reaches it.
@@ -63,8 +61,8 @@ func planFenced(t *testing.T, dockerfile string, change func(*dockerui.Config)) 
 	b := &Builder{cfg: Config{FetchBase: fetchTestBase}}
 	o.Capped.IsFenced = true
 	b.capped.Store(&cappedRun{options: o, session: request.Session, hostname: fence(request, o)})
-	ask := func(ctx context.Context, c call) (reply, error) { return b.answerFenced(ctx, &c) }
-	c := &fencedClient{Client: willingBuildKit{}, ask: ask, hostname: b.capped.Load().hostname}
+	ask := func(ctx context.Context, c wire.Call) (wire.Reply, error) { return b.answerFenced(ctx, &c) }
+	c := &child.FencedClient{Client: willingBuildKit{}, Ask: ask, Hostname: b.capped.Load().hostname}
 
 	settings := dockerui.Config{
 		Hostname:         request.FrontendAttrs["hostname"],
@@ -156,24 +154,5 @@ func TestFencedBuildsShareNoContextAndNoTitle(t *testing.T) {
 	}
 	if got := titleFor(shops, admins) + ", " + titleFor(blogs, admins); got != "another build, blog_web" {
 		t.Errorf("shop and blog wait for %s, want another build and blog_web", got)
-	}
-}
-
-// constantDiffer unpacks every layer to the same content.
-type constantDiffer struct{ client.DiffService }
-
-func (constantDiffer) Apply(context.Context, ocispec.Descriptor, []mount.Mount, ...diff.ApplyOpt) (
-	ocispec.Descriptor, error,
-) {
-	return ocispec.Descriptor{Digest: "sha256:1"}, nil
-}
-
-func TestALayerMustBeWhatItsImageSays(t *testing.T) {
-	for said, isTrue := range map[string]bool{"sha256:1": true, "sha256:2": false} {
-		layer := ocispec.Descriptor{Annotations: map[string]string{labels.LabelUncompressed: said}}
-		_, err := (&namespacedDiffer{DiffService: constantDiffer{}}).Apply(t.Context(), layer, nil)
-		if (err == nil) != isTrue {
-			t.Errorf("%s: got %v, want success: %t", said, err, isTrue)
-		}
 	}
 }

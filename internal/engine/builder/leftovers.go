@@ -13,6 +13,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine/builder/wire"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -20,8 +21,6 @@ const (
 	// killTimeout limits the wait for the end of an earlier daemon's BuildKit, which is checked every killInterval.
 	killTimeout  = 20 * time.Second
 	killInterval = 10 * time.Millisecond
-	// lockName is the file that BuildKit's process holds a lock on, in the directory of its root.
-	lockName = "lock"
 )
 
 // stepsDir returns the directory that holds the OCI bundles of build steps.
@@ -91,18 +90,9 @@ func unmountAndRemove(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// holdLock marks this process as the BuildKit of a root until it ends, so that a later daemon can find it.
-func holdLock(root string) error {
-	fd, err := unix.Open(filepath.Join(root, lockName), unix.O_RDONLY|unix.O_CREAT|unix.O_CLOEXEC, 0o600)
-	if err != nil {
-		return err
-	}
-	return unix.FcntlFlock(uintptr(fd), unix.F_SETLK, &unix.Flock_t{Type: unix.F_RDLCK})
-}
-
 // killPredecessor ends the BuildKit of a daemon that has crashed, and with it the steps that it runs.
 func (c *Config) killPredecessor(ctx context.Context) error {
-	file, err := os.Open(filepath.Join(c.newRootDir(), lockName))
+	file, err := os.Open(filepath.Join(c.newRootDir(), wire.LockName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -18,27 +18,23 @@ import (
 	"github.com/containerd/containerd/v2/defaults"
 	controlapi "github.com/moby/buildkit/api/services/control"
 	buildkit "github.com/moby/buildkit/client"
-	"github.com/moby/buildkit/executor/oci"
 	"github.com/moby/moby/api/types/container"
 	"google.golang.org/grpc"
 
+	"shoal.dev/shoal/internal/engine/builder/wire"
 	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
-const (
-	// startTimeout limits BuildKit's start, in which it reads its whole cache's records.
-	startTimeout = 2 * time.Minute
-	// stopTimeout is how long the process may take to end.
-	stopTimeout = 5 * time.Second
-)
+// startTimeout limits BuildKit's start, in which it reads its whole cache's records.
+const startTimeout = 2 * time.Minute
 
 // instance is the daemon's handle on one process of BuildKit.
 type instance struct {
-	sockets   socketDir
+	sockets   wire.SocketDir
 	cmd       *exec.Cmd
 	stdin     io.WriteCloser // the process ends when it closes, so also when the daemon dies
 	client    *buildkit.Client
-	transport *http.Transport // to socketControl
+	transport *http.Transport // to wire.SocketControl
 	hostFiles hostFileCopies  // guarded by [Builder.mu]
 
 	exited  chan struct{} // closed when the process has ended
@@ -47,6 +43,10 @@ type instance struct {
 
 // startInstance starts BuildKit's process, and waits until it serves.
 func (b *Builder) startInstance() (*instance, error) {
+	if err := b.openProgram(); err != nil {
+		return nil, err
+	}
+
 	settings, err := b.prepareChild()
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (b *Builder) startInstance() (*instance, error) {
 
 	bk := &instance{sockets: settings.Sockets, exited: make(chan struct{}), cleaned: make(chan struct{})}
 	bk.hostFiles.root = settings.NewRoot
-	stdout, err := bk.spawn()
+	stdout, err := bk.spawn(b.program)
 	if err != nil {
 		stopServing()
 		return nil, err
@@ -79,8 +79,22 @@ func (b *Builder) startInstance() (*instance, error) {
 	return bk, nil
 }
 
+// openProgram keeps BuildKit's program open, so that this daemon goes on running the one of its own release after an
+// upgrade has replaced the file.
+func (b *Builder) openProgram() (err error) {
+	if b.program != nil {
+		return nil
+	}
+
+	b.program, err = os.Open(b.cfg.Program)
+	if err != nil {
+		return fmt.Errorf("%w: install %s beside shoald", err, wire.Program)
+	}
+	return nil
+}
+
 // prepareChild makes the directories and the profile that BuildKit needs, and returns its settings.
-func (b *Builder) prepareChild() (*childSettings, error) {
+func (b *Builder) prepareChild() (*wire.Settings, error) {
 	for _, dir := range []string{b.cfg.stepsDir(), b.cfg.tempDir(), b.cfg.newRootDir(), b.cfg.State} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
@@ -100,31 +114,33 @@ func (b *Builder) prepareChild() (*childSettings, error) {
 		return nil, err
 	}
 
-	return &childSettings{
+	return &wire.Settings{
+		Protocol:     wire.Protocol,
 		Root:         b.cfg.Root,
 		StepsDir:     b.cfg.stepsDir(),
 		TempDir:      b.cfg.tempDir(),
 		Snapshots:    b.cfg.Snapshots,
 		NewRoot:      b.cfg.newRootDir(),
-		Sockets:      socketDir(b.cfg.State),
+		Sockets:      wire.SocketDir(b.cfg.State),
 		Namespace:    b.cfg.Namespace,
 		Snapshotter:  b.cfg.Snapshotter,
 		Runtime:      runtime,
-		CgroupParent: b.cfg.CgroupParent,
+		CgroupParent: expandSlice(b.cfg.CgroupParent),
 		AppArmor:     profile,
 		HostGateways: b.hostGateways(),
 		DNS:          stepDNS(b.cfg.Defaults),
+		MaxSteps:     maxSteps,
 		GCPolicy:     gcPolicy(b.cfg.Cache),
 	}, nil
 }
 
 // stepDNS returns the settings that replace the host's in a step's resolv.conf, or nil.
-func stepDNS(d *container.HostConfig) *oci.DNSConfig {
+func stepDNS(d *container.HostConfig) *wire.DNS {
 	if d == nil || len(d.DNS)+len(d.DNSSearch)+len(d.DNSOptions) == 0 {
 		return nil
 	}
 
-	dns := &oci.DNSConfig{SearchDomains: d.DNSSearch, Options: d.DNSOptions}
+	dns := &wire.DNS{SearchDomains: d.DNSSearch, Options: d.DNSOptions}
 	for _, addr := range d.DNS {
 		dns.Nameservers = append(dns.Nameservers, addr.String())
 	}
@@ -133,13 +149,13 @@ func stepDNS(d *container.HostConfig) *oci.DNSConfig {
 }
 
 // serveChild serves the daemon's sockets until stop is called, which waits for the calls that are under way.
-func (b *Builder) serveChild(sockets socketDir) (stop func(), err error) {
-	store, err := sockets.listen(socketContainerd)
+func (b *Builder) serveChild(sockets wire.SocketDir) (stop func(), err error) {
+	store, err := sockets.Listen(wire.SocketContainerd)
 	if err != nil {
 		return nil, err
 	}
 
-	calls, err := sockets.listen(socketCalls)
+	calls, err := sockets.Listen(wire.SocketCalls)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -155,25 +171,25 @@ func (b *Builder) serveChild(sockets socketDir) (stop func(), err error) {
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(store) }) // until Stop
 	serving.Go(func() {
-		acceptAll(calls, func(conn net.Conn) { serving.Go(func() { b.serveCall(conn) }) })
+		wire.AcceptAll(calls, func(conn net.Conn) { serving.Go(func() { b.serveCall(conn) }) })
 	})
 
 	return func() {
 		server.Stop()
-		_ = calls.Close() // it only ends acceptAll
+		_ = calls.Close() // it only ends wire.AcceptAll
 		serving.Wait()
 	}, nil
 }
 
-// spawn runs this very program again, even if an upgrade has replaced its file. Its log and the trace of a panic go
-// where the daemon's do.
-func (bk *instance) spawn() (stdout io.Reader, err error) {
-	bk.cmd = exec.Command("/proc/self/exe", ChildArg)
-	bk.cmd.Args[0] = childName
+// spawn runs the program. Its log and the trace of a panic go where the daemon's do.
+func (bk *instance) spawn(program *os.File) (stdout io.Reader, err error) {
+	bk.cmd = exec.Command(fmt.Sprintf("/proc/self/fd/%d", wire.ProgramFD))
+	bk.cmd.ExtraFiles = []*os.File{program}
+	bk.cmd.Args[0] = wire.Program
 	bk.cmd.Stderr = os.Stderr
 
 	// With XDG_RUNTIME_DIR, runc could look for its state elsewhere than in /run/runc.
-	bk.cmd.Env = append(os.Environ(), "TMPDIR="+confinedTempDir, "XDG_RUNTIME_DIR=")
+	bk.cmd.Env = append(os.Environ(), "TMPDIR="+wire.TempDir, "XDG_RUNTIME_DIR=")
 
 	// Without a PID namespace, /proc/1/root would lead out of the process's own root.
 	bk.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID}
@@ -188,23 +204,26 @@ func (bk *instance) spawn() (stdout io.Reader, err error) {
 		return nil, err
 	}
 
-	return stdout, timerslack.Without(bk.cmd.Start)
+	if err := timerslack.Without(bk.cmd.Start); err != nil {
+		return nil, fmt.Errorf("run %s: %w", program.Name(), err)
+	}
+	return stdout, nil
 }
 
 // awaitStart gives the process its settings, and returns its answer.
-func (bk *instance) awaitStart(settings *childSettings, stdout io.Reader) error {
+func (bk *instance) awaitStart(settings *wire.Settings, stdout io.Reader) error {
 	defer time.AfterFunc(startTimeout, bk.kill).Stop()
 
-	var r reply
+	var r wire.Reply
 	if gob.NewEncoder(bk.stdin).Encode(settings) != nil || gob.NewDecoder(stdout).Decode(&r) != nil {
 		return fmt.Errorf("its process has crashed, or took more than %s (see the daemon's log)", startTimeout)
 	}
-	return r.asError()
+	return r.AsError()
 }
 
 // connect makes the clients of BuildKit's API.
 func (bk *instance) connect() (err error) {
-	dial := func(ctx context.Context, _ string) (net.Conn, error) { return bk.sockets.dial(ctx, socketControl) }
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return bk.sockets.Dial(ctx, wire.SocketControl) }
 	bk.transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return dial(ctx, addr) },
 		Protocols:   new(http.Protocols),
@@ -239,7 +258,7 @@ func (bk *instance) kill() { _ = bk.cmd.Process.Kill() } // it may have ended
 
 // stop ends the process, and waits for the cleanup.
 func (bk *instance) stop() {
-	defer time.AfterFunc(stopTimeout, bk.kill).Stop()
+	defer time.AfterFunc(wire.StopTimeout, bk.kill).Stop()
 
 	_ = bk.stdin.Close() // the process's end has closed it already, or follows
 	<-bk.cleaned
@@ -247,7 +266,7 @@ func (bk *instance) stop() {
 
 // explainFailure returns the error of a call or, if the process's end was the cause, one that says so.
 func (bk *instance) explainFailure(ctx context.Context, err error) error {
-	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	ctx, cancel := context.WithTimeout(ctx, wire.StopTimeout)
 	defer cancel()
 
 	if _, silence := bk.client.ControlClient().Info(ctx, &controlapi.InfoRequest{}); silence == nil {
@@ -270,7 +289,7 @@ func (bk *instance) explainFailure(ctx context.Context, err error) error {
 
 // dialSession returns the connection over which BuildKit calls the session that header describes.
 func (bk *instance) dialSession(ctx context.Context, _ string, header map[string][]string) (net.Conn, error) {
-	conn, err := bk.sockets.dial(ctx, socketSessions)
+	conn, err := bk.sockets.Dial(ctx, wire.SocketSessions)
 	if err != nil {
 		return nil, err
 	}

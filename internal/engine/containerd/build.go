@@ -1,8 +1,6 @@
 package containerd
 
 import (
-	"log/slog"
-	"os"
 	"path/filepath"
 
 	"shoal.dev/shoal/internal/engine"
@@ -17,6 +15,7 @@ func (e *Engine) Builder() engine.Builder { return e.builder }
 // builderConfig returns the configuration of a builder that keeps its data in root.
 func (e *Engine) builderConfig(root string) builder.Config {
 	return builder.Config{
+		Program:       e.cfg.BuildKit,
 		Root:          root,
 		State:         filepath.Join(e.cfg.State, filepath.Base(root)),
 		Cache:         e.cfg.BuildCache,
@@ -38,13 +37,4 @@ func (e *Engine) builderConfig(root string) builder.Config {
 		AppArmor:      e.host.LoadDefaultAppArmor,
 		Log:           e.cfg.Log,
 	}
-}
-
-// BuildKitArg is the argument that must make a program with an engine call [RunBuildKit] and exit.
-const BuildKitArg = builder.ChildArg
-
-// RunBuildKit is the process in which the engine's builder runs BuildKit. It logs to standard error.
-func RunBuildKit() error {
-	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, nil)).With("process", "buildkit"))
-	return builder.RunChild()
 }

@@ -94,6 +94,39 @@ func TestIdleBuildKitEndsAndKeepsItsCache(t *testing.T) {
 	}
 }
 
+func TestBuildKitsProgramIsMissingAndThenReplaced(t *testing.T) {
+	cfg := sharedFixture(t).engine.builderConfig(filepath.Join(t.TempDir(), "replaced"))
+	installed := cfg.Program
+	cfg.Program = filepath.Join(t.TempDir(), "shoal-buildkit")
+	cfg.IdleTimeout = time.Millisecond
+	b := builder.New(t.Context(), cfg)
+	defer b.Close()
+
+	wantBuildError := func(want string) {
+		t.Helper()
+		files := map[string]string{"Dockerfile": "FROM busybox:test\nRUN exit 3"}
+		_, err := b.Build(t.Context(), buildContext(t, files), engine.BuildOptions{}, io.Discard)
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Fatalf("got %v, want %q", err, want)
+		}
+		if !poll(time.Minute, func() bool { return len(buildKitProcesses(cfg.Root)) == 0 }) {
+			t.Fatal("BuildKit still runs")
+		}
+	}
+
+	wantBuildError("install shoal-buildkit beside shoald")
+	if err := os.Symlink(installed, cfg.Program); err != nil {
+		t.Fatal(err)
+	}
+	wantBuildError("exit 3")
+
+	// An upgrade replaces the file while the daemon runs.
+	if err := errors.Join(os.Remove(cfg.Program), os.Symlink("/bin/false", cfg.Program)); err != nil {
+		t.Fatal(err)
+	}
+	wantBuildError("exit 3")
+}
+
 func TestBuildKitsCrashFailsOnlyTheRunningBuild(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/liblog"
 )
 
 // containerReport is the second daemon's view of a container.
@@ -43,7 +44,7 @@ func openGate(dir, name string) error {
 // runKillDaemon is the daemon of TestSurvivesKill. It runs in a child process, so that it can be killed.
 func runKillDaemon(mode string) {
 	ctx, cancel := context.WithCancel(context.Background())
-	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	liblog.Redirect(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	dir := os.Getenv("SHOAL_ENGINE_TEST_DIR")
 	e := must(Open(ctx, testConfig(dir)))
 	done := make(chan error, 1)

@@ -68,6 +68,8 @@ type Config struct {
 	ContainersPerShim int
 	// InitPath is the absolute path of shoal-init. It is checked when a container with --init starts.
 	InitPath string
+	// BuildKit is the path of shoal-buildkit. Without that file, only builds fail.
+	BuildKit string
 	Init     bool   // default for --init
 	Runtime  string // name or path of runc
 	// Socket is the path of this host's API socket, if any. Containers that bind Docker's socket get ToolsSocket.

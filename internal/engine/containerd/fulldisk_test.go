@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/liblog"
 )
 
 const dirsPerContainer = 2 // its own and its snapshot's
@@ -30,7 +31,7 @@ type fullDiskReport struct {
 // runFullDiskDaemon is the daemon of TestFullDisk. It runs in a child process.
 func runFullDiskDaemon() {
 	ctx, cancel := context.WithCancel(context.Background())
-	RedirectLogs(slog.New(slog.DiscardHandler))
+	liblog.Redirect(slog.New(slog.DiscardHandler))
 	dir := os.Getenv("SHOAL_ENGINE_TEST_DIR")
 	e := must(Open(ctx, testConfig(dir)))
 	done := make(chan error, 1)

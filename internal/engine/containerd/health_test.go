@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/liblog"
 )
 
 // awaitHealth waits until a container's health is want.
@@ -121,7 +122,7 @@ func TestHealthProbeHangs(t *testing.T) {
 // runHealthDaemon is the daemon of TestHealthSurvivesKill. One probe hangs after the container has become healthy.
 func runHealthDaemon(mode string) {
 	ctx := context.Background()
-	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	liblog.Redirect(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	e := must(Open(ctx, testConfig(os.Getenv("SHOAL_ENGINE_TEST_DIR"))))
 	go func() { must(0, e.Run(ctx)) }()
 	if mode == "health-first" {

@@ -33,6 +33,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/liblog"
 	"shoal.dev/shoal/internal/engine/enginetest"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/network/dnsprocess"
@@ -59,13 +60,6 @@ type fixture struct {
 var shared fixture
 
 func TestMain(m *testing.M) {
-	if len(os.Args) == 2 && os.Args[1] == BuildKitArg {
-		if err := RunBuildKit(); err != nil {
-			panic(err)
-		}
-		return
-	}
-
 	if len(os.Args) == 2 && os.Args[1] == dnsprocess.Arg {
 		if err := dnsprocess.Run(); err != nil {
 			panic(err)
@@ -143,6 +137,7 @@ func testConfig(dir string) Config {
 		State:             filepath.Join(dir, "st"),
 		Namespace:         "shoalt-engine",
 		ShimPath:          filepath.Join(dir, "shim"),
+		BuildKit:          filepath.Join(dir, "buildkit"),
 		InitPath:          filepath.Join(dir, "init"),
 		ContainersPerShim: maxContainersPerShim,
 		Runtime:           testRunc,
@@ -157,7 +152,7 @@ func testConfig(dir string) Config {
 	return cfg
 }
 
-// start builds the shim and shoal-init, starts an engine and a registry, and loads busybox:test. stop is valid even
+// start builds the engine's programs, starts an engine and a registry, and loads busybox:test. stop is valid even
 // after an error.
 func (fx *fixture) start() (stop func(), err error) {
 	var undo []func()
@@ -171,7 +166,8 @@ func (fx *fixture) start() (stop func(), err error) {
 	}
 
 	undo = append(undo, func() { cleanUp(fx.dir) })
-	for file, program := range map[string]string{"shim": "containerd-shim-shoal-v1", "init": "shoal-init"} {
+	programs := map[string]string{"shim": "containerd-shim-shoal-v1", "init": "shoal-init", "buildkit": "shoal-buildkit"}
+	for file, program := range programs {
 		build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(fx.dir, file),
 			"shoal.dev/shoal/cmd/"+program)
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -180,7 +176,7 @@ func (fx *fixture) start() (stop func(), err error) {
 		}
 	}
 
-	RedirectLogs(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	liblog.Redirect(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	ctx, cancel := context.WithCancel(context.Background())
 	if fx.engine, err = Open(ctx, testConfig(fx.dir)); err != nil {
 		cancel()

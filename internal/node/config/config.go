@@ -118,6 +118,8 @@ type Config struct {
 	ClientPath string `json:"client-path"`
 	// EdgePath is the program of the HTTP proxy, by default shoal-edge next to shoald.
 	EdgePath string `json:"edge-path"`
+	// BuildKitPath is the program that builds images, by default shoal-buildkit next to shoald.
+	BuildKitPath string `json:"buildkit-path"`
 
 	// Cloud connects the node to AWS, or to a load balancer's webhook. It may be nil.
 	Cloud *cloud.Config `json:"cloud"`

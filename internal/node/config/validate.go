@@ -195,11 +195,12 @@ func (c *Config) setHostDefaults() error {
 	}
 
 	binaries := map[*string]string{
-		&c.Shim:       "containerd-shim-shoal-v1",
-		&c.ClientPath: "shoal",
-		&c.InitPath:   "shoal-init",
-		&c.Encrypter:  "shoal-wireguard",
-		&c.EdgePath:   "shoal-edge",
+		&c.Shim:         "containerd-shim-shoal-v1",
+		&c.ClientPath:   "shoal",
+		&c.InitPath:     "shoal-init",
+		&c.Encrypter:    "shoal-wireguard",
+		&c.EdgePath:     "shoal-edge",
+		&c.BuildKitPath: "shoal-buildkit",
 	}
 	for path, name := range binaries {
 		if *path != "" {

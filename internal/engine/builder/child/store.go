@@ -1,4 +1,4 @@
-package builder
+package child
 
 import (
 	"context"
@@ -15,14 +15,12 @@ import (
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/moby/buildkit/identity"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"shoal.dev/shoal/internal/engine/builder/wire"
 )
 
-const (
-	// leasedPrefix, with a digest, is what BuildKit calls the result of a capped build. No image gets such a name.
-	leasedPrefix = "shoal-build"
-	// resultLease is how long that result is kept.
-	resultLease = time.Hour
-)
+// resultLease is how long the result of a capped build is kept.
+const resultLease = time.Hour
 
 // imageStore exposes the engine's images to BuildKit. Naming goes through the engine, so that an image that loses its
 // name is kept as a dangling image.
@@ -49,7 +47,7 @@ func (s *imageStore) List(ctx context.Context, filters ...string) ([]images.Imag
 
 // Create implements images.Store.
 func (s *imageStore) Create(ctx context.Context, img images.Image) (images.Image, error) {
-	if strings.HasPrefix(img.Name, leasedPrefix+"@") {
+	if strings.HasPrefix(img.Name, wire.LeasedPrefix+"@") {
 		return img, s.lease(ctx, img.Target)
 	}
 	return img, s.setName(ctx, img.Name, img.Target)
@@ -57,7 +55,7 @@ func (s *imageStore) Create(ctx context.Context, img images.Image) (images.Image
 
 // lease keeps an image's content for resultLease.
 func (s *imageStore) lease(ctx context.Context, target ocispec.Descriptor) error {
-	id := leases.WithID(leasedPrefix + "-" + identity.NewID())
+	id := leases.WithID(wire.LeasedPrefix + "-" + identity.NewID())
 	l, err := s.leases.Create(ctx, id, leases.WithExpiration(resultLease))
 	if err != nil {
 		return err

@@ -1,4 +1,7 @@
-package builder
+// Package child is the process in which BuildKit runs. It assembles BuildKit around the engine's images and snapshots
+// (worker.go), and asks the daemon for all else (daemon.go). Of the host's files, it sees only what builds need
+// (confine.go). The daemon must not import it: see ADR 9.
+package child
 
 import (
 	"context"
@@ -7,23 +10,21 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"runtime"
 	"time"
 
 	"github.com/containerd/containerd/v2/defaults"
-	buildkit "github.com/moby/buildkit/client"
-	"github.com/moby/buildkit/executor/oci"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/util/grpcerrors"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
+
+	"shoal.dev/shoal/internal/engine/builder/wire"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 const (
-	// ChildArg is the argument with which the daemon's binary must call [RunChild]. It is a flag, so that a test's
-	// binary that does not know it fails instead of running its tests again.
-	ChildArg = "--buildkit"
-	// childName is what ps shows.
-	childName = "shoal-buildkit"
 	// childOOMScore has a host that lacks memory kill BuildKit after its steps, and before containers and the daemon.
 	childOOMScore = "900"
 	// heapFloorBytes is the size of an allocation that is never touched. Without it, BuildKit's small heap would be
@@ -31,41 +32,25 @@ const (
 	heapFloorBytes = 24 << 20
 )
 
-// childSettings is what BuildKit's process reads from its standard input. See [Config].
-type childSettings struct {
-	Root, StepsDir string
-	TempDir        string
-	Snapshots      string
-	NewRoot        string // see [childSettings.confine]
-	Sockets        socketDir
-	Namespace      string
-	Snapshotter    string
-	Runtime        string
-	CgroupParent   string
-	AppArmor       string // the profile's name
-	HostGateways   []string
-	DNS            *oci.DNSConfig
-	GCPolicy       []buildkit.PruneInfo
-}
-
 // child is BuildKit's side of the builder.
 type child struct {
-	cfg    childSettings
+	cfg    wire.Settings
 	daemon daemonClient
 }
 
-// RunChild serves BuildKit for the daemon that has started this process, until its standard input ends. The process
+// Run serves BuildKit for the daemon that has started this process, until its standard input ends. The process
 // must exit then.
-func RunChild() error {
+func Run() error {
 	defer runtime.KeepAlive(make([]byte, heapFloorBytes))
 
 	var c child
 	if err := gob.NewDecoder(os.Stdin).Decode(&c.cfg); err != nil {
-		return fmt.Errorf("%s is for the daemon's own use: %w", ChildArg, err)
+		return fmt.Errorf("read the daemon's settings: %w", err)
 	}
 
+	unix.CloseOnExec(wire.ProgramFD)
 	c.daemon = daemonClient{c.cfg.Sockets}
-	_ = os.WriteFile("/proc/self/comm", []byte(childName), 0) // builds work without these two
+	_ = os.WriteFile("/proc/self/comm", []byte(wire.Program), 0) // builds work without these two
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte(childOOMScore), 0)
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -78,8 +63,8 @@ func RunChild() error {
 		cancel()
 
 		// A daemon that has died cannot kill this process, and no other may follow.
-		time.Sleep(stopTimeout)
-		ended <- fmt.Errorf("BuildKit did not stop within %s", stopTimeout)
+		time.Sleep(wire.StopTimeout)
+		ended <- fmt.Errorf("BuildKit did not stop within %s", wire.StopTimeout)
 	}()
 
 	return <-ended
@@ -90,9 +75,9 @@ func (c *child) serve(ctx context.Context) error {
 	answer := gob.NewEncoder(os.Stdout)
 	stop, err := c.start(ctx)
 	if err != nil {
-		return answer.Encode(reply{Err: err.Error()})
+		return answer.Encode(wire.Reply{Err: err.Error()})
 	}
-	if err := answer.Encode(reply{}); err != nil {
+	if err := answer.Encode(wire.Reply{}); err != nil {
 		return err
 	}
 
@@ -102,10 +87,15 @@ func (c *child) serve(ctx context.Context) error {
 
 // start assembles BuildKit and serves its sockets. After an error, the process's end releases what is open.
 func (c *child) start(ctx context.Context) (stop func() error, err error) {
+	if c.cfg.Protocol != wire.Protocol {
+		return nil, fmt.Errorf("%s %s does not match the daemon: install both from one release, and restart the daemon",
+			wire.Program, release.Version())
+	}
+
 	if err := holdLock(c.cfg.NewRoot); err != nil {
 		return nil, fmt.Errorf("lock %s: %w", c.cfg.NewRoot, err)
 	}
-	if err := c.cfg.confine(); err != nil {
+	if err := confine(&c.cfg); err != nil {
 		return nil, fmt.Errorf("confine its process: %w", err)
 	}
 	go reapOrphans(ctx)
@@ -120,12 +110,12 @@ func (c *child) start(ctx context.Context) (stop func() error, err error) {
 		return nil, err
 	}
 
-	api, err := c.cfg.Sockets.listen(socketControl)
+	api, err := c.cfg.Sockets.Listen(wire.SocketControl)
 	if err != nil {
 		return nil, err
 	}
 
-	clients, err := c.cfg.Sockets.listen(socketSessions)
+	clients, err := c.cfg.Sockets.Listen(wire.SocketSessions)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +128,7 @@ func (c *child) start(ctx context.Context) (stop func() error, err error) {
 	)
 	controller.Register(server)
 	go func() { _ = server.Serve(api) }() // until Stop
-	go acceptAll(clients, func(conn net.Conn) { go serveSession(ctx, sessions, conn) })
+	go wire.AcceptAll(clients, func(conn net.Conn) { go serveSession(ctx, sessions, conn) })
 
 	return func() error {
 		server.Stop()
@@ -164,4 +154,27 @@ func serveSession(ctx context.Context, sessions *session.Manager, conn net.Conn)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	_ = sessions.HandleConn(ctx, &cancelOnErrorConn{conn, cancel}, header)
+}
+
+// cancelOnErrorConn calls cancel when a read fails.
+type cancelOnErrorConn struct {
+	net.Conn
+	cancel context.CancelFunc
+}
+
+func (c *cancelOnErrorConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		c.cancel()
+	}
+	return n, err
+}
+
+// holdLock marks this process as the BuildKit of a root until it ends, so that a later daemon can find it.
+func holdLock(root string) error {
+	fd, err := unix.Open(filepath.Join(root, wire.LockName), unix.O_RDONLY|unix.O_CREAT|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return err
+	}
+	return unix.FcntlFlock(uintptr(fd), unix.F_SETLK, &unix.Flock_t{Type: unix.F_RDLCK})
 }

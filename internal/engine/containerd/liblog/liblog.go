@@ -1,4 +1,5 @@
-package containerd
+// Package liblog sends the logs of the containerd and BuildKit libraries to Shoal's own.
+package liblog
 
 import (
 	"context"
@@ -11,9 +12,9 @@ import (
 	"google.golang.org/grpc/grpclog"
 )
 
-// RedirectLogs sends containerd's warnings and errors to l and silences gRPC. Both use global loggers, so call it
-// once per process, before Open.
-func RedirectLogs(l *slog.Logger) {
+// Redirect sends containerd's warnings and errors to l and silences gRPC. Both use global loggers, so call it
+// once per process, before they are used.
+func Redirect(l *slog.Logger) {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	logger := log.L.Logger
 	logger.SetLevel(logrus.WarnLevel)

@@ -1,4 +1,4 @@
-package builder
+package child
 
 import (
 	"context"
@@ -45,6 +45,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/semaphore"
 
+	"shoal.dev/shoal/internal/engine/builder/wire"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/lib/durable"
 )
@@ -99,9 +100,9 @@ func (c *child) newController(ctx context.Context, sessions *session.Manager) (*
 		SessionManager:   sessions,
 		WorkerController: workers,
 		Frontends: map[string]frontend.Frontend{
-			"dockerfile.v0": forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
-			fencedFrontend:  forwarder.NewGatewayForwarder(workers.Infos(), c.runFencedFrontend),
-			"gateway.v0":    gatewayFrontend, // # syntax=…
+			"dockerfile.v0":     forwarder.NewGatewayForwarder(workers.Infos(), dockerfile.Build),
+			wire.FencedFrontend: forwarder.NewGatewayForwarder(workers.Infos(), c.runFencedFrontend),
+			"gateway.v0":        gatewayFrontend, // # syntax=…
 		},
 		CacheManager: solver.NewCacheManager(ctx, "local", store, worker.NewCacheResultStorage(workers)),
 		CacheStore:   store,
@@ -151,7 +152,7 @@ func loadWorkerID(root string) (string, error) {
 
 // workerOpt configures a worker that uses the engine's images, content and snapshots.
 func (c *child) workerOpt() (base.WorkerOpt, error) {
-	store, err := client.New(c.cfg.Sockets.path(socketContainerd))
+	store, err := client.New(c.cfg.Sockets.Path(wire.SocketContainerd))
 	if err != nil {
 		return base.WorkerOpt{}, err
 	}
@@ -171,10 +172,10 @@ func (c *child) workerOpt() (base.WorkerOpt, error) {
 	executor, err := runcexecutor.New(runcexecutor.Opt{
 		Root:                c.cfg.StepsDir,
 		CommandCandidates:   []string{filepath.Join(confinedRuntimeDir, filepath.Base(c.cfg.Runtime))},
-		DefaultCgroupParent: expandSlice(c.cfg.CgroupParent),
+		DefaultCgroupParent: c.cfg.CgroupParent,
 		ProcessMode:         oci.ProcessSandbox,
 		ApparmorProfile:     c.cfg.AppArmor,
-		DNS:                 c.cfg.DNS,
+		DNS:                 (*oci.DNSConfig)(c.cfg.DNS),
 		OOMScoreAdj:         new(stepOOMScore),
 		ResourceMonitor:     &resources.Monitor{}, // the zero value measures nothing
 	}, networks)
@@ -211,7 +212,7 @@ func (c *child) workerOpt() (base.WorkerOpt, error) {
 		GCPolicy:         c.cfg.GCPolicy,
 		NetworkProviders: networks,
 		Executor:         executor,
-		ParallelismSem:   semaphore.NewWeighted(maxSteps),
+		ParallelismSem:   semaphore.NewWeighted(c.cfg.MaxSteps),
 		Snapshotter:      snapshot.NewSnapshotter(c.cfg.Snapshotter, snapshots, c.cfg.Namespace, nil),
 		ContentStore:     content,
 		Applier:          differ,

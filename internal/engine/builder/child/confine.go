@@ -1,4 +1,4 @@
-package builder
+package child
 
 import (
 	"errors"
@@ -9,18 +9,19 @@ import (
 
 	"github.com/containerd/containerd/v2/core/mount"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/builder/wire"
 )
 
-// Where BuildKit's process finds runc and its temporary directory. The latter is not /tmp, below which a data folder
-// may be.
 const (
+	// confinedRuntimeDir is where this process finds runc.
 	confinedRuntimeDir = "/runtime"
-	confinedTempDir    = "/scratch"
+	cgroupMount        = "/sys/fs/cgroup"
 )
 
 // systemPaths is what runc, git and TLS need of the host's system. It leaves out the rest of /etc, which has keys, and
-// of /usr/local, where an admin may keep the daemon's data. See [hostFiles] for the files that change while BuildKit
-// runs.
+// of /usr/local, where an admin may keep the daemon's data. The daemon copies in the files that change while
+// BuildKit runs.
 var systemPaths = []string{
 	"/bin", "/lib", "/lib64", "/usr/bin", "/usr/lib", "/usr/lib64", "/usr/libexec", "/usr/share",
 	"/usr/local/bin", "/usr/local/libexec", "/usr/local/share/ca-certificates",
@@ -36,7 +37,7 @@ var harmlessDevices = []string{"/dev/null", "/dev/zero", "/dev/random", "/dev/ur
 
 // confine replaces the root of this process with one that has only what builds need; see ADR 9. Paths stay the same,
 // since the daemon names snapshots by them.
-func (c *childSettings) confine() error {
+func confine(c *wire.Settings) error {
 	if os.Getpid() != 1 {
 		return errors.New("the process has no namespaces of its own")
 	}
@@ -46,7 +47,7 @@ func (c *childSettings) confine() error {
 		return fmt.Errorf("make the mounts private: %w", err)
 	}
 
-	for _, m := range c.listMounts() {
+	for _, m := range listMounts(c) {
 		if err := mountBelow(c.NewRoot, m); err != nil {
 			return err
 		}
@@ -66,10 +67,10 @@ func (c *childSettings) confine() error {
 }
 
 // listMounts returns the mounts of the new root, parents first.
-func (c *childSettings) listMounts() []mount.Mount {
+func listMounts(c *wire.Settings) []mount.Mount {
 	mounts := []mount.Mount{
 		bindMount(c.NewRoot, "/"),
-		bindMount(c.TempDir, confinedTempDir, "nodev"),
+		bindMount(c.TempDir, wire.TempDir, "nodev"),
 		newMount("proc", "/proc"),
 		newMount("sysfs", "/sys", "ro"),
 		bindMount(cgroupMount, cgroupMount, "rbind"),
@@ -209,4 +210,9 @@ func pivotRoot(dir string) error {
 		return err
 	}
 	return os.Chdir("/")
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, os.ErrNotExist)
 }
