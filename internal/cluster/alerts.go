@@ -78,6 +78,9 @@ type Alert struct {
 	Notified map[string]AlertLevel `json:",omitempty"`
 	// RepeatedAt is when a critical alert was last sent again. It is a hint of [Level6].
 	RepeatedAt time.Time `json:"RepeatedAt,omitzero"`
+	// Causes lists the faults that the alert has had, such as a lack of space and then of inodes. It is a hint of
+	// [Level6].
+	Causes []string `json:",omitempty"`
 }
 
 // AlertRepeatInterval is how often receivers are notified again while a critical alert fires.

@@ -90,6 +90,8 @@ type Verdict struct {
 	What string
 	// Why gives the cause or the way out.
 	Why string
+	// Cause, if set, identifies one of a few faults. Receivers hear of each one, even while the alert already fires.
+	Cause string
 	// Critical raises the rule's level.
 	Critical bool
 	// Wait replaces the rule's duration if it is longer.

@@ -89,7 +89,7 @@ func nodeDisk(w *World, n *cluster.Node) Verdict {
 	switch {
 	case limits != nil && limits.DiskFault != "":
 		v := problem("%s", limits.DiskFault.Describe()).because(limits.DiskFault.Advise())
-		v.Critical, v.Urgent = true, true
+		v.Critical, v.Urgent, v.Cause = true, true, string(limits.DiskFault)
 		return v
 	case n.DiskFull > 0:
 		v := problem("has a full disk and takes no new tasks").because(hint())

@@ -141,7 +141,7 @@ func (b *planBuilder) tidy(cleared []*cluster.Alert) {
 		if i >= maxCleared || b.env.Now.After(b.env.DeletionTime(a.ClearedAt.Add(maxClearedAge))) {
 			b.remove(a)
 		} else if len(a.Notified) > 0 {
-			b.save(a, a.AlertInfo)
+			b.save(a, a.AlertInfo, "")
 		}
 	}
 }

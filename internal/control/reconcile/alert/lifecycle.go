@@ -74,14 +74,14 @@ func (b *planBuilder) advance(
 	switch {
 	case old == nil && v.Holds:
 		info := cluster.AlertInfo{ID: b.env.NewID(), Rule: rule.Name, Since: b.env.Now}
-		b.save(&cluster.Alert{}, b.describe(info, rule, subject, v))
+		b.save(&cluster.Alert{}, b.describe(info, rule, subject, v), v.Cause)
 	case old == nil:
 	case v.Holds:
-		b.save(old, b.describe(old.AlertInfo, rule, subject, v))
+		b.save(old, b.describe(old.AlertInfo, rule, subject, v), v.Cause)
 	case v.Known():
 		b.end(old, v.What, clearDelay)
 	default:
-		b.save(old, old.AlertInfo) // a silence may have ended
+		b.save(old, old.AlertInfo, "") // a silence may have ended
 	}
 }
 
@@ -128,7 +128,7 @@ func (b *planBuilder) end(old *cluster.Alert, outcome string, delay time.Duratio
 		a.ClearedAt, a.Outcome = b.env.Now, sentence(a.Subject, outcome)
 	}
 
-	b.save(old, a)
+	b.save(old, a, "")
 }
 
 func (b *planBuilder) closeAll(open bySubject, outcome string) {
@@ -138,13 +138,15 @@ func (b *planBuilder) closeAll(open bySubject, outcome string) {
 }
 
 // save adds an alert to the notices that are due, and writes it if it has changed. For a new one, old is empty.
-func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
+// cause is an [alertrules.Verdict.Cause].
+func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo, cause string) {
 	if b.isFull() {
 		return
 	}
 
 	a := *old
 	a.AlertInfo = info
+	hasNewCause := b.addCause(&a, cause)
 	b.repeatIfDue(&a)
 	a.Notified = b.notify(&a)
 
@@ -157,7 +159,7 @@ func (b *planBuilder) save(old *cluster.Alert, info cluster.AlertInfo) {
 	switch {
 	case old.ID == "":
 		b.changes = append(b.changes, store.Create(&a))
-	case info != old.AlertInfo || !maps.Equal(a.Notified, old.Notified) || !a.RepeatedAt.Equal(old.RepeatedAt):
+	case hasNewCause, info != old.AlertInfo, !maps.Equal(a.Notified, old.Notified), !a.RepeatedAt.Equal(old.RepeatedAt):
 		b.changes = append(b.changes, store.PutSpec(&a))
 	}
 }

@@ -3,6 +3,7 @@ package alert
 import (
 	"cmp"
 	"maps"
+	"slices"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -98,8 +99,25 @@ func (b *planBuilder) repeatIfDue(a *cluster.Alert) {
 		return
 	}
 
-	// A receiver that knows only of a warning gets the alert as soon as its outbox has room, and still learns of its end.
 	a.RepeatedAt = b.env.Now
+	renotify(a)
+}
+
+// addCause makes a critical alert news again if it has not had this cause before, and reports whether it did. The
+// owner who has freed space must learn that the inodes have run out too.
+func (b *planBuilder) addCause(a *cluster.Alert, cause string) bool {
+	if cause == "" || slices.Contains(a.Causes, cause) || !b.snap.ManagersSupport(cluster.Level6) {
+		return false
+	}
+
+	a.Causes = append(slices.Clone(a.Causes), cause)
+	renotify(a)
+	return true
+}
+
+// renotify has a critical alert sent again. A receiver that knows only of a warning gets the alert as soon as its
+// outbox has room, and still learns of its end.
+func renotify(a *cluster.Alert) {
 	a.Notified = maps.Clone(a.Notified)
 	for id := range a.Notified {
 		a.Notified[id] = cluster.AlertWarning

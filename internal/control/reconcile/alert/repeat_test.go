@@ -5,6 +5,10 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
 func TestCriticalAlertRepeatsDaily(t *testing.T) {
@@ -34,4 +38,38 @@ func TestCriticalAlertRepeatsDaily(t *testing.T) {
 	f.set(ready, "a")
 	f.pass(time.Minute)
 	f.expect("ops", "host-a is up again")
+}
+
+// signaledPlanner plans with fixed signals.
+type signaledPlanner struct {
+	Planner
+	reconcile.Observed
+	signals alertrules.Signals
+}
+
+func (p signaledPlanner) Signals() alertrules.Signals { return p.signals }
+
+func (p signaledPlanner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
+	p.Observed = env.Observed
+	env.Observed = p
+	return p.Planner.Plan(snap, key, env)
+}
+
+func TestEachFaultOfADiskIsSentOnce(t *testing.T) {
+	f := newFixture(t)
+	passWithFault := func(fault usage.DiskFault) {
+		limits := &usage.Limits{DiskFault: fault, NotAfter: f.Now.AddDate(1, 0, 0)}
+		planner := signaledPlanner{signals: alertrules.Signals{Reports: map[string]*usage.Report{"a": {Limits: limits}}}}
+		f.Settle(planner)
+		f.Now = f.Now.Add(interval)
+	}
+
+	passWithFault(usage.DiskNoSpace)
+	f.expect("ops", "host-a has a full disk, with no space left")
+	passWithFault(usage.DiskNoInodes)
+	f.expect("ops", "host-a has a full disk, with no inodes left")
+
+	passWithFault(usage.DiskNoSpace)
+	passWithFault(usage.DiskNoInodes)
+	f.expect("ops")
 }
