@@ -40,16 +40,18 @@ func (n *localNode) ReportDisk(ctx context.Context) (*shoalapi.DiskReport, error
 		return nil, err
 	}
 
+	room := disk.Room(n.cfg.DiskFull)
 	return &shoalapi.DiskReport{
-		DataRoot:   n.cfg.DataRoot,
-		Used:       disk.Used.Bytes,
-		Free:       disk.Free.Bytes,
-		UsedInodes: disk.Used.Inodes,
-		FreeInodes: disk.Free.Inodes,
-		Room:       max(disk.Room(n.cfg.DiskFull).Bytes, 0),
-		NextBackup: n.nextBackupRoom().Bytes,
-		Categories: totals.byCategory(n.budget.Shares),
-		Stacks:     totals.byStack(),
+		DataRoot:    n.cfg.DataRoot,
+		Used:        disk.Used.Bytes,
+		Free:        disk.Free.Bytes,
+		UsedInodes:  disk.Used.Inodes,
+		FreeInodes:  disk.Free.Inodes,
+		Room:        max(room.Bytes, 0),
+		LacksInodes: room.Inodes <= 0,
+		NextBackup:  n.nextBackupRoom().Bytes,
+		Categories:  totals.byCategory(n.budget.Shares),
+		Stacks:      totals.byStack(),
 	}, nil
 }
 
@@ -151,6 +153,9 @@ func (t diskTotals) byStack() []shoalapi.StackDiskUsage {
 
 		s.Stack = account.Stack
 		s.Total += amount.Bytes
+		if account.Category != diskbudget.InImages { // layers are divided by size alone
+			s.Inodes += amount.Inodes
+		}
 		stacks[account.Stack] = s
 	}
 

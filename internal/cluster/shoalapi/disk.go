@@ -17,6 +17,8 @@ type DiskReport struct {
 	FreeInodes int64
 	// Room is the space that is left below the `disk-full` threshold.
 	Room int64
+	// LacksInodes means that the inodes have reached that threshold, so Room is of no use.
+	LacksInodes bool `json:",omitempty"`
 	// NextBackup is the temporary space that the largest scheduled volume backup needs.
 	NextBackup int64
 	// Categories add up to the data directory, without other file systems that are mounted in it.
@@ -53,4 +55,6 @@ type StackDiskUsage struct {
 	Logs int64
 	// Total is the sum of the four sizes.
 	Total int64
+	// Inodes counts the files and directories of the volumes, containers and logs.
+	Inodes int64
 }

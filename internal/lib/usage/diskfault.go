@@ -30,7 +30,7 @@ func (f DiskFault) Advise() string {
 	case DiskNoSpace:
 		return "stop what fills the disk, and delete files; 'shoal system df' there shows what uses the space"
 	case DiskNoInodes:
-		return "stop what creates files, and delete some; 'du --inodes' there shows where they are"
+		return "stop what creates files, and delete some; 'shoal system df' there shows where they are"
 	}
 	return "look for disk errors in 'dmesg' there, repair the file system with fsck, and reboot"
 }

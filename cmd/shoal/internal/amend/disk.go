@@ -55,10 +55,11 @@ func printDiskReport(out io.Writer, r *shoalapi.DiskReport) error {
 	}
 	fmt.Fprintf(w, "Total\t%s\t-\t%d\n", text.Size(size), inodes)
 
-	fmt.Fprint(w, "\nSTACK\tVOLUMES\tIMAGES\tCONTAINERS\tLOGS\tTOTAL\n")
+	fmt.Fprint(w, "\nSTACK\tVOLUMES\tIMAGES\tCONTAINERS\tLOGS\tTOTAL\tINODES\n")
 	for _, s := range r.Stacks {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(text.Printable(s.Stack), "(shared or no stack)"),
-			text.Size(s.Volumes), text.Size(s.Images), text.Size(s.Containers), text.Size(s.Logs), text.Size(s.Total))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%d\n", cmp.Or(text.Printable(s.Stack), "(shared or none)"),
+			text.Size(s.Volumes), text.Size(s.Images), text.Size(s.Containers), text.Size(s.Logs), text.Size(s.Total),
+			s.Inodes)
 	}
 
 	fmt.Fprintf(w, "\nDisk:\t%s of %s used, with %s outside the data directory\n",
@@ -67,10 +68,19 @@ func printDiskReport(out io.Writer, r *shoalapi.DiskReport) error {
 		fmt.Fprintf(w, "Inodes:\t%d of %d used\n", r.UsedInodes, r.UsedInodes+r.FreeInodes)
 	}
 
-	fmt.Fprintf(w, "Left:\t%s below the disk-full threshold", text.Size(r.Room))
-	if r.NextBackup > 0 {
-		fmt.Fprintf(w, "; the next backup needs %s", text.Size(r.NextBackup))
-	}
-	fmt.Fprintln(w)
+	fmt.Fprintf(w, "Left:\t%s\n", describeRoom(r))
 	return w.Flush()
+}
+
+// describeRoom says how much more the node can store.
+func describeRoom(r *shoalapi.DiskReport) string {
+	if r.LacksInodes {
+		return "nothing, because the disk has too many files; see INODES above"
+	}
+
+	room := text.Size(r.Room) + " below the disk-full threshold"
+	if r.NextBackup > 0 {
+		room += "; the next backup needs " + text.Size(r.NextBackup)
+	}
+	return room
 }

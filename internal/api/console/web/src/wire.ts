@@ -252,6 +252,7 @@ export interface DiskReport {
   UsedInodes: number;
   FreeInodes: number;
   Room: number;
+  LacksInodes?: boolean;
   NextBackup: number;
   Categories?: DiskCategory[] | null;
   Stacks?: StackDiskUsage[] | null;
@@ -880,6 +881,7 @@ export interface StackDiskUsage {
   Containers: number;
   Logs: number;
   Total: number;
+  Inodes: number;
 }
 
 export interface StackPreview {

@@ -25,6 +25,7 @@ function sizeColumn(title: Exclude<keyof StackDiskUsage, "Stack">): Column<Stack
 const stackColumns: Column<StackDiskUsage>[] = [
   { title: "Stack", cell: (s) => s.Stack || <span class="muted">Shared or no stack</span>, sort: (s) => s.Stack },
   ...(["Volumes", "Images", "Containers", "Logs", "Total"] as const).map(sizeColumn),
+  { title: "Inodes", kind: "number", cell: (s) => integer(s.Inodes), sort: (s) => s.Inodes },
 ];
 
 function Report({ report: r }: { report: DiskReport }) {
@@ -33,6 +34,11 @@ function Report({ report: r }: { report: DiskReport }) {
 
   return (
     <>
+      {r.LacksInodes && (
+        <Notice tone="warning">
+          The disk is running out of inodes, because it has too many files. The Inodes columns show where they are.
+        </Notice>
+      )}
       {r.NextBackup > r.Room && (
         <Notice tone="warning">
           The next backup needs more space than is left. Shoal will delete its caches first, and the backup fails if
