@@ -20,9 +20,13 @@ func (c *Control) Reminders(ctx context.Context) ([]cluster.Reminder, error) {
 		return nil, err
 	}
 
-	var reports map[string]*usage.Report
-	if m.UsageReports != nil {
-		reports = m.UsageReports()
+	return reminder.ForSwarm(snap, m.LatestUsage(), m.Store.Now()), nil
+}
+
+// LatestUsage returns the latest report of each node by its ID, or nil.
+func (m *Manager) LatestUsage() map[string]*usage.Report {
+	if m.UsageReports == nil {
+		return nil
 	}
-	return reminder.ForSwarm(snap, reports, m.Store.Now()), nil
+	return m.UsageReports()
 }

@@ -147,7 +147,7 @@ type Stack struct {
 	DataMark cluster.DataMark `json:"DataMark,omitzero"`
 	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.
 	Unmigrated []string `json:",omitempty"`
-	// Reminders says what waits for a user after a restore or a stop, such as paused Git deployments.
+	// Reminders says what waits for a user, such as paused Git deployments or a full disk.
 	Reminders []string `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first

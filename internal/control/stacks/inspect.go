@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -21,11 +22,19 @@ func (c *Controller) Stack(ctx context.Context, name string, isBrief bool) (*sho
 	if err != nil {
 		return nil, err
 	}
-	return InspectStack(ctx, snap, name, m.Store.Now(), isBrief), nil
+	return InspectStack(ctx, snap, m.LatestUsage(), name, m.Store.Now(), isBrief), nil
 }
 
-// InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent.
-func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now time.Time, isBrief bool) *shoalapi.Stack {
+// InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent. reports
+// holds the nodes' latest reports by node ID, and may be nil.
+func InspectStack(
+	ctx context.Context,
+	snap *store.Snapshot,
+	reports map[string]*usage.Report,
+	name string,
+	now time.Time,
+	isBrief bool,
+) *shoalapi.Stack {
 	reader, out := visible.To(ctx), shoalapi.Stack{TakesSubmissions: takesSubmissions(snap)}
 	out.SupportsSafeDeploys = snap.HasLevel(cluster.Level6) || snap.MayTakeLevel(cluster.Level6)
 	if !reader.SeesStack(name) {
@@ -37,7 +46,7 @@ func InspectStack(ctx context.Context, snap *store.Snapshot, name string, now ti
 	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
 
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
-	out.Reminders = listReminders(snap, name)
+	out.Reminders = append(describePauses(snap, name), describeBadDisks(snap, reports, name)...)
 
 	out.HasVariables = hasVariables(snap, name)
 	revisions := make([]cluster.Revision, len(outcomes))

@@ -54,8 +54,8 @@ func (d draft) resumeImageUpdates(sub *submission, stack *cluster.Stack) {
 	}
 }
 
-// listReminders returns [shoalapi.Stack.Reminders].
-func listReminders(snap *store.Snapshot, stack string) (reminders []string) {
+// describePauses returns a sentence for each kind of automatic deploy that waits for a user.
+func describePauses(snap *store.Snapshot, stack string) (reminders []string) {
 	if f, followsGit := store.Get[*cluster.Follow](snap, stack); followsGit {
 		if reason := rollout.DescribeGitPause(snap, f); reason != "" {
 			reminders = append(reminders, "Git deployments are paused: "+reason+".")
@@ -67,7 +67,7 @@ func listReminders(snap *store.Snapshot, stack string) (reminders []string) {
 			reminders = append(reminders, "Automatic image updates are paused: "+reason+".")
 		}
 	}
-	return append(reminders, describeFullDisks(snap, stack)...)
+	return reminders
 }
 
 func hasImageUpdates(snap *store.Snapshot, stack string) bool {

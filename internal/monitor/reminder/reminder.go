@@ -31,7 +31,6 @@ const (
 // ForSwarm returns all reminders. reports holds the nodes' latest reports by node ID, and may be nil.
 func ForSwarm(snap *store.Snapshot, reports map[string]*usage.Report, now time.Time) []cluster.Reminder {
 	hosts := map[string]usage.Maintenance{}
-	var disks []cluster.Reminder
 	for n := range store.List[*cluster.Node](snap) {
 		name := cmp.Or(cluster.AlertText(n.Description.Hostname), n.ID)
 		if _, isTaken := hosts[name]; isTaken {
@@ -39,19 +38,10 @@ func ForSwarm(snap *store.Snapshot, reports map[string]*usage.Report, now time.T
 		}
 		if report := reports[n.ID]; report != nil {
 			hosts[name] = report.Maintenance
-			disks = append(disks, checkDisk(name, report.Limits)...)
 		}
 	}
 
-	return slices.Concat(disks[:min(len(disks), maxNames)], ForState(snap, now), ForHosts(hosts, now))
-}
-
-// checkDisk repeats an alert, because a service can look healthy while none of its writes succeeds.
-func checkDisk(node string, limits *usage.Limits) []cluster.Reminder {
-	if limits == nil || limits.DiskFault == "" {
-		return nil
-	}
-	return []cluster.Reminder{{Topic: "disk", Text: node + " " + limits.DiskFault.Describe(), Command: "shoal alert ls"}}
+	return slices.Concat(ForState(snap, now), ForHosts(hosts, now))
 }
 
 // ForState returns the reminders that follow from the cluster state alone.

@@ -64,15 +64,3 @@ func TestSoftwareOfHosts(t *testing.T) {
 	expect(t, ForSwarm(s.Store.Snapshot(), reports, start),
 		"no alert", "no heartbeat", "a reboot of host-a", "root CAs of host-b")
 }
-
-func TestADiskFaultComesFirst(t *testing.T) {
-	s := plantest.New(t)
-	s.Node("a")
-	s.Node("b")
-	reports := map[string]*usage.Report{
-		"a": {Limits: &usage.Limits{}},
-		"b": {Limits: &usage.Limits{DiskFault: usage.DiskNoInodes}},
-	}
-	expect(t, ForSwarm(s.Store.Snapshot(), reports, start),
-		"host-b has a full disk, with no inodes left", "no alert", "no heartbeat")
-}

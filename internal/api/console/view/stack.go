@@ -51,7 +51,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 // addRollout adds what the API says of the stack's revisions, and which of them its services run.
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
-	stack := stacks.InspectStack(ctx, r.Records, out.Name, r.Now, false)
+	stack := stacks.InspectStack(ctx, r.Records, r.Reports, out.Name, r.Now, false)
 	out.IsProtected, out.Checkpoints = stack.IsProtected, stack.Checkpoints
 	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
 	if len(stack.Revisions) == 0 {
