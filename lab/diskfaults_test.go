@@ -60,6 +60,9 @@ func TestDiskFaultOfATaskThatKeepsWriting(t *testing.T) {
 				"--stop-signal", "KILL", "busybox", "sh", "-c", "exec 2>/dev/null; "+script)
 			d.wantAlertAfter(func(int) error { return nil }, cause)
 			d.waitForOutput(cause, "swarm", "health")
+			if cause == "no inodes left" {
+				d.waitForOutput("the disk has too many files", "system", "df")
+			}
 
 			d.shoal(1, "service", "update", "--detach", "--env-add", "A=1", "--update-failure-action", "rollback", "web")
 			d.waitForOutput("the old task keeps running", "service", "ps", "--no-trunc", "web")
@@ -112,6 +115,8 @@ func TestDiskFaultReadOnly(t *testing.T) {
 	d.wantRefusal(1, []string{"read-only"}, "service", "scale", "web=2")
 	d.waitForOutput("read-only disk", "swarm", "health")
 	d.waitForOutput("read-only disk", "doctor")
+	d.waitForOutput("node-disk", "alert", "ls")
+	d.wantRefusal(1, []string{"is not confirmed", "read-only disk"}, "stack", "status", "shop")
 	d.waitForSite()
 
 	// The daemon cannot start, so the lab's wait for it is abandoned.

@@ -30,11 +30,30 @@ func (c *Control) Alerts(ctx context.Context, withCleared bool) (*cluster.AlertL
 		return nil, err
 	}
 
-	list := visible.To(ctx).Alerts(snap.Alerts(m.Store.Now(), withCleared))
+	list := snap.Alerts(m.Store.Now(), withCleared)
 	if isStale(ctx) {
 		list.Warnings = append(list.Warnings, "no rule is checked without a leader: see 'shoal swarm health'")
+		m.addUnrecordedAlert(snap, &list)
 	}
-	return &list, nil
+	return new(visible.To(ctx).Alerts(list)), nil
+}
+
+// addUnrecordedAlert puts the alert about the current outage first. It replaces an older one about the same subject.
+func (m *Manager) addUnrecordedAlert(snap *store.Snapshot, list *cluster.AlertList) {
+	if m.UnrecordedAlert == nil {
+		return
+	}
+
+	outage := m.UnrecordedAlert()
+	if outage == nil {
+		return
+	}
+
+	list.Alerts = slices.DeleteFunc(list.Alerts, func(a cluster.AlertStatus) bool {
+		return a.Rule == outage.Rule && a.Subject.ID == outage.Subject.ID && !a.Cleared()
+	})
+	status := cluster.AlertStatus{AlertInfo: *outage, SilencedBy: snap.SilencedBy(outage, list.Now)}
+	list.Alerts = slices.Insert(list.Alerts, 0, status)
 }
 
 // AlertRules lists the built-in rules, then those of users.

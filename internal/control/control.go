@@ -47,6 +47,8 @@ type Manager struct {
 	CheckDemote func(nodeID string) error
 	// UsageReports returns the latest report of each node, by ID. It may be nil.
 	UsageReports func() map[string]*usage.Report
+	// UnrecordedAlert returns the alert about an outage in which no alert can be recorded, or nil. It may be nil.
+	UnrecordedAlert func() *cluster.AlertInfo
 	// WaitDemoted waits until a demoted node has left the Raft group. It is called on the leader and may be nil.
 	WaitDemoted func(ctx context.Context, nodeID string) error
 	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation

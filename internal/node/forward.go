@@ -7,6 +7,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/manager"
 )
 
 // forwardWrites sends a manager's requests to the leader if their route needs it. It serves all others with next.
@@ -16,8 +17,8 @@ func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 		switch {
 		case m != nil && needs.Leader:
 			m.ServeWrite(next, w, r)
-		case needs.ReadOnly:
-			allowStaleReads(next, w, r)
+		case m != nil && needs.ReadOnly:
+			allowStaleReads(m, next, w, r)
 		default:
 			next.ServeHTTP(w, r)
 		}
@@ -25,23 +26,23 @@ func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 }
 
 // allowStaleReads serves a request, letting reads fall back to the local replica while there is no leader.
-func allowStaleReads(next http.Handler, w http.ResponseWriter, r *http.Request) {
+func allowStaleReads(m *manager.Manager, next http.Handler, w http.ResponseWriter, r *http.Request) {
 	var stale atomic.Bool
 	r = r.WithContext(control.AllowStale(r.Context(), &stale))
-	next.ServeHTTP(&staleWriter{ResponseWriter: w, stale: &stale}, r)
+	next.ServeHTTP(&staleWriter{ResponseWriter: w, manager: m, stale: &stale}, r)
 }
 
 // staleWriter adds [shoalapi.HeaderStale] if stale is set before the response starts.
 type staleWriter struct {
 	http.ResponseWriter
+	manager *manager.Manager
 	stale   *atomic.Bool
 	started bool
 }
 
 func (w *staleWriter) addHeader() {
 	if !w.started && w.stale.Load() {
-		const warning = "the swarm has no leader: served from this manager's replica, which may be stale"
-		w.Header().Set(shoalapi.HeaderStale, warning)
+		w.Header().Set(shoalapi.HeaderStale, w.manager.DescribeStaleRead())
 	}
 	w.started = true
 }

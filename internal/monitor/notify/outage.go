@@ -29,6 +29,10 @@ func (s *Sender) ReportOutage(ctx context.Context, a cluster.AlertInfo, outcome 
 			})
 		}
 	}
+
+	// The outage lasts even if no receiver wants to hear of it.
+	for !isOver() && wait.Sleep(ctx, outageInterval) == nil {
+	}
 	wg.Wait()
 }
 

@@ -105,9 +105,17 @@ func (m *Manager) watchMajority(ctx context.Context) error {
 
 		m.reportBlockingFault(ctx)
 		if a, ok := m.checkMajority(ctx); ok {
-			m.Sender().ReportOutage(ctx, a, a.Subject.Name+" has a leader again", m.HasLeader)
+			m.reportOutage(ctx, a, a.Subject.Name+" has a leader again", m.HasLeader)
 		}
 	}
+}
+
+// reportOutage sends an alert that the swarm cannot record, and lists it on this manager until isOver returns true.
+func (m *Manager) reportOutage(ctx context.Context, a cluster.AlertInfo, outcome string, isOver func() bool) {
+	m.outage.Store(&a)
+	defer m.outage.Store(nil)
+
+	m.Sender().ReportOutage(ctx, a, outcome, isOver)
 }
 
 // checkMajority returns an alert if there has been no leader for too long, and this is the manager to report it: the

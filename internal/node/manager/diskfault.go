@@ -48,6 +48,15 @@ func (m *Manager) findBlockingFault() usage.DiskFault {
 	return classifyWriteFailure(m.raft.WriteFailure())
 }
 
+// DescribeStaleRead returns the warning for a response that was served without a leader.
+func (m *Manager) DescribeStaleRead() string {
+	const warning = "the swarm has no leader: served from this manager's replica, which may be stale"
+	if fault := m.findBlockingFault(); fault != "" {
+		return warning + ". This manager " + fault.Describe()
+	}
+	return warning
+}
+
 // checkSoleDisk returns an error if this is the only manager, and cannot write its log.
 func (m *Manager) checkSoleDisk() error {
 	fault := m.findBlockingFault()
@@ -71,7 +80,7 @@ func (m *Manager) reportBlockingFault(ctx context.Context) {
 
 	if a, ok := newDiskAlert(m.store, m.cfg.NodeID, fault, "it refuses changes: "+fault.Advise()); ok {
 		isOver := func() bool { return m.raft.WriteFailure() == nil }
-		m.Sender().ReportOutage(ctx, a, a.Subject.Name+" accepts changes again", isOver)
+		m.reportOutage(ctx, a, a.Subject.Name+" accepts changes again", isOver)
 	}
 }
 

@@ -166,6 +166,7 @@ type Manager struct {
 	runner   atomic.Pointer[reconcile.Runner]  // nil unless this manager leads
 	canaries atomic.Pointer[canaryscore.Board] // nil unless this manager leads
 	synced   atomic.Bool                       // a read barrier has succeeded since Open
+	outage   atomic.Pointer[cluster.AlertInfo] // see [Manager.reportOutage]
 
 	events     atomic.Pointer[store.Watcher] // nil until watchForEvents is called
 	eventsOnce sync.Once
@@ -199,6 +200,7 @@ func Open(cfg Config) (*Manager, error) {
 		NodeID:           cfg.NodeID,
 		Store:            m.store,
 		UsageReports:     m.UsageReports,
+		UnrecordedAlert:  m.outage.Load,
 		ReadBarrier:      m.readBarrier,
 		CheckDemote:      m.checkDemotion,
 		WaitDemoted:      m.waitDemoted,

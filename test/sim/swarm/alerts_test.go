@@ -114,3 +114,23 @@ func TestLostMajorityIsReportedOnce(t *testing.T) {
 		c.expect(t, 1, "has a leader again")
 	})
 }
+
+func TestLostMajorityIsListedWithoutAReceiver(t *testing.T) {
+	runScenario(t, 2, 0, func(t *testing.T, w *world) {
+		wantListed := func(want bool) {
+			t.Helper()
+			resp, err := w.call(w.hosts[0], membershipTimeout, http.MethodGet, "/shoal/v1/alerts", nil)
+			if got := strings.Contains(string(resp.body), "no majority"); err != nil || got != want {
+				t.Errorf("got %s and the error %v, want the alert listed: %t", resp.body, err, want)
+			}
+		}
+
+		w.hosts[1].crash(true)
+		advanceTime(2 * time.Minute)
+		wantListed(true)
+
+		w.hosts[1].start()
+		advanceTime(time.Minute)
+		wantListed(false)
+	})
+}

@@ -58,9 +58,9 @@ func TestStaleResponseIsRecorded(t *testing.T) {
 	}
 
 	// This CLI has no error stream, so a printed warning would panic.
-	ctx, isStale := RecordStale(t.Context())
+	ctx, warning := RecordStale(t.Context())
 	_, err = DoJSON(ctx, cliOfClient{api: api}, http.MethodGet, "/", 10, new(int))
-	if err != nil || !isStale.Load() {
-		t.Errorf("got the error %v and stale: %v, want a stale response", err, isStale.Load())
+	if got := warning.Load(); err != nil || got == nil || *got != "no leader" {
+		t.Errorf("got the error %v and the warning %v, want the daemon's warning", err, got)
 	}
 }

@@ -21,10 +21,10 @@ import (
 
 type staleKey struct{}
 
-// RecordStale returns a context in which [DoJSON] sets a flag for a stale response, instead of printing a warning.
-func RecordStale(ctx context.Context) (context.Context, *atomic.Bool) {
-	isStale := new(atomic.Bool)
-	return context.WithValue(ctx, staleKey{}, isStale), isStale
+// RecordStale returns a context in which [DoJSON] stores the warning of a stale response, instead of printing it.
+func RecordStale(ctx context.Context) (context.Context, *atomic.Pointer[string]) {
+	warning := new(atomic.Pointer[string])
+	return context.WithValue(ctx, staleKey{}, warning), warning
 }
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
@@ -43,8 +43,8 @@ func DoJSON(
 	defer resp.Body.Close()
 
 	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" && !isReadingAhead(ctx) {
-		if isStale, ok := ctx.Value(staleKey{}).(*atomic.Bool); ok {
-			isStale.Store(true)
+		if recorded, ok := ctx.Value(staleKey{}).(*atomic.Pointer[string]); ok {
+			recorded.Store(&warning)
 		} else {
 			fmt.Fprintln(cli.Err(), "WARNING:", warning)
 		}

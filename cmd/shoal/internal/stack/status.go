@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -26,17 +28,28 @@ func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 wrong with them, and its volumes with their last backups.
 
 The exit code is 1 if that revision or a service has failed, while a service
-that should serve does not, and while restored data lacks migrations. A
-scheduled job's failed run is shown, but does not change the exit code.`,
+that should serve does not, while restored data lacks migrations, and while the
+swarm has no leader. A scheduled job's failed run is shown, but does not change
+the exit code.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
 			defer closeConnections()
 
+			// Otherwise each request would print its own warning into the tables.
+			ctx, staleWarning := daemon.RecordStale(ctx)
+
+			var err error
 			if wantsJSON(cmd) {
-				return reportStatus(ctx, dockerCLI, args[0], &report)
+				err = reportStatus(ctx, dockerCLI, args[0], &report)
+			} else {
+				err = printStatus(ctx, dockerCLI, args[0])
 			}
-			return printStatus(ctx, dockerCLI, args[0])
+
+			if warning := staleWarning.Load(); warning != nil {
+				return errors.Join(err, errUnconfirmed(args[0], *warning))
+			}
+			return err
 		},
 	})
 
@@ -44,6 +57,12 @@ scheduled job's failed run is shown, but does not change the exit code.`,
 	defaultToFolder(cmd, dockerCLI)
 	addJSONFormat(cmd, dockerCLI, &report)
 	return cmd
+}
+
+// errUnconfirmed is the verdict without a leader, when a service may have failed without anybody recording that.
+func errUnconfirmed(stack, warning string) error {
+	return fmt.Errorf("the state of stack %s is not confirmed:\n%s.\nFor what to do, run: shoal swarm health",
+		stack, progress.Wrap("  "+daemon.Printable(warning), "  "))
 }
 
 func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, report *deploy.Report) error {
@@ -62,15 +81,6 @@ func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, repo
 }
 
 func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error {
-	// Otherwise each request would print its own warning into the tables.
-	ctx, isStale := daemon.RecordStale(ctx)
-	defer func() {
-		if isStale.Load() {
-			fmt.Fprintln(dockerCLI.Err(), "WARNING: the swarm has no leader, so these states may be out of date.\n"+
-				"For the cause, run: shoal swarm health")
-		}
-	}()
-
 	survey, err := deploy.TakeSurvey(ctx, dockerCLI, stack)
 	if err != nil {
 		return err
