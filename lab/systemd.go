@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // With [Options.Systemd], each host boots the Debian in bin/systemd-host; see systemd.sh. Its daemon runs in a PID
@@ -28,8 +30,25 @@ func (l *Lab) wrapForSystemd(h Host, daemon []string) ([]string, error) {
 		return nil, err
 	}
 
+	if err := ensureTmpfs(h.Run); err != nil {
+		return nil, err
+	}
+
 	boot := []string{filepath.Join(l.Root, "lab", "systemd.sh"), filepath.Join(tree, h.cgroup()), h.Run}
 	return append(boot, daemon...), nil
+}
+
+// ensureTmpfs keeps a runtime directory in memory, as systemd does with /run. This machine's /run may be on its disk.
+func ensureTmpfs(dir string) error {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(dir, &fs); err != nil || fs.Type == unix.TMPFS_MAGIC {
+		return err
+	}
+
+	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=711"); err != nil {
+		return fmt.Errorf("mount a tmpfs on %s: %w", dir, err)
+	}
+	return nil
 }
 
 // findCgroupV2 returns the mount point of the cgroup v2 hierarchy.
