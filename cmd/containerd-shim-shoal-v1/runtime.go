@@ -42,6 +42,9 @@ func (r *ociRuntime) create(ctx context.Context, s *streams) (*child, error) {
 	}
 
 	r.state = r.readState()
+	if r.state != nil && r.systemd {
+		r.state.scopeFile = findScopeFile(transientUnitsDir, r.state.cgroups)
+	}
 	return process, nil
 }
 

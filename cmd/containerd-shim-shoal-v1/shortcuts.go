@@ -17,6 +17,8 @@ import (
 type runtimeState struct {
 	pid     int
 	cgroups []string
+	// scopeFile is systemd's file for the container's scope, or "" if none is known.
+	scopeFile string
 	// release lets the created process execute its command, and reports whether it could.
 	release func() bool
 }
@@ -37,9 +39,15 @@ func (r *ociRuntime) stateDir() string { return filepath.Join(r.root, r.id) }
 // startDirectly does the work of `start`, and reports whether it could.
 func (r *ociRuntime) startDirectly() bool { return r.state != nil && r.state.release() }
 
-// deleteDirectly does the work of `delete`, and reports whether it could. With systemd, there is a unit to stop.
+// deleteDirectly does the work of `delete`, and reports whether it could.
 func (r *ociRuntime) deleteDirectly() bool {
-	return r.state != nil && !r.systemd && r.state.removeCgroups() && os.RemoveAll(r.stateDir()) == nil
+	if r.state == nil {
+		return false
+	}
+	if r.systemd && !awaitScopeEnd(r.state.scopeFile) {
+		return false
+	}
+	return r.state.removeCgroups() && os.RemoveAll(r.stateDir()) == nil
 }
 
 // removeCgroups reports whether it could remove all cgroups of the container. That proves that no process is left: the
