@@ -36,6 +36,13 @@ for rt in runc crun; do
 	check "$rt: leaves no unit, cgroup or mount" "[]" remains "$two"
 	check "$rt: nor a watch in the shim" "$before" watches "$shim"
 
+	# A start needs the name of the scope, which systemd has to free first.
+	brief=$(shoal create --runtime $rt busybox:latest true)
+	for round in 1 2 3 4 5; do must shoal start --attach "$brief"; done
+	check "$rt: a short container starts again at once" "$rt exited 0 false" state "$brief"
+	check "$rt: and its scope ends by itself" "[]" remains "$brief"
+	shoal rm "$brief" >/dev/null
+
 	systemctl kill --kill-whom=main -s KILL shoal
 	check "$rt: its neighbor outlives that and a killed daemon" alive shoal exec "$one" echo alive
 	shoal pause "$one" >/dev/null
