@@ -131,7 +131,7 @@ func (b *Builder) Close() {
 	if b.running != nil {
 		b.running.stop()
 	}
-	_ = b.program.Close() // it was only held open, if at all
+	b.closeProgram()
 }
 
 // ensureStarted returns the BuildKit instance, starting one if there is none or it has crashed. The caller must hold
@@ -150,6 +150,10 @@ func (b *Builder) ensureStarted() (*instance, error) {
 	}
 
 	bk, err := b.startInstance()
+	if _, isProgramBad := errors.AsType[*programError](err); isProgramBad {
+		b.closeProgram() // so that the next build finds a reinstalled one
+		return nil, err
+	}
 	if err != nil {
 		return nil, fmt.Errorf("start BuildKit: %w; its cache, %s, can be removed", err, b.cfg.Root)
 	}

@@ -79,20 +79,6 @@ func (b *Builder) startInstance() (*instance, error) {
 	return bk, nil
 }
 
-// openProgram keeps BuildKit's program open, so that this daemon goes on running the one of its own release after an
-// upgrade has replaced the file.
-func (b *Builder) openProgram() (err error) {
-	if b.program != nil {
-		return nil
-	}
-
-	b.program, err = os.Open(b.cfg.Program)
-	if err != nil {
-		return fmt.Errorf("%w: install %s beside shoald", err, wire.Program)
-	}
-	return nil
-}
-
 // prepareChild makes the directories and the profile that BuildKit needs, and returns its settings.
 func (b *Builder) prepareChild() (*wire.Settings, error) {
 	for _, dir := range []string{b.cfg.stepsDir(), b.cfg.tempDir(), b.cfg.newRootDir(), b.cfg.State} {
@@ -205,7 +191,7 @@ func (bk *instance) spawn(program *os.File) (stdout io.Reader, err error) {
 	}
 
 	if err := timerslack.Without(bk.cmd.Start); err != nil {
-		return nil, fmt.Errorf("run %s: %w", program.Name(), err)
+		return nil, &programError{program.Name(), err}
 	}
 	return stdout, nil
 }

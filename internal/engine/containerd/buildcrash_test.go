@@ -114,8 +114,13 @@ func TestBuildKitsProgramIsMissingAndThenReplaced(t *testing.T) {
 		}
 	}
 
-	wantBuildError("install shoal-buildkit beside shoald")
-	if err := os.Symlink(installed, cfg.Program); err != nil {
+	wantBuildError("no such file or directory; install shoal-buildkit beside shoald")
+	if err := os.WriteFile(cfg.Program, nil, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	wantBuildError("exec format error; install shoal-buildkit beside shoald")
+
+	if err := errors.Join(os.Remove(cfg.Program), os.Symlink(installed, cfg.Program)); err != nil {
 		t.Fatal(err)
 	}
 	wantBuildError("exit 3")
