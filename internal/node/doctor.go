@@ -59,6 +59,7 @@ func (n *localNode) gatherFacts(ctx context.Context) doctor.Facts {
 	facts := doctor.DefaultFacts()
 	facts.Running = true
 	facts.Runtime = n.cfg.Runtime
+	facts.BuildKit = n.cfg.BuildKitPath
 	facts.DataRoot = n.cfg.DataRoot
 	facts.CleanupPercent = n.cfg.DiskCleanup
 	facts.FullPercent = n.cfg.DiskFull

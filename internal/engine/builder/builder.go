@@ -150,12 +150,11 @@ func (b *Builder) ensureStarted() (*instance, error) {
 	}
 
 	bk, err := b.startInstance()
-	if _, isProgramBad := errors.AsType[*programError](err); isProgramBad {
+	if _, isProgramSuspect := errors.AsType[*programError](err); isProgramSuspect {
 		b.closeProgram() // so that the next build finds a reinstalled one
-		return nil, err
 	}
 	if err != nil {
-		return nil, fmt.Errorf("start BuildKit: %w; its cache, %s, can be removed", err, b.cfg.Root)
+		return nil, fmt.Errorf("start BuildKit: %w", err)
 	}
 
 	b.running = bk

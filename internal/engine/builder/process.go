@@ -65,7 +65,7 @@ func (b *Builder) startInstance() (*instance, error) {
 		return nil, err
 	}
 
-	err = bk.awaitStart(settings, stdout)
+	err = bk.awaitStart(b.cfg.Program, settings, stdout)
 	if err == nil {
 		err = bk.connect()
 	}
@@ -197,12 +197,14 @@ func (bk *instance) spawn(program *os.File) (stdout io.Reader, err error) {
 }
 
 // awaitStart gives the process its settings, and returns its answer.
-func (bk *instance) awaitStart(settings *wire.Settings, stdout io.Reader) error {
+func (bk *instance) awaitStart(program string, settings *wire.Settings, stdout io.Reader) error {
 	defer time.AfterFunc(startTimeout, bk.kill).Stop()
 
 	var r wire.Reply
 	if gob.NewEncoder(bk.stdin).Encode(settings) != nil || gob.NewDecoder(stdout).Decode(&r) != nil {
-		return fmt.Errorf("its process has crashed, or took more than %s (see the daemon's log)", startTimeout)
+		// A damaged program and a damaged cache can both crash it.
+		cause := errors.New("it has crashed or hung (see the daemon's log)")
+		return fmt.Errorf("%w. If that file is intact, remove the cache %s", &programError{program, cause}, settings.Root)
 	}
 	return r.AsError()
 }

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/engine/builder/wire"
 )
 
-// programError means that BuildKit's program cannot be run, so its cache is not at fault.
+// programError means that BuildKit's program cannot be run, or has ended without a word.
 type programError struct {
 	path  string
 	cause error
@@ -20,7 +20,7 @@ func (e *programError) Error() string {
 	if pathErr, ok := errors.AsType[*fs.PathError](cause); ok { // its path may be that of a descriptor
 		cause = pathErr.Err
 	}
-	return fmt.Sprintf("cannot run the builder %s: %v; install %s beside shoald", e.path, cause, wire.Program)
+	return fmt.Sprintf("cannot run %s: %v; install %s beside shoald", e.path, cause, wire.Program)
 }
 
 // openProgram keeps BuildKit's program open, so that this daemon goes on running the one of its own release after an

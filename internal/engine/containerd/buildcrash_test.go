@@ -114,21 +114,23 @@ func TestBuildKitsProgramIsMissingAndThenReplaced(t *testing.T) {
 		}
 	}
 
-	wantBuildError("no such file or directory; install shoal-buildkit beside shoald")
-	if err := os.WriteFile(cfg.Program, nil, 0o700); err != nil {
-		t.Fatal(err)
+	replaceProgram := func(target string) {
+		t.Helper()
+		if err := errors.Join(os.RemoveAll(cfg.Program), os.Symlink(target, cfg.Program)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	wantBuildError("exec format error; install shoal-buildkit beside shoald")
 
-	if err := errors.Join(os.Remove(cfg.Program), os.Symlink(installed, cfg.Program)); err != nil {
-		t.Fatal(err)
-	}
+	wantBuildError("no such file or directory; install shoal-buildkit beside shoald")
+	replaceProgram("/etc/passwd")
+	wantBuildError("permission denied; install shoal-buildkit beside shoald")
+	replaceProgram("/bin/false")
+	wantBuildError("has crashed or hung (see the daemon's log); install shoal-buildkit beside shoald")
+	replaceProgram(installed)
 	wantBuildError("exit 3")
 
 	// An upgrade replaces the file while the daemon runs.
-	if err := errors.Join(os.Remove(cfg.Program), os.Symlink("/bin/false", cfg.Program)); err != nil {
-		t.Fatal(err)
-	}
+	replaceProgram("/bin/false")
 	wantBuildError("exit 3")
 }
 

@@ -94,6 +94,8 @@ type Facts struct {
 	RuncFallbacks []string
 	// Restic is restic's executable.
 	Restic string
+	// BuildKit is the path of shoal-buildkit, or "" if it is unknown.
+	BuildKit string
 	// Trial is the outcome of trying the kernel, or nil if it was not tried.
 	Trial *KernelTrial
 	// DataRoot is the daemon's data directory.
@@ -183,7 +185,7 @@ const commandTimeout = 20 * time.Second
 func (h *Host) Examine(ctx context.Context, f Facts) *Report {
 	checks := []func(context.Context, *Facts) []Finding{
 		h.checkKernel, h.checkRules, h.checkDevNull, h.checkCgroups, h.checkSELinux,
-		h.checkRunc, checkCrun, h.checkRestic, h.checkNft,
+		h.checkRunc, checkCrun, h.checkRestic, h.checkBuilder, h.checkNft,
 		h.checkPorts, h.checkEncryption, h.ExamineFirewall, h.checkForwarding, h.checkConntrack, h.checkMTU,
 		h.checkClock, h.checkDisk, h.checkPeers,
 	}

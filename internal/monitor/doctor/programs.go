@@ -110,6 +110,19 @@ func hasKnownEscapes(v version) bool {
 	return v.isBefore(1, 2, 8) || !v.isBefore(1, 3, 0) && v.isBefore(1, 3, 3) || isEarlyCandidate
 }
 
+// checkBuilder reports only a problem, and never fails, since a host may build no images.
+func (h *Host) checkBuilder(ctx context.Context, f *Facts) []Finding {
+	if f.BuildKit == "" {
+		return nil
+	}
+
+	if _, _, err := h.askVersion(ctx, f.BuildKit, "--version"); err != nil {
+		return finding("builder", Warning, "", "the program %s %s, so builds fail: "+
+			"install it again from the release of shoald", f.BuildKit, err)
+	}
+	return nil
+}
+
 // checkRestic never fails, since a host may make no backups.
 func (h *Host) checkRestic(ctx context.Context, f *Facts) []Finding {
 	oldest, _ := parseVersion(release.MinRestic) // a constant

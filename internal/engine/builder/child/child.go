@@ -6,6 +6,7 @@ package child
 import (
 	"context"
 	"encoding/gob"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -106,8 +107,11 @@ func (c *child) start(ctx context.Context) (stop func() error, err error) {
 	}
 
 	controller, err := c.newController(ctx, sessions)
-	if err != nil {
+	if errors.Is(err, unix.EROFS) || errors.Is(err, unix.ENOSPC) { // the disk is at fault
 		return nil, err
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; its cache, %s, can be removed", err, c.cfg.Root)
 	}
 
 	api, err := c.cfg.Sockets.Listen(wire.SocketControl)
