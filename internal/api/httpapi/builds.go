@@ -111,6 +111,9 @@ func (a *api) buildImage(c *call) error {
 		return err
 	}
 
+	// A build that fails early leaves its context unread. In full duplex, net/http then panics at the next request.
+	c.w.Header().Set("Connection", "close")
+
 	ctx, done := a.builds.register(c.Context(), c.query.Get("buildid"))
 	defer done()
 

@@ -2,8 +2,11 @@ package httpapi_test
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -21,7 +24,7 @@ import (
 )
 
 // newBuildHandler returns an API handler that uses b.
-func newBuildHandler(b *apitest.Builder) http.Handler {
+func newBuildHandler(b engine.Builder) http.Handler {
 	e := apitest.NewEngine()
 	return httpapi.New(httpapi.Config{
 		Images:  e,
@@ -224,5 +227,28 @@ func TestBuildConnections(t *testing.T) {
 
 	if w := request(t, newBuildHandler(b), "POST", "/grpc", "", ""); w.Code != 400 {
 		t.Errorf("without an upgrade: %d %s", w.Code, w.Body)
+	}
+}
+
+// failingBuilder fails before it reads the build's context.
+type failingBuilder struct{ apitest.Builder }
+
+func (*failingBuilder) Build(context.Context, io.Reader, engine.BuildOptions, io.Writer) (string, error) {
+	return "", errors.New("BuildKit cannot start")
+}
+
+func TestABuildThatFailsEarlyEndsItsConnection(t *testing.T) {
+	server := httptest.NewServer(newBuildHandler(&failingBuilder{}))
+	defer server.Close()
+
+	resp, err := server.Client().Post(server.URL+"/build", "application/x-tar", strings.NewReader("unread"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	body, err := io.ReadAll(resp.Body)
+	if err != nil || !strings.Contains(string(body), "BuildKit cannot start") || !resp.Close {
+		t.Errorf("got %s, the error %v and Close: %t; want the cause, and no reuse", body, err, resp.Close)
 	}
 }
