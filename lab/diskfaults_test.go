@@ -111,12 +111,13 @@ func TestDiskFaultBeyondTheLogsReserve(t *testing.T) {
 
 func TestDiskFaultReadOnly(t *testing.T) {
 	d := newDiskFaultLab(t)
+	d.shoal(1, "stack", "deploy", "--detach=false", "-c", d.writeTempFile(`services: {app: {image: "hello:1"}}`), "shop")
 	d.wantAlertAfter(d.TurnReadOnly, "read-only disk")
 	d.wantRefusal(1, []string{"read-only"}, "service", "scale", "web=2")
 	d.waitForOutput("read-only disk", "swarm", "health")
 	d.waitForOutput("read-only disk", "doctor")
 	d.waitForOutput("node-disk", "alert", "ls")
-	d.wantRefusal(1, []string{"is not confirmed", "read-only disk"}, "stack", "status", "shop")
+	d.wantRefusal(1, []string{"unknown", "is not confirmed", "read-only"}, "stack", "status", "shop")
 	d.waitForSite()
 
 	// The daemon cannot start, so the lab's wait for it is abandoned.

@@ -78,7 +78,8 @@ func (m *Manager) reportBlockingFault(ctx context.Context) {
 		return
 	}
 
-	if a, ok := newDiskAlert(m.store, m.cfg.NodeID, fault, "it refuses changes: "+fault.Advise()); ok {
+	why := "it refuses changes, and services that write files may be down: " + fault.Advise()
+	if a, ok := newDiskAlert(m.store, m.cfg.NodeID, fault, why); ok {
 		isOver := func() bool { return m.raft.WriteFailure() == nil }
 		m.reportOutage(ctx, a, a.Subject.Name+" accepts changes again", isOver)
 	}

@@ -27,6 +27,9 @@ import (
 // Survey is a deployed stack at one moment.
 type Survey struct {
 	shoalapi.Stack
+	// IsStale means that the swarm has no leader, so tasks may have ended without a record of it.
+	IsStale bool
+
 	name     string
 	services map[string]swarm.Service // by name
 	tasks    map[string][]swarm.Task  // by service ID
@@ -70,7 +73,11 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 	book := readAddressBook(ctx, cli)
 	for _, service := range s.Services {
 		api, count := s.services[service.Name], "-"
-		if c := api.ServiceStatus; c != nil {
+		switch c := api.ServiceStatus; {
+		case c == nil:
+		case s.IsStale:
+			count = fmt.Sprintf("?/%d", c.DesiredTasks)
+		default:
 			count = fmt.Sprintf("%d/%d", c.RunningTasks, c.DesiredTasks)
 		}
 
@@ -149,6 +156,8 @@ func (s *Survey) describeRevision() string {
 // describeState returns the verdict on a service, or a better word for one that rightly runs nothing.
 func (s *Survey) describeState(service shoalapi.StackService) string {
 	switch api := s.services[service.Name]; {
+	case s.IsStale:
+		return "unknown"
 	case api.ServiceStatus == nil:
 		return "waiting"
 	case service.IsDown && len(service.Findings) > 0 && service.State != string(status.Failed):

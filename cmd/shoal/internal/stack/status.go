@@ -39,11 +39,17 @@ the exit code.`,
 			// Otherwise each request would print its own warning into the tables.
 			ctx, staleWarning := daemon.RecordStale(ctx)
 
-			var err error
+			report.Stack = args[0]
+			survey, err := deploy.TakeSurvey(ctx, dockerCLI, args[0])
+			if err != nil {
+				return err
+			}
+
+			survey.IsStale = staleWarning.Load() != nil
 			if wantsJSON(cmd) {
-				err = reportStatus(ctx, dockerCLI, args[0], &report)
+				err = reportStatus(ctx, dockerCLI, args[0], survey, &report)
 			} else {
-				err = printStatus(ctx, dockerCLI, args[0])
+				err = printStatus(ctx, dockerCLI, args[0], survey)
 			}
 
 			if warning := staleWarning.Load(); warning != nil {
@@ -65,12 +71,13 @@ func errUnconfirmed(stack, warning string) error {
 		stack, progress.Wrap("  "+daemon.Printable(warning), "  "))
 }
 
-func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, report *deploy.Report) error {
-	report.Stack = stack
-	survey, err := deploy.TakeSurvey(ctx, dockerCLI, stack)
-	if err != nil {
-		return err
-	}
+func reportStatus(
+	ctx context.Context,
+	dockerCLI *dryrun.Cli,
+	stack string,
+	survey *deploy.Survey,
+	report *deploy.Report,
+) error {
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
 		return errNotDeployed(stack)
 	}
@@ -80,12 +87,7 @@ func reportStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, repo
 	return survey.Verdict()
 }
 
-func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error {
-	survey, err := deploy.TakeSurvey(ctx, dockerCLI, stack)
-	if err != nil {
-		return err
-	}
-
+func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey) error {
 	previews, _ := listPreviews(ctx, dockerCLI, stack) // an older daemon has none
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
 		printPreviews(dockerCLI.Out(), previews)
@@ -94,7 +96,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string) error
 
 	survey.HideHookArguments()
 	survey.Print(ctx, dockerCLI)
-	err = volume.PrintSummary(ctx, dockerCLI, func(slot string) bool {
+	err := volume.PrintSummary(ctx, dockerCLI, func(slot string) bool {
 		return slices.ContainsFunc(survey.Services, func(s shoalapi.StackService) bool {
 			return slot[:max(strings.LastIndexByte(slot, '.'), 0)] == s.Name // a name may have dots too
 		})

@@ -29,8 +29,9 @@ var (
 		"the API needs a newer version of Shoal on every manager: run 'shoal upgrade', then 'shoal console serve'")
 	errBrowser     = errdefs.ErrPermissionDenied.WithMessage("browsers may not use the API")
 	errUnconfirmed = &refusal{
-		status:     http.StatusServiceUnavailable,
-		message:    "this manager has no leader and cannot check the token: try again, or ask another",
+		status: http.StatusServiceUnavailable,
+		message: "this manager has no leader and cannot check the token: try again, or have an admin run " +
+			"'shoal swarm health' on it",
 		retryAfter: time.Second,
 	}
 )
