@@ -43,7 +43,7 @@ func (n *localNode) isDiskError(err error) bool {
 func (n *localNode) waitForDisk(ctx context.Context, listeners []net.Listener, notifySocket string, cause error) error {
 	fault := n.inspectDisk().Fault
 	advice := fault.Advise()
-	if fault == usage.DiskNoSpace { // the usual advice needs a daemon
+	if fault.IsFull() { // the usual advice needs a daemon
 		advice = "delete files on that disk"
 	}
 	message := fmt.Sprintf("shoald cannot start, because its node %s (%s): %s", fault.Describe(), cause, advice)

@@ -104,7 +104,7 @@ func nodeDisk(w *World, n *cluster.Node) Verdict {
 	case limits != nil && limits.Disk > maxDiskShare:
 		return problem("has used %.0f %% of its disk", 100*limits.Disk).because(hint())
 	}
-	return fine("has room on its disk again")
+	return fine("has a writable disk with room again")
 }
 
 func nodeMemory(w *World, n *cluster.Node) Verdict {

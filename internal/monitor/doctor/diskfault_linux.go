@@ -26,14 +26,18 @@ func findDiskFault(dataRoot string, disk *unix.Statfs_t) usage.DiskFault {
 		err = unix.Fremovexattr(int(f.Fd()), "user.shoal.none")
 	}
 
+	lacksSpace := disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < minFreeBytes
+	lacksInodes := disk.Files > 0 && disk.Ffree < minFreeInodes // btrfs counts none
 	switch {
 	case errors.Is(err, unix.EROFS):
 		return usage.DiskReadOnly
 	case errors.Is(err, unix.EIO):
 		return usage.DiskFailing
-	case disk.Blocks > 0 && disk.Bavail*uint64(disk.Bsize) < minFreeBytes:
+	case lacksSpace && lacksInodes:
+		return usage.DiskNoSpaceOrInodes
+	case lacksSpace:
 		return usage.DiskNoSpace
-	case disk.Files > 0 && disk.Ffree < minFreeInodes: // btrfs counts none
+	case lacksInodes:
 		return usage.DiskNoInodes
 	}
 	return ""

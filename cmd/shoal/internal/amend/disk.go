@@ -75,7 +75,7 @@ func printDiskReport(out io.Writer, r *shoalapi.DiskReport) error {
 // describeRoom says how much more the node can store.
 func describeRoom(r *shoalapi.DiskReport) string {
 	if r.LacksInodes {
-		return "nothing, because the disk has too many files; see INODES above"
+		return "no inodes: the disk has too many files; see INODES above"
 	}
 
 	room := text.Size(r.Room) + " below the disk-full threshold"
