@@ -117,7 +117,8 @@ func TestDiskFaultReadOnly(t *testing.T) {
 	d.waitForOutput("read-only disk", "swarm", "health")
 	d.waitForOutput("read-only disk", "doctor")
 	d.waitForOutput("node-disk", "alert", "ls")
-	d.wantRefusal(1, []string{"unknown", "is not confirmed", "read-only"}, "stack", "status", "shop")
+	d.waitForOutput("app unknown ?/1", "status", "shop")
+	d.wantRefusal(1, []string{"is not confirmed", "read-only"}, "status", "shop")
 	d.waitForSite()
 
 	// The daemon cannot start, so the lab's wait for it is abandoned.

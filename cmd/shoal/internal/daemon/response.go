@@ -21,10 +21,19 @@ import (
 
 type staleKey struct{}
 
-// RecordStale returns a context in which [DoJSON] stores the warning of a stale response, instead of printing it.
+// RecordStale returns a context in which the warning of a stale response is stored, instead of being printed.
 func RecordStale(ctx context.Context) (context.Context, *atomic.Pointer[string]) {
 	warning := new(atomic.Pointer[string])
 	return context.WithValue(ctx, staleKey{}, warning), warning
+}
+
+// StoreStaleWarning stores the warning if ctx comes from [RecordStale], and reports whether it did.
+func StoreStaleWarning(ctx context.Context, warning string) bool {
+	recorded, ok := ctx.Value(staleKey{}).(*atomic.Pointer[string])
+	if ok {
+		recorded.Store(&warning)
+	}
+	return ok
 }
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
@@ -43,9 +52,7 @@ func DoJSON(
 	defer resp.Body.Close()
 
 	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" && !isReadingAhead(ctx) {
-		if recorded, ok := ctx.Value(staleKey{}).(*atomic.Pointer[string]); ok {
-			recorded.Store(&warning)
-		} else {
+		if !StoreStaleWarning(ctx, warning) {
 			fmt.Fprintln(cli.Err(), "WARNING:", warning)
 		}
 	}
