@@ -147,7 +147,7 @@ type Stack struct {
 	DataMark cluster.DataMark `json:"DataMark,omitzero"`
 	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.
 	Unmigrated []string `json:",omitempty"`
-	// Reminders says what waits for a user, such as paused Git deployments or a full disk.
+	// Reminders lists what waits for a user, such as paused Git deployments or a full disk.
 	Reminders []string `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first

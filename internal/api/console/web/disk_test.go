@@ -15,7 +15,7 @@ func serveDisk(w http.ResponseWriter, _ *http.Request) {
 			{Title: "Container logs", Size: 9e8, Inodes: 80, Limit: 1 << 30},
 		},
 		Stacks: []shoalapi.StackDiskUsage{
-			{Stack: "shop", Volumes: 7e9, Images: 2e9, Logs: 9e8, Total: 99e8},
+			{Stack: "shop", Volumes: 7e9, Images: 2e9, Logs: 9e8, Total: 99e8, Inodes: 4280},
 			{Images: 1e9, Total: 1e9},
 		},
 	})
