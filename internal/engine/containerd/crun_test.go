@@ -133,8 +133,12 @@ func TestCrunMountsTmpfsAndReadOnlyBindsLikeRunc(t *testing.T) {
 	must(0, os.Mkdir(dir+"/sub", 0o755))
 	must(0, unix.Mount("tmpfs", dir+"/sub", "tmpfs", unix.MS_NODEV, ""))
 
+	// Only stat tells the mode: an older runc sets it after mounting, so the options lack it.
 	const survey = `exec 2>&1; for path in /data /data/sub /new /new/file /new/inner /root /tmp /own /run; do
-		stat -c '%n %a %u' $path; grep " $path " /proc/1/mountinfo | cut -d' ' -f6-; touch $path; done`
+		stat -c '%n %a %u' $path
+		grep " $path " /proc/1/mountinfo | cut -d' ' -f6- | sed 's/,mode=[0-9]*//'
+		touch $path
+	done`
 
 	seen := map[string]string{}
 	for _, runtime := range []string{"runc", "crun"} {
