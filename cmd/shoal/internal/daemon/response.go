@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -15,26 +14,8 @@ import (
 	"github.com/docker/cli/templates"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
-
-type staleKey struct{}
-
-// RecordStale returns a context in which the warning of a stale response is stored, instead of being printed.
-func RecordStale(ctx context.Context) (context.Context, *atomic.Pointer[string]) {
-	warning := new(atomic.Pointer[string])
-	return context.WithValue(ctx, staleKey{}, warning), warning
-}
-
-// StoreStaleWarning stores the warning if ctx comes from [RecordStale], and reports whether it did.
-func StoreStaleWarning(ctx context.Context, warning string) bool {
-	recorded, ok := ctx.Value(staleKey{}).(*atomic.Pointer[string])
-	if ok {
-		recorded.Store(&warning)
-	}
-	return ok
-}
 
 // DoJSON sends a request like [Do] and decodes up to maxBytes of the response into out. It also returns the raw JSON.
 // If the daemon marks the response as stale, DoJSON prints a warning to stderr.
@@ -51,10 +32,8 @@ func DoJSON(
 	}
 	defer resp.Body.Close()
 
-	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" && !isReadingAhead(ctx) {
-		if !StoreStaleWarning(ctx, warning) {
-			fmt.Fprintln(cli.Err(), "WARNING:", warning)
-		}
+	if !isReadingAhead(ctx) {
+		WarnIfStale(ctx, cli, resp)
 	}
 
 	body, err = io.ReadAll(io.LimitReader(resp.Body, maxBytes))

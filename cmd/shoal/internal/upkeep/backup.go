@@ -97,9 +97,7 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string, withImag
 	}
 	defer resp.Body.Close()
 
-	if warning := resp.Header.Get(shoalapi.HeaderStale); warning != "" {
-		fmt.Fprintln(dockerCLI.Err(), "WARNING:", warning)
-	}
+	daemon.WarnIfStale(ctx, dockerCLI, resp)
 
 	if dryrun.IsActive(dockerCLI) {
 		if withImages {
