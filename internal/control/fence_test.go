@@ -224,6 +224,7 @@ func TestFenceAroundANewService(t *testing.T) {
 		{withVolume("bank_data", label("shoal.shared", "true")), `"shoal.shared"`},
 		{withVolume("shop_us_data", ""), "another stack"},
 		{withVolume("shop_data", label("shoal.copies", "1")), ""},
+		{withVolume("shop_data", label("shoal.freeze", "20s")), ""},
 		{withVolume("shop_eu_data", ""), "another stack"},
 		{withVolume("shop_{{.Service.Name}}", ""), "template"},
 		{mountingSecret("shop_own"), ""},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -101,4 +102,26 @@ func TestOperatorCannotPartAServiceFromItsBackups(t *testing.T) {
 		w.want(w.deploy(w.anna, "shop_db", mounts, anyNode, nextImage), "")
 		w.want(w.deploy(w.anna, "shop_db", mounts, label("shoal.data", "follow")), "")
 	}
+}
+
+func TestOperatorCannotShortenTheFreezeOfBackups(t *testing.T) {
+	const refusal = `a shoal.freeze below 10s for volume "shop_data", which is backed up`
+	withFreeze := func(name, limit string) string { return withVolume(name, label("shoal.freeze", limit)) }
+
+	w := newTwoStacks(t)
+	w.put(store.Create(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "offsite"}}))
+	v := &cluster.Volume{ID: "data", Name: "shop_data", Owners: []string{"stack shop"}}
+	v.Settings.Backup.Place, v.Settings.Freeze = "offsite", 10*time.Second
+	w.put(store.Create(v))
+	w.want(w.deploy(w.root, "shop_db", withFreeze("shop_data", "10s")), "")
+
+	w.want(w.deploy(w.anna, "shop_db", withFreeze("shop_data", "10s"), nextImage), "")
+	w.want(w.deploy(w.anna, "shop_db", withFreeze("shop_data", "5s")), refusal)
+	w.want(w.deploy(w.anna, "shop_db", withVolume("shop_data", "")), refusal)
+	w.want(w.deploy(w.anna, "shop_other", withFreeze("shop_data", "5s")), refusal)
+	w.want(w.deploy(w.anna, "shop_other", withVolume("shop_data", "")), "")
+	w.want(w.deploy(w.anna, "shop_db", withFreeze("shop_data", "20s")), "")
+
+	w.want(w.deploy(w.anna, "shop_cache", withFreeze("shop_cache", "10s")), "")
+	w.want(w.deploy(w.anna, "shop_cache", withFreeze("shop_cache", "1s")), "")
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -38,6 +39,7 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		checkVolumeLabels(was.Mounts, c.Mounts),
 		checkVolumeLabelsKept(was.Mounts, c.Mounts),
 		f.checkBackupsFollowed(old, spec),
+		f.checkFreezeKept(old, spec),
 		f.checkImages(old, spec),
 		f.checkPorts(old, spec),
 		checkBindAddresses(old, spec),
@@ -104,6 +106,44 @@ func (f fence) checkBackupsFollowed(old, spec *swarm.ServiceSpec) error {
 	}
 
 	return nil
+}
+
+// checkFreezeKept refuses to lower the freeze limit of a volume that is backed up. Its backups could begin to fail.
+func (f fence) checkFreezeKept(old, spec *swarm.ServiceSpec) error {
+	before, after := freezeLimits(old), freezeLimits(spec)
+	for _, name := range sortedKeys(after) {
+		least := before[name]
+		if after[name] == least || !slices.Contains(f.backedUpVolumes(spec), name) {
+			continue
+		}
+
+		least = cluster.VolumeSettings{Freeze: least}.FreezeLimit()
+		for v := range store.List[*cluster.Volume](f.snap) {
+			if v.Name == name && v.Settings.Backup.Place != "" {
+				least = max(least, v.Settings.FreezeLimit())
+			}
+		}
+
+		if (cluster.VolumeSettings{Freeze: after[name]}).FreezeLimit() < least {
+			return fmt.Errorf("a %s below %s for volume %q, which is backed up", cluster.LabelFreeze, least, name)
+		}
+	}
+
+	return nil
+}
+
+// freezeLimits returns the value of each volume's freeze label, which is 0 where a mount has none.
+func freezeLimits(spec *swarm.ServiceSpec) map[string]time.Duration {
+	svc := &cluster.Service{}
+	svc.Spec = *spec
+
+	limits := map[string]time.Duration{}
+	for name, m := range homes.Mounts(homes.NextTask(svc, 1)) {
+		var settings cluster.VolumeSettings
+		_ = settings.Apply(cluster.SettingLabels(m)) // the service's write validates it
+		limits[name] = settings.Freeze
+	}
+	return limits
 }
 
 // leavesData reports whether the spec's mode or labels keep its tasks from following their data.

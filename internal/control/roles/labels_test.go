@@ -1,6 +1,8 @@
 package roles
 
 import (
+	"os"
+	"regexp"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -16,6 +18,23 @@ func TestOperatorsMayOnlyOptOutOfTheBalancer(t *testing.T) {
 	}
 	if checkLabels(closed, nil) == nil || checkLabels(closed, open) == nil {
 		t.Error("an operator can make closed ports public")
+	}
+}
+
+func TestOperatorsMaySetTheLabelsOfTheGuestbook(t *testing.T) {
+	file, err := os.ReadFile("../../../examples/guestbook/compose.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	labels := regexp.MustCompile(`shoal\.[a-z.-]+`).FindAllString(string(file), -1)
+	if len(labels) == 0 {
+		t.Fatal("found no label in the guestbook's file")
+	}
+	for _, label := range labels {
+		if isReserved(label) {
+			t.Errorf("the guides have operators deploy the guestbook, but its label %s needs an admin", label)
+		}
 	}
 }
 
