@@ -44,7 +44,7 @@ RUN --mount=type=tmpfs,target=/memory head -c 200000000 /dev/zero >/memory/taken
 		time.Since(began).Round(time.Second), tl.daemonMemory(leader, "VmHWM"))
 
 	_, err = tl.deployDockerfile(1, "FROM busybox\nRUN tail /dev/zero\n")
-	for _, want := range []string{"Dockerfile:2:", "cap of 256MiB", "shoal.builder=true"} {
+	for _, want := range []string{"Dockerfile:2:", "limit of 256MiB", "shoal.builder=true"} {
 		if got := strings.Join(strings.Fields(fmt.Sprint(err)), " "); !strings.Contains(got, want) {
 			t.Errorf("a build without enough memory: got %s, want %q", got, want)
 		}
