@@ -138,7 +138,7 @@ func (s *Store) setOwner(name, owner string) error {
 	return os.Lchown(s.dataDir(name), int(uid), int(gid))
 }
 
-// seed copies src into the volume if it is empty and no other container has it mounted. It stages the copy and
+// seed copies src into the volume if it is empty. If no other container has it mounted, it stages the copy and
 // renames it into place, so that a crash leaves the volume empty or complete, and no container can redirect the
 // writes with a symlink.
 func (s *Store) seed(ctx context.Context, name, subpath, src string) error {
@@ -153,8 +153,11 @@ func (s *Store) seed(ctx context.Context, name, subpath, src string) error {
 	if subpath != "" {
 		return seedSubpath(ctx, s.dataDir(name), subpath, src)
 	}
-	if len(e.mountedBy) > 1 {
-		return nil
+	if len(e.mountedBy) > 1 { // the others would not see a directory that is renamed into place
+		if empty, err := isEmpty(src); err != nil || empty {
+			return err
+		}
+		return seedSubpath(ctx, s.dataDir(name), ".", src)
 	}
 
 	data := s.dataDir(e.Name)

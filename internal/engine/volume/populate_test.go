@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -40,5 +41,50 @@ func TestOnlyAnEmptyVolumeGetsItsOwner(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(s.dataDir("media"), "f"), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// A container with nocopy may start before the one whose image has the files.
+func TestAnEmptyVolumeIsSeededWhileAnotherContainerHasIt(t *testing.T) {
+	need.Root(t)
+	s := openTestStore(t, t.TempDir())
+	asked := []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/app"}}
+	mounts, err := PlanMounts(&container.Config{}, &container.HostConfig{Mounts: asked}, Host{})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var points []container.MountPoint
+	for _, id := range []string{"reader", "writer"} {
+		if points, err = s.Claim(t.Context(), id, mounts); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.mountOne(t.Context(), "reader", points[0]); err != nil {
+		t.Fatal(err)
+	}
+
+	// The reader's mount keeps showing this directory, even if another takes its name.
+	seen, err := os.OpenRoot(s.dataDir("data"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer seen.Close()
+
+	image := t.TempDir()
+	if err := errors.Join(os.Mkdir(image+"/app", 0o710), os.WriteFile(image+"/app/f", []byte("seed"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+
+	withImage := func(f func(string) error) error { return f(image) }
+	if err := s.Populate(t.Context(), "writer", mounts, points, withImage); err != nil {
+		t.Fatal(err)
+	}
+
+	if text, err := seen.ReadFile("f"); string(text) != "seed" {
+		t.Errorf("the reader sees %q (%v), want the image's file", text, err)
+	}
+	if info, err := seen.Stat("."); err != nil || info.Mode().Perm() != 0o710 {
+		t.Errorf("got %v (%v), want the mode of the image's folder", info, err)
 	}
 }

@@ -160,7 +160,7 @@ func TestFillIsAllOrNothing(t *testing.T) {
 	}{
 		{"empty", func(*entry) {}, true},
 		{"full", func(e *entry) { _ = os.WriteFile(filepath.Join(s.dataDir(e.Name), "own"), nil, 0o600) }, false},
-		{"of others", func(e *entry) { e.mountedBy["a"], e.mountedBy["b"] = true, true }, false},
+		{"of others", func(e *entry) { e.mountedBy["a"], e.mountedBy["b"] = true, true }, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			e, err := s.getOrCreate(t.Context(), volume.CreateRequest{}, "", "")
