@@ -119,6 +119,10 @@ func TestOperatorCannotShortenTheFreezeOfBackups(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_db", withFreeze("shop_data", "5s")), refusal)
 	w.want(w.deploy(w.anna, "shop_db", withVolume("shop_data", "")), refusal)
 	w.want(w.deploy(w.anna, "shop_other", withFreeze("shop_data", "5s")), refusal)
+	w.want(w.deploy(w.anna, "shop_other", withFreeze("shop_data", "0")), refusal)
+	w.want(w.deploy(w.anna, "shop_other", onContainer(`"Mounts":[
+		{"Type":"volume","Target":"/a","Source":"shop_data","VolumeOptions":{`+label("shoal.freeze", "5s")+`}},
+		{"Type":"volume","Target":"/b","Source":"shop_data"}]`)), refusal)
 	w.want(w.deploy(w.anna, "shop_other", withVolume("shop_data", "")), "")
 	w.want(w.deploy(w.anna, "shop_db", withFreeze("shop_data", "20s")), "")
 

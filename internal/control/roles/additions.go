@@ -110,21 +110,20 @@ func (f fence) checkBackupsFollowed(old, spec *swarm.ServiceSpec) error {
 
 // checkFreezeKept refuses to lower the freeze limit of a volume that is backed up. Its backups could begin to fail.
 func (f fence) checkFreezeKept(old, spec *swarm.ServiceSpec) error {
-	before, after := freezeLimits(old), freezeLimits(spec)
+	before, after := freezeLabels(old), freezeLabels(spec)
 	for _, name := range sortedKeys(after) {
-		least := before[name]
-		if after[name] == least || !slices.Contains(f.backedUpVolumes(spec), name) {
+		if slices.Equal(before[name], after[name]) || !slices.Contains(f.backedUpVolumes(spec), name) {
 			continue
 		}
 
-		least = cluster.VolumeSettings{Freeze: least}.FreezeLimit()
+		least := shortestFreeze(before[name])
 		for v := range store.List[*cluster.Volume](f.snap) {
 			if v.Name == name && v.Settings.Backup.Place != "" {
 				least = max(least, v.Settings.FreezeLimit())
 			}
 		}
 
-		if (cluster.VolumeSettings{Freeze: after[name]}).FreezeLimit() < least {
+		if shortestFreeze(after[name]) < least {
 			return fmt.Errorf("a %s below %s for volume %q, which is backed up", cluster.LabelFreeze, least, name)
 		}
 	}
@@ -132,18 +131,35 @@ func (f fence) checkFreezeKept(old, spec *swarm.ServiceSpec) error {
 	return nil
 }
 
-// freezeLimits returns the value of each volume's freeze label, which is 0 where a mount has none.
-func freezeLimits(spec *swarm.ServiceSpec) map[string]time.Duration {
+// freezeLabels returns, for each volume of the spec, the values of the freeze labels on its mounts.
+func freezeLabels(spec *swarm.ServiceSpec) map[string][]string {
 	svc := &cluster.Service{}
 	svc.Spec = *spec
 
-	limits := map[string]time.Duration{}
+	values := map[string][]string{}
 	for name, m := range homes.Mounts(homes.NextTask(svc, 1)) {
-		var settings cluster.VolumeSettings
-		_ = settings.Apply(cluster.SettingLabels(m)) // the service's write validates it
-		limits[name] = settings.Freeze
+		list := values[name]
+		if value := cluster.SettingLabels(m)[cluster.LabelFreeze]; value != "" {
+			list = append(list, value)
+		}
+		values[name] = list
 	}
-	return limits
+	return values
+}
+
+// shortestFreeze returns the lowest limit among the values of freeze labels, or the default if there is none.
+func shortestFreeze(values []string) time.Duration {
+	var limits []time.Duration
+	for _, value := range values {
+		var settings cluster.VolumeSettings
+		_ = settings.Apply(map[string]string{cluster.LabelFreeze: value}) // the service's write validates it
+		limits = append(limits, settings.FreezeLimit())
+	}
+
+	if len(limits) == 0 {
+		return cluster.VolumeSettings{}.FreezeLimit()
+	}
+	return slices.Min(limits)
 }
 
 // leavesData reports whether the spec's mode or labels keep its tasks from following their data.
