@@ -30,6 +30,14 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 		}
 	}
 
+	for v := range store.List[*cluster.Volume](snap) {
+		if len(v.Checkpoints) > 0 && slices.Contains(v.Owners, cluster.StackOwner(name)) {
+			stack.Checkpointed = append(stack.Checkpointed, v.Name)
+		}
+	}
+	slices.Sort(stack.Checkpointed)
+	stack.Checkpointed = slices.Compact(stack.Checkpointed) // one name can have a record for each node
+
 	view := visible.To(ctx)
 	for s := range store.List[*cluster.Service](snap) {
 		if other := s.Spec.Labels[cluster.LabelStack]; other != name {

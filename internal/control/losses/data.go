@@ -30,6 +30,8 @@ type storage struct {
 	isWritten bool
 	// isFromFolder marks the volume of a ./ mount, and isUnnamed that of an anonymous mount or an image's VOLUME.
 	isFromFolder, isUnnamed bool
+	// checkpointLabel is the value of the mount's [cluster.LabelCheckpoint].
+	checkpointLabel string
 }
 
 func deriveData(spec *swarm.ServiceSpec) map[string]storage {
@@ -45,7 +47,7 @@ func deriveData(spec *swarm.ServiceSpec) map[string]storage {
 			s.isFromFolder = cluster.IsFromFolder(spec.Labels[cluster.LabelStack], m)
 			s.isUnnamed = cluster.IsSlotVolume(spec.Name, m)
 			if m.VolumeOptions != nil {
-				s.folder = m.VolumeOptions.Subpath
+				s.folder, s.checkpointLabel = m.VolumeOptions.Subpath, m.VolumeOptions.Labels[cluster.LabelCheckpoint]
 			}
 		case m.Type == mount.TypeBind && s.isWritten && path.Ext(m.Source) != ".sock":
 			// A read-only bind holds settings or code, which a release may well take from another folder.

@@ -32,6 +32,8 @@ type Stack struct {
 	Inputs *cluster.Inputs
 	// Secrets holds the values of its services' secrets by ID. A secret that is absent is not compared.
 	Secrets map[string][]byte
+	// Checkpointed names the volumes that have checkpoints, in order. Only those before a change matter.
+	Checkpointed []string
 	// Neighbors lists the swarm's other services. Only those after a change matter.
 	Neighbors []Neighbor
 }
@@ -45,8 +47,9 @@ type Neighbor struct {
 
 // Inventory is what a stack has.
 type Inventory struct {
-	services []*service // sorted by name
-	inputs   *cluster.Inputs
+	services     []*service // sorted by name
+	inputs       *cluster.Inputs
+	checkpointed []string
 	// neighbors is derived on demand, because only a new route or volume can collide with them.
 	neighbors func() []*service
 }
@@ -80,7 +83,7 @@ type Loss struct {
 
 // Derive returns what a stack has. The result refers to the specs, which must not change while it is in use.
 func Derive(stack Stack) *Inventory {
-	has := &Inventory{inputs: stack.Inputs}
+	has := &Inventory{inputs: stack.Inputs, checkpointed: stack.Checkpointed}
 	for _, name := range sortedKeys(stack.Specs) {
 		spec := new(stack.Specs[name])
 		has.services = append(has.services, &service{
@@ -118,6 +121,7 @@ func Compare(before, after *Inventory) []Loss {
 		findEmptiedValues(before, after),
 		compareData(before, after),
 		findSecondWriters(before, after),
+		findDeletedCheckpoints(before, after),
 		compareSecrets(before, after),
 		compareRoutes(before, after),
 		findSharedRoutes(before, after),

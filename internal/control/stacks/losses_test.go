@@ -71,3 +71,40 @@ func TestOlderClientCannotResetStoredVariables(t *testing.T) {
 		r.wantHistory("1=superseded 2=live")
 	})
 }
+
+func TestDeletingCheckpointsIsALoss(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		withLabel := func(keep string) shoalapi.Submission {
+			s := cafe(2)
+			s.Services[0] = safePart("db", 1, writingTo("s_data", keep))
+			return s
+		}
+
+		r.releaseCafe(cafe(1), 0)
+		r.releaseCafe(cafe(2), 0)
+		if err := r.stacks.ProtectStack(r.Context(), "s", shoalapi.Protection{IsProtected: true}); err != nil {
+			r.Fatal(err)
+		}
+
+		const loss = "shoal.checkpoint=0 deletes the checkpoints of volume s_data"
+		r.wantRefusal(r.Context(), withLabel("0"), loss)
+		r.wantRefusal(r.Context(), withLabel("0s"), loss)
+
+		r.submitAll(withLabel("")) // they then last for their time
+		r.wantRefusal(r.Context(), withLabel("0"), loss)
+		if len(r.volumeNamed("s_data").Checkpoints) == 0 {
+			r.Fatal("the checkpoint is gone, although its deletion was refused")
+		}
+
+		allowed := withLabel("0")
+		allowed.Allow = []string{shoalapi.AllowData}
+		r.submitAll(allowed)
+		r.pass()
+		if left := r.volumeNamed("s_data").Checkpoints; len(left) > 0 {
+			r.Errorf("got the checkpoints %+v, want none", left)
+		}
+
+		r.submitAll(withLabel("1h"))
+		r.submitAll(withLabel("0")) // there is nothing left to lose
+	})
+}

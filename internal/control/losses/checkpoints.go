@@ -1,0 +1,38 @@
+package losses
+
+import (
+	"fmt"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// findDeletedCheckpoints finds the volumes whose checkpoints a change deletes. Only a label of zero does that: without
+// a label, they last for their time.
+func findDeletedCheckpoints(before, after *Inventory) (found []Loss) {
+	for _, volume := range before.checkpointed {
+		if after.turnsOffCheckpoints(volume) && !before.turnsOffCheckpoints(volume) {
+			found = append(found, Loss{
+				Kind:   shoalapi.AllowData,
+				Text:   fmt.Sprintf("%s=0 deletes the checkpoints of volume %s", cluster.LabelCheckpoint, volume),
+				Advice: "remove the label instead, and they stay until they expire",
+			})
+		}
+	}
+	return found
+}
+
+func (v *Inventory) turnsOffCheckpoints(volume string) bool {
+	label := ""
+	for _, s := range v.services {
+		for _, d := range s.data {
+			if d.volume == volume {
+				label = max(label, d.checkpointLabel) // as the volume planner decides
+			}
+		}
+	}
+
+	var settings cluster.VolumeSettings
+	err := settings.Apply(map[string]string{cluster.LabelCheckpoint: label})
+	return label != "" && err == nil && settings.Checkpoint == 0
+}
