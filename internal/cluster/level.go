@@ -34,7 +34,7 @@ const (
 	Level4 = 4
 	// Level5 adds all that is new in version 0.4.0.
 	Level5 = 5
-	// Level6 is the open level: every new record, field and message belongs to it until version 0.5.0 is released.
+	// Level6 adds all that is new in version 0.5.0.
 	Level6 = 6
 )
 
