@@ -10,6 +10,14 @@ import (
 // LabelCheckpoint, on a volume, makes deploys take a [Checkpoint] of it. Its value is a duration; see [Checkpoint.Keep].
 const LabelCheckpoint = "shoal.checkpoint"
 
+// DeletesCheckpoints reports whether a value of [LabelCheckpoint] is a duration of zero. That deletes the checkpoints
+// at once. If they are turned off in another way, they last for their time.
+func DeletesCheckpoints(label string) bool {
+	var settings VolumeSettings
+	err := settings.Apply(map[string]string{LabelCheckpoint: label})
+	return label != "" && err == nil && settings.Checkpoint == 0
+}
+
 // Checkpoint is a copy of a volume that its primary node takes before a deploy changes any service. It is lost with
 // that node, so it is no backup. It needs [Level6]. See ADR 106.
 type Checkpoint struct {

@@ -7,11 +7,10 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// findDeletedCheckpoints finds the volumes whose checkpoints a change deletes. Only a label of zero does that: without
-// a label, they last for their time.
+// findDeletedCheckpoints finds the volumes whose checkpoints a change deletes.
 func findDeletedCheckpoints(before, after *Inventory) (found []Loss) {
 	for _, volume := range before.checkpointed {
-		if after.turnsOffCheckpoints(volume) && !before.turnsOffCheckpoints(volume) {
+		if after.deletesCheckpoints(volume) && !before.deletesCheckpoints(volume) {
 			found = append(found, Loss{
 				Kind:   shoalapi.AllowData,
 				Text:   fmt.Sprintf("%s=0 deletes the checkpoints of volume %s", cluster.LabelCheckpoint, volume),
@@ -22,7 +21,7 @@ func findDeletedCheckpoints(before, after *Inventory) (found []Loss) {
 	return found
 }
 
-func (v *Inventory) turnsOffCheckpoints(volume string) bool {
+func (v *Inventory) deletesCheckpoints(volume string) bool {
 	label := ""
 	for _, s := range v.services {
 		for _, d := range s.data {
@@ -31,8 +30,5 @@ func (v *Inventory) turnsOffCheckpoints(volume string) bool {
 			}
 		}
 	}
-
-	var settings cluster.VolumeSettings
-	err := settings.Apply(map[string]string{cluster.LabelCheckpoint: label})
-	return label != "" && err == nil && settings.Checkpoint == 0
+	return cluster.DeletesCheckpoints(label)
 }

@@ -42,7 +42,7 @@ func (b *planBuilder) isOfRunningDeploy(v *cluster.Volume, c cluster.Checkpoint)
 // chooseCheckpoints returns the IDs of the checkpoints that a user may want to go back to.
 func (b *planBuilder) chooseCheckpoints(v *cluster.Volume) map[string]bool {
 	isEnabled := v.Settings.Checkpoint > 0
-	if !isEnabled && v.Declared[cluster.LabelCheckpoint] != "" { // the user has turned them off with 0
+	if !isEnabled && cluster.DeletesCheckpoints(v.Declared[cluster.LabelCheckpoint]) {
 		return nil
 	}
 

@@ -53,6 +53,23 @@ func TestWhichCheckpointsStay(t *testing.T) {
 	}
 }
 
+// Only a deploy deletes checkpoints early, because a stack's protection can refuse that.
+func TestCheckpointsOutlastAVolumeUpdate(t *testing.T) {
+	labels := map[string]string{cluster.LabelCheckpoint: "24h"}
+	f := newDatabase(t, volumeOptions(mount.VolumeOptions{Labels: labels}))
+	f.Put(&cluster.Config{Config: swarm.Config{ID: "1"}})
+
+	plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) {
+		v.Checkpoints = []cluster.Checkpoint{f.parseCheckpoint("1:2")}
+		v.Settings.Checkpoint = 0
+	})
+	f.run()
+
+	if v := f.volume(); len(v.Checkpoints) != 1 || v.Settings.Checkpoint != 0 {
+		t.Errorf("got the checkpoints %+v with the setting %s, want one with 0s", v.Checkpoints, v.Settings.Checkpoint)
+	}
+}
+
 func (f fixture) parseCheckpoint(id string) cluster.Checkpoint {
 	revision, rest, _ := strings.Cut(id, ":")
 	hours, special, _ := strings.Cut(rest, "-")
