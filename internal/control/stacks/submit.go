@@ -196,6 +196,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
+		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level7) })
 	}
 
 	sub.whyMigrate = sub.findReasonToMigrate(before)
