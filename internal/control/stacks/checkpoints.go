@@ -105,7 +105,7 @@ func (s *submission) planCheckpoint(
 ) *cluster.CheckpointStage {
 	mayChangeData := rollsOutMigration(r) || rollsOutImage(snap, r)
 	hasDataToLose := len(snap.StackServices(s.stack)) > 0 && snap.Preview(s.stack) == nil
-	if s.isRollback || !mayChangeData || !hasDataToLose || !snap.ManagersSupport(cluster.Level6) {
+	if !s.rules().takesCheckpoint || !mayChangeData || !hasDataToLose || !snap.ManagersSupport(cluster.Level6) {
 		return nil
 	}
 

@@ -76,7 +76,7 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 // repeatMigrations makes a deploy run a service's migrations although its spec stays, if the data may lack them.
 func (s *submission) repeatMigrations(c *cluster.ServiceChange) {
 	isMigrator := c.IsAwaited || rollout.HasMigrationHooks(c.Spec)
-	if s.whyMigrate == "" || !s.isDeploy() || !isMigrator {
+	if s.whyMigrate == "" || s.kind != kindDeploy || !isMigrator {
 		return
 	}
 

@@ -67,7 +67,8 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 // checkLosses compares a stack with the specs that a submission gives it, and reports or refuses what it loses. before
 // is the cluster state without the submission, and d has all of it.
 func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.Snapshot, specs rollout.Specs) error {
-	if sub.followsTags || sub.isComparison { // the one changes only digests, and the other nothing
+	// An image update changes only digests, and a comparison nothing.
+	if sub.kind == kindImageUpdate || sub.kind == kindComparison {
 		return nil
 	}
 
@@ -85,11 +86,12 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 	}
 
 	// Scripts rely on a rollback to go through, so only protection refuses one.
-	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow, RefusesSevere: !sub.OnlyWarns && sub.isDeploy()}
+	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow}
+	rules.RefusesSevere = !sub.OnlyWarns && sub.kind == kindDeploy
 	rules.Asks = before.Preview(sub.stack) == nil && (deploysSafely(deployed) || deploysSafely(specs))
 
 	// Clients of 0.4.0 also plan with placeholders for mounts, but do not say so. They send no inputs.
-	isOlderClient := sub.isDeploy() && sub.Inputs == nil
+	isOlderClient := sub.kind == kindDeploy && sub.Inputs == nil
 	mayLackMounts := d.m.IsFork() && (sub.IsUnfinished || isOlderClient)
 	found := losses.Compare(losses.Derive(had), losses.Derive(has))
 	for _, loss := range sub.adaptLosses(found, before, d.snapshot()) {

@@ -42,7 +42,7 @@ func describePause(snap *store.Snapshot, stack string, specs rollout.Specs) (lin
 
 // resumeImageUpdates ends a pause of the stack's image updates if the submission is a deploy.
 func (d draft) resumeImageUpdates(sub *submission, stack *cluster.Stack) {
-	if !sub.isDeploy() {
+	if sub.kind != kindDeploy {
 		return
 	}
 

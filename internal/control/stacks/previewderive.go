@@ -17,7 +17,7 @@ import (
 func (d draft) derivePreview(sub *submission) {
 	snap := d.snapshot()
 	p := snap.Preview(sub.stack)
-	if p == nil || sub.isComparison {
+	if p == nil || sub.kind == kindComparison {
 		return
 	}
 

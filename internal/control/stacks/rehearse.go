@@ -32,17 +32,12 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		return nil, err
 	}
 
-	r := &cluster.Rollout{Author: author, IsRollback: sub.isRollback, FollowsTags: sub.followsTags}
-	readsAsCompose := slices.ContainsFunc(sub.Services, func(s shoalapi.SubmittedService) bool {
-		return cluster.ReadsAsCompose(s.Spec.Labels)
-	})
-	r.IsStaged = sub.followsTags || readsAsCompose && !sub.isRollback
-
+	r := sub.newRollout(author)
 	if err := d.rehearseLeftovers(ctx, sub, r); err != nil {
 		return nil, err
 	}
 
-	if sub.isDeploy() {
+	if sub.kind == kindDeploy {
 		keepBehavior(d.snapshot(), sub)
 	}
 	for i := range sub.Services {
@@ -65,7 +60,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		var firstErr error
 		for _, name := range waiting {
 			c := &cluster.ServiceChange{Name: name, Spec: cluster.CloneSpec(new(all[name])), Login: logins[name]}
-			c.IsAwaited = awaited[name] && !sub.isRollback
+			c.IsAwaited = awaited[name] && sub.rules().runsHooks
 
 			err := firstErr
 			if firstErr == nil || !slices.ContainsFunc(all.WithDependencies(name), isAmong(refused)) {
@@ -154,7 +149,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 				ID:      s.ID,
 				Before:  before,
 				Login:   login,
-				Returns: r.IsStaged,
+				Returns: r.IsStaged && sub.rules().mayBeUndone,
 			})
 		case !r.IsStaged && len(submitted) > 0 && s.Spec.Labels[cluster.LabelReading] != "":
 			// It would bring the reading "compose" back at the next deploy.

@@ -149,12 +149,12 @@ func (c *Controller) restore(
 func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest) *submission {
 	p, revision := r.point, r.point.revision
 	sub := &submission{
-		stack:      stack,
-		origin:     p.origin,
-		isRollback: true,
-		corrected:  revision.Corrected,
-		restore:    r,
-		dataMark:   &p.dataMark,
+		stack:     stack,
+		origin:    p.origin,
+		kind:      kindRestore,
+		corrected: revision.Corrected,
+		restore:   r,
+		dataMark:  &p.dataMark,
 	}
 	sub.out.RolledBackTo = p.number
 	sub.Allow, sub.ListsLosses, sub.Prune = r.Allow, r.OnlyPlans, true
@@ -189,12 +189,12 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest)
 func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 	stack, _ := store.Get[*cluster.Stack](snap, s.stack)
 	switch active := stack.ActiveRestore(); {
-	case active == nil || s.isComparison:
+	case active == nil || s.kind == kindComparison:
 		return nil
 	case stack.IsStoppedForRestore():
 		return refusal("stack %s is stopped while its data is restored: wait for that.\n"+
 			"If a volume's node is lost for good, 'shoal volume forget' ends the restore", s.stack)
-	case active.Phase == cluster.PhaseFetching && s.restore == nil:
+	case active.Phase == cluster.PhaseFetching && s.kind != kindRestore:
 		return refusal("stack %s is being restored, so nothing was changed: wait for that.\n"+
 			"To cancel the restore: shoal volume move --cancel %s", s.stack, active.Volumes[0].Name)
 	}
@@ -203,7 +203,7 @@ func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 
 // prepareRestore writes what the specs of a restore need. It does nothing for other submissions.
 func (d draft) prepareRestore(ctx context.Context, sub *submission) error {
-	if sub.restore == nil {
+	if sub.kind != kindRestore {
 		return nil
 	}
 
@@ -222,7 +222,7 @@ func (d draft) prepareRestore(ctx context.Context, sub *submission) error {
 
 // beginRestore has the nodes fetch the data of a restore. It does nothing for other submissions.
 func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster.Stack) {
-	if sub.restore == nil {
+	if sub.kind != kindRestore {
 		return
 	}
 
@@ -243,7 +243,7 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 
 // beginMoves writes the records of a restore's volumes, with their moves. It does nothing for other submissions.
 func (d draft) beginMoves(sub *submission) {
-	if sub.restore == nil || sub.restore.OnlyPlans {
+	if sub.kind != kindRestore || sub.restore.OnlyPlans {
 		return
 	}
 

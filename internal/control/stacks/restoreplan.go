@@ -26,11 +26,11 @@ import (
 // planRestore checks the volumes of a restore, and completes its plan. It returns nil for other submissions, and for a
 // restore without volumes.
 func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.DataRestore, error) {
-	r := s.restore
-	if r == nil {
+	if s.kind != kindRestore {
 		return nil, nil
 	}
 
+	r := s.restore
 	volumes, err := r.chooseVolumes(snap, s.stack, s.specs())
 	if err != nil {
 		return nil, err
@@ -315,7 +315,7 @@ func describeDumpSteps(specs rollout.Specs, volume string) []string {
 // adaptLosses returns what a restore takes away, given the losses of its specs alone. before is the cluster state
 // without the restore, and after has its secrets.
 func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snapshot) []losses.Loss {
-	if s.restore == nil {
+	if s.kind != kindRestore {
 		return found
 	}
 

@@ -232,8 +232,8 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	stack.Outcomes = listOutcomes(snap, stack)
 	if config, ok := store.Get[*cluster.Config](snap, stack.Latest().ID); ok {
 		latest := readRevision(config)
-		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) && sub.restore == nil {
-			if sub.isDeploy() {
+		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) && sub.kind != kindRestore {
+			if sub.kind == kindDeploy {
 				d.refreshSources(config, r)
 			}
 			return false, nil
@@ -241,10 +241,10 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 
 		closeOutcome(snap, stack, latest, view)
 		r.FollowsFailure = !stack.Latest().WasLive && !stack.Latest().WasWritten
-		if !sub.isRollback {
+		if !sub.goesBack() {
 			r.Corrected = slices.Concat(r.Corrected, latest.Corrected)
 		}
-		if sub.followsTags {
+		if sub.kind == kindImageUpdate {
 			r.Files, r.Attachments, r.Commit = latest.Files, latest.Attachments, latest.Commit
 			r.Variables = latest.Variables
 		}

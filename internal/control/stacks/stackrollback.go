@@ -46,12 +46,16 @@ func (c *Controller) RollBackStack(
 		return nil, invalidArgument("%s", err)
 	}
 
-	sub := &submission{stack: stack, isRollback: true, corrected: revision.Corrected}
+	sub := &submission{stack: stack, kind: kindRollback, corrected: revision.Corrected}
+	if r.IsExact {
+		sub.kind = kindComparison
+	}
+
 	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
 	sub.dataMark = markOfRevision(snap, config)
 	sub.origin = fmt.Sprint("rollback to ", sub.out.RolledBackTo)
 	sub.PlannedOn, sub.Prune = new(latestNumber(snap, stack)), true
-	sub.Allow, sub.ListsLosses, sub.isComparison = r.Allow, r.ListsLosses, r.IsExact
+	sub.Allow, sub.ListsLosses = r.Allow, r.ListsLosses
 	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
 
 	awaited, chosen := rollout.Specs(revision.Services).Awaited(), map[string]string{}

@@ -27,11 +27,9 @@ type submission struct {
 	// corrected is [cluster.Revision.Corrected], to which a deploy adds that of the latest revision.
 	corrected []string
 
-	// With either of these the specs are the swarm's own: they have their references' IDs.
-	isRollback, followsTags bool
-	// isComparison marks the dry run of a rollback that only shows differences.
-	isComparison bool
-	// restore is set for a rollback that also replaces data.
+	// Except in a deploy, the specs are the swarm's own: they have their references' IDs.
+	kind submissionKind
+	// restore is set for [kindRestore].
 	restore *restoreRequest
 	// leftovers names the stack's services that it neither updates nor removes.
 	leftovers []string
@@ -52,8 +50,6 @@ type submission struct {
 	lookups map[string]control.Lookups // by service
 	out     shoalapi.Submitted
 }
-
-func (s *submission) isDeploy() bool { return !s.isRollback && !s.followsTags }
 
 func (s *submission) act(format string, args ...any) {
 	s.out.Actions = append(s.out.Actions, fmt.Sprintf(format, args...))
@@ -79,7 +75,7 @@ func (c *Controller) SubmitStack(
 	r shoalapi.Submission,
 ) (*shoalapi.Submitted, error) {
 	who, _ := roles.PersonFrom(ctx)
-	sub := &submission{Submission: r, stack: stack, origin: who.Name}
+	sub := &submission{Submission: r, kind: kindDeploy, stack: stack, origin: who.Name}
 	if r.Commit != nil {
 		sub.origin = "commit " + r.Commit.ShortID()
 	}

@@ -46,7 +46,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 			return failed(i, err)
 		}
 	}
-	if sub.followsTags { // it acts as an admin, on specs that an operator may have written
+	if sub.kind == kindImageUpdate { // it acts as an admin, on specs that an operator may have written
 		return nil
 	}
 
@@ -106,7 +106,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 func (s *submission) checkPlatform(snap *store.Snapshot, spec *swarm.ServiceSpec, old *cluster.Service) error {
 	switch mismatch := control.DescribePlatformMismatch(snap, spec, old); {
 	case mismatch == "":
-	case s.RunsJobs, s.isRollback, isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
+	case s.RunsJobs, s.goesBack(), isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
 		s.warn("%s", mismatch)
 	default:
 		return refusal("%s", mismatch)

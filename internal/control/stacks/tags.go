@@ -134,7 +134,7 @@ func (c *Controller) submitTags(
 		}
 	}
 
-	sub := &submission{stack: stack, followsTags: true, plannedOn: services}
+	sub := &submission{stack: stack, kind: kindImageUpdate, plannedOn: services}
 	sub.PlannedOn, sub.origin = new(latestNumber(snap, stack)), "tag "+text.List(slices.Sorted(maps.Keys(digests)))
 	for _, s := range services {
 		if spec := specWithDigest(s, digests[tagOf(s)]); spec != nil {
