@@ -112,7 +112,7 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 		out[cluster.LabelSide] = t.Side.String()
 	}
 
-	if cluster.IsCorrected(t.Labels) { // Traefik names its routes by them, so an older stack would notice
+	if cluster.BehaviorOf(t.Labels).HasComposeLabels { // Traefik names its routes by them, so an older stack would notice
 		addComposeLabels(t, out)
 	}
 

@@ -30,7 +30,7 @@ func newRoutedFixture(t *testing.T, sockets string) (*fixture, *cluster.Task) {
 		cluster.LabelStack:       "shop",
 		cluster.LabelReading:     "compose",
 		cluster.LabelCorrections: cluster.Corrections,
-		cluster.LabelBehavior:    cluster.Behavior,
+		cluster.LabelBehavior:    cluster.BehaviorVersion,
 	}
 
 	f := newFixture(t)

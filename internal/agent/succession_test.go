@@ -71,7 +71,7 @@ func TestTheDefaultOrderMakesNoSecondWriter(t *testing.T) {
 		task.Labels = map[string]string{
 			cluster.LabelReading:     "compose",
 			cluster.LabelCorrections: cluster.Corrections,
-			cluster.LabelBehavior:    cluster.Behavior,
+			cluster.LabelBehavior:    cluster.BehaviorVersion,
 		}
 		task.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
 		return task

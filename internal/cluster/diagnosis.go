@@ -32,7 +32,7 @@ func (f Finding) String() string {
 // it leaves a route or a published port without a server.
 func MustKeepRunning(spec *swarm.ServiceSpec) bool {
 	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
-	if isJob || !DeploysSafely(spec.Labels) || !WaitsForPorts(spec.Labels) {
+	if isJob || !BehaviorOf(spec.Labels).WaitsForPorts || !WaitsForPorts(spec.Labels) {
 		return false
 	}
 	return labels.WantEdge(spec.Labels) || len(PortsOf(spec)) > 0

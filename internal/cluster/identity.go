@@ -32,13 +32,13 @@ type TaskFiles struct {
 // stop-first updates, or two tasks would have one name.
 func KeepsIdentity(spec *swarm.ServiceSpec) bool {
 	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
-	return ReadsAsCompose(spec.Labels) && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
+	return BehaviorOf(spec.Labels).KeepsHostname && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
 }
 
 // KeepsFiles reports whether each replica of a service also keeps its container's files, as long as its node and its
 // template stay the same.
 func KeepsFiles(spec *swarm.ServiceSpec) bool {
-	return DeploysSafely(spec.Labels) && KeepsIdentity(spec)
+	return BehaviorOf(spec.Labels).KeepsFiles && KeepsIdentity(spec)
 }
 
 // RequestRestart changes a template so that its tasks are replaced, but keep their files where [KeepsFiles] allows.

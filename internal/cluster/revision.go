@@ -25,8 +25,8 @@ type Revision struct {
 	Variables *VariableUse `json:",omitempty"`
 	// Services holds the result of [PortableSpec] for each service, by name.
 	Services map[string]swarm.ServiceSpec
-	// Corrected names the services whose files were read by the Compose specification; see ADR 34.
-	Corrected []string `json:",omitempty"`
+	// ParsedBySpec names the services whose files were read by the Compose specification; see ADR 34.
+	ParsedBySpec []string `json:"Corrected,omitempty"`
 	// FollowsFailure means that the revision before this one did not go live. Below [Level5] nothing else records that.
 	FollowsFailure bool `json:",omitempty"`
 	// Commit is set if the revision comes from Git.
@@ -61,8 +61,8 @@ func ParseRevision(spec *swarm.ConfigSpec) (r Revision, err error) {
 
 // Config returns the config that holds r. It leaves the files out, with a warning, if they do not fit.
 func (r Revision) Config(stack string, number int) (spec swarm.ConfigSpec, warnings []string, err error) {
-	r.Corrected = slices.DeleteFunc(slices.Sorted(maps.Keys(r.Services)), func(name string) bool {
-		return !slices.Contains(r.Corrected, name)
+	r.ParsedBySpec = slices.DeleteFunc(slices.Sorted(maps.Keys(r.Services)), func(name string) bool {
+		return !slices.Contains(r.ParsedBySpec, name)
 	})
 
 	spec.Data, err = json.Marshal(r)

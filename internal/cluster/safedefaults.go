@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-// The service labels that adjust what [DeploysSafely] turns on.
+// The service labels that adjust the readiness checks and the update order of a [Behavior].
 const (
 	// LabelReadyPort, if false, lets a task count as ready although nothing listens on its routed or published ports.
 	LabelReadyPort = "shoal.ready.port"
@@ -72,7 +72,7 @@ func AllowsOverlap(spec *swarm.ServiceSpec) bool {
 // task, given room for both. That requires a route, and nothing that only one task can have at a time.
 func DefaultsToStartFirst(spec *swarm.ServiceSpec) bool {
 	isExclusive := ownsData(spec) || len(HostPorts(spec.EndpointSpec)) > 0 || HasFixedAddress(&spec.TaskTemplate)
-	return DeploysSafely(spec.Labels) && labels.WantEdge(spec.Labels) && !isExclusive
+	return BehaviorOf(spec.Labels).ChoosesUpdateOrder && labels.WantEdge(spec.Labels) && !isExclusive
 }
 
 // MayHaveUpgradedData reports whether a task of the spec after may leave files that the program of the spec before

@@ -25,16 +25,18 @@ func RollbackOrderOf(spec *swarm.ServiceSpec) swarm.UpdateOrder {
 	switch c := spec.RollbackConfig; {
 	case c != nil && c.Order != "":
 		return c.Order
-	case DeploysSafely(spec.Labels): // whether two versions may run at once does not depend on the direction
+	case BehaviorOf(spec.Labels).ChoosesUpdateOrder:
+		// Whether two versions may run at once does not depend on the direction.
 		return UpdateOrderOf(spec)
 	}
 	return swarm.UpdateOrderStopFirst
 }
 
-// RollsBackByDefault reports whether a service leaves it to its stack to roll a failed revision back: it deploys
-// safely, and sets no failure action of its own.
+// RollsBackByDefault reports whether a service leaves it to its stack to roll a failed revision back: it has that
+// behavior, and sets no failure action of its own.
 func RollsBackByDefault(spec *swarm.ServiceSpec) bool {
-	return DeploysSafely(spec.Labels) && cmp.Or(spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction == ""
+	action := cmp.Or(spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction
+	return BehaviorOf(spec.Labels).RollsBackByDefault && action == ""
 }
 
 // HasStarted reports whether the task's program has run, however briefly. Where the status does not tell, it reports

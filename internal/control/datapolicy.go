@@ -144,7 +144,7 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service, c
 	}
 
 	var warnings []string
-	if !cluster.IsCorrected(s.Spec.Labels) { // the plan of its deploy says so
+	if !cluster.BehaviorOf(s.Spec.Labels).StaysWithData { // the plan of its deploy says so
 		warnings = []string{s.Spec.Name + " " + homes.DescribeStay(names)}
 	}
 	for _, name := range names {

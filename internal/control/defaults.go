@@ -78,7 +78,7 @@ func showAllDefaults(snap *store.Snapshot, s *swarm.ServiceSpec) {
 func withStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	s.Mode = modeWithDefaults(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
-		if *u != nil && !cluster.DeploysSafely(s.Labels) {
+		if *u != nil && !cluster.BehaviorOf(s.Labels).RollsBackByDefault {
 			c := **u
 			c.FailureAction = cmp.Or(c.FailureAction, swarm.UpdateFailureActionPause)
 			c.Order = cmp.Or(c.Order, swarm.UpdateOrderStopFirst)

@@ -15,7 +15,7 @@ func TestShownDefaultsDoNotPassForTheUsersOwn(t *testing.T) {
 		spec.Labels = map[string]string{
 			cluster.LabelReading:     "compose",
 			cluster.LabelCorrections: cluster.Corrections,
-			cluster.LabelBehavior:    cluster.Behavior,
+			cluster.LabelBehavior:    cluster.BehaviorVersion,
 			"shoal.http":             "shop.example.com:80",
 		}
 

@@ -199,7 +199,8 @@ func checkEdge(snap *store.Snapshot, s *cluster.Service) error {
 // stack are deployed one at a time.
 func edgeWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (warnings []string) {
 	if snap.Edge() == nil {
-		hasAddress := cluster.IsCorrected(s.Spec.Labels) && len(cluster.PortsOf(&s.Spec)) > 0 // its deploy says so there
+		// The deploy says so beside that address.
+		hasAddress := cluster.BehaviorOf(s.Spec.Labels).PrintsAddresses && len(cluster.PortsOf(&s.Spec)) > 0
 		if sites, ok := s.Spec.Labels[labels.HTTP]; ok && !hasAddress {
 			return []string{fmt.Sprintf("%q is not served until you run 'shoal edge enable'", sites)}
 		}

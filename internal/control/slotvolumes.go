@@ -45,8 +45,8 @@ func (c *Control) FindImageVolumes(
 	}
 
 	// An unchanged service stays so, whoever answers today, and needs no registry.
-	if hasImage && hasDigest(image) && cluster.IsCorrected(old.Spec.Labels) && cluster.WantsSlotVolumes(&old.Spec) &&
-		slices.Equal(namedTargets(&old.Spec), namedTargets(&s.Spec)) {
+	if hasImage && hasDigest(image) && cluster.BehaviorOf(old.Spec.Labels).FindsImageVolumes &&
+		cluster.WantsSlotVolumes(&old.Spec) && slices.Equal(namedTargets(&old.Spec), namedTargets(&s.Spec)) {
 		present.Missed = m.findMissedVolumes(ctx, snap, old)
 		return present
 	}
@@ -89,7 +89,7 @@ func (c *Control) FindImageVolumes(
 // stays in the compatibility mode "swarm". It asks only a node that runs the service. old may be nil.
 func (m *Manager) FindTransientVolumes(ctx context.Context, spec *swarm.ServiceSpec, old *cluster.Service) []string {
 	isDisposable := old == nil || status.IsJob(&old.Service) || spec.Labels[cluster.LabelData] == cluster.DataAny
-	if isDisposable || cluster.ReadsAsCompose(spec.Labels) {
+	if isDisposable || cluster.BehaviorOf(spec.Labels).KeepsAnonymousVolumes {
 		return nil
 	}
 	return slices.DeleteFunc(m.findMissedVolumes(ctx, m.Store.Snapshot(), old), isAmong(namedTargets(spec)))

@@ -83,7 +83,7 @@ func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []str
 
 	risks := slices.Concat(homes.OrderRisks(snap, s), homes.ScalingRisks(snap, s, before))
 	sharesFiles := false
-	if cluster.DeploysSafely(s.Spec.Labels) && homes.HasVolumes(&s.Spec.TaskTemplate) {
+	if cluster.BehaviorOf(s.Spec.Labels).SharesVolumes && homes.HasVolumes(&s.Spec.TaskTemplate) {
 		// Replicas can also begin to share without scaling, as when they get a volume.
 		data := homes.Load(snap)
 		sharesFiles = data.SharesFiles(s) && homes.HasCommonVolume(s)

@@ -313,7 +313,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 		}
 
 		// Under Compose a health check may call its own service, and another may have to set it up first.
-		if t.Status.State == swarm.TaskStateStarting && cluster.IsCorrected(t.Labels) {
+		if t.Status.State == swarm.TaskStateStarting && cluster.BehaviorOf(t.Labels).ResolvesWhileStarting {
 			ob.starting[t.ServiceID] = append(ob.starting[t.ServiceID], addrs...)
 		}
 		if t.Status.State != swarm.TaskStateRunning {
@@ -331,7 +331,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 		}
 
 		ob.running[t.ServiceID] = append(ob.running[t.ServiceID], addrs...)
-		if t.Slot > 1 && cluster.DeploysSafely(t.Labels) {
+		if t.Slot > 1 && cluster.BehaviorOf(t.Labels).KeepsAddress {
 			ob.further[t.ServiceID] = append(ob.further[t.ServiceID], addrs...)
 		}
 
@@ -357,7 +357,7 @@ func hostNames(t *cluster.Task, n *cluster.Node) []string {
 		names = append(names, strings.ToLower(c.ContainerID[:shortIDLength]))
 	}
 
-	if stack := t.Labels[cluster.LabelStack]; cluster.ReadsAsCompose(t.Labels) && t.Slot > 0 {
+	if stack := t.Labels[cluster.LabelStack]; cluster.BehaviorOf(t.Labels).HasContainerNames && t.Slot > 0 {
 		service := strings.TrimPrefix(t.ServiceName, stack+"_")
 		names = append(names, strings.ToLower(stack+"-"+service+"-"+strconv.Itoa(t.Slot)))
 	}
@@ -393,7 +393,7 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 	addrs := ob.addVIPs(s, running)
 	if addrs == nil {
 		addrs = running
-	} else if cluster.DeploysSafely(s.Spec.Labels) {
+	} else if cluster.BehaviorOf(s.Spec.Labels).KeepsAddress {
 		addrs = withFixedAddress(addrs, cluster.FixedAddress(attachment), running)
 	}
 

@@ -56,7 +56,7 @@ func (w *world) deployDataService(d dataService, constraint string) {
 		}
 		spec.Labels[cluster.LabelReading] = "compose"
 		spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-		spec.Labels[cluster.LabelBehavior] = cluster.Behavior
+		spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}
 	}
 	if constraint != "" {

@@ -31,7 +31,7 @@ func TestPlanNamesTheVolumeThatForcesStopFirst(t *testing.T) {
 				"shoal.http":             "www.example.test",
 				cluster.LabelReading:     "compose",
 				cluster.LabelCorrections: cluster.Corrections,
-				cluster.LabelBehavior:    cluster.Behavior,
+				cluster.LabelBehavior:    cluster.BehaviorVersion,
 			}
 			c := web.Spec.TaskTemplate.ContainerSpec
 			c.Mounts = cluster.WithSlotVolumes(web.Spec.Name, "shop", c, []string{"/www"})

@@ -139,7 +139,8 @@ type Stack struct {
 	TakesSubmissions bool
 	// HasVariables means that a deploy must read [PathStackVariables].
 	HasVariables bool `json:",omitempty"`
-	// SupportsSafeDeploys is false while the upgrade to [cluster.Level6] is unfinished; see [cluster.DeploysSafely].
+	// SupportsSafeDeploys is false while the upgrade to [cluster.Level6] is unfinished. The behaviors of 0.5
+	// need that level.
 	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].
 	IsProtected bool `json:",omitempty"`

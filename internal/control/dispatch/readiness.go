@@ -82,7 +82,7 @@ func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
 		return nil
 	}
 
-	wantsToWait := cluster.DeploysSafely(spec.Labels) && cluster.WaitsForPorts(spec.Labels)
+	wantsToWait := cluster.BehaviorOf(spec.Labels).WaitsForPorts && cluster.WaitsForPorts(spec.Labels)
 	r.AwaitsPorts = wantsToWait && !sharesNetworkNamespace(v.snap, spec)
 	return r
 }

@@ -65,7 +65,7 @@ func describeStop(snap *store.Snapshot, name string) string {
 	var stopped []string
 	for _, s := range snap.StackServices(name) {
 		hasNoReplicas := s.Spec.Mode.Replicated != nil && s.Replicas() == 0
-		if hasNoReplicas && cluster.DeploysSafely(s.Spec.Labels) && isDeployedToRun(snap, stack, s.Spec.Name) {
+		if hasNoReplicas && cluster.BehaviorOf(s.Spec.Labels).RemembersStops && isDeployedToRun(snap, stack, s.Spec.Name) {
 			stopped = append(stopped, s.Spec.Name)
 		}
 	}

@@ -35,7 +35,8 @@ func ListHealthy(snap *store.Snapshot, stack *cluster.Stack) (names []string) {
 	v := Look(snap, stack, r.StartedAt)
 	for _, name := range r.Unchanged {
 		s := v.services[name]
-		if s != nil && cluster.DeploysSafely(s.Spec.Labels) && s.JobStatus == nil && v.verdicts[name].State == status.Up {
+		isChecked := s != nil && cluster.BehaviorOf(s.Spec.Labels).RechecksUnchanged && s.JobStatus == nil
+		if isChecked && v.verdicts[name].State == status.Up {
 			names = append(names, name)
 		}
 	}

@@ -110,7 +110,7 @@ func (v *View) mustKeepNewProgram(c *cluster.ServiceChange) bool {
 	if !hasNewTasks {
 		return false
 	}
-	if !cluster.DeploysSafely(c.Spec.Labels) {
+	if !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
 		return len(writtenVolumes(inForce)) > 0
 	}
 

@@ -19,7 +19,7 @@ import (
 // safePart is [part] for a stack with the behavior of 0.5.
 func safePart(name string, version int, options ...specOption) shoalapi.SubmittedService {
 	behavior := []specOption{
-		labeled(cluster.LabelCorrections, cluster.Corrections), labeled(cluster.LabelBehavior, cluster.Behavior),
+		labeled(cluster.LabelCorrections, cluster.Corrections), labeled(cluster.LabelBehavior, cluster.BehaviorVersion),
 	}
 	return part(name, version, append(behavior, options...)...)
 }

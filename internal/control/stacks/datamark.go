@@ -64,7 +64,7 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 	// The running specs would not do: after a failed migration, the database stays on its new volume.
 	live, exists := store.Get[*cluster.Config](snap, findLastLive(loadStack(snap, s.stack)).ID)
 	specs := s.specs()
-	if !exists || !deploysSafely(specs) || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
+	if !exists || !newestBehavior(specs).RerunsMigrations || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
 		return ""
 	}
 	if volume := specs.FindReplacedVolume(readRevision(live).Services); volume != "" {

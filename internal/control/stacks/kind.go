@@ -57,7 +57,7 @@ func (s *submission) goesBack() bool {
 // newRollout returns a rollout without changes, with the stored flags that follow from the submission's kind.
 func (s *submission) newRollout(author cluster.Author) *cluster.Rollout {
 	isComposeMode := slices.ContainsFunc(s.Services, func(service shoalapi.SubmittedService) bool {
-		return cluster.ReadsAsCompose(service.Spec.Labels)
+		return cluster.BehaviorOf(service.Spec.Labels).DeploysInStages
 	})
 
 	rules := s.rules()

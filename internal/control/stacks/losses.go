@@ -88,7 +88,8 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 	// Scripts rely on a rollback to go through, so only protection refuses one.
 	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow}
 	rules.RefusesSevere = !sub.OnlyWarns && sub.kind == kindDeploy
-	rules.Asks = before.Preview(sub.stack) == nil && (deploysSafely(deployed) || deploysSafely(specs))
+	asks := newestBehavior(deployed).AsksAboutLosses || newestBehavior(specs).AsksAboutLosses
+	rules.Asks = asks && before.Preview(sub.stack) == nil
 
 	// Clients of 0.4.0 also plan with placeholders for mounts, but do not say so. They send no inputs.
 	isOlderClient := sub.kind == kindDeploy && sub.Inputs == nil
@@ -133,13 +134,14 @@ func (s *submission) withoutRemovedVariables(inputs *cluster.Inputs) *cluster.In
 	return kept
 }
 
-func deploysSafely(specs rollout.Specs) bool {
+// newestBehavior returns the behaviors of a stack with these specs. While a stack accepts a version, they differ.
+func newestBehavior(specs rollout.Specs) (newest cluster.Behavior) {
 	for _, spec := range specs {
-		if cluster.DeploysSafely(spec.Labels) {
-			return true
+		if b := cluster.BehaviorOf(spec.Labels); b.Version > newest.Version {
+			newest = b
 		}
 	}
-	return false
+	return newest
 }
 
 func (s *submission) reportLoss(loss shoalapi.Loss) {

@@ -84,13 +84,15 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 // label, and its deploy must not turn automatic rollbacks off.
 func keepBehavior(snap *store.Snapshot, sub *submission) {
 	deployed := snap.StackServices(sub.stack)
-	i := slices.IndexFunc(deployed, func(s *cluster.Service) bool { return cluster.DeploysSafely(s.Spec.Labels) })
+	i := slices.IndexFunc(deployed, func(s *cluster.Service) bool {
+		return cluster.BehaviorOf(s.Spec.Labels).Version == cluster.BehaviorVersion
+	})
 	if i < 0 {
 		return
 	}
 
 	for _, s := range sub.Services {
-		if cluster.IsCorrected(s.Spec.Labels) && !cluster.DeploysSafely(s.Spec.Labels) {
+		if cluster.BehaviorOf(s.Spec.Labels).Version == cluster.Corrections {
 			s.Spec.Labels[cluster.LabelBehavior] = deployed[i].Spec.Labels[cluster.LabelBehavior]
 		}
 	}
@@ -231,7 +233,8 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 // `up` starts such a container again. It does the same for a seed, which a deploy leaves alone.
 func isStoppedServer(snap *store.Snapshot, s *cluster.Service) bool {
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	if !cluster.IsCorrected(s.Spec.Labels) || restart.Condition != swarm.RestartPolicyConditionOnFailure {
+	endsAtSuccess := restart.Condition == swarm.RestartPolicyConditionOnFailure
+	if !cluster.BehaviorOf(s.Spec.Labels).StartsStoppedServers || !endsAtSuccess {
 		return false
 	}
 

@@ -149,12 +149,12 @@ func (c *Controller) restore(
 func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest) *submission {
 	p, revision := r.point, r.point.revision
 	sub := &submission{
-		stack:     stack,
-		origin:    p.origin,
-		kind:      kindRestore,
-		corrected: revision.Corrected,
-		restore:   r,
-		dataMark:  &p.dataMark,
+		stack:        stack,
+		origin:       p.origin,
+		kind:         kindRestore,
+		parsedBySpec: revision.ParsedBySpec,
+		restore:      r,
+		dataMark:     &p.dataMark,
 	}
 	sub.out.RolledBackTo = p.number
 	sub.Allow, sub.ListsLosses, sub.Prune = r.Allow, r.OnlyPlans, true

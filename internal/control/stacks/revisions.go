@@ -178,7 +178,7 @@ func findRollbackTarget(outcomes []cluster.Outcome) int {
 // newRevision returns the revision with the services that the stack has in snap.
 func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) cluster.Revision {
 	r := cluster.Revision{Files: s.Files, Attachments: s.Attachments, Commit: s.Commit}
-	r.Services, r.Corrected, r.Variables = s.specs(), s.corrected, s.Variables
+	r.Services, r.ParsedBySpec, r.Variables = s.specs(), s.parsedBySpec, s.Variables
 	for _, service := range snap.StackServices(s.stack) {
 		spec := &service.Spec
 		if _, isSubmitted := r.Services[spec.Name]; !isSubmitted {
@@ -198,7 +198,7 @@ func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) clus
 func withDeployedReplicas(snap *store.Snapshot, stack string, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	mode := spec.Mode.Replicated
 	isStopped := mode != nil && mode.Replicas != nil && *mode.Replicas == 0
-	if !isStopped || !cluster.DeploysSafely(spec.Labels) {
+	if !isStopped || !cluster.BehaviorOf(spec.Labels).RemembersStops {
 		return spec
 	}
 
@@ -242,7 +242,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 		closeOutcome(snap, stack, latest, view)
 		r.FollowsFailure = !stack.Latest().WasLive && !stack.Latest().WasWritten
 		if !sub.goesBack() {
-			r.Corrected = slices.Concat(r.Corrected, latest.Corrected)
+			r.ParsedBySpec = slices.Concat(r.ParsedBySpec, latest.ParsedBySpec)
 		}
 		if sub.kind == kindImageUpdate {
 			r.Files, r.Attachments, r.Commit = latest.Files, latest.Attachments, latest.Commit

@@ -34,7 +34,7 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 			}
 		}
 
-		if cluster.IsCorrected(spec.Labels) {
+		if cluster.BehaviorOf(spec.Labels).FindsImageVolumes {
 			if len(declared[i].Missed) > 0 {
 				// The plain template stays in force while nothing else changes, so an unchanged file restarts nothing.
 				plain := cluster.CloneSpec(spec).TaskTemplate
@@ -86,7 +86,7 @@ func (s *submission) warnOfTransientVolumes(declared []control.ImageVolumes) {
 	if len(places) > 0 {
 		s.warn("the data in the VOLUME %s is lost whenever its task is replaced: to keep the data, deploy once with "+
 			"'shoal deploy -p %s --reading compose --accept-corrections=%s'; for a cache, set %s=%s under deploy.labels",
-			text.ListSome(places, 5), s.stack, cluster.Behavior, cluster.LabelData, cluster.DataAny)
+			text.ListSome(places, 5), s.stack, cluster.BehaviorVersion, cluster.LabelData, cluster.DataAny)
 	}
 }
 

@@ -46,7 +46,7 @@ func (c *Controller) RollBackStack(
 		return nil, invalidArgument("%s", err)
 	}
 
-	sub := &submission{stack: stack, kind: kindRollback, corrected: revision.Corrected}
+	sub := &submission{stack: stack, kind: kindRollback, parsedBySpec: revision.ParsedBySpec}
 	if r.IsExact {
 		sub.kind = kindComparison
 	}

@@ -24,8 +24,8 @@ type submission struct {
 	shoalapi.Submission
 	stack  string
 	origin string
-	// corrected is [cluster.Revision.Corrected], to which a deploy adds that of the latest revision.
-	corrected []string
+	// parsedBySpec is [cluster.Revision.ParsedBySpec], to which a deploy adds that of the latest revision.
+	parsedBySpec []string
 
 	// Except in a deploy, the specs are the swarm's own: they have their references' IDs.
 	kind submissionKind
@@ -84,7 +84,7 @@ func (c *Controller) SubmitStack(
 	}
 
 	for _, s := range r.Services {
-		sub.corrected = append(sub.corrected, s.Spec.Name)
+		sub.parsedBySpec = append(sub.parsedBySpec, s.Spec.Name)
 	}
 	return c.submit(ctx, sub)
 }

@@ -86,7 +86,7 @@ func (s site) expectState(want status.State) {
 func deploySafely(web *cluster.Service) {
 	web.Spec.Labels[cluster.LabelReading] = "compose"
 	web.Spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-	web.Spec.Labels[cluster.LabelBehavior] = cluster.Behavior
+	web.Spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 }
 
 func listensOn(address string) func(*cluster.Task) {

@@ -72,7 +72,7 @@ func (c comparison) findCorrections() (lines []string) {
 			for _, field := range c.correctedFields(old, spec) {
 				lines = append(lines, fmt.Sprintf("service %s: %s", name, field))
 			}
-		case inFormer && c.prune && !slices.Contains(c.latest.Corrected, name):
+		case inFormer && c.prune && !slices.Contains(c.latest.ParsedBySpec, name):
 			lines = append(lines, fmt.Sprintf("service %s: is removed", name))
 		}
 	}
@@ -80,7 +80,7 @@ func (c comparison) findCorrections() (lines []string) {
 	for _, name := range slices.Sorted(maps.Keys(next)) {
 		_, inFormer := former[name]
 		_, isDeployed := c.deployed[name]
-		if !inFormer && !isDeployed && len(former) > 0 && len(c.latest.Corrected) == 0 {
+		if !inFormer && !isDeployed && len(former) > 0 && len(c.latest.ParsedBySpec) == 0 {
 			lines = append(lines, fmt.Sprintf("service %s: is created", name))
 		}
 	}
@@ -101,7 +101,7 @@ func specsByName(specs []swarm.ServiceSpec) map[string]swarm.ServiceSpec {
 func (c comparison) correctedFields(formerSpec, spec swarm.ServiceSpec) (fields []string) {
 	next, former := fieldsOf(spec), fieldsOf(formerSpec)
 	running, saved := fieldsOf(c.deployed[spec.Name]), fieldsOf(c.latest.Services[spec.Name])
-	corrected := slices.Contains(c.latest.Corrected, spec.Name)
+	corrected := slices.Contains(c.latest.ParsedBySpec, spec.Name)
 
 	for _, field := range slices.Concat(slices.Collect(maps.Keys(next)), slices.Collect(maps.Keys(former))) {
 		switch {

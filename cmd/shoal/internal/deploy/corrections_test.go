@@ -74,7 +74,7 @@ func TestFindCorrections(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 
-		compared.latest = cluster.Revision{Services: compared.deployed, Corrected: []string{"s_a"}}
+		compared.latest = cluster.Revision{Services: compared.deployed, ParsedBySpec: []string{"s_a"}}
 		if got := compared.findCorrections(); len(got) > 0 {
 			t.Errorf("%s, once corrected: got %q, want nothing", name, got)
 		}
@@ -85,7 +85,7 @@ func TestValueThatAnotherClientHasPutBackIsACorrectionAgain(t *testing.T) {
 	next := load(t, "services: {a: {image: x, environment: {PW: '${A:?non-empty}'}}}")
 	c := comparison{next: next, former: next.Former()}
 	c.deployed = specsByName(c.former.Services)
-	c.latest = cluster.Revision{Services: specsByName(next.Services), Corrected: []string{"s_a"}}
+	c.latest = cluster.Revision{Services: specsByName(next.Services), ParsedBySpec: []string{"s_a"}}
 	if got := c.findCorrections(); len(got) != 1 {
 		t.Errorf("got %q, want the password", got)
 	}

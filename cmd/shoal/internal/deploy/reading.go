@@ -72,7 +72,7 @@ func (d *Deployment) chooseReading() {
 	opts.Reading = cmp.Or(opts.Reading, usual)
 	isCorrected := len(d.current) == 0 || d.opts.AcceptsReading
 	for _, s := range d.current {
-		isCorrected = isCorrected || cluster.IsCorrected(s.Spec.Labels)
+		isCorrected = isCorrected || cluster.BehaviorOf(s.Spec.Labels).ObeysRestrictingKeys
 	}
 	opts.IsUncorrected = !isCorrected || !d.state.TakesSubmissions
 	opts.KeepsOldBehavior = len(d.current) > 0 && !d.deploysSafely()
@@ -101,7 +101,7 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 func (d *Deployment) recordReading(context.Context) error {
 	opts, accepted := d.opts.Compose, cluster.Corrections
 	if d.opts.AcceptsBehavior {
-		accepted = cluster.Behavior
+		accepted = cluster.BehaviorVersion
 	}
 
 	switch {
@@ -127,7 +127,7 @@ func (d *Deployment) recordReading(context.Context) error {
 			spec.Labels[cluster.LabelCorrections] = cluster.Corrections
 		}
 		if deploysSafely {
-			spec.Labels[cluster.LabelBehavior] = cluster.Behavior
+			spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 		}
 	}
 	return nil
@@ -136,7 +136,7 @@ func (d *Deployment) recordReading(context.Context) error {
 // deploysSafely reports whether the stack gets [cluster.LabelBehavior]: it has it already, accepts it now, or is new.
 func (d *Deployment) deploysSafely() bool {
 	for _, s := range d.current {
-		if cluster.DeploysSafely(s.Spec.Labels) {
+		if cluster.BehaviorOf(s.Spec.Labels).Version == cluster.BehaviorVersion {
 			return true
 		}
 	}

@@ -243,7 +243,7 @@ func (r *rollout) grantReadyTime(s serviceView) {
 	if s.isPulling {
 		r.deadline.grant("preparation", preparationTime)
 	}
-	if !cluster.DeploysSafely(s.api.Spec.Labels) || s.isUp() || s.WaitsFor != "" {
+	if !cluster.BehaviorOf(s.api.Spec.Labels).HasReadyTimeout || s.isUp() || s.WaitsFor != "" {
 		return
 	}
 

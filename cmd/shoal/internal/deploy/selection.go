@@ -42,7 +42,8 @@ func (d *Deployment) selectServices(ctx context.Context) error {
 		return nil
 	case d.opts.Prune:
 		return errors.New("only a deploy of the whole stack removes services: name none")
-	case d.opts.AcceptsCorrections && slices.Contains([]string{cluster.Corrections, cluster.Behavior}, d.opts.Services[0]):
+	case d.opts.AcceptsCorrections &&
+		slices.Contains([]string{cluster.Corrections, cluster.BehaviorVersion}, d.opts.Services[0]):
 		return fmt.Errorf("the version needs an equals sign: write --accept-corrections=%s", d.opts.Services[0])
 	case d.opts.AcceptsCorrections, d.opts.AcceptsReading,
 		len(d.current) > 0 && readingOf(d.current) != d.opts.Compose.Reading:

@@ -101,7 +101,8 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	// An older stack's job would run again for a new label.
 	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
 	isOlderJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !d.deploysSafely()
-	if name != "" && !isOlderJob && cluster.ReadsAsCompose(spec.Labels) && d.state.SupportsSafeDeploys && d.preview.ID == "" {
+	takesName := cluster.BehaviorOf(spec.Labels).HasContainerNames && !isOlderJob
+	if name != "" && takesName && d.state.SupportsSafeDeploys && d.preview.ID == "" {
 		spec.Labels[cluster.LabelContainerName] = name
 	}
 

@@ -89,7 +89,7 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 	}
 }
 
-// behaviorOffer lists the behavior changes of [cluster.Behavior].
+// behaviorOffer lists the behavior changes of [cluster.BehaviorVersion].
 const behaviorOffer = `
 This stack lacks the behavior changes of %[1]s:
   - Deploys wait until tasks are reachable, and roll back if they fail.
@@ -106,14 +106,14 @@ To get them, which may restart services:
 func (s *Survey) OfferSafeDeploys(w io.Writer) {
 	isCompose := false
 	for _, service := range s.services {
-		if cluster.DeploysSafely(service.Spec.Labels) {
+		if cluster.BehaviorOf(service.Spec.Labels).Version == cluster.BehaviorVersion {
 			return
 		}
-		isCompose = isCompose || cluster.ReadsAsCompose(service.Spec.Labels)
+		isCompose = isCompose || cluster.BehaviorOf(service.Spec.Labels).IsComposeMode
 	}
 
 	if isCompose && s.SupportsSafeDeploys {
-		fmt.Fprintf(w, behaviorOffer, cluster.Behavior)
+		fmt.Fprintf(w, behaviorOffer, cluster.BehaviorVersion)
 	}
 }
 

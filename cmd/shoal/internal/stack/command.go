@@ -76,7 +76,7 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	flags.Lookup("timeout").Usage = "Maximum time to wait; if not given, " + cluster.LabelReadyTimeout + " is added"
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
 	flags.String("accept-corrections", "", "Give an older stack the behavior changes of a `version`: ="+
-		cluster.Corrections+" or ="+cluster.Behavior+". Without a value, fix values that an older client misread")
+		cluster.Corrections+" or ="+cluster.BehaviorVersion+". Without a value, fix values that an older client misread")
 	flags.Lookup("accept-corrections").NoOptDefVal = "true"
 	flags.Bool("build", defaults.Compose.Build, "Also build the services that name an image")
 	flags.Bool("no-cache", false, "Build without using the cache")
@@ -231,13 +231,13 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 
 	accepted, _ := flags.GetString("accept-corrections")
 	version := strings.TrimSuffix(accepted, ".0")
-	o.AcceptsBehavior = version == cluster.Behavior
+	o.AcceptsBehavior = version == cluster.BehaviorVersion
 	o.AcceptsReading = version == cluster.Corrections || o.AcceptsBehavior
 	if accepted != "" && !o.AcceptsReading {
 		o.AcceptsCorrections, err = strconv.ParseBool(accepted)
 		if err != nil {
 			return o, fmt.Errorf("invalid --accept-corrections=%s: give it %s, %s, or no value",
-				accepted, cluster.Corrections, cluster.Behavior)
+				accepted, cluster.Corrections, cluster.BehaviorVersion)
 		}
 	}
 

@@ -106,12 +106,12 @@ func (pl *placer) candidatesForData(data homes.Verdict) []*candidate {
 // preferLastNode narrows the candidates to the node of the slot's last task, if that may have left data of which no
 // record knows: in an anonymous volume, or in a slot volume that no spec names. The task does not wait for that node.
 func (pl *placer) preferLastNode(t *cluster.Task, allowed []*candidate) []*candidate {
-	if !cluster.ReadsAsCompose(t.Labels) || t.IsSide() {
+	if !cluster.BehaviorOf(t.Labels).KeepsAnonymousVolumes || t.IsSide() {
 		return allowed
 	}
 
 	adopts := len(cluster.SlotVolumePaths(t.ServiceName, &t.Spec)) > 0
-	if !adopts && (!t.KeepsData || cluster.IsCorrected(t.Labels)) {
+	if !adopts && (!t.KeepsData || cluster.BehaviorOf(t.Labels).FindsImageVolumes) {
 		return allowed
 	}
 

@@ -116,15 +116,18 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
 	}
 
-	if cluster.ReadsAsCompose(t.Labels) && b.snap.ManagersSupport(cluster.Level5) {
+	behavior := cluster.BehaviorOf(t.Labels)
+	if behavior.KeepsAnonymousVolumes && b.snap.ManagersSupport(cluster.Level5) {
 		t.KeepsData = cluster.WantsSlotVolumes(&svc.Spec) && !mayOverlap(&svc.Spec)
-		t.IsPatient = cluster.IsCorrected(t.Labels) && !isOnProbation(svc)
+		t.IsPatient = behavior.IsPatientAtStart && !isOnProbation(svc)
 	}
 
-	if cluster.DeploysSafely(t.Labels) && svc.JobStatus == nil {
-		t.AwaitedPorts = b.findAwaitedPorts(svc)
-		t.IsSpared = mayBeMigrating(svc)
-		t.TakesVIP = b.takesVIP(svc, t)
+	if svc.JobStatus == nil {
+		if behavior.WaitsForPorts {
+			t.AwaitedPorts = b.findAwaitedPorts(svc)
+		}
+		t.IsSpared = behavior.HasReadyTimeout && mayBeMigrating(svc)
+		t.TakesVIP = behavior.KeepsAddress && b.takesVIP(svc, t)
 	}
 
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}

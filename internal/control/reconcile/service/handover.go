@@ -71,7 +71,7 @@ func (b *planBuilder) returnsToStandIn(s *slot, standIn *cluster.Task) bool {
 		return true
 	case cur.Predecessor != "", waitsForVolume(cur) && !standIn.Moving:
 		return !b.isRolling()
-	case cur.Ended() && b.isPaused() && cluster.DeploysSafely(b.svc.Spec.Labels):
+	case cur.Ended() && b.isPaused() && cluster.BehaviorOf(b.svc.Spec.Labels).KeepsOldTaskWhenPaused:
 		return true // a further attempt might run just long enough to displace the stand-in
 	default:
 		return !b.mayRunBeside(cur, standIn) // the order has changed since

@@ -15,7 +15,7 @@ func safelyRouted(v *cluster.Service) {
 		cluster.LabelStack:       "shop",
 		cluster.LabelReading:     "compose",
 		cluster.LabelCorrections: cluster.Corrections,
-		cluster.LabelBehavior:    cluster.Behavior,
+		cluster.LabelBehavior:    cluster.BehaviorVersion,
 		"shoal.http":             "shop.example.com:80",
 	}
 }

@@ -202,7 +202,7 @@ func (b *planBuilder) hasFailed(t *cluster.Task) bool {
 		return true
 	case swarm.TaskStateComplete:
 		hasClients := b.svc.WantsEdge() || len(cluster.PortsOf(&b.svc.Spec)) > 0
-		mustServe := hasClients && cluster.DeploysSafely(b.svc.Spec.Labels)
+		mustServe := hasClients && cluster.BehaviorOf(b.svc.Spec.Labels).WaitsForPorts
 		return mustServe || restartCondition(t) == swarm.RestartPolicyConditionAny
 	}
 

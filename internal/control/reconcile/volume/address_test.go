@@ -23,7 +23,7 @@ func composed(s *cluster.Service) {
 		cluster.LabelStack:       "shop",
 		cluster.LabelReading:     "compose",
 		cluster.LabelCorrections: cluster.Corrections,
-		cluster.LabelBehavior:    cluster.Behavior,
+		cluster.LabelBehavior:    cluster.BehaviorVersion,
 	}
 }
 

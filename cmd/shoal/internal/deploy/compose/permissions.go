@@ -55,7 +55,7 @@ func (a *adapter) readPermissions() {
 		case a.Reading != ReadingCompose:
 			note(false, "it is ignored: "+switchReading)
 		case a.KeepsOldBehavior:
-			note(false, "it is ignored: deploy once with --accept-corrections="+cluster.Behavior)
+			note(false, "it is ignored: deploy once with --accept-corrections="+cluster.BehaviorVersion)
 		}
 
 		for _, name := range slices.Sorted(maps.Keys(mappingOf(section))) {

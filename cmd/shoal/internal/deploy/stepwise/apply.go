@@ -37,7 +37,7 @@ type sender struct {
 func Submit(ctx context.Context, cli command.Cli, stack string, sub shoalapi.Submission) (shoalapi.Submitted, error) {
 	r := cluster.Revision{Files: sub.Files, Attachments: sub.Attachments, Commit: sub.Commit}
 	for _, s := range sub.Services {
-		r.Corrected = append(r.Corrected, s.Spec.Name)
+		r.ParsedBySpec = append(r.ParsedBySpec, s.Spec.Name)
 	}
 
 	x := &sender{Submission: sub, cli: cli, stack: stack}

@@ -70,7 +70,7 @@ func (x *sender) saveRevision(ctx context.Context, r cluster.Revision) error {
 			return err
 		}
 		if !x.isRollback {
-			r.Corrected = append(r.Corrected, latest.Corrected...)
+			r.ParsedBySpec = append(r.ParsedBySpec, latest.ParsedBySpec...)
 		}
 	}
 
