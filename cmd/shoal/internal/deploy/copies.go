@@ -32,7 +32,7 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 	if len(stack.Binds) == 0 {
 		return nil
 	}
-	if d.stack.Reading() != compose.ReadingCompose {
+	if !d.behavior.CopiesRelativeSources {
 		return files.CheckBindsKept(stack)
 	}
 
@@ -123,7 +123,7 @@ func (d *Deployment) describeBinds() files.Stack {
 		Corrects:        d.stack.Corrects,
 	}
 
-	if d.deploysSafely() {
+	if d.behavior.KeepsFileModes {
 		composeFile := d.opts.Compose.Files[0]
 		if stack.HasNoFolder {
 			composeFile = ""

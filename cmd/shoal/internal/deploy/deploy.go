@@ -48,6 +48,8 @@ type Deployment struct {
 	stack   *compose.Stack
 	state   shoalapi.Stack           // before the deploy
 	current map[string]swarm.Service // the stack's services at that time, by name
+	// behavior is what the deploy's labels will turn on; see chooseReading.
+	behavior cluster.Behavior
 	// awaitsUpgrade means that the daemon knows submissions, and its swarm takes none yet.
 	awaitsUpgrade bool
 

@@ -43,9 +43,11 @@ type Options struct {
 	FindsProject bool
 	// Preview, if it has a Name, sends the files to that preview of the stack.
 	Preview shoalapi.PreviewRequest
-	// Compose reads the files. Without a reading there, a stack keeps its own, and a new one gets FirstReading.
-	Compose      compose.Options
-	FirstReading compose.Reading
+	// Compose reads the files. The deployment fills in its Behavior.
+	Compose compose.Options
+	// Reading is the compatibility mode that the user asked for. Without it, a stack keeps its own, and a new stack gets
+	// FirstReading.
+	Reading, FirstReading compose.Reading
 	// HasNoFolder means that this host's disk and programs are out of bounds. Services keep what was built last.
 	HasNoFolder bool
 	// Commit is set if the files are a checkout.

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
@@ -65,7 +64,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 	d.cli.NoteOnServices(d.notes)
 	d.maskHooks()
 
-	mayAsk := d.opts.Ask != nil && d.opts.Compose.Reading == compose.ReadingCompose
+	mayAsk := d.opts.Ask != nil && d.behavior.IsComposeMode
 	needsPlan := d.opts.ShowsProgress || mayAsk
 	switch {
 	case d.isDryRun:
@@ -143,7 +142,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 
 // printStages prints the order of a rollout, if it has one.
 func (d *Deployment) printStages(w io.Writer, stages []shoalapi.Stage) {
-	if len(stages) < 2 || d.opts.Compose.Reading != compose.ReadingCompose {
+	if len(stages) < 2 || !d.behavior.DeploysInStages {
 		return
 	}
 

@@ -64,20 +64,17 @@ func readingOf(services map[string]swarm.Service) compose.Reading {
 // chooseReading decides the compatibility mode, and the defaults that follow from it, for every way to deploy or check
 // a project. The mode is the requested one, or else the deployed stack's, or else [Options.FirstReading].
 func (d *Deployment) chooseReading() {
-	opts, usual := &d.opts.Compose, d.opts.FirstReading
-	if len(d.current) > 0 {
-		usual = readingOf(d.current)
-	}
+	d.behavior = d.chooseBehavior()
+	opts := &d.opts.Compose
+	opts.Behavior = d.behavior
 
-	opts.Reading = cmp.Or(opts.Reading, usual)
-	isCorrected := len(d.current) == 0 || d.opts.AcceptsReading
-	for _, s := range d.current {
-		isCorrected = isCorrected || cluster.BehaviorOf(s.Spec.Labels).ObeysRestrictingKeys
-	}
-	opts.IsUncorrected = !isCorrected || !d.state.TakesSubmissions
-	opts.KeepsOldBehavior = len(d.current) > 0 && !d.deploysSafely()
+	if d.behavior.IsComposeMode {
+		if len(d.current) == 0 {
+			// A new stack has no earlier meaning to keep, so an older or unreachable swarm does not change its checks.
+			opts.Behavior.KeepsExternalNames, opts.Behavior.RefusesUnknownKeys = true, true
+			opts.Behavior.KeepsFileModes = true
+		}
 
-	if opts.Reading == compose.ReadingCompose {
 		opts.SetProjectName(d.opts.Stack)
 		return
 	}
@@ -86,6 +83,38 @@ func (d *Deployment) chooseReading() {
 	if len(d.current) > 0 && !d.opts.InsistsOnBuild && !hasBuiltImage(d.current) {
 		opts.Build = false // the stack runs what its files name as `image`, and a build would replace its tasks
 	}
+}
+
+// chooseBehavior returns the behaviors that the stack has already, accepts now, or gets because it is new, as far as
+// the swarm supports them.
+func (d *Deployment) chooseBehavior() cluster.Behavior {
+	isNew, usual := len(d.current) == 0, d.opts.FirstReading
+	if !isNew {
+		usual = readingOf(d.current)
+	}
+	if cmp.Or(d.opts.Reading, usual) != compose.ReadingCompose {
+		return cluster.Behavior{}
+	}
+
+	wantsLatest := isNew || d.opts.AcceptsBehavior
+	switch {
+	case !d.state.TakesSubmissions:
+	case d.hasVersion(cluster.BehaviorVersion), wantsLatest && d.state.SupportsSafeDeploys:
+		return cluster.BehaviorAt(cluster.BehaviorVersion)
+	case d.hasVersion(cluster.Corrections), isNew, d.opts.AcceptsReading:
+		return cluster.BehaviorAt(cluster.Corrections)
+	}
+	return cluster.BehaviorAt(cluster.ComposeModeVersion)
+}
+
+// hasVersion reports whether a service of the stack has the behaviors of this version, and of no later one.
+func (d *Deployment) hasVersion(version string) bool {
+	for _, s := range d.current {
+		if cluster.BehaviorOf(s.Spec.Labels).Version == version {
+			return true
+		}
+	}
+	return false
 }
 
 func hasBuiltImage(services map[string]swarm.Service) bool {
@@ -99,50 +128,37 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 
 // recordReading puts the reading into the labels of the stack's services.
 func (d *Deployment) recordReading(context.Context) error {
-	opts, accepted := d.opts.Compose, cluster.Corrections
+	accepted := cluster.Corrections
 	if d.opts.AcceptsBehavior {
 		accepted = cluster.BehaviorVersion
 	}
 
 	switch {
 	case !d.opts.AcceptsReading:
-	case opts.Reading != compose.ReadingCompose:
+	case !d.behavior.IsComposeMode:
 		return fmt.Errorf("the corrections of %s are for the reading compose: add --reading compose", accepted)
-	case opts.IsUncorrected, d.opts.AcceptsBehavior && !d.state.SupportsSafeDeploys:
+	case !d.state.TakesSubmissions, d.opts.AcceptsBehavior && !d.state.SupportsSafeDeploys:
 		return fmt.Errorf("the corrections of %s need a swarm of that version: "+
 			"run 'shoal upgrade', then 'shoal swarm finish-upgrade'", accepted)
 	}
 
-	deploysSafely := d.deploysSafely()
 	for _, spec := range d.stack.Services {
 		delete(spec.Labels, cluster.LabelReading)
 		delete(spec.Labels, cluster.LabelCorrections)
 		delete(spec.Labels, cluster.LabelBehavior)
-		if opts.Reading != compose.ReadingCompose {
-			continue
-		}
 
-		spec.Labels[cluster.LabelReading] = string(opts.Reading)
-		if !opts.IsUncorrected {
-			spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-		}
-		if deploysSafely {
+		switch d.behavior.Version {
+		case cluster.BehaviorVersion:
 			spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
+			fallthrough
+		case cluster.Corrections:
+			spec.Labels[cluster.LabelCorrections] = cluster.Corrections
+			fallthrough
+		case cluster.ComposeModeVersion:
+			spec.Labels[cluster.LabelReading] = string(compose.ReadingCompose)
 		}
 	}
 	return nil
-}
-
-// deploysSafely reports whether the stack gets [cluster.LabelBehavior]: it has it already, accepts it now, or is new.
-func (d *Deployment) deploysSafely() bool {
-	for _, s := range d.current {
-		if cluster.BehaviorOf(s.Spec.Labels).Version == cluster.BehaviorVersion {
-			return true
-		}
-	}
-
-	wantsIt := len(d.current) == 0 || d.opts.AcceptsBehavior
-	return wantsIt && d.state.SupportsSafeDeploys
 }
 
 // warnOfCorrections names the differences from Compose that the stack keeps.
@@ -161,7 +177,7 @@ func (d *Deployment) applyAdditions(s *shoalapi.SubmittedService) {
 		return
 	}
 
-	if d.opts.Compose.IsUncorrected {
+	if !d.behavior.ObeysRestrictingKeys {
 		s.Plain = &cluster.CloneSpec(&s.Spec).TaskTemplate
 	}
 	for _, add := range additions {

@@ -181,7 +181,7 @@ func (d *Deployment) reread(ctx context.Context, stored shoalapi.Variables, chan
 	o, preview := &d.opts, d.opts.Compose.Preview
 	o.HasNoFolder, o.FindsProject, o.TakesPushes, o.Prune = true, false, false, false
 	o.Resolve, o.Commit, o.Replicas = ResolveChanged, revision.Commit, revision.Variables.Replicas
-	o.Compose = compose.Reread(revision)
+	o.Compose, o.Reading = compose.Reread(revision), ""
 	o.Compose.Preview, o.Compose.Stored, o.Compose.Build = preview, stored, hasBuiltImage(d.current)
 	o.Compose.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
 	d.chooseReading()

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -46,7 +47,7 @@ func (d *Deployment) selectServices(ctx context.Context) error {
 		slices.Contains([]string{cluster.Corrections, cluster.BehaviorVersion}, d.opts.Services[0]):
 		return fmt.Errorf("the version needs an equals sign: write --accept-corrections=%s", d.opts.Services[0])
 	case d.opts.AcceptsCorrections, d.opts.AcceptsReading,
-		len(d.current) > 0 && readingOf(d.current) != d.opts.Compose.Reading:
+		len(d.current) > 0 && (readingOf(d.current) == compose.ReadingCompose) != d.behavior.IsComposeMode:
 		return errors.New("only a deploy of the whole stack changes its compatibility mode: name no service")
 	}
 

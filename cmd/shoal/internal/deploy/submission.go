@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -40,7 +39,7 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		RunsJobs:      d.opts.RunsJobs,
 		TakesRejected: d.opts.Resolve == ResolveAlways,
 		Allow:         slices.DeleteFunc(slices.Clone(d.opts.Allow), isOwnGuard),
-		OnlyWarns:     d.opts.WarnsInSwarmReading && d.opts.Compose.Reading != compose.ReadingCompose,
+		OnlyWarns:     d.opts.WarnsInSwarmReading && !d.behavior.IsComposeMode,
 		ListsLosses:   d.opts.ListsLosses,
 		IsUnfinished:  p == forRefusals,
 		Commit:        d.opts.Commit,
@@ -100,7 +99,7 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	// An older manager would refuse the label to an operator. A preview must not make production's name ambiguous.
 	// An older stack's job would run again for a new label.
 	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
-	isOlderJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !d.deploysSafely()
+	isOlderJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !d.behavior.NamesJobContainers
 	takesName := cluster.BehaviorOf(spec.Labels).HasContainerNames && !isOlderJob
 	if name != "" && takesName && d.state.SupportsSafeDeploys && d.preview.ID == "" {
 		spec.Labels[cluster.LabelContainerName] = name

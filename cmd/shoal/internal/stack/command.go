@@ -160,7 +160,7 @@ func runDeploy(
 
 // waitAsDocker shows Docker's progress for each service, unless they change in stages. The verdict is the swarm's.
 func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployment, quiet bool) error {
-	if d.Stack().Reading() == compose.ReadingCompose {
+	if d.Stack().Behavior().DeploysInStages {
 		return d.Wait(ctx)
 	}
 
@@ -274,7 +274,7 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 		return o, err
 	}
 
-	o.Compose.Reading, err = askedReading(flags, "")
+	o.Reading, err = askedReading(flags, "")
 	return o, err
 }
 
@@ -337,12 +337,14 @@ func isSet(flags *pflag.FlagSet, name string) bool {
 // replaceConfig makes `stack config` read its files as a deploy does.
 func replaceConfig(sub *cobra.Command, dockerCLI command.Cli) {
 	addFileFlags(sub)
-	sub.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		opts := fileOptions(cmd.Flags(), dockerCLI)
-		opts.Reading, err = askedReading(cmd.Flags(), compose.ReadingSwarm)
+	sub.RunE = func(cmd *cobra.Command, _ []string) error {
+		mode, err := askedReading(cmd.Flags(), compose.ReadingSwarm)
 		if err != nil {
 			return err
 		}
+
+		opts := fileOptions(cmd.Flags(), dockerCLI)
+		opts.Behavior = mode.Behavior()
 		return compose.PrintConfig(opts, dockerCLI.Out(), dockerCLI.Err())
 	}
 }

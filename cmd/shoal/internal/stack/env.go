@@ -160,7 +160,7 @@ func (e *envCommand) runImport(ctx context.Context, args []string) (err error) {
 	}
 
 	// The file's values may refer to other variables. A preview must not get production's that way.
-	e.project.Reading = compose.ReadingCompose
+	e.project.Behavior = compose.ReadingCompose.Behavior()
 	e.project.SetProjectName(e.store.Stack)
 	if e.store.ForPreviews {
 		e.project.Preview = &shoalapi.Preview{}

@@ -122,7 +122,7 @@ func (p *project) findFileOptions(ctx context.Context, mode compose.Reading) (co
 
 	opts := deploy.Defaults(deploy.FromFolder)
 	files := p.files
-	files.Build, files.Reading = opts.Compose.Build, mode
+	files.Build, opts.Reading = opts.Compose.Build, mode
 	opts.Stack, opts.Compose, opts.IsQuiet = p.name, files, true
 
 	return deploy.New(p.cli, opts).FileOptions(ctx)
@@ -136,7 +136,8 @@ func (p *project) load(ctx context.Context) (*compose.Stack, error) {
 	}
 
 	// What only a build or a new stack requires must not prevent a removal.
-	files.Build, files.KeepsOldBehavior = false, true
+	files.Build = false
+	files.Behavior.RefusesUnknownKeys, files.Behavior.KeepsExternalNames = false, false
 	files.MeansProjectPath = nil
 
 	// Neither must the errors of services that are not deployed.

@@ -22,7 +22,7 @@ func (a *adapter) readContainerName(name string) {
 
 	switch {
 	case alias == "", alias == name:
-	case a.Reading != ReadingCompose:
+	case !a.Behavior.ObeysComposeKeys:
 		a.warnIgnored("that name will not resolve: use the service's name, or "+switchReading,
 			"services", name, "container_name")
 	default:
@@ -34,7 +34,7 @@ func (a *adapter) readContainerName(name string) {
 
 // readLinks makes the service start after those that it links to, and gives these the links' aliases.
 func (a *adapter) readLinks(name string) {
-	if a.Reading != ReadingCompose {
+	if !a.Behavior.ObeysComposeKeys {
 		if a.hasKey(name, "links") {
 			a.warnIgnored("they neither order the start nor add a name: "+switchReading, "services", name, "links")
 		}

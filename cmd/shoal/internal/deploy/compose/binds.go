@@ -41,7 +41,7 @@ func (a *adapter) noteBinds(name string) {
 				continue
 			}
 
-			if a.Reading != ReadingCompose && a.bundle == nil {
+			if !a.Behavior.CopiesRelativeSources && a.bundle == nil {
 				a.warn(fmt.Sprintf("services.%s.volumes: %s means %s on each node: to copy it from here, %s",
 					name, v.Source, filepath.Join(a.dir, v.Source), switchReading), at...)
 			}
@@ -61,7 +61,7 @@ func (a *adapter) noteBinds(name string) {
 
 // warnOfProjectPath warns about an absolute source in the project's folder, as from ${PWD}/conf. It is not copied.
 func (a *adapter) warnOfProjectPath(service, source string, at []string) {
-	if a.Reading != ReadingCompose || a.bundle != nil || filepath.Dir(a.dir) == a.dir {
+	if !a.Behavior.CopiesRelativeSources || a.bundle != nil || filepath.Dir(a.dir) == a.dir {
 		return
 	}
 
@@ -89,7 +89,7 @@ func parseMount(entry any) (v types.ServiceVolumeConfig) {
 // isCopied reports whether a deploy replaces an entry of volumes, so that no node needs its source.
 func (a *adapter) isCopied(entry any) bool {
 	v := parseMount(entry)
-	return a.Reading == ReadingCompose && v.Type == "bind" && isRelative(v.Source)
+	return a.Behavior.CopiesRelativeSources && v.Type == "bind" && isRelative(v.Source)
 }
 
 // rootBindSources gives the binds that a deploy replaces a source that passes for a node's. Those of a bundle or of
@@ -97,7 +97,7 @@ func (a *adapter) isCopied(entry any) bool {
 func (a *adapter) rootBindSources(service string, c *swarm.ContainerSpec) {
 	for i, m := range c.Mounts {
 		isNoted := func(b Bind) bool { return b.Service == service && b.Target == m.Target }
-		if a.Reading == ReadingCompose && m.Type == mount.TypeBind && slices.ContainsFunc(a.binds, isNoted) {
+		if a.Behavior.CopiesRelativeSources && m.Type == mount.TypeBind && slices.ContainsFunc(a.binds, isNoted) {
 			c.Mounts[i].Source = path.Join("/", filepath.ToSlash(m.Source))
 		}
 	}
@@ -106,7 +106,7 @@ func (a *adapter) rootBindSources(service string, c *swarm.ContainerSpec) {
 // checkBindSources refuses a bundle's relative bind mounts where they mean the client's directory, as it has none.
 func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
 	for _, v := range svc.Volumes {
-		if a.bundle != nil && a.Reading != ReadingCompose && v.Type == "bind" && !filepath.IsAbs(v.Source) {
+		if a.bundle != nil && !a.Behavior.CopiesRelativeSources && v.Type == "bind" && !filepath.IsAbs(v.Source) {
 			return fmt.Errorf("service %s: the source %q of a bind mount is relative: give its full path on the nodes",
 				svc.Name, v.Source)
 		}
@@ -116,6 +116,3 @@ func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
 
 // Binds returns the relative binds of the stack's services, by service name and then as written.
 func (s *Stack) Binds() []Bind { return s.adapter.binds }
-
-// Reading returns the reading by which the stack was loaded.
-func (s *Stack) Reading() Reading { return s.adapter.Reading }

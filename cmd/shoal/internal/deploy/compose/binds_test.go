@@ -22,7 +22,7 @@ func TestRelativeBindsOfABundle(t *testing.T) {
 	}
 
 	var warnings strings.Builder
-	opts.Reading = ReadingCompose
+	opts.Behavior = ReadingCompose.Behavior()
 	stack, err := Load("s", opts, &warnings)
 	if err != nil || warnings.Len() > 0 {
 		t.Fatalf("got %v and the warnings %q, want neither", err, &warnings)

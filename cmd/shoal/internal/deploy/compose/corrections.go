@@ -37,10 +37,11 @@ func (s *Stack) Corrects(service, effect string) bool { return s.adapter.correct
 // accept them, it notes the effect for the warning.
 // effect follows a list of services and "would", as in "get no network".
 func (a *adapter) corrects(service, effect string) bool {
-	if a.Reading == ReadingCompose && a.IsUncorrected && !slices.Contains(a.postponed[effect], service) {
+	isPostponed := a.Behavior.IsComposeMode && !a.Behavior.ObeysRestrictingKeys
+	if isPostponed && !slices.Contains(a.postponed[effect], service) {
 		a.postponed[effect] = append(a.postponed[effect], service)
 	}
-	return a.Reading == ReadingCompose && !a.IsUncorrected
+	return a.Behavior.ObeysRestrictingKeys
 }
 
 // PostponedCorrections returns the effects of accepting the corrections.
@@ -67,7 +68,7 @@ func (s *Stack) keepBracesAsText(name string, spec *swarm.ServiceSpec) {
 	env := spec.TaskTemplate.ContainerSpec.Env
 	for i, entry := range env {
 		key, value, _ := strings.Cut(entry, "=")
-		if s.Reading() != ReadingCompose || !strings.Contains(value, "{{") {
+		if !s.Behavior().IsComposeMode || !strings.Contains(value, "{{") {
 			continue
 		}
 

@@ -24,7 +24,7 @@ func TestCorrectionsWaitForOlderStacks(t *testing.T) {
 	} {
 		files := writeProject(t, "-- 1.yaml --\nservices: {a: {image: x, "+c.keys+"}}\n")
 		for _, isOlder := range []bool{false, true} {
-			s, err := Load("s", Options{Files: files, Reading: ReadingCompose, IsUncorrected: isOlder}, io.Discard)
+			s, err := Load("s", Options{Files: files, Behavior: behaviorOf(ReadingCompose, isOlder)}, io.Discard)
 			if c.isCorrected(s, err) == isOlder {
 				t.Errorf("%q: got %+v and the error %v; want it corrected: %t", c.keys, s, err, !isOlder)
 			}

@@ -292,7 +292,7 @@ func (a *adapter) parseEnvFile(path, text string, raw bool, environment any, var
 
 	var changed []string
 	for _, name := range slices.Sorted(maps.Keys(literal)) {
-		if a.Reading == ReadingCompose && !strings.Contains(literal[name], "$") {
+		if a.Behavior.IsComposeMode && !strings.Contains(literal[name], "$") {
 			continue // whoever writes for Compose means the quotes, but a password's $ is still a surprise
 		}
 		if value, ok := vars[name]; (!ok || value != literal[name]) && !hasEntry(environment, name) {

@@ -76,7 +76,7 @@ func TestQuotesInAnEnvFileAreMeantInTheReadingCompose(t *testing.T) {
 	var out strings.Builder
 	files := writeFiles(t, map[string]string{"app.env": "P=a$b\nQ='a b'"},
 		"services: {a: {image: x, env_file: app.env}}")
-	_, err := Load("s", Options{Files: files, Reading: ReadingCompose}, &out)
+	_, err := Load("s", Options{Files: files, Behavior: ReadingCompose.Behavior()}, &out)
 	if err != nil || !strings.Contains(out.String(), " changes P: ") {
 		t.Errorf("got %v and the warnings %q, want one about P alone", err, out.String())
 	}

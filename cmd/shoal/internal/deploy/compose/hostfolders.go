@@ -26,7 +26,7 @@ type hostFolder struct {
 
 // noteHostBind has the nodes create an absolute source where Compose would, and adds it to a.hostFolders.
 func (a *adapter) noteHostBind(name string, entry any, at []string) {
-	if a.Reading != ReadingCompose {
+	if !a.Behavior.CreatesHostFolders {
 		return
 	}
 

@@ -68,7 +68,7 @@ func (a *adapter) checkKeys(name string) {
 				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, reason), name, key)
 				delete(s, key)
 			case key == "links", key == "security_opt", key == "pull_policy": // see applyReading
-			case key == "develop" && a.Reading == ReadingCompose: // `docker compose up` passes over it too
+			case key == "develop" && a.Behavior.IsComposeMode: // `docker compose up` passes over it too
 			case ignoredKeys[key] != "":
 				a.warnIgnored(ignoredKeys[key], "services", name, key)
 			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):
@@ -98,7 +98,8 @@ func (a *adapter) checkKeys(name string) {
 			a.checkMountOptions(mount, "services", name, "volumes", strconv.Itoa(i))
 		}
 
-		if check := mappingAt(s, "healthcheck"); a.Reading == ReadingCompose && castValue(check["disable"], asBool) == true {
+		check := mappingAt(s, "healthcheck")
+		if a.Behavior.ObeysComposeKeys && castValue(check["disable"], asBool) == true {
 			delete(check, "test") // as when an override file turns the check off; docker/cli would refuse the two
 		}
 
@@ -113,7 +114,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 		_, options, _ := strings.Cut(short, ":"+volume.Target+":")
 		for option := range strings.SplitSeq(options, ",") {
 			// SELinux's labels matter only for a path of the node.
-			isMoot := strings.EqualFold(option, "z") && a.Reading == ReadingCompose &&
+			isMoot := strings.EqualFold(option, "z") && a.Behavior.IsComposeMode &&
 				(volume.Type != "bind" || a.isCopied(entry))
 			if !slices.Contains(shortMountOptions, option) && !isMoot {
 				msg := fmt.Sprintf("%s: %s is ignored: the options are ro, nocopy and propagations such as rslave",
@@ -129,7 +130,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 		for _, key := range slices.Sorted(maps.Keys(options)) {
 			at := slices.Concat(path, []string{kind, key})
 			switch {
-			case key == "create_host_path" && (options[key] == false || a.Reading == ReadingCompose):
+			case key == "create_host_path" && (options[key] == false || a.Behavior.CreatesHostFolders):
 			case key == "create_host_path":
 				a.warnIgnored(fmt.Sprintf("create %v on every node that may run the service", mount["source"]), at...)
 			case !slices.Contains(known, key):

@@ -87,7 +87,7 @@ func (b *Build) UsesVariable(name string) bool {
 func (a *adapter) listInputVariables() []cluster.InputVariable {
 	byName := map[string]cluster.InputVariable{}
 	for _, ref := range a.inputs.references {
-		isAutomatic := ref.Name == envCommit || ref.Name == envProjectName && a.Reading == ReadingCompose
+		isAutomatic := ref.Name == envCommit || (ref.Name == envProjectName && a.Behavior.IsComposeMode)
 		if isAutomatic {
 			continue
 		}

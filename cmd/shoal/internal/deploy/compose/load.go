@@ -28,12 +28,9 @@ type Options struct {
 	Named             []string          // services whose profiles are active too
 	Env               map[string]string // variables, which override those of the .env file
 	SkipInterpolation bool
-	Reading           Reading
 	Build             bool // also build the services that name an image
-	// IsUncorrected is set for a stack from before the corrections of the reading "compose", until it accepts them.
-	IsUncorrected bool
-	// KeepsOldBehavior is set for a deployed stack that has not accepted [cluster.LabelBehavior].
-	KeepsOldBehavior bool
+	// Behavior decides what the keys mean. The zero value reads them as `docker stack deploy` does.
+	Behavior cluster.Behavior
 	// DefersUnnamed holds back the findings about what Named does not use. The caller must then pass the services that
 	// it deploys to [Stack.CheckServices].
 	DefersUnnamed bool
@@ -68,7 +65,7 @@ type Options struct {
 // found without a swarm.
 func Load(name string, opts Options, w io.Writer) (*Stack, error) {
 	stack, found, err := validate(name, opts)
-	if opts.Reading == ReadingCompose {
+	if opts.Behavior.IsComposeMode {
 		found = groupWarnings(found)
 	}
 	return stack, cmp.Or(err, report(found, w))

@@ -52,9 +52,9 @@ func (a *adapter) readPermissions() {
 		case section == nil:
 		case mappingOf(section) == nil:
 			note(true, `it must be a mapping, such as {./server.key: {mode: "0600"}}`)
-		case a.Reading != ReadingCompose:
+		case !a.Behavior.IsComposeMode:
 			note(false, "it is ignored: "+switchReading)
-		case a.KeepsOldBehavior:
+		case !a.Behavior.KeepsFileModes:
 			note(false, "it is ignored: deploy once with --accept-corrections="+cluster.BehaviorVersion)
 		}
 

@@ -51,7 +51,7 @@ MODE=production
 -- web.env.preview --
 MODE=trial`)
 
-	s, err := Load(p.ID, Options{Files: files, Reading: ReadingCompose, Preview: p}, io.Discard)
+	s, err := Load(p.ID, Options{Files: files, Behavior: ReadingCompose.Behavior(), Preview: p}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func fitOneService(t *testing.T, settings, egress string) map[string]string {
 	p := &shoalapi.Preview{Preview: cluster.Preview{ID: "s--a", Parent: "s", Name: "a", Domain: "p.test"}}
 	p.Egress = egress
 	files := writeProject(t, "-- 1.yaml --\nservices: {web: {image: a, "+settings+"}}")
-	s, err := Load(p.ID, Options{Files: files, Reading: ReadingCompose, Preview: p}, io.Discard)
+	s, err := Load(p.ID, Options{Files: files, Behavior: ReadingCompose.Behavior(), Preview: p}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ secrets: {key: {file: test.key}}
 -- .env.preview --
 A=b`)
 
-	s, err := Load(p.ID, Options{Files: files, Reading: ReadingCompose, Preview: p}, io.Discard)
+	s, err := Load(p.ID, Options{Files: files, Behavior: ReadingCompose.Behavior(), Preview: p}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,14 +30,14 @@ func (a *adapter) readPullPolicy(name string) {
 	interval, isPeriodic := pullInterval(policy)
 	ignore := func(consequence string) { a.warnIgnored(consequence, "services", name, "pull_policy") }
 	switch _, err := timespec.Duration(interval); {
-	case a.Reading == ReadingCompose && (policy == "missing" || policy == "if_not_present"),
+	case a.Behavior.ObeysComposeKeys && (policy == "missing" || policy == "if_not_present"),
 		isBuilt && (policy == "build" || policy == "never"): // as a deploy does anyway
 	case !isPeriodic:
 		ignore(
 			"only daily, weekly and every_… turn on automatic image updates; for a newer image now, deploy with --pull")
 	case hasLabel:
 		ignore("the label " + cluster.LabelImageCheck + " decides")
-	case a.Reading != ReadingCompose:
+	case !a.Behavior.ObeysComposeKeys:
 		ignore(fmt.Sprintf("set %s=%s under deploy.labels, or %s", cluster.LabelImageCheck, interval, switchReading))
 	case err != nil:
 		a.refuse(fmt.Sprintf("services.%s.pull_policy: %q has no interval: write one as in every_12h", name, policy),

@@ -3,6 +3,8 @@ package compose
 import (
 	"fmt"
 	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // Reading decides the keys that `docker stack deploy` and Compose treat differently. Obeying them would restart the
@@ -22,6 +24,17 @@ func ParseReading(name string) (Reading, error) {
 	}
 	return "", fmt.Errorf("invalid reading %q: use %s or %s", name, ReadingCompose, ReadingSwarm)
 }
+
+// Behavior returns the behaviors of a new stack with this reading.
+func (r Reading) Behavior() cluster.Behavior {
+	if r != ReadingCompose {
+		return cluster.Behavior{}
+	}
+	return cluster.BehaviorAt(cluster.BehaviorVersion)
+}
+
+// Behavior returns the behaviors with which the stack was loaded.
+func (s *Stack) Behavior() cluster.Behavior { return s.adapter.Behavior }
 
 // switchReading ends the warnings about what only the other reading does.
 const switchReading = "deploy with --reading compose"
@@ -67,7 +80,7 @@ func (a *adapter) runOnce(name, waiter string) {
 		return
 	}
 
-	if a.Reading == ReadingCompose {
+	if a.Behavior.ObeysComposeKeys {
 		a.setDeployDefault(name, "none", "restart_policy", "condition")
 		return
 	}

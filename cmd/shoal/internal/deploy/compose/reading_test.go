@@ -8,14 +8,24 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // loadServices validates a file with the services, a line each, and returns the stack and its findings.
+// behaviorOf returns the behaviors of a new stack, or of a stack that has not accepted the corrections of 0.4.
+func behaviorOf(reading Reading, isUncorrected bool) cluster.Behavior {
+	if reading == ReadingCompose && isUncorrected {
+		return cluster.BehaviorAt(cluster.ComposeModeVersion)
+	}
+	return reading.Behavior()
+}
+
 func loadServices(t *testing.T, reading Reading, services string) (*Stack, string) {
 	t.Helper()
 	text := "services:\n  " + strings.ReplaceAll(services, "\n", "\n  ") + "\nnetworks: {n: , m: }\n"
 	files := writeProject(t, "-- 1.yaml --\n"+text+"-- p.json --\n{ \"defaultAction\": \"SCMP_ACT_ALLOW\" }\n")
-	stack, found, err := validate("s", Options{Files: files, Env: variables, Reading: reading, IsUncorrected: true})
+	stack, found, err := validate("s", Options{Files: files, Env: variables, Behavior: behaviorOf(reading, true)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +85,7 @@ func TestReadings(t *testing.T) {
 			}
 
 			var printed strings.Builder
-			opts := Options{Files: []string{"1.yaml"}, Reading: reading, IsUncorrected: true}
+			opts := Options{Files: []string{"1.yaml"}, Behavior: behaviorOf(reading, true)}
 			if err := PrintConfig(opts, &printed, io.Discard); err != nil {
 				t.Fatal(err)
 			}
@@ -217,7 +227,7 @@ func TestKeysThatTheDockerCLILacks(t *testing.T) {
 func TestAbsoluteSourceInTheProjectGetsAWarning(t *testing.T) {
 	files := writeProject(t, "-- 1.yaml --\nservices: {a: {image: x, volumes: ['${PWD}/conf:/a', '/srv:/b']}}\n")
 	dir, _ := os.Getwd()
-	_, found, err := validate("s", Options{Files: files, Env: map[string]string{"PWD": dir}, Reading: ReadingCompose})
+	_, found, err := validate("s", Options{Files: files, Env: map[string]string{"PWD": dir}, Behavior: ReadingCompose.Behavior()})
 	if err != nil || len(found) != 1 || !strings.Contains(found[0].String(), "conf must exist on each node") {
 		t.Errorf("got %v and %v, want a warning about conf", err, found)
 	}

@@ -188,7 +188,7 @@ func (e example) load(t *testing.T) (string, []finding) {
 	maps.Copy(parent, e.keys)
 
 	name, opts := anyStack, optionsFor(t, file)
-	opts.Reading = e.reading
+	opts.Behavior = e.reading.Behavior()
 	if e.reading == ReadingCompose { // `shoal deploy` also builds, and takes the stack's name from the project
 		project, err := FindProject(&opts, "")
 		if err != nil {

@@ -3,6 +3,8 @@ package compose
 import (
 	"strings"
 	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 func TestUnknownKeysOfReferences(t *testing.T) {
@@ -14,9 +16,9 @@ func TestUnknownKeysOfReferences(t *testing.T) {
 			opts Options
 			want string
 		}{
-			{Options{Files: files, Reading: ReadingCompose}, "error"},
-			{Options{Files: files, Reading: ReadingCompose, KeepsOldBehavior: true}, "warning"},
-			{Options{Files: files, Reading: ReadingSwarm}, "warning"},
+			{Options{Files: files, Behavior: ReadingCompose.Behavior()}, "error"},
+			{Options{Files: files, Behavior: cluster.BehaviorAt("0.4")}, "warning"},
+			{Options{Files: files, Behavior: ReadingSwarm.Behavior()}, "warning"},
 		} {
 			var out strings.Builder
 			_, count, err := PrintFindings(&out, "shop", c.opts)

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -9,7 +10,8 @@ import (
 
 func loadText(t *testing.T, file string, o Options, w io.Writer) *Stack {
 	t.Helper()
-	o.Files, o.Stdin, o.Reading = []string{"-"}, strings.NewReader(file), ReadingCompose
+	o.Files, o.Stdin = []string{"-"}, strings.NewReader(file)
+	o.Behavior = cmp.Or(o.Behavior, ReadingCompose.Behavior())
 	s, err := Load("shop", o, w)
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +34,7 @@ func TestCleanSecretVariables(t *testing.T) {
 		{variable, "p\x00", false, "cannot hold a NUL"},
 	} {
 		file := "services: {a: {image: x, restart: always, secrets: [" + c.uses + "]}}\nsecrets: {k: {x-command: c}}"
-		s := loadText(t, file, Options{IsUncorrected: c.isOlder}, io.Discard)
+		s := loadText(t, file, Options{Behavior: behaviorOf(ReadingCompose, c.isOlder)}, io.Discard)
 		s.SetSecret("k", []byte(c.data))
 
 		err := s.CleanSecretVariables()

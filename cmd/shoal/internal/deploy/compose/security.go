@@ -17,7 +17,7 @@ func (a *adapter) readSecurityOptions(name string) {
 	if !a.hasKey(name, "security_opt") {
 		return
 	}
-	if a.Reading != ReadingCompose {
+	if !a.Behavior.ObeysComposeKeys {
 		a.warnIgnored("the tasks run with the default options: "+switchReading, "services", name, "security_opt")
 		return
 	}

@@ -80,7 +80,7 @@ func (a *adapter) dropProjectName(file *sourceFile) {
 	}
 
 	// Earlier versions also dropped the name of an external volume. Their stacks may have data under its key by now.
-	keepsExternalNames := a.Reading == ReadingCompose && !a.KeepsOldBehavior
+	keepsExternalNames := a.Behavior.KeepsExternalNames
 
 	dropKeys(f, "name")
 	for _, kind := range objectSections {

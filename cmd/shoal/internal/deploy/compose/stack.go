@@ -352,7 +352,7 @@ func (s *Stack) addService(name string) error {
 
 // validateSpec checks a service as the manager will, once the deploy has labeled it with its compatibility mode.
 func (s *Stack) validateSpec(spec swarm.ServiceSpec) error {
-	if s.Reading() == ReadingCompose {
+	if s.Behavior().AllowsDottedNames {
 		spec.Labels = maps.Clone(spec.Labels)
 		spec.Labels[cluster.LabelReading] = string(ReadingCompose)
 	} else if strings.Contains(s.namespace.Descope(spec.Name), ".") {

@@ -28,7 +28,7 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 	addMount := func(entry string, path ...string) {
 		volume, unsupported := parseTmpfs(entry)
 		supported := "size, mode and ro"
-		if a.Reading == ReadingCompose {
+		if a.Behavior.ObeysComposeKeys {
 			supported = "size, mode, ro, exec, uid and gid"
 			unsupported = slices.DeleteFunc(unsupported, func(o string) bool { return a.addTmpfsOption(name, volume, o) })
 		}

@@ -80,12 +80,12 @@ func (a *adapter) convertNamespaces(name string) {
 // convertVolumesFrom gives a service the mounts that the files name for those in its volumes_from. Only the swarm knows
 // the volumes of their images, so a label asks for those. It returns the entries of that label.
 func (a *adapter) convertVolumesFrom(name string) []string {
-	if a.Reading != ReadingCompose || !a.hasKey(name, "volumes_from") {
+	if !a.Behavior.ObeysComposeKeys || !a.hasKey(name, "volumes_from") {
 		return a.extrasOf(name).volumesFrom
 	}
 
 	e, entries := a.extrasOf(name), a.takeList(name, "volumes_from")
-	if a.IsUncorrected {
+	if !a.Behavior.SharesVolumesFrom {
 		a.refuse(fmt.Sprintf(
 			"services.%s.volumes_from needs the behavior changes of %s: deploy with --accept-corrections=%[2]s",
 			name, cluster.Corrections), name, "volumes_from")

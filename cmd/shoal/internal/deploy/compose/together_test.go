@@ -38,7 +38,7 @@ func TestKeysForOneHost(t *testing.T) {
 	} {
 		files := writeProject(t, fmt.Sprintf("-- 1.yaml --\nservices: {a: {image: x, %s}, b: {image: x, %s}}\n"+
 			"networks: {lan: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}\n", c.a, c.b))
-		opts := Options{Files: files, Reading: ReadingCompose, Env: map[string]string{"HOME": "/me"}}
+		opts := Options{Files: files, Behavior: ReadingCompose.Behavior(), Env: map[string]string{"HOME": "/me"}}
 
 		var out strings.Builder
 		s, err := Load("s", opts, &out)
