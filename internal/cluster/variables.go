@@ -44,6 +44,10 @@ type Variables struct {
 	Secrets map[string][]byte `json:",omitempty"`
 	// Undo is set while a revision that has changed variables is rolling out.
 	Undo *VariablesUndo `json:",omitempty"`
+	// Unaccepted is complete only if KnowsAuthors is set, which an older manager's write undoes. Both are hints of
+	// [Level7].
+	Unaccepted   Unaccepted `json:",omitempty"`
+	KnowsAuthors bool       `json:",omitempty"`
 }
 
 // VariablesKey returns the key of a [Variables] record.
@@ -117,6 +121,8 @@ type VariablesUndo struct {
 	Number   uint64
 	// Before holds the variables that the revision has replaced or removed.
 	Before []Variable `json:",omitempty"`
+	// Unaccepted is [Variables.Unaccepted] before the revision. It is a hint of [Level7].
+	Unaccepted Unaccepted `json:",omitempty"`
 }
 
 // VariableChange asks for a change of a [VariableSet].
@@ -151,6 +157,10 @@ type VariableUse struct {
 	Replicas map[string]uint64 `json:",omitempty"`
 	// IsPartial means that the deploy named some services, so the others may come from earlier files.
 	IsPartial bool `json:",omitempty"`
+
+	// FilesBy is the author of the files, and of the options above. The swarm sets it, and ignores it in a request. It is
+	// a hint of [Level7].
+	FilesBy *FilesAuthor `json:",omitempty"`
 }
 
 // Find returns a variable, and whether the set has it.

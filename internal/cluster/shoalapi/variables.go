@@ -13,6 +13,9 @@ type Variables struct {
 	cluster.VariableSet
 	// GeneratedSecrets has the full names of the secrets whose values the swarm has created.
 	GeneratedSecrets []string `json:",omitempty"`
+	// Unaccepted lists what operators other than the caller have stored or removed, and no admin since. A client must not
+	// let these variables choose a command, or a file outside the project.
+	Unaccepted cluster.Unaccepted `json:",omitempty"`
 }
 
 // VariableEdit is a change of variables as `shoal env` makes it.

@@ -27,6 +27,15 @@ func describeVariables(e store.Event) (action, detail string) {
 	}
 
 	old = cmp.Or(old, &cluster.Variables{})
+	var accepted []string
+	for _, v := range old.Unaccepted {
+		if _, stays := now.Unaccepted.Find(v.VariableID); !stays && now.Number == old.Number {
+			accepted = append(accepted, v.String())
+		}
+	}
+	if len(accepted) > 0 {
+		return "update", strings.Join(append(parts, "accepted "+text.ListSome(accepted, maxListedVariables)), "; ")
+	}
 	if now.Number == old.Number {
 		return "", ""
 	}

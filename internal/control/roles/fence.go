@@ -278,6 +278,10 @@ func (f fence) checkRevision(data []byte) error {
 		return fmt.Errorf("label %s on other data than a revision", cluster.LabelRevision)
 	}
 
+	if revision.Variables != nil { // it would vouch for the files; see ADR 123
+		return errors.New("a revision with variables, which only a deploy can make")
+	}
+
 	for name, spec := range revision.Services {
 		current, ok := f.snap.ServiceByName(name)
 		if !ok || !f.owns(current.Spec.Labels) || !f.owns(spec.Labels) || spec.Name != name {

@@ -211,6 +211,17 @@ func (s *backupSearch) findVariables(use *cluster.VariableUse) (changed []cluste
 	return changed, lost
 }
 
+// wasAccepted reports whether a saved state has a value as an admin's. Whoever restores a value has not looked at it.
+func (s *backupSearch) wasAccepted(v cluster.Variable) bool {
+	return slices.ContainsFunc(s.states, func(state knownState) bool {
+		record := state.snap.Variables(s.stack, false)
+		saved, _ := record.Find(v.VariableID)
+		_, isUnaccepted := listUnaccepted(state.snap, record).Find(v.VariableID)
+		isKnown := record.KnowsAuthors || !hasOperators(state.snap, s.stack)
+		return saved.ChangedIn == v.ChangedIn && isKnown && !isUnaccepted
+	})
+}
+
 // describeVariables returns the plan's notes on the stored variables.
 func (s *backupSearch) describeVariables(use *cluster.VariableUse) (notes []string) {
 	changed, lost := s.findVariables(use)
@@ -233,7 +244,7 @@ func (s *backupSearch) describeVariables(use *cluster.VariableUse) (notes []stri
 // restore fails before its swap, [draft.settleVariables] takes the values back.
 func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submission) error {
 	old := d.snapshot().Variables(s.stack, false)
-	record := cluster.ShallowCopy(old)
+	record := withAuthors(d.snapshot(), old)
 
 	record.Secrets = map[string][]byte{}
 	for _, state := range slices.Backward(s.states) {
@@ -248,7 +259,7 @@ func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submi
 
 	who, _ := roles.PersonFrom(ctx)
 	number := cmp.Or(old.Number, d.snapshot().Index()) // as in changeVariables
-	undo := &cluster.VariablesUndo{Number: number + 1}
+	undo := &cluster.VariablesUndo{Number: number + 1, Unaccepted: record.Unaccepted}
 	for _, v := range changed {
 		if before, existed := old.Find(v.VariableID); existed {
 			undo.Before = append(undo.Before, before)
@@ -261,6 +272,11 @@ func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submi
 			return err
 		}
 		record.VariableSet = set
+
+		record.Unaccepted = record.Unaccepted.Without(v.VariableID)
+		if record.KnowsAuthors && !s.wasAccepted(v) {
+			record.Unaccepted = record.Unaccepted.With(ofUnknownRole(v))
+		}
 	}
 
 	if len(changed) > 0 {

@@ -234,7 +234,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 		latest := readRevision(config)
 		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) && sub.kind != kindRestore {
 			if sub.kind == kindDeploy {
-				d.refreshSources(config, r)
+				d.refreshSources(ctx, sub, config, r)
 			}
 			return false, nil
 		}

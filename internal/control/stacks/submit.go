@@ -214,6 +214,10 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
+	if err := rehearsal.checkInputs(ctx, sub, before); err != nil {
+		return err
+	}
+
 	stack := loadStack(before, sub.stack)
 	revision := sub.newRevision(ctx, rehearsal.snapshot())
 	if err := rehearsal.checkLosses(ctx, sub, before, revision.Services); err != nil {

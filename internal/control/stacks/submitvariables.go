@@ -2,6 +2,7 @@ package stacks
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -12,6 +13,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -24,6 +27,11 @@ func (s *submission) isFromFiles() bool { return s.kind == kindDeploy || s.Based
 
 // storeVariables checks that the client has read the current variables, and writes the submission's change of them.
 func (d draft) storeVariables(ctx context.Context, sub *submission) error {
+	d.settleAuthors(sub.stack)
+	if sub.Variables != nil {
+		sub.noteFilesAuthor(ctx, d.snapshot())
+	}
+
 	old := d.snapshot().VariablesForDeploy(sub.stack)
 	switch {
 	case sub.Variables == nil && sub.VariableChange != nil:
@@ -48,7 +56,7 @@ func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 
 	sub.Variables = new(*sub.Variables) // another attempt needs the client's number
 	sub.Variables.Number = changed.Number
-	sub.undo = &cluster.VariablesUndo{Number: changed.Number}
+	sub.undo = &cluster.VariablesUndo{Number: changed.Number, Unaccepted: old.Unaccepted}
 	for _, v := range old.Variables {
 		if now, _ := changed.Find(v.VariableID); now.ChangedIn != v.ChangedIn {
 			sub.undo.Before = append(sub.undo.Before, v)
@@ -80,6 +88,7 @@ func (d draft) settleVariables(stack *cluster.Stack) {
 	switch latest := stack.Latest(); {
 	case latest.ID != record.Undo.Revision: // a later revision has been made with the new values
 	case latest.WentBack:
+		record.Unaccepted = revertAuthors(record)
 		record.VariableSet = record.Revert(*record.Undo)
 	case stack.IsRollingOut():
 		return
@@ -190,15 +199,26 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 }
 
 // refreshSources gives the latest revision the files of a deploy that has changed no service. If a value was replaced by
-// a placeholder, a later change of that variable must find the placeholder.
-func (d draft) refreshSources(config *cluster.Config, next cluster.Revision) {
+// a placeholder, a later change of that variable must find the placeholder. An operator does not replace an admin's
+// files that way, and an admin accepts an operator's.
+func (d draft) refreshSources(ctx context.Context, sub *submission, config *cluster.Config, next cluster.Revision) {
 	use := next.Variables
 	if use == nil || use.IsPartial || len(next.Files) == 0 {
 		return
 	}
 
 	kept := readRevision(config)
-	if kept.Variables != nil && !usesVariables(kept.Variables) && !usesVariables(use) {
+	hasOtherFiles := !slices.Equal(kept.Files, next.Files) || !slices.Equal(kept.Attachments, next.Attachments)
+	author, nextAuthor := findFilesAuthor(d.snapshot(), sub.stack, kept), use.FilesBy
+	isAcceptance := nextAuthor != nil && nextAuthor.IsAdmin && !author.IsAdmin
+	switch {
+	case kept.Variables != nil && !usesVariables(kept.Variables) && !usesVariables(use) && !isAcceptance:
+		return
+	case author.IsAdmin && nextAuthor != nil && !nextAuthor.IsAdmin:
+		if hasOtherFiles {
+			sub.warn("revision %d keeps the files that %s has deployed, so 'shoal env set' reads those and not yours",
+				cluster.RevisionNumber(&config.Spec), cmp.Or(author.Name, "an admin"))
+		}
 		return
 	}
 
@@ -211,7 +231,18 @@ func (d draft) refreshSources(config *cluster.Config, next cluster.Revision) {
 
 	refreshed := cluster.ShallowCopy(config)
 	refreshed.Spec.Data = spec.Data
-	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(refreshed)) })
+	d.put(func(tx *store.Tx) {
+		tx.Write(store.PutSpec(refreshed))
+		if who, ok := roles.PersonFrom(ctx); ok && (hasOtherFiles || isAcceptance) {
+			audit.Write(tx, who, cluster.Audit{
+				Action: "update",
+				Object: cluster.KindStack,
+				Name:   sub.stack,
+				Stack:  sub.stack,
+				Detail: fmt.Sprint("files of revision ", cluster.RevisionNumber(&config.Spec)),
+			})
+		}
+	})
 }
 
 // usesVariables reports whether a change of variables could affect a revision, or would be refused for it.

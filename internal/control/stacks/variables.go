@@ -46,6 +46,7 @@ func (c *Controller) Variables(
 
 	out := &shoalapi.Variables{VariableSet: record.Clone().(*cluster.Variables).VariableSet}
 	if visible.To(ctx).SeesValues(stack) {
+		out.Unaccepted = listUnacceptedOfOthers(ctx, snap, record)
 		out.GeneratedSecrets = slices.Sorted(maps.Keys(record.Secrets))
 	}
 	if !withValues {
@@ -93,7 +94,11 @@ func (c *Controller) RemoveVariables(ctx context.Context, stack string, forPrevi
 			return refusal("stack %s is deployed: name the variables to remove, or remove the stack first", stack)
 		}
 
-		tx.Write(store.Delete(record))
+		if rest := keepRemovals(ctx, tx.Snapshot, record); rest != nil {
+			tx.Write(store.PutSpec(rest))
+		} else {
+			tx.Write(store.Delete(record))
+		}
 		return nil
 	})
 }
@@ -110,13 +115,19 @@ func (d draft) changeVariables(ctx context.Context, old *cluster.Variables, chan
 	set.Number = cmp.Or(set.Number, snap.Index())
 
 	who, _ := roles.PersonFrom(ctx)
-	changed, err := set.Apply(change, who.Name, d.m.Store.Now())
-	if err != nil || changed.Number == set.Number {
+	record := withAuthors(snap, old)
+	changed, err := set.Apply(record.Unaccepted.SkipRemoved(change), who.Name, d.m.Store.Now())
+	if err != nil {
 		return err
 	}
 
-	record := cluster.ShallowCopy(old)
-	record.VariableSet = changed
+	// An admin who repeats an operator's change accepts it, although no value changes.
+	unaccepted := noteAuthor(ctx, record, change, changed)
+	if changed.Number == set.Number && slices.Equal(unaccepted, record.Unaccepted) {
+		return nil
+	}
+
+	record.VariableSet, record.Unaccepted = changed, unaccepted
 	return d.writeVariables(ctx, record)
 }
 

@@ -54,7 +54,7 @@ func (d *Deployment) EditVariables(ctx context.Context, edit shoalapi.VariableEd
 		return false, err
 	}
 
-	changed, err := stored.Apply(change, "", time.Time{})
+	changed, err := stored.Apply(stored.Unaccepted.SkipRemoved(change), "", time.Time{})
 	if err != nil {
 		return false, err
 	}
@@ -74,7 +74,7 @@ func (d *Deployment) EditVariables(ctx context.Context, edit shoalapi.VariableEd
 		return false, fmt.Errorf("%w\nNothing was stored or deployed.\nGuide: shoal docs environment", err)
 	}
 
-	fixGeneratedValues(&change, changed)
+	fixGeneratedValues(&change, stored.VariableSet, changed)
 	d.warnOfUnused(change, changed)
 	return true, runSteps(ctx, d.Plan, d.Apply)
 }
@@ -92,11 +92,14 @@ func (d *Deployment) DescribeFailedEdit(ctx context.Context) string {
 }
 
 // fixGeneratedValues makes the swarm store the random values with which the files were read.
-func fixGeneratedValues(change *cluster.VariableChange, changed cluster.VariableSet) {
+// A value that exists is left out, since an admin who stores it accepts it.
+func fixGeneratedValues(change *cluster.VariableChange, stored, changed cluster.VariableSet) {
 	for _, name := range change.Generate {
 		id, _ := changed.Resolve(change.File, name) // Apply has resolved it before
-		v, _ := changed.Find(id)
-		change.Set[name] = v.Value
+		if _, exists := stored.Find(id); !exists {
+			v, _ := changed.Find(id)
+			change.Set[name] = v.Value
+		}
 	}
 	change.Generate = nil
 }

@@ -1,0 +1,241 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
+)
+
+// This file records who has written a stack's variables and files. inputcheck.go acts on that. See ADR 123.
+
+// actsAsAdmin reports whether the operator restrictions are lifted for the requests of ctx.
+func actsAsAdmin(ctx context.Context) bool { return roles.Require(ctx, roles.Administer, "") == nil }
+
+// hasOperators reports whether an account can deploy the stack without being an admin. If none can, an input from before
+// [cluster.Level7] counts as an admin's, so that the upgrade asks nothing of a swarm without a team.
+func hasOperators(snap *store.Snapshot, stack string) bool {
+	for a := range store.List[*cluster.Account](snap) {
+		who := roles.Person{Grants: a.Grants, Records: func() *store.Snapshot { return snap }}
+		if who.May(roles.Deploy, stack) && !who.May(roles.Administer, "") {
+			return true
+		}
+	}
+	return false
+}
+
+// withAuthors returns a copy of a record that knows its authors, unless an older manager would forget them again. A
+// value from before [cluster.Level7] counts as accepted if the live revision has read it.
+func withAuthors(snap *store.Snapshot, old *cluster.Variables) *cluster.Variables {
+	record := cluster.ShallowCopy(old)
+	if record.KnowsAuthors || !snap.ManagersSupport(cluster.Level7) {
+		return record
+	}
+
+	record.KnowsAuthors = true
+	if len(record.Variables) == 0 || !hasOperators(snap, record.Stack) {
+		return record
+	}
+
+	live := findLiveUse(snap, record.Stack)
+	for _, v := range record.Variables {
+		isLive := !record.ForPreviews && v.ChangedIn <= live.Number && hasRead(live, v.VariableID)
+		if !isLive {
+			record.Unaccepted = record.Unaccepted.With(ofUnknownRole(v))
+		}
+	}
+	return record
+}
+
+// ofUnknownRole returns the entry for a value whose author may be an operator or an admin, so its removal counts too.
+func ofUnknownRole(v cluster.Variable) cluster.UnacceptedVariable {
+	return cluster.UnacceptedVariable{VariableID: v.VariableID, By: v.ChangedBy, ReplacesAccepted: true}
+}
+
+// findLiveUse returns how the last revision that went live has read its variables. It is zero if none has.
+func findLiveUse(snap *store.Snapshot, stack string) cluster.VariableUse {
+	for _, o := range slices.Backward(listOutcomes(snap, loadStack(snap, stack))) {
+		if config, ok := store.Get[*cluster.Config](snap, o.ID); ok && o.WasLive {
+			return *cmp.Or(readRevision(config).Variables, &cluster.VariableUse{})
+		}
+	}
+	return cluster.VariableUse{}
+}
+
+// hasRead reports whether the stored value of a variable may have shaped a deploy.
+func hasRead(use cluster.VariableUse, id cluster.VariableID) bool {
+	// Clients list neither Compose's own settings nor a stored SHOAL_COMMIT, which they count as unset.
+	isUnlisted := strings.HasPrefix(id.Name, "COMPOSE_") || slices.Contains(use.Unset, id.Name)
+	return slices.Contains(use.Stored, id) || (id.File == cluster.DotEnv && isUnlisted)
+}
+
+// settleAuthors stores the result of [withAuthors] before a deploy, which would make other values live.
+func (d draft) settleAuthors(stack string) {
+	old := d.snapshot().Variables(stack, false)
+	if old.KnowsAuthors || len(old.Variables) == 0 {
+		return
+	}
+
+	if record := withAuthors(d.snapshot(), old); record.KnowsAuthors {
+		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
+	}
+}
+
+// noteAuthor returns what is unaccepted after the person in ctx has made a change, which has turned old into changed.
+func noteAuthor(
+	ctx context.Context,
+	old *cluster.Variables,
+	change cluster.VariableChange,
+	changed cluster.VariableSet,
+) cluster.Unaccepted {
+	if !old.KnowsAuthors {
+		return nil
+	}
+
+	who, _ := roles.PersonFrom(ctx)
+	list := old.Unaccepted
+	for _, name := range change.Names() {
+		id, _ := old.Resolve(change.File, name) // Apply has resolved it before
+		before, existed := old.Find(id)
+		after, exists := changed.Find(id)
+
+		entry, wasUnaccepted := list.Find(id)
+		entry.ReplacesAccepted = entry.ReplacesAccepted || (existed && !wasUnaccepted)
+		entry.VariableID, entry.By, entry.IsRemoved = id, who.Name, !exists
+
+		switch {
+		case existed && slices.Contains(change.Generate, name): // it keeps a value that nobody has looked at
+		case actsAsAdmin(ctx):
+			list = list.Without(id)
+		case reflect.DeepEqual(before, after): // an operator's repetition leaves the value its author
+		case entry.IsRemoved && !entry.ReplacesAccepted: // the variables are as an admin has last left them
+			list = list.Without(id)
+		default:
+			list = list.With(entry)
+		}
+	}
+	return list
+}
+
+// revertAuthors returns what is unaccepted after [cluster.VariableSet.Revert]. Each value that returns has its author
+// again.
+func revertAuthors(record *cluster.Variables) cluster.Unaccepted {
+	undo, list := record.Undo, record.Unaccepted
+
+	var reverted []cluster.VariableID
+	for _, v := range record.Variables {
+		if v.ChangedIn == undo.Number {
+			reverted = append(reverted, v.VariableID)
+		}
+	}
+	for _, v := range undo.Before {
+		if _, exists := record.Find(v.VariableID); !exists {
+			reverted = append(reverted, v.VariableID)
+		}
+	}
+
+	for _, id := range reverted {
+		list = list.Without(id)
+		if earlier, wasUnaccepted := undo.Unaccepted.Find(id); wasUnaccepted {
+			list = list.With(earlier)
+		}
+	}
+	return list
+}
+
+// keepRemovals returns what must stay of a record that the person in ctx deletes, or nil if nothing must. Otherwise an
+// operator could make an admin's next deploy fall back to the defaults in its files.
+func keepRemovals(ctx context.Context, snap *store.Snapshot, old *cluster.Variables) *cluster.Variables {
+	if actsAsAdmin(ctx) {
+		return nil
+	}
+
+	record := withAuthors(snap, old)
+	for _, v := range old.Variables {
+		removal := cluster.VariableChange{File: v.File, Remove: []string{v.Name}}
+		record.Unaccepted = noteAuthor(ctx, record, removal, cluster.VariableSet{})
+	}
+	if len(record.Unaccepted) == 0 {
+		return nil
+	}
+
+	record.VariableSet, record.Secrets, record.Undo = cluster.VariableSet{Number: old.Number + 1}, nil, nil
+	return record
+}
+
+// listUnaccepted returns the variables of a record that no admin has accepted.
+func listUnaccepted(snap *store.Snapshot, record *cluster.Variables) cluster.Unaccepted {
+	return withAuthors(snap, record).Unaccepted
+}
+
+// listUnacceptedOfOthers returns [shoalapi.Variables.Unaccepted] for the person in ctx.
+func listUnacceptedOfOthers(ctx context.Context, snap *store.Snapshot, record *cluster.Variables) cluster.Unaccepted {
+	who, _ := roles.PersonFrom(ctx)
+	switch {
+	case actsAsAdmin(ctx):
+		return listUnaccepted(snap, record)
+	case who.Via == "git": // operators can deploy any repository that way, so their variables gain them nothing
+		return nil
+	}
+
+	isOwn := func(v cluster.UnacceptedVariable) bool { return v.By == who.Name }
+	return slices.DeleteFunc(slices.Clone(listUnaccepted(snap, record)), isOwn)
+}
+
+// findFilesAuthor returns the author of a revision's files. Before [cluster.Level7] an operator could replace them
+// without a trace, so their author has no name, and is an admin only if nobody else deploys the stack.
+func findFilesAuthor(snap *store.Snapshot, stack string, r cluster.Revision) cluster.FilesAuthor {
+	if r.Variables != nil && r.Variables.FilesBy != nil {
+		return *r.Variables.FilesBy
+	}
+
+	follow, followsGit := store.Get[*cluster.Follow](snap, stack)
+	isFromFencedGit := r.Commit != nil && followsGit && !follow.Spec.Unfenced
+	return cluster.FilesAuthor{IsAdmin: !isFromFencedGit && !hasOperators(snap, stack)}
+}
+
+// noteFilesAuthor sets the [cluster.VariableUse.FilesBy] of a submission that has Variables.
+func (s *submission) noteFilesAuthor(ctx context.Context, snap *store.Snapshot) {
+	s.Variables = new(*s.Variables) // the request's own stays as it is
+	s.Variables.FilesBy = nil
+	if !snap.ManagersSupport(cluster.Level7) {
+		return
+	}
+
+	who, _ := roles.PersonFrom(ctx)
+	author := cluster.FilesAuthor{Name: who.Name, IsAdmin: actsAsAdmin(ctx)}
+	s.Variables.FilesBy = &author
+
+	config, exists := snap.ConfigByName(cluster.RevisionName(s.stack, cmp.Or(s.BasedOn, latestNumber(snap, s.stack))))
+	if !exists {
+		return
+	}
+
+	base := readRevision(config)
+	earlier := findFilesAuthor(snap, s.stack, base)
+	isRereadByAdmin := author.IsAdmin && s.BasedOn != 0 // who has not seen the stored files
+	isAcceptance := author.IsAdmin && !earlier.IsAdmin
+	if isRereadByAdmin || (s.repeatsSources(base) && !isAcceptance) {
+		s.Variables.FilesBy = &earlier
+	}
+}
+
+// repeatsSources reports whether a submission has the files of a revision, and the options with which they were read.
+func (s *submission) repeatsSources(r cluster.Revision) bool {
+	if r.Variables == nil || !slices.Equal(s.Files, r.Files) || !slices.Equal(s.Attachments, r.Attachments) {
+		return false
+	}
+
+	// What follows from the stored variables may differ. Any other field counts, also one that is added later.
+	options := func(use cluster.VariableUse) string {
+		use.Number, use.Stored, use.Unset, use.EnvFiles, use.FilesBy = 0, nil, nil, nil, nil
+		encoded, _ := store.Marshal(use) // it is plain data
+		return string(encoded)
+	}
+	return options(*s.Variables) == options(*r.Variables)
+}
