@@ -148,6 +148,7 @@ func readFiles(opts Options) (*adapter, error) {
 	}
 
 	a.resolve()
+	a.unresolved = a.refuseUnacceptedAccess() || a.unresolved // so no such file is read
 	a.adapt()
 	return a, nil
 }
