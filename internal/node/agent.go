@@ -12,20 +12,21 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
+	"shoal.dev/shoal/internal/node/diskcleanup"
 )
 
 // agentHost implements [agent.Host]. Probes that a simulated machine lacks always succeed.
 type agentHost struct {
 	node   *localNode
 	member *member
-	disk   *diskMonitor
+	disk   *diskcleanup.Monitor
 }
 
 func (h agentHost) Describe(ctx context.Context) swarm.NodeDescription {
 	return h.member.describe(ctx, h.node)
 }
 
-func (h agentHost) DiskFull() int                  { return h.disk.diskFull() }
+func (h agentHost) DiskFull() int                  { return h.disk.FullAt() }
 func (h agentHost) Encryption() cluster.Encryption { return h.node.encryption() }
 func (h agentHost) FirewallWarning() string        { return h.node.firewall.Warning() }
 

@@ -31,6 +31,7 @@ import (
 	"shoal.dev/shoal/internal/network/probe"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/node/diskcleanup"
 	"shoal.dev/shoal/internal/volume/keeper"
 )
 
@@ -154,8 +155,7 @@ type Engine interface {
 // LogStore keeps and searches the logs of the host's tasks.
 type LogStore interface {
 	tasklog.Store
-	// Shrink deletes kept logs until enough reports true, or few are left.
-	Shrink(enough func() bool) error
+	diskcleanup.Logs
 }
 
 // Kernel manages the host's network state.

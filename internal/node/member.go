@@ -240,7 +240,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 
 	host, _, _ := net.SplitHostPort(m.state.AdvertiseAddr)
 	disk := newDiskMonitor(n, m)
-	group.Go(func() error { return disk.run(ctx) })
+	group.Go(func() error { return disk.Run(ctx) })
 
 	var volumes agent.Volumes
 	if m.keeper != nil {

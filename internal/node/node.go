@@ -53,6 +53,7 @@ import (
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/internal/node/diskcleanup"
 	"shoal.dev/shoal/internal/node/reserve"
 )
 
@@ -93,9 +94,9 @@ type localNode struct {
 	// damaged lists the records that were unusable at startup. It does not change once the API is served.
 	damaged []durable.Damage
 
-	// budget divides the disk, at its size at startup. A member's diskMonitor serves roomRequests.
+	// budget divides the disk, at its size at startup. A member's disk monitor serves roomRequests.
 	budget       diskbudget.Budget
-	roomRequests chan roomRequest
+	roomRequests chan diskcleanup.Request
 
 	// spawn runs a function in the background until the daemon stops. If it returns an error, the daemon exits.
 	spawn func(func(context.Context) error)

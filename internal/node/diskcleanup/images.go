@@ -1,4 +1,4 @@
-package node
+package diskcleanup
 
 import (
 	"cmp"
@@ -19,14 +19,12 @@ const (
 	arrivalGrace = 10 * time.Second
 	// oldImagesInterval is how often old images are compared with their share, which may take a request to a manager.
 	oldImagesInterval = 10 * time.Minute
-	// oldImagesTimeout bounds that request.
-	oldImagesTimeout = 5 * time.Second
 )
 
 // listUnusedImages updates unused, idleSince and arrivedAt.
-func (m *diskMonitor) listUnusedImages(ctx context.Context) error {
+func (m *Monitor) listUnusedImages(ctx context.Context) error {
 	m.unused = nil
-	containers, err := m.engine.List(ctx, engine.ListOptions{All: true})
+	containers, err := m.cfg.Engine.List(ctx, engine.ListOptions{All: true})
 	if err != nil {
 		return err
 	}
@@ -36,7 +34,7 @@ func (m *diskMonitor) listUnusedImages(ctx context.Context) error {
 		inUse[c.ImageID] = true
 	}
 
-	images, err := m.engine.Images(ctx, engine.ImageListOptions{SharedSize: true})
+	images, err := m.cfg.Engine.Images(ctx, engine.ImageListOptions{SharedSize: true})
 	if err != nil {
 		return err
 	}
@@ -58,30 +56,30 @@ func (m *diskMonitor) listUnusedImages(ctx context.Context) error {
 }
 
 // selectUnused returns the images that match and have been unused for at least idle, the longest unused first.
-func (m *diskMonitor) selectUnused(idle time.Duration, matches func(imagetypes.Summary) bool) []imagetypes.Summary {
+func (m *Monitor) selectUnused(idle time.Duration, matches func(imagetypes.Summary) bool) []imagetypes.Summary {
 	return slices.DeleteFunc(slices.Clone(m.unused), func(img imagetypes.Summary) bool {
-		return m.now().Sub(m.idleSince[img.ID]) < idle || !matches(img)
+		return m.cfg.Now().Sub(m.idleSince[img.ID]) < idle || !matches(img)
 	})
 }
 
 // selectReplaceable is like selectUnused, for the images that nobody has tagged, built or loaded by hand.
-func (m *diskMonitor) selectReplaceable(ctx context.Context, idle time.Duration) []imagetypes.Summary {
+func (m *Monitor) selectReplaceable(ctx context.Context, idle time.Duration) []imagetypes.Summary {
 	return m.selectUnused(idle, func(img imagetypes.Summary) bool {
-		return len(img.RepoTags) == 0 && m.storage != nil && m.storage.IsReplaceable(ctx, img.ID)
+		return len(img.RepoTags) == 0 && m.cfg.Storage != nil && m.cfg.Storage.IsReplaceable(ctx, img.ID)
 	})
 }
 
 // selectOld returns those of images that the cluster state does not name. Without a manager's answer, there are none.
-func (m *diskMonitor) selectOld(ctx context.Context, images []imagetypes.Summary) (old []imagetypes.Summary) {
+func (m *Monitor) selectOld(ctx context.Context, images []imagetypes.Summary) (old []imagetypes.Summary) {
 	for batch := range slices.Chunk(images, rpc.MaxImageIDs) {
 		var ids []string
 		for _, img := range batch {
 			ids = append(ids, img.ID)
 		}
 
-		oldIDs, err := m.askOldImages(ctx, ids)
+		oldIDs, err := m.cfg.AskOldImages(ctx, ids)
 		if err != nil {
-			m.log.Debug("cannot ask a manager which images are no longer needed", "error", err)
+			m.cfg.Log.Debug("cannot ask a manager which images are no longer needed", "error", err)
 			return nil
 		}
 
@@ -94,33 +92,19 @@ func (m *diskMonitor) selectOld(ctx context.Context, images []imagetypes.Summary
 	return old
 }
 
-// askOldImages calls [rpc.PathOldImages] on the member's manager.
-func (m *member) askOldImages(ctx context.Context, ids []string) (old []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, oldImagesTimeout)
-	defer cancel()
-
-	l := m.link.Load()
-	if l == nil {
-		return nil, errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
-	}
-
-	err = rpc.Post(ctx, l.Client(), rpc.PathOldImages, ids, &old)
-	return old, err
-}
-
 // trimOldImages removes the old images that exceed their share, however empty the disk is.
-func (m *diskMonitor) trimOldImages(ctx context.Context) {
-	if m.budget.CleanupPercent == 0 || m.now().Sub(m.trimmedAt) < oldImagesInterval {
+func (m *Monitor) trimOldImages(ctx context.Context) {
+	if m.cfg.Budget.CleanupPercent == 0 || m.cfg.Now().Sub(m.trimmedAt) < oldImagesInterval {
 		return
 	}
-	m.trimmedAt = m.now()
+	m.trimmedAt = m.cfg.Now()
 
 	excessOf := func(images []imagetypes.Summary) []imagetypes.Summary {
 		var sizes []int64
 		for _, img := range images {
 			sizes = append(sizes, img.Size-max(img.SharedSize, 0))
 		}
-		return images[:m.budget.CountExcessImages(sizes)]
+		return images[:m.cfg.Budget.CountExcessImages(sizes)]
 	}
 
 	if candidates := m.selectReplaceable(ctx, cluster.ImageGrace); len(excessOf(candidates)) > 0 {
@@ -129,31 +113,31 @@ func (m *diskMonitor) trimOldImages(ctx context.Context) {
 }
 
 // selectUnpacked returns the unused images whose blobs stay on this node after their removal.
-func (m *diskMonitor) selectUnpacked(ctx context.Context) []imagetypes.Summary {
-	if m.kept == nil {
+func (m *Monitor) selectUnpacked(ctx context.Context) []imagetypes.Summary {
+	if m.cfg.Kept == nil {
 		return nil
 	}
 
-	kept, _ := m.kept.KeptImageIDs(ctx) // after an error, this step removes nothing
+	kept, _ := m.cfg.Kept.KeptImageIDs(ctx) // after an error, this step removes nothing
 	return slices.DeleteFunc(m.selectReplaceable(ctx, 0), func(img imagetypes.Summary) bool {
 		return !isSwarmsCopy(img) || !slices.Contains(kept, img.ID)
 	})
 }
 
 // selectFetchable is like selectUnused, for the images that came from a registry or the swarm.
-func (m *diskMonitor) selectFetchable(ctx context.Context, idle time.Duration) []imagetypes.Summary {
+func (m *Monitor) selectFetchable(ctx context.Context, idle time.Duration) []imagetypes.Summary {
 	return m.selectUnused(idle, func(img imagetypes.Summary) bool {
 		return isSwarmsCopy(img) || m.isInRegistry(ctx, img.ID)
 	})
 }
 
 // removeImages removes images, in order, for as long as isDue reports true.
-func (m *diskMonitor) removeImages(ctx context.Context, images []imagetypes.Summary, isDue func() bool) {
+func (m *Monitor) removeImages(ctx context.Context, images []imagetypes.Summary, isDue func() bool) {
 	for _, img := range images {
 		if ctx.Err() != nil || !isDue() {
 			return
 		}
-		if m.now().Sub(m.arrivedAt[img.ID]) < arrivalGrace {
+		if m.cfg.Now().Sub(m.arrivedAt[img.ID]) < arrivalGrace {
 			m.hasSpared = true
 			continue
 		}
@@ -161,15 +145,15 @@ func (m *diskMonitor) removeImages(ctx context.Context, images []imagetypes.Summ
 		m.unused = slices.DeleteFunc(m.unused, func(other imagetypes.Summary) bool { return other.ID == img.ID })
 		if err := m.removeImage(ctx, img); err != nil {
 			// A new container may be using it. Try the next image.
-			m.log.Warn("failed to remove an unused image", "image", img.ID, "error", err)
+			m.cfg.Log.Warn("failed to remove an unused image", "image", img.ID, "error", err)
 			continue
 		}
-		m.log.Info("removed an unused image to free disk space", "image", img.ID, "names", img.RepoTags)
+		m.cfg.Log.Info("removed an unused image to free disk space", "image", img.ID, "names", img.RepoTags)
 	}
 }
 
 // noteArrivals updates arrivedAt.
-func (m *diskMonitor) noteArrivals(images []imagetypes.Summary, inUse map[string]bool) {
+func (m *Monitor) noteArrivals(images []imagetypes.Summary, inUse map[string]bool) {
 	arrivals := map[string]time.Time{}
 	for _, img := range images {
 		at, isKnown := m.arrivedAt[img.ID]
@@ -177,7 +161,7 @@ func (m *diskMonitor) noteArrivals(images []imagetypes.Summary, inUse map[string
 		case inUse[img.ID]:
 			at = time.Time{}
 		case !isKnown && m.arrivedAt != nil:
-			at = m.now()
+			at = m.cfg.Now()
 		}
 		arrivals[img.ID] = at
 	}
@@ -192,14 +176,14 @@ func isSwarmsCopy(img imagetypes.Summary) bool {
 }
 
 // isInRegistry reports whether an image is known to have been pulled or pushed. Any other may be the only copy.
-func (m *diskMonitor) isInRegistry(ctx context.Context, id string) bool {
-	img, err := m.engine.InspectImage(ctx, id, nil)
+func (m *Monitor) isInRegistry(ctx context.Context, id string) bool {
+	img, err := m.cfg.Engine.InspectImage(ctx, id, nil)
 	return err == nil && img.Identity != nil && len(img.Identity.Pull) > 0
 }
 
 // removeImage removes all references to an image. Images pinned by services often have only digests, possibly from
 // several repositories. It does not force, so an image that has come into use stays.
-func (m *diskMonitor) removeImage(ctx context.Context, img imagetypes.Summary) error {
+func (m *Monitor) removeImage(ctx context.Context, img imagetypes.Summary) error {
 	refs := slices.Concat(img.RepoTags, img.RepoDigests)
 	if len(refs) == 0 {
 		refs = []string{img.ID}
@@ -207,7 +191,7 @@ func (m *diskMonitor) removeImage(ctx context.Context, img imagetypes.Summary) e
 
 	for _, ref := range refs {
 		// Not found is expected: removing a repository's last tag also removes its digest.
-		if _, err := m.engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
+		if _, err := m.cfg.Engine.RemoveImage(ctx, ref, false); err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}
 	}

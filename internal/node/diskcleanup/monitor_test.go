@@ -1,4 +1,4 @@
-package node
+package diskcleanup
 
 import (
 	"context"
@@ -37,19 +37,24 @@ type fakeDisk struct {
 }
 
 // newMonitor returns a monitor of the disk, which has size bytes. The cluster state names every image.
-func (d *fakeDisk) newMonitor(size int64, now *time.Time) *diskMonitor {
-	return &diskMonitor{
-		engine:       d,
-		builder:      d,
-		storage:      d,
-		kept:         d,
-		budget:       diskbudget.Budget{Shares: diskbudget.SharesOf(size), CleanupPercent: 80, FullPercent: 90},
-		measure:      func() (diskbudget.Disk, error) { return simulateDisk(size, d.other+d.cache+len(d.images)), nil },
-		nextBackup:   func() diskbudget.Amount { return diskbudget.Amount{} },
-		askOldImages: func(context.Context, []string) ([]string, error) { return nil, nil },
-		now:          func() time.Time { return *now },
-		log:          slog.New(slog.DiscardHandler),
-	}
+func (d *fakeDisk) newMonitor(size int64, now *time.Time) *Monitor {
+	return New(Config{
+		Engine:       d,
+		Builder:      d,
+		Storage:      d,
+		Kept:         d,
+		Budget:       diskbudget.Budget{Shares: diskbudget.SharesOf(size), CleanupPercent: 80, FullPercent: 90},
+		Measure:      func() (diskbudget.Disk, error) { return d.measure(size), nil },
+		NextBackup:   func() diskbudget.Amount { return diskbudget.Amount{} },
+		AskOldImages: func(context.Context, []string) ([]string, error) { return nil, nil },
+		Now:          func() time.Time { return *now },
+		Log:          slog.New(slog.DiscardHandler),
+	})
+}
+
+func (d *fakeDisk) measure(size int64) diskbudget.Disk {
+	used := size * int64(d.other+d.cache+len(d.images)) / 100
+	return diskbudget.Disk{Size: size, Used: diskbudget.Amount{Bytes: used}, Free: diskbudget.Amount{Bytes: size - used}}
 }
 
 func (d *fakeDisk) KeptImageIDs(context.Context) ([]string, error) { return d.kept, nil }
@@ -142,8 +147,8 @@ func TestDiskMonitor(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if !slices.Equal(d.removed, gone) || r.diskFull() != full {
-			t.Errorf("removed %v, want %v; full: %d, want %d", d.removed, gone, r.diskFull(), full)
+		if !slices.Equal(d.removed, gone) || r.FullAt() != full {
+			t.Errorf("removed %v, want %v; full: %d, want %d", d.removed, gone, r.FullAt(), full)
 		}
 	}
 	used := []string{"used"}
@@ -178,15 +183,12 @@ func TestDiskMonitor(t *testing.T) {
 	step(25*time.Hour, 95, nil, 96, "new2") // the only copy of an image stays
 
 	d.images = append(d.images, imagetypes.Summary{ID: "used"})
-	r.budget.CleanupPercent, r.budget.FullPercent = 0, 0
+	r.cfg.Budget.CleanupPercent, r.cfg.Budget.FullPercent = 0, 0
 	step(25*time.Hour, 97, used, 0) // both thresholds are disabled
 }
 
 // fakeLogs are kept logs that make up a fakeDisk's other data.
-type fakeLogs struct {
-	LogStore
-	disk *fakeDisk
-}
+type fakeLogs struct{ disk *fakeDisk }
 
 func (l fakeLogs) Shrink(enough func() bool) error {
 	for !enough() {
@@ -199,9 +201,9 @@ func (l fakeLogs) Shrink(enough func() bool) error {
 func TestKeptLogsMakeRoom(t *testing.T) {
 	disk := &fakeDisk{other: 95}
 	m := disk.newMonitor(100<<30, new(time.Now()))
-	m.logs = fakeLogs{disk: disk}
-	if err := m.check(t.Context(), diskbudget.Amount{}); err != nil || disk.other != 80 || m.diskFull() != 0 {
-		t.Errorf("%d%% used, full at %d, %v", disk.other, m.diskFull(), err)
+	m.cfg.Logs = fakeLogs{disk: disk}
+	if err := m.check(t.Context(), diskbudget.Amount{}); err != nil || disk.other != 80 || m.FullAt() != 0 {
+		t.Errorf("%d%% used, full at %d, %v", disk.other, m.FullAt(), err)
 	}
 }
 
@@ -239,7 +241,7 @@ func TestDiskMonitorClearsTheBuildCacheFirst(t *testing.T) {
 		d.other, d.cache = tt.other, tt.cache
 		d.images = append(d.images, imagetypes.Summary{ID: "just pulled"})
 		err := m.checkIfDue(t.Context())
-		got := fmt.Sprintf("cache %d, %d images, full at %d", d.cache, len(d.images), m.diskFull())
+		got := fmt.Sprintf("cache %d, %d images, full at %d", d.cache, len(d.images), m.FullAt())
 		if got != tt.want || err != nil {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, tt.want)
 		}
@@ -257,7 +259,7 @@ func TestDiskMonitorTrimsOldImagesOnAnEmptyDisk(t *testing.T) {
 	step := func(after time.Duration, managerErr error, want ...string) {
 		t.Helper()
 		now = now.Add(after)
-		m.askOldImages = func(_ context.Context, ids []string) ([]string, error) {
+		m.cfg.AskOldImages = func(_ context.Context, ids []string) ([]string, error) {
 			return slices.DeleteFunc(ids, func(id string) bool { return id == "named" }), managerErr
 		}
 		if err := m.checkIfDue(t.Context()); err != nil || !slices.Equal(d.removed, want) {
