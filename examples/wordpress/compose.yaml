@@ -1,9 +1,5 @@
 # WordPress with MariaDB, behind HTTPS, with copies on a second node. README.md says how to run it and back it up.
 
-x-deploy: &deploy
-  update_config:
-    failure_action: rollback
-
 x-health: &health
   interval: 10s
   start_period: 2m
@@ -27,7 +23,6 @@ services:
       # A page without the database, whose outage must not restart WordPress too.
       test: curl -fsS -o /dev/null http://localhost/readme.html
     deploy:
-      <<: *deploy
       labels:
         shoal.http: ${SITE:?set it to the site's host name, such as blog.example.org}
 
@@ -46,7 +41,6 @@ services:
     healthcheck:
       <<: *health
       test: mariadb-admin ping -h 127.0.0.1 -p"$$(cat /run/secrets/db_root_password)"
-    deploy: *deploy
 
 # A task runs only where all of its volumes are, so each of them has a copy. The checkpoints can undo an upgrade.
 volumes:

@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -116,29 +117,7 @@ func (v *View) mustKeepNewProgram(c *cluster.ServiceChange) bool {
 
 	// If one task cannot execute its program, neither can the others that are starting with the same spec.
 	cannotStart := slices.ContainsFunc(v.listCauses(s), func(f cluster.Finding) bool { return f.Kind.IsPermanent() })
-
-	// A revision that this one has superseded may have started the new image, so tasks of any spec count. The search
-	// ends in each slot at the last task that ran the old image, which has then read whatever came before.
-	hasRunOld := map[string]bool{}
-	for _, t := range slices.SortedFunc(v.snap.TasksByService(s.ID), status.NewestFirst) {
-		ran := *inForce
-		ran.TaskTemplate = t.Spec
-		switch {
-		case hasRunOld[t.SlotClaim()]:
-		case !cluster.MayHaveUpgradedData(c.Before, &ran):
-			hasRunOld[t.SlotClaim()] = !t.RunningAt.IsZero()
-		case cannotStart && t.MatchesService(s) && t.RunningAt.IsZero():
-		case t.HasStarted() || mayBeStarting(t):
-			return true
-		}
-	}
-	return false
-}
-
-// mayBeStarting reports whether a task's node was told to start it, and may have done so without a report yet. A restart
-// does not count, because it will fare like the task before it.
-func mayBeStarting(t *cluster.Task) bool {
-	return t.DesiredState == swarm.TaskStateRunning && t.OccupiesNode() && t.Attempt == 0
+	return transition.MayHaveUpgradedData(v.snap, s, c.Before, cannotStart)
 }
 
 // ListMigrated names the services whose migrations have succeeded in this rollout.

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
 // safePart is [part] for a stack with the behavior of 0.5.
@@ -236,24 +237,63 @@ func TestServiceWithDataGoesBackOnlyIfThatIsSafe(t *testing.T) {
 		"a new image that never ran": {2, "false", cluster.FindingNoUser, false},
 		"shared uploads":             {2, "true", cluster.FindingOutOfMemory, false},
 	} {
-		withStallingTasks(t, name, func(r stackRig) {
-			overlap := labeled(cluster.LabelOverlap, c.overlap)
-			r.submit(safePart("db", 1, mounting("data"), overlap))
-			r.submit(safePart("db", c.version, mounting("data"), overlap, stalling))
-			r.failTask("s_db", swarm.TaskStateStarting, c.failure)
+		for _, action := range []swarm.FailureAction{"", swarm.UpdateFailureActionRollback} {
+			withStallingTasks(t, name+"/failure_action="+string(action), func(r stackRig) {
+				overlap := labeled(cluster.LabelOverlap, c.overlap)
+				r.submit(safePart("db", 1, mounting("data"), overlap, onFailure(action)))
+				r.submit(safePart("db", c.version, mounting("data"), overlap, onFailure(action), stalling))
+				r.failTask("s_db", swarm.TaskStateStarting, c.failure)
 
-			if !c.stays {
-				r.want("s_db.1=1")
-				r.wantFailure("1=live 2=failed", "the cause")
-				return
-			}
+				if !c.stays {
+					r.want("s_db.1=1")
+					r.wantFailure("1=live 2=failed", "s_db")
+					return
+				}
 
-			r.want("")
-			if o := r.wantFailure("1=superseded 2=failed", "the cause"); !slices.Equal(o.Stayed, []string{"s_db"}) {
-				r.Errorf("got %+v, want that s_db has stayed", o)
-			}
-		})
+				r.want("")
+				if o := r.wantFailure("1=superseded 2=failed", "the cause"); !slices.Equal(o.Stayed, []string{"s_db"}) {
+					r.Errorf("got %+v, want that s_db has stayed", o)
+				}
+			})
+		}
 	}
+}
+
+// The rollout has ended at the timeout, so only the service's own failure action is left to see the crash.
+func TestFailureActionKeepsANewProgramAfterItsRolloutHasEnded(t *testing.T) {
+	withStallingTasks(t, "a crash after the timeout", func(r stackRig) {
+		r.submit(safePart("db", 1, mounting("data"), goingBack))
+		r.submit(safePart("db", 2, mounting("data"), goingBack, stalling))
+		r.leadPastReadyTimeout()
+		r.reportAs("s_db", swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.Finding = &cluster.Finding{Kind: cluster.FindingNotListening, Message: "the cause", IsOverdue: true}
+		})
+		r.wantFailure("1=superseded 2=failed", "the cause")
+
+		r.failTask("s_db", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
+		r.want("")
+		r.wantTag("s_db", "v:2")
+	})
+}
+
+func TestFailedImageUpdateKeepsItsProgramOnItsData(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		digest := "sha256:" + strings.Repeat("2", 64)
+		r.Stalls = func(t *cluster.Task) bool { return strings.HasSuffix(t.Spec.ContainerSpec.Image, digest) }
+		r.submit(safePart("db", 1, mounting("data"), labeled(cluster.LabelImageCheck, "1h")))
+
+		found := []tagcheck.Finding{{Service: r.service("s_db"), Digest: digest}}
+		if err := r.stacks.FollowTags(r.Context(), found); err != nil {
+			r.Fatal(err)
+		}
+		r.pass()
+		r.failTask("s_db", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
+
+		r.want("")
+		if o := r.wantFailure("1=superseded 2=failed", "the cause"); !slices.Equal(o.Stayed, []string{"s_db"}) {
+			r.Errorf("got %+v, want that s_db has stayed", o)
+		}
+	})
 }
 
 func TestRollbackKeepsANewAllowlist(t *testing.T) {

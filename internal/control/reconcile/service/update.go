@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -137,7 +138,7 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
 			message.Reason = cluster.RollbackPaused // a rollback cannot itself be rolled back
 		}
-	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack:
+	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack && !b.mustKeepNewProgram():
 		message.Reason = cluster.UpdateRolledBack
 		svc := losses.RollBack(b.svc, message.String(), b.env.Now)
 		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
@@ -148,6 +149,13 @@ func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 
 	status.Message = message.String()
 	b.setUpdateStatus("too many tasks have failed", status)
+}
+
+// mustKeepNewProgram reports whether a deploy has started a program that may have upgraded the service's data. The
+// update then pauses, and the stack's rollout takes the other services back.
+func (b *planBuilder) mustKeepNewProgram() bool {
+	return cluster.BehaviorOf(b.svc.Spec.Labels).KeepsNewProgramOnItsData && transition.IsFromDeploy(b.snap, b.svc) &&
+		transition.MayHaveUpgradedData(b.snap, b.svc, b.svc.PreviousSpec, false)
 }
 
 func (b *planBuilder) setUpdateStatus(reason string, status swarm.UpdateStatus) {

@@ -1,0 +1,2 @@
+// Package transition holds the rules that all ways back of a service share. It is pure.
+package transition
