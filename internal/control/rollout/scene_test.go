@@ -1,0 +1,257 @@
+package rollout_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/registry"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/stacks"
+)
+
+// stackName is the stack of every scenario. Scripts and transcripts leave it out of the names of services.
+const stackName = "s"
+
+// scene carries out the commands of a scenario with the real controller and planners, on two simulated workers.
+type scene struct {
+	*controltest.Workers
+	control *control.Control
+	stacks  *stacks.Controller
+	mode    mode
+}
+
+// registries knows every image, and none of them declares a volume.
+type registries struct{ control.Registries }
+
+func (registries) DeclaredVolumes(context.Context, string, *registry.AuthConfig) ([]string, error) {
+	return nil, nil
+}
+
+func newScene(t *testing.T, m mode) *scene {
+	c, workers := controltest.NewWorkers(t, registries{})
+	workers.Stalls = func(t *cluster.Task) bool { return !t.IsSide() && len(t.Spec.ContainerSpec.Env) > 0 }
+	return &scene{workers, c, stacks.New(c), m}
+}
+
+// run returns what the commands that begin with ">" have led to. The others only set the scene.
+func (s *scene) run(script string) string {
+	var transcript strings.Builder
+	for line := range strings.Lines(script) {
+		command, isShown := strings.CutPrefix(strings.TrimSpace(line), "> ")
+		watcher, before := s.Store.Watch()
+		err := s.do(command)
+		s.settle()
+		events, _ := watcher.Take()
+		watcher.Close()
+
+		if isShown || err != nil {
+			fmt.Fprintf(&transcript, "> %s\n", command)
+		}
+		if err != nil {
+			fmt.Fprintf(&transcript, "  error: %s\n", strings.Join(strings.Fields(err.Error()), " "))
+		}
+		if isShown {
+			transcript.WriteString(describeChanges(before, s.Store.Snapshot(), events))
+		}
+	}
+	return transcript.String()
+}
+
+func (s *scene) do(command string) (err error) {
+	verb, rest, _ := strings.Cut(command, " ")
+	args := strings.Fields(rest)
+	switch verb {
+	case "deploy":
+		_, err = s.stacks.SubmitStack(s.Context(), stackName, s.parseSubmission(rest))
+	case "stack-rollback":
+		_, err = s.stacks.RollBackStack(s.Context(), stackName, shoalapi.Rollback{})
+	case "restore":
+		_, err = s.stacks.RestoreStack(s.Context(), stackName, shoalapi.StackRestore{})
+	case "protect":
+		err = s.stacks.ProtectStack(s.Context(), stackName, shoalapi.Protection{IsProtected: true})
+	case "update":
+		err = s.update(args[0], args[1:], control.UpdateOptions{})
+	case "service-rollback":
+		err = s.update(args[0], nil, control.UpdateOptions{Rollback: "previous"})
+	case "promote":
+		err = s.control.PromoteService(s.Context(), stackName+"_"+args[0])
+	case "crash":
+		err = s.crash(args[0], cluster.FindingOutOfMemory)
+	case "cannot-start":
+		err = s.crash(args[0], cluster.FindingNoProgram)
+	case "end-hook":
+		err = s.endHook(args[0], s.parseNumber(args[1]))
+	case "volumes-answer":
+		s.answerForVolumes()
+	default:
+		s.Fatalf("unknown command %q", command)
+	}
+	return err
+}
+
+// settle lets time go by until nothing changes. Each round has a new leader, and nodes pass the health checks that
+// a rollout asks for.
+func (s *scene) settle() {
+	for quietRounds := 0; quietRounds < 2; quietRounds++ {
+		before := s.Store.Index()
+		s.Settle()
+
+		term, cancel := context.WithTimeout(s.Context(), 6*time.Second)
+		s.stacks.RunRollouts(term, s.Store, slog.New(slog.DiscardHandler))
+		cancel()
+
+		for _, t := range s.Running() {
+			if t.Rechecked != t.Recheck {
+				plantest.Change(s.Swarm, t.ID, func(t *cluster.Task) { t.Rechecked = t.Recheck })
+			}
+		}
+		if s.Store.Index() != before {
+			quietRounds = -1
+		}
+	}
+}
+
+// parseSubmission reads services such as "web v2 port, db v1 volume".
+func (s *scene) parseSubmission(services string) shoalapi.Submission {
+	submission := shoalapi.Submission{Prune: true}
+	for service := range strings.SplitSeq(services, ",") {
+		words := strings.Fields(service)
+
+		var spec swarm.ServiceSpec
+		spec.Name, spec.Labels = stackName+"_"+words[0], map[string]string{cluster.LabelStack: stackName}
+		maps.Copy(spec.Labels, s.mode.labels)
+		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{}
+		s.applySettings(&spec, words[1:])
+		submission.Services = append(submission.Services, shoalapi.SubmittedService{Spec: spec})
+	}
+	return submission
+}
+
+func (s *scene) applySettings(spec *swarm.ServiceSpec, settings []string) {
+	container := spec.TaskTemplate.ContainerSpec
+	for _, setting := range settings {
+		switch key, value, _ := strings.Cut(setting, "="); key {
+		case "v1", "v2", "v3":
+			container.Image = "app:" + key
+		case "stalls":
+			container.Env = []string{"STALLS=1"}
+		case "replicas":
+			spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(s.parseNumber(value)))}
+		case "port":
+			spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{PublishedPort: 8080, TargetPort: 80}}}
+		case "no-port":
+			spec.EndpointSpec = &swarm.EndpointSpec{}
+		case "volume":
+			container.Mounts = []mount.Mount{volumeMount(value)}
+		case "hook":
+			hooks := cluster.FormatHooks([]cluster.Hook{{Command: []string{"migrate"}}})
+			container.Labels = map[string]string{cluster.LabelPreStart: hooks}
+		case "canary":
+			spec.Labels[cluster.LabelCanary], spec.Labels[cluster.LabelCanaryPromote] = "1", cluster.PromoteManually
+		case "on-failure":
+			spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, FailureAction: swarm.FailureAction(value)}
+		default:
+			if !strings.HasPrefix(key, "shoal.") {
+				s.Fatalf("unknown setting %q", setting)
+			}
+			spec.Labels[key] = value
+		}
+	}
+}
+
+// volumeMount returns the mount of the stack's volume, which has checkpoints unless keep is empty.
+func volumeMount(keep string) mount.Mount {
+	options := &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: stackName}}
+	if keep != "" {
+		options.Labels[cluster.LabelCheckpoint] = keep
+	}
+	return mount.Mount{Type: mount.TypeVolume, Source: "data", Target: "/data", VolumeOptions: options}
+}
+
+func (s *scene) parseNumber(text string) int {
+	n, err := strconv.Atoi(text)
+	if err != nil {
+		s.Fatal(err)
+	}
+	return n
+}
+
+func (s *scene) service(name string) *cluster.Service {
+	service, ok := s.Store.Snapshot().ServiceByName(stackName + "_" + name)
+	if !ok {
+		s.Fatalf("there is no service %s", name)
+	}
+	return service
+}
+
+// update changes a service by hand.
+func (s *scene) update(name string, settings []string, options control.UpdateOptions) error {
+	old := s.service(name)
+	spec := cluster.CloneSpec(&old.Spec)
+	s.applySettings(spec, settings)
+
+	_, err := s.control.UpdateService(s.Context(), old.ID, old.Version.Index, *spec, options)
+	return err
+}
+
+// crash fails a task of the service that is starting.
+func (s *scene) crash(name string, cause cluster.FindingKind) error {
+	tasks := s.Tasks(s.service(name).ID)
+	i := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return t.Status.State == swarm.TaskStateStarting })
+	if i < 0 {
+		return fmt.Errorf("no task of %s is starting", name)
+	}
+
+	t := cluster.ShallowCopy(tasks[i])
+	t.Finding = &cluster.Finding{Kind: cause, Message: "the cause"}
+	t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed, Err: "exit 1"}, s.Store.Now())
+	_, _, err := s.Store.Propose(s.Context(), []store.Group{{Changes: []store.Change{store.PutState(t)}}})
+	return err
+}
+
+func (s *scene) endHook(name string, code int) error {
+	status := swarm.TaskStatus{State: swarm.TaskStateComplete, ContainerStatus: &swarm.ContainerStatus{ExitCode: code}}
+	if code != 0 {
+		status.State = swarm.TaskStateFailed
+	}
+
+	for _, t := range s.Running() {
+		if t.IsStep() && t.ServiceID == s.service(name).ID {
+			s.Report(t.ID, status)
+			return nil
+		}
+	}
+	return fmt.Errorf("no hook of %s runs", name)
+}
+
+// answerForVolumes reports that each volume's node has done all that the volume's record asks for.
+func (s *scene) answerForVolumes() {
+	for v := range store.List[*cluster.Volume](s.Store.Snapshot()) {
+		report := cluster.VolumeReport{Epoch: v.Epoch}
+		if v.Moving != nil {
+			report.Move, report.Done = v.Moving.ID, cluster.StepLast
+		}
+		for _, c := range v.Checkpoints {
+			report.Checkpoints = append(report.Checkpoints, cluster.CheckpointReport{ID: c.ID, At: s.Store.Now()})
+		}
+
+		plantest.Change(s.Swarm, v.ID, func(v *cluster.Volume) {
+			v.Reports = map[string]cluster.VolumeReport{v.Home: report}
+		})
+	}
+}
