@@ -36,6 +36,19 @@ func sameEgress(a, b map[string]string) bool {
 	return egressA.String() == egressB.String()
 }
 
+// widensEgress is the [Restriction.Widens] of [LabelEgress].
+func widensEgress(before, after string) bool {
+	parse := func(value string) *reach.Egress {
+		if value == "" {
+			return nil
+		}
+
+		egress, _ := reach.ParseEgress(value) // validated with the spec
+		return egress
+	}
+	return !parse(before).Covers(parse(after))
+}
+
 // limitsEgress reports whether the labels keep tasks from anywhere.
 func limitsEgress(labels map[string]string) bool {
 	egress, _ := EgressOf(labels)

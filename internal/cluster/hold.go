@@ -57,8 +57,9 @@ func (s *Service) InForce() (inForce *Service, ok bool) {
 func withAccessLabels(labels, from map[string]string) map[string]string {
 	out := make(map[string]string, len(labels))
 	maps.Copy(out, labels)
+	copyLabels(out, from, PartEgress)
 
-	for _, key := range []string{LabelPrivileged, LabelDevices, LabelEgress, LabelPolicy} {
+	for _, key := range []string{LabelPrivileged, LabelDevices, LabelPolicy} {
 		delete(out, key)
 		if value, ok := from[key]; ok {
 			out[key] = value
@@ -100,10 +101,8 @@ func (s *Service) RunWaits() bool {
 // the template has reached only canaries, it keeps its number of replicas too, so that no other task stops.
 func (s *Service) RolledBack(message string, now time.Time) *Service {
 	c := deepCopy(s)
-	endpoint := c.Spec.EndpointSpec
 	c.Spec, c.PreviousSpec = *c.PreviousSpec, nil
-	keepPortLabels(&c.Spec, &s.Spec)
-	c.Spec.EndpointSpec = endpoint
+	keepPorts(&c.Spec, &s.Spec)
 	if s.OnTrial() {
 		c.Spec.Mode = deepCopy(s.Spec.Mode)
 	}

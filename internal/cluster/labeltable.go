@@ -15,6 +15,10 @@ type LabelInfo struct {
 	Default string
 	// Summary says what the label does. Its first link leads to the label's guide.
 	Summary string
+	// Part is set for a service's label that says who can reach the service, or what it can reach.
+	Part ExposurePart
+	// Restriction is set as well, unless the label can be judged only together with the ports or the other routes.
+	Restriction *Restriction
 }
 
 // LabelPortPlaceholder stands for the port or range at the end of a label's name.

@@ -7,6 +7,7 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.http",
 		Values:  "List of `HOST[/PATH][=PORT]`",
 		Summary: "Serves these sites through [the edge](../guides/edge.md), Shoal's reverse proxy",
+		Part:    PartRoutes,
 	},
 	{
 		Name:    "shoal.http.log",
@@ -26,6 +27,7 @@ var trafficLabels = []LabelInfo{
 		Default: "Depends on the routing labels",
 		Summary: "`false` hides the service and its [Traefik labels](edge.md#traefiks-labels) from the edge; `true` " +
 			"lets the edge reach a service without a route",
+		Part: PartRouteSwitches,
 	},
 	{
 		Name:    "shoal.dns",
@@ -38,6 +40,7 @@ var trafficLabels = []LabelInfo{
 		Default: "All",
 		Summary: "[Publishes ports](../guides/load-balancing.md#publish-on-some-addresses-only) only on these " +
 			"addresses of the nodes",
+		Part: PartBindAddresses,
 	},
 	{
 		Name:    "shoal.publish.address.PORT",
@@ -45,24 +48,33 @@ var trafficLabels = []LabelInfo{
 		Default: "`shoal.publish.address`",
 		Summary: "Sets the addresses for [one port or range](../guides/load-balancing.md#an-address-for-one-port), " +
 			"such as `8071` or `8000-8010/udp`",
+		Part: PartBindAddresses,
 	},
 	{
 		Name:    "shoal.publish.from",
 		Values:  "`any`, `none`, or a list of addresses, subnets, `private` and `cloudflare`",
 		Default: "`any`",
 		Summary: "The [IP allowlist](../guides/ports.md) of the published ports",
+		Part:    PartAllowlists,
 	},
 	{
 		Name:    "shoal.publish.from.PORT",
 		Values:  "As for `shoal.publish.from`",
 		Default: "`shoal.publish.from`",
 		Summary: "The IP allowlist of one port or range",
+		Part:    PartAllowlists,
 	},
 	{
 		Name:    "shoal.egress",
 		Values:  "`any`, `none`, or a list of `public` and subnets with optional ports",
 		Default: "`any`",
 		Summary: "Limits the tasks' [outbound access](../guides/ports.md#restrict-outbound-connections)",
+		Part:    PartEgress,
+		Restriction: &Restriction{
+			Widens: widensEgress,
+			Risk:   "%s could connect to more than the deployed egress list allows",
+			Keep:   LabelEgress,
+		},
 	},
 	{
 		Name:    "shoal.publish.masquerade",
@@ -70,6 +82,7 @@ var trafficLabels = []LabelInfo{
 		Default: "`false`",
 		Summary: "Tasks see [the receiving node's address](../guides/load-balancing.md#keep-a-client-on-one-task) " +
 			"instead of the client's",
+		Part: PartPortOptions,
 	},
 	{
 		Name:    "shoal.sticky",
@@ -84,6 +97,12 @@ var trafficLabels = []LabelInfo{
 		Default: "Ports whose number you chose",
 		Summary: "Puts all or none of the ports on an [external load " +
 			"balancer](../guides/load-balancing.md#use-an-external-load-balancer)",
+		Part: PartPortLimits,
+		Restriction: &Restriction{
+			Widens: stopsOptingOut,
+			Risk:   "the cloud's load balancer could forward to the ports of %s",
+			Keep:   LabelBalancer + "=false",
+		},
 	},
 }
 

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"iter"
-	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -126,23 +125,14 @@ func (s *Service) OpenPorts() iter.Seq2[swarm.PortConfig, *Publishing] {
 	}
 }
 
-// keepPortLabels gives a spec that is rolled back the labels that restrict the ports of the failed one, which stay.
-func keepPortLabels(spec, failed *swarm.ServiceSpec) {
-	hasOtherPorts, hasLists := !slices.Equal(PortsOf(spec), PortsOf(failed)), HasPortLists(failed.Labels)
-	stays := func(key, _ string) bool {
-		label := WithoutPorts(key)
-		return label == LabelPublishAddress && hasOtherPorts || label == LabelPublishFrom && (hasOtherPorts || hasLists)
+// keepPorts gives a spec that is rolled back the ports of the failed one, and the labels that restrict them.
+func keepPorts(spec, failed *swarm.ServiceSpec) {
+	parts := PartPorts
+	if !slices.Equal(PortsOf(spec), PortsOf(failed)) {
+		parts |= PortAccess
 	}
-
-	maps.DeleteFunc(spec.Labels, stays)
-	for key, value := range failed.Labels {
-		if !stays(key, value) {
-			continue
-		}
-
-		if spec.Labels == nil {
-			spec.Labels = map[string]string{}
-		}
-		spec.Labels[key] = value
+	if HasPortLists(failed.Labels) {
+		parts |= PartAllowlists
 	}
+	ExposureOf(failed).ApplyTo(spec, parts)
 }

@@ -94,5 +94,5 @@ func opensRoutes(p *cluster.Preview, parents map[string]*swarm.ServiceSpec, spec
 			expected.Labels[key] = users
 		}
 	}
-	return losses.FindWidened(&expected, spec).Routes
+	return losses.FindWidened(&expected, spec).Has(cluster.PartRoutes)
 }

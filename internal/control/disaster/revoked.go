@@ -189,7 +189,7 @@ func (r *revocations) restrictSpec(spec *swarm.ServiceSpec) bool {
 	// The later allowlists are for other ports, which this cluster state has not reserved. The old ports stay closed.
 	if spec.EndpointSpec != ports {
 		spec.EndpointSpec = ports
-		losses.CopyLabels(spec, &swarm.ServiceSpec{}, losses.IsPortRestriction)
+		cluster.Exposure{}.ApplyTo(spec, cluster.PortAccess)
 		spec.Labels[cluster.LabelPublishFrom] = string(reach.Nobody)
 	}
 	return len(kept) > 0

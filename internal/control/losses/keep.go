@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/lib/reach"
 )
@@ -25,37 +24,35 @@ func RollBack(s *cluster.Service, message string, now time.Time) *cluster.Servic
 	return back
 }
 
-// KeepRestrictions changes back, the spec to which an automatic rollback returns, so that it opens nothing that the
-// current spec has closed. It returns the names of the restrictions that it has carried over.
+// KeepRestrictions changes back, the spec to which a service returns, so that it opens nothing that the current spec
+// has closed. It returns the names of the restrictions that it has carried over.
 func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
-	widened := FindWidened(current, back)
-	if back.Labels == nil && widened != (Widened{}) {
-		back.Labels = map[string]string{}
-	}
-
-	if widened.Balancer {
-		kept = append(kept, "label "+cluster.LabelBalancer)
-		CopyLabels(back, current, func(key string) bool { return key == cluster.LabelBalancer })
-	}
-
-	if widened.Ports {
-		kept = append(kept, "port restrictions")
-		CopyLabels(back, current, IsPortRestriction)
-
-		// Those labels name published ports, and would not cover any others.
-		if !slices.EqualFunc(cluster.PortsOf(back), cluster.PortsOf(current), isSamePublishedPort) {
-			back.EndpointSpec = cluster.CloneSpec(current).EndpointSpec
+	widened, exposure := FindWidened(current, back), cluster.ExposureOf(current)
+	for _, row := range listWidenedLabels(current, back) {
+		if row.Part == cluster.PartPortLimits {
+			kept = append(kept, "label "+row.Name)
 		}
 	}
 
+	parts := widened &^ (cluster.PartEgress | cluster.PartRoutes)
+	if widened.Has(cluster.PortAccess) {
+		kept = append(kept, "port restrictions")
+
+		// Those labels name published ports, and would not cover any others.
+		if !slices.EqualFunc(cluster.PortsOf(back), cluster.PortsOf(current), isSamePublishedPort) {
+			parts |= cluster.PartPorts
+		}
+	}
+	exposure.ApplyTo(back, parts)
+
 	// A task without a network of its own would not start with an egress list.
 	joinsNetwork := containerOf(back).Labels[cluster.LabelNetworkOf] != ""
-	if widened.Egress && !joinsNetwork && !cluster.UsesNetwork(&back.TaskTemplate, cluster.HostNetwork) {
+	if widened.Has(cluster.PartEgress) && !joinsNetwork && !cluster.UsesNetwork(&back.TaskTemplate, cluster.HostNetwork) {
 		kept = append(kept, "egress list")
 		policy.CopyEgress(back, current)
 	}
 
-	if widened.Routes {
+	if widened.Has(cluster.PartRoutes) {
 		kept = append(kept, "protected routes")
 		copyRoutes(back, current)
 	}
@@ -72,16 +69,28 @@ func KeepClosed(back, written, current *swarm.ServiceSpec) (kept []string) {
 		dropUnusedAllowlists(back)
 	}
 
-	if !maps.Equal(labels.OfRoutes(written.Labels), labels.OfRoutes(current.Labels)) {
+	had, has := cluster.ExposureOf(written), cluster.ExposureOf(current)
+	if !had.SameLabels(has, cluster.PartRoutes) {
 		kept = append(kept, "changed routes")
 		copyRoutes(back, current)
 	}
 
-	CopyLabels(back, current, func(key string) bool {
-		switchesRoutes := key == labels.Edge || strings.EqualFold(key, "traefik.enable")
-		return switchesRoutes && written.Labels[key] != current.Labels[key]
-	})
+	// The switches go back one by one, except those that a command has changed.
+	for _, spec := range []*swarm.ServiceSpec{back, current} {
+		for key := range cluster.ExposureOf(spec).Labels(cluster.PartRouteSwitches) {
+			if written.Labels[key] != current.Labels[key] {
+				copyLabel(back, current, key)
+			}
+		}
+	}
 	return kept
+}
+
+func copyLabel(to, from *swarm.ServiceSpec, key string) {
+	delete(to.Labels, key)
+	if value, ok := from.Labels[key]; ok {
+		to.Labels[key] = value
+	}
 }
 
 // dropUnusedAllowlists removes the allowlists of ports that a spec does not publish, which would make it invalid.
@@ -97,22 +106,6 @@ func dropUnusedAllowlists(spec *swarm.ServiceSpec) {
 	})
 }
 
-// CopyLabels replaces the chosen labels of one spec with those of another.
-func CopyLabels(to, from *swarm.ServiceSpec, isChosen func(key string) bool) {
-	maps.DeleteFunc(to.Labels, func(key, _ string) bool { return isChosen(key) })
-	for key, value := range from.Labels {
-		if isChosen(key) {
-			to.Labels[key] = value
-		}
-	}
-}
-
-// IsPortRestriction reports whether a label is an IP allowlist or a bind address.
-func IsPortRestriction(key string) bool {
-	label := cluster.WithoutPorts(key)
-	return label == cluster.LabelPublishFrom || label == cluster.LabelPublishAddress
-}
-
 func isSamePublishedPort(a, b swarm.PortConfig) bool {
 	return a.PublishedPort == b.PublishedPort && a.Protocol == b.Protocol
 }
@@ -120,13 +113,13 @@ func isSamePublishedPort(a, b swarm.PortConfig) bool {
 // copyRoutes gives back the routers and middlewares of current. Where both name the container's port, back keeps its
 // value, since that is where the earlier program listens.
 func copyRoutes(back, current *swarm.ServiceSpec) {
-	earlier, now := labels.OfRoutes(back.Labels), labels.OfRoutes(current.Labels)
-	CopyLabels(back, current, func(key string) bool {
-		_, wasSet := earlier[key]
-		_, isSet := now[key]
-		if wasSet && isSet {
-			return !strings.HasSuffix(strings.ToLower(key), ".loadbalancer.server.port")
+	earlier := cluster.ExposureOf(back).Labels(cluster.PartRoutes)
+	cluster.ExposureOf(current).ApplyTo(back, cluster.PartRoutes)
+
+	for key, value := range earlier {
+		_, isSet := back.Labels[key]
+		if isSet && strings.HasSuffix(strings.ToLower(key), ".loadbalancer.server.port") {
+			back.Labels[key] = value
 		}
-		return wasSet || isSet
-	})
+	}
 }

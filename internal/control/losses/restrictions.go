@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -13,22 +12,29 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// Widened says which restrictions of one service get wider.
-type Widened struct{ Ports, Balancer, Egress, Routes bool }
+// FindWidened returns the parts of a service's exposure that admit more after a change than before, or 0. It is the
+// part of [Compare] that concerns the restrictions of one service.
+func FindWidened(before, after *swarm.ServiceSpec) (parts cluster.ExposurePart) {
+	for _, row := range listWidenedLabels(before, after) {
+		parts |= row.Part
+	}
 
-// FindWidened is the part of [Compare] that concerns the restrictions of one service.
-func FindWidened(before, after *swarm.ServiceSpec) Widened {
+	opens := func(port swarm.PortConfig) bool { return opensPort(port, before, after) }
+	if slices.ContainsFunc(cluster.PortsOf(after), opens) {
+		parts |= cluster.PortAccess
+	}
+
 	derive := func(spec *swarm.ServiceSpec) *Inventory {
 		return Derive(Stack{Specs: map[string]swarm.ServiceSpec{spec.Name: *spec}})
 	}
-	opens := func(port swarm.PortConfig) bool { return opensPort(port, before, after) }
-
-	return Widened{
-		Ports:    slices.ContainsFunc(cluster.PortsOf(after), opens),
-		Balancer: joinsBalancer(before, after),
-		Egress:   widensEgress(before, after),
-		Routes:   len(findOpenedRoutes(derive(before), derive(after))) > 0,
+	if len(findOpenedRoutes(derive(before), derive(after))) > 0 {
+		parts |= cluster.PartRoutes
 	}
+	return parts
+}
+
+func listWidenedLabels(before, after *swarm.ServiceSpec) []cluster.LabelInfo {
+	return cluster.ExposureOf(before).ListWidenedLabels(cluster.ExposureOf(after))
 }
 
 func compareRestrictions(before, after *Inventory) (found []Loss) {
@@ -49,20 +55,8 @@ func compareRestrictions(before, after *Inventory) (found []Loss) {
 
 	for _, old := range before.services {
 		for _, s := range findSuccessors(old, before, after) {
-			isReplaced := s.name == old.name || after.find(old.name) == nil
-			if isReplaced && joinsBalancer(old.spec, s.spec) && len(cluster.PortsOf(s.spec)) > 0 {
-				found = append(found, Loss{
-					Kind:   shoalapi.AllowRestrictions,
-					Text:   "the cloud's load balancer could forward to the ports of " + s.name,
-					Advice: "keep the label " + cluster.LabelBalancer + "=false",
-				})
-			}
-			if isReplaced && widensEgress(old.spec, s.spec) {
-				found = append(found, Loss{
-					Kind:   shoalapi.AllowRestrictions,
-					Text:   s.name + " could connect to more than the deployed egress list allows",
-					Advice: "keep the label " + cluster.LabelEgress,
-				})
+			if isReplaced := s.name == old.name || after.find(old.name) == nil; isReplaced {
+				found = append(found, compareLabels(old, s)...)
 			}
 		}
 	}
@@ -73,6 +67,23 @@ func compareRestrictions(before, after *Inventory) (found []Loss) {
 			Kind:   shoalapi.AllowRestrictions,
 			Text:   "visitors whom the " + check + " keeps out could reach ",
 			Advice: "keep that middleware as it is",
+		})
+	}
+	return found
+}
+
+// compareLabels returns a loss for each restricting label that admits more for a service than for its predecessor.
+func compareLabels(old, s *service) (found []Loss) {
+	for _, row := range listWidenedLabels(old.spec, s.spec) {
+		hasNothingToLimit := row.Part == cluster.PartPortLimits && len(cluster.PortsOf(s.spec)) == 0
+		if hasNothingToLimit {
+			continue
+		}
+
+		found = append(found, Loss{
+			Kind:   shoalapi.AllowRestrictions,
+			Text:   fmt.Sprintf(row.Restriction.Risk, s.name),
+			Advice: "keep the label " + row.Restriction.Keep,
 		})
 	}
 	return found
@@ -92,22 +103,6 @@ func findPublisher(before *Inventory, name string, port swarm.PortConfig) *servi
 		}
 	}
 	return same
-}
-
-// joinsBalancer reports whether before keeps its ports off the cloud's load balancer, and after does not.
-func joinsBalancer(before, after *swarm.ServiceSpec) bool {
-	optsOut := func(spec *swarm.ServiceSpec) bool {
-		isOn, err := strconv.ParseBool(spec.Labels[cluster.LabelBalancer])
-		return err == nil && !isOn
-	}
-	return optsOut(before) && !optsOut(after)
-}
-
-func widensEgress(before, after *swarm.ServiceSpec) bool {
-	// Both lists were validated with their specs.
-	had, _ := cluster.EgressOf(before.Labels)
-	has, _ := cluster.EgressOf(after.Labels)
-	return !had.Covers(has)
 }
 
 // opensPort reports whether after publishes a port to more clients, or on more addresses, than before allows.

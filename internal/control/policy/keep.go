@@ -10,12 +10,11 @@ import (
 )
 
 // CopyEgress gives one spec the egress list of another. A list that came from a policy stays marked as the policy's, so
-// that the next policy can replace it. The labels of to must not be nil.
+// that the next policy can replace it.
 func CopyEgress(to, from *swarm.ServiceSpec) {
-	list := from.Labels[cluster.LabelEgress]
-	to.Labels[cluster.LabelEgress] = list
+	cluster.ExposureOf(from).ApplyTo(to, cluster.PartEgress)
 
-	term := egressTerm + list
+	term := egressTerm + from.Labels[cluster.LabelEgress]
 	if slices.Contains(strings.Split(from.Labels[cluster.LabelPolicy], termSeparator), term) {
 		terms := to.Labels[cluster.LabelPolicy] + termSeparator + term
 		to.Labels[cluster.LabelPolicy] = strings.TrimPrefix(terms, termSeparator)

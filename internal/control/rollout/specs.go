@@ -45,22 +45,12 @@ func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 		out.Mode = old.Mode
 	}
 
-	// Host ports belong to each task, which has those of its own spec.
-	keepsPorts := slices.Equal(cluster.HostPorts(spec.EndpointSpec), cluster.HostPorts(old.EndpointSpec))
-	if keepsPorts {
-		out.EndpointSpec = old.EndpointSpec
+	// Host ports belong to each task, which has those of its own spec. So does the egress list.
+	kept := cluster.AllOfRoutes
+	if slices.Equal(cluster.HostPorts(spec.EndpointSpec), cluster.HostPorts(old.EndpointSpec)) {
+		kept = ^cluster.PartEgress
 	}
-
-	isKept := func(key, _ string) bool {
-		concernsPorts := isPortLabel(key) || strings.HasPrefix(key, "shoal.publish.")
-		return isRouteLabel(key) || (keepsPorts && concernsPorts)
-	}
-	maps.DeleteFunc(out.Labels, isKept)
-	for key, value := range old.Labels {
-		if isKept(key, value) {
-			out.Labels[key] = value
-		}
-	}
+	cluster.ExposureOf(old).ApplyTo(&out, kept)
 	return out
 }
 

@@ -1,13 +1,11 @@
 package rollout
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -93,7 +91,7 @@ func keepRestrictions(back *swarm.ServiceSpec, c *cluster.ServiceChange, s *clus
 // may be nil.
 func (v *View) strandsOldTasks(s *cluster.Service, before *swarm.ServiceSpec) (hasOld bool) {
 	if before == nil || s.KeepsPrevious() || slices.Equal(cluster.PortsOf(&s.Spec), cluster.PortsOf(before)) &&
-		maps.Equal(labels.OfRoutes(s.Spec.Labels), labels.OfRoutes(before.Labels)) {
+		cluster.ExposureOf(&s.Spec).SameLabels(cluster.ExposureOf(before), cluster.PartRoutes) {
 		return false
 	}
 

@@ -115,7 +115,7 @@ func (d draft) noteAccess(c *cluster.ServiceChange) {
 	s, exists := store.Get[*cluster.Service](d.snapshot(), c.ID)
 	willWrite := c.Spec != nil && c.Progress != cluster.ChangeMade
 	if exists && willWrite && d.snapshot().ManagersSupport(cluster.Level6) {
-		c.AccessDigest = rollout.AccessDigest(&s.Spec)
+		c.AccessDigest = cluster.ExposureOf(&s.Spec).Digest()
 	}
 }
 

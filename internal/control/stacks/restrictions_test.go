@@ -132,6 +132,9 @@ func TestEveryLabelIsKnownToRestrictOrNot(t *testing.T) {
 			if !hasRow && !slices.Contains(others, strings.TrimPrefix(l.Name, "shoal.")) {
 				t.Errorf("%s has no row: add it to restrictions or to labelsWithoutRestriction", l.Name)
 			}
+			if isFromPolicy := l.Name == cluster.LabelPolicy; hasRow && !isFromPolicy && l.Part == 0 {
+				t.Errorf("%s restricts something, and needs a Part in the label table", l.Name)
+			}
 		}
 	}
 }
