@@ -75,17 +75,16 @@ var limits = []limit{
 	{"internal/control/reconcile", []string{"internal/cluster", "internal/cluster/store"}},
 	{"internal/control/reconcile/liveness", planner("internal/control/reconcile/service")},
 	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
-	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/losses",
-		"internal/control/transition")},
-	{"internal/control/reconcile/hold", planner("internal/control/losses")},
+	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition")},
+	{"internal/control/reconcile/hold", planner("internal/control/depends", "internal/control/transition")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/placement", planner("internal/control/policy")},
 	{"internal/control/reconcile/alert", planner("internal/monitor/alertrules")},
 	{"internal/control/reconcile/*", planner()},
 	// The API declares what it needs of others. It holds no policy and reads no store.
 	{"internal/api/httpapi", []string{"internal/api/httpapi/*", "internal/cluster", "internal/cluster/shoalapi",
-		"internal/control", "internal/control/visible", "internal/engine", "internal/monitor/doctor",
-		"internal/monitor/tasklog"}},
+		"internal/control", "internal/control/transition", "internal/control/visible", "internal/engine",
+		"internal/monitor/doctor", "internal/monitor/tasklog"}},
 	{"internal/api/httpapi/compat", nil},
 	// The console reads records, and changes them only through the API.
 	{"internal/api/console", []string{"internal/api/...", "internal/cluster", "internal/cluster/shoalapi",
@@ -206,7 +205,7 @@ var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "int
 	"internal/lib/logquery", "internal/cluster/httproute", "internal/cluster/httproute/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
 	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy",
-	"internal/monitor/status", "internal/control/drill"}
+	"internal/monitor/status", "internal/control/drill", "internal/control/depends", "internal/control/transition"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -31,6 +30,14 @@ type Hold struct {
 // HasPassed reports whether a gated hold has run all its steps.
 func (h *Hold) HasPassed() bool { return h.Started > 0 && h.Task == "" && !h.Failed }
 
+// PreStartHooks returns the hooks that run before the service's replicas get its template.
+func (s *Service) PreStartHooks() []Hook { return HooksOf(&s.Spec.TaskTemplate, LabelPreStart) }
+
+// HoldIsIdle reports whether a held service has no replica to prepare for. Its hooks wait until it is scaled up.
+func (s *Service) HoldIsIdle() bool {
+	return s.Spec.Mode.Replicated != nil && s.Replicas() == 0 && *s.Held == Hold{}
+}
+
 // KeepsPrevious reports whether the service's template is kept from its replicas: it is held, or awaits promotion.
 func (s *Service) KeepsPrevious() bool { return s.Held != nil || s.AwaitsPromotion() }
 
@@ -51,6 +58,15 @@ func (s *Service) InForce() (inForce *Service, ok bool) {
 	c.Spec.EndpointSpec = s.PreviousSpec.EndpointSpec
 	c.Spec.Labels = withAccessLabels(s.Spec.Labels, s.PreviousSpec.Labels)
 	return &c, true
+}
+
+// SpecInForce returns the spec from which the service's replicas are made, or nil if it has been held since its
+// creation.
+func (s *Service) SpecInForce() *swarm.ServiceSpec {
+	if s.KeepsPrevious() {
+		return s.PreviousSpec
+	}
+	return &s.Spec
 }
 
 // withAccessLabels returns a copy of labels in which those for [Access] and egress are the ones of from.
@@ -87,6 +103,13 @@ func SameTemplate(a, b *swarm.ServiceSpec) bool {
 	return reflect.DeepEqual(WithoutVolumeSettings(a.TaskTemplate), WithoutVolumeSettings(b.TaskTemplate))
 }
 
+// SameTemplateButForRestarts is [SameTemplate], but a forced update or a restart does not count either.
+func SameTemplateButForRestarts(a, b *swarm.ServiceSpec) bool {
+	restarted := *b
+	restarted.TaskTemplate.ForceUpdate = a.TaskTemplate.ForceUpdate
+	return SameTemplate(a, &restarted)
+}
+
 // RunWaits reports whether the service is a job whose current run gets no task before its hold has ended. Only a
 // schedule starts runs with the template in force.
 func (s *Service) RunWaits() bool {
@@ -94,24 +117,6 @@ func (s *Service) RunWaits() bool {
 		return false
 	}
 	return !Scheduled(&s.Spec) || s.PreviousSpec == nil || s.Held.Run == s.JobStatus.JobIteration.Index
-}
-
-// RolledBack returns a copy of the service that has returned to its PreviousSpec, which must exist, after a failed
-// update. It keeps the current ports: another service may have claimed the previous ones in the meantime. If
-// the template has reached only canaries, it keeps its number of replicas too, so that no other task stops.
-func (s *Service) RolledBack(message string, now time.Time) *Service {
-	c := deepCopy(s)
-	c.Spec, c.PreviousSpec = *c.PreviousSpec, nil
-	keepPorts(&c.Spec, &s.Spec)
-	if s.OnTrial() {
-		c.Spec.Mode = deepCopy(s.Spec.Mode)
-	}
-	c.Canary = nil
-	if s.hasCheckedImage() {
-		c.NoteRollback(&s.Spec)
-	}
-	c.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, Message: message, StartedAt: &now}
-	return c
 }
 
 // Networks returns the network attachments of [Service.Templates]. Where both have one, the template in force counts.

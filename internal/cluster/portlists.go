@@ -124,15 +124,3 @@ func (s *Service) OpenPorts() iter.Seq2[swarm.PortConfig, *Publishing] {
 		}
 	}
 }
-
-// keepPorts gives a spec that is rolled back the ports of the failed one, and the labels that restrict them.
-func keepPorts(spec, failed *swarm.ServiceSpec) {
-	parts := PartPorts
-	if !slices.Equal(PortsOf(spec), PortsOf(failed)) {
-		parts |= PortAccess
-	}
-	if HasPortLists(failed.Labels) {
-		parts |= PartAllowlists
-	}
-	ExposureOf(failed).ApplyTo(spec, parts)
-}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -73,9 +72,6 @@ func TestAPortKeepsItsList(t *testing.T) {
 		want reach.Sources
 	}{
 		"until it is closed":                {service(listed, without, listed), "private"},
-		"if its update is rolled back":      {service(without, listed, listed).RolledBack("", time.Time{}), "private"},
-		"if the list's update is":           {service(open, listed, listed).RolledBack("", time.Time{}), "private"},
-		"if the list's removal is":          {service(listed, open, open).RolledBack("", time.Time{}), "private"},
 		"if an old leader stored a bad one": {service(open, listedSpec("publish.from.x=private", 80), open), reach.Nobody},
 		"but not after the user removes it": {service(listed, open, open), reach.Anyone},
 	} {
@@ -83,11 +79,6 @@ func TestAPortKeepsItsList(t *testing.T) {
 		if len(got) != 1 || got[0].Sources() != tt.want {
 			t.Errorf("%s: got %v, want %s", name, got, tt.want)
 		}
-	}
-
-	local := listedSpec("publish.address=127.0.0.1", 80)
-	if got := service(without, local, local).RolledBack("", time.Time{}).Spec.Labels; !maps.Equal(got, local.Labels) {
-		t.Errorf("a port on the loopback has the labels %v after a rollback, want %v", got, local.Labels)
 	}
 }
 

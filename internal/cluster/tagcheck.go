@@ -136,15 +136,15 @@ func (s *Service) NewerDigest() string {
 	return ""
 }
 
-// hasCheckedImage reports whether a check of its tag has made the service's latest update.
-func (s *Service) hasCheckedImage() bool {
+// HasCheckedImage reports whether a check of its tag has made the service's latest update.
+func (s *Service) HasCheckedImage() bool {
 	return s.Tag != nil && s.Tag.Applied != "" && s.Tag.Applied == ImageOf(&s.Spec)
 }
 
 // FailureAction returns what follows when the service's latest update fails. Nobody watches one that a check of its
 // tag has begun, so that is always rolled back.
 func (s *Service) FailureAction() swarm.FailureAction {
-	if s.hasCheckedImage() {
+	if s.HasCheckedImage() {
 		return swarm.UpdateFailureActionRollback
 	}
 	return cmp.Or(cmp.Or(s.Spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction, swarm.UpdateFailureActionPause)

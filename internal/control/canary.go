@@ -9,7 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -37,7 +37,7 @@ func canaryWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 	case old == nil || s.Canary != nil || hasUpdateState(s, swarm.UpdateStateRollbackStarted):
 	case old.AwaitsPromotion() && !cluster.WantsCanaries(&s.Spec) && !s.IsReverted():
 		return []string{fmt.Sprintf("service %s has no more canaries, so all its tasks are updated", s.Spec.Name)}
-	case cluster.WantsCanaries(&s.Spec) && !cluster.SameTasks(&s.Spec, &old.Spec) && !service.HasRun(snap, old):
+	case cluster.WantsCanaries(&s.Spec) && !cluster.SameTasks(&s.Spec, &old.Spec) && !transition.HasRun(snap, old):
 		return []string{fmt.Sprintf("no task of %s has run that canaries could be compared with, so it is updated "+
 			"without them", s.Spec.Name)}
 	}
@@ -64,7 +64,9 @@ func (c *Control) PromoteService(ctx context.Context, ref string) error {
 
 		switch {
 		case s.AwaitsPromotion():
-			tx.Write(store.PutState(service.Promote(s, "promoted by hand", m.Store.Now())))
+			promoted := cluster.ShallowCopy(s)
+			transition.Promote(promoted, "promoted by hand", m.Store.Now())
+			tx.Write(store.PutState(promoted))
 		case s.Canary != nil:
 		case s.UpdateStatus != nil && (cluster.WantsCanaries(&s.Spec) || s.PreviousSpec == nil):
 			return refusal("service %s has no canaries to promote: %s", s.Spec.Name, s.UpdateStatus.Message)

@@ -4,65 +4,31 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
-	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-type rollbackKey struct{}
-
-// AsRollback returns a context in which the creation or update of a service is the return to an earlier spec, and
-// runs no step; see [shoalapi.HeaderRollback].
-func AsRollback(ctx context.Context) context.Context {
-	return context.WithValue(ctx, rollbackKey{}, true)
-}
-
-// holdTemplate keeps the service's new template from its tasks, if it has steps or canaries, or its dependencies are
-// not ready for it. old is nil for a new service. Hooks and canaries have raised the swarm's level; a hold for
-// dependencies alone waits for that.
-func holdTemplate(ctx context.Context, tx *store.Tx, s, old *cluster.Service, now time.Time) {
-	if ctx.Value(rollbackKey{}) != nil {
-		hold.OnRollback(s, old)
-		if old != nil {
-			service.OnRollback(s, old)
-		}
-		return
-	}
-	if !tx.HasLevel(cluster.Level4) && !tx.MayTakeLevel(cluster.Level4) {
-		return
+// setUpdateState gives a service that is being written its update state. old is nil for a new service. Hooks and
+// canaries have raised the swarm's level; a hold for dependencies alone waits for that.
+func setUpdateState(tx *store.Tx, s, old *cluster.Service, r transition.Request) {
+	r.MayHold = tx.HasLevel(cluster.Level4) || tx.MayTakeLevel(cluster.Level4)
+	if old == nil {
+		transition.Create(tx.Snapshot, s, r)
+	} else {
+		transition.Update(tx.Snapshot, s, old, r)
 	}
 
-	hold.OnUpdate(tx.Snapshot, s, old, now)
-	if old != nil {
-		service.OnUpdate(tx.Snapshot, s, old, now)
-	}
-	if s.Held != nil {
+	if s.Held != nil && r.MayHold {
 		tx.TakeLevel(cluster.Level4)
-	}
-}
-
-// stopFirstSteps rolls back a service that has been held since its creation. It has no spec to return to, so its step
-// is stopped and it stays held.
-func stopFirstSteps(tx *store.Tx, old *cluster.Service, now time.Time) {
-	s := cluster.ShallowCopy(old)
-	s.UpdateStatus = manualRollbackStatus(now)
-	hold.OnRollback(s, old)
-	tx.Write(store.PutState(s))
-}
-
-func manualRollbackStatus(now time.Time) *swarm.UpdateStatus {
-	return &swarm.UpdateStatus{
-		State:     swarm.UpdateStateRollbackStarted,
-		Message:   string(cluster.RollbackRequested),
-		StartedAt: &now,
 	}
 }
 
@@ -86,7 +52,7 @@ func InspectSteps(view visible.View, snap *store.Snapshot, s *cluster.Service) s
 	_, stack := s.Subject()
 	out := shoalapi.Steps{Held: s.Held != nil}
 	if s.Held != nil && s.Held.Started == 0 {
-		wait := hold.FindWait(snap, s)
+		wait := depends.FindWait(snap, s)
 		out.WaitsFor, out.BlockedBy = wait.For, wait.BlockedBy
 		for t := range snap.SideTasks(s.ID) {
 			if t.IsStep() && !t.Ended() && snap.MayBeRunning(t) {

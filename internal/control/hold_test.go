@@ -1,7 +1,6 @@
 package control_test
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -18,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // releases deploys single services to two workers.
@@ -66,7 +66,7 @@ func writingData(s *swarm.ServiceSpec) {
 var migrating = withSteps("migrate")
 
 // send creates or updates a service with the image v:VERSION.
-func (r *releases) send(ctx context.Context, name string, version int, options ...specOption) {
+func (r *releases) send(back transition.Cause, name string, version int, options ...specOption) {
 	r.Helper()
 	s := spec(name, 1)
 	s.Labels = map[string]string{}
@@ -77,9 +77,9 @@ func (r *releases) send(ctx context.Context, name string, version int, options .
 
 	var err error
 	if old, ok := r.Store.Snapshot().ServiceByName(name); ok {
-		_, err = r.control.UpdateService(ctx, name, old.Version.Index, s, control.UpdateOptions{})
+		_, err = r.control.UpdateService(r.Context(), name, old.Version.Index, s, control.UpdateOptions{Back: back})
 	} else {
-		_, err = r.control.CreateService(ctx, s, "", false)
+		_, err = r.control.CreateServiceWith(r.Context(), s, control.UpdateOptions{Back: back})
 	}
 	if err != nil {
 		r.Fatal(err)
@@ -88,7 +88,7 @@ func (r *releases) send(ctx context.Context, name string, version int, options .
 
 func (r *releases) deploy(name string, version int, options ...specOption) {
 	r.Helper()
-	r.send(r.Context(), name, version, options...)
+	r.send(transition.Forward, name, version, options...)
 	r.Settle()
 }
 
@@ -250,8 +250,8 @@ func TestHolds(t *testing.T) {
 		},
 		"a stack's rollback runs no step": func(r *releases) {
 			r.startWeb()
-			r.send(control.AsRollback(r.Context()), "web", 0, migrating)
-			r.send(control.AsRollback(r.Context()), "gone", 0, migrating)
+			r.send(transition.StackRollback, "web", 0, migrating)
+			r.send(transition.StackRollback, "gone", 0, migrating)
 			r.Settle()
 			r.want("gone.1=0 web.1=0")
 		},
@@ -347,7 +347,7 @@ func TestHolds(t *testing.T) {
 			once := func(s *swarm.ServiceSpec) { s.TaskTemplate.RestartPolicy = never }
 			after := dependingOn("migrate:service_completed_successfully")
 			for version, code := range []int{1, 0, 1, 0} {
-				r.send(r.Context(), "migrate", version, once)
+				r.send(transition.Forward, "migrate", version, once)
 				r.deploy("web", version, after)
 				r.exit("migrate.1", code)
 				r.want([]string{"", "web.1=1", "web.1=1", "web.1=3"}[version])

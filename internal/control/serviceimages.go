@@ -142,13 +142,12 @@ func (m *Manager) useImages(
 		}
 	}
 
-	return append(notices, warnOfRebuiltTag(tx.Snapshot, s, old)...), nil
+	return notices, nil
 }
 
 // warnOfRebuiltTag returns a warning if a service is rolled back within a plain tag that has meant another image.
 func warnOfRebuiltTag(snap *store.Snapshot, s, old *cluster.Service) []string {
-	isRollback := old != nil && s.UpdateStatus != nil && s.UpdateStatus.State == swarm.UpdateStateRollbackStarted
-	if !isRollback || currentImage(s) != currentImage(old) {
+	if currentImage(s) != currentImage(old) {
 		return nil
 	}
 

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -89,6 +90,17 @@ func (c *Control) CreateService(
 	auth string,
 	queryRegistry bool,
 ) (*swarm.ServiceCreateResponse, error) {
+	return c.CreateServiceWith(ctx, spec, UpdateOptions{EncodedAuth: auth, QueryRegistry: queryRegistry})
+}
+
+// CreateServiceWith is [Control.CreateService] with the options that also apply to a new service: EncodedAuth,
+// QueryRegistry and Back.
+func (c *Control) CreateServiceWith(
+	ctx context.Context,
+	spec swarm.ServiceSpec,
+	opts UpdateOptions,
+) (*swarm.ServiceCreateResponse, error) {
+	auth := opts.EncodedAuth
 	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, err
@@ -104,11 +116,11 @@ func (c *Control) CreateService(
 		return nil, err
 	}
 
-	found, err := c.lookUpForRequest(ctx, m, nil, &spec, auth, queryRegistry)
+	found, err := c.lookUpForRequest(ctx, m, nil, &spec, auth, opts.QueryRegistry)
 	if err != nil {
 		return nil, err
 	}
-	return m.createService(ctx, spec, unnamed, auth, found)
+	return m.createService(ctx, spec, unnamed, opts, found)
 }
 
 // Lookups holds what registries and nodes have said about a spec. A transaction cannot ask them.
@@ -186,7 +198,7 @@ func (m *Manager) createService(
 	ctx context.Context,
 	spec swarm.ServiceSpec,
 	unnamed bool,
-	auth string,
+	opts UpdateOptions,
 	found Lookups,
 ) (out *swarm.ServiceCreateResponse, err error) {
 	out = &swarm.ServiceCreateResponse{ID: once.RecordID(ctx), Warnings: append([]string{}, found.warnings...)}
@@ -271,15 +283,14 @@ func (m *Manager) createService(
 		}
 
 		s.SpreadZones = tx.HasLevel(cluster.Level3)
-		s.Held, s.UpdateStatus = nil, nil // an earlier attempt may have set them
-		holdTemplate(ctx, tx, s, nil, m.Store.Now())
+		setUpdateState(tx, s, nil, transition.Request{Back: opts.Back, Now: m.Store.Now()})
 		tx.Write(store.Create(s.Clone()))
 		tx.Write(store.Create(&cluster.Claim{
 			ID:        cluster.ClaimName(cluster.KindService, spec.Name),
 			Owner:     s.ID,
 			OwnerName: spec.Name,
 		}))
-		storeCredentials(tx, s, nil, auth)
+		storeCredentials(tx, s, nil, opts.EncodedAuth)
 		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, nil), claimPorts(ctx, tx, s, nil), found.takenByDocker)
 	})
 	if err != nil {

@@ -5,13 +5,13 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // UpdateOptions holds the options of [Control.UpdateService].
@@ -26,6 +26,11 @@ type UpdateOptions struct {
 	IfChanged bool
 	// FollowsTag marks an automatic image update, for which no registry or node is asked.
 	FollowsTag bool
+	// Back is set if the spec is an earlier one to which the service returns, and Culprit if a revision has failed.
+	// Continues marks a later move of a rollout's change. [transition.Request] explains all three.
+	Back      transition.Cause
+	Culprit   string
+	Continues bool
 
 	isDeploy bool // see applyManualScale
 }
@@ -45,7 +50,7 @@ func (c *Control) UpdateService(
 
 	rollback := opts.Rollback == "previous"
 	if rollback {
-		ctx = AsRollback(ctx)
+		opts.Back = transition.ServiceRollback
 	}
 	if rollback && opts.EncodedAuth != "" {
 		if err := checkAuth(opts.EncodedAuth); err != nil {
@@ -111,25 +116,21 @@ func (m *Manager) updateService(
 		prev := s.Spec
 		if rollback {
 			if old.PreviousSpec == nil && old.Held != nil {
-				stopFirstSteps(tx, old, m.Store.Now())
+				transition.StopFirstHooks(s, m.Store.Now())
+				tx.Write(store.PutState(s))
 				return nil
 			}
 			if old.PreviousSpec == nil {
 				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
 			}
 
-			s.Spec = *s.PreviousSpec
-			s.UpdateStatus = manualRollbackStatus(m.Store.Now())
+			s.Spec = *cluster.CloneSpec(old.PreviousSpec)
 		} else {
 			s.Spec = spec
-			s.UpdateStatus = initialUpdateStatus(prev, spec, m.Store.Now())
 		}
 
-		if old.JobStatus != nil {
-			s.UpdateStatus = nil
-			if updateStartsRun(&old.Spec, &s.Spec) {
-				startNextRun(s, m.Store.Now())
-			}
+		if old.JobStatus != nil && updateStartsRun(&old.Spec, &s.Spec) {
+			startNextRun(s, m.Store.Now())
 		}
 
 		if !rollback {
@@ -200,6 +201,9 @@ func (m *Manager) updateService(
 			return err
 		}
 		warnings = append(warnings, notices...)
+		if rollback && old.JobStatus == nil {
+			warnings = append(warnings, warnOfRebuiltTag(tx.Snapshot, s, old)...)
+		}
 
 		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
@@ -225,13 +229,15 @@ func (m *Manager) updateService(
 		}
 		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
 
-		// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
-		if rollback || old.PreviousSpec == nil || !SameSpec(s.Spec, prev) {
-			s.PreviousSpec = &prev
-		}
-
-		updateTagStatus(ctx, tx, s, old, opts)
-		holdTemplate(ctx, tx, s, old, m.Store.Now())
+		updateTagStatus(tx, s, old, opts)
+		setUpdateState(tx, s, old, transition.Request{
+			Back:            opts.Back,
+			Culprit:         opts.Culprit,
+			Continues:       opts.Continues,
+			ChangesSpec:     !SameSpec(s.Spec, prev),
+			ChangesEndpoint: !sameEndpoint(prev, s.Spec),
+			Now:             m.Store.Now(),
+		})
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, auth)
 		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
@@ -240,15 +246,9 @@ func (m *Manager) updateService(
 	return warnings, err
 }
 
-// initialUpdateStatus returns the status with which an update is stored. It is usually nil, and the planner starts a
-// rollout if tasks are outdated. A changed endpoint may outdate none, but in Docker it does, so scripts wait for the
-// status "completed". The planner sets that as soon as it finds nothing to replace.
-func initialUpdateStatus(from, to swarm.ServiceSpec, now time.Time) *swarm.UpdateStatus {
-	if SameSpec(swarm.ServiceSpec{EndpointSpec: from.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: to.EndpointSpec}) {
-		return nil
-	}
-
-	return &swarm.UpdateStatus{State: swarm.UpdateStateUpdating, Message: string(cluster.UpdateInProgress), StartedAt: &now}
+// sameEndpoint reports whether two specs have the same ports and endpoint mode once defaults are filled in.
+func sameEndpoint(a, b swarm.ServiceSpec) bool {
+	return SameSpec(swarm.ServiceSpec{EndpointSpec: a.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: b.EndpointSpec})
 }
 
 // sameTemplate reports whether two task templates are equal once defaults are filled in.

@@ -23,7 +23,7 @@ func (m *Manager) WriteService(
 ) (warnings []string, err error) {
 	spec = withStoredDefaults(spec)
 	if old == nil {
-		created, err := m.createService(ctx, spec, false, opts.EncodedAuth, found)
+		created, err := m.createService(ctx, spec, false, opts, found)
 		return created.Warnings, err
 	}
 

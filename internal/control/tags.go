@@ -6,6 +6,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/registryauth"
 )
 
@@ -39,7 +40,7 @@ func requireTagLevel(tx *store.Tx, s, old *cluster.Service) error {
 }
 
 // updateTagStatus sets the status with which an update is stored.
-func updateTagStatus(ctx context.Context, tx *store.Tx, s, old *cluster.Service, opts UpdateOptions) {
+func updateTagStatus(tx *store.Tx, s, old *cluster.Service, opts UpdateOptions) {
 	tag, _ := cluster.SplitDigest(currentImage(s))
 	oldTag, _ := cluster.SplitDigest(currentImage(old))
 	switch status := old.TagStatus(); {
@@ -52,7 +53,7 @@ func updateTagStatus(ctx context.Context, tx *store.Tx, s, old *cluster.Service,
 		s.Tag = &status
 	}
 
-	if ctx.Value(rollbackKey{}) != nil && tx.HasLevel(cluster.Level4) {
+	if opts.Back != transition.Forward && tx.HasLevel(cluster.Level4) {
 		s.NoteRollback(&old.Spec)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -274,7 +274,7 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 	var ids []string
 	for old := range store.List[*cluster.Service](tx.Snapshot) {
 		isUser := len(referencesOf(&old.Spec)) > 0 ||
-			len(referencesOf(old.PreviousSpec)) > 0 && service.IsUnfinished(tx.Snapshot, old)
+			len(referencesOf(old.PreviousSpec)) > 0 && transition.IsUnfinished(tx.Snapshot, old)
 		if !isUser {
 			continue
 		}
@@ -284,7 +284,7 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 			*reference = id
 		}
 
-		service.OnRotation(tx.Snapshot, s, old)
+		transition.Rotate(tx.Snapshot, s, old)
 		tx.Write(store.PutBoth(s))
 		if !spareRuns(tx, s, old) { // a client waits for these
 			ids = append(ids, s.ID)

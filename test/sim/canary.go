@@ -9,7 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
 
@@ -117,7 +117,9 @@ func (w *world) promoteCanaries(name string) {
 		}
 
 		w.checker.approved[cluster.ImageOf(&s.Spec)] = true
-		tx.Write(store.PutState(service.Promote(s, "promoted by hand", w.leader.store.Now())))
+		s = cluster.ShallowCopy(s)
+		transition.Promote(s, "promoted by hand", w.leader.store.Now())
+		tx.Write(store.PutState(s))
 		return nil
 	})
 }

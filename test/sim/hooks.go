@@ -9,8 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
-	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // hookedService is a service of the stack in a run with [Options.Hooks].
@@ -136,30 +135,26 @@ func (w *world) writeSpec(tx *store.Tx, spec swarm.ServiceSpec, rollback bool) {
 		s.JobStatus, spec.UpdateConfig = &swarm.JobStatus{LastExecution: now}, nil
 	}
 
-	old, exists := tx.ServiceByName(spec.Name)
-	if exists {
-		s = old.Clone().(*cluster.Service)
-		s.PreviousSpec, s.UpdateStatus = &old.Spec, nil
-	}
-
-	s.Spec = spec
+	request := transition.Request{ChangesSpec: true, MayHold: true, Now: now}
 	if rollback {
-		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now}
-	}
-	if exists {
-		w.startNextRun(s)
+		request.Back = transition.ServiceRollback
 	}
 
-	switch {
-	case rollback:
-		hold.OnRollback(s, old)
-		service.OnRollback(s, old)
-	case exists:
-		hold.OnUpdate(tx.Snapshot, s, old, now)
-		service.OnUpdate(tx.Snapshot, s, old, now)
-	default:
-		hold.OnUpdate(tx.Snapshot, s, nil, now)
+	if old, exists := tx.ServiceByName(spec.Name); exists {
+		s = old.Clone().(*cluster.Service)
+		s.Spec = spec
+		w.startNextRun(s, old)
+		transition.Update(tx.Snapshot, s, old, request)
+	} else {
+		s.Spec = spec
+		transition.Create(tx.Snapshot, s, request)
 	}
+	tx.Write(store.PutBoth(s.Clone()))
+}
+
+// writePlainUpdate stores s, a changed copy of old, as an update without hooks and canaries.
+func (w *world) writePlainUpdate(tx *store.Tx, s, old *cluster.Service, back transition.Cause) {
+	transition.Update(tx.Snapshot, s, old, transition.Request{Back: back, ChangesSpec: true, Now: w.leader.store.Now()})
 	tx.Write(store.PutBoth(s.Clone()))
 }
 

@@ -37,13 +37,12 @@ func (w *world) pickMode(s *cluster.Service) string {
 }
 
 // startNextRun starts a new run of an updated job. A scheduled job runs only if the update was forced.
-func (w *world) startNextRun(s *cluster.Service) {
+func (w *world) startNextRun(s, old *cluster.Service) {
 	if s.JobStatus == nil {
 		return
 	}
 
-	s.UpdateStatus = nil
-	if cluster.Scheduled(&s.Spec) && s.Spec.TaskTemplate.ForceUpdate <= s.PreviousSpec.TaskTemplate.ForceUpdate {
+	if cluster.Scheduled(&s.Spec) && s.Spec.TaskTemplate.ForceUpdate <= old.Spec.TaskTemplate.ForceUpdate {
 		return
 	}
 

@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // maybeSchedule puts half of the jobs on a schedule, so that they first run when due. It returns the flags for the
@@ -70,8 +71,6 @@ func (w *world) changeSchedule(id string) {
 		}
 
 		c := s.Clone().(*cluster.Service)
-		prev := s.Clone().(*cluster.Service).Spec
-		c.PreviousSpec = &prev
 		if _, suspended := c.Spec.Labels[cluster.LabelSuspend]; suspended {
 			delete(c.Spec.Labels, cluster.LabelSuspend)
 		} else if reschedule {
@@ -80,7 +79,7 @@ func (w *world) changeSchedule(id string) {
 			c.Spec.Labels[cluster.LabelSuspend] = "true"
 		}
 
-		tx.Write(store.PutBoth(c))
+		w.writePlainUpdate(tx, c, s, transition.Forward)
 		return nil
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -89,25 +90,19 @@ func (w *world) updateService(id string) {
 			return fmt.Errorf("no such service")
 		}
 
-		c := s.Clone().(*cluster.Service)
-		prev := s.Clone().(*cluster.Service).Spec
-		if change != nil {
+		c, back := s.Clone().(*cluster.Service), transition.Forward
+		switch {
+		case change != nil:
 			change(&c.Spec)
-			c.UpdateStatus = nil
-		} else {
-			if s.PreviousSpec == nil {
-				return fmt.Errorf("service %s does not have a previous spec", id)
-			}
-
-			now := w.leader.store.Now()
-			c.Spec = *c.PreviousSpec
-			c.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateRollbackStarted, StartedAt: &now}
+		case s.PreviousSpec == nil:
+			return fmt.Errorf("service %s does not have a previous spec", id)
+		default:
+			c.Spec, back = *c.PreviousSpec, transition.ServiceRollback
 		}
 
 		fillFromPolicy(tx.Snapshot, c)
-		c.PreviousSpec = &prev
-		w.startNextRun(c)
-		tx.Write(store.PutBoth(c))
+		w.startNextRun(c, s)
+		w.writePlainUpdate(tx, c, s, back)
 		return nil
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // The IDs of the networks.
@@ -287,9 +288,6 @@ func (w *world) scaleService(id string, n uint64, mayRace bool) {
 		}
 
 		c := s.Clone().(*cluster.Service)
-		prev := s.Clone().(*cluster.Service).Spec
-		c.PreviousSpec = &prev
-		c.UpdateStatus = nil
 		switch m := &c.Spec.Mode; {
 		case m.Replicated != nil:
 			m.Replicated.Replicas = &n
@@ -307,8 +305,8 @@ func (w *world) scaleService(id string, n uint64, mayRace bool) {
 			return fmt.Errorf("scale can only be used with replicated or replicated-job mode")
 		}
 
-		w.startNextRun(c)
-		tx.Write(store.PutBoth(c))
+		w.startNextRun(c, s)
+		w.writePlainUpdate(tx, c, s, transition.Forward)
 		return nil
 	})
 }

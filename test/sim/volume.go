@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -76,14 +77,15 @@ func (w *world) deployDataService(d dataService, constraint string) {
 			return nil
 		}
 
-		s := &cluster.Service{DefaultData: cluster.DataFollow}
-		s.ID = w.newID()
 		if old, ok := tx.ServiceByName(d.name); ok {
-			s = old.Clone().(*cluster.Service)
-			s.PreviousSpec, s.UpdateStatus = &old.Spec, nil
+			s := old.Clone().(*cluster.Service)
+			s.Spec = spec
+			w.writePlainUpdate(tx, s, old, transition.Forward)
+			return nil
 		}
 
-		s.Spec = spec
+		s := &cluster.Service{DefaultData: cluster.DataFollow}
+		s.ID, s.Spec = w.newID(), spec
 		tx.Write(store.PutBoth(s.Clone()))
 		return nil
 	})

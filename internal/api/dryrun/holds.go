@@ -6,7 +6,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -30,7 +30,7 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 		return []string{"Its update would wait until it has replicas."}
 	}
 
-	if wait := hold.FindWait(after, svc); len(wait.For) > 0 {
+	if wait := depends.FindWait(after, svc); len(wait.For) > 0 {
 		notes = append(notes, "waits for "+strings.Join(wait.For, ", "))
 	}
 	for _, step := range steps {

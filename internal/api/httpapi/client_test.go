@@ -308,14 +308,13 @@ type controlSpy struct {
 	updated         control.UpdateOptions
 }
 
-func (s *controlSpy) CreateService(
+func (s *controlSpy) CreateServiceWith(
 	ctx context.Context,
 	spec swarm.ServiceSpec,
-	auth string,
-	queryRegistry bool,
+	o control.UpdateOptions,
 ) (*swarm.ServiceCreateResponse, error) {
-	s.queriedRegistry = queryRegistry
-	return s.Control.CreateService(ctx, spec, auth, queryRegistry)
+	s.queriedRegistry = o.QueryRegistry
+	return s.Control.CreateServiceWith(ctx, spec, o)
 }
 
 func (s *controlSpy) UpdateService(

@@ -1,14 +1,13 @@
 package httpapi
 
 import (
-	"context"
 	"net/http"
 
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 func (a *api) serviceRoutes() []route {
@@ -73,12 +72,12 @@ func (a *api) inspectService(c *call) error {
 // shouldPinImage reports whether the manager must resolve the image's digest. Since API 1.30 the client does.
 func (c *call) shouldPinImage() bool { return !c.versionAtLeast(30) }
 
-// specContext returns the context for writing a service's spec, which marks a rollback as one.
-func (c *call) specContext() context.Context {
+// causeOfReturn returns the cause of a request whose spec is an earlier one, or else [transition.Forward].
+func (c *call) causeOfReturn() transition.Cause {
 	if c.Header.Get(shoalapi.HeaderRollback) == "true" {
-		return control.AsRollback(c.Context())
+		return transition.StackRollback
 	}
-	return c.Context()
+	return transition.Forward
 }
 
 func (a *api) inspectSteps(c *call) error {
@@ -95,7 +94,11 @@ func (a *api) createService(c *call) error {
 		return err
 	}
 
-	r, err := a.Control.CreateService(c.specContext(), spec, c.Header.Get(registry.AuthHeader), c.shouldPinImage())
+	r, err := a.Control.CreateServiceWith(c.Context(), spec, UpdateOptions{
+		EncodedAuth:   c.Header.Get(registry.AuthHeader),
+		QueryRegistry: c.shouldPinImage(),
+		Back:          c.causeOfReturn(),
+	})
 	if err != nil {
 		return err
 	}
@@ -120,6 +123,7 @@ func (a *api) updateService(c *call) error {
 		Rollback:         c.query.Get("rollback"),
 		QueryRegistry:    c.shouldPinImage(),
 		IfChanged:        c.Header.Get(shoalapi.HeaderIfChanged) == "true",
+		Back:             c.causeOfReturn(),
 	}
 	switch o.Rollback {
 	case "", "none", "previous":
@@ -133,7 +137,7 @@ func (a *api) updateService(c *call) error {
 		return invalidArgument("unsupported registryAuthFrom value: %s", o.RegistryAuthFrom)
 	}
 
-	r, err := a.Control.UpdateService(c.specContext(), c.pathParam, version, spec, o)
+	r, err := a.Control.UpdateService(c.Context(), c.pathParam, version, spec, o)
 	if err != nil {
 		return err
 	}

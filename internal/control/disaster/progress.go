@@ -116,9 +116,9 @@ func describeServing(snap *store.Snapshot, svc *cluster.Service) status.Service 
 	case !hasSpec, status.IsJob(&svc.Service):
 	case waitsForUser:
 		judged = status.FromRecords(snap, inForce)
-		judged.UpdateStatus = nil
+		judged.IgnoreUpdate()
 	case hasFailed && (!hasGivenUp || judged.Wanted() == 0):
-		judged.UpdateStatus = nil
+		judged.IgnoreUpdate()
 	}
 	return judged
 }

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -12,17 +11,6 @@ import (
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/lib/reach"
 )
-
-// RollBack is [cluster.Service.RolledBack] for a service's own failure_action. It keeps the restrictions in force.
-func RollBack(s *cluster.Service, message string, now time.Time) *cluster.Service {
-	inForce, _ := s.InForce()
-	current := inForce.Spec
-	current.EndpointSpec = s.Spec.EndpointSpec // the ports stay
-
-	back := s.RolledBack(message, now)
-	KeepRestrictions(&back.Spec, &current)
-	return back
-}
 
 // KeepRestrictions changes back, the spec to which a service returns, so that it opens nothing that the current spec
 // has closed. It returns the names of the restrictions that it has carried over.

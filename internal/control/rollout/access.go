@@ -1,10 +1,6 @@
 package rollout
 
-import (
-	"github.com/moby/moby/api/types/swarm"
-
-	"shoal.dev/shoal/internal/cluster"
-)
+import "shoal.dev/shoal/internal/cluster"
 
 // FindChangedAccess returns the trouble of a rollout that would overwrite ports, routes or an egress list that another
 // command has changed, or nil. A mix of both versions would be one that nobody has asked for.
@@ -23,19 +19,4 @@ func (v *View) FindChangedAccess() *Trouble {
 		return &Trouble{State: cluster.RevisionSuperseded, Reason: reason}
 	}
 	return nil
-}
-
-// KeepChangedAccess gives back, the spec to which a service returns before its change is complete, the access labels
-// that another command has put into its current spec.
-func KeepChangedAccess(c *cluster.ServiceChange, back, current *swarm.ServiceSpec) {
-	if !c.ExposureWasChanged(current) {
-		return
-	}
-
-	// Unlike its ports and routes, the revision's egress list is part of the interim spec.
-	exposure, parts := cluster.ExposureOf(current), cluster.AllOfAccess&^cluster.PartPorts
-	if exposure.SameLabels(cluster.ExposureOf(c.Spec), cluster.PartEgress) {
-		parts &^= cluster.PartEgress
-	}
-	exposure.ApplyTo(back, parts)
 }

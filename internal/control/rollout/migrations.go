@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -31,7 +32,7 @@ func (all Specs) HasMigrations() bool {
 func (all Specs) FindReplacedVolume(earlier Specs) string {
 	isWritten, hasVolume := map[string]bool{}, map[string]bool{}
 	for _, spec := range all {
-		for target, volume := range writtenVolumes(&spec) {
+		for target, volume := range cluster.WrittenVolumes(&spec) {
 			isWritten[volume], hasVolume[target] = true, true
 		}
 	}
@@ -42,7 +43,7 @@ func (all Specs) FindReplacedVolume(earlier Specs) string {
 			continue // it is removed or left out, and not renamed
 		}
 
-		for target, volume := range writtenVolumes(&spec) {
+		for target, volume := range cluster.WrittenVolumes(&spec) {
 			if hasVolume[target] && !isWritten[volume] {
 				found = max(found, volume) // the same one in any order
 			}
@@ -146,7 +147,7 @@ func (v *View) HasMigrated() bool {
 
 		// A failed hook also ends the wait for it, if the service's own failure_action rolls the service back.
 		s := v.services[c.Name]
-		if v.hasOpenSteps(c) || s == nil || IsRollingBack(s) || status.UpdateFailed(&s.Service) {
+		if v.hasOpenSteps(c) || s == nil || transition.IsRollback(s) || status.UpdateFailed(&s.Service) {
 			return false
 		}
 		hasMigration = true

@@ -138,7 +138,7 @@ func (all Specs) mayServeSteps(c *cluster.ServiceChange, steps []string) bool {
 		return cluster.Repository(cluster.ImageOf(new(all[step]))) == cluster.Repository(image)
 	}
 
-	return len(steps) > 0 && c.ID == "" && len(writtenVolumes(c.Spec)) > 0 && len(all.dependencies(c.Name)) == 0 &&
+	return len(steps) > 0 && c.ID == "" && len(cluster.WrittenVolumes(c.Spec)) > 0 && len(all.dependencies(c.Name)) == 0 &&
 		!cluster.IsSwarmImage(image) && !slices.ContainsFunc(steps, hasImage)
 }
 

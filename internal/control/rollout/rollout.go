@@ -1,4 +1,4 @@
-// Package rollout decides how a stack comes to its latest revision. It only reads snapshots: package control makes the
+// Package rollout decides how a stack comes to its latest revision. It only reads snapshots: package stacks makes the
 // changes, with all the checks of a user's request. See ADR 76.
 //
 //  1. A submission passes the check of package losses, and becomes a [cluster.Rollout] with a change for each
@@ -21,7 +21,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -72,10 +72,10 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		isBystander := c == nil || c.Progress == cluster.ChangeWaits ||
 			stack.Latest().WentBack && stack.Latest().Service != c.Name
 		if isBystander && status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackCompleted) {
-			judged.UpdateStatus = nil // that failure was another revision's, or another service's
+			judged.IgnoreUpdate() // that failure was another revision's, or another service's
 		}
 		if (isBystander || !stack.IsRollingOut()) && status.HasHealedRestart(snap, s, now) {
-			judged.UpdateStatus = nil
+			judged.IgnoreUpdate()
 		}
 
 		if s.KeepsPrevious() || c != nil && c.Progress == cluster.ChangeWaits {
@@ -347,7 +347,7 @@ func (v *View) hasFinished(c *cluster.ServiceChange) bool {
 	}
 
 	s := v.services[c.Name]
-	return v.verdicts[c.Name].State == status.Up && (!c.IsAwaited || hold.HasCompleted(v.snap, s)) &&
+	return v.verdicts[c.Name].State == status.Up && (!c.IsAwaited || depends.HasCompleted(v.snap, s)) &&
 		!service.AwaitsMesh(v.snap, s)
 }
 

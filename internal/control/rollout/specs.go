@@ -3,31 +3,18 @@ package rollout
 import (
 	"maps"
 	"slices"
-	"strings"
 
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// SpecInForce returns the spec from which a service's replicas are made, or nil if it has been held since its creation.
-func SpecInForce(s *cluster.Service) *swarm.ServiceSpec {
-	if s.KeepsPrevious() {
-		return s.PreviousSpec
-	}
-	return &s.Spec
-}
+// SpecInForce is [cluster.Service.SpecInForce].
+func SpecInForce(s *cluster.Service) *swarm.ServiceSpec { return s.SpecInForce() }
 
 // HasTemplate reports whether a service has the template of a spec, but for a forced restart.
 func HasTemplate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
-	return sameTemplate(&s.Spec, spec)
-}
-
-func sameTemplate(a, b *swarm.ServiceSpec) bool {
-	restarted := *b
-	restarted.TaskTemplate.ForceUpdate = a.TaskTemplate.ForceUpdate
-	return cluster.SameTemplate(a, &restarted)
+	return cluster.SameTemplateButForRestarts(&s.Spec, spec)
 }
 
 // Interim returns the spec of a service whose steps or canaries have yet to pass: that of the revision, with what the
@@ -54,28 +41,13 @@ func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 	return out
 }
 
-// writtenVolumes returns the named volumes to which a service writes, by their paths. spec may be nil.
-func writtenVolumes(spec *swarm.ServiceSpec) map[string]string {
-	if spec == nil {
-		return nil
-	}
-
-	volumes := map[string]string{}
-	for _, m := range containerOf(spec).Mounts {
-		if m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly {
-			volumes[m.Target] = strings.ReplaceAll(m.Source, "{{.Task.Slot}}", "1") // as another service would name it
-		}
-	}
-	return volumes
-}
-
 // takesVolume reports whether a change makes its service, which had the spec old, write to a volume of a removed one.
 func takesVolume(c, removal *cluster.ServiceChange, old *swarm.ServiceSpec) bool {
 	writes := func(spec *swarm.ServiceSpec, volume string) bool {
-		return slices.Contains(slices.Collect(maps.Values(writtenVolumes(spec))), volume)
+		return slices.Contains(slices.Collect(maps.Values(cluster.WrittenVolumes(spec))), volume)
 	}
 
-	for _, volume := range writtenVolumes(removal.Before) {
+	for _, volume := range cluster.WrittenVolumes(removal.Before) {
 		if writes(c.Spec, volume) && !writes(old, volume) {
 			return true
 		}

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -86,7 +87,7 @@ func (v *View) findInterference(c *cluster.ServiceChange) *Trouble {
 	case c.Spec == nil || c.ID == "" || c.IsAwaited && c.Progress == cluster.ChangeWaits:
 	case s == nil || s.ID != c.ID:
 		return supersededBy(c.Name, "was removed")
-	case c.Progress == cluster.ChangeWaits, IsRollingBack(s):
+	case c.Progress == cluster.ChangeWaits, transition.IsRollback(s):
 	case c.IsAwaited && c.Progress == cluster.ChangeMade && !reflect.DeepEqual(s.Spec.Mode, c.Spec.Mode):
 		return supersededBy(c.Name, "was scaled by another command") // without replicas it would count as completed
 	case !HasTemplate(s, c.Spec):
@@ -108,7 +109,7 @@ func (v *View) findFailure(c *cluster.ServiceChange) *Trouble {
 
 	switch {
 	case verdict.State == status.Failed:
-	case !IsRollingBack(s):
+	case !transition.IsRollback(s):
 		return v.findHopelessStart(c)
 	case !v.isStaged():
 		return nil // nothing waits, and the end of the rollback is part of the verdict
@@ -117,7 +118,7 @@ func (v *View) findFailure(c *cluster.ServiceChange) *Trouble {
 	}
 
 	t := v.Fail(c.Name, cmp.Or(v.describeFailedTask(s), verdict.Reason))
-	wasAskedFor := IsRollingBack(s) || v.rollout.FollowsTags
+	wasAskedFor := transition.IsRollback(s) || v.rollout.FollowsTags
 	t.GoesBack = t.GoesBack || (wasAskedFor && v.isStaged() && c.Before != nil)
 	return t
 }
@@ -215,10 +216,4 @@ func (v *View) IsOnlyStarting() bool {
 		}
 	}
 	return len(unfinished) == 0 || v.now.Sub(v.rollout.StartedAt) < usualStart
-}
-
-// IsRollingBack reports whether the service's latest update is a rollback, ended or not.
-func IsRollingBack(s *cluster.Service) bool {
-	return status.HasUpdateState(&s.Service,
-		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -39,33 +38,42 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			continue
 		}
 
-		back := cluster.CloneSpec(c.Before)
-		switch isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
+		way := transition.Return{
+			Cause:       transition.FailedRevision,
+			To:          cluster.CloneSpec(c.Before),
+			Change:      c,
+			CannotStart: slices.ContainsFunc(v.listCauses(s), func(f cluster.Finding) bool { return f.Kind.IsPermanent() }),
+		}
+		isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
 			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
-		}); {
+		})
+
+		switch {
 		case isInTheWay:
+			// It goes back whatever the other rules say, because a pruned service returns to its volume or port.
 		case !t.GoesBack && c.Name == t.Service && v.strandsOldTasks(s, c.Before):
-			back = new(Interim(&s.Spec, c.Before))
-			back.Mode = s.Spec.Mode
+			// The failed template stays, and the old tasks get their ports and routes back.
+			way.To = new(Interim(&s.Spec, c.Before))
+			way.To.Mode = s.Spec.Mode
 		case !t.GoesBack:
 			continue
-		case c.IsAwaited && v.rollout.FollowsTags && back != nil && TaskCount(back) != nil:
-			*TaskCount(back) = 0 // the next deploy would keep the rejected image
+		case c.IsAwaited && v.rollout.FollowsTags && way.To != nil && TaskCount(way.To) != nil:
+			*TaskCount(way.To) = 0 // the next deploy would keep the rejected image
 		case c.IsAwaited, status.IsJob(&s.Service) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
 			continue
-		case v.mustKeepNewProgram(c):
+		case way.KeepsNewProgram(v.snap, s):
 			plan.Stayed = append(plan.Stayed, c.Name)
 			continue
 		}
 
-		undo := &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back}
-		plan.Changes = append(plan.Changes, undo)
-		if back == nil {
-			undo.Before = &s.Spec
+		if way.To == nil { // the revision has created it
+			plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Before: &s.Spec})
 			continue
 		}
 
-		for _, restriction := range keepRestrictions(back, c, s) {
+		back, kept := way.Spec(s)
+		plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back})
+		for _, restriction := range kept {
 			plan.KeptRestrictions = append(plan.KeptRestrictions, restriction+" of "+c.Name)
 		}
 	}
@@ -74,17 +82,6 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 		plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: p.Name, Spec: p.Before, Login: p.Login})
 	}
 	return plan
-}
-
-// keepRestrictions gives back, the spec to which a changed service returns, the restrictions that the service has now.
-// It returns their names.
-func keepRestrictions(back *swarm.ServiceSpec, c *cluster.ServiceChange, s *cluster.Service) (kept []string) {
-	if c.Progress == cluster.ChangeMade && !IsRollingBack(s) {
-		kept = losses.KeepClosed(back, c.Spec, &s.Spec)
-	}
-
-	inForce, _ := s.InForce()
-	return append(kept, losses.KeepRestrictions(back, &inForce.Spec)...)
 }
 
 // strandsOldTasks reports whether a paused update has taken ports or routes from old tasks that still serve. before
@@ -99,23 +96,6 @@ func (v *View) strandsOldTasks(s *cluster.Service, before *swarm.ServiceSpec) (h
 		hasOld = hasOld || status.IsRunning(v.snap, t) && !t.MatchesService(s)
 	}
 	return hasOld
-}
-
-// mustKeepNewProgram reports whether going back could give the old program files that the new program has upgraded.
-func (v *View) mustKeepNewProgram(c *cluster.ServiceChange) bool {
-	s := v.services[c.Name]
-	inForce := SpecInForce(s)
-	hasNewTasks := inForce != nil && (c.Before == nil || !sameTemplate(inForce, c.Before))
-	if !hasNewTasks {
-		return false
-	}
-	if !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
-		return len(writtenVolumes(inForce)) > 0
-	}
-
-	// If one task cannot execute its program, neither can the others that are starting with the same spec.
-	cannotStart := slices.ContainsFunc(v.listCauses(s), func(f cluster.Finding) bool { return f.Kind.IsPermanent() })
-	return transition.MayHaveUpgradedData(v.snap, s, c.Before, cannotStart)
 }
 
 // ListMigrated names the services whose migrations have succeeded in this rollout.

@@ -11,10 +11,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
-	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // maxGroupSpecs bounds the bytes of the specs that one advance gives to services, so that it fits into a log entry. The
@@ -34,7 +33,7 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 		for _, c := range stack.Rollout.Changes {
 			// A service that rolls an earlier update back changes its labels without anybody's command.
 			s, exists := findInStack(d.snapshot(), stack.ID, c.Name)
-			if exists && (c.AccessDigest == "" || rollout.IsRollingBack(s)) {
+			if exists && (c.AccessDigest == "" || transition.IsRollback(s)) {
 				d.noteAccess(c)
 			}
 		}
@@ -216,17 +215,8 @@ func (d draft) makeMove(ctx context.Context, stack *cluster.Stack, move rollout.
 		c.Before = cluster.CloneSpec(rollout.SpecInForce(old))
 	}
 
-	d.editService(s.ID, func(s *cluster.Service) {
-		if c.Progress != cluster.ChangeWaits { // to Docker's clients, the moves of a change are one update
-			s.PreviousSpec = old.PreviousSpec
-			if old.PreviousSpec == nil || status.IsUpdating(&old.Service) {
-				s.UpdateStatus = old.UpdateStatus
-			}
-		}
-		if s.Held != nil {
-			s.Held.Gated = move.IsGated
-		}
-	})
+	// A move that only opens the gate has the spec that the service has already, and so is no update.
+	d.editService(s.ID, func(s *cluster.Service) { transition.SetGate(s, move.IsGated) })
 	return nil
 }
 
@@ -239,10 +229,6 @@ func (d draft) writeService(
 	spec swarm.ServiceSpec,
 	found control.Lookups,
 ) (warnings []string, err error) {
-	if r.IsRollback || len(r.Undo) > 0 {
-		ctx = control.AsRollback(ctx)
-	}
-
 	spec = *cluster.CloneSpec(&spec)
 	if err := control.CheckServiceSpec(spec, c.Login); err != nil {
 		return nil, err
@@ -250,7 +236,10 @@ func (d draft) writeService(
 
 	old, _ := findInStack(d.snapshot(), stack, c.Name)
 	opts := control.UpdateOptions{EncodedAuth: c.Login, IfChanged: !c.Repeats}
-	opts.FollowsTag = r.FollowsTags && len(r.Undo) == 0
+	opts.FollowsTag, opts.Continues = r.FollowsTags, c.Progress != cluster.ChangeWaits
+	if r.IsRollback {
+		opts.Back = transition.StackRollback
+	}
 	return d.m.WriteService(ctx, old, spec, opts, found)
 }
 
@@ -273,7 +262,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
 	for _, s := range d.snapshot().StackServices(stack.ID) {
 		if s.Held != nil {
-			d.editService(s.ID, func(s *cluster.Service) { s.Held.Gated = false })
+			d.editService(s.ID, func(s *cluster.Service) { transition.SetGate(s, false) })
 		}
 	}
 
@@ -304,10 +293,7 @@ func (d draft) withdraw(stack *cluster.Stack, isExempt func(*cluster.Service) bo
 			continue
 		}
 
-		d.editService(s.ID, func(edited *cluster.Service) {
-			hold.Withdraw(edited, d.m.Store.Now())
-			rollout.KeepChangedAccess(c, &edited.Spec, &s.Spec)
-		})
+		d.editService(s.ID, func(s *cluster.Service) { transition.Withdraw(s, c, d.m.Store.Now()) })
 	}
 }
 
@@ -317,30 +303,23 @@ func (d draft) takeBack(ctx context.Context, stack *cluster.Stack, c *cluster.Se
 		return nil // somebody has removed it
 	}
 
+	// A service that has its earlier template again must not be restarted for a difference in forced updates.
 	spec := *c.Spec
-	hasReturned := old != nil && rollout.HasTemplate(old, &spec)
-	if hasReturned {
+	if old != nil && rollout.HasTemplate(old, &spec) {
 		spec.TaskTemplate = old.Spec.TaskTemplate
 	}
-	if _, err := d.writeService(ctx, stack.ID, stack.Rollout, c, spec, control.Lookups{}); err != nil || old == nil {
+
+	spec = *cluster.CloneSpec(&spec)
+	if err := control.CheckServiceSpec(spec, c.Login); err != nil {
 		return err
 	}
 
-	d.editService(old.ID, func(s *cluster.Service) {
-		switch {
-		case hasReturned && (old.Held != nil || rollout.IsRollingBack(old) || status.UpdateFailed(&old.Service)):
-			s.PreviousSpec, s.UpdateStatus, s.Held = old.PreviousSpec, old.UpdateStatus, old.Held
-		case s.Held == nil && s.Version != old.Version:
-			s.PreviousSpec = nil // as after its own failure_action, no rollback leads to the failed spec
-			if s.JobStatus == nil {
-				cause := cmp.Or(stack.Latest().Service, "its revision")
-				s.UpdateStatus = &swarm.UpdateStatus{
-					State:     swarm.UpdateStateRollbackStarted,
-					Message:   cluster.UpdateRolledBack.Message(cause + " has failed"),
-					StartedAt: new(d.m.Store.Now()),
-				}
-			}
-		}
-	})
-	return nil
+	opts := control.UpdateOptions{
+		EncodedAuth: c.Login,
+		IfChanged:   true,
+		Back:        transition.FailedRevision,
+		Culprit:     cmp.Or(stack.Latest().Service, "its revision"),
+	}
+	_, err := d.m.WriteService(ctx, old, spec, opts, control.Lookups{})
+	return err
 }

@@ -14,9 +14,10 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -211,7 +212,7 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	if cluster.Scheduled(&s.Spec) {
 		s = &old.Service // its runs are no part of a deploy
 	}
-	c.Repeats = status.UpdateFailed(s) || rollout.IsRollingBack(old) || runsJobs && status.IsJob(s)
+	c.Repeats = status.UpdateFailed(s) || transition.IsRollback(old) || runsJobs && status.IsJob(s)
 
 	// Docker's deploy leaves a task that has failed for good, unless others wait for it.
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
@@ -269,7 +270,7 @@ func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (se
 			c.Before = e.Before
 		}
 
-		isBusy := status.IsUpdating(&s.Service) || c.IsAwaited && !hold.HasCompleted(snap, s)
+		isBusy := status.IsUpdating(&s.Service) || c.IsAwaited && !depends.HasCompleted(snap, s)
 		if isBusy || c.Repeats || c.Before != nil || !control.SameSpec(*c.Spec, s.Spec) {
 			return false
 		}

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -154,7 +155,7 @@ func forgetEarlierStarts(s *cluster.Service) {
 		return
 	}
 
-	s.PreviousSpec, s.UpdateStatus = nil, nil
+	transition.Forget(s)
 	for _, dependency := range s.Dependencies() {
 		if !dependency.MustComplete() { // migrations do not run again
 			s.Met = slices.DeleteFunc(s.Met, func(met string) bool { return met == dependency.String() })

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -143,7 +144,7 @@ func hasMissed(snap *store.Snapshot, stack string, r cluster.Revision) bool {
 		kept, isPart := r.Services[s.Spec.Name]
 		kept.TaskTemplate = s.Spec.TaskTemplate
 		if !hasSpecOf(snap, r, &kept) {
-			return isPart && rollout.IsRollingBack(s)
+			return isPart && transition.IsRollback(s)
 		}
 
 		isHeld := s.KeepsPrevious() && s.UpdateStatus != nil
@@ -155,7 +156,7 @@ func hasMissed(snap *store.Snapshot, stack string, r cluster.Revision) bool {
 // the service has run well ever since.
 func runsSpec(snap *store.Snapshot, s *cluster.Service) bool {
 	judged := status.FromRecords(snap, s)
-	judged.UpdateStatus = nil
+	judged.IgnoreUpdate()
 
 	// Without an exit, a task that has just started counts too: scripts deploy again as soon as they see it.
 	at := snap.EntryTime()

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
@@ -128,7 +128,7 @@ func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isEx
 // migration must not meet newer tables.
 func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSpec) {
 	old, exists := findInStack(snap, s.stack, spec.Name)
-	if exists && control.SameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && hold.HasCompleted(snap, old) {
+	if exists && control.SameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && depends.HasCompleted(snap, old) {
 		return
 	}
 

@@ -10,23 +10,42 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// MayHaveUpgradedData reports whether a task of s has started, or may be starting, a program that can leave files which
-// the program of the spec earlier cannot read. earlier is nil if the service is new. cannotStart means that the
-// service's present template is known to be unable to execute its program.
-func MayHaveUpgradedData(snap *store.Snapshot, s *cluster.Service, earlier *swarm.ServiceSpec, cannotStart bool) bool {
-	inForce, _ := s.InForce()
+// mayHaveUpgradedDataInADeploy is [mayHaveUpgradedData] for a service's own failure action. That keeps Docker's
+// behavior after an update by hand, and in the older compatibility modes.
+func mayHaveUpgradedDataInADeploy(snap *store.Snapshot, s *cluster.Service, r Return) bool {
+	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData && isFromDeploy(snap, s) && hasStartedNewProgram(snap, s, r)
+}
 
+// mayHaveUpgradedData reports whether a failed revision may have left files that the earlier program cannot read.
+func mayHaveUpgradedData(snap *store.Snapshot, s *cluster.Service, r Return) bool {
+	inForce := s.SpecInForce()
+	hasNewTasks := inForce != nil && (r.To == nil || !cluster.SameTemplateButForRestarts(inForce, r.To))
+	if !hasNewTasks {
+		return false
+	}
+
+	// In the older compatibility modes any new template counts, whatever its image and its tasks.
+	if !cluster.BehaviorOf(r.Change.Spec.Labels).KeepsNewProgramOnItsData {
+		return len(cluster.WrittenVolumes(inForce)) > 0
+	}
+	return hasStartedNewProgram(snap, s, r)
+}
+
+// hasStartedNewProgram reports whether a task has started, or may be starting, another image than that of r.To on files
+// which outlast the task.
+func hasStartedNewProgram(snap *store.Snapshot, s *cluster.Service, r Return) bool {
 	// A revision that this one has superseded may have started the new image, so tasks of any spec count. The search
 	// ends in each slot at the last task that ran the old image, which has then read whatever came before.
 	hasRunOld := map[string]bool{}
 	for _, t := range slices.SortedFunc(snap.TasksByService(s.ID), status.NewestFirst) {
-		ran := inForce.Spec
+		ran := *s.SpecInForce()
 		ran.TaskTemplate = t.Spec
 		switch {
 		case hasRunOld[t.SlotClaim()]:
-		case !cluster.MayHaveUpgradedData(earlier, &ran):
+		case !cluster.MayHaveUpgradedData(r.To, &ran):
 			hasRunOld[t.SlotClaim()] = !t.RunningAt.IsZero()
-		case cannotStart && t.MatchesService(s) && t.RunningAt.IsZero():
+		case r.CannotStart && t.MatchesService(s) && t.RunningAt.IsZero():
+			// If one task cannot execute its program, neither can the others that are starting with the same spec.
 		case t.HasStarted() || mayBeStarting(t):
 			return true
 		}
@@ -40,9 +59,9 @@ func mayBeStarting(t *cluster.Task) bool {
 	return t.DesiredState == swarm.TaskStateRunning && t.OccupiesNode() && t.Attempt == 0
 }
 
-// IsFromDeploy reports whether a service has its template from a deploy or an automatic image update that has not gone
+// isFromDeploy reports whether a service has its template from a deploy or an automatic image update that has not gone
 // live. The rollout of that revision may have ended, as after a timeout.
-func IsFromDeploy(snap *store.Snapshot, s *cluster.Service) bool {
+func isFromDeploy(snap *store.Snapshot, s *cluster.Service) bool {
 	stack, ok := store.Get[*cluster.Stack](snap, s.Spec.Labels[cluster.LabelStack])
 	if !ok || stack.Rollout == nil || !stack.Rollout.IsStaged {
 		return false

@@ -23,6 +23,6 @@ func HasHealedRestart(snap Records, s *cluster.Service, now time.Time) bool {
 	}
 
 	judged := FromRecords(snap, s)
-	judged.UpdateStatus = nil
+	judged.IgnoreUpdate()
 	return Judge(judged, now, Patience{}).State == Up
 }

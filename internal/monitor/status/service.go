@@ -21,6 +21,9 @@ type Service struct {
 	Tasks []*cluster.Task
 }
 
+// IgnoreUpdate has the service judged by its tasks alone, whatever has become of its latest update.
+func (s *Service) IgnoreUpdate() { s.UpdateStatus = nil }
+
 // FromAPI returns a service for the judge. tasks are those that the filter "_up-to-date" lists. Their times come from
 // their nodes' clocks.
 func FromAPI(s swarm.Service, tasks []swarm.Task) Service {

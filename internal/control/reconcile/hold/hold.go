@@ -5,7 +5,7 @@
 //
 // A new template waits in a hold ([cluster.Hold]), during which package service makes tasks from the earlier one:
 //
-//  1. Package control begins the hold, together with the update ([OnUpdate], [OnRollback]).
+//  1. Package control begins the hold, together with the update ([transition.Update]).
 //  2. The planner waits for the dependencies, and for any step of an earlier update.
 //  3. It creates the task of a step with the desired state ready. Once the task is prepared, and no replica writes to
 //     its volumes, it lets the task start.
@@ -18,9 +18,11 @@ package hold
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile"
 )
 
@@ -83,7 +85,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	met := slices.Clone(s.Met)
 	for _, d := range s.UnmetDependencies() {
 		target, ok := snap.ResolveDependency(s, d)
-		if ok && !holdsDependents(target) && serviceSatisfies(snap, target, d.Condition, d.MustComplete()) {
+		if ok && !depends.HoldsDependents(target) && depends.Satisfies(snap, target, d.Condition, d.MustComplete()) {
 			met = append(met, d.String())
 		}
 	}
@@ -98,6 +100,15 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	return reconcile.Plan{}
+}
+
+// OnRemoval returns the changes that keep a stack's services from going on without the steps of one that is removed.
+func OnRemoval(snap *store.Snapshot, s *cluster.Service, now time.Time) []store.Change {
+	changes := hold{snap, reconcile.Env{Now: now}, s}.failDependents("removed")
+	return slices.DeleteFunc(changes, func(c store.Change) bool {
+		_, stack := cluster.SubjectOf(c.Value)
+		return stack == "" || stack != s.Spec.Labels[cluster.LabelStack]
+	})
 }
 
 func planGroup(why string, changes ...store.Change) reconcile.Plan {

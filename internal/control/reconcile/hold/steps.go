@@ -11,8 +11,10 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -41,8 +43,8 @@ func (h hold) advance() reconcile.Plan {
 	if h.svc.IsReverted() {
 		return h.abandon()
 	}
-	if isIdle(h.svc) {
-		return h.setStatus(nil)
+	if h.svc.HoldIsIdle() {
+		return h.changeStatus(transition.Idle)
 	}
 
 	// The success of an awaited service's old version says nothing about the new one.
@@ -53,16 +55,26 @@ func (h hold) advance() reconcile.Plan {
 		}
 	}
 
-	switch w := FindWait(h.snap, h.svc); {
+	switch w := depends.FindWait(h.snap, h.svc); {
 	case w.BlockedBy != "":
-		return h.setStatus(h.pausedStatus(h.svc, "it waits for "+w.BlockedBy+", which has failed"))
+		reason := "it waits for " + w.BlockedBy + ", which has failed"
+		return h.changeStatus(func(s *cluster.Service) { transition.Block(s, reason, h.env.Now) })
 	case len(w.For) > 0:
 		return h.note("waits for " + strings.Join(w.For, ", "))
-	case len(stepsOf(h.svc)) > 0 && len(h.svc.UnmetDependencies()) > 0:
+	case len(h.svc.PreStartHooks()) > 0 && len(h.svc.UnmetDependencies()) > 0:
 		return reconcile.Plan{} // placement would hold the step back
 	}
 
 	return h.startNextStep()
+}
+
+// wasRolledBackUnder reports whether a rollback of target has begun since s was held.
+func wasRolledBackUnder(target, s *cluster.Service) bool {
+	back, held := target.UpdateStatus, s.UpdateStatus
+	if back == nil || held == nil || back.StartedAt == nil || held.StartedAt == nil {
+		return false
+	}
+	return strings.HasPrefix(string(back.State), "rollback_") && back.StartedAt.After(*held.StartedAt)
 }
 
 // awaitEarlierSteps reports whether a step of an earlier update may still run. One that has not been let start is
@@ -85,13 +97,12 @@ func (h hold) awaitEarlierSteps() (plan reconcile.Plan, waits bool) {
 func (h hold) startNextStep() reconcile.Plan {
 	number := h.svc.Held.Started + 1
 	switch held := h.svc.Held; {
-	case number <= len(stepsOf(h.svc)):
+	case number <= len(h.svc.PreStartHooks()):
 	case held.Gated && held.HasPassed():
 		return reconcile.Plan{}
 	case held.Gated && held.Started > 0:
 		s := cluster.ShallowCopy(h.svc)
-		s.Held = &cluster.Hold{Started: held.Started, Run: held.Run, Gated: true}
-		s.UpdateStatus = h.progressStatus("its steps have succeeded")
+		transition.PassHook(s, h.env.Now)
 		return planGroup("the hold waits for its stack", store.PutState(s))
 	default:
 		return planGroup("the hold has ended", store.PutState(h.released()))
@@ -101,13 +112,7 @@ func (h hold) startNextStep() reconcile.Plan {
 	t.DesiredState = swarm.TaskStateReady
 
 	s := cluster.ShallowCopy(h.svc)
-	s.Held = &cluster.Hold{
-		Started: number,
-		Task:    t.ID,
-		Run:     s.Held.Run,
-		Gated:   s.Held.Gated,
-	}
-	s.UpdateStatus = h.progressStatus(cluster.DescribeHook(t))
+	transition.StartHook(s, t, h.env.Now)
 	return planGroup(fmt.Sprintf("step %d begins", number), store.Create(t), store.PutState(s))
 }
 
@@ -131,7 +136,7 @@ func (h hold) followStep() reconcile.Plan {
 	case t.DesiredState == swarm.TaskStateReady && t.Status.State == swarm.TaskStateReady && !h.hasRival(t):
 		// Writing the service makes this conflict with an update that has just outdated the step.
 		s := cluster.ShallowCopy(h.svc)
-		s.UpdateStatus = h.progressStatus(cluster.DescribeHook(t) + where)
+		transition.Report(s, cluster.DescribeHook(t)+where, h.env.Now)
 		return planGroup("the step may start", setDesiredState(t, swarm.TaskStateComplete), store.PutState(s))
 	}
 
@@ -177,13 +182,11 @@ func StepFailure(snap *store.Snapshot, t *cluster.Task) string {
 // fail applies the update's failure action. No template may go on without its steps, so "continue" pauses too.
 func (h hold) fail(reason string) reconcile.Plan {
 	s := cluster.ShallowCopy(h.svc)
-	if s.FailureAction() != swarm.UpdateFailureActionRollback || s.PreviousSpec == nil {
-		return planGroup("a step has failed", store.PutState(h.failed(s, reason)))
+	mayGoBack := s.FailureAction() == swarm.UpdateFailureActionRollback && s.PreviousSpec != nil
+	if mayGoBack && transition.GoBack(h.snap, s, transition.FailedTrial, cluster.UpdateMessage{Detail: reason}, h.env.Now) {
+		return planGroup("a step has failed: rolling back", append(h.failDependents("rolled back"), store.PutBoth(s))...)
 	}
-
-	s = losses.RollBack(s, cluster.UpdateRolledBack.Message(reason), h.env.Now)
-	s.Held = nil
-	return planGroup("a step has failed: rolling back", append(h.failDependents("rolled back"), store.PutBoth(s))...)
+	return planGroup("a step has failed", store.PutState(h.failed(s, reason)))
 }
 
 // abandon ends a hold whose template was taken back, and stops its step.
@@ -195,7 +198,7 @@ func (h hold) abandon() reconcile.Plan {
 		}
 	}
 
-	if h.svc.PreviousSpec == nil && hasState(h.svc, swarm.UpdateStateRollbackStarted) {
+	if h.svc.PreviousSpec == nil && status.HasUpdateState(&h.svc.Service, swarm.UpdateStateRollbackStarted) {
 		s := h.failed(h.svc, "it was stopped by a rollback, and has no earlier version")
 		return planGroup("the hold is stopped", append(changes, store.PutState(s))...)
 	}
@@ -207,12 +210,12 @@ func (h hold) abandon() reconcile.Plan {
 // failDependents returns the changes that keep the services which wait for this one from going on without its steps.
 func (h hold) failDependents(fate string) (changes []store.Change) {
 	for s := range h.snap.WaitingServices() {
-		isWaiting := s.Held != nil && s.Held.Started == 0 && !s.Held.Failed && !s.Held.Abandoned && !isIdle(s)
+		isWaiting := s.Held != nil && s.Held.Started == 0 && !s.Held.Failed && !s.Held.Abandoned && !s.HoldIsIdle()
 		if !isWaiting || s.IsReverted() {
 			continue
 		}
 
-		if slices.Contains(FindWait(h.snap, s).For, h.svc.Spec.Name) {
+		if slices.Contains(depends.FindWait(h.snap, s).For, h.svc.Spec.Name) {
 			reason := "it waited for " + h.svc.Spec.Name + ", which was " + fate
 			changes = append(changes, store.PutState(h.failed(s, reason)))
 		}
@@ -223,53 +226,31 @@ func (h hold) failDependents(fate string) (changes []store.Change) {
 
 // failed returns a copy of a held service that stays held until a user acts.
 func (h hold) failed(s *cluster.Service, reason string) *cluster.Service {
-	held := *s.Held
-	held.Failed, held.Abandoned = true, false
-
-	c := cluster.ShallowCopy(s)
-	c.Held = &held
-	c.UpdateStatus = h.pausedStatus(s, reason)
-	return c
+	s = cluster.ShallowCopy(s)
+	transition.FailHold(s, reason, h.env.Now)
+	return s
 }
 
-// released returns a copy of the service without its hold. A job has no rollout, and nor has a first start.
+// released returns a copy of the service without its hold.
 func (h hold) released() *cluster.Service {
 	s := cluster.ShallowCopy(h.svc)
-	s.Held = nil
-	switch {
-	case s.JobStatus != nil, s.PreviousSpec == nil:
-		s.UpdateStatus = nil
-	case !hasState(s, swarm.UpdateStateRollbackStarted):
-		s.UpdateStatus = h.status(s, swarm.UpdateStateUpdating, string(cluster.UpdateInProgress))
-	}
+	transition.Release(s, h.env.Now)
 	return s
 }
 
 // note writes into the service's status what the update is doing.
-func (h hold) note(activity string) reconcile.Plan { return h.setStatus(h.progressStatus(activity)) }
+func (h hold) note(activity string) reconcile.Plan {
+	return h.changeStatus(func(s *cluster.Service) { transition.Report(s, activity, h.env.Now) })
+}
 
-func (h hold) setStatus(status *swarm.UpdateStatus) reconcile.Plan {
-	if reflect.DeepEqual(status, h.svc.UpdateStatus) {
+// changeStatus plans a transition that concerns only the status, unless the service has that status already.
+func (h hold) changeStatus(change func(*cluster.Service)) reconcile.Plan {
+	s := cluster.ShallowCopy(h.svc)
+	change(s)
+	if reflect.DeepEqual(s.UpdateStatus, h.svc.UpdateStatus) {
 		return reconcile.Plan{}
 	}
-
-	s := cluster.ShallowCopy(h.svc)
-	s.UpdateStatus = status
 	return planGroup("the hold's status has changed", store.PutState(s))
-}
-
-func (h hold) progressStatus(activity string) *swarm.UpdateStatus {
-	return h.status(h.svc, swarm.UpdateStateUpdating, cluster.UpdateInProgress.Message(activity))
-}
-
-func (h hold) pausedStatus(s *cluster.Service, reason string) *swarm.UpdateStatus {
-	return h.status(s, swarm.UpdateStatePaused, cluster.UpdatePaused.Message(reason))
-}
-
-// status returns a status that keeps the start of the service's present one.
-func (h hold) status(s *cluster.Service, state swarm.UpdateState, message string) *swarm.UpdateStatus {
-	startedAt := cmp.Or(cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{}).StartedAt, &h.env.Now)
-	return &swarm.UpdateStatus{State: state, Message: message, StartedAt: startedAt}
 }
 
 func setDesiredState(t *cluster.Task, state swarm.TaskState) store.Change {

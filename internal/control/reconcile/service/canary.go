@@ -12,7 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/verdict"
@@ -101,11 +101,7 @@ func (b *planBuilder) canarySettings() *cluster.CanarySettings {
 // setTrial writes the trial, with a status that tells the activity. Without one, the service has no status.
 func (b *planBuilder) setTrial(reason string, trial cluster.Canary, activity string) {
 	s := cluster.ShallowCopy(b.stored)
-	s.Canary, s.UpdateStatus = &trial, nil
-	if activity != "" {
-		s.UpdateStatus = updatingStatus(activity, startOfUpdate(b.stored, b.env.Now))
-	}
-
+	transition.SetCanaries(s, trial, activity, b.env.Now)
 	if trial != *b.stored.Canary || !reflect.DeepEqual(s.UpdateStatus, b.stored.UpdateStatus) {
 		b.addGroup(reason, store.PutState(s))
 	}
@@ -125,8 +121,10 @@ func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
 	}
 
 	if reason := b.findTrialFailure(canaries, standing); reason != "" {
-		rolledBack := losses.RollBack(b.stored, cluster.UpdateRolledBack.Message(reason), b.env.Now)
-		b.addGroup("the canaries have failed: rolling back", store.PutBoth(rolledBack))
+		s := cluster.ShallowCopy(b.stored)
+		if transition.GoBack(b.snap, s, transition.FailedTrial, cluster.UpdateMessage{Detail: reason}, b.env.Now) {
+			b.addGroup("the canaries have failed: rolling back", store.PutBoth(s))
+		}
 		return 0
 	}
 
@@ -138,8 +136,8 @@ func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
 
 	after := b.canarySettings().PromoteAfter
 	if allRun && after > 0 && standing.Watched >= after && standing.Why == "" {
-		promoted := Promote(b.stored, describePromotion(standing), b.env.Now)
-		b.addGroup("the canaries are promoted", store.PutState(promoted))
+		how := describePromotion(standing)
+		b.changeState("the canaries are promoted", func(s *cluster.Service) { transition.Promote(s, how, b.env.Now) })
 		return 0
 	}
 

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -88,12 +89,11 @@ func (b *planBuilder) reserveSuccessor(old *cluster.Task) (obstacle string) {
 
 // noteRoomWait says in the rollout's status why it stands still, or with "" that it does not.
 func (b *planBuilder) noteRoomWait(obstacle string) {
-	if status := *b.svc.UpdateStatus; cluster.RoomWait(&status) != obstacle && !b.noted {
+	if cluster.RoomWait(b.svc.UpdateStatus) != obstacle && !b.noted {
 		b.noted = true
-		message := cluster.ParseUpdateMessage(&status)
+		message := cluster.ParseUpdateMessage(b.svc.UpdateStatus)
 		message.RoomWait = obstacle
-		status.Message = message.String()
-		b.setUpdateStatus("the rollout's room has changed", status)
+		b.changeState("the rollout's room has changed", func(s *cluster.Service) { transition.Annotate(s, message) })
 	}
 }
 
@@ -104,8 +104,8 @@ func ForecastRoom(snap *store.Snapshot, svc *cluster.Service) (tasks int, obstac
 		return 0, ""
 	}
 
-	svc = cluster.ShallowCopy(svc)
-	svc.Version, svc.Held, svc.Canary = swarm.Version{}, nil, nil
+	svc = transition.AsIfReleased(svc)
+	svc.Version = swarm.Version{}
 	b, _ := newPlanBuilder(snap, svc, reconcile.Env{})
 	staying, leaving := b.splitByScale()
 	staying = slices.DeleteFunc(staying, func(s *slot) bool {

@@ -10,7 +10,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -44,24 +43,16 @@ func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
 }
 
 // isRollback reports whether the latest rollout is a rollback.
-func (b *planBuilder) isRollback() bool {
-	return b.hasUpdateState(
-		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
-}
+func (b *planBuilder) isRollback() bool { return transition.IsRollback(b.svc) }
 
 // isRolling reports whether a rollout is replacing tasks.
 func (b *planBuilder) isRolling() bool {
-	return !b.svc.KeepsPrevious() && b.hasUpdateState(swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)
+	phase := transition.PhaseOf(b.svc)
+	return phase == transition.Replacing || (phase == transition.GoingBack && !b.svc.KeepsPrevious())
 }
 
 // isPaused reports whether the latest rollout has failed, and waits for a user or for its stack.
-func (b *planBuilder) isPaused() bool {
-	return b.hasUpdateState(swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused)
-}
-
-func (b *planBuilder) hasUpdateState(states ...swarm.UpdateState) bool {
-	return b.svc.UpdateStatus != nil && slices.Contains(states, b.svc.UpdateStatus.State)
-}
+func (b *planBuilder) isPaused() bool { return transition.PhaseOf(b.svc) == transition.Paused }
 
 // isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
 // [cluster.Access] differ, or it predates the service's first published port or route and so has no address on the
@@ -90,13 +81,12 @@ func AwaitsMesh(snap *store.Snapshot, s *cluster.Service) bool {
 // outdated tasks should be replaced now. ok is false if the rollout has just failed; the caller must then plan
 // nothing more until the new status is committed.
 func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
-	status := b.svc.UpdateStatus
 	switch {
 	case b.svc.KeepsPrevious(): // the status is that of package hold, or of the canaries
 		return false, true
-	case status == nil, status.State == swarm.UpdateStateCompleted, status.State == swarm.UpdateStateRollbackCompleted:
+	case transition.PhaseOf(b.svc) == transition.Steady:
 		if b.needsRollout(active) {
-			b.setUpdateStatus("the template has changed", *updatingStatus("", b.env.Now))
+			b.changeState("the template has changed", func(s *cluster.Service) { transition.Begin(s, b.env.Now) })
 		}
 
 		return false, true // replace tasks in the next plan, once StartedAt is stored
@@ -127,43 +117,28 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 
 // failRollout pauses or rolls back a rollout in which too many tasks failed. t is the first of them.
 func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
-	status := *b.svc.UpdateStatus
 	message := cluster.UpdateMessage{Reason: cluster.UpdatePaused, FailedTask: t.ID} // in Swarm, also of a rollback
 	prev := b.svc.PreviousSpec
 	canRollBack := prev != nil && !reflect.DeepEqual(prev.TaskTemplate, b.svc.Spec.TaskTemplate)
 
-	switch {
-	case b.isRollback():
-		status.State = swarm.UpdateStateRollbackPaused
-		if cfg.FailureAction == swarm.UpdateFailureActionRollback {
-			message.Reason = cluster.RollbackPaused // a rollback cannot itself be rolled back
+	switch wantsRollback := cfg.FailureAction == swarm.UpdateFailureActionRollback; {
+	case wantsRollback && b.isRollback():
+		message.Reason = cluster.RollbackPaused // a rollback cannot itself be rolled back
+	case wantsRollback && canRollBack:
+		// A service that has to keep its new program pauses, and its stack's rollout takes the others back.
+		if svc := cluster.ShallowCopy(b.svc); transition.GoBack(b.snap, svc, transition.FailedUpdate, message, b.env.Now) {
+			b.addGroup("the update failed: rolling back", store.PutBoth(svc))
+			return
 		}
-	case cfg.FailureAction == swarm.UpdateFailureActionRollback && canRollBack && !b.mustKeepNewProgram():
-		message.Reason = cluster.UpdateRolledBack
-		svc := losses.RollBack(b.svc, message.String(), b.env.Now)
-		b.addGroup("the update failed: rolling back", store.PutBoth(svc))
-		return
-	default:
-		status.State = swarm.UpdateStatePaused
 	}
 
-	status.Message = message.String()
-	b.setUpdateStatus("too many tasks have failed", status)
+	b.changeState("too many tasks have failed", func(s *cluster.Service) { transition.Pause(s, message) })
 }
 
-// mustKeepNewProgram reports whether a deploy has started a program that may have upgraded the service's data. The
-// update then pauses, and the stack's rollout takes the other services back.
-func (b *planBuilder) mustKeepNewProgram() bool {
-	return cluster.BehaviorOf(b.svc.Spec.Labels).KeepsNewProgramOnItsData && transition.IsFromDeploy(b.snap, b.svc) &&
-		transition.MayHaveUpgradedData(b.snap, b.svc, b.svc.PreviousSpec, false)
-}
-
-func (b *planBuilder) setUpdateStatus(reason string, status swarm.UpdateStatus) {
-	svc := b.svc.Clone().(*cluster.Service)
-	svc.UpdateStatus = &status
-	if status.State != swarm.UpdateStateUpdating {
-		svc.Canary = nil // the rollout has ended
-	}
+// changeState plans a transition of the service's update that leaves its specs alone.
+func (b *planBuilder) changeState(reason string, change func(*cluster.Service)) {
+	svc := cluster.ShallowCopy(b.stored)
+	change(svc)
 	b.addGroup(reason, store.PutState(svc))
 }
 
@@ -353,29 +328,7 @@ func (b *planBuilder) endRollout(active []*slot) {
 		}
 	}
 
-	b.completeRollout()
-}
-
-func (b *planBuilder) completeRollout() {
-	status := *b.svc.UpdateStatus
-	status.CompletedAt = &b.env.Now
-	status.State = swarm.UpdateStateCompleted
-	message := cluster.UpdateMessage{Reason: cluster.UpdateCompleted}
-	if b.isRollback() {
-		status.State, message.Reason = swarm.UpdateStateRollbackCompleted, cluster.RollbackCompleted
-	}
-
-	// A rollback after a failed step or canary has nothing to replace, and is over before any client has
-	// read its reason.
-	if earlier := cluster.ParseUpdateMessage(b.svc.UpdateStatus); earlier.Reason == cluster.UpdateRolledBack {
-		message.Detail = earlier.Detail
-	}
-	if canary := b.svc.Canary; canary != nil {
-		message.Detail = canary.Promotion
-	}
-
-	status.Message = message.String()
-	b.setUpdateStatus("all tasks are up to date", status)
+	b.changeState("all tasks are up to date", func(s *cluster.Service) { transition.Complete(s, b.env.Now) })
 }
 
 // updateSlot replaces the slot's task with one built from the current spec. A serving task stays as a stand-in: with

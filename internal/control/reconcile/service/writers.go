@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -42,11 +43,9 @@ func (b *planBuilder) noteWriters(active []*slot) {
 
 // noteStopFirst says in the rollout's status why it does not start first. The first reason stays.
 func (b *planBuilder) noteStopFirst(reason string) {
-	status := *b.svc.UpdateStatus
-	if message := cluster.ParseUpdateMessage(&status); message.StopFirst == "" && !b.noted {
+	if message := cluster.ParseUpdateMessage(b.svc.UpdateStatus); message.StopFirst == "" && !b.noted {
 		b.noted = true
 		message.StopFirst, message.RoomWait = reason, ""
-		status.Message = message.String()
-		b.setUpdateStatus("the rollout falls back to stop-first", status)
+		b.changeState("the rollout falls back to stop-first", func(s *cluster.Service) { transition.Annotate(s, message) })
 	}
 }

@@ -1,14 +1,16 @@
-package hold
+// Package depends judges a service's dependencies: whether they meet their conditions, and which of them a held
+// service still waits for. It is pure.
+package depends
 
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // Wait is what a held service waits for before its steps.
@@ -29,7 +31,7 @@ func FindWait(snap *store.Snapshot, s *cluster.Service) Wait {
 // findWaitOnce notes the services that it visits in seen, so that a cycle of dependencies ends.
 func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool) (w Wait) {
 	seen[s.ID] = true
-	hasSteps := len(stepsOf(s)) > 0
+	hasSteps := len(s.PreStartHooks()) > 0
 	for _, d := range s.Dependencies() {
 		target, exists := snap.ResolveDependency(s, d)
 		switch {
@@ -37,14 +39,14 @@ func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool
 			if hasSteps && !slices.Contains(s.Met, d.String()) {
 				w.For = append(w.For, d.Service)
 			}
-		case holdsDependents(target):
+		case HoldsDependents(target):
 			w.For = append(w.For, target.Spec.Name)
 			if target.Held.Failed {
 				w.BlockedBy = cmp.Or(w.BlockedBy, target.Spec.Name)
 			} else if !seen[target.ID] {
 				w.BlockedBy = cmp.Or(w.BlockedBy, findWaitOnce(snap, target, seen).BlockedBy)
 			}
-		case (hasSteps || d.MustComplete()) && !serviceSatisfies(snap, target, d.Condition, true):
+		case (hasSteps || d.MustComplete()) && !Satisfies(snap, target, d.Condition, true):
 			w.For = append(w.For, target.Spec.Name)
 			if hasGivenUp(snap, target) {
 				w.BlockedBy = cmp.Or(w.BlockedBy, target.Spec.Name)
@@ -55,27 +57,13 @@ func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool
 	return w
 }
 
-// wasRolledBackUnder reports whether a rollback of target has begun since s was held.
-func wasRolledBackUnder(target, s *cluster.Service) bool {
-	back, held := target.UpdateStatus, s.UpdateStatus
-	if back == nil || held == nil || back.StartedAt == nil || held.StartedAt == nil {
-		return false
-	}
-	return strings.HasPrefix(string(back.State), "rollback_") && back.StartedAt.After(*held.StartedAt)
-}
-
 // HasCompleted reports whether a service has completed with its current template, or a job in its current run.
 func HasCompleted(snap *store.Snapshot, s *cluster.Service) bool {
-	return serviceSatisfies(snap, s, cluster.ServiceCompleted, true)
+	return Satisfies(snap, s, cluster.ServiceCompleted, true)
 }
 
-// holdsDependents reports whether the service is held, and is meant to have tasks.
-func holdsDependents(s *cluster.Service) bool { return s.Held != nil && !isIdle(s) }
-
-// isIdle reports whether a held service has no replica to prepare for. Its steps wait until it is scaled up.
-func isIdle(s *cluster.Service) bool {
-	return s.Spec.Mode.Replicated != nil && s.Replicas() == 0 && *s.Held == cluster.Hold{}
-}
+// HoldsDependents reports whether the service is held, and is meant to have tasks.
+func HoldsDependents(s *cluster.Service) bool { return s.Held != nil && !s.HoldIsIdle() }
 
 // isCurrent reports whether the task is of the service's current run or, if that is no job, of its current template.
 func isCurrent(s *cluster.Service, t *cluster.Task) bool {
@@ -87,7 +75,7 @@ func isCurrent(s *cluster.Service, t *cluster.Task) bool {
 
 // hasGivenUp reports whether the service's update is paused, or a current task has failed and no task is left to run.
 func hasGivenUp(snap *store.Snapshot, s *cluster.Service) bool {
-	if hasState(s, swarm.UpdateStatePaused) || hasState(s, swarm.UpdateStateRollbackPaused) {
+	if status.HasUpdateState(&s.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) {
 		return true
 	}
 
@@ -104,9 +92,9 @@ func hasGivenUp(snap *store.Snapshot, s *cluster.Service) bool {
 	return failed
 }
 
-// serviceSatisfies reports whether enough slots of the service satisfy the condition: the desired number, or all
+// Satisfies reports whether enough slots of the service satisfy the condition: the desired number, or all
 // existing ones for a global service. Only current tasks count for a job, and if onlyCurrent is set.
-func serviceSatisfies(snap *store.Snapshot, s *cluster.Service, condition string, onlyCurrent bool) bool {
+func Satisfies(snap *store.Snapshot, s *cluster.Service, condition string, onlyCurrent bool) bool {
 	satisfied, all := map[string]bool{}, map[string]bool{}
 	for t := range snap.TasksByService(s.ID) {
 		counts := !onlyCurrent && s.JobStatus == nil || isCurrent(s, t)

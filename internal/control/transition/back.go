@@ -1,0 +1,102 @@
+package transition
+
+import (
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// GoBack returns a service to its PreviousSpec, which must exist, after a [FailedUpdate] or a [FailedTrial]. It reports
+// false, and changes nothing, if the service has to keep its new program.
+func GoBack(snap *store.Snapshot, s *cluster.Service, cause Cause, why cluster.UpdateMessage, now time.Time) bool {
+	way := Return{Cause: cause, To: s.PreviousSpec}
+	if way.KeepsNewProgram(snap, s) {
+		return false
+	}
+
+	failed, hasCheckedImage := s.Spec, s.HasCheckedImage()
+	back, _ := way.Spec(s)
+	if s.OnTrial() {
+		back.Mode = failed.Mode // only the canaries go, and no other task stops
+	}
+
+	// No rollback may lead to the failed spec.
+	s.Spec, s.PreviousSpec, s.Held, s.Canary = *back, nil, nil, nil
+	why.Reason = cluster.UpdateRolledBack
+	s.UpdateStatus = newStatus(swarm.UpdateStateRollbackStarted, why.String(), now)
+
+	if hasCheckedImage {
+		s.NoteRollback(&failed)
+	}
+	return true
+}
+
+// Withdraw is [GoBack] for a [Withdrawal] of the change c. The service stays held until a hook that runs has ended. One
+// that has been held since its creation has no spec to return to, and pauses.
+func Withdraw(s *cluster.Service, c *cluster.ServiceChange, now time.Time) {
+	if s.PreviousSpec == nil {
+		SetGate(s, false)
+		s.Held.Failed = true
+		s.UpdateStatus = newStatus(swarm.UpdateStatePaused, cluster.UpdatePaused.Message("its revision did not go live"), now)
+		return
+	}
+
+	back, _ := Return{Cause: Withdrawal, To: s.PreviousSpec, Change: c}.Spec(s)
+	back.Mode = s.Spec.Mode
+	s.Spec, s.Held, s.Canary = *back, &cluster.Hold{}, nil
+	reportWaiting(s, now)
+}
+
+// StopFirstHooks is a [ServiceRollback] of a service that has been held since its creation. It has no spec to return
+// to, so the hold planner stops its hook and pauses it.
+func StopFirstHooks(s *cluster.Service, now time.Time) {
+	s.Held, s.UpdateStatus = &cluster.Hold{Abandoned: true}, requestedRollback(now)
+}
+
+func requestedRollback(now time.Time) *swarm.UpdateStatus {
+	return newStatus(swarm.UpdateStateRollbackStarted, string(cluster.RollbackRequested), now)
+}
+
+// returnByRequest is the part of [Update] for a return to an earlier spec.
+func returnByRequest(s, old *cluster.Service, r Request) {
+	// A template that has not reached the replicas never becomes the PreviousSpec, so no rollback leads to it.
+	if old.KeepsPrevious() {
+		s.PreviousSpec = old.PreviousSpec
+	}
+	if old.Held != nil {
+		s.Held = &cluster.Hold{Abandoned: true} // the hold planner stops its hook
+	}
+	s.Canary = nil
+
+	switch r.Back {
+	case ServiceRollback:
+		if old.OnTrial() {
+			s.Spec.Mode = old.Spec.Mode // only the canaries go, and no other task stops
+		}
+	case FailedRevision:
+		undoRevision(s, old, r)
+	}
+}
+
+// undoRevision makes the undo of a rollout look like the service's own failure action.
+func undoRevision(s, old *cluster.Service, r Request) {
+	// The service's own failure action or a withdrawal has come first, and the undo only completes its other settings.
+	hasReturned := cluster.SameTemplate(&s.Spec, &old.Spec)
+	if hasReturned && (old.Held != nil || IsRollback(old) || status.UpdateFailed(&old.Service)) {
+		s.PreviousSpec, s.UpdateStatus, s.Held = old.PreviousSpec, old.UpdateStatus, old.Held
+		return
+	}
+	if s.Held != nil {
+		return // the replicas still have the earlier template
+	}
+
+	s.PreviousSpec = nil // no rollback may lead to the failed spec
+	if s.JobStatus == nil {
+		message := cluster.UpdateRolledBack.Message(r.Culprit + " has failed")
+		s.UpdateStatus = newStatus(swarm.UpdateStateRollbackStarted, message, r.Now)
+	}
+}

@@ -1,0 +1,128 @@
+package transition
+
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
+)
+
+// Cause is why a service returns to an earlier spec.
+type Cause int
+
+// The causes. A person asks for the last two, and the others are automatic.
+const (
+	// Forward is no return at all.
+	Forward Cause = iota
+	// FailedRevision is the undo of a stack's rollout.
+	FailedRevision
+	// FailedUpdate is a service's own failure action after its new replicas have failed.
+	FailedUpdate
+	// FailedTrial is the same after a hook has failed, and what always follows failed canaries.
+	FailedTrial
+	// Withdrawal takes from a service a template that it had only for its hooks or canaries, when its revision ends.
+	Withdrawal
+	// ServiceRollback is `service rollback`, as in Docker.
+	ServiceRollback
+	// StackRollback is `stack rollback` and a stack's restore. Package stacks chooses their specs.
+	StackRollback
+)
+
+// rule says what stays as it is when a service goes back.
+type rule struct {
+	// keepsPorts is for the causes that pass no checks: another service may have claimed the earlier ports.
+	keepsPorts bool
+	// keepChangesByHand carries over what another command has changed of the exposure during a rollout.
+	keepChangesByHand func(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceChange) (kept []string)
+	// keepsRestrictions means that nothing opens which the spec in force has closed.
+	keepsRestrictions bool
+	// keepsNewProgram reports whether the service must not go back at all, because of its data.
+	keepsNewProgram func(*store.Snapshot, *cluster.Service, Return) bool
+}
+
+// rules is the table of the ways back. A person's rollback keeps nothing here: the check for losses judges it. After a
+// failed hook, failed canaries and a withdrawal, the replicas have never had the new program.
+var rules = map[Cause]rule{
+	FailedRevision:  {keepsRestrictions: true, keepChangesByHand: keepClosed, keepsNewProgram: mayHaveUpgradedData},
+	FailedUpdate:    {keepsPorts: true, keepsRestrictions: true, keepsNewProgram: mayHaveUpgradedDataInADeploy},
+	FailedTrial:     {keepsPorts: true, keepsRestrictions: true},
+	Withdrawal:      {keepsPorts: true, keepChangesByHand: keepChangedExposure},
+	ServiceRollback: {},
+	StackRollback:   {},
+}
+
+// Return is one service's way back.
+type Return struct {
+	Cause Cause
+	// To is the earlier spec. It is nil if the failed revision has created the service.
+	To *swarm.ServiceSpec
+	// Change is what a rollout has done to the service. [FailedRevision] and [Withdrawal] need it.
+	Change *cluster.ServiceChange
+	// CannotStart means that the service's template is known to be unable to execute its program.
+	CannotStart bool
+}
+
+// KeepsNewProgram reports whether the service must stay as it is, because the earlier program could meet files that the
+// new one has upgraded.
+func (r Return) KeepsNewProgram(snap *store.Snapshot, s *cluster.Service) bool {
+	keeps := rules[r.Cause].keepsNewProgram
+	return keeps != nil && keeps(snap, s, r)
+}
+
+// Spec returns a copy of r.To with all that stays of the service's exposure, and the names of the restrictions in that.
+func (r Return) Spec(s *cluster.Service) (back *swarm.ServiceSpec, kept []string) {
+	rule := rules[r.Cause]
+	inForce, _ := s.InForce()
+	back, current := cluster.CloneSpec(r.To), inForce.Spec
+
+	if rule.keepsPorts {
+		keepPorts(back, &s.Spec)
+		current.EndpointSpec = s.Spec.EndpointSpec
+	}
+	if rule.keepChangesByHand != nil {
+		kept = rule.keepChangesByHand(back, s, r.Change)
+	}
+	if rule.keepsRestrictions {
+		kept = append(kept, losses.KeepRestrictions(back, &current)...)
+	}
+	return back, kept
+}
+
+// keepPorts gives back the ports of the failed spec, and the labels that restrict them.
+func keepPorts(back, failed *swarm.ServiceSpec) {
+	parts := cluster.PartPorts
+	if !slices.Equal(cluster.PortsOf(back), cluster.PortsOf(failed)) {
+		parts |= cluster.PortAccess
+	}
+	if cluster.HasPortLists(failed.Labels) {
+		parts |= cluster.PartAllowlists
+	}
+	cluster.ExposureOf(failed).ApplyTo(back, parts)
+}
+
+// keepClosed keeps the ports and routes away that another command has taken since the rollout has written the service.
+func keepClosed(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceChange) []string {
+	// Otherwise the service differs from the revision without anybody's command.
+	if c.Progress != cluster.ChangeMade || IsRollback(s) {
+		return nil
+	}
+	return losses.KeepClosed(back, c.Spec, &s.Spec)
+}
+
+// keepChangedExposure keeps the labels of an exposure that another command has changed before the rollout's last move.
+func keepChangedExposure(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceChange) []string {
+	if !c.ExposureWasChanged(&s.Spec) {
+		return nil
+	}
+
+	// Unlike its ports and routes, the revision's egress list is part of the interim spec.
+	exposure, parts := cluster.ExposureOf(&s.Spec), cluster.AllOfAccess&^cluster.PartPorts
+	if exposure.SameLabels(cluster.ExposureOf(c.Spec), cluster.PartEgress) {
+		parts &^= cluster.PartEgress
+	}
+	exposure.ApplyTo(back, parts)
+	return nil
+}
