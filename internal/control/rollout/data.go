@@ -8,23 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// AwaitsCheckpoint reports whether no service may change before the rollout has its checkpoint.
-func (v *View) AwaitsCheckpoint() bool {
-	c := v.rollout.Checkpoint
-	return c != nil && !c.IsDone && len(v.rollout.Undo) == 0
-}
-
-// IsRestoring reports whether the rollout restores data, and has not started the services again.
-func (v *View) IsRestoring() bool {
-	return v.rollout.Restore != nil && v.rollout.Restore.Phase != cluster.PhaseStarting
-}
-
-// awaitsData reports whether a checkpoint or a restore keeps all services from their new specs.
-func (v *View) awaitsData() bool {
-	return v.AwaitsCheckpoint() || (v.IsRestoring() && !v.rollout.Restore.HasSwapped())
-}
-
-// describeRestoreWait returns what all services of a stack wait for while [View.IsRestoring].
+// describeRestoreWait returns what all services of a stack wait for while the rollout is [Restoring].
 func (v *View) describeRestoreWait() string {
 	var names []string
 	for _, swap := range v.rollout.Restore.Volumes {

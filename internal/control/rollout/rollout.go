@@ -3,13 +3,15 @@
 //
 //  1. A submission passes the check of package losses, and becomes a [cluster.Rollout] with a change for each
 //     service that differs ([Order]).
-//  2. Once the nodes have the new images ([cluster.Preparation]), the leader takes a [View] whenever the stack's
-//     services or tasks change, and makes the [View.Moves] whose turn has come. A service that is not reached has
-//     nothing of the revision, so no restart can release it.
+//  2. The leader takes a [View] whenever the stack's services or tasks change. After the preparation and the checkpoint
+//     ([Activity]), it makes the [View.Moves] whose turn has come. A service that is not reached has nothing of the
+//     revision, so no restart can release it.
 //  3. A service with steps or canaries gets its template first ([Interim]). Packages hold and service run them. It gets
 //     its ports, routes and replicas when they have passed.
 //  4. The services that did not change must still pass their health checks ([View.TasksToRecheck]).
 //  5. [View.Trouble] ends the rollout, after the moves of [View.Undo]. Otherwise the revision is live once all is up.
+//
+// The scenario files in testdata pin these decisions.
 package rollout
 
 import (
@@ -120,9 +122,6 @@ func (v *View) tasksOf(name string) []*cluster.Task {
 	return slices.DeleteFunc(tasks, func(t *cluster.Task) bool { return !t.MatchesService(s) })
 }
 
-// isPreparing reports whether the rollout waits for nodes to pull its images.
-func (v *View) isPreparing() bool { return v.rollout.Preparation != nil && len(v.rollout.Undo) == 0 }
-
 // Verdict returns the judgement of a service, which is zero if it does not exist.
 func (v *View) Verdict(name string) status.Verdict { return v.verdicts[name] }
 
@@ -144,19 +143,15 @@ func (v *View) work() []*cluster.ServiceChange {
 
 func (v *View) isStaged() bool { return v.rollout.IsStaged && len(v.rollout.Undo) == 0 }
 
-// Moves returns what to do now, in order.
-func (v *View) Moves() (moves []Move) {
-	if v.isPreparing() || v.awaitsData() {
-		return nil
-	}
-
+// listDueMoves returns the moves whose turn has come, in order.
+func (v *View) listDueMoves() (moves []Move) {
 	pruned := v.Prunings()
 	if len(pruned) > 0 && (!v.isStaged() || len(v.listUnfinished()) == 0) {
 		return pruned
 	}
 
 	for _, c := range v.work() {
-		if c.Spec == nil || c.Progress == cluster.ChangeMade || v.findTurn(c) != "" {
+		if c.Spec == nil || c.Progress == cluster.ChangeMade || !v.findTurn(c).hasCome() {
 			continue
 		}
 
@@ -197,37 +192,26 @@ func (v *View) nextMove(c *cluster.ServiceChange) Move {
 	return Move{ServiceChange: c, To: cluster.ChangeMade}
 }
 
-// WaitsFor returns what keeps the rollout from a service, or "". The service's own steps and canaries do not count.
-func (v *View) WaitsFor(name string) string {
-	switch c := v.changes[name]; {
-	case v.IsRestoring():
-		return v.describeRestoreWait()
-	case c == nil || c.Progress == cluster.ChangeMade || len(v.rollout.Undo) > 0 || v.isBusy(c):
-		return ""
-	case v.isPreparing():
-		return "the image of " + listSome(v.rollout.Preparation.Services)
-	case v.AwaitsCheckpoint():
-		return "the checkpoint"
-	case c.Spec == nil:
-		return listSome(v.listUnfinished())
-	case v.findTurn(c) != "":
-		return v.findTurn(c)
-	default:
-		return v.findFormerWriter(c)
-	}
+// turn says why the next move of a change has to wait. The zero value means that it need not.
+type turn struct {
+	// isBusy means that the service's own hooks or canaries are under way.
+	isBusy bool
+	// waitsFor describes the other services for which it waits.
+	waitsFor string
 }
 
-// findTurn returns what the next move of a change waits for, or "".
-func (v *View) findTurn(c *cluster.ServiceChange) string {
+func (t turn) hasCome() bool { return t == turn{} }
+
+func (v *View) findTurn(c *cluster.ServiceChange) turn {
 	switch {
 	case !v.isStaged():
-		return ""
+		return turn{}
 	case v.isBusy(c):
-		return "itself"
-	case c.Progress == cluster.ChangeOnTrial:
-		return ""
-	case c.Progress == cluster.ChangeHeld:
-		return v.findEarlierStage(c)
+		return turn{isBusy: true}
+	case c.Progress == cluster.ChangeOnTrial: // its canaries have been promoted
+		return turn{}
+	case c.Progress == cluster.ChangeHeld: // its hooks have passed
+		return turn{waitsFor: v.findEarlierStage(c)}
 	}
 
 	unready := slices.DeleteFunc(slices.Clone(c.After), func(name string) bool {
@@ -237,11 +221,11 @@ func (v *View) findTurn(c *cluster.ServiceChange) string {
 	})
 	switch {
 	case len(unready) > 0:
-		return listSome(unready)
+		return turn{waitsFor: listSome(unready)}
 	case isStep(c):
-		return v.findEarlierStep()
+		return turn{waitsFor: v.findEarlierStep()}
 	}
-	return v.findEarlierStage(c)
+	return turn{waitsFor: v.findEarlierStage(c)}
 }
 
 // isBusy reports whether the service's own steps or canaries are under way.
@@ -374,12 +358,10 @@ func (v *View) IsMoving() bool {
 	})
 }
 
-// State returns the state of a revision that has no [View.Trouble].
-func (v *View) State() cluster.RevisionState {
+// judgeProgress returns the state of a revision whose services are being changed.
+func (v *View) judgeProgress() cluster.RevisionState {
 	isDown := func(name string) bool { return v.services[name] != nil && v.verdicts[name].State != status.Up }
 	switch steps, canaries := v.listOpen(); {
-	case len(v.rollout.Undo) > 0, v.isPreparing(), v.AwaitsCheckpoint(), v.IsRestoring():
-		return cluster.RevisionRolling
 	case len(steps) > 0:
 		return cluster.RevisionMigrating
 	case len(canaries) > 0:

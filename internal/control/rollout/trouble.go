@@ -25,25 +25,18 @@ type Trouble struct {
 	GoesBack bool
 }
 
-// Trouble returns why the rollout cannot go on, or nil.
-func (v *View) Trouble() *Trouble {
-	if len(v.rollout.Undo) > 0 {
-		return nil
-	}
-
+// findAnyInterference returns the trouble with the first service that another command has removed or changed, or nil.
+func (v *View) findAnyInterference() *Trouble {
 	for _, c := range v.rollout.Changes {
 		if t := v.findInterference(c); t != nil {
 			return t
 		}
 	}
+	return nil
+}
 
-	if p := v.rollout.Preparation; p != nil {
-		return v.findFailedPull(p)
-	}
-	if v.awaitsData() {
-		return nil
-	}
-
+// findFailedService returns the trouble with a service that the revision has changed or broken, or nil.
+func (v *View) findFailedService() *Trouble {
 	// Services that change side by side do so whatever becomes of the others.
 	if !v.isStaged() && !v.IsWritten() {
 		return nil

@@ -60,7 +60,7 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 
 // takeTurn does the next thing in a rollout, and reports whether there may be more.
 func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
-	if view.IsRestoring() {
+	if view.Activity() == rollout.Restoring { // it has its own ways to fail
 		return d.advanceRestore(ctx, stack, view, room)
 	}
 
@@ -71,10 +71,15 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 		return true
 	}
 
-	if view.AwaitsCheckpoint() && stack.Rollout.Preparation == nil {
+	if view.Activity() == rollout.TakingCheckpoint {
 		return d.advanceCheckpoint(stack, view)
 	}
+	return d.advanceServices(ctx, stack, view, room)
+}
 
+// advanceServices makes the moves that are due, and records the revision's state. It reports whether there may be more.
+// A preparation has no moves: the leader's [preparer] ends it.
+func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
 	d.recordMigrations(stack, view)
 	if tasks, isDue := view.TasksToRecheck(); isDue {
 		d.askForHealthChecks(stack.Rollout, tasks)
@@ -252,7 +257,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	}
 
 	// An image that could not be pulled was never tried, and its registry may be back at the next check.
-	if r.FollowsTags && t.GoesBack && r.Preparation == nil && !view.AwaitsCheckpoint() {
+	if r.FollowsTags && t.GoesBack && view.Activity() == rollout.ChangingServices {
 		for _, c := range r.Changes {
 			d.editService(c.ID, func(s *cluster.Service) { s.RejectImage(c.Spec) })
 		}

@@ -45,7 +45,7 @@ func authorOf(snap *store.Snapshot, who roles.Person, stack string) (cluster.Aut
 func findRevocation(snap *store.Snapshot, stack *cluster.Stack, view *rollout.View) *rollout.Trouble {
 	r := stack.Rollout
 	isGoingBack := r.IsRollback || len(r.Undo) > 0
-	hasNothingToStop := (isGoingBack || view.IsWritten()) && !view.IsRestoring() // a restore discards writes
+	hasNothingToStop := (isGoingBack || view.IsWritten()) && view.Activity() != rollout.Restoring // a restore discards writes
 	if len(r.Author.Accounts) == 0 || hasNothingToStop {
 		return nil
 	}

@@ -1,0 +1,162 @@
+package rollout
+
+import (
+	"cmp"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// Activity is what a rollout is doing. Until it is [ChangingServices], no service gets the revision's spec, except in
+// the last phase of a restore.
+type Activity int
+
+// The activities. A deploy takes the first three in this order, and skips those that it does not need.
+const (
+	// Preparing waits until the nodes have the new images.
+	Preparing Activity = iota
+	// TakingCheckpoint waits until the nodes have copied the volumes.
+	TakingCheckpoint
+	// ChangingServices makes the changes, each when its [cluster.Stage] has come.
+	ChangingServices
+	// Restoring comes in place of the first two, and lasts until the services may start on the restored data.
+	Restoring
+	// Undoing follows a failure.
+	Undoing
+)
+
+// Activity returns what the rollout is doing now.
+func (v *View) Activity() Activity {
+	switch r := v.rollout; {
+	case r.Restore != nil && r.Restore.Phase != cluster.PhaseStarting:
+		return Restoring
+	case len(r.Undo) > 0:
+		return Undoing
+	case r.Preparation != nil:
+		return Preparing
+	case r.Checkpoint != nil && !r.Checkpoint.IsDone:
+		return TakingCheckpoint
+	}
+	return ChangingServices
+}
+
+// activityRules answers the questions about a rollout for one [Activity]. Package stacks advances each activity.
+type activityRules interface {
+	moves() []Move
+	trouble() *Trouble
+	waitsFor(service string) string
+}
+
+func (v *View) rules() activityRules {
+	switch v.Activity() {
+	case Preparing:
+		return preparing{v}
+	case TakingCheckpoint:
+		return takingCheckpoint{v}
+	case Restoring:
+		return restoring{v}
+	case Undoing:
+		return undoing{v}
+	}
+	return changingServices{v}
+}
+
+// Moves returns what to do now, in order.
+func (v *View) Moves() []Move { return v.rules().moves() }
+
+// Trouble returns why the rollout cannot go on, or nil.
+func (v *View) Trouble() *Trouble { return v.rules().trouble() }
+
+// WaitsFor returns what keeps the rollout from a service, or "". The service's own hooks and canaries do not count.
+func (v *View) WaitsFor(name string) string { return v.rules().waitsFor(name) }
+
+// State returns the state of a revision that has no [View.Trouble].
+func (v *View) State() cluster.RevisionState {
+	if v.Activity() != ChangingServices {
+		return cluster.RevisionRolling
+	}
+	return v.judgeProgress()
+}
+
+// isWaiting reports whether the rollout has yet to complete the change of a service, which is not busy by itself.
+func (v *View) isWaiting(name string) bool {
+	c := v.changes[name]
+	return c != nil && c.Progress != cluster.ChangeMade && !v.isBusy(c)
+}
+
+type preparing struct{ *View }
+
+func (preparing) moves() []Move { return nil }
+
+func (a preparing) trouble() *Trouble {
+	return cmp.Or(a.findAnyInterference(), a.findFailedPull(a.rollout.Preparation))
+}
+
+func (a preparing) waitsFor(name string) string {
+	if !a.isWaiting(name) {
+		return ""
+	}
+	return "the image of " + listSome(a.rollout.Preparation.Services)
+}
+
+type takingCheckpoint struct{ *View }
+
+func (takingCheckpoint) moves() []Move       { return nil }
+func (a takingCheckpoint) trouble() *Trouble { return a.findAnyInterference() }
+
+func (a takingCheckpoint) waitsFor(name string) string {
+	if !a.isWaiting(name) {
+		return ""
+	}
+	return "the checkpoint"
+}
+
+type changingServices struct{ *View }
+
+func (a changingServices) moves() []Move { return a.listDueMoves() }
+
+func (a changingServices) trouble() *Trouble {
+	if t := a.findAnyInterference(); t != nil {
+		return t
+	}
+	return a.findFailedService()
+}
+
+func (a changingServices) waitsFor(name string) string {
+	switch c := a.changes[name]; {
+	case !a.isWaiting(name):
+		return ""
+	case c.Spec == nil: // services are pruned last
+		return listSome(a.listUnfinished())
+	default:
+		return cmp.Or(a.findTurn(c).waitsFor, a.findFormerWriter(c))
+	}
+}
+
+// restoring pulls the images beside the data. It writes the services after the swap, while they are stopped.
+type restoring struct{ *View }
+
+func (a restoring) moves() []Move {
+	if a.rollout.Preparation != nil || !a.rollout.Restore.HasSwapped() {
+		return nil
+	}
+	return a.listDueMoves()
+}
+
+func (a restoring) trouble() *Trouble {
+	switch {
+	case a.rollout.Preparation != nil:
+		return preparing(a).trouble()
+	case !a.rollout.Restore.HasSwapped():
+		return a.findAnyInterference()
+	}
+	return changingServices(a).trouble()
+}
+
+func (a restoring) waitsFor(string) string { return a.describeRestoreWait() }
+
+// undoing makes its changes side by side, and to their end whatever becomes of them.
+type undoing struct{ *View }
+
+func (a undoing) moves() []Move        { return a.listDueMoves() }
+func (undoing) trouble() *Trouble      { return nil }
+func (undoing) waitsFor(string) string { return "" }
