@@ -20,6 +20,7 @@ type Behavior struct {
 	KeepsHostname         bool
 	KeepsAnonymousVolumes bool
 	DeploysInStages       bool
+	UndoesImagesByHand    bool
 	NamesFailedTask       bool
 	SparesFinishedRuns    bool
 
@@ -90,6 +91,8 @@ func (b *Behavior) describeFields() []BehaviorInfo {
 			"A replica keeps the data of its anonymous volumes."},
 		{&b.DeploysInStages, ComposeModeVersion,
 			"A deploy updates the services in the order of `depends_on`."},
+		{&b.UndoesImagesByHand, ComposeModeVersion,
+			"A deploy replaces an image that was set with `service update`, even if the file's image is unchanged."},
 		{&b.NamesFailedTask, ComposeModeVersion,
 			"A failed deploy says why the task failed."},
 		{&b.SparesFinishedRuns, ComposeModeVersion,
@@ -138,7 +141,7 @@ func (b *Behavior) describeFields() []BehaviorInfo {
 		{&b.AsksAboutLosses, BehaviorVersion,
 			"On a terminal, a deploy [asks before it accepts a loss](../guides/protect.md)."},
 		{&b.RemembersStops, BehaviorVersion,
-			"Automatic deploys wait while a service is stopped, and Shoal remembers its replica count."},
+			"Automatic deploys wait while a service is stopped."},
 		{&b.KeepsFiles, BehaviorVersion,
 			"A replica that is updated stop-first keeps its container's files after a restart, a crash or a " +
 				"reboot on the same node."},

@@ -13,6 +13,15 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
+// WithAllDefaults returns a spec in the form in which [SameSpec] compares it.
+func WithAllDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
+	setAllDefaults(&s)
+	return s
+}
+
+// WithStoredDefaults returns a spec with the defaults that its write would store.
+func WithStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec { return withStoredDefaults(s) }
+
 // setAllDefaults fills in unset fields with Swarm's API defaults.
 func setAllDefaults(s *swarm.ServiceSpec) {
 	t := &s.TaskTemplate

@@ -137,6 +137,9 @@ type Lookups struct {
 	takenByDocker error // reported after the errors that take no question to nodes
 }
 
+// WithoutImage returns the lookups for a spec that gets the service's present image instead.
+func (l Lookups) WithoutImage() Lookups { return Lookups{takenByDocker: l.takenByDocker} }
+
 // HasLocalImages reports whether the spec names an image that only a manager has, which its write shares.
 func (l Lookups) HasLocalImages() bool { return len(l.local) > 0 }
 

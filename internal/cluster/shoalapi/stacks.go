@@ -85,6 +85,9 @@ type SubmittedService struct {
 	Login string `json:",omitempty"`
 	// Resolve pins the image to its digest, and gives a spec without platforms those of the image.
 	Resolve bool `json:",omitempty"`
+	// HasLiveImage means that the file's image is unchanged, so Spec has that of the service, for its digest. In the mode
+	// compose, the swarm takes the live revision's image instead if the service's was changed by hand.
+	HasLiveImage bool `json:",omitempty"`
 }
 
 // Rollback makes a new revision of an earlier one.
@@ -118,6 +121,8 @@ type Submitted struct {
 	Stages   []Stage  `json:",omitempty"`
 	// Losses is what the change takes away. Warnings repeats the text of each, for clients that know no losses.
 	Losses []Loss `json:",omitempty"`
+	// ChangesByHand lists those that the command keeps or undoes.
+	ChangesByHand []HandChange `json:",omitempty"`
 	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
 	DetachWarnings []string `json:",omitempty"`
 	// Checkpointed names the volumes that get a checkpoint first. Unprotected names the written volumes of a revision
@@ -150,6 +155,8 @@ type Stack struct {
 	Unmigrated []string `json:",omitempty"`
 	// Reminders lists what waits for a user, such as paused Git deployments or a full disk.
 	Reminders []string `json:",omitempty"`
+	// ChangesByHand lists those that the next deploy would undo. A brief answer lacks them.
+	ChangesByHand []HandChange `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.

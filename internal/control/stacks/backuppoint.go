@@ -15,7 +15,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/disaster"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
@@ -55,7 +54,7 @@ func (c *Controller) restoreFromBackups(
 		return nil, err
 	}
 
-	p, err := search.findPoint(ctx, m, slices.Contains(r.Allow, shoalapi.AllowRestrictions))
+	p, err := search.findPoint(ctx, m)
 	if err != nil {
 		return nil, err
 	}
@@ -77,8 +76,8 @@ func (c *Controller) restoreFromBackups(
 	return c.restore(control.WithCalledManager(ctx, m.NodeID), stack, p, r)
 }
 
-// findPoint returns the stack's last restore point. Unless mayWiden is set, its specs keep later restrictions.
-func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager, mayWiden bool) (*restorePoint, error) {
+// findPoint returns the stack's last restore point.
+func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*restorePoint, error) {
 	found, err := s.findRevision(ctx, m.Store.Now())
 	if err != nil {
 		return nil, err
@@ -108,8 +107,12 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager, mayWid
 	if err := s.readStateBeforeRemoval(ctx); err != nil {
 		return nil, err
 	}
-	if !mayWiden {
-		s.keepRestrictions(p)
+
+	p.lastSpecs = map[string]*swarm.ServiceSpec{}
+	for name := range revision.Services {
+		if last, _ := s.findLastService(name); last != nil {
+			p.lastSpecs[name] = &last.Spec
+		}
 	}
 
 	p.notes = slices.Concat(p.notes, describeMismatches(p), s.describeVariables(revision.Variables))
@@ -247,23 +250,6 @@ func (s *backupSearch) findLastService(name string) (*cluster.Service, *store.Sn
 		}
 	}
 	return nil, nil
-}
-
-// keepRestrictions changes the point's specs so that they open nothing that was closed later.
-func (s *backupSearch) keepRestrictions(p *restorePoint) {
-	for _, name := range slices.Sorted(maps.Keys(p.revision.Services)) {
-		last, _ := s.findLastService(name)
-		if last == nil {
-			continue
-		}
-
-		spec := p.revision.Services[name]
-		if kept := losses.KeepRestrictions(&spec, &last.Spec); len(kept) > 0 {
-			p.revision.Services[name] = spec
-			p.notes = append(p.notes, fmt.Sprintf("%s keeps its later %s, unless you add --allow %s.",
-				name, text.List(kept), shoalapi.AllowRestrictions))
-		}
-	}
 }
 
 // describeMismatches returns the plan's notes on backups that do not show that they match the revision.

@@ -48,6 +48,10 @@ func InspectStack(
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = append(describePauses(snap, name), describeBadDisks(snap, reports, name)...)
 
+	if !isBrief {
+		out.ChangesByHand = findHandChanges(snap, name).listUndoneByDeploy(snap)
+	}
+
 	out.HasVariables = hasVariables(snap, name)
 	revisions := make([]cluster.Revision, len(outcomes))
 	for i, config := range snap.Revisions(name) {

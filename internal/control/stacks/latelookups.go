@@ -11,6 +11,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/registryauth"
@@ -66,6 +68,13 @@ func (d draft) completeSpecs(stack *cluster.Stack, images []pulledImage) error {
 		}
 	}
 
+	before := rollout.Specs{}
+	for _, c := range stack.Rollout.Changes {
+		if c.Spec != nil {
+			before[c.Name] = *cluster.CloneSpec(c.Spec)
+		}
+	}
+
 	hasLearned := false
 	for i, pull := range stack.Rollout.Preparation.Pulls {
 		template := &findChange(stack.Rollout, pull.Service).Spec.TaskTemplate
@@ -99,12 +108,12 @@ func (d draft) completeSpecs(stack *cluster.Stack, images []pulledImage) error {
 	if err := changed.inheritSlotVolumes(d.snapshot()); err != nil {
 		return err
 	}
-	return d.completeRevision(stack, changed.specs())
+	return d.completeRevision(stack, before, changed.specs())
 }
 
-// completeRevision copies the images, platforms and mounts of specs into a stack's latest revision, so that a rollback to
-// it keeps them.
-func (d draft) completeRevision(stack *cluster.Stack, specs rollout.Specs) error {
+// completeRevision copies what specs have gained since before into a stack's latest revision, so that a rollback to it
+// keeps their digests, platforms and mounts. The changes by hand in both stay out of it.
+func (d draft) completeRevision(stack *cluster.Stack, before, specs rollout.Specs) error {
 	stored, ok := store.Get[*cluster.Config](d.snapshot(), stack.Latest().ID)
 	if !ok {
 		return errors.New("the revision was removed")
@@ -117,12 +126,10 @@ func (d draft) completeRevision(stack *cluster.Stack, specs rollout.Specs) error
 			continue
 		}
 
-		kept.TaskTemplate.ContainerSpec.Image = cluster.ImageOf(&spec)
-		kept.TaskTemplate.ContainerSpec.Mounts = spec.TaskTemplate.ContainerSpec.Mounts
-		if placement := spec.TaskTemplate.Placement; placement != nil {
-			kept.TaskTemplate.Placement = placement
-		}
-		revision.Services[name] = kept
+		completed := byhand.Merge(new(before[name]), &spec, &kept)
+		completed.TaskTemplate.Networks = kept.TaskTemplate.Networks // by name
+		completed.TaskTemplate.ForceUpdate = 0
+		revision.Services[name] = policy.Fill(policy.For(d.snapshot(), stack.ID), completed)
 	}
 
 	updated, _, err := revision.Config(stack.ID, stack.Latest().Number)

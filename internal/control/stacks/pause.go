@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/rollout"
 )
 
@@ -40,9 +41,10 @@ func describePause(snap *store.Snapshot, stack string, specs rollout.Specs) (lin
 	return lines
 }
 
-// resumeImageUpdates ends a pause of the stack's image updates if the submission is a deploy.
+// resumeImageUpdates ends a pause of the stack's image updates if the submission is a deploy. A change of
+// variables is not about images.
 func (d draft) resumeImageUpdates(sub *submission, stack *cluster.Stack) {
-	if sub.kind != kindDeploy {
+	if sub.kind != kindDeploy || sub.command() == byhand.VariableChange {
 		return
 	}
 

@@ -42,7 +42,9 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		keepBehavior(d.snapshot(), sub)
 	}
 	for i := range sub.Services {
-		d.postponeAdditions(ctx, sub.stack, &sub.Services[i])
+		if old, exists := findInStack(d.snapshot(), sub.stack, sub.Services[i].Spec.Name); exists {
+			postponeAdditions(ctx, d.snapshot(), old, &sub.Services[i])
+		}
 	}
 
 	all, logins := sub.specs(), map[string]string{}
@@ -99,11 +101,9 @@ func keepBehavior(snap *store.Snapshot, sub *submission) {
 	}
 }
 
-// postponeAdditions gives a submitted service its plain template if it has that one now.
-func (d draft) postponeAdditions(ctx context.Context, stack string, s *shoalapi.SubmittedService) {
-	snap := d.snapshot()
-	old, exists := findInStack(snap, stack, s.Spec.Name)
-	if !exists || s.Plain == nil || s.Plain.ContainerSpec == nil {
+// postponeAdditions gives a submitted service its plain template if old has that one.
+func postponeAdditions(ctx context.Context, snap *store.Snapshot, old *cluster.Service, s *shoalapi.SubmittedService) {
+	if s.Plain == nil || s.Plain.ContainerSpec == nil {
 		return
 	}
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -28,6 +29,8 @@ type restorePoint struct {
 	// dataMark is the last migration that the revision's code needs.
 	dataMark cluster.DataMark
 	volumes  []pointVolume
+	// lastSpecs has the last known specs of the services, whose restrictions count if the services are gone.
+	lastSpecs map[string]*swarm.ServiceSpec
 	// notes are sentences for the plan.
 	notes []string
 	// prepare, if set, creates what the revision's specs refer to, and gives them its IDs. It runs in each attempt.

@@ -4,11 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -68,23 +64,4 @@ func describeRepetition(records []*cluster.Volume) []string {
 		}
 	}
 	return nil
-}
-
-// describeStoppedServices returns the plan's note on services that a user has stopped, and that the restore starts.
-func describeStoppedServices(snap *store.Snapshot, stack string, specs rollout.Specs) []string {
-	isStopped := func(mode swarm.ServiceMode) bool {
-		return mode.Replicated != nil && mode.Replicated.Replicas != nil && *mode.Replicated.Replicas == 0
-	}
-
-	var names []string
-	for name, spec := range specs {
-		if s, exists := findInStack(snap, stack, name); exists && isStopped(s.Spec.Mode) && !isStopped(spec.Mode) {
-			names = addSorted(names, name)
-		}
-	}
-
-	if len(names) == 0 {
-		return nil
-	}
-	return []string{"Stopped services start again: " + text.List(names) + "."}
 }

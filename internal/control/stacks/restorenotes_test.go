@@ -6,9 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func (r stackRig) wantNote(request shoalapi.StackRestore, note string, want bool) {
@@ -47,15 +45,6 @@ func TestPlanSaysThatARestoreIsRepeated(t *testing.T) {
 		r.answerForAll()
 		r.answerForAll()
 		r.wantNote(shoalapi.StackRestore{}, note, true)
-	})
-}
-
-func TestPlanNamesStoppedServices(t *testing.T) {
-	afterBadRelease(t, func(r stackRig) {
-		plantest.Change(r.Swarm, r.service("s_web").ID, func(s *cluster.Service) {
-			s.Spec.Mode.Replicated.Replicas = new(uint64(0))
-		})
-		r.wantNote(shoalapi.StackRestore{}, "start again: s_web.", true)
 	})
 }
 

@@ -81,7 +81,7 @@ func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.
 	}
 
 	r.writeNotes(s.specs(), dumps)
-	r.plan.Notes = slices.Concat(r.plan.Notes, describeStoppedServices(snap, s.stack, s.specs()),
+	r.plan.Notes = slices.Concat(r.plan.Notes, s.restoreNotes,
 		describePause(snap, s.stack, s.specs()), describeRepetition(r.records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil

@@ -30,6 +30,8 @@ var specPaths = []struct {
 	{"failed hook", stackRig.restrictWithAFailingHook, isRemovalOrNotYetInForce},
 	{"failed canary", stackRig.restrictWithAFailingCanary, isRemovalOrNotYetInForce},
 	{"stack rollback", stackRig.restrictAndRollBack, isRemoval},
+	{"stack rollback past a command", stackRig.restrictByHandAndRollBack, nil},
+	{"env set", stackRig.restrictAndChangeAVariable, nil},
 	{"Git", stackRig.restrictAndPushAnOlderFile, isRemoval},
 	{"tag", stackRig.restrictAndPushATag, nil},
 	{"rotation", stackRig.restrictAndRotate, nil},
@@ -146,6 +148,19 @@ func (r stackRig) restrictByHand(x restriction, deployed shoalapi.Submission) {
 	r.submitAll(deployed)
 	r.updateByHand("s_web", x.apply)
 	r.pass()
+}
+
+func (r stackRig) restrictByHandAndRollBack(x restriction) {
+	r.submit(x.web(1))
+	r.restrictByHand(x, stackOf(x.web(2)))
+	r.rollBackStack()
+	r.want("s_web.1=1")
+}
+
+func (r stackRig) restrictAndChangeAVariable(x restriction) {
+	r.restrictByHand(x, stackOf(x.web(1)))
+	r.changeVariable(x.web(2))
+	r.want("s_web.1=2")
 }
 
 func (r stackRig) restrictAndPushATag(x restriction) {

@@ -184,34 +184,17 @@ func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) clus
 		spec := &service.Spec
 		if _, isSubmitted := r.Services[spec.Name]; !isSubmitted {
 			spec = cmp.Or(rollout.SpecInForce(service), spec) // a rollback must not skip its steps
-			spec = withDeployedReplicas(snap, s.stack, spec)
 		}
-
-		kept := portable(visible.To(ctx), snap, *spec)
-		kept.TaskTemplate = cluster.WithShownDefaults(kept.TaskTemplate)
-		r.Services[spec.Name] = kept
+		r.Services[spec.Name] = asRecorded(visible.To(ctx), snap, *spec)
 	}
 	return r
 }
 
-// withDeployedReplicas gives a stopped service the replicas that it has in the latest revision. `compose start` reads
-// them there, so a deploy of other services must pass them on.
-func withDeployedReplicas(snap *store.Snapshot, stack string, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
-	mode := spec.Mode.Replicated
-	isStopped := mode != nil && mode.Replicas != nil && *mode.Replicas == 0
-	if !isStopped || !cluster.BehaviorOf(spec.Labels).RemembersStops {
-		return spec
-	}
-
-	revisions := snap.Revisions(stack)
-	if len(revisions) == 0 {
-		return spec
-	}
-
-	deployed := readRevision(revisions[len(revisions)-1]).Services[spec.Name]
-	started := *spec
-	started.Mode.Replicated = cmp.Or(deployed.Mode.Replicated, mode)
-	return &started
+// asRecorded returns a stored spec in the form that it has in a revision.
+func asRecorded(view visible.View, snap *store.Snapshot, spec swarm.ServiceSpec) swarm.ServiceSpec {
+	spec = portable(view, snap, spec)
+	spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
+	return spec
 }
 
 // saveRevision makes r the stack's latest revision, with the last outcome, unless that has the same services. If the

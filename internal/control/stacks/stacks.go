@@ -17,6 +17,11 @@
 // A rollout with new images may begin with a preparation (pullplan.go). No service changes until the leader has had
 // nodes pull them (prepare.go, pull.go), and a pull that fails ends the revision.
 //
+// # Changes by hand
+//
+// Before the rehearsal, a submission gets the changes by hand that its command keeps, by the table of package byhand
+// (byhand.go, byhandfind.go). The services get the merged specs, and the revision records the command's own.
+//
 // # Checkpoints and restores
 //
 // Before a migration or a new image, a rollout has the nodes copy the volumes that opt in (checkpoints.go). A restore

@@ -31,6 +31,8 @@ type submission struct {
 	kind submissionKind
 	// restore is set for [kindRestore].
 	restore *restoreRequest
+	// restoreNotes go into the plan of a restore.
+	restoreNotes []string
 	// leftovers names the stack's services that it neither updates nor removes.
 	leftovers []string
 	// plannedOn holds the records from which checks of tags have made the specs.
@@ -97,6 +99,8 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 	if err := sub.check(ctx, snap); err != nil {
 		return nil, err
 	}
+
+	sub.undoImagesByHand(snap)
 	if err := c.lookUpServices(ctx, m, sub); err != nil {
 		return nil, err
 	}
@@ -204,6 +208,8 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
+	merge := d.keepChangesByHand(ctx, sub)
+
 	rehearsal := d
 	if !d.m.IsFork() {
 		rehearsal = d.onStore(d.m.Store.Fork())
@@ -217,17 +223,24 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if err := rehearsal.checkInputs(ctx, sub, before); err != nil {
 		return err
 	}
+	if err := rehearsal.checkOwnSpecs(ctx, sub, merge, r, before); err != nil {
+		return err
+	}
 
+	// The services get the written specs. The revision records those without the changes by hand.
 	stack := loadStack(before, sub.stack)
 	revision := sub.newRevision(ctx, rehearsal.snapshot())
-	if err := rehearsal.checkLosses(ctx, sub, before, revision.Services); err != nil {
+	written := rollout.Specs(revision.Services)
+	revision.Services = merge.listRecordedSpecs(ctx, rehearsal.snapshot(), sub, written)
+	sub.out.ChangesByHand = merge.report(before, rehearsal.snapshot(), sub)
+	if err := rehearsal.checkLosses(ctx, sub, before, written); err != nil {
 		return err
 	}
 
 	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
 	settled := sortOut(before, r, stack)
-	rollout.Order(r, revision.Services)
-	r.Checkpoint = sub.planCheckpoint(before, r, revision.Services)
+	rollout.Order(r, written)
+	r.Checkpoint = sub.planCheckpoint(before, r, written)
 	r.Restore, err = sub.planRestore(before, r.StartedAt)
 	if err != nil {
 		return err

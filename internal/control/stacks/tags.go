@@ -23,6 +23,9 @@ import (
 // maxFailureLength limits what a service keeps of a registry's error, in characters.
 const maxFailureLength = 300
 
+// imageUpdateOrigin begins the [cluster.Outcome.Origin] of an automatic image update.
+const imageUpdateOrigin = "tag "
+
 // tagChecker is the author of the updates that checks of tags make.
 var tagChecker = roles.Admin("shoal", cluster.LabelImageCheck)
 
@@ -135,7 +138,8 @@ func (c *Controller) submitTags(
 	}
 
 	sub := &submission{stack: stack, kind: kindImageUpdate, plannedOn: services}
-	sub.PlannedOn, sub.origin = new(latestNumber(snap, stack)), "tag "+text.List(slices.Sorted(maps.Keys(digests)))
+	sub.PlannedOn = new(latestNumber(snap, stack))
+	sub.origin = imageUpdateOrigin + text.List(slices.Sorted(maps.Keys(digests)))
 	for _, s := range services {
 		if spec := specWithDigest(s, digests[tagOf(s)]); spec != nil {
 			if count := rollout.TaskCount(spec); awaited[spec.Name] && count != nil && *count == 0 { // after a rollback

@@ -118,7 +118,8 @@ var publicFields = map[string]string{
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
 	"shoalapi.Stack": "Unmigrated Reminders TakesSubmissions SupportsSafeDeploys IsProtected " +
-		"Revisions RollbackTarget Stages Services",
+		"Revisions RollbackTarget Stages Services ChangesByHand",
+	"shoalapi.HandChange":    "Service Kind Setting Replicas Image IsKept Who At",
 	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
 	"shoalapi.StackService":  "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary",
 	"shoalapi.Stage":         "Name Services State",

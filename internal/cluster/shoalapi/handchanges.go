@@ -1,0 +1,34 @@
+package shoalapi
+
+import "time"
+
+// HandChangeKind is the kind of a [HandChange].
+type HandChangeKind string
+
+// The values of [HandChangeKind].
+const (
+	HandStopped     HandChangeKind = "stopped"     // the service has no replicas
+	HandReplicas    HandChangeKind = "replicas"    // it has another number of replicas
+	HandRestriction HandChangeKind = "restriction" // its ports, routes or outbound access were narrowed
+	HandSetting     HandChangeKind = "setting"     // anything else in its spec
+	HandAdded       HandChangeKind = "added"       // the revision does not have the service
+	HandRemoved     HandChangeKind = "removed"     // only the revision has it
+)
+
+// HandChange is a change by hand: a difference between a service and the live revision of its stack.
+type HandChange struct {
+	Service string
+	Kind    HandChangeKind
+	// Setting is the key in a Compose file, such as "environment". It is empty for a whole service.
+	Setting string `json:",omitempty"`
+	// Names lists the variables or labels that differ, without their values. Viewers do not get it.
+	Names []string `json:",omitempty"`
+	// Replicas and Image are the service's, if they are what has changed.
+	Replicas uint64 `json:",omitempty"`
+	Image    string `json:",omitempty"`
+	// IsKept means that the command keeps the change. Otherwise it undoes it.
+	IsKept bool
+	// Who and At describe the last change of the setting, if the audit log has it.
+	Who string    `json:",omitempty"`
+	At  time.Time `json:"At,omitzero"`
+}

@@ -1,0 +1,146 @@
+package byhand
+
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/losses"
+)
+
+// Command is a way in which a stack gets a new revision. An automatic rollback is none: it returns to the specs that
+// were in force, with their changes by hand.
+type Command int
+
+// The values of [Command].
+const (
+	// Deploy also stands for Git. A stop pauses Git deployments and image updates, so they do not meet one.
+	Deploy Command = iota
+	ImageUpdate
+	VariableChange
+	Rollback
+	RollbackWithData
+	Restore
+)
+
+// rule is what a command does with one kind of change by hand.
+type rule int
+
+const (
+	undo rule = iota
+	keep
+	// keepUnlessSet gives way if the command's spec and the live revision's differ in that very field.
+	keepUnlessSet
+	// keepUnlessAllStopped starts a stack that was stopped as a whole, which is how people prepare a restore.
+	keepUnlessAllStopped
+
+	// The rules for restrictions give way to [Request.MayWiden].
+
+	// keepNarrowed keeps what was narrowed by hand. Losing a later revision's restriction is left to package losses.
+	keepNarrowed
+	// keepUnlessNarrower is keepUnlessSet, except that the command cannot widen what is narrower than in the live revision.
+	keepUnlessNarrower
+	// keepAllLater also keeps the restrictions of later revisions.
+	keepAllLater
+)
+
+// commandRules is a row of the table.
+type commandRules struct{ stop, replicas, restriction, setting, existence rule }
+
+// rulesByCommand is the one table of what each command does with changes by hand.
+var rulesByCommand = map[Command]commandRules{
+	Deploy:           {undo, undo, undo, undo, undo},
+	ImageUpdate:      {keep, keep, keep, keep, keep},
+	VariableChange:   {keep, keepUnlessSet, keepUnlessNarrower, keepUnlessSet, keep},
+	Rollback:         {keep, keepUnlessSet, keepNarrowed, undo, undo},
+	RollbackWithData: {keepUnlessAllStopped, keepUnlessSet, keepAllLater, undo, undo},
+	Restore:          {keepUnlessAllStopped, undo, keepAllLater, undo, undo},
+}
+
+func (r commandRules) forKind(kind shoalapi.HandChangeKind) rule {
+	switch kind {
+	case shoalapi.HandStopped:
+		return r.stop
+	case shoalapi.HandReplicas:
+		return r.replicas
+	case shoalapi.HandRestriction:
+		return r.restriction
+	}
+	return r.setting
+}
+
+// KeepsExistence reports whether a service that was added or removed by hand stays so.
+func (c Command) KeepsExistence() bool { return rulesByCommand[c].existence == keep }
+
+// Request is a command with its circumstances.
+type Request struct {
+	Command Command
+	// MayWiden is set by --allow restrictions.
+	MayWiden bool
+	// IsStackStopped means that none of the stack's services has replicas.
+	IsStackStopped bool
+	// MustNotRun means that the service's spec is that of an old migration, whose replicas were taken on purpose.
+	MustNotRun bool
+}
+
+// Apply returns next, the spec that a command has for a service, with the changes by hand that the command keeps.
+// restrictions names those that it has had to carry over, such as "egress list". The result may lack the settings of a
+// policy.
+func Apply(r Request, s Service, next swarm.ServiceSpec) (_ swarm.ServiceSpec, restrictions []string) {
+	// A deploy keeps nothing, and an image update has made its spec from the live one.
+	if s.Live == nil || r.Command == Deploy || r.Command == ImageUpdate {
+		return next, nil
+	}
+
+	rules := rulesByCommand[r.Command]
+	merged := next
+	if s.Deployed != nil && !s.isUntouched() {
+		c := s.compare()
+		merged = c.merge(r, s, withoutPolicy(&next))
+		if !r.MayWiden {
+			restrictions = c.keepRestrictions(&merged, rules.restriction)
+		}
+	}
+
+	if rules.restriction == keepAllLater && !r.MayWiden {
+		merged = *cluster.CloneSpec(withoutPolicy(&merged))
+		restrictions = append(restrictions, losses.KeepRestrictions(&merged, withoutPolicy(s.Live))...)
+	}
+	return merged, restrictions
+}
+
+// merge returns next with the live values of the fields that the table keeps.
+func (c comparison) merge(r Request, s Service, spec *swarm.ServiceSpec) swarm.ServiceSpec {
+	next, rules := newTree(spec), rulesByCommand[r.Command]
+	set := c.deployed.diff(next)
+
+	kept := map[field]bool{}
+	for _, change := range c.changes {
+		switch rules.forKind(change.Kind) {
+		case keep:
+			kept[change.field] = true
+		case keepUnlessSet, keepUnlessNarrower:
+			kept[change.field] = !slices.Contains(set, change.field)
+		case keepUnlessAllStopped:
+			kept[change.field] = !r.IsStackStopped
+		case undo, keepNarrowed, keepAllLater: // see keepRestrictions
+		}
+	}
+
+	if r.MustNotRun {
+		kept[modeField] = false
+	}
+
+	// The old program may not read what the new one has written, and a variable is no reason to try.
+	if s.KeptNewImage && r.Command == VariableChange {
+		kept[imageField] = !slices.Contains(set, imageField)
+	}
+
+	// The platforms are those of the image.
+	if c.deployed.values[imageField] != c.live.values[imageField] || slices.Contains(set, imageField) {
+		kept[platformsField] = kept[imageField]
+	}
+	return next.take(c.live, func(f field) bool { return kept[f] })
+}

@@ -1,0 +1,273 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// handMerge is what a submission has done with a stack's changes by hand.
+type handMerge struct {
+	*handChanges
+	// own has the specs as the command has made them, and merged those with what it keeps. merged lacks a service that
+	// stays removed.
+	own, merged rollout.Specs
+}
+
+// command returns the submission's row in the table of package byhand.
+func (s *submission) command() byhand.Command {
+	switch {
+	case s.kind == kindImageUpdate:
+		return byhand.ImageUpdate
+	case s.kind == kindRollback:
+		return byhand.Rollback
+	case s.kind == kindRestore && s.restore.Backup == nil:
+		return byhand.RollbackWithData
+	case s.kind == kindRestore:
+		return byhand.Restore
+	case s.kind == kindDeploy && s.BasedOn != 0:
+		return byhand.VariableChange
+	}
+	return byhand.Deploy // a comparison keeps nothing either
+}
+
+// undoImagesByHand gives a deploy the live revision's images where the client has passed on an image that was set by
+// hand. It comes before the lookups, which are about the image. The mode swarm keeps that image, as Docker does.
+func (s *submission) undoImagesByHand(snap *store.Snapshot) {
+	takesLiveImage := func(service shoalapi.SubmittedService) bool {
+		return service.HasLiveImage && cluster.BehaviorOf(service.Spec.Labels).UndoesImagesByHand
+	}
+	if s.command() != byhand.Deploy || !slices.ContainsFunc(s.Services, takesLiveImage) {
+		return
+	}
+
+	found := findHandChanges(snap, s.stack)
+	s.Services = slices.Clone(s.Services)
+	for i, service := range s.Services {
+		name := service.Spec.Name
+		if takesLiveImage(service) && slices.ContainsFunc(found.changes[name], byhand.Change.IsImage) {
+			spec, deployed := cluster.CloneSpec(&service.Spec), found.services[name].Deployed
+			if c := spec.TaskTemplate.ContainerSpec; c != nil { // the validation comes later
+				c.Image = cluster.ImageOf(deployed)
+			}
+			if placement := spec.TaskTemplate.Placement; placement != nil {
+				placement.Platforms = cmp.Or(deployed.TaskTemplate.Placement, &swarm.Placement{}).Platforms
+			}
+			s.Services[i].Spec = *spec
+		}
+	}
+}
+
+// keepChangesByHand gives the submitted specs the changes by hand that the submission's command keeps.
+func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge {
+	snap := d.snapshot()
+	m := handMerge{findHandChanges(snap, sub.stack), rollout.Specs{}, rollout.Specs{}}
+	request := byhand.Request{Command: sub.command(), MayWiden: slices.Contains(sub.Allow, shoalapi.AllowRestrictions)}
+	if request.Command == byhand.Deploy || request.Command == byhand.ImageUpdate {
+		return m
+	}
+
+	request.IsStackStopped = isStackStopped(snap, sub.stack)
+	awaited, submitted := sub.specs().Awaited(), sub.Services
+	sub.Services, sub.lookups = nil, maps.Clone(sub.lookups) // another attempt needs them
+	for _, service := range submitted {
+		name := service.Spec.Name
+		known := m.services[name]
+		live, exists := findInStack(snap, sub.stack, name)
+		switch {
+		case exists && len(m.changes[name]) > 0 && known.Deployed != nil:
+			// Only the deployed template tells whether the service has had this version's additions.
+			deployed := cluster.ShallowCopy(live)
+			deployed.Spec = *known.Deployed
+			postponeAdditions(ctx, snap, deployed, &service)
+			service.Plain = nil
+		case exists && known.Live == nil: // the stack has no revision
+			known.Live = &live.Spec
+		case !exists && sub.kind == kindRestore:
+			known = byhand.Service{Live: sub.restore.point.lastSpecs[name]}
+		}
+
+		own := control.WithStoredDefaults(*withNetworkIDs(snap, &service.Spec, live))
+		if request.Command == byhand.VariableChange && awaited[name] {
+			own = keepMigrationIdle(known, own)
+		}
+
+		m.own[name] = own
+		if !exists && known.Deployed != nil && request.Command.KeepsExistence() {
+			continue
+		}
+
+		request.MustNotRun = sub.goesBack() && awaited[name] && byhand.IsStopped(&own)
+		merged, restrictions := byhand.Apply(request, known, own)
+		sub.noteKept(known, &own, &merged, restrictions)
+		if cluster.ImageOf(&merged) != cluster.ImageOf(&own) {
+			// These are about the image of the files. Its credentials must not go to another registry.
+			service.Login, sub.lookups[name] = "", sub.lookups[name].WithoutImage()
+		}
+
+		service.Spec, m.merged[name] = merged, merged
+		sub.Services = append(sub.Services, service)
+	}
+	return m
+}
+
+// keepMigrationIdle returns the spec of a service whose completion others await, without tasks if a rollback has taken
+// them. The old migration must not meet newer tables, so only another image runs.
+func keepMigrationIdle(known byhand.Service, spec swarm.ServiceSpec) swarm.ServiceSpec {
+	if known.Deployed == nil || cluster.ImageOf(known.Deployed) != cluster.ImageOf(&spec) {
+		return spec
+	}
+
+	if count := rollout.TaskCount(known.Deployed); count != nil && *count == 0 {
+		spec.Mode = known.Deployed.Mode
+	}
+	return spec
+}
+
+// noteKept says where a service does not get what the command has asked for, and how to get it.
+func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSpec, restrictions []string) {
+	if known.KeptNewImage && cluster.ImageOf(merged) != cluster.ImageOf(own) {
+		s.warn("%s keeps the image of a failed revision, which may have upgraded its data: "+
+			"to go back, run 'shoal stack rollback %s'", own.Name, s.stack)
+	}
+	if len(restrictions) == 0 {
+		return
+	}
+
+	note := fmt.Sprintf("%s keeps its later %s, unless you add --allow %s",
+		own.Name, text.List(restrictions), shoalapi.AllowRestrictions)
+	if s.kind == kindRestore {
+		s.restoreNotes = append(s.restoreNotes, note+".")
+	} else {
+		s.warn("%s", note)
+	}
+}
+
+// isStackStopped reports whether none of a stack's replicated services has replicas. Migrations do not count.
+func isStackStopped(snap *store.Snapshot, stack string) bool {
+	specs := control.StackSpecs(snap, stack)
+	awaited := specs.Awaited()
+	for name, spec := range specs {
+		if spec.Mode.Replicated != nil && !byhand.IsStopped(&spec) && !awaited[name] {
+			return false
+		}
+	}
+	return true
+}
+
+// checkOwnSpecs takes the client's specs through the checks of a write, where the rehearsal has not seen them because
+// a change by hand has prevailed. The revision records them, and an admin may roll back to it. d has the rehearsal.
+func (d draft) checkOwnSpecs(
+	ctx context.Context,
+	sub *submission,
+	m handMerge,
+	r *cluster.Rollout,
+	before *store.Snapshot,
+) error {
+	if !sub.isFromFiles() {
+		return nil
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(m.own)) {
+		own := m.own[name]
+		var written *swarm.ServiceSpec
+		if merged, isWritten := m.merged[name]; isWritten {
+			written, own.Mode = &merged, merged.Mode // a policy's total is checked when the replicas start
+		}
+		if byhand.IsCovered(&own, m.services[name].Deployed, written) {
+			continue
+		}
+
+		trial, change := d.onStore(d.m.Store.Fork()), &cluster.ServiceChange{Name: name}
+		if _, err := trial.writeService(ctx, sub.stack, r, change, own, sub.lookups[name]); err != nil {
+			return failedTo("check the files of service", name, err)
+		}
+		if err := trial.checkInputs(ctx, sub, before); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listRecordedSpecs returns the specs for a submission's revision: those that its services get, without the changes by
+// hand. written has the former, and snap is the rehearsal.
+func (m handMerge) listRecordedSpecs(
+	ctx context.Context,
+	snap *store.Snapshot,
+	sub *submission,
+	written rollout.Specs,
+) rollout.Specs {
+	recorded, submitted := maps.Clone(written), sub.specs()
+	record := func(spec swarm.ServiceSpec) {
+		recorded[spec.Name] = asRecorded(visible.To(ctx), snap, policy.Fill(policy.For(snap, sub.stack), spec))
+	}
+
+	for name, own := range m.own {
+		merged, isWritten := m.merged[name]
+		if !isWritten {
+			record(own)
+		} else if s, _ := snap.ServiceByName(name); !control.SameSpec(own, merged) {
+			record(byhand.Merge(&merged, &own, &s.Spec)) // the write may have completed the spec
+		}
+	}
+
+	for name, changes := range m.changes {
+		_, isOwn := m.own[name]
+		_, isSubmitted := submitted[name]
+		known := m.services[name]
+		s, exists := findInStack(snap, sub.stack, name)
+		switch keepsExistence := sub.command().KeepsExistence(); {
+		case isOwn, isSubmitted && sub.kind != kindImageUpdate: // the spec is the command's
+		case known.Deployed == nil && keepsExistence:
+			delete(recorded, name)
+		case known.Live == nil && sub.kind == kindImageUpdate:
+			record(*known.Deployed)
+		case exists && known.Deployed != nil:
+			spec := &s.Spec
+			if !isSubmitted {
+				spec = cmp.Or(rollout.SpecInForce(s), spec)
+			}
+
+			kept, _ := byhand.SplitByOutcome(known, changes, spec)
+			record(byhand.Without(known, kept, spec))
+		}
+	}
+	return recorded
+}
+
+// report returns what becomes of each change by hand. before and after are the cluster state around the rehearsal.
+func (m handMerge) report(before, after *store.Snapshot, sub *submission) (all []shoalapi.HandChange) {
+	if sub.kind == kindComparison || sub.kind == kindImageUpdate { // neither has a plan of its own
+		return nil
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(m.changes)) {
+		var spec *swarm.ServiceSpec
+		if s, exists := findInStack(after, sub.stack, name); exists {
+			spec = &s.Spec
+		}
+
+		kept, undone := byhand.SplitByOutcome(m.services[name], m.changes[name], spec)
+		i := slices.IndexFunc(sub.Services, func(s shoalapi.SubmittedService) bool { return s.Spec.Name == name })
+		if i >= 0 && sub.command() == byhand.Deploy {
+			// What a deploy leaves is in the files now, unless the client has taken it from the service.
+			kept = slices.DeleteFunc(kept, func(c byhand.Change) bool { return !c.IsImage() || !sub.Services[i].HasLiveImage })
+		}
+		all = slices.Concat(all, m.describe(before, name, kept, true), m.describe(before, name, undone, false))
+	}
+	return all
+}

@@ -1,0 +1,247 @@
+package stacks
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// handChanges holds the changes by hand of a stack, and what package byhand has found them in.
+type handChanges struct {
+	stack    *cluster.Stack
+	services map[string]byhand.Service
+	changes  map[string][]byhand.Change // only of the services that have any
+}
+
+// knownRevision is a revision with what has become of it.
+type knownRevision struct {
+	cluster.Outcome
+	specs rollout.Specs
+}
+
+// findHandChanges compares a stack's services with its live revision. If none has gone live, the first one counts.
+func findHandChanges(snap *store.Snapshot, name string) *handChanges {
+	h := &handChanges{loadStack(snap, name), map[string]byhand.Service{}, map[string][]byhand.Change{}}
+
+	var revisions []knownRevision // from the live one on
+	for _, o := range slices.Backward(listOutcomes(snap, h.stack)) {
+		config, _ := store.Get[*cluster.Config](snap, o.ID)
+		revisions = slices.Insert(revisions, 0, knownRevision{o, readRevision(config).Services})
+		if o.WasLive {
+			break
+		}
+	}
+	if len(revisions) == 0 {
+		return h
+	}
+
+	for _, s := range snap.StackServices(name) {
+		h.services[s.Spec.Name] = h.describeService(snap, s, revisions)
+	}
+	for service, spec := range revisions[0].specs {
+		if _, exists := h.services[service]; !exists && mustExist(service, revisions) {
+			h.services[service] = byhand.Service{Deployed: &spec}
+		}
+	}
+
+	for service, known := range h.services {
+		if changes := byhand.Find(known); len(changes) > 0 {
+			h.changes[service] = changes
+		}
+	}
+	return h
+}
+
+// mustExist reports whether only a person can have caused the absence of a service of the first of the revisions.
+func mustExist(service string, revisions []knownRevision) bool {
+	return revisions[0].WasLive && !slices.ContainsFunc(revisions, func(r knownRevision) bool {
+		_, isPart := r.specs[service]
+		return !isPart && !r.hasGoneBack()
+	})
+}
+
+func (r knownRevision) hasGoneBack() bool { return r.WentBack && r.State.HasEnded() }
+
+// isAhead reports whether a revision's rollout has not come to its change of a service.
+func (h *handChanges) isAhead(r knownRevision, service string) bool {
+	if h.stack.Rollout == nil || r.ID != h.stack.Latest().ID {
+		return false
+	}
+
+	return slices.ContainsFunc(h.stack.Rollout.Changes, func(c *cluster.ServiceChange) bool {
+		return c.Name == service && c.Progress == cluster.ChangeWaits && c.Before == nil
+	})
+}
+
+// describeService returns the specs from which a service's live spec may have its values.
+func (h *handChanges) describeService(snap *store.Snapshot, s *cluster.Service, revisions []knownRevision) byhand.Service {
+	name, known := s.Spec.Name, byhand.Service{Live: &s.Spec}
+	for _, r := range revisions {
+		recorded, isPart := r.specs[name]
+		if !isPart {
+			continue
+		}
+
+		spec := withNetworkIDs(snap, &recorded, s)
+		isJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !cluster.Scheduled(spec)
+		switch {
+		case known.Deployed == nil:
+			known.Deployed = spec
+		case h.isAhead(r, name):
+		case slices.Contains(r.Stayed, name):
+			known.Leftovers = append(known.Leftovers, *spec)
+			known.KeptNewImage = cluster.ImageOf(spec) == cluster.ImageOf(&s.Spec)
+		case !r.hasGoneBack() || isJob:
+			known.Leftovers = append(known.Leftovers, *spec)
+		case r.specs.Awaited()[name]: // it must not run again, so an automatic rollback leaves it or takes its replicas
+			known.Leftovers = append(known.Leftovers, *spec)
+			if idle := cluster.CloneSpec(spec); isImageUpdate(r.Outcome) && rollout.TaskCount(idle) != nil {
+				*rollout.TaskCount(idle) = 0
+				known.Leftovers = append(known.Leftovers, *idle)
+			}
+		case len(r.KeptRestrictions) > 0:
+			restricted := cluster.CloneSpec(known.Deployed)
+			losses.KeepRestrictions(restricted, spec)
+			known.Leftovers = append(known.Leftovers, *restricted)
+		}
+	}
+	return known
+}
+
+func isImageUpdate(o cluster.Outcome) bool { return strings.HasPrefix(o.Origin, imageUpdateOrigin) }
+
+// withNetworkIDs returns a spec that names the networks of a service by their IDs, as that does. s may be nil.
+func withNetworkIDs(snap *store.Snapshot, spec *swarm.ServiceSpec, s *cluster.Service) *swarm.ServiceSpec {
+	out := *spec
+	out.TaskTemplate.Networks = slices.Clone(spec.TaskTemplate.Networks)
+	for i, attachment := range out.TaskTemplate.Networks {
+		n, exists := snap.NetworkByName(attachment.Target)
+		isAttached := func(a swarm.NetworkAttachmentConfig) bool { return a.Target == n.ID }
+		if exists && s != nil && slices.ContainsFunc(s.Spec.TaskTemplate.Networks, isAttached) {
+			out.TaskTemplate.Networks[i].Target = n.ID
+		}
+	}
+	return &out
+}
+
+// listUndoneByDeploy returns the changes that a deploy of the live revision's files would undo. Without --prune, that
+// keeps a service that was added.
+func (h *handChanges) listUndoneByDeploy(snap *store.Snapshot) (all []shoalapi.HandChange) {
+	for _, name := range slices.Sorted(maps.Keys(h.changes)) {
+		if h.services[name].Deployed != nil {
+			all = append(all, h.describe(snap, name, h.changes[name], false)...)
+		}
+	}
+	return all
+}
+
+// describe returns an entry for each setting among a service's changes.
+func (h *handChanges) describe(
+	snap *store.Snapshot,
+	service string,
+	changes []byhand.Change,
+	isKept bool,
+) (all []shoalapi.HandChange) {
+	for _, c := range changes {
+		i := slices.IndexFunc(all, func(e shoalapi.HandChange) bool { return e.Kind == c.Kind && e.Setting == c.Setting })
+		if i < 0 {
+			i, all = len(all), append(all, h.newEntry(snap, service, c))
+		}
+
+		all[i].IsKept = isKept
+		if c.Name != "" {
+			all[i].Names = append(all[i].Names, c.Name)
+		}
+	}
+	return all
+}
+
+func (h *handChanges) newEntry(snap *store.Snapshot, service string, c byhand.Change) shoalapi.HandChange {
+	entry := shoalapi.HandChange{Service: service, Kind: c.Kind, Setting: c.Setting}
+	switch live := h.services[service].Live; {
+	case c.Kind == shoalapi.HandReplicas:
+		entry.Replicas = *cmp.Or(rollout.TaskCount(live), new(uint64(1)))
+	case c.IsImage():
+		entry.Image, _ = cluster.SplitDigest(cluster.ImageOf(live))
+	}
+
+	if a := h.findAuditEntry(snap, service, c); a != nil {
+		entry.Who, entry.At = a.Who, a.CreatedAt
+	}
+	return entry
+}
+
+// findAuditEntry returns the last entry of the audit log that may be a change by hand, or nil. An entry names only the
+// fields of a spec, such as Env, and a rollout's writes have entries too.
+func (h *handChanges) findAuditEntry(snap *store.Snapshot, service string, c byhand.Change) *cluster.Audit {
+	var entries []*cluster.Audit // oldest first
+	for a := range snap.AuditNewestFirst() {
+		if a.Object == cluster.KindService && a.Name == service && a.Stack == h.stack.ID && mayRecord(a, c) {
+			entries = append(entries, a)
+		}
+	}
+	slices.Reverse(entries)
+
+	// A rollout that keeps a change does not write its field, but it may write another variable or label.
+	isSetting := c.Kind == shoalapi.HandSetting || c.Kind == shoalapi.HandRestriction
+	if isSetting && !c.IsImage() && len(entries) > 0 {
+		entries = h.dropRolloutEntries(snap, entries, c)
+	}
+
+	if len(entries) == 0 {
+		return nil
+	}
+	return entries[len(entries)-1]
+}
+
+// dropRolloutEntries returns a service's entries without those that its revisions account for: the first after each
+// revision that changes the field, and the second too if that revision went back.
+func (h *handChanges) dropRolloutEntries(snap *store.Snapshot, entries []*cluster.Audit, c byhand.Change) []*cluster.Audit {
+	service := entries[0].Name
+
+	var earlier swarm.ServiceSpec
+	for _, o := range listOutcomes(snap, h.stack) {
+		config, _ := store.Get[*cluster.Config](snap, o.ID)
+		spec, isPart := readRevision(config).Services[service]
+		first := slices.IndexFunc(entries, func(a *cluster.Audit) bool { return !a.CreatedAt.Before(config.CreatedAt) })
+		if isPart && earlier.Name != "" && first >= 0 && c.Differ(&earlier, &spec) {
+			count := 1
+			if o.WentBack {
+				count = 2
+			}
+			entries = slices.Delete(entries, first, min(first+count, len(entries)))
+		}
+		if !o.WentBack {
+			earlier = spec
+		}
+	}
+	return entries
+}
+
+// mayRecord reports whether an entry about a service names the field of a change.
+func mayRecord(a *cluster.Audit, c byhand.Change) bool {
+	name := c.SpecField()
+	switch c.Kind {
+	case shoalapi.HandAdded:
+		return a.Action == "create"
+	case shoalapi.HandRemoved:
+		return a.Action == "remove"
+	case shoalapi.HandStopped, shoalapi.HandReplicas:
+		name = "Replicas"
+	}
+
+	return a.Action != "create" && slices.ContainsFunc(strings.Split(a.Detail, ", "), func(detail string) bool {
+		field, _, _ := strings.Cut(detail, " ") // such as "replicas 1 -> 3"
+		return strings.EqualFold(field, name)
+	})
+}
