@@ -414,3 +414,25 @@ func TestChangeByHandNamesItsAuthorAndHidesNamesFromViewers(t *testing.T) {
 		}
 	})
 }
+
+func TestDeployOfTheRestoredSecretKeepsTheTasks(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		deploy := func(value string) {
+			s := stackOf(safePart("web", 1, readingKey))
+			s.Secrets = keyOfStack(value)
+			r.submitAll(s)
+		}
+
+		deploy("one")
+		deploy("two")
+		r.rollBackStack()
+
+		task := r.task("s_web.1").ID
+		for i, value := range []string{"one", "one", "two"} {
+			deploy(value)
+			if isKept := r.task("s_web.1").ID == task; isKept != (value == "one") {
+				r.Errorf("deploy %d with %q has kept the task: %t", i, value, isKept)
+			}
+		}
+	})
+}

@@ -208,6 +208,9 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
+	if sub.kind != kindComparison {
+		sub.keepEqualVersions(d.snapshot())
+	}
 	merge := d.keepChangesByHand(ctx, sub)
 
 	rehearsal := d
