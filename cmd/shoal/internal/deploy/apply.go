@@ -122,6 +122,7 @@ func (d *Deployment) send(ctx context.Context, submit func(context.Context) (sho
 			}
 		}
 
+		d.showHandChanges(d.submitted.ChangesByHand)
 		d.printWarnings(d.submitted.Warnings)
 		if d.isDryRun {
 			d.printStages(d.cli.Cli.Err(), d.submitted.Stages)

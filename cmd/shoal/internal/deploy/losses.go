@@ -58,6 +58,9 @@ func (d *Deployment) confirmRollback(ctx context.Context, request *shoalapi.Roll
 	}
 
 	request.To = planned.RolledBackTo
+	if len(listKinds(planned.Losses, shoalapi.LossAsks)) > 0 { // the answer may depend on them
+		d.showHandChanges(planned.ChangesByHand)
+	}
 	return d.confirmLosses(ctx, planned.Losses)
 }
 

@@ -97,6 +97,8 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 		d.showOutline(changes, planned.Stages)
 		d.suggestCheckpoints(planned)
 	}
+
+	d.showHandChanges(planned.ChangesByHand)
 	return d.confirmLosses(ctx, planned.Losses)
 }
 
@@ -106,7 +108,7 @@ func (d *Deployment) showOutline(changes []shoalapi.DryRunChange, stages []shoal
 		dryrun.PrintOutline(d.cli.Out(), changes)
 		d.printStages(d.cli.Out(), stages)
 	}
-	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune && len(d.opts.Services) == 0 {
+	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune && len(d.opts.Services) == 0 && d.redeploy == nil {
 		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
 		d.progress.Printf("%s", progress.Wrap(line, "  "))
 	}
@@ -129,6 +131,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 		return ErrNothingToConfirm
 	}
 
+	d.showHandChanges(planned.ChangesByHand)
 	d.printStages(d.cli.Out(), planned.Stages)
 	d.suggestCheckpoints(planned)
 	d.hasShownPlan = d.opts.ShowsProgress

@@ -174,6 +174,10 @@ func (d *Deployment) reread(ctx context.Context, stored shoalapi.Variables, chan
 		return errors.New(progress.Wrap(err.Error(), ""))
 	}
 
+	if d.redeploy.change != nil {
+		d.showEarlierVariables(stored.VariableSet, *revision.Variables)
+	}
+
 	// Built images, digests and copies of files come from that revision, even if a later one has replaced them.
 	for name, spec := range revision.Services {
 		service := d.current[name]

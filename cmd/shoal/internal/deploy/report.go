@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Report is what `status` and `deploy` print with --format json.
@@ -19,6 +20,8 @@ type Report struct {
 	// Revision is the stack's latest or, after a deploy, the one that it submitted. It is nil if there is none.
 	Revision *cluster.Outcome
 	Services []ServiceReport
+	// ChangesByHand lists those that the deploy has kept or undone or, for `status`, that the next deploy would undo.
+	ChangesByHand []shoalapi.HandChange `json:",omitempty"`
 }
 
 // ServiceReport is the state of one service in a [Report].
@@ -38,7 +41,7 @@ type ServiceReport struct {
 
 // Report returns the survey for programs. The caller sets OK and Error.
 func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
-	report := Report{Stack: s.name}
+	report := Report{Stack: s.name, ChangesByHand: s.ChangesByHand}
 	if latest := deployed.Latest(s.Stack); latest.Number > 0 {
 		report.Revision = &latest.Outcome
 	}
@@ -68,7 +71,7 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 // Report returns what has become of the deployment, at whichever step it has ended. It lists no services if the swarm
 // does not answer. The caller sets OK and Error.
 func (d *Deployment) Report(ctx context.Context) Report {
-	report := Report{Stack: d.opts.Stack}
+	report := Report{Stack: d.opts.Stack, ChangesByHand: d.submitted.ChangesByHand}
 	if d.submitted.Number > 0 {
 		report.Revision = &cluster.Outcome{Number: d.submitted.Number, ID: d.submitted.ID}
 	}

@@ -48,6 +48,7 @@ func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore,
 	}
 
 	printRestorePlan(d.cli.Cli.Out(), d.opts.Stack, plan, time.Now())
+	d.showHandChanges(plan.ChangesByHand)
 	d.printWarnings(plan.Warnings)
 	if err := confirm(); err != nil {
 		return err

@@ -106,11 +106,11 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	}
 
 	login, err := d.findLogin(c.Image)
-	resolve := d.chooseImage(&spec, p >= forOutline)
+	resolve, isLive := d.chooseImage(&spec, p >= forOutline)
 	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
 		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
 	}
-	return shoalapi.SubmittedService{Spec: spec, Login: login, Resolve: resolve}, err
+	return shoalapi.SubmittedService{Spec: spec, Login: login, Resolve: resolve, HasLiveImage: isLive}, err
 }
 
 // findLogin returns the X-Registry-Auth header for an image.
@@ -140,10 +140,11 @@ func (d *Deployment) findLogin(image string) (string, error) {
 	return auth, nil
 }
 
-// chooseImage applies [Options.Resolve] to spec. It reports whether the swarm is to ask the registry.
-func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) bool {
+// chooseImage applies [Options.Resolve] to spec. It reports whether the swarm is to ask the registry, and
+// whether spec has got the image that the service has now.
+func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (asksRegistry, isLive bool) {
 	if d.usePulledImage(spec, skipsRegistry) {
-		return !skipsRegistry
+		return !skipsRegistry, false
 	}
 
 	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.opts.Resolve
@@ -160,7 +161,7 @@ func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) bo
 
 	switch {
 	case cluster.IsSwarmImage(c.Image) && !keeps: // no registry knows it
-		return false
+		return false, false
 	case isSame && (keeps || resolve != ResolveAlways || skipsRegistry):
 		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
 		placement, had := spec.TaskTemplate.Placement, old.TaskTemplate.Placement
@@ -168,7 +169,7 @@ func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) bo
 		if resolve != ResolveNever && len(placement.Platforms) == 0 && had != nil && isPinned {
 			placement.Platforms = had.Platforms // they came with the digest; losing them would replace the tasks
 		}
-		return false
+		return false, true
 	}
-	return resolve != ResolveNever && !skipsRegistry
+	return resolve != ResolveNever && !skipsRegistry, false
 }

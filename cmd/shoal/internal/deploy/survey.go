@@ -87,6 +87,8 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 			fmt.Fprintln(cli.Out(), progress.Wrap("  "+note, "    "))
 		}
 	}
+
+	printHandChanges(cli.Out(), "\nChanges by hand that the next deploy undoes:", s.name, s.ChangesByHand)
 }
 
 // behaviorOffer lists the behavior changes of [cluster.BehaviorVersion].

@@ -299,7 +299,7 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 		c.report(shoalapi.ChildReport{
 			Applied:  true,
 			Revision: done.ID,
-			Warnings: d.Warnings(),
+			Warnings: append(d.Warnings(), d.DescribeHandChanges()...),
 			Losses:   done.Losses,
 		})
 	}
