@@ -183,6 +183,13 @@ func TestSearchFindsOtherSpellings(t *testing.T) {
 	}
 }
 
+func TestALongWordIsNotCutAtEachLetter(t *testing.T) {
+	index, word := loadSample("# Manual", "# Apples").BuildIndex(), strings.Repeat("a", 10_000)
+	if got := testing.AllocsPerRun(1, func() { index.Search(word) }); got > 100 {
+		t.Errorf("got %.0f allocations, want at most 100", got)
+	}
+}
+
 func TestFormsOfAWordShareAStem(t *testing.T) {
 	for _, forms := range []string{
 		"deploy deploys deployed deployments", "policy policies", "log logs logging", "address addresses",

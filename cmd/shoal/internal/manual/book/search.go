@@ -40,6 +40,9 @@ const (
 // minPrefix is the length from which a word also matches the longer words that begin with it.
 const minPrefix = 4
 
+// maxJoined is the length of the longest word that may be two words in one. Trying each cut takes quadratic time.
+const maxJoined = 64
+
 // The parameters of the ranking function BM25, which weighs the occurrences in a section's body. The penalty is
 // below the usual 0.75, so that a key in a long table is still found.
 const (
@@ -252,7 +255,7 @@ func (x *Index) scoreWord(words []string, n int) map[int]int {
 		}
 	}
 
-	for cut := minStem; cut < len(word); cut++ {
+	for cut := minStem; cut < len(word) && len(word) <= maxJoined; cut++ {
 		try(makePhrase(word[:cut], word[cut:]), exactShare)
 	}
 	if n > 0 {

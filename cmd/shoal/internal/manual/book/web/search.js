@@ -4,6 +4,7 @@
 const maxResults = 5;
 const maxPerPage = 2;
 const minStem = 3;
+const maxJoined = 64;
 const minPrefix = 4;
 const shares = { exact: 100, joined: 50, prefix: 50, phrase: 40 };
 
@@ -48,7 +49,7 @@ function scoreWord(index, words, n) {
     if (word.length >= minPrefix && term.startsWith(word) && !term.includes(" ")) tryTerm(term, shares.prefix);
   }
 
-  for (let cut = minStem; cut < word.length; cut++) {
+  for (let cut = minStem; cut < word.length && word.length <= maxJoined; cut++) {
     tryTerm(makePhrase(index, word.slice(0, cut), word.slice(cut)), shares.exact);
   }
   if (n > 0) tryTerm(stemWord(index, words[n - 1] + word), shares.joined);
