@@ -1,7 +1,6 @@
 package losses
 
 import (
-	"bytes"
 	"fmt"
 	"path"
 	"slices"
@@ -192,47 +191,6 @@ func findNeighborWriters(s *service, target string, after *Inventory) (found []L
 			IsSevere:       isCopy && l.volume != "",
 			HarmsProtected: n.isProtected,
 		})
-	}
-	return found
-}
-
-type secret struct {
-	name  string
-	value []byte
-}
-
-func deriveSecrets(spec *swarm.ServiceSpec, values map[string][]byte) map[string]secret {
-	secrets := map[string]secret{}
-	for _, r := range containerOf(spec).Secrets {
-		if r != nil && r.File != nil && values[r.SecretID] != nil {
-			secrets[r.File.Name] = secret{r.SecretName, values[r.SecretID]}
-		}
-	}
-	return secrets
-}
-
-// compareSecrets finds the secrets that change for a service with data. A database keeps the password that it was
-// created with. A rotation is not seen here, because it updates the services itself.
-func compareSecrets(before, after *Inventory) (found []Loss) {
-	for _, old := range before.services {
-		for _, s := range findSuccessors(old, before, after) {
-			keepsData := func(target string) bool { return s.writesAt(target, old.data[target].location) }
-			if !slices.ContainsFunc(sortedKeys(old.data), keepsData) {
-				continue
-			}
-
-			for _, target := range sortedKeys(old.secrets) {
-				had := old.secrets[target]
-				if gets, ok := s.secrets[target]; ok && !bytes.Equal(had.value, gets.value) {
-					found = append(found, Loss{
-						Kind: shoalapi.AllowSecrets,
-						Text: fmt.Sprintf("%s gets another value for secret %s, but its data may need the old one",
-							s.name, had.name),
-						Advice: "keep the deployed value, or change it with 'shoal secret rotate'",
-					})
-				}
-			}
-		}
 	}
 	return found
 }

@@ -32,6 +32,8 @@ type Stack struct {
 	Inputs *cluster.Inputs
 	// Secrets holds the values of its services' secrets by ID. A secret that is absent is not compared.
 	Secrets map[string][]byte
+	// Stored holds its stored variables. Without them, passwords in the environment are not compared.
+	Stored []cluster.Variable
 	// Checkpointed names the volumes that have checkpoints, in order. Only those before a change matter.
 	Checkpointed []string
 	// Neighbors lists the swarm's other services. Only those after a change matter.
@@ -49,6 +51,7 @@ type Neighbor struct {
 type Inventory struct {
 	services     []*service // sorted by name
 	inputs       *cluster.Inputs
+	stored       []cluster.Variable
 	checkpointed []string
 	// neighbors is derived on demand, because only a new route or volume can collide with them.
 	neighbors func() []*service
@@ -83,7 +86,7 @@ type Loss struct {
 
 // Derive returns what a stack has. The result refers to the specs, which must not change while it is in use.
 func Derive(stack Stack) *Inventory {
-	has := &Inventory{inputs: stack.Inputs, checkpointed: stack.Checkpointed}
+	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
 	for _, name := range sortedKeys(stack.Specs) {
 		spec := new(stack.Specs[name])
 		has.services = append(has.services, &service{
@@ -122,7 +125,7 @@ func Compare(before, after *Inventory) []Loss {
 		compareData(before, after),
 		findSecondWriters(before, after),
 		findDeletedCheckpoints(before, after),
-		compareSecrets(before, after),
+		compareCredentials(before, after),
 		compareRoutes(before, after),
 		findSharedRoutes(before, after),
 		compareRestrictions(before, after),
