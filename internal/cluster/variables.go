@@ -25,7 +25,7 @@ const DotEnv = ".env"
 // The limits of one stack's variables. A change and its undo must fit into one log entry, beside a deploy.
 const (
 	MaxVariables     = 500
-	MaxVariablesSize = 64 << 10 // bytes of all names, paths and values
+	MaxVariablesSize = 64 << 10 // bytes of all names, paths, values and templates
 	maxVariableFiles = 50
 	maxVariableName  = 200 // bytes of a name or a path
 )
@@ -108,7 +108,9 @@ func (id VariableID) Compare(other VariableID) int {
 type Variable struct {
 	VariableID
 	Value string `json:",omitempty"`
-	// ChangedIn is the [VariableSet.Number] that gave it this value.
+	// Template, if set, makes Value follow other variables. It is as confidential as Value.
+	Template *VariableTemplate `json:",omitempty"`
+	// ChangedIn is the [VariableSet.Number] that gave it this value or template.
 	ChangedIn uint64
 	ChangedBy string    `json:",omitempty"`
 	ChangedAt time.Time `json:"ChangedAt,omitzero"`
@@ -130,16 +132,22 @@ type VariableChange struct {
 	// File is the [VariableID.File] of all names below. If it is empty, see [VariableSet.Resolve].
 	File string            `json:",omitempty"`
 	Set  map[string]string `json:",omitempty"`
+	// Templates gives variables of Set a template, from which the swarm makes their values. The others are literal.
+	Templates map[string]*VariableTemplate `json:",omitempty"`
 	// Generate names variables that get a random value, unless they exist.
 	Generate []string `json:",omitempty"`
 	Remove   []string `json:",omitempty"`
+	// Dependents lists the other variables whose values change, because they refer to those above. A submission must
+	// list them, which shows that its specs have their new values.
+	Dependents []VariableID `json:",omitempty"`
 }
 
 // VariableUse records how a revision's files were read, so that they can be read again with other values.
 type VariableUse struct {
 	// Number is the [VariableSet.Number] that the deploy has read.
 	Number uint64 `json:",omitempty"`
-	// Stored lists the variables that had the swarm's value, and Local those whose value only the client had.
+	// Stored lists the variables that had the swarm's value, with those that they refer to. Local lists those whose
+	// value only the client had.
 	Stored []VariableID `json:",omitempty"`
 	Local  []VariableID `json:",omitempty"`
 	// Unset names the placeholders that had no value, and EnvFiles the paths of the `env_file` entries.
@@ -173,6 +181,11 @@ func (s VariableSet) Find(id VariableID) (Variable, bool) {
 	return Variable{}, false
 }
 
+// search returns the position that a variable has or would get.
+func (s VariableSet) search(id VariableID) (i int, exists bool) {
+	return slices.BinarySearchFunc(s.Variables, id, Variable.Compare)
+}
+
 // Resolve returns the variable that a user means by a name. Without a file, that is the one of [DotEnv], unless only
 // another file has the name.
 func (s VariableSet) Resolve(file, name string) (VariableID, error) {
@@ -197,13 +210,14 @@ func (s VariableSet) Resolve(file, name string) (VariableID, error) {
 		name, strings.Join(files, ", "))
 }
 
-// Apply returns the set after a change by somebody. If nothing differs, the number stays. No error quotes a value.
+// Apply returns the set after a change by somebody. The variables that refer to a changed one are changed too. If
+// nothing differs, the number stays. No error quotes a value.
 func (s VariableSet) Apply(change VariableChange, by string, at time.Time) (VariableSet, error) {
 	if err := change.validate(); err != nil {
 		return s, err
 	}
 
-	next := VariableSet{Number: s.Number + 1, Variables: slices.Clone(s.Variables), Files: slices.Clone(s.Files)}
+	next := s.startChange()
 	for _, name := range change.Names() {
 		id, err := s.Resolve(change.File, name)
 		if err != nil {
@@ -212,26 +226,49 @@ func (s VariableSet) Apply(change VariableChange, by string, at time.Time) (Vari
 
 		old, exists := s.Find(id)
 		value, isSet := change.Set[name]
+		v := Variable{VariableID: id, Value: value, Template: change.Templates[name]}
+		v.ChangedIn, v.ChangedBy, v.ChangedAt = next.Number, by, at
+
 		isRemoved := slices.Contains(change.Remove, name)
 		switch {
 		case isRemoved && !exists:
 			return s, invalidArgument("variable %s is not stored: see 'shoal env ls'", id)
 		case isRemoved:
 			next.remove(id)
-		case isSet && (!exists || value != old.Value):
-			next.put(Variable{id, value, next.Number, by, at})
+		case isSet && (!exists || !v.hasSameContent(old)):
+			next.put(v)
 		case !exists:
-			next.put(Variable{id, GenerateValue(), next.Number, by, at})
+			v.Value = GenerateValue()
+			next.put(v)
 		}
 	}
 
 	if change.File != "" { // an imported file may be empty
 		next.addFile(change.File)
 	}
+	if err := next.finishChange(s, by, at); err != nil {
+		return s, err
+	}
 	if slices.Equal(next.Variables, s.Variables) && slices.Equal(next.Files, s.Files) {
 		return s, nil
 	}
-	return next, next.checkSize()
+	return next, nil
+}
+
+// startChange returns a copy of the set with the next number.
+func (s VariableSet) startChange() VariableSet {
+	return VariableSet{Number: s.Number + 1, Variables: slices.Clone(s.Variables), Files: slices.Clone(s.Files)}
+}
+
+// finishChange expands the templates of a set that was made from before, and checks its limits.
+func (s *VariableSet) finishChange(before VariableSet, by string, at time.Time) error {
+	if err := s.checkSize(); err != nil { // this bounds the work below
+		return err
+	}
+	if err := s.expand(before, by, at); err != nil {
+		return err
+	}
+	return s.checkSize()
 }
 
 // Revert returns the set without the changes of a revision. A variable that was changed again since then stays.
@@ -248,7 +285,15 @@ func (s VariableSet) Revert(undo VariablesUndo) VariableSet {
 			next.put(v)
 		}
 	}
-	return next
+
+	// A variable that stays may refer to one that has gone back, or the reverse. A rollback cannot be refused, so if a
+	// template no longer expands, all variables keep their last values.
+	expanded := next
+	expanded.Variables = slices.Clone(next.Variables)
+	if expanded.finishChange(VariableSet{}, "", time.Time{}) != nil {
+		return next
+	}
+	return expanded
 }
 
 // ChangedSince returns the variables that may give a revision's files other values than the revision had.
@@ -272,7 +317,7 @@ func (s VariableSet) ChangedSince(use VariableUse) (changed []VariableID) {
 
 func (s *VariableSet) put(v Variable) {
 	s.remove(v.VariableID)
-	i, _ := slices.BinarySearchFunc(s.Variables, v.VariableID, Variable.Compare)
+	i, _ := s.search(v.VariableID)
 	s.Variables = slices.Insert(s.Variables, i, v)
 	s.addFile(v.File)
 }
@@ -290,23 +335,25 @@ func (s *VariableSet) addFile(file string) {
 func (s VariableSet) checkSize() error {
 	size := 0
 	for _, v := range s.Variables {
-		size += len(v.File) + len(v.Name) + len(v.Value)
+		size += len(v.File) + len(v.Name) + len(v.Value) + v.Template.size()
 	}
 
-	switch {
-	case len(s.Variables) > MaxVariables:
-		return errTooManyVariables(len(s.Variables))
-	case len(s.Files) > maxVariableFiles:
+	if len(s.Files) > maxVariableFiles {
 		return invalidArgument("a stack can store variables for %d env files: merge some files", maxVariableFiles)
+	}
+	return CheckVariableLimits(len(s.Variables), size)
+}
+
+// CheckVariableLimits returns an error if a stack cannot store that many variables, or that many bytes.
+func CheckVariableLimits(count, size int) error {
+	switch {
+	case count > MaxVariables:
+		return invalidArgument("a stack can store %d variables, not %d: move some into a config", MaxVariables, count)
 	case size > MaxVariablesSize:
 		return invalidArgument("the variables would take %d bytes, and a stack can store %d KiB:\n"+
 			"move long values into secrets or configs", size, MaxVariablesSize>>10)
 	}
 	return nil
-}
-
-func errTooManyVariables(count int) error {
-	return invalidArgument("a stack can store %d variables, not %d: move some into a config", MaxVariables, count)
 }
 
 // Names returns the sorted names of the variables that the change mentions.
@@ -320,8 +367,17 @@ func (c VariableChange) Names() []string {
 	return names
 }
 
-// storedVariableName matches the names that Compose accepts in an env file.
-var storedVariableName = regexp.MustCompile(`^[\pL\pN_.\[\]-]+$`)
+// AffectedNames returns [VariableChange.Names], followed by the names of the dependents.
+func (c VariableChange) AffectedNames() []string {
+	names := c.Names()
+	for _, id := range c.Dependents {
+		names = append(names, id.Name)
+	}
+	return names
+}
+
+// storedVariableName matches the printable names that an env file can have. With `format: raw`, that includes Db:Name.
+var storedVariableName = regexp.MustCompile(`^[^=\pC\pZ\x{FFFD}]+$`)
 
 func (c VariableChange) validate() error {
 	isPlainPath := c.File == path.Clean(c.File) && !strings.ContainsFunc(c.File, unicode.IsControl)
@@ -330,21 +386,34 @@ func (c VariableChange) validate() error {
 	}
 
 	names := c.Names()
-	if len(names) > MaxVariables {
-		return errTooManyVariables(len(names))
+	if err := CheckVariableLimits(len(names), 0); err != nil {
+		return err
+	}
+	for name := range c.Templates {
+		if _, isSet := c.Set[name]; !isSet {
+			return invalidArgument("variable %.40q has a template, but is not in Set: add it there", name)
+		}
 	}
 
 	for i, name := range names {
-		value := c.Set[name]
 		switch {
 		case !storedVariableName.MatchString(name) || len(name) > maxVariableName:
 			start, _, _ := strings.Cut(name, "=") // the rest would be a value
 			return invalidArgument("invalid variable name %.40q: use only letters, digits and _", start)
 		case i > 0 && name == names[i-1]:
 			return invalidArgument("variable %s is given twice: give it once", name)
-		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
-			return invalidArgument("the value of %s is not UTF-8 text: convert it, or use a secret", name)
 		}
+
+		if err := checkVariableValue(name, c.Set[name]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkVariableValue(name, value string) error {
+	if !utf8.ValidString(value) || strings.ContainsRune(value, 0) {
+		return invalidArgument("the value of %s is not UTF-8 text: convert it, or use a secret", name)
 	}
 	return nil
 }

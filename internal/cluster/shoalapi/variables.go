@@ -16,6 +16,8 @@ type Variables struct {
 	// Unaccepted lists what operators other than the caller have stored or removed, and no admin since. A client must not
 	// let these variables choose a command, or a file outside the project.
 	Unaccepted cluster.Unaccepted `json:",omitempty"`
+	// SupportsTemplates means that the swarm can store references between variables. It is false during an upgrade.
+	SupportsTemplates bool `json:",omitempty"`
 }
 
 // VariableEdit is a change of variables as `shoal env` makes it.

@@ -257,31 +257,28 @@ func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submi
 		return nil
 	}
 
+	if len(changed) == 0 {
+		return d.writeVariables(ctx, record)
+	}
+
 	who, _ := roles.PersonFrom(ctx)
-	number := cmp.Or(old.Number, d.snapshot().Index()) // as in changeVariables
-	undo := &cluster.VariablesUndo{Number: number + 1, Unaccepted: record.Unaccepted}
+	record.Number = cmp.Or(old.Number, d.snapshot().Index()) // as in changeVariables
+	restored, err := record.Restore(changed, who.Name, d.m.Store.Now())
+	if err != nil {
+		return err
+	}
+
+	sub.undo = restored.UndoTo(old.VariableSet)
+	sub.undo.Unaccepted = record.Unaccepted
+	sub.Variables = new(*sub.Variables) // another attempt needs the revision's number
+	sub.Variables.Number = restored.Number
+
+	record.VariableSet = restored
 	for _, v := range changed {
-		if before, existed := old.Find(v.VariableID); existed {
-			undo.Before = append(undo.Before, before)
-		}
-
-		record.Number = number // all of them are one change
-		change := cluster.VariableChange{File: v.File, Set: map[string]string{v.Name: v.Value}}
-		set, err := record.Apply(change, who.Name, d.m.Store.Now())
-		if err != nil {
-			return err
-		}
-		record.VariableSet = set
-
 		record.Unaccepted = record.Unaccepted.Without(v.VariableID)
 		if record.KnowsAuthors && !s.wasAccepted(v) {
 			record.Unaccepted = record.Unaccepted.With(ofUnknownRole(v))
 		}
-	}
-
-	if len(changed) > 0 {
-		sub.Variables, sub.undo = new(*sub.Variables), undo // another attempt needs the revision's number
-		record.Number, sub.Variables.Number = undo.Number, undo.Number
 	}
 	return d.writeVariables(ctx, record)
 }

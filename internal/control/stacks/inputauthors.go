@@ -105,7 +105,7 @@ func noteAuthor(
 		after, exists := changed.Find(id)
 
 		entry, wasUnaccepted := list.Find(id)
-		entry.ReplacesAccepted = entry.ReplacesAccepted || (existed && !wasUnaccepted)
+		entry.ReplacesAccepted = entry.ReplacesAccepted || (existed && !wasUnaccepted) || old.HasFallback(id)
 		entry.VariableID, entry.By, entry.IsRemoved = id, who.Name, !exists
 
 		switch {

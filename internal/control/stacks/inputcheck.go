@@ -46,9 +46,12 @@ func (d draft) checkInputs(ctx context.Context, sub *submission, before *store.S
 
 // describeUnaccepted returns, for each unaccepted input of a submission, who has written it and how to accept it.
 func (s *submission) describeUnaccepted(snap *store.Snapshot) (inputs []string) {
+	record, use := snap.Variables(s.stack, false), *s.Variables
+	use.Stored = record.WithSources(use.Stored) // an older client does not know them
+
 	// A client does not list every variable that it has found missing, so each removal counts.
-	read := slices.DeleteFunc(slices.Clone(listUnaccepted(snap, snap.Variables(s.stack, false))),
-		func(v cluster.UnacceptedVariable) bool { return !v.IsRemoved && !hasRead(*s.Variables, v.VariableID) })
+	read := slices.DeleteFunc(slices.Clone(listUnaccepted(snap, record)),
+		func(v cluster.UnacceptedVariable) bool { return !v.IsRemoved && !hasRead(use, v.VariableID) })
 
 	for _, v := range read[:min(len(read), maxNamedInputs)] {
 		inputs = append(inputs, "- "+v.Describe(s.stack))

@@ -54,12 +54,23 @@ func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 		return nil
 	}
 
+	if err := checkDependents(*sub.VariableChange, old.VariableSet, changed.VariableSet); err != nil {
+		return err
+	}
+
 	sub.Variables = new(*sub.Variables) // another attempt needs the client's number
 	sub.Variables.Number = changed.Number
-	sub.undo = &cluster.VariablesUndo{Number: changed.Number, Unaccepted: old.Unaccepted}
-	for _, v := range old.Variables {
-		if now, _ := changed.Find(v.VariableID); now.ChangedIn != v.ChangedIn {
-			sub.undo.Before = append(sub.undo.Before, v)
+	sub.undo = changed.UndoTo(old.VariableSet)
+	sub.undo.Unaccepted = old.Unaccepted
+	return nil
+}
+
+// checkDependents refuses a change whose client does not follow references, and so has made specs with stale values.
+func checkDependents(change cluster.VariableChange, old, changed cluster.VariableSet) error {
+	for _, id := range old.ListDependents(change, changed) {
+		if !slices.Contains(change.Dependents, id) {
+			return refusal("this also changes variable %s, and the client is too old to follow that:\n"+
+				"upgrade the client, or add --no-deploy and then deploy", id)
 		}
 	}
 	return nil

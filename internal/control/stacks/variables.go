@@ -45,13 +45,14 @@ func (c *Controller) Variables(
 	}
 
 	out := &shoalapi.Variables{VariableSet: record.Clone().(*cluster.Variables).VariableSet}
+	out.SupportsTemplates = supportsTemplates(snap)
 	if visible.To(ctx).SeesValues(stack) {
 		out.Unaccepted = listUnacceptedOfOthers(ctx, snap, record)
 		out.GeneratedSecrets = slices.Sorted(maps.Keys(record.Secrets))
 	}
 	if !withValues {
 		for i := range out.Variables {
-			out.Variables[i].Value = ""
+			out.Variables[i].Value, out.Variables[i].Template = "", nil
 		}
 	}
 	return out, nil
@@ -156,6 +157,8 @@ func (d draft) writeVariables(ctx context.Context, record *cluster.Variables) er
 	switch preview := snap.Preview(record.Stack); {
 	case !snap.HasLevel(cluster.Level6) && !snap.MayTakeLevel(cluster.Level6):
 		return refusal("the swarm stores variables only after its upgrade: run 'shoal swarm finish-upgrade'")
+	case record.HasTemplates() && !supportsTemplates(snap):
+		return refusal("the swarm stores references only after its upgrade: run 'shoal swarm finish-upgrade'")
 	case !validStackName.MatchString(record.Stack):
 		return invalidArgument("invalid stack name %.70q: use up to 61 of a-z, 0-9, _ and -", record.Stack)
 	case preview != nil:
@@ -166,14 +169,23 @@ func (d draft) writeVariables(ctx context.Context, record *cluster.Variables) er
 			maxVariableRecords)
 	}
 
+	level := cluster.Level6
+	if record.HasTemplates() {
+		level = cluster.Level7
+	}
 	if !d.m.IsFork() {
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
+		d.put(func(tx *store.Tx) { tx.TakeLevel(level) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level7) })
 	}
 	return d.m.Update(ctx, func(tx *store.Tx) error {
 		tx.Write(store.PutSpec(record))
 		return nil
 	})
+}
+
+// supportsTemplates reports whether the swarm can store a [cluster.Variable.Template] without ending an upgrade.
+func supportsTemplates(snap *store.Snapshot) bool {
+	return snap.HasLevel(cluster.Level7) || snap.MayTakeLevel(cluster.Level7)
 }
 
 // hasVariables reports whether anything is stored that a deploy of the stack must read.
