@@ -62,6 +62,7 @@ type Deployment struct {
 	isNewPreview    bool
 	parentLosesData bool // see checkParent
 
+	noProject        error // applies unless the swarm names the files
 	missingVariables []string
 	mask             hookMask
 	awaitOrigin      func() cluster.ProjectOrigin // nil unless the files are in the user's own folder
@@ -140,7 +141,7 @@ func (d *Deployment) Build(ctx context.Context) error {
 		d.readPending, d.runSecretCommands, d.buildImages, d.recordBuilds)
 }
 
-func (d *Deployment) findFiles(context.Context) (err error) {
+func (d *Deployment) findFiles(context.Context) error {
 	var read []string
 	o := &d.opts
 	o.Compose.OnRead = func(path string) { read = append(read, path) }
@@ -154,13 +155,16 @@ func (d *Deployment) findFiles(context.Context) (err error) {
 		return nil
 	}
 
-	o.Stack, err = compose.FindProject(&o.Compose, o.Stack)
+	name, err := compose.FindProject(&o.Compose, o.Stack)
+	if errors.Is(err, compose.ErrNoProject) && o.Stack != "" && o.Preview.Name == "" {
+		d.noProject = err
+		return nil
+	}
+
+	o.Stack = name
 	if err == nil && o.Preview.Name != "" {
 		o.Preview.Parent, o.Stack = o.Stack, cluster.PreviewStack(o.Stack, o.Preview.Name)
 		o.Compose.AddPreviewFile()
-	}
-	if err == nil {
-		d.progress.Printf("%s", progress.Wrap("Stack "+o.Stack+", from "+text.List(o.Compose.Files), "  "))
 	}
 	return err
 }
@@ -176,6 +180,13 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 	swarmErr := d.readSwarm(ctx)
 	if err := d.readVariables(ctx); err != nil {
 		return err
+	}
+
+	if len(d.opts.Compose.Files) == 0 && d.noProject != nil {
+		return d.noProject
+	}
+	if d.opts.FindsProject {
+		d.progress.Printf("%s", progress.Wrap("Stack "+d.opts.Stack+", from "+text.List(d.opts.Compose.Files), "  "))
 	}
 
 	d.chooseReading()

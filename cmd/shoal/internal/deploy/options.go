@@ -87,8 +87,8 @@ type Options struct {
 	Ask func(ctx context.Context, question string) (bool, error)
 	// ListsLosses makes a dry run report refused losses in [Deployment.Submitted] instead of failing.
 	ListsLosses bool
-	// ImportsVariables means that the values for [Deployment.EditVariables] come from a file, not from the user.
-	ImportsVariables bool
+	// ImportPath is where this host has the env file that [Deployment.EditVariables] imports, if it has.
+	ImportPath string
 	// AcceptsCorrections changes values that older clients misread. AcceptsReading takes the corrections of the reading
 	// "compose"; see [cluster.LabelCorrections].
 	AcceptsCorrections, AcceptsReading bool

@@ -49,7 +49,7 @@ func (d *Deployment) EditVariables(ctx context.Context, edit shoalapi.VariableEd
 		return false, err
 	}
 
-	change, err := d.completeChange(edit, stored)
+	change, err := d.completeChange(ctx, edit, stored)
 	if err != nil {
 		return false, err
 	}
@@ -249,7 +249,7 @@ func (d *Deployment) checkBuildsKept() error {
 			continue
 		}
 
-		for _, name := range d.redeploy.change.Names() {
+		for _, name := range d.redeploy.change.AffectedNames() {
 			if !b.UsesVariable(name) {
 				continue
 			}
@@ -271,7 +271,7 @@ func (d *Deployment) warnOfUnused(change cluster.VariableChange, changed cluster
 	var unused []string
 	for _, name := range slices.Sorted(maps.Keys(change.Set)) {
 		id, _ := changed.Resolve(change.File, name) // Apply has resolved it before
-		if !slices.Contains(use.Stored, id) && name != "COMPOSE_PROFILES" {
+		if !slices.Contains(use.Stored, id) && !compose.IsSetting(id) {
 			unused = append(unused, id.String())
 		}
 	}

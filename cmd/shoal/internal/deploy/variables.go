@@ -16,9 +16,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 // VariableStore is the swarm's set of variables for a stack, or for the stack's previews.
@@ -65,7 +63,23 @@ func (d *Deployment) readVariables(ctx context.Context) (err error) {
 	if len(opts.Stored.Files) > 0 {
 		d.cli.HideValuesFromScripts()
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return d.useStoredFiles(ctx)
+}
+
+// useStoredFiles lets a stored COMPOSE_FILE replace the files that findFiles has found.
+func (d *Deployment) useStoredFiles(ctx context.Context) error {
+	isReplaced, err := d.opts.Compose.UseStoredFiles()
+	if !isReplaced {
+		return err
+	}
+
+	if d.opts.Preview.Name != "" {
+		d.opts.Compose.AddPreviewFile()
+	}
+	return d.startFindingOrigin(ctx) // the first file may be in another folder
 }
 
 // MissingVariables returns the names that Load has found without a value or a default, also if it has failed.
@@ -94,33 +108,6 @@ func (d *Deployment) addVariables(sub *shoalapi.Submission) error {
 			sub.PlannedOn = &r.latest
 		}
 	}
-	return nil
-}
-
-// checkReplacedValues names the stored values that an import changes, and refuses that for a protected stack. The file
-// may be a colleague's, with the values for development.
-func (d *Deployment) checkReplacedValues(
-	imported cluster.VariableChange,
-	stored shoalapi.Variables,
-	forPreviews bool,
-) error {
-	var names []string
-	for _, v := range stored.Variables {
-		if value, isSet := imported.Set[v.Name]; isSet && v.File == imported.File && value != v.Value {
-			names = append(names, v.Name)
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-
-	effect := "the file replaces the stored value of " + text.ListSome(names, 10)
-	if d.state.IsProtected && !forPreviews {
-		return wrappedError{fmt.Errorf("stack %s is protected, and %s\nNothing was stored. Remove those lines, "+
-			"or change each variable by itself ('shoal env set').\nGuide: shoal docs environment", d.opts.Stack, effect)}
-	}
-
-	d.progress.Warnf("%s", effect)
 	return nil
 }
 

@@ -33,6 +33,8 @@ type envCommand struct {
 	store   deploy.VariableStore
 	project compose.Options // has no files outside a project's folder
 	file    string          // the value of --for
+
+	importPath string // the file that `import` reads, or "" for standard input
 }
 
 func newEnvCommand(dockerCLI *dryrun.Cli) *cobra.Command {
@@ -55,7 +57,10 @@ variable takes precedence over .env.`,
 are kept.
 
 If the Compose file names FILE in env_file, the variables serve that entry.
-Otherwise they fill in the Compose file's placeholders, as .env does.`,
+Otherwise they fill in the Compose file's placeholders, as .env does.
+
+A value such as postgres://app:${DB_PASSWORD}@db keeps its reference, and
+changes when you change the stored DB_PASSWORD.`,
 		Args: cli.ExactArgs(1),
 	})
 
@@ -142,7 +147,6 @@ func addRedeployFlags(cmd *cobra.Command) {
 }
 
 func (e *envCommand) runImport(ctx context.Context, args []string) (err error) {
-	in := compose.EnvImport{For: e.file}
 	var source io.Reader = e.cli.In()
 	if args[0] != "-" {
 		f, err := os.Open(args[0])
@@ -151,33 +155,15 @@ func (e *envCommand) runImport(ctx context.Context, args []string) (err error) {
 		}
 		defer f.Close()
 
-		source, in.Path = f, args[0]
+		source, e.importPath = f, args[0]
 	}
 
-	in.Data, err = readEnvInput(source)
+	edit := shoalapi.VariableEdit{VariableChange: cluster.VariableChange{File: e.file}, OnlyStores: true}
+	edit.Import, err = readEnvInput(source)
 	if err != nil {
 		return err
 	}
-
-	// The file's values may refer to other variables. A preview must not get production's that way.
-	e.project.Behavior = compose.ReadingCompose.Behavior()
-	e.project.SetProjectName(e.store.Stack)
-	if e.store.ForPreviews {
-		e.project.Preview = &shoalapi.Preview{}
-	}
-	e.project.Stored, err = e.store.Fetch(ctx, true)
-	if err != nil {
-		return err
-	}
-
-	change, warning, err := in.Parse(e.project)
-	if err != nil {
-		return err
-	}
-	if warning != "" {
-		fmt.Fprintln(e.cli.Err(), progress.Wrap("WARNING: "+warning, "  "))
-	}
-	return e.edit(ctx, shoalapi.VariableEdit{VariableChange: change, OnlyStores: true})
+	return e.edit(ctx, edit)
 }
 
 func readEnvInput(r io.Reader) ([]byte, error) {
@@ -250,7 +236,7 @@ func (e *envCommand) edit(ctx context.Context, edit shoalapi.VariableEdit) (err 
 
 	opts := deploy.Defaults(deploy.FromFolder)
 	opts.Stack, opts.Finish, opts.Ask = e.store.Stack, daemon.Finish, askAboutLosses(e.cli)
-	opts.ImportsVariables = e.cmd.Name() == "import"
+	opts.Compose, opts.ImportPath = e.project, e.importPath
 	if flags.Changed("timeout") {
 		opts.Timeout, opts.IsTimeoutGiven = timeoutOf(flags), true
 	}

@@ -18,7 +18,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
-	libtext "shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/textfile"
 )
 
@@ -197,29 +196,26 @@ func (a *adapter) parseEnv(path, text string, vars map[string]string) (warning s
 	return "", nil
 }
 
-// nameIncompleteValues lists the variables of an environment file whose values refer to an unset one. The unset name may
-// be the end of a password, so it is not shown. vars holds the parsed file.
+// nameIncompleteValues lists the variables of an environment file whose values refer to an unset one. The unset name
+// may be the end of a password, so it is not shown. vars holds the parsed file.
 func (a *adapter) nameIncompleteValues(text string, vars map[string]string) string {
-	const unset = "SHOAL-UNSET-REFERENCE"
-	marked := referenceForm.ReplaceAllStringFunc(text, func(reference string) string {
-		m := referenceForm.FindStringSubmatch(reference)
-		name := cmp.Or(m[1], m[2])
-		_, isInFile := vars[name]
-		if _, isSet := a.lookup(name); name == "" || isSet || isInFile {
-			return reference
+	lookup := func(name string) (string, bool) {
+		if value, isSet := a.lookup(name); isSet {
+			return value, true
 		}
-		return "${" + name + "-" + unset + "}"
-	})
+		value, isSet := vars[name]
+		return value, isSet
+	}
 
-	// Only the parser knows whether quotes protect a reference. If they do, the mark keeps its brace.
-	values, _ := dotenv.UnmarshalWithLookup(marked+"\n", func(name string) (string, bool) {
-		_, isInFile := vars[name]
-		return "set", isInFile || a.Env[name] != ""
-	})
-	maps.DeleteFunc(values, func(_, value string) bool {
-		return !strings.Contains(strings.ReplaceAll(value, "-"+unset+"}", ""), unset)
-	})
-	return cmp.Or(libtext.ListSome(slices.Sorted(maps.Keys(values)), 10), "a variable")
+	var names []string
+	written, _ := readTemplates(text) // it has been parsed
+	for name, w := range written {
+		_, exists := vars[name]
+		if _, unset, _ := cluster.Interpolate(w.template, lookup); exists && len(unset) > 0 {
+			names = append(names, name)
+		}
+	}
+	return cmp.Or(listNames(names), "a variable")
 }
 
 // maxValueLines is the longest quoted value that locateEnvError sees as one entry. A private key has about 50 lines.
@@ -307,26 +303,40 @@ func (a *adapter) parseEnvFile(path, text string, raw bool, environment any, var
 	return fmt.Sprintf("%s: Compose's syntax ($, #, quotes, spaces) changes %s: %s", path, names, advice), nil
 }
 
-// convertEnvFiles moves the variables of env_file, in short or long form, into environment, unless they are there.
+// envFileEntry is an entry of `env_file`.
+type envFileEntry struct {
+	path              string
+	isRaw, isOptional bool
+}
+
+// listEnvFiles returns the entries of a service's env_file, in short or long form.
+func (a *adapter) listEnvFiles(s map[string]any) (entries []envFileEntry) {
+	for _, entry := range asList(s["env_file"]) {
+		long, ok := entry.(map[string]any)
+		if ok {
+			entry = long["path"]
+		}
+
+		isOptional := a.text(long["required"]) == "false"
+		entries = append(entries, envFileEntry{a.text(entry), long["format"] == "raw", isOptional})
+	}
+	return entries
+}
+
+// convertEnvFiles moves the variables of env_file into environment, unless they are there.
 func (a *adapter) convertEnvFiles(name string, s map[string]any) {
 	if s["env_file"] == nil {
 		return
 	}
 
 	vars := map[string]string{}
-	for i, entry := range asList(s["env_file"]) {
-		long, ok := entry.(map[string]any)
-		if ok {
-			entry = long["path"]
-		}
-
-		warning, err := a.loadEnvFile(a.text(entry), long["format"] == "raw", s["environment"], vars)
+	for i, entry := range a.listEnvFiles(s) {
+		warning, err := a.loadEnvFile(entry.path, entry.isRaw, s["environment"], vars)
 		if warning != "" {
 			a.warn(fmt.Sprintf("services.%s.env_file: %s", name, warning), name, "env_file", strconv.Itoa(i))
 		}
 
-		optional := a.text(long["required"]) == "false"
-		if err != nil && (!optional || !errors.Is(err, fs.ErrNotExist)) {
+		if err != nil && (!entry.isOptional || !errors.Is(err, fs.ErrNotExist)) {
 			a.refuse(fmt.Sprintf("services.%s.env_file: %s", name, err), name, "env_file", strconv.Itoa(i))
 		}
 	}

@@ -5,6 +5,6 @@ func HasProject(dir string) bool {
 	var opts Options
 	here := newAdapter(opts, dir)
 	here.readDotEnv()
-	list, _ := here.lookup("COMPOSE_FILE")
+	list, _ := here.lookup(envFile)
 	return list != "" || opts.findExisting(dir, defaultFiles) != nil
 }

@@ -144,7 +144,13 @@ func (a *adapter) readProjectVariables(r referrer, in inclusion, dir string) map
 		return err
 	}
 
+	var earlier []envFileEntry
 	read := func(path string) error {
+		use := envFileUse{user: "the included " + in.paths[0], earlier: earlier, scope: a.scope}
+		use.path = path
+		a.inputs.includeUses = append(a.inputs.includeUses, use)
+		earlier = append(earlier, use.envFileEntry)
+
 		before, file := maps.Clone(vars), a.storedPath(path)
 		err := a.addStored(path, before, vars, readLocal(path))
 		for _, name := range a.inputs.entries[file] {

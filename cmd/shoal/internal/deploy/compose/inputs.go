@@ -19,6 +19,8 @@ type inputLog struct {
 	entries map[string][]string
 	// included gives the env file of an included project for each name that it sets.
 	included map[string]string
+	// includeUses lists the env files of included projects, as they are read.
+	includeUses []envFileUse
 }
 
 func newInputLog() inputLog {
@@ -31,8 +33,12 @@ type variableReference struct {
 	path []string // in the Compose file
 }
 
-// anyReference matches $$ and the start of every reference.
-var anyReference = regexp.MustCompile(`(?i)\$\$|\$\{?([_a-z]\w*)(:?[-+])?`)
+var (
+	// anyReference matches $$ and the start of every reference.
+	anyReference = regexp.MustCompile(`(?i)\$\$|\$\{?([_a-z]\w*)(:?[-+])?`)
+	// referenceWithOperator matches the start of ${A:-default} and its relatives.
+	referenceWithOperator = regexp.MustCompile(`\$\{\w+:?[-+?]`)
+)
 
 // noteReferences records the variables in a text. found is what its substitution has reported.
 func (a *adapter) noteReferences(text string, found []finding, path []string) {
@@ -240,6 +246,7 @@ func (s *Stack) VariableUse(isCommit bool) cluster.VariableUse {
 		}
 	}
 
+	use.Stored = a.Stored.WithSources(use.Stored)
 	slices.Sort(use.Unset)
 	use.Unset = slices.Compact(use.Unset)
 	for _, ids := range []*[]cluster.VariableID{&use.Stored, &use.Local} {

@@ -56,6 +56,7 @@ type Options struct {
 	// Preview is set if the stack is one. Then no secret is read, and other environment files; see [Stack.FitPreview].
 	Preview *shoalapi.Preview
 
+	search        *fileSearch          // set if a stored COMPOSE_FILE may replace Files
 	onlyValidates bool                 // no manager will see the stack
 	bundle        *Bundle              // if set, the only source of files
 	rereads       *cluster.VariableUse // set if the bundle holds a revision's files; see [Reread]

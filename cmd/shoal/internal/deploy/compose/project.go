@@ -12,10 +12,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 const (
-	envProjectName = "COMPOSE_PROJECT_NAME"
+	envProjectName   = "COMPOSE_PROJECT_NAME"
+	envFile          = "COMPOSE_FILE"
+	envPathSeparator = "COMPOSE_PATH_SEPARATOR"
 	// maxStackName leaves room for "_" and one letter in a service's name, which is a DNS label.
 	maxStackName = 61
 )
@@ -37,7 +41,8 @@ var (
 var ErrNoProject = errors.New("there is no compose.yaml in this folder or above it: change the folder, or use -f FILE")
 
 // FindProject completes opts with the Compose files and the environment files that Docker Compose would take, and
-// returns the stack's name. name is the one that the user has given, or "".
+// returns the stack's name. name is the one that the user has given, or "". The swarm may know other files for that
+// stack; see [Options.UseStoredFiles].
 func FindProject(opts *Options, name string) (string, error) {
 	if opts.EnvFiles == nil {
 		disabled, _ := strconv.ParseBool(opts.Env["COMPOSE_DISABLE_ENV_FILE"])
@@ -79,13 +84,17 @@ func FindProject(opts *Options, name string) (string, error) {
 func (o *Options) findFiles() error {
 	here := newAdapter(*o, ".")
 	here.readDotEnv()
-	if list, _ := here.lookup("COMPOSE_FILE"); list != "" {
-		separator, _ := here.lookup("COMPOSE_PATH_SEPARATOR")
-		o.Files = strings.Split(list, cmp.Or(separator, string(os.PathListSeparator)))
+	list, source := here.findVariable(envFile)
+	isGiven := list != "" && (source == cluster.InputFromShell || o.EnvFiles != nil)
+	if !isGiven {
+		o.search = &fileSearch{dir: ".", envFiles: o.EnvFiles, isNamedByDotEnv: list != ""}
+	}
 
-		// The .env that names the files goes on counting, and wins over the one beside them.
-		if _, inEnv := o.Env["COMPOSE_FILE"]; !inEnv && o.EnvFiles == nil && filepath.Dir(o.Files[0]) != "." {
-			o.EnvFiles = append(o.findExisting(filepath.Dir(o.Files[0]), []string{".env"}), ".env")
+	if list != "" {
+		separator, _ := here.lookup(envPathSeparator)
+		o.Files = strings.Split(list, cmp.Or(separator, string(os.PathListSeparator)))
+		if !isGiven {
+			o.keepDotEnv()
 		}
 		return nil
 	}
@@ -98,6 +107,7 @@ func (o *Options) findFiles() error {
 	for dir := "."; ; dir = filepath.Join(dir, "..") {
 		if found := o.findExisting(dir, defaultFiles); found != nil {
 			o.Files = append(found, o.findExisting(dir, overrideFiles)...)
+			o.search.dir = dir
 			return nil
 		}
 		if absolute == filepath.Dir(absolute) {
@@ -105,6 +115,13 @@ func (o *Options) findFiles() error {
 		}
 
 		absolute = filepath.Dir(absolute)
+	}
+}
+
+// keepDotEnv lets the .env that names the files go on counting. It wins over the .env beside them.
+func (o *Options) keepDotEnv() {
+	if dir := filepath.Dir(o.Files[0]); dir != "." {
+		o.EnvFiles = append(o.findExisting(dir, []string{".env"}), ".env")
 	}
 }
 

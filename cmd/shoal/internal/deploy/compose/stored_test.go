@@ -111,9 +111,9 @@ func TestImportReadsFilesAsPeopleSaveThem(t *testing.T) {
 
 		for _, data := range []string{text, strings.TrimSpace(text), "\ufeff" + text, little, big} {
 			for _, file := range []string{".env", "web.env"} {
-				change, warning, err := EnvImport{Data: []byte(data), For: file}.Parse(Options{})
-				if err != nil || warning != "" || !maps.Equal(change.Set, want) {
-					t.Errorf("%s with %q: got %q, %q, %v; want %q", file, data, change.Set, warning, err, want)
+				change, warnings, err := EnvImport{Data: []byte(data), For: file}.Parse(Options{})
+				if err != nil || len(warnings) > 0 || !maps.Equal(change.Set, want) || len(change.Templates) != 1 {
+					t.Errorf("%s with %q: got %q, %q, %v; want %q", file, data, change.Set, warnings, err, want)
 				}
 			}
 		}

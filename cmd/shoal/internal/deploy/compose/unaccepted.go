@@ -55,9 +55,9 @@ func (a *adapter) refuseUnacceptedAccess() bool {
 func (a *adapter) listHostAccess(undone cluster.Unaccepted) []hostAccess {
 	opts := a.Options
 	opts.OnRead, opts.SkipInterpolation = nil, false
+	shaped := a.listShapedBy(undone)
 	opts.Stored.Variables = slices.DeleteFunc(slices.Clone(opts.Stored.Variables), func(v cluster.Variable) bool {
-		_, isUndone := undone.Find(v.VariableID)
-		return isUndone
+		return slices.Contains(shaped, v.VariableID)
 	})
 	for _, v := range undone {
 		if v.IsRemoved { // its value is gone, and any other shows what depends on it
@@ -74,6 +74,14 @@ func (a *adapter) listHostAccess(undone cluster.Unaccepted) []hostAccess {
 	list := accessList{adapter: trial}
 	list.addProject(trial.files[0])
 	return list.found
+}
+
+// listShapedBy returns the variables of some changes, and the stored variables that refer to them.
+func (a *adapter) listShapedBy(changes cluster.Unaccepted) (ids []cluster.VariableID) {
+	for _, v := range changes {
+		ids = append(ids, v.VariableID)
+	}
+	return a.Stored.WithReferrers(ids)
 }
 
 // accessList collects the [hostAccess] of a resolved document. The document is not validated yet.

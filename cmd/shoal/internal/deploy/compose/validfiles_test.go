@@ -118,7 +118,8 @@ func TestHugeConfigIsNotRead(t *testing.T) {
 }
 
 func TestDollarWarningNamesTheVariableButNotItsValue(t *testing.T) {
-	_, warning, err := EnvImport{Data: []byte("A=1\nB=$A\nPW=pa$word\nC='$x'\nD=${y:-1}\n")}.Parse(Options{})
+	_, warnings, err := EnvImport{Data: []byte("A=1\nB=$A\nPW=pa$word\nC='$x'\nD=${y:-1}\n")}.Parse(Options{})
+	warning := strings.Join(warnings, "\n")
 	if err != nil || !strings.Contains(warning, "value of PW refers") || strings.Contains(warning, "word") {
 		t.Errorf("got %v and %q, want a warning about PW alone", err, warning)
 	}
