@@ -993,6 +993,14 @@ export interface Trial {
   Image: string;
 }
 
+export interface UnacceptedVariable {
+  File: string;
+  Name: string;
+  By?: string;
+  IsRemoved?: boolean;
+  ReplacesAccepted?: boolean;
+}
+
 export interface UsageKill {
   ID: string;
   Name: string;
@@ -1037,6 +1045,7 @@ export interface Variable {
   File: string;
   Name: string;
   Value?: string;
+  Template?: VariableTemplate;
   ChangedIn: number;
   ChangedBy?: string;
   ChangedAt?: string;
@@ -1045,8 +1054,21 @@ export interface Variable {
 export interface VariableChange {
   File?: string;
   Set?: Record<string, string>;
+  Templates?: Record<string, VariableTemplate>;
   Generate?: string[];
   Remove?: string[];
+  Dependents?: VariableID[];
+}
+
+export interface VariableID {
+  File: string;
+  Name: string;
+}
+
+export interface VariableReference {
+  Name: string;
+  Files?: string[];
+  Fallback?: string;
 }
 
 export interface VariableRow {
@@ -1056,11 +1078,18 @@ export interface VariableRow {
   ChangedAt: string;
 }
 
+export interface VariableTemplate {
+  Text: string;
+  References?: VariableReference[];
+}
+
 export interface Variables {
   Number?: number;
   Variables?: Variable[];
   Files?: string[];
   GeneratedSecrets?: string[];
+  Unaccepted?: UnacceptedVariable[];
+  SupportsTemplates?: boolean;
 }
 
 export interface VerdictSide {
