@@ -153,7 +153,8 @@ func Without(s Service, changes []Change, spec *swarm.ServiceSpec) swarm.Service
 	}
 
 	fields[platformsField] = fields[imageField]
-	return newTree(withoutPolicy(spec)).take(newTree(withoutPolicy(s.Deployed)), func(f field) bool { return fields[f] })
+	deployed := newTree(withoutPolicy(s.Deployed))
+	return newTree(withoutPolicy(spec)).take(deployed, func(f field) bool { return fields[f] })
 }
 
 // Merge returns onto with the fields that differ between from and to as to has them. The result lacks the settings of

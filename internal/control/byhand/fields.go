@@ -239,7 +239,8 @@ func combine(f field, own, source *node, taken, left []field) any {
 	combinePart := func(key string) any { return combine(f.child(key), own.parts[key], source.parts[key], taken, left) }
 	if len(own.order)+len(source.order) > 0 {
 		var list []any
-		onlyInSource := slices.DeleteFunc(slices.Clone(source.order), func(key string) bool { return own.parts[key] != nil })
+		isOwn := func(key string) bool { return own.parts[key] != nil }
+		onlyInSource := slices.DeleteFunc(slices.Clone(source.order), isOwn)
 		for _, key := range slices.Concat(own.order, onlyInSource) {
 			elements, _ := combinePart(key).([]any)
 			list = append(list, elements...)

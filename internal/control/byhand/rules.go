@@ -40,7 +40,7 @@ const (
 
 	// keepNarrowed keeps what was narrowed by hand. Losing a later revision's restriction is left to package losses.
 	keepNarrowed
-	// keepUnlessNarrower is keepUnlessSet, except that the command cannot widen what is narrower than in the live revision.
+	// keepUnlessNarrower is keepUnlessSet, but widens nothing that is narrower than in the live revision.
 	keepUnlessNarrower
 	// keepAllLater also keeps the restrictions of later revisions.
 	keepAllLater

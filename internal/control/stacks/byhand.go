@@ -265,7 +265,8 @@ func (m handMerge) report(before, after *store.Snapshot, sub *submission) (all [
 		i := slices.IndexFunc(sub.Services, func(s shoalapi.SubmittedService) bool { return s.Spec.Name == name })
 		if i >= 0 && sub.command() == byhand.Deploy {
 			// What a deploy leaves is in the files now, unless the client has taken it from the service.
-			kept = slices.DeleteFunc(kept, func(c byhand.Change) bool { return !c.IsImage() || !sub.Services[i].HasLiveImage })
+			isInFiles := func(c byhand.Change) bool { return !c.IsImage() || !sub.Services[i].HasLiveImage }
+			kept = slices.DeleteFunc(kept, isInFiles)
 		}
 		all = slices.Concat(all, m.describe(before, name, kept, true), m.describe(before, name, undone, false))
 	}

@@ -244,7 +244,8 @@ func TestRollbackKeepsAStopAndTheReplicas(t *testing.T) {
 func TestVariableChangeAfterARollbackRunsNoOldMigration(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		release := func(version int, variable string) []shoalapi.SubmittedService {
-			web := safePart("web", version, withVariable(variable), dependingOn("migrate:service_completed_successfully"))
+			waiting := dependingOn("migrate:service_completed_successfully")
+			web := safePart("web", version, withVariable(variable), waiting)
 			return []shoalapi.SubmittedService{safePart("migrate", version, runningOnce, withVariable(variable)), web}
 		}
 		for version := 1; version <= 2; version++ {
@@ -266,7 +267,8 @@ func TestRollbackTakesAnotherCountAndWidensIfAllowed(t *testing.T) {
 		r.submit(safePart("web", 2, serving(80), withReplicas(2)))
 		r.editByHand("s_web", withReplicas(3), labeled(cluster.LabelPublishFrom, "none"))
 
-		out, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{Allow: []string{shoalapi.AllowRestrictions}})
+		request := shoalapi.Rollback{Allow: []string{shoalapi.AllowRestrictions}}
+		out, err := r.stacks.RollBackStack(r.Context(), "s", request)
 		if err != nil {
 			r.Fatal(err)
 		}
@@ -299,7 +301,8 @@ func TestRollbackWithDataAndChangesByHand(t *testing.T) {
 				r.answerForAll()
 
 				web, wanted := r.service("s_web"), max(c.web, 1-c.db)
-				if cluster.ImageOf(&web.Spec) != "v:1" || web.Replicas() != wanted || web.Spec.Labels[cluster.LabelEgress] == "" {
+				hasList := web.Spec.Labels[cluster.LabelEgress] != ""
+				if cluster.ImageOf(&web.Spec) != "v:1" || web.Replicas() != wanted || !hasList {
 					r.Errorf("got %+v, want v:1 with %d replicas and the egress list", web.Spec, wanted)
 				}
 			})
@@ -321,7 +324,8 @@ func TestHotfixOutlastsAnImageUpdateAsAChangeByHand(t *testing.T) {
 		r.pass()
 		r.wantPending("api:image web:environmentDEBUG")
 
-		r.changeVariable(safePart("api", 1, withVariable("V=2")), safePart("web", 1, follows, withImage("v:1@"+found.Digest)))
+		updated := safePart("web", 1, follows, withImage("v:1@"+found.Digest))
+		r.changeVariable(safePart("api", 1, withVariable("V=2")), updated)
 		r.want("s_api.1=fix s_web.1=1@" + found.Digest)
 		r.wantEnv("s_web", "DEBUG=1")
 	})
@@ -394,7 +398,7 @@ func TestChangeByHandNamesItsAuthorAndHidesNamesFromViewers(t *testing.T) {
 		old := r.service("s_web")
 		edited := cluster.CloneSpec(&old.Spec)
 		adding("DEBUG=1")(edited)
-		_, err := r.control.UpdateService(as("anna", "operator:s"), old.ID, old.Version.Index, *edited, control.UpdateOptions{})
+		_, err := r.control.UpdateService(r.asOperator(), old.ID, old.Version.Index, *edited, control.UpdateOptions{})
 		if err != nil {
 			r.Fatal(err)
 		}

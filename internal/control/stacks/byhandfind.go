@@ -84,7 +84,11 @@ func (h *handChanges) isAhead(r knownRevision, service string) bool {
 }
 
 // describeService returns the specs from which a service's live spec may have its values.
-func (h *handChanges) describeService(snap *store.Snapshot, s *cluster.Service, revisions []knownRevision) byhand.Service {
+func (h *handChanges) describeService(
+	snap *store.Snapshot,
+	s *cluster.Service,
+	revisions []knownRevision,
+) byhand.Service {
 	name, known := s.Spec.Name, byhand.Service{Live: &s.Spec}
 	for _, r := range revisions {
 		recorded, isPart := r.specs[name]
@@ -153,7 +157,8 @@ func (h *handChanges) describe(
 	isKept bool,
 ) (all []shoalapi.HandChange) {
 	for _, c := range changes {
-		i := slices.IndexFunc(all, func(e shoalapi.HandChange) bool { return e.Kind == c.Kind && e.Setting == c.Setting })
+		isSame := func(e shoalapi.HandChange) bool { return e.Kind == c.Kind && e.Setting == c.Setting }
+		i := slices.IndexFunc(all, isSame)
 		if i < 0 {
 			i, all = len(all), append(all, h.newEntry(snap, service, c))
 		}
@@ -206,7 +211,11 @@ func (h *handChanges) findAuditEntry(snap *store.Snapshot, service string, c byh
 
 // dropRolloutEntries returns a service's entries without those that its revisions account for: the first after each
 // revision that changes the field, and the second too if that revision went back.
-func (h *handChanges) dropRolloutEntries(snap *store.Snapshot, entries []*cluster.Audit, c byhand.Change) []*cluster.Audit {
+func (h *handChanges) dropRolloutEntries(
+	snap *store.Snapshot,
+	entries []*cluster.Audit,
+	c byhand.Change,
+) []*cluster.Audit {
 	service := entries[0].Name
 
 	var earlier swarm.ServiceSpec

@@ -25,7 +25,8 @@ func (s *submission) keepEqualVersions(snap *store.Snapshot) {
 
 		s.Services[i].Spec = *cluster.CloneSpec(&service.Spec) // another attempt needs the submitted IDs
 		for _, ref := range fileReferences(&s.Services[i].Spec) {
-			if id := ids[fileName{ref.kind, ref.name}]; id != *ref.id && readFile(snap, id).equals(readFile(snap, *ref.id)) {
+			id := ids[fileName{ref.kind, ref.name}]
+			if id != *ref.id && readFile(snap, id).equals(readFile(snap, *ref.id)) {
 				*ref.id = id
 			}
 		}
