@@ -46,12 +46,19 @@ func (d draft) checkInputs(ctx context.Context, sub *submission, before *store.S
 
 // describeUnaccepted returns, for each unaccepted input of a submission, who has written it and how to accept it.
 func (s *submission) describeUnaccepted(snap *store.Snapshot) (inputs []string) {
-	record, use := snap.Variables(s.stack, false), *s.Variables
-	use.Stored = record.WithSources(use.Stored) // an older client does not know them
+	record := snap.Variables(s.stack, false)
+
+	var used []cluster.VariableID
+	for _, v := range record.Variables {
+		if hasRead(*s.Variables, v.VariableID) {
+			used = append(used, v.VariableID)
+		}
+	}
+	used = record.WithSources(used) // an admin's value may refer to an operator's
 
 	// A client does not list every variable that it has found missing, so each removal counts.
 	read := slices.DeleteFunc(slices.Clone(listUnaccepted(snap, record)),
-		func(v cluster.UnacceptedVariable) bool { return !v.IsRemoved && !hasRead(use, v.VariableID) })
+		func(v cluster.UnacceptedVariable) bool { return !v.IsRemoved && !slices.Contains(used, v.VariableID) })
 
 	for _, v := range read[:min(len(read), maxNamedInputs)] {
 		inputs = append(inputs, "- "+v.Describe(s.stack))

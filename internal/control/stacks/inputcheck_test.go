@@ -293,3 +293,23 @@ func TestInputsFromBeforeTheUpgrade(t *testing.T) {
 		})
 	}
 }
+
+// No client lists Compose's own settings among the variables that it has read.
+func TestOperatorsVariableCountsThroughASetting(t *testing.T) {
+	for _, setting := range []string{"COMPOSE_FILE", "COMPOSE_PROFILES"} {
+		withStacks(t, func(r stackRig) {
+			stage := cluster.VariableReference{Name: "STAGE", Files: []string{cluster.DotEnv}}
+			r.changeAs(r.asAdmin(), cluster.VariableChange{
+				Set: map[string]string{setting: "", "STAGE": "prod"},
+				Templates: map[string]*cluster.VariableTemplate{
+					setting: {Text: "${STAGE}", References: []cluster.VariableReference{stage}},
+				},
+			})
+
+			for _, name := range []string{"STAGE", setting} {
+				r.changeAs(r.asOperator(), cluster.VariableChange{Set: map[string]string{name: "debug"}})
+				r.wantRefusal(r.asAdmin(), r.readingDir(part("host", 1, bindingHost("/"))), "anna has stored "+name)
+			}
+		})
+	}
+}
