@@ -28,6 +28,8 @@ type fileSearch struct {
 	envFiles []string
 	// isNamedByDotEnv means that the local .env has a COMPOSE_FILE.
 	isNamedByDotEnv bool
+	// found is the search's result, once a stored list has replaced it.
+	found []string
 }
 
 // ListStoredFiles returns the files in a stored COMPOSE_FILE, or nil. Whoever stores it must not make a colleague's
@@ -80,6 +82,8 @@ func (o *Options) UseStoredFiles() (bool, error) {
 		}
 	}
 
+	o.search = new(*o.search) // copies of the options share it
+	o.search.found = o.Files
 	o.Files, o.EnvFiles = files, o.search.envFiles
 	if o.search.isNamedByDotEnv {
 		o.keepDotEnv()

@@ -67,6 +67,13 @@ func (a *adapter) listHostAccess(undone cluster.Unaccepted) []hostAccess {
 
 	trial := newAdapter(opts, a.dir)
 	trial.given = a.given
+	if a.search != nil && slices.ContainsFunc(shaped, namesFiles) {
+		trial = a.readUsualFiles(opts)
+	}
+	if trial == nil {
+		return nil
+	}
+
 	trial.readDotEnv()
 	trial.resolve()
 	trial.applyProfiles()
@@ -74,6 +81,32 @@ func (a *adapter) listHostAccess(undone cluster.Unaccepted) []hostAccess {
 	list := accessList{adapter: trial}
 	list.addProject(trial.files[0])
 	return list.found
+}
+
+// namesFiles reports whether a stored variable has a part in choosing the Compose files.
+func namesFiles(id cluster.VariableID) bool {
+	return id.File == cluster.DotEnv && (id.Name == envFile || id.Name == envPathSeparator)
+}
+
+// readUsualFiles returns an adapter with the files that a stored COMPOSE_FILE has replaced. It returns nil if they are
+// unreadable or unknown, as after the removal of an admin's list. No access then counts as the project's own choice.
+func (a *adapter) readUsualFiles(opts Options) *adapter {
+	usual := newAdapter(opts, "")
+	usual.Files = a.search.found
+	for _, name := range usual.Files {
+		text, err := usual.readFile(name)
+		file, malformed := parseFile(name, text)
+		if err != nil || malformed != nil {
+			return nil
+		}
+		usual.given = append(usual.given, file)
+	}
+	if len(usual.given) == 0 {
+		return nil
+	}
+
+	usual.dir, _ = filepath.Abs(filepath.Dir(usual.Files[0])) // readFiles has found the working directory
+	return usual
 }
 
 // listShapedBy returns the variables of some changes, and the stored variables that refer to them.

@@ -97,3 +97,40 @@ services:
 		t.Errorf("got the error %v, want a refusal", err)
 	}
 }
+
+func TestOperatorsListOfFilesChoosesNoCommand(t *testing.T) {
+	for name, tt := range map[string]struct {
+		list      string
+		isRefused bool
+	}{
+		"a file with a command":   {"compose.yaml:debug.yaml", true},
+		"a file without":          {"compose.yaml:prod.yaml", false},
+		"the removal of the list": {"", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			writeProject(t, `-- compose.yaml --
+services: {web: {image: x}}
+secrets: {usual: {x-command: "echo usual"}}
+-- prod.yaml --
+services: {web: {image: y}}
+-- debug.yaml --
+secrets: {debug: {x-command: "echo debug"}}
+`)
+			var o Options
+			if _, err := FindProject(&o, "shop"); err != nil {
+				t.Fatal(err)
+			}
+
+			storeAsOperator(t, &o, envFile, tt.list)
+			if _, err := o.UseStoredFiles(); err != nil {
+				t.Fatal(err)
+			}
+
+			_, err := Load("shop", o, io.Discard)
+			if isRefused := strings.Contains(fmt.Sprint(err), "COMPOSE_FILE. To accept"); isRefused != tt.isRefused ||
+				(!isRefused && err != nil) {
+				t.Errorf("got the error %v, want a refusal: %t", err, tt.isRefused)
+			}
+		})
+	}
+}
