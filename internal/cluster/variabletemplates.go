@@ -147,7 +147,13 @@ type expander struct {
 
 // expand gives each variable with a template its current value, as part of the change that has made s from before.
 func (s *VariableSet) expand(before VariableSet, by string, at time.Time) error {
-	e := expander{set: s, before: before, by: by, at: at, isDone: map[VariableID]bool{}}
+	e := expander{
+		set:    s,
+		before: before,
+		by:     by,
+		at:     at,
+		isDone: map[VariableID]bool{},
+	}
 	for _, v := range s.Variables {
 		if _, err := e.expandVariable(v.VariableID); err != nil {
 			return err
