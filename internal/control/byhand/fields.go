@@ -174,7 +174,8 @@ func withoutUnset(value any) any {
 	case map[string]any:
 		set := map[string]any{}
 		for key, member := range v {
-			if member = withoutUnset(member); member != nil && !slices.Contains(ignoredNames, key) {
+			member = withoutUnset(member)
+			if member != nil && !slices.Contains(ignoredNames, key) {
 				set[key] = member
 			}
 		}

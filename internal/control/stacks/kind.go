@@ -40,11 +40,21 @@ type kindRules struct {
 // rulesByKind leaves all rules off for the kinds that return to an earlier revision: they are the way out of a failure,
 // and an old migration must not meet newer tables.
 var rulesByKind = map[submissionKind]kindRules{
-	kindDeploy:      {staging: stagedInComposeMode, runsHooks: true, takesCheckpoint: true, mayBeUndone: true},
-	kindImageUpdate: {staging: stagedAlways, runsHooks: true, takesCheckpoint: true, mayBeUndone: true},
-	kindRollback:    {},
-	kindComparison:  {},
-	kindRestore:     {},
+	kindDeploy: {
+		staging:         stagedInComposeMode,
+		runsHooks:       true,
+		takesCheckpoint: true,
+		mayBeUndone:     true,
+	},
+	kindImageUpdate: {
+		staging:         stagedAlways,
+		runsHooks:       true,
+		takesCheckpoint: true,
+		mayBeUndone:     true,
+	},
+	kindRollback:   {},
+	kindComparison: {},
+	kindRestore:    {},
 }
 
 func (s *submission) rules() kindRules { return rulesByKind[s.kind] }

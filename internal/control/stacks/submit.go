@@ -77,7 +77,12 @@ func (c *Controller) SubmitStack(
 	r shoalapi.Submission,
 ) (*shoalapi.Submitted, error) {
 	who, _ := roles.PersonFrom(ctx)
-	sub := &submission{Submission: r, kind: kindDeploy, stack: stack, origin: who.Name}
+	sub := &submission{
+		Submission: r,
+		kind:       kindDeploy,
+		stack:      stack,
+		origin:     who.Name,
+	}
 	if r.Commit != nil {
 		sub.origin = "commit " + r.Commit.ShortID()
 	}

@@ -110,7 +110,12 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
 		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
 	}
-	return shoalapi.SubmittedService{Spec: spec, Login: login, Resolve: resolve, HasLiveImage: isLive}, err
+	return shoalapi.SubmittedService{
+		Spec:         spec,
+		Login:        login,
+		Resolve:      resolve,
+		HasLiveImage: isLive,
+	}, err
 }
 
 // findLogin returns the X-Registry-Auth header for an image.
