@@ -70,7 +70,7 @@ func newScaler(b *testing.B, onDisk bool) func(context.Context) {
 	ctl.Activate(&control.Manager{Store: plane.store, ReadBarrier: func(context.Context) error { return nil }})
 	spec := swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "web"}}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: pinnedImage}
-	must(ctl.CreateService(b.Context(), spec, "", false))
+	must(ctl.CreateService(b.Context(), spec, control.UpdateOptions{}))
 
 	return func(ctx context.Context) {
 		s, _ := plane.store.Snapshot().ServiceByName("web")

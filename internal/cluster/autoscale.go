@@ -62,7 +62,7 @@ func AutoscaleOf(spec *swarm.ServiceSpec) (*Autoscale, error) {
 		return nil, nil
 	}
 
-	if spec.Mode.Global != nil || spec.Mode.GlobalJob != nil || spec.Mode.ReplicatedJob != nil {
+	if spec.Mode.Global != nil || IsJob(spec) {
 		return nil, invalidArgument("label %s: only replicated services are scaled", LabelScaleMax)
 	}
 

@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"math"
-	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -80,18 +78,6 @@ const TaskUnwatchedMessage = "ended while its daemon was not running"
 
 // FailedUnwatched reports whether the task has failed with [TaskUnwatchedMessage].
 func (t *Task) FailedUnwatched() bool { return t.Status.Message == TaskUnwatchedMessage }
-
-// SameTasks reports whether the tasks of two specs run the same, so that there is nothing to try. Where they run does
-// not count.
-func SameTasks(a, b *swarm.ServiceSpec) bool {
-	placedAsA := *b
-	placedAsA.TaskTemplate.Placement = a.TaskTemplate.Placement
-
-	accessA, _ := ParseAccess(a.Labels) // validated with the spec
-	accessB, _ := ParseAccess(b.Labels)
-	return SameTemplate(a, &placedAsA) && reflect.DeepEqual(accessA, accessB) && sameEgress(a.Labels, b.Labels) &&
-		slices.Equal(HostPorts(a.EndpointSpec), HostPorts(b.EndpointSpec))
-}
 
 // WantsCanaries reports whether the service's labels ask for canaries, be their values valid or not.
 func WantsCanaries(spec *swarm.ServiceSpec) bool {
@@ -189,7 +175,7 @@ func validateCanaries(spec *swarm.ServiceSpec) error {
 // findCanaryObstacle returns why a service cannot run extra tasks of another version, and a way out, or "".
 func findCanaryObstacle(spec *swarm.ServiceSpec) string {
 	switch m := spec.Mode; {
-	case m.ReplicatedJob != nil, m.GlobalJob != nil:
+	case IsJob(spec):
 		return "a job has no rolling update: make it a replicated service"
 	case m.Global != nil:
 		return "a global service has no extra tasks: make it a replicated one"

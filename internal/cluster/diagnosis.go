@@ -31,7 +31,7 @@ func (f Finding) String() string {
 // MustKeepRunning reports whether an exit with code 0 is a failure of the service whatever its restart policy, because
 // it leaves a route or a published port without a server.
 func MustKeepRunning(spec *swarm.ServiceSpec) bool {
-	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
+	isJob := IsJob(spec)
 	if isJob || !BehaviorOf(spec.Labels).WaitsForPorts || !WaitsForPorts(spec.Labels) {
 		return false
 	}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -96,18 +95,6 @@ func (s *Service) Templates() []*swarm.TaskSpec {
 // IsReverted reports whether a held service has been given its template in force again.
 func (s *Service) IsReverted() bool {
 	return s.PreviousSpec != nil && SameTemplate(s.PreviousSpec, &s.Spec)
-}
-
-// SameTemplate reports whether the tasks of two specs have the same template. The settings of volumes do not count.
-func SameTemplate(a, b *swarm.ServiceSpec) bool {
-	return reflect.DeepEqual(WithoutVolumeSettings(a.TaskTemplate), WithoutVolumeSettings(b.TaskTemplate))
-}
-
-// SameTemplateButForRestarts is [SameTemplate], but a forced update or a restart does not count either.
-func SameTemplateButForRestarts(a, b *swarm.ServiceSpec) bool {
-	restarted := *b
-	restarted.TaskTemplate.ForceUpdate = a.TaskTemplate.ForceUpdate
-	return SameTemplate(a, &restarted)
 }
 
 // RunWaits reports whether the service is a job whose current run gets no task before its hold has ended. Only a

@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/network"
@@ -59,21 +57,6 @@ func FixedHostPorts(ports []swarm.PortConfig) []HostPort {
 // A port may be listed twice.
 func (t *Task) NodePorts() []HostPort {
 	return append(FixedHostPorts(t.HostPorts), FixedHostPorts(t.Status.PortStatus.Ports)...)
-}
-
-// MatchesService reports whether the task is up to date with the service's task template, host-mode ports, [Access]
-// and egress. The settings of its volumes do not count. A side task matches nothing.
-func (t *Task) MatchesService(s *Service) bool {
-	if t.IsSide() {
-		return false
-	}
-	if t.SpecVersion == s.Version.Index && t.SpecVersion != 0 {
-		return true
-	}
-
-	return reflect.DeepEqual(WithoutVolumeSettings(t.Spec), WithoutVolumeSettings(s.Spec.TaskTemplate)) &&
-		slices.Equal(t.HostPorts, HostPorts(s.Spec.EndpointSpec)) &&
-		reflect.DeepEqual(t.Access, AccessOf(s)) && sameEgress(t.Labels, s.Spec.Labels)
 }
 
 // protocolOf returns the port's protocol in lower case. The default is TCP.

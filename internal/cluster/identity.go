@@ -3,7 +3,6 @@ package cluster
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"reflect"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -31,7 +30,7 @@ type TaskFiles struct {
 // KeepsIdentity reports whether each replica of a service keeps its host name from task to task. That needs
 // stop-first updates, or two tasks would have one name.
 func KeepsIdentity(spec *swarm.ServiceSpec) bool {
-	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
+	isJob := IsJob(spec)
 	return BehaviorOf(spec.Labels).KeepsHostname && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
 }
 
@@ -43,17 +42,6 @@ func KeepsFiles(spec *swarm.ServiceSpec) bool {
 
 // RequestRestart changes a template so that its tasks are replaced, but keep their files where [KeepsFiles] allows.
 func RequestRestart(template *swarm.TaskSpec) { template.ForceUpdate += restartStep }
-
-// SameContainer reports whether two templates differ in nothing but restarts, placement and the settings of volumes.
-func SameContainer(a, b *swarm.TaskSpec) bool {
-	normalize := func(template *swarm.TaskSpec) swarm.TaskSpec {
-		normal := WithoutVolumeSettings(*template)
-		normal.ForceUpdate %= restartStep
-		normal.Placement = nil
-		return normal
-	}
-	return reflect.DeepEqual(normalize(a), normalize(b))
-}
 
 // DerivedHostname returns the host name of a replica that has not inherited one. replica is its [Task.Name]. Programs
 // name their data after the result, so the formula must never change.

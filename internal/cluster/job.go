@@ -6,6 +6,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
+// IsJob reports whether a spec is that of a replicated or a global job.
+func IsJob(spec *swarm.ServiceSpec) bool {
+	return spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
+}
+
 // JobProgress counts the slots of a job's current run that are complete, have failed for good or are active, and the
 // total expected. tasks may include the service's other runs. The run is over when no slot is active or yet to start.
 func JobProgress(svc *Service, tasks iter.Seq[*Task]) (done, failed, active, total int) {

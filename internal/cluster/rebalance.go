@@ -27,7 +27,7 @@ func validateRebalance(s *swarm.ServiceSpec) error {
 	case v != RebalanceAuto:
 		return invalidArgument("invalid value %q of label %s: must be %s or %s",
 			v, LabelRebalance, RebalanceAuto, rebalanceManual)
-	case s.Mode.Global != nil, s.Mode.GlobalJob != nil, s.Mode.ReplicatedJob != nil:
+	case s.Mode.Global != nil, IsJob(s):
 		return invalidArgument("label %s=%s can only be used with replicated mode", LabelRebalance, RebalanceAuto)
 	}
 

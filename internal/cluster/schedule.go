@@ -57,7 +57,7 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 		return nil, nil
 	}
 
-	if spec.Mode.ReplicatedJob == nil && spec.Mode.GlobalJob == nil {
+	if !IsJob(spec) {
 		return nil, invalidArgument(
 			"label %s: only jobs can have a schedule: use the mode replicated-job or global-job", LabelSchedule)
 	}

@@ -61,7 +61,7 @@ func SlotVolumePaths(service string, t *swarm.TaskSpec) (paths []string) {
 
 // WantsSlotVolumes reports whether a service keeps the data of its anonymous volumes. A job's slots end with its run.
 func WantsSlotVolumes(spec *swarm.ServiceSpec) bool {
-	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
+	isJob := IsJob(spec)
 	return BehaviorOf(spec.Labels).KeepsAnonymousVolumes && spec.Labels[LabelData] != DataAny && !isJob
 }
 

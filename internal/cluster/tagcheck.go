@@ -63,7 +63,7 @@ func FollowsTag(spec *swarm.ServiceSpec) bool {
 // TagCheckOf parses the labels of spec. It returns nil, nil if the service does not follow its tag.
 func TagCheckOf(spec *swarm.ServiceSpec) (*TagCheck, error) {
 	action, hasAction := spec.Labels[LabelImageAction]
-	switch isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil; {
+	switch isJob := IsJob(spec); {
 	case !FollowsTag(spec) && hasAction:
 		return nil, invalidArgument("label %s: the service has no label %s", LabelImageAction, LabelImageCheck)
 	case !FollowsTag(spec):

@@ -332,7 +332,7 @@ func validateMode(s *swarm.ServiceSpec) error {
 		return invalidArgument("Maximum concurrent jobs must not be negative")
 	case s.Mode.ReplicatedJob != nil && negative(s.Mode.ReplicatedJob.TotalCompletions):
 		return invalidArgument("Total completed jobs must not be negative")
-	case (s.Mode.ReplicatedJob != nil || s.Mode.GlobalJob != nil) && s.UpdateConfig != nil:
+	case IsJob(s) && s.UpdateConfig != nil:
 		return invalidArgument("Jobs may not have an update config")
 	}
 

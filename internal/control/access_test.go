@@ -33,7 +33,7 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 		}
 	}
 	create := func(sp swarm.ServiceSpec) error {
-		_, err := c.CreateService(t.Context(), sp, "", false)
+		_, err := c.CreateService(t.Context(), sp, control.UpdateOptions{})
 		return err
 	}
 	update := func(sp swarm.ServiceSpec, o control.UpdateOptions) error {

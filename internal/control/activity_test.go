@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -58,7 +59,7 @@ func TestActivityNamesEachChangeButNoValues(t *testing.T) {
 func TestActivityWaitsForTheEndOfAnUpgrade(t *testing.T) {
 	c, s := controltest.New(t, fakeRegistry{})
 	ctx := roles.WithPerson(t.Context(), roles.Admin("root", "socket"))
-	if _, err := c.CreateService(ctx, spec("web", 1), "", false); err != nil {
+	if _, err := c.CreateService(ctx, spec("web", 1), control.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 

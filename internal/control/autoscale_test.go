@@ -62,7 +62,7 @@ func TestAutoscalingIsChecked(t *testing.T) {
 			return s
 		}(), "label shoal.autoscale.max: only replicated services are scaled"},
 	} {
-		_, err := c.CreateService(t.Context(), tc.spec, "", false)
+		_, err := c.CreateService(t.Context(), tc.spec, control.UpdateOptions{})
 		if !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
 			t.Errorf("%s: %v", tc.name, err)
 		}

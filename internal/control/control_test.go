@@ -60,7 +60,7 @@ func port(published, target uint32) swarm.PortConfig {
 
 func mustCreate(t *testing.T, c *control.Control, s swarm.ServiceSpec) string {
 	t.Helper()
-	r, err := c.CreateService(t.Context(), s, "", false)
+	r, err := c.CreateService(t.Context(), s, control.UpdateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func TestRefusalsChangeNothingAndSayWhy(t *testing.T) {
 		return err
 	}
 	create := func(sp swarm.ServiceSpec) error {
-		_, err := c.CreateService(t.Context(), sp, "", false)
+		_, err := c.CreateService(t.Context(), sp, control.UpdateOptions{})
 		return err
 	}
 	before := s.Index()
@@ -156,7 +156,7 @@ func TestAPortIsFreeAgainAfterItsService(t *testing.T) {
 	}
 
 	mustCreate(t, c, spec("two", 0, port(8080, 80)))
-	if _, err := c.CreateService(t.Context(), spec("three", 0, port(8081, 80)), "", false); err == nil {
+	if _, err := c.CreateService(t.Context(), spec("three", 0, port(8081, 80)), control.UpdateOptions{}); err == nil {
 		t.Error("port 8081 was allocated twice")
 	}
 
@@ -224,7 +224,7 @@ func TestNoOpUpdateKeepsPreviousSpec(t *testing.T) {
 
 func TestImageIsPinnedOrWarnedOf(t *testing.T) {
 	c, _ := controltest.New(t, fakeRegistry{})
-	r, err := c.CreateService(t.Context(), spec("web", 1), "", true)
+	r, err := c.CreateService(t.Context(), spec("web", 1), control.UpdateOptions{QueryRegistry: true})
 	if err != nil || len(r.Warnings) != 0 {
 		t.Fatal(r, err)
 	}
@@ -239,7 +239,7 @@ func TestImageIsPinnedOrWarnedOf(t *testing.T) {
 	}
 
 	c, _ = controltest.New(t, fakeRegistry{err: errors.New("no route")})
-	r, err = c.CreateService(t.Context(), spec("web", 1), "", true)
+	r, err = c.CreateService(t.Context(), spec("web", 1), control.UpdateOptions{QueryRegistry: true})
 	if err != nil || len(r.Warnings) != 1 ||
 		!strings.Contains(r.Warnings[0], "image hello:1 could not be accessed on a registry to record its digest") {
 		t.Fatal(r, err)

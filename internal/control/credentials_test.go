@@ -30,7 +30,7 @@ func TestCredentialsOfAService(t *testing.T) {
 		n.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: image}
 		return n
 	}
-	r, err := c.CreateService(t.Context(), withImage("a.example/x:1"), encodedAuth("one"), false)
+	r, err := c.CreateService(t.Context(), withImage("a.example/x:1"), control.UpdateOptions{EncodedAuth: encodedAuth("one")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,7 +202,7 @@ func TestWhenAnUpdatePins(t *testing.T) {
 			ReadBarrier: func(context.Context) error { return nil },
 			Leader:      func() string { return "node1id" },
 		})
-		r, err := c.CreateService(t.Context(), withImage(tc.from), tc.first, false)
+		r, err := c.CreateService(t.Context(), withImage(tc.from), control.UpdateOptions{EncodedAuth: tc.first})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -248,7 +248,7 @@ func TestNoServiceKeepsATokenOfItsOwnSwarm(t *testing.T) {
 		s := spec(name, 1)
 		s.TaskTemplate.ContainerSpec.Image = "former.example:8443/shop/web:1"
 		login := base64.URLEncoding.EncodeToString([]byte(`{"username":"ci","password":"` + token.Text() + `"}`))
-		created, err := w.CreateService(w.root, s, login, false)
+		created, err := w.CreateService(w.root, s, control.UpdateOptions{EncodedAuth: login})
 		if err != nil {
 			t.Fatal(err)
 		}

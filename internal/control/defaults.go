@@ -36,7 +36,7 @@ func setAllDefaults(s *swarm.ServiceSpec) {
 	t.RestartPolicy.Delay = cmp.Or(t.RestartPolicy.Delay, new(5*time.Second))
 	t.Placement = cmp.Or(t.Placement, &swarm.Placement{})
 
-	if !isJob(s.Mode) { // jobs must not have one, and clients send this spec back
+	if !cluster.IsJob(s) { // jobs must not have one, and clients send this spec back
 		for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
 			c := *cmp.Or(*u, &swarm.UpdateConfig{Parallelism: 1})
 			c.Monitor = cmp.Or(c.Monitor, 5*time.Second)

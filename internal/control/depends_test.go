@@ -15,7 +15,7 @@ func TestDependencyCycles(t *testing.T) {
 	create := func(name, on string) error {
 		sp := spec("shop_"+name, 1)
 		sp.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": on}
-		_, err := c.CreateService(t.Context(), sp, "", false)
+		_, err := c.CreateService(t.Context(), sp, control.UpdateOptions{})
 		return err
 	}
 	for name, on := range map[string]string{"a": "b:service_healthy", "b": "x,c"} { // dependencies need not exist yet

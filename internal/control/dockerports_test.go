@@ -71,7 +71,7 @@ func TestPortsThatDockerHolds(t *testing.T) {
 	} {
 		wanted := spec(tt.name, 1, port(tt.port, 80))
 		tt.change(&wanted)
-		_, err := c.CreateService(t.Context(), wanted, "", false)
+		_, err := c.CreateService(t.Context(), wanted, control.UpdateOptions{})
 		if err == nil {
 			err = c.RemoveService(t.Context(), tt.name)
 		}

@@ -88,7 +88,7 @@ func TestTheEdgeRestrictsServicesOnlyWhileEnabled(t *testing.T) {
 		"host's network":     onHost,
 	}
 	for want, service := range refused {
-		_, err := c.CreateService(t.Context(), service, "", false)
+		_, err := c.CreateService(t.Context(), service, control.UpdateOptions{})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
@@ -105,7 +105,7 @@ func TestTheEdgeRestrictsServicesOnlyWhileEnabled(t *testing.T) {
 		t.Error("Traefik's labels cost a mesh address while the edge is disabled")
 	}
 
-	created, err := c.CreateService(t.Context(), labeledSpec("web", "shoal.http", "a.test"), "", false)
+	created, err := c.CreateService(t.Context(), labeledSpec("web", "shoal.http", "a.test"), control.UpdateOptions{})
 	if err != nil || !strings.Contains(strings.Join(created.Warnings, ""), "shoal edge enable") {
 		t.Error(created, err)
 	}
@@ -127,7 +127,7 @@ func TestLabelsThatServeLessThanUnderTraefikGetAWarning(t *testing.T) {
 		"serves only HTTP": labeledSpec("plain", rule, "Host(`b.test`)"),
 		"":                 labeledSpec("twin", rule, "Host(`c.test`)"),
 	} {
-		created, err := c.CreateService(t.Context(), service, "", false)
+		created, err := c.CreateService(t.Context(), service, control.UpdateOptions{})
 		got := strings.Join(created.Warnings, "")
 		if err != nil || !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: %q, %v, want %q", service.Name, got, err, want)

@@ -44,7 +44,7 @@ func TestLabelsNeedWhatTheyNameInTheEdgesSettings(t *testing.T) {
 	c, s := newEdgeControl(t, cluster.Level4)
 	create := func(pair, want string) {
 		t.Helper()
-		_, err := c.CreateService(t.Context(), routedSpec("web", pair, "routers.r.tls=true"), "", false)
+		_, err := c.CreateService(t.Context(), routedSpec("web", pair, "routers.r.tls=true"), control.UpdateOptions{})
 		checkEdgeError(t, err, want)
 	}
 
@@ -95,7 +95,7 @@ func TestNewLabelsWaitForEveryManagerAndEdge(t *testing.T) {
 	c, _ := newEdgeControl(t, cluster.Level3)
 	checkEdgeError(t, c.EnableEdge(t.Context(), createTraefikConfig(t, c)), "on every manager")
 	checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
-	_, err := c.CreateService(t.Context(), retry, "", false)
+	_, err := c.CreateService(t.Context(), retry, control.UpdateOptions{})
 	checkEdgeError(t, err, "on every manager")
 
 	c, s := newEdgeControl(t, cluster.Level4)
@@ -116,7 +116,7 @@ func TestNewLabelsWaitForEveryManagerAndEdge(t *testing.T) {
 		t.Errorf("%+v, want the older node named", status.Routes)
 	}
 	retry.Name = "second"
-	_, err = c.CreateService(t.Context(), retry, "", false)
+	_, err = c.CreateService(t.Context(), retry, control.UpdateOptions{})
 	checkEdgeError(t, err, "upgrade late")
 	checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
 	checkEdgeError(t, c.EnableEdge(t.Context(), everywhere), "upgrade late")
@@ -133,7 +133,7 @@ func TestLabelsWithoutEffectOnTheEdgeAreNamed(t *testing.T) {
 		"--trusted-proxy": routedSpec("d", "routers.r.middlewares=m",
 			"middlewares.m.ipallowlist.sourcerange=::1", "middlewares.m.ipallowlist.ipstrategy.depth=1"),
 	} {
-		created, err := c.CreateService(t.Context(), service, "", false)
+		created, err := c.CreateService(t.Context(), service, control.UpdateOptions{})
 		if err != nil || !strings.Contains(strings.Join(created.Warnings, ""), want) {
 			t.Errorf("%s: %+v, %v, want %q", service.Name, created, err, want)
 		}

@@ -36,7 +36,7 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 	}
 
 	feature := cluster.FindLevel4Feature(&s.Spec.TaskTemplate)
-	if feature == "" || old != nil && sameTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate) {
+	if feature == "" || old != nil && sameTemplateWithDefaults(old.Spec.TaskTemplate, s.Spec.TaskTemplate) {
 		return nil
 	}
 	return tx.RequireLevel(cluster.Level4, feature)
@@ -48,7 +48,7 @@ func checkOlderNodes(snap *store.Snapshot, s, old *cluster.Service) error {
 	template := &s.Spec.TaskTemplate
 	feature := cluster.NodeFeatureOf(&s.Spec)
 	isAdded := feature.Level > cluster.NodeFeatureOf(&old.Spec).Level
-	if feature.Level == 0 || !isAdded && sameTemplate(old.Spec.TaskTemplate, *template) {
+	if feature.Level == 0 || !isAdded && sameTemplateWithDefaults(old.Spec.TaskTemplate, *template) {
 		return nil
 	}
 

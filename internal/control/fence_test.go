@@ -99,7 +99,7 @@ func (w *twoStacks) deploy(ctx context.Context, name string, settings ...string)
 	if old, ok := w.store.Snapshot().ServiceByName(name); ok {
 		return errorOf(w.UpdateService(ctx, name, old.Version.Index, s, control.UpdateOptions{}))
 	}
-	return errorOf(w.CreateService(ctx, s, "", false))
+	return errorOf(w.CreateService(ctx, s, control.UpdateOptions{}))
 }
 
 func (w *twoStacks) rollBack(ctx context.Context, name string) error {

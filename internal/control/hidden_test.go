@@ -26,7 +26,7 @@ func (w *twoStacks) wantText(got any, text string) {
 
 func (w *twoStacks) warningsOf(ctx context.Context, name string, settings ...string) []string {
 	w.t.Helper()
-	created, err := w.CreateService(ctx, w.specWith(name, settings...), "", false)
+	created, err := w.CreateService(ctx, w.specWith(name, settings...), control.UpdateOptions{})
 	w.want(err, "")
 	return created.Warnings
 }

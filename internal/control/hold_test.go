@@ -79,7 +79,7 @@ func (r *releases) send(back transition.Cause, name string, version int, options
 	if old, ok := r.Store.Snapshot().ServiceByName(name); ok {
 		_, err = r.control.UpdateService(r.Context(), name, old.Version.Index, s, control.UpdateOptions{Back: back})
 	} else {
-		_, err = r.control.CreateServiceWith(r.Context(), s, control.UpdateOptions{Back: back})
+		_, err = r.control.CreateService(r.Context(), s, control.UpdateOptions{Back: back})
 	}
 	if err != nil {
 		r.Fatal(err)
@@ -466,7 +466,7 @@ func TestHooksAreChecked(t *testing.T) {
 	} {
 		web := spec("web", 1)
 		web.TaskTemplate.ContainerSpec.Labels = map[string]string{cluster.LabelPreStart: label}
-		_, err := newReleases(t).control.CreateService(t.Context(), web, "", false)
+		_, err := newReleases(t).control.CreateService(t.Context(), web, control.UpdateOptions{})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", label, err, want)
 		}

@@ -36,7 +36,7 @@ func TestHostPortConflicts(t *testing.T) {
 		"host after mesh": {[]swarm.PortConfig{host(9090, 80)},
 			"port '9090' is already in use by service 'mesh' (" + mesh + ") as an ingress port"},
 	} {
-		_, err := c.CreateService(t.Context(), spec("three", 1, tt.ports...), "", false)
+		_, err := c.CreateService(t.Context(), spec("three", 1, tt.ports...), control.UpdateOptions{})
 		if !errors.Is(err, errdefs.ErrInvalidArgument) ||
 			!strings.HasPrefix(err.Error(), strings.Split(tt.text, "'one'")[0]) ||
 			!strings.Contains(err.Error(), tt.text) && name != "mesh after host" {
@@ -64,7 +64,7 @@ func TestHostPortConflicts(t *testing.T) {
 
 func TestTheMeshCannotTakeAManagersPort(t *testing.T) {
 	c, _ := controltest.New(t, fakeRegistry{})
-	_, err := c.CreateService(t.Context(), spec("range", 1, port(2376, 80), port(2377, 81)), "", false)
+	_, err := c.CreateService(t.Context(), spec("range", 1, port(2376, 80), port(2377, 81)), control.UpdateOptions{})
 	if err == nil || !strings.Contains(err.Error(), "port '2377' is already in use by manager node1") {
 		t.Errorf("got %v", err)
 	}

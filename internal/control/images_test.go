@@ -90,7 +90,7 @@ func TestAPlainTagOfTheCalledManagerIsShared(t *testing.T) {
 	viaNode2 := control.WithCalledManager(w.root, "node2id")
 	first := w.build("node2id", "app:1", "first", "amd64")
 	create := func(ctx context.Context, name, image string) string {
-		resp, err := w.CreateService(ctx, w.specWith(name, withImage(image)), "", false)
+		resp, err := w.CreateService(ctx, w.specWith(name, withImage(image)), control.UpdateOptions{})
 		w.want(err, "")
 		return strings.Join(resp.Warnings, "\n")
 	}
@@ -157,8 +157,8 @@ func TestATagOfTheSwarmIsPinned(t *testing.T) {
 	unbuilt := w.specWith("shop_next", withImage("swarm.alt/shop/next@"+testDigest.String()))
 	fork, err := w.Fork(w.root)
 	w.want(err, "")
-	w.want(errorOf(fork.CreateService(w.root, unbuilt, "", false)), "")
-	if _, err := w.CreateService(w.root, unbuilt, "", false); !errdefs.IsNotFound(err) {
+	w.want(errorOf(fork.CreateService(w.root, unbuilt, control.UpdateOptions{})), "")
+	if _, err := w.CreateService(w.root, unbuilt, control.UpdateOptions{}); !errdefs.IsNotFound(err) {
 		t.Errorf("outside a dry run, got %v", err)
 	}
 }

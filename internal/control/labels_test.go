@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/controltest"
 )
 
@@ -36,7 +37,7 @@ func TestUnknownAndMisplacedLabelsAreNamed(t *testing.T) {
 		web := specWithVolume("web", "data", labels[volume])
 		web.Labels, web.TaskTemplate.ContainerSpec.Labels = labels[service], labels[container]
 
-		created, err := c.CreateService(t.Context(), web, "", false)
+		created, err := c.CreateService(t.Context(), web, control.UpdateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +67,7 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 	delete(web.TaskTemplate.ContainerSpec.Labels, cluster.LabelCanaryTask)
 
 	c, _ := controltest.New(t, nil)
-	created, err := c.CreateService(t.Context(), web, "", false)
+	created, err := c.CreateService(t.Context(), web, control.UpdateOptions{})
 	if err != nil || len(created.Warnings) == 0 {
 		t.Fatalf("got %v, %v; want warnings", created, err)
 	}
@@ -83,7 +84,7 @@ func TestTheOverlapLabelIsABoolean(t *testing.T) {
 	for _, value := range []string{"yes", ""} {
 		db := specWithVolume("db", "data", nil)
 		db.Labels = map[string]string{cluster.LabelOverlap: value}
-		_, err := c.CreateService(t.Context(), db, "", false)
+		_, err := c.CreateService(t.Context(), db, control.UpdateOptions{})
 		if err == nil || !strings.Contains(err.Error(), "must be true or false") {
 			t.Errorf("%q: got %v, want a refusal", value, err)
 		}

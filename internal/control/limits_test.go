@@ -47,7 +47,7 @@ func storeUnchecked(t *testing.T, s *store.Store, sp swarm.ServiceSpec) {
 func TestTaskLimit(t *testing.T) {
 	c, s := controltest.New(t, fakeRegistry{})
 	create := func(sp swarm.ServiceSpec) error {
-		_, err := c.CreateService(t.Context(), sp, "", false)
+		_, err := c.CreateService(t.Context(), sp, control.UpdateOptions{})
 		return err
 	}
 	setLimit := func(value string) error {

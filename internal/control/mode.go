@@ -31,5 +31,3 @@ func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatu
 func showFinalStatus(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
 	status.ShowFinal(out, snap, s)
 }
-
-func isJob(m swarm.ServiceMode) bool { return m.ReplicatedJob != nil || m.GlobalJob != nil }

@@ -60,7 +60,7 @@ func TestAServicesLoginIsFencedAndRecorded(t *testing.T) {
 		for setting, isInside := range map[string]bool{bindMount: false, scaledTo(1): true} {
 			w := newTwoStacks(t)
 			s := w.specWith("shop_agent", setting, withImage(image))
-			w.want(errorOf(w.CreateService(w.root, s, admins, false)), "")
+			w.want(errorOf(w.CreateService(w.root, s, control.UpdateOptions{EncodedAuth: admins})), "")
 
 			old := w.storedService("shop_agent")
 			w.want(errorOf(w.UpdateService(w.anna, old.ID, old.Version.Index, s, opts)), "")

@@ -213,7 +213,7 @@ func TestRefusedNetworks(t *testing.T) {
 			sp.TaskTemplate.Networks = append(sp.TaskTemplate.Networks, swarm.NetworkAttachmentConfig{Target: n})
 		}
 
-		_, err := c.CreateService(t.Context(), sp, "", false)
+		_, err := c.CreateService(t.Context(), sp, control.UpdateOptions{})
 		return err
 	}
 	before := s.Index()
@@ -417,7 +417,7 @@ func TestIngress(t *testing.T) {
 
 	// Without an ingress network, no service can start publishing on the mesh. Other services are unaffected.
 	const wantErr = "service needs ingress network, but no ingress network is present: create one with 'network create"
-	_, err = c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), "", false)
+	_, err = c.CreateService(t.Context(), spec("web", 1, port(8080, 80)), control.UpdateOptions{})
 	if !errdefs.IsFailedPrecondition(err) || !strings.HasPrefix(err.Error(), wantErr) {
 		t.Errorf("a new service: %v", err)
 	}

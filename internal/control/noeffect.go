@@ -98,7 +98,7 @@ func idlePolicies(spec *swarm.ServiceSpec) (idle []idleSetting) {
 
 	switch c := spec.RollbackConfig; {
 	case c == nil:
-	case isJob(spec.Mode):
+	case cluster.IsJob(spec):
 		idle = append(idle, idleSetting{"the rollback config", "a job's tasks are not updated"})
 	case c.FailureAction == swarm.UpdateFailureActionRollback:
 		idle = append(idle, idleSetting{"the rollback's failure action rollback", "a rollback that fails pauses"})

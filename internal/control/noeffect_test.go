@@ -185,7 +185,7 @@ func TestSettingsWithoutEffectAreNamed(t *testing.T) {
 		}
 
 		var got string
-		if created, err := c.CreateService(t.Context(), web, "", false); err != nil {
+		if created, err := c.CreateService(t.Context(), web, control.UpdateOptions{}); err != nil {
 			got = err.Error()
 		} else {
 			got = strings.Join(created.Warnings, "\n")
@@ -235,7 +235,7 @@ func TestMountWithoutTypeIsABind(t *testing.T) {
 	c, _ := controltest.New(t, nil)
 	web := spec("web", 1)
 	web.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Source: "/srv", Target: "/data"}}
-	if _, err := c.CreateService(t.Context(), web, "", false); err != nil {
+	if _, err := c.CreateService(t.Context(), web, control.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 

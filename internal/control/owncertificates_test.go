@@ -195,7 +195,7 @@ func TestNoOperatorReachesTheKeyOfAnOwnCertificate(t *testing.T) {
 		{SecretID: secret.ID, SecretName: "shared", File: &swarm.SecretReferenceFileTarget{Name: "key"}},
 	}
 	for _, ctx := range []context.Context{operator, t.Context()} {
-		_, err := s.CreateService(ctx, reader, "", false)
+		_, err := s.CreateService(ctx, reader, control.UpdateOptions{})
 		checkEdgeError(t, err, "secret")
 	}
 

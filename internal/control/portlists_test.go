@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
@@ -32,7 +33,7 @@ func TestAnOpenDatabaseGetsAWarning(t *testing.T) {
 
 		db := spec("db", 1, port(5432, 5432))
 		db.Labels = map[string]string{tt.label: tt.value}
-		created, err := w.CreateService(w.root, db, "", false)
+		created, err := w.CreateService(w.root, db, control.UpdateOptions{})
 		if err != nil || strings.Contains(fmt.Sprint(created.Warnings), "PostgreSQL's port") != tt.want {
 			t.Errorf("%+v: got %v, %v", tt, created, err)
 		}

@@ -134,7 +134,7 @@ func checkServiceLosses(ctx context.Context, snap *store.Snapshot, old, s *clust
 		before[name] = old.Spec
 
 		// Whoever aborts a canary phase returns to the spec that has served all along.
-		if inForce := rollout.SpecInForce(old); inForce != nil && SameSpec(*inForce, s.Spec) {
+		if inForce := old.SpecInForce(); inForce != nil && SameSpec(*inForce, s.Spec) {
 			return nil
 		}
 	}

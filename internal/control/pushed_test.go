@@ -65,7 +65,7 @@ func TestASpecThatNamesTheListenerIsPinnedFromTheRecords(t *testing.T) {
 			c := s.TaskTemplate.ContainerSpec
 			c.Image = tt.ref
 			c.Labels = map[string]string{cluster.LabelPreStart: cluster.FormatHooks([]cluster.Hook{{Image: tt.ref}})}
-			created, err := w.CreateService(ctx, s, login, true)
+			created, err := w.CreateService(ctx, s, control.UpdateOptions{EncodedAuth: login, QueryRegistry: true})
 			if err != nil {
 				t.Fatalf("%s: %v", tt.ref, err)
 			}
@@ -106,7 +106,7 @@ func TestAnotherStacksPushedImageIsAbsent(t *testing.T) {
 
 			s := spec("shop_new", 1)
 			s.Labels, s.TaskTemplate.ContainerSpec.Image = map[string]string{cluster.LabelStack: "shop"}, ref
-			_, err := w.CreateService(operator, s, "", true)
+			_, err := w.CreateService(operator, s, control.UpdateOptions{QueryRegistry: true})
 			if !errdefs.IsNotFound(err) || strings.Contains(err.Error(), id) != strings.Contains(ref, id) {
 				t.Errorf("a service with %s: got %v; want NotFound", ref, err)
 			}

@@ -147,7 +147,7 @@ func TestOnlyItsStacksUseALogin(t *testing.T) {
 	for stack, want := range map[string]bool{"shop": true, "blog": false, "": false} {
 		sp := spec(stack+"x", 1)
 		sp.Labels, sp.TaskTemplate.ContainerSpec.Image = map[string]string{cluster.LabelStack: stack}, image
-		created, err := c.CreateService(t.Context(), sp, "", true)
+		created, err := c.CreateService(t.Context(), sp, control.UpdateOptions{QueryRegistry: true})
 		if err != nil || (len(created.Warnings) == 0) != want {
 			t.Fatalf("pinning in stack %q: got %+v and %v, want success %t", stack, created, err, want)
 		}
@@ -199,7 +199,7 @@ func TestOperatorsCannotNameWhatOthersHavePulled(t *testing.T) {
 		_, updateErr := c.UpdateService(ctx, old.ID, old.Version.Index, sp, control.UpdateOptions{EncodedAuth: tc.auth})
 
 		sp.Name += "new"
-		_, createErr := c.CreateService(ctx, sp, tc.auth, false)
+		_, createErr := c.CreateService(ctx, sp, control.UpdateOptions{EncodedAuth: tc.auth})
 		for _, err := range []error{updateErr, createErr} {
 			if (err == nil) != tc.want || err != nil && !strings.Contains(err.Error(), "registry login --stack blog") {
 				t.Errorf("%+v: got %v", tc, err)
@@ -220,7 +220,7 @@ func TestNoLoginIsStoredForTheSwarmsOwnImages(t *testing.T) {
 
 	sp := spec("web", 0)
 	sp.TaskTemplate.ContainerSpec.Image = "swarm.alt/shop/web@" + testDigest.String()
-	if _, err := c.CreateService(t.Context(), sp, encodedAuth("ci"), false); err != nil {
+	if _, err := c.CreateService(t.Context(), sp, control.UpdateOptions{EncodedAuth: encodedAuth("ci")}); err != nil {
 		t.Fatal(err)
 	}
 	if n := s.Snapshot().Count(cluster.KindCredentials); n != 0 {

@@ -28,7 +28,7 @@ func TestRetriedCreateAppliesOnce(t *testing.T) {
 	retry := first
 	retry.Attempt = 1
 	create := func(req once.Request) error {
-		r, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), "", false)
+		r, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), control.UpdateOptions{})
 		if err == nil && r.ID != req.ID {
 			t.Errorf("the service is %s, want %s", r.ID, req.ID)
 		}
@@ -162,12 +162,12 @@ func TestLateAttemptIsRejected(t *testing.T) {
 		r := once.Request{ID: cluster.NewID(), Since: s.Index()}
 		first := make(chan error, 1)
 		go func() {
-			_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", true)
+			_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), control.UpdateOptions{QueryRegistry: true})
 			first <- err
 		}()
 		<-reg.called
 		r.Attempt = 1
-		_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), "", false)
+		_, err := c.CreateService(oncetest.WithRequest(t.Context(), r), spec("web", 1), control.UpdateOptions{})
 		if !errdefs.IsAlreadyExists(err) {
 			t.Errorf("the second try: %v", err)
 		}
@@ -209,13 +209,13 @@ func TestRetryAfterRestoreIsRejected(t *testing.T) {
 	req := once.Request{ID: cluster.NewID(), Since: s.Index(), Attempt: 1}
 	mustCreate(t, c, spec("other", 1))
 	restoreFromSnapshot(t, s)
-	_, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), "", false)
+	_, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), control.UpdateOptions{})
 	if !errors.Is(err, errdefs.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 
 	req.Since = s.Index()
-	if _, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), "", false); err != nil {
+	if _, err := c.CreateService(oncetest.WithRequest(t.Context(), req), spec("web", 1), control.UpdateOptions{}); err != nil {
 		t.Error(err)
 	}
 }

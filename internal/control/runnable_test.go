@@ -101,7 +101,7 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 			continue
 		}
 
-		_, err := c.CreateService(t.Context(), changed("web", 1), "", false)
+		_, err := c.CreateService(t.Context(), changed("web", 1), control.UpdateOptions{})
 		wantInvalid(t, err, tc.want)
 
 		mustCreate(t, c, spec("web", 1))

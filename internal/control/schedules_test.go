@@ -51,7 +51,7 @@ func TestSchedulesAreChecked(t *testing.T) {
 			return s
 		}(), "label shoal.schedule: only jobs can have a schedule: use the mode replicated-job or global-job"},
 	} {
-		_, err := c.CreateService(t.Context(), tc.spec, "", false)
+		_, err := c.CreateService(t.Context(), tc.spec, control.UpdateOptions{})
 		if !errdefs.IsInvalidArgument(err) || err.Error() != tc.want {
 			t.Errorf("%s: %v", tc.name, err)
 		}

@@ -107,7 +107,7 @@ func TestReferencesToSecretsAndConfigs(t *testing.T) {
 			sp := spec("web", 1)
 			sp.TaskTemplate.ContainerSpec.Secrets = tc.secrets
 			sp.TaskTemplate.ContainerSpec.Configs = tc.configs
-			_, err := c.CreateService(t.Context(), sp, "", false)
+			_, err := c.CreateService(t.Context(), sp, control.UpdateOptions{})
 			if !errors.Is(err, errdefs.ErrInvalidArgument) || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("got %v, want %q", err, tc.want)
 			}

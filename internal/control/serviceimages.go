@@ -119,7 +119,8 @@ func (m *Manager) useImages(
 		}
 
 		notices = append(notices, notice)
-		if wasKept && had.ID != l.record.ID && old != nil && sameTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate) {
+		isOtherImage := wasKept && had.ID != l.record.ID
+		if isOtherImage && old != nil && sameTemplateWithDefaults(old.Spec.TaskTemplate, s.Spec.TaskTemplate) {
 			notices = append(notices, "Running tasks keep the old one until: shoal service update --force "+s.Spec.Name)
 		}
 	}

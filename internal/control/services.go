@@ -83,19 +83,9 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	return new(visible.To(ctx).Service(out)), nil
 }
 
-// CreateService creates a service, under a random name if the spec has none. The planners create its tasks.
+// CreateService creates a service, under a random name if the spec has none. The planners create its tasks. Of the
+// options, only EncodedAuth, QueryRegistry and Back apply to a new service.
 func (c *Control) CreateService(
-	ctx context.Context,
-	spec swarm.ServiceSpec,
-	auth string,
-	queryRegistry bool,
-) (*swarm.ServiceCreateResponse, error) {
-	return c.CreateServiceWith(ctx, spec, UpdateOptions{EncodedAuth: auth, QueryRegistry: queryRegistry})
-}
-
-// CreateServiceWith is [Control.CreateService] with the options that also apply to a new service: EncodedAuth,
-// QueryRegistry and Back.
-func (c *Control) CreateServiceWith(
 	ctx context.Context,
 	spec swarm.ServiceSpec,
 	opts UpdateOptions,
@@ -209,7 +199,7 @@ func (m *Manager) createService(
 	s.ID = out.ID
 	s.Spec = spec
 	s.Endpoint.Spec = endpointSpec(spec)
-	if isJob(spec.Mode) {
+	if cluster.IsJob(&spec) {
 		s.JobStatus = &swarm.JobStatus{LastExecution: m.Store.Now()}
 		if cluster.Scheduled(&spec) { // the first run waits for the schedule
 			s.JobStatus.LastExecution = time.Time{}

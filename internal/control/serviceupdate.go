@@ -251,8 +251,8 @@ func sameEndpoint(a, b swarm.ServiceSpec) bool {
 	return SameSpec(swarm.ServiceSpec{EndpointSpec: a.EndpointSpec}, swarm.ServiceSpec{EndpointSpec: b.EndpointSpec})
 }
 
-// sameTemplate reports whether two task templates are equal once defaults are filled in.
-func sameTemplate(a, b swarm.TaskSpec) bool {
+// sameTemplateWithDefaults reports whether two task templates are equal once defaults are filled in.
+func sameTemplateWithDefaults(a, b swarm.TaskSpec) bool {
 	return SameSpec(swarm.ServiceSpec{TaskTemplate: a}, swarm.ServiceSpec{TaskTemplate: b})
 }
 

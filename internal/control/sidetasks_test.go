@@ -60,7 +60,7 @@ func TestAStepBorrowsTheLoginWithinItsRegistry(t *testing.T) {
 		login, _ := authconfig.Encode(registry.AuthConfig{Password: password})
 		var err error
 		if i == 0 {
-			_, err = r.control.CreateService(t.Context(), web, login, false)
+			_, err = r.control.CreateService(t.Context(), web, control.UpdateOptions{EncodedAuth: login})
 		} else {
 			options := control.UpdateOptions{EncodedAuth: login}
 			_, err = r.control.UpdateService(t.Context(), "web", r.service("web").Version.Index, web, options)

@@ -88,7 +88,7 @@ func (c *Control) FindImageVolumes(
 // FindTransientVolumes returns the paths of an image's VOLUMEs whose data ends with each task, because the service
 // stays in the compatibility mode "swarm". It asks only a node that runs the service. old may be nil.
 func (m *Manager) FindTransientVolumes(ctx context.Context, spec *swarm.ServiceSpec, old *cluster.Service) []string {
-	isDisposable := old == nil || status.IsJob(&old.Service) || spec.Labels[cluster.LabelData] == cluster.DataAny
+	isDisposable := old == nil || cluster.IsJob(&old.Spec) || spec.Labels[cluster.LabelData] == cluster.DataAny
 	if isDisposable || cluster.BehaviorOf(spec.Labels).KeepsAnonymousVolumes {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/controltest"
 )
 
@@ -36,7 +37,7 @@ func TestBalancerLabelIsChecked(t *testing.T) {
 	c, _ := controltest.New(t, fakeRegistry{})
 	web := spec("web", 1)
 	web.Labels = map[string]string{cluster.LabelBalancer: "no"}
-	if _, err := c.CreateService(t.Context(), web, "", false); !errdefs.IsInvalidArgument(err) {
+	if _, err := c.CreateService(t.Context(), web, control.UpdateOptions{}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -297,7 +297,7 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 // spareRuns gives a rotation's references to the tasks of a service that must not run again for it: those that are done,
 // and those of a migration that others await. It reports whether no task is left to replace.
 func spareRuns(tx *store.Tx, s, old *cluster.Service) bool {
-	runsOnce := !status.RestartsAlways(&s.Service) && !status.IsJob(&s.Service)
+	runsOnce := !status.RestartsAlways(&s.Service) && !cluster.IsJob(&s.Spec)
 	if !cluster.BehaviorOf(s.Spec.Labels).SparesFinishedRuns || !runsOnce {
 		return false
 	}

@@ -11,7 +11,7 @@ import (
 // keepTemplate returns the template to store for an update. One that differs only in spelled-out defaults, its
 // placement and its volumes' settings keeps the old form, so that no task restarts.
 func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
-	if !sameTemplate(swarm.TaskSpec{Placement: old.Placement}, swarm.TaskSpec{Placement: next.Placement}) {
+	if !sameTemplateWithDefaults(swarm.TaskSpec{Placement: old.Placement}, swarm.TaskSpec{Placement: next.Placement}) {
 		old.Placement = next.Placement
 	}
 
@@ -23,9 +23,9 @@ func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
 	}
 
 	switch {
-	case sameTemplate(old, next):
+	case sameTemplateWithDefaults(old, next):
 		return old
-	case !sameTemplate(cluster.WithoutVolumeSettings(old), cluster.WithoutVolumeSettings(next)):
+	case !sameTemplateWithDefaults(cluster.WithoutVolumeSettings(old), cluster.WithoutVolumeSettings(next)):
 		return next
 	}
 

@@ -105,7 +105,7 @@ func TestRefusedDataLabels(t *testing.T) {
 		"needs a volume replica":  specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
 	} {
 		before := s.Index()
-		_, err := c.CreateService(t.Context(), spec, "", false)
+		_, err := c.CreateService(t.Context(), spec, control.UpdateOptions{})
 		if err == nil || !strings.Contains(err.Error(), want) || s.Index() != before {
 			t.Errorf("%v, want %q and no write", err, want)
 		}
@@ -230,7 +230,7 @@ func TestLabelsWithoutEffectAreNamed(t *testing.T) {
 		"put it on the volume":       labeledSpec("a", cluster.LabelCopies, "1"),
 		`"shoal.copy" has no effect`: specWithVolume("b", "data", map[string]string{"shoal.copy": "1"}),
 	} {
-		got, err := c.CreateService(t.Context(), spec, "", false)
+		got, err := c.CreateService(t.Context(), spec, control.UpdateOptions{})
 		if err != nil || !strings.Contains(strings.Join(got.Warnings, "\n"), want) {
 			t.Errorf("%+v, %v, want %q", got, err, want)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 )
 
 func TestPortLabelsWithoutEffectGetAWarning(t *testing.T) {
@@ -23,7 +24,7 @@ func TestPortLabelsWithoutEffectGetAWarning(t *testing.T) {
 		web := spec("web", 1, port(80, 80), port(81, 81))
 		web.Labels = map[string]string{cluster.LabelPublishAddress + "." + c.ports: "127.0.0.1"}
 
-		created, err := ctl.CreateService(t.Context(), web, "", false)
+		created, err := ctl.CreateService(t.Context(), web, control.UpdateOptions{})
 		if got := strings.Join(created.Warnings, "\n"); err != nil || got != c.want {
 			t.Errorf("got %q, %v; want %q", got, err, c.want)
 		}
@@ -45,7 +46,7 @@ func TestRisksToDataGetAWarning(t *testing.T) {
 		db.Labels = map[string]string{cluster.LabelData: cluster.DataFollow}
 		change(&db)
 
-		created, err := ctl.CreateService(t.Context(), db, "", false)
+		created, err := ctl.CreateService(t.Context(), db, control.UpdateOptions{})
 		if err != nil || !strings.Contains(strings.Join(created.Warnings, "\n"), want) {
 			t.Errorf("got %v, %v; want the warning %q", created, err, want)
 		}

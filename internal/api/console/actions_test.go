@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -23,7 +24,7 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 	f := newFixture(t)
 	job := newSpec("shop_job")
 	job.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
-	must(f.control.CreateService(t.Context(), job, "", false))
+	must(f.control.CreateService(t.Context(), job, control.UpdateOptions{}))
 
 	for _, step := range []struct {
 		action string

@@ -123,7 +123,7 @@ func newSpec(name string) (spec swarm.ServiceSpec) {
 func (f *fixture) addService(name string, replicas uint64) {
 	spec := newSpec(name)
 	spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
-	must(f.control.CreateService(f.as("admin"), spec, "", false))
+	must(f.control.CreateService(f.as("admin"), spec, control.UpdateOptions{}))
 
 	s := f.service(name)
 	for slot := 1; slot <= int(replicas); slot++ {

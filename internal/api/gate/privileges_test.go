@@ -227,7 +227,7 @@ func TestNoOperatorJoinsANamespace(t *testing.T) {
 		f.give("shop_web", "")
 		sidecar.TaskTemplate.ContainerSpec.Labels = map[string]string{label: "web"}
 
-		_, err := f.swarm.Control.CreateService(roles.WithPerson(t.Context(), *operator), sidecar, "", false)
+		_, err := f.swarm.Control.CreateService(roles.WithPerson(t.Context(), *operator), sidecar, control.UpdateOptions{})
 		if !errdefs.IsPermissionDenied(err) {
 			t.Errorf("%s: got %v, want a refusal", label, err)
 		}

@@ -113,9 +113,9 @@ type Control interface {
 	Services(ctx context.Context, filters map[string][]string, status bool) ([]swarm.Service, error)
 	// Service returns a service. With insertDefaults, unset fields of the spec show their default values.
 	Service(ctx context.Context, id string, insertDefaults bool) (*swarm.Service, error)
-	// CreateServiceWith stores o.EncodedAuth, the X-Registry-Auth header if any, for the nodes' pulls. With
+	// CreateService stores o.EncodedAuth, the X-Registry-Auth header if any, for the nodes' pulls. With
 	// o.QueryRegistry it pins an image that has no digest, and returns a warning if that fails.
-	CreateServiceWith(ctx context.Context, spec swarm.ServiceSpec, o UpdateOptions) (*swarm.ServiceCreateResponse, error)
+	CreateService(ctx context.Context, spec swarm.ServiceSpec, o UpdateOptions) (*swarm.ServiceCreateResponse, error)
 	UpdateService(
 		ctx context.Context,
 		id string,

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
 )
@@ -51,7 +52,7 @@ func createService(t *testing.T, s *apitest.Swarm, name string, changes ...func(
 		change(&spec)
 	}
 
-	created, err := s.Control.CreateService(t.Context(), spec, "", false)
+	created, err := s.Control.CreateService(t.Context(), spec, control.UpdateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

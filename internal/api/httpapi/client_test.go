@@ -308,13 +308,13 @@ type controlSpy struct {
 	updated         control.UpdateOptions
 }
 
-func (s *controlSpy) CreateServiceWith(
+func (s *controlSpy) CreateService(
 	ctx context.Context,
 	spec swarm.ServiceSpec,
 	o control.UpdateOptions,
 ) (*swarm.ServiceCreateResponse, error) {
 	s.queriedRegistry = o.QueryRegistry
-	return s.Control.CreateServiceWith(ctx, spec, o)
+	return s.Control.CreateService(ctx, spec, o)
 }
 
 func (s *controlSpy) UpdateService(

@@ -94,7 +94,7 @@ func (a *api) createService(c *call) error {
 		return err
 	}
 
-	r, err := a.Control.CreateServiceWith(c.Context(), spec, UpdateOptions{
+	r, err := a.Control.CreateService(c.Context(), spec, UpdateOptions{
 		EncodedAuth:   c.Header.Get(registry.AuthHeader),
 		QueryRegistry: c.shouldPinImage(),
 		Back:          c.causeOfReturn(),

@@ -113,7 +113,7 @@ func describeServing(snap *store.Snapshot, svc *cluster.Service) status.Service 
 	hasEnded := len(judged.Tasks) > 0 && !slices.ContainsFunc(judged.Tasks, (*cluster.Task).WantsToRun)
 	hasGivenUp := hasEnded && !status.RestartsAlways(&svc.Service) && status.HasFailed(judged.Tasks[0])
 	switch {
-	case !hasSpec, status.IsJob(&svc.Service):
+	case !hasSpec, cluster.IsJob(&svc.Spec):
 	case waitsForUser:
 		judged = status.FromRecords(snap, inForce)
 		judged.IgnoreUpdate()

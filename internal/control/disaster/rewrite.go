@@ -11,7 +11,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/drill"
 	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -126,7 +125,7 @@ func removeTasks(snap *store.Snapshot) (changes []store.Change) {
 	restarts := map[string]bool{}
 	for t := range store.List[*cluster.Task](snap) {
 		svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-		if !ok || !t.Ended() && !t.IsSide() && !status.IsJob(&svc.Service) {
+		if !ok || !t.Ended() && !t.IsSide() && !cluster.IsJob(&svc.Spec) {
 			restarts[t.ServiceID] = true
 		}
 	}

@@ -319,7 +319,7 @@ func (v *View) findFormerWriter(c *cluster.ServiceChange) string {
 // specBefore returns the spec that a service has until its change, or nil.
 func (v *View) specBefore(c *cluster.ServiceChange) *swarm.ServiceSpec {
 	if s := v.services[c.Name]; s != nil && c.Progress == cluster.ChangeWaits {
-		return SpecInForce(s)
+		return s.SpecInForce()
 	}
 	return c.Before
 }

@@ -9,9 +9,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// SpecInForce is [cluster.Service.SpecInForce].
-func SpecInForce(s *cluster.Service) *swarm.ServiceSpec { return s.SpecInForce() }
-
 // HasTemplate reports whether a service has the template of a spec, but for a forced restart.
 func HasTemplate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 	return cluster.SameTemplateButForRestarts(&s.Spec, spec)

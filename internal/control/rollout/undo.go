@@ -59,7 +59,7 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			continue
 		case c.IsAwaited && v.rollout.FollowsTags && way.To != nil && TaskCount(way.To) != nil:
 			*TaskCount(way.To) = 0 // the next deploy would keep the rejected image
-		case c.IsAwaited, status.IsJob(&s.Service) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
+		case c.IsAwaited, cluster.IsJob(&s.Spec) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
 			continue
 		case way.KeepsNewProgram(v.snap, s):
 			plan.Stayed = append(plan.Stayed, c.Name)

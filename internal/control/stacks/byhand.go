@@ -239,7 +239,7 @@ func (m handMerge) listRecordedSpecs(
 		case exists && known.Deployed != nil:
 			spec := &s.Spec
 			if !isSubmitted {
-				spec = cmp.Or(rollout.SpecInForce(s), spec)
+				spec = cmp.Or(s.SpecInForce(), spec)
 			}
 
 			kept, _ := byhand.SplitByOutcome(known, changes, spec)

@@ -97,7 +97,7 @@ func (h *handChanges) describeService(
 		}
 
 		spec := withNetworkIDs(snap, &recorded, s)
-		isJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !cluster.Scheduled(spec)
+		isJob := cluster.IsJob(spec) && !cluster.Scheduled(spec)
 		switch {
 		case known.Deployed == nil:
 			known.Deployed = spec

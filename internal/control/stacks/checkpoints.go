@@ -93,7 +93,7 @@ func rollsOutImage(snap *store.Snapshot, r *cluster.Rollout) bool {
 		}
 
 		s, exists := store.Get[*cluster.Service](snap, c.ID)
-		return !exists || cluster.ImageOf(cmp.Or(rollout.SpecInForce(s), &s.Spec)) != cluster.ImageOf(c.Spec)
+		return !exists || cluster.ImageOf(cmp.Or(s.SpecInForce(), &s.Spec)) != cluster.ImageOf(c.Spec)
 	})
 }
 

@@ -121,7 +121,7 @@ func describeRestarts(snap *store.Snapshot, s *cluster.Service, now time.Time) s
 
 // findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.
 func findRevisionOf(snap *store.Snapshot, s *cluster.Service, outcomes []cluster.Outcome, all []cluster.Revision) int {
-	spec, number := rollout.SpecInForce(s), 0
+	spec, number := s.SpecInForce(), 0
 	for i, r := range slices.Backward(all) {
 		switch {
 		case spec == nil || !hasSpecOf(snap, r, spec):

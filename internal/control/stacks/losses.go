@@ -75,7 +75,7 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 	stack := loadStack(before, sub.stack)
 	deployed := rollout.Specs{}
 	for _, s := range before.StackServices(sub.stack) {
-		deployed[s.Spec.Name] = *cmp.Or(rollout.SpecInForce(s), &s.Spec)
+		deployed[s.Spec.Name] = *cmp.Or(s.SpecInForce(), &s.Spec)
 	}
 
 	had := control.DescribeStack(ctx, before, sub.stack, deployed)

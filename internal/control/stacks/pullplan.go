@@ -12,7 +12,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
-	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -81,7 +80,7 @@ func (s *submission) listNewImages(snap *store.Snapshot, c *cluster.ServiceChang
 
 	var known []string
 	if old, ok := store.Get[*cluster.Service](snap, c.ID); ok {
-		known = slices.Collect(cluster.ImageRefs(&cmp.Or(rollout.SpecInForce(old), &old.Spec).TaskTemplate))
+		known = slices.Collect(cluster.ImageRefs(&cmp.Or(old.SpecInForce(), &old.Spec).TaskTemplate))
 	}
 	if s.lookups[c.Name].IsImageOnNode() {
 		known = append(known, cluster.ImageOf(c.Spec))

@@ -145,7 +145,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			}
 
 			sub.act("Removing service %s", s.Spec.Name)
-			before := cluster.CloneSpec(cmp.Or(rollout.SpecInForce(s), &s.Spec))
+			before := cluster.CloneSpec(cmp.Or(s.SpecInForce(), &s.Spec))
 			login, _ := snap.EncodedLogins(s.ID, cluster.ImageOf(before))
 			r.Changes = append(r.Changes, &cluster.ServiceChange{
 				Name:    s.Spec.Name,
@@ -212,7 +212,7 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	if cluster.Scheduled(&s.Spec) {
 		s = &old.Service // its runs are no part of a deploy
 	}
-	c.Repeats = status.UpdateFailed(s) || transition.IsRollback(old) || runsJobs && status.IsJob(s)
+	c.Repeats = status.UpdateFailed(s) || transition.IsRollback(old) || runsJobs && cluster.IsJob(&s.Spec)
 
 	// Docker's deploy leaves a task that has failed for good, unless others wait for it.
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
@@ -221,7 +221,7 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 		rollout.WasCutShort(snap, old)
 	needsNewTasks := isWanted && hasStopped || !c.IsAwaited && isStoppedServer(snap, old)
 	switch {
-	case !needsNewTasks, status.RestartsAlways(s), status.IsJob(s):
+	case !needsNewTasks, status.RestartsAlways(s), cluster.IsJob(&s.Spec):
 	case cluster.KeepsFiles(&old.Spec) && !c.IsAwaited && !status.UpdateFailed(&old.Service):
 		// The server has only stopped, as in a reboot. Compose starts the same container again.
 		cluster.RequestRestart(&c.Spec.TaskTemplate)

@@ -67,7 +67,7 @@ func (r *releases) send(ctx context.Context, name string, version int, options .
 	if old, ok := r.Store.Snapshot().ServiceByName(name); ok {
 		_, err = r.control.UpdateService(ctx, name, old.Version.Index, s, control.UpdateOptions{})
 	} else {
-		_, err = r.control.CreateService(ctx, s, "", false)
+		_, err = r.control.CreateService(ctx, s, control.UpdateOptions{})
 	}
 	if err != nil {
 		r.Fatal(err)

@@ -183,7 +183,7 @@ func (s *submission) newRevision(ctx context.Context, snap *store.Snapshot) clus
 	for _, service := range snap.StackServices(s.stack) {
 		spec := &service.Spec
 		if _, isSubmitted := r.Services[spec.Name]; !isSubmitted {
-			spec = cmp.Or(rollout.SpecInForce(service), spec) // a rollback must not skip its steps
+			spec = cmp.Or(service.SpecInForce(), spec) // a rollback must not skip its steps
 		}
 		r.Services[spec.Name] = asRecorded(visible.To(ctx), snap, *spec)
 	}

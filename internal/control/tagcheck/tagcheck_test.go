@@ -118,7 +118,7 @@ func (w *world) create(name, tag, check, action string) {
 	if strings.HasSuffix(name, "-user") {
 		login, _ = authconfig.Encode(registry.AuthConfig{Username: "ada", Password: "secret"})
 	}
-	w.check(w.control.CreateService(w.Context(), spec, login, false))
+	w.check(w.control.CreateService(w.Context(), spec, control.UpdateOptions{EncodedAuth: login}))
 	synctest.Wait()
 }
 

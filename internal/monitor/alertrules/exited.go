@@ -32,7 +32,7 @@ func serviceExited(w *World, s *service) Verdict {
 
 func (w *World) looksLikeServer(s *cluster.Service) bool {
 	isReachable := len(cluster.PortsOf(&s.Spec)) > 0 || status.HasHealthCheck(&s.Service)
-	if !isReachable || status.IsJob(&s.Service) || !cluster.WaitsForPorts(s.Spec.Labels) {
+	if !isReachable || cluster.IsJob(&s.Spec) || !cluster.WaitsForPorts(s.Spec.Labels) {
 		return false
 	}
 

@@ -18,7 +18,7 @@ func HasHealedRestart(snap Records, s *cluster.Service, now time.Time) bool {
 	previous := *s.PreviousSpec
 	wasRestarted := previous.TaskTemplate.ForceUpdate != s.Spec.TaskTemplate.ForceUpdate
 	previous.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
-	if !wasRestarted || IsJob(&s.Service) || !cluster.SameTasks(&previous, &s.Spec) {
+	if !wasRestarted || cluster.IsJob(&s.Spec) || !cluster.SameTasks(&previous, &s.Spec) {
 		return false
 	}
 

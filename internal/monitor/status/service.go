@@ -129,15 +129,10 @@ var runtimePreamble = regexp.MustCompile(`^failed to create task for .*unable to
 
 func shortenError(message string) string { return runtimePreamble.ReplaceAllString(message, "") }
 
-// IsJob reports whether the service is a replicated or a global job.
-func IsJob(s *swarm.Service) bool {
-	return s.Spec.Mode.ReplicatedJob != nil || s.Spec.Mode.GlobalJob != nil
-}
-
 // RestartsAlways reports whether a task of the service is replaced even after it has exited with 0.
 func RestartsAlways(s *swarm.Service) bool {
 	policy := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	return !IsJob(s) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
+	return !cluster.IsJob(&s.Spec) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
 }
 
 // HasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.

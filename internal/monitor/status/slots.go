@@ -165,7 +165,7 @@ func (s Slot) isExcused(snap Records, service *cluster.Service, now time.Time) b
 // isServer reports whether visitors notice if the service's program ends. In a stack without the behavior changes of
 // 0.5 such an exit fails no deploy, but is still reported for a service with a route.
 func isServer(s *cluster.Service) bool {
-	hasRoute := s.WantsEdge() && cluster.WaitsForPorts(s.Spec.Labels) && !IsJob(&s.Service)
+	hasRoute := s.WantsEdge() && cluster.WaitsForPorts(s.Spec.Labels) && !cluster.IsJob(&s.Spec)
 	return hasRoute || cluster.MustKeepRunning(&s.Spec)
 }
 

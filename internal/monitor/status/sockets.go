@@ -14,7 +14,7 @@ type expectedPorts struct {
 }
 
 func findExpectedPorts(snap Evidence, s *cluster.Service) (ports expectedPorts) {
-	if !cluster.WaitsForPorts(s.Spec.Labels) || IsJob(&s.Service) {
+	if !cluster.WaitsForPorts(s.Spec.Labels) || cluster.IsJob(&s.Spec) {
 		return ports
 	}
 

@@ -77,7 +77,7 @@ func Judge(s Service, now time.Time, p Patience) Verdict {
 		return Verdict{State: Up}
 	case s.ServiceStatus == nil:
 		return Verdict{State: Starting, Reason: "its tasks were not counted"}
-	case IsJob(api):
+	case cluster.IsJob(&api.Spec):
 		return s.judgeJob()
 	}
 

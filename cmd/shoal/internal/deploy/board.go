@@ -202,7 +202,7 @@ func describeResult(s *swarm.Service, tasks []swarm.Task) string {
 		return "suspended"
 	case cluster.Scheduled(&s.Spec):
 		return "scheduled"
-	case status.IsJob(s), hasCompleted && !status.RestartsAlways(s) && strings.HasPrefix(count, "0/"):
+	case cluster.IsJob(&s.Spec), hasCompleted && !status.RestartsAlways(s) && strings.HasPrefix(count, "0/"):
 		return "completed"
 	case s.Spec.Mode.Global != nil && count == "0/0":
 		return count + columnGap + "no node suits it"
@@ -221,7 +221,7 @@ func describeProgress(s *swarm.Service, tasks []swarm.Task, hasFindings bool) st
 		return count + columnGap + "rolling back"
 	case status.HasUpdateState(s, swarm.UpdateStateRollbackCompleted):
 		return count + columnGap + "rolled back"
-	case all && status.IsJob(s):
+	case all && cluster.IsJob(&s.Spec):
 		return count
 	case all:
 		return count + columnGap + "must stay up for " + progress.Seconds(status.MonitorPeriod(s))

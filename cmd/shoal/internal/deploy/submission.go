@@ -99,7 +99,7 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	// An older manager would refuse the label to an operator. A preview must not make production's name ambiguous.
 	// An older stack's job would run again for a new label.
 	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
-	isOlderJob := (spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil) && !d.behavior.NamesJobContainers
+	isOlderJob := cluster.IsJob(&spec) && !d.behavior.NamesJobContainers
 	takesName := cluster.BehaviorOf(spec.Labels).HasContainerNames && !isOlderJob
 	if name != "" && takesName && d.state.SupportsSafeDeploys && d.preview.ID == "" {
 		spec.Labels[cluster.LabelContainerName] = name

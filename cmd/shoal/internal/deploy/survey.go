@@ -168,7 +168,7 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 		return service.State
 	case cluster.Scheduled(&api.Spec):
 		return "idle"
-	case api.ServiceStatus.DesiredTasks == 0 && !status.IsJob(&api):
+	case api.ServiceStatus.DesiredTasks == 0 && !cluster.IsJob(&api.Spec):
 		return "stopped"
 	}
 	return "done"

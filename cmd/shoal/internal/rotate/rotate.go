@@ -28,8 +28,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/edge"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
@@ -110,7 +110,7 @@ the old value, rotate again.`,
 // awaitService waits until a service's tasks have the new value, unless they get it only at a run or a promotion.
 func awaitService(ctx context.Context, dockerCLI command.Cli, id string, quiet bool) error {
 	found, err := dockerCLI.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
-	if err != nil || status.IsJob(&found.Service) || isOnTrial(ctx, dockerCLI, id) {
+	if err != nil || cluster.IsJob(&found.Service.Spec) || isOnTrial(ctx, dockerCLI, id) {
 		return err
 	}
 

@@ -99,7 +99,7 @@ func (p *project) addRestartedDependents(
 	for i := 0; i < len(services); i++ {
 		for _, s := range all.list() {
 			follows := outline.RestartsWith(p.shorten(s.Spec.Name), p.shorten(services[i].Spec.Name))
-			if follows && !status.IsJob(&s) && !hasService(services, s.Spec.Name) {
+			if follows && !cluster.IsJob(&s.Spec) && !hasService(services, s.Spec.Name) {
 				services = append(services, s)
 			}
 		}
@@ -120,7 +120,7 @@ func (p *project) findLasting(ctx context.Context, names []string) (lasting []sw
 	}
 
 	for _, s := range services {
-		switch isJob := status.IsJob(&s); {
+		switch isJob := cluster.IsJob(&s.Spec); {
 		case isJob && len(names) > 0:
 			return nil, fmt.Errorf("%s is a job: 'shoal service run %s' runs it", p.shorten(s.Spec.Name), s.Spec.Name)
 		case cluster.Scheduled(&s.Spec):

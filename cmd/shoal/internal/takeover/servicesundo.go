@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/migrate"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // planUndo names what has happened on either side since the takeover.
@@ -104,7 +105,7 @@ func listReplacedSecrets(then, now *swarm.ContainerSpec) (names []string) {
 func (s *services) compareWithSaved(m *member, spec *swarm.ServiceSpec, tasks []swarm.Task) (remarks fleet.Remarks) {
 	saved := readSaved(m)
 	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t swarm.Task) bool { return !isRunning(t) })
-	if len(tasks) > 0 && !isJob(spec) && (saved.Fate != migrate.Copied || countReplicas(&saved.Spec) == 0) {
+	if len(tasks) > 0 && !cluster.IsJob(spec) && (saved.Fate != migrate.Copied || countReplicas(&saved.Spec) == 0) {
 		remarks.Add(fleet.Loss, m.Name, "stops, since it ran no task in Docker: start it there afterwards")
 	}
 

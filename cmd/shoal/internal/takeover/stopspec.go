@@ -42,10 +42,6 @@ func writeFormer(spec *swarm.ServiceSpec, f former) {
 	spec.Labels[cluster.LabelTakeover] = string(label)
 }
 
-func isJob(spec *swarm.ServiceSpec) bool {
-	return spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
-}
-
 func countReplicas(spec *swarm.ServiceSpec) uint64 {
 	if r := spec.Mode.Replicated; r != nil && r.Replicas != nil {
 		return *r.Replicas
@@ -97,7 +93,7 @@ func isStopped(spec *swarm.ServiceSpec) bool {
 // stopSpec changes a spec so that it has no tasks, and reports whether it had to. In Shoal it also gives up the ports,
 // which would go on taking the connections that are meant for Docker.
 func stopSpec(spec *swarm.ServiceSpec, side fleet.Side) bool {
-	if isJob(spec) {
+	if cluster.IsJob(spec) {
 		return false
 	}
 

@@ -152,7 +152,7 @@ func (s *services) listContainers(ctx context.Context, side fleet.Side) (map[str
 func (v *dockerView) describe(service swarm.Service) *member {
 	settleSpec(&service.Spec) // an earlier takeover may have left its label
 	spec, fate := migrate.Adapt(service, v.tasks[service.ID])
-	if isJob(&spec) && cluster.Scheduled(&spec) {
+	if cluster.IsJob(&spec) && cluster.Scheduled(&spec) {
 		fate = migrate.Ended // Docker knows no schedule, and has nothing to stop
 	}
 
@@ -231,7 +231,7 @@ func addFate(m *member, service swarm.Service, fate migrate.Fate) {
 	case fate == migrate.LeftOut:
 		m.remarks.Add(fleet.Note, m.Name, "is left to your next deploy, because it would run again")
 		m.Image = carry.Image{}
-	case fate == migrate.Ended && !isJob(&service.Spec):
+	case fate == migrate.Ended && !cluster.IsJob(&service.Spec):
 		m.remarks.Add(fleet.Note, m.Name, "has ended for good, and gets 0 replicas")
 	case fate == migrate.Copied && service.Spec.Mode.Replicated != nil:
 		if wanted := countReplicas(&service.Spec); uint64(m.Running) < wanted {

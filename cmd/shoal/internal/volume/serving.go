@@ -85,7 +85,7 @@ func findIdleSlot(ctx context.Context, api client.APIClient, v cluster.VolumeSta
 // staysIdle reports whether new data starts no task in a slot: it is a job's, or its task has run to completion.
 func staysIdle(s status.Service) bool {
 	hasCompleted := len(s.Tasks) > 0 && s.Tasks[0].Status.State == swarm.TaskStateComplete
-	return status.IsJob(&s.Service) || hasCompleted && !status.RestartsAlways(&s.Service)
+	return cluster.IsJob(&s.Spec) || hasCompleted && !status.RestartsAlways(&s.Service)
 }
 
 // inspectSlot returns the service of SERVICE.SLOT, with only that slot's tasks.
@@ -116,7 +116,7 @@ func judgeSlot(slot status.Service, arrived, now time.Time) (reason string, fail
 	isNeeded := slices.ContainsFunc(slot.Tasks, func(t *cluster.Task) bool {
 		return t.WantsToRun() || status.HasFailed(t) && t.EndedAt.After(arrived)
 	})
-	if !isNeeded || status.IsJob(&slot.Service) {
+	if !isNeeded || cluster.IsJob(&slot.Spec) {
 		return "", false
 	}
 

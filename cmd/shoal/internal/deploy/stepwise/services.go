@@ -120,7 +120,7 @@ func (x *sender) sendService(ctx context.Context, s shoalapi.SubmittedService, o
 	// An update to the same spec resumes one that has failed. In Docker it also runs a job.
 	if x.isRollback {
 		ctx = daemon.WithSwitch(ctx, shoalapi.HeaderRollback)
-	} else if !status.UpdateFailed(&old) && (!x.RunsJobs || !status.IsJob(&old)) {
+	} else if !status.UpdateFailed(&old) && (!x.RunsJobs || !cluster.IsJob(&old.Spec)) {
 		ctx = daemon.WithSwitch(ctx, shoalapi.HeaderIfChanged)
 	}
 
@@ -166,7 +166,7 @@ func (x *sender) pinImage(ctx context.Context, c *swarm.ContainerSpec, login str
 // mustRunAgain reports whether s is to run once and has failed. Docker's deploy repeats only a run that others await.
 func (x *sender) mustRunAgain(s *swarm.Service) bool {
 	isPaused := status.HasUpdateState(s, swarm.UpdateStatePaused)
-	if x.isRollback || !isPaused || status.RestartsAlways(s) || status.IsJob(s) {
+	if x.isRollback || !isPaused || status.RestartsAlways(s) || cluster.IsJob(&s.Spec) {
 		return false
 	}
 
