@@ -20,8 +20,8 @@ type UndoPlan struct {
 	KeptRestrictions []string
 }
 
-// Undo returns the changes that follow a failure. Pruned services return in any case, and those that took their volumes
-// or ports give way.
+// Undo returns the changes that follow a failure. Pruned services return, and those that took their volumes or ports
+// give way, unless they have started another program on such a volume.
 func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 	isRevisionsFault := t.GoesBack || v.changes[t.Service] != nil
 	if !v.isStaged() || t.State != cluster.RevisionFailed || !isRevisionsFault {
@@ -32,24 +32,23 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 		return !c.Returns || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
 	})
 
+	heirs := v.listUpgradingHeirs(pruned)
+	pruned = slices.DeleteFunc(pruned, func(p *cluster.ServiceChange) bool {
+		return slices.ContainsFunc(heirs, func(c *cluster.ServiceChange) bool { return v.isInTheWay(c, p) })
+	})
+
 	for _, c := range v.rollout.Changes {
 		s := v.services[c.Name]
 		if c.Spec == nil || s == nil || c.Progress == cluster.ChangeWaits && c.Before == nil {
 			continue
 		}
 
-		way := transition.Return{
-			Cause:       transition.FailedRevision,
-			To:          cluster.CloneSpec(c.Before),
-			Change:      c,
-			CannotStart: slices.ContainsFunc(v.listCauses(s), func(f cluster.Finding) bool { return f.Kind.IsPermanent() }),
-		}
-		isInTheWay := slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool {
-			return takesVolume(c, p, c.Before) || sharesPort(&s.Spec, p.Before)
-		})
-
+		way := v.newReturn(c, c.Before)
 		switch {
-		case isInTheWay:
+		case slices.Contains(heirs, c):
+			plan.Stayed = append(plan.Stayed, c.Name)
+			continue
+		case slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool { return v.isInTheWay(c, p) }):
 			// It goes back whatever the other rules say, because a pruned service returns to its volume or port.
 		case !t.GoesBack && c.Name == t.Service && v.strandsOldTasks(s, c.Before):
 			// The failed template stays, and the old tasks get their ports and routes back.
@@ -82,6 +81,41 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 		plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: p.Name, Spec: p.Before, Login: p.Login})
 	}
 	return plan
+}
+
+// newReturn returns the way from a changed service, which must exist, to an earlier spec. to may be nil.
+func (v *View) newReturn(c *cluster.ServiceChange, to *swarm.ServiceSpec) transition.Return {
+	isPermanent := func(f cluster.Finding) bool { return f.Kind.IsPermanent() }
+	return transition.Return{
+		Cause:       transition.FailedRevision,
+		To:          cluster.CloneSpec(to),
+		Change:      c,
+		CannotStart: slices.ContainsFunc(v.listCauses(v.services[c.Name]), isPermanent),
+	}
+}
+
+// isInTheWay reports whether a changed service, which must exist, has taken a volume or a port of a pruned service.
+func (v *View) isInTheWay(c, pruned *cluster.ServiceChange) bool {
+	return takesVolume(c, pruned, c.Before) || sharesPort(&v.services[c.Name].Spec, pruned.Before)
+}
+
+// listUpgradingHeirs returns the changes whose services have started another image on the volume of a pruned service,
+// as when a database is renamed and upgraded at once. The pruned program may no longer read those files.
+func (v *View) listUpgradingHeirs(pruned []*cluster.ServiceChange) (heirs []*cluster.ServiceChange) {
+	for _, c := range v.rollout.Changes {
+		s := v.services[c.Name]
+		if c.Spec == nil || s == nil || !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
+			continue
+		}
+
+		hasUpgraded := func(p *cluster.ServiceChange) bool {
+			return takesVolume(c, p, c.Before) && v.newReturn(c, p.Before).KeepsNewProgram(v.snap, s)
+		}
+		if slices.ContainsFunc(pruned, hasUpgraded) {
+			heirs = append(heirs, c)
+		}
+	}
+	return heirs
 }
 
 // strandsOldTasks reports whether a paused update has taken ports or routes from old tasks that still serve. before

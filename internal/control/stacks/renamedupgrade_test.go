@@ -1,0 +1,22 @@
+package stacks_test
+
+import "testing"
+
+func TestPrunedServiceDoesNotReturnToUpgradedData(t *testing.T) {
+	for name, c := range map[string]struct {
+		version int
+		want    string
+	}{
+		"the same image": {1, "s_db.1=1 s_web.1=1"},
+		"a new image":    {2, "s_pg.1=2 s_web.1=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				r.submit(safePart("db", 1, mounting("data")), safePart("web", 1))
+				r.submit(safePart("pg", c.version, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
+				r.end("s_web.pre-start.1", 1)
+				r.want(c.want)
+			})
+		})
+	}
+}
