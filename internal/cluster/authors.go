@@ -7,7 +7,7 @@ import (
 )
 
 // This file has what the inputs of a deploy remember of their authors, so that an operator's input does not take
-// effect with an admin's rights. See ADR 123.
+// effect with an admin's rights. See ADR 112.
 
 // FilesAuthor says who has submitted the files of a revision.
 type FilesAuthor struct {

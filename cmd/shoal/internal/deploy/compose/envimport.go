@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// This file turns an env file into stored variables that mean the same; see ADR 122.
+// This file turns an env file into stored variables that mean the same; see ADR 111.
 
 const (
 	// maxListedNames is how many variables a message lists.
