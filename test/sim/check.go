@@ -371,7 +371,12 @@ func (ck *checker) checkState(snap *store.Snapshot) {
 	for s := range store.List[*cluster.Service](snap) {
 		w.checkJob(snap, s)
 		for _, p := range s.Endpoint.Ports {
-			if p.PublishMode == swarm.PortConfigPublishModeHost {
+			// An update releases a closed port at once, so that the same deploy can give it to another service. The
+			// address planner then takes the port from the endpoint.
+			isSame := func(other swarm.PortConfig) bool { return other.PublishedPort == p.PublishedPort }
+			isClosed := slices.ContainsFunc(s.Endpoint.Spec.Ports, isSame) &&
+				!slices.ContainsFunc(cluster.PortsOf(&s.Spec), isSame)
+			if isClosed || p.PublishMode == swarm.PortConfigPublishModeHost {
 				continue
 			}
 

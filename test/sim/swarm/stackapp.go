@@ -13,6 +13,15 @@ import (
 // stackName is that of the simulated stack.
 const stackName = "shop"
 
+const (
+	// adminPort is web's second published port, which a user may close.
+	adminPort = 9090
+	// maxExtraReplicas is how many replicas a release may add to the application's.
+	maxExtraReplicas = 1
+	// noColor is the Compose file's default for the variable COLOR.
+	noColor = "none"
+)
+
 // The ways in which an application migrates its database.
 const (
 	byStep    = "pre_start"
@@ -22,17 +31,20 @@ const (
 // application holds the features that a stack uses, in all of its releases.
 type application struct {
 	Migration     string // byStep, byService or ""
-	FailureAction string
+	FailureAction string // "" for the default
 	Order         string
 	Schedule      string // of the job "report", if there is one
 	Replicas      int    // of web
 
-	HasCanary   bool
-	HasDatabase bool // with a volume that it follows
-	Autoscales  bool // worker1 does
-	WorkersWait bool // for web, by depends_on
-	FollowsTag  bool // new code comes by a push, and not by a deploy
-	IsSwarmFile bool // it is deployed by `stack deploy`, whose services update side by side
+	DatabaseFailureAction string
+
+	HasCanary    bool
+	HasAllowlist bool // for web's ports
+	HasDatabase  bool // with a volume that it follows
+	Autoscales   bool // worker1 does
+	WorkersWait  bool // for web, by depends_on
+	FollowsTag   bool // new code comes by a push, and not by a deploy
+	IsSwarmFile  bool // it is deployed by `stack deploy`, whose services update side by side
 
 	// ProtectsData adds a service with uploads, and gives all volumes checkpoints and backups.
 	ProtectsData bool
@@ -43,7 +55,7 @@ type application struct {
 func drawApplication(rng *rand.Rand) application {
 	return application{
 		Migration:     drawOne(rng, byStep, byStep, byService, byService, ""),
-		FailureAction: drawOne(rng, "pause", "rollback"),
+		FailureAction: drawOne(rng, "pause", "rollback", ""),
 		Order:         drawOne(rng, "stop-first", "start-first"),
 		Replicas:      1 + rng.IntN(3),
 		HasCanary:     rng.IntN(2) == 0,
@@ -53,6 +65,9 @@ func drawApplication(rng *rand.Rand) application {
 		WorkersWait:   rng.IntN(2) == 0,
 		FollowsTag:    rng.IntN(4) == 0,
 		IsSwarmFile:   rng.IntN(6) == 0,
+		HasAllowlist:  rng.IntN(2) == 0,
+
+		DatabaseFailureAction: drawOne(rng, "rollback", "rollback", ""),
 	}
 }
 
@@ -92,7 +107,7 @@ func (t trait) chooseScript(c appContainer) string {
 			failsMigrationLate: "sleep 8s; exit 1",
 		}
 		return cmp.Or(special[t], "sleep 2s")
-	case t.crashes(c.service), c.service == "report" && t == failsItsRuns:
+	case t.crashes(c.service), isBrokenDatabase(c.database), c.service == "report" && t == failsItsRuns:
 		return "sleep 1s; exit 1"
 	case c.service == "report":
 		return "sleep 1s"
@@ -110,6 +125,9 @@ type release struct {
 	Volume   string // the database's
 	Tuning   int    // a setting of the database
 	IsTooBig bool   // no node has the memory for web
+
+	ExtraReplicas   int // of web
+	DatabaseVersion int // of its image
 }
 
 // listServers returns the services that run the application's code all the time.
@@ -160,8 +178,7 @@ func (a application) writeCompose(r release) ([]byte, error) {
 			setKey(services[name], "depends_on/"+r.Database+"/condition", "service_started")
 		}
 
-		services[r.Database] = mapping{"image": "database:1", "volumes": []string{r.Volume + ":" + rowsPath}}
-		setKey(services[r.Database], "environment/TUNING", fmt.Sprint(r.Tuning))
+		services[r.Database] = a.describeDatabase(r)
 	}
 	if a.ProtectsData {
 		services["files"] = mapping{"image": "files:1", "volumes": []string{"uploads:" + uploadsPath}}
@@ -173,6 +190,15 @@ func (a application) writeCompose(r release) ([]byte, error) {
 	setKey(file, "secrets/password/external", true)
 	setKey(file, "configs/page/file", "./page")
 	return json.MarshalIndent(file, "", "  ")
+}
+
+func (a application) describeDatabase(r release) mapping {
+	s := mapping{"image": fmt.Sprint("database:", r.DatabaseVersion), "volumes": []string{r.Volume + ":" + rowsPath}}
+	setKey(s, "environment/TUNING", fmt.Sprint(r.Tuning))
+	if a.DatabaseFailureAction != "" {
+		setKey(s, "deploy/update_config/failure_action", a.DatabaseFailureAction)
+	}
+	return s
 }
 
 func (a application) describeVolume() mapping {
@@ -194,8 +220,13 @@ func (a application) describeVolume() mapping {
 func (a application) describeService(r release) mapping {
 	s := mapping{"image": fmt.Sprint("app:", r.Code), "secrets": []string{"password"}, "configs": []string{"page"}}
 	setKey(s, "labels/serial", fmt.Sprint(r.Serial))
-	setKey(s, "labels/color", "${COLOR:-none}")
-	setKey(s, "deploy/update_config/failure_action", a.FailureAction)
+	setKey(s, "labels/color", "${COLOR:-"+noColor+"}")
+	setKey(s, "environment/TINT", "${COLOR:-"+noColor+"}")
+	setKey(s, "environment/MODE", "normal")
+	setKey(s, "deploy", mapping{})
+	if a.FailureAction != "" {
+		setKey(s, "deploy/update_config/failure_action", a.FailureAction)
+	}
 	if a.FollowsTag {
 		s["image"] = "app:latest"
 		setKey(s, "deploy/labels/shoal.image.check", "* * * * *")
@@ -204,12 +235,15 @@ func (a application) describeService(r release) mapping {
 }
 
 func (a application) completeWeb(web mapping, r release) {
-	web["ports"] = []string{fmt.Sprint("8080:", r.Port)}
-	setKey(web, "deploy/replicas", a.Replicas)
+	web["ports"] = []string{fmt.Sprint("8080:", r.Port), fmt.Sprint(adminPort, ":", adminPort)}
+	setKey(web, "deploy/replicas", a.Replicas+r.ExtraReplicas)
 	setKey(web, "deploy/update_config/order", a.Order)
 
 	if a.Migration == byStep {
 		web[byStep] = []mapping{{"command": []string{"upgrade"}}}
+	}
+	if a.HasAllowlist {
+		setKey(web, "deploy/labels/shoal.publish.from", "10.0.0.0/8")
 	}
 	if a.HasCanary {
 		setKey(web, "deploy/labels/shoal.canary", "1")

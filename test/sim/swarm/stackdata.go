@@ -32,6 +32,8 @@ type appData struct {
 	pending []int
 	// mayBeOlder is set while the user has replaced the data without the code, which then restarts on it.
 	mayBeOlder bool
+	// mayDowngrade is set while the user goes back to an earlier revision; see checkFormatLocked.
+	mayDowngrade bool
 	// hasDeleted has the versions whose migration has deleted the rows. Whoever releases one agrees to that only once.
 	hasDeleted map[int]bool
 }

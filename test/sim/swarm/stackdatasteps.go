@@ -56,14 +56,25 @@ func (u *stackUser) releaseCode(t trait) {
 
 func (u *stackUser) releaseDamage() { u.releaseCode(drawOne(u.rng, deletesRows, u.drawFlaw())) }
 
-// goBack runs a command that restores the stack. If the leader dies meanwhile, the user may have to repeat it.
+// goBack runs a command that restores the stack, perhaps after changes by hand. If the leader dies meanwhile, the user
+// may have to repeat the command.
 func (u *stackUser) goBack(args ...string) {
+	if u.rng.IntN(2) == 0 {
+		u.changeByHand()
+	}
+
+	command := byRestore
+	if slices.Contains(args, "rollback") {
+		command = byRollback
+	}
+
 	args = append(args, "--yes", stackName)
 	if u.rng.IntN(3) > 0 {
-		u.mustRun(args...)
+		u.runChecked(command, false, commandLine{args: args})
 		return
 	}
 
+	before := u.beginCommand()
 	first := u.start(commandLine{args: args})
 	u.pause()
 	u.crashLeader(u.rng.IntN(2) == 0)
@@ -71,6 +82,7 @@ func (u *stackUser) goBack(args ...string) {
 		u.awaitCalm()
 		u.mustRun(args...)
 	}
+	u.checkCommand(command, before)
 }
 
 // expectRestored checks that the code and the data have gone back, and that the tag does not bring the bad code again.
@@ -81,7 +93,9 @@ func (u *stackUser) expectRestored(good serving) {
 
 	u.expectUnchanged(good, "a restore")
 	u.checkWentBack()
-	u.mustRun("status", stackName)
+	if len(u.listStopped()) == 0 {
+		u.mustRun("status", stackName)
+	}
 }
 
 // deployFix releases sound code, which ends the pause of image updates.

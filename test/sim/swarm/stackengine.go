@@ -24,6 +24,7 @@ type appContainer struct {
 	task        string
 	service     string // without the stack's name
 	color       string // the value of a variable
+	database    int    // the version of its program, if it is the database
 	isMigration bool
 	isCanary    bool
 }
@@ -39,15 +40,20 @@ func (o *stackOracle) parseContainer(image string, labels map[string]string) app
 	}
 	c.isMigration = c.service == "migrate" || strings.Contains(c.task, ".pre-start.")
 	c.serial, _ = strconv.Atoi(labels["serial"]) // the database has none
-	c.code = parseCode(image)
+	c.code, c.database = parseCode(image), parseDatabase(image)
 
 	task, ok := store.Get[*cluster.Task](o.world.snapshot(), labels["com.docker.swarm.task.id"])
 	c.isCanary = ok && task.IsCanary()
 	return c
 }
 
+// codesPerBuild separates the builds of one version of the code: the images 7 and 1000007 behave the same.
+const codesPerBuild = 1_000_000
+
 // parseCode returns the version of the code that an image's tag or digest names, or 0.
-func parseCode(image string) int {
+func parseCode(image string) int { return parseBuild(image) % codesPerBuild }
+
+func parseBuild(image string) int {
 	if !strings.Contains(image, "app") {
 		return 0
 	}
@@ -74,12 +80,15 @@ func (e appEngine) Distribution(
 	ref string,
 	auth *registry.AuthConfig,
 ) (*registry.DistributionInspect, error) {
-	code := parseCode(ref)
+	code := parseBuild(ref)
 	if strings.HasSuffix(ref, "app:latest") {
 		code = e.oracle.latestCode()
 	}
 	if code > 0 {
 		ref = fmt.Sprintf("app@sha256:%064d", code)
+	}
+	if version := parseDatabase(ref); version > 0 {
+		ref = fmt.Sprintf("database@sha256:1%063d", version)
 	}
 	return e.Engine.Distribution(ctx, ref, auth)
 }

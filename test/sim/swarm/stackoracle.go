@@ -169,6 +169,9 @@ func (o *stackOracle) checkStartLocked(c appContainer) {
 	if c.service != "report" {
 		o.starts++
 	}
+	if c.isDatabase() {
+		o.checkFormatLocked(c)
+	}
 	if c.isStorage() || c.isMigration || o.askedFor[c.code] || o.app.IsSwarmFile && c.service != "web" {
 		return
 	}

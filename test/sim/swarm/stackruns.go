@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/node"
@@ -42,13 +44,23 @@ func CheckRandomStackWithData(t *testing.T, client Client, seed uint64) {
 }
 
 // takeSteps deploys the stack and takes random steps. Two of three go round the given ones, so that five consecutive
-// seeds take every kind. The third may also be one of stackSteps.
+// seeds take every kind. The third may also be one of stackSteps, and gives its time to changes by hand if any came.
 func (u *stackUser) takeSteps(steps map[string]func(*stackUser, serving), count uint64) {
 	u.mustDeploy(u.folder)
 
 	names, all := slices.Sorted(maps.Keys(steps)), maps.Clone(stackSteps)
 	maps.Copy(all, steps)
+	hasIntervened := false
 	for i := uint64(0); i < count && !u.world.hasFailed(); i++ {
+		if u.rng.IntN(3) == 0 {
+			u.intervene()
+			hasIntervened = true
+		}
+		if u.world.hasFailed() || (i%3 == 1 && hasIntervened) {
+			hasIntervened = false
+			continue
+		}
+
 		name := drawOne(u.rng, slices.Sorted(maps.Keys(all))...)
 		if i%3 != 1 {
 			name = names[(u.world.seed*stepsPerStack+i)*2/3%uint64(len(names))]
@@ -123,12 +135,15 @@ func runStack(t *testing.T, client Client, seed uint64, app application, use fun
 	defer restic.UseMock(new(resticMock).run)()
 
 	u := &stackUser{stackOracle: newStackOracle(app), client: client, rng: rand.New(rand.NewPCG(seed, 1))}
+	u.byHand = map[field]handChange{}
 	u.folder = u.addRelease(release{
 		Code:     u.pushCode(works),
 		Workers:  2,
 		Port:     80,
 		Database: "db",
 		Volume:   "data",
+
+		DatabaseVersion: 1,
 	})
 
 	inBubble(t, func(t *testing.T) {
@@ -175,7 +190,7 @@ func (u *stackUser) watchAutoscaling() {
 	counts := map[string]uint64{}
 	u.world.onCommit = func(snap *store.Snapshot) {
 		s, ok := snap.ServiceByName(stackName + "_worker1")
-		if !ok {
+		if !ok || !u.app.Autoscales {
 			return
 		}
 
@@ -199,7 +214,7 @@ func (u *stackUser) checkCalmStack() {
 	}
 
 	stack, ok := store.Get[*cluster.Stack](snap, stackName)
-	if ok && stack.Latest().State == cluster.RevisionLive && !now.isWhole() {
+	if ok && stack.Latest().State == cluster.RevisionLive && !now.isWhole() && !u.mayLackRelease() {
 		u.world.failf("the history calls revision %d live, but %s runs", stack.Latest().Number, now)
 	}
 
@@ -207,7 +222,9 @@ func (u *stackUser) checkCalmStack() {
 	web, ok := snap.ServiceByName(stackName + "_web")
 	mayHavePaused := u.app.FailureAction == "pause" && !u.app.HasCanary && u.app.Order == "start-first"
 	if ok && now.isWhole() && !u.app.IsSwarmFile && !mayHavePaused {
-		if ports := web.Endpoint.Ports; len(ports) != 1 || int(ports[0].TargetPort) != now.whole.Port {
+		isAdminPort := func(p swarm.PortConfig) bool { return p.PublishedPort == adminPort }
+		ports := slices.DeleteFunc(slices.Clone(web.Endpoint.Ports), isAdminPort)
+		if len(ports) != 1 || int(ports[0].TargetPort) != now.whole.Port {
 			u.world.failf("web listens on port %d, but has the ports %+v", now.whole.Port, ports)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 var stackSteps = map[string]func(*stackUser, serving){
 	"deploy":           (*stackUser).deploySound,
 	"bad deploy":       (*stackUser).deployFlawed,
+	"bad upgrade":      (*stackUser).failUpgrade,
 	"too big":          (*stackUser).deployTooBig,
 	"unchanged":        (*stackUser).deployUnchanged,
 	"retry":            (*stackUser).retryMigration,
@@ -64,6 +65,8 @@ func (u *stackUser) edit(t trait) release {
 		r.Tuning++
 	case 5:
 		r.Database = drawOne(u.rng, "db", "pg")
+	case 6:
+		r.ExtraReplicas = maxExtraReplicas - r.ExtraReplicas
 	}
 
 	u.folder = u.addRelease(r)
@@ -80,12 +83,10 @@ func (u *stackUser) pushTag(t trait) int {
 
 // mustDeploy deploys a sound release, which must go live whatever has happened before.
 func (u *stackUser) mustDeploy(r release) serving {
-	if err := u.startDeploy(r).wait(); err != nil {
-		u.world.failf("the deploy of the sound release %d fails: %v", r.Serial, err)
-	}
-
 	u.isStuck = false
-	now := u.awaitCalm()
+	u.runChecked(byDeploy, false, u.prepareDeploy(r))
+
+	now := u.observe()
 	if now.whole.Serial != r.Serial || !u.app.FollowsTag && now.whole.Code != r.Code {
 		u.world.failf("after the deploy of release %d, %s runs", r.Serial, now)
 	}
@@ -96,7 +97,7 @@ func (u *stackUser) mustDeploy(r release) serving {
 
 // expectUnchanged waits for calm, and checks that each service runs the versions that it did.
 func (u *stackUser) expectUnchanged(before serving, event string) {
-	if now := u.awaitCalm(); now.String() != before.String() {
+	if now := u.awaitCalm(); now.String() != u.withoutStopped(before).String() {
 		u.world.failf("after %s, %s runs; want still %s", event, now, before)
 	}
 }
@@ -128,19 +129,26 @@ func (u *stackUser) deployFlawed(before serving) { u.releaseFlaw(before, u.drawF
 func (u *stackUser) releaseFlaw(before serving, flaw trait) {
 	if u.app.FollowsTag {
 		before = u.mustDeploy(u.folder) // or the check might be left to a later step
+	}
+
+	state := u.beginCommand()
+	if u.app.FollowsTag {
 		u.pushTag(flaw)
 	} else if u.startDeploy(u.edit(flaw)).wait() == nil {
 		u.world.failf("the deploy of release %d succeeds, although it %s", u.folder.Serial, flaw)
 	}
 
 	failsEarly := flaw.breaksMigration() || flaw == crashesWeb && u.app.HasCanary
-	goesBack := u.app.FailureAction == "rollback" || u.app.FollowsTag
+	goesBack := u.app.FailureAction != "pause" || u.app.FollowsTag
 	if before.isWhole() && !u.app.IsSwarmFile && (failsEarly || goesBack) {
 		u.expectUnchanged(before, "a release that "+string(flaw))
-		return
+	} else {
+		u.awaitCalm()
 	}
 
-	u.awaitCalm()
+	if goesBack && !u.app.IsSwarmFile && state.isLive() {
+		u.checkCommand(byAutomaticRollback, state)
+	}
 }
 
 // useAfterFailure checks that daily work neither resumes a failed release nor makes it one to go back to.
@@ -194,9 +202,9 @@ func (u *stackUser) retryMigration(before serving) {
 
 // mustRollBack rolls the stack back, which must lead to a whole release.
 func (u *stackUser) mustRollBack() serving {
-	u.mustRun("stack", "rollback", "--wait", stackName)
-	now := u.awaitCalm()
-	if !now.isWhole() {
+	u.runChecked(byRollback, false, commandLine{args: []string{"stack", "rollback", "--wait", stackName}})
+	now := u.observe()
+	if !now.isWhole() && !u.mayLackRelease() {
 		u.world.failf("after a rollback, %s runs", now)
 	}
 
@@ -327,7 +335,7 @@ func (u *stackUser) forceUpdate(before serving) {
 	u.mustRun("service", "update", "--detach", "--force", stackName+"_worker1")
 
 	// A paused service has the failed spec, and so has one that was updated side by side with the one that failed.
-	hasLiveSpec := before.isWhole() && u.app.FailureAction == "rollback" && !u.app.IsSwarmFile
+	hasLiveSpec := before.isWhole() && u.app.FailureAction != "pause" && !u.app.IsSwarmFile
 	if now := u.awaitCalm(); hasLiveSpec && now.whole != before.whole {
 		u.world.failf("after a forced update, %s runs; want still %s", now, before)
 	}

@@ -41,6 +41,8 @@ type stackUser struct {
 	password  string
 	isStuck   bool     // a release that no node has room for may still be waiting
 	revisions sync.Map // the serial for each number that a client has called live
+
+	byHand map[field]handChange
 }
 
 // invocation is a client's process.
@@ -84,6 +86,7 @@ func (u *stackUser) start(c commandLine) *invocation {
 		c.host = drawOne(u.rng, u.world.runningHosts()...)
 	}
 
+	u.noteCommand(c.args)
 	ctx, kill := context.WithCancel(context.Background())
 	in := &invocation{
 		oracle: u.stackOracle,
