@@ -167,7 +167,9 @@ func (u *stackUser) deployTooBig(before serving) {
 		u.world.failf("a deploy succeeds for which no node has room")
 	}
 
-	if now := u.observe(); now.countContainers("web") < before.countContainers("web") {
+	// The release may ask for fewer replicas than an earlier release, or a user, has given web.
+	least := min(before.countContainers("web"), u.app.Replicas+r.ExtraReplicas)
+	if now := u.observe(); now.countContainers("web") < least {
 		u.world.failf("web has lost tasks to a release without room: %v, were %v", now.counts, before.counts)
 	}
 
