@@ -24,6 +24,7 @@ type stackOracle struct {
 	traits    []trait           // by version of the code
 	releases  []release         // by serial
 	askedFor  map[int]bool      // code to which the user has rolled a service back by hand
+	untried   map[int]bool      // code that was written while no web ran with which canaries could be compared
 	passwords map[string]string // by task
 	wholeAt   map[int]time.Time // by serial: when all servers of a release were last seen to run it
 	starts    int               // of containers, but for scheduled runs
@@ -37,6 +38,7 @@ func newStackOracle(app application) *stackOracle {
 		releases:  []release{{}},
 		data:      newAppData(),
 		askedFor:  map[int]bool{},
+		untried:   map[int]bool{},
 		passwords: map[string]string{},
 		wholeAt:   map[int]time.Time{},
 	}
@@ -58,9 +60,12 @@ func (o *stackOracle) adoptEngine(ctx context.Context, e machineEngine) node.Eng
 
 // pushCode adds a version of the code, which the tag "latest" then means, and returns its number.
 func (o *stackOracle) pushCode(t trait) int {
+	hasWeb := o.world != nil && o.observe().countContainers("web") > 0
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
+	o.untried[len(o.traits)] = !hasWeb
 	o.traits = append(o.traits, t)
 	return len(o.traits) - 1
 }
@@ -179,7 +184,7 @@ func (o *stackOracle) checkStartLocked(c appContainer) {
 	if o.lacksMigrationLocked(c.code) && !o.data.mayBeOlder {
 		o.world.failf("%s starts with code %d, but the database has the migrations %v", c.task, c.code, o.data.schema)
 	}
-	if o.app.HasCanary && !c.isCanary && o.traits[c.code] == crashesWeb {
+	if o.app.HasCanary && !c.isCanary && o.traits[c.code] == crashesWeb && !o.untried[c.code] {
 		o.world.failf("%s starts with code %d, whose canaries crash", c.task, c.code)
 	}
 }
