@@ -213,7 +213,9 @@ func (u *stackUser) checkPlan(command stackCommand, output string) {
 			heading = "Changes by hand that stay:"
 		}
 
-		namesIt := func(line string) bool { return strings.HasPrefix(line, f.service+": ") && strings.Contains(line, c.word) }
+		namesIt := func(line string) bool {
+			return strings.HasPrefix(line, f.service+": ") && strings.Contains(line, c.word)
+		}
 		if after.live.hasService(f.service) && !slices.ContainsFunc(listLinesBelow(output, heading), namesIt) {
 			u.world.failf("%s does not list %q of %s under %q", command, c.word, f.service, heading)
 		}
