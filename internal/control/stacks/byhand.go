@@ -150,9 +150,14 @@ func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSp
 
 	note := fmt.Sprintf("%s keeps its later %s, unless you add --allow %s",
 		own.Name, text.List(restrictions), shoalapi.AllowRestrictions)
-	if s.kind == kindRestore {
+	switch s.kind {
+	case kindRestore:
 		s.restoreNotes = append(s.restoreNotes, note+".")
-	} else {
+	case kindDeploy:
+		// The new value is stored all the same, so repeating the command would find nothing to change.
+		s.warn("%s keeps its later %s: to undo that, deploy the stack with --allow %s",
+			own.Name, text.List(restrictions), shoalapi.AllowRestrictions)
+	default:
 		s.warn("%s", note)
 	}
 }

@@ -81,6 +81,24 @@ func (c *Controller) RollBackStack(
 	return c.submit(ctx, sub)
 }
 
+// warnOfSameRelease is for a submission that has the specs of the stack's latest revision. A rollback keeps the current
+// variables, so after `env set` the previous revision is the release that the user wants to leave.
+func (s *submission) warnOfSameRelease(snap *store.Snapshot, stack *cluster.Stack) {
+	target, latest := s.out.RolledBackTo, stack.Latest().Number
+	hasCurrentVariables := s.BasedOn != 0
+	if s.kind != kindRollback || !hasCurrentVariables || target == latest {
+		return
+	}
+
+	warning := fmt.Sprintf("revision %d differs from revision %d only in its variables, so the release stays",
+		target, latest)
+	upToTarget := slices.DeleteFunc(listOutcomes(snap, stack), func(o cluster.Outcome) bool { return o.Number > target })
+	if earlier := findRollbackTarget(upToTarget); earlier > 0 {
+		warning += fmt.Sprint(": to go further back, add --to ", earlier)
+	}
+	s.warn("%s", warning)
+}
+
 // findRollback returns the config of the revision with the given number, or for 0 that of the default.
 func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Config, error) {
 	outcomes := listOutcomes(snap, loadStack(snap, stack))

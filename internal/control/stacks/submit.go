@@ -335,6 +335,10 @@ func (d draft) begin(
 		return err
 	}
 
+	if !isNew {
+		sub.warnOfSameRelease(d.snapshot(), stack)
+	}
+
 	d.withdraw(stack, func(s *cluster.Service) bool {
 		return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
 			return c.ID == s.ID && c.Spec != nil && (!r.IsStaged || rollout.HasTemplate(s, c.Spec))
