@@ -55,7 +55,7 @@ type blog struct {
 // blogOverride is the test's second Compose file. Its start-first is the order that destroys a database in Swarm.
 const blogOverride = `
 x-deploy: &deploy
-  update_config: {order: start-first, monitor: 2s}
+  update_config: {order: start-first, monitor: 2s, failure_action: rollback}
   restart_policy: {delay: 0s}
 services:
   web: {deploy: *deploy, environment: {VERSION: "%[1]d"}}
