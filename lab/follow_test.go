@@ -24,14 +24,16 @@ import (
 const (
 	gitToken   = "token-for-git"
 	hookSecret = "secret-of-the-hook"
-	// followedShop serves a file of its image and one of a ./ mount.
+	// followedShop serves a file of its image and one of a ./ mount, which any version can read.
 	followedShop = `services:
   web:
     build: .
     ports: ["8080:80"]
     volumes: ["./pages:/www/pages"]
     stop_grace_period: 0s
-    deploy: {update_config: {monitor: 2s, failure_action: rollback}}
+    deploy:
+      update_config: {monitor: 2s, failure_action: rollback}
+      labels: {shoal.data.overlap: "true"}
 `
 	followedDockerfile = `FROM busybox
 COPY version /www/version
