@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -140,8 +139,4 @@ func (all Specs) mayServeSteps(c *cluster.ServiceChange, steps []string) bool {
 
 	return len(steps) > 0 && c.ID == "" && len(cluster.WrittenVolumes(c.Spec)) > 0 && len(all.dependencies(c.Name)) == 0 &&
 		!cluster.IsSwarmImage(image) && !slices.ContainsFunc(steps, hasImage)
-}
-
-func containerOf(spec *swarm.ServiceSpec) *swarm.ContainerSpec {
-	return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
 }
