@@ -14,6 +14,19 @@ func HasTemplate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 	return cluster.SameTemplateButForRestarts(&s.Spec, spec)
 }
 
+// SpecToRestore returns the spec to which a service returns if a revision that begins now fails, or nil if it has been
+// held since its creation. While hooks or canaries keep a template from the replicas, the service's ports, routes and
+// replica count are in force all the same, and somebody may have changed them since.
+func SpecToRestore(s *cluster.Service) *swarm.ServiceSpec {
+	if !s.KeepsPrevious() || s.PreviousSpec == nil {
+		return cluster.CloneSpec(s.SpecInForce())
+	}
+
+	spec := Interim(s.PreviousSpec, &s.Spec)
+	spec.Mode = s.Spec.Mode
+	return cluster.CloneSpec(&spec)
+}
+
 // Interim returns the spec of a service whose steps or canaries have yet to pass: that of the revision, with what the
 // old tasks go on serving. Those are its ports, routes and replicas. old is nil for a new service.
 func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {

@@ -145,7 +145,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			}
 
 			sub.act("Removing service %s", s.Spec.Name)
-			before := cluster.CloneSpec(cmp.Or(s.SpecInForce(), &s.Spec))
+			before := cmp.Or(rollout.SpecToRestore(s), cluster.CloneSpec(&s.Spec))
 			login, _ := snap.EncodedLogins(s.ID, cluster.ImageOf(before))
 			r.Changes = append(r.Changes, &cluster.ServiceChange{
 				Name:    s.Spec.Name,

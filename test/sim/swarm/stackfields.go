@@ -49,18 +49,31 @@ func listFields(stacks ...stackFields) []field {
 
 // readLiveFields returns the specs that the stack's services have.
 func readLiveFields(snap *store.Snapshot) stackFields {
-	networkName := func(id string) string {
+	fields := stackFields{}
+	for _, s := range snap.StackServices(stackName) {
+		fields.addStoredSpec(snap, s.Spec)
+	}
+	return fields
+}
+
+// readReplicaFields returns the previous specs of the services whose replicas still get their templates from those.
+func readReplicaFields(snap *store.Snapshot) stackFields {
+	fields := stackFields{}
+	for _, s := range snap.StackServices(stackName) {
+		if s.KeepsPrevious() && s.PreviousSpec != nil {
+			fields.addStoredSpec(snap, *s.PreviousSpec)
+		}
+	}
+	return fields
+}
+
+func (f stackFields) addStoredSpec(snap *store.Snapshot, spec swarm.ServiceSpec) {
+	f.addSpec(cluster.PortableSpec(spec, func(id string) string {
 		if n, ok := store.Get[*cluster.Network](snap, id); ok {
 			return n.Spec.Name
 		}
 		return ""
-	}
-
-	fields := stackFields{}
-	for _, s := range snap.StackServices(stackName) {
-		fields.addSpec(cluster.PortableSpec(s.Spec, networkName))
-	}
-	return fields
+	}))
 }
 
 // readRevisionFields returns the specs that a revision has recorded. It returns none for a revision that is gone.

@@ -68,6 +68,8 @@ var fates = map[stackCommand][4]fate{
 // stackState is a stack at one moment.
 type stackState struct {
 	live stackFields
+	// ofReplicas has the previous specs of the services whose templates wait for hooks or canaries.
+	ofReplicas stackFields
 	// latest is the newest revision, and lastLive the newest that has been live.
 	latest, lastLive cluster.Outcome
 	// latestSpecs and lastLiveSpecs are what those have recorded.
@@ -77,7 +79,7 @@ type stackState struct {
 
 func (u *stackUser) readState() stackState {
 	snap := u.world.snapshot()
-	s := stackState{live: readLiveFields(snap), isCalm: findWork(snap) == ""}
+	s := stackState{live: readLiveFields(snap), ofReplicas: readReplicaFields(snap), isCalm: findWork(snap) == ""}
 	if stack, ok := store.Get[*cluster.Stack](snap, stackName); ok {
 		for _, o := range stack.Outcomes {
 			s.latest = o
@@ -149,6 +151,9 @@ func (u *stackUser) listAllowedValues(command stackCommand, f field, before, aft
 		// A migration is not undone, and a database stays on the files that it has upgraded.
 		if f.service == "migrate" || slices.Contains(after.latest.Stayed, stackName+"_"+f.service) {
 			return nil
+		}
+		if strings.HasPrefix(f.path, "TaskTemplate/") && before.ofReplicas.hasService(f.service) {
+			return []string{kept, before.ofReplicas[f]} // a hotfix that no replica has had may go
 		}
 		return []string{kept}
 	}
