@@ -19,9 +19,6 @@ func WithAllDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	return s
 }
 
-// WithStoredDefaults returns a spec with the defaults that its write would store.
-func WithStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec { return withStoredDefaults(s) }
-
 // setAllDefaults fills in unset fields with Swarm's API defaults.
 func setAllDefaults(s *swarm.ServiceSpec) {
 	t := &s.TaskTemplate
@@ -44,7 +41,7 @@ func setAllDefaults(s *swarm.ServiceSpec) {
 		}
 	}
 
-	*s = withStoredDefaults(*s)
+	*s = WithStoredDefaults(*s)
 	e := endpointSpec(*s)
 	s.EndpointSpec = &e
 }
@@ -79,12 +76,12 @@ func showAllDefaults(snap *store.Snapshot, s *swarm.ServiceSpec) {
 	}
 }
 
-// withStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the
+// WithStoredDefaults fills in the fields that Swarm stores even when the user leaves them out: the mode's counts, the
 // update failure action and order, the endpoint mode, each port's protocol and publish mode, and each mount's type.
 //
 // A service that deploys safely has other defaults for the failure action and the order. They stay empty, because a
 // value that was filled in could not be told from the user's own.
-func withStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
+func WithStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	s.Mode = modeWithDefaults(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
 		if *u != nil && !cluster.BehaviorOf(s.Labels).RollsBackByDefault {

@@ -19,7 +19,7 @@ func TestShownDefaultsDoNotPassForTheUsersOwn(t *testing.T) {
 			"shoal.http":             "shop.example.com:80",
 		}
 
-		shown := withStoredDefaults(spec)
+		shown := WithStoredDefaults(spec)
 		setAllDefaults(&shown)
 		if !cluster.RollsBackByDefault(&shown) || cluster.RollbackOrderOf(&shown) != swarm.UpdateOrderStartFirst {
 			t.Errorf("%+v is shown as %+v, want no failure action and no order", config, shown.UpdateConfig)

@@ -101,7 +101,7 @@ func (c *Control) CreateService(
 		spec.Name = ledger.RandomName()
 	}
 
-	spec = withStoredDefaults(spec)
+	spec = WithStoredDefaults(spec)
 	if err := CheckServiceSpec(spec, auth); err != nil {
 		return nil, err
 	}
@@ -296,7 +296,7 @@ func (m *Manager) createService(
 
 // CheckServiceSpec makes the checks of a spec and its X-Registry-Auth header that need no cluster state.
 func CheckServiceSpec(spec swarm.ServiceSpec, auth string) error {
-	spec = withStoredDefaults(spec)
+	spec = WithStoredDefaults(spec)
 	if err := cluster.ValidateServiceSpec(spec); err != nil {
 		return err
 	}

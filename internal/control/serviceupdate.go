@@ -60,7 +60,7 @@ func (c *Control) UpdateService(
 
 	opts.isDeploy = opts.IfChanged || opts.FollowsTag || omitsReplicas(spec)
 	if !rollback {
-		spec = withStoredDefaults(spec)
+		spec = WithStoredDefaults(spec)
 		if err := CheckServiceSpec(spec, opts.EncodedAuth); err != nil {
 			return nil, err
 		}

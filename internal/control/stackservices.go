@@ -21,7 +21,7 @@ func (m *Manager) WriteService(
 	opts UpdateOptions,
 	found Lookups,
 ) (warnings []string, err error) {
-	spec = withStoredDefaults(spec)
+	spec = WithStoredDefaults(spec)
 	if old == nil {
 		created, err := m.createService(ctx, spec, false, opts, found)
 		return created.Warnings, err
@@ -57,7 +57,7 @@ func KeepsTasks(
 	old *cluster.Service,
 	spec swarm.ServiceSpec,
 ) (swarm.ServiceSpec, bool) {
-	spec = withStoredDefaults(spec)
+	spec = WithStoredDefaults(spec)
 	if CheckServiceSpec(spec, "") != nil || resolveNetworks(ctx, snap, &spec, old) != nil {
 		return swarm.ServiceSpec{}, false
 	}

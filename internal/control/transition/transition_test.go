@@ -90,7 +90,7 @@ func TestUpdatePassesItsPhasesAndLeavesTheOldRecordAlone(t *testing.T) {
 	}
 }
 
-func goBack(previous, failed swarm.ServiceSpec) *cluster.Service {
+func failUpdate(previous, failed swarm.ServiceSpec) *cluster.Service {
 	s := &cluster.Service{}
 	s.PreviousSpec, s.Spec = &previous, failed
 	s.Endpoint = swarm.Endpoint{Spec: *failed.EndpointSpec, Ports: failed.EndpointSpec.Ports}
@@ -103,9 +103,9 @@ func TestAPortKeepsItsRestrictionsOnTheWayBack(t *testing.T) {
 	listed, local := newSpec("v:1", "publish.from.80=private", 80), newSpec("v:1", "publish.address=127.0.0.1", 80)
 
 	for name, s := range map[string]*cluster.Service{
-		"the update added the port":   goBack(without, listed),
-		"the update added the list":   goBack(open, listed),
-		"the update removed the list": goBack(listed, open),
+		"the update added the port":   failUpdate(without, listed),
+		"the update added the list":   failUpdate(open, listed),
+		"the update removed the list": failUpdate(listed, open),
 	} {
 		got := slices.Collect(maps.Values(maps.Collect(s.OpenPorts())))
 		if len(got) != 1 || got[0].Sources() != reach.Sources("private") {
@@ -113,7 +113,7 @@ func TestAPortKeepsItsRestrictionsOnTheWayBack(t *testing.T) {
 		}
 	}
 
-	if got := goBack(without, local).Spec.Labels; !maps.Equal(got, local.Labels) {
+	if got := failUpdate(without, local).Spec.Labels; !maps.Equal(got, local.Labels) {
 		t.Errorf("a port on the loopback has the labels %v, want %v", got, local.Labels)
 	}
 }

@@ -163,16 +163,16 @@ func (h hold) hasRival(step *cluster.Task) bool {
 
 // StepFailure returns why the task of a step has failed, or "" if it has succeeded or still may.
 func StepFailure(snap *store.Snapshot, t *cluster.Task) string {
-	status := t.Status
+	reported := t.Status
 	switch {
-	case status.State == swarm.TaskStateComplete, t.WantsToRun() && !t.Ended():
+	case reported.State == swarm.TaskStateComplete, t.WantsToRun() && !t.Ended():
 		return ""
-	case status.State == swarm.TaskStateFailed && status.ContainerStatus != nil && status.ContainerStatus.ExitCode != 0:
-		_, reason, _ := strings.Cut(status.Err, ")") // as in "task: non-zero exit (137): OOM killed"
-		return fmt.Sprintf("exit %d%s", status.ContainerStatus.ExitCode, reason)
-	case status.State == swarm.TaskStateFailed, status.State == swarm.TaskStateRejected:
-		return cmp.Or(status.Err, string(status.State))
-	case t.NodeID != "" && !t.Ended() && !homes.IsUpFor(snap, t.NodeID, t.ID), status.State == swarm.TaskStateOrphaned:
+	case reported.State == swarm.TaskStateFailed && reported.ContainerStatus != nil && reported.ContainerStatus.ExitCode != 0:
+		_, reason, _ := strings.Cut(reported.Err, ")") // as in "task: non-zero exit (137): OOM killed"
+		return fmt.Sprintf("exit %d%s", reported.ContainerStatus.ExitCode, reason)
+	case reported.State == swarm.TaskStateFailed, reported.State == swarm.TaskStateRejected:
+		return cmp.Or(reported.Err, string(reported.State))
+	case t.NodeID != "" && !t.Ended() && !homes.IsUpFor(snap, t.NodeID, t.ID), reported.State == swarm.TaskStateOrphaned:
 		return "its node was lost"
 	}
 
