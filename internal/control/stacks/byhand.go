@@ -60,7 +60,7 @@ func (s *submission) undoImagesByHand(snap *store.Snapshot) {
 	for i, service := range s.Services {
 		name := service.Spec.Name
 		if takesLiveImage(service) && slices.ContainsFunc(found.changes[name], byhand.Change.IsImage) {
-			spec, deployed := cluster.CloneSpec(&service.Spec), found.services[name].Deployed
+			spec, deployed := cluster.CloneSpec(&service.Spec), found.findImageSource(name)
 			if c := spec.TaskTemplate.ContainerSpec; c != nil { // the validation comes later
 				c.Image = cluster.ImageOf(deployed)
 			}
@@ -70,6 +70,27 @@ func (s *submission) undoImagesByHand(snap *store.Snapshot) {
 			s.Services[i].Spec = *spec
 		}
 	}
+}
+
+// findImageSource returns the live revision's spec from which a service gets its image back. That is its own, unless
+// it follows a tag with other services: automatic image updates have passed it by while it had another image.
+func (h *handChanges) findImageSource(name string) *swarm.ServiceSpec {
+	own := h.services[name].Deployed
+	if !cluster.FollowsTag(own) {
+		return own
+	}
+
+	tag, _ := cluster.SplitDigest(cluster.ImageOf(own))
+	for _, other := range slices.Sorted(maps.Keys(h.services)) {
+		spec := h.services[other].Deployed
+		if spec == nil || !cluster.FollowsTag(spec) || slices.ContainsFunc(h.changes[other], byhand.Change.IsImage) {
+			continue
+		}
+		if otherTag, _ := cluster.SplitDigest(cluster.ImageOf(spec)); otherTag == tag {
+			return spec
+		}
+	}
+	return own
 }
 
 // keepChangesByHand gives the submitted specs the changes by hand that the submission's command keeps.

@@ -331,6 +331,29 @@ func TestHotfixOutlastsAnImageUpdateAsAChangeByHand(t *testing.T) {
 	})
 }
 
+func TestHotfixedServiceRejoinsTheImageOfItsTag(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		follows := labeled(cluster.LabelImageCheck, "1h")
+		r.submit(safePart("web", 1, follows), safePart("worker", 1, follows))
+		r.editByHand("s_worker", withImage("v:fix"))
+
+		found := tagcheck.Finding{Service: r.service("s_web"), Digest: "sha256:" + strings.Repeat("2", 64)}
+		if err := r.stacks.FollowTags(r.Context(), []tagcheck.Finding{found}); err != nil {
+			r.Fatal(err)
+		}
+		r.pass()
+		r.reportAs("s_worker", swarm.TaskStateRunning, func(t *cluster.Task) { t.Rechecked = t.Recheck })
+		r.wantHistory("1=superseded 2=live")
+
+		// The file's tag is unchanged, so the client passes on the images that the services have.
+		web := safePart("web", 1, follows, withImage("v:1@"+found.Digest))
+		worker := safePart("worker", 1, follows, withImage("v:fix"))
+		web.HasLiveImage, worker.HasLiveImage = true, true
+		r.submit(web, worker)
+		r.want("s_web.1=1@" + found.Digest + " s_worker.1=1@" + found.Digest)
+	})
+}
+
 func TestDeployOfOneServiceNamesAndKeepsTheOthersChanges(t *testing.T) {
 	duringIncident(t, func(r stackRig) {
 		out := r.submitAll(shoalapi.Submission{Services: shop(3, "V=1")[2:]})
