@@ -39,7 +39,7 @@ func (u *stackUser) backUp() (at string) {
 		u.mustRun("volume", "backup", u.findMount(path).volume)
 	}
 
-	at = "--at=" + time.Now().Format(time.RFC3339)
+	at, u.backedUpPassword = "--at="+time.Now().Format(time.RFC3339), u.password
 	time.Sleep(20 * time.Second) // until the cluster state is saved too
 	return at
 }
@@ -59,13 +59,20 @@ func (u *stackUser) releaseDamage() { u.releaseCode(drawOne(u.rng, deletesRows, 
 // goBack runs a command that restores the stack, perhaps after changes by hand. If the leader dies meanwhile, the user
 // may have to repeat the command.
 func (u *stackUser) goBack(args ...string) {
+	atCheckpoint := u.password
 	if u.rng.IntN(2) == 0 {
 		u.changeByHand()
 	}
 
-	command := byRestore
+	command, passwordOfData := byRestore, u.backedUpPassword
 	if slices.Contains(args, "rollback") {
-		command = byRollback
+		command, passwordOfData = byRollback, atCheckpoint
+	}
+
+	// The services get the password that the data knows. A later deploy may give them the rotated one again.
+	if u.password != passwordOfData {
+		u.password = passwordOfData
+		defer func() { u.password = "" }()
 	}
 
 	args = append(args, "--yes", stackName)
@@ -138,6 +145,7 @@ func (u *stackUser) restoreStack(serving) {
 // restoreAnyTime goes back to whatever the earlier steps have left. That may be refused, but the rules must hold.
 func (u *stackUser) restoreAnyTime(serving) {
 	u.allowOlderData(true)
+	u.password = ""
 	for range 2 {
 		ago := time.Duration(u.rng.Int64N(int64(time.Since(u.world.start))))
 		at := "--at=" + time.Now().Add(-ago).Format(time.RFC3339)

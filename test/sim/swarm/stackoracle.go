@@ -133,7 +133,7 @@ func (o *stackOracle) checkPassword(want string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, c := range running {
-		if got := o.passwords[c.task]; got != want {
+		if got := o.passwords[c.task]; want != "" && got != want {
 			o.world.failf("%s has the password %q, want %q", c.task, got, want)
 		}
 	}

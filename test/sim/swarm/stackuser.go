@@ -37,10 +37,12 @@ type stackUser struct {
 	rng    *rand.Rand
 	git    gitHost
 
-	folder    release // the latest edit
-	password  string
+	folder    release  // the latest edit
+	password  string   // "" while a restore has left it undetermined
 	isStuck   bool     // a release that no node has room for may still be waiting
 	revisions sync.Map // the serial for each number that a client has called live
+
+	backedUpPassword string // the password at the last backup
 
 	byHand map[field]handChange
 }
