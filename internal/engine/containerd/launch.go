@@ -48,6 +48,9 @@ func (e *Engine) launchTask(ctx context.Context, c *ledger.Container, req shims.
 // createTask creates c's task. If c is meant for crun, runc takes over whenever crun cannot run it, so errors are
 // always runc's. The container's command has not run by then.
 func (e *Engine) createTask(ctx context.Context, c *ledger.Container, req shims.Request) error {
+	// The writable layer has the mount points that an earlier run has created, whose mode runc would take too.
+	crun.SetTmpfsModes(req.Spec.Mounts, imageLayerDirs(req.Rootfs))
+
 	c.State.RuncReason = ""
 	if !e.cfg.prefersCrun(c.HostConfig.Runtime) {
 		return e.saveAndCreate(ctx, c, req)
@@ -72,7 +75,6 @@ func (e *Engine) createTask(ctx context.Context, c *ledger.Container, req shims.
 }
 
 func (e *Engine) createWithCrun(ctx context.Context, c *ledger.Container, req shims.Request) error {
-	crun.SetTmpfsModes(req.Spec.Mounts, layerDirs(req.Rootfs)) // also for runc, if it has to take over
 	spec, err := crun.Adapt(req.Spec, e.cfg.SystemdCgroup)
 	if err != nil {
 		return err

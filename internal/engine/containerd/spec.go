@@ -79,6 +79,15 @@ func layerDirs(rootfs []mount.Mount) []string {
 	return dirs
 }
 
+// imageLayerDirs is layerDirs without the writable layer, unless that is the only one.
+func imageLayerDirs(rootfs []mount.Mount) []string {
+	dirs := layerDirs(rootfs)
+	if len(dirs) > 1 {
+		return dirs[1:]
+	}
+	return dirs
+}
+
 // SecurityOptions lists the host's security features as `docker info` shows them. seccompProfile names the daemon's
 // own profile, or is empty.
 func SecurityOptions(seccompProfile string) []string { return ocispec.SecurityFeatures(seccompProfile) }

@@ -32,7 +32,7 @@ func isCommonTmpfs(m specs.Mount) bool {
 // in the layers, topmost first. crun's own choice depends on its version. If a mode cannot be determined, that tmpfs
 // stays without one, and the container needs runc.
 //
-// Call it before any runtime has seen the container, because a runtime creates the missing mount points.
+// Pass only the image's layers, because a runtime creates the missing mount points in the container's own.
 func SetTmpfsModes(mounts []specs.Mount, layers []string) {
 	lacksMode := func(m specs.Mount) bool { return m.Type == "tmpfs" && !slices.ContainsFunc(m.Options, isModeOption) }
 	if !slices.ContainsFunc(mounts, lacksMode) {
