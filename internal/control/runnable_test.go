@@ -48,6 +48,8 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 	}{
 		{logOption("json-file", "max-size", "big"), "invalid value for max-size"},
 		{logOption("local", "max_size", "1m"), "unknown log opt 'max_size'"},
+		{logOption("", "max-size", "-1"), "invalid value for max-size"},
+		{logOption("", "max-file", "0"), "max-file cannot be less than 1"},
 		{logOption("syslog", "max-size", "1m"), "unknown log opt 'max-size' for syslog"},
 		{logOption("json-file", "compress", "true"), ""}, // the nodes' defaults may have the rotation
 		{logOption("syslog", "syslog-tls-key", "/only/on/a/worker"), ""},

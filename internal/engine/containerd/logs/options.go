@@ -94,7 +94,7 @@ func ParseOptions(cfg container.LogConfig) (Options, error) {
 func CheckForAnyHost(cfg container.LogConfig) error {
 	switch {
 	case cfg.Type == "": // the host's default driver
-		return nil
+		return checkRotation(cfg.Config)
 	case logship.IsDriver(cfg.Type):
 		return logship.CheckOptionNames(cfg.Type, cfg.Config)
 	}
@@ -103,6 +103,13 @@ func CheckForAnyHost(cfg container.LogConfig) error {
 	defaults := map[string]string{"max-size": "1m", "max-file": "2", "mode": string(container.LogModeNonBlock)}
 	_, err := ParseOptions(WithDefaults(cfg, container.LogConfig{Type: cfg.Type, Config: defaults}))
 	return err
+}
+
+// checkRotation rejects the limits for log files that no driver takes.
+func checkRotation(opts map[string]string) error {
+	limits := maps.Clone(opts)
+	maps.DeleteFunc(limits, func(name, _ string) bool { return name != "max-size" && name != "max-file" })
+	return CheckForAnyHost(container.LogConfig{Type: driverJSON, Config: limits})
 }
 
 // Target returns the shim's log settings for the next run of c. The caller fills in the paths. Attributes are rendered
