@@ -17,13 +17,7 @@ import (
 // CheckRole returns an error if the daemon names the user's roles, and none is enough for one of the stacks. It serves
 // only the message: the daemon checks every request.
 func CheckRole(ctx context.Context, cli command.Cli, role cluster.Role, stacks ...string) error {
-	resp, err := Do(ctx, cli, http.MethodGet, "/_ping", "", nil)
-	if err != nil {
-		return nil // the command reports it
-	}
-	resp.Body.Close()
-
-	held := resp.Header.Values(shoalapi.HeaderRoles)
+	held := FetchGrants(ctx, cli)
 	for _, stack := range stacks {
 		isEnough := func(text string) bool {
 			grant := cluster.Grant(text)
@@ -38,4 +32,15 @@ func CheckRole(ctx context.Context, cli command.Cli, role cluster.Role, stacks .
 		}
 	}
 	return nil
+}
+
+// FetchGrants returns the caller's roles. It returns none for an admin, or if the daemon does not answer.
+func FetchGrants(ctx context.Context, cli command.Cli) []string {
+	resp, err := Do(ctx, cli, http.MethodGet, "/_ping", "", nil)
+	if err != nil {
+		return nil // the command reports it
+	}
+	resp.Body.Close()
+
+	return resp.Header.Values(shoalapi.HeaderRoles)
 }

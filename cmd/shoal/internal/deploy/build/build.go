@@ -24,6 +24,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
@@ -53,6 +54,8 @@ type Plan struct {
 	images   source.Images
 	warned   []string
 	built    sync.Map // the digests of this deploy's results, by node ID and Source
+	// isAdmin reports whether the caller may build with an ADD of a URL. An operator keeps the image of an admin's build.
+	isAdmin func() bool
 }
 
 // Job is the making of one image.
@@ -82,9 +85,14 @@ type Job struct {
 // IsRemote reports whether the job's context is a URL. Its content is unknown, so the job runs at every deploy.
 func (j *Job) IsRemote() bool { return j.folder == nil }
 
+// addsFromURL reports whether the job's Dockerfile adds what a URL has at the time of the build.
+func (j *Job) addsFromURL() bool { return !j.IsRemote() && j.folder.needs.downloads }
+
 // Prepare finds out what must be built, and where. It sends nothing, and refuses all that can be known without that.
 func Prepare(ctx context.Context, cli command.Cli, o Options) (*Plan, error) {
 	p := &Plan{cli: cli, options: o}
+	p.isAdmin = sync.OnceValue(func() bool { return len(daemon.FetchGrants(ctx, cli)) == 0 })
+
 	var err error
 	p.builders, err = AskForBuilders(ctx, cli, o.Stack.Name, nil)
 	if err != nil {
@@ -268,7 +276,9 @@ func (p *Plan) addPlatforms(ctx context.Context, j *Job, section *compose.Build,
 // findImage returns the image that makes a job needless, or nil. One with more platforms will do, so that the loss of
 // a node restarts nothing.
 func (p *Plan) findImage(j *Job) *shoalapi.SwarmImage {
-	alwaysRuns := slices.ContainsFunc(j.withInputs(), func(j *Job) bool { return j.noCache || j.pull || j.IsRemote() })
+	alwaysRuns := slices.ContainsFunc(j.withInputs(), func(j *Job) bool {
+		return j.noCache || j.pull || j.IsRemote() || (j.addsFromURL() && p.isAdmin())
+	})
 	if alwaysRuns && !p.options.OnlyCompares {
 		return nil
 	}

@@ -33,6 +33,7 @@ type fakeSwarm struct {
 	nodes       map[string]string     // the IDs of the builders, the best first, by architecture
 	events      []shoalapi.BuildEvent // the answer to a build, before its digest
 	refusals    map[string]int        // the status of a node that does not build
+	grant       string                // the caller's, or "" for an admin
 
 	mu       sync.Mutex
 	images   []shoalapi.SwarmImage
@@ -77,6 +78,8 @@ func (s *fakeSwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	var answers []any
 	switch node := r.Header.Get(shoalapi.HeaderNode); {
+	case r.URL.Path == "/_ping" && s.grant != "":
+		w.Header().Set(shoalapi.HeaderRoles, s.grant)
 	case r.URL.Path == shoalapi.PathBuilders:
 		answers = append(answers, s.listBuilders())
 	case r.Method == http.MethodGet:
@@ -177,6 +180,29 @@ func TestOnlyAChangeBuilds(t *testing.T) {
 	for _, key := range []string{"args: [A=1]", "target: x", "no_cache: true", "pull: true", "labels: [a]"} {
 		writeFiles(t, map[string]string{"compose.yaml": "services: {web: {build: {" + key + "}}}"})
 		s.wantBuilders(t, "with "+key, "b")
+	}
+}
+
+func TestARemoteAddBuildsEachTime(t *testing.T) {
+	commit := strings.Repeat("a1", 20)
+	for instructions, want := range map[string]string{
+		"ADD https://files.example/v.json /v":                         "a",
+		`ADD ["http://files.example/v.json", "/v"]`:                   "a",
+		"ADD git@git.example:app.git#main /s":                         "a",
+		"ARG URL=https://files.example\nADD \"$URL/v\" /v":            "a",
+		"ARG H=https://files.example\nENV URL ${H}/v\nADD ${URL} /v":  "a",
+		"ADD ${URL:-https://files.example/v} /v":                      "a",
+		"ADD --checksum=sha256:00 https://files.example/v.json /v":    "",
+		"ADD https://git.example/app.git#" + commit + ":sub /s":       "",
+		"ARG FILE=app\nADD $FILE /\nRUN curl https://files.example/v": "",
+	} {
+		t.Run(instructions, func(t *testing.T) {
+			s := newFakeSwarm(t, "a", map[string]string{"Dockerfile": "FROM base\n" + instructions})
+			s.wantBuilders(t, "at first", "a")
+			s.wantBuilders(t, "again", want)
+			s.grant = "operator:shop"
+			s.wantBuilders(t, "for an operator", "")
+		})
 	}
 }
 

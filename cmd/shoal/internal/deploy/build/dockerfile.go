@@ -21,6 +21,11 @@ type needs struct {
 	bases, stages []string
 	// isOnlyVariable tells for the ID of each mounted secret whether no step gets it as a file.
 	isOnlyVariable map[string]bool
+	// added holds the sources of the ADD instructions without a checksum. downloads means that one of them is a URL
+	// whose content may change.
+	added     []string
+	downloads bool
+	variables map[string]string // those of ENV
 }
 
 var (
@@ -28,12 +33,15 @@ var (
 	standardFrontend = regexp.MustCompile(`^(docker\.io/)?docker/dockerfile([:@].*)?$`)
 	// otherLanguage matches the other beginnings after which BuildKit looks for a frontend.
 	otherLanguage = regexp.MustCompile(`^\s*(#!|//|\{)`)
+	// remoteSource matches what ADD fetches, and pinnedCommit a Git URL that names a commit.
+	remoteSource = regexp.MustCompile(`^((https?|git|ssh)://|[\w.-]+@[\w.-]+:)`)
+	pinnedCommit = regexp.MustCompile(`#[0-9a-f]{40}(:|$)`)
 )
 
 // readNeeds finds the needs of a Dockerfile that is built with args. The lines of here-documents are read as
 // instructions, which can only add needs.
 func readNeeds(dockerfile string, args map[string]string) *needs {
-	n := &needs{isOnlyVariable: map[string]bool{}}
+	n := &needs{isOnlyVariable: map[string]bool{}, variables: map[string]string{}}
 	lines := strings.Split(strings.TrimPrefix(dockerfile, "\uFEFF"), "\n")
 
 	escape, frontend := `\`, args["BUILDKIT_SYNTAX"]
@@ -64,6 +72,10 @@ func readNeeds(dockerfile string, args map[string]string) *needs {
 	}
 
 	n.expandImages(args, defaults)
+	n.downloads = slices.ContainsFunc(n.added, func(word string) bool {
+		url := expandWord(word, args, defaults, n.variables)
+		return remoteSource.MatchString(url) && !pinnedCommit.MatchString(url)
+	})
 	return n
 }
 
@@ -110,11 +122,17 @@ func (n *needs) addInstruction(instruction string, defaults map[string]string) {
 				defaults[arg] = strings.Trim(value, `"'`)
 			}
 		}
+	case "ENV":
+		n.addVariables(operands)
 	case "FROM":
 		n.images = append(n.images, operands[:min(1, len(operands))]...)
 		n.addStage(operands)
 	case "COPY", "ADD":
-		n.addCopy(instruction, flags, operands)
+		sources := n.addCopy(instruction, flags, operands)
+		hasChecksum := slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--checksum") })
+		if name == "ADD" && !hasChecksum {
+			n.added = append(n.added, sources...)
+		}
 	case "RUN":
 		for _, flag := range flags {
 			n.addRunFlag(flag)
@@ -136,11 +154,12 @@ func (n *needs) addStage(operands []string) {
 // special holds the characters by which a word may stand for another.
 const special = "$\"'\\`"
 
-func (n *needs) addCopy(instruction string, flags, operands []string) {
+// addCopy adds the needs of a COPY or ADD, and returns its sources unless they are an image's.
+func (n *needs) addCopy(instruction string, flags, operands []string) (sources []string) {
 	for _, flag := range flags {
 		if image, ok := strings.CutPrefix(flag, "--from="); ok && image != "" {
 			n.images = append(n.images, image)
-			return
+			return nil
 		}
 	}
 
@@ -154,8 +173,45 @@ func (n *needs) addCopy(instruction string, flags, operands []string) {
 	for _, operand := range operands[:max(0, len(operands)-1)] {
 		if !strings.HasPrefix(operand, "<<") {
 			n.addPath(operand)
+			sources = append(sources, operand)
 		}
 	}
+	return sources
+}
+
+// addVariables notes the operands of an ENV, which are NAME=VALUE... or NAME VALUE.
+func (n *needs) addVariables(operands []string) {
+	if len(operands) == 2 && !strings.Contains(operands[0], "=") {
+		operands = []string{operands[0] + "=" + operands[1]}
+	}
+	for _, operand := range operands {
+		if name, value, ok := strings.Cut(operand, "="); ok {
+			n.variables[name] = strings.Trim(value, `"'`)
+		}
+	}
+}
+
+// maxExpansions is the depth to which expandWord follows variables, and maxWordSize the bytes that it keeps.
+const (
+	maxExpansions = 3
+	maxWordSize   = 1024
+)
+
+// expandWord removes a word's quotes, and replaces each variable with its first value in the scopes, or its default.
+func expandWord(word string, scopes ...map[string]string) string {
+	shorten := func(text string) string { return text[:min(len(text), maxWordSize)] }
+	for range maxExpansions {
+		word = os.Expand(shorten(word), func(reference string) string {
+			name, fallback, _ := strings.Cut(reference, ":-")
+			for _, scope := range scopes {
+				if scope[name] != "" {
+					return shorten(scope[name])
+				}
+			}
+			return fallback
+		})
+	}
+	return strings.Trim(word, `"'`)
 }
 
 // addRunFlag adds the needs of a --mount, which by default binds the whole context.
