@@ -110,6 +110,7 @@ func (a *adapter) adapt() {
 	}
 
 	a.convertComposeSpec()
+	a.convertFolderVolumes()
 	a.convertPWDSources()
 	for _, name := range a.serviceNames() {
 		a.takeBuild(name)

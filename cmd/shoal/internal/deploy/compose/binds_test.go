@@ -1,7 +1,9 @@
 package compose
 
 import (
+	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -34,5 +36,42 @@ func TestRelativeBindsOfABundle(t *testing.T) {
 	}
 	if b := binds[0]; b.Source != "html" || !b.ReadOnly || b.Position.String() != "c.yaml:6" {
 		t.Errorf("got %+v, want html, read-only, at c.yaml:6", b)
+	}
+}
+
+func TestAVolumeThatBindsAProjectFolderIsABind(t *testing.T) {
+	opts := (&Bundle{
+		Files: []File{{Name: "c.yaml", Text: `include: [sub/c.yaml]
+services:
+  web:
+    image: a
+    volumes:
+      - data:/data
+      - {type: volume, source: data, target: /img, read_only: true, volume: {subpath: img}}
+      - conf:/conf
+      - node:/node
+volumes:
+  data: {driver_opts: {type: none, o: bind, device: ./data}}
+  node: {driver_opts: {type: none, o: bind, device: /srv}}
+`}},
+		Attachments: []File{{
+			Name: "sub/c.yaml",
+			Text: "volumes: {conf: {driver: local, driver_opts: {type: none, o: 'bind,ro', device: conf}}}",
+		}},
+	}).Options()
+	opts.Behavior = ReadingCompose.Behavior()
+
+	var warnings strings.Builder
+	stack, err := Load("s", opts, &warnings)
+	if err != nil || warnings.Len() > 0 {
+		t.Fatalf("got %v and the warnings %q, want neither", err, &warnings)
+	}
+
+	var got []string
+	for _, b := range stack.Binds() {
+		got = append(got, fmt.Sprint(b.Source, " ", b.Target, " ", b.ReadOnly))
+	}
+	if want := []string{"data /data false", "data/img /img true", "sub/conf /conf true"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -79,6 +79,13 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 		}
 	}
 
+	for name := range mappingAt(doc, "volumes") {
+		// Other modes send the path as it is written, and refuse a change of a volume's options.
+		if volume := mappingAt(doc, "volumes", name); a.Behavior.CopiesRelativeSources && a.findBoundFolder(volume) != "" {
+			rebase(volume["driver_opts"], "device")
+		}
+	}
+
 	for name := range mappingAt(doc, "services") {
 		service := mappingAt(doc, "services", name)
 		replaceEach(service, "build", func(v any) any { return rebase(v, "context") })

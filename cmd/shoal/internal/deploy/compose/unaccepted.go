@@ -77,6 +77,7 @@ func (a *adapter) listHostAccess(undone cluster.Unaccepted) []hostAccess {
 	trial.readDotEnv()
 	trial.resolve()
 	trial.applyProfiles()
+	trial.convertFolderVolumes()
 
 	list := accessList{adapter: trial}
 	list.addProject(trial.files[0])
