@@ -189,16 +189,16 @@ func (a *adapter) parseEnv(path, text string, vars map[string]string) (warning s
 	case substituted > maxSubstituted:
 		return "", fmt.Errorf("file %s: its variables expand to more than %d MiB", path, maxSubstituted>>20)
 	case logged.Len() > 0:
-		return "the value of " + a.nameIncompleteValues(text, vars) +
+		return "the value of " + cmp.Or(listNames(a.listIncompleteValues(text, vars)), "a variable") +
 			" refers to an unset variable, which becomes empty: for a plain $, use 'single quotes'", nil
 	}
 
 	return "", nil
 }
 
-// nameIncompleteValues lists the variables of an environment file whose values refer to an unset one. The unset name
+// listIncompleteValues lists the variables of an environment file whose values refer to an unset one. The unset name
 // may be the end of a password, so it is not shown. vars holds the parsed file.
-func (a *adapter) nameIncompleteValues(text string, vars map[string]string) string {
+func (a *adapter) listIncompleteValues(text string, vars map[string]string) []string {
 	lookup := func(name string) (string, bool) {
 		if value, isSet := a.lookup(name); isSet {
 			return value, true
@@ -215,7 +215,7 @@ func (a *adapter) nameIncompleteValues(text string, vars map[string]string) stri
 			names = append(names, name)
 		}
 	}
-	return cmp.Or(listNames(names), "a variable")
+	return names
 }
 
 // maxValueLines is the longest quoted value that locateEnvError sees as one entry. A private key has about 50 lines.
@@ -286,11 +286,14 @@ func (a *adapter) parseEnvFile(path, text string, raw bool, environment any, var
 			"check its names, quotes and ${...}, or, " + advice, nil
 	}
 
+	suspects := slices.Collect(maps.Keys(literal))
+	if a.Behavior.IsComposeMode {
+		// Whoever writes for Compose means the quotes and the references. An unset one may be a password's $.
+		suspects = a.listIncompleteValues(textfile.Decode([]byte(text)), vars)
+	}
+
 	var changed []string
-	for _, name := range slices.Sorted(maps.Keys(literal)) {
-		if a.Behavior.IsComposeMode && !strings.Contains(literal[name], "$") {
-			continue // whoever writes for Compose means the quotes, but a password's $ is still a surprise
-		}
+	for _, name := range slices.Sorted(slices.Values(suspects)) {
 		if value, ok := vars[name]; (!ok || value != literal[name]) && !hasEntry(environment, name) {
 			changed = append(changed, name)
 		}

@@ -52,6 +52,21 @@ func TestEnvFileWarnings(t *testing.T) {
 	}
 }
 
+func TestTheModeComposeAdvisesRawOnlyForAnUnsetVariable(t *testing.T) {
+	files := writeFiles(t, map[string]string{
+		".env":    "HOST=db",
+		"app.env": "A=\"${HOST}\"\nB=${A}:1\nC='pa$word'\nD=${NONE:-x}\nP=pa$word",
+	}, "services: {a: {image: x, env_file: app.env}}")
+
+	var out strings.Builder
+	if _, err := Load("s", Options{Files: files, Behavior: ReadingCompose.Behavior()}, &out); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, "changes P: ") {
+		t.Errorf("got %q, want a warning about P alone", got)
+	}
+}
+
 func TestEnvErrorsShowNoValue(t *testing.T) {
 	for text, want := range map[string]string{
 		"export A='1\n2'\nP='secret\nB=1":                    "line 3 is not",
