@@ -14,6 +14,7 @@ const minimalComposeFile = `this folder has a Dockerfile, but no compose.yaml. C
 services:
   web:
     build: .
+    init: true
     ports:
       - "8080:%[1]s"
 
