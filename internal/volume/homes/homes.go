@@ -246,7 +246,5 @@ func DescribeStay(names []string) string {
 			"if one node has the data already, name it in deploy.placement.constraints"
 	}
 
-	return fmt.Sprintf("stays with its data (%s), and waits if that node is down; "+
-		"label %s=%s lets it start empty elsewhere",
-		strings.Join(names, ", "), cluster.LabelData, cluster.DataAny)
+	return fmt.Sprintf("stays with its data (%s), and waits if that node is down", strings.Join(names, ", "))
 }
