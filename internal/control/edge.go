@@ -207,7 +207,7 @@ func edgeWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (
 		return nil
 	}
 	if !s.WantsEdge() {
-		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && labels.WantEdge(c.Labels) {
+		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && hasTraefikRoutes(c.Labels) {
 			return []string{"the edge reads no labels of containers: move them to deploy.labels, or use --label"}
 		}
 		return ignoredLabelWarnings(s)

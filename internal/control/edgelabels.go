@@ -153,6 +153,14 @@ func ignoredLabelWarnings(s *cluster.Service) (warnings []string) {
 	return warnings
 }
 
+// hasTraefikRoutes reports whether labels ask for the edge even without [labels.HTTP], about whose wrong place
+// labelWarnings tells.
+func hasTraefikRoutes(all map[string]string) bool {
+	others := maps.Clone(all)
+	delete(others, labels.HTTP)
+	return labels.WantEdge(others)
+}
+
 // needsTrustedProxy reports whether the middleware refuses every client that does not come by a trusted proxy.
 func needsTrustedProxy(m httproute.Middleware) bool {
 	if m.IPAllowList == nil || m.IPAllowList.IPStrategy == nil {
