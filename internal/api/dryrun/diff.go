@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -132,9 +133,20 @@ func (c comparison) summarizeService(s *cluster.Service) (name string, summary a
 	if _, existed := store.Get[*cluster.Service](c.before, s.ID); existed { // clients send the defaults back
 		spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
 	} else if c.wording != byJSONPaths {
+		spec.Labels = withoutVersionLabels(spec.Labels)
 		spec.TaskTemplate.Networks = withoutOwnAlias(&spec)
 	}
 	return spec.Name, spec
+}
+
+// withoutVersionLabels returns a service's labels without those that record the version of its stack's behaviors.
+func withoutVersionLabels(labels map[string]string) map[string]string {
+	labels = maps.Clone(labels)
+	if labels[cluster.LabelStack] != "" {
+		delete(labels, cluster.LabelCorrections)
+		delete(labels, cluster.LabelBehavior)
+	}
+	return labels
 }
 
 // withoutOwnAlias returns a service's networks without the alias that a stack gives it on each: its name in the file.

@@ -58,7 +58,7 @@ var renamed = map[string]string{
 }
 
 // hiddenLabels repeat other settings, or are on everything that a stack creates.
-var hiddenLabels = []string{cluster.LabelStack, "com.docker.stack.image"}
+var hiddenLabels = []string{cluster.LabelStack, "com.docker.stack.image", "dev.shoal.build-context"}
 
 // describer words specs. It takes the name for an ID from the first snapshot that has the record.
 type describer struct {

@@ -150,7 +150,12 @@ func (d *Deployment) printStages(w io.Writer, stages []shoalapi.Stage) {
 	}
 
 	for i, stage := range stages {
-		line := fmt.Sprintf("Stage %d, %s: %s", i+1, stage.Name, strings.Join(stage.Services, ", "))
+		title := string(stage.Name)
+		if stage.Name == cluster.StageSteps {
+			title = "hooks and migrations"
+		}
+
+		line := fmt.Sprintf("Stage %d, %s: %s", i+1, title, strings.Join(stage.Services, ", "))
 		fmt.Fprintln(w, progress.Wrap(line, "    "))
 	}
 }

@@ -81,6 +81,13 @@ func (c *Cli) Out() *streams.Out {
 	return c.Cli.Out()
 }
 
+// RedirectOut makes w the standard output until restore is called.
+func (c *Cli) RedirectOut(w io.Writer) (restore func()) {
+	before := c.out
+	c.out = streams.NewOut(w)
+	return func() { c.out = before }
+}
+
 // Err returns the standard error stream, which is discarded during [Cli.Preflight].
 func (c *Cli) Err() *streams.Out {
 	if c.err != nil {

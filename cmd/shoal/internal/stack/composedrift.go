@@ -20,7 +20,12 @@ const driftTimeout = 15 * time.Second
 // warnOfFolderDrift is [project.warnOfDrift] for a command without Compose's flags, if the stack is this folder's.
 func warnOfFolderDrift(ctx context.Context, cli *dryrun.Cli, stack string) {
 	flags := newDeployCommand(cli).Flags()
-	p := &project{cli: cli, flags: flags, deployFlags: flags}
+	p := &project{
+		cli:            cli,
+		flags:          flags,
+		deployFlags:    flags,
+		suggestsDeploy: true,
+	}
 	if p.find() == nil && p.name == stack {
 		p.warnOfDrift(ctx, nil, "", "")
 	}
@@ -63,7 +68,11 @@ func (p *project) describeDrift(ctx context.Context, names []string, usedImage s
 			keys = []string{"not deployed"}
 		}
 		if drift.IsOrphan {
-			keys = []string{"not in the files; --remove-orphans removes it"}
+			flag := "--remove-orphans"
+			if p.suggestsDeploy {
+				flag = "--prune"
+			}
+			keys = []string{"not in the files; " + flag + " removes it"}
 		}
 		if len(keys) > 0 {
 			lines = append(lines, progress.Wrap("  "+drift.Service+": "+strings.Join(keys, ", "), "    "))
@@ -74,6 +83,10 @@ func (p *project) describeDrift(ctx context.Context, names []string, usedImage s
 
 // spellUp returns the command line of an `up` with the files and the project of this command.
 func (p *project) spellUp(flag string, names []string) string {
+	if p.suggestsDeploy {
+		return "shoal deploy " + flag
+	}
+
 	words := []string{"shoal", "compose"}
 	if p.flags.Changed("project-name") {
 		words = append(words, "-p", p.name)

@@ -90,6 +90,8 @@ type project struct {
 	flags *pflag.FlagSet
 	// deployFlags are those of a `deploy`, of which `compose` and its subcommands share some.
 	deployFlags *pflag.FlagSet
+	// suggestsDeploy is set for a command outside `compose`, whose user may know only `shoal deploy`.
+	suggestsDeploy bool
 
 	waitSeconds uint32         // limits each wait, unless it is 0
 	killAfter   *time.Duration // if set, the client kills the tasks that take longer to stop

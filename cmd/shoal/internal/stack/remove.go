@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -80,6 +82,28 @@ func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
 
 		return err
 	}
+}
+
+// hideRevisionConfigs keeps `stack rm` from listing the configs that hold the stack's history. No user has made them.
+func hideRevisionConfigs(rm *cobra.Command, cli *dryrun.Cli) {
+	run := rm.RunE
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		restore := cli.RedirectOut(revisionFilter{cli.Out()})
+		defer restore()
+		return run(cmd, args)
+	}
+}
+
+var revisionRemoval = regexp.MustCompile(`\ARemoving config \S+\.revision\.\d+\n\z`)
+
+// revisionFilter drops docker/cli's line about a revision's config, which comes as one write.
+type revisionFilter struct{ w io.Writer }
+
+func (f revisionFilter) Write(line []byte) (int, error) {
+	if revisionRemoval.Match(line) {
+		return len(line), nil
+	}
+	return f.w.Write(line)
 }
 
 // removeWholly calls remove, and again if a rollout has created a service after that had listed them. The first call

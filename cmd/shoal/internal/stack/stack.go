@@ -34,6 +34,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				addPreviewsToList(sub, cli)
 				noteUnlistedStacks(sub, cli)
 			case "rm":
+				hideRevisionConfigs(sub, cli)
 				finishRemove(sub, cli)
 				addRemoveWait(sub, cli)
 				noteKeptVariables(sub, cli)
