@@ -27,6 +27,10 @@ const maxPlans = 3
 // Apply submits the stack. The swarm takes all of it or nothing.
 func (d *Deployment) Apply(ctx context.Context) error {
 	warnAboutOldVolumes(ctx, d.cli.Cli, d.warnings, d.stack) // a dry run's copy has no volumes
+	if err := d.adoptExternalVolumes(ctx); err != nil {
+		return err
+	}
+
 	submit := func(ctx context.Context) (shoalapi.Submitted, error) {
 		if d.repeated != nil {
 			return *d.repeated, nil

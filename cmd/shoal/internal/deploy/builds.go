@@ -17,14 +17,18 @@ import (
 // buildImages gives each service that is built its image.
 func (d *Deployment) buildImages(ctx context.Context) error {
 	secrets := d.stack.TakeBuildSecrets()
+	if err := d.chooseRegistryImages(ctx); err != nil {
+		return err
+	}
 	if d.opts.HasNoFolder {
 		return d.keepBuilds()
 	}
+
+	d.inputs = append(d.inputs, func() []string { return build.Inputs(context.WithoutCancel(ctx), d.stack) })
 	if !slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
 		return nil
 	}
 
-	d.inputs = append(d.inputs, func() []string { return build.Inputs(context.WithoutCancel(ctx), d.stack) })
 	plan, err := build.Prepare(ctx, d.cli, build.Options{
 		Stack:    d.stack,
 		Deployed: d.withPendingBuilds(),
@@ -113,6 +117,16 @@ func (d *Deployment) useBuild(service, image string, platforms []swarm.Platform)
 		task := &spec.TaskTemplate
 		if cluster.IsSwarmImage(task.ContainerSpec.Image) { // the file names none
 			spec.Labels[convert.LabelImage] = cluster.StackImageName(d.stack.Name, service)
+		}
+
+		// Another tag does not change a build, so the plan must not show one.
+		old := d.current[spec.Name].Spec
+		written, recorded := spec.Labels[convert.LabelImage], old.Labels[convert.LabelImage]
+		if image == cluster.ImageOf(&old) && recorded != "" && written != recorded {
+			spec.Labels[convert.LabelImage] = recorded
+			if d.behavior.ObeysComposeKeys && !d.opts.HasNoFolder && !cluster.IsSwarmImage(written) {
+				d.explainBuild("%s keeps its build: to run the registry's %s, use 'shoal compose pull'", service, written)
+			}
 		}
 
 		task.ContainerSpec.Image = image

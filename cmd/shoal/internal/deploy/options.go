@@ -60,6 +60,8 @@ type Options struct {
 	// InsistsOnBuild lets Compose.Build hold also for a stack that has always run what its files name as `image`.
 	InsistsOnBuild bool
 	NoCache, Pull  bool
+	// PullsBuildable lets a pull take the registry's image for a service that also has a build section, as in Compose.
+	PullsBuildable bool
 	// Resolve says when a registry is asked what a tag means. TakesPushes asks always for the swarm's own tags.
 	Resolve     string
 	TakesPushes bool

@@ -28,6 +28,8 @@ type pendingImage struct {
 	PulledAs string `json:",omitempty"`
 	// Replaces is the image that was deployed at the time. Once the service has another image, the entry is obsolete.
 	Replaces string
+	// Context is set if Image is pulled for a service that could be built. It is the hash of the build's context.
+	Context string `json:",omitempty"`
 }
 
 // pendingFile returns the path of the file with the project's pending images, or "" if this way to deploy has none.
@@ -71,6 +73,17 @@ func (d *Deployment) setPending(service, image, pulledAs string) {
 	delete(d.pending, service)
 	if deployed := d.deployedImage(service); deployed != "" && deployed != image {
 		d.pending[service] = pendingImage{Image: image, PulledAs: pulledAs, Replaces: deployed}
+	}
+}
+
+// setPulledInsteadOfBuilt notes the registry's image for a service that could be built. The choice counts also before
+// the first deploy, and if the service has that image already.
+func (d *Deployment) setPulledInsteadOfBuilt(service, image, pulledAs, contextHash string) {
+	d.pending[service] = pendingImage{
+		Image:    image,
+		PulledAs: pulledAs,
+		Replaces: d.deployedImage(service),
+		Context:  contextHash,
 	}
 }
 
@@ -138,7 +151,7 @@ func (d *Deployment) withPendingBuilds() map[string]swarm.Service {
 // usePulledImage gives a spec the image that `compose pull` has found for its tag, and reports whether there is one.
 func (d *Deployment) usePulledImage(spec *swarm.ServiceSpec, skipsRegistry bool) bool {
 	entry, task := d.pending[spec.Name], &spec.TaskTemplate
-	if entry.PulledAs != task.ContainerSpec.Image || d.opts.Resolve != ResolveChanged {
+	if entry.PulledAs != task.ContainerSpec.Image || entry.Image == entry.Replaces || d.opts.Resolve != ResolveChanged {
 		return false
 	}
 
@@ -160,6 +173,10 @@ func (d *Deployment) FindPendingImage(ctx context.Context, service string) (stri
 	}
 
 	image := d.pending[service].Image
+	if image == d.deployedImage(service) {
+		return "", nil
+	}
+
 	id := cluster.SwarmImageID(image)
 	if id == "" {
 		return image, nil

@@ -153,7 +153,8 @@ func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (a
 	}
 
 	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.opts.Resolve
-	isSame := old.Labels[convert.LabelImage] == c.Image
+	leavesBuild := spec.Labels[labelBuildContext] != "" && cluster.IsSwarmImage(cluster.ImageOf(&old))
+	isSame := old.Labels[convert.LabelImage] == c.Image && !leavesBuild
 
 	// Only a swarm that takes submissions keeps a followed tag from a digest that it has rolled back.
 	keeps := isSame && cluster.FollowsTag(&old) && !d.state.TakesSubmissions && resolve != ResolveAlways

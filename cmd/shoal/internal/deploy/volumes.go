@@ -106,9 +106,23 @@ func warnAboutOldVolumes(ctx context.Context, cli command.Cli, w io.Writer, stac
 
 	nodes, _ := cli.Client().NodeList(ctx, client.NodeListOptions{}) // the deploy reports the error
 	warnings := make([]string, len(nodes.Items))
+	askNodes(cli, nodes.Items, func(api client.APIClient, i int) error {
+		warnings[i] = describeOldVolumes(ctx, api, nodes.Items[i].Description.Hostname, wanted)
+		return nil
+	})
+
+	for warning := range strings.Lines(strings.Join(warnings, "")) {
+		fmt.Fprint(w, warning)
+	}
+}
+
+// askNodes calls ask concurrently, with a client for each node that is ready and the node's index. It returns the names
+// of the other nodes, and of those for which ask has failed.
+func askNodes(cli command.Cli, nodes []swarm.Node, ask func(api client.APIClient, i int) error) (silent []string) {
+	hasAnswered := make([]bool, len(nodes))
 	var group errgroup.Group
 	group.SetLimit(maxVolumeRequests)
-	for i, node := range nodes.Items {
+	for i, node := range nodes {
 		if node.Status.State != swarm.NodeStateReady {
 			continue
 		}
@@ -120,15 +134,18 @@ func warnAboutOldVolumes(ctx context.Context, cli command.Cli, w io.Writer, stac
 			}
 			defer api.Close()
 
-			warnings[i] = describeOldVolumes(ctx, api, node.Description.Hostname, wanted)
+			hasAnswered[i] = ask(api, i) == nil
 			return nil
 		})
 	}
 
-	_ = group.Wait() // best effort
-	for warning := range strings.Lines(strings.Join(warnings, "")) {
-		fmt.Fprint(w, warning)
+	_ = group.Wait() // a node without a client has not answered
+	for i, node := range nodes {
+		if !hasAnswered[i] {
+			silent = append(silent, node.Description.Hostname)
+		}
 	}
+	return silent
 }
 
 // describeOldVolumes returns a warning line for each wanted volume that a node has with other options.

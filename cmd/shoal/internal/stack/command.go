@@ -33,6 +33,17 @@ import (
 
 // newDeployCommand returns `shoal deploy`.
 func newDeployCommand(dockerCLI *dryrun.Cli) *cobra.Command {
+	return newFolderDeployCommand(dockerCLI, deploy.Defaults(deploy.FromFolder))
+}
+
+// newComposeDeployCommand returns the deploy behind `compose up`, whose --pull has Compose's meaning.
+func newComposeDeployCommand(dockerCLI *dryrun.Cli) *cobra.Command {
+	defaults := deploy.Defaults(deploy.FromFolder)
+	defaults.PullsBuildable = true
+	return newFolderDeployCommand(dockerCLI, defaults)
+}
+
+func newFolderDeployCommand(dockerCLI *dryrun.Cli, defaults deploy.Options) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "deploy [OPTIONS] [SERVICE...]",
 		Short: "Build and deploy the Compose file of this folder",
@@ -63,7 +74,7 @@ its canaries.`,
 	flags.Bool("with-data", false, "Start the preview with a scrubbed copy of the stack's volumes")
 	flags.Bool("rehearse", false,
 		"Test the release on a scrubbed copy of the stack's volumes, without changing the stack")
-	setUpDeploy(cmd, dockerCLI, deploy.Defaults(deploy.FromFolder))
+	setUpDeploy(cmd, dockerCLI, defaults)
 	return cmd
 }
 

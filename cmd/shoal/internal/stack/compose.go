@@ -31,7 +31,7 @@ func newComposeCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	}
 	parent.Flags().SetInterspersed(false) // an unknown command is the error, and not its flags
 
-	deploy := newDeployCommand(dockerCLI)
+	deploy := newComposeDeployCommand(dockerCLI)
 	for _, name := range []string{"file", "project-name", "profile", "env-file"} {
 		parent.Flags().AddFlag(deploy.Flags().Lookup(name))
 	}

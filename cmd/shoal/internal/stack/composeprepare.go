@@ -40,6 +40,7 @@ or 'up' in this folder uses these images, and the nodes download them then.`,
 	cmd.Flags().AddFlag(p.deployFlags.Lookup("quiet"))
 	withDependencies := cmd.Flags().Bool("include-deps", false, "Also pull the dependencies of the named services")
 	ignoresFailures := cmd.Flags().Bool("ignore-pull-failures", false, "Only warn about images that cannot be looked up")
+	ignoresBuildable := cmd.Flags().Bool("ignore-buildable", false, "Skip the services that have a build section")
 
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		opts, err := p.deployOptions(names)
@@ -47,7 +48,7 @@ or 'up' in this folder uses these images, and the nodes download them then.`,
 			return err
 		}
 
-		opts.SkipsDependencies = !*withDependencies
+		opts.SkipsDependencies, opts.PullsBuildable = !*withDependencies, !*ignoresBuildable
 		return deploy.New(p.cli, opts).Pull(cmd.Context(), *ignoresFailures)
 	}
 	return cmd

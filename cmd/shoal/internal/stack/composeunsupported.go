@@ -111,7 +111,6 @@ var refusedFlags = map[string]map[string]string{
 var ignoredFlags = map[string]string{
 	"compose": "ansi= compatibility progress=",
 	"ps":      "no-trunc",
-	"pull":    "ignore-buildable",
 	"run":     "quiet-build quiet-pull",
 	"up":      "menu quiet-build quiet-pull",
 }

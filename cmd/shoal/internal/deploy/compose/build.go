@@ -24,7 +24,7 @@ const unbuiltImage = cluster.SwarmImageHost + "/unbuilt"
 type Build struct {
 	Service string // as in the file, without the stack's name
 	Image   string // the service's `image`, or ""
-	// IsIgnored means that Image is deployed as it is. The fields below are then empty.
+	// IsIgnored means that Image is deployed as it is. If the files are read so, the fields below are empty.
 	IsIgnored bool
 
 	// Context is an absolute folder, or "" if Recipe.Remote is set.
@@ -40,7 +40,12 @@ type Build struct {
 	// Contexts holds additional_contexts, by [ContextName].
 	Contexts map[string]NamedContext
 
+	// PullPolicy is the service's pull_policy, or "". CheckInterval is the [cluster.LabelImageCheck] that follows from
+	// it while the service runs the registry's image.
+	PullPolicy, CheckInterval string
+
 	adapter *adapter
+	written any            // the value of the key `build`
 	section map[string]any // in the long form
 }
 
@@ -121,6 +126,7 @@ func (a *adapter) takeBuild(name string) {
 		return
 	}
 
+	b.written = values[len(values)-1]
 	a.builds = append(a.builds, b)
 	for s := range a.definitions(name) {
 		if image, ok := s["image"].(string); ok {
@@ -137,8 +143,23 @@ func (a *adapter) takeBuild(name string) {
 		s["image"] = cmp.Or(b.Image, unbuiltImage)
 	}
 
-	r := buildReader{a, b}
-	switch section := values[len(values)-1].(type) {
+	buildReader{a, b}.readSection()
+}
+
+// ReadAnyway returns an ignored section with its fields filled in. Its errors are dropped, since nothing is built.
+func (b *Build) ReadAnyway() *Build {
+	scratch := *b.adapter
+	scratch.findings, scratch.variableFindings, scratch.inputs = nil, nil, newInputLog()
+
+	read := &Build{Service: b.Service, adapter: &scratch, written: b.written}
+	buildReader{&scratch, read}.readSection()
+	return read
+}
+
+// readSection fills in the build from what the file has written.
+func (r buildReader) readSection() {
+	b := r.build
+	switch section := b.written.(type) {
 	case string:
 		b.section = map[string]any{"context": section}
 	case map[string]any:

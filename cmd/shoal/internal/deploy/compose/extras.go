@@ -18,6 +18,7 @@ type extras struct {
 	groups              []string
 	platform            *swarm.Platform
 	tmpfsModes          map[string]int      // by target; 0 is the default
+	worldWritable       map[string]bool     // by the target of a tmpfs
 	aliases             map[string][]string // by network, in addition to those of the files
 	tiedTo, volumesFrom []string            // see together.go
 	joinsNetwork        bool
@@ -29,7 +30,11 @@ type extras struct {
 
 func (a *adapter) extrasOf(name string) *extras {
 	if a.extras[name] == nil {
-		a.extras[name] = &extras{tmpfsModes: map[string]int{}, aliases: map[string][]string{}}
+		a.extras[name] = &extras{
+			tmpfsModes:    map[string]int{},
+			worldWritable: map[string]bool{},
+			aliases:       map[string][]string{},
+		}
 	}
 	return a.extras[name]
 }

@@ -26,12 +26,20 @@ func (a *adapter) readPullPolicy(name string) {
 	}
 
 	policy := a.text(policies[len(policies)-1])
-	isBuilt := slices.ContainsFunc(a.builds, func(b *Build) bool { return b.Service == name && !b.IsIgnored })
+	section := &Build{IsIgnored: true}
+	if i := slices.IndexFunc(a.builds, func(b *Build) bool { return b.Service == name }); i >= 0 {
+		section = a.builds[i]
+	}
+	section.PullPolicy = policy
+
+	isBuilt := !section.IsIgnored
+	mayPull := isBuilt && a.Behavior.ObeysComposeKeys && section.NamesRegistryImage()
 	interval, isPeriodic := pullInterval(policy)
 	ignore := func(consequence string) { a.warnIgnored(consequence, "services", name, "pull_policy") }
 	switch _, err := timespec.Duration(interval); {
 	case a.Behavior.ObeysComposeKeys && (policy == "missing" || policy == "if_not_present"),
-		isBuilt && (policy == "build" || policy == "never"): // as a deploy does anyway
+		isBuilt && section.ForbidsPull(): // as a deploy does anyway
+	case mayPull && policy == "always": // the deploy obeys it
 	case !isPeriodic:
 		ignore(
 			"only daily, weekly and every_… turn on automatic image updates; for a newer image now, deploy with --pull")
@@ -42,10 +50,12 @@ func (a *adapter) readPullPolicy(name string) {
 	case err != nil:
 		a.refuse(fmt.Sprintf("services.%s.pull_policy: %q has no interval: write one as in every_12h", name, policy),
 			name, "pull_policy")
-	case a.isBuilt(name):
+	case isBuilt && !mayPull:
 		ignore("the image is built: deploy with --pull for a newer base")
 	case strings.Contains(image, "@"):
 		ignore("the image is pinned to a digest")
+	case mayPull:
+		section.CheckInterval = interval
 	default:
 		a.setLabel(name, cluster.LabelImageCheck, interval)
 	}
@@ -60,4 +70,16 @@ func pullInterval(policy string) (interval string, ok bool) {
 		return "168h", true
 	}
 	return strings.CutPrefix(policy, "every_")
+}
+
+// NamesRegistryImage reports whether the section's service has an `image` that a registry may have.
+func (b *Build) NamesRegistryImage() bool { return b.Image != "" && !cluster.IsSwarmImage(b.Image) }
+
+// ForbidsPull reports whether the service's pull_policy keeps it from the registry's image.
+func (b *Build) ForbidsPull() bool { return b.PullPolicy == "build" || b.PullPolicy == "never" }
+
+// PrefersPull reports whether the service's pull_policy asks for the registry's image, if that exists.
+func (b *Build) PrefersPull() bool {
+	_, isPeriodic := pullInterval(b.PullPolicy)
+	return isPeriodic || slices.Contains([]string{"always", "missing", "if_not_present"}, b.PullPolicy)
 }

@@ -72,6 +72,18 @@ func (s *Stack) Edit(service string, edit func(*swarm.ServiceSpec)) {
 	}
 }
 
+// ExternalVolumes returns the sorted names of the volumes that the files declare as external.
+func (s *Stack) ExternalVolumes() (names []string) {
+	for key, volume := range s.config.Volumes {
+		if volume.External.External {
+			names = append(names, cmp.Or(volume.Name, key))
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // Files returns the Compose files as they were read: those of the options but standard input, and those that they
 // include or extend, which are named from the first file's folder like the attachments of a [Bundle].
 func (s *Stack) Files() (given, referenced []File) {

@@ -14,7 +14,16 @@ import (
 )
 
 // defaultTmpfsOptions lists the options that every tmpfs mount has anyway.
-var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev", "mode=1777", "mode=01777"}
+var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev"}
+
+// worldWritableOptions lists the spellings of the option that the deploy applies; see [Stack.IsWorldWritable].
+var worldWritableOptions = []string{"mode=1777", "mode=01777"}
+
+// IsWorldWritable reports whether an entry of a service's `tmpfs` has mode=1777 for the target. The service's spec
+// lacks that mode, since only a deploy can tell whether it would replace the tasks of an unchanged file.
+func (s *Stack) IsWorldWritable(service, target string) bool {
+	return s.adapter.extrasOf(service).worldWritable[target]
+}
 
 var furtherTmpfsOption = regexp.MustCompile(`^(exec|[ug]id=\d{1,9})$`)
 
@@ -38,6 +47,11 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 		}
 
 		a.convertTmpfsOptions(volume, path...)
+		target, options, _ := strings.Cut(entry, ":")
+		a.extrasOf(name).worldWritable[target] = slices.ContainsFunc(strings.Split(options, ","), func(o string) bool {
+			return slices.Contains(worldWritableOptions, o)
+		})
+
 		if list, ok := s["volumes"].([]any); ok || s["volumes"] == nil { // the loader rejects anything else
 			s["volumes"] = append(list, volume)
 		}
@@ -114,7 +128,7 @@ func parseTmpfs(entry string) (volume map[string]any, unsupported []string) {
 	volume = map[string]any{"type": "tmpfs", "target": target}
 	for o := range strings.SplitSeq(options, ",") {
 		switch key, value, _ := strings.Cut(o, "="); {
-		case slices.Contains(defaultTmpfsOptions, o), o == "size=":
+		case slices.Contains(defaultTmpfsOptions, o), slices.Contains(worldWritableOptions, o), o == "size=":
 		case o == "ro":
 			volume["read_only"] = true
 		case key == "size", key == "mode":

@@ -1,0 +1,99 @@
+package lab_test
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/lab"
+)
+
+const keysProject = `name: keys
+x-base: &base
+  init: true
+  deploy: {update_config: {monitor: 1ms}}
+services:
+  web:
+    <<: *base
+    image: hello:${TAG:-1}
+    build: ./web
+  tool:
+    <<: *base
+    build: ./tool
+    user: "1000"
+    tmpfs: [/cache, "/logs:mode=1777"]
+    volumes: ["conf:/conf:ro", "archive:/archive"]
+volumes:
+  conf: {driver_opts: {type: none, o: bind, device: ./conf}}
+  archive: {external: true}
+`
+
+// TestComposeKeys runs the keys whose meaning depends on a registry, a builder, the runtime or another node.
+func TestComposeKeys(t *testing.T) {
+	tl := newTestLab(t, 2)
+	tl.createSwarm(2, 1)
+
+	dir := t.TempDir()
+	write := func(name, text string) {
+		tl.check(os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		tl.check(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+	}
+	command := []string{"compose", "-f", filepath.Join(dir, "compose.yaml")}
+	compose := func(want, args string) {
+		t.Helper()
+		if out := tl.shoal(1, append(command, strings.Fields(args)...)...); !strings.Contains(out, want) {
+			t.Errorf("compose %s: got %s, want %q", args, out, want)
+		}
+	}
+
+	var listener net.Listener
+	tl.check(lab.Within("/run/netns/"+lab.ClientNamespace, func() (err error) {
+		listener, err = net.Listen("tcp", lab.ClientAddr+":0")
+		return err
+	}))
+	defer listener.Close()
+	go func() { _ = http.Serve(listener, http.FileServer(http.Dir(dir))) }() // ends with the listener
+
+	const sleeper = "FROM busybox\nCMD [\"sleep\", \"1d\"]\n"
+	write("compose.yaml", keysProject)
+	write("web/Dockerfile", sleeper)
+	write("tool/Dockerfile", sleeper+fmt.Sprintf("RUN mkdir /logs\nADD --chmod=644 http://%s/v /v\n", listener.Addr()))
+	write("v", "version-1")
+	write("conf/app.ini", "from the folder")
+
+	tl.wantRefusal(1, []string{`external volume "archive" not found`}, append(command, "up", "-d")...)
+	tl.shoal(2, "volume", "create", "archive")
+	tl.shoal(2, "run", "--rm", "-v", "archive:/archive", "busybox", "touch", "/archive/old")
+	compose("External volume archive is on node2", "up -d")
+	compose("old", "exec tool ls /archive")
+	compose("from the folder", "exec tool cat /conf/app.ini")
+
+	compose("1777\n1777", "exec tool stat -c %a /cache /logs")
+	compose("", "exec -u 0 tool touch /kept")
+	compose("", "restart tool")
+	compose("1777\n1777\n644", "exec tool stat -c %a /cache /logs /kept")
+
+	compose("Nothing has changed", "up -d")
+	write("v", "version-2.0")
+	compose("is live", "up -d")
+	compose("version-2.0", "exec tool cat /v")
+
+	write(".env", "TAG=2")
+	compose("Nothing has changed", "up -d")
+	compose("web: the next 'up' deploys hello:2@", "pull")
+	compose("runs the registry's hello:2", "up -d")
+	compose("Nothing has changed", "up -d web")
+	compose("hello", "images web")
+
+	write("web/Dockerfile", sleeper+"ENV A=1\n")
+	compose("its build context has changed", "up -d web")
+	compose("swarm.alt/keys/web", "images web")
+	compose("runs the registry's hello:2", "up -d --pull always web")
+	compose("image: new build", "up -d --build web")
+	compose("runs the registry's hello:2", "up -d --build=false web")
+	compose("hello", "images web")
+}
