@@ -15,13 +15,17 @@ import (
 	"strings"
 )
 
+// ignoreInstalled keeps apt-get from choosing a version that this machine has installed, and that no source offers.
+const ignoreInstalled = "-oDir::State::status=/dev/null"
+
 var (
 	// unneededPackage matches what only the packages' scripts need, which are not run, and large parts that no test
 	// uses: PostgreSQL's compiler, and PHP's pictures and shell.
 	unneededPackage = regexp.MustCompile(`perl|^(adduser|base-files|debconf|dpkg|iproute2|libc-l10n|locales|passwd|` +
 		`ucf|usrmerge|libllvm.*|libz3.*|libaom.*|librav1e.*|libsvtav1.*|libx265.*|libmagic.*|fonts-.*|php.*-cli)$`)
 
-	unneededFile = regexp.MustCompile(`^usr/share/(doc|info|lintian|locale|man)(/|$)|/(bitcode|gconv|languages)(/|$)`)
+	unneededFile = regexp.MustCompile(`^usr/share/(doc|info|lintian|locale|man)(/|$)|` +
+		`/(bitcode|gconv|jmods|languages)(/|$)`)
 
 	// belongsInUsr matches the folders that are links into /usr.
 	belongsInUsr = regexp.MustCompile(`^(bin|sbin|lib|lib64)(/|$)`)
@@ -29,7 +33,7 @@ var (
 
 // resolvePackages returns the wanted packages and those that they depend on, whatever this machine has installed.
 func resolvePackages(ctx context.Context, wanted []string) ([]string, error) {
-	args := []string{"install", "--simulate", "--no-install-recommends", "-o", "Dir::State::status=/dev/null"}
+	args := []string{"install", "--simulate", "--no-install-recommends", ignoreInstalled}
 	plan, err := output(ctx, "", "apt-get", append(args, wanted...)...)
 	if err != nil {
 		return nil, err
@@ -53,7 +57,8 @@ func readPackages(ctx context.Context, packages []string) ([]entry, error) {
 	}
 	defer os.RemoveAll(tmp)
 
-	if _, err := output(ctx, tmp, "apt-get", append([]string{"download", "-qq"}, packages...)...); err != nil {
+	args := []string{"download", "-qq", ignoreInstalled}
+	if _, err := output(ctx, tmp, "apt-get", append(args, packages...)...); err != nil {
 		return nil, err
 	}
 

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"context"
 	"embed"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -73,10 +74,13 @@ var recipes = []recipe{
 		},
 	},
 	{
-		name:     "python:3.11",
-		packages: []string{"python3-pip", "python3-flask", "python3-gunicorn", "python3-psycopg", "curl"},
-		extra:    []entry{link("usr/bin/python", "python3")},
-		config:   v1.Config{Cmd: []string{"python3"}, Env: []string{"LANG=C.UTF-8"}},
+		name: "python:3.11",
+		packages: []string{
+			"python3-pip", "python3-flask", "python3-gunicorn", "python3-psycopg", "curl",
+			"python3-django", "python3-psycopg2", // Debian 12's Django knows only the older driver
+		},
+		extra:  []entry{link("usr/bin/python", "python3")},
+		config: v1.Config{Cmd: []string{"python3"}, Env: []string{"LANG=C.UTF-8"}},
 	},
 	{
 		name:     "mariadb:10.11",
@@ -122,13 +126,42 @@ var recipes = []recipe{
 		},
 		long: true,
 	},
+	{
+		name:     "php:8-fpm",
+		packages: []string{"php-fpm", "php-mysql", "php-twig", "php-symfony-http-foundation"},
+		without:  []string{"systemd", "libsystemd-shared"},
+		config: v1.Config{
+			Cmd:          []string{"php-fpm"},
+			Env:          []string{"PHP_INI_SCAN_DIR=/usr/local/etc/php/conf.d"},
+			WorkingDir:   "/var/www/html",
+			ExposedPorts: setOf("9000/tcp"),
+			StopSignal:   "SIGQUIT",
+		},
+		long: true,
+	},
+	{
+		name:     "node:18",
+		packages: []string{"nodejs", "node-express", "node-sqlite3"},
+		config:   v1.Config{Cmd: []string{"node"}},
+		long:     true,
+	},
+	{
+		name:     "openjdk:17",
+		packages: []string{"default-jdk-headless", "libjetty9-java", "curl"},
+		extra: []entry{
+			link("usr/bin/java", "/usr/lib/jvm/default-java/bin/java"),
+			link("usr/bin/javac", "/usr/lib/jvm/default-java/bin/javac"),
+		},
+		config: v1.Config{Cmd: []string{"java"}, Env: []string{"LANG=C.UTF-8"}},
+		long:   true,
+	},
 }
 
 func setOf(name string) map[string]struct{} { return map[string]struct{}{name: {}} }
 
 // WriteSoftware builds nginx, Redis, PostgreSQL, Python, MariaDB and WordPress on one base layer, and writes them to
 // dir like [Write]. It downloads their packages with apt-get, and installs nothing. With long, it builds instead
-// the images that only the long tests use: RabbitMQ.
+// the images that only the long tests use: RabbitMQ, PHP-FPM, Node and Java.
 func WriteSoftware(ctx context.Context, dir string, long bool, progress func(image string)) error {
 	inBase, err := resolvePackages(ctx, base.packages)
 	if err != nil {
@@ -212,6 +245,9 @@ func (r recipe) buildLayer(ctx context.Context, packages []string) (v1.Layer, er
 func readOwnFiles(folder string) ([]entry, error) {
 	var entries []entry
 	err := fs.WalkDir(ownFiles, folder, func(path string, d fs.DirEntry, err error) error {
+		if errors.Is(err, fs.ErrNotExist) { // the image has only its packages' files
+			return nil
+		}
 		if err != nil || d.IsDir() {
 			return err
 		}
