@@ -1,0 +1,201 @@
+package lab_test
+
+// projectsDir has a folder for each ordinary project.
+const projectsDir = "testdata/projects"
+
+// ordinaryProject is a project as people write it for Compose, with nothing in it for Shoal's sake.
+//
+// Each serves on port 8080 a page with "edition-0" from pageFile, and "greeting-0" from .env. One that stores notes
+// takes them at POST /notes?name=NAME, and lists the texts of their uploaded files at /export.
+type ordinaryProject struct {
+	name        string
+	pageFile    string
+	database    string // the service that holds the data
+	storesNotes bool
+	hasWorker   bool // it lists the names of the notes that its worker has seen at /processed
+	badReleases []badRelease
+}
+
+// badRelease is a change that breaks a project.
+type badRelease struct {
+	name  string
+	edits []fileEdit
+	cause string // a regular expression for the program's error line or, if it prints none, the wrong port
+}
+
+// fileEdit replaces a text in a file of a project.
+type fileEdit struct{ file, from, to string }
+
+// The kinds of bad release.
+const (
+	crashAtOnce     = "crash"
+	crashAfterStart = "slow-crash"
+	errorThatStays  = "stuck"
+	wrongPort       = "wrong-port"
+	crashOfWorker   = "worker-crash"
+)
+
+// releasesThatStay lists the bad releases that change a volume before they fail, with what they write. Shoal does not
+// take them back by itself, because that needs a way back for the data too.
+var releasesThatStay = map[string]string{
+	"java/" + crashAtOnce:     "its log, in the first line of main",
+	"java/" + crashAfterStart: "its log, in the first line of main",
+	"java/" + errorThatStays:  "its log, in the first line of main",
+	"java/" + wrongPort:       "its log, in the first line of main",
+	"node/" + wrongPort:       "its log, once it listens",
+}
+
+// eventsInCI are the events of the Django project that run on Shoal without SHOAL_PROJECTS.
+var eventsInCI = []string{"page", "restart", crashAtOnce}
+
+var ordinaryProjects = []ordinaryProject{djangoProject, phpProject, nodeProject, javaProject, staticProject}
+
+var djangoProject = ordinaryProject{
+	name:        "django",
+	pageFile:    "notes/templates/index.html",
+	database:    "db",
+	storesNotes: true,
+	hasWorker:   true,
+	badReleases: []badRelease{{
+		name:  crashAtOnce,
+		edits: []fileEdit{{"config/settings.py", `["notes"]`, `["notes", "rest_framework"]`}},
+		cause: `No module named 'rest_framework'`,
+	}, {
+		// Gunicorn listens while its workers load the application.
+		name: crashAfterStart,
+		edits: []fileEdit{{"config/wsgi.py", "application = ", `import time
+time.sleep(8)  # warms up a cache
+COUNTRIES = open("/app/countries.json").read()
+application = `}},
+		cause: `FileNotFoundError: .*countries\.json`,
+	}, {
+		// Each request gets a 500, since this middleware needs that of the sessions.
+		name: errorThatStays,
+		edits: []fileEdit{{
+			"config/settings.py", `CommonMiddleware"`,
+			`CommonMiddleware", "django.contrib.messages.middleware.MessageMiddleware"`,
+		}},
+		cause: `AssertionError: The session-based temporary`,
+	}, {
+		name:  wrongPort,
+		edits: []fileEdit{{"compose.yaml", "0.0.0.0:8000", "0.0.0.0:8001"}},
+		cause: `8001`,
+	}, {
+		name:  crashOfWorker,
+		edits: []fileEdit{{"notes/management/commands/process_notes.py", "(processed=False)", "(done=False)"}},
+		cause: `FieldError: Cannot resolve keyword 'done'`,
+	}},
+}
+
+var phpProject = ordinaryProject{
+	name:        "php",
+	pageFile:    "src/templates/index.html.twig",
+	database:    "db",
+	storesNotes: true,
+	badReleases: []badRelease{{
+		name:  crashAtOnce,
+		edits: []fileEdit{{"pool.conf", "pm.max_children", "pm.max_childs"}},
+		cause: `unknown entry 'pm\.max_childs'`,
+	}, {
+		name: crashAfterStart,
+		edits: []fileEdit{{"entrypoint.sh", `exec "$@"`, `echo "Warming up the cache"
+sleep 8
+exec "$@" -d opcache.preload=/var/www/html/preload.php -d opcache.preload_user=www-data`}},
+		cause: `Failed opening required`,
+	}, {
+		// Each request gets a 500.
+		name:  errorThatStays,
+		edits: []fileEdit{{"src/index.php", `Loader\FilesystemLoader`, `Loader\FileLoader`}},
+		cause: `Uncaught Error: Class`,
+	}, {
+		name:  wrongPort,
+		edits: []fileEdit{{"pool.conf", "9000", "9001"}},
+		cause: `9001|Connection refused`,
+	}},
+}
+
+var nodeProject = ordinaryProject{
+	name:        "node",
+	pageFile:    "index.html",
+	database:    "web",
+	storesNotes: true,
+	badReleases: []badRelease{{
+		name:  crashAtOnce,
+		edits: []fileEdit{{"server.js", "express();", `express().use(require("helmet")());`}},
+		cause: `Cannot find module 'helmet'`,
+	}, {
+		name: crashAfterStart,
+		edits: []fileEdit{{"server.js", ", start);", `, () => {
+  console.log("warming up the cache");
+  setTimeout(() => db.all("SELECT title FROM notes").wait(start), 8000);
+});`}},
+		cause: `SQLITE_ERROR: no such column: title`,
+	}, {
+		// The handler swallows the error, and the timer keeps the process.
+		name: errorThatStays,
+		edits: []fileEdit{{"server.js", "function start() {", `process.on("uncaughtException", console.error);
+setInterval(() => db.run("VACUUM"), 3600 * 1000);
+
+function start() {
+  app.set("trust proxy", process.env.PROXIES.split(","));`}},
+		cause: `TypeError: Cannot read properties of undefined`,
+	}, {
+		name:  wrongPort,
+		edits: []fileEdit{{"server.js", "|| 3000", "|| 3001"}},
+		cause: `3001`,
+	}},
+}
+
+var javaProject = ordinaryProject{
+	name:        "java",
+	pageFile:    "resources/index.html",
+	database:    "web",
+	storesNotes: true,
+	badReleases: []badRelease{{
+		name:  crashAtOnce,
+		edits: []fileEdit{{"resources/application.properties", "port=8080", "port=${PORT}"}},
+		cause: `NumberFormatException: For input string`,
+	}, {
+		name:  crashAfterStart,
+		edits: []fileEdit{{"resources/application.properties", "size=1000", "size=-1"}},
+		cause: `IllegalArgumentException: Illegal`,
+	}, {
+		// The main thread dies, and the scheduler's thread keeps the process.
+		name:  errorThatStays,
+		edits: []fileEdit{{"src/Application.java", `"index.html"`, `"templates/index.html"`}},
+		cause: `NullPointerException`,
+	}, {
+		name:  wrongPort,
+		edits: []fileEdit{{"resources/application.properties", "port=8080", "port=8081"}},
+		cause: `8081`,
+	}},
+}
+
+var staticProject = ordinaryProject{
+	name:     "static",
+	pageFile: "public/index.html",
+	database: "web",
+	badReleases: []badRelease{{
+		name:  crashAtOnce,
+		edits: []fileEdit{{"site.conf", "gzip on", "brotli on"}},
+		cause: `unknown directive "brotli"`,
+	}, {
+		name: crashAfterStart,
+		edits: []fileEdit{
+			{"start.sh", "exec nginx", "echo 'Building the search index'\nsleep 8\nexec nginx"},
+			{"site.conf", "gzip on", "include /etc/nginx/search.conf"},
+		},
+		cause: `open\(\) "/etc/nginx/search\.conf" failed`,
+	}, {
+		name: errorThatStays,
+		edits: []fileEdit{
+			{"start.sh", "exec nginx -g 'daemon off;'", "nginx\ntail -n 0 -f /var/log/nginx/access.log"},
+			{"site.conf", "gzip on", "gzip yes"},
+		},
+		cause: `invalid value "yes"`,
+	}, {
+		name:  wrongPort,
+		edits: []fileEdit{{"site.conf", "listen 80", "listen 8000"}},
+		cause: `8000`,
+	}},
+}

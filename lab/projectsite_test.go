@@ -1,0 +1,245 @@
+package lab_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/need"
+)
+
+const (
+	engineShoal   = "shoal"
+	engineCompose = "compose"
+
+	// projectCommandTimeout ends a command that has no verdict by then.
+	projectCommandTimeout = 3 * time.Minute
+	// firstDeployTimeout also covers the pulls, the whole build and a new database.
+	firstDeployTimeout = 10 * time.Minute
+)
+
+// projectSite is a copy of an ordinary project in a lab of its own, which one engine runs on host 1.
+type projectSite struct {
+	*testLab
+	*projectCopy
+}
+
+// projectCopy is what the events of one site share.
+type projectCopy struct {
+	project         ordinaryProject
+	engine, dir     string
+	visitor, prober siteClient
+
+	edition, greeting int // the numbers on the page of the last good release
+	notes             atomic.Int64
+	confirmed         []string // the notes that must be there
+}
+
+func (s *projectSite) forSubtest(t *testing.T) *projectSite {
+	return &projectSite{s.testLab.forSubtest(t), s.projectCopy}
+}
+
+// startProjectSite starts a lab, and deploys the project for the first time.
+func startProjectSite(t *testing.T, engine string, p ordinaryProject) *projectSite {
+	var tl *testLab
+	if engine == engineShoal {
+		tl = newTestLab(t, 2) // the second host joins for the drain
+		tl.createSwarm(1, 1)
+	} else {
+		tl = newComposeLab(t)
+	}
+	tl.needSoftware()
+
+	base := "http://" + tl.Host(1).Addr + ":8080"
+	s := &projectSite{tl, &projectCopy{
+		project: p,
+		engine:  engine,
+		dir:     filepath.Join(t.TempDir(), p.name),
+		visitor: newSiteClient(base, visitorTimeout),
+		prober:  newSiteClient(base, probeDialTimeout),
+	}}
+	tl.check(os.CopyFS(s.dir, os.DirFS(filepath.Join(projectsDir, p.name))))
+
+	if result := s.run(firstDeployTimeout, s.deployCommand()...); result.err != nil {
+		t.Fatalf("the first deploy: %v\n%s", result.err, result.output)
+	}
+	if err := s.checkPage(t.Context()); err != nil && engine == engineShoal {
+		t.Errorf("the first deploy has succeeded, but the site does not answer yet: %v", err)
+	}
+
+	s.waitFor(time.Minute, "the site works", s.checkSite)
+	return s
+}
+
+// newComposeLab returns a lab of one host, which runs dockerd instead of Shoal.
+func newComposeLab(t *testing.T) *testLab {
+	tl := newTestLab(t, 1)
+	if _, err := tl.DockerVersion(t.Context()); err != nil {
+		need.Missing(t, "%v", err)
+	}
+	if _, err := os.Stat(filepath.Join(tl.Root, "bin", "clients", "compose")); err != nil {
+		need.Missing(t, "%v (make clients builds it)", err)
+	}
+
+	tl.check(tl.StopDaemon(t.Context(), 1))
+	tl.check(tl.StartDocker(t.Context(), 1))
+	return tl
+}
+
+// commandResult is how a user's command has ended.
+type commandResult struct {
+	output   string // both streams
+	err      error
+	timedOut bool
+	took     time.Duration
+}
+
+// run runs the engine's client in the project's folder.
+func (s *projectSite) run(timeout time.Duration, args ...string) commandResult {
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+	defer cancel()
+
+	program, socket := "shoal", s.Host(1).Socket
+	if s.engine == engineCompose {
+		program, socket = "clients/compose", s.Host(1).DockerSocket()
+	}
+
+	cmd := exec.CommandContext(ctx, filepath.Join(s.Root, "bin", program), args...)
+	cmd.Dir, cmd.WaitDelay = s.dir, time.Second
+	cmd.Env = []string{
+		"PATH=" + os.Getenv("PATH"),
+		"HOME=" + filepath.Dir(s.dir),
+		"DOCKER_HOST=unix://" + socket,
+		"DOCKER_BUILDKIT=0", // the default of the lab's dockerd
+	}
+
+	begin := time.Now()
+	defer logSlow(s.t, begin, s.engine+" "+strings.Join(args, " "))
+	out, err := cmd.CombinedOutput()
+	return commandResult{
+		output:   string(out),
+		err:      err,
+		timedOut: ctx.Err() != nil,
+		took:     time.Since(begin),
+	}
+}
+
+func (s *projectSite) deployCommand() []string {
+	if s.engine == engineCompose {
+		// Without --wait, the exit code would say nothing about the release.
+		return []string{"up", "--detach", "--build", "--wait"}
+	}
+	return []string{"deploy"}
+}
+
+func (s *projectSite) deploy() commandResult {
+	return s.run(projectCommandTimeout, s.deployCommand()...)
+}
+
+// edit changes a file of the project, and returns a function that undoes the change.
+func (s *projectSite) edit(e fileEdit) (undo func()) {
+	s.t.Helper()
+	file := filepath.Join(s.dir, e.file)
+	before, err := os.ReadFile(file)
+	s.check(err)
+	if count := strings.Count(string(before), e.from); count != 1 {
+		s.t.Fatalf("%s has %q %d times, want once", e.file, e.from, count)
+	}
+
+	s.check(os.WriteFile(file, []byte(strings.Replace(string(before), e.from, e.to, 1)), 0o644))
+	return func() { s.check(os.WriteFile(file, before, 0o644)) }
+}
+
+// raiseNumber changes "WORD-N" in a file to the next number.
+func (s *projectSite) raiseNumber(file, word string, number *int) {
+	s.edit(fileEdit{file, fmt.Sprint(word, "-", *number), fmt.Sprint(word, "-", *number+1)})
+	*number++
+}
+
+func (s *projectSite) newNote() string { return fmt.Sprint("note-", s.notes.Add(1)) }
+
+// checkPage returns an error unless the site accepts a connection at once, and serves the last good release.
+func (s *projectSite) checkPage(ctx context.Context) error {
+	page, err := s.prober.get(ctx, "/")
+	if err != nil {
+		return err
+	}
+
+	for _, want := range []string{fmt.Sprint("edition-", s.edition), fmt.Sprint("greeting-", s.greeting)} {
+		if !strings.Contains(page, want) {
+			return fmt.Errorf("got the page %q, want %s in it", page, want)
+		}
+	}
+	return nil
+}
+
+// checkSite is like checkPage, and also waits until the worker has processed a new note.
+func (s *projectSite) checkSite(ctx context.Context) error {
+	if err := s.checkPage(ctx); err != nil || !s.project.hasWorker {
+		return err
+	}
+
+	note := s.newNote()
+	if err := s.prober.storeNote(ctx, note); err != nil {
+		return err
+	}
+
+	return lab.WaitPatiently(ctx, "the worker processes "+note, func(ctx context.Context) error {
+		list, err := s.prober.get(ctx, "/processed")
+		if err == nil && !slices.Contains(strings.Fields(list), note) {
+			return errors.New("it is not processed")
+		}
+		return err
+	})
+}
+
+// awaitSite returns an error unless the site works within the time.
+func (s *projectSite) awaitSite(timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
+	defer cancel()
+	return lab.WaitPatiently(ctx, "the site works", s.checkSite)
+}
+
+// takeLostNotes returns the confirmed notes that the site lacks, and forgets them so that they count only once.
+func (s *projectSite) takeLostNotes() (lost []string) {
+	if !s.project.storesNotes {
+		return nil
+	}
+
+	export, err := s.visitor.get(s.t.Context(), "/export")
+	s.check(err)
+
+	stored := strings.Fields(export)
+	s.confirmed = slices.DeleteFunc(s.confirmed, func(note string) bool {
+		if slices.Contains(stored, note) {
+			return false
+		}
+
+		lost = append(lost, note)
+		return true
+	})
+	return lost
+}
+
+// drain drains host 1, which runs every task, and waits until they all run on host 2. Visitors stay with host 1.
+func (s *projectSite) drain() commandResult {
+	services := strings.Fields(s.shoal(1, "stack", "services", "--format", "{{.Name}}", s.project.name))
+	result := s.run(projectCommandTimeout, "node", "update", "--availability", "drain", s.Host(1).Name)
+	if result.err != nil {
+		return result
+	}
+
+	for _, service := range services {
+		s.waitRunning(1, service, 1, projectCommandTimeout, 1)
+	}
+	return result
+}

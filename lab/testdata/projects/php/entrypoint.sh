@@ -1,0 +1,3 @@
+set -e
+chown www-data:www-data uploads logs
+exec "$@"

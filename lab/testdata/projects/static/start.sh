@@ -1,0 +1,2 @@
+sed -i "s/{{ greeting }}/$GREETING/" /usr/share/nginx/html/index.html
+exec nginx -g 'daemon off;'
