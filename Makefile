@@ -143,7 +143,7 @@ RELEASE_CLONES = $(foreach r,$(RELEASES),bin/releases/$(firstword $(subst =, ,$r
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS)
-FULL_SIZE += SHOAL_MUTANTS=. SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
+FULL_SIZE += SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
 test-long: ci-tools bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone ## every test at its full size; RUN=TestChurn picks one
@@ -163,7 +163,10 @@ churn: prereqs build images ## 100 tasks in and out, and nothing may grow: DURAT
 updates: prereqs build images ## fifty rolling updates under load; no request may fail
 	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 $(CRUN) go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
 
-mutations: prereqs build images software ## deploy each mistake in the examples: RUN='wordpress.*image' picks some
+projects: prereqs bin/docker build images bin/software/.made-long clients ## five ordinary projects, beside Compose: RUN=shoal/node picks some
+	SHOAL_REQUIRE_LAB=1 SHOAL_PROJECTS=1 $(CRUN) go test ./lab -run 'TestOrdinaryProjects/$(value RUN)' -count=1 -v -timeout 0
+
+mutations: prereqs build images bin/software/.made-long ## deploy each mistake in five projects: RUN='wordpress.*image' picks some
 	SHOAL_REQUIRE_LAB=1 SHOAL_MUTANTS='$(or $(value RUN),.)' $(CRUN) go test ./lab -run 'TestMutations$$' -count=1 -v -timeout 0
 
 volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL through 50 moves and 20 lost nodes

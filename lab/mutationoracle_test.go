@@ -289,7 +289,7 @@ func (d deployment) checkOldRevisionRuns() (problems []string) {
 }
 
 var (
-	serviceInMessage = regexp.MustCompile(`(\b|_)(web|db)x?\b`)
+	serviceInMessage = regexp.MustCompile(`(\b|_)(web|worker|db)x?\b`)
 	lineInMessage    = regexp.MustCompile(`(compose\.yaml|Dockerfile):\d+`)
 	// A mistake that shows only at run time is explained by the last words of a program that has exited, by its
 	// sockets, or by its health check.

@@ -26,14 +26,15 @@ const (
 	maxSites = 6
 )
 
-// mutatedProject is a working project of examples/.
+// mutatedProject is a working project of examples/, or an [ordinaryProject].
 type mutatedProject struct {
-	name, example string
-	edits         []string // pairs of old and new text in its Compose file
-	images        []string // registry faults meet a new version of the first
-	stateful      []string // the services that cannot be replaced without an interruption
-	hasPort       bool     // it publishes port 8080
-	faultStride   int      // see listRegistryMutations; all projects pull alike, so only one tries each request
+	name, dir   string
+	isOrdinary  bool     // it has no route and is not protected; only SHOAL_MUTANTS selects it
+	edits       []string // pairs of old and new text in its Compose file
+	images      []string // registry faults meet a new version of the first
+	stateful    []string // the services that cannot be replaced without an interruption
+	hasPort     bool     // it publishes port 8080
+	faultStride int      // see listRegistryMutations; all projects pull alike, so only one tries each request
 
 	seed  func(*mutatedSite) error // stores oldRow
 	pages []string                 // each shows oldRow
@@ -42,7 +43,7 @@ type mutatedProject struct {
 func listMutatedProjects() []mutatedProject {
 	two := mutatedProject{
 		name:        "guestbook-2",
-		example:     "guestbook",
+		dir:         "../examples/guestbook",
 		images:      []string{"postgres:15", "python:3.11"},
 		stateful:    []string{"db"},
 		faultStride: 5,
@@ -63,20 +64,38 @@ func listMutatedProjects() []mutatedProject {
 
 	return []mutatedProject{one, two, {
 		name:        "wordpress",
-		example:     "wordpress",
+		dir:         "../examples/wordpress",
 		images:      []string{"wordpress:6", "mariadb:10.11"},
 		stateful:    []string{"db", "web"},
 		faultStride: 5,
 		seed:        (*mutatedSite).seedWordPress,
 		pages:       []string{"/wp-links-opml.php", "/wp-content/upload.txt"},
-	}}
+	}, newMutatedOrdinary(djangoProject, "postgres:15", "python:3.11"), newMutatedOrdinary(nodeProject, "node:18")}
+}
+
+func newMutatedOrdinary(p ordinaryProject, images ...string) mutatedProject {
+	return mutatedProject{
+		name:       p.name,
+		dir:        filepath.Join(projectsDir, p.name),
+		isOrdinary: true,
+		images:     images,
+		stateful:   []string{"web", p.database},
+		hasPort:    true,
+		seed:       (*mutatedSite).seedNote,
+		pages:      []string{"/export"},
+	}
 }
 
 // readFiles returns the project's files that are mutated or are not in its folder, by name.
 func (p mutatedProject) readFiles(t *testing.T) map[string]string {
 	files := map[string]string{".env": "SITE=site.example.test\n", "db_password.txt": "a", "db_root_password.txt": "b"}
-	for _, name := range []string{"compose.yaml", "Dockerfile"} {
-		text, err := os.ReadFile(filepath.Join("../examples", p.example, name))
+	names := []string{"compose.yaml", "Dockerfile"}
+	if p.isOrdinary {
+		names = append(names, ".env")
+	}
+
+	for _, name := range names {
+		text, err := os.ReadFile(filepath.Join(p.dir, name))
 		if err == nil {
 			files[name] = string(text)
 		} else if !os.IsNotExist(err) {
@@ -103,7 +122,10 @@ func (p mutatedProject) listMutations(t *testing.T) []mutation {
 		t.Fatal(err)
 	}
 
-	all := listRegistryMutations(p.faultStride)
+	var all []mutation
+	if p.faultStride > 0 {
+		all = listRegistryMutations(p.faultStride)
+	}
 	for _, m := range generated {
 		all = append(all, mutation{Mutant: m})
 	}
@@ -151,7 +173,7 @@ type mutationRun struct {
 func TestMutations(t *testing.T) {
 	pattern := os.Getenv("SHOAL_MUTANTS")
 	projects := slices.DeleteFunc(listMutatedProjects(), func(p mutatedProject) bool {
-		return len(chooseMutations(t, p, pattern)) == 0
+		return (p.isOrdinary && pattern == "") || len(chooseMutations(t, p, pattern)) == 0
 	})
 	if len(projects) == 0 {
 		t.Fatalf("no mutant's name matches %q", pattern)

@@ -46,7 +46,7 @@ func (r *mutationRun) newSite(p mutatedProject, files map[string]string) (*mutat
 	s.dir = filepath.Join(r.t.TempDir(), s.stack)
 	s.readyTimeout = "5m" // the first start creates a database
 	s.client = &http.Client{Transport: r.transportTo(r.Host(s.node()).Addr), Timeout: time.Minute}
-	return s, os.CopyFS(s.dir, os.DirFS(filepath.Join(r.Root, "examples", p.example)))
+	return s, os.CopyFS(s.dir, os.DirFS(p.dir))
 }
 
 // startSite deploys the original project and stores its old rows.
@@ -69,8 +69,10 @@ func (r *mutationRun) startSite(p mutatedProject, files map[string]string) (*mut
 		return nil, err
 	}
 
-	if _, err := s.shoal("stack", "protect", s.stack); err != nil {
-		return nil, err
+	if !p.isOrdinary {
+		if _, err := s.shoal("stack", "protect", s.stack); err != nil {
+			return nil, err
+		}
 	}
 
 	s.readyTimeout = "25s"
@@ -86,6 +88,14 @@ func (s *mutatedSite) url(path string) string {
 
 // portPrefix replaces the 808 of the ports 8080 and 8085, and of their mutants.
 func (s *mutatedSite) portPrefix() string { return fmt.Sprint(1000 + s.number) }
+
+func (s *mutatedSite) portURL() string {
+	return fmt.Sprintf("http://%s:%s0", s.lab.Host(s.node()).Addr, s.portPrefix())
+}
+
+func (s *mutatedSite) seedNote() error {
+	return newSiteClient(s.portURL(), visitorTimeout).storeNote(s.lab.t.Context(), oldRow)
+}
 
 func (s *mutatedSite) seedGuestbook() error {
 	_, err := readPage(s.client.PostForm(s.url("/"), map[string][]string{"text": {oldRow}}))
@@ -148,14 +158,20 @@ func (s *mutatedSite) writeFiles(m mutants.Mutant) error {
 		files[m.File] = m.Text
 	}
 
-	names := strings.NewReplacer(
-		"name: cafe", "name: "+s.stack,
-		".example.test", "."+s.stack+".example.test",
-		`"808`, `"`+s.portPrefix(),
-		"FROM ", "FROM "+s.imagePrefix(),
+	edits := []string{
+		"name: cafe", "name: " + s.stack,
+		".example.test", "." + s.stack + ".example.test",
+		`"808`, `"` + s.portPrefix(),
+		"FROM ", "FROM " + s.imagePrefix(),
+		"image: ", "image: " + s.imagePrefix(),
+	}
+	if !s.project.isOrdinary {
 		// The lab's Python has no compiled modules, which would cost each task seconds.
-		"WORKDIR ", "RUN python -c 'import flask, psycopg, gunicorn.app.wsgiapp, gunicorn.workers.sync'\nWORKDIR ",
-		"image: ", "image: "+s.imagePrefix())
+		edits = append(edits,
+			"WORKDIR ", "RUN python -c 'import flask, psycopg, gunicorn.app.wsgiapp, gunicorn.workers.sync'\nWORKDIR ")
+	}
+
+	names := strings.NewReplacer(edits...)
 	for name, text := range files {
 		text = names.Replace(text)
 		if name == "compose.yaml" {
@@ -224,10 +240,11 @@ func readPage(resp *http.Response, err error) (string, error) {
 
 // visit requests the old rows. As turn grows, it goes round the site's pages and addresses.
 func (s *mutatedSite) visit(turn int) error {
-	client, url := s.client, s.url(s.project.pages[turn%len(s.project.pages)])
-	if s.project.hasPort && turn%2 == 1 {
+	path := s.project.pages[turn%len(s.project.pages)]
+	client, url := s.client, s.url(path)
+	if s.project.isOrdinary || (s.project.hasPort && turn%2 == 1) {
 		client = lab.HTTPClient(lab.ClientNamespace, time.Minute)
-		url = fmt.Sprintf("http://%s:%s0/", s.lab.Host(s.node()).Addr, s.portPrefix())
+		url = s.portURL() + path
 	}
 
 	page, err := readPage(client.Get(url))
