@@ -31,7 +31,9 @@ func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
 			parts |= cluster.PartPorts
 		}
 	}
+	earlierPorts := cluster.PortsOf(back)
 	exposure.ApplyTo(back, parts)
+	keepTargets(back, earlierPorts)
 
 	// A task without a network of its own would not start with an egress list.
 	joinsNetwork := containerOf(back).Labels[cluster.LabelNetworkOf] != ""
@@ -45,6 +47,23 @@ func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
 		copyRoutes(back, current)
 	}
 	return kept
+}
+
+// keepTargets points each published port of back that it had before at its earlier container port, since that is where
+// the earlier program listens.
+func keepTargets(back *swarm.ServiceSpec, earlier []swarm.PortConfig) {
+	if slices.Equal(cluster.PortsOf(back), earlier) || back.EndpointSpec == nil {
+		return
+	}
+
+	ports := slices.Clone(back.EndpointSpec.Ports)
+	for i, p := range ports {
+		j := slices.IndexFunc(earlier, func(was swarm.PortConfig) bool { return isSamePublishedPort(was, p) })
+		if j >= 0 && p.PublishedPort != 0 {
+			ports[i].TargetPort = earlier[j].TargetPort
+		}
+	}
+	back.EndpointSpec.Ports = ports
 }
 
 // KeepClosed changes back, the spec to which an automatic rollback returns, so that it lacks the ports and routes that

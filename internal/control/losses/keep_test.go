@@ -44,6 +44,7 @@ func TestAutomaticRollbackOpensNothing(t *testing.T) {
 		{"a removed allowlist", "80:80" + desk, "80:80", "80:80" + desk},
 		{"a new bind address", "81:80", "81:80" + loopback, "81:80" + loopback},
 		{"a port that moved to loopback", "80:80", "81:80" + loopback, "81:80" + loopback},
+		{"another target, and a closed port", "80:82 90:90", "80:83" + office, "80:82" + office},
 		{"a further, private port", "80:80", "80:80 81:81" + loopback, "80:80"},
 		{"new egress", "", "shoal.egress=public", "shoal.egress=public"},
 		{"wider egress", "shoal.egress=none", "shoal.egress=public", "shoal.egress=none"},
