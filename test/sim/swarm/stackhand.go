@@ -166,9 +166,11 @@ func (u *stackUser) runChecked(command stackCommand, mayFail bool, c commandLine
 		u.world.failf("shoal %s: %v", strings.Join(c.args, " "), err)
 	}
 
+	own := u.readState().latest.ID
 	u.awaitCalm()
 	switch {
 	case !before.isCalm: // another command is changing the specs too
+	case u.app.FollowsTag && u.readState().latest.ID != own: // a deploy after a restore has resumed the image updates
 	case err == nil:
 		u.checkCommand(command, before)
 		u.checkPlan(command, in.output.String())
