@@ -39,8 +39,9 @@ type limit struct {
 // outside internal/ needs a row.
 var limits = []limit{
 	// Records know nothing of their storage, and the store nothing of Raft.
-	{"internal/cluster", []string{"internal/cluster/httproute/..."}},
-	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute"}},
+	{"internal/cluster", []string{"internal/cluster/httproute/...", "internal/cluster/gap"}},
+	{"internal/cluster/gap", nil},
+	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute", "internal/cluster/gap"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
 	{"internal/cluster/shoalapi", []string{"internal/cluster"}},
 	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
@@ -53,7 +54,8 @@ var limits = []limit{
 	{"internal/engine/builder", []string{"internal/engine", "internal/engine/builder/wire",
 		"internal/engine/containerd/images", "internal/engine/ledger"}},
 	{"internal/engine/*", []string{"internal/engine/..."}},
-	{"internal/network", []string{"internal/cluster", "internal/cluster/httproute", "internal/cluster/template"}},
+	{"internal/network", []string{"internal/cluster", "internal/cluster/httproute", "internal/cluster/template",
+		"internal/cluster/gap"}},
 	{"internal/network/attach", []string{"internal/cluster", "internal/engine", "internal/network/..."}},
 	// The client also uses these, to check a host without a daemon.
 	{"internal/network/firewall", nil},
@@ -61,13 +63,14 @@ var limits = []limit{
 	{"internal/network/sockets", nil},
 	{"internal/monitor/doctor",
 		[]string{"internal/network/firewall", "internal/network/overhead", "internal/network/sockets"}},
-	{"internal/network/*", []string{"internal/network/...", "internal/engine"}},
+	{"internal/network/*", []string{"internal/network/...", "internal/engine", "internal/cluster/gap"}},
 	// An agent has no store and no implementation. It shares only the protocol with its manager.
 	{"internal/agent/...", []string{"internal/agent", "internal/cluster", "internal/cluster/httproute",
 		"internal/cluster/template", "internal/engine", "internal/link/protocol", "internal/network"}},
 	// The edge's process knows nothing of records.
 	{"internal/edge/visitors", nil},
-	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/edge/visitors"}},
+	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/edge/visitors",
+		"internal/cluster/gap"}},
 	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog"}},
 	{"internal/edge/accesslog", nil},
 	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},
@@ -75,7 +78,8 @@ var limits = []limit{
 	{"internal/control/reconcile", []string{"internal/cluster", "internal/cluster/store"}},
 	{"internal/control/reconcile/liveness", planner("internal/control/reconcile/service")},
 	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
-	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition")},
+	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition",
+		"internal/cluster/gap")},
 	{"internal/control/reconcile/hold", planner("internal/control/depends", "internal/control/transition")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/placement", planner("internal/control/policy")},
@@ -161,7 +165,7 @@ func client(more ...string) []string {
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
 func deploying(more ...string) []string {
 	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
-		"internal/cluster/cloudinfo", "internal/cluster/httproute/labels", "internal/cluster/preview",
+		"cmd/shoal/internal/tasklog", "internal/cluster/cloudinfo", "internal/cluster/httproute/labels", "internal/cluster/preview",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
 		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status")
 }

@@ -39,6 +39,9 @@ type Behavior struct {
 
 	// Since 0.5:
 	WaitsForPorts            bool
+	QueuesRequests           bool
+	ProbesEarly              bool
+	JudgesAtTheEnd           bool
 	HasReadyTimeout          bool
 	RechecksUnchanged        bool
 	RollsBackByDefault       bool
@@ -124,14 +127,23 @@ func (b *Behavior) describeFields() []BehaviorInfo {
 		{&b.WaitsForPorts, BehaviorVersion,
 			"A task is [ready](../guides/failed-deploys.md) only when it listens on its routed and published " +
 				"ports."},
+		{&b.QueuesRequests, BehaviorVersion,
+			"New connections [wait](../guides/rolling-updates.md#requests-wait-for-a-single-replica) while Shoal " +
+				"replaces a service's last ready task."},
+		{&b.ProbesEarly, BehaviorVersion,
+			"A new task's health check runs at least every 5 seconds until it passes."},
+		{&b.JudgesAtTheEnd, BehaviorVersion,
+			"A deploy watches a worker through its start, and fails if a changed service crashes before the " +
+				"revision is live."},
 		{&b.HasReadyTimeout, BehaviorVersion,
-			"A deploy fails if a task is not ready within `shoal.ready.timeout`."},
+			"A deploy fails if a task is not ready within `shoal.ready.timeout`, or is idle for a minute before " +
+				"it is ready."},
 		{&b.RechecksUnchanged, BehaviorVersion,
 			"A deploy fails if it breaks a service that it did not change."},
 		{&b.RollsBackByDefault, BehaviorVersion,
 			"Shoal [rolls a failed deploy back](../guides/failed-deploys.md)."},
 		{&b.KeepsNewProgramOnItsData, BehaviorVersion,
-			"An automatic rollback keeps a new image that has started on a writable volume."},
+			"An automatic rollback keeps a new image that may have changed the files in a volume."},
 		{&b.ChoosesUpdateOrder, BehaviorVersion,
 			"A routed service without a volume is updated and rolled back start-first."},
 		{&b.KeepsOldTaskWhenPaused, BehaviorVersion,

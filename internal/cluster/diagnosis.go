@@ -17,6 +17,7 @@ const (
 	FindingFailedRun   FindingKind = "failed-run"  // the last run of a scheduled job failed
 	FindingIdlePort    FindingKind = "idle-port"   // nothing accepts connections on a published port
 	FindingCertificate FindingKind = "certificate" // a host name has no valid certificate
+	FindingNewCrash    FindingKind = "new-crash"   // a service crashes since a recent revision, which is live
 	FindingNoAddress   FindingKind = "no-address"  // no node has the bind address of a published port
 )
 

@@ -33,6 +33,7 @@ const (
 	FindingNoUser       FindingKind = "no-user"    // the user or group is missing from the image
 	FindingPlatform     FindingKind = "platform"   // the image was built for another CPU or operating system
 	FindingImage        FindingKind = "image"      // the image cannot be pulled
+	FindingKilled       FindingKind = "killed"     // the program did not stop within its grace period
 )
 
 // IsPermanent reports whether every further task with the same spec will fail in the same way, so that waiting is of

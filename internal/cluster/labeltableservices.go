@@ -185,6 +185,13 @@ var taskLabels = []LabelInfo{
 		Summary: "How long a task may take to pass its health check and to listen on its ports",
 	},
 	{
+		Name:    "shoal.queue.timeout",
+		Values:  "`1s` to `2m`, or `off`",
+		Default: "`30s`, and `10s` for other services",
+		Summary: "How long new connections [wait](../guides/rolling-updates.md#requests-wait-for-a-single-replica) " +
+			"while Shoal replaces the service's last ready task",
+	},
+	{
 		Name:    "shoal.canary",
 		Values:  "0 to 100",
 		Default: "`0`",

@@ -33,6 +33,8 @@ type Sockets struct {
 	// Only is set if the container has too many sockets to record, or changes them too often. Nothing is then known
 	// about other ports than these.
 	Only []uint16 `json:",omitempty"`
+	// IPv6Only holds the ports whose socket on :: has refused a connection over IPv4. It is a hint of [Level7].
+	IPv6Only []uint16 `json:",omitempty"`
 }
 
 // Readiness tells a node which ports of a task matter, and how long the task may take to start. Managers derive it
@@ -46,6 +48,16 @@ type Readiness struct {
 	AwaitsPorts bool `json:",omitempty"`
 	// Timeout is the value of [LabelReadyTimeout], or 0 without that label.
 	Timeout time.Duration `json:",omitempty"`
+
+	// The remaining fields belong to [Level7].
+
+	// ReportsSockets asks for the task's listeners although it has no routed or published port.
+	ReportsSockets bool `json:",omitempty"`
+	// ReportsSettling asks for [Startup.IsSettling], if the task turns out to be a worker.
+	ReportsSettling bool `json:",omitempty"`
+	// ReportsWrites asks for [Task.Writes] when the task ends, and ScansNow also while it runs.
+	ReportsWrites bool `json:",omitempty"`
+	ScansNow      bool `json:",omitempty"`
 }
 
 // RoutedPort is a container port to which the edge sends requests.
@@ -196,6 +208,24 @@ func (t *Task) CheckPorts(routed []RoutedPort, published []uint16) *Finding {
 	return nil
 }
 
+// CheckFormerPorts returns a finding if the task serves none of its [Task.ExpectedPorts], and its node has waited for
+// them. It is for a service without routes and published ports.
+func (t *Task) CheckFormerPorts() *Finding {
+	if !t.Startup.HasMissedPorts || len(t.ExpectedPorts) == 0 || slices.ContainsFunc(t.ExpectedPorts, t.Serves) {
+		return nil
+	}
+	return t.ExplainFormerPort(t.ExpectedPorts[0])
+}
+
+// ExplainFormerPort returns the finding for a port on which the task before this one listened, or nil unless this task
+// is known to refuse it.
+func (t *Task) ExplainFormerPort(port uint16) *Finding {
+	if !t.refuses(port) {
+		return nil
+	}
+	return t.explainPort(port, fmt.Sprintf("used port %d before", port))
+}
+
 // Serves reports whether the task is known to accept connections to a TCP port from outside its container.
 func (t *Task) Serves(port uint16) bool {
 	if t.Sockets == nil {
@@ -220,7 +250,7 @@ func (t *Task) refuses(port uint16) bool {
 func (t *Task) isReachable(socket netip.AddrPort) bool {
 	addr := socket.Addr()
 	if addr.IsUnspecified() {
-		return true
+		return addr.Is4() || !slices.Contains(t.Sockets.IPv6Only, socket.Port())
 	}
 	if addr.IsLoopback() {
 		return false
@@ -262,6 +292,11 @@ func (t *Task) explainPort(port uint16, expectation string) *Finding {
 
 // explainBindAddress returns the finding for a socket with the right port and an unreachable address.
 func explainBindAddress(socket netip.AddrPort) *Finding {
+	if socket.Addr().IsUnspecified() {
+		message := fmt.Sprintf("listens on %s, which takes only IPv6 connections: bind to 0.0.0.0 too", socket)
+		return &Finding{Kind: FindingLoopback, Message: message}
+	}
+
 	scope := "that network"
 	if socket.Addr().IsLoopback() {
 		scope = "the container"

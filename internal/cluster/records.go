@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/gap"
 )
 
 // Swarm holds the swarm's settings, join tokens and public CA certificate. The epoch, level, switch, TLSInfo and
@@ -98,6 +100,8 @@ type Service struct {
 	Pulled map[string]string `json:",omitempty"`
 	// Tag is what the checks of the image's tag have found, or nil.
 	Tag *TagStatus `json:",omitempty"`
+	// Gap is set while new connections wait for the service's next task. It is a hint of [Level7].
+	Gap gap.Gap `json:",omitzero"`
 	// DefaultData applies where no [LabelData] is set. It is empty for a service that predates [Level3], whose failover
 	// must not change by an upgrade. No client sends it, and every update keeps it.
 	DefaultData string `json:",omitempty"`
@@ -187,6 +191,16 @@ type Task struct {
 	Finding *Finding `json:",omitempty"`
 	// Sockets is nil unless the node has looked at what the container listens on. It is state.
 	Sockets *Sockets `json:",omitempty"`
+
+	// The fields from here on are hints of [Level7].
+
+	// ExpectedPorts holds the TCP ports for which the task waits up to [PortPatience] before it counts as running: the
+	// targets of its published ports or, without those and routes, the ports on which the task before it listened.
+	ExpectedPorts []uint16 `json:",omitempty"`
+	// Startup is state.
+	Startup Startup `json:",omitzero"`
+	// Writes is nil unless the node has scanned the task's volumes. It is state.
+	Writes *Writes `json:",omitempty"`
 }
 
 // Network is a swarm-wide network. Its VNI is in DriverState, its subnets in IPAMOptions; both are state.
@@ -293,6 +307,7 @@ func (s *Service) MergeState(from Object) {
 	s.Canary = f.Canary
 	s.Pulled = f.Pulled
 	s.Tag = f.Tag
+	s.Gap = f.Gap
 }
 
 // MergeState implements [Object].
@@ -305,6 +320,8 @@ func (t *Task) MergeState(from Object) {
 	t.Rechecked = f.Rechecked
 	t.Finding = f.Finding
 	t.Sockets = f.Sockets
+	t.Startup = f.Startup
+	t.Writes = f.Writes
 }
 
 // SetStatus records a status that was reported at the given swarm time.

@@ -60,7 +60,7 @@ func validateReadyLabels(s *swarm.ServiceSpec) error {
 				value, LabelReadyTimeout)
 		}
 	}
-	return nil
+	return validateQueueLabel(s)
 }
 
 // AllowsOverlap reports whether a service has [LabelOverlap] set to true.
@@ -106,11 +106,12 @@ func WrittenVolumes(spec *swarm.ServiceSpec) map[string]string {
 
 // ownsData reports whether a service writes to files that outlast its tasks, and that two versions may not share.
 func ownsData(spec *swarm.ServiceSpec) bool {
-	isLastingAndWritable := func(m mount.Mount) bool {
-		isNamedVolume := m.Type == mount.TypeVolume && m.Source != ""
-		return !m.ReadOnly && (isNamedVolume || m.Type == mount.TypeBind)
-	}
-
 	c := spec.TaskTemplate.ContainerSpec
-	return c != nil && !AllowsOverlap(spec) && slices.ContainsFunc(c.Mounts, isLastingAndWritable)
+	return c != nil && !AllowsOverlap(spec) && slices.ContainsFunc(c.Mounts, HoldsData)
+}
+
+// HoldsData reports whether a mount is writable, and its files outlast the task.
+func HoldsData(m mount.Mount) bool {
+	isNamedVolume := m.Type == mount.TypeVolume && m.Source != ""
+	return !m.ReadOnly && (isNamedVolume || m.Type == mount.TypeBind)
 }

@@ -110,6 +110,9 @@ type Outcome struct {
 	// WentBack means that the services which it had changed have their earlier specs again, but for those in Stayed.
 	WentBack bool     `json:",omitempty"`
 	Stayed   []string `json:",omitempty"`
+	// ChangedFiles holds some of the files that the services in Stayed have changed in their volumes. It is a hint of
+	// [Level7].
+	ChangedFiles []string `json:",omitempty"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
 	// hint of [Level6].
 	Migrated []string `json:",omitempty"`
@@ -118,6 +121,10 @@ type Outcome struct {
 	KeptRestrictions []string `json:",omitempty"`
 	// WasLive means that all its services have run. A rollback looks for such a revision.
 	WasLive bool `json:",omitempty"`
+	// LiveAt is when it went live, in swarm time, and Changed names the services that it gave a new template. Only the
+	// latest revision keeps them. Both are hints of [Level7].
+	LiveAt  time.Time `json:"LiveAt,omitzero"`
+	Changed []string  `json:",omitempty"`
 	// WasWritten means that it was superseded with nothing failed, and nothing left to do but to start tasks.
 	WasWritten bool `json:",omitempty"`
 }
@@ -146,6 +153,9 @@ type Rollout struct {
 	// it. Recheck is set once their tasks have been asked for a health check. Both are hints of [Level6].
 	Healthy []string `json:",omitempty"`
 	Recheck *Recheck `json:",omitempty"`
+	// WriteCheck is set between a failure and its undo, if tasks may have changed their volumes. It is a hint of
+	// [Level7].
+	WriteCheck *WriteCheck `json:",omitempty"`
 	// Undo is set while a revision that has failed is being taken back.
 	Undo []*ServiceChange `json:",omitempty"`
 

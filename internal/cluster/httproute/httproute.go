@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster/gap"
 )
 
 // Paths that the edge serves itself, for every host name.
@@ -53,6 +55,8 @@ type Service struct {
 	ID        string
 	Stack     string  `json:",omitempty"`
 	AccessLog LogMode `json:",omitempty"`
+	// Gap is set while requests wait for the service's next task. An older edge ignores it.
+	Gap gap.Gap `json:",omitzero"`
 }
 
 // Task identifies a backend in counts and logs.

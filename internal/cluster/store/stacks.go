@@ -10,6 +10,12 @@ import (
 // byStack names the indexes of a stack's services, and of its revisions' configs.
 const byStack = "stack"
 
+// StackOf returns the stack that a service belongs to, or nil.
+func (s *Snapshot) StackOf(service *cluster.Service) *cluster.Stack {
+	stack, _ := Get[*cluster.Stack](s, service.Spec.Labels[cluster.LabelStack])
+	return stack
+}
+
 // StackServices returns a stack's services, ordered by name.
 func (s *Snapshot) StackServices(stack string) []*cluster.Service {
 	return slices.SortedFunc(listByIndex[*cluster.Service](s, byStack, stack), func(a, b *cluster.Service) int {

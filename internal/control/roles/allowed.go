@@ -72,7 +72,7 @@ var allowedLabels = []string{
 	"shoal.corrections", "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName,
-	cluster.LabelBehavior, cluster.LabelReadyPort, cluster.LabelReadyTimeout,
+	cluster.LabelBehavior, cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout,
 	cluster.LabelCheckpoint, cluster.LabelFreeze,
 }
 

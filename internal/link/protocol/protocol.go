@@ -232,6 +232,9 @@ type TaskStatus struct {
 	Finding   *cluster.Finding `json:",omitempty"`
 	Sockets   *cluster.Sockets `json:",omitempty"`
 	Rechecked uint64           `json:",omitempty"`
+	// Startup and Writes are for the same fields too. Managers below level 7 ignore them.
+	Startup cluster.Startup `json:",omitzero"`
+	Writes  *cluster.Writes `json:",omitempty"`
 }
 
 // NodeReport holds the observed state of a node and its tasks.

@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+const (
+	// PortPatience is how long a new task may take to listen on its [Task.ExpectedPorts]. It then counts as running
+	// without them.
+	PortPatience = time.Minute
+	// IdleTime is how long a task that is not ready must have done nothing to be [Startup.IsIdle].
+	IdleTime = time.Minute
+	// MaxSettleTime is how long a worker is watched at most while its start uses the CPU.
+	MaxSettleTime = 30 * time.Second
+
+	// firstEphemeralPort is the lowest port that Linux gives to a program which asks for any.
+	firstEphemeralPort = 32768
+)
+
+// Startup is what a node has seen of a task's start, besides its health and its sockets.
+type Startup struct {
+	// IsIdle means that the task is not ready, and has used no CPU, disk or outbound connection for [IdleTime].
+	IsIdle bool `json:",omitempty"`
+	// IsSettling means that the task is a running worker whose start still uses the CPU, so it may yet crash.
+	IsSettling bool `json:",omitempty"`
+	// HasMissedPorts means that the node has waited in vain for at least one of the [Task.ExpectedPorts].
+	HasMissedPorts bool `json:",omitempty"`
+}
+
+// ListServedPorts returns the sorted ports on which the task is known to accept connections from outside its container.
+// It leaves out the ports that the kernel has chosen, since the next task will have others.
+func (t *Task) ListServedPorts() (ports []uint16) {
+	if t.Sockets == nil {
+		return nil
+	}
+
+	for _, socket := range t.Sockets.Listening {
+		if socket.Port() < firstEphemeralPort && t.Serves(socket.Port()) {
+			ports = append(ports, socket.Port())
+		}
+	}
+
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// HasListener reports whether the task is known to listen on any address but loopback.
+func (t *Task) HasListener() bool {
+	if t.Sockets == nil {
+		return false
+	}
+
+	isOutward := func(socket netip.AddrPort) bool { return !socket.Addr().IsLoopback() }
+	return len(t.Sockets.Forwarded) > 0 || slices.ContainsFunc(t.Sockets.Listening, isOutward)
+}
+
+// ListensOnlyOnLoopback reports whether the task listens, and nothing outside its container can reach it.
+func (t *Task) ListensOnlyOnLoopback() bool {
+	return t.Sockets != nil && len(t.Sockets.Listening) > 0 && !t.HasListener()
+}
+
+// HasOwnMonitorPeriod reports whether the service says how long a new task must stay up.
+func HasOwnMonitorPeriod(spec *swarm.ServiceSpec) bool {
+	return spec.UpdateConfig != nil && spec.UpdateConfig.Monitor != 0
+}

@@ -1,0 +1,42 @@
+package cluster
+
+import "time"
+
+// MaxChangedFiles is how many changed files a node names for one task.
+const MaxChangedFiles = 3
+
+// Writes is what a node has found changed in a task's writable volumes since the task's start. A node looks only if
+// [Readiness.ReportsWrites] is set. See ADR 115.
+type Writes struct {
+	// Volumes holds the sources, as the task's spec has them, of the mounts in which something has changed. It also has
+	// those that the node could not scan.
+	Volumes []string `json:",omitempty"`
+	// Files holds the paths in the container of some changed files.
+	Files []string `json:",omitempty"`
+	// IsFinal means that the container had stopped before the scan began.
+	IsFinal bool `json:",omitempty"`
+}
+
+// WriteCheck is the phase between the failure of a revision and its undo. It finds out whether the tasks that still run
+// a new image have changed their volumes.
+type WriteCheck struct {
+	// Service and Reason are those of the failure.
+	Service string `json:",omitempty"`
+	Reason  string
+	// Services holds the IDs of the services whose tasks are asked for a scan.
+	Services []string
+	AskedAt  time.Time
+	// Stopping holds the IDs of those services whose tasks had changed nothing. Their tasks stop and are scanned again,
+	// and no further task starts.
+	Stopping []string `json:",omitempty"`
+	// StoppingAt is zero until the first scans are over.
+	StoppingAt time.Time `json:"StoppingAt,omitzero"`
+}
+
+// ActiveWriteCheck returns the check of the stack's rollout, or nil. The stack may be nil.
+func (s *Stack) ActiveWriteCheck() *WriteCheck {
+	if s == nil || !s.IsRollingOut() {
+		return nil
+	}
+	return s.Rollout.WriteCheck
+}
