@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/gap"
 )
 
 // Delta holds the changes between two states of the routing mesh, so that agents need not receive the whole mesh.
@@ -48,8 +49,9 @@ type PortDelta struct {
 	Gone bool      `json:",omitempty"`
 	Drop []Backend `json:",omitempty"`
 	Put  []Backend `json:",omitempty"`
-	// Publishing holds the port's current options, whether or not they changed.
+	// Publishing and Gap hold the port's current values, whether or not they changed.
 	Publishing *cluster.Publishing `json:",omitempty"`
+	Gap        gap.Gap             `json:",omitzero"`
 }
 
 // Diff returns the changes from old to next, or nil if they are equal. Either may be nil. Their slices must be
@@ -245,7 +247,8 @@ func diffPorts(old, next []Port) []PortDelta {
 			continue
 		}
 
-		d := PortDelta{Protocol: after.Protocol, Published: after.Published, Publishing: after.Publishing}
+		d := PortDelta{Protocol: after.Protocol, Published: after.Published}
+		d.Publishing, d.Gap = after.Publishing, after.Gap
 		d.Drop, d.Put = diffByKey(cmp.Or(before, &Port{}).Backends, after.Backends, identity, compareBackends)
 		out = append(out, d)
 	}
@@ -271,7 +274,13 @@ func patchPorts(old []Port, deltas []PortDelta) []Port {
 		}
 
 		backends := patchByKey(all[k].Backends, d.Drop, d.Put, identity, compareBackends)
-		all[k] = Port{d.Protocol, d.Published, backends, d.Publishing}
+		all[k] = Port{
+			Protocol:   d.Protocol,
+			Published:  d.Published,
+			Backends:   backends,
+			Publishing: d.Publishing,
+			Gap:        d.Gap,
+		}
 	}
 
 	return slices.SortedFunc(maps.Values(all), func(a, b Port) int { return comparePorts(a.key(), b.key()) })

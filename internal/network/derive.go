@@ -142,6 +142,10 @@ func (m *Mesh) derivePorts(services []*cluster.Service) []Port {
 			taken[k] = true
 			m.holdPort(s.ID, k)
 			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: publishing}
+			if len(addrs) == 0 && k.Protocol == "tcp" {
+				p.Gap = s.Gap
+			}
+
 			p.Backends = slices.Grow(p.Backends, len(addrs))
 			for _, a := range addrs {
 				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})

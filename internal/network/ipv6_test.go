@@ -31,8 +31,8 @@ func TestIngressIPv6(t *testing.T) {
 		HostAddrs: addrs("2001:db8::1"),
 		Endpoints: []Endpoint{{Addr: addr("10.255.1.4"), NodeID: "has"}, {Addr: addr("10.255.1.5"), NodeID: "lacks"}},
 		Ports: []Port{
-			{"tcp", 8080, []Backend{{addr("10.255.1.4"), 80}, {addr("10.255.1.5"), 80}}, nil},
-			{"tcp", 8081, []Backend{{addr("10.255.1.5"), 80}}, nil},
+			tcpPort(8080, Backend{addr("10.255.1.4"), 80}, Backend{addr("10.255.1.5"), 80}),
+			tcpPort(8081, Backend{addr("10.255.1.5"), 80}),
 		},
 	}
 	want := &Ingress{
@@ -42,7 +42,7 @@ func TestIngressIPv6(t *testing.T) {
 		Nodes:     i.Nodes[:1],
 		HostAddrs: i.HostAddrs,
 		Endpoints: []Endpoint{{Addr: addr("fd07::104"), NodeID: "has"}},
-		Ports:     []Port{{"tcp", 8080, []Backend{{addr("fd07::104"), 80}}, nil}, {"tcp", 8081, nil, nil}},
+		Ports:     []Port{tcpPort(8080, Backend{addr("fd07::104"), 80}), tcpPort(8081)},
 	}
 	if d := cmp.Diff(want, i.IPv6(), byValue); d != "" {
 		t.Error(d)

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/gap"
 	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
@@ -110,15 +111,18 @@ type Port struct {
 	Protocol  string // "tcp", "udp" or "sctp"
 	Published uint16
 	// Backends are the tasks that take new connections, sorted by address, all with the same port. If there are none,
-	// connections are reset.
+	// connections are reset, or wait through the Gap.
 	Backends []Backend
 	// Publishing holds the port's load-balancing options, or nil for the defaults.
 	Publishing *cluster.Publishing `json:",omitempty"`
+	// Gap is that of the service, for a TCP port without backends. Nodes below [cluster.Level7] ignore it.
+	Gap gap.Gap `json:",omitzero"`
 }
 
 // Equal reports whether p and q are equal.
 func (p Port) Equal(q Port) bool {
-	return p.key() == q.key() && slices.Equal(p.Backends, q.Backends) && p.Publishing.Equal(q.Publishing)
+	return p.key() == q.key() && slices.Equal(p.Backends, q.Backends) && p.Publishing.Equal(q.Publishing) &&
+		p.Gap == q.Gap
 }
 
 // Backend is a task's port.

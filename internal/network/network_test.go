@@ -135,7 +135,7 @@ func TestDerive(t *testing.T) {
 			{Addr: addr("10.0.0.15"), NodeID: "n1"},
 			{Addr: addr("10.0.0.18"), NodeID: "unnumbered"},
 		},
-		Ports: []Port{{"tcp", 8080, web(80), nil}, {"tcp", 8081, nil, nil}, {"udp", 5353, web(53), nil}},
+		Ports: []Port{tcpPort(8080, web(80)...), tcpPort(8081), {Protocol: "udp", Published: 5353, Backends: web(53)}},
 	}
 	if d := cmp.Diff(want, Derive(in), byValue); d != "" {
 		t.Error(d)
@@ -220,6 +220,9 @@ func inputs(t *rapid.T) Input {
 		s.Spec.Labels = []map[string]string{nil, nil, {"shoal.sticky": "true"}, {cluster.LabelPublishFrom: "private"},
 			{cluster.LabelPublishAddress: "192.0.2.0/30"},
 			{cluster.LabelPublishAddress + ".8081": "127.0.0.1"}}[pick("labels", 5)]
+		if pick("gap", 2) == 0 {
+			s.Gap = someGap
+		}
 		for range pick("ports", 3) {
 			s.Endpoint.Ports = append(s.Endpoint.Ports,
 				published([]string{"tcp", "udp", ""}[pick("proto", 2)], uint32(80+pick("target", 1)),
@@ -321,4 +324,8 @@ func TestDeltaIsSmall(t *testing.T) {
 	if err != nil || len(wire) > 120 || !strings.Contains(d.String(), "endpoints +0 -1, ports 1") {
 		t.Errorf("the delta for one removed task has %d bytes: %v, %v", len(wire), d, err)
 	}
+}
+
+func tcpPort(published uint16, backends ...Backend) Port {
+	return Port{Protocol: "tcp", Published: published, Backends: backends}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/gap"
 	"shoal.dev/shoal/internal/cluster/template"
 )
 
@@ -35,6 +36,9 @@ type Overlay struct {
 	Endpoints []Endpoint
 	// VIPs are the services' virtual addresses, sorted by address.
 	VIPs []VIP `json:",omitempty"`
+	// TaskGaps are the addresses that a replica keeps from task to task, while connections to them wait. They are
+	// sorted. Nodes below [cluster.Level7] ignore them, and the gaps of VIPs.
+	TaskGaps []VIP `json:",omitempty"`
 	// Names are the network's DNS names, in lower case and sorted. Some hold for one stack; see [Name.Scope].
 	Names []Name `json:",omitempty"`
 }
@@ -66,11 +70,16 @@ type VIP struct {
 	Backends []netip.Addr // tasks that take new connections, sorted, in Addr's family; if none, connections are reset
 	// Sticky pins each client container to one task.
 	Sticky bool `json:",omitempty"`
+	// Gap is set while new TCP connections wait, whether or not there are backends.
+	Gap gap.Gap `json:",omitzero"`
+	// IsOfTask marks an entry of [Overlay.TaskGaps]. Its connections are neither translated nor refused.
+	IsOfTask bool `json:",omitempty"`
 }
 
 // Equal reports whether v and w are equal.
 func (v VIP) Equal(w VIP) bool {
-	return v.Addr == w.Addr && v.Sticky == w.Sticky && slices.Equal(v.Backends, w.Backends)
+	return v.Addr == w.Addr && v.Sticky == w.Sticky && slices.Equal(v.Backends, w.Backends) &&
+		v.Gap == w.Gap && v.IsOfTask == w.IsOfTask
 }
 
 // Name is a DNS name on an overlay network.
@@ -100,11 +109,16 @@ func (o *Overlay) Equal(p *Overlay) bool {
 		reflect.DeepEqual(a, b)
 }
 
-// KeepsBackendsOf reports whether o has all of old's VIPs, with the same options and at least the same backends.
+// KeepsBackendsOf reports whether o has all of old's VIPs, with the same options and gaps, and at least the same
+// backends.
 func (o *Overlay) KeepsBackendsOf(old *Overlay) bool {
+	if !slices.EqualFunc(o.TaskGaps, old.TaskGaps, VIP.Equal) {
+		return false
+	}
+
 	for _, was := range old.VIPs {
 		i, found := slices.BinarySearchFunc(o.VIPs, was, func(a, b VIP) int { return a.Addr.Compare(b.Addr) })
-		if !found || o.VIPs[i].Sticky != was.Sticky {
+		if !found || o.VIPs[i].Sticky != was.Sticky || o.VIPs[i].Gap != was.Gap {
 			return false
 		}
 
@@ -162,6 +176,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 			byStack:  stackNames{},
 
 			takenVIPs: map[netip.Addr]addressUse{},
+			listening: map[string]bool{},
 			further:   map[string][]netip.Addr{},
 
 			overlay: Overlay{
@@ -246,15 +261,16 @@ func (s peerState) peerFor(o *Overlay) (Peer, bool) {
 
 // overlayBuilder collects the unsorted parts of an Overlay.
 type overlayBuilder struct {
-	overlay  Overlay
-	peers    map[string]Peer
-	running  map[string][]netip.Addr // backends by service ID
-	starting map[string][]netip.Addr // those of a service while it has no others
-	taken    map[netip.Addr]bool
-	names    map[string][]netip.Addr
-	aliases  map[string]bool         // names that were only ever added as an alias
-	hosts    map[string][]netip.Addr // by hostname and short container ID
-	byStack  stackNames
+	overlay   Overlay
+	peers     map[string]Peer
+	running   map[string][]netip.Addr // backends by service ID
+	starting  map[string][]netip.Addr // those of a service while it has no others
+	listening map[string]bool         // by service ID: one of the starting tasks has opened a port
+	taken     map[netip.Addr]bool
+	names     map[string][]netip.Addr
+	aliases   map[string]bool         // names that were only ever added as an alias
+	hosts     map[string][]netip.Addr // by hostname and short container ID
+	byStack   stackNames
 
 	takenVIPs map[netip.Addr]addressUse // the endpoints of tasks with TakesVIP
 	further   map[string][]netip.Addr   // by service ID: the backends above the first slot
@@ -315,6 +331,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 		// Under Compose a health check may call its own service, and another may have to set it up first.
 		if t.Status.State == swarm.TaskStateStarting && cluster.BehaviorOf(t.Labels).ResolvesWhileStarting {
 			ob.starting[t.ServiceID] = append(ob.starting[t.ServiceID], addrs...)
+			ob.listening[t.ServiceID] = ob.listening[t.ServiceID] || t.HasListener()
 		}
 		if t.Status.State != swarm.TaskStateRunning {
 			continue
@@ -395,6 +412,7 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 		addrs = running
 	} else if cluster.BehaviorOf(s.Spec.Labels).KeepsAddress {
 		addrs = withFixedAddress(addrs, cluster.FixedAddress(attachment), running)
+		ob.addFixedAddressGap(s, attachment)
 	}
 
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(aliases), s.Spec.Name)))) {
@@ -422,7 +440,7 @@ func (ob *overlayBuilder) addVIPs(s *cluster.Service, running []netip.Addr) (add
 		ob.taken[addr] = true
 		addrs = append(addrs, addr)
 		publishing, _ := cluster.PublishingOf(s.Spec.Labels)
-		vip := VIP{Addr: addr, Sticky: publishing != nil && publishing.Sticky}
+		vip := VIP{Addr: addr, Sticky: publishing != nil && publishing.Sticky, Gap: ob.findGap(s)}
 		for _, a := range running {
 			if a.BitLen() == addr.BitLen() && a != addr {
 				vip.Backends = append(vip.Backends, a)
@@ -431,6 +449,7 @@ func (ob *overlayBuilder) addVIPs(s *cluster.Service, running []netip.Addr) (add
 
 		if ob.leavesVIPToTask(vip) {
 			isBalanced = false
+			ob.addTaskAddressGap(addr, vip.Gap)
 			continue
 		}
 		ob.overlay.VIPs = append(ob.overlay.VIPs, vip)
@@ -464,6 +483,7 @@ func (ob *overlayBuilder) build() *Overlay {
 	slices.SortFunc(o.Peers, func(a, b Peer) int { return cmp.Compare(a.NodeID, b.NodeID) })
 	slices.SortFunc(o.Endpoints, func(a, b Endpoint) int { return a.Addr.Compare(b.Addr) })
 	slices.SortFunc(o.VIPs, func(a, b VIP) int { return a.Addr.Compare(b.Addr) })
+	slices.SortFunc(o.TaskGaps, func(a, b VIP) int { return a.Addr.Compare(b.Addr) })
 	slices.SortFunc(o.Names, func(a, b Name) int { return cmp.Compare(a.Name, b.Name) })
 	return o
 }

@@ -20,7 +20,7 @@ type portChain struct {
 
 type portMapping struct{ published, target uint16 }
 
-// groupPorts returns the chains for those ports that have backends.
+// groupPorts returns the chains for those ports that have backends or a gap.
 func groupPorts(ports []network.Port) (chains []*portChain) {
 	// A task belongs to one service, so the first backend finds the chain that a port may share.
 	type key struct {
@@ -30,11 +30,16 @@ func groupPorts(ports []network.Port) (chains []*portChain) {
 	latest := map[key]*portChain{}
 
 	for _, p := range ports {
-		if len(p.Backends) == 0 || protocols[p.Protocol] == 0 {
+		if (len(p.Backends) == 0 && !p.Gap.IsOpen()) || protocols[p.Protocol] == 0 {
 			continue
 		}
 
-		k := key{p.Protocol, p.Backends[0].Addr}
+		var first network.Backend // the ports that wait have none, and may all share a chain
+		if len(p.Backends) > 0 {
+			first = p.Backends[0]
+		}
+
+		k := key{p.Protocol, first.Addr}
 		c := latest[k]
 		if c == nil || !c.fits(p) {
 			c = &portChain{Port: p}
@@ -42,7 +47,7 @@ func groupPorts(ports []network.Port) (chains []*portChain) {
 			chains = append(chains, c)
 		}
 
-		c.ports = append(c.ports, portMapping{p.Published, p.Backends[0].Port})
+		c.ports = append(c.ports, portMapping{p.Published, first.Port})
 	}
 
 	return chains
@@ -105,6 +110,11 @@ func (w writer) portRules(c *portChain) (rules []rule.Rule) {
 		rules = append(rules, rule.Rule{w.Dest().NotIn(w.Subnets(w.Family, addrs...)), rule.Return})
 	case restricted: // to addresses of the other family
 		rules = append(rules, rule.Rule{rule.Return})
+	}
+
+	// Conntrack forgets a first packet that is dropped, so the client's next attempt is balanced like a new connection.
+	if len(c.Backends) == 0 {
+		return append(rules, rule.Rule{packetPort.In(w.waiting), rule.Drop})
 	}
 
 	return append(rules,

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"shoal.dev/shoal/internal/cluster/gap"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/rule"
 )
@@ -35,11 +36,12 @@ type familyElements struct {
 	zones  map[hwAddr]uint16 // a node's MAC address to its conntrack zone
 	marks  map[uint16]uint32 // conntrack zone to reply mark
 	nodes  map[netip.Addr]struct{}
-	ports  map[portKey]string // published ports with backends, to their chain's name
+	ports  map[portKey]string // published ports with backends or a gap, to their chain's name
 	chains map[string]*portChain
 	// closed holds the published ports without backends. It omits ports that are published on specific addresses,
 	// since a host process may use them on the others.
-	closed map[portKey]struct{}
+	closed  map[portKey]struct{}
+	waiting map[portKey]gap.Gap
 	// masked holds the tasks whose clients are masqueraded.
 	masked map[netip.Addr]struct{}
 	// published and bound map host ports to containers, on all host addresses and on a single one.
@@ -78,6 +80,7 @@ func elementsOf(s State) elements {
 			ports:     map[portKey]string{},
 			chains:    map[string]*portChain{},
 			closed:    map[portKey]struct{}{},
+			waiting:   map[portKey]gap.Gap{},
 			masked:    map[netip.Addr]struct{}{},
 			published: map[portKey]netip.AddrPort{},
 			bound:     map[boundKey]netip.AddrPort{},
@@ -144,6 +147,9 @@ func (e familyElements) addMesh(f network.Family, m *network.Ingress) {
 	for _, p := range m.Ports {
 		if len(p.Backends) == 0 && !p.Publishing.IsRestricted() && protocols[p.Protocol] != 0 {
 			e.closed[portKey{p.Protocol, p.Published}] = struct{}{}
+		}
+		if p.Gap.IsOpen() {
+			e.waiting[portKey{p.Protocol, p.Published}] = p.Gap
 		}
 	}
 

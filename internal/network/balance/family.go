@@ -55,7 +55,7 @@ func prefix(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 // table returns the family's table, with the sets whose elements are checked for drift.
 func (f *family) table() ruleset.Table {
 	t := ruleset.Table{Family: f.Number, Name: tableName}
-	t.DynamicSets = []string{f.connections.Name, f.publishedDrops.Name, f.listenerDrops.Name}
+	t.DynamicSets = []string{f.connections.Name, f.waiting.Name, f.publishedDrops.Name, f.listenerDrops.Name}
 
 	lists := []rule.Set{f.publishedLists, f.listenerLists, f.egressLists}
 	for _, s := range slices.Concat(f.ofContainers(), f.ofTunnels(), f.ofMesh(), lists) {

@@ -16,7 +16,7 @@ const icmp6NoRoute = 0
 
 // addMeshRules adds the sets, empty, and the rules of the routing mesh, except the chains of its ports.
 func (w writer) addMeshRules(s State) {
-	for _, set := range append(w.ofMesh(), w.connections) {
+	for _, set := range append(w.ofMesh(), w.connections, w.waiting) {
 		w.AddSet(set)
 	}
 

@@ -28,6 +28,9 @@ type sets struct {
 	nodes rule.Set
 	// Published ports with backends, which lead to a chain that picks one, and published ports without.
 	ports, closed rule.Set
+	// The ports without backends whose connections wait. An element stays until its timeout, so that the waiting cannot
+	// outlive the daemon. Only the chain of a port in a gap looks at it.
+	waiting rule.Set
 	// Tasks whose service asks for masqueraded clients.
 	masked rule.Set
 	// The number of new connections by local task, which packets fill in.
@@ -96,10 +99,11 @@ func setsOf(f rule.Family) sets {
 			Value:  rule.TypeMark,
 			Typeof: []rule.Field{rule.Zone, rule.Mark},
 		},
-		nodes:  rule.Set{Name: "nodes", Key: addr},
-		ports:  rule.Set{Name: "ports", Key: port, Value: rule.TypeVerdict},
-		closed: rule.Set{Name: "closed", Key: port},
-		masked: rule.Set{Name: "masked", Key: addr},
+		nodes:   rule.Set{Name: "nodes", Key: addr},
+		ports:   rule.Set{Name: "ports", Key: port, Value: rule.TypeVerdict},
+		closed:  rule.Set{Name: "closed", Key: port},
+		waiting: rule.Set{Name: "waiting", Key: port, Timeout: time.Minute},
+		masked:  rule.Set{Name: "masked", Key: addr},
 		connections: rule.Set{
 			Name:    "connections",
 			Key:     addr,
@@ -125,7 +129,7 @@ func (s *sets) ofContainers() []rule.Set {
 
 func (s *sets) ofTunnels() []rule.Set { return []rule.Set{s.vnis, s.senders} }
 
-// ofMesh returns the sets that exist only with a routing mesh, except connections.
+// ofMesh returns the sets that exist only with a routing mesh, except connections and waiting.
 func (s *sets) ofMesh() []rule.Set {
 	return []rule.Set{s.zones, s.marks, s.nodes, s.ports, s.closed, s.masked}
 }

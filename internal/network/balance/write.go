@@ -240,7 +240,21 @@ func (w writer) changeElements(old, want familyElements) {
 	changeSet(w.Writer, w.nodes, old.nodes, want.nodes, netip.Addr.AsSlice)
 	changeSet(w.Writer, w.closed, old.closed, want.closed, portKey.encode)
 	changeSet(w.Writer, w.masked, old.masked, want.masked, netip.Addr.AsSlice)
+	w.beginGaps(old, want)
 	w.changePorts(old, want)
+}
+
+// beginGaps starts the timeout of each port that has a new gap.
+func (w writer) beginGaps(old, want familyElements) {
+	var begun []rule.Element
+	for port, g := range want.waiting {
+		if old.waiting[port] != g {
+			begun = append(begun, rule.Element{Key: port.encode(), Timeout: g.Length})
+		}
+	}
+
+	w.DiscardElements(w.waiting, begun) // what an earlier gap has left
+	w.AddElements(w.waiting, begun)
 }
 
 // changePorts writes the changes to the map of published ports and to their chains.

@@ -170,7 +170,7 @@ func (k *Kernel) applyOverlay(o *network.Overlay, full bool) error {
 	if !same {
 		lostNow = seg.noteDepartures(o, k.want.Self)
 		seg.overlay = o
-		seg.vips = virtual.Arrange(seg.vips, o.VIPs)
+		seg.vips = virtual.Arrange(seg.vips, o.ListAddressRules())
 	}
 	seg.mu.Unlock()
 

@@ -42,6 +42,8 @@ type Element struct {
 	// Packets and Bytes are what [Field.CountIn] has counted, and Expires is what is left of the set's timeout.
 	Packets, Bytes uint64
 	Expires        time.Duration
+	// Timeout, if set, replaces the timeout of the element's set.
+	Timeout time.Duration
 }
 
 // Type is the type of a set's keys or values. The kernel heeds only its size. The rest tells nft how to list the

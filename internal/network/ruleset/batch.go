@@ -237,6 +237,17 @@ func (w Writer) DeleteElements(s rule.Set, elements []rule.Element) {
 	w.queueElements(unix.NFT_MSG_DELSETELEM, 0, "delete element", s, elements)
 }
 
+// DiscardElements deletes elements from a set with a timeout, in which they may have expired.
+func (w Writer) DiscardElements(s rule.Set, elements []rule.Element) {
+	keys := make([]rule.Element, len(elements))
+	for i, e := range elements {
+		keys[i].Key = e.Key
+	}
+
+	w.AddElements(s, keys) // this leaves an existing element in place
+	w.DeleteElements(s, keys)
+}
+
 // maxListSize is the size in bytes at which a list of elements is continued in the next message. An attribute holds
 // less than 64 KiB, and an element less than 1 KiB.
 const maxListSize = 60 << 10
@@ -278,6 +289,10 @@ func encodeElement(e rule.Element) []byte {
 		attrs = append(attrs, nested(unix.NFTA_SET_ELEM_EXPR, text(unix.NFTA_EXPR_NAME, "counter"),
 			nested(unix.NFTA_EXPR_DATA,
 				number64(unix.NFTA_COUNTER_PACKETS, e.Packets), number64(unix.NFTA_COUNTER_BYTES, e.Bytes))))
+	}
+
+	if e.Timeout != 0 {
+		attrs = append(attrs, number64(unix.NFTA_SET_ELEM_TIMEOUT, uint64(e.Timeout.Milliseconds())))
 	}
 
 	if e.Expires != 0 {

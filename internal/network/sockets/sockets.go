@@ -14,6 +14,8 @@ import (
 
 // Socket states in /proc/net/tcp and /proc/net/udp (include/net/tcp_states.h).
 const (
+	tcpEstablished = "01"
+	tcpSYNSent     = "02"
 	tcpListen      = "0A"
 	udpUnconnected = "07"
 )

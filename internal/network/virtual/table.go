@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"time"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/rule"
@@ -18,7 +19,15 @@ func (f family) idle() rule.Set { return rule.Set{Name: "idle", Key: f.Addr} }
 // served returns the set of the other VIPs.
 func (f family) served() rule.Set { return rule.Set{Name: "served", Key: f.Addr} }
 
-// pickers returns the map from those to the chain of their [picker].
+// waitingSet holds the addresses to which new TCP connections wait. Its elements expire, so that the waiting cannot
+// outlive the daemon.
+const waitingSet = "waiting"
+
+func (f family) waiting() rule.Set {
+	return rule.Set{Name: waitingSet, Key: f.Addr, Timeout: time.Minute}
+}
+
+// pickers returns the map from the served VIPs to the chain of their [picker].
 func (f family) pickers() rule.Set {
 	return rule.Set{Name: "pickers", Key: f.Addr, Value: rule.TypeVerdict}
 }
@@ -35,11 +44,13 @@ func (f family) backends() rule.Set {
 // not its plain sets. There the packet is dropped, and the client retransmits it.
 func (w *writer) addEmptyTable() {
 	w.AddTable()
-	for _, s := range []rule.Set{w.datagrams(), w.idle(), w.served(), w.pickers(), w.backends()} {
+	for _, s := range []rule.Set{w.datagrams(), w.idle(), w.served(), w.waiting(), w.pickers(), w.backends()} {
 		w.AddSet(s)
 	}
 
 	w.AddBaseChain("out", ruleset.NAT(ruleset.Output, ruleset.DestNAT), []rule.Rule{
+		// Conntrack forgets a first packet that is dropped, so the client's next attempt counts as a new connection.
+		{rule.FirstSYN, w.Dest().In(w.waiting()), rule.Drop},
 		{w.Dest().NotIn(w.served()), rule.Accept},
 		{rule.UDP, w.Dest().AddTo(w.datagrams())},
 		{w.Dest().Dispatch(w.pickers())},
@@ -115,6 +126,8 @@ func (w *writer) updateServices(old, vips []network.VIP) (stale []network.VIP) {
 
 	d.removed.queue(w.family, w.DeleteElements)
 	d.added.queue(w.family, w.AddElements)
+	w.DiscardElements(w.waiting(), d.removed.waiting)
+	w.AddElements(w.waiting(), d.added.waiting)
 
 	for _, p := range had {
 		if !slices.Contains(needed, p) {
@@ -126,7 +139,7 @@ func (w *writer) updateServices(old, vips []network.VIP) (stale []network.VIP) {
 }
 
 // elements holds some elements of each set.
-type elements struct{ idle, served, pickers, backends []rule.Element }
+type elements struct{ idle, served, waiting, pickers, backends []rule.Element }
 
 func (e *elements) queue(f family, change func(rule.Set, []rule.Element)) {
 	change(f.backends(), e.backends)
@@ -143,6 +156,17 @@ func (e *elements) collect(v, other network.VIP) (backends []netip.Addr) {
 	}
 
 	key := v.Addr.AsSlice()
+	if v.Gap.IsOpen() && v.Gap != other.Gap {
+		e.waiting = append(e.waiting, rule.Element{Key: key, Timeout: v.Gap.InternalLength})
+	}
+
+	if v.IsOfTask {
+		return nil
+	}
+	if other.IsOfTask { // it has no elements but that of its gap
+		other = network.VIP{}
+	}
+
 	p, othersPicker := pickerOf(v), pickerOf(other)
 	switch {
 	case p == noPicker && (othersPicker != noPicker || !other.Addr.IsValid()):
@@ -190,7 +214,7 @@ func compare(old, vips []network.VIP) (d difference) {
 
 		before, after := byPosition(previous), byPosition(v)
 		removed, added := d.removed.collect(before, after), d.added.collect(after, before)
-		if len(previous.Backends) == 0 || !isSubset(removed, added) {
+		if !v.IsOfTask && (len(previous.Backends) == 0 || !isSubset(removed, added)) {
 			d.stale = append(d.stale, v)
 		}
 	}

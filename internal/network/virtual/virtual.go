@@ -4,7 +4,7 @@
 // A new connection of any protocol goes to a random backend, or to a fixed one if the service is sticky. An
 // established connection stays with its backend even after that is removed; a UDP flow moves with its next datagram.
 // [ResetConnections] ends the TCP connections to a backend that is gone.
-// If a service has no backends, connections are refused instead of timing out.
+// If a service has no backends, connections are refused instead of timing out, except in a planned gap.
 //
 // The package owns the tables named shoal_vip, touches no others, and keeps no state in memory.
 package virtual
@@ -35,7 +35,7 @@ type family struct{ rule.Family }
 var families = []family{{rule.IPv4}, {rule.IPv6}}
 
 func (f family) table() ruleset.Table {
-	return ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: []string{datagramsSet, contactedSet}}
+	return ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: []string{datagramsSet, contactedSet, waitingSet}}
 }
 
 // filter returns the VIPs in family f.
@@ -112,7 +112,8 @@ func (w *writer) apply(vips []network.VIP) error {
 		return err
 	}
 
-	return w.flushStaleFlows(vips, true)
+	balanced := slices.DeleteFunc(slices.Clone(vips), func(v network.VIP) bool { return v.IsOfTask })
+	return w.flushStaleFlows(balanced, true)
 }
 
 func (w *writer) change(old, vips []network.VIP) error {
