@@ -5,7 +5,8 @@
 // upstream.go (which task) and backend.go (connections to it). healthcheck.go finds the tasks to leave out, and shed.go
 // chooses which clients to drop when memory or connections run out. count.go counts each request, in the memory
 // that tally.go keeps. canary.go draws between a service's canaries and its old tasks. log.go gives each request
-// an ID, and a line in the access log. busy.go tells which removed tasks still have open requests.
+// an ID, and a line in the access log. busy.go tells which removed tasks still have open requests, and queue.go lets
+// requests wait for a service's next task.
 //
 // # The direct path
 //
@@ -69,6 +70,7 @@ type table struct {
 	byHost   map[string][]int // indexes of the routes that match only certain hosts, ascending
 	anyHost  []int            // indexes of the others
 	backends map[backendKey]*backend
+	retired  []*upstream // of earlier tables, while requests wait at them
 	crowds   map[trialKey]*visitors.Crowd
 	keyPairs map[httproute.KeyPair]keyPairLoader
 }
@@ -118,6 +120,7 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 		}
 	}
 
+	t.adoptQueues(old)
 	return nil
 }
 
@@ -254,9 +257,7 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 			}
 
 			u.assignTrials(t)
-			if current := u.backends.Load(); current == nil || !slices.Equal(*current, list) {
-				u.backends.Store(new(slices.Clone(list)))
-			}
+			u.setBackends(list, t.config)
 		}
 	}
 }

@@ -247,7 +247,7 @@ func (l *clientListener) newConn(conn net.Conn) *clientConn {
 
 	l.proxy.admit(0, nil)
 	c.tracked = l.proxy.conns.add(client, c.abort)
-	c.tracked.open = open
+	c.tracked.open, c.tracked.socket = open, c.accepted
 	if call, ok := conn.(previewConn); ok {
 		c.tracked.preview = call.stack
 	}

@@ -3,11 +3,15 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -34,6 +38,26 @@ type trackedConn struct {
 	requests atomic.Int32 // in flight, including WebSockets
 	close    func()
 	open     context.Context // of a connection over TCP; done when the edge has closed it
+	socket   net.Conn        // nil for QUIC
+}
+
+// hasHungUp reports whether the client has closed its side of the connection, although unread bytes may remain.
+func (c *trackedConn) hasHungUp() (isClosed bool) {
+	conn, isSocket := c.socket.(syscall.Conn)
+	if !isSocket {
+		return false
+	}
+
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return true
+	}
+
+	err = raw.Control(func(fd uintptr) {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		isClosed = err == nil && n > 0
+	})
+	return isClosed || err != nil
 }
 
 type trackedConnKey struct{}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"log"
@@ -37,7 +38,10 @@ const (
 	copyBufferBytes  = 32 << 10
 )
 
-var errNoTasks = errors.New("the service has no running, healthy task")
+var (
+	errNoTasks   = errors.New("the service has no running, healthy task")
+	errQueueFull = fmt.Errorf("%w, and %d requests wait for one already", errNoTasks, maxQueued)
+)
 
 // quietLog discards what net/http logs about misbehaving clients, with which anyone could fill the disk.
 var quietLog = log.New(io.Discard, "", 0)
@@ -49,6 +53,7 @@ type upstream struct {
 	backends atomic.Pointer[[]*backend]
 	trials   atomic.Pointer[trials]
 	turn     atomic.Uint64
+	queue    requestQueue
 
 	// These are set by the route's middlewares.
 	retry          httproute.Retry
@@ -100,12 +105,15 @@ func (u *upstream) handler(onError errorHandler) http.Handler {
 		ErrorHandler:   onError,
 		ErrorLog:       quietLog,
 	}
-	if u.spec.Scheme != "http" {
-		return general
-	}
-
+	isPlain := u.spec.Scheme == "http"
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if isSimple(r) {
+		// The request waits before its body is read, so that the body takes no memory meanwhile.
+		if err := u.awaitTask(r); err != nil {
+			onError(w, r, err)
+			return
+		}
+
+		if isPlain && isSimple(r) {
 			u.forwardSimple(w, r, onError)
 			return
 		}
@@ -157,6 +165,13 @@ func respellUpgradeResponse(resp *http.Response) error {
 // request's body is unread, so nothing needs to be kept for that.
 func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := u.tryTasks(r, true)
+	if err == errNoTasks && len(*u.backends.Load()) == 0 { // a gap may have begun since the request has arrived
+		err = u.awaitTask(r)
+		if err == nil {
+			resp, err = u.tryTasks(r, true)
+		}
+	}
+
 	retries := min(u.retry.Attempts-1, maxRetries)
 	for i := 0; i < retries && errors.Is(err, errNotConnected); i++ {
 		first := min(time.Duration(u.retry.InitialInterval), maxRetryPause/2)
@@ -297,6 +312,9 @@ func newErrorHandler(logger *slog.Logger) errorHandler {
 		switch {
 		case errors.Is(err, errNoTasks):
 			exchangeOf(r).err = err
+			if err == errQueueFull {
+				w.Header().Set("Retry-After", retryAfter)
+			}
 			respond(w, http.StatusServiceUnavailable)
 		case errors.Is(err, errRequestTooLarge):
 			respond(w, http.StatusRequestEntityTooLarge)

@@ -78,6 +78,7 @@ func (b Backends) addService(c *httproute.Config, snap *store.Snapshot, name str
 		ID:        svc.ID,
 		Stack:     svc.Spec.Labels[cluster.LabelStack],
 		AccessLog: svc.AccessLogMode(c.AccessLog),
+		Gap:       svc.Gap,
 	}
 
 	mesh, ok := snap.IngressNetwork()
