@@ -26,10 +26,10 @@
 // # Reading order
 //
 // [Agent.Run] starts the background loops. session.go receives frames, and assign.go hands each task to a runner, one
-// goroutine per task (runner.go). lifecycle.go has the runner's steps from pull to removal, and container.go
-// translates a task into a container spec. Statuses go back through outbox.go, while applier.go programs the network.
-// monitor.go decides when a started task is ready, and findings.go explains a failure. Each remaining file adds one
-// feature.
+// goroutine per task (runner.go). lifecycle.go has the runner's steps from the pull to the exit, and stop.go those
+// after it. container.go translates a task into a container spec. Statuses go back through outbox.go, while applier.go
+// programs the network. monitor.go decides when a started task is ready, and findings.go explains a failure. Each
+// remaining file adds one feature.
 package agent
 
 import (
@@ -67,8 +67,9 @@ type Engine interface {
 	Purge(ctx context.Context, name string, force bool) error
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
 	Measure(ctx context.Context, name string) (usage.Counters, error)
+	Activity(ctx context.Context, name string) (engine.Activity, error)
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
-	ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error)
+	ProbeHealth(ctx context.Context, name string, countsPass bool) (*container.HealthcheckResult, error)
 	Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error
 	Inspect(ctx context.Context, name string) (*container.InspectResponse, error)
 	List(ctx context.Context, o engine.ListOptions) ([]container.Summary, error)

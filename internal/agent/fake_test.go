@@ -391,13 +391,22 @@ func (e *fakeEngine) WaitHealth(
 	}
 }
 
-// ProbeHealth fails, with the injected fault as its output, if there is one.
-func (e *fakeEngine) ProbeHealth(_ context.Context, name string) (*container.HealthcheckResult, error) {
-	defer e.mu.Unlock()
-	if err := e.beginCall("ProbeHealth", name); err != nil {
+// ProbeHealth passes, unless the call is made to fail.
+func (e *fakeEngine) ProbeHealth(_ context.Context, name string, countsPass bool) (*container.HealthcheckResult, error) {
+	err := e.beginCall("ProbeHealth", name)
+	e.mu.Unlock()
+	if err != nil {
 		return &container.HealthcheckResult{Start: time.Now(), ExitCode: 1, Output: err.Error()}, nil
 	}
+
+	if countsPass {
+		e.setHealth(name, container.Healthy)
+	}
 	return &container.HealthcheckResult{Start: time.Now()}, nil
+}
+
+func (e *fakeEngine) Activity(context.Context, string) (engine.Activity, error) {
+	return engine.Activity{}, nil
 }
 
 // Logs delivers e.logLine for every container.

@@ -24,6 +24,18 @@ type diagnosis struct {
 	finding   *cluster.Finding
 	sockets   *cluster.Sockets
 	rechecked uint64
+	startup   cluster.Startup
+	writes    *cluster.Writes
+}
+
+func diagnosisOf(t *cluster.Task) diagnosis {
+	return diagnosis{
+		finding:   t.Finding,
+		sockets:   t.Sockets,
+		rechecked: t.Rechecked,
+		startup:   t.Startup,
+		writes:    t.Writes,
+	}
 }
 
 func (r *runner) currentDiagnosis() diagnosis {
@@ -51,6 +63,26 @@ func (r *runner) reportSockets(s *cluster.Sockets) {
 		r.diagnosis.sockets = s
 		r.queueDiagnosisLocked(minStatusDelay)
 	}
+}
+
+// updateStartup changes what is reported about the task's start.
+func (r *runner) updateStartup(change func(*cluster.Startup)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	before := r.diagnosis.startup
+	change(&r.diagnosis.startup)
+	if r.diagnosis.startup != before {
+		r.queueDiagnosisLocked(minStatusDelay)
+	}
+}
+
+func (r *runner) reportWrites(w *cluster.Writes) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.diagnosis.writes = w
+	r.queueDiagnosisLocked(minStatusDelay)
 }
 
 // reportRechecked answers a request for a health check, for which a rollout is waiting.
@@ -154,6 +186,20 @@ func (r *runner) checkPlatform(ctx context.Context, info *container.InspectRespo
 	return newFinding(cluster.FindingPlatform,
 		"has an image for %s/%s, but its node is linux/%s: use an image for that platform",
 		img.Os, img.Architecture, runtime.GOARCH)
+}
+
+// explainKill returns the finding for a task whose program was killed at the end of its grace period.
+func explainKill(t *cluster.Task, signal string) *cluster.Finding {
+	signal = cmp.Or(signal, "SIGTERM")
+	if init := t.Spec.ContainerSpec.Init; init != nil && *init {
+		return newFinding(cluster.FindingKilled,
+			"a task did not stop within %s of %s, and was killed: handle that signal, or set stop_grace_period",
+			t.StopGracePeriod(), signal)
+	}
+
+	// The kernel does not deliver a signal to process 1 unless that has a handler for it.
+	return newFinding(cluster.FindingKilled,
+		"a task ignored %s for %s, and was killed: set init: true to save that time", signal, t.StopGracePeriod())
 }
 
 // newFinding returns a finding whose message is one printable line of bounded length.

@@ -48,6 +48,7 @@ type fixture struct {
 	sockets     atomic.Value // a string with the addresses for Host.ListSockets
 	socketReads atomic.Int64
 	forwards    atomic.Bool // result of Host.Accepts
+	isConnected atomic.Bool // result of Host.HasOutboundConnection
 	wentDown    atomic.Bool // result of Config.WentDown
 
 	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error)
@@ -173,6 +174,10 @@ func (h fixtureHost) ListSockets(int) (list []netip.AddrPort, err error) {
 		list = append(list, netip.MustParseAddrPort(socket))
 	}
 	return list, nil
+}
+
+func (h fixtureHost) HasOutboundConnection(int) (bool, error) {
+	return h.fixture.isConnected.Load(), nil
 }
 
 func (h fixtureHost) Accepts(context.Context, netip.AddrPort) bool { return h.fixture.forwards.Load() }

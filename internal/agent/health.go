@@ -21,6 +21,12 @@ const (
 	maxProbeBackoff = time.Minute
 )
 
+// Until a new task's check passes, the pause between its probes doubles within these bounds.
+const (
+	minEarlyProbePause = time.Second
+	maxEarlyProbePause = 5 * time.Second
+)
+
 // healthState is what a [monitor] knows about its container's health check.
 type healthState struct {
 	status    container.HealthStatus
@@ -35,6 +41,7 @@ type healthState struct {
 	probe        chan *container.HealthcheckResult // nil unless one is running
 	probeBackoff time.Duration
 	nextProbeAt  time.Time
+	listeners    int // how many sockets the container listened on at the last early probe
 
 	recheck   uint64 // the highest [cluster.Task.Recheck] seen
 	recheckAt time.Time
@@ -49,6 +56,8 @@ func (h *healthState) setStatus(status container.HealthStatus) {
 func (h *healthState) isPassing() bool {
 	return h.status == container.Healthy || h.status == container.NoHealthcheck
 }
+
+func (h *healthState) isHealthy() bool { return h.status == container.Healthy }
 
 // noteResult keeps a probe's result, unless a later one is known.
 func (h *healthState) noteResult(result *container.HealthcheckResult) {
@@ -140,20 +149,53 @@ func (m *monitor) readHealthLog(ctx context.Context) {
 	}
 }
 
-// startProbe starts an extra probe, unless one is running or the last one is too recent.
+// startProbe starts an extra probe that does not count, unless one is running or the last one is too recent.
 func (m *monitor) startProbe(ctx context.Context) {
-	h, r := &m.health, m.runner
+	h := &m.health
 	if h.probe != nil || time.Now().Before(h.nextProbeAt) {
 		return
 	}
 
 	h.probeBackoff = min(max(2*h.probeBackoff, minProbeBackoff), maxProbeBackoff)
+	m.launchProbe(ctx, false)
+}
+
+// probeEarly probes a starting task more often than its health check's interval says, and counts a pass. Otherwise a
+// service that is back after a second would be down for a whole interval.
+func (m *monitor) probeEarly(ctx context.Context, t *cluster.Task, age time.Duration) {
+	h := &m.health
+	isAwaited := !h.isPassing() && age < cluster.ReadyTimeout(t.Labels)
+	if !isAwaited || h.probe != nil || !cluster.BehaviorOf(t.Labels).ProbesEarly {
+		return
+	}
+
+	// A program that has just opened a port is likely to pass now, or very soon.
+	if t.Sockets != nil && len(t.Sockets.Listening) > h.listeners {
+		h.listeners = len(t.Sockets.Listening)
+		h.probeBackoff, h.nextProbeAt = 0, time.Time{}
+	} else if age < minEarlyProbePause {
+		m.checkAgainIn(minEarlyProbePause - age)
+		return
+	}
+
+	if wait := time.Until(h.nextProbeAt); wait > 0 {
+		m.checkAgainIn(wait)
+		return
+	}
+
+	h.probeBackoff = min(max(2*h.probeBackoff, minEarlyProbePause), maxEarlyProbePause)
+	m.launchProbe(ctx, true)
+}
+
+func (m *monitor) launchProbe(ctx context.Context, countsPass bool) {
+	h, r := &m.health, m.runner
 	h.nextProbeAt = time.Now().Add(h.probeBackoff)
 
 	done := make(chan *container.HealthcheckResult, 1)
 	h.probe = done
 	m.helpers.Go(func() {
-		result, err := r.agent.cfg.Engine.ProbeHealth(ctx, r.containerID) // the check's own timeout bounds it
+		// The check's own timeout bounds the call.
+		result, err := r.agent.cfg.Engine.ProbeHealth(ctx, r.containerID, countsPass)
 		if err != nil {
 			r.log.Debug("cannot run the health check", "container", r.containerID, "error", err)
 		}

@@ -33,6 +33,8 @@ type Host interface {
 	// ListSockets returns the listening TCP sockets in the container of process pid, sorted. The caller may modify the
 	// list. A simulated host returns [errors.ErrUnsupported], and its tasks then wait for no port.
 	ListSockets(pid int) ([]netip.AddrPort, error)
+	// HasOutboundConnection reports whether the container of process pid has opened a TCP connection to elsewhere.
+	HasOutboundConnection(pid int) (bool, error)
 	// Accepts reports whether a TCP connection to a local container succeeds.
 	Accepts(ctx context.Context, addr netip.AddrPort) bool
 	// Reachable reports whether an address on the routing mesh responds. A refused connection is a response.

@@ -37,11 +37,14 @@ type monitor struct {
 	info      *container.InspectResponse // as of the monitor's start
 	startedAt time.Time                  // of the container, on the monotonic clock
 	health    healthState
+	activity  activityHistory
 	helpers   sync.WaitGroup
 
 	nextCheck  time.Time // zero if only an event calls for another check
 	reportedAt time.Time // of the present finding
 	missedPort bool      // the previous check found that a port had lost its listener
+	worksSince time.Time // see hasWaitedForExpectedPorts
+	hasScanned bool      // the present request for a scan is answered
 	stopReason string    // why the monitor has stopped the container
 }
 
@@ -123,9 +126,10 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	t = r.readSockets(t, m.info)
 
 	// Most programs are about to listen at this point, and should not get a connection that nobody has asked for.
-	isTooEarly := isStarting && time.Since(m.startedAt) < listenTimeout && t.CheckPorts(awaitedPorts(t)) != nil
+	lacksPort := t.CheckPorts(awaitedPorts(t)) != nil || checkExpectedPorts(t) != nil
+	isTooEarly := isStarting && time.Since(m.startedAt) < listenTimeout && lacksPort
 	if t.Sockets != nil && !isTooEarly {
-		r.addForwardedPorts(ctx, t, m.info)
+		r.testPorts(ctx, t, m.info)
 	}
 
 	m.readHealthLog(ctx)
@@ -134,6 +138,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	}
 
 	m.answerRecheck(ctx, t)
+	m.answerScanRequest(ctx, t)
 
 	// As in Compose, a patient task may fail its health check until it is ready for the first time.
 	isExcused := isStarting && t.IsPatient
@@ -146,16 +151,21 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 		return m.checkStarting(ctx, t)
 	}
 
-	m.checkRunning(t)
+	m.checkRunning(ctx, t)
 	return ""
 }
 
 // checkStarting reports a starting task as running if it is ready, and otherwise why it is not.
 func (m *monitor) checkStarting(ctx context.Context, t *cluster.Task) (stopReason string) {
 	r := m.runner
-	portFinding := t.CheckPorts(awaitedPorts(t))
+	portFinding, missingPort := t.CheckPorts(awaitedPorts(t)), checkExpectedPorts(t)
+	if missingPort != nil && !m.hasWaitedForExpectedPorts(t) {
+		portFinding = cmp.Or(portFinding, missingPort)
+	}
+
 	if portFinding == nil && m.health.isPassing() {
-		m.checkRunning(t)
+		r.updateStartup(func(s *cluster.Startup) { s.HasMissedPorts = missingPort != nil })
+		m.checkRunning(ctx, t)
 		r.report(swarm.TaskStateRunning, r.startedMessage(), r.firewallWarning(), nil)
 		return ""
 	}
@@ -167,9 +177,15 @@ func (m *monitor) checkStarting(ctx context.Context, t *cluster.Task) (stopReaso
 		m.checkAgainIn(max(minListenBackoff, min(age/4, maxListenBackoff), age/50))
 	}
 
+	m.probeEarly(ctx, t, age)
 	m.explainHealth(ctx, age)
+	m.watchForIdleness(ctx, t, age)
+
 	timeout, isOverdue := m.checkDeadline(t)
 	if age < findingDelay && !isOverdue {
+		if t.HasListener() && t.Readiness.ReportsSockets {
+			r.reportSockets(t.Sockets) // the connections of other services may be waiting for that
+		}
 		return ""
 	}
 
@@ -226,8 +242,10 @@ func (m *monitor) checkDeadline(t *cluster.Task) (timeout time.Duration, isOverd
 }
 
 // checkRunning keeps the finding and the sockets of a running task current. Managers compare these with its routes.
-func (m *monitor) checkRunning(t *cluster.Task) {
+func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	r := m.runner
+	m.watchSettling(ctx, t)
+
 	reported := r.currentDiagnosis()
 	if t.Recheck <= reported.rechecked {
 		m.updateFinding(nil)
@@ -252,6 +270,11 @@ func (m *monitor) checkRunning(t *cluster.Task) {
 	isInitializing := age < findingDelay && !hasListener(t.Sockets)
 	if isUnconfirmed || isInitializing {
 		m.checkAgainIn(pollInterval)
+		return
+	}
+
+	// That a worker has no listener is not worth a write to the Raft log.
+	if reported.sockets == nil && !hasListener(t.Sockets) && len(watchedPorts(t)) == 0 {
 		return
 	}
 

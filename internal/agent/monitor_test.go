@@ -80,7 +80,7 @@ func (f *fixture) wantAfter(d time.Duration, state swarm.TaskState, finding stri
 
 func TestAHealthyTaskWaitsForItsRoutedPort(t *testing.T) {
 	for name, fix := range map[string]func(*fixture){
-		"it listens":             func(f *fixture) { f.sockets.Store("[::]:3000") },
+		"it listens":             func(f *fixture) { f.sockets.Store("0.0.0.0:3000") },
 		"it forwards":            func(f *fixture) { f.forwards.Store(true) },
 		"the route is corrected": func(f *fixture) { f.setServiceLabel("shoal.http", "a.test=80") },
 		"the wait is turned off": func(f *fixture) { f.setServiceLabel(cluster.LabelReadyPort, "false") },

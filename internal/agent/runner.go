@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/changedfiles"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -48,7 +49,9 @@ type runner struct {
 
 	isRestarting atomic.Bool // a user is restarting the container
 
-	socketHistory socketHistory // used by the goroutine of run until the monitor starts, and then by that
+	// These two are used by the goroutine of run while no monitor runs, and otherwise by the monitor.
+	socketHistory socketHistory
+	volumeMarks   map[string]*changedfiles.Mark // by the mount's target
 
 	hasStarted atomic.Bool   // this daemon has seen its container run
 	stopped    chan struct{} // closed once the task has ended and its container has exited
@@ -64,7 +67,7 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 		task:        t,
 		version:     version,
 		status:      t.Status,
-		diagnosis:   diagnosis{finding: t.Finding, sockets: t.Sockets, rechecked: t.Rechecked},
+		diagnosis:   diagnosisOf(t),
 		containerID: containerID,
 		changed:     make(chan struct{}),
 		stopped:     make(chan struct{}),
@@ -172,7 +175,8 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	}
 
 	if state == swarm.TaskStateRunning && r.status.State != state {
-		r.diagnosis.finding = nil // it said why the task was not ready
+		// These said why the task was not ready.
+		r.diagnosis.finding, r.diagnosis.startup.IsIdle = nil, false
 	}
 
 	r.status = swarm.TaskStatus{
@@ -195,6 +199,8 @@ func (r *runner) statusMessageLocked() protocol.TaskStatus {
 		Finding:     r.diagnosis.finding,
 		Sockets:     r.diagnosis.sockets,
 		Rechecked:   r.diagnosis.rechecked,
+		Startup:     r.diagnosis.startup,
+		Writes:      r.diagnosis.writes,
 	}
 }
 

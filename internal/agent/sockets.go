@@ -36,7 +36,10 @@ var embeddedDNSAddr = netip.AddrFrom4([4]byte{127, 0, 0, 11})
 type socketHistory struct {
 	listening []netip.AddrPort
 	changes   int      // how often listening has changed
-	forwarded []uint16 // see [cluster.Sockets]; such a port is not connected to again
+	lasting   []uint16 // the result of chooseLastingPorts
+	// The ports that have accepted a test connection are not connected to again.
+	forwarded []uint16 // see [cluster.Sockets]
+	dualStack []uint16 // those with a socket on :: alone
 }
 
 // waitUntilListening waits briefly for the container to accept connections. The routing mesh sends a task traffic as
@@ -65,7 +68,7 @@ func (r *runner) waitUntilListening(taskCtx context.Context, info *container.Ins
 	// The sockets then share a write to the Raft log with the running state.
 	t = r.readSockets(t, info)
 	if hasListener(t.Sockets) {
-		r.addForwardedPorts(taskCtx, t, info)
+		r.testPorts(taskCtx, t, info)
 		r.reportSockets(t.Sockets)
 	}
 }
@@ -89,10 +92,11 @@ func awaitedPorts(t *cluster.Task) (routed []cluster.RoutedPort, published []uin
 
 func awaitsPorts(t *cluster.Task) bool {
 	routed, published := awaitedPorts(t)
-	return len(routed)+len(published) > 0
+	return len(routed)+len(published)+len(expectedPorts(t)) > 0
 }
 
-// watchedPorts returns the task's routed and published ports. If there are too many, the awaited ones have priority.
+// watchedPorts returns the task's routed, published and expected ports. If there are too many, the awaited ones have
+// priority.
 func watchedPorts(t *cluster.Task) []uint16 {
 	if t.Readiness == nil {
 		return nil
@@ -104,7 +108,7 @@ func watchedPorts(t *cluster.Task) []uint16 {
 	}
 
 	_, awaited := awaitedPorts(t)
-	for _, port := range slices.Concat(routed, awaited, t.Readiness.Published) {
+	for _, port := range slices.Concat(routed, awaited, expectedPorts(t), t.Readiness.Published) {
 		if len(ports) < cluster.MaxSockets && !slices.Contains(ports, port) {
 			ports = append(ports, port)
 		}
@@ -114,14 +118,14 @@ func watchedPorts(t *cluster.Task) []uint16 {
 }
 
 // readSockets returns a copy of the task with its container's exposed port and present sockets. The sockets are nil if
-// the task has no port to watch, or if the host cannot list them.
+// the managers have no use for them, or if the host cannot list them.
 func (r *runner) readSockets(t *cluster.Task, info *container.InspectResponse) *cluster.Task {
 	t = cluster.ShallowCopy(t)
 	t.ExposedPort = exposedPort(info.Config)
 	t.Sockets = nil
 
 	ports := watchedPorts(t)
-	if len(ports) == 0 {
+	if len(ports) == 0 && (t.Readiness == nil || !t.Readiness.ReportsSockets) {
 		return t
 	}
 
@@ -147,6 +151,11 @@ func (h *socketHistory) record(listening []netip.AddrPort, watched []uint16) *cl
 		return &cluster.Sockets{Listening: listening}
 	}
 
+	// Without watched ports, the lowest are the likeliest to last.
+	if len(watched) == 0 {
+		watched = h.chooseLastingPorts(listening)
+	}
+
 	sockets := &cluster.Sockets{Only: watched}
 	for _, s := range listening {
 		if slices.Contains(watched, s.Port()) && len(sockets.Listening) < cluster.MaxSockets {
@@ -157,8 +166,24 @@ func (h *socketHistory) record(listening []netip.AddrPort, watched []uint16) *cl
 	return sockets
 }
 
-// addForwardedPorts completes the result of readSockets with the ports that accept a connection without a socket.
-func (r *runner) addForwardedPorts(ctx context.Context, t *cluster.Task, info *container.InspectResponse) {
+// chooseLastingPorts returns the lowest of the ports, and the same ports at each later call.
+func (h *socketHistory) chooseLastingPorts(listening []netip.AddrPort) []uint16 {
+	const count = 4
+
+	if h.lasting == nil {
+		for _, s := range listening {
+			h.lasting = append(h.lasting, s.Port())
+		}
+		slices.Sort(h.lasting)
+		h.lasting = slices.Compact(h.lasting)
+		h.lasting = h.lasting[:min(len(h.lasting), count)]
+	}
+	return h.lasting
+}
+
+// testPorts completes the result of readSockets where the socket table leaves a doubt. A port may accept a connection
+// without a socket, and a socket on :: may or may not take IPv4.
+func (r *runner) testPorts(ctx context.Context, t *cluster.Task, info *container.InspectResponse) {
 	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
 
@@ -167,18 +192,37 @@ func (r *runner) addForwardedPorts(ctx context.Context, t *cluster.Task, info *c
 		return addr.IsValid() && r.agent.cfg.Host.Accepts(ctx, netip.AddrPortFrom(addr, port))
 	}
 
+	// A program in the older modes gets no connection that Docker would not have made.
+	testsIPv4 := addr.Is4() && t.Readiness.AwaitsPorts && hasPublicPorts(t)
+
+	history := &r.socketHistory
 	var forwarded []uint16
 	for _, port := range watchedPorts(t) {
-		if t.Serves(port) {
-			continue
-		}
-		if slices.Contains(r.socketHistory.forwarded, port) || accepts(port) {
+		isInDoubt := testsIPv4 && hasOnlyIPv6Socket(t, port) && !slices.Contains(history.dualStack, port)
+
+		switch {
+		case isInDoubt && accepts(port):
+			history.dualStack = append(history.dualStack, port)
+		case isInDoubt:
+			// Only a refusal is proof. The connection may also have timed out on a busy host.
+			if r.agent.cfg.Host.Reachable(ctx, netip.AddrPortFrom(addr, port)) && !accepts(port) && ctx.Err() == nil {
+				t.Sockets.IPv6Only = append(t.Sockets.IPv6Only, port)
+			}
+		case t.Serves(port):
+		case slices.Contains(history.forwarded, port) || accepts(port):
 			forwarded = append(forwarded, port)
 		}
 	}
 
 	t.Sockets.Forwarded = forwarded
-	r.socketHistory.forwarded = forwarded
+	history.forwarded = forwarded
+}
+
+// hasOnlyIPv6Socket reports whether the task serves a port only if its socket on :: takes IPv4 too.
+func hasOnlyIPv6Socket(t *cluster.Task, port uint16) bool {
+	without := cluster.ShallowCopy(t)
+	without.Sockets = &cluster.Sockets{Listening: t.Sockets.Listening, IPv6Only: []uint16{port}}
+	return t.Serves(port) && !without.Serves(port)
 }
 
 // containerAddr returns the address at which the host reaches the task's container, or the zero address.
@@ -200,5 +244,6 @@ func sameSockets(a, b *cluster.Sockets) bool {
 
 	return slices.Equal(a.Listening, b.Listening) &&
 		slices.Equal(a.Forwarded, b.Forwarded) &&
-		slices.Equal(a.Only, b.Only)
+		slices.Equal(a.Only, b.Only) &&
+		slices.Equal(a.IPv6Only, b.IPv6Only)
 }

@@ -44,6 +44,8 @@ type Engine interface {
 	Usage(ctx context.Context) (Usage, error)
 	// Measure returns a running container's counters. It is cheaper than Stats, and marks what was not measured.
 	Measure(ctx context.Context, name string) (usage.Counters, error)
+	// Activity returns what a container's own processes have done. It returns Conflict unless the container runs.
+	Activity(ctx context.Context, name string) (Activity, error)
 }
 
 // Containers manages containers. A name argument is a container's name, its ID, or a unique prefix of its ID.

@@ -14,7 +14,7 @@ type HealthChecks interface {
 	// status. It returns NotFound if the container does not exist or is removed.
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
 	// ProbeHealth runs the container's health check once, as soon as no other probe is running, and returns the
-	// result. The probe does not count: it changes neither the health status nor the log. It returns Conflict unless
-	// the container is running and has a health check.
-	ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error)
+	// result. A failed probe changes neither the health status nor the log, and a passed probe does so only with
+	// countsPass. It returns Conflict unless the container is running and has a health check.
+	ProbeHealth(ctx context.Context, name string, countsPass bool) (*container.HealthcheckResult, error)
 }

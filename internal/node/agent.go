@@ -58,6 +58,14 @@ func (h agentHost) ListSockets(pid int) ([]netip.AddrPort, error) {
 	return h.node.machine.ListSockets(pid)
 }
 
+func (h agentHost) HasOutboundConnection(pid int) (bool, error) {
+	if h.node.machine.HasOutboundConnection == nil {
+		return false, nil
+	}
+
+	return h.node.machine.HasOutboundConnection(pid)
+}
+
 func (h agentHost) Accepts(ctx context.Context, addr netip.AddrPort) bool {
 	return h.node.machine.Accepts == nil || h.node.machine.Accepts(ctx, addr)
 }

@@ -51,6 +51,8 @@ type Machine struct {
 	Listens func(pid int) (bool, error)
 	// ListSockets returns the listening TCP sockets in the container of process pid.
 	ListSockets func(pid int) ([]netip.AddrPort, error)
+	// HasOutboundConnection reports whether the container of process pid has opened a TCP connection.
+	HasOutboundConnection func(pid int) (bool, error)
 	// Accepts reports whether a TCP connection to a local container succeeds.
 	Accepts func(context.Context, netip.AddrPort) bool
 	// DockerPorts returns the listeners of a Docker daemon on the host.

@@ -351,11 +351,13 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		UplinkMTU:      kernel.UplinkMTU,
 		ReachedNodes:   kernel.ReachedNodes,
 		Reachable:      probeTCP,
-		TunnelTo:       kernel.TunnelTo,
-		Maintenance:    newMaintenanceCheck(),
-		Floating:       floating.Kernel{},
-		Measure:        func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
-		Edge:           edge,
+
+		HasOutboundConnection: sockets.HasOutboundConnection,
+		TunnelTo:              kernel.TunnelTo,
+		Maintenance:           newMaintenanceCheck(),
+		Floating:              floating.Kernel{},
+		Measure:               func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
+		Edge:                  edge,
 	})
 
 	return nil

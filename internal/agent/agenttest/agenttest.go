@@ -33,6 +33,7 @@ func (Host) Connections() (map[netip.Addr]uint64, error)      { return nil, nil 
 func (Host) FirewallWarning() string                          { return "" }
 func (Host) Listens(int) (bool, error)                        { return true, nil }
 func (Host) ListSockets(int) ([]netip.AddrPort, error)        { return nil, errors.ErrUnsupported }
+func (Host) HasOutboundConnection(int) (bool, error)          { return false, nil }
 func (Host) Accepts(context.Context, netip.AddrPort) bool     { return true }
 func (Host) Reachable(context.Context, netip.AddrPort) bool   { return true }
 

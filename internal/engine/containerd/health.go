@@ -40,12 +40,16 @@ func (e *Engine) WaitHealth(
 }
 
 // ProbeHealth implements engine.HealthChecks.
-func (e *Engine) ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error) {
+func (e *Engine) ProbeHealth(
+	ctx context.Context,
+	name string,
+	countsPass bool,
+) (*container.HealthcheckResult, error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return nil, err
 	}
-	return e.probes.ProbeNow(ctx, c.ID)
+	return e.probes.ProbeNow(ctx, c.ID, countsPass)
 }
 
 // watchHealth starts c's health checks if it is running, and stops them otherwise. The caller holds c's lock, unless

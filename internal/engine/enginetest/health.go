@@ -223,7 +223,7 @@ func testProbeOnRequest(s *suite) {
 	check.Interval = time.Hour
 	id := s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: check}})
 
-	r, err := s.Engine.ProbeHealth(s.ctx, id)
+	r, err := s.Engine.ProbeHealth(s.ctx, id, true)
 	if err != nil {
 		s.Fatalf("probe: %v", err)
 	}
@@ -232,8 +232,18 @@ func testProbeOnRequest(s *suite) {
 	h := s.inspect(id).State.Health
 	s.equal("health", []any{h.Status, h.FailingStreak, len(h.Log)}, []any{container.Starting, 0, 0})
 
+	check = fastHealthcheck(append([]string{"CMD"}, s.Command("exit 0")...)...)
+	check.Interval = time.Hour
+	passing := s.startSleeper(engine.Spec{Config: &container.Config{Healthcheck: check}})
+	for _, want := range []container.HealthStatus{container.Starting, container.Healthy} {
+		if _, err := s.Engine.ProbeHealth(s.ctx, passing, want == container.Healthy); err != nil {
+			s.Fatalf("probe: %v", err)
+		}
+		s.equal("health after a pass", s.inspect(passing).State.Health.Status, want)
+	}
+
 	unchecked := s.startSleeper(engine.Spec{Config: &container.Config{}})
-	if _, err := s.Engine.ProbeHealth(s.ctx, unchecked); !errdefs.IsConflict(err) {
+	if _, err := s.Engine.ProbeHealth(s.ctx, unchecked, false); !errdefs.IsConflict(err) {
 		s.Errorf("without a health check: got %v, want a conflict", err)
 	}
 }

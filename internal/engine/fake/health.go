@@ -22,12 +22,16 @@ func (e *Engine) WaitHealth(
 }
 
 // ProbeHealth implements engine.HealthChecks.
-func (e *Engine) ProbeHealth(ctx context.Context, name string) (*container.HealthcheckResult, error) {
+func (e *Engine) ProbeHealth(
+	ctx context.Context,
+	name string,
+	countsPass bool,
+) (*container.HealthcheckResult, error) {
 	c, err := e.ledger.Find(name)
 	if err != nil {
 		return nil, err
 	}
-	return e.watches.ProbeNow(ctx, c.ID)
+	return e.watches.ProbeNow(ctx, c.ID, countsPass)
 }
 
 // watchHealth starts c's health check if c is running and stops it otherwise. The caller must hold c's lock.

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/lib/usage"
 )
@@ -132,6 +133,15 @@ func (e *Engine) Measure(ctx context.Context, name string) (usage.Counters, erro
 	c.Add(usage.MemoryBytes, s.MemoryStats.Usage)
 	c.Add(usage.ProcessCount, s.PidsStats.Current)
 	return c, nil
+}
+
+// Activity implements engine.Engine. A script does no work.
+func (e *Engine) Activity(_ context.Context, name string) (engine.Activity, error) {
+	c, err := e.ledger.Find(name)
+	if err != nil {
+		return engine.Activity{}, err
+	}
+	return engine.Activity{}, ledger.CheckRunning(c)
 }
 
 // Update implements engine.Lifecycle.

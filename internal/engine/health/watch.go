@@ -38,10 +38,15 @@ type Watch struct {
 	Publish func(ctx context.Context, h *container.Health)
 
 	stuck <-chan probeResult // result of a probe that outlived killTimeout
-	// requests asks for a probe that does not count. Each request is a channel with room for the result.
-	requests chan chan<- *container.HealthcheckResult
+	// requests asks for a probe outside the schedule.
+	requests chan probeRequest
 	// excusedUntil is the time before which failed probes do not count, or nil.
 	excusedUntil *atomic.Pointer[time.Time]
+}
+
+type probeRequest struct {
+	countsPass bool
+	reply      chan<- *container.HealthcheckResult // has room for the result
 }
 
 type probeResult struct {
@@ -56,11 +61,18 @@ func (w *Watch) run(ctx context.Context) {
 	for {
 		select {
 		case <-t.C:
-		case reply := <-w.requests:
-			if r := w.probeOnce(ctx); ctx.Err() == nil {
-				reply <- r
+		case request := <-w.requests:
+			r := w.probeOnce(ctx)
+			if ctx.Err() != nil {
+				return
 			}
 
+			if request.countsPass && r.ExitCode == 0 {
+				w.Health = w.Check.applyResult(w.Health, r, w.Started)
+				w.Publish(ctx, w.Health)
+				t.Reset(w.Check.nextDelay(w.Health.Status, time.Since(w.Started)))
+			}
+			request.reply <- r
 			continue
 		case <-ctx.Done():
 			return
@@ -197,7 +209,7 @@ type Watches struct {
 type activeWatch struct {
 	stop         context.CancelFunc
 	stopped      <-chan struct{}
-	requests     chan<- chan<- *container.HealthcheckResult
+	requests     chan<- probeRequest
 	excusedUntil *atomic.Pointer[time.Time]
 }
 
@@ -219,7 +231,7 @@ func (w *Watches) Start(ctx context.Context, id string, watch Watch) {
 		w.active = map[string]activeWatch{}
 	}
 
-	watch.requests = make(chan chan<- *container.HealthcheckResult)
+	watch.requests = make(chan probeRequest)
 	watch.excusedUntil = new(atomic.Pointer[time.Time])
 	w.active[id] = activeWatch{
 		stop:         stop,
@@ -247,9 +259,10 @@ func (w *Watches) NoteFreeze(id string, deadline time.Time) (thawed func()) {
 	return func() { excuse(time.Now()) }
 }
 
-// ProbeNow runs a probe outside the container's schedule and returns its result, which it does not publish. It first
-// waits for a probe in progress. It returns Conflict if the container is not watched.
-func (w *Watches) ProbeNow(ctx context.Context, id string) (*container.HealthcheckResult, error) {
+// ProbeNow runs a probe outside the container's schedule and returns its result, which it publishes only if the
+// probe has passed and countsPass is set. It first waits for a probe in progress. It returns Conflict if the container
+// is not watched.
+func (w *Watches) ProbeNow(ctx context.Context, id string, countsPass bool) (*container.HealthcheckResult, error) {
 	w.mu.Lock()
 	watch, ok := w.active[id]
 	w.mu.Unlock()
@@ -263,7 +276,7 @@ func (w *Watches) ProbeNow(ctx context.Context, id string) (*container.Healthche
 	reply := make(chan *container.HealthcheckResult, 1)
 	for {
 		select {
-		case requests <- reply:
+		case requests <- probeRequest{countsPass, reply}:
 			requests = nil // ask only once
 		case result := <-reply:
 			return result, nil

@@ -1,0 +1,126 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine"
+)
+
+// This file watches what a task does during its start: whether a task that is not ready has come to a standstill, and
+// whether a worker is still loading. See ADR 114.
+
+const (
+	sampleInterval = time.Second
+	// busyCPUShare is the part of one CPU above which a program is at work. A reloader that polls its files takes less.
+	busyCPUShare = 0.1
+	// busyDiskBytes is how much a program may read and write in [cluster.IdleTime] and still be idle, as for its log.
+	busyDiskBytes = 256 << 10
+	// steadySamples is how many samples in a row make a program busy, or settled. A single one may have met a timer.
+	steadySamples = 2
+
+	// A worker is first sampled shortly before the default monitor period ends, since most are at rest by then.
+	firstSettleSample = 2 * time.Second
+	lastSettleSample  = 5 * time.Second
+)
+
+// activityHistory is what a [monitor] remembers of its container's activity.
+type activityHistory struct {
+	last      engine.Activity
+	sampledAt time.Time
+	// busySamples and calmSamples count the latest samples in a row that were so. One of them is 0.
+	busySamples, calmSamples int
+
+	idleSince     time.Time
+	idleDiskBytes uint64 // as of idleSince
+}
+
+func (h *activityHistory) add(a engine.Activity, now time.Time) {
+	// The sum falls when a process exits that nobody waits for, which is activity too.
+	usedCPU := (a.CPUTime - h.last.CPUTime).Abs()
+	isBusy := a.IsRunnable || usedCPU.Seconds() > busyCPUShare*now.Sub(h.sampledAt).Seconds()
+
+	switch {
+	case h.sampledAt.IsZero():
+		h.idleSince, h.idleDiskBytes = now, a.DiskBytes
+	case isBusy:
+		h.busySamples, h.calmSamples = h.busySamples+1, 0
+	default:
+		h.busySamples, h.calmSamples = 0, h.calmSamples+1
+	}
+	h.last, h.sampledAt = a, now
+
+	usesDisk := a.DiskBytes < h.idleDiskBytes || a.DiskBytes-h.idleDiskBytes > busyDiskBytes
+	if h.busySamples >= steadySamples || usesDisk {
+		h.noteWork()
+	}
+}
+
+// noteWork starts the idle time anew.
+func (h *activityHistory) noteWork() { h.idleSince, h.idleDiskBytes = h.sampledAt, h.last.DiskBytes }
+
+// sampleActivity takes a sample if one is due, and reports whether it has.
+func (m *monitor) sampleActivity(ctx context.Context) bool {
+	if wait := sampleInterval - time.Since(m.activity.sampledAt); wait > 0 {
+		m.checkAgainIn(wait)
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+
+	m.checkAgainIn(sampleInterval)
+	activity, err := m.runner.agent.cfg.Engine.Activity(ctx, m.runner.containerID)
+	if err != nil {
+		m.activity = activityHistory{} // what cannot be seen is neither idle nor busy
+		return false
+	}
+
+	m.activity.add(activity, time.Now())
+	return true
+}
+
+// watchForIdleness reports whether a task that is not ready has stopped working toward that.
+func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age time.Duration) {
+	hasOwnTimeout := t.Readiness != nil && t.Readiness.Timeout > 0
+	if hasOwnTimeout || !cluster.BehaviorOf(t.Labels).HasReadyTimeout {
+		m.runner.updateStartup(func(s *cluster.Startup) { s.IsIdle = false })
+		return
+	}
+	if age < sampleInterval || age > cluster.DefaultReadyTimeout || !m.sampleActivity(ctx) {
+		return
+	}
+
+	// A program that waits for an answer, as to its ALTER TABLE, uses nothing but a connection.
+	if isWaiting, err := m.runner.agent.cfg.Host.HasOutboundConnection(m.info.State.Pid); isWaiting || err != nil {
+		m.activity.noteWork()
+	}
+
+	startPeriod := cmp.Or(m.info.Config.Healthcheck, &container.HealthConfig{}).StartPeriod
+	isIdle := time.Since(m.activity.idleSince) >= cluster.IdleTime && age >= startPeriod
+	m.runner.updateStartup(func(s *cluster.Startup) { s.IsIdle = isIdle })
+}
+
+// watchSettling reports whether a running worker, which has no port or health check to show that it has started, is
+// still busy with its start.
+func (m *monitor) watchSettling(ctx context.Context, t *cluster.Task) {
+	age := time.Since(m.startedAt)
+	isWorker := t.Readiness != nil && t.Readiness.ReportsSettling &&
+		m.health.status == container.NoHealthcheck && !t.HasListener()
+	wasSettling := m.runner.currentDiagnosis().startup.IsSettling
+
+	switch {
+	case !isWorker, age >= cluster.MaxSettleTime:
+		m.runner.updateStartup(func(s *cluster.Startup) { s.IsSettling = false })
+	case age < firstSettleSample:
+		m.checkAgainIn(firstSettleSample - age)
+	case age >= lastSettleSample && !wasSettling:
+	case m.sampleActivity(ctx):
+		isSettling := m.activity.busySamples > 0 || (wasSettling && m.activity.calmSamples < steadySamples)
+		m.runner.updateStartup(func(s *cluster.Startup) { s.IsSettling = isSettling })
+	}
+}

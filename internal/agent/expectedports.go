@@ -1,0 +1,61 @@
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// furtherPortPatience is how long a task that already works in part may take to open its other expected ports. The
+// program may open them only on demand, and its first port must not stay without traffic for long.
+const furtherPortPatience = 10 * time.Second
+
+// expectedPorts returns the ports for which the task waits a limited time; see [cluster.Task.ExpectedPorts].
+func expectedPorts(t *cluster.Task) []uint16 {
+	if t.Readiness == nil || !t.Readiness.AwaitsPorts {
+		return nil
+	}
+	if !hasPublicPorts(t) {
+		return t.ExpectedPorts
+	}
+
+	// The service may have dropped a port since.
+	return slices.DeleteFunc(slices.Clone(t.ExpectedPorts), func(port uint16) bool {
+		return !slices.Contains(t.Readiness.Published, port)
+	})
+}
+
+func hasPublicPorts(t *cluster.Task) bool {
+	return len(t.Readiness.Routed)+len(t.Readiness.Published) > 0
+}
+
+// checkExpectedPorts returns a finding for the first expected port that the task is known not to serve, or nil.
+func checkExpectedPorts(t *cluster.Task) *cluster.Finding {
+	for _, port := range expectedPorts(t) {
+		finding := t.ExplainFormerPort(port)
+		if hasPublicPorts(t) {
+			finding = t.CheckPorts(nil, []uint16{port})
+		}
+		if finding != nil {
+			return finding
+		}
+	}
+	return nil
+}
+
+// hasWaitedForExpectedPorts reports whether a task that lacks an expected port must do without it.
+func (m *monitor) hasWaitedForExpectedPorts(t *cluster.Task) bool {
+	routed, awaited := awaitedPorts(t)
+	servesAwaitedPorts := len(routed)+len(awaited) > 0 && t.CheckPorts(routed, awaited) == nil
+	worksInPart := servesAwaitedPorts || m.health.isHealthy() || slices.ContainsFunc(expectedPorts(t), t.Serves)
+	if worksInPart && m.worksSince.IsZero() {
+		m.worksSince = time.Now()
+	}
+
+	patience := cluster.PortPatience
+	if t.Readiness.Timeout > 0 {
+		patience = min(patience, t.Readiness.Timeout)
+	}
+	return time.Since(m.startedAt) >= patience || (worksInPart && time.Since(m.worksSince) >= furtherPortPatience)
+}

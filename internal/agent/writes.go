@@ -1,0 +1,146 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/changedfiles"
+)
+
+// A failed release goes back only if its tasks have left the data as the old program knows it. This file finds out
+// whether they have. Whatever it cannot prove counts as changed. See ADR 115.
+
+// scanTimeout bounds the scan of all volumes of a task. The report of a crash waits for it.
+const scanTimeout = 10 * time.Second
+
+// errNotLocal is the error of a mount that is no folder of the engine's own: a host folder or a network share.
+var errNotLocal = errors.New("not a local volume")
+
+// markVolumes notes the present moment in each volume to which the container can write. It precedes the start, when
+// the slot's previous task has stopped.
+func (r *runner) markVolumes(ctx context.Context) {
+	t := r.currentTask()
+	mounts := listDataMounts(t)
+	if len(mounts) == 0 || !cluster.BehaviorOf(t.Labels).KeepsNewProgramOnItsData {
+		return
+	}
+
+	info, err := r.inspectContainer(ctx)
+	if err != nil {
+		return
+	}
+
+	r.volumeMarks = map[string]*changedfiles.Mark{}
+	for _, m := range mounts {
+		mark, err := r.markVolume(ctx, info, m.Target)
+		if err != nil {
+			r.log.Debug("cannot watch a mount for changes", "target", m.Target, "error", err)
+			continue
+		}
+		r.volumeMarks[m.Target] = mark
+	}
+}
+
+func (r *runner) markVolume(
+	ctx context.Context,
+	info *container.InspectResponse,
+	target string,
+) (*changedfiles.Mark, error) {
+	i := slices.IndexFunc(info.Mounts, func(m container.MountPoint) bool {
+		return m.Type == mount.TypeVolume && path.Clean(m.Destination) == path.Clean(target)
+	})
+	if i < 0 {
+		return nil, errNotLocal
+	}
+
+	v, err := r.agent.cfg.Engine.InspectVolume(ctx, info.Mounts[i].Name)
+	if err != nil {
+		return nil, err
+	}
+	if v.Options["device"] != "" || !path.IsAbs(v.Mountpoint) {
+		return nil, errNotLocal
+	}
+	return changedfiles.NewMark(v.Mountpoint)
+}
+
+// listDataMounts returns the task's writable mounts whose files outlast it.
+func listDataMounts(t *cluster.Task) (mounts []mount.Mount) {
+	if t.Spec.ContainerSpec == nil {
+		return nil
+	}
+
+	for _, m := range t.Spec.ContainerSpec.Mounts {
+		if cluster.HoldsData(m) {
+			mounts = append(mounts, m)
+		}
+	}
+	return mounts
+}
+
+// scanVolumes returns what has changed in the task's volumes since its start.
+func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+
+	writes := &cluster.Writes{}
+	for _, m := range listDataMounts(r.currentTask()) {
+		mark := r.volumeMarks[m.Target]
+		if mark == nil { // also if an earlier daemon has started the container
+			writes.Volumes = append(writes.Volumes, m.Source)
+			continue
+		}
+
+		files, err := mark.Find(ctx, cluster.MaxChangedFiles)
+		if err != nil {
+			r.log.Info("cannot scan a volume for changes", "volume", m.Source, "error", err)
+		}
+		if err != nil || len(files) > 0 {
+			writes.Volumes = append(writes.Volumes, m.Source)
+		}
+
+		for _, file := range files[:min(len(files), cluster.MaxChangedFiles-len(writes.Files))] {
+			writes.Files = append(writes.Files, cluster.AlertText(path.Join(m.Target, file)))
+		}
+	}
+	return writes
+}
+
+// reportFinalWrites scans the volumes of a task whose container has stopped, if the managers want to know. It must
+// precede the report of the task's end, on which they decide.
+func (r *runner) reportFinalWrites(ctx context.Context) {
+	readiness := r.currentTask().Readiness
+	if readiness == nil || !readiness.ReportsWrites || r.containerID == "" {
+		return
+	}
+
+	info, err := r.inspectContainer(ctx)
+	if err != nil || info.State.Running {
+		return
+	}
+
+	// A container that was only created has written nothing.
+	writes := &cluster.Writes{}
+	if info.State.Status != container.StateCreated {
+		writes = r.scanVolumes(ctx)
+	}
+	writes.IsFinal = true
+	r.reportWrites(writes)
+}
+
+// answerScanRequest scans the volumes of a running container once for each [cluster.WriteCheck].
+func (m *monitor) answerScanRequest(ctx context.Context, t *cluster.Task) {
+	isAsked := t.Readiness != nil && t.Readiness.ScansNow
+	if isAsked && !m.hasScanned {
+		if writes := m.runner.scanVolumes(ctx); ctx.Err() == nil {
+			m.runner.reportWrites(writes)
+		}
+	}
+	m.hasScanned = isAsked
+}
