@@ -85,7 +85,8 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	case cluster.KindTask:
 		before, existed := e.Old.(*cluster.Task)
 		after, exists := e.New.(*cluster.Task)
-		if existed && exists && before.Version == after.Version && phaseOf(before) == phaseOf(after) {
+		isSameTask := existed && exists && before.Version == after.Version
+		if isSameTask && phaseOf(before) == phaseOf(after) && startsToListen(before) == startsToListen(after) {
 			return
 		}
 
@@ -103,6 +104,11 @@ func phaseOf(t *cluster.Task) swarm.TaskState {
 		return swarm.TaskStateNew
 	}
 	return t.Status.State
+}
+
+// startsToListen reports whether a task listens before it is ready, which ends a gap for other services.
+func startsToListen(t *cluster.Task) bool {
+	return t.Status.State == swarm.TaskStateStarting && t.HasListener()
 }
 
 // isSamePeer reports whether two records of a node agree in everything that networks are derived from.

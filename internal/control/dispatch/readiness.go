@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"reflect"
@@ -13,14 +14,25 @@ import (
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
+// These limit what a node can add to a task's record with [cluster.Writes].
+const (
+	maxScannedVolumes = 64
+	maxSourceLength   = 512
+)
+
 // readinessInputs is what the [cluster.Readiness] of every task depends on, besides its service.
 type readinessInputs struct {
 	storesDiagnosis bool // all managers keep what the nodes report about it
+	storesStartup   bool // they also keep the reports of Level7
 	hasEdge         bool // without the edge, no label defines a route
 }
 
 func readinessInputsOf(snap *store.Snapshot) readinessInputs {
-	return readinessInputs{storesDiagnosis: snap.ManagersSupport(cluster.Level6), hasEdge: snap.Edge() != nil}
+	return readinessInputs{
+		storesDiagnosis: snap.ManagersSupport(cluster.Level6),
+		storesStartup:   snap.ManagersSupport(cluster.Level7),
+		hasEdge:         snap.Edge() != nil,
+	}
 }
 
 // readinessOf returns what the task's node must know to judge whether it is ready, or nil if there is nothing.
@@ -36,13 +48,37 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	}
 
 	spec := specToServe(v.snap, svc, t)
-	if cached, ok := v.readiness.Load(spec); ok {
-		return cached.(*cluster.Readiness)
+	cached, ok := v.readiness.Load(spec)
+	if !ok {
+		cached = v.deriveReadiness(spec)
+		v.readiness.Store(spec, cached)
 	}
 
-	readiness := v.deriveReadiness(spec)
-	v.readiness.Store(spec, readiness)
+	readiness := cached.(*cluster.Readiness)
+	stack := v.snap.StackOf(svc)
+	if v.readinessInputs.storesStartup && mayGoBack(stack, svc, t) {
+		readiness = new(*cmp.Or(readiness, &cluster.Readiness{}))
+		readiness.ReportsWrites = true
+
+		check := stack.ActiveWriteCheck()
+		readiness.ScansNow = check != nil && slices.Contains(check.Services, svc.ID)
+	}
 	return readiness
+}
+
+// mayGoBack reports whether a task runs a new image on its service's data, in a revision that has not gone live. Its
+// writes then decide whether the earlier image may return. stack may be nil.
+func mayGoBack(stack *cluster.Stack, svc *cluster.Service, t *cluster.Task) bool {
+	if stack == nil || stack.Rollout == nil || !cluster.BehaviorOf(t.Labels).KeepsNewProgramOnItsData {
+		return false
+	}
+
+	ran := svc.Spec
+	ran.TaskTemplate = t.Spec
+	return slices.ContainsFunc(stack.Rollout.Changes, func(c *cluster.ServiceChange) bool {
+		hasBegun := c.Progress != cluster.ChangeWaits || c.Before != nil
+		return c.ID == svc.ID && hasBegun && cluster.MayHaveUpgradedData(c.Before, &ran)
+	})
 }
 
 // specToServe returns the spec whose routes and ports a task must serve. That is its service's, unless a rollout has
@@ -70,7 +106,10 @@ func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
 	}
 
 	// A task on the host's network would report the sockets of the whole machine.
+	behavior := cluster.BehaviorOf(spec.Labels)
 	if !cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
+		_, hasQueueLabel := spec.Labels[cluster.LabelQueueTimeout]
+		r.ReportsSockets = v.readinessInputs.storesStartup && (behavior.QueuesRequests || hasQueueLabel)
 		r.Published = cluster.PublishedTargets(spec)
 		if v.readinessInputs.hasEdge {
 			r.Routed = cluster.RoutedPorts(spec)
@@ -78,11 +117,13 @@ func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
 	}
 
 	hasPorts := len(r.Routed)+len(r.Published) > 0
-	if !hasPorts && r.Timeout == 0 {
+	isWatched := v.readinessInputs.storesStartup && behavior.JudgesAtTheEnd
+	r.ReportsSettling = isWatched && !hasPorts && !cluster.HasOwnMonitorPeriod(spec)
+	if !hasPorts && r.Timeout == 0 && !r.ReportsSockets && !r.ReportsSettling {
 		return nil
 	}
 
-	wantsToWait := cluster.BehaviorOf(spec.Labels).WaitsForPorts && cluster.WaitsForPorts(spec.Labels)
+	wantsToWait := behavior.WaitsForPorts && cluster.WaitsForPorts(spec.Labels)
 	r.AwaitsPorts = wantsToWait && !sharesNetworkNamespace(v.snap, spec)
 	return r
 }
@@ -155,12 +196,42 @@ func setDiagnosis(t *cluster.Task, st *protocol.TaskStatus) {
 	}
 
 	s := st.Sockets
-	if s == nil || max(len(s.Listening), len(s.Forwarded), len(s.Only)) > cluster.MaxSockets {
+	if s == nil || max(len(s.Listening), len(s.Forwarded), len(s.Only), len(s.IPv6Only)) > cluster.MaxSockets {
 		return
 	}
 
 	// The zone of an IPv6 address can be any text, and messages quote these addresses.
 	if !slices.ContainsFunc(s.Listening, func(a netip.AddrPort) bool { return a.Addr().Zone() != "" }) {
 		t.Sockets = s
+	}
+}
+
+// setStartup copies what a report says about the task's start and its writes, within their size limits. isStored is
+// false while a manager would drop those fields.
+func setStartup(t *cluster.Task, st *protocol.TaskStatus, isStored bool) {
+	t.Startup, t.Writes = cluster.Startup{}, nil
+	if !isStored {
+		if t.Sockets != nil {
+			t.Sockets.IPv6Only = nil
+		}
+		return
+	}
+
+	t.Startup = st.Startup
+	w := st.Writes
+	if w == nil || len(w.Volumes) > maxScannedVolumes { // without a report, the volumes count as changed
+		return
+	}
+
+	t.Writes = &cluster.Writes{IsFinal: w.IsFinal}
+	for _, source := range w.Volumes {
+		if len(source) > maxSourceLength {
+			t.Writes = nil
+			return
+		}
+		t.Writes.Volumes = append(t.Writes.Volumes, source)
+	}
+	for _, file := range w.Files[:min(len(w.Files), cluster.MaxChangedFiles)] {
+		t.Writes.Files = append(t.Writes.Files, cluster.AlertText(file))
 	}
 }

@@ -300,6 +300,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 	tasks := map[string]*cluster.Task{}
 	keepsHints := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
 	keepsDiagnosis := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level6) })
+	keepsStartup := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level7) })
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
@@ -342,6 +343,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			}
 			if keepsDiagnosis() {
 				setDiagnosis(t, &st)
+				setStartup(t, &st, keepsStartup())
 			}
 		}
 

@@ -40,6 +40,10 @@ type planBuilder struct {
 	meeting *homes.Meeting
 	// lastReady returns the task that has become ready most recently, or nil. It searches once.
 	lastReady func() *cluster.Task
+	// lastReadyWithSpec is the same among the tasks with the spec in force.
+	lastReadyWithSpec func() *cluster.Task
+	// lendsNamespace returns the result of hasBorrower. It searches once.
+	lendsNamespace func() bool
 	// presentHostnames returns the result of findPresentHostnames. It searches once.
 	presentHostnames func() map[string]string
 	// claims holds the claims of the service's slots, by claim ID.
@@ -59,9 +63,11 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 		meeting:      homes.FindMeeting(snap, svc),
 		usesMesh:     snap.NeedsMesh(svc),
 		writingSteps: findWritingSteps(snap, svc),
-		lastReady:    sync.OnceValue(func() *cluster.Task { return findLastReady(snap, svc) }),
 
-		presentHostnames: sync.OnceValue(func() map[string]string { return findPresentHostnames(snap, svc) }),
+		lastReady:         sync.OnceValue(func() *cluster.Task { return findLastReady(snap, svc, false) }),
+		lastReadyWithSpec: sync.OnceValue(func() *cluster.Task { return findLastReady(snap, inForce, true) }),
+		lendsNamespace:    sync.OnceValue(func() bool { return hasBorrower(snap, svc) }),
+		presentHostnames:  sync.OnceValue(func() map[string]string { return findPresentHostnames(snap, svc) }),
 	}, hasTemplate
 }
 
@@ -125,6 +131,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	if svc.JobStatus == nil {
 		if behavior.WaitsForPorts {
 			t.AwaitedPorts = b.findAwaitedPorts(svc)
+			t.ExpectedPorts = b.findExpectedPorts(svc, t.AwaitedPorts)
 		}
 		t.IsSpared = behavior.HasReadyTimeout && mayBeMigrating(svc)
 		t.TakesVIP = behavior.KeepsAddress && b.takesVIP(svc, t)

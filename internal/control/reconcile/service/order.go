@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -26,11 +27,11 @@ func (b *planBuilder) startsFirst() bool {
 	return isExplicit || !b.lendsNamespace()
 }
 
-// lendsNamespace reports whether another service of the stack runs in a namespace of this service's tasks.
-func (b *planBuilder) lendsNamespace() bool {
-	stack := b.svc.Spec.Labels[cluster.LabelStack]
-	name := strings.TrimPrefix(b.svc.Spec.Name, stack+"_")
-	return slices.ContainsFunc(homes.PlannedServices(b.snap, stack), func(other *cluster.Service) bool {
+// hasBorrower reports whether another service of the stack runs in a namespace of this service's tasks.
+func hasBorrower(snap *store.Snapshot, svc *cluster.Service) bool {
+	stack := svc.Spec.Labels[cluster.LabelStack]
+	name := strings.TrimPrefix(svc.Spec.Name, stack+"_")
+	return slices.ContainsFunc(homes.PlannedServices(snap, stack), func(other *cluster.Service) bool {
 		return slices.Contains(cluster.Donors(&other.Spec.TaskTemplate), name)
 	})
 }

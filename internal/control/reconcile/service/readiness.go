@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -29,13 +30,66 @@ func (b *planBuilder) findAwaitedPorts(svc *cluster.Service) []uint16 {
 	return cluster.TargetsToKeepServing(cmp.Or(svc.PreviousSpec, &svc.Spec), &svc.Spec, last)
 }
 
+// findExpectedPorts returns the [cluster.Task.ExpectedPorts] for a new task of svc that has the given AwaitedPorts.
+func (b *planBuilder) findExpectedPorts(svc *cluster.Service, awaited []uint16) []uint16 {
+	// The program behind a lent namespace starts only once the lender is running.
+	if !cluster.WaitsForPorts(svc.Spec.Labels) || !b.snap.ManagersSupport(cluster.Level7) || b.lendsNamespace() {
+		return nil
+	}
+
+	// After a rollback, the failed version says nothing about the one that returns.
+	last := cmp.Or(b.lastReadyWithSpec(), b.lastReady())
+	published := cluster.PublishedTargets(&svc.Spec)
+	if len(published) == 0 {
+		return listFormerPorts(svc, last)
+	}
+
+	expected := slices.DeleteFunc(published, func(port uint16) bool {
+		return slices.Contains(awaited, port) || wasIdle(svc, last, port)
+	})
+	if len(expected) == 0 {
+		return nil
+	}
+	return expected[:min(len(expected), cluster.MaxSockets)]
+}
+
+// wasIdle reports whether the task last, which may be nil, has run with a published port on which it did not listen.
+// Such a port may be unused on purpose. A program that listens on loopback alone has no such purpose.
+func wasIdle(svc *cluster.Service, last *cluster.Task, port uint16) bool {
+	if last == nil || last.Serves(port) || last.ListensOnlyOnLoopback() {
+		return false
+	}
+
+	spec := &svc.Spec
+	if !last.MatchesService(svc) {
+		spec = cmp.Or(svc.PreviousSpec, spec)
+	}
+	return slices.Contains(cluster.PublishedTargets(spec), port)
+}
+
+// listFormerPorts returns the ports at which other services have reached the task last, which may be nil. A route has
+// its own check, so its service needs none.
+func listFormerPorts(svc *cluster.Service, last *cluster.Task) []uint16 {
+	if last == nil || svc.WantsEdge() {
+		return nil
+	}
+
+	ports := last.ListServedPorts()
+	if len(ports) > 0 && last.CheckFormerPorts() != nil && !last.MatchesService(svc) {
+		ports = slices.Concat(ports, last.ExpectedPorts) // its move to other ports may be the mistake that is now fixed
+	}
+	return ports[:min(len(ports), cluster.MaxSockets)]
+}
+
 // findLastReady returns the task with known sockets that has become ready most recently, or nil. It may have ended.
-func findLastReady(snap *store.Snapshot, svc *cluster.Service) (last *cluster.Task) {
+func findLastReady(snap *store.Snapshot, svc *cluster.Service, needsSpec bool) (last *cluster.Task) {
 	for t := range snap.TasksByService(svc.ID) {
 		if t.Sockets == nil || t.RunningAt.IsZero() {
 			continue
 		}
-		if last == nil || t.RunningAt.After(last.RunningAt) {
+
+		isLater := last == nil || t.RunningAt.After(last.RunningAt)
+		if isLater && (!needsSpec || t.MatchesService(svc)) {
 			last = t
 		}
 	}

@@ -1,6 +1,8 @@
 package service
 
 import (
+	"slices"
+
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -10,15 +12,15 @@ import (
 
 // isStoppedForRestore reports whether the service's stack is replacing its data.
 func isStoppedForRestore(snap *store.Snapshot, svc *cluster.Service) bool {
-	stack, _ := store.Get[*cluster.Stack](snap, svc.Spec.Labels[cluster.LabelStack])
-	return stack.IsStoppedForRestore()
+	return snap.StackOf(svc).IsStoppedForRestore()
 }
 
-// restoredServices returns the services that the event of a stack stops or starts.
-func restoredServices(snap *store.Snapshot, e store.Event) (keys []reconcile.Key) {
+// stoppedServices returns the services that the event of a stack stops or starts.
+func stoppedServices(snap *store.Snapshot, e store.Event) (keys []reconcile.Key) {
 	old, _ := e.Old.(*cluster.Stack)
 	stack, _ := e.New.(*cluster.Stack)
-	if old.IsStoppedForRestore() == stack.IsStoppedForRestore() {
+	hasSameCheck := slices.Equal(listStoppedForWriteCheck(old), listStoppedForWriteCheck(stack))
+	if hasSameCheck && old.IsStoppedForRestore() == stack.IsStoppedForRestore() {
 		return nil
 	}
 

@@ -6,7 +6,7 @@
 // a new leader continues where the old one stopped.
 //
 // The planner writes the desired state of tasks, the claims of slots while their service exists, and the service's
-// UpdateStatus and Canary. It changes a service's Spec only for an automatic rollback. Choosing nodes and addresses is
+// UpdateStatus, Canary and Gap. It changes a service's Spec only for an automatic rollback. Choosing nodes and addresses is
 // left to packages placement and address. It never deletes a task either: it sets the desired state to remove, and
 // package reap deletes it.
 //
@@ -38,7 +38,8 @@
 // (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
 // slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
 // handover.go one whose successor is not prepared; relocate.go, side.go and takeback.go cover special cases.
-// hostname.go and keptfiles.go say what a new task inherits from the previous one.
+// hostname.go and keptfiles.go say what a new task inherits from the previous one. gap.go lets connections wait while
+// a service has no ready task.
 package service
 
 import (
@@ -131,7 +132,7 @@ func ownKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	case cluster.KindVolume:
 		return volumeUsers(snap, e)
 	case cluster.KindStack:
-		return restoredServices(snap, e)
+		return stoppedServices(snap, e)
 	case cluster.KindSwarm:
 		return Planner{}.AllKeys(snap) // its labels may release tasks that stay for their data
 	case cluster.KindEdge:
@@ -181,6 +182,7 @@ func serviceChanged(old, svc *cluster.Service) bool {
 		!reflect.DeepEqual(old.JobStatus, svc.JobStatus) ||
 		!reflect.DeepEqual(old.Held, svc.Held) ||
 		!reflect.DeepEqual(old.Canary, svc.Canary) ||
+		old.Gap != svc.Gap ||
 		old.Replicas() != svc.Replicas()
 }
 
@@ -209,14 +211,14 @@ func nodeChanged(a, b *cluster.Node) bool {
 		!maps.Equal(a.Description.Engine.Labels, b.Description.Engine.Labels)
 }
 
-// awaitsRunningTasks reports whether the task's service is being updated or rebalanced. Both advance when a new task
-// starts running.
+// awaitsRunningTasks reports whether the task's service is being updated or rebalanced, or is in a gap. All of these
+// advance when a new task starts running.
 func awaitsRunningTasks(snap *store.Snapshot, t *cluster.Task) bool {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok {
 		return false
 	}
-	if svc.ShouldRebalance() {
+	if svc.ShouldRebalance() || svc.Gap.IsOpen() {
 		return true
 	}
 
@@ -261,17 +263,28 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	b, hasTemplate := newPlanBuilder(snap, svc, env)
-	if isStoppedForRestore(snap, svc) {
+	switch {
+	case isStoppedForRestore(snap, svc):
 		b.stopForRestore()
-		return b.plan
+	case b.isStoppedForWriteCheck():
+		b.stopForWriteCheck()
+	default:
+		b.reconcileTasks(hasTemplate)
 	}
 
+	b.trackGap()
+	return b.plan
+}
+
+// reconcileTasks plans the tasks of a service that its stack does not keep stopped.
+func (b *planBuilder) reconcileTasks(hasTemplate bool) {
 	b.recordHostnames()
 	b.reconcileSideTasks()
 
+	svc := b.stored
 	switch m := svc.Spec.Mode; {
 	case !hasTemplate:
-		for t := range snap.TasksByService(id) {
+		for t := range b.snap.TasksByService(svc.ID) {
 			b.removeTask(t, "it waits with an earlier template")
 		}
 	case b.handDownPlacement(): // the rest is planned once that is committed
@@ -287,6 +300,4 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	default:
 		b.reconcileReplicated(svc.Replicas())
 	}
-
-	return b.plan
 }

@@ -1,0 +1,39 @@
+package service
+
+import (
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+)
+
+// listStoppedForWriteCheck returns the IDs of the services that a stack's rollout wants stopped, so that their volumes
+// can be scanned at rest. The stack may be nil.
+func listStoppedForWriteCheck(stack *cluster.Stack) []string {
+	if check := stack.ActiveWriteCheck(); check != nil {
+		return check.Stopping
+	}
+	return nil
+}
+
+func (b *planBuilder) isStoppedForWriteCheck() bool {
+	return slices.Contains(listStoppedForWriteCheck(b.snap.StackOf(b.stored)), b.svc.ID)
+}
+
+// stopForWriteCheck replaces each task that may run the service's template by a task that waits. The waiting task starts
+// if the service keeps that template, and is replaced like any outdated task if the service goes back.
+func (b *planBuilder) stopForWriteCheck() {
+	active, _ := b.loadSlots()
+	for _, s := range active {
+		cur := s.current
+		if cur.DesiredState != swarm.TaskStateRunning || cur.Ended() || !cur.MatchesService(b.svc) {
+			continue
+		}
+
+		t := b.newTask(s.slotID)
+		t.Attempt = cur.Attempt
+		b.deferStart(t)
+		b.replaceTask(s, t, "its volumes are checked before a rollback")
+	}
+}
