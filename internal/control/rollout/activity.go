@@ -20,6 +20,8 @@ const (
 	ChangingServices
 	// Restoring comes in place of the first two, and lasts until the services may start on the restored data.
 	Restoring
+	// CheckingWrites follows a failure if the undo depends on what running tasks have written.
+	CheckingWrites
 	// Undoing follows a failure.
 	Undoing
 )
@@ -31,6 +33,8 @@ func (v *View) Activity() Activity {
 		return Restoring
 	case len(r.Undo) > 0:
 		return Undoing
+	case r.WriteCheck != nil:
+		return CheckingWrites
 	case r.Preparation != nil:
 		return Preparing
 	case r.Checkpoint != nil && !r.Checkpoint.IsDone:
@@ -54,6 +58,8 @@ func (v *View) rules() activityRules {
 		return takingCheckpoint{v}
 	case Restoring:
 		return restoring{v}
+	case CheckingWrites:
+		return checkingWrites{v}
 	case Undoing:
 		return undoing{v}
 	}

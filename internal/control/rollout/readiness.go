@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -56,7 +57,14 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 	for _, t := range v.tasksOf(c.Name) {
 		// The task's own verdict may be older than a timeout that this revision has raised.
 		isOverdue := t.Finding != nil && t.Finding.IsOverdue && t.WantsToRun() && !t.Ended()
-		if isOverdue && v.hasPassed(t.CreatedAt.Add(timeout)) {
+		switch {
+		case t.Startup.IsIdle && t.WantsToRun() && !t.Ended() && v.hadTimeToStart(s):
+			cause := cmp.Or(t.Finding, &cluster.Finding{Message: "has not passed its health check"})
+			return v.Fail(c.Name, cause.Message+"; it has been idle for a minute")
+		case !isOverdue || !v.hasPassed(t.CreatedAt.Add(timeout)):
+		case t.HasListener(): // a program opens its port after its migrations
+			return v.Fail(c.Name, t.Finding.Message)
+		default:
 			return failedBy(c.Name, t.Finding.Message) // going back would kill what may be a migration
 		}
 	}
@@ -75,6 +83,49 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 		return v.Fail(c.Name, fmt.Sprintf("no node took its new task within %s: %s", timeout, reason))
 	}
 	return nil
+}
+
+// hadTimeToStart reports whether the stack's other services have been ready for so long that an idle task of this
+// service cannot be waiting for them.
+func (v *View) hadTimeToStart(s *cluster.Service) bool {
+	readyAt, areReady := v.findOthersReadyAt(s)
+	return areReady && v.hasPassed(readyAt.Add(cluster.IdleTime))
+}
+
+// findUnreachableTask returns the trouble with a changed service whose new task runs, but which its clients cannot
+// reach, or nil. A port that is merely idle is no trouble, since it may be unused on purpose.
+func (v *View) findUnreachableTask(c *cluster.ServiceChange) *Trouble {
+	s := v.services[c.Name]
+	if s == nil || c.Spec == nil || c.Progress != cluster.ChangeMade || !cluster.WaitsForPorts(s.Spec.Labels) {
+		return nil
+	}
+
+	published := cluster.PublishedTargets(&s.Spec)
+	for _, t := range v.tasksOf(c.Name) {
+		if !t.Startup.HasMissedPorts || !status.IsRunning(v.snap, t) || t.CreatedAt.Before(v.rollout.StartedAt) {
+			continue
+		}
+
+		var finding *cluster.Finding
+		switch {
+		case len(published) > 0 && t.ListensOnlyOnLoopback():
+			finding = t.CheckPorts(nil, published)
+		case len(published) == 0 && v.hasUnchangedClient(s):
+			finding = t.CheckFormerPorts()
+		}
+		if finding != nil {
+			return v.Fail(c.Name, finding.Message)
+		}
+	}
+	return nil
+}
+
+// hasUnchangedClient reports whether a service that the revision leaves alone depends on s. Nothing can have told that
+// service about a new port.
+func (v *View) hasUnchangedClient(s *cluster.Service) bool {
+	return slices.ContainsFunc(v.rollout.Unchanged, func(name string) bool {
+		return v.services[name] != nil && v.services[name].DependsOn(s.Spec.Name)
+	})
 }
 
 // findLongWaitForNode returns why no node takes a task of the change, if that has lasted for the ready timeout. Nodes

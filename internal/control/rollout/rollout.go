@@ -9,7 +9,8 @@
 //  3. A service with steps or canaries gets its template first ([Interim]). Packages hold and service run them. It gets
 //     its ports, routes and replicas when they have passed.
 //  4. The services that did not change must still pass their health checks ([View.TasksToRecheck]).
-//  5. [View.Trouble] ends the rollout, after the moves of [View.Undo]. Otherwise the revision is live once all is up.
+//  5. [View.Trouble] ends the rollout, after a check of the volumes ([View.BeginWriteCheck]) and the moves of
+//     [View.Undo]. Otherwise the revision is live once all is up.
 //
 // The scenario files in testdata pin these decisions.
 package rollout
@@ -92,6 +93,10 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		if !verdict.ChangesAt.IsZero() {
 			v.lookAgainAt(verdict.ChangesAt)
 		}
+	}
+
+	if stack.IsRollingOut() && v.Activity() == ChangingServices {
+		v.reviseVerdicts()
 	}
 	return v
 }

@@ -2,9 +2,11 @@ package rollout_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,6 +35,8 @@ type scene struct {
 	control *control.Control
 	stacks  *stacks.Controller
 	mode    mode
+	// lastScan is what the nodes report for a task that stops after a first scan.
+	lastScan cluster.Writes
 }
 
 // registries knows every image, and none of them declares a volume.
@@ -45,7 +49,12 @@ func (registries) DeclaredVolumes(context.Context, string, *registry.AuthConfig)
 func newScene(t *testing.T, m mode) *scene {
 	c, workers := controltest.NewWorkers(t, registries{})
 	workers.Stalls = func(t *cluster.Task) bool { return !t.IsSide() && len(t.Spec.ContainerSpec.Env) > 0 }
-	return &scene{workers, c, stacks.New(c), m}
+	return &scene{
+		Workers: workers,
+		control: c,
+		stacks:  stacks.New(c),
+		mode:    m,
+	}
 }
 
 // run returns what the commands that begin with ">" have led to. The others only set the scene.
@@ -91,9 +100,29 @@ func (s *scene) do(command string) (err error) {
 	case "promote":
 		err = s.control.PromoteService(s.Context(), stackName+"_"+args[0])
 	case "crash":
-		err = s.crash(args[0], cluster.FindingOutOfMemory)
+		err = s.crash(args[0], cluster.FindingOutOfMemory, s.parseWrites(args[1:]))
+	case "crash-late":
+		err = s.changeTask(args[0], swarm.TaskStateRunning, s.fail)
+	case "start":
+		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Store.Now())
+		})
+	case "idle":
+		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) { t.Startup.IsIdle = true })
+	case "settling":
+		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.Startup.IsSettling = true
+			t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Store.Now())
+		})
+	case "listen":
+		err = s.listen(args[0], args[1])
+	case "scan":
+		s.lastScan = *s.parseWrites(args[2:])
+		err = s.scan(args[0], s.parseWrites(args[1:2]))
+	case "wait":
+		time.Sleep(time.Duration(s.parseNumber(args[0])) * time.Second)
 	case "cannot-start":
-		err = s.crash(args[0], cluster.FindingNoProgram)
+		err = s.crash(args[0], cluster.FindingNoProgram, nil)
 	case "end-hook":
 		err = s.endHook(args[0], s.parseNumber(args[1]))
 	case "volumes-answer":
@@ -110,6 +139,7 @@ func (s *scene) settle() {
 	for quietRounds := 0; quietRounds < 2; quietRounds++ {
 		before := s.Store.Index()
 		s.Settle()
+		s.reportLastScans()
 
 		term, cancel := context.WithTimeout(s.Context(), 6*time.Second)
 		s.stacks.RunRollouts(term, s.Store, slog.New(slog.DiscardHandler))
@@ -150,6 +180,8 @@ func (s *scene) applySettings(spec *swarm.ServiceSpec, settings []string) {
 			container.Image = "app:" + key
 		case "stalls":
 			container.Env = []string{"STALLS=1"}
+		case "needs":
+			spec.Labels["shoal.depends-on"] = value
 		case "replicas":
 			spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(s.parseNumber(value)))}
 		case "port":
@@ -209,19 +241,82 @@ func (s *scene) update(name string, settings []string, options control.UpdateOpt
 	return err
 }
 
-// crash fails a task of the service that is starting.
-func (s *scene) crash(name string, cause cluster.FindingKind) error {
-	tasks := s.Tasks(s.service(name).ID)
-	i := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return t.Status.State == swarm.TaskStateStarting })
-	if i < 0 {
-		return fmt.Errorf("no task of %s is starting", name)
-	}
+// crash fails a task of the service that is starting. writes is nil if its node does not scan.
+func (s *scene) crash(name string, cause cluster.FindingKind, writes *cluster.Writes) error {
+	return s.changeTask(name, swarm.TaskStateStarting, func(t *cluster.Task) {
+		t.Finding, t.Writes = &cluster.Finding{Kind: cause, Message: "the cause"}, writes
+		s.fail(t)
+	})
+}
 
-	t := cluster.ShallowCopy(tasks[i])
-	t.Finding = &cluster.Finding{Kind: cause, Message: "the cause"}
+func (s *scene) fail(t *cluster.Task) {
 	t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed, Err: "exit 1"}, s.Store.Now())
+}
+
+// changeTask makes a node's report about a task of the service that is in the given state.
+func (s *scene) changeTask(name string, state swarm.TaskState, change func(*cluster.Task)) error {
+	tasks := s.Tasks(s.service(name).ID)
+	i := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return t.Status.State == state })
+	if i < 0 {
+		return fmt.Errorf("no task of %s is %s", name, state)
+	}
+	return s.report(tasks[i], change)
+}
+
+func (s *scene) report(t *cluster.Task, change func(*cluster.Task)) error {
+	t = cluster.ShallowCopy(t)
+	change(t)
 	_, _, err := s.Store.Propose(s.Context(), []store.Group{{Changes: []store.Change{store.PutState(t)}}})
 	return err
+}
+
+// listen lets a starting task of the service count as running with one socket, whatever ports it has waited for.
+func (s *scene) listen(name, socket string) error {
+	return s.changeTask(name, swarm.TaskStateStarting, func(t *cluster.Task) {
+		t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(socket)}}
+		t.Startup.HasMissedPorts = slices.ContainsFunc(t.ExpectedPorts, func(port uint16) bool { return !t.Serves(port) })
+		t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Store.Now())
+	})
+}
+
+// parseWrites returns the final report for the word "wrote" or "clean", and nil without a word.
+func (s *scene) parseWrites(words []string) *cluster.Writes {
+	switch strings.Join(words, " ") {
+	case "":
+		return nil
+	case "wrote":
+		return &cluster.Writes{Volumes: []string{"data"}, Files: []string{"/data/schema"}, IsFinal: true}
+	case "clean":
+		return &cluster.Writes{IsFinal: true}
+	}
+
+	s.Fatalf("got %q, want wrote or clean", words)
+	return nil
+}
+
+// scan answers the request for a scan of the service's tasks, if there is one.
+func (s *scene) scan(name string, writes *cluster.Writes) (err error) {
+	service := s.service(name)
+	check := s.Store.Snapshot().StackOf(service).ActiveWriteCheck()
+	if check == nil || !slices.Contains(check.Services, service.ID) {
+		return fmt.Errorf("%s is not asked for a scan", name)
+	}
+
+	writes.IsFinal = false
+	for _, t := range s.Tasks(service.ID) {
+		if t.MatchesService(service) && !t.Ended() {
+			err = errors.Join(err, s.report(t, func(t *cluster.Task) { t.Writes = writes }))
+		}
+	}
+	return err
+}
+
+func (s *scene) reportLastScans() {
+	for t := range store.List[*cluster.Task](s.Store.Snapshot()) {
+		if t.Ended() && t.Writes != nil && !t.Writes.IsFinal {
+			plantest.Change(s.Swarm, t.ID, func(t *cluster.Task) { t.Writes = new(s.lastScan) })
+		}
+	}
 }
 
 func (s *scene) endHook(name string, code int) error {

@@ -130,6 +130,9 @@ func describeOutcome(o *cluster.Outcome) string {
 	for _, name := range o.Stayed {
 		parts = append(parts, name+" stayed")
 	}
+	for _, file := range o.ChangedFiles {
+		parts = append(parts, "changed "+file)
+	}
 	for _, restriction := range o.KeptRestrictions {
 		parts = append(parts, "kept "+restriction)
 	}

@@ -42,7 +42,7 @@ func (v *View) findFailedService() *Trouble {
 		return nil
 	}
 	for _, c := range v.rollout.Changes {
-		if t := cmp.Or(v.findDeadPort(c), v.findFailure(c)); t != nil {
+		if t := cmp.Or(v.findDeadPort(c), v.findFailure(c), v.findUnreachableTask(c)); t != nil {
 			return t
 		}
 	}

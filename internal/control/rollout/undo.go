@@ -15,6 +15,8 @@ type UndoPlan struct {
 	Changes []*cluster.ServiceChange
 	// Stayed names the services that would go back, but have data which an old program may not read.
 	Stayed []string
+	// ChangedFiles holds some of the files that those services have changed.
+	ChangedFiles []string
 	// KeptRestrictions describes the restrictions of the failed revision that stay in force, such as "egress list of
 	// shop_web".
 	KeptRestrictions []string
@@ -62,6 +64,7 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			continue
 		case way.KeepsNewProgram(v.snap, s):
 			plan.Stayed = append(plan.Stayed, c.Name)
+			plan.ChangedFiles = append(plan.ChangedFiles, way.FindNewWrites(v.snap, s).Files...)
 			continue
 		}
 

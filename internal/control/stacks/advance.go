@@ -71,10 +71,22 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 		return true
 	}
 
-	if view.Activity() == rollout.TakingCheckpoint {
+	switch view.Activity() {
+	case rollout.TakingCheckpoint:
 		return d.advanceCheckpoint(stack, view)
+	case rollout.CheckingWrites:
+		return d.advanceWriteCheck(stack.Rollout.WriteCheck, view)
 	}
 	return d.advanceServices(ctx, stack, view, room)
+}
+
+// advanceWriteCheck has the services stopped whose first scans have found nothing. It reports whether it has done that.
+func (d draft) advanceWriteCheck(check *cluster.WriteCheck, view *rollout.View) bool {
+	ids, isDue := view.ServicesToStop()
+	if isDue {
+		check.Stopping, check.StoppingAt = ids, d.m.Store.Now()
+	}
+	return isDue
 }
 
 // advanceServices makes the moves that are due, and records the revision's state. It reports whether there may be more.
@@ -106,11 +118,35 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 		d.stop(stack, view, refused)
 		return true
 	case view.State() == cluster.RevisionLive:
+		d.recordChangedServices(stack)
 		o.State, o.WasLive, stack.Rollout = cluster.RevisionLive, true, nil
 	default:
 		o.State = view.State()
 	}
 	return false
+}
+
+// recordChangedServices notes which services have got new tasks from a revision that goes live, so that a crash soon
+// afterwards can be traced to it.
+func (d draft) recordChangedServices(stack *cluster.Stack) {
+	for i := range len(stack.Outcomes) - 1 {
+		stack.Outcomes[i].LiveAt, stack.Outcomes[i].Changed = time.Time{}, nil
+	}
+	if stack.Rollout.IsRollback || !d.snapshot().ManagersSupport(cluster.Level7) {
+		return
+	}
+
+	var changed []string
+	for _, c := range stack.Rollout.Changes {
+		if c.Spec != nil && c.Before != nil && !cluster.SameTemplateButForRestarts(c.Before, c.Spec) {
+			changed = append(changed, c.Name)
+		}
+	}
+
+	// A deploy that changes nothing has a rollout too, for the same revision.
+	if len(changed) > 0 {
+		stack.Latest().LiveAt, stack.Latest().Changed = d.m.Store.Now(), changed
+	}
 }
 
 // noteAccess sets the [cluster.ServiceChange.AccessDigest] of a change that will still write its service.
@@ -256,8 +292,16 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 		return
 	}
 
+	activity := view.Activity()
+	if check := view.BeginWriteCheck(t); check != nil {
+		r.WriteCheck, o.State = check, cluster.RevisionRolling
+		return
+	}
+	r.WriteCheck = nil
+
 	// An image that could not be pulled was never tried, and its registry may be back at the next check.
-	if r.FollowsTags && t.GoesBack && view.Activity() == rollout.ChangingServices {
+	wasTried := activity == rollout.ChangingServices || activity == rollout.CheckingWrites
+	if r.FollowsTags && t.GoesBack && wasTried {
 		for _, c := range r.Changes {
 			d.editService(c.ID, func(s *cluster.Service) { s.RejectImage(c.Spec) })
 		}
@@ -275,6 +319,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	if d.snapshot().ManagersSupport(cluster.Level6) {
 		o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
 	}
+	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)] // only Level7 reports any
 
 	o.State, o.Service, o.Reason, o.WentBack = t.State, t.Service, shorten(t.Reason), t.GoesBack
 	if len(r.Undo) > 0 {

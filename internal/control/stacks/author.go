@@ -44,7 +44,7 @@ func authorOf(snap *store.Snapshot, who roles.Person, stack string) (cluster.Aut
 // findRevocation returns the trouble of a rollout whose author has lost the role for its remaining changes, or nil.
 func findRevocation(snap *store.Snapshot, stack *cluster.Stack, view *rollout.View) *rollout.Trouble {
 	r := stack.Rollout
-	isGoingBack := r.IsRollback || len(r.Undo) > 0
+	isGoingBack := r.IsRollback || len(r.Undo) > 0 || r.WriteCheck != nil
 	hasNothingToStop := (isGoingBack || view.IsWritten()) && view.Activity() != rollout.Restoring // a restore discards writes
 	if len(r.Author.Accounts) == 0 || hasNothingToStop {
 		return nil

@@ -379,6 +379,7 @@ func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 		r.submit(safePart("db", 1, mounting("s_data")), safePart("web", 1))
 		r.submit(safePart("db", 2, mounting("s_data")), safePart("web", 2, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
+		r.passWithoutScans()
 		r.want("s_db.1=2 s_web.1=1")
 		r.wantPending("")
 

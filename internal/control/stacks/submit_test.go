@@ -82,6 +82,13 @@ func (r stackRig) pass() {
 	}
 }
 
+// passWithoutScans lets a rollout give up on the nodes, which never answer a request for a scan here.
+func (r stackRig) passWithoutScans() {
+	r.Helper()
+	time.Sleep(time.Minute)
+	r.pass()
+}
+
 // lead runs the rollouts for one term, without the planners.
 func (r stackRig) lead() {
 	term, cancel := context.WithTimeout(r.Context(), 6*time.Second)

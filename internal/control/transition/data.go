@@ -3,17 +3,15 @@ package transition
 import (
 	"slices"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // mayHaveUpgradedDataInADeploy is [mayHaveUpgradedData] for a service's own failure action. That keeps Docker's
 // behavior after an update by hand, and in the older compatibility modes.
 func mayHaveUpgradedDataInADeploy(snap *store.Snapshot, s *cluster.Service, r Return) bool {
-	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData && isFromDeploy(snap, s) && hasStartedNewProgram(snap, s, r)
+	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData && isFromDeploy(snap, s) &&
+		!r.FindNewWrites(snap, s).AllowsReturn()
 }
 
 // mayHaveUpgradedData reports whether a failed revision may have left files that the earlier program cannot read.
@@ -28,35 +26,7 @@ func mayHaveUpgradedData(snap *store.Snapshot, s *cluster.Service, r Return) boo
 	if !cluster.BehaviorOf(r.Change.Spec.Labels).KeepsNewProgramOnItsData {
 		return len(cluster.WrittenVolumes(inForce)) > 0
 	}
-	return hasStartedNewProgram(snap, s, r)
-}
-
-// hasStartedNewProgram reports whether a task has started, or may be starting, another image than that of r.To on files
-// which outlast the task.
-func hasStartedNewProgram(snap *store.Snapshot, s *cluster.Service, r Return) bool {
-	// A revision that this one has superseded may have started the new image, so tasks of any spec count. The search
-	// ends in each slot at the last task that ran the old image, which has then read whatever came before.
-	hasRunOld := map[string]bool{}
-	for _, t := range slices.SortedFunc(snap.TasksByService(s.ID), status.NewestFirst) {
-		ran := *s.SpecInForce()
-		ran.TaskTemplate = t.Spec
-		switch {
-		case hasRunOld[t.SlotClaim()]:
-		case !cluster.MayHaveUpgradedData(r.To, &ran):
-			hasRunOld[t.SlotClaim()] = !t.RunningAt.IsZero()
-		case r.CannotStart && t.MatchesService(s) && t.RunningAt.IsZero():
-			// If one task cannot execute its program, neither can the others that are starting with the same spec.
-		case t.HasStarted() || mayBeStarting(t):
-			return true
-		}
-	}
-	return false
-}
-
-// mayBeStarting reports whether a task's node was told to start it, and may have done so without a report yet. A restart
-// does not count, because it will fare like the task before it.
-func mayBeStarting(t *cluster.Task) bool {
-	return t.DesiredState == swarm.TaskStateRunning && t.OccupiesNode() && t.Attempt == 0
+	return !r.FindNewWrites(snap, s).AllowsReturn()
 }
 
 // isFromDeploy reports whether a service has its template from a deploy or an automatic image update that has not gone

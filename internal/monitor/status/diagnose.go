@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"reflect"
 	"slices"
 	"time"
 
@@ -26,6 +27,7 @@ type Evidence interface {
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
 	DescribeMissingAddress(*cluster.Service) string
+	StackOf(*cluster.Service) *cluster.Stack
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)
 }
@@ -47,6 +49,8 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 			d.checkSlot(slot)
 		}
 	}
+	d.checkRecentRevision()
+	d.checkKilledTasks(slots)
 	d.checkLastRun()
 	d.checkCertificates()
 	if missing := snap.DescribeMissingAddress(s); missing != "" {
@@ -59,12 +63,19 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 
 // DescribeCause returns the most telling finding about a service's tasks, or "". It is for alerts, which have one line.
 func DescribeCause(snap Evidence, s *cluster.Service, now time.Time) string {
-	for _, f := range Diagnose(snap, s, now) {
-		if IsCause(f) {
-			return f.String()
+	findings := Diagnose(snap, s, now)
+	i := slices.IndexFunc(findings, IsCause)
+	if i < 0 {
+		return ""
+	}
+
+	cause := findings[i].String()
+	for _, f := range findings {
+		if f.Kind == cluster.FindingNewCrash {
+			cause += "; " + f.Message
 		}
 	}
-	return ""
+	return cause
 }
 
 // IsCause reports whether a finding can explain why a service lacks a task that serves.
@@ -84,7 +95,7 @@ const (
 func rank(f cluster.Finding) int {
 	switch {
 	case f.Kind == cluster.FindingCertificate, f.Kind == cluster.FindingIdlePort, f.Kind == cluster.FindingFailedRun,
-		f.Kind == cluster.FindingNoAddress:
+		f.Kind == cluster.FindingNoAddress, f.Kind == cluster.FindingNewCrash, f.Kind == cluster.FindingKilled:
 		return rankRemark
 	case f.Kind == cluster.FindingWaiting:
 		return rankWaiting
@@ -130,6 +141,51 @@ func (d *diagnosis) checkUpdate() {
 		return
 	}
 	d.add(cluster.FindingScheduling, "its update waits for room: "+reason)
+}
+
+// checkRecentRevision names the revision after which the service's tasks have begun to crash. Nothing goes back by
+// itself once a revision is live, because a script may have migrated the data since.
+func (d *diagnosis) checkRecentRevision() {
+	stack := d.snap.StackOf(d.service)
+	if stack == nil || len(stack.Outcomes) == 0 {
+		return
+	}
+
+	o := stack.Latest()
+	if !slices.Contains(o.Changed, d.service.Spec.Name) || d.now.Sub(o.LiveAt) > RollbackMemory {
+		return
+	}
+
+	// An update by hand since then is as likely to be the cause.
+	isCrash := func(f cluster.Finding) bool {
+		return !f.IsOutdated && (f.Kind == cluster.FindingExit || f.Kind == cluster.FindingOutOfMemory)
+	}
+	status := cmp.Or(d.service.UpdateStatus, &swarm.UpdateStatus{})
+	wasUpdatedSince := status.StartedAt != nil && status.StartedAt.After(o.LiveAt)
+	if !wasUpdatedSince && slices.ContainsFunc(d.findings, isCrash) {
+		d.add(cluster.FindingNewCrash, fmt.Sprintf(
+			"it crashes since revision %d changed it; to go back, run: shoal stack rollback %s", o.Number, stack.ID))
+	}
+}
+
+// checkKilledTasks adds that a task had to be killed when it was last replaced, unless the service has changed in the
+// way that the finding advises.
+func (d *diagnosis) checkKilledTasks(slots []Slot) {
+	spec := cmp.Or(d.service.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+	for _, slot := range slots {
+		i := slices.IndexFunc(slot, (*cluster.Task).Ended)
+		if i < 0 || slot[i].Finding == nil || slot[i].Finding.Kind != cluster.FindingKilled {
+			continue
+		}
+
+		t, old := slot[i], cmp.Or(slot[i].Spec.ContainerSpec, &swarm.ContainerSpec{})
+		stopsAlike := reflect.DeepEqual(old.Init, spec.Init) && old.StopSignal == spec.StopSignal &&
+			reflect.DeepEqual(old.StopGracePeriod, spec.StopGracePeriod)
+		if stopsAlike && d.now.Sub(t.EndedAt) <= RollbackMemory {
+			d.findings = append(d.findings, cluster.Finding{Kind: t.Finding.Kind, Message: t.Finding.Message, TaskID: t.ID})
+			return
+		}
+	}
 }
 
 // checkLastRun adds the failure of a scheduled job's last finished run.

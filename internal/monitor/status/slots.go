@@ -33,6 +33,8 @@ type Standing struct {
 	StuckSince time.Time
 	// IsUnreachable means that tasks run, but none of them listens where the service's routes lead.
 	IsUnreachable bool
+	// HasIdlePort means that a running task does not listen on a published port.
+	HasIdlePort bool
 
 	// Restarts is of the slot that has failed most often of late, if that has used up the patience.
 	Restarts Failures
@@ -72,6 +74,7 @@ func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience)
 	}
 
 	st.IsUnreachable = st.Running > 0 && isUnreachable(snap, s, st.Slots)
+	st.HasIdlePort = hasIdlePort(snap, s, st.Slots)
 	return st
 }
 

@@ -35,7 +35,23 @@ func (d *diagnosis) checkSockets(t *cluster.Task) {
 	if f := t.CheckPorts(nil, d.ports.published); f != nil {
 		f.Kind = cluster.FindingIdlePort // unlike a route, it may be idle on purpose
 		d.addForTask(t, *f)
+		return
 	}
+
+	// The move to another port may be on purpose too, so it is reported only for a while.
+	isInternal := len(d.ports.routed)+len(d.ports.published) == 0
+	if f := t.CheckFormerPorts(); f != nil && isInternal && d.now.Sub(t.RunningAt) <= RollbackMemory {
+		f.Kind = cluster.FindingIdlePort
+		d.addForTask(t, *f)
+	}
+}
+
+// findMissedPort returns why a task that has counted as running could not be reached, or nil.
+func findMissedPort(t *cluster.Task) *cluster.Finding {
+	if t.Startup.HasMissedPorts && t.ListensOnlyOnLoopback() {
+		return t.CheckPorts(nil, t.ExpectedPorts)
+	}
+	return t.CheckFormerPorts()
 }
 
 // IsDown reports whether a service should serve and does not: no task runs, or its routes reach none of those that do.
@@ -52,4 +68,15 @@ func isUnreachable(snap Evidence, s *cluster.Service, slots []Slot) bool {
 	routed := findExpectedPorts(snap, s).routed
 	serves := func(t *cluster.Task) bool { return IsRunning(snap, t) && t.CheckPorts(routed, nil) == nil }
 	return !slices.ContainsFunc(slots, func(slot Slot) bool { return slot.find(serves) != nil })
+}
+
+// hasIdlePort reports whether a running task in the slots is known to refuse a published port.
+func hasIdlePort(snap Evidence, s *cluster.Service, slots []Slot) bool {
+	if len(cluster.PortsOf(&s.Spec)) == 0 {
+		return false
+	}
+
+	published := findExpectedPorts(snap, s).published
+	refuses := func(t *cluster.Task) bool { return IsRunning(snap, t) && t.CheckPorts(nil, published) != nil }
+	return slices.ContainsFunc(slots, func(slot Slot) bool { return slot.find(refuses) != nil })
 }

@@ -158,6 +158,10 @@ func (s Service) judgeSlots(now time.Time) Verdict {
 	filled, hasEnded, steady := map[slotID]bool{}, map[slotID]bool{}, uint64(0)
 	for _, t := range s.Tasks {
 		wanted, steadyAt := t.DesiredState == swarm.TaskStateRunning, t.RunningAt.Add(monitor)
+		if t.Startup.IsSettling {
+			steadyAt = latest(steadyAt, t.RunningAt.Add(cluster.MaxSettleTime))
+		}
+
 		switch {
 		case t.Status.State == swarm.TaskStateComplete && !RestartsAlways(&s.Service):
 			if wanted || !isGlobal { // DesiredTasks of a global service counts only the wanted

@@ -16,6 +16,12 @@ type taskCause struct {
 	isOutdated, isOverdue bool
 }
 
+// hasOwnCause reports whether the task's node has said why the task does not work. How it was stopped says nothing
+// about that.
+func hasOwnCause(t *cluster.Task) bool {
+	return t.Finding != nil && t.Finding.Kind != cluster.FindingKilled
+}
+
 // checkSlot adds why a slot has no task that serves, or why its next task does not take over.
 func (d *diagnosis) checkSlot(slot Slot) {
 	newest, running := slot[0], slot.FindRunning(d.snap)
@@ -37,7 +43,7 @@ func (d *diagnosis) checkSlot(slot Slot) {
 		}
 	case newest.IsCanary() && !d.service.OnTrial(): // its canary phase is over
 	case slot.isExcused(d.snap, d.service, d.now):
-	case newest.Finding != nil:
+	case hasOwnCause(newest):
 		d.addForTask(newest, *newest.Finding)
 	case slot.isStuck(d.snap, d.now.Add(-ForPeople.Start)):
 		cause := slot.FindCause()
@@ -73,10 +79,13 @@ func (d *diagnosis) checkRolledBackTasks(slots []Slot) {
 			break
 		}
 
-		if t.Finding != nil || HasFailed(t) || HasExited(&d.service.Service, t.Task) {
-			f := d.explainTask(t)
+		f := findMissedPort(t)
+		if hasOwnCause(t) || HasFailed(t) || HasExited(&d.service.Service, t.Task) {
+			f = new(d.explainTask(t))
+		}
+		if f != nil {
 			f.WasRolledBack = true
-			d.addForTask(t, f)
+			d.addForTask(t, *f)
 		}
 	}
 }
@@ -104,7 +113,7 @@ func (d *diagnosis) addForTask(t *cluster.Task, f cluster.Finding) {
 func (d *diagnosis) explainTask(t *cluster.Task) cluster.Finding {
 	f := cluster.Finding{Kind: cluster.FindingWaiting, Message: DescribeTask(d.snap, t)}
 	switch {
-	case t.Finding != nil:
+	case hasOwnCause(t):
 		return *t.Finding
 	case t.Status.State == swarm.TaskStateComplete:
 		f.Kind = cluster.FindingExit

@@ -122,7 +122,7 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 	} else {
 		sum.State = serviceState(svc, &sum, standing)
 	}
-	if sum.State == "ok" && len(s.census.concerns[sum.Name]) > 0 {
+	if sum.State == "ok" && (len(s.census.concerns[sum.Name]) > 0 || standing.HasIdlePort) {
 		sum.State = "warning"
 	}
 	return sum
