@@ -105,6 +105,15 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 
 	lines = appendSentence(lines, o.Stayed, "stays", "stay",
 		fmt.Sprintf("at revision %d, because the older program may not read data that the new one has written", o.Number))
+	if len(o.ChangedFiles) > 0 {
+		lines = append(lines, progress.Wrap("The new one has changed "+text.List(o.ChangedFiles)+".", ""))
+	}
+	if len(o.Stayed) > 0 {
+		sentence := "If both versions can use these files, as with uploads and logs, the label " +
+			cluster.LabelOverlap + "=true lets a failed deploy go back."
+		lines = append(lines, progress.Wrap(sentence, ""))
+	}
+
 	if len(o.Migrated) > 0 {
 		sentence := "The data stays migrated: no rollback undoes the migration of " + text.List(o.Migrated) + "."
 		lines = append(lines, progress.Wrap(sentence, ""))

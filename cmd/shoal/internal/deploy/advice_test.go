@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -41,20 +40,6 @@ func TestFailedDeploySaysWhatServes(t *testing.T) {
 		stack := shoalapi.Stack{RollbackTarget: 3, Services: []shoalapi.StackService{c.web}}
 		if got := r.advise(stack, nil); got != c.want {
 			t.Errorf("%s: got\n%s\nwant\n%s", name, got, c.want)
-		}
-	}
-}
-
-func TestLogOfARefusedLocalhostGetsAHint(t *testing.T) {
-	for log, want := range map[string]bool{
-		"dial tcp 127.0.0.1:5432: connect: connection refused":                  true,
-		"Error: connect ECONNREFUSED ::1:6379":                                  true,
-		"Can't connect to MySQL server on 'localhost'":                          true,
-		"dial tcp [fd00::1]:5432: connection refused":                           false,
-		"listening on localhost:80\ndial tcp 10.0.1.2:5432: connection refused": false,
-	} {
-		if got := strings.Contains(quoteLog(log), "that container itself"); got != want {
-			t.Errorf("%q has the hint: got %t, want %t", log, got, want)
 		}
 	}
 }

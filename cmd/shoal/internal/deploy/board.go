@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
@@ -31,8 +32,8 @@ type board struct {
 	rows    map[string]*progress.Step // by service name
 	printed map[string]bool           // by service name, by a step's task, and for a promotion
 	copying *progress.Step
-	// logTails holds the last lines of the failed tasks that are shown, by service name and task ID.
-	logTails map[string]map[string]string
+	// logTails holds the excerpts of the logs that are shown, by service name and task ID.
+	logTails map[string]map[string]logTail
 }
 
 func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *board {
@@ -41,7 +42,7 @@ func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *
 		addresses: readAddressBook(ctx, cli),
 		cli:       cli,
 		rows:      map[string]*progress.Step{},
-		logTails:  map[string]map[string]string{},
+		logTails:  map[string]map[string]logTail{},
 		printed:   map[string]bool{},
 	}
 }
@@ -55,8 +56,8 @@ func titleOf(name string, all []serviceView) string {
 	return fmt.Sprintf("%-*s%s", width, name, columnGap)
 }
 
-// show updates the lines of a service.
-func (b *board) show(ctx context.Context, title string, view serviceView) {
+// show updates the lines of a service. now is the daemon's time.
+func (b *board) show(ctx context.Context, title string, view serviceView, now time.Time) {
 	name, s, tasks, steps, trial := view.Name, view.api, view.tasks, view.Steps, view.trial
 	if b == nil || b.printed[name] {
 		return
@@ -101,12 +102,13 @@ func (b *board) show(ctx context.Context, title string, view serviceView) {
 	case steps.Held:
 		b.rows[name].Status("%s", describeHold(steps))
 	case trial.IsOpen():
-		b.rows[name].SetDetails(b.describeFindings(ctx, view))
+		details, _ := b.describeFindings(ctx, view, now)
+		b.rows[name].SetDetails(details)
 		b.rows[name].Status("%s", trial.Status())
 	default:
-		findings := b.describeFindings(ctx, view)
-		b.rows[name].SetDetails(findings)
-		b.rows[name].Status("%s", describeProgress(&s, tasks, findings != ""))
+		details, hasFindings := b.describeFindings(ctx, view, now)
+		b.rows[name].SetDetails(details)
+		b.rows[name].Status("%s", describeProgress(&s, tasks, hasFindings))
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -55,18 +56,18 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 			r.explainUndone(ctx, s)
 		case s.is(status.Failed), s.Name == r.outcome.Service:
 			othersFailed = true
-			explainTasks(ctx, stderr, api, s, r.now())
+			r.explainTasks(ctx, stderr, api, s, r.now())
 		case s.trial.IsOpen():
 			fmt.Fprintln(stderr, progress.Wrap("service "+s.Name+": "+s.trial.Status(), "    "))
 			if s.Canary.Running < s.Canary.Tasks {
-				explainTasks(ctx, stderr, api, s, r.now())
+				r.explainTasks(ctx, stderr, api, s, r.now())
 			}
 		case s.WaitsFor != "", s.ID == "", s.isPulling:
 			stuck = append(stuck, s)
 		case s.isUp(), stepFailed, hasFailed && s.ID != r.before[s.Name].ID && r.before[s.Name].ID != "", // it has returned
 			hasFailed && counts.RunningTasks == counts.DesiredTasks:
 		default:
-			explainTasks(ctx, stderr, api, s, r.now())
+			r.explainTasks(ctx, stderr, api, s, r.now())
 		}
 	}
 
@@ -99,7 +100,7 @@ func (r *rollout) explainHold(ctx context.Context, s serviceView) {
 		fmt.Fprintln(r.cli.Err(), progress.Wrap(titleOf(s.Name, r.services)+describeHold(s.Steps), "    "))
 	}
 	if step.Task != "" {
-		fmt.Fprint(r.cli.Err(), readLogTail(ctx, r.cli.Client(), step.Task))
+		fmt.Fprint(r.cli.Err(), tasklog.Read(ctx, r.cli.Client(), step.Task))
 	}
 }
 
@@ -109,24 +110,33 @@ func (r *rollout) explainUndone(ctx context.Context, s serviceView) {
 	isUntouched := s.api.Version == r.before[s.Name].Version
 	switch {
 	case slices.ContainsFunc(s.Findings, status.IsCause):
-		fmt.Fprintf(r.cli.Err(), "service %s has failed:\n", s.Name)
-		printFindings(ctx, r.cli.Err(), r.cli.Client(), s.Findings)
+		var details strings.Builder
+		r.printFindings(ctx, &details, r.cli.Client(), s.Findings)
+		if details.Len() > 0 {
+			fmt.Fprintf(r.cli.Err(), "service %s has failed:\n%s", s.Name, &details)
+		}
 	case isUntouched: // it has no failed task of this deploy, and the revision's reason says all
 	default:
-		explainTasks(ctx, r.cli.Err(), r.cli.Client(), s, r.now())
+		r.explainTasks(ctx, r.cli.Err(), r.cli.Client(), s, r.now())
 	}
 }
 
 // explainTasks prints the findings and last log lines of a service that is not up. It skips whatever it cannot
 // read, because the caller is already reporting an error.
-func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view serviceView, now time.Time) {
+func (r *rollout) explainTasks(
+	ctx context.Context,
+	w io.Writer,
+	api client.APIClient,
+	view serviceView,
+	now time.Time,
+) {
 	s, name := status.FromAPI(view.api, view.tasks), view.Name
 	if s.ServiceStatus == nil {
 		return
 	}
 
 	fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, s.ServiceStatus.RunningTasks, s.Wanted())
-	printFindings(ctx, w, api, view.Findings)
+	r.printFindings(ctx, w, api, view.Findings)
 	if slices.ContainsFunc(view.Findings, status.IsCause) {
 		return
 	}
@@ -163,7 +173,7 @@ func explainTasks(ctx context.Context, w io.Writer, api client.APIClient, view s
 
 		seen[reason] = true
 		fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, reason)
-		fmt.Fprint(w, readLogTail(ctx, api, t.ID))
+		fmt.Fprint(w, r.readNewLogLines(ctx, api, t.ID))
 		printFailedCheck(ctx, w, api, t)
 	}
 }
@@ -195,7 +205,7 @@ func printFailedCheck(ctx context.Context, w io.Writer, api client.APIClient, t 
 
 	fmt.Fprintf(w, "  its health check has failed: exit %d\n", last.ExitCode)
 	lines := slices.Collect(strings.Lines(last.Output))
-	for _, line := range lines[max(0, len(lines)-logTailLines):] {
+	for _, line := range lines[max(0, len(lines)-tasklog.TailLines):] {
 		fmt.Fprintln(w, progress.Quote(line))
 	}
 }

@@ -46,7 +46,7 @@ func TestFailedWaitNamesTheNodeOfAGlobalTask(t *testing.T) {
 	view := serviceView{api: s, tasks: api.tasks}
 	view.Name = "a"
 	var got strings.Builder
-	explainTasks(t.Context(), &got, api, view, time.Time{})
+	new(rollout).explainTasks(t.Context(), &got, api, view, time.Time{})
 	if want := "service a: 2 of 3 tasks run\n  a on node2 is failed: exit 1\n"; got.String() != want {
 		t.Errorf("got %q, want %q", got.String(), want)
 	}

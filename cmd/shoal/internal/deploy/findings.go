@@ -1,82 +1,124 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
-	// logTailLines and maxLogTailSize (in bytes) limit the log excerpt shown for a failed task.
-	logTailLines   = 5
-	maxLogTailSize = 16 << 10
 	// logTailTimeout keeps a node that does not answer from stalling the progress display.
 	logTailTimeout = 2 * time.Second
+	// slowStart is how long a task may take to become ready before its log is shown. The log is then read again at the
+	// same interval.
+	slowStart = 15 * time.Second
 )
 
-// A line of a log that matches both patterns reports a failed connection to the container itself.
-var (
-	namesLoopback   = regexp.MustCompile(`\blocalhost\b|\b127\.0\.0\.1\b|[^\w:]::1\b`)
-	namesFailedDial = regexp.MustCompile(`(?i)refused|(cannot|can't|could not|failed to|unable to) connect`)
-)
+const interruptNote = "Ctrl-C ends only this wait: the swarm goes on with the rollout."
 
-const localhostHint = "In a container, localhost is that container itself. To reach another service, " +
-	"use its name in the Compose file as the host name."
+// logTail is the excerpt of a task's log, and when it was read.
+type logTail struct {
+	text   string
+	readAt time.Time
+}
 
 // formatFinding returns a finding as it is shown below its service.
 func formatFinding(f cluster.Finding) string { return progress.Wrap("  "+f.String(), "    ") }
 
-// describeFindings returns the lines below the row of a service that the rollout waits for. An exit is followed by the
-// program's last lines, which usually hold the cause.
-func (b *board) describeFindings(ctx context.Context, view serviceView) string {
-	var lines strings.Builder
-	tails := map[string]string{}
-	for _, f := range view.Findings {
-		isOfEarlierDeploy := f.IsOutdated && !f.WasRolledBack
-		if isOfEarlierDeploy || f.Kind == cluster.FindingCertificate {
-			continue
-		}
-
-		fmt.Fprintln(&lines, formatFinding(f))
-		if f.Kind != cluster.FindingExit {
-			continue
-		}
-
-		tail, isRead := b.logTails[view.Name][f.TaskID]
-		if !isRead {
+// describeFindings returns the lines below the row of a service that the rollout waits for. An exit or a slow start is
+// followed by lines of the program's log, which usually hold the cause. now is the daemon's time.
+func (b *board) describeFindings(ctx context.Context, view serviceView, now time.Time) (lines string, hasFindings bool) {
+	var out strings.Builder
+	tails := map[string]logTail{}
+	addTail := func(task string, mayGrow bool) {
+		tail, isRead := b.logTails[view.Name][task]
+		if !isRead || (mayGrow && now.Sub(tail.readAt) >= slowStart) {
 			logCtx, cancel := context.WithTimeout(ctx, logTailTimeout)
-			tail = readLogTail(logCtx, b.cli.Client(), f.TaskID)
+			tail = logTail{tasklog.Read(logCtx, b.cli.Client(), task), now}
 			cancel()
 		}
-		tails[f.TaskID] = tail
-		lines.WriteString(tail)
+		tails[task] = tail
+		out.WriteString(tail.text)
+	}
+
+	isRollingBack := status.HasUpdateState(&view.api, swarm.UpdateStateRollbackStarted)
+	for _, f := range view.Findings {
+		isOfEarlierDeploy := f.IsOutdated && !f.WasRolledBack
+		if isOfEarlierDeploy || slices.Contains(closingKinds, f.Kind) {
+			continue
+		}
+
+		// A terminal erases these lines. A log gets the cause of a rollback once, at its end.
+		hasFindings = true
+		if isRollingBack && !b.cli.Out().IsTerminal() {
+			continue
+		}
+
+		fmt.Fprintln(&out, formatFinding(f))
+		if f.Kind == cluster.FindingExit {
+			addTail(f.TaskID, false)
+		}
+	}
+
+	isSlow := func(t swarm.Task) bool {
+		return t.Status.State == swarm.TaskStateStarting && now.Sub(t.Status.Timestamp) >= slowStart
+	}
+	if i := slices.IndexFunc(view.tasks, isSlow); i >= 0 && len(tails) == 0 {
+		addTail(view.tasks[i].ID, true)
+		b.noteInterrupt()
 	}
 
 	b.logTails[view.Name] = tails
-	return lines.String()
+	return out.String(), hasFindings
 }
 
-// printFindings prints each finding with the last lines of its task.
-func printFindings(ctx context.Context, w io.Writer, api client.APIClient, findings []cluster.Finding) {
+// closingKinds lists the findings that do not explain a wait. They are printed when the revision is live.
+var closingKinds = []cluster.FindingKind{cluster.FindingCertificate, cluster.FindingKilled}
+
+// noteInterrupt says once that the user need not sit through a long wait.
+func (b *board) noteInterrupt() {
+	if !b.printed[interruptNote] {
+		b.printed[interruptNote] = true
+		b.printer.Printf("%s", interruptNote)
+	}
+}
+
+// readNewLogLines returns the excerpt of a task's log, unless the progress has left the same lines in the output.
+func (r *rollout) readNewLogLines(ctx context.Context, api client.APIClient, task string) string {
+	lines := tasklog.Read(ctx, api, task)
+	if r.board != nil && r.board.printer.HasLogged(lines) {
+		return ""
+	}
+	return lines
+}
+
+// printFindings prints each finding with the excerpt of its task's log.
+func (r *rollout) printFindings(ctx context.Context, w io.Writer, api client.APIClient, findings []cluster.Finding) {
 	for _, f := range findings {
-		fmt.Fprintln(w, formatFinding(f))
-		if f.TaskID == "" || f.Kind == cluster.FindingNodeDown {
+		if f.Kind == cluster.FindingKilled {
 			continue
 		}
 
-		fmt.Fprint(w, readLogTail(ctx, api, f.TaskID))
+		// The command's error, which follows, quotes the reason of the revision.
+		if isRepeated := f.WasRolledBack && strings.Contains(r.outcome.Reason, f.Message); !isRepeated {
+			fmt.Fprintln(w, formatFinding(f))
+		}
+		if !tasklog.Explains(f) {
+			continue
+		}
+
+		fmt.Fprint(w, r.readNewLogLines(ctx, api, f.TaskID))
 
 		// A node of an older version does not report the output of a health check, so ask for it.
 		if f.Kind == cluster.FindingExit || f.Kind == cluster.FindingWaiting {
@@ -89,9 +131,14 @@ func printFindings(ctx context.Context, w io.Writer, api client.APIClient, findi
 // warnOfFindings prints what keeps visitors from the services of a revision that is live.
 func (r *rollout) warnOfFindings(printer *progress.Printer) {
 	for _, s := range r.services {
+		old, existed := r.before[s.Name]
+		hasNewTasks := existed && !cluster.SameTasks(&old.Spec, &s.api.Spec)
 		for _, f := range s.Findings {
 			// Many programs exit until their database is up. That is over once the revision is live.
 			isLasting := s.IsDown || slices.Contains(lastingKinds, f.Kind)
+			if f.Kind == cluster.FindingKilled {
+				isLasting = hasNewTasks
+			}
 			if isLasting && !f.IsOutdated {
 				printer.Warnf("service %s: %s", s.Name, f)
 			}
@@ -103,35 +150,4 @@ func (r *rollout) warnOfFindings(printer *progress.Printer) {
 var lastingKinds = []cluster.FindingKind{
 	cluster.FindingLoopback, cluster.FindingWrongPort, cluster.FindingNotListening, cluster.FindingIdlePort,
 	cluster.FindingCertificate, cluster.FindingNoAddress,
-}
-
-// readLogTail returns the last lines of a task's log as they are shown, or "" if it cannot be read.
-func readLogTail(ctx context.Context, api client.APIClient, task string) string {
-	options := client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: strconv.Itoa(logTailLines)}
-	logs, err := api.TaskLogs(ctx, task, options)
-	if err != nil {
-		return ""
-	}
-	defer logs.Close()
-
-	var out bytes.Buffer
-	_, _ = stdcopy.StdCopy(&out, &out, io.LimitReader(logs, maxLogTailSize)) // partial output is fine
-	return quoteLog(out.String())
-}
-
-// quoteLog marks each line as a program's output, and adds a hint if the program has failed to connect to localhost.
-func quoteLog(log string) string {
-	var quoted strings.Builder
-	dialsLoopback := false
-	for line := range strings.Lines(log) {
-		fmt.Fprintln(&quoted, progress.Quote(line))
-		if namesLoopback.MatchString(line) && namesFailedDial.MatchString(line) {
-			dialsLoopback = true
-		}
-	}
-
-	if dialsLoopback {
-		fmt.Fprintln(&quoted, progress.Wrap("  "+localhostHint, "  "))
-	}
-	return quoted.String()
 }

@@ -23,6 +23,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -178,7 +179,7 @@ func (d *Deployment) awaitData(ctx context.Context) error {
 	}
 
 	if p.FailedTask != "" {
-		fmt.Fprint(d.cli.Err(), readLogTail(ctx, d.cli.Client(), p.FailedTask))
+		fmt.Fprint(d.cli.Err(), tasklog.Read(ctx, d.cli.Client(), p.FailedTask))
 	}
 	if !p.KeepsVolumes() {
 		problem := cmp.Or(daemon.Printable(p.Problem), "preview "+p.ID+" has ended")

@@ -223,7 +223,7 @@ func (r *rollout) showProgress(ctx context.Context) {
 	r.grantTimeForData()
 	for _, s := range r.services {
 		if r.outcome.Reason == "" || s.is(status.Updating) { // what comes up after a failure may be the earlier revision
-			r.board.show(ctx, titleOf(s.Name, r.services), s)
+			r.board.show(ctx, titleOf(s.Name, r.services), s, r.now())
 		}
 
 		if s.trial.IsOpen() && s.Canary.PromoteAfter > 0 {

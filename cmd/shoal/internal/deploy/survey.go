@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -86,6 +87,7 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 		for _, note := range s.listNotes(service) {
 			fmt.Fprintln(cli.Out(), progress.Wrap("  "+note, "    "))
 		}
+		fmt.Fprint(cli.Out(), tasklog.ReadCause(ctx, cli.Client(), service.Findings))
 	}
 
 	printHandChanges(cli.Out(), "\nChanges by hand that the next deploy undoes:", s.name, s.ChangesByHand)
@@ -231,7 +233,7 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	for _, f := range service.Findings {
 		repeatsHold := service.Steps.Held && f.Kind == cluster.FindingWaiting
 		repeatsReason := len(notes) > 0 && strings.HasSuffix(notes[0], f.Message)
-		if !repeatsHold && !repeatsReason {
+		if !repeatsHold && !repeatsReason && f.Kind != cluster.FindingKilled { // that one is about the past
 			notes = append(notes, f.String())
 		}
 	}

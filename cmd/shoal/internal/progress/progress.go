@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/docker/cli/cli/streams"
 
@@ -30,6 +31,8 @@ const (
 	keptLines = 20
 	// maxLineSize is the number of bytes after which a line of output is broken.
 	maxLineSize = 4 << 10
+	// maxLoggedParagraphs bounds the memory for the details that a log has got.
+	maxLoggedParagraphs = 1000
 	// defaultWidth and defaultHeight stand in for the size of a terminal that tells none.
 	defaultWidth, defaultHeight = 80, 24
 	// outputPrefix begins the lines that quote a program.
@@ -47,11 +50,17 @@ type Printer struct {
 	steps  []*Step // under way
 	drawn  int     // lines at the bottom of the terminal
 	redraw *time.Timer
+	logged map[string]bool // the paragraphs of details that a log has got, alone and behind their step's title
 }
 
 // New returns a printer that writes to out, and warnings to err.
 func New(out *streams.Out, err io.Writer) *Printer {
-	p := &Printer{out: out, err: err, now: time.Now}
+	p := &Printer{
+		out:    out,
+		err:    err,
+		now:    time.Now,
+		logged: map[string]bool{},
+	}
 	if out.IsTerminal() {
 		p.size = out.GetTtySize
 	}
@@ -126,9 +135,58 @@ func (s *Step) Status(format string, args ...any) {
 		fmt.Fprintln(p.out, s.describe())
 		if s.details != s.loggedDetails {
 			s.loggedDetails = s.details
-			fmt.Fprint(p.out, s.details)
+			s.logNewDetails()
 		}
 	}
+}
+
+// logNewDetails writes the details to a log, without the paragraphs that it has had. A task that keeps crashing would
+// otherwise repeat its last words at each start.
+func (s *Step) logNewDetails() {
+	for _, paragraph := range splitParagraphs(s.details) {
+		key := withoutDigits(paragraph)
+		if s.p.logged[s.title+key] {
+			continue
+		}
+
+		if len(s.p.logged) < maxLoggedParagraphs {
+			s.p.logged[s.title+key], s.p.logged[key] = true, true
+		}
+		fmt.Fprint(s.p.out, paragraph)
+	}
+}
+
+// HasLogged reports whether a log has got these lines of a program's output as a step's details. On a terminal, details
+// do not stay.
+func (p *Printer) HasLogged(quoted string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	return !slices.ContainsFunc(splitParagraphs(quoted), func(part string) bool { return !p.logged[withoutDigits(part)] })
+}
+
+// splitParagraphs cuts lines wherever quoted output begins or ends.
+func splitParagraphs(lines string) (paragraphs []string) {
+	wasQuoted := false
+	for line := range strings.Lines(lines) {
+		isQuoted := strings.HasPrefix(line, strings.TrimRight(outputPrefix, " "))
+		if len(paragraphs) == 0 || isQuoted != wasQuoted {
+			paragraphs = append(paragraphs, "")
+		}
+		paragraphs[len(paragraphs)-1] += line
+		wasQuoted = isQuoted
+	}
+	return paragraphs
+}
+
+// withoutDigits makes two runs of a program compare equal although their times and PIDs differ.
+func withoutDigits(lines string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsDigit(r) {
+			return -1
+		}
+		return r
+	}, lines)
 }
 
 // SetDetails sets the lines below the step's status. Each must be printable, and end with a newline. A log gets them

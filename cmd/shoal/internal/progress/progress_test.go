@@ -12,7 +12,12 @@ import (
 // newTestPrinter returns a printer with a clock that the test moves.
 func newTestPrinter() (p *Printer, out *strings.Builder, now *time.Time) {
 	out, now = &strings.Builder{}, &time.Time{}
-	return &Printer{out: out, err: out, now: func() time.Time { return *now }}, out, now
+	return &Printer{
+		out:    out,
+		err:    out,
+		now:    func() time.Time { return *now },
+		logged: map[string]bool{},
+	}, out, now
 }
 
 func TestLogGetsAllOutputAndFewStatuses(t *testing.T) {

@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -60,7 +61,12 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 		}
 		body, _ = json.Marshal(e) // plain data
 	}
-	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printExplanation(w, e, time.Now()) }, e)
+
+	printText := func(w io.Writer) {
+		printDiagnosis(w, e, tasklog.ReadCause(ctx, dockerCLI.Client(), e.Findings))
+		printExplanation(w, e, time.Now())
+	}
+	return daemon.Print(dockerCLI, format, body, printText, e)
 }
 
 // fetchExplanation returns a service's explanation, both decoded and as raw JSON.
@@ -71,8 +77,9 @@ func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (
 	return &e, body, err
 }
 
-// printDiagnosis prints the findings, except those that the list of waiting tasks has word for word.
-func printDiagnosis(w io.Writer, e *cluster.Explanation) {
+// printDiagnosis prints the findings, except those that the list of waiting tasks has word for word, and then the
+// excerpt of a task's log, which may be "".
+func printDiagnosis(w io.Writer, e *cluster.Explanation, log string) {
 	var lines []string
 	for _, f := range e.Findings {
 		isListed := slices.ContainsFunc(e.Waiting, func(tasks cluster.WaitingTasks) bool { return tasks.Reason == f.Message })
@@ -82,13 +89,11 @@ func printDiagnosis(w io.Writer, e *cluster.Explanation) {
 	}
 
 	if len(lines) > 0 {
-		fmt.Fprintf(w, "Diagnosis:\n%s\n\n", strings.Join(lines, "\n"))
+		fmt.Fprintf(w, "Diagnosis:\n%s\n%s\n", strings.Join(lines, "\n"), log)
 	}
 }
 
 func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
-	printDiagnosis(w, e)
-
 	t := tabwriter.NewWriter(w, 6, 1, 3, ' ', 0)
 	if len(e.Nodes) == 0 { // a swarm has one at least
 		fmt.Fprintln(t, "The nodes' ranks are not shown: that requires the viewer role for all stacks.")

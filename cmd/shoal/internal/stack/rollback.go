@@ -40,7 +40,9 @@ The command then shows its plan, asks, stops the stack briefly, and waits.`,
 				return errors.New("--keep-volume and --empty-volume need --with-data")
 			}
 
-			wait := isSet(cmd.Flags(), "wait") && !dockerCLI.InDryRun()
+			// A person wants to know whether the site is back. Scripts keep the quick return that they have always had.
+			waitsByDefault := !cmd.Flags().Changed("wait") && dockerCLI.Out().IsTerminal()
+			wait := (waitsByDefault || isSet(cmd.Flags(), "wait")) && !dockerCLI.InDryRun()
 			if wait && timeoutOf(cmd.Flags()) <= 0 {
 				return errNoTimeout
 			}
@@ -54,6 +56,7 @@ The command then shows its plan, asks, stops the stack briefly, and waits.`,
 			defer closeConnections()
 
 			opts := deploy.Options{Stack: args[0], Timeout: timeoutOf(cmd.Flags()), Finish: daemon.Finish}
+			opts.ShowsProgress = wait && waitsByDefault
 			opts.IsTimeoutGiven = cmd.Flags().Changed("timeout")
 			opts.Allow, opts.Ask = allow, askAboutLosses(dockerCLI)
 			d := deploy.New(dockerCLI, opts)
@@ -67,7 +70,7 @@ The command then shows its plan, asks, stops the stack briefly, and waits.`,
 	cmd.Flags().Bool("with-data", false, "Also take the volumes back, to the newest checkpoint or that of --to")
 	addRestoreFlags(cmd)
 	addAllowFlag(cmd.Flags())
-	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not")
+	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not (default on a terminal)")
 	return cmd
 }
 

@@ -1,0 +1,99 @@
+// Package tasklog quotes the few lines of a task's log that say why the task does not work. The deploy, `status` and
+// `service explain` all show these same lines.
+package tasklog
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+const (
+	// searchedLines is how far back an error is looked for. Java's stack traces have a hundred lines and more.
+	searchedLines = 300
+	// maxReadSize is the number of bytes after which the search is given up for a plain tail.
+	maxReadSize = 1 << 20
+	// readTimeout keeps a node that does not answer from stalling the command.
+	readTimeout = 2 * time.Second
+)
+
+// A line of a log that matches both patterns reports a failed connection to the container itself.
+var (
+	namesLoopback   = regexp.MustCompile(`\blocalhost\b|\b127\.0\.0\.1\b|[^\w:]::1\b`)
+	namesFailedDial = regexp.MustCompile(`(?i)refused|(cannot|can't|could not|failed to|unable to) connect`)
+)
+
+const localhostHint = "In a container, localhost is that container itself. To reach another service, " +
+	"use its name in the Compose file as the host name."
+
+// Read returns the excerpt of a task's log as it is shown. It returns "" if the log cannot be read, as by a viewer.
+func Read(ctx context.Context, api client.APIClient, task string) string {
+	log, isWhole := readTail(ctx, api, task, searchedLines)
+	if !isWhole {
+		log, _ = readTail(ctx, api, task, TailLines)
+	}
+	return Quote(log)
+}
+
+// ReadCause is [Read] for the task of the most telling finding. It returns "" if no log can explain that finding.
+func ReadCause(ctx context.Context, api client.APIClient, findings []cluster.Finding) string {
+	i := slices.IndexFunc(findings, status.IsCause)
+	if i < 0 || !Explains(findings[i]) {
+		return ""
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	return Read(ctx, api, findings[i].TaskID)
+}
+
+// Explains reports whether a finding is about a task whose log may say more.
+func Explains(f cluster.Finding) bool {
+	return f.TaskID != "" && f.Kind != cluster.FindingNodeDown && f.Kind != cluster.FindingKilled
+}
+
+// readTail returns the last lines of a log. isWhole is false if they are too long, so that their end is missing.
+func readTail(ctx context.Context, api client.APIClient, task string, lines int) (log string, isWhole bool) {
+	options := client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: strconv.Itoa(lines)}
+	logs, err := api.TaskLogs(ctx, task, options)
+	if err != nil {
+		return "", true
+	}
+	defer logs.Close()
+
+	var out bytes.Buffer
+	limited := &io.LimitedReader{R: logs, N: maxReadSize}
+	_, _ = stdcopy.StdCopy(&out, &out, limited) // partial output is fine
+	return out.String(), limited.N > 0
+}
+
+// Quote marks each line of a log's excerpt as a program's output, and adds a hint if the program has failed to connect
+// to localhost.
+func Quote(log string) string {
+	var quoted strings.Builder
+	dialsLoopback := false
+	for _, line := range chooseLines(slices.Collect(strings.Lines(log))) {
+		fmt.Fprintln(&quoted, progress.Quote(line))
+		if namesLoopback.MatchString(line) && namesFailedDial.MatchString(line) {
+			dialsLoopback = true
+		}
+	}
+
+	if dialsLoopback {
+		fmt.Fprintln(&quoted, progress.Wrap("  "+localhostHint, "  "))
+	}
+	return quoted.String()
+}
