@@ -18,8 +18,8 @@ import (
 const (
 	// projectLoadInterval is the time between two visitors, and between two probes. Neither waits for the one before.
 	projectLoadInterval = 250 * time.Millisecond
-	// visitorTimeout is a little more than the 30 s for which Shoal lets a connection wait.
-	visitorTimeout = 35 * time.Second
+	// visitorTimeout covers the first retry of a SYN after a gap of 30 s, which comes at 31 s or 35 s.
+	visitorTimeout = 45 * time.Second
 	// probeDialTimeout ends a probe before its kernel sends the SYN again, which it first does after a second.
 	probeDialTimeout = 500 * time.Millisecond
 )

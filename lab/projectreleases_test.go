@@ -45,7 +45,7 @@ var releasesThatStay = map[string]string{
 	"node/" + wrongPort:       "its log, once it listens",
 }
 
-// eventsInCI are the events of the Django project that run on Shoal without SHOAL_PROJECTS.
+// eventsInCI are the events of the PHP project that run on Shoal without SHOAL_PROJECTS.
 var eventsInCI = []string{"page", "restart", crashAtOnce}
 
 var ordinaryProjects = []ordinaryProject{djangoProject, phpProject, nodeProject, javaProject, staticProject}

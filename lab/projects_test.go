@@ -41,7 +41,7 @@ type projectRow struct {
 func TestOrdinaryProjects(t *testing.T) {
 	requireLab(t, nil)
 	isFull := os.Getenv("SHOAL_PROJECTS") != ""
-	engines, projects := []string{engineShoal}, []ordinaryProject{djangoProject}
+	engines, projects := []string{engineShoal}, []ordinaryProject{phpProject}
 	if isFull {
 		engines, projects = []string{engineShoal, engineCompose}, ordinaryProjects
 	}

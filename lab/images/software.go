@@ -137,7 +137,6 @@ var recipes = []recipe{
 			ExposedPorts: setOf("9000/tcp"),
 			StopSignal:   "SIGQUIT",
 		},
-		long: true,
 	},
 	{
 		name:     "node:18",
@@ -161,7 +160,7 @@ func setOf(name string) map[string]struct{} { return map[string]struct{}{name: {
 
 // WriteSoftware builds nginx, Redis, PostgreSQL, Python, MariaDB and WordPress on one base layer, and writes them to
 // dir like [Write]. It downloads their packages with apt-get, and installs nothing. With long, it builds instead
-// the images that only the long tests use: RabbitMQ, PHP-FPM, Node and Java.
+// the images that only the long tests use: RabbitMQ, Node and Java.
 func WriteSoftware(ctx context.Context, dir string, long bool, progress func(image string)) error {
 	inBase, err := resolvePackages(ctx, base.packages)
 	if err != nil {
