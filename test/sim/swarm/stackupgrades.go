@@ -21,8 +21,11 @@ func parseDatabase(image string) int {
 	return version
 }
 
-// isBrokenDatabase reports whether a version of the database's program crashes after it has upgraded the files.
+// isBrokenDatabase reports whether a version of the database's program crashes.
 func isBrokenDatabase(version int) bool { return version > 0 && version%2 == 0 }
+
+// crashesBeforeUpgrade reports whether it does so before it has upgraded the files, so that the older one may return.
+func crashesBeforeUpgrade(version int) bool { return version > 0 && version%4 == 2 }
 
 // checkFormatLocked checks the files on which a database has just started, and upgrades them.
 func (o *stackOracle) checkFormatLocked(c appContainer) {
@@ -36,7 +39,9 @@ func (o *stackOracle) checkFormatLocked(c appContainer) {
 		o.world.failf("%s starts version %d of the database on the files of version %d, and nobody has asked for that",
 			c.task, c.database, format)
 	}
-	m.write("format", strconv.Itoa(c.database))
+	if !crashesBeforeUpgrade(c.database) {
+		m.write("format", strconv.Itoa(c.database))
+	}
 }
 
 // noteCommand notes whether the user's latest command asks for an earlier state of the stack.
@@ -53,7 +58,7 @@ func (o *stackOracle) noteCommand(args []string) {
 }
 
 // failUpgrade releases a new version of the database, and either that or web crashes. Whatever the failure actions
-// are, the new version must stay until the user decides.
+// are, a new version that has upgraded the files must stay until the user decides.
 func (u *stackUser) failUpgrade(serving) {
 	if !u.app.HasDatabase || u.app.IsSwarmFile { // Docker's failure action knows nothing of data
 		return
