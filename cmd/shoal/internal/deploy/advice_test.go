@@ -25,10 +25,12 @@ func TestFailedDeploySaysWhatServes(t *testing.T) {
 			"Revision 4 was rolled back.\nweb is down.\nFix the cause, and deploy again.",
 		},
 		"left to the user": {
-			cluster.Outcome{WentBack: true, Stayed: []string{"web"}},
+			cluster.Outcome{WentBack: true, Stayed: []string{"web"}, ChangedFiles: []string{"/logs/a"}},
 			shoalapi.StackService{Revision: 4, IsDown: true},
 			"Revision 4 could not be rolled back completely.\n" +
 				"web stays at revision 4, because the older program may not read data that the\nnew one has written.\n" +
+				"The new one has changed /logs/a.\nIf both versions can use these files, as with uploads and logs, " +
+				"the label\nshoal.data.overlap=true lets a failed deploy go back.\n" +
 				"web is down.\nTo return to revision 3 anyway: shoal stack rollback shop\n" +
 				"Or fix the cause, and run: shoal deploy",
 		},

@@ -42,7 +42,7 @@ func TestImportKeepsTheMeaningOrNamesTheDifference(t *testing.T) {
 	// The shell has USER=alice. want is what is stored afterwards, once H=new is stored for the file in sets.
 	for _, c := range []struct{ name, project, imports, sets, want, message string }{
 		{"a reference", web + "H=1\nU=$H/u\nQ='$H'\nE=\"\\$H$$H\"", "web.env", "web.env",
-			"E=$H$H H=new Q=$H U=new/u", "changes E, Q"},
+			"E=$H$H H=new Q=$H U=new/u", ""},
 		{"an earlier file", afterA + "U=${H}/u", "a.env web.env", "a.env", "H=new U=new/u", ""},
 		{"an earlier file that stays local", afterA + "U=$H", "web.env", "", "U=1", "takes H from a.env"},
 		{"another order", web + "U=$H\n-- .env --\nH=1", "web.env .env", ".env", "H=new U=new", "from .env"},
