@@ -17,11 +17,11 @@ func expectedPorts(t *cluster.Task) []uint16 {
 		return nil
 	}
 	if !hasPublicPorts(t) {
-		return t.ExpectedPorts
+		return t.ExpectedPorts()
 	}
 
 	// The service may have dropped a port since.
-	return slices.DeleteFunc(slices.Clone(t.ExpectedPorts), func(port uint16) bool {
+	return slices.DeleteFunc(slices.Clone(t.ExpectedPorts()), func(port uint16) bool {
 		return !slices.Contains(t.Readiness.Published, port)
 	})
 }

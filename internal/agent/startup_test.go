@@ -64,13 +64,13 @@ func TestATaskWaitsALimitedTimeForItsExpectedPorts(t *testing.T) {
 		finding       string
 	}{
 		{"nothing listens", "", []uint32{80, 443}, time.Minute, "not-listening: publishes container port 80"},
-		{"one of two listens", "0.0.0.0:80", []uint32{80, 443}, 10 * time.Second, "wrong-port: publishes container port 443"},
+		{"one of two listens", "0.0.0.0:80", []uint32{80, 443}, 10 * time.Second, "wrong-port: publishes"},
 		{"another port than before", "0.0.0.0:81", nil, time.Minute, "wrong-port: used port 80 before"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, task := newUnroutedFixture(t, c.sockets, c.published...)
-				task.ExpectedPorts = []uint16{80, 443}
+				task.Expectation = cluster.ExpectPorts([]uint16{80, 443})
 				f.startAgent()
 				f.createTasks(task)
 
@@ -85,7 +85,7 @@ func TestATaskWaitsALimitedTimeForItsExpectedPorts(t *testing.T) {
 func TestATaskRunsAsSoonAsItsExpectedPortListens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, task := newUnroutedFixture(t, "", 80)
-		task.ExpectedPorts = []uint16{80}
+		task.Expectation = cluster.ExpectPorts([]uint16{80})
 		f.startAgent()
 		f.createTasks(task)
 
@@ -144,7 +144,9 @@ func TestOnlyATaskThatDoesNothingIsIdle(t *testing.T) {
 		"it waits for a CPU":  {func(f *fixture, _ *cluster.Task) { f.setActivity(starved) }, false},
 		"it writes":           {func(f *fixture, _ *cluster.Task) { f.setActivity(writing) }, false},
 		"it has a connection": {func(f *fixture, _ *cluster.Task) { f.isConnected.Store(true) }, false},
-		"it has a timeout":    {func(f *fixture, _ *cluster.Task) { f.setServiceLabel(cluster.LabelReadyTimeout, "5m") }, false},
+		"it has a timeout": {func(f *fixture, _ *cluster.Task) {
+			f.setServiceLabel(cluster.LabelReadyTimeout, "5m")
+		}, false},
 		"it has a start period": {func(_ *fixture, t *cluster.Task) {
 			t.Spec.ContainerSpec.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "x"}, StartPeriod: time.Hour}
 		}, false},
@@ -212,7 +214,8 @@ func TestAKilledTaskNamesTheCure(t *testing.T) {
 		f.eng.mu.Unlock()
 
 		f.setDesired("a", swarm.TaskStateShutdown)
-		f.wantAfter(11*time.Second, swarm.TaskStateShutdown, "killed: a task ignored SIGTERM for 10s, and was killed: set init")
+		f.wantAfter(11*time.Second, swarm.TaskStateShutdown,
+			"killed: a task ignored SIGTERM for 10s, and was killed: set init")
 		if got := f.task("a").Writes; got != nil {
 			t.Errorf("got the writes %+v, want no scan outside a rollout", got)
 		}

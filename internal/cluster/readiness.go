@@ -211,10 +211,10 @@ func (t *Task) CheckPorts(routed []RoutedPort, published []uint16) *Finding {
 // CheckFormerPorts returns a finding if the task serves none of its [Task.ExpectedPorts], and its node has waited for
 // them. It is for a service without routes and published ports.
 func (t *Task) CheckFormerPorts() *Finding {
-	if !t.Startup.HasMissedPorts || len(t.ExpectedPorts) == 0 || slices.ContainsFunc(t.ExpectedPorts, t.Serves) {
+	if !t.Startup.HasMissedPorts || len(t.ExpectedPorts()) == 0 || slices.ContainsFunc(t.ExpectedPorts(), t.Serves) {
 		return nil
 	}
-	return t.ExplainFormerPort(t.ExpectedPorts[0])
+	return t.ExplainFormerPort(t.ExpectedPorts()[0])
 }
 
 // ExplainFormerPort returns the finding for a port on which the task before this one listened, or nil unless this task

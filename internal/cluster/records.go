@@ -115,8 +115,6 @@ type Task struct {
 	// ServiceName is the service's name when the task was created; container names and hostnames derive from it. For
 	// an attachment it is the container's name.
 	ServiceName string `json:",omitempty"`
-	// Global marks a task of a global service or job. Its slot is its node, which is set at creation.
-	Global bool `json:",omitempty"`
 	// SpecVersion is the version of the service spec that the task was created from.
 	SpecVersion uint64 `json:",omitempty"`
 	// StartAt is the earliest start, in swarm time. It implements the restart delay. For a task that was taken back
@@ -127,6 +125,12 @@ type Task struct {
 	Released bool `json:",omitempty"`
 	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
 	Moving bool `json:",omitempty"`
+	// Global marks a task of a global service or job. Its slot is its node, which is set at creation.
+	Global bool `json:",omitempty"`
+	// Startup is state, and a hint of [Level7]. The small fields stand together, which saves padding in every task.
+	Startup Startup `json:",omitzero"`
+	// ExposedPort is the container's only exposed TCP port, or 0. It needs [Level2].
+	ExposedPort uint16 `json:",omitempty"`
 	// Asked and Asked6 are the IPv4 and IPv6 addresses requested for an [Attachment]. Zero means any.
 	Asked  netip.Addr `json:"Asked,omitzero"`
 	Asked6 netip.Addr `json:"Asked6,omitzero"`
@@ -140,8 +144,6 @@ type Task struct {
 	// then. Status.Timestamp, by contrast, uses the node's clock and covers only the latest state.
 	RunningAt time.Time `json:"RunningAt,omitzero"`
 	EndedAt   time.Time `json:"EndedAt,omitzero"`
-	// ExposedPort is the container's only exposed TCP port, or 0. It needs [Level2].
-	ExposedPort uint16 `json:",omitempty"`
 	// Data is empty until the task has run with volumes that it follows. It needs [Level3].
 	Data TaskData `json:",omitempty"`
 	// Refusal is why the node must not start the task. It is only sent, from [Level5] on, and never stored.
@@ -194,11 +196,8 @@ type Task struct {
 
 	// The fields from here on are hints of [Level7].
 
-	// ExpectedPorts holds the TCP ports for which the task waits up to [PortPatience] before it counts as running: the
-	// targets of its published ports or, without those and routes, the ports on which the task before it listened.
-	ExpectedPorts []uint16 `json:",omitempty"`
-	// Startup is state.
-	Startup Startup `json:",omitzero"`
+	// Expectation is nil if the task has no [Task.ExpectedPorts].
+	Expectation *Expectation `json:",omitempty"`
 	// Writes is nil unless the node has scanned the task's volumes. It is state.
 	Writes *Writes `json:",omitempty"`
 }

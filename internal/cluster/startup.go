@@ -31,6 +31,28 @@ type Startup struct {
 	HasMissedPorts bool `json:",omitempty"`
 }
 
+// Expectation is what a new task should do before it counts as running, if it can do so in time.
+type Expectation struct {
+	Ports []uint16
+}
+
+// ExpectPorts returns the expectation that a task listens on the ports, or nil if there are none.
+func ExpectPorts(ports []uint16) *Expectation {
+	if len(ports) == 0 {
+		return nil
+	}
+	return &Expectation{Ports: ports[:min(len(ports), MaxSockets)]}
+}
+
+// ExpectedPorts returns the TCP ports for which the task waits up to [PortPatience] before it counts as running. They
+// are the targets of its published ports or, without those and routes, the ports on which the task before it listened.
+func (t *Task) ExpectedPorts() []uint16 {
+	if t.Expectation == nil {
+		return nil
+	}
+	return t.Expectation.Ports
+}
+
 // ListServedPorts returns the sorted ports on which the task is known to accept connections from outside its container.
 // It leaves out the ports that the kernel has chosen, since the next task will have others.
 func (t *Task) ListServedPorts() (ports []uint16) {

@@ -10,6 +10,8 @@ import (
 )
 
 func TestDifferences(t *testing.T) {
+	const noGap = " Gap:{Start:0 Length:0s InternalLength:0s}"
+
 	a := netip.MustParseAddr
 	want := network.Desired{
 		Version: 7, Self: "n1",
@@ -84,9 +86,10 @@ func TestDifferences(t *testing.T) {
 	}
 
 	if d := cmp.Diff([]string{
-		"ingress port 80/tcp: the cluster state has {Protocol:tcp Published:80 Backends:[{Addr:10.0.0.5 Port:8080}] Publishing:no labels}, the node received {Protocol:tcp Published:80 Backends:[] Publishing:no labels}",
-		"a settings of a: the cluster state has {ID:a Name:shop Subnets:[] VNI:4097 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] Names:[]}," +
-			" the node received {ID:a Name:shop Subnets:[] VNI:4099 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] Names:[]}",
+		"ingress port 80/tcp: the cluster state has {Protocol:tcp Published:80 Backends:[{Addr:10.0.0.5 Port:8080}] Publishing:no labels" + noGap +
+			"}, the node received {Protocol:tcp Published:80 Backends:[] Publishing:no labels" + noGap + "}",
+		"a settings of a: the cluster state has {ID:a Name:shop Subnets:[] VNI:4097 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] TaskGaps:[] Names:[]}," +
+			" the node received {ID:a Name:shop Subnets:[] VNI:4099 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] TaskGaps:[] Names:[]}",
 		"a address 10.0.1.3: the cluster state has 10.0.1.3 on n1, the node received 10.0.1.3 on n2",
 		"a address 10.0.1.4: the cluster state has 10.0.1.4 on n2, the node received nothing",
 		"a address 10.0.1.5: the cluster state has nothing, the node received 10.0.1.5 on n2",

@@ -36,7 +36,10 @@ func TestOtherServicesWaitUntilTheNextTaskListens(t *testing.T) {
 			address := map[bool]string{false: "10.1.0.9", true: "10.1.0.2"}[takesVIP]
 			replica := withAddr(task("t", "db", "n1", "", c.state, c.desired), "a", address, 1)
 			replica.TakesVIP = takesVIP
-			replica.Labels = map[string]string{cluster.LabelReading: "compose", cluster.LabelCorrections: cluster.Corrections}
+			replica.Labels = map[string]string{
+				cluster.LabelReading:     "compose",
+				cluster.LabelCorrections: cluster.Corrections,
+			}
 			if c.socket != "" {
 				replica.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(c.socket)}}
 			}

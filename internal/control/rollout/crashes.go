@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -20,42 +21,44 @@ const (
 	maxProbation = time.Minute
 )
 
-// reviseVerdicts takes back the verdict Up on the changed services whose tasks have crashed after they counted as up.
+// reviseVerdicts corrects the verdicts on the changed services whose tasks have crashed after they counted as up.
 func (v *View) reviseVerdicts() {
 	for _, c := range v.rollout.Changes {
 		s := v.services[c.Name]
-		if s == nil || c.Progress != cluster.ChangeMade || !cluster.BehaviorOf(s.Spec.Labels).JudgesAtTheEnd {
+		if s == nil || c.Progress != cluster.ChangeMade || v.verdicts[c.Name].State == status.Failed {
 			continue
 		}
-
-		state := v.verdicts[c.Name].State
-		crashes := v.listLateCrashes(s)
-		if len(crashes) == 0 || state == status.Failed || toleratesFailures(&s.Spec) && state == status.Up {
-			continue
-		}
-
-		// Many programs exit until their database is there, so only a task that has started after the others is at fault.
-		readyAt, areReady := v.findOthersReadyAt(s)
-		if newest := crashes[0]; areReady && !newest.RunningAt.Before(readyAt) && !toleratesFailures(&s.Spec) {
-			reason := "its task has crashed after " + describeRun(newest) + ": " + status.DescribeExit(&s.Service, newest.Task)
-			v.verdicts[c.Name] = status.Verdict{State: status.Failed, Reason: reason}
-			continue
-		}
-
-		if state == status.Up && !v.hasOutlasted(s, crashes) {
-			v.verdicts[c.Name] = status.Verdict{State: status.Starting, Reason: "its task must outlast one that has crashed"}
+		if cluster.BehaviorOf(s.Spec.Labels).JudgesAtTheEnd && !toleratesFailures(&s.Spec) {
+			v.verdicts[c.Name] = v.judgeLateCrashes(s, v.verdicts[c.Name])
 		}
 	}
+}
+
+// judgeLateCrashes returns the verdict on a service that has so far been judged without its late crashes.
+func (v *View) judgeLateCrashes(s *cluster.Service, verdict status.Verdict) status.Verdict {
+	crashes := v.listLateCrashes(s)
+	if len(crashes) == 0 {
+		return verdict
+	}
+
+	// Many programs exit until their database is there, so only a task that has started after the others is at fault.
+	newest := crashes[0]
+	if readyAt, areReady := v.findOthersReadyAt(s); areReady && !newest.RunningAt.Before(readyAt) {
+		ranFor := newest.EndedAt.Sub(newest.RunningAt).Round(time.Second)
+		reason := fmt.Sprintf("its task has crashed after %s: %s", ranFor, status.DescribeExit(&s.Service, newest.Task))
+		return status.Verdict{State: status.Failed, Reason: reason}
+	}
+
+	if verdict.State == status.Up && !v.hasOutlasted(s, crashes) {
+		return status.Verdict{State: status.Starting, Reason: "its task must outlast one that has crashed"}
+	}
+	return verdict
 }
 
 // toleratesFailures reports whether the user has asked for an update to go on although tasks fail.
 func toleratesFailures(spec *swarm.ServiceSpec) bool {
 	c := spec.UpdateConfig
 	return c != nil && (c.FailureAction == swarm.UpdateFailureActionContinue || c.MaxFailureRatio > 0)
-}
-
-func describeRun(t *cluster.Task) string {
-	return t.EndedAt.Sub(t.RunningAt).Round(time.Second).String()
 }
 
 // listLateCrashes returns the replicas of this rollout that have crashed after their monitor period, the newest first.

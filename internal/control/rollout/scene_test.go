@@ -274,7 +274,7 @@ func (s *scene) report(t *cluster.Task, change func(*cluster.Task)) error {
 func (s *scene) listen(name, socket string) error {
 	return s.changeTask(name, swarm.TaskStateStarting, func(t *cluster.Task) {
 		t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(socket)}}
-		t.Startup.HasMissedPorts = slices.ContainsFunc(t.ExpectedPorts, func(port uint16) bool { return !t.Serves(port) })
+		t.Startup.HasMissedPorts = slices.ContainsFunc(t.ExpectedPorts(), func(port uint16) bool { return !t.Serves(port) })
 		t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Store.Now())
 	})
 }

@@ -53,7 +53,9 @@ func TestFindSeesEveryKindOfChange(t *testing.T) {
 			return os.Chmod(dir, info.Mode())
 		}, nil},
 		"the folder gets another mode": {func(dir, _ string) error { return os.Chmod(dir, 0o751) }, []string{"."}},
-		"a write":                      {func(_, file string) error { return os.WriteFile(file, []byte("new"), 0) }, []string{"uploads/a"}},
+		"a write": {func(_, file string) error {
+			return os.WriteFile(file, []byte("new"), 0)
+		}, []string{"uploads/a"}},
 		"a write with an old time, as by tar": {func(_, file string) error {
 			return errors.Join(os.WriteFile(file, []byte("new"), 0), os.Chtimes(file, longAgo, longAgo))
 		}, []string{"uploads/a"}},

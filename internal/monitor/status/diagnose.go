@@ -156,12 +156,11 @@ func (d *diagnosis) checkRecentRevision() {
 		return
 	}
 
-	// An update by hand since then is as likely to be the cause.
 	isCrash := func(f cluster.Finding) bool {
 		return !f.IsOutdated && (f.Kind == cluster.FindingExit || f.Kind == cluster.FindingOutOfMemory)
 	}
-	status := cmp.Or(d.service.UpdateStatus, &swarm.UpdateStatus{})
-	wasUpdatedSince := status.StartedAt != nil && status.StartedAt.After(o.LiveAt)
+	update := cmp.Or(d.service.UpdateStatus, &swarm.UpdateStatus{})
+	wasUpdatedSince := update.StartedAt != nil && update.StartedAt.After(o.LiveAt) // by hand, and as likely the cause
 	if !wasUpdatedSince && slices.ContainsFunc(d.findings, isCrash) {
 		d.add(cluster.FindingNewCrash, fmt.Sprintf(
 			"it crashes since revision %d changed it; to go back, run: shoal stack rollback %s", o.Number, stack.ID))
@@ -182,7 +181,7 @@ func (d *diagnosis) checkKilledTasks(slots []Slot) {
 		stopsAlike := reflect.DeepEqual(old.Init, spec.Init) && old.StopSignal == spec.StopSignal &&
 			reflect.DeepEqual(old.StopGracePeriod, spec.StopGracePeriod)
 		if stopsAlike && d.now.Sub(t.EndedAt) <= RollbackMemory {
-			d.findings = append(d.findings, cluster.Finding{Kind: t.Finding.Kind, Message: t.Finding.Message, TaskID: t.ID})
+			d.add(cluster.FindingKilled, t.Finding.Message)
 			return
 		}
 	}

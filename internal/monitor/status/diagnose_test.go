@@ -230,3 +230,48 @@ func TestNewServiceFailsAtItsFirstReadyTimeout(t *testing.T) {
 	s.addTask(1, swarm.TaskStateRunning, func(t *cluster.Task) { t.RunningAt = s.Now })
 	s.expectState(status.Starting)
 }
+
+func TestCrashesSoonAfterADeployNameItsRevision(t *testing.T) {
+	s := newSite(t)
+	s.change(func(web *cluster.Service) { web.Spec.Labels[cluster.LabelStack] = "shop" })
+	stack := &cluster.Stack{Outcomes: []cluster.Outcome{{Number: 7, LiveAt: s.Now, Changed: []string{"web"}}}}
+	stack.ID = "shop"
+	s.Put(stack)
+
+	s.addTask(1, swarm.TaskStateFailed, hasError("exit 1"))
+	const advice = "it crashes since revision 7 changed it; to go back, run: shoal stack rollback shop"
+	s.expect("exit: ", "new-crash: "+advice)
+	if got := status.DescribeCause(s.Store.Snapshot(), s.web(), s.Now); !strings.HasSuffix(got, advice) {
+		t.Errorf("got the alert's cause %q, want the advice at its end", got)
+	}
+
+	s.Now = s.Now.Add(2 * time.Hour)
+	s.expect("exit: ")
+}
+
+func TestAKilledTaskIsReportedUntilTheServiceHasInit(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateShutdown, hasFinding(cluster.FindingKilled, "a task ignored SIGTERM"))
+	s.addTask(1, swarm.TaskStateRunning)
+	s.expect("killed: a task ignored SIGTERM")
+	s.expectDown(false)
+
+	s.change(func(web *cluster.Service) { web.Spec.TaskTemplate.ContainerSpec.Init = new(true) })
+	s.addTask(1, swarm.TaskStateRunning)
+	s.expect()
+}
+
+func TestAnIdlePublishedPortShowsInTheStanding(t *testing.T) {
+	for socket, want := range map[string]bool{"0.0.0.0:80": false, "0.0.0.0:81": true} {
+		s := newSite(t)
+		s.change(func(web *cluster.Service) {
+			web.Spec.Labels = nil
+			web.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}}}
+		})
+		s.addTask(1, swarm.TaskStateRunning, listensOn(socket))
+
+		if got := status.JudgeStanding(s.Store.Snapshot(), s.web(), s.Now, status.ForPeople).HasIdlePort; got != want {
+			t.Errorf("%s: got %t, want %t", socket, got, want)
+		}
+	}
+}

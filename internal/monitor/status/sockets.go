@@ -49,7 +49,7 @@ func (d *diagnosis) checkSockets(t *cluster.Task) {
 // findMissedPort returns why a task that has counted as running could not be reached, or nil.
 func findMissedPort(t *cluster.Task) *cluster.Finding {
 	if t.Startup.HasMissedPorts && t.ListensOnlyOnLoopback() {
-		return t.CheckPorts(nil, t.ExpectedPorts)
+		return t.CheckPorts(nil, t.ExpectedPorts())
 	}
 	return t.CheckFormerPorts()
 }

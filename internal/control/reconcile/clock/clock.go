@@ -59,6 +59,8 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	correctAll(c, func(s *cluster.Stack) {
 		r := cmp.Or(s.Rollout, &cluster.Rollout{})
 		c.event(&r.StartedAt, &cmp.Or(r.Checkpoint, &cluster.CheckpointStage{}).AskedAt)
+		check := cmp.Or(r.WriteCheck, &cluster.WriteCheck{})
+		c.event(&check.AskedAt, &check.StoppingAt)
 	})
 	correctAll(c, c.correctSession)
 	correctAll(c, func(a *cluster.Account) {

@@ -131,7 +131,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	if svc.JobStatus == nil {
 		if behavior.WaitsForPorts {
 			t.AwaitedPorts = b.findAwaitedPorts(svc)
-			t.ExpectedPorts = b.findExpectedPorts(svc, t.AwaitedPorts)
+			t.Expectation = cluster.ExpectPorts(b.findExpectedPorts(svc, t.AwaitedPorts))
 		}
 		t.IsSpared = behavior.HasReadyTimeout && mayBeMigrating(svc)
 		t.TakesVIP = behavior.KeepsAddress && b.takesVIP(svc, t)

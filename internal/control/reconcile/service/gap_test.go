@@ -159,7 +159,7 @@ func TestANewTaskExpectsThePortsThatAreNotKnownToBeIdle(t *testing.T) {
 			scaleTo(2)(s)
 			s.Settle(service.Planner{})
 
-			if got := findNewTask(s).ExpectedPorts; !slices.Equal(got, c.want) {
+			if got := findNewTask(s).ExpectedPorts(); !slices.Equal(got, c.want) {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
 		})

@@ -44,13 +44,9 @@ func (b *planBuilder) findExpectedPorts(svc *cluster.Service, awaited []uint16) 
 		return listFormerPorts(svc, last)
 	}
 
-	expected := slices.DeleteFunc(published, func(port uint16) bool {
+	return slices.DeleteFunc(published, func(port uint16) bool {
 		return slices.Contains(awaited, port) || wasIdle(svc, last, port)
 	})
-	if len(expected) == 0 {
-		return nil
-	}
-	return expected[:min(len(expected), cluster.MaxSockets)]
 }
 
 // wasIdle reports whether the task last, which may be nil, has run with a published port on which it did not listen.
@@ -76,9 +72,10 @@ func listFormerPorts(svc *cluster.Service, last *cluster.Task) []uint16 {
 
 	ports := last.ListServedPorts()
 	if len(ports) > 0 && last.CheckFormerPorts() != nil && !last.MatchesService(svc) {
-		ports = slices.Concat(ports, last.ExpectedPorts) // its move to other ports may be the mistake that is now fixed
+		// Its move to other ports may be the mistake that is now fixed.
+		ports = slices.Concat(ports, last.ExpectedPorts())
 	}
-	return ports[:min(len(ports), cluster.MaxSockets)]
+	return ports
 }
 
 // findLastReady returns the task with known sockets that has become ready most recently, or nil. It may have ended.

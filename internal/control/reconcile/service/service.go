@@ -6,9 +6,9 @@
 // a new leader continues where the old one stopped.
 //
 // The planner writes the desired state of tasks, the claims of slots while their service exists, and the service's
-// UpdateStatus, Canary and Gap. It changes a service's Spec only for an automatic rollback. Choosing nodes and addresses is
-// left to packages placement and address. It never deletes a task either: it sets the desired state to remove, and
-// package reap deletes it.
+// UpdateStatus, Canary and Gap. It changes a service's Spec only for an automatic rollback. Choosing nodes and
+// addresses is left to packages placement and address. It never deletes a task either: it sets the desired state to
+// remove, and package reap deletes it.
 //
 // # Terms
 //
