@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // stackSteps is what can happen to a stack. A step gets what is served before it, and ends in calm.
@@ -84,7 +87,18 @@ func (u *stackUser) pushTag(t trait) int {
 // mustDeploy deploys a sound release, which must go live whatever has happened before.
 func (u *stackUser) mustDeploy(r release) serving {
 	u.isStuck = false
+
+	// The deploy ends a pause of the image updates, which then take whatever the tag has. The user sees to it that this
+	// is sound code, and waits for it.
+	resumesUpdates := u.hasPausedImageUpdates()
+	if resumesUpdates {
+		u.pushCode(works)
+	}
 	u.runChecked(byDeploy, false, u.prepareDeploy(r))
+	if resumesUpdates {
+		time.Sleep(checkInterval)
+		u.awaitCalm()
+	}
 
 	now := u.observe()
 	if now.whole.Serial != r.Serial || !u.app.FollowsTag && now.whole.Code != r.Code {
@@ -93,6 +107,12 @@ func (u *stackUser) mustDeploy(r release) serving {
 
 	u.checkPassword(u.password)
 	return now
+}
+
+// hasPausedImageUpdates reports whether a restore or a stopped service keeps the stack from following its tag.
+func (u *stackUser) hasPausedImageUpdates() bool {
+	stack, exists := store.Get[*cluster.Stack](u.world.snapshot(), stackName)
+	return u.app.FollowsTag && exists && (stack.PausesImageUpdates || len(u.listStopped()) > 0)
 }
 
 // expectUnchanged waits for calm, and checks that each service runs the versions that it did.
