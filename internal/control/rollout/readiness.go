@@ -108,9 +108,10 @@ func (v *View) findUnreachableTask(c *cluster.ServiceChange) *Trouble {
 
 		var finding *cluster.Finding
 		switch {
-		case len(published) > 0 && t.ListensOnlyOnLoopback():
-			finding = t.CheckPorts(nil, published)
-		case len(published) == 0 && v.hasUnchangedClient(s):
+		case s.WantsEdge() && v.snap.Edge() != nil: // it runs, so its routes answer
+		case len(published) > 0:
+			finding = status.FindWrongBind(t, published)
+		case v.hasUnchangedClient(s):
 			finding = t.CheckFormerPorts()
 		}
 		if finding != nil {

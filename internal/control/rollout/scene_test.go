@@ -274,6 +274,10 @@ func (s *scene) report(t *cluster.Task, change func(*cluster.Task)) error {
 func (s *scene) listen(name, socket string) error {
 	return s.changeTask(name, swarm.TaskStateStarting, func(t *cluster.Task) {
 		t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(socket)}}
+		if listener := t.Sockets.Listening[0]; listener.Addr().Is6() {
+			t.Sockets.IPv6Only = []uint16{listener.Port()}
+		}
+
 		t.Startup.HasMissedPorts = slices.ContainsFunc(t.ExpectedPorts(), func(port uint16) bool { return !t.Serves(port) })
 		t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Store.Now())
 	})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -273,5 +274,23 @@ func TestAnIdlePublishedPortShowsInTheStanding(t *testing.T) {
 		if got := status.JudgeStanding(s.Store.Snapshot(), s.web(), s.Now, status.ForPeople).HasIdlePort; got != want {
 			t.Errorf("%s: got %t, want %t", socket, got, want)
 		}
+	}
+}
+
+func TestAnEarlyPassDoesNotReplaceTheMonitorPeriod(t *testing.T) {
+	for interval, want := range map[time.Duration]status.State{time.Second: status.Up, time.Minute: status.Starting} {
+		s := newSite(t)
+		s.change(deploySafely)
+		s.change(func(web *cluster.Service) {
+			check := &container.HealthConfig{Test: []string{"CMD", "true"}, Interval: interval}
+			web.Spec.TaskTemplate.ContainerSpec.Healthcheck = check
+		})
+		for slot := range 2 {
+			s.addTask(slot+1, swarm.TaskStateRunning, func(t *cluster.Task) { t.RunningAt = s.Now })
+		}
+
+		s.expectState(want)
+		s.Now = s.Now.Add(status.DefaultMonitorPeriod)
+		s.expectState(status.Up)
 	}
 }

@@ -141,6 +141,20 @@ func HasHealthCheck(s *swarm.Service) bool {
 	return c != nil && c.Healthcheck != nil && len(c.Healthcheck.Test) > 0 && c.Healthcheck.Test[0] != "NONE"
 }
 
+// passesAheadOfSchedule reports whether the tasks of a service with a health check owe their first pass to an early
+// probe, because the check's own first run would not come within the monitor period. Such a pass does not replace that
+// period.
+func passesAheadOfSchedule(s *swarm.Service) bool {
+	const defaultInterval, defaultStartInterval = 30 * time.Second, 5 * time.Second // Docker's
+
+	check := s.Spec.TaskTemplate.ContainerSpec.Healthcheck
+	firstRun := cmp.Or(check.Interval, defaultInterval)
+	if check.StartPeriod > 0 {
+		firstRun = min(check.StartPeriod, cmp.Or(check.StartInterval, defaultStartInterval))
+	}
+	return cluster.BehaviorOf(s.Spec.Labels).ProbesEarly && firstRun >= MonitorPeriod(s)
+}
+
 // IsUpdating reports whether an update or a rollback of the service is under way.
 func IsUpdating(s *swarm.Service) bool {
 	return HasUpdateState(s, swarm.UpdateStateUpdating, swarm.UpdateStateRollbackStarted)

@@ -47,9 +47,12 @@ func (d *diagnosis) checkSockets(t *cluster.Task) {
 }
 
 // findMissedPort returns why a task that has counted as running could not be reached, or nil.
-func findMissedPort(t *cluster.Task) *cluster.Finding {
-	if t.Startup.HasMissedPorts && t.ListensOnlyOnLoopback() {
-		return t.CheckPorts(nil, t.ExpectedPorts())
+func (d *diagnosis) findMissedPort(t *cluster.Task) *cluster.Finding {
+	switch {
+	case !t.Startup.HasMissedPorts:
+		return nil
+	case len(d.ports.published) > 0:
+		return FindWrongBind(t, t.ExpectedPorts())
 	}
 	return t.CheckFormerPorts()
 }
@@ -79,4 +82,20 @@ func hasIdlePort(snap Evidence, s *cluster.Service, slots []Slot) bool {
 	published := findExpectedPorts(snap, s).published
 	refuses := func(t *cluster.Task) bool { return IsRunning(snap, t) && t.CheckPorts(nil, published) != nil }
 	return slices.ContainsFunc(slots, func(slot Slot) bool { return slot.find(refuses) != nil })
+}
+
+// FindWrongBind returns why a task serves none of the published ports although it listens: it has bound them to an
+// address that no client reaches, or listens on loopback alone. Otherwise it returns nil, also for a port that is idle.
+func FindWrongBind(t *cluster.Task, published []uint16) *cluster.Finding {
+	if slices.ContainsFunc(published, t.Serves) {
+		return nil
+	}
+
+	for _, port := range published {
+		f := t.CheckPorts(nil, []uint16{port})
+		if f != nil && (f.Kind == cluster.FindingLoopback || t.ListensOnlyOnLoopback()) {
+			return f
+		}
+	}
+	return nil
 }

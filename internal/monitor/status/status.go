@@ -150,7 +150,7 @@ func (s Service) judgeSlots(now time.Time) Verdict {
 
 	// A task with a health check runs only once it has passed. That says little after others have passed and exited.
 	monitor := MonitorPeriod(&s.Service)
-	if HasHealthCheck(&s.Service) && !s.hasExits() {
+	if HasHealthCheck(&s.Service) && !s.hasExits() && !passesAheadOfSchedule(&s.Service) {
 		monitor = 0
 	}
 

@@ -79,7 +79,7 @@ func (d *diagnosis) checkRolledBackTasks(slots []Slot) {
 			break
 		}
 
-		f := findMissedPort(t)
+		f := d.findMissedPort(t)
 		if hasOwnCause(t) || HasFailed(t) || HasExited(&d.service.Service, t.Task) {
 			f = new(d.explainTask(t))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // findAwaitedPorts returns the [cluster.Task.AwaitedPorts] for a new task of svc.
@@ -50,9 +51,9 @@ func (b *planBuilder) findExpectedPorts(svc *cluster.Service, awaited []uint16) 
 }
 
 // wasIdle reports whether the task last, which may be nil, has run with a published port on which it did not listen.
-// Such a port may be unused on purpose. A program that listens on loopback alone has no such purpose.
+// Such a port may be unused on purpose. A program that has bound the wrong address has no such purpose.
 func wasIdle(svc *cluster.Service, last *cluster.Task, port uint16) bool {
-	if last == nil || last.Serves(port) || last.ListensOnlyOnLoopback() {
+	if last == nil || last.Serves(port) || status.FindWrongBind(last, cluster.PublishedTargets(&svc.Spec)) != nil {
 		return false
 	}
 
