@@ -35,6 +35,9 @@ func (r *rollout) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		}
 	}
 	lines = appendSentence(lines, down, "is", "are", "down")
+	if r.outcome.WentBack && r.findService(r.outcome.Service).isStopped() {
+		lines = appendSentence(lines, []string{r.outcome.Service}, "is", "are", "stopped, as it was before")
+	}
 	lines = appendSentence(lines, overdue, "has", "have",
 		"a new task that is not ready. It is left running, because it may be migrating data")
 
@@ -78,7 +81,7 @@ func (r *rollout) groupByVersion(stack shoalapi.Stack, stuck []serviceView) ([]s
 		switch {
 		case s.ID == "", s.Steps.Held && s.api.PreviousSpec == nil:
 			unstarted = append(unstarted, s.Name)
-		case current[s.Name].IsDown:
+		case current[s.Name].IsDown, s.isStopped():
 		case revision > 0 && revision != r.outcome.Number:
 			version = fmt.Sprint("revision ", revision)
 		case revision == 0 && (isStuck || r.outcome.WentBack):

@@ -3,6 +3,8 @@ package deploy
 import (
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -43,5 +45,17 @@ func TestFailedDeploySaysWhatServes(t *testing.T) {
 		if got := r.advise(stack, nil); got != c.want {
 			t.Errorf("%s: got\n%s\nwant\n%s", name, got, c.want)
 		}
+	}
+}
+
+func TestARollbackToAStoppedServiceDoesNotSayThatItRuns(t *testing.T) {
+	web := serviceView{StackService: shoalapi.StackService{Name: "web", ID: "id"}, wasStopped: true}
+	web.api.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64)}
+	r := &rollout{stack: "shop", services: []serviceView{web}}
+	r.outcome.Number, r.outcome.State, r.outcome.Service, r.outcome.WentBack = 4, cluster.RevisionFailed, "web", true
+
+	got := r.advise(shoalapi.Stack{RollbackTarget: 3, Services: []shoalapi.StackService{web.StackService}}, nil)
+	if want := "Revision 4 was rolled back.\nweb is stopped, as it was before.\n" + adviceToFix; got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }

@@ -25,6 +25,7 @@ type serviceView struct {
 	trial canary.Trial
 
 	lastChange time.Time // before this rollout
+	wasStopped bool      // before this rollout
 	isPulling  bool      // nodes pull its new image, before any service changes
 }
 
@@ -33,6 +34,14 @@ func (s serviceView) is(state status.State) bool { return s.State == string(stat
 // isUp reports whether the rollout is done with the service.
 func (s serviceView) isUp() bool {
 	return s.is(status.Up) && s.WaitsFor == "" && !s.Steps.Held && !s.trial.IsOpen() && !s.isPulling
+}
+
+// isStopped reports whether the service had no replicas before this rollout, and has none now.
+func (s serviceView) isStopped() bool { return s.wasStopped && hasNoReplicas(&s.api.Spec) }
+
+func hasNoReplicas(spec *swarm.ServiceSpec) bool {
+	mode := spec.Mode.Replicated
+	return mode != nil && mode.Replicas != nil && *mode.Replicas == 0
 }
 
 // hasOldTasks reports whether tasks of an earlier spec still run.
@@ -124,7 +133,8 @@ func (r *rollout) newView(s shoalapi.StackService, api swarm.Service, tasks []sw
 	})
 
 	view.StackService, view.api, view.tasks = s, api, tasks
-	view.lastChange = r.before[s.Name].UpdatedAt
+	before := r.before[s.Name]
+	view.lastChange, view.wasStopped = before.UpdatedAt, hasNoReplicas(&before.Spec)
 	view.trial.Observe(s.Canary, &api)
 	return view
 }
