@@ -143,7 +143,7 @@ func (s *projectSite) tryDrain() projectRow {
 }
 
 // tryGoodEvent runs a command that no visitor should notice, except by waiting. With promisesSite, its exit code 0
-// says that the site answers now; otherwise only that it will.
+// means that the site answers now; otherwise only that it will.
 func (s *projectSite) tryGoodEvent(command func() commandResult, promisesSite bool) (row projectRow) {
 	stopLoad := s.startLoad()
 	row.command = command()

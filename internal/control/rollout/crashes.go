@@ -88,8 +88,8 @@ func (v *View) hasOutlasted(s *cluster.Service, crashes []*cluster.Task) bool {
 	})
 }
 
-// findOthersReadyAt returns since when the stack's other services have run without a change. areReady is false while one
-// of them is starting. Services that fail by themselves do not count, or two of them would excuse each other for ever.
+// findOthersReadyAt returns since when the stack's other services have run without a change. areReady is false while
+// one of them is starting. Services that fail by themselves do not count, or two would excuse each other for ever.
 func (v *View) findOthersReadyAt(s *cluster.Service) (at time.Time, areReady bool) {
 	for name, other := range v.services {
 		if other == s || other.JobStatus != nil || len(other.UnmetDependencies()) > 0 {

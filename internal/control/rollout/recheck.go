@@ -20,9 +20,8 @@ const (
 	// maxRecheckedTasks is how many tasks of one service are asked. They all have one spec, and each costs two writes.
 	maxRecheckedTasks = 3
 
-	// Docker's defaults for a health check.
-	defaultHealthInterval = 30 * time.Second
-	defaultHealthRetries  = 3
+	// defaultHealthRetries is Docker's default.
+	defaultHealthRetries = 3
 )
 
 // ListHealthy names the unchanged services that are up when a stack's rollout begins, and that its changes could break.
@@ -132,5 +131,5 @@ func recoveryTime(tasks []*cluster.Task) time.Duration {
 	}
 
 	retries := time.Duration(cmp.Or(check.Retries, defaultHealthRetries))
-	return usualStart + start + retries*cmp.Or(check.Interval, defaultHealthInterval)
+	return usualStart + start + retries*cmp.Or(check.Interval, status.DefaultHealthInterval)
 }

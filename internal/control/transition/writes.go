@@ -13,7 +13,7 @@ import (
 )
 
 // NewWrites is what is known of the writes of the tasks that have run another image than the one to which their service
-// would go back. Unless its zero value says that there were none, the earlier program could meet upgraded files.
+// would go back. The zero value means that they have changed nothing, so the earlier program may return.
 type NewWrites struct {
 	// MayHaveChanged means that a task has changed the earlier program's data, or that nobody can rule it out.
 	MayHaveChanged bool
@@ -65,7 +65,7 @@ func (r Return) FindNewWrites(snap *store.Snapshot, s *cluster.Service) (w NewWr
 		}
 	}
 
-	// A restart fails to start like the task before it. But after a task that has run, it may get further than that did.
+	// A restart fails to start like the task before it. But if that task has run, the restart may get further.
 	if hasStarted {
 		w.Unfinished = append(w.Unfinished, restarts...)
 	}
@@ -83,7 +83,7 @@ func (r Return) FindNewWrites(snap *store.Snapshot, s *cluster.Service) (w NewWr
 func (w *NewWrites) addTask(t *cluster.Task, to *swarm.ServiceSpec) {
 	writes := cmp.Or(t.Writes, &cluster.Writes{})
 
-	// A volume that the earlier program does not have cannot harm it. But visitors' writes must not be left behind there.
+	// A volume that the earlier program does not have cannot harm it, unless visitors have written there.
 	hadVisitors := !t.RunningAt.IsZero() || t.HasListener()
 	matters := func(source string) bool { return hadVisitors || to == nil || mountsSource(to, source) }
 

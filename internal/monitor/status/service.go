@@ -14,6 +14,12 @@ import (
 // DefaultMonitorPeriod is what the daemon takes for a service that sets no monitor period.
 const DefaultMonitorPeriod = 5 * time.Second
 
+// Docker's defaults for a health check.
+const (
+	DefaultHealthInterval = 30 * time.Second
+	defaultStartInterval  = 5 * time.Second
+)
+
 // Service is what the judge sees: a service as the API lists it, with its ServiceStatus.
 type Service struct {
 	swarm.Service
@@ -145,10 +151,8 @@ func HasHealthCheck(s *swarm.Service) bool {
 // probe, because the check's own first run would not come within the monitor period. Such a pass does not replace that
 // period.
 func passesAheadOfSchedule(s *swarm.Service) bool {
-	const defaultInterval, defaultStartInterval = 30 * time.Second, 5 * time.Second // Docker's
-
 	check := s.Spec.TaskTemplate.ContainerSpec.Healthcheck
-	firstRun := cmp.Or(check.Interval, defaultInterval)
+	firstRun := cmp.Or(check.Interval, DefaultHealthInterval)
 	if check.StartPeriod > 0 {
 		firstRun = min(check.StartPeriod, cmp.Or(check.StartInterval, defaultStartInterval))
 	}

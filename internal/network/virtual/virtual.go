@@ -35,7 +35,8 @@ type family struct{ rule.Family }
 var families = []family{{rule.IPv4}, {rule.IPv6}}
 
 func (f family) table() ruleset.Table {
-	return ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: []string{datagramsSet, contactedSet, waitingSet}}
+	dynamicSets := []string{datagramsSet, contactedSet, waitingSet}
+	return ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: dynamicSets}
 }
 
 // filter returns the VIPs in family f.

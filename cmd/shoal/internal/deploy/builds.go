@@ -125,7 +125,8 @@ func (d *Deployment) useBuild(service, image string, platforms []swarm.Platform)
 		if image == cluster.ImageOf(&old) && recorded != "" && written != recorded {
 			spec.Labels[convert.LabelImage] = recorded
 			if d.behavior.ObeysComposeKeys && !d.opts.HasNoFolder && !cluster.IsSwarmImage(written) {
-				d.explainBuild("%s keeps its build: to run the registry's %s, use 'shoal compose pull'", service, written)
+				d.explainBuild("%s keeps its build: to run the registry's %s, use 'shoal compose pull'",
+					service, written)
 			}
 		}
 

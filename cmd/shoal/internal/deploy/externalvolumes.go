@@ -79,7 +79,8 @@ func (d *Deployment) judgeExternalVolume(name string, search volumeSearch) error
 
 	switch {
 	case len(holders) == 0:
-		message := fmt.Sprintf("external volume %q not found: check the name, or run 'shoal volume create %s'", name, name)
+		message := fmt.Sprintf("external volume %q not found: check the name, or run 'shoal volume create %s'",
+			name, name)
 		if len(search.silent) > 0 {
 			message += "; no answer came from " + text.ListSome(search.silent, 5)
 		}
@@ -90,7 +91,8 @@ func (d *Deployment) judgeExternalVolume(name string, search volumeSearch) error
 		d.adoptions = append(d.adoptions, cluster.VolumeRequest{Volume: name, Node: holders[0].ID})
 	default:
 		d.progress.Warnf("external volume %s is only on %s, and starts empty on another node: "+
-			"create it on each node, or keep its services there with a placement constraint", name, text.ListSome(names, 5))
+			"create it on each node, or keep its services there with a placement constraint",
+			name, text.ListSome(names, 5))
 	}
 	return nil
 }

@@ -38,7 +38,11 @@ func formatFinding(f cluster.Finding) string { return progress.Wrap("  "+f.Strin
 
 // describeFindings returns the lines below the row of a service that the rollout waits for. An exit or a slow start is
 // followed by lines of the program's log, which usually hold the cause. now is the daemon's time.
-func (b *board) describeFindings(ctx context.Context, view serviceView, now time.Time) (lines string, hasFindings bool) {
+func (b *board) describeFindings(
+	ctx context.Context,
+	view serviceView,
+	now time.Time,
+) (lines string, hasFindings bool) {
 	var out strings.Builder
 	tails := map[string]logTail{}
 	addTail := func(task string, mayGrow bool) {

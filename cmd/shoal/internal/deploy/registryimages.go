@@ -67,7 +67,8 @@ func (d *Deployment) preferRegistryImage(ctx context.Context, b *compose.Build, 
 
 	// A policy leaves a deployed build alone, or an upgrade of Shoal would replace the tasks of an unchanged file.
 	deployedBuild, _ := d.deployedBuild(b.Service)
-	keepsBuild := deployedBuild != "" && d.current[d.stack.Name+"_"+b.Service].Spec.Labels[convert.LabelImage] == b.Image
+	keepsBuild := deployedBuild != "" &&
+		d.current[d.stack.Name+"_"+b.Service].Spec.Labels[convert.LabelImage] == b.Image
 	obeysPolicy := b.PrefersPull() && !keepsBuild
 	isRefresh := obeysPolicy && b.PullPolicy == "always" && !d.onlyCompares && d.opts.Resolve != ResolveNever
 
@@ -128,8 +129,8 @@ func (d *Deployment) listUserSpecs(b *compose.Build) (specs []*swarm.ServiceSpec
 	return specs
 }
 
-// explainBuild says why a service runs a build where the user may expect the registry's image. Unlike a note, the line
-// appears also if the plan is empty.
+// explainBuild prints why a service runs a build where the user may expect the registry's image. Unlike a note, the
+// line appears also if the plan is empty.
 func (d *Deployment) explainBuild(format string, args ...any) {
 	d.progress.Printf("%s", progress.Wrap(fmt.Sprintf(format, args...), "  "))
 }

@@ -162,7 +162,8 @@ func (p *Printer) HasLogged(quoted string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	return !slices.ContainsFunc(splitParagraphs(quoted), func(part string) bool { return !p.logged[withoutDigits(part)] })
+	isNew := func(paragraph string) bool { return !p.logged[withoutDigits(paragraph)] }
+	return !slices.ContainsFunc(splitParagraphs(quoted), isNew)
 }
 
 // splitParagraphs cuts lines wherever quoted output begins or ends.

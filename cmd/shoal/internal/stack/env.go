@@ -338,8 +338,9 @@ func noteKeptVariables(rm *cobra.Command, dockerCLI *dryrun.Cli) {
 			store := deploy.VariableStore{Cli: dockerCLI, Stack: stack}
 			stored, _ := store.Fetch(cmd.Context(), false) // an older swarm stores none
 			if len(stored.Variables)+len(stored.GeneratedSecrets) > 0 {
-				fmt.Fprintf(dockerCLI.Out(), "Keeping the values of %s's variables and generated secrets for a later deploy.\n"+
-					"To delete them, run 'shoal env rm --all -p %[1]s'.\n", stack)
+				fmt.Fprintf(dockerCLI.Out(),
+					"Keeping the values of %s's variables and generated secrets for a later deploy.\n"+
+						"To delete them, run 'shoal env rm --all -p %[1]s'.\n", stack)
 			}
 		}
 		return nil

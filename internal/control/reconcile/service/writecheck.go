@@ -21,8 +21,8 @@ func (b *planBuilder) isStoppedForWriteCheck() bool {
 	return slices.Contains(listStoppedForWriteCheck(b.snap.StackOf(b.stored)), b.svc.ID)
 }
 
-// stopForWriteCheck replaces each task that may run the service's template by a task that waits. The waiting task starts
-// if the service keeps that template, and is replaced like any outdated task if the service goes back.
+// stopForWriteCheck replaces each task that may run the service's template by a task that waits. The waiting task
+// starts if the service keeps that template, and is replaced like any outdated task if the service goes back.
 func (b *planBuilder) stopForWriteCheck() {
 	active, _ := b.loadSlots()
 	for _, s := range active {

@@ -54,7 +54,7 @@ type Plan struct {
 	images   source.Images
 	warned   []string
 	built    sync.Map // the digests of this deploy's results, by node ID and Source
-	// isAdmin reports whether the caller may build with an ADD of a URL. An operator keeps the image of an admin's build.
+	// isAdmin reports whether the caller may build with an ADD of a URL. An operator keeps the admin's image.
 	isAdmin func() bool
 }
 

@@ -129,7 +129,8 @@ func (n *needs) addInstruction(instruction string, defaults map[string]string) {
 		n.addStage(operands)
 	case "COPY", "ADD":
 		sources := n.addCopy(instruction, flags, operands)
-		hasChecksum := slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--checksum") })
+		isChecksum := func(flag string) bool { return strings.HasPrefix(flag, "--checksum") }
+		hasChecksum := slices.ContainsFunc(flags, isChecksum)
 		if name == "ADD" && !hasChecksum {
 			n.added = append(n.added, sources...)
 		}

@@ -177,7 +177,8 @@ func (a *adapter) checkObjectKeys(f map[string]any) {
 			a.warnIgnored("there are no cluster volumes", "volumes", name, "x-cluster-spec")
 		}
 
-		if device := a.findBoundFolder(mappingAt(f, "volumes", name)); device != "" && !a.Behavior.CopiesRelativeSources {
+		device := a.findBoundFolder(mappingAt(f, "volumes", name))
+		if device != "" && !a.Behavior.CopiesRelativeSources {
 			msg := fmt.Sprintf("volumes.%s: the nodes will not find the device %s: give its full path there, or %s",
 				name, device, switchReading)
 			a.record(finding{text: msg}, a.sources, "volumes", name, "driver_opts", "device")
