@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -24,8 +25,9 @@ var (
 	unneededPackage = regexp.MustCompile(`perl|^(adduser|base-files|debconf|dpkg|iproute2|libc-l10n|locales|passwd|` +
 		`ucf|usrmerge|libllvm.*|libz3.*|libaom.*|librav1e.*|libsvtav1.*|libx265.*|libmagic.*|fonts-.*|php.*-cli)$`)
 
+	// PostgreSQL does without its compiler only if llvmjit.so is missing too. Otherwise costly queries fail.
 	unneededFile = regexp.MustCompile(`^usr/share/(doc|info|lintian|locale|man)(/|$)|` +
-		`/(bitcode|gconv|jmods|languages)(/|$)`)
+		`/(bitcode|gconv|jmods|languages|llvmjit\.so)(/|$)`)
 
 	// belongsInUsr matches the folders that are links into /usr.
 	belongsInUsr = regexp.MustCompile(`^(bin|sbin|lib|lib64)(/|$)`)
@@ -41,8 +43,13 @@ func resolvePackages(ctx context.Context, wanted []string) ([]string, error) {
 
 	var packages []string
 	for line := range strings.Lines(string(plan)) {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "Inst" && !unneededPackage.MatchString(f[1]) {
-			packages = append(packages, f[1])
+		f := strings.Fields(line)
+		if len(f) < 2 || f[0] != "Inst" {
+			continue
+		}
+
+		if name := f[1]; slices.Contains(wanted, name) || !unneededPackage.MatchString(name) {
+			packages = append(packages, name)
 		}
 	}
 

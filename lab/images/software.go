@@ -154,13 +154,26 @@ var recipes = []recipe{
 		config: v1.Config{Cmd: []string{"java"}, Env: []string{"LANG=C.UTF-8"}},
 		long:   true,
 	},
+	{
+		name:     "debian:12-slim",
+		packages: preinstalled,
+		extra:    []entry{file("etc/apt/preinstalled", 0o644, []byte(strings.Join(preinstalled, "\n")+"\n"))},
+		config:   v1.Config{Cmd: []string{"bash"}},
+		long:     true,
+	},
+}
+
+// preinstalled is what examples/postgres-ha needs of Debian. The lab has no mirror, so its image of Debian comes with
+// these packages, and has an apt-get that refuses all others.
+var preinstalled = []string{
+	"postgresql-15", "patroni", "python3-etcd", "etcd-server", "etcd-client", "haproxy", "curl", "passwd",
 }
 
 func setOf(name string) map[string]struct{} { return map[string]struct{}{name: {}} }
 
 // WriteSoftware builds nginx, Redis, PostgreSQL, Python, MariaDB and WordPress on one base layer, and writes them to
 // dir like [Write]. It downloads their packages with apt-get, and installs nothing. With long, it builds instead
-// the images that only the long tests use: RabbitMQ, Node and Java.
+// the images that only the long tests use: RabbitMQ, Node, Java, and Debian with Patroni.
 func WriteSoftware(ctx context.Context, dir string, long bool, progress func(image string)) error {
 	inBase, err := resolvePackages(ctx, base.packages)
 	if err != nil {
