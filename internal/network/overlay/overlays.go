@@ -220,6 +220,12 @@ func (k *Kernel) removeUnusedOverlay(id string) error {
 		k.segments.mu.Unlock()
 
 		k.sandboxes.rebuildDNS()
+
+		// The kernel destroys a namespace later, and until then its tunnel would keep the next one from its identifier.
+		if tunnel, lookupErr := seg.nl.LinkByName(segmentTunnel); lookupErr == nil {
+			err = errors.Join(err, seg.nl.LinkDel(tunnel))
+		}
+
 		seg.close()
 		err = errors.Join(err, netns.Remove(seg.path))
 	}

@@ -467,11 +467,24 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	return nil
 }
 
-// unplug cuts an endpoint off its local network. Its addresses are reused at once, while open sockets or another
-// container may keep the old namespace alive.
+// unplug cuts an endpoint off its network. Its addresses may be reused at once, while open sockets or another container
+// keep the old namespace alive. That would refuse the connections to the next container with the address.
 func (set *sandboxSet) unplug(sb *sandbox, ep *endpoint) error {
-	if ep.net.IsOverlay() || !netns.Exists(set.netnsPath(sb)) {
+	if !netns.Exists(set.netnsPath(sb)) {
 		return nil
+	}
+
+	if ep.net.IsOverlay() {
+		seg := set.segments.get(ep.NetworkID)
+		if seg == nil {
+			return nil
+		}
+
+		port, err := seg.nl.LinkByName(ep.BridgePort)
+		if err != nil {
+			return err
+		}
+		return seg.nl.LinkSetDown(port)
 	}
 
 	if ep.net.IsBridge() {
