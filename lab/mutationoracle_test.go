@@ -212,11 +212,16 @@ func (d deployment) leavesRollbackToUser() bool {
 	return strings.Contains(d.message, "anyway: shoal stack rollback")
 }
 
-// findHarm checks that the site serves its old rows, and was interrupted only to replace a task with a volume.
-func (d deployment) findHarm() []string {
-	replacedData := slices.ContainsFunc(d.stateful, func(service string) bool {
+// hasReplacedData reports whether the deploy has replaced a task with a volume.
+func (d deployment) hasReplacedData() bool {
+	return slices.ContainsFunc(d.stateful, func(service string) bool {
 		return !slices.Equal(d.before.services[service].taskIDs, d.after.services[service].taskIDs)
 	})
+}
+
+// findHarm checks that the site serves its old rows, and was interrupted only to replace a task with a volume.
+func (d deployment) findHarm() []string {
+	replacedData := d.hasReplacedData()
 	concernsImage := d.registry != nil || strings.Contains(d.Name, ".image:")
 	getsNewImage := d.registry != nil && d.registry.isNewImage && !d.hasFailed
 
@@ -279,6 +284,13 @@ func (d deployment) checkOldRevisionRuns() (problems []string) {
 			now.spec = old.spec // judge requires a limit for that; the old tasks must still be the ones that serve
 		}
 
+		// A program may exit when its database restarts. It is then waiting for its own restart, and the message says so.
+		isRestarting := !slices.Contains(d.stateful, name) && d.hasReplacedData() && len(now.running) == 0 &&
+			strings.Contains(d.message, "_"+name+" is down")
+		if isRestarting {
+			now.running = old.running
+		}
+
 		if len(now.running) != len(old.running) {
 			problems = append(problems, fmt.Sprintf("%s runs %d tasks, want %d", name, len(now.running), len(old.running)))
 		} else if diff := cmp.Diff(old.running, now.running) + cmp.Diff(old.spec, now.spec); diff != "" {
@@ -293,7 +305,10 @@ var (
 	lineInMessage    = regexp.MustCompile(`(compose\.yaml|Dockerfile):\d+`)
 	// A mistake that shows only at run time is explained by the last words of a program that has exited, by its
 	// sockets, or by its health check.
-	symptomInMessage = regexp.MustCompile(`exit[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d`)
+	symptomInMessage = regexp.MustCompile(
+		`(exit|has failed:)[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d`)
+	// Those last words are printed once, and that may be during the progress.
+	lastWordsInProgress = regexp.MustCompile(`non-zero exit.*\n +\| \S`)
 	// A refused loss is explained by what the stack would lose.
 	lossInMessage = regexp.MustCompile(`would no longer serve \S|stays in volume \S|could reach \S+ on port|loses the value`)
 )
@@ -311,7 +326,8 @@ func (d deployment) checkMessage() (problems []string) {
 	hasClue := slices.ContainsFunc(d.Clues, func(clue string) bool {
 		return regexp.MustCompile(`(?i)(^|\W|_)` + regexp.QuoteMeta(clue) + `(\W|$)`).MatchString(unwrapped)
 	})
-	if !hasClue && !symptomInMessage.MatchString(unwrapped) && !lossInMessage.MatchString(unwrapped) {
+	hasSymptom := symptomInMessage.MatchString(unwrapped) || lastWordsInProgress.MatchString(d.stdout)
+	if !hasClue && !hasSymptom && !lossInMessage.MatchString(unwrapped) {
 		problems = append(problems, fmt.Sprintf("the message has neither a symptom nor one of %q", d.Clues))
 	}
 

@@ -247,6 +247,12 @@ func (a *adapter) readDependencies(name string) {
 		switch v := v.(type) {
 		case []any:
 			for _, target := range v {
+				if target == nil {
+					msg := fmt.Sprintf("services.%s.depends_on has an empty entry: name a service, or remove it", name)
+					a.refuse(msg, name, "depends_on")
+					continue
+				}
+
 				all = append(all, dependency{a.text(target), conditions[0], true})
 			}
 		case map[string]any:

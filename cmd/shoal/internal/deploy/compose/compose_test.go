@@ -85,6 +85,10 @@ func TestValidate(t *testing.T) {
 			text: "services:\n  a:\n    image: x\n    depends_on:\n      - b\n",
 			want: []string{`:5: error: service "a" depends on undefined service "b"`},
 		},
+		"order of an empty entry": {
+			text: "services:\n  a:\n    image: x\n    depends_on:\n      -\n",
+			want: []string{"services.a.depends_on has an empty entry"},
+		},
 		"order of what is off": {
 			text: "services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, profiles: [off]}\n",
 			want: []string{`:2: error: service "a" depends on service "b", whose profiles are not active: use --profile off`},
