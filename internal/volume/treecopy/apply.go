@@ -27,6 +27,7 @@ type applier struct {
 	in        *decoder
 	root      *root        // nil to check the pass only
 	room      func() int64 // see [Copy.Room]
+	shared    sharedFiles  // may be nil
 	changed   bool         // the tree may have changed
 	unflushed int          // bytes, since the disk was last told to begin
 }
@@ -45,13 +46,14 @@ func (a *applier) run(ctx context.Context, r io.Reader) (Pass, error) {
 		case opLink:
 			name, first := a.in.childPath(), a.in.childPath()
 			a.change(name, func() error { return a.root.link(first, name) })
+			a.change(name, func() error { return a.noteLink(name) })
 		case opTime:
 			name, mtime := a.in.path(), a.in.time()
 			a.change(name, func() error { return a.root.setTime(name, mtime) })
 		case opCreate:
 			a.applyFile(a.in.header(a.in.childPath()), a.root.create)
 		case opUpdate:
-			a.applyFile(a.in.header(a.in.path()), a.root.openForUpdate)
+			a.applyUpdate(a.in.header(a.in.path()))
 		case opEnd:
 			p := Pass{index: a.in.string(), Size: a.in.int(), Consistent: a.in.bool()}
 			return p, a.in.err
@@ -72,6 +74,20 @@ func (a *applier) change(name string, do func() error) {
 	a.changed = true
 	if err := do(); err != nil {
 		a.in.fail(fmt.Errorf("writing %q: %w", name, err))
+	}
+}
+
+func (a *applier) applyUpdate(h *header) {
+	isNeeded := true
+	a.change(h.path, func() (err error) {
+		isNeeded, err = a.prepareUpdate(h)
+		return err
+	})
+
+	if isNeeded {
+		a.applyFile(h, a.root.openForUpdate)
+	} else {
+		a.in.op() // the file's opClose
 	}
 }
 

@@ -36,6 +36,8 @@ type Version struct {
 	// Move and Next are set if this state is final: it begins the epoch Next if that move completes.
 	Move string `json:",omitempty"`
 	Next uint64 `json:",omitempty"`
+	// Shared is the part of Size whose files an earlier copy has too.
+	Shared int64 `json:",omitempty"`
 }
 
 // record is the content of copy.json.
@@ -43,6 +45,8 @@ type record struct {
 	Version *Version // nil while the tree is incomplete
 	Index   string   // the source's index of that version, if known
 	Journal int      // the number of passes that belong to the version and may not be applied yet
+	// SharesFiles means that files of the tree may belong to other copies too; see [Copy.StartFrom].
+	SharesFiles bool `json:",omitempty"`
 }
 
 // Copy is a directory that receives passes. Once it holds a version, it collects further passes in a journal, so that
@@ -56,13 +60,16 @@ type Copy struct {
 
 	last     Pass // the last one received
 	received int  // passes in the journal that are not committed
+
+	shared     sharedFiles // from [Copy.StartFrom] until the commit
+	isUnsynced bool        // the links of StartFrom may not be on the disk yet
 }
 
 // Fetch requests a pass from a [Source].
 type Fetch func(ctx context.Context, base Base) (io.ReadCloser, error)
 
 // OpenCopy opens the copy in dir, or creates an empty one. Passes that were not committed are dropped.
-func OpenCopy(dir string) (*Copy, error) { return OpenCopyAt(dir, filepath.Join(dir, dataDirName)) }
+func OpenCopy(dir string) (*Copy, error) { return OpenCopyAt(dir, TreeDir(dir)) }
 
 // OpenCopyAt is [OpenCopy] for a tree that lies elsewhere. dir holds the record and the journal.
 func OpenCopyAt(dir, tree string) (*Copy, error) {
@@ -106,6 +113,7 @@ func (c *Copy) journalDir() string       { return filepath.Join(c.dir, journalDi
 func (c *Copy) journalFile(n int) string { return filepath.Join(c.journalDir(), strconv.Itoa(n)) }
 
 func (c *Copy) save(r record) error {
+	r.SharesFiles = r.SharesFiles || c.SharesFiles
 	if err := recordFormat.Write(filepath.Join(c.dir, recordFileName), r); err != nil {
 		return err
 	}
@@ -116,6 +124,9 @@ func (c *Copy) save(r record) error {
 
 // Pull receives one pass.
 func (c *Copy) Pull(ctx context.Context, fetch Fetch) (Pass, error) {
+	if c.SharesFiles && c.shared == nil {
+		return Pass{}, errSharesFiles
+	}
 	if err := c.Settle(ctx); err != nil {
 		return Pass{}, err
 	}
@@ -142,8 +153,9 @@ func (c *Copy) Pull(ctx context.Context, fetch Fetch) (Pass, error) {
 }
 
 func (c *Copy) request(ctx context.Context, fetch Fetch) (io.ReadCloser, error) {
+	// A copy that shares files reserves no room for them, which would be a change.
 	if c.last.index != "" {
-		stream, err := fetch(ctx, Base{Index: c.last.index, Keep: c.Index, Allocates: true})
+		stream, err := fetch(ctx, Base{Index: c.last.index, Keep: c.Index, Allocates: !c.SharesFiles})
 		if !errors.Is(err, ErrUnknownBase) {
 			return stream, err
 		}
@@ -158,7 +170,7 @@ func (c *Copy) request(ctx context.Context, fetch Fetch) (io.ReadCloser, error) 
 		return nil, err
 	}
 
-	return fetch(ctx, Base{Survey: &index, Allocates: true})
+	return fetch(ctx, Base{Survey: &index, Allocates: !c.SharesFiles})
 }
 
 func (c *Copy) applyPass(ctx context.Context, stream io.Reader) (Pass, error) {
@@ -168,10 +180,11 @@ func (c *Copy) applyPass(ctx context.Context, stream io.Reader) (Pass, error) {
 	}
 	defer r.close()
 
-	a := applier{root: r, room: c.Room}
+	a := applier{root: r, room: c.Room, shared: c.shared}
 	p, err := a.run(ctx, stream)
-	if err == nil && a.changed {
+	if err == nil && (a.changed || c.isUnsynced) {
 		err = durable.SyncTree(c.Dir())
+		c.isUnsynced = c.isUnsynced && err != nil
 	}
 
 	if err != nil && a.changed {
@@ -205,7 +218,7 @@ func (c *Copy) Commit(v Version) error {
 	}
 
 	next := record{Version: &v, Index: c.last.index, Journal: c.received}
-	c.received = 0
+	c.received, c.shared = 0, nil
 	c.last.Consistent = false
 	if next.Journal > 0 {
 		c.record = next // even a write that fails may reach the disk, so the journal must stay from here on

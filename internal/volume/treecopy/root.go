@@ -167,3 +167,27 @@ func (r *root) readAttrs(f file) ([]attr, error) {
 
 	return attrs, nil
 }
+
+// readHeader describes the open file of an entry.
+func (r *root) readHeader(e *entry, f file, st *unix.Stat_t) (h *header, err error) {
+	h = &header{
+		path:   e.path,
+		mode:   st.Mode,
+		uid:    st.Uid,
+		gid:    st.Gid,
+		mtime:  e.mtime,
+		size:   e.size,
+		device: st.Rdev,
+	}
+	if e.kind == unix.S_IFLNK {
+		n, err := unix.Readlinkat(f.fd, "", r.attrBuf)
+		if err != nil {
+			return nil, err
+		}
+
+		h.target = string(r.attrBuf[:n])
+	}
+
+	h.attrs, err = r.readAttrs(f)
+	return h, err
+}

@@ -44,18 +44,26 @@ func Size(ctx context.Context, dir string) (int64, error) {
 
 // Summarize describes the tree in dir. It reads no file's content.
 func Summarize(ctx context.Context, dir string) (Summary, error) {
+	x, s, err := scanTree(ctx, dir)
+	if err == nil {
+		x.release()
+	}
+	return s, err
+}
+
+// scanTree returns the summary of the tree in dir, and an index without hashes, which the caller must release.
+func scanTree(ctx context.Context, dir string) (*index, Summary, error) {
 	r, err := openRoot(dir)
 	if err != nil {
-		return Summary{}, err
+		return nil, Summary{}, err
 	}
 	defer r.close()
 
 	x := newIndex(0)
-	defer x.release()
-
 	size, err := scan(ctx, r, x)
 	if err != nil {
-		return Summary{}, err
+		x.release()
+		return nil, Summary{}, err
 	}
 
 	s := Summary{Size: size, Files: len(x.entries) - 1}
@@ -65,7 +73,7 @@ func Summarize(ctx context.Context, dir string) (Summary, error) {
 		}
 	}
 
-	return s, nil
+	return x, s, nil
 }
 
 // scan fills an empty index with entries that have no hashes yet, and returns the size of the tree.

@@ -29,9 +29,10 @@ type sender struct {
 
 	allocates bool // the receiver knows opAllocate
 
-	still   bool // nothing writes to the tree
-	synced  bool
-	changed bool // the pass has operations
+	still    bool // nothing writes to the tree
+	isShared bool // see [Source.IsShared]
+	synced   bool
+	changed  bool // the pass has operations
 
 	cloneDir string // where large files are cloned, to be read later; "" to read them at once
 	clones   []clone
@@ -166,7 +167,7 @@ func (s *sender) sendFile(ctx context.Context, e, old *entry) error {
 	}
 	defer unix.Close(f.fd)
 
-	h, err := s.readHeader(e, f, &st)
+	h, err := s.root.readHeader(e, f, &st)
 	if err != nil {
 		return err
 	}
@@ -187,35 +188,12 @@ func (s *sender) sendFile(ctx context.Context, e, old *entry) error {
 		}
 	}
 
-	if s.still && (unix.Fstat(f.fd, &st) != nil || statOf(&st) != e.stat) {
+	if s.still && !s.isShared && (unix.Fstat(f.fd, &st) != nil || statOf(&st) != e.stat) {
 		return errChanged
 	}
 
 	s.out.op(opClose)
 	return nil
-}
-
-func (s *sender) readHeader(e *entry, f file, st *unix.Stat_t) (h *header, err error) {
-	h = &header{
-		path:   e.path,
-		mode:   st.Mode,
-		uid:    st.Uid,
-		gid:    st.Gid,
-		mtime:  e.mtime,
-		size:   e.size,
-		device: st.Rdev,
-	}
-	if e.kind == unix.S_IFLNK {
-		n, err := unix.Readlinkat(f.fd, "", s.differ.buf)
-		if err != nil {
-			return nil, err
-		}
-
-		h.target = string(s.differ.buf[:n])
-	}
-
-	h.attrs, err = s.root.readAttrs(f)
-	return h, err
 }
 
 func (s *sender) sendContent(

@@ -42,6 +42,8 @@ type Source struct {
 	IndexDir string
 	// Still promises that nothing writes to the tree, so that the pass is consistent.
 	Still bool
+	// IsShared means that other copies link and unlink the files of a Still tree, which changes nothing but their ctime.
+	IsShared bool
 	// Freeze, if set, makes the pass consistent by calling read while nothing writes. It must return an error if read
 	// does, or if a writer has resumed early. read does not wait for the receiver.
 	Freeze func(ctx context.Context, read func(context.Context) error) error
@@ -107,7 +109,7 @@ func (src Source) sendPass(ctx context.Context, out encoder, old *index, base Ba
 	s := newSender(r, out, old)
 	defer s.close()
 
-	s.allocates = base.Allocates
+	s.allocates, s.isShared = base.Allocates, src.IsShared
 	s.still = src.Still || src.Freeze != nil
 	if src.Freeze != nil {
 		err = src.sendFrozen(ctx, s)
@@ -163,12 +165,16 @@ func (src Source) sendFrozen(ctx context.Context, s *sender) error {
 // saveIndex stores x and removes the indexes that the copy no longer needs. It ignores errors, so that data can leave
 // a full disk: without an index, the next pass asks for a survey.
 func (src Source) saveIndex(x *index, id string, base Base) {
+	src.removeIndexes(base)
+	_ = durable.Write(filepath.Join(src.IndexDir, id), 0o600, x.write)
+}
+
+// removeIndexes removes the indexes that base does not name, as far as it can.
+func (src Source) removeIndexes(base Base) {
 	files, _ := os.ReadDir(src.IndexDir)
 	for _, f := range files {
 		if !slices.Contains([]string{base.Index, base.Keep}, f.Name()) {
 			_ = os.Remove(filepath.Join(src.IndexDir, f.Name()))
 		}
 	}
-
-	_ = durable.Write(filepath.Join(src.IndexDir, id), 0o600, x.write)
 }

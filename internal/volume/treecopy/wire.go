@@ -156,6 +156,14 @@ func (d *decoder) op() byte {
 	return b
 }
 
+// peek returns the next operation without reading it, or 0 if there is none.
+func (d *decoder) peek() byte {
+	if next, err := d.r.Peek(1); err == nil {
+		return next[0]
+	}
+	return 0
+}
+
 func (d *decoder) upTo(limit uint64) uint64 {
 	if d.err != nil {
 		return 0
