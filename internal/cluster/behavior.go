@@ -46,6 +46,7 @@ type Behavior struct {
 	RechecksUnchanged        bool
 	RollsBackByDefault       bool
 	KeepsNewProgramOnItsData bool
+	TakesCheckpoints         bool
 	ChoosesUpdateOrder       bool
 	KeepsOldTaskWhenPaused   bool
 	RerunsMigrations         bool
@@ -144,6 +145,8 @@ func (b *Behavior) describeFields() []BehaviorInfo {
 			"Shoal [rolls a failed deploy back](../guides/failed-deploys.md)."},
 		{&b.KeepsNewProgramOnItsData, BehaviorVersion,
 			"An automatic rollback keeps a new image that may have changed the files in a volume."},
+		{&b.TakesCheckpoints, BehaviorVersion,
+			"A deploy takes a [checkpoint](../guides/undo-a-release.md) of volumes without a label if that is cheap."},
 		{&b.ChoosesUpdateOrder, BehaviorVersion,
 			"A routed service without a volume is updated and rolled back start-first."},
 		{&b.KeepsOldTaskWhenPaused, BehaviorVersion,

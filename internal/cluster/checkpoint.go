@@ -7,8 +7,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// LabelCheckpoint, on a volume, makes deploys take a [Checkpoint] of it. Its value is a duration; see [Checkpoint.Keep].
+// LabelCheckpoint, on a volume, makes deploys insist on a [Checkpoint] of it. Its value is [Checkpoint.Keep].
 const LabelCheckpoint = "shoal.checkpoint"
+
+// DefaultCheckpointKeep is for how long a checkpoint lasts that no label has asked for. It holds deleted rows and old
+// passwords.
+const DefaultCheckpointKeep = 24 * time.Hour
 
 // DeletesCheckpoints reports whether a value of [LabelCheckpoint] is a duration of zero. That deletes the checkpoints
 // at once. If they are turned off in another way, they last for their time.
@@ -33,15 +37,61 @@ type Checkpoint struct {
 	Before       int
 	HasMigration bool     `json:",omitempty"`
 	DataMark     DataMark `json:",omitzero"`
+	// State is the ID of the [StackState] that ran with the data. It needs [Level7], and is empty if that is unknown.
+	State string `json:",omitempty"`
+	// PrecedesFailure means that the revision Before did not go live, and may have left the data changed. It is set when
+	// the next deploy begins, and is a hint of [Level7].
+	PrecedesFailure bool `json:",omitempty"`
+	// IsDefault means that no label has asked for it. The node takes it only if that is cheap, and deletes it when the
+	// disk runs short. It needs [Level7].
+	IsDefault bool `json:",omitempty"`
 
 	// IsTaken is set once all volumes have their copies. The deploy then goes on, so no node may take the copy again.
 	IsTaken bool `json:",omitempty"`
 	// AskedAt is in swarm time.
 	AskedAt time.Time
-	// Keep is for how long later checkpoints do not evict the oldest checkpoint.
+	// Keep is for how long the checkpoint lasts at least.
 	Keep time.Duration
 	// Freeze is the longest that containers may be paused for the copy.
 	Freeze time.Duration
+}
+
+// MayPrecedeDamage reports whether the deploy that took the checkpoint may have changed the data although its revision
+// stayed the last live one. Later checkpoints of that revision then hold the changes.
+func (c Checkpoint) MayPrecedeDamage() bool { return c.HasMigration || c.PrecedesFailure }
+
+// StackState is what a stack ran when its data was copied or set aside, as far as that differs from its last live
+// revision: after changes by hand, rotations, and what failed revisions have left. It needs [Level7]. See ADR 117.
+type StackState struct {
+	// ID is a hash of the rest, so restore points with equal states share one.
+	ID string
+	// Services has the specs that differ from the revision's, by name, in the form that a [Revision] has.
+	Services map[string]swarm.ServiceSpec `json:",omitempty"`
+	// Removed names the revision's services that did not exist.
+	Removed []string `json:",omitempty"`
+	// Finished names the jobs and seeds whose work the data has seen.
+	Finished []string `json:",omitempty"`
+}
+
+// ReplacedData describes what a stack's latest restore has set aside, so that the restore can be undone. It needs
+// [Level7].
+type ReplacedData struct {
+	// Revision, RevisionID and State are as in a [Checkpoint].
+	Revision   int
+	RevisionID string
+	State      string `json:",omitempty"`
+	// At is when the services were told to stop, in swarm time.
+	At      time.Time
+	Volumes []ReplacedVolume
+}
+
+// ReplacedVolume is one volume of [ReplacedData].
+type ReplacedVolume struct {
+	ID string
+	// Node is the ID of the node that has the data of Epoch.
+	Node     string
+	Epoch    uint64
+	DataMark DataMark `json:",omitzero"`
 }
 
 // CheckpointReport is a node's result for a [Checkpoint]: a complete copy, or an error.
@@ -59,12 +109,27 @@ func (r CheckpointReport) IsComplete() bool { return !r.At.IsZero() && r.Err == 
 
 // CheckpointReport returns what the primary node has reported of a checkpoint, or the zero value.
 func (v *Volume) CheckpointReport(id string) CheckpointReport {
-	for _, r := range v.Reports[v.Home].Checkpoints {
-		if r.ID == id {
-			return r
+	return v.Reports[v.Home].Checkpoint(id)
+}
+
+// Checkpoint returns the node's result for a checkpoint, or the zero value.
+func (r VolumeReport) Checkpoint(id string) CheckpointReport {
+	for _, result := range r.Checkpoints {
+		if result.ID == id {
+			return result
 		}
 	}
 	return CheckpointReport{}
+}
+
+// CheckpointsToCarry returns the checkpoints that the target of a planned move should fetch from the primary node.
+func (v *Volume) CheckpointsToCarry() []Checkpoint {
+	if v.Moving == nil || v.Moving.Source != SourceHome {
+		return nil
+	}
+
+	staysBehind := func(c Checkpoint) bool { return !c.IsTaken || c.Node != v.Home }
+	return slices.DeleteFunc(slices.Clone(v.Checkpoints), staysBehind)
 }
 
 // FindCheckpointFeature returns the feature of a service that mounts a volume with [LabelCheckpoint].
@@ -88,7 +153,10 @@ type CheckpointStage struct {
 	// Volumes has the IDs of the volumes, and Services names the services that mount them.
 	Volumes  []string
 	Services []string
-	// IsOptional means that the rollout goes on after a failure.
+	// Defaults has the IDs of those volumes for which no label asks. The rollout goes on without them if one of them
+	// fails. It needs [Level7].
+	Defaults []string `json:",omitempty"`
+	// IsOptional means that the rollout goes on after any failure.
 	IsOptional bool `json:",omitempty"`
 	// AskedAt is zero until the images are ready and the nodes are asked.
 	AskedAt time.Time `json:"AskedAt,omitzero"`
@@ -101,6 +169,8 @@ type DataRestore struct {
 	Point   string
 	Phase   SwapPhase
 	Volumes []VolumeSwap
+	// Replaces is set from [PhaseStopping] on, and becomes [Stack.Replaced] after the swap.
+	Replaces *ReplacedData `json:",omitempty"`
 }
 
 // SwapPhase is how far a [DataRestore] has come.

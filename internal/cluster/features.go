@@ -90,6 +90,8 @@ func FindListFeature(spec *swarm.ServiceSpec) Feature {
 // zero for a new service. A list always counts, since an older leader may have stored it without closing anything.
 func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
+	case FindShortLeaseFeature(spec).Level > 0:
+		return ShortLeaseFeature
 	case FindCheckpointFeature(spec).Level > 0:
 		return FindCheckpointFeature(spec)
 	case FindNameFeature(spec).Level > 0:

@@ -81,7 +81,7 @@ var volumeLabels = []LabelInfo{
 	},
 	{
 		Name:    "shoal.freeze",
-		Values:  "Up to `2m`, or `20s` with `shoal.recover-after`",
+		Values:  "Up to `2m`. With `shoal.recover-after`: `20s`, or a third of a value below `30s`",
 		Default: "`2s`",
 		Summary: "Longest time that containers [are paused](volumes.md#the-pause-for-a-consistent-snapshot) for a " +
 			"snapshot",
@@ -89,13 +89,13 @@ var volumeLabels = []LabelInfo{
 	{
 		Name:    "shoal.checkpoint",
 		Values:  "A duration, `0`",
-		Default: "`0`",
-		Summary: "Takes a [checkpoint](../guides/undo-a-release.md) before each migration or new image, and keeps the " +
-			"oldest for this long",
+		Default: "`24h`, if the checkpoint is cheap",
+		Summary: "Requires a [checkpoint](../guides/undo-a-release.md) before each migration or new image, and keeps " +
+			"it for this long",
 	},
 	{
 		Name:    "shoal.recover-after",
-		Values:  "A duration, `never`",
+		Values:  "A duration from `10s`, `never`",
 		Default: "`never`",
 		Summary: "How long the volume's node may be down before [a replica takes " +
 			"over](../guides/volumes.md#automatic-failover); needs `shoal.copies`",

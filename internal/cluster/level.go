@@ -37,7 +37,8 @@ const (
 	// Level6 adds all that is new in version 0.5.0.
 	Level6 = 6
 	// Level7 adds what is new in version 0.6.0: references between stored variables, whether an admin has written a
-	// variable or the files of a revision, planned gaps, and what nodes report about a task's start and its writes.
+	// variable or the files of a revision, planned gaps, what nodes report about a task's start and its writes, the
+	// states of restore points, default checkpoints, and short leases.
 	Level7 = 7
 )
 

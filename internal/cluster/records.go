@@ -102,9 +102,18 @@ type Service struct {
 	Tag *TagStatus `json:",omitempty"`
 	// Gap is set while new connections wait for the service's next task. It is a hint of [Level7].
 	Gap gap.Gap `json:",omitzero"`
+	// StoppedOn says where the service's tasks ran when all of them were last stopped on purpose, which deletes them. A
+	// node whose disk has filled up still takes them back. It is a hint of [Level7].
+	StoppedOn []SlotNode `json:",omitempty"`
 	// DefaultData applies where no [LabelData] is set. It is empty for a service that predates [Level3], whose failover
 	// must not change by an upgrade. No client sends it, and every update keeps it.
 	DefaultData string `json:",omitempty"`
+}
+
+// SlotNode is the ID of the node on which a slot's task has run.
+type SlotNode struct {
+	Slot int `json:",omitempty"`
+	Node string
 }
 
 // Task is one attempt to run a service's container on a node. Status, RunningAt and EndedAt are its state part.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -30,6 +31,9 @@ type Stack struct {
 	// IsProtected means that the stack cannot be removed, and refuses changes that take something away from it. It needs
 	// [Level6].
 	IsProtected bool `json:",omitempty"`
+	// States holds what the stack's restore points name. It and Replaced need [Level7].
+	States   []StackState  `json:",omitempty"`
+	Replaced *ReplacedData `json:",omitempty"`
 }
 
 func (*Stack) Kind() Kind                      { return KindStack }
@@ -53,7 +57,7 @@ func (s *Stack) Latest() *Outcome {
 // IsRollingOut reports whether the latest revision is on its way.
 func (s *Stack) IsRollingOut() bool { return s.Rollout != nil && !s.Latest().State.HasEnded() }
 
-// Specs yields the specs that the rollout may yet give to services. What they name is in use.
+// Specs yields the specs that the rollout may yet give to services.
 func (s *Stack) Specs() iter.Seq[*swarm.ServiceSpec] {
 	return func(yield func(*swarm.ServiceSpec) bool) {
 		if s.Rollout == nil {
@@ -68,6 +72,26 @@ func (s *Stack) Specs() iter.Seq[*swarm.ServiceSpec] {
 			}
 		}
 	}
+}
+
+// SpecsInUse yields [Stack.Specs] and the specs of the restore points. The images, secrets and configs that they name
+// must stay.
+func (s *Stack) SpecsInUse() iter.Seq[*swarm.ServiceSpec] {
+	specs := slices.Collect(s.Specs())
+	for _, state := range s.States {
+		for _, name := range slices.Sorted(maps.Keys(state.Services)) {
+			specs = append(specs, new(state.Services[name]))
+		}
+	}
+	return slices.Values(specs)
+}
+
+// FindState returns the state with an ID, or nil.
+func (s *Stack) FindState(id string) *StackState {
+	if i := slices.IndexFunc(s.States, func(state StackState) bool { return state.ID == id }); i >= 0 {
+		return &s.States[i]
+	}
+	return nil
 }
 
 // RevisionState is how far a revision has come.
@@ -119,6 +143,9 @@ type Outcome struct {
 	// KeptRestrictions describes its restrictions that stay in force although it went back, because an automatic rollback
 	// opens nothing. It is a hint of [Level6].
 	KeptRestrictions []string `json:",omitempty"`
+	// NoCheckpoint says why the revision went on without a checkpoint, although it may have changed the data. It is a
+	// hint of [Level7].
+	NoCheckpoint string `json:",omitempty"`
 	// WasLive means that all its services have run. A rollback looks for such a revision.
 	WasLive bool `json:",omitempty"`
 	// LiveAt is when it went live, in swarm time, and Changed names the services that it gave a new template. Only the

@@ -39,8 +39,11 @@ type Volume struct {
 	Declared map[string]string `json:",omitempty"`
 	// CopyOn lists the nodes that should keep a copy. While the volume is lost, it keeps those that have left.
 	CopyOn []string `json:",omitempty"`
-	// Lease is set if the home may write only while it holds a lease. It is a new ID each time that begins.
+	// Lease is set if the home may write only while it holds a lease. It is a new ID each time that begins, and when
+	// ShortLease changes.
 	Lease string `json:",omitempty"`
+	// ShortLease is the length of the lease if that is below [LeaseDuration]. It needs [Level7].
+	ShortLease time.Duration `json:",omitempty"`
 	// LostAt is when the home was found down, removed or without the data, in swarm time. It is zero otherwise.
 	LostAt time.Time `json:"LostAt,omitzero"`
 
@@ -53,6 +56,9 @@ type Volume struct {
 	Former []FormerHome `json:",omitempty"`
 	// Checkpoints lists the checkpoints that the home should take and keep, oldest first. It needs [Level6].
 	Checkpoints []Checkpoint `json:",omitempty"`
+	// HasCheckpointsOff means that `volume update` has set the checkpoints' duration to zero, so there are no default
+	// checkpoints either. It is a hint of [Level7].
+	HasCheckpointsOff bool `json:",omitempty"`
 
 	BackupRequests BackupRequests `json:"BackupRequests,omitzero"`
 	// DefaultPlace is the place for all volumes as last applied to Settings. That happens once, so that `volume update`
@@ -90,6 +96,9 @@ const (
 	// These two are for a [DataRestore], and need [Level6].
 	SourceCheckpoint MoveSource = "checkpoint" // one of the home's checkpoints
 	SourceEmpty      MoveSource = "empty"      // no files
+
+	// SourceAside is the data of an earlier epoch, which the target has set aside. It needs [Level7].
+	SourceAside MoveSource = "aside"
 )
 
 // MoveStep is how far a move has come.
@@ -115,6 +124,16 @@ type VolumeMove struct {
 	// need [Level6].
 	Checkpoint string `json:",omitempty"`
 	Stack      string `json:",omitempty"`
+	// AsideEpoch is the epoch for [SourceAside], and AsideMark the mark of its data.
+	AsideEpoch uint64   `json:",omitempty"`
+	AsideMark  DataMark `json:",omitzero"`
+	// EndsLease means that managers refuse the home's lease from the first step on, so that it runs out beside the other
+	// steps. It needs [Level7].
+	EndsLease bool `json:",omitempty"`
+	// NeedsCheckpoints means that the move fails if it cannot take a labelled checkpoint along. LostCheckpoints counts
+	// those that a completed move has left behind. Both are hints of [Level7].
+	NeedsCheckpoints bool `json:",omitempty"`
+	LostCheckpoints  int  `json:",omitempty"`
 	// Since is when the step began or, in [Volume.LastMove], when the move ended. It is in swarm time.
 	Since time.Time
 	// Requested means that a user asked for the move.
@@ -151,8 +170,10 @@ type VolumeReport struct {
 	LaterOn string `json:",omitempty"`
 	// External means that the home's volume was created with options, as for NFS, so the data is not the node's.
 	External bool `json:",omitempty"`
-	// Lease is [Volume.Lease] once the home enforces it on every container.
-	Lease string `json:",omitempty"`
+	// Lease is [Volume.Lease] once the home enforces it on every container, and ShortLease is then [Volume.ShortLease].
+	// A home below [Level7] leaves that out, and holds a lease for [LeaseDuration].
+	Lease      string        `json:",omitempty"`
+	ShortLease time.Duration `json:",omitempty"`
 
 	// CopyEpoch and CopiedAt, in swarm time, date the node's complete copy. They are zero if it has none.
 	CopyEpoch uint64    `json:",omitempty"`
@@ -172,7 +193,7 @@ type VolumeReport struct {
 
 	// Aside lists the data of earlier epochs that the node keeps.
 	Aside []AsideData `json:",omitempty"`
-	// Checkpoints has the home's results for [Volume.Checkpoints].
+	// Checkpoints has the results for [Volume.Checkpoints] of the home, or of a move's target that has fetched them.
 	Checkpoints []CheckpointReport `json:",omitempty"`
 
 	Backup BackupState `json:"Backup,omitzero"`
@@ -196,7 +217,7 @@ type VolumeProgress struct {
 	SettingsUnread bool `json:",omitempty"`
 }
 
-// LeaseDuration is how long a home may write after it sent a request for a lease that was then granted.
+// LeaseDuration is the longest that a home may write after it sent a request for a lease that was then granted.
 const LeaseDuration = 30 * time.Second
 
 // TaskData is a task's standing in the volume records.
@@ -256,7 +277,18 @@ func (v *Volume) Closed() bool { return v.Moving != nil && v.Moving.Step != Step
 func (v *Volume) IsLeased() bool { return v.Lease != "" && v.HomeReport().Lease == v.Lease }
 
 // RefusesLease reports whether a move is waiting for the home's lease to run out.
-func (v *Volume) RefusesLease() bool { return v.Moving != nil && v.Moving.Step == StepLast }
+func (v *Volume) RefusesLease() bool {
+	return v.Moving != nil && (v.Moving.Step == StepLast || v.Moving.EndsLease)
+}
+
+// LongestLease returns the length of the longest lease that the home may hold or get. A short lease counts only once
+// the home has confirmed it, because until then it may still hold a longer one.
+func (v *Volume) LongestLease() time.Duration {
+	if v.IsLeased() && v.ShortLease > 0 && v.HomeReport().ShortLease == v.ShortLease {
+		return v.ShortLease
+	}
+	return LeaseDuration
+}
 
 // GrantsLease reports whether the node may go on writing to its data of that epoch.
 func (v *Volume) GrantsLease(nodeID string, epoch uint64) bool {

@@ -43,6 +43,9 @@ const (
 	// maxLeasedFreeze is well within [LeaseDuration], because a lease is not renewed during a freeze. Below [Level6],
 	// it is the limit for all volumes.
 	maxLeasedFreeze = 20 * time.Second
+	// minRecoverAfter leaves a lease the time to outlast the election of a leader. Below [Level7], the least is
+	// [LeaseDuration].
+	minRecoverAfter = 10 * time.Second
 	// maxVolumeInterval keeps sums and multiples of the settings from overflowing.
 	maxVolumeInterval = 365 * 24 * time.Hour
 )
@@ -57,7 +60,7 @@ type VolumeSettings struct {
 	Freeze time.Duration `json:",omitempty"`
 	// RecoverAfter is how long a lost home is waited for before a copy takes over. Zero leaves that to a user.
 	RecoverAfter time.Duration `json:",omitempty"`
-	// Checkpoint is the value of the label shoal.checkpoint. Zero means that deploys take no checkpoint.
+	// Checkpoint is the value of the label shoal.checkpoint. With zero, deploys take at most a default checkpoint.
 	Checkpoint time.Duration `json:",omitempty"`
 
 	Backup BackupSettings `json:"Backup,omitzero"`
@@ -71,10 +74,21 @@ func (s VolumeSettings) FreezeLimit() time.Duration { return cmp.Or(s.Freeze, de
 
 // MaxFreeze returns the highest Freeze that the other settings allow.
 func (s VolumeSettings) MaxFreeze() time.Duration {
-	if s.RecoverAfter > 0 {
+	switch {
+	case s.ShortLease() > 0:
+		return (s.ShortLease() / 3).Truncate(time.Second)
+	case s.RecoverAfter > 0:
 		return maxLeasedFreeze
 	}
 	return maxFreeze
+}
+
+// ShortLease returns the [Volume.ShortLease] with which a recovery can keep to RecoverAfter, or 0.
+func (s VolumeSettings) ShortLease() time.Duration {
+	if s.RecoverAfter < LeaseDuration {
+		return s.RecoverAfter
+	}
+	return 0
 }
 
 // volumeSetters parses each setting from its label. An empty value restores the default.
@@ -101,7 +115,7 @@ var volumeSetters = map[string]func(s *VolumeSettings, value string) error{
 		if strings.EqualFold(value, "never") {
 			value = ""
 		}
-		return setInterval(&s.RecoverAfter, value, LeaseDuration)
+		return setInterval(&s.RecoverAfter, value, minRecoverAfter)
 	},
 	LabelCheckpoint: func(s *VolumeSettings, value string) error {
 		return setInterval(&s.Checkpoint, value, time.Minute)
@@ -160,6 +174,20 @@ func hasLongFreeze(spec *swarm.ServiceSpec) bool {
 		}
 	}
 	return false
+}
+
+// ShortLeaseFeature is the feature of settings with a [VolumeSettings.ShortLease].
+var ShortLeaseFeature = Feature{LabelRecoverAfter + " below " + LeaseDuration.String(), Level7}
+
+// FindShortLeaseFeature returns [ShortLeaseFeature] if a mount of the spec asks for it.
+func FindShortLeaseFeature(spec *swarm.ServiceSpec) Feature {
+	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		after, err := timespec.Duration(strings.TrimSpace(SettingLabels(m)[LabelRecoverAfter]))
+		if err == nil && (VolumeSettings{RecoverAfter: after}).ShortLease() > 0 {
+			return ShortLeaseFeature
+		}
+	}
+	return Feature{}
 }
 
 // hasNewSpelling reports whether a mount of the spec has a time that managers below [Level4] cannot read. They

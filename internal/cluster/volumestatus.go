@@ -84,6 +84,8 @@ type VolumeRequest struct {
 	Slots []string `json:",omitempty"`
 	// Force allows a recovery from copies that do not show one moment.
 	Force bool `json:",omitempty"`
+	// Allow with "data" lets a move of a protected stack's volume go on without its checkpoints.
+	Allow []string `json:",omitempty"`
 	// Settings holds the settings to change, by label.
 	Settings map[string]string `json:",omitempty"`
 	// Backup is the backup to restore, and New means that the volume is created for it.

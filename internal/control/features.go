@@ -26,7 +26,7 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 			return err
 		}
 	}
-	if f := cluster.FindCheckpointFeature(&s.Spec); f.Level > 0 {
+	if f := cmp.Or(cluster.FindShortLeaseFeature(&s.Spec), cluster.FindCheckpointFeature(&s.Spec)); f.Level > 0 {
 		if err := tx.RequireLevel(f.Level, f.Name); err != nil {
 			return err
 		}

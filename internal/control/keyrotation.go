@@ -295,6 +295,10 @@ func replaceRepositories(tx *store.Tx, successors map[string]cluster.BackupAcces
 		if stored.Moving != nil && stored.Moving.Source == cluster.SourceBackup {
 			return refusal("volume %s is being restored: wait for that", stored.Name)
 		}
+		if stored.HoldsDump && stored.Settings.Backup.Place != "" {
+			return refusal("volume %s holds a restored dump, which the first backup with the new keys would overwrite.\n"+
+				"Load the dump, and then run: shoal volume backup %[1]s", stored.Name)
+		}
 		if stored.Settings.Backup.Place != "" {
 			requestBackup(tx, stored, true)
 		}

@@ -116,6 +116,20 @@ func TestKeyRotationIsOneWrite(t *testing.T) {
 	}
 }
 
+func TestKeyRotationSparesARestoredDump(t *testing.T) {
+	c, s := newRobbedSwarm(t)
+	for v := range store.List[*cluster.Volume](s.Snapshot()) {
+		restored := cluster.ShallowCopy(v)
+		restored.HoldsDump = true
+		writeChanges(t, s, store.PutSpec(restored))
+	}
+
+	index := s.Index()
+	if err := replaceKeys(t, c, nil, nil); !strings.Contains(fmt.Sprint(err), "restored dump") || s.Index() != index {
+		t.Errorf("got %v after %d writes, want a refusal that changes nothing", err, s.Index()-index)
+	}
+}
+
 func TestKeyRotationBeginsAgainIfItsKeysMayBeStolen(t *testing.T) {
 	for name, happen := range map[string]func(*testing.T, *store.Store){
 		"a day later": func(*testing.T, *store.Store) { time.Sleep(25 * time.Hour) },

@@ -229,6 +229,10 @@ func (m *Manager) updateService(
 		}
 		s.Spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, s.Spec.TaskTemplate)
 
+		if s.Spec.Mode.Replicated != nil && s.Replicas() == 0 {
+			tx.NoteStop(s)
+		}
+
 		updateTagStatus(tx, s, old, opts)
 		setUpdateState(tx, s, old, transition.Request{
 			Back:            opts.Back,

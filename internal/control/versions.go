@@ -21,7 +21,7 @@ import (
 
 // RotateSecret creates a new version of a secret, which takes over its name, labels and templating. The same write
 // updates every service that refers to that name; each then rolls out according to its update config. If the data is
-// unchanged, nothing is written.
+// unchanged, only the services are updated that have an earlier version, as they do after a restore.
 func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*shoalapi.Rotation, error) {
 	return c.runRotation(ctx, func(tx *store.Tx, id string) (*shoalapi.Rotation, error) {
 		old, err := findSecretToChange(ctx, tx.Snapshot, ref)
@@ -32,7 +32,13 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 			return nil, errSuperseded("secret", old.Spec.Name, old.VersionOf)
 		}
 		if stored, ok := store.Get[*cluster.SecretData](tx.Snapshot, old.ID); ok && bytes.Equal(stored.Data, data) {
-			return &shoalapi.Rotation{ID: old.ID, Version: old.VersionNumber()}, nil
+			services := updateReferences(tx, old.ID, findOutdatedSecrets(old.Spec.Name, old.ID))
+			return &shoalapi.Rotation{
+				ID:       old.ID,
+				Version:  old.VersionNumber(),
+				Updated:  len(services) > 0,
+				Services: services,
+			}, nil
 		}
 
 		spec := old.Clone().(*cluster.Secret).Spec
@@ -48,17 +54,21 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 			Version:     next.Number,
 			Updated:     true,
 			Certificate: describeRotatedCertificate(tx.Snapshot, spec.Name, before),
-			Services: updateReferences(tx, id, func(cs *swarm.ContainerSpec) (ids []*string) {
-				for _, r := range cs.Secrets {
-					if r.SecretName == spec.Name {
-						ids = append(ids, &r.SecretID)
-					}
-				}
-
-				return ids
-			}),
+			Services:    updateReferences(tx, id, findOutdatedSecrets(spec.Name, id)),
 		}, nil
 	})
+}
+
+// findOutdatedSecrets returns a search for the references to a secret's name that lack its latest version.
+func findOutdatedSecrets(name, latest string) func(*swarm.ContainerSpec) []*string {
+	return func(cs *swarm.ContainerSpec) (ids []*string) {
+		for _, r := range cs.Secrets {
+			if r.SecretName == name && r.SecretID != latest {
+				ids = append(ids, &r.SecretID)
+			}
+		}
+		return ids
+	}
 }
 
 // findSecretToChange is [findTarget] for a request with a value. An operator can read the secrets of their stacks, but

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -209,6 +210,9 @@ func (c *Control) beginMove(
 			return refusal("volume %s cannot %s %s: %v", v.Name, verb, nodeName(to), err)
 		}
 
+		_, stack := v.Subject()
+		isProtected := IsProtected(tx.Snapshot, stack) && !slices.Contains(req.Allow, shoalapi.AllowData)
+		move.NeedsCheckpoints = isProtected && source == cluster.SourceHome && tx.ManagersSupport(cluster.Level7)
 		move.To, move.Since = to.ID, m.Store.Now()
 		for _, change := range g.Begin(move) {
 			tx.Write(change)
@@ -270,10 +274,11 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 			if err := v.Settings.Apply(req.Settings); err != nil {
 				return err
 			}
-			if v.Settings.Checkpoint > 0 {
-				if err := tx.RequireLevel(cluster.Level6, "a checkpoint"); err != nil {
-					return err
-				}
+			if err := requireVolumeLevel(tx, v.Settings); err != nil {
+				return err
+			}
+			if value, isSet := req.Settings[cluster.LabelCheckpoint]; isSet && tx.ManagersSupport(cluster.Level7) {
+				v.HasCheckpointsOff = cluster.DeletesCheckpoints(value)
 			}
 			if err := checkBackupChange(tx.Snapshot, stored.Settings.Backup, v.Settings.Backup); err != nil {
 				return err
@@ -283,6 +288,17 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 		}
 		return nil
 	})
+}
+
+// requireVolumeLevel keeps new settings from the managers that do not know them.
+func requireVolumeLevel(tx *store.Tx, settings cluster.VolumeSettings) error {
+	switch {
+	case settings.ShortLease() > 0:
+		return tx.RequireLevel(cluster.ShortLeaseFeature.Level, cluster.ShortLeaseFeature.Name)
+	case settings.Checkpoint > 0:
+		return tx.RequireLevel(cluster.Level6, "a checkpoint")
+	}
+	return nil
 }
 
 // AdoptVolume records a volume that was filled by hand. The request's slots go there, or else the first service to

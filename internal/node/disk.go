@@ -40,6 +40,12 @@ func newDiskMonitor(n *localNode, m *member) *diskcleanup.Monitor {
 		Requests:     n.roomRequests,
 		Now:          time.Now,
 		Log:          n.log,
+
+		ReclaimCheckpoints: func(enough func() bool) {
+			if m.keeper != nil {
+				m.keeper.ReclaimCheckpoints(enough)
+			}
+		},
 	})
 }
 

@@ -89,6 +89,13 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 		}
 		work.Notes = append(work.Notes, "Not checked: whether the backup is intact, and the node has room for it.")
 
+	case cluster.SourceAside:
+		work.Action = "restore"
+		work.Notes = []string{
+			"Its tasks would restart with the data that was set aside.",
+			"Not checked: whether the node has room for another copy.",
+		}
+
 	case cluster.SourceCheckpoint:
 		work.Action = "restore"
 		work.Notes = []string{

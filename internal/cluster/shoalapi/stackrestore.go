@@ -11,12 +11,17 @@ const PathStackRestore Pattern = Prefix + "/stacks/{id}/restore"
 
 // StackRestore takes a stack's services and volumes back to a restore point: a checkpoint, or a set of backups.
 type StackRestore struct {
-	// To is the number of the revision whose checkpoint is restored. 0 means the newest checkpoint.
-	To int `json:",omitempty"`
+	// To is the number of the revision whose checkpoint is restored, and Before that of the revision whose deploy took
+	// it. Without either, the request takes the checkpoint from before the latest release and its failed attempts.
+	To     int `json:",omitempty"`
+	Before int `json:",omitempty"`
+	// Undo chooses the data that the stack's latest restore has set aside, and the code that ran with it.
+	Undo bool `json:",omitempty"`
 	// Backup chooses backups instead of a checkpoint. It requires the admin role.
 	Backup *BackupPoint `json:",omitempty"`
 
-	// Keep and Empty name written volumes that the restore point lacks. They keep today's data, or start empty.
+	// Keep and Empty name written volumes that the restore point lacks, or has only by default. They keep today's data,
+	// or start empty.
 	Keep  []string `json:",omitempty"`
 	Empty []string `json:",omitempty"`
 	// Allow is as in a [Submission]. A protected stack needs "data".
@@ -46,7 +51,10 @@ type StackRestorePlan struct {
 	// Revision is the number of the revision that comes back, and At the time of the restore point.
 	Revision int
 	At       time.Time
-	Volumes  []RestoredVolume `json:",omitempty"`
+	// Before and IsUndo repeat the request's choice. Versions before 0.6 ignore that, and leave these out.
+	Before  int              `json:",omitempty"`
+	IsUndo  bool             `json:",omitempty"`
+	Volumes []RestoredVolume `json:",omitempty"`
 	// Uncovered names the written volumes that the restore point lacks, and for which the request makes no choice.
 	Uncovered []string `json:",omitempty"`
 	// Notes are sentences to show before the question, and NextSteps those to show after the restore.
@@ -78,4 +86,13 @@ type StackCheckpoint struct {
 	At           time.Time
 	Took         time.Duration
 	Volumes      []RestoredVolume
+	// Option selects it in `stack rollback --with-data`, such as "--to 3". It is empty if nothing does, and in versions
+	// before 0.6.
+	Option string `json:",omitempty"`
+	// IsChosen means that the command takes it without an option.
+	IsChosen bool `json:",omitempty"`
+	// PrecedesFailure means that the revision Before did not go live, and may have changed the data.
+	PrecedesFailure bool `json:",omitempty"`
+	// EndsAt is when a checkpoint expires that no label has asked for.
+	EndsAt time.Time `json:"EndsAt,omitzero"`
 }

@@ -126,9 +126,11 @@ type Submitted struct {
 	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
 	DetachWarnings []string `json:",omitempty"`
 	// Checkpointed names the volumes that get a checkpoint first. Unprotected names the written volumes of a revision
-	// with a migration, if none of them has the label shoal.checkpoint.
+	// with a migration, if none of them gets one.
 	Checkpointed []string `json:",omitempty"`
 	Unprotected  []string `json:",omitempty"`
+	// EvictedCheckpoints has the numbers of the revisions whose checkpoints make room for the new one.
+	EvictedCheckpoints []int `json:",omitempty"`
 }
 
 // Stage is a part of a rollout. A service with steps is in two.

@@ -68,7 +68,7 @@ func (s *Snapshot) ImageUsers() map[string][]string {
 	}
 
 	for stack := range List[*cluster.Stack](s) {
-		for spec := range stack.Specs() {
+		for spec := range stack.SpecsInUse() {
 			addAll(&spec.TaskTemplate, cluster.RevisionName(stack.ID, stack.Latest().Number))
 		}
 	}

@@ -188,6 +188,8 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 
 	if m := v.Moving; m != nil && m.To == node && m.Source == cluster.SourceHome {
 		out.Images = imagesFor(snap, v)
+	} else if node != v.Home && slices.Contains(out.CopyOn, node) {
+		out.Images, out.Mark = imagesOfUsers(snap, v), snap.DataMarkOf(v)
 	}
 
 	if snap.Swarm().IsDrill() {
@@ -208,26 +210,41 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 // imagesFor returns the images with which the volume's tasks will start again after a move.
 func imagesFor(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image) {
 	for _, t := range homes.TasksWith(snap, v.Home, v.Name) {
-		if !homes.IsLive(t) || !homes.Follows(snap, t) {
-			continue
+		if homes.IsLive(t) && homes.Follows(snap, t) {
+			svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
+			images = appendImages(images, snap, svc)
 		}
+	}
+	return images
+}
 
-		svc, _ := store.Get[*cluster.Service](snap, t.ServiceID)
-		svc, _ = svc.InForce()
-		needed := []protocol.Image{imageWithLogins(snap, svc.ID, svc.Spec.TaskTemplate.ContainerSpec.Image)}
-		for _, m := range svc.Spec.TaskTemplate.ContainerSpec.Mounts {
-			if m.Type == mount.TypeImage {
-				needed = append(needed, protocol.Image{Ref: m.Source})
-			}
+// imagesOfUsers returns the images of the services that have run with the volume and still mount it. Unlike
+// [imagesFor], it does not depend on tasks, so it also holds while the home is down.
+func imagesOfUsers(snap *store.Snapshot, v *cluster.Volume) (images []protocol.Image) {
+	for _, user := range v.Users {
+		svc, exists := snap.ServiceByName(user.Service)
+		if exists && slices.Contains(homes.Names(homes.NextTask(svc, user.Slot)), v.Name) {
+			images = appendImages(images, snap, svc)
 		}
+	}
+	return images
+}
 
-		for _, image := range needed {
-			if !slices.Contains(images, image) {
-				images = append(images, image)
-			}
+// appendImages adds the images that a service's next task needs, unless the list has them.
+func appendImages(images []protocol.Image, snap *store.Snapshot, svc *cluster.Service) []protocol.Image {
+	svc, _ = svc.InForce()
+	needed := []protocol.Image{imageWithLogins(snap, svc.ID, svc.Spec.TaskTemplate.ContainerSpec.Image)}
+	for _, m := range svc.Spec.TaskTemplate.ContainerSpec.Mounts {
+		if m.Type == mount.TypeImage {
+			needed = append(needed, protocol.Image{Ref: m.Source})
 		}
 	}
 
+	for _, image := range needed {
+		if !slices.Contains(images, image) {
+			images = append(images, image)
+		}
+	}
 	return images
 }
 
@@ -292,6 +309,9 @@ func checkReportTexts(r cluster.VolumeReport) error {
 
 	b := r.Backup
 	texts := []string{r.CopyErr, r.MoveErr, r.LaterOn, b.Place, b.ID, b.Saved.Err, b.Tested.Err, b.Pruned.Err}
+	for _, c := range r.Checkpoints {
+		texts = append(texts, c.Err)
+	}
 	for _, s := range texts {
 		if strings.ContainsFunc(s, func(c rune) bool { return !unicode.IsPrint(c) }) {
 			return fmt.Errorf("%.80q is not one printable line", s)
@@ -364,6 +384,13 @@ func (s *Server) serveLease(w http.ResponseWriter, r *http.Request) {
 	if !ok || !v.GrantsLease(peer.NodeID, req.Epoch) {
 		writeError(w, http.StatusConflict,
 			fmt.Errorf("node %s may not write to volume %s in epoch %d now", peer.NodeID, req.VolumeID, req.Epoch))
+		return
+	}
+
+	// A home that has confirmed a short lease may act on an older record after a restart.
+	if length := cmp.Or(req.Length, cluster.LeaseDuration); length > v.LongestLease() {
+		writeError(w, http.StatusConflict,
+			fmt.Errorf("a lease on volume %s lasts %s at most, not %s", req.VolumeID, v.LongestLease(), length))
 		return
 	}
 

@@ -128,6 +128,19 @@ func TestLeases(t *testing.T) {
 			t.Error("a lease is for the home in the current epoch, and only for it")
 		}
 
+		w.update(func(tx *store.Tx) {
+			stored, _ := store.Get[*cluster.Volume](tx.Snapshot, "v")
+			v := *stored
+			v.Lease, v.ShortLease = "l", 10*time.Second
+			v.Reports = map[string]cluster.VolumeReport{"n1": {Epoch: 2, Lease: "l", ShortLease: v.ShortLease}}
+			tx.Write(store.PutBoth(&v))
+		})
+		short := protocol.LeaseRequest{VolumeID: "v", Epoch: 2, Length: 10 * time.Second}
+		if granted("n1", 2) || protocol.Post(t.Context(), w.dial(s, "n1"), protocol.PathLease, short) != nil {
+			t.Error("a home that has confirmed a short lease gets that one, and no longer one")
+		}
+		w.updateVolume(func(v *cluster.Volume) { v.Lease, v.ShortLease = "", 0 })
+
 		barrier = func() error { return store.ErrNotLeader }
 		if granted("n1", 2) {
 			t.Error("granted without a quorum")

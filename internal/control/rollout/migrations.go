@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // HasMigrationHooks reports whether a service has pre_start hooks that count as migrations. The hooks of a scheduled
@@ -124,7 +125,13 @@ func ListUnmigrated(snap *store.Snapshot, name string) (volumes []string) {
 
 	for v := range store.List[*cluster.Volume](snap) {
 		mark, isRestored := stack.RestoredMark(v)
-		if isRestored && slices.Contains(v.Owners, cluster.StackOwner(name)) && mark.Lacks(NeededMark(snap, name)) {
+		if !isRestored || !slices.Contains(v.Owners, cluster.StackOwner(name)) || !mark.Lacks(NeededMark(snap, name)) {
+			continue
+		}
+
+		// No code runs on a volume that the stack has left behind.
+		mountsIt := func(s *cluster.Service) bool { return homes.MountsVolume(s, v) }
+		if slices.ContainsFunc(snap.StackServices(name), mountsIt) {
 			volumes = append(volumes, v.Name)
 		}
 	}

@@ -54,6 +54,7 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 	}
 
 	d.settleVariables(stack)
+	pruneStates(d.snapshot(), stack)
 	d.put(func(tx *store.Tx) { putStack(tx, stack) })
 	return next, ctx.Err() // or the end of a term would pass for a refusal
 }

@@ -45,8 +45,6 @@ func (c *Controller) restoreFromBackups(
 		return nil, err
 	case c.backups == nil:
 		return nil, refusal("this manager cannot restore a stack from backups")
-	case r.To != 0:
-		return nil, invalidArgument("To names a checkpoint, so it cannot be combined with Backup")
 	}
 
 	search, err := newBackupSearch(ctx, c.backups, live, stack, *r.Backup)
@@ -99,7 +97,8 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*rest
 		prepare:  s.restoreObjects,
 	}
 	p.origin = fmt.Sprint("restore of revision ", p.number)
-	p.notes = s.describeRecreatedVolumes(p)
+	s.addChangesByHand(p, found.config.ID)
+	p.notes = append(p.notes, s.describeRecreatedVolumes(p)...)
 
 	if err := s.addVolumes(p); err != nil {
 		return nil, err
@@ -109,7 +108,7 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*rest
 	}
 
 	p.lastSpecs = map[string]*swarm.ServiceSpec{}
-	for name := range revision.Services {
+	for name := range p.revision.Services {
 		if last, _ := s.findLastService(name); last != nil {
 			p.lastSpecs[name] = &last.Spec
 		}

@@ -3,6 +3,7 @@ package stacks_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -201,6 +202,28 @@ func TestStackComesBackFromItsBackup(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRestoreHasTheHotfixOfTheBackup(t *testing.T) {
+	withRepository(t, func(r *backupRig) {
+		hotfix := func(image string) {
+			r.editByHand("s_db", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = image })
+			r.saveState()
+		}
+
+		r.release(1, 0)
+		hotfix("v:7")
+		r.saveVolume("s_data")
+		hotfix("v:8")
+		r.release(2, 0)
+
+		r.wantMention(r.restoreUntil(time.Time{}).Notes, "which come back too: s_db (image)")
+		r.want("s_db.1=7 s_web.1=1")
+
+		// Without the state in between, nothing shows when the hotfixes came.
+		r.saved = slices.Delete(r.saved, 1, 2)
+		r.wantMention(r.restoreUntil(time.Time{}).Notes, "do not show whether s_db had further changes")
+	})
 }
 
 func TestRestoredSecretHasTheValueOfTheBackup(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // handMerge is what a submission has done with a stack's changes by hand.
@@ -102,6 +103,10 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 		return m
 	}
 
+	if request.Command == byhand.VariableChange {
+		sub.abandoned = m.listAbandoned(snap, sub.BasedOn)
+	}
+
 	request.IsStackStopped = isStackStopped(snap, sub.stack)
 	awaited, submitted := sub.specs().Awaited(), sub.Services
 	sub.Services, sub.lookups = nil, maps.Clone(sub.lookups) // another attempt needs them
@@ -144,6 +149,26 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 		sub.Services = append(sub.Services, service)
 	}
 	return m
+}
+
+// listAbandoned names the services that only revisions after base have, none of which went live. A change of variables
+// takes the other services back to base, and these would go on running the failed code beside them. A service stays if
+// it has data, or somebody has changed it.
+func (h *handChanges) listAbandoned(snap *store.Snapshot, base int) (names []string) {
+	config, err := findRollback(snap, h.stack.ID, base)
+	if err != nil || findLastServed(h.stack).Number != base {
+		return nil
+	}
+
+	inBase := readRevision(config).Services
+	for name, known := range h.services {
+		_, isInBase := inBase[name]
+		isUntouched := known.Deployed != nil && known.Live != nil && len(h.changes[name]) == 0
+		if !isInBase && isUntouched && !homes.HasVolumes(&known.Live.TaskTemplate) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // keepMigrationIdle returns the spec of a service whose completion others await, without tasks if a rollback has taken
@@ -271,6 +296,10 @@ func (m handMerge) listRecordedSpecs(
 			kept, _ := byhand.SplitByOutcome(known, changes, spec)
 			record(byhand.Without(known, kept, spec))
 		}
+	}
+
+	if sub.kind == kindRestore {
+		sub.restore.point.recordWithoutState(recorded, record)
 	}
 	return recorded
 }

@@ -464,3 +464,15 @@ func TestDeployOfTheRestoredSecretKeepsTheTasks(t *testing.T) {
 		}
 	})
 }
+
+func TestVariableChangeRemovesWhatAFailedRevisionHasAdded(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.submit(part("web", 1))
+		r.Stalls = func(t *cluster.Task) bool { return t.ServiceName == "s_web" }
+		r.submit(part("web", 2), part("worker", 2), part("db", 2, mounting("data")))
+		r.Stalls = nil
+
+		r.changeVariable(part("web", 1, withVariable("A=1")))
+		r.want("s_db.1=2 s_web.1=1")
+	})
+}

@@ -10,76 +10,14 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/rollout"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// checkpointTimeout is how long a deploy waits for its checkpoint.
-const checkpointTimeout = 45 * time.Minute
-
-// stackCheckpoint is a checkpoint with all the volumes that still have it.
-type stackCheckpoint struct {
-	cluster.Checkpoint
-	volumes []*cluster.Volume
-}
-
-// listCheckpoints returns the checkpoints of a stack that can be restored, oldest first.
-func listCheckpoints(snap *store.Snapshot, stack string) (list []*stackCheckpoint) {
-	for v := range store.List[*cluster.Volume](snap) {
-		for _, c := range v.Checkpoints {
-			if c.Stack != stack || !c.IsTaken || c.Node != v.Home || !v.CheckpointReport(c.ID).IsComplete() {
-				continue
-			}
-			if _, hasRevision := store.Get[*cluster.Config](snap, c.RevisionID); !hasRevision {
-				continue
-			}
-
-			if i := slices.IndexFunc(list, func(known *stackCheckpoint) bool { return known.ID == c.ID }); i >= 0 {
-				list[i].volumes = append(list[i].volumes, v)
-			} else {
-				list = append(list, &stackCheckpoint{c, []*cluster.Volume{v}})
-			}
-		}
-	}
-
-	for _, c := range list {
-		slices.SortStableFunc(c.volumes, func(a, b *cluster.Volume) int { return cmp.Compare(a.Name, b.Name) })
-	}
-	slices.SortFunc(list, func(a, b *stackCheckpoint) int {
-		return cmp.Or(cmp.Compare(a.Before, b.Before), a.AskedAt.Compare(b.AskedAt))
-	})
-	return list
-}
-
-// findCheckpointOf returns a revision's checkpoint from before any migration was tried, or nil if it has no checkpoint.
-func findCheckpointOf(all []*stackCheckpoint, revision int) (found *stackCheckpoint) {
-	for _, c := range all {
-		if c.Revision == revision && (found == nil || !found.HasMigration) {
-			found = c
-		}
-	}
-	return found
-}
-
-// describeCheckpoints returns a stack's checkpoints for its history.
-func describeCheckpoints(snap *store.Snapshot, stack string) (list []shoalapi.StackCheckpoint) {
-	for _, c := range listCheckpoints(snap, stack) {
-		shown := shoalapi.StackCheckpoint{Revision: c.Revision, Before: c.Before, HasMigration: c.HasMigration}
-		for _, v := range c.volumes {
-			report := v.CheckpointReport(c.ID)
-			shown.At, shown.Took = cmp.Or(shown.At, report.At), max(shown.Took, report.Took)
-			shown.Volumes = append(shown.Volumes, shoalapi.RestoredVolume{
-				Name:   v.Name,
-				Node:   homes.Hostname(snap, v.Home),
-				Source: cluster.SourceCheckpoint,
-				At:     report.At,
-				Size:   report.Size,
-			})
-		}
-		list = append(list, shown)
-	}
-	return list
-}
+// A deploy waits this long for its checkpoint.
+const (
+	checkpointTimeout        = 45 * time.Minute
+	defaultCheckpointTimeout = 2 * time.Minute
+)
 
 func rollsOutMigration(r *cluster.Rollout) bool {
 	return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool { return c.HasSteps || c.IsAwaited })
@@ -97,7 +35,7 @@ func rollsOutImage(snap *store.Snapshot, r *cluster.Rollout) bool {
 	})
 }
 
-// planCheckpoint returns the checkpoint stage of a rollout, or nil if it needs none.
+// planCheckpoint returns the checkpoint stage of a rollout, or nil if it needs none or gets none.
 func (s *submission) planCheckpoint(
 	snap *store.Snapshot,
 	r *cluster.Rollout,
@@ -111,15 +49,30 @@ func (s *submission) planCheckpoint(
 
 	stage := &cluster.CheckpointStage{ID: cluster.NewID()}
 	stage.IsOptional = slices.Contains(s.Allow, shoalapi.AllowNoCheckpoint)
+	hasLevel := snap.HasLevel(cluster.Level7) || snap.MayTakeLevel(cluster.Level7)
+	takesDefaults := hasLevel && newestBehavior(specs).TakesCheckpoints
 
 	var chosen, unlabeled []string
 	for _, w := range listWrittenVolumes(snap, s.stack, specs) {
 		for _, v := range w.records {
-			if w.checkpointSettings(v).Checkpoint > 0 {
-				stage.Volumes, stage.Services = append(stage.Volumes, v.ID), addSorted(stage.Services, w.services...)
-				chosen = addSorted(chosen, v.Name)
-			} else if w.labels[cluster.LabelCheckpoint] == "" {
-				unlabeled = addSorted(unlabeled, v.Name)
+			isLabelled := w.checkpointSettings(v).Checkpoint > 0
+			isUnlabeled := !isLabelled && w.labels[cluster.LabelCheckpoint] == ""
+			isDefault := isUnlabeled && takesDefaults && mayGetDefaultCheckpoint(snap, v)
+			if !isLabelled && !isDefault {
+				s.noCheckpoint = v.Name + " does not ask for one"
+				if isUnlabeled {
+					unlabeled = addSorted(unlabeled, v.Name)
+				}
+				continue
+			}
+
+			stage.Volumes, stage.Services = append(stage.Volumes, v.ID), addSorted(stage.Services, w.services...)
+			if isDefault {
+				stage.Defaults = append(stage.Defaults, v.ID)
+			}
+			chosen = addSorted(chosen, v.Name)
+			for _, c := range homes.ListEvicted(v, isDefault) {
+				s.out.EvictedCheckpoints = append(s.out.EvictedCheckpoints, c.Revision)
 			}
 		}
 	}
@@ -131,11 +84,53 @@ func (s *submission) planCheckpoint(
 		return nil
 	}
 
-	s.out.Checkpointed = chosen
+	slices.Sort(s.out.EvictedCheckpoints)
+	s.out.Checkpointed, s.out.EvictedCheckpoints = chosen, slices.Compact(s.out.EvictedCheckpoints)
+	s.noCheckpoint = ""
 	return stage
 }
 
-// findLastLive returns the outcome of the revision to which a stack's data belongs, or a zero one.
+// mayGetDefaultCheckpoint reports whether a volume without the label has data on a node that can take a checkpoint.
+func mayGetDefaultCheckpoint(snap *store.Snapshot, v *cluster.Volume) bool {
+	home, isMember := snap.Node(v.Home)
+	report := v.HomeReport()
+	hasLocalData := report.Epoch != 0 && !report.External && !report.Missing
+	return isMember && home.FeatureLevel() >= cluster.Level7 && hasLocalData && !v.HasCheckpointsOff
+}
+
+// markFailedDeploy marks the checkpoint of a rollout that another replaces, if it has started new code and its revision
+// has not been live. o is that revision's outcome. It reports whether there is such a checkpoint.
+func (d draft) markFailedDeploy(r *cluster.Rollout, o cluster.Outcome) bool {
+	hasBegun := func(c *cluster.ServiceChange) bool { return c.Progress != cluster.ChangeWaits }
+	if r == nil || r.Checkpoint == nil || o.WasLive || !slices.ContainsFunc(r.Changes, hasBegun) {
+		return false
+	}
+
+	if d.snapshot().ManagersSupport(cluster.Level7) {
+		d.editCheckpoints(r.Checkpoint.ID, r.Checkpoint.Volumes, func(c *cluster.Checkpoint) { c.PrecedesFailure = true })
+	}
+	return true
+}
+
+// editCheckpoints applies edit to the checkpoint with an ID in the records of the volumes.
+func (d draft) editCheckpoints(id string, volumes []string, edit func(*cluster.Checkpoint)) {
+	for _, volume := range volumes {
+		d.editVolume(volume, func(v *cluster.Volume) {
+			if i := slices.IndexFunc(v.Checkpoints, func(c cluster.Checkpoint) bool { return c.ID == id }); i >= 0 {
+				edit(&v.Checkpoints[i])
+			}
+		})
+	}
+}
+
+// noteNoCheckpoint records why the latest revision goes on without a checkpoint, or with "" that it has one.
+func (d draft) noteNoCheckpoint(stack *cluster.Stack, why string) {
+	if d.snapshot().ManagersSupport(cluster.Level7) {
+		stack.Latest().NoCheckpoint = shorten(why)
+	}
+}
+
+// findLastLive returns the outcome of the last revision that was live or about to be, or a zero one.
 func findLastLive(stack *cluster.Stack) cluster.Outcome {
 	for _, o := range slices.Backward(stack.Outcomes) {
 		if o.WasLive || o.WasWritten {
@@ -145,44 +140,37 @@ func findLastLive(stack *cluster.Stack) cluster.Outcome {
 	return cluster.Outcome{}
 }
 
-// isRetryAfterCheckpoint reports whether the last live revision has a recent checkpoint from before a deploy that has
-// failed, and may have changed the data. A new checkpoint would hold that damage.
-func isRetryAfterCheckpoint(snap *store.Snapshot, stack *cluster.Stack, now time.Time) bool {
-	live := findLastLive(stack)
-	return slices.ContainsFunc(listCheckpoints(snap, stack.ID), func(c *stackCheckpoint) bool {
-		if c.RevisionID != live.ID || c.Before == live.Number || now.Sub(c.AskedAt) >= c.Keep {
-			return false
-		}
-
-		wasUndone := slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool {
-			return o.Number == c.Before && o.WentBack && len(o.Stayed) == 0
-		})
-		return c.HasMigration || !wasUndone
-	})
-}
-
 // advanceCheckpoint does the next thing in a rollout's checkpoint stage, and reports whether there may be more.
 func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool {
-	stage, now := stack.Rollout.Checkpoint, d.m.Store.Now()
+	stage, snap, now := stack.Rollout.Checkpoint, d.snapshot(), d.m.Store.Now()
 	if stage.AskedAt.IsZero() {
-		stage.AskedAt = now
-		stage.IsDone = findLastLive(stack).ID == "" || isRetryAfterCheckpoint(d.snapshot(), stack, now)
-		if !stage.IsDone {
+		stage.AskedAt, stage.IsDone = now, findLastServed(stack).ID == ""
+		if stage.IsDone {
+			d.noteNoCheckpoint(stack, "no revision has been live yet")
+		} else {
 			d.askForCheckpoint(stack)
 		}
 		return true
 	}
 
-	switch isComplete, err := judgeCheckpoint(d.snapshot(), stage, now); {
+	labelled := slices.DeleteFunc(slices.Clone(stage.Volumes), isAmong(stage.Defaults))
+	hasLabelled, err := judgeCheckpoint(snap, stage, labelled, now.Add(-checkpointTimeout))
+	hasDefaults, defaultsErr := judgeCheckpoint(snap, stage, stage.Defaults, now.Add(-defaultCheckpointTimeout))
+	switch {
 	case err != nil && stage.IsOptional:
 		o := stack.Latest()
 		o.Warnings = append(o.Warnings[:min(len(o.Warnings), maxKeptWarnings-1)], shorten(err.Error()))
+		d.noteNoCheckpoint(stack, err.Error())
 		stage.IsDone = true
 	case err != nil:
 		reason := fmt.Sprintf("%.500s\nNo service was changed. To deploy anyway, add --allow no-checkpoint", err)
 		d.stop(stack, view, view.FailBeforeChanges("", reason))
-	case isComplete:
-		d.acceptCheckpoint(stage)
+	case hasLabelled && defaultsErr != nil:
+		d.noteNoCheckpoint(stack, defaultsErr.Error())
+		d.acceptCheckpoint(stage, labelled)
+	case hasLabelled && hasDefaults:
+		d.noteNoCheckpoint(stack, "")
+		d.acceptCheckpoint(stage, stage.Volumes)
 	default:
 		return false
 	}
@@ -191,7 +179,8 @@ func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool 
 
 // askForCheckpoint writes the checkpoint of a stack's rollout into the records of its volumes.
 func (d draft) askForCheckpoint(stack *cluster.Stack) {
-	snap, stage, live := d.snapshot(), stack.Rollout.Checkpoint, findLastLive(stack)
+	snap, stage, live := d.snapshot(), stack.Rollout.Checkpoint, findLastServed(stack)
+	state := recordState(snap, stack)
 	config, _ := store.Get[*cluster.Config](snap, stack.Latest().ID) // findSuccessor has found it
 	for _, w := range listWrittenVolumes(snap, stack.ID, readRevision(config).Services) {
 		for _, v := range w.records {
@@ -209,8 +198,10 @@ func (d draft) askForCheckpoint(stack *cluster.Stack) {
 				Before:       stack.Latest().Number,
 				HasMigration: rollsOutMigration(stack.Rollout),
 				DataMark:     cmp.Or(snap.DataMarkOf(v), cluster.DataMark{At: stage.AskedAt}),
+				State:        state,
+				IsDefault:    slices.Contains(stage.Defaults, v.ID),
 				AskedAt:      stage.AskedAt,
-				Keep:         settings.Checkpoint,
+				Keep:         cmp.Or(settings.Checkpoint, cluster.DefaultCheckpointKeep),
 				Freeze:       settings.FreezeLimit(),
 			}
 			d.editVolume(v.ID, func(v *cluster.Volume) { v.Checkpoints = append(v.Checkpoints, c) })
@@ -218,10 +209,16 @@ func (d draft) askForCheckpoint(stack *cluster.Stack) {
 	}
 }
 
-// judgeCheckpoint reports whether all volumes have their copies, or returns why one will not get it.
-func judgeCheckpoint(snap *store.Snapshot, stage *cluster.CheckpointStage, now time.Time) (isComplete bool, _ error) {
+// judgeCheckpoint reports whether the volumes have their copies, or returns why one will not get it. A checkpoint that
+// was asked for before expiry has taken too long.
+func judgeCheckpoint(
+	snap *store.Snapshot,
+	stage *cluster.CheckpointStage,
+	volumes []string,
+	expiry time.Time,
+) (isComplete bool, _ error) {
 	isComplete = true
-	for _, id := range stage.Volumes {
+	for _, id := range volumes {
 		v, exists := store.Get[*cluster.Volume](snap, id)
 		if !exists { // a user has given its data up
 			continue
@@ -240,8 +237,8 @@ func judgeCheckpoint(snap *store.Snapshot, stage *cluster.CheckpointStage, now t
 			problem = "the node needs a newer version of Shoal"
 		case !isAsked:
 			problem = "the volume has moved meanwhile"
-		case report.ID == "" && now.Sub(stage.AskedAt) > checkpointTimeout:
-			problem = fmt.Sprintf("it took more than %.0f minutes", checkpointTimeout.Minutes())
+		case report.ID == "" && stage.AskedAt.Before(expiry):
+			problem = "it took too long"
 		}
 		if problem != "" {
 			return false, fmt.Errorf("the checkpoint of %s on %s failed: %s",
@@ -253,74 +250,18 @@ func judgeCheckpoint(snap *store.Snapshot, stage *cluster.CheckpointStage, now t
 	return isComplete, nil
 }
 
-// acceptCheckpoint makes a complete checkpoint a restore point, and lets its rollout go on.
-func (d draft) acceptCheckpoint(stage *cluster.CheckpointStage) {
+// acceptCheckpoint makes the complete copies of the volumes a restore point, and lets its rollout go on.
+func (d draft) acceptCheckpoint(stage *cluster.CheckpointStage, volumes []string) {
 	stage.IsDone = true
-	for _, id := range stage.Volumes {
+	for _, id := range volumes {
 		d.editVolume(id, func(v *cluster.Volume) {
-			for i, c := range v.Checkpoints {
-				v.Checkpoints[i].IsTaken = c.IsTaken || c.ID == stage.ID
-			}
+			evicted := homes.ListEvicted(v, slices.Contains(stage.Defaults, id))
+			v.Checkpoints = slices.DeleteFunc(v.Checkpoints, func(c cluster.Checkpoint) bool {
+				return slices.Contains(evicted, c)
+			})
 		})
 	}
-}
-
-// findCheckpointPoint returns the restore point of a revision's checkpoint, or for 0 that of the newest checkpoint.
-func findCheckpointPoint(snap *store.Snapshot, stack string, number int) (*restorePoint, error) {
-	all := listCheckpoints(snap, stack)
-	if latestNumber(snap, stack) == 0 && len(snap.StackServices(stack)) == 0 {
-		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n"+
-			"A removed stack has no checkpoints, but 'shoal stack restore' reads its backups", stack)
-	}
-	if len(all) == 0 {
-		return nil, refusal("stack %s has no checkpoint.\nDeploys take checkpoints of volumes with the label %s.\n"+
-			"To go back to a backup: shoal stack restore %[1]s", stack, cluster.LabelCheckpoint)
-	}
-
-	c := all[len(all)-1]
-	if number != 0 {
-		c = findCheckpointOf(all, number)
-	}
-	if c == nil {
-		var numbers []string
-		for _, other := range all {
-			numbers = append(numbers, fmt.Sprint(other.Revision))
-		}
-		return nil, refusal("revision %d of stack %s has no checkpoint: --to takes %s",
-			number, stack, text.List(slices.Compact(numbers)))
-	}
-
-	config, _ := store.Get[*cluster.Config](snap, c.RevisionID)
-	revision, err := cluster.ParseRevision(&config.Spec)
-	if err != nil {
-		return nil, invalidArgument("%s", err)
-	}
-
-	p := &restorePoint{
-		id:       c.ID,
-		origin:   fmt.Sprintf("rollback to %d with data", c.Revision),
-		number:   c.Revision,
-		revision: revision,
-		dataMark: *markOfRevision(snap, config),
-		at:       c.volumes[0].CheckpointReport(c.ID).At,
-	}
-	for _, v := range c.volumes {
-		report := v.CheckpointReport(c.ID)
-		p.volumes = append(p.volumes, pointVolume{
-			name:       v.Name,
-			id:         v.ID,
-			checkpoint: c.ID,
-			at:         report.At,
-			size:       report.Size,
-			holdsDump:  v.Settings.Backup.Before != "",
-		})
-	}
-
-	if first := findCheckpointOf(all, c.Revision); first != c {
-		p.notes = append(p.notes, fmt.Sprintf("This checkpoint is from after the migration of revision %d was tried. "+
-			"For the checkpoint from before that, add --to %d.", first.Before, c.Revision))
-	}
-	return p, nil
+	d.editCheckpoints(stage.ID, volumes, func(c *cluster.Checkpoint) { c.IsTaken = true })
 }
 
 // warnOfLastingMigration tells a user who rolls back only the code that the data keeps a later migration.
@@ -351,7 +292,7 @@ func (s *submission) warnOfLastingMigration(snap *store.Snapshot) {
 	case !hasVolumes:
 		s.warn("%sTo undo the migration, restore the database from its own backup", warning)
 	case !isMigrated:
-	case findCheckpointOf(listCheckpoints(snap, s.stack), target) != nil:
+	case listCheckpoints(snap, s.stack).findOfRevision(target) != nil:
 		s.warn("%sTo take the data back too: 'shoal stack rollback --with-data --to %d %s'", warning, target, s.stack)
 	default:
 		s.warn("%sIt has no checkpoint; to go back to a backup: 'shoal stack restore --at TIME %s'", warning, s.stack)

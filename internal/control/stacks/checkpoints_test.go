@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
@@ -49,6 +50,9 @@ func (r stackRig) answerFor(name, problem string) {
 		report := cluster.VolumeReport{Epoch: v.Epoch}
 		if v.Moving != nil {
 			report.Move, report.Done, report.MoveErr = v.Moving.ID, cluster.StepLast, problem
+		}
+		for _, f := range v.Former {
+			report.Aside = append(report.Aside, cluster.AsideData{Name: fmt.Sprint(v.Name, "@", f.Epoch), Epoch: f.Epoch})
 		}
 		for _, c := range v.Checkpoints {
 			result := v.CheckpointReport(c.ID)
@@ -170,7 +174,12 @@ func TestRetryKeepsTheCheckpointOfTheFailedMigration(t *testing.T) {
 		r.releaseCafe(cafe(2), 1)
 		r.releaseCafe(cafe(2), 1)
 		r.releaseCafe(cafe(3), 0)
-		r.wantCheckpoints("1=superseded 2=failed 3=live", "1 before 2")
+		r.wantCheckpoints("1=superseded 2=failed 3=live", "1 before 2, 1 before 2, 1 before 3")
+
+		first := r.volumeNamed("s_data").Checkpoints[0]
+		if plan := r.goBack(r.Context(), shoalapi.StackRestore{OnlyPlans: true}); plan.Point != first.ID {
+			r.Errorf("going back takes the checkpoint %s, want the first, %s", plan.Point, first.ID)
+		}
 	})
 }
 
@@ -180,8 +189,15 @@ func TestCheckpointKeepsItsRevision(t *testing.T) {
 			r.releaseCafe(cafe(version), 0)
 		}
 
-		history := strings.ReplaceAll("1 4 5 6 7 8 9 10 11 12=live", " ", "=superseded ")
-		r.wantCheckpoints(history, "1 before 2, 10 before 11, 11 before 12")
+		history := strings.ReplaceAll("1 2 3 4 5 6 7 8 9 10 11 12=live", " ", "=superseded ")
+		if got := r.wantHistory(history).Checkpoints; len(got) != 11 {
+			r.Fatalf("got the checkpoints %+v, want all eleven", got)
+		}
+
+		r.passAfter(24 * time.Hour)
+		r.releaseCafe(cafe(13), 0)
+		history = strings.ReplaceAll("4 5 6 7 8 9 10 11 12 13=live", " ", "=superseded ")
+		r.wantCheckpoints(history, "11 before 12, 12 before 13")
 	})
 }
 

@@ -91,7 +91,9 @@ var migrationStyles = map[string]migrationStyle{
 // migrateTo deploys a version, whose migration ends with the exit code.
 func (r stackRig) migrateTo(style migrationStyle, version, exitCode int) {
 	r.Helper()
-	r.submit(style.parts(version)...)
+	if out := r.submit(style.parts(version)...); len(out.Checkpointed) > 0 {
+		r.answerForAll()
+	}
 	r.end(style.task, exitCode)
 
 	for _, task := range r.Running() { // unchanged services pass the rollout's health check
@@ -106,6 +108,20 @@ func forEachMigrationStyle(t *testing.T, test func(stackRig, migrationStyle)) {
 			withStacks(t, func(r stackRig) { test(r, style) })
 		})
 	}
+}
+
+func TestAVolumeThatIsNoLongerMountedNeedsNoMigration(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		style := migrationStyles["hook"]
+		r.migrateTo(style, 1, 0)
+		first := r.backUpNow("data")
+		r.migrateTo(style, 2, 0)
+		r.restoreVolume(first)
+		r.wantUnmigrated("data")
+
+		r.editByHand("s_db", mounting("other"))
+		r.wantUnmigrated("")
+	})
 }
 
 func TestDeployMigratesRestoredData(t *testing.T) {

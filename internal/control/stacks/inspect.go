@@ -72,7 +72,7 @@ func InspectStack(
 		stack.Rollout = nil
 	}
 	view := rollout.Look(snap, stack, now)
-	out.Checkpoints = describeCheckpoints(snap, name)
+	out.Checkpoints = describeCheckpoints(snap, stack)
 	out.Stages = view.Stages(stack.Latest())
 
 	for _, s := range snap.StackServices(name) {

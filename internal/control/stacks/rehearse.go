@@ -132,7 +132,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 	submitted, snap := sub.specs(), d.snapshot()
 	for _, s := range snap.StackServices(sub.stack) {
 		_, isSubmitted := submitted[s.Spec.Name]
-		isPruned := sub.Prune && !slices.Contains(sub.Keep, s.Spec.Name)
+		isPruned := (sub.Prune && !slices.Contains(sub.Keep, s.Spec.Name)) || slices.Contains(sub.abandoned, s.Spec.Name)
 		if !isSubmitted && !isPruned {
 			sub.leftovers = append(sub.leftovers, s.Spec.Name)
 		}

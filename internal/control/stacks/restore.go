@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -19,13 +20,16 @@ import (
 	"shoal.dev/shoal/internal/control/rollout"
 )
 
-// restorePoint is a stack's revision and its volumes at a time when they belonged together.
+// restorePoint is what a stack ran and its volumes at a time when they belonged together.
 type restorePoint struct {
 	// id is the same whenever the same point is found. origin is the [cluster.Outcome.Origin] of the restore.
 	id, origin string
 	number     int
-	revision   cluster.Revision
 	at         time.Time
+	// revision has the specs that ran. deployed has the revision's own, and state the differences.
+	revision cluster.Revision
+	deployed rollout.Specs
+	state    cluster.StackState
 	// dataMark is the last migration that the revision's code needs.
 	dataMark cluster.DataMark
 	volumes  []pointVolume
@@ -37,7 +41,7 @@ type restorePoint struct {
 	prepare func(context.Context, draft, *submission) error
 }
 
-// pointVolume is a volume's data in a [restorePoint]: a backup, a checkpoint, or with neither of them no files.
+// pointVolume is a volume's data in a [restorePoint]: a backup, a checkpoint, data that was set aside, or no files.
 type pointVolume struct {
 	// id is that of the volume's record. If it is unknown, node has a record of that name or gets one, with users. An
 	// empty node means the volume's primary node.
@@ -46,6 +50,7 @@ type pointVolume struct {
 
 	backup     cluster.BackupRef
 	checkpoint string
+	aside      cluster.ReplacedVolume
 	at         time.Time
 	size       int64
 	// holdsDump means that a backup hook writes a dump of another volume into this one.
@@ -58,6 +63,8 @@ func (v pointVolume) source() cluster.MoveSource {
 		return cluster.SourceCheckpoint
 	case v.backup.ID != "":
 		return cluster.SourceBackup
+	case v.aside.ID != "":
+		return cluster.SourceAside
 	}
 	return cluster.SourceEmpty
 }
@@ -86,6 +93,9 @@ func (c *Controller) RestoreStack(
 	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return nil, err
 	}
+	if choices := describeChoices(r); len(choices) > 1 {
+		return nil, invalidArgument("%s choose different restore points: use one of them", strings.Join(choices, " and "))
+	}
 	if r.Backup != nil {
 		return c.restoreFromBackups(ctx, stack, r)
 	}
@@ -95,11 +105,36 @@ func (c *Controller) RestoreStack(
 		return nil, err
 	}
 
-	p, err := findCheckpointPoint(snap, stack, r.To)
+	if latestNumber(snap, stack) == 0 && len(snap.StackServices(stack)) == 0 {
+		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n"+
+			"A removed stack has no checkpoints, but 'shoal stack restore' reads its backups", stack)
+	}
+
+	var p *restorePoint
+	if r.Undo {
+		p, err = findUndoPoint(snap, loadStack(snap, stack))
+	} else {
+		p, err = findCheckpointPoint(snap, loadStack(snap, stack), r)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return c.restore(ctx, stack, p, r)
+}
+
+// describeChoices names the ways in which a request chooses its restore point.
+func describeChoices(r shoalapi.StackRestore) (choices []string) {
+	for name, isUsed := range map[string]bool{
+		"--to":     r.To != 0,
+		"--before": r.Before != 0,
+		"--undo":   r.Undo,
+		"a backup": r.Backup != nil,
+	} {
+		if isUsed {
+			choices = addSorted(choices, name)
+		}
+	}
+	return choices
 }
 
 // restore submits the revision of a restore point, with a rollout that replaces the data first. The caller has checked
@@ -122,6 +157,7 @@ func (c *Controller) restore(
 	request := &restoreRequest{StackRestore: r, point: p}
 	plan := &request.plan
 	plan.Point, plan.PlannedOn, plan.Revision, plan.At = p.id, latestNumber(snap, stack), p.number, p.at
+	plan.Before, plan.IsUndo = r.Before, r.Undo
 
 	// A client that has lost its connection repeats the command, and only has to watch.
 	record := loadStack(snap, stack)
@@ -175,7 +211,7 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest)
 				*ref.id = sub.chooseVersion(snap, ref, true)
 			}
 		}
-		if awaited[name] {
+		if awaited[name] || slices.Contains(p.state.Finished, name) { // the data has seen its work
 			sub.keepFromRunning(snap, spec)
 		}
 		sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
@@ -250,13 +286,11 @@ func (d draft) beginMoves(sub *submission) {
 		return
 	}
 
-	d.put(func(tx *store.Tx) {
-		for _, v := range sub.restore.records {
-			if _, exists := store.Get[*cluster.Volume](tx.Snapshot, v.ID); exists {
-				tx.Write(store.PutSpec(v))
-			} else {
-				tx.Write(store.Create(v))
-			}
+	for _, planned := range sub.restore.records {
+		if _, exists := store.Get[*cluster.Volume](d.snapshot(), planned.ID); exists {
+			d.editVolume(planned.ID, func(v *cluster.Volume) { v.Moving, v.Stuck = planned.Moving, planned.Stuck })
+		} else {
+			d.put(func(tx *store.Tx) { tx.Write(store.Create(planned)) })
 		}
-	})
+	}
 }

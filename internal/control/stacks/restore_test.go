@@ -153,7 +153,7 @@ func TestRestoreIsRefusedBeforeAnythingStops(t *testing.T) {
 				if r.Store.Index() != before {
 					r.Error("the refused restore has written something")
 				}
-			}, writingTo("s_log", ""))
+			}, writingTo("s_log", "0"))
 		})
 	}
 }

@@ -54,7 +54,7 @@ func (s *backupSearch) findBackupOfPredecessor(chosen cluster.Backup) (last clus
 func describeRepetition(records []*cluster.Volume) []string {
 	for _, v := range records {
 		last, next := v.LastMove, v.Moving
-		if last == nil || last.Err != "" || next.Source == cluster.SourceEmpty {
+		if last == nil || last.Err != "" || next.Source == cluster.SourceEmpty || next.Source == cluster.SourceAside {
 			continue
 		}
 

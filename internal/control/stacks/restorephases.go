@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -45,12 +46,19 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 	// The fetch may have taken hours, in which a port was taken or a policy changed.
 	hasMoved := next != restore.Phase
 	if err == nil && hasMoved {
-		err = d.rehearseChanges(ctx, stack)
+		err = d.rehearseChanges(ctx, stack) // also tries the placement, while there are tasks to stop
 	}
 	if err != nil {
 		reason := fmt.Sprintf("%.500s. No data was replaced: fix the cause, and repeat the command", err)
 		d.stop(stack, view, view.FailBeforeChanges("", reason))
 		return true
+	}
+
+	if hasMoved && next == cluster.PhaseStopping {
+		restore.Replaces = describeReplacedData(snap, stack, d.m.Store.Now())
+		for _, s := range snap.StackServices(stack.ID) {
+			d.editService(s.ID, snap.NoteStop)
+		}
 	}
 
 	restore.Phase = next
@@ -94,7 +102,7 @@ func hasRunningTask(snap *store.Snapshot, stack string) bool {
 	return false
 }
 
-// rehearseChanges returns an error if a service would be refused its spec after the swap.
+// rehearseChanges returns an error if a service would be refused its spec after the swap, or get no node.
 func (d draft) rehearseChanges(ctx context.Context, stack *cluster.Stack) error {
 	rehearsal, room := d.onStore(d.m.Store.Fork()), math.MaxInt
 	stack = stack.Clone().(*cluster.Stack)
@@ -107,13 +115,15 @@ func (d draft) rehearseChanges(ctx context.Context, stack *cluster.Stack) error 
 		case refused != nil:
 			return errors.New(refused.Reason)
 		default:
-			return nil
+			return checkRestart(rehearsal.snapshot(), stack.ID, d.m.Store.Now())
 		}
 	}
 }
 
 // finishRestore gives the stopped services their specs, and starts them once every node has its data in place.
 func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
+	stack.Replaced = stack.Rollout.Restore.Replaces
+
 	hasMoved, trouble := d.makeMoves(ctx, stack, view, view.Moves(), room)
 	if hasMoved {
 		return true
@@ -142,6 +152,7 @@ func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *ro
 	for _, s := range services {
 		d.editService(s.ID, forgetEarlierStarts)
 	}
+	d.put(func(tx *store.Tx) { control.ReinstateGeneratedSecrets(tx, stack.ID) })
 
 	// Failures from before the restore must not count against it.
 	stack.Rollout.Restore.Phase, stack.Rollout.StartedAt = cluster.PhaseStarting, d.m.Store.Now()

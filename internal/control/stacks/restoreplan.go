@@ -24,13 +24,16 @@ import (
 )
 
 // planRestore checks the volumes of a restore, and completes its plan. It returns nil for other submissions, and for a
-// restore without volumes.
-func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.DataRestore, error) {
+// restore without volumes. rehearsed has the restored specs, and changes the rollout that writes them.
+func (s *submission) planRestore(
+	snap, rehearsed *store.Snapshot,
+	changes *cluster.Rollout,
+) (*cluster.DataRestore, error) {
 	if s.kind != kindRestore {
 		return nil, nil
 	}
 
-	r := s.restore
+	r, now := s.restore, changes.StartedAt
 	volumes, err := r.chooseVolumes(snap, s.stack, s.specs())
 	if err != nil {
 		return nil, err
@@ -49,6 +52,8 @@ func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.
 			Backup:     pv.backup,
 			Checkpoint: pv.checkpoint,
 			Stack:      s.stack,
+			AsideEpoch: pv.aside.Epoch,
+			AsideMark:  pv.aside.DataMark,
 			Since:      now,
 			Requested:  true,
 		}
@@ -82,10 +87,15 @@ func (s *submission) planRestore(snap *store.Snapshot, now time.Time) (*cluster.
 
 	r.writeNotes(s.specs(), dumps)
 	r.plan.Notes = slices.Concat(r.plan.Notes, s.restoreNotes,
-		describePause(snap, s.stack, s.specs()), describeRepetition(r.records))
+		describeServiceChanges(snap, changes), describePause(snap, s.stack, s.specs()), describeRepetition(r.records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}
+
+	if err := checkRestart(rehearsed, s.stack, now); err != nil {
+		return nil, fmt.Errorf("%w.\nNothing was changed. To go on without that service, stop it first", err)
+	}
+	r.plan.Notes = slices.Concat(describeDowntime(snap, s.stack), r.plan.Notes, describeUndo(snap, s.stack))
 	return restore, nil
 }
 
@@ -132,7 +142,7 @@ func (r *restoreRequest) chooseVolumes(snap *store.Snapshot, stack string, specs
 		}
 	}
 	if len(r.plan.Uncovered) > 0 && !r.OnlyPlans {
-		return nil, r.refuseUncovered(specs)
+		return nil, r.refuseUncovered(snap, specs)
 	}
 	return volumes, nil
 }
@@ -149,7 +159,7 @@ func hasRunWith(snap *store.Snapshot, stack, volume string) bool {
 	return false
 }
 
-func (r *restoreRequest) refuseUncovered(specs rollout.Specs) error {
+func (r *restoreRequest) refuseUncovered(snap *store.Snapshot, specs rollout.Specs) error {
 	names := r.plan.Uncovered
 	lines := []string{
 		"the stack writes to " + text.List(names) + ", which the restore point lacks.",
@@ -159,6 +169,13 @@ func (r *restoreRequest) refuseUncovered(specs rollout.Specs) error {
 	}
 	if dumps := r.listDumpsOf(names, specs); len(dumps) > 0 {
 		lines = append(lines, "To load the dump in "+text.List(dumps)+", start the database's volume empty.")
+	}
+
+	// Only a user who asks for it reads a retired repository.
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.Spec.Retired && r.Backup != nil && r.Backup.From == "" {
+			lines = append(lines, "For backups from before the keys were rotated, add --from "+p.Spec.Name+".")
+		}
 	}
 	return refusal("%s", strings.Join(lines, "\n"))
 }
@@ -216,7 +233,8 @@ func checkRestorable(snap *store.Snapshot, v *cluster.Volume, move *cluster.Volu
 		return fmt.Errorf("its checkpoint is on %s, which is down.\nWait for it, or use 'shoal stack restore'", host)
 	case !isUp(move.To):
 		return fmt.Errorf("%s is down: wait for that node, or run 'shoal volume forget %s'", host, v.Name)
-	case target.FeatureLevel() < cluster.Level6 && move.Source != cluster.SourceBackup:
+	case target.FeatureLevel() < cluster.Level6 && move.Source != cluster.SourceBackup,
+		target.FeatureLevel() < cluster.Level7 && move.Source == cluster.SourceAside:
 		return fmt.Errorf("%s needs a newer version of Shoal", host)
 	case isNew && homes.Load(snap).Occupies(move.To, v.Name):
 		return fmt.Errorf("%s has another volume of that name", host)

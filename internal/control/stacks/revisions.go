@@ -301,8 +301,8 @@ func (d draft) createRevision(ctx context.Context, sub *submission, r cluster.Re
 	return nil
 }
 
-// dropOldRevisions removes the oldest revisions beyond the limit, but none of the last that were live, and none
-// that has a checkpoint.
+// dropOldRevisions removes the oldest revisions beyond the limit, but none of the last that were live. Those that a
+// restore point needs stay in addition to the limit.
 func (d draft) dropOldRevisions(stack *cluster.Stack) {
 	outcomes, checkpoints := stack.Outcomes, listCheckpoints(d.snapshot(), stack.ID)
 	live := slices.DeleteFunc(slices.Clone(outcomes), func(o cluster.Outcome) bool { return !o.WasLive })
@@ -311,9 +311,14 @@ func (d draft) dropOldRevisions(stack *cluster.Stack) {
 	excess := len(outcomes) - cluster.MaxRevisions
 	for _, o := range outcomes {
 		isLastLive := slices.ContainsFunc(live, func(l cluster.Outcome) bool { return l.ID == o.ID })
-		if excess > 0 && !isLastLive && findCheckpointOf(checkpoints, o.Number) == nil {
+		if excess <= 0 || isLastLive {
+			continue
+		}
+
+		excess--
+		hasDataAside := stack.Replaced != nil && stack.Replaced.RevisionID == o.ID
+		if !hasDataAside && checkpoints.findOfRevision(o.Number) == nil {
 			_ = d.RemoveConfig(context.Background(), o.ID) // in memory; one that a service has mounted stays
-			excess--
 		}
 	}
 }

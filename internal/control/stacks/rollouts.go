@@ -69,6 +69,15 @@ func markDue(due map[string]time.Time, snap *store.Snapshot, e store.Event) {
 		}
 	}
 
+	// A restore point that is gone may have been the last to need a state.
+	if old, isVolume := e.Old.(*cluster.Volume); isVolume {
+		v, _ := e.New.(*cluster.Volume)
+		hasLess := v == nil || len(v.Checkpoints) < len(old.Checkpoints) || len(v.Former) < len(old.Former)
+		if _, stack := old.Subject(); hasLess && stack != "" {
+			due[stack] = time.Time{}
+		}
+	}
+
 	switch o := cmp.Or(e.Old, e.New).(type) {
 	case *cluster.Stack:
 		due[o.ID] = time.Time{}

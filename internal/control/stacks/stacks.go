@@ -24,9 +24,11 @@
 //
 // # Checkpoints and restores
 //
-// Before a migration or a new image, a rollout has the nodes copy the volumes that opt in (checkpoints.go). A restore
-// is a rollback that also replaces the volumes' data, from such a checkpoint or from backups (restore.go). It is
-// checked as a whole (restoreplan.go), and then fetches, stops, swaps and starts (restorephases.go). See ADR 106.
+// Before a migration or a new image, a rollout has the nodes copy the volumes (checkpoints.go), and records what ran
+// with that data (states.go). A restore is a rollback that also replaces the volumes' data (restore.go): from a
+// checkpoint (checkpointchoice.go), from backups, or from what an earlier restore has set aside (restoreundo.go). It is
+// checked as a whole (restoreplan.go, restoreoutlook.go), and then fetches, stops, swaps and starts (restorephases.go).
+// See ADRs 106 and 117.
 //
 // # Previews and Git deployments
 //

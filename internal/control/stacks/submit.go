@@ -35,6 +35,8 @@ type submission struct {
 	restoreNotes []string
 	// leftovers names the stack's services that it neither updates nor removes.
 	leftovers []string
+	// abandoned names the services of failed revisions that it removes, even without Prune.
+	abandoned []string
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
 
@@ -45,6 +47,9 @@ type submission struct {
 	dataMark *cluster.DataMark
 	// whyMigrate is the reason to run the migrations of unchanged services too, or "".
 	whyMigrate string
+
+	// noCheckpoint is why it gets no checkpoint although it may change the data, or "".
+	noCheckpoint string
 
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
@@ -249,7 +254,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	settled := sortOut(before, r, stack)
 	rollout.Order(r, written)
 	r.Checkpoint = sub.planCheckpoint(before, r, written)
-	r.Restore, err = sub.planRestore(before, r.StartedAt)
+	r.Restore, err = sub.planRestore(before, rehearsal.snapshot(), r)
 	if err != nil {
 		return err
 	}
@@ -329,7 +334,7 @@ func (d draft) begin(
 	r *cluster.Rollout,
 ) error {
 	wasLive := stack.Rollout == nil || findSuccessor(d.snapshot(), stack) != nil
-	inputs := stack.InputsInForce()
+	inputs, lastNumber := stack.InputsInForce(), stack.Latest().Number
 	isNew, err := d.saveRevision(ctx, sub, stack, revision)
 	if err != nil {
 		return err
@@ -344,6 +349,15 @@ func (d draft) begin(
 			return c.ID == s.ID && c.Spec != nil && (!r.IsStaged || rollout.HasTemplate(s, c.Spec))
 		})
 	})
+
+	// Older managers cannot store the mark, so a new checkpoint would hide the one from before the failure.
+	last := findOutcome(stack, lastNumber)
+	if d.markFailedDeploy(stack.Rollout, last) && !d.snapshot().ManagersSupport(cluster.Level7) && len(last.Stayed) > 0 {
+		r.Checkpoint = nil
+	}
+	if sub.noCheckpoint != "" {
+		d.noteNoCheckpoint(stack, sub.noCheckpoint)
+	}
 
 	d.recordInputs(sub, stack, inputs)
 	d.inheritDataMark(sub, stack)

@@ -82,11 +82,17 @@ func (r stackRig) pass() {
 	}
 }
 
+// passAfter lets virtual time go by first.
+func (r stackRig) passAfter(d time.Duration) {
+	r.Helper()
+	time.Sleep(d)
+	r.pass()
+}
+
 // passWithoutScans lets a rollout give up on the nodes, which never answer a request for a scan here.
 func (r stackRig) passWithoutScans() {
 	r.Helper()
-	time.Sleep(time.Minute)
-	r.pass()
+	r.passAfter(time.Minute)
 }
 
 // lead runs the rollouts for one term, without the planners.

@@ -107,7 +107,7 @@ var publicFields = map[string]string{
 	"cluster.AsideStatus":    "AsideData Node Diverged",
 	"cluster.AsideData":      "Name Epoch Size",
 	"cluster.MoveStatus":     "VolumeMove Node Pause",
-	"cluster.VolumeMove":     "ID To Source Step Since Requested Err",
+	"cluster.VolumeMove":     "ID To Source Step Since Requested LostCheckpoints Err",
 	"cluster.VolumeProblem":  "Kind Text",
 	"cluster.BackupState":    "Place Epoch Since Answered ID Paused Needs Froze MaxSize Saved Tested Pruned",
 	"cluster.BackupOutcome":  "At Err",

@@ -21,9 +21,9 @@ func dueSteps(b Budget, s State) []Step {
 
 func TestShares(t *testing.T) {
 	for size, want := range map[int64]Shares{
-		1000 * mib: {50 * mib, 50 * mib, 50 * mib, 100 * mib, 50 * mib, 50 * mib, 256 * mib},
-		20 * gib:   {gib, gib, gib, 2 * gib, gib, gib, gib},
-		1000 * gib: {50 * gib, 10 * gib, 10 * gib, 10 * gib, gib, gib, 2 * gib},
+		1000 * mib: {50 * mib, 50 * mib, 50 * mib, 100 * mib, 50 * mib, 50 * mib, 100 * mib, 256 * mib},
+		20 * gib:   {gib, gib, gib, 2 * gib, gib, gib, 2 * gib, gib},
+		1000 * gib: {50 * gib, 10 * gib, 10 * gib, 10 * gib, gib, gib, 100 * gib, 2 * gib},
 	} {
 		if got := SharesOf(size); got != want {
 			t.Errorf("%d bytes: got %+v, want %+v", size, got, want)
@@ -44,7 +44,7 @@ func TestSharesLeaveMostOfTheDiskToUsers(t *testing.T) {
 func TestDueSteps(t *testing.T) {
 	at := func(bytes, inodes int64) Disk { return diskAt(20*gib, bytes, inodes) }
 	cleanup := []Step{OldImages, IdleBuildCache, IdleImages, RetainedLogs}
-	caches := []Step{OldImages, IdleBuildCache, BuildCache, UnpackedImages}
+	caches := []Step{OldImages, IdleBuildCache, BuildCache, UnpackedImages, DefaultCheckpoints}
 
 	for name, tt := range map[string]struct {
 		state State

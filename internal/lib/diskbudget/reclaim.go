@@ -25,20 +25,22 @@ type Step int
 
 // The steps, from the smallest loss to the largest.
 const (
-	OldImages       Step = iota // no service or revision names them
-	IdleBuildCache              // unused for a day
-	BuildCache                  // all that no running build uses
-	UnpackedImages              // the node keeps their compressed layers
-	IdleImages                  // unused for a day; a rollback would have to fetch them again
-	UnusedImages                // the same, but used more recently
-	RetainedLogs                // down to a tenth of their share
-	EndedContainers             // of tasks that were replaced at least twice
+	OldImages          Step = iota // no service or revision names them
+	IdleBuildCache                 // unused for a day
+	BuildCache                     // all that no running build uses
+	UnpackedImages                 // the node keeps their compressed layers
+	DefaultCheckpoints             // those of volumes without a label, the oldest first
+	IdleImages                     // unused for a day; a rollback would have to fetch them again
+	UnusedImages                   // the same, but used more recently
+	RetainedLogs                   // down to a tenth of their share
+	EndedContainers                // of tasks that were replaced at least twice
 )
 
 // Steps returns all steps in the order in which they are taken.
 func Steps() []Step {
 	return []Step{
-		OldImages, IdleBuildCache, BuildCache, UnpackedImages, IdleImages, UnusedImages, RetainedLogs, EndedContainers,
+		OldImages, IdleBuildCache, BuildCache, UnpackedImages, DefaultCheckpoints, IdleImages, UnusedImages,
+		RetainedLogs, EndedContainers,
 	}
 }
 
@@ -55,7 +57,7 @@ func (b Budget) IsDue(step Step, s State) bool {
 	switch step {
 	case OldImages, IdleBuildCache:
 		return isShort || isAboveCleanup || isRequested || b.lacksRoomFor(s.NextBackup, s.Disk)
-	case BuildCache, UnpackedImages:
+	case BuildCache, UnpackedImages, DefaultCheckpoints:
 		return isShort || isRequested
 	case IdleImages: // a registry may have lost them, so no request takes them
 		return isShort || isAboveCleanup

@@ -1,10 +1,12 @@
 package protocol
 
 import (
+	"time"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// PathLease takes a POST of a [LeaseRequest]. Success grants the lease for [cluster.LeaseDuration], counted from
+// PathLease takes a POST of a [LeaseRequest]. Success grants the lease for the length that it asks for, counted from
 // before the request was sent. A refusal is not final: only a new epoch is.
 const PathLease = "/dispatch/v1/lease"
 
@@ -12,6 +14,8 @@ const PathLease = "/dispatch/v1/lease"
 type LeaseRequest struct {
 	VolumeID string
 	Epoch    uint64
+	// Length is zero for [cluster.LeaseDuration].
+	Length time.Duration `json:",omitempty"`
 }
 
 // Volumes lists all volumes in which a node has a part, sorted by ID.
@@ -27,13 +31,14 @@ type Volume struct {
 	InUse bool `json:",omitempty"`
 	// ScaledAway means that the service runs with fewer replicas than it did, and no longer with this one.
 	ScaledAway bool `json:",omitempty"`
-	// Images is set for the target of a planned move, which fetches them before any task stops.
+	// Images is set for the target of a planned move, which fetches them before any task stops. It is also set for a
+	// node with a copy, so that a recovery needs no registry.
 	Images []Image `json:",omitempty"`
 	// Place is set for a home that makes backups and for the target of a restore.
 	Place cluster.BackupAccess `json:"Place,omitzero"`
 	// Slot is the [cluster.Backup.Slot] of the home's backups.
 	Slot string `json:",omitempty"`
-	// Mark is the [cluster.Backup.Mark] of the home's backups.
+	// Mark is the [cluster.Backup.Mark] of the home's backups. A node whose copy is older renews it at once.
 	Mark cluster.DataMark `json:"Mark,omitzero"`
 }
 

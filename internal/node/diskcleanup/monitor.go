@@ -71,6 +71,8 @@ type Config struct {
 	Measure func() (diskbudget.Disk, error)
 	// NextBackup returns the room that the node's next backup needs.
 	NextBackup func() diskbudget.Amount
+	// ReclaimCheckpoints, if set, deletes default checkpoints until enough reports true.
+	ReclaimCheckpoints func(enough func() bool)
 	// AskOldImages returns those of up to [rpc.MaxImageIDs] images that the cluster state does not name.
 	AskOldImages func(ctx context.Context, ids []string) ([]string, error)
 	Requests     <-chan Request
@@ -197,6 +199,10 @@ func (m *Monitor) takeStep(ctx context.Context, step diskbudget.Step, isDue func
 		return m.pruneBuildCache(ctx, 0)
 	case diskbudget.UnpackedImages:
 		m.removeImages(ctx, m.selectUnpacked(ctx), isDue)
+	case diskbudget.DefaultCheckpoints:
+		if m.cfg.ReclaimCheckpoints != nil {
+			m.cfg.ReclaimCheckpoints(func() bool { return !isDue() })
+		}
 	case diskbudget.IdleImages:
 		m.removeImages(ctx, m.selectFetchable(ctx, minIdleTime), isDue)
 	case diskbudget.UnusedImages:

@@ -15,6 +15,9 @@ const (
 	overdueSlack     = 10 * time.Minute
 )
 
+// lateSlack is the time that the passes of a copy may take before it counts as late.
+const lateSlack = 45 * time.Second
+
 // Copy describes a volume's data on a node other than its home. Epoch and At are zero while it is incomplete.
 type Copy struct {
 	Node  string
@@ -74,7 +77,12 @@ func RecoverableOn(v *cluster.Volume, nodeID string) (Copy, bool) {
 	return Copy{}, false
 }
 
-// IsOverdue reports whether a copy made at copiedAt should have been renewed by now.
+// isLate reports whether a copy made at copiedAt has missed a whole interval.
+func isLate(v *cluster.Volume, copiedAt, now time.Time) bool {
+	return now.Sub(copiedAt) > 2*v.Settings.CopyInterval()+lateSlack
+}
+
+// IsOverdue reports whether a copy made at copiedAt is too old to take over without a user.
 func IsOverdue(v *cluster.Volume, copiedAt, now time.Time) bool {
 	return now.Sub(copiedAt) > overdueIntervals*v.Settings.CopyInterval()+overdueSlack
 }

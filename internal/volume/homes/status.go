@@ -198,7 +198,7 @@ func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time
 		switch r := v.Reports[id]; {
 		case r.CopyErr != "":
 			return fmt.Sprintf("cannot be copied to %s: %s", Hostname(snap, id), r.CopyErr)
-		case r.CopyEpoch != 0 && IsOverdue(v, r.CopiedAt, now):
+		case r.CopyEpoch != 0 && isLate(v, r.CopiedAt, now):
 			return fmt.Sprintf("was last copied to %s at %s", Hostname(snap, id), r.CopiedAt.UTC().Format(time.RFC3339))
 		}
 	}

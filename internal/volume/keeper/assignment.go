@@ -134,6 +134,10 @@ func (a *assignment) work(ctx context.Context) {
 			a.failMove(ctx, err)
 		}
 	case a.holder != nil:
+		var fetching sync.WaitGroup
+		defer fetching.Wait()
+
+		fetching.Go(func() { a.holder.keepImages(ctx) })
 		a.holder.keepCopy(ctx)
 	case a.backups != nil:
 		a.backups.keepSchedule(ctx)
@@ -191,7 +195,7 @@ func (a *assignment) logVanished(claimErr error) {
 // dropEarlierOutcomes clears what a report says about a lease, a move or a copy that the orders no longer have.
 func dropEarlierOutcomes(report *cluster.VolumeReport, o orders) {
 	if report.Epoch != o.Epoch || report.Lease != o.Lease {
-		report.Lease = ""
+		report.Lease, report.ShortLease = "", 0
 	}
 	if o.Moving == nil || report.Move != o.Moving.ID {
 		report.Move, report.Done, report.Pause, report.MoveErr = "", "", 0, ""

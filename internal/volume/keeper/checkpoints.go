@@ -3,13 +3,11 @@ package keeper
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -25,9 +23,19 @@ var errCheckpointGone = errors.New("the checkpoint is no longer on the node's di
 type wantedCheckpoint struct {
 	cluster.Checkpoint
 	volume *volumeState
+	// move is the ID of the move that brings it from another node, or "".
+	move string
 }
 
-// checkpointJob is a goroutine that takes a checkpoint of all its volumes on this node.
+// jobKey is the same for the parts that one [checkpointJob] provides.
+func (c wantedCheckpoint) jobKey() string {
+	if c.move == "" {
+		return c.ID
+	}
+	return c.ID + "/" + c.move + "/" + c.volume.id
+}
+
+// checkpointJob is a goroutine that takes a checkpoint of all its volumes on this node, or fetches that of one volume.
 type checkpointJob struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -39,7 +47,7 @@ func (k *Keeper) keepCheckpoints(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 
-	jobs := map[string]checkpointJob{} // by checkpoint ID; a finished job stays, so that it is not repeated
+	jobs := map[string]checkpointJob{} // by jobKey; a finished job stays, so that it is not repeated
 	for {
 		select {
 		case <-k.checkpointsDue:
@@ -61,8 +69,9 @@ func (k *Keeper) keepCheckpoints(ctx context.Context) {
 		}
 
 		// Deleting comes first, because it makes room.
+		all := slices.Concat(slices.Collect(maps.Values(wanted))...)
 		for _, state := range volumes {
-			state.deleteOtherCheckpoints(wanted)
+			state.deleteOtherCheckpoints(all)
 		}
 
 		for id, parts := range wanted {
@@ -75,19 +84,24 @@ func (k *Keeper) keepCheckpoints(ctx context.Context) {
 			jobs[id] = job
 			workers.Go(func() {
 				defer close(job.done)
-				k.provideCheckpoint(ctx, parts)
+				if parts[0].move != "" {
+					k.carryCheckpoint(ctx, parts[0])
+				} else {
+					k.provideCheckpoint(ctx, parts)
+				}
 			})
 		}
 	}
 }
 
-// listWantedCheckpoints returns the node's checkpoints by ID, and the states of all its volumes. isReady is false until
-// [Keeper.Run] has caught up with the records.
+// listWantedCheckpoints returns the node's checkpoints by jobKey, and the states of all its volumes. isReady is false
+// until [Keeper.Run] has caught up with the records.
 func (k *Keeper) listWantedCheckpoints() (wanted map[string][]wantedCheckpoint, volumes []*volumeState, isReady bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	wanted = map[string][]wantedCheckpoint{}
+	add := func(c wantedCheckpoint) { wanted[c.jobKey()] = append(wanted[c.jobKey()], c) }
 	for _, id := range slices.Sorted(maps.Keys(k.records)) {
 		state := k.volumes[id]
 		if state == nil {
@@ -95,9 +109,15 @@ func (k *Keeper) listWantedCheckpoints() (wanted map[string][]wantedCheckpoint, 
 		}
 
 		volumes = append(volumes, state)
-		for _, c := range k.records[id].Checkpoints {
+		record := k.records[id]
+		for _, c := range record.Checkpoints {
 			if c.Node == k.cfg.NodeID {
-				wanted[c.ID] = append(wanted[c.ID], wantedCheckpoint{c, state})
+				add(wantedCheckpoint{Checkpoint: c, volume: state})
+			}
+		}
+		for _, c := range record.CheckpointsToCarry() {
+			if record.Moving.To == k.cfg.NodeID {
+				add(wantedCheckpoint{c, state, record.Moving.ID})
 			}
 		}
 	}
@@ -118,13 +138,23 @@ func (s *volumeState) checkpointState(id string) *volumeState {
 
 // readCheckpoint returns the version of a complete checkpoint, or nil.
 func (s *volumeState) readCheckpoint(id string) *treecopy.Version {
-	return treecopy.ReadVersion(filepath.Join(s.checkpointState(id).dir, copyDirName))
+	return treecopy.ReadVersion(s.checkpointState(id).copyDir())
+}
+
+// checkpointSource returns the source that reads a complete checkpoint.
+func (s *volumeState) checkpointSource(id, indexDir string) treecopy.Source {
+	return treecopy.Source{
+		Dir:      treecopy.TreeDir(s.checkpointState(id).copyDir()),
+		IndexDir: indexDir,
+		Still:    true, // nothing writes to a checkpoint
+		IsShared: true,
+	}
 }
 
 // deleteOtherCheckpoints deletes the files and reports of the volume's checkpoints that are not wanted.
-func (s *volumeState) deleteOtherCheckpoints(wanted map[string][]wantedCheckpoint) {
+func (s *volumeState) deleteOtherCheckpoints(wanted []wantedCheckpoint) {
 	isWanted := func(id string) bool {
-		return slices.ContainsFunc(wanted[id], func(c wantedCheckpoint) bool { return c.volume == s })
+		return slices.ContainsFunc(wanted, func(c wantedCheckpoint) bool { return c.ID == id && c.volume == s })
 	}
 
 	dirs, _ := os.ReadDir(filepath.Join(s.dir, checkpointsDirName)) // most volumes have none
@@ -153,33 +183,40 @@ func (s *volumeState) deleteCheckpoint(id string) {
 
 // provideCheckpoint takes a checkpoint unless that was done before a restart, and reports what is on the disk.
 func (k *Keeper) provideCheckpoint(ctx context.Context, parts []wantedCheckpoint) {
-	id := parts[0].ID
-	isMissing := func(c wantedCheckpoint) bool { return c.volume.readCheckpoint(id) == nil }
+	result := cluster.CheckpointReport{ID: parts[0].ID}
+	isMissing := func(c wantedCheckpoint) bool { return c.volume.readCheckpoint(c.ID) == nil }
 
-	var err error
-	var took time.Duration
+	var ofDefaults, ofOthers error
 	if !parts[0].IsTaken && slices.ContainsFunc(parts, isMissing) {
 		began := k.cfg.Uptime()
-		err = k.takeCheckpoint(ctx, parts)
-		took = k.cfg.Uptime() - began
+		ofDefaults, ofOthers = k.takeCheckpoint(ctx, parts)
+		result.Took = k.cfg.Uptime() - began
 	}
 	if ctx.Err() != nil {
 		return
 	}
 
 	for _, c := range parts {
-		result := cluster.CheckpointReport{ID: id, Took: took}
-		switch version := c.volume.readCheckpoint(id); {
-		case err != nil:
-			result.Err = errorText(err)
-			c.volume.deleteCheckpoint(id)
-		case version == nil:
-			result.Err = errorText(errCheckpointGone)
-		default:
-			result.At, result.Size = version.At.UTC(), version.Size
+		if c.IsDefault {
+			c.report(result, ofDefaults)
+		} else {
+			c.report(result, ofOthers)
 		}
-		c.volume.reportCheckpoint(result)
 	}
+}
+
+// report completes result with what is on the disk, and sends it. After a failure, it deletes what was copied.
+func (c wantedCheckpoint) report(result cluster.CheckpointReport, failure error) {
+	switch version := c.volume.readCheckpoint(c.ID); {
+	case failure != nil:
+		result.Err = errorText(failure)
+		c.volume.deleteCheckpoint(c.ID)
+	case version == nil:
+		result.Err = errorText(errCheckpointGone)
+	default:
+		result.At, result.Size = version.At.UTC(), version.Size
+	}
+	c.volume.reportCheckpoint(result)
 }
 
 func (s *volumeState) reportCheckpoint(result cluster.CheckpointReport) {
@@ -195,81 +232,15 @@ func (s *volumeState) reportCheckpoint(result cluster.CheckpointReport) {
 	})
 }
 
-// takeCheckpoint copies the volumes so that all copies show one moment.
-func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) error {
-	var copies []*localCopy
-	var total, files int64
-	for _, part := range parts {
-		original, err := k.awaitOrders(ctx, part.volume.id)
-		if err != nil {
-			return err
-		}
-
-		local, err := k.findData(original)
-		if err != nil {
-			return fmt.Errorf("volume %s: %w", original.Name, err)
-		}
-		if local.External {
-			return fmt.Errorf("volume %s mounts another file system", original.Name)
-		}
-
-		unpin, err := k.store.Pin(local, "a checkpoint")
-		if err != nil {
-			return err
-		}
-		defer unpin()
-
-		size, err := part.volume.measureSource(ctx, local.Dir)
-		if err != nil {
-			return err
-		}
-
-		part.volume.deleteCheckpoint(part.ID) // what a crash has left shows another moment
-		state := part.volume.checkpointState(part.ID)
-		if err := state.lockCopy(ctx); err != nil {
-			return err
-		}
-		defer state.unlockCopy(original)
-
-		// The states of checkpoints do not see each other's reservations, so each asks for the sum.
-		total += size
-		files += part.volume.files.Load()
-		state.files.Store(files)
-		if err := state.checkRoomFor(ctx, total); err != nil {
-			return explainLackOfRoom(err)
-		}
-
-		original.Settings.Freeze = part.Freeze
-		source := treecopy.Source{Dir: local.Dir, IndexDir: filepath.Join(state.dir, indexesDirName)}
-		defer os.RemoveAll(source.IndexDir)
-		copies = append(copies, &localCopy{state: state, original: original, source: source})
-	}
-
-	at, err := k.copyTogether(ctx, parts[0].ID, copies)
-	if err != nil {
-		return explainLackOfRoom(err)
-	}
-
-	for _, c := range copies {
-		if err := c.state.copy.Commit(treecopy.Version{At: at, Size: c.size, Node: k.cfg.NodeID}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// awaitOrders returns a volume's orders once the disk agrees with them.
-func (k *Keeper) awaitOrders(ctx context.Context, id string) (orders, error) {
+// awaitAssignment returns a volume's assignment once the disk agrees with its orders.
+func (k *Keeper) awaitAssignment(ctx context.Context, id string) (*assignment, error) {
 	for backoff := minBackoff; ; backoff = min(2*backoff, checkInterval) {
 		a, err := k.currentAssignment(id)
-		if err == nil {
-			return a.orders, nil
-		}
 		if !errors.Is(err, errNotReady) {
-			return orders{}, err
+			return a, err
 		}
 		if err := wait.Sleep(ctx, backoff); err != nil {
-			return orders{}, err
+			return nil, err
 		}
 	}
 }

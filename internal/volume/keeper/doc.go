@@ -39,7 +39,8 @@
 // # A lease
 //
 // If the record demands a lease, the home asks a manager for one every 5 s. The volume's containers freeze 30 s after
-// the last request that was granted. So the managers can refuse leases, wait, and recover without two writers.
+// the last request that was granted. So the managers can refuse leases, wait, and recover without two writers. A short
+// lease is renewed every second, and the managers rely on it once the home has reported it.
 //
 // # A backup
 //
@@ -50,7 +51,8 @@
 // # A checkpoint
 //
 // The record lists the checkpoints that the home should have. It copies the volumes of a new one in one freeze, reports
-// the result, and deletes those no longer listed. A stack's restore fills the copy of a move from a checkpoint.
+// the result, and deletes those no longer listed. Unchanged files are hard links to the checkpoint before. The target
+// of a planned move fetches the checkpoints too. A stack's restore fills the copy of a move from a checkpoint.
 //
 // # Clocks
 //
@@ -72,7 +74,8 @@
 //	olddata.go     data of earlier epochs; asideindex.go finds it
 //	backup.go      the schedule of backups; before.go runs the command, and backupcopy.go makes the copy
 //	previews.go    the volumes of previews: their marks, their copies of data, and their deletion
-//	checkpoints.go takes and deletes checkpoints; localcopy.go makes their copies, and those of previews
+//	checkpoints.go provides and deletes checkpoints; checkpointtake.go takes one, and checkpointcarry.go fetches one
+//	localcopy.go   makes their copies, and those of previews; checkpointroom.go limits default checkpoints
 //	room.go        full disks, and room that is reserved
 //	outdated.go    records that are older than the disk
 //	release.go     volumes in which the node no longer has a part

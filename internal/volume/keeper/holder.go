@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/link/protocol"
 )
 
 // quietFailures is the number of failed copies in a row that are not reported. The home may be a moment behind.
@@ -20,6 +22,8 @@ const (
 	maxParallelCopies = 4
 	// After a freeze for a holder, containers run for at least restFactor times as long.
 	restFactor = 5
+	// imageCheckInterval is how soon a holder pulls an image again that has failed, or that a cleanup has removed.
+	imageCheckInterval = 10 * time.Minute
 )
 
 // copyHolder does the part of a node that keeps a copy of a volume.
@@ -60,6 +64,32 @@ func (c *copyHolder) keepCopy(ctx context.Context) {
 		}
 
 		if wait.Sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// keepImages makes sure that the node has the images of the volume's tasks, until ctx is done. A recovery then waits
+// for no download, and needs no registry.
+func (c *copyHolder) keepImages(ctx context.Context) {
+	due := map[protocol.Image]time.Duration{} // by the uptime
+	for {
+		wanted := c.keeper.latestRecords()[c.orders.ID].Images
+		maps.DeleteFunc(due, func(image protocol.Image, _ time.Duration) bool { return !slices.Contains(wanted, image) })
+
+		for _, image := range wanted {
+			if at, isKnown := due[image]; isKnown && c.keeper.cfg.Uptime() < at {
+				continue
+			}
+
+			err := c.keeper.cfg.FetchImage(ctx, image)
+			if err != nil && ctx.Err() == nil {
+				c.state.log.Warn("cannot pull an image that a failover would need", "image", image.Ref, "error", err)
+			}
+			due[image] = c.keeper.cfg.Uptime() + imageCheckInterval
+		}
+
+		if wait.Sleep(ctx, checkInterval) != nil {
 			return
 		}
 	}
@@ -110,6 +140,11 @@ func (c *copyHolder) untilDue() time.Duration {
 	report := c.state.currentReport()
 	age := c.keeper.cfg.Now().Sub(report.CopiedAt)
 	if report.CopyEpoch != c.orders.Epoch || age < -time.Minute {
+		return 0
+	}
+
+	// After a failover, the new code would run on the old schema.
+	if report.CopiedAt.Before(c.orders.MigratedAt) && c.orders.MigratedAt.Before(c.keeper.cfg.Now()) {
 		return 0
 	}
 

@@ -195,7 +195,7 @@ func (h *volumeHome) checkUsable() error {
 		return err
 	case h.orders.Closed:
 		return errors.New("it is being moved or restored")
-	case h.orders.Lease != "" && time.Until(h.keeper.store.LeaseEnd(h.orders.Name)) < leaseInterval:
+	case h.orders.Lease != "" && time.Until(h.keeper.store.LeaseEnd(h.orders.Name)) < h.orders.leaseInterval():
 		return errors.New("no manager has confirmed that this node is still its primary node")
 	}
 

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -9,7 +10,16 @@ import (
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
-const leaseInterval = 5 * time.Second
+// leaseLength returns for how long the home's containers may run after a request that is granted.
+func (o orders) leaseLength() time.Duration { return cmp.Or(o.ShortLease, cluster.LeaseDuration) }
+
+// leaseInterval returns the time between two requests.
+func (o orders) leaseInterval() time.Duration {
+	if o.ShortLease > 0 {
+		return time.Second
+	}
+	return 5 * time.Second
+}
 
 // renewLeases extends the time for which the home's containers may run, until ctx is done. Their shims freeze them
 // when it is up, so there is nothing to do about a refusal.
@@ -21,7 +31,7 @@ func (h *volumeHome) renewLeases(ctx context.Context) {
 		}
 
 		failing = err != nil
-		pause := leaseInterval
+		pause := h.orders.leaseInterval()
 		if failing {
 			pause = checkInterval
 		}
@@ -37,7 +47,7 @@ func (h *volumeHome) renewLease(ctx context.Context) error {
 		return err
 	}
 
-	end := time.Now().Add(cluster.LeaseDuration)
+	end := time.Now().Add(h.orders.leaseLength())
 	if err := h.askManagers(ctx); err != nil {
 		return err
 	}
@@ -45,11 +55,18 @@ func (h *volumeHome) renewLease(ctx context.Context) error {
 		return err
 	}
 
-	h.state.updateReport(func(report *cluster.VolumeReport) { report.Lease = h.orders.Lease })
+	h.state.updateReport(func(report *cluster.VolumeReport) {
+		report.Lease, report.ShortLease = h.orders.Lease, h.orders.ShortLease
+	})
 	return nil
 }
 
 // askManagers returns an error unless a majority of the managers still lets this node write as the home.
 func (h *volumeHome) askManagers(ctx context.Context) error {
-	return h.keeper.post(ctx, protocol.PathLease, protocol.LeaseRequest{VolumeID: h.orders.ID, Epoch: h.orders.Epoch})
+	// A request that hangs on a dying manager must leave time for another.
+	ctx, cancel := context.WithTimeout(ctx, h.orders.leaseLength()/3)
+	defer cancel()
+
+	req := protocol.LeaseRequest{VolumeID: h.orders.ID, Epoch: h.orders.Epoch, Length: h.orders.ShortLease}
+	return h.keeper.post(ctx, protocol.PathLease, req)
 }

@@ -29,35 +29,14 @@ type localCopy struct {
 // copyTogether fills the copies while the containers run, and completes them in one freeze. It returns the swarm time
 // of that freeze. round must be unique to the call.
 func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*localCopy) (at time.Time, err error) {
-	pullAll := func(isFrozen bool) error {
-		passes, ctx := errgroup.WithContext(ctx)
-		for _, c := range copies {
-			source := c.source
-			if isFrozen {
-				source.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-					part := frozenRead{c.original.Name, c.original.Settings.FreezeLimit(), read}
-					_, err := k.freezeTogether(ctx, round, len(copies), part)
-					return err
-				}
-			}
-
-			passes.Go(func() error {
-				pass, err := c.state.pullLocally(ctx, source)
-				c.size = cmp.Or(pass.Size, c.size)
-				return err
-			})
-		}
-		return passes.Wait()
-	}
-
 	for attempt := 1; ; attempt++ {
-		lastPass, err := catchUp(func() error { return pullAll(false) })
+		lastPass, err := catchUp(func() error { return k.pullAll(ctx, "", copies) })
 		if err != nil {
 			return at, err
 		}
 
 		at = k.cfg.Now()
-		err = pullAll(true)
+		err = k.pullAll(ctx, round, copies)
 
 		// If even the pass before has taken longer than the limit, another freeze would only be another outage.
 		largest := slices.MaxFunc(copies, func(a, b *localCopy) int { return cmp.Compare(a.size, b.size) }).original
@@ -69,6 +48,63 @@ func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*local
 			return at, err
 		}
 	}
+}
+
+// copyIfBrief is [Keeper.copyTogether] for copies that nobody has asked for. It freezes the containers only if it
+// expects the pause to fit the limit, and it does not try again after a pause that was too short.
+func (k *Keeper) copyIfBrief(ctx context.Context, round string, copies []*localCopy) (at time.Time, err error) {
+	var limit time.Duration
+	for _, c := range copies {
+		limit = max(limit, c.original.Settings.FreezeLimit())
+	}
+
+	// The first pass copies all changes. The second reads the same files as the freeze will.
+	took := limit
+	for pass := 0; pass < 2 && took >= limit; pass++ {
+		began := k.cfg.Uptime()
+		if err := k.pullAll(ctx, "", copies); err != nil {
+			return at, err
+		}
+		took = k.cfg.Uptime() - began
+	}
+
+	tooLong := fmt.Errorf("it would pause the containers for more than %s", limit)
+	if took >= limit {
+		return at, tooLong
+	}
+
+	for attempt := 1; ; attempt++ {
+		at = k.cfg.Now()
+		err = k.pullAll(ctx, round, copies)
+		if errors.Is(err, errFreezeTooShort) {
+			return at, tooLong
+		}
+		if err == nil || isFull(err) || attempt == maxFreezeAttempts {
+			return at, err
+		}
+	}
+}
+
+// pullAll gives each copy one pass. If round is set, the passes share one freeze.
+func (k *Keeper) pullAll(ctx context.Context, round string, copies []*localCopy) error {
+	passes, ctx := errgroup.WithContext(ctx)
+	for _, c := range copies {
+		source := c.source
+		if round != "" {
+			source.Freeze = func(ctx context.Context, read func(context.Context) error) error {
+				part := frozenRead{c.original.Name, c.original.Settings.FreezeLimit(), read}
+				_, err := k.freezeTogether(ctx, round, len(copies), part)
+				return err
+			}
+		}
+
+		passes.Go(func() error {
+			pass, err := c.state.pullLocally(ctx, source)
+			c.size = cmp.Or(pass.Size, c.size)
+			return err
+		})
+	}
+	return passes.Wait()
 }
 
 // explainLackOfRoom words the error of a full disk for a local copy. It passes other errors on.

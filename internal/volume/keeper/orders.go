@@ -35,6 +35,10 @@ type orders struct {
 	// Closed is [cluster.Volume.Closed], and Pullers the result of [Pullers].
 	Closed  bool
 	Pullers []string
+
+	ShortLease time.Duration
+	// MigratedAt is when the data last had a migration. Only a holder has it.
+	MigratedAt time.Time
 }
 
 // moveOrders is the part of a [cluster.VolumeMove] that belongs to the orders.
@@ -46,6 +50,7 @@ type moveOrders struct {
 	Backup cluster.BackupRef
 
 	Checkpoint string
+	AsideEpoch uint64
 }
 
 // ordersFor returns a node's orders, in a form in which equal ones are deeply equal: no time zone, no empty slice.
@@ -68,6 +73,11 @@ func ordersFor(node string, record protocol.Volume) orders {
 		Pullers:  append([]string(nil), Pullers(&record.Volume)...),
 	}
 
+	o.ShortLease = record.ShortLease
+	if o.isHolder() {
+		o.MigratedAt = record.Mark.At.UTC()
+	}
+
 	if m := record.Moving; m != nil {
 		o.Moving = &moveOrders{
 			ID:     m.ID,
@@ -77,6 +87,7 @@ func ordersFor(node string, record protocol.Volume) orders {
 			Backup: m.Backup,
 
 			Checkpoint: m.Checkpoint,
+			AsideEpoch: m.AsideEpoch,
 		}
 	}
 

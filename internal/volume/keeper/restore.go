@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -111,37 +112,64 @@ func (s *volumeState) withRestoreDir(use func(dir string) error) error {
 
 // restoreCheckpoint fills the locked copy from a checkpoint. The checkpoint stays, so that a restore can be repeated.
 func (t *moveTarget) restoreCheckpoint(ctx context.Context, id string) error {
+	version, source := t.state.readCheckpoint(id), t.state.checkpointSource(id, t.ownIndexDir())
+	if _, err := os.Lstat(source.Dir); version == nil || err != nil {
+		return errCheckpointGone
+	}
+	if err := t.copyFrom(ctx, source, version.Size); err != nil {
+		return err
+	}
+
+	// The disk budget may have begun to delete it just before the restore.
 	if t.state.readCheckpoint(id) == nil {
 		return errCheckpointGone
 	}
+	return t.state.copy.Commit(t.orders.finalVersion(treecopy.Version{}))
+}
 
-	checkpoint, err := treecopy.OpenCopy(filepath.Join(t.state.checkpointState(id).dir, copyDirName))
+// restoreAside fills the locked copy from the data of an earlier epoch, which stays.
+func (t *moveTarget) restoreAside(ctx context.Context, epoch uint64) error {
+	all := t.keeper.aside.list(t.orders.ID)
+	i := slices.IndexFunc(all, func(v volume.Info) bool { return v.Epoch == epoch })
+	if i < 0 {
+		return fmt.Errorf("the node no longer has the data that was set aside as %s@%d", t.orders.Name, epoch)
+	}
+	if name := t.keeper.findRunning(ctx, all[i], false); name != "" {
+		return fmt.Errorf("container %s uses %s: stop it first", name, all[i].Name)
+	}
+
+	unpin, err := t.keeper.store.Pin(all[i], "a restore")
 	if err != nil {
 		return err
 	}
-	if checkpoint.Version == nil { // only its record was left
-		return errCheckpointGone
+	defer unpin()
+
+	size, err := t.state.measureSource(ctx, all[i].Dir)
+	if err != nil {
+		return err
 	}
 
-	size := checkpoint.Version.Size
+	source := treecopy.Source{Dir: all[i].Dir, IndexDir: t.ownIndexDir(), Still: true}
+	if err := t.copyFrom(ctx, source, size); err != nil {
+		return err
+	}
+	return t.state.copy.Commit(t.orders.finalVersion(treecopy.Version{}))
+}
+
+func (t *moveTarget) ownIndexDir() string { return filepath.Join(t.state.indexDir(), t.orders.Node) }
+
+// copyFrom replaces the files of the locked copy with those of a source on this node.
+func (t *moveTarget) copyFrom(ctx context.Context, source treecopy.Source, size int64) error {
 	if err := t.clearCopy(); err != nil {
 		return err
 	}
 	if err := t.state.checkRoomFor(ctx, size); err != nil {
 		return explainLackOfRoom(err)
 	}
-
-	source := treecopy.Source{
-		Dir:      checkpoint.Dir(),
-		IndexDir: filepath.Join(t.state.dir, indexesDirName, t.orders.Node),
-		Still:    true, // nothing writes to a checkpoint
-	}
 	defer os.RemoveAll(source.IndexDir)
 
-	if _, err := t.state.pullLocally(ctx, source); err != nil {
-		return explainLackOfRoom(err)
-	}
-	return t.state.copy.Commit(t.orders.finalVersion(treecopy.Version{}))
+	_, err := t.state.pullLocally(ctx, source)
+	return explainLackOfRoom(err)
 }
 
 // restoreNothing makes the locked copy a volume without files.

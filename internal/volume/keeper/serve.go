@@ -40,6 +40,8 @@ const (
 	kindLive     requestKind = "live"   // a pass while containers write
 	kindFrozen   requestKind = "frozen" // a pass during which they are frozen
 	kindLast     requestKind = "last"   // a pass after they have stopped for a move
+
+	kindCheckpoint requestKind = "checkpoint" // the only pass of a checkpoint that a move takes along
 )
 
 type request struct {
@@ -49,6 +51,8 @@ type request struct {
 	Move string `json:",omitempty"`
 	// WithSize asks for the size in the description.
 	WithSize bool `json:",omitempty"`
+	// Checkpoint is the ID for kindCheckpoint. In a request for the description, it asks for that checkpoint's version.
+	Checkpoint string `json:",omitempty"`
 	// Index, Keep and Allocates are those of a [treecopy.Base].
 	Index, Keep string
 	Allocates   bool `json:",omitempty"`
@@ -62,6 +66,7 @@ type description struct {
 	Size int64
 	// Companions lists the IDs of the volumes that share tasks with this one, directly or through others.
 	Companions []string
+	Checkpoint *treecopy.Version `json:",omitempty"`
 }
 
 // updatePort lets those nodes connect that have reason to pull from this one.
@@ -132,6 +137,7 @@ func (h *volumeHome) serve(w http.ResponseWriter, hr *http.Request, pullerID str
 
 	if req.Kind == kindDescribe {
 		d := description{Settings: local.Settings, Companions: h.keeper.companions(h.orders.ID)}
+		d.Checkpoint = h.findCarried(pullerID, req.Checkpoint)
 		if req.WithSize {
 			d.Size = h.measure(ctx)
 		}
@@ -148,6 +154,13 @@ func (h *volumeHome) serve(w http.ResponseWriter, hr *http.Request, pullerID str
 
 	// A survey that never ends would keep its memory. Closing one that has been read changes nothing.
 	defer time.AfterFunc(surveyTimeout, func() { hr.Body.Close() }).Stop()
+
+	if req.Kind == kindCheckpoint {
+		if req.Index != "" { // that is the index of the puller's earlier checkpoint, which was not kept
+			return treecopy.ErrUnknownBase
+		}
+		return h.serveCheckpoint(ctx, w, hr.Body, pullerID, req.Checkpoint)
+	}
 
 	unpin, err := h.keeper.store.Pin(local, fmt.Sprintf("copy %.6s to node %s", rand.Text(), pullerID))
 	if err != nil {

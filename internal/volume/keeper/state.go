@@ -56,6 +56,8 @@ type volumeState struct {
 	copyMu semaphore
 	copy   *treecopy.Copy // nil until it is opened; see lockCopy
 
+	carryMu semaphore // held while a checkpoint is fetched
+
 	sizeMu      semaphore
 	size        int64 // of the home's data, as last measured
 	sizeExpires time.Time
@@ -88,6 +90,7 @@ func newVolumeState(k *Keeper, record protocol.Volume) *volumeState {
 		sizeMu: make(semaphore, 1),
 		report: record.Reports[k.cfg.NodeID],
 
+		carryMu:   make(semaphore, 1),
 		turns:     map[string]*pullerTurn{},
 		keepUntil: map[string]time.Duration{},
 	}
@@ -142,19 +145,25 @@ func (s *volumeState) lockCopy(ctx context.Context) (err error) {
 	}
 
 	if s.copy == nil {
-		s.copy, err = treecopy.OpenCopy(filepath.Join(s.dir, copyDirName))
+		err = s.openCopy()
 	}
 	if err != nil {
-		s.copy = nil
 		s.copyMu.unlock()
-		if isFull(err) {
-			return fmt.Errorf("no room for a copy of the volume: %w", err)
-		}
-		return fmt.Errorf("cannot open a copy of the volume, which is made again if you remove %s: %w",
-			filepath.Join(s.dir, copyDirName), err)
+	}
+	return err
+}
+
+// openCopy opens the locked copy, or creates an empty one.
+func (s *volumeState) openCopy() error {
+	opened, err := treecopy.OpenCopy(s.copyDir())
+	switch {
+	case isFull(err):
+		return fmt.Errorf("no room for a copy of the volume: %w", err)
+	case err != nil:
+		return fmt.Errorf("cannot open a copy of the volume, which is made again if you remove %s: %w", s.copyDir(), err)
 	}
 
-	s.copy.Room = s.room
+	s.copy, opened.Room = opened, s.room
 	return nil
 }
 

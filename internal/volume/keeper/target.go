@@ -174,6 +174,8 @@ func (t *moveTarget) fillCopy(ctx context.Context, move moveOrders) (pause time.
 		return 0, t.restoreCopy(ctx, move.Backup)
 	case move.Source == cluster.SourceCheckpoint:
 		return 0, t.restoreCheckpoint(ctx, move.Checkpoint)
+	case move.Source == cluster.SourceAside:
+		return 0, t.restoreAside(ctx, move.AsideEpoch)
 	case move.Source == cluster.SourceEmpty:
 		return 0, t.restoreNothing()
 	}

@@ -17,7 +17,7 @@ const adviceToFix = "Fix the cause, and deploy again."
 // advise returns the last lines of a deploy that did not go live: what serves now, and what the user can do. stuck holds
 // the services that never got their new tasks. stack is zero if it could not be read.
 func (r *rollout) advise(stack shoalapi.Stack, stuck []serviceView) string {
-	lines := append(describeUndo(r.stack, r.outcome), describeWayBack(r.stack, r.outcome, stack)...)
+	lines := append(describeUndo(r.stack, r.outcome), r.describeWayBack(stack)...)
 	unstarted, old := r.groupByVersion(stack, stuck)
 	lines = appendSentence(lines, unstarted, "has", "have", "not started")
 	for _, version := range slices.Sorted(maps.Keys(old)) {

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -12,8 +13,12 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// suggestCheckpoints ends the plan of a migration that nothing could undo.
-func (d *Deployment) suggestCheckpoints(planned shoalapi.Submitted) {
+// describeCheckpointPlan ends a plan with the checkpoints that the deploy deletes, or with the advice for a migration
+// that nothing could undo.
+func (d *Deployment) describeCheckpointPlan(planned shoalapi.Submitted) {
+	for _, revision := range planned.EvictedCheckpoints {
+		d.progress.Printf("The checkpoint of revision %d makes room for the new one.", revision)
+	}
 	if len(planned.Unprotected) == 0 {
 		return
 	}
@@ -50,15 +55,26 @@ func (r *rollout) showCheckpoint() {
 	}
 	r.hasShownCheckpoint = true
 
-	line := r.describeCheckpoint()
-	if line == "" {
-		warning := fmt.Sprintf("WARNING: revision %d goes on without a checkpoint", r.submitted.Number)
-		if n := len(r.outcome.Warnings); n > 0 && r.lastLive > 0 { // the swarm has added the cause
-			warning += ": " + daemon.Printable(r.outcome.Warnings[n-1])
-		}
-		fmt.Fprintln(r.cli.Err(), progress.Wrap(warning, "  "))
-	} else if r.board != nil {
+	line, why := r.describeCheckpoint(), daemon.Printable(r.outcome.NoCheckpoint)
+	if line != "" && r.board != nil {
 		r.board.printer.Printf("%s", progress.Wrap(line, "  "))
+	}
+
+	// The swarm warns only of a checkpoint that a label has asked for.
+	var notice string
+	switch isDefault := why != "" && !slices.Contains(r.outcome.Warnings, r.outcome.NoCheckpoint); {
+	case isDefault && r.lastLive == 0: // there is nothing to go back to
+	case isDefault:
+		notice = fmt.Sprintf("The deploy goes on, although %s. To require a checkpoint, label the volume with %s=24h.",
+			why, cluster.LabelCheckpoint)
+	case line == "":
+		notice = fmt.Sprintf("WARNING: revision %d goes on without a checkpoint", r.submitted.Number)
+		if n := len(r.outcome.Warnings); n > 0 && r.lastLive > 0 { // the swarm has added the cause
+			notice += ": " + daemon.Printable(r.outcome.Warnings[n-1])
+		}
+	}
+	if notice != "" {
+		fmt.Fprintln(r.cli.Err(), progress.Wrap(notice, "  "))
 	}
 }
 
@@ -68,11 +84,18 @@ func (r *rollout) describeCheckpoint() string {
 		return ""
 	}
 
-	newest, volumes := r.checkpoints[len(r.checkpoints)-1], text.ListSome(r.submitted.Checkpointed, 3)
+	newest := r.checkpoints[len(r.checkpoints)-1]
+	var names []string
+	for _, v := range newest.Volumes {
+		names = append(names, v.Name)
+	}
+	volumes := text.ListSome(slices.Compact(names), 3)
+
+	isEarlier := newest.At.Equal(r.earlierCheckpoint)
 	switch {
-	case newest.Before != r.submitted.Number && newest.Revision != r.lastLive:
+	case newest.Before != r.submitted.Number && newest.Revision != r.lastLive, isEarlier && r.outcome.NoCheckpoint != "":
 		return ""
-	case newest.At.Equal(r.earlierCheckpoint):
+	case isEarlier: // managers before 0.6 take none for the retry of a failed deploy
 		return fmt.Sprintf("Checkpoint of %s: keeping the one from before revision %d", volumes, newest.Before)
 	case newest.HasMigration:
 		return fmt.Sprintf("Checkpoint of %s before the migration: %s", volumes, progress.Seconds(newest.Took))
@@ -88,12 +111,38 @@ func findNewestCheckpoint(stack shoalapi.Stack) time.Time {
 	return time.Time{}
 }
 
-// describeWayBack returns the command that undoes what a failed revision has done to the data, if there is one.
-func describeWayBack(name string, o cluster.Outcome, stack shoalapi.Stack) []string {
-	hasChangedData := len(o.Migrated) > 0 || len(o.Stayed) > 0
-	n := len(stack.Checkpoints)
-	if !hasChangedData || n == 0 || stack.Checkpoints[n-1].Revision != stack.RollbackTarget {
+// describeWayBack returns the command that undoes what a failed revision has done to the data, if there is one. It
+// names its target, so that it means the same after further deploys.
+func (r *rollout) describeWayBack(stack shoalapi.Stack) []string {
+	if len(stack.Checkpoints) == 0 {
 		return nil
 	}
-	return []string{"To take the data back too: shoal stack rollback --with-data " + name}
+
+	// Managers before 0.6 do not say which they would choose.
+	target := stack.Checkpoints[len(stack.Checkpoints)-1]
+	isKnown := target.Option == "" && target.Revision == stack.RollbackTarget
+	for _, c := range stack.Checkpoints {
+		if c.IsChosen {
+			target, isKnown = c, !wasLiveSince(stack, c.Revision)
+		}
+	}
+
+	option := cmp.Or(target.Option, fmt.Sprint("--to ", target.Revision))
+	command := fmt.Sprintf("shoal stack rollback --with-data %s %s", option, r.stack)
+	switch {
+	case !isKnown:
+		return nil
+	case len(r.outcome.Migrated) > 0 || len(r.outcome.Stayed) > 0:
+		return []string{"To take the data back too:\n  " + command}
+	case r.hasStage("failed", cluster.StageSteps):
+		return []string{"If the migration has left the data half changed:\n  " + command}
+	}
+	return nil
+}
+
+// wasLiveSince reports whether a later revision than the given one has been live.
+func wasLiveSince(stack shoalapi.Stack, revision int) bool {
+	return slices.ContainsFunc(stack.Revisions, func(r shoalapi.StackRevision) bool {
+		return r.WasLive && r.Number > revision
+	})
 }

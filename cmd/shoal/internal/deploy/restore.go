@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -32,6 +33,9 @@ func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore,
 	plan, err := d.postRestore(ctx, request)
 	if err != nil {
 		return err
+	}
+	if plan.Before != request.Before || plan.IsUndo != request.Undo {
+		return errors.New("--before and --undo need a newer version of Shoal on the managers: run 'shoal upgrade'")
 	}
 	if plan.IsUnderWay {
 		d.submitted = plan.Submitted

@@ -29,12 +29,18 @@ The networks, secrets and configs that the revision uses must still exist. A
 value that 'secret rotate' or 'config rotate' has replaced does not come back.
 
 A rollback does not undo a migration. With --with-data, the volumes go back too,
-to the checkpoint that a deploy took of them; see the label shoal.checkpoint.
-The command then shows its plan, asks, stops the stack briefly, and waits.`,
+to the checkpoint that a deploy took of them, and the services get the settings
+that they had then. The command shows its plan, asks, stops the stack briefly,
+and waits. It sets the replaced data aside, and --undo puts that back.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			before, _ := cmd.Flags().GetInt("before")
+			request := shoalapi.StackRestore{To: to, Before: before, Undo: isSet(cmd.Flags(), "undo")}
 			if isSet(cmd.Flags(), "with-data") {
-				return runRestore(cmd, dockerCLI, args[0], shoalapi.StackRestore{To: to})
+				return runRestore(cmd, dockerCLI, args[0], request)
+			}
+			if cmd.Flags().Changed("before") || request.Undo {
+				return errors.New("--before and --undo need --with-data")
 			}
 			if cmd.Flags().Changed("keep-volume") || cmd.Flags().Changed("empty-volume") {
 				return errors.New("--keep-volume and --empty-volume need --with-data")
@@ -67,7 +73,9 @@ The command then shows its plan, asks, stops the stack briefly, and waits.`,
 		},
 	})
 	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
-	cmd.Flags().Bool("with-data", false, "Also take the volumes back, to the newest checkpoint or that of --to")
+	cmd.Flags().Bool("with-data", false, "Also take the volumes back, to the checkpoint before the last release or that of --to")
+	cmd.Flags().Int("before", 0, "With --with-data, go to the checkpoint from before the deploy of this `revision`")
+	cmd.Flags().Bool("undo", false, "With --with-data, put back the data that the last restore has set aside")
 	addRestoreFlags(cmd)
 	addAllowFlag(cmd.Flags())
 	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not (default on a terminal)")

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -78,13 +80,25 @@ func printCheckpoints(w io.Writer, stack string, all []shoalapi.StackCheckpoint)
 
 	fmt.Fprintf(w, "\nCheckpoints, for 'shoal stack rollback --with-data --to REVISION %s':\n", stack)
 	for _, c := range slices.Backward(all) {
-		var volumes []string
-		for _, v := range c.Volumes {
-			volumes = append(volumes, fmt.Sprintf("%s (%s)", v.Name, text.Size(v.Size)))
-		}
-
-		at := deploy.DescribeMoment(c.At, time.Now())
-		line := fmt.Sprintf("Revision %d at %s: %s", c.Revision, at, text.List(volumes))
-		fmt.Fprintln(w, progress.Wrap(daemon.Printable(line), "  "))
+		fmt.Fprintln(w, progress.Wrap(daemon.Printable(describeCheckpoint(c, time.Now())), "  "))
 	}
+}
+
+func describeCheckpoint(c shoalapi.StackCheckpoint, now time.Time) string {
+	var volumes []string
+	for _, v := range c.Volumes {
+		volumes = append(volumes, fmt.Sprintf("%s (%s)", v.Name, text.Size(v.Size)))
+	}
+
+	line := fmt.Sprintf("Revision %d at %s: %s", c.Revision, deploy.DescribeMoment(c.At, now), text.List(volumes))
+	if c.PrecedesFailure {
+		line += fmt.Sprintf("; from before revision %d failed", c.Before)
+	}
+	if strings.HasPrefix(c.Option, "--before") {
+		line += "; use " + c.Option + " in place of --to"
+	}
+	if !c.EndsAt.IsZero() {
+		line += "; expires in " + strings.ToLower(units.HumanDuration(c.EndsAt.Sub(now)))
+	}
+	return line
 }

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -27,13 +28,14 @@ const (
 
 func newMoveCommand(dockerCLI command.Cli) *cobra.Command {
 	var detach, cancel bool
+	var allow []string
 	cmd := &cobra.Command{
 		Use:   "move [OPTIONS] VOLUME NODE",
 		Short: "Move a volume's data and its tasks to another node",
 		Long: `Move a volume's data and its tasks to another node, along with the other
 volumes of these tasks. Shoal copies the data while the tasks run, and stops
 the tasks only to copy the last changes. If the move fails, the tasks continue
-on the old node.
+on the old node. The volumes' checkpoints move along if they can.
 
 If several nodes have a volume with that name, put the name of the volume's
 primary node in front, as in node1:VOLUME.`,
@@ -49,12 +51,19 @@ primary node in front, as in node1:VOLUME.`,
 				return postAndEcho(cmd.Context(), dockerCLI, shoalapi.PathVolumeCancel, req)
 			}
 
-			req := cluster.VolumeRequest{Volume: args[0], Node: args[1]}
+			for _, kind := range allow {
+				if kind != shoalapi.AllowData {
+					return fmt.Errorf("cannot allow %q: a move knows only --allow %s", kind, shoalapi.AllowData)
+				}
+			}
+
+			req := cluster.VolumeRequest{Volume: args[0], Node: args[1], Allow: allow}
 			return runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeMove, req, detach)
 		},
 	}
 	cmd.Flags().BoolVarP(&detach, "detach", "d", false, detachUsage)
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "Cancel the volume's move (omit NODE)")
+	cmd.Flags().StringSliceVar(&allow, "allow", nil, `With "data", let a protected stack lose checkpoints that cannot move`)
 	return cmd
 }
 
@@ -139,6 +148,7 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 		return true, nil
 	case isThis(first.LastMove):
 		fmt.Fprintf(w.cli.Out(), "The data of %s is on %s now.\n", names, first.LastMove.Node)
+		w.warnOfLostCheckpoints(volumes)
 		return true, nil
 	case describeStep(names, first) != w.line:
 		w.line, w.printedAt = describeStep(names, first), time.Now()
@@ -148,6 +158,15 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 	}
 
 	return false, nil
+}
+
+func (w *moveWatcher) warnOfLostCheckpoints(volumes []cluster.VolumeStatus) {
+	for _, v := range volumes {
+		if v.LastMove != nil && v.LastMove.LostCheckpoints > 0 {
+			fmt.Fprintf(w.cli.Err(), "WARNING: %s has lost %s, which could not move along\n",
+				v.Name, text.Count(v.LastMove.LostCheckpoints, "checkpoint"))
+		}
+	}
 }
 
 func (w *moveWatcher) warnOfUnreadSettings(ctx context.Context, v cluster.VolumeStatus) {

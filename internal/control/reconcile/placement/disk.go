@@ -1,6 +1,9 @@
 package placement
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+)
 
 // anySlot stands for all slots of a service.
 const anySlot = -1
@@ -37,6 +40,16 @@ func (pl *placer) ownersOf(t *cluster.Task) []string {
 			if n != nil && n.DiskFull > 0 && hasBeenThere && !(had.Moving && had.WantsToRun()) {
 				owners[had.Slot] = append(owners[had.Slot], n.ID)
 				owners[anySlot] = append(owners[anySlot], n.ID)
+			}
+		}
+
+		// A stop on purpose has deleted the tasks.
+		if svc, exists := store.Get[*cluster.Service](pl.nodes.snap, t.ServiceID); exists {
+			for _, had := range svc.StoppedOn {
+				if n := pl.nodes.findNode(had.Node); n != nil && n.DiskFull > 0 {
+					owners[had.Slot] = append(owners[had.Slot], n.ID)
+					owners[anySlot] = append(owners[anySlot], n.ID)
+				}
 			}
 		}
 		pl.counts.owners = owners

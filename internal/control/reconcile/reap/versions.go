@@ -50,7 +50,7 @@ func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 
 		add(e.ID)
 	case *cluster.Stack:
-		for spec := range old.Specs() {
+		for spec := range old.SpecsInUse() {
 			for id := range cluster.SecretAndConfigIDs(&spec.TaskTemplate) {
 				add(id)
 			}
@@ -157,7 +157,7 @@ func deleteChanges(snap *store.Snapshot, o cluster.Object, name string) []store.
 }
 
 // isReferenced reports whether a secret or config is used by a service's current or previous spec or by a live task,
-// or is pinned by a config or a rollout.
+// or is pinned by a config, a rollout or a restore point.
 func isReferenced(snap *store.Snapshot, id string) bool {
 	for s := range store.List[*cluster.Service](snap) {
 		if referencedFiles(s)[id] {
@@ -174,7 +174,7 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 	}
 
 	for stack := range store.List[*cluster.Stack](snap) {
-		for spec := range stack.Specs() {
+		for spec := range stack.SpecsInUse() {
 			if slices.Contains(slices.Collect(cluster.SecretAndConfigIDs(&spec.TaskTemplate)), id) {
 				return true
 			}

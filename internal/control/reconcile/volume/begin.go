@@ -162,6 +162,8 @@ func (b *planBuilder) begin(g *homes.Group, target string, source cluster.MoveSo
 		To:     target,
 		Source: source,
 		Since:  b.env.Now,
+
+		EndsLease: source == cluster.SourceCopy && b.snap.HasLevel(cluster.Level7),
 	})...)
 }
 
@@ -273,5 +275,5 @@ func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
 	if homes.IsUpFor(b.snap, v.Home, v.ID) { // it confirms that its tasks have stopped, so no lease has to run out
 		return b.hasPassed(due) && b.mayRetry(v)
 	}
-	return homes.EnforcesLease(b.snap, v) && b.hasPassed(due.Add(-leaseWait)) && b.mayRetry(v)
+	return homes.EnforcesLease(b.snap, v) && b.hasPassed(due.Add(-leaseWait(v))) && b.mayRetry(v)
 }

@@ -1,14 +1,20 @@
 package volume
 
 import (
+	"fmt"
 	"slices"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// keptRevisions is the number of latest revisions whose checkpoints stay at any age.
-const keptRevisions = 2
+// For this long after its start, a planned move waits for its target to fetch the checkpoints.
+const (
+	defaultCarryTime  = time.Minute
+	labelledCarryTime = 45 * time.Minute
+)
 
 // pruneCheckpoints takes the checkpoints that are no longer needed out of a record, upon which their node deletes them.
 func (b *planBuilder) pruneCheckpoints(v *cluster.Volume) {
@@ -46,36 +52,78 @@ func (b *planBuilder) chooseCheckpoints(v *cluster.Volume) map[string]bool {
 		return nil
 	}
 
-	// A label that is merely absent may have gone with a rollback, so the checkpoints last for their time.
-	isRecent := func(c cluster.Checkpoint) bool { return !b.hasPassed(c.AskedAt.Add(c.Keep)) }
 	usable := slices.DeleteFunc(slices.Clone(v.Checkpoints), func(c cluster.Checkpoint) bool {
 		_, hasRevision := store.Get[*cluster.Config](b.snap, c.RevisionID)
-		hasExpired := !isEnabled && !isRecent(c)
-		return !c.IsTaken || c.Node != v.Home || !hasRevision || hasExpired
+		return !c.IsTaken || c.Node != v.Home || !hasRevision
 	})
 
-	// Two hotfixes must not evict the last checkpoint from before the damage.
-	retained := map[string]bool{}
-	if i := slices.IndexFunc(usable, isRecent); i >= 0 {
-		retained[usable[i].ID] = true
-	}
-
-	var revisions []string
-	for _, newest := range slices.Backward(usable) {
-		if len(revisions) == keptRevisions || slices.Contains(revisions, newest.RevisionID) {
-			continue
-		}
-
-		revisions = append(revisions, newest.RevisionID)
-		retained[newest.ID] = true
-
-		// Later checkpoints of the revision may hold what a failed migration has left.
-		precedesMigration := func(c cluster.Checkpoint) bool {
-			return c.RevisionID == newest.RevisionID && c.HasMigration
-		}
-		if i := slices.IndexFunc(usable, precedesMigration); i >= 0 {
-			retained[usable[i].ID] = true
-		}
+	// A label that is merely absent may have gone with a rollback, so the checkpoints last for their time.
+	newest, retained := homes.FindNewestCheckpoints(usable), map[string]bool{}
+	for _, c := range usable {
+		staysAtAnyAge := isEnabled && !c.IsDefault && newest[c.ID]
+		retained[c.ID] = staysAtAnyAge || !b.hasPassed(c.AskedAt.Add(c.Keep))
 	}
 	return retained
+}
+
+// findCarryProblem returns why the target of a volume's move lacks a checkpoint, or "" if it has it. isFinal is false
+// while the target may still fetch it.
+func (b *planBuilder) findCarryProblem(v *cluster.Volume, c cluster.Checkpoint) (problem string, isFinal bool) {
+	limit := labelledCarryTime
+	if c.IsDefault {
+		limit = defaultCarryTime
+	}
+
+	target, _ := b.node(v.Moving.To)
+	switch result := v.Reports[v.Moving.To].Checkpoint(c.ID); {
+	case result.ID != "":
+		return result.Err, true
+	case target.FeatureLevel() < cluster.Level7 || !b.snap.ManagersSupport(cluster.Level7):
+		return "that needs a newer version of Shoal", true
+	case v.Moving.Step != cluster.StepCopying:
+		return "it was taken after the tasks were told to stop", true
+	}
+	return "it takes too long", b.hasPassed(v.Moving.Since.Add(limit))
+}
+
+// listCarried returns the checkpoints that the home has, and that a move should take along.
+func listCarried(v *cluster.Volume) []cluster.Checkpoint {
+	isGone := func(c cluster.Checkpoint) bool { return !v.CheckpointReport(c.ID).IsComplete() }
+	return slices.DeleteFunc(v.CheckpointsToCarry(), isGone)
+}
+
+// waitsForCheckpoints reports whether the target of a move is still fetching a checkpoint.
+func (b *planBuilder) waitsForCheckpoints(m *move) bool {
+	for _, v := range m.volumes {
+		for _, c := range listCarried(v) {
+			if _, isFinal := b.findCarryProblem(v, c); !isFinal {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkCarriedCheckpoints returns an error if a move would lose a checkpoint that it needs. Its target must be a member.
+func (b *planBuilder) checkCarriedCheckpoints(v *cluster.Volume) error {
+	for _, c := range listCarried(v) {
+		problem, isFinal := b.findCarryProblem(v, c)
+		if v.Moving.NeedsCheckpoints && !c.IsDefault && problem != "" && isFinal {
+			return fmt.Errorf("the checkpoint of revision %d cannot move along: %s. The stack is protected: "+
+				"to move without it, add --allow data", c.Revision, problem)
+		}
+	}
+	return nil
+}
+
+// handOverCheckpoints gives the target of a move that is being committed the checkpoints that it has fetched.
+func (b *planBuilder) handOverCheckpoints(v *cluster.Volume) {
+	for _, carried := range listCarried(v) {
+		i := slices.IndexFunc(v.Checkpoints, func(c cluster.Checkpoint) bool { return c.ID == carried.ID })
+		if v.Reports[v.Moving.To].Checkpoint(carried.ID).IsComplete() {
+			v.Checkpoints[i].Node = v.Moving.To
+		} else if b.snap.ManagersSupport(cluster.Level7) {
+			v.Moving.LostCheckpoints++
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -17,7 +18,8 @@ func TestWhichCheckpointsStay(t *testing.T) {
 	// A checkpoint is REVISION:AGE, with the age in hours. Revision 9 is gone. A suffix says what else is special.
 	for _, test := range []struct{ name, label, have, want string }{
 		{"two hotfixes keep the good one", "24h", "1:3 2:2 3:1", "1:3 2:2 3:1"},
-		{"a third evicts one in between", "24h", "1:4 2:3 3:2 4:1", "1:4 3:2 4:1"},
+		{"so does a third", "24h", "1:4 2:3 3:2 4:1", "1:4 2:3 3:2 4:1"},
+		{"a default one lasts only for its time", "24h", "1:25-default 2:23-default", "2:23-default"},
 		{"the oldest expires", "24h", "1:25 2:3 3:2 4:1", "2:3 3:2 4:1"},
 		{"the last two stay at any age", "24h", "1:99 2:98 3:97", "2:98 3:97"},
 		{"a late retry keeps the first attempt's", "24h", "1:99 1:60 1:30", "1:99 1:30"},
@@ -70,6 +72,55 @@ func TestCheckpointsOutlastAVolumeUpdate(t *testing.T) {
 	}
 }
 
+// raiseToLevel7 upgrades the swarm and its nodes.
+func (f fixture) raiseToLevel7() {
+	plantest.Change(f.Swarm, f.Store.Snapshot().Swarm().Key(), func(sw *cluster.Swarm) { sw.Level = cluster.Level7 })
+	for n := range store.List[*cluster.Node](f.Store.Snapshot()) {
+		plantest.Change(f.Swarm, n.ID, func(n *cluster.Node) { n.Level = cluster.Level7 })
+	}
+}
+
+func TestMoveTakesCheckpointsAlong(t *testing.T) {
+	for _, test := range []struct {
+		name, problem string
+		isNeeded      bool
+		want          string // the home, its checkpoints, the lost ones, and whether the move has failed
+	}{
+		{"fetched", "", true, "b 1 0 false"},
+		{"no room", "no room", false, "b 0 1 false"},
+		{"no room, in a protected stack", "no room", true, "a 1 0 true"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			f := newDatabase(t)
+			f.raiseToLevel7()
+			f.Put(&cluster.Config{Config: swarm.Config{ID: "1"}})
+
+			result := cluster.CheckpointReport{ID: "1:2", At: f.Now}
+			f.report(f.volume(), "a", cluster.VolumeReport{Checkpoints: []cluster.CheckpointReport{result}})
+			plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) {
+				v.Checkpoints = []cluster.Checkpoint{f.parseCheckpoint("1:2")}
+				v.Moving = &cluster.VolumeMove{ID: "m", To: "b", Source: cluster.SourceHome}
+				v.Moving.Step, v.Moving.Since, v.Moving.Requested = copying, f.Now, true
+				v.Moving.NeedsCheckpoints = test.isNeeded
+			})
+			f.finish(copying)
+			f.wantOn("db", "a")
+
+			result.Err = test.problem
+			report := f.volume().Reports["b"]
+			report.Checkpoints = []cluster.CheckpointReport{result}
+			f.report(f.volume(), "b", report)
+			f.finish(copying, last)
+
+			v := f.volume()
+			got := fmt.Sprint(v.Home, " ", len(v.Checkpoints), v.LastMove.LostCheckpoints, v.LastMove.Err != "")
+			if got != test.want {
+				t.Errorf("got %q, want %q", got, test.want)
+			}
+		})
+	}
+}
+
 func (f fixture) parseCheckpoint(id string) cluster.Checkpoint {
 	revision, rest, _ := strings.Cut(id, ":")
 	hours, special, _ := strings.Cut(rest, "-")
@@ -84,6 +135,7 @@ func (f fixture) parseCheckpoint(id string) cluster.Checkpoint {
 		RevisionID:   revision,
 		HasMigration: special != "image",
 		IsTaken:      special != "unfinished",
+		IsDefault:    special == "default",
 		AskedAt:      f.Now.Add(-age),
 		Keep:         24 * time.Hour,
 	}

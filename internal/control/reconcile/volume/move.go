@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,9 +18,6 @@ import (
 const (
 	// stepTimeout limits each step in which tasks are stopped, beyond what the step is expected to take.
 	stepTimeout = 10 * time.Minute
-	// leaseWait is how long leases must have been refused before a lost home counts as frozen. The margin covers
-	// clocks that run at different rates, and the freezing itself.
-	leaseWait = cluster.LeaseDuration + 5*time.Second
 	// restartWait is how long a move waits for the tasks of the service's previous move to run again.
 	restartWait = 2 * time.Minute
 )
@@ -57,8 +55,8 @@ func (b *planBuilder) advanceMoves(needs []need) {
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
 			caughtUp := m.isDone(cluster.StepCopying, cluster.StepLast)
-			if caughtUp && !b.waitsForRollout(m) && !b.waitsForStep(m) && !b.waitsForStack(m) &&
-				(m.takeTurn(interrupted) || b.stopsNoTask(m)) {
+			waits := b.waitsForRollout(m) || b.waitsForStep(m) || b.waitsForStack(m) || b.waitsForCheckpoints(m)
+			if caughtUp && !waits && (m.takeTurn(interrupted) || b.stopsNoTask(m)) {
 				b.setStep(m, cluster.StepStopping)
 			}
 		case !b.haveTasksStopped(m):
@@ -103,7 +101,7 @@ func (b *planBuilder) checkMove(m *move, needs []need) error {
 	}
 
 	for _, v := range m.volumes {
-		if err := b.checkVolume(m, v, target); err != nil {
+		if err := cmp.Or(b.checkVolume(m, v, target), b.checkCarriedCheckpoints(v)); err != nil {
 			return err
 		}
 	}
@@ -210,15 +208,24 @@ func (b *planBuilder) haveTasksStopped(m *move) bool {
 	return b.stopsNoTask(m)
 }
 
+// leaseWait returns how long leases must have been refused before a lost home counts as frozen. The margin covers clocks
+// that run at different rates, and the freezing itself.
+func leaseWait(v *cluster.Volume) time.Duration { return v.LongestLease() + v.LongestLease()/6 }
+
 // hasLeaseExpired reports whether a home that is down can no longer hold a lease on the volumes.
 func (b *planBuilder) hasLeaseExpired(m *move) bool {
-	leased := slices.ContainsFunc(m.volumes, func(v *cluster.Volume) bool { return v.Lease != "" })
-	if !leased || homes.IsUpFor(b.snap, m.volumes[0].Home, m.volumes[0].ID) {
+	var wait time.Duration
+	for _, v := range m.volumes {
+		if v.Lease != "" {
+			wait = max(wait, leaseWait(v))
+		}
+	}
+	if wait == 0 || homes.IsUpFor(b.snap, m.volumes[0].Home, m.volumes[0].ID) {
 		return true
 	}
 
 	leases, ok := b.env.Observed.(reconcile.LeaseObserver)
-	return ok && b.hasPassed(b.env.Now.Add(leaseWait-leases.RefusedFor(m.ID)))
+	return ok && b.hasPassed(b.env.Now.Add(wait-leases.RefusedFor(m.ID)))
 }
 
 // editAll returns the changes that apply f to each volume of the move.
@@ -270,6 +277,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 		}
 
 		b.noteEarlierData(v)
+		b.handOverCheckpoints(v)
 		v.Home = m.To
 		v.Epoch++
 		b.noteSwap(v)
@@ -296,6 +304,8 @@ func (b *planBuilder) noteEarlierData(v *cluster.Volume) {
 	switch v.Moving.Source {
 	case cluster.SourceBackup:
 		v.NoteRestore(v.Moving.Backup.Mark, b.env.Now)
+	case cluster.SourceAside:
+		v.NoteRestore(v.Moving.AsideMark, b.env.Now)
 	case cluster.SourceCopy:
 		if replica := (cluster.DataMark{At: v.Reports[v.Moving.To].CopiedAt}); replica.Lacks(b.snap.DataMarkOf(v)) {
 			v.NoteRestore(replica, b.env.Now)

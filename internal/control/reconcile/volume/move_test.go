@@ -273,6 +273,30 @@ func TestRecoveryWaitsForTheLease(t *testing.T) {
 	}
 }
 
+func TestShortLeaseCountsOnceTheHomeHasConfirmedIt(t *testing.T) {
+	for confirmed, want := range map[time.Duration]string{10 * time.Second: "b", 0: "a"} {
+		f := newDatabase(t, protected("1", "10s"))
+		f.raiseToLevel7()
+		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
+		f.report(f.volume(), "a", cluster.VolumeReport{Lease: f.volume().Lease, ShortLease: confirmed})
+
+		f.setState("a", swarm.NodeStateDown)
+		if v := f.volume(); !v.RefusesLease() || v.Moving.Step != copying {
+			t.Fatalf("got the move %+v, want leases refused before the target has done anything", v.Moving)
+		}
+
+		f.LeasesRefused = 10 * time.Second
+		f.finish(copying, last)
+		f.wantWaiting("db", 1, "is on its way to b")
+
+		f.LeasesRefused = 12 * time.Second
+		f.wait(2 * time.Second)
+		if got := f.volume().Home; got != want {
+			t.Errorf("with a confirmed lease of %s, the home is %s after 12 s, want %s", confirmed, got, want)
+		}
+	}
+}
+
 func TestNoRecoveryWithoutAConfirmedLease(t *testing.T) {
 	newLostDatabase(t, false).wantWaiting("db", 1, "shoal volume recover data")
 }

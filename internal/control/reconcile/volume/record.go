@@ -90,8 +90,8 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 		change("its home is lost", func(v *cluster.Volume) { v.LostAt = b.env.Now })
 	case !lost && !v.LostAt.IsZero():
 		change("its home is back", func(v *cluster.Volume) { v.LostAt = time.Time{} })
-	case v.Moving == nil && (v.Lease != "") != (v.Settings.RecoverAfter > 0): // a recovery relies on its lease
-		change("its lease begins or ends", b.resetLease)
+	case v.Moving == nil && !hasLeaseOfSettings(v): // a recovery relies on its lease
+		change("its lease begins, changes or ends", b.resetLease)
 	case lost && len(b.unaskedHolders(v)) > 0:
 		change("a machine with a copy has joined again", func(v *cluster.Volume) {
 			v.CopyOn = append(v.CopyOn, b.unaskedHolders(v)...)
@@ -144,8 +144,12 @@ func (b *planBuilder) unaskedHolders(v *cluster.Volume) []string {
 	return slices.DeleteFunc(homes.Rejoined(b.snap, v), func(id string) bool { return slices.Contains(v.CopyOn, id) })
 }
 
+func hasLeaseOfSettings(v *cluster.Volume) bool {
+	return (v.Lease != "") == (v.Settings.RecoverAfter > 0) && v.ShortLease == v.Settings.ShortLease()
+}
+
 func (b *planBuilder) resetLease(v *cluster.Volume) {
-	v.Lease = ""
+	v.Lease, v.ShortLease = "", v.Settings.ShortLease()
 	if v.Settings.RecoverAfter > 0 {
 		v.Lease = b.env.NewID()
 	}

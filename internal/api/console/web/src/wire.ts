@@ -479,6 +479,11 @@ export interface MoveStatus {
   Backup?: BackupRef;
   Checkpoint?: string;
   Stack?: string;
+  AsideEpoch?: number;
+  AsideMark?: DataMark;
+  EndsLease?: boolean;
+  NeedsCheckpoints?: boolean;
+  LostCheckpoints?: number;
   Since: string;
   Requested?: boolean;
   Err?: string;
@@ -872,6 +877,10 @@ export interface StackCheckpoint {
   At: string;
   Took: number;
   Volumes?: RestoredVolume[] | null;
+  Option?: string;
+  IsChosen?: boolean;
+  PrecedesFailure?: boolean;
+  EndsAt?: string;
 }
 
 export interface StackDiskUsage {

@@ -1,0 +1,75 @@
+package stacks
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/volume/homes"
+)
+
+// describeReplacedData returns what the stack's restore is about to set aside, or nil if it cannot be put back. It adds
+// what runs now to the stack's states.
+func describeReplacedData(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *cluster.ReplacedData {
+	live := findLastServed(stack)
+	if live.ID == "" || !snap.HasLevel(cluster.Level7) {
+		return nil
+	}
+
+	replaced := &cluster.ReplacedData{Revision: live.Number, RevisionID: live.ID, At: now}
+	for _, swap := range stack.Rollout.Restore.Volumes {
+		v, _ := store.Get[*cluster.Volume](snap, swap.ID) // judgeFetches has found it
+		if homes.IsLost(snap, v) {
+			continue
+		}
+
+		replaced.Volumes = append(replaced.Volumes, cluster.ReplacedVolume{
+			ID:       v.ID,
+			Node:     v.Home,
+			Epoch:    v.Epoch,
+			DataMark: cmp.Or(snap.DataMarkOf(v), cluster.DataMark{At: now}),
+		})
+	}
+
+	replaced.State = recordState(snap, stack)
+	return replaced
+}
+
+// describeUndo returns the plan's note on how to undo a restore, if that will be possible.
+func describeUndo(snap *store.Snapshot, stack string) []string {
+	if !snap.HasLevel(cluster.Level7) || findLastServed(loadStack(snap, stack)).ID == "" {
+		return nil
+	}
+	return []string{"To undo this afterwards: 'shoal stack rollback --with-data --undo " + stack + "'"}
+}
+
+// findUndoPoint returns the restore point of the data that the stack's latest restore has set aside.
+func findUndoPoint(snap *store.Snapshot, stack *cluster.Stack) (*restorePoint, error) {
+	replaced := stack.Replaced
+	if replaced == nil || len(listSetAside(snap, replaced)) == 0 {
+		return nil, refusal("stack %s has no restore to undo, or the data that was set aside has been removed.\n"+
+			"'shoal volume ls --swarm' lists such data", stack.ID)
+	}
+
+	p, err := newLocalPoint(snap, stack, replaced.RevisionID, replaced.State)
+	if err != nil {
+		return nil, err
+	}
+
+	p.id, p.at = fmt.Sprint("undo-", replaced.At.UnixNano()), replaced.At
+	p.origin = fmt.Sprintf("undo of a restore, back to %d", replaced.Revision)
+	for _, r := range listSetAside(snap, replaced) {
+		v, _ := store.Get[*cluster.Volume](snap, r.ID)
+		restored := pointVolume{name: v.Name, id: v.ID, node: r.Node}
+		restored.aside, restored.at = r, replaced.At
+		for _, data := range v.Reports[r.Node].Aside {
+			if data.Epoch == r.Epoch {
+				restored.size = data.Size
+			}
+		}
+		p.volumes = append(p.volumes, restored)
+	}
+	return p, nil
+}
