@@ -233,7 +233,7 @@ func (o *stackOracle) readOutput(text string) {
 
 // checkSchema checks that the database has the migrations of the code that serves.
 func (o *stackOracle) checkSchema(said string) {
-	running := o.listRunning(func(c appContainer) bool { return c.service == "web" })
+	running := o.listRunning(func(c appContainer) bool { return c.service == "web" && !c.isMigration })
 
 	o.mu.Lock()
 	defer o.mu.Unlock()

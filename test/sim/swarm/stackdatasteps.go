@@ -23,6 +23,8 @@ var stackDataSteps = map[string]func(*stackUser, serving){
 	"bad commit":         (*stackUser).undoBadCommit,
 	"push while stopped": (*stackUser).pushWhileStopped,
 	"renamed volume":     (*stackUser).renameVolume,
+	"untidy history":     (*stackUser).undoAfterHistory,
+	"advice":             (*stackUser).followAdvice,
 	"lost node":          (*stackUser).loseNode,
 }
 
