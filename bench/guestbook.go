@@ -62,8 +62,8 @@ func (tb *testbed) copyGuestbook(ctx context.Context) error {
 		return err
 	}
 
-	// The peer takes no checkpoints.
-	file, text := "compose.override.yaml", `volumes: {data: {labels: {shoal.checkpoint: "0"}}}`
+	// The peer takes no checkpoints, so Shoal takes only those that an unchanged file gets.
+	file, text := "compose.override.yaml", `volumes: {data: {labels: !reset {}}}`
 	tb.needsRegistry = !tb.buildsInSwarm(ctx)
 	if tb.needsRegistry {
 		file, text = "compose.yaml", guestbookForCompose

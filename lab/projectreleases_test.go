@@ -14,6 +14,8 @@ type ordinaryProject struct {
 	storesNotes bool
 	hasWorker   bool // it lists the names of the notes that its worker has seen at /processed
 	badReleases []badRelease
+	// destruction makes a release delete all notes as it starts, and still go live.
+	destruction []fileEdit
 }
 
 // badRelease is a change that breaks a project.
@@ -56,6 +58,7 @@ var djangoProject = ordinaryProject{
 	database:    "db",
 	storesNotes: true,
 	hasWorker:   true,
+	destruction: []fileEdit{{"compose.yaml", "migrate --noinput &&", "migrate notes zero && python manage.py migrate &&"}},
 	badReleases: []badRelease{{
 		name:  crashAtOnce,
 		edits: []fileEdit{{"config/settings.py", `["notes"]`, `["notes", "rest_framework"]`}},
@@ -90,6 +93,7 @@ application = `}},
 var phpProject = ordinaryProject{
 	name:        "php",
 	pageFile:    "src/templates/index.html.twig",
+	destruction: []fileEdit{{"src/index.php", "$db->exec('CREATE", "$db->exec('DROP TABLE notes');\n$db->exec('CREATE"}},
 	database:    "db",
 	storesNotes: true,
 	badReleases: []badRelease{{
@@ -117,6 +121,7 @@ exec "$@" -d opcache.preload=/var/www/html/preload.php -d opcache.preload_user=w
 var nodeProject = ordinaryProject{
 	name:        "node",
 	pageFile:    "index.html",
+	destruction: []fileEdit{{"server.js", ", start);", `, () => db.run("DELETE FROM notes", start));`}},
 	database:    "web",
 	storesNotes: true,
 	badReleases: []badRelease{{
@@ -147,8 +152,12 @@ function start() {
 }
 
 var javaProject = ordinaryProject{
-	name:        "java",
-	pageFile:    "resources/index.html",
+	name:     "java",
+	pageFile: "resources/index.html",
+	destruction: []fileEdit{{
+		"src/Application.java", "server.start();",
+		`for (java.io.File f : new java.io.File("uploads").listFiles()) f.delete(); server.start();`,
+	}},
 	database:    "web",
 	storesNotes: true,
 	badReleases: []badRelease{{

@@ -76,8 +76,9 @@ func listProjectEvents(engine string, p ordinaryProject) []projectEvent {
 		}})
 	}
 
-	// Compose has no second host. The drain comes last, so that the other events meet the usual single server.
+	// Compose has no undo and no second host. The drain comes last, so that the other events meet a single server.
 	if engine == engineShoal {
+		events = append(events, projectEvent{"undo", (*projectSite).tryUndo})
 		events = append(events, projectEvent{"drain", (*projectSite).tryDrain})
 	}
 	return events
@@ -140,6 +141,39 @@ func (s *projectSite) tryDrain() projectRow {
 	s.shoal(2, "swarm", "join", "--token", token, s.Host(1).Addr)
 	s.waitNodeStatus(1, 2, "Ready", 20*time.Second)
 	return s.tryGoodEvent(s.drain, false)
+}
+
+// tryUndo deploys a release that destroys the notes, and takes it back with one command.
+func (s *projectSite) tryUndo() (row projectRow) {
+	if s.project.storesNotes {
+		note := s.newNote()
+		s.check(s.visitor.storeNote(s.t.Context(), note))
+		s.confirmed = append(s.confirmed, note)
+	}
+
+	newPage := fileEdit{s.project.pageFile, fmt.Sprint("edition-", s.edition), "edition-bad"}
+	for _, e := range append(slices.Clone(s.project.destruction), newPage) {
+		defer s.edit(e)()
+	}
+	if result := s.deploy(); result.err != nil {
+		s.t.Fatalf("the destructive release: %v\n%s", result.err, result.output)
+	}
+
+	confirmed := slices.Clone(s.confirmed)
+	if lost := s.takeLostNotes(); len(lost) < len(confirmed) {
+		s.t.Errorf("the release has destroyed %d of %d notes, want all", len(lost), len(confirmed))
+	}
+	s.confirmed = confirmed
+
+	row.command = s.run(projectCommandTimeout, "stack", "rollback", "--with-data", "--yes", s.project.name)
+	s.t.Logf("The undo has printed:\n%s", row.command.output)
+
+	pageErr := s.checkPage(s.t.Context())
+	row.isExitCodeTrue, row.cameBack = row.command.err == nil && pageErr == nil, formatYesNo(pageErr == nil)
+	if !row.isExitCodeTrue {
+		s.t.Fatalf("the undo has ended with %v, and the old page with %v; want no errors", row.command.err, pageErr)
+	}
+	return row
 }
 
 // tryGoodEvent runs a command that no visitor should notice, except by waiting. With promisesSite, its exit code 0

@@ -1,0 +1,48 @@
+package lab_test
+
+import (
+	"cmp"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// TestFastFailover cuts the power of a database's node at the tightest settings, while the registry is down, and logs
+// the time without a commit. SHOAL_FAILOVERS is the number of cuts. A partition, in which the old container lives on,
+// comes last. No two containers may ever commit in turn.
+func TestFastFailover(t *testing.T) {
+	cuts, err := strconv.Atoi(cmp.Or(os.Getenv("SHOAL_FAILOVERS"), "2"))
+	if err != nil {
+		t.Fatalf("SHOAL_FAILOVERS: %v", err)
+	}
+
+	b := newBank(t)
+	b.updateVolumes("--copies", "1", "--every", "1s", "--recover-after", "10s")
+	b.waitOutput(b.other(), "busybox", "images", "--all", "--format", "{{.Repository}}")
+	_, err = b.SetRegistryFault(t.Context(), "busybox", lab.RegistryFault{Status: http.StatusServiceUnavailable})
+	b.check(err)
+
+	var pauses []time.Duration
+	for range cuts {
+		lost, copied := b.home, b.waitForCopies(1, bankVolumes...)
+		b.check(b.Kill(t.Context(), lost))
+		b.checkHandover("power cut", copied)
+
+		runs := b.readAcks("postgres")
+		old, first := runs[b.runs-2], runs[b.runs-1][0]
+		pauses = append(pauses, time.Duration(first.millis-old[len(old)-1].millis)*time.Millisecond)
+
+		b.check(b.Start(t.Context(), lost))
+		b.waitForAside(lost)
+	}
+	b.partition(false)
+
+	slices.Sort(pauses)
+	t.Logf("PostgreSQL was without a commit for a median of %s in %d power cuts (%s to %s)",
+		pauses[len(pauses)/2], cuts, pauses[0], pauses[len(pauses)-1])
+}
