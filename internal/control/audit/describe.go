@@ -199,7 +199,8 @@ func replicasOf(s *cluster.Service) uint64 {
 func changedFields(name string, a, b reflect.Value) (fields []string) {
 	a, b = valueOrZero(a), valueOrZero(b)
 	switch name {
-	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "Tag", "Canary", "InvitedUntil":
+	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "Tag", "Canary", "StoppedOn",
+		"InvitedUntil":
 		return nil
 	case "", "Service", "Node", "Swarm", "ClusterInfo", "Secret", "Config", "Spec", "Annotations", "TaskTemplate",
 		"ContainerSpec", "Mode", "Replicated":

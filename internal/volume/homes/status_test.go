@@ -29,8 +29,8 @@ func TestProblems(t *testing.T) {
 		"lost":             {func(w world) { w.setDown("a") }, cluster.VolumeLost, "is on a, which is down"},
 		"lost, but unused": {func(w world) { w.setDown("a"); w.update("db", mountVolumes()) }, "", ""},
 		"stuck":            {change(stuck), cluster.VolumeStuck, "cannot leave a: no node has room"},
-		"a late copy":      {copiedAgo(25 * time.Minute), "", ""},
-		"an overdue copy":  {copiedAgo(26 * time.Minute), cluster.VolumeUncopied, "was last copied to b"},
+		"a slow copy":      {copiedAgo(10 * time.Minute), "", ""},
+		"a late copy":      {copiedAgo(11 * time.Minute), cluster.VolumeUncopied, "was last copied to b"},
 		"too few copies": {
 			change(func(v *cluster.Volume) { v.Settings.Copies = 1 }), cluster.VolumeUncopied, "has 0 of 1 replicas"},
 		"a failed backup": {

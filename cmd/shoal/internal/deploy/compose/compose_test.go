@@ -87,7 +87,7 @@ func TestValidate(t *testing.T) {
 		},
 		"order of an empty entry": {
 			text: "services:\n  a:\n    image: x\n    depends_on:\n      -\n",
-			want: []string{"services.a.depends_on has an empty entry"},
+			want: []string{":4: error: services.a.depends_on has an empty entry: name a service, or remove it"},
 		},
 		"order of what is off": {
 			text: "services:\n  a: {image: x, depends_on: [b]}\n  b: {image: x, profiles: [off]}\n",
