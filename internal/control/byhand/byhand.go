@@ -31,7 +31,7 @@ type Service struct {
 	Deployed *swarm.ServiceSpec
 	// Leftovers has the specs that later revisions may have given the service.
 	Leftovers []swarm.ServiceSpec
-	// KeptNewImage means that an automatic rollback has left it a failed revision's image, for the sake of its data.
+	// KeptNewImage means that it has a failed revision's image, which must stay for the sake of its data.
 	KeptNewImage bool
 	// Live is nil if the service was removed by hand.
 	Live *swarm.ServiceSpec

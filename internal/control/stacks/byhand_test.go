@@ -476,3 +476,18 @@ func TestVariableChangeRemovesWhatAFailedRevisionHasAdded(t *testing.T) {
 		r.want("s_db.1=2 s_web.1=1")
 	})
 }
+
+// No rollback has looked at the database, because web has paused the revision.
+func TestVariableChangeKeepsTheUpgradeOfAPausedRevision(t *testing.T) {
+	withStallingTasks(t, "web fails", func(r stackRig) {
+		db := func(version int) shoalapi.SubmittedService { return safePart("db", version, mounting("data")) }
+		pausing := onFailure(swarm.UpdateFailureActionPause)
+		r.submit(db(1), safePart("web", 1, pausing))
+		r.submit(db(2), safePart("web", 2, pausing, stalling))
+		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
+
+		r.Stalls = nil
+		r.changeVariable(db(1), safePart("web", 1, pausing, withVariable("A=1")))
+		r.want("s_db.1=2 s_web.1=1")
+	})
+}

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // handChanges holds the changes by hand of a stack, and what package byhand has found them in.
@@ -107,6 +108,7 @@ func (h *handChanges) describeService(
 			known.KeptNewImage = cluster.ImageOf(spec) == cluster.ImageOf(&s.Spec)
 		case !r.hasGoneBack() || isJob:
 			known.Leftovers = append(known.Leftovers, *spec)
+			known.KeptNewImage = known.KeptNewImage || hasUpgradedData(snap, s, spec, known.Deployed)
 		case r.specs.Awaited()[name]: // it must not run again, so an automatic rollback leaves it or takes its replicas
 			known.Leftovers = append(known.Leftovers, *spec)
 			if idle := cluster.CloneSpec(spec); isImageUpdate(r.Outcome) && rollout.TaskCount(idle) != nil {
@@ -120,6 +122,14 @@ func (h *handChanges) describeService(
 		}
 	}
 	return known
+}
+
+// hasUpgradedData reports whether a service has the image of a revision that is not live, such as a paused one, and may
+// have left files that the deployed program cannot read.
+func hasUpgradedData(snap *store.Snapshot, s *cluster.Service, later, deployed *swarm.ServiceSpec) bool {
+	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData &&
+		cluster.ImageOf(later) == cluster.ImageOf(&s.Spec) && cluster.MayHaveUpgradedData(deployed, &s.Spec) &&
+		!(transition.Return{To: deployed}).FindNewWrites(snap, s).AllowsReturn()
 }
 
 func isImageUpdate(o cluster.Outcome) bool { return strings.HasPrefix(o.Origin, imageUpdateOrigin) }
