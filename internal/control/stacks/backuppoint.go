@@ -209,7 +209,23 @@ func (s *backupSearch) findPresentVolume(saved *cluster.Volume) *cluster.Volume 
 			return v
 		}
 	}
+
+	// The volume's service may have got another name since.
+	for v := range s.live.VolumesByName(saved.Name) {
+		if slices.Contains(v.Owners, cluster.StackOwner(s.stack)) && s.servesHeir(v, saved) {
+			return v
+		}
+	}
 	return nil
+}
+
+// servesHeir reports whether a volume serves a slot whose number a service that no longer exists has had on saved.
+func (s *backupSearch) servesHeir(v, saved *cluster.Volume) bool {
+	return slices.ContainsFunc(saved.Users, func(former cluster.VolumeUser) bool {
+		_, exists := findInStack(s.live, s.stack, former.Service)
+		hasSameSlot := func(u cluster.VolumeUser) bool { return u.Slot == former.Slot }
+		return !exists && former.Slot > 0 && slices.ContainsFunc(v.Users, hasSameSlot)
+	})
 }
 
 // chooseNode returns the ID of a node that can run the services of a volume which no longer exists, or "". It prefers

@@ -69,7 +69,22 @@ func findUndoPoint(snap *store.Snapshot, stack *cluster.Stack) (*restorePoint, e
 				restored.size = data.Size
 			}
 		}
-		p.volumes = append(p.volumes, restored)
+		p.volumes, p.notes = append(p.volumes, restored), append(p.notes, describeMoveBack(snap, v, r.Node)...)
 	}
 	return p, nil
+}
+
+// describeMoveBack returns the plan's note on a volume that has left the node with its set-aside data.
+func describeMoveBack(snap *store.Snapshot, v *cluster.Volume, node string) []string {
+	if v.Home == node {
+		return nil
+	}
+
+	from := homes.Hostname(snap, v.Home)
+	note := fmt.Sprintf("%s moves from %s back to %s, which has that data.", v.Name, from, homes.Hostname(snap, node))
+	if len(v.Checkpoints) > 0 {
+		note += " Its checkpoints on " + from + " are lost. To keep them, move it first: 'shoal volume move " +
+			v.Name + " " + homes.Hostname(snap, node) + "'."
+	}
+	return []string{note}
 }

@@ -300,3 +300,22 @@ func TestUndoPutsTheReplacedDataAndCodeBack(t *testing.T) {
 		}
 	})
 }
+
+func TestUndoSaysThatAMovedVolumeReturns(t *testing.T) {
+	afterBadRelease(t, func(r stackRig) {
+		r.restoreFully(shoalapi.StackRestore{})
+		from := r.volumeNamed("s_data").Home
+		to := map[string]string{"a": "b", "b": "a"}[from]
+		plantest.Change(r.Swarm, r.volumeNamed("s_data").ID, func(v *cluster.Volume) {
+			v.Home, v.Reports[to] = to, cluster.VolumeReport{Epoch: v.Epoch}
+		})
+		for _, t := range r.Tasks(r.service("s_db").ID) {
+			plantest.Change(r.Swarm, t.ID, func(t *cluster.Task) { t.NodeID = to })
+		}
+
+		plan := r.goBack(r.Context(), shoalapi.StackRestore{Undo: true, OnlyPlans: true})
+		if notes := strings.Join(plan.Notes, " "); !strings.Contains(notes, "moves from host-"+to+" back") {
+			r.Errorf("got the notes %q, want the move", notes)
+		}
+	})
+}

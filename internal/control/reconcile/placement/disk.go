@@ -30,8 +30,16 @@ func (c candidate) asOwner() *candidate {
 }
 
 // ownersOf returns the full nodes that have had a task of t's slot. For a step or a canary, without which an update
-// cannot go on, and for a one-off command, any slot counts.
+// cannot go on, and for a one-off command, any slot counts. After a restore, every node does.
 func (pl *placer) ownersOf(t *cluster.Task) []string {
+	if pl.isStartedByRestore(t) {
+		var all []string
+		for _, c := range pl.candidates {
+			all = append(all, c.ID)
+		}
+		return all
+	}
+
 	if pl.counts.owners == nil {
 		owners := map[int][]string{}
 		for had := range pl.nodes.snap.TasksByService(t.ServiceID) {
@@ -59,4 +67,12 @@ func (pl *placer) ownersOf(t *cluster.Task) []string {
 		return pl.counts.owners[anySlot]
 	}
 	return pl.counts.owners[t.Slot]
+}
+
+// isStartedByRestore reports whether a task takes the place of those that a restore of its stack has stopped. The
+// restored revision may have services and slots that no node has had, such as a database under its former name.
+func (pl *placer) isStartedByRestore(t *cluster.Task) bool {
+	stack, _ := store.Get[*cluster.Stack](pl.nodes.snap, t.Labels[cluster.LabelStack])
+	restore := stack.ActiveRestore()
+	return restore != nil && restore.HasSwapped()
 }
