@@ -37,16 +37,6 @@ const (
 	crashOfWorker   = "worker-crash"
 )
 
-// releasesThatStay lists the bad releases that change a volume before they fail, with what they write. Shoal does not
-// take them back by itself, because that needs a way back for the data too.
-var releasesThatStay = map[string]string{
-	"java/" + crashAtOnce:     "its log, in the first line of main",
-	"java/" + crashAfterStart: "its log, in the first line of main",
-	"java/" + errorThatStays:  "its log, in the first line of main",
-	"java/" + wrongPort:       "its log, in the first line of main",
-	"node/" + wrongPort:       "its log, once it listens",
-}
-
 // eventsInCI are the events of the PHP project that run on Shoal without SHOAL_PROJECTS.
 var eventsInCI = []string{"page", "restart", crashAtOnce}
 

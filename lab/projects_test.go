@@ -225,7 +225,7 @@ func (s *projectSite) tryBadRelease(release badRelease) (row projectRow) {
 		undo()
 	}
 	if siteErr != nil {
-		s.repair(release)
+		s.repair()
 	}
 	return row
 }
@@ -242,14 +242,8 @@ func (s *projectSite) judgeFailedDeploy(release badRelease, row projectRow, site
 		s.t.Errorf("the deploy's output lacks the cause `%s`", release.cause)
 	}
 
-	written, stays := releasesThatStay[s.project.name+"/"+release.name]
-	switch {
-	case !stays && siteErr != nil:
+	if siteErr != nil {
 		s.t.Errorf("the old site has not come back by itself: %v", siteErr)
-	case stays && siteErr == nil:
-		s.t.Error("the old site has come back by itself: remove the release from releasesThatStay")
-	case stays && !strings.Contains(unwrapped, "shoal stack rollback"):
-		s.t.Errorf("the release stays because it writes %s, but the deploy does not name stack rollback", written)
 	}
 }
 
@@ -266,13 +260,8 @@ func (s *projectSite) checkReleaseIsBad(release badRelease, siteErr error) {
 }
 
 // repair does what a user does about a site that a bad release has left down. The files are the good ones again.
-func (s *projectSite) repair(release badRelease) {
-	args := s.deployCommand()
-	if _, stays := releasesThatStay[s.project.name+"/"+release.name]; stays && s.engine == engineShoal {
-		args = []string{"stack", "rollback", "--wait", s.project.name}
-	}
-
-	result := s.run(projectCommandTimeout, args...)
+func (s *projectSite) repair() {
+	result := s.run(projectCommandTimeout, s.deployCommand()...)
 	s.requireOfShoal(result.err == nil, "the repair has failed: %v\n%s", result.err, result.output)
 	pageErr := s.checkPage(s.t.Context())
 	s.requireOfShoal(pageErr == nil, "the site did not answer when the repair ended: %v", pageErr)

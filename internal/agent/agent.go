@@ -68,6 +68,7 @@ type Engine interface {
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
 	Measure(ctx context.Context, name string) (usage.Counters, error)
 	Activity(ctx context.Context, name string) (engine.Activity, error)
+	Contacts(ctx context.Context, name string) (engine.Contacts, error)
 	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
 	ProbeHealth(ctx context.Context, name string, countsPass bool) (*container.HealthcheckResult, error)
 	Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error

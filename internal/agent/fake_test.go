@@ -405,6 +405,10 @@ func (e *fakeEngine) ProbeHealth(_ context.Context, name string, countsPass bool
 	return &container.HealthcheckResult{Start: time.Now()}, nil
 }
 
+func (e *fakeEngine) Contacts(context.Context, string) (engine.Contacts, error) {
+	return engine.Contacts{}, nil
+}
+
 func (e *fakeEngine) Activity(context.Context, string) (engine.Activity, error) {
 	return engine.Activity{}, nil
 }

@@ -249,6 +249,7 @@ func (r *runner) startContainer(ctx, taskCtx context.Context) (*container.Inspec
 	defer release()
 
 	r.report(swarm.TaskStateStarting, "starting", "", &swarm.ContainerStatus{ContainerID: r.containerID})
+	r.announceStart(ctx)
 	r.markVolumes(ctx)
 	start := func(ctx context.Context) error {
 		if err := r.takeOverFiles(ctx); err != nil {
@@ -436,7 +437,7 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 // handleExit reports a clean exit or an end from outside. Otherwise it returns an *exitError. stopReason is why
 // the monitor has stopped the container, or "".
 func (r *runner) handleExit(ctx context.Context, code int, stopReason string) error {
-	r.reportFinalWrites(ctx)
+	r.reportFinalWrites(ctx, stopReason == "")
 
 	switch {
 	case r.isRestarting.Load():

@@ -48,7 +48,7 @@ func (r *runner) shutDown(ctx context.Context) bool {
 	}
 
 	if !terminal {
-		r.reportFinalWrites(ctx)
+		r.reportFinalWrites(ctx, false)
 		r.report(swarm.TaskStateShutdown, "shutdown", hookFailure, c)
 	}
 

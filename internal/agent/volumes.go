@@ -20,6 +20,8 @@ type Volumes interface {
 	WaitUsable(ctx context.Context, names []string, onWait func(reason string)) error
 	// Claim returns an error unless a task with this [cluster.Task.Mark] may use the volume, which it may create.
 	Claim(ctx context.Context, name string, labels map[string]string, mark string) error
+	// AnnounceStart precedes each start of a task whose writes decide about a rollback. It may take a second.
+	AnnounceStart(ctx context.Context, t *cluster.Task, containerID string)
 }
 
 // SwarmTime returns the leader's clock.

@@ -23,6 +23,14 @@ const scanTimeout = 10 * time.Second
 // errNotLocal is the error of a mount that is no folder of the engine's own: a host folder or a network share.
 var errNotLocal = errors.New("not a local volume")
 
+// announceStart lets the node copy the volumes as the old program has left them.
+func (r *runner) announceStart(ctx context.Context) {
+	t := r.currentTask()
+	if r.agent.cfg.Volumes != nil && t.Readiness != nil && t.Readiness.ReportsWrites {
+		r.agent.cfg.Volumes.AnnounceStart(ctx, t, r.containerID)
+	}
+}
+
 // markVolumes notes the present moment in each volume to which the container can write. It precedes the start, when
 // the slot's previous task has stopped.
 func (r *runner) markVolumes(ctx context.Context) {
@@ -109,12 +117,18 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 			writes.Files = append(writes.Files, cluster.AlertText(path.Join(m.Target, file)))
 		}
 	}
+
+	// Only the daemon that has started the container has seen all commands in it.
+	if contacts, err := r.agent.cfg.Engine.Contacts(ctx, r.containerID); err == nil && r.volumeMarks != nil {
+		writes.IsUnvisited = contacts.Accepted == 0 && !contacts.WasEntered
+		writes.HasConnected = contacts.Opened > 0
+	}
 	return writes
 }
 
 // reportFinalWrites scans the volumes of a task whose container has stopped, if the managers want to know. It must
-// precede the report of the task's end, on which they decide.
-func (r *runner) reportFinalWrites(ctx context.Context) {
+// precede the report of the task's end, on which they decide. hasExited is false if Shoal has stopped the container.
+func (r *runner) reportFinalWrites(ctx context.Context, hasExited bool) {
 	readiness := r.currentTask().Readiness
 	if readiness == nil || !readiness.ReportsWrites || r.containerID == "" {
 		return
@@ -126,11 +140,11 @@ func (r *runner) reportFinalWrites(ctx context.Context) {
 	}
 
 	// A container that was only created has written nothing.
-	writes := &cluster.Writes{}
+	writes := &cluster.Writes{IsUnvisited: true}
 	if info.State.Status != container.StateCreated {
 		writes = r.scanVolumes(ctx)
 	}
-	writes.IsFinal = true
+	writes.IsFinal, writes.HasExited = true, hasExited
 	r.reportWrites(writes)
 }
 

@@ -45,6 +45,10 @@ type Checkpoint struct {
 	// IsDefault means that no label has asked for it. The node takes it only if that is cheap, and deletes it when the
 	// disk runs short. It needs [Level7].
 	IsDefault bool `json:",omitempty"`
+	// BeforeStartOf is the ID of a service if this is a start copy, and no restore point. The node completes such a copy
+	// between the end of the service's old task and the start of its new one. It lasts only as long as its rollout, and
+	// needs [Level7]. See ADR 121.
+	BeforeStartOf string `json:",omitempty"`
 
 	// IsTaken is set once all volumes have their copies. The deploy then goes on, so no node may take the copy again.
 	IsTaken bool `json:",omitempty"`
@@ -102,6 +106,8 @@ type CheckpointReport struct {
 	Size int64         `json:",omitempty"`
 	Took time.Duration `json:",omitempty"`
 	Err  string        `json:",omitempty"`
+	// Task is the ID of the task before whose start a start copy was completed.
+	Task string `json:",omitempty"`
 }
 
 // IsComplete reports whether the node has the copy.
@@ -120,6 +126,16 @@ func (r VolumeReport) Checkpoint(id string) CheckpointReport {
 		}
 	}
 	return CheckpointReport{}
+}
+
+// FindStartCopy returns the start copy with this ID, if the primary node is to have it.
+func (v *Volume) FindStartCopy(id string) (Checkpoint, bool) {
+	for _, c := range v.Checkpoints {
+		if c.ID == id && c.BeforeStartOf != "" && c.Node == v.Home {
+			return c, true
+		}
+	}
+	return Checkpoint{}, false
 }
 
 // CheckpointsToCarry returns the checkpoints that the target of a planned move should fetch from the primary node.
@@ -162,6 +178,9 @@ type CheckpointStage struct {
 	AskedAt time.Time `json:"AskedAt,omitzero"`
 	IsDone  bool      `json:",omitempty"`
 }
+
+// StartCopyID returns the [Checkpoint.ID] of a service's start copy. The move that restores the copy has that ID too.
+func (s *CheckpointStage) StartCopyID(service string) string { return s.ID + "-" + service }
 
 // DataRestore is the part of a [Rollout] that replaces the data of a stack's volumes, from checkpoints or backups.
 type DataRestore struct {

@@ -137,6 +137,9 @@ type Outcome struct {
 	// ChangedFiles holds some of the files that the services in Stayed have changed in their volumes. It is a hint of
 	// [Level7].
 	ChangedFiles []string `json:",omitempty"`
+	// SetAside names the data that unvisited tasks had changed, and that the rollback has replaced with start copies. It
+	// is a hint of [Level7].
+	SetAside []string `json:",omitempty"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
 	// hint of [Level6].
 	Migrated []string `json:",omitempty"`

@@ -120,8 +120,8 @@ type VolumeMove struct {
 	Step   MoveStep
 	// Backup is the source of a restore.
 	Backup BackupRef `json:"Backup,omitzero"`
-	// Checkpoint is the ID for [SourceCheckpoint]. Stack is set if the move is part of that stack's [DataRestore]. Both
-	// need [Level6].
+	// Checkpoint is the ID for [SourceCheckpoint]. Stack is set if the move is part of that stack's [DataRestore], as it
+	// is for every checkpoint but a start copy. Both need [Level6].
 	Checkpoint string `json:",omitempty"`
 	Stack      string `json:",omitempty"`
 	// AsideEpoch is the epoch for [SourceAside], and AsideMark the mark of its data.
@@ -152,6 +152,9 @@ type FormerHome struct {
 	StoppedAt time.Time `json:"StoppedAt,omitzero"`
 	// Lost means that the node was down or without its disk, and may have writes that no user chose to discard.
 	Lost bool `json:",omitempty"`
+	// IsUnvisited means that a start copy has replaced the data. The node deletes such data after a day, or when there is
+	// more of it. It is a hint of [Level7].
+	IsUnvisited bool `json:",omitempty"`
 }
 
 // VolumeReport is everything that one node knows about a volume. It replaces the node's previous report.

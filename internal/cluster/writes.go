@@ -15,6 +15,14 @@ type Writes struct {
 	Files []string `json:",omitempty"`
 	// IsFinal means that the container had stopped before the scan began.
 	IsFinal bool `json:",omitempty"`
+
+	// IsUnvisited means that the container has accepted no TCP connection, and that nobody has run a command in it or
+	// copied a file into it. It is false if the node cannot tell.
+	IsUnvisited bool `json:",omitempty"`
+	// HasConnected means that the container has opened a TCP connection, over which it may have fetched work.
+	HasConnected bool `json:",omitempty"`
+	// HasExited means that its program has ended without being stopped by Shoal.
+	HasExited bool `json:",omitempty"`
 }
 
 // WriteCheck is the phase between the failure of a revision and its undo. It finds out whether the tasks that still run

@@ -50,6 +50,7 @@ import (
 	"shoal.dev/shoal/internal/monitor/tasklog"
 	"shoal.dev/shoal/internal/network/attach"
 	"shoal.dev/shoal/internal/network/firewall"
+	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/config"
@@ -316,7 +317,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 
 	n.overlay = kernel
 	sandboxes := attach.New(kernel, n.log)
-	engineCfg.Sandboxes = sandboxes
+	engineCfg.Sandboxes, engineCfg.CountConnections = sandboxes, netns.CountConnections
 	engineCfg.OnDamage = n.recordDamage
 	eng, err := containerd.Open(ctx, engineCfg)
 	if err != nil {

@@ -223,7 +223,12 @@ func setStartup(t *cluster.Task, st *protocol.TaskStatus, isStored bool) {
 		return
 	}
 
-	t.Writes = &cluster.Writes{IsFinal: w.IsFinal}
+	t.Writes = &cluster.Writes{
+		IsFinal:      w.IsFinal,
+		IsUnvisited:  w.IsUnvisited,
+		HasConnected: w.HasConnected,
+		HasExited:    w.HasExited,
+	}
 	for _, source := range w.Volumes {
 		if len(source) > maxSourceLength {
 			t.Writes = nil

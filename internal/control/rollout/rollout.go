@@ -43,6 +43,7 @@ type View struct {
 	verdicts map[string]status.Verdict
 	// hasFallback means that a revision of the stack has been live, so there is something to go back to.
 	hasFallback bool
+	isProtected bool
 }
 
 // Look judges a stack's services. The stack need not have a rollout.
@@ -62,6 +63,7 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		v.changes[c.Name] = c
 	}
 	v.hasFallback = slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool { return o.WasLive })
+	v.isProtected = stack.IsProtected
 
 	patience := status.Patience{Since: now.Add(-status.RecentTime), Exits: status.DeployExits}
 	if stack.IsRollingOut() {

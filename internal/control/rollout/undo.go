@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -34,12 +35,13 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 		return !c.Returns || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
 	})
 
-	heirs := v.listUpgradingHeirs(pruned)
+	changes := v.listChangesToUndo(pruned)
+	heirs := v.listUpgradingHeirs(changes, pruned)
 	pruned = slices.DeleteFunc(pruned, func(p *cluster.ServiceChange) bool {
 		return slices.ContainsFunc(heirs, func(c *cluster.ServiceChange) bool { return v.isInTheWay(c, p) })
 	})
 
-	for _, c := range v.rollout.Changes {
+	for _, c := range changes {
 		s := v.services[c.Name]
 		if c.Spec == nil || s == nil || c.Progress == cluster.ChangeWaits && c.Before == nil {
 			continue
@@ -62,7 +64,7 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			*TaskCount(way.To) = 0 // the next deploy would keep the rejected image
 		case c.IsAwaited, cluster.IsJob(&s.Spec) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
 			continue
-		case way.KeepsNewProgram(v.snap, s):
+		case way.KeepsNewProgram(v.snap, s) && len(v.listReturnedVolumes(s)) == 0:
 			plan.Stayed = append(plan.Stayed, c.Name)
 			plan.ChangedFiles = append(plan.ChangedFiles, way.FindNewWrites(v.snap, s).Files...)
 			continue
@@ -86,6 +88,34 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 	return plan
 }
 
+// listChangesToUndo returns the rollout's changes. A rollout takes over the removals of the revision that it supersedes.
+// If that revision has created a service in the place of a removed one, the service counts as created by this rollout.
+func (v *View) listChangesToUndo(pruned []*cluster.ServiceChange) []*cluster.ServiceChange {
+	changes := slices.Clone(v.rollout.Changes)
+	for _, name := range slices.Sorted(maps.Keys(v.services)) {
+		s := v.services[name]
+		creation := &cluster.ServiceChange{Name: name, ID: s.ID, Spec: &s.Spec}
+		creation.Progress = cluster.ChangeMade
+
+		hasReplaced := func(p *cluster.ServiceChange) bool {
+			cameLater := !p.MovedAt.IsZero() && !s.CreatedAt.Before(p.MovedAt)
+			return cameLater && v.isInTheWay(creation, p)
+		}
+		if !slices.ContainsFunc(pruned, hasReplaced) {
+			continue
+		}
+
+		i := slices.IndexFunc(changes, func(c *cluster.ServiceChange) bool { return c.Name == name && c.Spec != nil })
+		switch {
+		case i >= 0:
+			changes[i] = creation
+		case slices.Contains(v.rollout.Unchanged, name):
+			changes = append(changes, creation)
+		}
+	}
+	return changes
+}
+
 // newReturn returns the way from a changed service, which must exist, to an earlier spec. to may be nil.
 func (v *View) newReturn(c *cluster.ServiceChange, to *swarm.ServiceSpec) transition.Return {
 	isPermanent := func(f cluster.Finding) bool { return f.Kind.IsPermanent() }
@@ -104,8 +134,8 @@ func (v *View) isInTheWay(c, pruned *cluster.ServiceChange) bool {
 
 // listUpgradingHeirs returns the changes whose services have started another image on the volume of a pruned service,
 // as when a database is renamed and upgraded at once. The pruned program may no longer read those files.
-func (v *View) listUpgradingHeirs(pruned []*cluster.ServiceChange) (heirs []*cluster.ServiceChange) {
-	for _, c := range v.rollout.Changes {
+func (v *View) listUpgradingHeirs(changes, pruned []*cluster.ServiceChange) (heirs []*cluster.ServiceChange) {
+	for _, c := range changes {
 		s := v.services[c.Name]
 		if c.Spec == nil || s == nil || !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
 			continue

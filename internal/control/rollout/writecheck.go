@@ -14,9 +14,10 @@ import (
 // A service with a new image goes back only if its tasks have changed nothing in their volumes. A task that has ended
 // has reported that. For tasks that still run, a [cluster.WriteCheck] comes between the failure and the undo:
 //
-//  1. Their nodes scan the volumes. A service that has changed something stays, and is not disturbed.
+//  1. Their nodes scan the volumes. A service that has changed something for visitors stays, and is not disturbed.
 //  2. The tasks of the other services stop, and their nodes scan again, since a program may write as it exits.
-//  3. The undo decides with those reports. See ADR 115.
+//  3. A service that has changed something, but has had no visitor, stops as well. Its volumes get their start copies.
+//  4. The undo decides with those reports. See ADR 115 and ADR 121.
 
 // scanPatience is how long a node may take to answer a request for a scan, or to report one after a stop.
 const scanPatience = 30 * time.Second
@@ -29,7 +30,7 @@ func (v *View) BeginWriteCheck(t *Trouble) *cluster.WriteCheck {
 
 	check := &cluster.WriteCheck{Service: t.Service, Reason: t.Reason, AskedAt: v.now}
 	for _, name := range v.Undo(t).Stayed {
-		if s := v.services[name]; v.canProveNoWrites(s) {
+		if s := v.services[name]; v.changes[name] != nil && v.mayYetGoBack(s) {
 			check.Services = append(check.Services, s.ID)
 		}
 	}
@@ -46,9 +47,8 @@ func (v *View) findNewWrites(s *cluster.Service) transition.NewWrites {
 	return v.newReturn(c, c.Before).FindNewWrites(v.snap, s)
 }
 
-// canProveNoWrites reports whether only tasks that still run keep a changed service from going back, and their nodes
-// can be asked.
-func (v *View) canProveNoWrites(s *cluster.Service) bool {
+// mayYetGoBack reports whether a write check can clear the way back for a changed service.
+func (v *View) mayYetGoBack(s *cluster.Service) bool {
 	if !cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData || s.KeepsPrevious() || s.JobStatus != nil {
 		return false
 	}
@@ -60,11 +60,17 @@ func (v *View) canProveNoWrites(s *cluster.Service) bool {
 	}
 
 	writes := v.findNewWrites(s)
-	return !writes.MayHaveChanged && len(writes.Unfinished) > 0 && !slices.ContainsFunc(writes.Unfinished, isOutOfReach)
+	mayBeUnchanged := !writes.MayHaveChanged && len(writes.Unfinished) > 0
+	return (mayBeUnchanged || v.findDataReturn(s).isPossible) && !slices.ContainsFunc(v.listUnscanned(s), isOutOfReach)
 }
 
-// ServicesToStop returns the IDs of the services whose first scans have found nothing. isDue is false until all scans
-// are over, and once the services were told to stop.
+// listUnscanned returns the tasks of a changed service whose last reports may still decide about its way back.
+func (v *View) listUnscanned(s *cluster.Service) []*cluster.Task {
+	return slices.Concat(v.findNewWrites(s).Unfinished, v.findDataReturn(s).unfinished)
+}
+
+// ServicesToStop returns the IDs of the services that may go back after their first scans. isDue is false until all
+// scans are over, and once the services were told to stop.
 func (v *View) ServicesToStop() (ids []string, isDue bool) {
 	check := v.rollout.WriteCheck
 	if !check.StoppingAt.IsZero() {
@@ -74,8 +80,8 @@ func (v *View) ServicesToStop() (ids []string, isDue bool) {
 	owesScan := func(t *cluster.Task) bool { return t.HasStarted() && t.Writes == nil }
 	for _, s := range v.listServices(check.Services) {
 		switch {
-		case !v.canProveNoWrites(s):
-		case !slices.ContainsFunc(v.findNewWrites(s).Unfinished, owesScan):
+		case !v.mayYetGoBack(s):
+		case !slices.ContainsFunc(v.listUnscanned(s), owesScan) && !v.needsUnreportedCopy(s):
 			ids = append(ids, s.ID)
 		case !v.hasPassed(check.AskedAt.Add(scanPatience)):
 			return nil, false
@@ -84,29 +90,44 @@ func (v *View) ServicesToStop() (ids []string, isDue bool) {
 	return ids, true
 }
 
-// isWriteCheckOver reports whether the stopped tasks have made their last reports, or have missed their time.
+// needsUnreportedCopy reports whether a service can go back only to a start copy that its node has yet to report.
+func (v *View) needsUnreportedCopy(s *cluster.Service) bool {
+	return v.findNewWrites(s).MayHaveChanged && v.findDataReturn(s).awaitsCopy
+}
+
+// isWriteCheckOver reports whether the undo can decide.
 func (v *View) isWriteCheckOver() bool {
+	if !v.haveCheckedTasksStopped() || len(v.StartCopiesToRestore()) > 0 {
+		return false
+	}
+
+	check := v.rollout.WriteCheck
+	isReturning := slices.ContainsFunc(v.listServices(check.Stopping), v.isReturningData)
+	return !isReturning || v.hasPassed(check.StoppingAt.Add(returnPatience))
+}
+
+// haveCheckedTasksStopped reports whether the stopped tasks have made their last reports, or have missed their time.
+func (v *View) haveCheckedTasksStopped() bool {
 	check := v.rollout.WriteCheck
 	if check.StoppingAt.IsZero() {
 		return false
 	}
 
 	for _, s := range v.listServices(check.Stopping) {
-		for _, t := range v.findNewWrites(s).Unfinished {
+		for _, t := range slices.Concat(v.listUnscanned(s), v.listMayRun(s)) {
 			if !v.hasPassed(check.StoppingAt.Add(reconcile.LongestStop(t) + scanPatience)) {
-				return false
-			}
-		}
-
-		// A task that was told to start, and then to stop, may have run without a report so far.
-		for _, t := range v.tasksOf(s.Spec.Name) {
-			mayRun := t.OccupiesNode() && t.DesiredState != swarm.TaskStateReady
-			if mayRun && !v.hasPassed(check.StoppingAt.Add(reconcile.LongestStop(t)+scanPatience)) {
 				return false
 			}
 		}
 	}
 	return true
+}
+
+// listMayRun returns the service's tasks that were told to start, and have not ended. They may have run without a report.
+func (v *View) listMayRun(s *cluster.Service) []*cluster.Task {
+	return slices.DeleteFunc(v.tasksOf(s.Spec.Name), func(t *cluster.Task) bool {
+		return !t.OccupiesNode() || t.DesiredState == swarm.TaskStateReady
+	})
 }
 
 // listServices returns those of the rollout's changed services that have the given IDs.
@@ -141,6 +162,9 @@ func (a checkingWrites) trouble() *Trouble {
 func (a checkingWrites) waitsFor(name string) string {
 	if s := a.services[name]; s == nil || !slices.Contains(a.rollout.WriteCheck.Services, s.ID) {
 		return ""
+	}
+	if a.isReturningData(a.services[name]) {
+		return "its data from before the release"
 	}
 	return "a check of its volumes, before the rollback"
 }

@@ -81,13 +81,20 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 	return d.advanceServices(ctx, stack, view, room)
 }
 
-// advanceWriteCheck has the services stopped whose first scans have found nothing. It reports whether it has done that.
+// advanceWriteCheck has the services stopped that may go back, and then their start copies restored. It reports whether
+// it has done either.
 func (d draft) advanceWriteCheck(check *cluster.WriteCheck, view *rollout.View) bool {
 	ids, isDue := view.ServicesToStop()
 	if isDue {
 		check.Stopping, check.StoppingAt = ids, d.m.Store.Now()
+		return true
 	}
-	return isDue
+
+	copies := view.StartCopiesToRestore()
+	for _, c := range copies {
+		d.restoreStartCopy(c)
+	}
+	return len(copies) > 0
 }
 
 // advanceServices makes the moves that are due, and records the revision's state. It reports whether there may be more.
@@ -320,6 +327,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	if d.snapshot().ManagersSupport(cluster.Level6) {
 		o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
 	}
+	o.SetAside = view.ListSetAside()                                                          // only Level7 has start copies
 	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)] // only Level7 reports any
 
 	o.State, o.Service, o.Reason, o.WentBack = t.State, t.Service, shorten(t.Reason), t.GoesBack

@@ -168,9 +168,11 @@ func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool 
 	case hasLabelled && defaultsErr != nil:
 		d.noteNoCheckpoint(stack, defaultsErr.Error())
 		d.acceptCheckpoint(stage, labelled)
+		d.askForStartCopies(stage, view.PlanStartCopies(labelled))
 	case hasLabelled && hasDefaults:
 		d.noteNoCheckpoint(stack, "")
 		d.acceptCheckpoint(stage, stage.Volumes)
+		d.askForStartCopies(stage, view.PlanStartCopies(stage.Volumes))
 	default:
 		return false
 	}

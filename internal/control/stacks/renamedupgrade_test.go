@@ -20,3 +20,21 @@ func TestPrunedServiceDoesNotReturnToUpgradedData(t *testing.T) {
 		})
 	}
 }
+
+// The second revision finds the renamed database in place, and has not created it.
+func TestRenameOfASupersededRevisionIsUndone(t *testing.T) {
+	for name, options := range map[string][]specOption{
+		"the database stays the same": {mounting("data")},
+		"the database changes too":    {mounting("data"), withVariable("TUNED=1")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				r.submit(safePart("db", 1, mounting("data")), safePart("web", 1))
+				r.submit(safePart("pg", 1, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
+				r.submit(safePart("pg", 1, options...), safePart("web", 2, migrating, dependingOn("pg")))
+				r.end("s_web.pre-start.1", 1)
+				r.want("s_db.1=1 s_web.1=1")
+			})
+		})
+	}
+}

@@ -365,7 +365,7 @@ func (d draft) begin(
 
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
-	o.Migrated, o.KeptRestrictions = nil, nil
+	o.Migrated, o.KeptRestrictions, o.SetAside = nil, nil, nil
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
 	d.beginRestore(ctx, sub, stack)

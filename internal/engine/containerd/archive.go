@@ -92,6 +92,7 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 		}
 	}
 
+	e.ledger.NoteEntry(v.container.ID)
 	if err := dir.Unpack(ctx, archive, opts); err != nil {
 		return fileError(err, file, name)
 	}

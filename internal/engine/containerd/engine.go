@@ -89,6 +89,8 @@ type Config struct {
 	CgroupParent  string
 	SystemdCgroup bool
 	Sandboxes     engine.Sandboxes // if nil, only the host and none networks work
+	// CountConnections, if set, returns how many TCP connections were made to and from a network namespace.
+	CountConnections func(netns string) (accepted, opened uint64, err error)
 	// HostGateways, if set, are the addresses that "host-gateway" stands for in --add-host.
 	HostGateways []netip.Addr
 

@@ -159,6 +159,7 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 	e.removeSecrets(c)
 
 	exited := ledger.MarkExited(c, exit.Code, exit.At.UTC(), exit.OOMKilled)
+	exited.State.Connections = e.countConnections(c)
 	if err := e.saveRecord(ctx, exited, nil); err != nil {
 		// Carry on, for example on a full disk. The next daemon detects the exit by itself.
 		e.cfg.Log.Error("cannot record the exit of a container", "container", c.ID, "error", err)

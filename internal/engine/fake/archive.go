@@ -169,6 +169,7 @@ func (e *Engine) WriteFiles(_ context.Context, name, p string, archive io.Reader
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "container rootfs is marked read-only")
 	}
 
+	e.ledger.NoteEntry(c.ID)
 	t := maps.Clone(old)
 	err = t.unpack(archive, destDir, o.KeepKinds)
 	e.mu.Lock()

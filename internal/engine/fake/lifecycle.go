@@ -144,6 +144,15 @@ func (e *Engine) Activity(_ context.Context, name string) (engine.Activity, erro
 	return engine.Activity{}, ledger.CheckRunning(c)
 }
 
+// Contacts implements engine.Engine. A fake container has no connections.
+func (e *Engine) Contacts(_ context.Context, name string) (engine.Contacts, error) {
+	c, err := e.ledger.Find(name)
+	if err != nil {
+		return engine.Contacts{}, err
+	}
+	return engine.Contacts{WasEntered: e.ledger.WasEntered(c.ID)}, nil
+}
+
 // Update implements engine.Lifecycle.
 func (e *Engine) Update(ctx context.Context, name string, u container.UpdateConfig) ([]string, error) {
 	const minMemory = 6 << 20 // as in Docker

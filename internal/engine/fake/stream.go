@@ -150,6 +150,8 @@ func (e *Engine) CreateExec(_ context.Context, name string, r container.ExecCrea
 	if err != nil {
 		return "", err
 	}
+
+	e.ledger.NoteEntry(ex.Container.ID)
 	return ex.ID, nil
 }
 

@@ -59,6 +59,25 @@ func (l *Ledger) findForExec(name string) (*Container, error) {
 	return c, nil
 }
 
+// NoteEntry records that somebody is about to run a command in a container, or to copy a file into it.
+func (l *Ledger) NoteEntry(id string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if e := l.byID[id]; e != nil {
+		e.wasEntered = true
+	}
+}
+
+// WasEntered reports whether [Ledger.NoteEntry] was called for the container.
+func (l *Ledger) WasEntered(id string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	e := l.byID[id]
+	return e != nil && e.wasEntered
+}
+
 // Add creates an exec instance in the named container and emits exec_create.
 func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exec, error) {
 	c, err := l.findForExec(name)

@@ -79,6 +79,8 @@ type State struct {
 	RuncReason string `json:",omitempty"`
 	// Health holds the probe results and is immutable. It is nil before the first start or without a health check.
 	Health *container.Health `json:",omitempty"`
+	// Connections has the counts of TCP connections of a run that has ended, if they are known.
+	Connections *engine.Contacts `json:"-"`
 }
 
 // Running reports whether the container has a process, paused or not.
@@ -102,6 +104,7 @@ type entry struct {
 	waiters       map[*waiter]struct{}
 	healthChanged chan struct{} // closed when the health status changes; nil without waiters
 	cached        cachedSummary
+	wasEntered    bool // see [engine.Contacts]
 }
 
 type waiter struct {

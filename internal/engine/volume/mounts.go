@@ -206,6 +206,10 @@ func (s *Store) mountOne(ctx context.Context, id string, p container.MountPoint)
 
 	if !e.mountedBy[id] {
 		e.mountedBy[id] = true
+		if e.onMount != nil {
+			e.onMount(id)
+		}
+
 		s.report(p.Name, "mount", map[string]string{
 			"driver":      driverName,
 			"container":   id,

@@ -211,6 +211,29 @@ func (s *Store) Pin(v Info, user string) (unpin func(), err error) {
 	}, nil
 }
 
+// WatchMounts calls onMount before a container gets the volume, until stop is called. onMount must not block or use the
+// store. A volume has only one watcher at a time.
+func (s *Store) WatchMounts(name string, onMount func(container string)) (stop func(), err error) {
+	e, err := s.find(name)
+	if err != nil {
+		return nil, err
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	if e.onMount != nil {
+		return nil, ledger.Errorf(errdefs.ErrConflict, "the mounts of volume %s are watched already", name)
+	}
+
+	e.onMount = onMount
+	return func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.onMount = nil
+	}, nil
+}
+
 // WithMounts calls f with the containers that have any of the volumes mounted. Mounts and unmounts wait until it
 // returns.
 func (s *Store) WithMounts(names []string, f func(containers []string) error) error {

@@ -69,7 +69,8 @@ type entry struct {
 
 	mu        sync.Mutex
 	removed   bool
-	mountedBy map[string]bool // containers for which it is mounted
+	mountedBy map[string]bool        // containers for which it is mounted
+	onMount   func(container string) // see [Store.WatchMounts]
 }
 
 // Store holds the volumes of a host. Its methods are safe for concurrent use.

@@ -84,9 +84,12 @@ func (k *Keeper) keepCheckpoints(ctx context.Context) {
 			jobs[id] = job
 			workers.Go(func() {
 				defer close(job.done)
-				if parts[0].move != "" {
+				switch {
+				case parts[0].move != "":
 					k.carryCheckpoint(ctx, parts[0])
-				} else {
+				case parts[0].BeforeStartOf != "":
+					k.keepStartCopy(ctx, parts)
+				default:
 					k.provideCheckpoint(ctx, parts)
 				}
 			})

@@ -26,7 +26,7 @@ type checkpointCopy struct {
 func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) (ofDefaults, ofOthers error) {
 	required := slices.DeleteFunc(slices.Clone(parts), func(c wantedCheckpoint) bool { return c.IsDefault })
 
-	err := k.copyParts(ctx, parts)
+	err := k.copyParts(ctx, parts, k.chooseFreezes(parts))
 	if err == nil || len(required) == 0 || len(required) == len(parts) || ctx.Err() != nil {
 		return err, err
 	}
@@ -34,10 +34,21 @@ func (k *Keeper) takeCheckpoint(ctx context.Context, parts []wantedCheckpoint) (
 	for _, c := range parts {
 		c.volume.deleteCheckpoint(c.ID)
 	}
-	return err, k.copyParts(ctx, required)
+	return err, k.copyParts(ctx, required, k.copyTogether)
 }
 
-func (k *Keeper) copyParts(ctx context.Context, parts []wantedCheckpoint) error {
+// fillFunc brings copies up to date with one moment, and returns its swarm time. round must be unique to the call.
+type fillFunc func(ctx context.Context, round string, copies []*localCopy) (time.Time, error)
+
+// chooseFreezes returns how to fill the copies of a checkpoint while the containers run.
+func (k *Keeper) chooseFreezes(parts []wantedCheckpoint) fillFunc {
+	if slices.ContainsFunc(parts, func(c wantedCheckpoint) bool { return !c.IsDefault }) {
+		return k.copyTogether
+	}
+	return k.copyIfBrief
+}
+
+func (k *Keeper) copyParts(ctx context.Context, parts []wantedCheckpoint, fill fillFunc) error {
 	var all []*checkpointCopy
 	for _, part := range parts {
 		c, unpin, err := k.planCopy(ctx, part)
@@ -73,13 +84,7 @@ func (k *Keeper) copyParts(ctx context.Context, parts []wantedCheckpoint) error 
 		copies = append(copies, &c.localCopy)
 	}
 
-	isDefault := !slices.ContainsFunc(parts, func(c wantedCheckpoint) bool { return !c.IsDefault })
-	copyAll := k.copyTogether
-	if isDefault {
-		copyAll = k.copyIfBrief
-	}
-
-	at, err := copyAll(ctx, parts[0].ID, copies)
+	at, err := fill(ctx, parts[0].ID, copies)
 	if err != nil {
 		return explainLackOfRoom(err)
 	}

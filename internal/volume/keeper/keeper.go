@@ -82,6 +82,8 @@ type Keeper struct {
 	previewing semaphore
 	aside      *asideIndex
 
+	maxStartDelay time.Duration // tests change it
+
 	reassigned  chan struct{} // capacity 1
 	reportDue   chan struct{} // capacity 1
 	previewsDue chan struct{} // capacity 1
@@ -92,6 +94,8 @@ type Keeper struct {
 	records map[string]protocol.Volume // by volume ID; replaced as a whole
 	volumes map[string]*volumeState    // by volume ID
 	blocked map[string]error           // why the last dial of a home's address has failed
+
+	startCopies map[string]*startCopy // by checkpoint ID
 }
 
 // New returns a keeper. Call [Keeper.Run] to start it.
@@ -117,6 +121,8 @@ func New(cfg Config) *Keeper {
 		blocked:     map[string]error{},
 
 		checkpointsDue: make(chan struct{}, 1),
+		maxStartDelay:  maxStartDelay,
+		startCopies:    map[string]*startCopy{},
 	}
 	k.port = cfg.Port.Use(PathData, k.ServeData)
 	return k
@@ -132,6 +138,7 @@ func (k *Keeper) Assign(records []protocol.Volume) {
 	for _, v := range records {
 		k.records[v.ID] = v
 	}
+	k.updateStartCopiesLocked()
 
 	for id, state := range k.volumes {
 		if a := state.assignment; a != nil && !a.orders.equal(ordersFor(k.cfg.NodeID, k.records[id])) {

@@ -91,7 +91,7 @@ func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideDa
 
 	known := d.state.currentReport().Aside
 	for _, v := range d.keeper.aside.list(d.orders.ID) {
-		if !v.HandedOver.IsZero() && d.expire(ctx, v) {
+		if (!v.HandedOver.IsZero() && d.expire(ctx, v)) || d.expireUnvisited(ctx, v) {
 			continue
 		}
 
@@ -139,6 +139,32 @@ func (d *oldData) expire(ctx context.Context, v volume.Info) bool {
 	// A node that is cut off would not have heard of a loss.
 	d.state.keepUntil[v.Name] = now + sweepInterval
 	if k.postReports(ctx, nil) != nil || ctx.Err() != nil || k.store.Discard(v, "") != nil {
+		return false
+	}
+
+	delete(d.state.keepUntil, v.Name)
+	return true
+}
+
+// expireUnvisited deletes data that a start copy has replaced, and reports whether it did. Only the newest is kept, for
+// keepTime, so that a pipeline which keeps failing cannot fill the disk.
+func (d *oldData) expireUnvisited(ctx context.Context, v volume.Info) bool {
+	isUnvisited, hasNewer := false, false
+	for _, f := range d.former {
+		if f.IsUnvisited && f.Node == d.orders.Node {
+			isUnvisited, hasNewer = isUnvisited || f.Epoch == v.Epoch, hasNewer || f.Epoch > v.Epoch
+		}
+	}
+	if !isUnvisited {
+		return false
+	}
+
+	now := d.keeper.cfg.Uptime()
+	d.state.keepUntil[v.Name] = cmp.Or(d.state.keepUntil[v.Name], now+keepTime)
+	if !hasNewer && now < d.state.keepUntil[v.Name] {
+		return false
+	}
+	if d.keeper.store.Remove(ctx, v.Name, true) != nil { // somebody has a container on it
 		return false
 	}
 

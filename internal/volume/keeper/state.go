@@ -70,7 +70,7 @@ type volumeState struct {
 	// settingsUnread means that the latest restore could not read the backup's labels and quota.
 	settingsUnread atomic.Bool
 
-	// keepUntil holds the uptime at which each handed-over volume may go, by name. Only [oldData] uses it.
+	// keepUntil holds the uptime at which each handed-over or unvisited volume may go, by name. Only [oldData] uses it.
 	keepUntil map[string]time.Duration
 
 	// Keeper.mu guards the rest.

@@ -117,6 +117,11 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 		lines = append(lines, progress.Wrap(sentence, ""))
 	}
 
+	if len(o.SetAside) > 0 {
+		sentence := "No visitor had reached the new version, so what it wrote to its volumes was taken back too. " +
+			"The replaced data is kept for a day, or until this happens again, as " + text.List(o.SetAside) + "."
+		lines = append(lines, progress.Wrap(sentence, ""))
+	}
 	if len(o.Migrated) > 0 {
 		sentence := "The data stays migrated: no rollback undoes the migration of " + text.List(o.Migrated) + "."
 		lines = append(lines, progress.Wrap(sentence, ""))

@@ -6,6 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // listStoppedForWriteCheck returns the IDs of the services that a stack's rollout wants stopped, so that their volumes
@@ -27,7 +28,9 @@ func (b *planBuilder) stopForWriteCheck() {
 	active, _ := b.loadSlots()
 	for _, s := range active {
 		cur := s.current
-		if cur.DesiredState != swarm.TaskStateRunning || cur.Ended() || !cur.MatchesService(b.svc) {
+		mayRun := cur.DesiredState == swarm.TaskStateRunning && cur.MatchesService(b.svc)
+		holdsUpRestore := cur.WantsToRun() && homes.StopsForMove(b.snap, cur)
+		if cur.Ended() || (!mayRun && !holdsUpRestore) {
 			continue
 		}
 

@@ -42,6 +42,9 @@ func (b *planBuilder) isOfRunningDeploy(v *cluster.Volume, c cluster.Checkpoint)
 	}
 
 	stage := stack.Rollout.Checkpoint
+	if stage != nil && c.BeforeStartOf != "" {
+		return c.ID == stage.StartCopyID(c.BeforeStartOf)
+	}
 	return stage != nil && stage.ID == c.ID && (c.IsTaken || !stage.IsDone)
 }
 

@@ -18,6 +18,15 @@ func (b *planBuilder) checkRestore(m *move) error {
 	if m.Stack != "" && !b.stack(m.Stack).ActiveRestore().HasMove(m.ID) {
 		return errRestoreEnded
 	}
+
+	// Once the write check is over, the new program may run again and have visitors.
+	c, isStartCopy := m.volumes[0].FindStartCopy(m.Checkpoint)
+	if isStartCopy && (!b.isOfRunningDeploy(m.volumes[0], c) || b.stack(c.Stack).ActiveWriteCheck() == nil) {
+		return errRestoreEnded
+	}
+	if problem := m.volumes[0].CheckpointReport(c.ID).Err; isStartCopy && problem != "" {
+		return errors.New(problem)
+	}
 	return nil
 }
 

@@ -1,0 +1,113 @@
+package keeper
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine"
+)
+
+// startNewTask asks for a start copy of the volume db while an old task writes "last", and starts a task that writes
+// "damaged". It returns the node's report of the copy.
+func (s *testSwarm) startNewTask(stopsOld bool) cluster.CheckpointReport {
+	must(s.t, s.a.run("old", "db"))
+	s.addCheckpoint(cluster.Checkpoint{ID: "c1"})
+	s.update(func(v *cluster.Volume) {
+		v.Checkpoints = append(slices.Clone(v.Checkpoints), cluster.Checkpoint{ID: "start", Node: "a", BeforeStartOf: "web"})
+	})
+
+	s.a.write("db", "last")
+	if stopsOld {
+		must(s.t, s.a.Stop(s.t.Context(), "old", engine.StopOptions{}))
+	}
+
+	task := &cluster.Task{}
+	task.ID, task.ServiceID = "task", "web"
+	s.a.keeper.AnnounceStart(s.t.Context(), task, "new")
+	must(s.t, s.a.run("new", "db"))
+	s.a.write("db", "damaged")
+	must(s.t, s.a.Stop(s.t.Context(), "new", engine.StopOptions{}))
+
+	return s.awaitStartCopy(func(r cluster.CheckpointReport) bool { return r.ID != "" })
+}
+
+func (s *testSwarm) awaitStartCopy(done func(cluster.CheckpointReport) bool) (result cluster.CheckpointReport) {
+	s.a.waitReport("the start copy is reported", func(r report) bool {
+		result = r.Checkpoint("start")
+		return done(result)
+	})
+	return result
+}
+
+// newPatientSwarm returns a swarm in which a busy machine cannot make a start copy late.
+func newPatientSwarm(t *testing.T) *testSwarm {
+	s := newSwarm(t)
+	s.a.keeper.maxStartDelay = time.Minute
+	return s
+}
+
+func TestStartCopyHasTheOldTasksLastWrite(t *testing.T) {
+	s := newPatientSwarm(t)
+	if got := s.startNewTask(true); !got.IsComplete() || got.Task != "task" {
+		t.Fatalf("got %+v, want a complete copy from before the task", got)
+	}
+
+	s.restoreOn(s.a, cluster.VolumeMove{ID: "start", Source: cluster.SourceCheckpoint, Checkpoint: "start"})
+	s.a.wantContent("db", "last")
+	s.a.wantContent("db@1", "damaged")
+
+	s.restoreOn(s.a, cluster.VolumeMove{ID: "undo", Source: cluster.SourceCheckpoint, Checkpoint: "c1"})
+	s.a.wantContent("db", "1")
+}
+
+func TestStartCopyIsGivenUp(t *testing.T) {
+	for name, c := range map[string]struct {
+		event func(*testSwarm)
+		want  string
+	}{
+		"another container":     {func(s *testSwarm) { must(s.t, s.a.run("plain", "db")) }, "another container"},
+		"a copy into the task":  {func(s *testSwarm) { must(s.t, s.a.run("new", "db")) }, "another container"},
+		"a restart of the node": {func(s *testSwarm) { s.a.start() }, "restarted"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newPatientSwarm(t)
+			s.startNewTask(true)
+			c.event(s)
+
+			got := s.awaitStartCopy(func(r cluster.CheckpointReport) bool { return r.Err != "" })
+			if !strings.Contains(got.Err, c.want) {
+				t.Errorf("got %+v, want an error with %q", got, c.want)
+			}
+		})
+	}
+
+	t.Run("the old task still runs", func(t *testing.T) {
+		s := newSwarm(t)
+		s.a.keeper.maxStartDelay = time.Millisecond
+		if got := s.startNewTask(false); got.Err == "" {
+			t.Errorf("got %+v, want no copy", got)
+		}
+	})
+}
+
+func TestUnvisitedDataIsKeptOnceAndForADay(t *testing.T) {
+	s := newSwarm(t)
+	for _, move := range []string{"first", "second"} {
+		s.update(func(v *cluster.Volume) {
+			v.Moving = &cluster.VolumeMove{ID: move, To: "a", Source: cluster.SourceEmpty, Step: cluster.StepCopying}
+		})
+		s.a.waitReport("the data is fetched", func(r report) bool { return r.Move == move && r.Done == cluster.StepLast })
+		s.update(func(v *cluster.Volume) {
+			v.Former = append(slices.Clone(v.Former), cluster.FormerHome{Node: "a", Epoch: v.Epoch, IsUnvisited: true})
+			v.Epoch, v.Moving = v.Epoch+1, nil
+		})
+		s.a.waitUsable("db")
+	}
+
+	s.a.waitReport("the older data is deleted", func(r report) bool { return len(r.Aside) == 1 && r.Aside[0].Epoch == 2 })
+	s.ahead.Add(int64(keepTime))
+	s.a.waitReport("the newer data is deleted", func(r report) bool { return len(r.Aside) == 0 })
+}
