@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"sync"
@@ -161,6 +162,9 @@ func (h *host) start() {
 	}
 	if wrap := h.world.opts.WrapEngine; wrap != nil {
 		machine.Engine = wrap(machineEngine{h.engine})
+	}
+	if list, e := h.world.opts.ListSockets, (machineEngine{h.engine}); list != nil {
+		machine.ListSockets = func(pid int) ([]netip.AddrPort, error) { return list(e, pid) }
 	}
 
 	cfg := config.Config{DataRoot: h.disk, HistorySize: h.world.opts.HistorySize, DiskFull: 90}

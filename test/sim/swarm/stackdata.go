@@ -85,6 +85,8 @@ func (l *ledger) hadAround(at time.Time, rows string) bool {
 type mountedVolume struct {
 	host   *host
 	volume string
+	// visit notes a connection to the container.
+	visit func()
 }
 
 func (m mountedVolume) isWritable() bool {
@@ -96,7 +98,13 @@ func (m mountedVolume) read(file string) string {
 	return string(data)
 }
 
+// write is a client's write, through a connection to the container.
 func (m mountedVolume) write(file, text string) {
+	m.visit()
+	m.writeFromInside(file, text)
+}
+
+func (m mountedVolume) writeFromInside(file, text string) {
 	if err := os.WriteFile(filepath.Join(m.host.dataDir(m.volume), file), []byte(text), 0o600); err != nil {
 		m.host.world.failf("a running task cannot write: %v", err)
 	}
@@ -108,7 +116,7 @@ func (o *stackOracle) findMount(path string) mountedVolume {
 		for _, c := range h.runningTasks() {
 			for _, m := range c.Mounts {
 				if m.Destination == path && !o.parseContainer(c.Image, c.Labels).isOfPreview() {
-					return mountedVolume{h, m.Name}
+					return mountedVolume{h, m.Name, func() { o.visited.Store(c.ID, true) }}
 				}
 			}
 		}

@@ -2,7 +2,9 @@ package swarm
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 
@@ -117,4 +119,27 @@ func (e appEngine) Create(ctx context.Context, s engine.Spec) (string, []string,
 
 	e.oracle.noteFiles(c, files)
 	return e.Engine.Create(ctx, s)
+}
+
+// Contacts counts a connection for a container through which somebody has written.
+func (e appEngine) Contacts(ctx context.Context, name string) (engine.Contacts, error) {
+	contacts, err := e.Engine.Contacts(ctx, name)
+	if _, wasVisited := e.oracle.visited.Load(name); wasVisited {
+		contacts.Accepted++
+	}
+	return contacts, err
+}
+
+// listSockets lets the database listen from its start, so that its failed upgrades may go back with their data.
+func listSockets(e machineEngine, pid int) ([]netip.AddrPort, error) {
+	running, err := e.List(context.Background(), engine.ListOptions{})
+	for _, c := range running {
+		if parseDatabase(c.Image) == 0 {
+			continue
+		}
+		if info, err := e.Inspect(context.Background(), c.ID); err == nil && info.State.Pid == pid {
+			return []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:5432")}, nil
+		}
+	}
+	return nil, errors.Join(err, errors.ErrUnsupported)
 }

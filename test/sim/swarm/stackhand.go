@@ -108,6 +108,11 @@ func (u *stackUser) narrowAllowlist(stackFields) {
 
 // hotfixImage gives a service another build of the code that it has.
 func (u *stackUser) hotfixImage(live stackFields) {
+	// As in Docker, no `stack deploy` of the same tag would undo the hotfix, so no later release would run as a whole.
+	if u.app.IsSwarmFile && u.app.FollowsTag {
+		return
+	}
+
 	service := u.drawService(live, "web", "worker1", "worker2")
 	if u.app.FollowsTag {
 		service = "worker1" // if web left the tag, the workers would get new code without its pre-start hook
@@ -144,7 +149,19 @@ func (u *stackUser) listStopped() (names []string) {
 func (u *stackUser) mayLackRelease() bool {
 	s, ok := u.world.snapshot().ServiceByName(stackName + "_worker1")
 	hasLeftTag := ok && u.app.FollowsTag && !strings.Contains(s.Spec.TaskTemplate.ContainerSpec.Image, ":latest")
-	return hasLeftTag || len(u.listStopped()) > 0
+	return hasLeftTag || len(u.listStopped()) > 0 || u.hasHotfixOfOtherCode()
+}
+
+// hasHotfixOfOtherCode reports whether a hotfix keeps a service on other code than the latest revision's. That happens
+// if it was built from what a failed deploy had left.
+func (u *stackUser) hasHotfixOfOtherCode() bool {
+	state := u.readState()
+	for f, c := range u.byHand {
+		if f.path == pathImage && state.live[f] == c.value && parseCode(c.value) != parseCode(state.latestSpecs[f]) {
+			return true
+		}
+	}
+	return false
 }
 
 // withoutStopped returns what is served by the services that the user has not stopped.

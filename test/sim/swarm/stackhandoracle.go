@@ -148,8 +148,11 @@ func (u *stackUser) listAllowedValues(command stackCommand, f field, before, aft
 	case f == field{"migrate", pathReplicas}: // a way back takes its replica, so that an old migration does not run
 		return nil
 	case command == byAutomaticRollback:
-		// A migration is not undone, and a database stays on the files that it has upgraded.
-		if f.service == "migrate" || slices.Contains(after.latest.Stayed, stackName+"_"+f.service) {
+		// A migration is not undone, and a database stays on the files that it has upgraded. If it has also got a new
+		// name, the service with the old name does not return.
+		hasStayed := func(service string) bool { return slices.Contains(after.latest.Stayed, stackName+"_"+service) }
+		wasDatabase := appContainer{service: f.service}.isDatabase()
+		if f.service == "migrate" || hasStayed(f.service) || (wasDatabase && hasStayed(u.folder.Database)) {
 			return nil
 		}
 		if strings.HasPrefix(f.path, "TaskTemplate/") && before.ofReplicas.hasService(f.service) {
@@ -213,6 +216,11 @@ func (u *stackUser) checkNothingChanged(event string, before stackState) {
 func (u *stackUser) checkPlan(command stackCommand, output string) {
 	after := u.readState()
 	for f, c := range u.byHand {
+		// As in Docker, `stack deploy` keeps the image of a service whose file has not changed. Its revision then has it.
+		if u.app.IsSwarmFile && f.path == pathImage && after.latestSpecs[f] == c.value {
+			continue
+		}
+
 		heading := "Changes by hand that are undone:"
 		if after.live[f] == c.value {
 			heading = "Changes by hand that stay:"

@@ -77,6 +77,31 @@ func (u *stackUser) checkRestoredState(ran stackFields) {
 	}
 }
 
+// goBackPerhapsOnFullDisks runs a restore. On full disks it may be refused, but must stop nothing that it cannot start.
+func (u *stackUser) goBackPerhapsOnFullDisks(args ...string) {
+	if u.rng.IntN(3) > 0 {
+		u.mustRun(args...)
+		return
+	}
+
+	before := u.observe()
+	u.nearlyFillDisks()
+	err := u.run(args...)
+
+	// The restored revision may have fewer services, so only a refusal must leave all of them.
+	after := u.observe()
+	hasLostService := err != nil && len(after.counts) < len(before.counts)
+	if hasLostService || len(u.listRunning(appContainer.isDatabase)) == 0 {
+		u.world.failf("a restore on full disks has ended with %v, and left only %s running", err, after)
+	}
+
+	u.setDiskUsage(0)
+	time.Sleep(65 * time.Second)
+	if err != nil {
+		u.mustRun(args...)
+	}
+}
+
 // undoAfterHistory goes back past the damage and its hotfixes, and may then change its mind.
 func (u *stackUser) undoAfterHistory(serving) {
 	revision, ran := u.beginHistory()
@@ -87,7 +112,7 @@ func (u *stackUser) undoAfterHistory(serving) {
 	u.makeHistory()
 
 	replaced := u.readState()
-	u.mustRun("stack", "rollback", "--with-data", fmt.Sprint("--to=", revision), "--yes", stackName)
+	u.goBackPerhapsOnFullDisks("stack", "rollback", "--with-data", fmt.Sprint("--to=", revision), "--yes", stackName)
 	u.checkRestoredState(ran)
 	u.checkWentBack()
 

@@ -157,6 +157,7 @@ func runStack(t *testing.T, client Client, seed uint64, app application, use fun
 			Volumes:     true,
 			StartsFirst: app.Order == "start-first",
 			RunChild:    u.runGitChild,
+			ListSockets: listSockets,
 			WrapEngine:  func(e machineEngine) node.Engine { return u.adoptEngine(ctx, e) },
 		})
 		defer u.world.close()

@@ -312,16 +312,21 @@ func (u *stackUser) loseLeader(before serving) {
 	u.expectAllOrNothing(before, u.folder)
 }
 
+func (u *stackUser) setDiskUsage(percent int32) {
+	for _, h := range u.world.hosts {
+		h.diskUsed.Store(percent)
+	}
+}
+
+// nearlyFillDisks leaves no node that takes new tasks.
+func (u *stackUser) nearlyFillDisks() {
+	u.setDiskUsage(93)
+	time.Sleep(65 * time.Second) // until the nodes have noticed
+}
+
 // fillDisks deploys while all disks are nearly full. The release may wait for room, but no service may be down for it.
 func (u *stackUser) fillDisks(before serving) {
-	setUsage := func(percent int32) {
-		for _, h := range u.world.hosts {
-			h.diskUsed.Store(percent)
-		}
-	}
-
-	setUsage(93)
-	time.Sleep(65 * time.Second) // until the nodes have noticed
+	u.nearlyFillDisks()
 	deploy := u.startDeploy(u.edit(works))
 	time.Sleep(30 * time.Second)
 
@@ -335,7 +340,7 @@ func (u *stackUser) fillDisks(before serving) {
 		u.world.failf("a deploy onto full disks has taken down %v", down)
 	}
 
-	setUsage(0)
+	u.setDiskUsage(0)
 	time.Sleep(25 * time.Second)
 	<-deploy.done
 	time.Sleep(40 * time.Second)

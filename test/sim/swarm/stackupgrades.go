@@ -40,7 +40,7 @@ func (o *stackOracle) checkFormatLocked(c appContainer) {
 			c.task, c.database, format)
 	}
 	if !crashesBeforeUpgrade(c.database) {
-		m.write("format", strconv.Itoa(c.database))
+		m.writeFromInside("format", strconv.Itoa(c.database))
 	}
 }
 
@@ -58,7 +58,8 @@ func (o *stackOracle) noteCommand(args []string) {
 }
 
 // failUpgrade releases a new version of the database, and either that or web crashes. Whatever the failure actions
-// are, a new version that has upgraded the files must stay until the user decides.
+// are, a new version that has upgraded the files must stay until the user decides. Only if it has had no visitor may it
+// go back together with the files.
 func (u *stackUser) failUpgrade(serving) {
 	if !u.app.HasDatabase || u.app.IsSwarmFile { // Docker's failure action knows nothing of data
 		return

@@ -24,6 +24,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -51,6 +52,8 @@ type runOptions struct {
 	StartsFirst bool
 	// WrapEngine, if set, returns the engine that a daemon gets in place of its host's.
 	WrapEngine func(machineEngine) node.Engine
+	// ListSockets, if set, returns the listeners of a container on a host.
+	ListSockets func(e machineEngine, pid int) ([]netip.AddrPort, error)
 	// RunChild, if set, does the work of the process that deploys from Git.
 	RunChild func(context.Context, child.Call) error
 	// Log receives the daemons' logs. It may be nil.
