@@ -2,10 +2,13 @@ package lab_test
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"net/http"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,6 +32,14 @@ func TestFastFailover(t *testing.T) {
 
 	var pauses []time.Duration
 	for range cuts {
+		// While a node was away, the manager has kept the replicas, and it cannot run the database.
+		b.waitFor(time.Minute, "the replicas are back on a worker", func(context.Context) error {
+			if list := b.shoal(1, "volume", "ls", "--swarm"); strings.Contains(list, b.Host(1).Name) {
+				return errors.New(list)
+			}
+			return nil
+		})
+
 		lost, copied := b.home, b.waitForCopies(1, bankVolumes...)
 		b.check(b.Kill(t.Context(), lost))
 		b.checkHandover("power cut", copied)

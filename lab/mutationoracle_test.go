@@ -308,7 +308,7 @@ var (
 	symptomInMessage = regexp.MustCompile(
 		`(exit|has failed:)[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d`)
 	// Those last words are printed once, and that may be during the progress.
-	lastWordsInProgress = regexp.MustCompile(`non-zero exit.*\n +\| \S`)
+	lastWordsInProgress = regexp.MustCompile(`non-zero exit.*\n +\| +\S`)
 	// A refused loss is explained by what the stack would lose.
 	lossInMessage = regexp.MustCompile(`would no longer serve \S|stays in volume \S|could reach \S+ on port|loses the value`)
 )
