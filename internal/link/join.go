@@ -61,11 +61,10 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 	}
 }
 
-// run serves until ctx is done.
+// run serves until ctx is done, and then closes the connections.
 func (j *joinServer) run(ctx context.Context) {
-	stop := context.AfterFunc(ctx, func() { _ = j.srv.Close() })
-	defer stop()
 	_ = j.srv.Serve(&connListener{j.conns, ctx}) // fails only because ctx is done
+	_ = j.srv.Close()
 }
 
 // serveConn hands a connection to the HTTP server.
