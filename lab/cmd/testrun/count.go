@@ -204,6 +204,11 @@ const maxFailureText = 400
 func (c *counter) addFailure(k testKey, output string) {
 	c.failed++
 
+	// A script's log ends with its failure, after the environment and all commands that went well.
+	if at := strings.LastIndex(output, " FAIL: testdata/"); at >= 0 {
+		output = output[at:]
+	}
+
 	text := oneLine(output)
 	c.failures = append(c.failures, fmt.Sprintf("%s %s: %.*s", k.pkg, k.test, maxFailureText, text))
 }

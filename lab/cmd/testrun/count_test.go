@@ -25,6 +25,13 @@ func TestCount(t *testing.T) {
 			`{"Action":"fail","Package":"p"}`,
 		}, "1 passed, 1 failed, 1 skipped", []string{"FAIL  p TestB\n", "FAIL  p TestB: b_test.go:1: broken",
 			"SKIP  p TestC: c_test.go:1: needs root"}},
+		{"a script's failure is repeated without its log", []string{
+			`{"Action":"run","Package":"p","Test":"T"}`,
+			`{"Action":"output","Package":"p","Test":"T","Output":"    testscript.go:1: WORK=$WORK\n"}`,
+			`{"Action":"output","Package":"p","Test":"T","Output":"        FAIL: testdata/a.txt:4: no match\n"}`,
+			`{"Action":"fail","Package":"p","Test":"T"}`,
+			`{"Action":"fail","Package":"p"}`,
+		}, "0 passed, 1 failed, 0 skipped", []string{"FAIL  p T: FAIL: testdata/a.txt:4: no match"}},
 		{"subtests count, not what holds them", []string{
 			`{"Action":"run","Package":"p","Test":"T"}`,
 			`{"Action":"run","Package":"p","Test":"T/a"}`,
