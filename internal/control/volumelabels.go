@@ -2,6 +2,7 @@ package control
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -9,8 +10,9 @@ import (
 )
 
 // keepTemplate returns the template to store for an update. One that differs only in spelled-out defaults, its
-// placement and its volumes' settings keeps the old form, so that no task restarts.
+// placement, the order of its variables and its volumes' settings keeps the old form, so that no task restarts.
 func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
+	next = keepOrderOfVariables(old, next)
 	if !sameTemplateWithDefaults(swarm.TaskSpec{Placement: old.Placement}, swarm.TaskSpec{Placement: next.Placement}) {
 		old.Placement = next.Placement
 	}
@@ -37,4 +39,28 @@ func keepTemplate(old, next swarm.TaskSpec) swarm.TaskSpec {
 
 	old.ContainerSpec = &container
 	return old
+}
+
+// keepOrderOfVariables returns next with the variables in the order of old, if both have the same ones. Docker's client
+// shuffles them with each --env-add, while a deploy sorts them.
+func keepOrderOfVariables(old, next swarm.TaskSpec) swarm.TaskSpec {
+	if old.ContainerSpec == nil || next.ContainerSpec == nil {
+		return next
+	}
+
+	if slices.Equal(sortVariables(old.ContainerSpec.Env), sortVariables(next.ContainerSpec.Env)) {
+		container := *next.ContainerSpec
+		container.Env = old.ContainerSpec.Env
+		next.ContainerSpec = &container
+	}
+	return next
+}
+
+// sortVariables returns variables in the order of their names. Those of one name keep theirs, since the last one wins.
+func sortVariables(env []string) []string {
+	return slices.SortedStableFunc(slices.Values(env), func(a, b string) int {
+		nameOfA, _, _ := strings.Cut(a, "=")
+		nameOfB, _, _ := strings.Cut(b, "=")
+		return strings.Compare(nameOfA, nameOfB)
+	})
 }

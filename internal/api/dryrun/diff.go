@@ -89,8 +89,8 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 	return c.addLevel(out), err
 }
 
-// diffServices returns the service changes with their effect on tasks. It includes services whose spec is unchanged
-// but which would be rebalanced, promoted, or run again: updating a job starts a run.
+// diffServices returns the service changes with their effect on tasks. It includes services without a changed field
+// which would be rebalanced, promoted, get new tasks, or run again: updating a job starts a run.
 func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 	out, err := diffRecords(c, "service", c.summarizeService)
 	for s := range store.List[*cluster.Service](c.after) {
@@ -102,6 +102,9 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 		switch old, existed := store.Get[*cluster.Service](c.before, s.ID); {
 		case startsJobRun(c.before, s):
 			change.Action = "update"
+		case existed && !cluster.SameTasks(&old.Spec, &s.Spec):
+			change.Action = "update"
+			change.Notes = []string{"Only the order of a list changes, such as that of its mounts or secrets."}
 		case existed && old.AwaitsPromotion() && !s.AwaitsPromotion():
 			change.Action = "promote"
 		case existed && s.Rebalancing && !old.Rebalancing:
