@@ -107,6 +107,9 @@ func findSpecThatRan(snap *store.Snapshot, s *cluster.Service, deployed rollout.
 
 // hasFinishedItsWork reports whether a service is a job or a seed that has run to its end, and will not run again.
 func hasFinishedItsWork(snap *store.Snapshot, s *cluster.Service) bool {
+	if byhand.IsStopped(&s.Spec) { // without tasks, any service counts as completed
+		return false
+	}
 	return !cluster.Scheduled(&s.Spec) && !isStoppedServer(snap, s) && depends.HasCompleted(snap, s)
 }
 

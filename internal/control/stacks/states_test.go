@@ -287,6 +287,21 @@ func TestRestoreRunsNoJobThatTheDataHasSeen(t *testing.T) {
 	})
 }
 
+func TestAServiceThatWasStoppedAtTheCheckpointRunsAfterARestore(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		db := part("db", 1, writingTo("s_data", "1h"))
+		r.submit(db, part("web", 1), part("mailer", 1))
+		r.editByHand("s_mailer", withReplicas(0))
+
+		r.submit(part("db", 2, writingTo("s_data", "1h")), part("web", 2), part("mailer", 2))
+		r.answerForAll()
+		r.want("s_db.1=2 s_mailer.1=2 s_web.1=2")
+
+		r.restoreFully(shoalapi.StackRestore{})
+		r.want("s_db.1=1 s_mailer.1=1 s_web.1=1")
+	})
+}
+
 func TestUndoPutsTheReplacedDataAndCodeBack(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		_, err := r.stacks.RestoreStack(r.Context(), "s", shoalapi.StackRestore{Undo: true})
