@@ -19,7 +19,7 @@ const (
 	// certain ports. Most need milliseconds. The limit is short because some never listen, and Docker does not wait.
 	listenTimeout = time.Second
 	// The pause between two checks of a new container's sockets grows by half each time, within these bounds. A check
-	// walks the kernel's socket tables, so a steady pace would cost a slow server more than its start.
+	// may walk the kernel's socket tables, so a steady pace could cost a slow server more than its start.
 	minListenBackoff = 5 * time.Millisecond
 	maxListenBackoff = 100 * time.Millisecond
 	// acceptTimeout bounds all the test connections of one check. They do not leave the node.

@@ -1,4 +1,4 @@
-// Package sockets finds listening sockets and the processes that own them. It only reads /proc.
+// Package sockets finds listening sockets and the processes that own them. It changes nothing.
 package sockets
 
 import (
