@@ -95,7 +95,12 @@ func (r *runner) runHooks(ctx context.Context, kind string, hooks []cluster.Hook
 			err = context.Cause(ctx)
 		}
 		if err != nil {
-			return fmt.Errorf("%s %s failed: %w", kind, h, err)
+			// Viewers and alerts get this error, and the arguments may hold a password.
+			program, _, hasArguments := strings.Cut(h.String(), " ")
+			if hasArguments {
+				program += " …"
+			}
+			return fmt.Errorf("%s %s failed: %w", kind, program, err)
 		}
 	}
 

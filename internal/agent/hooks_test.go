@@ -116,8 +116,8 @@ func TestPostStartIsNotRepeatedWhileHealthIsAwaited(t *testing.T) {
 
 func TestAFailedPostStartFailsTheTask(t *testing.T) {
 	for command, want := range map[string]string{
-		"1s 3": "post_start 1s 3 failed: exit 3: last",
-		"1h 0": "post_start 1h 0 failed: it did not end within 10m0s",
+		"1s 3": "post_start 1s … failed: exit 3: last",
+		"1h 0": "post_start 1h … failed: it did not end within 10m0s",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f, e, _ := startHookedTask(t, newTask("a", 0), cluster.LabelPostStart, command, "1s 0")
@@ -136,8 +136,8 @@ func TestPreStopTakesFromTheGracePeriod(t *testing.T) {
 		err   string
 	}{
 		"3s 0": {7 * time.Second, ""},
-		"1s 1": {9 * time.Second, "pre_stop 1s 1 failed: exit 1: last"},
-		"1h 0": {2 * time.Second, "pre_stop 1h 0 failed: it did not end within 10s"},
+		"1s 1": {9 * time.Second, "pre_stop 1s … failed: exit 1: last"},
+		"1h 0": {2 * time.Second, "pre_stop 1h … failed: it did not end within 10s"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f, _, _ := startHookedTask(t, newTask("a", 0), cluster.LabelPreStop, command)
