@@ -42,6 +42,13 @@ func SameContainer(a, b *swarm.TaskSpec) bool {
 	return reflect.DeepEqual(normalize(a), normalize(b))
 }
 
+// MayInheritFilesOf reports whether the task runs the same container as an earlier one, with the same privileges and
+// the same egress. Otherwise somebody who may enter only one of the two could leave files in the other, or read them.
+func (t *Task) MayInheritFilesOf(previous *Task) bool {
+	return SameContainer(&previous.Spec, &t.Spec) && reflect.DeepEqual(previous.Access, t.Access) &&
+		sameEgress(previous.Labels, t.Labels)
+}
+
 // SameTasks reports whether the tasks of two specs run the same, so that there is nothing to try. Where they run does
 // not count.
 func SameTasks(a, b *swarm.ServiceSpec) bool {

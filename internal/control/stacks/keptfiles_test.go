@@ -3,7 +3,10 @@ package stacks_test
 import (
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func TestADeployStartsAStoppedServerWithItsFiles(t *testing.T) {
@@ -18,4 +21,34 @@ func TestADeployStartsAStoppedServerWithItsFiles(t *testing.T) {
 			t.Errorf("got ForceUpdate %d, which asks for a fresh container, want a restart", after.Spec.ForceUpdate)
 		}
 	})
+}
+
+func TestFilesDoNotOutlastAChangeOfPrivilegesOrEgress(t *testing.T) {
+	for label, value := range map[string]string{
+		cluster.LabelPrivileged: "true",
+		cluster.LabelDevices:    "/dev/fuse",
+		cluster.LabelEgress:     "none",
+	} {
+		t.Run(label, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) {
+					s.Spec.Labels = map[string]string{cluster.LabelAllowPrivileged: "true"}
+				})
+				r.submit(safePart("db", 1))
+				r.editByHand("s_db", func(s *swarm.ServiceSpec) { cluster.RequestRestart(&s.TaskTemplate) })
+				if r.task("s_db").Files.From == "" {
+					t.Fatal("got fresh files after a restart, want those of the task before")
+				}
+
+				for _, options := range [][]specOption{{labeled(label, value)}, nil} {
+					before := r.task("s_db")
+					r.submit(safePart("db", 1, options...))
+					if after := r.task("s_db"); after.ID == before.ID || after.Files.From != "" {
+						t.Errorf("got task %s with the files of %q, want a new one with fresh files",
+							after.ID, after.Files.From)
+					}
+				}
+			})
+		})
+	}
 }

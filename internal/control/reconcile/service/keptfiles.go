@@ -34,7 +34,7 @@ func (b *planBuilder) inheritIdentity(t *cluster.Task) {
 	}
 
 	previous, ok := store.Get[*cluster.Task](b.snap, claim.Owner)
-	if ok && !previous.Moving && !previous.IsCanary() && cluster.SameContainer(&previous.Spec, &t.Spec) {
+	if ok && !previous.Moving && !previous.IsCanary() && t.MayInheritFilesOf(previous) {
 		t.Files = b.filesAfter(previous)
 	}
 }
