@@ -147,6 +147,21 @@ func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
 	return nil
 }
 
+// CheckDataChange returns a PermissionDenied error unless p may replace the data in a volume that a service mounts.
+// That takes the same rights as changing the service.
+func (p Person) CheckDataChange(snap *store.Snapshot, spec *swarm.ServiceSpec, volume string) error {
+	stack := spec.Labels[cluster.LabelStack]
+	if err := p.Check(Deploy, stack); err != nil || p.May(Administer, "") {
+		return err
+	}
+
+	if err := (fence{snap, stack}).checkConfined(spec); err != nil {
+		return denied("replacing the data in volume %s needs an admin, since service %s mounts it: %s",
+			volume, spec.Name, err)
+	}
+	return nil
+}
+
 func (f fence) checkRecord(e store.Event) error {
 	switch o := cmp.Or(e.New, e.Old).(type) {
 	case *cluster.Service:

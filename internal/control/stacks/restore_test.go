@@ -158,6 +158,46 @@ func TestRestoreIsRefusedBeforeAnythingStops(t *testing.T) {
 	}
 }
 
+func TestAnOperatorReplacesNoDataOfAnAdminOnlyService(t *testing.T) {
+	for name, test := range map[string]struct {
+		checkpoint string
+		request    shoalapi.StackRestore
+		isRefused  bool
+	}{
+		"emptying":  {"0", shoalapi.StackRestore{Empty: []string{"s_vault"}}, true},
+		"restoring": {"1h", shoalapi.StackRestore{}, true},
+		"keeping":   {"0", shoalapi.StackRestore{Keep: []string{"s_vault"}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				vault := safePart("vault", 1, writingTo("s_vault", test.checkpoint))
+				vault.Spec.TaskTemplate.ContainerSpec.CapabilityAdd = []string{"CAP_SYS_ADMIN"}
+				for version := 1; version <= 2; version++ {
+					s := cafe(version)
+					s.Services = append(s.Services, vault)
+					r.releaseCafe(s, 0)
+				}
+
+				test.request.OnlyPlans = true
+				_, err := r.stacks.RestoreStack(r.asOperator(), "s", test.request)
+				if test.isRefused {
+					r.wantMention(err, "volume s_vault needs an admin, since service s_vault mounts it")
+				} else if err != nil {
+					r.Errorf("got %v, want the operator's restore of the other volume", err)
+				}
+
+				test.request.OnlyPlans = false
+				before := r.Store.Index()
+				_, err = r.stacks.RestoreStack(r.asOperator(), "s", test.request)
+				if test.isRefused && (err == nil || r.Store.Index() != before) {
+					r.Errorf("got %v, want a refusal that writes nothing", err)
+				}
+				r.goBack(r.asAdmin(), test.request)
+			})
+		})
+	}
+}
+
 func TestRestoreThatFailsBeforeTheSwapChangesNothing(t *testing.T) {
 	for want, fail := range map[string]func(stackRig){
 		"no room": func(r stackRig) { r.answerFor("s_log", "no room") },

@@ -3,6 +3,7 @@ package stacks
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -26,6 +28,7 @@ import (
 // planRestore checks the volumes of a restore, and completes its plan. It returns nil for other submissions, and for a
 // restore without volumes. rehearsed has the restored specs, and changes the rollout that writes them.
 func (s *submission) planRestore(
+	ctx context.Context,
 	snap, rehearsed *store.Snapshot,
 	changes *cluster.Rollout,
 ) (*cluster.DataRestore, error) {
@@ -59,6 +62,9 @@ func (s *submission) planRestore(
 		}
 		if err := checkRestorable(snap, v, move, isNew); err != nil {
 			return nil, refusal("volume %s cannot be restored: %v", v.Name, err)
+		}
+		if err := checkRightsToData(ctx, snap, s.stack, v); err != nil {
+			return nil, err
 		}
 		if slices.ContainsFunc(r.records, func(other *cluster.Volume) bool { return other.ID == v.ID }) {
 			return nil, refusal("the restore point has two versions of volume %s for one node", v.Name)
@@ -250,6 +256,34 @@ func checkRestorable(snap *store.Snapshot, v *cluster.Volume, move *cluster.Volu
 
 	isThis := func(other *cluster.Volume) bool { return other.ID == v.ID }
 	return homes.Load(snap).GroupOf(v).Only(isThis).CheckVacancy(target)
+}
+
+// checkRightsToData keeps an operator from replacing the data of a service that only an admin may change. It need not
+// look at the restored specs: a change to such a spec is refused anyway.
+func checkRightsToData(ctx context.Context, snap *store.Snapshot, stack string, v *cluster.Volume) error {
+	who, isPerson := roles.PersonFrom(ctx)
+	if !isPerson {
+		return nil
+	}
+
+	for _, s := range snap.StackServices(stack) {
+		inForce, _ := s.InForce()
+		for _, version := range []*cluster.Service{s, inForce} {
+			if !mayMount(version, v) {
+				continue
+			}
+			if err := who.CheckDataChange(snap, &version.Spec, v.Name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// mayMount reports whether a task of the service mounts the volume, or would. A volume's name may contain the slot.
+func mayMount(s *cluster.Service, v *cluster.Volume) bool {
+	mountsInSlot := func(slot int) bool { return slices.Contains(homes.Names(homes.NextTask(s, slot)), v.Name) }
+	return mountsInSlot(1) || slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool { return mountsInSlot(u.Slot) })
 }
 
 // checkUnshared returns an error if a service outside the stack uses the volume. It does not name that service,

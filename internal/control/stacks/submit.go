@@ -254,7 +254,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	settled := sortOut(before, r, stack)
 	rollout.Order(r, written)
 	r.Checkpoint = sub.planCheckpoint(before, r, written)
-	r.Restore, err = sub.planRestore(before, rehearsal.snapshot(), r)
+	r.Restore, err = sub.planRestore(ctx, before, rehearsal.snapshot(), r)
 	if err != nil {
 		return err
 	}
