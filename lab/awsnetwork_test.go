@@ -159,7 +159,7 @@ func adaptToAWS(step pageStep) pageStep {
 
 // replaceStack destroys the stack, creates one with Restore=true, and returns the step that restores the swarm on it.
 func (v vpcLab) replaceStack(session *pageSession, restore pageStep) pageStep {
-	const up = "shoal up --yes --restore $PWD/backups --password-file password.txt"
+	const up = "shoal up --yes --restore $PWD-backups --password-file $PWD-password.txt"
 	for _, command := range []string{restore.command, up + " admin@" + v.Host(1).Addr} {
 		refusal := pageStep{command: command, lines: []string{"…", "…Restore=true…", "…"}}
 		if err := session.follow(v.t.Context(), refusal); err != nil {
