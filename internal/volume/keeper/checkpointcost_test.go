@@ -40,7 +40,8 @@ func TestCostOfACheckpoint(t *testing.T) {
 }
 
 func measureCheckpoints(t *testing.T, files, total, rounds int) {
-	s := newSwarm(t)
+	s := newSwarmIn(t, t.TempDir()) // on the usual tmpfs, every pass would read every file
+	s.addVolume("db")
 	local, err := s.a.store.Describe("db")
 	must(t, err)
 

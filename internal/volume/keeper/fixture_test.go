@@ -57,6 +57,7 @@ func waitFor(t *testing.T, what string, done func() bool) {
 // testSwarm has real keepers, stores and links. The test plays the managers, and containers only mount volumes.
 type testSwarm struct {
 	t       *testing.T
+	dir     string
 	a, b    *testNode
 	addrs   sync.Map     // node ID to the address of its listener
 	ahead   atomic.Int64 // time that has passed on top of the real one
@@ -100,10 +101,15 @@ func newSwarm(t *testing.T) *testSwarm {
 
 func newEmptySwarm(t *testing.T) *testSwarm {
 	t.Parallel()
+	return newSwarmIn(t, *nodesDir)
+}
+
+// newSwarmIn returns a swarm without volumes, whose nodes have their data below dir.
+func newSwarmIn(t *testing.T, dir string) *testSwarm {
 	ca, err := pki.NewAuthority(time.Now().Add(-time.Hour))
 	must(t, err)
 
-	s := &testSwarm{t: t, records: map[string]*cluster.Volume{}}
+	s := &testSwarm{t: t, dir: dir, records: map[string]*cluster.Volume{}}
 	s.a, s.b = s.newNode(ca, "a"), s.newNode(ca, "b")
 	s.a.start()
 	s.b.start()
@@ -119,7 +125,7 @@ func (s *testSwarm) newNode(ca *cluster.Authority, id string) *testNode {
 	identity, err := pki.NewIdentity(key, cert, ca.Cert)
 	must(s.t, err)
 
-	dir, err := os.MkdirTemp(*nodesDir, "keeper")
+	dir, err := os.MkdirTemp(s.dir, "keeper")
 	must(s.t, err)
 	s.t.Cleanup(func() { os.RemoveAll(dir) })
 
