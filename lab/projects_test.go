@@ -224,7 +224,9 @@ func (s *projectSite) tryBadRelease(release badRelease) (row projectRow) {
 	for _, undo := range undos {
 		undo()
 	}
-	if siteErr != nil {
+
+	// While a service stays at the bad release, a later undo would go back to before that.
+	if siteErr != nil || strings.Contains(row.command.output, "could not be rolled back completely") {
 		s.repair()
 	}
 	return row
