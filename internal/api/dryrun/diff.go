@@ -102,7 +102,7 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 		switch old, existed := store.Get[*cluster.Service](c.before, s.ID); {
 		case startsJobRun(c.before, s):
 			change.Action = "update"
-		case existed && !cluster.SameTasks(&old.Spec, &s.Spec):
+		case existed && old != s && !cluster.SameTasks(&old.Spec, &s.Spec): // a copy shares the unwritten records
 			change.Action = "update"
 			change.Notes = []string{"Only the order of a list changes, such as that of its mounts or secrets."}
 		case existed && old.AwaitsPromotion() && !s.AwaitsPromotion():
