@@ -43,7 +43,7 @@ func SameContainer(a, b *swarm.TaskSpec) bool {
 }
 
 // MayInheritFilesOf reports whether the task runs the same container as an earlier one, with the same privileges and
-// the same egress. Otherwise somebody who may enter only one of the two could leave files in the other, or read them.
+// the same egress. Otherwise an operator could leave files in a container that only an admin may enter, or read them.
 func (t *Task) MayInheritFilesOf(previous *Task) bool {
 	return SameContainer(&previous.Spec, &t.Spec) && reflect.DeepEqual(previous.Access, t.Access) &&
 		sameEgress(previous.Labels, t.Labels)

@@ -59,7 +59,7 @@ func (l *Ledger) findForExec(name string) (*Container, error) {
 	return c, nil
 }
 
-// NoteEntry records that somebody is about to run a command in a container, or to copy a file into it.
+// NoteEntry records that a user is about to run a command in a container, or to copy a file into it.
 func (l *Ledger) NoteEntry(id string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -164,7 +164,7 @@ func (d *oldData) expireUnvisited(ctx context.Context, v volume.Info) bool {
 	if !hasNewer && now < d.state.keepUntil[v.Name] {
 		return false
 	}
-	if d.keeper.store.Remove(ctx, v.Name, true) != nil { // somebody has a container on it
+	if d.keeper.store.Remove(ctx, v.Name, true) != nil { // a container uses it
 		return false
 	}
 

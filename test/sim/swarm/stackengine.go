@@ -121,7 +121,7 @@ func (e appEngine) Create(ctx context.Context, s engine.Spec) (string, []string,
 	return e.Engine.Create(ctx, s)
 }
 
-// Contacts counts a connection for a container through which somebody has written.
+// Contacts counts a connection for a container through which a visitor has written.
 func (e appEngine) Contacts(ctx context.Context, name string) (engine.Contacts, error) {
 	contacts, err := e.Engine.Contacts(ctx, name)
 	if _, wasVisited := e.oracle.visited.Load(name); wasVisited {

@@ -29,7 +29,7 @@ type stackOracle struct {
 	wholeAt   map[int]time.Time // by serial: when all servers of a release were last seen to run it
 	starts    int               // of containers, but for scheduled runs
 	data      appData
-	visited   sync.Map // has the IDs of the containers through which somebody has written
+	visited   sync.Map // has the IDs of the containers through which a visitor has written
 }
 
 func newStackOracle(app application) *stackOracle {
