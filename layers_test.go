@@ -39,15 +39,17 @@ type limit struct {
 // outside internal/ needs a row.
 var limits = []limit{
 	// Records know nothing of their storage, and the store nothing of Raft.
-	{"internal/cluster", []string{"internal/cluster/httproute/...", "internal/cluster/gap"}},
+	{"internal/cluster", []string{"internal/cluster/httproute/...", "internal/cluster/gap", "internal/cluster/sleep"}},
 	{"internal/cluster/gap", nil},
-	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute", "internal/cluster/gap"}},
+	{"internal/cluster/sleep", nil},
+	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute", "internal/cluster/gap",
+		"internal/cluster/sleep"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
-	{"internal/cluster/shoalapi", []string{"internal/cluster"}},
+	{"internal/cluster/shoalapi", []string{"internal/cluster", "internal/cluster/sleep"}},
 	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
 	{"internal/cluster/mask", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
-	{"internal/monitor/status", []string{"internal/cluster"}},
+	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/sleep"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},
@@ -68,12 +70,12 @@ var limits = []limit{
 	// An agent has no store and no implementation. It shares only the protocol with its manager.
 	{"internal/agent/...", []string{"internal/agent", "internal/cluster", "internal/cluster/httproute",
 		"internal/cluster/mask", "internal/cluster/template", "internal/engine", "internal/link/protocol",
-		"internal/network"}},
+		"internal/network", "internal/cluster/sleep"}},
 	// The edge's process knows nothing of records.
 	{"internal/edge/visitors", nil},
 	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/edge/visitors",
-		"internal/cluster/gap"}},
-	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog"}},
+		"internal/cluster/gap", "internal/cluster/sleep"}},
+	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/cluster/sleep"}},
 	{"internal/edge/accesslog", nil},
 	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},
 	// The runner knows no planner. A planner knows no other, except to ask where a task could go or what a slot needs.
@@ -81,7 +83,8 @@ var limits = []limit{
 	{"internal/control/reconcile/liveness", planner("internal/control/reconcile/service")},
 	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition",
-		"internal/cluster/gap")},
+		"internal/cluster/gap", "internal/cluster/sleep", "internal/control/depends")},
+	{"internal/control/reconcile/idle", planner("internal/cluster/sleep", "internal/control/depends")},
 	{"internal/control/reconcile/hold", planner("internal/control/depends", "internal/control/transition")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/placement", planner("internal/control/policy")},

@@ -29,6 +29,8 @@ type Explanation struct {
 	Image []string `json:",omitempty"`
 	// RolledBack lists the digests of that tag that no check takes again.
 	RolledBack []string `json:",omitempty"`
+	// Sleep says that the service is asleep, or why it is not. It is empty for a service that never sleeps.
+	Sleep string `json:",omitempty"`
 	// Canary is set while an update with canaries is under way. Only the leader fills in its Standing.
 	Canary *CanaryProgress `json:",omitempty"`
 }

@@ -92,6 +92,8 @@ func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
 	case FindShortLeaseFeature(spec).Level > 0:
 		return ShortLeaseFeature
+	case MaySleep(spec):
+		return SleepFeature
 	case FindCheckpointFeature(spec).Level > 0:
 		return FindCheckpointFeature(spec)
 	case FindNameFeature(spec).Level > 0:

@@ -192,6 +192,13 @@ var taskLabels = []LabelInfo{
 			"while Shoal replaces the service's last ready task",
 	},
 	{
+		Name:    "shoal.sleep-after",
+		Values:  "`10s` to `30d`, or `off`",
+		Default: "`off`",
+		Summary: "The service [sleeps](../guides/sleep.md) when its stack has not been used for this long, and the " +
+			"next request wakes it",
+	},
+	{
 		Name:    "shoal.canary",
 		Values:  "0 to 100",
 		Default: "`0`",

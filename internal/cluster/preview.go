@@ -76,6 +76,9 @@ type PreviewSpec struct {
 	Volumes []string `json:",omitempty"`
 	// Copy has the short names of further volumes to copy, even if they have a dump hook. It needs [Level6].
 	Copy []string `json:",omitempty"`
+
+	// SleepAfter is the [LabelSleepAfter] of all services of a preview, or 0 to keep that of the files. It needs [Level7].
+	SleepAfter time.Duration `json:",omitempty"`
 }
 
 // Normalize checks the rules for the previews of a stack, and gives them their stored form.
@@ -95,6 +98,8 @@ func (s *PreviewSpec) Normalize(parent string) error {
 		return invalidArgument("invalid --max %d: give 1 to %d", s.Max, maxPreviews)
 	case s.TTL < time.Second:
 		return invalidArgument("invalid --ttl %s: give a time such as 12h or 3d", s.TTL)
+	case !isValidSleepAfter(s.SleepAfter):
+		return invalidArgument("invalid --sleep-after %s: give 10s to 30d, or 0 to keep previews awake", s.SleepAfter)
 	case slices.ContainsFunc(s.Logins, func(line string) bool { return !previewLogin.MatchString(line) }):
 		return invalidArgument("a login needs a user without spaces, a colon and a bcrypt hash")
 	case slices.ContainsFunc(slices.Collect(maps.Values(s.Scrub)), isBlank):

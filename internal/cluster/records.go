@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster/gap"
+	"shoal.dev/shoal/internal/cluster/sleep"
 )
 
 // Swarm holds the swarm's settings, join tokens and public CA certificate. The epoch, level, switch, TLSInfo and
@@ -105,6 +106,8 @@ type Service struct {
 	Tag *TagStatus `json:",omitempty"`
 	// Gap is set while new connections wait for the service's next task. It is a hint of [Level7].
 	Gap gap.Gap `json:",omitzero"`
+	// Sleep is nil while the service is awake. It is a hint of [Level7]: without it, the prepared tasks start.
+	Sleep *sleep.State `json:",omitempty"`
 	// StoppedOn says where the service's tasks ran when all of them were last stopped on purpose, which deletes them. A
 	// node whose disk has filled up still takes them back. It is a hint of [Level7].
 	StoppedOn []SlotNode `json:",omitempty"`
@@ -320,6 +323,7 @@ func (s *Service) MergeState(from Object) {
 	s.Pulled = f.Pulled
 	s.Tag = f.Tag
 	s.Gap = f.Gap
+	s.Sleep = f.Sleep
 }
 
 // MergeState implements [Object].

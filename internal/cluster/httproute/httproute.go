@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/gap"
+	"shoal.dev/shoal/internal/cluster/sleep"
 )
 
 // Paths that the edge serves itself, for every host name.
@@ -57,6 +58,8 @@ type Service struct {
 	AccessLog LogMode `json:",omitempty"`
 	// Gap is set while requests wait for the service's next task. An older edge ignores it.
 	Gap gap.Gap `json:",omitzero"`
+	// Sleep is set for a service that may sleep. No service sleeps while an older edge serves.
+	Sleep sleep.Route `json:",omitzero"`
 }
 
 // Task identifies a backend in counts and logs.

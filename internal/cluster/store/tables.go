@@ -98,6 +98,7 @@ func newSchema() (s tableSet) {
 			}},
 			{name: byNodeEvents, value: nodeEventsReason},
 			{name: byHostPorts, value: hostPortsMark},
+			{name: bySleep, value: sleepMark},
 			{name: byStack, value: stackMark},
 		},
 		cluster.KindNode:  {{name: byManager, value: managerMark}, {name: byZoned, value: zonedMark}},

@@ -22,6 +22,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/network"
 )
@@ -282,7 +283,9 @@ type HeartbeatRequest struct {
 	// BusyTasks lists the IDs of the tasks that the node's edge no longer routes to, but still has open requests with.
 	// Managers below level 6 ignore it.
 	BusyTasks []string `json:",omitempty"`
-	// Changed means that one of the above has just changed. A task may be waiting for that before it stops.
+	// Use is nil unless the node has a part in a service that may sleep. Managers below level 7 ignore it.
+	Use *sleep.Report `json:",omitempty"`
+	// Changed means that one of the above has just changed. A task may be waiting for that before it stops or starts.
 	Changed bool `json:",omitempty"`
 	// Clock is the node's current time.
 	Clock time.Time `json:"Clock,omitzero"`
@@ -298,6 +301,8 @@ type HeartbeatResponse struct {
 	Clock time.Time `json:"Clock,omitzero"`
 	// Measure lists the IDs of the services whose usage the node should report, at most [MaxMeasured].
 	Measure []string `json:",omitempty"`
+	// Sleepers lists the IDs of the services with tasks on the node that may sleep, at most [MaxMeasured].
+	Sleepers []string `json:",omitempty"`
 }
 
 // MaxMeasured limits how many services a node is asked to measure.
@@ -334,8 +339,9 @@ type NodeContact struct {
 	// Age is the time since the contact, by the reporting manager's clock.
 	Age     time.Duration
 	Applied uint64
-	// BusyTasks is that of the node's last [HeartbeatRequest].
-	BusyTasks []string `json:",omitempty"`
+	// BusyTasks and Use are those of the node's last [HeartbeatRequest].
+	BusyTasks []string      `json:",omitempty"`
+	Use       *sleep.Report `json:",omitempty"`
 	// ClockOffset is how far the node's clock is ahead of the reporting manager's.
 	ClockOffset time.Duration `json:",omitempty"`
 	// Gone means that the node announced it is leaving the swarm.

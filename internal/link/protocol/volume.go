@@ -29,6 +29,10 @@ type Volume struct {
 	HomeAddr string `json:",omitempty"`
 	// InUse means that a service mounts the volume, even if none of its tasks runs.
 	InUse bool `json:",omitempty"`
+	// IsAsleep means that no task can run the volume's dump hook until its stack has woken. HasNewData means that the
+	// stack has been used since the last backup, and so will wake for the next one.
+	IsAsleep   bool `json:",omitempty"`
+	HasNewData bool `json:",omitempty"`
 	// ScaledAway means that the service runs with fewer replicas than it did, and no longer with this one.
 	ScaledAway bool `json:",omitempty"`
 	// Images is set for the target of a planned move, which fetches them before any task stops. It is also set for a

@@ -1,0 +1,40 @@
+package shoalapi
+
+import (
+	"time"
+
+	"shoal.dev/shoal/internal/cluster/sleep"
+)
+
+const (
+	// PathStackSleep returns a [StackSleep]. A POST puts the stack to sleep, although it has not been idle for long.
+	PathStackSleep Pattern = Prefix + "/stacks/{id}/sleep"
+	// PathStackWake takes a POST that wakes the stack, if it is asleep.
+	PathStackWake Pattern = Prefix + "/stacks/{id}/wake"
+)
+
+// SleepState is how far a stack is asleep.
+type SleepState string
+
+// The states of a stack that may sleep.
+const (
+	Awake         SleepState = "awake"
+	FallingAsleep SleepState = "falling asleep" // some of its tasks have yet to stop
+	Asleep        SleepState = "asleep"
+	Waking        SleepState = "waking" // it waits for memory, or some of its tasks have yet to start
+)
+
+// StackSleep describes the sleep of a stack.
+type StackSleep struct {
+	State SleepState
+	// Services names the services that sleep together. It is empty for a stack that never sleeps.
+	Services []string `json:",omitempty"`
+	// After is how long the stack must be idle before it sleeps.
+	After time.Duration `json:",omitempty"`
+	// Since is when the stack fell asleep or was asked to wake. It is zero while the stack is awake.
+	Since time.Time `json:",omitzero"`
+	// Cause says what wakes the stack.
+	Cause sleep.Cause `json:",omitempty"`
+	// Reason says why the stack is still awake, or cannot wake yet.
+	Reason string `json:",omitempty"`
+}
