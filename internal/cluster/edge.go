@@ -247,6 +247,9 @@ type EdgeRoute struct {
 	Running  uint64
 	Desired  uint64
 	Problems []string `json:",omitempty"`
+	// RequiresSignIn and InMaintenance say whether the edge asks for the team's sign-in, or shows a maintenance page.
+	RequiresSignIn bool `json:",omitempty"`
+	InMaintenance  bool `json:",omitempty"`
 	// Certificate is one of the constants below.
 	Certificate string
 	NotAfter    time.Time `json:",omitzero"`

@@ -90,6 +90,8 @@ func FindListFeature(spec *swarm.ServiceSpec) Feature {
 // zero for a new service. A list always counts, since an older leader may have stored it without closing anything.
 func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	switch lists, name := FindListFeature(spec), FindLevel4Feature(&spec.TaskTemplate); {
+	case RequiresSignIn(spec.Labels):
+		return SignInFeature
 	case FindShortLeaseFeature(spec).Level > 0:
 		return ShortLeaseFeature
 	case MaySleep(spec):

@@ -19,6 +19,10 @@ const (
 // RolePreviewer is that of an operator in a stack's previews, and none in the stack. It needs [Level5].
 const RolePreviewer Role = "previewer"
 
+// RoleVisitor passes the sign-in before a stack's sites, as every other role does, and may do nothing else. It needs
+// [Level7].
+const RoleVisitor Role = "visitor"
+
 // Grant gives a role for all stacks or some. Its form is ROLE, ROLE:STACK or ROLE:PREFIX*.
 type Grant string
 
@@ -72,7 +76,7 @@ func parseGrant(text string) (Grant, error) {
 	prefix := strings.TrimSuffix(pattern, "*")
 
 	switch {
-	case role != RoleViewer && role != RoleOperator && role != RoleAdmin && role != RolePreviewer:
+	case !slices.Contains([]Role{RoleViewer, RoleOperator, RoleAdmin, RolePreviewer, RoleVisitor}, role):
 		return "", invalidArgument("invalid role %q: use viewer, operator or admin, or ROLE:STACK", text)
 	case !limited || pattern == "*":
 		return Grant(role), nil

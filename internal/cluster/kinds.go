@@ -41,6 +41,7 @@ var kindTable = []struct {
 	{KindPreviewRules, func() Object { return &PreviewRules{} }, Level5},
 	{KindPreview, func() Object { return &Preview{} }, Level5},
 	{KindVariables, func() Object { return &Variables{} }, Level6},
+	{KindMaintenance, func() Object { return &Maintenance{} }, Level7},
 }
 
 // Kinds lists every kind of record.

@@ -22,6 +22,19 @@ var trafficLabels = []LabelInfo{
 		Summary: "Passes [empty path segments](edge.md#paths) to the tasks",
 	},
 	{
+		Name:    "shoal.http.sign-in",
+		Choices: trueOrFalse,
+		Default: "`false`",
+		Summary: "Puts [the team's sign-in](../guides/signing-in.md#put-the-sign-in-before-a-site) before all routes to " +
+			"the service",
+		Part: PartRoutes,
+		Restriction: &Restriction{
+			Widens: endsSignIn,
+			Risk:   "anybody could visit %s without signing in",
+			Keep:   LabelSignIn + "=true",
+		},
+	},
+	{
 		Name:    "shoal.edge",
 		Choices: trueOrFalse,
 		Default: "Depends on the routing labels",

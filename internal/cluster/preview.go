@@ -63,6 +63,9 @@ type PreviewSpec struct {
 	Shared []string `json:",omitempty"`
 	// Logins has lines of an htpasswd file. If there are any, each route of a preview asks for one.
 	Logins []string `json:",omitempty"`
+	// SignIn puts the team's sign-in before each route of a preview, in place of Logins. A request without it keeps the
+	// stored value, so that an older client cannot lift it. It needs [Level7].
+	SignIn *bool `json:",omitempty"`
 	// Egress is the widest [LabelEgress] of builds and of previews without data, and DataEgress that of the others.
 	Egress     string `json:",omitempty"`
 	DataEgress string `json:",omitempty"`
@@ -80,6 +83,12 @@ type PreviewSpec struct {
 	// SleepAfter is the [LabelSleepAfter] of all services of a preview, or 0 to keep that of the files. It needs [Level7].
 	SleepAfter time.Duration `json:",omitempty"`
 }
+
+// RequiresSignIn reports whether previews are behind the team's sign-in.
+func (s PreviewSpec) RequiresSignIn() bool { return s.SignIn != nil && *s.SignIn }
+
+// HasLogin reports whether previews ask their visitors for a password, or for the team's sign-in.
+func (s PreviewSpec) HasLogin() bool { return len(s.Logins) > 0 || s.RequiresSignIn() }
 
 // Normalize checks the rules for the previews of a stack, and gives them their stored form.
 func (s *PreviewSpec) Normalize(parent string) error {

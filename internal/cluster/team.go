@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"crypto/x509"
-	"encoding/hex"
 	"net"
 	"net/mail"
 	"net/url"
@@ -16,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/tokentext"
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
@@ -139,6 +138,8 @@ type Session struct {
 	Bearer bool `json:",omitempty"`
 	// Code marks the one-time code of `shoal context login`, which opens nothing. It belongs to [Level4].
 	Code bool `json:",omitempty"`
+	// SiteKey signs the codes and cookies with which a browser's session enters sites. It is a hint of [Level7].
+	SiteKey string `json:",omitempty"`
 }
 
 // Audit records who changed one object, at CreatedAt. IDs sort by age.
@@ -225,10 +226,7 @@ type SignIn struct {
 }
 
 // HashToken returns the form in which a random token is stored.
-func HashToken(token string) string {
-	sum := sha256.Sum256([]byte(token))
-	return hex.EncodeToString(sum[:])
-}
+func HashToken(token string) string { return tokentext.Hash(token) }
 
 // ParseAccountName returns an account's ID: USER, group:GROUP, mail:ADDRESS, token:NAME or ci:NAME. Only groups are
 // case-sensitive.
@@ -295,6 +293,12 @@ func (a *Account) String() string { return "account " + a.ID }
 
 // GoString keeps the hashes out of %#v.
 func (a *Account) GoString() string { return a.String() }
+
+// String describes the record without revealing its key.
+func (s *Session) String() string { return "session of " + s.Name }
+
+// GoString keeps the key out of %#v.
+func (s *Session) GoString() string { return s.String() }
 
 // Via returns how the person signed in.
 func (s *Session) Via() string {

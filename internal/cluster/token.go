@@ -3,33 +3,25 @@ package cluster
 import (
 	"crypto/rand"
 	"crypto/sha256"
-	"encoding/base64"
-	"encoding/binary"
 	"encoding/hex"
-	"hash/crc32"
 	"net"
 	"strings"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster/tokentext"
 )
 
 const (
 	// MaxTokenLifetime is the longest that a token of `shoal token create` lasts.
 	MaxTokenLifetime = 365 * 24 * time.Hour
-	// maxTokenAddresses limits the addresses in a token's text.
-	maxTokenAddresses = 8
 
-	tokenTextPrefix = "shoal_"
-	maxTokenText    = 4096
-	pinPrefix       = "sha256:"
+	pinPrefix = "sha256:"
 )
 
 var errInvalidToken = invalidArgument("invalid token: it is incomplete, or not one of Shoal's")
 
 // Token is what a client of the team's listener sends as its bearer. Only the secret matters to the listener; the
 // rest lets a client find the swarm and recognize it.
-//
-// Its text is "shoal_" and, in base64url: the CRC-32 of the rest, the pin's length, the pin, and then the secret and
-// the addresses, separated by blanks.
 type Token struct {
 	Secret string
 	// Addresses lists the listener as HOST:PORT, in the order in which to try them.
@@ -49,12 +41,7 @@ func (t Token) SessionID() string { return HashToken(t.Secret) }
 // Text returns the form that [ParseToken] reads. It includes the secret.
 func (t Token) Text() string {
 	pin, _ := hex.DecodeString(strings.TrimPrefix(t.Pin, pinPrefix)) // made by PinOf or ParsePin
-	words := append([]string{t.Secret}, t.Addresses[:min(len(t.Addresses), maxTokenAddresses)]...)
-
-	body := append([]byte{byte(len(pin))}, pin...)
-	body = append(body, strings.Join(words, " ")...)
-	data := append(binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(body)), body...)
-	return tokenTextPrefix + base64.RawURLEncoding.EncodeToString(data)
+	return tokentext.Format(tokentext.Parts{Secret: t.Secret, Addresses: t.Addresses, Pin: pin})
 }
 
 // String describes the token without its secret.
@@ -65,34 +52,15 @@ func (t Token) GoString() string { return t.String() }
 
 // ParseToken reads a token's text, with or without white space around it. Its error does not quote the text.
 func ParseToken(text string) (Token, error) {
-	encoded, ok := strings.CutPrefix(strings.TrimSpace(text), tokenTextPrefix)
-	if !ok || len(encoded) > maxTokenText {
+	parts, ok := tokentext.Parse(text)
+	if !ok {
 		return Token{}, errInvalidToken
 	}
 
-	data, err := base64.RawURLEncoding.DecodeString(encoded)
-	if err != nil || len(data) <= crc32.Size || binary.BigEndian.Uint32(data) != crc32.ChecksumIEEE(data[crc32.Size:]) {
-		return Token{}, errInvalidToken
+	t := Token{Secret: parts.Secret, Addresses: parts.Addresses}
+	if len(parts.Pin) > 0 {
+		t.Pin = pinPrefix + hex.EncodeToString(parts.Pin)
 	}
-
-	var t Token
-	switch pinLength, rest := int(data[crc32.Size]), data[crc32.Size+1:]; {
-	case pinLength == 0:
-		data = rest
-	case pinLength == sha256.Size && len(rest) >= pinLength:
-		t.Pin = pinPrefix + hex.EncodeToString(rest[:pinLength])
-		data = rest[pinLength:]
-	default:
-		return Token{}, errInvalidToken
-	}
-
-	words := strings.Fields(string(data))
-	if len(words) == 0 || len(words) > 1+maxTokenAddresses {
-		return Token{}, errInvalidToken
-	}
-
-	t.Secret = words[0]
-	t.Addresses = append(t.Addresses, words[1:]...)
 	return t, nil
 }
 

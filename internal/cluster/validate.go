@@ -39,7 +39,7 @@ func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 		validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
 		validateSites, validateDNSNames, validateAlertLabel, validateHooks, validateGPUs, validateTagCheck,
 		validateCanaries, validateEgress, validateListLabels, validateTogether, validateFixedAddresses,
-		validateReadyLabels, validateSleepLabel,
+		validateReadyLabels, validateSleepLabel, validateSignIn,
 	} {
 		if err := check(&spec); err != nil {
 			return err

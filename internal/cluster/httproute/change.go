@@ -18,6 +18,8 @@ type Change struct {
 	Tasks        *MapChange[netip.Addr, Task]     `json:",omitempty"`
 	Certificates *MapChange[string, KeyPair]      `json:",omitempty"`
 	Challenges   *MapChange[string, Challenge]    `json:",omitempty"`
+	Maintenance  *MapChange[string, Maintenance]  `json:",omitempty"`
+	Visitors     *MapChange[string, Visitor]      `json:",omitempty"`
 	// Rest holds all other fields, if one of them has changed. They must not grow with the number of routes.
 	Rest *Config `json:",omitempty"`
 }
@@ -45,6 +47,8 @@ func Diff(old, next *Config) *Change {
 		Tasks:        diffMaps(old.Tasks, next.Tasks, equal),
 		Certificates: diffMaps(old.Certificates, next.Certificates, equal),
 		Challenges:   diffMaps(old.Challenges, next.Challenges, equal),
+		Maintenance:  diffMaps(old.Maintenance, next.Maintenance, deepEqual),
+		Visitors:     diffMaps(old.Visitors, next.Visitors, deepEqual),
 	}
 	if rest := next.rest(); !reflect.DeepEqual(rest, old.rest()) {
 		ch.Rest = rest
@@ -82,6 +86,8 @@ func (ch *Change) Apply(old *Config) (*Config, error) {
 	c.Tasks = ch.Tasks.apply(old.Tasks)
 	c.Certificates = ch.Certificates.apply(old.Certificates)
 	c.Challenges = ch.Challenges.apply(old.Challenges)
+	c.Maintenance = ch.Maintenance.apply(old.Maintenance)
+	c.Visitors = ch.Visitors.apply(old.Visitors)
 	return &c, nil
 }
 
@@ -90,7 +96,7 @@ func (c *Config) rest() *Config {
 	rest := *c
 	rest.Routes = nil
 	rest.Backends, rest.ExposedPorts, rest.Services, rest.Tasks = nil, nil, nil, nil
-	rest.Certificates, rest.Challenges = nil, nil
+	rest.Certificates, rest.Challenges, rest.Maintenance, rest.Visitors = nil, nil, nil, nil
 	return &rest
 }
 
@@ -149,6 +155,8 @@ func applyRuns(runs []RouteRun, old []Route) ([]Route, error) {
 }
 
 func equal[V comparable](a, b V) bool { return a == b }
+
+func deepEqual[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
 
 func diffMaps[K comparable, V any](old, next map[K]V, same func(a, b V) bool) *MapChange[K, V] {
 	if reflect.ValueOf(old).UnsafePointer() == reflect.ValueOf(next).UnsafePointer() {

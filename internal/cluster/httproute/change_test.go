@@ -20,7 +20,11 @@ func drawConfig(t *rapid.T) *Config {
 		Tasks:        rapid.MapOf(addr, rapid.Map(name, func(s string) Task { return Task{ID: s} })).Draw(t, "tasks"),
 		Certificates: rapid.MapOf(name, pair).Draw(t, "certificates"),
 		Challenges:   rapid.MapOf(name, rapid.Just(Challenge{Token: "t"})).Draw(t, "challenges"),
-		Token:        name.Draw(t, "token"),
+		Maintenance: rapid.MapOfN(name, rapid.Map(name, func(s string) Maintenance { return Maintenance{Page: s} }), 1, 3).
+			Draw(t, "maintenance"),
+		Visitors: rapid.MapOfN(name, rapid.Map(name, func(s string) Visitor { return Visitor{Visits: []string{s}} }), 1, 3).
+			Draw(t, "visitors"),
+		Token: name.Draw(t, "token"),
 	}
 	for _, name := range rapid.SliceOfDistinct(name, rapid.ID).Draw(t, "routes") {
 		c.Routes = append(c.Routes, Route{Name: name, Blocked: rapid.IntRange(0, 4).Draw(t, "blocked") == 0})

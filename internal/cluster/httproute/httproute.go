@@ -41,6 +41,12 @@ type Config struct {
 	// Certificates and Challenges are keyed by host name.
 	Certificates map[string]KeyPair
 	Challenges   map[string]Challenge
+	// Maintenance is keyed by stack. It has the stacks that are in maintenance, and those that are being restored.
+	Maintenance map[string]Maintenance `json:",omitempty"`
+	// Visitors is keyed by [VisitorID]. It and Console, the origin of the team's console, are set only while a route
+	// has an [Access].
+	Visitors map[string]Visitor `json:",omitempty"`
+	Console  string             `json:",omitempty"`
 	// TrustedProxies may name the client, in forwarding headers or with the PROXY protocol.
 	TrustedProxies []netip.Prefix
 	// Cloudflare holds the subnets of proxies that pass clients' headers on. Only what they add themselves counts.
@@ -123,6 +129,8 @@ type Route struct {
 	// Blocked makes the route respond with 503. Leaving out a route whose login is missing would pass its requests to
 	// a broader route that has none.
 	Blocked bool `json:",omitempty"`
+	// Access comes with Blocked, so that an edge or a daemon that does not know it serves nothing on the route.
+	Access Access `json:",omitzero"`
 	// Preview is set for the routes of a preview. An edge that ignores it asks each request for the password.
 	Preview Preview `json:",omitzero"`
 }

@@ -2,7 +2,6 @@ package preview
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"strconv"
 
@@ -15,16 +14,8 @@ import (
 
 // isPublicPort reports whether a service's labels publish the port to every client and on every address.
 func isPublicPort(serviceLabels map[string]string, port swarm.PortConfig) bool {
-	publishing, err := cluster.PortPublishingOf(serviceLabels)
 	isOnBalancer, _ := strconv.ParseBool(cmp.Or(serviceLabels[cluster.LabelBalancer], "true"))
-	if err != nil || !isOnBalancer {
-		return false
-	}
-
-	options, _ := publishing.For(port)
-	isWildcard := func(at netip.Prefix) bool { return at.Bits() == 0 }
-	isOnEveryAddress := !options.IsRestricted() || slices.ContainsFunc(options.At, isWildcard)
-	return isOnEveryAddress && options.Sources() == reach.Anyone
+	return isOnBalancer && cluster.IsPublishedToEverybody(serviceLabels, port)
 }
 
 // LosesRoutes reports whether a service's routes would admit visitors whom its parent keeps out.

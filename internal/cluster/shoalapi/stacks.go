@@ -174,6 +174,8 @@ type Stack struct {
 	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].
 	IsProtected bool `json:",omitempty"`
+	// Maintenance is set while the stack's routes are in maintenance.
+	Maintenance *StackMaintenance `json:",omitempty"`
 	// DataMark is the last migration that the running code needs. It is zero for a stack without migrations.
 	DataMark cluster.DataMark `json:"DataMark,omitzero"`
 	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.
@@ -212,6 +214,8 @@ type StackService struct {
 	Findings []cluster.Finding `json:",omitempty"`
 	// IsDown means that the service should serve, and has no task that runs and can be reached.
 	IsDown bool `json:",omitempty"`
+	// RequiresSignIn means that the edge admits only visitors who have signed in to the team's console.
+	RequiresSignIn bool `json:",omitempty"`
 	// WaitsFor says what the rollout waits for before it changes the service.
 	WaitsFor string `json:",omitempty"`
 	// Revision is the number of the newest revision with the spec that its replicas get. It is 0 if the service was

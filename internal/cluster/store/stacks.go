@@ -38,3 +38,18 @@ func stackMark(o cluster.Object) string {
 	_, stack := cluster.SubjectOf(o)
 	return stack
 }
+
+// Maintenance returns the record of a stack whose routes are in maintenance, or nil.
+func (s *Snapshot) Maintenance(stack string) *cluster.Maintenance {
+	if m, ok := Get[*cluster.Maintenance](s, stack); ok && m.IsOn {
+		return m
+	}
+	return nil
+}
+
+// RequiresSignIn reports whether the team's sign-in is before a service's routes, by its label or by the rules of its
+// preview.
+func (s *Snapshot) RequiresSignIn(service *cluster.Service) bool {
+	p := s.PreviewOf(service)
+	return cluster.RequiresSignIn(service.Spec.Labels) || (p != nil && s.PreviewRules(p.Parent).RequiresSignIn())
+}
