@@ -63,6 +63,9 @@ type BackupPlace struct {
 	Spec BackupPlaceSpec
 	// Password opens all backups. It is not a secret of the swarm, where one rotation would lose it.
 	Password string
+	// CreationError says why a key rotation could not create the repository, which the next update then creates. It is
+	// a hint of [Level7].
+	CreationError string `json:",omitempty"`
 
 	// Cover, Generation and Saves need [Level5]. Saves is the state part.
 	Cover BackupCover `json:"Cover,omitzero"`
