@@ -39,7 +39,9 @@ type limit struct {
 // outside internal/ needs a row.
 var limits = []limit{
 	// Records know nothing of their storage, and the store nothing of Raft.
-	{"internal/cluster", []string{"internal/cluster/httproute/...", "internal/cluster/gap", "internal/cluster/sleep"}},
+	{"internal/cluster", []string{"internal/cluster/httproute/...", "internal/cluster/gap", "internal/cluster/sleep",
+		"internal/cluster/tokentext"}},
+	{"internal/cluster/tokentext", nil},
 	{"internal/cluster/gap", nil},
 	{"internal/cluster/sleep", nil},
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute", "internal/cluster/gap",
@@ -74,7 +76,7 @@ var limits = []limit{
 	// The edge's process knows nothing of records.
 	{"internal/edge/visitors", nil},
 	{"internal/edge/proxy", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/edge/visitors",
-		"internal/cluster/gap", "internal/cluster/sleep"}},
+		"internal/cluster/gap", "internal/cluster/sleep", "internal/cluster/tokentext"}},
 	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/cluster/sleep"}},
 	{"internal/edge/accesslog", nil},
 	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},
@@ -97,7 +99,7 @@ var limits = []limit{
 	{"internal/api/httpapi/compat", nil},
 	// The console reads records, and changes them only through the API.
 	{"internal/api/console", []string{"internal/api/...", "internal/cluster", "internal/cluster/shoalapi",
-		"internal/cluster/store", "internal/control/roles"}},
+		"internal/cluster/store", "internal/cluster/httproute", "internal/control/roles"}},
 
 	// The simulator has no kernel, no container and no wiring.
 	{"test/sim", []string{"internal/agent", "internal/cluster/...", "internal/control/...", "internal/engine",

@@ -71,6 +71,7 @@ func (x *exchange) count(status int) {
 	}
 
 	switch {
+	case x.turnedAway != "":
 	case x.backend != nil:
 		x.backend.tally.Load().add(x.status, x.latency)
 	case x.route != nil:

@@ -37,7 +37,9 @@ type exchange struct {
 	forwardedFor []string
 	// caller is the stack of the preview whose own task has sent the request, or "".
 	caller       string
-	loginCookies []string // those of previews, as NAME=VALUE
+	loginCookies []string // the edge's own, as NAME=VALUE
+	// turnedAway says why the edge has responded by itself, as planned. Such a request does not count for its service.
+	turnedAway string
 	// editors change the response's headers, the last one first.
 	editors []func(http.Header)
 

@@ -156,6 +156,8 @@ func (x *exchange) describeFailure() string {
 		return ""
 	case !x.returned:
 		return "the task broke off its response"
+	case x.turnedAway != "":
+		return x.turnedAway
 	case errors.Is(x.err, errNoTasks):
 		return errNoTasks.Error()
 	case x.err != nil && x.backend == nil:
@@ -164,7 +166,7 @@ func (x *exchange) describeFailure() string {
 		return errNotConnected.Error()
 	case x.err != nil:
 		return "no valid response from the task"
-	case x.route != nil && x.route.spec.Blocked:
+	case x.route != nil && x.route.spec.IsBlocked():
 		return "the route is blocked: see 'shoal edge ls'"
 	}
 	return ""

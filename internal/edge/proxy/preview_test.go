@@ -5,6 +5,7 @@ import (
 	"net"
 	"regexp"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
@@ -27,13 +28,13 @@ func TestPreviewLoginLeavesAuthorizationToTheTask(t *testing.T) {
 	e.expect("GET /"+bearer, "401 Unauthorized", "!Set-Cookie")
 
 	first := e.expect("GET /"+password, "200 OK", "Domain=p.test", "HttpOnly", "!> Authorization")
-	withCookie := "GET /\nCookie: own=1; " + regexp.MustCompile(loginCookiePrefix+`[^;]+`).FindString(first)
+	withCookie := "GET /\nCookie: own=1; " + regexp.MustCompile(previewCookiePrefix+`[^;]+`).FindString(first)
 	e.expect(withCookie+bearer, "> Authorization: Bearer t", "> Cookie: own=1\n", "Cache-Control: private")
 	e.expect(withCookie+password, "200 OK", "!> Authorization")
 	e.expect(withCookie+"0", "401 Unauthorized")
 
 	route := &e.config.Routes[0]
-	expired := newPreviewLogin(route.Preview, route.Middlewares[0].BasicAuth, nil).signCookie(1)
+	expired := httproute.Sign(newPreviewLogin(route.Preview, route.Middlewares[0].BasicAuth, nil).key, time.Unix(1, 0))
 	e.expect("GET /\nCookie: shoal_preview_shop--a="+expired, "401 Unauthorized")
 
 	const preflight = "OPTIONS /\nAccess-Control-Request-Method: PUT\nOrigin: https://"
@@ -46,7 +47,7 @@ func TestPreviewLoginLeavesAuthorizationToTheTask(t *testing.T) {
 
 	route.Middlewares, route.Preview = nil, httproute.Preview{}
 	e.apply()
-	e.expect(withCookie, "200 OK", "!"+loginCookiePrefix)
+	e.expect(withCookie, "200 OK", "!"+previewCookiePrefix)
 }
 
 func TestPreviewCallsOnlyItsOwnRoutes(t *testing.T) {

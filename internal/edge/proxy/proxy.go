@@ -6,7 +6,8 @@
 // chooses which clients to drop when memory or connections run out. count.go counts each request, in the memory
 // that tally.go keeps. canary.go draws between a service's canaries and its old tasks. log.go gives each request
 // an ID, and a line in the access log. busy.go tells which removed tasks still have open requests, and queue.go lets
-// requests wait for a service's next task.
+// requests wait for a service's next task. On a route that has them, access.go checks the team's sign-in (signin.go)
+// and the stack's maintenance (maintenance.go) before the middlewares.
 //
 // # The direct path
 //
@@ -39,6 +40,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/edge/accesslog"
@@ -59,6 +61,10 @@ type Proxy struct {
 
 	plainCalls, secureCalls *previewListener
 
+	visits      visitSet
+	spentCodes  codeSet
+	visitorWait time.Duration
+
 	configureMu sync.Mutex
 	removed     map[*backend]string // the task IDs of former backends with open requests; guarded by configureMu
 }
@@ -73,6 +79,7 @@ type table struct {
 	retired  []*upstream // of earlier tables, while requests wait at them
 	crowds   map[trialKey]*visitors.Crowd
 	keyPairs map[httproute.KeyPair]keyPairLoader
+	replaced chan struct{} // closed when a newer table serves
 }
 
 // route is a compiled Route. It is reused while its spec is unchanged, so that rate limits keep their counts.
@@ -89,7 +96,8 @@ func New(log *slog.Logger) *Proxy {
 	p := &Proxy{log: log, bodies: newBodySpace(), accessLog: accesslog.NewBuffer()}
 	p.plainCalls, p.secureCalls = newPreviewListener(), newPreviewListener()
 	p.removed = map[*backend]string{}
-	p.table.Store(&table{config: &httproute.Config{}})
+	p.visitorWait = defaultVisitorWait
+	p.table.Store(&table{config: &httproute.Config{}, replaced: make(chan struct{})})
 	return p
 }
 
@@ -99,7 +107,7 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	defer p.configureMu.Unlock()
 
 	old := p.table.Load()
-	t := &table{config: c, keyPairs: keyPairLoaders(c, old)}
+	t := &table{config: c, keyPairs: keyPairLoaders(c, old), replaced: make(chan struct{})}
 	if err := t.compileRoutes(old, p.log); err != nil {
 		return err
 	}
@@ -108,6 +116,7 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	t.assignBackends(old.backends)
 	p.tallies.assignTallies(t)
 	p.table.Store(t)
+	close(old.replaced)
 
 	for key, b := range old.backends {
 		if t.backends[key] != nil {
@@ -121,6 +130,7 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	}
 
 	t.adoptQueues(old)
+	p.visits.endIf(func(v *visit) bool { return !t.allows(v) })
 	return nil
 }
 
@@ -158,7 +168,7 @@ func (r *route) compile(log *slog.Logger) (err error) {
 		return err
 	}
 
-	if r.spec.Blocked {
+	if r.spec.IsBlocked() {
 		r.handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			respond(w, http.StatusServiceUnavailable)
 		})
@@ -179,6 +189,9 @@ func (r *route) compile(log *slog.Logger) (err error) {
 		}
 	}
 
+	if r.spec.Access != (httproute.Access{}) {
+		r.handler = checkAccess(&r.spec, r.handler)
+	}
 	return nil
 }
 
@@ -321,6 +334,11 @@ func (x *exchange) serve(r *http.Request) {
 		return
 	}
 
+	if x.table.config.Console != "" && x.request.Path == httproute.SignInPath && x.caller == "" {
+		x.serveSignIn(r)
+		return
+	}
+
 	x.route = x.table.choose(x, &x.request)
 	if x.caller != "" && x.route != nil && x.route.spec.Preview.Stack != x.caller {
 		x.route = nil // a preview's task reaches no other site this way
@@ -366,12 +384,14 @@ func (t *table) choose(x *exchange, r *httproute.Request) *route {
 // since a login for /admin over one is void if the route for / serves /admin over the other.
 func (r *route) protects(broad *route) bool {
 	shared := func(service string) bool { return slices.Contains(broad.spec.Upstream.Services, service) }
-	return r.restricted() && !broad.restricted() && r.spec.Rule != broad.spec.Rule &&
-		slices.ContainsFunc(r.spec.Upstream.Services, shared)
+
+	// The sign-in counts by itself, or adding it to both routes would void the other checks of r.
+	isStricter := (r.restricted() && !broad.restricted()) || (r.spec.Access.SignIn && !broad.spec.Access.SignIn)
+	return isStricter && r.spec.Rule != broad.spec.Rule && slices.ContainsFunc(r.spec.Upstream.Services, shared)
 }
 
 func (r *route) restricted() bool {
-	return r.spec.Blocked || slices.ContainsFunc(r.spec.Middlewares, func(m httproute.Middleware) bool {
+	return r.spec.IsBlocked() || slices.ContainsFunc(r.spec.Middlewares, func(m httproute.Middleware) bool {
 		return m.BasicAuth != nil || m.ForwardAuth != nil || m.IPAllowList != nil
 	})
 }

@@ -305,6 +305,12 @@ type errorHandler func(http.ResponseWriter, *http.Request, error)
 func newErrorHandler(logger *slog.Logger) errorHandler {
 	sometimes := &rate.Sometimes{Interval: errorLogInterval}
 	return func(w http.ResponseWriter, r *http.Request, err error) {
+		if errors.Is(err, errNoTasks) {
+			if m, isPlanned := exchangeOf(r).findPlannedOutage(); isPlanned {
+				exchangeOf(r).respondInMaintenance(w, m)
+				return
+			}
+		}
 		if r.Context().Err() == nil {
 			sometimes.Do(func() { logger.Warn("the edge cannot forward a request", "error", err) })
 		}

@@ -65,10 +65,14 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 
 	err := cmp.Or(src.err, r.addPreviewLogin(&e.Route, src),
 		r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
+	if err == nil {
+		err = r.addSignIn(e)
+	}
+
 	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m httproute.Middleware) bool { return m.Chain != nil })
 	if err != nil {
 		e.Route.Blocked = true
-		e.Route.Middlewares = nil
+		e.Route.Middlewares, e.Route.Access = nil, httproute.Access{}
 		e.Problem = "responds with 503: " + err.Error()
 	}
 	if d, ok := errors.AsType[disagreementError](err); ok {
@@ -86,9 +90,10 @@ func (r *resolver) addPreviewLogin(route *httproute.Route, src source) error {
 	}
 
 	route.Preview = httproute.Preview{Stack: p.ID, HostSuffix: p.HostSuffix()}
-	switch logins := r.snap.PreviewRules(p.Parent).Logins; {
-	case len(logins) > 0:
-		login := &httproute.BasicAuth{Users: logins, Realm: "previews of " + p.Parent, RemoveHeader: true}
+	switch rules := r.snap.PreviewRules(p.Parent); {
+	case rules.RequiresSignIn(): // see addSignIn
+	case len(rules.Logins) > 0:
+		login := &httproute.BasicAuth{Users: rules.Logins, Realm: "previews of " + p.Parent, RemoveHeader: true}
 		route.Middlewares = append(route.Middlewares, httproute.Middleware{BasicAuth: login})
 		route.Preview.CookieKey = p.Mark
 	case p.HasData() || p.State == cluster.PreviewEnding:

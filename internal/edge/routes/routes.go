@@ -19,7 +19,7 @@ import (
 )
 
 // Table lists the routes of a swarm in order of precedence. It depends on the specs of the services, the edge and the
-// console, on the own certificates, and on the [TraefikConfig].
+// console, on the own certificates, on the stacks' maintenance, and on the [TraefikConfig].
 type Table []*Entry
 
 // Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
@@ -103,6 +103,7 @@ func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Tabl
 		}
 	}
 
+	table.assignMaintenance(snap)
 	table.assignWildcards(snap)
 	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
 	if c := snap.Console(); c != nil {
@@ -175,7 +176,7 @@ func (t Table) CertificateHosts() map[string]bool {
 	return hosts
 }
 
-// Config returns the configuration of all edges. The edge must be enabled in snap.
+// Config returns the configuration of all edges, without its visitors. The edge must be enabled in snap.
 func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config {
 	c := &httproute.Config{
 		Backends:       map[string][]netip.Addr{},
@@ -209,6 +210,7 @@ func (t Table) Config(snap *store.Snapshot, backends Backends) *httproute.Config
 		c.Cloudflare = reach.CloudflareSubnets()
 	}
 
+	addAccess(c, snap)
 	return t.WithCertificates(c, snap)
 }
 
@@ -243,7 +245,7 @@ func Outdates(e store.Event) bool {
 		return e.Old != nil && e.New != nil // the edge's is neither new nor removed, and a rotation renames it
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole ||
-		e.Kind == cluster.KindOwnCertificate || e.Kind == cluster.KindPreviewRules
+		e.Kind == cluster.KindOwnCertificate || e.Kind == cluster.KindPreviewRules || changesAccess(e)
 }
 
 // keepsRoutes reports whether the event changes a service in nothing that a table depends on, as scaling does.

@@ -1,0 +1,130 @@
+package routes
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// addSignIn puts the team's sign-in before a route if its owner asks for that, or a service behind it does. So no other
+// service's router leads around a sign-in.
+func (r *resolver) addSignIn(e *Entry) error {
+	access := &e.Route.Access
+	for _, name := range append([]string{e.Service}, e.Route.Upstream.Services...) {
+		s, ok := r.snap.ServiceByName(name)
+		if !ok || !r.snap.RequiresSignIn(s) {
+			continue
+		}
+
+		_, stack := s.Subject()
+		if access.SignIn && access.Stack != stack {
+			return errors.New("it leads to the sign-ins of two stacks: give each its own route")
+		}
+		access.SignIn, access.Stack = true, stack
+	}
+
+	switch {
+	case !access.SignIn:
+		return nil
+	case r.snap.Console() == nil:
+		return errors.New("its sign-in needs the team's console: run 'shoal console serve'")
+	case !e.Router.OnlyHosts: // the console returns a code only to a host name that it knows
+		return fmt.Errorf("the label %s needs a rule with Host()", cluster.LabelSignIn)
+	}
+	return nil
+}
+
+// assignMaintenance marks the routes of the stacks that are in maintenance. Where several stacks share a route, the
+// others get its requests.
+func (t Table) assignMaintenance(snap *store.Snapshot) {
+	if snap.Count(cluster.KindMaintenance) == 0 {
+		return
+	}
+
+	findMaintenance := func(service string) string {
+		if s, ok := snap.ServiceByName(service); ok && snap.Maintenance(s.Spec.Labels[cluster.LabelStack]) != nil {
+			return s.Spec.Labels[cluster.LabelStack]
+		}
+		return ""
+	}
+	isInMaintenance := func(service string) bool { return findMaintenance(service) != "" }
+
+	for _, e := range t {
+		services := e.Route.Upstream.Services
+		serving := slices.DeleteFunc(slices.Clone(services), isInMaintenance)
+		switch {
+		case e.Route.Blocked:
+		case isInMaintenance(e.Service) && !slices.Contains(services, e.Service):
+			e.Route.Access.Maintenance = findMaintenance(e.Service)
+		case len(serving) == len(services):
+		case len(serving) > 0:
+			e.Route.Upstream.Services = serving
+		default:
+			e.Route.Access.Maintenance = findMaintenance(services[0])
+		}
+	}
+}
+
+// ListAccess returns the access of each route that names the host and has one.
+func (t Table) ListAccess(host string) (all []httproute.Access) {
+	for _, e := range t {
+		if e.Route.Access == (httproute.Access{}) {
+			continue
+		}
+
+		// The router's hosts include those that only its certificate names.
+		rule, _ := httproute.ParseRule(e.Route.Rule) // a route with an access has a valid rule
+		if slices.Contains(rule.Hosts, host) || slices.Contains(rule.Hosts, httproute.WildcardFor(host)) {
+			all = append(all, e.Route.Access)
+		}
+	}
+	return all
+}
+
+// addAccess gives c, which has its routes and services, what their access needs, except for the visitors.
+func addAccess(c *httproute.Config, snap *store.Snapshot) {
+	for i, r := range c.Routes {
+		if r.Access == (httproute.Access{}) {
+			continue
+		}
+
+		c.Routes[i].Blocked = true // for older edges
+		if console := snap.Console(); console != nil {
+			c.Console = console.Spec.Origin()
+		}
+	}
+
+	for _, s := range c.Services {
+		stack, _ := store.Get[*cluster.Stack](snap, s.Stack)
+		if snap.Maintenance(s.Stack) == nil && !isRestoring(stack) {
+			continue
+		}
+
+		// A restore shows the page of the stack's last maintenance.
+		spec := cluster.MaintenanceSpec{RetryAfter: cluster.DefaultRetryAfter}
+		if m, ok := store.Get[*cluster.Maintenance](snap, s.Stack); ok {
+			spec = m.Spec
+		}
+
+		if c.Maintenance == nil {
+			c.Maintenance = map[string]httproute.Maintenance{}
+		}
+		c.Maintenance[s.Stack] = httproute.Maintenance(spec)
+	}
+}
+
+// isRestoring reports whether a restore is under way that stops the stack's services. stack may be nil.
+func isRestoring(stack *cluster.Stack) bool {
+	return stack != nil && stack.IsRollingOut() && stack.Rollout.Restore != nil
+}
+
+// changesAccess reports whether the event changes what [addAccess] or [Table.assignMaintenance] derives.
+func changesAccess(e store.Event) bool {
+	before, _ := e.Old.(*cluster.Stack)
+	after, _ := e.New.(*cluster.Stack)
+	return e.Kind == cluster.KindMaintenance || isRestoring(before) != isRestoring(after)
+}
