@@ -107,6 +107,9 @@ func setGrants(tx *store.Tx, a *cluster.Account, texts []string) (err error) {
 	if err == nil && len(a.Grants) == 0 {
 		return invalidArgument("%s needs a role: viewer, operator or admin; for one stack, operator:STACK", a.ID)
 	}
+	if slices.ContainsFunc(a.Grants, func(g cluster.Grant) bool { return g.Role() == cluster.RoleVisitor }) {
+		return tx.RequireLevel(cluster.Level7, "the role visitor") // an older manager would show it the nodes
+	}
 	if slices.ContainsFunc(a.Grants, func(g cluster.Grant) bool { return g.Role() == cluster.RolePreviewer }) {
 		return tx.RequireLevel(cluster.Level5, "the role previewer")
 	}

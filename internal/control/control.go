@@ -49,6 +49,8 @@ type Manager struct {
 	UsageReports func() map[string]*usage.Report
 	// UnrecordedAlert returns the alert about an outage in which no alert can be recorded, or nil. It may be nil.
 	UnrecordedAlert func() *cluster.AlertInfo
+	// Applied returns the store version that a node's edge serves. It is called on the leader and may be nil.
+	Applied func(nodeID string) uint64
 	// WaitDemoted waits until a demoted node has left the Raft group. It is called on the leader and may be nil.
 	WaitDemoted func(ctx context.Context, nodeID string) error
 	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation

@@ -216,6 +216,10 @@ func edgeWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (
 	warnings = ignoredLabelWarnings(s)
 	table := routes.BuildAround(snap, s)
 	trustsProxies := len(snap.Edge().Spec.TrustedProxies) > 0 || snap.Edge().Spec.TrustCloudflare
+	if !trustsProxies {
+		warnings = append(warnings, signInWarnings(table, s)...)
+	}
+
 	for _, e := range table {
 		switch {
 		case e.Service != s.Spec.Name:

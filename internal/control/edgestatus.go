@@ -45,7 +45,7 @@ func DescribeEdge(view visible.View, snap *store.Snapshot, now time.Time) *clust
 		return visible.Public(view, out)
 	}
 
-	var older []string
+	var older, withoutAccess []string
 	for n := range store.List[*cluster.Node](snap) {
 		if out.Spec.Selects(n) {
 			out.Nodes = append(out.Nodes, describeEdgeNode(n))
@@ -53,8 +53,12 @@ func DescribeEdge(view visible.View, snap *store.Snapshot, now time.Time) *clust
 		if hasOlderEdge(&out.Spec, n) {
 			older = append(older, n.Description.Hostname)
 		}
+		if out.Spec.RunsOn(n) && n.FeatureLevel() < cluster.Level7 {
+			withoutAccess = append(withoutAccess, n.Description.Hostname)
+		}
 	}
 	slices.Sort(older)
+	slices.Sort(withoutAccess)
 
 	out.Warnings = routes.ReadTraefikConfig(snap, out.Spec.TraefikConfig).Warnings()
 	out = visible.Public(view, out)
@@ -69,9 +73,17 @@ func DescribeEdge(view visible.View, snap *store.Snapshot, now time.Time) *clust
 		}
 
 		e.Problem = describeProblem(view, snap, e)
-		if len(older) > 0 && e.Problem == "" && e.Route.IsExtended() {
-			e.Problem = "responds with 503 on " + strings.Join(older, ", ") + ": upgrade Shoal there"
+		var blockedOn []string
+		switch {
+		case e.Route.Access != httproute.Access{}:
+			blockedOn = withoutAccess
+		case e.Route.IsExtended():
+			blockedOn = older
 		}
+		if len(blockedOn) > 0 && e.Problem == "" {
+			e.Problem = "responds with 503 on " + strings.Join(blockedOn, ", ") + ": upgrade Shoal there"
+		}
+
 		for _, row := range describeRoute(snap, e, now) {
 			out.Routes = append(out.Routes, view.EdgeRoute(snap, stack, row))
 		}
@@ -112,6 +124,9 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 		Service:     cmp.Or(strings.Join(e.Route.Upstream.Services, ","), e.Service),
 		Port:        e.Route.Upstream.Port,
 		Certificate: cluster.CertificateNone,
+
+		RequiresSignIn: e.Route.Access.SignIn,
+		InMaintenance:  e.Route.Access.Maintenance != "",
 	}
 	for _, name := range e.Route.Upstream.Services {
 		if svc, ok := snap.ServiceByName(name); ok {

@@ -31,6 +31,9 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 			return err
 		}
 	}
+	if err := requireSignInLevel(tx, s, old); err != nil {
+		return err
+	}
 	if err := requireCanaryLevel(tx, s, old); err != nil {
 		return err
 	}

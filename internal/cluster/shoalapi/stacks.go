@@ -174,7 +174,7 @@ type Stack struct {
 	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].
 	IsProtected bool `json:",omitempty"`
-	// Maintenance is set while the stack's routes are in maintenance.
+	// Maintenance is set once the stack has been in maintenance, since the settings outlast that.
 	Maintenance *StackMaintenance `json:",omitempty"`
 	// DataMark is the last migration that the running code needs. It is zero for a stack without migrations.
 	DataMark cluster.DataMark `json:"DataMark,omitzero"`

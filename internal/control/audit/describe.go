@@ -39,6 +39,8 @@ func describe(e store.Event) (a cluster.Audit) {
 	switch {
 	case e.Kind == cluster.KindVariables:
 		a.Action, a.Detail = describeVariables(e)
+	case e.Kind == cluster.KindMaintenance:
+		a.Action = describeMaintenance(e)
 	case e.New == nil:
 		a.Action = "remove"
 	case e.Old == nil:
@@ -63,6 +65,18 @@ func describe(e store.Event) (a cluster.Audit) {
 	}
 
 	return a
+}
+
+// describeMaintenance returns the action of a write to a stack's maintenance.
+func describeMaintenance(e store.Event) string {
+	isOn := func(o cluster.Object) bool { return o != nil && o.(*cluster.Maintenance).IsOn }
+	switch {
+	case isOn(e.Old) == isOn(e.New):
+		return "update"
+	case isOn(e.New):
+		return "start"
+	}
+	return "end"
 }
 
 func describeCreation(o cluster.Object) (action, detail string) {

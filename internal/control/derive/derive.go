@@ -58,7 +58,7 @@ func Bounds(snap *store.Snapshot, p *cluster.Preview) preview.Bounds {
 		Preview:        p,
 		Egress:         policy.For(snap, p.ID).Egress,
 		IsEgressChosen: rules.Egress != "",
-		HasLogin:       len(rules.Logins) > 0,
+		HasLogin:       rules.HasLogin(),
 		Parents:        map[string]*swarm.ServiceSpec{},
 	}
 	if p.HasData() {

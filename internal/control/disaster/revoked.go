@@ -116,7 +116,8 @@ func intersect[T comparable](old, now []T, includes func(outer, inner T) bool) (
 func includesGrant(outer, inner cluster.Grant) bool {
 	_, stacks, _ := strings.Cut(string(inner), ":")
 	includesRole := outer.Role() == inner.Role() || outer.Role() == cluster.RoleAdmin ||
-		outer.Role() == cluster.RoleOperator && inner.Role() == cluster.RoleViewer
+		(outer.Role() == cluster.RoleOperator && inner.Role() == cluster.RoleViewer) ||
+		(outer.Role() != cluster.RolePreviewer && inner.Role() == cluster.RoleVisitor)
 	return includesRole && outer.Covers(stacks)
 }
 

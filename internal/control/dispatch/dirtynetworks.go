@@ -17,6 +17,7 @@ type dirtyNetworks struct {
 	networks map[string]bool // by ID
 	routes   bool            // the edge's routing table
 	edge     bool            // its certificates
+	visitors bool            // those who may pass its sign-in
 	nodes    bool            // the nodes that serve it
 	services map[string]bool // by ID: those whose record, or one of whose tasks or their nodes, has changed
 	peers    map[string]bool // by ID: the nodes that have changed in something that networks are derived from
@@ -44,7 +45,7 @@ func networksDirtiedBy(events []store.Event, snap *store.Snapshot) dirtyNetworks
 }
 
 func (d *dirtyNetworks) concernsEdge() bool {
-	return d.routes || d.edge || d.nodes || len(d.services) > 0
+	return d.routes || d.edge || d.visitors || d.nodes || len(d.services) > 0
 }
 
 func (d *dirtyNetworks) has(id string) bool { return d.all || d.networks[id] }
@@ -54,6 +55,7 @@ func (d *dirtyNetworks) addEvent(e store.Event) {
 	d.volumes = d.volumes || outdatesVolumes(e)
 	d.images = d.images || e.Kind == cluster.KindImage || e.Kind == cluster.KindNode
 	d.edge = d.edge || e.Kind == cluster.KindCertificate
+	d.visitors = d.visitors || changesVisitors(e)
 	d.nodes = d.nodes || e.Kind == cluster.KindNode
 
 	switch e.Kind {

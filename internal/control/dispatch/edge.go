@@ -50,6 +50,10 @@ func nextEdge(old edgeView, snap *store.Snapshot, backends map[string][]netip.Ad
 		}
 	}
 
+	if isOutdated || changed.visitors {
+		next.config = withVisitors(next.config, snap)
+	}
+
 	// Sharing what is unchanged spares each session from comparing it.
 	if old.config != nil {
 		next.config, _ = httproute.Diff(old.config, next.config).Apply(old.config) // a change fits its own origin

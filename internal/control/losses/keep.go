@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/lib/reach"
 )
@@ -45,8 +46,16 @@ func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
 	if widened.Has(cluster.PartRoutes) {
 		kept = append(kept, "protected routes")
 		copyRoutes(back, current)
+		dropUnusedSignIn(back)
 	}
 	return kept
+}
+
+// dropUnusedSignIn removes the sign-in of a spec whose routes are turned off, which would make it invalid.
+func dropUnusedSignIn(spec *swarm.ServiceSpec) {
+	if !labels.WantEdge(spec.Labels) {
+		delete(spec.Labels, cluster.LabelSignIn)
+	}
 }
 
 // keepTargets points each published port of back that it had before at its earlier container port, since that is where
@@ -90,6 +99,8 @@ func KeepClosed(back, written, current *swarm.ServiceSpec) (kept []string) {
 			}
 		}
 	}
+
+	dropUnusedSignIn(back)
 	return kept
 }
 

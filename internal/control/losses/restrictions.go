@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -19,8 +20,10 @@ func FindWidened(before, after *swarm.ServiceSpec) (parts cluster.ExposurePart) 
 		parts |= row.Part
 	}
 
+	// A port that is open to everybody leads around a sign-in, so a way back that keeps the sign-in must close it.
+	_, hasBypass := cluster.FindBypassOfSignIn(after)
 	opens := func(port swarm.PortConfig) bool { return opensPort(port, before, after) }
-	if slices.ContainsFunc(cluster.PortsOf(after), opens) {
+	if slices.ContainsFunc(cluster.PortsOf(after), opens) || (hasBypass && cluster.RequiresSignIn(before.Labels)) {
 		parts |= cluster.PortAccess
 	}
 
@@ -34,7 +37,13 @@ func FindWidened(before, after *swarm.ServiceSpec) (parts cluster.ExposurePart) 
 }
 
 func listWidenedLabels(before, after *swarm.ServiceSpec) []cluster.LabelInfo {
-	return cluster.ExposureOf(before).ListWidenedLabels(cluster.ExposureOf(after))
+	_, hasBypass := cluster.FindBypassOfSignIn(after)
+	hasVisitors := hasBypass || labels.WantEdge(after.Labels)
+
+	rows := cluster.ExposureOf(before).ListWidenedLabels(cluster.ExposureOf(after))
+	return slices.DeleteFunc(rows, func(row cluster.LabelInfo) bool {
+		return row.Part == cluster.PartRoutes && !hasVisitors
+	})
 }
 
 func compareRestrictions(before, after *Inventory) (found []Loss) {

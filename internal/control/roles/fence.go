@@ -60,6 +60,8 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		return p.checkFollow(e)
 	case cluster.KindVariables:
 		return p.Check(Deploy, cmp.Or(e.New, e.Old).(*cluster.Variables).Stack)
+	case cluster.KindMaintenance:
+		return p.Check(Operate, e.ID)
 	case cluster.KindSilence:
 		_, stack := cluster.SubjectOf(cmp.Or(e.Old, e.New))
 		if own := p.onlyStack(); stack == "" && own != "" {

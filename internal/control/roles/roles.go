@@ -21,6 +21,7 @@ type Action string
 
 // The actions.
 const (
+	Visit      Action = "visit"             // pass the sign-in before a site
 	See        Action = "see"               // services, tasks, graphs, logs, activity and alerts
 	SeeValues  Action = "see the values of" // variables, arguments, labels, configs and Compose files
 	Operate    Action = "operate"           // scale, restart, run, remove, silence, rotate, show a diff
@@ -31,6 +32,8 @@ const (
 // allowedTo returns the roles that allow the action, the weakest first.
 func (a Action) allowedTo() []cluster.Role {
 	switch a {
+	case Visit:
+		return []cluster.Role{cluster.RoleVisitor, cluster.RoleViewer, cluster.RoleOperator, cluster.RoleAdmin}
 	case See:
 		return []cluster.Role{cluster.RoleViewer, cluster.RoleOperator, cluster.RoleAdmin}
 	case SeeValues, Operate, Deploy:
@@ -102,7 +105,8 @@ func (p Person) onlyStack() string {
 // The previews that p sees follow.
 func (p Person) StackPatterns() (patterns []string) {
 	for _, g := range p.Grants {
-		if _, pattern, _ := strings.Cut(string(g), ":"); g.Role() != cluster.RolePreviewer {
+		_, pattern, _ := strings.Cut(string(g), ":")
+		if g.Role() != cluster.RolePreviewer && g.Role() != cluster.RoleVisitor {
 			patterns = append(patterns, pattern)
 		}
 	}

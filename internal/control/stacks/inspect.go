@@ -45,6 +45,7 @@ func InspectStack(
 	outcomes := markReplaced(listOutcomes(snap, stack))
 	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
 
+	out.Maintenance = inspectMaintenance(snap, name)
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, reports, name),
 		describeOpenDatabases(snap, name))
@@ -93,6 +94,8 @@ func InspectStack(
 			Ports:    s.Endpoint.Ports,
 			Steps:    control.InspectSteps(reader, snap, s),
 			Canary:   control.InspectCanaries(reader, snap, s),
+
+			RequiresSignIn: s.WantsEdge() && snap.RequiresSignIn(s),
 		})
 	}
 

@@ -45,7 +45,7 @@ func (d draft) derivePreview(sub *submission) {
 // checkLoginStays refuses rules that remove the login from a route that a preview has only because of that login.
 func checkLoginStays(snap *store.Snapshot, p *cluster.Preview, rules cluster.PreviewSpec) error {
 	bounds := derive.Bounds(snap, p)
-	removesLogin := bounds.HasLogin && len(rules.Logins) == 0
+	removesLogin := bounds.HasLogin && !rules.HasLogin()
 	if !removesLogin || p.State == cluster.PreviewEnding {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
@@ -64,6 +65,9 @@ func (c *Controller) SetPreviewRules(ctx context.Context, parent string, spec cl
 
 	return c.control.Write(ctx, func(tx *store.Tx) error {
 		spec := fixVolumes(tx.Snapshot, parent, spec)
+		if err := settleSignIn(tx, parent, &spec); err != nil {
+			return err
+		}
 		if err := checkPreviewRules(tx.Snapshot, parent, spec); err != nil {
 			return err
 		}
@@ -82,6 +86,24 @@ func (c *Controller) SetPreviewRules(ctx context.Context, parent string, spec cl
 	})
 }
 
+// settleSignIn gives new rules the stored choice of the team's sign-in, unless they make one.
+func settleSignIn(tx *store.Tx, parent string, spec *cluster.PreviewSpec) error {
+	old := tx.PreviewRules(parent)
+	spec.SignIn = cmp.Or(spec.SignIn, old.SignIn)
+	switch {
+	case !spec.RequiresSignIn():
+		spec.SignIn = nil
+		return nil
+	case len(spec.Logins) > 0:
+		return invalidArgument("previews have one kind of login: give --sign-in or --login, not both")
+	case old.RequiresSignIn():
+		return nil
+	case tx.Console() == nil:
+		return refusal("--sign-in needs the team's console: run 'shoal console serve --host NAME' first")
+	}
+	return control.RequireEdgeLevel(tx, cluster.Level7, "--sign-in")
+}
+
 func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.PreviewSpec) error {
 	for other := range store.List[*cluster.PreviewRules](snap) {
 		if other.ID != parent && spec.Domain != "" && other.Spec.Domain == spec.Domain {
@@ -96,7 +118,7 @@ func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.Preview
 	}
 
 	for _, p := range snap.PreviewsOf(parent) {
-		if p.HasData() && p.KeepsVolumes() && (len(spec.Scrub) == 0 || p.Domain != "" && len(spec.Logins) == 0) {
+		if p.HasData() && p.KeepsVolumes() && (len(spec.Scrub) == 0 || p.Domain != "" && !spec.HasLogin()) {
 			return refusal("preview %s has data, for which --scrub and --login must stay: remove it first", p.ID)
 		}
 		if err := checkLoginStays(snap, p, spec); err != nil {
@@ -332,7 +354,7 @@ func checkPreviewAllowed(snap *store.Snapshot, r shoalapi.PreviewRequest) error 
 	case r.IsRehearsal:
 	case rules.Domain == "":
 		return lacks("a preview", "--domain DOMAIN")
-	case r.WithData && len(rules.Logins) == 0:
+	case r.WithData && !rules.HasLogin():
 		return lacks("a preview with data", "--login FILE")
 	}
 	return nil

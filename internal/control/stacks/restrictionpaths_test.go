@@ -245,7 +245,7 @@ func (r stackRig) wantNoMoreOpen(x restriction, p *cluster.Preview, web shoalapi
 	isReachable := len(cluster.PortsOf(got)) > 0
 	routes, _ := labels.Claimed(got.Labels)
 	for _, router := range routes.Routers {
-		isReachable = isReachable || len(router.Middlewares) == 0
+		isReachable = isReachable || (len(router.Middlewares) == 0 && !isBehindSignIn(got))
 	}
 
 	// A preview turns ports into routes, and renames middlewares.

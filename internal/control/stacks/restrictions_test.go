@@ -25,6 +25,8 @@ type restriction struct {
 	isRemoval bool
 	// policy is in force from the start.
 	policy *cluster.PolicySpec
+	// needsEdge means that the edge is enabled from the start.
+	needsEdge bool
 }
 
 type restrictionScope int
@@ -63,6 +65,11 @@ func asRemoval(x restriction) restriction {
 	return x
 }
 
+func isBehindSignIn(s *swarm.ServiceSpec) bool {
+	_, hasBypass := cluster.FindBypassOfSignIn(s)
+	return cluster.RequiresSignIn(s.Labels) && !hasBypass
+}
+
 var restrictions = []restriction{
 	byLabel("shoal.publish.from", ofPort, "192.0.2.7"),
 	byLabel("shoal.publish.from.PORT", ofPort, "none"),
@@ -72,6 +79,26 @@ var restrictions = []restriction{
 	byLabel("shoal.egress", ofTasks, "none"),
 	byMiddleware("ipallowlist.sourcerange", "192.0.2.7"),
 	byMiddleware("basicauth.users", "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="),
+	{
+		name:      cluster.LabelSignIn,
+		scope:     ofRoute,
+		apply:     labeled(cluster.LabelSignIn, "true"),
+		holds:     isBehindSignIn,
+		needsEdge: true,
+	},
+	{
+		name:  "sign-in in place of a port",
+		scope: ofPort,
+		apply: func(s *swarm.ServiceSpec) {
+			s.EndpointSpec.Ports = nil
+			s.Labels[labels.HTTP], s.Labels[cluster.LabelSignIn] = "shop.test=80", "true"
+		},
+		// A way back that keeps the failed update's ports leaves the service with neither port nor route.
+		holds: func(s *swarm.ServiceSpec) bool {
+			return isBehindSignIn(s) || (len(cluster.PortsOf(s)) == 0 && !labels.WantEdge(s.Labels))
+		},
+		needsEdge: true,
+	},
 	asRemoval(byLabel("shoal.edge", ofRoute, "false")),
 	asRemoval(byLabel("traefik.enable", ofRoute, "false")),
 	{
@@ -118,7 +145,7 @@ var labelsWithoutRestriction = map[string]string{
 	"where and when tasks run": `together volumes-from depends-on data data.overlap rebalance schedule schedule.timezone
 		schedule.concurrency schedule.deadline schedule.suspend autoscale.max autoscale.min autoscale.cpu
 		autoscale.memory autoscale.connections autoscale.up-window autoscale.down-window autoscale.up-step
-		autoscale.down-step autoscale.tolerance`,
+		autoscale.down-step autoscale.tolerance sleep-after`,
 	"how an update proceeds": `image.check image.action ready.port ready.timeout queue.timeout
 		canary canary.share canary.promote
 		pre-start post-start pre-stop`,
@@ -150,6 +177,9 @@ func TestNoPathDropsARestriction(t *testing.T) {
 			withStallingTasks(t, path.name+"/"+x.name, func(r stackRig) {
 				if x.policy != nil {
 					r.write(store.Create(&cluster.Policy{Spec: *x.policy}))
+				}
+				if x.needsEdge {
+					r.write(store.Create(&cluster.Edge{Enabled: true}))
 				}
 
 				path.run(r, x)

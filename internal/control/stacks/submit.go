@@ -213,6 +213,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	}
 
 	sub.whyMigrate = sub.findReasonToMigrate(before)
+	sub.warnOfMaintenance(before)
 	d.derivePreview(sub)
 	if err := d.prepareRestore(ctx, sub); err != nil {
 		return err

@@ -96,7 +96,7 @@ var publicFields = map[string]string{
 	"cluster.EdgeStatus": "Enabled Nodes Routes",
 	"cluster.EdgeNode":   "ID Hostname Problem",
 	"cluster.EdgeRoute": "Host Path Service Port Running Desired Certificate NotAfter " +
-		"CertificateSource NextOrder Issuer",
+		"CertificateSource NextOrder Issuer RequiresSignIn InMaintenance",
 
 	"cluster.VolumeStatus": "ID Name Ref Home HomeID Epoch Size UsedBy Settings Lost MayWrite Copies Aside Moving " +
 		"LastMove Problems Backup",
@@ -118,11 +118,12 @@ var publicFields = map[string]string{
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
 	"shoalapi.Stack": "Unmigrated Reminders TakesSubmissions SupportsSafeDeploys IsProtected " +
-		"Revisions RollbackTarget Stages Services ChangesByHand",
-	"shoalapi.HandChange":    "Service Kind Setting Replicas Image IsKept Who At",
-	"shoalapi.StackRevision": "Outcome CreatedAt Services Files Commit",
-	"shoalapi.StackService":  "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary",
-	"shoalapi.Stage":         "Name Services State",
+		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance",
+	"shoalapi.StackMaintenance": "IsOn Since By HasOwnPage RetryAfter",
+	"shoalapi.HandChange":       "Service Kind Setting Replicas Image IsKept Who At",
+	"shoalapi.StackRevision":    "Outcome CreatedAt Services Files Commit",
+	"shoalapi.StackService":     "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary RequiresSignIn",
+	"shoalapi.Stage":            "Name Services State",
 	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten " +
 		"KeptRestrictions SetAside",
 

@@ -206,6 +206,7 @@ func Open(cfg Config) (*Manager, error) {
 		UnrecordedAlert:  m.outage.Load,
 		ReadBarrier:      m.readBarrier,
 		CheckDemote:      m.checkDemotion,
+		Applied:          func(nodeID string) uint64 { return m.dispatch.Applied(nodeID) },
 		WaitDemoted:      m.waitDemoted,
 		HostPrefixes:     cfg.Routed,
 		CheckNetworkName: cfg.CheckNetworkName,

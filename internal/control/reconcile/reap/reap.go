@@ -5,6 +5,7 @@
 //   - the network attachments of deleted nodes;
 //   - the tombstones of removed nodes, once their certificates have expired;
 //   - expired sessions of the console, and the oldest audit entries;
+//   - the maintenance of stacks that are gone;
 //   - superseded versions of secrets and configs that are no longer used.
 //
 // It also writes the final status of tasks that no agent will report on, because they were never assigned or their
@@ -28,8 +29,8 @@ import (
 // defaultHistory is Swarm's default for the number of terminated tasks kept per slot.
 const defaultHistory = 5
 
-// Planner deletes obsolete records. A key is a service ID, auditKey or sessionsKey, or has one of the prefixes
-// nodePrefix, removedPrefix and versionPrefix.
+// Planner deletes obsolete records. A key is a service ID, auditKey, sessionsKey or maintenanceKey, or has one of the
+// prefixes nodePrefix, removedPrefix and versionPrefix.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
@@ -39,7 +40,8 @@ func (Planner) Name() string { return "reap" }
 
 // Keys returns the keys under which an event may have made records obsolete.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
-	return slices.Concat(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e), teamKeys(snap, e.Kind))
+	return slices.Concat(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e), teamKeys(snap, e.Kind),
+		maintenanceKeys(snap, e.Kind))
 }
 
 // taskAndClaimKeys returns the keys for an event, except those of superseded versions.
@@ -128,7 +130,8 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 		add(c.ID)
 	}
 
-	return slices.Concat(keys, allVersionKeys(snap), teamKeys(snap, cluster.KindAudit, cluster.KindSession))
+	return slices.Concat(keys, allVersionKeys(snap), teamKeys(snap, cluster.KindAudit, cluster.KindSession),
+		maintenanceKeys(snap, cluster.KindMaintenance))
 }
 
 // nodePrefix, followed by a node ID, is the key of that node's attachments.
@@ -202,6 +205,9 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 	if key == sessionsKey {
 		return planSessions(snap, env)
+	}
+	if key == maintenanceKey {
+		return planMaintenance(snap)
 	}
 	if strings.HasPrefix(id, removedPrefix) {
 		return planTombstone(snap, id, env)

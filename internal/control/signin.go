@@ -1,0 +1,53 @@
+package control
+
+import (
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/edge/routes"
+)
+
+// requireSignInLevel must precede the write of a service. It refuses a new [cluster.LabelSignIn] that would have no
+// effect. old may be nil.
+func requireSignInLevel(tx *store.Tx, s, old *cluster.Service) error {
+	if !cluster.RequiresSignIn(s.Spec.Labels) {
+		return nil
+	}
+
+	// What a service had before must be able to come back, also after an edge of an older version has joined.
+	hadSignIn := old != nil && (cluster.RequiresSignIn(old.Spec.Labels) ||
+		(old.PreviousSpec != nil && cluster.RequiresSignIn(old.PreviousSpec.Labels)))
+	switch {
+	case hadSignIn:
+		return tx.RequireLevel(cluster.SignInFeature.Level, cluster.SignInFeature.Name)
+	case tx.Edge() == nil: // another proxy that reads Traefik's labels would let everybody in
+		return refusal("service %s has the label %s, which only the edge obeys: run 'shoal edge enable'",
+			s.Spec.Name, cluster.LabelSignIn)
+	}
+	return RequireEdgeLevel(tx, cluster.SignInFeature.Level, cluster.SignInFeature.Name)
+}
+
+// RequireEdgeLevel raises the swarm's level, or names the managers and the nodes of the enabled edge that are too old
+// for the feature.
+func RequireEdgeLevel(tx *store.Tx, level int, feature string) error {
+	if tx.Edge() == nil {
+		return tx.RequireLevel(level, feature)
+	}
+	return requireExtendedEdge(tx, &tx.Edge().Spec, level, feature)
+}
+
+// signInWarnings names the routes of a service at which nobody can sign in, since their host has no HTTPS.
+func signInWarnings(table routes.Table, s *cluster.Service) (warnings []string) {
+	for _, e := range table {
+		hasHTTPS := func(other *routes.Entry) bool {
+			return other.Route.HTTPS && slices.Contains(other.Router.Hosts, e.Router.Hosts[0])
+		}
+		if e.Service == s.Spec.Name && e.Route.Access.SignIn && !slices.ContainsFunc(table, hasHTTPS) {
+			warnings = append(warnings, fmt.Sprintf("route %q serves only HTTP, and its sign-in needs HTTPS: "+
+				"nobody can get in", e.Route.Rule))
+		}
+	}
+	return warnings
+}

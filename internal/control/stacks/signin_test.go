@@ -1,0 +1,92 @@
+package stacks_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+var signInLabel = label(cluster.LabelSignIn, "true")
+
+func (w *twoStacks) serveConsole() {
+	w.put(store.Create(&cluster.Console{Enabled: true, Spec: cluster.ConsoleSpec{Host: "ops.test", Port: 443}}))
+}
+
+func (w *twoStacks) setPreviewSignIn(signIn *bool, logins ...string) error {
+	rules := previewRules
+	rules.SignIn, rules.Logins = signIn, logins
+	return w.SetPreviewRules(w.root, "shop", rules)
+}
+
+func TestSignInIsRefusedWhereItKeepsNobodyOut(t *testing.T) {
+	w := newEdgeSwarm(t)
+	site := label("shoal.http", "admin.shop.test")
+	refuse := func(want string, settings ...string) {
+		t.Helper()
+		w.wantUnchanged(func() error { return w.deploy(w.anna, "shop_admin", settings...) }, want)
+	}
+
+	refuse("the edge does not serve it", signInLabel)
+	refuse("everybody can reach its published port 9001", site, signInLabel, hostPort(9001))
+	refuse("give true or false", site, label(cluster.LabelSignIn, ""))
+	w.want(w.deploy(w.anna, "shop_tool", label("shoal.http", "tool.shop.test"), signInLabel), "")
+
+	w.put(store.Delete(w.Replica().Edge()))
+	refuse("shoal edge enable", site, signInLabel)
+}
+
+func TestAnOlderEdgeGetsNeitherSignInNorMaintenance(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.serveConsole()
+	site := label("shoal.http", "shop.test")
+	requests := []func() error{
+		func() error { return w.deploy(w.root, "shop_web", site, signInLabel) },
+		func() error { return errorOf(w.SetStackMaintenance(w.root, "shop", beginMaintenance)) },
+		func() error { return w.setPreviewSignIn(new(true)) },
+	}
+
+	w.moveEdge("node.hostname==w1")
+	for _, request := range requests {
+		w.wantUnchanged(request, "needs a newer version of Shoal on every node with the edge: upgrade w1")
+	}
+
+	w.moveEdge("node.role==manager")
+	for _, request := range requests {
+		w.want(request(), "")
+	}
+
+	// An older edge that comes later serves nothing there. That must not keep anybody from deploying, or ending it.
+	w.moveEdge("node.hostname==w1")
+	routes := control.DescribeEdge(visible.To(w.root), w.Replica(), time.Now()).Routes
+	if want := "responds with 503 on w1: upgrade Shoal there"; !strings.Contains(fmt.Sprint(routes), want) {
+		t.Errorf("got the routes %v, want %q", routes, want)
+	}
+
+	w.want(w.deploy(w.root, "shop_web", site, signInLabel, label("release", "2")), "")
+	w.want(errorOf(w.SetStackMaintenance(w.root, "shop", maintenanceRequest{})), "")
+}
+
+func TestOlderClientKeepsThePreviewsSignIn(t *testing.T) {
+	const login = "kim:$2y$05$aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+	w := newEdgeSwarm(t)
+	w.wantUnchanged(func() error { return w.setPreviewSignIn(new(true)) }, "shoal console serve")
+
+	w.serveConsole()
+	w.want(w.setPreviewSignIn(new(true)), "")
+	w.wantUnchanged(func() error { return w.setPreviewSignIn(nil, login) }, "not both")
+	w.want(w.setPreviewSignIn(nil), "")
+	if !w.Replica().PreviewRules("shop").RequiresSignIn() {
+		t.Error("rules that do not mention the sign-in have lifted it")
+	}
+
+	w.want(w.setPreviewSignIn(new(false), login), "")
+	if w.Replica().PreviewRules("shop").RequiresSignIn() {
+		t.Error("the sign-in stays beside the logins")
+	}
+}
