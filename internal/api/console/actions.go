@@ -60,6 +60,9 @@ func allActions() map[string]action {
 		"rotate-secret":  {roles.Operate, findSecret, rotate("secret", shoalapi.PathSecretRotate), previewed},
 		"rotate-config":  {roles.Operate, findConfig, rotate("config", shoalapi.PathConfigRotate), previewed},
 
+		"begin-maintenance": {roles.Operate, findStack, beginMaintenance, direct},
+		"end-maintenance":   {roles.Operate, findStack, endMaintenance, direct},
+
 		"change-variables":    {roles.Deploy, findStack, changeVariables, previewed},
 		"create-from-git":     {roles.Deploy, findStack, createFromGit, direct},
 		"change-git-settings": {roles.Deploy, findStack, changeGitSettings, direct},

@@ -107,6 +107,7 @@ func TestRolesOfActions(t *testing.T) {
 		"scale": "shop_api", "restart": "shop_api", "run": "shop_api", "image": "shop_api", "rollback": "shop_api",
 		"rotate-secret": "shop_api", "rotate-config": "shop_api",
 		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
+		"begin-maintenance": "shop", "end-maintenance": "shop",
 		"sync-stack": "shop", "promote": "shop_api", "protect-stack": "shop", "change-variables": "shop",
 		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop", "rollback-with-data": "shop",
 	}

@@ -68,6 +68,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "previews of", summarizePreviewRules)),
 		add(diffRecords(c, "preview", summarizePreview)),
 		add(c.diffProtections(), nil),
+		add(diffRecords(c, "maintenance of", summarizeMaintenance)),
 		add(c.diffServices()),
 		add(c.diffVolumes()),
 		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),

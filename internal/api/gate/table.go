@@ -44,6 +44,7 @@ func openRoutes() []route {
 		operator("POST", shoalapi.PathStackRollback),
 		operator("POST", shoalapi.PathStackRestore),
 		operator("POST", shoalapi.PathStackProtection),
+		operator("POST", shoalapi.PathStackMaintenance),
 		viewer("GET", shoalapi.PathPreviews),
 		viewer("GET", shoalapi.PathPreview),
 		operator("POST", shoalapi.PathPreviews),

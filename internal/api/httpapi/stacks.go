@@ -21,6 +21,7 @@ type Stacks interface {
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
 	RestoreStack(ctx context.Context, name string, r shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error)
 	ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error
+	SetStackMaintenance(context.Context, string, shoalapi.StackMaintenanceRequest) (*shoalapi.StackMaintenance, error)
 }
 
 func (a *api) stackRoutes() []route {
@@ -44,6 +45,9 @@ func (a *api) stackRoutes() []route {
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
 			describe("protectStack", "Turns the protection of a stack on or off").
 			takes(shoalapi.Protection{}).returns(struct{}{}),
+		post(shoalapi.PathStackMaintenance, with(a.setStackMaintenance)).onLeader().previewable().
+			describe("setStackMaintenance", "Begins or ends the maintenance of a stack's routes").
+			takes(shoalapi.StackMaintenanceRequest{}).returns(shoalapi.StackMaintenance{}),
 	}
 }
 
@@ -78,6 +82,19 @@ func (a *api) protectStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
+func (a *api) setStackMaintenance(c *call) error {
+	var r shoalapi.StackMaintenanceRequest
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	state, err := a.Stacks.SetStackMaintenance(c.Context(), c.pathParam, r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, state)
 }
 
 func (a *api) rollBackStack(c *call) error {

@@ -123,8 +123,12 @@ func (s *Server) serveBearer(w http.ResponseWriter, r *http.Request, door bearer
 		return
 	}
 
-	who := personOf(s.cfg.Store.Snapshot(), session)
-	who.Records = s.cfg.Store.Snapshot
+	who, err := s.findPerson(session)
+	if err != nil {
+		door.refuse(w, err)
+		return
+	}
+
 	ctx, cancel := context.WithCancel(roles.WithPerson(r.Context(), who))
 	defer cancel()
 

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // maxStepBytes has room for a JWT of GitLab, which lists up to 200 groups.
@@ -133,7 +134,7 @@ func (s *Server) startBearer(
 	return shoalapi.Bearer{
 		Token:  token.Text(),
 		Name:   signIn.Session.Name,
-		Grants: personOf(snap, &signIn.Session).Grants,
+		Grants: roles.PersonOf(snap, &signIn.Session).Grants,
 		EndsAt: time.Now().Add(signIn.Session.Lifetime()),
 	}, nil
 }

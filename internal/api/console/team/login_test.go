@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // askForBearer posts a client's step, and returns the token, if any, and the whole response.
@@ -34,7 +35,7 @@ func (b *browser) personBehind(token string) string {
 	if err != nil {
 		return err.Error()
 	}
-	return fmt.Sprint(personOf(b.store.Snapshot(), session))
+	return fmt.Sprint(roles.PersonOf(b.store.Snapshot(), session))
 }
 
 // confirm confirms a sign-in, and returns the request that redeems its code.

@@ -85,7 +85,7 @@ func (s *Server) newFlow(r *http.Request) (*flow, error) {
 
 func (*Server) startFlow(w http.ResponseWriter, r *http.Request, f *flow) (string, error) {
 	verifier := oauth2.GenerateVerifier()
-	setCookie(w, flowCookie, fmt.Sprintf("%s#%.1000s", verifier, r.URL.Query().Get("page")), flowLifetime)
+	setCookie(w, flowCookie, fmt.Sprintf("%s#%.2500s", verifier, r.URL.Query().Get("page")), flowLifetime)
 
 	challenge := oauth2.S256ChallengeOption(verifier)
 	return f.oauth.AuthCodeURL(stateOf(verifier), oidc.Nonce(nonceOf(verifier)), challenge), nil

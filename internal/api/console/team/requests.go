@@ -90,9 +90,13 @@ func (s *Server) isOutdated(r *openRequest) bool {
 		return true
 	}
 
-	snap := s.cfg.Store.Snapshot()
-	session, ok := store.Get[*cluster.Session](snap, r.session.ID)
-	return !ok || !s.cfg.Store.Now().Before(session.EndsAt) || !slices.Equal(personOf(snap, session).Grants, r.grants)
+	session, ok := store.Get[*cluster.Session](s.cfg.Store.Snapshot(), r.session.ID)
+	if !ok || !s.cfg.Store.Now().Before(session.EndsAt) {
+		return true
+	}
+
+	who, err := s.findPerson(session)
+	return err != nil || !slices.Equal(who.Grants, r.grants)
 }
 
 // breakOff makes a request's reads and writes fail, so that its client sees an error. It does not block.

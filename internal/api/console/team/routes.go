@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -26,7 +27,11 @@ const (
 	maxFormBytes  = 16 << 10
 )
 
-var errNotServed = errdefs.ErrUnavailable.WithMessage("the console is off: run 'shoal console serve'")
+var (
+	errNotServed = errdefs.ErrUnavailable.WithMessage("the console is off: run 'shoal console serve'")
+	errNoLeader  = errdefs.ErrUnavailable.WithMessage(
+		"nobody can sign in while the swarm has no leader: try again, or run 'shoal console' on a manager")
+)
 
 func (s *Server) routes() http.Handler {
 	console := s.consoleRoutes()
@@ -72,6 +77,8 @@ func (s *Server) consoleRoutes() http.Handler {
 	mux.Handle("POST /auth/accept", signInStep(s.acceptInvitation))
 	mux.Handle("POST /auth/confirm", signInStep(s.confirmLogin))
 	mux.Handle("POST /auth/logout", signInStep(s.signOut))
+	mux.Handle("POST "+httproute.ConsoleSignInPath, signInStep(s.enterSite))
+	mux.HandleFunc("GET "+httproute.ConsoleSignInPath, s.serveSiteSignIn)
 	mux.Handle("GET /auth/oidc", s.providerStep(s.startFlow))
 	mux.Handle("GET "+cluster.CallbackPath, s.providerStep(s.finishFlow))
 	mux.HandleFunc("/api/", s.serveSignedIn)
@@ -159,8 +166,7 @@ func (s *Server) beginSignIn(r *http.Request) (*store.Snapshot, error) {
 		return nil, errManySignIns
 	}
 	if s.replica.catchUp(r.Context()) != nil {
-		return nil, errdefs.ErrUnavailable.WithMessage(
-			"nobody can sign in while the swarm has no leader: try again, or run 'shoal console' on a manager")
+		return nil, errNoLeader
 	}
 
 	snap := s.cfg.Store.Snapshot()

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"net/http"
 	"net/url"
-	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -37,8 +36,12 @@ func (s *Server) serveSignedIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	who := personOf(s.cfg.Store.Snapshot(), session)
-	who.Records = s.cfg.Store.Snapshot
+	who, err := s.findPerson(session)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+
 	ctx, cancel := context.WithCancel(roles.WithPerson(r.Context(), who))
 	defer cancel()
 	defer s.requests.add(r, session, who, cancel)()
@@ -78,24 +81,17 @@ func (s *Server) findSession(r *http.Request) *cluster.Session {
 	return session
 }
 
-// personOf returns a session's person with their current roles.
-func personOf(snap *store.Snapshot, session *cluster.Session) roles.Person {
-	who := roles.Person{Name: session.Name, Via: session.Via()}
-	for _, name := range session.Accounts {
-		if a, ok := store.Get[*cluster.Account](snap, name); ok {
-			who.Grants = append(who.Grants, a.Grants...)
-		}
-	}
-
-	slices.Sort(who.Grants)
-	who.Grants = slices.Compact(who.Grants)
-	return who
+// findPerson returns the person whose requests a session's are, for the console and the API.
+func (s *Server) findPerson(session *cluster.Session) (roles.Person, error) {
+	who, err := roles.PersonOf(s.cfg.Store.Snapshot(), session).ForAPI()
+	who.Records = s.cfg.Store.Snapshot
+	return who, err
 }
 
 // startSession creates the session and gives its token to the browser.
 func (s *Server) startSession(w http.ResponseWriter, r *http.Request, signIn cluster.SignIn) error {
 	token := rand.Text()
-	signIn.Session.ID = cluster.HashToken(token)
+	signIn.Session.ID, signIn.Session.SiteKey = cluster.HashToken(token), rand.Text()
 	if err := s.cfg.SignIn(r.Context(), signIn); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@
 //	certificate.go   the certificate, from the records or signed here
 //	routes.go        the page, /auth/ and /api/ are the console's; all else is for bearers
 //	session.go       a cookie's session, which opens only the console
+//	site.go          the code with which that session enters a site behind the edge
 //	bearer.go        a token's session, which opens only the API and the registry
 //	replica.go       whether this manager's records are recent enough to believe a token
 //	requests.go      the open requests, and their end

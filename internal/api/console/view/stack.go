@@ -31,7 +31,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		Can: r.Allowed(name,
 			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config",
 			"protect-stack", "change-variables", "change-git-settings", "disconnect-git",
-			"rollback-with-data", "restore-stack"),
+			"rollback-with-data", "restore-stack", "begin-maintenance"),
 	}
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
@@ -54,6 +54,7 @@ func (r Reader) addRollout(out *wire.Stack) {
 	stack := stacks.InspectStack(ctx, r.Records, r.Reports, out.Name, r.Now, false)
 	out.IsProtected, out.Checkpoints = stack.IsProtected, stack.Checkpoints
 	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
+	out.Maintenance = stack.Maintenance
 	if len(stack.Revisions) == 0 {
 		return
 	}

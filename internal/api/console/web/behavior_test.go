@@ -38,6 +38,7 @@ func TestBehavior(t *testing.T) {
 		"losses":           testLosses,
 		"open databases":   testOpenDatabases,
 		"restore":          testRestore,
+		"maintenance":      testMaintenance,
 		"generated value":  testGeneratedVariable,
 		"refused commit":   testRefusedCommit,
 		"commit status":    testCommitStatus,

@@ -122,6 +122,7 @@ func TestDialogs(t *testing.T) {
 		{"#/stacks", "Restore from backups", "a stack that was removed"},
 		{"#/stack/shop", "Git settings", "ssh-ed25519"},
 		{"#/stack/shop", "Log of " + typical.commit(0).ShortID(), "[2/3] COPY"},
+		{"#/stack/shop", "Start maintenance of shop", "status 503"},
 		{"#/stack/shop", "Show SITE", "shop.example.org"},
 		{"#/stack/shop", "Import an env file", "keep their values"},
 		{"#/stack/shop", "Changes in revision 12", "Compared with revision 11"},

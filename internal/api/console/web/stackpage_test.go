@@ -1,6 +1,7 @@
 package web_test
 
 import (
+	"net/netip"
 	"testing"
 
 	"shoal.dev/shoal/internal/api/console/wire"
@@ -166,4 +167,35 @@ func testRestore(t *testing.T, s *fakeServer, p *browser.Page) {
 		st.views["stack"] = stack
 	})
 	p.See("not migrated", "Git deployments are paused.")
+}
+
+func testMaintenance(t *testing.T, s *fakeServer, p *browser.Page) {
+	setMaintenance := func(isOn bool) {
+		s.update(func(st *state) {
+			stack := typical.stack()
+			stack.Maintenance = &shoalapi.StackMaintenance{IsOn: isOn, Since: ago(5), By: "anna", HasOwnPage: true}
+			stack.Maintenance.Allow = []netip.Prefix{netip.MustParsePrefix("192.0.2.7/32")}
+			st.views["stack"] = stack
+		})
+	}
+
+	p.Visit("#/stack/shop")
+	p.Press("Start maintenance of shop")
+	p.Eval(`document.querySelector("dialog select").focus()`)
+	p.Type("A n")
+	p.Fill("HTML", "Back soon")
+	p.Press("Start maintenance")
+	p.Until(noDialog)
+
+	setMaintenance(true)
+	p.See("In maintenance", "by anna", "Clients at 192.0.2.7 get through")
+	p.Press("End maintenance of shop", "End maintenance")
+	p.Until(noDialog)
+
+	// The next one begins with the settings of the last.
+	setMaintenance(false)
+	p.Press("Start maintenance of shop", "Start maintenance")
+	p.Until(noDialog)
+	wantApplied(t, s, wire.Input{Target: "shop", Page: new("Back soon")}, wire.Input{Target: "shop"},
+		wire.Input{Target: "shop", Addresses: "192.0.2.7"})
 }

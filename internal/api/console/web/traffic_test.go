@@ -39,7 +39,9 @@ func (v inventory) site(i int) cluster.EdgeRoute {
 
 	switch i % 6 {
 	case 1:
-		site.Path = "/v2"
+		site.Path, site.InMaintenance = "/v2", true
+	case 2:
+		site.RequiresSignIn = true
 	case 3:
 		site.CertificateSource, site.Issuer, site.NextOrder = cluster.CertificateOwn, "Example CA", time.Time{}
 	case 4:

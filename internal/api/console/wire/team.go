@@ -17,6 +17,7 @@ type People struct {
 //	POST /auth/invitation [SignInForm] with Key; returns one with Name
 //	POST /auth/accept     [SignInForm] with Key and the new Password; returns [SignInResponse]
 //	POST /auth/confirm    [SignInForm] with the PKCE challenge of `shoal context login` as Key; returns the code as Key
+//	POST /auth/site?…     an empty [SignInForm], with the parameters of the page "#site="; returns [SiteEntry]
 //	POST /auth/logout     an empty [SignInForm]
 type SignInOptions struct {
 	Password bool   // there are users
@@ -52,6 +53,11 @@ type SignInResponse struct {
 
 // AsksForMore reports whether the user is not signed in yet.
 func (r SignInResponse) AsksForMore() bool { return r.NeedsCode || r.Enrollment != nil }
+
+// SiteEntry is where a browser goes to enter a site that is behind the team's sign-in.
+type SiteEntry struct {
+	URL string
+}
 
 // Enrollment is a new key for an authenticator app.
 type Enrollment struct {

@@ -205,6 +205,8 @@ type Stack struct {
 	// IsProtected is set by `shoal stack protect`.
 	IsProtected bool          `json:",omitempty"`
 	Variables   []VariableRow `json:",omitempty"`
+	// Maintenance is also set while it is off, if the stack has had one.
+	Maintenance *shoalapi.StackMaintenance `json:",omitempty"`
 	// Parent is set if the stack is a preview. Previews then has only itself.
 	Parent   string         `json:",omitempty"`
 	Previews []StackPreview `json:",omitempty"`

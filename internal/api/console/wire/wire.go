@@ -79,6 +79,10 @@ type Input struct {
 	Commit  string   `json:",omitempty"` // sync-stack: the commit that Allow is for
 	Protect bool     `json:",omitempty"` // protect-stack
 
+	// Page and Addresses are for begin-maintenance. Without Page, that of the last maintenance stays.
+	Page      *string `json:",omitempty"`
+	Addresses string  `json:",omitempty"`
+
 	// LoopbackPorts is the user's choice among [Preview.OpenDatabases].
 	LoopbackPorts []cluster.ServicePort `json:",omitempty"`
 

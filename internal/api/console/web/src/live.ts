@@ -60,6 +60,9 @@ export function useSwarmName(): string {
   return name && name !== "default" ? name : host;
 }
 
+/** Reports whether a team's console has refused the stream, as it does for a person who has only the role visitor. */
+export const isVisitor = (failure?: Failure) => failure?.status === 403 && location.protocol === "https:";
+
 /** Returns why nothing can be changed at present, if so. */
 export function useObstacle(): string | undefined {
   const status = useStatus();
@@ -91,7 +94,7 @@ export function reconnect() {
     if (current !== stream) return;
 
     const failure = asFailure(error);
-    if (failure.status === 401) return live.set({ views: {}, failure });
+    if (failure.status === 401 || isVisitor(failure)) return live.set({ views: {}, failure });
 
     live.set({ ...live.value, failure });
     setTimeout(() => current === stream && reconnect(), retryInterval);

@@ -5,7 +5,7 @@ import { useEffect, useErrorBoundary, useLayoutEffect } from "preact/hooks";
 import { context, Failure, post, token } from "./api";
 import { useCell } from "./cell";
 import { listenForKeys } from "./keys";
-import { live, useStatus } from "./live";
+import { isVisitor, live, useStatus } from "./live";
 import { deferred, loadDeferred, openDeferred } from "./loader";
 import { OverviewPage } from "./pages/overview";
 import { Empty, Loaded, Page, Prose } from "./parts/basics";
@@ -43,7 +43,8 @@ function App() {
   const { page, name } = useCell(route);
   const { failure, heardAt } = useCell(live);
   const modules = useCell(deferred);
-  const atEntrance = failure?.status === 401 || /^#(invite|login|recovery)=/.test(location.hash);
+  const isShutOut = failure?.status === 401 || isVisitor(failure);
+  const atEntrance = isShutOut || /^#(invite|login|recovery|site)=/.test(location.hash);
   useStatus(); // keeps the stream wanted, so that signing in resumes it
 
   const pastFirstScreen = Boolean(page || heardAt || failure);

@@ -288,6 +288,8 @@ export interface EdgeRoute {
   Running: number;
   Desired: number;
   Problems?: string[];
+  RequiresSignIn?: boolean;
+  InMaintenance?: boolean;
   Certificate: string;
   NotAfter?: string;
   CertificateSource?: string;
@@ -320,6 +322,7 @@ export interface Explanation {
   Data?: string[];
   Image?: string[];
   RolledBack?: string[];
+  Sleep?: string;
   Canary?: CanaryProgress;
 }
 
@@ -443,6 +446,8 @@ export interface Input {
   Allow?: string[];
   Commit?: string;
   Protect?: boolean;
+  Page?: string;
+  Addresses?: string;
   LoopbackPorts?: ServicePort[];
   Point?: BackupPoint;
   Keep?: string[];
@@ -916,6 +921,7 @@ export interface Stack {
   Policy?: Policy;
   IsProtected?: boolean;
   Variables?: VariableRow[];
+  Maintenance?: StackMaintenance;
   Parent?: string;
   Previews?: StackPreview[];
   Can?: string[] | null;
@@ -942,6 +948,16 @@ export interface StackDiskUsage {
   Logs: number;
   Total: number;
   Inodes: number;
+}
+
+export interface StackMaintenance {
+  IsOn: boolean;
+  Since?: string;
+  By?: string;
+  HasOwnPage?: boolean;
+  Allow?: string[];
+  RetryAfter: number;
+  SignInURL?: string;
 }
 
 export interface StackPreview {

@@ -2,7 +2,7 @@
 
 import { Failure, get, post, useLoaded } from "../api";
 import { useCell } from "../cell";
-import { live } from "../live";
+import { isVisitor, live } from "../live";
 import { Empty, Loaded, Notice, Page } from "../parts/basics";
 import { Dialog } from "../parts/dialog";
 import { Field, type Values } from "../parts/form";
@@ -10,6 +10,7 @@ import { PasswordForm, RecoveryCodesPage } from "../parts/secondfactor";
 import { route } from "../router";
 import type { SignInForm, SignInOptions } from "../wire";
 import { ConfirmLogin } from "./confirm";
+import { enterSite, SiteRefusal, VisitorPage } from "./visit";
 
 function NewPasswordFields({ label }: { label: string }) {
   return (
@@ -102,13 +103,23 @@ function TeamSignIn() {
   return <Loaded from={options}>{(ways) => <Ways {...ways} />}</Loaded>;
 }
 
+/** Returns to the site that has sent the browser here. After a sign-in the page loads anew, and tries again. */
+function SiteSignIn() {
+  const { error } = useLoaded(enterSite);
+  if (error?.status === 401) return <TeamSignIn />;
+  return error ? <SiteRefusal message={error.message} /> : <Loaded from={{}}>{() => null}</Loaded>;
+}
+
 export function SignInPage() {
   useCell(route);
-  const signedOut = useCell(live).failure?.status === 401;
+  const { failure } = useCell(live);
+  const signedOut = failure?.status === 401;
   if (location.hash === "#recovery=") return <RecoveryCodesPage />;
+  if (location.hash.startsWith("#site=")) return <SiteSignIn key={location.hash} />;
   if (location.hash.startsWith("#login=") && !signedOut) return <ConfirmLogin key={location.hash} />;
 
   const secret = /^#invite=(\w*)/.exec(location.hash)?.[1];
+  if (secret === undefined && isVisitor(failure)) return <VisitorPage />;
   if (location.protocol === "https:")
     return secret === undefined ? <TeamSignIn /> : <Invitation key={secret} secret={secret} />;
 

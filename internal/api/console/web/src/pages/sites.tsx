@@ -14,7 +14,16 @@ type Row = EdgeRoute & { key: string; figures?: Partial<ServiceRequests> };
 /** Reports whether a route's host is one name, and no wildcard or pattern. */
 const isNamed = (host: string) => !/^[*~]/.test(host);
 
-function Address({ Host, Path, Certificate }: Row) {
+function Address(site: Row) {
+  return (
+    <>
+      <AddressLink {...site} /> {site.InMaintenance && <Badge state="maintenance" tone="warning" />}{" "}
+      {site.RequiresSignIn && <Badge state="team sign-in" tone="good" />}
+    </>
+  );
+}
+
+function AddressLink({ Host, Path, Certificate }: Row) {
   const path = Path === "/" ? "" : Path;
   if (!isNamed(Host)) return <strong>{Host === "*" ? "any host " + path : `${Host} ${path}`}</strong>;
 

@@ -8,6 +8,7 @@ import { DialogButton } from "../parts/dialog";
 import { Diff } from "../parts/diff";
 import { FollowSection } from "../parts/follow";
 import { FormDialog, TextField } from "../parts/form";
+import { MaintenanceButton, MaintenanceNotice } from "../parts/maintenance";
 import { PolicySection } from "../parts/policy";
 import { PreviewsSection } from "../parts/previews";
 import { Problems } from "../parts/problems";
@@ -226,6 +227,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       <a class="button" href={link("activity", Name)}>
         Audit log
       </a>
+      <MaintenanceButton stack={stack} />
       {Can?.includes("protect-stack") && canBeProtected && <ProtectButton {...stack} />}
       {!stack.IsProtected && <ActionButtons actions={[remove]} can={Can} />}
       {Can?.includes("deploy") && (
@@ -243,12 +245,14 @@ function StackDetails({ stack }: { stack: Stack }) {
       summary={
         <>
           <StackState services={services} />
+          {stack.Maintenance?.IsOn && <Badge state="maintenance" tone="warning" />}
           {stack.IsProtected && <Badge state="protected" tone="good" />}
         </>
       }
       actions={actions}
     >
       <Problems list={stack.Problems} />
+      <MaintenanceNotice stack={stack} />
       <RestoreNotices {...stack} />
       <RolloutSection stack={stack} />
       <AddressesSection stack={stack} />

@@ -12,7 +12,7 @@ import { Field, Form, FormDialog, type Values } from "./form";
 import { type Column, Table } from "./table";
 
 function RolesField({ initial }: { initial?: string }) {
-  const hint = "viewer, operator or admin. To limit a role to some stacks: operator:shop viewer:shop-*";
+  const hint = "visitor, viewer, operator or admin. To limit a role to some stacks: operator:shop viewer:shop-*";
   return <Field label="Roles" name="Roles" hint={hint} defaultValue={initial} required />;
 }
 

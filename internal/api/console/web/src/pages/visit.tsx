@@ -1,0 +1,48 @@
+// The pages of a person who has come for a site, and not for the console.
+
+import { post } from "../api";
+import { Notice, Page } from "../parts/basics";
+import type { SiteEntry } from "../wire";
+
+/** Returns the parameters that a site's reverse proxy has sent along, which follow #site= in the address. */
+const siteParameters = () => location.hash.slice("#site=".length);
+
+/** Sends the browser back to its site, or throws why it may not enter. */
+export async function enterSite() {
+  const { URL } = await post<SiteEntry>("../auth/site?" + siteParameters());
+  location.replace(URL);
+}
+
+async function signOut() {
+  await post("../auth/logout");
+  location.reload();
+}
+
+function SignOutButton() {
+  return (
+    <div class="controls">
+      <button onClick={signOut}>Sign out</button>
+    </div>
+  );
+}
+
+export function SiteRefusal({ message }: { message: string }) {
+  return (
+    <Page title="You cannot open this site">
+      <Notice tone="critical">{message}</Notice>
+      <SignOutButton />
+    </Page>
+  );
+}
+
+/** Takes the console's place for a person whose only role is visitor. */
+export function VisitorPage() {
+  return (
+    <Page title="You are signed in">
+      <div class="card padded column">
+        <p>Open the address of a site that you were invited to. Your role does not include the console.</p>
+        <SignOutButton />
+      </div>
+    </Page>
+  );
+}
