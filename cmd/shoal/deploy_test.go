@@ -82,6 +82,7 @@ func (s *deploySwarm) meet(r *http.Request) bool {
 //	login SERVICE USER    checks whose login is stored for a service
 //	elect                 makes the next requests of a wait fail
 //	old                   makes the daemon one without the routes of stacks; with !, upgrades it
+//	upgrade-nodes         gives the nodes this version's feature level
 //	together              fails the next deploy unless it asks for the state and the variables in one round trip
 //	requests N            prints how many requests two deploys of N services take, with a secret for each
 func TestDeploy(t *testing.T) {
@@ -96,6 +97,16 @@ func TestDeploy(t *testing.T) {
 		"until": cmdUntil,
 		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
 		"old":   func(ts *testscript.TestScript, upgrades bool, _ []string) { swarmOf(ts).isOld.Store(!upgrades) },
+		"upgrade-nodes": func(ts *testscript.TestScript, _ bool, _ []string) {
+			ts.Check(swarmOf(ts).control.Write(t.Context(), func(tx *store.Tx) error {
+				for n := range store.List[*cluster.Node](tx.Snapshot) {
+					n = cluster.ShallowCopy(n)
+					n.Level = cluster.Level
+					tx.Write(store.PutState(n))
+				}
+				return nil
+			}))
+		},
 		"together": func(ts *testscript.TestScript, _ bool, _ []string) {
 			swarmOf(ts).meeting.Store(new(make(chan struct{})))
 		},

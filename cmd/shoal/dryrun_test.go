@@ -54,6 +54,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Host:       apitest.Host{},
 		Swarm:      sw,
 		Control:    ctl,
+		Edge:       edgeWithoutNodes{ctl},
 		Homes:      ctl,
 		Upgrades:   ctl,
 		Policies:   ctl,

@@ -25,7 +25,7 @@ var guides = []struct{ page, commands string }{
 	{"console", "console"},
 	{"deploy", "deploy, compose, status"},
 	{"disaster", "backup status, stack restore, swarm rotate-keys"},
-	{"edge", "edge"},
+	{"edge", "edge, stack maintenance"},
 	{"environment", "env"},
 	{"failover", "dns"},
 	{"git", "stack follow, stack following, stack sync, stack unfollow"},

@@ -22,6 +22,8 @@ type Report struct {
 	Services []ServiceReport
 	// ChangesByHand lists those that the deploy has kept or undone or, for `status`, that the next deploy would undo.
 	ChangesByHand []shoalapi.HandChange `json:",omitempty"`
+	// Maintenance is set while the stack's routes are in maintenance.
+	Maintenance *shoalapi.StackMaintenance `json:",omitempty"`
 }
 
 // ServiceReport is the state of one service in a [Report].
@@ -37,6 +39,8 @@ type ServiceReport struct {
 	Revision  int
 	Addresses []string
 	Findings  []cluster.Finding
+	// RequiresSignIn means that visitors of its routes must sign in to the team's console.
+	RequiresSignIn bool `json:",omitempty"`
 }
 
 // Report returns the survey for programs. The caller sets OK and Error.
@@ -44,6 +48,9 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 	report := Report{Stack: s.name, ChangesByHand: s.ChangesByHand}
 	if latest := deployed.Latest(s.Stack); latest.Number > 0 {
 		report.Revision = &latest.Outcome
+	}
+	if s.Maintenance != nil && s.Maintenance.IsOn {
+		report.Maintenance = s.Maintenance
 	}
 
 	book := readAddressBook(ctx, cli)
@@ -58,6 +65,8 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 			Revision:  service.Revision,
 			Addresses: append([]string{}, book.find(ctx, &api, s.tasks[api.ID])...), // a script expects no null
 			Findings:  append([]cluster.Finding{}, service.Findings...),
+
+			RequiresSignIn: service.RequiresSignIn,
 		}
 		if counts := api.ServiceStatus; counts != nil {
 			row.Running, row.Desired = counts.RunningTasks, counts.DesiredTasks
@@ -89,7 +98,8 @@ func (d *Deployment) Report(ctx context.Context) Report {
 	}
 
 	rewriteHookNames(&survey.Stack, d.mask.Hide)
-	report.Services = survey.Report(ctx, d.cli).Services
+	current := survey.Report(ctx, d.cli)
+	report.Services, report.Maintenance = current.Services, current.Maintenance
 	if outcome := findOutcome(survey.Stack, d.submitted.ID); outcome.ID != "" {
 		report.Revision = &outcome
 	}

@@ -62,7 +62,7 @@ func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, e
 
 // Print writes the latest revision, and then each service with its addresses and what is wrong with it.
 func (s *Survey) Print(ctx context.Context, cli command.Cli) {
-	fmt.Fprintf(cli.Out(), "%s\n\n", s.describeRevision())
+	fmt.Fprintf(cli.Out(), "%s\n\n%s", s.describeRevision(), s.describeMaintenance())
 
 	width := len("SERVICE")
 	for _, service := range s.Services {
@@ -236,6 +236,9 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 		if !repeatsHold && !repeatsReason && f.Kind != cluster.FindingKilled { // that one is about the past
 			notes = append(notes, f.String())
 		}
+	}
+	if service.RequiresSignIn {
+		notes = append(notes, "visitors must sign in")
 	}
 	if service.WaitsFor != "" {
 		notes = append(notes, "waits for "+service.WaitsFor)

@@ -29,7 +29,7 @@ var changingCommands = []struct {
 	{group: "service", names: "create update scale rollback rm run rebalance promote"},
 	{group: "", names: "deploy"},
 	{group: "compose", names: "up down stop start restart kill rm"},
-	{group: "stack", names: "deploy rm rollback restore follow sync unfollow previews protect unprotect"},
+	{group: "stack", names: "deploy rm rollback restore follow sync unfollow previews protect unprotect maintenance"},
 	{group: "secret", names: "create rotate rm"},
 	{group: "config", names: "create rotate rm"},
 	{group: "env", names: "import set rm"},

@@ -70,7 +70,7 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus, problems []string) {
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",
 			daemon.Printable(r.Host), daemon.Printable(r.Path), service, tasks, describeCertificate(r))
 
-		for _, problem := range r.Problems {
+		for _, problem := range listNotes(r) {
 			if line := daemon.Printable(r.Host + " (" + r.Service + "): " + problem); !slices.Contains(problems, line) {
 				problems = append(problems, line)
 			}
@@ -84,6 +84,17 @@ func printStatus(w io.Writer, status *cluster.EdgeStatus, problems []string) {
 	if len(problems) > 0 {
 		fmt.Fprintf(w, "\n%s\n", strings.Join(problems, "\n"))
 	}
+}
+
+// listNotes returns what keeps visitors from a route.
+func listNotes(r cluster.EdgeRoute) (notes []string) {
+	if r.InMaintenance {
+		notes = append(notes, "in maintenance")
+	}
+	if r.RequiresSignIn {
+		notes = append(notes, "visitors must sign in")
+	}
+	return append(notes, r.Problems...)
 }
 
 func describeCertificate(r cluster.EdgeRoute) string {

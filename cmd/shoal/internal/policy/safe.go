@@ -68,7 +68,9 @@ func planSafePolicies(ctx context.Context, dockerCLI command.Cli, roles []string
 		return nil, err
 	}
 
-	grants = slices.DeleteFunc(grants, func(g cluster.Grant) bool { return g.Role() == cluster.RoleViewer })
+	grants = slices.DeleteFunc(grants, func(g cluster.Grant) bool {
+		return g.Role() == cluster.RoleViewer || g.Role() == cluster.RoleVisitor
+	})
 	if len(grants) == 0 || slices.ContainsFunc(grants, func(g cluster.Grant) bool { return patternOf(g) == "" }) {
 		return nil, errors.New("give roles that deploy certain stacks,\n" +
 			"such as operator:shop, operator:shop* or previewer:shop")

@@ -31,7 +31,7 @@ const (
 )
 
 // previewSettings lists the flags of `stack previews` that change the rules, in the order in which they apply.
-var previewSettings = strings.Fields("domain max ttl secret share login egress data-egress scrub copy empty")
+var previewSettings = strings.Fields("domain max ttl secret share login sign-in egress data-egress scrub copy empty")
 
 // passwordHash matches the start of the hashes that htpasswd writes.
 var passwordHash = regexp.MustCompile(`^(\$(apr1|[156]|2[abxy])\$|\{SHA\})`)
@@ -48,6 +48,14 @@ func setPreviewRules(ctx context.Context, dockerCLI command.Cli, flags *pflag.Fl
 		}
 		if err := readPreviewSetting(flags, name, parent, &spec); err != nil {
 			return fmt.Errorf("invalid --%s: %w", name, err)
+		}
+	}
+
+	// An older manager would drop the setting, and with the logins gone, open the previews to everybody.
+	if spec.RequiresSignIn() {
+		feature := cluster.Feature{Name: "--sign-in", Level: cluster.Level7}
+		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
+			return err
 		}
 	}
 	return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathPreviewRules.For(parent), spec, nil)
@@ -86,6 +94,14 @@ func readPreviewSetting(flags *pflag.FlagSet, name, parent string, spec *cluster
 		spec.Copy = removeVolumes(parent, spec.Copy, list)
 	case "login":
 		spec.Logins, err = readLogins(value)
+		if len(spec.Logins) > 0 {
+			spec.SignIn = new(false)
+		}
+	case "sign-in":
+		spec.SignIn = new(isSet(flags, name))
+		if spec.RequiresSignIn() && !flags.Changed("login") { // the swarm refuses both at once
+			spec.Logins = nil
+		}
 	case "secret":
 		spec.Secrets, err = readPairs(list, "NAME=SECRET", func(secret string) (string, error) { return secret, nil })
 	case "scrub":

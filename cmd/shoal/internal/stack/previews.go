@@ -69,6 +69,7 @@ options keep their values, and the value "none" empties a list. --scrub,
 		"In previews, give the Compose file's secret NAME the value of SECRET, as `NAME=SECRET`")
 	flags.StringSlice("share", nil, "Let previews use the shared object or build secret with this `name`")
 	flags.String("login", "", "Require visitors to sign in with one of the USER:PASSWORD lines in this `file`")
+	flags.Bool("sign-in", false, "Require visitors to sign in to the team's console, instead of --login")
 	flags.StringSlice("egress", nil, "Outbound access for builds and for previews without data (default public)")
 	flags.StringSlice("data-egress", nil, "Outbound access for previews with data (default none)")
 	flags.StringSlice("scrub", nil,
@@ -133,6 +134,9 @@ func printPreviewRules(w io.Writer, parent string, s cluster.PreviewSpec) {
 
 	row("Domain", s.Domain)
 	row("Previews", fmt.Sprintf("up to %d, for %s after a deploy", s.Max, timespec.Format(s.TTL)))
+	if s.RequiresSignIn() {
+		users = []string{"the team's sign-in"}
+	}
 	row("Logins", users...)
 	row("Secrets", secrets...)
 	row("Shared", s.Shared...)

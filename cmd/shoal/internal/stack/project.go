@@ -28,8 +28,8 @@ import (
 
 // folderCommands lists the subcommands of `stack` that take the folder's stack unless one is named.
 var folderCommands = []string{
-	"diff", "history", "logs", "previews", "protect", "ps", "restore", "rm", "rollback", "services", "sync",
-	"unfollow", "unprotect",
+	"diff", "history", "logs", "maintenance", "previews", "protect", "ps", "restore", "rm", "rollback", "services",
+	"sync", "unfollow", "unprotect",
 }
 
 // defaultToFolder makes a command's argument STACK optional. `rm` then asks first.

@@ -47,7 +47,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		c.AddCommand(newHistoryCommand(cli), newRollbackCommand(cli), newDiffCommand(cli), newLogsCommand(cli))
 		c.AddCommand(newFollowCommand(cli), newSyncCommand(cli), newUnfollowCommand(cli), newFollowingCommand(cli))
 		c.AddCommand(newProtectCommand(cli), newUnprotectCommand(cli), newRestoreCommand(cli))
-		c.AddCommand(newPreviewsCommand(cli), newChildCommand(cli))
+		c.AddCommand(newPreviewsCommand(cli), newMaintenanceCommand(cli), newChildCommand(cli))
 
 		for _, sub := range c.Commands() {
 			if role, ok := neededRoles[sub.Name()]; ok {

@@ -21,7 +21,7 @@ import (
 
 const rolesHelp = `The roles are viewer, operator and admin. You can limit a viewer or an
 operator to one stack, as in operator:shop, or to several stacks, as in
-'viewer:shop-*'.`
+'viewer:shop-*'. A visitor only passes the sign-in before a stack's sites.`
 
 func newUserCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := &cobra.Command{
