@@ -15,7 +15,7 @@ const LabelSleepAfter = "shoal.sleep-after"
 
 // The bounds of [LabelSleepAfter]. Nodes measure their tasks every ten seconds.
 const (
-	minSleepAfter = 10 * time.Second
+	MinSleepAfter = 10 * time.Second
 	maxSleepAfter = 30 * 24 * time.Hour
 )
 
@@ -51,7 +51,7 @@ func parseSleepAfter(value string) (after time.Duration, isValid bool) {
 }
 
 func isValidSleepAfter(after time.Duration) bool {
-	return after == 0 || (after >= minSleepAfter && after <= maxSleepAfter)
+	return after == 0 || (after >= MinSleepAfter && after <= maxSleepAfter)
 }
 
 func validateSleepLabel(s *swarm.ServiceSpec) error {

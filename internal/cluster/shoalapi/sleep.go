@@ -4,12 +4,14 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/sleep"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 const (
 	// PathStackSleep returns a [StackSleep]. A POST puts the stack to sleep, although it has not been idle for long.
 	PathStackSleep Pattern = Prefix + "/stacks/{id}/sleep"
-	// PathStackWake takes a POST that wakes the stack, if it is asleep.
+	// PathStackWake takes a POST that wakes the stack, if it is asleep. With the query force=1 it does not wait for
+	// memory.
 	PathStackWake Pattern = Prefix + "/stacks/{id}/wake"
 )
 
@@ -37,4 +39,21 @@ type StackSleep struct {
 	Cause sleep.Cause `json:",omitempty"`
 	// Reason says why the stack is still awake, or cannot wake yet.
 	Reason string `json:",omitempty"`
+}
+
+// String returns a clause such as "asleep, until the next request".
+func (s StackSleep) String() string {
+	switch {
+	case s.State == Asleep:
+		return "asleep, until the next request"
+	case s.State == Waking && s.Reason != "":
+		return "waiting to wake for " + string(s.Cause) + ", because " + s.Reason
+	case s.State == Waking:
+		return "waking for " + string(s.Cause)
+	case s.State == Awake && s.Reason != "":
+		return "awake, because " + s.Reason
+	case s.State == Awake:
+		return "awake, until it has been idle for " + timespec.Format(s.After)
+	}
+	return string(s.State)
 }

@@ -176,6 +176,8 @@ type Stack struct {
 	IsProtected bool `json:",omitempty"`
 	// Maintenance is set once the stack has been in maintenance, since the settings outlast that.
 	Maintenance *StackMaintenance `json:",omitempty"`
+	// Sleep is set if services of the stack may sleep.
+	Sleep *StackSleep `json:",omitempty"`
 	// DataMark is the last migration that the running code needs. It is zero for a stack without migrations.
 	DataMark cluster.DataMark `json:"DataMark,omitzero"`
 	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.

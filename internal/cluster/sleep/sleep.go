@@ -50,7 +50,8 @@ type State struct {
 	Nap uint64
 	// SpecVersion is the service's version at that time. A later one wakes the stack.
 	SpecVersion uint64
-	// IsForced means that a user has asked for the sleep, so that only new requests prevent it.
+	// IsForced means that a user has asked for the next phase. Then only new requests prevent the sleep, and waking
+	// does not wait for memory.
 	IsForced bool `json:",omitempty"`
 	// UsedUntil is when the stack last fell asleep after being in use. A later backup has all of its data.
 	UsedUntil time.Time `json:",omitzero"`
@@ -86,13 +87,32 @@ const MaxReported = 200
 // Report is what a node sends with each heartbeat while it has a part in a service that may sleep. Its maps are keyed
 // by service ID.
 type Report struct {
-	// Traffic comes from the node's edge. It lacks the services that are asleep and not asked for.
+	// Traffic comes from the node's edge.
 	Traffic map[string]Traffic `json:",omitempty"`
-	// Work has the services whose tasks run on the node.
+	// Work has the services whose tasks run on the node, or are waited for there.
 	Work map[string]Work `json:",omitempty"`
 	// FreeMemory is what new tasks could use without swapping, in bytes. Both are 0 if the node cannot tell.
 	FreeMemory  int64 `json:",omitempty"`
 	TotalMemory int64 `json:",omitempty"`
+}
+
+// IsAwaited reports whether a request or a session waits for a service to wake. r may be nil.
+func (r *Report) IsAwaited() bool {
+	if r == nil {
+		return false
+	}
+
+	for _, t := range r.Traffic {
+		if t.IsAwaited {
+			return true
+		}
+	}
+	for _, w := range r.Work {
+		if w.IsAwaited {
+			return true
+		}
+	}
+	return false
 }
 
 // Traffic is an edge's view of one service. It counts only requests that have passed their route's middlewares.
@@ -110,8 +130,10 @@ type Traffic struct {
 type Work struct {
 	// IdleFor is the time since one of them last used the CPU or had a session, or since the node began to watch.
 	IdleFor time.Duration `json:",omitempty"`
-	// HasSession means that an exec or a port forward is open.
+	// HasSession means that an exec or a port forward is open, or has just ended.
 	HasSession bool `json:",omitempty"`
+	// IsAwaited means that such a session waits for a task that is asleep.
+	IsAwaited bool `json:",omitempty"`
 	// Memory is what the largest of them uses, in bytes, or 0 before the first measurement.
 	Memory int64 `json:",omitempty"`
 }

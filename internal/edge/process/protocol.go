@@ -36,8 +36,9 @@ const (
 
 // The operations of a request.
 const (
-	opSync    = "sync" // applies Config or Change, if there is one
-	opLog     = "log"  // has no response: the connection carries the access log from then on
+	opSync    = "sync"    // applies Config or Change, if there is one
+	opLog     = "log"     // has no response: the connection carries the access log from then on
+	opTraffic = "traffic" // likewise: it carries the use of the services that may sleep
 	opCounts  = "counts"
 	opPreview = "preview" // after the response, the supervisor sends the socket of a preview's connection
 	opSockets = "sockets"

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/lib/unprivileged"
 	"shoal.dev/shoal/internal/lib/usage"
 )
@@ -30,6 +31,8 @@ type Proxy interface {
 	Configure(*httproute.Config) error
 	Health() httproute.Health
 	BusyTasks() []string
+	Traffic() map[string]sleep.Traffic
+	TrafficNews() <-chan struct{}
 	KeepCountsIn(path string) error
 	Counts() *usage.EdgeCounts
 	SendLog(ctx context.Context, w io.Writer) error
@@ -53,6 +56,7 @@ type instance struct {
 	id          string
 	config      *httproute.Config // the one that proxy has
 	accessLog   logSender
+	traffic     trafficSender
 	sockets     *sockets
 	predecessor *net.UnixConn // nil for the first edge
 }
@@ -60,8 +64,14 @@ type instance struct {
 // Run runs an edge in this process. It reads its configuration from stdin, reports its start on stdout, and
 // serves until it is replaced or stopped, or ctx is done. The process must exit when Run returns.
 func Run(ctx context.Context, proxy Proxy, o Options) error {
-	in := &instance{proxy: proxy, id: rand.Text(), accessLog: logSender{proxy: proxy}}
+	in := &instance{
+		proxy:     proxy,
+		id:        rand.Text(),
+		accessLog: logSender{proxy: proxy},
+		traffic:   trafficSender{proxy: proxy},
+	}
 	defer in.accessLog.stop(flushTimeout)
+	defer in.traffic.stop()
 
 	err := in.start(o)
 	_ = writeMessage(os.Stdout, in.newResponse(err)) // serve even if shoald has died
@@ -197,6 +207,8 @@ func (in *instance) serveControl() net.Conn {
 			return conn
 		case opLog:
 			in.accessLog.sendTo(conn)
+		case opTraffic:
+			in.traffic.sendTo(conn)
 		default:
 			conn.Close()
 		}
@@ -221,8 +233,8 @@ func (in *instance) serveRequests(conn *net.UnixConn) (lastOp string) {
 			continue
 		case opSync:
 			err = in.configure(req)
-		case opLog:
-			return opLog
+		case opLog, opTraffic:
+			return req.Op
 		case opPreview:
 			in.receivePreviewConn(conn, req)
 			return ""

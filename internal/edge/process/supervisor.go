@@ -40,6 +40,7 @@ type Supervisor struct {
 	timeout   time.Duration // of one call
 	wake      chan struct{} // capacity 1
 	accessLog logReceivers
+	traffic   trafficReceiver
 
 	mu      sync.Mutex
 	known   bool              // Apply has been called
@@ -64,6 +65,7 @@ func NewSupervisor(program, control string, log *slog.Logger) *Supervisor {
 		timeout:   callTimeout,
 		wake:      make(chan struct{}, 1),
 		accessLog: logReceivers{log: log, conns: map[string]*net.UnixConn{}},
+		traffic:   trafficReceiver{news: make(chan struct{}, 1)},
 	}
 }
 
@@ -124,6 +126,7 @@ func (s *Supervisor) BusyTasks() []string {
 // running. On a node without an edge, Run only waits.
 func (s *Supervisor) Run(ctx context.Context) error {
 	defer s.accessLog.close()
+	defer s.traffic.ensure(s.control, "", nil)
 
 	var check <-chan time.Time
 	for {
@@ -160,6 +163,8 @@ func (s *Supervisor) sync() {
 	} else {
 		edge, err = s.ensureEdge(desired)
 	}
+
+	s.traffic.ensure(s.control, s.instance, desired)
 
 	health := edge.Health
 	s.applied = desired

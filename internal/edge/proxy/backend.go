@@ -57,6 +57,8 @@ type backend struct {
 	upgrades  *http.Transport       // always HTTP/1.1
 	tally     atomic.Pointer[tally] // that of the task's version
 
+	simulatedDial Dialer // nil for TCP
+
 	openRequests atomic.Int64 // see [exchange.occupyBackend]
 
 	connected  atomic.Bool               // a connection has succeeded at some time
@@ -103,8 +105,7 @@ func (b *backend) newTransport(scheme string) *http.Transport {
 }
 
 func (b *backend) dial(ctx context.Context) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: unreachableTimeout, KeepAliveConfig: keepAlive}
-	conn, err := dialer.DialContext(ctx, "tcp", b.addr)
+	conn, err := b.connect(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			b.failedAt.Store(new(time.Now()))
@@ -112,10 +113,22 @@ func (b *backend) dial(ctx context.Context) (net.Conn, error) {
 		return nil, fmt.Errorf("%w: %w", errNotConnected, err)
 	}
 
-	setAckTimeout(conn, stallTimeout)
 	b.connected.Store(true)
 	b.failedAt.Store(nil)
 	return conn, nil
+}
+
+func (b *backend) connect(ctx context.Context) (net.Conn, error) {
+	if b.simulatedDial != nil {
+		return b.simulatedDial(ctx, b.key.addr)
+	}
+
+	dialer := net.Dialer{Timeout: unreachableTimeout, KeepAliveConfig: keepAlive}
+	conn, err := dialer.DialContext(ctx, "tcp", b.addr)
+	if err == nil {
+		setAckTimeout(conn, stallTimeout)
+	}
+	return conn, err
 }
 
 func (b *backend) suspect() bool {
@@ -137,7 +150,7 @@ func (b *backend) roundTrip(r *http.Request) (*http.Response, error) {
 // chooseAndSend sends r by the kind of connection that suits it.
 func (b *backend) chooseAndSend(r *http.Request) (*http.Response, error) {
 	isUpgrade := r.Header["Upgrade"] != nil
-	if b.scheme == "http" && !isUpgrade && isDirect(r) {
+	if b.scheme == "http" && !isUpgrade && isDirect(r) && b.simulatedDial == nil {
 		return b.roundTripDirect(r)
 	}
 

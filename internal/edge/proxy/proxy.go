@@ -30,11 +30,14 @@ package proxy
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -59,6 +62,9 @@ type Proxy struct {
 	retiring  atomic.Bool // responses ask clients to reconnect
 	hasQUIC   atomic.Bool // responses advertise HTTP/3
 
+	trafficNews chan struct{} // capacity 1
+	dial        Dialer        // nil for TCP
+
 	plainCalls, secureCalls *previewListener
 
 	visits      visitSet
@@ -76,7 +82,8 @@ type table struct {
 	byHost   map[string][]int // indexes of the routes that match only certain hosts, ascending
 	anyHost  []int            // indexes of the others
 	backends map[backendKey]*backend
-	retired  []*upstream // of earlier tables, while requests wait at them
+	retired  []*upstream         // of earlier tables, while requests wait at them
+	sleepers map[string]*sleeper // by service ID
 	crowds   map[trialKey]*visitors.Crowd
 	keyPairs map[httproute.KeyPair]keyPairLoader
 	replaced chan struct{} // closed when a newer table serves
@@ -94,10 +101,22 @@ type route struct {
 // New returns a proxy without routes.
 func New(log *slog.Logger) *Proxy {
 	p := &Proxy{log: log, bodies: newBodySpace(), accessLog: accesslog.NewBuffer()}
+	p.trafficNews = make(chan struct{}, 1)
 	p.plainCalls, p.secureCalls = newPreviewListener(), newPreviewListener()
 	p.removed = map[*backend]string{}
 	p.visitorWait = defaultVisitorWait
 	p.table.Store(&table{config: &httproute.Config{}, replaced: make(chan struct{})})
+	return p
+}
+
+// Dialer connects to a task.
+type Dialer func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
+
+// NewSimulated returns a proxy that reaches its tasks by dial. It passes on no request bodies, which only the
+// direct path over TCP sends.
+func NewSimulated(log *slog.Logger, dial Dialer) *Proxy {
+	p := New(log)
+	p.dial = dial
 	return p
 }
 
@@ -113,10 +132,12 @@ func (p *Proxy) Configure(c *httproute.Config) error {
 	}
 
 	t.assignCrowds(old.crowds)
-	t.assignBackends(old.backends)
+	t.assignSleepers(old.sleepers, p.trafficNews)
+	t.assignBackends(old.backends, p.dial)
 	p.tallies.assignTallies(t)
 	p.table.Store(t)
 	close(old.replaced)
+	t.confirmSleepers()
 
 	for key, b := range old.backends {
 		if t.backends[key] != nil {
@@ -253,7 +274,7 @@ func (t *table) addRoute(r *route) {
 }
 
 // assignBackends gives each upstream its current tasks. Those in old keep their connections.
-func (t *table) assignBackends(old map[backendKey]*backend) {
+func (t *table) assignBackends(old map[backendKey]*backend, dial Dialer) {
 	var list []*backend
 	t.backends = make(map[backendKey]*backend, len(old))
 	for _, r := range t.routes {
@@ -263,6 +284,7 @@ func (t *table) assignBackends(old map[backendKey]*backend) {
 				b := cmp.Or(t.backends[key], old[key])
 				if b == nil {
 					b = u.newBackend(key)
+					b.simulatedDial = dial
 				}
 
 				t.backends[key] = b

@@ -21,31 +21,40 @@ const (
 	retryAfter = "5"
 )
 
-// requestQueue lets the requests of an upstream wait while Shoal replaces the last task of its service. See ADR 113.
+// pause is the reason why an upstream lacks a task on purpose. At most one of its parts is set.
+type pause struct {
+	gap gap.Gap
+	// nap identifies a sleep, through which each request waits for patience at most.
+	nap      uint64
+	patience time.Duration
+}
+
+// requestQueue lets the requests of an upstream wait while Shoal replaces the last task of its service, or wakes it. See
+// ADRs 113 and 126.
 type requestQueue struct {
 	mu       sync.Mutex
-	gap      gap.Gap
-	deadline time.Time
-	ended    chan struct{} // closed when the gap is over; nil while there is none
+	pause    pause
+	deadline time.Time     // of a gap
+	ended    chan struct{} // closed when the pause is over; nil while there is none
 	waiting  int
 	arrivals int // in this gap
 }
 
-// follow opens or ends the queue for a new configuration. g is zero if the upstream has a task, or no planned gap.
-func (q *requestQueue) follow(g gap.Gap) {
+// follow opens or ends the queue for a new configuration. p is zero if the upstream has a task, or lacks it unplanned.
+func (q *requestQueue) follow(p pause) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if g == q.gap {
+	if p == q.pause {
 		return
 	}
 	if q.ended != nil {
 		close(q.ended)
 	}
 
-	q.gap, q.ended, q.arrivals = g, nil, 0
-	if g.IsOpen() {
-		q.ended, q.deadline = make(chan struct{}), time.Now().Add(g.Length)
+	q.pause, q.ended, q.arrivals = p, nil, 0
+	if p != (pause{}) {
+		q.ended, q.deadline = make(chan struct{}), time.Now().Add(p.gap.Length)
 	}
 }
 
@@ -57,12 +66,18 @@ const (
 	gapEnded
 	queueFull
 	clientLeft
+	stillWaking // a browser has waited long enough
 )
 
-// wait blocks until the gap is over. It does not read the request's body.
-func (q *requestQueue) wait(r *http.Request) queueResult {
+// wait blocks until the pause is over. It does not read the request's body. It calls askToWake if the service sleeps.
+func (q *requestQueue) wait(r *http.Request, askToWake func() (done func(isServed bool))) (result queueResult) {
 	q.mu.Lock()
 	ended, left, position := q.ended, time.Until(q.deadline), min(q.arrivals, maxQueued)
+	isAsleep := q.pause.nap != 0
+	if isAsleep { // a nap has no end, so each request has its own time
+		left, position = q.pause.patience, q.waiting
+	}
+
 	switch {
 	case ended == nil || left <= 0:
 		q.mu.Unlock()
@@ -81,8 +96,20 @@ func (q *requestQueue) wait(r *http.Request) queueResult {
 		q.waiting--
 	}()
 
-	result := awaitEnd(r, ended, left)
-	if result == gapEnded && wait.Sleep(r.Context(), time.Duration(position)*releaseInterval) != nil {
+	getsPage := isAsleep && willReload(r)
+	if getsPage {
+		left = browserPatience
+	}
+	if isAsleep {
+		done := askToWake()
+		defer func() { done(result == gapEnded) }()
+	}
+
+	result = awaitEnd(r, ended, left)
+	switch {
+	case result == noGap && getsPage:
+		return stillWaking
+	case result == gapEnded && wait.Sleep(r.Context(), time.Duration(position)*releaseInterval) != nil:
 		return clientLeft
 	}
 	return result
@@ -119,27 +146,30 @@ func awaitEnd(r *http.Request, ended <-chan struct{}, timeout time.Duration) que
 	return clientLeft
 }
 
-// findGap returns the planned gap of one of the upstream's services, or the zero value.
-func (u *upstream) findGap(c *httproute.Config) gap.Gap {
+// findPause returns the sleep or the planned gap of one of the upstream's services, or the zero value.
+func (u *upstream) findPause(c *httproute.Config) pause {
 	for _, name := range u.spec.Services {
-		if g := c.Services[name].Gap; g.IsOpen() {
-			return g
+		switch svc := c.Services[name]; {
+		case svc.Sleep.Nap != 0:
+			return pause{nap: svc.Sleep.Nap, patience: svc.Sleep.Patience}
+		case svc.Gap.IsOpen():
+			return pause{gap: svc.Gap}
 		}
 	}
-	return gap.Gap{}
+	return pause{}
 }
 
 // setBackends gives the upstream a copy of list, and opens or ends its queue. A request that finds no backend must find
 // the queue open, and a request that leaves the queue must find the backends.
 func (u *upstream) setBackends(list []*backend, c *httproute.Config) {
 	if len(list) == 0 {
-		u.queue.follow(u.findGap(c))
+		u.queue.follow(u.findPause(c))
 	}
 	if current := u.backends.Load(); current == nil || !slices.Equal(*current, list) {
 		u.backends.Store(new(slices.Clone(list)))
 	}
 	if len(list) > 0 {
-		u.queue.follow(gap.Gap{})
+		u.queue.follow(pause{})
 	}
 }
 
@@ -177,11 +207,13 @@ func (u *upstream) isQueueEmpty() bool {
 	return u.queue.waiting == 0
 }
 
-// awaitTask waits while the upstream has no task because of a planned gap. It returns nil if there is a task now.
+// awaitTask waits while the upstream has no task because of a [pause]. It returns nil if there is a task now.
 func (u *upstream) awaitTask(r *http.Request) error {
 	for len(*u.backends.Load()) == 0 {
-		switch u.queue.wait(r) {
+		switch u.queue.wait(r, u.askToWake) {
 		case gapEnded:
+		case stillWaking:
+			return errWaking
 		case queueFull:
 			return errQueueFull
 		case clientLeft:

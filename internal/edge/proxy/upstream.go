@@ -54,6 +54,7 @@ type upstream struct {
 	trials   atomic.Pointer[trials]
 	turn     atomic.Uint64
 	queue    requestQueue
+	sleepers atomic.Pointer[[]*sleeper] // nil unless one of its services may sleep
 
 	// These are set by the route's middlewares.
 	retry          httproute.Retry
@@ -73,6 +74,10 @@ func newUpstream(spec httproute.Upstream) *upstream {
 func (u *upstream) backendKeys(c *httproute.Config) iter.Seq[backendKey] {
 	return func(yield func(backendKey) bool) {
 		for _, service := range u.spec.Services {
+			if c.Services[service].Sleep.IsAsleep {
+				continue
+			}
+
 			for _, addr := range c.Backends[service] {
 				port := u.spec.PortFor(c.ExposedPorts[addr])
 				if !yield(backendKey{service, netip.AddrPortFrom(addr, port), u.spec.Scheme, u.check}) {
@@ -107,6 +112,10 @@ func (u *upstream) handler(onError errorHandler) http.Handler {
 	}
 	isPlain := u.spec.Scheme == "http"
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if sleepers := u.sleepers.Load(); sleepers != nil {
+			defer countUse(*sleepers)()
+		}
+
 		// The request waits before its body is read, so that the body takes no memory meanwhile.
 		if err := u.awaitTask(r); err != nil {
 			onError(w, r, err)
@@ -311,11 +320,13 @@ func newErrorHandler(logger *slog.Logger) errorHandler {
 				return
 			}
 		}
-		if r.Context().Err() == nil {
+		if r.Context().Err() == nil && err != errWaking {
 			sometimes.Do(func() { logger.Warn("the edge cannot forward a request", "error", err) })
 		}
 
 		switch {
+		case err == errWaking:
+			respondWaking(w, r)
 		case errors.Is(err, errNoTasks):
 			exchangeOf(r).err = err
 			if err == errQueueFull {

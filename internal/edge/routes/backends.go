@@ -79,6 +79,7 @@ func (b Backends) addService(c *httproute.Config, snap *store.Snapshot, name str
 		Stack:     svc.Spec.Labels[cluster.LabelStack],
 		AccessLog: svc.AccessLogMode(c.AccessLog),
 		Gap:       svc.Gap,
+		Sleep:     svc.SleepRoute(),
 	}
 
 	mesh, ok := snap.IngressNetwork()

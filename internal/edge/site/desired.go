@@ -47,7 +47,12 @@ func intentsFor(snap *store.Snapshot, zone string) map[string]intent {
 	return intents
 }
 
+// runsTask reports whether the service has a running task, or would start one for a request.
 func runsTask(snap *store.Snapshot, svc *cluster.Service) bool {
+	if svc.Sleep.IsDormant() {
+		return true
+	}
+
 	for t := range snap.TasksByService(svc.ID) {
 		n, ok := store.Get[*cluster.Node](snap, t.NodeID)
 		if ok && n.Status.State != swarm.NodeStateDown && t.Status.State == swarm.TaskStateRunning && t.WantsToRun() {
