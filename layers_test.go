@@ -86,7 +86,8 @@ var limits = []limit{
 	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition",
 		"internal/cluster/gap", "internal/cluster/sleep", "internal/control/depends")},
-	{"internal/control/reconcile/idle", planner("internal/cluster/sleep", "internal/control/depends")},
+	{"internal/control/reconcile/idle", planner("internal/cluster/sleep", "internal/cluster/shoalapi",
+		"internal/control/reconcile/placement")},
 	{"internal/control/reconcile/hold", planner("internal/control/depends", "internal/control/transition")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/placement", planner("internal/control/policy")},
@@ -109,7 +110,7 @@ var limits = []limit{
 	{"test/sim/swarm", []string{"internal/cluster/...", "internal/control", "internal/engine", "internal/engine/fake",
 		"internal/network/fake", "internal/node", "internal/node/config", "test/sim",
 		"internal/control/privilege", "internal/control/roles",
-		"internal/api/child", "internal/volume/homes", "internal/volume/restic"}},
+		"internal/api/child", "internal/volume/homes", "internal/volume/restic", "internal/edge/proxy"}},
 
 	// shoald re-executes itself to mount network volumes, and to serve DNS.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume",
@@ -167,7 +168,8 @@ func planner(more ...string) []string {
 // client returns what every command of the client may import, and more.
 func client(more ...string) []string {
 	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute",
-		"internal/cluster/cloudinfo", "internal/cluster/mask", "internal/cluster/shoalapi", "internal/monitor/status")
+		"internal/cluster/cloudinfo", "internal/cluster/mask", "internal/cluster/shoalapi", "internal/monitor/status",
+		"internal/cluster/sleep")
 }
 
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.

@@ -127,6 +127,10 @@ type Config struct {
 	Uplink func() cluster.Uplink
 	// UnsupportedLimits is for the same field of [cluster.Node].
 	UnsupportedLimits []string
+	// Edge may be nil: no request then wakes a stack through this node.
+	Edge Edge
+	// Memory, if set, returns how many bytes new tasks could use without swapping, and how many the node has.
+	Memory func() (free, total int64)
 	// DiskFault, if set, returns why programs cannot write to the node's disk, or "".
 	DiskFault func() usage.DiskFault
 	// WentDown reports whether the machine is shutting down, or has been started since the given time. It may be nil.
@@ -145,6 +149,7 @@ type Agent struct {
 	applier networkApplier
 	files   fileStore
 	meter   usageMeter
+	use     useTracker
 	keeper  *imageKeeper
 
 	clockSkewed        atomic.Bool               // the local clock is too far from the manager's
@@ -182,6 +187,7 @@ func New(cfg Config) *Agent {
 		outbox:  newOutbox(),
 		applier: newNetworkApplier(cfg.Network),
 		meter:   usageMeter{forAutoscale: make(chan []protocol.TaskUsage)},
+		use:     useTracker{news: make(chan struct{}, 1)},
 		keeper:  newImageKeeper(cfg),
 		runners: map[string]*runner{},
 		pulls:   map[string]*imagePull{},

@@ -213,12 +213,19 @@ func (a *Agent) sendHeartbeats(
 	timer := time.NewTimer(rand.N(period)) // jitter keeps nodes from sending in lockstep
 	defer timer.Stop()
 
+	var trafficNews <-chan struct{}
+	if a.cfg.Edge != nil {
+		trafficNews = a.cfg.Edge.TrafficNews()
+	}
+
 	for {
-		networkChanged := false
+		hasNews := true
 		select {
 		case <-timer.C:
+			hasNews = false
 		case <-a.applier.kernelUpdated:
-			networkChanged = true
+		case <-trafficNews:
+		case <-a.use.news:
 		case period = <-periodChanges:
 			timer.Reset(rand.N(period))
 			continue
@@ -228,12 +235,14 @@ func (a *Agent) sendHeartbeats(
 
 		timer.Reset(heartbeatInterval(period))
 		st, _ := a.applier.watchStatus()
+		use := a.describeUse(ctx)
 		sent := time.Now()
 		beatCtx, cancel := context.WithTimeout(ctx, minFailureLimit*period) // a slow manager is no reason to leave
 		resp, err := sender.Send(beatCtx, protocol.HeartbeatRequest{
 			Applied:   st.applied,
 			BusyTasks: st.busyTasks,
-			Changed:   networkChanged,
+			Use:       use,
+			Changed:   hasNews || use.IsAwaited(),
 			Clock:     sent,
 		})
 		cancel()
@@ -248,6 +257,7 @@ func (a *Agent) sendHeartbeats(
 			a.checkClockSkew(sent, time.Now(), resp.Clock)
 			a.cfg.Membership.OnRole(resp.Role)
 			a.meter.setServices(resp.Measure)
+			a.use.setServices(resp.Sleepers)
 			if resp.Certificate != nil {
 				a.cfg.Membership.OnCertificate(*resp.Certificate)
 			}

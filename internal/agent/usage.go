@@ -100,6 +100,7 @@ func (a *Agent) measureTasks(ctx context.Context) error {
 
 		roundCtx, cancel := context.WithTimeout(ctx, usageTimeout)
 		round := a.meter.finishRound(end, a.SampleTasks(roundCtx))
+		a.use.noteRound(round.Tasks)
 		select {
 		case a.meter.forAutoscale <- a.meter.selectAutoscaled(round.Tasks):
 		default:

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -34,6 +35,9 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 	if err := requireSignInLevel(tx, s, old); err != nil {
 		return err
 	}
+	if err := checkSleepLabel(tx, s); err != nil {
+		return err
+	}
 	if err := requireCanaryLevel(tx, s, old); err != nil {
 		return err
 	}
@@ -43,6 +47,18 @@ func requireTemplateLevel(tx *store.Tx, s, old *cluster.Service) error {
 		return nil
 	}
 	return tx.RequireLevel(cluster.Level4, feature)
+}
+
+// checkSleepLabel refuses a service that may sleep and has clients which could not wake it. The rest of its stack may
+// be yet to come, and is checked by a deploy and again before each sleep.
+func checkSleepLabel(tx *store.Tx, s *cluster.Service) error {
+	if !cluster.MaySleep(&s.Spec) {
+		return nil
+	}
+	if obstacle := idle.FindOwnObstacle(tx.Snapshot, &s.Spec); obstacle != "" {
+		return invalidArgument("invalid label %s: %s", cluster.LabelSleepAfter, obstacle)
+	}
+	return tx.RequireLevel(cluster.SleepFeature.Level, cluster.SleepFeature.Name)
 }
 
 // checkOlderNodes refuses an update that would stop a task on a node which is too old for the new template, if no

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/consensus"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
 	"shoal.dev/shoal/internal/engine"
@@ -82,12 +83,14 @@ type Machine struct {
 	TunnelTo func(ctx context.Context, nodeID string, wireGuard bool) (*probe.Tunnel, error)
 	// Measure reads the counters of the whole machine.
 	Measure func() usage.Counters
+	// Memory returns how many bytes new programs could use without swapping, and how many there are.
+	Memory func() (free, total int64)
 	// Maintenance tells how up to date the host's software is.
 	Maintenance func() usage.Maintenance
 	// Attach connects standalone containers to swarm networks. It must be the one that Engine uses.
 	Attach *attach.Sandboxes
 	// Edge runs the HTTP proxy.
-	Edge *process.Supervisor
+	Edge Edge
 	// Floating holds the swarm's floating addresses.
 	Floating floating.Host
 	// Dial and Listen replace TCP between nodes.
@@ -157,6 +160,19 @@ type Engine interface {
 	LocalNetworks() []apinetwork.Inspect
 	SetRegistries(insecure, mirrors []string) error
 }
+
+// Edge is the host's reverse proxy; see [process.Supervisor].
+type Edge interface {
+	agent.Edge
+	agent.RequestTracker
+	Run(ctx context.Context) error
+	Apply(c *httproute.Config)
+	Health() httproute.Health
+	Counts(ctx context.Context) *usage.EdgeCounts
+	PassPreviewConn(conn net.Conn, stack string, hasTLS bool) error
+}
+
+var _ Edge = (*process.Supervisor)(nil)
 
 // LogStore keeps and searches the logs of the host's tasks.
 type LogStore interface {

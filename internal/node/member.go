@@ -272,6 +272,8 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Uplink:     func() cluster.Uplink { return m.describeUplink(n) },
 		DiskFault:  func() usage.DiskFault { return n.inspectDisk().Fault },
 		WentDown:   watchReboots(n.cfg.ExecRoot),
+		Edge:       n.machine.Edge,
+		Memory:     n.machine.Memory,
 		Log:        n.log,
 
 		UnsupportedLimits: n.machine.UnsupportedLimits,

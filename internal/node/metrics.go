@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -175,6 +176,14 @@ func (s metricsSource) Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node
 	services, _ := s.node.control.Services(ctx, nil, true)
 	nodes, _ := s.node.control.Nodes(ctx, nil)
 	return services, nodes
+}
+
+func (s metricsSource) Sleepers() []*cluster.Service {
+	m := s.node.manager()
+	if m == nil || !s.isLeader() {
+		return nil
+	}
+	return slices.Collect(m.Store().Snapshot().Sleepers())
 }
 
 func (s metricsSource) Alerts(ctx context.Context) []cluster.AlertStatus {

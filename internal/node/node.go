@@ -364,6 +364,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Maintenance:           newMaintenanceCheck(),
 		Floating:              floating.Kernel{},
 		Measure:               func() usage.Counters { return hoststats.Measure("/", n.cfg.DataRoot) },
+		Memory:                func() (free, total int64) { return hoststats.MeasureMemory("/") },
 		Edge:                  edge,
 	})
 
@@ -426,7 +427,7 @@ func (n *localNode) wireAPI(m Machine) {
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,
-		Stacks:      stacks.New(n.control).WithBackups(backups),
+		Stacks:      stacks.New(n.control).WithBackups(backups).WithObserver(n.observed),
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

@@ -9,7 +9,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
+	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
@@ -43,7 +45,18 @@ func (n *localNode) Explain(ctx context.Context, ref string) (*cluster.Explanati
 	}
 
 	_, stack := svc.Subject()
+	if cluster.MaySleep(&svc.Spec) {
+		e.Sleep = idle.Describe(snap, stack, m.Observed(), m.Store().Now()).String()
+	}
 	return new(visible.To(ctx).Explanation(stack, e)), nil
+}
+
+// observed returns what the leader knows besides the cluster state, or nil on any other node.
+func (n *localNode) observed() reconcile.Observed {
+	if m := n.manager(); m != nil {
+		return m.Observed()
+	}
+	return nil
 }
 
 // Rebalance requests that a service's tasks be spread evenly again.

@@ -127,6 +127,7 @@ func (a *api) routes() []route {
 	all = append(all, a.policyRoutes()...)
 	all = append(all, a.previewRoutes()...)
 	all = append(all, a.stackRoutes()...)
+	all = append(all, a.sleepRoutes()...)
 	all = append(all, a.variableRoutes()...)
 	all = append(all, a.upgradeRoutes()...)
 	all = append(all, a.swarmRoutes()...)

@@ -15,6 +15,7 @@ const stackRestoreTimeout = time.Hour
 type Stacks interface {
 	Previews
 	Variables
+	Sleep
 
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)

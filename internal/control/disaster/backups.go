@@ -132,6 +132,8 @@ func describeVolume(snap *store.Snapshot, v *cluster.Volume, now time.Time) shoa
 		part.Risk = riskNoBackup
 	case state.Saved.At.IsZero(), awaitsFirstBackup(snap, v):
 		part.Risk = riskNotYet
+	case state.Paused && homes.FindSleepingDumper(snap, v) != nil:
+		part.Note = "unchanged while its stack sleeps"
 	case state.Paused:
 		part.Note = "paused while no service uses it"
 	case state.Needs > 0:

@@ -85,7 +85,7 @@ func (s *Server) acceptHeartbeat(id string, req *protocol.HeartbeatRequest) (*pr
 		return nil, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", id)
 	}
 
-	s.recordContact(id, &routing{req.Applied, req.BusyTasks}, false)
+	s.recordContact(id, &routing{req.Applied, req.BusyTasks, req.Use}, false)
 	s.compareClock(id, req.Clock)
 	if req.Changed {
 		s.liveness.reportNow()
@@ -101,5 +101,6 @@ func (s *Server) acceptHeartbeat(id string, req *protocol.HeartbeatRequest) (*pr
 		Certificate: s.certificateStatus(snap, node),
 		Clock:       time.Now(),
 		Measure:     s.servicesToMeasure(snap, id),
+		Sleepers:    listSleepers(snap, id),
 	}, 0, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
@@ -53,6 +54,7 @@ type livenessTracker struct {
 // nodeContact is the latest sign of life from a node.
 type nodeContact struct {
 	routing
+	routingAt   time.Time // when the node sent it
 	at          time.Time
 	via         string        // the follower that reported it; empty if it was received directly
 	clockOffset time.Duration // how far its clock is ahead
@@ -60,10 +62,11 @@ type nodeContact struct {
 	deafBefore  time.Duration // the reading of the deaf clock
 }
 
-// routing is what a heartbeat tells about the tasks that a node may still send traffic to.
+// routing is what a heartbeat tells about the tasks that a node may still send traffic to, or has traffic for.
 type routing struct {
 	applied   uint64   // store version that its kernel has applied
 	busyTasks []string // see [protocol.HeartbeatRequest]
+	use       *sleep.Report
 }
 
 // farewell is what a node's last message said about the silence that follows.
@@ -117,7 +120,7 @@ func (l *livenessTracker) record(node string, at time.Time, r *routing, via stri
 	isOlder := at.Before(contact.at)
 	isSameFollower := via != "" && via == contact.via
 	if r != nil && (!isOlder || isSameFollower) {
-		contact.routing = *r
+		contact.routing, contact.routingAt = *r, at
 	}
 	if isOlder {
 		return 0
@@ -309,10 +312,10 @@ func (s *Server) serveLiveness(w http.ResponseWriter, r *http.Request) {
 		}
 
 		advanced := contact.Applied > s.Applied(contact.NodeID) ||
-			!slices.Equal(contact.BusyTasks, s.BusyTasks(contact.NodeID))
+			!slices.Equal(contact.BusyTasks, s.BusyTasks(contact.NodeID)) || s.isNewUse(contact.NodeID, contact.Use)
 		known, _ := s.liveness.lastFarewell(contact.NodeID)
 		said := farewellOf(contact)
-		reported := &routing{contact.Applied, contact.BusyTasks}
+		reported := &routing{contact.Applied, contact.BusyTasks, contact.Use}
 		silence := s.liveness.record(contact.NodeID, now.Add(-contact.Age), reported, peer.NodeID, said)
 		s.liveness.noteSilence(contact.NodeID, silence, period)
 		if silence > missedPeriods*period || advanced || said != farewellNone && said != known {
@@ -402,6 +405,7 @@ func (l *livenessTracker) listDirectContacts() []protocol.NodeContact {
 				Age:         time.Since(contact.at),
 				Applied:     contact.applied,
 				BusyTasks:   contact.busyTasks,
+				Use:         contact.use,
 				ClockOffset: contact.clockOffset,
 				Gone:        contact.farewell == farewellLeft,
 				Stopped:     contact.farewell == farewellStopped,

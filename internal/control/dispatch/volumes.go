@@ -169,6 +169,7 @@ func replaceVolumes(
 func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Volume {
 	out := protocol.Volume{Volume: *v, InUse: homes.IsInUse(snap, v), ScaledAway: homes.IsScaledAway(snap, v)}
 	out.Meta, out.StateVersion = swarm.Meta{}, 0
+	addSleep(&out, snap, v)
 
 	// The record of a lost volume keeps holders that have left. A home that returns must not admit them.
 	out.CopyOn = slices.DeleteFunc(slices.Clone(v.CopyOn), func(id string) bool {

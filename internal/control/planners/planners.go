@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/clock"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/images"
 	"shoal.dev/shoal/internal/control/reconcile/level"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
@@ -29,6 +30,7 @@ func All() []reconcile.Planner {
 		liveness.Planner{},
 		schedule.Planner{},
 		autoscale.Planner{},
+		idle.Planner{},
 		service.Planner{},
 		address.Planner{},
 		hold.Planner{},

@@ -73,7 +73,7 @@ var allowedLabels = []string{
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName,
 	cluster.LabelBehavior, cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout,
-	cluster.LabelCheckpoint, cluster.LabelFreeze, cluster.LabelSignIn,
+	cluster.LabelCheckpoint, cluster.LabelFreeze, cluster.LabelSignIn, cluster.LabelSleepAfter,
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.

@@ -10,15 +10,18 @@ import (
 // the last phase of a restore.
 type Activity int
 
-// The activities. A deploy takes the first three in this order, and skips those that it does not need.
+// The activities. A deploy takes the first four in this order, and skips those that it does not need.
 const (
 	// Preparing waits until the nodes have the new images.
 	Preparing Activity = iota
+	// Waking waits until a sleeping stack runs again. From there on its deploy is like any other, with old tasks to
+	// fall back on and a database for its migrations.
+	Waking
 	// TakingCheckpoint waits until the nodes have copied the volumes.
 	TakingCheckpoint
 	// ChangingServices makes the changes, each when its [cluster.Stage] has come.
 	ChangingServices
-	// Restoring comes in place of the first two, and lasts until the services may start on the restored data.
+	// Restoring comes in place of the first three, and lasts until the services may start on the restored data.
 	Restoring
 	// CheckingWrites follows a failure if the undo depends on what running tasks have written.
 	CheckingWrites
@@ -37,6 +40,8 @@ func (v *View) Activity() Activity {
 		return CheckingWrites
 	case r.Preparation != nil:
 		return Preparing
+	case v.isDormant:
+		return Waking
 	case r.Checkpoint != nil && !r.Checkpoint.IsDone:
 		return TakingCheckpoint
 	}
@@ -54,6 +59,8 @@ func (v *View) rules() activityRules {
 	switch v.Activity() {
 	case Preparing:
 		return preparing{v}
+	case Waking:
+		return waking{v}
 	case TakingCheckpoint:
 		return takingCheckpoint{v}
 	case Restoring:
@@ -102,6 +109,18 @@ func (a preparing) waitsFor(name string) string {
 		return ""
 	}
 	return "the image of " + listSome(a.rollout.Preparation.Services)
+}
+
+type waking struct{ *View }
+
+func (waking) moves() []Move       { return nil }
+func (a waking) trouble() *Trouble { return a.findAnyInterference() }
+
+func (a waking) waitsFor(name string) string {
+	if !a.isWaiting(name) {
+		return ""
+	}
+	return "the stack to wake"
 }
 
 type takingCheckpoint struct{ *View }

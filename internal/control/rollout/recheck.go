@@ -35,7 +35,7 @@ func ListHealthy(snap *store.Snapshot, stack *cluster.Stack) (names []string) {
 	for _, name := range r.Unchanged {
 		s := v.services[name]
 		isChecked := s != nil && cluster.BehaviorOf(s.Spec.Labels).RechecksUnchanged && s.JobStatus == nil
-		if isChecked && v.verdicts[name].State == status.Up {
+		if isChecked && (v.verdicts[name].State == status.Up || s.Sleep.IsDormant()) { // only what is up falls asleep
 			names = append(names, name)
 		}
 	}
@@ -126,7 +126,7 @@ func recoveryTime(tasks []*cluster.Task) time.Duration {
 	start := check.StartPeriod
 	for _, t := range tasks {
 		if !t.RunningAt.IsZero() {
-			start = max(start, t.RunningAt.Sub(t.CreatedAt))
+			start = max(start, t.RunningAt.Sub(status.DueAt(t)))
 		}
 	}
 

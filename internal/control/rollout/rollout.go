@@ -44,6 +44,8 @@ type View struct {
 	// hasFallback means that a revision of the stack has been live, so there is something to go back to.
 	hasFallback bool
 	isProtected bool
+	// isDormant means that a service is asleep, or on its way there or back.
+	isDormant bool
 }
 
 // Look judges a stack's services. The stack need not have a rollout.
@@ -73,6 +75,7 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	var together []status.Service // those for which another's program may be waiting
 	for _, s := range snap.StackServices(stack.ID) {
 		v.services[s.Spec.Name] = s
+		v.isDormant = v.isDormant || s.Sleep.IsDormant()
 		c, judged := v.changes[s.Spec.Name], status.FromRecords(snap, s)
 		isBystander := c == nil || c.Progress == cluster.ChangeWaits ||
 			stack.Latest().WentBack && stack.Latest().Service != c.Name

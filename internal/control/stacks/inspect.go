@@ -54,7 +54,7 @@ func InspectStack(
 		out.ChangesByHand = findHandChanges(snap, name).listUndoneByDeploy(snap)
 	}
 
-	out.HasVariables = hasVariables(snap, name)
+	out.HasVariables, out.Sleep = hasVariables(snap, name), describeSleep(snap, name, now)
 	revisions := make([]cluster.Revision, len(outcomes))
 	for i, config := range snap.Revisions(name) {
 		if !isBrief {

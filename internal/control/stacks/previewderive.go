@@ -27,6 +27,9 @@ func (d draft) derivePreview(sub *submission) {
 	}
 
 	derived, lost := derive.Preview(snap, p, written)
+	if obstacle := derive.AddSleep(snap, p, derived); obstacle != "" && p.Domain != "" {
+		sub.warn("this preview does not sleep: %s", obstacle)
+	}
 	for i, spec := range derived {
 		sub.Services[i].Spec = spec
 		if settings := lost[spec.Name]; len(settings) > 0 {

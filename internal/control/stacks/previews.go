@@ -73,6 +73,12 @@ func (c *Controller) SetPreviewRules(ctx context.Context, parent string, spec cl
 		}
 
 		spec = storableRules(tx.Snapshot, spec)
+		if spec.SleepAfter > 0 {
+			if err := tx.RequireLevel(cluster.Level7, "--sleep-after"); err != nil {
+				return err
+			}
+		}
+
 		if old, ok := store.Get[*cluster.PreviewRules](tx.Snapshot, parent); ok {
 			tx.Write(store.PutSpec(&cluster.PreviewRules{ID: parent, Meta: old.Meta, Spec: spec}))
 		} else {

@@ -54,13 +54,15 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/reconcile"
 )
 
 // Controller serves the requests about stacks, and runs the leader's jobs for them. It is safe for concurrent use, and
 // has no state of its own: any number of them may share a [control.Control].
 type Controller struct {
 	control *control.Control
-	backups BackupReader // may be nil
+	backups BackupReader              // may be nil
+	observe func() reconcile.Observed // may be nil
 }
 
 // New returns a Controller that works on the cluster state of c, and fails as c does while the node is no manager.

@@ -241,6 +241,10 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return sub.explainToOperator(d.snapshot(), err)
 	}
 
+	if err := checkSleep(before, rehearsal.snapshot(), sub); err != nil {
+		return err
+	}
+
 	rehearsal.findInputs(ctx, sub, merge, before)
 	if err := rehearsal.checkOwnSpecs(ctx, sub, merge, r, before); err != nil {
 		return err

@@ -88,7 +88,7 @@ var publicFields = map[string]string{
 	"verdict.Side":           "Requests Errors Refusals Timed Slow",
 
 	"cluster.Explanation": "ServiceID ServiceName Rebalancing RebalanceNote Waiting Failures Data Image RolledBack " +
-		"Canary Findings",
+		"Canary Findings Sleep",
 	"cluster.Finding":      "Kind Message IsOverdue TaskID IsOutdated WasRolledBack",
 	"cluster.WaitingTasks": "Reason Tasks",
 	"cluster.TaskFailures": "NodeID Hostname State Err ExitCode Count Last LastTask",
@@ -117,9 +117,10 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack": "Unmigrated Reminders TakesSubmissions SupportsSafeDeploys IsProtected " +
+	"shoalapi.Stack": "Unmigrated Reminders Sleep TakesSubmissions SupportsSafeDeploys IsProtected " +
 		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance",
 	"shoalapi.StackMaintenance": "IsOn Since By HasOwnPage RetryAfter",
+	"shoalapi.StackSleep":       "State Services After Since Cause Reason",
 	"shoalapi.HandChange":       "Service Kind Setting Replicas Image IsKept Who At",
 	"shoalapi.StackRevision":    "Outcome CreatedAt Services Files Commit",
 	"shoalapi.StackService":     "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary RequiresSignIn",

@@ -27,6 +27,8 @@ func serviceDown(w *World, s *service) Verdict {
 		return fine("needs no tasks now")
 	case s.Running > 0 && !s.IsUnreachable:
 		return fine("runs again")
+	case s.Sleep.IsDormant() && !s.IsStuck: // it is waking
+		return unknown()
 	}
 
 	v := w.describeShortage(s)
@@ -56,6 +58,8 @@ func serviceShort(w *World, s *service) Verdict {
 	case s.Running >= s.Wanted:
 		return fine("has all its tasks again")
 	case s.Running == 0, s.IsUnreachable: // service-down takes over
+		return unknown()
+	case s.Sleep.IsDormant() && !s.IsStuck: // it is waking
 		return unknown()
 	case status.IsUpdating(&s.Service.Service) && !s.IsStuck: // a long update always lacks a task
 		return unknown()

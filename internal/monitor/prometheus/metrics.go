@@ -97,6 +97,7 @@ type collector struct {
 	up      metric
 	desired metric
 	running metric
+	asleep  metric
 	alert   metric
 
 	requests requestMetrics
@@ -113,6 +114,7 @@ func newCollector(src Source, version string) *collector {
 		up:      newMetric("node_up", "Whether the leader considers the node ready.", "node", "node_id"),
 		desired: newMetric("service_tasks_desired", "Tasks that should run.", "stack", "service"),
 		running: newMetric("service_tasks_running", "Tasks that run.", "stack", "service"),
+		asleep:  newMetric("service_asleep", "Whether a service that may sleep does so.", "stack", "service"),
 		alert:   newMetric("alert_active", "1 for each alert that fires.", "rule", "level", "subject", "subject_id"),
 
 		requests: newRequestMetrics(),
@@ -157,6 +159,14 @@ func (c *collector) collectSwarm(ctx context.Context, out chan<- prometheus.Metr
 		stack := s.Spec.Labels[cluster.LabelStack]
 		c.desired.send(out, float64(s.ServiceStatus.DesiredTasks), stack, s.Spec.Name)
 		c.running.send(out, float64(s.ServiceStatus.RunningTasks), stack, s.Spec.Name)
+	}
+
+	for _, s := range c.source.Sleepers() {
+		asleep := 0.0
+		if s.IsAsleep() {
+			asleep = 1
+		}
+		c.asleep.send(out, asleep, s.Spec.Labels[cluster.LabelStack], s.Spec.Name)
 	}
 
 	for _, n := range nodes {

@@ -39,6 +39,8 @@ type Source interface {
 	// Swarm returns all services with their status, and all nodes. It returns nothing unless this node is the leader,
 	// so that sums over the nodes are right.
 	Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node)
+	// Sleepers returns the services that may sleep, likewise only on the leader.
+	Sleepers() []*cluster.Service
 	// Alerts returns the open alerts, likewise only on the leader.
 	Alerts(ctx context.Context) []cluster.AlertStatus
 }

@@ -20,6 +20,7 @@ type oneTask struct{}
 
 func (oneTask) Node() usage.Counters                                  { return usage.EmptyCounters() }
 func (oneTask) Requests(context.Context) *usage.EdgeCounts            { return nil }
+func (oneTask) Sleepers() []*cluster.Service                          { return nil }
 func (oneTask) Swarm(context.Context) ([]swarm.Service, []swarm.Node) { return nil, nil }
 
 func (oneTask) Tasks(context.Context) []usage.TaskSample {

@@ -46,7 +46,9 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 		d.add(cluster.FindingWaiting, wait) // each pending task would only repeat it
 	} else {
 		for _, slot := range slots {
-			d.checkSlot(slot)
+			if !s.Sleep.IsDormant() || slot.hasFailedSince(s.Sleep.Since) {
+				d.checkSlot(slot)
+			}
 		}
 	}
 	d.checkRecentRevision()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -29,7 +30,7 @@ func FromRecords(snap Records, s *cluster.Service) Service {
 	}
 
 	for t := range snap.TasksByService(s.ID) {
-		if !t.IsCanary() && t.MatchesService(s) {
+		if !t.IsCanary() && t.MatchesService(s) && !(s.IsAsleep() && t.DesiredState == swarm.TaskStateReady) {
 			out.Tasks = append(out.Tasks, t)
 		}
 	}
@@ -48,6 +49,7 @@ func CountTasks(snap Records, s *cluster.Service) *swarm.ServiceStatus {
 	st := &swarm.ServiceStatus{}
 	m := s.Spec.Mode
 	switch {
+	case s.IsAsleep():
 	case m.Replicated != nil:
 		st.DesiredTasks = s.Replicas()
 	case m.ReplicatedJob != nil && m.ReplicatedJob.MaxConcurrent != nil:
@@ -109,6 +111,9 @@ func ShowFinal(out *swarm.Service, snap Records, s *cluster.Service) {
 		Message:   cluster.JobRunFailed.Message(fmt.Sprintf("%d of %d tasks failed for good", failed, total)),
 	}
 }
+
+// DueAt returns when a task was meant to start.
+func DueAt(t *cluster.Task) time.Time { return latest(t.CreatedAt, t.StartAt) }
 
 // IsRunning reports whether the task runs, is meant to, and is not on a node that is down.
 func IsRunning(snap Records, t *cluster.Task) bool {

@@ -59,6 +59,7 @@ func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience)
 			st.Running++
 		case slot.isExcused(snap, s, now):
 			continue
+		case s.Sleep.IsDormant() && !slot.hasFailedSince(s.Sleep.Since): // it waits for its turn to start
 		case !st.IsStuck && slot.isStuck(snap, now.Add(-p.Start)):
 			st.IsStuck, st.StuckSince = true, findLackTime(snap, slot.FindCause())
 		}
@@ -69,7 +70,12 @@ func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience)
 		uncreated := max(0, int(s.Replicas())-replicas)
 		st.Wanted = min(st.Wanted+uncreated, int(s.Replicas()))
 	}
-	if describeWait(s) != "" {
+	switch {
+	case s.IsAsleep():
+		st.Wanted = 0
+	case s.Sleep != nil && s.Sleep.Shortage != "":
+		st.IsStuck, st.StuckSince = true, s.Sleep.WantedAt
+	case describeWait(s) != "":
 		st.IsStuck, st.StuckSince = now.Sub(s.UpdatedAt) > p.Start, s.UpdatedAt
 	}
 
@@ -80,6 +86,9 @@ func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience)
 
 // describeWait returns what keeps a service from starting any task, or "".
 func describeWait(s *cluster.Service) string {
+	if s.Sleep != nil && s.Sleep.Shortage != "" {
+		return "it cannot wake yet, because " + s.Sleep.Shortage
+	}
 	if unmet := s.UnmetDependencies(); len(unmet) > 0 {
 		return "it waits for " + unmet[0].String()
 	}
@@ -149,6 +158,10 @@ func (s Slot) find(match func(*cluster.Task) bool) *cluster.Task {
 	return nil
 }
 
+func (s Slot) hasFailedSince(since time.Time) bool {
+	return s.find(func(t *cluster.Task) bool { return HasFailed(t) && t.EndedAt.After(since) }) != nil
+}
+
 // isExcused reports whether a slot has no running task on purpose.
 func (s Slot) isExcused(snap Records, service *cluster.Service, now time.Time) bool {
 	switch newest := s[0]; {
@@ -182,7 +195,7 @@ func isPeriodic(spec *swarm.TaskSpec) bool {
 func (s Slot) isStuck(snap Records, since time.Time) bool {
 	t := s.FindCause()
 	hasProblem := t.Status.Err != "" || t.Finding != nil
-	return t.Ended() || t.Attempt > 0 || hasProblem || isOnDownNode(snap, t) || !t.CreatedAt.After(since)
+	return t.Ended() || t.Attempt > 0 || hasProblem || isOnDownNode(snap, t) || !DueAt(t).After(since)
 }
 
 func findLackTime(snap Records, t *cluster.Task) time.Time {

@@ -60,7 +60,8 @@ func (d *diagnosis) findMissedPort(t *cluster.Task) *cluster.Finding {
 // IsDown reports whether a service should serve and does not: no task runs, or its routes reach none of those that do.
 func IsDown(snap Evidence, s *cluster.Service, now time.Time) bool {
 	standing := JudgeStanding(snap, s, now, ForPeople)
-	if s.JobStatus != nil || standing.Wanted == 0 {
+	isWaking := s.Sleep.IsDormant() && !standing.IsStuck
+	if s.JobStatus != nil || standing.Wanted == 0 || isWaking {
 		return false
 	}
 	return standing.Running == 0 || standing.IsUnreachable

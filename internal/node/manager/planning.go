@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/control/canaryscore"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
+	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
 	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/control/tagcheck"
@@ -190,13 +191,24 @@ func (m *Manager) PlannerReasons() []reconcile.Reason {
 	return nil
 }
 
-// replanForNode wakes the planners that depend on a node's reports: its liveness, and the tasks that wait for its
-// network state.
+// replanForNode wakes the planners that depend on a node's reports: its liveness, the tasks that wait for its
+// network state, and the stacks that sleep.
 func (m *Manager) replanForNode(nodeID string) {
 	if r := m.runner.Load(); r != nil {
 		r.Poke(liveness.Planner{}.Name(), reconcile.Key(nodeID))
 		r.Poke(address.Planner{}.Name(), address.KeyDraining)
+		if report, _ := m.dispatch.Use(nodeID); report != nil {
+			r.Poke(idle.Planner{}.Name(), idle.Key)
+		}
 	}
+}
+
+// Observed returns what the planners know besides the cluster state, or nil unless this manager is the leader.
+func (m *Manager) Observed() reconcile.Observed {
+	if m.runner.Load() == nil {
+		return nil
+	}
+	return m.dispatch
 }
 
 // catchUp waits until the leader's store has applied every committed entry.

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
+	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/restic"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -71,6 +72,8 @@ type backupMaker struct {
 
 	// beforeFailing is the uptime at which the first of the --before commands began that have failed in a row, or 0.
 	beforeFailing time.Duration
+	// wasAsleep means that the volume's stack has slept without new data, and no backup has been made since.
+	wasAsleep bool
 }
 
 func newBackupMaker(a *assignment, backupStateWith backupStateFunc) *backupMaker {
@@ -90,15 +93,14 @@ type backupStateFunc func(cluster.VolumeReport) cluster.BackupState
 func (b *backupMaker) keepSchedule(ctx context.Context) {
 	var saving, pruning retry
 	for {
-		paused := b.isPaused(ctx)
-		if b.backupState().Paused != paused {
-			b.updateBackupState(func(s *cluster.BackupState) { s.Paused = paused })
-		}
+		record, paused := b.keeper.latestRecords()[b.orders.ID], b.isPaused(ctx)
+		b.reportPause(paused, record)
 
 		state, uptime := b.backupState(), b.keeper.cfg.Uptime()
-		record := b.keeper.latestRecords()[b.orders.ID]
 		asked, followsSchedule := record.BackupRequests, !paused && !record.HoldsDump
 		switch {
+		case record.IsAsleep: // the leader wakes the stack if a backup is needed, and not for long
+			saving, b.beforeFailing = retry{}, 0
 		case asked.Count > state.Answered, followsSchedule && b.isDue(state) && uptime >= saving.at:
 			err := b.backUp(ctx, asked)
 			saving.schedule(err, b.keeper.cfg.Uptime())
@@ -113,6 +115,26 @@ func (b *backupMaker) keepSchedule(ctx context.Context) {
 		if wait.Sleep(ctx, checkInterval) != nil {
 			return
 		}
+	}
+}
+
+// reportPause keeps [cluster.BackupState.Paused] current. hasNoTask is the result of [backupMaker.isPaused].
+func (b *backupMaker) reportPause(hasNoTask bool, record protocol.Volume) {
+	state := b.backupState()
+
+	paused := hasNoTask
+	switch {
+	case record.IsAsleep:
+		paused = !record.HasNewData
+		b.wasAsleep = paused
+	case b.wasAsleep && b.isDue(state) && state.Saved.Err == "":
+		paused = true // the backups that a stack has slept through are not late
+	default:
+		b.wasAsleep = false
+	}
+
+	if state.Paused != paused {
+		b.updateBackupState(func(s *cluster.BackupState) { s.Paused = paused })
 	}
 }
 

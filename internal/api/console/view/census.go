@@ -103,7 +103,9 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 
 	standing := status.JudgeStanding(s.Records, svc, s.Now, status.ForPeople)
 	for _, slot := range standing.Slots {
-		s.countOnNode(slot)
+		if !svc.IsAsleep() {
+			s.countOnNode(slot)
+		}
 	}
 	if standing.IsStuck || standing.IsUnreachable {
 		sum.trouble = trouble{status.DescribeCause(s.Records, svc, s.Now), standing.StuckSince}
@@ -193,6 +195,8 @@ func (s *Swarm) countOnNode(slot status.Slot) {
 func serviceState(svc *cluster.Service, sum *serviceSummary, standing status.Standing) string {
 	short := standing.Running < standing.Wanted
 	switch {
+	case svc.IsAsleep() && sum.Restarts == nil:
+		return "asleep"
 	case standing.IsUnreachable:
 		return "down"
 	case short && sum.trouble.why != "" && sum.Running == 0:
@@ -207,6 +211,8 @@ func serviceState(svc *cluster.Service, sum *serviceSummary, standing status.Sta
 		return "canary"
 	case status.IsUpdating(&svc.Service):
 		return "updating"
+	case short && svc.Sleep.IsDormant():
+		return "waking"
 	case short:
 		return "starting"
 	case sum.Running == 0:

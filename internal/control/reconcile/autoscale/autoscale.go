@@ -88,6 +88,10 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	}
 
+	if old.Sleep.IsDormant() {
+		return reconcile.Plan{Reasons: []string{"its stack is asleep"}}
+	}
+
 	plan.ReplanAt = env.Now.Add(syncPeriod)
 	current := old.Replicas()
 	if s.Scale == nil {

@@ -166,6 +166,9 @@ func (c *corrector) correctService(s *cluster.Service) {
 	if job := s.JobStatus; job != nil {
 		c.event(&job.LastExecution)
 	}
+	if state := s.Sleep; state != nil {
+		c.event(&state.Since, &state.WantedAt, &state.UsedUntil)
+	}
 
 	if scale := s.Scale; scale != nil {
 		c.event(&scale.ChangedAt)

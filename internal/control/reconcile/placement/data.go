@@ -104,14 +104,16 @@ func (pl *placer) candidatesForData(data homes.Verdict) []*candidate {
 }
 
 // preferLastNode narrows the candidates to the node of the slot's last task, if that may have left data of which no
-// record knows: in an anonymous volume, or in a slot volume that no spec names. The task does not wait for that node.
+// record knows: in an anonymous volume, or in a slot volume that no spec names. A replica that falls asleep stays too,
+// since that node has its image. The task does not wait for that node.
 func (pl *placer) preferLastNode(t *cluster.Task, allowed []*candidate) []*candidate {
-	if !cluster.BehaviorOf(t.Labels).KeepsAnonymousVolumes || t.IsSide() {
-		return allowed
-	}
+	behavior := cluster.BehaviorOf(t.Labels)
+	adopts := behavior.KeepsAnonymousVolumes && len(cluster.SlotVolumePaths(t.ServiceName, &t.Spec)) > 0
+	mayHaveData := adopts || (behavior.KeepsAnonymousVolumes && t.KeepsData && !behavior.FindsImageVolumes)
 
-	adopts := len(cluster.SlotVolumePaths(t.ServiceName, &t.Spec)) > 0
-	if !adopts && (!t.KeepsData || cluster.BehaviorOf(t.Labels).FindsImageVolumes) {
+	svc, exists := store.Get[*cluster.Service](pl.nodes.snap, t.ServiceID)
+	isAsleep := exists && svc.Sleep.IsDormant()
+	if t.IsSide() || (!mayHaveData && !isAsleep) {
 		return allowed
 	}
 

@@ -15,6 +15,11 @@ type dependencyCache struct {
 
 // waitReason describes the unmet dependencies of the task's service, or returns "" if there are none.
 func (c *dependencyCache) waitReason(t *cluster.Task) string {
+	// A job or a command may have one try, and must not meet a database that is still starting.
+	if (t.JobIteration != nil || t.IsOneOff()) && c.snap.HasDormantServices(t.Labels[cluster.LabelStack]) {
+		return "waits for its stack to wake"
+	}
+
 	reason, ok := c.reasons[t.ServiceID]
 	if ok {
 		return reason
@@ -46,9 +51,14 @@ func (c *dependencyCache) waitReason(t *cluster.Task) string {
 	return reason
 }
 
-// dependenciesChanged reports whether an event changes how many unmet dependencies a service has.
+// dependenciesChanged reports whether an event changes how many unmet dependencies a service has, or ends its sleep.
 func dependenciesChanged(e store.Event) bool {
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
-	return old != nil && s != nil && len(old.UnmetDependencies()) != len(s.UnmetDependencies())
+	if old == nil {
+		return false
+	}
+
+	hasWoken := old.Sleep.IsDormant() && (s == nil || !s.Sleep.IsDormant())
+	return hasWoken || (s != nil && len(old.UnmetDependencies()) != len(s.UnmetDependencies()))
 }

@@ -101,6 +101,9 @@ func desiredStateChange(t *cluster.Task, s swarm.TaskState) store.Change {
 func (b *planBuilder) newTask(id slotID) *cluster.Task {
 	t := b.newTaskOf(b.svc, id)
 	b.inheritIdentity(t)
+	if b.mustNotStart() {
+		b.deferStart(t)
+	}
 	return t
 }
 

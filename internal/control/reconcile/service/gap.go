@@ -21,7 +21,7 @@ func (b *planBuilder) trackGap() {
 	}
 
 	stopGroup, staysReady := b.findLastStop()
-	isWanted := b.svc.Spec.Mode.Replicated == nil || b.svc.Replicas() > 0
+	isWanted := (b.svc.Spec.Mode.Replicated == nil || b.svc.Replicas() > 0) && !b.isAsleep()
 
 	switch next := cluster.NewGap(&b.stored.Spec, b.env.Now); {
 	case isWanted && !staysReady && stopGroup >= 0 && next.IsOpen() && b.snap.ManagersSupport(cluster.Level7):

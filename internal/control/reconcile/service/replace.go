@@ -57,6 +57,11 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 		return
 	}
 
+	if b.isAsleep() {
+		b.putToSleep(s)
+		return
+	}
+
 	if waitsForVolume(cur) {
 		if old := b.findStandIn(s); old != nil {
 			b.handOver(s, old)
@@ -268,7 +273,9 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 	isMoved := mayMove && !cur.Ended() && b.isOnReadyNode(cur)
 	isAwaited := b.isRolling() && b.findStandIn(s) != nil
 	isRestarted := cur.Status.Message == cluster.MessageRestarted
-	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isMoved && !isAwaited && !isRestarted {
+	hasOnlySlept := b.stored.Sleep.IsDormant() && !cur.IsKnownToHaveRun()
+	isOwedAStart := isMoved || isAwaited || isRestarted || hasOnlySlept
+	if restartCondition(cur) == swarm.RestartPolicyConditionNone && !isOwedAStart {
 		b.addGroup(s.String()+" has finished: "+reason, desiredStateChange(cur, swarm.TaskStateShutdown))
 		return
 	}
@@ -322,6 +329,9 @@ func (b *planBuilder) replaceTask(s *slot, t *cluster.Task, reason string) {
 // out.
 func (b *planBuilder) promoteTask(s *slot) {
 	cur := s.current
+	if b.mustNotStart() {
+		return
+	}
 	if b.env.Now.Before(cur.StartAt) {
 		b.replanAt(cur.StartAt)
 		return
@@ -363,6 +373,9 @@ func (b *planBuilder) promoteTask(s *slot) {
 
 	promoted := cluster.ShallowCopy(cur)
 	promoted.DesiredState, promoted.Predecessor = b.targetState(), ""
+	if b.stored.Sleep != nil {
+		promoted.StartAt = b.stored.Sleep.Since // the time that it has slept is no part of its start
+	}
 	b.addGroup(s.String()+" may start", store.PutSpec(promoted))
 }
 

@@ -39,7 +39,7 @@
 // slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
 // handover.go one whose successor is not prepared; relocate.go, side.go and takeback.go cover special cases.
 // hostname.go and keptfiles.go say what a new task inherits from the previous one. gap.go lets connections wait while
-// a service has no ready task.
+// a service has no ready task, and sleep.go stops and starts the replicas of an idle stack.
 package service
 
 import (
@@ -67,7 +67,7 @@ func (Planner) Name() string { return "service" }
 // Keys returns the services to replan after an event: the service that changed, the service of a task that changed,
 // or, for a node, all global services and all services with tasks on it. It adds the companions that may have to follow.
 func (Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
-	return append(ownKeys(snap, e), companionKeys(snap, e)...)
+	return slices.Concat(ownKeys(snap, e), companionKeys(snap, e), sleeperKeys(snap, e))
 }
 
 // companionKeys returns the services whose [homes.Meeting] an event may have changed.
@@ -183,6 +183,7 @@ func serviceChanged(old, svc *cluster.Service) bool {
 		!reflect.DeepEqual(old.Held, svc.Held) ||
 		!reflect.DeepEqual(old.Canary, svc.Canary) ||
 		old.Gap != svc.Gap ||
+		!reflect.DeepEqual(old.Sleep, svc.Sleep) ||
 		old.Replicas() != svc.Replicas()
 }
 

@@ -53,6 +53,8 @@ const worstFirst = [
   "canary",
   "updating",
   "starting",
+  "waking",
+  "asleep",
 ];
 
 /** Shows the worst state of a stack's services, and how many are in it. */

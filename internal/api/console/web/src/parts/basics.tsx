@@ -196,7 +196,7 @@ const statesByTone = {
     "disk full",
   ],
   critical: ["critical", "down", "failed", "rejected", "orphaned"],
-  idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "suspended", "drained", "paused"],
+  idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "suspended", "drained", "paused", "asleep"],
 };
 
 export function toneOf(state: string): string {

@@ -1,0 +1,53 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+// Sleep puts stacks to sleep, and wakes them. Errors are as for [Control].
+type Sleep interface {
+	StackSleep(ctx context.Context, name string) (*shoalapi.StackSleep, error)
+	PutStackToSleep(ctx context.Context, name string) error
+	WakeStack(ctx context.Context, name string, isForced bool) error
+}
+
+func (a *api) sleepRoutes() []route {
+	with := requireBackend(a.Stacks != nil, "stacks")
+	return []route{
+		get(shoalapi.PathStackSleep, with(a.inspectSleep)).onLeader().
+			describe("getStackSleep", "Returns whether a stack is [asleep](../guides/sleep.md), or why it is not").
+			returns(shoalapi.StackSleep{}),
+		post(shoalapi.PathStackSleep, with(a.putStackToSleep)).onLeader().previewable().
+			describe("putStackToSleep", "Lets a stack fall asleep now, unless a request arrives").
+			returns(struct{}{}),
+		post(shoalapi.PathStackWake, with(a.wakeStack)).onLeader().previewable().
+			describe("wakeStack", "Lets a stack wake").
+			query(boolParam("force", "Does not wait for free memory")).
+			returns(struct{}{}),
+	}
+}
+
+func (a *api) inspectSleep(c *call) error {
+	state, err := a.Stacks.StackSleep(c.Context(), c.pathParam)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, state)
+}
+
+func (a *api) putStackToSleep(c *call) error {
+	if err := a.Stacks.PutStackToSleep(c.Context(), c.pathParam); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
+func (a *api) wakeStack(c *call) error {
+	if err := a.Stacks.WakeStack(c.Context(), c.pathParam, c.queryBool("force")); err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, struct{}{})
+}

@@ -1,0 +1,109 @@
+package idle
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/sleep"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile"
+)
+
+// This file has what users ask of a stack's sleep. Their changes only begin a phase, which the planner takes further.
+
+// PutToSleep returns the changes that let a stack fall asleep although it has not been idle.
+func PutToSleep(snap *store.Snapshot, name string, now time.Time) ([]store.Change, error) {
+	b := newPlanBuilder(snap, reconcile.Env{Now: now})
+	s := b.findStack(name)
+
+	var obstacle string
+	switch {
+	case len(s.sleepers) == 0:
+		obstacle = "none of its services has the label " + cluster.LabelSleepAfter
+	case s.isAny(sleep.Settling), s.isAny(sleep.Asleep):
+		return nil, nil
+	default:
+		// A stack that has just woken is as good as awake. Its services that have not started are an obstacle.
+		for i, svc := range s.sleepers {
+			s.sleepers[i] = cluster.ShallowCopy(svc)
+			s.sleepers[i].Sleep = nil
+		}
+		obstacle = b.findPresentObstacle(s)
+	}
+	if obstacle != "" {
+		return nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf("stack %s cannot sleep: %s", name, obstacle))
+	}
+
+	b.change("", s.sleepers, func(svc *cluster.Service) {
+		svc.Sleep = newSettlingState(snap, svc, now)
+		svc.Sleep.IsForced = true
+	})
+	return b.listChanges(), nil
+}
+
+// Wake returns the changes that wake a stack. With isForced, the stack does not wait for memory.
+func Wake(snap *store.Snapshot, name string, isForced bool, now time.Time) []store.Change {
+	b := newPlanBuilder(snap, reconcile.Env{Now: now})
+	b.change("", b.findStack(name).sleepers, func(svc *cluster.Service) {
+		switch {
+		case svc.Sleep.Is(sleep.Asleep):
+			svc.Sleep.Cause, svc.Sleep.WantedAt, svc.Sleep.IsForced = sleep.ForCommand, now, isForced
+		case svc.Sleep.Is(sleep.Waking): // after a backup it would sleep again at once
+			svc.Sleep.Cause = sleep.ForCommand
+		default:
+			svc.Sleep = nil
+		}
+	})
+	return b.listChanges()
+}
+
+func (b *planBuilder) listChanges() (changes []store.Change) {
+	for _, g := range b.plan.Groups {
+		changes = append(changes, g.Changes...)
+	}
+	return changes
+}
+
+// Describe returns the sleep of a stack. observed is nil on a follower, which cannot tell when the stack was last used.
+func Describe(snap *store.Snapshot, name string, observed reconcile.Observed, now time.Time) shoalapi.StackSleep {
+	b := newPlanBuilder(snap, reconcile.Env{Now: now, Observed: observed})
+	s := b.findStack(name)
+
+	out := shoalapi.StackSleep{State: shoalapi.Awake, After: s.sleepAfter()}
+	for _, svc := range s.sleepers {
+		out.Services = append(out.Services, svc.Spec.Name)
+	}
+	slices.Sort(out.Services)
+
+	switch state := s.state(); {
+	case len(s.sleepers) == 0:
+	case s.isAny(sleep.Waking), s.isAny(sleep.Asleep) && state.Cause != "":
+		out.State, out.Since, out.Cause, out.Reason = shoalapi.Waking, state.WantedAt, state.Cause, state.Shortage
+	case s.isAny(sleep.Settling), s.isAny(sleep.Asleep) && slices.ContainsFunc(s.sleepers, b.hasYetToStop):
+		out.State, out.Since = shoalapi.FallingAsleep, state.Since
+	case s.isAny(sleep.Asleep):
+		out.State, out.Since = shoalapi.Asleep, state.Since
+	default:
+		out.Reason = b.findLastingObstacle(s)
+		if out.Reason == "" && observed != nil {
+			out.Reason, _ = b.findReasonToStayAwake(s)
+		}
+	}
+	return out
+}
+
+// hasYetToStop reports whether a task of the service runs, or is meant to.
+func (b *planBuilder) hasYetToStop(svc *cluster.Service) bool {
+	for t := range b.snap.TasksByService(svc.ID) {
+		if t.DesiredState != swarm.TaskStateReady && b.snap.MayBeRunning(t) {
+			return true
+		}
+	}
+	return false
+}

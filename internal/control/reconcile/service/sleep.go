@@ -1,0 +1,116 @@
+package service
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/sleep"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/depends"
+	"shoal.dev/shoal/internal/control/reconcile"
+)
+
+// A replica sleeps as a prepared task: one with the desired state ready, which has its node, addresses, reservations,
+// image and container. Waking only lets that task start. Package idle decides when. See ADR 126.
+
+// sleeperKeys returns the services that may have been waiting for a task of their stack to stop or start.
+func sleeperKeys(snap *store.Snapshot, e store.Event) (keys []reconcile.Key) {
+	old, _ := e.Old.(*cluster.Task)
+	t, _ := e.New.(*cluster.Task)
+	if old == nil || (t != nil && t.Status.State == old.Status.State) {
+		return nil
+	}
+
+	stack := cmp.Or(t, old).Labels[cluster.LabelStack]
+	for svc := range snap.Sleepers() {
+		if svc.Sleep != nil && svc.Spec.Labels[cluster.LabelStack] == stack {
+			keys = append(keys, reconcile.Key(svc.ID))
+		}
+	}
+	return keys
+}
+
+func (b *planBuilder) isAsleep() bool { return b.stored.Sleep.Is(sleep.Asleep) }
+
+// putToSleep replaces the slot's task by one that waits, once the services that depend on it have stopped. That is no
+// restart, so it counts no attempt and ignores the restart policy.
+func (b *planBuilder) putToSleep(s *slot) {
+	if b.mayWaitForStack() && b.hasRunningDependents() {
+		return
+	}
+
+	// Otherwise a few naps would push each failure out of the slot's history.
+	for _, old := range s.tasks {
+		if old != s.current && old.Status.State == swarm.TaskStateShutdown && old.Status.Err == "" {
+			b.removeTask(old, "it had only been stopped")
+		}
+	}
+
+	t := b.newTask(s.slotID)
+	t.Attempt = s.current.Attempt
+	b.replaceTask(s, t, "its stack falls asleep")
+}
+
+// mustNotStart reports whether new tasks of the service have to wait, because it is asleep or wakes after others.
+func (b *planBuilder) mustNotStart() bool {
+	return b.isAsleep() || (b.stored.Sleep.Is(sleep.Waking) && b.mayWaitForStack() && b.hasWakingDependency())
+}
+
+// mayWaitForStack reports whether there is still time to wait for the stack's other services. The limit also ends a
+// cycle of dependencies.
+func (b *planBuilder) mayWaitForStack() bool {
+	deadline := b.stored.Sleep.Since.Add(sleep.MaxWakeTime)
+	if !b.env.Now.Before(deadline) {
+		return false
+	}
+
+	b.replanAt(deadline)
+	return true
+}
+
+func (b *planBuilder) hasRunningDependents() bool {
+	isRunning := func(t *cluster.Task) bool { return t.DesiredState != swarm.TaskStateReady && b.snap.MayBeRunning(t) }
+	isNeeded := func(n need) bool { return n.service.ID == b.stored.ID }
+
+	stack := b.snap.StackServices(b.stored.Spec.Labels[cluster.LabelStack])
+	return slices.ContainsFunc(stack, func(s *cluster.Service) bool {
+		return s.Sleep != nil && slices.ContainsFunc(listNeeds(b.snap, s), isNeeded) &&
+			slices.ContainsFunc(slices.Collect(b.snap.TasksByService(s.ID)), isRunning)
+	})
+}
+
+func (b *planBuilder) hasWakingDependency() bool {
+	return slices.ContainsFunc(listNeeds(b.snap, b.stored), func(n need) bool {
+		return n.service.Sleep.Is(sleep.Waking) && !depends.Satisfies(b.snap, n.service, n.condition, false)
+	})
+}
+
+// need is a dependency whose service has been looked up.
+type need struct {
+	service   *cluster.Service
+	condition string
+}
+
+// listNeeds returns the dependencies of a service, and theirs. A program often reaches its database only through a
+// migration, which does not run again.
+func listNeeds(snap *store.Snapshot, s *cluster.Service) (needs []need) {
+	seen := map[string]bool{s.ID: true}
+	for queue := []*cluster.Service{s}; len(queue) > 0; queue = queue[1:] {
+		for _, d := range queue[0].Dependencies() {
+			target, exists := snap.ResolveDependency(queue[0], d)
+			if !exists || target.ID == s.ID {
+				continue
+			}
+
+			needs = append(needs, need{target, d.Condition})
+			if !seen[target.ID] {
+				seen[target.ID] = true
+				queue = append(queue, target)
+			}
+		}
+	}
+	return needs
+}

@@ -1,0 +1,91 @@
+package node
+
+import (
+	"context"
+	"sync"
+
+	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/tunnel"
+)
+
+// A user's session in a task keeps the task's stack awake, and wakes it first. Health checks and hooks do not
+// pass here.
+
+// openSession returns the function that ends a session in the container. The container of `debug` stands for the task
+// whose processes it shares.
+func (g taskGuard) openSession(ctx context.Context, name string) (end func(), err error) {
+	m := g.member()
+	if m == nil || m.agent.Load() == nil {
+		return func() {}, nil
+	}
+
+	c, err := g.Inspect(ctx, name)
+	if err == nil && c.HostConfig != nil && c.HostConfig.PidMode.IsContainer() && c.Config.Labels[labelTaskID] == "" {
+		c, err = g.Inspect(ctx, c.HostConfig.PidMode.Container())
+	}
+	if err != nil {
+		return func() {}, nil // the caller's own call reports what is wrong with the container
+	}
+
+	return m.agent.Load().OpenSession(ctx, c.Config.Labels)
+}
+
+func (g taskGuard) CreateExec(ctx context.Context, name string, r container.ExecCreateRequest) (string, error) {
+	end, err := g.openSession(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	defer end()
+
+	return g.Engine.CreateExec(ctx, name, r)
+}
+
+func (g taskGuard) StartExec(ctx context.Context, id string, o engine.ExecStart) error {
+	if exec, err := g.InspectExec(ctx, id); err == nil {
+		end, err := g.openSession(ctx, exec.ContainerID)
+		if err != nil {
+			return err
+		}
+		defer end()
+	}
+
+	return g.Engine.StartExec(ctx, id, o)
+}
+
+func (g taskGuard) Attach(ctx context.Context, name string, o engine.AttachOptions) error {
+	end, err := g.openSession(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	return g.Engine.Attach(ctx, name, o)
+}
+
+// sessionConn is a forwarded connection, which counts as a session until it is closed.
+type sessionConn struct {
+	tunnel.Conn
+	end func()
+}
+
+func (c sessionConn) Close() error {
+	c.end()
+	return c.Conn.Close()
+}
+
+// DialContainer connects to a port inside a container of this node.
+func (b oneOffBackend) DialContainer(ctx context.Context, id string, port uint16) (tunnel.Conn, error) {
+	end, err := taskGuard{b.node.engine, b.node.member.Load}.openSession(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+
+	conn, err := b.dialContainer(ctx, id, port)
+	if err != nil {
+		end()
+		return nil, err
+	}
+	return sessionConn{conn, sync.OnceFunc(end)}, nil
+}

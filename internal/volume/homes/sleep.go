@@ -1,0 +1,35 @@
+package homes
+
+import (
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/sleep"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// FindSleepingDumper returns a service that may sleep and has to run for the volume's backups, because they begin with
+// a dump hook. It returns nil if there is none.
+func FindSleepingDumper(snap *store.Snapshot, v *cluster.Volume) *cluster.Service {
+	settings := v.Settings.Backup
+	if settings.Place == "" || settings.Before == "" {
+		return nil
+	}
+
+	for _, user := range v.Users {
+		svc, exists := snap.ServiceByName(user.Service)
+		if !exists || (svc.Sleep == nil && !cluster.MaySleep(&svc.Spec)) || IsScaledAway(snap, v) {
+			continue
+		}
+
+		fullName := svc.Spec.Labels[cluster.LabelStack] + "_" + settings.BeforeIn
+		if settings.BeforeIn == "" || user.Service == settings.BeforeIn || user.Service == fullName {
+			return svc
+		}
+	}
+	return nil
+}
+
+// HasNewData reports whether the volume's last backup lacks something from before its stack fell asleep.
+func HasNewData(v *cluster.Volume, state *sleep.State) bool {
+	saved := v.BackupState().Saved
+	return saved.At.Before(state.UsedUntil) || saved.Err != ""
+}
