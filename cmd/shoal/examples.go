@@ -143,6 +143,8 @@ var exampleArgs = map[string][]string{
 	"stack rollback":  {"shop", "--to 3 --wait shop", "--with-data shop"},
 	"stack protect":   {"shop"},
 	"stack unprotect": {"shop"},
+	"stack sleep":     {"shop"},
+	"stack wake":      {"shop"},
 	"stack sync":      {"shop"},
 	"stack unfollow":  {"shop"},
 

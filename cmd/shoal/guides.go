@@ -47,6 +47,7 @@ var guides = []struct{ page, commands string }{
 	{"scaling", "service scale, service autoscale"},
 	{"scheduled-jobs", "service schedule"},
 	{"scheduling", "service explain, service rebalance"},
+	{"sleep", "stack sleep, stack wake"},
 	{"scripts", "compose schema"},
 	{"services", "service"},
 	{"several-swarms", "context"},

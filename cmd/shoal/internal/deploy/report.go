@@ -20,6 +20,8 @@ type Report struct {
 	// Revision is the stack's latest or, after a deploy, the one that it submitted. It is nil if there is none.
 	Revision *cluster.Outcome
 	Services []ServiceReport
+	// Sleep is set if services of the stack may sleep.
+	Sleep *shoalapi.StackSleep `json:",omitempty"`
 	// ChangesByHand lists those that the deploy has kept or undone or, for `status`, that the next deploy would undo.
 	ChangesByHand []shoalapi.HandChange `json:",omitempty"`
 	// Maintenance is set while the stack's routes are in maintenance.
@@ -52,6 +54,8 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 	if s.Maintenance != nil && s.Maintenance.IsOn {
 		report.Maintenance = s.Maintenance
 	}
+
+	report.Sleep = s.Sleep
 
 	book := readAddressBook(ctx, cli)
 	book.isForPrograms = true

@@ -141,6 +141,9 @@ func (s *Survey) describeRevision() string {
 	if len(s.Unmigrated) > 0 {
 		lines = append(lines, "The restored data of "+text.List(s.Unmigrated)+" is older than the code.")
 	}
+	if s.Sleep != nil {
+		lines = append(lines, "The stack is "+s.Sleep.String()+".")
+	}
 	lines = append(lines, s.Reminders...)
 
 	var stages []string
@@ -166,6 +169,11 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 		return "waiting"
 	case service.IsDown && len(service.Findings) > 0 && service.State != string(status.Failed):
 		return "down"
+	case s.sleepOf(service) != shoalapi.Awake && !service.IsDown && api.ServiceStatus.RunningTasks == 0:
+		if s.Sleep.State == shoalapi.Waking {
+			return string(shoalapi.Waking)
+		}
+		return string(shoalapi.Asleep)
 	case service.State != string(status.Up) || api.ServiceStatus.RunningTasks > 0:
 		return service.State
 	case cluster.Scheduled(&api.Spec):
@@ -174,6 +182,24 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 		return "stopped"
 	}
 	return "done"
+}
+
+// sleepOf returns the state of the stack if the service sleeps with it, and otherwise [shoalapi.Awake].
+func (s *Survey) sleepOf(service shoalapi.StackService) shoalapi.SleepState {
+	if s.Sleep == nil || !slices.Contains(s.Sleep.Services, service.Name) {
+		return shoalapi.Awake
+	}
+	return s.Sleep.State
+}
+
+// AskWhyAwake adds what only the leader knows: why a stack that may sleep is still awake.
+func (s *Survey) AskWhyAwake(ctx context.Context, cli command.Cli) {
+	if s.Sleep == nil || s.Sleep.State != shoalapi.Awake || s.IsStale {
+		return
+	}
+	if state, err := daemon.FetchSleep(ctx, cli, s.name); err == nil && state.State == shoalapi.Awake {
+		s.Sleep = &state
+	}
 }
 
 // IsDone reports whether the tasks of the named service have ended for good, and well.

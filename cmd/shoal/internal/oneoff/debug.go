@@ -42,7 +42,7 @@ the container when its command ends.`,
 // runDebug is docker/cli's `run` on the task's node. For an operator, the manager takes only the image, the command
 // and the user from it.
 func runDebug(ctx context.Context, dockerCLI command.Cli, ref, image, user string, arguments []string) error {
-	targets, err := findTargets(ctx, dockerCLI.Client(), ref)
+	targets, err := findTargets(ctx, dockerCLI, ref)
 	if err != nil {
 		return err
 	}

@@ -202,7 +202,7 @@ func (f *forwarder) release(r *route, isGone bool) {
 
 // openRoute opens a tunnel to the first running task whose node answers. It is closed when ctx is done.
 func (f *forwarder) openRoute(ctx context.Context) (*route, error) {
-	targets, err := findTargets(ctx, f.cli.Client(), f.ref)
+	targets, err := findTargets(ctx, f.cli, f.ref)
 	if err != nil {
 		return nil, err
 	}

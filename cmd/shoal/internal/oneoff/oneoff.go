@@ -7,6 +7,7 @@ package oneoff
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -58,8 +60,32 @@ type target struct {
 }
 
 // findTargets returns the running tasks that ref names: those of a service, the healthy ones first and then by slot, or
-// one by its name or ID. It returns at least one, or an error.
-func findTargets(ctx context.Context, api client.APIClient, ref string) ([]target, error) {
+// one by its name or ID. It wakes a sleeping service first, and returns at least one task or an error.
+func findTargets(ctx context.Context, cli command.Cli, ref string) ([]target, error) {
+	targets, err := findRunningTargets(ctx, cli.Client(), ref)
+	stopped, isStopped := errors.AsType[notRunningError](err)
+	if !isStopped {
+		return targets, err
+	}
+
+	found, inspectErr := cli.Client().ServiceInspect(ctx, stopped.service, client.ServiceInspectOptions{})
+	if inspectErr != nil || !cluster.MaySleep(&found.Service.Spec) {
+		return nil, err
+	}
+	if err := daemon.WakeIfAsleep(ctx, cli, found.Service.Spec.Labels[cluster.LabelStack]); err != nil {
+		return nil, err
+	}
+	return findRunningTargets(ctx, cli.Client(), ref)
+}
+
+// notRunningError means that ref names a service, or one of its tasks, and that nothing of it runs.
+type notRunningError struct{ ref, service string }
+
+func (e notRunningError) Error() string {
+	return fmt.Sprintf("%s has no running task: see 'shoal service ps %s'", e.ref, e.service)
+}
+
+func findRunningTargets(ctx context.Context, api client.APIClient, ref string) ([]target, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
@@ -92,7 +118,7 @@ func findTargets(ctx context.Context, api client.APIClient, ref string) ([]targe
 	}
 
 	if len(targets) == 0 {
-		return nil, fmt.Errorf("%s has no running task: see 'shoal service ps %s'", ref, service)
+		return nil, notRunningError{ref, service}
 	}
 	return targets, nil
 }

@@ -127,6 +127,10 @@ func printExplanation(w io.Writer, e *cluster.Explanation, now time.Time) {
 		fmt.Fprintf(w, "\nCanaries:\n  %s\n", strings.Join(canary.Explain(e.Canary), "\n  "))
 	}
 
+	if e.Sleep != "" {
+		fmt.Fprintf(w, "\nSleep:\n%s\n", progress.Wrap("  The stack is "+e.Sleep+".", "  "))
+	}
+
 	if len(e.Data) > 0 {
 		fmt.Fprintf(w, "\nData:\n  %s\n", strings.Join(e.Data, "\n  "))
 	}

@@ -57,7 +57,10 @@ func (p *project) newStartCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.start(ctx, append(services, all.findStoppedDependencies(services)...))
+			if err := p.start(ctx, append(services, all.findStoppedDependencies(services)...)); err != nil {
+				return err
+			}
+			return p.wakeFor(ctx, p.listNames(services)...)
 		})
 	cmd.Flags().Bool("wait", true, "Accepted for compatibility; the command always waits")
 	p.addWaitTimeoutFlag(cmd.Flags())

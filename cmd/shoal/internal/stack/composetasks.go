@@ -124,6 +124,10 @@ func (p *project) newExecCommand() *cobra.Command {
 	cmd.Flags().Int("index", 0, "Number of the replica (default: the first running replica)")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := p.wakeFor(cmd.Context(), args[0]); err != nil {
+			return err
+		}
+
 		tasks, err := p.findReplicas(cmd, cluster.RoleOperator, args[0])
 		if err != nil {
 			return err

@@ -31,7 +31,8 @@ const (
 )
 
 // previewSettings lists the flags of `stack previews` that change the rules, in the order in which they apply.
-var previewSettings = strings.Fields("domain max ttl secret share login sign-in egress data-egress scrub copy empty")
+var previewSettings = strings.Fields(`domain max ttl sleep-after secret share login sign-in egress data-egress
+	scrub copy empty`)
 
 // passwordHash matches the start of the hashes that htpasswd writes.
 var passwordHash = regexp.MustCompile(`^(\$(apr1|[156]|2[abxy])\$|\{SHA\})`)
@@ -80,6 +81,8 @@ func readPreviewSetting(flags *pflag.FlagSet, name, parent string, spec *cluster
 		spec.Max, err = flags.GetInt(name)
 	case "ttl":
 		spec.TTL, err = timespec.Duration(value)
+	case "sleep-after":
+		spec.SleepAfter, err = timespec.Duration(value)
 	case "egress":
 		spec.Egress = strings.Join(given, ",")
 	case "data-egress":

@@ -65,6 +65,8 @@ options keep their values, and the value "none" empties a list. --scrub,
 	flags.Int("max", cluster.DefaultPreviews, "Maximum number of previews at a time")
 	flags.Var(timespec.NewFlag(new(time.Duration), cluster.DefaultPreviewTTL), "ttl",
 		"Remove a preview this long after its last deploy")
+	flags.Var(timespec.NewFlag(new(time.Duration), 0), "sleep-after",
+		"Stop a preview's tasks after this long without a request, until the next request")
 	flags.StringSlice("secret", nil,
 		"In previews, give the Compose file's secret NAME the value of SECRET, as `NAME=SECRET`")
 	flags.StringSlice("share", nil, "Let previews use the shared object or build secret with this `name`")
@@ -134,6 +136,9 @@ func printPreviewRules(w io.Writer, parent string, s cluster.PreviewSpec) {
 
 	row("Domain", s.Domain)
 	row("Previews", fmt.Sprintf("up to %d, for %s after a deploy", s.Max, timespec.Format(s.TTL)))
+	if s.SleepAfter > 0 {
+		row("Sleep", "after "+timespec.Format(s.SleepAfter)+" without use")
+	}
 	if s.RequiresSignIn() {
 		users = []string{"the team's sign-in"}
 	}

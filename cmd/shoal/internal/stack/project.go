@@ -29,7 +29,7 @@ import (
 // folderCommands lists the subcommands of `stack` that take the folder's stack unless one is named.
 var folderCommands = []string{
 	"diff", "history", "logs", "maintenance", "previews", "protect", "ps", "restore", "rm", "rollback", "services",
-	"sync", "unfollow", "unprotect",
+	"sleep", "sync", "unfollow", "unprotect", "wake",
 }
 
 // defaultToFolder makes a command's argument STACK optional. `rm` then asks first.

@@ -48,6 +48,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		c.AddCommand(newFollowCommand(cli), newSyncCommand(cli), newUnfollowCommand(cli), newFollowingCommand(cli))
 		c.AddCommand(newProtectCommand(cli), newUnprotectCommand(cli), newRestoreCommand(cli))
 		c.AddCommand(newPreviewsCommand(cli), newMaintenanceCommand(cli), newChildCommand(cli))
+		c.AddCommand(newSleepCommand(cli), newWakeCommand(cli))
 
 		for _, sub := range c.Commands() {
 			if role, ok := neededRoles[sub.Name()]; ok {

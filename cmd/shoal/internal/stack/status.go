@@ -83,6 +83,7 @@ func reportStatus(
 	}
 
 	survey.HideHookArguments()
+	survey.AskWhyAwake(ctx, dockerCLI)
 	*report = survey.Report(ctx, dockerCLI)
 	return survey.Verdict()
 }
@@ -95,6 +96,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, surve
 	}
 
 	survey.HideHookArguments()
+	survey.AskWhyAwake(ctx, dockerCLI)
 	survey.Print(ctx, dockerCLI)
 	err := volume.PrintSummary(ctx, dockerCLI, func(slot string) bool {
 		return slices.ContainsFunc(survey.Services, func(s shoalapi.StackService) bool {

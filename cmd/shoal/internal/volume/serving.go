@@ -46,6 +46,9 @@ func awaitTasks(ctx context.Context, cli command.Cli, volumeID string) error {
 		slots := daemon.Printable(strings.Join(all[0].UsedBy, ", "))
 		if !announced {
 			announced = true
+			if err := wakeSlots(ctx, cli, all[0].UsedBy); err != nil {
+				return true, err
+			}
 			fmt.Fprintf(cli.Out(), "Waiting for %s to run.\n", slots)
 		}
 
@@ -86,6 +89,21 @@ func findIdleSlot(ctx context.Context, api client.APIClient, v cluster.VolumeSta
 func staysIdle(s status.Service) bool {
 	hasCompleted := len(s.Tasks) > 0 && s.Tasks[0].Status.State == swarm.TaskStateComplete
 	return cluster.IsJob(&s.Spec) || hasCompleted && !status.RestartsAlways(&s.Service)
+}
+
+// wakeSlots wakes the stacks of the slots that sleep, since only a start shows that their programs accept the data.
+func wakeSlots(ctx context.Context, cli command.Cli, slots []string) error {
+	for _, slot := range slots {
+		s, err := inspectSlot(ctx, cli.Client(), slot)
+		if err != nil || !cluster.MaySleep(&s.Spec) {
+			continue // findIdleSlot reports an error
+		}
+
+		if err := daemon.WakeIfAsleep(ctx, cli, s.Spec.Labels[cluster.LabelStack]); err != nil {
+			return fmt.Errorf("the data is in place, but %w", err)
+		}
+	}
+	return nil
 }
 
 // inspectSlot returns the service of SERVICE.SLOT, with only that slot's tasks.
