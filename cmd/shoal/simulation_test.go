@@ -58,15 +58,29 @@ func runStackSeeds(t *testing.T, count uint64, check func(*testing.T, swarm.Clie
 	}
 }
 
-func TestNobodyBorrowsAnAdminsRights(t *testing.T) {
-	size := swarm.EachRowAndColumn
+func chooseTableSize() swarm.TableSize {
 	switch {
 	case os.Getenv("SHOAL_EVERY_PAIR") != "":
-		size = swarm.EveryPair
+		return swarm.EveryPair
 	case testing.Short():
-		size = swarm.FewPairs
+		return swarm.FewPairs
 	}
-	swarm.CheckOperatorInputs(t, newSimulatedClient(t), size)
+	return swarm.EachRowAndColumn
+}
+
+func TestNobodyBorrowsAnAdminsRights(t *testing.T) {
+	swarm.CheckOperatorInputs(t, newSimulatedClient(t), chooseTableSize())
+}
+
+func TestSiteStatesMeetEachEvent(t *testing.T) {
+	swarm.CheckSiteStates(t, newSimulatedClient(t), chooseTableSize())
+}
+
+func TestRandomStacksThatSleep(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a run simulates ten minutes")
+	}
+	runStackSeeds(t, (*seedCount+2)/3, swarm.CheckRandomSleep)
 }
 
 func TestSimultaneousDeploys(t *testing.T) {

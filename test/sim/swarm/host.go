@@ -42,10 +42,11 @@ type host struct {
 	diskCopies int
 	engine     *enginefake.Engine // nil without power
 	kernel     *networkfake.Network
-	nodeID     string   // "" outside a swarm
-	proc       *process // nil while the daemon is down
-	lastProc   *process // the most recent process, running or not
-	superseded bool     // its log belongs to another epoch and is not compared
+	edge       *hostEdge // nil without power, or without runOptions.ServeTask
+	nodeID     string    // "" outside a swarm
+	proc       *process  // nil while the daemon is down
+	lastProc   *process  // the most recent process, running or not
+	superseded bool      // its log belongs to another epoch and is not compared
 
 	// crashAt counts down before and after each disk write, and crashes the daemon on reaching 0. 0 disables it.
 	crashAt atomic.Int64
@@ -103,6 +104,9 @@ func (h *host) powerOn() {
 	h.engine.StartTime = 20 * time.Millisecond
 	h.engine.Sandboxes = h.kernel
 	h.openVolumes()
+	if h.world.opts.ServeTask != nil {
+		h.edge = newHostEdge(h)
+	}
 	h.mu.Unlock()
 	h.world.net.update(func() { h.world.net.up[h.ip] = true })
 }
@@ -159,6 +163,9 @@ func (h *host) start() {
 		RunChild:     h.world.opts.RunChild,
 		ShuttingDown: h.shuttingDown.Load,
 		DiskUsed:     func() (int, error) { return int(h.diskUsed.Load()), nil },
+	}
+	if h.edge != nil {
+		machine.Edge = h.edge
 	}
 	if wrap := h.world.opts.WrapEngine; wrap != nil {
 		machine.Engine = wrap(machineEngine{h.engine})
@@ -225,6 +232,7 @@ func (h *host) crash(powerLoss bool) {
 
 	<-proc.done
 	if powerLoss {
+		h.closeEdge()
 		h.mu.Lock()
 		h.engine = nil
 		h.mu.Unlock()

@@ -12,6 +12,7 @@
 // [CheckRandomStack] has the real client deploy an application (stackapp.go) through random steps (stacksteps.go), and
 // compares what it says (stackuser.go) with the containers that run (stackoracle.go). Its test is in cmd/shoal.
 // [CheckRandomStackWithData] adds the steps that put data at risk (stackdatasteps.go), which stackdata.go judges.
+// [CheckSiteStates] puts the real edge before a stack, and crosses its states with events (crossing.go).
 //
 // A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
 // one instant varies, so a failure may take several runs to reproduce.
@@ -24,12 +25,14 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/moby/moby/api/types/container"
 
 	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/node"
@@ -54,6 +57,8 @@ type runOptions struct {
 	WrapEngine func(machineEngine) node.Engine
 	// ListSockets, if set, returns the listeners of a container on a host.
 	ListSockets func(e machineEngine, pid int) ([]netip.AddrPort, error)
+	// ServeTask, if set, gives each host the real edge, and answers the requests that reach a running container.
+	ServeTask func(*host, container.Summary, http.ResponseWriter, *http.Request)
 	// RunChild, if set, does the work of the process that deploys from Git.
 	RunChild func(context.Context, child.Call) error
 	// Log receives the daemons' logs. It may be nil.
@@ -144,6 +149,7 @@ func newWorld(seed uint64, hosts int, o runOptions) *world {
 			last := h.lastProc
 			h.mu.Unlock()
 			<-last.done
+			h.closeEdge()
 			if e := h.currentEngine(); e != nil {
 				e.Close()
 			}

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
+
 	enginefake "shoal.dev/shoal/internal/engine/fake"
 	"shoal.dev/shoal/internal/node"
 	"shoal.dev/shoal/internal/node/config"
@@ -60,6 +62,16 @@ func (e volumeEngine) FreezeVolumes(
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return read(ctx)
+}
+
+// CreateExec lets a dump hook succeed, for which a fake container has no shell.
+func (e volumeEngine) CreateExec(ctx context.Context, name string, r container.ExecCreateRequest) (string, error) {
+	r.Cmd = []string{"sleep 1s"}
+	id, err := e.Engine.CreateExec(ctx, name, r)
+	if err == nil {
+		e.host.world.dumps.Add(1)
+	}
+	return id, err
 }
 
 func (e volumeEngine) LeaseVolume(_ context.Context, name string, end time.Time) error {

@@ -35,6 +35,7 @@ type world struct {
 	forcing    *host // the host that is running --force-new-cluster
 	stats      runStats
 	onCommit   func(*store.Snapshot) // called with mu held
+	dumps      atomic.Int32          // runs of a backup's dump hook
 	closed     atomic.Bool
 	close      func()
 
