@@ -73,6 +73,8 @@ func measurements() []measurement {
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
 		{"guestbook", 1, 1, prepareGuestbook, measureGuestbook},
+		{"waking", 1, 1, prepareWaking, measureWaking},
+		{"waking the guestbook", 1, 1, prepareWakingGuestbook, measureWakingGuestbook},
 		{"boot", 1, 1, prepareBoot, measureBoot},
 		{"slow registry", 1, 1, prepareSlowRegistry, measureSlowRegistry},
 		{"ssh", 1, 1, prepareSSH, measureSSH},
@@ -121,7 +123,7 @@ func (m measurement) selectSides(all []Side) []Side {
 
 // countRuns returns how often m runs. The shortest measurements are the noisiest, and cheap to repeat.
 func (m measurement) countRuns(requested int) int {
-	if m.name == "start 1" || m.name == "pull" {
+	if m.name == "start 1" || m.name == "pull" || m.name == "waking" {
 		return 3 * requested
 	}
 	if m.name == "following" { // a run takes minutes
