@@ -61,6 +61,7 @@ func (d diskFaultLab) checkBackupAndRestore() {
 func (d diskFaultLab) checkFullDiskAndPowerCut() {
 	const fill = `exec 2>/dev/null; while fallocate -l 16M /v/$RANDOM$RANDOM; do :; done
 		while :; do cat /dev/zero >>/v/rest; usleep 20000; done`
+	d.shoal(1, "create", "--name", "old", "busybox")
 	d.wantAlertAfter(func(n int) error {
 		_, err := d.tryShoal(n, "service", "create", "--detach", "--name", "hog", "--mount", "source=junk,target=/v",
 			"--stop-signal", "KILL", "busybox", "sh", "-c", fill)
@@ -70,6 +71,7 @@ func (d diskFaultLab) checkFullDiskAndPowerCut() {
 	for i := range 20 {
 		d.shoal(1, "service", "update", "--detach", "--label-add", fmt.Sprint("change=", i), "hog")
 	}
+	d.waitForOutput("old <nil>", "rm", "old")
 	d.waitForSite()
 
 	d.check(d.CutPower(d.t.Context(), 1))

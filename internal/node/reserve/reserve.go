@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/lib/wait"
@@ -127,9 +128,11 @@ func (r *Reserve) hasRoom(bytes, inodes int64) bool {
 	return hasInodes && disk.Bavail*uint64(disk.Bsize) >= uint64(bytes)
 }
 
+func (r *Reserve) isDiskFull() bool { return !r.hasRoom(4*portionBytes, 4*portionInodes) }
+
 // Lend calls op. On a full disk, it releases a portion of the reserve for op, and lets one such call run at a time.
 func (r *Reserve) Lend(ctx context.Context, purpose Purpose, op func() error) error {
-	if r.Size() == 0 || r.hasRoom(4*portionBytes, 4*portionInodes) {
+	if r.Size() == 0 || !r.isDiskFull() {
 		return op()
 	}
 	if err := r.lock(ctx); err != nil {
@@ -173,7 +176,11 @@ func (r *Reserve) lendWhilePaused(ctx context.Context, purpose Purpose, op func(
 
 // Retry calls op, and once more as in [Reserve.Lend] if it has failed for lack of room.
 func (r *Reserve) Retry(ctx context.Context, purpose Purpose, op func() error) error {
-	if err := op(); !errors.Is(err, unix.ENOSPC) {
+	err := op()
+
+	// containerd's services turn an error of the disk into an unknown error.
+	lacksRoom := errors.Is(err, unix.ENOSPC) || (errdefs.IsUnknown(err) && r.isDiskFull())
+	if !lacksRoom {
 		return err
 	}
 	return r.Lend(ctx, purpose, op)

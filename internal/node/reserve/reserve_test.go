@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/containerd/errdefs"
+	"github.com/containerd/errdefs/pkg/errgrpc"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/test/need"
@@ -138,6 +140,22 @@ func TestACrashLoopLeavesRoomForRemovalsAndTheNextBoot(t *testing.T) {
 		d.boot(d.dataRoot)
 		if err := d.Lend(t.Context(), Start, d.write); err != nil {
 			t.Errorf("a start after a reboot: %v", err)
+		}
+	})
+}
+
+// On btrfs, a removal needs room in containerd's database, whose services keep only the text of an error.
+func TestRetryAfterAnErrorOfContainerd(t *testing.T) {
+	onFullDisks(t, func(t *testing.T, d *testDisk) {
+		held := d.bytes.held()
+		_ = d.Retry(t.Context(), Remove, func() error { return errdefs.ErrNotFound })
+		if got := d.bytes.held(); got != held {
+			t.Errorf("the reserve has %d bytes after an error with another cause, want %d", got, held)
+		}
+
+		remove := func() error { return errgrpc.ToNative(errgrpc.ToGRPC(d.write())) }
+		if err := d.Retry(t.Context(), Remove, remove); err != nil {
+			t.Errorf("got %v, want a removal with room from the reserve", err)
 		}
 	})
 }
