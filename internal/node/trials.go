@@ -71,7 +71,7 @@ func (n *localNode) tryContainer(ctx context.Context, withBuild bool) []doctor.F
 	if !withBuild || report.Failed() || ctx.Err() != nil { // a build's step is a container too
 		return report.Findings
 	}
-	return append(report.Findings, trial.TryBuild(ctx)...)
+	return append(report.Findings, doctor.TryBuild(ctx, trial)...)
 }
 
 // readOwnInit returns shoal-init, which "init-path" need not name.

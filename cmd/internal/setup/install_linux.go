@@ -86,6 +86,7 @@ func (m *Machine) reconfigure(ctx context.Context, r Request, dir string) error 
 		if err := m.judge(append(m.checkRules(ctx, t), m.checkContainer(ctx, t)...), r.Force); err != nil {
 			return err
 		}
+		m.checkBuild(ctx, t)
 	}
 
 	if err := m.configure(ctx, r); err != nil {
@@ -185,6 +186,9 @@ func (in *installation) switchVersion(ctx context.Context, activate func(context
 		return fmt.Errorf(noContainer, in.request.Version, failure)
 	}
 
+	if !isMember(current) { // an upgrade does not take memory from running services for a build
+		in.checkBuild(ctx, in.trials)
+	}
 	in.checkHostPrograms(ctx, filepath.Join(in.prefix, "bin"))
 	return nil
 }

@@ -47,6 +47,7 @@ type Machine struct {
 	run          func(ctx context.Context, args ...string) (string, error)
 	examine      func(context.Context, doctor.Facts) *doctor.Report
 	tryContainer func(context.Context, doctor.ContainerTrial) []doctor.Finding
+	tryBuild     func(context.Context, doctor.ContainerTrial) []doctor.Finding
 	lock         *os.File
 	warnings     []doctor.Finding
 }
@@ -62,6 +63,7 @@ func ThisMachine(confirmed <-chan os.Signal) *Machine {
 		run:          runCommand,
 		examine:      doctor.ThisHost().Examine,
 		tryContainer: doctor.ThisHost().TryContainer,
+		tryBuild:     doctor.TryBuild,
 	}
 }
 

@@ -36,6 +36,7 @@ type fakeMachine struct {
 	onRestart    func()
 	kernel       doctor.KernelTrial
 	noContainers []string // the versions that run none
+	cannotBuild  bool
 	nodeID       string
 }
 
@@ -44,7 +45,7 @@ func newFakeMachine(t *testing.T) *fakeMachine {
 	m := &fakeMachine{t: t, onRestart: func() {}}
 	m.running.Store("")
 	m.Machine = &Machine{root: ".", run: m.runCommand}
-	m.examine, m.tryContainer = m.examineFake, m.tryFakeContainer
+	m.examine, m.tryContainer, m.tryBuild = m.examineFake, m.tryFakeContainer, m.tryFakeBuild
 	for _, name := range []string{"/usr/sbin/runc", "/usr/sbin/nft", "/run/systemd/system/x"} {
 		m.write(name, "")
 	}

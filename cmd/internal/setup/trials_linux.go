@@ -52,12 +52,24 @@ func (m *Machine) checkContainer(ctx context.Context, t trials) []doctor.Finding
 		return nil
 	}
 
-	trial := doctor.ContainerTrial{
+	return problemsOf(m.tryContainer(ctx, m.newContainerTrial(t)), doctor.CheckContainer)
+}
+
+// checkBuild warns if the running daemon cannot build an image. That stops nothing, since a host may build nothing.
+func (m *Machine) checkBuild(ctx context.Context, t trials) {
+	if t.kernel == nil {
+		return
+	}
+
+	m.warnings = append(m.warnings, problemsOf(m.tryBuild(ctx, m.newContainerTrial(t)), doctor.CheckBuilder)...)
+}
+
+func (m *Machine) newContainerTrial(t trials) doctor.ContainerTrial {
+	return doctor.ContainerTrial{
 		Name:   "shoal-setup-trial",
 		Engine: &http.Transport{DialContext: m.DialDaemon, DisableKeepAlives: true},
 		Init:   t.init,
 	}
-	return problemsOf(m.tryContainer(ctx, trial), doctor.CheckContainer)
 }
 
 // checkHostPrograms warns of the machine's runc and restic, where the release in dir carries none.

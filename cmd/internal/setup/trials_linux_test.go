@@ -35,6 +35,14 @@ func (m *fakeMachine) tryFakeContainer(context.Context, doctor.ContainerTrial) [
 	return []doctor.Finding{{Check: doctor.CheckContainer, Level: doctor.OK}}
 }
 
+func (m *fakeMachine) tryFakeBuild(context.Context, doctor.ContainerTrial) []doctor.Finding {
+	if m.cannotBuild {
+		return []doctor.Finding{{Check: doctor.CheckBuilder, Level: doctor.Warning, Found: "a test build fails"}}
+	}
+
+	return []doctor.Finding{{Check: doctor.CheckBuilder, Level: doctor.OK}}
+}
+
 func (m *fakeMachine) wantWarnings(checks ...string) {
 	m.t.Helper()
 	var got []string
@@ -107,6 +115,20 @@ func TestSecondRunRepeatsTheChecks(t *testing.T) {
 
 	m.noContainers = nil
 	check(t, m.Install(t.Context(), Request{}, http.NoBody))
+	m.wantWarnings()
+}
+
+func TestFailingBuildIsNamedBeforeAMachineJoins(t *testing.T) {
+	m := newFakeMachine(t)
+	m.cannotBuild = true
+	check(t, m.install("1"))
+	m.wantWarnings(doctor.CheckBuilder)
+
+	check(t, m.Install(t.Context(), Request{}, http.NoBody))
+	m.wantWarnings(doctor.CheckBuilder)
+
+	m.nodeID = "n"
+	check(t, m.install("2"))
 	m.wantWarnings()
 }
 

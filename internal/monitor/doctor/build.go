@@ -10,7 +10,7 @@ RUN ["` + trialProgram + `", "--idle", "0"]
 
 // TryBuild builds an image with a RUN step, and removes it again. It only warns, since a host may build nothing. Like
 // [Host.TryContainer], it ignores the cancellation of ctx.
-func (t ContainerTrial) TryBuild(ctx context.Context) []Finding {
+func TryBuild(ctx context.Context, t ContainerTrial) []Finding {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ContainerTrialTimeout)
 	defer cancel()
 

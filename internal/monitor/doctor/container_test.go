@@ -148,11 +148,11 @@ func TestContainerThatStaysIsNamed(t *testing.T) {
 func TestTryBuild(t *testing.T) {
 	e := &fakeEngine{}
 	trial := ContainerTrial{Name: "t", Engine: e}
-	wantFinding(t, trial.TryBuild(t.Context()), CheckBuilder, OK, "built an image")
+	wantFinding(t, TryBuild(t.Context(), trial), CheckBuilder, OK, "built an image")
 	if e.hasImage {
 		t.Error("the built image stays")
 	}
 
 	e.buildErr = "runc cannot mount /dev/full"
-	wantFinding(t, trial.TryBuild(t.Context()), CheckBuilder, Warning, "a test build fails: runc cannot mount")
+	wantFinding(t, TryBuild(t.Context(), trial), CheckBuilder, Warning, "a test build fails: runc cannot mount")
 }
