@@ -234,3 +234,22 @@ func (d diaryLab) wantLinksClosed(old []string) {
 		d.t.Errorf("the connections are %v, want none of those from before the rotation, %v", now, old)
 	}
 }
+
+// TestKeyRotationWithoutItsRepository replaces the keys while a share is not mounted, and creates the repository later.
+func TestKeyRotationWithoutItsRepository(t *testing.T) {
+	d := newDiaryLab(newTestLab(t, 1), "1")
+	d.run("mkdir share; " + d.on(1) + "backup create --all far $PWD/share/shop")
+	d.waitSaved(1)
+	oldCA := d.shoal(1, "swarm", "ca")
+
+	d.run("mv share away")
+	d.expect(1, d.on(1)+"swarm rotate-keys --yes", "own keys are replaced", "cannot create its successor",
+		"shoal backup update")
+	if d.shoal(1, "swarm", "ca") == oldCA {
+		t.Error("the CA is the old one")
+	}
+	d.expect(1, d.on(1)+"backup status", "shoal backup update far")
+
+	d.run("mv away share; "+d.on(1)+"backup update far", "is new and empty")
+	d.waitSaved(1)
+}

@@ -23,7 +23,7 @@ func TestWhichUpdatesForgetALostProtection(t *testing.T) {
 			lost := []cluster.BackupProtection{{Kind: cluster.ProtectionVersioning, Lapse: "it is suspended"}}
 			writeChanges(t, s, store.Create(&cluster.BackupPlace{Spec: spec, Protections: lost}))
 
-			prepare := func(cluster.BackupAccess) (result cluster.BackupPlaceResult, err error) { return result, nil }
+			prepare := func(cluster.BackupAccess, bool) (none cluster.BackupPlaceResult, _ error) { return none, nil }
 			if _, err := c.PutBackupPlace(t.Context(), tt.request, false, prepare); err != nil {
 				t.Fatal(err)
 			}

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/disaster"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -78,12 +79,13 @@ func refuseRetiredPlace(name string) error {
 var errOnlyChecking = errors.New("only checking")
 
 // PutBackupPlace creates a place, or changes the way to one. It calls prepare, which contacts the place, once nothing
-// else stands in the way, and writes the record only if that succeeds.
+// else stands in the way, and writes the record only if that succeeds. prepare is told whether it may create the
+// repository, which an update may only if a key rotation has failed to.
 func (c *Control) PutBackupPlace(
 	ctx context.Context,
 	req cluster.BackupPlaceRequest,
 	create bool,
-	prepare func(cluster.BackupAccess) (cluster.BackupPlaceResult, error),
+	prepare func(access cluster.BackupAccess, mayCreate bool) (cluster.BackupPlaceResult, error),
 ) (result cluster.BackupPlaceResult, err error) {
 	m, err := c.ActiveManager()
 	if err != nil {
@@ -92,7 +94,9 @@ func (c *Control) PutBackupPlace(
 
 	var access cluster.BackupAccess
 	var cover cluster.BackupCover
+	var mayCreate bool
 	err = m.Update(ctx, func(tx *store.Tx) error {
+		mayCreate = create || disaster.AwaitsCreation(tx.Snapshot, req.Name)
 		p, err := writeBackupPlace(tx, req, create, 0)
 		if err != nil {
 			return err
@@ -105,7 +109,7 @@ func (c *Control) PutBackupPlace(
 		return result, err
 	}
 
-	result, err = prepare(access)
+	result, err = prepare(access, mayCreate)
 	if err != nil {
 		return result, err
 	}
@@ -135,10 +139,15 @@ func writeBackupPlace(
 	switch {
 	case create:
 		write = store.Create
-	case p.Spec.Address != req.Address: // another repository may lack them
+	case p.Spec.Address != req.Address, p.CreationError != "": // another repository may lack them
 		write, p.Saves, p.Protections = store.PutBoth, cluster.SwarmSaves{}, nil
 	case req.AcceptUnprotected, p.Spec.AppendOnly != req.AppendOnly: // the next probe finds those that still hold
 		write, p.Protections = store.PutBoth, nil
+	}
+
+	if p.CreationError != "" {
+		p.CreationError = ""
+		requestMissedBackups(tx, req.Name)
 	}
 
 	req.Retired = p.Spec.Retired
@@ -162,6 +171,16 @@ func writeBackupPlace(
 		return p, tx.RequireLevel(cluster.Level5, "a backup repository for the whole swarm")
 	}
 	return p, tx.RequireLevel(cluster.Level3, "a backup repository")
+}
+
+// requestMissedBackups asks for the backups that a key rotation could not make, because their repository was missing.
+func requestMissedBackups(tx *store.Tx, place string) {
+	for v := range store.List[*cluster.Volume](tx.Snapshot) {
+		// A backup would overwrite a restored dump.
+		if v.Settings.Backup.Place == place && !v.HoldsDump && checkCanBackUp(tx.Snapshot, v) == nil {
+			requestBackup(tx, v, true)
+		}
+	}
 }
 
 // draftBackupPlace returns a copy of the place's record, or a new one. That keeps the swarm's records, unless it would

@@ -23,10 +23,11 @@ func TestBackupRequests(t *testing.T) {
 	}
 	put := func(name, password string, create bool, failure error) error {
 		req := cluster.BackupPlaceRequest{BackupPlaceSpec: cluster.BackupPlaceSpec{Name: name}, Password: password}
-		_, err := c.PutBackupPlace(ctx, req, create, func(cluster.BackupAccess) (cluster.BackupPlaceResult, error) {
+		prepare := func(cluster.BackupAccess, bool) (cluster.BackupPlaceResult, error) {
 			contacts++
 			return cluster.BackupPlaceResult{}, failure
-		})
+		}
+		_, err := c.PutBackupPlace(ctx, req, create, prepare)
 		return err
 	}
 	set := func(label, value string) error {
@@ -112,7 +113,7 @@ func TestANewPlaceLeavesAnUpgradeItsWayBack(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	opens := func(cluster.BackupAccess) (none cluster.BackupPlaceResult, _ error) { return none, nil }
+	opens := func(cluster.BackupAccess, bool) (none cluster.BackupPlaceResult, _ error) { return none, nil }
 	for _, step := range []struct {
 		name   string
 		create bool

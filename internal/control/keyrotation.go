@@ -21,8 +21,15 @@ import (
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
-// RepositoryMaker creates the backup repository at the given address, and returns it with its new password.
+// RepositoryMaker creates the backup repository at the given address, and returns it with its new password. It also
+// returns that password with an error, since the repository may be half made.
 type RepositoryMaker func(cluster.BackupAccess) (cluster.BackupAccess, error)
+
+// successor is a new backup repository of a key rotation.
+type successor struct {
+	cluster.BackupAccess
+	creationError string
+}
 
 // KeyRotation describes the unfinished rotation of all keys, if there is one.
 func (c *Control) KeyRotation(ctx context.Context) (shoalapi.KeyRotationStatus, error) {
@@ -53,19 +60,42 @@ func (c *Control) ReplaceKeys(ctx context.Context, req shoalapi.KeyRotationReque
 		return err
 	}
 
-	successors, err := planSuccessors(snap, req, now)
+	successors, err := createSuccessors(snap, req, now, create)
 	if err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(successors)) {
-		successors[name], err = create(successors[name])
-		if err != nil {
-			return fmt.Errorf("%w\nNo key was replaced. To put the new repository elsewhere, add:\n"+
-				"    --repository %s=ADDRESS", err, name)
-		}
+	if err := ctx.Err(); err != nil { // the repositories have failed only because the client has left
+		return err
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error { return writeNewKeys(tx, successors, m.Store.Now()) })
+}
+
+// createSuccessors returns the new backup repositories by name. A server that fails must not leave the stolen keys
+// valid, so its repository is returned with the cause, to be created later.
+func createSuccessors(
+	snap *store.Snapshot, req shoalapi.KeyRotationRequest, now time.Time, create RepositoryMaker,
+) (map[string]successor, error) {
+	planned, err := planSuccessors(snap, req, now)
+	if err != nil {
+		return nil, err
+	}
+
+	successors := map[string]successor{}
+	for _, name := range slices.Sorted(maps.Keys(planned)) {
+		access, err := create(planned[name])
+		switch {
+		case err == nil:
+			successors[name] = successor{BackupAccess: access}
+		case slices.Contains(namedRepositories(req), name), !snap.ManagersSupport(cluster.Level7):
+			// The user may have mistyped an option, or an older leader could never create the repository.
+			return nil, fmt.Errorf("%w\nNo key was replaced. To put the new repository elsewhere, add:\n"+
+				"    --repository %s=ADDRESS", err, name)
+		default:
+			successors[name] = successor{BackupAccess: access, creationError: err.Error()}
+		}
+	}
+	return successors, nil
 }
 
 // FinishKeyRotation ends a rotation, so that the next request begins another.
@@ -170,7 +200,7 @@ func planSuccessors(
 	return successors, nil
 }
 
-func writeNewKeys(tx *store.Tx, successors map[string]cluster.BackupAccess, now time.Time) error {
+func writeNewKeys(tx *store.Tx, successors map[string]successor, now time.Time) error {
 	if err := checkCanReplaceKeys(tx.Snapshot); err != nil {
 		return err
 	}
@@ -263,7 +293,7 @@ func replaceEdgeKeys(tx *store.Tx) {
 
 // replaceRepositories gives each repository's name to its successor, keeps the old one for restores under another
 // name, and asks for a backup of every volume.
-func replaceRepositories(tx *store.Tx, successors map[string]cluster.BackupAccess, now time.Time) error {
+func replaceRepositories(tx *store.Tx, successors map[string]successor, now time.Time) error {
 	taken := map[string]bool{}
 	for p := range store.List[*cluster.BackupPlace](tx.Snapshot) {
 		taken[p.Spec.Name] = true
@@ -291,6 +321,7 @@ func replaceRepositories(tx *store.Tx, successors map[string]cluster.BackupAcces
 
 		p := cluster.ShallowCopy(old)
 		p.Spec, p.Password, p.Saves = next.BackupPlaceSpec, next.Password, cluster.SwarmSaves{}
+		p.CreationError = next.creationError
 		if restic.HostOf(p.Spec.Address) != restic.HostOf(old.Spec.Address) {
 			p.Protections = nil
 		}

@@ -102,13 +102,22 @@ func TestKeyRotationIsOneWrite(t *testing.T) {
 	}
 
 	expect(replaceKeys(t, c, map[string]string{"near": "/new"}, nil), "no backup repository", 0)
-	expect(replaceKeys(t, c, nil, errors.New("unreachable")), "No key was replaced", 0)
+	expect(replaceKeys(t, c, map[string]string{"far": "/typo"}, errors.New("unreachable")), "No key was replaced", 0)
 	expect(replaceKeys(t, c, map[string]string{"far": "/new"}, nil), "<nil>", 1)
 	expect(replaceKeys(t, c, map[string]string{"far": "/new"}, nil), "<nil>", 1)
 	expect(replaceKeys(t, c, map[string]string{"far": "/other"}, nil), "unfinished rotation", 1)
 	expect(c.FinishKeyRotation(t.Context()), "still trust the old CA", 1)
 
-	snap := s.Snapshot()
+	wantNoStolenKey(t, s.Snapshot())
+
+	status, err := c.KeyRotation(t.Context())
+	if !slices.Contains(status.Waiting, "the backup of volume db") || !strings.Contains(fmt.Sprint(status), "[ann]") {
+		t.Errorf("got %+v, %v, want a wait for db and a step for ann", status, err)
+	}
+}
+
+func wantNoStolenKey(t *testing.T, snap *store.Snapshot) {
+	t.Helper()
 	for _, kind := range cluster.Kinds() {
 		for record := range snap.OfKind(kind) {
 			text, _ := json.Marshal(record)
@@ -119,10 +128,37 @@ func TestKeyRotationIsOneWrite(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestKeyRotationGoesOnWithoutARepository(t *testing.T) {
+	c, s := newRobbedSwarm(t)
+	if err := replaceKeys(t, c, nil, errors.New("unreachable")); err != nil {
+		t.Fatal(err)
+	}
+	wantNoStolenKey(t, s.Snapshot())
 
 	status, err := c.KeyRotation(t.Context())
-	if !slices.Contains(status.Waiting, "the backup of volume db") || !strings.Contains(fmt.Sprint(status), "[ann]") {
-		t.Errorf("got %+v, %v, want a wait for db and a step for ann", status, err)
+	failures := fmt.Sprint(status.Failures)
+	if !strings.Contains(failures, "unreachable") || slices.Contains(status.Waiting, "the backup of volume db") {
+		t.Errorf("got %+v, %v, want the cause, and no wait for db", status, err)
+	}
+
+	// Only the first update creates the repository, so that a share that is not mounted later gets no second one.
+	for _, wantCreate := range []bool{true, false} {
+		req := cluster.BackupPlaceRequest{BackupPlaceSpec: cluster.BackupPlaceSpec{Name: "far", Address: "/new"}}
+		prepare := func(_ cluster.BackupAccess, mayCreate bool) (none cluster.BackupPlaceResult, _ error) {
+			if mayCreate != wantCreate {
+				t.Errorf("got mayCreate %v, want %v", mayCreate, wantCreate)
+			}
+			return none, nil
+		}
+		if _, err := c.PutBackupPlace(t.Context(), req, false, prepare); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if v, _ := store.Get[*cluster.Volume](s.Snapshot(), "v"); v.BackupRequests.Count != 2 {
+		t.Errorf("got %d requests for a backup, want the rotation's and the first update's", v.BackupRequests.Count)
 	}
 }
 

@@ -56,9 +56,9 @@ func (b backupBackend) SetBackupPlace(
 	req cluster.BackupPlaceRequest,
 	create bool,
 ) (cluster.BackupPlaceResult, error) {
-	prepare := func(access cluster.BackupAccess) (result cluster.BackupPlaceResult, err error) {
+	prepare := func(access cluster.BackupAccess, mayCreate bool) (result cluster.BackupPlaceResult, err error) {
 		err = b.contact(ctx, req.Name, func(ctx context.Context) (err error) {
-			result, err = restic.Prepare(ctx, access, create)
+			result, err = restic.Prepare(ctx, access, mayCreate)
 			if err == nil && req.TakeBack {
 				access.HostKey = result.HostKey
 				result.Generation, err = takePlaceBack(ctx, access)

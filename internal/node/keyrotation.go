@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
@@ -23,14 +24,14 @@ func (b backupBackend) RotateKeys(ctx context.Context, req shoalapi.KeyRotationR
 	b.rotation.mu.Lock()
 	defer b.rotation.mu.Unlock()
 
-	err := b.ReplaceKeys(ctx, req, func(access cluster.BackupAccess) (cluster.BackupAccess, error) {
-		old, err := b.BackupAccess(ctx, access.Name)
-		if err != nil {
-			return access, err
-		}
+	snap, err := b.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
 
-		access.Password = b.rotation.choosePassword(old)
-		err = b.contact(ctx, access.Name, func(ctx context.Context) error {
+	err = b.ReplaceKeys(ctx, req, func(access cluster.BackupAccess) (cluster.BackupAccess, error) {
+		access.Password = b.rotation.choosePassword(snap, access.Name)
+		err := b.contact(ctx, access.Name, func(ctx context.Context) error {
 			result, err := restic.PrepareSuccessor(ctx, access)
 			if err != nil {
 				return fmt.Errorf("cannot create its successor: %w", err)
@@ -48,14 +49,15 @@ func (b backupBackend) RotateKeys(ctx context.Context, req shoalapi.KeyRotationR
 }
 
 // choosePassword returns the password for the successor of a repository.
-func (r *keyRotator) choosePassword(old cluster.BackupAccess) string {
+func (r *keyRotator) choosePassword(snap *store.Snapshot, name string) string {
 	if r.passwords == nil {
 		r.passwords = map[string]string{}
 	}
 
 	// A write that seemed to fail may have put the remembered password to use.
-	if remembered := r.passwords[old.Name]; remembered == "" || remembered == old.Password {
-		r.passwords[old.Name] = rand.Text()
+	old, exists := store.Get[*cluster.BackupPlace](snap, name)
+	if remembered := r.passwords[name]; remembered == "" || !exists || remembered == old.Password {
+		r.passwords[name] = rand.Text()
 	}
-	return r.passwords[old.Name]
+	return r.passwords[name]
 }

@@ -132,9 +132,10 @@ func (s standIn) SetBackupPlace(
 	req cluster.BackupPlaceRequest,
 	create bool,
 ) (cluster.BackupPlaceResult, error) {
-	result, err := s.PutBackupPlace(ctx, req, create, func(a cluster.BackupAccess) (cluster.BackupPlaceResult, error) {
-		return s.cfg.ProbePlace(ctx, req.Name, a, create)
-	})
+	probe := func(a cluster.BackupAccess, mayCreate bool) (cluster.BackupPlaceResult, error) {
+		return s.cfg.ProbePlace(ctx, req.Name, a, mayCreate)
+	}
+	result, err := s.PutBackupPlace(ctx, req, create, probe)
 	if err != nil {
 		return result, err
 	}
@@ -154,8 +155,13 @@ func (s standIn) SetBackupPlace(
 func (s standIn) RotateKeys(ctx context.Context, req shoalapi.KeyRotationRequest) error {
 	return s.ReplaceKeys(ctx, req, func(a cluster.BackupAccess) (cluster.BackupAccess, error) {
 		a.Password = cluster.NewID()
-		s.outside.note(kindPlace, a.Name, "A new repository would be made there. Not checked: whether it takes writes.")
+		found := "A new repository would be made there. Not checked: whether it takes writes."
 		_, err := s.cfg.ProbePlace(ctx, a.Name, a, true)
+		if err != nil {
+			found = "No backups would be made until you fix this: " + err.Error()
+		}
+
+		s.outside.note(kindPlace, a.Name, found)
 		return a, err
 	})
 }

@@ -195,6 +195,13 @@ func advise(snap *store.Snapshot, atRisk []shoalapi.BackupPart, ownDisks map[str
 		return []string{"This swarm is a drill, and makes no backups."}
 	}
 
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if p.CreationError != "" {
+			advice = append(advice, "To create the repository that the key rotation could not: "+
+				"shoal backup update "+p.Spec.Name)
+		}
+	}
+
 	has := func(risk string) bool {
 		return slices.ContainsFunc(atRisk, func(p shoalapi.BackupPart) bool { return p.Risk == risk })
 	}

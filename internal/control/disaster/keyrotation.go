@@ -56,7 +56,9 @@ func DescribeKeyRotation(snap *store.Snapshot, now time.Time) shoalapi.KeyRotati
 	}
 
 	for p := range store.List[*cluster.BackupPlace](snap) {
-		if p.Cover.Records {
+		if p.CreationError != "" {
+			s.Failures = append(s.Failures, describeMissingRepository(p))
+		} else if p.Cover.Records {
 			records := p.Saves.Records
 			isAwaited := records.At.IsZero() && records.Err == ""
 			addBackup("the cluster state in "+p.Spec.Name, isAwaited, cmp.Or(records.Err, p.Saves.Images.Err))
@@ -65,7 +67,7 @@ func DescribeKeyRotation(snap *store.Snapshot, now time.Time) shoalapi.KeyRotati
 
 	for _, v := range listVolumes(snap) {
 		switch name, state := "volume "+homes.Ref(snap, v), v.BackupState(); {
-		case state.Place == "":
+		case state.Place == "", AwaitsCreation(snap, v.Settings.Backup.Place):
 		case homes.IsLost(snap, v):
 			addBackup(name, false, "its node is gone. See shoal volume ls --swarm, and shoal volume restore --from")
 		default:
@@ -73,6 +75,18 @@ func DescribeKeyRotation(snap *store.Snapshot, now time.Time) shoalapi.KeyRotati
 		}
 	}
 	return s
+}
+
+// AwaitsCreation reports whether a key rotation has failed to create the named backup repository.
+func AwaitsCreation(snap *store.Snapshot, name string) bool {
+	p, ok := store.Get[*cluster.BackupPlace](snap, name)
+	return ok && p.CreationError != ""
+}
+
+// describeMissingRepository returns the cause and the fix for a repository that awaits its creation.
+func describeMissingRepository(p *cluster.BackupPlace) string {
+	return fmt.Sprintf("%s\n  Nothing is backed up there until you fix that, and create the repository:\n"+
+		"      shoal backup update [--address ADDRESS] %s", p.CreationError, p.Spec.Name)
 }
 
 // awaitsFirstBackup reports whether the volume's latest backup may be in a repository that a rotation has replaced.
