@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -12,33 +13,17 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-const (
-	limitedDockerfile = `FROM busybox
-RUN mkdir /www && echo "host: built" >/www/index.html
-CMD ["httpd", "-f", "-h", "/www"]
-`
-	limitedStack = `services:
-  web:
-    build: .
-    init: true
-    ports: ["8080:80"]
-    volumes: ["data:/data"]
-    deploy:
-      resources: {limits: {memory: 32m}}
-      update_config: {monitor: 1s}
-volumes: {data: {}}
-`
-)
-
 // deployLimitedStack builds and deploys the stack shop through host 1, and returns the output as one line.
 func (tl *testLab) deployLimitedStack() string {
 	tl.t.Helper()
 	dir := tl.t.TempDir()
 	file := filepath.Join(dir, "compose.yaml")
-	tl.check(os.WriteFile(file, []byte(limitedStack), 0o600))
-	tl.check(os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(limitedDockerfile), 0o600))
+	tl.check(os.CopyFS(dir, os.DirFS("testdata/hoststory")))
+	busybox, err := os.ReadFile("/bin/busybox")
+	tl.check(err)
+	tl.check(os.WriteFile(filepath.Join(dir, "busybox-"+runtime.GOARCH), busybox, 0o700))
 
-	out := tl.wantOutput(1, []string{"deploy", "-p", "shop", "-f", file}, "Revision 1 is live")
+	out := tl.wantOutput(1, []string{"deploy", "-f", file}, "Revision 1 is live")
 	tl.waitAllRespond(lab.ClientNamespace, fmt.Sprintf("http://%s:8080/", tl.Host(1).Addr), 1, time.Minute)
 	return out
 }
