@@ -38,18 +38,22 @@ func listSiteEvents() []siteEvent {
 		{name: "a bad deploy", run: (*site).deployCrashingCode, breaksRequests: true},
 		{name: "an unchanged deploy", run: (*site).deployAgain},
 		{name: "env set", run: (*site).setVariable},
+
 		{name: "service rollback", run: goesBack(false, "service", "rollback", webService)},
 		{name: "stack rollback", run: goesBack(false, "stack", "rollback", "--wait", stackName)},
 		{name: "rollback with data", run: goesBack(true, "stack", "rollback", "--with-data", "--yes", stackName)},
 		{name: "stack restore", run: (*site).restoreStack},
 		{name: "volume restore", run: (*site).restoreVolume},
+
 		{name: "Git", run: (*site).deployCommit},
 		{name: "an image update", run: (*site).pushImage, editFile: followTag},
 		{name: "a rotation", run: (*site).rotateSecret},
 		{name: "canaries", run: (*site).deploy, editFile: addCanary},
+
 		{name: "autoscaling", run: (*site).raiseLoad, editFile: addAutoscaling},
 		{name: "a schedule", run: (*site).awaitJob, editFile: addJob},
 		{name: "service run", run: runAsAdmin("service", "run", webService, "sleep 1s")},
+
 		{name: "a backup", run: runAsAdmin("volume", "backup", dataVolume)},
 		{name: "a dump hook", run: (*site).backUpDump, editFile: withKey("volumes/data/labels/shoal.before", "dump")},
 		{name: "a move", run: (*site).moveVolume},
@@ -59,6 +63,7 @@ func listSiteEvents() []siteEvent {
 			editFile:       addVolumeReplica,
 			breaksRequests: true,
 		},
+
 		{name: "the disk's cleanup", run: (*site).cleanDisks},
 		{name: "a reboot", run: (*site).cutPowerOfAll, breaksRequests: true},
 		{name: "a lost leader", run: (*site).crashLeader},
