@@ -86,6 +86,9 @@ func (mockRestores) RestoreStack(context.Context, string, shoalapi.StackRestore)
 	return newSample[*shoalapi.StackRestorePlan](), nil
 }
 
+// PutStackToSleep succeeds although no task runs.
+func (mockRestores) PutStackToSleep(context.Context, string) error { return nil }
+
 // mockNode adds to the real control what needs a machine, other nodes or the outside world.
 type mockNode struct{ emptyNode }
 

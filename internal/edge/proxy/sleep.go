@@ -134,7 +134,7 @@ func (t *table) assignSleepers(old map[string]*sleeper, news chan<- struct{}) {
 			}
 
 			if len(list) > 0 {
-				u.sleepers.Store(&list)
+				u.sleepers.Store(new(list)) // &list would cost every route an allocation
 			} else {
 				u.sleepers.Store(nil)
 			}
