@@ -200,6 +200,27 @@ func (sl sleepLab) takeNaps(count int, seed uint64) {
 	sl.t.Logf("%d naps and %d requests, of which none failed", count, requests.Load())
 }
 
+// TestPreviewsSleep lets a preview of a file without the label fall asleep by itself.
+func TestPreviewsSleep(t *testing.T) {
+	sl := newSleepLab(t, lab.Options{})
+	sl.createSwarm(1, 1)
+	edge := sl.enableEdge(1)
+
+	file := sl.writeTempFile(`{name: shop, services: {web: {image: "hello:1", ports: ["8080:80"]}}}`)
+	sl.shoal(1, "deploy", "-f", file)
+	sl.shoal(1, "stack", "previews", "shop", "--domain", previewDomain[1:], "--sleep-after", "10s")
+	sl.shoal(1, "deploy", "-f", file, "--preview", "pr-1")
+	edge.waitSite(1, "web-pr-1"+previewDomain)
+
+	sl.waitAsleep("shop--pr-1")
+	if got := sl.shoal(1, "ps", "--format", "{{.Names}}"); strings.Contains(got, "pr-1") || got == "" {
+		t.Errorf("got the containers %q, want only that of the stack itself", got)
+	}
+
+	_, err := edge.fetchOnce(1, "web-pr-1"+previewDomain)
+	sl.check(err)
+}
+
 // TestUpgradeWhileAsleep deploys the label with 0.5.0, which ignores it. The stack must sleep after the upgrade, and
 // run again after a downgrade.
 func TestUpgradeWhileAsleep(t *testing.T) {

@@ -76,6 +76,13 @@ func TestSiteStatesMeetEachEvent(t *testing.T) {
 	swarm.CheckSiteStates(t, newSimulatedClient(t), chooseTableSize())
 }
 
+func TestSleepStories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("they simulate half an hour")
+	}
+	swarm.CheckSleepStories(t, newSimulatedClient(t))
+}
+
 func TestRandomStacksThatSleep(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a run simulates ten minutes")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -84,6 +85,8 @@ type site struct {
 
 	// isBusy makes each container use a whole CPU.
 	isBusy atomic.Bool
+	// refusesStarts makes the start of each container fail.
+	refusesStarts atomic.Bool
 	// crashes makes the next version of web exit after its start.
 	crashes bool
 	// want is what a visitor must get.
@@ -334,6 +337,9 @@ type siteEngine struct {
 }
 
 func (e siteEngine) Start(ctx context.Context, name string) error {
+	if e.site.refusesStarts.Load() {
+		return errors.New("the program is missing")
+	}
 	if err := e.Engine.Start(ctx, name); err != nil {
 		return err
 	}
