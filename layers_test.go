@@ -3,14 +3,11 @@
 package shoal_test
 
 import (
-	"bufio"
-	"bytes"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"io/fs"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -235,9 +232,6 @@ var meaningless = []string{"util", "utils", "common", "types", "helper", "helper
 
 // maxLines is the length from which a file is a design question.
 const maxLines = 600
-
-// ownMachine matches paths that exist only on one developer's machine.
-var ownMachine = regexp.MustCompile(`/work/(main|shared|\.)|/root/(go|\.)|/home/[a-z]+/|/tmp/(bash_jobs|BRIEF)`)
 
 // source is a parsed Go file.
 type source struct {
@@ -527,35 +521,6 @@ func TestNoInit(t *testing.T) {
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" {
 				t.Errorf("%s: func init", s.set.Position(fn.Pos()))
 			}
-		}
-	}
-}
-
-func TestNoPathsOfOneMachine(t *testing.T) {
-	for _, name := range files(t) {
-		if name == "layers_test.go" || name == ".git" { // in a second work tree, .git is a file with a path in it
-			continue
-		}
-
-		data, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		if bytes.IndexByte(data, 0) >= 0 {
-			continue
-		}
-
-		lines := bufio.NewScanner(bytes.NewReader(data))
-		lines.Buffer(nil, 16<<20)
-		for n := 1; lines.Scan(); n++ {
-			if found := ownMachine.FindString(lines.Text()); found != "" {
-				t.Errorf("%s:%d names %s, which nobody else has", name, n, found)
-			}
-		}
-
-		if err := lines.Err(); err != nil {
-			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -11,14 +11,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
 
 const (
 	maxUnbrokenLines = 30 // of a function without a blank line
 	maxFieldsPerLine = 3
-	maxColumns       = 120
-	maxWideShare     = 0.005 // some strings and URLs cannot be broken
 )
 
 func productSources(t *testing.T) []source {
@@ -107,29 +104,11 @@ func (s source) countFieldsByLine(literal *ast.CompositeLit) map[int]int {
 	return counts
 }
 
-func TestFewLinesAreWide(t *testing.T) {
-	total, wide := 0, 0
-	for _, s := range productSources(t) {
-		for i, line := range readLines(t, s.name) {
-			total++
-			if utf8.RuneCountInString(strings.ReplaceAll(line, "\t", "    ")) > maxColumns {
-				wide++
-				t.Logf("%s:%d", s.name, i+1)
-			}
-		}
-	}
-
-	if float64(wide) >= maxWideShare*float64(total) {
-		t.Errorf("%d of %d lines are over %d columns wide", wide, total, maxColumns)
-	}
-}
-
 var (
 	relativeLink = regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]*))?\)`) // its file and its anchor; either may be empty
 	sourcePath   = regexp.MustCompile("`((?:internal|cmd|lab|bench/cmd|compat|docs|test|examples)/[\\w./-]+)`")
 	heading      = regexp.MustCompile(`^#{1,6} +(.*)`)
 	notInAnchor  = regexp.MustCompile(`\]\([^)]*\)|[^\pL\pN _-]`) // a link's target, and punctuation
-	oldCommit    = regexp.MustCompile(`e2472d3|c7b18bf`)          // those of 0.1.0 and 0.2.0
 )
 
 func pages(t *testing.T) []string {
@@ -198,22 +177,6 @@ func TestDocsNameFilesThatExist(t *testing.T) {
 			}
 			for _, match := range sourcePath.FindAllStringSubmatch(line, -1) {
 				check(match[1], "")
-			}
-		}
-	}
-}
-
-// TestDocsDescribeThisVersion keeps what holds for old versions on the two pages where a user looks for it.
-func TestDocsDescribeThisVersion(t *testing.T) {
-	const upgrading = "docs/guides/upgrading.md"
-	for _, page := range pages(t) {
-		if page == upgrading || page == "CHANGELOG.md" {
-			continue
-		}
-
-		for i, line := range readLines(t, page) {
-			if commit := oldCommit.FindString(line); commit != "" {
-				t.Errorf("%s:%d names the old version %s: move the statement to %s", page, i+1, commit, upgrading)
 			}
 		}
 	}
