@@ -167,8 +167,15 @@ updates: prereqs build images ## fifty rolling updates under load; no request ma
 projects: prereqs bin/docker build images bin/software/.made-long clients ## five ordinary projects, beside Compose: RUN=shoal/node picks some
 	SHOAL_REQUIRE_LAB=1 SHOAL_PROJECTS=1 $(CRUN) go test ./lab -run 'TestOrdinaryProjects/$(value RUN)' -count=1 -v -timeout 0
 
-hosts: test-tools ## one story on each kind of host that the lab imitates: RUN=TestHosts/btrfs
+hosts: hosts-lab hosts-emulated ## one story on a table of hosts, in the lab and in an emulator
+
+hosts-lab: prereqs bin/sshd build images
 	SHOAL_REQUIRE_LAB=1 $(CRUN) go test ./lab -run '$(or $(value RUN),TestHost(s|InAUser.*|With.*)$$)' -count=1 -v -timeout 30m
+
+hosts-emulated: root prereqs build images
+	@$(MAKE) --no-print-directory compile programs TARGETS='linux/amd64 linux/arm64'
+	@$(NEED) qemu-system-x86_64:qemu-system-x86 qemu-system-aarch64:qemu-system-arm debootstrap:debootstrap depmod:kmod
+	@sh lab/debian/run.sh hosts$(ROW:%=/%)
 
 mutations: prereqs build images bin/software/.made-long ## deploy each mistake in five projects: RUN='wordpress.*image' picks some
 	SHOAL_REQUIRE_LAB=1 SHOAL_MUTANTS='$(or $(value RUN),.)' $(CRUN) go test ./lab -run 'TestMutations$$' -count=1 -v -timeout 0

@@ -2,20 +2,47 @@
 # disk.sh DIRECTORY SUITE [PACKAGE...] installs a stock Debian into DIRECTORY/disk.img, with its vmlinuz and initrd
 # beside it, unless that was done by this script with these arguments. It is a server as one rents it: systemd, sshd
 # and AppArmor, and neither runc, crun, nft nor restic unless they are named.
+#
+# KERNEL names another kernel's package, as PACKAGE or PACKAGE/SUITE. ARCH=arm64 makes a disk of that architecture.
 set -eu
-dir=$1 suite=$2
+dir=$1 suite=$2 arch=${ARCH:-amd64} kernel=${KERNEL:-linux-image-amd64}
 shift 2
-recipe=$({ echo "$suite" "$@"; cat "$0"; } | sha256sum)
+recipe=$({ echo "$suite" "$arch" "$kernel" "$@"; cat "$0" lab/debian/foreign.sh; } | sha256sum)
 [ "$(cat "$dir/recipe" 2>/dev/null)" != "$recipe" ] || exit 0
+
+logged() { "$@" >>"$dir/log" 2>&1 || { tail "$dir/log" >&2; exit 1; }; }
+
+# bootstrap OPTION PACKAGE... installs the system with these additional packages.
+bootstrap() {
+	option=$1
+	shift
+	packages=$(echo systemd systemd-sysv dbus udev kmod libpam-systemd apparmor openssh-server iproute2 procps curl \
+		ca-certificates "$@" | tr ' ' ,)
+	logged debootstrap $option --arch="$arch" --variant=minbase --include="$packages" "$suite" "$root"
+}
 
 echo "Installing Debian $suite into $dir."
 root=$dir/root
 rm -rf "$dir" && mkdir -p "$dir"
-packages=$(echo systemd systemd-sysv dbus udev kmod libpam-systemd linux-image-amd64 apparmor openssh-server \
-	iproute2 procps curl ca-certificates "$@" | tr ' ' ,)
-debootstrap --variant=minbase --include="$packages" "$suite" "$root" >"$dir/log" 2>&1 || { tail "$dir/log" >&2; exit 1; }
+case $arch,$kernel in
+amd64,*/*) # debootstrap reads only one suite
+	bootstrap '' "$@"
+	mirror=$(awk '{ print $2; exit }' "$root/etc/apt/sources.list")
+	source=${kernel#*/}
+	printf "deb $mirror %s main\n" "${source%-backports}" "$source" | uniq >"$root/etc/apt/sources.list"
+	logged chroot "$root" apt-get update
+	logged chroot "$root" env DEBIAN_FRONTEND=noninteractive \
+		apt-get install -y --no-install-recommends -t "$source" "${kernel%/*}"
+	;;
+amd64,*) bootstrap '' "$kernel" "$@" ;;
+*)
+	bootstrap --foreign "$kernel" busybox-static "$@"
+	logged sh lab/debian/foreign.sh "$root"
+	;;
+esac
 cp "$root"/boot/vmlinuz-* "$dir/vmlinuz"
 cp "$root"/boot/initrd.img-* "$dir/initrd"
+echo "$arch" >"$dir/arch"
 rm -f "$root"/var/cache/apt/archives/*.deb "$root/etc/hostname"
 : >"$root/etc/resolv.conf"
 : >"$root/etc/apt/sources.list" # out of reach
@@ -36,7 +63,8 @@ for unit in firewalld ufw nfs-server; do
 done
 
 ssh-keygen -q -t ed25519 -N '' -f "$dir/key"
-chroot "$root" sh -c 'mkdir -p ~root/.ssh && cat >~root/.ssh/authorized_keys' <"$dir/key.pub"
+home=$root/root
+install -D -m 600 "$dir/key.pub" "$home/.ssh/authorized_keys"
 cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$dir/host-key.pub"
 
 # With systemd.wants=checks.service, the machine runs checks.sh from a shared folder and powers off.

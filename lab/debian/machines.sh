@@ -5,6 +5,7 @@
 disks=$PWD/bin/debian
 . lab/debian/check.sh
 . lab/debian/rented.sh
+rent_two
 set +e
 
 must publish bin "$current"

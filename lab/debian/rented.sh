@@ -1,4 +1,4 @@
-# Two servers from the disks in $disks, and what is around them. machines.sh and takeover.sh source this.
+# What is around rented servers: the user's computer, a site and a registry. Its files are in $disks/work.
 work=$disks/work
 site=http://203.0.113.254:8080
 
@@ -48,13 +48,23 @@ ip addr add 203.0.113.254/24 dev switch
 busybox httpd -f -p 8080 -h "$work/site" &
 bin/lab registry -listen 203.0.113.254:5000 &
 
-for n in 1 2; do
-	printf 'Host 203.0.113.%s\nIdentityFile %s\n' $n "$disks/node$n/key" >>"$work/ssh_config"
-	echo "203.0.113.$n $(cat "$disks/node$n/host-key.pub")" >>"$work/known_hosts"
+# plug_in N DIRECTORY prepares the cable and the SSH keys for a machine of disk.sh at 203.0.113.N.
+plug_in() {
+	printf 'Host 203.0.113.%s\nIdentityFile %s\n' "$1" "$2/key" >>"$work/ssh_config"
+	echo "203.0.113.$1 $(cat "$2/host-key.pub")" >>"$work/known_hosts"
 
-	ip tuntap add tap$n mode tap
-	ip link set tap$n up master switch
-	TMPDIR=$work boot "$disks/node$n" node$n '' \
-		-drive "file=$disks/node$n/disk.img,if=virtio,format=raw,snapshot=on" \
-		-nic tap,ifname=tap$n,script=no,model=virtio-net-pci,mac=52:54:00:00:00:0$n &
-done
+	ip tuntap add "tap$1" mode tap
+	ip link set "tap$1" up master switch
+}
+
+# card N prints the emulator's arguments for the other end of that cable.
+card() { echo "-nic tap,ifname=tap$1,script=no,model=virtio-net-pci,mac=52:54:00:00:00:0$1"; }
+
+# rent_two boots the disks $disks/node1 and $disks/node2, and leaves them unchanged.
+rent_two() {
+	for n in 1 2; do
+		plug_in $n "$disks/node$n"
+		TMPDIR=$work boot "$disks/node$n" node$n '' $(card $n) \
+			-drive "file=$disks/node$n/disk.img,if=virtio,format=raw,snapshot=on" &
+	done
+}

@@ -1,6 +1,7 @@
 #!/bin/sh
 # run.sh PART... tests Shoal on stock Debian in an emulator, for what namespaces on a developer's machine cannot show.
-# The parts are machines, features, takeover and year. It needs root, and keeps the disks in bin/debian.
+# The parts are machines, features, takeover, year, and hosts or hosts/ROW. It needs root, and keeps the disks in
+# bin/debian.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -10,10 +11,14 @@ if grep -qwE 'vmx|svm' /proc/cpuinfo && [ -w /dev/kvm ]; then accel=kvm; fi # ma
 
 # boot DIRECTORY HOSTNAME KERNEL-ARGUMENT QEMU-ARGUMENT... replaces the shell with the machine of disk.sh.
 boot() {
-	machine=$1 line="root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.hostname=$2 $3"
+	machine=$1 line="root=/dev/vda rw quiet mitigations=off systemd.hostname=$2 $3"
 	shift 3
-	exec timeout 90m qemu-system-x86_64 -M q35 -cpu $cpu -accel $accel -m 3G -smp 2 -display none -monitor none \
-		-kernel "$machine/vmlinuz" -initrd "$machine/initrd" -append "$line" -serial "file:$machine/console.log" "$@"
+	case $(cat "$machine/arch") in
+	amd64) emulator="qemu-system-x86_64 -M q35 -cpu $cpu -accel $accel" port=ttyS0 ;;
+	arm64) emulator="qemu-system-aarch64 -M virt -cpu cortex-a76" port=ttyAMA0 ;; # the Raspberry Pi 5's
+	esac
+	exec timeout 90m $emulator -m 3G -smp 2 -display none -monitor none -serial "file:$machine/console.log" \
+		-kernel "$machine/vmlinuz" -initrd "$machine/initrd" -append "console=$port $line" "$@"
 }
 
 # boot_checks DIRECTORY NAME QEMU-ARGUMENT... boots DIRECTORY/run.img without a network, and runs share/checks.sh in it.
@@ -36,11 +41,12 @@ boot_checks() {
 current=$(bin/shoal --version | cut -d' ' -f3)
 newer=9${current#?}
 
-# make_newer DIRECTORY copies the programs, and raises their version. That is much faster than linking.
+# make_newer DIRECTORY [FROM] copies the programs, and raises their version. That is much faster than linking.
 # The linker ends the version with a zero byte, which tells it from other strings that contain 1.2.3.
 make_newer() {
 	rm -rf "$1" && mkdir -p "$1"
-	cp bin/*shoal* bin/nfpm "$1"
+	cp "${2:-bin}"/*shoal* "$1"
+	ln -s "$PWD/bin/nfpm" "$1" # only packages need it
 	LC_ALL=C sed -i "s/$(echo "$current" | sed 's/\./[.]/g')\x00/$newer\x00/g" "$1/shoald" "$1/shoal"
 }
 
@@ -60,7 +66,8 @@ for part; do
 		sh lab/debian/disk.sh bin/debian/docker/node2 bookworm docker.io nftables
 		run_apart takeover
 		;;
-	machines-apart | takeover-apart) . "lab/debian/${part%-apart}.sh" ;;
-	*) echo "There is no part $part: choose machines, features, takeover or year." >&2 && exit 1 ;;
+	hosts | hosts/*) (. lab/debian/hosts.sh) ;;
+	machines-apart | takeover-apart | hoststory-apart) . "lab/debian/${part%-apart}.sh" ;;
+	*) echo "There is no part $part: choose machines, features, takeover, year or hosts." >&2 && exit 1 ;;
 	esac
 done

@@ -4,6 +4,7 @@
 disks=$PWD/bin/debian/docker
 . lab/debian/check.sh
 . lab/debian/rented.sh
+rent_two
 set +e
 
 get() { curl -fsS -m 10 "http://203.0.113.$1"; }
