@@ -21,7 +21,7 @@ const plainPageFormat = `<!doctype html>
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <meta name="color-scheme" content="light dark">
 <title>%[1]s</title>
-<body style="font: 1rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 20vh auto 0; padding: 0 1rem">
+<body style="font: 1rem/1.5 system-ui; background: Canvas; max-width: 34rem; margin: 20vh auto 0; padding: 0 1rem">
 <h1>%[1]s</h1>
 <p>%[2]s</p>
 `

@@ -98,9 +98,9 @@ func addAccess(c *httproute.Config, snap *store.Snapshot) {
 		}
 	}
 
+	isRestored := listRestoredStacks(snap)
 	for _, s := range c.Services {
-		stack, _ := store.Get[*cluster.Stack](snap, s.Stack)
-		if snap.Maintenance(s.Stack) == nil && !isRestoring(stack) {
+		if snap.Maintenance(s.Stack) == nil && !isRestored[s.Stack] {
 			continue
 		}
 
@@ -117,14 +117,35 @@ func addAccess(c *httproute.Config, snap *store.Snapshot) {
 	}
 }
 
-// isRestoring reports whether a restore is under way that stops the stack's services. stack may be nil.
-func isRestoring(stack *cluster.Stack) bool {
-	return stack != nil && stack.IsRollingOut() && stack.Rollout.Restore != nil
+// listRestoredStacks returns the set of stacks whose services a restore may have stopped.
+func listRestoredStacks(snap *store.Snapshot) map[string]bool {
+	stacks := map[string]bool{}
+	for _, kind := range []cluster.Kind{cluster.KindStack, cluster.KindVolume} {
+		for o := range snap.OfKind(kind) {
+			if stack := findRestoredStack(o); stack != "" {
+				stacks[stack] = true
+			}
+		}
+	}
+	return stacks
+}
+
+// findRestoredStack returns the stack of a record that is a stack or a volume in a restore, or else "". o may be nil.
+func findRestoredStack(o cluster.Object) (stack string) {
+	switch o := o.(type) {
+	case *cluster.Stack:
+		if o.IsRollingOut() && o.Rollout.Restore != nil {
+			stack = o.ID
+		}
+	case *cluster.Volume:
+		if o.Moving != nil && o.Moving.Source == cluster.SourceBackup {
+			_, stack = o.Subject()
+		}
+	}
+	return stack
 }
 
 // changesAccess reports whether the event changes what [addAccess] or [Table.assignMaintenance] derives.
 func changesAccess(e store.Event) bool {
-	before, _ := e.Old.(*cluster.Stack)
-	after, _ := e.New.(*cluster.Stack)
-	return e.Kind == cluster.KindMaintenance || isRestoring(before) != isRestoring(after)
+	return e.Kind == cluster.KindMaintenance || findRestoredStack(e.Old) != findRestoredStack(e.New)
 }

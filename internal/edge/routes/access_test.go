@@ -91,9 +91,18 @@ func TestRestoreBringsThePageOfTheLastMaintenance(t *testing.T) {
 	restoring := idle.Clone().(*cluster.Stack)
 	restoring.Rollout = &cluster.Rollout{Restore: &cluster.DataRestore{}}
 
-	for stack, want := range map[*cluster.Stack]string{idle: "", restoring: "Back soon"} {
+	volume := func(source cluster.MoveSource) *cluster.Volume {
+		return &cluster.Volume{ID: "v", Owners: []string{"stack shop"}, Moving: &cluster.VolumeMove{Source: source}}
+	}
+
+	for record, want := range map[cluster.Object]string{
+		idle:                         "",
+		restoring:                    "Back soon",
+		volume(cluster.SourceCopy):   "",
+		volume(cluster.SourceBackup): "Back soon",
+	} {
 		ended := &cluster.Maintenance{ID: "shop", Spec: cluster.MaintenanceSpec{Page: "Back soon"}}
-		snap := snapshotWith(t, []string{"a shoal.http=a.test" + inShop}, &cluster.Edge{Enabled: true}, stack, ended)
+		snap := snapshotWith(t, []string{"a shoal.http=a.test" + inShop}, &cluster.Edge{Enabled: true}, record, ended)
 
 		c := Build(snap).Config(snap, Backends{})
 		if got := c.Maintenance["shop"].Page; got != want || c.Routes[0].Blocked {
