@@ -10,7 +10,7 @@ import { PasswordForm, RecoveryCodesPage } from "../parts/secondfactor";
 import { route } from "../router";
 import type { SignInForm, SignInOptions } from "../wire";
 import { ConfirmLogin } from "./confirm";
-import { enterSite, SiteRefusal, VisitorPage } from "./visit";
+import { enterSite, SiteHint, SiteRefusal, VisitorPage } from "./visit";
 
 function NewPasswordFields({ label }: { label: string }) {
   return (
@@ -75,6 +75,7 @@ function Invitation({ secret }: { secret: string }) {
 function Ways({ Password, Provider, Refusal }: SignInOptions) {
   return (
     <Page title="Sign in">
+      <SiteHint />
       {Refusal && <Notice tone="critical">{Refusal}</Notice>}
       {Provider && (
         <a class="button" href={"auth/oidc?page=" + encodeURIComponent(location.hash.slice(1))}>

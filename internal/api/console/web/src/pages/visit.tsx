@@ -7,6 +7,13 @@ import type { SiteEntry } from "../wire";
 /** Returns the parameters that a site's reverse proxy has sent along, which follow #site= in the address. */
 const siteParameters = () => location.hash.slice("#site=".length);
 
+/** Says which site has sent the browser here, if any. The link may be a stranger's, so it shows only a host name. */
+export function SiteHint() {
+  const host = location.hash.startsWith("#site=") && new URLSearchParams(siteParameters()).get("host");
+  if (!host || !/^[a-z\d.-]{1,253}$/.test(host)) return null;
+  return <p>Sign in with your team's account to open {host}.</p>;
+}
+
 /** Sends the browser back to its site, or throws why it may not enter. */
 export async function enterSite() {
   const { URL } = await post<SiteEntry>("../auth/site?" + siteParameters());
