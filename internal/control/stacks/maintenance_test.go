@@ -163,6 +163,9 @@ func TestMaintenanceEndsOnlyWithItsStack(t *testing.T) {
 		if out := r.submit(part("other", 2, site)); !strings.Contains(fmt.Sprint(out.Warnings), warning) {
 			r.Errorf("got the warnings %q, want %q", out.Warnings, warning)
 		}
+		if stack, _ := store.Get[*cluster.Stack](r.Store.Snapshot(), "s"); len(stack.Latest().Warnings) > 0 {
+			r.Errorf("the revision keeps the warnings %q, want none that outlasts its cause", stack.Latest().Warnings)
+		}
 		if r.Store.Snapshot().Maintenance("s") == nil {
 			r.Fatal("a deploy that replaces the only service has ended the maintenance")
 		}

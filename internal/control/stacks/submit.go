@@ -139,6 +139,8 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 		}
 	}
 
+	made.warnOfMaintenance(snap) // only now, since the revision would keep the warning beyond the maintenance
+
 	seen := map[string]bool{}
 	made.out.Warnings = slices.DeleteFunc(made.out.Warnings, func(warning string) bool {
 		isRepeated := seen[warning]
@@ -213,7 +215,6 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	}
 
 	sub.whyMigrate = sub.findReasonToMigrate(before)
-	sub.warnOfMaintenance(before)
 	d.derivePreview(sub)
 	if err := d.prepareRestore(ctx, sub); err != nil {
 		return err
