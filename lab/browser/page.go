@@ -188,6 +188,23 @@ func (p *Page) Eval(expression string) string {
 	return run(p, chromedp.Evaluate[string]("String("+expression+")"))
 }
 
+// Cookies returns the cookies that the browser would send to an address, as NAME=VALUE.
+func (p *Page) Cookies(url string) (pairs []string) {
+	p.t.Helper()
+	type jar struct {
+		Cookies []struct {
+			Name  string `json:"name"`
+			Value string `json:"value"`
+		} `json:"cookies"`
+	}
+
+	command := cdp.Command[map[string][]string, jar]{Method: "Network.getCookies"}
+	for _, c := range call(p, command, map[string][]string{"urls": {url}}).Cookies {
+		pairs = append(pairs, c.Name+"="+c.Value)
+	}
+	return pairs
+}
+
 // Press activates the enabled links, buttons or checkboxes with these names, one after another. It looks in the open
 // dialog if there is one, and otherwise takes the first in the page.
 func (p *Page) Press(names ...string) {

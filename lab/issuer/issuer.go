@@ -1,5 +1,5 @@
 // Package issuer stands in for GitHub Actions and GitLab as issuers of ID tokens, with the endpoints and claims that
-// their documents describe. It listens on one given address, and connects to nothing.
+// their documents describe. On request it signs people in too. It listens on one given address, and connects to nothing.
 package issuer
 
 import (
@@ -97,6 +97,7 @@ type Issuer struct {
 	server *http.Server
 	key    atomic.Pointer[jose.JSONWebKey]
 	jobs   sync.Map // the claims of GitHub's jobs, by their request tokens
+	person atomic.Pointer[Claims]
 }
 
 // Start serves HTTPS on a free port of the address. The caller must close the issuer.
@@ -119,6 +120,8 @@ func Start(addr netip.Addr) (*Issuer, error) {
 	mux.Handle("GET /.well-known/openid-configuration", i.serveDocument(i.describe))
 	mux.Handle("GET /.well-known/jwks", i.serveDocument(i.listKeys))
 	mux.HandleFunc("GET /idtoken", i.serveRunner)
+	mux.HandleFunc("GET /authorize", i.serveConsent)
+	mux.HandleFunc("POST /token", i.serveToken)
 	i.server = &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute, ErrorLog: log.New(io.Discard, "", 0)}
 
 	go i.server.Serve(tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{cert}}))
@@ -184,14 +187,18 @@ func (i *Issuer) serveDocument(document func() any) http.HandlerFunc {
 	}
 }
 
-// describe returns the discovery document. Like GitHub's, it has no endpoints for people.
+// describe returns the discovery document. Like GitHub's, it has no endpoints for people, until [Issuer.SignInAs].
 func (i *Issuer) describe() any {
-	return Claims{
+	document := Claims{
 		"issuer":                                i.URL,
 		"jwks_uri":                              i.URL + "/.well-known/jwks",
 		"response_types_supported":              []string{"id_token"},
 		"id_token_signing_alg_values_supported": []string{"RS256"},
 	}
+	if i.person.Load() != nil {
+		document["authorization_endpoint"], document["token_endpoint"] = i.URL+"/authorize", i.URL+"/token"
+	}
+	return document
 }
 
 func (i *Issuer) listKeys() any {
