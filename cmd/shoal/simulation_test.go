@@ -83,6 +83,10 @@ func TestSleepStories(t *testing.T) {
 	swarm.CheckSleepStories(t, newSimulatedClient(t))
 }
 
+func TestClosedSites(t *testing.T) {
+	swarm.CheckClosedSites(t, newSimulatedClient(t))
+}
+
 func TestRandomStacksThatSleep(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a run simulates ten minutes")

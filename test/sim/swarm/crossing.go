@@ -52,7 +52,7 @@ type siteState struct {
 }
 
 func listSiteStates() []siteState {
-	return []siteState{asleep(), fallingAsleep()}
+	return []siteState{asleep(), fallingAsleep(), inMaintenance(), behindSignIn()}
 }
 
 // CheckSiteStates crosses each state of a site with each event. With [EveryPair] it runs every cell, and otherwise each

@@ -87,7 +87,9 @@ func (s *site) deployAgain() error {
 
 func (s *site) setVariable() error {
 	s.want.Round += "0"
-	return s.try(asOperator, "env", "set", "-p", stackName, "ROUND="+s.want.Round)
+
+	// This operator comes by the socket. Once the console is served, asOperator would need a session.
+	return s.try(asOperator+"*", "env", "set", "-p", stackName, "ROUND="+s.want.Round)
 }
 
 // goesBack returns an event that brings back the first revision, and perhaps its data.
