@@ -14,6 +14,12 @@ Parameters:
     Description: SHA-256 of that file, from SHA256SUMS
     AllowedPattern: "[0-9a-fA-F]{64}"
     ConstraintDescription: must be 64 hexadecimal digits
+  Bucket:
+    Type: String
+    Description: Name of a private S3 bucket in this region, if Source is in one; the machines may read it
+    Default: ""
+    AllowedPattern: "[a-z0-9.-]*"
+    ConstraintDescription: must be empty, or the name of a bucket
   KeyName:
     Type: AWS::EC2::KeyPair::KeyName
     Description: SSH key pair of the user admin
@@ -68,6 +74,7 @@ Parameters:
 Conditions:
   AwaitsRestore: !Equals [!Ref Restore, "true"]
   OpensAllPorts: !Equals [!Ref OpenPorts, all]
+  HasBucket: !Not [!Equals [!Ref Bucket, ""]]
   HasHostedZone: !Not [!Equals [!Ref HostedZone, ""]]
   HasZones: !Not [!Equals [!Ref Zones, ""]]
   # Commas are appended to Zones, since !Select fails beyond the end of a list.
@@ -309,6 +316,19 @@ Resources:
     Type: AWS::IAM::InstanceProfile
     Properties: {Roles: [!Ref WorkerRole]}
 
+  ArchiveAccess:
+    Type: AWS::IAM::Policy
+    Condition: HasBucket
+    Properties:
+      Roles: [!Ref ManagerRole, !Ref WorkerRole]
+      PolicyName: archive
+      PolicyDocument:
+        Version: "2012-10-17"
+        Statement:
+          - Effect: Allow
+            Action: ["s3:GetObject"]
+            Resource: !Sub "arn:${AWS::Partition}:s3:::${Bucket}/*"
+
   # The hop limit keeps a machine's role from containers that have a network of their own.
   ManagerTemplate:
     Type: AWS::EC2::LaunchTemplate
@@ -348,7 +368,18 @@ Resources:
               - |
                 set -e
                 cd "$(mktemp -d -p /var/cache)"
-                curl -fsSL --retry 20 --retry-all-errors -o archive '${Source}'
+                get() { curl -fsSL --retry 20 --retry-all-errors "$@"; }
+                set --
+                if [ -n '${Bucket}' ]; then # sign the request with the machine's role
+                  metadata=http://169.254.169.254/latest
+                  token=$(get -X PUT -H 'X-aws-ec2-metadata-token-ttl-seconds: 3600' $metadata/api/token)
+                  ask() { get -H "X-aws-ec2-metadata-token: $token" "$metadata/meta-data/iam/security-credentials/$1"; }
+                  role=$(ask "$(ask)")
+                  field() { echo "$role" | sed -n 's/.*"'"$1"'" *: *"\([^"]*\)".*/\1/p'; }
+                  set -- --aws-sigv4 'aws:amz:${AWS::Region}:s3' --user "$(field AccessKeyId):$(field SecretAccessKey)" \
+                    -H "x-amz-security-token: $(field Token)" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
+                fi
+                get "$@" -o archive '${Source}'
                 echo '${Checksum}  archive' | sha256sum --check
                 tar --zstd -xf archive bin/shoal bin/shoal-aws
                 grep -q shoal-join bin/shoal-aws || { echo 'Source must be Shoal 0.3.0 or later' >&2; exit 1; }
@@ -393,7 +424,18 @@ Resources:
               - |
                 set -e
                 cd "$(mktemp -d -p /var/cache)"
-                curl -fsSL --retry 20 --retry-all-errors -o archive '${Source}'
+                get() { curl -fsSL --retry 20 --retry-all-errors "$@"; }
+                set --
+                if [ -n '${Bucket}' ]; then # sign the request with the machine's role
+                  metadata=http://169.254.169.254/latest
+                  token=$(get -X PUT -H 'X-aws-ec2-metadata-token-ttl-seconds: 3600' $metadata/api/token)
+                  ask() { get -H "X-aws-ec2-metadata-token: $token" "$metadata/meta-data/iam/security-credentials/$1"; }
+                  role=$(ask "$(ask)")
+                  field() { echo "$role" | sed -n 's/.*"'"$1"'" *: *"\([^"]*\)".*/\1/p'; }
+                  set -- --aws-sigv4 'aws:amz:${AWS::Region}:s3' --user "$(field AccessKeyId):$(field SecretAccessKey)" \
+                    -H "x-amz-security-token: $(field Token)" -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'
+                fi
+                get "$@" -o archive '${Source}'
                 echo '${Checksum}  archive' | sha256sum --check
                 tar --zstd -xf archive bin/shoal bin/shoal-aws
                 grep -q shoal-join bin/shoal-aws || { echo 'Source must be Shoal 0.3.0 or later' >&2; exit 1; }

@@ -114,6 +114,7 @@ func expandTemplate(t *testing.T, params map[string]string) []byte {
 		"AWS::StackName": "shop",
 		"AWS::URLSuffix": "amazonaws.com",
 		"Network":        "vpc-1",
+		"Bucket":         "",
 		"Balancer":       Balancer,
 	}
 	maps.Copy(values, params)
@@ -132,6 +133,11 @@ func (a *Account) UserData(role string) string {
 	text := a.stack.userData[role]
 	if strings.Count(text, provider) != 1 {
 		a.t.Fatalf("cannot point this user data at the stand-in:\n%s", text)
+	}
+
+	text = strings.ReplaceAll(text, "http://169.254.169.254/", a.URL+"/")
+	if strings.Contains(text, "169.254.") {
+		a.t.Fatalf("this user data would reach a real metadata service:\n%s", text)
 	}
 
 	return strings.Replace(text, provider, provider+`"endpoint": "`+a.URL+`", "metadata": "`+a.URL+`",`, 1)
