@@ -1,0 +1,162 @@
+package cloud
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// rechecks is how often a vacated node's disk is checked before its data counts as stranded. The node takes a moment
+// to set a moved volume's old data aside, and to report that.
+const rechecks = 8
+
+// planRetirements adds the deletion of servers to the plan, and prints the plan. It fails if data would be lost without
+// the user's permission.
+func (o *Operator) planRetirements(ctx context.Context, leaving []Server, notes []string) error {
+	var losses []string
+	for _, s := range leaving {
+		if n, isMember := o.nodeOf(s); isMember {
+			o.addToPlan("move the tasks%s away from %s", describeVolumes(n), s.Name)
+		}
+		o.addToPlan("delete the %s %s of type %s", s.Role, s.Name, s.Type)
+
+		stranded, err := o.findStranded(ctx, s)
+		if err != nil {
+			return err
+		}
+		losses = append(losses, stranded...)
+	}
+
+	o.printPlan(notes...)
+	return o.checkLosses(losses)
+}
+
+func describeVolumes(n Node) string {
+	var names []string
+	for _, v := range n.Volumes {
+		names = append(names, v.Name)
+	}
+
+	if len(names) == 0 {
+		return ""
+	}
+	return " and the data of " + text.List(names)
+}
+
+// findStranded describes what would be lost with a server.
+func (o *Operator) findStranded(ctx context.Context, s Server) ([]string, error) {
+	n, isMember := o.nodeOf(s)
+	if !isMember {
+		return []string{s.Name + ": its disk, which cannot be checked since it is not in the swarm"}, nil
+	}
+
+	stranded, err := o.Swarm.FindStranded(ctx, n)
+	for i, what := range stranded {
+		stranded[i] = s.Name + ": " + what
+	}
+	return stranded, err
+}
+
+// checkLosses prints what would be lost if the user has allowed that, and returns it as an error otherwise.
+func (o *Operator) checkLosses(losses []string) error {
+	if len(losses) == 0 {
+		return nil
+	}
+
+	var list strings.Builder
+	for _, loss := range losses {
+		fmt.Fprintln(&list, wrap(loss, "    "))
+	}
+
+	if !o.AllowsData {
+		return fmt.Errorf("this would delete data that may exist nowhere else:\n%s"+
+			"Save what you need, and then add --allow data", &list)
+	}
+
+	fmt.Fprintf(o.Out, "This deletes data that may exist nowhere else:\n%s", &list)
+	return nil
+}
+
+// steerAway makes the client, its contexts and the floating IP use managers that stay.
+func (o *Operator) steerAway(ctx context.Context, leaving ...Server) error {
+	if err := o.connect(ctx, leaving...); err != nil {
+		return fmt.Errorf("no manager that stays can be reached:\n%w", err)
+	}
+	if err := o.Swarm.SaveContext(o.manager, leaving...); err != nil {
+		return err
+	}
+	return o.settleAddress(ctx, leaving...)
+}
+
+// retire empties a server and deletes it. Its node is removed only afterwards: until then the node proves to a repeated
+// command that the server holds no data, and on AWS a running server would join again.
+func (o *Operator) retire(ctx context.Context, s, heir Server, isSuccessor bool) error {
+	n, isMember := o.nodeOf(s)
+	if isMember {
+		heirNode, hasHeir := o.nodeOf(heir)
+		if !hasHeir {
+			return fmt.Errorf("server %s has left the swarm: see \"shoal cloud ls\"", heir.Name)
+		}
+
+		o.say("Moving everything away from %s.", s.Name)
+		if err := o.Swarm.Vacate(ctx, n, heirNode, isSuccessor); err != nil {
+			return fmt.Errorf("%s: %w", s.Name, err)
+		}
+	}
+
+	if err := o.recheckLosses(ctx, s); err != nil {
+		return err
+	}
+
+	o.say("Deleting %s.", s.Name)
+	if err := o.Provider.DeleteServer(ctx, o.Name, s); err != nil {
+		return err
+	}
+
+	if isMember {
+		if err := o.Swarm.Forget(ctx, n); err != nil {
+			return err
+		}
+	}
+	if err := o.inspect(ctx); err != nil {
+		return err
+	}
+	return o.listNodes(ctx)
+}
+
+// recheckLosses looks at a server again just before its deletion, since minutes have passed since the plan.
+func (o *Operator) recheckLosses(ctx context.Context, s Server) error {
+	if o.AllowsData {
+		return nil
+	}
+
+	checks := 0
+	return Await(ctx, o.MaxPause, joinTimeout, "the check of "+s.Name, func() (bool, error) {
+		losses, err := o.findStranded(ctx, s)
+		checks++
+		if err == nil && checks == rechecks {
+			err = o.checkLosses(losses)
+		}
+		return len(losses) == 0, err
+	})
+}
+
+// forgetRetired removes the nodes that an interrupted command has left behind after deleting their servers.
+func (o *Operator) forgetRetired(ctx context.Context) error {
+	if o.inventory.JoinsItself { // the leader does that, and the node may be from a group of the user's own
+		return nil
+	}
+
+	for _, n := range o.nodes {
+		isVacated := n.IsDrained && n.Role == Worker && len(n.Volumes) == 0
+		if n.ServerID == "" || hasServer(o.inventory.Live(), n.ServerID) || !isVacated {
+			continue
+		}
+		if err := o.Swarm.Forget(ctx, n); err != nil {
+			return err
+		}
+	}
+	return o.listNodes(ctx)
+}
