@@ -9,8 +9,9 @@ RUN     ?=
 LABS    ?= 0
 VERSION ?= $(shell sh dist/version.sh)
 
-# Every directory of cmd/ but internal is a program that is built, installed and packaged.
-PROGRAMS = $(filter-out internal,$(notdir $(wildcard cmd/*)))
+# Every directory of cmd/ but internal is a program that is built, installed and packaged. shoal-cloud comes only with
+# the client, and takes minutes to compile.
+PROGRAMS = $(filter-out internal shoal-cloud,$(notdir $(wildcard cmd/*)))
 
 # The shim is built apart from the others: containerd's tag no_grpc takes 6 of its 14 MB, but the daemon needs gRPC.
 SHIM          = -tags no_grpc ./cmd/containerd-shim-shoal-v1
@@ -78,6 +79,8 @@ toolchain:
 
 ##@ Try it, as root
 
+# The quickstart compiles no cloud's SDK.
+quickstart: PROGRAMS := $(filter-out shoal-aws,$(PROGRAMS))
 quickstart: root lab-prereqs build images ## three hosts with a site and the console, on 127.0.0.1
 	@$(LAB) quickstart
 
@@ -144,10 +147,10 @@ FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS) SHOAL_PATRONI_CUTS=20
 FULL_SIZE += SHOAL_EVERY_PAIR=1 SHOAL_FAILOVERS=20 SHOAL_CHECKPOINT_FILES='5000 50000' SHOAL_NAPS=1000 SHOAL_GUESTBOOKS=50
-FULL_SIZE += SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
+FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: ci-tools bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/rest-server ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/rest-server ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
 
@@ -193,6 +196,14 @@ edge: prereqs build images ## updates, upgrades and overload of the edge
 aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (Node 20), and its machines
 	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
 	SHOAL_REQUIRE_LAB=1 SHOAL_AWS_FULL=1 go test ./lab -run TestAWS -count=1 -v -timeout 30m
+
+cloud: prereqs bin/sshd bin/moto build shoal-cloud images software ## shoal cloud against mocks and moto, with a fault at every call
+	SHOAL_REQUIRE_LAB=1 SHOAL_CLOUD_FULL=1 CGO_ENABLED=0 $(CRUN) go test -trimpath ./cmd/shoal-cloud ./lab -p 1 \
+		-run 'TestContract|TestMoto|TestCloud(On|In)' -count=1 -v -timeout 90m
+
+cloud-smoke: ## the same story on YOUR ACCOUNT, which bills it: PROVIDER=hetzner LARGER=cx33
+	@[ -x bin/client/shoal-cloud ] || { echo "First run: make client" >&2; exit 1; }
+	@PATH="$(CURDIR)/bin/client:$$PATH" sh lab/cloud-smoke.sh
 
 sites: prereqs bin/bind9 build images ## two swarms behind one name, cut off; a floating address
 	SHOAL_REQUIRE_LAB=1 SHOAL_SITES=1 go test ./lab -run 'TestSitesUnderCuts|TestFloatingAddress' -count=1 -v -timeout 30m
@@ -274,12 +285,15 @@ build: toolchain ## the programs and the lab's, into bin/
 	@$(COUNTED) $(GOBUILD) -v -ldflags '$(LDFLAGS)' -o bin/ $(MAIN_PACKAGES) ./lab/cmd/lab ./dist/pack
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ $(SHIM)
 
+shoal-cloud: toolchain ## the program with the clouds' SDKs that "shoal cloud" needs, into bin/
+	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoal-cloud
+
 packages: export GOTOOLCHAIN = $(RELEASE_GO)
 packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd64
 	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
 	@for runc in $(wildcard bin/shoal-runc bin/linux_*/shoal-runc); do \
 		[ "$$(go version $$runc)" = "$$runc: $$(go env GOVERSION)" ] || rm $$runc; done
-	@$(MAKE) --no-print-directory compile programs bin/shoal-runtime-sources.tar bin/nfpm
+	@$(MAKE) --no-print-directory compile programs bin/shoal-runtime-sources.tar bin/nfpm BUNDLES='$(TARGETS)'
 	rm -rf dist/out
 	bin/pack -key '$(SIGNING_KEY)' $(if $(filter 1,$(SIGN_UNCHECKED)),-sign-unchecked) $(TARGETS)
 	@ls -1sh dist/out
@@ -291,7 +305,7 @@ cross: ## build and vet the client for macOS and Windows
 	@sh dist/cross.sh darwin/arm64 windows/amd64
 
 install: ## programs, manuals and the systemd unit, onto this machine
-	@[ -x bin/shoald ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
+	@[ -x bin/shoald ] && [ -x bin/shoal-aws ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
 	@[ ! -e $(DESTDIR)/usr/lib/systemd/system/shoal.service ] || { echo "Shoal is installed as a package. Upgrade that (make packages), or remove it" >&2; \
 		echo "first (apt remove shoal, dnf remove shoal), which keeps containers and data." >&2; exit 1; }
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%) $(wildcard $(CARRIED:%=bin/%))
@@ -368,6 +382,10 @@ $(LAB):
 # A real S3 server and a real Git host, which Debian lacks. Without micromamba, their tests are skipped.
 bin/seaweedfs bin/gitea:
 	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge $(@F)
+
+# Somebody else's mock of AWS.
+bin/moto:
+	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge moto flask flask-cors
 
 bin/rest-server:
 	CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath github.com/restic/rest-server/cmd/rest-server@v0.14.0

@@ -24,7 +24,7 @@ client: toolchain ## your client with the daemon, into bin/client: SERVERS=amd64
 	@go version || { echo "To build with the installed Go instead, add RELEASE_GO=local." >&2; exit 1; }
 	@$(GOBUILD) -o bin/ ./dist/fetch
 	@set -e; carried=$$($(GET_CARRIED) $(SERVERS)); servers='$(SERVERS:%=linux/%)'; \
-	$(MAKE) --no-print-directory compile bin/nfpm TARGETS="$(CLIENT) $$servers"; \
+	$(MAKE) --no-print-directory compile bin/nfpm TARGETS="$(CLIENT) $$servers" BUNDLES=$(CLIENT); \
 	echo "Packing"; rm -rf bin/client; \
 	bin/pack -client $(CLIENT) -carried "$$carried" -out bin/client $$servers
 	@echo 'Now: export PATH="$$PWD/bin/client:$$PATH"; shoal up root@HOST'
@@ -39,7 +39,7 @@ image: toolchain ## the Docker image "shoal", a one-node swarm to try
 	sh dist/image/build.sh $$programs $$carried $(DOCKER)
 	@echo 'Now: $(DOCKER) run -it --name shoal --privileged -p 127.0.0.1:8080:8080 -p 127.0.0.1:9000:9000 shoal'
 
-# The programs of TARGETS, and those that pack them.
+# The programs of TARGETS, and those that pack them. BUNDLES lists those of TARGETS that get a bundle of the client.
 compile:
 	@echo "Building for this machine; the first time, that takes some minutes."
 	@$(GOBUILD) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/shoal ./dist/pack
@@ -48,6 +48,7 @@ compile:
 		export GOOS=$${target%/*} GOARCH=$${target#*/}; \
 		if [ $$GOOS = linux ]; then programs='$(MAIN_PACKAGES)'; else programs=./cmd/shoal; fi; \
 		if [ $$target = $(HOST_TARGET) ]; then out=bin; else out=bin/$${GOOS}_$$GOARCH; fi; \
+		case ' $(BUNDLES) ' in *" $$target "*) programs="$$programs ./cmd/shoal-cloud" ;; esac; \
 		$(GOBUILD) -ldflags '$(LDFLAGS)' -o $$out/ $$programs; \
 		[ $$GOOS != linux ] || $(GOBUILD) -ldflags '$(LDFLAGS)' -o $$out/ $(SHIM); \
 	done

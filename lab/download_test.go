@@ -14,7 +14,7 @@ import (
 const publish = `set -e
 for key in signer stranger; do ssh-keygen -q -t ed25519 -N '' -f $key; done
 printf 'site http://127.0.0.1:8000\nkey %s\n' "$(cat signer.pub)" >publisher.conf
-for p in $(ls -I internal -I shoald "$ROOT/cmd") nfpm; do cp "$ROOT/bin/$p" newer-bin; done
+for p in $(ls -I internal -I shoal-cloud -I shoald "$ROOT/cmd") nfpm; do cp "$ROOT/bin/$p" newer-bin; done
 (cd "$ROOT"; bin/pack -bin ~/newer-bin -fast -formats tar.zst,deb -version $V -key ~/signer \
 	-out ~/site/releases/$V linux/$ARCH)
 ssh-keygen -q -Y sign -n shoal-release -f stranger <site/releases/$V/SHA256SUMS >stranger.sig

@@ -127,7 +127,7 @@ func (lt laptop) packNewer(out, script string) string {
 	}
 
 	lt.writeFile(out+"-bin/shoald", daemon)
-	lt.run(`for p in $(ls -I internal -I shoald "$ROOT/cmd"); do cp "$ROOT/bin/$p" ` + out + `-bin; done`)
+	lt.run(`for p in $(ls -I internal -I shoal-cloud -I shoald "$ROOT/cmd"); do cp "$ROOT/bin/$p" ` + out + `-bin; done`)
 	lt.pack(filepath.Join(laptopDir(lt.Lab), out+"-bin"), newer, out)
 	return newer
 }

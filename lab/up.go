@@ -331,7 +331,7 @@ func (l *Lab) hostStatus(ctx context.Context, h Host) Status {
 func (l *Lab) CheckBuilt() error {
 	for _, f := range []string{
 		"bin/shoal", "bin/shoald", "bin/containerd-shim-shoal-v1", "bin/shoal-init", "bin/shoal-wireguard",
-		"bin/shoal-aws", "bin/shoal-buildkit", "bin/shoal-edge", "bin/lab", "bin/images",
+		"bin/shoal-buildkit", "bin/shoal-edge", "bin/lab", "bin/images",
 	} {
 		if _, err := os.Stat(filepath.Join(l.Root, f)); err != nil {
 			return fmt.Errorf("%w (run make build images)", err)

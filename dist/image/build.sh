@@ -10,7 +10,7 @@ root=$context/root
 bin=$root/usr/local/bin
 mkdir -p "$bin" "$root/etc/ssl/certs" "$root/examples" "$root/run"
 
-for name in $(ls cmd | grep -vx internal); do
+for name in $(ls cmd | grep -vx -e internal -e shoal-cloud); do
 	cp "$programs/$name" "$bin"
 done
 cp "$carried/shoal-runc" "$carried/shoal-crun" "$carried/shoal-restic" "$bin"

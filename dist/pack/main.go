@@ -37,12 +37,15 @@ var (
 // target is a GOOS and a GOARCH.
 type target struct{ os, arch string }
 
-// clientName returns the name of the client's file.
-func (t target) clientName() string {
+// cloudProgram comes with the client, and is not installed on machines.
+const cloudProgram = "shoal-cloud"
+
+// clientNames returns the names of the programs in the client's bundle.
+func (t target) clientNames() []string {
 	if t.os == "windows" {
-		return "shoal.exe"
+		return []string{"shoal.exe", cloudProgram + ".exe"}
 	}
-	return "shoal"
+	return []string{"shoal", cloudProgram}
 }
 
 func main() {

@@ -51,7 +51,7 @@ func newFakePacker(t *testing.T) *packer {
 	must(t, err)
 
 	for _, target := range p.targets {
-		for _, name := range append(strings.Fields(shell(t, "cmd", "ls -I internal")), "shoal.exe") {
+		for _, name := range append(strings.Fields(shell(t, "cmd", "ls -I internal")), target.clientNames()...) {
 			file := p.programPath(target, name)
 			must(t, os.MkdirAll(filepath.Dir(file), 0o700))
 			must(t, os.WriteFile(file, []byte(fakeProgram+"# "+target.os+"/"+target.arch), 0o700))
@@ -96,6 +96,9 @@ func TestArchive(t *testing.T) {
 		}
 	}
 
+	if slices.Contains(names, "bin/shoal-cloud") {
+		t.Errorf("machines get the clouds' SDKs in %v", names)
+	}
 	if slices.Index(names, "bin/shoal") != 0 {
 		t.Errorf("the client is not first in %v", names)
 	}
@@ -123,7 +126,8 @@ func TestClientBundles(t *testing.T) {
 	must(t, err)
 	defer z.Close()
 
-	for _, name := range []string{"shoal/shoal.exe", "shoal/machines/shoal_1.2.3_arm64.tar.zst"} {
+	for _, name := range []string{"shoal/shoal.exe", "shoal/shoal-cloud.exe",
+		"shoal/machines/shoal_1.2.3_arm64.tar.zst"} {
 		if content, err := fs.ReadFile(z, name); err != nil || len(content) == 0 {
 			t.Errorf("%s has %d bytes: %v", name, len(content), err)
 		}
@@ -224,7 +228,8 @@ func TestOnlyAClient(t *testing.T) {
 	must(t, p.run())
 
 	got := shell(t, p.outDir, "ls; cd machines; sha256sum -c SHA256SUMS; tail -1 ../shoal")
-	if got != "machines\nshoal\nshoal_1.2.3_amd64.tar.zst: OK\nshoal_1.2.3_arm64.tar.zst: OK\n# darwin/arm64" {
+	const archives = "shoal_1.2.3_amd64.tar.zst: OK\nshoal_1.2.3_arm64.tar.zst: OK\n"
+	if got != "machines\nshoal\nshoal-cloud\n"+archives+"# darwin/arm64" {
 		t.Errorf("got\n%s", got)
 	}
 

@@ -199,8 +199,8 @@ func (p *packer) listContents(t target, format release.Format) ([]entry, error) 
 	return append(entries, p.manuals...), nil
 }
 
-// listPrograms returns an entry for each program in cmd. The client is first, so that `shoal up` finds it without
-// unpacking the rest.
+// listPrograms returns an entry for each program in cmd that machines get. The client is first, so that `shoal up`
+// finds it without unpacking the rest.
 func (p *packer) listPrograms(t target) ([]entry, error) {
 	dirs, err := os.ReadDir("cmd")
 	if err != nil {
@@ -209,7 +209,7 @@ func (p *packer) listPrograms(t target) ([]entry, error) {
 
 	entries := []entry{programEntry("bin/shoal", p.programPath(t, "shoal"))}
 	for _, d := range dirs {
-		if d.IsDir() && d.Name() != "shoal" && d.Name() != "internal" {
+		if d.IsDir() && d.Name() != "internal" && !slices.Contains(t.clientNames(), d.Name()) {
 			entries = append(entries, programEntry("bin/"+d.Name(), p.programPath(t, d.Name())))
 		}
 	}
@@ -263,10 +263,8 @@ func (p *packer) packClients(machineFiles []string) ([]string, error) {
 
 	var files []string
 	for _, t := range p.targets {
-		program := t.clientName()
 		file := filepath.Join(p.outDir, release.ClientFileName(p.version, t.os, t.arch))
-		client := programEntry("shoal/"+program, p.programPath(t, program))
-		if err := p.writeArchive(file, append([]entry{client}, shared...)); err != nil {
+		if err := p.writeArchive(file, append(p.listClientPrograms(t), shared...)); err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
 		if err := checkSize(file, p.maxBundleSize); err != nil {
@@ -277,6 +275,16 @@ func (p *packer) packClients(machineFiles []string) ([]string, error) {
 	}
 
 	return files, nil
+}
+
+// listClientPrograms returns the programs of t's bundle. Only a test may do without [cloudProgram].
+func (p *packer) listClientPrograms(t target) (entries []entry) {
+	for i, name := range t.clientNames() {
+		if _, err := os.Stat(p.programPath(t, name)); err == nil || i == 0 || !p.fast {
+			entries = append(entries, programEntry("shoal/"+name, p.programPath(t, name)))
+		}
+	}
+	return entries
 }
 
 // writeClient writes t's client and the archives as an unpacked bundle has them.
@@ -294,11 +302,16 @@ func (p *packer) writeClient(t target) error {
 		return err
 	}
 
-	program, err := os.ReadFile(p.programPath(t, t.clientName()))
-	if err != nil {
-		return err
+	for _, e := range p.listClientPrograms(t) {
+		program, err := os.ReadFile(e.source)
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(p.outDir, filepath.Base(e.source)), program, e.mode); err != nil {
+			return err
+		}
 	}
-	return os.WriteFile(filepath.Join(p.outDir, t.clientName()), program, 0o755)
+	return nil
 }
 
 func checkSize(file string, limit int64) error {

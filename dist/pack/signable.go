@@ -44,14 +44,15 @@ func (p *packer) checkSignable() error {
 
 // checkBuiltWith returns an error if another Go than the pinned one has built a program. Debian builds restic.
 func (p *packer) checkBuiltWith(t target) error {
-	programs := []entry{{source: p.programPath(t, t.clientName())}}
+	programs := p.listClientPrograms(t)
 	if t.os == "linux" {
 		all, err := p.listPrograms(t)
 		if err != nil {
 			return err
 		}
 
-		programs = append(all, entry{source: p.programPath(t, release.Runc.FileName())})
+		programs = append(programs, all...)
+		programs = append(programs, entry{source: p.programPath(t, release.Runc.FileName())})
 	}
 
 	for _, program := range programs {

@@ -21,6 +21,7 @@ func newSigningPacker(t *testing.T) *packer {
 	client := p.programPath(p.targets[0], "shoal.exe")
 	must(t, os.MkdirAll(filepath.Dir(client), 0o700))
 	must(t, os.Symlink(self, client))
+	must(t, os.Symlink(self, p.programPath(p.targets[0], "shoal-cloud.exe")))
 	return p
 }
 
